@@ -31,8 +31,8 @@ func StartCockroach(ctx context.Context) (*Cockroach, error) {
 		return nil, err
 	}
 	var c *Cockroach
-	err = withPort(func(port int) error {
-		c = &Cockroach{Server{name: "cockroach", port: port}}
+	err = withPort(func(at reservation) error {
+		c = &Cockroach{Server{name: "cockroach", reservation: at}}
 		c.ready = c.ping
 		if c.launcher, err = launcherFor(where, program{args: func(string) []string {
 			return []string{"start-single-node", "--insecure", "--store=type=mem,size=640MiB", "--listen-addr=" + c.Addr(), "--http-addr=127.0.0.1:0"}

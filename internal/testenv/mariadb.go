@@ -45,8 +45,8 @@ func StartMariaDB(ctx context.Context, cfg MariaDBConfig) (*MariaDB, error) {
 		return nil, err
 	}
 	var m *MariaDB
-	err = withPort(func(port int) error {
-		m = &MariaDB{Server{name: "mariadb", port: port}}
+	err = withPort(func(at reservation) error {
+		m = &MariaDB{Server{name: "mariadb", reservation: at}}
 		m.ready = m.greets
 		if err := m.prepare(ctx, where, cfg); err != nil {
 			return err

@@ -48,13 +48,13 @@ func StartPgBouncer(ctx context.Context, cfg PgBouncerConfig) (*PgBouncer, error
 		return nil, err
 	}
 	var p *PgBouncer
-	err = withPort(func(port int) error {
-		p = &PgBouncer{Server{name: "pgbouncer", port: port}}
+	err = withPort(func(at reservation) error {
+		p = &PgBouncer{Server{name: "pgbouncer", reservation: at}}
 		p.ready = p.ping
 		p.launcher, err = launcherFor(where, program{
 			args: func(string) []string { return []string{"pgbouncer.ini"} },
 			files: map[string]string{
-				"pgbouncer.ini": cfg.ini(port),
+				"pgbouncer.ini": cfg.ini(at.port),
 				"users.txt":     `"postgres" ""` + "\n",
 			},
 		})

@@ -21,15 +21,41 @@ const (
 	busOffset = 10000
 )
 
-// freePort returns a port of 127.0.0.1 that nobody listened on a moment ago.
-func freePort() (int, error) {
+// A reservation keeps a port of 127.0.0.1 for one server, also while that starts or is
+// down. Otherwise another server could draw the port then, and answer in its place.
+//
+// It is a socket on the UDP port of that number, which no server here uses. So it holds
+// among all processes and users, and ends with its process.
+type reservation struct {
+	port   int
+	socket net.PacketConn
+}
+
+// reserve reserves a port, unless it is reserved or somebody listens on it.
+func reserve(port int) (r reservation, ok bool) {
+	socket, err := net.ListenPacket("udp", address(port))
+	if err != nil {
+		return reservation{}, false
+	}
+	r = reservation{port, socket}
+	if !bindable(port) || !bindable(port+busOffset) {
+		r.release()
+		return reservation{}, false
+	}
+	return r, true
+}
+
+// release ends the reservation. It may be called again.
+func (r reservation) release() { _ = r.socket.Close() }
+
+// reserveAny reserves a port that is free.
+func reserveAny() (reservation, error) {
 	for range 200 {
-		port := firstPort + rand.IntN(lastPort-firstPort+1)
-		if bindable(port) && bindable(port+busOffset) {
-			return port, nil
+		if r, ok := reserve(firstPort + rand.IntN(lastPort-firstPort+1)); ok {
+			return r, nil
 		}
 	}
-	return 0, errors.New("testenv: no free port found")
+	return reservation{}, errors.New("testenv: no free port found")
 }
 
 func bindable(port int) bool {
@@ -44,16 +70,21 @@ func address(port int) string {
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 }
 
-// withPort runs start with free ports until one does not turn out to be taken by
-// another process in the meantime, which start tells by errPortTaken.
-func withPort(start func(port int) error) error {
+// withPort runs start with reserved ports until one does not turn out to be taken by
+// another program in the meantime, which start tells by errPortTaken. If start
+// succeeds, the reservation is its server's.
+func withPort(start func(reservation) error) error {
 	var err error
 	for range 5 {
-		port, perr := freePort()
-		if perr != nil {
-			return perr
+		var at reservation
+		if at, err = reserveAny(); err != nil {
+			return err
 		}
-		if err = start(port); !errors.Is(err, errPortTaken) {
+		if err = start(at); err == nil {
+			return nil
+		}
+		at.release()
+		if !errors.Is(err, errPortTaken) {
 			return err
 		}
 	}

@@ -74,8 +74,8 @@ func StartPostgres(ctx context.Context, cfg PostgresConfig) (*Postgres, error) {
 		return nil, err
 	}
 	var p *Postgres
-	err = withPort(func(port int) error {
-		p = &Postgres{password: cfg.Password, Server: Server{name: "postgres", port: port}}
+	err = withPort(func(at reservation) error {
+		p = &Postgres{password: cfg.Password, Server: Server{name: "postgres", reservation: at}}
 		p.ready = p.ping
 		if err := p.prepare(ctx, where, cfg); err != nil {
 			return err

@@ -81,10 +81,10 @@ func startRedisAt(ctx context.Context, where origin, cfg RedisConfig, extra []st
 		return nil, fmt.Errorf("%w: the test needs a %s that is installed", ErrContained, where.server)
 	}
 	var r *Redis
-	err := withPort(func(port int) (err error) {
-		r = &Redis{password: cfg.Password, Server: Server{name: where.server, port: port}}
+	err := withPort(func(at reservation) (err error) {
+		r = &Redis{password: cfg.Password, Server: Server{name: where.server, reservation: at}}
 		r.ready = r.ping
-		args := append(redisFlags(cfg, port), extra...)
+		args := append(redisFlags(cfg, at.port), extra...)
 		if r.launcher, err = launcherFor(where, program{env: cfg.Env, args: func(string) []string { return args }}); err != nil {
 			return err
 		}

@@ -74,6 +74,10 @@ func (s *RedisSentinel) start(ctx context.Context, cfg RedisSentinelConfig) erro
 	if err != nil {
 		return err
 	}
+	// A sentinel asks the primary for its replicas at once, and then only every ten seconds.
+	if err := until(ctx, startTimeout, s.attached); err != nil {
+		return err
+	}
 	for range cfg.Sentinels {
 		sentinel, err := s.startSentinel(ctx, cfg)
 		if err != nil {
@@ -92,6 +96,17 @@ func (s *RedisSentinel) start(ctx context.Context, cfg RedisSentinelConfig) erro
 	return nil
 }
 
+// attached returns an error unless the primary knows all replicas.
+func (s *RedisSentinel) attached(ctx context.Context) error {
+	return s.Primary.do(func(client *redis.Client) error {
+		info, err := client.Info(ctx, "replication").Result()
+		if err == nil && strings.Count(info, ",state=") != len(s.Replicas) {
+			return fmt.Errorf("testenv: the primary does not have %d replicas:\n%s", len(s.Replicas), info)
+		}
+		return err
+	})
+}
+
 // setDownAfter comes when all is up: a sentinel also takes that long to give up a connection
 // that does not work.
 func (s *Sentinel) setDownAfter(ctx context.Context, name string, d time.Duration) error {
@@ -106,12 +121,12 @@ func (s *RedisSentinel) startSentinel(ctx context.Context, cfg RedisSentinelConf
 		return nil, err
 	}
 	var sentinel *Sentinel
-	err = withPort(func(port int) error {
-		sentinel = &Sentinel{Server{name: "sentinel", port: port}}
-		sentinel.ready = (&Redis{Server: Server{port: port}}).ping
+	err = withPort(func(at reservation) error {
+		sentinel = &Sentinel{Server{name: "sentinel", reservation: at}}
+		sentinel.ready = (&Redis{Server: Server{reservation: at}}).ping
 		sentinel.launcher, err = launcherFor(where, program{
 			args:  func(string) []string { return []string{"sentinel.conf", "--sentinel"} },
-			files: map[string]string{"sentinel.conf": s.conf(port, cfg)},
+			files: map[string]string{"sentinel.conf": s.conf(at.port, cfg)},
 		})
 		if err != nil {
 			return err

@@ -20,8 +20,8 @@ const startTimeout = 60 * time.Second
 // each have one. It keeps its port and its data through every stop and start.
 // Its methods may be called from several goroutines, one at a time takes effect.
 type Server struct {
+	reservation
 	name     string // for errors
-	port     int
 	launcher launcher
 	ready    func(context.Context) error // nil once the server answers a client
 
@@ -158,9 +158,10 @@ func (s *Server) with(do func(running) error) error {
 	return do(s.current)
 }
 
-// Close kills the server and removes its data.
+// Close kills the server, removes its data and frees its port.
 func (s *Server) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	defer s.release()
 	return errors.Join(s.kill(), s.launcher.remove(context.Background()))
 }

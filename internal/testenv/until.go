@@ -9,14 +9,12 @@ import (
 	"time"
 )
 
-// until calls check every few milliseconds until it succeeds or fails with
+// until calls check, less and less often, until it succeeds or fails with
 // hopeless. If the time runs out first, its last error says why.
 func until(ctx context.Context, within time.Duration, check func(context.Context) error, hopeless ...error) error {
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	ticker := time.NewTicker(3 * time.Millisecond)
-	defer ticker.Stop()
-	for {
+	for pause := 3 * time.Millisecond; ; pause = min(pause*5/4, 50*time.Millisecond) {
 		err := check(ctx)
 		if err == nil {
 			return nil
@@ -27,7 +25,7 @@ func until(ctx context.Context, within time.Duration, check func(context.Context
 			}
 		}
 		select {
-		case <-ticker.C:
+		case <-time.After(pause):
 		case <-ctx.Done():
 			return fmt.Errorf("%w (waited for %v)", err, within)
 		}
