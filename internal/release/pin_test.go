@@ -77,10 +77,11 @@ func TestPin(t *testing.T) {
 	require.NoError(t, err)
 	put(t, root, "go.work", string(work)+"\nuse ./sqldb\n")
 	must(t, root, "add", "--all")
-	must(t, root, "commit", "--quiet", "-m", "second")
+	const later = "2099-02-03T04:05:06Z" // In the second of the last pin, it might count as older.
+	commitAt(t, root, later)
 	require.ErrorContains(t, Check(root), "core has changed since")
 	pin(t, root)
-	require.Equal(t, "pin\nsecond", must(t, root, "log", "-2", "--format=%s"), "one pin is enough")
+	require.Equal(t, "pin\nat "+later, must(t, root, "log", "-2", "--format=%s"), "one pin is enough")
 	get(t, root, "core", "file", "sqldb")
 }
 
