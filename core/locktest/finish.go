@@ -119,7 +119,7 @@ func goroutines() map[string]string {
 }
 
 func stacks() string {
-	for size := 1 << 20; ; size *= 2 {
+	for size := 1 << 16; ; size *= 4 {
 		buf := make([]byte, size)
 		if n := runtime.Stack(buf, true); n < size {
 			return string(buf[:n])

@@ -99,35 +99,71 @@ func (d Dialect) assemble(to *strings.Builder, name string) {
 	if err != nil {
 		panic(err) // The file is part of the package.
 	}
-	quoted, lease := "'"+strconv.FormatInt(d.Lease, 10)+"'", strconv.FormatInt(d.Lease, 10)
-	if d.Lease == 0 {
-		quoted, lease = "ARGV[#ARGV]", "tonumber(ARGV[#ARGV])"
-	}
-	constants := strings.NewReplacer(
-		"'@LEASE@'", quoted,
-		"@LEASE@", lease,
-		"@CLAIM@", strconv.FormatInt(d.Claim, 10),
-		"@WAIT@", strconv.FormatInt(d.Wait, 10),
-		"@RETENTION@", strconv.FormatInt(d.Retention, 10),
-		"@WORDS@", strconv.FormatInt(max(d.Retention, wordRetention.Milliseconds()), 10),
-		"@BOUND@", strconv.Itoa(bound),
-		"@GRANTS@", strconv.Itoa(cmp.Or(d.grants, bound)),
-		"@DEAD@", strconv.Itoa(cmp.Or(d.dead, dead)),
-		"@CHANNEL@", d.Channel,
-		"@TRUST@", strconv.FormatBool(d.Counts),
-		"@REST@", map[bool]string{true: "rest()", false: "0"}[d.Rests],
-	)
+	to.Grow(len(text))
 	for line := range strings.Lines(string(text)) {
-		part, isPart := strings.CutPrefix(strings.TrimSpace(line), "--@")
+		comment, isComment := strings.CutPrefix(strings.TrimSpace(line), "--")
+		part, isPart := strings.CutPrefix(comment, "@")
 		switch {
-		case part == "rest" && !d.Rests:
-		case isPart:
+		case !isComment:
+			d.fill(to, line)
+		case isPart && (part != "rest" || d.Rests):
 			d.assemble(to, part)
-		case strings.HasPrefix(strings.TrimSpace(line), "--"):
-		case d.clock != "":
-			to.WriteString(strings.ReplaceAll(constants.Replace(line), "redis.call('TIME')", d.clock))
-		default:
-			to.WriteString(constants.Replace(line))
 		}
 	}
+}
+
+// fill writes a line with the values of its constants, whose names stand between two @. It
+// does without a strings.Replacer, which would be most of what a new provider costs.
+func (d Dialect) fill(to *strings.Builder, line string) {
+	if d.clock != "" {
+		line = strings.ReplaceAll(line, "redis.call('TIME')", d.clock)
+	}
+	if d.Lease == 0 {
+		line = strings.ReplaceAll(line, "'@LEASE@'", "ARGV[#ARGV]")
+	}
+	for {
+		text, rest, found := strings.Cut(line, "@")
+		to.WriteString(text)
+		if !found {
+			return
+		}
+		var name string
+		name, line, _ = strings.Cut(rest, "@")
+		to.WriteString(d.constant(name))
+	}
+}
+
+// constant returns the Lua for a constant.
+func (d Dialect) constant(name string) string {
+	switch name {
+	case "LEASE":
+		if d.Lease == 0 {
+			return "tonumber(ARGV[#ARGV])"
+		}
+		return strconv.FormatInt(d.Lease, 10)
+	case "CLAIM":
+		return strconv.FormatInt(d.Claim, 10)
+	case "WAIT":
+		return strconv.FormatInt(d.Wait, 10)
+	case "RETENTION":
+		return strconv.FormatInt(d.Retention, 10)
+	case "WORDS":
+		return strconv.FormatInt(max(d.Retention, wordRetention.Milliseconds()), 10)
+	case "BOUND":
+		return strconv.Itoa(bound)
+	case "GRANTS":
+		return strconv.Itoa(cmp.Or(d.grants, bound))
+	case "DEAD":
+		return strconv.Itoa(cmp.Or(d.dead, dead))
+	case "CHANNEL":
+		return d.Channel
+	case "TRUST":
+		return strconv.FormatBool(d.Counts)
+	case "REST":
+		if d.Rests {
+			return "rest()"
+		}
+		return "0"
+	}
+	panic("script: no constant " + name) // The file that names it is part of the package.
 }

@@ -1,0 +1,31 @@
+package script
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestConstantsAreFilledIn(t *testing.T) {
+	for _, c := range []struct {
+		d          Dialect
+		line, want string
+	}{
+		{Dialect{}, "return 1\n", "return 1\n"},
+		{Dialect{Lease: 7, Claim: 3}, "f(@LEASE@, '@LEASE@', '|@CLAIM@|')", "f(7, '7', '|3|')"},
+		{Dialect{}, "f(@LEASE@, '@LEASE@')", "f(tonumber(ARGV[#ARGV]), ARGV[#ARGV])"},
+		{Dialect{Channel: "a@LEASE@b@"}, "'@CHANNEL@' .. @REST@", "'a@LEASE@b@' .. 0"}, // A namespace stays text.
+	} {
+		var got strings.Builder
+		if c.d.fill(&got, c.line); got.String() != c.want {
+			t.Errorf("%q becomes %q, want %q", c.line, &got, c.want)
+		}
+	}
+}
+
+// Each provider pays this for each family and server, and so does each run of the tool.
+func BenchmarkFamily(b *testing.B) {
+	d := Dialect{Lease: 15000, Claim: 3000, Wait: 15000, Retention: 86400000, Channel: "distlock:n:"}
+	for b.Loop() {
+		d.Family("lock")
+	}
+}
