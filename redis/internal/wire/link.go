@@ -232,8 +232,9 @@ func (l *link) deliver(ctx context.Context, calls []*Call) {
 // deliverOnce sends calls that must not be executed twice, and so cannot be sent again when
 // their connection has died. A ping on that connection finds this out before.
 func (l *link) deliverOnce(ctx context.Context, calls []*Call) {
-	for tries := 0; ; tries++ {
-		client, limited := l.within(ctx, l.first)
+	end, _ := ctx.Deadline()
+	for tries, left := 0, l.first; ; tries++ {
+		client, limited := l.within(ctx, min(l.first, left))
 		conn := client.Conn()
 		err := conn.Process(limited, command{goredis.NewCmd(limited, "ping")})
 		lives := err == nil || Answered(err)
@@ -250,7 +251,7 @@ func (l *link) deliverOnce(ctx context.Context, calls []*Call) {
 				again = append(again, c)
 			}
 		}
-		if len(again) == 0 || tries == mostTries || ctx.Err() != nil {
+		if left = time.Until(end); len(again) == 0 || tries == mostTries || left <= 0 {
 			return
 		}
 		calls = again

@@ -6,6 +6,7 @@ import (
 	"os"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -201,5 +202,29 @@ func TestNothingIsSent(t *testing.T) {
 	d.Close()
 	if len(came) != 0 {
 		t.Error("a connection was made for nothing")
+	}
+}
+
+// To look for a connection that lives takes no more time than the call has.
+func TestACallToASilentServerEndsWithTheTimeout(t *testing.T) {
+	const timeout = 5 * time.Second
+	for _, once := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			client := goredis.NewClient(&goredis.Options{
+				Addr: "127.0.0.1:0", ContextTimeoutEnabled: true, MaxRetries: -1, ReadTimeout: timeout,
+				Dialer: func(context.Context, string, string) (net.Conn, error) {
+					conn, _ := net.Pipe()
+					return conn, nil
+				},
+			})
+			defer client.Close()
+			d := deploy(t, client, timeout)
+			defer d.Close()
+			c, began := d.Plain("", "ping"), time.Now()
+			c.Once = once
+			if err := d.Call(t.Context(), c); err == nil || time.Since(began) != timeout {
+				t.Errorf("once: %v; the call ended after %v: %v", once, time.Since(began), err)
+			}
+		})
 	}
 }
