@@ -111,3 +111,9 @@ func (f *fleet) everywhere(t *testing.T, name string) {
 		return true
 	})
 }
+
+// A condition is looked at each tick. The limit only ends a test that hangs.
+const (
+	hangs = time.Minute
+	tick  = 5 * time.Millisecond
+)

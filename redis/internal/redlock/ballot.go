@@ -223,6 +223,9 @@ func (b *ballot) send(i int) *wire.Call {
 // arrive handles the answer of a server, or the lack of one.
 func (b *ballot) arrive(i int, call *wire.Call) {
 	x := b.l.peers[i]
+	if call.Repeated {
+		b.report(i, func(v *ballotVote) { v.had = true })
+	}
 	if call.Err != nil && !wire.Answered(call.Err) {
 		if !errors.Is(call.Err, core.ErrClosed) {
 			x.missed(call.Err, errors.Is(call.Err, context.DeadlineExceeded))
@@ -346,7 +349,9 @@ func (b *ballot) busy(ctx context.Context) error {
 }
 
 // win makes the hold of a ballot that was won. The waiter's attempt is cancelled if
-// it was not granted in time. Its caller holds b.mu.
+// it was not granted in time: whatever came of this round's request, an earlier round may
+// have got it a place, and its turn the vote. That costs the hold nothing, because such a
+// vote never joins it. The caller of win holds b.mu.
 func (b *ballot) win() {
 	e := b.n.e
 	m := &majority{e: e, series: b.n.series, ballot: b, slot: b.slot, votes: make([]*vote, len(b.votes)), asked: make([]*undo, len(b.votes)), free: make(chan struct{}, 1)}
@@ -360,11 +365,15 @@ func (b *ballot) win() {
 			}
 			continue
 		}
-		if v.state == granted || b.waits(i) && v.call != nil {
-			b.takeBack(i)
-		}
-		if b.waits(i) {
+		switch {
+		case b.waits(i) && v.call == nil: // The server was spared.
+			b.requests.undo()
+		case b.waits(i):
 			b.requests.undoOthers(v.call)
+			v.had = v.had || b.requests.earlier()
+			b.takeBack(i)
+		case v.state == granted:
+			b.takeBack(i)
 		}
 	}
 	b.hold = m

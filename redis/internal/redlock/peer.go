@@ -3,7 +3,6 @@ package redlock
 import (
 	"context"
 	"errors"
-	"net"
 	"sync"
 	"time"
 
@@ -347,9 +346,9 @@ func (x *peer) watch() {
 // answer takeBack sends it a second time, when the attempt is so old that the server
 // refuses it.
 //
-// A server that has refused the attempt has nothing to give back, unless it had
-// granted the same attempt before. note, if it is not nil, is called with the outcome
-// of each try.
+// A server that has refused the attempt has nothing to give back, unless an earlier
+// call may have got it a vote or a place, which had says. note, if it is not nil, is
+// called with the outcome of each try.
 //
 // Close does not wait for a server that does not answer: what it may have granted
 // ends with its lease, and is a vote of a minority.
@@ -364,7 +363,7 @@ func (x *peer) takeBack(side *server.Claimer, a server.Attempt, call *wire.Call,
 	x.l.background.Go(func() {
 		switch answered := x.wait(call.Done); {
 		case !answered:
-		case wire.Unsure(call.Err) && !unsent(call.Err):
+		case wire.Unsure(call.Err):
 			if note != nil {
 				note(call.Err)
 			}
@@ -375,7 +374,7 @@ func (x *peer) takeBack(side *server.Claimer, a server.Attempt, call *wire.Call,
 			if expired && note != nil {
 				note(nil) // Nothing of it can be there any more.
 			}
-		case had || call.Err == nil && call.Reply().Number(0) >= 0:
+		case had || marked(call):
 			if x.repeat(undo) && note != nil {
 				note(nil)
 			}
@@ -383,6 +382,13 @@ func (x *peer) takeBack(side *server.Claimer, a server.Attempt, call *wire.Call,
 			note(nil)
 		}
 	})
+}
+
+// marked reports whether a call that is settled may have left a vote or a place at its
+// server. The outcome of a call that was repeated is that of its last request: the one
+// before, whose answer was lost, may have been granted.
+func marked(call *wire.Call) bool {
+	return call.Repeated || call.Err == nil && call.Reply().Number(0) >= 0
 }
 
 // repeat calls undo until it succeeds, for as long as what it undoes can matter, and
@@ -433,10 +439,3 @@ func (x *peer) wait(done <-chan struct{}) bool {
 
 // abandoned reports whether the provider is being closed and the server is down.
 func (x *peer) abandoned() bool { return x.l.engine.Context().Err() != nil && !x.up() }
-
-// unsent reports whether a request failed before there was a connection to send it
-// on.
-func unsent(err error) bool {
-	var op *net.OpError
-	return errors.As(err, &op) && op.Op == "dial"
-}

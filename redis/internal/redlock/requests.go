@@ -19,7 +19,7 @@ type requests struct {
 
 	mu        sync.Mutex
 	open      []*wire.Call
-	had       bool // an answer said that the attempt is queued or granted
+	had       bool // a request that is no longer open may have queued the attempt, or got the vote
 	cancelled bool
 }
 
@@ -34,9 +34,16 @@ func (r *requests) sent(c *wire.Call) {
 	}
 	r.open = append(slices.DeleteFunc(r.open, func(old *wire.Call) bool {
 		settled := old.Settled()
-		r.had = r.had || settled && old.Err == nil && old.Reply().Number(0) >= 0
+		r.had = r.had || settled && marked(old)
 		return settled
 	}), c)
+}
+
+// earlier reports whether requests that are over may have left something to cancel.
+func (r *requests) earlier() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.had || slices.ContainsFunc(r.open, func(c *wire.Call) bool { return c.Settled() && marked(c) })
 }
 
 // undo cancels the attempt, whatever its outcome.

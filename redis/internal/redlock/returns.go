@@ -34,7 +34,7 @@ type ballotVote struct {
 	err     error
 	late    int  // requests that were refused because they were late
 	spared  bool // it was not asked, because it was down
-	had     bool // it was granted, and maybe asked for again since
+	had     bool // it was granted, or may have been by a request whose answer was lost
 	slow    bool // it counts as failed because there is no answer yet
 	undo    undo // of the attempt
 }

@@ -103,7 +103,7 @@ func (h *Hold) Release(ctx context.Context) error {
 
 	h.mu.Lock()
 	before := h.unsure
-	h.unsure = before || wire.Ended(ctx, err) || wire.Unsure(err)
+	h.unsure = before || wire.Ended(ctx, err) || wire.Unsure(err) || err != nil && call.Repeated
 	again := h.over
 	h.over = p.Servers.Over(err) && !p.opts.Votes
 	vain := again && h.over

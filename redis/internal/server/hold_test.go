@@ -172,3 +172,27 @@ func TestCloseWhileTheServerIsSilent(t *testing.T) {
 		time.Sleep(10 * time.Second) // The driver has noticed.
 	})
 }
+
+// A release is carried out and its answer is lost, and then the server is busy. When it
+// answers again it has no such hold, which is no loss.
+func TestAReleaseWhoseAnswerWasLostIsNoLoss(t *testing.T) {
+	server := testserver.New(t)
+	server.Cut.Store(true)
+	server.Says.Store("-BUSY Redis is busy running a script\r\n")
+	client := goredis.NewClient(&goredis.Options{Addr: server.Addr().String()})
+	defer client.Close()
+	p, err := provide(client, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	c := p.Claimer(core.KindLock, "a", 'w', 1)
+	h := c.Voted(c.attempt(false), 1, time.Now())
+	if err := h.Release(t.Context()); !errors.Is(err, core.ErrUnavailable) {
+		t.Fatalf("a release at a busy server: %v", err)
+	}
+	server.Says.Store(":0\r\n")
+	if err := h.Release(t.Context()); err != nil {
+		t.Errorf("the next one: %v", err)
+	}
+}

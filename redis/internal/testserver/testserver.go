@@ -93,6 +93,7 @@ type Server struct {
 	net.Listener
 	Mute   atomic.Bool
 	Lose   atomic.Bool  // the connection of the next PING, without a sign
+	Cut    atomic.Bool  // the connection of the next other command, before its answer
 	Says   atomic.Value // a string: its answer to anything else; default: an error
 	Pings  atomic.Int64
 	Others atomic.Int64
@@ -157,6 +158,9 @@ func (m *Server) serve(c net.Conn) {
 		case "hello", "client":
 		default:
 			m.Others.Add(1)
+			if m.Cut.Swap(false) {
+				return
+			}
 			if says, ok := m.Says.Load().(string); ok {
 				answer = says
 			}
