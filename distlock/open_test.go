@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/postgres"
 )
 
@@ -226,6 +227,7 @@ func leaky() table {
 
 func TestNoErrorShowsAPassword(t *testing.T) {
 	all := append(leaky(), schemes()...)
+	down := strings.NewReplacer("localhost:1", locktest.Refusing(t), "localhost:2", locktest.Refusing(t))
 	for _, s := range all {
 		for _, url := range []string{
 			"%s://user:hunter2@localhost:1/db",
@@ -252,7 +254,7 @@ func TestNoErrorShowsAPassword(t *testing.T) {
 			if strings.HasPrefix(s.name, "postgres") && strings.Contains(url, "//hunter2@") {
 				continue // There that is a user, whom every message may name.
 			}
-			url = fmt.Sprintf(url, s.name)
+			url = down.Replace(fmt.Sprintf(url, s.name))
 			_, err := all.open(t.Context(), url, Options{})
 			if err == nil {
 				t.Errorf("Open(%q) succeeded", url)

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 // outputs is what each program prints, on every backend.
@@ -131,7 +133,7 @@ func TestPromisesOfTheExamples(t *testing.T) {
 		want := "held by SET NX keeps us out: true\nheld by us keeps SET NX out: true\nthe holder was told of the break: true\nthe late write was refused: true\n"
 		args := []string{server}
 		if nodes := strings.Split(os.Getenv("DISTLOCK_TEST_REDIS_NODES"), ","); len(nodes) > 2 {
-			args = append(args, nodes[0], nodes[1], "127.0.0.1:1") // One is down.
+			args = append(args, nodes[0], nodes[1], locktest.Refusing(t)) // One is down.
 			want += "held on a majority of the servers, while 2 of 3 are up\n"
 		}
 		check("redis", "redis", run{args: args, want: want})

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 // A password that was not escaped is not taken for a database, which errors name.
@@ -27,11 +28,12 @@ func TestOpenRefusesAPasswordThatIsNotEscaped(t *testing.T) {
 
 // An "@" elsewhere is none of its business.
 func TestOpenTakesAnAtSign(t *testing.T) {
+	_, port, _ := strings.Cut(locktest.Refusing(t), ":")
 	for _, dsn := range []string{
-		"postgres://app:p%2Fw@127.0.0.1:1/a%40b?user=a%40b",
-		"postgres://app:p?w#@127.0.0.1:1/app",
-		"postgres://app@127.0.0.1:1",
-		"host=127.0.0.1 port=1 user=a@b password=x/://y@z",
+		"postgres://app:p%2Fw@127.0.0.1:" + port + "/a%40b?user=a%40b",
+		"postgres://app:p?w#@127.0.0.1:" + port + "/app",
+		"postgres://app@127.0.0.1:" + port,
+		"host=127.0.0.1 port=" + port + " user=a@b password=x/://y@z",
 	} {
 		if _, err := Open(t.Context(), dsn, nil); !errors.Is(err, core.ErrUnavailable) {
 			t.Errorf("Open(%q): %v; want ErrUnavailable, since nobody is there", dsn, err)

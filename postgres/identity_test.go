@@ -7,13 +7,14 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/postgres"
 )
 
 // Locks that have one key would wait for each other, so AcquireAll knows them for one
 // before it asks the server; and others of the same name it does not.
 func TestAcquireAllKnowsLocksByTheirKeys(t *testing.T) {
-	config, err := pgx.ParseConfig("postgres://127.0.0.1:1") // Nobody is there.
+	config, err := pgx.ParseConfig("postgres://" + locktest.Refusing(t))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/locktest"
@@ -33,6 +34,7 @@ var atATime = map[bool]int{false: 10, true: 5}[raceDetector]
 
 // TestMain fails if goroutines or descriptors are left in the end.
 func TestMain(m *testing.M) {
+	logging.Disable() // The driver would bury a failure under its dials of servers that are down.
 	locktest.Main(locktest.Tidy(m), func(process string, observer core.Observer) (core.Provider, error) {
 		if rest, several := strings.CutPrefix(process, "redlock "); several {
 			return redlockProcess(rest, observer)

@@ -11,10 +11,11 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 func TestBadOptions(t *testing.T) {
-	c := goredis.NewClient(&goredis.Options{Addr: "127.0.0.1:1"})
+	c := goredis.NewClient(&goredis.Options{Addr: locktest.Refusing(t)})
 	defer c.Close()
 	for name, o := range map[string]Options{
 		"short lease":     {Lease: time.Millisecond},
@@ -41,7 +42,7 @@ func TestBadOptions(t *testing.T) {
 }
 
 func TestBadClients(t *testing.T) {
-	ring := goredis.NewRing(&goredis.RingOptions{Addrs: map[string]string{"a": "127.0.0.1:1"}})
+	ring := goredis.NewRing(&goredis.RingOptions{Addrs: map[string]string{"a": locktest.Refusing(t)}})
 	defer ring.Close()
 	var none *goredis.Client
 	var nobody *goredis.ClusterClient

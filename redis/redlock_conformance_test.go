@@ -36,8 +36,9 @@ func redlockOptions(t testing.TB, prefix string) redis.Options {
 	return o
 }
 
-// dead is an address at which nothing listens: the port is reserved.
-const dead = "127.0.0.1:1"
+// dead returns the address of a server that is down. A 0 before its port sorts it first, so
+// it is the one at which everybody would wait.
+func dead(t testing.TB) string { return strings.Replace(locktest.Refusing(t), ":", ":0", 1) }
 
 // TestRedLockConformance runs beside no other suite: each of its locks asks several servers.
 func TestRedLockConformance(t *testing.T) {
@@ -61,8 +62,8 @@ func redlockServers(t testing.TB, up, down int) []string {
 		t.Fatalf("%s names %d servers; %d are needed", nodesVar, len(all), up)
 	}
 	servers := all[:up:up]
-	for i := range down {
-		servers = append(servers, strings.Replace(dead, "0.1", "0."+strconv.Itoa(1+i), 1))
+	for range down {
+		servers = append(servers, dead(t))
 	}
 	return servers
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/postgres"
 )
@@ -77,11 +78,12 @@ func TestCannotConnect(t *testing.T) {
 		release(t, acquire(t, open(t, pg.SocketURL(), nil).NewLock("a")))
 	})
 	t.Run("several hosts", func(t *testing.T) {
-		dsn := fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=1,%d user=postgres password=right dbname=postgres target_session_attrs=read-write", pg.Port())
+		_, down, _ := strings.Cut(locktest.Refusing(t), ":")
+		dsn := fmt.Sprintf("host=127.0.0.1,127.0.0.1 port=%s,%d user=postgres password=right dbname=postgres target_session_attrs=read-write", down, pg.Port())
 		release(t, acquire(t, open(t, dsn, nil).NewLock("a")))
 	})
 	t.Run("no server", func(t *testing.T) {
-		fails(t, "postgres://u:s3cret@127.0.0.1:1/x", nil, core.ErrUnavailable)
+		fails(t, "postgres://u:s3cret@"+locktest.Refusing(t)+"/x", nil, core.ErrUnavailable)
 	})
 }
 
@@ -94,7 +96,7 @@ func TestGarbage(t *testing.T) {
 		fails(t, dsn, nil, core.ErrInvalid)
 	}
 	// What can be read, in one way or the other, is told of without the password.
-	for _, dsn := range []string{"postgres://u:s3cret#x@127.0.0.1:1/db", "postgres://[::1:s3cret@127.0.0.1:1/db", "postgres://u:s3cret@127.0.0.1:1/db?nonsense=1"} {
+	for _, dsn := range []string{"postgres://u:s3cret#x@" + locktest.Refusing(t) + "/db", "postgres://[::1:s3cret@" + locktest.Refusing(t) + "/db", "postgres://u:s3cret@" + locktest.Refusing(t) + "/db?nonsense=1"} {
 		fails(t, dsn, nil)
 	}
 }

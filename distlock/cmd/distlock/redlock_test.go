@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 // TestRedLockWithAServerDown has one of three servers down from the beginning: a
@@ -21,7 +23,7 @@ func TestRedLockWithAServerDown(t *testing.T) {
 		t.Skip("DISTLOCK_TEST_REDIS_NODES is not set: no servers to test with")
 	}
 	up := strings.Split(nodes, ",")[:2]
-	const dead = "127.0.0.1:1" // A port that is reserved.
+	dead := locktest.Refusing(t)
 	url := fmt.Sprintf("redis://%s/?mode=redlock&namespace=tool%d&lease=2s&claim=1s",
 		strings.Join(append(up, dead), ","), time.Now().UnixNano())
 

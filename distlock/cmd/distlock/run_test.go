@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 func TestRunEndsAsTheCommandDoes(t *testing.T) {
@@ -198,9 +200,9 @@ func TestRunRefusesBadInput(t *testing.T) {
 		{append(run("--backend", url+"?nonsense=1", "a"), ok...), 64, `unknown parameter "nonsense"; file: URLs take`},
 		{append(run("--backend", "/var/locks", "a"), ok...), 64, "a directory is written file:///directory"},
 		{append(run("--backend", fileURL(plain), "a"), ok...), 69, "not a directory"},
-		{append(run("--backend", "postgres://u:hunter2@127.0.0.1:1/db", "a"), ok...), 69, "refused"},
-		{append(run("--backend", "redis://u:hunter2@127.0.0.1:1/0", "a"), ok...), 69, "refused"},
-		{[]string{"ls", "--backend", "postgres://u:hunter2@127.0.0.1:1/db"}, 69, "refused"},
+		{append(run("--backend", "postgres://u:hunter2@"+locktest.Refusing(t)+"/db", "a"), ok...), 69, "refused"},
+		{append(run("--backend", "redis://u:hunter2@"+locktest.Refusing(t)+"/0", "a"), ok...), 69, "refused"},
+		{[]string{"ls", "--backend", "postgres://u:hunter2@" + locktest.Refusing(t) + "/db"}, 69, "refused"},
 		{[]string{"nonsense"}, 64, `unknown command "nonsense"`},
 		{[]string{"inspect"}, 64, "accepts 1 arg"},
 		{[]string{"ls", "a", "b"}, 64, "at most 1 arg"},

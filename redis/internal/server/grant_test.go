@@ -10,6 +10,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/testserver"
 	"github.com/distlock/distlock-go/redis/internal/wire"
@@ -171,7 +172,7 @@ func TestALateMessageOfAnEarlierGrant(t *testing.T) {
 // nowhere returns a provider whose server is not there.
 func nowhere(t *testing.T, o *setup) *complete {
 	t.Helper()
-	client := goredis.NewClient(&goredis.Options{Addr: "127.0.0.1:1"})
+	client := goredis.NewClient(&goredis.Options{Addr: locktest.Refusing(t)})
 	t.Cleanup(func() { _ = client.Close() })
 	p, err := provide(client, o)
 	if err != nil {

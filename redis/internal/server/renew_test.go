@@ -13,6 +13,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/testserver"
 )
@@ -122,7 +123,7 @@ func TestManyHolds(t *testing.T) {
 
 // A cluster or a server that is not there delays no call beyond its context.
 func TestNobodyThere(t *testing.T) {
-	c := goredis.NewClient(&goredis.Options{Addr: "127.0.0.1:1"})
+	c := goredis.NewClient(&goredis.Options{Addr: locktest.Refusing(t)})
 	defer c.Close()
 	p, err := provide(c, &setup{Timeout: 10 * time.Minute, ReleaseTimeout: 100 * time.Millisecond})
 	if err != nil {
