@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/internal/faultproxy"
 )
 
@@ -140,14 +142,11 @@ func refuses(t *testing.T, p *faultproxy.Proxy) {
 	}
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("never came true: %s", what)
-		}
-	}
-}
+// A condition is looked at each tick. The limit only ends a test that hangs.
+const (
+	hangs = time.Minute
+	tick  = time.Millisecond
+)
 
 func TestTurnsAreRoundTrips(t *testing.T) {
 	p, _ := setUp(t)
@@ -217,8 +216,7 @@ func TestStallKeepsAndResumeDelivers(t *testing.T) {
 			c.say(t, "during")
 			c.quiet(t)
 			if way == faultproxy.Down {
-				eventually(t, "the server hears a request although replies are stalled",
-					func() bool { return server.hasHeard("during") })
+				require.Eventually(t, func() bool { return server.hasHeard("during") }, hangs, tick, "the server hears a request although replies are stalled")
 			} else if server.hasHeard("during") {
 				t.Error("the server heard a stalled request")
 			}
@@ -297,7 +295,7 @@ func TestHookCutsBehindARequest(t *testing.T) {
 		c.turn(t, "first")
 		c.say(t, second)
 		c.isReset(t)
-		eventually(t, "the server carries the request out", func() bool { return server.hasHeard(second) })
+		require.Eventually(t, func() bool { return server.hasHeard(second) }, hangs, tick, "the server carries the request out")
 	}
 }
 
@@ -321,7 +319,7 @@ func TestHookMutesReplies(t *testing.T) {
 	c.quiet(t)
 	c.say(t, "third")
 	c.quiet(t)
-	eventually(t, "the server hears what a muted client says", func() bool { return server.hasHeard("third") })
+	require.Eventually(t, func() bool { return server.hasHeard("third") }, hangs, tick, "the server hears what a muted client says")
 	dial(t, p).turn(t, "others are not muted")
 }
 
@@ -352,7 +350,7 @@ func TestHookKeepsAReplyBack(t *testing.T) {
 	})
 	c := dial(t, p)
 	c.say(t, "granted")
-	eventually(t, "the server answers", func() bool { return server.hasHeard("granted") })
+	require.Eventually(t, func() bool { return server.hasHeard("granted") }, hangs, tick, "the server answers")
 	c.quiet(t)
 	close(tell)
 	if got, err := c.hear(10 * time.Second); got != "granted" {
@@ -414,7 +412,7 @@ func TestCloseWaitsForNobody(t *testing.T) {
 	c.say(t, "stuck in a hook")
 	p.Stall(faultproxy.Up)
 	dial(t, p).say(t, "stuck in a stall")
-	eventually(t, "both connections are there", func() bool { return p.Stats().Chunks[faultproxy.Up] == 2 })
+	require.Eventually(t, func() bool { return p.Stats().Chunks[faultproxy.Up] == 2 }, hangs, tick, "both connections are there")
 	p.Close()
 	p.Close()
 	c.isReset(t)

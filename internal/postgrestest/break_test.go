@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -39,7 +41,7 @@ func TestPreparedTransactions(t *testing.T) {
 		t.Errorf("List tells %+v, %v", all, err)
 	}
 	n, err := p.Break(t.Context(), core.KindLock, "theirs")
-	wants(t, err, core.ErrUnavailable)
+	require.ErrorIs(t, err, core.ErrUnavailable)
 	if n != 0 || err == nil || !strings.Contains(err.Error(), "prepared transaction it's this") {
 		t.Errorf("Break of what a prepared transaction holds: %d, %v", n, err)
 	}

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -144,17 +146,17 @@ func TestIdleWaiters(t *testing.T) {
 			t.Logf("CREATE INDEX CONCURRENTLY took %v", time.Since(start))
 			start = time.Now()
 			exec(t, c, "delete from x where a % 10 = 0")
-			eventually(t, "VACUUM removes dead rows", func() bool {
+			require.Eventually(t, func() bool {
 				exec(t, c, "vacuum x")
 				exec(t, c, "select pg_stat_clear_snapshot()")
 				return query[int](t, c, "select n_dead_tup from pg_stat_user_tables where relname = 'x'") == 0
-			})
+			}, hangs, tick, "VACUUM removes dead rows")
 			t.Logf("VACUUM could do its work after %v", time.Since(start))
 			exec(t, c, "drop table x")
 			cancel()
 			all.Wait()
 			release(t, h)
-			eventually(t, "no lock is left", func() bool { return locks(t, c) == 0 })
+			require.Eventually(t, func() bool { return locks(t, c) == 0 }, hangs, tick, "no lock is left")
 		})
 	}
 }
@@ -208,7 +210,7 @@ func TestStorm(t *testing.T) {
 	}
 	all.Wait()
 	t.Logf("%d acquired, %d cancelled", acquired.Load(), given.Load())
-	eventually(t, "no lock is left", func() bool { return locks(t, c) == 0 })
+	require.Eventually(t, func() bool { return locks(t, c) == 0 }, hangs, tick, "no lock is left")
 	for _, p := range providers { // Every one can still get every lock.
 		for n := range 4 {
 			release(t, acquire(t, p.NewLock(fmt.Sprint(n))))
@@ -238,9 +240,9 @@ func TestOverflow(t *testing.T) {
 			got <- h
 		}()
 	}
-	eventually(t, "all others show their flags, and the common one", func() bool {
+	require.Eventually(t, func() bool {
 		return query[int](t, c, "select count(*) from pg_locks where locktype = 'advisory' and mode = 'ShareLock'") == names-2+1
-	})
+	}, hangs, tick, "all others show their flags, and the common one")
 	if n := query[int](t, c, "select count(*) from pg_stat_activity where application_name like 'distlock %'"); n > 4 {
 		t.Errorf("%d connections", n)
 	}

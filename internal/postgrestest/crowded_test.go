@@ -75,7 +75,7 @@ func TestALockedSequenceCostsNoHold(t *testing.T) {
 	h := acquire(t, p.NewLock("old"))
 	exec(t, c, "begin; alter sequence "+tokenSequence+" owner to current_user")
 	_, err := p.NewLock("new").TryAcquire(t.Context())
-	wants(t, err, core.ErrUnavailable)
+	require.ErrorIs(t, err, core.ErrUnavailable)
 	held(t, h)
 	got := make(chan error, 1)
 	go func() {
@@ -125,14 +125,14 @@ func TestWaitingNeedsNoFurtherConnection(t *testing.T) {
 		return got
 	}
 	got := wait()
-	eventually(t, "it waits at the server", func() bool { return advisory(t, c, false) == 1 })
+	require.Eventually(t, func() bool { return advisory(t, c, false) == 1 }, hangs, tick, "it waits at the server")
 	mine := acquire(t, p.NewLock("mine")) // On the connection on which it waited.
 	release(t, theirs)
 	release(t, <-got)
 
 	theirs = acquire(t, other.NewLock("theirs"))
 	got = wait()
-	eventually(t, "it asks to be told", func() bool { return advisory(t, c, true) > 2 })
+	require.Eventually(t, func() bool { return advisory(t, c, true) > 2 }, hangs, tick, "it asks to be told")
 	release(t, theirs)
 	release(t, <-got)
 	held(t, mine)
@@ -170,9 +170,9 @@ func TestLongWaitsStarveNobody(t *testing.T) {
 		go use(rival, &theirs)
 		go use(rival, &theirs)
 	}
-	eventually(t, "the rivals take turns", func() bool { return theirs.Load() > 10 })
+	require.Eventually(t, func() bool { return theirs.Load() > 10 }, hangs, tick, "the rivals take turns")
 	go use(p, &mine)
-	eventually(t, "it takes turns as they do", func() bool { return mine.Load() > 50 })
+	require.Eventually(t, func() bool { return mine.Load() > 50 }, hangs, tick, "it takes turns as they do")
 	cancel()
 }
 
@@ -193,8 +193,8 @@ func TestAFleetThatWaitsToLead(t *testing.T) {
 	connections := func() int {
 		return query[int](t, c, "select count(*) from pg_stat_activity where application_name like 'distlock %' and datname = current_database()")
 	}
-	eventually(t, "most of them have no connection", func() bool { return connections() <= 1+queue+1 })
-	eventually(t, "the others wait at the server", func() bool { return advisory(t, c, false) == queue })
+	require.Eventually(t, func() bool { return connections() <= 1+queue+1 }, hangs, tick, "most of them have no connection")
+	require.Eventually(t, func() bool { return advisory(t, c, false) == queue }, hangs, tick, "the others wait at the server")
 	release(t, leader)
 	for range fleet {
 		require.NoError(t, <-led)

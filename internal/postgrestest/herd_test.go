@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/postgres"
@@ -55,7 +57,7 @@ func TestOneReleaseForAThousandWaiters(t *testing.T) {
 			<-queued
 		}
 	}
-	eventually(t, "each process waits at the server", func() bool { return waitingFor(t, c) == processes })
+	require.Eventually(t, func() bool { return waitingFor(t, c) == processes }, hangs, tick, "each process waits at the server")
 	// A session tells of its transactions when it comes to rest after a second, as it
 	// does after a ping.
 	transactions := func() int {
@@ -78,10 +80,10 @@ func TestOneReleaseForAThousandWaiters(t *testing.T) {
 	all.Wait()
 	took := time.Since(start)
 	rest := 0
-	eventually(t, "the server has counted the hand-overs", func() bool {
+	require.Eventually(t, func() bool {
 		rest = transactions() - one
 		return rest >= processes*each
-	})
+	}, hangs, tick, "the server has counted the hand-overs")
 	t.Logf("one release: %d transactions, pings and this test's own included; the other %d: %d, in %v", one-before, processes*each-1, rest, took)
 	if rest > 4*processes*each {
 		t.Errorf("%d hand-overs have cost %d transactions", processes*each-1, rest)
@@ -98,5 +100,5 @@ func TestOneReleaseForAThousandWaiters(t *testing.T) {
 	for e := range entered {
 		check(e)
 	}
-	eventually(t, "no lock is left", func() bool { return locks(t, c) == 0 })
+	require.Eventually(t, func() bool { return locks(t, c) == 0 }, hangs, tick, "no lock is left")
 }

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -81,7 +83,7 @@ func TestAnswerBreaksWithin(t *testing.T) {
 			}
 			release(t, h)
 		}
-		eventually(t, fmt.Sprint("no lock is left after ", n, " bytes"), func() bool { return locks(t, c) == 0 })
+		require.Eventually(t, func() bool { return locks(t, c) == 0 }, hangs, tick, fmt.Sprint("no lock is left after ", n, " bytes"))
 		h = acquire(t, p.NewLock("a"))
 		last = h.Token()
 		release(t, h)
@@ -117,7 +119,7 @@ func TestUnlockedBySomebodyElse(t *testing.T) {
 			if err := p.Close(); err != nil {
 				t.Error(err)
 			}
-			eventually(t, "no lock is left", func() bool { return locks(t, c) == 0 })
+			require.Eventually(t, func() bool { return locks(t, c) == 0 }, hangs, tick, "no lock is left")
 		})
 	}
 }

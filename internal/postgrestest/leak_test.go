@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/internal/testenv"
 )
@@ -21,7 +22,7 @@ func server(t testing.TB, cfg testenv.PostgresConfig) *testenv.Postgres {
 	t.Helper()
 	pg := testenv.NewPostgres(t, cfg)
 	t.Cleanup(func() {
-		eventually(t, "no goroutine of the library is left", func() bool { return goroutines() == "" || together.Load() > 1 })
+		require.Eventually(t, func() bool { return goroutines() == "" || together.Load() > 1 }, hangs, tick, "no goroutine of the library is left")
 		c, err := pgx.Connect(context.Background(), pg.URL())
 		if err != nil {
 			return // The test has ended the server, and its locks with it.
@@ -31,9 +32,9 @@ func server(t testing.TB, cfg testenv.PostgresConfig) *testenv.Postgres {
 		if query[bool](t, c, "select pg_is_in_recovery()") {
 			return
 		}
-		eventually(t, "no connection and no lock of the library is left", func() bool {
+		require.Eventually(t, func() bool {
 			return query[int](t, c, "select count(*) from pg_stat_activity where application_name like 'distlock %'") == 0 && locks(t, c) == 0
-		})
+		}, hangs, tick, "no connection and no lock of the library is left")
 	})
 	return pg
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -54,7 +56,7 @@ func TestServerDies(t *testing.T) {
 				go func() { tokens <- outlive(t, x.NewLock("a")) }()
 			}
 			c := connect(t, pg.URL())
-			eventually(t, "the other provider waits at the server", func() bool { return waitingFor(t, c) == 1 })
+			require.Eventually(t, func() bool { return waitingFor(t, c) == 1 }, hangs, tick, "the other provider waits at the server")
 			if err := die(pg); err != nil {
 				t.Fatal(err)
 			}
@@ -138,7 +140,7 @@ func TestCloseWhileItConnects(t *testing.T) {
 		_, err := p.NewLock("a").Acquire(context.Background())
 		waited <- err
 	}()
-	eventually(t, "it connects, to wait", func() bool { return proxy.Stats().Connections > connections })
+	require.Eventually(t, func() bool { return proxy.Stats().Connections > connections }, hangs, tick, "it connects, to wait")
 	if err := p.Close(); err != nil {
 		t.Errorf("Close: %v", err)
 	}
@@ -165,7 +167,7 @@ func TestReleaseThatIsNotAnswered(t *testing.T) {
 		proxy.Resume(d)
 		release(t, acquire(t, q.NewLock("a")))
 	}
-	eventually(t, "no lock is left", func() bool { return locks(t, c) == 0 })
+	require.Eventually(t, func() bool { return locks(t, c) == 0 }, hangs, tick, "no lock is left")
 }
 
 // An acquire whose answer is lost leaves no lock behind, wherever it is cut.
@@ -187,9 +189,9 @@ func TestAcquireThatIsNotAnswered(t *testing.T) {
 			if err == nil { // The grant arrived before the cut.
 				<-h.Done()
 			} else {
-				wants(t, err, core.ErrUnavailable)
+				require.ErrorIs(t, err, core.ErrUnavailable)
 			}
-			eventually(t, "no lock is left", func() bool { return locks(t, c) == 0 })
+			require.Eventually(t, func() bool { return locks(t, c) == 0 }, hangs, tick, "no lock is left")
 			release(t, acquire(t, p.NewLock("a")))
 		}
 	}

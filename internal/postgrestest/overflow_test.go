@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
@@ -27,7 +28,7 @@ func overflows(t *testing.T, c *pgx.Conn, p *postgres.Provider) <-chan error {
 		go func() { then(p.NewLock(name).Acquire(ctx)) }()
 	}
 	wait("a", func(core.Handle, error) {})
-	eventually(t, "one waits at the server", func() bool { return waitingFor(t, c) == 1 })
+	require.Eventually(t, func() bool { return waitingFor(t, c) == 1 }, hangs, tick, "one waits at the server")
 	wait("b", func(h core.Handle, err error) {
 		if err == nil {
 			err = h.Release(ctx)
@@ -42,9 +43,9 @@ func overflows(t *testing.T, c *pgx.Conn, p *postgres.Provider) <-chan error {
 // the common one.
 func showsFlags(t *testing.T, c *pgx.Conn) {
 	t.Helper()
-	eventually(t, "it shows two flags", func() bool {
+	require.Eventually(t, func() bool {
 		return query[int](t, c, "select count(*) from pg_locks where locktype = 'advisory' and mode = 'ShareLock' and granted") == 2
-	})
+	}, hangs, tick, "it shows two flags")
 }
 
 // A wait without a connection of its own outlasts an absence of the server, as one

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
@@ -20,11 +22,11 @@ func TestRefusedAcquiresKeepNoConnection(t *testing.T) {
 	held := acquire(t, p.NewLock("a"))
 	refuse := func() {
 		_, err := q.NewLock("a").TryAcquire(t.Context())
-		wants(t, err, core.ErrNotAcquired)
+		require.ErrorIs(t, err, core.ErrNotAcquired)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		_, err = q.NewLock("a").Acquire(ctx)
-		wants(t, err, context.DeadlineExceeded)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
 	}
 	refuse()
 	waitsAndLeaves(t, c, q.NewLock("a"))
@@ -32,6 +34,6 @@ func TestRefusedAcquiresKeepNoConnection(t *testing.T) {
 	for range 100 {
 		refuse()
 	}
-	eventually(t, "no more connections than after the first refusal", func() bool { return sessions(t, c) <= before })
+	require.Eventually(t, func() bool { return sessions(t, c) <= before }, hangs, tick, "no more connections than after the first refusal")
 	release(t, held)
 }

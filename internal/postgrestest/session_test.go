@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -34,10 +35,12 @@ func waitsAndLeaves(t testing.TB, c *pgx.Conn, l core.Lock) {
 		_, err := l.Acquire(ctx)
 		left <- err
 	}()
-	eventually(t, "the acquire waits at the server", func() bool { return waitingFor(t, c) == 1 })
+	require.Eventually(t, func() bool { return waitingFor(t, c) == 1 }, hangs, tick, "the acquire waits at the server")
 	cancel()
-	wants(t, <-left, context.Canceled, core.ErrNotAcquired)
-	eventually(t, "the wait has left the server", func() bool { return waitingFor(t, c) == 0 })
+	gone := <-left
+	require.ErrorIs(t, gone, context.Canceled)
+	require.ErrorIs(t, gone, core.ErrNotAcquired)
+	require.Eventually(t, func() bool { return waitingFor(t, c) == 0 }, hangs, tick, "the wait has left the server")
 }
 
 // Sessions that hold nothing are closed after a while, those to wait on as well;
@@ -50,12 +53,12 @@ func TestIdleSessionsAreClosed(t *testing.T) {
 	a, b, other := acquire(t, p.NewLock("a")), acquire(t, p.NewLock("b")), acquire(t, q.NewLock("c"))
 	waitsAndLeaves(t, c, p.NewLock("c"))
 	release(t, b)
-	eventually(t, "only the sessions that hold are left", func() bool { return sessions(t, c) == 2 })
+	require.Eventually(t, func() bool { return sessions(t, c) == 2 }, hangs, tick, "only the sessions that hold are left")
 	if err := errors.Join(a.Err(), other.Err()); err != nil {
 		t.Fatalf("a hold ended: %v", err)
 	}
 	release(t, a)
-	eventually(t, "the provider has no session", func() bool { return sessions(t, c) == 1 })
+	require.Eventually(t, func() bool { return sessions(t, c) == 1 }, hangs, tick, "the provider has no session")
 	release(t, acquire(t, p.NewLock("a")))
 	release(t, other)
 }
@@ -91,7 +94,7 @@ func TestBusy(t *testing.T) {
 	h := acquire(t, q.NewLock("ours"))
 	for name, program := range map[string]string{"theirs": "", "ours": core.ThisProcess().Program} {
 		_, err := p.NewLock(name).TryAcquire(context.Background())
-		wants(t, err, core.ErrNotAcquired)
+		require.ErrorIs(t, err, core.ErrNotAcquired)
 		var held *core.HeldError
 		if errors.Is(err, core.ErrUnavailable) || errors.As(err, &held) || !strings.Contains(err.Error(), name) {
 			t.Errorf("TryAcquire of %q: %v", name, err)
@@ -105,7 +108,8 @@ func TestBusy(t *testing.T) {
 				break
 			}
 		}
-		wants(t, err, core.ErrNotAcquired, context.DeadlineExceeded)
+		require.ErrorIs(t, err, core.ErrNotAcquired)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
 		all, err := p.Inspect(context.Background(), name)
 		if err != nil || len(all) != 1 || len(all[0].Holders) != 1 || all[0].Holders[0].Owner.Program != program {
 			t.Errorf("Inspect tells of %q: %+v, %v", name, all, err)
@@ -150,7 +154,7 @@ func TestServerStopsAndStarts(t *testing.T) {
 				release(t, l)
 			}
 		}()
-		eventually(t, what, func() bool {
+		require.Eventually(t, func() bool {
 			l, err := p.NewLock(fmt.Sprint("try ", len(held))).TryAcquire(context.Background())
 			if err == nil {
 				held = append(held, l)
@@ -160,7 +164,7 @@ func TestServerStopsAndStarts(t *testing.T) {
 				t.Fatalf("a server that is not ready is told as %v", err)
 			}
 			return strings.Contains(err.Error(), "57P03")
-		})
+		}, hangs, tick, what)
 	}
 	refuses("the server shuts down")
 	if h.Err() != nil {

@@ -119,14 +119,11 @@ func lost(t testing.TB, h core.Handle) time.Time {
 	return told
 }
 
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("does not come true: %s", what)
-		}
-	}
-}
+// A condition is looked at each tick. The limit only ends a test that hangs.
+const (
+	hangs = time.Minute
+	tick  = 5 * time.Millisecond
+)
 
 // waitingFor counts the sessions that wait for an advisory lock.
 func waitingFor(t testing.TB, c *pgx.Conn) int {
@@ -138,17 +135,4 @@ func waitingFor(t testing.TB, c *pgx.Conn) int {
 func locks(t testing.TB, c *pgx.Conn) int {
 	t.Helper()
 	return query[int](t, c, "select count(*) from pg_locks where locktype = 'advisory'")
-}
-
-// wants checks that an error matches all of the targets.
-func wants(t testing.TB, err error, targets ...error) {
-	t.Helper()
-	for _, target := range targets {
-		if !errors.Is(err, target) {
-			t.Errorf("the error is %v; want one that matches %q", err, target)
-		}
-	}
-	if err != nil {
-		t.Log(err)
-	}
 }

@@ -79,9 +79,9 @@ func TestTokensGrowOverADumpOfAMomentAgo(t *testing.T) {
 		last = max(last, holdOnce(t, p))
 	}
 	require.NoError(t, p.Close())
-	eventually(t, "the clock is past the last token", func() bool {
+	require.Eventually(t, func() bool {
 		return query[bool](t, c, "select extract(epoch from clock_timestamp()) * 1000000 > last_value from "+tokenSequence)
-	})
+	}, hangs, tick, "the clock is past the last token")
 	exec(t, c, fmt.Sprintf("select setval('%s', %d)", tokenSequence, dumped))
 	require.Greater(t, holdOnce(t, open(t, db, nil)), last)
 }
@@ -143,14 +143,14 @@ func TestWaitsAreNoErrorsOfTheServer(t *testing.T) {
 		}
 		got := make(chan core.Handle, 1)
 		go func() { got <- acquire(t, l(p)) }()
-		eventually(t, "it waits", func() bool { return advisory(t, c, false) > 0 })
+		require.Eventually(t, func() bool { return advisory(t, c, false) > 0 }, hangs, tick, "it waits")
 		release(t, h)
 		release(t, <-got)
 	}
 	require.NoError(t, p.Close())
-	eventually(t, "the server has counted", func() bool {
+	require.Eventually(t, func() bool {
 		return query[int](t, c, "select count(*) from pg_stat_activity where datname = current_database() and application_name like 'distlock %'") == 1
-	})
+	}, hangs, tick, "the server has counted")
 	require.Zero(t, query[int](t, c, "select xact_rollback from pg_stat_database where datname = current_database()"))
 }
 
@@ -182,7 +182,7 @@ func TestATransactionThatWaitsIsNoErrorOfTheServer(t *testing.T) {
 	slices.Store(0)
 	got := make(chan error, 1)
 	go func() { got <- p.AcquireTx(t.Context(), tx, "a") }()
-	eventually(t, "it has waited for three slices", func() bool { return slices.Load() > 3 })
+	require.Eventually(t, func() bool { return slices.Load() > 3 }, hangs, tick, "it has waited for three slices")
 	release(t, h)
 	require.NoError(t, <-got)
 	require.NoError(t, tx.Rollback(t.Context()))

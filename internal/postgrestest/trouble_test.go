@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/locktest"
@@ -34,7 +35,9 @@ func fails(t *testing.T, dsn string, o *postgres.Options, targets ...error) erro
 	if strings.Contains(err.Error(), "s3cret") || strings.Contains(fmt.Sprintf("%+v", err), "s3cret") {
 		t.Errorf("the error has the password: %v", err)
 	}
-	wants(t, err, targets...)
+	for _, target := range targets {
+		require.ErrorIs(t, err, target)
+	}
 	return err
 }
 
@@ -106,7 +109,7 @@ func TestTooManyConnections(t *testing.T) {
 	p := open(t, pg.URL(), &postgres.Options{HoldsPerSession: 1})
 	first := acquire(t, p.NewLock("a"))
 	others := 0
-	eventually(t, "four others take all connections", func() bool {
+	require.Eventually(t, func() bool {
 		// Who has connected to see whether the server is up may not be quite gone.
 		c, err := pgx.Connect(context.Background(), pg.URL())
 		if err == nil {
@@ -114,13 +117,14 @@ func TestTooManyConnections(t *testing.T) {
 			others++
 		}
 		return others == 4
-	})
+	}, hangs, tick, "four others take all connections")
 	_, err := p.NewLock("b").TryAcquire(context.Background())
-	wants(t, err, core.ErrUnavailable)
+	require.ErrorIs(t, err, core.ErrUnavailable)
 	ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
 	defer cancel()
 	_, err = p.NewLock("b").Acquire(ctx)
-	wants(t, err, core.ErrUnavailable, context.DeadlineExceeded)
+	require.ErrorIs(t, err, core.ErrUnavailable)
+	require.ErrorIs(t, err, context.DeadlineExceeded)
 	if errors.Is(err, core.ErrNotAcquired) {
 		t.Error("a wait for a connection is told as one for a holder")
 	}
@@ -168,7 +172,8 @@ func TestLockTableIsFull(t *testing.T) {
 	} {
 		err := refused(l)
 		t.Logf("%d locks are held; one more %s: %v", len(held), kind, err)
-		wants(t, err, core.ErrUnavailable, postgres.ErrTooManyHolds)
+		require.ErrorIs(t, err, core.ErrUnavailable)
+		require.ErrorIs(t, err, postgres.ErrTooManyHolds)
 	}
 	var crowd sync.WaitGroup
 	for i := range 4 {
@@ -201,7 +206,7 @@ func TestLockTableIsFull(t *testing.T) {
 	}
 	release(t, first)
 	c := connect(t, pg.URL())
-	eventually(t, "no lock is left", func() bool { return locks(t, c) == 0 })
+	require.Eventually(t, func() bool { return locks(t, c) == 0 }, hangs, tick, "no lock is left")
 	release(t, acquire(t, core.Writer(other.NewRWLock("read by many"))))
 	release(t, acquire(t, p.NewLock("again")))
 
@@ -210,7 +215,8 @@ func TestLockTableIsFull(t *testing.T) {
 		defer release(t, acquire(t, q.NewLock(fmt.Sprint(i))))
 	}
 	_, err := q.NewLock("one more").TryAcquire(context.Background())
-	wants(t, err, core.ErrUnavailable, postgres.ErrTooManyHolds)
+	require.ErrorIs(t, err, core.ErrUnavailable)
+	require.ErrorIs(t, err, postgres.ErrTooManyHolds)
 }
 
 func TestTokens(t *testing.T) {
@@ -292,7 +298,7 @@ func TestTokens(t *testing.T) {
 			})
 		}
 		crowd.Wait()
-		eventually(t, "no lock is left", func() bool { return locks(t, c) == 0 })
+		require.Eventually(t, func() bool { return locks(t, c) == 0 }, hangs, tick, "no lock is left")
 	})
 }
 
@@ -343,7 +349,7 @@ func TestPooler(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err = open(t, pg.URL(), nil).NewLock("a").TryAcquire(context.Background())
-			wants(t, err, core.ErrNotAcquired)
+			require.ErrorIs(t, err, core.ErrNotAcquired)
 			if err := tx.Commit(context.Background()); err != nil {
 				t.Fatal(err)
 			}

@@ -11,6 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
@@ -57,7 +59,7 @@ func vanish(t *testing.T) {
 		_, err := q.NewLock("a").Acquire(ctx)
 		waited <- err
 	}()
-	eventually(t, "the other one waits", func() bool { return waitingFor(t, c) == 1 })
+	require.Eventually(t, func() bool { return waitingFor(t, c) == 1 }, hangs, tick, "the other one waits")
 
 	start := time.Now()
 	loopback(t, false)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -80,14 +81,14 @@ func TestACLIsEnough(t *testing.T) {
 			t.Errorf("the holder is not told: %v", err)
 		}
 		w := waiting(patient(t), objects[1])
-		eventually(t, "the waiter is in the queue", func() bool {
+		require.Eventually(t, func() bool {
 			return c.Exists(context.Background(), "distlock:{a}:q", "distlock:{a}:rw:q", "distlock:{a}:sem:q").Val() == 1
-		})
+		}, hangs, tick, "the waiter is in the queue")
 		release(t, h)
 		release(t, granted(t, w))
 	}
 	h := acquire(t, p.NewLock("renewed"))
-	eventually(t, "the lease is renewed", func() bool { return events.saw(core.EventRenewed) })
+	require.Eventually(t, func() bool { return events.saw(core.EventRenewed) }, hangs, tick, "the lease is renewed")
 	release(t, h)
 	if _, err := p.Inspect(patient(t), "a"); err != nil {
 		t.Error(err)

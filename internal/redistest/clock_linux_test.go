@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/clockshift"
 	"github.com/distlock/distlock-go/internal/faultproxy"
@@ -69,7 +71,7 @@ func TestALateGrantAfterTheClockWasSetAhead(t *testing.T) {
 			if h.Token() >= held.Token() {
 				t.Errorf("token %d came late, and the holder has %d", h.Token(), held.Token())
 			}
-			eventually(t, "who believes a grant that is over is told", func() bool { return errors.Is(h.Err(), core.ErrLost) })
+			require.Eventually(t, func() bool { return errors.Is(h.Err(), core.ErrLost) }, hangs, tick, "who believes a grant that is over is told")
 			release(t, held)
 			if strings.Contains(h.Err().Error(), "the key is gone") { // So says the server.
 				return

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -32,7 +33,7 @@ func TestClusterDown(t *testing.T) {
 	}
 	isState(t, c, "fail")
 	_, err := p.NewLock(name).TryAcquire(patient(t))
-	is(t, err, redis.ClusterDown)
+	requireTrouble(t, err, redis.ClusterDown)
 	// A busy machine may not answer before the context has ended, which is told then.
 	var trouble *redis.TroubleError
 	for limit := 300 * time.Millisecond; limit < time.Minute; limit *= 2 {
@@ -43,7 +44,7 @@ func TestClusterDown(t *testing.T) {
 			break
 		}
 	}
-	is(t, err, redis.ClusterDown)
+	requireTrouble(t, err, redis.ClusterDown)
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("a wait that ended by its context: %v", err)
 	}
@@ -68,9 +69,9 @@ func ofFirst(t testing.TB, c *goredis.Client) string {
 // "fail".
 func isState(t testing.TB, c *goredis.Client, state string) {
 	t.Helper()
-	eventually(t, "the state of the cluster is "+state, func() bool {
+	require.Eventually(t, func() bool {
 		return strings.Contains(c.ClusterInfo(context.Background()).Val(), "cluster_state:"+state)
-	})
+	}, hangs, tick, "the state of the cluster is "+state)
 }
 
 // A cluster that serves nobody for a while ends no hold whose lease lasts longer, and
@@ -94,7 +95,7 @@ func TestClusterIsDownDuringHolds(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	w := waiting(ctx, core.Reader(r.NewRWLock(name)))
-	eventually(t, "a hold is renewed", renewed.Load)
+	require.Eventually(t, renewed.Load, hangs, tick, "a hold is renewed")
 	for _, n := range cluster.Nodes[1:] {
 		if err := n.Pause(); err != nil {
 			t.Fatal(err)
@@ -131,7 +132,7 @@ func TestWrongMode(t *testing.T) {
 	var trouble *redis.TroubleError
 	for _, n := range cluster.Nodes {
 		_, err := redis.Open(patient(t), n.URL(), lenient())
-		is(t, err, redis.WrongMode)
+		requireTrouble(t, err, redis.WrongMode)
 		client := n.Client()
 		defer client.Close()
 		p, err := redis.New(client, lenient())
@@ -141,7 +142,7 @@ func TestWrongMode(t *testing.T) {
 		defer p.Close()
 		for i := range 10 {
 			if _, err := p.NewLock(fmt.Sprint(i)).TryAcquire(patient(t)); err != nil {
-				is(t, err, redis.WrongMode)
+				requireTrouble(t, err, redis.WrongMode)
 				errors.As(err, &trouble)
 			}
 		}
@@ -152,7 +153,7 @@ func TestWrongMode(t *testing.T) {
 
 	single := start(t, testenv.RedisConfig{})
 	_, err := redis.Open(patient(t), single.URL()+"?mode=cluster", lenient())
-	is(t, err, redis.WrongMode)
+	requireTrouble(t, err, redis.WrongMode)
 	client := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: []string{single.Addr()}})
 	defer client.Close()
 	p, err := redis.New(client, lenient())
@@ -161,9 +162,9 @@ func TestWrongMode(t *testing.T) {
 	}
 	defer p.Close()
 	_, err = p.NewLock("a").Acquire(patient(t)) // It does not wait for a cluster to come up.
-	is(t, err, redis.WrongMode)
+	requireTrouble(t, err, redis.WrongMode)
 	_, err = p.Check(patient(t))
-	is(t, err, redis.WrongMode)
+	requireTrouble(t, err, redis.WrongMode)
 }
 
 // A cluster of one server may be used as that server, which says so.
@@ -211,14 +212,14 @@ func TestSentinelFailover(t *testing.T) {
 	if err := primary.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "there is another primary", func() bool {
+	require.Eventually(t, func() bool {
 		now, err := sentinel.PrimaryNow(context.Background())
 		return err == nil && now != primary
-	})
+	}, hangs, tick, "there is another primary")
 	renewals := len(events.of(core.EventRenewed))
-	eventually(t, "it is known whether the hold is good", func() bool {
+	require.Eventually(t, func() bool {
 		return h.Err() != nil || len(w) > 0 || len(events.of(core.EventRenewed)) > renewals
-	})
+	}, hangs, tick, "it is known whether the hold is good")
 	if h.Err() == nil && len(w) == 0 { // The new primary knows of it.
 		if err := h.Release(patient(t)); err != nil && !errors.Is(err, core.ErrLost) {
 			t.Errorf("Release: %v", err)

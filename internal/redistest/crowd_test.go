@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/redis"
 )
@@ -105,8 +107,8 @@ func TestIdleWaitersAreQuiet(t *testing.T) {
 		}
 	}
 	for _, name := range names {
-		eventually(t, "those who gave up have left the queue", func() bool {
+		require.Eventually(t, func() bool {
 			return c.ZCard(context.Background(), fmt.Sprint("distlock:{", name, "}:q")).Val() == 0
-		})
+		}, hangs, tick, "those who gave up have left the queue")
 	}
 }

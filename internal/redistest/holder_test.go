@@ -66,14 +66,14 @@ func TestHolderAndFirstWaiterDieTogether(t *testing.T) {
 	acquire(t, doomed().NewLock("a"))
 	next := waiting(patient(t), doomed().NewLock("a"))
 	queued(t, c, "a", 1)
-	eventually(t, "the server knows that the first waiter listens", func() bool {
+	require.Eventually(t, func() bool {
 		for _, until := range c.HGetAll(t.Context(), "distlock:{a}:w").Val() {
 			if strings.HasSuffix(until, "+") {
 				return true
 			}
 		}
 		return false
-	})
+	}, hangs, tick, "the server knows that the first waiter listens")
 	survivor := waiting(patient(t), open(t, server.URL(), o).NewLock("a"))
 	queued(t, c, "a", 2)
 	x.Refuse(true)

@@ -89,7 +89,7 @@ func TestConnectionsThatDiedWhileIdle(t *testing.T) {
 				{"Break", func(ctx context.Context) error { _, err := p.Break(ctx, core.KindLock, "a"); return err }},
 				{"renewal", func(context.Context) error {
 					before := len(events.of(core.EventRenewed))
-					eventually(t, "the hold is renewed", func() bool { return len(events.of(core.EventRenewed)) > before || held.Err() != nil })
+					require.Eventually(t, func() bool { return len(events.of(core.EventRenewed)) > before || held.Err() != nil }, hangs, tick, "the hold is renewed")
 					return held.Err()
 				}},
 				{"Release", held.Release},

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -57,7 +59,7 @@ func TestJointCallsEndEachByItself(t *testing.T) {
 	wg.Go(func() {
 		for range rounds {
 			_, err := p.NewLock("typed").Acquire(context.Background())
-			is(t, err, redis.WrongType)
+			requireTrouble(t, err, redis.WrongType)
 			c.ScriptFlush(context.Background())
 		}
 	})
@@ -100,7 +102,7 @@ func TestJointAnswerIsLost(t *testing.T) {
 	}
 	wg.Wait()
 	proxy.SetHook(nil)
-	eventually(t, "all are free, before their leases have ended", func() bool {
+	require.Eventually(t, func() bool {
 		return len(c.Keys(context.Background(), "distlock:{unlucky*}").Val()) == 0
-	})
+	}, hangs, tick, "all are free, before their leases have ended")
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -37,7 +38,7 @@ func TestManyHaveDiedInTheQueue(t *testing.T) {
 				h := acquire(t, with.lock(p, name))
 				w := waiting(patient(t), with.lock(q, name))
 				queue := fmt.Sprintf(with.queue, name)
-				eventually(t, "the waiter is in the queue", func() bool { return c.ZCard(t.Context(), queue).Val() == 1 })
+				require.Eventually(t, func() bool { return c.ZCard(t.Context(), queue).Val() == 1 }, hangs, tick, "the waiter is in the queue")
 				before := float64(time.Now().Add(-time.Hour).UnixMicro())
 				died := make([]goredis.Z, many)
 				for i := range died {
@@ -84,7 +85,7 @@ func TestOnePermitAmongManyDead(t *testing.T) {
 	listening(t, c, q)
 	kept, h := acquire(t, p.NewSemaphore("x", 2)), acquire(t, p.NewSemaphore("x", 2))
 	w := waiting(patient(t), q.NewSemaphore("x", 2))
-	eventually(t, "the waiter is in the queue", func() bool { return c.ZCard(t.Context(), "distlock:{x}:sem:q").Val() == 1 })
+	require.Eventually(t, func() bool { return c.ZCard(t.Context(), "distlock:{x}:sem:q").Val() == 1 }, hangs, tick, "the waiter is in the queue")
 	died := make([]goredis.Z, 9000)
 	for i := range died {
 		died[i] = goredis.Z{Score: float64(i + 1), Member: fmt.Sprintf("%024x|1|r|2|1", i)}
@@ -110,9 +111,9 @@ func TestManyReadersEnterTogether(t *testing.T) {
 	for range many {
 		readers = append(readers, waiting(patient(t), core.Reader(q.NewRWLock("x"))))
 	}
-	eventually(t, "the readers are in the queue", func() bool {
+	require.Eventually(t, func() bool {
 		return c.ZCard(context.Background(), "distlock:{x}:rw:q").Val() == many
-	})
+	}, hangs, tick, "the readers are in the queue")
 	release(t, h)
 	var held []core.Handle
 	for _, r := range readers {
@@ -136,9 +137,9 @@ func TestManyReadersAreBroken(t *testing.T) {
 		readers = append(readers, acquire(t, core.Reader(p.NewRWLock("x"))))
 	}
 	w := waiting(patient(t), core.Writer(q.NewRWLock("x")))
-	eventually(t, "the writer is in the queue", func() bool {
+	require.Eventually(t, func() bool {
 		return c.ZCard(context.Background(), "distlock:{x}:rw:q").Val() == 1
-	})
+	}, hangs, tick, "the writer is in the queue")
 	if n, err := q.Break(patient(t), core.KindRWLock, "x"); n != many || err != nil {
 		t.Errorf("Break returned %d, %v", n, err)
 	}

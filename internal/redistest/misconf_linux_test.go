@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/redis"
@@ -28,10 +30,10 @@ func TestSnapshotCannotBeWritten(t *testing.T) {
 	}
 	save := func(want string) {
 		t.Helper()
-		eventually(t, "the server tries to write its snapshot: "+want, func() bool {
+		require.Eventually(t, func() bool {
 			_ = admin.BgSave(t.Context()).Err() // It may be at it.
 			return strings.Contains(admin.Info(t.Context(), "persistence").Val(), "rdb_last_bgsave_status:"+want)
-		})
+		}, hangs, tick, "the server tries to write its snapshot: "+want)
 	}
 	p := open(t, server.URL(), nil) // with leases much longer than this takes
 	held := acquire(t, p.NewLock("held"))

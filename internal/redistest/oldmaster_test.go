@@ -10,6 +10,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -69,10 +70,10 @@ func TestASubscriptionThatStayedWithTheOldMaster(t *testing.T) {
 			h := acquire(t, lock(p))
 			first := waiting(patient(t), lock(q))
 			inQueue := func(c *goredis.Client, n int64) {
-				eventually(t, "the waiters are in the queue", func() bool {
+				require.Eventually(t, func() bool {
 					ctx := context.Background()
 					return c.ZCard(ctx, "distlock:{x}:q").Val()+c.ZCard(ctx, "distlock:{x}:rw:q").Val()+c.ZCard(ctx, "distlock:{x}:sem:q").Val() == n
-				})
+				}, hangs, tick, "the waiters are in the queue")
 			}
 			inQueue(young, 1)
 

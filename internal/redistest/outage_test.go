@@ -12,6 +12,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -59,7 +60,7 @@ func TestOutageDuringAHold(t *testing.T) {
 			if err := outage.begin(c); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "the server does not serve, and says why", func() bool {
+			require.Eventually(t, func() bool {
 				brief, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 				defer cancel()
 				h, err := p.NewLock("other").TryAcquire(brief)
@@ -72,7 +73,7 @@ func TestOutageDuringAHold(t *testing.T) {
 					return errors.Is(err, context.DeadlineExceeded)
 				}
 				return errors.As(err, &trouble) && trouble.Trouble == outage.trouble
-			})
+			}, hangs, tick, "the server does not serve, and says why")
 			time.Sleep(1500 * time.Millisecond) // More than a third of the wait lease: a poll fails.
 			if err := h.Err(); err != nil {
 				t.Errorf("the hold has ended: %v", err)
@@ -84,7 +85,7 @@ func TestOutageDuringAHold(t *testing.T) {
 			if err := outage.end(operator); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "the server serves again", func() bool { return operator.Ping(ctx).Err() == nil })
+			require.Eventually(t, func() bool { return operator.Ping(ctx).Err() == nil }, hangs, tick, "the server serves again")
 			release(t, h)
 			next := granted(t, w)
 			if next.Token() <= h.Token() {
@@ -172,10 +173,10 @@ func TestUnixSocket(t *testing.T) {
 		t.Error("the lock is in another database than the URL says")
 	}
 	w := waiting(patient(t), q.NewLock("a"))
-	eventually(t, "it waits", func() bool {
+	require.Eventually(t, func() bool {
 		st, err := p.Inspect(patient(t), "a")
 		return err == nil && len(st) == 1 && len(st[0].Waiters) == 1
-	})
+	}, hangs, tick, "it waits")
 	release(t, h)
 	release(t, granted(t, w))
 }

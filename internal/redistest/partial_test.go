@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -25,7 +27,7 @@ func TestReplyBreaksWithin(t *testing.T) {
 	release(t, acquire(t, p.NewLock("warm")))
 	free := func(name string) {
 		t.Helper()
-		eventually(t, name+" is free", func() bool { return holder(t, c, name) == "" })
+		require.Eventually(t, func() bool { return holder(t, c, name) == "" }, hangs, tick, name+" is free")
 	}
 	for n, whole := 0, 0; whole < 2; n += 2 {
 		if n > 100 {

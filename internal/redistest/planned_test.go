@@ -60,32 +60,32 @@ func failOver(t *testing.T, paused bool) {
 			})
 		}
 	}
-	eventually(t, "all are at work", func() bool { return holds.Load() > 100 })
+	require.Eventually(t, func() bool { return holds.Load() > 100 }, hangs, tick, "all are at work")
 	if paused {
 		require.NoError(t, old.Do(t.Context(), "client", "pause", "60000", "write").Err())
 	}
 	sentinel := goredis.NewSentinelClient(&goredis.Options{Addr: servers.Sentinels[1].Addr()})
 	defer sentinel.Close()
 	require.NoError(t, sentinel.Failover(t.Context(), servers.Name).Err())
-	eventually(t, "there is another master", func() bool {
+	require.Eventually(t, func() bool {
 		addr, err := sentinel.GetMasterAddrByName(t.Context(), servers.Name).Result()
 		return err == nil && "127.0.0.1:"+addr[1] != servers.Primary.Addr()
-	})
+	}, hangs, tick, "there is another master")
 	before, since := holds.Load(), time.Now()
 	scripts := func() string {
 		_, rest, _ := strings.Cut(old.Info(t.Context(), "commandstats").Val(), "cmdstat_evalsha:calls=")
 		calls, _, _ := strings.Cut(rest, ",")
 		return calls
 	}
-	eventually(t, "the old master is asked for nothing any more", func() bool {
+	require.Eventually(t, func() bool {
 		last := scripts()
 		time.Sleep(50 * time.Millisecond)
 		return scripts() == last && holds.Load() > before
-	})
+	}, hangs, tick, "the old master is asked for nothing any more")
 	role, err := old.Do(t.Context(), "role").Slice()
 	require.NoError(t, err)
 	t.Logf("%v after the new master was named nobody uses the old one, which is a %v", time.Since(since), role[0])
-	eventually(t, "work goes on", func() bool { return holds.Load() > before+100 })
+	require.Eventually(t, func() bool { return holds.Load() > before+100 }, hangs, tick, "work goes on")
 	stop()
 	all.Wait()
 	t.Logf("%d holds, of which %d overlapped with another", holds.Load(), overlaps.Load())

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -35,9 +36,9 @@ func TestPoolIsUsedUp(t *testing.T) {
 	h := acquire(t, p.NewLock("held"))
 	app := make(chan error, 1)
 	go func() { app <- client.BLPop(context.Background(), 0, "jobs").Err() }()
-	eventually(t, "the application waits on the only connection", func() bool {
+	require.Eventually(t, func() bool {
 		return c.InfoMap(context.Background(), "clients").Item("Clients", "blocked_clients") == "1"
-	})
+	}, hangs, tick, "the application waits on the only connection")
 	ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
 	defer cancel()
 	_, err = p.NewLock("other").Acquire(ctx)

@@ -24,7 +24,7 @@ func TestQuarantine(t *testing.T) {
 	all := []core.Lock{p.NewLock("a"), core.Reader(p.NewRWLock("a")), core.Writer(p.NewRWLock("a")), p.NewSemaphore("a", 2)}
 	for _, l := range all {
 		_, err := l.TryAcquire(patient(t))
-		is(t, err, redis.Restarted)
+		requireTrouble(t, err, redis.Restarted)
 	}
 	refused := make(chan error, 20)
 	for range cap(refused) { // Some of them travel together.
@@ -34,7 +34,7 @@ func TestQuarantine(t *testing.T) {
 		}()
 	}
 	for range cap(refused) {
-		is(t, <-refused, redis.Restarted)
+		requireTrouble(t, <-refused, redis.Restarted)
 	}
 	q := open(t, server.URL()+"?quarantine=true&lease=1s&claim=1s", nil)
 	finish(t, acquire(t, q.NewLock("b")))

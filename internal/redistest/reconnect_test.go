@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -31,7 +33,7 @@ func TestFailoverBehindOneAddress(t *testing.T) {
 	}
 	err := old.Do(t.Context(), "failover").Err()
 	if err != nil && strings.Contains(err.Error(), "unknown command") { // Redis 6.0 leaves it to the operator.
-		eventually(t, "the replica has the hold", func() bool { return holder(t, young, "held") != "" })
+		require.Eventually(t, func() bool { return holder(t, young, "held") != "" }, hangs, tick, "the replica has the hold")
 		if err = young.SlaveOf(t.Context(), "no", "one").Err(); err == nil {
 			err = old.SlaveOf(t.Context(), "127.0.0.1", strconv.Itoa(newer.Port())).Err()
 		}
@@ -39,9 +41,9 @@ func TestFailoverBehindOneAddress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the other one is the master", func() bool {
+	require.Eventually(t, func() bool {
 		return strings.Contains(young.Info(context.Background(), "replication").Val(), "role:master")
-	})
+	}, hangs, tick, "the other one is the master")
 	proxy.SetTarget(newer.Addr())
 	h, err := p.NewLock("next").TryAcquire(patient(t))
 	if err != nil {
@@ -62,9 +64,9 @@ func TestFailoverInACluster(t *testing.T) {
 	if err := next.ClusterFailover(t.Context()).Err(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the replica is the master", func() bool {
+	require.Eventually(t, func() bool {
 		return strings.Contains(next.Info(t.Context(), "replication").Val(), "role:master")
-	})
+	}, hangs, tick, "the replica is the master")
 	h, err := p.NewLock("next").TryAcquire(patient(t))
 	if err != nil {
 		t.Fatalf("the first acquire after the failover: %v", err)
@@ -85,13 +87,13 @@ func TestARestartTellsTheHolders(t *testing.T) {
 		p := open(t, server.URL(), o)
 		h := acquire(t, p.NewLock("a"))
 		c := admin(t, server)
-		eventually(t, "the provider listens", func() bool {
+		require.Eventually(t, func() bool {
 			return young || len(c.PubSubChannels(context.Background(), "distlock:n:*").Val()) == 1
-		})
+		}, hangs, tick, "the provider listens")
 		if err := server.Kill(); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the provider cannot listen", func() bool { return events.saw(core.EventDegraded) })
+		require.Eventually(t, func() bool { return events.saw(core.EventDegraded) }, hangs, tick, "the provider cannot listen")
 		if err := server.Start(patient(t)); err != nil {
 			t.Fatal(err)
 		}
@@ -112,7 +114,7 @@ func TestAcquireWaitsThroughAnOutage(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := p.NewLock("a").TryAcquire(patient(t))
-	is(t, err, redis.Unreachable)
+	requireTrouble(t, err, redis.Unreachable)
 	w := waiting(patient(t), p.NewLock("a"))
 	time.Sleep(300 * time.Millisecond) // It has been refused by now.
 	if err := server.Start(patient(t)); err != nil {
@@ -150,14 +152,14 @@ func TestTheOnlyMasterOfACluster(t *testing.T) {
 	a, b := acquire(t, p.NewLock("a")), acquire(t, p.NewLock("b"))
 	last := make(map[string]time.Duration)
 	renewed := make(map[string]bool)
-	eventually(t, "both are renewed", func() bool {
+	require.Eventually(t, func() bool {
 		for _, key := range []string{"distlock:{a}", "distlock:{b}"} {
 			left := c.PTTL(context.Background(), key).Val()
 			renewed[key] = renewed[key] || last[key] != 0 && left > last[key]
 			last[key] = left
 		}
 		return renewed["distlock:{a}"] && renewed["distlock:{b}"]
-	})
+	}, hangs, tick, "both are renewed")
 	release(t, a)
 	release(t, b)
 }

@@ -49,8 +49,8 @@ func TestReplicaAcks(t *testing.T) {
 	}
 	o.ReplicaTimeout = 200 * time.Millisecond
 	_, err := open(t, master.URL(), o).NewLock("b").Acquire(patient(t))
-	is(t, err, redis.NoReplicas)
-	eventually(t, "what was not replicated is given back", func() bool { return holder(t, c, "b") == "" })
+	requireTrouble(t, err, redis.NoReplicas)
+	require.Eventually(t, func() bool { return holder(t, c, "b") == "" }, hangs, tick, "what was not replicated is given back")
 	if err := replica.Continue(); err != nil {
 		t.Fatal(err)
 	}
@@ -87,9 +87,9 @@ func TestReplicaAcksFollowTheSlot(t *testing.T) {
 		for _, l := range objects {
 			ws = append(ws, waiting(patient(t), l))
 		}
-		eventually(t, "they are sent to the next master", func() bool {
+		require.Eventually(t, func() bool {
 			return stat(m.target.Info(context.Background(), "commandstats").Val(), "cmdstat_asking:calls=") >= seen+len(objects)
-		})
+		}, hangs, tick, "they are sent to the next master")
 		m.end()
 		for _, w := range ws {
 			release(t, granted(t, w))
@@ -109,9 +109,9 @@ func TestReplicaAcksWithoutTheRight(t *testing.T) {
 	p := open(t, withUser(t, server.URL(), "hasty", "pw"), o)
 	for _, l := range []core.Lock{p.NewLock("a"), core.Writer(p.NewRWLock("a")), p.NewSemaphore("a", 1)} {
 		_, err := l.Acquire(patient(t))
-		is(t, err, redis.NoPermission)
+		requireTrouble(t, err, redis.NoPermission)
 	}
-	eventually(t, "what was taken is given back", func() bool {
+	require.Eventually(t, func() bool {
 		return c.Exists(context.Background(), "distlock:{a}", "distlock:{a}:rw", "distlock:{a}:sem").Val() == 0
-	})
+	}, hangs, tick, "what was taken is given back")
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -61,7 +62,7 @@ func TestReshardUnderLoad(t *testing.T) {
 			slot := c.ClusterKeySlot(context.Background(), "distlock:{"+name+"}").Val()
 			before := rounds.Load()
 			move(t, cluster.Nodes, int(slot))
-			eventually(t, "locks are still taken", func() bool { return rounds.Load() > before+10 })
+			require.Eventually(t, func() bool { return rounds.Load() > before+10 }, hangs, tick, "locks are still taken")
 		}
 	}
 	cancel()
@@ -99,16 +100,16 @@ func TestReshardOfWhatIsHeldAndWaitedFor(t *testing.T) {
 			slot := int(c.ClusterKeySlot(context.Background(), "distlock:{"+name+"}").Val())
 			h := acquire(t, side.holds(p, name))
 			w := waiting(patient(t), side.waits(q, name))
-			eventually(t, "somebody waits", func() bool {
+			require.Eventually(t, func() bool {
 				all, err := p.Inspect(patient(t), name)
 				return err == nil && len(all) == 1 && len(all[0].Waiters) == 1
-			})
+			}, hangs, tick, "somebody waits")
 			for range 3 {
 				move(t, cluster.Nodes, slot)
 				before := len(events.of(core.EventRenewed))
-				eventually(t, "the hold is renewed", func() bool {
+				require.Eventually(t, func() bool {
 					return h.Err() != nil || len(events.of(core.EventRenewed)) > before
-				})
+				}, hangs, tick, "the hold is renewed")
 				if err := h.Err(); err != nil || len(w) > 0 {
 					t.Fatalf("the hold: %v; waiters that have returned: %d", err, len(w))
 				}

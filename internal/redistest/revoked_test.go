@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/redis"
@@ -30,9 +32,9 @@ func TestARightIsRevokedWhileHeld(t *testing.T) {
 			o.Lease, o.Observer = 9*time.Second, &events
 			h := acquire(t, lock(open(t, withUser(t, server.URL(), "locker", "pw"), o)))
 			setUser(t, c, []string{"locker", "-" + right})
-			eventually(t, "a renewal fails, or the hold is lost", func() bool {
+			require.Eventually(t, func() bool {
 				return events.saw(core.EventRenewFailed, core.EventLost)
-			})
+			}, hangs, tick, "a renewal fails, or the hold is lost")
 			setUser(t, c, []string{"locker", "+" + right})
 			for _, e := range events.of(core.EventRenewFailed) {
 				var trouble *redis.TroubleError
@@ -41,9 +43,9 @@ func TestARightIsRevokedWhileHeld(t *testing.T) {
 				}
 			}
 			renewed := len(events.of(core.EventRenewed))
-			eventually(t, "the hold is renewed", func() bool {
+			require.Eventually(t, func() bool {
 				return h.Err() != nil || len(events.of(core.EventRenewed)) > renewed
-			})
+			}, hangs, tick, "the hold is renewed")
 			if err := h.Err(); err != nil {
 				t.Fatalf("the hold is lost: %v", err)
 			}

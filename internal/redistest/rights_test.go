@@ -13,6 +13,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -85,10 +86,11 @@ func (l *lacking) tryAll() {
 		return
 	}
 	if l.right == "mget" { // Only calls that travel together use it.
-		eventually(l.t, "locks are asked for together", func() bool {
+		require.Eventually(l.t, func() bool {
 			l.together(poor)
 			return slices.Contains(refusals(l.t, l.admin, "no-mget"), "mget")
-		})
+		}, hangs, tick, "locks are asked for together")
+
 	}
 	if l.right == "info" {
 		r, err := poor.Check(patient(l.t))
@@ -114,9 +116,10 @@ func (l *lacking) tryAll() {
 		refusedFor(l.t, "Close", err)
 	}
 	// The leases of what could not be given back have begun before this.
-	eventually(l.t, "nothing is left but the registers of tokens", func() bool {
+	require.Eventually(l.t, func() bool {
 		return len(l.left()) == 0
-	})
+	}, hangs, tick, "nothing is left but the registers of tokens")
+
 }
 
 func (l *lacking) left() []string {
@@ -167,9 +170,10 @@ func (l *lacking) hold(poor core.Provider, object func(core.Provider, string) co
 	h, err := object(poor, name).Acquire(ctx)
 	if l.allowed("Acquire", err) {
 		w := waiting(ctx, opposite(l.rich, object, name, shared))
-		eventually(l.t, "a renewal was answered", func() bool {
+		require.Eventually(l.t, func() bool {
 			return h.Err() != nil || events.saw(core.EventRenewed, core.EventRenewFailed)
-		})
+		}, hangs, tick, "a renewal was answered")
+
 		switch err := h.Release(ctx); {
 		case errors.Is(err, core.ErrLost):
 			if !events.saw(core.EventRenewFailed) {

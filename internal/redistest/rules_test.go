@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -103,14 +105,14 @@ func TestScriptsAreCachedOnce(t *testing.T) {
 			waits = append(waits, waiting(patient(t), objects[1]))
 			ctx, cancel := context.WithCancel(context.Background())
 			gaveUp := waiting(ctx, objects[1])
-			eventually(t, "two wait for each", func() bool {
+			require.Eventually(t, func() bool {
 				st, err := p.Inspect(patient(t), "s")
 				return err == nil && len(st) == len(held) && len(st[len(held)-1].Waiters) == 2
-			})
+			}, hangs, tick, "two wait for each")
 			cancel()
 			<-gaveUp
 		}
-		eventually(t, "all are renewed", func() bool { return len(events.of(core.EventRenewed)) >= len(held) }) // Polls come sooner.
+		require.Eventually(t, func() bool { return len(events.of(core.EventRenewed)) >= len(held) }, hangs, tick, "all are renewed") // Polls come sooner.
 		for i, h := range held {
 			release(t, h)
 			release(t, granted(t, waits[i]))
@@ -158,7 +160,7 @@ func TestHandOverIsTold(t *testing.T) {
 	rounds := 0
 	// How the server's clock stands to ours is known from the times of its replies, and so
 	// less exactly on a busy machine.
-	eventually(t, "it is told how long the hand-over took", func() bool {
+	require.Eventually(t, func() bool {
 		h := acquire(t, p.NewLock("told"))
 		w := waiting(patient(t), q.NewLock("told"))
 		queued(t, c, "told", 1)
@@ -175,7 +177,7 @@ func TestHandOverIsTold(t *testing.T) {
 		release(t, next)
 		d := told[rounds-1].Duration
 		return d > late*2/3 && d < took+100*time.Millisecond
-	})
+	}, hangs, tick, "it is told how long the hand-over took")
 }
 
 // Check says what a deployment is unfit for.
@@ -185,7 +187,7 @@ func TestCheckFindsFault(t *testing.T) {
 	p := open(t, replica.URL(), lenient())
 	follow(t, admin(t, replica), master)
 	_, err := p.Check(patient(t))
-	is(t, err, redis.ReadOnly)
+	requireTrouble(t, err, redis.ReadOnly)
 
 	c := admin(t, master)
 	setUser(t, c, append(append([]string{"mute", "on", ">pw"}, withoutChannels(redis.ACL("", false))...), "+info"))
@@ -215,16 +217,16 @@ func TestACLIsEnoughInACluster(t *testing.T) {
 		} {
 			h := acquire(t, objects[0])
 			w := waiting(patient(t), objects[1])
-			eventually(t, "it waits", func() bool {
+			require.Eventually(t, func() bool {
 				st, err := p.Inspect(patient(t), name)
 				return err == nil && len(st) == 1 && len(st[0].Waiters) == 1
-			})
+			}, hangs, tick, "it waits")
 			release(t, h)
 			release(t, granted(t, w))
 		}
 	}
 	h := acquire(t, p.NewLock("renewed"))
-	eventually(t, "the lease is renewed", func() bool { return events.saw(core.EventRenewed) })
+	require.Eventually(t, func() bool { return events.saw(core.EventRenewed) }, hangs, tick, "the lease is renewed")
 	release(t, h)
 	if r, err := p.Check(patient(t)); err != nil || r.Facts["waiters"] == "poll" {
 		t.Errorf("Check: %+v, %v", r, err)

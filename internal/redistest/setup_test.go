@@ -13,6 +13,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
@@ -127,15 +128,11 @@ func finish(t testing.TB, h core.Handle) {
 	}
 }
 
-// eventually waits for a condition. Its limit only ends a test that hangs.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("it does not come true: %s", what)
-		}
-	}
-}
+// A condition is looked at each tick. The limit only ends a test that hangs.
+const (
+	hangs = time.Minute
+	tick  = 2 * time.Millisecond
+)
 
 // admin returns a client of the server itself.
 func admin(t testing.TB, r *testenv.Redis) *goredis.Client {
@@ -153,9 +150,9 @@ func holder(t testing.TB, c *goredis.Client, name string) string {
 // queued waits until n waiters are in the queue of a lock.
 func queued(t testing.TB, c *goredis.Client, name string, n int64) {
 	t.Helper()
-	eventually(t, "the waiters are in the queue", func() bool {
+	require.Eventually(t, func() bool {
 		return c.ZCard(context.Background(), "distlock:{"+name+"}:q").Val() == n
-	})
+	}, hangs, tick, "the waiters are in the queue")
 }
 
 // A log records events.

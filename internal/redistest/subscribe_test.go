@@ -9,6 +9,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
@@ -28,18 +29,18 @@ func whileDeaf(t *testing.T, server *testenv.Redis, proxy *faultproxy.Proxy, ove
 	p, q := open(t, server.URL(), &redis.Options{Lease: 30 * time.Second}), open(t, through(t, server.URL(), proxy), o)
 	h := acquire(t, p.NewLock("deaf"))
 	w := waiting(patient(t), q.NewLock("deaf"))
-	eventually(t, "the observer is told that no messages come", func() bool { return events.saw(core.EventDegraded) })
+	require.Eventually(t, func() bool { return events.saw(core.EventDegraded) }, hangs, tick, "the observer is told that no messages come")
 	over()
-	eventually(t, "the observer is told that they come again", func() bool { return events.saw(core.EventRecovered) })
+	require.Eventually(t, func() bool { return events.saw(core.EventRecovered) }, hangs, tick, "the observer is told that they come again")
 	if n := len(events.of(core.EventDegraded)); n != 1 {
 		t.Errorf("the observer was told %d times that no messages come", n)
 	}
-	eventually(t, "the server is told so", func() bool {
+	require.Eventually(t, func() bool {
 		for _, till := range c.HVals(context.Background(), "distlock:{deaf}:w").Val() {
 			return till[len(till)-1] == '+'
 		}
 		return false
-	})
+	}, hangs, tick, "the server is told so")
 	time.Sleep(500 * time.Millisecond) // No poll is under way now, and the next one comes after minutes.
 	release(t, h)
 	release(t, granted(t, w))
@@ -77,10 +78,10 @@ func TestASubscriptionThatIsAnsweredWithAnError(t *testing.T) {
 		return faultproxy.Forward
 	})
 	whileDeaf(t, server, proxy, func() {
-		eventually(t, "the script is killed", func() bool {
+		require.Eventually(t, func() bool {
 			_ = c.ScriptKill(context.Background()).Err() // It fails if there is none.
 			return begun.Load() && !busy()
-		})
+		}, hangs, tick, "the script is killed")
 	})
 }
 

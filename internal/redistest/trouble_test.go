@@ -24,25 +24,25 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/redis"
 )
 
-// is checks that an error is that trouble, and that it tells of no holder.
-func is(t testing.TB, err error, want redis.Trouble) {
+// requireTrouble requires that an error is that trouble, and that it tells of no holder.
+func requireTrouble(t testing.TB, err error, want redis.Trouble) {
 	t.Helper()
 	var got *redis.TroubleError
-	if !errors.As(err, &got) || got.Trouble != want {
-		t.Errorf("the error is %v; it must be the trouble %q", err, want)
-	}
-	if !errors.Is(err, core.ErrUnavailable) || errors.Is(err, core.ErrNotAcquired) || errors.Is(err, core.ErrLost) {
-		t.Errorf("the error %v must match ErrUnavailable and nothing about holders", err)
-	}
-	if errors.Is(err, fs.ErrPermission) != (want == redis.WrongLogin || want == redis.NoPermission) || errors.Is(err, errors.ErrUnsupported) != (want == redis.WrongMode) {
-		t.Errorf("the error %v does not tell whether waiting is in vain", err)
-	}
+	require.ErrorAs(t, err, &got)
+	require.Equal(t, want, got.Trouble, "the trouble of %v", err)
+	require.ErrorIs(t, err, core.ErrUnavailable)
+	require.NotErrorIs(t, err, core.ErrNotAcquired)
+	require.NotErrorIs(t, err, core.ErrLost)
+	const vain = "%v must tell whether waiting is in vain"
+	require.Equal(t, want == redis.WrongLogin || want == redis.NoPermission, errors.Is(err, fs.ErrPermission), vain, err)
+	require.Equal(t, want == redis.WrongMode, errors.Is(err, errors.ErrUnsupported), vain, err)
 }
 
 func TestWrongPassword(t *testing.T) {
@@ -50,7 +50,7 @@ func TestWrongPassword(t *testing.T) {
 	server := start(t, testenv.RedisConfig{Password: "sesame"})
 	for _, user := range []string{"", "default", "nobody"} {
 		_, err := redis.Open(patient(t), withUser(t, server.URL(), user, "hunter2"), nil)
-		is(t, err, redis.WrongLogin)
+		requireTrouble(t, err, redis.WrongLogin)
 		if err != nil && strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("the error tells the password: %v", err)
 		}
@@ -68,7 +68,7 @@ func TestWrongPassword(t *testing.T) {
 	}
 	defer none.Close()
 	_, err = none.NewLock("a").TryAcquire(patient(t))
-	is(t, err, redis.WrongLogin)
+	requireTrouble(t, err, redis.WrongLogin)
 }
 
 func TestNobodyThere(t *testing.T) {
@@ -81,9 +81,9 @@ func TestNobodyThere(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := p.NewLock("a").TryAcquire(patient(t)) // Acquire would wait.
-	is(t, err, redis.Unreachable)
+	requireTrouble(t, err, redis.Unreachable)
 	_, err = redis.Open(patient(t), server.URL(), quick())
-	is(t, err, redis.Unreachable)
+	requireTrouble(t, err, redis.Unreachable)
 }
 
 func TestReplicaIsRefused(t *testing.T) {
@@ -94,7 +94,7 @@ func TestReplicaIsRefused(t *testing.T) {
 	follow(t, c, master)
 	for _, l := range []core.Lock{p.NewLock("a"), core.Writer(p.NewRWLock("a")), p.NewSemaphore("a", 1)} {
 		_, err := l.TryAcquire(patient(t)) // Acquire would wait for a master.
-		is(t, err, redis.ReadOnly)
+		requireTrouble(t, err, redis.ReadOnly)
 	}
 }
 
@@ -109,9 +109,9 @@ func follow(t testing.TB, replica *goredis.Client, master *testenv.Redis) {
 // inStep waits until a replica has all that its master had.
 func inStep(t testing.TB, replica *goredis.Client) {
 	t.Helper()
-	eventually(t, "the replica follows its master", func() bool {
+	require.Eventually(t, func() bool {
 		return strings.Contains(replica.Info(context.Background(), "replication").Val(), "master_link_status:up")
-	})
+	}, hangs, tick, "the replica follows its master")
 }
 
 // A server that starts tells so; a wait goes on until it has.
@@ -131,7 +131,7 @@ func TestLoading(t *testing.T) {
 	if _, err := fill.Exec(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it is asked while it loads, and says so", func() (seen bool) {
+	require.Eventually(t, func() (seen bool) {
 		loaded := make(chan error, 1)
 		go func() { loaded <- c.WithTimeout(time.Minute).Do(context.Background(), "debug", "reload").Err() }()
 		for !seen && len(loaded) == 0 {
@@ -148,7 +148,7 @@ func TestLoading(t *testing.T) {
 		}
 		release(t, granted(t, w))
 		return seen
-	})
+	}, hangs, tick, "it is asked while it loads, and says so")
 }
 
 // A server without memory refuses new holds; those that exist are renewed,
@@ -164,20 +164,20 @@ func TestOutOfMemory(t *testing.T) {
 	listening(t, c, q)
 	held := []core.Handle{acquire(t, p.NewLock("a")), acquire(t, core.Reader(p.NewRWLock("a"))), acquire(t, core.Writer(p.NewRWLock("b"))), acquire(t, p.NewSemaphore("a", 1))}
 	w := waiting(patient(t), q.NewSemaphore("a", 1))
-	eventually(t, "it waits", func() bool { return c.Exists(context.Background(), "distlock:{a}:sem:q").Val() == 1 })
+	require.Eventually(t, func() bool { return c.Exists(context.Background(), "distlock:{a}:sem:q").Val() == 1 }, hangs, tick, "it waits")
 	if err := c.ConfigSet(context.Background(), "maxmemory", "1").Err(); err != nil {
 		t.Fatal(err)
 	}
 	for _, l := range []core.Lock{p.NewLock("c"), core.Writer(p.NewRWLock("c")), p.NewSemaphore("c", 1)} {
 		_, err := l.Acquire(patient(t))
-		is(t, err, redis.OutOfMemory)
+		requireTrouble(t, err, redis.OutOfMemory)
 	}
 	_, err := p.NewLock("a").Acquire(patient(t)) // No place in the queue either.
-	is(t, err, redis.OutOfMemory)
+	requireTrouble(t, err, redis.OutOfMemory)
 	before := len(events.of(core.EventRenewed))
-	eventually(t, "all are renewed, or one is lost", func() bool {
+	require.Eventually(t, func() bool {
 		return len(events.of(core.EventRenewed)) >= before+2*len(held) || events.saw(core.EventLost)
-	})
+	}, hangs, tick, "all are renewed, or one is lost")
 	for _, h := range held {
 		release(t, h)
 	}
@@ -233,9 +233,9 @@ func TestFlushAll(t *testing.T) {
 	} {
 		h := acquire(t, l[0])
 		w := waiting(patient(t), l[1])
-		eventually(t, "it waits", func() bool {
+		require.Eventually(t, func() bool {
 			return c.Exists(context.Background(), "distlock:{a}:q", "distlock:{a}:rw:q", "distlock:{a}:sem:q").Val() == 1
-		})
+		}, hangs, tick, "it waits")
 		c.FlushAll(context.Background())
 		select {
 		case <-h.Done():
@@ -265,11 +265,11 @@ func TestServerSleeps(t *testing.T) {
 	go func() { sleep <- c.Do(context.Background(), "debug", "sleep", "3").Err() }()
 	time.Sleep(100 * time.Millisecond)
 	var next core.Handle
-	eventually(t, "the next one gets it", func() (ok bool) {
+	require.Eventually(t, func() (ok bool) {
 		var err error
 		next, err = q.NewLock("a").TryAcquire(patient(t)) // The server may not answer for a while.
 		return err == nil
-	})
+	}, hangs, tick, "the next one gets it")
 	if h.Err() == nil {
 		t.Error("the next one holds, and the first does not know that it has lost")
 	}
@@ -287,15 +287,15 @@ func TestBusyServer(t *testing.T) {
 	script := make(chan error, 1)
 	go func() { script <- c.Eval(context.Background(), "while true do end", nil).Err() }()
 	var err error
-	eventually(t, "the server says that it is busy", func() bool {
+	require.Eventually(t, func() bool {
 		var h core.Handle
 		if h, err = p.NewLock("a").TryAcquire(patient(t)); err == nil {
 			_ = h.Release(context.Background())
 		}
 		var trouble *redis.TroubleError
 		return errors.As(err, &trouble) && trouble.Trouble == redis.ScriptRuns
-	})
-	is(t, err, redis.ScriptRuns)
+	}, hangs, tick, "the server says that it is busy")
+	requireTrouble(t, err, redis.ScriptRuns)
 	if err := admin(t, server).ScriptKill(context.Background()).Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -341,7 +341,7 @@ func TestForeignValues(t *testing.T) {
 		t.Errorf("Release: %v", err)
 	}
 	_, err = p.NewLock("typed").TryAcquire(patient(t))
-	is(t, err, redis.WrongType)
+	requireTrouble(t, err, redis.WrongType)
 	if c.LLen(ctx, "distlock:{typed}").Val() != 1 {
 		t.Error("somebody else's data was touched")
 	}
@@ -358,10 +358,10 @@ func TestProtocolsAndNames(t *testing.T) {
 				t.Errorf("%q: %v", name, err)
 			}
 			w := waiting(patient(t), q.NewLock(name))
-			eventually(t, "it waits", func() bool {
+			require.Eventually(t, func() bool {
 				st, err := p.Inspect(patient(t), name)
 				return err == nil && len(st) == 1 && len(st[0].Waiters) == 1
-			})
+			}, hangs, tick, "it waits")
 			release(t, h)
 			release(t, granted(t, w))
 			if len(name) < 100 {
@@ -426,7 +426,7 @@ func TestTLS(t *testing.T) {
 	}
 	release(t, acquire(t, alone.NewLock("a")))
 	_, err = redis.Open(patient(t), url, lenient())
-	is(t, err, redis.Unreachable)
+	requireTrouble(t, err, redis.Unreachable)
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); !ok {
 		t.Errorf("a certificate that nobody vouches for: %v", err)
 	}

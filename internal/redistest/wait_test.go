@@ -12,6 +12,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
@@ -95,14 +96,14 @@ func TestBlackHoleOfSubscriptionIsNoticed(t *testing.T) {
 	})
 	h := acquire(t, p.NewLock("hole"))
 	w := waiting(patient(t), q.NewLock("hole"))
-	eventually(t, "the probe fails and the subscription is replaced", func() bool {
+	require.Eventually(t, func() bool {
 		return events.saw(core.EventProbeFailed) && next.Load() != 0
-	})
+	}, hangs, tick, "the probe fails and the subscription is replaced")
 	release(t, h)
 	release(t, granted(t, w))
-	eventually(t, "the new subscription is told of the grant", func() bool {
+	require.Eventually(t, func() bool {
 		return told.Load() == next.Load() && told.Load() != dead.Load()
-	})
+	}, hangs, tick, "the new subscription is told of the grant")
 }
 
 // A user without the right to subscribe waits by polling, in order, and hears so.
@@ -127,7 +128,7 @@ func TestPollingWithoutChannels(t *testing.T) {
 		h = granted(t, w)
 	}
 	release(t, h)
-	eventually(t, "the observer hears of it", func() bool { return events.saw(core.EventDegraded) })
+	require.Eventually(t, func() bool { return events.saw(core.EventDegraded) }, hangs, tick, "the observer hears of it")
 }
 
 // A waiter whose process is gone is passed over by the release itself.
@@ -183,18 +184,18 @@ func TestDeadWaitersWhoCameEarlyAreSkipped(t *testing.T) {
 		}
 	}
 	close(listen)
-	eventually(t, "the process says that it listens", func() bool {
+	require.Eventually(t, func() bool {
 		said := c.HVals(ctx, "distlock:{early}:w").Val()
 		return len(said) == 1 && strings.HasSuffix(said[0], "+")
-	})
+	}, hangs, tick, "the process says that it listens")
 	w := waiting(patient(t), r.NewLock("early"))
 	queued(t, c, "early", 4)
 	inst, _, _ := strings.Cut(c.ZRange(ctx, "distlock:{early}:q", 0, 0).Val()[0], "|")
 	proxy.Refuse(true)
 	proxy.Cut()
-	eventually(t, "the server sees that it is gone", func() bool {
+	require.Eventually(t, func() bool {
 		return c.PubSubNumSub(ctx, "distlock:n:"+inst).Val()["distlock:n:"+inst] == 0
-	})
+	}, hangs, tick, "the server sees that it is gone")
 	release(t, h)
 	release(t, granted(t, w))
 	proxy.Refuse(false)
@@ -249,9 +250,9 @@ func TestBreakIsPushed(t *testing.T) {
 	} {
 		h := acquire(t, objects[0])
 		w := waiting(patient(t), objects[1])
-		eventually(t, "it waits", func() bool {
+		require.Eventually(t, func() bool {
 			return c.Exists(context.Background(), "distlock:{b}:q", "distlock:{b}:rw:q", "distlock:{b}:sem:q").Val() == 1
-		})
+		}, hangs, tick, "it waits")
 		n, err := q.Break(patient(t), kind, "b")
 		if n != 1 || err != nil {
 			t.Fatalf("Break of a %s returned %d, %v", kind, n, err)
@@ -278,9 +279,9 @@ func listening(t testing.TB, c *goredis.Client, p *redis.Provider) {
 	before := len(c.PubSubChannels(context.Background(), "distlock:n:*").Val())
 	h := acquire(t, p.NewLock("listening"))
 	w := waiting(patient(t), p.NewLock("listening"))
-	eventually(t, "the provider listens", func() bool {
+	require.Eventually(t, func() bool {
 		return len(c.PubSubChannels(context.Background(), "distlock:n:*").Val()) > before
-	})
+	}, hangs, tick, "the provider listens")
 	release(t, h)
 	release(t, granted(t, w))
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
@@ -65,13 +66,13 @@ func TestOneRoundTripEachOnACluster(t *testing.T) {
 		return n
 	}
 	const some = 20 // names, on all masters
-	eventually(t, "the masters are known, and nothing else goes on", func() bool {
+	require.Eventually(t, func() bool {
 		before := turns()
 		for i := range some {
 			release(t, acquire(t, p.NewLock(fmt.Sprint("known", i))))
 		}
 		return turns()-before == 2*some
-	})
+	}, hangs, tick, "the masters are known, and nothing else goes on")
 	oneRoundTripEach(t, p, turns)
 }
 
@@ -88,7 +89,7 @@ func oneRoundTripEach(t *testing.T, p core.Provider, turns func() int) {
 	}
 	// Once in its life the provider subscribes to messages, beside all that. A request that is
 	// sent again now and then is not one in forty.
-	eventually(t, "forty acquires in a row, and their releases, take one round trip each", func() bool {
+	require.Eventually(t, func() bool {
 		for _, l := range objects {
 			for range 10 {
 				before := turns()
@@ -101,7 +102,7 @@ func oneRoundTripEach(t *testing.T, p core.Provider, turns func() int) {
 			}
 		}
 		return true
-	})
+	}, hangs, tick, "forty acquires in a row, and their releases, take one round trip each")
 }
 
 // An answer that is lost costs the caller another request. If all are lost, the caller is
@@ -150,9 +151,9 @@ func TestLostReplies(t *testing.T) {
 			if err == nil {
 				t.Fatalf("an acquire without an answer succeeded: %v", h)
 			}
-			is(t, err, redis.Unreachable)
+			requireTrouble(t, err, redis.Unreachable)
 			proxy.SetHook(nil)
-			eventually(t, "the lock is free", func() bool { return holder(t, c, name) == "" })
+			require.Eventually(t, func() bool { return holder(t, c, name) == "" }, hangs, tick, "the lock is free")
 		})
 	}
 }
@@ -193,18 +194,18 @@ func TestCancelWhileInFlight(t *testing.T) {
 		proxy.Stall(faultproxy.Down)
 		ctx, cancel := context.WithCancel(context.Background())
 		w := waiting(ctx, l)
-		eventually(t, "the request has arrived", func() bool {
+		require.Eventually(t, func() bool {
 			return c.Exists(ctx, "distlock:{flight}", "distlock:{flight}:rw").Val() == 1
-		})
+		}, hangs, tick, "the request has arrived")
 		cancel()
 		o := <-w // The answer is still kept back.
 		if !errors.Is(o.err, context.Canceled) {
 			t.Errorf("Acquire returned %v", o.err)
 		}
 		proxy.Resume(faultproxy.Down)
-		eventually(t, "what the cancelled attempt took is free", func() bool {
+		require.Eventually(t, func() bool {
 			return c.Exists(context.Background(), "distlock:{flight}", "distlock:{flight}:rw").Val() == 0
-		})
+		}, hangs, tick, "what the cancelled attempt took is free")
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 )
 
@@ -24,10 +26,10 @@ func TestBreakSparesTheNextHolder(t *testing.T) {
 			h := must[core.Handle](t)(p.NewLock(name).Acquire(t.Context()))
 			got := wait(t, q.NewLock(name))
 			var status []core.Status
-			eventually(t, "somebody waits", func() bool {
+			require.Eventually(t, func() bool {
 				status = must[[]core.Status](t)(operator.Inspect(t.Context(), name))
 				return len(status) == 1 && len(status[0].Waiters) == 1
-			})
+			}, hangs, tick, "somebody waits")
 			released := make(chan error, 1)
 			go func() {
 				<-h.Done()

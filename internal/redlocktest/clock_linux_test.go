@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/clockshift"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -17,14 +19,14 @@ import (
 func TestClockOfOneServer(t *testing.T) {
 	t.Parallel()
 	clocks, err := clockshift.New(3)
-	check(t, err)
+	require.NoError(t, err)
 	t.Cleanup(func() { _ = clocks.Close() })
 	f := &fleet{opts: *options(fmt.Sprintf("t%d", prefixes.Add(1)))}
 	for _, c := range clocks.All {
 		f.RedisNodes = append(f.RedisNodes, testenv.NewRedis(t, testenv.RedisConfig{Env: c.Environ()}))
 	}
 	p, q := f.open(t), f.open(t)
-	check(t, p.Bootstrap(t.Context()))
+	require.NoError(t, p.Bootstrap(t.Context()))
 	objects := func(p core.Provider) []core.Lock {
 		return []core.Lock{p.NewLock("a"), core.Writer(p.NewRWLock("a")), p.NewSemaphore("a", 1)}
 	}
@@ -39,16 +41,16 @@ func TestClockOfOneServer(t *testing.T) {
 				if h, err := l.TryAcquire(t.Context()); err == nil || !errors.Is(err, core.ErrNotAcquired) {
 					t.Fatalf("with a clock off by %v another one got %v, %v", shift, h, err)
 				}
-				check(t, held[i].Err())
+				require.NoError(t, held[i].Err())
 			}
 		}
 	}
 	for i, l := range objects(q) {
-		check(t, held[i].Release(t.Context()))
+		require.NoError(t, held[i].Release(t.Context()))
 		h := must[core.Handle](t)(l.Acquire(t.Context()))
 		if h.Token() <= held[i].Token() {
 			t.Errorf("token %d after %d", h.Token(), held[i].Token())
 		}
-		check(t, h.Release(t.Context()))
+		require.NoError(t, h.Release(t.Context()))
 	}
 }

@@ -4,11 +4,12 @@ package redlocktest
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -62,33 +63,15 @@ func must[T any](t *testing.T) func(T, error) T {
 	}
 }
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // lasting is a lease that no test lives to see the end of: what is free was given back.
 const lasting = 10 * time.Minute
 
-// eventually waits for a condition. Its limit only ends a test that hangs.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("it does not come true: %s", what)
-		}
-	}
-}
-
-// wantUnavailable fails unless err says that the servers, and nobody else's hold,
+// requireUnavailable fails unless err says that the servers, and nobody else's hold,
 // were in the way.
-func wantUnavailable(t *testing.T, err error) {
+func requireUnavailable(t *testing.T, err error) {
 	t.Helper()
-	if !errors.Is(err, core.ErrUnavailable) || errors.Is(err, core.ErrNotAcquired) {
-		t.Fatalf("the error is %v; it must match ErrUnavailable and not ErrNotAcquired", err)
-	}
+	require.ErrorIs(t, err, core.ErrUnavailable)
+	require.NotErrorIs(t, err, core.ErrNotAcquired)
 }
 
 // holds reports whether a server has the key of a lock.
@@ -102,14 +85,14 @@ func (f *fleet) holds(t *testing.T, i int, name string) bool {
 // majority, and the others follow.
 func (f *fleet) everywhere(t *testing.T, name string) {
 	t.Helper()
-	eventually(t, "all servers have voted", func() bool {
+	require.Eventually(t, func() bool {
 		for i := range f.RedisNodes {
 			if !f.holds(t, i, name) {
 				return false
 			}
 		}
 		return true
-	})
+	}, hangs, tick, "all servers have voted")
 }
 
 // A condition is looked at each tick. The limit only ends a test that hangs.

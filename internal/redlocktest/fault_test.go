@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/redis"
@@ -28,7 +30,7 @@ func TestRenewedBeyondTheLease(t *testing.T) {
 			t.Parallel()
 			f := newFleet(t, c.servers)
 			for i := range c.down {
-				check(t, f.RedisNodes[i].Kill())
+				require.NoError(t, f.RedisNodes[i].Kill())
 			}
 			p, q := f.open(t), f.open(t)
 			var held []core.Handle
@@ -44,7 +46,7 @@ func TestRenewedBeyondTheLease(t *testing.T) {
 			}
 			for end := time.Now().Add(2 * lease); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 				for i, h := range held {
-					check(t, h.Err())
+					require.NoError(t, h.Err())
 					select {
 					case w := <-waiters[i]:
 						t.Fatalf("a waiter got %v, %v while the holder holds", w.h, w.err)
@@ -53,8 +55,8 @@ func TestRenewedBeyondTheLease(t *testing.T) {
 				}
 			}
 			for i, h := range held {
-				check(t, h.Release(t.Context()))
-				check(t, soon(t, waiters[i]).Release(t.Context()))
+				require.NoError(t, h.Release(t.Context()))
+				require.NoError(t, soon(t, waiters[i]).Release(t.Context()))
 			}
 		})
 	}
@@ -65,32 +67,32 @@ func TestMajorityDown(t *testing.T) { // E44
 	f := newFleet(t, 3)
 	f.opts.Lease = lasting
 	p := f.open(t)
-	check(t, f.RedisNodes[0].Kill())
-	check(t, f.RedisNodes[1].Kill())
+	require.NoError(t, f.RedisNodes[0].Kill())
+	require.NoError(t, f.RedisNodes[1].Kill())
 	for range 2 { // With an open breaker, too.
 		_, err := p.NewLock("a").TryAcquire(t.Context())
-		wantUnavailable(t, err)
+		requireUnavailable(t, err)
 		if !strings.Contains(err.Error(), f.RedisNodes[0].Addr()) {
 			t.Errorf("the error does not say which server is down: %v", err)
 		}
-		eventually(t, "the vote of the server that is up is given back", func() bool { return !f.holds(t, 2, "a") })
+		require.Eventually(t, func() bool { return !f.holds(t, 2, "a") }, hangs, tick, "the vote of the server that is up is given back")
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 		_, err = p.NewLock("a").Acquire(ctx) // It waits for them.
-		wantUnavailable(t, err)
+		requireUnavailable(t, err)
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("the wait ended by itself: %v", err)
 		}
-		eventually(t, "the vote of the server that is up is given back", func() bool { return !f.holds(t, 2, "a") })
+		require.Eventually(t, func() bool { return !f.holds(t, 2, "a") }, hangs, tick, "the vote of the server that is up is given back")
 	}
 }
 
 func TestHalfOfTwoDown(t *testing.T) { // E45
 	t.Parallel()
 	f := newFleet(t, 2)
-	check(t, f.RedisNodes[0].Kill())
+	require.NoError(t, f.RedisNodes[0].Kill())
 	_, err := f.open(t).NewLock("a").TryAcquire(t.Context())
-	wantUnavailable(t, err)
+	requireUnavailable(t, err)
 }
 
 func TestMajorityFrozen(t *testing.T) { // E46, E49
@@ -98,15 +100,15 @@ func TestMajorityFrozen(t *testing.T) { // E46, E49
 	f := newFleet(t, 3)
 	f.opts.Lease, f.opts.Timeout = lasting, lease/2
 	p := f.open(t)
-	check(t, f.RedisNodes[0].Pause())
-	check(t, f.RedisNodes[1].Pause())
+	require.NoError(t, f.RedisNodes[0].Pause())
+	require.NoError(t, f.RedisNodes[1].Pause())
 	_, err := p.NewLock("a").TryAcquire(t.Context()) // It returns, though two never answer.
-	wantUnavailable(t, err)
-	eventually(t, "the vote of the server that is up is given back", func() bool { return !f.holds(t, 2, "a") })
-	check(t, f.RedisNodes[0].Continue())
-	check(t, f.RedisNodes[1].Continue())
+	requireUnavailable(t, err)
+	require.Eventually(t, func() bool { return !f.holds(t, 2, "a") }, hangs, tick, "the vote of the server that is up is given back")
+	require.NoError(t, f.RedisNodes[0].Continue())
+	require.NoError(t, f.RedisNodes[1].Continue())
 	h := must[core.Handle](t)(acquireSoon(t, f.open(t).NewLock("a")))
-	check(t, h.Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
 }
 
 // acquireSoon tries for as long as servers are coming back.
@@ -126,8 +128,8 @@ func TestReleaseWithMajorityDown(t *testing.T) { // E47
 	p := f.open(t)
 	h := must[core.Handle](t)(p.NewLock("a").Acquire(t.Context()))
 	f.everywhere(t, "a")
-	check(t, f.RedisNodes[1].Kill())
-	check(t, f.RedisNodes[2].Kill())
+	require.NoError(t, f.RedisNodes[1].Kill())
+	require.NoError(t, f.RedisNodes[2].Kill())
 	err := h.Release(t.Context())
 	if !errors.Is(err, core.ErrUnavailable) {
 		t.Errorf("Release: %v; it must match ErrUnavailable", err)
@@ -147,18 +149,18 @@ func TestSlowerThanTheLease(t *testing.T) { // E48
 	}
 	p := must[*redis.RedLock](t)(redis.OpenRedLock(addrs, &f.opts))
 	defer p.Close()
-	check(t, must[core.Handle](t)(p.NewLock("warm").Acquire(t.Context())).Release(t.Context()))
+	require.NoError(t, must[core.Handle](t)(p.NewLock("warm").Acquire(t.Context())).Release(t.Context()))
 	for _, proxy := range proxies {
 		proxy.SetRoundTrip(lease * 6 / 10)
 	}
 	_, err := p.NewLock("a").TryAcquire(t.Context())
-	wantUnavailable(t, err)
+	requireUnavailable(t, err)
 	for _, proxy := range proxies {
 		proxy.Heal()
 	}
-	eventually(t, "what came late is given back", func() bool {
+	require.Eventually(t, func() bool {
 		return !f.holds(t, 0, "a") && !f.holds(t, 1, "a") && !f.holds(t, 2, "a")
-	})
+	}, hangs, tick, "what came late is given back")
 }
 
 func TestPartialGrantIsGivenBack(t *testing.T) { // E49
@@ -171,17 +173,17 @@ func TestPartialGrantIsGivenBack(t *testing.T) { // E49
 	held2 := f.RedisNodes[2].Client()
 	defer held2.Close()
 	key := f.opts.Namespace + ":{a}"
-	check(t, held.Set(t.Context(), key, "somebody", time.Minute).Err())
-	check(t, held2.Set(t.Context(), key, "somebody", time.Minute).Err())
+	require.NoError(t, held.Set(t.Context(), key, "somebody", time.Minute).Err())
+	require.NoError(t, held2.Set(t.Context(), key, "somebody", time.Minute).Err())
 	_, err := p.NewLock("a").TryAcquire(t.Context())
 	if !errors.Is(err, core.ErrNotAcquired) {
 		t.Fatalf("TryAcquire: %v; it must match ErrNotAcquired", err)
 	}
-	eventually(t, "the vote of the first server is given back", func() bool { return !f.holds(t, 0, "a") })
-	check(t, held.Del(t.Context(), key).Err())
-	check(t, held2.Del(t.Context(), key).Err())
+	require.Eventually(t, func() bool { return !f.holds(t, 0, "a") }, hangs, tick, "the vote of the first server is given back")
+	require.NoError(t, held.Del(t.Context(), key).Err())
+	require.NoError(t, held2.Del(t.Context(), key).Err())
 	h := must[core.Handle](t)(q.NewLock("a").TryAcquire(t.Context()))
-	check(t, h.Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
 }
 
 func TestMinorityDies(t *testing.T) { // E54
@@ -190,8 +192,8 @@ func TestMinorityDies(t *testing.T) { // E54
 	p, q := f.open(t), f.open(t)
 	h := must[core.Handle](t)(p.NewLock("a").Acquire(t.Context()))
 	f.everywhere(t, "a")
-	check(t, f.RedisNodes[0].Kill())
-	check(t, f.RedisNodes[3].Pause())
+	require.NoError(t, f.RedisNodes[0].Kill())
+	require.NoError(t, f.RedisNodes[3].Pause())
 	defer func() { _ = f.RedisNodes[3].Continue() }()
 	for end := time.Now().Add(2 * lease); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		if err := h.Err(); err != nil {
@@ -202,16 +204,16 @@ func TestMinorityDies(t *testing.T) { // E54
 	if !errors.Is(err, core.ErrNotAcquired) {
 		t.Fatalf("TryAcquire: %v; it must match ErrNotAcquired", err)
 	}
-	check(t, h.Release(t.Context()))
-	check(t, must[core.Handle](t)(q.NewLock("a").TryAcquire(t.Context())).Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
+	require.NoError(t, must[core.Handle](t)(q.NewLock("a").TryAcquire(t.Context())).Release(t.Context()))
 }
 
 func TestMajorityDiesWhileHeld(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
 	h := must[core.Handle](t)(f.open(t).NewLock("a").Acquire(t.Context()))
-	check(t, f.RedisNodes[0].Kill())
-	check(t, f.RedisNodes[1].Kill())
+	require.NoError(t, f.RedisNodes[0].Kill())
+	require.NoError(t, f.RedisNodes[1].Kill())
 	select {
 	case <-h.Done():
 	case <-time.After(lease + lease/2):
@@ -228,19 +230,19 @@ func TestRestartEmpty(t *testing.T) {
 	h := must[core.Handle](t)(p.NewLock("a").Acquire(t.Context()))
 	f.everywhere(t, "a")
 	restartEmpty(t, f, 0)
-	check(t, f.RedisNodes[1].Kill()) // Now the one that forgot would make the difference.
+	require.NoError(t, f.RedisNodes[1].Kill()) // Now the one that forgot would make the difference.
 	for end := time.Now().Add(lease / 2); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		if other, err := q.NewLock("a").TryAcquire(t.Context()); err == nil {
 			t.Fatalf("a second holder, with token %d after %d, while the first says %v", other.Token(), h.Token(), h.Err())
 		}
 	}
-	check(t, f.RedisNodes[1].Start(t.Context()))
+	require.NoError(t, f.RedisNodes[1].Start(t.Context()))
 }
 
 func restartEmpty(t *testing.T, f *fleet, i int) {
 	t.Helper()
-	check(t, f.RedisNodes[i].Kill())
-	check(t, f.RedisNodes[i].Start(t.Context()))
+	require.NoError(t, f.RedisNodes[i].Kill())
+	require.NoError(t, f.RedisNodes[i].Start(t.Context()))
 }
 
 func TestVotesAreRefilled(t *testing.T) {
@@ -255,12 +257,12 @@ func TestVotesAreRefilled(t *testing.T) {
 	h := must[core.Handle](t)(f.open(t).NewLock("a").Acquire(t.Context()))
 	for i := range 3 {
 		restartEmpty(t, f, i)
-		eventually(t, "the server that forgot votes for the holder again", func() bool { return f.holds(t, i, "a") })
+		require.Eventually(t, func() bool { return f.holds(t, i, "a") }, hangs, tick, "the server that forgot votes for the holder again")
 		before := renewals.Load()
-		eventually(t, "its vote counts, since there was a renewal after it", func() bool { return renewals.Load() >= before+2 })
-		check(t, h.Err())
+		require.Eventually(t, func() bool { return renewals.Load() >= before+2 }, hangs, tick, "its vote counts, since there was a renewal after it")
+		require.NoError(t, h.Err())
 	}
-	check(t, h.Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
 }
 
 // TestTheLastToAnswerIsRenewed has one server answer after the other two, always. A
@@ -280,25 +282,25 @@ func TestTheLastToAnswerIsRenewed(t *testing.T) {
 	w.wires[slow].SetRoundTrip(150 * time.Millisecond)
 	h := must[core.Handle](t)(w.open(t).NewLock("a").Acquire(t.Context()))
 	w.everywhere(t, "a")
-	eventually(t, "the lease of the acquire is over", func() bool {
-		check(t, h.Err())
+	require.Eventually(t, func() bool {
+		require.NoError(t, h.Err())
 		return renewals.Load() > 3 // There are three in a lease.
-	})
+	}, hangs, tick, "the lease of the acquire is over")
 	c := w.RedisNodes[fast].Client()
 	defer c.Close()
-	check(t, c.Del(t.Context(), w.opts.Namespace+":{a}").Err())
-	eventually(t, "the server that has lost its vote gives another", func() bool {
-		check(t, h.Err())
+	require.NoError(t, c.Del(t.Context(), w.opts.Namespace+":{a}").Err())
+	require.Eventually(t, func() bool {
+		require.NoError(t, h.Err())
 		return w.holds(t, fast, "a")
-	})
+	}, hangs, tick, "the server that has lost its vote gives another")
 	before := renewals.Load()
-	eventually(t, "that one counts, since there was a renewal after it", func() bool { return renewals.Load() >= before+2 })
+	require.Eventually(t, func() bool { return renewals.Load() >= before+2 }, hangs, tick, "that one counts, since there was a renewal after it")
 	restartEmpty(t, w.fleet, slow)
-	eventually(t, "the slow server that forgot votes for the holder again", func() bool {
-		check(t, h.Err())
+	require.Eventually(t, func() bool {
+		require.NoError(t, h.Err())
 		return w.holds(t, slow, "a")
-	})
-	check(t, h.Release(t.Context()))
+	}, hangs, tick, "the slow server that forgot votes for the holder again")
+	require.NoError(t, h.Release(t.Context()))
 }
 
 // A hold whose votes were all deleted ends, although the servers tell one after the
@@ -314,17 +316,17 @@ func TestDeletedVotesAreNotMadeUpForOneByOne(t *testing.T) {
 	}
 	for i := range w.wires {
 		c := w.RedisNodes[i].Client()
-		check(t, c.Del(t.Context(), w.opts.Namespace+":{a}").Err())
-		check(t, c.Close())
+		require.NoError(t, c.Del(t.Context(), w.opts.Namespace+":{a}").Err())
+		require.NoError(t, c.Close())
 	}
 	again := func(i int) func() bool {
 		return func() bool { return h.Err() != nil || w.holds(t, i, "a") }
 	}
 	for i := range w.wires {
 		w.wires[i].Resume(faultproxy.Down)
-		eventually(t, "the server votes again, or the hold has ended", again(i))
+		require.Eventually(t, again(i), hangs, tick, "the server votes again, or the hold has ended")
 	}
-	eventually(t, "the hold has ended", func() bool { return errors.Is(h.Err(), core.ErrLost) })
+	require.Eventually(t, func() bool { return errors.Is(h.Err(), core.ErrLost) }, hangs, tick, "the hold has ended")
 }
 
 // TestNewServersWait is about the first use: nobody can tell new servers from
@@ -335,7 +337,7 @@ func TestNewServersWait(t *testing.T) {
 	f.opts.Namespace += "new"
 	p := f.open(t)
 	_, err := p.NewLock("a").TryAcquire(t.Context())
-	wantUnavailable(t, err)
+	requireUnavailable(t, err)
 	if !strings.Contains(err.Error(), "Bootstrap") {
 		t.Errorf("the error does not say what to do: %v", err)
 	}
@@ -346,7 +348,7 @@ func TestNewServersWait(t *testing.T) {
 	if took := time.Since(begun); took < lease/2 {
 		t.Errorf("the quarantine took %v", took)
 	}
-	check(t, h.Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
 }
 
 func TestSameServerTwice(t *testing.T) {
@@ -364,7 +366,7 @@ func TestSameServerTwice(t *testing.T) {
 		t.Fatalf("two addresses of one server made a majority, with token %d", h.Token())
 	}
 	err = p.Bootstrap(t.Context())
-	wantUnavailable(t, err)
+	requireUnavailable(t, err)
 	if !strings.Contains(err.Error(), "same server") {
 		t.Errorf("two addresses of one server: %v", err)
 	}

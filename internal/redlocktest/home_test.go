@@ -12,6 +12,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 )
 
 // TestWaitersGoHome has many waiters of one process stand in the queue of the second
@@ -28,10 +29,10 @@ func TestWaitersGoHome(t *testing.T) {
 	queue := func(i int) int64 { return servers[i].ZCard(context.Background(), key+":q").Val() }
 	for i, c := range servers {
 		other := "another program, with a lock of its own: " + strconv.Itoa(i)
-		check(t, c.Set(t.Context(), key, other, 10*time.Minute).Err())
+		require.NoError(t, c.Set(t.Context(), key, other, 10*time.Minute).Err())
 	}
 	away := f.RedisNodes[slices.IndexFunc(f.Addrs(), func(addr string) bool { return addr == servers[0].Options().Addr })]
-	check(t, away.Pause())
+	require.NoError(t, away.Pause())
 	p := f.open(t)
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -48,10 +49,10 @@ func TestWaitersGoHome(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "all wait at the second server", func() bool { return queue(1) == waiters })
+	require.Eventually(t, func() bool { return queue(1) == waiters }, hangs, tick, "all wait at the second server")
 
-	check(t, away.Continue())
-	eventually(t, "those who come now wait at the first server", func() bool {
+	require.NoError(t, away.Continue())
+	require.Eventually(t, func() bool {
 		short, cancel := context.WithTimeout(ctx, lease/4)
 		defer cancel()
 		came := make(chan struct{})
@@ -67,12 +68,12 @@ func TestWaitersGoHome(t *testing.T) {
 			time.Sleep(5 * time.Millisecond)
 		}
 		return false
-	})
-	check(t, servers[1].Del(t.Context(), key).Err())
-	eventually(t, "all wait at the first server", func() bool { return queue(0) == waiters && queue(1) == 0 })
+	}, hangs, tick, "those who come now wait at the first server")
+	require.NoError(t, servers[1].Del(t.Context(), key).Err())
+	require.Eventually(t, func() bool { return queue(0) == waiters && queue(1) == 0 }, hangs, tick, "all wait at the first server")
 
 	for _, i := range []int{2, 0} { // Theirs at last, and only then their turn.
-		check(t, servers[i].Del(t.Context(), key).Err())
+		require.NoError(t, servers[i].Del(t.Context(), key).Err())
 	}
 	all.Wait()
 }

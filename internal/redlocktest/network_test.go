@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/redis"
@@ -90,21 +92,21 @@ func TestArbiterBlackHoled(t *testing.T) {
 	queued := w.RedisNodes[w.arbiter()].Client()
 	defer queued.Close()
 	got := wait(t, q.NewLock("a"))
-	eventually(t, "somebody waits", func() bool {
+	require.Eventually(t, func() bool {
 		return queued.Exists(t.Context(), w.opts.Namespace+":{a}:q").Val() == 1
-	})
+	}, hangs, tick, "somebody waits")
 	w.wires[w.arbiter()].BlackHole()
 	for end := time.Now().Add(lease + lease/2); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		check(t, h.Err())
+		require.NoError(t, h.Err())
 	}
-	check(t, h.Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
 	h = soon(t, got)
 	w.wires[w.arbiter()].Heal()
-	eventually(t, "the server that is back votes for the holder", func() bool {
-		check(t, h.Err())
+	require.Eventually(t, func() bool {
+		require.NoError(t, h.Err())
 		return w.holds(t, w.arbiter(), "a")
-	})
-	check(t, h.Release(t.Context()))
+	}, hangs, tick, "the server that is back votes for the holder")
+	require.NoError(t, h.Release(t.Context()))
 }
 
 // TestRefuserIsAskedAgainWhileAnotherIsSilent is about the vote that the last holder
@@ -119,26 +121,26 @@ func TestRefuserIsAskedAgainWhileAnotherIsSilent(t *testing.T) {
 	l := w.open(t).NewLock("a")
 	for range 3 { // The last time, the answers to the others have come.
 		h := must[core.Handle](t)(l.Acquire(t.Context()))
-		eventually(t, "all have voted", func() bool { return w.holds(t, silent, "a") })
-		check(t, h.Release(t.Context()))
+		require.Eventually(t, func() bool { return w.holds(t, silent, "a") }, hangs, tick, "all have voted")
+		require.NoError(t, h.Release(t.Context()))
 		for i := range w.wires {
-			eventually(t, "the lock is free", func() bool { return !w.holds(t, i, "a") })
+			require.Eventually(t, func() bool { return !w.holds(t, i, "a") }, hangs, tick, "the lock is free")
 		}
 	}
 	last := w.RedisNodes[refuser].Client()
 	defer last.Close()
-	check(t, last.Set(t.Context(), w.opts.Namespace+":{a}", "the last holder", time.Minute).Err())
+	require.NoError(t, last.Set(t.Context(), w.opts.Namespace+":{a}", "the last holder", time.Minute).Err())
 
 	w.wires[silent].BlackHole()
 	before := w.wires[refuser].Turns()
 	got := wait(t, l)
-	eventually(t, "two have answered", func() bool {
+	require.Eventually(t, func() bool {
 		return w.wires[refuser].Turns() > before && w.holds(t, w.arbiter(), "a")
-	})
-	check(t, last.Del(t.Context(), w.opts.Namespace+":{a}").Err())
+	}, hangs, tick, "two have answered")
+	require.NoError(t, last.Del(t.Context(), w.opts.Namespace+":{a}").Err())
 	h := soon(t, got)
 	w.wires[silent].Heal()
-	check(t, h.Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
 }
 
 // TestSparedServerIsAskedWhileAnotherIsSilent has a server come back that was down, just
@@ -151,7 +153,9 @@ func TestSparedServerIsAskedWhileAnotherIsSilent(t *testing.T) {
 	w.opts.Lease, w.opts.Timeout = time.Hour, 30*time.Minute
 	down, silent := (w.arbiter()+1)%3, (w.arbiter()+2)%3
 	p := w.open(t)
-	warm := func() { check(t, must[core.Handle](t)(acquireSoon(t, p.NewLock("warm"))).Release(t.Context())) }
+	warm := func() {
+		require.NoError(t, must[core.Handle](t)(acquireSoon(t, p.NewLock("warm"))).Release(t.Context()))
+	}
 	warm()
 	w.wires[down].Refuse(true)
 	w.wires[down].Cut()
@@ -167,7 +171,7 @@ func TestSparedServerIsAskedWhileAnotherIsSilent(t *testing.T) {
 	defer cancel()
 	h := must[core.Handle](t)(p.NewLock("a").TryAcquire(ctx))
 	w.wires[silent].Heal()
-	check(t, h.Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
 }
 
 func TestMajorityBlackHoled(t *testing.T) {
@@ -180,7 +184,7 @@ func TestMajorityBlackHoled(t *testing.T) {
 	w.wires[1].BlackHole()
 	begun := time.Now()
 	_, err := p.NewLock("b").TryAcquire(t.Context())
-	wantUnavailable(t, err)
+	requireUnavailable(t, err)
 	if left := time.Until(begun.Add(lease + lease/2)); left > 0 {
 		select {
 		case <-h.Done():
@@ -193,7 +197,7 @@ func TestMajorityBlackHoled(t *testing.T) {
 	w.wires[0].Heal()
 	w.wires[1].Heal()
 	for _, name := range []string{"a", "b"} {
-		check(t, must[core.Handle](t)(acquireSoon(t, p.NewLock(name))).Release(t.Context()))
+		require.NoError(t, must[core.Handle](t)(acquireSoon(t, p.NewLock(name))).Release(t.Context()))
 	}
 }
 
@@ -204,19 +208,19 @@ func TestRepliesAreLost(t *testing.T) {
 	w := newWired(t, 3)
 	w.opts.Lease, w.opts.Timeout = lasting, lease/2
 	p := w.open(t)
-	check(t, must[core.Handle](t)(p.NewLock("warm").Acquire(t.Context())).Release(t.Context()))
+	require.NoError(t, must[core.Handle](t)(p.NewLock("warm").Acquire(t.Context())).Release(t.Context()))
 	for _, wire := range w.wires[:2] {
 		wire.Stall(faultproxy.Down)
 	}
 	_, err := p.NewLock("a").TryAcquire(t.Context())
-	wantUnavailable(t, err)
+	requireUnavailable(t, err)
 	for _, wire := range w.wires[:2] {
 		wire.Cut()
 		wire.Heal()
 	}
-	eventually(t, "what was granted in silence is given back", func() bool {
+	require.Eventually(t, func() bool {
 		return !w.holds(t, 0, "a") && !w.holds(t, 1, "a") && !w.holds(t, 2, "a")
-	})
+	}, hangs, tick, "what was granted in silence is given back")
 }
 
 // TestLateReleaseTakesNothing delays a release at one server until somebody else
@@ -229,17 +233,17 @@ func TestLateReleaseTakesNothing(t *testing.T) {
 	h := must[core.Handle](t)(p.NewLock("a").Acquire(t.Context()))
 	w.everywhere(t, "a")
 	w.wires[2].Stall(faultproxy.Up)
-	check(t, h.Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
 	key := w.opts.Namespace + ":{a}"
 	late := w.RedisNodes[2].Client()
 	defer late.Close()
-	check(t, late.Del(t.Context(), key).Err()) // As if its lease had ended.
+	require.NoError(t, late.Del(t.Context(), key).Err()) // As if its lease had ended.
 	next := must[core.Handle](t)(acquireSoon(t, q.NewLock("a")))
 	w.everywhere(t, "a")
 	w.wires[2].Heal()
 	// The release has arrived when a later request on its way has been answered.
-	check(t, must[core.Handle](t)(acquireSoon(t, p.NewLock("b"))).Release(t.Context()))
-	eventually(t, "the server is in use again", func() bool {
+	require.NoError(t, must[core.Handle](t)(acquireSoon(t, p.NewLock("b"))).Release(t.Context()))
+	require.Eventually(t, func() bool {
 		h, err := p.NewLock("b").TryAcquire(t.Context())
 		if err != nil {
 			return false
@@ -251,15 +255,15 @@ func TestLateReleaseTakesNothing(t *testing.T) {
 			}
 		}
 		return false
-	})
+	}, hangs, tick, "the server is in use again")
 	if !w.holds(t, 2, "a") {
 		t.Error("a release that came late took the vote for somebody else")
 	}
-	check(t, next.Err())
+	require.NoError(t, next.Err())
 	if _, err := p.NewLock("a").TryAcquire(t.Context()); !errors.Is(err, core.ErrNotAcquired) {
 		t.Errorf("TryAcquire: %v; it must match ErrNotAcquired", err)
 	}
-	check(t, next.Release(t.Context()))
+	require.NoError(t, next.Release(t.Context()))
 }
 
 // TestVotesThatAreLeftExpire has a hold renewed by two of three servers, and then
@@ -272,12 +276,12 @@ func TestVotesThatAreLeftExpire(t *testing.T) {
 	w.everywhere(t, "a")
 	w.wires[2].BlackHole()
 	time.Sleep(lease / 2) // A renewal comes every third.
-	check(t, h.Err())
+	require.NoError(t, h.Err())
 	forgetful := w.RedisNodes[0].Client()
 	defer forgetful.Close()
-	check(t, forgetful.Set(t.Context(), w.opts.Namespace+":{a}", "somebody", time.Minute).Err())
-	eventually(t, "the last vote expires", func() bool { return !w.holds(t, 2, "a") })
-	eventually(t, "the hold ends, with one vote of three", func() bool { return h.Err() != nil })
+	require.NoError(t, forgetful.Set(t.Context(), w.opts.Namespace+":{a}", "somebody", time.Minute).Err())
+	require.Eventually(t, func() bool { return !w.holds(t, 2, "a") }, hangs, tick, "the last vote expires")
+	require.Eventually(t, func() bool { return h.Err() != nil }, hangs, tick, "the hold ends, with one vote of three")
 }
 
 // TestGiveBacksAndClaimsCross has two processes, each with several attempts at one

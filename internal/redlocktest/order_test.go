@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
 )
@@ -109,7 +111,7 @@ func TestLateRequestOfAWaiter(t *testing.T) {
 	w := newWired(t, 3)
 	w.opts.Lease = lasting
 	p := w.open(t)
-	check(t, must[core.Handle](t)(p.NewLock("warm").Acquire(t.Context())).Release(t.Context()))
+	require.NoError(t, must[core.Handle](t)(p.NewLock("warm").Acquire(t.Context())).Release(t.Context()))
 	arb := w.arbiter()
 	key := []byte(w.opts.Namespace + ":{a}")
 	late, delivered := make(chan struct{}), make(chan struct{})
@@ -137,11 +139,11 @@ func TestLateRequestOfAWaiter(t *testing.T) {
 		})
 	}
 	h := must[core.Handle](t)(acquireSoon(t, p.NewLock("a")))
-	check(t, h.Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
 	close(late)
 	<-delivered
 	time.Sleep(20 * time.Millisecond) // It may not have been granted yet; to look too early is no false alarm.
-	eventually(t, "what was granted late is given back", func() bool { return !w.holds(t, arb, "a") })
+	require.Eventually(t, func() bool { return !w.holds(t, arb, "a") }, hangs, tick, "what was granted late is given back")
 }
 
 // TestWriterKeepsLaterReadersOut has a reader hold without the vote of the server
@@ -166,7 +168,7 @@ func (w *wired) writerKeepsReadersOut(t *testing.T, p, q core.Provider, name str
 	arb := w.RedisNodes[w.arbiter()].Client()
 	defer arb.Close()
 	key := w.opts.Namespace + ":{" + name + "}:rw"
-	eventually(t, "all servers have voted", func() bool {
+	require.Eventually(t, func() bool {
 		for i := range w.RedisNodes {
 			c := w.RedisNodes[i].Client()
 			voted := c.ZCard(t.Context(), key).Val() == 1
@@ -176,10 +178,10 @@ func (w *wired) writerKeepsReadersOut(t *testing.T, p, q core.Provider, name str
 			}
 		}
 		return true
-	})
-	check(t, arb.Del(t.Context(), key).Err())
+	}, hangs, tick, "all servers have voted")
+	require.NoError(t, arb.Del(t.Context(), key).Err())
 	got := wait(t, core.Writer(q.NewRWLock(name)))
-	eventually(t, "the writer, or the reader again, has the vote of that server", func() bool { return arb.ZCard(t.Context(), key).Val() == 1 })
+	require.Eventually(t, func() bool { return arb.ZCard(t.Context(), key).Val() == 1 }, hangs, tick, "the writer, or the reader again, has the vote of that server")
 	kept := true
 	for end := time.Now().Add(lease / 2); kept && time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		if h, err := p.NewRWLock(name).TryAcquireRead(t.Context()); err == nil {
@@ -191,7 +193,7 @@ func (w *wired) writerKeepsReadersOut(t *testing.T, p, q core.Provider, name str
 	if err := reader.Release(t.Context()); err != nil && !errors.Is(err, core.ErrLost) {
 		t.Error(err)
 	}
-	check(t, soon(t, got).Release(t.Context()))
+	require.NoError(t, soon(t, got).Release(t.Context()))
 	return kept
 }
 

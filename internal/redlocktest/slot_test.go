@@ -7,6 +7,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 )
@@ -25,7 +26,7 @@ func TestFreePermitWhileTheSlotThatIsOfferedIsHeld(t *testing.T) {
 	for _, node := range w.RedisNodes {
 		c := node.Client()
 		defer c.Close()
-		eventually(t, "all servers have voted", func() bool { return c.ZCard(t.Context(), key).Val() == 1 })
+		require.Eventually(t, func() bool { return c.ZCard(t.Context(), key).Val() == 1 }, hangs, tick, "all servers have voted")
 	}
 	first := w.RedisNodes[w.arbiter()].Client()
 	defer first.Close()
@@ -38,11 +39,11 @@ func TestFreePermitWhileTheSlotThatIsOfferedIsHeld(t *testing.T) {
 		tx.HSet(t.Context(), key+":f", "s"+other, stranger, stranger, other)
 		return nil
 	})
-	check(t, err)
+	require.NoError(t, err)
 	next := soon(t, wait(t, q.NewSemaphore("a", 2)))
-	check(t, h.Err())
-	check(t, next.Release(t.Context()))
-	check(t, h.Release(t.Context()))
+	require.NoError(t, h.Err())
+	require.NoError(t, next.Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
 }
 
 // TestVoteForAPermitOfASmallerLimit has a server forget the vote for a permit of limit 2,
@@ -58,15 +59,15 @@ func TestVoteForAPermitOfASmallerLimit(t *testing.T) {
 		return func() bool { return forgetful.ZCard(t.Context(), key).Val() == n }
 	}
 	held := []core.Handle{must[core.Handle](t)(p.NewSemaphore("a", 2).Acquire(t.Context()))}
-	eventually(t, "the server has voted", votes(1))
+	require.Eventually(t, votes(1), hangs, tick, "the server has voted")
 	slot := must[[]string](t)(forgetful.ZRange(t.Context(), key, 0, -1).Result())[0]
 	for range 2 {
 		held = append(held, must[core.Handle](t)(q.NewSemaphore("a", 5).Acquire(t.Context())))
 	}
-	eventually(t, "the server has voted for all", votes(3))
-	check(t, forgetful.ZRem(t.Context(), key, slot).Err())
-	eventually(t, "the server votes again", votes(3))
+	require.Eventually(t, votes(3), hangs, tick, "the server has voted for all")
+	require.NoError(t, forgetful.ZRem(t.Context(), key, slot).Err())
+	require.Eventually(t, votes(3), hangs, tick, "the server votes again")
 	for _, h := range held {
-		check(t, h.Release(t.Context()))
+		require.NoError(t, h.Release(t.Context()))
 	}
 }

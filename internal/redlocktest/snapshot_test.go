@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 )
 
@@ -22,11 +24,11 @@ func TestRestartFromAnOldSnapshot(t *testing.T) {
 			c := f.RedisNodes[0].Client()
 			defer c.Close()
 			if guard != "" {
-				check(t, c.Set(t.Context(), f.opts.Namespace+":guard", guard, 0).Err())
+				require.NoError(t, c.Set(t.Context(), f.opts.Namespace+":guard", guard, 0).Err())
 			}
-			check(t, c.Save(t.Context()).Err())
+			require.NoError(t, c.Save(t.Context()).Err())
 			p, q := f.open(t), f.open(t)
-			check(t, p.Bootstrap(t.Context()))
+			require.NoError(t, p.Bootstrap(t.Context()))
 			h := must[core.Handle](t)(p.NewLock("a").Acquire(t.Context()))
 			restartEmpty(t, f, 0)
 			if n := c.Exists(t.Context(), f.opts.Namespace+":guard").Val(); n != 1 {
@@ -35,10 +37,10 @@ func TestRestartFromAnOldSnapshot(t *testing.T) {
 			if other, err := q.NewLock("a").TryAcquire(t.Context()); err == nil {
 				t.Fatalf("a second holder, with token %d after %d, while the first says %v", other.Token(), h.Token(), h.Err())
 			} else {
-				wantUnavailable(t, err)
+				requireUnavailable(t, err)
 			}
-			check(t, q.Bootstrap(t.Context())) // It votes again, in this run.
-			check(t, must[core.Handle](t)(q.NewLock("b").TryAcquire(t.Context())).Release(t.Context()))
+			require.NoError(t, q.Bootstrap(t.Context())) // It votes again, in this run.
+			require.NoError(t, must[core.Handle](t)(q.NewLock("b").TryAcquire(t.Context())).Release(t.Context()))
 		})
 	}
 }
@@ -55,15 +57,15 @@ func TestVotesThatCameFreeLate(t *testing.T) {
 	for _, i := range late {
 		c := w.RedisNodes[i].Client()
 		defer c.Close()
-		check(t, c.Set(t.Context(), key, "the last holder", time.Hour).Err())
+		require.NoError(t, c.Set(t.Context(), key, "the last holder", time.Hour).Err())
 	}
 	h := must[core.Handle](t)(acquireSoon(t, w.open(t).NewLock("a")))
 	for _, i := range late {
 		c := w.RedisNodes[i].Client()
 		defer c.Close()
-		check(t, c.Del(t.Context(), key).Err())
+		require.NoError(t, c.Del(t.Context(), key).Err())
 	}
-	eventually(t, "the holder has all votes", func() bool {
+	require.Eventually(t, func() bool {
 		for i := range w.RedisNodes {
 			c := w.RedisNodes[i].Client()
 			has := c.Get(t.Context(), key).Val()
@@ -73,14 +75,14 @@ func TestVotesThatCameFreeLate(t *testing.T) {
 			}
 		}
 		return true
-	})
-	check(t, h.Release(t.Context()))
-	eventually(t, "all of them are given back", func() bool {
+	}, hangs, tick, "the holder has all votes")
+	require.NoError(t, h.Release(t.Context()))
+	require.Eventually(t, func() bool {
 		for i := range w.RedisNodes {
 			if w.holds(t, i, "a") {
 				return false
 			}
 		}
 		return true
-	})
+	}, hangs, tick, "all of them are given back")
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/faultproxy"
@@ -27,7 +28,7 @@ func TestTokensOverChangingMajorities(t *testing.T) {
 	last := uint64(time.Now().Add(time.Hour).UnixMicro())
 	for i := range 2 {
 		c := w.RedisNodes[i].Client()
-		check(t, c.Set(t.Context(), key, strconv.FormatUint(last, 10), time.Hour).Err())
+		require.NoError(t, c.Set(t.Context(), key, strconv.FormatUint(last, 10), time.Hour).Err())
 		_ = c.Close()
 	}
 	for away := range 6 {
@@ -39,8 +40,8 @@ func TestTokensOverChangingMajorities(t *testing.T) {
 			t.Errorf("without server %d: token %d after %d", away%3, h.Token(), last)
 		}
 		last = h.Token()
-		check(t, h.Release(t.Context()))
-		check(t, p.Close())
+		require.NoError(t, h.Release(t.Context()))
+		require.NoError(t, p.Close())
 		w.wires[away%3].Heal()
 	}
 }
@@ -98,7 +99,7 @@ func TestTokensAmidNewerOnes(t *testing.T) {
 				if ahead := time.Until(time.UnixMicro(int64(last))); ahead > lease/4 {
 					t.Errorf("token %d is ahead of the time by %v", last, ahead)
 				}
-				check(t, h.Release(t.Context()))
+				require.NoError(t, h.Release(t.Context()))
 			}
 			if n := drawn.Load(); n < 3*5 {
 				t.Errorf("%d newer tokens were drawn, want one for each vote at least", n)
@@ -114,7 +115,7 @@ func TestLateRequestsAreRefused(t *testing.T) {
 	w := newWired(t, 3)
 	w.opts.Timeout = lease / 4
 	p := w.open(t)
-	check(t, must[core.Handle](t)(p.NewLock("warm").Acquire(t.Context())).Release(t.Context()))
+	require.NoError(t, must[core.Handle](t)(p.NewLock("warm").Acquire(t.Context())).Release(t.Context()))
 	key := []byte(w.opts.Namespace + ":{a}")
 	late, delivered := make(chan struct{}), make(chan struct{})
 	kept := make(chan struct{}, 1)
@@ -131,7 +132,7 @@ func TestLateRequestsAreRefused(t *testing.T) {
 		return faultproxy.Forward
 	})
 	h := must[core.Handle](t)(acquireSoon(t, p.NewLock("a")))
-	check(t, h.Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
 	time.Sleep(w.opts.Timeout + 100*time.Millisecond)
 	close(late)
 	<-delivered

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 )
 
@@ -17,9 +19,9 @@ func TestWordsOutliveServers(t *testing.T) {
 	p := f.open(t)
 	l := p.NewLock("a")
 	h := must[core.Handle](t)(l.Acquire(t.Context()))
-	check(t, h.(core.WordWriter).WriteWord(t.Context(), "done"))
+	require.NoError(t, h.(core.WordWriter).WriteWord(t.Context(), "done"))
 	want := core.Word{Text: "done", Token: h.Token()}
-	check(t, h.Release(t.Context()))
+	require.NoError(t, h.Release(t.Context()))
 	for i := range f.RedisNodes {
 		restartEmpty(t, f, i)
 		for _, by := range []core.Lock{l, f.open(t).NewLock("a")} {
@@ -39,12 +41,12 @@ func TestWordByTheVoteOfAMinority(t *testing.T) {
 	p, q := f.open(t), f.open(t)
 	former := must[core.Handle](t)(p.NewLock("a").Acquire(t.Context()))
 	f.everywhere(t, "a")
-	check(t, former.(core.WordWriter).WriteWord(t.Context(), "old"))
+	require.NoError(t, former.(core.WordWriter).WriteWord(t.Context(), "old"))
 	key := f.opts.Namespace + ":{a}"
 	for _, i := range []int{1, 2} {
 		c := f.RedisNodes[i].Client()
 		defer c.Close()
-		check(t, c.Del(t.Context(), key).Err()) // Its votes there have ended.
+		require.NoError(t, c.Del(t.Context(), key).Err()) // Its votes there have ended.
 	}
 	next := must[core.Handle](t)(q.NewLock("a").Acquire(t.Context()))
 	read := func(p core.Provider) core.Word {
@@ -62,9 +64,9 @@ func TestWordByTheVoteOfAMinority(t *testing.T) {
 			t.Errorf("the word was %+v when the hold had begun, and is %+v", before, word)
 		}
 	}
-	check(t, next.(core.WordWriter).WriteWord(t.Context(), "new"))
+	require.NoError(t, next.(core.WordWriter).WriteWord(t.Context(), "new"))
 	if word := read(p); word != (core.Word{Text: "new", Token: next.Token()}) {
 		t.Errorf("the word is %+v, and the holder has written another", word)
 	}
-	check(t, next.Release(t.Context()))
+	require.NoError(t, next.Release(t.Context()))
 }
