@@ -16,6 +16,8 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/redis"
 )
 
@@ -148,4 +150,32 @@ func TestATurnThatWasNotTakenUpIsGivenBack(t *testing.T) {
 			require.Eventually(t, func() bool { return !f.holds(t, arbiter, "a") }, hangs, tick, "the vote is given back")
 		})
 	}
+}
+
+// The requests of an attempt that the arbiter has refused may reach the others after the
+// release, and get their votes. Whoever came next would take the free lock for held.
+func TestARefusedTryLeavesAMajorityFree(t *testing.T) {
+	t.Parallel()
+	w := newWired(t, 3)
+	w.opts.Lease, w.opts.Timeout = lasting, lasting
+	h, err := w.fleet.open(t).NewLock("a").Acquire(t.Context())
+	require.NoError(t, err)
+	w.everywhere(t, "a")
+	slow, silent := (w.arbiter()+1)%3, (w.arbiter()+2)%3
+	for _, i := range []int{slow, silent} {
+		w.wires[i].Stall(faultproxy.Up)
+		defer w.wires[i].Heal()
+	}
+	l := w.open(t).NewLock("a")
+	got := make(chan error, 1)
+	go func() {
+		_, err := l.TryAcquire(t.Context())
+		got <- err
+	}()
+	returned := func() bool { return len(got) > 0 }
+	require.Never(t, returned, time.Second, tick, "it returns while it may yet get two votes")
+	w.wires[slow].Heal()
+	require.Eventually(t, returned, hangs, tick, "it waits for no more than a majority")
+	require.ErrorIs(t, <-got, core.ErrNotAcquired)
+	require.NoError(t, h.Release(t.Context()))
 }

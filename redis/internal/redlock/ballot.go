@@ -470,12 +470,12 @@ func (b *ballot) takeBack(i int) {
 	})
 }
 
-// withdrawn waits until what was granted is given back, but no longer than any other
-// request may take.
-func (b *ballot) withdrawn(ctx context.Context) {
-	limit := time.NewTimer(leastPatience)
+// waitWhile waits, after a ballot that was lost, while its returns meet a condition: for d at
+// most, or until ctx ends.
+func (b *ballot) waitWhile(ctx context.Context, d time.Duration, cond func() bool) {
+	limit := time.NewTimer(d)
 	defer limit.Stop()
-	for b.withdraws() {
+	for cond() {
 		select {
 		case <-b.news:
 		case <-limit.C:

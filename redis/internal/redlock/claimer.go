@@ -38,15 +38,25 @@ func (e *Claimer) Gate() driver.Claimer { return e.l.Claimer(script.KindGate, e.
 // acquires that try at the same time: the one that has its vote asks again, and the
 // others give up. Servers that are slow, but not down, have as much time as a call to
 // a single server.
+//
+// Like a release, a refusal returns when a majority of the servers is free of the attempt.
+// Otherwise its requests could arrive after the holder has left, and their votes would make
+// the next acquire take a free object for held. If ctx or that time ends first, or the
+// process dies, such votes are given back in the background, or end with their lease.
 func (e *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	n := e.election()
 	patient := func() bool { return time.Since(n.begun) < e.l.opts.Timeout }
+	var lost []*ballot
 	for passed, b := 0, (*ballot)(nil); ; {
 		if b != nil {
-			b.withdrawn(ctx) // Its own votes would be in the way.
+			b.waitWhile(ctx, leastPatience, b.withdraws) // Its own votes would be in the way.
 		}
 		b = n.ballot()
-		switch out := b.run(ctx, 100*time.Millisecond); {
+		out := b.run(ctx, 100*time.Millisecond)
+		if out != won {
+			lost = append(lost, b)
+		}
+		switch {
 		case out == won:
 			claim, err := b.claim(ctx)
 			if err == nil && n.passOn(n.series.base, claim) {
@@ -69,7 +79,11 @@ func (e *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 		case out == split && b.failedAt(b.arb) && passed+1 < len(e.sides):
 			passed++ // The server that decides did not answer: let the next one do it.
 		default:
-			return nil, b.busy(ctx)
+			err := b.busy(ctx)
+			for _, b := range lost {
+				b.waitWhile(ctx, e.l.opts.Timeout-time.Since(n.begun), b.lingers)
+			}
+			return nil, err
 		}
 	}
 }

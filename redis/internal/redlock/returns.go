@@ -218,6 +218,23 @@ func (r *returns) withdraws() bool {
 	})
 }
 
+// lingers reports whether a ballot that was lost may yet keep the next acquire from a
+// majority, and answers that would tell are still to come.
+func (r *returns) lingers() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	free, open := 0, 0
+	for i := range r.votes {
+		switch v := &r.votes[i]; {
+		case v.state == refused, v.undo.done:
+			free++
+		case v.state == asked, v.slow, v.undo.begun && v.undo.err == nil:
+			open++
+		}
+	}
+	return free < r.l.quorum && open > 0
+}
+
 // stray returns for each server whether it may have a vote of this ballot that did
 // not join the hold, because there is no answer yet or because the vote could not be
 // given back yet, and whether that was tried.
