@@ -101,6 +101,13 @@ var semaphoreRules = []rule{
 		test: func(t *trial) { // C27, C30
 			p, q, name := t.open(), t.open(), t.name()
 			var inside gate
+			// The first ones stay until the limit was seen, and one too many has had time to come.
+			full := sync.OnceFunc(func() {
+				for end := time.Now().Add(t.patience()); inside.most.Load() < 10 && time.Now().Before(end); {
+					time.Sleep(time.Millisecond)
+				}
+				t.pause()
+			})
 			var all sync.WaitGroup
 			for i := range 100 {
 				s := []core.Provider{p, q}[i%2].NewSemaphore(name, 10)
@@ -113,10 +120,7 @@ var semaphoreRules = []rule{
 						return
 					}
 					inside.enter(t, 10)
-					// Until the limit was seen, each stays for a while.
-					for wait := time.Now().Add(10 * t.h.Pause); inside.most.Load() < 10 && time.Now().Before(wait); {
-						time.Sleep(time.Millisecond)
-					}
+					full()
 					inside.leave()
 					if err := h.Release(ctx); err != nil {
 						t.Errorf("Release failed: %v", err)

@@ -66,7 +66,7 @@ var stressRules = []rule{
 			p, q := t.open(), t.open()
 			var held []core.Handle
 			var names []string
-			for range 40 {
+			for range 40 / (1 + t.view.taken) { // Forty holds, with the permits that are taken beforehand.
 				names = append(names, t.name())
 				held = append(held, t.try(t.lock(p, names[len(names)-1])))
 			}
