@@ -6,24 +6,30 @@
 # The old sources come from the tags in this clone, and their siblings from the
 # same tags, so nothing needs to be published. Changes that break users end it with
 # code 1, unless the last release was a v0: there they are told and allowed.
+# A module without a tag is compared with the commit that counts as released.
 set -euo pipefail
 
+released=95781c4
 tool=$1
 shift
 tmp=$(mktemp -d)
 trap 'git worktree remove --force "$tmp/old" 2>/dev/null || true; rm -rf "$tmp"' EXIT
 
-# api DIRECTORY PATH FILE writes what a module exports, less what the tool says of
-# internal packages.
+# quietly passes on what the tool says, less that of internal packages.
+quietly() { grep -v '^Ignoring internal package' >&2; }
+
+# api DIRECTORY PATH FILE writes what a module exports.
 api() {
-	(cd "$1" && "$tool" -m -w "$3" "$2" 2> >(grep -v '^Ignoring internal package' >&2))
+	(cd "$1" && "$tool" -m -w "$3" "$2" 2> >(quietly))
 }
 
 bad=0
 for module in "$@"; do
 	tag=$(git tag --list "$module/v*" --sort=-v:refname | head -n 1)
-	if [ -z "$tag" ]; then
-		echo "apidiff $module: no release is tagged in this clone (git fetch --tags gets them), so there is nothing to compare with"
+	tag=${tag:-$released}
+	known=$(git ls-tree --name-only "$tag" -- "$module/go.mod") # It fails in a shallow clone.
+	if [ -z "$known" ]; then
+		echo "apidiff $module: new since $tag"
 		continue
 	fi
 	git worktree add --quiet --force --detach "$tmp/old" "$tag"
@@ -31,7 +37,7 @@ for module in "$@"; do
 	api "$tmp/old/$module" "$path" "$tmp/old.api"
 	api "$module" "$path" "$tmp/new.api"
 	git worktree remove --force "$tmp/old"
-	changes=$("$tool" -m -incompatible "$tmp/old.api" "$tmp/new.api")
+	changes=$("$tool" -m -incompatible "$tmp/old.api" "$tmp/new.api" 2> >(quietly))
 	if [ -z "$changes" ]; then
 		echo "apidiff $module: compatible with $tag"
 		continue
