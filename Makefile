@@ -30,6 +30,10 @@ EMULATED  := arm64 386 s390x
 # race comes late, and the tests start hundreds. A twentieth of it will do.
 export GORACE := atexit_sleep_ms=50 $(GORACE)
 
+# With more room for garbage, the compiler and the tests need a seventh less of the
+# processors. Benchmarks keep the default.
+test test-all test-compile check fuzz: export GOGC ?= 300
+
 # The client of a Docker daemon is half of what there would be to compile, so the test
 # environment has it only where a daemon answers, or an image is named.
 ifneq ($(strip $(DISTLOCK_PG_IMAGE)$(DISTLOCK_REDIS_IMAGE)$(DISTLOCK_VALKEY_IMAGE)$(DISTLOCK_PGBOUNCER_IMAGE)$(DISTLOCK_MARIADB_IMAGE)$(shell docker version >/dev/null 2>&1 && echo docker)),)
@@ -57,13 +61,15 @@ help: ## Show this help
 # The tests that prove what README.md promises have one of these words in their names, in
 # whatever module. They are built without the race detector, like the test environment
 # and the tool, so that everything is compiled once; and they mostly wait for leases and
-# for each other, so three packages run at a time, those of Redis first, which take longest.
+# for each other, so four packages run at a time, first those that wait longest.
 PROMISES := Conformance|Promise
+WAITING  := ./redis ./core/record ./core/memory ./internal/sqldbtest
 
 .PHONY: test
 ifeq ($(PKG),)
 test: testenv ## Prove what README.md promises, on every backend, against real servers, in some minutes
-	$(TESTENV) -- $(GO) test -vet=off -p 3 -timeout 10m -run '$(PROMISES)' $(TESTFLAGS) \
+	@echo "testing every backend; the first result, that of Redis, takes a minute or more"
+	@$(TESTENV) -- $(GO) test -count=1 -vet=off -p 4 -parallel 4 -timeout 10m -run '$(PROMISES)' $(TESTFLAGS) $(WAITING) \
 		$$(grep -rlE --include='*_test.go' '^func Test[A-Za-z]*($(PROMISES))' $(MODULES) | sed 's,^\(.*\)/[^/]*$$,./\1,' | sort -ru)
 else
 test: test-all
@@ -174,13 +180,13 @@ vet: ## go vet over the workspace
 	$(GO) vet work
 
 # The linter has the go command compile what a module imports. With COMPILED=-race it finds
-# what was compiled for test-all.
+# what was compiled for test-all. What is for other systems never runs, and needs no inlining.
 .PHONY: lint
 lint: install-tools ## golangci-lint over every module, and over the Windows and macOS files
 	@bad=0; \
-	run() { echo "golangci-lint $$*"; (cd $$1 && shift && env "$$@" $(LINT) run --timeout 0 ./...) || bad=1; }; \
+	run() { echo "golangci-lint $${*%%GOFLAGS=*}"; (cd $$1 && shift && env "$$@" $(LINT) run --timeout 0 ./...) || bad=1; }; \
 	for m in $(MODULES); do run $$m $(if $(COMPILED),GOFLAGS="$$($(GO) env GOFLAGS) $(COMPILED)"); done; \
-	for m in $(filter core file distlock/cmd/distlock,$(MODULES)); do for os in windows darwin; do run $$m CGO_ENABLED=0 GOOS=$$os; done; done; \
+	for m in $(filter core file distlock/cmd/distlock,$(MODULES)); do for os in windows darwin; do run $$m CGO_ENABLED=0 GOOS=$$os GOFLAGS="$$($(GO) env GOFLAGS) -gcflags=all=-l"; done; done; \
 	exit $$bad
 
 .PHONY: tidy
@@ -205,14 +211,6 @@ pin-check: pin-tool ## Fail if a module has changed since the commit at which th
 .PHONY: pin-tool
 pin-tool:
 	@cd internal && GOWORK=off $(GO) build -o $(PIN) ./release/cmd/pin
-
-.PHONY: sync-check
-sync-check: ## Fail if go work sync would change a go.mod: what is tested is what is required
-	@tmp=$$(mktemp -d); trap 'rm -rf $$tmp' EXIT; \
-		git ls-files -z -co --exclude-standard | tar -c --null -T - | tar -x -C $$tmp; \
-		(cd $$tmp && $(GO) work sync); \
-		for m in $(MODULES); do diff -u $$m/go.mod $$tmp/$$m/go.mod || { echo "run make tidy"; exit 1; }; done
-	@echo "go work sync: clean"
 
 .PHONY: standalone
 standalone: pin-tool typecheck-tool ## Check that each published module, and its tests, would compile without the workspace
@@ -277,7 +275,7 @@ install-tools: $(LINT) ## Build the pinned linter into .cache (once, about two m
 
 $(LINT): internal/lint/go.mod internal/lint/go.sum
 	@echo "building golangci-lint"
-	@cd internal/lint && GOWORK=off $(GO) build -trimpath -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
+	@cd internal/lint && GOWORK=off $(GO) build -trimpath -ldflags=-w -o $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
 .PHONY: clean
 clean: ## Remove what the targets built

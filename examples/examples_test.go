@@ -152,12 +152,13 @@ func serverURL(t *testing.T, variable string) string {
 }
 
 // build builds all programs, with the race detector if the test has it, and returns how to
-// find one.
+// find one. They stay in the repository's .cache, where the go command links only those again
+// that have changed.
 func build(t *testing.T) func(name string) string {
 	t.Helper()
-	dir := t.TempDir()
 	info, _ := debug.ReadBuildInfo()
 	raced := slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+	dir := filepath.Join("..", ".cache", fmt.Sprintf("examples-race-%v", raced))
 	cmd := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", fmt.Sprintf("-race=%v", raced), "-o", dir+string(filepath.Separator), "./...")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, out)

@@ -108,13 +108,34 @@ func conform(t *testing.T, variable string) {
 // were. All of them expire.
 func leftovers(t testing.TB, c goredis.UniversalClient, prefix string) {
 	each(t, c, func(ctx context.Context, c goredis.Cmdable) {
-		for _, key := range c.Keys(ctx, prefix+":*").Val() {
-			ttl := c.PTTL(ctx, key).Val()
+		for key, ttl := range lifetimes(ctx, t, c, prefix) {
 			if !strings.HasSuffix(key, ":f") && !strings.HasSuffix(key, ":word") && !strings.HasPrefix(key, prefix+":i:") || ttl <= 0 {
 				t.Errorf("the key %q is left, with a TTL of %v", key, ttl)
 			}
 		}
 	})
+}
+
+// lifetimes returns the keys of a namespace with their TTLs, in two round trips: each case
+// finds the registers of all cases before it.
+func lifetimes(ctx context.Context, t testing.TB, c goredis.Cmdable, prefix string) map[string]time.Duration {
+	keys, err := c.Keys(ctx, prefix+":*").Result()
+	if err != nil {
+		t.Error(err)
+	}
+	pipe := c.Pipeline()
+	for _, key := range keys {
+		pipe.PTTL(ctx, key)
+	}
+	answers, err := pipe.Exec(ctx)
+	if err != nil {
+		t.Error(err)
+	}
+	ttls := make(map[string]time.Duration)
+	for i, answer := range answers {
+		ttls[keys[i]] = answer.(*goredis.DurationCmd).Val()
+	}
+	return ttls
 }
 
 // each calls f for every server that holds keys.

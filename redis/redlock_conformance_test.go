@@ -155,8 +155,7 @@ func redlockLeftovers(t testing.TB, c goredis.UniversalClient, o redis.Options) 
 		leases = leases.Add(o.Lease + 2*time.Second)
 	}
 	each(t, c, func(ctx context.Context, c goredis.Cmdable) {
-		for _, key := range c.Keys(ctx, prefix+":*").Val() {
-			ttl := c.PTTL(ctx, key).Val()
+		for key, ttl := range lifetimes(ctx, t, c, prefix) {
 			switch {
 			case key == prefix+":guard":
 			case ttl > 0 && (strings.HasSuffix(key, ":f") || strings.HasSuffix(key, ":word") || strings.HasPrefix(key, prefix+":i:")):

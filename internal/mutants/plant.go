@@ -31,7 +31,7 @@ func Build(ctx context.Context, dir, out, pkg string, defects ...Edit) error {
 	if err != nil {
 		return err
 	}
-	text, err := goCommand(ctx, dir, "build", "-overlay", overlay, "-o", out, pkg).CombinedOutput()
+	text, err := goCommand(ctx, dir, "build", "-ldflags=-w", "-overlay", overlay, "-o", out, pkg).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("go build: %w\n%s", err, text)
 	}

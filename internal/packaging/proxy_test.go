@@ -145,6 +145,11 @@ func stranger(t *testing.T, home string, proxies ...string) []string {
 	// The modules of others that this machine has are not fetched and checked again.
 	proxies = append(proxies, "file://"+filepath.ToSlash(had)+","+world)
 	flags := "-trimpath" // so that the build cache serves from any module cache
+	for flag := range strings.FieldsSeq(os.Getenv("GOFLAGS")) {
+		if strings.HasPrefix(flag, "-gcflags=") {
+			flags += " " + flag // and what was compiled for the tests
+		}
+	}
 	info, _ := debug.ReadBuildInfo()
 	if slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
 		flags += " -race" // The same, if all tests have been compiled with the race detector.

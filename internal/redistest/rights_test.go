@@ -90,7 +90,6 @@ func (l *lacking) tryAll() {
 			l.together(poor)
 			return slices.Contains(refusals(l.t, l.admin, "no-mget"), "mget")
 		}, hangs, tick, "locks are asked for together")
-
 	}
 	if l.right == "info" {
 		r, err := poor.Check(patient(l.t))
@@ -119,7 +118,6 @@ func (l *lacking) tryAll() {
 	require.Eventually(l.t, func() bool {
 		return len(l.left()) == 0
 	}, hangs, tick, "nothing is left but the registers of tokens")
-
 }
 
 func (l *lacking) left() []string {
@@ -173,7 +171,6 @@ func (l *lacking) hold(poor core.Provider, object func(core.Provider, string) co
 		require.Eventually(l.t, func() bool {
 			return h.Err() != nil || events.saw(core.EventRenewed, core.EventRenewFailed)
 		}, hangs, tick, "a renewal was answered")
-
 		switch err := h.Release(ctx); {
 		case errors.Is(err, core.ErrLost):
 			if !events.saw(core.EventRenewFailed) {
