@@ -5,6 +5,7 @@ package redlocktest
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -40,6 +41,15 @@ func newFleet(t *testing.T, n int) *fleet {
 		t.Fatal(err)
 	}
 	return f
+}
+
+// newStillFleet starts three servers on which nothing ends by itself, and tells at which of
+// them everybody waits.
+func newStillFleet(t *testing.T) (f *fleet, arbiter int) {
+	t.Helper()
+	f = newFleet(t, 3)
+	f.opts.Lease, f.opts.Claim, f.opts.WaitLease = lasting, lasting, lasting
+	return f, slices.Index(f.Addrs(), slices.Min(f.Addrs()))
 }
 
 // open returns a provider that plays the part of a process.

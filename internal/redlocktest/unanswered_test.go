@@ -98,15 +98,6 @@ func (f *fleet) spoiled(t *testing.T, server int, s *spoiler) *redis.RedLock {
 	return p
 }
 
-// newStillFleet starts three servers on which nothing ends by itself, and tells at which of
-// them everybody waits.
-func newStillFleet(t *testing.T) (f *fleet, arbiter int) {
-	t.Helper()
-	f = newFleet(t, 3)
-	f.opts.Lease, f.opts.Claim, f.opts.WaitLease = lasting, lasting, lasting
-	return f, slices.Index(f.Addrs(), slices.Min(f.Addrs()))
-}
-
 // A server votes and its answer is lost. That the next request does nothing says nothing
 // of that vote.
 func TestAVoteWhoseAnswerWasLostIsGivenBack(t *testing.T) {

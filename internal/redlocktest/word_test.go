@@ -36,14 +36,13 @@ func TestWordsOutliveServers(t *testing.T) {
 // lost the others. It cannot change what the next holder reads.
 func TestWordByTheVoteOfAMinority(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
-	f.opts.Lease = lasting
+	f, arbiter := newStillFleet(t)
 	p, q := f.open(t), f.open(t)
 	former := must[core.Handle](t)(p.NewLock("a").Acquire(t.Context()))
 	f.everywhere(t, "a")
 	require.NoError(t, former.(core.WordWriter).WriteWord(t.Context(), "old"))
 	key := f.opts.Namespace + ":{a}"
-	for _, i := range []int{1, 2} {
+	for _, i := range []int{arbiter, (arbiter + 1) % 3} { // For a vote of the arbiter the next one would wait.
 		c := f.RedisNodes[i].Client()
 		defer c.Close()
 		require.NoError(t, c.Del(t.Context(), key).Err()) // Its votes there have ended.
