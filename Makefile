@@ -180,13 +180,14 @@ vet: ## go vet over the workspace
 	$(GO) vet work
 
 # The linter has the go command compile what a module imports. With COMPILED=-race it finds
-# what was compiled for test-all. What is for other systems never runs, and needs no inlining.
+# what was compiled for test-all. What is for other systems never runs, and is not optimised.
+# All modules go into one run, because what it has learned of their imports serves one go.mod only.
 .PHONY: lint
 lint: install-tools ## golangci-lint over every module, and over the Windows and macOS files
 	@bad=0; \
-	run() { echo "golangci-lint $${*%%GOFLAGS=*}"; (cd $$1 && shift && env "$$@" $(LINT) run --timeout 0 ./...) || bad=1; }; \
-	for m in $(MODULES); do run $$m $(if $(COMPILED),GOFLAGS="$$($(GO) env GOFLAGS) $(COMPILED)"); done; \
-	for m in $(filter core file distlock/cmd/distlock,$(MODULES)); do for os in windows darwin; do run $$m CGO_ENABLED=0 GOOS=$$os GOFLAGS="$$($(GO) env GOFLAGS) -gcflags=all=-l"; done; done; \
+	run() { echo "golangci-lint for $$($(GO) env GOOS)"; GOFLAGS="$$($(GO) env GOFLAGS) $$1" $(LINT) run --timeout 0 "$${@:2}" || bad=1; }; \
+	run '$(COMPILED)' $(MODULES:%=./%/...); \
+	for os in windows darwin; do CGO_ENABLED=0 GOOS=$$os run "'-gcflags=all=-N -l -dwarf=false'" ./core/... ./file/... ./distlock/cmd/distlock/...; done; \
 	exit $$bad
 
 .PHONY: tidy
