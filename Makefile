@@ -32,7 +32,7 @@ export GORACE := atexit_sleep_ms=50 $(GORACE)
 
 # With more room for garbage, the compiler and the tests need a seventh less of the
 # processors. Benchmarks keep the default.
-test test-all test-compile check fuzz: export GOGC ?= 300
+test test-all test-compile testenv check fuzz: export GOGC ?= 300
 
 # The client of a Docker daemon is half of what there would be to compile, so the test
 # environment has it only where a daemon answers, or an image is named.
@@ -83,7 +83,7 @@ test-all: testenv ## Run all tests with the race detector, against real servers 
 	$(TESTENV) -- $(GO) test -race -timeout 30m $(TESTFLAGS) $(or $(PKG),$(LONGEST) work)
 
 .PHONY: test-compile
-test-compile: testenv ## Compile what test-all needs, on all processors
+test-compile: ## Compile what test-all needs, on all processors
 	@$(GO) list -race -deps -test -export work >/dev/null
 
 .PHONY: test-servers
@@ -162,7 +162,7 @@ platforms: cross test-windows test-qemu ## Everything about other systems and pr
 
 .PHONY: testenv
 testenv:
-	@$(GO) build -o $(TESTENV) ./internal/testenv/cmd/testenv
+	@$(GO) build -ldflags=-w -o $(TESTENV) ./internal/testenv/cmd/testenv
 
 # --- Checks ------------------------------------------------------------------
 

@@ -52,7 +52,7 @@ func TestByAddress(t *testing.T) {
 			}
 			c.run("go", "get", m.Path)
 			c.run("go", "mod", "tidy")
-			c.run("go", "build", "-ldflags=-w", "-o", os.DevNull, ".")
+			c.run("go", "build", "-o", os.DevNull, ".")
 			if i >= 0 {
 				backends[i].hold(c)
 			}

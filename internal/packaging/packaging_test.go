@@ -180,7 +180,7 @@ func (b backend) consume(t *testing.T, p *published) {
 	c.run("go", "get", base+sibling(b.module)+"@v0.98.0")
 	c.run("go", "get", base+b.module+"@v0.99.0")
 	c.run("go", "mod", "tidy")
-	c.run("go", "build", "-ldflags=-w", "-o", os.DevNull, "./...")
+	c.run("go", "build", "-o", os.DevNull, "./...")
 }
 
 // sibling returns a backend other than module.

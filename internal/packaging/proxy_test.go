@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -137,6 +138,9 @@ func home(t *testing.T) string {
 	return dir
 }
 
+// gcflags finds the flags of the compiler in GOFLAGS.
+var gcflags = regexp.MustCompile(`'-gcflags=[^']*'|-gcflags=\S*`)
+
 // stranger returns the variables of somebody who has nothing but the go command: no
 // workspace, an empty module cache, and proxies in front of the world's modules.
 func stranger(t *testing.T, home string, proxies ...string) []string {
@@ -145,11 +149,10 @@ func stranger(t *testing.T, home string, proxies ...string) []string {
 	// The modules of others that this machine has are not fetched and checked again.
 	proxies = append(proxies, "file://"+filepath.ToSlash(had)+","+world)
 	flags := "-trimpath" // so that the build cache serves from any module cache
-	for flag := range strings.FieldsSeq(os.Getenv("GOFLAGS")) {
-		if strings.HasPrefix(flag, "-gcflags=") {
-			flags += " " + flag // and what was compiled for the tests
-		}
+	for _, flag := range gcflags.FindAllString(os.Getenv("GOFLAGS"), -1) {
+		flags += " " + flag // and with what was compiled for the tests
 	}
+	flags += " '-gcflags=" + base + "...=-N -l' -ldflags=-w" // Ours are compiled for each version, and hardly run.
 	info, _ := debug.ReadBuildInfo()
 	if slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
 		flags += " -race" // The same, if all tests have been compiled with the race detector.

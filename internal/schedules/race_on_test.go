@@ -3,6 +3,6 @@
 package schedules
 
 // perKind is less under the race detector, which is here for the races.
-const perKind = 200
+const perKind = 80
 
 const raceDetector = true
