@@ -111,7 +111,8 @@ import (
 // lose time and order, but nothing else. They lose order only between processes:
 // within one process, a lock that any waiter wins goes to the one that came first. A
 // server that does not answer in time is left out until a probe has reached it again,
-// so nobody waits for it. Each renewal also asks for the votes that a hold lacks.
+// so nobody waits for it, unless there is no majority without it: then its waiters
+// keep their places. Each renewal also asks for the votes that a hold lacks.
 type RedLock struct {
 	engine *driver.Engine
 	votes  *redlock.RedLock

@@ -44,8 +44,8 @@ func (b *ballot) run(ctx context.Context, patience time.Duration) outcome {
 	var until time.Time // of asking again
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	limit := time.NewTimer(b.l.longest())
-	defer limit.Stop()
+	recount := time.NewTimer(min(b.l.longest(), watchPause)) // Time, and probes, change the outcome too.
+	defer recount.Stop()
 	again := awaiting
 	for {
 		out, state := b.count()
@@ -69,7 +69,10 @@ func (b *ballot) run(ctx context.Context, patience time.Duration) outcome {
 		}
 		select {
 		case <-b.news:
-		case <-limit.C:
+		case <-recount.C:
+			if left := b.l.longest() - time.Since(b.begun); left > 0 {
+				recount.Reset(min(left, watchPause))
+			}
 		case <-timer.C:
 			again, pause = awaiting, b.next(pause)
 			b.askRefusers()
@@ -229,6 +232,7 @@ func (b *ballot) arrive(i int, call *wire.Call) {
 	if call.Err != nil && !wire.Answered(call.Err) {
 		if !errors.Is(call.Err, core.ErrClosed) {
 			x.missed(call.Err, errors.Is(call.Err, context.DeadlineExceeded))
+			b.report(i, func(v *ballotVote) { v.away = !x.up() })
 		}
 		b.failed(i, call, x.l.explain.Diagnose(call.Err))
 		return

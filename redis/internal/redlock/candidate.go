@@ -107,7 +107,7 @@ func (c *candidate) unavailable(ctx context.Context, b *ballot) error {
 		c.told = true
 		c.busy(c.trouble)
 	}
-	if !b.slow() || !n.e.l.peers[n.place].votes() {
+	if !b.slow() || !n.e.l.peers[n.place].hosts() {
 		n.abandon() // Servers that are only slow do not cost the place.
 	}
 	if driver.Sleep(ctx, c.pause.Next()) != nil {

@@ -168,8 +168,11 @@ func (n *election) await(ctx context.Context) error {
 			n.place = -1
 		}
 	case <-x.falls():
-		n.abandon()
-		n.place = -1
+		n.push = 0
+		if !x.hosts() {
+			n.abandon()
+			n.place = -1
+		}
 	case <-ctx.Done():
 		return ctx.Err()
 	}

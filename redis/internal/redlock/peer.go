@@ -31,6 +31,7 @@ type peer struct {
 	spread   time.Duration // its smoothed deviation
 	misses   int           // requests without an answer in time since the last answer
 	down     bool          // the breaker is open
+	late     bool          // the last miss was silence, and no refusal
 	probing  bool          // a probe is under way, or one is due
 	fallen   chan struct{} // closed when the breaker opens; made when it closes
 	muted    time.Time     // until when it is known not to vote
@@ -133,9 +134,34 @@ func (x *peer) identify(name string) error {
 
 // votes reports whether the server is known to be up and out of quarantine.
 func (x *peer) votes() bool {
+	votes, _, _ := x.standing()
+	return votes
+}
+
+// standing reports whether the server votes, whether it is down only because it is late,
+// and when it answered last.
+func (x *peer) standing() (votes, silent bool, heard time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return !x.down && !time.Now().Before(x.muted)
+	return !x.down && !time.Now().Before(x.muted), x.down && x.late, x.heard
+}
+
+// hosts reports whether the server is one to wait at: it votes, or it is silent and there is
+// no majority without it. Nobody can win then, so to leave its queue would only cost the
+// waiters their order. They go on with their rounds, and so move once the others are a
+// majority. Of several silent servers, those that were heard last are expected back first.
+func (x *peer) hosts() bool {
+	votes, silent, heard := x.standing()
+	if !silent {
+		return votes
+	}
+	better := 0
+	for _, other := range x.l.peers {
+		if votes, silent, last := other.standing(); other != x && (votes || silent && last.After(heard)) {
+			better++
+		}
+	}
+	return better < x.l.quorum
 }
 
 // mute notes that the server gives no vote for a while.
@@ -219,7 +245,7 @@ func (x *peer) missed(err error, late bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.misses++
-	x.trouble = err
+	x.trouble, x.late = err, late
 	if !x.down && (!late || x.misses > 1) {
 		x.down = true
 		close(x.fallen)

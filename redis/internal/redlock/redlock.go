@@ -195,11 +195,11 @@ func (l *RedLock) each(ctx context.Context, f func(context.Context, *peer) error
 // guard returns the key that shows that a server has not lost its data.
 func (l *RedLock) guard() string { return l.opts.Namespace + ":guard" }
 
-// arbiter returns the server at which to wait: the first that votes, in an order
-// on which all processes agree, or else the first that is up.
+// arbiter returns the server at which to wait: the first that hosts waiters, in an
+// order on which all processes agree, or else the first that is up.
 func (l *RedLock) arbiter() int {
 	for i, x := range l.peers {
-		if x.votes() {
+		if x.hosts() {
 			return i
 		}
 	}

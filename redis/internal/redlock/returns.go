@@ -34,6 +34,7 @@ type ballotVote struct {
 	err     error
 	late    int  // requests that were refused because they were late
 	spared  bool // it was not asked, because it was down
+	away    bool // it has failed because it was down
 	had     bool // it was granted, or may have been by a request whose answer was lost
 	slow    bool // it counts as failed because there is no answer yet
 	undo    undo // of the attempt
@@ -102,7 +103,7 @@ func (r *returns) count() (outcome, ballotState) {
 	}
 	q, arb := r.l.quorum, r.votes[decider].state
 	switch {
-	case down > len(r.votes)-q && down-slow <= len(r.votes)-q && time.Since(r.begun) < r.l.longest():
+	case down > len(r.votes)-q && down-slow <= len(r.votes)-q && time.Since(r.begun) < r.l.longest() && !r.outdated():
 		return 0, awaiting // There is no majority without those that are slow.
 	case down > len(r.votes)-q:
 		return unavailable, decided
@@ -123,6 +124,17 @@ func (r *returns) count() (outcome, ballotState) {
 		return split, decided
 	}
 	return 0, stuck
+}
+
+// outdated reports whether a server that was down is back, so that another round may do
+// without those that are slow. Its caller holds r.mu.
+func (r *returns) outdated() bool {
+	for i := range r.votes {
+		if r.votes[i].away && r.l.peers[i].votes() {
+			return true
+		}
+	}
+	return false
 }
 
 // contended reports whether a server has refused its vote.
