@@ -91,12 +91,16 @@ func (t *trial) served(providers []core.Provider, quitters []int) {
 			continue
 		}
 		t.release(h)
-		h = w.granted()
-		for j, later := range waiters[i+1:] {
-			if isClosed(later.done) && !slices.Contains(quitters, i+1+j) {
-				t.Fatalf("waiter %d is in before its turn", i+1+j)
+		t.eventually("a waiter's Acquire returns", func() bool {
+			returned := isClosed(w.done)
+			for j, later := range waiters[i+1:] {
+				if isClosed(later.done) && !slices.Contains(quitters, i+1+j) {
+					t.Fatalf("the Acquire of waiter %d has returned in the turn of waiter %d: error %v", i+1+j, i, later.err)
+				}
 			}
-		}
+			return returned
+		})
+		h = w.granted()
 	}
 	t.release(h)
 }
