@@ -28,7 +28,7 @@ func TestTxThatALockDoesNotProtect(t *testing.T) {
 		}
 		if c.standby { // The server says that it is one, to this transaction.
 			schema := fmt.Sprint("standby_", time.Now().UnixNano())
-			if _, err := tx.Exec(t.Context(), fmt.Sprintf(`create schema %[1]s; create function %[1]s.pg_is_in_recovery() returns bool return true;
+			if _, err := tx.Exec(t.Context(), fmt.Sprintf(`create schema %[1]s; create function %[1]s.pg_is_in_recovery() returns bool language sql as 'select true';
 				set local search_path = %[1]s, pg_catalog`, schema)); err != nil {
 				t.Fatal(err)
 			}
