@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261225021349-e35a4a945275
+	github.com/distlock/distlock-go/core v0.0.0-20261225054352-79eca0c98452
 	golang.org/x/sys v0.49.0
 )

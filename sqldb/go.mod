@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261225021349-e35a4a945275
+require github.com/distlock/distlock-go/core v0.0.0-20261225054352-79eca0c98452

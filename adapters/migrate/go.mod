@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/migrate
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261225021349-e35a4a945275
+	github.com/distlock/distlock-go/core v0.0.0-20261225054352-79eca0c98452
 	github.com/golang-migrate/migrate/v4 v4.20.1
 )
