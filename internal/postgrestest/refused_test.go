@@ -28,8 +28,8 @@ func TestRefusedAcquiresKeepNoConnection(t *testing.T) {
 		_, err = q.NewLock("a").Acquire(ctx)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 	}
-	refuse()
 	waitsAndLeaves(t, c, q.NewLock("a"))
+	refuse()
 	before := sessions(t, c)
 	for range 100 {
 		refuse()

@@ -25,7 +25,8 @@ func sessions(t testing.TB, c *pgx.Conn) int {
 	return query[int](t, c, "select count(*) from pg_stat_activity where application_name like 'distlock %'")
 }
 
-// waitsAndLeaves lets an acquire wait at the server and then gives it up.
+// waitsAndLeaves lets an acquire wait at the server and then gives it up. No other wait
+// may be there, or still be leaving: it would be taken for this one.
 func waitsAndLeaves(t testing.TB, c *pgx.Conn, l core.Lock) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
