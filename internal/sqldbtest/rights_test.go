@@ -40,7 +40,7 @@ func in(t *testing.T, source, table string) (*sql.DB, *sqldb.Provider) {
 func TestSchemaAndRights(t *testing.T) {
 	for name, source := range Sources(t.TempDir()) {
 		t.Run(name, func(t *testing.T) {
-			schema := "distlock_" + strings.ToLower(rand.Text())
+			schema := "distlock_" + strings.ToLower(rand.Text()[:16]) // A login of MySQL has 32 characters at most.
 			login, table := schema, schema+".locks"
 			if name == "sqlite" {
 				table = "main.locks"
@@ -63,7 +63,8 @@ func TestSchemaAndRights(t *testing.T) {
 			case "mariadb":
 				execute(t, db, "CREATE USER "+login+"@'127.0.0.1'", "GRANT SELECT ON "+table+" TO "+login+"@'127.0.0.1'")
 				grants = []string{"GRANT SELECT, INSERT, UPDATE, DELETE ON " + table + " TO " + login + "@'127.0.0.1'"}
-				source = strings.Replace(source, "root@", login+"@", 1)
+				// Only MariaDB lets everybody into the database test.
+				source = strings.NewReplacer("root@", login+"@", ")/test", ")/"+schema).Replace(source)
 			case "postgres":
 				execute(t, db, "CREATE ROLE "+login+" LOGIN", "GRANT SELECT ON "+table+" TO "+login)
 				grants = []string{"GRANT USAGE ON SCHEMA " + schema + " TO " + login, "GRANT SELECT, INSERT, UPDATE, DELETE ON " + table + " TO " + login}
