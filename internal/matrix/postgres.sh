@@ -51,7 +51,7 @@ bad=0
 printf '%-32s  %-12s  %-12s\n' PostgreSQL ./postgres postgrestest
 for version in ${VERSIONS:-13 14 15 16 17 18}; do
 	bin=$(programs "$version")
-	printf '%-32s' "$("$bin/postgres" --version | cut -d' ' -f3-4)"
+	printf '%-32s' "$("$bin/postgres" --version | cut -d' ' -f3)"
 	tested "$version" conformance env DISTLOCK_PG_BIN="$bin" \
 		.cache/testenv -need postgres -- go test -race -count=1 ${TESTFLAGS:-} ./postgres/...
 	tested "$version" servers env DISTLOCK_PG_BIN="$bin" DISTLOCK_REQUIRE_SERVERS=1 \
