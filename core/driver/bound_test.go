@@ -236,3 +236,32 @@ func TestAGiveBackLeavesNothingInContexts(t *testing.T) {
 		}
 	})
 }
+
+// A counting context never ends, and knows how many others wait for that.
+type counting struct {
+	context.Context
+	done     chan struct{}
+	children int
+}
+
+func (c *counting) Done() <-chan struct{} { return c.done }
+
+func (c *counting) AfterFunc(func()) (stop func() bool) {
+	c.children++
+	return func() bool { c.children--; return true }
+}
+
+// A context that lasts as long as its process does not grow with pauses and exports.
+func TestNothingStaysWithTheCallersContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fake{}
+		e := f.engine(t, nil)
+		ctx := &counting{Context: context.Background(), done: make(chan struct{})}
+		if err := e.pause(ctx, time.Second); err != nil || ctx.children != 0 {
+			t.Errorf("a pause: %v, and %d contexts stay", err, ctx.children)
+		}
+		if _, err := core.Export(ctx, acquire(t, f.portable(e))); err != nil || ctx.children != 0 {
+			t.Errorf("Export: %v, and %d contexts stay", err, ctx.children)
+		}
+	})
+}

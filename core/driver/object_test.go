@@ -1,8 +1,11 @@
 package driver
 
 import (
+	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/distlock/distlock-go/core"
 )
@@ -77,4 +80,70 @@ func TestTheLocalLineHasRoomForTheLimitOfASemaphore(t *testing.T) {
 			t.Error("there is a fourth permit")
 		}
 	})
+}
+
+// A fussy claimer refuses every other lease.
+type fussy struct{ fakeClaimer }
+
+func (fussy) WithLease(time.Duration) (Claimer, error) { return nil, errDown }
+
+// Only a lease that the engine allows, and that is not the usual one, is the claimer's to refuse.
+func TestWhoRefusesTerms(t *testing.T) {
+	for _, c := range []struct {
+		terms        core.Terms
+		plain, fussy error
+	}{
+		{core.Terms{Lease: term}, nil, nil},
+		{core.Terms{MaxHold: time.Hour}, nil, nil},
+		{core.Terms{Lease: MinLease}, errors.ErrUnsupported, errDown},
+		{core.Terms{Lease: MinLease - 1}, core.ErrInvalid, core.ErrInvalid},
+	} {
+		f := &fake{}
+		e := f.engine(t, nil)
+		for l, want := range map[core.Lock]error{f.lock(e, "plain"): c.plain, e.NewLock("fussy", fussy{fakeClaimer{f, "fussy"}}): c.fussy} {
+			if _, err := core.WithTerms(l, c.terms).TryAcquire(t.Context()); !errors.Is(err, want) {
+				t.Errorf("%s with %+v: %v, want %v", l.Name(), c.terms, err, want)
+			}
+		}
+	}
+}
+
+// A fenced claimer is that of a semaphore with a gate.
+type fenced struct{ fakeClaimer }
+
+func (c fenced) Gate() Claimer { return fakeClaimer{c.fake, "gate"} }
+
+// A gate, a permit and a lock of one name are held side by side, and the gate is not listed.
+func TestAGateIsNoPermit(t *testing.T) {
+	f := &fake{}
+	e := f.engine(t, nil)
+	s := e.NewSemaphore("a", 1, fenced{fakeClaimer{f, "permit"}})
+	for _, l := range []core.Lock{s.(core.Gated).Gate(), s, f.lock(e, "a")} {
+		h, err := l.TryAcquire(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = h.Release(context.Background()) })
+	}
+	if holds := e.Activity().Holds; len(holds) != 2 {
+		t.Errorf("the holds are %+v, want the permit and the lock", holds)
+	}
+}
+
+// An obliging claimer has another one for other leases.
+type obliging struct{ fakeClaimer }
+
+func (c obliging) WithLease(time.Duration) (Claimer, error) { return fakeClaimer{c.fake, "other"}, nil }
+
+func TestATryHasTheLeaseOfItsLock(t *testing.T) {
+	f := &fake{}
+	l := core.WithTerms(f.engine(t, nil).NewLock("a", obliging{fakeClaimer{f, "a"}}), core.Terms{Lease: 2 * term})
+	h, err := l.TryAcquire(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer h.Release(t.Context())
+	if !f.held("other") {
+		t.Error("the claimer of the usual lease was asked")
+	}
 }

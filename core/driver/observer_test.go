@@ -2,7 +2,10 @@ package driver
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -48,4 +51,15 @@ func BenchmarkObserve(b *testing.B) {
 			}
 		})
 	}
+}
+
+func TestALossThatTheReleaseFindsIsToldAsOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var types []core.EventType
+		f := &fake{onRelease: func(context.Context) error { return core.ErrLost }}
+		err := acquire(t, f.lock(f.engine(t, typesInto(&types)), "a")).Release(t.Context())
+		if want := []core.EventType{core.EventAcquired, core.EventLost}; !errors.Is(err, core.ErrLost) || !slices.Equal(types, want) {
+			t.Errorf("Release: %v; the events are %v, want %v", err, types, want)
+		}
+	})
 }

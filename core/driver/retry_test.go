@@ -57,3 +57,66 @@ func TestRetryWaitsOutWhatMayPass(t *testing.T) {
 		}
 	})
 }
+
+// An acquire tells why it waits, and pauses, whether its first attempt meets the trouble or
+// its wait.
+func TestAcquirePausesInTrouble(t *testing.T) {
+	for name, claimer := range map[string]func(fakeClaimer) Claimer{
+		"attempt": func(c fakeClaimer) Claimer { return c },
+		"wait":    func(c fakeClaimer) Claimer { return curt{c} },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var types []core.EventType
+			tries, start := 0, time.Now()
+			f := &fake{onClaim: func(context.Context) error {
+				if tries++; tries == 1 {
+					return MayPass(errAway)
+				}
+				return nil
+			}}
+			h := acquire(t, f.engine(t, typesInto(&types)).NewLock("a", claimer(fakeClaimer{f, "a"})))
+			defer h.Release(t.Context())
+			if types[0] != core.EventWaiting || time.Since(start) == 0 {
+				t.Errorf("%s: the events are %v after %v", name, types, time.Since(start))
+			}
+		})
+	}
+}
+
+// A curt claimer is a Queuer whose wait is one attempt.
+type curt struct{ fakeClaimer }
+
+func (c curt) Wait(ctx context.Context, _ func(error)) (Claim, error) { return c.Claim(ctx) }
+
+// However seldom a holder is asked after, a backend in trouble is asked again within a
+// second, and each new trouble begins with short pauses.
+func TestRetryPausesForTroubleAndForHolders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := new(fake).engine(t, func(c *Config) { c.Backstop.Min, c.Backstop.Max = time.Hour, time.Hour })
+		var at []time.Time
+		_, _ = e.Retry(t.Context(), nil, nil, func(context.Context) (Claim, error) {
+			switch at = append(at, time.Now()); len(at) {
+			case 11:
+				return nil, core.ErrNotAcquired
+			case 13:
+				return nil, errDown
+			}
+			return nil, MayPass(errAway)
+		})
+		long, held, again := at[10].Sub(at[9]), at[11].Sub(at[10]), at[12].Sub(at[11])
+		if long > time.Second || held < time.Hour/2 || again > 50*time.Millisecond {
+			t.Errorf("the pauses are %v in long trouble, %v for a holder, and %v in new trouble", long, held, again)
+		}
+	})
+}
+
+func TestAWaitThatEndsAfterALateGrantSaysSo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fake{onClaim: func(context.Context) error { time.Sleep(term); return nil }}
+		ctx, cancel := context.WithTimeout(t.Context(), term+time.Millisecond)
+		defer cancel()
+		if _, err := f.lock(f.engine(t, nil), "a").Acquire(ctx); !errors.Is(err, errTooLate) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Acquire: %v", err)
+		}
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -124,5 +125,22 @@ func TestABackendWithoutWords(t *testing.T) {
 		if !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("%v, want ErrUnsupported", err)
 		}
+	}
+}
+
+// The longest word is written, and the context of a request ends with it.
+func TestRequestsForWords(t *testing.T) {
+	var reading, writing func() error
+	_, l := wordLock(t, worded{
+		read:  func(ctx context.Context) (core.Word, error) { reading = ctx.Err; return core.Word{}, nil },
+		write: func(ctx context.Context, _ string) error { writing = ctx.Err; return nil },
+	})
+	h := acquire(t, l)
+	defer h.Release(t.Context())
+	if err := h.(core.WordWriter).WriteWord(t.Context(), strings.Repeat("x", core.MaxWord)); err != nil || writing() == nil {
+		t.Errorf("WriteWord: %v, or its context has not ended", err)
+	}
+	if _, err := l.(core.WordReader).ReadWord(t.Context()); err != nil || reading() == nil {
+		t.Errorf("ReadWord: %v, or its context has not ended", err)
 	}
 }
