@@ -122,7 +122,7 @@ fuzz: testenv ## Run the fuzz targets, each FOR a time or a number of executions
 .PHONY: mutants
 mutants: ## Plant defects into the engine, one at a time, and fail if the tests do not notice one; internal/mutants/report.txt has the result (20 minutes)
 	@mkdir -p $(CACHE)
-	$(GO) run ./internal/mutants/cmd/mutants -dir core -equivalent internal/mutants/equivalent.txt $(MUTANTFLAGS) \
+	$(GO) run ./internal/mutants/cmd/mutants -dir core -equivalent internal/mutants/equivalent.txt -judges '. ./memory' -skip Conformance $(MUTANTFLAGS) \
 		./driver ./internal/lease ./internal/queue | tee $(CACHE)/mutants.txt
 	mv $(CACHE)/mutants.txt internal/mutants/report.txt
 

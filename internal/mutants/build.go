@@ -49,6 +49,9 @@ func (s *Search) build(ctx context.Context, tmp string, packages []*pkg) (stillb
 func mutated(packages []*pkg, without map[int]bool) map[string][]byte {
 	sources := make(map[string][]byte)
 	for _, p := range packages {
+		if len(p.files) == 0 {
+			continue
+		}
 		sources[filepath.Join(p.dir, "mutant_switches.go")] = fmt.Appendf(nil, switches, p.clause)
 		for _, f := range p.files {
 			var with []Mutant

@@ -17,7 +17,8 @@ type pkg struct {
 	name   string // as the go command names it in the module's directory
 	clause string // its name in Go
 	dir    string
-	files  []file
+	files  []file        // none: it only judges
+	skip   string        // tests that are not run, as for go test -skip
 	tests  string        // the test program with all mutants; empty: it has no tests
 	takes  time.Duration // what the tests take without a mutant
 }
@@ -71,7 +72,13 @@ func (s *Search) load(ctx context.Context) ([]*pkg, []Mutant, error) {
 		}
 		packages = append(packages, p)
 	}
-	return packages, all, s.fits(packages, all)
+	if err := s.fits(packages, all); err != nil {
+		return nil, nil, err
+	}
+	for _, name := range s.Judges {
+		packages = append(packages, &pkg{name: name, dir: filepath.Join(root, name), skip: s.Skip})
+	}
+	return packages, all, nil
 }
 
 // fits returns an error if a mutant of Equivalent is none, unless its file is of

@@ -75,7 +75,7 @@ func (s *Search) run(ctx context.Context, p *pkg, number int) (Outcome, []byte, 
 	limited, cancel := context.WithTimeout(ctx, timeout+10*time.Second)
 	defer cancel()
 	cmd := exec.CommandContext(limited, p.tests,
-		"-test.short", "-test.failfast", "-test.paniconexit0", "-test.timeout="+timeout.String())
+		"-test.short", "-test.skip="+p.skip, "-test.failfast", "-test.paniconexit0", "-test.timeout="+timeout.String())
 	cmd.Dir, cmd.WaitDelay = p.dir, time.Second
 	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d", variable, number))
 	out, err := cmd.CombinedOutput()

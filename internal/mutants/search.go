@@ -16,6 +16,11 @@ type Search struct {
 	Timeout  time.Duration // of the tests of one package; 0: 5 s and five times what they take without a mutant
 	Jobs     int           // how many mutants are tried at a time; 0: one
 
+	// Judges are more packages, such as ./memory, which get no mutants but whose tests
+	// judge them too. Those of their tests that match Skip are left out.
+	Judges []string
+	Skip   string
+
 	// Equivalent has the mutants that change nothing which a test could see, by
 	// their keys, and the reasons. One that the packages do not have fails the
 	// search, unless its file is of another package: the source has changed.

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 const source = `
@@ -84,6 +86,34 @@ func TestSearch(t *testing.T) {
 	if lines := strings.Split(table.String(), "\n"); len(lines) != 4 || strings.Join(strings.Fields(lines[1]), " ") != "5 2 0 0 1 2 ./m" {
 		t.Errorf("the table is\n%s", table.String())
 	}
+}
+
+func TestJudgesNoticeWhatThePackageDoesNot(t *testing.T) {
+	dir := module(t, source, checksMax)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "judge_test.go"), []byte(`package judge
+
+import (
+	"testing"
+
+	"example.com/m/m"
+)
+
+func TestTwice(t *testing.T) {
+	if m.Twice(2) != 4 {
+		t.Fatal()
+	}
+}
+
+func TestLeftOut(t *testing.T) { t.Fatal() }
+`), 0o600))
+	var survivors []string
+	s := &Search{
+		Dir: dir, Packages: []string{"./m"}, Judges: []string{"."}, Skip: "LeftOut",
+		Survivor: func(m Mutant) { survivors = append(survivors, m.What) },
+	}
+	_, err := s.Run(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, []string{"Max: > became >=: a > b"}, survivors)
 }
 
 // The switches leave a program as it was: operands are evaluated once and only if they

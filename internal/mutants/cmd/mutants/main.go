@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/signal"
 	"regexp"
+	"strings"
 
 	"github.com/distlock/distlock-go/internal/mutants"
 )
@@ -23,6 +24,8 @@ func main() {
 	dir := flag.String("dir", ".", "the module")
 	list := flag.String("equivalent", "", "a file of mutants that change nothing, a line each: the mutant, # and the reason")
 	only := flag.String("only", "", "try only mutants whose text matches this expression")
+	judges := flag.String("judges", "", "more packages whose tests judge, with spaces between them")
+	skip := flag.String("skip", "", "leave out the tests of those packages that match this expression")
 	jobs := flag.Int("jobs", 4, "how many to try at a time; those that stand still cost nothing")
 	timeout := flag.Duration("timeout", 0, "of the tests of one package; 0: a few times what they take without a defect")
 	flag.Parse()
@@ -34,6 +37,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	survivors, err := run(ctx, *list, &mutants.Search{
 		Dir: *dir, Packages: flag.Args(), Timeout: *timeout, Jobs: *jobs, Only: some,
+		Judges: strings.Fields(*judges), Skip: *skip,
 		Survivor: func(m mutants.Mutant) { fmt.Fprintln(os.Stderr, "survived:", m) },
 	})
 	stop()
