@@ -26,10 +26,12 @@ type Way interface {
 	Pass() (time.Duration, bool)
 }
 
-// Client returns a client of the server.
+// Client returns a client of the server. It has no connection to spare, so the library makes
+// no direct calls, which would pass the hook by.
 func (s *Server) Client(addr string, way Way) *goredis.Client {
 	c := goredis.NewClient(&goredis.Options{
 		Addr: addr, Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, MaxRetries: -1, DialerRetries: 1,
+		MaxActiveConns:           1,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 		Dialer: func(context.Context, string, string) (net.Conn, error) {
 			if err := way.Dial(); err != nil {
