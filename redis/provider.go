@@ -38,6 +38,11 @@ var (
 // If the provider has a client of its own, as [Open] makes, it does not suffer when the
 // application exhausts a connection pool.
 //
+// The client's hooks do not see all commands: some need a time limit of their own, and the
+// driver's copy of the client for that has no hooks. So no hook may change keys or send
+// commands elsewhere, or a lock may have two holders. For a prefix, set Options.Namespace;
+// for traces and metrics, Options.Observer.
+//
 // A failover client believes one sentinel. In a planned failover it may use the old master,
 // which still grants locks, for some seconds more than others do, and then a lock may have
 // two holders. A provider that Open makes listens to all sentinels. Check warns of it.
