@@ -3,7 +3,10 @@
 package redlocktest
 
 import (
+	"context"
+	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -70,4 +73,57 @@ func TestVoteForAPermitOfASmallerLimit(t *testing.T) {
 	for _, h := range held {
 		require.NoError(t, h.Release(t.Context()))
 	}
+}
+
+// A server that has missed the holders gives its vote to a waiter with the former limit,
+// whom the other servers refuse. That vote must not keep a free slot from those who have the
+// raised limit.
+func TestFormerLimitKeepsNoFreeSlot(t *testing.T) {
+	t.Parallel()
+	for limit := 2; limit <= 4; limit++ {
+		for free := range limit {
+			for missed := range 3 {
+				t.Run(fmt.Sprintf("limit=%d/free=%d/missed=%d", limit, free, missed), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						s := simulate(t)
+						s.servers[missed].down.Store(true)
+						holds := holdSlots(t, s.providers[0].NewSemaphore("a", limit), limit, s.servers[(missed+1)%3])
+						require.NoError(t, holds[free].Release(t.Context()))
+						s.servers[missed].down.Store(false)
+						former := wait(t, s.providers[1].NewSemaphore("a", limit-1))
+						time.Sleep(time.Minute) // The holders have asked for the missing votes.
+
+						ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+						defer cancel()
+						var err error
+						holds[free], err = s.providers[2].NewSemaphore("a", limit).Acquire(ctx)
+						require.NoError(t, err)
+						require.Empty(t, former, "the former limit leaves no room")
+						for _, h := range holds {
+							require.NoError(t, h.Release(t.Context()))
+						}
+						require.NoError(t, soon(t, former).Release(t.Context()))
+					})
+				})
+			}
+		}
+	}
+}
+
+// holdSlots takes all permits of the semaphore "a", and returns the holds by their slots.
+func holdSlots(t *testing.T, sem core.Lock, limit int, voter *stalling) []core.Handle {
+	t.Helper()
+	holds := make([]core.Handle, limit)
+	for range limit {
+		h, err := sem.Acquire(t.Context())
+		require.NoError(t, err)
+		_, taken := voter.Members("distlock:{a}:sem")
+		for slot := range holds {
+			if _, ok := taken[fmt.Sprint(slot)]; ok && holds[slot] == nil {
+				holds[slot] = h
+			}
+		}
+	}
+	require.NotContains(t, holds, nil)
+	return holds
 }

@@ -191,3 +191,21 @@ func TestWaitersLeaveASilentServerOnceOthersWillDo(t *testing.T) {
 		})
 	}
 }
+
+// The server at which all wait has missed the holder, and gives its vote to the first
+// waiter. That one keeps it, and so the others stay behind it.
+func TestOrderBehindAHolderThatTheQueueHasMissed(t *testing.T) {
+	t.Parallel()
+	for kind, object := range exclusive {
+		t.Run(kind, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := simulate(t)
+				s.servers[0].down.Store(true)
+				require.IsIncreasing(t, s.order(t, object, func() {
+					s.servers[0].down.Store(false)
+					time.Sleep(2 * time.Second)
+				}))
+			})
+		})
+	}
+}

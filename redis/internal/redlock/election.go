@@ -57,7 +57,9 @@ func (n *election) patience() time.Duration {
 //
 // In a semaphore of several permits that holder has only one slot, though maybe the
 // one that this server has to give, and other slots may be free. An acquire gets them
-// by waiting at a server that has refused it.
+// by waiting at a server that has refused it. One with a limit of 1 goes there too if the
+// holder has another slot, by a raised limit: its vote would keep a free slot from those
+// who have that limit.
 func (n *election) goesOn(b *ballot) bool {
 	if n.w == nil || !b.has(n.place) {
 		return false

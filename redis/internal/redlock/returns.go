@@ -29,7 +29,7 @@ type ballotVote struct {
 	attempt server.Attempt
 	call    *wire.Call
 	answer  server.Answer
-	slot    int64
+	slot    int64 // that was granted, or that the holder named in a refusal has
 	from    time.Time
 	err     error
 	late    int  // requests that were refused because they were late
@@ -185,13 +185,14 @@ func (r *returns) slow() bool {
 }
 
 // rival returns the acquire that a majority of the servers has named as the holder of
-// its vote, or "" if there is no such acquire: then there may be no holder.
+// its vote, or "" if there is no such acquire: then there may be no holder. In a
+// semaphore, only the holder of this ballot's slot is a rival.
 func (r *returns) rival() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	votes := make(map[string]int)
 	for i := range r.votes {
-		if v := &r.votes[i]; v.state == refused && v.answer.Holder != "" {
+		if v := &r.votes[i]; v.state == refused && v.answer.Holder != "" && (!r.slots || v.slot == r.slot) {
 			one := acquireOf(v.answer.Holder)
 			if votes[one]++; votes[one] >= r.l.quorum {
 				return one

@@ -8,7 +8,8 @@
 --        9 '1' if another slot will do, '2' if the caller has that slot already, by the
 --        votes of other servers
 -- reply  as of redlock_lock_acquire, but with the limit that somebody else uses,
---        or 0, before the server, and the slot after it
+--        or 0, before the server, and after it the slot: the one that was granted, or that
+--        of the holder, -1 if there is none
 local at = redis.call('TIME')
 local now = at[1] * 1000 + math.floor(at[2] / 1000)
 if now > tonumber(ARGV[2]) then return {-1, 0, now} end
@@ -50,4 +51,4 @@ end
 local one = first()
 local holder = one[1] and redis.call('HGET', KEYS[3], 's' .. one[1]) or ''
 return {0, one[2] and one[2] - now or -2, now, ticket, rank, holder,
-  tonumber(redis.call('HGET', KEYS[3], '#' .. holder) or 0), other, server}
+  tonumber(redis.call('HGET', KEYS[3], '#' .. holder) or 0), other, server, tonumber(one[1] or -1)}
