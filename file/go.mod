@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261225054352-79eca0c98452
+	github.com/distlock/distlock-go/core v0.0.0-20261225101149-a234cb7474df
 	golang.org/x/sys v0.49.0
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/gocron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261225054352-79eca0c98452
+	github.com/distlock/distlock-go/core v0.0.0-20261225101149-a234cb7474df
 	github.com/go-co-op/gocron/v2 v2.21.2
 )
 

@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/migrate
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261225054352-79eca0c98452
+	github.com/distlock/distlock-go/core v0.0.0-20261225101149-a234cb7474df
 	github.com/golang-migrate/migrate/v4 v4.20.1
 )
