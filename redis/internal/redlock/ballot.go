@@ -330,7 +330,9 @@ func (b *ballot) refused(i int, call *wire.Call, r wire.Reply) {
 	if b.waits(i) && !closed {
 		b.w.Queued(ans)
 	}
-	b.report(i, func(v *ballotVote) { v.state, v.answer, v.slot, v.slow, v.had = refused, ans, r.Number(9), false, false })
+	b.report(i, func(v *ballotVote) {
+		v.state, v.answer, v.slot, v.slow, v.had = refused, ans, r.Number(9), false, false
+	})
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.hold != nil {
