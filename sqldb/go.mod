@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261225101149-a234cb7474df
+require github.com/distlock/distlock-go/core v0.0.0-20261225101159-113ed934bd58
