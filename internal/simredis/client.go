@@ -103,6 +103,7 @@ func (h hook) carry(ctx context.Context, cmds []goredis.Cmder) error {
 					v = string(word)
 				}
 				to.SetVal(v)
+				c.SetErr(nil) // After a redirection, the command still has that as its error.
 			} else {
 				c.SetErr(errors.New("simredis: a command of a kind that the library does not send"))
 			}
