@@ -19,30 +19,40 @@ type Grant struct {
 // was paused, or the message was late.
 func (g Grant) Stale() bool { return time.Until(g.from.Add(g.term)) < g.term/4 }
 
+// A denial is a moment before every grant to an attempt: the server has said that the
+// attempt waits, or has not been asked yet.
+type denial struct {
+	sent time.Time // before the request
+	ms   int64     // the server's time in its answer; 0: not known
+}
+
 // made returns two times for a grant that has arrived now: from, which is not after
 // the grant was made, and seems, at which it seems to have been made. The grant was
-// made for term, at the server's time ms. It was made after asked, because a request
-// that was sent at asked was answered without a grant.
+// made for term, at the server's time ms, and after the denial.
 //
-// So asked is a safe value of from, by the clock of this process. If it was so long
-// ago that little of the term would be left, made uses the server's time instead,
-// converted by the server's last reply. The server's clock may have been set since
-// that reply. If it was set back, the server keeps the grant for longer than this
-// process believes. If it was set forward, the grant seems to have been made later
-// than it was, and mostly later than it arrived; then the server is asked. Only if
-// the message was also late, by more than the clock was set, does this process
+// So before.sent is a safe value of from, by the clock of this process. If it was so long
+// ago that little of the term would be left, made adds the time that the server has counted
+// from the denial to the grant, less 1 % for a clock that runs fast. If the server's clock
+// was set back between the two, the grant seems older than it is; if it was set after
+// both, that changes nothing.
+//
+// If it was set forward between them, the grant seems newer. So from is never later than
+// the server's last reply makes it seem. If that reply too is from before the clock was
+// set, the grant mostly seems to have been made after it arrived; then the server is
+// asked. Only if the message was also late, by more than the clock was set, does this process
 // believe in the grant for too long, until the renewal that it sends at once is
 // answered; but then every lease of that server has ended early.
-func made(now, asked time.Time, term time.Duration, ms int64, clock *wire.Clock) (from, seems time.Time) {
+func made(now time.Time, before denial, term time.Duration, ms int64, clock *wire.Clock) (from, seems time.Time) {
 	if clock == nil {
-		return asked, now
+		return before.sent, now
 	}
 	at, known := clock.Local(ms)
 	if !known || at.After(now) {
-		return asked, now
+		return before.sent, now
 	}
-	if now.Sub(asked) < term/4 || at.Before(asked) {
-		return asked, at
+	if now.Sub(before.sent) < term/4 || before.ms == 0 {
+		return before.sent, at
 	}
-	return at, at
+	counted := time.Duration(ms-before.ms-1) * time.Millisecond // Both times were cut off.
+	return before.sent.Add(max(0, min(counted-counted/100, at.Sub(before.sent)))), at
 }

@@ -26,6 +26,7 @@ func TestAGrantIsNotBelievedFromAfterItWasMade(t *testing.T) {
 		reply  time.Duration // before now, the last that told the server's time
 		made   time.Duration // before now
 		ahead  time.Duration // by which the clock was set since the reply; negative: back
+		back   time.Duration // by which it was set back between the grant and the reply
 		trusts bool          // enough of it is left to use it
 	}{
 		"right clock, just asked":     {asked: 10 * time.Millisecond, reply: time.Minute, made: time.Millisecond, trusts: true},
@@ -33,12 +34,15 @@ func TestAGrantIsNotBelievedFromAfterItWasMade(t *testing.T) {
 		"late":                        {asked: time.Minute, reply: 5 * time.Second, made: 2900 * time.Millisecond},
 		"set ahead, just asked":       {asked: 700 * time.Millisecond, reply: time.Minute, made: 600 * time.Millisecond, ahead: 10 * time.Second, trusts: true},
 		"set ahead, asked long ago":   {asked: time.Minute, reply: 5 * time.Second, made: 2500 * time.Millisecond, ahead: 10 * time.Second},
+		"set back after the grant":    {asked: time.Minute, reply: time.Second, made: 4 * time.Second, back: 3 * time.Second},
+		"runs fast":                   {asked: time.Minute, reply: time.Minute, made: time.Second, ahead: 590 * time.Millisecond, trusts: true},
 		"set back":                    {asked: time.Minute, reply: 5 * time.Second, made: time.Millisecond, ahead: -10 * time.Second},
 	} {
 		const server = 1_700_000_000_000 // its time at now, before it was set
 		n := new(wire.Clock)
-		n.Note(now.Add(-c.reply), now.Add(-c.reply), server-c.reply.Milliseconds())
-		from, seems := made(now, now.Add(-c.asked), term, server+(c.ahead-c.made).Milliseconds(), n)
+		n.Note(now.Add(-c.reply), now.Add(-c.reply), server-(c.reply+c.back).Milliseconds())
+		before := denial{now.Add(-c.asked), server - c.asked.Milliseconds()}
+		from, seems := made(now, before, term, server+(c.ahead-c.made).Milliseconds(), n)
 		if from.After(now.Add(-c.made)) {
 			t.Errorf("%s: made %v ago, and believed from %v ago", name, c.made, now.Sub(from))
 		}
@@ -99,6 +103,24 @@ func TestAGrantOfBeforeTheLastAnswerIsNotBelieved(t *testing.T) {
 			t.Errorf("after %s, at %d: %d grants to take in and %d times to ask again; want %d and %d",
 				step.what, w.without, grants(), asks(), step.grants, step.astray)
 		}
+	}
+}
+
+// A request that was delivered twice may have had a grant in between, so its answer does
+// not make a grant any newer.
+func TestAGrantIsNotDatedByARepeatedRequest(t *testing.T) {
+	p := nowhere(t, nil)
+	c := p.Claimer("lock", "a", 'w', 1)
+	for _, repeated := range []bool{false, true} {
+		w := p.lines.join(c, c.attempt(true), 0)
+		w.before.sent = w.before.sent.Add(-time.Minute)
+		sent := time.Now()
+		p.lines.queued(w, Answer{call: &wire.Call{Sent: sent, Repeated: repeated}, now: 5000, ticket: 1})
+		p.lines.arrived(w.seq, 7, 5001, 3000, c.Keys[script.StateKey])
+		if g := <-w.Grants; g.from.Before(sent) != repeated {
+			t.Errorf("repeated: %t; the grant is believed from %v before the request", repeated, sent.Sub(g.from))
+		}
+		p.lines.leave(w)
 	}
 }
 

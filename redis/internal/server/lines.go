@@ -45,7 +45,7 @@ func (l *lines) init(p *Provider) {
 // queued before. Most requests are granted at once, so the waiter gets a line only
 // when it queues.
 func (l *lines) expect(c *Claimer, a Attempt, ticket int64) *Waiter {
-	w := &Waiter{Attempt: a, c: c, ticket: ticket, asked: time.Now()}
+	w := &Waiter{Attempt: a, c: c, ticket: ticket, before: denial{sent: time.Now()}}
 	l.mu.Lock()
 	l.waiters[w.seq] = w
 	l.mu.Unlock()
@@ -114,6 +114,14 @@ func (l *lines) ticket(w *Waiter) int64 {
 	return w.ticket
 }
 
+// enters notes that the request of a waiter is about to be sent, and returns its ticket.
+func (l *lines) enters(w *Waiter) int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	w.entered, w.again = true, w.entered
+	return w.ticket
+}
+
 // keep gives a ticket, unless it has one, to a waiter that was granted the object but
 // asks for it again. The ticket is the time of that grant. An attempt with a ticket
 // is cancelled whatever the outcome of its last request.
@@ -142,8 +150,9 @@ func (l *lines) queued(w *Waiter, ans Answer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.standIn(w)
-	w.ticket, w.queued, w.trouble, w.asked = ans.ticket, true, nil, ans.call.Sent
-	w.denied(ans.now)
+	w.ticket, w.queued, w.trouble = ans.ticket, true, nil
+	w.again = w.again || ans.call.Repeated
+	w.denied(ans.call.Sent, ans.now)
 	w.line.clock = ans.call.Clock
 	l.schedule(w.line, l.next(w.line, ans.rank == 0, ans.left, foreign(ans.Holder)))
 }
@@ -194,13 +203,13 @@ func (l *lines) arrived(seq uint64, fence uint64, ms, term int64, state string) 
 	}
 	g := Grant{Fence: fence, term: min(time.Duration(term)*time.Millisecond, w.c.lease), ms: ms}
 	l.mu.Lock()
-	asked, line := w.asked, w.line
+	before, line := w.before, w.line
 	var clock *wire.Clock
 	if line != nil {
 		clock = line.clock
 	}
 	l.mu.Unlock()
-	g.from, g.Made = made(now, asked, g.term, ms, clock)
+	g.from, g.Made = made(now, before, g.term, ms, clock)
 	l.give(w, g)
 }
 
@@ -250,10 +259,7 @@ func (l *lines) give(w *Waiter, g Grant) {
 func (l *lines) waits(w *Waiter, sent time.Time, ms int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if sent.After(w.asked) {
-		w.asked = sent
-	}
-	w.denied(ms)
+	w.denied(sent, ms)
 }
 
 // refuse gives back a grant for an attempt that is over. The cancellation of the

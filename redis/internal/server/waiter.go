@@ -21,13 +21,15 @@ type Waiter struct {
 	Astray chan struct{} // alike: the waiter must ask again
 
 	// Guarded by lines.mu.
-	line    *line     // nil until it stands there
-	early   *Grant    // a grant that has overtaken the first reply
-	asked   time.Time // before the last request whose answer was no grant, or the first one
-	without int64     // the server's time, ms, at which it last said that there is no grant; 0: never
-	ticket  int64     // its place, 0 for none yet
-	queued  bool      // the server has said that it queues
-	trouble error     // of the last poll
+	line    *line  // nil until it stands there
+	early   *Grant // a grant that has overtaken the first reply
+	before  denial // the latest one; see denied
+	entered bool   // its request was sent
+	again   bool   // more than once
+	without int64  // the server's time, ms, at which it last said that there is no grant; 0: never
+	ticket  int64  // its place, 0 for none yet
+	queued  bool   // the server has said that it queues
+	trouble error  // of the last poll
 }
 
 // announce tells busy who holds the object. It may have to look up the owner at a
@@ -59,7 +61,7 @@ func (w *Waiter) announce(ctx context.Context, ans Answer, busy func(error)) (g 
 // place, if there was one.
 func (w *Waiter) enter(ctx context.Context) (Answer, error) {
 	p := w.c.p
-	ans, err := w.c.ask(ctx, &w.Attempt, strconv.FormatInt(p.lines.ticket(w), 10))
+	ans, err := w.c.ask(ctx, &w.Attempt, strconv.FormatInt(p.lines.enters(w), 10))
 	if err == nil && !ans.granted {
 		p.lines.queued(w, ans)
 	}
@@ -119,11 +121,18 @@ func (w *Waiter) ask() {
 	}
 }
 
-// denied notes that the waiter had no grant at the server's time ms. A grant that has
-// arrived but was made before that has ended, unless the server's clock was set back
-// in between, so the waiter asks the server. The caller holds lines.mu, as every
-// sender to w.Grants does.
-func (w *Waiter) denied(ms int64) {
+// denied notes that the waiter had no grant when the server answered, at its time ms, a
+// request that was sent at sent. A grant that has arrived but was made before that has
+// ended, unless the server's clock was set back in between, so the waiter asks the server.
+// The caller holds lines.mu, as every sender to w.Grants does.
+//
+// A grant takes an attempt out of the queue, and only its request puts it in. So an attempt
+// that waits has never had a grant, unless that request was sent again. From then on an
+// answer is no denial: the message of a grant that has lapsed may still come.
+func (w *Waiter) denied(sent time.Time, ms int64) {
+	if !w.again && !sent.Before(w.before.sent) {
+		w.before = denial{sent, ms}
+	}
 	w.without = max(w.without, ms)
 	select {
 	case g := <-w.Grants:
