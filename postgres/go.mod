@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/postgres
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261225101159-113ed934bd58
+	github.com/distlock/distlock-go/core v0.0.0-20261225110341-cd93ab649965
 	github.com/jackc/pgx/v5 v5.12.0
 )
 

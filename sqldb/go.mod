@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261225101159-113ed934bd58
+require github.com/distlock/distlock-go/core v0.0.0-20261225110341-cd93ab649965

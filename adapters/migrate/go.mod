@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/migrate
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261225101159-113ed934bd58
+	github.com/distlock/distlock-go/core v0.0.0-20261225110341-cd93ab649965
 	github.com/golang-migrate/migrate/v4 v4.20.1
 )
