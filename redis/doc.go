@@ -30,7 +30,9 @@
 // within 1 %. Three cases are not covered, because Redis gives no guarantee for them. A
 // failover may promote a replica that has not received the lock; Options.ReplicaAcks
 // makes that less likely. And Redis measures a lease by the server's wall clock:
-// setting that clock forward ends leases early.
+// setting that clock forward ends leases early. Setting it back makes them longer, and lets
+// the server carry out an acquire that arrives after its cancellation: that keeps others
+// waiting for a lease at most, by the server's clock.
 //
 // A server that crashes and comes back with older data, or with none, has forgotten holds
 // too, and may grant them anew. When a provider has lost its connection and has a new one

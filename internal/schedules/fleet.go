@@ -250,6 +250,11 @@ func (f *fleet) left() (left []string) {
 				left = append(left, fmt.Sprintf("server %d: the hold %s", i+1, who))
 			}
 		}
+		if s.back.Load() > 0 {
+			// It may have taken a request that came after its cancellation for one in time.
+			// Such a place stays until its turn; handOver shows that it keeps nobody out.
+			continue
+		}
 		_, waiters := s.Members("p:{object}" + state + ":q")
 		for record := range waiters {
 			inst, _, _ := strings.Cut(record, "|")
