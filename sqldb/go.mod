@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261225110341-cd93ab649965
+require github.com/distlock/distlock-go/core v0.0.0-20261225112438-81c3c363025b

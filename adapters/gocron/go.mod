@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/gocron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261225110341-cd93ab649965
+	github.com/distlock/distlock-go/core v0.0.0-20261225112438-81c3c363025b
 	github.com/go-co-op/gocron/v2 v2.21.2
 )
 

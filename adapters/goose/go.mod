@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/goose
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261225110341-cd93ab649965
+	github.com/distlock/distlock-go/core v0.0.0-20261225112438-81c3c363025b
 	github.com/pressly/goose/v3 v3.28.0
 )
 

@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/migrate
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261225110341-cd93ab649965
+	github.com/distlock/distlock-go/core v0.0.0-20261225112438-81c3c363025b
 	github.com/golang-migrate/migrate/v4 v4.20.1
 )
