@@ -37,6 +37,13 @@ func Check(object Object, ops []Op, timeout time.Duration) error {
 			return err
 		}
 	}
+	if object.Kind == Lock {
+		for _, rule := range []func(Object, []Op) error{handovers, values, jobs, leaders} {
+			if err := rule(object, ops); err != nil {
+				return err
+			}
+		}
+	}
 	deadline := time.Now().Add(timeout)
 	for _, p := range object.cut(all) {
 		if object.obvious(p) {
@@ -85,6 +92,16 @@ type ViolationError struct {
 
 	model porcupine.Model
 	info  porcupine.LinearizationInfo
+}
+
+// violation returns the error for an operation that breaks a rule, alone or together
+// with others.
+func (o Object) violation(op Op, why string, others ...Op) error {
+	text := fmt.Sprintf("  %v\n%s\n", op, why)
+	for _, other := range others {
+		text += fmt.Sprintf("  %v\n", other)
+	}
+	return &ViolationError{Object: o, Text: text}
 }
 
 // Error tells the whole.

@@ -295,9 +295,9 @@ func (r *run) begin() {
 	op := r.around(Op{Seat: seat, Outcome: OK, Shared: r.object.Kind == RWLock && r.rng.IntN(3) > 0}, early)
 	var s state
 	for h, shared := range r.holders {
-		s = s.with(holder{h, shared})
+		s = s.with(holder{seat: h, shared: shared})
 	}
-	if !r.object.admits(s, holder{seat, op.Shared}) {
+	if !r.object.admits(s, holder{seat: seat, shared: op.Shared}) {
 		op.Action, op.Outcome = Try, Refused
 		r.ops = append(r.ops, op)
 		return

@@ -2,6 +2,7 @@ package history
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 )
 
@@ -21,7 +22,7 @@ const pieceSize = 64
 //
 //   - if no operation is under way; or
 //   - if holds that are certain fill the object, that is one exclusive hold, or
-//     as many as a semaphore has permits. Certain is a hold whose acquire has
+//     all permits of a semaphore. Certain is a hold whose acquire has
 //     returned and whose end is later. Then an acquire that is under way at T
 //     cannot have been granted before: it would hold at T, since it ends after
 //     it has returned, and there is no room.
@@ -116,7 +117,7 @@ func (c *cutter) apply(e event) {
 	default:
 		c.pending--
 		c.keep(m)
-		h := holder{m.seat, m.op.Shared}
+		h := m.holder()
 		if m.does == take && !c.loose[m.hold] {
 			c.certain[m.hold] = h
 			if h.shared {
@@ -148,7 +149,7 @@ func (c *cutter) safe() bool {
 	case Lock, RWLock:
 		return len(c.certain) == 1 && c.shared == 0
 	case Semaphore:
-		return len(c.certain) == c.object.Limit
+		return permits(slices.Collect(maps.Values(c.certain))...) == c.object.Limit
 	}
 	return false
 }

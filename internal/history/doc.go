@@ -9,6 +9,10 @@
 // rules, says what an operation of unknown outcome may have done, and cuts long
 // histories where that is safe, so that a million operations take seconds.
 //
+// A lock has more than holds: its value, the export and import of a hold, the jobs of
+// core.Once and the leaders of an election. Its fencing tokens put all of these in one
+// order, so their rules need no search. Each [Action] says what to record for it.
+//
 // # Recording
 //
 // A [Recorder] is a file of fixed-size records that is mapped into memory, so

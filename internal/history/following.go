@@ -2,7 +2,6 @@ package history
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 )
 
@@ -11,7 +10,7 @@ import (
 func following(object Object, ops []Op) error {
 	var had []Op
 	for _, op := range ops {
-		if (op.Action == Acquire || op.Action == Try) && op.Outcome == OK && op.Return != Never {
+		if op.granted() {
 			had = append(had, op)
 		}
 	}
@@ -31,7 +30,7 @@ func following(object Object, ops []Op) error {
 			if !same {
 				twin = greatest
 			}
-			return &ViolationError{Object: object, Text: fmt.Sprintf("  %v\nand its token is not greater than that of\n  %v\n", op, twin)}
+			return object.violation(op, "and its token is not greater than that of", twin)
 		}
 		seen[op.Token] = op
 	}

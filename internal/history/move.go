@@ -3,6 +3,7 @@ package history
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 )
 
@@ -51,6 +52,11 @@ const (
 // which was told late. The grant may have been later than that, and then the hold
 // may have ended at once: see [move.loose].
 //
+// A crashed holder keeps others out at least until its lease can expire. So does an
+// exported hold, unless an import is called earlier: whatever its outcome, that one
+// may take the hold and give it back. That an import follows its export directly is
+// left to [handovers].
+//
 // A strict history keeps all of these, because each may explain a refusal. An
 // acquire of unknown outcome is then a hold of nobody's, that ends some time.
 func moves(object Object, ops []Op) ([]move, error) {
@@ -61,7 +67,12 @@ func moves(object Object, ops []Op) ([]move, error) {
 		}
 		seats[op.Seat] = append(seats[op.Seat], op)
 	}
-	a := account{object: object}
+	a := account{object: object, imports: make(map[uint64]int64)}
+	for _, op := range ops {
+		if first, ok := a.imports[op.From]; op.Action == Import && (!ok || op.Call < first) {
+			a.imports[op.From] = op.Call
+		}
+	}
 	for _, seat := range sorted(seats) {
 		own := seats[seat]
 		slices.SortStableFunc(own, func(a, b Op) int { return cmp.Compare(a.Call, b.Call) })
@@ -84,6 +95,10 @@ func (o Object) valid(op Op) error {
 		return fmt.Errorf("history: %v is not for an object of kind %d", op, o.Kind)
 	case op.Shared && o.Kind != RWLock:
 		return fmt.Errorf("history: %v is shared, and only an RWLock can be", op)
+	case op.Permits < 0 || op.Permits > math.MaxUint8 || op.Permits > 1 && (o.Kind != Semaphore || o.Strict):
+		return fmt.Errorf("history: %v needs a Semaphore that is not strict, and at most 255 permits", op)
+	case op.Action > Write && (o.Kind != Lock || o.Strict || o.Tokens == NoTokens):
+		return fmt.Errorf("history: %v needs a Lock with tokens that is not strict", op)
 	}
 	return nil
 }
@@ -102,6 +117,8 @@ type account struct {
 	object Object
 	moves  []move
 	holds  int
+
+	imports map[uint64]int64 // by the token of an exported hold: the first call of an import
 }
 
 // seat adds the moves of one seat, whose operations are in order.
@@ -111,8 +128,8 @@ func (a *account) seat(ops []Op) error {
 	var hold int // number of that hold
 	for i := range ops {
 		op := &ops[i]
-		switch op.Action {
-		case Acquire, Try:
+		switch {
+		case op.Action.Acquires():
 			if busy != nil && op.Call < busy.Return {
 				return fmt.Errorf("history: %v was called before the same seat's %v had returned", *op, *busy)
 			}
@@ -123,14 +140,16 @@ func (a *account) seat(ops []Op) error {
 				hold = a.holds
 			}
 			a.enter(*op, hold)
-		case Write:
+		case op.Action == Write:
 			a.add(move{op: *op, does: write, seat: op.Seat, unsure: op.Outcome == Unknown, call: op.Call, ret: op.Return})
-		default:
+		case op.Action.ends() && (op.Action != Export || op.Outcome == OK):
 			switch {
+			case held != nil && op.Action == Lost && op.Return < held.Until:
+				return a.object.violation(*op, "before the lease could expire of", *held)
 			case held != nil:
 				a.leave(*op, *held, hold)
 				held = nil
-			case op.Action == Release && op.Outcome == OK:
+			case op.Action == Export, op.Action == Release && op.Outcome == OK:
 				// It must not have been; the rules will say so.
 				a.add(move{op: *op, does: free, seat: op.Seat, call: op.Call, ret: op.Return})
 			}
@@ -170,6 +189,16 @@ func (a *account) leave(op, grant Op, hold int) {
 		m.call = grant.Return
 	} else if op.Outcome == Unknown && op.Action != Lost || op.Action == Crash {
 		m.ret = Never
+	}
+	switch op.Action {
+	case Crash:
+		m.call = max(m.call, grant.Until)
+	case Export:
+		until := op.Until
+		if first, ok := a.imports[grant.Token]; ok {
+			until = min(until, first)
+		}
+		m.call = max(m.call, until)
 	}
 	if !a.object.Strict {
 		m.ret = max(m.call, grant.Return)

@@ -33,8 +33,28 @@ type Op struct {
 	Outcome Outcome
 
 	// Token is the fencing token of a hold that was acquired, or with which a
-	// [Resource] was written to.
+	// [Resource] was written to. Of a hold of several permits it is that of the
+	// permit that was acquired last. Other uses are told with each [Action].
 	Token uint64
+
+	// Permits is how many permits of a semaphore an acquire takes at once, up to
+	// 255. 0 means 1. The end of a hold does not repeat it.
+	Permits int
+
+	// Value is a number that stands for the text of a value, for the name of a
+	// leader, or for the slot of a job. 0 stands for the empty text. A later slot
+	// has a greater number.
+	Value uint64
+
+	// From is the token of the exported hold that an [Import] takes over.
+	From uint64
+
+	// Until is the time before which the lease cannot expire that an acquire or an
+	// [Export] starts: its Call, plus the lease, less a margin for the clocks.
+	// Before that time the hold must not be lost, and it keeps others out even if
+	// its process has crashed. 0 promises nothing, which is right where a server
+	// may lose a hold.
+	Until int64
 }
 
 // Never is the Return of an operation that did not come back.
@@ -58,7 +78,54 @@ const (
 	Crash
 	// Write is a write to a [Resource] that checks tokens.
 	Write
+
+	// Export hands on the seat's hold, whose token is Token. If it is OK the seat
+	// has no hold any more, and the lock stays held until Until or until an Import
+	// of it is called. Otherwise it changes nothing.
+	Export
+	// Import is an acquire that takes over the exported hold From. At most one is
+	// OK for each Export, and no other hold comes between the two.
+	Import
+
+	// WriteValue writes Value under the hold whose token is Token. A hold writes
+	// one value at a time, and none twice. It is Refused if the hold was known to
+	// have ended before the call; if it is Gone it may have been written before
+	// the hold ended.
+	WriteValue
+	// ReadValue returns a Value, and the Token of the hold that wrote it. It needs
+	// no hold.
+	ReadValue
+
+	// Once is a whole call of core.Once for the slot Value. It is OK if the error
+	// is nil, and Refused if the slot was done already; see [OutcomeOfOnce]. The
+	// hold is recorded apart from it, as any other.
+	Once
+	// Job is the run of the function within the same seat's Once, for the slot
+	// Value under the hold Token. It is OK if the function returned nil.
+	Job
+
+	// Campaign is an acquire by an election that announces Value as the leader. It
+	// is OK, and returns, when the leader's function begins. The term ends as any
+	// hold does.
+	Campaign
+	// ReadLeader returns the Value and the Token of a leader, or 0 for nobody.
+	ReadLeader
 )
+
+var actionNames = [...]string{
+	Acquire: "acquire", Try: "try", Release: "release", Lost: "lost", Crash: "crash", Write: "write",
+	Export: "export", Import: "import", WriteValue: "write value", ReadValue: "read value",
+	Once: "once", Job: "job", Campaign: "campaign", ReadLeader: "read leader",
+}
+
+// Acquires reports whether the action begins a hold if it is OK.
+func (a Action) Acquires() bool { return a == Acquire || a == Try || a == Import || a == Campaign }
+
+// ends reports whether the action may end a hold.
+func (a Action) ends() bool { return a == Release || a == Lost || a == Crash || a == Export }
+
+// granted reports whether the operation has begun a hold.
+func (op Op) granted() bool { return op.Action.Acquires() && op.Outcome == OK }
 
 // An Outcome is what an operation has led to, as far as its caller knows.
 type Outcome uint8
@@ -87,6 +154,17 @@ func OutcomeOf(err error) Outcome {
 	case errors.Is(err, core.ErrLost):
 		return Gone
 	case errors.Is(err, core.ErrNotAcquired), errors.Is(err, core.ErrInvalid):
+		return Refused
+	}
+	return Unknown
+}
+
+// OutcomeOfOnce returns what an error of core.Once says.
+func OutcomeOfOnce(err error) Outcome {
+	switch {
+	case err == nil:
+		return OK
+	case errors.Is(err, core.ErrDone):
 		return Refused
 	}
 	return Unknown
@@ -137,6 +215,11 @@ type Object struct {
 	// one; and for short ones, because what is unknown may then explain what is
 	// seen, and every explanation must be tried.
 	Strict bool
+
+	// LosesValues says that the servers may lose a confirmed value, as in a
+	// failover. Then an older value or leader may come back and a job may run
+	// again, but nothing may be read that was never written.
+	LosesValues bool
 }
 
 // ByObject sorts operations by their object.
@@ -162,7 +245,13 @@ func (op Op) String() string {
 
 // what tells an operation without who and when.
 func (op Op) what() string {
-	s := [...]string{Acquire: "acquire", Try: "try", Release: "release", Lost: "lost", Crash: "crash", Write: "write"}[op.Action]
+	s := actionNames[op.Action]
+	if op.Permits > 1 {
+		s += fmt.Sprintf(" %d permits", op.Permits)
+	}
+	if op.From != 0 {
+		s += fmt.Sprintf(" from token %d", op.From)
+	}
 	if op.Shared {
 		s += " shared"
 	}
@@ -171,6 +260,12 @@ func (op Op) what() string {
 	}
 	if op.Token != 0 {
 		s += fmt.Sprintf(" token %d", op.Token)
+	}
+	if op.Value != 0 {
+		s += fmt.Sprintf(" value %d", op.Value)
+	}
+	if op.Until != 0 {
+		s += " lease until " + micros(op.Until)
 	}
 	return s
 }

@@ -68,12 +68,26 @@ func readFile(path string, process uint64) ([]Op, error) {
 	}
 	if r.page.closed.Load() == 0 {
 		if r.page.assured.Load() != 0 {
-			// It may have been about to give back what it had lost already.
-			ops = slices.DeleteFunc(ops, func(op Op) bool { return op.Action == Release && op.Return == Never })
+			ops = withoutLastReleases(ops)
 		}
 		ops = append(ops, r.page.crashes(ops)...)
 	}
 	return ops, nil
+}
+
+// withoutLastReleases drops the releases that were under way when a process was killed:
+// it may have been about to give back what it had lost already. Such a hold need not
+// have lasted for its lease.
+func withoutLastReleases(ops []Op) []Op {
+	unfinished := func(op Op) bool { return op.Action == Release && op.Return == Never }
+	for _, release := range where(ops, unfinished) {
+		for i, op := range ops {
+			if op.Action.Acquires() && op.Seat == release.Seat && op.Object == release.Object {
+				ops[i].Until = min(op.Until, release.Call)
+			}
+		}
+	}
+	return slices.DeleteFunc(ops, unfinished)
 }
 
 // op returns what a slot tells, or false if its process ended while it wrote down
@@ -82,12 +96,13 @@ func (s *slot) op(process uint64) (Op, bool) {
 	op := Op{
 		Object: int(s.object), Seat: process<<32 | uint64(s.seat), Action: s.action, Shared: s.shared,
 		Call: s.call, Return: Never, Token: s.token,
+		Permits: int(s.permits), Value: s.value, From: s.from, Until: s.until,
 	}
 	switch s.state.Load() {
 	case slotEnded:
 		op.Return, op.Outcome = s.ret, s.outcome
 	case slotBegun:
-		if op.Action != Write {
+		if op.Action.Acquires() {
 			op.Token = 0
 		}
 	default:
@@ -108,8 +123,8 @@ func (h *header) crashes(ops []Op) []Op {
 	last := make(map[place]int64)
 	var places []place
 	for _, op := range ops {
-		if op.Action == Write {
-			continue
+		if !op.Action.Acquires() && !op.Action.ends() || op.Action == Export && op.Outcome != OK {
+			continue // It does not show that the seat still had its hold.
 		}
 		p := place{op.Object, op.Seat}
 		if _, seen := last[p]; !seen {

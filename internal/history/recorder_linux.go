@@ -52,13 +52,15 @@ type slot struct {
 	action  Action
 	shared  bool
 	outcome Outcome
-	_       byte
+	permits uint8
 	object  uint32
 	seat    uint32
 	call    int64
 	ret     int64
 	token   uint64
-	_       uint64
+	value   uint64
+	from    uint64
+	until   int64
 }
 
 const (
@@ -114,9 +116,9 @@ func mapFile(f *os.File, prot int) (*Recorder, error) {
 // A Ticket is an operation that has begun.
 type Ticket struct{ s *slot }
 
-// Begin notes that an operation is about to be called. Of op it takes the object,
-// which must be less than 1<<32, the seat, likewise, the action and the mode; and
-// the token if it is a write.
+// Begin notes that an operation is about to be called. Of op it takes all but the
+// times of the call and the return and the outcome. The object and the seat must be
+// less than 1<<32.
 func (r *Recorder) Begin(op Op) Ticket {
 	s := r.slot(op)
 	if s == nil {
@@ -138,6 +140,14 @@ func (r *Recorder) End(t Ticket, outcome Outcome, token uint64) {
 		t.s.token = token
 	}
 	t.s.state.Store(slotEnded)
+}
+
+// EndRead notes that a [ReadValue] or a [ReadLeader] has returned.
+func (r *Recorder) EndRead(t Ticket, outcome Outcome, token, value uint64) {
+	if t.s != nil {
+		t.s.value = value
+	}
+	r.End(t, outcome, token)
 }
 
 // Note notes an operation of which the caller knows all, such as [Lost]. Without
@@ -174,6 +184,7 @@ func (r *Recorder) slot(op Op) *slot {
 	}
 	s := &r.slots[n-1]
 	s.action, s.shared, s.token = op.Action, op.Shared, op.Token
+	s.permits, s.value, s.from, s.until = uint8(op.Permits), op.Value, op.From, op.Until
 	s.object, s.seat = uint32(op.Object), uint32(op.Seat)
 	return s
 }

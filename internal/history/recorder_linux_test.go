@@ -233,3 +233,41 @@ func TestSurvivesKill(t *testing.T) {
 		t.Errorf("the records of three mutexes are those of one: %v", err)
 	}
 }
+
+// Every field of an operation comes back from the file, and a write of a value does not
+// count as proof that a killed process still had its hold.
+func TestRecordsAllFields(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "record")
+	rec, err := Create(path, 8)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec.End(rec.Begin(Op{Seat: 1, Action: Import, Permits: 2, From: 3, Until: 4}), OK, 5)
+	sure := Now()
+	rec.Assure(1, sure)
+	rec.EndRead(rec.Begin(Op{Seat: 1, Action: ReadValue}), OK, 3, 6)
+	rec.Begin(Op{Seat: 1, Action: WriteValue, Token: 5, Value: 7})
+	ops, err := Read(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []Op
+	for _, op := range ops {
+		if op.Action == Crash {
+			if op.Call != sure {
+				t.Errorf("the hold was last assured at %d: %v", sure, op)
+			}
+			continue
+		}
+		op.Seat, op.Call, op.Return = 0, 0, 0
+		got = append(got, op)
+	}
+	want := []Op{
+		{Action: Import, Permits: 2, From: 3, Until: 4, Outcome: OK, Token: 5},
+		{Action: ReadValue, Outcome: OK, Token: 3, Value: 6},
+		{Action: WriteValue, Token: 5, Value: 7},
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

@@ -11,17 +11,31 @@ import (
 
 // A state is that of an object, and comparable.
 type state struct {
-	holders   string // nine bytes each: the seat and its mode, in order
+	holders   string // ten bytes each: the seat, its mode and its permits, in order
 	exclusive uint64 // the greatest token of an exclusive hold, or of a write
 	highest   uint64 // the greatest token of any hold
 }
 
-const holderSize = 9
+const holderSize = 10
 
 // A holder is an entry of state.holders.
 type holder struct {
 	seat   uint64
 	shared bool
+	more   uint8 // permits beyond the first
+}
+
+// holder returns who holds if the move is a take.
+func (m move) holder() holder {
+	return holder{seat: m.seat, shared: m.op.Shared, more: uint8(max(m.op.Permits, 1) - 1)}
+}
+
+// permits returns how many permits the holders have together.
+func permits(holders ...holder) (n int) {
+	for _, h := range holders {
+		n += 1 + int(h.more)
+	}
+	return n
 }
 
 func (h holder) encode() string {
@@ -30,6 +44,7 @@ func (h holder) encode() string {
 	if h.shared {
 		b[8] = 1
 	}
+	b[9] = h.more
 	return string(b[:])
 }
 
@@ -37,7 +52,7 @@ func (h holder) encode() string {
 func (s state) all() []holder {
 	var all []holder
 	for h := s.holders; h != ""; h = h[holderSize:] {
-		all = append(all, holder{binary.BigEndian.Uint64([]byte(h[:8])), h[8] == 1})
+		all = append(all, holder{binary.BigEndian.Uint64([]byte(h[:8])), h[8] == 1, h[9]})
 	}
 	return all
 }
@@ -83,6 +98,9 @@ func (s state) String() string {
 		if h.shared {
 			name += " shared"
 		}
+		if h.more > 0 {
+			name += fmt.Sprintf(" with %d permits", permits(h))
+		}
 		parts = append(parts, name)
 	}
 	if parts == nil {
@@ -106,7 +124,7 @@ func (o Object) admits(s state, newcomer holder) bool {
 	case Lock:
 		return len(all) == 0
 	case Semaphore:
-		return len(all) < o.Limit
+		return permits(all...)+permits(newcomer) <= o.Limit
 	}
 	return true
 }
@@ -126,7 +144,7 @@ func (o Object) after(s state, token uint64) bool {
 func (o Object) next(s state, m move) []state {
 	switch m.does {
 	case take:
-		h := holder{m.seat, m.op.Shared}
+		h := m.holder()
 		if m.unsure {
 			if !o.admits(s, h) {
 				return []state{s}
@@ -141,7 +159,7 @@ func (o Object) next(s state, m move) []state {
 			return []state{s}
 		}
 	case refuse:
-		if !o.admits(s, holder{m.seat, m.op.Shared}) {
+		if !o.admits(s, m.holder()) {
 			return []state{s}
 		}
 	case write:

@@ -1,0 +1,201 @@
+package history
+
+import (
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func valued(op Op, value uint64) Op { op.Value = value; return op }
+
+func until(op Op, at int64) Op { op.Until = at; return op }
+
+func outcome(op Op, o Outcome) Op { op.Outcome = o; return op }
+
+// held returns a hold from one time to another.
+func held(seat uint64, from, to int64, token uint64) []Op {
+	return []Op{ok(Acquire, seat, from-1, from, token), ok(Release, seat, to, to+1, 0)}
+}
+
+// A verdict is a history with a part of the text of its violation, or "" if it is legal.
+type verdict struct {
+	name, says string
+	ops        []Op
+}
+
+func judge(t *testing.T, object Object, common []Op, cases []verdict) {
+	t.Helper()
+	for _, c := range cases {
+		t.Run(c.name, func(t *testing.T) {
+			err := Check(object, slices.Concat(common, c.ops), time.Minute)
+			v := (*ViolationError)(nil)
+			if c.says == "" && err != nil || c.says != "" && (!errors.As(err, &v) || !strings.Contains(v.Text, c.says)) {
+				t.Errorf("want %q, and Check says %v", c.says, err)
+			}
+		})
+	}
+}
+
+const noOrder = "none of these can be next"
+
+func TestValues(t *testing.T) {
+	write := func(call, ret int64, token, value uint64) Op {
+		return valued(ok(WriteValue, token, call, ret, token), value)
+	}
+	read := func(call, ret int64, token, value uint64) Op {
+		return valued(ok(ReadValue, 9, call, ret, token), value)
+	}
+	const older, unwritten = "an older value", "was not written"
+	common := slices.Concat(held(1, 10, 100, 1), held(2, 110, 200, 2), []Op{write(20, 30, 1, 7)})
+	judge(t, lock, common, []verdict{
+		{"none, then the written one", "", []Op{read(1, 2, 0, 0), read(21, 22, 0, 0), read(23, 24, 1, 7), read(300, 301, 1, 7)}},
+		{"none after a confirmed one", older, []Op{read(31, 32, 0, 0)}},
+		{"read before it is written", unwritten, []Op{read(1, 2, 1, 7)}},
+		{"with another token", unwritten, []Op{read(31, 32, 2, 7)}},
+		{"back within a hold", older, []Op{write(40, 50, 1, 8), read(60, 61, 1, 7)}},
+		{"back to an earlier hold", older, []Op{write(120, 130, 2, 8), read(131, 132, 1, 7)}},
+		{"a slow read", "", []Op{write(40, 50, 1, 8), read(45, 300, 1, 7), read(46, 47, 1, 8)}},
+		{"back between two reads", older, []Op{write(40, 50, 1, 8), read(41, 42, 1, 8), read(43, 44, 1, 7)}},
+		{"unknown and never", "", []Op{outcome(write(40, 50, 1, 8), Unknown), read(120, 121, 1, 7)}},
+		{"unknown and late", "", []Op{outcome(write(40, 50, 1, 8), Gone), read(60, 61, 1, 7), read(120, 121, 1, 8)}},
+		{"unknown and after a confirmed one", older, []Op{outcome(write(40, 50, 1, 8), Unknown), write(60, 70, 1, 9), read(80, 81, 1, 8)}},
+		{"unknown and after the next hold began", older, []Op{outcome(write(40, 50, 1, 8), Unknown), read(120, 121, 1, 7), read(130, 131, 1, 8)}},
+		{"confirmed after the next hold began", "a later hold had begun", []Op{write(120, 130, 1, 8)}},
+		{"refused and read", unwritten, []Op{outcome(write(102, 103, 1, 8), Refused), read(120, 121, 1, 8)}},
+		{"emptied", "", []Op{write(40, 50, 1, 0), read(60, 61, 1, 0), read(62, 63, 0, 0)}},
+		{"emptied and back", older, []Op{outcome(write(40, 50, 1, 0), Unknown), read(60, 61, 0, 0), read(62, 63, 1, 7)}},
+	})
+	lossy := lock
+	lossy.LosesValues = true
+	judge(t, lossy, common, []verdict{
+		{"lost where it may be", "", []Op{read(31, 32, 0, 0)}},
+		{"invented where it may be lost", unwritten, []Op{read(31, 32, 1, 8)}},
+	})
+}
+
+func TestHandovers(t *testing.T) {
+	take := func(seat uint64, call, ret int64, token uint64) Op {
+		op := ok(Import, seat, call, ret, token)
+		op.From = 5
+		return op
+	}
+	export := until(ok(Export, 1, 20, 30, 5), 100)
+	judge(t, lock, []Op{ok(Acquire, 1, 0, 10, 5)}, []verdict{
+		{"imported", "", []Op{export, take(2, 40, 50, 6), without(take(3, 40, 50, 0), Gone), ok(Release, 2, 60, 61, 0), ok(Acquire, 1, 35, 62, 7)}},
+		{"imported by the exporter, and late", "", []Op{export, take(1, 140, 150, 6)}},
+		{"expired", "", []Op{export, ok(Acquire, 2, 40, 101, 6)}},
+		{"taken before it expired", noOrder, []Op{export, ok(Acquire, 2, 40, 99, 6)}},
+		{"taken before it expired, after a crash", noOrder, []Op{export, lasting(Crash, 1, 35), ok(Acquire, 2, 40, 99, 6)}},
+		{"given back by a failed import", "", []Op{export, without(take(2, 40, 50, 0), Unknown), ok(Acquire, 3, 40, 60, 7)}},
+		{"imported twice", "another hold came after", []Op{export, take(2, 40, 50, 6), ok(Release, 2, 51, 52, 0), take(3, 60, 70, 7)}},
+		{"somebody in between", "another hold came after", append(held(3, 110, 120, 6), export, take(2, 40, 150, 7))},
+		{"with the same token", "is not greater", []Op{export, take(2, 40, 50, 5)}},
+		{"never exported", "was not exported", []Op{ok(Release, 1, 20, 30, 0), take(2, 40, 50, 6)}},
+		{"beside the importer", noOrder, []Op{export, take(2, 40, 50, 6), ok(Acquire, 3, 40, 200, 7)}},
+		{"a failed export keeps the hold", noOrder, []Op{outcome(export, Unknown), ok(Acquire, 2, 40, 200, 6)}},
+	})
+}
+
+func TestOwnLease(t *testing.T) {
+	lost := func(at int64) Op { return Op{Seat: 1, Action: Lost, Call: at, Return: at} }
+	judge(t, lock, []Op{until(ok(Acquire, 1, 0, 10, 1), 100)}, []verdict{
+		{"released early", "", []Op{ok(Release, 1, 20, 30, 0), ok(Acquire, 2, 5, 25, 2)}},
+		{"outlives its process", "", []Op{lasting(Crash, 1, 20), ok(Acquire, 2, 5, 101, 2)}},
+		{"does not outlive its process", noOrder, []Op{lasting(Crash, 1, 20), ok(Acquire, 2, 5, 99, 2)}},
+		{"lost after it", "", []Op{lost(100)}},
+		{"lost within it", "before the lease could expire", []Op{lost(99)}},
+	})
+}
+
+func TestPermits(t *testing.T) {
+	several := func(op Op, n int) Op { op.Permits = n; return op }
+	three := Object{Name: "s", Kind: Semaphore, Limit: 3, Tokens: Increasing}
+	judge(t, three, []Op{several(ok(Acquire, 1, 0, 10, 2), 2)}, []verdict{
+		{"two and one", "", []Op{ok(Acquire, 2, 11, 12, 3)}},
+		{"two and one and one", noOrder, []Op{ok(Acquire, 2, 11, 12, 3), ok(Acquire, 3, 11, 12, 4)}},
+		{"two and two", noOrder, []Op{several(ok(Acquire, 2, 11, 12, 4), 2)}},
+		{"three after two", "", []Op{ok(Release, 1, 20, 21, 0), several(ok(Acquire, 2, 11, 22, 5), 3)}},
+	})
+	// A history is also cut where a hold of several permits fills the semaphore.
+	ops := []Op{ok(Acquire, 9, 0, 100_000, 2000)}
+	for i := range int64(500) {
+		ops = append(ops, several(ok(Acquire, 1, 10*i, 10*i+1, uint64(i+1)), 3), ok(Release, 1, 10*i+5, 10*i+6, 0))
+	}
+	all, err := moves(three, ops)
+	if n := len(three.cut(all)); err != nil || n < 10 {
+		t.Errorf("%d pieces: %v", n, err)
+	}
+	Require(t, three, ops)
+}
+
+func TestJobs(t *testing.T) {
+	// call returns a call of Once that lasts for 10 and, unless token is 0, runs its job.
+	call := func(seat uint64, at int64, slot, token uint64, job, once Outcome) []Op {
+		ops := []Op{outcome(valued(ok(Once, seat, at, at+10, 0), slot), once)}
+		if token != 0 {
+			ops = append(ops, outcome(valued(ok(Job, seat, at+2, at+4, token), slot), job))
+		}
+		return ops
+	}
+	done := func(at int64, slot uint64) []Op { return call(9, at, slot, 0, 0, Refused) }
+	const again, notRun = "runs again", "has not succeeded"
+	first := call(1, 0, 5, 1, OK, OK)
+	judge(t, lock, nil, []verdict{
+		{"done, and the next slot", "", slices.Concat(first, done(20, 5), done(40, 4), call(2, 60, 6, 2, OK, OK))},
+		{"twice", again, slices.Concat(first, call(2, 5, 5, 2, OK, OK))},
+		{"an earlier slot", again, slices.Concat(first, call(2, 20, 4, 2, OK, OK))},
+		{"again after a failure", "", slices.Concat(call(1, 0, 5, 1, Refused, Unknown), call(2, 20, 5, 2, OK, OK))},
+		{"again without the note", "", slices.Concat(call(1, 0, 5, 1, OK, Unknown), call(2, 20, 5, 2, OK, OK))},
+		{"again after the note was seen", again, slices.Concat(call(1, 0, 5, 1, OK, Unknown), done(20, 5), call(2, 40, 5, 2, OK, OK))},
+		{"late, by one that lost the lock", "", slices.Concat(call(1, 0, 5, 2, OK, OK), call(2, 9, 5, 1, OK, Unknown))},
+		{"done without a run", notRun, slices.Concat(first, done(20, 6))},
+		{"done after a failure", notRun, slices.Concat(call(1, 0, 5, 1, Refused, Unknown), done(20, 5))},
+		{"done before the run", notRun, slices.Concat(done(0, 5), call(1, 20, 5, 1, OK, OK))},
+		{"nil without a run", notRun, call(1, 0, 5, 0, 0, OK)},
+		{"twice in one call", "a second time", append(call(1, 0, 5, 1, OK, OK), valued(ok(Job, 1, 5, 6, 1), 5))},
+	})
+}
+
+func TestLeaders(t *testing.T) {
+	lead := func(seat uint64, call, ret int64, token uint64) Op {
+		return valued(ok(Campaign, seat, call, ret, token), seat)
+	}
+	read := func(call int64, token, name uint64) Op { return valued(ok(ReadLeader, 9, call, call+1, token), name) }
+	const former, never = "a former leader", "has not led"
+	judge(t, lock, []Op{lead(1, 5, 10, 1), lasting(Crash, 1, 50)}, []verdict{
+		{"one after the other", "", []Op{read(0, 0, 0), read(6, 1, 1), read(60, 1, 1), lead(2, 20, 70, 2), read(80, 2, 2)}},
+		{"two leaders", noOrder, []Op{lead(2, 20, 40, 2)}},
+		{"the dead one after the next began", former, []Op{lead(2, 20, 70, 2), read(80, 1, 1)}},
+		{"the dead one after the next was named", former, []Op{lead(2, 20, 70, 2), read(60, 2, 2), read(65, 1, 1)}},
+		{"announced, and lost before it began", "", []Op{valued(lasting(Campaign, 2, 20), 2), read(60, 2, 2)}},
+		{"before its campaign", never, []Op{read(0, 1, 1)}},
+		{"a stranger", never, []Op{read(60, 2, 2)}},
+		{"with the token of another", never, []Op{valued(lasting(Campaign, 2, 20), 2), read(30, 1, 2)}},
+		{"nobody during a term", "names nobody", []Op{read(30, 0, 0)}},
+		{"nobody after it", "", []Op{read(60, 0, 0)}},
+	})
+}
+
+func TestTimeline(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 1))
+	var line timeline
+	var all []Op
+	for range 300 {
+		op := Op{Return: r.Int64N(100)}
+		op.Token = uint64(op.Return) + r.Uint64N(30)
+		line.add(op, op.Token)
+		all = append(all, op)
+		at, want := r.Int64N(101), uint64(0)
+		for _, op := range all {
+			if op.Return < at {
+				want = max(want, op.Token)
+			}
+		}
+		if got := line.before(at).rank; got != want {
+			t.Fatalf("the greatest before %d is %d, not %d", at, want, got)
+		}
+	}
+}
