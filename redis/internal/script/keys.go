@@ -25,6 +25,7 @@ const longName = 256
 //	state:f               the register of fencing tokens
 //	state:w               the processes that wait
 //	state:word            the word of a Lock
+//	state:seq:word        the hold that wrote it last, and the number of that write
 //
 // With a HashTag option, namespace:{tag}{name} takes the place of namespace:{name}.
 type Keys [4]string
@@ -68,6 +69,9 @@ func (p Space) Keys(kind core.Kind, name string) Keys {
 
 // WordKey returns the key of the word that belongs to the state of a Lock.
 func WordKey(state string) string { return state + ":word" }
+
+// WriteSeqKey returns the key of the sequence number of the last write to WordKey.
+func WriteSeqKey(state string) string { return state + ":seq:word" }
 
 // KeysOf returns the keys that belong to a state.
 func KeysOf(state string) Keys {

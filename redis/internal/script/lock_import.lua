@@ -1,5 +1,6 @@
 -- Puts one token in the place of another that holds the lock, as a new hold. One attempt,
--- whatever its number of deliveries.
+-- whatever its number of deliveries. Each delivery starts the lease again, because the
+-- client counts it from the request that was answered.
 -- KEYS   1 state  2 queue  3 fence  4 waiters
 -- ARGV   1 token  2 last server time, in ms, at which to execute this
 --        3 and 4 as in lock_acquire, not used  5 the token that holds the lock
@@ -11,7 +12,10 @@ local now = at[1] * 1000 + math.floor(at[2] / 1000)
 if now > tonumber(ARGV[2]) then return {-1, 0, now} end
 --@lock_queue
 local holder = redis.call('GET', KEYS[1])
-if holder == ARGV[1] then return {1, tonumber(redis.call('GET', KEYS[3]) or 0), now} end
+if holder == ARGV[1] then
+  redis.call('PEXPIRE', KEYS[1], @LEASE@)
+  return {1, tonumber(redis.call('GET', KEYS[3]) or draw()), now}
+end
 if holder ~= ARGV[5] then return {0, -1, now, 0, -1, '', 0} end
 redis.call('SET', KEYS[1], ARGV[1], 'PX', @LEASE@)
 return {1, draw(), now}

@@ -19,7 +19,7 @@ if not holder then
 end
 if holder == ARGV[1] then
   redis.call('PEXPIRE', KEYS[1], @LEASE@)
-  return {1, tonumber(redis.call('GET', KEYS[3]) or 0), now}
+  return {1, tonumber(redis.call('GET', KEYS[3]) or draw()), now}
 end
 if not holder and redis.call('EXISTS', KEYS[2]) == 0 then
   redis.call('SET', KEYS[1], ARGV[1], 'PX', @LEASE@)

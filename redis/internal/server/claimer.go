@@ -62,10 +62,11 @@ func (c *Claimer) attemptOf(seq uint64, push bool) Attempt {
 
 // An Answer is what the acquire script said.
 type Answer struct {
-	call    *wire.Call
-	granted bool
-	Fence   uint64
-	now     int64 // the server's time, ms
+	call     *wire.Call
+	repeated bool // an earlier request, whose reply was lost, may have been executed
+	granted  bool
+	Fence    uint64
+	now      int64 // the server's time, ms
 
 	// If it is held elsewhere:
 	left   time.Duration // until a holder's lease ends; negative: never, or nobody holds
@@ -81,7 +82,7 @@ type Answer struct {
 // by whom it is held.
 func AnswerOf(call *wire.Call) Answer {
 	r := call.Reply()
-	ans := Answer{call: call, granted: r.Number(0) == 1, now: r.Number(2)}
+	ans := Answer{call: call, repeated: call.Repeated, granted: r.Number(0) == 1, now: r.Number(2)}
 	if ans.granted {
 		ans.Fence, ans.Limit = uint64(r.Number(1)), r.Number(3)
 		return ans
@@ -121,11 +122,14 @@ func (c *Claimer) ask(ctx context.Context, a *Attempt, ticket string) (Answer, e
 		back := *a
 		c.p.engine.GiveBack(func(ctx context.Context) error { return c.TakeBack(ctx, back) })
 	}
+	repeated := false
 	for tries := 0; ; tries++ {
 		call := c.send(ctx, a, ticket)
 		err := call.Wait(ctx)
-		// If it has been sent before, that request may have been carried out.
-		queued = queued || !wire.Ended(ctx, err) && call.Repeated
+		// If it has been sent before, that request may have been carried out. This stays
+		// true for the calls that follow an answer of "too late".
+		repeated = repeated || !wire.Ended(ctx, err) && call.Repeated
+		queued = queued || repeated
 		if err != nil {
 			switch {
 			case wire.Ended(ctx, err) || wire.Unsure(err):
@@ -146,6 +150,7 @@ func (c *Claimer) ask(ctx context.Context, a *Attempt, ticket string) (Answer, e
 		call.Note(r.Number(2))
 		if r.Number(0) >= 0 {
 			ans := AnswerOf(call)
+			ans.repeated = repeated
 			c.limits.Compare(ctx, c.p.engine, c.name, ans.Fence, c.limit, int(ans.Limit))
 			return ans, nil
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -23,6 +24,8 @@ type Hold struct {
 	fence uint64
 	from  time.Time // not after the lease began at the server
 	term  time.Duration
+
+	writes atomic.Uint64 // the sequence number of the last WriteWord
 
 	mu     sync.Mutex
 	lose   func(error) // the engine's, once it watches
@@ -139,10 +142,13 @@ func (h *Hold) Export() string {
 	return h.Part.Token
 }
 
-// WriteWord implements driver.WordedClaim.
+// WriteWord implements driver.WordedClaim. Each call has a greater sequence number than all
+// earlier ones, and the server ignores a number below the last one of this hold. So a
+// request that was given up, or a copy of one, cannot undo a later write.
 func (h *Hold) WriteWord(ctx context.Context, text string) error {
 	p, state := h.c.p, h.c.Keys[script.StateKey]
-	call := p.Servers.Script(p.lock.Word, []string{state, script.WordKey(state)}, h.Part.Token, strconv.FormatUint(h.fence, 10), text)
+	keys := []string{state, script.WordKey(state), script.WriteSeqKey(state)}
+	call := p.Servers.Script(p.lock.Word, keys, h.Part.Token, strconv.FormatUint(h.fence, 10), text, h.writes.Add(1))
 	switch err := p.Servers.Call(ctx, call); {
 	case err != nil:
 		return p.explain.Retriable(ctx, err)

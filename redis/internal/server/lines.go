@@ -151,7 +151,7 @@ func (l *lines) queued(w *Waiter, ans Answer) {
 	defer l.mu.Unlock()
 	l.standIn(w)
 	w.ticket, w.queued, w.trouble = ans.ticket, true, nil
-	w.again = w.again || ans.call.Repeated
+	w.again = w.again || ans.repeated
 	w.denied(ans.call.Sent, ans.now)
 	w.line.clock = ans.call.Clock
 	l.schedule(w.line, l.next(w.line, ans.rank == 0, ans.left, foreign(ans.Holder)))
