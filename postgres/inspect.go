@@ -200,6 +200,9 @@ func (x *examination) report(o *Options) *core.Report {
 		},
 		Warnings: x.warnings(o),
 	}
+	if x.Lead > 1 { // Less is what one connection may add.
+		r.Facts["sequence"] = fmt.Sprintf("%.0f s ahead of the server's clock: tokens go back if it is dropped", x.Lead)
+	}
 	if len(x.hosts) > 1 {
 		hosts, warnings := tellHosts(x.Facts, x.hosts)
 		r.Facts["hosts"], r.Warnings = hosts, append(r.Warnings, warnings...)

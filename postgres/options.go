@@ -98,8 +98,8 @@ type Options struct {
 
 	// RequireToken makes it an error if no token can be drawn from the sequence. It is
 	// created even if this role will own it, and so cannot be dropped before it. Without
-	// RequireToken the holds have the token 0 if the role may not use a sequence that
-	// there is, and the observer is told.
+	// RequireToken the holds have the token 0 for as long as there is a sequence that
+	// the role may not use, and the observer is told.
 	RequireToken bool
 
 	// AllowPooler allows a proxy such as PgBouncer between this process and the

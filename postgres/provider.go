@@ -194,7 +194,8 @@ func (p *Provider) terminate(ctx context.Context, kind core.Kind, name string, m
 
 // Check implements core.Checker: it connects, takes and releases a lock, and asks the
 // server about itself. The facts are its "version", the "timeline" of the cluster,
-// whether there are "tokens" ("clock": without a sequence), and how full the "lock_table" is.
+// whether there are "tokens" ("clock": without a sequence), by how much the "sequence" is
+// ahead of the clock if that is more than a second, and how full the "lock_table" is.
 // If the configuration names several "hosts", each is asked whether it is the primary. An
 // error also matches [ErrPooler], [ErrStandby], [ErrAuth] or another cause.
 func (p *Provider) Check(ctx context.Context) (*core.Report, error) {

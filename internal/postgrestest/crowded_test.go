@@ -97,7 +97,6 @@ func TestTheSequenceIsGone(t *testing.T) {
 	db, c := database(t)
 	p := open(t, db, &postgres.Options{MaxWaiters: 1})
 	old := acquire(t, p.NewLock("old"))
-	exec(t, c, "select pg_sleep(0.6)") // A sequence is up to half a second ahead of the clock, where the next one begins.
 	for _, how := range []string{"drop sequence " + tokenSequence, "drop schema public cascade; create schema public", "drop schema public cascade"} {
 		exec(t, c, how)
 		for _, l := range []core.Lock{p.NewLock("new"), p.NewSemaphore("new", 2)} {

@@ -206,7 +206,7 @@ func (b *batch) rest() (again, failed []*Op) {
 	}
 	// Each of those that draw a token would fail again, or wait as long again, and the
 	// releases with them.
-	blocked := SQLState(b.err) == CodeLockTimeout || errors.Is(b.err, errGoneBack)
+	blocked := SQLState(b.err) == CodeLockTimeout || errors.Is(b.err, errTokenSource)
 	for _, o := range b.ops {
 		if o.Final || blocked && o.takes() {
 			failed = append(failed, o)

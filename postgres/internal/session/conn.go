@@ -26,12 +26,16 @@ type Facts struct {
 	PID      uint32 // of the server process, by its own account
 	Version  int    // server_version_num, or 0 if it is not told
 	Timeline uint64
-	system   string // identifies the cluster, or "" if it is not told
-	Sequence string // that tokens are drawn from, quoted, or "" if there are none
-	Clock    bool   // they are taken from the clock for as long as there is no sequence
-	Cure     string // what lets this role lift the sequence, or "" if it may; see liftSQL
-	drawn    int64  // from it, before the session is used
-	words    string // the table of words, quoted
+	system   string  // identifies the cluster, or "" if it is not told
+	Sequence string  // that tokens are drawn from, quoted, or "" if there are none
+	Clock    bool    // they are taken from the clock for as long as there is no sequence
+	Cure     string  // what lets this role set the sequence, or "" if it may; see advanceSQL
+	Lead     float64 // seconds by which the sequence was ahead of the server's clock
+	drawn    int64   // from it, before the session is used
+	words    string  // the table of words, quoted
+
+	sequenceName string // as in the options, whether or not there is such a sequence
+	sequenceOID  uint64
 }
 
 // Older reports whether a server has the data of another one as it was before a
@@ -40,7 +44,7 @@ func (f Facts) Older(than Facts) bool { return f.system == than.system && f.Time
 
 // NewConn returns a connection of which f is known.
 func NewConn(pg *pgconn.PgConn, f Facts, config *Config) *Conn {
-	f.words = wordTable(config.TokenSequence)
+	f.sequenceName, f.words = config.TokenSequence, wordTable(config.TokenSequence)
 	return &Conn{Facts: f, pg: pg, config: config}
 }
 
@@ -87,14 +91,15 @@ func (c *Conn) row(ctx context.Context, sql string, columns int) ([][]byte, erro
 
 // inquire learns the facts and sets the session up. A server that refuses to tell one of
 // them, or to change one of the settings, fails the whole statement; each is then asked
-// by itself, and done without.
+// by itself, and done without. An error that may pass is no refusal: the session would have a
+// wrong timeline, or lack a setting, for its life.
 func (c *Conn) inquire(ctx context.Context, proxied bool) error {
 	where := "true"
 	if !proxied {
 		where = "pg_backend_pid() = " + strconv.FormatUint(uint64(c.pg.PID()), 10)
 	}
 	row, err := c.row(ctx, fmt.Sprintf(inquireSQL, settingRows(c.config.settings()), where), 7)
-	if err != nil && SQLState(err) != "" && !c.pg.IsClosed() {
+	if refusal(err) && !c.pg.IsClosed() {
 		row, err = c.inquireEach(ctx, where)
 	}
 	if err != nil {
@@ -129,7 +134,7 @@ func (c *Conn) inquireEach(ctx context.Context, where string) (row [][]byte, err
 			return nil
 		}
 		one, refused := c.row(ctx, sql, 1)
-		if c.pg.IsClosed() {
+		if c.pg.IsClosed() || SQLState(refused) != "" && !refusal(refused) {
 			err = refused
 		}
 		if refused != nil {

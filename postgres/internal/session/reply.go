@@ -39,28 +39,28 @@ func (d *decoder) row(st *step, m *pgproto3.DataRow) error {
 	return d.outcome(st, m.Values, drawn)
 }
 
-// errGoneBack is the error of a batch that drew a value which is not greater than the last
-// one.
-var errGoneBack = errors.New("the sequence of tokens has gone back")
+// errTokenSource is the error of a batch whose tokens must not be used.
+var errTokenSource = errors.New("the source of fencing tokens has changed")
 
-// draws refuses a value that is not greater than the last one. Somebody has restarted
-// the sequence, or has dropped it and made another one, from which a prepared
-// statement draws as if it were the same. A lock that was granted with such a token
-// must not be used, so the batch is undone as one that failed. The session keeps what it
-// holds and takes nothing more; see Session.Stale. The next one lifts the sequence, if its
-// role may. mu is held.
+// draws refuses a draw from what is not the database's source of tokens any more, and a value
+// that is not greater than the last one: somebody has set the sequence back. A lock that was
+// granted with such a token must not be used, so the batch is undone as one that failed. The
+// session keeps what it holds and takes nothing more; see Session.Stale. The next one finds
+// the source, and advances it. mu is held.
 //
 // A clock may be set back a little at any time. That ends nothing, but the tokens of this
 // session go on growing.
 func (d *decoder) draws(drawn int64) (int64, error) {
 	switch {
+	case drawn == sourceChanged:
+		return 0, errTokenSource
 	case drawn < tokensPerDraw || d.facts.Sequence == "":
 		return drawn, nil // It is not a drawn value.
 	case drawn > d.drawn:
 	case d.facts.Clock:
 		drawn = d.drawn + tokensPerDraw
 	default:
-		return 0, fmt.Errorf("%w: %s, from %d to %d", errGoneBack, d.facts.Sequence, d.drawn, drawn)
+		return 0, fmt.Errorf("%w: %s has gone back from %d to %d", errTokenSource, d.facts.Sequence, d.drawn, drawn)
 	}
 	d.drawn = drawn
 	return drawn, nil
@@ -69,7 +69,7 @@ func (d *decoder) draws(drawn int64) (int64, error) {
 // cannotDraw reports whether the error of a batch says that the sequence of tokens is gone or
 // has gone back, or that the role may not draw from it any more.
 func (d *decoder) cannotDraw(b *batch) bool {
-	if errors.Is(b.err, errGoneBack) {
+	if errors.Is(b.err, errTokenSource) {
 		return true
 	}
 	if len(b.steps) == 0 || d.facts.Sequence == "" {
@@ -79,7 +79,7 @@ func (d *decoder) cannotDraw(b *batch) bool {
 		return false
 	}
 	switch SQLState(b.err) {
-	case CodeNoSuchTable, CodeNoSuchSchema, codeNoSuchObject, CodeNoPrivilege, codeWrongObject:
+	case CodeNoSuchTable, CodeNoSuchSchema, codeNoSuchObject, CodeNoPrivilege, codeWrongObject, codeInternal:
 		return true
 	}
 	return false

@@ -3,7 +3,8 @@
 // waits for what, is up to package postgres, which is told by [Keeper] and [Owner].
 //
 // A [Dialer] finds the primary and opens a [Conn]. A [Session] takes that over and carries
-// out each [Op] that is added to it, as part of a batch. sql.go has all SQL of the module.
+// out each [Op] that is added to it, as part of a batch. sql.go and token_sql.go have all
+// SQL of the module.
 package session
 
 import (
@@ -391,7 +392,7 @@ func (s *Session) receive(m pgproto3.BackendMessage) error {
 		}
 	case *pgproto3.DataRow:
 		err := s.decoder.row(s.answering(), m)
-		if errors.Is(err, errGoneBack) {
+		if errors.Is(err, errTokenSource) {
 			s.flight[0].err, err = err, nil
 		}
 		return err

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// All SQL of this module is here. Three rules hold for the statements of sessions:
+// All SQL of this module is here, but for that of tokens, which is in token_sql.go. Three rules hold for the statements of sessions:
 //
 //   - A token is drawn after the lock was taken, in the same statement. If it
 //     were drawn before, a later holder could have a smaller token.
@@ -79,15 +79,15 @@ const (
 var prepared = [statements]struct {
 	name string   // by which the server knows it
 	text string   // or "", for batchSQL
-	many string   // when it may grant several locks; see drawClockSQL
+	many string   // how many tokens it may need, if that can be more than one
 	with []string // what is replaced in the text, and by what
 }{
-	stmtBatch:     {name: "distlock_batch", many: "cardinality($1::int4[]) > 1"},
+	stmtBatch:     {name: "distlock_batch", many: "cardinality($1::int4[])"},
 	stmtUndo:      {name: "distlock_undo"},
-	stmtLocks:     {name: "distlock_locks", text: locksSQL, many: "cardinality($1::int8[]) > 1"},
+	stmtLocks:     {name: "distlock_locks", text: locksSQL, many: "(cardinality($1::int8[]) + cardinality($2::int8[]))"},
 	stmtLock:      {name: "distlock_lock", text: lockSQL},
 	stmtUnlock:    {name: "distlock_unlock", text: unlockSQL},
-	stmtPermits:   {name: "distlock_permits", text: permitsSQL, many: "$6::int4 > 1"},
+	stmtPermits:   {name: "distlock_permits", text: permitsSQL, many: "$6::int4"},
 	stmtLimits:    {name: "distlock_limits", text: limitsSQL},
 	stmtCrowd:     {name: "distlock_crowd", text: crowdSQL},
 	stmtWaitLock:  {name: "distlock_wait_lock", text: waitedSQL},
@@ -111,25 +111,11 @@ func (st statement) sql(f *Facts) string {
 	if text == "" {
 		text = batchSQL()
 	}
-	switch {
-	case st == stmtUndo:
-	case f.Clock:
-		draw = drawClockSQL
-	case f.Sequence != "":
-		draw = drawSQL
+	if st != stmtUndo {
+		draw = f.tokenSQL(f.drawSQL(), "{many}", cmp.Or(p.many, "1"))
 	}
-	draw = strings.NewReplacer("{sequence}", quoteLiteral(f.Sequence), "{many}", cmp.Or(p.many, "false")).Replace(draw)
 	return strings.NewReplacer(append([]string{"{draw}", draw, "{words}", f.words}, p.with...)...).Replace(text)
 }
-
-// drawSQL draws a value from the sequence of that name. drawClockSQL does so if there is
-// one by then, and else takes the server's time. The i-th grant of a statement has the
-// value plus i, so if there are several ({many}) the statement lasts until later ones are
-// sure to find a greater time.
-const (
-	drawSQL      = "nextval({sequence}::regclass)"
-	drawClockSQL = "coalesce(nextval(to_regclass({sequence})), " + timeSQL + " + (case when {many} then pg_sleep(0.0003) end is null)::int)"
-)
 
 // batchSQL carries out any number of operations, in their order, and draws one
 // token for all that were granted: the i-th operation's token is the drawn value
@@ -394,50 +380,11 @@ const settingSQL = `select set_config(name, %[2]s, false) from pg_catalog.pg_set
 const excludesSQL = `select pg_try_advisory_lock(k), pg_advisory_unlock(k), pg_advisory_unlock(k)
 from (select pg_backend_pid() - 4611686018427387904 as k offset 0) x`
 
-// sequenceSQL tells whether the sequence is there, whether it is one that tokens can be drawn
-// from, whether this role may draw from it, the role if it may not set the sequence, whether
-// the sequence reaches far enough to be set to the time, and whether this role can and should
-// let all roles read it.
-const sequenceSQL = `select s.seqincrement, s.seqcache, s.seqcycle, has_sequence_privilege(s.seqrelid, 'USAGE'),
-	case when not has_sequence_privilege(s.seqrelid, 'UPDATE') then quote_ident(current_user) end, s.seqmax > 1::int8 << 62,
-	has_sequence_privilege('public', s.seqrelid, 'USAGE') and not has_sequence_privilege('public', s.seqrelid, 'SELECT')
-		and pg_has_role((select relowner from pg_catalog.pg_class where oid = s.seqrelid), 'USAGE')
-from pg_catalog.pg_sequence s where s.seqrelid = to_regclass(%s)`
-
 // ownerSQL returns the owner of a schema or else of the database, if this role is a member.
 const ownerSQL = `select quote_ident(r.rolname) from pg_catalog.pg_roles r
 	cross join (select (select nspowner from pg_catalog.pg_namespace where nspname = %s) as schema,
 		(select datdba from pg_catalog.pg_database where datname = current_database()) as database) o
 where r.oid in (o.schema, o.database) and pg_has_role(r.oid, 'USAGE') order by r.oid = o.schema desc limit 1`
-
-// leapSQL skips values that may have been drawn before a crash. PostgreSQL logs 32
-// draws at a time. Only the transaction that does so waits until the log is written;
-// others get the rest of the 32 at once, and a crash takes them back. For each 32 that
-// may be missing, one session was waiting for its commit, so this is enough for 16
-// such sessions. A crash ends all sessions, so each new session begins with this
-// statement. As values are tokensPerDraw apart, there are enough for 2^31 sessions.
-const leapSQL = `select max(nextval(%s)) from generate_series(1, 512)`
-
-// liftSQL sets a sequence that is behind the server's time to a little more than that. It
-// must never take a sequence back, and setval does not check that. So the lock
-// %[1]d keeps out other sessions that do the same, until the transaction ends. The
-// transaction commits before leapSQL runs. From then on, a draw from what was set waits
-// for the log, so a crash does not take back more than leapSQL makes up for.
-//
-// The lock is taken only if the sequence is behind; otherwise sessions that start
-// together would wait for each other's commit. A sequence that the first look finds not
-// behind is not behind at the second look either: it grows, and now() is the same for
-// both. The lock does not keep out sessions that draw. To do harm, they would have to
-// draw a quarter of a second's worth, 976 times, between the draw here and the setval.
-const liftSQL = `begin;
-select pg_advisory_xact_lock(%[1]d) from (select nextval(%[2]s) as drawn offset 0) x where x.drawn < ` + nowSQL + `;
-select setval(%[2]s, ` + nowSQL + ` + 250000) from (select nextval(%[2]s) as drawn offset 0) x where x.drawn < ` + nowSQL + `;
-commit;
-`
-
-// nowSQL is the time of one moment: if the clock were set back between two looks, the
-// sequence would be taken back.
-const nowSQL = "(extract(epoch from now()) * 1000000)::int8"
 
 // limitsSQL returns the limits that are shown, other than $2. $1 is the first
 // number of their keys, as pg_locks has it.
@@ -540,6 +487,3 @@ select 1 where ` + TxTaken
 	TxAwaited = `select exists (select from pg_catalog.pg_locks where locktype = 'virtualxid' and not granted
 	and virtualxid = (select virtualtransaction from pg_catalog.pg_locks where pid = pg_backend_pid() limit 1))`
 )
-
-// timeSQL is the time of the server in microseconds, about 2^51.
-const timeSQL = "(extract(epoch from clock_timestamp()) * 1000000)::int8"

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // DefaultTokenSequence is the sequence of Options that name none. It is named
@@ -14,36 +15,30 @@ import (
 // draw from two sequences.
 const DefaultTokenSequence = "public.distlock_token"
 
-// timelineShift is by how much a timeline lifts a token.
+// timelineShift is by how much a timeline lifts a token, which is timeline<<48 + n. The
+// promotion of a standby begins a new timeline, and that is worth nine years of n, whatever
+// the standby has missed.
 //
-// A token is timeline<<48 + n. n comes from one sequence for all names, so it grows.
-// What could take the sequence back, and what is done about it:
+// n is the next value of one sequence for all names or, while there is none, the server's
+// time in microseconds. A session has one source for its life. Each statement checks, after
+// it has taken its locks, that this is still the source of the database. If not, its grants
+// are undone and a new session takes over; see decoder.draws. So n grows from one holder to
+// the next:
 //
-//   - A crash of the server, whose log may lack the last values: see leapSQL.
-//   - The promotion of a standby, which may have missed the last values. It begins a
-//     new timeline, which is worth 2^48 microseconds, nine years of n.
-//   - DROP SEQUENCE, ALTER SEQUENCE RESTART, or a dump that is loaded. A sequence is
-//     created at the server's time in microseconds, and lifted to it by each new
-//     session whose role may: see liftSQL. n is at most half a second ahead of the time,
-//     unless it is drawn from 3900 times a second on average, or new sessions come 7 times
-//     a second.
-//   - The same while sessions are open: one that draws less than it drew before keeps its
-//     holds and takes no more, and the next one lifts the sequence. See decoder.draws.
+//   - From a sequence to the same one, for any role and any release: nextval grows.
+//   - From the clock to a sequence: drawClockSQL reads the time before it finds no sequence,
+//     so n is older than the commit that creates one. A session advances the sequence beyond
+//     that commit before it draws; see advanceSQL.
+//   - From a sequence to the clock, or to a new sequence: drawSequenceSQL keeps the sequence
+//     locked until the time has reached n, so DROP SEQUENCE commits later than that.
 //
-// In these cases somebody must set the sequence to more than it was, plus 2^48 for each
-// timeline that is missing:
-//
-//   - A database is loaded into a new cluster, which begins with timeline 1, when the
-//     old one had a higher one.
-//   - pg_upgrade was run, which begins with timeline 1, too.
-//   - The server's clock was set back, and the sequence is dropped, restarted, or loaded
-//     from a dump.
-//   - After the sequence was taken back, the first to draw is a session that has been
-//     idle for so long that its last value is smaller still.
-//   - No session may lift the sequence, and it is restarted, or loaded from a dump that
-//     is older than the last token.
-//   - Only some sessions may lift it, and a crash or a failover loses that.
+// The last step fails for a sequence that is further ahead of the clock than a statement
+// waits. Nothing remembers n once such a sequence is gone.
 const timelineShift = 48
+
+// longestCreation is for how long a transaction may go on after it has created the sequence,
+// if only roles that may not set the sequence use it afterwards.
+const longestCreation = 10 * time.Minute
 
 // TokenSQL returns the statements that create the sequence of fencing tokens, of that name
 // (empty: the default), and let every role draw from it.
@@ -65,27 +60,31 @@ func quoteSequence(s string) string {
 	return `"` + schema + `"."` + name + `"`
 }
 
-// prepareTokens finds out where this session's tokens come from. drawn is then less than
-// all values that will be drawn, and not less than any that was.
-//
-// Without a sequence they come from the server's clock. That needs no right, and leaves
-// nothing behind; but if the clock is set back, so are the tokens. Once somebody makes the
-// sequence, which begins at the server's time, the next draw is from there.
-func prepareTokens(ctx context.Context, c *Conn) error {
+// prepareTokens finds out where this session's tokens come from. That takes several
+// statements, between which somebody may change the sequence, so it tries again after an
+// error. An error never decides the source.
+func prepareTokens(ctx context.Context, c *Conn) (err error) {
+	for range 3 {
+		if err = chooseSource(ctx, c); err == nil || !refusal(err) {
+			break
+		}
+	}
+	return err
+}
+
+// chooseSource is one attempt of prepareTokens.
+func chooseSource(ctx context.Context, c *Conn) error {
 	o, f := c.config, &c.Facts
-	lifts, why := checkSequence(ctx, c)
+	start, why := checkSequence(ctx, c)
 	if errors.Is(why, errNoSequence) && !o.NoCreate {
-		lifts, why = createSequence(ctx, c)
+		start, why = createSequence(ctx, c)
 	}
 	switch {
 	case why == nil:
-		f.Sequence = quoteSequence(o.TokenSequence)
-		drawn, err := leap(ctx, c, lifts)
-		f.drawn = drawn
-		return err
+		return advance(ctx, c, start)
 	case errors.Is(why, errBadSequence):
 		return Invalid("%v", why)
-	case c.pg.IsClosed():
+	case !errors.Is(why, errNoSequence) && !errors.Is(why, errDenied), o.RequireToken && Waitable(why):
 		return why
 	case o.RequireToken:
 		return fmt.Errorf("%w from %s (%w); let the owner of the schema run:\n%s", ErrNoToken, o.TokenSequence, why, TokenSQL(o.TokenSequence))
@@ -95,44 +94,60 @@ func prepareTokens(ctx context.Context, c *Conn) error {
 	return nil // If there is a sequence that this role may not use, there are no tokens.
 }
 
-// leap skips values that may have been drawn before.
-func leap(ctx context.Context, c *Conn, lifts bool) (drawn int64, err error) {
-	name := quoteLiteral(quoteSequence(c.config.TokenSequence))
-	sql := fmt.Sprintf(leapSQL, name)
-	if lifts {
-		sql = fmt.Sprintf(liftSQL, Hash("distlock", "", c.config.TokenSequence, "token"), name) + sql
+// advance makes the sequence, which was created with that start, the source of the session.
+func advance(ctx context.Context, c *Conn, start int64) error {
+	var reach int64
+	if start > 1<<50 { // It is the time of its creation.
+		reach = start + longestCreation.Microseconds()
 	}
-	row, err := c.row(ctx, sql, 1)
+	row, err := c.row(ctx, c.tokenSQL(advanceSQL, "{sets}", strconv.FormatBool(c.Cure == ""), "{reach}", strconv.FormatInt(reach, 10),
+		"{key}", Int64Key(Hash("distlock", "", c.sequenceName, "token")).arguments()), 2)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	return strconv.ParseInt(string(row[0]), 10, 64)
+	if c.drawn, err = strconv.ParseInt(string(row[0]), 10, 64); err != nil {
+		return err
+	}
+	lead, err := strconv.ParseInt(string(row[1]), 10, 64)
+	c.Sequence, c.Lead = quoteSequence(c.sequenceName), float64(lead)/1e6
+	return err
 }
 
 var (
 	errNoSequence  = errors.New("the sequence does not exist")
+	errDenied      = errors.New("this role has no right to use it (SQLSTATE " + CodeNoPrivilege + ")")
 	errBadSequence = errors.New("the sequence cannot give fencing tokens")
 )
 
-// checkSequence looks whether the role can draw from the sequence, and whether it can lift it.
-func checkSequence(ctx context.Context, c *Conn) (lifts bool, err error) {
+// checkSequence looks whether the role can draw from the sequence, and returns its start. It
+// records which one it is, and whether the role can set it.
+func checkSequence(ctx context.Context, c *Conn) (start int64, err error) {
 	sequence := c.config.TokenSequence
-	all, err := c.rows(ctx, fmt.Sprintf(sequenceSQL, quoteLiteral(quoteSequence(sequence))), 7)
+	all, err := c.rows(ctx, c.tokenSQL(sequenceSQL), 9)
+	if SQLState(err) == CodeNoPrivilege {
+		if denied, _ := c.row(ctx, c.tokenSQL("select "+deniedSQL), 1); denied != nil && string(denied[0]) == "t" {
+			return 0, errDenied
+		}
+	}
 	if err != nil {
-		return false, err
+		return 0, err
 	}
 	if len(all) == 0 {
-		return false, errNoSequence
+		return 0, errNoSequence
 	}
 	row := all[0]
 	is := func(column int) bool { return string(row[column]) == "t" }
 	increment, cached := string(row[0]), string(row[1])
 	switch {
+	case row[0] == nil:
+		return 0, fmt.Errorf("%w: %s is not a sequence", errBadSequence, sequence)
 	case increment != fmt.Sprint(tokensPerDraw) || cached != "1" || is(2):
-		return false, fmt.Errorf("%w: %s has increment %s, cache %s, cycle %s; it must have increment %d, cache 1 and no cycle",
+		return 0, fmt.Errorf("%w: %s has increment %s, cache %s, cycle %s; it must have increment %d, cache 1 and no cycle",
 			errBadSequence, sequence, increment, cached, row[2], tokensPerDraw)
+	case row[3] == nil: // It was dropped during the statement.
+		return 0, errNoSequence
 	case !is(3):
-		return false, fmt.Errorf("this role has no right to use it (SQLSTATE %s)", CodeNoPrivilege)
+		return 0, errDenied
 	}
 	if is(6) { // A backup must be able to read it.
 		_, _ = c.pg.Exec(ctx, "grant select on sequence "+quoteSequence(sequence)+" to public").ReadAll()
@@ -145,7 +160,10 @@ func checkSequence(ctx context.Context, c *Conn) (lifts bool, err error) {
 	default:
 		c.Cure = ""
 	}
-	return c.Cure == "", nil
+	if c.sequenceOID, err = strconv.ParseUint(string(row[7]), 10, 32); err != nil {
+		return 0, err
+	}
+	return strconv.ParseInt(string(row[8]), 10, 64)
 }
 
 // createSequence creates the sequence, and gives it to the owner of the schema or of the
@@ -153,25 +171,25 @@ func checkSequence(ctx context.Context, c *Conn) (lifts bool, err error) {
 // neither creates it only if tokens are required. Another session may create it at the
 // same time, which the server reports by different errors; so it looks again whether the
 // sequence is there.
-func createSequence(ctx context.Context, c *Conn) (lifts bool, err error) {
+func createSequence(ctx context.Context, c *Conn) (start int64, err error) {
 	o := c.config
 	owner, err := ownerOfSchema(ctx, c)
 	if err != nil {
-		return false, err
+		return 0, err
 	}
 	sql := TokenSQL(o.TokenSequence)
 	switch {
 	case owner != "":
 		sql += fmt.Sprintf("\nalter sequence %s owner to %s;", quoteSequence(o.TokenSequence), owner)
 	case !o.RequireToken:
-		return false, fmt.Errorf("%w, and this role could not be dropped if it made it", errNoSequence)
+		return 0, fmt.Errorf("%w, and this role could not be dropped if it made it", errNoSequence)
 	}
 	_, err = c.pg.Exec(ctx, sql).ReadAll()
-	lifts, again := checkSequence(ctx, c)
+	start, again := checkSequence(ctx, c)
 	if err != nil && errors.Is(again, errNoSequence) {
-		return false, fmt.Errorf("%w: %w", errNoSequence, err)
+		return 0, fmt.Errorf("%w: %w", errNoSequence, err)
 	}
-	return lifts, again
+	return start, again
 }
 
 // ownerOfSchema returns the role, quoted, to which this one can give what it makes in the

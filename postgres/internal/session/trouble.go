@@ -63,6 +63,7 @@ const (
 	CodeNoSuchSchema       = "3F000"
 	codeNoStatement        = "26000"
 	codeWrongObject        = "42809"
+	codeInternal           = "XX000" // also for a relation that was dropped while the statement waited for it
 	codeBadParameter       = "22023"
 	codeCannotChange       = "55P02"
 	CodeDivision           = "22012"
@@ -112,6 +113,13 @@ func Transient(err error) bool {
 	default:
 		return Waitable(err) || state == CodeCancelled || state == codeAdminShutdown || state == codeCrashShutdown || strings.HasPrefix(state, classConnection)
 	}
+}
+
+// refusal reports whether the server has answered by an error that does not come from its
+// load or from other sessions' locks.
+func refusal(err error) bool {
+	state := SQLState(err)
+	return state != "" && !Transient(err) && state != codeDeadlock && state != codeOutOfMemory
 }
 
 // Waitable reports whether the server answers, but asks to come back later.

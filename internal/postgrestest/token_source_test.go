@@ -1,0 +1,145 @@
+//go:build unix
+
+package postgrestest
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/postgres"
+)
+
+// A tokenCheck takes one lock with one provider after the other, and checks that its tokens grow.
+type tokenCheck struct {
+	t    *testing.T
+	last uint64
+}
+
+func (g *tokenCheck) grows(when string, providers ...*postgres.Provider) {
+	g.t.Helper()
+	for i, p := range providers {
+		token := holdOnce(g.t, p)
+		require.Greater(g.t, token, g.last, "%s, provider %d", when, i)
+		g.last = token
+	}
+}
+
+// Tokens grow whoever creates, grants, revokes or drops the sequence, for roles that may set it
+// and for those that may not, and for open connections as for new ones.
+func TestTokensGrowOverChangesOfTheSequence(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	_, drawsURL := role(t, db, c, "")
+	noCreate := &postgres.Options{NoCreate: true}
+	sets, draws, alsoDraws := open(t, db, noCreate), open(t, drawsURL, noCreate), open(t, drawsURL, noCreate)
+	g := &tokenCheck{t: t}
+	for _, order := range [][]*postgres.Provider{{sets, draws, alsoDraws}, {draws, alsoDraws, sets}} {
+		exec(t, c, "begin;"+postgres.TokenSQL("")+"select pg_sleep(0.4)")
+		g.grows("during a migration", sets, draws, alsoDraws)
+		exec(t, c, "commit")
+		g.grows("after the migration", order...)
+
+		exec(t, c, "revoke all on sequence "+tokenSequence+" from public")
+		require.Zero(t, holdOnce(t, draws), "the token of a role that may not use the sequence")
+		g.grows("after the revoke", sets)
+		exec(t, c, "grant usage on sequence "+tokenSequence+" to public")
+		g.grows("after the grant", order...)
+
+		g.grows("on a new connection", open(t, db, nil))
+		exec(t, c, "drop sequence "+tokenSequence+";"+postgres.TokenSQL(""))
+		g.grows("after the sequence was replaced", order...)
+
+		g.grows("on a new connection", open(t, drawsURL, nil))
+		exec(t, c, "drop sequence "+tokenSequence)
+		g.grows("after the drop", order...)
+	}
+}
+
+// A token is given out only when the server's clock has reached it, so that the sequence can be
+// dropped at any time. Here the sequence is put a little ahead, as connections do that take turns quickly.
+func TestTokensWaitForTheClock(t *testing.T) {
+	t.Parallel()
+	const now = "(extract(epoch from clock_timestamp()) * 1000000)::int8"
+	db, c := database(t)
+	p := open(t, db, nil)
+	timeline := query[uint64](t, c, "select timeline_id from pg_control_checkpoint()") << 48
+	for range 20 {
+		exec(t, c, "select setval($1, "+now+" + 9000)", tokenSequence)
+		require.LessOrEqual(t, holdOnce(t, p)-timeline, query[uint64](t, c, "select "+now))
+	}
+}
+
+// Earlier releases take their tokens by nextval alone, up to 256 from each value. A connection
+// that goes on with the rest of its last value stays in order with them.
+func TestTokensAreInOrderWithEarlierReleases(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	p := open(t, db, nil)
+	timeline := query[uint64](t, c, "select timeline_id from pg_control_checkpoint()") << 48
+	g := &tokenCheck{t: t}
+	for _, holds := range []int{1, 2, 256, 260} {
+		before := query[int](t, c, "select last_value from "+tokenSequence)
+		for range holds {
+			g.grows("alone", p)
+		}
+		require.Equal(t, (holds+255)/256, (query[int](t, c, "select last_value from "+tokenSequence)-before)/256, "draws for %d holds", holds)
+		theirs := timeline + query[uint64](t, c, "select nextval($1)", tokenSequence)
+		require.Greater(t, theirs, g.last)
+		g.last = theirs + 255
+	}
+}
+
+// A wait at the server notices a sequence that was created meanwhile.
+func TestAWaiterNoticesANewSequence(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	noCreate := &postgres.Options{NoCreate: true, WaitSlice: time.Hour}
+	holder, waiter := open(t, db, noCreate), open(t, db, noCreate)
+	g := &tokenCheck{t: t}
+	for _, creates := range []bool{false, true} { // The first wait prepares the statements.
+		h := acquire(t, holder.NewLock("a"))
+		got := make(chan core.Handle, 1)
+		go func() { got <- acquire(t, waiter.NewLock("a")) }()
+		require.Eventually(t, func() bool { return advisory(t, c, false) == 1 }, hangs, tick, "it waits")
+		next := holder
+		if creates {
+			next = open(t, db, nil)
+			exec(t, c, "select pg_sleep(0.5)") // The clock leaves the sequence behind.
+		}
+		release(t, h)
+		h = <-got
+		g.last = h.Token()
+		release(t, h)
+		g.grows(fmt.Sprint("created: ", creates), next)
+	}
+}
+
+// A catalog that is locked while a process connects does not decide where its tokens come from.
+func TestALockedCatalogCostsNoToken(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	g := &tokenCheck{t: t}
+	g.grows("before", open(t, db, nil))
+	exec(t, c, "begin; lock table pg_catalog.pg_sequence in access exclusive mode")
+	p := open(t, db, usual)
+	exec(t, c, "commit")
+	g.grows("after the catalog was locked", p)
+}
+
+// Check tells of a sequence that must not be dropped.
+func TestCheckTellsOfASequenceThatIsAhead(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	p := open(t, db, nil)
+	r, err := p.Check(t.Context())
+	require.NoError(t, err)
+	require.NotContains(t, r.Facts, "sequence")
+	exec(t, c, "select setval($1, nextval($1) + 3600e6::int8)", tokenSequence)
+	r, err = p.Check(t.Context())
+	require.NoError(t, err)
+	require.Contains(t, r.Facts["sequence"], "ahead")
+}
