@@ -26,19 +26,16 @@ import (
 // others, which ends the wait. The locks that had been acquired are released before
 // AcquireAll returns, all at once, within one release timeout.
 func AcquireAll(ctx context.Context, locks ...Lock) (Handle, error) {
-	return acquireAll(ctx, locks, Lock.Acquire)
+	return acquireAll(ctx, locks, step.acquire)
 }
 
 // TryAcquireAll is [AcquireAll] with a single attempt at each lock. If one of them
 // is held elsewhere the error matches [ErrNotAcquired].
 func TryAcquireAll(ctx context.Context, locks ...Lock) (Handle, error) {
-	return acquireAll(ctx, locks, Lock.TryAcquire)
+	return acquireAll(ctx, locks, step.tryAcquire)
 }
 
-// An acquire is one of the two methods of a Lock.
-type acquire func(l Lock, ctx context.Context) (Handle, error)
-
-func acquireAll(ctx context.Context, locks []Lock, get acquire) (Handle, error) {
+func acquireAll(ctx context.Context, locks []Lock, take func(step, context.Context, *composite) error) (Handle, error) {
 	steps, err := inOrder(locks)
 	if err != nil {
 		return nil, err
@@ -53,14 +50,14 @@ func acquireAll(ctx context.Context, locks []Lock, get acquire) (Handle, error) 
 	if len(steps) > 1 || steps[0].times > 1 { // What is left is of no use once a member is lost.
 		alive, stop := c.untilLost(ctx)
 		defer stop()
-		waiting = alive
+		waiting = c.contention.watch(alive)
 	}
 	for _, s := range steps {
-		if err := s.take(waiting, c, get); err != nil {
+		if err := take(s, waiting, c); err != nil {
 			if lost := c.Err(); lost != nil && ctx.Err() == nil {
 				return nil, lost
 			}
-			return nil, err
+			return nil, c.contention.explain(ctx, s.lock.Name(), err)
 		}
 	}
 	if err := c.Err(); err != nil {
@@ -78,17 +75,20 @@ type step struct {
 	times int
 }
 
-// take acquires what the step is about, as members of c.
-func (s step) take(ctx context.Context, c *composite, get acquire) error {
+// acquire waits for what the step is about, and makes it members of c.
+func (s step) acquire(ctx context.Context, c *composite) error {
 	if s.times > 1 {
-		return takePermits(ctx, c, s, get)
+		return s.acquirePermits(ctx, c)
 	}
-	h, err := get(s.lock, ctx)
-	if err != nil {
-		return err
+	return c.take(s.lock.Acquire(ctx))
+}
+
+// tryAcquire is acquire without a wait.
+func (s step) tryAcquire(ctx context.Context, c *composite) error {
+	if s.times > 1 {
+		return s.tryPermits(ctx, c)
 	}
-	c.add(h)
-	return nil
+	return c.take(s.lock.TryAcquire(ctx))
 }
 
 // check reports a number of permits that cannot be had.

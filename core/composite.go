@@ -10,8 +10,9 @@ import (
 
 // A composite is the hold on several locks: held while each member is.
 type composite struct {
-	name string
-	done chan struct{}
+	name       string
+	done       chan struct{}
+	contention contention // what AcquireAll has waited for
 
 	mu        sync.Mutex
 	handles   []Handle      // in order of acquisition
@@ -45,6 +46,15 @@ func (c *composite) add(h Handle) {
 		case <-over:
 		}
 	}()
+}
+
+// take adds the result of an acquire, or returns its error.
+func (c *composite) take(h Handle, err error) error {
+	if err == nil {
+		c.contention.granted()
+		c.add(h)
+	}
+	return err
 }
 
 // members returns the handles. They do not change any more, but more may be added.
@@ -111,13 +121,7 @@ func (c *composite) Release(ctx context.Context) error {
 	c.releasing = true
 	c.mu.Unlock()
 	if first {
-		errs := make([]error, len(handles))
-		var all sync.WaitGroup
-		for i, h := range handles {
-			all.Go(func() { errs[i] = h.Release(ctx) })
-		}
-		all.Wait()
-		c.result = errors.Join(errs...)
+		c.result = releaseAll(ctx, handles)
 		close(c.freed)
 		return c.result
 	}
@@ -134,4 +138,15 @@ func (c *composite) Release(ctx context.Context) error {
 		lost = err
 	}
 	return errors.Join(lost, &Error{Op: "release", Name: c.name, Err: ctx.Err()})
+}
+
+// releaseAll releases the handles concurrently.
+func releaseAll(ctx context.Context, handles []Handle) error {
+	errs := make([]error, len(handles))
+	var all sync.WaitGroup
+	for i, h := range handles {
+		all.Go(func() { errs[i] = h.Release(ctx) })
+	}
+	all.Wait()
+	return errors.Join(errs...)
 }

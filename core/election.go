@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 )
 
 // An Election is an [Elect] that can be asked who leads, by this process and by others.
@@ -24,7 +25,8 @@ type Election struct {
 // NewElection returns an election in which whoever holds lock leads. as is what others
 // are told of this process while it leads, such as its address, in up to 1,000 bytes. It
 // is kept in the word of the lock (see [Word]), which must serve nothing else. If as is
-// empty nobody is told, and the lock needs no word.
+// empty nobody is told, and the lock needs no word; if it has one that a leader which died
+// has left, that is cleared. Run refuses an as or a lock that cannot work before it campaigns.
 func NewElection(lock Lock, as string) *Election { return &Election{lock: lock, as: as} }
 
 // Leading returns the handle under which this process leads, or nil if it does not. The
@@ -40,8 +42,8 @@ func (e *Election) Leading() Handle {
 
 // Leader asks the backend who leads: it returns what the leader tells of itself, with its
 // fencing token, or the zero Word if nobody leads or tells. A leader that died is told
-// until the next one begins, so be ready to find nobody there. The errors are those of
-// [WordReader].
+// until the next one begins, by Run or [Elect], so be ready to find nobody there. The errors
+// are those of [WordReader].
 func (e *Election) Leader(ctx context.Context) (Word, error) {
 	r, ok := e.lock.(WordReader)
 	if !ok {
@@ -66,19 +68,29 @@ const electionMark = "2 "
 // Run runs fn while this process leads; see [Elect]. It must not be called again before
 // it has returned.
 func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) error {
+	if err := e.validate(ctx); err != nil {
+		return err
+	}
 	pause := firstPause
 	for {
 		h, err := e.lock.Acquire(ctx)
 		switch {
 		case err == nil:
 			pause = firstPause
-			work, release := hold(context.WithValue(ctx, leadingKey{}, h), h, func(ctx context.Context) error { return e.lead(ctx, h, fn) })
+			retry := false
+			work, release := hold(context.WithValue(ctx, leadingKey{}, h), h, func(ctx context.Context) error {
+				if err := e.announce(ctx, h); err != nil {
+					retry = temporary(err)
+					return err
+				}
+				return e.lead(ctx, h, fn)
+			})
 			err = errors.Join(work, release)
 			// A loss that nobody has noticed before is found by the release.
-			if !errors.Is(h.Err(), ErrLost) && !errors.Is(release, ErrLost) {
+			if !retry && !errors.Is(h.Err(), ErrLost) && !errors.Is(release, ErrLost) {
 				return err
 			}
-		case !errors.Is(err, ErrUnavailable), errors.Is(err, fs.ErrPermission), errors.Is(err, errors.ErrUnsupported):
+		case !temporary(err):
 			return err
 		}
 		if ended := ctx.Err(); ended != nil {
@@ -94,13 +106,33 @@ func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) 
 	}
 }
 
-// lead runs fn for one term. Others are told of the leader before it begins, and that
-// there is none when it resigns.
+// temporary reports whether err is an outage that may end by itself.
+func temporary(err error) bool {
+	return errors.Is(err, ErrUnavailable) && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, errors.ErrUnsupported)
+}
+
+// validate reports what would make announce fail, so that a standby learns of it at its start
+// and not at the take-over. If the backend does not answer soon, the campaign waits for it.
+func (e *Election) validate(ctx context.Context) error {
+	switch {
+	case e.as == "":
+		return nil
+	case len(electionMark+e.as) > MaxWord:
+		return e.failed(fmt.Errorf("%w: the leader's description has %d bytes; use at most 1,000", ErrInvalid, len(e.as)))
+	case !utf8.ValidString(e.as):
+		return e.failed(fmt.Errorf("%w: the leader's description is not valid UTF-8", ErrInvalid))
+	}
+	brief, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if _, err := e.Leader(brief); brief.Err() == nil && !temporary(err) {
+		return err
+	}
+	return nil
+}
+
+// lead runs fn for one term. Others are told that there is no leader when it resigns.
 func (e *Election) lead(ctx context.Context, h Handle, fn func(ctx context.Context) error) error {
 	if e.as != "" {
-		if err := e.announce(ctx, h); err != nil {
-			return err
-		}
 		defer func() {
 			brief, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 			defer cancel()
@@ -112,7 +144,12 @@ func (e *Election) lead(ctx context.Context, h Handle, fn func(ctx context.Conte
 	return fn(ctx)
 }
 
+// announce tells others of the leader, before its term begins.
 func (e *Election) announce(ctx context.Context, h Handle) error {
+	if e.as == "" {
+		e.clearFormerLeader(ctx, h)
+		return h.Err()
+	}
 	if _, err := e.Leader(ctx); err != nil { // The word may serve something else.
 		return err
 	}
@@ -121,6 +158,21 @@ func (e *Election) announce(ctx context.Context, h Handle) error {
 		return e.failed(fmt.Errorf("%w: a %T has no WriteWord", errors.ErrUnsupported, h))
 	}
 	return w.WriteWord(ctx, electionMark+e.as)
+}
+
+// clearFormerLeader removes what a leader that died has left in the value of the lock. This
+// leader does not need the value, so it leads even if it may not read or write it. A value
+// that serves something else stays.
+func (e *Election) clearFormerLeader(ctx context.Context, h Handle) {
+	w, ok := h.(WordWriter)
+	if !ok {
+		return
+	}
+	brief, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	if former, err := e.Leader(brief); err == nil && former.Text != "" {
+		_ = w.WriteWord(brief, "")
+	}
 }
 
 func (e *Election) set(h Handle) {

@@ -97,3 +97,55 @@ func TestElectionThatCannotTell(t *testing.T) {
 		}
 	}
 }
+
+// A standby is refused at its start, while another process leads.
+func TestElectionRefusesBeforeItCampaigns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := open(t, nil)
+		if err := core.Once(t.Context(), p.NewLock("report"), midnight, func(context.Context) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+		for name, test := range map[string]struct {
+			lock core.Lock
+			as   string
+			want error
+		}{
+			"the lock of a job": {p.NewLock("report"), "a:80", core.ErrInvalid},
+			"no value":          {p.NewSemaphore("a", 1), "a:80", errors.ErrUnsupported},
+			"too long":          {p.NewLock("a"), strings.Repeat("x", core.MaxWord), core.ErrInvalid},
+			"not UTF-8":         {p.NewLock("b"), "\xff", core.ErrInvalid},
+		} {
+			h, err := test.lock.Acquire(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			if err := core.NewElection(test.lock, test.as).Run(ctx, nil); !errors.Is(err, test.want) {
+				t.Errorf("%s: Run returned %v, want %v", name, err, test.want)
+			}
+			cancel()
+			h.Release(t.Context())
+		}
+	})
+}
+
+// A leader that tells nothing clears what a dead leader has left, and no other value.
+func TestElectClearsADeadLeader(t *testing.T) {
+	for before, want := range map[string]string{"2 old-host:80": "", "checkpoint 17": "checkpoint 17"} {
+		l := open(t, nil).NewLock("leader")
+		err := core.Do(t.Context(), l, func(ctx context.Context) error { return core.Held(ctx).(core.WordWriter).WriteWord(ctx, before) })
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = core.Elect(t.Context(), l, func(ctx context.Context) error {
+			value, err := l.(core.WordReader).ReadWord(ctx)
+			if value.Text != want {
+				t.Errorf("the value %q has become %q, want %q", before, value.Text, want)
+			}
+			return err
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	}
+}

@@ -25,7 +25,8 @@ func (e *DoneError) Is(target error) bool { return target == ErrDone }
 
 // Once runs fn under lock, as [Do] does, unless the job was done for this slot or a
 // later one, by anybody; then the error matches [ErrDone]. While somebody else runs it,
-// Once waits, and takes over if that one fails or dies.
+// Once waits, and takes over if that one fails or dies. [Within] limits that wait, and the
+// wait for a backend that is unavailable.
 //
 // slot names one run of a schedule. All processes must compute the same one, such as
 // the last midnight or the last full hour, so their clocks may differ by less than the
@@ -58,11 +59,7 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 		return j.failed(fmt.Errorf("%w: the slot is %v; it must be the time of one run", ErrInvalid, slot))
 	}
 	j.word = onceMark + string(text)
-	// Whoever comes late need not wait for a run that is for a later slot.
-	if err := j.done(ctx); err != nil {
-		return err
-	}
-	h, err := lock.Acquire(ctx)
+	h, err := j.acquire(ctx)
 	if err != nil {
 		return err
 	}
@@ -93,6 +90,20 @@ const onceMark = "1 " // a job of Once; then its last slot. "2 " is an Election.
 // noteTimeout is how long Once tries to note that a job is done. It gives up earlier
 // if the lock is lost.
 const noteTimeout = 10 * time.Second
+
+// acquire waits for the lock, unless the job is done: whoever comes late need not wait for
+// a run that is for a later slot.
+func (j *job) acquire(ctx context.Context) (Handle, error) {
+	if w, ok := j.lock.(within); ok && w.limit > 0 {
+		limited, cancel := context.WithTimeout(ctx, w.limit)
+		defer cancel()
+		ctx = limited
+	}
+	if err := j.done(ctx); err != nil {
+		return nil, err
+	}
+	return j.lock.Acquire(ctx)
+}
 
 // done returns an error that matches ErrDone if the job is done, or tells why that is
 // not known.

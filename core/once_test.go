@@ -164,3 +164,34 @@ func TestOnceRefuses(t *testing.T) {
 		}
 	}
 }
+
+// Within limits the first read and the wait together.
+func TestOnceWithin(t *testing.T) {
+	for name, test := range map[string]struct {
+		limit, outage, took time.Duration
+		want                error
+	}{
+		"an outage":               {time.Minute, time.Hour, time.Minute, core.ErrUnavailable},
+		"an outage, then a hold":  {time.Minute, 20 * time.Second, time.Minute, core.ErrNotAcquired},
+		"an outage, with no wait": {0, time.Hour, 5 * time.Second, core.ErrUnavailable},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server, start := memory.NewServer(), time.Now()
+			h, err := open(t, &memory.Options{Server: server}).NewLock("report").Acquire(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer h.Release(t.Context())
+			p := open(t, &memory.Options{Server: server, Fault: func(context.Context, memory.Message) error {
+				if time.Since(start) < test.outage {
+					return errors.New("down")
+				}
+				return nil
+			}})
+			err = core.Once(t.Context(), core.Within(p.NewLock("report"), test.limit), midnight, nil)
+			if took := time.Since(start); !errors.Is(err, test.want) || took != test.took {
+				t.Errorf("%s: Once returned %v after %v; want %v after %v", name, err, took, test.want, test.took)
+			}
+		})
+	}
+}

@@ -16,6 +16,10 @@ import (
 // When the limit ends the wait, the error matches [context.DeadlineExceeded], and also
 // [ErrNotAcquired] if the lock is known to be held elsewhere. If limit is not above 0,
 // Acquire is TryAcquire.
+//
+// The limit also applies to ReadWord, which waits while the backend is unavailable; if limit
+// is not above 0, ReadWord gets five seconds. In [Once], the first read and the wait for the
+// lock share one limit.
 func Within(lock Lock, limit time.Duration) Lock { return within{lock, limit} }
 
 type within struct {
@@ -32,6 +36,9 @@ func (w within) Acquire(ctx context.Context) (Handle, error) {
 	return w.Lock.Acquire(waiting)
 }
 
+// readTimeout limits a read that is not meant to wait for a backend that is unavailable.
+const readTimeout = 5 * time.Second
+
 // Identity implements [Identified].
 func (w within) Identity() Identity { return identityOf(w.Lock, "", w.Name()) }
 
@@ -41,7 +48,13 @@ func (w within) ReadWord(ctx context.Context) (Word, error) {
 	if !ok {
 		return Word{}, &Error{Op: "read word", Name: w.Name(), Err: wordless(w.Lock)}
 	}
-	return r.ReadWord(ctx)
+	limit := w.limit
+	if limit <= 0 {
+		limit = readTimeout
+	}
+	reading, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	return r.ReadWord(reading)
 }
 
 // WithTerms implements [Termed].

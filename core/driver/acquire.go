@@ -20,25 +20,68 @@ type attempt struct {
 	hold
 	held   error      // why it waits, as the backend said, or nil
 	told   bool       // the observer knows that the attempt waits
-	stood  *stood     // its time in the local line behind a holder, or nil
+	queued *queueTime // its time in the local line, or nil
 	atOnce queue.Turn // the turn, if the line admitted it at once
 }
 
-// stood is how long an attempt was in the local line.
-type stood struct{ since, until time.Time }
+// A queueTime is what an attempt learned in the local line from the attempts ahead.
+type queueTime struct {
+	why   error     // what they waited for; nil: the backend answered none of them
+	since time.Time // when the attempt lined up
+	until time.Time // when why was last known to be true
+}
+
+// note records what the line told the attempt when it left the queue.
+func (q *queueTime) note(ctx context.Context, why error, until time.Time) {
+	q.why, q.until = why, until
+	if errors.Is(why, core.ErrUnavailable) {
+		reportWait(ctx, why)
+	}
+}
 
 // known returns why the attempt had to wait, or nil, for an attempt that ends before
-// the backend has answered it. An attempt that stood in the local line behind a holder
-// has waited for that holder if it spent more time in the line than it has since spent
-// on the backend.
+// the backend has answered it.
+//
+// In a burst each waiter gets its turn when the one ahead times out, a moment before its
+// own deadline, so what the backend told those ahead counts for it too. A holder counts
+// only while the backend has been silent for less time than the attempt had waited for
+// that holder. After that, most of the wait was for the backend.
 func (a *attempt) known() error {
-	if a.held != nil || a.stood == nil {
+	q := a.queued
+	switch {
+	case a.held != nil || q == nil || q.why == nil:
 		return a.held
-	}
-	if a.side.engine.clock.Now().Sub(a.stood.until) < a.stood.until.Sub(a.stood.since) {
+	case errors.Is(q.why, core.ErrUnavailable):
+		return q.why
+	case q.until.IsZero() || stillHeld(q.since, q.until):
 		return core.ErrNotAcquired
 	}
 	return nil
+}
+
+// stillHeld reports whether a holder that was seen from since to until is the reason for
+// a wait that ends now.
+func stillHeld(since, until time.Time) bool {
+	silence := time.Since(until)
+	return silence == 0 || silence < until.Sub(since)
+}
+
+// expired reports whether ctx has ended or reached its deadline. A socket with the same
+// deadline may time out a moment before ctx does.
+func expired(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
+}
+
+// failure returns the error of an attempt that the backend ended with err. A first request
+// that the end of ctx has cut short may look like an outage, as an aborted dial does. It
+// does not outweigh a holder that is known from the local line.
+func (a *attempt) failure(ctx context.Context, err error) error {
+	known := a.known()
+	if a.held == nil && ctx.Err() != nil && errors.Is(known, core.ErrNotAcquired) && errors.Is(err, core.ErrUnavailable) {
+		err = ctx.Err()
+	}
+	return a.side.engine.explain(ctx, err, known)
 }
 
 func (a *attempt) run(ctx context.Context, try bool) (*handle, error) {
@@ -102,10 +145,9 @@ func (a *attempt) lineUp(ctx context.Context, try bool) error {
 	}
 	waiting, stop := e.UntilClosed(ctx)
 	defer stop()
+	q := &queueTime{since: time.Now()}
+	a.queued = q
 	turn, err := e.lines.Enter(waiting, s.key(), req, func(why error) {
-		if errors.Is(why, queue.ErrBusy) {
-			a.stood = &stood{since: e.clock.Now()}
-		}
 		if !try {
 			a.waitsFor(ctx, ahead(why))
 		}
@@ -114,20 +156,16 @@ func (a *attempt) lineUp(ctx context.Context, try bool) error {
 		if errors.Is(err, queue.ErrBusy) {
 			return ahead(refusal.Why)
 		}
-		var held error // nil: the server has not answered the attempts ahead either.
-		if refusal.Why != nil {
-			held = ahead(refusal.Why)
-		}
-		return e.explain(ctx, refusal.Err, held)
+		q.note(ctx, refusal.Why, refusal.Until)
+		return e.explain(ctx, refusal.Err, a.known())
 	}
+	why, until := turn.Reason()
+	q.note(ctx, why, until)
 	if turn.Gift() == nil && waiting.Err() != nil {
 		turn.Leave()
-		return e.explain(ctx, waiting.Err(), core.ErrNotAcquired)
+		return e.explain(ctx, waiting.Err(), a.known())
 	}
 	a.turn = turn
-	if a.stood != nil {
-		a.stood.until = e.clock.Now()
-	}
 	return nil
 }
 
@@ -165,12 +203,15 @@ func (a *attempt) ask(ctx context.Context, try bool) (Claim, error) {
 		case passes && ctx.Err() == nil && e.ctx.Err() == nil:
 			trouble = why
 		case err == nil || try || !errors.Is(err, core.ErrNotAcquired):
-			return c, e.explain(ctx, why, a.known())
+			return c, a.failure(ctx, why)
 		}
 	}
 	busy := func(err error) {
 		if err == nil {
 			err = core.ErrNotAcquired
+		}
+		if errors.Is(err, core.ErrUnavailable) && expired(ctx) {
+			return // The caller's deadline cut the request short: no news for those behind.
 		}
 		if a.turn != nil {
 			a.turn.Waiting(err)
@@ -188,7 +229,7 @@ func (a *attempt) ask(ctx context.Context, try bool) (Claim, error) {
 		if trouble != nil {
 			busy(trouble)
 			if e.pause(ctx, pause.Next()) != nil {
-				return nil, e.explain(ctx, trouble, a.known())
+				return nil, a.failure(ctx, trouble)
 			}
 		}
 		var c Claim
@@ -201,14 +242,23 @@ func (a *attempt) ask(ctx context.Context, try bool) (Claim, error) {
 		}
 		passes, why := mayPass(err)
 		if !passes || ctx.Err() != nil || e.ctx.Err() != nil {
-			return c, e.explain(ctx, why, a.known())
+			return c, a.failure(ctx, why)
 		}
 		trouble = why
 	}
 }
 
+// reportWait tells core.AcquireAll, if that is the caller, what an attempt waits for. It
+// passes a function under the key core.EventWaiting.
+func reportWait(ctx context.Context, why error) {
+	if report, ok := ctx.Value(core.EventWaiting).(func(error)); ok {
+		report(why)
+	}
+}
+
 // waitsFor notes what the attempt waits for, and tells the observer so, once.
 func (a *attempt) waitsFor(ctx context.Context, err error) {
+	reportWait(ctx, err)
 	a.side.engine.mu.Lock()
 	a.why = err
 	a.side.engine.mu.Unlock()

@@ -369,11 +369,24 @@ func (e *Engine) Retry(ctx context.Context, w Waker, busy func(error), try func(
 	timer.Stop()
 	defer timer.Stop()
 	told, passed := false, false
+	var held error          // the answer to the last attempt, if that was a holder
+	var heldSince time.Time // when the answers began to be that
 	for {
+		asked := time.Now()
 		c, err := try(ctx)
 		passes, err := mayPass(err)
 		if err == nil || !passes && !errors.Is(err, core.ErrNotAcquired) {
 			return c, err
+		}
+		switch {
+		case !passes && held == nil:
+			held, heldSince = err, asked
+		case !passes:
+			held = err
+		case held != nil && expired(ctx) && stillHeld(heldSince, asked):
+			passes, err = false, held // The deadline has cut this attempt short.
+		default:
+			held = nil
 		}
 		if busy != nil && (!told || passed != passes) {
 			told, passed = true, passes

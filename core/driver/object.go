@@ -190,9 +190,14 @@ func (s *side) setLease(d time.Duration) {
 	s.queuer, _ = claimer.(Queuer)
 }
 
-// leaseTerms returns the terms of the holds.
+// leaseTerms returns the terms of the holds. A gate has no MaxHold: it is held for the
+// length of a wait, which only the caller's context limits.
 func (s *side) leaseTerms() lease.Terms {
-	return lease.Terms{Term: cmp.Or(s.terms.Lease, s.engine.cfg.Lease), MaxHold: cmp.Or(s.terms.MaxHold, s.engine.cfg.MaxHold)}
+	terms := lease.Terms{Term: cmp.Or(s.terms.Lease, s.engine.cfg.Lease)}
+	if !s.gate {
+		terms.MaxHold = cmp.Or(s.terms.MaxHold, s.engine.cfg.MaxHold)
+	}
+	return terms
 }
 
 // ReadWord implements core.WordReader.
@@ -231,7 +236,7 @@ type semaphore struct{ side }
 
 func (s *semaphore) Limit() int { return s.limit }
 
-// Gate implements core.Gated.
+// Gate implements core.Gated. The gate has the lease of the semaphore.
 func (s *semaphore) Gate() core.Lock {
 	c, ok := s.claimer.(Gated)
 	if !ok {
@@ -239,6 +244,9 @@ func (s *semaphore) Gate() core.Lock {
 	}
 	gate := s.engine.side(core.KindSemaphore, s.name, c.Gate())
 	gate.gate, gate.invalid = true, s.invalid
+	if _, ok := gate.claimer.(Termed); ok {
+		gate = gate.withTerms(core.Terms{Lease: s.terms.Lease})
+	}
 	return &gate
 }
 

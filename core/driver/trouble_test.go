@@ -114,30 +114,32 @@ func TestBehindOneWithoutAnAnswer(t *testing.T) {
 	})
 }
 
-// Somebody held the lock while this one waited, although the server has not answered
-// whoever is ahead of it in the end.
+// Somebody held the lock while this one waited, and the server has not answered whoever
+// is ahead of it in the end. The longer of the two times is the reason.
 func TestBehindSomeWhoHeld(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var pause atomic.Int64
-		f := &fake{onClaim: func(ctx context.Context) error { return Sleep(ctx, time.Duration(pause.Load())) }}
-		l := f.lock(f.engine(t, nil), "a")
-		pause.Store(int64(time.Second))
-		first := make(chan core.Handle, 1)
-		go func() { first <- acquire(t, l) }()
-		synctest.Wait()
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		waitFor(ctx, l)
-		brief, stop := context.WithTimeout(t.Context(), 3*time.Second)
-		defer stop()
-		last := waitFor(brief, l)
-		h := <-first
-		pause.Store(int64(time.Hour))
-		h.Release(t.Context())
-		if err := <-last; !errors.Is(err, core.ErrNotAcquired) || errors.Is(err, core.ErrUnavailable) {
-			t.Errorf("%v; want ErrNotAcquired: it was held for a while", err)
-		}
-	})
+	for limit, want := range map[time.Duration]error{1500 * time.Millisecond: core.ErrNotAcquired, 3 * time.Second: core.ErrUnavailable} {
+		synctest.Test(t, func(t *testing.T) {
+			var pause atomic.Int64
+			f := &fake{onClaim: func(ctx context.Context) error { return Sleep(ctx, time.Duration(pause.Load())) }}
+			l := f.lock(f.engine(t, nil), "a")
+			pause.Store(int64(time.Second))
+			first := make(chan core.Handle, 1)
+			go func() { first <- acquire(t, l) }()
+			synctest.Wait()
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			waitFor(ctx, l)
+			brief, stop := context.WithTimeout(t.Context(), limit)
+			defer stop()
+			last := waitFor(brief, l)
+			h := <-first
+			pause.Store(int64(time.Hour))
+			h.Release(t.Context())
+			if err := <-last; !errors.Is(err, want) || errors.Is(err, core.ErrNotAcquired) == errors.Is(err, core.ErrUnavailable) {
+				t.Errorf("after %v: %v; want %v", limit, err, want)
+			}
+		})
+	}
 }
 
 // Whoever has waited as long for the server as for a holder is not told of the holder.

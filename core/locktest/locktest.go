@@ -171,7 +171,7 @@ func groups() []group {
 	return append(all,
 		group{"Readers", lockView, readerRules},
 		group{"Permits", lockView, slices.Concat(semaphoreRules, permitsRules)},
-		group{"Several", lockView, compositeRules},
+		group{"Several", lockView, slices.Concat(compositeRules, burstRules)},
 		group{"Leases", lockView, leaseRules},
 		group{"Exports", lockView, exportRules},
 		group{"Words", lockView, wordRules},

@@ -119,7 +119,7 @@ var endMutants = []mutant{
 				return h, err
 			}}
 		}),
-		caught: []string{"Lock/wait-ends-with-the-deadline", "Lock/cancel-returns-at-once"},
+		caught: []string{"Lock/wait-ends-with-the-deadline", "Lock/cancel-returns-at-once", "Several/burst-of-timeouts-is-no-outage"},
 	},
 	{
 		name: "busy-is-an-outage",

@@ -1,5 +1,7 @@
 package queue
 
+import "time"
+
 // A line is the admitted entries and the queue behind them, for one key.
 type line struct {
 	key      Key
@@ -12,6 +14,10 @@ type line struct {
 	head     *Turn
 	tail     *Turn
 	tries    int // queued entries that are a Try
+
+	// unansweredSince is when an entry that held or waited last left while others were
+	// queued. If none holds or waits now, nothing is known of the object since then.
+	unansweredSince time.Time
 
 	spare      bool // it is empty, and one of the table's spares
 	next, prev *line

@@ -14,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 )
 
 // ErrBusy is the answer to a Try that would have to wait for another entry.
@@ -28,6 +29,9 @@ type RefusedError struct {
 	// object, or the server's answer to the entry ahead. It is nil if the
 	// server had not answered any entry.
 	Why error
+
+	// Until is when Why was last known to be true, or zero if it still is.
+	Until time.Time
 }
 
 func (r *RefusedError) Error() string { return r.Err.Error() }
@@ -65,6 +69,7 @@ type Turn struct {
 	ready chan struct{} // closed on admission or refusal; nil if admitted at once
 	gift  any           // what the former holder passed on
 	why   error         // why it was refused, or had to line up
+	until time.Time     // when why was last known to be true; zero: it still is
 	heard uint64        // line.answers when it lined up
 	next  *Turn         // in the line's queue
 	prev  *Turn
@@ -99,7 +104,7 @@ func (t *Table) Enter(ctx context.Context, key Key, req Request, lined func(why 
 		return turn, nil
 	case refused:
 		t.mu.Unlock()
-		return nil, &RefusedError{ErrBusy, turn.why}
+		return nil, &RefusedError{Err: ErrBusy, Why: turn.why}
 	}
 	turn.ready = make(chan struct{})
 	why := l.why()
@@ -112,7 +117,7 @@ func (t *Table) Enter(ctx context.Context, key Key, req Request, lined func(why 
 	select {
 	case <-turn.ready:
 		if turn.state == refused {
-			return nil, &RefusedError{ErrBusy, turn.why}
+			return nil, &RefusedError{Err: ErrBusy, Why: turn.why}
 		}
 		return turn, nil
 	case <-ctx.Done():
@@ -154,22 +159,33 @@ func (turn *Turn) cancel(ctx context.Context) (*Turn, error) {
 	switch turn.state {
 	case queued:
 		l := turn.line
-		why := l.why()
-		if why == nil && l.answers != turn.heard {
-			why = l.answer
-		}
-		if why == nil {
-			why = turn.why
-		}
+		turn.updateReason()
 		l.remove(turn)
 		t.dispatch(l) // Later entries may have waited only for this one.
-		return nil, &RefusedError{ctx.Err(), why}
+		return nil, &RefusedError{Err: ctx.Err(), Why: turn.why, Until: turn.until}
 	case refused:
-		return nil, &RefusedError{ErrBusy, turn.why}
+		return nil, &RefusedError{Err: ErrBusy, Why: turn.why}
 	default:
 		return turn, nil
 	}
 }
+
+// updateReason records what a queued turn has waited for, as it leaves the queue.
+func (turn *Turn) updateReason() {
+	l := turn.line
+	if why := l.why(); why != nil {
+		turn.why = why
+		return
+	}
+	if l.answers != turn.heard {
+		turn.why = l.answer
+	}
+	turn.until = l.unansweredSince
+}
+
+// Reason returns what the entry waited for before it was admitted, as Why and Until of
+// [RefusedError] do.
+func (turn *Turn) Reason() (why error, until time.Time) { return turn.why, turn.until }
 
 // Gift returns what the former holder passed on with [Turn.PassOn], or nil.
 func (turn *Turn) Gift() any { return turn.gift }
@@ -197,8 +213,12 @@ func (turn *Turn) enter(s state, answer error) {
 func (turn *Turn) Leave() {
 	t := turn.table
 	t.mu.Lock()
-	turn.line.count(turn.state, -1)
-	t.dispatch(turn.line)
+	l := turn.line
+	l.count(turn.state, -1)
+	if turn.state != claiming && l.head != nil {
+		l.unansweredSince = time.Now()
+	}
+	t.dispatch(l)
 	t.mu.Unlock()
 }
 
@@ -262,6 +282,9 @@ func (t *Table) dispatch(l *line) {
 			// Queued entries are admitted one by one, unless they are readers:
 			// attempts that are under way together may succeed, or begin to
 			// wait at the server, in any order.
+			if turn.ready != nil {
+				turn.updateReason()
+			}
 			l.remove(turn)
 			t.admit(l, turn, claiming)
 		case turn.req.Try && (behind || l.refuses(turn.req)):
