@@ -156,9 +156,10 @@ func (s *Store) Read(ctx context.Context, key string) (r record.Record, err erro
 func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (r record.Record, done bool, err error) {
 	_, err = s.do(ctx, func() error {
 		r, done, err = s.swap(ctx, s.pool, key, old, next)
+		done = done && err == nil
 		return err
 	})
-	return r, done && err == nil, err
+	return r, done, err
 }
 
 func (s *Store) swap(ctx context.Context, q querier, key string, old, next record.Record) (r record.Record, done bool, err error) {
@@ -294,13 +295,17 @@ func (s *Store) swapSome(ctx context.Context, some []record.Exchange, done []boo
 	text, args := s.sql.updateMany(s.dialect, some)
 	if s.dialect.returns() {
 		_, err = s.do(ctx, func() error {
-			return s.query(ctx, s.pool, func(rows *sql.Rows) error {
+			err := s.query(ctx, s.pool, func(rows *sql.Rows) error {
 				var key []byte
 				var clock int64
 				err := rows.Scan(&key, &clock)
 				done[places[string(key)]], now = true, s.time(clock)
 				return err
 			}, text, args...)
+			if err != nil { // The commit can fail after the rows were sent.
+				clear(done[:len(some)])
+			}
+			return err
 		})
 		return now, err
 	}
