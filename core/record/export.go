@@ -35,6 +35,7 @@ func (l locker) Import(ctx context.Context, text string) (driver.Claim, error) {
 		return nil, err
 	}
 	if token == 0 {
+		h.abandon() // A swap that got no reply may still arrive.
 		return nil, core.ErrLost
 	}
 	h.token = token

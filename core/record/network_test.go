@@ -77,7 +77,11 @@ func (n *network) Swap(ctx context.Context, key string, old, next record.Record)
 		return record.Record{}, false, errReset
 	case late || x < harm:
 		n.arriving.Go(func() {
-			time.Sleep(rand.N(5 * time.Second))
+			delay := rand.N(5 * time.Second)
+			if late {
+				delay += time.Second // A swap that arrives between two retries is simply a grant.
+			}
+			time.Sleep(delay)
 			_, _, _ = n.Memory.Swap(context.Background(), key, old, next)
 		})
 		return record.Record{}, false, errReset

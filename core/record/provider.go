@@ -308,17 +308,25 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 	return p.end(ctx, kind, name, func(token uint64) bool { return driver.Shown(shown, driver.TokenID(token)) })
 }
 
-// end ends those holds whose tokens say so.
+// end ends the holds whose tokens match.
+//
+// A swap that got no reply may have ended them already, and granted the object to the next waiter.
+// So a retry spares every hold that began after the record which that swap was based on.
 func (p *Provider) end(ctx context.Context, kind core.Kind, name string, which func(token uint64) bool) (int, error) {
 	most, n := 0, 0
 	err := cmp.Or(driver.CheckObject(kind, name), p.usable(ctx))
 	if err == nil {
 		key, _ := keyOf(kind, name)
-		c := change{p: p, key: key, rank: ending, apply: func(s *state, t moment) bool {
-			n = s.evict(which, t)
+		var newest uint64
+		c := change{p: p, key: key, rank: ending}
+		c.apply = func(s *state, t moment) bool {
+			if !c.unanswered {
+				newest = s.last
+			}
+			n = s.evict(func(token uint64) bool { return token <= newest && which(token) }, t)
 			most = max(most, n)
 			return n > 0
-		}}
+		}
 		if _, err = c.do(ctx); err == nil && c.unanswered {
 			n = most // An earlier swap may have ended them.
 		}

@@ -180,12 +180,15 @@ func (s *state) renew(id uint64, t moment) bool {
 }
 
 // succeed puts e in the place of the exclusive holder with that id, as a new hold, and returns
-// its token. That is 0 if the holder is no more. Once it has happened, repeating it changes
-// nothing.
+// its token, or 0 if that hold has ended.
+//
+// A retry that finds e already there keeps the token and renews the lease. The caller counts the
+// lease from its last attempt, so the store must do the same.
 func (s *state) succeed(id uint64, e entry, t moment) (token uint64, write bool) {
 	corrected := s.settle(t)
 	if at := s.find(e.id); at >= 0 {
-		return s.entries[at].token, corrected
+		s.entries[at].until = t.latest + e.lease
+		return s.entries[at].token, true
 	}
 	at := s.find(id)
 	if at < 0 || s.entries[at].token == 0 || s.entries[at].admit != exclusive {
