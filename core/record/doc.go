@@ -38,6 +38,12 @@
 //
 // In both cases fencing tokens tell the holders apart.
 //
+// # Load
+//
+// A provider keeps a bounded number of acquires and releases in flight; the others wait inside
+// the process, for as long as the store answers. Renewals do not wait there. See [Pool] for stores
+// whose connections are shared.
+//
 // # Waiting
 //
 // Waiters look at the record: the first one after an eighth of the time for which the object

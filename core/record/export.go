@@ -23,20 +23,19 @@ func (l locker) Import(ctx context.Context, text string) (driver.Claim, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: the text was exported by another backend", core.ErrInvalid)
 	}
-	h := l.hold()
+	h := l.hold(ctx)
 	e, token := h.entry(), uint64(0)
 	c := change{p: l.p, key: l.key, rank: newcomer, lease: true, doubt: &h.doubt, apply: func(s *state, t moment) (write bool) {
 		s.name = l.long
 		token, write = s.succeed(former, e, t)
 		return write
 	}}
-	if h.from, err = c.do(ctx); err != nil {
-		h.abandon()
-		return nil, err
+	if h.from, err = c.do(ctx); err == nil && token == 0 {
+		err = core.ErrLost
 	}
-	if token == 0 {
+	if err != nil {
 		h.abandon() // A swap that got no reply may still arrive.
-		return nil, core.ErrLost
+		return nil, err
 	}
 	h.token = token
 	return h, nil

@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -43,7 +44,7 @@ func (c *claimer) Gate() driver.Claimer { return c.p.claimer(kindGate, c.name, e
 
 // Claim implements driver.Claimer.
 func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
-	h := c.hold()
+	h := c.hold(ctx)
 	if _, err := h.enter(ctx, false, 0); err != nil {
 		h.abandon()
 		return nil, mayPass(err)
@@ -53,7 +54,7 @@ func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
 
 // Wait implements driver.Queuer. It goes on while the store is away, unless somebody must help.
 func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
-	h := c.hold()
+	h := c.hold(ctx)
 	granted := c.p.waiters.join(h.id)
 	defer c.p.waiters.leave(h.id)
 	var before error
@@ -104,9 +105,29 @@ type hold struct {
 	asked  time.Time // when it last asked for a lease, or for a place with one
 	inside bool      // it had a place in the record when this was last seen
 	doubt  doubt
+
+	reserved atomic.Bool // the store keeps a connection for its renewals
 }
 
-func (c *claimer) hold() *hold { return &hold{c: c, id: rand.Uint64()} }
+// hold begins an attempt, which must end in abandon, Release or Export. The store keeps a connection for
+// it from its first request on, because the program may take all others as soon as it has the handle.
+func (c *claimer) hold(ctx context.Context) *hold {
+	h := &hold{c: c, id: rand.Uint64()}
+	if pool, ok := c.p.store.(Pool); ok {
+		h.reserved.Store(true)
+		if err := pool.Reserve(); err != nil && !c.p.warned.Swap(true) {
+			c.p.engine.Observe(ctx, core.Event{Type: core.EventDegraded, Err: err})
+		}
+	}
+	return h
+}
+
+// unreserve frees the connection that the store keeps. It may be called several times.
+func (h *hold) unreserve() {
+	if h.reserved.Swap(false) {
+		h.c.p.store.(Pool).Unreserve()
+	}
+}
 
 // enter takes the object if it is free; or else, if it may wait, a place in the queue, or it
 // looks after the place that it has. Unless it has got the object it returns an error. If that
@@ -164,6 +185,8 @@ func (h *hold) entry() entry {
 func (h *hold) abandon() {
 	if h.inside || h.doubt.open {
 		h.c.p.engine.GiveBack(h.Release)
+	} else {
+		h.unreserve()
 	}
 }
 
@@ -198,6 +221,7 @@ func (h *hold) Lease() (from time.Time, term time.Duration) { return h.from, h.c
 // Release implements driver.Claim. It ends the attempt whether it holds, waits, or has only
 // asked.
 func (h *hold) Release(ctx context.Context) error {
+	defer h.unreserve()
 	doubtful := h.doubt.open
 	var found bool
 	c := change{p: h.c.p, key: h.c.key, rank: ending, doubt: &h.doubt}
@@ -210,13 +234,16 @@ func (h *hold) Release(ctx context.Context) error {
 	}
 	h.c.p.sweeper.wake(h.c.p)
 	if !found && !doubtful && !c.unanswered {
-		return errLost
+		return lostFrom(c.state)
 	}
 	return nil
 }
 
 // Export implements driver.PortableClaim. The id is all that an entry is known by.
-func (h *hold) Export() string { return strconv.FormatUint(h.id, 36) }
+func (h *hold) Export() string {
+	h.unreserve()
+	return strconv.FormatUint(h.id, 36)
+}
 
 // WriteWord implements driver.WordedClaim. A swap that comes late fails once the next hold has
 // begun, because that has changed the version.
@@ -230,9 +257,20 @@ func (h *hold) WriteWord(ctx context.Context, text string) error {
 		return mayPass(err)
 	}
 	if !stands {
-		return errLost
+		return lostFrom(c.state)
 	}
 	return nil
 }
 
-var errLost = fmt.Errorf("%w: the lease has run out, or an operator broke the lock", core.ErrLost)
+var (
+	errLost    = fmt.Errorf("%w: the lease has run out, or an operator broke the lock", core.ErrLost)
+	errDeleted = fmt.Errorf("%w: the record of the lock is gone: it was deleted, or its table was dropped", core.ErrLost)
+)
+
+// lostFrom returns the error of a hold that is no longer in the state s.
+func lostFrom(s *state) error {
+	if s.version == 0 {
+		return errDeleted
+	}
+	return errLost
+}

@@ -3,10 +3,14 @@ package record
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/distlock/distlock-go/core"
 )
 
 // lanes are where the changes wait that this process wants to make, one lane for each record. One
@@ -40,7 +44,9 @@ type leader struct {
 	conflicts int    // since the last success
 	stale     int    // reads that returned less than is known
 
-	began time.Time // its attempt; guarded by lanes.mu
+	// Guarded by lanes.mu.
+	began  time.Time // its attempt
+	queued bool      // it waits for a slot of the limiter, and not for a reply
 }
 
 func newLanes(p *Provider) *lanes {
@@ -115,7 +121,10 @@ func (l *lanes) relieve(ctx context.Context, c *change) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a := l.all[c.key]
-	if a == nil || c.taken || time.Since(a.leader.began) < l.patience || l.p.requests.begin() != nil {
+	if a == nil || c.taken || a.leader.queued && c.rank != renewal {
+		return
+	}
+	if time.Since(a.leader.began) < l.patience || l.p.requests.begin() != nil {
 		return
 	}
 	a.leader = &leader{p: l.p, lane: a, began: time.Now()}
@@ -155,7 +164,13 @@ func (x *leader) round(ctx context.Context) bool {
 	if !x.take() {
 		return false
 	}
-	at, over, err := x.attempt(ctx)
+	at, over, err := x.attemptWhenAdmitted(ctx)
+	switch {
+	case errors.Is(err, errResigned):
+		return false
+	case errors.Is(err, errRequeue):
+		return true
+	}
 	if over && err == nil {
 		x.conflicts, x.stale = 0, 0
 		x.p.waiters.wake(x.state)
@@ -173,6 +188,75 @@ func (x *leader) round(ctx context.Context) bool {
 		}
 	}
 	return true
+}
+
+// attemptWhenAdmitted makes an attempt as soon as the limiter admits it. A batch with a renewal is
+// admitted at once.
+func (x *leader) attemptWhenAdmitted(ctx context.Context) (at time.Time, over bool, err error) {
+	if x.batch[0].rank == renewal {
+		return x.attempt(asRenewal(ctx))
+	}
+	if req := x.p.limiter.acquire(x.batch[0].rank); req != nil {
+		if err := x.await(ctx, req); err != nil {
+			x.p.limiter.cancel(req)
+			return at, false, err
+		}
+	}
+	at, over, err = x.attempt(ctx)
+	x.p.limiter.release(err == nil)
+	return at, over, err
+}
+
+// These end a round before its attempt. No caller sees them.
+var (
+	errResigned = errors.New("the leader has nothing left to do")
+	errRequeue  = errors.New("the leader must queue anew")
+)
+
+var errStalled = fmt.Errorf("%w: no answer in time to the earlier requests of this process", core.ErrUnavailable)
+
+// await waits for a slot of the limiter, and keeps the batch up to date meanwhile. It waits for as long
+// as the store answers other requests; otherwise the wait counts as a request that has timed out.
+func (x *leader) await(ctx context.Context, req *slotRequest) error {
+	rank, hurry := x.batch[0].rank, x.setQueued(true)
+	defer x.setQueued(false)
+	timer := time.NewTimer(left(ctx))
+	defer timer.Stop()
+	for granted := false; !granted; {
+		select {
+		case <-req.granted:
+			granted = true
+		case <-hurry:
+		case <-x.p.requests.ctx.Done():
+			return core.ErrClosed
+		case <-timer.C:
+			if left(ctx) <= 0 {
+				return errRequeue // in another goroutine than the caller's
+			}
+			if x.p.limiter.stalled() {
+				return errStalled
+			}
+			timer.Reset(left(ctx))
+		}
+		if !x.take() {
+			return errResigned
+		}
+		if r := x.batch[0].rank; r == renewal || r < rank && !granted {
+			return errRequeue
+		}
+	}
+	return nil
+}
+
+// setQueued notes whether the leader waits for a slot. It returns the lane's hurry, or nil if another
+// goroutine leads the lane by now.
+func (x *leader) setQueued(queued bool) <-chan struct{} {
+	x.p.lanes.mu.Lock()
+	defer x.p.lanes.mu.Unlock()
+	if x.queued = queued; x.lane.leader != x {
+		return nil
+	}
+	return x.lane.hurry
 }
 
 // take adds to the batch what waits, and removes those who have given up. If nothing is left, or another

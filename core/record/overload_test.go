@@ -2,12 +2,17 @@ package record_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
@@ -50,6 +55,88 @@ func TestStuckRequest(t *testing.T) {
 		release(t, acquire(t, p.NewLock("a")))
 		if took := time.Since(start); took > 3*time.Second {
 			t.Errorf("it took %v", took)
+		}
+	})
+}
+
+// A pooled store has a few connections, and serves renewals no sooner than other requests.
+type pooled struct {
+	*recordtest.Memory
+	conns    chan struct{}
+	silent   atomic.Bool
+	reserved atomic.Int64
+}
+
+func (s *pooled) MaxConns() int  { return cap(s.conns) }
+func (s *pooled) Reserve() error { s.reserved.Add(1); return nil }
+func (s *pooled) Unreserve()     { s.reserved.Add(-1) }
+
+func (s *pooled) roundTrip(ctx context.Context) error {
+	select {
+	case s.conns <- struct{}{}:
+		defer func() { <-s.conns }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if s.silent.Load() {
+		<-ctx.Done()
+	}
+	return driver.Sleep(ctx, 100*time.Millisecond)
+}
+
+func (s *pooled) Read(ctx context.Context, key string) (record.Record, error) {
+	if err := s.roundTrip(ctx); err != nil {
+		return record.Record{}, err
+	}
+	return s.Memory.Read(ctx, key)
+}
+
+func (s *pooled) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
+	if err := s.roundTrip(ctx); err != nil {
+		return record.Record{}, false, err
+	}
+	return s.Memory.Swap(ctx, key, old, next)
+}
+
+// Far more acquires than the store can serve within a lease cost no hold, and none of them fails.
+func TestAcquiresDoNotStarveRenewals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &pooled{Memory: new(recordtest.Memory), conns: make(chan struct{}, 4)}
+		p := open(t, store, record.Options{})
+		long := acquire(t, p.NewLock("long"))
+		var all sync.WaitGroup
+		for i := range 600 {
+			all.Go(func() {
+				if err := core.Do(t.Context(), p.NewLock(fmt.Sprint(i)), func(context.Context) error { return nil }); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		all.Wait()
+		release(t, long)
+		if n := store.reserved.Load(); n != 0 {
+			t.Errorf("%d reservations are left", n)
+		}
+	})
+}
+
+// If the store stops answering, attempts that wait for their turn fail about as soon as those in flight.
+func TestQueuedAttemptsFailInAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &pooled{Memory: new(recordtest.Memory), conns: make(chan struct{}, 2)}
+		store.silent.Store(true)
+		p, start := open(t, store, record.Options{}), time.Now()
+		var all sync.WaitGroup
+		for i := range 100 {
+			all.Go(func() {
+				if _, err := p.NewLock(fmt.Sprint(i)).TryAcquire(context.Background()); !errors.Is(err, core.ErrUnavailable) {
+					t.Errorf("the error is %v", err)
+				}
+			})
+		}
+		all.Wait()
+		if took := time.Since(start); took > 35*time.Second || store.reserved.Load() != 0 {
+			t.Errorf("it took %v, and %d reservations are left", took, store.reserved.Load())
 		}
 	})
 }

@@ -39,8 +39,9 @@ type Options struct {
 	FIFO bool
 
 	// Retention is for how long the record of an object is kept that nobody uses and that has
-	// no word. Afterwards fencing tokens still grow, unless the store's clock is set back by
-	// more than that. Default: 24 h, at least one hour.
+	// no value ([core.Word]), also if its last holder died. Afterwards fencing tokens still
+	// grow, unless the store's clock is set back by more than that.
+	// Default: 24 h, at least one hour.
 	Retention time.Duration
 
 	// Backend is the name of the store in events. Default: "record".
@@ -89,9 +90,13 @@ type Provider struct {
 	clock    *clock
 	seen     *seen
 	lanes    *lanes
+	limiter  *limiter
 	waiters  waiters
 	timed    atomic.Bool // the last swap has told the time
+	warned   atomic.Bool // the observer knows that the store cannot reserve a connection
 	sweeper  sweeper
+
+	slowCause atomic.Pointer[error] // why renewals have timed out since the last one that succeeded, if known
 }
 
 // New returns a provider; nil options are the defaults. It does no I/O. The error matches
@@ -104,7 +109,7 @@ func New(store Store, opts *Options) (*Provider, error) {
 		return nil, &core.Error{Op: "open", Err: err}
 	}
 	p := &Provider{store: store, opts: o, requests: newRequests(), clock: newClock(o.Lease), seen: newSeen()}
-	p.lanes = newLanes(p)
+	p.lanes, p.limiter = newLanes(p), newLimiter(store)
 	p.engine, err = driver.New(driver.Config{
 		Backend:     o.Backend,
 		Observer:    o.Observer,
@@ -335,146 +340,6 @@ func (p *Provider) end(ctx context.Context, kind core.Kind, name string, which f
 		return 0, &core.Error{Op: "break", Name: name, Err: err}
 	}
 	return n, nil
-}
-
-// renewTogether tries the changes in one request, or in two if the records or the time must be
-// read first. Those whose records have changed are read and tried once more: whoever waits for
-// an object changes its record now and then. Those whose lanes are in use are left to do, as is what
-// does not succeed. If another call has seized one of these lanes, renewTogether returns a channel that
-// is closed when that is free.
-func (p *Provider) renewTogether(ctx context.Context, b Batcher, objects map[string]*renewing) (seized <-chan struct{}) {
-	leaders := make(map[string]*leader)
-	for key, x := range objects {
-		if x.done {
-			continue
-		}
-		lead, other := p.lanes.seize(&x.change)
-		if lead != nil {
-			leaders[key] = lead
-		} else if other != nil {
-			seized = other
-		}
-	}
-	defer p.lanes.free(ctx, leaders)
-	if p.renewOnce(ctx, b, objects, leaders) {
-		p.renewOnce(ctx, b, objects, leaders)
-	}
-	return seized
-}
-
-// renewOnce tries what is not done yet, and reports whether any of it has met a record that had changed.
-func (p *Provider) renewOnce(ctx context.Context, b Batcher, objects map[string]*renewing, leaders map[string]*leader) (changed bool) {
-	views, err := p.viewAll(ctx, b, objects, leaders)
-	if err != nil {
-		return false
-	}
-	var swaps []Exchange
-	for key, v := range views {
-		if next, write, err := leaders[key].next(v); write && err == nil {
-			swaps = append(swaps, Exchange{key, v.Record, next})
-		}
-	}
-	if len(swaps) == 0 {
-		return false
-	}
-	slices.SortFunc(swaps, func(a, b Exchange) int { return strings.Compare(a.Key, b.Key) }) // One order avoids deadlocks.
-	type answer struct {
-		done []bool
-		now  time.Time
-	}
-	got, err := askInTime(ctx, p.requests, func(ctx context.Context) (a answer, err error) {
-		a.done, a.now, err = b.SwapAll(ctx, swaps)
-		return a, err
-	})
-	if err != nil {
-		return false
-	}
-	for i, swap := range swaps {
-		x, lead := objects[swap.Key], leaders[swap.Key]
-		if !got.done[i] {
-			lead.tried, changed = swap.Old.Version, true
-			continue
-		}
-		x.at, x.done, _ = lead.settled(views[swap.Key], swap.Next, swapped{got.now, true, time.Now()}, nil)
-	}
-	return changed
-}
-
-// viewAll returns the records of what is not done yet, as this process remembers them or else as the
-// store tells them.
-func (p *Provider) viewAll(ctx context.Context, b Batcher, objects map[string]*renewing, leaders map[string]*leader) (map[string]view, error) {
-	views := make(map[string]view)
-	var unknown []string
-	for key, lead := range leaders {
-		if objects[key].done {
-			continue
-		}
-		if v, ok := lead.remembered(); ok {
-			views[key] = v
-		} else {
-			unknown = append(unknown, key)
-		}
-	}
-	if len(unknown) == 0 {
-		return views, nil
-	}
-	known := make([]uint64, len(unknown))
-	for i, key := range unknown {
-		known[i] = p.seen.recall(key).Version
-	}
-	sent := time.Now()
-	found, err := askInTime(ctx, p.requests, func(ctx context.Context) ([]Record, error) { return b.ReadAll(ctx, unknown) })
-	if err != nil {
-		return nil, err
-	}
-	p.clock.tell(found[0].Now, sent, time.Now())
-	for i, key := range unknown {
-		if v, err := leaders[key].view(found[i], known[i]); err == nil {
-			views[key] = v
-		}
-	}
-	return views, nil
-}
-
-func (p *Provider) sweepIfDue(ctx context.Context) error {
-	due := false
-	c := change{p: p, key: sweepKey, rank: ending, apply: func(s *state, t moment) bool {
-		due = t.earliest-int64(s.version) > (p.opts.Retention / 4).Microseconds()
-		return due
-	}}
-	if _, err := c.do(ctx); err != nil || !due {
-		return err
-	}
-	_, err := p.sweep(ctx)
-	return err
-}
-
-// Sweep deletes the records of objects that nobody has used for the time of Options.Retention,
-// and returns how many these were. The provider also does this by itself, now and then. If the
-// store is no [Sweeper], the error matches errors.ErrUnsupported.
-func (p *Provider) Sweep(ctx context.Context) (int, error) {
-	err := p.usable(ctx)
-	n := 0
-	if err == nil {
-		n, err = p.sweep(ctx)
-	}
-	if err != nil {
-		return n, &core.Error{Op: "sweep", Err: err}
-	}
-	return n, nil
-}
-
-func (p *Provider) sweep(ctx context.Context) (int, error) {
-	store, ok := p.store.(Sweeper)
-	if !ok {
-		return 0, unavailable(errors.ErrUnsupported)
-	}
-	r, err := p.read(ctx, sweepKey)
-	if err != nil {
-		return 0, err
-	}
-	below := uint64(max(r.Now.Add(-p.opts.Retention).UnixMicro(), 0))
-	return ask(ctx, p.requests, func(ctx context.Context) (int, error) { return store.Sweep(ctx, below) })
 }
 
 // maxKey is the length of the longest key: a letter, and 207 bytes of the name or made of it.

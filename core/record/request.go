@@ -112,6 +112,14 @@ func uninterrupted(ctx context.Context) context.Context {
 	return deadline{ctx, at}
 }
 
+// asRenewal returns a context for which IsRenewal reports true.
+func asRenewal(ctx context.Context) context.Context {
+	if d, ok := ctx.(deadline); ok {
+		return deadline{asRenewal(d.Context), d.at}
+	}
+	return context.WithValue(ctx, renewalKey{}, true)
+}
+
 // left returns how long the caller may still wait.
 func left(ctx context.Context) time.Duration {
 	if d, ok := ctx.(deadline); ok {

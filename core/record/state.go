@@ -220,3 +220,9 @@ func (s *state) evict(which func(token uint64) bool, t moment) int {
 	s.settle(t)
 	return n
 }
+
+// abandoned reports whether the record has nothing worth keeping: every entry expired before the
+// given time, and the lock's value is empty, as a leader leaves it that has resigned.
+func (s *state) abandoned(before int64) bool {
+	return s.word.Text == "" && !slices.ContainsFunc(s.entries, func(e entry) bool { return e.until >= before })
+}

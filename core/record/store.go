@@ -25,8 +25,10 @@ type Store interface {
 	// tells the store's clock, it returns that in Now; the rest of the record that it
 	// returns has no meaning.
 	//
-	// After an error the outcome is not known. The swap may even happen later, as long
-	// as the record has the old version.
+	// It reports true only when the swap is committed, and false only when this call has
+	// changed nothing. After an error the outcome is not known: the swap may even happen
+	// later, as long as the record has the old version. So a store that has sent the
+	// swap twice must return an error if the second one fails.
 	Swap(ctx context.Context, key string, old, next Record) (Record, bool, error)
 }
 
@@ -97,6 +99,50 @@ type Sweeper interface {
 	// returns how many these were.
 	Sweep(ctx context.Context, below uint64) (int, error)
 }
+
+// A Scanner is a Sweeper that can find old records which still have a value. Without it, a
+// record stays for ever if its last holder died.
+type Scanner interface {
+	Sweeper
+
+	// Scan returns, by key, the first records that have a value, a version below a limit,
+	// and a key that sorts after the given one, byte by byte. The store chooses how many.
+	// An empty result means that there are no more.
+	Scan(ctx context.Context, after string, below uint64) (map[string]Record, error)
+}
+
+// A Pool is a Store with a limited number of connections, which other parts of the program
+// may use too. It should serve a request first if [IsRenewal] reports true for its context.
+type Pool interface {
+	Store
+
+	// MaxConns returns how many connections there can be, or 0 if there is no limit. The
+	// provider keeps fewer requests than that in flight, besides renewals.
+	MaxConns() int
+
+	// Reserve asks the store to keep a connection for renewals, from its next request until
+	// Unreserve has been called as often as Reserve. It does no I/O. An error says why the
+	// store cannot do that, and what to change; the provider reports it once, as a
+	// [core.EventDegraded], and calls Unreserve all the same.
+	Reserve() error
+
+	// Unreserve undoes one call of Reserve.
+	Unreserve()
+}
+
+// A Diagnoser is a Store that can find out why its requests get no reply. The provider asks
+// it when a renewal is slow, and the answer becomes part of the error if the hold is lost.
+type Diagnoser interface {
+	Store
+
+	// Diagnose returns the cause and its remedy, or nil if it finds none.
+	Diagnose(ctx context.Context) error
+}
+
+// IsRenewal reports whether ctx belongs to a request that renews leases.
+func IsRenewal(ctx context.Context) bool { return ctx.Value(renewalKey{}) != nil }
+
+type renewalKey struct{}
 
 // An Examiner is a Store that knows what may be wrong with it.
 type Examiner interface {

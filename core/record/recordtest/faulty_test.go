@@ -21,7 +21,7 @@ type faulty struct {
 }
 
 func faults() []string {
-	return []string{"no-record", "swap", "same-value", "values", "keys", "one-winner", "clock", "context", "locker", "batcher", "lister", "sweeper"}
+	return []string{"no-record", "swap", "same-value", "values", "keys", "one-winner", "clock", "context", "locker", "batcher", "lister", "sweeper", "scanner"}
 }
 
 func (s faulty) key(key string) string {
@@ -116,6 +116,13 @@ func (s faulty) Sweep(ctx context.Context, below uint64) (int, error) {
 		below++
 	}
 	return s.Memory.Sweep(ctx, below)
+}
+
+func (s faulty) Scan(ctx context.Context, after string, below uint64) (map[string]record.Record, error) {
+	if s.fault == "scanner" {
+		below++
+	}
+	return s.Memory.Scan(ctx, after, below)
 }
 
 const faultVariable = "DISTLOCK_RECORDTEST_FAULTS"

@@ -81,6 +81,19 @@ func (m *Memory) Sweep(ctx context.Context, below uint64) (n int, err error) {
 	return n, ctx.Err()
 }
 
+// Scan implements [record.Scanner].
+func (m *Memory) Scan(ctx context.Context, after string, below uint64) (map[string]record.Record, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	found := make(map[string]record.Record)
+	for key, r := range m.records {
+		if key > after && len(r.Value) > 0 && r.Version < below {
+			found[key] = m.read(key)
+		}
+	}
+	return found, ctx.Err()
+}
+
 // SetClock sets the store's clock, to a time that is so far ahead of this machine's.
 func (m *Memory) SetClock(ahead time.Duration) {
 	m.mu.Lock()

@@ -13,6 +13,8 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -193,6 +195,7 @@ var rules = []rule{
 	{"batcher", "ReadAll and SwapAll do what Read and Swap do, each record by itself.", testBatcher},
 	{"lister", "List returns the records that have a value and whose key begins with the prefix, and no others.", testLister},
 	{"sweeper", "Sweep deletes the records without a value whose version is below the limit, and no others.", testSweeper},
+	{"scanner", "Scan returns, in pages, the records that have a value and whose version is below the limit, and no others.", testScanner},
 }
 
 func testLocker(t *trial) {
@@ -335,5 +338,40 @@ func testSweeper(t *trial) {
 	t.is(t.prefix+"used", 10, "v")
 	if !t.swap(t.b, t.prefix+"old", 0, 12, "v") {
 		t.wrong("a record that was deleted cannot be made again")
+	}
+}
+
+func testScanner(t *trial) {
+	s, ok := t.a.(record.Scanner)
+	if !ok {
+		t.Skip("the store is no record.Scanner")
+	}
+	want := []string{t.prefix + "B", t.prefix + "a", t.prefix + "a\x00", t.prefix + "\xff"}
+	for _, key := range append(want, t.prefix) {
+		t.swap(t.a, key, 0, 20, key)
+	}
+	t.swap(t.a, t.prefix+"new", 0, 21, "v")
+	t.swap(t.a, t.prefix+"empty", 0, 20, "")
+	var got []string
+	for after := t.prefix; strings.HasPrefix(after, t.prefix); {
+		page, err := s.Scan(t.Context(), after, 21)
+		keys := slices.Sorted(maps.Keys(page))
+		if err != nil || len(keys) > 0 && keys[0] <= after {
+			t.wrong("Scan after %q returned %q, %v", after, keys, err)
+			return
+		}
+		after = ""
+		for _, key := range keys {
+			if after = key; !strings.HasPrefix(key, t.prefix) {
+				continue
+			}
+			got = append(got, key)
+			if r := page[key]; r.Version != 20 || string(r.Value) != key {
+				t.wrong("Scan returned %q: %+v", key, r)
+			}
+		}
+	}
+	if !slices.Equal(got, want) {
+		t.wrong("Scan returned %q, want %q", got, want)
 	}
 }
