@@ -3,25 +3,65 @@ package sqldb
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/distlock/distlock-go/core"
 )
 
-// An examination asks a database about itself. It has a statement for each dialect.
-type examination struct {
-	*Store
-	report *core.Report
+// Examine implements [record.Examiner]. The facts are the "database", its "version" and the "table".
+// It warns of a replica, of a server that may lose commits in a power failure, of a second table of the
+// same name, of a shared pool of one connection, and of a driver that prepares statements behind a pooler.
+func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
+	var x examination
+	err := s.read(ctx, func(c session) error {
+		x = examination{c, &core.Report{Facts: map[string]string{"database": s.dialect.String(), "table": c.sql.table}}}
+		if err := s.checkPoolSize(); err != nil {
+			x.warn(err.Error())
+		}
+		switch s.dialect {
+		case PostgreSQL:
+			return x.postgres(ctx)
+		case MySQL:
+			return x.mysql(ctx)
+		}
+		return x.row(ctx, `SELECT sqlite_version()`, x.fact("version"))
+	})
+	if err != nil {
+		return nil, err
+	}
+	return x.report, nil
 }
 
-func (x examination) run(ctx context.Context) error {
-	switch x.dialect {
-	case PostgreSQL:
-		return x.postgres(ctx)
-	case MySQL:
-		return x.mysql(ctx)
+// Diagnose implements [record.Diagnoser]. It finds out whether other code of the program has all
+// connections, and whether the table is locked.
+func (s *Store) Diagnose(ctx context.Context) error {
+	if err := s.pool.exhausted(); err != nil {
+		return err
 	}
-	return x.ask(ctx, x.db, `SELECT sqlite_version()`, x.fact("version"))
+	text := postgresBlocked
+	switch s.dialect {
+	case MySQL:
+		text = mysqlBlocked
+	case SQLite: // It cannot be asked, and a file has no other reason to be slow.
+		return errors.New("the database file is locked or slow: keep the transactions that write to it shorter than the lease, or keep the locks in another file")
+	}
+	var state string
+	_ = s.retry(ctx, locating, func(c session) error { // After an error nothing is known.
+		return c.row(ctx, fmt.Sprintf(text, s.name[strings.IndexByte(s.name, '.')+1:]), &state)
+	})
+	if state == "" {
+		return nil
+	}
+	return fmt.Errorf("the table is locked by another session (%s), as LOCK TABLES, a dump or a long transaction does it: "+
+		"run mysqldump with --single-transaction, leave %s out of what is locked, or keep the locks in another database", state, s.name)
+}
+
+// An examination asks a database about itself. It has a statement for each dialect.
+type examination struct {
+	session
+	report *core.Report
 }
 
 // fact returns where to scan a fact.
@@ -41,28 +81,33 @@ func (f fact) Scan(x any) error {
 	return nil
 }
 
-// ask scans the one row of an answer.
-func (x examination) ask(ctx context.Context, q querier, text string, into ...any) error {
-	return x.query(ctx, q, func(rows *sql.Rows) error { return rows.Scan(into...) }, text)
-}
-
 func (x examination) warn(text string) { x.report.Warnings = append(x.report.Warnings, text) }
 
 func (x examination) postgres(ctx context.Context) error {
 	var standby, prepares bool
-	var fsync, commit string
+	var fsync string
 	// A statement finds itself among the prepared ones, if the driver has prepared it. CockroachDB has
 	// no fsync to turn off.
-	err := x.ask(ctx, x.db, `SELECT current_setting('server_version'), pg_is_in_recovery(), coalesce(current_setting('fsync', true), 'on'), current_setting('synchronous_commit'),
-		EXISTS (SELECT 1 FROM pg_prepared_statements WHERE statement LIKE '%pg_is_in_recovery%')`, x.fact("version"), &standby, &fsync, &commit, &prepares)
+	err := x.row(ctx, `SELECT current_setting('server_version'), pg_is_in_recovery(), coalesce(current_setting('fsync', true), 'on'),
+		EXISTS (SELECT 1 FROM pg_prepared_statements WHERE statement LIKE '%pg_is_in_recovery%')`, x.fact("version"), &standby, &fsync, &prepares)
 	if err != nil {
 		return err
 	}
 	if standby {
 		x.warn("the server is a standby: connect to the primary, for example by target_session_attrs=primary")
 	}
-	if fsync == "off" || commit == "off" {
-		x.warn("fsync or synchronous_commit is off: after a crash the server may forget who holds a lock, and let a second holder in; turn it on")
+	if fsync == "off" {
+		x.warn("fsync is off: after a power failure the server may forget who holds a lock, and let a second holder in; turn it on")
+	}
+	if !x.hasSchema() {
+		schemas, _, err := x.findTables(ctx)
+		if err != nil {
+			return err
+		}
+		if len(schemas) > 1 {
+			x.warn(fmt.Sprintf("the schemas %s each have a table %s, and locks in one do not exclude those in another: "+
+				"give all programs that share locks the same table as schema.name", strings.Join(schemas, ", "), x.name))
+		}
 	}
 	pooled, err := x.pooled(ctx)
 	if err != nil {
@@ -84,61 +129,42 @@ func (x examination) postgres(ctx context.Context) error {
 func (x examination) pooled(ctx context.Context) (bool, error) {
 	const pid = `SELECT pg_backend_pid()`
 	var first, others, second int
-	a, err := x.db.Conn(ctx)
-	if err != nil {
-		return false, err
-	}
-	defer a.Close()
-	if x.db.Stats().MaxOpenConnections == 1 {
+	if full(x.pool.db.Stats()) {
 		return false, nil // There is no second client to try it with.
 	}
-	b, err := x.db.Conn(ctx)
+	conn, err := x.pool.db.Conn(ctx)
 	if err != nil {
 		return false, err
 	}
-	defer b.Close()
-	if err := x.ask(ctx, a, pid, &first); err != nil {
+	defer conn.Close()
+	if err := x.row(ctx, pid, &first); err != nil {
 		return false, err
 	}
-	tx, err := b.BeginTx(ctx, nil)
+	tx, err := conn.BeginTx(ctx, nil)
 	if err != nil {
 		return false, err
 	}
 	defer tx.Rollback() //nolint:errcheck // It has changed nothing.
-	if err := x.ask(ctx, tx, pid, &others); err != nil {
+	if err := (session{Store: x.Store, conn: tx}).row(ctx, pid, &others); err != nil {
 		return false, err
 	}
-	err = x.ask(ctx, a, pid, &second)
+	err = x.row(ctx, pid, &second)
 	return first == others || first != second, err
 }
 
 func (x examination) mysql(ctx context.Context) error {
-	var replica, commits bool
-	var flush int
-	err := x.ask(ctx, x.db, `SELECT VERSION(), @@GLOBAL.read_only, @@SESSION.autocommit, @@GLOBAL.innodb_flush_log_at_trx_commit`,
-		x.fact("version"), &replica, &commits, &flush)
+	if err := x.row(ctx, `SELECT VERSION()`, x.fact("version")); err != nil {
+		return err
+	}
+	settings, err := x.mysqlSession(ctx)
 	if err != nil {
 		return err
 	}
-	if replica {
+	if settings.readOnly() {
 		x.warn("the server is read-only, as a replica is: connect to the primary")
 	}
-	if !commits {
-		x.warn("autocommit is off, so no lock is ever released for others: remove that from the connection string")
-	}
-	err = x.query(ctx, x.db, func(rows *sql.Rows) error {
-		var name, isolation string
-		err := rows.Scan(&name, &isolation)
-		if isolation == "READ-UNCOMMITTED" {
-			x.warn("the isolation level is READ UNCOMMITTED, so a lock may be told as free, or as lost, by a change that is then rolled back: set another " + name)
-		}
-		return err
-	}, `SHOW SESSION VARIABLES WHERE variable_name IN ('transaction_isolation', 'tx_isolation')`) // Not every server has each.
-	if err != nil {
-		return err
-	}
-	if flush != 1 {
-		x.warn("innodb_flush_log_at_trx_commit is not 1: after a crash the server may forget who holds a lock, and let a second holder in; set it to 1")
+	if settings[flushLog] != "1" {
+		x.warn(flushLog + " is not 1: after a power failure the server may forget who holds a lock, and let a second holder in; set it to 1")
 	}
 	return nil
 }

@@ -32,8 +32,8 @@ func (d Dialect) String() string {
 	return "Dialect(" + strconv.Itoa(int(d)) + ")"
 }
 
-// statements are all that this package sends. An argument is "?" whatever the database calls it;
-// see prepare. Each argument is a number or binary.
+// statements are those about one table. An argument is "?" whatever the database calls it; see
+// prepare. Each argument is a number or binary.
 type statements struct {
 	create string
 
@@ -41,20 +41,59 @@ type statements struct {
 	insert string   // version, value, key: unless there is a row; returns the clock on PostgreSQL, if it did
 	update string   // version, value, key, old version; likewise
 	list   string   // key, clock, version and value, between two keys
+	scan   string   // the same, from a key on and below a version; some at a time
 	sweep  string   // below a version, given as often as there are arguments; some at a time
-	begin  []string // a transaction that ends soon if this process stops
+	begin  []string // a transaction; on PostgreSQL it ends soon if this process stops
 	lock   string   // clock, version and value, of a key
-	end    []string // the transaction
 
-	table, clock string // for the statements about many records
+	// For the statements about many records.
+	table, clock string
+	returned     string // the clock, as an update returns it
+	guard        string // a further condition of each write, or ""
 }
+
+const commit = `COMMIT`
+
+// mysqlGuard is a condition of each write on MySQL. It keeps a write from counting that would never be
+// committed, or that only a replica would have, where root may write although it is read-only. Being part
+// of the statement, it also holds if a setting changes while the connection is open. Newer versions of
+// MariaDB have names for the values of read_only.
+const mysqlGuard = ` AND @@SESSION.autocommit = 1 AND CONCAT(@@GLOBAL.read_only) IN ('0', 'OFF')`
+
+// mysqlSettings returns the names and values of the variables that mysqlSession looks at. Not every server
+// has each.
+const mysqlSettings = `SHOW SESSION VARIABLES WHERE variable_name IN ('autocommit', 'binlog_format', 'completion_type', ` +
+	`'innodb_flush_log_at_trx_commit', 'read_only', 'transaction_isolation', 'tx_isolation', 'wait_timeout', 'wsrep_on')`
+
+// These find and create the table; see table.go.
+const (
+	mysqlSchema    = `SELECT DATABASE()`
+	postgresSchema = `SELECT current_schema()`
+
+	// The two numbers spell "dist" and "tabl".
+	postgresCreationLock = `SELECT 1 FROM pg_advisory_xact_lock(1684632436, 1952539244)`
+
+	// The schemas that have a table of locks with some name, and whether search_path leads there.
+	postgresTables = `SELECT n.nspname, pg_table_is_visible(c.oid) FROM pg_catalog.pg_class c ` +
+		`JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.relname = '%s' AND c.relpersistence <> 't' ` +
+		`AND EXISTS (SELECT 1 FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND a.attname = 'value' AND a.atttypid = 'bytea'::regtype) ` +
+		`ORDER BY 1`
+)
+
+// These return a row if a statement about a table, whose name is given, waits for a lock of the database.
+const (
+	postgresBlocked = `SELECT wait_event FROM pg_catalog.pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock' ` +
+		`AND strpos(query, '"%s"') > 0 LIMIT 1`
+	mysqlBlocked = "SELECT state FROM information_schema.processlist WHERE id <> CONNECTION_ID() AND INSTR(state, 'Waiting for') = 1 " +
+		"AND INSTR(state, ' lock') > 0 AND INSTR(info, '`%s`') > 0 LIMIT 1"
+)
 
 // returns reports whether updates can return something of what they did.
 func (d Dialect) returns() bool { return d != MySQL }
 
-// statements returns those for a table, whose name is quoted.
-func (d Dialect) statements(table string) (s statements) {
-	s.table = table
+// statements returns those for a table, whose name is quoted. guard is mysqlGuard, or "".
+func (d Dialect) statements(table, guard string) *statements {
+	s := &statements{table: table, guard: guard}
 	fill := func(text string) string {
 		return strings.NewReplacer("TABLE_NAME", table, "CLOCK", s.clock).Replace(text)
 	}
@@ -64,6 +103,7 @@ func (d Dialect) statements(table string) (s statements) {
 		update = `UPDATE TABLE_NAME SET version = ?, value = ? WHERE name = ? AND version = ?`
 		lock   = `SELECT CLOCK, version, value FROM TABLE_NAME WHERE name = ?`
 		list   = `SELECT name, CLOCK, version, value FROM TABLE_NAME WHERE name >= ? AND name < ? AND length(value) > 0`
+		scan   = `SELECT name, CLOCK, version, value FROM TABLE_NAME WHERE name >= ? AND version < ? AND length(value) > 0 ORDER BY name LIMIT 256`
 
 		// The condition stands there twice, because the rows may change between the two.
 		sweep = `DELETE FROM TABLE_NAME WHERE length(value) = 0 AND version < ? AND name IN (` +
@@ -72,35 +112,34 @@ func (d Dialect) statements(table string) (s statements) {
 	switch d {
 	case PostgreSQL:
 		s.clock = `(extract(epoch FROM clock_timestamp()) * 1000000)::bigint`
+		// With synchronous_commit off, a crash of the server forgets grants that it has confirmed. So
+		// each write turns that on for its own commit.
+		s.returned = `CASE WHEN current_setting('synchronous_commit') <> 'off' THEN ` + s.clock +
+			` WHEN set_config('synchronous_commit', 'local', true) <> '' THEN ` + s.clock + ` END`
 		s.create = fill(`CREATE TABLE IF NOT EXISTS TABLE_NAME (name bytea PRIMARY KEY, version bigint NOT NULL, value bytea NOT NULL)`)
 		s.begin = []string{`BEGIN ISOLATION LEVEL READ COMMITTED`, `SET LOCAL idle_in_transaction_session_timeout = 5000`}
-		s.end = []string{`COMMIT`}
 	case MySQL:
 		// UNIX_TIMESTAMP would convert from the time zone of the session, which repeats one
 		// hour a year.
 		s.clock = `TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))`
 		s.create = fill(`CREATE TABLE IF NOT EXISTS TABLE_NAME (name varbinary(255) PRIMARY KEY, version bigint NOT NULL, value mediumblob NOT NULL) ENGINE=InnoDB`)
-		// The server has no time limit for a transaction, but one for a client that is silent. BEGIN
-		// is something else in MariaDB's Oracle mode, and completion_type may have COMMIT begin
-		// another transaction.
-		s.begin = []string{`SET @distlock_timeout = @@SESSION.wait_timeout, SESSION wait_timeout = 5`, `START TRANSACTION`}
-		s.end = []string{`COMMIT AND NO CHAIN NO RELEASE`, `SET SESSION wait_timeout = @distlock_timeout`}
+		s.begin = []string{`START TRANSACTION`} // BEGIN is something else in MariaDB's Oracle mode.
 	case SQLite:
-		s.clock = `0` // Store.time knows it.
+		s.clock, s.returned = `0`, `0` // Store.time knows it.
 		s.create = fill(`CREATE TABLE IF NOT EXISTS TABLE_NAME (name BLOB PRIMARY KEY, version INTEGER NOT NULL, value BLOB NOT NULL) WITHOUT ROWID`)
-		s.begin, s.end = []string{`BEGIN IMMEDIATE`}, []string{`COMMIT`}
+		s.begin = []string{`BEGIN IMMEDIATE`}
 	}
-	s.read, s.insert, s.update = fill(read), fill(insert), fill(update)
-	s.list, s.sweep, s.lock = fill(list), fill(sweep), fill(lock)
+	s.read, s.insert, s.update = fill(read), fill(insert), fill(update)+guard
+	s.list, s.scan, s.sweep, s.lock = fill(list), fill(scan), fill(sweep), fill(lock)
 	switch d {
 	case PostgreSQL:
-		s.insert += fill(` RETURNING CLOCK`)
-		s.update += fill(` RETURNING CLOCK`)
+		s.insert += ` RETURNING ` + s.returned
+		s.update += ` RETURNING ` + s.returned
 	case MySQL:
 		// ON DUPLICATE KEY UPDATE would report a row that was there as one that was inserted, if
 		// the client asks for found rows.
-		s.insert = fill(`INSERT IGNORE INTO TABLE_NAME (version, value, name) VALUES (?, ?, ?)`)
-		s.sweep = fill(`DELETE FROM TABLE_NAME WHERE length(value) = 0 AND version < ? LIMIT 1000`)
+		s.insert = fill(`INSERT IGNORE INTO TABLE_NAME (version, value, name) SELECT ?, ?, ? FROM DUAL WHERE 1 = 1`) + guard
+		s.sweep = fill(`DELETE FROM TABLE_NAME WHERE length(value) = 0 AND version < ?`) + guard + ` LIMIT 1000`
 	}
 	if d != SQLite {
 		s.lock += ` FOR UPDATE`
@@ -130,7 +169,7 @@ func (s *statements) updateMany(d Dialect, swaps []record.Exchange) (text string
 		args = append(args, []byte(x.Key), old, int64(x.Next.Version), value(x.Next))
 	}
 	return fmt.Sprintf(`UPDATE %s SET version = k.next, value = k.data FROM (%s) k WHERE name = k.item AND version = k.old RETURNING name, %s`,
-		s.table, d.rows(n, "item", "old", "next", "data"), s.clock), args
+		s.table, d.rows(n, "item", "old", "next", "data"), s.returned), args
 }
 
 // updateCases returns the same for MySQL. With sql_safe_updates that refuses an update which joins a
@@ -149,7 +188,7 @@ func (s *statements) updateCases(swaps []record.Exchange) (text string, args []a
 		args = append(args, []byte(x.Key))
 	}
 	keys := "?" + strings.Repeat(", ?", len(swaps)-1)
-	return fmt.Sprintf(`UPDATE %s SET value = %s, version = %s WHERE version = %s AND name IN (%s)`, s.table, data, next, old, keys), args
+	return fmt.Sprintf(`UPDATE %s SET value = %s, version = %s WHERE version = %s AND name IN (%s)%s`, s.table, data, next, old, keys, s.guard), args
 }
 
 // rows returns a query for n rows of arguments, which are numbered from 0 in the column i.
@@ -215,6 +254,16 @@ func (d Dialect) prepare(text string, args []any) (string, []any) {
 		args = nil
 	}
 	return b.String(), args
+}
+
+// quoteSchema returns any name of a schema of PostgreSQL as an identifier. A question mark in it is
+// escaped, so that prepare does not take it for an argument.
+func quoteSchema(name string) string {
+	quoted := `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
+	if strings.Contains(name, "?") {
+		return `U&` + strings.NewReplacer(`\`, `\\`, `?`, `\003F`).Replace(quoted)
+	}
+	return quoted
 }
 
 // quote returns the name of a table, which a schema may precede, as an identifier; or false if it

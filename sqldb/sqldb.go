@@ -1,5 +1,5 @@
 // Package sqldb keeps locks in a table of an SQL database: PostgreSQL, MySQL, MariaDB or SQLite,
-// behind any pooler or proxy. It works over database/sql and brings no driver:
+// also behind a connection pooler. It works over database/sql and brings no driver:
 //
 //	db, err := sql.Open("mysql", "user:password@tcp(127.0.0.1:3306)/app")
 //	if err != nil {
@@ -7,9 +7,21 @@
 //	}
 //	locks, err := sqldb.New(db, sqldb.MySQL, nil)
 //
-// Each statement commits by itself, so a lock needs no session, no transaction that stays open and
-// no connection while it is held. What a hold rests on, and what can break exclusion, is told by
-// package record, which has the protocol.
+// Each statement commits by itself, so a lock needs no session and no transaction that stays open.
+// Package record has the protocol, and says what a hold rests on and what can break exclusion.
+//
+// # Connections
+//
+// The program may use the *sql.DB too. If SetMaxOpenConns limits it, the provider keeps one
+// connection for renewals while it holds or waits for anything. So allow one connection more than the
+// program needs, for each provider. SetConnMaxLifetime applies to that connection once the provider
+// has returned it.
+//
+// A *sql.DB with a single connection has none to spare. It works, but a hold is lost if the program
+// keeps the connection busy for most of a lease. The provider reports that risk at its first acquire,
+// as a [core.EventDegraded], and in Check, unless [Options].CloseDB says that the *sql.DB is its own. An
+// acquire that cannot get the connection fails with an error that matches [errors.ErrUnsupported]:
+// after 2 s if the provider has never had the connection, and otherwise after 15 s.
 //
 // # The table
 //
@@ -17,29 +29,42 @@
 // to run, which is also what [TableSQL] returns. The login needs SELECT, INSERT, UPDATE and DELETE.
 // All programs that share locks must use the same table.
 //
+// A name without a schema is looked up once, at the first request; a later SET search_path or USE
+// changes nothing. On PostgreSQL, if search_path leads to no such table but another schema has one,
+// no second table is created: the error names the existing one. Choose by setting Table to schema.name.
+//
 // # PostgreSQL
 //
 // Package postgres of distlock is quicker and wakes its waiters, but needs sessions. Use this one
-// behind a pooler that gives each transaction another connection: PgBouncer in transaction mode,
-// Supabase, RDS Proxy. There the driver must not prepare statements: with pgx add
-// default_query_exec_mode=exec to the connection string, or set [Options].Args.
+// with transaction pooling: PgBouncer in transaction mode, Supabase, RDS Proxy. There the driver must
+// not prepare statements: with pgx add default_query_exec_mode=exec to the connection string, or set
+// [Options].Args; with lib/pq add binary_parameters=yes.
+//
+// Every isolation level works. Writes are committed synchronously even if synchronous_commit is off.
 //
 // # MySQL and MariaDB
 //
-// The server must not lose what it has committed, so innodb_flush_log_at_trx_commit must be 1,
-// which is the default. Do not set autocommit=false in the connection string.
+// Every isolation level works, and so does autocommit=0. With that, with READ UNCOMMITTED, with a
+// completion_type other than NO_CHAIN or with binlog_format=STATEMENT, each request first looks at its
+// session, and changes it for the length of the request if necessary. That costs up to four more statements.
+//
+// A read_only server grants nothing, not even to root. A server with innodb_flush_log_at_trx_commit=0
+// is refused, unless it is a node of Galera, because it forgets grants when it crashes. With 2 it
+// forgets them in a power failure, of which Check warns.
 //
 // # SQLite
 //
-// The processes must run on one machine. Give each process one connection, by
-// db.SetMaxOpenConns(1), because SQLite's connections wait for each other by polling and in no
-// order; and let that wait for some seconds (busy_timeout).
+// The processes must run on one machine. Give the locks a *sql.DB of their own with one connection,
+// by db.SetMaxOpenConns(1) and CloseDB, because SQLite's connections wait for each other by polling and
+// in no order; and let it wait for some seconds (busy_timeout). A transaction that writes to the same
+// file stops all renewals while it lasts, so keep the locks in another file if one may outlast a lease.
 //
 // # Replicas
 //
-// Connect to the primary. A replica that answers reads may delay an acquire, but lets nobody in. A
-// failover that loses the last commits may let a second holder in, until the first one's next
-// renewal; the fencing tokens tell them apart.
+// Connect to the primary. A replica that answers reads may delay an acquire, but lets nobody in.
+// Connections that a failover has left read-only are closed and replaced. A failover that loses the
+// last commits may let a second holder in, until the first one's next renewal; the fencing tokens
+// tell them apart.
 package sqldb
 
 import (
@@ -86,7 +111,8 @@ type Options struct {
 	FIFO bool
 
 	// Retention is for how long the row of an object is kept that nobody uses and that has no
-	// word. Default: 24 h, at least one hour.
+	// value ([core.Word]), also if its last holder died. Default: 24 h, at least
+	// one hour.
 	Retention time.Duration
 
 	// Owner is what others are told about this process as a holder or a waiter. Default:
@@ -119,7 +145,7 @@ func (p *Provider) Close() error {
 // [core.ErrInvalid] and says what is not valid.
 //
 // db must stay open until the provider is closed, which closes it only if CloseDB is set. Other
-// parts of the program may use it, too. An acquire or a release takes one connection for one statement.
+// parts of the program may use it, too; see "Connections" in the package comment.
 func New(db *sql.DB, d Dialect, opts *Options) (*Provider, error) {
 	if opts == nil {
 		opts = &Options{}
@@ -128,6 +154,7 @@ func New(db *sql.DB, d Dialect, opts *Options) (*Provider, error) {
 	if err != nil {
 		return nil, &core.Error{Op: "open", Err: err}
 	}
+	store.ownsDB = opts.CloseDB
 	p, err := record.New(store, &record.Options{
 		Lease:     opts.Lease,
 		MaxHold:   opts.MaxHold,
@@ -154,5 +181,5 @@ func TableSQL(d Dialect, table string) string {
 	if err != nil {
 		return ""
 	}
-	return s.sql.create
+	return s.named.create
 }

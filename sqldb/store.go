@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -8,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -16,14 +18,24 @@ import (
 
 // A Store keeps records in a table. It is for package record, and implements all of its interfaces.
 type Store struct {
-	db      *sql.DB
-	dialect Dialect
-	sql     statements
-	create  bool
-	args    []any // before those of each statement
+	pool     pool
+	dialect  Dialect
+	name     string      // of the table, as the options have it
+	named    *statements // for that name
+	create   bool
+	ownsDB   bool      // no other code uses the *sql.DB
+	args     []any     // before those of each statement
+	prepared *preparer // nil but for SQLite
 
-	pool querier // for what is no transaction
+	resolved atomic.Pointer[statements] // with the table's schema; nil until the database has been asked
+	adapt    atomic.Bool                // each request on MySQL looks at the settings of its session
 }
+
+var (
+	_ record.Pool      = (*Store)(nil)
+	_ record.Scanner   = (*Store)(nil)
+	_ record.Diagnoser = (*Store)(nil)
+)
 
 // NewStore returns a store that uses only these of the options: Table, NoCreate and Args. Most
 // programs call [New] instead. [Store.Close] frees it.
@@ -31,10 +43,7 @@ func NewStore(db *sql.DB, d Dialect, opts *Options) (*Store, error) {
 	if opts == nil {
 		opts = &Options{}
 	}
-	name := opts.Table
-	if name == "" {
-		name = DefaultTable
-	}
+	name := cmp.Or(opts.Table, DefaultTable)
 	table, ok := d.quote(name)
 	switch {
 	case db == nil:
@@ -44,74 +53,42 @@ func NewStore(db *sql.DB, d Dialect, opts *Options) (*Store, error) {
 	case !ok:
 		return nil, fmt.Errorf("%w: Table is %q; it must be a name, or schema.name, of letters, digits, _, - and $", core.ErrInvalid, name)
 	}
-	s := &Store{db: db, dialect: d, sql: d.statements(table), create: !opts.NoCreate, args: slices.Clone(opts.Args), pool: db}
+	s := &Store{pool: pool{db: db}, dialect: d, name: name, named: d.statements(table, ""), create: !opts.NoCreate, args: slices.Clone(opts.Args)}
 	if d == SQLite {
-		s.pool = &preparer{db: db}
+		s.prepared = &preparer{db: db}
+	}
+	if d == SQLite || d == PostgreSQL && s.hasSchema() {
+		s.resolved.Store(s.named)
 	}
 	return s, nil
 }
 
 // Close frees the statements that the store has prepared. The database stays open.
 func (s *Store) Close() error {
-	if p, ok := s.pool.(*preparer); ok {
-		return p.Close()
+	if s.prepared != nil {
+		return s.prepared.Close()
 	}
 	return nil
 }
 
-// A querier is a *sql.DB, one connection of it, or a preparer.
-type querier interface {
-	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
-	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+// MaxConns implements [record.Pool].
+func (s *Store) MaxConns() int { return s.pool.maxConns() }
+
+// Reserve implements [record.Pool]. It returns an error if the *sql.DB has only one connection.
+func (s *Store) Reserve() error {
+	s.pool.reserve()
+	return s.checkPoolSize()
 }
 
-// query has scan read each row of the answer.
-func (s *Store) query(ctx context.Context, q querier, scan func(*sql.Rows) error, text string, args ...any) error {
-	text, args = s.dialect.prepare(text, args)
-	rows, err := q.QueryContext(ctx, text, slices.Concat(s.args, args)...)
-	if err != nil {
-		return err
-	}
-	defer rows.Close()
-	for rows.Next() {
-		if err := scan(rows); err != nil {
-			return err
-		}
-	}
-	return rows.Err()
-}
+// Unreserve implements [record.Pool].
+func (s *Store) Unreserve() { s.pool.unreserve() }
 
-// exec returns how many rows a statement has changed.
-func (s *Store) exec(ctx context.Context, q querier, text string, args ...any) (int, error) {
-	text, args = s.dialect.prepare(text, args)
-	result, err := q.ExecContext(ctx, text, slices.Concat(s.args, args)...)
-	if err != nil {
-		return 0, err
+func (s *Store) checkPoolSize() error {
+	if !s.ownsDB && s.MaxConns() == 1 {
+		return errNoSpare
 	}
-	n, err := result.RowsAffected()
-	return int(n), err
+	return nil
 }
-
-// do calls f. If the table is missing, do creates it and calls f again. It explains the error, and
-// reports a conflict, after which nothing was done.
-func (s *Store) do(ctx context.Context, f func() error) (conflicted bool, err error) {
-	err = f()
-	if s.create && diagnose(s.dialect, err) == noTable {
-		// Another process may create it at the same time, which some databases report as an
-		// error. So what counts is whether it is there afterwards.
-		_, failed := s.exec(ctx, s.pool, s.sql.create)
-		err = f()
-		if failed != nil && diagnose(s.dialect, err) == noTable {
-			err = fmt.Errorf("%w; it could not be created: %w", err, failed)
-		}
-	}
-	if diagnose(s.dialect, err) == conflict {
-		return true, nil
-	}
-	return false, s.explain(err)
-}
-
-func (s *Store) explain(err error) error { return explain(s.dialect, s.sql, err) }
 
 // time returns the time that a clock shows, which the database has told. That of SQLite, which is part of
 // the program, is the clock of the machine.
@@ -139,96 +116,95 @@ func value(r record.Record) []byte {
 	return r.Value
 }
 
-var errConflict = errors.New("other transactions are in the way")
+var (
+	errConflict = errors.New("other transactions are in the way")
+	errNoReply  = errors.New("the connection broke before the reply to a write arrived")
+)
+
+// read runs a query, whose rows f reads, and reports a conflict as an error.
+func (s *Store) read(ctx context.Context, f func(session) error) error {
+	conflicted, err := s.do(ctx, reading, f)
+	if conflicted {
+		return errConflict
+	}
+	return err
+}
 
 // Read implements [record.Store].
 func (s *Store) Read(ctx context.Context, key string) (r record.Record, err error) {
-	conflicted, err := s.do(ctx, func() error {
-		return s.query(ctx, s.pool, func(rows *sql.Rows) error { return s.scan(rows, &r) }, s.sql.read, []byte(key))
+	err = s.read(ctx, func(c session) error {
+		return c.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &r) }, c.sql.read, []byte(key))
 	})
-	if conflicted {
-		err = errConflict
-	}
 	return r, err
 }
 
 // Swap implements [record.Store].
+//
+// A driver reports a bad connection to say that nothing was sent, and the swap is then sent again.
+// But lib/pq also reports one if the reply was lost. So if the second swap fails, the first one may be
+// the reason, and the outcome is not known.
 func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (r record.Record, done bool, err error) {
-	_, err = s.do(ctx, func() error {
-		r, done, err = s.swap(ctx, s.pool, key, old, next)
-		done = done && err == nil
+	resent := false
+	_, err = s.do(ctx, writing, func(c session) (err error) {
+		r, done, err = c.swap(ctx, key, old, next)
+		resent = resent || errors.Is(err, driver.ErrBadConn)
 		return err
 	})
+	if err == nil && !done && resent {
+		err = errNoReply
+	}
 	return r, done, err
 }
 
-func (s *Store) swap(ctx context.Context, q querier, key string, old, next record.Record) (r record.Record, done bool, err error) {
-	text, args := s.sql.insert, []any{int64(next.Version), value(next), []byte(key)}
+// swap reports true only if the statement has ended well. PostgreSQL sends the returned row before it
+// commits, and under SERIALIZABLE the commit may fail.
+func (c session) swap(ctx context.Context, key string, old, next record.Record) (r record.Record, done bool, err error) {
+	text, args := c.sql.insert, []any{int64(next.Version), value(next), []byte(key)}
 	if old.Version != 0 {
-		text, args = s.sql.update, append(args, int64(old.Version))
+		text, args = c.sql.update, append(args, int64(old.Version))
 	}
-	if s.dialect != PostgreSQL {
-		n, err := s.exec(ctx, q, text, args...)
-		if s.dialect == SQLite {
-			r.Now = s.time(0)
+	if c.dialect != PostgreSQL {
+		n, err := c.exec(ctx, text, args...)
+		if c.dialect == SQLite {
+			r.Now = c.time(0)
 		}
-		return r, n == 1, err
+		return r, n == 1 && err == nil, err
 	}
-	err = s.query(ctx, q, func(rows *sql.Rows) error {
+	err = c.query(ctx, func(rows *sql.Rows) error {
 		var now int64
-		done = true
 		err := rows.Scan(&now)
-		r.Now = s.time(now)
+		r.Now, done = c.time(now), true
 		return err
 	}, text, args...)
-	return r, done, err
+	return r, done && err == nil, err
 }
 
 // Change implements [record.Locker], by a transaction that locks the row.
 func (s *Store) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (r record.Record, done bool, err error) {
-	conn, err := s.db.Conn(ctx)
-	if err != nil {
-		return r, false, s.explain(err)
-	}
-	defer conn.Close()
-	r, done, err = s.change(ctx, conn, key, f)
-	if err != nil {
-		// The connection may be within the transaction. Without it the server rolls that back.
-		_ = conn.Raw(func(any) error { return driver.ErrBadConn })
-		if diagnose(s.dialect, err) == conflict {
-			return record.Record{}, false, nil
+	conflicted, err := s.do(ctx, transaction, func(c session) error {
+		if err := c.execAll(ctx, c.sql.begin...); err != nil {
+			return err
 		}
-		return record.Record{}, false, s.explain(err)
-	}
-	return r, done, nil
-}
-
-func (s *Store) change(ctx context.Context, conn *sql.Conn, key string, f func(record.Record) (record.Record, bool)) (r record.Record, done bool, err error) {
-	for _, text := range s.sql.begin {
-		if _, err := s.exec(ctx, conn, text); err != nil {
-			return r, false, err
+		var old record.Record
+		if err := c.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &old) }, c.sql.lock, []byte(key)); err != nil {
+			return err
 		}
-	}
-	found := false
-	var old record.Record
-	err = s.query(ctx, conn, func(rows *sql.Rows) error {
-		found = true
-		return s.scan(rows, &old)
-	}, s.sql.lock, []byte(key))
-	if err != nil {
-		return r, false, err
-	}
-	if found {
-		if next, write := f(old); write {
-			if r, done, err = s.swap(ctx, conn, key, old, next); err != nil {
-				return r, false, err
+		r, done = record.Record{}, false
+		if old.Version != 0 {
+			if next, write := f(old); write {
+				if r, done, err = c.swap(ctx, key, old, next); err != nil {
+					return err
+				}
 			}
 		}
-	}
-	for _, text := range s.sql.end {
-		if _, err := s.exec(ctx, conn, text); err != nil {
-			return r, false, err
+		err := c.execAll(ctx, commit)
+		if errors.Is(err, driver.ErrBadConn) {
+			return errNoReply // It may have been committed, so it must not be repeated.
 		}
+		return err
+	})
+	if conflicted || err != nil {
+		return record.Record{}, false, err
 	}
 	return r, done, nil
 }
@@ -255,18 +231,15 @@ func (s *Store) ReadAll(ctx context.Context, keys []string) ([]record.Record, er
 		for i := range args {
 			args[i] = []byte(some[min(i, len(some)-1)])
 		}
-		conflicted, err := s.do(ctx, func() error {
-			return s.query(ctx, s.pool, func(rows *sql.Rows) error {
+		err := s.read(ctx, func(c session) error {
+			return c.query(ctx, func(rows *sql.Rows) error {
 				var i int
 				var r record.Record
 				err := s.scan(rows, &r, &i)
 				found[i] = r
 				return err
-			}, s.sql.readMany(s.dialect, len(found)), args...)
+			}, c.sql.readMany(s.dialect, len(found)), args...)
 		})
-		if conflicted {
-			err = errConflict
-		}
 		if err != nil {
 			return nil, err
 		}
@@ -292,10 +265,10 @@ func (s *Store) swapSome(ctx context.Context, some []record.Exchange, done []boo
 	for i, x := range some {
 		places[x.Key] = i
 	}
-	text, args := s.sql.updateMany(s.dialect, some)
 	if s.dialect.returns() {
-		_, err = s.do(ctx, func() error {
-			err := s.query(ctx, s.pool, func(rows *sql.Rows) error {
+		_, err = s.do(ctx, writing, func(c session) error {
+			text, args := c.sql.updateMany(s.dialect, some)
+			err := c.query(ctx, func(rows *sql.Rows) error {
 				var key []byte
 				var clock int64
 				err := rows.Scan(&key, &clock)
@@ -310,8 +283,9 @@ func (s *Store) swapSome(ctx context.Context, some []record.Exchange, done []boo
 		return now, err
 	}
 	n := 0
-	if _, err = s.do(ctx, func() error {
-		n, err = s.exec(ctx, s.pool, text, args...)
+	if _, err = s.do(ctx, writing, func(c session) (err error) {
+		text, args := c.sql.updateMany(s.dialect, some)
+		n, err = c.exec(ctx, text, args...)
 		return err
 	}); err != nil || n == 0 {
 		return now, err
@@ -336,21 +310,33 @@ func (s *Store) swapSome(ctx context.Context, some []record.Exchange, done []boo
 }
 
 // List implements [record.Lister].
-func (s *Store) List(ctx context.Context, prefix string) (map[string]record.Record, error) {
-	all := make(map[string]record.Record)
-	conflicted, err := s.do(ctx, func() error {
-		return s.query(ctx, s.pool, func(rows *sql.Rows) error {
-			var key []byte
-			var r record.Record
-			err := s.scan(rows, &r, &key)
-			all[string(key)] = r
-			return err
-		}, s.sql.list, []byte(prefix), after(prefix))
+func (s *Store) List(ctx context.Context, prefix string) (all map[string]record.Record, err error) {
+	err = s.read(ctx, func(c session) (err error) {
+		all, err = c.records(ctx, c.sql.list, []byte(prefix), after(prefix))
+		return err
 	})
-	if conflicted {
-		err = errConflict
-	}
 	return all, err
+}
+
+// Scan implements [record.Scanner].
+func (s *Store) Scan(ctx context.Context, after string, below uint64) (page map[string]record.Record, err error) {
+	err = s.read(ctx, func(c session) (err error) {
+		page, err = c.records(ctx, c.sql.scan, []byte(after+"\x00"), int64(below))
+		return err
+	})
+	return page, err
+}
+
+// records returns the rows of a query by their keys.
+func (c session) records(ctx context.Context, text string, args ...any) (map[string]record.Record, error) {
+	all := make(map[string]record.Record)
+	return all, c.query(ctx, func(rows *sql.Rows) error {
+		var key []byte
+		var r record.Record
+		err := c.scan(rows, &r, &key)
+		all[string(key)] = r
+		return err
+	}, text, args...)
 }
 
 // after returns the first key behind all that begin with prefix, which has a byte that is not 255.
@@ -367,8 +353,8 @@ func after(prefix string) []byte {
 func (s *Store) Sweep(ctx context.Context, below uint64) (total int, err error) {
 	for {
 		n := 0
-		conflicted, err := s.do(ctx, func() error {
-			n, err = s.exec(ctx, s.pool, s.sql.sweep, slices.Repeat([]any{int64(below)}, strings.Count(s.sql.sweep, "?"))...)
+		conflicted, err := s.do(ctx, writing, func(c session) (err error) {
+			n, err = c.exec(ctx, c.sql.sweep, slices.Repeat([]any{int64(below)}, strings.Count(c.sql.sweep, "?"))...)
 			return err
 		})
 		total += n
@@ -376,15 +362,4 @@ func (s *Store) Sweep(ctx context.Context, below uint64) (total int, err error) 
 			return total, err
 		}
 	}
-}
-
-// Examine implements [record.Examiner]. The facts are the "database" and its "version". It warns of
-// a replica, of a server that may lose what it has committed, and of a driver that prepares
-// statements behind a pooler.
-func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
-	x := examination{s, &core.Report{Facts: map[string]string{"database": s.dialect.String()}}}
-	if err := x.run(ctx); err != nil {
-		return nil, s.explain(err)
-	}
-	return x.report, nil
 }

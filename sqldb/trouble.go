@@ -24,6 +24,7 @@ const (
 	setting                   // the server does not know a setting of the connection, or its value
 	prepared                  // a prepared statement was lost between a pooler's connections
 	closed                    // the program has closed the database
+	oneConn                   // the program is using the only connection
 )
 
 // diagnose tells what an error means, by its code. The drivers' types of errors are not imported:
@@ -35,6 +36,14 @@ func diagnose(d Dialect, err error) trouble {
 	}
 	if strings.Contains(err.Error(), "sql: database is closed") { // database/sql does not export it.
 		return closed
+	}
+	switch {
+	case errors.Is(err, errNoTable):
+		return noTable
+	case errors.Is(err, errReadOnly):
+		return readOnly
+	case errors.Is(err, errOneConn):
+		return oneConn
 	}
 	code := codeOf(err)
 	switch d {
@@ -149,7 +158,7 @@ func (e *troubleError) Unwrap() []error {
 }
 
 // explain adds to an error of a statement what to do about it.
-func explain(d Dialect, s statements, err error) error {
+func explain(d Dialect, s *statements, err error) error {
 	switch diagnose(d, err) {
 	case noTable:
 		return &troubleError{err, errors.ErrUnsupported, "let somebody who may create tables run:\n" + s.create}
@@ -168,6 +177,8 @@ func explain(d Dialect, s statements, err error) error {
 		return &troubleError{err, nil, "the server is a replica; connect to the primary"}
 	case setting:
 		return &troubleError{err, errors.ErrUnsupported, "correct the parameters of the connection"}
+	case oneConn:
+		return &troubleError{err, errors.ErrUnsupported, ownDBRemedy}
 	case closed:
 		return &troubleError{err, core.ErrClosed, "close the provider first"}
 	case prepared:

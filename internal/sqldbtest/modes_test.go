@@ -1,10 +1,13 @@
 package sqldbtest
 
 import (
+	"context"
+	"crypto/rand"
 	"database/sql"
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -77,13 +80,76 @@ func TestModesOfPostgres(t *testing.T) {
 	}
 }
 
-// Check warns of an isolation level at which reads tell what was never committed.
-func TestCheckFindsUncommittedReads(t *testing.T) {
+// A session of MySQL that does not commit each statement still gets locks that others see, and goes back
+// to the program as it was. That also holds if the program changes the session after the first lock.
+func TestSessionsWithoutAutocommit(t *testing.T) {
+	t.Parallel()
+	source, _, _ := mariadb(t)
+	_, other := in(t, "mysql "+source, "autocommit")
+	for name, c := range map[string]struct {
+		params, variable, want string
+		later                  []string
+	}{
+		"from the start": {"?autocommit=0", "autocommit", "0", nil},
+		"later":          {"", "autocommit", "0", []string{"SET autocommit = 0"}},
+		"chained":        {"?completion_type=1", "completion_type", "CHAIN", []string{"START TRANSACTION", "COMMIT"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			db, p := in(t, "mysql "+source+c.params, "autocommit")
+			db.SetMaxOpenConns(1)
+			lock := rand.Text()
+			require.NoError(t, core.Do(t.Context(), p.NewLock(lock), func(context.Context) error { return nil }))
+			execute(t, db, c.later...)
+			h, err := p.NewLock(lock).TryAcquire(t.Context())
+			require.NoError(t, err)
+			_, err = other.NewLock(lock).TryAcquire(t.Context())
+			require.ErrorIs(t, err, core.ErrNotAcquired)
+			require.NoError(t, h.Release(t.Context()))
+			_, err = other.NewLock(lock).TryAcquire(t.Context())
+			require.NoError(t, err)
+			var got string
+			require.NoError(t, db.QueryRow("SELECT @@SESSION."+c.variable).Scan(&got))
+			require.Equal(t, c.want, got)
+		})
+	}
+}
+
+// Reads never return a change that is not committed, whatever the isolation level of the session is.
+func TestReadUncommitted(t *testing.T) {
+	t.Parallel()
 	source, isolation, _ := mariadb(t)
-	p, err := provide("mysql "+source+"?"+isolation+"=%27READ-UNCOMMITTED%27", nil)
+	db, s := store(t, "mysql "+source+"?"+isolation+"=%27READ-UNCOMMITTED%27", "uncommitted")
+	key := rand.Text()
+	_, done, err := s.Swap(t.Context(), key, record.Record{}, record.Record{Version: 1})
 	require.NoError(t, err)
-	defer p.Close()
-	r, err := core.Checker(p).Check(t.Context())
+	require.True(t, done)
+	tx, err := db.Begin()
 	require.NoError(t, err)
-	require.Contains(t, strings.Join(r.Warnings, "\n"), "READ UNCOMMITTED")
+	defer tx.Rollback()
+	_, err = tx.Exec("UPDATE uncommitted SET version = 2 WHERE name = ?", key)
+	require.NoError(t, err)
+	r, err := s.Read(t.Context(), key)
+	require.NoError(t, err)
+	require.EqualValues(t, 1, r.Version)
+}
+
+// After a failover behind one address the open connections are read-only, and new ones are not.
+func TestReadOnlyConnectionsAreReplaced(t *testing.T) {
+	t.Parallel()
+	for name, readOnly := range map[string]string{
+		"mariadb": "SET SESSION TRANSACTION READ ONLY", "postgres": "SET default_transaction_read_only = on",
+	} {
+		t.Run(name, func(t *testing.T) {
+			db, p := process(t, sourceOf(t, name), time.Minute)
+			require.NoError(t, core.Do(t.Context(), p.NewLock(rand.Text()), func(context.Context) error { return nil }))
+			conns := takeConns(t, db, 8)
+			for _, conn := range conns {
+				_, err := conn.ExecContext(t.Context(), readOnly)
+				require.NoError(t, err)
+				conn.Close()
+			}
+			_, err := p.NewLock(rand.Text()).TryAcquire(t.Context())
+			require.NoError(t, err)
+		})
+	}
 }

@@ -57,10 +57,7 @@ func TestPromises(t *testing.T) {
 			db, c := process(t, source, lease/6)
 			dead, err := c.NewLock(promise).Acquire(ctx)
 			require.NoError(t, err)
-			db.SetMaxOpenConns(1)
-			conn, err := db.Conn(ctx) // Now its provider has none.
-			require.NoError(t, err)
-			defer conn.Close()
+			require.NoError(t, db.Close()) // Now its provider cannot renew.
 			later, err = b.NewLock(promise).Acquire(ctx)
 			require.NoError(t, err)
 			require.ErrorIs(t, dead.Err(), core.ErrLost)

@@ -1,10 +1,10 @@
 package sqldbtest
 
 import (
+	"context"
 	"crypto/rand"
 	"database/sql"
 	"errors"
-	"fmt"
 	"io/fs"
 	"strings"
 	"testing"
@@ -85,20 +85,38 @@ func TestSchemaAndRights(t *testing.T) {
 	}
 }
 
-// A server that is a replica is named as such. One of MySQL lets some logins write all the same.
+// A server that is a replica is named as such, and grants nothing. That includes root, whom MySQL lets
+// write on a read-only server.
 func TestReplicasAreTold(t *testing.T) {
 	t.Run("mariadb", func(t *testing.T) {
 		t.Parallel()
 		server := testenv.NewMariaDB(t, testenv.MariaDBConfig{Settings: map[string]string{"read_only": "ON"}})
 		db, p := in(t, "mysql "+server.DSN(), "")
-		r, err := p.Check(t.Context())
-		require.NoError(t, err)
-		require.Contains(t, fmt.Sprint(r.Warnings), "connect to the primary")
+		refused := func(name, why string) {
+			t.Helper()
+			_, err := p.NewLock(name).TryAcquire(t.Context())
+			require.ErrorIs(t, err, core.ErrUnavailable)
+			require.ErrorContains(t, err, why)
+		}
+		refused("no table", "connect to the primary")
+		for _, format := range []string{"MIXED", "STATEMENT"} {
+			execute(t, db, "SET GLOBAL read_only = OFF", "SET GLOBAL binlog_format = "+format)
+			db, p = in(t, "mysql "+server.DSN(), "")
+			require.NoError(t, core.Do(t.Context(), p.NewLock("used"), func(context.Context) error { return nil }))
+			execute(t, db, "SET GLOBAL read_only = ON")
+			refused("used", "connect to the primary")
+			refused("new", "connect to the primary")
+		}
+
+		// The same server shows that a setting is refused by which a crash forgets grants.
+		execute(t, db, "SET GLOBAL innodb_flush_log_at_trx_commit = 0")
+		_, p = in(t, "mysql "+server.DSN(), "")
+		refused("used", "innodb_flush_log_at_trx_commit is 0")
+		execute(t, db, "SET GLOBAL innodb_flush_log_at_trx_commit = 2")
+
 		execute(t, db, "CREATE USER app@'127.0.0.1'", "GRANT ALL ON test.* TO app@'127.0.0.1'")
 		_, p = in(t, "mysql "+strings.Replace(server.DSN(), "root@", "app@", 1), "")
-		_, err = p.NewLock("a").TryAcquire(t.Context())
-		require.ErrorIs(t, err, core.ErrUnavailable)
-		require.ErrorContains(t, err, "connect to the primary")
+		refused("a", "connect to the primary")
 	})
 	t.Run("postgres", func(t *testing.T) {
 		t.Parallel()

@@ -1,0 +1,125 @@
+package sqldbtest
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/sqldb"
+)
+
+// takeConns takes connections, as other code of the program does.
+func takeConns(t *testing.T, db *sql.DB, n int) (conns []*sql.Conn) {
+	t.Helper()
+	for range n {
+		conn, err := db.Conn(t.Context())
+		require.NoError(t, err)
+		t.Cleanup(func() { conn.Close() })
+		conns = append(conns, conn)
+	}
+	return conns
+}
+
+// shared returns a provider on a *sql.DB of the program, which has n connections, and its events of one type.
+func shared(t *testing.T, source string, n int, want core.EventType, o sqldb.Options) (*sql.DB, *sqldb.Provider, <-chan core.Event) {
+	t.Helper()
+	db, dialect, err := Open(source)
+	require.NoError(t, err)
+	t.Cleanup(func() { db.Close() })
+	db.SetMaxOpenConns(n)
+	events := make(chan core.Event, 100)
+	o.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) {
+		if ev.Type == want && len(events) < cap(events) {
+			events <- ev
+		}
+	})
+	p, err := sqldb.New(db, dialect, &o)
+	require.NoError(t, err)
+	t.Cleanup(func() { p.Close() })
+	return db, p, events
+}
+
+// While the program wants more connections than there are, a hold is renewed and released, and other
+// locks are taken. Afterwards the program has all of its connections again.
+func TestBusyPool(t *testing.T) {
+	t.Parallel()
+	for name, source := range Sources(t.TempDir()) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			db, p, renewed := shared(t, source, 3, core.EventRenewed, sqldb.Options{Lease: 2 * lease})
+			h, err := p.NewLock(rand.Text()).Acquire(t.Context())
+			require.NoError(t, err)
+			takeConns(t, db, 2)
+			last := make(chan *sql.Conn)
+			go func() {
+				conn, _ := db.Conn(t.Context())
+				last <- conn
+			}()
+			select {
+			case <-renewed:
+			case <-h.Done():
+				t.Fatal(h.Err())
+			}
+			require.NoError(t, core.Do(t.Context(), p.NewLock(rand.Text()), func(context.Context) error { return nil }))
+			require.NoError(t, h.Release(t.Context()))
+			require.NoError(t, (<-last).Close())
+		})
+	}
+}
+
+// A shared *sql.DB of one connection works, with a warning. If the program holds that connection while it
+// waits for a lock, it gets an error and does not hang.
+func TestPoolOfOne(t *testing.T) {
+	t.Parallel()
+	db, p, degraded := shared(t, sourceOf(t, "sqlite"), 1, core.EventDegraded, sqldb.Options{})
+	conn := takeConns(t, db, 1)[0]
+	_, err := p.NewLock("a").Acquire(t.Context())
+	require.ErrorIs(t, err, errors.ErrUnsupported)
+	require.ErrorContains(t, err, "raise SetMaxOpenConns")
+	require.NoError(t, conn.Close())
+
+	report, err := p.Check(t.Context())
+	require.NoError(t, err)
+	require.Contains(t, fmt.Sprint(report.Warnings), "raise SetMaxOpenConns")
+	require.Len(t, degraded, 1)
+	require.ErrorContains(t, (<-degraded).Err, "raise SetMaxOpenConns")
+}
+
+// A renewal that gets no reply says why, and so does the hold that is lost by it.
+func TestCauseOfAFailedRenewal(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		conns      int
+		statements []string
+		want       string
+	}{
+		"sqlite":   {1, nil, "no free connection"},
+		"mariadb":  {8, []string{"LOCK TABLES %s READ"}, "--single-transaction"},
+		"postgres": {8, []string{"BEGIN", "LOCK TABLE %s IN SHARE MODE"}, "the table is locked"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			table := uniqueName()
+			db, p, failed := shared(t, sourceOf(t, name), c.conns, core.EventRenewFailed, sqldb.Options{Table: table, Lease: 2 * lease})
+			h, err := p.NewLock("a").Acquire(t.Context())
+			require.NoError(t, err)
+			conn := takeConns(t, db, 1)[0]
+			defer conn.Raw(func(any) error { return driver.ErrBadConn }) // That ends its locks.
+			for _, text := range c.statements {
+				_, err := conn.ExecContext(t.Context(), strings.ReplaceAll(text, "%s", table))
+				require.NoError(t, err)
+			}
+			<-h.Done()
+			require.NotEmpty(t, failed)
+			require.ErrorContains(t, h.Err(), c.want)
+		})
+	}
+}

@@ -1,0 +1,88 @@
+package sqldbtest
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/sqldb"
+)
+
+// Logins whose search_path differs never get a table each, also if they start at the same time. The one
+// that is refused is told which table exists, and shares it by that name.
+func TestOneTableForAllSchemas(t *testing.T) {
+	t.Parallel()
+	source, table := sourceOf(t, "postgres"), uniqueName()
+	admin, _ := in(t, source, "")
+	errs, schemas := make([]error, 4), make([]string, 4)
+	var all sync.WaitGroup
+	for i := range schemas {
+		schemas[i] = uniqueName()
+		execute(t, admin, "CREATE SCHEMA "+schemas[i])
+	}
+	for i, schema := range schemas {
+		_, p := in(t, source+"&search_path="+schema, table)
+		all.Go(func() { _, errs[i] = p.NewLock("a").TryAcquire(t.Context()) })
+	}
+	all.Wait()
+	var schema string
+	require.NoError(t, admin.QueryRow("SELECT string_agg(schemaname, ' and ') FROM pg_tables WHERE tablename = $1", table).Scan(&schema))
+	require.Contains(t, schemas, schema)
+	for i, err := range errs {
+		if schemas[i] == schema {
+			require.NoError(t, err)
+			continue
+		}
+		require.ErrorIs(t, err, errors.ErrUnsupported)
+		require.ErrorContains(t, err, "table to "+schema+"."+table)
+		_, p := in(t, source+"&search_path="+schemas[i], schema+"."+table)
+		_, err = p.NewLock("a").TryAcquire(t.Context())
+		require.ErrorIs(t, err, core.ErrNotAcquired)
+	}
+}
+
+// A table that exists is used wherever search_path finds it, whatever its schema is called. Check names a
+// second one.
+func TestExistingTableIsKept(t *testing.T) {
+	t.Parallel()
+	table := uniqueName()
+	schema := `"odd? \ ""` + table + `"`
+	db, p := in(t, sourceOf(t, "postgres")+"&search_path="+strings.ReplaceAll(url.QueryEscape(schema), "+", "%20"), table)
+	execute(t, db, "CREATE SCHEMA "+schema, sqldb.TableSQL(sqldb.PostgreSQL, table), sqldb.TableSQL(sqldb.PostgreSQL, "public."+table))
+	_, err := p.NewLock("a").TryAcquire(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, db.QueryRow("SELECT 1 FROM "+schema+"."+table+" WHERE name = 'la'").Scan(new(int)))
+	report, err := p.Check(t.Context())
+	require.NoError(t, err)
+	require.Contains(t, fmt.Sprint(report.Warnings), "public each have a table "+table)
+}
+
+// A provider stays with its table when the program leads a shared connection to another schema, also if
+// the table must be created again.
+func TestTableOutlastsAChangeOfSchema(t *testing.T) {
+	t.Parallel()
+	for name, use := range map[string]string{"postgres": "SET search_path TO ", "mariadb": "USE "} {
+		t.Run(name, func(t *testing.T) {
+			source, table, schema := sourceOf(t, name), uniqueName(), uniqueName()
+			admin, other := in(t, source, table)
+			db, p := in(t, source, table)
+			db.SetMaxOpenConns(1)
+			_, err := p.Inspect(t.Context(), "a")
+			require.NoError(t, err)
+			execute(t, db, "CREATE SCHEMA "+schema, use+schema)
+			for _, lock := range []string{"a", "b"} {
+				_, err = p.NewLock(lock).TryAcquire(t.Context())
+				require.NoError(t, err)
+				_, err = other.NewLock(lock).TryAcquire(t.Context())
+				require.ErrorIs(t, err, core.ErrNotAcquired)
+				execute(t, admin, "DROP TABLE "+table)
+			}
+		})
+	}
+}

@@ -1,0 +1,115 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"strconv"
+	"strings"
+)
+
+// A mysqlSession has the settings of a connection to MySQL or MariaDB, by name.
+type mysqlSession map[string]string
+
+const flushLog = "innodb_flush_log_at_trx_commit"
+
+var errReadOnly = errors.New("the server is read-only")
+
+// mysqlSession asks for the settings. It refuses a server that confirms commits which it forgets if its
+// process crashes. A node of Galera gets them back from the others.
+func (c session) mysqlSession(ctx context.Context) (mysqlSession, error) {
+	m := make(mysqlSession)
+	err := c.query(ctx, func(rows *sql.Rows) error {
+		var name, value string
+		err := rows.Scan(&name, &value)
+		m[strings.ToLower(name)] = strings.ToUpper(value)
+		return err
+	}, mysqlSettings)
+	if err == nil && m[flushLog] == "0" && m["wsrep_on"] != "ON" {
+		err = &troubleError{
+			errors.New(flushLog + " is 0, so after a crash the server forgets who holds a lock, and lets a second holder in"),
+			errors.ErrUnsupported, "set it to 1",
+		}
+	}
+	return m, err
+}
+
+func (m mysqlSession) readOnly() bool { return m["read_only"] != "" && m["read_only"] != "OFF" }
+
+// overrides returns the assignments that make each statement commit by itself and read only what is
+// committed, and the assignments that undo them.
+func (m mysqlSession) overrides() (set, restore []string) {
+	for _, x := range []struct{ name, unsafe, safe string }{
+		{"autocommit", "OFF", "ON"},
+		{"completion_type", "CHAIN", "NO_CHAIN"},   // COMMIT would begin another transaction.
+		{"completion_type", "RELEASE", "NO_CHAIN"}, // COMMIT would close the connection.
+		{"transaction_isolation", "READ-UNCOMMITTED", "REPEATABLE-READ"},
+		{"tx_isolation", "READ-UNCOMMITTED", "REPEATABLE-READ"},
+	} {
+		if m[x.name] == x.unsafe {
+			set, restore = append(set, x.name+" = '"+x.safe+"'"), append(restore, x.name+" = '"+x.unsafe+"'")
+		}
+	}
+	return set, restore
+}
+
+// resolveMySQL returns the statements for the table in the connection's current database, and decides
+// whether each request must adapt its session.
+func (c session) resolveMySQL(ctx context.Context) (*statements, error) {
+	m, err := c.mysqlSession(ctx)
+	if err != nil {
+		return nil, err
+	}
+	table, guard := c.named.table, mysqlGuard
+	if !c.hasSchema() {
+		var schema sql.NullString
+		if err := c.row(ctx, mysqlSchema, &schema); err != nil {
+			return nil, err
+		}
+		// What is not a plain name may be a route of a proxy, such as @primary of Vitess.
+		if qualified, ok := MySQL.quote(schema.String + "." + c.name); ok {
+			table = qualified
+		}
+	}
+	if m["binlog_format"] == "STATEMENT" {
+		guard = "" // A replica would evaluate it, and skip every write.
+	}
+	if set, _ := m.overrides(); len(set) > 0 || guard == "" {
+		c.adapt.Store(true)
+	}
+	return MySQL.statements(table, guard), nil
+}
+
+// adaptMySQL prepares the session for a request, and returns the statement that restores it, or "". The
+// caller must run that also after an error.
+//
+// A transaction always comes here. So does, soon, a write that mysqlGuard keeps from happening: it looks
+// like a conflict, and after a few of those package record asks for a transaction.
+func (c session) adaptMySQL(ctx context.Context, kind requestKind) (restore string, err error) {
+	m, err := c.mysqlSession(ctx)
+	if err != nil {
+		return "", err
+	}
+	if kind != reading && m.readOnly() {
+		return "", errReadOnly
+	}
+	set, undo := m.overrides()
+	var finish []string
+	if len(set) > 0 {
+		c.adapt.Store(true)
+		finish = []string{commit} // With these settings the connection may be in a transaction.
+	}
+	if seconds, err := strconv.Atoi(m["wait_timeout"]); err == nil && kind == transaction {
+		// The row must become free if this process stops. The server has no time limit for a
+		// transaction, but one for a client that is silent.
+		set, undo = append(set, "wait_timeout = 5"), append(undo, "wait_timeout = "+strconv.Itoa(seconds))
+	}
+	if len(set) == 0 {
+		return "", nil
+	}
+	return setSession(undo), c.execAll(ctx, append([]string{setSession(set)}, finish...)...)
+}
+
+func setSession(assignments []string) string {
+	return "SET SESSION " + strings.Join(assignments, ", SESSION ")
+}

@@ -1,0 +1,128 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+)
+
+var errNoTable = errors.New("the table of locks does not exist")
+
+// hasSchema reports whether the options name the schema of the table.
+func (s *Store) hasSchema() bool { return strings.Contains(s.name, ".") }
+
+// resolve asks the database which table the name means, and returns the statements for it. These name
+// the schema, so a later SET search_path or USE on a shared connection cannot lead them to another table.
+// If several requests do this at once, the first answer counts.
+func (c session) resolve(ctx context.Context) (*statements, error) {
+	resolve := c.resolvePostgres
+	if c.dialect == MySQL {
+		resolve = c.resolveMySQL
+	}
+	found, err := resolve(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c.resolved.CompareAndSwap(nil, found)
+	return c.resolved.Load(), nil
+}
+
+// resolvePostgres finds the table that search_path leads to. If there is none, but another schema has one,
+// the error names that: a second table would let a second holder in.
+func (c session) resolvePostgres(ctx context.Context) (*statements, error) {
+	schemas, visible, err := c.findTables(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case visible != "":
+		return c.inSchema(visible), nil
+	case len(schemas) == 0:
+		return nil, errNoTable
+	}
+	return nil, &troubleError{
+		fmt.Errorf("the table %s.%s exists, but the search_path of this login does not lead to it", schemas[0], c.name),
+		errors.ErrUnsupported,
+		fmt.Sprintf("to share its locks, set Options.Table or the URL parameter table to %s.%s, and grant the login access; "+
+			"for separate locks, name another schema there", schemas[0], c.name),
+	}
+}
+
+// findTables returns the schemas of PostgreSQL that have a table of locks with the store's name, and the
+// one that search_path leads to, or "".
+func (c session) findTables(ctx context.Context) (schemas []string, visible string, err error) {
+	err = c.query(ctx, func(rows *sql.Rows) error {
+		var schema string
+		var isVisible sql.NullBool // NULL: it was dropped just now.
+		err := rows.Scan(&schema, &isVisible)
+		if isVisible.Valid {
+			schemas = append(schemas, schema)
+		}
+		if isVisible.Bool {
+			visible = schema
+		}
+		return err
+	}, fmt.Sprintf(postgresTables, c.name))
+	return schemas, visible, err
+}
+
+func (s *Store) inSchema(schema string) *statements {
+	return s.dialect.statements(quoteSchema(schema)+"."+s.named.table, "")
+}
+
+// restoreTable creates the missing table, if the options allow that. On PostgreSQL it first looks
+// whether the table has been moved to another schema.
+func (s *Store) restoreTable(ctx context.Context) error {
+	if s.dialect != PostgreSQL || s.hasSchema() {
+		if !s.create {
+			return nil
+		}
+		return s.retry(ctx, creating, func(c session) error { return c.execAll(ctx, c.sql.create) })
+	}
+	err := s.retry(ctx, creating, func(c session) error { return c.restorePostgres(ctx, postgresCreationLock) })
+	if code := codeOf(err); code == "42883" || code == "0A000" { // CockroachDB has no advisory locks.
+		err = s.retry(ctx, creating, func(c session) error { return c.restorePostgres(ctx) })
+	}
+	return err
+}
+
+// restorePostgres creates the table unless any schema has it. Two logins may do so at the same time, each
+// in its own schema; the lock makes the second one see the table of the first. A table that was dropped is
+// made again where it was.
+func (c session) restorePostgres(ctx context.Context, lock ...string) error {
+	if err := c.execAll(ctx, c.named.begin...); err != nil {
+		return err
+	}
+	if err := c.execAll(ctx, lock...); err != nil {
+		return err
+	}
+	found, err := c.resolvePostgres(ctx)
+	if errors.Is(err, errNoTable) {
+		if !c.create {
+			return c.execAll(ctx, commit)
+		}
+		found, err = c.createPostgres(ctx)
+	}
+	if err == nil {
+		err = c.execAll(ctx, commit)
+	}
+	if err == nil {
+		c.resolved.Store(found)
+	}
+	return err
+}
+
+func (c session) createPostgres(ctx context.Context) (*statements, error) {
+	table := c.sql
+	if table == nil {
+		var schema sql.NullString
+		if err := c.row(ctx, postgresSchema, &schema); err != nil {
+			return nil, err
+		}
+		if table = c.named; schema.Valid { // Without a schema, the server's error says so.
+			table = c.inSchema(schema.String)
+		}
+	}
+	return table, c.execAll(ctx, table.create)
+}
