@@ -99,7 +99,8 @@ import (
 //
 // The word of a lock (see core.Word) is what a majority has accepted, so a minority can
 // neither lose it nor bring an old one back. To write it takes two round trips. To read it
-// takes one, or three for the first reader after the lock was acquired. A server that was
+// takes one if the servers agree. Otherwise a reader gives a write that is in flight 100 ms
+// to finish, and then repairs the servers in two more round trips. So a server that was
 // restarted without its data gets the word back with the next read or write.
 //
 // # Order and costs

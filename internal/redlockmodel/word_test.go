@@ -14,9 +14,11 @@ type wordRules struct {
 	tokens bool // a token that is stored is a promise
 	last   bool // a reader has the word of the latest ballot accepted, and not any
 	write  bool // a reader writes back what it returns
+	quiet  bool // one look is enough only at servers that have promised no later ballot
+	alike  bool // and that refuse ballots up to the same point
 }
 
-func (r wordRules) all() wordRules { return wordRules{true, true, true, true, true} }
+func (r wordRules) all() wordRules { return wordRules{true, true, true, true, true, true, true} }
 
 // An archive is a server of a word. There are two holders: 1 writes the word 1 and loses
 // the lock meanwhile, and then 2 gets it, and writes the word 2.
@@ -70,7 +72,7 @@ func (l *library) seen(x *archive) [2]int {
 	return x.promised
 }
 
-// agree is elector.agree: write is the word, and its holder, or 0 to read.
+// agree repeats proposer.propose: write is the word, and its holder, or 0 to read.
 func (l *library) agree(write int, top [2]int, tries int, done func(word int)) {
 	if tries == 6 {
 		return
@@ -200,14 +202,36 @@ func (l *library) vote(i, fence int) {
 	}
 }
 
+// read is proposer.read, without the pauses: any look may be the last before a ballot.
 func (l *library) read() {
 	from, top := l.now, [2]int{}
-	for _, i := range l.Perm(nodes)[:quorum] { // The first look, whose answers are of that moment.
-		if s := l.seen(&l.servers[i]); after(s, top) {
-			top = s
+	done := func(word int) { l.events = append(l.events, read{from, l.now, word}) }
+	var looks []archive
+	for _, i := range l.Perm(nodes)[:quorum] {
+		l.post(func() {
+			looks = append(looks, l.servers[i])
+			if s := l.seen(&l.servers[i]); after(s, top) {
+				top = s
+			}
+			switch {
+			case len(looks) < quorum:
+			case l.agreed(looks):
+				done(looks[0].word)
+			default:
+				l.agree(0, top, 0, done)
+			}
+		})
+	}
+}
+
+// agreed is wordAnswers.agreed, for the answers of a majority.
+func (l *library) agreed(looks []archive) bool {
+	for _, x := range looks {
+		if x.accepted != looks[0].accepted || l.quiet && x.promised != x.accepted || l.alike && l.seen(&x) != l.seen(&looks[0]) {
+			return false
 		}
 	}
-	l.agree(0, top, 0, func(word int) { l.events = append(l.events, read{from, l.now, word}) })
+	return true
 }
 
 // run lets one history happen, and returns what is wrong with it.
@@ -259,24 +283,29 @@ func TestWord(t *testing.T) {
 		}
 		return to, ""
 	}
-	const histories, first = 10_000, 70_000 // Some faults are rare, and these histories have each.
-	if seed, wrong := try(wordRules{}.all(), first, first+histories); wrong != "" {
-		t.Fatalf("history %d: %s", seed, wrong)
+	const histories = 5000
+	for _, first := range []int{0, 45_000} { // Some faults are rare, and these histories have each.
+		if seed, wrong := try(wordRules{}.all(), first, first+histories); wrong != "" {
+			t.Fatalf("history %d: %s", seed, wrong)
+		}
 	}
 	for _, mutant := range []struct {
-		rule string
-		drop func(*wordRules)
+		rule  string
+		first int
+		drop  func(*wordRules)
 	}{
 		// What raise is for takes more events than these histories have: there is only the
 		// proof in redis/internal/redlock/word.go.
-		{"votes", func(r *wordRules) { r.votes = false }},
-		{"tokens", func(r *wordRules) { r.tokens = false }},
-		{"last", func(r *wordRules) { r.last = false }},
-		{"write", func(r *wordRules) { r.write = false }},
+		{"votes", 0, func(r *wordRules) { r.votes = false }},
+		{"tokens", 45_000, func(r *wordRules) { r.tokens = false }},
+		{"last", 0, func(r *wordRules) { r.last = false }},
+		{"write", 0, func(r *wordRules) { r.write = false }},
+		{"quiet", 0, func(r *wordRules) { r.quiet = false }},
+		{"alike", 0, func(r *wordRules) { r.alike = false }},
 	} {
 		rules := wordRules{}.all()
 		mutant.drop(&rules)
-		n, wrong := try(rules, first, first+histories)
+		n, wrong := try(rules, mutant.first, mutant.first+histories)
 		if wrong == "" {
 			t.Errorf("without the rule %q nothing goes wrong", mutant.rule)
 		}

@@ -29,6 +29,9 @@ type stalling struct {
 	down     atomic.Bool
 	until    atomic.Int64 // Unix nanoseconds
 	underWay sync.WaitGroup
+
+	// intercept, if set, sees each request. An error fails the request, which do may execute later.
+	intercept atomic.Pointer[func(do func()) error]
 }
 
 func (s *stalling) stall(d time.Duration) { s.until.Store(time.Now().Add(d).UnixNano()) }
@@ -47,6 +50,11 @@ func (s *stalling) Pass() (time.Duration, bool) {
 func (s *stalling) Carry(ctx context.Context, do func()) error {
 	if err := s.Dial(); err != nil {
 		return err
+	}
+	if intercept := s.intercept.Load(); intercept != nil {
+		if err := (*intercept)(do); err != nil {
+			return err
+		}
 	}
 	done := make(chan struct{})
 	s.underWay.Go(func() {

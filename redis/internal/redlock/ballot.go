@@ -200,16 +200,21 @@ func (b *ballot) ask(i int) {
 
 // send sends the request to one server. That of the waiter's own attempt carries its
 // ticket.
+//
+// The slot of a ballot changes once at most, when the server that decides grants another
+// one. Only requests after that may move a vote, so a delayed earlier one cannot move it back.
 func (b *ballot) send(i int) *wire.Call {
 	e := b.n.e
 	b.mu.Lock()
 	a, slot := b.votes[i].attempt, b.slot
-	ticket, which := "", thisSlot
+	ticket, which := "", trySlot
 	switch {
 	case b.hold != nil:
 		which = heldSlot
 	case i == b.arb:
 		which = anySlot
+	case b.votes[b.arb].state == granted:
+		which = thisSlot
 	}
 	if b.waits(i) {
 		ticket = strconv.FormatInt(b.w.Ticket(), 10)

@@ -116,15 +116,7 @@ func (e *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 
 // ReadWord implements driver.Worded.
 func (e *Claimer) ReadWord(ctx context.Context) (core.Word, error) {
-	p := proposer{e: e}
-	seen, err := p.consult(ctx, wordStep{what: "look"})
-	if err != nil {
-		return core.Word{}, err
-	}
-	if word, ok := seen.agreed(e.l.quorum); ok {
-		return word, nil
-	}
-	return p.agree(ctx, seen.top(), nil)
+	return proposer{e: e}.read(ctx)
 }
 
 // slotted reports whether the object is a semaphore, whose permits are slots.
@@ -132,9 +124,10 @@ func (e *Claimer) slotted() bool { return e.kind == core.KindSemaphore }
 
 // Which slot of a semaphore a server is asked for.
 const (
-	thisSlot = "0" // that of the call
+	thisSlot = "0" // that of the call, which is final: the attempt gives up another one for it
 	anySlot  = "1" // that of the call, or another one if it is taken
 	heldSlot = "2" // that of the call, which is held already by the votes of other servers
+	trySlot  = "3" // that of the call, unless the attempt has one: a later request may have moved it
 )
 
 // ballotCall makes the call that asks a server for its vote.

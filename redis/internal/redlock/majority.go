@@ -28,6 +28,7 @@ type majority struct {
 	series *series // of the election; from now on the hold's
 	votes  []*vote // by server; nil: none
 	asked  []*undo // by server: the last request for a vote that was missing; nil: none
+	wrote  stamp   // the last ballot that it has used to write the value
 	ending bool    // the releases are sent, so no vote may join
 	told   bool    // Release has returned that too few servers confirmed them
 	lose   func(error)
@@ -314,8 +315,19 @@ func (m *majority) WriteWord(ctx context.Context, text string) error {
 		}
 	}
 	m.mu.Unlock()
-	_, err := proposer{m.e, votes}.agree(ctx, stamp{epoch: m.fence}, &core.Word{Text: text, Token: m.fence})
-	return err
+	return proposer{m.e, votes}.write(ctx, core.Word{Text: text, Token: m.fence}, m.nextWrite)
+}
+
+// nextWrite returns a ballot for a write that is later than after, and than all earlier
+// ones of this hold.
+func (m *majority) nextWrite(after stamp) stamp {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if after.after(m.wrote) {
+		m.wrote = after
+	}
+	m.wrote = m.wrote.next()
+	return m.wrote
 }
 
 // Release implements driver.Claim. It returns when a majority of all servers is free

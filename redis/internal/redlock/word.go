@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -19,7 +20,7 @@ import (
 // the new word or, to read, the word of the latest ballot that it has told. So a word that
 // was written is found by every later majority, and one that reached only some servers,
 // because its holder has died or lost the network, is either completed by the next reader
-// or never seen. If a majority agrees already, a read takes one step.
+// or never seen.
 //
 // A ballot has an epoch, which is a fencing token, and a number. Nothing that a holder has
 // sent changes the word once the next hold has begun, however late it arrives:
@@ -32,6 +33,19 @@ import (
 //   - A token that is stored is a promise, too. From then on every ballot of a reader meets
 //     it, and has an epoch that is greater than that of the earlier holder.
 //
+// Most reads need no ballot. One look is enough if the servers of a majority have accepted
+// the same ballot, have given their promise to no later ballot, and refuse ballots up to the
+// same point, which may be a token:
+//
+//   - Every write or read that has ended left its ballot on one of these servers, so the
+//     value is not out of date; and every later ballot finds it.
+//   - One of these servers has stored the token of the last hold that has begun, so all of
+//     them refuse the ballots of earlier holds. Such a ballot, if it is later than the
+//     accepted one, has no promise of this majority and will get none: its value never appears.
+//
+// A hold never uses a ballot twice, so a delayed request cannot undo its later write, even
+// at a server that has missed or forgotten the earlier one.
+//
 // A server that was started again may have forgotten what it had accepted. What it tells
 // then counts only for want of others, and each round writes the word back to it.
 // internal/redlockmodel tries these rules in random orders of events.
@@ -43,6 +57,8 @@ func (s stamp) after(other stamp) bool {
 	return s.epoch > other.epoch || s.epoch == other.epoch && s.number > other.number
 }
 
+func (s stamp) next() stamp { return stamp{s.epoch, s.number + 1} }
+
 // A wordStep is what is asked of each server.
 type wordStep struct {
 	what  string // "look", "promise" or "accept"
@@ -53,7 +69,8 @@ type wordStep struct {
 // A wordAnswer is that of one server.
 type wordAnswer struct {
 	did      int64 // 1: done; 0: a later ballot is promised; -1: the writer does not have the vote
-	promised stamp
+	promised stamp // to a ballot, or by a fencing token
+	asked    stamp // the last ballot that has got a promise
 	accepted stamp
 	word     core.Word
 	known    bool // the server has forgotten nothing since it accepted that
@@ -65,36 +82,68 @@ type proposer struct {
 	votes []string // of the hold that writes, by server, or nil for a reader; "": none
 }
 
-// agree has a majority accept a word: the given one, by the votes of its writer, or the
-// one that was accepted last. It begins with a ballot after top.
-func (p proposer) agree(ctx context.Context, top stamp, write *core.Word) (core.Word, error) {
-	pause := driver.Backoff{Min: time.Millisecond, Max: 100 * time.Millisecond}
-	for {
-		step := wordStep{what: "promise", stamp: stamp{top.epoch, top.number + 1}}
-		promised, err := p.consult(ctx, step)
+// read returns the value. It starts a ballot only if looking again does not help, because a
+// ballot aborts those of the writer and of all other readers. A ballot that is in flight
+// gets leastPatience to finish; after that its process may have died.
+func (p proposer) read(ctx context.Context) (core.Word, error) {
+	pause := driver.Backoff{Min: time.Millisecond, Max: leastPatience}
+	var awaited stamp // the ballot that was in flight at the last look
+	var since time.Time
+	for first := true; ; first = false {
+		seen, err := p.consult(ctx, wordStep{what: "look"})
 		if err != nil {
 			return core.Word{}, err
 		}
-		top = promised.top()
-		if promised.did() >= p.e.l.quorum {
-			step.what, step.word = "accept", promised.last()
-			if write != nil {
-				step.word = *write
-			}
-			accepted, err := p.consult(ctx, step)
-			if err != nil {
-				return core.Word{}, err
-			}
-			if accepted.did() >= p.e.l.quorum {
-				return step.word, nil
-			}
-			top = accepted.top()
+		if word, ok := seen.agreed(p.e.l.quorum, len(p.e.l.peers)); ok {
+			return word, nil
 		}
-		// Somebody else reads or writes at the same time, with a later ballot.
+		switch open := seen.inFlight(); {
+		case first || open != awaited:
+			awaited, since = open, time.Now()
+		case open == stamp{} || time.Since(since) >= leastPatience:
+			word, outbid, err := p.propose(ctx, seen.top().next(), nil)
+			if err != nil || outbid == (stamp{}) {
+				return word, err
+			}
+		}
 		if err := driver.Sleep(ctx, pause.Next()); err != nil {
 			return core.Word{}, err
 		}
 	}
+}
+
+// write has a majority accept a value, by the votes of its writer. ballot returns a ballot
+// that is later than the given one, and than all that the hold has used.
+func (p proposer) write(ctx context.Context, word core.Word, ballot func(after stamp) stamp) error {
+	pause := driver.Backoff{Min: time.Millisecond, Max: 100 * time.Millisecond}
+	for top := (stamp{epoch: word.Token}); ; {
+		_, outbid, err := p.propose(ctx, ballot(top), &word)
+		if err != nil || outbid == (stamp{}) {
+			return err
+		}
+		top = outbid
+		if err := driver.Sleep(ctx, pause.Next()); err != nil {
+			return err
+		}
+	}
+}
+
+// propose runs one ballot, for the given value or, if that is nil, for the one that was
+// accepted last. If the ballot fails, outbid is the latest ballot that was promised instead.
+func (p proposer) propose(ctx context.Context, ballot stamp, write *core.Word) (word core.Word, outbid stamp, err error) {
+	step := wordStep{what: "promise", stamp: ballot}
+	answers, err := p.consult(ctx, step)
+	if answers.did() >= p.e.l.quorum {
+		step.what, step.word = "accept", answers.last()
+		if write != nil {
+			step.word = *write
+		}
+		answers, err = p.consult(ctx, step)
+	}
+	if answers.did() < p.e.l.quorum {
+		return core.Word{}, answers.top(), err
+	}
+	return step.word, stamp{}, nil
 }
 
 // consult asks all servers for a step, or those that have voted for the writer. It
@@ -200,7 +249,7 @@ func wordAnswerOf(r wire.Reply) wordAnswer {
 	number := func(i int) uint64 { return uint64(r.Number(i)) }
 	return wordAnswer{
 		did: r.Number(0), promised: stamp{number(1), number(2)}, accepted: stamp{number(3), number(4)},
-		word: core.Word{Token: number(5), Text: r.Text(6)}, known: r.Number(7) == 1,
+		word: core.Word{Token: number(5), Text: r.Text(6)}, known: r.Number(7) == 1, asked: stamp{number(8), number(9)},
 	}
 }
 
@@ -246,19 +295,35 @@ func (all wordAnswers) last() core.Word {
 	return last.word
 }
 
-// agreed returns the word if a majority has accepted it by the same ballot and has promised
-// no later one, and none has forgotten it, or if nobody has ever heard of the lock.
-func (all wordAnswers) agreed(quorum int) (core.Word, bool) {
+// inFlight returns the latest ballot that has a promise and that no server has accepted, or
+// the zero stamp if there is no such ballot after the accepted ones.
+func (all wordAnswers) inFlight() (s stamp) {
+	for _, a := range all {
+		if a.asked.after(s) {
+			s = a.asked
+		}
+	}
+	if slices.ContainsFunc(all, func(a wordAnswer) bool { return !s.after(a.accepted) }) {
+		return stamp{}
+	}
+	return s
+}
+
+// agreed returns the value if one look is enough, by the rule at the top of this file, or if
+// nobody has ever heard of the lock. A server that may have forgotten the value needs a
+// ballot to get it back, unless all servers say that they have none.
+func (all wordAnswers) agreed(quorum, servers int) (core.Word, bool) {
 	if all.top() == (stamp{}) {
 		return core.Word{}, true
 	}
-	if all.known() < len(all) {
+	written := slices.ContainsFunc(all, func(a wordAnswer) bool { return a.accepted != stamp{} })
+	if all.known() < len(all) && (written || len(all) < servers) {
 		return core.Word{}, false
 	}
 	for _, a := range all {
 		same := 0
 		for _, b := range all {
-			if b.accepted == a.accepted && b.promised == b.accepted {
+			if b.accepted == a.accepted && b.asked == b.accepted && b.promised == a.promised {
 				same++
 			}
 		}

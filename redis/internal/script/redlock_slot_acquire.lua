@@ -6,7 +6,7 @@
 --        3 '' to try, else the ticket to queue with, '0' for a new one  4 record
 --        5 proposed fence  6 name for the server  7 limit  8 slot
 --        9 '1' if another slot will do, '2' if the caller has that slot already, by the
---        votes of other servers
+--        votes of other servers, '3' to keep another slot that the token has here
 -- reply  as of redlock_lock_acquire, but with the limit that somebody else uses,
 --        or 0, before the server, and after it the slot: the one that was granted, or that
 --        of the holder, -1 if there is none
@@ -22,7 +22,7 @@ if redis.call('EXISTS', KEYS[2]) == 1 then settled = promote(limit) else purge()
 local other = tonumber(redis.call('HGET', KEYS[3], 'l') or limit)
 if other == limit or redis.call('EXISTS', KEYS[1], KEYS[2]) == 0 then other = 0 end
 local mine = slotOf(token)
-if not mine or not any and mine ~= slot then
+if not mine or not any and ARGV[9] ~= '3' and mine ~= slot then
   drop(token)
   mine = nil
   -- The limit says who may come in. It says nothing of those who are in: with a limit that

@@ -1,4 +1,4 @@
--- One step of a round that reads or writes the word of a lock; see redlock_word.go.
+-- One step of a round that reads or writes the word of a lock; see redlock/word.go.
 -- KEYS   1 state  2 fence  3 word
 -- ARGV   1 token of the holder that writes, or '' to read
 --        2 'look', 'promise' or 'accept'  3 and 4 the ballot: epoch and number
@@ -6,7 +6,8 @@
 -- reply  {1 done, 0 a later ballot is promised, -1 the token does not hold the lock;
 --         epoch, number: of the last ballot that is promised;
 --         epoch, number, token, text: of the last ballot that was accepted, and its word;
---         1 if nothing can have been forgotten since}
+--         1 if nothing can have been forgotten since;
+--         epoch, number: of the last ballot that had asked for a promise, before this step}
 -- The word is 'v', the promised and the accepted ballot, the run of the server, the token
 -- and the text.
 local fence = redis.call('GET', KEYS[2]) or '0'
@@ -17,12 +18,13 @@ local pe, pn, ae, an, written, token, at = string.match(value or '', '^v(%d+) (%
 local known = written == run and 1 or 0
 local text = at and string.sub(value, at) or ''
 if not at then pe, pn, ae, an, token = '0', '0', '0', '0', '0' end
+local be, bn = pe, pn
 -- A fencing token is a promise too: no hold before that one writes here any more.
 if tonumber(fence) > tonumber(pe) then pe, pn = fence, '0' end
 local epoch, number = ARGV[3], ARGV[4]
 local ahead = tonumber(epoch) - tonumber(pe)
 if ahead == 0 then ahead = tonumber(number) - tonumber(pn) end
-local function reply(done) return {done, pe, pn, ae, an, token, text, known} end
+local function reply(done) return {done, pe, pn, ae, an, token, text, known, be, bn} end
 local function write(ms)
   redis.call('SET', KEYS[3], table.concat({'v' .. pe, pn, ae, an, run, token, text}, ' '), 'PX', ms)
 end
