@@ -32,6 +32,10 @@ var (
 	// back.
 	ErrTxFailed = session.ErrTxFailed
 
+	// ErrNoTx: what was given to [AcquireTx], or to a function like it, is a pool, or a
+	// connection outside a transaction. It matches core.ErrInvalid.
+	ErrNoTx = session.ErrNoTx
+
 	// ErrSnapshot: a transaction of the level REPEATABLE READ that was given to
 	// [AcquireTx], or to a function like it, would not see what earlier holders of the
 	// lock have written. Use READ COMMITTED. It matches errors.ErrUnsupported.

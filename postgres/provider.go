@@ -213,7 +213,7 @@ func (p *Provider) AcquireTx(ctx context.Context, tx Tx, name string) error {
 
 // TryAcquireTx is the function of that name, with the keys of the provider.
 func (p *Provider) TryAcquireTx(ctx context.Context, tx Tx, name string) error {
-	return tryTx(ctx, p.opts, tx, core.KindLock, name, "")
+	return tryTx(ctx, p.opts, tx, core.KindLock, name, session.TxTryLock)
 }
 
 // AcquireReadTx is the function of that name, with the keys of the provider.
@@ -223,7 +223,7 @@ func (p *Provider) AcquireReadTx(ctx context.Context, tx Tx, name string) error 
 
 // TryAcquireReadTx is the function of that name, with the keys of the provider.
 func (p *Provider) TryAcquireReadTx(ctx context.Context, tx Tx, name string) error {
-	return tryTx(ctx, p.opts, tx, core.KindRWLock, name, "_shared")
+	return tryTx(ctx, p.opts, tx, core.KindRWLock, name, session.TxTryRead)
 }
 
 // AcquireWriteTx is the function of that name, with the keys of the provider.
@@ -233,5 +233,5 @@ func (p *Provider) AcquireWriteTx(ctx context.Context, tx Tx, name string) error
 
 // TryAcquireWriteTx is the function of that name, with the keys of the provider.
 func (p *Provider) TryAcquireWriteTx(ctx context.Context, tx Tx, name string) error {
-	return tryTx(ctx, p.opts, tx, core.KindRWLock, name, "")
+	return tryTx(ctx, p.opts, tx, core.KindRWLock, name, session.TxTryWrite)
 }

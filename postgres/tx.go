@@ -35,8 +35,10 @@ func (t sqlTx) Exec(ctx context.Context, sql string, args ...any) (pgconn.Comman
 	if err != nil {
 		return pgconn.CommandTag{}, err
 	}
-	n, _ := result.RowsAffected() // Not every driver counts the rows of a query.
-	return pgconn.NewCommandTag("SELECT " + strconv.FormatInt(n, 10)), nil
+	if n, _ := result.RowsAffected(); n > 0 {
+		return pgconn.NewCommandTag("SELECT " + strconv.FormatInt(n, 10)), nil
+	}
+	return pgconn.CommandTag{}, nil // Not every driver counts the rows of a query.
 }
 
 func (t sqlTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
@@ -65,7 +67,8 @@ func (t sqlTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 // for, and that has waited for a slice (Options.WaitSlice), fails with core.ErrDeadlock, and must be
 // rolled back.
 //
-// Any other error matches core.ErrUnavailable, also [ErrTxFailed] if the transaction
+// Any other error matches core.ErrUnavailable, also [ErrNoTx] if tx is a pool or a
+// connection outside a transaction, [ErrTxFailed] if the transaction
 // had failed before, core.ErrDeadlock if the server found a cycle of transactions, or
 // core.ErrInvalid if the name is not valid.
 //
@@ -83,29 +86,32 @@ func AcquireTx(ctx context.Context, tx Tx, name string) error {
 // TryAcquireTx is AcquireTx without a wait. If the lock is held elsewhere the error
 // matches core.ErrNotAcquired, and the transaction can be used as before.
 func TryAcquireTx(ctx context.Context, tx Tx, name string) error {
-	return tryTx(ctx, defaultKeys, tx, core.KindLock, name, "")
+	return tryTx(ctx, defaultKeys, tx, core.KindLock, name, session.TxTryLock)
 }
 
 // AcquireReadTx is AcquireTx for reading: it takes the reader-writer lock of
-// that name, shared.
+// that name, shared. It waits behind a writer that waits, unless the transaction has the
+// lock already.
 func AcquireReadTx(ctx context.Context, tx Tx, name string) error {
 	return acquireTx(ctx, defaultKeys, tx, core.KindRWLock, name, session.TxRead)
 }
 
 // TryAcquireReadTx is AcquireReadTx without a wait.
 func TryAcquireReadTx(ctx context.Context, tx Tx, name string) error {
-	return tryTx(ctx, defaultKeys, tx, core.KindRWLock, name, "_shared")
+	return tryTx(ctx, defaultKeys, tx, core.KindRWLock, name, session.TxTryRead)
 }
 
 // AcquireWriteTx is AcquireTx for writing: it takes the reader-writer lock of
-// that name, exclusively.
+// that name, exclusively. Later readers are kept out until the end of a slice
+// (Options.WaitSlice). Each slice is twice as long as the one before, so they cannot keep
+// the writer out for good.
 func AcquireWriteTx(ctx context.Context, tx Tx, name string) error {
 	return acquireTx(ctx, defaultKeys, tx, core.KindRWLock, name, session.TxWrite)
 }
 
 // TryAcquireWriteTx is AcquireWriteTx without a wait.
 func TryAcquireWriteTx(ctx context.Context, tx Tx, name string) error {
-	return tryTx(ctx, defaultKeys, tx, core.KindRWLock, name, "")
+	return tryTx(ctx, defaultKeys, tx, core.KindRWLock, name, session.TxTryWrite)
 }
 
 var defaultKeys = &Options{Namespace: defaultNamespace}
@@ -145,12 +151,13 @@ var errSlice = errors.New("the slice is over")
 
 // txWait waits for one slice.
 func txWait(ctx, within context.Context, tx Tx, k keys, lock string, slice time.Duration) error {
-	timeout := max(1, slice.Milliseconds())
-	tag, err := tx.Exec(within, fmt.Sprintf(session.TxBegin, timeout)+fmt.Sprintf(lock, k.data, k.gate, fmt.Sprintf(session.TxRest, timeout))+session.TxEnd)
+	tag, err := tx.Exec(within, session.TxSQL(lock, k.data, k.gate, slice))
 	state := session.SQLState(err)
 	switch {
 	case err == nil && tag.RowsAffected() == 1:
 		return nil
+	case err == nil && tag.Select():
+		return errSlice
 	case err == nil:
 		var taken bool
 		if err := tx.QueryRow(within, "select "+session.TxTaken).Scan(&taken); err != nil {
@@ -162,8 +169,8 @@ func txWait(ctx, within context.Context, tx Tx, k keys, lock string, slice time.
 		return nil
 	case state == "":
 		return session.UnlessEnded(ctx, err)
-	case state == session.CodeTxFailed:
-		return session.Unavailable(err) // It had failed before the savepoint, so there is none to go back to.
+	case state == session.CodeTxFailed, state == session.CodeNoTx:
+		return session.Unavailable(err) // There is no savepoint to go back to.
 	}
 	if _, undo := tx.Exec(within, session.TxUndo); undo != nil {
 		return errors.Join(session.Unavailable(undo), session.Unavailable(err))
@@ -203,29 +210,16 @@ func txCycle(ctx context.Context, tx Tx) error {
 		core.ErrDeadlock, err)
 }
 
-// tryTx makes one attempt. A writer that waits stands in the queue of the key
-// itself, so the turnstile need not be asked. The key is a parameter: the driver keeps a
-// prepared statement for each text.
-func tryTx(ctx context.Context, o *Options, tx Tx, kind core.Kind, name, suffix string) error {
+// tryTx makes one attempt. It is a slice that does not wait, so it refuses what acquireTx refuses.
+func tryTx(ctx context.Context, o *Options, tx Tx, kind core.Kind, name, lock string) error {
 	k, err := txKeys(o, kind, name)
-	if err != nil {
-		return txError(name, err)
+	if err == nil {
+		err = txWait(ctx, ctx, tx, k, lock, defaultWaitSlice)
 	}
-	key := "$1::int8"
-	if k.data.Pair {
-		key = "($1::int8 >> 32)::int4, $1::int8::bit(32)::int4"
+	if errors.Is(err, errSlice) {
+		err = core.ErrNotAcquired
 	}
-	var ok *bool
-	err = tx.QueryRow(ctx, fmt.Sprintf(session.TxTry, suffix, key), k.data.Value).Scan(&ok)
-	switch {
-	case err != nil:
-		return txError(name, session.UnlessEnded(ctx, err))
-	case ok == nil:
-		return txError(name, txRefused(ctx, tx))
-	case !*ok:
-		return txError(name, core.ErrNotAcquired)
-	}
-	return nil
+	return txError(name, err)
 }
 
 func txKeys(o *Options, kind core.Kind, name string) (keys, error) {

@@ -108,3 +108,17 @@ func TestTxKeepsTheStatementCacheSmall(t *testing.T) {
 		t.Errorf("%d statements are prepared", n)
 	}
 }
+
+// Outside a transaction a lock would end with its statement. Every function refuses that.
+func TestTxOutsideATransaction(t *testing.T) {
+	t.Parallel()
+	c := admin(t)
+	for i, take := range []func(context.Context, postgres.Tx, string) error{
+		postgres.AcquireTx, postgres.AcquireReadTx, postgres.AcquireWriteTx,
+		postgres.TryAcquireTx, postgres.TryAcquireReadTx, postgres.TryAcquireWriteTx,
+	} {
+		if err := take(t.Context(), c, t.Name()); !errors.Is(err, postgres.ErrNoTx) || !errors.Is(err, core.ErrInvalid) {
+			t.Errorf("function %d: %v", i, err)
+		}
+	}
+}

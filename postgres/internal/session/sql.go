@@ -252,12 +252,15 @@ end$distlock$`
 // waitsNotice is what the server says when a wait begins.
 const waitsNotice = "distlock waits"
 
+// heldSQL tells whether this session, or its transaction, has a key.
+const heldSQL = `exists (select from pg_catalog.pg_locks where pid = pg_backend_pid() and granted and locktype = 'advisory'
+		and classid::int8 << 32 | objid::int8 = {value} and objsubid = {space})`
+
 // undoAllSQL is for a session that holds nothing it should keep. undoDataSQL is for one
 // that has passed a turnstile, which it keeps.
 const (
 	undoAllSQL  = "perform pg_advisory_unlock_all();"
-	undoDataSQL = `if exists (select from pg_catalog.pg_locks where pid = pg_backend_pid() and granted and locktype = 'advisory'
-		and classid::int8 << 32 | objid::int8 = {value} and objsubid = {space}) then
+	undoDataSQL = `if ` + heldSQL + ` then
 		perform pg_advisory_unlock{shared}({key});
 		perform set_config('distlock.waited', 'undone', true);
 	end if;`
@@ -435,38 +438,64 @@ const checkSQL = `select current_setting('max_locks_per_transaction')::int8 *
 	(select count(*) from pg_catalog.pg_locks where locktype = 'advisory'),
 	current_setting('fsync'), quote_ident(current_user)`
 
-// The statements that wait. %[1]s is the key and %[2]d the turnstile. Only a
-// waiting writer needs the turnstile, to stop the readers that share a session;
-// a transaction that reads is a session of its own, which queues like any other.
+// The statements that take a lock for a transaction; TxSQL fills them in. Readers and writers
+// pass the turnstile {gate}, as sessions do: a writer that waits leaves the queue of the key
+// after each slice, and only the turnstile keeps later readers out then. A transaction that has
+// the lock already goes past the turnstile, where the writer waits for that transaction.
+//
+// The lock of a transaction can be given up only by a rollback, so a reader that has waited for
+// the turnstile raises an exception.
 const (
-	TxLock  = "perform pg_advisory_xact_lock(%[1]s);"
-	TxRead  = "perform pg_advisory_xact_lock_shared(%[1]s);"
-	TxWrite = "perform pg_advisory_xact_lock(%[2]d);%[3]s perform pg_advisory_xact_lock(%[1]s);"
+	TxLock = "perform pg_advisory_xact_lock({key});"
+	TxRead = `if not ` + txPassesSQL + ` then
+		begin
+			perform pg_advisory_xact_lock_shared({gate});
+			raise exception 'passed';
+		exception when raise_exception then
+			null;
+		end;` + txRestSQL + `
+	end if;
+	perform pg_advisory_xact_lock_shared({key});`
+	TxWrite = "perform pg_advisory_xact_lock({gate});" + txRestSQL + TxLock
+
+	TxTryLock  = "if not pg_try_advisory_xact_lock({key}) then raise lock_not_available; end if;"
+	TxTryRead  = txTryGateSQL + "if not pg_try_advisory_xact_lock_shared({key}) then raise lock_not_available; end if;"
+	TxTryWrite = txTryGateSQL + TxTryLock
+
+	txTryGateSQL = "if not " + txPassesSQL + " then raise lock_not_available; end if;"
+	txPassesSQL  = `(case when pg_try_advisory_lock_shared({gate}) then pg_advisory_unlock_shared({gate}) else ` + heldSQL + ` end)`
 )
 
-// TxRest stands between two waits. lock_timeout bounds each of them, so it is set to
+// TxSQL returns the one message that runs such a statement, which may wait for that long.
+func TxSQL(take string, k Key, gate int64, wait time.Duration) string {
+	return strings.NewReplacer("{wait}", strconv.FormatInt(max(1, wait.Milliseconds()), 10), "{gate}", Int64Key(gate).arguments(),
+		"{key}", k.arguments(), "{value}", Int64Key(k.Value).arguments(), "{space}", k.space()).Replace(txBeginSQL + take + txEndSQL)
+}
+
+// txRestSQL stands between two waits. lock_timeout bounds each of them, so it is set to
 // what the first wait has left for the second. Both are in one message,
 // and statement_timestamp is the time of that message.
-const TxRest = ` perform set_config('lock_timeout',
-	greatest(1, %d - extract(epoch from clock_timestamp() - statement_timestamp()) * 1000)::int::text, true);`
+const txRestSQL = ` perform set_config('lock_timeout',
+	greatest(1, {wait} - extract(epoch from clock_timestamp() - statement_timestamp()) * 1000)::int::text, true);`
 
 // The frame around them, as one message. The old values are kept as the server
 // shows them, which may be 30s, 1min or 1d, and are restored without being
-// parsed. After a failure, the rollback to the savepoint undoes all of it.
+// parsed. After a failure, the rollback to the savepoint undoes all of it. Outside a
+// transaction, where a lock would end with the message, the server refuses the savepoint.
 //
 // The end of the time is no failure: PL/pgSQL catches it, and gives up what was taken
 // since, so it is no error in the server's log. The last statement returns a row if the
 // lock was taken, and txTaken asks for that.
 const (
-	TxBegin = `savepoint distlock;
+	txBeginSQL = `savepoint distlock;
 select 1 / (` + txFit + `)::int;
 select set_config('distlock.lock_timeout', current_setting('lock_timeout'), true),
 	set_config('distlock.statement_timeout', current_setting('statement_timeout'), true),
 	set_config('distlock.taken', '', true);
-select set_config('lock_timeout', '%d', true), set_config('statement_timeout', '0', true);
+select set_config('lock_timeout', '{wait}', true), set_config('statement_timeout', '0', true);
 do $distlock$begin
 	`
-	TxEnd = `
+	txEndSQL = `
 	perform set_config('distlock.taken', 'yes', true);
 exception when lock_not_available then
 	null;
@@ -479,9 +508,8 @@ select 1 where ` + TxTaken
 	TxUndo  = `rollback to savepoint distlock; release savepoint distlock`
 
 	// txFit tells whether a lock would protect anything in this transaction. If not,
-	// txBegin divides by zero, and txTry returns null.
+	// txBeginSQL divides by zero.
 	txFit = `not pg_is_in_recovery() and current_setting('transaction_isolation') <> 'repeatable read'`
-	TxTry = `select case when ` + txFit + ` then pg_try_advisory_xact_lock%s(%s) end`
 
 	// TxAwaited tells whether a statement waits for the end of this transaction.
 	TxAwaited = `select exists (select from pg_catalog.pg_locks where locktype = 'virtualxid' and not granted

@@ -22,6 +22,7 @@ var (
 	ErrTooManyHolds = kind(nil, "too many locks are held")
 	ErrNoToken      = kind(errors.ErrUnsupported, "no fencing token can be drawn")
 	ErrTxFailed     = kind(nil, "the transaction has failed before")
+	ErrNoTx         = kind(core.ErrInvalid, "there is no transaction, so the lock would be released at once: pass the result of Begin, not a pool or a connection")
 	ErrSnapshot     = kind(errors.ErrUnsupported, "the transaction is REPEATABLE READ, so it would not see what earlier holders of the lock have written: "+
 		"use READ COMMITTED")
 	ErrAuth    = kind(fs.ErrPermission, "the server refuses the credentials")
@@ -54,6 +55,7 @@ const (
 	codeCannotConnectNow   = "57P03"
 	codeAdminShutdown      = "57P01"
 	codeCrashShutdown      = "57P02"
+	CodeNoTx               = "25P01"
 	CodeTxFailed           = "25P02"
 	codeNoSuchObject       = "42704"
 	CodeNoSuchTable        = "42P01"
@@ -92,6 +94,8 @@ func Unavailable(err error) error {
 		return fmt.Errorf("%w: another transaction has locked the sequence of tokens, or the table of words: %w", core.ErrUnavailable, err)
 	case state == codeDeadlock:
 		return fmt.Errorf("%w: %w", core.ErrDeadlock, err)
+	case state == CodeNoTx:
+		return fmt.Errorf("%w: %w", ErrNoTx, err)
 	case state == CodeTxFailed:
 		return fmt.Errorf("%w: %w", ErrTxFailed, err)
 	case strings.HasPrefix(state, classAuthorization):
