@@ -10,7 +10,7 @@ import (
 )
 
 // A claim is one lock, shared lock or slot that a session holds for this process. It
-// implements driver.Watched. It contains the op that takes the lock, and uses it
+// implements driver.Watched and driver.Checked. It contains the op that takes the lock, and uses it
 // again to give the lock up, so that a short hold costs little memory. That is safe
 // because nobody looks at the op any more once its waiter has the outcome.
 type claim struct {
@@ -206,6 +206,9 @@ func (c *claim) Watch(lost func(error)) {
 		lost(ended)
 	}
 }
+
+// Check implements driver.Checked.
+func (c *claim) Check() error { return c.carrier.Confirm() }
 
 // unlink takes a claim out of the list, if it is there. The lock is held.
 func (c *claim) unlink() {

@@ -28,8 +28,13 @@
 // so at once. If the network is cut without a sign, the client gives up after 5 s
 // (Options.PingInterval and PingTimeout). The server frees the locks later than
 // that, after 15 s (Options.ServerTimeout), or at once if it saw the connection
-// close. Timeouts cannot cover everything, such as a virtual machine that stands
-// still; for that there are fencing tokens: see core.Handle.Token.
+// close.
+//
+// A process that was paused for more than two thirds of Options.ServerTimeout asks the
+// server when it wakes. Until the answer, Handle.Err waits, at most for
+// Options.PingTimeout. The hold goes on if only the process was stopped. It is lost if the
+// whole machine stood still and the server has ended the session. Against what the holder
+// writes before it knows that, there are fencing tokens: see core.Handle.Token.
 //
 // # Waiting
 //

@@ -46,10 +46,11 @@ type Session struct {
 	watch  watch
 	linger time.Duration // for which a lazy op waits for others
 
-	outdated atomic.Bool   // see stale
-	lost     chan struct{} // closed when the session has ended
-	received clock         // when the server was last heard
-	used     clock         // when the session last sent an op
+	outdated  atomic.Bool   // see stale
+	lost      chan struct{} // closed when the session has ended
+	received  clock         // when the server was last heard
+	confirmed dualClock     // when the last batch was sent that the server has answered
+	used      clock         // when the session last sent an op
 
 	mu        sync.Mutex
 	cause     error // why it ended
@@ -83,6 +84,7 @@ func New(c *Conn, k Keeper) *Session {
 	}
 	s.watch = watch{session: s, ping: c.config.PingInterval, answer: c.config.PingTimeout, patience: c.config.ServerTimeout * 2 / 3}
 	s.received.set()
+	s.confirmed.set(time.Now())
 	s.used.set()
 	return s
 }
@@ -469,6 +471,7 @@ func (s *Session) ready() error {
 	}
 	b := s.flight[0]
 	s.flight = slices.Delete(s.flight, 0, 1)
+	s.confirmed.set(b.sent)
 	if b.err == nil && b.current != len(b.steps) {
 		s.mu.Unlock()
 		return s.endWith(b, fmt.Errorf("%w: %d of %d statements were answered", errReply, b.current, len(b.steps)))

@@ -41,8 +41,12 @@ func start(t *testing.T) *end {
 
 func startOn(t *testing.T, ping time.Duration, s *scripted.Server, conn *pgconn.PgConn) *end {
 	t.Helper()
+	return startWith(t, &Config{PingInterval: ping, PingTimeout: time.Hour, ServerTimeout: 3 * time.Hour, Linger: time.Hour}, s, conn)
+}
+
+func startWith(t *testing.T, config *Config, s *scripted.Server, conn *pgconn.PgConn) *end {
+	t.Helper()
 	e := &end{Server: s}
-	config := &Config{PingInterval: ping, PingTimeout: time.Hour, ServerTimeout: 3 * time.Hour, Linger: time.Hour}
 	e.session = New(NewConn(conn, Facts{PID: scripted.PID, Sequence: "tokens"}, config), e)
 	over := make(chan struct{})
 	go func() {

@@ -7,13 +7,13 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// A watch notices when a session's server, or this process, has stood still for so
-// long that the locks may be gone.
+// A watch notices when a session's server has been silent for so long that the locks may
+// be gone.
 type watch struct {
 	session  *Session
 	ping     time.Duration // how long the server may be silent
 	answer   time.Duration // how long an answer may take
-	patience time.Duration // how long the process may stand still
+	patience time.Duration // for how long an answer proves that the session has its locks
 	overdue  time.Time     // the last sign of the server, once its answer was found to be late; guarded by Session.mu
 }
 
@@ -22,27 +22,20 @@ type watch struct {
 //
 // A holder must stop before the server frees its locks. The server does so, at the
 // earliest, Options.ServerTimeout after it last heard the client. The client gives
-// up after ping + answer, which is at most two thirds of that. If this goroutine
-// itself did not run for that long, because the machine stood still, the server may
-// have freed the locks meanwhile, and they count as lost without asking. A step of
-// the wall clock counts as such a pause, since the monotonic clock stands still
-// while a machine is suspended.
+// up after ping + answer, which is at most two thirds of that.
+//
+// A process that was paused for longer does not know whether it has its locks: it has them
+// if the kernel answered for it, and not if the whole machine stood still. So it asks at once,
+// and Session.Confirm waits for the answer.
 func (w *watch) run() {
 	s := w.session
 	timer := time.NewTimer(w.ping)
 	defer timer.Stop()
 	for {
-		before := time.Now()
 		select {
 		case <-s.lost:
 			return
 		case <-timer.C:
-			now := time.Now()
-			still := max(now.Sub(before), now.Round(0).Sub(before.Round(0)))
-			if still > w.patience {
-				s.End(fmt.Errorf("the process stood still for %v, and the server may have given the locks away", still.Round(time.Millisecond)))
-				return
-			}
 		}
 		if s.keeper.Retires() {
 			s.End(core.ErrClosed)
@@ -67,7 +60,7 @@ func (w *watch) check() (time.Duration, error) {
 		return 0, s.cause
 	}
 	if len(s.flight) == 0 {
-		if quiet := s.received.ago(); quiet < w.ping || s.writing {
+		if quiet := s.confirmed.ago(); quiet < w.ping || s.writing {
 			return max(w.ping-quiet, w.ping/10), nil
 		}
 		s.send(&batch{}) // A Sync alone: the cheapest thing that is answered.
@@ -89,4 +82,19 @@ func (w *watch) check() (time.Duration, error) {
 		return w.answer / 10, nil
 	}
 	return 0, fmt.Errorf("no answer from the server for %v", (w.answer + b.allow).Round(time.Millisecond))
+}
+
+// Confirm returns nil if the session has its locks, or else why it has ended. That is known at
+// once, unless the process was paused: then Confirm waits for a ping, at most for the ping timeout.
+//
+// An answer proves something from the time at which its request was sent. It may have waited
+// in a buffer for all of the pause.
+func (s *Session) Confirm() error {
+	if s.confirmed.ago() <= s.watch.patience {
+		return nil
+	}
+	ping := special(unprepared).apart()
+	s.Add(ping)
+	<-ping.Done
+	return ping.Err
 }
