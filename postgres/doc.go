@@ -39,9 +39,16 @@
 // # Waiting
 //
 // An acquire that finds the lock held waits in the server's own queue, is woken
-// by the release, and is served in order of arrival. Each process has one place
+// by the release, and is served in order of arrival if it waits for less than a slice
+// (Options.WaitSlice, 5 s). After each slice it goes to the end of the queue, so those
+// that wait longer are served in no particular order. Each process has one place
 // in the queue of a name, so that processes take turns; within the process the
 // callers stand in line. A waiting writer keeps later readers out.
+//
+// If the process that is first in line for a semaphore or a reader-writer lock is stopped,
+// the server ends its session after Options.PingInterval + PingTimeout (3 s at least), and the
+// next one is served. It queues again when it goes on. One that the server grants the
+// lock before that is a holder that is paused.
 //
 // # Costs
 //

@@ -64,7 +64,7 @@ func status(k keys, kind core.Kind, name string, grants []session.Grant) core.St
 	}
 	for _, g := range grants {
 		waiting := !g.Granted && g.Key == k.data || g.Granted && g.Key == session.Int64Key(k.flag) ||
-			g.Key == session.Int64Key(k.gate) || kind == core.KindSemaphore && k.isGate(g.Key)
+			k.isGateOf(kind, g.Key)
 		if waiting && !waits[g.PID] && !(g.Granted && held[g.PID]) {
 			waits[g.PID] = true
 			st.Waiters = append(st.Waiters, core.Waiter{Owner: g.Owner, Since: g.Since,
@@ -125,12 +125,14 @@ func terminate(ctx context.Context, p *Provider, kind core.Kind, name string, me
 		return 0, err
 	}
 	err = grants(ctx, p, func(c *session.Conn, grants []session.Grant) (err error) {
-		var holders, gate []session.Grant
+		var holders, gate, heads []session.Grant
 		for _, g := range grants {
 			switch {
 			case !meant(g):
 			case kind == core.KindSemaphore && g.Granted && g.PID != 0 && g.Key == gateOf(p.opts, name).data:
 				gate = append(gate, g) // It ends too, and is no permit.
+			case g.Granted && g.Ours && k.isGateOf(kind, g.Key):
+				heads = append(heads, g)
 			case !g.Granted || !holds(k, kind, g):
 			case g.PID == 0:
 				return fmt.Errorf("%w: the holder is the %s: end it by ROLLBACK PREPARED", core.ErrUnavailable, g.Prepared())
@@ -140,6 +142,8 @@ func terminate(ctx context.Context, p *Provider, kind core.Kind, name string, me
 		}
 		if len(holders) > 0 {
 			n, err = c.Terminate(ctx, holders)
+		} else {
+			gate = append(gate, heads...) // A waiter that has the gate of a free object was stopped.
 		}
 		if err == nil && len(gate) > 0 {
 			_, err = c.Terminate(ctx, gate)
@@ -224,7 +228,8 @@ func (x *examination) tokens() string {
 func (x *examination) warnings(o *Options) (all []string) {
 	add := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
 	if x.Version < 140000 {
-		add("before PostgreSQL 14 the server does not notice that a client which waits has vanished until it is granted the lock")
+		add("before PostgreSQL 14 the server does not notice that a client which waits has vanished until it is granted the lock, " +
+			"and a waiter that is stopped keeps others out of a semaphore or a reader-writer lock until that is broken")
 	}
 	create := session.TokenSQL(o.TokenSequence) + "\n" + session.LiftSQL(o.TokenSequence, x.condition.Role)
 	switch {

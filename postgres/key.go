@@ -186,6 +186,11 @@ func (k keys) isGate(key session.Key) bool {
 	return !key.Pair && limit >= 0 && limit < 1<<31
 }
 
+// isGateOf reports whether a key is a turnstile or a gate of an object of that kind.
+func (k keys) isGateOf(kind core.Kind, key session.Key) bool {
+	return key == session.Int64Key(k.gate) || kind == core.KindSemaphore && k.isGate(key)
+}
+
 // limitKey returns the key by which a session shows that it uses the limit. It is
 // a pair, which no lock of the scheme Hashed is. For the other schemes, half of
 // the second number is a checksum, by which List distinguishes it from a lock.

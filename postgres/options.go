@@ -59,7 +59,8 @@ type Options struct {
 	// WaitSlice is the longest time for which one statement waits at the server;
 	// it is then sent again, at the end of the queue. A waiting statement holds a
 	// snapshot: it keeps VACUUM from removing dead rows and makes CREATE INDEX
-	// CONCURRENTLY wait. Default: 5 s, at most 20 days.
+	// CONCURRENTLY wait. For strict order of arrival at that price, make it longer than
+	// any wait; each slice is up to an eighth shorter. Default: 5 s, at most 20 days.
 	WaitSlice time.Duration
 
 	// PingInterval is how long a connection may be silent before it is asked

@@ -174,6 +174,10 @@ func (p *Provider) List(ctx context.Context, prefix string) ([]core.Status, erro
 // it must be a superuser. No holder may be a prepared transaction, which has no
 // session and ends by ROLLBACK PREPARED. If one of these conditions is not met,
 // nothing is ended, and the error says why and matches core.ErrUnavailable.
+//
+// If nobody holds the object, Break ends the session of the waiter that is first in line, and
+// returns 0. A waiter that was stopped keeps others out of a semaphore or a reader-writer lock
+// on PostgreSQL 13; later versions end its session by themselves.
 func (p *Provider) Break(ctx context.Context, kind core.Kind, name string) (int, error) {
 	return p.terminate(ctx, kind, name, func(session.Grant) bool { return true })
 }

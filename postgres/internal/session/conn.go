@@ -34,7 +34,8 @@ type Facts struct {
 	drawn    int64   // from it, before the session is used
 	words    string  // the table of words, quoted
 
-	sequenceName string // as in the options, whether or not there is such a sequence
+	gateTimeout  time.Duration // see idleTimeoutSQL
+	sequenceName string        // as in the options, whether or not there is such a sequence
 	sequenceOID  uint64
 }
 
@@ -45,6 +46,8 @@ func (f Facts) Older(than Facts) bool { return f.system == than.system && f.Time
 // NewConn returns a connection of which f is known.
 func NewConn(pg *pgconn.PgConn, f Facts, config *Config) *Conn {
 	f.sequenceName, f.words = config.TokenSequence, wordTable(config.TokenSequence)
+	// A waiter that runs looks for a permit at least every 1.5 s.
+	f.gateTimeout = max(3*time.Second, config.PingInterval+config.PingTimeout)
 	return &Conn{Facts: f, pg: pg, config: config}
 }
 

@@ -114,8 +114,19 @@ func (st statement) sql(f *Facts) string {
 	if st != stmtUndo {
 		draw = f.tokenSQL(f.drawSQL(), "{many}", cmp.Or(p.many, "1"))
 	}
-	return strings.NewReplacer(append([]string{"{draw}", draw, "{words}", f.words}, p.with...)...).Replace(text)
+	enter, leave := "''", "''"
+	if f.Version >= 140000 {
+		enter, leave = fmt.Sprintf(idleTimeoutSQL, f.gateTimeout.Milliseconds()), fmt.Sprintf(idleTimeoutSQL, 0)
+	}
+	return strings.NewReplacer(append([]string{"{draw}", draw, "{words}", f.words, "{enter gate}", enter, "{leave gate}", leave}, p.with...)...).Replace(text)
 }
+
+// idleTimeoutSQL makes the server end a session that is silent while it has a turnstile or a
+// gate: its process was stopped, and would keep everybody out although it holds nothing. Such a
+// session carries no hold. The timeout is set in the transaction that is granted the gate
+// ({enter gate}), and taken back in the one that is granted the lock or gives everything up
+// ({leave gate}), so a session that carries holds never has it. PostgreSQL 13 lacks the setting.
+const idleTimeoutSQL = "set_config('idle_session_timeout', '%d', false)"
 
 // batchSQL carries out any number of operations, in their order, and draws one
 // token for all that were granted: the i-th operation's token is the drawn value
@@ -270,9 +281,10 @@ const (
 // turnstile, whose key is then $1, the session leaves that once it has the lock.
 const (
 	waitedSQL     = `select ` + waitReplySQL + `, case when ` + takenSQL + ` then {draw} end, pg_backend_pid()`
-	waitedGateSQL = `select ` + waitReplySQL + `, 0::int8, pg_backend_pid()`
+	waitedGateSQL = `select ` + waitReplySQL + `, 0::int8, pg_backend_pid(), case when ` + takenSQL + ` then {enter gate} end`
 	waitedDataSQL = `select ` + waitReplySQL + `, case when ` + takenSQL + `
-	then case when pg_advisory_unlock{shared}($1::int8) is not null then {draw} end end, pg_backend_pid()`
+	then case when pg_advisory_unlock{shared}($1::int8) is not null then {draw} end end, pg_backend_pid(),
+	case when ` + takenSQL + ` then {leave gate} end`
 
 	takenSQL     = `current_setting('distlock.waited', true) = 'taken'`
 	waitReplySQL = `case current_setting('distlock.waited', true) when 'taken' then 1 when 'undone' then -5 else 0 end`
@@ -307,7 +319,8 @@ select array[x.slot], case when x.slot >= 0
 	pg_backend_pid(),
 	case when x.slot < 0 and $6::int8 >= 0 then (select count(*) from pg_catalog.pg_locks
 		where locktype = 'advisory' and objsubid = 2 and granted and classid::int8 = $6::int8 and objid::int8 & 65535 > least($2::int8, 65535)
-			and database = (select oid from pg_catalog.pg_database where datname = current_database())) end
+			and database = (select oid from pg_catalog.pg_database where datname = current_database())) end,
+	case when x.slot >= 0 then {leave gate} end
 from (select max(slot) as slot from r offset 0) x`
 
 // sweepSQL gives up a key, shared, until the session does not have it.
@@ -321,7 +334,7 @@ select x.n, 0::int8, pg_backend_pid() from (select count(*) as n from r) x`
 
 // unlockAllSQL clears a session that holds nothing it should keep: after any
 // failed wait, because a wait can be granted and fail at the same time.
-const unlockAllSQL = `select pg_advisory_unlock_all()::text is null, 0::int8, pg_backend_pid()`
+const unlockAllSQL = `select pg_advisory_unlock_all()::text is null, 0::int8, pg_backend_pid(), {leave gate}`
 
 // wordsSQL makes the table of words, which every role may use: a lock belongs to whoever
 // can connect, too.

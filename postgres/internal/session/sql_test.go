@@ -12,28 +12,15 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// A release that was undone with the other ops of its batch has given up the lock, and is told
-// to those who listen as any release is: they would otherwise look for it only by and by.
-func TestAReleaseThatWasUndoneIsTold(t *testing.T) {
-	t.Parallel()
+// onServer returns a session on the server for tests, and how to connect to that.
+func onServer(t *testing.T, common int64) (*Session, *pgx.ConnConfig) {
+	t.Helper()
 	url := os.Getenv("DISTLOCK_TEST_POSTGRES")
 	if url == "" {
 		t.Skip("DISTLOCK_TEST_POSTGRES is not set: it is the URL of a PostgreSQL server")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
 	config, err := pgx.ParseConfig(url)
 	if err != nil {
-		t.Fatal(err)
-	}
-	listener, err := pgx.ConnectConfig(ctx, config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer listener.Close(context.WithoutCancel(ctx))
-	common, flag := Hash(t.Name(), "common"), Hash(t.Name(), "flag")
-	if _, err := listener.Exec(ctx, fmt.Sprintf(`listen "%s%x"; select pg_advisory_lock_shared(%d), pg_advisory_lock_shared(%d)`,
-		channelPrefix, uint64(flag), common, flag)); err != nil {
 		t.Fatal(err)
 	}
 	d := NewDialer(Config{
@@ -41,7 +28,7 @@ func TestAReleaseThatWasUndoneIsTold(t *testing.T) {
 		PingInterval: time.Minute, PingTimeout: time.Minute, ServerTimeout: time.Hour, ConnectTimeout: time.Minute,
 		TokenSequence: "public.distlock_token", NoCreate: true, Common: common,
 	})
-	c, err := d.Connect(ctx)
+	c, err := d.Connect(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,6 +38,30 @@ func TestAReleaseThatWasUndoneIsTold(t *testing.T) {
 		defer close(over)
 		s.Run()
 	}()
+	t.Cleanup(func() {
+		s.End(core.ErrClosed)
+		<-over
+	})
+	return s, config
+}
+
+// A release that was undone with the other ops of its batch has given up the lock, and is told
+// to those who listen as any release is: they would otherwise look for it only by and by.
+func TestAReleaseThatWasUndoneIsTold(t *testing.T) {
+	t.Parallel()
+	common, flag := Hash(t.Name(), "common"), Hash(t.Name(), "flag")
+	s, config := onServer(t, common)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	listener, err := pgx.ConnectConfig(ctx, config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close(context.WithoutCancel(ctx))
+	if _, err := listener.Exec(ctx, fmt.Sprintf(`listen "%s%x"; select pg_advisory_lock_shared(%d), pg_advisory_lock_shared(%d)`,
+		channelPrefix, uint64(flag), common, flag)); err != nil {
+		t.Fatal(err)
+	}
 	for _, key := range []Key{Int64Key(flag + 1), PairKey(1, int32(flag))} {
 		for _, code := range []Opcode{OpUnlock, OpUnlockRead} {
 			o := Simple(code, key)
@@ -65,6 +76,37 @@ func TestAReleaseThatWasUndoneIsTold(t *testing.T) {
 			}
 		}
 	}
-	s.End(core.ErrClosed)
-	<-over
+}
+
+// A session has an idle timeout while it has a gate, and never once it may carry a hold, which a
+// pause would cost.
+func TestOnlyAGateHasAnIdleTimeout(t *testing.T) {
+	t.Parallel()
+	s, _ := onServer(t, 0)
+	if s.Facts().Version < 140000 {
+		t.Skip("PostgreSQL 13 has no idle_session_timeout")
+	}
+	run := func(o *Op) error {
+		s.Add(o)
+		<-o.Done
+		return o.Err
+	}
+	hasTimeout := func() bool {
+		o := special(unprepared).apart()
+		o.first = "do $$begin assert current_setting('idle_session_timeout') = '0'; end$$"
+		return run(o) != nil
+	}
+	gate, key := Int64Key(Hash(t.Name(), time.Now().String())), Int64Key(Hash(time.Now().String()))
+	for name, leave := range map[string]*Op{
+		"writer":  WaitBehind(gate.Value, key, false, time.Minute),
+		"permit":  TakeSlot(key, 1, 0, gate, nil, nil),
+		"give up": UnlockAll(),
+	} {
+		if err := run(WaitGate(gate, false, time.Minute)); err != nil || !hasTimeout() {
+			t.Fatalf("%s: the session that has the gate has no timeout: %v", name, err)
+		}
+		if err := run(leave); err != nil || hasTimeout() {
+			t.Fatalf("%s: the session keeps its timeout: %v", name, err)
+		}
+	}
 }
