@@ -71,6 +71,7 @@
 //
 // Behind a pooler that pools transactions, such as PgBouncer in that mode,
 // session locks exclude nobody. Such connections are refused ([ErrPooler]), and
-// so are standbys ([ErrStandby]). [AcquireTx] takes a lock for the rest of a
+// so are standbys ([ErrStandby]) and two writable hosts ([ErrTwoPrimaries]).
+// [AcquireTx] takes a lock for the rest of a
 // transaction, which works behind any pooler.
 package postgres

@@ -19,6 +19,10 @@ var (
 	// the primary. Add target_session_attrs=primary to the connection string.
 	ErrStandby = session.ErrStandby
 
+	// ErrTwoPrimaries: the connection string names two servers that both accept writes,
+	// and neither is a former primary of the other. Name only one of them.
+	ErrTwoPrimaries = session.ErrTwoPrimaries
+
 	// ErrTooManyHolds: Options.MaxHolds is reached, or the server's lock table is
 	// full.
 	ErrTooManyHolds = session.ErrTooManyHolds

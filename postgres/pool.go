@@ -2,7 +2,9 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -206,17 +208,18 @@ func (p *pool) offer(s *carrier) {
 // endOlder ends the sessions on a former primary, whose locks exclude nobody on the
 // server that now is the primary.
 func (p *pool) endOlder(than *session.Facts) {
-	p.mu.Lock()
-	var old []*carrier
-	for s := range p.carriers {
+	for _, s := range p.all() {
 		if s.Facts().Older(*than) {
-			old = append(old, s)
+			s.Kill("another server has become the primary: it is on timeline %d, this one on timeline %d", than.Timeline, s.Facts().Timeline)
 		}
 	}
-	p.mu.Unlock()
-	for _, s := range old {
-		s.Kill("another server has become the primary: it is on timeline %d, this one on timeline %d", than.Timeline, s.Facts().Timeline)
-	}
+}
+
+// all returns the carriers whose session has not ended.
+func (p *pool) all() []*carrier {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Collect(maps.Keys(p.carriers))
 }
 
 // forget is the last thing that a session does.
@@ -363,12 +366,7 @@ func (p *pool) close() {
 	p.mu.Unlock()
 	p.stop()
 	p.work.Wait() // No dial is under way now, and none will be.
-	p.mu.Lock()
-	var all []*carrier
-	for s := range p.carriers {
-		all = append(all, s)
-	}
-	p.mu.Unlock()
+	all := p.all()
 	for _, s := range all {
 		s.End(core.ErrClosed)
 	}
@@ -407,7 +405,8 @@ const surveyPings = 10
 // former primary: it may have come back, or be cut off from the others, and goes on
 // granting locks that exclude nobody on the new one. Only a host that answers can tell. So
 // a process that reaches nothing but the former primary stays there, and its tokens are
-// smaller than those of the new one. The sessions call survey.
+// smaller than those of the new one. If there are two primaries, all sessions end: another
+// process may have reached only the other one. The sessions call survey.
 func (p *pool) survey() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -417,17 +416,14 @@ func (p *pool) survey() {
 	}
 	p.surveyed = time.Now().Add(rand.N(interval / 4)) // so that processes do not ask together
 	p.work.Go(func() {
-		ctx, cancel := context.WithTimeout(p.ctx, p.opts.ConnectTimeout)
-		defer cancel()
-		hosts, err := p.dialer.Survey(ctx)
-		if err != nil {
-			return // The next connection will tell.
-		}
-		for _, h := range hosts {
-			if h.Err == nil && p.dialer.Compare(h.Facts) == nil {
-				p.endOlder(&h.Facts)
+		switch primary, err := p.dialer.Primary(p.ctx); {
+		case err == nil:
+			p.endOlder(&primary)
+		case errors.Is(err, ErrTwoPrimaries):
+			for _, s := range p.all() {
+				s.End(err)
 			}
-		}
+		} // Of any other error the next connection will tell.
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"time"
@@ -17,8 +18,9 @@ import (
 // the answer; or a session takes it over, and many share it.
 type Conn struct {
 	Facts
-	pg     *pgconn.PgConn
-	config *Config
+	pg      *pgconn.PgConn
+	config  *Config
+	address string // of its host, as the configuration has it
 }
 
 // Facts are what a connection has learned of its server.
@@ -174,6 +176,24 @@ func (c *Conn) excludes(ctx context.Context, version string) error {
 		return fmt.Errorf("%w: %.40q", errNoLocks, version)
 	}
 	return nil
+}
+
+// sharesLocks returns nil if a lock that c takes excludes the other connection. That alone
+// tells one server with two addresses from two copies of a server.
+func (c *Conn) sharesLocks(ctx context.Context, other *Conn) error {
+	key := Int64Key(rand.Int64()).arguments()
+	if _, err := c.row(ctx, fmt.Sprintf(probeLockSQL, key), 1); err != nil {
+		return Unavailable(err)
+	}
+	row, err := other.row(ctx, fmt.Sprintf(probeTrySQL, key), 1)
+	if err != nil {
+		return Unavailable(err)
+	}
+	if string(row[0]) == "t" {
+		return fmt.Errorf("%s and %s: %w", c.address, other.address, ErrTwoPrimaries)
+	}
+	_, err = c.row(ctx, fmt.Sprintf(probeUnlockSQL, key), 1)
+	return Unavailable(err)
 }
 
 // A setting is one of the server's, for a session.

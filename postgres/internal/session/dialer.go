@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,8 +43,9 @@ type Dialer struct {
 	Config
 
 	mu     sync.Mutex
-	newest Facts // of the connection with the greatest timeline so far
-	hosts  int   // in the last configuration
+	newest Facts  // of the connection with the greatest timeline so far
+	hosts  int    // in the last configuration
+	chosen string // the address of the last connection, or "" if two primaries were found since
 }
 
 // NewDialer returns a dialer for connections of that kind.
@@ -70,9 +72,31 @@ func (d *Dialer) Connect(ctx context.Context) (*Conn, error) {
 }
 
 // Open opens a connection to the primary. If the configuration names several hosts it
-// asks all of them at once: one that does not answer delays nothing, and a former
+// asks all of them at once: one that does not answer delays little, and a former
 // primary that has come back is known by its timeline.
+//
+// Once a primary has answered, the other hosts have a second to do so, unless it is the one
+// that was chosen before.
 func (d *Dialer) Open(ctx context.Context) (*Conn, error) {
+	d.mu.Lock()
+	chosen := d.chosen
+	d.mu.Unlock()
+	return d.open(ctx, chosen, time.Second)
+}
+
+// Primary asks all hosts again, and returns the facts of the primary.
+func (d *Dialer) Primary(ctx context.Context) (Facts, error) {
+	c, err := d.open(ctx, "", d.ConnectTimeout/2)
+	if err != nil {
+		return Facts{}, err
+	}
+	defer c.Close()
+	return c.Facts, nil
+}
+
+// open is Open. After the first primary the other hosts have patience to answer, and no time
+// at all after the one with the address known.
+func (d *Dialer) open(ctx context.Context, known string, patience time.Duration) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.ConnectTimeout)
 	defer cancel()
 	config, err := d.Fresh(ctx)
@@ -80,7 +104,27 @@ func (d *Dialer) Open(ctx context.Context) (*Conn, error) {
 		return nil, Unavailable(err)
 	}
 	hosts := eachHost(&config.Config)
-	patience := d.patience(len(hosts))
+	primaries, err := d.reachAll(ctx, hosts, known, patience)
+	var c *Conn
+	if err == nil {
+		c, err = choose(ctx, primaries)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.hosts = len(hosts)
+	switch {
+	case err == nil:
+		d.chosen = c.address
+	case errors.Is(err, ErrTwoPrimaries):
+		d.chosen = ""
+	}
+	return c, err
+}
+
+// reachAll returns a connection to each primary that answers in time, or an error if there is none.
+func (d *Dialer) reachAll(ctx context.Context, hosts []*pgconn.Config, known string, patience time.Duration) (primaries []*Conn, err error) {
+	ctx, enough := context.WithCancel(ctx) // The others answer at once then.
+	defer enough()
 	answers := make(chan answer, len(hosts))
 	for _, host := range hosts {
 		go func() {
@@ -88,38 +132,48 @@ func (d *Dialer) Open(ctx context.Context) (*Conn, error) {
 			answers <- answer{c, err}
 		}()
 	}
-	var best *Conn
 	var failed []error
-	var enough <-chan time.Time
-	for left := len(hosts); left > 0; {
+	var timeout <-chan time.Time
+	for len(primaries)+len(failed) < len(hosts) {
 		select {
 		case a := <-answers:
-			left--
-			switch {
-			case a.err != nil:
+			if a.err != nil {
 				failed = append(failed, a.err)
-			case best == nil || best.Older(a.conn.Facts):
-				best, a.conn = a.conn, best
-				fallthrough
-			default:
-				a.conn.Close()
+				continue
 			}
-			if best != nil && enough == nil {
-				enough = time.After(patience)
+			primaries = append(primaries, a.conn)
+			if a.conn.address == known {
+				enough()
+			} else if timeout == nil {
+				timeout = time.After(patience)
 			}
-		case <-enough:
-			cancel() // The others answer at once now.
-			for ; left > 0; left-- {
-				a := <-answers
-				if a.conn != nil && best.Older(a.conn.Facts) { // It was just in time.
-					best, a.conn = a.conn, best
-				}
-				a.conn.Close()
-			}
+		case <-timeout:
+			enough()
 		}
 	}
-	if best == nil {
+	if len(primaries) == 0 {
 		return nil, first(failed)
+	}
+	return primaries, nil
+}
+
+// choose returns the connection with the greatest timeline, and closes the others. Each of them
+// must lead to a former primary, or to the same locks by another address. Otherwise processes
+// could choose differently, and both hold one lock, so all are refused.
+func choose(ctx context.Context, primaries []*Conn) (best *Conn, err error) {
+	best = slices.MaxFunc(primaries, func(a, b *Conn) int { return cmp.Compare(a.Timeline, b.Timeline) })
+	for _, c := range primaries {
+		if c == best {
+			continue
+		}
+		if err == nil && !c.Older(best.Facts) {
+			err = best.sharesLocks(ctx, c)
+		}
+		c.Close()
+	}
+	if err != nil {
+		best.Close()
+		return nil, err
 	}
 	return best, nil
 }
@@ -146,18 +200,6 @@ func rank(err error) int {
 	return 0
 }
 
-// patience is how long the first connection waits for the answers of other hosts, one of
-// which may be the primary by now. Later ones know the timeline that they look for.
-func (d *Dialer) patience(hosts int) time.Duration {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.hosts = hosts
-	if d.newest.Timeline > 0 {
-		return 0
-	}
-	return time.Second
-}
-
 // eachHost returns a configuration for each host, with its fallbacks: TLS and none.
 func eachHost(config *pgconn.Config) (all []*pgconn.Config) {
 	for _, f := range append([]*pgconn.FallbackConfig{{Host: config.Host, Port: config.Port, TLSConfig: config.TLSConfig}}, config.Fallbacks...) {
@@ -171,6 +213,10 @@ func eachHost(config *pgconn.Config) (all []*pgconn.Config) {
 		all = append(all, c)
 	}
 	return all
+}
+
+func address(host *pgconn.Config) string {
+	return net.JoinHostPort(host.Host, strconv.Itoa(int(host.Port)))
 }
 
 // reach opens a connection to one host, and refuses a former primary.
@@ -193,6 +239,7 @@ func (d *Dialer) ask(ctx context.Context, config *pgconn.Config) (*Conn, error) 
 		return nil, connectError(ctx, err)
 	}
 	c := NewConn(pg, Facts{}, &d.Config)
+	c.address = address(config)
 	if err := c.inquire(ctx, d.AllowPooler || ownProxy(config.Host)); err != nil {
 		c.Close()
 		return nil, err
@@ -246,7 +293,7 @@ func (d *Dialer) Survey(ctx context.Context) ([]Host, error) {
 	for i, c := range configs {
 		c.ValidateConnect = nil // What a standby says is an answer, too.
 		asked.Go(func() {
-			all[i].Address = net.JoinHostPort(c.Host, strconv.Itoa(int(c.Port)))
+			all[i].Address = address(c)
 			conn, err := d.ask(ctx, c)
 			if all[i].Err = err; err == nil {
 				all[i].Facts = conn.Facts

@@ -396,6 +396,13 @@ const settingSQL = `select set_config(name, %[2]s, false) from pg_catalog.pg_set
 const excludesSQL = `select pg_try_advisory_lock(k), pg_advisory_unlock(k), pg_advisory_unlock(k)
 from (select pg_backend_pid() - 4611686018427387904 as k offset 0) x`
 
+// One connection takes a key that nobody else uses, and another one tries to; see sharesLocks.
+const (
+	probeLockSQL   = "select pg_advisory_lock(%s)"
+	probeTrySQL    = "select pg_try_advisory_xact_lock(%s)"
+	probeUnlockSQL = "select pg_advisory_unlock(%s)"
+)
+
 // ownerSQL returns the owner of a schema or else of the database, if this role is a member.
 const ownerSQL = `select quote_ident(r.rolname) from pg_catalog.pg_roles r
 	cross join (select (select nspowner from pg_catalog.pg_namespace where nspname = %s) as schema,

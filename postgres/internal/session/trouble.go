@@ -19,6 +19,8 @@ var (
 		"use AcquireTx, or keep the locks in a table, by mode=table in the URL of distlock.Open or by package sqldb")
 	ErrStandby = kind(nil, "the server is a standby, whose locks exclude nobody on the primary: "+
 		"name all hosts and add target_session_attrs=primary to the connection string")
+	ErrTwoPrimaries = kind(nil, "both hosts accept writes, and the locks of one exclude nobody on the other: "+
+		"name only one of them in the connection string, or make the other a standby")
 	ErrTooManyHolds = kind(nil, "too many locks are held")
 	ErrNoToken      = kind(errors.ErrUnsupported, "no fencing token can be drawn")
 	ErrTxFailed     = kind(nil, "the transaction has failed before")

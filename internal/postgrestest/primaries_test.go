@@ -1,0 +1,45 @@
+//go:build unix
+
+package postgrestest
+
+import (
+	"errors"
+	"net/url"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/internal/faultproxy"
+	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/postgres"
+)
+
+// Two writable servers in one URL are refused, and a process that began while only one of
+// them ran loses its holds. One server with two addresses is fine.
+func TestTwoWritableHosts(t *testing.T) {
+	t.Parallel()
+	first, second := server(t, testenv.PostgresConfig{}), server(t, testenv.PostgresConfig{})
+	withFirst := func(address string) string {
+		u, err := url.Parse(first.URL())
+		require.NoError(t, err)
+		u.Host += "," + address
+		return u.String()
+	}
+	release(t, acquire(t, open(t, withFirst(faultproxy.New(t, first.Addr()).Addr()), nil).NewLock("a")))
+
+	require.NoError(t, second.Stop(t.Context(), testenv.Fast))
+	p := open(t, withFirst(second.Addr()), &postgres.Options{PingInterval: 20 * time.Millisecond})
+	h := acquire(t, p.NewLock("a"))
+	require.NoError(t, second.Start(t.Context()))
+	lost(t, h)
+	require.ErrorIs(t, h.Err(), postgres.ErrTwoPrimaries)
+	require.Eventually(t, func() bool { // A busy machine may take a host for one that does not answer.
+		q, err := postgres.Open(t.Context(), withFirst(second.Addr()), nil)
+		if err == nil {
+			_ = q.Close()
+		}
+		return errors.Is(err, postgres.ErrTwoPrimaries) && errors.Is(err, core.ErrUnavailable)
+	}, hangs, tick, "the URL is refused")
+}
