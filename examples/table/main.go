@@ -1,5 +1,5 @@
 // Table keeps its locks in the database that the program has already, through the
-// *sql.DB that it has: no second server, no connection that stays open, no
+// *sql.DB that it has: no second server, no session of its own, no
 // trouble with a pooler. Here that is a file of SQLite, so it runs anywhere. With
 // another driver and another [sqldb.Dialect] the rest stays the same.
 //
@@ -37,7 +37,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer db.Close()
-	db.SetMaxOpenConns(1)
+	db.SetMaxOpenConns(2) // One for the program, and one to renew its locks.
 	if _, err := db.ExecContext(ctx, "CREATE TABLE account (balance INTEGER, token INTEGER); INSERT INTO account VALUES (0, 0)"); err != nil {
 		return err
 	}

@@ -6,10 +6,10 @@
 # The old sources come from the tags in this clone, and their siblings from the
 # same tags, so nothing needs to be published. Changes that break users end it with
 # code 1, unless the last release was a v0: there they are told and allowed.
-# A module without a tag is compared with the commit that counts as released.
+# A module without a tag is compared with each commit that counts as released.
 set -euo pipefail
 
-released=95781c4
+released="95781c4 3de9e7b"
 tool=$1
 shift
 tmp=$(mktemp -d)
@@ -23,14 +23,13 @@ api() {
 	(cd "$1" && "$tool" -m -w "$3" "$2" 2> >(quietly))
 }
 
-bad=0
-for module in "$@"; do
-	tag=$(git tag --list "$module/v*" --sort=-v:refname | head -n 1)
-	tag=${tag:-$released}
+# compare MODULE TAG sets bad if users of that release would break.
+compare() {
+	local module=$1 tag=$2 known path changes
 	known=$(git ls-tree --name-only "$tag" -- "$module/go.mod") # It fails in a shallow clone.
 	if [ -z "$known" ]; then
 		echo "apidiff $module: new since $tag"
-		continue
+		return
 	fi
 	git worktree add --quiet --force --detach "$tmp/old" "$tag"
 	path=$(sed -n 's/^module //p' "$module/go.mod")
@@ -40,7 +39,7 @@ for module in "$@"; do
 	changes=$("$tool" -m -incompatible "$tmp/old.api" "$tmp/new.api" 2> >(quietly))
 	if [ -z "$changes" ]; then
 		echo "apidiff $module: compatible with $tag"
-		continue
+		return
 	fi
 	echo "apidiff $module: incompatible with $tag:"
 	echo "$changes"
@@ -48,5 +47,13 @@ for module in "$@"; do
 	*/v0.*) ;;
 	*) bad=1 ;;
 	esac
+}
+
+bad=0
+for module in "$@"; do
+	last=$(git tag --list "$module/v*" --sort=-v:refname | head -n 1)
+	for tag in ${last:-$released}; do
+		compare "$module" "$tag"
+	done
 done
 exit $bad

@@ -31,7 +31,8 @@ const (
 )
 
 func TestRollingUpgrade(t *testing.T) {
-	programs := map[version]string{before: buildReleased(t), now: filepath.Join(t.TempDir(), "worker")}
+	t.Parallel()
+	programs := map[version]string{before: buildReleased(t, released, "worker"), now: filepath.Join(t.TempDir(), "worker")}
 	run(t, ".", "go", "build", "-o", programs[now], "./worker")
 	// A holder that was killed is in the way for a lease, and a waiter for a claim. Both are long
 	// enough for a busy machine.
@@ -56,24 +57,26 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 }
 
-// buildReleased builds the worker from the sources of the released commit.
-func buildReleased(t *testing.T) string {
+// buildReleased builds the program in a folder of this package from the library's sources at a commit.
+func buildReleased(t *testing.T, commit, folder string) string {
 	t.Helper()
 	top := strings.TrimSpace(run(t, ".", "git", "rev-parse", "--show-toplevel"))
-	if err := exec.Command("git", "-C", top, "cat-file", "-e", released+"^{commit}").Run(); err != nil {
-		t.Skipf("this clone is shallow: it does not have the commit %s", released)
+	if err := exec.Command("git", "-C", top, "cat-file", "-e", commit+"^{commit}").Run(); err != nil {
+		t.Skipf("this clone is shallow: it does not have the commit %s", commit)
 	}
 	dir := t.TempDir()
 	archive := filepath.Join(dir, "sources.tar")
-	run(t, top, "git", "archive", "-o", archive, released, "core", "file", "postgres", "redis", "distlock")
+	run(t, top, "git", "archive", "-o", archive, commit)
 	run(t, dir, "tar", "-xf", archive)
-	source, err := os.ReadFile("worker/main.go")
-	require.NoError(t, err)
-	require.NoError(t, os.Mkdir(filepath.Join(dir, "distlock", "worker"), 0o755))
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "distlock", "worker", "main.go"), source, 0o644))
-	program := filepath.Join(dir, "worker")
+	require.NoError(t, os.CopyFS(filepath.Join(dir, "distlock", folder), os.DirFS(folder)))
+	// In the first release each module replaced its siblings by their folders. Later go.work does that.
+	workspace := filepath.Join(dir, "go.work")
+	if commit == released {
+		workspace = "off"
+	}
+	program := filepath.Join(dir, "program")
 	// Without the path of the sources, which is another one each time, the build cache serves.
-	run(t, filepath.Join(dir, "distlock"), "env", "GOWORK=off", "go", "build", "-trimpath", "-o", program, "./worker")
+	run(t, filepath.Join(dir, "distlock"), "env", "GOWORK="+workspace, "go", "build", "-trimpath", "-o", program, "./"+folder)
 	return program
 }
 

@@ -1,0 +1,72 @@
+//go:build unix
+
+package upgradetest
+
+import (
+	"bytes"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/internal/testenv"
+)
+
+// releasedValues is the commit that fixed the formats of values, of records in tables and of exported holds.
+const releasedValues = "3de9e7b"
+
+// Processes of that commit and of today share a counter in the value of a lock, a job, and exported holds.
+func TestRollingUpgradeOfValues(t *testing.T) {
+	t.Parallel()
+	old, current := buildReleased(t, releasedValues, "values"), filepath.Join(t.TempDir(), "values")
+	run(t, ".", "go", "build", "-o", current, "./values")
+	postgres := testenv.NewPostgres(t, testenv.PostgresConfig{}).URL()
+	nodes := testenv.NewRedisNodes(t, 3, testenv.RedisConfig{}).Addrs()
+	for name, backend := range map[string]struct {
+		url     string
+		exports bool
+	}{
+		"file":     {"file://" + t.TempDir(), false},
+		"postgres": {postgres, false},
+		"table":    {postgres + "&mode=table", true},
+		"redis":    {testenv.NewRedis(t, testenv.RedisConfig{}).URL(), true},
+		"redlock":  {"redis://" + strings.Join(nodes, ",") + "/?mode=redlock&lease=4s", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for i, pair := range [][2]string{{old, current}, {current, old}} {
+				slot := strconv.Itoa(i + 1)
+				require.Equal(t, "true", run(t, ".", pair[0], backend.url, "once", slot))
+				require.Equal(t, "false", run(t, ".", pair[1], backend.url, "once", slot))
+				if backend.exports {
+					run(t, ".", pair[1], backend.url, "import", run(t, ".", pair[0], backend.url, "export"))
+				}
+			}
+			countTogether(t, backend.url, old, current, old, current)
+		})
+	}
+}
+
+// countTogether runs the programs at the same time. Each number must come once.
+func countTogether(t *testing.T, url string, programs ...string) {
+	t.Helper()
+	var all []*exec.Cmd
+	for _, program := range programs {
+		cmd := exec.CommandContext(t.Context(), program, url, "count")
+		cmd.Stdout, cmd.Stderr = new(bytes.Buffer), new(bytes.Buffer)
+		require.NoError(t, cmd.Start())
+		all = append(all, cmd)
+	}
+	var got, want []string
+	for _, cmd := range all {
+		require.NoError(t, cmd.Wait(), "%s", cmd.Stderr)
+		got = append(got, strings.Fields(cmd.Stdout.(*bytes.Buffer).String())...)
+	}
+	for i := range 10 * len(programs) {
+		want = append(want, strconv.Itoa(i+1))
+	}
+	require.ElementsMatch(t, want, got)
+}
