@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"sync"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -12,8 +13,9 @@ import (
 
 // A Way is how messages go between a client and a server.
 type Way interface {
-	// Carry calls do, once or not at all, and perhaps when it has returned. It
-	// returns nil if do was called and the answer is there, or why it is not.
+	// Carry calls do once, twice or not at all, and perhaps when it has returned. It
+	// returns nil if do was called and the answer is there, or why it is not. The client
+	// gets the answer of the first call.
 	Carry(ctx context.Context, do func()) error
 
 	// Dial returns an error if there is no connection to be had. It must not wait: the
@@ -81,12 +83,14 @@ func (h hook) carry(ctx context.Context, cmds []goredis.Cmder) error {
 		requests[i] = written(c.Args())
 	}
 	var all []outcome
+	var first sync.Once
 	err := h.way.Carry(ctx, func() {
-		all = nil
+		var got []outcome
 		for _, words := range requests {
 			v, err := h.s.do(words)
-			all = append(all, outcome{v, err})
+			got = append(got, outcome{v, err})
 		}
+		first.Do(func() { all = got })
 	})
 	for i, c := range cmds {
 		switch {
