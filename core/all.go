@@ -54,7 +54,7 @@ func acquireAll(ctx context.Context, locks []Lock, take func(step, context.Conte
 	}
 	for _, s := range steps {
 		if err := take(s, waiting, c); err != nil {
-			if lost := c.Err(); lost != nil && ctx.Err() == nil {
+			if lost := c.Err(); lost != nil && (ctx.Err() == nil || !errors.Is(err, ctx.Err())) {
 				return nil, lost
 			}
 			return nil, c.contention.explain(ctx, s.lock.Name(), err)

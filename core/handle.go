@@ -29,7 +29,7 @@ type Handle interface {
 	// Err returns nil while the lock is held. Afterwards it says why the hold
 	// ended: [ErrReleased], or an error that matches [ErrLost]. It looks at the
 	// clock itself, so after a pause of the process it is right even before
-	// Done has been closed.
+	// Done has been closed. A backend with sessions may have to ask its server then.
 	Err() error
 
 	// Release ends the hold. Done is closed before the backend is asked.

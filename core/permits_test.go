@@ -131,3 +131,28 @@ func TestBurstOfTimeoutsForPermits(t *testing.T) {
 		all.Wait()
 	})
 }
+
+// A permit is lost while the next one is waited for, and the caller's deadline passes while
+// the gate is released. The error is the loss, not the cancellation that the loss caused.
+func TestLossOfAPermitJustBeforeTheDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := memory.NewServer()
+		h, err := open(t, &memory.Options{Server: server}).NewSemaphore("gpu", 2).Acquire(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer h.Release(t.Context())
+		p := open(t, &memory.Options{Server: server, Lease: time.Second, Fault: func(_ context.Context, m memory.Message) error {
+			switch {
+			case m.Op == memory.OpRenew && m.Kind == core.KindSemaphore:
+				return errors.New("down")
+			case m.Op == memory.OpRelease && m.Kind != core.KindSemaphore:
+				time.Sleep(time.Second)
+			}
+			return nil
+		}})
+		if _, err := core.Within(core.Permits(p.NewSemaphore("gpu", 2), 2), 2*time.Second).Acquire(t.Context()); !errors.Is(err, core.ErrLost) {
+			t.Errorf("Acquire returned %v, want ErrLost", err)
+		}
+	})
+}

@@ -41,7 +41,7 @@ type WordWriter interface {
 	// reached for a reason that may pass, WriteWord tries again until ctx or the hold
 	// ends. After an error that matches [ErrUnavailable] or ctx.Err() it is not known
 	// whether the word was written; it may even be written a moment later, but never
-	// once the next hold has begun. The error matches [errors.ErrUnsupported] if the
-	// backend keeps no words.
+	// once a later write has succeeded or the next hold has begun. The error matches
+	// [errors.ErrUnsupported] if the backend keeps no words.
 	WriteWord(ctx context.Context, text string) error
 }

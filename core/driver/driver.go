@@ -148,7 +148,8 @@ type Checked interface {
 	Claim
 
 	// Check returns nil, or why the claim has ended without Release. Handle.Err
-	// calls it, so it must be cheap and must not wait; it may be called at any
+	// calls it, so it must be cheap. It may wait, for a bounded time, only when it
+	// cannot know otherwise, as after a pause of the process. It may be called at any
 	// time, also during and after a release. Handle.Release does not call it,
 	// because Release itself tells whether the claim had ended.
 	Check() error

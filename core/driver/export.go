@@ -17,7 +17,9 @@ type Portable interface {
 	// one, in one step at the backend: with a greater token, a whole lease, and nothing that
 	// the old one could still end. So of several imports only one succeeds. If the old claim
 	// does not stand any more the error matches core.ErrLost; if text is none of Export,
-	// core.ErrInvalid. The rules of Claim hold for ctx and for unknown outcomes.
+	// core.ErrInvalid. The rules of Claim hold for ctx and for unknown outcomes. A request
+	// that is repeated may find its own earlier effect: the lease then counts from before the
+	// first request, unless the repeated one has renewed it.
 	Import(ctx context.Context, text string) (Claim, error)
 }
 

@@ -37,6 +37,8 @@ type WordedClaim interface {
 	// between. The hold is lost then. Any other error means that the outcome is not
 	// known. If [MayPass] marks it, the engine calls again with the same text, until
 	// the hold or the caller's context ends; writing a text twice is the same as once.
+	// A request that arrives late, or a second time, must not replace what a later call
+	// for the same claim has written.
 	//
 	// WriteWord must return promptly when ctx ends, which it also does with the hold.
 	// It may be called during Release.

@@ -144,7 +144,7 @@ func (c claim) Release(ctx context.Context) error {
 func (c claim) WriteWord(ctx context.Context, text string) error {
 	answer, err := c.p.send(ctx, OpWriteWord, c.t, func() error { return c.p.server.write(c.t, text) })
 	if err != nil {
-		return err
+		return trouble(err)
 	}
 	return answer
 }
