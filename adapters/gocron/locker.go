@@ -53,14 +53,20 @@ func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 	if !ok {
 		return nil, r.failed(fmt.Errorf("%w: a %T has no ReadWord", errors.ErrUnsupported, lock))
 	}
-	var err error
-	if r.hold, err = lock.Acquire(ctx); err != nil {
-		return nil, err
+	for {
+		var err error
+		if r.hold, err = lock.Acquire(ctx); err != nil {
+			return nil, err
+		}
+		if err := l.ran(ctx, &r, word); err != nil {
+			return nil, errors.Join(err, r.hold.Release(context.WithoutCancel(ctx)))
+		}
+		// The read waits out an outage, which the hold may not survive. Another scheduler may
+		// run the job by now.
+		if r.hold.Err() == nil {
+			return &r, nil
+		}
 	}
-	if err := l.ran(ctx, &r, word); err != nil {
-		return nil, errors.Join(err, r.hold.Release(context.WithoutCancel(ctx)))
-	}
-	return &r, nil
 }
 
 // ran returns an error that matches core.ErrDone if the job was run already, or tells

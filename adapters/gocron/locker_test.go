@@ -220,3 +220,27 @@ func TestAShutdownDoesNotForgetTheRun(t *testing.T) {
 		t.Errorf("the next scheduler gets %v, want that the job was run", err)
 	}
 }
+
+// The lock is lost while the time of the last run is read. The job does not begin without it.
+func TestNoJobBeginsAfterALoss(t *testing.T) {
+	server := memory.NewServer()
+	other := host(t, server)
+	var once sync.Once
+	p, err := memory.New(&memory.Options{Server: server, Fault: func(ctx context.Context, m memory.Message) (err error) {
+		if m.Op == memory.OpReadWord {
+			once.Do(func() { _, err = other.Break(ctx, m.Kind, m.Name) })
+		}
+		return err
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	run, err := gocronlock.NewLocker(p, time.Minute).Lock(t.Context(), "report")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := run.Unlock(t.Context()); err != nil {
+		t.Errorf("the job ran without its lock: %v", err)
+	}
+}

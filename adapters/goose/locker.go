@@ -38,14 +38,32 @@
 //		}
 //	}
 //
-// A program that has nothing but the database keeps the lock in a table of it, over the same
-// *sql.DB:
+// A program that has nothing but the database keeps the lock in a table of it:
 //
 //	locks, err := sqldb.New(db, sqldb.PostgreSQL, nil)
+//
+// If goose and the locks share one *sql.DB, it needs at least 3 connections: goose keeps one
+// while it migrates, the locks keep one for renewals, and both need another one now and then.
+// With a lower SetMaxOpenConns, as is common for SQLite, open a second *sql.DB for the locks.
 //
 // Unlike the lockers of goose, it works for every database, also behind a pooler of
 // transactions; its waiters are woken when the lock is free; and a lock that was lost is
 // reported.
+//
+// # When the lock is lost
+//
+// The Locker closes the connection on which goose migrates, as soon as the statement in flight
+// has ended. An open transaction is rolled back, goose stops, and its error matches
+// [core.ErrLost].
+//
+// Go migrations that run without a transaction get the *sql.DB, so closing that connection does
+// not stop them. If you have those, or want the statement in flight cancelled too, give goose no
+// locker and pass it the context of [core.Do]:
+//
+//	err := core.Do(ctx, locks.NewLock("migrations"), func(ctx context.Context) error {
+//		_, err := p.Up(ctx)
+//		return err
+//	})
 //
 // [goose]: https://github.com/pressly/goose
 package gooselock
@@ -53,21 +71,65 @@ package gooselock
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
+	"errors"
 	"fmt"
+	"io"
 	"sync"
+	"time"
 
 	"github.com/pressly/goose/v3/lock"
 
 	"github.com/distlock/distlock-go/core"
 )
 
-// A Locker is a [lock.SessionLocker], to be given to goose.WithSessionLocker. The
-// connection that goose passes is not used. Several providers of goose can share one.
+// A Locker is a [lock.SessionLocker], to be given to goose.WithSessionLocker. It uses the
+// connection that goose passes only to end it after a loss. Several providers of goose can
+// share one.
 type Locker struct {
 	lock core.Lock
 
 	mu    sync.Mutex
-	holds map[*sql.Conn]core.Handle
+	holds map[*sql.Conn]*session
+}
+
+// A session is one hold, for the connection on which goose migrates.
+type session struct {
+	hold    core.Handle
+	watched chan struct{} // closed when watch has returned
+}
+
+// watch closes the connection if the lock is lost.
+//
+// Conn.Close would wait for an open transaction, which could then commit. Raw waits only for
+// the driver call in flight, and excludes the next one while the driver's connection is closed.
+// ErrBadConn then keeps the pool from using that connection again.
+func (s *session) watch(conn *sql.Conn) {
+	defer close(s.watched)
+	<-s.hold.Done()
+	if conn == nil || !errors.Is(s.hold.Err(), core.ErrLost) {
+		return
+	}
+	_ = conn.Raw(func(driverConn any) error { // It fails in any case.
+		if c, ok := driverConn.(io.Closer); ok && !makeReadOnly(driverConn) {
+			_ = c.Close()
+		}
+		return driver.ErrBadConn
+	})
+}
+
+// makeReadOnly reports whether the connection is one of SQLite, and now refuses writes. Such a
+// connection must not be closed under a transaction: its driver may panic in the rollback. The
+// type does not tell, because drivers are often wrapped; other databases reject the statement.
+func makeReadOnly(driverConn any) bool {
+	execer, ok := driverConn.(driver.ExecerContext)
+	if !ok {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	_, err := execer.ExecContext(ctx, "PRAGMA query_only = 1", nil)
+	return err == nil
 }
 
 var _ lock.SessionLocker = (*Locker)(nil)
@@ -75,7 +137,7 @@ var _ lock.SessionLocker = (*Locker)(nil)
 // New returns a Locker that runs migrations under the given lock. All processes that
 // migrate one database must name the same lock.
 func New(lock core.Lock) *Locker {
-	return &Locker{lock: lock, holds: make(map[*sql.Conn]core.Handle)}
+	return &Locker{lock: lock, holds: make(map[*sql.Conn]*session)}
 }
 
 // SessionLock waits for the lock until ctx ends; [core.Within] limits the wait alone.
@@ -84,21 +146,25 @@ func (l *Locker) SessionLock(ctx context.Context, conn *sql.Conn) error {
 	if err != nil {
 		return err
 	}
+	s := &session{hold: h, watched: make(chan struct{})}
+	go s.watch(conn)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.holds[conn] = h
+	l.holds[conn] = s
 	return nil
 }
 
-// SessionUnlock releases the lock. The error matches [core.ErrLost] if it had been lost, so
-// another process may have migrated at the same time: goose cannot be told to stop.
+// SessionUnlock releases the lock. The error matches [core.ErrLost] if it had been lost; the
+// connection is closed then.
 func (l *Locker) SessionUnlock(ctx context.Context, conn *sql.Conn) error {
 	l.mu.Lock()
-	h := l.holds[conn]
+	s := l.holds[conn]
 	delete(l.holds, conn)
 	l.mu.Unlock()
-	if h == nil {
+	if s == nil {
 		return &core.Error{Op: "release", Name: l.lock.Name(), Err: fmt.Errorf("%w: it is not held for this connection", core.ErrInvalid)}
 	}
-	return h.Release(ctx)
+	err := s.hold.Release(ctx)
+	<-s.watched
+	return err
 }

@@ -29,19 +29,25 @@
 //		if err != nil {
 //			log.Fatal(err)
 //		}
-//		db = migratelock.Wrap(db, locks.NewLock("migrations"), 10*time.Second)
+//		const wait = time.Hour // longer than the slowest migration
+//		db = migratelock.Wrap(db, locks.NewLock("migrations"), wait)
 //		m, err := migrate.NewWithDatabaseInstance("file://migrations", "app", db)
 //		if err != nil {
 //			log.Fatal(err)
 //		}
 //		defer m.Close()
+//		m.LockTimeout = wait + time.Minute
 //		if err := m.Up(); err != nil && !errors.Is(err, migrate.ErrNoChange) {
 //			log.Fatal(err)
 //		}
 //	}
 //
-// This serves databases whose driver has no lock, such as ClickHouse, or one that is not
-// safe, as behind a pooler of transactions.
+// This serves databases whose driver has no lock, such as ClickHouse.
+//
+// It does not make golang-migrate work behind a pooler of transactions, such as PgBouncer in
+// transaction mode. The PostgreSQL drivers take a session's advisory lock while they are opened,
+// before [Wrap] can replace it. Behind such a pooler that lock is never released, and the next
+// program hangs. Give golang-migrate a direct connection, or a pool in session mode.
 //
 // [golang-migrate]: https://github.com/golang-migrate/migrate
 package migratelock
@@ -63,14 +69,21 @@ import (
 // lock.
 //
 // Whoever finds the lock held waits for it, for the given time at most; then the error
-// matches [database.ErrLocked]. The time must be shorter than the LockTimeout of the
-// Migrate, which is 15 s by default: migrate gives up then, but cannot tell a driver.
+// matches [database.ErrLocked]. Choose a time that is longer than the slowest migration, or
+// the replicas that start beside it fail. Set the LockTimeout of the Migrate, which is 15 s by
+// default, to more than that: migrate gives up after it but cannot tell a driver, whose wait
+// goes on until Close.
 //
 // If the lock is lost, as it may be where it rests on a lease, no further migration begins,
 // and the error matches [core.ErrLost]. The one that runs at that moment goes on, because a
 // driver cannot stop it. The Migrate cannot be used again after that.
+//
+// Drop removes every table, also one that has the locks. A release that fails after a
+// successful Drop is therefore not reported. Other locks in that table are lost too; keep
+// the table in another schema or database if that matters.
 func Wrap(db database.Driver, lock core.Lock, wait time.Duration) database.Driver {
-	return &driver{Driver: db, lock: lock, wait: wait}
+	open, stop := context.WithCancel(context.Background())
+	return &driver{Driver: db, lock: lock, wait: wait, open: open, stop: stop}
 }
 
 type driver struct {
@@ -78,8 +91,12 @@ type driver struct {
 	lock core.Lock
 	wait time.Duration
 
-	mu   sync.Mutex
-	hold core.Handle // nil: the lock is not held
+	open context.Context //nolint:containedctx // A database.Driver gets none. Close ends it.
+	stop context.CancelFunc
+
+	mu      sync.Mutex
+	hold    core.Handle // nil: the lock is not held
+	dropped bool        // under this hold
 }
 
 // Open opens a database as the wrapped driver does, to be migrated under the same lock.
@@ -92,7 +109,7 @@ func (d *driver) Open(url string) (database.Driver, error) {
 }
 
 func (d *driver) Lock() error {
-	h, err := core.Within(d.lock, d.wait).Acquire(context.Background())
+	h, err := core.Within(d.lock, d.wait).Acquire(d.open)
 	if errors.Is(err, core.ErrNotAcquired) {
 		return fmt.Errorf("%w: %w", database.ErrLocked, err)
 	}
@@ -101,45 +118,66 @@ func (d *driver) Lock() error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.hold = h
+	if err := d.open.Err(); err != nil { // Close has found no hold.
+		return errors.Join(err, h.Release(context.Background()))
+	}
+	d.hold, d.dropped = h, false
 	return nil
 }
 
 func (d *driver) Unlock() error {
-	h := d.take()
+	d.mu.Lock()
+	h, dropped := d.hold, d.dropped
+	d.hold = nil
+	d.mu.Unlock()
 	if h == nil {
 		return database.ErrNotLocked
 	}
-	return h.Release(context.Background())
+	if err := h.Release(context.Background()); !dropped {
+		return err
+	}
+	return nil
 }
 
-// take returns the hold and forgets it.
-func (d *driver) take() core.Handle {
+// lost returns the error of a hold that has ended, or nil.
+func (d *driver) lost() error {
 	d.mu.Lock()
-	defer d.mu.Unlock()
 	h := d.hold
-	d.hold = nil
-	return h
+	d.mu.Unlock()
+	if h == nil {
+		return nil
+	}
+	return h.Err()
 }
 
 // SetVersion is how each migration begins, with dirty set, and ends.
 func (d *driver) SetVersion(version int, dirty bool) error {
-	d.mu.Lock()
-	h := d.hold
-	d.mu.Unlock()
-	if h != nil && dirty {
-		if err := h.Err(); err != nil {
-			return fmt.Errorf("migration %d was not begun: %w", version, err)
-		}
+	if err := d.lost(); err != nil && dirty {
+		return fmt.Errorf("migration %d was not begun: %w", version, err)
 	}
 	return d.Driver.SetVersion(version, dirty)
 }
 
-// Close releases the lock too, if a Migrate was closed while it held it.
+// Drop may remove the table that has the lock, which the release then does not find.
+func (d *driver) Drop() error {
+	if err := d.lost(); err != nil {
+		return fmt.Errorf("nothing was dropped: %w", err)
+	}
+	if err := d.Driver.Drop(); err != nil {
+		return err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.dropped = true
+	return nil
+}
+
+// Close ends a wait that migrate has given up, and releases the lock if it is held.
 func (d *driver) Close() error {
-	var err error
-	if h := d.take(); h != nil {
-		err = h.Release(context.Background())
+	d.stop()
+	err := d.Unlock()
+	if errors.Is(err, database.ErrNotLocked) {
+		err = nil
 	}
 	return errors.Join(err, d.Driver.Close())
 }

@@ -138,3 +138,57 @@ func TestOpenAndClose(t *testing.T) {
 		t.Errorf("after Close %v is held, %v", all, err)
 	}
 }
+
+// migrate gives up after its LockTimeout. The wait that it leaves behind must not take the
+// lock after Close.
+func TestCloseEndsTheWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := host(t, memory.NewServer())
+		h, err := p.NewLock("migrations").Acquire(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		m := migration(t, &dbstub.Stub{CurrentVersion: database.NilVersion}, p)
+		m.LockTimeout = time.Second
+		if err := m.Up(); !errors.Is(err, migrate.ErrLockTimeout) {
+			t.Errorf("Up returned %v, want %v", err, migrate.ErrLockTimeout)
+		}
+		m.Close()
+		h.Release(t.Context())
+		synctest.Wait()
+		if all, err := p.List(t.Context(), ""); err != nil || len(all) > 0 {
+			t.Errorf("after Close %v is held, %v", all, err)
+		}
+	})
+}
+
+// A dropping database calls a function in place of Drop.
+type dropping struct {
+	*dbstub.Stub
+	drop func()
+}
+
+func (d dropping) Drop() error { d.drop(); return nil }
+
+// Drop may remove the lock itself, but does not begin without it.
+func TestDrop(t *testing.T) {
+	p := host(t, memory.NewServer())
+	drops := 0
+	lose := func() {
+		if _, err := p.Break(t.Context(), core.KindLock, "migrations"); err != nil {
+			t.Error(err)
+		}
+	}
+	data := dropping{&dbstub.Stub{}, func() { drops++; lose() }}
+	if err := migration(t, data, p).Drop(); err != nil {
+		t.Errorf("a Drop that removes the lock returned %v", err)
+	}
+	d := migratelock.Wrap(data, p.NewLock("migrations"), 0)
+	if err := d.Lock(); err != nil {
+		t.Fatal(err)
+	}
+	lose()
+	if err := d.Drop(); !errors.Is(err, core.ErrLost) || drops != 1 {
+		t.Errorf("Drop after a loss returned %v, and there were %d drops", err, drops)
+	}
+}

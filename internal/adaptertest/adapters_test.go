@@ -3,11 +3,13 @@
 package adaptertest
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"fmt"
 	"net/url"
 	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 	"testing/fstest"
@@ -20,6 +22,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/pressly/goose/v3"
 	"github.com/stretchr/testify/require"
+	_ "modernc.org/sqlite"
 
 	gocronlock "github.com/distlock/distlock-go/adapters/gocron"
 	gooselock "github.com/distlock/distlock-go/adapters/goose"
@@ -114,6 +117,52 @@ func TestGoose(t *testing.T) {
 			require.Equal(t, 1, ran[0]+ran[1]+ran[2])
 		})
 	}
+}
+
+// The lock is lost in the first migration. Its transaction is rolled back, and the second
+// migration does not begin.
+func TestGooseStopsAfterALoss(t *testing.T) {
+	t.Parallel()
+	t.Run("PostgreSQL", func(t *testing.T) {
+		open, _ := database(t)
+		gooseStopsAfterALoss(t, goose.DialectPostgres, open())
+	})
+	t.Run("SQLite", func(t *testing.T) {
+		db, err := sql.Open("sqlite", filepath.Join(t.TempDir(), "app.db"))
+		require.NoError(t, err)
+		defer db.Close()
+		gooseStopsAfterALoss(t, goose.DialectSQLite3, db)
+	})
+}
+
+func gooseStopsAfterALoss(t *testing.T, dialect goose.Dialect, db *sql.DB) {
+	t.Helper()
+	const name = "migrations"
+	p := locks(t, "mem:")
+	_, err := db.ExecContext(t.Context(), "create table prices as select 7 as price")
+	require.NoError(t, err)
+	first := goose.NewGoMigration(1, &goose.GoFunc{RunTx: func(ctx context.Context, tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, "update prices set price = price * 10")
+		require.NoError(t, err)
+		_, err = p.(distlock.Breaker).Break(ctx, distlock.KindLock, name)
+		require.NoError(t, err)
+		require.Eventually(t, func() bool {
+			_, err := tx.ExecContext(ctx, "update prices set price = price")
+			return err != nil
+		}, time.Minute, time.Millisecond, "the transaction goes on")
+		return nil
+	}}, nil)
+	files := fstest.MapFS{"2_cents.sql": {Data: []byte("-- +goose Up\nupdate prices set price = price * 100;\n")}}
+	m, err := goose.NewProvider(dialect, db, files, goose.WithGoMigrations(first), goose.WithSessionLocker(gooselock.New(p.NewLock(name))))
+	require.NoError(t, err)
+	_, err = m.Up(t.Context())
+	require.ErrorIs(t, err, distlock.ErrLost)
+	var price int
+	require.NoError(t, db.QueryRowContext(t.Context(), "select price from prices").Scan(&price))
+	require.Equal(t, 7, price)
+	_, err = db.ExecContext(t.Context(), "delete from prices")
+	require.NoError(t, err, "the pool has kept the connection")
+	require.Zero(t, db.Stats().InUse)
 }
 
 func TestMigrate(t *testing.T) {
