@@ -46,5 +46,6 @@ func fileParams(o *FileOptions) []param {
 		number("idle_files", &o.IdleFiles, 1_000_000),
 		number("handoff_count", &o.HandoffCount, 1_000_000),
 		duration("handoff_for", &o.HandoffFor),
+		boolean("single_host", &o.SingleHost),
 	}
 }

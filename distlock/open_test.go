@@ -145,6 +145,7 @@ func TestParametersSetOptions(t *testing.T) {
 		{"polling=true", FileOptions{Polling: true}},
 		{"polling=false", FileOptions{}},
 		{"poll_interval=5ms", FileOptions{PollInterval: 5 * time.Millisecond}},
+		{"single_host=true", FileOptions{SingleHost: true}},
 		{"check_interval=1m30s", FileOptions{CheckInterval: 90 * time.Second}},
 		{"idle_files=7", FileOptions{IdleFiles: 7}},
 		{"handoff_count=2&handoff_for=1s", FileOptions{HandoffCount: 2, HandoffFor: time.Second}},

@@ -48,9 +48,10 @@ func (c checkup) run(ctx context.Context) error {
 // checkPlace tells what is known of the place of the directory.
 func (c checkup) checkPlace() {
 	dir := c.p.folder.path
-	if why := host.LocalLocks(host.Mount(dir)); why != "" {
+	if kind, _ := c.p.folder.mount(dir); host.IsFUSE(kind) && !c.p.opts.SingleHost {
 		c.report.Warnings = append(c.report.Warnings, fmt.Sprintf(
-			"locks in %s may exclude nobody on other machines: %s (use it on one machine only, or mount it in another way)", dir, why))
+			"locks in %s may exclude nobody on other machines: whether a file system of type %s passes locks on is up to its program, "+
+				"and most do not (%s)", dir, kind, singleHost))
 	}
 	if followed, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = followed

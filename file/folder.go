@@ -15,9 +15,11 @@ import (
 
 // A folder is the directory with the lock files.
 type folder struct {
-	path string
-	mode fs.FileMode              // of files
-	kind func(path string) string // host.Remote; tests have others
+	path       string
+	mode       fs.FileMode // of files
+	singleHost bool
+	kind       func(path string) string                 // host.Remote; tests have others
+	mount      func(path string) (kind, options string) // host.Mount; tests have others
 
 	mu     sync.Mutex
 	ready  bool
@@ -43,9 +45,19 @@ func (d *folder) use() (remote string, err error) {
 	if err != nil {
 		return "", err
 	}
-	d.remote, d.ready = d.kind(d.path), true
+	remote = d.kind(d.path)
+	if remote != "" && !d.singleHost {
+		_, options := d.mount(d.path)
+		if option := host.LocalLockOption(options); option != "" {
+			return "", d.refuse(d.path, "it is mounted with %s, so its locks exclude nobody on other machines; mount it without that option, or, %s", option, singleHost)
+		}
+	}
+	d.remote, d.ready = remote, true
 	return d.remote, nil
 }
+
+// singleHost is what to do about a mount whose locks stay on one machine.
+const singleHost = "if only one machine uses it, set Options.SingleHost, which is single_host=true in a URL"
 
 // tryLock locks a file of the directory, as flock.File.TryLock does.
 func (d *folder) tryLock(f *flock.File, shared bool) (bool, error) {

@@ -26,6 +26,12 @@ type Options struct {
 	// Observer receives the events of the provider. Default: none.
 	Observer core.Observer
 
+	// SingleHost says that all processes that use the directory run on one machine.
+	// Without it, a network file system that is mounted to keep locks on each machine
+	// (nolock, local_lock, nobrl, localflock) is refused on Linux, because two machines
+	// could hold one lock there.
+	SingleHost bool
+
 	// Polling makes waiters poll even if the system could notify them. Set it for a
 	// file system that several machines mount and that this package does not
 	// recognize as such.

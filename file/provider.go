@@ -76,7 +76,7 @@ func (p *Provider) setUp(dir string, opts *Options) (err error) {
 	if err != nil {
 		return err
 	}
-	p.folder = &folder{path: dir, mode: p.opts.Mode, kind: host.Remote}
+	p.folder = &folder{path: dir, mode: p.opts.Mode, singleHost: p.opts.SingleHost, kind: host.Remote, mount: host.Mount}
 	p.files = newCache(p, p.opts.IdleFiles)
 	p.lately = max(p.opts.CheckInterval/2, 1)
 	p.listeners, p.listenFor = make(chan struct{}, listeners), listenFor
@@ -213,7 +213,7 @@ func (p *Provider) GC(ctx context.Context, olderThan time.Duration) (removed int
 // Check implements core.Checker. It makes the directory and a file in it, locks the
 // file twice, draws a token, and removes the file. The fact "waiters" is how they learn of
 // an unlock. If they must poll although this system could notify them, a warning says why;
-// another one says if locks may exclude nobody on other machines, by what the mount tells. A
+// another one says if locks may exclude nobody on other machines, as on FUSE. A
 // process on an NFS server itself and the clients of that server do not exclude each other,
 // which Check cannot find out.
 func (p *Provider) Check(ctx context.Context) (*core.Report, error) {

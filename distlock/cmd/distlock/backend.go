@@ -29,12 +29,13 @@ func open(ctx context.Context, flag, owner string, observer distlock.Observer) (
 
 // leavesNoTrace has a run on PostgreSQL not make the token sequence, so that the command finds
 // the database as it was: it may load a dump that has one. Until somebody makes it, tokens come
-// from the server's clock. With another mode the parameter means something else.
+// from the server's clock. With another mode the parameter means something else, and
+// require_token needs the sequence.
 func leavesNoTrace(target string) string {
 	before, query, has := strings.Cut(target, "?")
 	scheme, _, _ := strings.Cut(strings.ToLower(before), ":")
 	given, err := url.ParseQuery(query)
-	if scheme != "postgres" && scheme != "postgresql" || err != nil || given.Has("no_create") || given.Has("mode") {
+	if scheme != "postgres" && scheme != "postgresql" || err != nil || given.Has("no_create") || given.Has("mode") || given.Get("require_token") == "true" {
 		return target
 	}
 	if has && query != "" {
@@ -54,7 +55,7 @@ func backendURL(flag string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		return fileURL(dir), nil
+		return fileURL(dir) + "?single_host=true", nil // also where the home is on NFS
 	}
 	switch scheme, _, _ := strings.Cut(target, ":"); {
 	case strings.EqualFold(scheme, "mem"):

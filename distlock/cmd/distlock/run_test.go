@@ -251,6 +251,7 @@ func TestRunLeavesNoTraceInTheDatabase(t *testing.T) {
 		"postgres:///db?":                         "postgres:///db?no_create=true",
 		"postgres://h/db?no_create=false":         "postgres://h/db?no_create=false",
 		"postgres://h/db?mode=table":              "postgres://h/db?mode=table",
+		"postgres://h/db?require_token=true":      "postgres://h/db?require_token=true",
 		"redis://h/0":                             "redis://h/0",
 		"file:///var/lib/locks":                   "file:///var/lib/locks",
 		"postgres://u:p@h/db?password=a%zz&x=y#z": "postgres://u:p@h/db?password=a%zz&x=y#z",

@@ -5,17 +5,18 @@ import (
 	"strings"
 )
 
-// LocalLocks says why the locks on a mount exclude nobody on other machines, or may not; or
-// returns "" if nothing speaks for that. With these options, a client keeps locks to itself:
-// nfs(5), mount.cifs(8), gfs2 and ocfs2 in the kernel's documentation, mount.lustre(8).
-func LocalLocks(kind, options string) string {
+// LocalLockOption returns the option of a network mount by which a client keeps its locks to
+// itself, or "": nfs(5), mount.cifs(8), gfs2 and ocfs2 in the kernel's documentation,
+// mount.lustre(8).
+func LocalLockOption(options string) string {
 	for o := range strings.SplitSeq(options, ",") {
 		if slices.Contains([]string{"local_lock=all", "local_lock=flock", "nolock", "nobrl", "localflocks", "localflock"}, o) {
-			return "it is mounted with " + o
+			return o
 		}
-	}
-	if kind == "fuse" || strings.HasPrefix(kind, "fuse.") {
-		return "whether a file system of type " + kind + " passes locks on is up to its program, and most do not"
 	}
 	return ""
 }
+
+// IsFUSE reports whether a program serves a file system of that type. Whether it passes locks
+// on to other machines cannot be told.
+func IsFUSE(kind string) bool { return kind == "fuse" || strings.HasPrefix(kind, "fuse.") }

@@ -9,9 +9,9 @@ func TestLocalLocks(t *testing.T) {
 33 22 0:42 / /mnt/smb rw - cifs //server/x rw,vers=3.1.1,nobrl
 34 22 0:43 / /mnt/ssh\040fs rw - fuse.sshfs me@host: rw,user_id=0
 `
-	for id, want := range map[string]bool{"22": false, "31": false, "32": true, "33": true, "34": true, "3": false} {
+	for id, want := range map[string]string{"22": "", "31": "", "32": "nolock", "33": "nobrl", "34": "", "3": ""} {
 		kind, options := parseMount(mounts, id)
-		if why := LocalLocks(kind, options); why != "" != want || kind == "" != (id == "3") {
+		if why := LocalLockOption(options); why != want || IsFUSE(kind) != (id == "34") || kind == "" != (id == "3") {
 			t.Errorf("mount %s, of type %q with %q: %q", id, kind, options, why)
 		}
 	}
