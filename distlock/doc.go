@@ -47,13 +47,13 @@
 // Parameters of file: URLs, and the fields of [FileOptions] that they set:
 //
 //	mode            octal     Mode, such as 0660 for a directory shared by a group
-//	single_host     bool      SingleHost: true accepts a mount whose locks stay on one machine
 //	polling         bool      Polling: true for file systems that do not tell of changes
 //	poll_interval   duration  PollInterval
 //	check_interval  duration  CheckInterval
 //	idle_files      number    IdleFiles
 //	handoff_count   number    HandoffCount
 //	handoff_for     duration  HandoffFor
+//	single_host     bool      SingleHost: true accepts a mount whose locks stay on one machine
 //
 // Parameters of postgres: URLs, and the fields of [PostgresOptions] that they
 // set; any other one is a parameter of the connection:
