@@ -34,6 +34,7 @@ require (
 	github.com/distlock/distlock-go/adapters/goose v0.0.0-20261225112438-81c3c363025b
 	github.com/distlock/distlock-go/adapters/migrate v0.0.0-20261225112438-81c3c363025b
 	github.com/go-sql-driver/mysql v1.11.0
+	github.com/lib/pq v1.12.3
 	github.com/yuin/gopher-lua v1.1.2
 )
 

@@ -2,10 +2,12 @@ package torture
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // An admin is a session beside those of the processes. It is kept, because a server
@@ -47,6 +49,42 @@ func (a *admin) run(sql string, args ...any) error {
 		}
 		return err
 	})
+}
+
+// exec executes statements without arguments.
+func (a *admin) exec(sql string) error {
+	return a.use(func(ctx context.Context, c *pgx.Conn) error {
+		_, err := c.Exec(ctx, sql)
+		return err
+	})
+}
+
+// failingCommitsSQL prepares what failCommits needs. A deferred trigger runs at the commit,
+// when the statement has sent its rows. Half of its errors say that nothing was done and a
+// retry may work, as those of SERIALIZABLE do. The switch is a sequence, which all
+// transactions see at once.
+const failingCommitsSQL = `create sequence public.commits_fail minvalue 0;
+grant select on public.commits_fail to public;
+create function public.fail_commit() returns trigger language plpgsql as $$ begin
+	raise 'the torture fails this commit' using errcode = case when random() < 0.5 then '40001' else '53100' end;
+end $$;`
+
+// failCommits has half of the commits that change a table fail for a while.
+func (a *admin) failCommits(table string) error {
+	err := a.exec(`set local lock_timeout = '1s'; do $$ begin
+		if not exists (select from pg_trigger where tgrelid = '` + table + `'::regclass) then
+			create constraint trigger fail_commit after insert or update on ` + table + ` initially deferred for each row
+			when (pg_sequence_last_value('public.commits_fail') = 1 and random() < 0.5) execute function public.fail_commit();
+		end if;
+	end $$; select setval('public.commits_fail', 1)`)
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok && (e.Code == "42P01" || e.Code == "55P03") {
+		return errNobody // The table is not there yet, or a stopped process has locked it.
+	}
+	if err != nil {
+		return err
+	}
+	time.Sleep(300 * time.Millisecond)
+	return a.exec(`select setval('public.commits_fail', 0)`)
 }
 
 // leftOvers returns the locks and sessions that are there but for its own.

@@ -25,7 +25,7 @@ type director struct {
 
 	mu      sync.Mutex
 	report  Report
-	records []string // of what the processes did and saw
+	records []processRecord
 }
 
 // run lets the processes fight for a while, and reports.

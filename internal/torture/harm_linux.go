@@ -18,14 +18,16 @@ type harmKind struct{ class, name string }
 
 // The classes of harm.
 const (
-	session  = "session killed"
-	server   = "server killed or restarted"
-	stopped  = "server stopped"
-	cut      = "network cut"
-	impaired = "network slow, silent or losing"
-	data     = "data or scripts removed"
-	clock    = "server's clock set"
-	disk     = "no room left"
+	session    = "session killed"
+	server     = "server killed or restarted"
+	stopped    = "server stopped"
+	cut        = "network cut"
+	impaired   = "network slow, silent or losing"
+	duplicated = "requests delivered twice"
+	commit     = "commits failing"
+	data       = "data or scripts removed"
+	clock      = "server's clock set"
+	disk       = "no room left"
 )
 
 type harms []harm

@@ -10,6 +10,13 @@ import (
 	"github.com/distlock/distlock-go/internal/history"
 )
 
+// A processRecord is the file in which a process writes down what it does and sees, and the
+// settings that the process has.
+type processRecord struct {
+	path     string
+	settings []string
+}
+
 // noteKill writes into the history of a process that it was killed.
 func (d *director) noteKill(a *actor, at int64) error {
 	if unwritten(a.record) {
@@ -28,10 +35,16 @@ func unwritten(path string) bool {
 // they guard: whether any locks that keep their promises, and any resources that
 // check tokens, could have let their users see what these saw.
 func (d *director) check() error {
-	ops, err := history.Read(slices.DeleteFunc(d.records, unwritten)...)
+	records := slices.DeleteFunc(d.records, func(r processRecord) bool { return unwritten(r.path) })
+	var paths []string
+	for _, r := range records {
+		paths = append(paths, r.path)
+	}
+	ops, err := history.Read(paths...)
 	if err != nil {
 		return err
 	}
+	d.report.Settings = holdsBySetting(records, ops)
 	d.report.Operations = len(ops)
 	for i, ops := range history.ByObject(ops) {
 		object := d.Objects[i%len(d.Objects)].rules()
@@ -46,4 +59,19 @@ func (d *director) check() error {
 		}
 	}
 	return nil
+}
+
+// holdsBySetting counts the holds of the processes that had each setting.
+func holdsBySetting(records []processRecord, ops []history.Op) map[string]int {
+	holds := make(map[string]int)
+	for _, op := range ops {
+		n := 0
+		if (op.Action == history.Acquire || op.Action == history.Try) && op.Outcome == history.OK {
+			n = 1
+		}
+		for _, setting := range records[op.Seat>>32-1].settings { // See history.Read.
+			holds[setting] += n
+		}
+	}
+	return holds
 }

@@ -240,6 +240,9 @@ func (w *worker) release(s *stay) {
 	if errors.Is(err, core.ErrLost) {
 		s.arena.Losses.Add(1)
 		w.measure(s, unaware)
+		if s.calm {
+			s.arena.Shied.Add(err)
+		}
 	}
 	if err != nil {
 		// The hold was the seat's when its handle last said so, but for the bound. One

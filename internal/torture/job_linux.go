@@ -42,7 +42,7 @@ const jobVar = "DISTLOCK_TORTURE_JOB"
 
 // A Job is what one process does.
 type Job struct {
-	URL      string // of the backend
+	Client   Client
 	Dir      string // of the arenas
 	History  string // the file in which to write down what it does and sees
 	Objects  []Object

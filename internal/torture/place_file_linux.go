@@ -29,7 +29,7 @@ func (p *place) files() error {
 	case !errors.Is(err, unix.EPERM):
 		return err
 	}
-	p.url = func([]string) string { return "file://" + dir + "/locks" }
+	p.client = func(*draw, line) Client { return Client{URL: "file://" + dir + "/locks"} }
 	p.patience = 500 * time.Millisecond
 	p.harms = append(p.harms, harm{harmKind{data, "up to ten files meddled with"}, 5, func() error {
 		for range 10 {

@@ -11,10 +11,11 @@ import (
 // A place is a backend with its servers, and what can be done to them.
 type place struct {
 	name     string
-	url      func(addrs []string) string // of the backend, whose servers a process finds there
-	networks []*network                  // one for each server
-	lease    time.Duration               // 0: a hold lasts as long as its process, or its session
-	bound    time.Duration               // see Job.Bound
+	client   func(*draw, line) Client // draws the settings of a process that has this line
+	shared   draw                     // the settings of the round
+	networks []*network               // one for each server
+	lease    time.Duration            // 0: a hold lasts as long as its process, or its session
+	bound    time.Duration            // see Job.Bound
 
 	// silence is for how long a process hears nothing of its servers until its handles
 	// must have said that its holds are over. Then the servers may let others in: by
@@ -43,15 +44,17 @@ type place struct {
 }
 
 // Places are the names of the backends that can be tortured. Locks in a table are those
-// of MariaDB and of PostgreSQL.
+// of MariaDB, of PostgreSQL and of SQLite. The last needs a worker that was built with
+// -tags=sqlite.
 func Places() []string {
-	return []string{"file", "postgres", "redis", "redlock", "sqldb", "sqldb-postgres"}
+	return []string{"file", "postgres", "redis", "redlock", "sqldb", "sqldb-postgres", "sqldb-sqlite"}
 }
 
 // open starts what a backend needs.
-func open(ctx context.Context, name string) (*place, error) {
+func open(ctx context.Context, name string, settings *deck) (*place, error) {
 	p := &place{
 		name:   name,
+		shared: draw{deck: settings},
 		disk:   true,
 		healed: func(context.Context) error { return nil },
 		left:   func(context.Context) ([]string, error) { return nil, nil },
@@ -70,6 +73,8 @@ func open(ctx context.Context, name string) (*place, error) {
 		err = p.mariadb(ctx)
 	case "sqldb-postgres":
 		err = p.postgresTable(ctx)
+	case "sqldb-sqlite":
+		err = p.sqlite()
 	default:
 		return nil, fmt.Errorf("there is no backend %q; there are %v", name, Places())
 	}

@@ -3,8 +3,8 @@ package torture
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
-	"net/url"
 	"strings"
 	"time"
 
@@ -31,20 +31,32 @@ func (p *place) postgres(ctx context.Context) error {
 	}
 	p.close = append(p.close, srv.Close)
 	network := p.network(srv.Addr())
-	u, err := url.Parse(srv.URL())
+	a := &admin{url: srv.URL()}
+	p.close = append(p.close, a.Close)
+	if err := a.exec(postgresLogins() + failingCommitsSQL); err != nil {
+		return err
+	}
+	pooler, err := p.pooler(ctx, srv, "session")
 	if err != nil {
 		return err
 	}
-	u.RawQuery += "&" + postgresParams
-	p.url = func(addrs []string) string {
-		u := *u
-		u.Host = addrs[0]
-		return u.String()
+	p.client = func(d *draw, l line) Client {
+		source := postgresURL(l, d.pick("isolation", postgresIsolations...))
+		pooled := d.pick("pooler", "none", "session") != "none"
+		if pooled {
+			l[0].SetTarget(pooler.Addr())
+		}
+		if d.pick("client", "url", "pgxpool") == "pgxpool" {
+			return Client{PgxPool: &PgxPoolClient{URL: source, AllowPooler: pooled}}
+		}
+		source += fmt.Sprintf("&ping_interval=%v&ping_timeout=%v&server_timeout=%v&allow_pooler=%v", pingInterval, pingTimeout, serverTimeout, pooled)
+		if limit := d.pick("limits", "default", "max_waiters=1", "holds_per_session=1", "max_queue=1&wait_slice=100ms"); limit != "default" {
+			source += "&" + limit
+		}
+		return Client{URL: source}
 	}
 	p.bound, p.patience = 500*time.Millisecond, 600*time.Millisecond
 	p.silence = postgresSilence
-	a := &admin{url: srv.URL()}
-	p.close = append(p.close, a.Close)
 	run := a.run
 	// A server that is down has no sessions. It is not asked again: one that is stopping
 	// waits for the end of whoever it refuses, and so for the end of the asking.
@@ -69,6 +81,8 @@ func (p *place) postgres(ctx context.Context) error {
 		{harmKind{server, "restarted at once"}, 2, restart(testenv.Immediate)},
 		{harmKind{server, "restarted"}, 1, restart(testenv.Fast)},
 		{harmKind{server, "killed and started"}, 2, func() error { return revive(&srv.Server) }},
+		{harmKind{server, "the pooler killed and started"}, 1, func() error { return revive(&pooler.Server) }},
+		{harmKind{commit, "of values"}, 1, func() error { return a.failCommits("public.distlock_word") }},
 	}
 	p.healed = func(context.Context) error { return run(`select 1`) }
 	p.left = func(ctx context.Context) ([]string, error) {
@@ -77,11 +91,52 @@ func (p *place) postgres(ctx context.Context) error {
 	return nil
 }
 
+// postgresIsolations are the default isolation levels of the logins.
+var postgresIsolations = []string{"read-committed", "repeatable-read", "serializable"}
+
+// postgresLogins makes two logins for each isolation level. The first has its name. The
+// second, with _schema behind it, has a schema of its own, which comes first in its
+// search_path. Settings of a login also hold behind a pooler.
+func postgresLogins() string {
+	var b strings.Builder
+	for _, level := range postgresIsolations {
+		for _, role := range []string{level, level + "_schema"} {
+			fmt.Fprintf(&b, "create role %[1]q login superuser; alter role %[1]q set default_transaction_isolation = '%[2]s';",
+				role, strings.ReplaceAll(level, "-", " "))
+		}
+		fmt.Fprintf(&b, "create schema authorization %q;", level+"_schema")
+	}
+	return b.String()
+}
+
+func postgresURL(l line, login string) string {
+	return "postgres://" + login + "@" + l[0].Addr() + "/postgres?sslmode=disable"
+}
+
+// pooler starts PgBouncer before a server. It lets every login of the server in, is back as
+// soon as the server is, and keeps no idle session that would count as left behind.
+func (p *place) pooler(ctx context.Context, srv *testenv.Postgres, mode string) (*testenv.PgBouncer, error) {
+	size := "100"
+	if mode == "transaction" {
+		size = "4" // The processes share these sessions.
+	}
+	pooler, err := testenv.StartPgBouncer(ctx, testenv.PgBouncerConfig{Upstream: srv, Mode: mode, Settings: map[string]string{
+		"auth_user": "postgres", "default_pool_size": size, "server_login_retry": "0.1", "server_idle_timeout": "1",
+		"log_connections": "0", "log_disconnections": "0",
+	}})
+	if err == nil {
+		p.close = append(p.close, pooler.Close)
+	}
+	return pooler, err
+}
+
 // Shorter than usual: a process gives up a silent server after the first two, which
 // takes up to 1.7 s, and that must be before two thirds of the third, after which it
 // reckons with others.
 const (
-	postgresParams  = "ping_interval=500ms&ping_timeout=1s&server_timeout=3s"
+	pingInterval    = 500 * time.Millisecond
+	pingTimeout     = time.Second
+	serverTimeout   = 3 * time.Second
 	postgresSilence = 2 * time.Second
 )
 

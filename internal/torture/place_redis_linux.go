@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -14,44 +15,94 @@ import (
 
 	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/redis"
 )
 
 const (
-	redisLease  = 400 * time.Millisecond
-	redisClaim  = 200 * time.Millisecond
-	redisParams = "lease=400ms&claim=200ms&wait_lease=1s&timeout=1s"
+	redisLease = 400 * time.Millisecond
 
 	// A vote of several servers is worth something for half of its lease. On a busy machine
 	// an answer alone takes a quarter of a second, and nobody would ever get anything.
-	redlockLease  = 1200 * time.Millisecond
-	redlockParams = "lease=1200ms&claim=600ms&wait_lease=2s&timeout=2s"
+	redlockLease = 1200 * time.Millisecond
 )
 
-// leases says how long holds and waits last on servers of Redis.
-func (p *place) leases(params string, lease, claim time.Duration) {
-	p.url = func(addrs []string) string { return "redis://" + strings.Join(addrs, ",") + "/?" + params }
-	p.lease, p.patience, p.silence = lease, lease+claim, lease
+// redisClients says how long holds and waits last on servers of Redis, and has each process
+// draw its client. addrs returns where a process finds the servers, and logins are the
+// users that the servers know.
+func (p *place) redisClients(mode string, lease time.Duration, quarantine bool, addrs func(line) []string, logins ...string) {
+	timeout := time.Second + lease.Truncate(time.Second)
+	terms := RedisTerms{Lease: lease, Claim: lease / 2, WaitLease: timeout, Timeout: timeout, Quarantine: quarantine}
+	p.lease, p.patience, p.silence = lease, lease+terms.Claim, lease
+	p.client = func(d *draw, l line) Client {
+		protocol, _ := strconv.Atoi(d.pick("protocol", "2", "3"))
+		if d.pick("client", "url", "go-redis") == "go-redis" {
+			c := &RedisClient{Mode: mode, Addrs: addrs(l), Protocol: protocol, Terms: terms}
+			if d.pick("pool", "default", "3-busy") != "default" {
+				c.Pool = 3
+			}
+			return Client{Redis: c}
+		}
+		login, params := "", fmt.Sprintf("protocol=%d&%s", protocol, terms.params())
+		if user := d.pick("login", append([]string{"default"}, logins...)...); user != "default" {
+			login = user + ":" + redisPassword + "@"
+		}
+		if mode != "" {
+			params += "&mode=" + mode
+		}
+		return Client{URL: "redis://" + login + strings.Join(addrs(l), ",") + "/?" + params}
+	}
 }
 
-// redis is one server, which keeps what it has been told over a kill.
+// The users of redisUsers: one with the fewest rights that will do, and one whose waiters
+// must poll.
+const (
+	leastRights   = "least-rights"
+	noChannels    = "no-channels"
+	redisPassword = "torture"
+)
+
+// redisUsers returns the settings of a server that knows these users, also after a restart.
+func (p *place) redisUsers() (settings map[string]string, err error) {
+	f, err := os.CreateTemp("", "torture")
+	if err != nil {
+		return nil, err
+	}
+	p.close = append(p.close, func() error { return os.Remove(f.Name()) })
+	rules := strings.Join(redis.ACL("", false), " ")
+	_, err = fmt.Fprintf(f, "user default on nopass ~* &* +@all\nuser %[1]s on >%[3]s %[4]s\nuser %[2]s on >%[3]s %[4]s resetchannels\n",
+		leastRights, noChannels, redisPassword, rules)
+	return map[string]string{"aclfile": f.Name()}, errors.Join(err, f.Chmod(0o644), f.Close()) // The server is another user.
+}
+
+// redis is one server, which keeps what it has been told over a kill. Or it keeps nothing,
+// and all processes ask for a quarantine.
 func (p *place) redis(ctx context.Context) error {
 	clocks, err := p.clocks(1)
 	if err != nil {
 		return err
 	}
-	srv, err := testenv.StartRedis(ctx, testenv.RedisConfig{Durable: true, Env: clocks[0].Environ()})
+	users, err := p.redisUsers()
+	if err != nil {
+		return err
+	}
+	durable := p.shared.pick("restart", "appendonly", "quarantine") == "appendonly"
+	srv, err := testenv.StartRedis(ctx, testenv.RedisConfig{Durable: durable, Settings: users, Env: clocks[0].Environ()})
 	if err != nil {
 		return err
 	}
 	p.close = append(p.close, srv.Close)
 	network := p.network(srv.Addr())
-	p.leases(redisParams, redisLease, redisClaim)
+	p.redisClients("", redisLease, !durable, line.addrs, leastRights, noChannels)
 	const farthest = time.Second // by how much the clock is set
 	apart := apart(farthest)
 	// A process converts the server's times by its last reply. If that came while the clock
 	// was set, it may believe a grant that comes late, until the next reply: see made in
 	// redis/internal/server/grant.go. One that waits has a reply now and then, if its network lets it.
 	const noted = time.Second
+	crash := harm{harmKind{server, "killed and started"}, 3, func() error { return revive(&srv.Server) }}
+	if !durable {
+		crash = harm{harmKind{server, "killed, and started empty"}, 2, apart(crash.do)}
+	}
 	p.harms = harms{
 		{harmKind{cut, "all connections"}, 3, network.cut},
 		{harmKind{cut, "the subscriptions"}, 1, tell(srv, "CLIENT", "KILL", "TYPE", "pubsub")},
@@ -61,7 +112,8 @@ func (p *place) redis(ctx context.Context) error {
 		{harmKind{impaired, "losing single messages"}, 1, network.mislay},
 		{harmKind{impaired, "losing requests"}, 1, func() error { return network.lose(faultproxy.Up, some) }},
 		{harmKind{stopped, "past the lease"}, 1, pause(&srv.Server, 3*redisLease/2)},
-		{harmKind{server, "killed and started"}, 3, func() error { return revive(&srv.Server) }},
+		{harmKind{duplicated, "the copy late"}, 2, func() error { return network.duplicate(redisCopier(srv.Addr()), 2*redisLease) }},
+		crash,
 		{harmKind{data, "scripts flushed"}, 1, tell(srv, "SCRIPT", "FLUSH")},
 		{harmKind{disk, "of memory"}, 1, starve(srv)},
 		{harmKind{disk, "for the snapshot"}, 1, unsaved(srv)},
@@ -88,10 +140,14 @@ func (p *place) redlock(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	users, err := p.redisUsers()
+	if err != nil {
+		return err
+	}
 	var nodes testenv.RedisNodes
 	p.close = append(p.close, func() error { return nodes.Close() })
 	for _, c := range clocks {
-		n, err := testenv.StartRedis(ctx, testenv.RedisConfig{Env: c.Environ()})
+		n, err := testenv.StartRedis(ctx, testenv.RedisConfig{Settings: users, Env: c.Environ()})
 		if err != nil {
 			return err
 		}
@@ -100,7 +156,7 @@ func (p *place) redlock(ctx context.Context) error {
 	for _, n := range nodes {
 		p.network(n.Addr())
 	}
-	p.leases("mode=redlock&"+redlockParams, redlockLease, redlockLease/2)
+	p.redisClients("redlock", redlockLease, false, line.addrs, leastRights, noChannels)
 	one := func(class, name string, often int, do func(i int) error) {
 		p.harms = append(p.harms, harm{harmKind{class, name}, often, func() error { return do(rand.IntN(len(nodes))) }})
 	}
@@ -108,6 +164,7 @@ func (p *place) redlock(ctx context.Context) error {
 	one(impaired, "of one silent past the lease", 1, func(i int) error { return p.networks[i].silence(rand.N(2 * redlockLease)) })
 	one(impaired, "of one losing replies", 1, func(i int) error { return p.networks[i].lose(faultproxy.Down, some) })
 	one(impaired, "of one losing single messages", 1, func(i int) error { return p.networks[i].mislay() })
+	one(duplicated, "to one, the copy late", 2, func(i int) error { return p.networks[i].duplicate(redisCopier(nodes[i].Addr()), redlockLease) })
 	one(stopped, "two past the lease", 1, func(i int) error {
 		var both errgroup.Group
 		for _, n := range []*testenv.Redis{nodes[i], nodes[(i+1)%len(nodes)]} {

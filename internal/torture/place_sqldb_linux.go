@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/go-sql-driver/mysql"
@@ -16,17 +17,14 @@ import (
 	"github.com/distlock/distlock-go/sqldb"
 )
 
-const (
-	tableLease  = 600 * time.Millisecond
-	tableParams = "lease=600ms"
-)
+const tableLease = 600 * time.Millisecond
 
 // A database has the table in which locks are kept.
 type database struct {
 	*testenv.Server
 	dialect sqldb.Dialect
-	driver  string
-	source  string                      // for the driver, past the networks of the processes
+	db      *sql.DB // past the networks of the processes
+	copier  copier
 	killer  string                      // a query for a statement that ends one connection of a client
 	restart func(context.Context) error // as an administrator does
 }
@@ -42,9 +40,36 @@ func (p *place) mariadb(ctx context.Context) error {
 		return err
 	}
 	p.close = append(p.close, srv.Close)
-	p.url = func(addrs []string) string { return "mysql://root@" + addrs[0] + "/test?" + tableParams + queue() }
+	db, err := p.openDB("mysql", srv.DSN())
+	if err != nil {
+		return err
+	}
+	var version, isolation string // MySQL and MariaDB have different names for the variable.
+	if err := db.QueryRowContext(ctx, "SHOW VARIABLES WHERE variable_name IN ('transaction_isolation', 'tx_isolation')").Scan(&isolation, new(string)); err != nil {
+		return err
+	}
+	if err := db.QueryRowContext(ctx, "SELECT VERSION()").Scan(&version); err != nil {
+		return err
+	}
+	modes := []string{"TRADITIONAL", "ANSI", "NO_BACKSLASH_ESCAPES"}
+	if strings.Contains(version, "MariaDB") {
+		modes = append(modes, "ORACLE")
+	}
+	p.client = func(d *draw, l line) Client {
+		params := url.Values{
+			isolation:         {"'" + d.pick("isolation", "read-committed", "repeatable-read", "serializable") + "'"},
+			"autocommit":      {d.pick("autocommit", "1", "0")},
+			"sql_mode":        {"'" + d.pick("sql_mode", modes...) + "'"},
+			"time_zone":       {"'" + d.pick("time_zone", "+00:00", "-09:30") + "'"},
+			"clientFoundRows": {d.pick("clientFoundRows", "false", "true")},
+		}.Encode()
+		if d.pick("client", "url", "mysql") == "url" {
+			return tableURL(d, "mysql://root@"+l[0].Addr()+"/test?"+params)
+		}
+		return sharedPool(d, SQLClient{Driver: "mysql", Source: "root@tcp(" + l[0].Addr() + ")/test?" + params, Dialect: sqldb.MySQL})
+	}
 	return p.table(database{
-		Server: &srv.Server, dialect: sqldb.MySQL, driver: "mysql", source: srv.DSN(), restart: srv.Restart,
+		Server: &srv.Server, dialect: sqldb.MySQL, db: db, copier: mysqlCopier(db), restart: srv.Restart,
 		killer: `SELECT CONCAT('KILL ', id) FROM information_schema.processlist
 			WHERE id <> CONNECTION_ID() AND user = 'root' ORDER BY RAND() LIMIT 1`,
 	}, clocks[0])
@@ -63,53 +88,116 @@ func (p *place) postgresTable(ctx context.Context) error {
 		return err
 	}
 	p.close = append(p.close, srv.Close)
-	u, err := url.Parse(srv.URL())
+	a := &admin{url: srv.URL()}
+	p.close = append(p.close, a.Close)
+	if err := a.exec(postgresLogins() + failingCommitsSQL + sqldb.TableSQL(sqldb.PostgreSQL, "public."+sqldb.DefaultTable)); err != nil {
+		return err
+	}
+	pooler, err := p.pooler(ctx, srv, "transaction")
 	if err != nil {
 		return err
 	}
-	u.RawQuery += "&mode=table&" + tableParams
-	p.url = func(addrs []string) string {
-		u := *u
-		u.Host = addrs[0]
-		u.RawQuery += queue()
-		return u.String()
+	db, err := p.openDB("pgx", srv.URL())
+	if err != nil {
+		return err
+	}
+	p.client = func(d *draw, l line) Client { return postgresTableClient(d, l, pooler.Addr()) }
+	p.harms = harms{
+		{harmKind{server, "the pooler killed and started"}, 1, func() error { return revive(&pooler.Server) }},
+		{harmKind{commit, "after the rows were returned"}, 3, func() error { return a.failCommits("public." + sqldb.DefaultTable) }},
 	}
 	return p.table(database{
-		Server: &srv.Server, dialect: sqldb.PostgreSQL, driver: "pgx", source: srv.URL(),
+		Server: &srv.Server, dialect: sqldb.PostgreSQL, db: db, copier: postgresCopier(srv.URL()),
 		restart: func(ctx context.Context) error { return srv.Restart(ctx, testenv.Fast) },
 		killer: `SELECT format('SELECT pg_terminate_backend(%s)', pid) FROM pg_stat_activity
 			WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() ORDER BY random() LIMIT 1`,
 	}, clocks[0])
 }
 
-// queue returns parameters by which half of the processes have each waiter stand in the
-// table.
-func queue() string {
-	if rand.IntN(2) == 0 {
-		return "&fifo=true"
+// postgresTableClient draws the settings of a process whose table is in PostgreSQL.
+func postgresTableClient(d *draw, l line, pooler string) Client {
+	login := d.pick("isolation", postgresIsolations...)
+	if d.pick("search_path", "public", "own-schema-first") != "public" {
+		login += "_schema"
 	}
-	return ""
+	pooled := d.pick("pooler", "none", "transaction") != "none"
+	if pooled {
+		l[0].SetTarget(pooler)
+	}
+	c := SQLClient{Driver: "pgx", Source: postgresURL(l, login), Dialect: sqldb.PostgreSQL}
+	switch d.pick("client", "url", "pgx", "lib/pq") {
+	case "url":
+		return tableURL(d, c.Source+"&mode=table")
+	case "lib/pq":
+		c.Driver = "postgres"
+		if pooled {
+			c.Source += "&binary_parameters=yes" // Otherwise it prepares a statement in a request of its own.
+		}
+	default:
+		if pooled && d.pick("exec_mode", "by-source", "by-args") == "by-source" {
+			c.Source += "&default_query_exec_mode=exec"
+		} else {
+			c.ExecByArgs = pooled
+		}
+	}
+	return sharedPool(d, c)
 }
 
-// table has the processes fight in a table of a database.
-func (p *place) table(d database, c *clockshift.Clock) error {
+// tableURL completes a URL that has parameters already.
+func tableURL(d *draw, url string) Client {
+	return Client{URL: fmt.Sprintf("%s&lease=%v&fifo=%s", url, tableLease, d.pick("fifo", "false", "true"))}
+}
+
+// sharedPool completes a client whose *sql.DB the program uses, too.
+func sharedPool(d *draw, c SQLClient) Client {
+	c.Lease, c.FIFO = tableLease, d.pick("fifo", "false", "true") == "true"
+	switch d.pick("pool", "unlimited", "2-busy", "4-busy") {
+	case "2-busy":
+		c.Pool, c.Busy = 2, true
+	case "4-busy":
+		c.Pool, c.Busy = 4, true
+	}
+	return Client{SQL: &c}
+}
+
+// openDB opens a database for the director.
+func (p *place) openDB(driver, source string) (*sql.DB, error) {
 	if err := quiet(); err != nil {
-		return err
+		return nil, err
 	}
-	db, err := sql.Open(d.driver, d.source)
-	if err != nil {
-		return err
+	db, err := sql.Open(driver, source)
+	if err == nil {
+		p.close = append(p.close, db.Close)
 	}
-	p.close = append(p.close, db.Close)
-	locks, err := sqldb.New(db, d.dialect, nil)
+	return db, err
+}
+
+// records sets what all places with a table have in common.
+func (p *place) records(db *sql.DB, dialect sqldb.Dialect) error {
+	locks, err := sqldb.New(db, dialect, nil)
 	if err != nil {
 		return err
 	}
 	p.close = append(p.close, locks.Close)
-	network := p.network(d.Addr())
 	// Who has died waiting may be granted what the dead holder had, and keeps that for as
 	// long as it would have waited.
 	p.lease, p.silence, p.patience = tableLease, tableLease, 2*tableLease
+	p.healed = func(context.Context) error { return persist(db.PingContext) }
+	p.left = func(ctx context.Context) (left []string, err error) {
+		// Whoever was killed has lapsed long ago; the others have just left.
+		all, err := locks.List(ctx, "")
+		for _, s := range all {
+			left = append(left, fmt.Sprintf("%s %s: %v, and waiting %v", s.Kind, s.Name, s.Holders, s.Waiters))
+		}
+		return left, err
+	}
+	return nil
+}
+
+// table has the processes fight in a table of a database.
+func (p *place) table(d database, c *clockshift.Clock) error {
+	db := d.db
+	network := p.network(d.Addr())
 
 	// A process draws tokens by the time that it was told, for as long as a lease. They
 	// are ahead by as much as the request took, and it may be cut off or stopped meanwhile.
@@ -119,13 +207,14 @@ func (p *place) table(d database, c *clockshift.Clock) error {
 		slowest  = 5 * tableLease
 	)
 	apart := apart(farthest + tableLease)
-	p.harms = harms{
+	p.harms = append(p.harms, harms{
 		{harmKind{cut, "all connections"}, 3, network.cut},
 		{harmKind{cut, "one by the server"}, 3, func() error { return killOne(db, d.killer) }},
 		{harmKind{impaired, "slow"}, 1, network.slow},
 		{harmKind{impaired, "silent past the lease"}, 1, func() error { return network.silence(rand.N(2 * tableLease)) }},
 		{harmKind{impaired, "losing replies"}, 2, func() error { return network.lose(faultproxy.Down, some) }},
 		{harmKind{impaired, "losing requests"}, 1, func() error { return network.lose(faultproxy.Up, some) }},
+		{harmKind{duplicated, "the copy late"}, 2, func() error { return network.duplicate(d.copier, 2*tableLease) }},
 		{harmKind{stopped, "past the lease"}, 1, pause(d.Server, 3*tableLease/2)},
 		{harmKind{server, "killed and started"}, 2, func() error { return revive(d.Server) }},
 		{harmKind{server, "restarted"}, 1, func() error { return d.restart(context.Background()) }},
@@ -138,17 +227,8 @@ func (p *place) table(d database, c *clockshift.Clock) error {
 		{harmKind{data, "all of it, after a while in which nobody could change it"}, 1, apart(func() error {
 			return persist(func(ctx context.Context) error { return lose(ctx, db, slowest) })
 		})},
-	}
-	p.healed = func(context.Context) error { return persist(db.PingContext) }
-	p.left = func(ctx context.Context) (left []string, err error) {
-		// Whoever was killed has lapsed long ago; the others have just left.
-		all, err := locks.List(ctx, "")
-		for _, s := range all {
-			left = append(left, fmt.Sprintf("%s %s: %v, and waiting %v", s.Kind, s.Name, s.Holders, s.Waiters))
-		}
-		return left, err
-	}
-	return nil
+	}...)
+	return p.records(db, d.dialect)
 }
 
 // quiet has the driver of MySQL not tell of connections that were cut.

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -76,16 +77,18 @@ func (d *director) spawnMany(ctx context.Context) error {
 }
 
 func (d *director) spawn() (*process, error) {
-	d.mu.Lock()
-	record := filepath.Join(d.Dir, fmt.Sprintf("history-%d", len(d.records)))
-	d.records = append(d.records, record)
-	d.mu.Unlock()
 	line, err := d.place.line()
 	if err != nil {
 		return nil, err
 	}
+	settings := draw{deck: d.place.shared.deck, drawn: slices.Clone(d.place.shared.drawn)}
+	client := d.place.client(&settings, line)
+	d.mu.Lock()
+	record := filepath.Join(d.Dir, fmt.Sprintf("history-%d", len(d.records)))
+	d.records = append(d.records, processRecord{record, settings.drawn})
+	d.mu.Unlock()
 	job := Job{
-		URL: d.place.url(line.addrs()), Dir: d.Dir, History: record, Objects: d.Objects, Seats: d.Seats,
+		Client: client, Dir: d.Dir, History: record, Objects: d.Objects, Seats: d.Seats,
 		Lease: d.place.lease, Bound: d.place.bound, Silence: d.place.silence, Patience: d.Patience,
 	}
 	p := &process{record: record, cmd: exec.Command(d.Worker), line: line}

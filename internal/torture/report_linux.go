@@ -22,6 +22,7 @@ type Report struct {
 	Stops, StopsInside int // of processes, past the lease; that stood still inside
 	CutOffs            int // of processes from their servers
 	Harms              map[harmKind]int
+	Settings           map[string]int // holds by name=value of each setting that was drawn
 
 	lease    time.Duration // of the place
 	sessions bool          // Its holds rest on sessions.
@@ -112,6 +113,7 @@ func (r Report) plus(o Report) Report {
 	r.Kills, r.KillsInside = r.Kills+o.Kills, r.KillsInside+o.KillsInside
 	r.Stops, r.StopsInside = r.Stops+o.Stops, r.StopsInside+o.StopsInside
 	r.CutOffs += o.CutOffs
+	r.Settings = total(r.Settings, o.Settings)
 	r.Harms, r.Violations = total(r.Harms, o.Harms), total(r.Violations, o.Violations)
 	r.Holds, r.Losses, r.Refused = r.Holds+o.Holds, r.Losses+o.Losses, r.Refused+o.Refused
 	r.CalmHolds += o.CalmHolds
@@ -211,10 +213,13 @@ func (r Report) String() string {
 		line("  %d × process cut off from its servers: %d inside for longer than they could hold, %d of them misled, told up to %v too late, %d beside a later holder",
 			r.CutOffs, r.Severed, r.Unaware, micros(r.Deaf), r.Beside)
 	}
-	for _, class := range []string{session, server, stopped, cut, impaired, data, clock, disk} {
+	for _, class := range []string{session, server, stopped, cut, impaired, duplicated, commit, data, clock, disk} {
 		if n := r.harmed(class); n > 0 {
 			line("  %d × %s:%s", n, class, r.detail(class))
 		}
+	}
+	for _, setting := range r.settings() {
+		line("  holds by %s", setting)
 	}
 	line("  told: %d woken inside, %d of them misled, told within %v of waking and %v of running; with somebody else inside within %v; another loss up to %v too late; nobody in for %v at most, and for %v without harm; the machine up to %v late",
 		r.Woken, r.Misled, micros(r.Awake), micros(r.Waking), micros(r.Latest), micros(r.Beyond), r.Gap.Round(time.Millisecond), r.Stuck.Round(time.Millisecond), r.Lag.Round(time.Millisecond))

@@ -21,6 +21,10 @@ type Config struct {
 	Seats     int // goroutines of each
 	Objects   []Object
 
+	// Settings fixes the values of some settings, by their names in the report. All others
+	// are drawn for each process, or for each round if all processes must agree.
+	Settings map[string]string
+
 	For         time.Duration // how long the torment lasts, in all
 	Round       time.Duration // the most of it without a calm, new servers and a verdict; 0: all
 	Calm        time.Duration // how long everybody must get in after it; 0: that is not asked
@@ -76,13 +80,14 @@ func Torture(ctx context.Context, backend string, cfg Config) (all Report, err e
 		}()
 	}
 	all = Report{Place: backend, Dir: cfg.Dir}
+	settings := &deck{fixed: cfg.Settings}
 	enough := func() bool { return cfg.Until != (Figures{}) && len(all.Lacks(cfg.Until)) == 0 }
 	for left, n := cfg.For, 0; left > 0 && all.Err() == nil && (n == 0 || !enough()); n++ {
 		one := cfg
 		one.For = min(left, cfg.Round)
 		left -= one.For
 		one.Dir = filepath.Join(cfg.Dir, fmt.Sprint("round-", n))
-		rep, err := round(ctx, backend, one, all)
+		rep, err := round(ctx, backend, one, settings, all)
 		all = all.plus(rep)
 		if err != nil {
 			return all, fmt.Errorf("round %d: %w", n, err)
@@ -113,11 +118,11 @@ func memory() (string, error) {
 }
 
 // round is one of several; before is what came of those before it.
-func round(ctx context.Context, backend string, cfg Config, before Report) (rep Report, err error) {
+func round(ctx context.Context, backend string, cfg Config, settings *deck, before Report) (rep Report, err error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return rep, err
 	}
-	p, err := open(ctx, backend)
+	p, err := open(ctx, backend, settings)
 	if err != nil {
 		return rep, err
 	}

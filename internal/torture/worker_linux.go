@@ -12,7 +12,6 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/internal/history"
 	"github.com/distlock/distlock-go/internal/judge"
 )
@@ -21,6 +20,7 @@ import (
 type worker struct {
 	Job
 	first  int // its first seat
+	conn   *connection
 	rings  []*ring
 	record *history.Recorder
 	pulse  pulse
@@ -49,11 +49,11 @@ func (j Job) work() error {
 		return err
 	}
 	clean := tidy()
-	p, err := j.open()
+	p, err := j.Client.open()
 	if err != nil {
 		return err
 	}
-	w := &worker{Job: j}
+	w := &worker{Job: j, conn: p}
 	if w.record, err = history.Create(j.History, mostOps); err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (j Job) work() error {
 		if err != nil {
 			return err
 		}
-		w.rings = append(w.rings, &ring{o, i, arena, ways(p, o)})
+		w.rings = append(w.rings, &ring{o, i, arena, ways(p.Provider, o)})
 	}
 	if _, err := fmt.Scanln(&w.first); err == nil {
 		w.fightAll()
@@ -83,6 +83,7 @@ func (w *worker) fightAll() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var beating sync.WaitGroup
 	beating.Go(func() { w.pulse.beat(ctx, func() int64 { return w.master().Woke[w.first].Load() }) })
+	beating.Go(func() { w.conn.keepBusy(ctx, w.Lease) })
 	defer beating.Wait()
 	defer cancel()
 	var all sync.WaitGroup
@@ -93,16 +94,6 @@ func (w *worker) fightAll() {
 		all.Go(func() { w.fight(seat) })
 	}
 	all.Wait()
-}
-
-// open opens the provider. The server may be in trouble just now.
-func (j Job) open() (core.Provider, error) {
-	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		p, err := distlock.Open(context.Background(), j.URL)
-		if err == nil || time.Since(start) > time.Minute {
-			return p, err
-		}
-	}
 }
 
 func ways(p core.Provider, o Object) []core.Lock {

@@ -11,6 +11,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -31,9 +32,18 @@ func main() {
 	flag.IntVar(&until.Stops, "stops", 0, "and so many stops past the lease, where there is one")
 	flag.IntVar(&until.Sessions, "sessions", 0, "and so many sessions killed, where there are any")
 	times := flag.Bool("times", false, "fail also if something took too long, for which the machine must have nothing else to do")
+	settings := make(map[string]string)
+	flag.Func("set", "give a setting this `name=value`, as the report has them, instead of drawing one; may be repeated", func(s string) error {
+		name, value, ok := strings.Cut(s, "=")
+		if !ok {
+			return errors.New("write name=value")
+		}
+		settings[name] = value
+		return nil
+	})
 	flag.Parse()
 	cfg := torture.Config{
-		For: *lasts, Round: *round, Calm: 3 * time.Second,
+		For: *lasts, Round: *round, Calm: 3 * time.Second, Settings: settings,
 		KillEvery: *kill, StopEvery: *stop, HarmEvery: *harm, CutOffEvery: *cut, Until: until,
 	}
 	switch err := run(*backend, cfg, *times); {
@@ -56,6 +66,9 @@ func run(backend string, cfg torture.Config, times bool) error {
 	fmt.Println(rep)
 	if err = errors.Join(err, rep.Err()); err != nil {
 		return fmt.Errorf("%w\nwhat the processes have seen is in %s", err, rep.Dir)
+	}
+	if err := rep.Undrawn(cfg.Settings); err != nil {
+		return err
 	}
 	if times {
 		return rep.Slow()

@@ -1,0 +1,76 @@
+package torture
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/distlock/distlock-go/sqldb"
+)
+
+// sqlite is a table in a file. Whether the file has a write-ahead log is a setting of all
+// processes: a URL turns it on, and by the driver's defaults there is none.
+func (p *place) sqlite() error {
+	if !slices.Contains(sql.Drivers(), "sqlite") {
+		return errors.New("this program has no driver for SQLite: build it with -tags=sqlite")
+	}
+	dir, err := os.MkdirTemp("", "torture")
+	if err != nil {
+		return err
+	}
+	p.close = append(p.close, func() error { return os.RemoveAll(dir) })
+	const patient = "?_pragma=busy_timeout(10000)"
+	file := filepath.Join(dir, "locks.db")
+	journal := p.shared.pick("journal", "delete", "wal")
+	db, err := p.openDB("sqlite", file+patient+"&_pragma=journal_mode("+journal+")")
+	if err != nil {
+		return err
+	}
+	if _, err := db.Exec(sqldb.TableSQL(sqldb.SQLite, "")); err != nil {
+		return err
+	}
+	clients := []string{"defaults", "busy_timeout"}
+	if journal == "wal" {
+		clients = append(clients, "url")
+	}
+	p.client = func(d *draw, _ line) Client {
+		c := SQLClient{Driver: "sqlite", Source: file, Dialect: sqldb.SQLite, Lease: tableLease}
+		switch d.pick("client", clients...) {
+		case "url":
+			return tableURL(d, "sqlite://"+file+"?no_create=true")
+		case "busy_timeout": // as package sqldb advises
+			c.Source, c.Pool, c.FIFO = file+patient, 1, d.pick("fifo", "false", "true") == "true"
+			return Client{SQL: &c}
+		}
+		return sharedPool(d, c)
+	}
+	p.harms = harms{{harmKind{stopped, "by a writer that keeps the file locked"}, 1, func() error {
+		return occupy(db, "UPDATE "+sqldb.DefaultTable+" SET version = version WHERE 0", rand.N(2*tableLease))
+	}}}
+	if journal == "delete" {
+		// An update is carried out and returns its rows, and its commit finds the reader.
+		p.harms = append(p.harms, harm{harmKind{commit, "because somebody reads"}, 3, func() error {
+			return occupy(db, "SELECT count(*) FROM "+sqldb.DefaultTable, rand.N(tableLease/2))
+		}})
+	}
+	return p.records(db, sqldb.SQLite)
+}
+
+// occupy keeps the locks that a statement takes for a while.
+func occupy(db *sql.DB, statement string, while time.Duration) error {
+	tx, err := db.BeginTx(context.Background(), nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback() //nolint:errcheck // It has changed nothing.
+	if _, err := tx.Exec(statement); err != nil {
+		return errNobody // Others have kept the file locked.
+	}
+	time.Sleep(while)
+	return nil
+}
