@@ -30,7 +30,10 @@ type Arena struct {
 	Epoch   atomic.Uint64 // odd while somebody is being killed
 	Inside  atomic.Uint64 // seats that are in
 	Shared  atomic.Uint64 // those of them that are readers
+	Double  atomic.Uint64 // those of them that have two permits
 	Holds   atomic.Uint64
+	Termed  atomic.Uint64 // of these, had a lease of their own
+	Numbers atomic.Uint64 // the last number that was given to a value or a leader
 	Losses  atomic.Uint64 // handles that said, on leaving, that the hold was lost
 	Behind  atomic.Uint64 // tokens that were not greater than all before
 	Failed  Complaints    // acquires that failed for no good reason
@@ -52,9 +55,12 @@ type Arena struct {
 	Trouble atomic.Int64  // when a server was last in trouble, or [Now]
 
 	Woke   [Seats]atomic.Int64 // when a seat's process was last woken that had slept past its lease
+	Slept  [Seats]atomic.Int64 // for how many nanoseconds it had slept then
 	CutOff [Seats]atomic.Int64 // since when a seat's process is cut off from its servers; 0: it is not
 	Heard  [Seats]atomic.Int64 // for which of these its handle was asked when it had to know
 	Joined [Seats]atomic.Int64 // when it was last joined to them again
+
+	Exported Mailbox
 
 	cases [maxCases]Case
 }
@@ -94,14 +100,12 @@ func (a *Arena) Close() error {
 }
 
 // Enter says that a seat is in, and opens a case if that may not be. limit is how
-// many may be in together; readers may be among themselves.
-func (a *Arena) Enter(seat int, shared bool, limit int) {
+// many permits there are, of which the seat has one or two; readers may be among
+// themselves.
+func (a *Arena) Enter(seat int, shared bool, permits, limit int) {
 	me := uint64(1) << seat
-	if shared {
-		a.Shared.Or(me)
-	} else {
-		a.Shared.And(^me)
-	}
+	mark(&a.Shared, me, shared)
+	mark(&a.Double, me, permits == 2)
 	a.Inside.Or(me)
 	i := a.Cases.Add(1) - 1
 	inside, readers := a.look()
@@ -112,10 +116,18 @@ func (a *Arena) Enter(seat int, shared bool, limit int) {
 	if i >= maxCases {
 		return
 	}
-	if bits.OnesCount64(inside) > limit {
+	if bits.OnesCount64(inside)+bits.OnesCount64(inside&a.Double.Load()) > limit {
 		a.cases[i].Seats.Store(inside | me)
 	}
 	a.cases[i].Looked.Store(1)
+}
+
+func mark(seats *atomic.Uint64, seat uint64, on bool) {
+	if on {
+		seats.Or(seat)
+	} else {
+		seats.And(^seat)
+	}
 }
 
 // look returns who is in, and is not being killed, and who of them reads. It

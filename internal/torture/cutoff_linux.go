@@ -89,7 +89,7 @@ func (w *worker) cutOff(s *stay) bool {
 	if w.Lease == 0 { // It is a timer that tells, which the machine must have let run.
 		passed = w.pulse.now().since(s.cut.noticed)
 	}
-	if s.cut.over || passed <= int64(w.Silence) {
+	if s.cut.over || passed <= int64(w.silence(s)) {
 		return true
 	}
 	s.cut.over = true

@@ -26,6 +26,7 @@ type director struct {
 	mu      sync.Mutex
 	report  Report
 	records []processRecord
+	excuses []int64 // the values of the arena's Excused
 }
 
 // run lets the processes fight for a while, and reports.
@@ -42,10 +43,19 @@ func run(ctx context.Context, p *place, cfg Config, before Report) (Report, erro
 		d.arenas = append(d.arenas, a)
 	}
 	defer d.killAll()
-	p.excuse = func(after time.Duration) { judge.Raise(&d.arenas[0].Excused, history.Now()+int64(after)) }
+	p.excuse = d.excuse
 	d.arenas[0].Trouble.Store(history.Now()) // The servers have just been started.
 	err := d.direct(ctx)
 	return d.report, err
+}
+
+// excuse is place.excuse.
+func (d *director) excuse(after time.Duration) {
+	at := history.Now() + int64(after)
+	judge.Raise(&d.arenas[0].Excused, at)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.excuses = append(d.excuses, at)
 }
 
 // forget unmaps the judge's memory.

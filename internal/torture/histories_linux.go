@@ -46,8 +46,11 @@ func (d *director) check() error {
 	}
 	d.report.Settings = holdsBySetting(records, ops)
 	d.report.Operations = len(ops)
+	d.report.Features = features(ops)
+	d.waiveLeases(ops)
 	for i, ops := range history.ByObject(ops) {
 		object := d.Objects[i%len(d.Objects)].rules()
+		object.LosesValues = d.place.losesValues
 		if d.place.name == "redlock" && object.Kind == history.Semaphore {
 			object.Tokens = history.Following // See the documentation of redis.RedLock.
 		}
@@ -66,7 +69,7 @@ func holdsBySetting(records []processRecord, ops []history.Op) map[string]int {
 	holds := make(map[string]int)
 	for _, op := range ops {
 		n := 0
-		if (op.Action == history.Acquire || op.Action == history.Try) && op.Outcome == history.OK {
+		if op.Action.Acquires() && op.Outcome == history.OK {
 			n = 1
 		}
 		for _, setting := range records[op.Seat>>32-1].settings { // See history.Read.
@@ -74,4 +77,39 @@ func holdsBySetting(records []processRecord, ops []history.Op) map[string]int {
 		}
 	}
 	return holds
+}
+
+// waiveLeases takes back that an exported hold lasts for its lease, if a server has ended
+// leases early at about that time.
+func (d *director) waiveLeases(ops []history.Op) {
+	const about = int64(3 * time.Second) // more than any excuse lasts
+	for i, op := range ops {
+		if op.Until != 0 && slices.ContainsFunc(d.excuses, func(at int64) bool { return op.Call-about < at && at < op.Until+about }) {
+			ops[i].Until = 0
+		}
+	}
+}
+
+// features counts the operations beyond acquires and releases that have had a result, by
+// the names that the report gives them.
+func features(ops []history.Op) map[string]int {
+	names := map[history.Action]string{
+		history.WriteValue: "values written", history.ReadValue: "values read", history.Export: "exports", history.Import: "imports",
+		history.Once: "slots done", history.Campaign: "terms of leaders", history.ReadLeader: "leaders asked for",
+	}
+	counts := make(map[string]int)
+	for _, op := range ops {
+		switch {
+		case op.Action == history.Import && op.Outcome == history.Gone:
+			counts["imports refused"]++
+		case op.Action == history.Once && op.Outcome == history.Refused:
+			counts["slots found done"]++
+		case op.Outcome != history.OK:
+		case op.Permits > 1:
+			counts["holds of several permits"]++
+		case names[op.Action] != "":
+			counts[names[op.Action]]++
+		}
+	}
+	return counts
 }

@@ -1,10 +1,12 @@
 package torture
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,20 +18,21 @@ import (
 // A stay is one seat's time inside.
 type stay struct {
 	*ring
-	h      core.Handle
-	seat   int
-	shared bool
-	calm   bool  // It began when all was well.
-	wrote  bool  // It has written to the resource.
-	ended  bool  // It was waited for until the patience was over.
-	asked  int64 // when it was asked for, by history.Now
-	began  moment
-	told   moment // when its handle's Done told that it has ended, after heard
-	apart  int64  // since when its process was cut off then, or 0
-	heard  sync.WaitGroup
-	since  int64         // when its handle last said that it holds; 0: it never has
-	within time.Duration // for how long that may have been untrue then
-	cut    cutOff
+	h        core.Handle
+	seat     int
+	shared   bool
+	permits  int
+	ownLease time.Duration // 0: that of the provider
+	calm     bool          // It began when all was well.
+	wrote    bool          // It has written to the resource.
+	asked    int64         // when it was asked for, by history.Now
+	began    moment
+	told     moment // when its handle's Done told that it has ended, after heard
+	apart    int64  // since when its process was cut off then, or 0
+	heard    sync.WaitGroup
+	since    int64         // when its handle last said that it holds; 0: it never has
+	within   time.Duration // for how long that may have been untrue then
+	cut      cutOff
 
 	trouble int64 // when something was done last to what the hold rests on, before it was told
 }
@@ -38,8 +41,8 @@ type stay struct {
 // shorter than a message, and some so long that the lease must be renewed. But many
 // last as long as it took to get in: however slow the servers and the machine are, there
 // is always somebody inside to be met, and to be killed.
-func (w *worker) span(took time.Duration) time.Duration {
-	lease := max(w.Lease, w.Bound)
+func (w *worker) span(s *stay, took time.Duration) time.Duration {
+	lease := max(w.lease(s), w.Bound)
 	switch n := rand.IntN(100); {
 	case n == 0:
 		return lease + rand.N(20*time.Millisecond)
@@ -56,7 +59,13 @@ func glance(inside int64) time.Duration {
 	return min(50*time.Microsecond+time.Duration(inside)/8, 2*time.Millisecond)
 }
 
-// inside is a critical section.
+// lease returns that of a hold, or 0 if the backend has none.
+func (w *worker) lease(s *stay) time.Duration { return cmp.Or(s.ownLease, w.Lease) }
+
+// silence returns for how long the holder may hear nothing; see place.silence.
+func (w *worker) silence(s *stay) time.Duration { return cmp.Or(s.ownLease, w.Silence) }
+
+// inside is a critical section. The caller ends the hold, and then waits for s.heard.
 func (w *worker) inside(s *stay) {
 	a := s.arena
 	held := func() bool { return w.held(s) }
@@ -66,16 +75,19 @@ func (w *worker) inside(s *stay) {
 		s.told = w.pulse.now()
 		w.blame(s)
 	})
-	defer s.heard.Wait()
+	took := time.Duration(s.began.at - s.asked)
+	if s.hasValue() && rand.IntN(2) == 0 {
+		w.useValue(s)
+	}
 	told := s.h.Done()
 	last := history.Now()
 	next := a.Cases.Load()
-	a.Enter(s.seat, s.shared, max(s.Limit, 1))
+	a.Enter(s.seat, s.shared, s.permits, max(s.Limit, 1))
 	w.draw(s, held)
-	for end := last + int64(w.span(time.Duration(last-s.asked))); ; {
+	for end := last + int64(w.span(s, took)); ; {
 		next = a.Answer(s.seat, next, held)
 		now := history.Now()
-		if woke := w.master().Woke[s.seat].Load(); w.Lease > 0 && woke > last {
+		if woke := w.master().Woke[s.seat].Load(); w.Lease > 0 && woke > last && w.master().Slept[s.seat].Load() >= int64(w.lease(s)) {
 			w.woken(s, woke)
 		} else if s.h.Err() == nil {
 			s.since, s.within = now, w.bound(now)
@@ -95,11 +107,13 @@ func (w *worker) inside(s *stay) {
 	a.Leave(s.seat)
 	a.Answer(s.seat, next, held)
 	a.Holds.Add(1)
+	if s.ownLease != 0 {
+		a.Termed.Add(1)
+	}
 	s.beside()
 	if s.h.Err() != nil {
 		w.write(s, s.late)
 	}
-	w.release(s)
 }
 
 // draw shows the hold's token to the resource, and then to the judge. Permits are
@@ -161,7 +175,8 @@ func (w *worker) excused() (until int64, within time.Duration) {
 	m := w.master()
 	if w.Lease > 0 {
 		if at := m.Excused.Load(); at != 0 {
-			return at + int64(w.Lease), 2 * w.Lease
+			longest := slices.Max(append([]time.Duration{w.Lease}, w.OwnLeases...))
+			return at + int64(longest), w.Lease + longest
 		}
 		return 0, 0
 	}
@@ -233,24 +248,15 @@ func (s *stay) refused(err error) {
 
 // release gives the hold back. In trouble it may be unknown whether that arrived.
 func (w *worker) release(s *stay) {
-	ticket := w.record.Begin(history.Op{Object: s.number, Seat: uint64(s.seat), Action: history.Release})
+	ticket := w.begin(s, history.Op{Action: history.Release})
 	unaware := s.h.Err() == nil
 	err := s.h.Release(context.Background())
 	w.record.End(ticket, history.OutcomeOf(err), 0)
 	if errors.Is(err, core.ErrLost) {
-		s.arena.Losses.Add(1)
-		w.measure(s, unaware)
-		if s.calm {
-			s.arena.Shied.Add(err)
-		}
+		w.lost(s, err, unaware)
 	}
 	if err != nil {
-		// The hold was the seat's when its handle last said so, but for the bound. One
-		// that it is not known to have released may have been over before, too.
-		w.record.Note(history.Op{
-			Object: s.number, Seat: uint64(s.seat), Action: history.Lost,
-			Call: max(s.asked, s.since-int64(s.within)), Return: history.Now(),
-		})
+		w.noteEnd(s)
 	}
 	switch {
 	case err == nil, errors.Is(err, core.ErrLost):
@@ -259,4 +265,22 @@ func (w *worker) release(s *stay) {
 	default:
 		s.arena.Failed.Add(fmt.Errorf("release: %w", err))
 	}
+}
+
+// lost takes in that a hold was lost; released says that its release may have told.
+func (w *worker) lost(s *stay, err error, released bool) {
+	s.arena.Losses.Add(1)
+	w.measure(s, released)
+	if s.calm {
+		s.arena.Shied.Add(err)
+	}
+}
+
+// noteEnd records the end of a hold that is not known to have been released. It was the
+// seat's when its handle last said so, but for the bound.
+func (w *worker) noteEnd(s *stay) {
+	w.record.Note(history.Op{
+		Object: s.number, Seat: uint64(s.seat), Action: history.Lost,
+		Call: max(s.asked, s.since-int64(s.within)), Return: history.Now(),
+	})
 }

@@ -17,7 +17,18 @@ type Object struct {
 	Kind  core.Kind
 	Name  string
 	Limit int // of a semaphore
+	Use   Use // of a lock
 }
+
+// A Use says what the value of a lock serves.
+type Use int
+
+// The uses.
+const (
+	Values   Use = iota // The processes write and read it, and export and import the holds.
+	Jobs                // They call core.Once.
+	Election            // They campaign, and ask who leads.
+)
 
 // arena opens the judge's memory about the object.
 func (o Object) arena(dir string) (*judge.Arena, error) {
@@ -42,15 +53,17 @@ const jobVar = "DISTLOCK_TORTURE_JOB"
 
 // A Job is what one process does.
 type Job struct {
-	Client   Client
-	Dir      string // of the arenas
-	History  string // the file in which to write down what it does and sees
-	Objects  []Object
-	Seats    int // how many goroutines it has; the first one's seat is on standard input
-	Lease    time.Duration
-	Bound    time.Duration
-	Silence  time.Duration // see place.silence
-	Patience time.Duration // in the calm
+	Client    Client
+	Dir       string // of the arenas
+	History   string // the file in which to write down what it does and sees
+	Objects   []Object
+	Seats     int // how many goroutines it has; the first one's seat is on standard input
+	Lease     time.Duration
+	OwnLeases []time.Duration // that some holds have instead
+	Exports   bool            // Holds can be exported.
+	Bound     time.Duration
+	Silence   time.Duration // see place.silence
+	Patience  time.Duration // in the calm
 }
 
 func (j Job) environ() string {

@@ -25,7 +25,7 @@ func (w *worker) measure(s *stay, released bool) {
 	told := s.told.at - (s.told.lost - s.began.lost)
 	switch {
 	case s.apart != 0:
-		judge.Raise(&s.arena.Late, told-s.apart-int64(w.Silence))
+		judge.Raise(&s.arena.Late, told-s.apart-int64(w.silence(s)))
 	case w.Lease == 0 && s.trouble != judge.Now:
 		judge.Raise(&s.arena.Beyond, told-s.trouble-int64(max(w.Bound, w.Silence)))
 	}

@@ -30,10 +30,11 @@ func (p *place) files() error {
 		return err
 	}
 	p.client = func(*draw, line) Client { return Client{URL: "file://" + dir + "/locks"} }
+	keep := p.keepsData()
 	p.patience = 500 * time.Millisecond
 	p.harms = append(p.harms, harm{harmKind{data, "up to ten files meddled with"}, 5, func() error {
 		for range 10 {
-			_ = meddle(dir) // Those who use the files may be in its way.
+			_ = meddle(dir, keep) // Those who use the files may be in its way.
 			time.Sleep(rand.N(4 * time.Millisecond))
 		}
 		return nil
@@ -41,8 +42,9 @@ func (p *place) files() error {
 	return nil
 }
 
-// meddle does to a file what only a bystander would do.
-func meddle(dir string) error {
+// meddle does to a file what only a bystander would do; if keep is set, to none that
+// has a value.
+func meddle(dir string, keep bool) error {
 	locks := filepath.Join(dir, "locks")
 	files, err := filepath.Glob(filepath.Join(locks, "*"))
 	if err != nil || len(files) == 0 {
@@ -52,7 +54,13 @@ func meddle(dir string) error {
 	if strings.Contains(victim, ".gate") && rand.IntN(4) != 0 {
 		return nil
 	}
-	switch rand.IntN(8) {
+	how := rand.IntN(8)
+	if value := strings.Contains(victim, ".word"); keep && (value || how == 4) {
+		return nil
+	} else if value {
+		return os.Remove(victim) // A damaged one would be refused until it is removed.
+	}
+	switch how {
 	case 0: // Replace it, not by what is somebody's: that would be refused until it is removed.
 		other := filepath.Join(dir, "other")
 		if err := os.WriteFile(other, make([]byte, 13), 0o600); err != nil {

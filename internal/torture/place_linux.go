@@ -17,6 +17,10 @@ type place struct {
 	lease    time.Duration            // 0: a hold lasts as long as its process, or its session
 	bound    time.Duration            // see Job.Bound
 
+	ownLeases   []time.Duration // that a hold may have instead; none is longer than 1.5 leases
+	exports     bool            // Holds can be exported.
+	losesValues bool            // A harm may remove the value of a lock.
+
 	// silence is for how long a process hears nothing of its servers until its handles
 	// must have said that its holds are over. Then the servers may let others in: by
 	// themselves if expel is nil.
@@ -82,6 +86,19 @@ func open(ctx context.Context, name string, settings *deck) (*place, error) {
 		return nil, errors.Join(err, p.Close())
 	}
 	return p, nil
+}
+
+// keepsData draws whether the round leaves out the harms that remove values. Only then is it
+// judged that no value goes back, and that no job runs again.
+func (p *place) keepsData() bool {
+	p.losesValues = p.shared.pick("data", "kept", "removed") == "removed"
+	return !p.losesValues
+}
+
+// portable says that holds can be exported, and can have a shorter or a longer lease.
+func (p *place) portable() {
+	p.exports, p.ownLeases = true, []time.Duration{p.lease * 3 / 4, p.lease * 3 / 2}
+	p.patience += p.lease / 2
 }
 
 // network puts one before a server.

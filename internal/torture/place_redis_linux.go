@@ -85,7 +85,8 @@ func (p *place) redis(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	durable := p.shared.pick("restart", "appendonly", "quarantine") == "appendonly"
+	keep := p.keepsData()
+	durable := keep || p.shared.pick("restart", "appendonly", "quarantine") == "appendonly"
 	srv, err := testenv.StartRedis(ctx, testenv.RedisConfig{Durable: durable, Settings: users, Env: clocks[0].Environ()})
 	if err != nil {
 		return err
@@ -93,6 +94,10 @@ func (p *place) redis(ctx context.Context) error {
 	p.close = append(p.close, srv.Close)
 	network := p.network(srv.Addr())
 	p.redisClients("", redisLease, !durable, line.addrs, leastRights, noChannels)
+	p.portable()
+	if !durable {
+		p.ownLeases = p.ownLeases[:1] // The quarantine does not cover a longer lease.
+	}
 	const farthest = time.Second // by how much the clock is set
 	apart := apart(farthest)
 	// A process converts the server's times by its last reply. If that came while the clock
@@ -122,18 +127,20 @@ func (p *place) redis(ctx context.Context) error {
 		{harmKind{clock, "for a while"}, 1, apart(func() error {
 			return step(clocks[0], farthest, rand.N(redisLease), func() { p.excuse(noted) })
 		})},
-		{harmKind{data, "all of it"}, 1, apart(func() error {
+	}
+	if !keep {
+		p.harms = append(p.harms, harm{harmKind{data, "all of it"}, 2, apart(func() error {
 			p.excuse(0)
 			defer p.excuse(0)
 			return tell(srv, "FLUSHALL")()
-		})},
+		})})
 	}
 	p.healed = func(ctx context.Context) error { return tell(srv, "PING")() }
 	p.left = func(ctx context.Context) ([]string, error) { return keysLeft(ctx, srv) }
 	return nil
 }
 
-// redlock is three servers, each of which forgets all when it is killed. One is in
+// redlock is three servers, which in some rounds forget all when they are killed. One is in
 // trouble at a time, or two are silent.
 func (p *place) redlock(ctx context.Context) error {
 	clocks, err := p.clocks(3)
@@ -143,6 +150,10 @@ func (p *place) redlock(ctx context.Context) error {
 	users, err := p.redisUsers()
 	if err != nil {
 		return err
+	}
+	keep := p.keepsData()
+	if keep {
+		users["appendonly"], users["appendfsync"] = "yes", "no" // The kernel has it, which is enough for a kill.
 	}
 	var nodes testenv.RedisNodes
 	p.close = append(p.close, func() error { return nodes.Close() })
@@ -173,8 +184,12 @@ func (p *place) redlock(ctx context.Context) error {
 		return both.Wait()
 	})
 	one(stopped, "one past the lease", 1, func(i int) error { return pause(&nodes[i].Server, 3*redlockLease/2)() })
-	one(server, "one killed, and started empty", 3, func(i int) error { return revive(&nodes[i].Server) })
-	one(data, "all of one", 1, func(i int) error { return tell(nodes[i], "FLUSHALL")() })
+	if keep {
+		one(server, "one killed and started", 3, func(i int) error { return revive(&nodes[i].Server) })
+	} else {
+		one(server, "one killed, and started empty", 3, func(i int) error { return revive(&nodes[i].Server) })
+		one(data, "all of one", 1, func(i int) error { return tell(nodes[i], "FLUSHALL")() })
+	}
 	one(disk, "of memory on one", 1, func(i int) error { return starve(nodes[i])() })
 	one(disk, "for the snapshot of one", 1, func(i int) error { return unsaved(nodes[i])() })
 	// By as much as clocks may differ: tokens are promised to grow over the restarts

@@ -182,6 +182,7 @@ func (p *place) records(db *sql.DB, dialect sqldb.Dialect) error {
 	// Who has died waiting may be granted what the dead holder had, and keeps that for as
 	// long as it would have waited.
 	p.lease, p.silence, p.patience = tableLease, tableLease, 2*tableLease
+	p.portable()
 	p.healed = func(context.Context) error { return persist(db.PingContext) }
 	p.left = func(ctx context.Context) (left []string, err error) {
 		// Whoever was killed has lapsed long ago; the others have just left.
@@ -224,10 +225,12 @@ func (p *place) table(d database, c *clockshift.Clock) error {
 		{harmKind{clock, "for a while"}, 2, apart(func() error {
 			return step(c, farthest, rand.N(2*tableLease), func() { p.excuse(tableLease) })
 		})},
-		{harmKind{data, "all of it, after a while in which nobody could change it"}, 1, apart(func() error {
-			return persist(func(ctx context.Context) error { return lose(ctx, db, slowest) })
-		})},
 	}...)
+	if !p.keepsData() {
+		p.harms = append(p.harms, harm{harmKind{data, "all of it, after a while in which nobody could change it"}, 2, apart(func() error {
+			return persist(func(ctx context.Context) error { return lose(ctx, db, slowest) })
+		})})
+	}
 	return p.records(db, d.dialect)
 }
 

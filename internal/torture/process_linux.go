@@ -89,7 +89,8 @@ func (d *director) spawn() (*process, error) {
 	d.mu.Unlock()
 	job := Job{
 		Client: client, Dir: d.Dir, History: record, Objects: d.Objects, Seats: d.Seats,
-		Lease: d.place.lease, Bound: d.place.bound, Silence: d.place.silence, Patience: d.Patience,
+		Lease: d.place.lease, OwnLeases: d.place.ownLeases, Exports: d.place.exports,
+		Bound: d.place.bound, Silence: d.place.silence, Patience: d.Patience,
 	}
 	p := &process{record: record, cmd: exec.Command(d.Worker), line: line}
 	p.cmd.Env = append(os.Environ(), job.environ())

@@ -28,6 +28,7 @@ type Report struct {
 	sessions bool          // Its holds rest on sessions.
 
 	Holds, Losses, Refused uint64
+	Termed                 uint64 // of the holds, had a lease of their own
 	CalmHolds              uint64 // of these, after the torment
 	Woken                  uint64 // who was inside and slept for longer than the lease
 	Severed                uint64 // who was inside and was cut off for longer than a hold outlasts
@@ -60,9 +61,10 @@ type Report struct {
 	FirstShied      string
 	Leaks           uint64 // processes that had descriptors or goroutines left in the end
 	FirstLeak       string
-	Left            []string // on the servers, after all had gone
-	Operations      int      // that were recorded
-	Histories       []string // that no lock could have allowed
+	Left            []string       // on the servers, after all had gone
+	Operations      int            // that were recorded
+	Features        map[string]int // of these, what is more than an acquire or a release
+	Histories       []string       // that no lock could have allowed
 }
 
 // sum adds up what the judge has found.
@@ -74,6 +76,7 @@ func (d *director) sum(r *Report) {
 		r.Explained += explained
 		r.Open += open
 		r.Holds += a.Holds.Load()
+		r.Termed += a.Termed.Load()
 		r.Losses += a.Losses.Load()
 		r.Refused += a.Refused.Load()
 		r.Regressions += a.Behind.Load()
@@ -136,6 +139,8 @@ func (r Report) plus(o Report) Report {
 	r.FirstLeak = cmp.Or(r.FirstLeak, o.FirstLeak)
 	r.Left = append(r.Left, o.Left...)
 	r.Operations += o.Operations
+	r.Termed += o.Termed
+	r.Features = total(r.Features, o.Features)
 	r.Histories = append(r.Histories, o.Histories...)
 	return r
 }
@@ -218,6 +223,11 @@ func (r Report) String() string {
 			line("  %d × %s:%s", n, class, r.detail(class))
 		}
 	}
+	features := fmt.Sprintf("%d holds with a lease of their own", r.Termed)
+	for _, name := range slices.Sorted(maps.Keys(r.Features)) {
+		features += fmt.Sprintf(", %d %s", r.Features[name], name)
+	}
+	line("  operations: %s", features)
 	for _, setting := range r.settings() {
 		line("  holds by %s", setting)
 	}

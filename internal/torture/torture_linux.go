@@ -42,7 +42,7 @@ type Config struct {
 	Found func(Report) bool
 }
 
-// complete fills in what is usual: 60 seats on twenty objects. More processes with fewer
+// complete fills in what is usual: 60 seats on 24 objects. More processes with fewer
 // seats would mostly keep the machine busy with waking them. A semaphore of one permit is
 // a lock, so its tokens are judged like those of a lock.
 func (cfg Config) complete() Config {
@@ -52,8 +52,12 @@ func (cfg Config) complete() Config {
 	if cfg.Objects == nil {
 		for _, name := range []string{"a", "b", "c", "d", "e"} {
 			cfg.Objects = append(cfg.Objects,
-				Object{core.KindLock, name, 1}, Object{core.KindRWLock, name, 1},
-				Object{core.KindSemaphore, name, 3}, Object{core.KindSemaphore, name + "-alone", 1})
+				Object{Kind: core.KindLock, Name: name}, Object{Kind: core.KindRWLock, Name: name},
+				Object{Kind: core.KindSemaphore, Name: name, Limit: 3}, Object{Kind: core.KindSemaphore, Name: name + "-alone", Limit: 1})
+		}
+		for _, name := range []string{"a", "b"} {
+			cfg.Objects = append(cfg.Objects,
+				Object{Kind: core.KindLock, Name: name + "-job", Use: Jobs}, Object{Kind: core.KindLock, Name: name + "-leader", Use: Election})
 		}
 	}
 	if cfg.Patience == 0 {

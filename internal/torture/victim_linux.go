@@ -114,8 +114,10 @@ func (d *director) halt(a *actor, only bool) (inside bool, err error) {
 	}
 	if err == nil {
 		lease := max(d.place.lease, 50*time.Millisecond)
-		time.Sleep(lease + rand.N(lease))
+		nap := lease + rand.N(lease)
+		time.Sleep(nap)
 		for i := range a.seats {
+			d.arenas[0].Slept[a.first+i].Store(int64(nap))
 			d.arenas[0].Woke[a.first+i].Store(history.Now())
 		}
 	}

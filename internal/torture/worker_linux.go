@@ -37,6 +37,9 @@ type ring struct {
 // ordered reports whether holds follow each other, and so do their tokens.
 func (r *ring) ordered() bool { return r.Kind != core.KindSemaphore || r.Limit == 1 }
 
+// hasValue reports whether the processes write and read a value themselves.
+func (r *ring) hasValue() bool { return r.Kind == core.KindLock && r.Use == Values }
+
 // mostOps is room for what a process does; where nothing is written the file has
 // a hole.
 const mostOps = 1 << 20
@@ -113,27 +116,58 @@ func (w *worker) master() *judge.Arena { return w.rings[0].arena }
 
 func (w *worker) fight(seat int) {
 	for w.master().Stop.Load() == 0 {
-		r := w.rings[rand.IntN(len(w.rings))]
-		way := rand.IntN(len(r.ways))
-		calm := w.master().Calm.Load() == 1
-		patience := impatient()
-		if calm {
-			patience = w.Patience
-		}
-		s := &stay{ring: r, seat: seat, shared: way > 0, calm: calm}
-		err := w.acquire(s, way, patience)
+		s := &stay{seat: seat, permits: 1, calm: w.master().Calm.Load() == 1}
+		ctx, cancel := context.WithTimeout(context.Background(), w.patience(s.calm))
+		err := w.turn(ctx, s)
+		// What timed out may also have been a single request.
+		waitedInVain := err != nil && s.h == nil && ctx.Err() != nil
+		cancel()
+		w.check(s, err)
 		switch {
-		case err == nil:
-			w.inside(s)
-		case errors.Is(err, core.ErrUnavailable): // In the calm it counts unless the machine was late.
-			s.refused(err)
+		case errors.Is(err, core.ErrUnavailable):
 			time.Sleep(rand.N(20 * time.Millisecond))
-		case calm && s.ended:
-			r.arena.Failed.Add(fmt.Errorf("nobody was in trouble any more, and yet: %w", err))
-		case !errors.Is(err, core.ErrNotAcquired) && !errors.Is(err, context.DeadlineExceeded):
-			r.arena.Failed.Add(err)
+		case s.calm && waitedInVain:
+			s.arena.Failed.Add(fmt.Errorf("nobody was in trouble any more, and yet: %w", err))
 		}
 	}
+}
+
+// turn chooses an object, and does one thing with it.
+func (w *worker) turn(ctx context.Context, s *stay) error {
+	if r, letter := w.exported(); r != nil {
+		s.ring = r
+		return w.takeOver(ctx, s, letter)
+	}
+	s.ring = w.rings[rand.IntN(len(w.rings))]
+	switch {
+	case s.Use == Jobs:
+		return w.once(ctx, s)
+	case s.Use == Election:
+		return w.elect(ctx, s)
+	case s.hasValue() && rand.IntN(6) == 0:
+		return w.readValue(ctx, s)
+	}
+	return w.acquire(ctx, s)
+}
+
+// check takes in the error of an operation. A hold may be lost, the object held by others,
+// the patience over and the backend in trouble. Anything else is a failure.
+func (w *worker) check(s *stay, err error) {
+	switch {
+	case errors.Is(err, core.ErrUnavailable): // In the calm it counts unless the machine was late.
+		s.refused(err)
+	case errors.Is(err, core.ErrLost) && (s.h != nil || s.permits > 1 || s.Use != Values):
+	case err != nil && !errors.Is(err, core.ErrNotAcquired) && !errors.Is(err, context.DeadlineExceeded):
+		s.arena.Failed.Add(err)
+	}
+}
+
+// patience is how long somebody waits.
+func (w *worker) patience(calm bool) time.Duration {
+	if calm {
+		return w.Patience
+	}
+	return impatient()
 }
 
 // impatient is how long somebody waits in the torment: up to four seconds, but mostly
@@ -143,22 +177,59 @@ func impatient() time.Duration {
 	return 5*time.Millisecond + time.Duration(r*r*r*float64(4*time.Second))
 }
 
-// acquire waits, or tries, and writes it down.
-func (w *worker) acquire(s *stay, way int, patience time.Duration) (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	op := history.Op{Object: s.number, Seat: uint64(s.seat), Action: history.Acquire, Shared: s.shared}
-	call := s.ways[way].Acquire
-	if rand.IntN(8) == 0 {
-		op.Action, call = history.Try, s.ways[way].TryAcquire
+// acquire waits or tries, in one of the ways that the object has, and goes inside.
+func (w *worker) acquire(ctx context.Context, s *stay) error {
+	way := rand.IntN(len(s.ways))
+	lock := s.ways[way]
+	s.shared = way > 0
+	if s.Limit > 1 && rand.IntN(4) == 0 {
+		s.permits = 2
+		lock = core.Permits(lock.(core.Semaphore), s.permits)
 	}
-	ticket := w.record.Begin(op)
+	lock = w.withTerms(s, lock)
+	op, call := history.Op{Action: history.Acquire, Shared: s.shared, Permits: s.permits}, lock.Acquire
+	if rand.IntN(8) == 0 {
+		op.Action, call = history.Try, lock.TryAcquire
+	}
+	return w.hold(ctx, s, op, call)
+}
+
+// withTerms gives every fourth hold a lease of its own, where the backend has them.
+func (w *worker) withTerms(s *stay, lock core.Lock) core.Lock {
+	if len(w.OwnLeases) == 0 || rand.IntN(4) != 0 {
+		return lock
+	}
+	s.ownLease = w.OwnLeases[rand.IntN(len(w.OwnLeases))]
+	return core.WithTerms(lock, core.Terms{Lease: s.ownLease})
+}
+
+// hold gets a hold by that call, goes inside, and ends the hold.
+func (w *worker) hold(ctx context.Context, s *stay, op history.Op, call func(context.Context) (core.Handle, error)) error {
+	ticket := w.begin(s, op)
 	s.asked = history.Now()
-	if s.h, err = call(ctx); err != nil {
-		s.ended = ctx.Err() != nil // What timed out may also have been a single request.
+	h, err := call(ctx)
+	if err != nil {
 		w.record.End(ticket, history.OutcomeOf(err), 0)
 		return err
 	}
-	w.record.End(ticket, history.OK, s.h.Token())
+	token := h.Token()
+	if several, ok := h.(core.Composite); ok {
+		token = several.Handles()[s.permits-1].Token()
+	}
+	w.record.End(ticket, history.OK, token)
+	s.h = h
+	w.inside(s)
+	defer s.heard.Wait()
+	// In the calm nothing is exported: a hold that nobody imports would be left behind.
+	if w.Exports && s.hasValue() && w.master().Calm.Load() == 0 && rand.IntN(5) == 0 && w.export(s) {
+		return nil
+	}
+	w.release(s)
 	return nil
+}
+
+// begin notes that the seat is about to do something with its object.
+func (w *worker) begin(s *stay, op history.Op) history.Ticket {
+	op.Object, op.Seat = s.number, uint64(s.seat)
+	return w.record.Begin(op)
 }
