@@ -74,6 +74,12 @@ func (p *place) redisUsers() (settings map[string]string, err error) {
 	return map[string]string{"aclfile": f.Name()}, errors.Join(err, f.Chmod(0o644), f.Close()) // The server is another user.
 }
 
+// appendOnly has a server keep its data over a kill. For that it is enough that the kernel
+// has each write before the reply, so nobody waits for the disk.
+func appendOnly(settings map[string]string) {
+	settings["appendonly"], settings["appendfsync"] = "yes", "no"
+}
+
 // redis is one server, which keeps what it has been told over a kill. Or it keeps nothing,
 // and all processes ask for a quarantine.
 func (p *place) redis(ctx context.Context) error {
@@ -87,7 +93,10 @@ func (p *place) redis(ctx context.Context) error {
 	}
 	keep := p.keepsData()
 	durable := keep || p.shared.pick("restart", "appendonly", "quarantine") == "appendonly"
-	srv, err := testenv.StartRedis(ctx, testenv.RedisConfig{Durable: durable, Settings: users, Env: clocks[0].Environ()})
+	if durable {
+		appendOnly(users)
+	}
+	srv, err := testenv.StartRedis(ctx, testenv.RedisConfig{Settings: users, Env: clocks[0].Environ()})
 	if err != nil {
 		return err
 	}
@@ -153,7 +162,7 @@ func (p *place) redlock(ctx context.Context) error {
 	}
 	keep := p.keepsData()
 	if keep {
-		users["appendonly"], users["appendfsync"] = "yes", "no" // The kernel has it, which is enough for a kill.
+		appendOnly(users)
 	}
 	var nodes testenv.RedisNodes
 	p.close = append(p.close, func() error { return nodes.Close() })
@@ -269,14 +278,14 @@ func tell(server *testenv.Redis, words ...any) func() error {
 }
 
 // keysLeft waits until the server has nothing but what is kept on purpose, the
-// registers of tokens, the guards and who the processes were, and names the rest.
+// registers of tokens, the values, the guards and who the processes were, and names the rest.
 func keysLeft(ctx context.Context, server *testenv.Redis) ([]string, error) {
 	c := server.Client()
 	defer c.Close()
 	return settle(ctx, 5*time.Second, func() ([]string, error) {
 		var left []string
 		err := scan(ctx, c, func(key string) {
-			if !strings.HasSuffix(key, ":f") && !strings.HasSuffix(key, ":guard") && !strings.Contains(key, ":i:") {
+			if !strings.HasSuffix(key, ":f") && !strings.HasSuffix(key, ":word") && !strings.HasSuffix(key, ":guard") && !strings.Contains(key, ":i:") {
 				left = append(left, fmt.Sprintf("key %s of %s, %v to live", key, server.Addr(), c.PTTL(ctx, key).Val()))
 			}
 		})

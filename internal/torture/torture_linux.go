@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -24,6 +25,9 @@ type Config struct {
 	// Settings fixes the values of some settings, by their names in the report. All others
 	// are drawn for each process, or for each round if all processes must agree.
 	Settings map[string]string
+
+	// Harms leaves only the harms whose line in the report has this text; "": all.
+	Harms string
 
 	For         time.Duration // how long the torment lasts, in all
 	Round       time.Duration // the most of it without a calm, new servers and a verdict; 0: all
@@ -131,6 +135,7 @@ func round(ctx context.Context, backend string, cfg Config, settings *deck, befo
 		return rep, err
 	}
 	defer func() { err = errors.Join(err, p.Close()) }()
+	p.harms = slices.DeleteFunc(p.harms, func(h harm) bool { return !strings.Contains(h.class+": "+h.name, cfg.Harms) })
 	if len(p.harms) == 0 {
 		cfg.HarmEvery = 0
 	}

@@ -123,11 +123,11 @@ func (w *worker) fight(seat int) {
 		waitedInVain := err != nil && s.h == nil && ctx.Err() != nil
 		cancel()
 		w.check(s, err)
-		switch {
-		case errors.Is(err, core.ErrUnavailable):
-			time.Sleep(rand.N(20 * time.Millisecond))
-		case s.calm && waitedInVain:
+		if s.calm && waitedInVain {
 			s.arena.Failed.Add(fmt.Errorf("nobody was in trouble any more, and yet: %w", err))
+		}
+		if errors.Is(err, core.ErrUnavailable) {
+			time.Sleep(rand.N(20 * time.Millisecond))
 		}
 	}
 }
