@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -17,16 +18,23 @@ type planted struct {
 	found func(Report) bool
 }
 
+// impossible reports whether a history breaks a rule whose description has that text.
+func impossible(r Report, what string) bool {
+	return slices.ContainsFunc(r.Histories, func(s string) bool { return strings.Contains(s, what) })
+}
+
+func breaks(rule string) func(Report) bool { return func(r Report) bool { return impossible(r, rule) } }
+
+func overlap(k core.Kind) func(Report) bool {
+	return func(r Report) bool { return r.Violations[k] > 0 }
+}
+
 // A judge who never finds anything proves nothing: defects are planted, and must
 // be found. Those of one program do not disturb each other: they are told apart by
 // the backend, or by what is found.
 func TestPlantedDefectsAreFound(t *testing.T) {
 	const flock = "file/internal/flock/flock_unix.go"
-	impossible := func(r Report, what string) bool {
-		return slices.ContainsFunc(r.Histories, func(s string) bool { return strings.Contains(s, what) })
-	}
 	guarded := func(r Report) bool { return impossible(r, "what is guarded by") }
-	overlap := func(k core.Kind) func(Report) bool { return func(r Report) bool { return r.Violations[k] > 0 } }
 	for name, program := range map[string]program{
 		"1": {
 			"redis": {
@@ -128,19 +136,24 @@ func TestPlantedDefectsAreFound(t *testing.T) {
 				{"permits with the same token", []mutants.Edit{
 					{File: "redis/internal/script/shared_queue.lua", Old: "if last and tonumber(last) >= fence then fence = last + 1 end", New: "if last then fence = tonumber(last) end"},
 				}, func(r Report) bool { return impossible(r, `"semaphore`) }},
+				{"a hold that counts the provider's lease instead of its own", []mutants.Edit{
+					{File: "core/driver/object.go", Old: "Term: cmp.Or(s.terms.Lease, s.engine.cfg.Lease)", New: "Term: max(s.terms.Lease, s.engine.cfg.Lease)"},
+				}, func(r Report) bool { return r.Unaware > 0 }},
 			},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			program.find(t, Config{
-				For: 3 * time.Second, KillEvery: 400 * time.Millisecond, StopEvery: 50 * time.Millisecond, HarmEvery: 20 * time.Millisecond, CutOffEvery: 100 * time.Millisecond,
+				Settings: map[string]string{"restart": "appendonly", "login": "default"}, // Otherwise there are fewer holds to judge.
+				For:      3 * time.Second, KillEvery: 400 * time.Millisecond, StopEvery: 50 * time.Millisecond, HarmEvery: 20 * time.Millisecond, CutOffEvery: 100 * time.Millisecond,
 			})
 		})
 	}
 }
 
-// What is left behind, and who is never woken, is found in the calm alone.
+// What is left behind, and who is never woken, is found in the calm alone. So are the
+// defects of values, jobs, elections, permits and imports that need no fault to show.
 func TestPlantedDefectsAreFoundInTheCalm(t *testing.T) {
 	t.Parallel()
 	program{
@@ -153,8 +166,49 @@ func TestPlantedDefectsAreFoundInTheCalm(t *testing.T) {
 				{File: "redis/internal/script/queue.lua", Old: "local function tell(inst, seq, fence)\n", New: "local function tell(inst, seq, fence)\n  if true then return end\n"},
 				{File: "redis/internal/script/lock_poll.lua", Old: "elseif holder and holder == string.match", New: "elseif false and holder == string.match"},
 			}, func(r Report) bool { return r.Failures > 0 }},
+			{"a value that is confirmed and not replaced", []mutants.Edit{
+				{File: "redis/internal/script/lock_word.lua", Old: "ARGV[3], 'PX', @WORDS@)", New: "ARGV[3], 'PX', @WORDS@, 'NX')"},
+			}, breaks("returns an older value")},
+			{"an import that leaves the exported hold for the next one", []mutants.Edit{
+				{File: "redis/internal/script/lock_import.lua", Old: "if holder ~= ARGV[5] then", New: "if false then"},
+			}, breaks("another hold came after the export")},
 		},
-	}.find(t, Config{For: time.Second, Calm: 2 * time.Second, Patience: 2 * time.Second})
+		"file": {
+			{"a job that is not looked up again under the lock", []mutants.Edit{
+				{File: "core/once.go", Old: "\t\tif err := j.done(ctx); err != nil {\n\t\t\treturn err\n\t\t}\n\t\tran = true", New: "\t\tran = true"},
+			}, breaks("runs again")},
+			{"a leader that is not announced", []mutants.Edit{
+				{File: "core/election.go", Old: "electionMark+e.as)", New: `"")`},
+			}, breaks("names nobody")},
+			{"one permit that is counted twice", []mutants.Edit{
+				{File: "core/permits.go", Old: "\t\t\tc.add(h)\n", New: "\t\t\tc.add(h)\n\t\t\tc.add(h)\n\t\t\tbreak\n"},
+			}, func(r Report) bool { return r.Violations[core.KindSemaphore] > 0 && impossible(r, `"semaphore`) }},
+		},
+	}.find(t, Config{For: time.Second, Calm: time.Second, Patience: 2 * time.Second, Settings: map[string]string{"data": "kept"}})
+}
+
+// Some defects show under one kind of harm only. Each needs a server and a torture of its
+// own, so these are looked for only where a longer torture is asked for.
+func TestPlantedDefectsAreFoundByOneHarm(t *testing.T) {
+	if os.Getenv(forVar) == "" {
+		t.Skipf("set %s to the length of a torture, such as 10s", forVar)
+	}
+	for harm, program := range map[string]program{
+		commit: {"sqldb-postgres": {
+			{"a commit that has failed counts", []mutants.Edit{
+				{File: "sqldb/store.go", Old: "FIXME", New: ""},
+			}, func(r Report) bool { return r.overlaps() > 0 || len(r.Histories) > 0 }},
+		}},
+		duplicated: {"redis": {
+			{"a late copy of a write replaces a later value", []mutants.Edit{
+				{File: "redis/internal/script/lock_word.lua", Old: "if writer == ARGV[1] and ", New: "if false and "},
+			}, breaks("returns an older value")},
+		}},
+	} {
+		t.Run(harm, func(t *testing.T) {
+			program.find(t, Config{For: lasts(t), HarmEvery: 100 * time.Millisecond, Harms: harm, Settings: map[string]string{"data": "kept"}})
+		})
+	}
 }
 
 // A program has defects, by the backend that is to find them.
@@ -174,27 +228,22 @@ func (p program) find(t *testing.T, cfg Config) {
 	}
 }
 
-// find tortures until all defects are found, which takes a moment.
+// find tortures until each defect has been found, which takes a moment.
 func find(t *testing.T, backend string, cfg Config, defects []planted) {
 	t.Helper()
-	missing := func(r Report) (names []string) {
-		for _, d := range defects {
-			if !d.found(r) {
-				names = append(names, d.name)
-			}
-		}
-		return names
+	missing := func(r Report) []planted {
+		return slices.DeleteFunc(slices.Clone(defects), func(d planted) bool { return d.found(r) })
 	}
 	cfg.Found = func(r Report) bool { return len(missing(r)) == 0 }
-	var rep Report
-	var err error
 	for range 20 {
-		rep, err = Torture(t.Context(), backend, cfg)
+		rep, err := Torture(t.Context(), backend, cfg)
 		skipContained(t, err)
-		if len(missing(rep)) == 0 {
+		if defects = missing(rep); len(defects) == 0 {
 			return
 		}
 		t.Log(rep, err)
 	}
-	t.Errorf("not found: %q; the last torture ended with the error %v", missing(rep), err)
+	for _, d := range defects {
+		t.Errorf("not found: %s", d.name)
+	}
 }

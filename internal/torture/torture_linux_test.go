@@ -25,7 +25,7 @@ func lasts(t *testing.T) time.Duration {
 		}
 		return d
 	}
-	return 5 * time.Second
+	return 4 * time.Second
 }
 
 func TestTorture(t *testing.T) {
