@@ -22,43 +22,47 @@ const maxCases = 1 << 20 // The file of the arena has holes where none are.
 
 // An Arena is the memory that the processes share. It outlives any of them.
 type Arena struct {
-	Stop    atomic.Uint32
-	Calm    atomic.Uint32 // 1: the torment is over, and nothing may fail any more
-	Cases   atomic.Uint32
-	High    atomic.Uint64 // the greatest token so far
-	Alone   atomic.Uint64 // the greatest token of one who may not share
-	Epoch   atomic.Uint64 // odd while somebody is being killed
-	Inside  atomic.Uint64 // seats that are in
-	Shared  atomic.Uint64 // those of them that are readers
-	Double  atomic.Uint64 // those of them that have two permits
-	Holds   atomic.Uint64
-	Termed  atomic.Uint64 // of these, had a lease of their own
-	Numbers atomic.Uint64 // the last number that was given to a value or a leader
-	Losses  atomic.Uint64 // handles that said, on leaving, that the hold was lost
-	Behind  atomic.Uint64 // tokens that were not greater than all before
-	Failed  Complaints    // acquires that failed for no good reason
-	Shied   Complaints    // acquires that were refused when all was well again
-	Leaked  Complaints    // what processes have left behind in themselves
-	Refused atomic.Uint64 // acquires that a backend refused
-	Written Register      // the resource that is guarded
-	Stops   atomic.Uint64 // who was inside has slept for longer than its lease
-	Misled  atomic.Uint64 // of these, was then told by its handle that it holds
-	Woken   atomic.Int64  // the most nanoseconds from its waking until it was told
-	Waking  atomic.Int64  // of these, the most in which the machine let its process run
-	Severed atomic.Uint64 // who was inside was cut off from its servers for longer than a hold outlasts
-	Unaware atomic.Uint64 // of these, was then told by its handle that it holds
-	Beside  atomic.Uint64 // of these, was still inside when a later holder had come in
-	Late    atomic.Int64  // the most nanoseconds by which such a one was told later than it must be
-	Latest  atomic.Int64  // the most until somebody was told who was not alone inside
-	Beyond  atomic.Int64  // the most by which any other loss was told later than it may be
-	Excused atomic.Int64  // when a server has last ended leases early: see its user
-	Trouble atomic.Int64  // when a server was last in trouble, or [Now]
+	Stop      atomic.Uint32
+	Calm      atomic.Uint32 // 1: the torment is over, and nothing may fail any more
+	Cases     atomic.Uint32
+	High      atomic.Uint64 // the greatest token so far
+	Alone     atomic.Uint64 // the greatest token of one who may not share
+	Epoch     atomic.Uint64 // odd while somebody is being killed
+	Inside    atomic.Uint64 // seats that are in
+	Waiting   atomic.Uint64 // seats that are acquiring
+	Entered   atomic.Int64  // when somebody last came in
+	Tokenless atomic.Uint64 // holds without a token, which were given back at once
+	Shared    atomic.Uint64 // those of them that are readers
+	Double    atomic.Uint64 // those of them that have two permits
+	Holds     atomic.Uint64
+	Termed    atomic.Uint64 // of these, had a lease of their own
+	Numbers   atomic.Uint64 // the last number that was given to a value or a leader
+	Losses    atomic.Uint64 // handles that said, on leaving, that the hold was lost
+	Behind    atomic.Uint64 // tokens that were not greater than all before
+	Failed    Complaints    // acquires that failed for no good reason
+	Shied     Complaints    // acquires that were refused when all was well again
+	Leaked    Complaints    // what processes have left behind in themselves
+	Refused   atomic.Uint64 // acquires that a backend refused
+	Written   Register      // the resource that is guarded
+	Stops     atomic.Uint64 // who was inside has slept for longer than its lease
+	Misled    atomic.Uint64 // of these, was then told by its handle that it holds
+	Woken     atomic.Int64  // the most nanoseconds from its waking until it was told
+	Waking    atomic.Int64  // of these, the most in which the machine let its process run
+	Severed   atomic.Uint64 // who was inside was cut off from its servers for longer than a hold outlasts
+	Unaware   atomic.Uint64 // of these, was then told by its handle that it holds
+	Beside    atomic.Uint64 // of these, was still inside when a later holder had come in
+	Late      atomic.Int64  // the most nanoseconds by which such a one was told later than it must be
+	Latest    atomic.Int64  // the most until somebody was told who was not alone inside
+	Beyond    atomic.Int64  // the most by which any other loss was told later than it may be
+	Excused   atomic.Int64  // when a server has last ended leases early: see its user
+	Trouble   atomic.Int64  // when a server was last in trouble, or [Now]
 
-	Woke   [Seats]atomic.Int64 // when a seat's process was last woken that had slept past its lease
-	Slept  [Seats]atomic.Int64 // for how many nanoseconds it had slept then
-	CutOff [Seats]atomic.Int64 // since when a seat's process is cut off from its servers; 0: it is not
-	Heard  [Seats]atomic.Int64 // for which of these its handle was asked when it had to know
-	Joined [Seats]atomic.Int64 // when it was last joined to them again
+	Woke      [Seats]atomic.Int64 // when a seat's process was last woken that had slept past its lease
+	Slept     [Seats]atomic.Int64 // for how many nanoseconds it had slept then
+	EnteredBy [Seats]atomic.Int64 // when a seat asked for the last hold that it got
+	CutOff    [Seats]atomic.Int64 // since when a seat's process is cut off from its servers; 0: it is not
+	Heard     [Seats]atomic.Int64 // for which of these its handle was asked when it had to know
+	Joined    [Seats]atomic.Int64 // when it was last joined to them again
 
 	Exported Mailbox
 
@@ -183,6 +187,7 @@ func (a *Arena) Kill(seats uint64) {
 		}
 	}
 	a.Inside.And(^seats)
+	a.Waiting.And(^seats)
 }
 
 // Draw takes in a token, and reports whether it is greater than it must be: than

@@ -22,12 +22,15 @@ import (
 )
 
 // A Client says how one process opens its provider: by a URL, or over a client that belongs
-// to the program. One field is set.
+// to the program. One of these four is set.
 type Client struct {
 	URL     string
 	SQL     *SQLClient
 	PgxPool *PgxPoolClient
 	Redis   *RedisClient
+
+	// Tokenless says that its role may lose the right to draw tokens.
+	Tokenless bool
 }
 
 // A connection is a provider with what it was made of.
@@ -139,6 +142,7 @@ func (c *SQLClient) connect() (*connection, error) {
 type PgxPoolClient struct {
 	URL         string
 	AllowPooler bool
+	NoCreate    bool
 }
 
 func (c *PgxPoolClient) connect() (*connection, error) {
@@ -158,7 +162,7 @@ func (c *PgxPoolClient) connect() (*connection, error) {
 		},
 	}
 	conn.Provider, err = postgres.NewFromPool(pool, &postgres.Options{
-		PingInterval: pingInterval, PingTimeout: pingTimeout, ServerTimeout: serverTimeout, AllowPooler: c.AllowPooler,
+		PingInterval: pingInterval, PingTimeout: pingTimeout, ServerTimeout: serverTimeout, AllowPooler: c.AllowPooler, NoCreate: c.NoCreate,
 	})
 	return conn, err
 }
@@ -191,10 +195,18 @@ func (t RedisTerms) params() string {
 func (c *RedisClient) connect() (conn *connection, err error) {
 	var clients []goredis.UniversalClient
 	all := goredis.UniversalOptions{Addrs: c.Addrs, Protocol: c.Protocol, PoolSize: c.Pool}
-	for _, addr := range c.Addrs {
-		one := all.Simple()
-		one.Addr = addr
-		clients = append(clients, goredis.NewClient(one))
+	switch c.Mode {
+	case "sentinel":
+		all.MasterName = sentinelMaster
+		clients = append(clients, goredis.NewFailoverClient(all.Failover()))
+	case "cluster":
+		clients = append(clients, goredis.NewClusterClient(all.Cluster()))
+	default:
+		for _, addr := range c.Addrs {
+			one := all.Simple()
+			one.Addr = addr
+			clients = append(clients, goredis.NewClient(one))
+		}
 	}
 	conn = &connection{
 		client: func() (err error) {

@@ -41,7 +41,7 @@ func (d *director) sever(a *actor, only bool) error {
 		return errGotOut
 	}
 	time.Sleep(d.place.silence)
-	d.await(a, since)
+	d.awaitHandles(a, since)
 	if d.place.expel != nil {
 		if err := d.place.expel(a.cmd.Process.Pid); err != nil {
 			return err
@@ -51,9 +51,9 @@ func (d *director) sever(a *actor, only bool) error {
 	return nil
 }
 
-// await waits until those of an actor who are inside have asked their handles, for
+// awaitHandles waits until those of an actor who are inside have asked their handles, for
 // which a busy machine may need a while.
-func (d *director) await(a *actor, since int64) {
+func (d *director) awaitHandles(a *actor, since int64) {
 	for deadline := time.Now().Add(d.place.silence); time.Now().Before(deadline); time.Sleep(tick) {
 		wanted := d.inside() & a.mask()
 		for i := range a.seats {

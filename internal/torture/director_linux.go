@@ -43,7 +43,7 @@ func run(ctx context.Context, p *place, cfg Config, before Report) (Report, erro
 		d.arenas = append(d.arenas, a)
 	}
 	defer d.killAll()
-	p.excuse = d.excuse
+	p.excuse, p.witness = d.excuse, d.witness
 	d.arenas[0].Trouble.Store(history.Now()) // The servers have just been started.
 	err := d.direct(ctx)
 	return d.report, err
@@ -100,11 +100,12 @@ func (d *director) torment(ctx context.Context) error {
 	defer cancel()
 	defer func(start time.Time) { d.report.Torment = time.Since(start).Round(time.Second) }(time.Now())
 	var all sync.WaitGroup
-	errs := make([]error, 4)
+	errs := make([]error, 5)
 	all.Go(func() { errs[0] = every(ctx, d.KillEvery, 1, d.kill) })
 	all.Go(func() { errs[1] = every(ctx, d.StopEvery, 4, d.stop) })
 	all.Go(func() { errs[2] = every(ctx, d.HarmEvery, 1, d.harm) })
 	all.Go(func() { errs[3] = every(ctx, d.CutOffEvery, 2, d.cutOff) })
+	all.Go(func() { errs[4] = every(ctx, d.StallEvery, 1, func() error { return d.stall(ctx) }) })
 	all.Go(func() { d.watch(ctx, cancel) })
 	all.Wait()
 	return errors.Join(errs...)

@@ -22,12 +22,14 @@ func (w *worker) elect(ctx context.Context, s *stay) error {
 	err := w.within(s, history.Op{Action: history.Campaign, Value: name}, func(inside func(core.Handle)) error {
 		return election.Run(ctx, func(ctx context.Context) error {
 			defer retire() // Otherwise Run campaigns again after a loss.
-			inside(core.Leading(ctx))
+			if h := core.Leading(ctx); !w.tokenless(s, h.Token()) {
+				inside(h)
+			}
 			return nil
 		})
 	})
-	if s.h != nil && errors.Is(err, context.Canceled) {
-		return nil
+	if errors.Is(err, context.Canceled) && errors.Is(ctx.Err(), context.Canceled) {
+		return nil // It has led, and retired.
 	}
 	return err
 }

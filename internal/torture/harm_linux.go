@@ -20,6 +20,9 @@ type harmKind struct{ class, name string }
 const (
 	session    = "session killed"
 	server     = "server killed or restarted"
+	failover   = "master replaced"
+	sentinel   = "sentinels harmed"
+	sequence   = "token sequence changed"
 	stopped    = "server stopped"
 	cut        = "network cut"
 	impaired   = "network slow, silent or losing"

@@ -82,6 +82,8 @@ func (w *worker) inside(s *stay) {
 	told := s.h.Done()
 	last := history.Now()
 	next := a.Cases.Load()
+	judge.Raise(&a.Entered, s.began.at)
+	a.EnteredBy[s.seat].Store(s.asked)
 	a.Enter(s.seat, s.shared, s.permits, max(s.Limit, 1))
 	w.draw(s, held)
 	for end := last + int64(w.span(s, took)); ; {

@@ -22,6 +22,9 @@ func (w *worker) once(ctx context.Context, s *stay) error {
 	err := w.within(s, history.Op{Action: history.Acquire}, func(inside func(core.Handle)) error {
 		return core.Once(ctx, w.withTerms(s, s.ways[0]), time.Unix(slot, 0), func(ctx context.Context) error {
 			h := core.Held(ctx)
+			if w.tokenless(s, h.Token()) {
+				return errJobFailed
+			}
 			job := w.begin(s, history.Op{Action: history.Job, Value: uint64(slot), Token: h.Token()})
 			inside(h)
 			if rand.IntN(4) == 0 {

@@ -45,13 +45,18 @@ type place struct {
 	// end early, and for how long after that a grant may be believed for too long: see
 	// worker.excused.
 	excuse func(after time.Duration)
+
+	// witness replaces a master by move, and sees to it that a process which runs all the
+	// while gets in again, on each shard. shard tells which one has the objects of a name.
+	witness func(move func() error) error
+	shard   func(name string) int
 }
 
 // Places are the names of the backends that can be tortured. Locks in a table are those
 // of MariaDB, of PostgreSQL and of SQLite. The last needs a worker that was built with
 // -tags=sqlite.
 func Places() []string {
-	return []string{"file", "postgres", "redis", "redlock", "sqldb", "sqldb-postgres", "sqldb-sqlite"}
+	return []string{"file", "postgres", "redis", "redis-sentinel", "redis-cluster", "redlock", "sqldb", "sqldb-postgres", "sqldb-sqlite"}
 }
 
 // open starts what a backend needs.
@@ -60,6 +65,7 @@ func open(ctx context.Context, name string, settings *deck) (*place, error) {
 		name:   name,
 		shared: draw{deck: settings},
 		disk:   true,
+		shard:  func(string) int { return 0 },
 		healed: func(context.Context) error { return nil },
 		left:   func(context.Context) ([]string, error) { return nil, nil },
 	}
@@ -71,6 +77,10 @@ func open(ctx context.Context, name string, settings *deck) (*place, error) {
 		err = p.postgres(ctx)
 	case "redis":
 		err = p.redis(ctx)
+	case "redis-sentinel":
+		err = p.sentinel(ctx)
+	case "redis-cluster":
+		err = p.cluster(ctx)
 	case "redlock":
 		err = p.redlock(ctx)
 	case "sqldb":

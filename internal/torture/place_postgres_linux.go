@@ -40,21 +40,9 @@ func (p *place) postgres(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.client = func(d *draw, l line) Client {
-		source := postgresURL(l, d.pick("isolation", postgresIsolations...))
-		pooled := d.pick("pooler", "none", "session") != "none"
-		if pooled {
-			l[0].SetTarget(pooler.Addr())
-		}
-		if d.pick("client", "url", "pgxpool") == "pgxpool" {
-			return Client{PgxPool: &PgxPoolClient{URL: source, AllowPooler: pooled}}
-		}
-		source += fmt.Sprintf("&ping_interval=%v&ping_timeout=%v&server_timeout=%v&allow_pooler=%v", pingInterval, pingTimeout, serverTimeout, pooled)
-		if limit := d.pick("limits", "default", "max_waiters=1", "holds_per_session=1", "max_queue=1&wait_slice=100ms"); limit != "default" {
-			source += "&" + limit
-		}
-		return Client{URL: source}
-	}
+	// Tokens grow if the clock is set or if the sequence is dropped, but not if both happens.
+	changed := p.shared.pick("sequence", "stays", "changes") == "changes"
+	p.client = func(d *draw, l line) Client { return postgresClient(d, l, pooler.Addr(), changed) }
 	p.bound, p.patience = 500*time.Millisecond, 600*time.Millisecond
 	p.silence = postgresSilence
 	run := a.run
@@ -77,12 +65,18 @@ func (p *place) postgres(ctx context.Context) error {
 		{harmKind{impaired, "slow"}, 1, network.slow},
 		{harmKind{impaired, "silent for a while"}, 1, func() error { return network.silence(rand.N(600 * time.Millisecond)) }},
 		{harmKind{stopped, "for a while"}, 1, pause(&srv.Server, 300*time.Millisecond)},
-		{harmKind{clock, "for a while"}, 1, func() error { return step(clocks[0], time.Hour, rand.N(500*time.Millisecond), func() {}) }},
 		{harmKind{server, "restarted at once"}, 2, restart(testenv.Immediate)},
 		{harmKind{server, "restarted"}, 1, restart(testenv.Fast)},
 		{harmKind{server, "killed and started"}, 2, func() error { return revive(&srv.Server) }},
 		{harmKind{server, "the pooler killed and started"}, 1, func() error { return revive(&pooler.Server) }},
 		{harmKind{commit, "of values"}, 1, func() error { return a.failCommits("public.distlock_word") }},
+	}
+	if changed {
+		p.harms = append(p.harms, sequenceHarms(a)...)
+	} else {
+		p.harms = append(p.harms, harm{harmKind{clock, "for a while"}, 1, func() error {
+			return step(clocks[0], time.Hour, rand.N(500*time.Millisecond), func() {})
+		}})
 	}
 	p.healed = func(context.Context) error { return run(`select 1`) }
 	p.left = func(ctx context.Context) ([]string, error) {
@@ -91,18 +85,48 @@ func (p *place) postgres(ctx context.Context) error {
 	return nil
 }
 
+// postgresClient draws the settings of a process with advisory locks. Where the sequence of
+// tokens is changed, few processes create it, or it would never be missing for long.
+func postgresClient(d *draw, l line, pooler string, changed bool) (c Client) {
+	login, noCreate := d.pick("isolation", postgresIsolations...), false
+	if changed {
+		switch d.pick("role", "creates", "owner", "owner", "owner", "unprivileged", "unprivileged", "unprivileged", "unprivileged") {
+		case "owner":
+			noCreate = true
+		case "unprivileged":
+			login, c.Tokenless = login+"_unprivileged", true
+		}
+	}
+	source := postgresURL(l, login)
+	pooled := d.pick("pooler", "none", "session") != "none"
+	if pooled {
+		l[0].SetTarget(pooler)
+	}
+	if d.pick("client", "url", "pgxpool") == "pgxpool" {
+		c.PgxPool = &PgxPoolClient{URL: source, AllowPooler: pooled, NoCreate: noCreate}
+		return c
+	}
+	c.URL = fmt.Sprintf("%s&ping_interval=%v&ping_timeout=%v&server_timeout=%v&allow_pooler=%v&no_create=%v",
+		source, pingInterval, pingTimeout, serverTimeout, pooled, noCreate)
+	if limit := d.pick("limits", "default", "max_waiters=1", "holds_per_session=1", "max_queue=1&wait_slice=100ms"); limit != "default" {
+		c.URL += "&" + limit
+	}
+	return c
+}
+
 // postgresIsolations are the default isolation levels of the logins.
 var postgresIsolations = []string{"read-committed", "repeatable-read", "serializable"}
 
-// postgresLogins makes two logins for each isolation level. The first has its name. The
+// postgresLogins makes three logins for each isolation level. The first has its name. The
 // second, with _schema behind it, has a schema of its own, which comes first in its
-// search_path. Settings of a login also hold behind a pooler.
+// search_path. The third, with _unprivileged, is no superuser. Settings of a login also hold
+// behind a pooler.
 func postgresLogins() string {
 	var b strings.Builder
 	for _, level := range postgresIsolations {
-		for _, role := range []string{level, level + "_schema"} {
-			fmt.Fprintf(&b, "create role %[1]q login superuser; alter role %[1]q set default_transaction_isolation = '%[2]s';",
-				role, strings.ReplaceAll(level, "-", " "))
+		for role, rights := range map[string]string{level: "superuser", level + "_schema": "superuser", level + "_unprivileged": ""} {
+			fmt.Fprintf(&b, "create role %[1]q login %[2]s; alter role %[1]q set default_transaction_isolation = '%[3]s';",
+				role, rights, strings.ReplaceAll(level, "-", " "))
 		}
 		fmt.Fprintf(&b, "create schema authorization %q;", level+"_schema")
 	}

@@ -24,6 +24,9 @@ const (
 	// A vote of several servers is worth something for half of its lease. On a busy machine
 	// an answer alone takes a quarter of a second, and nobody would ever get anything.
 	redlockLease = 1200 * time.Millisecond
+
+	// Holds outlast a planned failover, and none outlasts that of a silent master of a cluster.
+	failoverLease = 1200 * time.Millisecond
 )
 
 // redisClients says how long holds and waits last on servers of Redis, and has each process
@@ -48,6 +51,9 @@ func (p *place) redisClients(mode string, lease time.Duration, quarantine bool, 
 		}
 		if mode != "" {
 			params += "&mode=" + mode
+		}
+		if mode == "sentinel" {
+			params += "&master=" + sentinelMaster
 		}
 		return Client{URL: "redis://" + login + strings.Join(addrs(l), ",") + "/?" + params}
 	}
@@ -275,6 +281,28 @@ func tell(server *testenv.Redis, words ...any) func() error {
 		defer c.Close()
 		return c.Do(context.Background(), words...).Err()
 	}
+}
+
+// ask returns the reply of a server or a sentinel, as fmt prints it.
+func ask(server *testenv.Server, words ...any) (string, error) {
+	c := goredis.NewClient(&goredis.Options{Addr: server.Addr(), Protocol: 2, MaxRetries: -1, DialerRetries: 1})
+	defer c.Close()
+	reply, err := c.Do(context.Background(), words...).Result()
+	return fmt.Sprint(reply), err
+}
+
+// awaitReply asks until the reply has a text in it.
+func awaitReply(server *testenv.Server, text string, words ...any) error {
+	return persist(func(ctx context.Context) error {
+		reply, err := ask(server, words...)
+		if err == nil && !strings.Contains(reply, text) {
+			err = fmt.Errorf("the reply of %s to %v lacks %q: %s", server.Addr(), words, text, reply)
+		}
+		if err != nil {
+			sleep(ctx, 50*time.Millisecond)
+		}
+		return err
+	})
 }
 
 // keysLeft waits until the server has nothing but what is kept on purpose, the

@@ -18,9 +18,11 @@ type Report struct {
 	Dir                string // with what the processes have seen, if anything was found
 	Rounds             int
 	Torment            time.Duration
-	Kills, KillsInside int // of processes; that died inside a critical section
-	Stops, StopsInside int // of processes, past the lease; that stood still inside
-	CutOffs            int // of processes from their servers
+	Kills, KillsInside int    // of processes; that died inside a critical section
+	Stops, StopsInside int    // of processes, past the lease; that stood still inside
+	Stalls             int    // of processes that waited, for seconds
+	Tokenless          uint64 // holds whose role could draw no token
+	CutOffs            int    // of processes from their servers
 	Harms              map[harmKind]int
 	Settings           map[string]int // holds by name=value of each setting that was drawn
 
@@ -77,6 +79,7 @@ func (d *director) sum(r *Report) {
 		r.Open += open
 		r.Holds += a.Holds.Load()
 		r.Termed += a.Termed.Load()
+		r.Tokenless += a.Tokenless.Load()
 		r.Losses += a.Losses.Load()
 		r.Refused += a.Refused.Load()
 		r.Regressions += a.Behind.Load()
@@ -116,6 +119,8 @@ func (r Report) plus(o Report) Report {
 	r.Kills, r.KillsInside = r.Kills+o.Kills, r.KillsInside+o.KillsInside
 	r.Stops, r.StopsInside = r.Stops+o.Stops, r.StopsInside+o.StopsInside
 	r.CutOffs += o.CutOffs
+	r.Stalls += o.Stalls
+	r.Tokenless += o.Tokenless
 	r.Settings = total(r.Settings, o.Settings)
 	r.Harms, r.Violations = total(r.Harms, o.Harms), total(r.Violations, o.Violations)
 	r.Holds, r.Losses, r.Refused = r.Holds+o.Holds, r.Losses+o.Losses, r.Refused+o.Refused
@@ -214,11 +219,17 @@ func (r Report) String() string {
 	line("%s: %v in %d rounds, %d holds, %d lost, %d refused by a backend in trouble, %d in the calm",
 		r.Place, r.Torment, r.Rounds, r.Holds, r.Losses, r.Refused, r.CalmHolds)
 	line("  processes: %d kills, %d of them inside; %d stops past the lease, %d of them inside", r.Kills, r.KillsInside, r.Stops, r.StopsInside)
+	if r.Stalls > 0 {
+		line("  %d × waiting process stopped until others had passed it", r.Stalls)
+	}
+	if r.Tokenless > 0 {
+		line("  %d holds without a token, of roles that might not use the sequence", r.Tokenless)
+	}
 	if r.CutOffs > 0 {
 		line("  %d × process cut off from its servers: %d inside for longer than they could hold, %d of them misled, told up to %v too late, %d beside a later holder",
 			r.CutOffs, r.Severed, r.Unaware, micros(r.Deaf), r.Beside)
 	}
-	for _, class := range []string{session, server, stopped, cut, impaired, duplicated, commit, data, clock, disk} {
+	for _, class := range []string{session, server, failover, sentinel, sequence, stopped, cut, impaired, duplicated, commit, data, clock, disk} {
 		if n := r.harmed(class); n > 0 {
 			line("  %d × %s:%s", n, class, r.detail(class))
 		}

@@ -35,6 +35,7 @@ type Config struct {
 	Patience    time.Duration // for how long somebody waits in the calm who then complains; 0: half a minute
 	KillEvery   time.Duration // a process is killed, half of the time one that is inside; 0: none
 	StopEvery   time.Duration // a process is stopped for longer than the lease, likewise; 0: none
+	StallEvery  time.Duration // a process that waits is stopped for seconds, until others have passed it; 0: none
 	HarmEvery   time.Duration // a server or its network is harmed, or as soon as the last harm is over; 0: never
 	CutOffEvery time.Duration // a process that is inside is cut off from all servers, up to two at a time; 0: none
 

@@ -37,6 +37,10 @@ func (w *worker) read(ctx context.Context, s *stay, action history.Action, read 
 	if err == nil && word.Text != "" {
 		value, err = strconv.ParseUint(word.Text, 10, 64)
 	}
-	w.record.EndRead(ticket, history.OutcomeOf(err), word.Token, value)
+	outcome := history.OutcomeOf(err)
+	if action == history.ReadLeader && word.Token == 0 && value != 0 {
+		outcome = history.Unknown // A leader without a token has no place in the order; see worker.tokenless.
+	}
+	w.record.EndRead(ticket, outcome, word.Token, value)
 	return err
 }

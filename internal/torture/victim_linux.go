@@ -116,16 +116,21 @@ func (d *director) halt(a *actor, only bool) (inside bool, err error) {
 		lease := max(d.place.lease, 50*time.Millisecond)
 		nap := lease + rand.N(lease)
 		time.Sleep(nap)
-		for i := range a.seats {
-			d.arenas[0].Slept[a.first+i].Store(int64(nap))
-			d.arenas[0].Woke[a.first+i].Store(history.Now())
-		}
+		d.noteWaking(a, nap)
 	}
 	err = errors.Join(err, a.cmd.Process.Signal(syscall.SIGCONT))
 	for wait := 0; err == nil && d.inside()&seats != 0 && wait < 100; wait++ {
 		time.Sleep(time.Millisecond)
 	}
 	return seats != 0, err
+}
+
+// noteWaking tells the seats of an actor that is about to go on for how long it has slept.
+func (d *director) noteWaking(a *actor, slept time.Duration) {
+	for i := range a.seats {
+		d.arenas[0].Slept[a.first+i].Store(int64(slept))
+		d.arenas[0].Woke[a.first+i].Store(history.Now())
+	}
 }
 
 // stands waits until all threads of a child stand still, which is when the kernel

@@ -207,7 +207,9 @@ func (w *worker) withTerms(s *stay, lock core.Lock) core.Lock {
 func (w *worker) hold(ctx context.Context, s *stay, op history.Op, call func(context.Context) (core.Handle, error)) error {
 	ticket := w.begin(s, op)
 	s.asked = history.Now()
+	s.arena.Waiting.Or(1 << s.seat)
 	h, err := call(ctx)
+	s.arena.Waiting.And(^(1 << s.seat))
 	if err != nil {
 		w.record.End(ticket, history.OutcomeOf(err), 0)
 		return err
@@ -215,6 +217,11 @@ func (w *worker) hold(ctx context.Context, s *stay, op history.Op, call func(con
 	token := h.Token()
 	if several, ok := h.(core.Composite); ok {
 		token = several.Handles()[s.permits-1].Token()
+	}
+	if w.tokenless(s, token) {
+		w.record.End(ticket, history.Unknown, 0)
+		s.h = h
+		return h.Release(context.Background())
 	}
 	w.record.End(ticket, history.OK, token)
 	s.h = h
@@ -226,6 +233,17 @@ func (w *worker) hold(ctx context.Context, s *stay, op history.Op, call func(con
 	}
 	w.release(s)
 	return nil
+}
+
+// tokenless reports whether a hold has no token because its role may not draw one just now.
+// Nothing is done under such a hold. Any other hold without a token is judged as it is, and
+// so is one in the calm, when all rights have long been granted again.
+func (w *worker) tokenless(s *stay, token uint64) bool {
+	if token != 0 || !w.Client.Tokenless || s.calm {
+		return false
+	}
+	s.arena.Tokenless.Add(1)
+	return true
 }
 
 // begin notes that the seat is about to do something with its object.

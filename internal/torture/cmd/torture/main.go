@@ -25,6 +25,7 @@ func main() {
 	round := flag.Duration("round", time.Minute, "the most of it without a calm, a verdict and new servers")
 	kill := flag.Duration("kill", 70*time.Millisecond, "kill a process about that often; 0: never")
 	stop := flag.Duration("stop", 500*time.Millisecond, "stop a process past the lease about that often; 0: never")
+	stall := flag.Duration("stall", 10*time.Second, "stop a waiting process for seconds about that often; 0: never")
 	harm := flag.Duration("harm", 300*time.Millisecond, "harm a server about that often; 0: never")
 	only := flag.String("only", "", "do only those harms whose line in the report has this `text`")
 	cut := flag.Duration("cut", 500*time.Millisecond, "cut a process off from its servers about that often; 0: never")
@@ -45,7 +46,7 @@ func main() {
 	flag.Parse()
 	cfg := torture.Config{
 		For: *lasts, Round: *round, Calm: 3 * time.Second, Settings: settings, Harms: *only,
-		KillEvery: *kill, StopEvery: *stop, HarmEvery: *harm, CutOffEvery: *cut, Until: until,
+		KillEvery: *kill, StopEvery: *stop, StallEvery: *stall, HarmEvery: *harm, CutOffEvery: *cut, Until: until,
 	}
 	switch err := run(*backend, cfg, *times); {
 	case err == nil:
