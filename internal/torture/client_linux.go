@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -42,6 +43,8 @@ type connection struct {
 	// about that long. So many goroutines call it all the time.
 	query func(context.Context, time.Duration)
 	users int
+
+	used atomic.Bool // The provider has granted a hold.
 }
 
 // open opens the provider. The server may be in trouble just now.
@@ -104,9 +107,10 @@ func (c *connection) keepBusy(ctx context.Context, lease time.Duration) {
 type SQLClient struct {
 	Driver, Source string
 	Dialect        sqldb.Dialect
-	Pool           int  // the most connections; 0: no limit
-	Busy           bool // The program's own queries want more connections than that.
-	ExecByArgs     bool // Options.Args tells pgx not to prepare statements.
+	Pool           int    // the most connections; 0: no limit
+	Busy           bool   // The program's own queries want more connections than that.
+	ExecByArgs     bool   // Options.Args tells pgx not to prepare statements.
+	Leave          string // a statement of the program's that leaves the schema of the table, once the provider has found that
 	Table          string
 	Lease          time.Duration
 	FIFO           bool
@@ -123,13 +127,18 @@ func (c *SQLClient) connect() (*connection, error) {
 	if c.ExecByArgs {
 		opts.Args = []any{pgx.QueryExecModeExec}
 	}
-	conn := &connection{client: db.Close, query: func(ctx context.Context, lasts time.Duration) {
+	conn := &connection{client: db.Close}
+	conn.query = func(ctx context.Context, lasts time.Duration) {
+		statement := "SELECT 1"
+		if c.Leave != "" && conn.used.Load() {
+			statement = c.Leave
+		}
 		if one, err := db.Conn(ctx); err == nil {
-			_, _ = one.ExecContext(ctx, "SELECT 1")
+			_, _ = one.ExecContext(ctx, statement)
 			time.Sleep(lasts)
 			_ = one.Close()
 		}
-	}}
+	}
 	if c.Busy {
 		conn.users = c.Pool + 1
 	}

@@ -82,6 +82,7 @@ func (w *worker) inside(s *stay) {
 	told := s.h.Done()
 	last := history.Now()
 	next := a.Cases.Load()
+	w.conn.used.Store(true)
 	judge.Raise(&a.Entered, s.began.at)
 	a.EnteredBy[s.seat].Store(s.asked)
 	a.Enter(s.seat, s.shared, s.permits, max(s.Limit, 1))

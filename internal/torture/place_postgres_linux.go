@@ -117,18 +117,21 @@ func postgresClient(d *draw, l line, pooler string, changed bool) (c Client) {
 // postgresIsolations are the default isolation levels of the logins.
 var postgresIsolations = []string{"read-committed", "repeatable-read", "serializable"}
 
-// postgresLogins makes three logins for each isolation level. The first has its name. The
-// second, with _schema behind it, has a schema of its own, which comes first in its
-// search_path. The third, with _unprivileged, is no superuser. Settings of a login also hold
-// behind a pooler.
+// postgresLogins makes four logins for each isolation level, because the settings of a login
+// also hold behind a pooler. The first has the name of the level. The others have a suffix:
+//
+//   - _schema has a schema of its own, which comes first in its search_path;
+//   - _elsewhere has a search_path without the schema public;
+//   - _unprivileged is no superuser.
 func postgresLogins() string {
 	var b strings.Builder
+	b.WriteString("create schema other;")
 	for _, level := range postgresIsolations {
-		for role, rights := range map[string]string{level: "superuser", level + "_schema": "superuser", level + "_unprivileged": ""} {
+		for suffix, rights := range map[string]string{"": "superuser", "_schema": "superuser", "_elsewhere": "superuser", "_unprivileged": ""} {
 			fmt.Fprintf(&b, "create role %[1]q login %[2]s; alter role %[1]q set default_transaction_isolation = '%[3]s';",
-				role, rights, strings.ReplaceAll(level, "-", " "))
+				level+suffix, rights, strings.ReplaceAll(level, "-", " "))
 		}
-		fmt.Fprintf(&b, "create schema authorization %q;", level+"_schema")
+		fmt.Fprintf(&b, "create schema authorization %q; alter role %q set search_path = other;", level+"_schema", level+"_elsewhere")
 	}
 	return b.String()
 }

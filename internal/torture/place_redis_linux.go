@@ -46,8 +46,10 @@ func (p *place) redisClients(mode string, lease time.Duration, quarantine bool, 
 			return Client{Redis: c}
 		}
 		login, params := "", fmt.Sprintf("protocol=%d&%s", protocol, terms.params())
-		if user := d.pick("login", append([]string{"default"}, logins...)...); user != "default" {
-			login = user + ":" + redisPassword + "@"
+		if len(logins) > 0 {
+			if user := d.pick("login", append([]string{"default"}, logins...)...); user != "default" {
+				login = user + ":" + redisPassword + "@"
+			}
 		}
 		if mode != "" {
 			params += "&mode=" + mode

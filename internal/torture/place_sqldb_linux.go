@@ -51,14 +51,18 @@ func (p *place) mariadb(ctx context.Context) error {
 	if err := db.QueryRowContext(ctx, "SELECT VERSION()").Scan(&version); err != nil {
 		return err
 	}
+	if _, err := db.ExecContext(ctx, "CREATE DATABASE other"); err != nil {
+		return err
+	}
 	modes := []string{"TRADITIONAL", "ANSI", "NO_BACKSLASH_ESCAPES"}
 	if strings.Contains(version, "MariaDB") {
 		modes = append(modes, "ORACLE")
 	}
 	p.client = func(d *draw, l line) Client {
 		params := url.Values{
-			isolation:         {"'" + d.pick("isolation", "read-committed", "repeatable-read", "serializable") + "'"},
+			isolation:         {"'" + d.pick("isolation", "read-uncommitted", "read-committed", "repeatable-read", "serializable") + "'"},
 			"autocommit":      {d.pick("autocommit", "1", "0")},
+			"completion_type": {"'" + d.pick("completion_type", "NO_CHAIN", "CHAIN") + "'"},
 			"sql_mode":        {"'" + d.pick("sql_mode", modes...) + "'"},
 			"time_zone":       {"'" + d.pick("time_zone", "+00:00", "-09:30") + "'"},
 			"clientFoundRows": {d.pick("clientFoundRows", "false", "true")},
@@ -66,7 +70,7 @@ func (p *place) mariadb(ctx context.Context) error {
 		if d.pick("client", "url", "mysql") == "url" {
 			return tableURL(d, "mysql://root@"+l[0].Addr()+"/test?"+params)
 		}
-		return sharedPool(d, SQLClient{Driver: "mysql", Source: "root@tcp(" + l[0].Addr() + ")/test?" + params, Dialect: sqldb.MySQL})
+		return sharedPool(d, SQLClient{Driver: "mysql", Source: "root@tcp(" + l[0].Addr() + ")/test?" + params, Dialect: sqldb.MySQL, Leave: "USE other"})
 	}
 	return p.table(database{
 		Server: &srv.Server, dialect: sqldb.MySQL, db: db, copier: mysqlCopier(db), restart: srv.Restart,
@@ -82,7 +86,7 @@ func (p *place) postgresTable(ctx context.Context) error {
 		return err
 	}
 	srv, err := testenv.StartPostgres(ctx, testenv.PostgresConfig{Settings: map[string]string{
-		"max_connections": "400", "synchronous_commit": "on",
+		"max_connections": "400", "synchronous_commit": p.shared.pick("synchronous_commit", "on", "off"),
 	}, Env: clocks[0].Environ()})
 	if err != nil {
 		return err
@@ -117,16 +121,25 @@ func (p *place) postgresTable(ctx context.Context) error {
 // postgresTableClient draws the settings of a process whose table is in PostgreSQL.
 func postgresTableClient(d *draw, l line, pooler string) Client {
 	login := d.pick("isolation", postgresIsolations...)
-	if d.pick("search_path", "public", "own-schema-first") != "public" {
+	table := ""
+	switch d.pick("search_path", "public", "own-schema-first", "without-the-table") {
+	case "own-schema-first":
 		login += "_schema"
+	case "without-the-table":
+		login, table = login+"_elsewhere", "public."+sqldb.DefaultTable
 	}
 	pooled := d.pick("pooler", "none", "transaction") != "none"
+	c := SQLClient{Driver: "pgx", Source: postgresURL(l, login), Dialect: sqldb.PostgreSQL, Table: table}
 	if pooled {
 		l[0].SetTarget(pooler)
+	} else { // Behind the pooler it would change the sessions of other processes.
+		c.Leave = "SET search_path TO other"
 	}
-	c := SQLClient{Driver: "pgx", Source: postgresURL(l, login), Dialect: sqldb.PostgreSQL}
 	switch d.pick("client", "url", "pgx", "lib/pq") {
 	case "url":
+		if table != "" {
+			c.Source += "&table=" + table
+		}
 		return tableURL(d, c.Source+"&mode=table")
 	case "lib/pq":
 		c.Driver = "postgres"
@@ -151,7 +164,9 @@ func tableURL(d *draw, url string) Client {
 // sharedPool completes a client whose *sql.DB the program uses, too.
 func sharedPool(d *draw, c SQLClient) Client {
 	c.Lease, c.FIFO = tableLease, d.pick("fifo", "false", "true") == "true"
-	switch d.pick("pool", "unlimited", "2-busy", "4-busy") {
+	switch d.pick("pool", "unlimited", "1", "2-busy", "4-busy") {
+	case "1":
+		c.Pool = 1
 	case "2-busy":
 		c.Pool, c.Busy = 2, true
 	case "4-busy":

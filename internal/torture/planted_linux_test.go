@@ -181,7 +181,8 @@ func TestPlantedDefectsAreFoundInTheCalm(t *testing.T) {
 				{File: "core/election.go", Old: "electionMark+e.as)", New: `"")`},
 			}, breaks("names nobody")},
 			{"one permit that is counted twice", []mutants.Edit{
-				{File: "core/permits.go", Old: "\t\t\tc.add(h)\n", New: "\t\t\tc.add(h)\n\t\t\tc.add(h)\n\t\t\tbreak\n"},
+				{File: "core/permits.go", Old: "if err := c.take(s.lock.Acquire(ctx)); err != nil {\n\t\t\t\treturn err\n\t\t\t}",
+					New: "h, err := s.lock.Acquire(ctx)\n\t\t\tif c.take(h, err) == nil {\n\t\t\t\tc.add(h)\n\t\t\t}\n\t\t\treturn err"},
 			}, func(r Report) bool { return r.Violations[core.KindSemaphore] > 0 && impossible(r, `"semaphore`) }},
 		},
 	}.find(t, Config{For: time.Second, Calm: time.Second, Patience: 2 * time.Second, Settings: map[string]string{"data": "kept"}})
@@ -196,7 +197,7 @@ func TestPlantedDefectsAreFoundByOneHarm(t *testing.T) {
 	for harm, program := range map[string]program{
 		commit: {"sqldb-postgres": {
 			{"a commit that has failed counts", []mutants.Edit{
-				{File: "sqldb/store.go", Old: "FIXME", New: ""},
+				{File: "sqldb/store.go", Old: "true\n\t\treturn err\n\t}, text, args...)\n\treturn r, done && err == nil, err", New: "true\n\t\treturn err\n\t}, text, args...)\n\treturn r, done, err"},
 			}, func(r Report) bool { return r.overlaps() > 0 || len(r.Histories) > 0 }},
 		}},
 		duplicated: {"redis": {

@@ -29,6 +29,7 @@ func main() {
 	harm := flag.Duration("harm", 300*time.Millisecond, "harm a server about that often; 0: never")
 	only := flag.String("only", "", "do only those harms whose line in the report has this `text`")
 	cut := flag.Duration("cut", 500*time.Millisecond, "cut a process off from its servers about that often; 0: never")
+	processes := flag.Int("processes", 12, "how many processes fight, from 2 to 12; fewer get more done on a busy machine")
 	var until torture.Figures
 	flag.IntVar(&until.Kills, "kills", 0, "stop after so many kills, half of them inside; -for is then the most")
 	flag.IntVar(&until.Stops, "stops", 0, "and so many stops past the lease, where there is one")
@@ -45,6 +46,7 @@ func main() {
 	})
 	flag.Parse()
 	cfg := torture.Config{
+		Processes: min(max(*processes, 2), 12), Seats: 5,
 		For: *lasts, Round: *round, Calm: 3 * time.Second, Settings: settings, Harms: *only,
 		KillEvery: *kill, StopEvery: *stop, StallEvery: *stall, HarmEvery: *harm, CutOffEvery: *cut, Until: until,
 	}
