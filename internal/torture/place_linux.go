@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 )
@@ -109,6 +110,17 @@ func (p *place) keepsData() bool {
 func (p *place) portable() {
 	p.exports, p.ownLeases = true, []time.Duration{p.lease * 3 / 4, p.lease * 3 / 2}
 	p.patience += p.lease / 2
+}
+
+// serverFile makes a file that a server can read, which runs as another user.
+func (p *place) serverFile(text string) (path string, err error) {
+	f, err := os.CreateTemp("", "torture")
+	if err != nil {
+		return "", err
+	}
+	p.close = append(p.close, func() error { return os.Remove(f.Name()) })
+	_, err = f.WriteString(text)
+	return f.Name(), errors.Join(err, f.Chmod(0o644), f.Close())
 }
 
 // network puts one before a server.

@@ -117,6 +117,9 @@ func postgresClient(d *draw, l line, pooler string, changed bool) (c Client) {
 // postgresIsolations are the default isolation levels of the logins.
 var postgresIsolations = []string{"read-committed", "repeatable-read", "serializable"}
 
+// postgresRights are those of the logins, by their suffixes.
+var postgresRights = map[string]string{"": "superuser", "_schema": "superuser", "_elsewhere": "superuser", "_unprivileged": ""}
+
 // postgresLogins makes four logins for each isolation level, because the settings of a login
 // also hold behind a pooler. The first has the name of the level. The others have a suffix:
 //
@@ -127,7 +130,7 @@ func postgresLogins() string {
 	var b strings.Builder
 	b.WriteString("create schema other;")
 	for _, level := range postgresIsolations {
-		for suffix, rights := range map[string]string{"": "superuser", "_schema": "superuser", "_elsewhere": "superuser", "_unprivileged": ""} {
+		for suffix, rights := range postgresRights {
 			fmt.Fprintf(&b, "create role %[1]q login %[2]s; alter role %[1]q set default_transaction_isolation = '%[3]s';",
 				level+suffix, rights, strings.ReplaceAll(level, "-", " "))
 		}
@@ -143,18 +146,34 @@ func postgresURL(l line, login string) string {
 // pooler starts PgBouncer before a server. It lets every login of the server in, is back as
 // soon as the server is, and keeps no idle session that would count as left behind.
 func (p *place) pooler(ctx context.Context, srv *testenv.Postgres, mode string) (*testenv.PgBouncer, error) {
+	users := `"postgres" ""` + "\n"
+	for _, level := range postgresIsolations {
+		for suffix := range postgresRights {
+			users += fmt.Sprintf("%q \"\"\n", level+suffix)
+		}
+	}
+	file, err := p.serverFile(users)
+	if err != nil {
+		return nil, err
+	}
 	size := "100"
 	if mode == "transaction" {
 		size = "4" // The processes share these sessions.
 	}
 	pooler, err := testenv.StartPgBouncer(ctx, testenv.PgBouncerConfig{Upstream: srv, Mode: mode, Settings: map[string]string{
-		"auth_user": "postgres", "default_pool_size": size, "server_login_retry": "0.1", "server_idle_timeout": "1",
+		"auth_file": file, "default_pool_size": size, "server_login_retry": "0.1", "server_idle_timeout": "1",
 		"log_connections": "0", "log_disconnections": "0",
 	}})
-	if err == nil {
-		p.close = append(p.close, pooler.Close)
+	if err != nil {
+		return nil, err
 	}
-	return pooler, err
+	p.close = append(p.close, pooler.Close, func() error {
+		if !pooler.Running() { // That explains whatever else was found.
+			return fmt.Errorf("PgBouncer has ended by itself:\n%s", pooler.Log())
+		}
+		return nil
+	})
+	return pooler, nil
 }
 
 // Shorter than usual: a process gives up a silent server after the first two, which

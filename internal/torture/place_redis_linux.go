@@ -71,15 +71,9 @@ const (
 
 // redisUsers returns the settings of a server that knows these users, also after a restart.
 func (p *place) redisUsers() (settings map[string]string, err error) {
-	f, err := os.CreateTemp("", "torture")
-	if err != nil {
-		return nil, err
-	}
-	p.close = append(p.close, func() error { return os.Remove(f.Name()) })
-	rules := strings.Join(redis.ACL("", false), " ")
-	_, err = fmt.Fprintf(f, "user default on nopass ~* &* +@all\nuser %[1]s on >%[3]s %[4]s\nuser %[2]s on >%[3]s %[4]s resetchannels\n",
-		leastRights, noChannels, redisPassword, rules)
-	return map[string]string{"aclfile": f.Name()}, errors.Join(err, f.Chmod(0o644), f.Close()) // The server is another user.
+	file, err := p.serverFile(fmt.Sprintf("user default on nopass ~* &* +@all\nuser %[1]s on >%[3]s %[4]s\nuser %[2]s on >%[3]s %[4]s resetchannels\n",
+		leastRights, noChannels, redisPassword, strings.Join(redis.ACL("", false), " ")))
+	return map[string]string{"aclfile": file}, err
 }
 
 // appendOnly has a server keep its data over a kill. For that it is enough that the kernel
