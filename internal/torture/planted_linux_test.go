@@ -178,7 +178,7 @@ func TestPlantedDefectsAreFoundInTheCalm(t *testing.T) {
 				{File: "core/once.go", Old: "\t\tif err := j.done(ctx); err != nil {\n\t\t\treturn err\n\t\t}\n\t\tran = true", New: "\t\tran = true"},
 			}, breaks("runs again")},
 			{"a leader that is not announced", []mutants.Edit{
-				{File: "core/election.go", Old: "electionMark+e.as)", New: `"")`},
+				{File: "core/election.go", Old: "WriteWord(ctx, electionMark+e.as)", New: `WriteWord(ctx, "")`},
 			}, breaks("names nobody")},
 			{"one permit that is counted twice", []mutants.Edit{
 				{File: "core/permits.go", Old: "if err := c.take(s.lock.Acquire(ctx)); err != nil {\n\t\t\t\treturn err\n\t\t\t}",
