@@ -115,7 +115,7 @@ func TestAGrantIsNotDatedByARepeatedRequest(t *testing.T) {
 		w := p.lines.join(c, c.attempt(true), 0)
 		w.before.sent = w.before.sent.Add(-time.Minute)
 		sent := time.Now()
-		p.lines.queued(w, Answer{call: &wire.Call{Sent: sent, Repeated: repeated}, now: 5000, ticket: 1})
+		p.lines.queued(w, Answer{call: &wire.Call{Sent: sent}, repeated: repeated, now: 5000, ticket: 1})
 		p.lines.arrived(w.seq, 7, 5001, 3000, c.Keys[script.StateKey])
 		if g := <-w.Grants; g.from.Before(sent) != repeated {
 			t.Errorf("repeated: %t; the grant is believed from %v before the request", repeated, sent.Sub(g.from))
