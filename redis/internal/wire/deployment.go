@@ -34,6 +34,7 @@ type Deployment struct {
 	Bounded bool // every call ends in bounded time, whatever the server does
 
 	cluster *goredis.ClusterClient // nil: there is one node
+	slots   *reloader              // of the cluster, or nil
 	calls   sync.Pool              // calls to reuse
 
 	mu     sync.Mutex
@@ -59,7 +60,7 @@ func NewDeployment(client goredis.UniversalClient, cfg Config) (*Deployment, err
 		if c == nil {
 			return nil, Invalid("the client is nil")
 		}
-		d.cluster = c
+		d.cluster, d.slots = c, newReloader(c, cfg.Timeout)
 	case *goredis.Ring:
 		return nil, Invalid("a redis.Ring cannot be used: when a shard fails it moves its keys to others, and a lock with them; use a Client, a ClusterClient, or a failover client")
 	case nil:
@@ -115,7 +116,7 @@ func (d *Deployment) node(client *goredis.Client) (n *node, fresh bool) {
 		n, fresh = newNode(client, &d.Config), true
 		n.closed = d.closed
 		if d.cluster != nil {
-			n.astray = d.redirect
+			n.astray, n.silent = d.redirect, d.slots.start
 		}
 		d.nodes[client] = n
 	}
@@ -373,6 +374,9 @@ func (d *Deployment) Close() {
 		nodes = append(nodes, n)
 	}
 	d.mu.Unlock()
+	if d.slots != nil {
+		d.slots.close()
+	}
 	d.wg.Wait()
 	for _, n := range nodes {
 		n.close()
@@ -391,7 +395,7 @@ func (d *Deployment) redirect(ctx context.Context, c *Call) bool {
 	_, ask := goredis.IsAskError(c.Err)
 	if !moved && !ask && !UnderWay(c.Err) {
 		if !Answered(c.Err) || goredis.IsReadOnlyError(c.Err) {
-			d.cluster.ReloadState(ctx)
+			d.slots.start()
 		}
 		return false
 	}

@@ -23,6 +23,7 @@ type link struct {
 	spares func()                            // gives back the connections that are kept out of the pool
 	quiet  atomic.Bool                       // the server has answered nothing lately, on new connections either
 	astray func(context.Context, *Call) bool // carries out what this server does not serve, or nil
+	silent func()                            // is called while a request to a node of a cluster is overdue, or nil
 	span   atomic.Pointer[span]              // the context of the latest calls, or nil
 	early  atomic.Pointer[span]              // the context of the latest first requests, or nil
 }
@@ -30,6 +31,9 @@ type link struct {
 // exchange sends a batch and sets the outcomes, but ends no call yet. It returns the
 // times before and after, and whether the server has answered any of the calls.
 func (l *link) exchange(ctx context.Context, batch []*Call) (sent, back time.Time, did bool) {
+	if l.silent != nil {
+		defer time.AfterFunc(min(silenceLimit, l.first), l.silent).Stop()
+	}
 	sent = time.Now()
 	out := batch
 	if len(batch) > 1 && l.astray == nil && l.Joiner != nil {

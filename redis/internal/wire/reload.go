@@ -1,0 +1,90 @@
+package wire
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distlock/distlock-go/core/driver"
+)
+
+const (
+	silenceLimit   = 500 * time.Millisecond // after which a request without an answer starts the reloads
+	reloadInterval = 250 * time.Millisecond
+	maxReloads     = 16 // in flight
+)
+
+// A reloader makes the driver reload the slots of a cluster while a master does not answer. A
+// silent master redirects nobody, so only the other nodes can tell that it has been replaced.
+//
+// The driver's ReloadState is not enough. It runs one reload at a time, on a random node, and
+// if that is the silent one, nothing is learnt until the read timeout. These reloads overlap,
+// so the next one asks another node meanwhile. They go on when one has succeeded, because the
+// failover may come later, and because a slow reload may overwrite newer slots.
+type reloader struct {
+	cluster  *goredis.ClusterClient
+	duration time.Duration   // for which the reloads go on after start
+	ctx      context.Context // ends with close
+	stop     context.CancelFunc
+	inFlight chan struct{}
+	wg       sync.WaitGroup
+
+	mu    sync.Mutex
+	until time.Time // zero while run is not running
+}
+
+func newReloader(cluster *goredis.ClusterClient, duration time.Duration) *reloader {
+	r := &reloader{cluster: cluster, duration: duration, inFlight: make(chan struct{}, maxReloads)}
+	r.ctx, r.stop = context.WithCancel(context.Background())
+	return r
+}
+
+// start begins the reloads, or makes them go on for longer.
+func (r *reloader) start() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.until.IsZero() && r.ctx.Err() == nil {
+		r.wg.Go(r.run)
+	}
+	r.until = time.Now().Add(r.duration)
+}
+
+func (r *reloader) run() {
+	for {
+		select {
+		case r.inFlight <- struct{}{}:
+			r.wg.Go(r.reload)
+		default:
+		}
+		if driver.Sleep(r.ctx, reloadInterval) != nil || r.expire() {
+			return
+		}
+	}
+}
+
+// reload uses ForEachMaster, which reloads the slots before it calls anything. The context has no
+// deadline: if one passed on the silent node, the driver would take all nodes for unreachable.
+func (r *reloader) reload() {
+	_ = r.cluster.ForEachMaster(r.ctx, func(context.Context, *goredis.Client) error { return nil })
+	<-r.inFlight
+}
+
+// expire reports whether run must end, and lets the next start begin it again.
+func (r *reloader) expire() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Now().After(r.until) {
+		r.until = time.Time{}
+	}
+	return r.until.IsZero()
+}
+
+// close ends the reloads, and waits for those in flight.
+func (r *reloader) close() {
+	r.mu.Lock()
+	r.stop()
+	r.mu.Unlock()
+	r.wg.Wait()
+}
