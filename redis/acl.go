@@ -12,6 +12,11 @@ import "strings"
 // option needs no other rules, because all keys begin with the namespace. The rules
 // do not include SCAN, which List needs. Redis 6.0 has no rights for channels and refuses
 // their rules: leave out "resetchannels" and the one that begins with &.
+//
+// The user of sentinels (sentinel_user in a URL) needs other rules:
+//
+//	-@all +hello +ping +subscribe &+promoted-slave &+switch-master
+//	+sentinel|master +sentinel|get-master-addr-by-name +sentinel|replicas +sentinel|sentinels
 func ACL(namespace string, cluster bool) []string {
 	if namespace == "" {
 		namespace = "distlock"

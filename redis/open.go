@@ -3,7 +3,6 @@ package redis
 import (
 	"context"
 	"errors"
-	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
@@ -26,7 +25,8 @@ import (
 //
 // The user and the password are those of the servers; sentinel_user and
 // sentinel_password are those of the sentinels. With sentinel_tls=false the sentinels are
-// asked without TLS, though the servers have it. More parameters:
+// asked without TLS, though the servers have it. [ACL] lists the rights that their user
+// needs. More parameters:
 //
 //	namespace, lease, max_hold, claim, wait_lease, token_retention, replica_acks,
 //	replica_timeout, quarantine, timeout   as in [Options], which they override
@@ -85,15 +85,30 @@ func openWatched(ctx context.Context, t *target) (*Provider, error) {
 	watch := sentinel.New(sentinel.Config{
 		Master: t.master, Addrs: t.addrs,
 		Sentinel: goredis.Options{
-			Username: t.sentinelUser, Password: t.sentinelPassword, TLSConfig: secure, MaxRetries: -1, ContextTimeoutEnabled: true,
+			Username: t.sentinelUser, Password: t.sentinelPassword, Dialer: sentinel.NewDialer(dial, secure), MaxRetries: -1, ContextTimeoutEnabled: true,
 			DialTimeout: dial, DialerRetries: 1, ReadTimeout: timeout, WriteTimeout: timeout, PoolTimeout: timeout, MaintNotificationsConfig: quiet,
-			ConnMaxIdleTime: time.Second, // They are asked so seldom that older connections may have died.
 		},
-		Dial:  goredis.NewDialer(&goredis.Options{DialTimeout: dial, TLSConfig: t.tls}),
+		Dial:  sentinel.NewDialer(dial, t.tls),
 		Moved: func() { p.server.Moved() },
+		Refused: func(err error) {
+			ev := core.Event{Type: core.EventDegraded, Err: err}
+			if err == nil {
+				ev.Type = core.EventRecovered
+			}
+			p.engine.Observe(context.Background(), ev)
+		},
 	})
+	onConnect := watch.Verify
+	if login := t.onConnect(); login != nil {
+		onConnect = func(ctx context.Context, c *goredis.Conn) error {
+			if err := login(ctx, c); err != nil {
+				return err
+			}
+			return watch.Verify(ctx, c)
+		}
+	}
 	client := goredis.NewClient(&goredis.Options{
-		Addr: wire.Failover, Dialer: watch.Dial, Username: t.user, Password: t.password, OnConnect: t.onConnect(), DB: t.db, Protocol: t.protocol,
+		Addr: wire.Failover, Dialer: watch.Dial, Username: t.user, Password: t.password, OnConnect: onConnect, DB: t.db, Protocol: t.protocol,
 		MaxRetries: -1, ContextTimeoutEnabled: true, PoolSize: t.pool, PipelinePoolSize: onePool, MaintNotificationsConfig: quiet,
 		DialTimeout: dial, ReadTimeout: timeout, WriteTimeout: timeout, PoolTimeout: timeout,
 	})
@@ -110,8 +125,8 @@ func openWatched(ctx context.Context, t *target) (*Provider, error) {
 
 // A watched client is closed with what finds its master.
 type watched struct {
-	client *goredis.Client
-	watch  *sentinel.Watch
+	client          *goredis.Client
+	*sentinel.Watch // Check asks for its Warnings.
 }
 
-func (w watched) Close() error { return errors.Join(w.client.Close(), w.watch.Close()) }
+func (w watched) Close() error { return errors.Join(w.client.Close(), w.Watch.Close()) }

@@ -23,7 +23,7 @@ func Check(ctx context.Context, p *Provider) (*core.Report, error) {
 	if err := r.deployment(ctx, p); err != nil {
 		return nil, p.explain.DiagnoseIn(ctx, err)
 	}
-	return &core.Report{
+	report := &core.Report{
 		Facts: map[string]string{
 			"version": cmp.Or(r.Version, "unknown"),
 			"mode":    r.mode,
@@ -32,7 +32,11 @@ func Check(ctx context.Context, p *Provider) (*core.Report, error) {
 			"crash":   cmp.Or(r.crash, "forgets nothing"),
 		},
 		Warnings: r.Warnings,
-	}, nil
+	}
+	if r.failover != "" {
+		report.Facts["failover"] = r.failover
+	}
+	return report, nil
 }
 
 // A Survey is what servers report about themselves.
@@ -43,6 +47,8 @@ type Survey struct {
 	push     bool   // messages arrive, so waiters need not poll
 	aof      string // of the last server: 1 if it has an append-only file, 0 if not, "" if it does not tell
 	crash    string // what a server may forget in a crash, "" if nothing
+	replicas bool   // the last server has some
+	failover string // how long a cluster may take to replace a master, "" if no master has a replica
 	Warnings []string
 }
 
@@ -69,6 +75,9 @@ func (r *Survey) deployment(ctx context.Context, p *Provider) error {
 		if err := r.Examine(ctx, p.Servers, c); err != nil {
 			return err
 		}
+		if p.Servers.Clustered() {
+			r.nodeTimeout(ctx, c, p.opts.Lease)
+		}
 		if p.opts.Quarantine {
 			r.crash = "costs a lease without new locks"
 		} else {
@@ -77,6 +86,11 @@ func (r *Survey) deployment(ctx context.Context, p *Provider) error {
 	}
 	if err := rehearse(ctx, p); err != nil {
 		return err
+	}
+	if sentinels, ok := p.own.(interface {
+		Warnings(context.Context) []string
+	}); ok {
+		r.Warnings = append(r.Warnings, sentinels.Warnings(ctx)...)
 	}
 	return r.listens(ctx, p)
 }
@@ -116,7 +130,7 @@ func (r *Survey) Examine(ctx context.Context, all *wire.Deployment, c *goredis.C
 	if r.Version = fields["redis_version"]; fields["valkey_version"] != "" {
 		r.Version = "valkey " + fields["valkey_version"]
 	}
-	r.aof = fields["aof_enabled"]
+	r.aof, r.replicas = fields["aof_enabled"], fields["slave0"] != ""
 	if tooOld(fields["redis_version"]) {
 		r.Warn("the version %s is older than 6.0, with which this is tested", r.Version)
 	}
@@ -149,6 +163,28 @@ func (r *Survey) forgets(ctx context.Context, c *goredis.Client) {
 		r.crash = "may end holds and grant them again; quarantine=true in all processes, or appendonly yes and appendfsync always, prevents that"
 	case sync == "" || skips == "":
 		r.crash = cmp.Or(r.crash, "is not known to leave all holds; quarantine=true in all processes sees to it that none is granted again")
+	}
+}
+
+// nodeTimeout compares the time in which a cluster replaces a master with the lease. A hold is
+// renewed after a third of its lease, so it outlasts an outage of two thirds. A node is pinged
+// after half of cluster-node-timeout at the latest and suspected a whole one later; the election
+// takes up to a second more.
+func (r *Survey) nodeTimeout(ctx context.Context, c *goredis.Client, lease time.Duration) {
+	if !r.replicas {
+		return
+	}
+	const name = "cluster-node-timeout"
+	ms, err := strconv.ParseInt(c.ConfigGet(ctx, name).Val()[name], 10, 64)
+	if err != nil {
+		r.failover = cmp.Or(r.failover, "is not known to end within the lease: "+name+" cannot be read without the right to CONFIG GET")
+		return
+	}
+	takes := time.Duration(ms)*time.Millisecond*3/2 + time.Second
+	r.failover = fmt.Sprintf("takes about %v", takes)
+	if needed := takes * 3 / 2; lease < needed {
+		r.Warn("%s is %d ms, so replacing a master that has failed takes about %v, and holds with a lease of %v may be lost meanwhile; lower it, or set a lease of at least %v",
+			name, ms, takes, lease, (needed + time.Second - 1).Truncate(time.Second))
 	}
 }
 

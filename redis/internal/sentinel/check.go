@@ -1,0 +1,62 @@
+package sentinel
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/distlock/distlock-go/redis/internal/wire"
+)
+
+// Warnings asks the sentinels, and returns what keeps the Watch from following a failover at
+// once. A discovered sentinel that has not answered lately is left out: its address may lead
+// nowhere from here.
+func (w *Watch) Warnings(ctx context.Context) []string {
+	w.mu.Lock()
+	master := w.master.addr
+	var sources []*source
+	for _, s := range w.sources {
+		if s.given || s.answer != nil || wire.Answered(s.err) {
+			sources = append(sources, s)
+		}
+	}
+	w.mu.Unlock()
+	warnings := make([]string, len(sources))
+	var all sync.WaitGroup
+	for i, s := range sources {
+		all.Go(func() {
+			if err := s.check(ctx, master); err != nil && s.ctx.Err() == nil {
+				warnings[i] = err.Error()
+			}
+		})
+	}
+	all.Wait()
+	slices.Sort(warnings)
+	return slices.DeleteFunc(warnings, func(w string) bool { return w == "" })
+}
+
+// check returns the first thing that is wrong with the sentinel.
+func (s *source) check(ctx context.Context, master string) error {
+	a, err := s.query(ctx)
+	if err != nil {
+		return fmt.Errorf("the sentinel %s does not name the master: %w", s.addr, err)
+	}
+	if a.addr != master {
+		return fmt.Errorf("the sentinel %s names %s as the master, and this process uses %s; if no failover is in progress, correct the configuration of the sentinels", s.addr, a.addr, master)
+	}
+	sub, err := s.subscribe(ctx)
+	if err != nil {
+		return s.subscribeError(err)
+	}
+	_ = sub.Close()
+	if err := s.list(ctx, a); err != nil {
+		return fmt.Errorf("the sentinel %s does not list the replicas or the other sentinels, so a failover may be noticed late; grant its user +sentinel|replicas +sentinel|sentinels: %w", s.addr, err)
+	}
+	return nil
+}
+
+// subscribeError says what a failed SUBSCRIBE means, and what to do.
+func (s *source) subscribeError(err error) error {
+	return fmt.Errorf("SUBSCRIBE failed on the sentinel %s, so it is polled every %v and a failover is noticed that much later; grant its user +subscribe &+promoted-slave &+switch-master: %w", s.addr, fastPollInterval, err)
+}

@@ -1,0 +1,67 @@
+package sentinel
+
+import (
+	"cmp"
+	"slices"
+)
+
+// A choice is a master and the epoch of the failover that made it one. The zero value is
+// no master.
+type choice struct {
+	addr  string
+	epoch int64
+}
+
+// An answer is what one sentinel says. It is not changed once it has been recorded.
+type answer struct {
+	choice
+	runID   string   // of the master's process, or "" if the sentinel does not know it yet
+	servers []string // the master and its replicas, which include former masters
+	peers   []string // the other sentinels
+}
+
+// monitors reports whether the sentinel has that server in its replication group.
+func (a *answer) monitors(addr string) bool {
+	return a.addr == addr || slices.Contains(a.servers, addr)
+}
+
+// choose returns the master to use. given has an entry for each sentinel of the Config,
+// nil if that sentinel has no answer; discovered has the answers of the others.
+//
+// Processes exclude each other only if they choose alike, so a running process chooses what
+// a new one would:
+//
+//  1. The given sentinels decide: the greatest epoch wins, then the most votes, then the
+//     greatest address.
+//  2. A discovered sentinel may only be ahead of them. Its greater epoch wins if it monitors
+//     the server that they name. A sentinel of another deployment does not, whatever its
+//     address and the name of its master are.
+//
+// The past matters in one way: unless most of the given sentinels answer, the current master
+// is left only for a greater epoch. A minority may be cut off together with a former master.
+// A majority that names a smaller epoch has been configured anew, and its epochs start again.
+func choose(current choice, given, discovered []*answer) choice {
+	votes, answered := make(map[choice]int), 0
+	for _, a := range given {
+		if a != nil {
+			votes[a.choice]++
+			answered++
+		}
+	}
+	var best choice
+	for c := range votes {
+		if cmp.Or(cmp.Compare(c.epoch, best.epoch), cmp.Compare(votes[c], votes[best]), cmp.Compare(c.addr, best.addr)) > 0 {
+			best = c
+		}
+	}
+	if current.addr != "" && best.epoch <= current.epoch && answered <= len(given)/2 {
+		best = current
+	}
+	named := best.addr
+	for _, a := range discovered {
+		if a.epoch > best.epoch && a.monitors(named) {
+			best = a.choice
+		}
+	}
+	return best
+}
