@@ -58,8 +58,11 @@
 // of a lock that is not in use expire: the last of them, its fencing token, after
 // Options.TokenRetention, and its word, if it has one, 400 days after it was written.
 //
-// The server must not evict keys: with a maxmemory-policy other than noeviction it may
-// drop locks that are held, and [Provider.Check] warns of that.
+// The server must not evict keys: with a maxmemory limit and a maxmemory-policy other than
+// noeviction it may drop locks that are held. Acquires fail on such a server (see
+// Options.AllowEviction), and on a replica that accepts writes. A provider reads these
+// settings by INFO, along with its first acquire and then at most once a minute. Without the
+// right to INFO it cannot know them, and [Provider.Check] warns of that.
 //
 // # Rights
 //

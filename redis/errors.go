@@ -27,6 +27,7 @@ const (
 	Restarted    Trouble = server.Restarted    // the server may have forgotten holds, and grants none yet; see Options.Quarantine
 	WrongType    Trouble = server.WrongType    // a key of this package has a value of another type
 	WrongMode    Trouble = server.WrongMode    // a cluster with a client for one server, or the reverse
+	Evicting     Trouble = server.Evicting     // the server may delete locks when memory is short; see Options.AllowEviction
 	Refused      Trouble = server.Refused      // any other error that the server replied
 )
 
@@ -38,7 +39,7 @@ const (
 
 // A TroubleError says why the server could not be used, and what to do. It matches
 // core.ErrUnavailable and the driver's error that it wraps. WrongLogin and
-// NoPermission also match fs.ErrPermission, and WrongMode also matches
+// NoPermission also match fs.ErrPermission, and WrongMode and Evicting also match
 // errors.ErrUnsupported.
 type TroubleError struct {
 	Trouble Trouble
@@ -64,7 +65,7 @@ func (e *TroubleError) Unwrap() []error {
 	switch e.Trouble {
 	case WrongLogin, NoPermission:
 		all = append(all, fs.ErrPermission)
-	case WrongMode:
+	case WrongMode, Evicting:
 		all = append(all, errors.ErrUnsupported)
 	}
 	if e.Err != nil {

@@ -65,6 +65,12 @@ type Options struct {
 	// option. Default: false.
 	Quarantine bool
 
+	// AllowEviction permits a server that has a maxmemory limit and a maxmemory-policy other
+	// than noeviction. Without it, acquires fail there with the trouble [Evicting]: when memory
+	// is short such a server deletes locks that are held, and grants them again. Set it only
+	// if the server never reaches its limit, or if two holders do no harm. Default: false.
+	AllowEviction bool
+
 	// Timeout bounds one call to the server. After it the client gives up, and the
 	// server grants no lock to a request that it only then begins to execute.
 	// Default: 5 s.
@@ -143,7 +149,7 @@ func (o *Options) config() server.Config {
 	return server.Config{
 		Namespace: o.Namespace, HashTag: o.HashTag,
 		Lease: o.Lease, Claim: o.Claim, WaitLease: o.WaitLease, TokenRetention: o.TokenRetention,
-		ReplicaAcks: o.ReplicaAcks, ReplicaTimeout: o.ReplicaTimeout, Quarantine: o.Quarantine,
+		ReplicaAcks: o.ReplicaAcks, ReplicaTimeout: o.ReplicaTimeout, Quarantine: o.Quarantine, AllowEviction: o.AllowEviction,
 		Timeout: o.Timeout, ReleaseTimeout: o.ReleaseTimeout, Owner: o.Owner,
 		Inst: script.NewInst(), Explain: explain,
 	}

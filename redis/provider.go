@@ -152,6 +152,6 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 // warning says so. How often a server with an append-only file writes to the disk can be
 // known only with the right to CONFIG GET, which [ACL] does not grant.
 func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
-	r, err := server.Check(ctx, p.server)
+	r, err := server.Check(server.Diagnosing(ctx), p.server)
 	return r, failure("check", "", err)
 }

@@ -175,7 +175,7 @@ func (b *ballot) askRefusers() {
 
 // ask sends the request to one server.
 func (b *ballot) ask(i int) {
-	call := b.send(i)
+	call, check := b.send(i)
 	b.mu.Lock()
 	b.votes[i].call = call
 	b.mu.Unlock()
@@ -194,7 +194,7 @@ func (b *ballot) ask(i int) {
 			b.report(i, func(v *ballotVote) { v.state, v.err, v.slow = failed, err, true })
 			<-call.Done
 		}
-		b.arrive(i, call)
+		b.arrive(i, call, check)
 	})
 }
 
@@ -203,7 +203,7 @@ func (b *ballot) ask(i int) {
 //
 // The slot of a ballot changes once at most, when the server that decides grants another
 // one. Only requests after that may move a vote, so a delayed earlier one cannot move it back.
-func (b *ballot) send(i int) *wire.Call {
+func (b *ballot) send(i int) (*wire.Call, *server.SettingsCheck) {
 	e := b.n.e
 	b.mu.Lock()
 	a, slot := b.votes[i].attempt, b.slot
@@ -221,15 +221,14 @@ func (b *ballot) send(i int) *wire.Call {
 	}
 	b.mu.Unlock()
 	call := e.ballotCall(i, a, ticket, b.fence, slot, which)
-	e.l.peers[i].p.Introduce(call)
-	return call
+	return call, e.l.peers[i].p.SendAcquire(call)
 }
 
 // An answer that comes while the ballot is on is counted. A vote that comes later
 // joins the hold or is given back at once: no answer is ever dropped.
 
 // arrive handles the answer of a server, or the lack of one.
-func (b *ballot) arrive(i int, call *wire.Call) {
+func (b *ballot) arrive(i int, call *wire.Call, check *server.SettingsCheck) {
 	x := b.l.peers[i]
 	if call.Repeated {
 		b.report(i, func(v *ballotVote) { v.had = true })
@@ -251,7 +250,7 @@ func (b *ballot) arrive(i int, call *wire.Call) {
 	call.Note(r.Number(2))
 	switch r.Number(0) {
 	case 1:
-		if err := x.identify(r.Text(4)); err != nil {
+		if err := x.admit(r.Text(4), check); err != nil {
 			b.failed(i, call, err)
 			return
 		}

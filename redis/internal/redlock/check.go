@@ -85,7 +85,7 @@ func rehearse(ctx context.Context, l *RedLock, r *server.Survey) error {
 	case errors.Is(err, errQuarantine):
 		r.Warn("%v", cause(err))
 		return nil
-	case errors.Is(err, core.ErrNotAcquired):
+	case errors.Is(err, core.ErrNotAcquired), server.IsUnsafe(err): // Examine has warned of the setting.
 		return nil
 	case err != nil:
 		return cause(err)

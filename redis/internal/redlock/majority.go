@@ -249,7 +249,7 @@ func (m *majority) refill(i int) {
 		return
 	}
 	call := m.e.ballotCall(i, a, "", max(l.known.Load()+1, l.clock()), m.slot, heldSlot)
-	x.p.Servers.Send(call)
+	check := x.p.SendAcquire(call)
 	l.background.Go(func() {
 		<-call.Done
 		r := call.Answer(call.Err)
@@ -259,7 +259,7 @@ func (m *majority) refill(i int) {
 		} else if wire.Unsure(call.Err) {
 			x.missed(call.Err, errors.Is(call.Err, context.DeadlineExceeded))
 		}
-		if r.Number(0) == 1 && x.identify(r.Text(4)) == nil {
+		if r.Number(0) == 1 && x.admit(r.Text(4), check) == nil {
 			v := m.e.vote(i, a, server.AnswerOf(call), call.Sent)
 			v.given = time.Now()
 			if m.absorb(i, v) {

@@ -105,6 +105,15 @@ func (v voice) Observe(ctx context.Context, ev core.Event) {
 	}
 }
 
+// admit returns why a vote of the server, which has told this name, must not count, or nil.
+func (x *peer) admit(name string, check *server.SettingsCheck) error {
+	if err := check.Wait(x.l.engine.Context()); err != nil {
+		x.mute(time.Second) // Waiters queue at another server.
+		return err
+	}
+	return x.identify(name)
+}
+
 // identify notes the name that the server tells, and returns an error if another peer
 // has the same name: then both are one server, and its vote would count twice.
 func (x *peer) identify(name string) error {

@@ -124,7 +124,7 @@ func (c *Claimer) ask(ctx context.Context, a *Attempt, ticket string) (Answer, e
 	}
 	repeated := false
 	for tries := 0; ; tries++ {
-		call := c.send(ctx, a, ticket)
+		call, check := c.send(ctx, a, ticket)
 		err := call.Wait(ctx)
 		// If it has been sent before, that request may have been carried out. This stays
 		// true for the calls that follow an answer of "too late".
@@ -141,6 +141,10 @@ func (c *Claimer) ask(ctx context.Context, a *Attempt, ticket string) (Answer, e
 				return Answer{}, err
 			}
 			return Answer{}, c.p.explain.Diagnose(err)
+		}
+		if err := check.Wait(ctx); err != nil {
+			leave()
+			return Answer{}, err
 		}
 		if fence, ok := call.Value.(int64); ok {
 			call.Note(fence / 1000)
@@ -172,7 +176,7 @@ func (c *Claimer) ask(ctx context.Context, a *Attempt, ticket string) (Answer, e
 	}
 }
 
-func (c *Claimer) send(ctx context.Context, a *Attempt, ticket string) *wire.Call {
+func (c *Claimer) send(ctx context.Context, a *Attempt, ticket string) (*wire.Call, *SettingsCheck) {
 	call := c.p.Servers.Borrow(c.Acquire, c.Keys[:])
 	call.Guard = 2
 	call.Acks = c.p.opts.ReplicaAcks > 0
@@ -190,12 +194,7 @@ func (c *Claimer) send(ctx context.Context, a *Attempt, ticket string) *wire.Cal
 	default:
 		call.Args = c.args([]any{a.Token, nil, ticket, a.Record})
 	}
-	if entry := c.p.owners.entry(); entry != nil {
-		c.p.Servers.Send(entry, call)
-	} else {
-		c.p.Servers.Do(ctx, call)
-	}
-	return call
+	return call, c.p.sendAcquire(call, func() { c.p.Servers.Do(ctx, call) })
 }
 
 // abandon cancels an attempt whose outcome is not known, or no longer wanted.

@@ -56,17 +56,6 @@ func (o *owners) entry() *wire.Call {
 	return o.p.Servers.Plain(key, "set", key, value, "px", o.life().Milliseconds())
 }
 
-// introduce sends a call and, if that is due, publishes our owner ahead of it in the
-// same pipeline. Another process that finds our lock held can then look up its owner.
-func (o *owners) introduce(c *wire.Call) {
-	entry := o.entry()
-	if entry == nil {
-		o.p.Servers.Send(c)
-		return
-	}
-	o.p.Servers.Send(entry, c)
-}
-
 // refresh publishes our owner if that is due.
 func (o *owners) refresh() {
 	if entry := o.entry(); entry != nil {

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,6 +46,7 @@ type Config struct {
 	ReplicaAcks    int
 	ReplicaTimeout time.Duration
 	Quarantine     bool
+	AllowEviction  bool
 	Timeout        time.Duration
 	ReleaseTimeout time.Duration
 	Owner          core.Owner
@@ -84,6 +86,7 @@ type Provider struct {
 	lines    lines
 	receiver receiver
 	owners   owners
+	settings settings
 
 	// background counts what is neither a call nor a hold of the engine: polls
 	// and the answers to grants that nobody waits for.
@@ -118,6 +121,7 @@ func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
 		return nil, err
 	}
 	p.register.holds = make(map[uint64]*Hold)
+	p.settings.passed, p.settings.pending = make(map[any]time.Time), make(map[any]*SettingsCheck)
 	p.lines.init(p)
 	p.receiver.init(p)
 	p.owners.init(p)
@@ -214,9 +218,24 @@ func (p *Provider) Owner(ctx context.Context, inst string) core.Owner {
 	return p.owners.find(ctx, inst)
 }
 
-// Introduce sends a call and, if that is due, publishes our owner ahead of it in the
-// same pipeline. Another process that finds our lock held can then look up its owner.
-func (p *Provider) Introduce(c *wire.Call) { p.owners.introduce(c) }
+// SendAcquire sends an acquire, and returns the check that must pass before its answer counts.
+func (p *Provider) SendAcquire(c *wire.Call) *SettingsCheck {
+	return p.sendAcquire(c, func() { p.Servers.Send(c) })
+}
+
+// sendAcquire sends an acquire in one pipeline with what is due: our owner ahead of it, so that
+// a process that finds the lock held can look the owner up, and the check of the server's
+// settings. If nothing is due, it calls alone instead.
+func (p *Provider) sendAcquire(c *wire.Call, alone func()) *SettingsCheck {
+	entry := p.owners.entry()
+	check, info := p.checkSettings(c.Keys[script.StateKey])
+	if entry == nil && info == nil {
+		alone()
+	} else {
+		p.Servers.Send(slices.DeleteFunc([]*wire.Call{entry, c, info}, func(c *wire.Call) bool { return c == nil })...)
+	}
+	return check
+}
 
 // verify asks the server for all holds at once. It is called when a connection was lost
 // and there is a new one: the server may have restarted, and have forgotten some.

@@ -33,6 +33,7 @@ const (
 	Restarted    = "restarted"     // the server may have forgotten holds, and grants none yet
 	WrongType    = "wrong type"    // a key of this package has a value of another type
 	WrongMode    = "wrong mode"    // a cluster with a client for one server, or the reverse
+	Evicting     = "evicting"      // the server may delete locks when memory is short
 	Refused      = "refused"       // any other error that the server replied
 )
 

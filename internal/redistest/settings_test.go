@@ -1,0 +1,65 @@
+//go:build unix
+
+package redistest
+
+import (
+	"errors"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/redis"
+)
+
+// A server that may evict a lock grants none, until its settings are changed or the user
+// accepts the risk.
+func TestEvictingServerIsRefused(t *testing.T) {
+	t.Parallel()
+	server := start(t, testenv.RedisConfig{Settings: map[string]string{"maxmemory-policy": "volatile-lru", "maxmemory": "100mb"}})
+	c, p := admin(t, server), open(t, server.URL(), lasting())
+	var all sync.WaitGroup
+	refusals := make(chan error, 4)
+	for _, l := range []core.Lock{p.NewLock("a"), core.Reader(p.NewRWLock("b")), core.Writer(p.NewRWLock("c")), p.NewSemaphore("d", 2)} {
+		all.Go(func() {
+			_, err := l.Acquire(patient(t))
+			refusals <- err
+		})
+	}
+	all.Wait()
+	for range cap(refusals) {
+		err := <-refusals
+		requireTrouble(t, err, redis.Evicting)
+	}
+	r, err := p.Check(patient(t))
+	require.NoError(t, err)
+	require.Len(t, r.Warnings, 1)
+
+	o := lasting()
+	o.AllowEviction = true
+	allowed := open(t, server.URL(), o)
+	release(t, acquire(t, allowed.NewLock("a"))) // What was refused was given back.
+	require.NoError(t, c.ConfigSet(patient(t), "maxmemory", "0").Err())
+	release(t, acquire(t, p.NewLock("a")))
+}
+
+// A replica that accepts writes does not know of the locks that its master grants meanwhile.
+func TestWritableReplicaIsRefused(t *testing.T) {
+	t.Parallel()
+	master := start(t, testenv.RedisConfig{})
+	replica := start(t, testenv.RedisConfig{Settings: map[string]string{"replica-read-only": "no"}})
+	host, port, err := net.SplitHostPort(master.Addr())
+	require.NoError(t, err)
+	require.NoError(t, admin(t, replica).Do(patient(t), "replicaof", host, port).Err())
+	p := open(t, replica.URL(), lasting())
+	require.Eventually(t, func() bool { // It refuses everything while it loads the master's data.
+		_, err = p.NewLock("a").TryAcquire(patient(t))
+		trouble, ok := errors.AsType[*redis.TroubleError](err)
+		return !ok || trouble.Trouble != redis.Loading
+	}, time.Minute, 10*time.Millisecond)
+	requireTrouble(t, err, redis.ReadOnly)
+}
