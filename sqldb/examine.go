@@ -40,12 +40,15 @@ func (s *Store) Diagnose(ctx context.Context) error {
 	if err := s.pool.exhausted(); err != nil {
 		return err
 	}
+	const remedy = "run mysqldump with --single-transaction, leave the table of locks out of what is locked, or keep the locks in another database"
 	text := postgresBlocked
-	switch s.dialect {
-	case MySQL:
+	switch {
+	case s.dialect == SQLite: // It cannot be asked, and a file has no other reason to be slow.
+		return errors.New("the database file is locked or slow: keep other transactions and queries on it shorter than the lease, or keep the locks in another file")
+	case full(s.pool.db.Stats()):
+		return errors.New("no reply, and no free connection to ask the server why; if the table is locked by another session, " + remedy)
+	case s.dialect == MySQL:
 		text = mysqlBlocked
-	case SQLite: // It cannot be asked, and a file has no other reason to be slow.
-		return errors.New("the database file is locked or slow: keep the transactions that write to it shorter than the lease, or keep the locks in another file")
 	}
 	var state string
 	_ = s.retry(ctx, locating, func(c session) error { // After an error nothing is known.
@@ -54,8 +57,7 @@ func (s *Store) Diagnose(ctx context.Context) error {
 	if state == "" {
 		return nil
 	}
-	return fmt.Errorf("the table is locked by another session (%s), as LOCK TABLES, a dump or a long transaction does it: "+
-		"run mysqldump with --single-transaction, leave %s out of what is locked, or keep the locks in another database", state, s.name)
+	return fmt.Errorf("the table is locked by another session (%s), as by LOCK TABLES, a dump or a long transaction: %s", state, remedy)
 }
 
 // An examination asks a database about itself. It has a statement for each dialect.

@@ -66,9 +66,9 @@ func (c session) resolveMySQL(ctx context.Context) (*statements, error) {
 		if err := c.row(ctx, mysqlSchema, &schema); err != nil {
 			return nil, err
 		}
-		// What is not a plain name may be a route of a proxy, such as @primary of Vitess.
-		if qualified, ok := MySQL.quote(schema.String + "." + c.name); ok {
-			table = qualified
+		// For Vitess, a name such as @primary chooses a server, and cannot stand before a table.
+		if schema.String != "" && !strings.HasSuffix(schema.String, "@primary") {
+			table = MySQL.identifier(schema.String) + "." + table
 		}
 	}
 	if m["binlog_format"] == "STATEMENT" {

@@ -38,13 +38,13 @@ type connRequest struct {
 
 // If the program holds the only connection of its *sql.DB, it may be waiting for the lock itself, and
 // would wait for ever. A request fails with errOneConn after firstConnWait if the store has never had
-// the connection, and otherwise after laterConnWait, which no hold with the default lease survives.
+// the connection, and otherwise after laterConnWait, which a hold with the default lease may not survive.
 const (
 	firstConnWait = 2 * time.Second
-	laterConnWait = 15 * time.Second
+	laterConnWait = 10 * time.Second
 )
 
-const ownDBRemedy = "raise SetMaxOpenConns by one for the locks, or give the locks a *sql.DB of their own"
+const ownDBRemedy = "give the locks a *sql.DB of their own, or raise SetMaxOpenConns above what the program uses at a time"
 
 var (
 	errOneConn = errors.New("no free connection: the *sql.DB has only one, and other code of this program is using it")

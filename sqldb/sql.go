@@ -50,6 +50,8 @@ type statements struct {
 	table, clock string
 	returned     string // the clock, as an update returns it
 	guard        string // a further condition of each write, or ""
+
+	otherSchemas []string // of PostgreSQL, which had a table of the same name when this one was chosen
 }
 
 const commit = `COMMIT`
@@ -115,7 +117,7 @@ func (d Dialect) statements(table, guard string) *statements {
 		// With synchronous_commit off, a crash of the server forgets grants that it has confirmed. So
 		// each write turns that on for its own commit.
 		s.returned = `CASE WHEN current_setting('synchronous_commit') <> 'off' THEN ` + s.clock +
-			` WHEN set_config('synchronous_commit', 'local', true) <> '' THEN ` + s.clock + ` END`
+			` WHEN set_config('synchronous_commit', 'on', true) <> '' THEN ` + s.clock + ` END`
 		s.create = fill(`CREATE TABLE IF NOT EXISTS TABLE_NAME (name bytea PRIMARY KEY, version bigint NOT NULL, value bytea NOT NULL)`)
 		s.begin = []string{`BEGIN ISOLATION LEVEL READ COMMITTED`, `SET LOCAL idle_in_transaction_session_timeout = 5000`}
 	case MySQL:
@@ -232,7 +234,7 @@ func (d Dialect) prepare(text string, args []any) (string, []any) {
 		return text, args
 	}
 	var b strings.Builder
-	for i, part := range strings.Split(text, "?") {
+	for i, part := range splitAtArgs(text) {
 		if i > 0 {
 			switch x := args[i-1].(type) {
 			case []byte:
@@ -256,23 +258,36 @@ func (d Dialect) prepare(text string, args []any) (string, []any) {
 	return b.String(), args
 }
 
-// quoteSchema returns any name of a schema of PostgreSQL as an identifier. A question mark in it is
-// escaped, so that prepare does not take it for an argument.
-func quoteSchema(name string) string {
-	quoted := `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
-	if strings.Contains(name, "?") {
-		return `U&` + strings.NewReplacer(`\`, `\\`, `?`, `\003F`).Replace(quoted)
+// splitAtArgs splits a statement at each "?" that is not part of a quoted name.
+func splitAtArgs(text string) (parts []string) {
+	var quote byte
+	start := 0
+	for i := range len(text) {
+		switch c := text[i]; {
+		case c == quote:
+			quote = 0
+		case quote != 0:
+		case c == '"' || c == '`':
+			quote = c
+		case c == '?':
+			parts, start = append(parts, text[start:i]), i+1
+		}
 	}
-	return quoted
+	return append(parts, text[start:])
+}
+
+// identifier returns any name as an identifier.
+func (d Dialect) identifier(name string) string {
+	q := `"`
+	if d == MySQL {
+		q = "`"
+	}
+	return q + strings.ReplaceAll(name, q, q+q) + q
 }
 
 // quote returns the name of a table, which a schema may precede, as an identifier; or false if it
 // is none.
 func (d Dialect) quote(name string) (string, bool) {
-	q := `"`
-	if d == MySQL {
-		q = "`"
-	}
 	parts := strings.Split(name, ".")
 	for i, part := range parts {
 		if part == "" || len(part) > 63 || len(parts) > 2 || strings.ContainsFunc(part, func(r rune) bool {
@@ -280,7 +295,7 @@ func (d Dialect) quote(name string) (string, bool) {
 		}) {
 			return "", false
 		}
-		parts[i] = q + part + q
+		parts[i] = d.identifier(part)
 	}
 	return strings.Join(parts, "."), true
 }

@@ -13,15 +13,19 @@
 // # Connections
 //
 // The program may use the *sql.DB too. If SetMaxOpenConns limits it, the provider keeps one
-// connection for renewals while it holds or waits for anything. So allow one connection more than the
-// program needs, for each provider. SetConnMaxLifetime applies to that connection once the provider
-// has returned it.
+// connection for renewals while it holds or waits for anything. So raise the limit by one for each
+// provider: a program that uses all connections at once under a lock would wait for ever.
+// SetConnMaxLifetime applies to the reserved connection once the provider has returned it.
+//
+// If the reserved connection breaks, or a request on it times out, its replacement waits for the
+// *sql.DB like a query of the program. So if the program can keep every connection busy for as long as
+// a lease, only a *sql.DB of their own protects the locks from that.
 //
 // A *sql.DB with a single connection has none to spare. It works, but a hold is lost if the program
 // keeps the connection busy for most of a lease. The provider reports that risk at its first acquire,
 // as a [core.EventDegraded], and in Check, unless [Options].CloseDB says that the *sql.DB is its own. An
 // acquire that cannot get the connection fails with an error that matches [errors.ErrUnsupported]:
-// after 2 s if the provider has never had the connection, and otherwise after 15 s.
+// after 2 s if it is the provider's first request, and otherwise after about 12 s.
 //
 // # The table
 //
@@ -47,17 +51,20 @@
 // Every isolation level works, and so does autocommit=0. With that, with READ UNCOMMITTED, with a
 // completion_type other than NO_CHAIN or with binlog_format=STATEMENT, each request first looks at its
 // session, and changes it for the length of the request if necessary. That costs up to four more statements.
+// The settings are read at the provider's first request. If autocommit is turned off later, the next write
+// notices; until then a free lock may be reported as held.
 //
 // A read_only server grants nothing, not even to root. A server with innodb_flush_log_at_trx_commit=0
-// is refused, unless it is a node of Galera, because it forgets grants when it crashes. With 2 it
-// forgets them in a power failure, of which Check warns.
+// at the first request is refused, unless it is a node of Galera, because it forgets grants when it
+// crashes. With 2 it forgets them in a power failure, of which Check warns.
 //
 // # SQLite
 //
 // The processes must run on one machine. Give the locks a *sql.DB of their own with one connection,
 // by db.SetMaxOpenConns(1) and CloseDB, because SQLite's connections wait for each other by polling and
 // in no order; and let it wait for some seconds (busy_timeout). A transaction that writes to the same
-// file stops all renewals while it lasts, so keep the locks in another file if one may outlast a lease.
+// file stops all renewals while it lasts, and without journal_mode=WAL so does a query. Keep the locks in
+// another file if one may outlast a lease.
 //
 // # Replicas
 //
@@ -110,7 +117,7 @@ type Options struct {
 	// and the processes take turns, which is cheaper.
 	FIFO bool
 
-	// Retention is for how long the row of an object is kept that nobody uses and that has no
+	// Retention is for how long, at least, the row of an object is kept that nobody uses and that has no
 	// value ([core.Word]), also if its last holder died. Default: 24 h, at least
 	// one hour.
 	Retention time.Duration

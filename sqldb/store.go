@@ -7,8 +7,8 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -117,17 +117,23 @@ func value(r record.Record) []byte {
 }
 
 var (
-	errConflict = errors.New("other transactions are in the way")
+	errConflict = errors.New("other transactions keep the table locked")
 	errNoReply  = errors.New("the connection broke before the reply to a write arrived")
 )
 
-// read runs a query, whose rows f reads, and reports a conflict as an error.
+// read runs a query, whose rows f reads. After a conflict it retries until ctx ends: SQLite without a
+// busy_timeout reports one whenever another connection writes.
 func (s *Store) read(ctx context.Context, f func(session) error) error {
-	conflicted, err := s.do(ctx, reading, f)
-	if conflicted {
-		return errConflict
+	for pause := time.Millisecond; ; pause = min(2*pause, 50*time.Millisecond) {
+		if conflicted, err := s.do(ctx, reading, f); !conflicted {
+			return err
+		}
+		select {
+		case <-time.After(rand.N(pause)):
+		case <-ctx.Done():
+			return errConflict
+		}
 	}
-	return err
 }
 
 // Read implements [record.Store].
@@ -354,7 +360,7 @@ func (s *Store) Sweep(ctx context.Context, below uint64) (total int, err error) 
 	for {
 		n := 0
 		conflicted, err := s.do(ctx, writing, func(c session) (err error) {
-			n, err = c.exec(ctx, c.sql.sweep, slices.Repeat([]any{int64(below)}, strings.Count(c.sql.sweep, "?"))...)
+			n, err = c.exec(ctx, c.sql.sweep, slices.Repeat([]any{int64(below)}, len(splitAtArgs(c.sql.sweep))-1)...)
 			return err
 		})
 		total += n

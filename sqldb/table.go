@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -31,18 +32,33 @@ func (c session) resolve(ctx context.Context) (*statements, error) {
 
 // resolvePostgres finds the table that search_path leads to. If there is none, but another schema has one,
 // the error names that: a second table would let a second holder in.
+//
+// If the table is gone that was chosen before, the tables that stood beside it do not count. One that
+// has appeared since does: it is the same table, moved or made again by another process.
 func (c session) resolvePostgres(ctx context.Context) (*statements, error) {
 	schemas, visible, err := c.findTables(ctx)
-	switch {
+	var others []string
+	if c.sql != nil {
+		others = c.sql.otherSchemas
+		schemas = slices.DeleteFunc(schemas, func(schema string) bool { return slices.Contains(others, schema) })
+	}
+	for _, schema := range schemas {
+		if c.sql != nil && c.inSchema(schema).table == c.sql.table {
+			return c.sql, err // Another request has made it again.
+		}
+	}
+	switch i := slices.Index(schemas, visible); {
 	case err != nil:
 		return nil, err
-	case visible != "":
-		return c.inSchema(visible), nil
+	case i >= 0:
+		found := c.inSchema(visible)
+		found.otherSchemas = slices.Concat(others, schemas[:i], schemas[i+1:])
+		return found, nil
 	case len(schemas) == 0:
 		return nil, errNoTable
 	}
 	return nil, &troubleError{
-		fmt.Errorf("the table %s.%s exists, but the search_path of this login does not lead to it", schemas[0], c.name),
+		fmt.Errorf("the table %s.%s exists, but this login does not see it: its search_path leads elsewhere, or it lacks USAGE of the schema", schemas[0], c.name),
 		errors.ErrUnsupported,
 		fmt.Sprintf("to share its locks, set Options.Table or the URL parameter table to %s.%s, and grant the login access; "+
 			"for separate locks, name another schema there", schemas[0], c.name),
@@ -68,7 +84,7 @@ func (c session) findTables(ctx context.Context) (schemas []string, visible stri
 }
 
 func (s *Store) inSchema(schema string) *statements {
-	return s.dialect.statements(quoteSchema(schema)+"."+s.named.table, "")
+	return s.dialect.statements(PostgreSQL.identifier(schema)+"."+s.named.table, "")
 }
 
 // restoreTable creates the missing table, if the options allow that. On PostgreSQL it first looks

@@ -6,8 +6,12 @@ import (
 	"time"
 )
 
-// defaultInFlight is how many changes may be in flight if the store sets no limit on connections.
-const defaultInFlight = 32
+// How many changes may be in flight: if the store sets no limit on connections, and at least. With fewer,
+// one record that is locked in the store would block all others.
+const (
+	defaultInFlight = 32
+	minInFlight     = 4
+)
 
 // A limiter bounds how many lanes have a request in flight. Without a bound, thousands of acquires
 // queue inside the store's client, where they time out and where renewals wait behind them. Renewals
@@ -37,7 +41,7 @@ func newLimiter(store Store) *limiter {
 	return &limiter{limit: func() int {
 		if ok {
 			if n := pool.MaxConns(); n > 0 {
-				return max(n-1, 1) // One connection is left to renewals.
+				return max(n-1, minInFlight) // One connection is left to renewals.
 			}
 		}
 		return defaultInFlight

@@ -101,7 +101,7 @@ func (s *pooled) Swap(ctx context.Context, key string, old, next record.Record) 
 // Far more acquires than the store can serve within a lease cost no hold, and none of them fails.
 func TestAcquiresDoNotStarveRenewals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := &pooled{Memory: new(recordtest.Memory), conns: make(chan struct{}, 4)}
+		store := &pooled{Memory: new(recordtest.Memory), conns: make(chan struct{}, 5)}
 		p := open(t, store, record.Options{})
 		long := acquire(t, p.NewLock("long"))
 		var all sync.WaitGroup

@@ -116,8 +116,8 @@ type Scanner interface {
 type Pool interface {
 	Store
 
-	// MaxConns returns how many connections there can be, or 0 if there is no limit. The
-	// provider keeps fewer requests than that in flight, besides renewals.
+	// MaxConns returns how many connections there can be, or 0 if there is no limit. Besides
+	// renewals, the provider keeps one request less than that in flight, but 4 at least.
 	MaxConns() int
 
 	// Reserve asks the store to keep a connection for renewals, from its next request until

@@ -123,3 +123,24 @@ func TestCauseOfAFailedRenewal(t *testing.T) {
 		})
 	}
 }
+
+// SQLite without a busy_timeout refuses a statement whenever another connection writes. No caller sees that.
+func TestSQLiteWithItsDefaults(t *testing.T) {
+	t.Parallel()
+	db, err := sql.Open("sqlite", "file:"+t.TempDir()+"/locks.db")
+	require.NoError(t, err)
+	p, err := sqldb.New(db, sqldb.SQLite, &sqldb.Options{CloseDB: true})
+	require.NoError(t, err)
+	defer p.Close()
+	errs := make(chan error)
+	for range 3 {
+		go func() {
+			var err error
+			for i := 0; i < 5 && err == nil; i++ {
+				_, err = core.TryDo(t.Context(), p.NewLock(rand.Text()), func(context.Context) error { return nil })
+			}
+			errs <- err
+		}()
+	}
+	require.NoError(t, errors.Join(<-errs, <-errs, <-errs))
+}

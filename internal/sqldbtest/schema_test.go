@@ -54,6 +54,7 @@ func TestExistingTableIsKept(t *testing.T) {
 	table := uniqueName()
 	schema := `"odd? \ ""` + table + `"`
 	db, p := in(t, sourceOf(t, "postgres")+"&search_path="+strings.ReplaceAll(url.QueryEscape(schema), "+", "%20"), table)
+	db.SetMaxOpenConns(1)
 	execute(t, db, "CREATE SCHEMA "+schema, sqldb.TableSQL(sqldb.PostgreSQL, table), sqldb.TableSQL(sqldb.PostgreSQL, "public."+table))
 	_, err := p.NewLock("a").TryAcquire(t.Context())
 	require.NoError(t, err)
@@ -61,6 +62,12 @@ func TestExistingTableIsKept(t *testing.T) {
 	report, err := p.Check(t.Context())
 	require.NoError(t, err)
 	require.Contains(t, fmt.Sprint(report.Warnings), "public each have a table "+table)
+
+	// If it is dropped, the provider does not go over to the other one.
+	execute(t, db, "SET search_path TO public", "DROP TABLE "+schema+"."+table)
+	_, err = p.NewLock("b").TryAcquire(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, db.QueryRow("SELECT 1 FROM "+schema+"."+table+" WHERE name = 'lb'").Scan(new(int)))
 }
 
 // A provider stays with its table when the program leads a shared connection to another schema, also if
@@ -70,6 +77,11 @@ func TestTableOutlastsAChangeOfSchema(t *testing.T) {
 	for name, use := range map[string]string{"postgres": "SET search_path TO ", "mariadb": "USE "} {
 		t.Run(name, func(t *testing.T) {
 			source, table, schema := sourceOf(t, name), uniqueName(), uniqueName()
+			if name == "mariadb" { // The name of the first schema needs quotes.
+				admin, _ := in(t, source, "")
+				execute(t, admin, "CREATE SCHEMA `bü ro?"+table+"`")
+				source = source[:strings.LastIndex(source, "/")+1] + url.PathEscape("bü ro?"+table)
+			}
 			admin, other := in(t, source, table)
 			db, p := in(t, source, table)
 			db.SetMaxOpenConns(1)
