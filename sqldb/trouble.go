@@ -70,7 +70,8 @@ func diagnose(d Dialect, err error) trouble {
 			return conflict
 		case "1146":
 			return noTable
-		case "1044", "1045", "1142", "1143", "1227", "1698", "1820", "1862", "3118", "4151": // The last ones: an expired password, a locked account.
+		// MySQL 8.4 sometimes answers an unknown user with 1524. The last four are an expired password and a locked account.
+		case "1044", "1045", "1142", "1143", "1227", "1524", "1698", "1820", "1862", "3118", "4151":
 			return noRight
 		case "1046", "1049":
 			return noDatabase

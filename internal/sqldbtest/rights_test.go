@@ -88,6 +88,7 @@ func TestSchemaAndRights(t *testing.T) {
 // A server that is a replica is named as such, and grants nothing. That includes root, whom MySQL lets
 // write on a read-only server.
 func TestReplicasAreTold(t *testing.T) {
+	t.Parallel()
 	t.Run("mariadb", func(t *testing.T) {
 		t.Parallel()
 		server := testenv.NewMariaDB(t, testenv.MariaDBConfig{Settings: map[string]string{"read_only": "ON"}})
