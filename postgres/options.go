@@ -105,7 +105,8 @@ type Options struct {
 
 	// AllowPooler allows a proxy such as PgBouncer between this process and the
 	// server. It must pool sessions: behind a proxy that pools transactions or
-	// statements, several clients share one session, and locks exclude nobody.
+	// statements, several clients share one session, and locks exclude nobody. A
+	// connection fails with [ErrPooler] when it finds that its session is shared.
 	AllowPooler bool
 }
 

@@ -40,3 +40,21 @@ func TestRestartBehindAPooler(t *testing.T) {
 		require.Greater(t, <-tokens, h.Token())
 	}
 }
+
+// AllowPooler does not let two clients of a pooler of transactions share a session, and with it
+// their locks. A pooler of sessions hands one on from client to client.
+func TestASharedSessionIsRefused(t *testing.T) {
+	t.Parallel()
+	pg := server(t, testenv.PostgresConfig{})
+	allow := &postgres.Options{AllowPooler: true}
+	pooler := func(mode string) string {
+		return testenv.NewPgBouncer(t, testenv.PgBouncerConfig{Upstream: pg, Mode: mode, Settings: map[string]string{"default_pool_size": "1"}}).URL()
+	}
+	url := pooler("transaction")
+	open(t, url, allow)
+	fails(t, url, allow, postgres.ErrPooler)
+	url = pooler("session")
+	for range 2 {
+		require.NoError(t, open(t, url, allow).Close())
+	}
+}

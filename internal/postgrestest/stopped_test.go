@@ -60,6 +60,7 @@ func TestAStoppedWaiterKeepsNobodyOut(t *testing.T) {
 				return faultproxy.Mute
 			})
 			p, waiter := open(t, db, nil), open(t, through(t, db, proxy), options)
+			t.Cleanup(proxy.Close) // Or the waiter would not close before its ping timeout.
 			h := acquire(t, x.holds(p))
 			served := make(chan error, 1)
 			go func() { served <- core.Do(t.Context(), x.waits(waiter), func(context.Context) error { return nil }) }()

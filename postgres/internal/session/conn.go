@@ -178,6 +178,24 @@ func (c *Conn) excludes(ctx context.Context, version string) error {
 	return nil
 }
 
+// reserve refuses a server process that another client of a pooler has used, and that the
+// pooler has not reset since: it pools transactions, whatever AllowPooler says, and would grant
+// each client the locks of the other. So no two sessions have the same PID, and a session
+// accepts no reply from another process.
+func (c *Conn) reserve(ctx context.Context) error {
+	if !c.config.AllowPooler {
+		return nil
+	}
+	row, err := c.row(ctx, reserveSQL, 3)
+	if err != nil {
+		return Unavailable(err)
+	}
+	if string(row[0]) != strconv.FormatUint(uint64(c.PID), 10) || len(row[1]) > 0 {
+		return fmt.Errorf("the pooler shares a session among its clients: %w", ErrPooler)
+	}
+	return nil
+}
+
 // sharesLocks returns nil if a lock that c takes excludes the other connection. That alone
 // tells one server with two addresses from two copies of a server.
 func (c *Conn) sharesLocks(ctx context.Context, other *Conn) error {

@@ -60,6 +60,10 @@ func (d *Dialer) Connect(ctx context.Context) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := c.reserve(ctx); err != nil {
+		c.Close()
+		return nil, err
+	}
 	if err := prepareTokens(ctx, c); err != nil {
 		c.Close()
 		return nil, unlessInvalid(err)

@@ -396,6 +396,10 @@ const settingSQL = `select set_config(name, %[2]s, false) from pg_catalog.pg_set
 const excludesSQL = `select pg_try_advisory_lock(k), pg_advisory_unlock(k), pg_advisory_unlock(k)
 from (select pg_backend_pid() - 4611686018427387904 as k offset 0) x`
 
+// reserveSQL marks the server's session as used, and returns the mark that it had.
+const reserveSQL = `select pg_backend_pid(), mark, set_config('distlock.reserved', 'yes', false)
+from (select current_setting('distlock.reserved', true) as mark offset 0) x`
+
 // One connection takes a key that nobody else uses, and another one tries to; see sharesLocks.
 const (
 	probeLockSQL   = "select pg_advisory_lock(%s)"
