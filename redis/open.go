@@ -29,7 +29,8 @@ import (
 // needs. More parameters:
 //
 //	namespace, lease, max_hold, claim, wait_lease, token_retention, replica_acks,
-//	replica_timeout, quarantine, timeout   as in [Options], which they override
+//	replica_timeout, quarantine, allow_eviction, timeout
+//	                           as in [Options], which they override
 //	db                         the database, where the path cannot name it
 //	protocol                   the version of RESP, 2 or 3; default 3
 //	pool                       connections per server; default 8

@@ -13,8 +13,8 @@ import (
 
 // Options change how a provider works. The zero value, and nil, mean the
 // defaults. Every process that uses the same locks must use the same Namespace
-// and HashTag and, with RedLock, the same Lease; the other options may differ from
-// process to process.
+// and HashTag and, with RedLock or Quarantine, the same Lease; the other options may
+// differ from process to process.
 type Options struct {
 	// Namespace keeps applications that share a server apart: it begins every key
 	// and channel. Default: "distlock". It must be printable ASCII without spaces,
@@ -59,8 +59,9 @@ type Options struct {
 	// Quarantine makes a server that has been up for less than a lease grant nothing. A
 	// server that crashes may have forgotten its last holds when it is back; after that
 	// time they have ended. So a lock has one holder over a crash, too, if every process
-	// that uses it sets Quarantine, and none has a longer lease. It does not cover a
-	// failover: the new master has been up for long. It costs each acquire some
+	// that uses it sets Quarantine and the same Lease. The quarantine always lasts for Lease:
+	// core.WithTerms may give a lock a shorter lease, and a longer one is refused. It does not
+	// cover a failover: the new master has been up for long. It costs each acquire some
 	// microseconds of the server. A [RedLock] has a quarantine of its own and refuses this
 	// option. Default: false.
 	Quarantine bool

@@ -151,7 +151,12 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 // Without the right to INFO, the version and the eviction policy stay unknown, and a
 // warning says so. How often a server with an append-only file writes to the disk can be
 // known only with the right to CONFIG GET, which [ACL] does not grant.
+//
+// With sentinels that [Open] follows, Check asks each of them and warns of one that is down,
+// disagrees or lacks a right. On a cluster with replicas, the fact "failover" says how long
+// replacing a master takes, and Check warns if the lease is too short for that; this needs
+// CONFIG GET.
 func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
-	r, err := server.Check(server.Diagnosing(ctx), p.server)
+	r, err := server.Check(ctx, p.server)
 	return r, failure("check", "", err)
 }

@@ -219,6 +219,10 @@ func (t *target) option(name, value string) (known bool, err error) {
 		if t.opts.Quarantine, err = strconv.ParseBool(value); err != nil {
 			return true, wire.Invalid("the parameter quarantine=%q is neither true nor false", value)
 		}
+	case "allow_eviction":
+		if t.opts.AllowEviction, err = strconv.ParseBool(value); err != nil {
+			return true, wire.Invalid("the parameter allow_eviction=%q is neither true nor false", value)
+		}
 	case "timeout":
 		t.opts.Timeout, err = time.ParseDuration(value)
 	default:

@@ -44,6 +44,30 @@ func TestQuarantine(t *testing.T) {
 	require.Empty(t, admin(t, server).Keys(patient(t), "distlock:{a}*").Val(), "what was refused has left nothing")
 }
 
+// The quarantine lasts for the lease of the provider, whatever lease a caller asks for. So no
+// lock may have a longer one.
+func TestQuarantineGoesByTheLeaseOfTheProvider(t *testing.T) {
+	t.Parallel()
+	server := start(t, testenv.RedisConfig{})
+	exported, err := acquire(t, open(t, server.URL(), lasting()).NewLock("exported")).(core.Exporter).Export(patient(t))
+	require.NoError(t, err)
+	o := lasting()
+	o.Quarantine = true
+	p := open(t, server.URL(), o)
+
+	// By then a quarantine of the short lease would be over.
+	finish(t, acquire(t, open(t, server.URL()+"?quarantine=true&lease=500ms", nil).NewLock("b")))
+	for _, l := range []core.Lock{p.NewLock("a"), p.NewSemaphore("a", 2)} {
+		_, err := core.WithTerms(l, core.Terms{Lease: 500 * time.Millisecond}).TryAcquire(patient(t))
+		requireTrouble(t, err, redis.Restarted)
+		_, err = core.WithTerms(l, core.Terms{Lease: 2 * o.Lease}).Acquire(patient(t))
+		require.ErrorIs(t, err, core.ErrInvalid)
+	}
+	// The server may have forgotten that another process has imported the hold.
+	_, err = p.NewLock("exported").(core.Importer).Import(patient(t), exported)
+	requireTrouble(t, err, redis.Restarted)
+}
+
 // Check tells whether a server may forget holds in a crash, and does not claim to know what it may not ask.
 func TestCheckTellsWhatACrashCosts(t *testing.T) {
 	t.Parallel()

@@ -39,9 +39,7 @@ func TestEvictingServerIsRefused(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, r.Warnings, 1)
 
-	o := lasting()
-	o.AllowEviction = true
-	allowed := open(t, server.URL(), o)
+	allowed := open(t, server.URL()+"?allow_eviction=true", lasting())
 	release(t, acquire(t, allowed.NewLock("a"))) // What was refused was given back.
 	require.NoError(t, c.ConfigSet(patient(t), "maxmemory", "0").Err())
 	release(t, acquire(t, p.NewLock("a")))

@@ -7,10 +7,12 @@
 -- reply  {1, fence, now}  granted
 --        {0, -1, now, 0, -1, '', 0}  the other token does not hold the lock
 --        {-1, 0, now}  too late: nothing was done
+--        {-2, ms, now}  the server may have forgotten another import: nothing was done
 local at = redis.call('TIME')
 local now = at[1] * 1000 + math.floor(at[2] / 1000)
 if now > tonumber(ARGV[2]) then return {-1, 0, now} end
 --@lock_queue
+if @REST@ > 0 then return {-2, @REST@, now} end
 local holder = redis.call('GET', KEYS[1])
 if holder == ARGV[1] then
   redis.call('PEXPIRE', KEYS[1], @LEASE@)

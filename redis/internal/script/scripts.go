@@ -36,7 +36,7 @@ type Dialect struct {
 	Channel                       string
 	grants, dead                  int    // that one script makes, and dead waiters that it removes; 0: the defaults
 	Counts                        bool   // PUBSUB NUMSUB tells whether a process listens
-	Rests                         bool   // a server that has been up for less than a lease grants nothing
+	Quarantine                    int64  // ms for which a server that has started grants nothing: the longest lease; 0: none
 	clock                         string // for tests: the source of the server's time
 }
 
@@ -106,7 +106,7 @@ func (d Dialect) assemble(to *strings.Builder, name string) {
 		switch {
 		case !isComment:
 			d.fill(to, line)
-		case isPart && (part != "rest" || d.Rests):
+		case isPart && (part != "rest" || d.Quarantine > 0):
 			d.assemble(to, part)
 		}
 	}
@@ -159,8 +159,10 @@ func (d Dialect) constant(name string) string {
 		return d.Channel
 	case "TRUST":
 		return strconv.FormatBool(d.Counts)
+	case "QUARANTINE":
+		return strconv.FormatInt(d.Quarantine, 10)
 	case "REST":
-		if d.Rests {
+		if d.Quarantine > 0 {
 			return "rest()"
 		}
 		return "0"

@@ -84,7 +84,7 @@ func (r *Survey) deployment(ctx context.Context, p *Provider) error {
 			r.forgets(ctx, c)
 		}
 	}
-	if err := rehearse(ctx, p); err != nil {
+	if err := rehearse(ctx, p); err != nil && !IsUnsafe(err) { // Examine has warned of that.
 		return err
 	}
 	if sentinels, ok := p.own.(interface {
@@ -139,9 +139,9 @@ func (r *Survey) Examine(ctx context.Context, all *wire.Deployment, c *goredis.C
 	}
 	if policy := fields["maxmemory_policy"]; policy != "" && policy != "noeviction" {
 		if fields["maxmemory"] == "0" {
-			r.Warn("maxmemory-policy is %s; as soon as maxmemory is set the server may drop locks that are held: set noeviction", policy)
+			r.Warn("maxmemory-policy is %s; as soon as maxmemory is set the server may drop locks that are held, and acquires fail: set noeviction", policy)
 		} else {
-			r.Warn("maxmemory-policy is %s: the server may drop locks that are held; set noeviction", policy)
+			r.Warn("maxmemory-policy is %s: the server may drop locks that are held, so acquires fail unless allow_eviction is set; set noeviction", policy)
 		}
 	}
 	if fields["cluster_enabled"] == "1" && !all.Clustered() {

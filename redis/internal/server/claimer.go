@@ -295,6 +295,10 @@ func (c *Claimer) WithLease(lease time.Duration) (driver.Claimer, error) {
 	if most := c.p.opts.TokenRetention; lease > most {
 		return nil, wire.Invalid("the lease is %v; it must be at most the token retention, %v", lease, most)
 	}
+	if most := c.p.opts.Lease; c.p.opts.Quarantine && lease > most {
+		return nil, wire.Invalid("the lease is %v, but the quarantine after a restart lasts only for the provider's lease, %v, so the lock could have two holders; "+
+			"give all providers the longest lease, and other locks a shorter one of their own", lease, most)
+	}
 	other := c.p.Claimer(c.kind, c.name, c.mode, c.limit)
 	if lease == c.p.opts.Lease {
 		return other, nil

@@ -102,7 +102,10 @@ func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
 	_, clustered := client.(*goredis.ClusterClient)
 	d := script.Dialect{
 		Lease: cfg.Lease.Milliseconds(), Claim: cfg.Claim.Milliseconds(), Wait: cfg.WaitLease.Milliseconds(),
-		Retention: cfg.TokenRetention.Milliseconds(), Channel: p.channel(""), Counts: !clustered, Rests: cfg.Quarantine,
+		Retention: cfg.TokenRetention.Milliseconds(), Channel: p.channel(""), Counts: !clustered,
+	}
+	if cfg.Quarantine {
+		d.Quarantine = d.Lease // WithLease allows no longer one.
 	}
 	p.Dialect, p.lock, p.shared = d, d.Family("lock"), d.Family("shared")
 	if cfg.Votes {

@@ -28,14 +28,6 @@ func IsUnsafe(err error) bool {
 	return errors.Is(err, Reason(Evicting)) || errors.Is(err, errWritableReplica)
 }
 
-// Diagnosing returns a context for Check, which warns of these settings and goes on: the lock
-// that it takes with that context guards nothing, and is not refused.
-func Diagnosing(ctx context.Context) context.Context {
-	return context.WithValue(ctx, diagnosing{}, true)
-}
-
-type diagnosing struct{}
-
 // settings remembers which servers have passed.
 type settings struct {
 	mu      sync.Mutex
@@ -84,7 +76,7 @@ func (c *SettingsCheck) done() bool {
 
 // Wait returns why the server must not grant locks, or the error of ctx, or nil.
 func (c *SettingsCheck) Wait(ctx context.Context) error {
-	if c == nil || ctx.Value(diagnosing{}) != nil {
+	if c == nil {
 		return nil
 	}
 	err := c.call.Wait(ctx)
