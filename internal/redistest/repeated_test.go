@@ -143,6 +143,28 @@ func TestRepeatedImportRenewsTheLease(t *testing.T) {
 	})
 }
 
+// A waiter finds its grant by a poll, and exports the hold. Then the message of the grant
+// arrives. It is not for an attempt that is over, so the hold must not be given back.
+func TestDelayedGrantMessageLeavesAnExportedHold(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := simulate()
+		other, _ := s.process(t, nil)
+		exporter, way := s.process(t, &redis.Options{WaitLease: time.Second})
+		first := acquire(t, other.NewLock("a"))
+		time.AfterFunc(time.Second, func() {
+			way.delay.Store(int64(2 * time.Second))
+			_ = first.Release(t.Context())
+		})
+		text, err := acquire(t, exporter.NewLock("a")).(core.Exporter).Export(t.Context())
+		require.NoError(t, err)
+		time.Sleep(3 * time.Second)
+		h, err := other.NewLock("a").(core.Importer).Import(t.Context(), text)
+		require.NoError(t, err)
+		release(t, h)
+	})
+}
+
 // A request that writes a value is delayed, and arrives after a later write of the same hold
 // was confirmed. The value stays, and the next hold can write again.
 func TestDelayedWriteDoesNotReplaceALaterValue(t *testing.T) {

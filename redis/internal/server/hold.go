@@ -138,7 +138,7 @@ func (h *Hold) Server() any { return h.c.p.Servers.Master(h.c.Keys[script.StateK
 
 // Export implements driver.PortableClaim. The server knows a holder by its token.
 func (h *Hold) Export() string {
-	h.c.p.register.remove(h)
+	h.c.p.register.export(h)
 	return h.Part.Token
 }
 
@@ -162,6 +162,37 @@ func (h *Hold) WriteWord(ctx context.Context, text string) error {
 type register struct {
 	mu    sync.Mutex
 	holds map[uint64]*Hold
+
+	// The holds that were exported stay at the server for a lease. The message of their grant
+	// may still arrive, and must not give them back.
+	exported map[uint64]bool
+	expiries []expiry // of those, in the order of their export
+}
+
+type expiry struct {
+	seq uint64
+	at  time.Time
+}
+
+// export moves a hold to the exported ones, and forgets those whose lease has ended.
+func (r *register) export(h *Hold) {
+	now := time.Now()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for len(r.expiries) > 0 && r.expiries[0].at.Before(now) {
+		delete(r.exported, r.expiries[0].seq)
+		r.expiries = r.expiries[1:]
+	}
+	delete(r.holds, h.seq)
+	r.exported[h.seq] = true
+	r.expiries = append(r.expiries, expiry{h.seq, now.Add(h.c.lease)})
+}
+
+// keeps reports whether the grant of an attempt is in use: as a hold, or as an exported one.
+func (r *register) keeps(seq uint64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.holds[seq] != nil || r.exported[seq]
 }
 
 func (r *register) add(h *Hold) {

@@ -196,7 +196,7 @@ func (l *lines) arrived(seq uint64, fence uint64, ms, term int64, state string) 
 	now := time.Now()
 	w := l.find(seq)
 	if w == nil {
-		if l.p.register.find(seq) == nil {
+		if !l.p.register.keeps(seq) {
 			l.refuse(seq, state)
 		}
 		return

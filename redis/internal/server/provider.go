@@ -123,7 +123,7 @@ func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
 	}); err != nil {
 		return nil, err
 	}
-	p.register.holds = make(map[uint64]*Hold)
+	p.register.holds, p.register.exported = make(map[uint64]*Hold), make(map[uint64]bool)
 	p.settings.passed, p.settings.pending = make(map[any]time.Time), make(map[any]*SettingsCheck)
 	p.lines.init(p)
 	p.receiver.init(p)
