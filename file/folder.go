@@ -163,10 +163,10 @@ func (d *folder) perm() fs.FileMode {
 // hold, and let two in.
 //
 // With a mode that is private, others are all but this user and root. The directory must
-// not be theirs, and they must not be able to put another one in its place: whoever is
-// the first to make one in /tmp owns it, and the sticky bit does not keep an owner from
-// removing what is in it. With a mode for a group or for all, whose directory it is was
-// agreed upon.
+// not be theirs, and they must not be able to put another one in its place, as the owner
+// of a directory above can, or a group that may write to one: whoever is the first to make
+// one in /tmp owns it, and the sticky bit does not keep an owner from removing what is in
+// it. With a mode for a group or for all, whose directory it is was agreed upon.
 func (d *folder) check() error {
 	info, err := statDir(d.path)
 	if err != nil || runtime.GOOS == "windows" {
@@ -181,19 +181,57 @@ func (d *folder) check() error {
 	if user, foreign := host.Foreign(info); foreign {
 		return d.refuse(d.path, "it belongs to %s, who could remove a lock that is held; %s", user, ownDir)
 	}
-	followed, err := filepath.EvalSymlinks(d.path)
+	return d.checkPath(d.path, maxLinks)
+}
+
+// maxLinks bounds how many symbolic links in a row checkPath follows, as the kernel does.
+const maxLinks = 40
+
+// checkPath checks every directory and symbolic link on the way to path, and on the way to
+// what those links lead to.
+func (d *folder) checkPath(path string, links int) error {
+	for ; ; path = filepath.Dir(path) {
+		if err := d.checkStep(path, links); err != nil || path == filepath.Dir(path) {
+			return err
+		}
+	}
+}
+
+// checkStep refuses a directory or a link by which somebody else could put another
+// directory in the place of the one with the locks.
+func (d *folder) checkStep(path string, links int) error {
+	info, err := os.Lstat(path)
 	if err != nil {
-		return err
+		return nil //nolint:nilerr // A sandbox may hide what is above.
 	}
-	for dir := filepath.Dir(followed); ; dir = filepath.Dir(dir) {
-		if info, err := os.Stat(dir); err == nil && open(info.Mode()) {
-			return d.refuse(d.path, "anybody could put another directory in its place, because %s has mode %v; "+
-				"take that right away with chmod o-w, or protect what is in it with chmod +t", dir, info.Mode())
+	const replace = "could put another directory in its place"
+	if user, foreign := host.Foreign(info); foreign {
+		return d.refuse(d.path, "%s belongs to %s, who "+replace+"; %s", path, user, ownDir)
+	}
+	switch m := info.Mode(); {
+	case m&fs.ModeSymlink != 0:
+		target, err := os.Readlink(path)
+		if err != nil || links == 0 {
+			return err
 		}
-		if dir == filepath.Dir(dir) {
-			return nil
+		if !filepath.IsAbs(target) {
+			parent, err := filepath.EvalSymlinks(filepath.Dir(path))
+			if err != nil {
+				return err
+			}
+			target = filepath.Join(parent, target)
+		}
+		return d.checkPath(filepath.Clean(target), links-1)
+	case open(m):
+		return d.refuse(d.path, "anybody "+replace+", because %s has mode %v; "+
+			"take that right away with chmod o-w, or protect what is in it with chmod +t", path, m)
+	case m&0o020 != 0 && m&fs.ModeSticky == 0:
+		if group, foreign := host.ForeignGroup(info); foreign {
+			return d.refuse(d.path, "the group %s could remove or replace it, because %s has mode %v; "+
+				"take that right away with chmod g-w, protect what is in it with chmod +t, or %s", group, path, m, ownDir)
 		}
 	}
+	return nil
 }
 
 // open reports whether anybody can remove what is in a directory of that mode.

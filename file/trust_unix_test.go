@@ -81,6 +81,41 @@ func TestDirectoryInAnOpenOne(t *testing.T) {
 	release(t, try(t, provider(t, dir, nil).NewLock("a")))
 }
 
+// The owner of a directory or a link on the way can put another directory in its place, and so
+// can a group that may write to one.
+func TestWayThroughWhatOthersControl(t *testing.T) {
+	top := t.TempDir()
+	at := func(path string) string { return filepath.Join(top, path) }
+	give(t, at("theirs"), "", 0o777|fs.ModeSticky)
+	for path, mode := range map[string]fs.FileMode{"group": 0o770, "sticky": 0o770 | fs.ModeSticky, "readable": 0o750} {
+		if err := errors.Join(os.Mkdir(at(path), 0o700), os.Chown(at(path), 0, stranger), os.Chmod(at(path), mode)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := errors.Join(
+		os.Mkdir(at("mine"), 0o700), os.Chown(at("mine"), 0, 0), os.Chmod(at("mine"), 0o770), os.Mkdir(at("theirs/locks"), 0o700),
+		os.Symlink("mine", at("my-link")), os.Symlink("theirs", at("to-theirs")),
+		os.Symlink(at("mine"), at("group/link")), os.Symlink("group/link", at("by-group")),
+		os.Symlink("../mine", at("sticky/link")), os.Lchown(at("sticky/link"), stranger, stranger),
+	); err != nil {
+		t.Fatal(err)
+	}
+	for path, refusal := range map[string]string{
+		"mine/locks": "", "my-link/locks": "", "sticky/locks": "", "readable/locks": "",
+		"theirs/locks": "belongs to 54321", "to-theirs/locks": "belongs to 54321", "sticky/link/locks": "belongs to 54321",
+		"group": "chmod g-w", "group/locks": "chmod g-w", "by-group/locks": "chmod g-w",
+	} {
+		t.Run(path, func(t *testing.T) {
+			if l := provider(t, at(path), nil).NewLock("a"); refusal == "" {
+				release(t, try(t, l))
+			} else {
+				names(t, refusesNow(t, l), at(path), refusal, "mode=0660")
+			}
+			release(t, try(t, provider(t, at(path), &Options{Mode: 0o660}).NewLock("a")))
+		})
+	}
+}
+
 // What this package has not made is neither used nor written to.
 func TestForeignFilesStayAsTheyAre(t *testing.T) {
 	for _, kind := range kinds {

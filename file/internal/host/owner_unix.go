@@ -22,6 +22,22 @@ func Foreign(info fs.FileInfo) (name string, foreign bool) {
 	return name, true
 }
 
+// ForeignGroup returns the group to which a file belongs, unless that is root's, or the
+// private group of this user. Systems that give each user a group of the same name also
+// set the umask 002, so that group may write to every directory of the user.
+func ForeignGroup(info fs.FileInfo) (name string, foreign bool) {
+	st, ok := info.Sys().(*syscall.Stat_t)
+	if !ok || st.Gid == 0 || st.Gid == overflowID && confined() {
+		return "", false
+	}
+	_, name = Owners(info)
+	me, primary := strconv.Itoa(os.Geteuid()), strconv.Itoa(os.Getegid())
+	if u, err := user.LookupId(me); err == nil {
+		me, primary = u.Username, u.Gid
+	}
+	return name, name != me || strconv.FormatUint(uint64(st.Gid), 10) != primary
+}
+
 // Owners returns the names of the user and the group to whom a file belongs.
 func Owners(info fs.FileInfo) (usr, group string) {
 	st, ok := info.Sys().(*syscall.Stat_t)
