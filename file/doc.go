@@ -40,6 +40,8 @@
 // when the one before is done. One that does not hear of an unlock in time, because it is
 // stopped or gets no processor for 25 ms, is passed and stays the first of those behind.
 // One that comes at the very moment of a hand-over may find the lock free and take it.
+// If the one that is next is stopped, as by Ctrl-Z, others pass it after 5 s. Until it goes on or
+// ends, newcomers may pass those who wait, and readers a writer.
 //
 // On Windows, and on file systems that several machines share, there is less order
 // between processes: nobody is passed by one who comes later than the process that is
@@ -59,7 +61,11 @@
 // Files are made when they are needed, with a readable name, and stay: see
 // [Provider.GC]. They belong to the user alone unless [Options.Mode] says
 // otherwise. Symbolic links are not followed. A directory that is writable for all
-// is refused unless it has the sticky bit.
+// is refused unless it has the sticky bit. While the files are the user's alone, so is a
+// directory that somebody else could replace: every directory and symbolic link on the way to
+// it must belong to this user or root, and without the sticky bit no group may write to one
+// but root's and the user's private group. A network file system that is mounted to keep locks
+// on each machine is refused too; see [Options.SingleHost].
 //
 // The word of a lock ([core.Word]) is in a file of its own, which the first write makes. A
 // word is on the disk when the write returns. It stays until GC removes it, also if the

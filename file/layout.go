@@ -61,6 +61,8 @@ const (
 	entryOf      = 208 // entrySince again, if the origin belongs to this holder
 	entryLimit   = 216 // of who waits at the gate of a semaphore: its limit
 	entryLimitOf = 224 // entrySince again, if the limit belongs to this waiter
+	entryAlive   = 240 // of who waits at a gate: Unix time in ns of its last heartbeat
+	entryAliveOf = 248 // entrySince again, if the heartbeat belongs to this waiter
 	ownerSize    = 80
 )
 

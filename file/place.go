@@ -34,6 +34,8 @@ type place struct {
 	had    uint64    // who had the gate when that began; see before
 	late   int       // how often that was prolonged
 	passes bool      // that is over, and it tries
+
+	recheck time.Duration // if above 0: when to look whether the one at the gate was stopped
 }
 
 // courtesy is how long a waiter gives way for each one that is before it: longer than it
@@ -89,6 +91,9 @@ func (w *place) turn(gate *lockfile) bool {
 func (w *place) Sleep(ctx context.Context, d time.Duration) bool {
 	if !w.until.IsZero() {
 		d = min(d, time.Until(w.until))
+	}
+	if w.recheck > 0 {
+		d = min(d, w.recheck)
 	}
 	return w.sleeper.Sleep(ctx, d)
 }

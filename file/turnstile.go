@@ -31,6 +31,11 @@ import (
 //
 // The flag only saves newcomers the look at the gate. If the one who set it has
 // died the gate is free; the newcomer who finds that clears the flag.
+//
+// A process that is stopped keeps the gate. So whoever has the gate writes a heartbeat into
+// its entry, and everybody ignores a gate whose heartbeat is older than stallTimeout. The gate
+// only orders the waiters, so a clock that jumps or a process that was merely slow costs
+// fairness and never exclusion. Older releases write no heartbeat and are not passed.
 type turnstile struct {
 	p *Provider
 	object
@@ -105,6 +110,9 @@ func (t *turnstile) approach(main *lockfile, as rank) error {
 		if !errors.Is(err, core.ErrNotAcquired) {
 			return err
 		}
+		if t.untilStalled() <= 0 {
+			return nil
+		}
 	}
 	return errNext
 }
@@ -138,6 +146,9 @@ func (t *turnstile) wait(ctx context.Context, c taker, busy func(error)) (driver
 		}
 		g, err := t.takeGate(w.sleeper)
 		if errors.Is(err, core.ErrNotAcquired) {
+			if w.recheck = t.untilStalled(); w.recheck <= 0 {
+				return c.take(ctx, first, w.sleeper)
+			}
 			return c.pass(ctx, w.sleeper) // The error says who has the gate, and not who holds the object.
 		}
 		if err != nil {
@@ -183,6 +194,33 @@ func (t *turnstile) gateFile() (*lockfile, error) {
 	return t.p.files.get(t.gate, title)
 }
 
+// The one at the gate writes a heartbeat each heartbeatInterval, and is passed when it has
+// written none for stallTimeout.
+const (
+	heartbeatInterval = time.Second
+	stallTimeout      = 5 * time.Second
+)
+
+// untilStalled returns how long the one at the gate counts as running without another
+// heartbeat. If it has written none, that is the time until it is worth looking again.
+func (t *turnstile) untilStalled() time.Duration {
+	lf, err := t.gateFile()
+	if err != nil {
+		return stallTimeout
+	}
+	defer t.p.files.put(lf)
+	var age time.Duration
+	lf.mu.Lock()
+	defer lf.mu.Unlock()
+	_ = lf.page.Do(func() {
+		word := func(at int) uint64 { return lf.page.Load(entryAt(0) + at) }
+		if word(entryLive) == 1 && word(entryAliveOf) == word(entrySince) {
+			age = time.Since(time.Unix(0, int64(word(entryAlive)))).Abs() // The clock may have been set back.
+		}
+	})
+	return stallTimeout - age
+}
+
 // takeGate takes the gate. s, unless nil, is to be woken when it becomes free.
 func (t *turnstile) takeGate(s *sleeper) (*gate, error) {
 	for range attempts {
@@ -190,7 +228,7 @@ func (t *turnstile) takeGate(s *sleeper) (*gate, error) {
 		if err != nil {
 			return nil, err
 		}
-		g := &gate{claim{lf: lf, shared: t.shared, entry: unlisted, since: time.Now()}, t.limit}
+		g := &gate{claim: claim{lf: lf, shared: t.shared, entry: unlisted, since: time.Now()}, limit: t.limit}
 		err = g.lock(s != nil)
 		if s != nil && errors.Is(err, core.ErrNotAcquired) {
 			s.follow(lf, false) // And again: an unlock between the two must not be missed.
@@ -224,7 +262,8 @@ func (t *turnstile) leaveGate(g *gate) {
 // for the wait loop only.
 type gate struct {
 	claim
-	limit int // of the semaphore, or 0
+	limit int         // of the semaphore, or 0
+	timer *time.Timer // of the next heartbeat, or nil; guarded by lf.mu
 }
 
 // Release implements driver.Claim.
@@ -252,16 +291,35 @@ func (g *gate) lock(waits bool) error {
 				lf.page.Store(entryAt(0)+entryLimit, uint64(g.limit))
 				lf.page.Store(entryAt(0)+entryLimitOf, uint64(g.since.UnixNano()))
 			}
+			lf.page.Store(entryAt(0)+entryAlive, uint64(g.since.UnixNano()))
+			lf.page.Store(entryAt(0)+entryAliveOf, uint64(g.since.UnixNano()))
 			writeEntry(lf.page, 0, lf.p.owner, &g.claim)
 		})
+		g.timer = time.AfterFunc(heartbeatInterval, g.heartbeat)
 	}
 	return nil
+}
+
+// heartbeat shows that the process at the gate is running.
+func (g *gate) heartbeat() {
+	lf := g.lf
+	lf.mu.Lock()
+	defer lf.mu.Unlock()
+	if g.timer == nil {
+		return // The gate was unlocked, and its file may be closed.
+	}
+	_ = lf.page.Do(func() { lf.page.Store(entryAt(0)+entryAlive, uint64(time.Now().UnixNano())) })
+	g.timer.Reset(heartbeatInterval)
 }
 
 // unlock unlocks the gate and lets the next one in.
 func (g *gate) unlock() {
 	lf := g.lf
 	lf.mu.Lock()
+	if g.timer != nil {
+		g.timer.Stop()
+		g.timer = nil
+	}
 	g.leave()
 	lf.unlock()
 	over := lf.gone != nil
