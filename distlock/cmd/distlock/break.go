@@ -86,10 +86,12 @@ func (b *breaking) run(ctx context.Context, p distlock.Provider) error {
 	if !b.yes && (b.asJSON || !term.IsTerminal(int(os.Stdin.Fd()))) {
 		return usage("nothing was broken: without a terminal to ask on, give --yes")
 	}
-	held, err := b.held(ctx, p)
+	held, waited, err := b.inspect(ctx, p)
 	switch {
 	case err != nil:
 		return err
+	case len(held) == 0 && len(waited) > 0:
+		return b.unblock(ctx, p, breaker, waited)
 	case len(held) == 0:
 		return b.report(broken{Name: b.name, Kind: distlock.Kind(b.kind)})
 	case len(held) > 1:
@@ -114,23 +116,61 @@ func (b *breaking) breakShown(ctx context.Context, p distlock.Provider, breaker 
 	if n > 0 || err != nil {
 		return n, err
 	}
-	now, err := b.held(ctx, p)
+	now, _, err := b.inspect(ctx, p)
 	if err == nil && slices.ContainsFunc(now, func(s distlock.Status) bool { return s.Kind == shown.Kind }) {
 		err = &exitError{code: codeBusy, err: fmt.Errorf("nothing was broken: %s has a holder who was not shown; look again, or give --yes to end whoever it is", show(b.name))}
 	}
 	return 0, err
 }
 
-// held returns what is held under the name, of the kind that was asked for.
-func (b *breaking) held(ctx context.Context, p distlock.Provider) ([]distlock.Status, error) {
+// unblock is for a name that nobody holds while somebody waits, as when a waiter was stopped
+// and keeps the others out. Some backends end such a wait by Break, which needs --yes because it
+// would also end a hold that begins just now. unblock names the waiter that is still next.
+func (b *breaking) unblock(ctx context.Context, p distlock.Provider, breaker distlock.Breaker, waited []distlock.Status) error {
+	done := broken{Name: b.name, Kind: distlock.Kind(b.kind)}
+	if b.yes {
+		for _, s := range waited {
+			n, err := breaker.Break(ctx, s.Kind, b.name)
+			if err != nil {
+				return err
+			}
+			if n > 0 {
+				done.Kind, done.Broken = s.Kind, done.Broken+n
+			}
+		}
+		var err error
+		if _, waited, err = b.inspect(ctx, p); err != nil {
+			return err
+		}
+	}
+	if b.asJSON || done.Broken > 0 || len(waited) == 0 {
+		return b.report(done)
+	}
+	for _, s := range waited {
+		fmt.Printf("%s (%s) has no holder, but %s waits and is next; if that process was stopped, continue it or end it\n",
+			show(b.name), s.Kind, show(s.Waiters[0].Owner.String()))
+	}
+	return nil
+}
+
+// inspect returns what is held under the name, and what is only waited for, of the kind that
+// was asked for.
+func (b *breaking) inspect(ctx context.Context, p distlock.Provider) (held, waited []distlock.Status, err error) {
 	inspector, ok := p.(distlock.Inspector)
 	if !ok {
-		return nil, errNoInspector()
+		return nil, nil, errNoInspector()
 	}
 	all, err := inspector.Inspect(ctx, b.name)
-	return slices.DeleteFunc(all, func(s distlock.Status) bool {
-		return len(s.Holders) == 0 || b.kind != "" && s.Kind != distlock.Kind(b.kind)
-	}), err
+	for _, s := range all {
+		switch {
+		case b.kind != "" && s.Kind != distlock.Kind(b.kind):
+		case len(s.Holders) > 0:
+			held = append(held, s)
+		case len(s.Waiters) > 0:
+			waited = append(waited, s)
+		}
+	}
+	return held, waited, err
 }
 
 // ask shows the holders and asks for a yes.

@@ -89,7 +89,7 @@ func TestBreakSparesANewcomer(t *testing.T) {
 	b := &breaking{name: "a"}
 	shown := func() distlock.Status {
 		t.Helper()
-		held, err := b.held(t.Context(), p)
+		held, _, err := b.inspect(t.Context(), p)
 		if err != nil || len(held) != 1 {
 			t.Fatalf("of one hold the question shows %v, %v", held, err)
 		}

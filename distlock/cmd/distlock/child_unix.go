@@ -46,7 +46,7 @@ func (c *child) run() error {
 	signal.Notify(c.signals, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH, syscall.SIGTSTP, syscall.SIGCONT)
 	adopt()
 
-	g := &group{child: c, family: family{run: rand.Text()}}
+	g := &group{child: c, family: family{run: rand.Text(), earlier: earlierDescendants()}}
 	c.cmd.Env = append(c.cmd.Env, runVariable+"="+g.family.run)
 	if c.onLost != warnOnLoss {
 		var err error

@@ -70,7 +70,13 @@ func stateDir() (string, error) {
 // Nobody is passed on the way: what is in xdg is removed file by file, each while it is
 // locked and free, and the directory only when it is empty. Who had a file open finds it
 // gone, and goes by the link.
+//
+// Root changes nothing among the files of another user, who could not use the result: sudo may
+// keep HOME or XDG_STATE_HOME.
 func united(xdg, dir string) string {
+	if rootAmongOthers(xdg) || rootAmongOthers(dir) {
+		return dir
+	}
 	if os.MkdirAll(dir, 0o700) != nil {
 		return xdg
 	}

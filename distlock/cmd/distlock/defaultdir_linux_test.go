@@ -48,3 +48,22 @@ func TestCronAndLoginShellAgree(t *testing.T) {
 	}
 	run("", 0)
 }
+
+// sudo may keep HOME, XDG_STATE_HOME or both. Root leaves nothing in the home of that user.
+func TestRootLeavesNothingInTheHomeOfAUser(t *testing.T) {
+	if os.Getuid() != 0 {
+		t.Skip("needs root")
+	}
+	theirs, roots := tempDir(t), tempDir(t)
+	if err := os.Chown(theirs, 54321, 54321); err != nil {
+		t.Fatal(err)
+	}
+	for home, code := range map[string]int{theirs: 69, roots: 0} {
+		cmd := prepare(t, "", "run", "a", "--", "true")
+		cmd.Env = append(cmd.Env, "HOME="+home, "XDG_STATE_HOME="+filepath.Join(theirs, ".local", "state"))
+		launch(t, cmd).wait(code)
+		if left, err := os.ReadDir(theirs); err != nil || len(left) > 0 {
+			t.Errorf("with HOME=%s root has left %v, %v", home, left, err)
+		}
+	}
+}

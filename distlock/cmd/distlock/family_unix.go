@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -19,6 +20,9 @@ type process struct {
 }
 
 func (p process) String() string { return fmt.Sprintf("%s (pid %d)", show(p.name), p.pid) }
+
+// id tells the process from a later one with its pid.
+func (p process) id() string { return fmt.Sprint(p.pid, " ", p.since) }
 
 // refuses reports whether this user may not end the process, as with sudo(8).
 func (p process) refuses() bool { return errors.Is(p.signal(syscall.Signal(0)), syscall.EPERM) }
@@ -58,6 +62,7 @@ func kin(all []process, meant func(process) bool) []process {
 type family struct {
 	run                   string // the value of runVariable
 	command, group, guard int
+	earlier               []process // descendants of distlock that were there before the command
 
 	groups map[int]bool     // of its members, when they were last looked for
 	asked  map[string]bool  // members that got SIGTERM
@@ -75,6 +80,25 @@ func (f *family) watch() {
 	}
 }
 
+// earlierDescendants returns what descends from this process before it has started anything:
+// a script that ends with "exec distlock run" hands over its children, such as a tee for its log.
+func earlierDescendants() []process {
+	// Mostly there are none, which is quicker to ask than to list all processes.
+	if _, err := syscall.Wait4(-1, nil, syscall.WNOHANG, nil); !adopts || errors.Is(err, syscall.ECHILD) {
+		return nil
+	}
+	self := os.Getpid()
+	return kin(processes(), func(p process) bool { return p.parent == self })
+}
+
+// unrelated reports whether a child of distlock is not of the command: it was there before, or
+// is an orphan in the process group of one that was. In doubt a process counts as a member.
+func (f *family) unrelated(p process) bool {
+	return slices.ContainsFunc(f.earlier, func(e process) bool {
+		return e.id() == p.id() || e.group == p.group && p.pid != f.command && p.run() != f.run
+	})
+}
+
 // members returns those that live.
 func (f *family) members() []process {
 	self, own := os.Getpid(), syscall.Getpgrp()
@@ -83,7 +107,7 @@ func (f *family) members() []process {
 		case p.pid == f.guard:
 			return false
 		case adopts:
-			return p.parent == self
+			return p.parent == self && !f.unrelated(p)
 		}
 		return p.pid == f.command || p.group == f.group || f.groups[p.group]
 	})
@@ -115,7 +139,7 @@ func (f *family) signal(sig syscall.Signal) {
 
 // ask notes that a member got a signal, and reports whether it is the first SIGTERM.
 func (f *family) ask(p process, sig syscall.Signal) bool {
-	id := fmt.Sprint(p.pid, p.since)
+	id := p.id()
 	if sig != syscall.SIGTERM || f.asked[id] {
 		return false
 	}

@@ -8,9 +8,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 func becomeRoot() error { return syscall.Setuid(0) }
@@ -50,6 +52,24 @@ func TestNothingRunsBesideTheNextHolder(t *testing.T) {
 	}
 }
 
+// A script starts a program and then replaces itself by distlock. That program is a child of
+// distlock, but is neither signalled nor waited for.
+func TestEarlierChildrenAreLeftAlone(t *testing.T) {
+	dir := tempDir(t)
+	inner := prepare(t, fileURL(dir), "run", "a", "--", "sh", "-c", "echo started; exec sleep 1000")
+	cmd := exec.Command("sh", append([]string{"-c", `sleep 1000 <&- >&- 2>&- & echo $!; exec "$@"`, "sh"}, inner.Args...)...)
+	cmd.Env = inner.Env
+	x := launch(t, cmd)
+	sibling := pids(t, x)[0]
+	defer func() { _ = syscall.Kill(sibling, syscall.SIGKILL) }()
+	x.expect(x.out, "started")
+	x.signal(syscall.SIGTERM)
+	x.endedBy(syscall.SIGTERM)
+	if syscall.Kill(sibling, 0) != nil || zombie(sibling) {
+		t.Error("distlock has ended a process that the command had not started")
+	}
+}
+
 // The lock is kept for what takes its time to end.
 func TestLockIsKeptForTheRestOfTheCommand(t *testing.T) {
 	if runtime.GOOS != "linux" {
@@ -65,6 +85,32 @@ func TestLockIsKeptForTheRestOfTheCommand(t *testing.T) {
 	_, _ = x.in.Write([]byte("end\n"))
 	x.endedBy(syscall.SIGTERM)
 	free(t, url)
+}
+
+// Nobody holds the lock, and the waiter that is next was stopped. break does not call that free.
+func TestBreakNamesAStoppedWaiter(t *testing.T) {
+	url := locks(t)
+	holder := start(t, url, "run", "a", "--", self(t), asHolder)
+	holder.holding()
+	waiter := start(t, url, "run", "a", "--", "true")
+	for deadline := time.Now().Add(time.Minute); ; {
+		if out, _ := once(t, url, 0, "inspect", "--json", "a"); strings.Count(out, `"owner"`) == 2 {
+			break
+		} else if time.Now().After(deadline) {
+			t.Fatalf("nobody waits: %s", out)
+		}
+	}
+	waiter.signal(syscall.SIGSTOP)
+	var status syscall.WaitStatus
+	if _, err := syscall.Wait4(waiter.cmd.Process.Pid, &status, syscall.WUNTRACED, nil); err != nil {
+		t.Fatal(err)
+	}
+	holder.release()
+	if out, _ := once(t, url, 0, "break", "--yes", "a"); !strings.Contains(out, "has no holder") || !strings.Contains(out, strconv.Itoa(waiter.cmd.Process.Pid)) {
+		t.Errorf("break prints %q", out)
+	}
+	waiter.signal(syscall.SIGCONT)
+	waiter.wait(0)
 }
 
 // What sudo(8) runs cannot be ended by the user who runs distlock.

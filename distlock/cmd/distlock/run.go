@@ -135,16 +135,15 @@ func (j *job) run(ctx context.Context) error {
 		return err
 	}
 	signals := catch()
-	opening, cancel := j.limit(ctx)
+	start := time.Now()
+	opening, cancel := j.limit(ctx, j.timeout)
 	defer cancel()
 	p, err := j.open(opening, signals)
 	if err != nil {
 		return err
 	}
 	defer func() { warn(p.Close()) }()
-	// The wait for the lock has a limit of its own, so that a slow start is not taken for a
-	// backend that does not answer.
-	waiting, cancel := j.limit(ctx)
+	waiting, cancel := j.limit(ctx, j.remaining(time.Since(start)))
 	defer cancel()
 	if j.every.given() {
 		return j.runOnce(waiting, p, path, signals)
@@ -157,12 +156,20 @@ func (j *job) run(ctx context.Context) error {
 	return j.outcome(child, ended, h.Release(ctx))
 }
 
-// limit returns a context that ends after --timeout, if there is one.
-func (j *job) limit(ctx context.Context) (context.Context, context.CancelFunc) {
+// remaining returns what is left of --timeout for the lock, when the opening of the backend took
+// spent. There is always time for a first answer, so that a slow start is not taken for a
+// backend that does not answer.
+func (j *job) remaining(spent time.Duration) time.Duration {
+	const firstAnswer = 500 * time.Millisecond
+	return max(j.timeout-spent, min(j.timeout, firstAnswer))
+}
+
+// limit returns a context that ends after d, if there is a --timeout.
+func (j *job) limit(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	if j.timeout == 0 {
 		return context.WithCancel(ctx)
 	}
-	return context.WithTimeoutCause(ctx, j.timeout, fmt.Errorf("--timeout %v", j.timeout))
+	return context.WithTimeoutCause(ctx, d, fmt.Errorf("--timeout %v", j.timeout))
 }
 
 // command runs the command, and returns the error by which distlock ends as it did.

@@ -261,3 +261,15 @@ func TestRunLeavesNoTraceInTheDatabase(t *testing.T) {
 		}
 	}
 }
+
+// The opening of the backend and the wait for the lock share --timeout.
+func TestTimeoutIsCountedOnce(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct{ timeout, spent, want time.Duration }{
+		{4000 * ms, 0, 4000 * ms}, {4000 * ms, 3000 * ms, 1000 * ms}, {4000 * ms, 3900 * ms, 500 * ms}, {50 * ms, 40 * ms, 50 * ms},
+	} {
+		if got := (&job{timeout: c.timeout}).remaining(c.spent); got != c.want {
+			t.Errorf("of %v, %v is left after %v; want %v", c.timeout, got, c.spent, c.want)
+		}
+	}
+}

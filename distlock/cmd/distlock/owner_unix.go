@@ -1,0 +1,21 @@
+//go:build unix
+
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"syscall"
+)
+
+// rootAmongOthers reports whether this process is root's, and the nearest directory that
+// exists at or above path is another user's.
+func rootAmongOthers(path string) bool {
+	for ; os.Geteuid() == 0 && path != filepath.Dir(path); path = filepath.Dir(path) {
+		if info, err := os.Stat(path); err == nil {
+			st, ok := info.Sys().(*syscall.Stat_t)
+			return ok && st.Uid != 0
+		}
+	}
+	return false
+}
