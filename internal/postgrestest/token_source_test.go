@@ -49,6 +49,11 @@ func TestTokensGrowOverChangesOfTheSequence(t *testing.T) {
 		exec(t, c, "grant usage on sequence "+tokenSequence+" to public")
 		g.grows("after the grant", order...)
 
+		exec(t, c, "revoke usage on schema public from public")
+		require.Zero(t, holdOnce(t, draws), "the token of a role that may not use the schema")
+		exec(t, c, "grant usage on schema public to public")
+		g.grows("after the grant of the schema", order...)
+
 		g.grows("on a new connection", open(t, db, nil))
 		exec(t, c, "drop sequence "+tokenSequence+";"+postgres.TokenSQL(""))
 		g.grows("after the sequence was replaced", order...)

@@ -125,7 +125,7 @@ func checkSequence(ctx context.Context, c *Conn) (start int64, err error) {
 	sequence := c.config.TokenSequence
 	all, err := c.rows(ctx, c.tokenSQL(sequenceSQL), 9)
 	if SQLState(err) == CodeNoPrivilege {
-		if denied, _ := c.row(ctx, c.tokenSQL("select "+deniedSQL), 1); denied != nil && string(denied[0]) == "t" {
+		if denied, _ := c.row(ctx, c.tokenSQL("select "+deniedSQL), 1); len(denied) == 1 && string(denied[0]) == "t" {
 			return 0, errDenied
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 // tokenSQL fills in what a statement says of the sequence: {name} and {schema} as strings,
 // and {oid}. with has further pairs of a placeholder and its text.
-func (f *Facts) tokenSQL(text string, with ...string) string {
+func (f Facts) tokenSQL(text string, with ...string) string {
 	schema, _, _ := strings.Cut(f.sequenceName, ".")
 	return strings.NewReplacer(append(with,
 		"{name}", quoteLiteral(quoteSequence(f.sequenceName)),
@@ -19,7 +19,7 @@ func (f *Facts) tokenSQL(text string, with ...string) string {
 
 // drawSQL returns the expression by which a session draws {many} consecutive tokens. Its
 // value is the first of them, 0 if there are none, or sourceChanged.
-func (f *Facts) drawSQL() string {
+func (f Facts) drawSQL() string {
 	switch {
 	case f.Clock:
 		return drawClockSQL
