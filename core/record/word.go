@@ -23,13 +23,16 @@ func (l locker) WithLease(lease time.Duration) (driver.Claimer, error) {
 
 // ReadWord implements driver.Worded. It waits until its read is no older than what this process
 // has seen, for a holder must read what the holder before has left.
-func (l locker) ReadWord(ctx context.Context) (word core.Word, err error) {
+func (l locker) ReadWord(ctx context.Context) (core.Word, error) {
+	var word core.Word // After an error, apply may still write to it.
 	c := change{p: l.p, key: l.key, rank: ending, apply: func(s *state, _ moment) bool {
 		word = s.word
 		return false
 	}}
-	_, err = c.do(ctx)
-	return word, mayPass(err)
+	if _, err := c.do(ctx); err != nil {
+		return core.Word{}, mayPass(err)
+	}
+	return word, nil
 }
 
 // mayPass marks an error that waiting may cure.
