@@ -46,7 +46,8 @@ TESTFLAGS ?=
 BENCHTIME ?= 1s
 
 # What to torture, and how long: make torture BACKEND=redis FOR=10m; make scale BACKEND=redis
-BACKEND   ?= file postgres redis redlock sqldb
+torture torture-ci: BACKEND ?= file postgres redis redis-sentinel redis-cluster redlock sqldb sqldb-postgres sqldb-sqlite
+scale: BACKEND ?= file postgres redis redlock sqldb
 
 # Which fuzz targets to run: make fuzz FUZZ='Keys|Names' BUT=Seal FOR=1000000x
 FUZZ      ?=
@@ -134,12 +135,12 @@ chart: testenv ## Run the contests with peers, and draw docs/benchmarks.svg (abo
 .PHONY: torture
 torture: FOR ?= 1m
 torture: ## Kill and stop processes and servers at work, and see whether anybody is misled (BACKEND=, FOR=)
-	@$(GO) build -o $(CACHE)/torture ./internal/torture/cmd/torture
+	@$(GO) build -tags=sqlite -o $(CACHE)/torture ./internal/torture/cmd/torture
 	@for b in $(BACKEND); do $(CACHE)/torture -backend $$b -for $(FOR) -times; done
 
 .PHONY: torture-ci
 torture-ci: ## Torture each backend until 1000 processes were killed, half of them inside, and so on, which takes a minute or two each; a backend whose servers are in containers is skipped (BACKEND=)
-	@$(GO) build -o $(CACHE)/torture ./internal/torture/cmd/torture
+	@$(GO) build -tags=sqlite -o $(CACHE)/torture ./internal/torture/cmd/torture
 	@for b in $(BACKEND); do $(CACHE)/torture -backend $$b -kills 1000 -stops 100 -sessions 50 -for 15m -kill 40ms -stop 400ms -harm 500ms || [ $$? = 3 ]; done
 	@for b in $(filter redis redlock,$(BACKEND)); do $(CACHE)/torture -backend $$b -stops 100 -for 5m -kill 0 -stop 100ms -harm 0 -cut 0 || [ $$? = 3 ]; done
 

@@ -101,7 +101,7 @@ jobs:
         with:
           go-version: stable
           cache-dependency-path: "**/go.sum"
-      - run: sudo apt-get update -q && sudo apt-get install -y -q --no-install-recommends postgresql redis-server mariadb-server-core mariadb-client-core
+      - run: sudo apt-get update -q && sudo apt-get install -y -q --no-install-recommends postgresql pgbouncer redis-server mariadb-server-core mariadb-client-core
       - run: make torture-ci
 
   # What needs no server runs on the systems that have locks of their own.
