@@ -113,7 +113,8 @@ import (
 // within one process, a lock that any waiter wins goes to the one that came first. A
 // server that does not answer in time is left out until a probe has reached it again,
 // so nobody waits for it, unless there is no majority without it: then its waiters
-// keep their places. Each renewal also asks for the votes that a hold lacks.
+// keep their places. Each renewal also asks for the votes that a hold lacks. A waiter that
+// has such a vote yields it to the hold within an eighth of a lease, and keeps its place.
 type RedLock struct {
 	engine *driver.Engine
 	votes  *redlock.RedLock

@@ -364,7 +364,7 @@ func (b *ballot) busy(ctx context.Context) error {
 // vote never joins it. The caller of win holds b.mu.
 func (b *ballot) win() {
 	e := b.n.e
-	m := &majority{e: e, series: b.n.series, ballot: b, slot: b.slot, votes: make([]*vote, len(b.votes)), asked: make([]*undo, len(b.votes)), free: make(chan struct{}, 1)}
+	m := &majority{e: e, series: b.n.series, ballot: b, slot: b.slot, votes: make([]*vote, len(b.votes)), asked: make([]*undo, len(b.votes)), free: make(chan struct{}, 1), releasing: make(chan struct{})}
 	for i := range b.votes {
 		v := &b.votes[i]
 		if v.state == granted && (!b.slots || v.slot == b.slot) {

@@ -36,6 +36,10 @@ func (c *candidate) round(ctx context.Context) (driver.Claim, error) {
 	n.choose()
 	b := n.ballot()
 	outcome := b.run(ctx, n.patience())
+	if n.former != nil {
+		n.former.undo()
+		n.former = nil
+	}
 	if b.contended() {
 		c.contended(ctx, b, outcome)
 	}
@@ -126,7 +130,7 @@ func (c *candidate) split(ctx context.Context, b *ballot) error {
 		return nil
 	}
 	if n.goesOn(b) {
-		if driver.Sleep(ctx, n.pause()) != nil {
+		if !n.yield() && driver.Sleep(ctx, n.pause()) != nil {
 			return c.end(ctx.Err())
 		}
 		return nil

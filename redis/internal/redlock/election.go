@@ -26,11 +26,13 @@ type election struct {
 	asked  *requests // for w
 	ticket int64     // of the last place, 0: none
 	moves  int       // places it has left
+	former *requests // of an attempt whose vote is given back after the next round, or nil; see yield
 
 	mine  atomic.Bool                   // this acquire's turn has come
 	waits atomic.Pointer[server.Waiter] // the waiter that is to be told of it, or nil
 
 	rival string    // who holds the object although it is this acquire's turn, or ""
+	since time.Time // when this turn has first met that rival
 	turn  time.Time // until when to go on asking in this turn; zero: not set yet
 	tries int       // rounds of this turn
 }
@@ -53,7 +55,7 @@ func (n *election) patience() time.Duration {
 // after the waiter's, or not at all. This acquire then waits for that holder, and
 // keeps the vote of this server, which makes later acquires wait here too. If yet
 // another acquire gets the object after that holder, the holders know of another
-// server at which to wait.
+// server at which to wait. A hold that lasts needs that vote, though: see yield.
 //
 // In a semaphore of several permits that holder has only one slot, though maybe the
 // one that this server has to give, and other slots may be free. An acquire gets them
@@ -66,7 +68,9 @@ func (n *election) goesOn(b *ballot) bool {
 	}
 	several := b.slots && n.e.limit > 1
 	if rival := b.rival(); !several && rival != "" && (n.rival == "" || n.rival == rival) {
-		n.rival = rival
+		if n.rival == "" {
+			n.rival, n.since = rival, time.Now()
+		}
 		n.tries++
 		return true
 	}
@@ -78,6 +82,22 @@ func (n *election) goesOn(b *ballot) bool {
 	}
 	n.tries++
 	return n.tries < leastRounds || time.Now().Before(n.turn)
+}
+
+// yield offers the vote that this acquire keeps to its rival, after each eighth of a lease, and
+// reports whether it has. The rival needs that vote when another server fails, and queues for
+// it from its next renewal on, ahead of all waiters; see majority.refill.
+//
+// The next round queues a new attempt with the old ticket, and only then is the old attempt
+// cancelled. So the vote goes to the rival or back to this acquire, and no later waiter passes.
+// The old attempt is never counted again, so its cancellation may arrive at any time.
+func (n *election) yield() bool {
+	if n.rival == "" || time.Since(n.since) < n.e.l.opts.Lease/8 {
+		return false
+	}
+	n.former = n.asked
+	n.leave()
+	return true
 }
 
 // leastRounds is how many rounds a turn has, however long each of them takes.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -20,6 +21,8 @@ type majority struct {
 	e     *Claimer
 	fence uint64
 	slot  int64 // of a semaphore
+
+	releasing chan struct{} // closed when ending is set
 
 	ballot   *ballot
 	requests *requests // for the vote of the server at which it waited, or nil
@@ -237,8 +240,17 @@ func (m *majority) ends() bool {
 	return m.ending || m.end != nil
 }
 
-// refill asks a server for the vote that is missing, if the server votes and no other
-// acquire has the vote. It does not wait for the answer.
+// holderTicket is the ticket with which a hold queues for a vote that it lacks: before all
+// waiters, whose tickets are times.
+const holderTicket = 1
+
+// refill asks a server for the vote that is missing, if the server votes. It does not wait
+// for the answer.
+//
+// A waiter may have that vote, as when the server was replaced. Then the hold takes the first
+// place in the server's queue, and gets the vote when the waiter yields it; see
+// election.yield. The place is cancelled when the hold ends or a request fails; if the
+// process dies, it expires like that of any waiter.
 func (m *majority) refill(i int) {
 	l, x, side := m.e.l, m.e.l.peers[i], m.e.sides[i]
 	if !x.votes() {
@@ -248,27 +260,66 @@ func (m *majority) refill(i int) {
 	if note == nil {
 		return
 	}
-	call := m.e.ballotCall(i, a, "", max(l.known.Load()+1, l.clock()), m.slot, heldSlot)
-	check := x.p.SendAcquire(call)
 	l.background.Go(func() {
-		<-call.Done
-		r := call.Answer(call.Err)
-		if call.Err == nil {
-			x.answered(call.Back.Sub(call.Sent))
-			call.Note(r.Number(2))
-		} else if wire.Unsure(call.Err) {
-			x.missed(call.Err, errors.Is(call.Err, context.DeadlineExceeded))
-		}
-		if r.Number(0) == 1 && x.admit(r.Text(4), check) == nil {
-			v := m.e.vote(i, a, server.AnswerOf(call), call.Sent)
-			v.given = time.Now()
-			if m.absorb(i, v) {
+		w := side.Join(a, holderTicket)
+		defer w.Leave()
+		pause := driver.Backoff{Min: time.Millisecond, Max: l.opts.Lease / 16}
+		for had := false; ; had = true {
+			call, joined := m.askForVote(i, a)
+			if joined {
 				note(nil)
 				return
 			}
+			if call.Err != nil || call.Reply().Number(0) != 0 || !m.awaitVote(x, w, call, pause.Next()) {
+				x.takeBack(side, a, call, had, note)
+				return
+			}
 		}
-		x.takeBack(side, a, call, false, note)
 	})
+}
+
+// askForVote sends one request for a missing vote, and waits for its outcome. It reports
+// whether the vote has joined the hold.
+func (m *majority) askForVote(i int, a server.Attempt) (call *wire.Call, joined bool) {
+	l, x := m.e.l, m.e.l.peers[i]
+	call = m.e.ballotCall(i, a, strconv.Itoa(holderTicket), max(l.known.Load()+1, l.clock()), m.slot, heldSlot)
+	check := x.p.SendAcquire(call)
+	<-call.Done
+	r := call.Answer(call.Err)
+	if call.Err == nil {
+		x.answered(call.Back.Sub(call.Sent))
+		call.Note(r.Number(2))
+	} else if wire.Unsure(call.Err) {
+		x.missed(call.Err, errors.Is(call.Err, context.DeadlineExceeded))
+	}
+	if r.Number(0) != 1 || x.admit(r.Text(4), check) != nil {
+		return call, false
+	}
+	v := m.e.vote(i, a, server.AnswerOf(call), call.Sent)
+	v.given = time.Now()
+	return call, m.absorb(i, v)
+}
+
+// awaitVote waits in the queue in which call has put w, until it is worth asking again, and
+// reports whether the hold still needs the vote. It waits for the pause at least: a semaphore
+// offers the hold any free slot, again and again, while a waiter has the one that it needs.
+func (m *majority) awaitVote(x *peer, w *server.Waiter, call *wire.Call, pause time.Duration) bool {
+	w.Queued(server.AnswerOf(call))
+	x.p.Listen()
+	closed := m.e.l.engine.Context()
+	select {
+	case <-time.After(pause):
+	case <-m.releasing:
+	case <-closed.Done():
+	}
+	select {
+	case <-w.Grants:
+	case <-w.Astray:
+	case <-time.After(m.e.l.opts.Lease / 3):
+	case <-m.releasing:
+	case <-closed.Done():
+	}
+	return !m.ends() && closed.Err() == nil
 }
 
 // inquire begins a request for a vote. It returns the attempt, and a function that
@@ -361,6 +412,7 @@ func (m *majority) begin() {
 	if !first {
 		return
 	}
+	close(m.releasing)
 	for i, v := range votes {
 		if v != nil {
 			m.e.l.background.Go(func() { m.giveBack(i, v) })

@@ -51,6 +51,9 @@ func (s *sight) see(r wire.Reply) {
 	}
 	waiters := r.List(3)
 	for i := 0; i+1 < len(waiters); i += 2 {
+		if waiters.Number(i+1) == holderTicket {
+			continue // A holder that lacks this vote.
+		}
 		inst, seq, mode := script.ParseRecord(waiters.Text(i))
 		w := of(s.waiters, inst+"|"+seq)
 		w.shared = s.kind == core.KindRWLock && mode == "r"
