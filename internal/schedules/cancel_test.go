@@ -89,7 +89,7 @@ func (s Schedule) cancelled(t *testing.T, after time.Duration, held bool) (took 
 		switch s.Backend {
 		case Memory:
 			w.server = memory.NewServer()
-		case Record:
+		case Record, SQL:
 			w.table = newTable(s)
 		default:
 			w.store = newStore(s)

@@ -1,5 +1,7 @@
 package schedules
 
+import "strings"
+
 // A Defect is a mistake that is planted in the backend, to show that it is
 // noticed.
 type Defect string
@@ -22,4 +24,34 @@ const (
 	SwapUnchecked       Defect = "a swap does not look whether the record has changed"
 	ClockUnseen         Defect = "a process begins just when the clock was set ahead"
 	UncheckedResource   Defect = "the resource accepts every token"
+	FailedCommitCounts  Defect = "a returned row counts as a grant, although the commit fails"
+	ImportKeepsLease    Defect = "a repeated import does not restart the lease that the client counts from it"
+	ValueGoesBack       Defect = "a delayed write replaces a later value of the same hold"
+	ValueUnchecked      Defect = "a former holder can write the value"
+	ValueDropped        Defect = "a write of a value is confirmed and not stored"
+	ImportUnchecked     Defect = "an import replaces whoever holds"
+	OwnLeaseIgnored     Defect = "a lock with a lease of its own gets that of its provider"
 )
+
+// favoured reports whether the plan of a schedule is changed so that the defect shows
+// sooner. The defects that the library once had must show in the ordinary schedules.
+func (d Defect) favoured() bool {
+	return d != None && d != FailedCommitCounts && d != ImportKeepsLease && d != ValueGoesBack
+}
+
+// plant returns a Lua script with the defect, if the script is its place.
+func (d Defect) plant(source string) string {
+	var marker, right, wrong string // in the scripts that contain the marker
+	switch d {
+	case NeverRaised:
+		right, wrong = "\n        raise()\n", "\n"
+	case ImportKeepsLease:
+		marker, right, wrong = "if holder ~= ARGV[5]", "if holder == ARGV[1] then\n  redis.call('PEXPIRE',", "if holder == ARGV[1] then\n  select(1,"
+	case ValueGoesBack:
+		right, wrong = "if writer == ARGV[1] and", "if false and"
+	}
+	if right == "" || !strings.Contains(source, marker) {
+		return source
+	}
+	return strings.ReplaceAll(source, right, wrong)
+}

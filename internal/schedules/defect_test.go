@@ -38,6 +38,14 @@ func TestDefects(t *testing.T) {
 		{ClockUnseen, []Backend{Record}, all[:1], []string{rules}},
 		{NoBackstop, []Backend{Events, Queue}, all[:1], []string{"is not served", "not free", "after the release"}},
 		{UncheckedResource, []Backend{Events, Memory, RedLock}, all[:1], []string{`"resource" ` + rules}},
+		{FailedCommitCounts, []Backend{SQL}, all, []string{rules}},
+		{ImportKeepsLease, []Backend{Redis, SQL}, all[:1], []string{"import from token"}},
+		{ValueGoesBack, []Backend{Events, Redis}, all[:1], []string{"an older value"}},
+		{ValueUnchecked, []Backend{Events}, all[:1], []string{"an older value", "a later hold had begun"}},
+		{ValueDropped, []Backend{Events}, all[:1], []string{"runs again"}},
+		{ValueDropped, []Backend{Queue}, all[:1], []string{"a former leader", "names nobody"}},
+		{ImportUnchecked, []Backend{Events}, all[:1], []string{"another hold came after"}},
+		{OwnLeaseIgnored, []Backend{Events}, all, []string{"before the lease could expire"}},
 	} {
 		t.Run(strings.ReplaceAll(string(c.defect), " ", "-"), func(t *testing.T) {
 			t.Parallel()
@@ -53,8 +61,11 @@ func TestDefects(t *testing.T) {
 // caught runs seeds until the defect is noticed.
 func caught(t *testing.T, s Schedule, says []string) {
 	t.Helper()
-	const seeds = 3000
+	const seeds = 20_000
 	for s.Seed = 1; s.Seed <= seeds; s.Seed++ {
+		if p := s.plan(); s.Defect == ImportKeepsLease && (p.workload != holding || p.exports < 0.5 || p.cutOffs < 0.5) {
+			continue // It takes hundreds of schedules, so those with few imports or few cut-offs are not worth their time.
+		}
 		err := run(t, s)
 		if err != nil && slices.ContainsFunc(says, func(text string) bool { return strings.Contains(err.Error(), text) }) {
 			t.Logf("%s, kind %d: seed %d", s.Backend, s.Kind, s.Seed)

@@ -63,8 +63,8 @@ func (w *world) newFleet() *fleet {
 			s.rate = 1.1
 		}
 		s.Server = simredis.New(s.now)
-		if w.Defect == NeverRaised {
-			s.Edit = func(source string) string { return strings.ReplaceAll(source, "\n        raise()\n", "\n") }
+		if w.tooLate || w.Defect != None {
+			s.Edit = w.editScript
 		}
 		f.servers = append(f.servers, s)
 	}
@@ -78,10 +78,23 @@ func (w *world) newFleet() *fleet {
 	return f
 }
 
+// editScript plants the defect in a Lua script, and lets it refuse a request as too late
+// while lateKey exists.
+func (w *world) editScript(source string) string {
+	if w.tooLate {
+		source = strings.ReplaceAll(source, "if now > tonumber(", "if redis.call('GET', '"+lateKey+"') or now > tonumber(")
+	}
+	return w.Defect.plant(source)
+}
+
+const lateKey = "too-late"
+
 // A road is a node's way to one server.
 type road struct {
 	*wire
+	server  *server
 	passing atomic.Uint64
+	failed  atomic.Bool // the last call got no answer
 }
 
 // Carry implements simredis.Way.
@@ -90,11 +103,34 @@ func (r *road) Carry(ctx context.Context, do func()) error {
 		r.calls.Add(1)
 		return &net.OpError{Op: "dial", Err: errReset}
 	}
-	_, err := exchange(ctx, r.wire, false, func() bool { do(); return true })
+	late := r.refusesAsLate()
+	_, err := exchange(ctx, r.wire, true, func() bool {
+		if late {
+			_, _ = r.server.Do("SET", lateKey, "1")
+			defer func() { _, _ = r.server.Do("DEL", lateKey) }()
+		}
+		do()
+		return true
+	})
+	r.failed.Store(err != nil)
 	if errors.Is(err, errReset) || err == nil {
 		return err
 	}
 	return ctx.Err()
+}
+
+// refusesAsLate decides whether the server answers "too late" to the acquires of the next
+// call, and does nothing for them.
+//
+// A real server does so when its clock is ahead of what the client expects. A clock that is
+// set ahead also ends leases early, which excuses nearly everything; so only the refusal is
+// simulated. It matters most to a request that is sent again, whose first one may have counted.
+func (r *road) refusesAsLate() bool {
+	odds := r.trouble / 4
+	if r.failed.Load() {
+		odds = 0.7
+	}
+	return r.tooLate && !r.healed.Load() && r.rng(1000+r.node, r.calls.Load()).Float64() < odds
 }
 
 // Dial implements simredis.Way.
@@ -127,7 +163,7 @@ func (r *road) Pass() (time.Duration, bool) {
 // openFleet opens the provider of a node.
 func (n *node) openFleet(f *fleet) error {
 	opts := &redis.Options{
-		Namespace: "p", Lease: term, Claim: term / 2, WaitLease: 2 * term, Timeout: term / 2, ReleaseTimeout: n.releaseTimeout(),
+		Namespace: "p", Lease: term, Claim: claimTerm, WaitLease: 2 * term, Timeout: term / 2, ReleaseTimeout: n.releaseTimeout(),
 		Owner: core.Owner{Host: "node", PID: n.id},
 		Observer: core.ObserverFunc(func(_ context.Context, ev core.Event) {
 			if ev.Type == core.EventGiveBackFailed {
@@ -138,8 +174,8 @@ func (n *node) openFleet(f *fleet) error {
 	var clients []goredis.UniversalClient
 	var ways []simredis.Way
 	for i, s := range f.servers {
-		r := &road{wire: &wire{
-			Schedule: n.Schedule, plan: n.plan, node: uint64(n.id)<<8 | uint64(i+1), healed: n.healed, down: &s.down, flying: n.flying,
+		r := &road{server: s, wire: &wire{
+			Schedule: n.Schedule, plan: n.plan, node: uint64(n.id)<<8 | uint64(i+1), healed: n.healed, down: &s.down, luck: n.luck, flying: n.flying,
 		}}
 		n.roads, ways = append(n.roads, r), append(ways, r)
 		if f.cluster == nil {
@@ -216,6 +252,7 @@ func (f *fleet) event(r *rand.Rand) {
 			s.Restart(false)
 		case 1, 2:
 			s.Restart(f.lossy)
+			f.forgot.Store(f.lossy)
 			f.forgetful(s)
 		}
 	}
@@ -238,7 +275,7 @@ func (f *fleet) forgetful(s *server) {
 // left returns what nobody has reason to have when all is over and every lease has
 // ended that is not renewed: holds, and places of processes that are alive.
 func (f *fleet) left() (left []string) {
-	time.Sleep(f.setBacks + 3*term)
+	time.Sleep(f.setBacks + 2*term + f.longestLease())
 	state := map[history.Kind]string{history.Lock: "", history.RWLock: ":rw", history.Semaphore: ":sem"}[f.Kind]
 	for i, s := range f.servers {
 		text, holders := s.Members("p:{object}" + state)

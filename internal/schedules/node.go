@@ -2,8 +2,7 @@ package schedules
 
 import (
 	"context"
-	"errors"
-	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,11 +15,15 @@ import (
 // A node plays a process: an engine with its way to the server.
 type node struct {
 	*wire
-	id     int
-	ctx    context.Context // of all its seats; ends when it crashes
-	crash  context.CancelFunc
-	claims atomic.Int64
-	gaveUp atomic.Bool // the engine has told that it could not give something back
+	book    *book
+	id      int
+	ctx     context.Context // of all its seats; ends when it crashes
+	crash   context.CancelFunc
+	claims  atomic.Int64
+	values  atomic.Int64 // that were written
+	seated  atomic.Uint64
+	imports sync.Map    // the tokens of the exported holds that it is importing
+	gaveUp  atomic.Bool // the engine has told that it could not give something back
 
 	store  *store // unless it is memory
 	engine *driver.Engine
@@ -112,200 +115,4 @@ func (n *node) permits() int {
 		return min(n.former, n.limit)
 	}
 	return n.limit
-}
-
-func (n *node) claimer(shared bool) driver.Claimer {
-	c := claimer{n, shared}
-	switch n.Backend {
-	case Events:
-		return waker{c}
-	case Queue:
-		return queuer{c}
-	}
-	return c
-}
-
-// A claimer makes attempts.
-type claimer struct {
-	n      *node
-	shared bool
-}
-
-type waker struct{ claimer }
-
-type queuer struct{ claimer }
-
-type grant struct {
-	token   uint64
-	granted bool
-}
-
-// Claim implements driver.Claimer.
-func (c claimer) Claim(ctx context.Context) (driver.Claim, error) {
-	t := c.ticket()
-	return c.ask(ctx, t, c.n.store.claim)
-}
-
-func (c claimer) ticket() ticket {
-	return ticket{node: c.n.id, n: int(c.n.claims.Add(1)), shared: c.shared}
-}
-
-// ask sends one request about t that may grant it.
-func (c claimer) ask(ctx context.Context, t ticket, do func(ticket) (uint64, bool)) (driver.Claim, error) {
-	from := time.Now()
-	g, err := call(ctx, c.n.wire, func() grant {
-		token, granted := do(t)
-		return grant{token, granted}
-	})
-	switch {
-	case err != nil:
-		c.giveBack(t)
-		return nil, err
-	case !g.granted:
-		return nil, core.ErrNotAcquired
-	}
-	return c.claimed(t, g.token, from), nil
-}
-
-func (c claimer) claimed(t ticket, token uint64, from time.Time) claim {
-	if c.n.Defect == ValidityFromTheEnd {
-		from = time.Now()
-	}
-	return claim{c.n, t, token, from}
-}
-
-func (c claimer) giveBack(t ticket) {
-	if c.n.Defect != NoGiveBack {
-		c.n.engine.GiveBack(claim{n: c.n, t: t}.Release)
-	}
-}
-
-// Wake implements driver.Waker. One event in three gets lost.
-func (w waker) Wake() (<-chan struct{}, func(), error) {
-	s := w.n.store
-	told, wake := make(chan struct{}, 1), make(chan struct{}, 1)
-	s.mu.Lock()
-	s.wake[told] = true
-	s.mu.Unlock()
-	stop := make(chan struct{})
-	r := w.n.rng(200+w.n.node, w.n.calls.Add(1))
-	go func() {
-		for {
-			select {
-			case <-told:
-				if r.IntN(3) > 0 && !w.n.cut.Load() && w.n.Defect != NoBackstop {
-					signal(wake)
-				}
-			case <-stop:
-				return
-			}
-		}
-	}()
-	return wake, func() {
-		s.mu.Lock()
-		delete(s.wake, told)
-		s.mu.Unlock()
-		close(stop)
-	}, nil
-}
-
-// Wait implements driver.Queuer: it lines up, and asks again when it is told of a
-// grant, which may get lost, and in any case from time to time.
-func (q queuer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
-	s, t := q.n.store, q.ticket()
-	pushed := make(chan struct{}, 1)
-	s.mu.Lock()
-	s.pushed[t] = pushed
-	s.mu.Unlock()
-	defer func() {
-		s.mu.Lock()
-		delete(s.pushed, t)
-		s.mu.Unlock()
-	}()
-	r := q.n.rng(300+q.n.node, q.n.calls.Add(1))
-	told := false
-	for {
-		once, cancel := context.WithTimeout(ctx, term/4)
-		from := time.Now()
-		g, err := call(once, q.n.wire, func() grant {
-			token, granted := s.poll(t)
-			return grant{token, granted}
-		})
-		cancel()
-		switch {
-		case err == nil && g.granted:
-			return q.claimed(t, g.token, from), nil
-		case ctx.Err() != nil:
-			q.giveBack(t)
-			return nil, errors.Join(ctx.Err(), err)
-		case err == nil && !told:
-			busy(core.ErrNotAcquired)
-			told = true
-		}
-		pause := time.NewTimer(between(r, term/20, term/4))
-		if r.IntN(3) == 0 || q.n.Defect == NoBackstop {
-			pushed = nil // It gets lost.
-		}
-		if q.n.Defect == NoBackstop {
-			pause.Reset(time.Hour)
-		}
-		select {
-		case <-pause.C:
-		case <-pushed:
-		case <-ctx.Done():
-			pause.Stop()
-			q.giveBack(t)
-			return nil, ctx.Err()
-		}
-		pause.Stop()
-	}
-}
-
-// A claim is a ticket that was granted.
-type claim struct {
-	n     *node
-	t     ticket
-	token uint64
-	from  time.Time
-}
-
-// Token implements driver.Claim.
-func (c claim) Token() uint64 { return c.token }
-
-// Lease implements driver.Leased.
-func (c claim) Lease() (time.Time, time.Duration) {
-	if c.n.Defect == LongerThanTheServer {
-		return c.from.Add(term / 4), term
-	}
-	return c.from, term
-}
-
-// Release implements driver.Claim.
-func (c claim) Release(ctx context.Context) error {
-	had, err := call(ctx, c.n.wire, func() bool { return c.n.store.release(c.t) })
-	if err == nil && !had {
-		return fmt.Errorf("%w: the server knows nothing of it", core.ErrLost)
-	}
-	return err
-}
-
-// Renew implements driver.Renewer.
-func (n *node) Renew(ctx context.Context, claims []driver.Claim) []error {
-	answers, err := call(ctx, n.wire, func() []bool {
-		kept := make([]bool, len(claims))
-		for i, c := range claims {
-			kept[i] = n.store.renew(c.(claim).t)
-		}
-		return kept
-	})
-	errs := make([]error, len(claims))
-	for i := range claims {
-		switch {
-		case err != nil:
-			errs[i] = err
-		case !answers[i] && n.Defect != DeafRenewal:
-			errs[i] = core.ErrLost
-		}
-	}
-	return errs
 }

@@ -20,7 +20,7 @@ func (s *seat) stay() {
 		began := time.Now()
 		op := history.Op{Seat: s.id, Shared: s.Kind == history.RWLock && s.r.IntN(3) == 0}
 		ctx, cancel := context.WithTimeout(s.n.ctx, 100*term)
-		n := s.book.begin(op)
+		n := s.acquiring(op)
 		h, err := s.n.lock(op.Shared).Acquire(ctx)
 		cancel()
 		if since, idle := s.book.idle(); idle && s.healed.Load() && s.n.ctx.Err() == nil {
@@ -33,16 +33,10 @@ func (s *seat) stay() {
 				s.problem("all was well, and nobody held the object, for %v, until a waiter had an answer: %v", d, err)
 			}
 		}
-		s.book.end(n, func(op *history.Op) {
-			op.Outcome = history.OutcomeOf(err)
-			if err == nil {
-				op.Token = h.Token()
-			}
-		})
+		s.acquired(n, h, err)
 		if err != nil {
 			continue
 		}
-		s.watch(h)
 		s.pause(between(s.r, 0, term/8))
 		s.release(h)
 	}
@@ -54,7 +48,7 @@ func (s *seat) stay() {
 // lease, whenever the clock was set.
 func (s *seat) overdue() time.Duration {
 	if s.fleet == nil {
-		return 5 * term
+		return 5 * s.longestLease()
 	}
-	return 3*term + s.fleet.setBacks
+	return 2*term + s.longestLease() + s.fleet.setBacks
 }

@@ -25,7 +25,8 @@ type world struct {
 	table    *table
 	down     atomic.Bool
 	healed   atomic.Bool
-	well     time.Time // since when it is, once healed is set
+	forgot   atomic.Bool // a server has lost its data
+	well     time.Time   // since when it is, once healed is set
 
 	mu       sync.Mutex
 	nodes    []*node // all that ever were
@@ -41,13 +42,13 @@ type world struct {
 // testing/synctest bubble.
 func (s Schedule) Run() error {
 	w := &world{Schedule: s, plan: s.plan()}
-	w.book.dead, w.book.holds = make(map[uint64]bool), make(map[uint64]bool)
+	w.book.began, w.book.dead, w.book.holds = time.Now(), make(map[int]bool), make(map[uint64]bool)
 	switch s.Backend {
 	case Memory:
 		w.server = memory.NewServer()
 	case Redis, Cluster, RedLock:
 		w.fleet = w.newFleet()
-	case Record:
+	case Record, SQL:
 		w.table = newTable(s)
 	default:
 		w.store = newStore(s)
@@ -73,7 +74,10 @@ func (s Schedule) Run() error {
 func (w *world) open(seated bool) error {
 	w.mu.Lock()
 	id := len(w.nodes) + 1
-	n := &node{id: id, wire: &wire{Schedule: w.Schedule, plan: w.plan, node: uint64(id), healed: &w.healed, down: &w.down, flying: &w.flying}}
+	n := &node{id: id, book: &w.book, wire: &wire{Schedule: w.Schedule, plan: w.plan, node: uint64(id), healed: &w.healed, down: &w.down, luck: new(luck), flying: &w.flying}}
+	if w.spared && id%2 == 0 {
+		n.trouble = 0
+	}
 	n.ctx, n.crash = context.WithCancel(context.Background())
 	w.nodes = append(w.nodes, n)
 	w.mu.Unlock()
@@ -91,20 +95,14 @@ func (w *world) open(seated bool) error {
 	if err != nil || !seated {
 		return err
 	}
-	for i := range w.plan.seats {
-		s := &seat{world: w, n: n, id: n.seat(i)}
-		s.r = w.rng(400, s.id)
-		w.seats.Go(s.run)
+	for range w.plan.seats {
+		w.seats.Go(w.newSeat(n).run)
 	}
-	if w.Backend == Redis || w.Backend == Cluster || w.Backend == Record {
-		s := &seat{world: w, n: n, id: n.seat(w.plan.seats)}
-		s.r = w.rng(400, s.id)
-		w.seats.Go(s.stay)
+	if w.Backend == Redis || w.Backend == Cluster || w.Backend.tabular() {
+		w.seats.Go(w.newSeat(n).stay)
 	}
 	return nil
 }
-
-func (n *node) seat(i int) uint64 { return uint64(n.id*16 + i) }
 
 func (w *world) problem(format string, args ...any) {
 	w.mu.Lock()
@@ -119,7 +117,7 @@ func (w *world) direct() {
 		time.Sleep(between(r, 0, w.eventGap))
 		w.event(r)
 	}
-	time.Sleep(between(r, 0, w.eventGap))
+	time.Sleep(between(r, 0, w.eventGap+5*term))
 	w.well = time.Now()
 	w.healed.Store(true)
 	w.down.Store(false)
@@ -146,14 +144,19 @@ func (w *world) event(r *rand.Rand) {
 	case w.fleet != nil:
 		w.fleet.event(r)
 	case w.table != nil && what > 2:
-		w.table.event(r)
+		if !w.steady {
+			w.table.event(r)
+		}
 	case what == 2 || w.store == nil: // memory's server is not ours
 		w.down.Store(true)
 		time.Sleep(d)
 		w.down.Store(false)
 	case what == 3 || what == 4:
 		w.down.Store(true)
-		w.store.restart(what == 3)
+		if what == 3 {
+			w.forgot.Store(true)
+			w.store.loseData()
+		}
 		time.Sleep(d / 8)
 		w.down.Store(false)
 	case what == 5:
@@ -177,11 +180,7 @@ func (w *world) alive() (alive []*node) {
 // leaves, and what is under way arrives all the same. Its engine, which a real
 // end would stop, must come to rest by itself.
 func (w *world) crash(n *node) {
-	seats := make([]uint64, w.plan.seats+1)
-	for i := range seats {
-		seats[i] = n.seat(i)
-	}
-	w.book.crash(seats)
+	w.book.crash(n.id)
 	n.cutOff(true)
 	n.crash()
 	w.close(n, "after a crash")
@@ -218,11 +217,12 @@ func (w *world) finish() {
 	}
 	if w.table != nil {
 		time.Sleep(10 * time.Second) // A request that hangs, and another one.
-		if left, err := w.table.left(w.excused); len(left) > 0 || err != nil {
+		if left, err := w.table.left(w.excused, w.book.exported); len(left) > 0 || err != nil {
 			w.problem("what nobody has given back: %v, %v", left, err)
 		}
 	}
 	w.handOver()
+	w.lastRead()
 	if w.Kind == history.Semaphore && w.former < w.limit && w.store == nil {
 		w.raise()
 	}
@@ -358,7 +358,15 @@ func (w *world) verdict() error {
 	w.book.mu.Lock()
 	defer w.book.mu.Unlock()
 	objects := history.ByObject(w.book.ops)
-	if err := history.Check(w.object(), objects[theObject], time.Hour); err != nil {
+	object := w.object()
+	object.LosesValues = w.forgot.Load()
+	if w.forgot.Load() || w.table != nil && w.table.was != nil {
+		// Holds may end early if the data is lost; and core/record ends them when the clock is set.
+		for i := range objects[theObject] {
+			objects[theObject][i].Until = 0
+		}
+	}
+	if err := history.Check(object, objects[theObject], time.Hour); err != nil {
 		w.problem("%v", err)
 	}
 	guarded := history.Object{Name: "resource", Kind: history.Resource}

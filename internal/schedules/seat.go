@@ -11,77 +11,6 @@ import (
 	"github.com/distlock/distlock-go/internal/history"
 )
 
-// A book is what all seats saw. Its clock only counts: in virtual time much
-// happens at one instant, and still one thing after the other.
-type book struct {
-	mu    sync.Mutex
-	clock int64
-	ops   []history.Op
-	dead  map[uint64]bool // seats of nodes that have crashed: they see no more
-	holds map[uint64]bool // seats that hold the object, as far as they know
-	since time.Time       // when that changed last
-}
-
-const (
-	theObject   = 0
-	theResource = 1
-)
-
-// begin notes a call and returns its number.
-func (b *book) begin(op history.Op) int {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.dead[op.Seat] {
-		return -1
-	}
-	b.clock++
-	op.Call, op.Return = b.clock, history.Never
-	b.ops = append(b.ops, op)
-	return len(b.ops) - 1
-}
-
-func (b *book) end(n int, change func(op *history.Op)) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if n < 0 || b.dead[b.ops[n].Seat] {
-		return
-	}
-	b.clock++
-	b.ops[n].Return = b.clock
-	change(&b.ops[n])
-	switch op := b.ops[n]; op.Action {
-	case history.Acquire, history.Try:
-		if op.Outcome == history.OK {
-			b.holds[op.Seat], b.since = true, time.Now()
-		}
-	case history.Release, history.Lost:
-		delete(b.holds, op.Seat)
-		b.since = time.Now()
-	}
-}
-
-// idle returns since when nobody holds the object, if that is so.
-func (b *book) idle() (since time.Time, so bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.since, len(b.holds) == 0
-}
-
-// crash notes that seats see no more from now on.
-func (b *book) crash(seats []uint64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.clock++
-	for _, s := range seats {
-		if b.holds[s] {
-			delete(b.holds, s)
-			b.since = time.Now()
-		}
-		b.dead[s] = true
-		b.ops = append(b.ops, history.Op{Seat: s, Action: history.Crash, Call: b.clock, Return: history.Never})
-	}
-}
-
 // A resource is what the object guards. It checks tokens.
 type resource struct {
 	mu      sync.Mutex
@@ -105,21 +34,78 @@ type seat struct {
 	id uint64
 	r  *rand.Rand
 
-	writes uint64
+	writes uint64 // to the resource
+	values uint64 // that it has written
+
+	offline   time.Time // until when its node is cut off since its hold began
+	faults    int64     // of the node, when its last acquire began
+	handovers int       // of an importer: how often its hold has been exported
+}
+
+// seatsPerNode is more than a node ever has.
+const seatsPerNode = 1000
+
+func nodeOf(seat uint64) int { return int(seat / seatsPerNode) }
+
+// newSeat adds a seat to a node.
+func (w *world) newSeat(n *node) *seat {
+	id := uint64(n.id)*seatsPerNode + n.seated.Add(1)
+	return &seat{world: w, n: n, id: id, r: w.rng(400, id)}
 }
 
 // run plays the seat's part.
 func (s *seat) run() {
-	for range s.rounds {
+	for round := 0; round < s.rounds; round++ {
 		s.pause(between(s.r, 0, term))
 		if s.n.ctx.Err() != nil {
 			return
 		}
-		if h := s.acquire(); h != nil {
-			s.hold(h)
-			s.release(h)
+		switch s.workload {
+		case jobs:
+			s.once()
+		case election:
+			s.campaign()
+		case holding:
+			if s.Kind == history.Lock && s.r.IntN(4) == 0 {
+				s.readValue()
+			}
+			if h, lease := s.acquire(); h != nil && s.use(h, lease) {
+				round++ // The importer plays that one.
+			}
 		}
 	}
+}
+
+// use keeps a hold for a while and ends it. It reports whether the hold was exported.
+func (s *seat) use(h core.Handle, lease time.Duration) (exported bool) {
+	exports := s.Kind == history.Lock && s.Backend != RedLock && s.handovers < 4 && s.r.Float64() < s.exports
+	s.hold(h, !exports && s.r.IntN(3) == 0)
+	if exports && s.export(h, lease) {
+		return true
+	}
+	s.release(h)
+	return false
+}
+
+// lock returns one side of the object, at times with a lease of its own, and the lease.
+func (s *seat) lock(shared bool) (core.Lock, time.Duration) {
+	if s.ownLease == 0 || s.r.IntN(2) == 0 {
+		return s.n.lock(shared), term
+	}
+	return core.WithTerms(s.n.lock(shared), core.Terms{Lease: s.ownLease}), s.ownLease
+}
+
+// until returns the history.Op.Until of a lease that starts now or later.
+func (s *seat) until(lease time.Duration) int64 {
+	if s.Backend == RedLock {
+		return 0
+	}
+	return s.book.after(lease * 9 / 10)
+}
+
+// timeout returns a context that ends at a random time within limit.
+func (s *seat) timeout(limit time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(s.n.ctx, between(s.r, 0, limit))
 }
 
 func (s *seat) pause(d time.Duration) {
@@ -131,35 +117,82 @@ func (s *seat) pause(d time.Duration) {
 	}
 }
 
-func (s *seat) acquire() core.Handle {
+// acquire returns a hold, or nil, and its lease.
+func (s *seat) acquire() (core.Handle, time.Duration) {
 	op := history.Op{Seat: s.id, Shared: s.Kind == history.RWLock && s.r.IntN(3) > 0}
-	lock := s.n.lock(op.Shared)
-	ctx, cancel := context.WithTimeout(s.n.ctx, between(s.r, 0, 4*term))
+	lock, lease := s.lock(op.Shared)
+	var cleanup time.Duration
+	if s.Kind == history.Semaphore && s.n.permits() > 1 && s.r.IntN(3) == 0 {
+		op.Permits = 2 + s.r.IntN(s.n.permits()-1)
+		lock = core.Permits(lock.(core.Semaphore), op.Permits)
+		cleanup = 2 * s.releaseTimeout() // It releases the gate, and then the permits that it has.
+	}
+	ctx, cancel := s.timeout(4 * term)
 	defer cancel()
 	get := lock.Acquire
 	if s.r.IntN(4) == 0 {
 		op.Action, get = history.Try, lock.TryAcquire
 	}
-	n := s.book.begin(op)
+	// A client that learns of its grant late, from the server's time, counts the lease from
+	// a time that is certain not to be too late. That may be before the call.
+	if s.table == nil && (s.fleet == nil || op.Action == history.Try) {
+		op.Until = s.until(lease)
+	}
+	n := s.acquiring(op)
 	h, err := get(ctx)
+	s.acquired(n, h, err)
+	s.prompt(ctx, cleanup, "an acquire")
+	return h, lease
+}
+
+// acquiring notes the call of an acquire, and returns its number.
+func (s *seat) acquiring(op history.Op) int {
+	s.n.luck.expose()
+	s.faults = s.n.luck.faults.Load()
+	return s.book.begin(op)
+}
+
+// acquired notes the end of the acquire with the number n.
+//
+// Whether a holder counts its lease rightly shows only if no renewal follows. So a node
+// that had trouble during the acquire is now and then cut off just when the hold begins,
+// and the seat keeps the hold meanwhile.
+func (s *seat) acquired(n int, h core.Handle, err error) {
 	s.book.end(n, func(op *history.Op) {
 		op.Outcome = history.OutcomeOf(err)
 		if err == nil {
-			op.Token = h.Token()
+			op.Token = lastToken(h)
 		}
 	})
-	s.prompt(ctx, "acquire")
-	if err == nil {
-		s.watch(h)
+	if err != nil {
+		s.expect(err, "an acquire")
+		return
 	}
-	return h
+	s.watch(h)
+	if d := between(s.r, 3*term/4, 3*s.longestLease()/2); s.r.Float64() < s.cutOffs && s.n.luck.faults.Load() > s.faults && !s.healed.Load() {
+		s.n.cutOff(true)
+		s.offline = time.Now().Add(d)
+		s.watchers.Go(func() {
+			time.Sleep(d)
+			s.n.cutOff(s.n.ctx.Err() != nil)
+		})
+	}
 }
 
-// prompt reports a call that has outlived its context. A node that has crashed
-// has nobody to wait for it.
-func (s *seat) prompt(ctx context.Context, what string) {
-	if until, ok := ctx.Deadline(); ok && time.Since(until) > 10*time.Millisecond {
-		s.problem("an %s has returned %v after its context had ended", what, time.Since(until))
+// lastToken returns the token of a hold, or of the permit that it has acquired last.
+func lastToken(h core.Handle) uint64 {
+	if c, ok := h.(core.Composite); ok {
+		members := c.Handles()
+		return members[len(members)-1].Token()
+	}
+	return h.Token()
+}
+
+// prompt reports a call that has outlived its context by more than it may need to clean
+// up. A node that has crashed has nobody to wait for it.
+func (s *seat) prompt(ctx context.Context, cleanup time.Duration, what string) {
+	if until, ok := ctx.Deadline(); ok && time.Since(until) > cleanup+10*time.Millisecond {
+		s.problem("%s has returned %v after its context had ended", what, time.Since(until))
 	}
 }
 
@@ -170,23 +203,25 @@ func (s *seat) watch(h core.Handle) {
 		if !errors.Is(h.Err(), core.ErrLost) {
 			return
 		}
-		n := s.book.begin(history.Op{Seat: s.id, Action: history.Lost})
-		s.book.end(n, func(*history.Op) {})
+		s.book.note(history.Op{Seat: s.id, Action: history.Lost})
 	})
 }
 
 // hold keeps the hold for a while and writes under it, also without looking
 // whether it still stands.
-func (s *seat) hold(h core.Handle) {
-	long := s.r.IntN(3) == 0
+func (s *seat) hold(h core.Handle, long bool) {
 	for range 1 + s.r.IntN(3) {
 		if s.Kind != history.Semaphore && s.r.IntN(2) == 0 {
 			s.write(h.Token())
+		}
+		if s.Kind == history.Lock && s.workload == holding {
+			s.useValue(h)
 		}
 		d := between(s.r, 0, term/8)
 		if long {
 			d = between(s.r, 0, 2*term)
 		}
+		d = max(d, time.Until(s.offline))
 		timer := time.NewTimer(d)
 		select {
 		case <-timer.C:

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/history"
 )
 
@@ -14,10 +15,13 @@ type store struct {
 	Schedule
 	plan
 	began time.Time
+	gate  *store // of a semaphore
 
 	mu      sync.Mutex
 	back    time.Duration // by how much its clock was set back
 	last    uint64        // token
+	value   core.Word
+	written int64 // the number of the write of value
 	holders []*entry
 	waiters []*entry
 	over    map[ticket]bool // released; with tombstones also before it came
@@ -31,6 +35,8 @@ type store struct {
 type ticket struct {
 	node, n int
 	shared  bool
+	gate    bool // it is for the gate of the semaphore
+	lease   time.Duration
 }
 
 type entry struct {
@@ -44,10 +50,15 @@ type entry struct {
 const claimTerm = term / 2
 
 func newStore(s Schedule) *store {
-	return &store{
+	server := &store{
 		Schedule: s, plan: s.plan(), began: time.Now(),
 		over: make(map[ticket]bool), given: make(map[ticket]bool), wake: make(map[chan struct{}]bool), pushed: make(map[ticket]chan struct{}),
 	}
+	if s.Kind == history.Semaphore {
+		s.Kind = history.Lock
+		server.gate = newStore(s)
+	}
+	return server
 }
 
 func (s *store) now() time.Time {
@@ -66,7 +77,7 @@ func (s *store) claim(t ticket) (token uint64, granted bool) {
 		s.given[t] = true // If it is delivered again, nobody waits for the answer.
 		return 0, false
 	}
-	return s.grant(t, term).token, true
+	return s.grant(t, t.lease).token, true
 }
 
 // poll is the call of a waiter: it lines up, or stays in line, or takes what it
@@ -76,7 +87,7 @@ func (s *store) poll(t ticket) (token uint64, granted bool) {
 	defer s.mu.Unlock()
 	s.tidy()
 	if e := find(s.holders, t); e != nil {
-		e.until = s.now().Add(term)
+		e.until = s.now().Add(t.lease)
 		return e.token, true
 	}
 	if s.over[t] && s.tombstones {
@@ -87,7 +98,7 @@ func (s *store) poll(t ticket) (token uint64, granted bool) {
 		return 0, false
 	}
 	if len(s.waiters) == 0 && s.fits(t) {
-		return s.grant(t, term).token, true
+		return s.grant(t, t.lease).token, true
 	}
 	s.waiters = append(s.waiters, &entry{ticket: t, until: s.now().Add(term), late: s.given[t]})
 	return 0, false
@@ -121,23 +132,70 @@ func (s *store) renew(t ticket) bool {
 	if e == nil {
 		return false
 	}
-	e.until = s.now().Add(term)
+	e.until = s.now().Add(t.lease)
 	return true
 }
 
-// restart ends everything that is not data, and the data too if it is lost. A
-// server without data does not know whose leases still run, so it grants nothing
-// for the length of one.
-func (s *store) restart(lossy bool) {
+// succeed puts t in the place of the holder that has the token former. Each delivery
+// starts the lease again.
+func (s *store) succeed(t ticket, former uint64) (token uint64, granted bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !lossy {
-		return
+	s.tidy()
+	if e := find(s.holders, t); e != nil {
+		e.until = s.now().Add(t.lease)
+		return e.token, true
 	}
-	s.holders, s.waiters = nil, nil
+	if len(s.holders) == 0 || s.holders[0].token != former && s.Defect != ImportUnchecked {
+		return 0, false
+	}
+	s.holders = nil
+	return s.grant(t, t.lease).token, true
+}
+
+// excuse tells the judge that nobody has to give t back.
+func (s *store) excuse(t ticket) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if e := find(s.holders, t); e != nil {
+		e.late = true
+	}
+}
+
+func (s *store) read() core.Word {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.value
+}
+
+// write stores a value, unless its hold has made a write with a greater number. It reports
+// whether t holds the lock.
+func (s *store) write(t ticket, value core.Word, number int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.tidy()
+	if find(s.holders, t) == nil && s.Defect != ValueUnchecked {
+		return false
+	}
+	outdated := s.value.Token == value.Token && s.written > number && s.Defect != ValueGoesBack
+	if dropped := s.Defect == ValueDropped && number%2 == 0; !outdated && !dropped {
+		s.value, s.written = value, number
+	}
+	return true
+}
+
+// loseData is a restart without data. The server does not know whose leases still
+// run, so it grants nothing for the length of the longest one.
+func (s *store) loseData() {
+	if s.gate != nil {
+		s.gate.loseData()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.holders, s.waiters, s.value = nil, nil, core.Word{}
 	s.over = make(map[ticket]bool)
 	if s.Defect != NoQuarantine {
-		s.heldOff = s.now().Add(term)
+		s.heldOff = s.now().Add(s.longestLease())
 	}
 	if s.Defect == TokenReset {
 		s.last = 0
@@ -227,6 +285,9 @@ func find(all []*entry, t ticket) *entry {
 // finished: not those that the network delivered after they were given up, nor
 // those of nodes that have an excuse.
 func (s *store) left(excused func(node int) bool) (left []ticket) {
+	if s.gate != nil {
+		left = s.gate.left(excused)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.tidy()

@@ -11,6 +11,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/core/record/recordtest"
+	"github.com/distlock/distlock-go/internal/history"
 )
 
 // A table is the server of a schedule that runs core/record. It keeps a record, which
@@ -30,9 +31,9 @@ type table struct {
 // noticed, and no request takes longer than 5 s.
 const far = 10 * time.Second
 
-// blind is for how long after that there are leases which were counted by the old time,
-// so that nobody may come who has not seen it.
-const blind = term + time.Second
+// blind returns for how long after that there are leases which were counted by the old
+// time, so that nobody may come who has not seen it.
+func (t *table) blind() time.Duration { return t.plan().longestLease() + time.Second }
 
 func newTable(s Schedule) *table {
 	r := s.rng(800, 0)
@@ -78,7 +79,11 @@ func (t *table) read(key string) record.Record {
 	return t.dated(r)
 }
 
-func (t *table) swap(key string, old, next record.Record) swapped {
+// swap carries out a swap of a node.
+func (t *table) swap(n *node, key string, old, next record.Record) swapped {
+	if t.Defect == ImportKeepsLease && n.repeatsImport(t.read(key), next) {
+		return swapped{record.Record{Now: t.now()}, true}
+	}
 	if t.Defect == SwapUnchecked {
 		old = t.read(key)
 	}
@@ -94,20 +99,20 @@ type swapped struct {
 // A client is a node's way to the table.
 type client struct {
 	*table
-	wire *wire
+	n *node
 }
 
 // Read implements record.Store.
 func (c client) Read(ctx context.Context, key string) (record.Record, error) {
-	return exchange(ctx, c.wire, true, func() record.Record { return c.read(key) })
+	return exchange(ctx, c.n.wire, true, func() record.Record { return c.read(key) })
 }
 
 // Swap implements record.Store.
 func (c client) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
-	r, err := exchange(ctx, c.wire, true, func() swapped {
+	r, err := exchange(ctx, c.n.wire, true, func() swapped {
 		c.row <- struct{}{}
 		defer func() { <-c.row }()
-		return c.swap(key, old, next)
+		return c.swap(c.n, key, old, next)
 	})
 	return r.Record, r.done, err
 }
@@ -117,9 +122,9 @@ func (c client) Swap(ctx context.Context, key string, old, next record.Record) (
 func (c client) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (record.Record, bool, error) {
 	var over atomic.Bool
 	end := func() bool { return over.CompareAndSwap(false, true) }
-	old, err := exchange(ctx, c.wire, false, func() record.Record {
+	old, err := exchange(ctx, c.n.wire, false, func() record.Record {
 		c.row <- struct{}{}
-		c.wire.flying.Go(func() {
+		c.n.flying.Go(func() {
 			time.Sleep(term / 2)
 			if end() {
 				<-c.row
@@ -138,7 +143,7 @@ func (c client) Change(ctx context.Context, key string, f func(record.Record) (r
 		swapped
 		err error
 	}
-	a, err := exchange(ctx, c.wire, false, func() answer {
+	a, err := exchange(ctx, c.n.wire, false, func() answer {
 		if !end() {
 			return answer{err: errReset}
 		}
@@ -146,7 +151,7 @@ func (c client) Change(ctx context.Context, key string, f func(record.Record) (r
 		if !write {
 			return answer{}
 		}
-		return answer{swapped: c.swap(key, old, next)}
+		return answer{swapped: c.swap(c.n, key, old, next)}
 	})
 	if err == nil {
 		err = a.err
@@ -156,7 +161,7 @@ func (c client) Change(ctx context.Context, key string, f func(record.Record) (r
 
 // openRecord opens the provider of a node, which has seen the table's clock.
 func (n *node) openRecord(t *table) error {
-	p, err := record.New(client{t, n.wire}, &record.Options{
+	opts := &record.Options{
 		Lease: term, FIFO: n.rng(801, uint64(n.id)).IntN(2) == 0,
 		Owner: core.Owner{Host: "node", PID: n.id},
 		Observer: core.ObserverFunc(func(_ context.Context, ev core.Event) {
@@ -164,13 +169,23 @@ func (n *node) openRecord(t *table) error {
 				n.gaveUp.Store(true)
 			}
 		}),
-	})
+	}
+	var p interface {
+		core.Provider
+		core.Inspector
+	}
+	var err error
+	if t.Backend == SQL {
+		p, err = n.openSQL(t, opts)
+	} else {
+		p, err = record.New(client{t, n}, opts)
+	}
 	if err != nil {
 		return err
 	}
 	n.provider = p
 	if t.Defect != ClockUnseen {
-		time.Sleep(time.Until(t.jumped.Add(blind)))
+		time.Sleep(time.Until(t.jumped.Add(t.blind())))
 	}
 	healed := n.healed
 	n.healed = new(atomic.Bool)
@@ -181,11 +196,11 @@ func (n *node) openRecord(t *table) error {
 }
 
 // undated is the table as one sees it who does not know the time: nobody ever lapses.
-type undated struct{ *table }
+type undated func(key string) record.Record
 
 // Read implements record.Store.
 func (u undated) Read(_ context.Context, key string) (record.Record, error) {
-	r := u.read(key)
+	r := u(key)
 	r.Now = time.UnixMicro(1)
 	return r, nil
 }
@@ -195,18 +210,41 @@ func (undated) Swap(context.Context, string, record.Record, record.Record) (reco
 	return record.Record{}, false, errReset
 }
 
-// left returns the places that nobody has given back, but for those of nodes that have an
-// excuse.
-func (t *table) left(excused func(node int) bool) (left []string, err error) {
-	p, err := record.New(undated{t}, nil)
+// inspect returns the holders and waiters of the object.
+func (u undated) inspect() ([]core.Status, error) {
+	p, err := record.New(u, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer p.Close()
-	all, err := p.Inspect(context.Background(), "object")
+	return p.Inspect(context.Background(), "object")
+}
+
+// repeatsImport reports whether a swap finds a hold that the node has imported, in an import
+// that has not returned yet.
+func (n *node) repeatsImport(old, next record.Record) (repeats bool) {
+	holder := func(r record.Record) core.Holder {
+		if all, _ := undated(func(string) record.Record { return r }).inspect(); len(all) > 0 && len(all[0].Holders) > 0 {
+			return all[0].Holders[0]
+		}
+		return core.Holder{}
+	}
+	n.imports.Range(func(exported, _ any) bool {
+		a, b := holder(old), holder(next)
+		repeats = a.Owner.PID == n.id && a.Token > exported.(uint64) && a.Token == b.Token &&
+			!n.book.succeeded(history.Import, a.Token) && !n.book.succeeded(history.Acquire, a.Token)
+		return !repeats
+	})
+	return repeats
+}
+
+// left returns the places that nobody has given back, but for those of nodes that have an
+// excuse, and for holds that were exported.
+func (t *table) left(excused func(node int) bool, exported func(token uint64) bool) (left []string, err error) {
+	all, err := undated(t.read).inspect()
 	for _, s := range all {
 		for _, h := range s.Holders {
-			if !excused(h.Owner.PID) {
+			if !excused(h.Owner.PID) && !exported(h.Token) {
 				left = append(left, fmt.Sprintf("a hold of node %d", h.Owner.PID))
 			}
 		}

@@ -20,8 +20,19 @@ type wire struct {
 	healed *atomic.Bool    // nothing happens to messages any more
 	cut    atomic.Bool     // none goes through
 	down   *atomic.Bool    // nobody is there to answer
+	luck   *luck           // of the node
 	flying *sync.WaitGroup // messages; virtual time must not end before they arrive
 }
+
+// The luck of a node is shared by all its wires.
+type luck struct {
+	faults  atomic.Int64 // how many calls were in trouble
+	exposed atomic.Int64 // how many of the next calls are in trouble with the odds of plan.focus
+}
+
+// expose says that an operation begins. Most calls are renewals and polls, and trouble
+// with all of them alike would leave few operations that get far enough to go wrong.
+func (l *luck) expose() { l.exposed.Store(2) }
 
 // A fate is what happens to one call.
 type fate struct {
@@ -31,29 +42,51 @@ type fate struct {
 	reset               time.Duration // the connection fails after that; 0: silence
 }
 
+// A fault is a kind of trouble with a call.
+type fault int
+
+const (
+	lostRequest fault = iota
+	lostReply
+	lateRequest
+	lateReply
+	slowBothWays
+	duplicate // the request is delivered twice, the copy late
+	anyFault
+)
+
 // fate decides about the next call.
 func (w *wire) fate() fate {
 	r := w.rng(100+w.node, w.calls.Add(1))
 	f := fate{there: between(r, 0, 3*time.Millisecond), back: between(r, 0, 3*time.Millisecond)}
-	if w.healed.Load() || r.Float64() > w.trouble {
+	trouble := w.trouble
+	if w.luck.exposed.Add(-1) >= 0 && trouble > 0 {
+		trouble = max(trouble, w.focus)
+	}
+	if w.healed.Load() || r.Float64() > trouble {
 		return f
 	}
-	if r.IntN(2) == 0 {
+	w.luck.faults.Add(1)
+	if r.Float64() < w.resets {
 		f.reset = between(r, 1, term/2)
 	}
-	switch r.IntN(6) {
-	case 0:
+	kind := w.usualFault
+	if kind == anyFault || r.IntN(3) == 0 {
+		kind = fault(r.IntN(int(anyFault)))
+	}
+	switch kind {
+	case lostRequest:
 		f.lostThere = true
-	case 1:
+	case lostReply:
 		f.lostBack = true
-	case 2:
+	case lateRequest:
 		f.there = between(r, 0, term+term/2)
-	case 3:
+	case lateReply:
 		f.back = between(r, 0, term+term/2)
-	case 4:
+	case slowBothWays:
 		f.there, f.back = between(r, 0, term/3), between(r, 0, term/3)
-	case 5:
-		f.twice = between(r, 1, term+term/2)
+	case duplicate:
+		f.twice = between(r, 1, []time.Duration{term / 8, term + term/2}[r.IntN(2)])
 	}
 	return f
 }

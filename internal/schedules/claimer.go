@@ -1,0 +1,278 @@
+package schedules
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
+)
+
+func (n *node) claimer(shared bool) driver.Claimer {
+	return claimer{n: n, shared: shared, lease: term}.forBackend()
+}
+
+// forBackend adds to a claimer how the waiters of its backend wait.
+func (c claimer) forBackend() driver.Claimer {
+	switch c.n.Backend {
+	case Events:
+		return waker{c}
+	case Queue:
+		return queuer{c}
+	}
+	return c
+}
+
+// A claimer makes attempts.
+type claimer struct {
+	n      *node
+	shared bool
+	gate   bool
+	lease  time.Duration
+}
+
+type waker struct{ claimer }
+
+type queuer struct{ claimer }
+
+type grant struct {
+	token   uint64
+	granted bool
+}
+
+// Claim implements driver.Claimer.
+func (c claimer) Claim(ctx context.Context) (driver.Claim, error) {
+	t := c.ticket()
+	return c.ask(ctx, t, c.n.storeOf(c.gate).claim)
+}
+
+// WithLease implements driver.Termed.
+func (c claimer) WithLease(lease time.Duration) (driver.Claimer, error) {
+	if c.n.Defect != OwnLeaseIgnored {
+		c.lease = lease
+	}
+	return c.forBackend(), nil
+}
+
+// Gate implements driver.Gated.
+func (c claimer) Gate() driver.Claimer {
+	c.gate = true
+	return c.forBackend()
+}
+
+// storeOf returns the store of the object, or of its gate.
+func (n *node) storeOf(gate bool) *store {
+	if gate {
+		return n.store.gate
+	}
+	return n.store
+}
+
+// Import implements driver.Portable.
+func (c claimer) Import(ctx context.Context, text string) (driver.Claim, error) {
+	former, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", core.ErrInvalid, err)
+	}
+	claim, err := c.ask(ctx, c.ticket(), func(t ticket) (uint64, bool) { return c.n.store.succeed(t, former) })
+	if errors.Is(err, core.ErrNotAcquired) {
+		return nil, core.ErrLost
+	}
+	return claim, err
+}
+
+// ReadWord implements driver.Worded.
+func (c claimer) ReadWord(ctx context.Context) (core.Word, error) {
+	value, err := call(ctx, c.n.wire, c.n.store.read)
+	if err != nil {
+		return core.Word{}, driver.MayPass(err)
+	}
+	return value, nil
+}
+
+func (c claimer) ticket() ticket {
+	return ticket{node: c.n.id, n: int(c.n.claims.Add(1)), shared: c.shared, gate: c.gate, lease: c.lease}
+}
+
+// ask sends one request about t that may grant it.
+func (c claimer) ask(ctx context.Context, t ticket, do func(ticket) (uint64, bool)) (driver.Claim, error) {
+	from := time.Now()
+	g, err := call(ctx, c.n.wire, func() grant {
+		token, granted := do(t)
+		return grant{token, granted}
+	})
+	switch {
+	case err != nil:
+		c.giveBack(t)
+		return nil, err
+	case !g.granted:
+		return nil, core.ErrNotAcquired
+	}
+	return c.claimed(t, g.token, from), nil
+}
+
+func (c claimer) claimed(t ticket, token uint64, from time.Time) claim {
+	if c.n.Defect == ValidityFromTheEnd {
+		from = time.Now()
+	}
+	return claim{c.n, t, token, from}
+}
+
+func (c claimer) giveBack(t ticket) {
+	if c.n.Defect != NoGiveBack {
+		c.n.engine.GiveBack(claim{n: c.n, t: t}.Release)
+	}
+}
+
+// Wake implements driver.Waker. One event in three gets lost.
+func (w waker) Wake() (<-chan struct{}, func(), error) {
+	s := w.n.storeOf(w.gate)
+	told, wake := make(chan struct{}, 1), make(chan struct{}, 1)
+	s.mu.Lock()
+	s.wake[told] = true
+	s.mu.Unlock()
+	stop := make(chan struct{})
+	r := w.n.rng(200+w.n.node, w.n.calls.Add(1))
+	go func() {
+		for {
+			select {
+			case <-told:
+				if r.IntN(3) > 0 && !w.n.cut.Load() && w.n.Defect != NoBackstop {
+					signal(wake)
+				}
+			case <-stop:
+				return
+			}
+		}
+	}()
+	return wake, func() {
+		s.mu.Lock()
+		delete(s.wake, told)
+		s.mu.Unlock()
+		close(stop)
+	}, nil
+}
+
+// Wait implements driver.Queuer: it lines up, and asks again when it is told of a
+// grant, which may get lost, and in any case from time to time.
+func (q queuer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
+	s, t := q.n.storeOf(q.gate), q.ticket()
+	pushed := make(chan struct{}, 1)
+	s.mu.Lock()
+	s.pushed[t] = pushed
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		delete(s.pushed, t)
+		s.mu.Unlock()
+	}()
+	r := q.n.rng(300+q.n.node, q.n.calls.Add(1))
+	told := false
+	for {
+		once, cancel := context.WithTimeout(ctx, term/4)
+		from := time.Now()
+		g, err := call(once, q.n.wire, func() grant {
+			token, granted := s.poll(t)
+			return grant{token, granted}
+		})
+		cancel()
+		switch {
+		case err == nil && g.granted:
+			return q.claimed(t, g.token, from), nil
+		case ctx.Err() != nil:
+			q.giveBack(t)
+			return nil, errors.Join(ctx.Err(), err)
+		case err == nil && !told:
+			busy(core.ErrNotAcquired)
+			told = true
+		}
+		pause := time.NewTimer(between(r, term/20, term/4))
+		if r.IntN(3) == 0 || q.n.Defect == NoBackstop {
+			pushed = nil // It gets lost.
+		}
+		if q.n.Defect == NoBackstop {
+			pause.Reset(time.Hour)
+		}
+		select {
+		case <-pause.C:
+		case <-pushed:
+		case <-ctx.Done():
+			pause.Stop()
+			q.giveBack(t)
+			return nil, ctx.Err()
+		}
+		pause.Stop()
+	}
+}
+
+// A claim is a ticket that was granted.
+type claim struct {
+	n     *node
+	t     ticket
+	token uint64
+	from  time.Time
+}
+
+// Token implements driver.Claim.
+func (c claim) Token() uint64 { return c.token }
+
+// Lease implements driver.Leased.
+func (c claim) Lease() (time.Time, time.Duration) {
+	if c.n.Defect == LongerThanTheServer {
+		return c.from.Add(term / 4), c.t.lease
+	}
+	return c.from, c.t.lease
+}
+
+// Release implements driver.Claim.
+func (c claim) Release(ctx context.Context) error {
+	had, err := call(ctx, c.n.wire, func() bool { return c.n.storeOf(c.t.gate).release(c.t) })
+	if err == nil && !had {
+		return fmt.Errorf("%w: the server knows nothing of it", core.ErrLost)
+	}
+	return err
+}
+
+// Export implements driver.PortableClaim.
+func (c claim) Export() string {
+	c.n.store.excuse(c.t)
+	return strconv.FormatUint(c.token, 10)
+}
+
+// WriteWord implements driver.WordedClaim.
+func (c claim) WriteWord(ctx context.Context, text string) error {
+	number := c.n.values.Add(1)
+	holds, err := call(ctx, c.n.wire, func() bool { return c.n.store.write(c.t, core.Word{Text: text, Token: c.token}, number) })
+	switch {
+	case err != nil:
+		return driver.MayPass(err)
+	case !holds:
+		return core.ErrLost
+	}
+	return nil
+}
+
+// Renew implements driver.Renewer.
+func (n *node) Renew(ctx context.Context, claims []driver.Claim) []error {
+	answers, err := call(ctx, n.wire, func() []bool {
+		kept := make([]bool, len(claims))
+		for i, c := range claims {
+			t := c.(claim).t
+			kept[i] = n.storeOf(t.gate).renew(t)
+		}
+		return kept
+	})
+	errs := make([]error, len(claims))
+	for i := range claims {
+		switch {
+		case err != nil:
+			errs[i] = err
+		case !answers[i] && n.Defect != DeafRenewal:
+			errs[i] = core.ErrLost
+		}
+	}
+	return errs
+}

@@ -1,0 +1,303 @@
+package schedules
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/distlock/distlock-go/core/record"
+	"github.com/distlock/distlock-go/sqldb"
+)
+
+// openSQL opens a provider of sqldb whose database is the table.
+func (n *node) openSQL(t *table, opts *record.Options) (*sqldb.Provider, error) {
+	r := n.rng(802, uint64(n.id))
+	db := sql.OpenDB(&database{table: t, n: n, resends: r.IntN(2) == 0})
+	db.SetMaxOpenConns([]int{0, 8}[r.IntN(2)])
+	return sqldb.New(db, sqldb.PostgreSQL, &sqldb.Options{
+		Table: "public." + sqldb.DefaultTable, CloseDB: true,
+		Lease: opts.Lease, FIFO: opts.FIFO, Owner: opts.Owner, Observer: opts.Observer,
+	})
+}
+
+// A database is a driver for database/sql that makes the table look like PostgreSQL. It
+// parses no SQL, and tells the statements of sqldb apart by a few of their words.
+//
+// As on PostgreSQL, a statement outside a transaction sends its rows first and commits
+// afterwards. In bad times that commit may fail, or the connection may break around it.
+type database struct {
+	*table
+	n *node
+
+	// resends has a broken connection reported as driver.ErrBadConn, as lib/pq does. Then
+	// the statement is sent again, although it may have been executed.
+	resends bool
+}
+
+// Connect implements driver.Connector.
+func (d *database) Connect(context.Context) (driver.Conn, error) {
+	return &connection{database: d}, nil
+}
+
+// Driver implements driver.Connector.
+func (d *database) Driver() driver.Driver { return d }
+
+// Open implements driver.Driver.
+func (d *database) Open(string) (driver.Conn, error) { return &connection{database: d}, nil }
+
+// An sqlState is an error of the server.
+type sqlState string
+
+const (
+	serializationFailure sqlState = "40001"
+	idleTimeout          sqlState = "25P03"
+)
+
+func (s sqlState) Error() string { return "SQLSTATE " + string(s) }
+
+// SQLState returns the code, as the errors of pgx and lib/pq do.
+func (s sqlState) SQLState() string { return string(s) }
+
+// A connection is one to the database.
+type connection struct {
+	*database
+	tx     *transaction // or nil
+	broken bool
+}
+
+// A transaction locks the table's row, and keeps its writes until it commits.
+type transaction struct {
+	mu     sync.Mutex
+	locked bool
+	ended  bool
+	writes []record.Exchange
+}
+
+// end reports whether the transaction was still open, and commits it by f if so.
+func (tx *transaction) end(t *table, f func([]record.Exchange)) bool {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended {
+		return false
+	}
+	tx.ended = true
+	f(tx.writes)
+	if tx.locked {
+		<-t.row
+	}
+	return true
+}
+
+// Prepare implements driver.Conn.
+func (*connection) Prepare(string) (driver.Stmt, error) { return nil, errors.ErrUnsupported }
+
+// Begin implements driver.Conn.
+func (*connection) Begin() (driver.Tx, error) { return nil, errors.ErrUnsupported }
+
+// Close implements driver.Conn. The server ends an open transaction when it has been idle.
+func (*connection) Close() error { return nil }
+
+// IsValid implements driver.Validator.
+func (c *connection) IsValid() bool { return !c.broken }
+
+// ExecContext implements driver.ExecerContext.
+func (c *connection) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	r, err := c.send(ctx, query, args)
+	if err == nil {
+		err = r.err
+	}
+	return driver.RowsAffected(len(r.rows)), err
+}
+
+// QueryContext implements driver.QueryerContext.
+func (c *connection) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	r, err := c.send(ctx, query, args)
+	return &r, err
+}
+
+// send has the server execute a statement. One that commits by itself may arrive twice.
+func (c *connection) send(ctx context.Context, query string, named []driver.NamedValue) (result, error) {
+	if c.broken {
+		return result{}, driver.ErrBadConn
+	}
+	args := make([]any, len(named))
+	for i, a := range named {
+		args[i] = a.Value
+	}
+	if strings.HasPrefix(query, "BEGIN") {
+		c.tx = new(transaction)
+	}
+	tx, fault := c.tx, c.commitFault()
+	if query == "COMMIT" {
+		c.tx = nil
+	}
+	r, err := exchange(ctx, c.n.wire, tx == nil, func() result { return c.execute(tx, fault, query, args) })
+	c.broken = err != nil || r.err != nil && !errors.Is(r.err, serializationFailure)
+	if errors.Is(err, errReset) && c.resends {
+		err = driver.ErrBadConn
+	}
+	return r, err
+}
+
+// A commitFault is what happens to a commit.
+type commitFault struct {
+	rollsBack bool
+	err       error // that follows the rows
+}
+
+// commitFault decides about the commit of the next statement.
+func (d *database) commitFault() commitFault {
+	r := d.n.rng(900+d.n.node, d.n.calls.Load())
+	if d.n.healed.Load() || r.Float64() > d.n.trouble/2 {
+		return commitFault{}
+	}
+	f := []commitFault{{true, serializationFailure}, {true, serializationFailure}, {true, errReset}, {false, errReset}}[r.IntN(4)]
+	if d.Defect == FailedCommitCounts && errors.Is(f.err, serializationFailure) {
+		f.err = nil
+	}
+	return f
+}
+
+// execute is the server's part of a statement. tx is nil outside a transaction.
+func (d *database) execute(tx *transaction, fault commitFault, query string, args []any) (r result) {
+	key := func(i int) string { return string(args[i].([]byte)) }
+	swap := func(name, old, next, value int) record.Exchange {
+		x := record.Exchange{Key: key(name), Next: record.Record{Version: uint64(args[next].(int64)), Value: args[value].([]byte)}}
+		if old >= 0 {
+			x.Old.Version = uint64(args[old].(int64))
+		}
+		return x
+	}
+	has := func(words string) bool { return strings.Contains(query, words) }
+	verb, _, _ := strings.Cut(query, " ")
+	switch {
+	case verb == "BEGIN", verb == "SET":
+	case verb == "COMMIT" && tx != nil:
+		r.err = fault.err
+		if !tx.end(d.table, func(writes []record.Exchange) { d.commit(writes, fault) }) {
+			r.err = idleTimeout
+		}
+	case verb == "INSERT":
+		return d.write(tx, fault, false, swap(2, -1, 0, 1))
+	case verb == "UPDATE" && has("VALUES"):
+		var all []record.Exchange
+		for i := 0; i < len(args); i += 4 {
+			all = append(all, swap(i, i+1, i+2, i+3))
+		}
+		return d.write(tx, fault, true, all...)
+	case verb == "UPDATE":
+		return d.write(tx, fault, false, swap(2, 3, 0, 1))
+	case verb == "SELECT" && has("FOR UPDATE") && tx != nil:
+		d.lock(tx)
+		if row := d.columns(key(0)); row[1] != nil {
+			r.rows = append(r.rows, row)
+		}
+	case verb == "SELECT" && has("VALUES"):
+		for i := range args {
+			r.rows = append(r.rows, append([]driver.Value{int64(i)}, d.columns(key(i))...))
+		}
+	case verb == "SELECT" && has("LEFT JOIN") && len(args) == 1:
+		r.rows = append(r.rows, d.columns(key(0)))
+	case verb == "SELECT", verb == "DELETE": // Sweeps and diagnoses find nothing.
+	default:
+		panic(fmt.Sprintf("schedules: the simulated database does not know the statement %q", query))
+	}
+	return r
+}
+
+// columns returns the clock, the version and the value of a key.
+func (d *database) columns(key string) []driver.Value {
+	if r := d.read(key); r.Version != 0 {
+		return []driver.Value{d.now().UnixMicro(), int64(r.Version), r.Value}
+	}
+	return []driver.Value{d.now().UnixMicro(), nil, nil}
+}
+
+// lock locks the row for a transaction, which the server ends if it takes too long.
+func (d *database) lock(tx *transaction) {
+	d.row <- struct{}{}
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	tx.locked = true
+	d.n.flying.Go(func() {
+		time.Sleep(term / 2)
+		tx.end(d.table, func([]record.Exchange) {})
+	})
+}
+
+// write returns a row for each swap whose record has the old version, with the clock and,
+// if keyed, the key. Outside a transaction it then commits them.
+func (d *database) write(tx *transaction, fault commitFault, keyed bool, swaps ...record.Exchange) (r result) {
+	if tx == nil {
+		d.row <- struct{}{}
+		defer func() { <-d.row }()
+	}
+	var writes []record.Exchange
+	for _, x := range swaps {
+		if d.read(x.Key).Version != x.Old.Version {
+			continue
+		}
+		row := []driver.Value{[]byte(x.Key), d.now().UnixMicro()}
+		if !keyed {
+			row = row[1:]
+		}
+		writes, r.rows = append(writes, x), append(r.rows, row)
+	}
+	if tx == nil {
+		d.commit(writes, fault)
+		r.err = fault.err
+		return r
+	}
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	if tx.ended {
+		return result{err: idleTimeout}
+	}
+	tx.writes = append(tx.writes, writes...)
+	return r
+}
+
+func (d *database) commit(writes []record.Exchange, fault commitFault) {
+	if fault.rollsBack {
+		return
+	}
+	for _, x := range writes {
+		d.swap(d.n, x.Key, x.Old, x.Next)
+	}
+}
+
+// A result is the rows of a statement, and the error that follows them.
+type result struct {
+	rows [][]driver.Value
+	err  error
+}
+
+// Columns implements driver.Rows. Only their number matters.
+func (r *result) Columns() []string {
+	if len(r.rows) == 0 {
+		return nil
+	}
+	return make([]string, len(r.rows[0]))
+}
+
+// Next implements driver.Rows.
+func (r *result) Next(into []driver.Value) error {
+	switch {
+	case len(r.rows) > 0:
+		copy(into, r.rows[0])
+		r.rows = r.rows[1:]
+		return nil
+	case r.err != nil:
+		return r.err
+	}
+	return io.EOF
+}
+
+// Close implements driver.Rows.
+func (*result) Close() error { return nil }
