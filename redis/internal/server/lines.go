@@ -203,6 +203,11 @@ func (l *lines) arrived(seq uint64, fence uint64, ms, term int64, state string) 
 	}
 	g := Grant{Fence: fence, term: min(time.Duration(term)*time.Millisecond, w.c.lease), ms: ms}
 	l.mu.Lock()
+	if w.noteMaster() {
+		w.ask() // The message does not say which master has sent it.
+		l.mu.Unlock()
+		return
+	}
 	before, line := w.before, w.line
 	var clock *wire.Clock
 	if line != nil {

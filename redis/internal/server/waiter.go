@@ -30,6 +30,8 @@ type Waiter struct {
 	ticket  int64  // its place, 0 for none yet
 	queued  bool   // the server has said that it queues
 	trouble error  // of the last poll
+	master  any    // in a cluster: that of its object when the server last answered
+	moved   bool   // the object has had more than one master since the waiter queued
 }
 
 // announce tells busy who holds the object. It may have to look up the owner at a
@@ -134,6 +136,7 @@ func (w *Waiter) denied(sent time.Time, ms int64) {
 		w.before = denial{sent, ms}
 	}
 	w.without = max(w.without, ms)
+	w.noteMaster()
 	select {
 	case g := <-w.Grants:
 		if g.ms < w.without {
@@ -143,4 +146,15 @@ func (w *Waiter) denied(sent time.Time, ms int64) {
 		}
 	default:
 	}
+}
+
+// noteMaster notes the master of the object, and reports whether it has ever changed since the
+// waiter queued. A cluster delivers the messages of any node, also of a master that was frozen
+// and has not heard yet that it was replaced. That one still has the waiter in its queue, and may
+// grant it what the new master has given to somebody else. The caller holds lines.mu.
+func (w *Waiter) noteMaster() (moved bool) {
+	master := w.c.p.Servers.Master(w.c.Keys[script.StateKey])
+	w.moved = w.moved || w.master != nil && w.master != master
+	w.master = master
+	return w.moved
 }

@@ -116,7 +116,7 @@ func (d *Deployment) node(client *goredis.Client) (n *node, fresh bool) {
 		n, fresh = newNode(client, &d.Config), true
 		n.closed = d.closed
 		if d.cluster != nil {
-			n.astray, n.silent = d.redirect, d.slots.start
+			n.astray, n.silent, n.master = d.redirect, d.slots.start, d.Master
 		}
 		d.nodes[client] = n
 	}

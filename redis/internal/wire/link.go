@@ -24,6 +24,7 @@ type link struct {
 	quiet  atomic.Bool                       // the server has answered nothing lately, on new connections either
 	astray func(context.Context, *Call) bool // carries out what this server does not serve, or nil
 	silent func()                            // is called while a request to a node of a cluster is overdue, or nil
+	master func(key string) any              // is Deployment.Master in a cluster, or nil
 	span   atomic.Pointer[span]              // the context of the latest calls, or nil
 	early  atomic.Pointer[span]              // the context of the latest first requests, or nil
 }
@@ -32,7 +33,7 @@ type link struct {
 // times before and after, and whether the server has answered any of the calls.
 func (l *link) exchange(ctx context.Context, batch []*Call) (sent, back time.Time, did bool) {
 	if l.silent != nil {
-		defer time.AfterFunc(min(silenceLimit, l.first), l.silent).Stop()
+		defer time.AfterFunc(l.overdue(), l.silent).Stop()
 	}
 	sent = time.Now()
 	out := batch
@@ -70,6 +71,17 @@ func (l *link) exchange(ctx context.Context, batch []*Call) (sent, back time.Tim
 	return sent, back, did
 }
 
+// overdue returns after how long a node of a cluster counts as silent.
+func (l *link) overdue() time.Duration { return min(silenceLimit, l.first) }
+
+// replaced reports whether an answer came late, from a node that is not the master of the call's
+// key any more. A master that was frozen answers what it has received before it hears that it was
+// replaced, and its grants and renewals are worth nothing. The slots are up to date, because they
+// were reloaded while the call was overdue.
+func (l *link) replaced(c *Call, back time.Time) bool {
+	return l.master != nil && back.Sub(c.Sent) > l.overdue() && c.route() != "" && l.master(c.route()) != l.client
+}
+
 // full reports whether the server refuses new connections because it has too many. It
 // says so before it closes one, but the driver has no time to read that.
 func (l *link) full(ctx context.Context) bool {
@@ -89,6 +101,9 @@ func (l *link) full(ctx context.Context) bool {
 
 // settle ends a call that has its outcome, unless another node is to carry it out.
 func (l *link) settle(ctx context.Context, c *Call, back time.Time) {
+	if c.Err == nil && l.replaced(c, back) {
+		c.Value, c.Err = nil, errReplaced
+	}
 	if c.Err != nil {
 		c.Err = lackingRight(c.Script, c.Err)
 		if l.astray != nil {

@@ -21,6 +21,8 @@ var (
 	errFull   = errors.New("the server has as many clients as it may have")
 	errClosed = core.ErrClosed
 	errNoNode = errors.New("no node of the cluster is known for the key")
+
+	errReplaced = errors.New("the answer came late, from a node that is no longer the master of the key")
 )
 
 // outdated reports whether a call has failed because of its connection, so that it may
