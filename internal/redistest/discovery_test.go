@@ -120,7 +120,7 @@ func TestCheckComparesTheNodeTimeoutWithTheLease(t *testing.T) {
 	for _, node := range cluster.Nodes {
 		require.NoError(t, admin(t, node).Do(t.Context(), "acl", "setuser", "default", "-config").Err())
 	}
-	r := check(15*time.Second)
+	r := check(15 * time.Second)
 	require.Empty(t, r.Warnings)
 	require.Contains(t, r.Facts["failover"], "CONFIG GET")
 }
