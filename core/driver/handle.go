@@ -56,7 +56,7 @@ func (x *handle) writeWord(ctx context.Context, text string) error {
 	defer e.work.Done()
 	writing, stop := core.WithHandle(ctx, x)
 	defer stop()
-	err := e.waitOut(writing, func() error { return claim.WriteWord(writing, text) })
+	err := x.hold.write(writing, func() error { return claim.WriteWord(writing, text) })
 	if errors.Is(err, core.ErrLost) {
 		x.hold.lose(err) // Unless it was released meanwhile.
 	}

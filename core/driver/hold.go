@@ -45,6 +45,7 @@ type hold struct {
 	err     error           // why it ended; nil: it is held
 	done    chan struct{}   // made by the first call of Done
 	freed   chan struct{}   // made by a later Release that waits for the first
+	writes  chan struct{}   // made by the first WriteWord; full while one is in flight
 	result  *core.Error     // of the first Release, if that failed
 	handle  *handle         // while it is young
 	cleanup runtime.Cleanup // of the handle, once it is no longer young
@@ -223,6 +224,24 @@ func (h *hold) lose(cause error) {
 	})
 	h.leave()
 	e.unregister(h)
+}
+
+// write calls try as [Engine.waitOut] does, when no other write of this hold is in flight.
+// Otherwise a retry could bring back a value that a concurrent write has replaced.
+func (h *hold) write(ctx context.Context, try func() error) error {
+	h.mu.Lock()
+	if h.writes == nil {
+		h.writes = make(chan struct{}, 1)
+	}
+	writes := h.writes
+	h.mu.Unlock()
+	select {
+	case writes <- struct{}{}:
+		defer func() { <-writes }()
+		return h.side.engine.waitOut(ctx, try)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // leave ends the turn in the local line.

@@ -41,7 +41,7 @@ type WordedClaim interface {
 	// for the same claim has written.
 	//
 	// WriteWord must return promptly when ctx ends, which it also does with the hold.
-	// It may be called during Release.
+	// It may be called during Release, but never during another write of the claim.
 	WriteWord(ctx context.Context, text string) error
 }
 

@@ -144,3 +144,29 @@ func TestRequestsForWords(t *testing.T) {
 		t.Errorf("ReadWord: %v, or its context has not ended", err)
 	}
 }
+
+// The reply to a write is lost. Its retry must not undo a concurrent write of the same hold.
+func TestConcurrentWritesTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		applied := make(chan string, 10)
+		_, l := wordLock(t, worded{write: func(_ context.Context, text string) error {
+			if applied <- text; len(applied) == 1 {
+				return MayPass(errAway)
+			}
+			return nil
+		}})
+		h := acquire(t, l)
+		defer h.Release(t.Context())
+		errs := make(chan error, 2)
+		for _, text := range []string{"a", "b"} {
+			go func() { errs <- h.(core.WordWriter).WriteWord(t.Context(), text) }()
+			synctest.Wait()
+		}
+		if err := errors.Join(<-errs, <-errs); err != nil {
+			t.Fatal(err)
+		}
+		if got := <-applied + <-applied + <-applied; got != "aab" {
+			t.Errorf("the writes were applied in the order %q, want aab", got)
+		}
+	})
+}
