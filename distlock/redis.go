@@ -78,6 +78,7 @@ func redLockParams(o *RedisOptions, each url.Values) []param {
 		duration("wait_lease", &o.WaitLease),
 		duration("token_retention", &o.TokenRetention),
 		duration("timeout", &o.Timeout),
+		boolean("allow_eviction", &o.AllowEviction),
 	}
 	for _, name := range []string{"db", "protocol", "pool", "ca", "server_name", "insecure"} {
 		params = append(params, param{name, func(value string) error {
