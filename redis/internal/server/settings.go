@@ -79,10 +79,14 @@ func (c *SettingsCheck) Wait(ctx context.Context) error {
 	if c == nil {
 		return nil
 	}
-	err := c.call.Wait(ctx)
-	if wire.Ended(ctx, err) {
-		return err
+	if !c.done() { // Call.Wait is for one goroutine.
+		select {
+		case <-c.call.Done:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
+	err := c.call.Err
 	info, _ := c.call.Value.(string)
 	refusal := c.p.refusal(info)
 	s, now := &c.p.settings, time.Now()
