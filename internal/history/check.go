@@ -97,11 +97,12 @@ type ViolationError struct {
 // violation returns the error for an operation that breaks a rule, alone or together
 // with others.
 func (o Object) violation(op Op, why string, others ...Op) error {
-	text := fmt.Sprintf("  %v\n%s\n", op, why)
+	var text strings.Builder
+	fmt.Fprintf(&text, "  %v\n%s\n", op, why)
 	for _, other := range others {
-		text += fmt.Sprintf("  %v\n", other)
+		fmt.Fprintf(&text, "  %v\n", other)
 	}
-	return &ViolationError{Object: o, Text: text}
+	return &ViolationError{Object: o, Text: text.String()}
 }
 
 // Error tells the whole.

@@ -46,9 +46,9 @@ func (t *timeline) add(op Op, rank uint64) {
 }
 
 // before returns the greatest that returned before a time, or one of rank 0.
-func (t timeline) before(at int64) peak {
-	if i := sort.Search(len(t), func(i int) bool { return t[i].op.Return >= at }); i > 0 {
-		return t[i-1]
+func (t *timeline) before(at int64) peak {
+	if i := sort.Search(len(*t), func(i int) bool { return (*t)[i].op.Return >= at }); i > 0 {
+		return (*t)[i-1]
 	}
 	return peak{}
 }

@@ -51,18 +51,18 @@ func (d *database) Driver() driver.Driver { return d }
 // Open implements driver.Driver.
 func (d *database) Open(string) (driver.Conn, error) { return &connection{database: d}, nil }
 
-// An sqlState is an error of the server.
-type sqlState string
+// An sqlStateError is an error of the server.
+type sqlStateError string
 
 const (
-	serializationFailure sqlState = "40001"
-	idleTimeout          sqlState = "25P03"
+	errSerialization sqlStateError = "40001"
+	errIdleTimeout   sqlStateError = "25P03"
 )
 
-func (s sqlState) Error() string { return "SQLSTATE " + string(s) }
+func (s sqlStateError) Error() string { return "SQLSTATE " + string(s) }
 
 // SQLState returns the code, as the errors of pgx and lib/pq do.
-func (s sqlState) SQLState() string { return string(s) }
+func (s sqlStateError) SQLState() string { return string(s) }
 
 // A connection is one to the database.
 type connection struct {
@@ -138,7 +138,7 @@ func (c *connection) send(ctx context.Context, query string, named []driver.Name
 		c.tx = nil
 	}
 	r, err := exchange(ctx, c.n.wire, tx == nil, func() result { return c.execute(tx, fault, query, args) })
-	c.broken = err != nil || r.err != nil && !errors.Is(r.err, serializationFailure)
+	c.broken = err != nil || r.err != nil && !errors.Is(r.err, errSerialization)
 	if errors.Is(err, errReset) && c.resends {
 		err = driver.ErrBadConn
 	}
@@ -157,8 +157,8 @@ func (d *database) commitFault() commitFault {
 	if d.n.healed.Load() || r.Float64() > d.n.trouble/2 {
 		return commitFault{}
 	}
-	f := []commitFault{{true, serializationFailure}, {true, serializationFailure}, {true, errReset}, {false, errReset}}[r.IntN(4)]
-	if d.Defect == FailedCommitCounts && errors.Is(f.err, serializationFailure) {
+	f := []commitFault{{true, errSerialization}, {true, errSerialization}, {true, errReset}, {false, errReset}}[r.IntN(4)]
+	if d.Defect == FailedCommitCounts && errors.Is(f.err, errSerialization) {
 		f.err = nil
 	}
 	return f
@@ -181,7 +181,7 @@ func (d *database) execute(tx *transaction, fault commitFault, query string, arg
 	case verb == "COMMIT" && tx != nil:
 		r.err = fault.err
 		if !tx.end(d.table, func(writes []record.Exchange) { d.commit(writes, fault) }) {
-			r.err = idleTimeout
+			r.err = errIdleTimeout
 		}
 	case verb == "INSERT":
 		return d.write(tx, fault, false, swap(2, -1, 0, 1))
@@ -257,7 +257,7 @@ func (d *database) write(tx *transaction, fault commitFault, keyed bool, swaps .
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	if tx.ended {
-		return result{err: idleTimeout}
+		return result{err: errIdleTimeout}
 	}
 	tx.writes = append(tx.writes, writes...)
 	return r
