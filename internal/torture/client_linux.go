@@ -92,8 +92,8 @@ func (c *connection) keepBusy(ctx context.Context, lease time.Duration) {
 	for range c.users {
 		all.Go(func() {
 			for sleep(ctx, rand.N(10*time.Millisecond)) {
-				lasts := rand.N(30 * time.Millisecond)
-				if rand.IntN(100) == 0 {
+				lasts := rand.N(60 * time.Millisecond)
+				if rand.IntN(50) == 0 {
 					lasts += lease
 				}
 				c.query(context.WithoutCancel(ctx), lasts)

@@ -145,7 +145,8 @@ func TestPlantedDefectsAreFound(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			program.find(t, Config{
-				Settings: map[string]string{"restart": "appendonly", "login": "default"}, // Otherwise there are fewer holds to judge.
+				// With these there are most holds to judge, and tokens lose their records.
+				Settings: map[string]string{"restart": "appendonly", "login": "default", "pool": "default", "limits": "default", "data": "removed"},
 				For:      3 * time.Second, KillEvery: 400 * time.Millisecond, StopEvery: 50 * time.Millisecond, HarmEvery: 20 * time.Millisecond, CutOffEvery: 100 * time.Millisecond,
 			})
 		})
