@@ -15,11 +15,12 @@ import (
 // may mount one. Who meddles with the files is a bystander: a hold on a file that
 // was removed must say so at once.
 func (p *place) files() error {
-	dir, err := os.MkdirTemp("", "torture")
+	tmp, err := os.MkdirTemp("", "torture")
 	if err != nil {
 		return err
 	}
-	p.close = append(p.close, func() error { return os.RemoveAll(dir) })
+	p.close = append(p.close, func() error { return os.RemoveAll(tmp) })
+	dir := tmp
 	v, err := mount("16m")
 	switch {
 	case err == nil:
