@@ -23,6 +23,8 @@ type director struct {
 	actors []*actor
 	spares chan *process
 
+	harming sync.Mutex // held during a harm
+
 	mu      sync.Mutex
 	report  Report
 	records []processRecord
@@ -169,6 +171,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 // harm does one thing to a server or its network, and heals it.
 func (d *director) harm() error {
+	d.harming.Lock()
+	defer d.harming.Unlock()
 	h := d.place.harms.pick()
 	trouble := &d.arenas[0].Trouble
 	trouble.Store(judge.Now)

@@ -32,7 +32,7 @@ func (p *place) files() error {
 	}
 	p.client = func(*draw, line) Client { return Client{URL: "file://" + dir + "/locks"} }
 	keep := p.keepsData()
-	p.patience = 500 * time.Millisecond
+	p.patience, p.harmsWaiters = 500*time.Millisecond, true
 	p.harms = append(p.harms, harm{harmKind{data, "up to ten files meddled with"}, 5, func() error {
 		for range 10 {
 			_ = meddle(dir, keep) // Those who use the files may be in its way.

@@ -22,6 +22,10 @@ type place struct {
 	exports     bool            // Holds can be exported.
 	losesValues bool            // A harm may remove the value of a lock.
 
+	// harmsWaiters says that a harm may wipe out the record by which others know that a
+	// waiter is stopped. So there is none while a waiter is.
+	harmsWaiters bool
+
 	// silence is for how long a process hears nothing of its servers until its handles
 	// must have said that its holds are over. Then the servers may let others in: by
 	// themselves if expel is nil.

@@ -20,6 +20,11 @@ const stalled = 4 * time.Second
 // until others have got into everything that it waits for. A stopped process may hold for
 // good where a hold is no lease, but only if an operator can see that it does.
 func (d *director) stall(ctx context.Context) error {
+	if d.place.harmsWaiters {
+		d.harming.Lock()
+		defer d.harming.Unlock()
+		time.Sleep(time.Second) // Most of those who waited during the last harm have left.
+	}
 	a := d.pick(false)
 	defer a.mu.Unlock()
 	for tries := 0; !slices.ContainsFunc(d.awaited(a), func(i int) bool { return d.Objects[i].Kind != core.KindLock }); tries++ {
@@ -68,13 +73,20 @@ func (d *director) passed(a *actor) error {
 		return err
 	}
 	defer operator.Close()
-	holds := func(o Object) bool {
+	inspect := func(o Object) (status core.Status) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		all, _ := operator.Provider.(core.Inspector).Inspect(ctx, o.Name) // The server may be in trouble.
-		return slices.ContainsFunc(all, func(s core.Status) bool {
-			return s.Kind == o.Kind && slices.ContainsFunc(s.Holders, func(h core.Holder) bool { return h.Owner.PID == a.cmd.Process.Pid })
-		})
+		if i := slices.IndexFunc(all, func(s core.Status) bool { return s.Kind == o.Kind }); i >= 0 {
+			status = all[i]
+		}
+		return status
+	}
+	// The holder of a file is unknown if it was stopped before it could write its name, or if
+	// somebody has overwritten that.
+	pid := a.cmd.Process.Pid
+	holds := func(o Object) bool {
+		return slices.ContainsFunc(inspect(o).Holders, func(h core.Holder) bool { return h.Owner.PID == pid || h.Owner == core.Owner{} })
 	}
 	since, blocked := history.Now(), d.awaited(a)
 	d.await(func() bool {
@@ -84,7 +96,9 @@ func (d *director) passed(a *actor) error {
 		return len(blocked) == 0
 	})
 	for _, i := range blocked {
-		d.arenas[i].Failed.Add(fmt.Errorf("nobody got in for %v behind a stopped waiter that is not shown as a holder", d.Patience))
+		status := inspect(d.Objects[i])
+		d.arenas[i].Failed.Add(fmt.Errorf("nobody got in for %v behind the stopped waiter with the pid %d; the holders are %v, and %d wait",
+			d.Patience, pid, status.Holders, len(status.Waiters)))
 	}
 	return nil
 }
