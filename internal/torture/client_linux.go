@@ -10,10 +10,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	_ "github.com/lib/pq" // the driver "postgres"
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/distlock"
@@ -33,6 +35,13 @@ type Client struct {
 	// Tokenless says that its role may lose the right to draw tokens.
 	Tokenless bool
 }
+
+// quiet has the drivers not log dead servers and connections that were cut. Their loggers are
+// global, so it acts once, before any of them is used.
+var quiet = sync.OnceFunc(func() {
+	logging.Disable()
+	_ = mysql.SetLogger(new(mysql.NopLogger)) // It refuses only nil.
+})
 
 // A connection is a provider with what it was made of.
 type connection struct {
@@ -152,6 +161,7 @@ type PgxPoolClient struct {
 	URL         string
 	AllowPooler bool
 	NoCreate    bool
+	Keys        postgres.KeyScheme
 }
 
 func (c *PgxPoolClient) connect() (*connection, error) {
@@ -171,7 +181,7 @@ func (c *PgxPoolClient) connect() (*connection, error) {
 		},
 	}
 	conn.Provider, err = postgres.NewFromPool(pool, &postgres.Options{
-		PingInterval: pingInterval, PingTimeout: pingTimeout, ServerTimeout: serverTimeout, AllowPooler: c.AllowPooler, NoCreate: c.NoCreate,
+		PingInterval: pingInterval, PingTimeout: pingTimeout, ServerTimeout: serverTimeout, AllowPooler: c.AllowPooler, NoCreate: c.NoCreate, Keys: c.Keys,
 	})
 	return conn, err
 }
@@ -184,6 +194,8 @@ type RedisClient struct {
 	Protocol int
 	Pool     int // 0: the default; otherwise the program's own commands keep it busy
 	Terms    RedisTerms
+
+	ReplicaAcks int
 }
 
 // RedisTerms are the options of a provider that the torture sets.
@@ -233,7 +245,7 @@ func (c *RedisClient) connect() (conn *connection, err error) {
 		},
 	}
 	t := c.Terms
-	opts := &redis.Options{Lease: t.Lease, Claim: t.Claim, WaitLease: t.WaitLease, Timeout: t.Timeout, Quarantine: t.Quarantine}
+	opts := &redis.Options{Lease: t.Lease, Claim: t.Claim, WaitLease: t.WaitLease, Timeout: t.Timeout, Quarantine: t.Quarantine, ReplicaAcks: c.ReplicaAcks}
 	if c.Mode == "redlock" {
 		conn.Provider, err = redis.NewRedLock(clients, opts)
 	} else {

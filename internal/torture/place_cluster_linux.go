@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/distlock/distlock-go/internal/testenv"
 )
@@ -25,6 +26,21 @@ func (p *place) cluster(ctx context.Context) error {
 	p.close = append(p.close, c.Close)
 	p.redisClients("cluster", failoverLease, false, func(line) []string { return c.Addrs() })
 	p.portable()
+	keep := p.keepsData()
+	if draws := p.client; keep { // Otherwise a master is without its replica for long.
+		p.client = func(d *draw, l line) Client {
+			c := draws(d, l)
+			if d.pick("replica_acks", "0", "1") == "0" {
+				return c
+			}
+			if c.Redis != nil {
+				c.Redis.ReplicaAcks = 1
+			} else {
+				c.URL += "&replica_acks=1"
+			}
+			return c
+		}
+	}
 	const shards, slots = 3, 16384
 	known := make(map[string]int)
 	p.shard = func(name string) int {
@@ -63,9 +79,7 @@ func (p *place) cluster(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			return p.witness(func() error {
-				return errors.Join(tell(replica, "CLUSTER", "FAILOVER")(), awaitReply(&replica.Server, "role:master", "INFO", "replication"))
-			})
+			return p.witness(func() error { return promote(replica) })
 		}},
 		{harmKind{failover, "the master frozen"}, 3, func() error {
 			master, replica, err := pair()
@@ -84,7 +98,7 @@ func (p *place) cluster(ctx context.Context) error {
 			return awaitReply(&master.Server, "role:slave", "INFO", "replication")
 		}},
 	}
-	if p.keepsData() {
+	if keep {
 		p.harms = p.harms[:len(p.harms)-1]
 	}
 	p.healed = c.Wait
@@ -99,4 +113,20 @@ func (p *place) cluster(ctx context.Context) error {
 		return left, err
 	}
 	return nil
+}
+
+// promote has a replica take the place of its master. The masters give no vote for some
+// seconds after the last failover of the shard, and an attempt ends after five.
+func promote(replica *testenv.Redis) error {
+	var asked time.Time
+	return persist(func(context.Context) error {
+		info, err := ask(&replica.Server, "INFO", "replication")
+		if strings.Contains(info, "role:master") {
+			return nil
+		}
+		if time.Since(asked) > 6*time.Second {
+			asked, err = time.Now(), tell(replica, "CLUSTER", "FAILOVER")()
+		}
+		return errors.Join(errors.New("the replica was not promoted"), err)
+	})
 }

@@ -30,7 +30,14 @@ func (p *place) files() error {
 	case !errors.Is(err, unix.EPERM):
 		return err
 	}
-	p.client = func(*draw, line) Client { return Client{URL: "file://" + dir + "/locks"} }
+	mode := p.shared.pick("mode", "0600", "0660")
+	p.client = func(d *draw, _ line) Client {
+		url := "file://" + dir + "/locks?mode=" + mode
+		if option := d.pick("options", "default", "polling=true&check_interval=20ms", "idle_files=1", "handoff_count=4&handoff_for=5ms"); option != "default" {
+			url += "&" + option
+		}
+		return Client{URL: url}
+	}
 	keep := p.keepsData()
 	p.patience, p.harmsWaiters = 500*time.Millisecond, true
 	p.harms = append(p.harms, harm{harmKind{data, "up to ten files meddled with"}, 5, func() error {

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/postgres"
 )
 
 // postgres is one server, which keeps a session for as long as it lives. That a
@@ -42,7 +43,8 @@ func (p *place) postgres(ctx context.Context) error {
 	}
 	// Tokens grow if the clock is set or if the sequence is dropped, but not if both happens.
 	changed := p.shared.pick("sequence", "stays", "changes") == "changes"
-	p.client = func(d *draw, l line) Client { return postgresClient(d, l, pooler.Addr(), changed) }
+	keys := p.shared.pick("keys", "hashed", "hashed", "medallion")
+	p.client = func(d *draw, l line) Client { return postgresClient(d, l, pooler.Addr(), keys, changed) }
 	p.bound, p.patience = 500*time.Millisecond, 600*time.Millisecond
 	p.silence = postgresSilence
 	run := a.run
@@ -87,7 +89,7 @@ func (p *place) postgres(ctx context.Context) error {
 
 // postgresClient draws the settings of a process with advisory locks. Where the sequence of
 // tokens is changed, few processes create it, or it would never be missing for long.
-func postgresClient(d *draw, l line, pooler string, changed bool) (c Client) {
+func postgresClient(d *draw, l line, pooler, keys string, changed bool) (c Client) {
 	login, noCreate := d.pick("isolation", postgresIsolations...), false
 	if changed {
 		switch d.pick("role", "creates", "owner", "owner", "owner", "unprivileged", "unprivileged", "unprivileged", "unprivileged") {
@@ -104,10 +106,16 @@ func postgresClient(d *draw, l line, pooler string, changed bool) (c Client) {
 	}
 	if d.pick("client", "url", "pgxpool") == "pgxpool" {
 		c.PgxPool = &PgxPoolClient{URL: source, AllowPooler: pooled, NoCreate: noCreate}
+		if keys == "medallion" {
+			c.PgxPool.Keys = postgres.Medallion
+		}
 		return c
 	}
-	c.URL = fmt.Sprintf("%s&ping_interval=%v&ping_timeout=%v&server_timeout=%v&allow_pooler=%v&no_create=%v",
-		source, pingInterval, pingTimeout, serverTimeout, pooled, noCreate)
+	c.URL = fmt.Sprintf("%s&ping_interval=%v&ping_timeout=%v&server_timeout=%v&allow_pooler=%v&no_create=%v&keys=%s",
+		source, pingInterval, pingTimeout, serverTimeout, pooled, noCreate, keys)
+	if !changed {
+		c.URL += "&require_token=" + d.pick("require_token", "false", "true")
+	}
 	if limit := d.pick("limits", "default", "max_waiters=1", "holds_per_session=1", "max_queue=1&wait_slice=100ms"); limit != "default" {
 		c.URL += "&" + limit
 	}

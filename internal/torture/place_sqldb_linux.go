@@ -9,8 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-sql-driver/mysql"
-
 	"github.com/distlock/distlock-go/internal/clockshift"
 	"github.com/distlock/distlock-go/internal/faultproxy"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -177,9 +175,6 @@ func sharedPool(d *draw, c SQLClient) Client {
 
 // openDB opens a database for the director.
 func (p *place) openDB(driver, source string) (*sql.DB, error) {
-	if err := quiet(); err != nil {
-		return nil, err
-	}
 	db, err := sql.Open(driver, source)
 	if err == nil {
 		p.close = append(p.close, db.Close)
@@ -248,9 +243,6 @@ func (p *place) table(d database, c *clockshift.Clock) error {
 	}
 	return p.records(db, d.dialect)
 }
-
-// quiet has the driver of MySQL not tell of connections that were cut.
-func quiet() error { return mysql.SetLogger(new(mysql.NopLogger)) }
 
 // persist does something to a server that is busy, and whose table may be locked by a
 // process that stands still.

@@ -77,6 +77,7 @@ func (cfg Config) complete() Config {
 // Torture starts the servers of a backend, tortures, and reports. An error is one
 // of the torture itself; what it has found is the report's.
 func Torture(ctx context.Context, backend string, cfg Config) (all Report, err error) {
+	quiet()
 	cfg = cfg.complete()
 	if cfg.Dir == "" {
 		if cfg.Dir, err = memory(); err != nil {

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/redis/go-redis/v9/logging"
-
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/history"
 	"github.com/distlock/distlock-go/internal/judge"
@@ -47,10 +45,7 @@ const mostOps = 1 << 20
 // work stands by until it is told its first seat, if ever, and then fights until
 // the judge says stop. Nothing may be left of the provider then.
 func (j Job) work() error {
-	logging.Disable() // Of dead servers, which are none of its reader's business.
-	if err := quiet(); err != nil {
-		return err
-	}
+	quiet()
 	clean := tidy()
 	p, err := j.Client.open()
 	if err != nil {
