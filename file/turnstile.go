@@ -35,7 +35,8 @@ import (
 // A process that is stopped keeps the gate. So whoever has the gate writes a heartbeat into
 // its entry, and everybody ignores a gate whose heartbeat is older than stallTimeout. The gate
 // only orders the waiters, so a clock that jumps or a process that was merely slow costs
-// fairness and never exclusion. Older releases write no heartbeat and are not passed.
+// fairness and never exclusion. Older releases write no heartbeat and are not passed. Nor is a
+// process that is stopped in the microseconds in which it has the gate and no entry.
 type turnstile struct {
 	p *Provider
 	object

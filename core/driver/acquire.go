@@ -159,7 +159,7 @@ func (a *attempt) lineUp(ctx context.Context, try bool) error {
 		q.note(ctx, refusal.Why, refusal.Until)
 		return e.explain(ctx, refusal.Err, a.known())
 	}
-	why, until := turn.Reason()
+	until, why := turn.Reason()
 	q.note(ctx, why, until)
 	if turn.Gift() == nil && waiting.Err() != nil {
 		turn.Leave()

@@ -21,6 +21,7 @@ import (
 	"github.com/golang-migrate/migrate/v4/source/iofs"
 	"github.com/google/uuid"
 	"github.com/pressly/goose/v3"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	_ "modernc.org/sqlite"
 
@@ -142,11 +143,12 @@ func gooseStopsAfterALoss(t *testing.T, dialect goose.Dialect, db *sql.DB) {
 	_, err := db.ExecContext(t.Context(), "create table prices as select 7 as price")
 	require.NoError(t, err)
 	first := goose.NewGoMigration(1, &goose.GoFunc{RunTx: func(ctx context.Context, tx *sql.Tx) error {
+		// No require here: goose would wait for ever for the transaction of a goroutine that exits.
 		_, err := tx.ExecContext(ctx, "update prices set price = price * 10")
-		require.NoError(t, err)
+		assert.NoError(t, err)
 		_, err = p.(distlock.Breaker).Break(ctx, distlock.KindLock, name)
-		require.NoError(t, err)
-		require.Eventually(t, func() bool {
+		assert.NoError(t, err)
+		assert.Eventually(t, func() bool {
 			_, err := tx.ExecContext(ctx, "update prices set price = price")
 			return err != nil
 		}, time.Minute, time.Millisecond, "the transaction goes on")

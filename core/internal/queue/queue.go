@@ -183,9 +183,9 @@ func (turn *Turn) updateReason() {
 	turn.until = l.unansweredSince
 }
 
-// Reason returns what the entry waited for before it was admitted, as Why and Until of
+// Reason returns what the entry waited for before it was admitted, as Until and Why of
 // [RefusedError] do.
-func (turn *Turn) Reason() (why error, until time.Time) { return turn.why, turn.until }
+func (turn *Turn) Reason() (until time.Time, why error) { return turn.until, turn.why }
 
 // Gift returns what the former holder passed on with [Turn.PassOn], or nil.
 func (turn *Turn) Gift() any { return turn.gift }
