@@ -97,7 +97,9 @@ func TestLapsedGrantAfterARetryThatWasTooLate(t *testing.T) {
 		resend := make(chan struct{})
 		way.plan(func(do func()) error { do(); <-resend; return io.EOF }, s.tooLate)
 		served := make(chan error, 1)
-		go func() { served <- core.Do(t.Context(), waiter.NewLock("a"), func(context.Context) error { return nil }) }()
+		go func() {
+			served <- core.Do(t.Context(), waiter.NewLock("a"), func(context.Context) error { return nil })
+		}()
 		synctest.Wait()
 
 		s.ahead.Store(int64(2 * time.Second))

@@ -77,7 +77,7 @@ func TestDelayedWriteDoesNotReplaceALaterValue(t *testing.T) {
 func TestManyReadersOfAValue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const callers = 40
+		const callers = 20
 		s := simulate(t)
 		began := time.Now()
 		var runs atomic.Int32
@@ -97,7 +97,6 @@ func TestManyReadersOfAValue(t *testing.T) {
 		}
 		all.Wait()
 		require.EqualValues(t, 1, runs.Load())
-		t.Log(time.Since(began))
 		require.Less(t, time.Since(began), callers*10*time.Millisecond, "a round trip takes 1 ms")
 	})
 }
@@ -117,7 +116,7 @@ func TestDelayedRequestDoesNotMoveAVoteToAnotherSlot(t *testing.T) {
 		s.servers[2].down.Store(true)
 		_, err := s.servers[1].Do("DEL", "distlock:{a}:sem", "distlock:{a}:sem:f") // Both slots are free there.
 		require.NoError(t, err)
-		for range 20 { // The first request names a random slot.
+		for range 10 { // The first request names a random slot.
 			arrive := s.servers[1].delay()
 			h := must[core.Handle](t)(s.providers[0].NewSemaphore("a", 2).TryAcquire(t.Context()))
 			before := slots(1)

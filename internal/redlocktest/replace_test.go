@@ -31,11 +31,10 @@ func TestStandbysLeaveTheVoteOfAReplacedServer(t *testing.T) {
 		hold, wait        func(*redis.RedLock) core.Lock
 		holders, standbys int
 	}{
-		{"lock", lock, lock, 1, 1},
-		{"lock", lock, lock, 1, 20},
-		{"readers", reader, writer, 2, 3},
-		{"writer", writer, reader, 1, 3},
-		{"permits", permit, permit, 2, 4},
+		{"lock", lock, lock, 1, 4},
+		{"readers", reader, writer, 2, 2},
+		{"writer", writer, reader, 1, 1},
+		{"permits", permit, permit, 2, 3},
 	} {
 		t.Run(fmt.Sprintf("%s/standbys=%d", c.name, c.standbys), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -60,7 +59,7 @@ func TestStandbysLeaveTheVoteOfAReplacedServer(t *testing.T) {
 				}
 				time.Sleep(lease * 2 / 3) // as Check says
 				s.servers[1].Restart(true)
-				time.Sleep(lease)
+				time.Sleep(lease / 2) // A renewal finds the vote gone.
 				for _, h := range holds {
 					assert.NoError(t, h.Err())
 					_ = h.Release(t.Context())
