@@ -206,8 +206,12 @@ func (p *pool) offer(s *carrier) {
 }
 
 // endOlder ends the sessions on a former primary, whose locks exclude nobody on the
-// server that now is the primary.
+// server that now is the primary. First they are all withdrawn, so that a holder that is told
+// of its loss and tries again does not get one that is about to end.
 func (p *pool) endOlder(than *session.Facts) {
+	p.mu.Lock()
+	p.ready = slices.DeleteFunc(p.ready, func(s *carrier) bool { return s.Facts().Older(*than) })
+	p.mu.Unlock()
 	for _, s := range p.all() {
 		if s.Facts().Older(*than) {
 			s.Kill("another server has become the primary: it is on timeline %d, this one on timeline %d", than.Timeline, s.Facts().Timeline)
