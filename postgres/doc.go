@@ -46,9 +46,9 @@
 // callers stand in line. A waiting writer keeps later readers out.
 //
 // If the process that is first in line for a semaphore or a reader-writer lock is stopped,
-// the server ends its session after Options.PingInterval + PingTimeout (3 s at least), and the
-// next one is served. It queues again when it goes on. One that the server grants the
-// lock before that is a holder that is paused.
+// the server ends its session Options.PingInterval + PingTimeout (3 s at least) after its last
+// statement, which may wait for another slice, and the next one is served. It queues again when
+// it goes on. One that the server grants the lock before that is a holder that is paused.
 //
 // # Costs
 //

@@ -133,7 +133,7 @@ func acquireTx(ctx context.Context, o *Options, tx Tx, kind core.Kind, name, loc
 		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= slice {
 			wait, last = max(time.Millisecond, time.Until(deadline)), true
 		}
-		err := txWait(ctx, within, tx, k, lock, wait)
+		err := txAttempt(ctx, within, tx, session.TxSQL(lock, k.data, k.gate, wait))
 		if !errors.Is(err, errSlice) {
 			return txError(name, err)
 		}
@@ -149,9 +149,9 @@ func acquireTx(ctx context.Context, o *Options, tx Tx, kind core.Kind, name, loc
 // errSlice ends a slice in which the lock was not granted. The transaction can be used.
 var errSlice = errors.New("the slice is over")
 
-// txWait waits for one slice.
-func txWait(ctx, within context.Context, tx Tx, k keys, lock string, slice time.Duration) error {
-	tag, err := tx.Exec(within, session.TxSQL(lock, k.data, k.gate, slice))
+// txAttempt sends a message that tries to take a lock, or waits for it for one slice.
+func txAttempt(ctx, within context.Context, tx Tx, message string) error {
+	tag, err := tx.Exec(within, message)
 	state := session.SQLState(err)
 	switch {
 	case err == nil && tag.RowsAffected() == 1:
@@ -214,7 +214,7 @@ func txCycle(ctx context.Context, tx Tx) error {
 func tryTx(ctx context.Context, o *Options, tx Tx, kind core.Kind, name, lock string) error {
 	k, err := txKeys(o, kind, name)
 	if err == nil {
-		err = txWait(ctx, ctx, tx, k, lock, defaultWaitSlice)
+		err = txAttempt(ctx, ctx, tx, session.TxTrySQL(lock, k.data, k.gate))
 	}
 	if errors.Is(err, errSlice) {
 		err = core.ErrNotAcquired

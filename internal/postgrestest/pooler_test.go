@@ -58,3 +58,26 @@ func TestASharedSessionIsRefused(t *testing.T) {
 		require.NoError(t, open(t, url, allow).Close())
 	}
 }
+
+// A pooler of transactions that resets the session after each one frees every lock at once. A
+// pooler of sessions need not reset more than the locks and the prepared statements.
+func TestWhatAPoolerResets(t *testing.T) {
+	t.Parallel()
+	pg := server(t, testenv.PostgresConfig{})
+	allow := &postgres.Options{AllowPooler: true, NoCreate: true}
+	pooler := func(mode, setting, value string) string {
+		settings := map[string]string{"default_pool_size": "1", setting: value}
+		return testenv.NewPgBouncer(t, testenv.PgBouncerConfig{Upstream: pg, Mode: mode, Settings: settings}).URL()
+	}
+	t.Run("after each transaction", func(t *testing.T) {
+		fails(t, pooler("transaction", "server_reset_query_always", "1"), allow, postgres.ErrPooler)
+	})
+	t.Run("locks and statements", func(t *testing.T) {
+		url := pooler("session", "server_reset_query", "select pg_advisory_unlock_all(); deallocate all")
+		for range 2 {
+			p := open(t, url, allow)
+			holdOnce(t, p)
+			require.NoError(t, p.Close())
+		}
+	})
+}

@@ -43,3 +43,21 @@ func TestTwoWritableHosts(t *testing.T) {
 		return errors.Is(err, postgres.ErrTwoPrimaries) && errors.Is(err, core.ErrUnavailable)
 	}, hangs, tick, "the URL is refused")
 }
+
+// The wait for a host that hangs does not use up a short connect timeout.
+func TestAHostThatHangsLeavesTimeToConnect(t *testing.T) {
+	t.Parallel()
+	db, _ := database(t)
+	u, err := url.Parse(db)
+	require.NoError(t, err)
+	silent := faultproxy.New(t, u.Host)
+	silent.BlackHole()
+	u.Host += "," + silent.Addr()
+	require.Eventually(t, func() bool { // A busy machine may need more than the timeout.
+		p, err := postgres.Open(t.Context(), u.String(), &postgres.Options{ConnectTimeout: time.Second})
+		if err == nil {
+			_ = p.Close()
+		}
+		return err == nil
+	}, hangs, tick, "it connects")
+}

@@ -148,3 +148,18 @@ func TestCheckTellsOfASequenceThatIsAhead(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, r.Facts["sequence"], "ahead")
 }
+
+// Only waits, and the creation of the sequence, need PL/pgSQL.
+func TestAttemptsNeedNoPLpgSQL(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	_, url := role(t, db, c, "")
+	exec(t, c, postgres.TokenSQL("")+"revoke usage on language plpgsql from public")
+	require.NotZero(t, holdOnce(t, open(t, url, nil)))
+	tx, err := connect(t, url).Begin(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, postgres.TryAcquireTx(t.Context(), tx, "a"))
+	require.NoError(t, postgres.TryAcquireReadTx(t.Context(), tx, "b"))
+	require.NoError(t, postgres.TryAcquireWriteTx(t.Context(), tx, "c"))
+	require.Equal(t, 3, advisory(t, c, true))
+}

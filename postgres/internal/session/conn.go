@@ -181,17 +181,21 @@ func (c *Conn) excludes(ctx context.Context, version string) error {
 // reserve refuses a server process that another client of a pooler has used, and that the
 // pooler has not reset since: it pools transactions, whatever AllowPooler says, and would grant
 // each client the locks of the other. So no two sessions have the same PID, and a session
-// accepts no reply from another process.
+// accepts no reply from another process. A second round trip finds a pooler that resets the
+// process after each transaction, which would free every lock as soon as it is granted.
 func (c *Conn) reserve(ctx context.Context) error {
 	if !c.config.AllowPooler {
 		return nil
 	}
-	row, err := c.row(ctx, reserveSQL, 3)
-	if err != nil {
-		return Unavailable(err)
-	}
-	if string(row[0]) != strconv.FormatUint(uint64(c.PID), 10) || len(row[1]) > 0 {
-		return fmt.Errorf("the pooler shares a session among its clients: %w", ErrPooler)
+	for _, sql := range []string{reserveSQL, reservedSQL} {
+		row, err := c.row(ctx, sql, 1)
+		state := SQLState(err)
+		if state == codeDuplicateStatement || state == codeNoStatement || err == nil && string(row[0]) != strconv.FormatUint(uint64(c.PID), 10) {
+			return fmt.Errorf("the pooler shares a session among its clients: %w", ErrPooler)
+		}
+		if err != nil {
+			return Unavailable(err)
+		}
 	}
 	return nil
 }

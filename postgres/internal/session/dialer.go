@@ -80,12 +80,12 @@ func (d *Dialer) Connect(ctx context.Context) (*Conn, error) {
 // primary that has come back is known by its timeline.
 //
 // Once a primary has answered, the other hosts have a second to do so, unless it is the one
-// that was chosen before.
+// that was chosen before. They never have more than half of the connect timeout.
 func (d *Dialer) Open(ctx context.Context) (*Conn, error) {
 	d.mu.Lock()
 	chosen := d.chosen
 	d.mu.Unlock()
-	return d.open(ctx, chosen, time.Second)
+	return d.open(ctx, chosen, min(time.Second, d.ConnectTimeout/2))
 }
 
 // Primary asks all hosts again, and returns the facts of the primary.

@@ -396,9 +396,13 @@ const settingSQL = `select set_config(name, %[2]s, false) from pg_catalog.pg_set
 const excludesSQL = `select pg_try_advisory_lock(k), pg_advisory_unlock(k), pg_advisory_unlock(k)
 from (select pg_backend_pid() - 4611686018427387904 as k offset 0) x`
 
-// reserveSQL marks the server's session as used, and returns the mark that it had.
-const reserveSQL = `select pg_backend_pid(), mark, set_config('distlock.reserved', 'yes', false)
-from (select current_setting('distlock.reserved', true) as mark offset 0) x`
+// reserveSQL marks the server's session as used, and fails if it has the mark already.
+// reservedSQL fails if it has no mark. The mark is a prepared statement, because a pooler must
+// remove those between two clients in any case, and may leave settings as they are.
+const (
+	reserveSQL  = "prepare distlock_reserved as select pg_backend_pid(); " + reservedSQL
+	reservedSQL = "execute distlock_reserved"
+)
 
 // One connection takes a key that nobody else uses, and another one tries to; see sharesLocks.
 const (
@@ -462,10 +466,11 @@ const checkSQL = `select current_setting('max_locks_per_transaction')::int8 *
 	(select count(*) from pg_catalog.pg_locks where locktype = 'advisory'),
 	current_setting('fsync'), quote_ident(current_user)`
 
-// The statements that take a lock for a transaction; TxSQL fills them in. Readers and writers
-// pass the turnstile {gate}, as sessions do: a writer that waits leaves the queue of the key
-// after each slice, and only the turnstile keeps later readers out then. A transaction that has
-// the lock already goes past the turnstile, where the writer waits for that transaction.
+// The statements that take a lock for a transaction (TxSQL), and the expressions that try to
+// (TxTrySQL). Readers and writers pass the turnstile {gate}, as sessions do: a writer that waits
+// leaves the queue of the key after each slice, and only the turnstile keeps later readers out
+// then. A transaction that has the lock already goes past the turnstile, where the writer waits
+// for that transaction.
 //
 // The lock of a transaction can be given up only by a rollback, so a reader that has waited for
 // the turnstile raises an exception.
@@ -480,20 +485,32 @@ const (
 		end;` + txRestSQL + `
 	end if;
 	perform pg_advisory_xact_lock_shared({key});`
-	TxWrite = "perform pg_advisory_xact_lock({gate});" + txRestSQL + TxLock
+	TxWrite = `if not pg_try_advisory_xact_lock({gate}) and not ` + heldSQL + ` then
+		perform pg_advisory_xact_lock({gate});` + txRestSQL + `
+	end if;
+	` + TxLock
 
-	TxTryLock  = "if not pg_try_advisory_xact_lock({key}) then raise lock_not_available; end if;"
-	TxTryRead  = txTryGateSQL + "if not pg_try_advisory_xact_lock_shared({key}) then raise lock_not_available; end if;"
-	TxTryWrite = txTryGateSQL + TxTryLock
+	TxTryLock  = "pg_try_advisory_xact_lock({key})"
+	TxTryRead  = "case when " + txPassesSQL + " then pg_try_advisory_xact_lock_shared({key}) end"
+	TxTryWrite = "case when " + txPassesSQL + " then " + TxTryLock + " end"
 
-	txTryGateSQL = "if not " + txPassesSQL + " then raise lock_not_available; end if;"
-	txPassesSQL  = `(case when pg_try_advisory_lock_shared({gate}) then pg_advisory_unlock_shared({gate}) else ` + heldSQL + ` end)`
+	txPassesSQL = `(case when pg_try_advisory_lock_shared({gate}) then pg_advisory_unlock_shared({gate}) else ` + heldSQL + ` end)`
 )
 
 // TxSQL returns the one message that runs such a statement, which may wait for that long.
 func TxSQL(take string, k Key, gate int64, wait time.Duration) string {
-	return strings.NewReplacer("{wait}", strconv.FormatInt(max(1, wait.Milliseconds()), 10), "{gate}", Int64Key(gate).arguments(),
-		"{key}", k.arguments(), "{value}", Int64Key(k.Value).arguments(), "{space}", k.space()).Replace(txBeginSQL + take + txEndSQL)
+	return withTxKeys(strings.ReplaceAll(txBeginSQL+take+txEndSQL, "{wait}", strconv.FormatInt(max(1, wait.Milliseconds()), 10)), k, gate)
+}
+
+// TxTrySQL returns the one message that evaluates such an expression. It refuses the same
+// transactions as TxSQL, and tells its result in the same way.
+func TxTrySQL(try string, k Key, gate int64) string {
+	return withTxKeys(txCheckSQL+"select set_config('distlock.taken', case when "+try+" then 'yes' else '' end, true);\n"+txResultSQL, k, gate)
+}
+
+func withTxKeys(text string, k Key, gate int64) string {
+	return strings.NewReplacer("{gate}", Int64Key(gate).arguments(), "{key}", k.arguments(),
+		"{value}", Int64Key(k.Value).arguments(), "{space}", k.space()).Replace(text)
 }
 
 // txRestSQL stands between two waits. lock_timeout bounds each of them, so it is set to
@@ -511,9 +528,10 @@ const txRestSQL = ` perform set_config('lock_timeout',
 // since, so it is no error in the server's log. The last statement returns a row if the
 // lock was taken, and txTaken asks for that.
 const (
-	txBeginSQL = `savepoint distlock;
+	txCheckSQL = `savepoint distlock;
 select 1 / (` + txFit + `)::int;
-select set_config('distlock.lock_timeout', current_setting('lock_timeout'), true),
+`
+	txBeginSQL = txCheckSQL + `select set_config('distlock.lock_timeout', current_setting('lock_timeout'), true),
 	set_config('distlock.statement_timeout', current_setting('statement_timeout'), true),
 	set_config('distlock.taken', '', true);
 select set_config('lock_timeout', '{wait}', true), set_config('statement_timeout', '0', true);
@@ -526,13 +544,14 @@ exception when lock_not_available then
 end$distlock$;
 select set_config('lock_timeout', current_setting('distlock.lock_timeout'), true),
 	set_config('statement_timeout', current_setting('distlock.statement_timeout'), true);
-release savepoint distlock;
+` + txResultSQL
+	txResultSQL = `release savepoint distlock;
 select 1 where ` + TxTaken
 	TxTaken = `current_setting('distlock.taken') = 'yes'`
 	TxUndo  = `rollback to savepoint distlock; release savepoint distlock`
 
 	// txFit tells whether a lock would protect anything in this transaction. If not,
-	// txBeginSQL divides by zero.
+	// txCheckSQL divides by zero.
 	txFit = `not pg_is_in_recovery() and current_setting('transaction_isolation') <> 'repeatable read'`
 
 	// TxAwaited tells whether a statement waits for the end of this transaction.

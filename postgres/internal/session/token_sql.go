@@ -103,23 +103,20 @@ from pg_catalog.pg_class c left join pg_catalog.pg_sequence s on s.seqrelid = c.
 // take locks do not cross between two calls, 976 draws, and the lock {key} keeps out other
 // sessions that advance the sequence, also those of earlier releases. Sessions that only
 // draw share the lock, and do not wait for each other's commit.
-const advanceSQL = `do $distlock$declare
-	n int8 := nextval({oid});
-	goal int8 := ` + timeSQL + `;
-begin
-	if n > goal + ` + maxLeadSQL + ` then
-		goal := n + 512 * 256;
-	elsif not {sets} then
-		goal := least(goal, greatest(n + 512 * 256, {reach}));
-	elsif n < goal - 250000 then
-		perform pg_advisory_xact_lock({key});
-		if nextval({oid}) < goal - 250000 then
-			n := setval({oid}, goal);
-		end if;
-	end if;
-	perform pg_advisory_xact_lock_shared({key}), set_config('distlock.token', '0', false);
-	while n < goal loop
-		n := nextval({oid});
-	end loop;
-end$distlock$;
+//
+// It is plain SQL, so that a role without the right to use PL/pgSQL can connect.
+const advanceSQL = `select set_config('distlock.token', '0', false), set_config('distlock.goal', case
+		when n > t + ` + maxLeadSQL + ` then n + 512 * 256
+		when {sets} then t
+		else least(t, greatest(n + 512 * 256, {reach})) end::text, true)
+	from (select n, ` + timeSQL + ` as t from (select nextval({oid}) as n offset 0) x offset 0) y;
+select case when not {sets} or currval({oid}) >= ` + goalSQL + ` - 250000 then null
+	when pg_advisory_xact_lock({key}) is null then null
+	when nextval({oid}) < ` + goalSQL + ` - 250000 then setval({oid}, ` + goalSQL + `) end;
+select pg_advisory_xact_lock_shared({key});
+select 1 from (select generate_series(currval({oid}) + 1, ` + goalSQL + `, 256) offset 0) x
+	where nextval({oid}) >= ` + goalSQL + ` limit 1;
 select currval({oid}), currval({oid}) - ` + timeSQL
+
+// goalSQL is the value to which advanceSQL advances the sequence.
+const goalSQL = "current_setting('distlock.goal')::int8"

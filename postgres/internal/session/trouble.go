@@ -65,6 +65,7 @@ const (
 	codeDuplicateTable     = "42P07"
 	codeUniqueViolation    = "23505"
 	CodeNoSuchSchema       = "3F000"
+	codeDuplicateStatement = "42P05"
 	codeNoStatement        = "26000"
 	codeWrongObject        = "42809"
 	codeInternal           = "XX000" // also for a relation that was dropped while the statement waited for it
