@@ -109,7 +109,7 @@ func (w *writer) encode(b *batch) (err error) {
 			add(&pgproto3.Bind{})
 		case !w.prepared[s.stmt]:
 			add(&pgproto3.Parse{Name: s.stmt.name(), Query: s.stmt.sql(w.facts)})
-			w.prepared[s.stmt], s.parses = true, true
+			w.prepared[s.stmt], s.parses = s.stmt.name() != "", true
 			fallthrough
 		default:
 			add(w.bind(s))

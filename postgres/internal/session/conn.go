@@ -394,7 +394,7 @@ func (c *Conn) CreateWords(ctx context.Context) error {
 		sql += fmt.Sprintf("\nalter table %s owner to %s;", c.words, owner)
 	}
 	_, err = c.pg.Exec(ctx, sql).ReadAll()
-	if state := SQLState(err); state == codeUniqueViolation || state == codeDuplicateTable {
+	if state := SQLState(err); state == codeUniqueViolation || state == codeDuplicateTable || state == codeDuplicateObject {
 		return nil // Another process has made it at the same time.
 	}
 	return err

@@ -77,7 +77,7 @@ const (
 
 // prepared describes each statement.
 var prepared = [statements]struct {
-	name string   // by which the server knows it
+	name string   // by which the server knows it; "": it is parsed for each request
 	text string   // or "", for batchSQL
 	many string   // how many tokens it may need, if that can be more than one
 	with []string // what is replaced in the text, and by what
@@ -98,8 +98,11 @@ var prepared = [statements]struct {
 	stmtSweep:     {name: "distlock_sweep", text: sweepSQL, with: []string{"{key}", "$1::int8"}},
 	stmtSweepPair: {name: "distlock_sweep_pair", text: sweepSQL, with: []string{"{key}", "($1::int8 >> 32)::int4, $1::int8::bit(32)::int4"}},
 	stmtUnlockAll: {name: "distlock_unlock_all", text: unlockAllSQL},
-	stmtReadWord:  {name: "distlock_read_word", text: readWordSQL},
-	stmtWriteWord: {name: "distlock_write_word", text: writeWordSQL},
+
+	// These cannot be prepared while their table is missing. With a name, the request behind
+	// one that failed would be in flight already, and use a statement that does not exist.
+	stmtReadWord:  {text: readWordSQL},
+	stmtWriteWord: {text: writeWordSQL},
 }
 
 func (st statement) name() string { return prepared[st].name }

@@ -63,6 +63,7 @@ const (
 	CodeNoSuchTable        = "42P01"
 	CodeNoPrivilege        = "42501"
 	codeDuplicateTable     = "42P07"
+	codeDuplicateObject    = "42710" // such as the row type of a table
 	codeUniqueViolation    = "23505"
 	CodeNoSuchSchema       = "3F000"
 	codeDuplicateStatement = "42P05"
