@@ -62,10 +62,11 @@
 // [Provider.GC]. They belong to the user alone unless [Options.Mode] says
 // otherwise. Symbolic links are not followed. A directory that is writable for all
 // is refused unless it has the sticky bit. While the files are the user's alone, so is a
-// directory that somebody else could replace: every directory and symbolic link on the way to
-// it must belong to this user or root, and without the sticky bit no group may write to one
-// but root's and the user's private group. A network file system that is mounted to keep locks
-// on each machine is refused too; see [Options.SingleHost].
+// directory that somebody else could replace: every directory on the way to it must belong to
+// this user or root, as must a symbolic link in a directory that others may write. Without the
+// sticky bit no group may write to one but root's and the user's private group, unless a
+// directory above keeps the group out. A network file system that is mounted to keep locks on
+// each machine is refused too; see [Options.SingleHost].
 //
 // The word of a lock ([core.Word]) is in a file of its own, which the first write makes. A
 // word is on the disk when the write returns. It stays until GC removes it, also if the

@@ -205,7 +205,7 @@ func (d *folder) checkStep(path string, links int) error {
 		return nil //nolint:nilerr // A sandbox may hide what is above.
 	}
 	const replace = "could put another directory in its place"
-	if user, foreign := host.Foreign(info); foreign {
+	if user, foreign := host.Foreign(info); foreign && !fixedLink(path, info) {
 		return d.refuse(d.path, "%s belongs to %s, who "+replace+"; %s", path, user, ownDir)
 	}
 	switch m := info.Mode(); {
@@ -226,12 +226,36 @@ func (d *folder) checkStep(path string, links int) error {
 		return d.refuse(d.path, "anybody "+replace+", because %s has mode %v; "+
 			"take that right away with chmod o-w, or protect what is in it with chmod +t", path, m)
 	case m&0o020 != 0 && m&fs.ModeSticky == 0:
-		if group, foreign := host.ForeignGroup(info); foreign {
+		if group, foreign := host.ForeignGroup(info); foreign && !belowPrivateDir(path) {
 			return d.refuse(d.path, "the group %s could remove or replace it, because %s has mode %v; "+
 				"take that right away with chmod g-w, protect what is in it with chmod +t, or %s", group, path, m, ownDir)
 		}
 	}
 	return nil
+}
+
+// fixedLink reports whether path is a symbolic link in a directory that only the owner of that
+// directory may write. The owner of the link cannot change it then.
+func fixedLink(path string, info fs.FileInfo) bool {
+	if info.Mode()&fs.ModeSymlink == 0 {
+		return false
+	}
+	dir, err := os.Stat(filepath.Dir(path))
+	return err == nil && dir.Mode()&0o022 == 0
+}
+
+// belowPrivateDir reports whether a directory above path lets only its owner through, as many
+// home directories do. Then no group can reach path. An ACL that lets somebody through shows in
+// the bits of the group.
+func belowPrivateDir(path string) bool {
+	path, err := filepath.EvalSymlinks(path)
+	for err == nil && path != filepath.Dir(path) {
+		path = filepath.Dir(path)
+		if info, err := os.Stat(path); err == nil && info.Mode()&0o011 == 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // open reports whether anybody can remove what is in a directory of that mode.

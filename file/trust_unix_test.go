@@ -82,9 +82,10 @@ func TestDirectoryInAnOpenOne(t *testing.T) {
 }
 
 // The owner of a directory or a link on the way can put another directory in its place, and so
-// can a group that may write to one.
+// can a group that may write to one. A link in a directory that its owner cannot write is safe,
+// and so is a directory that its group cannot reach.
 func TestWayThroughWhatOthersControl(t *testing.T) {
-	top := t.TempDir()
+	top := reachable(t)
 	at := func(path string) string { return filepath.Join(top, path) }
 	give(t, at("theirs"), "", 0o777|fs.ModeSticky)
 	for path, mode := range map[string]fs.FileMode{"group": 0o770, "sticky": 0o770 | fs.ModeSticky, "readable": 0o750} {
@@ -97,11 +98,15 @@ func TestWayThroughWhatOthersControl(t *testing.T) {
 		os.Symlink("mine", at("my-link")), os.Symlink("theirs", at("to-theirs")),
 		os.Symlink(at("mine"), at("group/link")), os.Symlink("group/link", at("by-group")),
 		os.Symlink("../mine", at("sticky/link")), os.Lchown(at("sticky/link"), stranger, stranger),
+		os.Symlink("mine", at("their-link")), os.Lchown(at("their-link"), stranger, stranger),
+		os.MkdirAll(at("home/repo"), 0o700), os.Chown(at("home/repo"), 0, stranger), os.Chmod(at("home/repo"), 0o775),
+		os.Symlink("..", at("home/out")),
 	); err != nil {
 		t.Fatal(err)
 	}
 	for path, refusal := range map[string]string{
 		"mine/locks": "", "my-link/locks": "", "sticky/locks": "", "readable/locks": "",
+		"their-link/locks": "", "home/repo/locks": "", "home/out/group/locks": "chmod g-w",
 		"theirs/locks": "belongs to 54321", "to-theirs/locks": "belongs to 54321", "sticky/link/locks": "belongs to 54321",
 		"group": "chmod g-w", "group/locks": "chmod g-w", "by-group/locks": "chmod g-w",
 	} {
@@ -114,6 +119,19 @@ func TestWayThroughWhatOthersControl(t *testing.T) {
 			release(t, try(t, provider(t, at(path), &Options{Mode: 0o660}).NewLock("a")))
 		})
 	}
+}
+
+// reachable returns a temporary directory that other users can reach.
+func reachable(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := errors.Join(os.Chmod(filepath.Dir(dir), 0o755), os.Chmod(dir, 0o755)); err != nil {
+		t.Fatal(err)
+	}
+	if belowPrivateDir(dir) {
+		t.Skip("other users cannot reach the temporary directory")
+	}
+	return dir
 }
 
 // What this package has not made is neither used nor written to.
