@@ -21,7 +21,9 @@ import "context"
 // permission. While the backend is unavailable for any other reason Elect tries again,
 // after pauses that grow from a tenth of a second to five seconds.
 //
-// An [Election] does the same, and can be asked who leads.
+// An [Election] does the same, and can be asked who leads. Its leaders write a [Word] that
+// begins with "2 ", and Elect clears such a value before it calls fn, because that leader is
+// gone. A value of your own on this lock must begin differently.
 func Elect(ctx context.Context, lock Lock, fn func(ctx context.Context) error) error {
 	return NewElection(lock, "").Run(ctx, fn)
 }

@@ -42,8 +42,9 @@ func (e *Election) Leading() Handle {
 
 // Leader asks the backend who leads: it returns what the leader tells of itself, with its
 // fencing token, or the zero Word if nobody leads or tells. A leader that died is told
-// until the next one begins, by Run or [Elect], so be ready to find nobody there. The errors
-// are those of [WordReader].
+// until the next one begins, by Run or [Elect], so be ready to find nobody there. A successor
+// without a description leads even if it cannot clear the old one within five seconds, which
+// then stays for its term. The errors are those of [WordReader].
 func (e *Election) Leader(ctx context.Context) (Word, error) {
 	r, ok := e.lock.(WordReader)
 	if !ok {

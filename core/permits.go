@@ -19,7 +19,9 @@ import (
 // collects keeps the permits that it has, but not the others: waiters take those within
 // a few seconds.
 //
-// TryAcquire succeeds if n permits are free, however many callers try at the same time.
+// TryAcquire succeeds if n permits are free, however many callers try for n at the same time.
+// Permits are taken one by one, so a try for more than are free holds the free ones for a
+// moment, and may make a smaller try fail.
 //
 // The handle is a [Composite], with a member for each permit. An n below 1 or above the
 // limit of s is reported by the first acquire, with an error that matches [ErrInvalid].

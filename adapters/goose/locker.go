@@ -52,13 +52,14 @@
 //
 // # When the lock is lost
 //
-// The Locker closes the connection on which goose migrates, as soon as the statement in flight
-// has ended. An open transaction is rolled back, goose stops, and its error matches
-// [core.ErrLost].
+// The Locker closes the connection on which goose migrates. An open transaction is rolled back,
+// goose stops, and its error matches [core.ErrLost]. But database/sql hands the connection over
+// only between two statements, and not in order of arrival. So the statement in flight runs to
+// its end, and usually the next one too, which may be the commit of a migration.
 //
 // Go migrations that run without a transaction get the *sql.DB, so closing that connection does
-// not stop them. If you have those, or want the statement in flight cancelled too, give goose no
-// locker and pass it the context of [core.Do]:
+// not stop them. If you have those, or want the statement in flight cancelled and no other begun,
+// give goose no locker and pass it the context of [core.Do]:
 //
 //	err := core.Do(ctx, locks.NewLock("migrations"), func(ctx context.Context) error {
 //		_, err := p.Up(ctx)
@@ -102,7 +103,7 @@ type session struct {
 // watch closes the connection if the lock is lost.
 //
 // Conn.Close would wait for an open transaction, which could then commit. Raw waits only for
-// the driver call in flight, and excludes the next one while the driver's connection is closed.
+// the mutex of driver calls, and excludes them while the driver's connection is closed.
 // ErrBadConn then keeps the pool from using that connection again.
 func (s *session) watch(conn *sql.Conn) {
 	defer close(s.watched)
