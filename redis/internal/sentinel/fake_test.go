@@ -31,6 +31,7 @@ type state struct {
 	replicas, peers []string
 	down, frozen    bool
 	noSubscribe     bool
+	noReplicas      bool // SENTINEL REPLICAS is refused
 }
 
 // A network has fake sentinels, in virtual time, and a Watch of them.
@@ -190,6 +191,8 @@ func (n *network) reply(host string, c net.Conn, command string) string {
 		return array("ip", s.master, "port", "1", "config-epoch", strconv.Itoa(s.epoch))
 	case command == "sentinel get-master-addr-by-name m":
 		return array(s.master, "1")
+	case command == "sentinel replicas m" && s.noReplicas:
+		return "-NOPERM no such right\r\n"
 	case command == "sentinel replicas m":
 		return instances(s.replicas)
 	case command == "sentinel sentinels m":

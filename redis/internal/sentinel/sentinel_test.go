@@ -44,6 +44,30 @@ func TestADiscoveredSentinelTellsOfAFailover(t *testing.T) {
 	}
 }
 
+// Earlier releases did not send SENTINEL REPLICAS, so their users may lack the right.
+func TestAFailoverIsFollowedWithoutTheRightToListReplicas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		states := three(0)
+		for host, s := range states {
+			s.noReplicas = true
+			states[host] = s
+		}
+		n := newNetwork(t, states, "s1")
+		n.connect("a")
+		n.after(time.Second, 0)
+		n.set("s2", state{master: "x", epoch: 9, peers: []string{"theirs"}, noReplicas: true})
+		n.after(time.Minute, 0)
+		n.set("s3", state{master: "b", epoch: 1, peers: []string{"s1", "s2"}, noReplicas: true})
+		n.after(pollInterval, 1)
+		n.after(time.Minute, 1) // s1 still names a.
+		n.set("s1", state{down: true})
+		n.after(time.Minute, 1)
+		n.set("s3", state{master: "c", epoch: 2, peers: []string{"s1", "s2"}, noReplicas: true})
+		n.after(pollInterval, 2)
+		n.connect("c")
+	})
+}
+
 func TestARetiredSentinelIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, three(0), "s1")

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -97,8 +98,11 @@ func (s *source) poll() {
 				a.servers, a.peers = last.servers, last.peers
 			}
 			if !same || time.Since(listed) >= listInterval {
-				_ = s.list(ctx, a) // The master is known without the lists. Warnings reports the error.
+				listErr := s.list(ctx, a) // The master is known without the lists. Warnings reports the error.
 				listed = time.Now()
+				if goredis.IsPermissionError(listErr) && len(a.peers) > 0 {
+					a.servers = formerMasters(last, a)
+				}
 			}
 			last = a
 			retry.Reset()
@@ -162,6 +166,19 @@ func (s *source) list(ctx context.Context, a *answer) error {
 		a.peers = addresses(peers)
 	}
 	return cmp.Or(masterErr, replicasErr, peersErr)
+}
+
+// formerMasters returns the masters that a sentinel has named before its answer a. They take the
+// place of the servers if its user may not list the replicas. It must still list one of its
+// peers: otherwise its address may have gone to another deployment.
+func formerMasters(last, a *answer) []string {
+	if last == nil || !slices.ContainsFunc(a.peers, func(peer string) bool { return slices.Contains(last.peers, peer) }) {
+		return nil
+	}
+	if slices.Contains(last.servers, last.addr) {
+		return last.servers
+	}
+	return append(slices.Clone(last.servers), last.addr)
 }
 
 func address(instance map[string]string) string {
