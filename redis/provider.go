@@ -105,8 +105,8 @@ func (p *Provider) NewSemaphore(name string, limit int) core.Semaphore {
 // WriteTimeout must not be longer than Timeout, nor Timeout longer than
 // ReleaseTimeout. The defaults are so. With a client that has no such limits, a call
 // to a server that stays silent returns only when its connection ends. Close then
-// waits for ReleaseTimeout and leaves behind the goroutines of such calls; each ends
-// when the driver returns from its call.
+// waits up to ReleaseTimeout for its releases and as long again for such calls, and
+// leaves their goroutines behind; each ends when the driver returns from its call.
 func (p *Provider) Close() error {
 	err := p.engine.Close()
 	p.server.Close()
