@@ -230,22 +230,27 @@ func (p program) find(t *testing.T, cfg Config) {
 	}
 }
 
-// find tortures until each defect has been found, which takes a moment.
+// find tortures until each defect has been found, which takes a moment. What one torture has
+// found counts for the next.
 func find(t *testing.T, backend string, cfg Config, defects []planted) {
 	t.Helper()
-	missing := func(r Report) []planted {
-		return slices.DeleteFunc(slices.Clone(defects), func(d planted) bool { return d.found(r) })
+	missing := func(r Report) (names []string) {
+		for _, d := range defects {
+			if !d.found(r) {
+				names = append(names, d.name)
+			}
+		}
+		return names
 	}
-	cfg.Found = func(r Report) bool { return len(missing(r)) == 0 }
+	var all Report
+	cfg.Found = func(r Report) bool { return len(missing(all.plus(r))) == 0 }
 	for range 20 {
 		rep, err := Torture(t.Context(), backend, cfg)
 		skipContained(t, err)
-		if defects = missing(rep); len(defects) == 0 {
+		if all = all.plus(rep); len(missing(all)) == 0 {
 			return
 		}
-		t.Log(rep, err)
+		t.Logf("not found yet: %q; the error is %v\n%v", missing(all), err, rep)
 	}
-	for _, d := range defects {
-		t.Errorf("not found: %s", d.name)
-	}
+	t.Errorf("not found: %q", missing(all))
 }
