@@ -22,6 +22,7 @@ type stay struct {
 	seat     int
 	shared   bool
 	permits  int
+	values   int           // how many it has written
 	ownLease time.Duration // 0: that of the provider
 	calm     bool          // It began when all was well.
 	wrote    bool          // It has written to the resource.
@@ -46,6 +47,8 @@ func (w *worker) span(s *stay, took time.Duration) time.Duration {
 	switch n := rand.IntN(100); {
 	case n == 0:
 		return lease + rand.N(20*time.Millisecond)
+	case s.values > 1 && w.Lease > 0 && n <= 60:
+		return rand.N(lease / 2) // A late copy of its first write is to find the hold standing.
 	case n <= 40:
 		return rand.N(min(took, lease) + 1)
 	default:

@@ -208,7 +208,10 @@ func TestPlantedDefectsAreFoundByOneHarm(t *testing.T) {
 		}},
 	} {
 		t.Run(harm, func(t *testing.T) {
-			program.find(t, Config{For: lasts(t), HarmEvery: 100 * time.Millisecond, Harms: harm, Settings: map[string]string{"data": "kept"}})
+			program.find(t, Config{
+				For: lasts(t), HarmEvery: 100 * time.Millisecond, Harms: harm, Settings: map[string]string{"data": "kept"},
+				Processes: 4, Seats: 3, Objects: []Object{{Kind: core.KindLock, Name: "a"}, {Kind: core.KindLock, Name: "b"}, {Kind: core.KindLock, Name: "c"}},
+			})
 		})
 	}
 }

@@ -10,12 +10,13 @@ import (
 )
 
 // useValue has the holder of a lock read the value that earlier holders have left, and
-// replace it up to three times. So a late copy of a write finds a later one of the same hold.
+// replace it up to three times.
 func (w *worker) useValue(s *stay) {
 	ctx, cancel := context.WithTimeout(context.Background(), w.patience(s.calm))
 	defer cancel()
 	w.check(s, w.readValue(ctx, s))
-	for range rand.IntN(4) {
+	s.values = rand.IntN(4)
+	for range s.values {
 		value := s.arena.Numbers.Add(1)
 		ticket := w.begin(s, history.Op{Action: history.WriteValue, Token: s.h.Token(), Value: value})
 		err := s.h.(core.WordWriter).WriteWord(ctx, strconv.FormatUint(value, 10))
