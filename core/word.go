@@ -37,11 +37,13 @@ type WordWriter interface {
 	// bytes; otherwise the error matches [ErrInvalid].
 	//
 	// If the hold has ended, nothing is written, and the error is that of
-	// [Handle.Err]: it matches [ErrLost] or [ErrReleased]. While the backend cannot be
-	// reached for a reason that may pass, WriteWord tries again until ctx or the hold
-	// ends. After an error that matches [ErrUnavailable] or ctx.Err() it is not known
-	// whether the word was written; it may even be written a moment later, but never
-	// once a later write has succeeded or the next hold has begun. The error matches
-	// [errors.ErrUnsupported] if the backend keeps no words.
+	// [Handle.Err]: it matches [ErrLost] or [ErrReleased]. If the hold ends during the
+	// call the error is the same, but the value may have been written before that.
+	//
+	// While the backend cannot be reached for a reason that may pass, WriteWord tries
+	// again until ctx or the hold ends. After an error that matches [ErrUnavailable] or
+	// ctx.Err() it is not known whether the word was written; it may even be written a
+	// moment later, but never once a later write has succeeded or the next hold has begun.
+	// The error matches [errors.ErrUnsupported] if the backend keeps no words.
 	WriteWord(ctx context.Context, text string) error
 }
