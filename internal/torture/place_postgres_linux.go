@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -154,13 +155,13 @@ func postgresURL(l line, login string) string {
 // pooler starts PgBouncer before a server. It lets every login of the server in, is back as
 // soon as the server is, and keeps no idle session that would count as left behind.
 func (p *place) pooler(ctx context.Context, srv *testenv.Postgres, mode string) (*testenv.PgBouncer, error) {
-	users := `"postgres" ""` + "\n"
+	users := []string{`"postgres" ""`}
 	for _, level := range postgresIsolations {
 		for suffix := range postgresRights {
-			users += fmt.Sprintf("%q \"\"\n", level+suffix)
+			users = append(users, fmt.Sprintf(`%q ""`, level+suffix))
 		}
 	}
-	file, err := p.serverFile(users)
+	file, err := p.serverFile(strings.Join(users, "\n") + "\n")
 	if err != nil {
 		return nil, err
 	}
@@ -175,10 +176,18 @@ func (p *place) pooler(ctx context.Context, srv *testenv.Postgres, mode string) 
 	if err != nil {
 		return nil, err
 	}
-	p.close = append(p.close, pooler.Close, func() error {
-		if !pooler.Running() { // That explains whatever else was found.
-			return fmt.Errorf("PgBouncer has ended by itself:\n%s", pooler.Log())
+	// PgBouncer 1.18 may end itself over a cancel request ("bad client state"), so it is
+	// started again, as a service manager would.
+	ctx, cancel := context.WithCancel(ctx)
+	var supervisor sync.WaitGroup
+	supervisor.Go(func() {
+		for sleep(ctx, 20*time.Millisecond) {
+			_ = pooler.Start(ctx) // It leaves one alone that runs, and is tried again.
 		}
+	})
+	p.close = append(p.close, pooler.Close, func() error {
+		cancel()
+		supervisor.Wait()
 		return nil
 	})
 	return pooler, nil

@@ -88,6 +88,7 @@ func TestPlantedDefectsAreFound(t *testing.T) {
 			"postgres": {
 				{"a session's death is told to nobody", []mutants.Edit{
 					{File: "postgres/carrier.go", Old: "\t\ttell(cause)\n", New: "\t\t_, _ = tell, cause\n"},
+					{File: "postgres/claim.go", Old: "return c.carrier.Confirm()", New: "return nil"},
 				}, func(r Report) bool { return r.overlaps() > 0 && r.Unaware > 0 }},
 			},
 		},

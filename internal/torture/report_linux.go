@@ -234,11 +234,11 @@ func (r Report) String() string {
 			line("  %d × %s:%s", n, class, r.detail(class))
 		}
 	}
-	features := fmt.Sprintf("%d holds with a lease of their own", r.Termed)
+	features := []string{fmt.Sprintf("%d holds with a lease of their own", r.Termed)}
 	for _, name := range slices.Sorted(maps.Keys(r.Features)) {
-		features += fmt.Sprintf(", %d %s", r.Features[name], name)
+		features = append(features, fmt.Sprintf("%d %s", r.Features[name], name))
 	}
-	line("  operations: %s", features)
+	line("  operations: %s", strings.Join(features, ", "))
 	for _, setting := range r.settings() {
 		line("  holds by %s", setting)
 	}
