@@ -119,6 +119,7 @@ func TestPlantedDefectsAreFound(t *testing.T) {
 			"postgres": {
 				{"a silent server is not given up", []mutants.Edit{
 					{File: "postgres/internal/session/watch.go", Old: "\tcase due > 0:\n\t\treturn min(due, w.ping), nil\n", New: "\tcase due > 0 || w.ping > 0:\n\t\treturn w.ping, nil\n"},
+					{File: "postgres/claim.go", Old: "return c.carrier.Confirm()", New: "return nil"},
 				}, func(r Report) bool { return r.Unaware > 0 }},
 			},
 		},
