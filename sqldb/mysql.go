@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -29,6 +31,32 @@ func (c session) mysqlSession(ctx context.Context) (mysqlSession, error) {
 		err = &troubleError{
 			errors.New(flushLog + " is 0, so after a crash the server forgets who holds a lock, and lets a second holder in"),
 			errors.ErrUnsupported, "set it to 1",
+		}
+	}
+	return m, err
+}
+
+// changeable returns the names of those settings that each request may have to read again.
+func (m mysqlSession) changeable() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(m)), func(name string) bool {
+		return name == flushLog || name == "wsrep_on" || name == "binlog_format"
+	})
+}
+
+// rereadMySQL asks for the changeable settings. Once their names are known, that costs the server far less
+// than mysqlSession does.
+func (c session) rereadMySQL(ctx context.Context) (mysqlSession, error) {
+	names := c.sql.settings
+	values, into := make([]string, len(names)), make([]any, len(names))
+	for i := range into {
+		into[i] = &values[i]
+	}
+	err := c.row(ctx, mysqlVariables(names), into...)
+	m := make(mysqlSession)
+	for i, name := range names {
+		m[name] = strings.ToUpper(values[i])
+		if word := map[string]string{"0": "OFF", "1": "ON"}[m[name]]; word != "" && name != "wait_timeout" {
+			m[name] = word
 		}
 	}
 	return m, err
@@ -77,7 +105,9 @@ func (c session) resolveMySQL(ctx context.Context) (*statements, error) {
 	if set, _ := m.overrides(); len(set) > 0 || guard == "" {
 		c.adapt.Store(true)
 	}
-	return MySQL.statements(table, guard), nil
+	found := MySQL.statements(table, guard)
+	found.settings = m.changeable()
+	return found, nil
 }
 
 // adaptMySQL prepares the session for a request, and returns the statement that restores it, or "". The
@@ -86,7 +116,7 @@ func (c session) resolveMySQL(ctx context.Context) (*statements, error) {
 // A transaction always comes here. So does, soon, a write that mysqlGuard keeps from happening: it looks
 // like a conflict, and after a few of those package record asks for a transaction.
 func (c session) adaptMySQL(ctx context.Context, kind requestKind) (restore string, err error) {
-	m, err := c.mysqlSession(ctx)
+	m, err := c.rereadMySQL(ctx)
 	if err != nil {
 		return "", err
 	}

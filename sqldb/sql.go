@@ -52,6 +52,7 @@ type statements struct {
 	guard        string // a further condition of each write, or ""
 
 	otherSchemas []string // of PostgreSQL, which had a table of the same name when this one was chosen
+	settings     []string // of MySQL, which the server has and which can change
 }
 
 const commit = `COMMIT`
@@ -66,6 +67,12 @@ const mysqlGuard = ` AND @@SESSION.autocommit = 1 AND CONCAT(@@GLOBAL.read_only)
 // has each.
 const mysqlSettings = `SHOW SESSION VARIABLES WHERE variable_name IN ('autocommit', 'binlog_format', 'completion_type', ` +
 	`'innodb_flush_log_at_trx_commit', 'read_only', 'transaction_isolation', 'tx_isolation', 'wait_timeout', 'wsrep_on')`
+
+// mysqlVariables returns a query for the values of variables. FOR UPDATE makes a proxy that splits reads
+// from writes send it to the primary.
+func mysqlVariables(names []string) string {
+	return "SELECT @@" + strings.Join(names, ", @@") + " FROM DUAL FOR UPDATE"
+}
 
 // These find and create the table; see table.go.
 const (
