@@ -26,6 +26,10 @@ type place struct {
 	// waiter is stopped. So there is none while a waiter is.
 	harmsWaiters bool
 
+	// frozen reports whether a stopped process blocks the whole store, as one does that was stopped
+	// in the middle of a statement on SQLite. nil: that cannot happen.
+	frozen func() bool
+
 	// silence is for how long a process hears nothing of its servers until its handles
 	// must have said that its holds are over. Then the servers may let others in: by
 	// themselves if expel is nil.

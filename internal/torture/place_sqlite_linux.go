@@ -49,6 +49,10 @@ func (p *place) sqlite() error {
 		}
 		return sharedPool(d, c)
 	}
+	p.frozen = func() bool {
+		_, err := db.ExecContext(context.Background(), "BEGIN EXCLUSIVE; COMMIT") // It waits for 10 s.
+		return err != nil
+	}
 	p.harms = harms{{harmKind{stopped, "by a writer that keeps the file locked"}, 1, func() error {
 		return occupy(db, "UPDATE "+sqldb.DefaultTable+" SET version = version WHERE 0", rand.N(2*tableLease))
 	}}}

@@ -63,6 +63,9 @@ func (d *director) awaited(a *actor) (objects []int) {
 // passed waits until somebody has got into each object that a stopped actor waits for, or
 // the actor is shown as its holder. If neither happens, that is a failure.
 func (d *director) passed(a *actor) error {
+	if d.place.frozen != nil && d.place.frozen() {
+		return nil
+	}
 	l, err := d.place.line()
 	if err != nil {
 		return err
