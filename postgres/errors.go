@@ -11,7 +11,7 @@ var (
 	// ErrPooler: a proxy between this process and the server pools connections.
 	// Connect to the server itself; or, if the proxy pools sessions, set
 	// Options.AllowPooler; or use [AcquireTx], or locks in a table (mode=table in the
-	// URL of distlock.Open, or package sqldb), which work behind any proxy.
+	// URL of distlock.Open, or package sqldb), which need no session.
 	// It matches errors.ErrUnsupported.
 	ErrPooler = session.ErrPooler
 

@@ -1,7 +1,7 @@
 // Package record makes locks, reader-writer locks and semaphores from any store that can
 // read one record, replace it if it has not changed, and tell the time: see [Store], which
 // takes about 100 lines, and package recordtest, which proves them. Most databases can do
-// that, and behind any pooler or proxy.
+// that, and it needs no session.
 //
 // # What a hold rests on
 //
