@@ -3,12 +3,12 @@ module github.com/distlock/distlock-go/examples
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/adapters/gocron v0.0.0-20261225214450-1add50404c5b
-	github.com/distlock/distlock-go/core v0.0.0-20261225214450-1add50404c5b
-	github.com/distlock/distlock-go/distlock v0.0.0-20261225214450-1add50404c5b
-	github.com/distlock/distlock-go/postgres v0.0.0-20261225214450-1add50404c5b
-	github.com/distlock/distlock-go/redis v0.0.0-20261225214450-1add50404c5b
-	github.com/distlock/distlock-go/sqldb v0.0.0-20261225214450-1add50404c5b
+	github.com/distlock/distlock-go/adapters/gocron v0.0.0-20261225223002-27e0dd79e7cc
+	github.com/distlock/distlock-go/core v0.0.0-20261225223002-27e0dd79e7cc
+	github.com/distlock/distlock-go/distlock v0.0.0-20261225223002-27e0dd79e7cc
+	github.com/distlock/distlock-go/postgres v0.0.0-20261225223002-27e0dd79e7cc
+	github.com/distlock/distlock-go/redis v0.0.0-20261225223002-27e0dd79e7cc
+	github.com/distlock/distlock-go/sqldb v0.0.0-20261225223002-27e0dd79e7cc
 	github.com/go-co-op/gocron/v2 v2.21.2
 	github.com/google/uuid v1.6.0
 	github.com/jackc/pgx/v5 v5.12.0
@@ -23,7 +23,7 @@ require (
 
 require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
-	github.com/distlock/distlock-go/file v0.0.0-20261225214450-1add50404c5b // indirect
+	github.com/distlock/distlock-go/file v0.0.0-20261225223002-27e0dd79e7cc // indirect
 	github.com/dustin/go-humanize v1.1.0 // indirect
 	github.com/go-logr/logr v1.4.4 // indirect
 	github.com/go-logr/stdr v1.2.2 // indirect

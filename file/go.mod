@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261225214450-1add50404c5b
+	github.com/distlock/distlock-go/core v0.0.0-20261225223002-27e0dd79e7cc
 	golang.org/x/sys v0.49.0
 )

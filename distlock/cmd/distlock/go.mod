@@ -3,9 +3,9 @@ module github.com/distlock/distlock-go/distlock/cmd/distlock
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261225214450-1add50404c5b
-	github.com/distlock/distlock-go/distlock v0.0.0-20261225214450-1add50404c5b
-	github.com/distlock/distlock-go/postgres v0.0.0-20261225214450-1add50404c5b
+	github.com/distlock/distlock-go/core v0.0.0-20261225223002-27e0dd79e7cc
+	github.com/distlock/distlock-go/distlock v0.0.0-20261225223002-27e0dd79e7cc
+	github.com/distlock/distlock-go/postgres v0.0.0-20261225223002-27e0dd79e7cc
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/redis/go-redis/v9 v9.23.0
 	github.com/spf13/cobra v1.10.2
@@ -17,9 +17,9 @@ require (
 require (
 	filippo.io/edwards25519 v1.2.0 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
-	github.com/distlock/distlock-go/file v0.0.0-20261225214450-1add50404c5b // indirect
-	github.com/distlock/distlock-go/redis v0.0.0-20261225214450-1add50404c5b // indirect
-	github.com/distlock/distlock-go/sqldb v0.0.0-20261225214450-1add50404c5b // indirect
+	github.com/distlock/distlock-go/file v0.0.0-20261225223002-27e0dd79e7cc // indirect
+	github.com/distlock/distlock-go/redis v0.0.0-20261225223002-27e0dd79e7cc // indirect
+	github.com/distlock/distlock-go/sqldb v0.0.0-20261225223002-27e0dd79e7cc // indirect
 	github.com/dustin/go-humanize v1.1.0 // indirect
 	github.com/google/uuid v1.6.0 // indirect
 	github.com/inconshreveable/mousetrap v1.1.0 // indirect
