@@ -98,19 +98,25 @@ func TestAnExportedHoldOutlivesItsProvider(t *testing.T) {
 	require.NoError(t, h.Release(t.Context()))
 }
 
-// The provider's lease is older than the hold's limit.
+// Both holds share the provider's lease. Once the first has reached its limit, the lease is older
+// than the limit of the second.
 func TestMaxHoldCountsFromTheGrant(t *testing.T) {
 	const maxHold = 200 * time.Millisecond
-	p, _ := newProvider(t, newServer(t))
-	acquire(t, p.NewLock("a"))
-	time.Sleep(maxHold)
-	var h core.Handle
-	eventually(t, "the hold begins before its limit", func() bool { // A stall can use up the limit.
-		var err error
-		h, err = core.WithTerms(p.NewLock("b"), core.Terms{MaxHold: maxHold}).TryAcquire(t.Context())
-		return err == nil
-	})
-	requireLost(t, h, "")
+	p, c := newProvider(t, newServer(t))
+	acquire(t, p.NewLock("keeps the lease"))
+	for _, name := range []string{"first", "second"} {
+		var h core.Handle
+		var asked time.Time
+		eventually(t, "the hold begins before its limit", func() bool { // A stall can use up the limit.
+			var err error
+			asked = time.Now()
+			h, err = core.WithTerms(p.NewLock(name), core.Terms{MaxHold: maxHold}).TryAcquire(t.Context())
+			return err == nil
+		})
+		requireLost(t, h, "longest time allowed")
+		require.GreaterOrEqual(t, time.Since(asked), maxHold, "the %s hold has ended early", name)
+	}
+	require.Len(t, c.leases(t), 1)
 }
 
 func TestAWaitOutlastsACompaction(t *testing.T) {
@@ -145,17 +151,23 @@ func TestAWaitOutlastsASilentWatch(t *testing.T) {
 	e := newServer(t)
 	holder, _ := newProvider(t, e)
 	p, c := newProvider(t, e)
+	var watching, read atomic.Bool
 	hang := func(ctx context.Context, message any) error {
-		if reply, ok := message.(*pb.WatchResponse); ok && !reply.Created {
-			<-ctx.Done()
+		switch reply := message.(type) {
+		case *pb.WatchResponse:
+			if !reply.Created {
+				<-ctx.Done()
+			}
+			watching.Store(true)
+		case *pb.RangeResponse:
+			read.Store(watching.Load())
 		}
 		return ctx.Err()
 	}
 	c.onMessage.Store(&hang)
 	h := acquire(t, holder.NewLock("a"))
 	granted := startWait(t, holder, p.NewLock("a"))
-	eventually(t, "the watch has read the queue", func() bool { return c.requests.Load() >= 3 })
-	time.Sleep(100 * time.Millisecond)
+	eventually(t, "the watch has read the queue", read.Load) // So only a later poll can find the release.
 	require.NoError(t, h.Release(t.Context()))
 	granted()
 }

@@ -109,14 +109,19 @@ func TestHoldersLearnOfARestart(t *testing.T) {
 func TestAcquireWaitsThroughAnOutage(t *testing.T) {
 	t.Parallel()
 	server := start(t, testenv.RedisConfig{})
-	p := open(t, server.URL(), longTimeout())
+	var events eventLog
+	o := longLease()
+	o.Observer = &events
+	p := open(t, server.URL(), o)
 	if err := server.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	_, err := p.NewLock("a").TryAcquire(testContext(t))
 	requireReason(t, err, redis.Unreachable)
 	w := acquireAsync(testContext(t), p.NewLock("a"))
-	time.Sleep(300 * time.Millisecond) // The acquire has been refused by now.
+	require.Eventually(t, func() bool { return events.saw(core.EventWaiting) || len(w) > 0 }, hangLimit, tick, "the acquire is refused")
+	require.Empty(t, w, "the acquire has ended during the outage")
+	require.ErrorIs(t, events.of(core.EventWaiting)[0].Err, core.ErrUnavailable)
 	if err := server.Start(testContext(t)); err != nil {
 		t.Fatal(err)
 	}

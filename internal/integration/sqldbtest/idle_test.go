@@ -5,61 +5,72 @@ import (
 	"crypto/rand"
 	"database/sql"
 	"fmt"
-	"regexp"
+	"io"
+	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/stretchr/testify/assert"
+	"github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
+	"github.com/distlock/distlock-go/sqldb"
 )
 
 // After a balancer has silently dropped the idle connections, an acquire gets a new connection before any request
 // can time out, also if the *sql.DB is at its limit. Connections that are only slow stay open.
+//
+// The servers are real and the time is virtual. It stands still while a goroutine waits for a server, so only
+// the faults of a [flow] take time.
 func TestIdleConnectionsWereDropped(t *testing.T) {
 	t.Parallel()
 	const idle = 4
-	var all sync.WaitGroup // The cases wait together, however few tests may run in parallel.
-	defer all.Wait()
 	for _, name := range []string{"postgres", "mariadb"} {
 		for _, c := range []struct {
 			limit   int
 			dropped bool
 		}{{0, true}, {idle, true}, {0, false}} {
-			source := sourceOf(t, name)
-			addr := regexp.MustCompile(`127\.0\.0\.1:\d+`).FindString(source)
-			proxy := faultproxy.New(t, addr)
-			db, p := newProcess(t, strings.Replace(source, addr, proxy.Addr(), 1), time.Minute)
-			db.SetMaxOpenConns(c.limit)
-			l := p.NewLock(rand.Text())
-			require.NoError(t, core.Do(t.Context(), l, func(context.Context) error { return nil }))
-			conns := driverConns(t, db, idle)
-			all.Go(func() {
-				time.Sleep(6500 * time.Millisecond)
-				proxy.SetHook(func(e faultproxy.Event) faultproxy.Action {
-					if e.Conn <= idle && c.dropped {
-						return faultproxy.Mute
-					} else if e.Conn <= idle {
-						time.Sleep(300 * time.Millisecond)
+			t.Run(fmt.Sprintf("%s/limit=%d,dropped=%v", name, c.limit, c.dropped), func(t *testing.T) {
+				source := sourceOf(t, name)
+				synctest.Test(t, func(t *testing.T) {
+					var b balancer
+					defer b.close()
+					db, dialect := b.open(t, source)
+					db.SetMaxIdleConns(4 * idle)
+					db.SetMaxOpenConns(c.limit)
+					p, err := sqldb.New(db, dialect, &sqldb.Options{Lease: time.Hour, CloseDB: true})
+					require.NoError(t, err)
+					defer p.Close()
+					l := p.NewLock(rand.Text())
+					require.NoError(t, core.Do(t.Context(), l, func(context.Context) error { return nil }))
+					conns := driverConns(t, db, idle)
+
+					time.Sleep(6500 * time.Millisecond) // The store trusts a connection for 6 s.
+					if c.dropped {
+						b.each((*flow).drop)
+					} else {
+						b.each(func(f *flow) { f.slow.Store(true) })
 					}
-					return faultproxy.Forward
+					// The store tries other connections after 200 ms, and makes room for one after 400 ms.
+					ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+					defer cancel()
+					h, err := l.Acquire(ctx)
+					require.NoError(t, err)
+					require.NoError(t, h.Release(t.Context()))
+					if !c.dropped {
+						b.each(func(f *flow) { f.slow.Store(false) })
+						time.Sleep(slowRead) // The pings get their replies.
+						synctest.Wait()
+						require.Zero(t, db.Stats().InUse)
+						require.Subset(t, driverConns(t, db, db.Stats().Idle), conns)
+					}
 				})
-				// It takes 200 to 400 ms. The deadline allows for a busy machine, and is below the 5 s of any timeout.
-				ctx, cancel := context.WithTimeout(t.Context(), 4500*time.Millisecond)
-				defer cancel()
-				what := fmt.Sprintf("%s, %+v", name, c)
-				if h, err := l.Acquire(ctx); assert.NoError(t, err, what) {
-					assert.NoError(t, h.Release(t.Context()), what)
-				}
-				if !c.dropped {
-					proxy.Heal()
-					assert.Eventually(t, func() bool { return db.Stats().InUse == 0 }, time.Minute, 10*time.Millisecond, what)
-					assert.Subset(t, driverConns(t, db, db.Stats().Idle), conns, what)
-				}
 			})
 		}
 	}
@@ -67,13 +78,93 @@ func TestIdleConnectionsWereDropped(t *testing.T) {
 
 // driverConns makes n connections idle, and returns their identities.
 func driverConns(t *testing.T, db *sql.DB, n int) (ids []string) {
+	t.Helper()
 	for range n {
 		conn, err := db.Conn(t.Context())
-		if !assert.NoError(t, err) {
-			break
-		}
+		require.NoError(t, err)
 		defer conn.Close()
 		_ = conn.Raw(func(c any) error { ids = append(ids, fmt.Sprintf("%p", c)); return nil })
 	}
 	return ids
 }
+
+// A balancer makes the connections of a *sql.DB. It is not a faultproxy, because a read from a silent socket
+// would stop virtual time.
+type balancer struct {
+	mu    sync.Mutex
+	flows []*flow
+}
+
+// open is [Open] through the balancer.
+func (b *balancer) open(t *testing.T, source string) (*sql.DB, sqldb.Dialect) {
+	t.Helper()
+	kind, dsn, _ := strings.Cut(source, " ")
+	if kind == "postgres" {
+		cfg, err := pgx.ParseConfig(dsn)
+		require.NoError(t, err)
+		cfg.DialFunc = b.dial
+		return stdlib.OpenDB(*cfg), sqldb.PostgreSQL
+	}
+	cfg, err := mysql.ParseDSN(dsn)
+	require.NoError(t, err)
+	cfg.DialFunc = b.dial
+	connector, err := mysql.NewConnector(cfg)
+	require.NoError(t, err)
+	return sql.OpenDB(connector), sqldb.MySQL
+}
+
+// dial ignores the context, whose virtual deadline the socket would take for a real one.
+func (b *balancer) dial(_ context.Context, network, addr string) (net.Conn, error) {
+	conn, err := net.Dial(network, addr)
+	if err != nil {
+		return nil, err
+	}
+	f := &flow{Conn: conn}
+	f.route.Store(&conn)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.flows = append(b.flows, f)
+	return f, nil
+}
+
+// each calls do for the connections that were made until now.
+func (b *balancer) each(do func(*flow)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, f := range b.flows {
+		do(f)
+	}
+}
+
+func (b *balancer) close() { b.each(func(f *flow) { f.Close() }) }
+
+// slowRead is how long each read of a slow flow takes.
+const slowRead = 600 * time.Millisecond
+
+// A flow is a connection to a server that can become slow, or be dropped while it is idle.
+type flow struct {
+	net.Conn
+	route atomic.Pointer[net.Conn] // the socket, or after a drop a pipe that never replies
+	slow  atomic.Bool
+}
+
+func (f *flow) drop() {
+	near, far := net.Pipe()
+	go io.Copy(io.Discard, far)
+	(*f.route.Swap(&near)).Close()
+}
+
+func (f *flow) current() net.Conn { return *f.route.Load() }
+
+func (f *flow) Read(b []byte) (int, error) {
+	if f.slow.Load() {
+		time.Sleep(slowRead)
+	}
+	return f.current().Read(b)
+}
+
+func (f *flow) Write(b []byte) (int, error)        { return f.current().Write(b) }
+func (f *flow) Close() error                       { return f.current().Close() }
+func (f *flow) SetDeadline(t time.Time) error      { return f.current().SetDeadline(t) }
+func (f *flow) SetReadDeadline(t time.Time) error  { return f.current().SetReadDeadline(t) }
+func (f *flow) SetWriteDeadline(t time.Time) error { return f.current().SetWriteDeadline(t) }
