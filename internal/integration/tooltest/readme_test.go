@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -32,10 +33,10 @@ func repositoryFile(t *testing.T, path string) string {
 
 // readmeLines has the test for each shell line of the README, by the beginning of the line.
 var readmeLines = map[string]func(t *testing.T, line string){
-	"go install ":                     checkInstallLine,
-	"distlock run demo ":              runInTwoShells,
-	"30 1 * * * ":                     runFromTwoCrontabs,
-	"go run ./distlock/cmd/distlock ": runInTheClone,
+	"go install ":                checkInstallLine,
+	"distlock run demo ":         runInTwoShells,
+	"30 1 * * * ":                runFromTwoCrontabs,
+	"go run ./examples/takeover": runTakeover,
 	"make test": func(t *testing.T, line string) {
 		require.Contains(t, repositoryFile(t, ".ci/run"), "\n"+line+" ||", "CI must run this line")
 	},
@@ -147,14 +148,48 @@ func runFromTwoCrontabs(t *testing.T, line string) {
 	}
 }
 
-// The command needs nothing but Go, and prints its argument.
-func runInTheClone(t *testing.T, line string) {
-	_, text, ok := strings.Cut(line, " -- echo ")
-	require.True(t, ok, line)
-	cmd := exec.CommandContext(t.Context(), "sh", "-c", line)
-	cmd.Dir = repository
-	cmd.Env = append(os.Environ(), "DISTLOCK_URL=file://"+t.TempDir())
-	require.Contains(t, combinedOutput(t, cmd), strings.Trim(text, `"`)+"\n")
+// Three processes get the lock in turn, with growing tokens, and the first is killed while the others
+// wait. The command leaves nothing behind, and compiles no server's driver.
+func runTakeover(t *testing.T, line string) {
+	temp := t.TempDir()
+	inClone := func(line string) string {
+		var stderr strings.Builder // The go command reports its downloads there.
+		cmd := exec.CommandContext(t.Context(), "sh", "-c", line)
+		cmd.Dir, cmd.Env, cmd.Stderr = repository, append(os.Environ(), "TMPDIR="+temp), &stderr
+		out, err := cmd.Output()
+		require.NoError(t, err, "%s\n%s%s", line, out, &stderr)
+		return string(out)
+	}
+
+	out := inClone(line)
+	var actions, processes []string
+	var lastToken uint64
+	for report := range strings.Lines(out) {
+		m := regexp.MustCompile(`^process \w \(pid (\d+)\) (holds|waits|is killed|releases) \D*(\d*)\n$`).FindStringSubmatch(report)
+		require.NotNil(t, m, out)
+		processes, actions = append(processes, m[1]), append(actions, m[2])
+		if m[2] == "holds" {
+			token, err := strconv.ParseUint(m[3], 10, 64)
+			require.NoError(t, err, out)
+			require.Greater(t, token, lastToken, out)
+			lastToken = token
+		}
+	}
+	require.Equal(t, []string{"holds", "waits", "waits", "is killed", "holds", "releases", "holds", "releases"}, actions, out)
+	a, b, c := processes[0], processes[1], processes[2]
+	require.Len(t, map[string]bool{a: true, b: true, c: true}, 3, out)
+	// A waiter that stalls on a busy machine may be overtaken.
+	require.Contains(t, [][]string{{a, b, c, a, b, b, c, c}, {a, b, c, a, c, c, b, b}}, processes, out)
+	left, err := os.ReadDir(temp)
+	require.NoError(t, err)
+	require.Empty(t, left)
+
+	program := strings.Fields(line)[2]
+	packages := strings.Fields(inClone("go list -deps -f '{{if and .DepOnly (not .Standard)}}{{.ImportPath}}{{end}}' " + program))
+	require.Contains(t, packages, modulePath+"file")
+	for _, p := range packages {
+		require.Regexp(t, "^("+regexp.QuoteMeta(modulePath)+`(core|file)|golang\.org/x/sys)(/|$)`, p)
+	}
 }
 
 // The program prints the text of its first log.Print, and no error.
