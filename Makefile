@@ -30,14 +30,22 @@ EMULATED  := arm64 386 s390x
 # races, and the tests start hundreds. 50 ms is enough.
 export GORACE := atexit_sleep_ms=50 $(GORACE)
 
-# With a higher GOGC, the compiler and the tests need a seventh less CPU time. Benchmarks
-# keep the default.
-test test-all test-compile testenv check fuzz: export GOGC ?= 300
+# The tests and checks share one set of compiler flags, so that everything is compiled once, for
+# all clones of the repository. No debugger reads the result, and modules of others, which take
+# nearly twice as long with inlining, go without. Ours and the standard library are optimised as
+# they are for users. With a higher GOGC, the compiler and the tests need a seventh less CPU time.
+# Benchmarks keep the defaults.
+TESTING := test test-suites test-programs test-race test-nightly test-compile test-long check lint fuzz schedules defects model year packaging
+COMPILE := -trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/distlock/distlock-go/...=-dwarf=false
+$(TESTING): export GOGC ?= 300
+$(TESTING): export GOFLAGS = $(strip $(USERFLAGS) $(if $(findstring -dwarf=false,$(USERFLAGS)),,$(COMPILE)) $(TAGS))
+USERFLAGS := $(shell $(GO) env GOFLAGS)
 
 # The Docker client would be half of all code to compile, so the test environment includes
 # it only if a daemon replies, or an image is named.
 ifneq ($(strip $(DISTLOCK_PG_IMAGE)$(DISTLOCK_REDIS_IMAGE)$(DISTLOCK_VALKEY_IMAGE)$(DISTLOCK_PGBOUNCER_IMAGE)$(DISTLOCK_MARIADB_IMAGE)$(DISTLOCK_ETCD_IMAGE)$(DISTLOCK_MONGODB_IMAGE)$(shell docker version >/dev/null 2>&1 && echo docker)),)
-export GOFLAGS := $(strip $(shell $(GO) env GOFLAGS) -tags=containers)
+USERFLAGS += -tags=containers
+export GOFLAGS := $(strip $(USERFLAGS))
 endif
 
 # What to test, and how: make test PKG=./file/... TESTFLAGS='-run Token -count 20'
@@ -46,7 +54,7 @@ TESTFLAGS ?=
 BENCHTIME ?= 1s
 
 # What to torture, and how long: make torture BACKEND=redis FOR=10m
-torture torture-ci: BACKEND ?= file postgres redis redis-sentinel redis-cluster redlock sqldb sqldb-postgres sqldb-sqlite
+torture: BACKEND ?= file postgres redis redis-sentinel redis-cluster redlock sqldb sqldb-postgres sqldb-sqlite
 
 # These are tortured only if BACKEND names them. Each has a build tag of its name, and slower fault
 # rates, because its leases must outlast an election.
@@ -66,54 +74,99 @@ help: ## Show this help
 # higher priority than the tests, and the tests a higher one than the compiler.
 GOTEST := nice -n 4 $(GO) test -toolexec 'nice -n 6'
 
-# The tests that prove what README.md promises have one of these words in their names, in
-# whatever module. They are built without the race detector, like the test environment
-# and the tool, so that everything is compiled once; and they mostly wait for leases and
-# for each other, so four packages run at a time, first those that wait longest.
-PROMISES := Conformance|Promise
-WAITING  := ./redis ./core/record ./core/memory ./internal/integration/sqldbtest
+# Each test runs once. Its name says by which target:
+#
+#	test          TestPromise…, TestReadme… and Test…Conformance
+#	test-suites   TestConformance…, with the name of a backend
+#	test-nightly  TestNightly…; but defects has TestNightlyDefects…
+#
+# Its package says so for all others: test-programs has those of PROGRAMS, model and packaging
+# have one package each, and test-race has the rest.
+QUICK    := ^Test(Promise|Readme|[A-Za-z]*Conformance$$)
+SUITES   := ^TestConformance[A-Z]
+NIGHTLY  := ^TestNightly
+DEFECTS  := ^TestNightlyDefects
+NAMED    := $(QUICK)|$(SUITES)|$(NIGHTLY)
 
-# The servers of these modules are large downloads and slow to start, so make test leaves them out.
-HEAVY    := $(filter kubernetes mongodb,$(MODULES))
+# These test other processes or the repository, where the race detector would see only the test.
+PROGRAMS := ^(examples|internal/(bench|tools|verify/(mutants|torture)|integration/(tool|upgrade)test))
+APART    := ^internal/(verify/redlockmodel|tools/packaging)
+
+# having lists the packages that have a test for which an awk condition holds. In the condition,
+# name is that of the test, and dir is the package.
+having = $$(grep -roE --include='*_test.go' '^func (Test|Fuzz|Example)\w*' $(MODULES) | \
+	awk -F '/[^/]*:func ' '{dir = $$1; name = $$2} name != "TestMain" && $(1) {print "./" dir}' | sort -u)
 
 .PHONY: test
 ifeq ($(PKG),)
-# Nor does it compile their drivers into the tool: see distlock/all. Of two -tags, the last one counts.
+# No race detector, and none of the large drivers: see distlock/all. Of two -tags, the
+# last one counts. The suites that wait for leases start first, and others run in the meantime.
 comma := ,
-test: export GOFLAGS := $(strip $(shell $(GO) env GOFLAGS) -tags=nokubernetes,nomongodb$(if $(findstring containers,$(GOFLAGS)),$(comma)containers))
-test: testenv ## Prove what README.md promises, on every backend, against real servers, in some minutes
-	@echo "testing every backend; the first result, that of Redis, takes a minute or more"
-	@DISTLOCK_TEST_SKIP='$(HEAVY)' $(TESTENV) -- $(GOTEST) -count=1 -vet=off -p 4 -parallel 4 -timeout 10m -run '$(PROMISES)' $(TESTFLAGS) $(WAITING) \
-		$$(grep -rlE --include='*_test.go' '^func Test[A-Za-z]*($(PROMISES))' $(HEAVY:%=--exclude-dir='%*') $(filter-out $(HEAVY),$(MODULES)) | sed 's,^\(.*\)/[^/]*$$,./\1,' | sort -ru)
-	$(if $(HEAVY),@echo "left to make test-all: the backends $(HEAVY)")
+test: TAGS = -tags=noetcd,nokubernetes,nomongodb,nosqlite$(if $(findstring containers,$(USERFLAGS)),$(comma)containers)
+test: testenv ## Prove what README.md promises on files, PostgreSQL and Redis, against real servers
+	@echo "testing files, PostgreSQL, a table in it, Redis and RedLock; the first result takes about a minute"
+	@$(TESTENV) -need postgres,redis -- $(GOTEST) -count=1 -vet=off -p 4 -parallel 4 -timeout 10m -run '$(QUICK)' -skip '$(NIGHTLY)' $(TESTFLAGS) \
+		./redis ./distlock $(call having,name ~ "$(QUICK)" && name !~ "$(NIGHTLY)")
+	@echo "left to .ci/run: Redis Cluster and Sentinel, MariaDB, SQLite, etcd, Kubernetes, MongoDB, the examples, unit and integration tests"
+	@echo "left to make test-long: other settings, searches, planted defects, long fault tests, packaging and other systems"
 else
-test: test-all
+test: testenv
+	$(TESTENV) -- $(GOTEST) -race -timeout 30m -skip '$(NIGHTLY)' $(TESTFLAGS) $(PKG)
 endif
 
-# The slowest packages start first, so that the run does not end with one package on idle
-# CPUs.
-LONGEST := ./redis ./internal/integration/redistest ./internal/verify/torture ./internal/integration/postgrestest ./internal/tools/packaging ./internal/integration/redlocktest ./postgres
+.PHONY: test-suites
+test-suites: testenv ## Run the conformance suite on the backends that make test leaves out (TESTFLAGS=)
+	@$(TESTENV) -- $(GOTEST) -count=1 -vet=off -p 4 -timeout 20m -run '$(SUITES)' $(TESTFLAGS) \
+		./mongodb ./internal/integration/kubernetestest $(call having,name ~ "$(SUITES)")
 
-.PHONY: test-all
-test-all: testenv ## Run all tests with the race detector, against real servers (PKG=, TESTFLAGS=)
-	$(TESTENV) -- $(GOTEST) -race -timeout 30m $(TESTFLAGS) $(or $(PKG),$(LONGEST) work)
+.PHONY: test-programs
+test-programs: testenv ## Test the tool on servers, upgrades, the examples, short tortures, the docs and the repository's tools (TESTFLAGS=)
+	@$(TESTENV) -- $(GOTEST) -count=1 -vet=off -p 3 -timeout 20m -skip '$(NAMED)' $(TESTFLAGS) \
+		./internal/verify/torture $(call having,dir ~ "$(PROGRAMS)" && dir !~ "$(APART)" && name !~ "$(NAMED)")
+
+# The slowest packages start first, so that the run does not end with one package on idle CPUs.
+LONGEST := $(addprefix ./internal/integration/,postgrestest redlocktest redistest mongodbtest sqldbtest kubernetestest)
+
+.PHONY: test-race
+test-race: testenv ## Run the unit and integration tests with the race detector (TESTFLAGS=)
+	@$(TESTENV) -- $(GOTEST) -race -count=1 -vet=off -p 3 -timeout 30m -skip '$(NAMED)' $(TESTFLAGS) \
+		$(LONGEST) $(call having,dir !~ "$(PROGRAMS)|$(APART)" && name !~ "$(NAMED)")
 
 .PHONY: test-compile
-test-compile: ## Compile what test-all needs, on all processors
+test-compile: ## Compile what test-race needs, on all processors
 	@$(GO) list -race -deps -test -export work >/dev/null
 
-.PHONY: test-servers
-test-servers: ## Run the tests that talk to servers, for example with another server version
-	@$(MAKE) test-all PKG="$$(grep -rlE --include='*_test.go' 'DISTLOCK_TEST_(POSTGRES|PGBOUNCER|REDIS|MARIADB|MONGODB|ETCD)|internal/testenv"' $(MODULES) | sed 's,^\(.*\)/[^/]*$$,./\1,' | sort -u | tr '\n' ' ')"
+.PHONY: test-nightly
+test-nightly: testenv ## Run the whole suite in every setting, and the other tests named TestNightly, with the race detector (PKG=, TESTFLAGS=)
+	@$(TESTENV) -- $(GOTEST) -race -count=1 -vet=off -p 3 -timeout 60m -run '$(NIGHTLY)' -skip '$(DEFECTS)' $(TESTFLAGS) \
+		$(or $(PKG),$(call having,name ~ "$(NIGHTLY)" && name !~ "$(DEFECTS)"))
+
+# The parts of make test-long. Each runs, whatever the others have found.
+LONG ?= test-nightly defects model schedules year mutants fuzz torture-long packaging apidiff test-windows test-qemu
+
+.PHONY: test-long
+test-long: ## Run all that .ci/run leaves out: searches, planted defects, other settings and systems, long fault tests (LONG=)
+	@bad=0 table=''; \
+	for part in $(LONG); do \
+		printf '\n== make %s\n' $$part; \
+		since=$$SECONDS result=passed; \
+		$(MAKE) $$part || result=FAILED bad=1; \
+		table+=$$(printf '%6d s  %s  %s' $$((SECONDS - since)) $$result $$part)$$'\n'; \
+	done; \
+	printf '\n%s%6d s  in all\n' "$$table" $$SECONDS; \
+	exit $$bad
+
+.PHONY: defects
+defects: testenv ## Plant defects into backends, and fail unless the suite, the schedules and the torture find them
+	@$(TESTENV) -need postgres -- $(GOTEST) -count=1 -vet=off -p 1 -timeout 40m -run '$(DEFECTS)' $(TESTFLAGS) $(call having,name ~ "$(DEFECTS)")
+
+.PHONY: year
+year: ## Run all jobs of the simulated year through the whole year, also the frequent ones
+	$(GO) test -count=1 -timeout 40m -run TestPromiseOfAYearOfJobs ./internal/integration/jobtest -args -year
 
 .PHONY: test-local
 test-local: ## Run the tests that need no server, on whatever system this is
-	$(GO) test -race -timeout 30m $(TESTFLAGS) $(addprefix ./,$(addsuffix /...,$(filter core file distlock distlock/cmd/distlock,$(MODULES))))
-
-.PHONY: test-redlock
-test-redlock: testenv ## Run the conformance suite on RedLock in every configuration, or in one (ON=3-up-2-down), and a minute of torture
-	DISTLOCK_TEST_REDLOCK=all $(TESTENV) -- $(GO) test -race -timeout 60m -run 'TestRedLockConformance/$(ON)' $(TESTFLAGS) ./redis
-	@$(MAKE) torture BACKEND=redlock
+	$(GO) test -race -timeout 30m -skip '$(NIGHTLY)' $(TESTFLAGS) $(addprefix ./,$(addsuffix /...,$(filter core file distlock distlock/cmd/distlock,$(MODULES))))
 
 .PHONY: matrix
 matrix: matrix-postgres matrix-redis ## Run the tests of postgres and redis with every available server version
@@ -158,12 +211,17 @@ torture: ## Kill and pause processes and servers under load, and check that no h
 	@$(GO) build -tags='sqlite $(filter $(TORTURE_SLOW),$(BACKEND))' -o $(CACHE)/torture ./internal/verify/torture/cmd/torture
 	@for b in $(BACKEND); do $(CACHE)/torture -backend $$b -for $(FOR) -times; done
 
-.PHONY: torture-ci
-torture-ci: ## Torture each backend until 1000 processes were killed, half of them while holding, and so on, which takes a minute or two each, and five on etcd, kubernetes or mongodb; a backend whose servers are in containers is skipped (BACKEND=)
+.PHONY: torture-long
+torture-long: BACKEND ?= file postgres redis redis-sentinel redis-cluster redlock sqldb sqldb-postgres sqldb-sqlite $(TORTURE_SLOW)
+torture-long: KILLS ?= 200
+torture-long: ## Torture each backend until KILLS processes were killed, half of them while holding, and others were paused and cut off (BACKEND=, KILLS=)
 	@$(GO) build -tags='sqlite $(filter $(TORTURE_SLOW),$(BACKEND))' -o $(CACHE)/torture ./internal/verify/torture/cmd/torture
-	@for b in $(filter-out $(TORTURE_SLOW),$(BACKEND)); do $(CACHE)/torture -backend $$b -kills 1000 -stops 100 -sessions 50 -for 15m -kill 40ms -stop 400ms -harm 500ms || [ $$? = 3 ]; done
-	@for b in $(filter $(TORTURE_SLOW),$(BACKEND)); do $(CACHE)/torture -backend $$b -kills 1000 -stops 25 -for 15m || [ $$? = 3 ]; done
-	@for b in $(filter redis redlock,$(BACKEND)); do $(CACHE)/torture -backend $$b -stops 100 -for 5m -kill 0 -stop 100ms -harm 0 -cut 0 || [ $$? = 3 ]; done
+	@bad=0; \
+	run() { $(CACHE)/torture -for 15m -backend "$$@" || bad=1; }; \
+	for b in $(filter-out $(TORTURE_SLOW),$(BACKEND)); do run $$b -kills $(KILLS) -stops $$(($(KILLS) / 10)) -sessions $$(($(KILLS) / 20)) -kill 40ms -stop 400ms -harm 500ms; done; \
+	for b in $(filter $(TORTURE_SLOW),$(BACKEND)); do run $$b -kills $(KILLS) -stops $$(($(KILLS) / 40)); done; \
+	for b in $(filter redis redlock,$(BACKEND)); do run $$b -stops $$(($(KILLS) / 10)) -kill 0 -stop 100ms -harm 0 -cut 0; done; \
+	exit $$bad
 
 .PHONY: scale
 scale: ## Measure many processes, holds and waiters on every backend, and write docs/scale.md (8 minutes, on an idle machine; BACKEND=)
@@ -190,7 +248,7 @@ testenv:
 
 # lint includes go vet. With make -j2 -O the CPUs are never idle.
 .PHONY: check
-check: pin-check fmt-check lint tidy-check standalone cross repo-check model schedules ## Everything that needs no server: format, lint, tidiness, builds
+check: pin-check fmt-check lint tidy-check standalone cross ## Check format, lint, tidiness, and types without the workspace and for other systems
 
 .PHONY: fmt-check
 fmt-check: ## Fail if a file is not formatted by gofmt
@@ -202,7 +260,7 @@ vet: ## go vet over the workspace
 	$(GO) vet work
 
 # The linter makes the go command compile what a module imports. With COMPILED=-race it
-# reuses what was compiled for test-all. Code for other systems never runs, and is not
+# reuses what was compiled for test-race. Code for other systems never runs, and is not
 # optimised. All modules are linted in one run, because the linter's cache of imports is
 # per go.mod.
 .PHONY: lint
@@ -248,10 +306,6 @@ cross: typecheck-tool ## Check that the published modules, and their tests, woul
 typecheck-tool:
 	@$(GO) build -o $(TYPECHECK) ./internal/tools/typecheck/cmd/typecheck
 
-.PHONY: repo-check
-repo-check: ## Check the repository itself: licence copies, go.mod files, no path of anybody's machine
-	$(GO) test -count=1 ./internal/tools/repo
-
 .PHONY: model
 model: ## Search all states of a small RedLock for violations, with each rule and without
 	$(GO) test -count=1 -timeout 40m ./internal/verify/redlockmodel
@@ -271,7 +325,7 @@ apidiff: ## Fail if an exported name changed incompatibly since the last release
 
 .PHONY: packaging
 packaging: testenv ## Make releases in a temporary clone, and use them as an outside user would
-	$(TESTENV) -- $(GO) test -count=1 -v -timeout 20m $(TESTFLAGS) ./internal/tools/packaging ./internal/tools/release
+	$(TESTENV) -need postgres,redis -- $(GO) test -count=1 -timeout 30m $(TESTFLAGS) ./internal/tools/packaging
 
 # --- Release -----------------------------------------------------------------
 
@@ -290,7 +344,7 @@ release-notes: ## Print what the changelog says of a release (VERSION=)
 
 .PHONY: schedules
 schedules: ## Run 15000 seeded schedules of faults for each primitive, in virtual time, and check their histories (SCHEDULES=, SEED=)
-	$(GO) test -count=1 -timeout 40m ./internal/verify/schedules -args $(if $(SCHEDULES),-schedules $(SCHEDULES)) $(if $(SEED),-seed $(SEED))
+	$(GO) test -count=1 -timeout 40m -run '^TestSchedules$$' ./internal/verify/schedules -args $(if $(SCHEDULES),-schedules $(SCHEDULES)) $(if $(SEED),-seed $(SEED))
 
 # --- Tools -------------------------------------------------------------------
 

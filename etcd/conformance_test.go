@@ -31,9 +31,12 @@ func endpoints(t *testing.T) string {
 	return members
 }
 
-func TestConformance(t *testing.T) {
-	const lease = 3 * time.Second // long enough for a busy machine, and short enough to wait for
-	url := "etcd://" + endpoints(t) + "/?timeout=30s&lease=" + lease.String()
+func TestConformanceEtcd(t *testing.T)    { runConformance(t, true) }
+func TestNightlyConformance(t *testing.T) { runConformance(t, false) }
+
+// runConformance runs the suite on a URL with the default of every option.
+func runConformance(t *testing.T, brief bool) {
+	url := "etcd://" + endpoints(t) + "/"
 	locktest.Run(t, locktest.Harness{
 		Open: func(t testing.TB, o core.Observer) core.Provider {
 			p, err := etcd.Open(context.Background(), url, &etcd.Options{Observer: o})
@@ -48,7 +51,7 @@ func TestConformance(t *testing.T) {
 			}
 		},
 		Process: url,
-		Tokens:  true, Words: true, Fair: true, Lease: lease, Renewed: true,
-		Parallel: 8, // Most cases wait.
+		Tokens:  true, Words: true, Fair: true, Lease: 15 * time.Second, Renewed: true,
+		Parallel: 4, Waiting: 40, Brief: brief,
 	})
 }

@@ -88,7 +88,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func TestPromisesOfTheExamples(t *testing.T) {
+func TestExamples(t *testing.T) {
 	database, server := serverURL(t, "DISTLOCK_TEST_POSTGRES"), serverURL(t, "DISTLOCK_TEST_REDIS")
 	backends := map[string]string{"default": "", "file": "file://" + filepath.ToSlash(t.TempDir())}
 	if database != "" {

@@ -33,7 +33,7 @@ func TestConformance(t *testing.T) {
 
 // On a network file system nothing is mapped and there are no events: waiters poll, and
 // the monitor detects losses.
-func TestConformanceOnNetworkFileSystem(t *testing.T) {
+func TestNightlyConformanceOnNetworkFileSystem(t *testing.T) {
 	dir := t.TempDir()
 	h := harness(dir, newRemote)
 	h.Process = "remote:" + dir

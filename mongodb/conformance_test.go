@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"os"
-	"regexp"
 	"testing"
 	"time"
 
@@ -34,14 +33,25 @@ func serverURL(t testing.TB) string {
 	return url + "&serverSelectionTimeoutMS=30000"
 }
 
-func TestConformance(t *testing.T) {
-	const lease, skew = 5 * time.Second, 10 * time.Millisecond // long enough for a busy machine, and short enough to wait for
-	url := serverURL(t) + "&fifo=true&lease=" + lease.String() + "&clock_skew=" + skew.String()
-	locktest.Run(t, locktest.Harness{
+// The suite runs on a URL with the default of every option.
+func TestConformanceMongoDB(t *testing.T) {
+	h := harness(serverURL(t))
+	h.Brief = true
+	locktest.Run(t, h)
+}
+
+func TestNightlyConformance(t *testing.T) {
+	t.Run("every-case", func(t *testing.T) { locktest.Run(t, harness(serverURL(t))) })
+	t.Run("fifo", func(t *testing.T) {
+		h := harness(serverURL(t) + "&fifo=true")
+		h.Fair, h.Brief = true, true
+		locktest.Run(t, h)
+	})
+}
+
+func harness(url string) locktest.Harness {
+	return locktest.Harness{
 		Open: func(t testing.TB, o core.Observer) core.Provider {
-			if repeatedGroups.MatchString(t.Name()) && os.Getenv("DISTLOCK_TEST_MONGODB_GROUPS") != "all" {
-				t.Skip("set DISTLOCK_TEST_MONGODB_GROUPS=all")
-			}
 			p, err := Open(context.Background(), url, &Options{Observer: o})
 			if err != nil {
 				t.Fatal(err)
@@ -54,9 +64,9 @@ func TestConformance(t *testing.T) {
 			}
 		},
 		Process: url,
-		Tokens:  true, Words: true, Raised: true, Fair: true, Lease: lease, Renewed: true,
-		Parallel: 2, // With more, a busy server does not renew the leases in time.
-	})
+		Tokens:  true, Words: true, Raised: true, Lease: 30 * time.Second, Renewed: true,
+		Parallel: 4, Waiting: 40,
+	}
 }
 
 // The optional interfaces are found by type assertion, so a wrong signature would only turn a feature off.
@@ -112,7 +122,3 @@ func TestBatchLargerThanOneCommand(t *testing.T) {
 		t.Errorf("List returned %d of %d records, %v", len(all), len(swaps), err)
 	}
 }
-
-// These groups repeat the group Lock with other kinds of objects, which differ only in the contents
-// of a record. core/record tests those, and here they would triple the server's work.
-var repeatedGroups = regexp.MustCompile(`^TestConformance/(Writer|Semaphore1|Semaphore5|AcquireAll)/`)

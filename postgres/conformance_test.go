@@ -16,45 +16,56 @@ func TestMain(m *testing.M) {
 	locktest.Main(locktest.Tidy(m), func(url string, o core.Observer) (core.Provider, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		return postgres.Open(ctx, url, withLongTimeouts(&postgres.Options{Observer: o}))
+		return postgres.Open(ctx, url, &postgres.Options{Observer: o})
 	})
 }
 
 func TestConformance(t *testing.T) {
-	url := database(t)
-	conformance(t, url, url, func(o *postgres.Options) (*postgres.Provider, error) {
-		return postgres.Open(context.Background(), url, o)
+	h := byURL(database(t))
+	h.Brief = true
+	locktest.Run(t, h)
+}
+
+func TestNightlyConformance(t *testing.T) {
+	t.Run("every-case", func(t *testing.T) { locktest.Run(t, byURL(database(t))) })
+	// The cases with a second process are left out, because that process would not use the pool.
+	t.Run("pool-with-hooks", func(t *testing.T) {
+		url, hooks := hookedDatabase(t)
+		pool := hooks.pool(t, url)
+		t.Cleanup(func() { hooks.checkBalanced(t) })
+		locktest.Run(t, harness(url, func(o *postgres.Options) (*postgres.Provider, error) {
+			return postgres.NewFromPool(pool, withLongTimeouts(o))
+		}))
 	})
 }
 
-// The suite on a pool with hooks, a tracer and limits. The cases with a second process are left
-// out, because that process would not use the pool.
-func TestSuiteOnAPoolWithHooks(t *testing.T) {
-	url, hooks := hookedDatabase(t)
-	pool := hooks.pool(t, url)
-	t.Cleanup(func() { hooks.checkBalanced(t) })
-	conformance(t, url, "", func(o *postgres.Options) (*postgres.Provider, error) { return postgres.NewFromPool(pool, o) })
+// byURL returns the harness for a URL, with the default of every option.
+func byURL(url string) locktest.Harness {
+	h := harness(url, func(o *postgres.Options) (*postgres.Provider, error) {
+		return postgres.Open(context.Background(), url, o)
+	})
+	h.Process = url
+	return h
 }
 
-func conformance(t *testing.T, url, process string, open func(*postgres.Options) (*postgres.Provider, error)) {
-	locktest.Run(t, locktest.Harness{
+func harness(url string, open func(*postgres.Options) (*postgres.Provider, error)) locktest.Harness {
+	return locktest.Harness{
 		Open: func(t testing.TB, o core.Observer) core.Provider {
-			p, err := open(withLongTimeouts(&postgres.Options{Observer: o}))
+			p, err := open(&postgres.Options{Observer: o})
 			if err != nil {
 				t.Fatal(err)
 			}
 			return withoutInspector{p, p}
 		},
-		Process: process,
-		Tokens:  true,
-		Words:   true,
-		Raised:  true,
+		Tokens: true,
+		Words:  true,
+		Raised: true,
 		// Fair is not claimed: each process has one place in the server's queue, in
 		// order of arrival, so processes take turns; see TestProcessesTakeTurns.
 		Lose:     func(t testing.TB, _ core.Provider, kind core.Kind, name string) { terminate(t, url, kind, name) },
 		Check:    func(t testing.TB) { withConn(t, url, func(c *pgx.Conn) { checkNoLeaks(t, c) }) },
-		Parallel: 8, // Most cases wait.
-	})
+		Parallel: 4,
+	}
 }
 
 // withoutInspector hides that a provider is a core.Inspector. The server knows keys, not names,

@@ -3,6 +3,7 @@ package redis_test
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"strings"
@@ -50,6 +51,45 @@ func (n *network) dial(ctx context.Context, to, addr string) (net.Conn, error) {
 	}
 	n.conns = append(n.conns, c)
 	return c, err
+}
+
+// relay returns an address that leads to addr by this network until the test ends, for a provider
+// that dials by itself.
+func (n *network) relay(t testing.TB, addr string) string {
+	t.Helper()
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all sync.WaitGroup
+	t.Cleanup(func() {
+		_ = l.Close()
+		n.fail()
+		all.Wait()
+	})
+	all.Go(func() {
+		for in, err := l.Accept(); err == nil; in, err = l.Accept() {
+			all.Go(func() { n.forward(in, addr) })
+		}
+	})
+	return l.Addr().String()
+}
+
+// forward copies between in and a new connection to addr, until one of them is closed.
+func (n *network) forward(in net.Conn, addr string) {
+	defer in.Close()
+	out, err := n.dial(context.Background(), "tcp", addr)
+	if err != nil {
+		return
+	}
+	var requests sync.WaitGroup
+	requests.Go(func() {
+		_, _ = io.Copy(out, in)
+		_ = out.Close()
+	})
+	_, _ = io.Copy(in, out)
+	_ = in.Close()
+	requests.Wait()
 }
 
 // fail closes all connections, and refuses new ones until end is called.

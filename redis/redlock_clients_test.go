@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -18,7 +17,7 @@ import (
 func TestNewRedLock(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 4, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			opts := testOptions(fmt.Sprintf("clients%d", time.Now().UnixNano()))
+			opts := redis.Options{Namespace: newNamespace()}
 			var clients []goredis.UniversalClient
 			for _, addr := range redlockServers(t, n, 0) {
 				c := goredis.NewClient(&goredis.Options{Addr: addr})
@@ -64,7 +63,7 @@ func TestNewRedLock(t *testing.T) {
 // A minority that refuses connections costs nothing with the driver's defaults,
 // either: it dials five times, a tenth of a second apart, and nobody waits for it.
 func TestNewRedLockWithADeadClient(t *testing.T) {
-	opts := testOptions(fmt.Sprintf("deadclient%d", time.Now().UnixNano()))
+	opts := redis.Options{Namespace: newNamespace()}
 	up := redlockServers(t, 2, 0)
 	bootstrap(t, up, opts)
 	var clients []goredis.UniversalClient

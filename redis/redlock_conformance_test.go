@@ -3,7 +3,6 @@ package redis_test
 import (
 	"context"
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -19,39 +18,22 @@ import (
 
 const nodesVar = "DISTLOCK_TEST_REDIS_NODES"
 
-// leaseVar overrides the lease of RedLock, for a machine so busy that a process may stall
-// for as long as the default lease.
-const leaseVar = "DISTLOCK_TEST_LEASE"
-
-// redlockOptions returns the options of every provider here, including those in other
-// processes.
-func redlockOptions(t testing.TB, prefix string) redis.Options {
-	o := testOptions(prefix)
-	if text := os.Getenv(leaseVar); text != "" {
-		var err error
-		if o.Lease, err = time.ParseDuration(text); err != nil && t != nil {
-			t.Fatalf("%s: %v", leaseVar, err)
-		}
-		o.Claim, o.WaitLease = o.Lease/2, o.Lease*3/2
-	}
-	return o
-}
-
 // deadAddress returns the address of a server that is down. A 0 before its port sorts it
 // first, so it is the server on which waiters would queue.
 func deadAddress(t testing.TB) string { return strings.Replace(locktest.Refusing(t), ":", ":0", 1) }
 
-// TestRedLockConformance runs in parallel with no other suite: each of its locks uses
-// several servers.
 func TestRedLockConformance(t *testing.T) {
-	type serverCounts struct{ up, down int }
-	setups := []serverCounts{{2, 1}}
-	if os.Getenv("DISTLOCK_TEST_REDLOCK") == "all" { // make test-redlock; each takes minutes.
-		setups = []serverCounts{{3, 0}, {5, 0}, {2, 1}, {3, 2}, {1, 0}}
-	}
-	for _, servers := range setups {
+	runInParallel(t)
+	runOnRedLock(t, 3, 0, true)
+}
+
+func TestNightlyRedLockConformance(t *testing.T) {
+	for _, servers := range []struct {
+		up, down int
+		brief    bool
+	}{{3, 0, false}, {2, 1, false}, {5, 0, true}, {3, 2, true}, {1, 0, true}} {
 		t.Run(fmt.Sprintf("%d-up-%d-down", servers.up, servers.down), func(t *testing.T) {
-			runRedLockConformance(t, servers.up, servers.down)
+			runOnRedLock(t, servers.up, servers.down, servers.brief)
 		})
 	}
 }
@@ -87,74 +69,44 @@ func bootstrap(t testing.TB, servers []string, opts redis.Options) {
 	}
 }
 
-func redlockProcess(process string, observer core.Observer) (core.Provider, error) {
-	prefix, servers, _ := strings.Cut(process, " ")
-	o := redlockOptions(nil, prefix)
-	o.Observer = observer
-	return redis.OpenRedLock(strings.Split(servers, ","), &o)
-}
-
-func runRedLockConformance(t *testing.T, up, down int) {
-	servers := redlockServers(t, up, down)
-	prefix := fmt.Sprintf("redlock%d", time.Now().UnixNano())
-	o := redlockOptions(t, prefix)
-	bootstrap(t, servers[:up], o)
+// runOnRedLock runs the suite on a URL that has the default of every option but the namespace.
+func runOnRedLock(t *testing.T, up, down int, brief bool) {
+	servers, namespace := redlockServers(t, up, down), newNamespace()
+	bootstrap(t, servers[:up], redis.Options{Namespace: namespace})
 	var clients []*goredis.Client
 	for _, server := range servers[:up] {
 		c := goredis.NewClient(&goredis.Options{Addr: server})
 		defer c.Close()
+		defer deleteKeys(t, c, namespace)
 		clients = append(clients, c)
 	}
-	locktest.Run(t, locktest.Harness{
-		Open: func(t testing.TB, observer core.Observer) core.Provider {
-			mine := o
-			mine.Observer = observer
-			return openRedLock(t, servers, mine)
-		},
-		Lose: func(t testing.TB, _ core.Provider, kind core.Kind, name string) {
-			suffix := map[core.Kind]string{core.KindLock: "", core.KindRWLock: ":rw", core.KindSemaphore: ":sem"}[kind]
-			key := prefix + ":{" + name + "}" + suffix
-			// On all servers at once: a vote that is missing on a minority is soon restored.
-			var all sync.WaitGroup
-			for _, c := range clients {
-				all.Go(func() {
-					if err := c.Del(context.Background(), key, prefix+":{"+name+"}:gate").Err(); err != nil {
-						t.Errorf("DEL %q: %v", key, err)
-					}
-				})
-			}
-			all.Wait()
-		},
-		Process:  "redlock " + prefix + " " + strings.Join(servers, ","),
-		Tokens:   true,
-		Words:    true,
-		Raised:   true,
-		Fair:     true,
-		Lease:    o.Lease,
-		Renewed:  true,
-		Parallel: parallelism,
-		Check: func(t testing.TB) {
-			for _, c := range clients {
-				checkNoLeftoverRedLockKeys(t, c, o)
-			}
-		},
-		Foreign: func(stack string) bool { return strings.Contains(stack, "go-redis") },
-	})
-	for _, c := range clients {
-		for _, key := range c.Keys(context.Background(), prefix+":*").Val() {
-			c.Del(context.Background(), key)
+	h := features()
+	h.Process = "redis://" + strings.Join(servers, ",") + "/?mode=redlock&namespace=" + namespace
+	h.Open, h.Brief = opener(h.Process), brief
+	h.Lose = func(t testing.TB, _ core.Provider, kind core.Kind, name string) {
+		// On all servers at once: a vote that is missing on a minority is soon restored.
+		var all sync.WaitGroup
+		for _, c := range clients {
+			all.Go(func() { deleteHolds(t, c, namespace, kind, name) })
+		}
+		all.Wait()
+	}
+	h.Check = func(t testing.TB) {
+		for _, c := range clients {
+			checkNoLeftoverRedLockKeys(t, c, namespace)
 		}
 	}
+	locktest.Run(t, h)
 }
 
 // checkNoLeftoverRedLockKeys is checkNoLeftoverKeys for a server that keeps a guard. A
 // process that has ended without Close may not have sent its last release to a minority of
 // the servers; what it leaves there ends with its lease.
-func checkNoLeftoverRedLockKeys(t testing.TB, c goredis.UniversalClient, o redis.Options) {
-	prefix, leases := o.Namespace, time.Now()
+func checkNoLeftoverRedLockKeys(t testing.TB, c goredis.UniversalClient, prefix string) {
+	leases := time.Now()
 	dead := strings.Contains(t.Name(), "/Processes/")
 	if dead {
-		leases = leases.Add(o.Lease + 2*time.Second)
+		leases = leases.Add(defaultLease + 2*time.Second)
 	}
 	forEachServer(t, c, func(ctx context.Context, c goredis.Cmdable) {
 		for key, ttl := range keyTTLs(ctx, t, c, prefix) {

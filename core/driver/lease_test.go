@@ -220,7 +220,7 @@ func TestAJumpOfTheWallClockBackChangesNothing(t *testing.T) {
 	})
 }
 
-func TestTenThousandLeasesShareOneBatch(t *testing.T) {
+func TestNightlyTenThousandLeasesShareOneBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 10_000
 		f := &fakeBackend{}

@@ -90,8 +90,9 @@ var cancelRules = []rule{
 		},
 	},
 	{
-		name: "cancelled-waiter-leaves",
-		text: "A cancelled waiter leaves nothing behind: once the holder has released the lock, the lock is free.",
+		name:    "cancelled-waiter-leaves",
+		text:    "A cancelled waiter leaves nothing behind: once the holder has released the lock, the lock is free.",
+		perKind: true,
 		test: func(t *testCase) { // B25
 			p, q, name := t.open(), t.open(), t.name()
 			h := t.acquire(t.lock(p, name))
@@ -132,8 +133,9 @@ var cancelRules = []rule{
 		},
 	},
 	{
-		name: "cancel-at-the-grant",
-		text: "An acquire that is cancelled at the moment of the grant either holds the lock, or fails and the lock is free: never both, never neither.",
+		name:    "cancel-at-the-grant",
+		text:    "An acquire that is cancelled at the moment of the grant either holds the lock, or fails and the lock is free: never both, never neither.",
+		perKind: true,
 		test: func(t *testCase) {
 			p, q, name := t.open(), t.open(), t.name()
 			for i := range 60 {

@@ -54,7 +54,7 @@ func (t *testCase) checkNothingHeld(ctx context.Context) {
 		return
 	}
 	for _, name := range t.names {
-		for {
+		for start := time.Now(); ; backOff(start) {
 			left, err := inspector.Inspect(ctx, name)
 			if err == nil && len(left) == 0 {
 				break
@@ -63,7 +63,6 @@ func (t *testCase) checkNothingHeld(ctx context.Context) {
 				t.Errorf("the case has released everything, but the backend still has %+v (error %v)", left, err)
 				return
 			}
-			time.Sleep(time.Millisecond)
 		}
 	}
 }

@@ -130,6 +130,7 @@ var compositeRules = []rule{
 		name:     "loss-of-one-is-a-loss-of-all",
 		text:     "A hold on several locks is lost as soon as one of them is; its Release frees the others.",
 		requires: []requirement{canLose},
+		waits:    true,
 		test: func(t *testCase) { // D41
 			p, q := t.open(), t.open()
 			a, b, c := t.name(), t.name(), t.name()

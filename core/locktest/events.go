@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 
@@ -51,16 +50,6 @@ func (e *eventLog) unexpectedLosses() string {
 		}
 	}
 	return text.String()
-}
-
-// renewalsWereLate reports whether a renewal has failed, or a lease has expired before its renewal.
-func (e *eventLog) renewalsWereLate() bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return slices.ContainsFunc(e.all, func(ev core.Event) bool {
-		return ev.Type == core.EventRenewFailed && !errors.Is(ev.Err, core.ErrClosed) ||
-			ev.Type == core.EventLost && strings.Contains(fmt.Sprint(ev.Err), "the lease expired")
-	})
 }
 
 // backendErrors describes the errors between the providers and the backend, which may explain a

@@ -9,8 +9,9 @@ import (
 
 var exclusionRules = []rule{
 	{
-		name: "excludes",
-		text: "While a lock is held, no other acquire succeeds, whether it uses the same Lock, the same provider or another provider.",
+		name:    "excludes",
+		text:    "While a lock is held, no other acquire succeeds, whether it uses the same Lock, the same provider or another provider.",
+		perKind: true,
 		test: func(t *testCase) { // A1
 			p, q, name := t.open(), t.open(), t.name()
 			l := t.lock(p, name)
@@ -23,8 +24,9 @@ var exclusionRules = []rule{
 		},
 	},
 	{
-		name: "free-after-release",
-		text: "A lock that was released can be acquired again, at once and by anybody.",
+		name:    "free-after-release",
+		text:    "A lock that was released can be acquired again, at once and by anybody.",
+		perKind: true,
 		test: func(t *testCase) { // A1
 			p, q, name := t.open(), t.open(), t.name()
 			for range 3 {

@@ -76,6 +76,7 @@ var exportRules = []rule{
 		name:     "unused-export-expires",
 		text:     "An exported hold that nobody imports expires with its lease, and cannot be imported afterwards.",
 		requires: []requirement{hasLeases},
+		waits:    true,
 		test: func(t *testCase) {
 			p, q, name := t.open(), t.open(), t.name()
 			text := t.export(t.acquire(p.NewLock(name)))

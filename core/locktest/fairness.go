@@ -21,6 +21,7 @@ var fairnessRules = []rule{
 		name:     "first-come-first-served-across-providers",
 		text:     "The waiters of several processes are served in order of arrival.",
 		requires: []requirement{isFair},
+		perKind:  true,
 		test: func(t *testCase) {
 			p, q, r := t.open(), t.open(), t.open()
 			t.checkFIFO([]core.Provider{p, q, r, p, q, r, q, p}, nil)

@@ -145,8 +145,9 @@ var inspectorRules = []rule{
 		},
 	},
 	{
-		name: "break-ends-holds",
-		text: "Break ends every hold on one object and returns their number. The holders detect the loss, and a waiter gets the lock.",
+		name:  "break-ends-holds",
+		text:  "Break ends every hold on one object and returns their number. The holders detect the loss, and a waiter gets the lock.",
+		waits: true,
 		test: func(t *testCase) {
 			p, q, name := t.open(), t.open(), t.name()
 			b, ok := t.open().(core.Breaker)
@@ -178,8 +179,9 @@ var inspectorRules = []rule{
 		},
 	},
 	{
-		name: "break-ends-what-was-shown",
-		text: "BreakHolds ends the holds that Inspect returned, and no hold that has begun since.",
+		name:  "break-ends-what-was-shown",
+		text:  "BreakHolds ends the holds that Inspect returned, and no hold that has begun since.",
+		waits: true,
 		test: func(t *testCase) {
 			p, q, name := t.open(), t.open(), t.name()
 			i := t.inspector(t.open())

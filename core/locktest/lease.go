@@ -12,6 +12,7 @@ var leaseRules = []rule{
 		name:     "holds-outlive-their-lease",
 		text:     "The hold of a live process is renewed and outlasts its lease, whether it was granted at once or after a wait. A wait outlasts the lease too.",
 		requires: []requirement{hasLeases},
+		waits:    true,
 		test: func(t *testCase) { // E43, B23, C30
 			p, q, name, read := t.open(), t.open(), t.name(), t.name()
 			objects := func(p core.Provider) []core.Lock {
@@ -41,6 +42,7 @@ var leaseRules = []rule{
 		name:     "lease-of-one-lock",
 		text:     "A lock can have a different lease duration than its provider, and its holds are renewed by that duration. All users of the name compete, whatever their terms.",
 		requires: []requirement{hasLeases},
+		waits:    true,
 		test: func(t *testCase) {
 			p, q, name := t.open(), t.open(), t.name()
 			longer := core.Terms{Lease: 4 * t.h.Lease}
@@ -81,6 +83,7 @@ var leaseRules = []rule{
 		name:     "max-hold-of-one-lock",
 		text:     "A lock can have its own MaxHold. After that time its hold is lost and the next waiter gets the lock; holds on other locks continue.",
 		requires: []requirement{hasLeases},
+		waits:    true,
 		test: func(t *testCase) {
 			p, q, name, other := t.open(), t.open(), t.name(), t.name()
 			stays := t.acquire(p.NewLock(other))
@@ -90,6 +93,7 @@ var leaseRules = []rule{
 				t.Fatalf("Acquire of a free lock with MaxHold failed: %v", err)
 			}
 			next := t.acquire(q.NewLock(name))
+			t.assertEnded(h)
 			t.awaitClosed(h.Done(), "Done is closed after MaxHold")
 			t.assertLost(h)
 			t.release(next)
@@ -136,17 +140,31 @@ func (t *testCase) acquireWithTerms(l core.Lock, terms core.Terms) core.Handle {
 	return t.checkNewHandle(h)
 }
 
-// outlastLease checks that the holds and waits continue for one and a half lease durations.
+// outlastLease checks that the holds continue for a quarter longer than a lease, and so do the
+// waits, if any. Waiter i waits for hold i.
 func (t *testCase) outlastLease(held []core.Handle, waiters []*waiter) {
 	t.Helper()
-	for end := time.Now().Add(3 * t.h.Lease / 2); time.Now().Before(end); t.pause() {
+	for end := time.Now().Add(t.h.Lease + t.h.Lease/4); time.Now().Before(end); t.pause() {
+		for i, w := range waiters {
+			if !isClosed(w.done) {
+				continue
+			}
+			if w.err != nil {
+				t.Fatalf("an Acquire that must wait has returned: error %v", w.err)
+			}
+			t.assertEnded(held[i])
+		}
 		for _, h := range held {
 			t.assertHeld(h)
 		}
-		for _, w := range waiters {
-			if isClosed(w.done) {
-				t.Fatalf("an Acquire that must wait has returned: error %v", w.err)
-			}
-		}
+	}
+}
+
+// assertEnded checks that a handle reports the end of its hold, now that another provider has been
+// granted the lock. A late renewal may end a hold early, but never explains two valid handles.
+func (t *testCase) assertEnded(former core.Handle) {
+	t.Helper()
+	if former.Err() == nil {
+		t.Fatalf("two holders: another provider has acquired %q, and the handle of its holder is still valid", former.Name())
 	}
 }

@@ -30,6 +30,9 @@
 // spreads the cases over processes. Every case uses unique lock names, so several processes may
 // test one backend at the same time.
 //
+// No case runs twice, and a hold that is lost without a cause fails its case. So give the backend
+// a lease that is much longer than any pause of the machine, and see [Harness.Waiting].
+//
 // The suite covers the scenarios A to D and H of the test suite of madelson/DistributedLock; a
 // case that comes from there has its number, such as A5. Scenarios that have no meaning in this
 // API are left out: invalid timeouts (A3, B21, H88: a context has none), synchronous and
@@ -115,10 +118,20 @@ type Harness struct {
 	// process is the test binary, started again for the test that calls Run, so whatever this
 	// test does before and after Run is repeated for each group. Default: 1, one group after the
 	// other, in this process. The default also applies if -run names cases.
-	//
-	// So many processes can overload a machine. A case that fails while leases are not renewed
-	// in time therefore runs once more, after all groups have ended.
 	Parallel int
+
+	// Waiting is how many more processes run the cases that wait for a renewal or for the end of a
+	// lease, one case in each. These cases use almost no CPU, and last up to two and a half
+	// leases. With 40 they all wait at the same time, so the suite can use a lease that no busy
+	// machine lets expire, such as the backend's default. Waiting applies only if Parallel does.
+	// Default: 0, these cases run with their groups.
+	Waiting int
+
+	// Brief shortens the four groups that repeat the group Lock on other objects. Writer and
+	// Semaphore1 keep one case for each thing that a backend does by itself for each kind: grant,
+	// wake, cancel, order, release, and count tokens. Semaphore5 and AcquireAll are skipped. It
+	// is for a backend that is built on core/driver, whose engine treats all kinds alike.
+	Brief bool
 
 	waitEvents *atomic.Int32 // whether the backend sends EventWaiting; see waitWith
 }
@@ -137,15 +150,16 @@ func Run(t *testing.T, h Harness) {
 	}
 	h.waitEvents = new(atomic.Int32)
 	if runsInParallel(t, h) {
-		runParallel(t, h.Parallel)
+		runParallel(t, h)
 		return
 	}
 	for _, g := range groups() {
-		if !runsHere(g) {
+		rules := rulesHere(&h, &g)
+		if len(rules) == 0 {
 			continue
 		}
 		t.Run(g.name, func(t *testing.T) {
-			for _, r := range g.rules {
+			for _, r := range rules {
 				t.Run(r.name, func(t *testing.T) { runCase(t, h, g.view, r) })
 			}
 		})
@@ -190,7 +204,22 @@ type rule struct {
 	name     string
 	text     string // the statement, which a failure prints
 	requires []requirement
+	waits    bool // for a renewal or the end of a lease, if the backend has leases
+	perKind  bool // the case runs on a writer and a semaphore too, even with Harness.Brief
 	test     func(t *testCase)
+}
+
+// skipReason returns why the rule is not tested on this backend in this view, or "".
+func (r *rule) skipReason(h *Harness, v *view) string {
+	if h.Brief && v.name != lockView.name && (!r.perKind || v.composite || v.reserved > 0) {
+		return "Harness.Brief is true: only the group Lock has this case"
+	}
+	for _, n := range r.requires {
+		if !n.met(h, v) {
+			return n.skipReason
+		}
+	}
+	return ""
 }
 
 // A requirement is a feature that a case needs, and that some backends or views lack.
@@ -221,18 +250,11 @@ var (
 )
 
 func runCase(t *testing.T, h Harness, v view, r rule) {
-	for _, n := range r.requires {
-		if !n.met(&h, &v) {
-			t.Skip(n.skipReason)
-		}
+	if reason := r.skipReason(&h, &v); reason != "" {
+		t.Skip(reason)
 	}
 	tc := &testCase{T: t, h: h, view: v, rule: r}
 	tc.oldGoroutines = goroutines()
-	defer func() {
-		if t.Failed() && h.Renewed && tc.events.renewalsWereLate() {
-			t.Log(lateRenewals + r.name)
-		}
-	}()
 	defer tc.finish()
 	r.test(tc)
 }

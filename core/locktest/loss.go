@@ -14,6 +14,7 @@ var lossRules = []rule{
 		name:     "loss-is-reported",
 		text:     "When a hold ends without a release, Done is closed and Err matches ErrLost from then on.",
 		requires: []requirement{canLose},
+		waits:    true,
 		test: func(t *testCase) { // A12
 			p, name := t.open(), t.name()
 			h := t.acquire(t.lock(p, name))
@@ -30,6 +31,7 @@ var lossRules = []rule{
 		name:     "loss-before-the-first-check",
 		text:     "A loss is reported even if nobody had called Done or Err before it happened.",
 		requires: []requirement{canLose, isSingleLock},
+		waits:    true,
 		test: func(t *testCase) { // A13
 			p, q, name := t.open(), t.open(), t.name()
 			ctx, cancel := t.timeoutContext()
@@ -49,6 +51,7 @@ var lossRules = []rule{
 		name:     "release-after-loss",
 		text:     "Release of a lost hold returns ErrLost at once, on every call, and never frees a later hold.",
 		requires: []requirement{canLose},
+		waits:    true,
 		test: func(t *testCase) { // A12
 			p, q, name := t.open(), t.open(), t.name()
 			h := t.acquire(t.lock(p, name))
@@ -74,6 +77,7 @@ var lossRules = []rule{
 		name:     "late-release-spares-the-next-holder",
 		text:     "Release of a hold whose loss has not been detected yet never frees the next hold.",
 		requires: []requirement{canLose, isSingleLock},
+		perKind:  true,
 		test: func(t *testCase) {
 			p, q, name := t.open(), t.open(), t.name()
 			h := t.acquire(t.lock(p, name))
@@ -91,6 +95,7 @@ var lossRules = []rule{
 		name:     "loss-lets-a-waiter-in",
 		text:     "When a hold is lost, a waiter gets the lock.",
 		requires: []requirement{canLose, isSingleLock},
+		waits:    true,
 		test: func(t *testCase) {
 			p, q, name := t.open(), t.open(), t.name()
 			h := t.acquire(t.lock(p, name))
@@ -107,6 +112,7 @@ var lossRules = []rule{
 		name:     "loss-of-a-former-holder",
 		text:     "A waiter that got the lock after a loss can lose it too.",
 		requires: []requirement{canLose, isSingleLock},
+		waits:    true,
 		test: func(t *testCase) {
 			p, name := t.open(), t.name()
 			h := t.acquire(t.lock(p, name))
@@ -123,6 +129,7 @@ var lossRules = []rule{
 		name:     "provider-goes-on-after-a-loss",
 		text:     "A provider that has lost a hold still works: it can acquire the same lock again, and other locks.",
 		requires: []requirement{canLose},
+		waits:    true,
 		test: func(t *testCase) {
 			p, name, other := t.open(), t.name(), t.name()
 			for range 2 {
@@ -170,6 +177,7 @@ var lossRules = []rule{
 		name:     "loss-cancels-do",
 		text:     "Do cancels the context of its function when the lock is lost, with a cause that matches ErrLost, and its error matches ErrLost whatever the function returns.",
 		requires: []requirement{canLose},
+		waits:    true,
 		test: func(t *testCase) { // D41 in the view of several locks
 			p, name := t.open(), t.name()
 			err := core.Do(t.Context(), t.lock(p, name), func(ctx context.Context) error {

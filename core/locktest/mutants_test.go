@@ -37,9 +37,9 @@ type mutant struct {
 
 var mutants = slices.Concat(holdMutants, endMutants, kindMutants, valueMutants, leaseMutants)
 
-// TestSuiteFindsDefects shows that each defect fails the cases that are meant to find it. A
+// TestNightlyDefectsFailTheirCases shows that each defect fails the cases that are meant to find it. A
 // suite that cannot fail proves nothing.
-func TestSuiteFindsDefects(t *testing.T) {
+func TestNightlyDefectsFailTheirCases(t *testing.T) {
 	var all []string
 	for _, m := range mutants {
 		all = append(all, m.caughtBy...)
@@ -105,7 +105,7 @@ func runMutant(t *testing.T, test, mutant string, cases []string) (failed []stri
 func TestMutant(t *testing.T) {
 	name := os.Getenv(mutantVariable)
 	if name == "" {
-		t.Skip("for TestSuiteFindsDefects only")
+		t.Skip("for TestNightlyDefectsFailTheirCases only")
 	}
 	if part := os.Getenv(silentVariable); part != "" && part == os.Getenv("DISTLOCK_LOCKTEST_PART") {
 		t.Skip("for TestParallelRunReportsFailures")

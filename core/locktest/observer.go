@@ -73,6 +73,7 @@ var observerRules = []rule{
 		name:     "events-of-a-loss",
 		text:     "After a loss the observer gets EventLost, with the cause, and no EventReleased.",
 		requires: []requirement{canLose},
+		waits:    true,
 		test: func(t *testCase) {
 			p, name := t.open(), t.name()
 			h := t.acquire(p.NewLock(name))

@@ -50,18 +50,21 @@ var processRules = []rule{
 		name:     "exit-frees-what-was-held",
 		text:     "If a process exits without a release, its locks go to their waiters.",
 		requires: []requirement{hasProcess},
+		waits:    true,
 		test:     func(t *testCase) { t.checkFreedBy((*process).exit) }, // A17
 	},
 	{
 		name:     "kill-frees-what-was-held",
 		text:     "If a process is killed, its locks go to their waiters.",
 		requires: []requirement{hasProcess},
+		waits:    true,
 		test:     func(t *testCase) { t.checkFreedBy((*process).kill) }, // A18, B24, C31
 	},
 	{
 		name:     "killed-waiter-is-passed-over",
 		text:     "A process that was killed while it waited gets nothing, and blocks no other waiter.",
 		requires: []requirement{hasProcess},
+		waits:    true,
 		test: func(t *testCase) {
 			p, q := t.open(), t.open()
 			var names []string
@@ -84,6 +87,7 @@ var processRules = []rule{
 		name:     "killed-writer-lets-readers-in",
 		text:     "A writer that was killed while it waited no longer blocks readers.",
 		requires: []requirement{hasProcess},
+		waits:    true,
 		test: func(t *testCase) {
 			p, name, other := t.open(), t.name(), t.startProcess()
 			r := t.acquire(reader(p, name))
@@ -106,6 +110,7 @@ var processRules = []rule{
 		name:     "tokens-grow-over-processes",
 		text:     "Tokens grow over all processes, even after one was killed.",
 		requires: []requirement{hasProcess, hasTokens},
+		waits:    true,
 		test: func(t *testCase) {
 			p, other := t.open(), t.startProcess()
 			last := make([]uint64, len(exclusiveModes))
@@ -132,8 +137,9 @@ var processRules = []rule{
 	},
 	{
 		name:     "stopped-process-detects-its-loss",
-		text:     "If a process was stopped for longer than its lease, its first call of Err reports the loss, and its release does not affect the next holder.",
+		text:     "If a process was stopped until another got its lock, its first call of Err reports the loss, and its release does not affect the next holder.",
 		requires: []requirement{hasProcess, canStop, hasLeases},
+		waits:    true,
 		test: func(t *testCase) {
 			p, q := t.open(), t.open()
 			var names []string
@@ -146,9 +152,8 @@ var processRules = []rule{
 				other.stop()
 				stopped = append(stopped, other)
 			}
-			time.Sleep(t.h.Lease + t.h.Lease/4)
 			for i, mode := range exclusiveModes {
-				h := t.acquire(mode.object(p, names[i]))
+				h := t.acquire(mode.object(p, names[i])) // It waits for the end of the lease.
 				if t.h.Tokens {
 					t.assertTokenAbove(h, tokens[i])
 				}

@@ -21,9 +21,9 @@ func TestMain(m *testing.M) {
 	locktest.Main(locktest.Tidy(m), dial)
 }
 
-// TestSuiteOverSockets runs the suite on a backend that other processes can reach, so that the
+// TestConformanceOverSockets runs the suite on a backend that other processes can reach, so that the
 // cases about processes are tested here too.
-func TestSuiteOverSockets(t *testing.T) {
+func TestConformanceOverSockets(t *testing.T) {
 	runOverSockets(t, listen(t), time.Minute)
 }
 
@@ -40,8 +40,8 @@ var socketMutants = []struct {
 		[]string{"Processes/tokens-grow-over-processes"}},
 }
 
-// TestProcessCasesFindDefects is TestSuiteFindsDefects for the cases that need child processes.
-func TestProcessCasesFindDefects(t *testing.T) {
+// TestNightlyDefectsFailProcessCases is TestNightlyDefectsFailTheirCases for the cases that need child processes.
+func TestNightlyDefectsFailProcessCases(t *testing.T) {
 	for _, m := range socketMutants {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
@@ -60,7 +60,7 @@ func TestSocketMutant(t *testing.T) {
 			return
 		}
 	}
-	t.Skip("for TestProcessCasesFindDefects only")
+	t.Skip("for TestNightlyDefectsFailProcessCases only")
 }
 
 func runOverSockets(t *testing.T, d *daemon, timeout time.Duration) {

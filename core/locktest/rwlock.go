@@ -231,6 +231,7 @@ var readerRules = []rule{
 		name:     "readers-learn-of-a-loss",
 		text:     "Readers whose holds are lost detect the loss, and a writer gets the lock.",
 		requires: []requirement{canLose},
+		waits:    true,
 		test: func(t *testCase) {
 			p, q, name := t.open(), t.open(), t.name()
 			r1, r2 := t.acquire(reader(p, name)), t.acquire(reader(p, name))

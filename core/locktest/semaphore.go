@@ -277,6 +277,7 @@ var semaphoreRules = []rule{
 		name:     "lost-permits-are-free",
 		text:     "The holders of lost permits detect the loss, and the permits go to others.",
 		requires: []requirement{canLose},
+		waits:    true,
 		test: func(t *testCase) {
 			p, q, name := t.open(), t.open(), t.name()
 			held := t.acquireAllPermits(p, p, name, 2)

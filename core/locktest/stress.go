@@ -39,8 +39,9 @@ var stressRules = []rule{
 		},
 	},
 	{
-		name: "mixed-operations-at-once",
-		text: "Exclusion holds under any mix of attempts, waits, timeouts and double releases.",
+		name:    "mixed-operations-at-once",
+		text:    "Exclusion holds under any mix of attempts, waits, timeouts and double releases.",
+		perKind: true,
 		test: func(t *testCase) {
 			providers := []core.Provider{t.open(), t.open(), t.open()}
 			name := t.name()

@@ -99,6 +99,10 @@ func (t *testCase) shortTimeout() time.Duration { return t.h.Patience / 5 }
 // pause sleeps, to give something that must not happen the time to happen.
 func (t *testCase) pause() { time.Sleep(t.h.Pause) }
 
+// backOff sleeps between two polls of a condition that was first polled at start. The pause grows
+// with the wait, so that waiting for a lease costs the backend little.
+func backOff(start time.Time) { time.Sleep(time.Millisecond + time.Since(start)/50) }
+
 // timeoutContext returns a context for a call that must succeed.
 func (t *testCase) timeoutContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(t.Context(), t.timeout()+t.h.Lease)
@@ -178,7 +182,7 @@ func (t *testCase) eventuallyBusy(l core.Lock) {
 func (t *testCase) eventuallyAcquire(l core.Lock) core.Handle {
 	t.Helper()
 	var last error
-	for deadline := time.Now().Add(t.timeout() + t.h.Lease); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
+	for start := time.Now(); time.Since(start) < t.timeout()+t.h.Lease; backOff(start) {
 		ctx, cancel := t.timeoutContext()
 		h, err := l.TryAcquire(ctx)
 		cancel()
@@ -220,8 +224,8 @@ func (t *testCase) assertHeld(h core.Handle) {
 // eventually waits until cond is true, or fails the case after the timeout.
 func (t *testCase) eventually(what string, cond func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(t.timeout() + t.h.Lease); !cond(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
+	for start := time.Now(); !cond(); backOff(start) {
+		if time.Since(start) > t.timeout()+t.h.Lease {
 			t.Fatalf("timed out after %v waiting until: %s", t.timeout()+t.h.Lease, what)
 		}
 	}

@@ -12,6 +12,7 @@ var tokenRules = []rule{
 		name:     "tokens-grow",
 		text:     "The fencing tokens of a name grow strictly over all holders, however they got the lock; none is 0.",
 		requires: []requirement{hasTokens},
+		perKind:  true,
 		test: func(t *testCase) {
 			p, q, name := t.open(), t.open(), t.name()
 			var last uint64
@@ -86,6 +87,7 @@ var tokenRules = []rule{
 		name:     "tokens-grow-after-a-loss",
 		text:     "The token of the hold after a loss is greater than that of the lost hold.",
 		requires: []requirement{hasTokens, canLose},
+		waits:    true,
 		test: func(t *testCase) {
 			p, q, name := t.open(), t.open(), t.name()
 			var last uint64

@@ -191,6 +191,7 @@ var valueRules = []rule{
 		name:     "value-of-a-killed-process",
 		text:     "The value that a killed process wrote can be read, and the next holder can replace it.",
 		requires: []requirement{hasValues, hasProcess},
+		waits:    true,
 		test: func(t *testCase) {
 			p, name, other := t.open(), t.name(), t.startProcess()
 			token := other.acquire(lockMode{kind: "lock"}, name)

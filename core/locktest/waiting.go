@@ -25,8 +25,9 @@ var waitingRules = []rule{
 		},
 	},
 	{
-		name: "acquire-waits-for-another-provider",
-		text: "A release reaches the waiters of other processes.",
+		name:    "acquire-waits-for-another-provider",
+		text:    "A release reaches the waiters of other processes.",
+		perKind: true,
 		test: func(t *testCase) { // A16
 			p, q, name := t.open(), t.open(), t.name()
 			h := t.acquire(t.lock(p, name))

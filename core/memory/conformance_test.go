@@ -12,15 +12,16 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// TestConformance runs the suite on holds without a lease.
-func TestConformance(t *testing.T) {
+// TestSuiteWithoutLeases runs the suite on holds that never expire. By its name it has the race
+// detector in CI, unlike the other runs of the suite.
+func TestSuiteWithoutLeases(t *testing.T) {
 	locktest.Run(t, harness(0))
 }
 
 // TestConformanceWithLeases runs the suite on holds that must be renewed.
 func TestConformanceWithLeases(t *testing.T) {
-	h := harness(2 * time.Second)
-	h.Renewed, h.Parallel = true, 8
+	h := harness(10 * time.Second)
+	h.Renewed, h.Parallel, h.Waiting = true, 4, 64
 	locktest.Run(t, h)
 }
 

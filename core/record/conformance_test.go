@@ -11,11 +11,11 @@ import (
 )
 
 // The suite runs with both ways to queue, and with swaps that return the time and that do not.
-func TestConformanceFIFO(t *testing.T)  { runConformance(t, true, &recordtest.Memory{}) }
-func TestConformanceTurns(t *testing.T) { runConformance(t, false, &recordtest.Memory{Terse: true}) }
+func TestConformanceTurns(t *testing.T)       { runConformance(t, false, &recordtest.Memory{Terse: true}) }
+func TestNightlyConformanceFIFO(t *testing.T) { runConformance(t, true, &recordtest.Memory{}) }
 
 func runConformance(t *testing.T, fifo bool, memory *recordtest.Memory) {
-	const lease = 3 * time.Second
+	const lease = 10 * time.Second
 	store := &network{Memory: memory}
 	locktest.Run(t, locktest.Harness{
 		Open: func(t testing.TB, o core.Observer) core.Provider {
@@ -34,6 +34,7 @@ func runConformance(t *testing.T, fifo bool, memory *recordtest.Memory) {
 			store.set(func() { store.cut = true })
 			return func() { store.set(func() { store.cut = false }) }
 		},
-		Tokens: true, Words: true, Raised: true, Fair: fifo, Lease: lease, Renewed: true, Pause: 10 * time.Millisecond, Parallel: 8,
+		Tokens: true, Words: true, Raised: true, Fair: fifo, Lease: lease, Renewed: true, Pause: 10 * time.Millisecond,
+		Parallel: 4, Waiting: 64,
 	})
 }

@@ -173,7 +173,7 @@ func lostOnASlowStore(t *testing.T, trip time.Duration) (lost int) {
 
 // Holds are renewed together on a store that is too slow to renew them one by one. If it is so slow that some
 // renewals are late, abandoned requests rarely clog it.
-func TestManyHoldsOnASlowStore(t *testing.T) {
+func TestNightlyManyHoldsOnASlowStore(t *testing.T) {
 	if lost := lostOnASlowStore(t, 100*time.Millisecond); lost > 0 {
 		t.Errorf("%d of 60 holds were lost", lost)
 	}

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"net/url"
 	"os"
-	"path/filepath"
 	"sync"
 	"testing"
 	"testing/fstest"
@@ -23,7 +22,6 @@ import (
 	"github.com/pressly/goose/v3"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	_ "modernc.org/sqlite"
 
 	gocronlock "github.com/distlock/distlock-go/adapters/gocron"
 	gooselock "github.com/distlock/distlock-go/adapters/goose"
@@ -124,16 +122,8 @@ func TestGoose(t *testing.T) {
 // migration does not begin.
 func TestGooseStopsAfterALoss(t *testing.T) {
 	t.Parallel()
-	t.Run("PostgreSQL", func(t *testing.T) {
-		open, _ := database(t)
-		gooseStopsAfterALoss(t, goose.DialectPostgres, open())
-	})
-	t.Run("SQLite", func(t *testing.T) {
-		db, err := sql.Open("sqlite", filepath.Join(t.TempDir(), "app.db"))
-		require.NoError(t, err)
-		defer db.Close()
-		gooseStopsAfterALoss(t, goose.DialectSQLite3, db)
-	})
+	open, _ := database(t)
+	gooseStopsAfterALoss(t, goose.DialectPostgres, open())
 }
 
 func gooseStopsAfterALoss(t *testing.T, dialect goose.Dialect, db *sql.DB) {

@@ -76,7 +76,7 @@ func TestReadmePostgres(t *testing.T) {
 	takeLock(t, p)
 }
 
-func TestReadmeMySQL(t *testing.T) {
+func TestSQLCallOfTheReadme(t *testing.T) {
 	t.Parallel()
 	db, err := sql.Open("mysql", server(t, "DISTLOCK_TEST_MARIADB"))
 	require.NoError(t, err)

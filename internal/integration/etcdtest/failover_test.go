@@ -20,7 +20,7 @@ import (
 )
 
 // The old leader stays in its state, and the clients keep it among their endpoints.
-func TestPromiseHoldsSurviveAnElection(t *testing.T) {
+func TestHoldsSurviveAnElection(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func(*testenv.Etcd, *testenv.EtcdMember) error{
 		"killed":  func(_ *testenv.Etcd, m *testenv.EtcdMember) error { return m.Kill() },

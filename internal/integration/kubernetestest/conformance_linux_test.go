@@ -1,9 +1,7 @@
 package kubernetestest
 
 import (
-	"os"
-	"regexp"
-	"strings"
+	"context"
 	"testing"
 	"time"
 
@@ -16,40 +14,48 @@ import (
 	"github.com/distlock/distlock-go/kubernetes"
 )
 
-// Four groups of the suite repeat the group Lock with other kinds of objects. These differ only in the contents of
-// a record, which core/record tests, and they would triple the API server's work. So they run only with
-// DISTLOCK_TEST_KUBERNETES_GROUPS=all.
-var repeatedGroups = regexp.MustCompile(`^TestConformance/(Writer|Semaphore1|Semaphore5|AcquireAll)/`)
+// The suite runs on a URL with the default of every option but the namespace.
+func TestConformanceKubernetes(t *testing.T) {
+	h := byURL("kubernetes:?namespace=" + newNamespace(t))
+	h.Brief = true
+	locktest.Run(t, h)
+}
 
-func TestConformance(t *testing.T) {
-	const lease = 5 * time.Second
-	namespace, n := newNamespace(t), new(network)
-	config := n.config(t)
-	locktest.Run(t, locktest.Harness{
+func TestNightlyConformance(t *testing.T) {
+	t.Run("every-case", func(t *testing.T) { locktest.Run(t, byURL("kubernetes:?namespace="+newNamespace(t))) })
+	t.Run("fifo-with-a-config", func(t *testing.T) {
+		namespace, n := newNamespace(t), new(network)
+		config := n.config(t)
+		h := byURL("kubernetes:?fifo=true&namespace=" + namespace)
+		h.Open = func(t testing.TB, o core.Observer) core.Provider {
+			p, err := kubernetes.New(config, namespace, &kubernetes.Options{FIFO: true, Observer: o})
+			require.NoError(t, err)
+			return p
+		}
+		h.Outage = func(testing.TB) func() {
+			n.cut.Store(true)
+			return func() { n.cut.Store(false) }
+		}
+		h.Fair, h.Brief = true, true
+		locktest.Run(t, h)
+	})
+}
+
+func byURL(url string) locktest.Harness {
+	return locktest.Harness{
 		Open: func(t testing.TB, o core.Observer) core.Provider {
-			if repeatedGroups.MatchString(t.Name()) && os.Getenv("DISTLOCK_TEST_KUBERNETES_GROUPS") != "all" {
-				t.Skip("set DISTLOCK_TEST_KUBERNETES_GROUPS=all")
-			}
-			opts := &kubernetes.Options{Lease: lease, FIFO: true, Observer: o}
-			if strings.Contains(t.Name(), "/Names") { // It holds dozens of Leases with names of 64 KiB, whose renewals are slow.
-				opts.Lease = 10 * time.Minute
-			}
-			p, err := kubernetes.New(config, namespace, opts)
+			p, err := kubernetes.Open(context.Background(), url, &kubernetes.Options{Observer: o})
 			require.NoError(t, err)
 			return p
 		},
 		Lose: func(t testing.TB, p core.Provider, kind core.Kind, name string) {
-			_, err := p.(core.Breaker).Break(t.Context(), kind, name)
+			_, err := core.Break(t.Context(), p, kind, name)
 			require.NoError(t, err)
 		},
-		Outage: func(testing.TB) func() {
-			n.cut.Store(true)
-			return func() { n.cut.Store(false) }
-		},
-		Process: "kubernetes:?fifo=true&lease=" + lease.String() + "&namespace=" + namespace,
-		Tokens:  true, Words: true, Raised: true, Fair: true, Lease: lease, Renewed: true,
-		Parallel: 6,
-	})
+		Process: url,
+		Tokens:  true, Words: true, Raised: true, Lease: 15 * time.Second, Renewed: true,
+		Parallel: 4, Waiting: 40,
+	}
 }
 
 // The rule "deleted" fails if the store updates by PUT, which creates a deleted Lease again.

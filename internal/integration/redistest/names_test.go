@@ -16,7 +16,7 @@ import (
 
 // Names that were used once use no memory afterwards: neither in the process nor, after
 // TokenRetention, on the server.
-func TestManyNamesLeaveNothing(t *testing.T) {
+func TestNightlyManyNamesLeaveNothing(t *testing.T) {
 	server := start(t, testenv.RedisConfig{})
 	o := longTimeout()
 	o.Lease, o.TokenRetention = 10*time.Second, time.Minute

@@ -78,7 +78,7 @@ func TestVoteForAPermitOfASmallerLimit(t *testing.T) {
 // A server that has missed the holders gives its vote to a waiter with the old limit, which
 // the other servers refuse. That vote must not keep a free slot from callers with the raised
 // limit.
-func TestFormerLimitKeepsNoFreeSlot(t *testing.T) {
+func TestNightlyFormerLimitKeepsNoFreeSlot(t *testing.T) {
 	t.Parallel()
 	for limit := 2; limit <= 4; limit++ {
 		for free := range limit {

@@ -1,23 +1,34 @@
 package sqldbtest
 
 import (
+	"context"
 	"database/sql"
-	"os"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/locktest"
+	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/sqldb"
 )
 
 // TestMain also serves as the second process of the conformance suite.
-func TestMain(m *testing.M) {
-	locktest.Main(locktest.Tidy(m), func(source string, o core.Observer) (core.Provider, error) { return openProvider(source, o) })
-}
+func TestMain(m *testing.M) { locktest.Main(locktest.Tidy(m), openObserved) }
 
 // lease is long enough for a busy machine, and short enough to be waited for.
 const lease = 3 * time.Second
+
+// openObserved opens a URL with the default of every option. For a source, as [Sources] returns
+// them, it opens a FIFO provider on the program's own *sql.DB.
+func openObserved(target string, o core.Observer) (core.Provider, error) {
+	if strings.Contains(target, " ") {
+		return openProvider(target, o)
+	}
+	return distlock.OpenWith(context.Background(), target, &distlock.Options{Observer: o})
+}
 
 // A provider closes its database, too.
 type provider struct {
@@ -36,37 +47,45 @@ func openProvider(source string, o core.Observer) (provider, error) {
 	if err != nil {
 		return provider{}, err
 	}
-	p, err := sqldb.New(db, dialect, &sqldb.Options{Lease: lease, Poll: 10 * time.Millisecond, FIFO: true, Observer: o})
+	p, err := sqldb.New(db, dialect, &sqldb.Options{FIFO: true, Observer: o})
 	return provider{p, db}, err
 }
 
-// The suite runs on MariaDB. With DISTLOCK_TEST_SQLDB=all it also runs on PostgreSQL, on the same
-// behind a pooler of transactions, and on SQLite, whose stores TestStore proves in any case.
-func TestConformance(t *testing.T) {
+// The module distlock runs the suite on a table in PostgreSQL.
+func TestConformanceMariaDB(t *testing.T) {
+	sourceOf(t, "mariadb")
+	h := harness(urls(t)["mariadb"])
+	h.Brief = true
+	locktest.Run(t, h)
+}
+
+// Every case runs on each database by its URL, and the brief suite with FIFO on a *sql.DB.
+func TestNightlyConformance(t *testing.T) {
+	for name, url := range urls(t) {
+		t.Run(name, func(t *testing.T) { locktest.Run(t, harness(url)) })
+	}
 	for name, source := range Sources(t.TempDir()) {
-		if name != "mariadb" && os.Getenv("DISTLOCK_TEST_SQLDB") != "all" {
-			continue
-		}
-		t.Run(name, func(t *testing.T) {
-			locktest.Run(t, locktest.Harness{
-				Open: func(t testing.TB, o core.Observer) core.Provider {
-					p, err := openProvider(source, o)
-					if err != nil {
-						t.Fatal(err)
-					}
-					return p
-				},
-				Lose: func(t testing.TB, p core.Provider, kind core.Kind, name string) {
-					if _, err := p.(core.Breaker).Break(t.Context(), kind, name); err != nil {
-						t.Fatal(err)
-					}
-				},
-				Process: source,
-				Tokens:  true, Words: true, Raised: true, Fair: true, Lease: lease, Renewed: true,
-				Pause:    30 * time.Millisecond,
-				Patience: time.Minute,
-				Parallel: 8, // Most cases wait.
-			})
+		t.Run(name+"-fifo", func(t *testing.T) {
+			h := harness(source)
+			h.Fair, h.Brief = true, true
+			locktest.Run(t, h)
 		})
+	}
+}
+
+func harness(target string) locktest.Harness {
+	return locktest.Harness{
+		Open: func(t testing.TB, o core.Observer) core.Provider {
+			p, err := openObserved(target, o)
+			require.NoError(t, err)
+			return p
+		},
+		Lose: func(t testing.TB, p core.Provider, kind core.Kind, name string) {
+			_, err := core.Break(t.Context(), p, kind, name)
+			require.NoError(t, err)
+		},
+		Process: target,
+		Tokens:  true, Words: true, Raised: true, Lease: 15 * time.Second, Renewed: true,
+		Parallel: 4, Waiting: 40,
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/distlock/distlock-go/sqldb"
 )
 
-// TestPromises proves on every database what locks in a table promise. TestConformance covers
-// more, but takes a minute for each database.
-func TestPromises(t *testing.T) {
+// TestEveryDatabase proves on every database what locks in a table promise. TestNightlyConformance
+// covers more, but takes a minute for each database.
+func TestEveryDatabase(t *testing.T) {
 	for name, source := range Sources(t.TempDir()) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

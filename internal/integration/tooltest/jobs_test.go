@@ -58,27 +58,40 @@ func listedJob(t *testing.T, url, name string) distlock.JobStatus {
 	return all[i]
 }
 
-// Three hosts with different environments start one job. The first is killed, the second fails,
-// and the third finishes it.
+// jobLease is for how long a killed holder blocks the lock of a job.
+const jobLease = "lease=4s"
+
 func TestPromisesOfJobs(t *testing.T) {
-	t.Parallel()
-	const lease = "lease=4s" // A killed holder blocks the lock for that long.
-	for backend, url := range map[string]func(t *testing.T) string{
+	shareJob(t, map[string]func(t *testing.T) string{
 		"file":     func(t *testing.T) string { return "file://" + t.TempDir() },
 		"postgres": func(t *testing.T) string { return sharedServer(t, "POSTGRES") },
-		"raw keys": func(t *testing.T) string { return with(sharedServer(t, "POSTGRES"), "keys=raw") },
-		"table":    func(t *testing.T) string { return with(sharedServer(t, "PGBOUNCER_TRANSACTION"), "mode=table&"+lease) },
-		"mysql":    func(t *testing.T) string { return with(mysqlURL(t), lease) },
-		"redis":    func(t *testing.T) string { return with(sharedServer(t, "REDIS"), lease) },
-		"etcd":     func(t *testing.T) string { return with(etcdURL(t), lease) },
-		"mongodb":  func(t *testing.T) string { return with(mongodbURL(t), lease) },
-		"cluster": func(t *testing.T) string {
-			return "redis://" + sharedServer(t, "REDIS_CLUSTER") + "/?mode=cluster&" + lease
+		"table": func(t *testing.T) string {
+			return with(sharedServer(t, "PGBOUNCER_TRANSACTION"), "mode=table&"+jobLease)
 		},
+		"redis": func(t *testing.T) string { return with(sharedServer(t, "REDIS"), jobLease) },
 		"redlock": func(t *testing.T) string {
-			return "redis://" + sharedServer(t, "REDIS_NODES") + "/?mode=redlock&" + lease
+			return "redis://" + sharedServer(t, "REDIS_NODES") + "/?mode=redlock&" + jobLease
 		},
-	} {
+	})
+}
+
+func TestJobsOnOtherBackends(t *testing.T) {
+	shareJob(t, map[string]func(t *testing.T) string{
+		"raw keys": func(t *testing.T) string { return with(sharedServer(t, "POSTGRES"), "keys=raw") },
+		"mysql":    func(t *testing.T) string { return with(mysqlURL(t), jobLease) },
+		"etcd":     func(t *testing.T) string { return with(etcdURL(t), jobLease) },
+		"mongodb":  func(t *testing.T) string { return with(mongodbURL(t), jobLease) },
+		"cluster": func(t *testing.T) string {
+			return "redis://" + sharedServer(t, "REDIS_CLUSTER") + "/?mode=cluster&" + jobLease
+		},
+	})
+}
+
+// shareJob lets three hosts with different environments start one job, on each backend. The first
+// is killed, the second fails, and the third finishes the job.
+func shareJob(t *testing.T, backends map[string]func(t *testing.T) string) {
+	t.Parallel()
+	for backend, url := range backends {
 		t.Run(backend, func(t *testing.T) {
 			t.Parallel()
 			url, name, log := url(t), strconv.FormatInt(time.Now().UnixNano(), 10), filepath.Join(t.TempDir(), "log")

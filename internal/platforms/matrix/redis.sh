@@ -63,7 +63,8 @@ declare -A package=(
 	[standalone]=redis [cluster]=redis [sentinel]=redis [scripts]=redis/internal/script
 	[faults]=internal/integration/redistest [redlock]=internal/integration/redlocktest [tool]=internal/integration/tooltest
 ) which=(
-	[standalone]='^TestConformance$' [cluster]='^TestConformanceCluster$' [sentinel]='^TestConformanceSentinel$'
+	[standalone]='^TestNightlyConformance$/^(every-case|client)$'
+	[cluster]='^TestNightlyConformance$/^cluster-client$' [sentinel]='^TestNightlyConformance$/^sentinel-client$'
 	[tool]='Redis|RedLock'
 )
 read -ra parts <<<"${PARTS:-standalone cluster sentinel scripts faults redlock tool}"

@@ -9,7 +9,7 @@
 # is compared with each commit that counts as released.
 set -euo pipefail
 
-released="95781c4 3de9e7b"
+released="95781c4 3de9e7b d5e88f1c"
 tool=$1
 shift
 tmp=$(mktemp -d)

@@ -18,9 +18,6 @@ var models = map[string]Model{
 }
 
 func TestProtocol(t *testing.T) {
-	if raced {
-		t.Skip("the search has one goroutine, in which there is no race to see; make check runs it")
-	}
 	for name, m := range models {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -40,9 +37,6 @@ func TestProtocol(t *testing.T) {
 // TestEveryRuleIsNeeded removes one rule at a time and expects the search to find the
 // violation that the rule prevents.
 func TestEveryRuleIsNeeded(t *testing.T) {
-	if raced {
-		t.Skip("the search has one goroutine, in which there is no race to see; make check runs it")
-	}
 	const (
 		two       = "two clients hold the lock"
 		kept      = "nobody holds the lock and no message is under way, but a server keeps it"

@@ -270,9 +270,6 @@ func (m *valueModel) run() string {
 // TestValue runs random orders of events, and expects a violation whenever a rule is left
 // out.
 func TestValue(t *testing.T) {
-	if raced {
-		t.Skip("the histories have one goroutine, in which there is no race to see; make check runs them")
-	}
 	t.Parallel()
 	try := func(rules valueRules, from, to int) (int, string) {
 		for seed := from; seed < to; seed++ {

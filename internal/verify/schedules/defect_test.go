@@ -8,12 +8,9 @@ import (
 	"github.com/distlock/distlock-go/internal/verify/history"
 )
 
-// TestDefects plants a mistake in the backend and checks that it is noticed, for the
+// TestNightlyDefects plants a mistake in the backend and checks that it is noticed, for the
 // right reason: a checker that has never failed proves nothing.
-func TestDefects(t *testing.T) {
-	if raceDetector {
-		t.Skip("takes minutes with the race detector; make schedules runs it without")
-	}
+func TestNightlyDefects(t *testing.T) {
 	const rules = "breaks its rules"
 	all := []history.Kind{history.Lock, history.RWLock, history.Semaphore}
 	for _, c := range []struct {

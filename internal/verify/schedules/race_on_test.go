@@ -4,5 +4,3 @@ package schedules
 
 // perKind is less under the race detector, which is here for the races.
 const perKind = 80
-
-const raceDetector = true

@@ -1,7 +1,6 @@
 package torture
 
 import (
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -33,7 +32,7 @@ func overlap(k core.Kind) func(Report) bool {
 
 // The torture must find defects that are planted on purpose. The defects of one program do not
 // disturb each other: they differ in the backend, or in how they show.
-func TestPlantedDefectsAreFound(t *testing.T) {
+func TestNightlyDefectsAreFound(t *testing.T) {
 	const flock = "file/internal/flock/flock_unix.go"
 	guarded := func(r Report) bool { return violatesRule(r, "what is guarded by") }
 	for name, program := range map[string]program{
@@ -158,7 +157,7 @@ func TestPlantedDefectsAreFound(t *testing.T) {
 
 // Leftovers and lost wake-ups are found in the recovery phase alone. So are the defects of values,
 // jobs, elections, permits and imports that need no fault to show.
-func TestPlantedDefectsAreFoundInRecovery(t *testing.T) {
+func TestNightlyDefectsAreFoundInRecovery(t *testing.T) {
 	t.Parallel()
 	program{
 		"redis": {
@@ -193,12 +192,8 @@ func TestPlantedDefectsAreFoundInRecovery(t *testing.T) {
 	}.find(t, Config{For: time.Second, Recovery: time.Second, Patience: 2 * time.Second, Settings: map[string]string{"data": "kept"}})
 }
 
-// Some defects show under one kind of fault only. Each needs its own server and run, so these are
-// tested only when a longer torture is asked for.
-func TestPlantedDefectsAreFoundByOneFault(t *testing.T) {
-	if os.Getenv(forVar) == "" {
-		t.Skipf("set %s to the length of a torture, such as 10s", forVar)
-	}
+// Some defects show under one kind of fault only. Each needs its own server and run.
+func TestNightlyDefectsAreFoundByOneFault(t *testing.T) {
 	for class, program := range map[string]program{
 		classCommit: {"sqldb-postgres": {
 			{"a commit that has failed counts", []mutants.Edit{
@@ -213,7 +208,7 @@ func TestPlantedDefectsAreFoundByOneFault(t *testing.T) {
 	} {
 		t.Run(class, func(t *testing.T) {
 			program.find(t, Config{
-				For: runLength(t), FaultEvery: 100 * time.Millisecond, Faults: class, Settings: map[string]string{"data": "kept"},
+				For: 10 * time.Second, FaultEvery: 100 * time.Millisecond, Faults: class, Settings: map[string]string{"data": "kept"},
 				Processes: 4, Actors: 3, Objects: []Object{{Kind: core.KindLock, Name: "a"}, {Kind: core.KindLock, Name: "b"}, {Kind: core.KindLock, Name: "c"}},
 			})
 		})

@@ -2,7 +2,6 @@ package torture
 
 import (
 	"errors"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
@@ -14,21 +13,6 @@ import (
 	"github.com/distlock/distlock-go/internal/verify/mutants"
 )
 
-// forVar says how long each torture of TestTorture lasts.
-const forVar = "DISTLOCK_TORTURE"
-
-func runLength(t *testing.T) time.Duration {
-	t.Helper()
-	if s := os.Getenv(forVar); s != "" {
-		d, err := time.ParseDuration(s)
-		if err != nil {
-			t.Fatalf("%s: %v", forVar, err)
-		}
-		return d
-	}
-	return 4 * time.Second
-}
-
 func TestTorture(t *testing.T) {
 	worker := build(t)
 	for _, backend := range []string{"file", "postgres", "redis", "redlock"} {
@@ -37,7 +21,7 @@ func TestTorture(t *testing.T) {
 				t.Parallel() // The other backends need the processors to renew their short leases.
 			}
 			rep, err := Torture(t.Context(), backend, Config{
-				Worker: worker, For: runLength(t), Round: time.Minute, Recovery: time.Second,
+				Worker: worker, For: 4 * time.Second, Round: time.Minute, Recovery: time.Second,
 				KillEvery: 100 * time.Millisecond, StopEvery: 200 * time.Millisecond, FaultEvery: 200 * time.Millisecond, CutOffEvery: 300 * time.Millisecond,
 			})
 			t.Log(rep)
@@ -72,8 +56,13 @@ func TestTorture(t *testing.T) {
 // Processes of every backend are killed, half of them while they hold something, and no guarantee
 // is violated.
 func TestPromisesThroughKills(t *testing.T) {
+	killHolders(t, "file", "postgres", "redis", "sqldb-postgres")
+}
+func TestKillsOnOtherBackends(t *testing.T) { killHolders(t, "etcd", "sqldb") }
+
+func killHolders(t *testing.T, backends ...string) {
 	worker := build(t)
-	for _, backend := range []string{"etcd", "file", "postgres", "redis", "sqldb"} {
+	for _, backend := range backends {
 		t.Run(backend, func(t *testing.T) {
 			t.Parallel()
 			cfg := Config{
@@ -93,7 +82,7 @@ func TestPromisesThroughKills(t *testing.T) {
 }
 
 // skipIfUnavailable skips a test whose servers are missing, or are in containers, where their
-// clocks cannot be set: see [testenv.Unavailable]. On GitHub, the job "torture" installs them.
+// clocks cannot be set: see [testenv.Unavailable].
 func skipIfUnavailable(t *testing.T, err error) {
 	t.Helper()
 	if testenv.Unavailable(err) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"runtime"
 	"testing"
 	"time"
@@ -55,12 +54,11 @@ func BenchmarkRenew(b *testing.B) {
 
 // Many holds cost a bounded number of goroutines, little memory each, and none
 // is lost while they are renewed again and again.
-func TestManyHolds(t *testing.T) {
+func TestManyHolds(t *testing.T)        { holdMany(t, 2000) }
+func TestNightlyManyHolds(t *testing.T) { holdMany(t, 100_000) }
+
+func holdMany(t *testing.T, n int) {
 	c := testserver.Client(t)
-	n := 2000
-	if os.Getenv("DISTLOCK_MANY_HOLDS") != "" { // 100 000, by hand.
-		_, _ = fmt.Sscan(os.Getenv("DISTLOCK_MANY_HOLDS"), &n)
-	}
 	p, err := newTestProvider(c, &testOptions{Namespace: "many" + script.NewProviderID(), Lease: time.Hour})
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,42 @@
+# Runs one command in a fresh clone, as root in a Debian container, where the tests install their
+# servers themselves. The image has micromamba, for the servers that Debian lacks.
+name: debian
+
+on:
+  workflow_call:
+    inputs:
+      command:
+        type: string
+        required: true
+      minutes:
+        type: number
+        required: true
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    runs-on: ubuntu-latest
+    timeout-minutes: ${{ inputs.minutes }}
+    container:
+      image: mambaorg/micromamba:2-debian12
+      # Tests leave orphans for init to collect, mount small file systems, and make private networks.
+      options: --user root --init --privileged --shm-size 1g
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - run: apt-get update -q && apt-get install -y -q --no-install-recommends ca-certificates git make gcc libc6-dev
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+          fetch-depth: 0 # The modules require each other at earlier commits, and tests build the released ones.
+      - run: git config --system --add safe.directory '*' # The clone belongs to the runner's user.
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: stable
+          cache-dependency-path: "**/go.sum"
+      - run: bash -c "$COMMAND"
+        env:
+          COMMAND: ${{ inputs.command }}

@@ -1,5 +1,0 @@
-//go:build !race
-
-package redlockmodel
-
-const raced = false
