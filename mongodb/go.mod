@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/mongodb
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261226083814-567830adbdc4
+	github.com/distlock/distlock-go/core v0.0.0-20261226111755-e77702eacc3c
 	go.mongodb.org/mongo-driver/v2 v2.10.1
 )
 

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261226083814-567830adbdc4
+require github.com/distlock/distlock-go/core v0.0.0-20261226111755-e77702eacc3c

@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/migrate
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261226083814-567830adbdc4
+	github.com/distlock/distlock-go/core v0.0.0-20261226111755-e77702eacc3c
 	github.com/golang-migrate/migrate/v4 v4.20.1
 )
