@@ -21,7 +21,7 @@ VULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.9.0
 APIDIFF   := golang.org/x/exp/cmd/apidiff@v0.0.0-20261014143641-f0251eb4aa3e
 
 # Where the library must build: what people run, plus 386 for its 32-bit words.
-PLATFORMS := windows/amd64 darwin/arm64 freebsd/amd64 linux/arm64 linux/386
+PLATFORMS ?= windows/amd64 darwin/arm64 freebsd/amd64 linux/arm64 linux/386
 
 # What qemu emulates: another word size, another byte order, another memory model.
 EMULATED  := arm64 386 s390x
@@ -142,7 +142,7 @@ test-nightly: testenv ## Run the whole suite in every setting, and the other tes
 		$(or $(PKG),$(call having,name ~ "$(NIGHTLY)" && name !~ "$(DEFECTS)"))
 
 # The parts of make test-long. Each runs, whatever the others have found.
-LONG ?= test-nightly defects model schedules year mutants fuzz torture-long packaging apidiff test-windows test-qemu
+LONG ?= test-nightly defects model schedules year mutants fuzz torture-long packaging apidiff cross test-windows test-qemu
 
 .PHONY: test-long
 test-long: ## Run all that .ci/run leaves out: searches, planted defects, other settings and systems, long fault tests (LONG=)

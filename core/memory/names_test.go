@@ -8,7 +8,7 @@ import (
 )
 
 // Names that were used once cost nothing afterwards.
-func TestNightlyManyNamesLeaveNothing(t *testing.T) {
+func TestManyNamesLeaveNothing(t *testing.T) {
 	p, err := New(nil)
 	if err != nil {
 		t.Fatal(err)
