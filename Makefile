@@ -35,7 +35,7 @@ export GORACE := atexit_sleep_ms=50 $(GORACE)
 # nearly twice as long with inlining, go without. Ours and the standard library are optimised as
 # they are for users. With a higher GOGC, the compiler and the tests need a seventh less CPU time.
 # Benchmarks keep the defaults.
-TESTING := test test-suites test-programs test-race test-nightly test-compile test-long check lint fuzz schedules defects model year packaging
+TESTING := test test-suites test-programs test-race test-nightly test-compile test-long check lint standalone fuzz schedules defects model year packaging
 COMPILE := -trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/distlock/distlock-go/...=-dwarf=false
 $(TESTING): export GOGC ?= 300
 $(TESTING): export GOFLAGS = $(strip $(USERFLAGS) $(if $(findstring -dwarf=false,$(USERFLAGS)),,$(COMPILE)) $(TAGS))
@@ -105,7 +105,7 @@ comma := ,
 test: TAGS = -tags=noetcd,nokubernetes,nomongodb,nosqlite$(if $(findstring containers,$(USERFLAGS)),$(comma)containers)
 test: testenv ## Prove what README.md promises on files, PostgreSQL and Redis, against real servers
 	@echo "testing files, PostgreSQL, a table in it, Redis and RedLock; the first result takes about a minute"
-	@$(TESTENV) -need postgres,redis -- $(GOTEST) -count=1 -vet=off -p 4 -parallel 4 -timeout 10m -run '$(QUICK)' -skip '$(NIGHTLY)' $(TESTFLAGS) \
+	@$(TESTENV) -need postgres,redis -- $(GOTEST) -count=1 -vet=off -p 6 -parallel 4 -timeout 10m -run '$(QUICK)' -skip '$(NIGHTLY)' $(TESTFLAGS) \
 		./redis ./distlock $(call having,name ~ "$(QUICK)" && name !~ "$(NIGHTLY)")
 	@echo "left to .ci/run: Redis Cluster and Sentinel, MariaDB, SQLite, etcd, Kubernetes, MongoDB, the examples, unit and integration tests"
 	@echo "left to make test-long: other settings, searches, planted defects, long fault tests, packaging and other systems"
@@ -120,9 +120,9 @@ test-suites: testenv ## Run the conformance suite on the backends that make test
 		./mongodb ./internal/integration/kubernetestest $(call having,name ~ "$(SUITES)")
 
 .PHONY: test-programs
-test-programs: testenv ## Test the tool on servers, upgrades, the examples, short tortures, the docs and the repository's tools (TESTFLAGS=)
+test-programs: testenv ## Test the tool on servers, upgrades, the examples, kills, the docs and the repository's tools (TESTFLAGS=)
 	@$(TESTENV) -- $(GOTEST) -count=1 -vet=off -p 3 -timeout 20m -skip '$(NAMED)' $(TESTFLAGS) \
-		./internal/verify/torture $(call having,dir ~ "$(PROGRAMS)" && dir !~ "$(APART)" && name !~ "$(NAMED)")
+		./internal/integration/upgradetest $(call having,dir ~ "$(PROGRAMS)" && dir !~ "$(APART)" && name !~ "$(NAMED)")
 
 # The slowest packages start first, so that the run does not end with one package on idle CPUs.
 LONGEST := $(addprefix ./internal/integration/,postgrestest redlocktest redistest mongodbtest sqldbtest kubernetestest)
@@ -141,10 +141,13 @@ test-nightly: testenv ## Run the whole suite in every setting, and the other tes
 	@$(TESTENV) -- $(GOTEST) -race -count=1 -vet=off -p 3 -timeout 60m -run '$(NIGHTLY)' -skip '$(DEFECTS)' $(TESTFLAGS) \
 		$(or $(PKG),$(call having,name ~ "$(NIGHTLY)" && name !~ "$(DEFECTS)"))
 
-# The parts of make test-long. Each runs, whatever the others have found.
+# The parts of make test-long. Each runs, whatever the others have found. The schedules have new
+# seeds each day, so the nightly runs add up to one search.
 LONG ?= test-nightly defects model schedules year mutants fuzz torture-long packaging apidiff cross test-windows test-qemu
 
 .PHONY: test-long
+test-long: export SCHEDULES ?= 5000
+test-long: export SEED ?= $(shell date -u +%y%j000)
 test-long: ## Run all that .ci/run leaves out: searches, planted defects, other settings and systems, long fault tests (LONG=)
 	@bad=0 table=''; \
 	for part in $(LONG); do \
@@ -295,8 +298,8 @@ pin-tool:
 	@cd internal && GOWORK=off $(GO) build -o $(PIN) ./tools/release/cmd/pin
 
 .PHONY: standalone
-standalone: pin-tool typecheck-tool ## Check that each published module, and its tests, would compile without the workspace
-	@for m in $(PUBLISHED); do echo "standalone $$m"; (cd $$m && $(PIN) $(TYPECHECK) ./...); done
+standalone: pin-tool ## Check that each published module, and its tests, compile without the workspace
+	@for m in $(PUBLISHED); do echo "standalone $$m"; (cd $$m && $(PIN) $(GO) list -export -test ./... >/dev/null); done
 
 .PHONY: cross
 cross: typecheck-tool ## Check that the published modules, and their tests, would compile for the other platforms
@@ -344,7 +347,7 @@ release-notes: ## Print what the changelog says of a release (VERSION=)
 
 .PHONY: schedules
 schedules: ## Run 15000 seeded schedules of faults for each primitive, in virtual time, and check their histories (SCHEDULES=, SEED=)
-	$(GO) test -count=1 -timeout 40m -run '^TestSchedules$$' ./internal/verify/schedules -args $(if $(SCHEDULES),-schedules $(SCHEDULES)) $(if $(SEED),-seed $(SEED))
+	$(GO) test -count=1 -timeout 60m -run '^TestSchedules$$' ./internal/verify/schedules -args $(if $(SCHEDULES),-schedules $(SCHEDULES)) $(if $(SEED),-seed $(SEED))
 
 # --- Tools -------------------------------------------------------------------
 

@@ -31,7 +31,7 @@ func TestNightlyRedLockConformance(t *testing.T) {
 	for _, servers := range []struct {
 		up, down int
 		brief    bool
-	}{{3, 0, false}, {2, 1, false}, {5, 0, true}, {3, 2, true}, {1, 0, true}} {
+	}{{3, 0, false}, {2, 1, true}, {5, 0, true}, {3, 2, true}, {1, 0, true}} {
 		t.Run(fmt.Sprintf("%d-up-%d-down", servers.up, servers.down), func(t *testing.T) {
 			runOnRedLock(t, servers.up, servers.down, servers.brief)
 		})

@@ -13,7 +13,7 @@ import (
 	"github.com/distlock/distlock-go/internal/verify/mutants"
 )
 
-func TestTorture(t *testing.T) {
+func TestNightlyTorture(t *testing.T) {
 	worker := build(t)
 	for _, backend := range []string{"file", "postgres", "redis", "redlock"} {
 		t.Run(backend, func(t *testing.T) {
