@@ -194,7 +194,7 @@ fuzz: testenv ## Run the fuzz targets, each FOR a time or a number of executions
 .PHONY: mutants
 mutants: ## Plant defects into the engine, one at a time, and fail if the tests do not notice one; internal/verify/mutants/report.txt has the result (20 minutes)
 	@mkdir -p $(CACHE)
-	$(GO) run ./internal/verify/mutants/cmd/mutants -dir core -equivalent internal/verify/mutants/equivalent.txt -judges '. ./memory' -skip Conformance $(MUTANTFLAGS) \
+	$(GO) run ./internal/verify/mutants/cmd/mutants -dir core -equivalent internal/verify/mutants/equivalent.txt -judges '. ./memory' -skip 'Conformance|Suite' $(MUTANTFLAGS) \
 		./driver ./internal/lease ./internal/queue | tee $(CACHE)/mutants.txt
 	mv $(CACHE)/mutants.txt internal/verify/mutants/report.txt
 
