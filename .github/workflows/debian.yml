@@ -22,7 +22,7 @@ jobs:
     container:
       image: mambaorg/micromamba:2-debian12
       # Tests leave orphans for init to collect, mount small file systems, and make private networks.
-      options: --user root --init --privileged --shm-size 1g
+      options: --user root --init --privileged --shm-size 8g
     defaults:
       run:
         shell: bash

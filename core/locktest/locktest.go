@@ -30,8 +30,8 @@
 // spreads the cases over processes. Every case uses unique lock names, so several processes may
 // test one backend at the same time.
 //
-// No case runs twice, and a hold that is lost without a cause fails its case. So give the backend
-// a lease that is much longer than any pause of the machine, and see [Harness.Waiting].
+// No case runs twice, and a case fails if a lease expires while the case needs the hold. So give the
+// backend a lease that is much longer than any pause of the machine, and see [Harness.Waiting].
 //
 // The suite covers the scenarios A to D and H of the test suite of madelson/DistributedLock; a
 // case that comes from there has its number, such as A5. Scenarios that have no meaning in this
@@ -122,15 +122,16 @@ type Harness struct {
 
 	// Waiting is how many more processes run the cases that wait for a renewal or for the end of a
 	// lease, one case in each. These cases use almost no CPU, and last up to two and a half
-	// leases. With 40 they all wait at the same time, so the suite can use a lease that no busy
-	// machine lets expire, such as the backend's default. Waiting applies only if Parallel does.
+	// leases. There are about 55, or 30 with Brief. If they wait at the same time, the suite can
+	// use a lease that no busy machine lets expire, such as the backend's default. Waiting applies
+	// only if Parallel does.
 	// Default: 0, these cases run with their groups.
 	Waiting int
 
 	// Brief shortens the four groups that repeat the group Lock on other objects. Writer and
 	// Semaphore1 keep one case for each thing that a backend does by itself for each kind: grant,
-	// wake, cancel, order, release, and count tokens. Semaphore5 and AcquireAll are skipped. It
-	// is for a backend that is built on core/driver, whose engine treats all kinds alike.
+	// wake, cancel, order, release, report a loss, and count tokens. Semaphore5 and AcquireAll are
+	// skipped. Brief is for a backend that is built on core/driver, whose engine treats all kinds alike.
 	Brief bool
 
 	waitEvents *atomic.Int32 // whether the backend sends EventWaiting; see waitWith

@@ -15,6 +15,7 @@ var lossRules = []rule{
 		text:     "When a hold ends without a release, Done is closed and Err matches ErrLost from then on.",
 		requires: []requirement{canLose},
 		waits:    true,
+		perKind:  true,
 		test: func(t *testCase) { // A12
 			p, name := t.open(), t.name()
 			h := t.acquire(t.lock(p, name))

@@ -52,9 +52,12 @@ func openProvider(source string, o core.Observer) (provider, error) {
 }
 
 // The module distlock runs the suite on a table in PostgreSQL.
-func TestConformanceMariaDB(t *testing.T) {
-	sourceOf(t, "mariadb")
-	h := harness(urls(t)["mariadb"])
+func TestConformanceMariaDB(t *testing.T) { runBrief(t, "mariadb") }
+func TestConformanceSQLite(t *testing.T)  { runBrief(t, "sqlite") }
+
+func runBrief(t *testing.T, database string) {
+	sourceOf(t, database) // It skips the test if there is no such server.
+	h := harness(urls(t)[database])
 	h.Brief = true
 	locktest.Run(t, h)
 }

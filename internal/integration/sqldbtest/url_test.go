@@ -20,7 +20,9 @@ import (
 func urls(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{"sqlite": "sqlite://" + t.TempDir() + "/a%20b.db"}
-	for name, variable := range map[string]string{"postgres": "DISTLOCK_TEST_POSTGRES", "pgbouncer": "DISTLOCK_TEST_PGBOUNCER_TRANSACTION"} {
+	for name, variable := range map[string]string{
+		"postgres": "DISTLOCK_TEST_POSTGRES", "pgbouncer": "DISTLOCK_TEST_PGBOUNCER_TRANSACTION", "cockroach": "DISTLOCK_TEST_COCKROACH",
+	} {
 		if url := os.Getenv(variable); url != "" {
 			all[name] = url + "&mode=table"
 		}

@@ -61,6 +61,8 @@ printf '{"Replace": {"%s": "%s"}}' "$std" "$cache/at_windows.go" >"$cache/overla
 # keep its output open, and go test would wait for them.
 rm -f "$cache/input" && mkfifo "$cache/input" && exec 9<>"$cache/input"
 "$wine" cmd <&9 >/dev/null 2>&1 &
+# Where -k does not find the server, the server ends after its last program.
+trap 'printf "exit\r\n" >&9; "$server" -k || true' EXIT
 
 "$wine" --version
 status=0

@@ -39,7 +39,7 @@ func TestByAddress(t *testing.T) {
 			t.Parallel()
 			if strings.Contains(m.Dir, "/cmd/") {
 				run(t, t.TempDir(), env, "go", "install", m.Path+"@latest")
-				env := slices.Concat(env, []string{"XDG_STATE_HOME=" + home})
+				env := slices.Concat(env, []string{"HOME=" + home, "XDG_STATE_HOME=" + home})
 				env = slices.DeleteFunc(env, func(v string) bool { return strings.HasPrefix(v, "DISTLOCK_URL=") })
 				out := run(t, t.TempDir(), env, filepath.Join(home, "bin", "distlock"), "run", "packaging", "--", "echo", "held")
 				require.Equal(t, "held\n", out)
