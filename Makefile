@@ -74,7 +74,7 @@ help: ## Show this help
 # higher priority than the tests, and the tests a higher one than the compiler.
 GOTEST := nice -n 4 $(GO) test -toolexec 'nice -n 6'
 
-# Each test runs once. Its name says by which target:
+# The name of a test says which target runs it:
 #
 #	test          TestPromise…, TestReadme… and Test…Conformance
 #	test-suites   TestConformance…, with the name of a backend

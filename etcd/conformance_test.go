@@ -3,6 +3,7 @@ package etcd_test
 import (
 	"context"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -22,6 +23,9 @@ func TestMain(m *testing.M) {
 func endpoints(t *testing.T) string {
 	t.Helper()
 	members := os.Getenv("DISTLOCK_TEST_ETCD")
+	if strings.Contains(os.Getenv("DISTLOCK_TEST_SKIP"), "etcd") {
+		t.Skip("DISTLOCK_TEST_SKIP lists etcd")
+	}
 	if members == "" && os.Getenv("DISTLOCK_REQUIRE_SERVERS") == "1" {
 		t.Fatal("DISTLOCK_TEST_ETCD is not set")
 	}

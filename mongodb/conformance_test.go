@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -24,6 +25,9 @@ func TestMain(m *testing.M) {
 func serverURL(t testing.TB) string {
 	t.Helper()
 	url := os.Getenv("DISTLOCK_TEST_MONGODB")
+	if strings.Contains(os.Getenv("DISTLOCK_TEST_SKIP"), "mongodb") {
+		t.Skip("DISTLOCK_TEST_SKIP lists mongodb")
+	}
 	if url == "" && os.Getenv("DISTLOCK_REQUIRE_SERVERS") == "1" {
 		t.Fatal("DISTLOCK_TEST_MONGODB is not set")
 	}

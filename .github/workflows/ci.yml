@@ -19,6 +19,7 @@ jobs:
     uses: ./.github/workflows/debian.yml
     with:
       command: .ci/run
+      go: "1.26" # the oldest that is supported; the nightly jobs have the newest
       minutes: 60
 
   # What needs no server runs on the systems that have locks of their own.

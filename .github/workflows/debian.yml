@@ -8,6 +8,9 @@ on:
       command:
         type: string
         required: true
+      go:
+        type: string
+        default: stable
       minutes:
         type: number
         required: true
@@ -35,7 +38,7 @@ jobs:
       - run: git config --system --add safe.directory '*' # The clone belongs to the runner's user.
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: stable
+          go-version: ${{ inputs.go }}
           cache-dependency-path: "**/go.sum"
       - run: bash -c "$COMMAND"
         env:

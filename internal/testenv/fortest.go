@@ -32,6 +32,14 @@ func startForTest[T interface{ Close() error }](tb testing.TB, start func(contex
 	return started
 }
 
+// SkipIfListed skips the test if [SkipVar] lists the server.
+func SkipIfListed(tb testing.TB, server string) {
+	tb.Helper()
+	if skipped(server) {
+		tb.Skipf("%s lists %s", SkipVar, server)
+	}
+}
+
 // Unavailable reports whether a test should be skipped after a server failed to start with err:
 // the server cannot run in a container, is listed in [SkipVar], or is missing and not required.
 func Unavailable(err error) bool {

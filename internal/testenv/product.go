@@ -60,14 +60,14 @@ var (
 		installHint:    "apt-get install redis-server, brew install redis, or set " + RedisBinVar + " or " + RedisVar,
 	}
 	valkeyProduct = product{
-		name:           "Valkey",
-		servers:        []string{"valkey-server"},
-		binVar:         ValkeyBinVar,
-		imageVar:       ValkeyImageVar,
-		searchDirs:     []string{"/opt/homebrew/bin", "/usr/local/bin"},
-		image:          "valkey/valkey:8.1.5",
-		debianPackages: []string{"valkey-server"},
-		installHint:    "apt-get install valkey-server, brew install valkey, or set " + ValkeyBinVar,
+		name:         "Valkey",
+		servers:      []string{"valkey-server"},
+		binVar:       ValkeyBinVar,
+		imageVar:     ValkeyImageVar,
+		searchDirs:   []string{"/opt/homebrew/bin", "/usr/local/bin"},
+		image:        "valkey/valkey:8.1.5",
+		condaPackage: "valkey-server=9.1.0", // Debian 12 has none.
+		installHint:  "apt-get install valkey-server, brew install valkey, or set " + ValkeyBinVar,
 	}
 	pgbouncerProduct = product{
 		name:           "PgBouncer",

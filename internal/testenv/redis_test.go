@@ -207,10 +207,7 @@ func TestRedisSentinel(t *testing.T) {
 	})
 }
 
-func TestValkey(t *testing.T) {
-	if here, err := valkeyProduct.find(); here.dir == "" || err != nil {
-		t.Skip("no valkey-server here: install it, or name its directory with " + ValkeyBinVar)
-	}
+func TestNightlyValkey(t *testing.T) {
 	r := NewRedis(t, RedisConfig{Valkey: true})
 	info, err := clientOf(t, r).Info(t.Context(), "server").Result()
 	if err != nil || !strings.Contains(info, "server_name:valkey") {

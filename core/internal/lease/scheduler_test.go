@@ -85,6 +85,25 @@ func newScheduler(t *testing.T, s *server, change func(*lease.Config)) *lease.Sc
 	return sched
 }
 
+// A goroutine that looked at once could find a short hold ended, and the next hold would start
+// another goroutine.
+func TestSchedulerSleepsUntilItsFirstLeaseIsDue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reads atomic.Int64
+		sched := newScheduler(t, new(server), func(c *lease.Config) {
+			c.Clock.Now = func() time.Time {
+				reads.Add(1)
+				return time.Now()
+			}
+		})
+		sched.Add(newHolder(), time.Now(), leaseDuration)
+		synctest.Wait()
+		if n := reads.Load(); n != 1 {
+			t.Errorf("the clock was read %d times, want once, by Add", n)
+		}
+	})
+}
+
 // confirmDelay is how long the first renewal of a short grant waits.
 const confirmDelay = 4 * time.Millisecond
 

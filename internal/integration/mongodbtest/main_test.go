@@ -37,6 +37,7 @@ const (
 // sharedURL returns the URL of the replica set that all tests share, and must not harm.
 func sharedURL(t *testing.T) string {
 	t.Helper()
+	testenv.SkipIfListed(t, "mongodb")
 	url := os.Getenv(testenv.MongoDBVar)
 	if url == "" {
 		require.NotEqual(t, "1", os.Getenv(testenv.RequireServers), testenv.MongoDBVar+" is not set")

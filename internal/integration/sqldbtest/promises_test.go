@@ -17,8 +17,8 @@ func TestEveryDatabase(t *testing.T) {
 	for name, source := range Sources(t.TempDir()) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			_, a := newProcess(t, source, lease)
-			_, b := newProcess(t, source, lease)
+			_, a := newProcess(t, source, time.Minute)
+			_, b := newProcess(t, source, time.Minute)
 			ctx := t.Context()
 			promise := "promise of " + name // PgBouncer leads to the same table as PostgreSQL.
 

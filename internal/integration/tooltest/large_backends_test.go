@@ -5,8 +5,6 @@ package tooltest
 import (
 	"crypto/rand"
 	"encoding/json"
-	"os"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -16,13 +14,12 @@ import (
 
 // etcdURL and mongodbURL return a URL of the shared server, with a place of its own for the locks.
 func etcdURL(t *testing.T) string {
+	testenv.SkipIfListed(t, "etcd")
 	return "etcd://" + sharedServer(t, "ETCD") + "/?namespace=" + rand.Text()
 }
 
 func mongodbURL(t *testing.T) string {
-	if strings.Contains(os.Getenv(testenv.SkipVar), "mongodb") {
-		t.Skip("mongodb is listed in " + testenv.SkipVar)
-	}
+	testenv.SkipIfListed(t, "mongodb")
 	return with(sharedServer(t, "MONGODB"), "collection="+rand.Text())
 }
 

@@ -1,6 +1,6 @@
 // Package docs checks that the documentation is correct: its Go programs compile, its
 // links resolve, and the tests and errors that it names exist. The README's commands and calls
-// are run by the tests named TestReadme in internal/integration.
+// are run by the tests with Readme in their names, in internal/integration.
 package docs
 
 import (
