@@ -30,7 +30,7 @@ jobs:
       run:
         shell: bash
     steps:
-      - run: apt-get update -q && apt-get install -y -q --no-install-recommends ca-certificates git make gcc libc6-dev
+      - run: apt-get update -q && apt-get install -y -q --no-install-recommends ca-certificates git make gcc libc6-dev procps
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false

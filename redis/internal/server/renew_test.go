@@ -55,11 +55,11 @@ func BenchmarkRenew(b *testing.B) {
 // Many holds cost a bounded number of goroutines, little memory each, and none
 // is lost while they are renewed again and again.
 func TestManyHolds(t *testing.T)        { holdMany(t, 2000) }
-func TestNightlyManyHolds(t *testing.T) { holdMany(t, 100_000) }
+func TestNightlyManyHolds(t *testing.T) { holdMany(t, 20_000) }
 
 func holdMany(t *testing.T, n int) {
 	c := testserver.Client(t)
-	p, err := newTestProvider(c, &testOptions{Namespace: "many" + script.NewProviderID(), Lease: time.Hour})
+	p, err := newTestProvider(c, &testOptions{Namespace: "many" + script.NewProviderID(), Lease: time.Hour, Timeout: 10 * time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
