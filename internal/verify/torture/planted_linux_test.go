@@ -140,6 +140,8 @@ func TestNightlyDefectsAreFound(t *testing.T) {
 				}, func(r Report) bool { return violatesRule(r, `"semaphore`) }},
 				{"a hold that counts the provider's lease instead of its own", []mutants.Edit{
 					{File: "core/driver/lock.go", Old: "Duration: cmp.Or(m.terms.Lease, m.engine.cfg.Lease)", New: "Duration: max(m.terms.Lease, m.engine.cfg.Lease)"},
+					// Also before its first renewal: few holds here last until then.
+					{File: "core/internal/lease/scheduler.go", Old: "deadline: start.After(granted)", New: "deadline: start.After(max(granted, s.cfg.Duration))"},
 				}, func(r Report) bool { return r.PartitionsUnnoticed > 0 }},
 			},
 		},
