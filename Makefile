@@ -164,8 +164,8 @@ defects: testenv ## Plant defects into backends, and fail unless the suite, the 
 	@$(TESTENV) -need postgres -- $(GOTEST) -count=1 -vet=off -p 1 -timeout 40m -run '$(DEFECTS)' $(TESTFLAGS) $(call having,name ~ "$(DEFECTS)")
 
 .PHONY: year
-year: ## Run all jobs of the simulated year through the whole year, also the frequent ones
-	$(GO) test -count=1 -timeout 40m -run TestPromiseOfAYearOfJobs ./internal/integration/jobtest -args -year
+year: ## Run the jobs that are due every 15 minutes and every hour through the whole simulated year
+	$(GO) test -count=1 -timeout 40m -run 'TestPromiseOfAYearOfJobs/././(15m|hourly)' ./internal/integration/jobtest -args -year
 
 .PHONY: test-local
 test-local: ## Run the tests that need no server, on whatever system this is
