@@ -114,10 +114,14 @@ test: testenv
 	$(TESTENV) -- $(GOTEST) -race -timeout 30m -skip '$(NIGHTLY)' $(TESTFLAGS) $(PKG)
 endif
 
+# The servers of MongoDB and Kubernetes need a processor each, or a release misses its limit of 5 s.
+# So one of them runs first, and the other last.
+KUBERNETES := internal/integration/kubernetestest
+
 .PHONY: test-suites
 test-suites: testenv ## Run the conformance suite on the backends that make test leaves out (TESTFLAGS=)
-	@$(TESTENV) -- $(GOTEST) -count=1 -vet=off -p 4 -timeout 20m -run '$(SUITES)' $(TESTFLAGS) \
-		./mongodb ./internal/integration/kubernetestest $(call having,name ~ "$(SUITES)")
+	@$(TESTENV) -- $(GOTEST) -count=1 -vet=off -p 3 -timeout 20m -run '$(SUITES)' $(TESTFLAGS) \
+		./mongodb $(call having,name ~ "$(SUITES)" && dir != "$(KUBERNETES)") ./$(KUBERNETES)
 
 .PHONY: test-programs
 test-programs: testenv ## Test the tool on servers, upgrades, the examples, kills, the docs and the repository's tools (TESTFLAGS=)

@@ -69,7 +69,7 @@ func harness(url string) locktest.Harness {
 		},
 		Process: url,
 		Tokens:  true, Words: true, Raised: true, Lease: 30 * time.Second, Renewed: true,
-		Parallel: 4, Waiting: 40,
+		Parallel: 2, Waiting: 40, // With more, the requests of a case queue at the server for seconds.
 	}
 }
 
