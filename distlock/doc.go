@@ -106,7 +106,7 @@
 //	import _ "modernc.org/sqlite" // or another one that is called sqlite or sqlite3
 //
 // Parameters of redis: URLs are those of [redis.Open]. With mode=redlock they are
-// namespace, lease, max_hold, claim, wait_lease, token_retention, timeout and
+// namespace, lease, max_hold, claim, wait_lease, token_retention, timeout, raw_names and
 // allow_eviction, for the fields of [RedisOptions]; and db, protocol, pool, ca, server_name
 // and insecure, which apply to each server, as user, password and database do.
 //

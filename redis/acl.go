@@ -10,7 +10,8 @@ import "strings"
 //
 // If cluster is true, the user may also read the slot map of the cluster. A HashTag option
 // needs no other rules, because all keys begin with the namespace. The rules do not include
-// SCAN, which List needs. Redis 6.0 has no channel permissions and refuses rules for them:
+// SCAN, which List needs, and which removes the keys of dead holders on a server that evicts.
+// With Options.RawNames, add a rule such as ~lock:* for the names. Redis 6.0 has no channel permissions and refuses rules for them:
 // leave out "resetchannels" and the rule that begins with &.
 //
 // The sentinel user (sentinel_user in a URL) needs different rules:
@@ -23,7 +24,7 @@ func ACL(namespace string, cluster bool) []string {
 	}
 	commands := []string{
 		"eval", "evalsha", "script|load", // the protocol
-		"get", "mget", "set", "del", "exists", "pexpire", "pttl", // a Lock, and the owner of a provider
+		"get", "mget", "set", "del", "exists", "pexpire", "persist", "pttl", // a Lock, and the owner of a provider
 		"zadd", "zrem", "zcard", "zcount", "zscore", "zrank", "zrange", "zrangebyscore", // holders and queues
 		"hget", "hset", "hdel", "time",
 		"publish", "subscribe", "unsubscribe", "pubsub|numsub", // hand-over

@@ -63,11 +63,16 @@
 // lock expire: its fencing token after Options.TokenRetention, when the other keys are
 // already gone, and its value, if it has one, 400 days after it was written.
 //
-// The server must not evict keys: with a maxmemory limit and a maxmemory-policy other than
-// noeviction it may drop locks that are held. Acquires fail on such a server (see
-// Options.AllowEviction), and on a replica that accepts writes. A provider reads these
-// settings with INFO, along with its first acquire and then at most once a minute. Without
-// the permission for INFO the provider cannot read them, and [Provider.Check] warns of that.
+// With Options.RawNames the key of a Lock is its name, as in redsync and redislock.
+//
+// # Eviction
+//
+// On a server with a maxmemory limit and a volatile maxmemory-policy, holds and values have
+// keys without a TTL, which such a server never evicts. With an allkeys policy, the server grants
+// only while it has evicted nothing for a lease; see Options.AllowEviction. A replica that accepts
+// writes grants nothing. A provider reads these settings with INFO, before its first script and
+// then about once a minute. Without the permission for INFO it assumes a master that never
+// evicts, and [Provider.Check] warns of that.
 //
 // # Permissions
 //

@@ -19,7 +19,7 @@ const (
 	NoPermission Trouble = server.NoPermission // NOPERM
 	ReadOnly     Trouble = server.ReadOnly     // the server is a replica
 	Loading      Trouble = server.Loading      // the server is still loading its data
-	OutOfMemory  Trouble = server.OutOfMemory  // maxmemory, with noeviction
+	OutOfMemory  Trouble = server.OutOfMemory  // maxmemory is reached, and nothing can be evicted
 	NotSaving    Trouble = server.NotSaving    // MISCONF
 	ScriptRuns   Trouble = server.ScriptRuns   // BUSY: another script has been running for a long time
 	ClusterDown  Trouble = server.ClusterDown  // slots are not served, or are being moved
@@ -27,7 +27,7 @@ const (
 	Restarted    Trouble = server.Restarted    // the server may have lost holds, and grants no locks yet; see Options.Quarantine
 	WrongType    Trouble = server.WrongType    // a key of this package has a value of another type
 	WrongMode    Trouble = server.WrongMode    // a cluster with a client for one server, or the reverse
-	Evicting     Trouble = server.Evicting     // the server may delete locks when memory is short; see Options.AllowEviction
+	Evicting     Trouble = server.Evicting     // the server may have evicted holds, and grants no locks yet; see Options.AllowEviction
 	Unsupported  Trouble = server.Unsupported  // the server does not allow scripts to call a command that locks need, such as TIME
 	Refused      Trouble = server.Refused      // any other error reply
 )
@@ -40,7 +40,7 @@ const (
 
 // A TroubleError says why the server could not be used (Trouble), and how to fix that
 // (Cure). It matches core.ErrUnavailable and the driver's error that it wraps. WrongLogin
-// and NoPermission also match fs.ErrPermission, and WrongMode, Evicting and Unsupported also
+// and NoPermission also match fs.ErrPermission, and WrongMode and Unsupported also
 // match errors.ErrUnsupported.
 type TroubleError struct {
 	Trouble Trouble
@@ -66,7 +66,7 @@ func (e *TroubleError) Unwrap() []error {
 	switch e.Trouble {
 	case WrongLogin, NoPermission:
 		all = append(all, fs.ErrPermission)
-	case WrongMode, Evicting, Unsupported:
+	case WrongMode, Unsupported:
 		all = append(all, errors.ErrUnsupported)
 	}
 	if e.Err != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // Open connects to the deployment that a URL names and returns a provider with a
-// client of its own, which Close closes. Open does one round trip, so that it can
+// client of its own, which Close closes. Open asks the server, so that it can
 // report a wrong address or password. Errors match core.ErrInvalid or
 // core.ErrUnavailable, and never contain the password.
 //
@@ -33,7 +33,7 @@ import (
 // needs. More parameters:
 //
 //	namespace, lease, max_hold, claim, wait_lease, token_retention, replica_acks,
-//	replica_timeout, quarantine, allow_eviction, timeout
+//	replica_timeout, quarantine, allow_eviction, raw_names, timeout
 //	                           as in [Options], which they override
 //	db                         the database, where the path cannot name it
 //	protocol                   the version of RESP, 2 or 3; default 3

@@ -12,8 +12,8 @@ import (
 )
 
 // Options change how a provider works. The zero value, and nil, mean the
-// defaults. Every process that uses the same locks must use the same Namespace
-// and HashTag and, with RedLock or Quarantine, the same Lease; the other options may
+// defaults. Every process that uses the same locks must use the same Namespace,
+// HashTag and RawNames and, with RedLock or Quarantine, the same Lease; the other options may
 // differ from process to process.
 type Options struct {
 	// Namespace separates applications that share a server: it is the prefix of every key and
@@ -65,11 +65,16 @@ type Options struct {
 	// quarantine and refuses this option. Default: false.
 	Quarantine bool
 
-	// AllowEviction permits a server that has a maxmemory limit and a maxmemory-policy other
-	// than noeviction. Without it, acquires fail there with the reason [Evicting]: when memory
-	// is short such a server deletes locks that are held, and grants them again. Set it only
-	// if the server never reaches its limit, or if two holders do no harm. Default: false.
+	// AllowEviction lets a server with an allkeys maxmemory-policy grant locks while it evicts,
+	// although it may have evicted a lock that is held. Without it, acquires wait there, or fail
+	// with the reason [Evicting], until the server has evicted nothing for a lease. Set it only
+	// if two holders do no harm. The volatile policies are safe either way. Default: false.
 	AllowEviction bool
+
+	// RawNames makes the name of a Lock its key, as in redsync and redislock, so that all three
+	// exclude each other. HashTag does not apply to such a lock. Its other keys, and reader-writer
+	// locks and semaphores, stay in the namespace. Default: false.
+	RawNames bool
 
 	// Timeout bounds one call to the server. After the timeout the client gives up, and the
 	// server grants no lock to a request that it starts to execute that late. Default: 5 s.
@@ -145,7 +150,7 @@ func (o *Options) check() error {
 // config converts the options to the configuration of the internal packages.
 func (o *Options) config() server.Config {
 	return server.Config{
-		Namespace: o.Namespace, HashTag: o.HashTag,
+		Namespace: o.Namespace, HashTag: o.HashTag, RawNames: o.RawNames,
 		Lease: o.Lease, Claim: o.Claim, WaitLease: o.WaitLease, TokenRetention: o.TokenRetention,
 		ReplicaAcks: o.ReplicaAcks, ReplicaTimeout: o.ReplicaTimeout, Quarantine: o.Quarantine, AllowEviction: o.AllowEviction,
 		Timeout: o.Timeout, ReleaseTimeout: o.ReleaseTimeout, Owner: o.Owner,

@@ -26,8 +26,8 @@ import (
 //	redis://[user:password@]a,b,c/[db]?mode=redlock
 //
 // With mode=redlock each host is a server of a [RedLock]. The parameters namespace, lease,
-// max_hold, claim, wait_lease, token_retention, timeout and allow_eviction set the fields of
-// [Options]; the user and the parameters db, protocol, pool, ca, server_name and insecure
+// max_hold, claim, wait_lease, token_retention, timeout, allow_eviction and raw_names set the
+// fields of [Options]; the user and the parameters db, protocol, pool, ca, server_name and insecure
 // apply to each server.
 func Scheme() lockurl.Scheme {
 	return lockurl.Scheme{
@@ -141,6 +141,7 @@ func optionParams(o *Options) []lockurl.Param {
 		durationParam("token_retention", &o.TokenRetention),
 		durationParam("timeout", &o.Timeout),
 		lockurl.Bool("allow_eviction", &o.AllowEviction),
+		lockurl.Bool("raw_names", &o.RawNames),
 	}
 }
 

@@ -42,7 +42,7 @@ func requireReason(t testing.TB, err error, want redis.Trouble) {
 	require.NotErrorIs(t, err, core.ErrLost)
 	const vain = "%v must tell whether waiting is in vain"
 	require.Equal(t, want == redis.WrongLogin || want == redis.NoPermission, errors.Is(err, fs.ErrPermission), vain, err)
-	require.Equal(t, want == redis.WrongMode || want == redis.Evicting || want == redis.Unsupported, errors.Is(err, errors.ErrUnsupported), vain, err)
+	require.Equal(t, want == redis.WrongMode || want == redis.Unsupported, errors.Is(err, errors.ErrUnsupported), vain, err)
 }
 
 func TestWrongPassword(t *testing.T) {

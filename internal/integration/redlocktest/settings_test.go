@@ -4,6 +4,7 @@ package redlocktest
 
 import (
 	"errors"
+	"runtime"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -11,29 +12,61 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// A server that may evict a vote could vote twice, so its votes do not count.
-func TestVotesOfEvictingServersDoNotCount(t *testing.T) {
-	t.Parallel()
-	f, arbiter := newLongLeaseServerSet(t)
-	evict := func(i int) {
-		c := f.RedisNodes[i].Client()
-		defer c.Close()
-		require.NoError(t, c.ConfigSet(t.Context(), "maxmemory-policy", "allkeys-lru").Err())
-		require.NoError(t, c.ConfigSet(t.Context(), "maxmemory", "100mb").Err())
+// setPolicy gives all servers a memory limit and a policy.
+func (ss *serverSet) setPolicy(t *testing.T, policy string) {
+	for _, n := range ss.RedisNodes {
+		c := n.Client()
+		require.NoError(t, errors.Join(c.ConfigSet(t.Context(), "maxmemory-policy", policy).Err(), c.ConfigSet(t.Context(), "maxmemory", "100mb").Err(), c.Close()))
 	}
-	evict(arbiter)
-	h := must[core.Handle](t)(f.open(t).NewLock("a").Acquire(t.Context()))
-	require.Eventually(t, func() bool { return !f.holds(t, arbiter, "a") }, hangLimit, tick, "the vote is released")
-	require.NoError(t, h.Release(t.Context()))
+}
 
-	evict((arbiter + 1) % 3)
+// evictAll makes all servers evict every key that their policy allows.
+func (ss *serverSet) evictAll(t *testing.T) {
+	for _, n := range ss.RedisNodes {
+		c := n.Client()
+		require.NoError(t, c.ConfigSet(t.Context(), "maxmemory", "1").Err())
+		require.Eventually(t, func() bool { return c.Set(t.Context(), "data", "x", 0).Err() != nil }, hangLimit, tick, "nothing is left to evict")
+		require.NoError(t, errors.Join(c.ConfigSet(t.Context(), "maxmemory", "100mb").Err(), c.Close()))
+	}
+}
+
+func TestVotesAndValuesOutlastEviction(t *testing.T) {
+	t.Parallel()
+	f, _ := newLongLeaseServerSet(t)
+	f.setPolicy(t, "volatile-lru")
+	objects := func(p core.Provider) []core.Lock {
+		return []core.Lock{p.NewLock("a"), core.Writer(p.NewRWLock("a")), p.NewSemaphore("a", 1)}
+	}
+	var holds []core.Handle
+	for _, l := range objects(f.open(t)) {
+		holds = append(holds, must[core.Handle](t)(l.Acquire(t.Context())))
+	}
+	require.NoError(t, core.WriteValue(t.Context(), holds[0], "done"))
+	f.evictAll(t)
+	other := f.open(t)
+	for _, l := range objects(other) {
+		_, err := l.TryAcquire(t.Context())
+		require.ErrorIs(t, err, core.ErrNotAcquired)
+	}
+	require.Equal(t, "done", must[core.Value](t)(core.ReadValue(t.Context(), other.NewLock("a"))).Text)
+	require.NoError(t, errors.Join(holds[0].Release(t.Context()), holds[1].Release(t.Context())))
+	runtime.KeepAlive(holds) // A permit is lost with the key that names its holder.
+}
+
+// A server that may have evicted a vote could vote twice.
+func TestServersThatEvictAnyKeyGiveNoVote(t *testing.T) {
+	t.Parallel()
+	f, _ := newLongLeaseServerSet(t)
+	f.setPolicy(t, "allkeys-lru")
 	p := f.open(t)
-	_, err := p.NewLock("a").Acquire(t.Context())
+	defer runtime.KeepAlive(must[core.Handle](t)(p.NewLock("a").Acquire(t.Context())))
+	f.evictAll(t)
+	require.NoError(t, p.Bootstrap(t.Context())) // The guards against restarts need not be evicted with the votes.
+	_, err := p.NewLock("a").TryAcquire(t.Context())
 	requireUnavailable(t, err)
-	require.ErrorIs(t, err, errors.ErrUnsupported, "waiting does not help")
-	require.ErrorContains(t, err, "noeviction")
-	require.NotEmpty(t, must[*core.Report](t)(p.Check(t.Context())).Warnings)
+	require.ErrorContains(t, err, "allkeys-lru")
+	require.NotErrorIs(t, err, errors.ErrUnsupported, "waiting helps")
 
 	f.opts.AllowEviction = true
-	require.NoError(t, must[core.Handle](t)(f.open(t).NewLock("a").Acquire(t.Context())).Release(t.Context()))
+	require.NoError(t, must[core.Handle](t)(f.open(t).NewLock("b").Acquire(t.Context())).Release(t.Context()))
 }

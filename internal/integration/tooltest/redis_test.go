@@ -49,7 +49,11 @@ func TestRedis(t *testing.T) {
 	t.Run("eviction policy", func(t *testing.T) {
 		redisDo(t, server, "config set maxmemory-policy allkeys-lru", "config set maxmemory 100mb")
 		defer redisDo(t, server, "config set maxmemory-policy noeviction")
-		doctor(t, server.URL(), 1).warns(t, "maxmemory-policy is allkeys-lru", "set noeviction")
+		doctor(t, server.URL(), 1).warns(t, "maxmemory-policy is allkeys-lru", "set volatile-lru or noeviction")
+		redisDo(t, server, "set cached x", "config set maxmemory 1", "ping", "config set maxmemory 100mb")
+		doctor(t, server.URL(), 69) // It has evicted a key, so no lock works for a lease.
+		redisDo(t, server, "config set maxmemory-policy volatile-lru")
+		doctor(t, server.URL(), 0)
 	})
 	t.Run("missing rights", func(t *testing.T) {
 		redisDo(t, server, "acl setuser locker on >pw "+aclRules(t, server)+" -info")

@@ -1,11 +1,13 @@
 package torture
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -35,6 +37,9 @@ const (
 func (b *backend) redisClients(mode string, lease time.Duration, quarantine bool, addrs func(route) []string, logins ...string) {
 	timeout := time.Second + lease.Truncate(time.Second)
 	terms := RedisOptions{Lease: lease, Claim: lease / 2, WaitLease: timeout, Timeout: timeout, Quarantine: quarantine}
+	if terms.RawNames = b.roundSettings.pick("names", "namespace", "raw") == "raw"; terms.RawNames {
+		logins = nil // Those users have only the keys of the namespace.
+	}
 	b.lease, b.maxIdle, b.maxSilence = lease, lease+terms.Claim, lease
 	b.client = func(d *picker, l route) Client {
 		protocol, _ := strconv.Atoi(d.pick("protocol", "2", "3"))
@@ -93,6 +98,7 @@ func (b *backend) redis(ctx context.Context) error {
 		return err
 	}
 	keep := b.keepsData()
+	policy := b.evictionPolicy(users, keep)
 	durable := keep || b.roundSettings.pick("restart", "appendonly", "quarantine") == "appendonly"
 	if durable {
 		appendOnly(users)
@@ -105,8 +111,8 @@ func (b *backend) redis(ctx context.Context) error {
 	network := b.network(srv.Addr())
 	b.redisClients("", redisLease, !durable, route.addrs, leastRights, noChannels)
 	b.enableExports()
-	if !durable {
-		b.ownLeases = b.ownLeases[:1] // The quarantine does not cover a longer lease.
+	if !durable || policy == allkeysPolicy {
+		b.ownLeases = b.ownLeases[:1] // A process that holds back grants does not know of a longer lease.
 	}
 	const farthest = time.Second // by how much the clock is set
 	spaced := spacedBy(farthest)
@@ -130,14 +136,26 @@ func (b *backend) redis(ctx context.Context) error {
 		{faultKind{classDuplicated, "the copy late"}, 2, func() error { return network.duplicate(redisDuplicator(srv.Addr()), 2*redisLease) }},
 		crash,
 		{faultKind{classData, "scripts flushed"}, 1, redisCommand(srv, "SCRIPT", "FLUSH")},
-		{faultKind{classDisk, "of memory"}, 1, exhaustMemory(srv)},
 		{faultKind{classDisk, "for the snapshot"}, 1, failSnapshot(srv)},
-		// Leases expire early when the clock is set ahead, or set right after it was behind.
-		// Holders cannot be notified before their next renewal. The same is true when all leases
-		// are deleted.
-		{faultKind{classClock, "for a while"}, 1, spaced(func() error {
-			return stepClock(clocks[0], farthest, rand.N(redisLease), func() { b.allowEarlyExpiry(noted) })
-		})},
+	}
+	switch policy {
+	case noEviction:
+		b.faults = append(b.faults, fault{faultKind{classDisk, "of memory"}, 1, exhaustMemory(srv, "0")},
+			// Leases expire early when the clock is set ahead, or set right after it was behind.
+			// Holders cannot be notified before their next renewal. The same is true when all leases
+			// are deleted. A server that evicts its last tokens relies on its clock.
+			fault{faultKind{classClock, "for a while"}, 1, spaced(func() error {
+				return stepClock(clocks[0], farthest, rand.N(redisLease), func() { b.allowEarlyExpiry(noted) })
+			})})
+	case allkeysPolicy:
+		// A restart within a lease of an eviction is not covered.
+		b.faults = append(b.faults, fault{faultKind{classDisk, "of memory, and any key evicted"}, 6, func() error {
+			defer time.Sleep(2 * redisLease)
+			return errors.Join(redisCommand(srv, "CONFIG", "SET", "maxmemory", "1")(), redisCommand(srv, "CONFIG", "SET", "maxmemory", memoryLimit)())
+		}})
+	default:
+		b.faults = append(b.faults, fault{faultKind{classDisk, "of memory, and all keys with a TTL evicted"}, 3, exhaustMemory(srv, memoryLimit)})
+		b.keepFull(srv)
 	}
 	if !keep {
 		b.faults = append(b.faults, fault{faultKind{classData, "all of it"}, 2, spaced(func() error {
@@ -166,6 +184,7 @@ func (b *backend) redlock(ctx context.Context) error {
 	if keep {
 		appendOnly(users)
 	}
+	policy := b.evictionPolicy(users, true)
 	var nodes testenv.RedisNodes
 	b.closers = append(b.closers, func() error { return nodes.Close() })
 	for _, c := range clocks {
@@ -177,6 +196,9 @@ func (b *backend) redlock(ctx context.Context) error {
 	}
 	for _, n := range nodes {
 		b.network(n.Addr())
+		if policy != noEviction {
+			b.keepFull(n)
+		}
 	}
 	b.redisClients("redlock", redlockLease, false, route.addrs, leastRights, noChannels)
 	one := func(class, name string, often int, do func(i int) error) {
@@ -201,13 +223,15 @@ func (b *backend) redlock(ctx context.Context) error {
 		one(classServer, "one killed, and started empty", 3, func(i int) error { return killAndRestart(&nodes[i].Server) })
 		one(classData, "all of one", 1, func(i int) error { return redisCommand(nodes[i], "FLUSHALL")() })
 	}
-	one(classDisk, "of memory on one", 1, func(i int) error { return exhaustMemory(nodes[i])() })
+	one(classDisk, "of memory on one", 1, func(i int) error { return exhaustMemory(nodes[i], cmp.Or(users["maxmemory"], "0"))() })
 	one(classDisk, "for the snapshot of one", 1, func(i int) error { return failSnapshot(nodes[i])() })
 	// The step is the allowed difference between clocks: only then are tokens promised to grow over
 	// restarts of servers without their data. internal/integration/redlocktest tests larger steps.
-	one(classClock, "of one for longer than the lease", 1, func(i int) error {
-		return stepClock(clocks[i], redlockLease/4, 3*redlockLease/2, func() {})
-	})
+	if policy == noEviction {
+		one(classClock, "of one for longer than the lease", 1, func(i int) error {
+			return stepClock(clocks[i], redlockLease/4, 3*redlockLease/2, func() {})
+		})
+	}
 	b.waitHealthy = func(ctx context.Context) error {
 		for _, n := range nodes {
 			if err := redisCommand(n, "PING")(); err != nil {
@@ -230,14 +254,14 @@ func (b *backend) redlock(ctx context.Context) error {
 }
 
 // exhaustMemory returns a fault in which a server refuses commands that need memory, for up to two
-// leases.
-func exhaustMemory(server *testenv.Redis) func() error {
+// leases, and evicts all that it may. Then it has the limit again.
+func exhaustMemory(server *testenv.Redis, limit string) func() error {
 	return func() error {
 		if err := redisCommand(server, "CONFIG", "SET", "maxmemory", "1")(); err != nil {
 			return err
 		}
 		time.Sleep(rand.N(2 * redisLease))
-		return redisCommand(server, "CONFIG", "SET", "maxmemory", "0")()
+		return redisCommand(server, "CONFIG", "SET", "maxmemory", limit)()
 	}
 }
 
@@ -299,16 +323,17 @@ func awaitReply(server *testenv.Server, text string, words ...any) error {
 }
 
 // leftoverKeys waits until the server has only the keys that are kept on purpose (token counters,
-// values, guards and process identities), and returns any others.
+// values, guards against restarts, process identities, and what concerns eviction), and returns any others.
 func leftoverKeys(ctx context.Context, server *testenv.Redis) ([]string, error) {
 	c := server.Client()
 	defer c.Close()
+	kept := regexp.MustCompile(`:(f|word|guard)$|:(i|sweep|evictions):|^cache:`)
 	return awaitNoLeftovers(ctx, 5*time.Second, func() ([]string, error) {
 		var left []string
 		keys := c.Scan(ctx, 0, "*", 1000).Iterator()
 		for keys.Next(ctx) {
 			key := keys.Val()
-			if !strings.HasSuffix(key, ":f") && !strings.HasSuffix(key, ":word") && !strings.HasSuffix(key, ":guard") && !strings.Contains(key, ":i:") {
+			if !kept.MatchString(key) {
 				left = append(left, fmt.Sprintf("key %s of %s, %v to live", key, server.Addr(), c.PTTL(ctx, key).Val()))
 			}
 		}

@@ -209,7 +209,7 @@ type RedisClient struct {
 // RedisOptions are the options of a provider that the torture sets.
 type RedisOptions struct {
 	Lease, Claim, WaitLease, Timeout time.Duration
-	Quarantine                       bool
+	Quarantine, RawNames             bool
 }
 
 // params returns them for a URL.
@@ -217,6 +217,9 @@ func (o RedisOptions) params() string {
 	s := fmt.Sprintf("lease=%v&claim=%v&wait_lease=%v&timeout=%v", o.Lease, o.Claim, o.WaitLease, o.Timeout)
 	if o.Quarantine {
 		s += "&quarantine=true"
+	}
+	if o.RawNames {
+		s += "&raw_names=true"
 	}
 	return s
 }
@@ -253,7 +256,7 @@ func (c *RedisClient) connect() (conn *connection, err error) {
 		},
 	}
 	t := c.Options
-	opts := &redis.Options{Lease: t.Lease, Claim: t.Claim, WaitLease: t.WaitLease, Timeout: t.Timeout, Quarantine: t.Quarantine, ReplicaAcks: c.ReplicaAcks}
+	opts := &redis.Options{Lease: t.Lease, Claim: t.Claim, WaitLease: t.WaitLease, Timeout: t.Timeout, Quarantine: t.Quarantine, RawNames: t.RawNames, ReplicaAcks: c.ReplicaAcks}
 	if c.Mode == "redlock" {
 		conn.Provider, err = redis.NewRedLock(clients, opts)
 	} else {

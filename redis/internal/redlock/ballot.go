@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/server"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
@@ -172,7 +173,7 @@ func (b *ballot) askRefusers() {
 
 // ask sends the request to one server.
 func (b *ballot) ask(i int) {
-	call, check := b.send(i)
+	call := b.send(i)
 	b.mu.Lock()
 	b.votes[i].call = call
 	b.mu.Unlock()
@@ -191,7 +192,7 @@ func (b *ballot) ask(i int) {
 			b.update(i, func(v *ballotVote) { v.state, v.err, v.slow = failed, err, true })
 			<-call.Done
 		}
-		b.handleReply(i, call, check)
+		b.handleReply(i, call)
 	})
 }
 
@@ -200,7 +201,7 @@ func (b *ballot) ask(i int) {
 //
 // The slot of a ballot changes once at most, when the arbiter grants another one. Only requests
 // after that may move a vote, so a delayed earlier request cannot move it back.
-func (b *ballot) send(i int) (*wire.Call, *server.SettingsCheck) {
+func (b *ballot) send(i int) *wire.Call {
 	e := b.election.claimer
 	b.mu.Lock()
 	a, slot := b.votes[i].attempt, b.slot
@@ -221,14 +222,15 @@ func (b *ballot) send(i int) (*wire.Call, *server.SettingsCheck) {
 	if which != heldSlot { // Once there is a hold, the caller has returned.
 		call.Deadline = b.deadline
 	}
-	return call, e.redlock.peers[i].provider.SendAcquire(call)
+	e.redlock.peers[i].provider.SendAcquire(call)
+	return call
 }
 
 // A reply that arrives while the ballot is open is counted. A vote that arrives later joins the
 // hold or is released at once: no reply is ever dropped.
 
 // handleReply handles the reply of a server, or the lack of one.
-func (b *ballot) handleReply(i int, call *wire.Call, check *server.SettingsCheck) {
+func (b *ballot) handleReply(i int, call *wire.Call) {
 	p := b.l.peers[i]
 	p.recordResult(call)
 	if call.Repeated {
@@ -242,13 +244,19 @@ func (b *ballot) handleReply(i int, call *wire.Call, check *server.SettingsCheck
 	call.RecordTime(r.Int(2))
 	switch r.Int(0) {
 	case 1:
-		if err := p.admit(r.Text(4), check); err != nil {
+		if err := p.identify(r.Text(4)); err != nil {
 			b.handleFailure(i, call, err)
 			return
 		}
 		b.handleGrant(i, call, r)
 	case 0:
 		b.handleRefusal(i, call, r)
+	case -2:
+		retry, err := p.provider.HeldBack(call.Keys[script.StateKey], 0)
+		if !retry || !b.askAgain(i) {
+			p.markNotVoting(script.EvictingFor)
+			b.handleFailure(i, call, err)
+		}
 	case -3:
 		left := time.Duration(r.Int(1)) * time.Millisecond
 		p.markNotVoting(left)
@@ -256,17 +264,23 @@ func (b *ballot) handleReply(i int, call *wire.Call, check *server.SettingsCheck
 	default:
 		// The request was late, or the server's clock has moved. The reply has the server's
 		// time, so retry.
-		b.mu.Lock()
-		v := &b.votes[i]
-		v.lateReplies++
-		retry := !b.closed && v.lateReplies < 3
-		b.mu.Unlock()
-		if retry {
-			b.ask(i)
-			return
+		if !b.askAgain(i) {
+			b.handleFailure(i, call, errors.New("requests reach it too late"))
 		}
-		b.handleFailure(i, call, errors.New("requests reach it too late"))
 	}
+}
+
+// askAgain repeats a request that the server has not executed, unless the ballot is closed or that
+// was the third. It reports whether it has.
+func (b *ballot) askAgain(i int) bool {
+	b.mu.Lock()
+	b.votes[i].refusedRequests++
+	retry := !b.closed && b.votes[i].refusedRequests < 3
+	b.mu.Unlock()
+	if retry {
+		b.ask(i)
+	}
+	return retry
 }
 
 // update changes what is known of a vote.

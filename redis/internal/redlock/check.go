@@ -62,10 +62,9 @@ func Check(ctx context.Context, l *RedLock) (*core.Report, error) {
 			r.Warn("the clocks of two servers differ by %v, more than a quarter of the lease of %v: have them set by NTP, or tokens may not grow after a register was lost", apart, l.opts.Lease)
 		}
 	}
-	// An unsafe setting has its warning already.
-	if err := driver.CheckLocking(ctx, l); errors.Is(err, errQuarantine) {
+	if err := driver.CheckLocking(ctx, checkLocks{l}); errors.Is(err, errQuarantine) {
 		r.Warn("%v", err)
-	} else if err != nil && !server.IsUnsafe(err) {
+	} else if err != nil {
 		return nil, err
 	}
 	return &core.Report{
@@ -77,6 +76,14 @@ func Check(ctx context.Context, l *RedLock) (*core.Report, error) {
 		},
 		Warnings: r.Warnings,
 	}, nil
+}
+
+// checkLocks makes locks whose keys are in the namespace, also with raw names.
+type checkLocks struct{ *RedLock }
+
+// NewLock implements core.LockProvider.
+func (l checkLocks) NewLock(name string) core.Lock {
+	return l.RedLock.NewLock(l.peers[0].provider.CheckName(name))
 }
 
 // A serverCheck is what one server reports about itself.
@@ -92,7 +99,7 @@ func checkServer(ctx context.Context, x *peer) (found serverCheck) {
 	defer cancel()
 	client, _ := x.provider.Servers.Client.(*goredis.Client) // newPeer accepts no other client type.
 	// The first request may have to dial, so it is not used to measure the clock.
-	if found.err = found.HealthCheck.CheckServer(ctx, x.provider.Servers, client); found.err != nil {
+	if found.err = found.HealthCheck.CheckServer(ctx, x.provider, client); found.err != nil {
 		return found
 	}
 	sent := time.Now()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/server"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
@@ -282,7 +283,7 @@ func (m *majorityHold) refill(i int) {
 func (m *majorityHold) askForVote(i int, a server.Attempt) (call *wire.Call, joined bool) {
 	l, p := m.claimer.redlock, m.claimer.redlock.peers[i]
 	call = m.claimer.ballotCall(i, a, strconv.Itoa(holderTicket), max(l.maxFence.Load()+1, l.clock()), m.slot, heldSlot)
-	check := p.provider.SendAcquire(call)
+	p.provider.SendAcquire(call)
 	<-call.Done
 	p.recordResult(call)
 	if call.Err != nil {
@@ -290,7 +291,10 @@ func (m *majorityHold) askForVote(i int, a server.Attempt) (call *wire.Call, joi
 	}
 	r := call.Reply()
 	call.RecordTime(r.Int(2))
-	if r.Int(0) != 1 || p.admit(r.Text(4), check) != nil {
+	if r.Int(0) == -2 {
+		_, _ = p.provider.HeldBack(call.Keys[script.StateKey], 0) // The next renewal asks with a new count.
+	}
+	if r.Int(0) != 1 || p.identify(r.Text(4)) != nil {
 		return call, false
 	}
 	v := m.claimer.newVote(i, a, server.ParseAcquireReply(call), call.Sent)

@@ -64,8 +64,8 @@ func newPeer(l *RedLock, client goredis.UniversalClient) (*peer, error) {
 		raiseLock:    d.Script("redlock_lock_raise"),
 		raiseShared:  d.Script("redlock_shared_raise"),
 		raiseSlot:    d.Script("redlock_slot_raise"),
-		bootstrap:    d.Script("redlock_bootstrap"),
-		ready:        d.Script("redlock_ready"),
+		bootstrap:    d.Unguarded("redlock_bootstrap"),
+		ready:        d.Unguarded("redlock_ready"),
 		valueScript:  d.Script("redlock_value"),
 		proposedName: script.NewProviderID(),
 		downSignal:   make(chan struct{}),
@@ -119,15 +119,6 @@ func (e peerEngine) Observe(ctx context.Context, ev core.Event) {
 	if ev.Type == core.EventProbeFailed || ev.Type == core.EventDegraded && e.degraded.Add(1) == 1 || ev.Type == core.EventRecovered && e.degraded.Add(-1) == 0 {
 		e.Engine.Observe(ctx, ev)
 	}
-}
-
-// admit returns why a vote of the server, which has reported this name, must not count, or nil.
-func (p *peer) admit(name string, check *server.SettingsCheck) error {
-	if err := check.Wait(p.redlock.engine.Context()); err != nil {
-		p.markNotVoting(time.Second) // Waiters queue at another server.
-		return err
-	}
-	return p.identify(name)
 }
 
 // identify records the name that the server reports, and returns an error if another peer has the

@@ -25,19 +25,19 @@ type ballotReplies struct {
 
 // A ballotVote is what is known of the vote of one server.
 type ballotVote struct {
-	state        voteState
-	attempt      server.Attempt
-	call         *wire.Call
-	reply        server.AcquireReply
-	slot         int64 // that was granted, or that the holder named in a refusal has
-	from         time.Time
-	err          error
-	lateReplies  int         // requests that were refused because they were late
-	skipped      bool        // it was not asked, because it was down
-	wasDown      bool        // it has failed because it was down
-	maybeGranted bool        // it was granted, or may have been by a request whose reply was lost
-	slow         bool        // it counts as failed because there is no reply yet
-	cancel       cancelState // of the attempt
+	state           voteState
+	attempt         server.Attempt
+	call            *wire.Call
+	reply           server.AcquireReply
+	slot            int64 // that was granted, or that the holder named in a refusal has
+	from            time.Time
+	err             error
+	refusedRequests int         // that were late, or had an outdated count of evictions
+	skipped         bool        // it was not asked, because it was down
+	wasDown         bool        // it has failed because it was down
+	maybeGranted    bool        // it was granted, or may have been by a request whose reply was lost
+	slow            bool        // it counts as failed because there is no reply yet
+	cancel          cancelState // of the attempt
 }
 
 // blockedByOwnVote reports whether the server has refused because of an earlier vote for the same

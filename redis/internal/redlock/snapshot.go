@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/server"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
@@ -81,7 +82,7 @@ func acquireEntry(all map[string]*acquireVotes, e server.Entry) *acquireVotes {
 	key := acquireOf(e.Token)
 	if all[key] == nil {
 		all[key] = &acquireVotes{shared: e.Shared}
-		if inst, _, ours := strings.Cut(e.Token, "|"); ours {
+		if inst, ours := script.ProviderOf(e.Token); ours {
 			all[key].providerID = inst
 		}
 	}

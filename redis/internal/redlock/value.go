@@ -228,7 +228,7 @@ func (p proposer) call(i int, step valueStep) *wire.Call {
 		token = p.votes[i]
 	}
 	state := keys[script.StateKey]
-	return x.provider.Servers.Script(x.valueScript, []string{state, keys[script.FenceKey], script.ValueKey(state)},
+	return x.provider.Servers.Script(x.valueScript, []string{state, keys[script.FenceKey], p.claimer.perServer[i].ValueKey()},
 		token, step.what, step.ballot.epoch, step.ballot.number, step.value.Token, step.value.Text)
 }
 

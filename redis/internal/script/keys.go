@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // maxNameLength is the greatest length at which an escaped name is used in keys as it is.
@@ -24,10 +25,12 @@ const maxNameLength = 256
 //	state:q               the queue
 //	state:f               the register of fencing tokens
 //	state:w               the processes that wait
+//	state:g               the guard of a Lock or a gate, on a server that evicts
 //	state:word            the value of a Lock
 //	state:seq:word        the hold that wrote it last, and the number of that write
 //
-// With a HashTag option, namespace:{tag}{name} takes the place of namespace:{name}.
+// With a HashTag option, namespace:{tag}{name} takes the place of namespace:{name}. For the keys
+// of a raw name, see raw.go.
 type Keys [4]string
 
 const (
@@ -58,35 +61,46 @@ func suffix(kind core.Kind) string {
 type Keyspace struct {
 	Namespace string
 	HashTag   func(name string) string // or nil
+	Raw       bool                     // the state key of a Lock is its name
 }
 
 // Keys returns the keys of an object.
 func (k Keyspace) Keys(kind core.Kind, name string) Keys {
+	if k.Raw && kind == core.KindLock && !driver.IsInternalName(name) {
+		return k.KeysOf(name)
+	}
 	tag := ""
 	if k.HashTag != nil {
 		if tag = k.HashTag(name); tag != "" {
 			tag = escape(tag) + "}{"
 		}
 	}
-	return KeysOf(k.Namespace + ":{" + tag + escape(name) + "}" + suffix(kind))
+	return k.KeysOf(k.Namespace + ":{" + tag + escape(name) + "}" + suffix(kind))
 }
 
 // ValueKey returns the key of the value that belongs to the state of a Lock.
-func ValueKey(state string) string { return state + ":word" }
+func (k Keyspace) ValueKey(state string) string { return k.base(state) + ":word" }
 
 // WriteSeqKey returns the key of the sequence number of the last write to ValueKey.
-func WriteSeqKey(state string) string { return state + ":seq:word" }
+func (k Keyspace) WriteSeqKey(state string) string { return k.base(state) + ":seq:word" }
+
+// GuardKey returns the key of the guard that belongs to the state of a Lock or a gate.
+func (k Keyspace) GuardKey(state string) string { return k.base(state) + GuardSuffix }
+
+// GuardSuffix is the end of the key of a guard.
+const GuardSuffix = ":g"
 
 // KeysOf returns the keys that belong to a state.
-func KeysOf(state string) Keys {
-	all, n := state+":q"+state+":f"+state+":w", len(state)+2 // One allocation serves all.
-	return Keys{all[:n-2], all[:n], all[n : 2*n], all[2*n:]}
+func (k Keyspace) KeysOf(state string) Keys {
+	base := k.base(state)
+	all, n := base+":q"+base+":f"+base+":w", len(base)+2 // One allocation serves all.
+	return Keys{state, all[:n], all[n : 2*n], all[2*n:]}
 }
 
 // Pattern returns a pattern, for SCAN, of the state keys of all objects whose names have
 // that prefix, and maybe of others.
 func (k Keyspace) Pattern(prefix string) string {
-	if k.HashTag != nil {
+	if k.HashTag != nil || k.Raw {
 		return k.Namespace + ":{*"
 	}
 	return k.Namespace + ":{" + globEscape.Replace(escaper.Replace(prefix)) + "*"
@@ -127,6 +141,25 @@ func (k Keyspace) Unprefixed(key string) string {
 // ParseState returns the object whose state key is key. If its name was hashed, name
 // is only the part of it that the key contains.
 func (k Keyspace) ParseState(key string) (kind core.Kind, name string, ok bool) {
+	if kind, name, ok = k.parseNamespaced(key); k.Raw && (!ok || kind == core.KindLock && !driver.IsInternalName(name)) {
+		return core.KindLock, key, true
+	}
+	return kind, name, ok
+}
+
+// StateOf returns the state key of the object to which a key in the namespace belongs, if the key
+// shows that the object may be in use. A raw name is known only by its queue and its last token.
+func (k Keyspace) StateOf(key string) (state string, ok bool) {
+	if state, ok = k.rawState(key); ok {
+		return state, true
+	}
+	state = strings.TrimSuffix(key, ":q")
+	_, _, ok = k.parseNamespaced(state)
+	return state, ok
+}
+
+// parseNamespaced is ParseState for keys in the namespace.
+func (k Keyspace) parseNamespaced(key string) (kind core.Kind, name string, ok bool) {
 	rest, found := strings.CutPrefix(key, k.Namespace+":{")
 	end := strings.LastIndexByte(rest, '}')
 	if !found || end < 0 {
@@ -150,6 +183,15 @@ func NewProviderID() string {
 	_, _ = rand.Read(b[:]) // It never fails.
 	return hex.EncodeToString(b[:])
 }
+
+// ProviderOf returns the provider of a holder, and whether the holder is a token of this protocol
+// rather than the value of another program.
+func ProviderOf(holder string) (inst string, ours bool) {
+	inst, seq, _ := strings.Cut(holder, "|")
+	return inst, inst != "" && seq != "" && strings.Trim(inst, base36[:16]) == "" && strings.Trim(seq, base36) == ""
+}
+
+const base36 = "0123456789abcdefghijklmnopqrstuvwxyz"
 
 // ParseRecord returns the provider, the number and the mode of a waiter's record in a queue.
 func ParseRecord(record string) (inst, seq, mode string) {

@@ -31,7 +31,7 @@ func FuzzKeys(f *testing.F) {
 // checkDistinctKeys checks that keysOf gives two names different keys, that the keys of each
 // name are in one slot, and that the name can be read back from them.
 func checkDistinctKeys(keysOf func(Keyspace, core.Kind, string) Keys, a, b, tag string) error {
-	for _, p := range []Keyspace{{Namespace: "p"}, {"p", func(string) string { return tag }}} {
+	for _, p := range []Keyspace{{Namespace: "p"}, {Namespace: "p", HashTag: func(string) string { return tag }}} {
 		seen := make(map[string]bool)
 		for _, name := range []string{a, b} {
 			for _, kind := range []core.Kind{core.KindLock, core.KindRWLock, core.KindSemaphore, KindGate} {
@@ -75,7 +75,7 @@ func tagOf(p Keyspace, name string) string {
 func TestFuzzKeysNoticesWhatIsNotEscaped(t *testing.T) {
 	for escaped, plain := range map[string]string{"%25": "%", "%7B": "{", "%7D": "}"} {
 		faulty := func(p Keyspace, kind core.Kind, name string) Keys {
-			return KeysOf(strings.ReplaceAll(p.Keys(kind, name)[StateKey], escaped, plain))
+			return p.KeysOf(strings.ReplaceAll(p.Keys(kind, name)[StateKey], escaped, plain))
 		}
 		if checkDistinctKeys(faulty, plain, url.PathEscape(plain), "tag") == nil {
 			t.Errorf("checkDistinctKeys does not notice a %s that is not escaped", plain)
@@ -117,5 +117,28 @@ func TestKeyFormatIsStable(t *testing.T) {
 	p.HashTag = func(string) string { return "user:42" }
 	if got := p.Keys(core.KindLock, "a")[QueueKey]; got != "distlock:{user:42}{a}:q" {
 		t.Errorf("queue of a tagged lock: %q", got)
+	}
+}
+
+// All keys of a raw name are in the slot that the server computes for the name, and lead back to it.
+func TestRawKeys(t *testing.T) {
+	p := Keyspace{Namespace: "distlock", Raw: true}
+	if got, want := p.Keys(core.KindLock, "a%"), (Keys{"a%", "distlock:{a%}{a%25}:raw:q", "distlock:{a%}{a%25}:raw:f", "distlock:{a%}{a%25}:raw:w"}); got != want {
+		t.Errorf("keys of a raw name: %q, not %q", got, want)
+	}
+	if got := slot([]byte("123456789")); got != 0x31C3 { // The example of the cluster specification.
+		t.Errorf("slot: %#x", got)
+	}
+	for _, name := range []string{"a", "{u}:a", "a{b", "a}b", "a{}b", "}{x}", "{a{b}", "%7B", "a}:raw:q", strings.Repeat("n", 300), "distlock:{a}"} {
+		keys := p.Keys(core.KindLock, name)
+		for _, key := range append(keys[:], p.GuardKey(name), p.ValueKey(name)) {
+			if keys[StateKey] != name || slot([]byte(hashTag(key))) != slot([]byte(hashTag(name))) {
+				t.Errorf("%q has the state %q, and the key %q", name, keys[StateKey], key)
+			}
+		}
+		state, ok := p.StateOf(keys[QueueKey])
+		if kind, parsed, _ := p.ParseState(state); !ok || kind != core.KindLock || parsed != name {
+			t.Errorf("the queue of %q is taken for that of %s %q, %v", name, kind, parsed, ok)
+		}
 	}
 }

@@ -1,11 +1,13 @@
 -- Ends the hold, notifies its process, and hands the lock to the next waiter.
 -- KEYS   1 state  2 queue  3 fence  4 waiters
 -- ARGV   the holders that may be ended, as lock_inspect returns them; none: any holder
--- reply  {holds that were ended, holds that are left}
+-- reply  {holds that were ended, holds that are left}, or {-1, 0} if the key is no lock
 --@clock
 --@lock_queue
 --@notify_broken
 local holder, ended = redis.pcall('GET', KEYS[1]), 0
+-- A raw name may be the key of an application's data: only a string with a TTL can be a lock.
+if @RAW_NAMES@ and holder and (type(holder) == 'table' or redis.call('PTTL', KEYS[1]) == -1) then return {-1, 0} end
 -- A value that is not a string was written by another program, and no script can read it.
 local selected = #ARGV == 0 or type(holder) == 'table'
 for _, token in ipairs(ARGV) do selected = selected or token == holder end

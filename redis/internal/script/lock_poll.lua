@@ -30,5 +30,5 @@ for i = 4, #ARGV do
   end
   reply[i] = state
 end
-if holder and not string.find(holder, '|', 1, true) then reply[#reply + 1] = 1 end
+if holder and not string.find(holder, '^%x+|%w+$') then reply[#reply + 1] = 1 end
 return reply

@@ -8,4 +8,5 @@ local write = redis.pcall('ZREM', KEYS[2], '')
 if type(write) == 'table' and string.find(write.err, 'READONLY', 1, true) then
   redis.call('ZREM', KEYS[2], '')
 end
+if @GUARDED@ then persist(KEYS[1]) end
 return redis.call('GET', KEYS[1]) or 0

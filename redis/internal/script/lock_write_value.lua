@@ -13,4 +13,8 @@ local writer, number = string.match(redis.call('GET', KEYS[3]) or '', '^(%S+) (%
 if writer == ARGV[1] and tonumber(number) > tonumber(ARGV[4]) then return 1 end
 redis.call('SET', KEYS[2], ARGV[2] .. ' ' .. ARGV[3], 'PX', @VALUE_RETENTION@)
 redis.call('SET', KEYS[3], ARGV[1] .. ' ' .. ARGV[4], 'PX', @VALUE_RETENTION@)
+if @GUARDED@ then
+  persist(KEYS[2])
+  persist(KEYS[3])
+end
 return 1

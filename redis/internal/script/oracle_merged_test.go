@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	goredis "github.com/redis/go-redis/v9"
-
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
@@ -19,7 +17,7 @@ func (t *trial) runMerged(s *wire.Script, judge func(reply any), args []any) {
 	one := t.part(s, args)
 	last := &wire.Call{Script: t.f.Acquire, Keys: other, Part: &Part{Token: beside, Form: FormQueueSubscribed}}
 	t.send(first, one, last)
-	t.pipe.Del(context.Background(), other...)
+	t.pipe.Del(context.Background(), append(other, Keyspace{}.GuardKey(other[StateKey]))...)
 	t.deferCheck(func() {
 		t.Helper()
 		if first.Int() != 0 || acquireReply(last.Result).Int(0) != 1 {
@@ -50,9 +48,7 @@ func (t *trial) send(parts ...*wire.Call) {
 	join := Merger{t.f.Merged}
 	j := join.merge(parts)
 	j.Until, j.Clock = "9007199254740992", new(wire.Clock)
-	cmd := goredis.NewCmd(context.Background(), j.CommandArgs(false)...)
-	cmd.SetFirstKeyPos(wire.ScriptArgs)
-	_ = t.pipe.Process(context.Background(), cmd) // Sent with the rest of the pipeline.
+	cmd := t.queue(j)
 	t.deferCheck(func() {
 		t.Helper()
 		j.Result, j.Err = t.reply(j.Script, cmd), nil

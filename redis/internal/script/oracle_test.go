@@ -24,7 +24,8 @@ import (
 
 // The scripts are compared, reply by reply and state by state, with a model in plain Go,
 // under random operations, duplicate deliveries, processes without a subscription, and clock
-// jumps. The operations do not depend on the replies, so a trial is one pipeline, which is
+// jumps. A third of the trials use the guarded scripts, and evict the lock before some of them.
+// The operations do not depend on the replies, so a trial is one pipeline, which is
 // checked when its replies have arrived.
 
 // An oracle is a server whose scripts use a clock that the test sets, with a subscriber for
@@ -82,8 +83,10 @@ func (o *oracle) try(t testing.TB, kind string, seed uint64, steps int) {
 			if s == nil {
 				continue
 			}
-			if err := o.client.ScriptLoad(context.Background(), s.Source).Err(); err != nil {
-				t.Fatal(err)
+			for _, source := range []string{s.Source, s.Guarded().Source} {
+				if err := o.client.ScriptLoad(context.Background(), source).Err(); err != nil {
+					t.Fatal(err)
+				}
 			}
 		}
 	}
@@ -100,6 +103,7 @@ func (o *oracle) attempt(t testing.TB, kind string, seed uint64, steps int) bool
 	tr := &trial{
 		TB: t, oracle: o, f: scripts.byKind[kind], rand: r, tokens: make(map[string]string), pipe: o.client.Pipeline(),
 	}
+	tr.guarded = seed%3 == 1
 	tr.keys = keysSlice(o.times + "{" + kind + strconv.FormatUint(seed, 10) + "}")
 	tr.m = &model{
 		state: tr.keys[StateKey], grants: scripts.grants, dead: scripts.dead,
@@ -117,7 +121,7 @@ func (o *oracle) attempt(t testing.TB, kind string, seed uint64, steps int) bool
 			tr.tokens[inst+"|"+strconv.Itoa(i)] = form + []string{"1", "1", "1", "0"}[r.IntN(4)]
 		}
 	}
-	defer o.client.Del(context.Background(), tr.keys...)
+	defer o.client.Del(context.Background(), append(tr.keys, tr.guardKey())...)
 	for range steps {
 		tr.step()
 	}
@@ -186,7 +190,7 @@ func TestFuzzScriptsNoticesALostHandOver(t *testing.T) {
 				t.Fatalf("%s: the release script has no %q", kind, handOver)
 			}
 			sum := sha1.Sum([]byte(source))
-			*release = wire.Script{Name: release.Name, Source: source, Digest: hex.EncodeToString(sum[:])}
+			release.Source, release.Digest = source, hex.EncodeToString(sum[:])
 		}
 		noticed := false
 		for seed := uint64(0); seed < 50 && !noticed; seed++ {
@@ -249,6 +253,6 @@ func (r *failureRecorder) Fatalf(format string, args ...any) {
 }
 
 func keysSlice(state string) []string {
-	k := KeysOf(state)
+	k := Keyspace{}.KeysOf(state)
 	return k[:]
 }

@@ -27,6 +27,8 @@ type trial struct {
 	done   []string // what was done, for the report
 	tokens map[string]string
 
+	guarded bool // the server evicts
+
 	pipe   goredis.Pipeliner
 	checks []deferredCheck // run at the end
 }
@@ -49,8 +51,32 @@ func (t *trial) run(s *wire.Script, judge func(reply any), args ...any) {
 		t.runMerged(s, judge, args)
 		return
 	}
-	cmd := t.pipe.EvalSha(context.Background(), s.Digest, t.keys, args...)
+	cmd := t.queue(&wire.Call{Script: s, Keys: t.keys, Args: args})
 	t.deferCheck(func() { judge(t.reply(s, cmd)) })
+}
+
+// queue adds a call to the pipeline.
+func (t *trial) queue(c *wire.Call) *goredis.Cmd {
+	if t.guarded {
+		t.evict()
+		c.Variant = Keyspace{}.Guarded(c, "")
+	}
+	cmd := goredis.NewCmd(context.Background(), c.CommandArgs(false)...)
+	cmd.SetFirstKeyPos(wire.ScriptArgs)
+	_ = t.pipe.Process(context.Background(), cmd) // Sent with the rest of the pipeline.
+	return cmd
+}
+
+func (t *trial) guardKey() string { return Keyspace{}.GuardKey(t.keys[StateKey]) }
+
+// evict sometimes deletes the state if it has a TTL. A lock is also given the TTL that the model's
+// clock has left it.
+func (t *trial) evict() {
+	const evict = `
+		if ARGV[1] == '1' and redis.call('PTTL', KEYS[1]) >= 0 then return redis.call('DEL', KEYS[1]) end
+		local deadline = string.match(redis.call('GET', KEYS[2]) or '', '%d+$')
+		return deadline and redis.call('PEXPIRE', KEYS[1], deadline - ARGV[2]) or 0`
+	t.pipe.Eval(context.Background(), evict, []string{t.keys[StateKey], t.guardKey()}, t.rand.IntN(2), t.m.ms())
 }
 
 func (t *trial) reply(s *wire.Script, cmd *goredis.Cmd) any {

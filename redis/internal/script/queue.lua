@@ -3,7 +3,8 @@
 -- A record is inst|seq|mode|limit|push. Its score is its ticket, which is the order of
 -- service: the server's time in microseconds at its arrival, increased if needed so that
 -- tickets grow. The hash of waiters has, for each waiting process, the time until which the
--- process counts as alive, and a + if it has said that it is subscribed.
+-- process counts as alive, after a g if its scripts are guarded, and before a + if it has said
+-- that it is subscribed.
 local deadBudget = @DEAD@
 local function isAlive(inst)
   local deadline = redis.call('HGET', KEYS[4], inst)
@@ -18,7 +19,7 @@ end
 local function keepAlive(inst, listening)
   local ms = math.max(redis.call('PTTL', KEYS[2]), @WAIT@ * 4)
   redis.call('PEXPIRE', KEYS[2], ms)
-  redis.call('HSET', KEYS[4], inst, now + @WAIT@ .. (listening and '+' or ''))
+  redis.call('HSET', KEYS[4], inst, (@GUARDED@ and 'g' or '') .. now + @WAIT@ .. (listening and '+' or ''))
   redis.call('PEXPIRE', KEYS[4], ms)
 end
 -- Returns the ticket and the rank of the record, or 0 and -1 if the caller only tries. The

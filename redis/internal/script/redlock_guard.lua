@@ -29,6 +29,7 @@ if not votesFrom or run and written ~= run then
   redis.call('SET', KEYS[5], server .. '|' .. string.format('%.0f', votesFrom))
 end
 if now < votesFrom then return {-3, votesFrom - now, now, server} end
+if @QUARANTINE_LEFT@ > 0 then return {-2, @QUARANTINE_LEFT@, now} end
 -- Generates a fencing token: the one that the client proposes, which is within a
 -- quarter of a lease of the time here, or one more than the last.
 local function proposeFence(last, proposal)

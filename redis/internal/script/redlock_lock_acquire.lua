@@ -9,6 +9,7 @@
 --        {0, ms to the end of the lease, now, ticket, rank, holder, its fence, 0,
 --         server}  held
 --        {-1, 0, now}  too late: nothing was done
+--        {-2, ms, now}  the server evicts, and gives no vote: nothing was done
 --        {-3, ms until it votes, now, server}  in quarantine
 --@clock
 if now > tonumber(ARGV[2]) then return {-1, 0, now} end

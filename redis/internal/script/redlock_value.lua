@@ -24,7 +24,10 @@ if tonumber(fence) > tonumber(pe) then pe, pn = fence, '0' end
 local epoch, number = ARGV[3], ARGV[4]
 local ahead = tonumber(epoch) - tonumber(pe)
 if ahead == 0 then ahead = tonumber(number) - tonumber(pn) end
-local function reply(done) return {done, pe, pn, ae, an, token, text, known, be, bn} end
+local function reply(done)
+  if @GUARDED@ and ae ~= '0' then persist(KEYS[3]) end
+  return {done, pe, pn, ae, an, token, text, known, be, bn}
+end
 local function write(ms)
   redis.call('SET', KEYS[3], table.concat({'v' .. pe, pn, ae, an, run, token, text}, ' '), 'PX', ms)
 end

@@ -9,6 +9,7 @@ import (
 	"encoding/hex"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/distlock/distlock-go/redis/internal/wire"
@@ -39,6 +40,8 @@ type Constants struct {
 	grants, dead                  int    // that one script makes, and dead waiters that it removes; 0: the defaults
 	TrustNumSub                   bool   // PUBSUB NUMSUB shows whether a process is subscribed
 	Quarantine                    int64  // ms for which a server that has started grants nothing: the longest lease; 0: none
+	RawNames                      bool   // see Keyspace.Raw
+	guarded                       string // the name of the script that guarded.lua runs, or ""
 	clock                         string // for tests: the source of the server's time
 }
 
@@ -80,9 +83,19 @@ func (c Constants) AnyLease(name string) *wire.Script {
 	return c.Script(name)
 }
 
-// Script assembles a script from its file and the parts that the file names by
-// lines such as "--@queue".
+// Script assembles a script from its file and the parts that the file names by lines such as
+// "--@queue". Its guarded variant is assembled when a server first needs it.
 func (c Constants) Script(name string) *wire.Script {
+	s := c.Unguarded(name)
+	s.Guarded = sync.OnceValue(func() *wire.Script {
+		c.guarded = name
+		return c.Unguarded("guarded")
+	})
+	return s
+}
+
+// Unguarded is Script for a script that is the same on a server that evicts.
+func (c Constants) Unguarded(name string) *wire.Script {
 	var source strings.Builder
 	c.assemble(&source, name)
 	sum := sha1.Sum([]byte(source.String()))
@@ -101,7 +114,10 @@ func (c Constants) assemble(to *strings.Builder, name string) {
 		switch {
 		case !isComment:
 			c.fill(to, line)
-		case isPart && (part != "quarantine" || c.Quarantine > 0):
+		case !isPart, part == "quarantine" && c.Quarantine == 0, part == "expire" && c.guarded != "":
+		case part == "script":
+			c.assemble(to, c.guarded)
+		default:
 			c.assemble(to, part)
 		}
 	}
@@ -157,10 +173,20 @@ func (c Constants) constant(name string) string {
 	case "QUARANTINE":
 		return strconv.FormatInt(c.Quarantine, 10)
 	case "QUARANTINE_LEFT":
+		left := "0"
 		if c.Quarantine > 0 {
-			return "quarantineLeft()"
+			left = "quarantineLeft()"
 		}
-		return "0"
+		if c.guarded != "" {
+			return "math.max(evicting(), " + left + ")"
+		}
+		return left
+	case "GUARDED":
+		return strconv.FormatBool(c.guarded != "")
+	case "EVICTING":
+		return strconv.FormatInt(EvictingFor.Milliseconds(), 10)
+	case "RAW_NAMES":
+		return strconv.FormatBool(c.RawNames)
 	}
 	panic("script: no constant " + name) // The file that names it is part of the package.
 }

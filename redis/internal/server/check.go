@@ -33,6 +33,9 @@ func Check(ctx context.Context, p *Provider) (*core.Report, error) {
 		},
 		Warnings: r.Warnings,
 	}
+	if r.Eviction != "" {
+		report.Facts["eviction"] = r.Eviction
+	}
 	if r.failover != "" {
 		report.Facts["failover"] = r.failover
 	}
@@ -49,6 +52,7 @@ type HealthCheck struct {
 	crash    string // what a server may forget in a crash, "" if nothing
 	replicas bool   // the last server has some
 	failover string // how long a cluster may take to replace a master, "" if no master has a replica
+	Eviction string // the policy of a server that may evict, or ""
 	Warnings []string
 
 	standalone bool // the last server is known to be in no cluster
@@ -68,7 +72,7 @@ func (h *HealthCheck) checkDeployment(ctx context.Context, p *Provider) error {
 	}
 	for _, c := range masters {
 		h.Servers++
-		if err := h.CheckServer(ctx, p.Servers, c); err != nil {
+		if err := h.CheckServer(ctx, p, c); err != nil {
 			return err
 		}
 		// NewFailoverClusterClient makes a cluster client whose only master is in no cluster.
@@ -87,7 +91,7 @@ func (h *HealthCheck) checkDeployment(ctx context.Context, p *Provider) error {
 			h.checkPersistence(ctx, p.Servers, c)
 		}
 	}
-	if err := checkLocking(ctx, p); err != nil && !IsUnsafe(err) { // CheckServer has warned of that.
+	if err := checkLocking(ctx, p); err != nil {
 		return err
 	}
 	if sentinels, ok := p.own.(interface {
@@ -100,7 +104,7 @@ func (h *HealthCheck) checkDeployment(ctx context.Context, p *Provider) error {
 
 // checkLocking takes and releases a lock whose name nobody else uses.
 func checkLocking(ctx context.Context, p *Provider) error {
-	c := p.Claimer(core.KindLock, "check "+p.id, 'w', 1)
+	c := p.Claimer(core.KindLock, p.CheckName("check "+p.id), 'w', 1)
 	claim, err := c.Claim(ctx)
 	if err != nil {
 		return err
@@ -112,7 +116,8 @@ func checkLocking(ctx context.Context, p *Provider) error {
 }
 
 // CheckServer asks one server of a deployment about itself.
-func (h *HealthCheck) CheckServer(ctx context.Context, all *wire.Deployment, c *goredis.Client) error {
+func (h *HealthCheck) CheckServer(ctx context.Context, p *Provider, c *goredis.Client) error {
+	all := p.Servers
 	call, err := all.Command(ctx, c, "info")
 	switch {
 	case goredis.IsPermissionError(err):
@@ -133,17 +138,35 @@ func (h *HealthCheck) CheckServer(ctx context.Context, all *wire.Deployment, c *
 	if role := infoField(info, "role"); role != "" && role != "master" {
 		h.Warn("the server is a %s: it refuses locks; connect to the master, through Sentinel or the cluster", role)
 	}
-	if policy := infoField(info, "maxmemory_policy"); policy != "" && policy != "noeviction" {
-		if infoField(info, "maxmemory") == "0" {
-			h.Warn("maxmemory-policy is %s; as soon as maxmemory is set the server may drop locks that are held, and acquires fail: set noeviction", policy)
-		} else {
-			h.Warn("maxmemory-policy is %s: the server may drop locks that are held, so acquires fail unless allow_eviction is set; set noeviction", policy)
-		}
-	}
+	h.checkEviction(ctx, p, c, info)
 	if infoField(info, "cluster_enabled") == "1" && !all.Clustered() {
 		h.Warn("the server is part of a cluster and the client is not: locks of other servers' slots fail; use a cluster client")
 	}
 	return nil
+}
+
+// checkEviction warns of a policy under which locks stop, and of missing permissions for the keys
+// that keep holds from being evicted.
+func (h *HealthCheck) checkEviction(ctx context.Context, p *Provider, c *goredis.Client, info string) {
+	policy := evictionPolicy(info)
+	if evictsAnyKey(policy) {
+		effect := "locks will stop when the cache is full"
+		if p.opts.AllowEviction {
+			effect = "with allow_eviction a lock can have two holders when the cache is full"
+		}
+		h.Warn("maxmemory-policy is %s: %s, and a job whose value is evicted runs again; set volatile-lru or noeviction", policy, effect)
+	}
+	if !mayEvict(info) {
+		return
+	}
+	h.Eviction = policy
+	if _, _, err := p.scan(ctx, c, "0", ""); goredis.IsPermissionError(err) {
+		h.Warn("SCAN is not permitted, so on this server that evicts, the key of a holder that has died stays until its name is used again; grant +scan")
+	}
+	key := p.opts.Namespace + ":i:" + script.NewProviderID()
+	if err := p.Servers.Call(ctx, p.Servers.Plain(key, "persist", key)); goredis.IsPermissionError(err) {
+		h.Warn("PERSIST is not permitted, so the server may evict the holders of a reader-writer lock or a semaphore that an earlier release has used; grant +persist")
+	}
 }
 
 // checkPersistence finds out whether a server may forget its last holds in a crash. With default

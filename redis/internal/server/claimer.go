@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -120,7 +119,7 @@ func (c *Claimer) request(ctx context.Context, a *Attempt, ticket string) (Acqui
 	}
 	repeated := false
 	for tries := 0; ; tries++ {
-		call, check := c.send(ctx, a, ticket, tries == 0)
+		call := c.send(ctx, a, ticket, tries == 0)
 		err := call.Wait(ctx)
 		// If it has been sent before, that request may have been executed. This stays
 		// true for the calls that follow a reply of "too late".
@@ -136,10 +135,6 @@ func (c *Claimer) request(ctx context.Context, a *Attempt, ticket string) (Acqui
 			}
 			return AcquireReply{}, c.p.explain.DiagnoseContext(ctx, err)
 		}
-		if err := check.Wait(ctx); err != nil {
-			leave()
-			return AcquireReply{}, err
-		}
 		if fence, ok := call.Result.(int64); ok {
 			call.RecordTime(fence / 1000)
 			return AcquireReply{call: call, granted: true, Fence: uint64(fence), now: fence / 1000}, nil
@@ -152,26 +147,25 @@ func (c *Claimer) request(ctx context.Context, a *Attempt, ticket string) (Acqui
 			c.limits.Compare(ctx, c.p.engine, c.name, reply.Fence, c.limit, int(reply.Limit))
 			return reply, nil
 		}
-		// Unless the server is in quarantine, its clock has moved since its last reply, or this
+		// Unless the server holds back grants, its clock has moved since its last reply, or this
 		// request took too long. The reply has the server's time, so try again.
-		quarantined := r.Int(0) == -2
-		if !quarantined && tries < 2 {
+		retry, err := true, c.p.explain(Unreachable, "", fmt.Errorf("a request reached the server more than %v late, three times", c.p.opts.Timeout))
+		if r.Int(0) == -2 {
+			retry, err = c.p.HeldBack(c.Keys[script.StateKey], time.Duration(r.Int(1))*time.Millisecond)
+		}
+		if retry && tries < 2 {
 			continue
 		}
 		if queued {
 			leave()
 		}
-		if quarantined {
-			left := time.Duration(r.Int(1)) * time.Millisecond
-			return AcquireReply{}, c.p.explain(Restarted, "", fmt.Errorf("the server has been up for less than a lease and may have forgotten holds; it grants nothing for another %v", left))
-		}
-		return AcquireReply{}, c.p.explain(Unreachable, "", fmt.Errorf("a request reached the server more than %v late, three times", c.p.opts.Timeout))
+		return AcquireReply{}, err
 	}
 }
 
 // send sends one request of an attempt. A request that follows a reply of "too late" must not be
 // direct: a direct call has only milliseconds to reach the server, and may be late again.
-func (c *Claimer) send(ctx context.Context, a *Attempt, ticket string, direct bool) (*wire.Call, *SettingsCheck) {
+func (c *Claimer) send(ctx context.Context, a *Attempt, ticket string, direct bool) *wire.Call {
 	call := c.p.Servers.Script(c.Acquire, c.Keys[:])
 	call.UntilArg, call.Direct = 2, direct
 	call.WaitReplicas = c.p.opts.ReplicaAcks > 0
@@ -190,7 +184,8 @@ func (c *Claimer) send(ctx context.Context, a *Attempt, ticket string, direct bo
 		call.Args = c.args([]any{a.Token, nil, ticket, a.Record})
 	}
 	call.Deadline, _ = ctx.Deadline()
-	return call, c.p.SendAcquire(call)
+	c.p.SendAcquire(call)
+	return call
 }
 
 // cancelInBackground cancels an attempt whose outcome is unknown or no longer wanted.
@@ -234,10 +229,7 @@ func (c *Claimer) CancelAttempt(ctx context.Context, a Attempt) error {
 }
 
 // holderID returns the provider that holds the object, if it is one of ours.
-func (a AcquireReply) holderID() (inst string, ours bool) {
-	inst, _, ours = strings.Cut(a.Holder, "|")
-	return inst, ours
-}
+func (a AcquireReply) holderID() (inst string, ours bool) { return script.ProviderOf(a.Holder) }
 
 // HeldError returns the error that says who holds the object. It may have to ask the
 // server for the owner.
@@ -302,6 +294,7 @@ func (c *Claimer) WithLease(lease time.Duration) (driver.Claimer, error) {
 	if lease == c.p.opts.Lease {
 		return other, nil
 	}
+	c.p.settings.noteLease(lease)
 	scripts := c.p.customLease()
 	other.leaseScripts = leaseScripts{ScriptSet: c.ScriptSet, lease: lease.Truncate(time.Millisecond), custom: true, Acquire: scripts.acquire[c.ScriptSet], Extend: scripts.extend[c.ScriptSet]}
 	return other, nil

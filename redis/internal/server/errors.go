@@ -24,7 +24,7 @@ const (
 	NoPermission = "no permission" // NOPERM
 	ReadOnly     = "read only"     // the server is a replica
 	Loading      = "loading"       // the server is still loading its data
-	OutOfMemory  = "out of memory" // maxmemory, with noeviction
+	OutOfMemory  = "out of memory" // maxmemory is reached, and nothing can be evicted
 	NotSaving    = "not saving"    // MISCONF
 	ScriptRuns   = "script runs"   // BUSY: another script has been running for long
 	ClusterDown  = "cluster down"  // slots are not served, or are being moved
@@ -32,7 +32,7 @@ const (
 	Restarted    = "restarted"     // the server may have forgotten holds, and grants none yet
 	WrongType    = "wrong type"    // a key of this package has a value of another type
 	WrongMode    = "wrong mode"    // a cluster with a client for one server, or the reverse
-	Evicting     = "evicting"      // the server may delete locks when memory is short
+	Evicting     = "evicting"      // the server may have evicted holds, and grants none yet
 	Unsupported  = "unsupported"   // the server lets no script call a command that locks need
 	Refused      = "refused"       // any other error that the server replied
 )
@@ -109,7 +109,7 @@ func (explain Explainer) DiagnoseTransient(ctx context.Context, err error) error
 // slots are migrated, so that a waiter may keep waiting.
 func IsTransient(err error) bool {
 	switch ReasonOf(err) {
-	case Loading, ClusterDown, ReadOnly, Unreachable, ScriptRuns, Restarted:
+	case Loading, ClusterDown, ReadOnly, Unreachable, ScriptRuns, Restarted, Evicting:
 		return true
 	}
 	return false

@@ -173,7 +173,7 @@ func (h *Hold) Export() string {
 // that timed out, or a duplicate, cannot undo a later write.
 func (h *Hold) WriteWord(ctx context.Context, text string) error {
 	p, state := h.c.p, h.c.Keys[script.StateKey]
-	keys := []string{state, script.ValueKey(state), script.WriteSeqKey(state)}
+	keys := []string{state, p.space.ValueKey(state), p.space.WriteSeqKey(state)}
 	call := p.Servers.Script(p.lock.WriteValue, keys, h.Part.Token, strconv.FormatUint(h.fence, 10), text, h.writes.Add(1))
 	switch err := p.Servers.Call(ctx, call); {
 	case err != nil:

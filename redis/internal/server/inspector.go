@@ -53,7 +53,7 @@ func (i Inspector) List(ctx context.Context, prefix string) ([]core.Status, erro
 		for _, state := range part {
 			kind, name, _ := i.p.space.ParseState(state)
 			c := i.p.Object(kind, name)
-			c.Keys = script.KeysOf(state)
+			c.Keys = i.p.space.KeysOf(state)
 			objects = append(objects, c)
 		}
 		some, err := i.statuses(ctx, objects)
@@ -74,26 +74,19 @@ func CompareStatus(a, b core.Status) int {
 // scan returns the state keys of all objects with that prefix that have a state or a
 // queue.
 func (i Inspector) scan(ctx context.Context, prefix string) ([]string, error) {
-	// A hook of the user's client may add a prefix to keys. If the pattern also matches keys of
-	// another namespace, their names are then looked up in this one.
-	pattern := i.p.space.Pattern(prefix)
-	if !i.p.Servers.OwnsClient {
-		pattern = "*" + pattern
-	}
 	masters, err := i.p.Servers.Masters(ctx)
 	states := make(map[string]bool)
 	for _, client := range masters {
 		for cursor := "0"; err == nil; {
-			var page *wire.Call
-			page, err = i.p.Servers.Command(ctx, client, "scan", cursor, "match", pattern, "count", 1000)
-			keys := page.Reply().List(1)
-			for at := range keys {
-				state := strings.TrimSuffix(i.p.space.Unprefixed(keys.Text(at)), ":q")
-				if kind, name, ok := i.p.space.ParseState(state); ok && kind != script.KindGate && !driver.IsInternalName(name) && strings.HasPrefix(name, prefix) {
+			var keys []string
+			keys, cursor, err = i.p.scan(ctx, client, cursor, prefix)
+			for _, key := range keys {
+				state, ok := i.p.space.StateOf(key)
+				if kind, name, _ := i.p.space.ParseState(state); ok && kind != script.KindGate && !driver.IsInternalName(name) && strings.HasPrefix(name, prefix) {
 					states[state] = true
 				}
 			}
-			if cursor = page.Reply().Text(0); cursor == "0" || cursor == "" {
+			if cursor == "0" {
 				break
 			}
 		}
@@ -136,7 +129,7 @@ func (i Inspector) status(ctx context.Context, c *Claimer, s Snapshot) core.Stat
 	st := core.Status{Name: c.name, Kind: c.kind, Limit: s.Limit, Holders: []core.Holder{}, Waiters: []core.Waiter{}}
 	for _, e := range s.Holders {
 		h := core.Holder{Shared: e.Shared, ID: HoldID(e.Token), Until: e.Until}
-		if inst, _, ours := strings.Cut(e.Token, "|"); ours {
+		if inst, ours := script.ProviderOf(e.Token); ours {
 			h.Owner, h.Token, h.Since = i.p.owners.lookup(ctx, inst), uint64(e.Number), time.UnixMicro(e.Number)
 		}
 		st.Holders = append(st.Holders, h)
@@ -203,6 +196,9 @@ func (i Inspector) BreakMembers(ctx context.Context, kind core.Kind, name string
 		if err := i.p.Servers.Call(ctx, call); err != nil {
 			return ended, i.p.explain.DiagnoseContext(ctx, err)
 		}
+		if call.Reply().Int(0) < 0 {
+			return ended, wire.Invalid("the key %q is not a string with a TTL, so it is no lock; delete it yourself if it should go", c.Keys[script.StateKey])
+		}
 		ended += int(call.Reply().Int(0))
 		if call.Reply().Int(1) == 0 {
 			return ended, nil
@@ -253,7 +249,7 @@ func ParseSnapshot(kind core.Kind, r wire.Reply) (s Snapshot) {
 // HoldID returns the core.Holder.ID of the hold with that token. Another program can release its
 // lock by the value that it has set, so that value is not revealed.
 func HoldID(token string) string {
-	if strings.Contains(token, "|") {
+	if _, ours := script.ProviderOf(token); ours {
 		return token
 	}
 	sum := sha256.Sum256([]byte(token))

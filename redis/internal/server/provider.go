@@ -12,7 +12,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,6 +38,7 @@ type Engine interface {
 type Config struct {
 	Namespace      string
 	HashTag        func(name string) string // or nil
+	RawNames       bool
 	Lease          time.Duration
 	Claim          time.Duration
 	WaitLease      time.Duration
@@ -99,11 +99,11 @@ type Provider struct {
 // New returns a provider for the deployment that client connects to. It does no I/O. Errors match
 // core.ErrInvalid. Start must be called before anything else.
 func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
-	p := &Provider{opts: cfg, explain: cfg.Explain, space: script.Keyspace{Namespace: cfg.Namespace, HashTag: cfg.HashTag}, id: cfg.ProviderID}
+	p := &Provider{opts: cfg, explain: cfg.Explain, space: script.Keyspace{Namespace: cfg.Namespace, HashTag: cfg.HashTag, Raw: cfg.RawNames}, id: cfg.ProviderID}
 	_, clustered := client.(*goredis.ClusterClient)
 	d := script.Constants{
 		Lease: cfg.Lease.Milliseconds(), Claim: cfg.Claim.Milliseconds(), Wait: cfg.WaitLease.Milliseconds(),
-		Retention: cfg.TokenRetention.Milliseconds(), Channel: p.channel(""), TrustNumSub: !clustered,
+		Retention: cfg.TokenRetention.Milliseconds(), Channel: p.channel(""), TrustNumSub: !clustered, RawNames: cfg.RawNames,
 	}
 	if cfg.Quarantine {
 		d.Quarantine = d.Lease // WithLease allows no longer one.
@@ -124,12 +124,13 @@ func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
 	if p.Servers, err = wire.NewDeployment(client, wire.Config{
 		Timeout: cfg.Timeout, ReleaseTimeout: cfg.ReleaseTimeout,
 		Replicas: cfg.ReplicaAcks, ReplicaTimeout: cfg.ReplicaTimeout,
-		Merger: script.Merger{Script: p.lock.Merged},
+		Merger: script.Merger{Script: p.lock.Merged}, Adapter: &p.settings,
 	}); err != nil {
 		return nil, err
 	}
 	p.holds.holds, p.holds.exported = make(map[uint64]*Hold), make(map[uint64]bool)
-	p.settings.passed, p.settings.pending = make(map[any]time.Time), make(map[any]*SettingsCheck)
+	p.settings.p, p.settings.servers = p, make(map[any]*serverSettings)
+	p.settings.noteLease(cfg.Lease)
 	p.queues = waitQueues{p: p, waiters: make(map[uint64]*Waiter), byState: make(map[string]*waitQueue)}
 	p.local = localLocks{p: p, byState: make(map[string]*localLock)}
 	p.owners = ownerDirectory{p: p, cache: make(map[string]cachedOwner)}
@@ -223,7 +224,20 @@ func (p *Provider) CheckConnection(ctx context.Context) error {
 			return p.explain.Diagnose(err)
 		}
 	}
+	if !p.Servers.Clustered() {
+		if info := p.settings.refresh("", settingsInterval); info != nil {
+			_ = info.Wait(ctx) // The first acquire need not wait for it, and asks again after an error.
+		}
+	}
 	return nil
+}
+
+// CheckName returns the name of a lock for checks. Its key is in the namespace, also with raw names.
+func (p *Provider) CheckName(name string) string {
+	if !p.space.Raw {
+		return name
+	}
+	return script.Keyspace{Namespace: p.opts.Namespace}.Keys(core.KindLock, name)[script.StateKey]
 }
 
 // Listen starts to listen to messages, and does not wait for that.
@@ -237,22 +251,19 @@ func (p *Provider) Owner(ctx context.Context, inst string) core.Owner {
 	return p.owners.lookup(ctx, inst)
 }
 
-// SendAcquire sends an acquire, and returns the check that must pass before its reply counts. If
-// they are due, two more calls go in the same pipeline: the one that publishes our owner, ahead of
-// the acquire, so that a process that finds the lock held can look the owner up, and the check of
-// the server's settings.
-func (p *Provider) SendAcquire(c *wire.Call) *SettingsCheck {
-	entry := p.owners.publishCall()
-	check, info := p.checkSettings(c.Keys[script.StateKey])
-	if entry == nil && info == nil {
-		if !p.local.park(c) {
-			p.Servers.Do(c)
-		}
-		return check
+// SendAcquire sends an acquire, once the settings of its server are known. If that is due, the call
+// that publishes our owner goes ahead of it, so that a process that finds the lock held can look
+// the owner up.
+func (p *Provider) SendAcquire(c *wire.Call) {
+	if p.settings.deferUnknown(c) {
+		return
 	}
-	p.local.flush(c.Keys[script.StateKey])
-	p.Servers.Send(slices.DeleteFunc([]*wire.Call{entry, c, info}, func(c *wire.Call) bool { return c == nil })...)
-	return check
+	if entry := p.owners.publishCall(); entry != nil {
+		p.local.flush(c.Keys[script.StateKey])
+		p.Servers.Send(entry, c)
+	} else if !p.local.park(c) {
+		p.Servers.Do(c)
+	}
 }
 
 // verifyHolds asks the server for all holds at once. It is called when a connection was lost

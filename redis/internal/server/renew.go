@@ -16,6 +16,7 @@ func (p *Provider) Renew(ctx context.Context, claims []driver.Claim) []error {
 	calls := make([]*wire.Call, 0, len(batches))
 	for _, b := range batches {
 		calls = append(calls, b.call)
+		p.settings.refresh(b.call.Keys[script.StateKey], settingsInterval)
 	}
 	p.owners.refresh()
 	p.Servers.SendSeparately(calls...)

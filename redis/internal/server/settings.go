@@ -3,106 +3,171 @@ package server
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
 // Two settings let a healthy server grant a lock that is held. With an eviction policy and a
-// memory limit it deletes locks when memory is short. As a writable replica it grants locks that
-// its master does not know. So an acquire has INFO in its pipeline, until the server has passed
-// and then once every settingsInterval, and releases what such a server has granted. A server
-// that refuses INFO passes, because nothing is known against it.
-
-const settingsInterval = time.Minute
+// memory limit it deletes locks when memory is short; see eviction.go. As a writable replica it
+// grants locks that its master does not know, so acquires are refused.
+//
+// Any script may grant, so none is sent until one server has replied to INFO. An acquire also
+// waits for the reply of its own server, unless the last one is younger than settingsMaxAge. While
+// the provider is busy, it asks in the background every settingsInterval. A server that refuses
+// INFO passes, because nothing is known against it.
+const (
+	settingsInterval = time.Minute
+	settingsMaxAge   = 2 * settingsInterval
+)
 
 // errWritableReplica is the cause of the refusal of a replica that accepts writes.
 var errWritableReplica = errors.New("replica-read-only is no, so the replica would grant locks that are held on its master")
 
-// IsUnsafe reports whether err is the refusal of a server because of its settings.
-func IsUnsafe(err error) bool {
-	return errors.Is(err, Reason(Evicting)) || errors.Is(err, errWritableReplica)
-}
-
-// settingsCache remembers which servers have passed.
+// settingsCache has what the provider knows of the settings of its servers. It implements
+// wire.Adapter.
 type settingsCache struct {
-	mu      sync.Mutex
-	passed  map[any]time.Time      // until when, by Deployment.Master
-	pending map[any]*SettingsCheck // of servers that have not passed
+	p            *Provider
+	known        atomic.Bool  // some server has replied
+	guarded      atomic.Bool  // some server may evict. It is never reset, so every guard is removed
+	longestLease atomic.Int64 // of any claimer of the provider
+
+	mu       sync.Mutex
+	servers  map[any]*serverSettings // by Deployment.Master
+	degraded bool                    // the observer knows that a server holds back grants
+	swept    time.Time               // when the provider last began a sweep
 }
 
-// A SettingsCheck is one request for the settings of a server. Nil is a check that has passed.
-type SettingsCheck struct {
-	p      *Provider
-	server any
-	call   *wire.Call
+// serverSettings are the settings of one server.
+type serverSettings struct {
+	master    any
+	read      time.Time // when they were last asked for with success
+	expired   bool      // a script has found another count of evictions
+	replica   bool      // it is a replica that accepts writes
+	evictions evictions
+
+	reading  *wire.Call   // INFO in flight, or nil
+	deferred []*wire.Call // wait for reading
 }
 
-// checkSettings returns the check that an acquire of the key must pass, and the call to send
-// with the acquire, or nil. Acquires share a check in flight until the server has passed once.
-func (p *Provider) checkSettings(key string) (*SettingsCheck, *wire.Call) {
-	s, server, now := &p.settings, p.Servers.Master(key), time.Now()
+func (e *serverSettings) outdated() bool { return time.Since(e.read) > settingsMaxAge }
+
+// Defer implements wire.Adapter.
+func (s *settingsCache) Defer(c *wire.Call) bool { return !s.known.Load() && s.deferUnknown(c) }
+
+// deferUnknown defers a call unless the settings of its server are known and allow grants.
+func (s *settingsCache) deferUnknown(c *wire.Call) bool {
+	deferred, _ := s.read(c.Keys[script.StateKey], settingsInterval, c)
+	return deferred
+}
+
+// refresh asks for the settings of the server of key, unless they are younger than maxAge. It does
+// not wait, and returns the INFO in flight, or nil.
+func (s *settingsCache) refresh(key string, maxAge time.Duration) *wire.Call {
+	_, info := s.read(key, maxAge, nil)
+	return info
+}
+
+// expire makes the next acquire of key wait for new settings, and reports whether it has, if they are
+// older than maxAge.
+func (s *settingsCache) expire(key string, maxAge time.Duration) bool {
+	master := s.p.Servers.Master(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	until, passed := s.passed[server]
-	if now.Before(until) {
-		return nil, nil
+	e := s.servers[master]
+	if e == nil {
+		return true
 	}
-	maps.DeleteFunc(s.pending, func(_ any, c *SettingsCheck) bool { return c.call.IsDone() })
-	if c := s.pending[server]; c != nil {
-		return c, nil
-	}
-	c := &SettingsCheck{p, server, p.Servers.Plain(key, "info")}
-	if passed {
-		s.passed[server] = now.Add(settingsInterval) // Only this acquire waits for the reply.
-	} else {
-		s.pending[server] = c
-	}
-	return c, c.call
+	e.expired = e.expired || time.Since(e.read) > maxAge
+	return e.expired
 }
 
-// Wait returns why the server must not grant locks, or the error of ctx, or nil.
-func (c *SettingsCheck) Wait(ctx context.Context) error {
-	if c == nil {
-		return nil
-	}
-	err := c.call.Wait(ctx)
-	if wire.IsContextError(ctx, err) {
-		return err
-	}
-	info, _ := c.call.Result.(string)
-	refusal := c.p.unsafeSetting(info)
-	s, now := &c.p.settings, time.Now()
+// read does the work of refresh and, for a call c, that of deferUnknown.
+func (s *settingsCache) read(key string, maxAge time.Duration, c *wire.Call) (deferred bool, info *wire.Call) {
+	master := s.p.Servers.Master(key)
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	// A cluster may change its masters for ever.
-	maps.DeleteFunc(s.passed, func(_ any, until time.Time) bool { return now.Sub(until) > settingsInterval })
-	switch _, passed := s.passed[c.server]; {
-	case refusal != nil:
-		delete(s.passed, c.server)
-	case err == nil || wire.IsServerError(err):
-		s.passed[c.server] = now.Add(settingsInterval)
-	case passed:
-		s.passed[c.server] = now // The next acquire asks again.
+	e := s.servers[master]
+	if e == nil {
+		// A cluster may change its masters for ever.
+		maps.DeleteFunc(s.servers, func(_ any, e *serverSettings) bool { return e.reading == nil && e.outdated() })
+		e = &serverSettings{master: master}
+		s.servers[master] = e
 	}
-	return refusal
+	age := time.Since(e.read)
+	if deferred = c != nil && (age > settingsMaxAge || e.expired || e.replica); deferred {
+		e.deferred = append(e.deferred, c)
+	}
+	if info = e.reading; info != nil || !deferred && age < maxAge {
+		s.mu.Unlock()
+		return deferred, info
+	}
+	info = s.p.Servers.Plain(key, "info")
+	if e.reading = info; deferred {
+		info.Deadline = c.Deadline
+	}
+	s.mu.Unlock()
+	s.p.Servers.Send(info)
+	s.p.Servers.After(info, func() { s.learn(e, info) })
+	return deferred, info
 }
 
-// unsafeSetting returns why a server with this reply to INFO must not grant locks, or nil.
-func (p *Provider) unsafeSetting(info string) error {
-	if infoField(info, "slave_read_only") == "0" {
-		return p.explain(ReadOnly, "connect to the master, or through Sentinel or the cluster", errWritableReplica)
+// learn records a reply to INFO, and sends or refuses the calls that have waited for it.
+func (s *settingsCache) learn(e *serverSettings, call *wire.Call) {
+	p, err := s.p, call.Err
+	if why := ReasonOf(p.explain.Diagnose(err)); why == NoPermission || why == Refused {
+		err = nil
 	}
-	policy, limit := infoField(info, "maxmemory_policy"), infoField(info, "maxmemory")
-	if p.opts.AllowEviction || policy == "" || policy == "noeviction" || limit == "" || limit == "0" {
-		return nil
+	info, _ := call.Result.(string)
+	replica := infoField(info, "slave_read_only") == "0"
+	if mayEvict(info) {
+		s.guarded.Store(true)
 	}
-	return p.explain(Evicting, "set maxmemory-policy to noeviction or, if the server never reaches maxmemory, allow_eviction=true (Options.AllowEviction)",
-		fmt.Errorf("maxmemory-policy is %s, so the server may delete a lock that is held and grant it again", policy))
+	evictions := e.evictions // Only the call in e.reading writes it.
+	if err == nil {
+		evictions = p.watchEvictions(evictions, info)
+	}
+
+	s.mu.Lock()
+	calls := e.deferred
+	e.reading, e.deferred = nil, nil
+	if err == nil {
+		e.read, e.expired, e.replica, e.evictions = call.Sent, false, replica, evictions
+		s.known.Store(true)
+	}
+	change, changed := s.holdBackEvent()
+	if s.guarded.Load() && time.Since(s.swept) > settingsInterval {
+		s.swept = time.Now()
+		p.goBackground(p.sweep)
+	}
+	s.mu.Unlock()
+	if changed {
+		p.engine.Observe(context.Background(), change)
+	}
+
+	var send []*wire.Call
+	for _, c := range calls {
+		switch {
+		case err != nil:
+			c.Refuse(err)
+		case p.Servers.Master(c.Keys[script.StateKey]) != e.master && s.deferUnknown(c): // The client did not know the slots yet.
+		case replica && c.UntilArg > 0:
+			c.Refuse(p.explain(ReadOnly, "connect to the master, or through Sentinel or the cluster", errWritableReplica))
+		default:
+			send = append(send, c)
+		}
+	}
+	if slices.ContainsFunc(send, func(c *wire.Call) bool { return c.UntilArg > 0 }) {
+		if entry := p.owners.publishCall(); entry != nil { // As in SendAcquire.
+			send = slices.Insert(send, 0, entry)
+		}
+	}
+	p.Servers.Send(send...)
 }
 
 // infoField returns one field of a reply to INFO, or "".

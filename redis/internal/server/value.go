@@ -22,10 +22,13 @@ var (
 	_ driver.Termed   = (*Claimer)(nil)
 )
 
+// ValueKey returns the key of the value of a Lock.
+func (c *Claimer) ValueKey() string { return c.p.space.ValueKey(c.Keys[script.StateKey]) }
+
 // ReadWord implements driver.Worded. Requests of earlier holders that are still in flight cannot
 // change the value, because the server accepts a value only from the holder.
 func (c lockClaimer) ReadWord(ctx context.Context) (stored core.Value, err error) {
-	key := script.ValueKey(c.Keys[script.StateKey])
+	key := c.ValueKey()
 	call := c.p.Servers.Script(c.p.lock.ReadValue, []string{key, c.Keys[script.QueueKey]})
 	if err := c.p.Servers.Call(ctx, call); err != nil {
 		return stored, c.p.explain.DiagnoseTransient(ctx, err)

@@ -191,7 +191,7 @@ func (wq *waitQueues) cancelOrphanGrant(seq uint64, state string) {
 		return
 	}
 	for _, c := range wq.p.claimers(kind, name) {
-		c.Keys = script.KeysOf(state)
+		c.Keys = wq.p.space.KeysOf(state)
 		a := c.attemptOf(seq, true)
 		wq.p.goBackground(func() {
 			ctx, cancel := context.WithTimeout(wq.p.engine.Context(), wq.p.opts.Timeout)
@@ -325,6 +325,7 @@ func (wq *waitQueues) poll(q *waitQueue, asked []*Waiter) (time.Duration, error)
 		probe = ""
 	}
 	wq.p.owners.refresh()
+	wq.p.settings.refreshForWaiters(q.c.Keys[script.StateKey])
 	wq.p.Servers.Send(calls...)
 
 	head, left, foreignHolder := false, time.Duration(-1), false

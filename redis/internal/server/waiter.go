@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -152,7 +151,8 @@ func (w *Waiter) Queued(reply AcquireReply) {
 	w.resent = w.resent || reply.repeated
 	w.recordRefusal(reply.call.Sent, reply.now)
 	w.queue.clock = reply.call.Clock
-	l.schedule(w.queue, l.nextPoll(w.queue, reply.rank == 0, reply.left, reply.Holder != "" && !strings.Contains(reply.Holder, "|")))
+	_, ours := reply.holderID()
+	l.schedule(w.queue, l.nextPoll(w.queue, reply.rank == 0, reply.left, reply.Holder != "" && !ours))
 }
 
 // RecheckOthers makes all other waiters in the queue of w send their requests again.

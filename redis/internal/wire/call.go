@@ -5,6 +5,7 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -27,6 +28,7 @@ type Call struct {
 	Direct       bool     // the caller may send it itself, and retry it; see direct.go
 	Parts        []*Call  // the calls that were merged into this one
 	Until        string   // the server time after which not to execute, if UntilArg is set
+	Variant      Variant  // of the last request; see Adapter
 	key          string   // routes a plain command
 
 	// Deadline is that of the caller, or zero. The call may outlast it, but retries early enough.
@@ -52,7 +54,28 @@ type Call struct {
 }
 
 // A Script is known to a server by its digest.
-type Script struct{ Name, Source, Digest string }
+type Script struct {
+	Name, Source, Digest string
+	Guarded              func() *Script // returns the variant for a server that evicts; nil if there is none
+}
+
+// A Variant is a script to send instead of that of a call, with keys and arguments that follow
+// those of the call. The zero value changes nothing.
+type Variant struct {
+	Script *Script
+	Keys   []string
+	Args   []any
+}
+
+// An Adapter fits scripts that have a guarded variant to the settings of their server.
+type Adapter interface {
+	// Defer reports whether a script must wait until the settings are known. The adapter then
+	// sends the call later, or ends it by Refuse.
+	Defer(c *Call) bool
+
+	// Variant returns what to send for the next request of a script.
+	Variant(c *Call) Variant
+}
 
 // A Part is a call that may be executed together with those of others.
 type Part interface {
@@ -80,6 +103,9 @@ func (c *Call) routingKey() string {
 	return c.key
 }
 
+// sentScript returns the script of the last request, or nil.
+func (c *Call) sentScript() *Script { return cmp.Or(c.Variant.Script, c.Script) }
+
 // CommandArgs returns the whole command, in a new slice each time and with the types that the driver's
 // own commands have. A hook of the user's client may change the keys in it, and may still be
 // reading it when the call is retried.
@@ -89,15 +115,18 @@ func (c *Call) CommandArgs(byPointer bool) []any {
 	if c.Script == nil {
 		return slices.Clone(c.Args)
 	}
-	line := append(make([]any, 0, ScriptArgs+len(c.Keys)+max(4, len(c.Args))), "evalsha", c.Script.Digest, len(c.Keys))
+	script, keys := c.sentScript(), len(c.Keys)+len(c.Variant.Keys)
+	line := append(make([]any, 0, ScriptArgs+keys+max(4, len(c.Args))+len(c.Variant.Args)), "evalsha", script.Digest, keys)
 	if c.withSource {
-		line[0], line[1] = "eval", c.Script.Source
+		line[0], line[1] = "eval", script.Source
 	}
-	for i := range c.Keys {
-		if byPointer {
-			line = append(line, &c.Keys[i])
-		} else {
-			line = append(line, c.Keys[i])
+	for _, some := range [...][]string{c.Keys, c.Variant.Keys} {
+		for i := range some {
+			if byPointer {
+				line = append(line, &some[i])
+			} else {
+				line = append(line, some[i])
+			}
 		}
 	}
 	if c.Part != nil {
@@ -106,9 +135,9 @@ func (c *Call) CommandArgs(byPointer bool) []any {
 		line = append(line, c.Args...)
 	}
 	if c.UntilArg > 0 {
-		line[ScriptArgs+len(c.Keys)+c.UntilArg-1] = c.Until
+		line[ScriptArgs+keys+c.UntilArg-1] = c.Until
 	}
-	return line
+	return append(line, c.Variant.Args...)
 }
 
 // needsSource reports whether the call must be sent again because the server did not know its
@@ -149,6 +178,12 @@ func (c *Call) finish(back time.Time) {
 
 // Withdraw finishes a call that will never be sent.
 func (c *Call) Withdraw() { fail(errNotSent, c) }
+
+// Refuse finishes a call that will never be sent, with an error that reads and matches like err.
+func (c *Call) Refuse(err error) {
+	c.Sent, c.Err = time.Now(), driver.WithKind(err, errNotSent)
+	c.finish(c.Sent)
+}
 
 // FinishLike finishes a call that was never sent, with a result and otherwise with the outcome of the
 // finished call that has done its work.

@@ -20,6 +20,7 @@ type Config struct {
 	Replicas       int           // to wait for, where a call says so
 	ReplicaTimeout time.Duration // how long
 	Merger         Merger        // or nil
+	Adapter        Adapter       // or nil
 
 	// OwnsClient says that the provider has made the client. Any other client is the user's: every
 	// command goes through its hooks, limiter and credentials, and its other connections are left
@@ -115,9 +116,25 @@ func (d *Deployment) Call(ctx context.Context, c *Call) error {
 // Do is Send for a caller that waits for the call next. The call may already
 // be done when Do returns.
 func (d *Deployment) Do(c *Call) {
+	if d.deferred(c) {
+		return
+	}
 	if n := d.knownNode(c); n == nil || !n.sendDirect(c) {
 		d.Send(c)
 	}
+}
+
+// deferred reports whether the adapter has taken the call.
+func (d *Deployment) deferred(c *Call) bool {
+	return c.Script != nil && c.Script.Guarded != nil && d.Adapter != nil && d.Adapter.Defer(c)
+}
+
+// withoutDeferred returns the calls that the adapter has not taken. It does not change calls.
+func (d *Deployment) withoutDeferred(calls []*Call) []*Call {
+	if i := slices.IndexFunc(calls, d.deferred); i >= 0 {
+		return append(calls[:i:i], slices.DeleteFunc(slices.Clone(calls[i+1:]), d.deferred)...)
+	}
+	return calls
 }
 
 // After calls f when a call that was sent is done: at once, or in a goroutine that Close waits for.
@@ -281,6 +298,9 @@ func (d *Deployment) spawn(f func()) bool {
 
 // route finds the node of each call, and passes the calls to send.
 func (d *Deployment) route(calls []*Call, send func(*node, ...*Call)) {
+	if calls = d.withoutDeferred(calls); len(calls) == 0 {
+		return
+	}
 	if d.cluster == nil {
 		send(d.single, calls...)
 		return

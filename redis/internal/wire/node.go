@@ -106,7 +106,7 @@ func (n *node) deliver(c *Call, back time.Time) {
 		}
 	}
 	if c.Err != nil {
-		c.Err = explainRefusal(c.Script, c.Err)
+		c.Err = explainRefusal(c.sentScript(), c.Err)
 		if n.cluster != nil {
 			n.setGuards(c.Sent.Add(n.Timeout), c) // A redirection gets the rest of the time.
 			if n.cluster.redirect(c) {

@@ -80,6 +80,9 @@ func newRequest(ctx context.Context, via sender, cfg *Config, asking bool, calls
 	r := request{via: via, cmds: make([]*command, len(calls))}
 	var load []*Script
 	for i, c := range calls {
+		if c.Script != nil && c.Script.Guarded != nil && cfg.Adapter != nil {
+			c.Variant = cfg.Adapter.Variant(c)
+		}
 		cmd := newCommand(ctx, c.CommandArgs(cfg.OwnsClient && !clustered)...)
 		switch {
 		case c.Script != nil:
@@ -88,8 +91,8 @@ func newRequest(ctx context.Context, via sender, cfg *Config, asking bool, calls
 			cmd = newPinned(ctx, c.key, c.Args...)
 		}
 		r.cmds[i] = cmd
-		if c.withSource && !clustered && !slices.Contains(load, c.Script) {
-			load = append(load, c.Script)
+		if c.withSource && !clustered && !slices.Contains(load, c.sentScript()) {
+			load = append(load, c.sentScript())
 		}
 		switch {
 		case !c.WaitReplicas || r.wait != nil:

@@ -1,0 +1,36 @@
+package script
+
+import (
+	"strings"
+	"time"
+
+	"github.com/distlock/distlock-go/redis/internal/wire"
+)
+
+// EvictingFor is the time in the reply of a script that grants nothing because the server evicts.
+const EvictingFor = time.Second
+
+// NoCount is a count of evicted keys that no server has.
+const NoCount = "-"
+
+// Guarded returns what to send for a call to a server that may evict keys; see guarded.lua.
+// quietCount is the only number of evicted keys at which the server may grant, or "" for any.
+func (k Keyspace) Guarded(c *wire.Call, quietCount string) wire.Variant {
+	var states []string
+	switch name := c.Script.Name; {
+	case name == "lock_read_value":
+	case name == "lock_extend":
+		states = c.Keys
+	case name == "lock_merged":
+		for _, part := range c.Parts {
+			states = append(states, part.Keys[StateKey])
+		}
+	case strings.HasPrefix(strings.TrimPrefix(name, "redlock_"), "lock_"), name == "redlock_value":
+		states = c.Keys[:1]
+	}
+	keys := make([]string, 0, 2*len(states))
+	for _, state := range states {
+		keys = append(keys, state, k.GuardKey(state))
+	}
+	return wire.Variant{Script: c.Script.Guarded(), Keys: keys, Args: []any{len(states), quietCount}}
+}
