@@ -120,7 +120,16 @@ func (c healthCheck) checkFiles(ctx context.Context) error {
 // checkLocation reports the risks of the place where the directory is.
 func (c healthCheck) checkLocation() {
 	dir := c.Dir.Path
-	if kind, _ := c.Dir.Mount(dir); host.IsFUSE(kind) && !c.Dir.SingleHost {
+	if risk := c.Dir.ParentRisk(); risk != "" {
+		c.report.Warnings = append(c.report.Warnings, fmt.Sprintf("others could end the holds in %s: %s", dir, risk))
+	}
+	kind, options := c.Dir.Mount(dir)
+	switch option := host.LocalLockOption(options); {
+	case c.Dir.SingleHost:
+	case option != "" && c.Dir.Remote() != "":
+		c.report.Warnings = append(c.report.Warnings, fmt.Sprintf(
+			"locks in %s exclude nobody on other machines: it is mounted with %s (mount it without that option, or, %s)", dir, option, lockdir.SingleHostRemedy))
+	case host.IsFUSE(kind):
 		c.report.Warnings = append(c.report.Warnings, fmt.Sprintf(
 			"locks in %s may exclude nobody on other machines: whether a file system of type %s passes locks on is up to its program, "+
 				"and most do not (%s)", dir, kind, lockdir.SingleHostRemedy))

@@ -59,12 +59,11 @@
 // Files are created on demand, with a readable name, and are not removed on release: see
 // [Provider.GC]. They are private to the user unless [Options.Mode] says otherwise.
 // Symbolic links are not followed. A world-writable directory is refused unless it has the
-// sticky bit. While the files are private, a directory that somebody else could replace is
-// refused too: every directory on its path must belong to this user or root, as must a
-// symbolic link in a directory that others may write to. Without the sticky bit, no group
-// but root's and the user's private group may write to such a directory, unless a parent
-// directory keeps the group out. A network file system that is mounted with local locks is
-// also refused; see [Options.SingleHost].
+// sticky bit. While the files are private, the same goes for its parents, and the directory
+// must belong to this user or root. So must a parent or a symbolic link that anybody could
+// have created, as in /tmp. [Provider.Check] warns of any other user or group that could
+// replace the directory, and of a network file system that is mounted with local locks; see
+// [Options.SingleHost].
 //
 // The value of a lock ([core.Value]) is in a separate file, which the first write creates.
 // A value is on the disk when the write returns. It stays even if the lock is broken, and GC

@@ -1,34 +1,40 @@
 package file
 
 import (
-	"io/fs"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/distlock/distlock-go/core"
 )
 
-// A mount whose locks stay on one machine is refused, and one that may be such a mount
-// causes a warning, unless the user says that there is only one machine.
+// A mount whose locks stay on one machine, or may, works there. Check warns of it, unless the user
+// says that there is only one machine.
 func TestMountWithLocalLocks(t *testing.T) {
-	mounted := func(kind, options string, singleHost bool) *Provider {
-		p := provider(t, t.TempDir(), &Options{SingleHost: singleHost})
-		p.store.Dir.FSType = func(string) string { return kind }
-		p.store.Dir.Mount = func(string) (string, string) { return kind, options }
-		return p
-	}
-	err := refuses(t, mounted("nfs", "rw,vers=3,nolock", false).NewLock("a"), core.ErrUnavailable, fs.ErrPermission)
-	errorSays(t, err, "nolock", "single_host=true")
-	release(t, try(t, mounted("nfs", "rw,vers=3,nolock", true).NewLock("a")))
-	release(t, try(t, mounted("nfs4", "rw,local_lock=none", false).NewLock("a")))
-	for _, singleHost := range []bool{false, true} {
-		report, err := mounted("fuse.sshfs", "rw", singleHost).Check(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if slices.ContainsFunc(report.Warnings, func(w string) bool { return strings.Contains(w, "exclude nobody") }) == singleHost {
-			t.Errorf("with SingleHost %v the warnings are %q", singleHost, report.Warnings)
+	for _, mount := range []struct{ kind, options, warning string }{
+		{"nfs", "rw,vers=3,nolock", "mounted with nolock"},
+		{"fuse.sshfs", "rw", "may exclude nobody"},
+		{"nfs4", "rw,local_lock=none", ""},
+	} {
+		for _, singleHost := range []bool{false, true} {
+			p := provider(t, t.TempDir(), &Options{SingleHost: singleHost})
+			p.store.Dir.FSType = func(string) string { return mount.kind }
+			p.store.Dir.Mount = func(string) (string, string) { return mount.kind, mount.options }
+			release(t, try(t, p.NewLock("a")))
+			if got := warning(t, p, "single_host=true"); (got == "") != (singleHost || mount.warning == "") || !singleHost && !strings.Contains(got, mount.warning) {
+				t.Errorf("%s with SingleHost %v: the warning is %q", mount.kind, singleHost, got)
+			}
 		}
 	}
+}
+
+// warning returns the warning of Check that contains text, or "".
+func warning(t *testing.T, p *Provider, text string) string {
+	t.Helper()
+	report, err := p.Check(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if i := slices.IndexFunc(report.Warnings, func(w string) bool { return strings.Contains(w, text) }); i >= 0 {
+		return report.Warnings[i]
+	}
+	return ""
 }

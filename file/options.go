@@ -27,9 +27,9 @@ type Options struct {
 	Observer core.Observer
 
 	// SingleHost says that all processes that use the directory run on one machine.
-	// Without it, a network file system that is mounted to keep locks on each machine
-	// (nolock, local_lock, nobrl, localflock) is refused on Linux, because two machines
-	// could hold one lock there.
+	// Without it, [Provider.Check] warns on Linux of a network file system that is mounted
+	// to keep locks on each machine (nolock, local_lock, nobrl, localflock), and of FUSE:
+	// two machines could hold one lock there.
 	SingleHost bool
 
 	// Polling makes waiters poll even if the system could notify them. Set it for a

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -84,18 +85,24 @@ func TestWorldWritableParent(t *testing.T) {
 }
 
 // The owner of a directory or a link on the path can replace the lock directory, and so
-// can a group that may write to one. A link in a directory that its owner cannot write is
-// safe, and so is a directory that its group cannot reach.
+// can a group that may write to one: Check warns. Only what anybody could have created is
+// refused. A link in a directory that its owner cannot write is safe, and so is a directory
+// that its group cannot reach.
 func TestPathThatOthersControl(t *testing.T) {
 	top := reachable(t)
 	at := func(path string) string { return filepath.Join(top, path) }
 	createForeign(t, at("theirs"), "", 0o777|fs.ModeSticky)
-	for path, mode := range map[string]fs.FileMode{"group": 0o770, "sticky": 0o770 | fs.ModeSticky, "readable": 0o750} {
+	for path, mode := range map[string]fs.FileMode{
+		"group": 0o770, "volume": 0o775 | fs.ModeSetgid, "sticky": 0o770 | fs.ModeSticky, "readable": 0o750, "tmp": 0o777 | fs.ModeSticky, "open": 0o777,
+	} {
 		if err := errors.Join(os.Mkdir(at(path), 0o700), os.Chown(at(path), 0, otherUser), os.Chmod(at(path), mode)); err != nil {
 			t.Fatal(err)
 		}
 	}
+	createForeign(t, at("tmp/theirs"), "", 0o755)
 	if err := errors.Join(
+		os.MkdirAll(at("tmp/theirs/mine/locks"), 0o700), os.Symlink("tmp/theirs", at("to-tmp")), os.Symlink("../mine", at("open/link")),
+		os.Symlink("../mine", at("tmp/link")), os.Lchown(at("tmp/link"), otherUser, otherUser),
 		os.Mkdir(at("mine"), 0o700), os.Chown(at("mine"), 0, 0), os.Chmod(at("mine"), 0o770), os.Mkdir(at("theirs/locks"), 0o700),
 		os.Symlink("mine", at("my-link")), os.Symlink("theirs", at("to-theirs")),
 		os.Symlink(at("mine"), at("group/link")), os.Symlink("group/link", at("by-group")),
@@ -106,21 +113,29 @@ func TestPathThatOthersControl(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	for path, refusal := range map[string]string{
-		"mine/locks": "", "my-link/locks": "", "sticky/locks": "", "readable/locks": "",
+	const risk = "others could end the holds"
+	for path, want := range map[string]string{
+		"mine/locks": "", "my-link/locks": "", "sticky/locks": "", "readable/locks": "", "tmp/locks": "",
 		"their-link/locks": "", "home/repo/locks": "", "home/out/group/locks": "chmod g-w",
 		"theirs/locks": "belongs to 54321", "to-theirs/locks": "belongs to 54321", "sticky/link/locks": "belongs to 54321",
-		"group": "chmod g-w", "group/locks": "chmod g-w", "by-group/locks": "chmod g-w",
+		"group": "chmod g-w", "group/locks": "chmod g-w", "volume/locks": "chmod g-w", "by-group/locks": "chmod g-w",
+		"open/link/locks": "chmod o-w",
 	} {
 		t.Run(path, func(t *testing.T) {
-			if l := provider(t, at(path), nil).NewLock("a"); refusal == "" {
-				release(t, try(t, l))
-			} else {
-				errorSays(t, refusesNow(t, l), at(path), refusal, "mode=0660")
+			p := provider(t, at(path), nil)
+			release(t, try(t, p.NewLock("a")))
+			if got := warning(t, p, risk); !strings.Contains(got, want) || (got == "") != (want == "") {
+				t.Errorf("the warning is %q, want %q", got, want)
 			}
-			release(t, try(t, provider(t, at(path), &Options{Mode: 0o660}).NewLock("a")))
+			if got := warning(t, provider(t, at(path), &Options{Mode: 0o660}), risk); got != "" {
+				t.Errorf("a shared directory has the warning %q", got)
+			}
 		})
 	}
+	for _, path := range []string{"tmp/theirs/mine/locks", "to-tmp/mine/locks", "tmp/link/locks"} {
+		errorSays(t, refusesNow(t, provider(t, at(path), nil).NewLock("a")), at(path), "belongs to 54321", "anybody could have created it", "mode=0660")
+	}
+	release(t, try(t, provider(t, at("tmp/theirs/mine/locks"), &Options{Mode: 0o660}).NewLock("a")))
 }
 
 // reachable returns a temporary directory that other users can reach.
@@ -186,15 +201,23 @@ func TestCheckAllocatesAToken(t *testing.T) {
 	errorSays(t, err, lockdir.LedgerName, "used up")
 }
 
-// Root does not create files in a user's directory, who could never use them: sudo may
-// keep HOME.
+// Root creates no directory for a user, who could never use it: by sudo, or with that user's HOME.
+// It does create its own in the workspace of a user, as in a container of CI.
 func TestRootStaysOutOfTheHomeOfOthers(t *testing.T) {
-	home := filepath.Join(t.TempDir(), "home")
-	createForeign(t, home, "", 0o700)
-	errorSays(t, refusesNow(t, provider(t, filepath.Join(home, "state", "locks"), nil).NewLock("a")), home, "sudo -H")
-	if left, err := os.ReadDir(home); err != nil || len(left) > 0 {
-		t.Errorf("there is %v, %v", left, err)
+	theirs := filepath.Join(t.TempDir(), "theirs")
+	createForeign(t, theirs, "", 0o755)
+	dir := filepath.Join(theirs, "state", "locks")
+	for home, sudo := range map[string]string{theirs: "", t.TempDir(): "1000"} {
+		t.Setenv("HOME", home)
+		t.Setenv("SUDO_UID", sudo)
+		errorSays(t, refusesNow(t, provider(t, dir, nil).NewLock("a")), theirs, "sudo -H")
+		if left, err := os.ReadDir(theirs); err != nil || len(left) > 0 {
+			t.Errorf("there is %v, %v", left, err)
+		}
 	}
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("SUDO_UID", "")
+	release(t, try(t, provider(t, dir, nil).NewLock("a")))
 }
 
 // Files shared with a group get that group, with or without the setgid bit on their

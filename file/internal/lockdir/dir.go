@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"sync"
 
 	"github.com/distlock/distlock-go/file/internal/flock"
@@ -51,15 +52,8 @@ func (d *Dir) Prepare() (remote string, err error) {
 	if err != nil {
 		return "", err
 	}
-	remote = d.FSType(d.Path)
-	if remote != "" && !d.SingleHost {
-		_, options := d.Mount(d.Path)
-		if option := host.LocalLockOption(options); option != "" {
-			return "", unsafeError(d.Path, "it is mounted with %s, so its locks exclude nobody on other machines; mount it without that option, or, %s", option, SingleHostRemedy)
-		}
-	}
-	d.remote, d.ready = remote, true
-	return remote, nil
+	d.remote, d.ready = d.FSType(d.Path), true
+	return d.remote, nil
 }
 
 // Remote is like Prepare, but returns "" if the directory is unusable.
@@ -162,11 +156,16 @@ func (d *Dir) mkdirAll(path string) error {
 	return err
 }
 
-// checkParentOwner refuses to create a private directory inside another user's, which only
-// root can do: that user could never use it. Some ways to become root keep HOME.
+// checkParentOwner keeps root from creating a private directory inside another user's if root
+// seems to act for that user, who could never use it: after sudo, or in a HOME that was kept.
 func (d *Dir) checkParentOwner(parent string) error {
+	home, err := os.UserHomeDir()
+	inHome := err == nil && strings.HasPrefix(parent+"/", filepath.Clean(home)+"/")
+	if !d.private() || os.Geteuid() != 0 || !inHome && os.Getenv("SUDO_UID") == "" {
+		return nil
+	}
 	info, err := os.Stat(parent)
-	if err != nil || !d.private() || os.Geteuid() != 0 {
+	if err != nil {
 		return err
 	}
 	if user, foreign := host.Foreign(info); foreign {
@@ -203,10 +202,8 @@ func (d *Dir) setPermissions(path string) error {
 // and cause two holders.
 //
 // With a private mode, others are all users but this one and root. They must not own the
-// directory, and must not be able to replace it, as the owner of a parent can, or a group
-// that may write to a parent. (Whoever first creates a directory in /tmp owns it, and the
-// sticky bit does not keep its owner from removing its files.) With a mode for a group or
-// for all, the users have agreed on who owns the directory.
+// directory; checkParents has the rules for its path. With a mode for a group or for all, the
+// users have agreed on who owns the directory.
 func (d *Dir) check() error {
 	info, err := statDir(d.Path)
 	if err != nil || runtime.GOOS == "windows" {
@@ -221,81 +218,7 @@ func (d *Dir) check() error {
 	if user, foreign := host.Foreign(info); foreign {
 		return unsafeError(d.Path, "it belongs to %s, who could remove a lock that is held; %s", user, ownDirRemedy)
 	}
-	return d.checkPath(d.Path, maxLinks)
-}
-
-// maxLinks bounds how many symbolic links in a row checkPath follows, as the kernel does.
-const maxLinks = 40
-
-// checkPath checks every directory and symbolic link on path, and on the paths that those
-// links point to.
-func (d *Dir) checkPath(path string, links int) error {
-	for ; ; path = filepath.Dir(path) {
-		if err := d.checkStep(path, links); err != nil || path == filepath.Dir(path) {
-			return err
-		}
-	}
-}
-
-// checkStep refuses a directory or a link through which somebody else could replace the
-// lock directory.
-func (d *Dir) checkStep(path string, links int) error {
-	info, err := os.Lstat(path)
-	if err != nil {
-		return nil //nolint:nilerr // A sandbox may hide the parents.
-	}
-	const replace = "could put another directory in its place"
-	if user, foreign := host.Foreign(info); foreign && !fixedLink(path, info) {
-		return unsafeError(d.Path, "%s belongs to %s, who "+replace+"; %s", path, user, ownDirRemedy)
-	}
-	switch m := info.Mode(); {
-	case m&fs.ModeSymlink != 0:
-		target, err := os.Readlink(path)
-		if err != nil || links == 0 {
-			return err
-		}
-		if !filepath.IsAbs(target) {
-			parent, err := filepath.EvalSymlinks(filepath.Dir(path))
-			if err != nil {
-				return err
-			}
-			target = filepath.Join(parent, target)
-		}
-		return d.checkPath(filepath.Clean(target), links-1)
-	case worldRemovable(m):
-		return unsafeError(d.Path, "anybody "+replace+", because %s has mode %v; "+
-			"take that right away with chmod o-w, or protect what is in it with chmod +t", path, m)
-	case m&0o020 != 0 && m&fs.ModeSticky == 0:
-		if group, foreign := host.ForeignGroup(info); foreign && !BelowPrivateDir(path) {
-			return unsafeError(d.Path, "the group %s could remove or replace it, because %s has mode %v; "+
-				"take that right away with chmod g-w, protect what is in it with chmod +t, or %s", group, path, m, ownDirRemedy)
-		}
-	}
-	return nil
-}
-
-// fixedLink reports whether path is a symbolic link in a directory that only the owner of that
-// directory may write. The owner of the link cannot change it then.
-func fixedLink(path string, info fs.FileInfo) bool {
-	if info.Mode()&fs.ModeSymlink == 0 {
-		return false
-	}
-	dir, err := os.Stat(filepath.Dir(path))
-	return err == nil && dir.Mode()&0o022 == 0
-}
-
-// BelowPrivateDir reports whether a parent of path can be entered only by its owner, like
-// many home directories. Then no group can reach path. An ACL that admits somebody shows
-// in the group bits.
-func BelowPrivateDir(path string) bool {
-	path, err := filepath.EvalSymlinks(path)
-	for err == nil && path != filepath.Dir(path) {
-		path = filepath.Dir(path)
-		if info, err := os.Stat(path); err == nil && info.Mode()&0o011 == 0 {
-			return true
-		}
-	}
-	return false
+	return d.checkParents()
 }
 
 // worldRemovable reports whether anybody can remove files from a directory with that mode.

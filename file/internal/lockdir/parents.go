@@ -1,0 +1,119 @@
+package lockdir
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+
+	"github.com/distlock/distlock-go/file/internal/host"
+)
+
+// checkParents refuses a private directory that any user could have prepared or could replace.
+// Whoever first creates a directory in /tmp owns it, and the sticky bit does not keep an owner
+// from renaming it.
+func (d *Dir) checkParents() error {
+	resolved, err := filepath.EvalSymlinks(d.Path)
+	if err != nil {
+		return err
+	}
+	for _, s := range steps(resolved, 0) {
+		if worldRemovable(s.info.Mode()) {
+			return unsafeError(d.Path, "%s", s.risk())
+		}
+	}
+	for _, s := range steps(d.Path, maxLinks) {
+		if user, foreign := host.Foreign(s.info); foreign && s.parentMode()&0o002 != 0 {
+			return unsafeError(d.Path, "%s belongs to %s, who could put another directory in its place, and anybody could have created it; %s", s.path, user, ownDirRemedy)
+		}
+	}
+	return nil
+}
+
+// ParentRisk says who else could replace a private directory, or returns "". That is no reason to
+// refuse it: an administrator has chosen these users, and they would have to do it on purpose.
+func (d *Dir) ParentRisk() string {
+	if !d.private() || runtime.GOOS == "windows" {
+		return ""
+	}
+	for _, s := range steps(d.Path, maxLinks) {
+		if risk := s.risk(); risk != "" {
+			return risk
+		}
+	}
+	return ""
+}
+
+// A step is a directory or a symbolic link on the path of the lock directory.
+type step struct {
+	path string
+	info fs.FileInfo
+}
+
+// maxLinks bounds how many symbolic links in a row are followed, as in the kernel.
+const maxLinks = 40
+
+// steps returns path, its parents, and the steps of what the links among them point to. It leaves
+// out what it cannot read, because a sandbox may hide the parents.
+func steps(path string, links int) (all []step) {
+	for ; ; path = filepath.Dir(path) {
+		if info, err := os.Lstat(path); err == nil {
+			all = append(all, step{path, info})
+		}
+		if target, err := os.Readlink(path); err == nil && links > 0 {
+			if !filepath.IsAbs(target) {
+				parent, _ := filepath.EvalSymlinks(filepath.Dir(path))
+				target = filepath.Join(parent, target)
+			}
+			all = append(all, steps(filepath.Clean(target), links-1)...)
+		}
+		if path == filepath.Dir(path) {
+			return all
+		}
+	}
+}
+
+// risk says who could replace the lock directory through s, and the remedy, or returns "".
+func (s step) risk() string {
+	const replace = "could put another directory in its place"
+	m := s.info.Mode()
+	if worldRemovable(m) && m.IsDir() {
+		return fmt.Sprintf("anybody "+replace+", because %s has mode %v; "+
+			"take that right away with chmod o-w, or protect what is in it with chmod +t", s.path, m)
+	}
+	// The owner of a link can change it only by writing to its directory.
+	if user, foreign := host.Foreign(s.info); foreign && (m.IsDir() || s.parentMode()&0o022 != 0) {
+		return fmt.Sprintf("%s belongs to %s, who "+replace+"; %s", s.path, user, ownDirRemedy)
+	}
+	if m.IsDir() && m&0o020 != 0 && m&fs.ModeSticky == 0 {
+		if group, foreign := host.ForeignGroup(s.info); foreign && !BelowPrivateDir(s.path) {
+			return fmt.Sprintf("the group %s could remove or replace it, because %s has mode %v; "+
+				"take that right away with chmod g-w, protect what is in it with chmod +t, or %s", group, s.path, m, ownDirRemedy)
+		}
+	}
+	return ""
+}
+
+// parentMode returns the mode of the directory that contains s, or 0 if that is hidden.
+func (s step) parentMode() fs.FileMode {
+	info, err := os.Stat(filepath.Dir(s.path))
+	if err != nil {
+		return 0
+	}
+	return info.Mode()
+}
+
+// BelowPrivateDir reports whether a parent of path can be entered only by its owner, like
+// many home directories. Then no group can reach path. An ACL that admits somebody shows
+// in the group bits.
+func BelowPrivateDir(path string) bool {
+	path, err := filepath.EvalSymlinks(path)
+	for err == nil && path != filepath.Dir(path) {
+		path = filepath.Dir(path)
+		if info, err := os.Stat(path); err == nil && info.Mode()&0o011 == 0 {
+			return true
+		}
+	}
+	return false
+}
