@@ -22,11 +22,9 @@ import "context"
 // is unavailable for any other reason, Elect retries, with delays that grow from 0.1 to 5
 // seconds.
 //
-// An [Election] does the same, and can be asked who leads. Its leaders write a [Value] that
-// begins with "2 ". Elect clears such a value before it calls fn, because that leader is gone.
-// A value of your own on this lock must begin differently.
+// Elect leaves the [Value] of the lock alone. An [Election] uses it to tell others who leads.
 func Elect(ctx context.Context, lock Lock, fn func(ctx context.Context) error) error {
-	return NewElection(lock, "").Run(ctx, fn)
+	return (&Election{lock: lock, keepValue: true}).Run(ctx, fn)
 }
 
 type leadingKey struct{}

@@ -15,8 +15,9 @@ import (
 // An Election is an [Elect] in which any process can ask who the leader is. Its methods are
 // safe for concurrent use.
 type Election struct {
-	lock     Lock
-	identity string
+	lock      Lock
+	identity  string
+	keepValue bool // the value belongs to the caller of Elect, and may look like a description
 
 	mu     sync.Mutex
 	handle Handle // of this process, or nil
@@ -45,10 +46,10 @@ func (e *Election) Leading() Handle {
 // Leader asks the backend who leads. It returns the leader's description and fencing token, or
 // the zero Value if there is no leader or the leader has no description.
 //
-// A dead leader is reported until the next leader starts, by Run or [Elect], so be ready to
-// find nobody at its address. A successor without a description leads even if it cannot clear
-// the old description within five seconds, which then stays while it leads. The errors are
-// those of [ReadValue].
+// A dead leader is reported until the next leader starts by Run, so be ready to find nobody at
+// its address. The old description stays while a successor leads by [Elect], or has no
+// description and cannot clear the old one within five seconds. The errors are those of
+// [ReadValue].
 func (e *Election) Leader(ctx context.Context) (Value, error) {
 	r, err := optional[WordReader](e.lock, "ReadWord")
 	if err != nil {
@@ -155,7 +156,9 @@ func (e *Election) lead(ctx context.Context, h Handle, fn func(ctx context.Conte
 // announce publishes the leader's description before fn runs.
 func (e *Election) announce(ctx context.Context, h Handle) error {
 	if e.identity == "" {
-		e.clearFormerLeader(ctx, h)
+		if !e.keepValue {
+			e.clearFormerLeader(ctx, h)
+		}
 		return h.Err()
 	}
 	if _, err := e.Leader(ctx); err != nil { // The value may be used for something else.

@@ -129,18 +129,29 @@ func TestElectionRefusesBeforeItCampaigns(t *testing.T) {
 	})
 }
 
-// A leader without a description clears that of a dead leader, and no other value.
-func TestElectClearsADeadLeader(t *testing.T) {
-	for before, want := range map[string]string{"2 old-host:80": "", "checkpoint 17": "checkpoint 17"} {
+// A leader without a description clears that of a dead leader, and no other value. Elect clears
+// nothing: a value of its caller may look like a description.
+func TestElectionClearsADeadLeader(t *testing.T) {
+	election := func(ctx context.Context, l core.Lock, fn func(context.Context) error) error {
+		return core.NewElection(l, "").Run(ctx, fn)
+	}
+	for _, test := range []struct {
+		run          func(context.Context, core.Lock, func(context.Context) error) error
+		before, want string
+	}{
+		{election, "2 old-host:80", ""},
+		{election, "checkpoint 17", "checkpoint 17"},
+		{core.Elect, "2 files done", "2 files done"},
+	} {
 		l := open(t, nil).NewLock("leader")
-		err := core.Do(t.Context(), l, func(ctx context.Context) error { return core.WriteValue(ctx, core.HandleFromContext(ctx), before) })
+		err := core.Do(t.Context(), l, func(ctx context.Context) error { return core.WriteValue(ctx, core.HandleFromContext(ctx), test.before) })
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = core.Elect(t.Context(), l, func(ctx context.Context) error {
+		err = test.run(t.Context(), l, func(ctx context.Context) error {
 			value, err := core.ReadValue(ctx, l)
-			if value.Text != want {
-				t.Errorf("the value %q has become %q, want %q", before, value.Text, want)
+			if value.Text != test.want {
+				t.Errorf("the value %q has become %q, want %q", test.before, value.Text, test.want)
 			}
 			return err
 		})
