@@ -49,17 +49,18 @@ func withoutCreate(target string) string {
 	return before + "?" + strings.TrimPrefix(query+"&no_create=true", "&")
 }
 
-// checkBackendFlag catches an unset shell variable in the place of the URL. With the default
+// warnOfEmptyBackend reports an unset shell variable in the place of the URL. With the default
 // backend, local files, every host would run the job that only one should run.
-func checkBackendFlag(cmd *cobra.Command, _ []string) error {
+func warnOfEmptyBackend(cmd *cobra.Command, _ []string) {
+	const local = "so the locks are local files, which exclude nobody on other machines; give it a URL, or "
 	flag := cmd.Flag("backend")
-	if flag.Changed && flag.Value.String() == "" {
-		return usage("--backend is empty, as when a shell variable is not set; give a URL, or leave the flag out")
+	switch env, set := os.LookupEnv("DISTLOCK_URL"); {
+	case flag.Value.String() != "" || env != "":
+	case flag.Changed:
+		warn(errors.New("--backend is empty, " + local + "leave it out"))
+	case set:
+		warn(errors.New("DISTLOCK_URL is set but empty, " + local + "unset it"))
 	}
-	if env, set := os.LookupEnv("DISTLOCK_URL"); set && env == "" && !flag.Changed {
-		warn(errors.New("DISTLOCK_URL is set but empty, so the locks are local files, which exclude nobody on other machines; give it a URL, or unset it"))
-	}
-	return nil
 }
 
 // backendURL returns the URL of the backend to use.

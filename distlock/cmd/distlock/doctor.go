@@ -28,8 +28,9 @@ func newDoctor(backend *string) *cobra.Command {
 		Long: `Check the backend: connect, take and release a lock, and look for anything that
 would make locks unsafe, slow or impossible. Each problem is shown with its fix:
 
-  files       no write permission, a file system that does not lock, or is shared
-              by machines (waiters poll), too few inotify watches
+  files       no write permission, a parent directory that others control, a file
+              system that does not lock, or is shared by machines (waiters poll),
+              too few inotify watches
   PostgreSQL  a connection pooler, a standby, no permission for the token
               sequence, a lock table that is too small or nearly full, a server that
               may forget tokens in a crash

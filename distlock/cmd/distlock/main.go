@@ -101,7 +101,7 @@ see its command lines. distlock doctor checks a backend.`,
 	for _, cmd := range append(root.Commands(), root) {
 		checkArgs(cmd)
 		if cmd != root && cmd.Name() != "version" {
-			cmd.PersistentPreRunE = checkBackendFlag
+			cmd.PersistentPreRun = warnOfEmptyBackend
 		}
 		switch cmd.Name() {
 		case "run", "ls", "inspect", "break":

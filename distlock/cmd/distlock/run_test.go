@@ -199,8 +199,6 @@ func TestRunRefusesBadInput(t *testing.T) {
 		{append(run("--backend", "sqlite:///a.db", "a"), ok...), 64, "go install -tags=sqlite"},
 		{append(run("--backend", "postgres:host=db password=hunter2", "a"), ok...), 64, "the server is missing"},
 		{append(run("--backend", url+"?nonsense=1", "a"), ok...), 64, `unknown parameter "nonsense"; file: URLs take`},
-		{append(run("--backend", "", "a"), ok...), 64, "--backend is empty"},
-		{[]string{"ls", "--backend="}, 64, "--backend is empty"},
 		{append(run("--backend", "\"\"\n", "a"), ok...), 64, "the URL of the backend is empty"},
 		{append(run("--backend", " 'MEM:'", "a"), ok...), 64, "whose locks exclude nobody outside this process"},
 		{append(run("--backend", "/var/locks", "a"), ok...), 64, "a directory is written file:///directory"},
@@ -246,6 +244,18 @@ func TestDefaultBackend(t *testing.T) {
 	busy = launch(t, cmd)
 	busy.expect(busy.errs, "distlock: DISTLOCK_URL is set but empty")
 	busy.wait(1)
+
+	// So does an empty flag.
+	cmd = prepare(t, "", "run", "--backend", "", "--try", "--quiet", "a", "--", self(t), asExit, "0")
+	cmd.Env = env
+	busy = launch(t, cmd)
+	busy.expect(busy.errs, "distlock: --backend is empty")
+	busy.wait(1)
+
+	// It leaves the choice to the variable.
+	cmd = prepare(t, "", "run", "--backend", "", "--try", "a", "--", self(t), asExit, "0")
+	cmd.Env = slices.Concat(env, []string{"DISTLOCK_URL=" + fileURL(tempDir(t))})
+	launch(t, cmd).wait(0)
 
 	found := 0
 	_ = filepath.WalkDir(home, func(path string, d os.DirEntry, _ error) error {
