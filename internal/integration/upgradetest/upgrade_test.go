@@ -30,13 +30,14 @@ const (
 	now    version = "today's"
 )
 
+// A killed holder blocks the lock for one lease, and a killed waiter for the claim time. Both are
+// long enough for a busy machine.
+const short = "lease=4s&claim=2s&wait_lease=4s"
+
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	programs := map[version]string{before: buildReleased(t, released, "worker"), now: filepath.Join(t.TempDir(), "worker")}
 	run(t, ".", "go", "build", "-o", programs[now], "./worker")
-	// A killed holder blocks the lock for one lease, and a killed waiter for the claim time. Both are
-	// long enough for a busy machine.
-	const short = "lease=4s&claim=2s&wait_lease=4s"
 	for name, start := range map[string]func(t *testing.T) (url string){
 		"file":     func(t *testing.T) string { return "file://" + t.TempDir() },
 		"postgres": func(t *testing.T) string { return testenv.NewPostgres(t, testenv.PostgresConfig{}).URL() },
@@ -48,11 +49,7 @@ func TestRollingUpgrade(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			url := start(t)
-			f := newWorkerGroup(t, programs, url)
-			f.contend()
-			f.takeOverFromKilled(before, now)
-			f.takeOverFromKilled(now, before)
+			newWorkerGroup(t, programs, start(t)).shareLocks()
 		})
 	}
 }
@@ -75,13 +72,13 @@ func buildReleased(t testing.TB, commit, folder string) string {
 		require.NoError(t, os.CopyFS(filepath.Join(dir, "distlock", folder), os.DirFS(folder)))
 	}
 	// In the first release each module replaced its siblings by their folders. Later go.work does that.
-	workspace := filepath.Join(dir, "go.work")
+	workspace, tags := filepath.Join(dir, "go.work"), ""
 	if commit == released {
-		workspace = "off"
+		workspace, tags = "off", "notables"
 	}
 	program := filepath.Join(dir, "program")
 	// The path of the sources differs each time; without it the build cache can be used.
-	run(t, filepath.Join(dir, "distlock"), "env", "GOWORK="+workspace, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", program, "./"+folder)
+	run(t, filepath.Join(dir, "distlock"), "env", "GOWORK="+workspace, "go", "build", "-tags="+tags, "-trimpath", "-ldflags=-s -w", "-o", program, "./"+folder)
 	return program
 }
 
@@ -137,6 +134,14 @@ func (g *workerGroup) start(v version, verb string) *process {
 func (g *workerGroup) finish(p *process) {
 	g.t.Helper()
 	require.NoError(g.t, p.Wait(), "%s: %s", p.version, p.errs)
+}
+
+// shareLocks has the versions contend, and each take over from a killed holder of the other.
+func (g *workerGroup) shareLocks() {
+	g.t.Helper()
+	g.contend()
+	g.takeOverFromKilled(before, now)
+	g.takeOverFromKilled(now, before)
 }
 
 // contend has both versions contend for every kind of lock until each has often taken over from

@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/distlock"
 )
 
 func main() {
@@ -30,13 +29,13 @@ func main() {
 
 func work(url, verb string) error {
 	ctx := context.Background()
-	p, err := distlock.Open(ctx, url)
+	p, use, err := open(ctx, url)
 	if err != nil {
 		return err
 	}
 	switch verb {
 	case "contend":
-		err = contend(ctx, p)
+		err = contend(ctx, p, use)
 	case "hold":
 		err = hold(ctx, p.NewLock("held"))
 	case "break":
@@ -65,7 +64,7 @@ func hold(ctx context.Context, l core.Lock) error {
 	return nil
 }
 
-func contend(ctx context.Context, p core.Provider) error {
+func contend(ctx context.Context, p core.Provider, use func(context.Context) error) error {
 	var stop sync.WaitGroup
 	over := make(chan struct{})
 	stop.Go(func() {
@@ -85,7 +84,7 @@ func contend(ctx context.Context, p core.Provider) error {
 					return
 				default:
 				}
-				if err := holdBriefly(ctx, object, l); err != nil {
+				if err := holdBriefly(ctx, object, l, use); err != nil {
 					errs <- err
 					return
 				}
@@ -100,7 +99,7 @@ func contend(ctx context.Context, p core.Provider) error {
 
 // holdBriefly holds an object for a moment. Only what is said to be kept was held until then: on a
 // busy machine, a hold may be lost because it was not renewed in time.
-func holdBriefly(ctx context.Context, object string, l core.Lock) error {
+func holdBriefly(ctx context.Context, object string, l core.Lock, use func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	h, err := l.Acquire(ctx)
@@ -108,6 +107,11 @@ func holdBriefly(ctx context.Context, object string, l core.Lock) error {
 		return fmt.Errorf("%s: %w", object, err)
 	}
 	printStep(object, "enter", h.Token())
+	if use != nil && object == "lock" {
+		if err := use(ctx); err != nil {
+			return fmt.Errorf("under the lock: %w", err)
+		}
+	}
 	time.Sleep(rand.N(3 * time.Millisecond))
 	printStep(object, "leave", h.Token())
 	if h.Err() == nil {
