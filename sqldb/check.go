@@ -11,7 +11,7 @@ import (
 )
 
 // Examine implements [record.Examiner]. The facts are the "database", its "version" and the "table".
-// It warns of a replica, of a server that may lose commits in a power failure, of a second table of the
+// It warns of a replica, of a server that may lose commits, of a second table of the
 // same name, of a shared pool of one connection, and of a driver that prepares statements behind a pooler.
 func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
 	var x healthCheck
@@ -166,7 +166,12 @@ func (h *healthCheck) mysql(ctx context.Context) error {
 	if settings.readOnly() {
 		h.warn("the server is read-only, as a replica is: connect to the primary")
 	}
-	if settings[flushLog] != "1" {
+	switch settings[flushLog] {
+	case "1":
+	case "0":
+		h.warn(flushLog + " is 0: a crash loses the last grants and values, so nothing is granted for a lease after each start of the server, " +
+			"and each grant takes one more statement; set it to 1")
+	default:
 		h.warn(flushLog + " is not 1: after a power failure the server may forget who holds a lock, and let a second holder in; set it to 1")
 	}
 	return nil

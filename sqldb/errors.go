@@ -30,7 +30,6 @@ const (
 	notDatabase                     // the file is not a database
 	lostStatement                   // a prepared statement was lost between a pooler's connections
 	dbClosed                        // the program has closed the database
-	oneConn                         // the program is using the only connection
 )
 
 // classify returns the class of an error, mostly by its code. The drivers' error types are not imported:
@@ -46,8 +45,6 @@ func classify(d Dialect, err error) errorClass {
 		return noTable
 	case errors.Is(err, errReadOnly):
 		return readOnly
-	case errors.Is(err, errOneConn):
-		return oneConn
 	case tlsMismatch(err):
 		return noTLS
 	}
@@ -209,8 +206,6 @@ func (s *Store) explain(cause error) error {
 		return withRemedy(err, errors.ErrUnsupported, "make the TLS parameters of the connection agree with the server and its certificate")
 	case notDatabase:
 		return withRemedy(err, errors.ErrUnsupported, "name a file that is a SQLite database, or one that does not exist yet")
-	case oneConn:
-		return withRemedy(err, errors.ErrUnsupported, ownDBRemedy)
 	case dbClosed:
 		return withRemedy(err, core.ErrClosed, "close the provider first")
 	case lostStatement:

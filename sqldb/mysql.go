@@ -17,8 +17,7 @@ const flushLog = "innodb_flush_log_at_trx_commit"
 
 var errReadOnly = errors.New("the server is read-only")
 
-// mysqlSession reads the settings. It refuses a server that loses confirmed commits if its process
-// crashes. A Galera node recovers them from the other nodes.
+// mysqlSession reads the settings.
 func (s session) mysqlSession(ctx context.Context) (mysqlSession, error) {
 	m := make(mysqlSession)
 	err := s.query(ctx, func(rows *sql.Rows) error {
@@ -27,19 +26,13 @@ func (s session) mysqlSession(ctx context.Context) (mysqlSession, error) {
 		m[strings.ToLower(name)] = strings.ToUpper(value)
 		return err
 	}, mysqlSettings)
-	if err == nil && m[flushLog] == "0" && m["wsrep_on"] != "ON" {
-		err = withRemedy(
-			errors.New(flushLog+" is 0, so after a crash the server forgets who holds a lock, and lets a second holder in"),
-			errors.ErrUnsupported, "set it to 1",
-		)
-	}
 	return m, err
 }
 
 // changeable returns the names of those settings that each request may have to read again.
 func (m mysqlSession) changeable() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(m)), func(name string) bool {
-		return name == flushLog || name == "wsrep_on" || name == "binlog_format"
+		return name == flushLog || name == "binlog_format"
 	})
 }
 
@@ -107,6 +100,7 @@ func (s session) resolveMySQL(ctx context.Context) (*statements, error) {
 	}
 	found := MySQL.statements(table, guard)
 	found.settings = m.changeable()
+	found.forgets = m[flushLog] == "0" // also with Galera, all of whose nodes may crash
 	return found, nil
 }
 

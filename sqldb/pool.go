@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -13,23 +14,23 @@ import (
 )
 
 // A pool borrows connections from a *sql.DB, which the program may use too. While anything is held
-// it reserves one connection, so that a renewal never waits for the program's own queries.
+// it reserves one connection, so that a renewal never waits for the program's own queries. That
+// connection does not come out of the program's share: the limit of the *sql.DB is one higher meanwhile.
 //
 // Every request may use the reserved connection. Otherwise a program that holds all the others, as a
 // migration tool on a small pool does, could not even release its lock.
 type pool struct {
-	db     *sql.DB
-	remote bool // the connections go over a network
-	prober prober
+	db      *sql.DB
+	remote  bool // the connections go over a network
+	private bool // the program has no access to db, so its limit stays
+	prober  prober
 
 	mu       sync.Mutex
 	holds    int            // calls of reserve that were not undone
 	borrowed int            // connections that get has returned, and the reserved one
 	reserved *sql.Conn      // idle, or nil
 	waiters  []*connRequest // the requests that found the *sql.DB full, oldest first
-	served   bool           // get has returned a connection before
 	lastUsed time.Time      // when a connection last served a request
-	starved  time.Time      // since when the program has had the only connection, or zero
 }
 
 // A connRequest waits for a connection of a full *sql.DB, or for one that put hands to it.
@@ -39,45 +40,41 @@ type connRequest struct {
 	cancel  context.CancelFunc
 }
 
-// If the program holds the only connection of its *sql.DB, it may be waiting for the lock itself, and
-// would wait forever. A request fails with errOneConn after firstConnWait if the store has never had
-// the connection, and otherwise after laterConnWait, a wait that a hold with the default lease may
-// not survive.
-const (
-	firstConnWait = 2 * time.Second
-	laterConnWait = 10 * time.Second
-)
-
 const ownDBRemedy = "give the locks a *sql.DB of their own, or raise SetMaxOpenConns above what the program uses at a time"
 
-var (
-	errOneConn = errors.New("no free connection: the *sql.DB has only one, and other code of this program is using it")
-	errNoSpare = errors.New("the *sql.DB has only one connection, so none can be kept for renewals, and a hold is lost " +
-		"if other code keeps that connection busy for most of a lease: " + ownDBRemedy)
-)
+var errNoSpare = errors.New("the *sql.DB has only one connection, so none can be kept for renewals, and a hold is lost " +
+	"if other code keeps that connection busy for most of a lease: " + ownDBRemedy)
 
 func (p *pool) maxConns() int { return p.db.Stats().MaxOpenConnections }
 
-// reserve makes the pool keep a connection, beginning with the next one that is put back.
+// reserve makes the pool keep a connection, beginning with the next one that is put back. It raises the
+// limit before the first request, because a new limit wakes nobody who already waits for a connection.
 func (p *pool) reserve() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.holds++
+	if p.holds++; p.holds == 1 {
+		p.adjustLimit(1)
+	}
 }
 
 // unreserve undoes one call of reserve.
 func (p *pool) unreserve() {
 	p.mu.Lock()
 	var conn *sql.Conn
-	if p.holds--; p.holds == 0 && p.reserved != nil {
-		conn, p.reserved = p.reserved, nil
-		p.borrowed--
+	if p.holds--; p.holds == 0 {
+		p.adjustLimit(-1)
+		if conn, p.reserved = p.reserved, nil; conn != nil {
+			p.borrowed--
+		}
 	}
 	p.mu.Unlock()
 	if conn != nil {
 		conn.Close()
 	}
 }
+
+// adjustLimit calls limitRegistry.add, unless the *sql.DB is private. The caller holds p.mu.
+func (p *pool) adjustLimit(n int) (changed bool) { return !p.private && raisedLimits.add(p.db, n) }
 
 // get returns a connection, which the caller must give to put.
 func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
@@ -115,16 +112,13 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	defer cancel()
 	req := &connRequest{renewal: record.IsRenewal(ctx), cancel: cancel}
 	p.waiters = append(p.waiters, req)
-	if stats.MaxOpenConnections == 1 {
-		defer time.AfterFunc(firstConnWait, func() { p.giveUpIfStarved(req) }).Stop()
-	}
 	p.mu.Unlock()
-	return p.wait(ctx, waiting, req)
+	return p.wait(waiting, req)
 }
 
-// wait waits for a connection of the *sql.DB until the context waiting ends: together with ctx,
-// when put hands a connection to req, and when req gives up.
-func (p *pool) wait(ctx, waiting context.Context, req *connRequest) (*sql.Conn, error) {
+// wait waits for a connection of the *sql.DB until waiting ends: together with the request's context,
+// or when put hands a connection to req.
+func (p *pool) wait(waiting context.Context, req *connRequest) (*sql.Conn, error) {
 	conn, err := p.db.Conn(waiting)
 	p.mu.Lock()
 	p.waiters = slices.DeleteFunc(p.waiters, func(w *connRequest) bool { return w == req })
@@ -138,8 +132,6 @@ func (p *pool) wait(ctx, waiting context.Context, req *connRequest) (*sql.Conn, 
 		return req.conn, nil
 	case err == nil || waiting.Err() == nil:
 		return conn, err
-	case ctx.Err() == nil:
-		return nil, errOneConn
 	}
 	if cause := p.exhausted(); cause != nil {
 		return nil, cause
@@ -151,23 +143,6 @@ func (p *pool) wait(ctx, waiting context.Context, req *connRequest) (*sql.Conn, 
 func (p *pool) count(conn *sql.Conn) {
 	if conn != nil {
 		p.borrowed++
-		p.served, p.starved = true, time.Time{}
-	}
-}
-
-// giveUpIfStarved ends a request that has waited for firstConnWait, if the program has had the only
-// connection for too long.
-func (p *pool) giveUpIfStarved(req *connRequest) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.borrowed > 0 {
-		return
-	}
-	if p.starved.IsZero() {
-		p.starved = time.Now().Add(-firstConnWait)
-	}
-	if !p.served || time.Since(p.starved) >= laterConnWait {
-		req.cancel()
 	}
 }
 
@@ -179,7 +154,9 @@ func (p *pool) put(conn *sql.Conn, reusable bool) {
 	if reusable {
 		p.lastUsed = time.Now()
 	}
-	kept := reusable && p.keep(conn, limit)
+	// If the program has set its limit anew, it may already wait for the connection that the pool has.
+	raised := p.holds > 0 && p.adjustLimit(0)
+	kept := reusable && !raised && p.keep(conn, limit)
 	if !kept {
 		p.borrowed--
 	}
@@ -208,7 +185,7 @@ func (p *pool) keep(conn *sql.Conn, limit int) bool {
 	}
 	req := p.waiters[next]
 	p.waiters = slices.Delete(p.waiters, next, next+1)
-	req.conn, p.starved = conn, time.Time{}
+	req.conn = conn
 	req.cancel()
 	return true
 }
@@ -221,7 +198,27 @@ func (p *pool) exhausted() error {
 	if p.borrowed > 0 || !full(stats) {
 		return nil
 	}
-	return fmt.Errorf("no free connection: other code of this program is using all of the *sql.DB (%d): %s", stats.InUse, ownDBRemedy)
+	return &exhaustedError{p.db, stats.InUse}
+}
+
+// An exhaustedError says that other code of the program has all connections of a *sql.DB.
+type exhaustedError struct {
+	db    *sql.DB
+	inUse int
+}
+
+func (e *exhaustedError) Error() string {
+	return fmt.Sprintf("no free connection: other code of this program is using all of the *sql.DB (%d): %s", e.inUse, ownDBRemedy)
+}
+
+// WaitsFor reports whether conn is the only connection of the *sql.DB, so that whoever keeps conn waits
+// for a lock in vain. Package gooselock calls it.
+func (e *exhaustedError) WaitsFor(conn *sql.Conn) bool {
+	if conn == nil || e.db.Stats().MaxOpenConnections != 1 {
+		return false
+	}
+	owner := reflect.ValueOf(conn).Elem().FieldByName("db") // database/sql has no method for this.
+	return owner.Kind() == reflect.Pointer && owner.Pointer() == reflect.ValueOf(e.db).Pointer()
 }
 
 // closed returns an error if the program has closed the *sql.DB, which leaves the reserved connection

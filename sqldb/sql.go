@@ -53,6 +53,7 @@ type statements struct {
 
 	otherSchemas []string // of PostgreSQL, which had a table of the same name when this one was chosen
 	settings     []string // of MySQL, which the server has and which can change
+	forgets      bool     // MySQL loses the last commits if its process crashes
 }
 
 const commit = `COMMIT`
@@ -66,7 +67,9 @@ const mysqlGuard = ` AND @@SESSION.autocommit = 1 AND CONCAT(@@GLOBAL.read_only)
 // mysqlSettings returns the names and values of the variables that mysqlSession needs. Not every server
 // has each.
 const mysqlSettings = `SHOW SESSION VARIABLES WHERE variable_name IN ('autocommit', 'binlog_format', 'completion_type', ` +
-	`'innodb_flush_log_at_trx_commit', 'read_only', 'transaction_isolation', 'tx_isolation', 'wait_timeout', 'wsrep_on')`
+	`'innodb_flush_log_at_trx_commit', 'read_only', 'transaction_isolation', 'tx_isolation', 'wait_timeout')`
+
+const mysqlUptime = `SHOW GLOBAL STATUS LIKE 'Uptime'`
 
 // mysqlVariables returns a query for the values of variables. FOR UPDATE makes a proxy that splits reads
 // from writes send it to the primary.
@@ -78,6 +81,7 @@ func mysqlVariables(names []string) string {
 const (
 	mysqlSchema    = `SELECT DATABASE()`
 	postgresSchema = `SELECT current_schema()`
+	postgresPath   = `SELECT current_setting('search_path')`
 
 	// The two numbers spell "dist" and "tabl".
 	postgresCreationLock = `SELECT 1 FROM pg_advisory_xact_lock(1684632436, 1952539244)`
@@ -117,9 +121,9 @@ func (d Dialect) statements(table, guard string) *statements {
 	)
 	switch d {
 	case PostgreSQL:
-		// Behind a pooler each statement is parsed and planned anew. That takes far longer for EXTRACT,
-		// which returns a numeric, and for an operator whose operands differ in type.
-		s.clock = `(date_part('epoch', clock_timestamp()) * '1e6'::float8)::bigint`
+		// Behind a pooler each statement is parsed and planned anew. That takes far longer for an operator
+		// whose operands differ in type. CockroachDB has no date_part before 22.1.
+		s.clock = `(extract(epoch FROM clock_timestamp())::float8 * '1e6'::float8)::bigint`
 		// With synchronous_commit off, a crash of the server forgets grants that it has confirmed. So
 		// each write turns that on for its own commit.
 		s.returned = s.clock + `, CASE WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'on', true) END`

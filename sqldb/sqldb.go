@@ -12,9 +12,9 @@
 //
 // # Connections
 //
-// The program may use the *sql.DB too. If SetMaxOpenConns limits it, the provider keeps one
-// connection for renewals while it holds or waits for anything. So raise the limit by one for each
-// provider: a program that uses all connections at once under a lock would wait forever.
+// The program may use the *sql.DB too. If SetMaxOpenConns limits it to 2 or more, each provider keeps
+// one connection for renewals while it holds or waits for anything, and raises the limit by one for that
+// time. A limit that the program sets meanwhile counts as its new share, unless it equals the raised one.
 // SetConnMaxLifetime applies to the reserved connection once the provider has returned it.
 //
 // If the reserved connection breaks, or a request on it times out, its replacement waits for the
@@ -30,8 +30,8 @@
 // A *sql.DB with a single connection has none to spare. It works, but a hold is lost if the program
 // keeps the connection busy for most of a lease. The provider reports that risk at its first acquire,
 // as a [core.EventDegraded], and in Check, unless [Options].CloseDB says that the *sql.DB is its own. An
-// acquire that cannot get the connection fails with an error that matches [errors.ErrUnsupported]:
-// after 2 s if it is the provider's first request, and otherwise after about 12 s.
+// acquire waits for the connection, and reports that as its reason within a second. So code that keeps the
+// connection while it acquires a lock waits until its context ends.
 //
 // # The table
 //
@@ -40,8 +40,9 @@
 // All programs that share locks must use the same table.
 //
 // A name without a schema is looked up once, at the first request; a later SET search_path or USE
-// changes nothing. On PostgreSQL, if search_path leads to no such table but another schema has one,
-// no second table is created: the error names the existing one. Choose by setting Table to schema.name.
+// changes nothing. On PostgreSQL, a search_path that was set to other schemas gets a table, and so locks, of
+// its own, and Check warns of that. With the default search_path no second table is created: the error
+// names the existing one. Choose by setting Table to schema.name.
 //
 // # PostgreSQL
 //
@@ -60,9 +61,10 @@
 // The settings are read at the provider's first request. If autocommit is turned off later, the next write
 // notices; until then a free lock may be reported as held.
 //
-// A read_only server grants nothing, not even to root. A server with innodb_flush_log_at_trx_commit=0
-// at the first request is refused, unless it is a node of Galera, because it forgets grants when it
-// crashes. With 2 it forgets them in a power failure, of which Check warns.
+// A read_only server grants nothing, not even to root. A server that has
+// innodb_flush_log_at_trx_commit=0 at the first request forgets grants when it crashes, so it grants nothing
+// until it has been up for a lease; see [record.Forgetful]. With 2 it forgets them in a power failure. Check
+// warns of both.
 //
 // # SQLite
 //

@@ -35,9 +35,10 @@ type Store struct {
 }
 
 var (
-	_ record.Pool      = (*Store)(nil)
-	_ record.Scanner   = (*Store)(nil)
-	_ record.Diagnoser = (*Store)(nil)
+	_ record.SharedPool = (*Store)(nil)
+	_ record.Forgetful  = (*Store)(nil)
+	_ record.Scanner    = (*Store)(nil)
+	_ record.Diagnoser  = (*Store)(nil)
 )
 
 // NewStore returns a store that uses only these of the options: Table, NoCreate and Args. Most
@@ -88,6 +89,24 @@ func (s *Store) Reserve() error {
 
 // Unreserve implements [record.Pool].
 func (s *Store) Unreserve() { s.pool.unreserve() }
+
+// Exhausted implements [record.SharedPool].
+func (s *Store) Exhausted() error { return s.pool.exhausted() }
+
+// Forgets implements [record.Forgetful]. It reports whether the first request has found
+// innodb_flush_log_at_trx_commit=0.
+func (s *Store) Forgets() bool {
+	found := s.resolved.Load()
+	return found != nil && found.forgets
+}
+
+// Uptime implements [record.Forgetful], on MySQL and MariaDB.
+func (s *Store) Uptime(ctx context.Context) (time.Duration, error) {
+	var seconds uint64 // It wraps around if the server's clock is set back to before the start.
+	err := s.read(ctx, func(c session) error { return c.row(ctx, mysqlUptime, new(string), &seconds) })
+	// The server subtracts two times in whole seconds, which may give almost a second too much.
+	return time.Duration(max(int64(seconds)-1, 0)) * time.Second, err
+}
 
 func (s *Store) checkPoolSize() error {
 	if !s.ownsDB && s.MaxConns() == 1 {

@@ -31,7 +31,8 @@ func (s session) resolve(ctx context.Context) (*statements, error) {
 }
 
 // resolvePostgres finds the table that search_path leads to. If there is none, but another schema has one,
-// the error names that: a second table would let a second holder in.
+// the error names that: a second table would let a second holder in. The exception is a search_path that asks
+// for separate tables.
 //
 // If the table that was chosen before is gone, the other tables that existed then do not count. One that
 // has appeared since does: it is the same table, moved or recreated by another process.
@@ -57,12 +58,31 @@ func (s session) resolvePostgres(ctx context.Context) (*statements, error) {
 	case len(schemas) == 0:
 		return nil, errNoTable
 	}
+	var path string
+	if err := s.row(ctx, postgresPath, &path); err != nil {
+		return nil, err
+	}
+	if s.create && separates(path, schemas) {
+		return nil, errNoTable
+	}
 	return nil, withRemedy(
 		fmt.Errorf("the table %s.%s exists, but this login does not see it: its search_path leads elsewhere, or it lacks USAGE of the schema", schemas[0], s.name),
 		errors.ErrUnsupported,
 		fmt.Sprintf("to share its locks, set Options.Table or the URL parameter table to %s.%s, and grant the login access; "+
 			"for separate locks, name another schema there", schemas[0], s.name),
 	)
+}
+
+// separates reports whether somebody has chosen a search_path that leaves out the schemas, as for each tenant
+// of a program. The server's default begins with "$user", and separates logins without anybody asking for that.
+func separates(path string, schemas []string) bool {
+	for i, name := range strings.Split(path, ",") {
+		name = strings.Trim(name, `" `)
+		if i == 0 && name == "$user" || slices.ContainsFunc(schemas, func(schema string) bool { return strings.EqualFold(schema, name) }) {
+			return false
+		}
+	}
+	return true
 }
 
 // findTables returns the schemas of PostgreSQL that have a table of locks with the store's name, and the
@@ -103,7 +123,7 @@ func (s *Store) restoreTable(ctx context.Context) error {
 	return err
 }
 
-// restorePostgres creates the table unless any schema has it. Two logins may do so at the same time, each
+// restorePostgres creates the table if resolvePostgres finds none. Two logins may do so at the same time, each
 // in its own schema; the lock makes the second login see the table of the first. A table that was dropped is
 // recreated in the same schema.
 func (s session) restorePostgres(ctx context.Context, lock ...string) error {

@@ -92,7 +92,7 @@ func parseTableURL(u *lockurl.URL, common lockurl.Options, d Dialect, connect fu
 			db.Close()
 			return nil, err
 		}
-		p.store.url = u // The store has made no request yet.
+		p.store.url, p.store.pool.private = u, true // The store has made no request yet.
 		return p, nil
 	}, nil
 }

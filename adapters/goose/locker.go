@@ -42,9 +42,9 @@
 //
 //	locks, err := sqldb.New(db, sqldb.PostgreSQL, nil)
 //
-// If goose and the locks share one *sql.DB, it needs at least 3 connections: goose keeps one
-// while it migrates, the locks keep one for renewals, and both need another one now and then.
-// With a lower SetMaxOpenConns, as is common for SQLite, open a second *sql.DB for the locks.
+// If goose and the locks share one *sql.DB, it needs at least 2 connections, because goose keeps
+// one while it migrates. With SetMaxOpenConns(1), as is common for SQLite, open a second *sql.DB
+// for the locks.
 //
 // Unlike the lockers of goose, a Locker works for every database, also behind a pooler in
 // transaction mode. Its waiters are woken when the lock is free, and it reports a lost lock.
@@ -139,9 +139,10 @@ func New(lock core.Lock) *Locker {
 	return &Locker{lock: lock, holds: make(map[*sql.Conn]*session)}
 }
 
-// SessionLock waits for the lock until ctx ends; [core.Within] limits the wait alone.
+// SessionLock waits for the lock until ctx ends; [core.Within] limits the wait alone. If conn is the
+// only connection of the *sql.DB that the lock needs, the error matches [errors.ErrUnsupported].
 func (l *Locker) SessionLock(ctx context.Context, conn *sql.Conn) error {
-	h, err := l.lock.Acquire(ctx)
+	h, err := l.acquire(ctx, conn)
 	if err != nil {
 		return err
 	}
@@ -152,6 +153,37 @@ func (l *Locker) SessionLock(ctx context.Context, conn *sql.Conn) error {
 	l.holds[conn] = s
 	return nil
 }
+
+// A poolError is the reason of a lock of package sqldb that waits for a connection.
+type poolError interface {
+	error
+	WaitsFor(conn *sql.Conn) bool
+}
+
+// acquire waits for the lock, unless that waits for conn.
+func (l *Locker) acquire(ctx context.Context, conn *sql.Conn) (core.Handle, error) {
+	waiting, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	outer, _ := ctx.Value(core.EventWaiting).(func(error))
+	check := func(reason error) {
+		if e, ok := errors.AsType[poolError](reason); ok && e.WaitsFor(conn) {
+			cancel(errOnlyConn)
+		}
+	}
+	// A lock tells the function under this key why it waits.
+	h, err := l.lock.Acquire(context.WithValue(waiting, core.EventWaiting, func(reason error) {
+		if check(reason); outer != nil {
+			outer(reason)
+		}
+	}))
+	if check(err); err != nil && errors.Is(context.Cause(waiting), errOnlyConn) {
+		return nil, &core.Error{Op: "acquire", Name: l.lock.Name(), Err: errOnlyConn}
+	}
+	return h, err
+}
+
+var errOnlyConn = fmt.Errorf("%w: %w: no free connection: goose has the only one of the *sql.DB that the locks use: "+
+	"give the locks a *sql.DB of their own, or raise SetMaxOpenConns", core.ErrUnavailable, errors.ErrUnsupported)
 
 // SessionUnlock releases the lock. The error matches [core.ErrLost] if it had been lost; the
 // connection is closed then.

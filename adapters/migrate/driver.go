@@ -44,7 +44,11 @@
 //
 // This serves databases whose driver has no lock, such as ClickHouse.
 //
-// It does not make golang-migrate work behind a pooler in transaction mode, such as
+// The drivers for PostgreSQL and MySQL keep a connection for as long as they are open. Locks of
+// package sqldb on the same *sql.DB therefore need SetMaxOpenConns of 2 or more. With 1, the wait
+// lasts for its whole time, and the error says that no connection is free.
+//
+// Wrap does not make golang-migrate work behind a pooler in transaction mode, such as
 // PgBouncer. The PostgreSQL drivers take a session's advisory lock while they are opened,
 // before [Wrap] can replace it. Behind such a pooler that lock is never released, and the next
 // program hangs. Give golang-migrate a direct connection, or a pool in session mode.

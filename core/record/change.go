@@ -29,6 +29,9 @@ type change struct {
 	// maxAge is the age up to which a cached record counts as just read.
 	maxAge time.Duration
 
+	// slow, unless it is nil, is called from time to time by execute while that has no result.
+	slow func()
+
 	// The result, which is valid once done is closed.
 	done      chan struct{}
 	state     *state    // that was stored, or read
@@ -89,6 +92,9 @@ func (p *Provider) execute(ctx context.Context, c *change, pending *pendingSwap)
 		case <-c.done:
 		case <-stuck.C:
 			p.queues.replaceStuckWriter(ctx, c)
+			if c.slow != nil {
+				c.slow()
+			}
 			continue
 		case <-ctx.Done():
 			if p.queues.cancel(c, pending) {

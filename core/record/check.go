@@ -2,6 +2,7 @@ package record
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"time"
@@ -22,8 +23,9 @@ func (p *Provider) check(ctx context.Context) (*core.Report, error) {
 	if err := p.engine.Usable(ctx); err != nil {
 		return nil, err
 	}
-	if err := driver.CheckLocking(ctx, p); err != nil {
-		return nil, err
+	refusal := driver.CheckLocking(ctx, p)
+	if refusal != nil && !errors.Is(refusal, errRestarted) {
+		return nil, refusal
 	}
 	began := time.Now()
 	r, err := p.read(ctx, sweepKey)
@@ -33,6 +35,9 @@ func (p *Provider) check(ctx context.Context) (*core.Report, error) {
 	took := time.Since(began)
 	off := r.Now.Add(p.clock.resolution / 2).Sub(began.Add(took / 2)).Round(time.Millisecond)
 	report := &core.Report{Facts: map[string]string{"clock": fmt.Sprintf("%v ahead of this machine's", off)}}
+	if refusal != nil {
+		report.Warnings = append(report.Warnings, refusal.Error())
+	}
 	if off < 0 {
 		report.Facts["clock"] = fmt.Sprintf("%v behind this machine's", -off)
 	}

@@ -28,7 +28,8 @@
 // # What can break exclusion
 //
 // The store must keep what it has confirmed. If a failover loses the last swaps, an object
-// may be held twice until the former holder's next renewal.
+// may be held twice until the former holder's next renewal. A store that loses them only when it
+// restarts can be [Forgetful].
 //
 // If the store's clock is set forward, valid leases appear to have expired. A process that has
 // read the clock before detects a jump that is longer than its requests take, and then expires

@@ -54,7 +54,7 @@ func (c *claimer) Gate() driver.Claimer { return c.p.newClaimer(kindGate, c.name
 // Claim implements driver.Claimer.
 func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	h := c.newHold(ctx)
-	if _, _, err := h.acquire(ctx, false, 0); err != nil {
+	if _, _, err := h.acquire(ctx, false, 0, nil); err != nil {
 		h.abandon()
 		return nil, markTransient(err)
 	}
@@ -71,9 +71,15 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 	var lastErr error
 	var pause, maxAge time.Duration
 	retry := driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
+	slow := func() {
+		if err := c.p.exhausted(); err != nil {
+			lastErr = err
+			busy(err)
+		}
+	}
 	for {
 		reread := c.p.watches.rereadSignal(w)
-		s, t, err := h.acquire(ctx, true, maxAge)
+		s, t, err := h.acquire(ctx, true, maxAge, slow)
 		held := errors.Is(err, core.ErrNotAcquired)
 		switch {
 		case err == nil:
@@ -81,6 +87,9 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 		case ctx.Err() != nil || isPermanent(err):
 			h.abandon()
 			return nil, err
+		case errors.Is(err, errRestarted): // The engine begins another attempt later.
+			h.abandon()
+			return nil, markTransient(err)
 		case held:
 			retry.Reset()
 			if w == nil {
@@ -200,10 +209,13 @@ func (h *hold) unreserve() {
 // acquire takes the object if it is free. Otherwise, if the attempt may wait, it joins the queue or
 // keeps its place there. It returns an error unless the attempt holds the object. With
 // core.ErrNotAcquired it also returns the state and the time that a waiter has seen. The waiters of a
-// process share a read that is at most maxAge old.
-func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration) (*state, clockBounds, error) {
+// process share a read that is at most maxAge old. For slow, see change.
+func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, slow func()) (*state, clockBounds, error) {
+	if err := h.c.p.holdBack.pending(ctx, h.c.lease); err != nil {
+		return nil, clockBounds{}, err
+	}
 	a := acquireStep{h: h, mayWait: mayWait}
-	c := change{key: h.c.key, priority: priorityAcquire, startsLease: true, maxAge: maxAge, apply: a.apply}
+	c := change{key: h.c.key, priority: priorityAcquire, startsLease: true, maxAge: maxAge, apply: a.apply, slow: slow}
 	if err := h.c.p.execute(ctx, &c, &h.pending); err != nil {
 		return nil, clockBounds{}, err
 	}
@@ -242,6 +254,9 @@ func (a *acquireStep) finish(ctx context.Context, c *change) error {
 	own := c.state.holder(h.id)
 	if own == nil {
 		return &core.HeldError{Holder: holderOf(h.c.kind, c.state.entries[0])}
+	}
+	if err := h.c.p.holdBack.confirm(ctx, h.c.lease, c.appliedAt); err != nil {
+		return err
 	}
 	h.token, h.leaseStart = own.token, h.lease.start(own, a.t, c.appliedAt)
 	h.c.limits.Compare(ctx, h.c.p.engine, h.c.name, h.token, int(min(h.c.limit, math.MaxInt)), h.c.otherLimit(c.state))
@@ -286,6 +301,10 @@ func (h *hold) Release(ctx context.Context) error {
 // new attempt, which therefore shares the pending swaps, and is abandoned like any other.
 func (h *hold) ReleaseAndClaim(ctx context.Context, next driver.Claimer) (driver.Claim, error) {
 	a := acquireStep{h: next.(interface{ newHold(context.Context) *hold }).newHold(ctx)}
+	if h.c.p.holdBack.pending(ctx, a.h.c.lease) != nil {
+		a.h.abandon()
+		return nil, h.Release(ctx)
+	}
 	c := change{key: h.c.key, priority: priorityRelease, startsLease: true}
 	err := h.release(ctx, &c, a.apply)
 	a.h.pending = h.pending

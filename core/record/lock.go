@@ -32,6 +32,9 @@ func (l lockClaimer) Import(ctx context.Context, text string) (driver.Claim, err
 	if err != nil {
 		return nil, fmt.Errorf("%w: the text was exported by another backend", core.ErrInvalid)
 	}
+	if err := l.p.holdBack.pending(ctx, l.lease); err != nil {
+		return nil, err
+	}
 	h := l.newHold(ctx)
 	e, token := h.newEntry(), uint64(0)
 	c := change{key: l.key, priority: priorityAcquire, startsLease: true, apply: func(s *state, t clockBounds) (write bool) {
@@ -41,6 +44,9 @@ func (l lockClaimer) Import(ctx context.Context, text string) (driver.Claim, err
 	}}
 	if err = l.p.execute(ctx, &c, &h.pending); err == nil && token == 0 {
 		err = core.ErrLost
+	}
+	if h.hasEntry = err == nil; h.hasEntry {
+		err = l.p.holdBack.confirm(ctx, l.lease, c.appliedAt)
 	}
 	if err != nil {
 		h.abandon() // A swap that got no reply may still arrive.

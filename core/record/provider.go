@@ -92,6 +92,7 @@ type Provider struct {
 	limiter  limiter
 	waiters  localWaiters
 	watches  watchSet
+	holdBack holdBack
 
 	swapsReturnTime atomic.Bool               // the reply to the last swap had the store's time
 	reserveReported atomic.Bool               // the observer knows that the store cannot reserve a connection
@@ -131,6 +132,8 @@ func New(store Store, opts *Options) (*Provider, error) {
 		p.clock.resolution, p.clock.skew = c.ClockError()
 	}
 	p.limiter.pool, _ = store.(Pool)
+	p.holdBack.p = p
+	p.holdBack.store, _ = store.(Forgetful)
 	return p, nil
 }
 
@@ -154,6 +157,14 @@ func (p *Provider) Close() error {
 	defer p.requests.close()
 	defer p.watches.close()
 	return p.engine.Close()
+}
+
+// exhausted returns an error if other code of the program has all connections to the store.
+func (p *Provider) exhausted() error {
+	if pool, ok := p.store.(SharedPool); ok {
+		return unavailable(pool.Exhausted())
+	}
+	return nil
 }
 
 // read reads a record from the store, and samples the store's clock.

@@ -196,6 +196,36 @@ type Pool interface {
 	Unreserve()
 }
 
+// A SharedPool is a Pool that can tell when the rest of the program leaves it no connection. A waiter
+// whose request is slow reports that as its reason.
+type SharedPool interface {
+	Pool
+
+	// Exhausted returns a transient error, with the remedy, if other code has all connections. It does no I/O.
+	Exhausted() error
+}
+
+// A Forgetful store may lose its last confirmed swaps when it restarts. The provider then grants nothing
+// until the store has been up for a lease: the provider's or the lock's own, whichever is longer. Acquires
+// get a transient error meanwhile, and the observer gets one [core.EventDegraded] and one
+// [core.EventRecovered]. Renewals and releases go on.
+//
+// The store may restart at any time, so the provider calls Uptime after each grant is stored, and gives the
+// grant back unless the store had been up for a lease when the request was sent. That is enough. The store has
+// not restarted between the two requests, so the grant has respected every hold that was granted or renewed
+// since the start. Any other hold counts its lease from before the start, and so has ended, unless its lease is
+// longer than the one that this provider has waited for.
+type Forgetful interface {
+	Store
+
+	// Forgets reports whether the store is set up in that way. It does no I/O, and must be right once any
+	// request has succeeded.
+	Forgets() bool
+
+	// Uptime returns for how long, at least, the store has been running.
+	Uptime(ctx context.Context) (time.Duration, error)
+}
+
 // A Diagnoser is a Store that can find out why its requests get no reply. The provider calls
 // it when a renewal is slow, and the result becomes part of the error if the hold is lost.
 type Diagnoser interface {

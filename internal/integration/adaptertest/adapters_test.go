@@ -27,6 +27,7 @@ import (
 	gooselock "github.com/distlock/distlock-go/adapters/goose"
 	migratelock "github.com/distlock/distlock-go/adapters/migrate"
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/sqldb"
 )
 
 const hosts = 3
@@ -155,6 +156,43 @@ func gooseStopsAfterALoss(t *testing.T, dialect goose.Dialect, db *sql.DB) {
 	_, err = db.ExecContext(t.Context(), "delete from prices")
 	require.NoError(t, err, "the pool has kept the connection")
 	require.Zero(t, db.Stats().InUse)
+}
+
+// Goose keeps a connection while it waits for the lock. That is an error only if the locks need that very one.
+func TestGooseOnASmallPool(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		conns  int
+		shared bool
+		want   error
+	}{
+		"one, shared":              {1, true, errors.ErrUnsupported},
+		"two, shared":              {2, true, nil},
+		"one, busy for other code": {1, false, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			open, schema := database(t)
+			ctx, db := t.Context(), open()
+			lockDB := db
+			if !c.shared {
+				lockDB = open()
+				conn, err := lockDB.Conn(ctx)
+				require.NoError(t, err)
+				ctx = context.WithValue(ctx, distlock.EventWaiting, func(error) { conn.Close() })
+			}
+			db.SetMaxOpenConns(c.conns)
+			lockDB.SetMaxOpenConns(c.conns)
+			p, err := sqldb.New(lockDB, sqldb.PostgreSQL, &sqldb.Options{Table: schema + ".locks"})
+			require.NoError(t, err)
+			defer p.Close()
+			files := fstest.MapFS{"1_invoices.sql": {Data: []byte("-- +goose Up\n" + step + ";\n")}}
+			m, err := goose.NewProvider(goose.DialectPostgres, db, files, goose.WithSessionLocker(gooselock.New(p.NewLock("migrations"))))
+			require.NoError(t, err)
+			_, err = m.Up(ctx)
+			require.ErrorIs(t, err, c.want)
+		})
+	}
 }
 
 func TestMigrate(t *testing.T) {

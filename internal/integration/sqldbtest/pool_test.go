@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -48,7 +49,7 @@ func onSharedDB(t *testing.T, source string, n int, want core.EventType, o sqldb
 }
 
 // While the program wants more connections than there are, a hold is renewed and released, and other
-// locks are taken. Afterwards the program has all of its connections again.
+// locks are taken. The program keeps its whole share meanwhile, and gets no more afterwards.
 func TestBusyPool(t *testing.T) {
 	t.Parallel()
 	for name, source := range Sources(t.TempDir()) {
@@ -57,7 +58,7 @@ func TestBusyPool(t *testing.T) {
 			db, p, renewed := onSharedDB(t, source, 3, core.EventRenewed, sqldb.Options{Lease: 2 * lease})
 			h, err := p.NewLock(rand.Text()).Acquire(t.Context())
 			require.NoError(t, err)
-			takeConns(t, db, 2)
+			conns := takeConns(t, db, 3)
 			last := make(chan *sql.Conn)
 			go func() {
 				conn, _ := db.Conn(t.Context())
@@ -70,21 +71,66 @@ func TestBusyPool(t *testing.T) {
 			}
 			require.NoError(t, core.Do(t.Context(), p.NewLock(rand.Text()), func(context.Context) error { return nil }))
 			require.NoError(t, h.Release(t.Context()))
+			require.Equal(t, 3, db.Stats().MaxOpenConnections)
+			require.NoError(t, conns[0].Close())
 			require.NoError(t, (<-last).Close())
 		})
 	}
 }
 
-// A shared *sql.DB of one connection works, with a warning. If the program holds that connection while it
-// waits for a lock, it gets an error and does not hang.
+// The limit is the program's own, and one more for each provider that holds or waits, whoever sets it when.
+func TestLimitOfASharedPool(t *testing.T) {
+	t.Parallel()
+	db, p, waiting := onSharedDB(t, sourceOf(t, "sqlite"), 2, core.EventWaiting, sqldb.Options{Lease: time.Hour})
+	other, err := sqldb.New(db, sqldb.SQLite, &sqldb.Options{Lease: time.Hour})
+	require.NoError(t, err)
+	defer other.Close()
+	limit := func() int { return db.Stats().MaxOpenConnections }
+
+	h, err := other.NewLock("a").Acquire(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, 3, limit())
+	standby := make(chan error)
+	go func() { standby <- core.Do(t.Context(), p.NewLock("a"), func(context.Context) error { return nil }) }()
+	<-waiting
+	require.Equal(t, 4, limit())
+	for _, conn := range takeConns(t, db, 2) {
+		require.NoError(t, conn.Close())
+	}
+	require.NoError(t, errors.Join(h.Release(t.Context()), <-standby))
+	require.Equal(t, 2, limit())
+
+	for _, c := range []struct{ own, raised int }{{5, 6}, {0, 0}, {1, 1}, {2, 3}} {
+		h, err := p.NewLock("a").Acquire(t.Context())
+		require.NoError(t, err)
+		db.SetMaxOpenConns(c.own)
+		require.NoError(t, core.WriteValue(t.Context(), h, "any request"))
+		require.Equal(t, c.raised, limit())
+		require.NoError(t, h.Release(t.Context()))
+		require.Equal(t, c.own, limit())
+	}
+
+	_, err = p.NewLock("a").Acquire(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, p.Close())
+	require.Equal(t, 2, limit())
+}
+
+// A shared *sql.DB of one connection works, with a warning. While the program has that connection, an
+// acquire waits, and says why.
 func TestPoolOfOne(t *testing.T) {
 	t.Parallel()
 	db, p, degraded := onSharedDB(t, sourceOf(t, "sqlite"), 1, core.EventDegraded, sqldb.Options{})
 	conn := takeConns(t, db, 1)[0]
-	_, err := p.NewLock("a").Acquire(t.Context())
-	require.ErrorIs(t, err, errors.ErrUnsupported)
-	require.ErrorContains(t, err, "raise SetMaxOpenConns")
-	require.NoError(t, conn.Close())
+	var reason error
+	ctx := context.WithValue(t.Context(), core.EventWaiting, func(err error) {
+		reason = err
+		conn.Close()
+	})
+	require.NoError(t, core.Do(ctx, p.NewLock("a"), func(context.Context) error { return nil }))
+	require.ErrorIs(t, reason, core.ErrUnavailable)
+	require.NotErrorIs(t, reason, errors.ErrUnsupported)
+	require.ErrorContains(t, reason, "raise SetMaxOpenConns")
 
 	report, err := p.Check(t.Context())
 	require.NoError(t, err)

@@ -109,12 +109,6 @@ func TestReplicasAreReported(t *testing.T) {
 			refused("new", "connect to the primary")
 		}
 
-		// The same server also tests that a setting which loses grants in a crash is refused.
-		execute(t, db, "SET GLOBAL innodb_flush_log_at_trx_commit = 0")
-		_, p = providerWithTable(t, "mysql "+server.DSN(), "")
-		refused("used", "innodb_flush_log_at_trx_commit is 0")
-		execute(t, db, "SET GLOBAL innodb_flush_log_at_trx_commit = 2")
-
 		execute(t, db, "CREATE USER app@'127.0.0.1'", "GRANT ALL ON test.* TO app@'127.0.0.1'")
 		_, p = providerWithTable(t, "mysql "+strings.Replace(server.DSN(), "root@", "app@", 1), "")
 		refused("a", "connect to the primary")

@@ -14,7 +14,7 @@ import (
 	"github.com/distlock/distlock-go/sqldb"
 )
 
-// Logins whose search_path differs never get a table each, also if they start at the same time. The
+// Logins that only "$user" leads to different schemas never get a table each, also if they start at the same time. The
 // error of a refused login names the existing table, and the login can share the table by that name.
 func TestOneTableForAllSchemas(t *testing.T) {
 	t.Parallel()
@@ -27,7 +27,7 @@ func TestOneTableForAllSchemas(t *testing.T) {
 		execute(t, admin, "CREATE SCHEMA "+schemas[i])
 	}
 	for i, schema := range schemas {
-		_, p := providerWithTable(t, source+"&search_path="+schema, table)
+		_, p := providerWithTable(t, source+"&search_path=%22$user%22,"+schema, table)
 		all.Go(func() { _, errs[i] = p.NewLock("a").TryAcquire(t.Context()) })
 	}
 	all.Wait()
@@ -45,6 +45,30 @@ func TestOneTableForAllSchemas(t *testing.T) {
 		_, err = p.NewLock("a").TryAcquire(t.Context())
 		require.ErrorIs(t, err, core.ErrNotAcquired)
 	}
+}
+
+// A search_path that was set to another schema gets locks of its own, of which Check warns. One that names
+// the table's schema does not, even if the login may not use that.
+func TestTableForEachTenant(t *testing.T) {
+	t.Parallel()
+	source, table := sourceOf(t, "postgres"), uniqueName()
+	admin, _ := providerWithTable(t, source, "")
+	var schema string
+	for i := range 2 {
+		schema = uniqueName()
+		execute(t, admin, "CREATE SCHEMA "+schema)
+		_, p := providerWithTable(t, source+"&search_path="+schema+",public", table)
+		_, err := p.NewLock("a").TryAcquire(t.Context())
+		require.NoError(t, err)
+		report, err := p.Check(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, i > 0, strings.Contains(fmt.Sprint(report.Warnings), "each have a table"))
+	}
+	login := uniqueName()
+	execute(t, admin, "CREATE ROLE "+login+" LOGIN", "CREATE SCHEMA AUTHORIZATION "+login)
+	_, p := providerWithTable(t, strings.Replace(source, "postgres@", login+"@", 1)+"&search_path="+schema+","+login, table)
+	_, err := p.NewLock("a").TryAcquire(t.Context())
+	require.ErrorContains(t, err, "lacks USAGE")
 }
 
 // A table that exists is used wherever search_path finds it, whatever its schema is called. Check names a

@@ -3,6 +3,7 @@ package torture
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/url"
@@ -25,15 +26,19 @@ type database struct {
 	duplicator duplicator
 	killQuery  string                      // a query for a statement that ends one connection of a client
 	restart    func(context.Context) error // as an administrator does
+	forgets    bool                        // a kill loses the last commits
 }
 
-// mariadb starts a server that keeps its commits over a kill.
+// mariadb starts a server that keeps its commits over a kill, or one that loses the last of them.
 func (b *backend) mariadb(ctx context.Context) error {
 	clocks, err := b.clocks(1)
 	if err != nil {
 		return err
 	}
-	srv, err := testenv.StartMariaDB(ctx, testenv.MariaDBConfig{Env: clocks[0].Environ()})
+	flush := b.roundSettings.pick("flush_log", "2", "0")
+	srv, err := testenv.StartMariaDB(ctx, testenv.MariaDBConfig{
+		Settings: map[string]string{"innodb_flush_log_at_trx_commit": flush}, Env: clocks[0].Environ(),
+	})
 	if err != nil {
 		return err
 	}
@@ -71,7 +76,7 @@ func (b *backend) mariadb(ctx context.Context) error {
 		return sharedPool(d, SQLClient{Driver: "mysql", Source: "root@tcp(" + l[0].Addr() + ")/test?" + params, Dialect: sqldb.MySQL, ChangeSchema: "USE other"})
 	}
 	return b.table(database{
-		Server: &srv.Server, dialect: sqldb.MySQL, db: db, duplicator: mysqlDuplicator(db), restart: srv.Restart,
+		Server: &srv.Server, dialect: sqldb.MySQL, db: db, duplicator: mysqlDuplicator(db), restart: srv.Restart, forgets: flush == "0",
 		killQuery: `SELECT CONCAT('KILL ', id) FROM information_schema.processlist
 			WHERE id <> CONNECTION_ID() AND user = 'root' ORDER BY RAND() LIMIT 1`,
 	}, clocks[0])
@@ -219,6 +224,15 @@ func (b *backend) table(d database, c *clockshift.Clock) error {
 		slowest  = 5 * tableLease
 	)
 	spaced := spacedBy(farthest + tableLease)
+	crash, restart := func() error { return killAndRestart(d.Server) }, func() error { return d.restart(context.Background()) }
+	granting := func(context.Context) error { return retry(func(ctx context.Context) error { return checkUptime(ctx, db) }) }
+	if d.forgets {
+		// The next restart comes when there are holders again. It is spaced, because tokens then depend on the clock.
+		settled := func(inject func() error) func() error {
+			return spaced(func() error { return errors.Join(inject(), granting(context.Background())) })
+		}
+		crash, restart = settled(crash), settled(restart)
+	}
 	b.faults = append(b.faults, faults{
 		{faultKind{classCut, "all connections"}, 3, network.cut},
 		{faultKind{classCut, "one by the server"}, 3, func() error { return killConnection(db, d.killQuery) }},
@@ -228,8 +242,8 @@ func (b *backend) table(d database, c *clockshift.Clock) error {
 		{faultKind{classImpaired, "losing requests"}, 1, func() error { return network.lose(faultproxy.Up) }},
 		{faultKind{classDuplicated, "the copy late"}, 2, func() error { return network.duplicate(d.duplicator, 2*tableLease) }},
 		{faultKind{classStopped, "past the lease"}, 1, pause(d.Server, 3*tableLease/2)},
-		{faultKind{classServer, "killed and started"}, 2, func() error { return killAndRestart(d.Server) }},
-		{faultKind{classServer, "restarted"}, 1, func() error { return d.restart(context.Background()) }},
+		{faultKind{classServer, "killed and started"}, 2, crash},
+		{faultKind{classServer, "restarted"}, 1, restart},
 		// A new process cannot know that the clock was set ahead, and treats all leases as expired.
 		// Other processes renew by the last server time that they read, for up to a lease, and
 		// learn of the loss at their next renewal.
@@ -242,7 +256,28 @@ func (b *backend) table(d database, c *clockshift.Clock) error {
 			return retry(func(ctx context.Context) error { return deleteRecords(ctx, db, slowest) })
 		})})
 	}
-	return b.records(db, d.dialect)
+	if err := b.records(db, d.dialect); err != nil || !d.forgets {
+		return err
+	}
+	b.losesValues = true
+	b.ownLeases = b.ownLeases[:1] // A process that holds back grants does not know of a longer lease.
+	b.maxIdle += longestHoldBack
+	b.waitHealthy = granting
+	return nil
+}
+
+// longestHoldBack is for how long a MariaDB that forgets commits may grant nothing after its start. Its uptime
+// has whole seconds, and may be wrong by one in each direction.
+const longestHoldBack = tableLease + 2*time.Second
+
+// checkUptime returns an error while processes may still hold back grants.
+func checkUptime(ctx context.Context, db *sql.DB) error {
+	var seconds int
+	err := db.QueryRowContext(ctx, "SHOW GLOBAL STATUS LIKE 'Uptime'").Scan(new(string), &seconds)
+	if err == nil && time.Duration(seconds-1)*time.Second < longestHoldBack {
+		err = fmt.Errorf("the server has been up for only %d s", seconds)
+	}
+	return err
 }
 
 // retry repeats an operation for up to 30 s. The server may be busy, or a paused process may have
