@@ -40,6 +40,11 @@ func (o *Object) JustRefused() bool {
 // errNotSent is the result of an attempt that has not reached the server, and can be repeated.
 var errNotSent = errors.New("the attempt was not sent")
 
+// maxStaleSessions is how often one attempt moves on from a session that has lost its source of
+// tokens. A migration may change the source twice or so; if new sessions keep failing, the cause is
+// another.
+const maxStaleSessions = 3
+
 // Try makes one attempt: a statement that takes the lock and, only if it is granted, generates
 // the token. With a listener the attempt is lazy: it may be delayed to share a round trip with
 // others, but only until the listener is notified.
@@ -54,7 +59,7 @@ var errNotSent = errors.New("the attempt was not sent")
 func (o *Object) Try(ctx context.Context, lazy *Listener) (driver.Claim, error) {
 	p := o.Pool
 	var left *LockSession // the session on which a request got no reply
-	for {
+	for stale := 0; ; {
 		abandoned := p.abandoned.Get(o.Keys.Data)
 		s, err := p.Reserve(ctx)
 		if err == nil {
@@ -78,7 +83,8 @@ func (o *Object) Try(ctx context.Context, lazy *Listener) (driver.Claim, error) 
 			case errors.Is(err, session.ErrInterrupted), left == nil && !s.Alive() && session.Transient(err):
 				left = s
 				continue
-			case s.Stale() && s.Alive():
+			case s.Stale() && s.Alive() && stale < maxStaleSessions:
+				stale++
 				continue // The next session finds out whether there are tokens.
 			default:
 				return nil, session.Unavailable(err)

@@ -44,6 +44,7 @@ type Facts struct {
 	gateTimeout  time.Duration // see idleTimeoutSQL
 	sequenceName string        // as in the options, whether or not the sequence exists
 	sequenceOID  uint64
+	maySleep     bool // the role may call pg_sleep; see sleepSQL
 }
 
 // Older reports whether f describes the same cluster as than, before a failover.
@@ -111,7 +112,7 @@ func (c *Conn) setUp(ctx context.Context, proxied bool) error {
 	for _, s := range sessionSettings(c.config) {
 		rows = append(rows, "("+quoteLiteral(s.name)+", "+quoteLiteral(s.value)+")")
 	}
-	row, err := c.row(ctx, fmt.Sprintf(setUpSQL, strings.Join(rows, ", "), where), 7)
+	row, err := c.row(ctx, fmt.Sprintf(setUpSQL, strings.Join(rows, ", "), where), len(factSQL)+1)
 	if permanent(err) && !c.pg.IsClosed() {
 		row, err = c.setUpStepwise(ctx, where)
 	}
@@ -133,7 +134,7 @@ func (c *Conn) setUp(ctx context.Context, proxied bool) error {
 	if c.Timeline, err = strconv.ParseUint(cmp.Or(string(row[3]), "1"), 10, 32); err != nil {
 		return Unavailable(err)
 	}
-	c.system = string(row[4])
+	c.system, c.maySleep = string(row[4]), string(row[6]) == "t"
 	if !strings.HasPrefix(string(row[5]), "PostgreSQL ") {
 		return c.checkExclusion(ctx, string(row[5]))
 	}
@@ -155,7 +156,7 @@ func (c *Conn) setUpStepwise(ctx context.Context, where string) (row [][]byte, e
 		}
 		return one[0]
 	}
-	row = make([][]byte, 7)
+	row = make([][]byte, len(factSQL))
 	for i, alternatives := range factSQL {
 		for _, sql := range alternatives {
 			if row[i] == nil {

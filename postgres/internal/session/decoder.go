@@ -124,8 +124,11 @@ func (d *decoder) checkBase(base int64, n int) (int64, error) {
 }
 
 // lostTokenSource reports whether the error of a batch means that the token sequence is gone or
-// has gone back, or that the role may no longer use it.
+// has gone back, or that the role may no longer use it or pg_sleep.
 func (d *decoder) lostTokenSource(b *batch) bool {
+	if Forbidden(b.err, d.facts.sequenceName) {
+		return false
+	}
 	switch SQLState(b.err) {
 	case CodeNoSuchTable, CodeNoSuchSchema, codeNoSuchObject, CodeNoPrivilege, codeWrongObject, codeInternal:
 		return d.facts.Sequence != "" && len(b.steps) > 0 && b.steps[0].stmt != stmtReadValue && b.steps[0].stmt != stmtWriteValue

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -141,6 +143,20 @@ func WorthRetrying(err error) bool {
 func permanent(err error) bool {
 	state := SQLState(err)
 	return state != "" && !Transient(err) && state != codeDeadlock && state != codeOutOfMemory
+}
+
+// Forbidden reports whether the role lacks a privilege that a new session would need too. A new
+// session can do without the token sequence, its schema and pg_sleep. Only the message of the server
+// names the object, and it does so in every language.
+func Forbidden(err error, sequence string) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	if !ok || e.Code != CodeNoPrivilege {
+		return false
+	}
+	schema, name, _ := strings.Cut(sequence, ".")
+	return !slices.ContainsFunc([]string{schema, name, "pg_sleep"}, func(object string) bool {
+		return regexp.MustCompile(`(^|\W)` + regexp.QuoteMeta(object) + `($|\W)`).MatchString(e.Message)
+	})
 }
 
 // RetryLater reports whether the server has replied, but cannot serve the request yet.

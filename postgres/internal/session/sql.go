@@ -393,7 +393,7 @@ func quoteLiteral(s string) string {
 // force must not cancel the setup, so it is turned off first.
 const setUpSQL = `set local statement_timeout = 0; select pg_backend_pid(), pg_is_in_recovery(), current_setting('server_version_num'),
 	case when not pg_is_in_recovery() then ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int8 end,
-	(select system_identifier from pg_control_system()), version(),
+	(select system_identifier from pg_control_system()), version(), ` + maySleepSQL + `,
 	(select count(set_config(s.name, v.value, false))
 	from (values %s) v(name, value) join pg_catalog.pg_settings s on s.name = v.name
 	where %s)`
@@ -410,7 +410,10 @@ var factSQL = [][]string{
 	},
 	{"select system_identifier from pg_control_system()"},
 	{"select version()"},
+	{"select " + maySleepSQL},
 }
+
+const maySleepSQL = `has_function_privilege('pg_sleep(float8)', 'execute')`
 
 const settingSQL = `select set_config(name, %[2]s, false) from pg_catalog.pg_settings where name = %[1]s and %[3]s`
 

@@ -25,12 +25,29 @@ func (f Facts) usesSequence() bool { return f.Sequence != "" && !f.Clock }
 func (f Facts) nextTokenSQL() string {
 	switch {
 	case f.Clock:
-		return clockTokenSQL
+		return strings.Replace(clockTokenSQL, "{sleep}", f.sleepSQL("0.0003"), 1)
 	case f.Sequence != "":
-		return sequenceTokenSQL
+		return strings.Replace(sequenceTokenSQL, "{sleep}", f.sleepSQL(nextBlockSQL), 1)
 	}
 	return noTokenSQL
 }
+
+// sleepSQL returns an expression that evaluates seconds once and waits that long, or not at all if
+// that is negative or null. The server refuses a statement that names a function which the role may
+// not call, even in a branch that is not taken.
+func (f Facts) sleepSQL(seconds string) string {
+	if f.maySleep {
+		return "pg_sleep(" + seconds + ")"
+	}
+	return strings.Replace(spinSQL, "{seconds}", seconds, 1)
+}
+
+// spinSQL waits without pg_sleep, by reading the clock. A million readings take longer than
+// maxLeadSQL, and end the wait if the clock is set back. The server runs the subquery when it first
+// needs its value, and at most once in a statement.
+const spinSQL = `(select count(*) from (select from (select t, generate_series(1, 1000000)
+		from (select {seconds} + date_part('epoch', clock_timestamp()) as t offset 0) deadline offset 0) readings
+	where (date_part('epoch', clock_timestamp()) < t) is not true limit 1) spin)`
 
 // What a statement may return in place of a token.
 const (
@@ -60,14 +77,18 @@ const maxLeadSQL = "10000"
 // beyond that block. So sameBlock always means the block that the client knows.
 //
 // pg_sequence_last_value locks the sequence until the commit, so from then on the name cannot refer
-// to another sequence. pg_sleep returns at once for a negative time, and is not called for null.
+// to another sequence.
 const sequenceTokenSQL = `case
 	when pg_sequence_last_value(to_regclass({name})) = current_setting('distlock.token')::int8 * {room}::int8
 		then case when to_regclass({name}) = {oid} then -2 else -1 end
 	when to_regclass({name}) is distinct from {oid} then -1
-	when pg_sleep(nullif(least((set_config('distlock.token', nextval({oid})::text, false)::float8 + 256) / 1e6
-		- date_part('epoch', clock_timestamp()), ` + maxLeadSQL + ` / 1e6), ` + maxLeadSQL + ` / 1e6)) is null then currval({oid})
+	when {sleep} is null then currval({oid})
 	else currval({oid}) end`
+
+// nextBlockSQL allocates a block. Its value is the seconds until the clock has passed the block, or
+// null if that is maxLeadSQL or more.
+const nextBlockSQL = `nullif(least((set_config('distlock.token', nextval({oid})::text, false)::float8 + 256) / 1e6
+		- date_part('epoch', clock_timestamp()), ` + maxLeadSQL + ` / 1e6), ` + maxLeadSQL + ` / 1e6)`
 
 // clockTokenSQL reads the time, waits until the clock has passed all tokens of the statement, and
 // only then checks that there is no sequence.
@@ -75,7 +96,7 @@ const sequenceTokenSQL = `case
 // to_regclass reads a cache that the server refreshes only when it locks a relation, and so not
 // during a wait for an advisory lock. pg_relation_size is called for its lock.
 const clockTokenSQL = `(select case
-		when {many} > 1 and pg_sleep(0.0003) is null or pg_relation_size('pg_catalog.pg_am') is null then null
+		when {many} > 1 and {sleep} is null or pg_relation_size('pg_catalog.pg_am') is null then null
 		when to_regclass({name}) is null then v else -1 end
 	from (select ` + timeSQL + ` as v offset 0) c)`
 

@@ -34,6 +34,9 @@ func (w *pollingWait) Claim(ctx context.Context) (c driver.Claim, err error) {
 		w.unlisten()
 		w.listener, err = w.Pool.Subscribe(ctx, w.Keys.Flag)
 	}
+	if session.Forbidden(err, w.Pool.Dialer.TokenSequence) {
+		return nil, err
+	}
 	if err == nil || !worthWaiting(w.Pool, err) { // Perhaps only a flag could not be set.
 		lazy := w.listener
 		if lazy != nil && lazy.TakeNotified() {

@@ -67,10 +67,21 @@ func (sw *serverWaiter) useNextSession(ctx context.Context) error {
 		sw.wait.markQueued() // Callers that join are waiting too.
 		_ = driver.Sleep(ctx, 3*sw.pool.WaitSlice+rand.N(3*sw.pool.WaitSlice))
 	case state == granted && sw.wait.endIfEmpty():
-	case !s.Alive():
-		return driver.MayPass(errors.New("the session that waited has ended"))
+	case state == sessionLost, !s.Alive():
+		return sw.lossError(s)
 	}
 	return nil
+}
+
+// lossError returns the error of a wait whose session has ended or is stale. The wait goes on after
+// a pause, unless the next session would end in the same way.
+func (sw *serverWaiter) lossError(s *holds.LockSession) error {
+	s.Lock()
+	defer s.Unlock()
+	if session.Forbidden(s.Cause(), sw.pool.Dialer.TokenSequence) {
+		return s.Cause()
+	}
+	return driver.MayPass(errors.New("the session that waited has ended"))
 }
 
 // waitOn waits on one session, and returns the final state and what was granted.
