@@ -101,8 +101,15 @@ func (a *attempt) run(ctx context.Context, try bool) (*handle, error) {
 		case *handle: // see hold.handOff
 			x.hold.setTurn(a.turn)
 			return x, nil
-		case Claim: // see hold.releaseOrHandOver
-			return a.startHold(x)
+		case *chainLink: // see hold.releaseOrHandOver
+			if x.claim != nil {
+				a.link = x
+				return a.startHold(x.claim)
+			}
+			if err := s.engine.sleep(ctx, chainPause); err != nil {
+				a.turn.Leave()
+				return nil, s.engine.acquireError(ctx, err, core.ErrNotAcquired)
+			}
 		}
 	}
 	c, err := a.requestClaim(ctx, try)

@@ -2,6 +2,7 @@ package driver
 
 import (
 	"context"
+	"time"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/internal/queue"
@@ -10,6 +11,10 @@ import (
 // A Chained claim can be released by the same request that claims the object for the next
 // waiter of this process. A hand-over then takes one round trip instead of two. Unlike with
 // [Successive], the server makes each grant, so the waiters of other processes keep their turns.
+//
+// A process that only polls has no turn, and would never find the object free. So the engine ends
+// a chain of hand-overs once it has 8 of them and has lasted 100 ms: the next release is a plain
+// one, and the next waiter leaves the object free for 5 ms.
 type Chained interface {
 	Claim
 
@@ -32,6 +37,20 @@ type Chained interface {
 	ReleaseAndClaim(ctx context.Context, next Claimer) (Claim, error)
 }
 
+// The bounds of a chain; see [Chained]. The pause takes a twentieth of the time at most. The
+// count keeps it rare where holds are long.
+const (
+	chainCount = 8
+	chainTime  = 100 * time.Millisecond
+	chainPause = 5 * time.Millisecond
+)
+
+// A chainLink is what a release passes to the next waiter.
+type chainLink struct {
+	handoffChain       // since the first hand-over
+	claim        Claim // or nil: the chain has ended, and the waiter pauses before its own attempt
+}
+
 // releaseOrHandOver sends the first release of the claim, and returns its result. If the same
 // request can claim the object for the next waiter, that waiter gets the new claim.
 func (h *hold) releaseOrHandOver(ctx context.Context) error {
@@ -49,16 +68,35 @@ func (h *hold) releaseOrHandOver(ctx context.Context) error {
 	if next == nil {
 		return h.claim.Release(ctx)
 	}
+	e := h.mode.engine
+	now := e.clock.Now()
+	chain := handoffChain{began: now}
+	if h.link != nil {
+		chain = h.link.handoffChain
+	}
+	if chain.count >= chainCount && now.Sub(chain.began) >= chainTime {
+		err := h.claim.Release(ctx)
+		if err == nil {
+			h.passTurn(turn, next, &chainLink{})
+		}
+		return err
+	}
+	chain.count++
 	claim, err := chained.ReleaseAndClaim(ctx, next.Waiter().(Claimer))
-	switch {
-	case claim == nil:
-	case turn.HandOffTo(next, claim):
-		h.mu.Lock()
-		h.turn = nil
-		h.mu.Unlock()
-	case !claimEnded(claim.Release(ctx)):
-		e, failed := h.mode.engine, h.mode.event(core.EventGiveBackFailed)
+	if claim != nil && !h.passTurn(turn, next, &chainLink{chain, claim}) && !claimEnded(claim.Release(ctx)) {
+		failed := h.mode.event(core.EventGiveBackFailed)
 		e.work.Go(func() { e.retryRelease(claim.Release, failed) })
 	}
 	return err
+}
+
+// passTurn ends the turn of the hold and gives link to next, unless next has left the queue.
+func (h *hold) passTurn(turn, next *queue.Turn, link *chainLink) bool {
+	if !turn.HandOffTo(next, link) {
+		return false
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.turn = nil
+	return true
 }

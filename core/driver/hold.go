@@ -26,6 +26,7 @@ type hold struct {
 	mode   *lockMode
 	claim  Claim
 	timing *holdTiming // nil unless the observer or local hand-off needs it
+	link   *chainLink  // nil unless the previous release has made the claim
 
 	// Guarded by Engine.mu.
 	next, prev *hold         // in Engine.holds or Engine.waits
