@@ -58,9 +58,9 @@ type Options struct {
 	// Quarantine makes a server grant no locks until it has been up for one lease duration. A
 	// server that restarts after a crash may have lost its latest holds; by the end of the
 	// quarantine they have expired. So a crash cannot give a lock two holders, provided that
-	// every process that uses the lock sets Quarantine and the same Lease. The quarantine always
-	// lasts for Lease: core.WithTerms may give a lock a shorter lease, and a longer one is
-	// refused. Quarantine does not cover a failover, because the new master has been up for a
+	// every process that uses the lock sets Quarantine and the same Lease. For a lock to which
+	// core.WithTerms gives a longer lease, the quarantine lasts that long.
+	// Quarantine does not cover a failover, because the new master has been up for a
 	// long time. It costs a few microseconds of server time per acquire. A [RedLock] has its own
 	// quarantine and refuses this option. Default: false.
 	Quarantine bool

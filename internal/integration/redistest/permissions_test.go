@@ -59,6 +59,19 @@ func TestMissingPermissions(t *testing.T) {
 	}
 }
 
+func TestReadingAValueNeedsOnlyGet(t *testing.T) {
+	t.Parallel()
+	server := start(t, testenv.RedisConfig{})
+	setUser(t, admin(t, server), []string{"reader", "on", ">pw", "~*", "+get"})
+	require.NoError(t, core.WriteValue(testContext(t), keep(t, open(t, server.URL(), longLease()).NewLock("a")), "done"))
+	reader := open(t, withUser(t, server.URL(), "reader", "pw"), longLease())
+	for name, want := range map[string]string{"a": "done", "b": ""} {
+		value, err := core.ReadValue(testContext(t), reader.NewLock(name))
+		require.NoError(t, err)
+		require.Equal(t, want, value.Text)
+	}
+}
+
 // A restrictedUser is a user that lacks one permission, next to users that have all.
 type restrictedUser struct {
 	t      *testing.T

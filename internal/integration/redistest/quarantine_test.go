@@ -60,8 +60,11 @@ func TestQuarantineLastsForTheProvidersLease(t *testing.T) {
 	for _, l := range []core.Lock{p.NewLock("a"), p.NewSemaphore("a", 2)} {
 		_, err := core.WithTerms(l, core.Terms{Lease: 500 * time.Millisecond}).TryAcquire(testContext(t))
 		requireReason(t, err, redis.Restarted)
-		_, err = core.WithTerms(l, core.Terms{Lease: 2 * o.Lease}).Acquire(testContext(t))
-		require.ErrorIs(t, err, core.ErrInvalid)
+	}
+	short := open(t, server.URL()+"?quarantine=true&lease=500ms", nil)
+	for _, l := range []core.Lock{short.NewLock("a"), short.NewSemaphore("a", 2)} {
+		_, err = core.WithTerms(l, core.Terms{Lease: o.Lease}).TryAcquire(testContext(t))
+		requireReason(t, err, redis.Restarted)
 	}
 	// The server may have forgotten that another process has imported the hold.
 	_, err = p.NewLock("exported").(core.Importer).Import(testContext(t), exported)

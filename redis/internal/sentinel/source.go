@@ -204,8 +204,11 @@ func (s *source) listen() {
 			s.w.recordRefusal(s, err)
 		}
 		if err == nil {
-			retry.Reset()
+			since := time.Now()
 			s.receive(sub)
+			if time.Since(since) > time.Second { // A sentinel that drops each subscription gets longer pauses.
+				retry.Reset()
+			}
 		}
 		_ = driver.Sleep(s.ctx, retry.Next())
 	}

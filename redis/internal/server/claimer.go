@@ -286,10 +286,6 @@ func (c *Claimer) WithLease(lease time.Duration) (driver.Claimer, error) {
 	if most := c.p.opts.TokenRetention; lease > most {
 		return nil, wire.Invalid("the lease is %v; it must be at most the token retention, %v", lease, most)
 	}
-	if most := c.p.opts.Lease; c.p.opts.Quarantine && lease > most {
-		return nil, wire.Invalid("the lease is %v, but the quarantine after a restart lasts only for the provider's lease, %v, so the lock could have two holders; "+
-			"give all providers the longest lease, and other locks a shorter one of their own", lease, most)
-	}
 	other := c.p.Claimer(c.kind, c.name, c.mode, c.limit)
 	if lease == c.p.opts.Lease {
 		return other, nil
@@ -368,7 +364,9 @@ func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 				return nil, w.contextError(ctx)
 			}
 		}
-		if !g.Stale() { // A stale grant that is still ours goes to the same attempt again.
+		// A stale grant that is still ours goes to the same attempt again. So does one for a lease that
+		// is longer than the quarantine of the script that made it: only the acquire knows that lease.
+		if !g.Stale() && (!p.opts.Quarantine || c.lease <= p.opts.Lease) {
 			return w.confirm(ctx, reply.call, g)
 		}
 	}

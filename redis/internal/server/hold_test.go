@@ -190,6 +190,7 @@ func TestALostReleaseReplyIsNotALostHold(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer p.Close()
+	p.settings.known.Store(true) // As after any acquire.
 	c := p.Claimer(core.KindLock, "a", 'w', 1)
 	h := c.NewVote(c.newAttempt(false), 1, time.Now())
 	if err := h.Release(t.Context()); !errors.Is(err, core.ErrUnavailable) {

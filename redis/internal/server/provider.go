@@ -106,7 +106,7 @@ func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
 		Retention: cfg.TokenRetention.Milliseconds(), Channel: p.channel(""), TrustNumSub: !clustered, RawNames: cfg.RawNames,
 	}
 	if cfg.Quarantine {
-		d.Quarantine = d.Lease // WithLease allows no longer one.
+		d.Quarantine = d.Lease
 	}
 	p.Constants, p.lock, p.shared = d, d.ScriptSet("lock"), d.ScriptSet("shared")
 	if cfg.Votes {

@@ -2,13 +2,17 @@ package server
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"strings"
 	"time"
 
+	goredis "github.com/redis/go-redis/v9"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/redis/internal/script"
+	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
 // A lockClaimer is the claimer of a Lock, which also has a value and can be imported.
@@ -30,7 +34,14 @@ func (c *Claimer) ValueKey() string { return c.p.space.ValueKey(c.Keys[script.St
 func (c lockClaimer) ReadWord(ctx context.Context) (stored core.Value, err error) {
 	key := c.ValueKey()
 	call := c.p.Servers.Script(c.p.lock.ReadValue, []string{key, c.Keys[script.QueueKey]})
-	if err := c.p.Servers.Call(ctx, call); err != nil {
+	err = c.p.Servers.Call(ctx, call)
+	if wire.IsPermissionError(err) { // Such a user cannot lock, so the older value of a replica repeats no job.
+		get := c.p.Servers.Plain(key, "get", key)
+		if plain := c.p.Servers.Call(ctx, get); plain == nil || errors.Is(plain, goredis.Nil) {
+			call, err = get, nil
+		}
+	}
+	if err != nil {
 		return stored, c.p.explain.DiagnoseTransient(ctx, err)
 	}
 	value, written := call.Result.(string)
