@@ -53,7 +53,8 @@ func New(config *pgx.ConnConfig, opts *Options) (*Provider, error) {
 // limits on connection age, could end the lock.
 //
 // BeforeConnect, AfterConnect and BeforeClose are called for each connection of the provider,
-// so a fresh password or a SET ROLE applies to it. In BeforeClose the connection may be closed
+// so a fresh password or a SET ROLE applies to it. SET ROLE is undone if only the login role may
+// use the token sequence or the table of values. In BeforeClose the connection may be closed
 // already. The limits of the pool, and its hooks for acquiring and releasing a connection, are
 // not used.
 func NewFromPool(pool *pgxpool.Pool, opts *Options) (*Provider, error) {

@@ -240,7 +240,9 @@ func (d *Dialer) dial(ctx context.Context, config pgx.ConnConfig, host *pgconn.C
 }
 
 // afterConnect runs the user's hook. The hook runs before any statement of ours, so its role
-// applies to all of them, and our settings replace any of its own that would break a lock.
+// applies to all of them, and our settings replace any of its own that would break a lock. But
+// if only the login role may use the token sequence or the table of values, the session goes back
+// to that role: programs of releases that did not call the hook rely on its rights.
 func (d *Dialer) afterConnect(ctx context.Context, conn *pgx.Conn) error {
 	if d.AfterConnect != nil {
 		if err := d.AfterConnect(ctx, conn); err != nil {
@@ -249,6 +251,12 @@ func (d *Dialer) afterConnect(ctx context.Context, conn *pgx.Conn) error {
 	}
 	if conn.PgConn().TxStatus() != 'I' {
 		return Invalid("AfterConnect has left a transaction open, so no fencing token would be committed: commit it in the hook")
+	}
+	if d.AfterConnect != nil {
+		sql := fmt.Sprintf(loginRoleSQL, quoteLiteral(quoteSequence(d.TokenSequence)), quoteLiteral(valueTable(d.TokenSequence)))
+		if err := conn.PgConn().Exec(ctx, sql).Close(); err != nil {
+			return Unavailable(err)
+		}
 	}
 	return nil
 }

@@ -152,3 +152,11 @@ select currval({oid}), currval({oid}) - ` + timeSQL
 
 // advanceTargetSQL is the value to which advanceSQL advances the sequence.
 const advanceTargetSQL = "current_setting('distlock.goal')::int8"
+
+// loginRoleSQL undoes a SET ROLE if the login role may use one of two relations, and the current role
+// may not. It compares names, because to_regclass fails without a right to the schema.
+const loginRoleSQL = `select set_config('role', 'none', false)
+from pg_catalog.pg_class c join pg_catalog.pg_namespace n on n.oid = c.relnamespace
+where current_user <> session_user and '"' || n.nspname || '"."' || c.relname || '"' in (%s, %s)
+	and (select array_agg(r) from unnest(array[current_user, session_user]) r where has_schema_privilege(r, n.oid, 'USAGE')
+		and case c.relkind when 'S' then has_sequence_privilege(r, c.oid, 'USAGE') else has_table_privilege(r, c.oid, 'UPDATE') end) = array[session_user]`
