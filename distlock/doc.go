@@ -63,7 +63,7 @@
 //	idle_files      number    IdleFiles
 //	handoff_count   number    HandoffCount
 //	handoff_for     duration  HandoffFor
-//	single_host     bool      SingleHost: true accepts a mount whose locks stay on one machine
+//	single_host     bool      SingleHost: true ends the warning of a mount whose locks stay on one machine
 //
 // Parameters of postgres: URLs, and the fields of [PostgresOptions] that they
 // set; any other one is a parameter of the connection:

@@ -123,12 +123,11 @@ func (c healthCheck) checkLocation() {
 	if risk := c.Dir.ParentRisk(); risk != "" {
 		c.report.Warnings = append(c.report.Warnings, fmt.Sprintf("others could end the holds in %s: %s", dir, risk))
 	}
-	kind, options := c.Dir.Mount(dir)
-	switch option := host.LocalLockOption(options); {
+	kind, _ := c.Dir.Mount(dir)
+	switch local := c.Dir.LocalLocks(); {
 	case c.Dir.SingleHost:
-	case option != "" && c.Dir.Remote() != "":
-		c.report.Warnings = append(c.report.Warnings, fmt.Sprintf(
-			"locks in %s exclude nobody on other machines: it is mounted with %s (mount it without that option, or, %s)", dir, option, lockdir.SingleHostRemedy))
+	case local != nil:
+		c.report.Warnings = append(c.report.Warnings, local.Error())
 	case host.IsFUSE(kind):
 		c.report.Warnings = append(c.report.Warnings, fmt.Sprintf(
 			"locks in %s may exclude nobody on other machines: whether a file system of type %s passes locks on is up to its program, "+

@@ -60,6 +60,10 @@ func New(dir string, opts *Options) (*Provider, error) {
 	return &Provider{o, store, queue.NewEnv(store, o.PollInterval)}, nil
 }
 
+// ErrLocalLocks matches the error of the core.EventDegraded that the first acquire reports if the
+// directory is on a network file system whose locks stay on one machine; see Options.SingleHost.
+var ErrLocalLocks = lockdir.ErrLocalLocks
+
 // NewLock implements core.LockProvider.
 func (p *Provider) NewLock(name string) core.Lock {
 	return p.store.Engine.NewLock(name, queue.Lock(p.waiters, lockdir.NewObject(core.KindLock, name), false))

@@ -16,6 +16,7 @@ import (
 
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/file"
 )
 
 // A runCommand is one invocation of distlock run.
@@ -271,6 +272,9 @@ type outageKey struct{}
 func (r *runCommand) observe(ctx context.Context, e distlock.Event) {
 	if e.Type == distlock.EventLimitMismatch {
 		warn(fmt.Errorf("--semaphore %d of %s: %w; give the same number everywhere", r.permits, quoteName(r.name), e.Err))
+	}
+	if errors.Is(e.Err, file.ErrLocalLocks) {
+		warn(e.Err)
 	}
 	if report, ok := ctx.Value(outageKey{}).(func(error)); ok && e.Type == distlock.EventWaiting {
 		report(e.Err)

@@ -5,6 +5,7 @@ package lockdir
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -54,6 +55,22 @@ func (d *Dir) Prepare() (remote string, err error) {
 	}
 	d.remote, d.ready = d.FSType(d.Path), true
 	return d.remote, nil
+}
+
+// ErrLocalLocks is file.ErrLocalLocks.
+var ErrLocalLocks = errors.New("its locks exclude nobody on other machines")
+
+// LocalLocks returns an error if the directory is on a network file system whose locks stay on this
+// machine, unless the user has said that there is no other.
+func (d *Dir) LocalLocks() error {
+	if d.SingleHost || d.Remote() == "" {
+		return nil
+	}
+	_, options := d.Mount(d.Path)
+	if option := host.LocalLockOption(options); option != "" {
+		return fmt.Errorf("%s: %w: it is mounted with %s (mount it without that option, or, %s)", d.Path, ErrLocalLocks, option, SingleHostRemedy)
+	}
+	return nil
 }
 
 // Remote is like Prepare, but returns "" if the directory is unusable.

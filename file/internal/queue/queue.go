@@ -74,6 +74,7 @@ func (q *queue) attempt(ctx context.Context, pos position, try func(main *lockfi
 		if err != nil {
 			return nil, err
 		}
+		q.env.checkMount(ctx)
 		if err = q.checkGate(main, pos); err == nil {
 			var claim *lockfile.Claim
 			if claim, err = try(main); err == nil {

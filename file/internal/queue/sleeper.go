@@ -4,8 +4,10 @@ import (
 	"context"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/file/internal/lockfile"
 	"github.com/distlock/distlock-go/file/internal/page"
@@ -22,11 +24,22 @@ type Env struct {
 	pollInterval time.Duration // Options.PollInterval
 	futexWaiters chan struct{} // a semaphore of maxFutexWaiters
 	futexTimeout time.Duration // limits one wait, in case a truncation has broken the futex
+	mountChecked atomic.Bool
 }
 
 // NewEnv returns the Env for a store. A pollInterval of 0 selects the default.
 func NewEnv(s *lockfile.Store, pollInterval time.Duration) *Env {
-	return &Env{s, pollInterval, make(chan struct{}, maxFutexWaiters), time.Second}
+	return &Env{Store: s, pollInterval: pollInterval, futexWaiters: make(chan struct{}, maxFutexWaiters), futexTimeout: time.Second}
+}
+
+// checkMount tells the observer, once, if locks exclude nobody on other machines.
+func (e *Env) checkMount(ctx context.Context) {
+	if e.mountChecked.Load() || e.mountChecked.Swap(true) {
+		return
+	}
+	if err := e.Dir.LocalLocks(); err != nil {
+		e.Engine.Observe(ctx, core.Event{Type: core.EventDegraded, Err: err})
+	}
 }
 
 // A sleeper is the pause between the attempts of one wait. It is woken by events of the files
