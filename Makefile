@@ -56,8 +56,8 @@ BENCHTIME ?= 1s
 # What to torture, and how long: make torture BACKEND=redis FOR=10m
 torture: BACKEND ?= file postgres redis redis-sentinel redis-cluster redlock sqldb sqldb-postgres sqldb-sqlite
 
-# These are tortured only if BACKEND names them. Each has a build tag of its name, and slower fault
-# rates, because its leases must outlast an election.
+# make torture takes these only if BACKEND names them. Each has a build tag of its name, and slower
+# fault rates, because its leases must outlast an election.
 TORTURE_SLOW := etcd kubernetes mongodb
 
 # Which fuzz targets to run: make fuzz FUZZ='Keys|Names' BUT=Seal FOR=1000000x
