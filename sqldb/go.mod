@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261226124319-30eb98934e6b
+require github.com/distlock/distlock-go/core v0.0.0-20261226151945-499952fbb6c2

@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/migrate
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261226124319-30eb98934e6b
+	github.com/distlock/distlock-go/core v0.0.0-20261226151945-499952fbb6c2
 	github.com/golang-migrate/migrate/v4 v4.20.1
 )
