@@ -218,3 +218,27 @@ func TestOrderBehindAHolderThatTheQueueHasMissed(t *testing.T) {
 		})
 	}
 }
+
+// Within one process, a reader and a writer are served in their order of arrival, also if the
+// servers stall and the waiters change queues.
+func TestReadersAndWritersOfAProcessKeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(10) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, r, made := simulate(t), rand.New(rand.NewPCG(seed, 0)), new(atomic.Int32)
+				rw := s.providers[0].NewRWLock("a")
+				order := s.order(t, func(*redis.RedLock) core.Lock {
+					if made.Add(1)%2 == 0 {
+						return core.Reader(rw)
+					}
+					return core.Writer(rw)
+				}, func() {
+					s.servers[r.IntN(2)].stall(time.Duration(r.IntN(900)) * time.Millisecond)
+					time.Sleep(time.Duration(r.IntN(600)) * time.Millisecond)
+				})
+				require.IsIncreasing(t, order)
+			})
+		})
+	}
+}

@@ -92,14 +92,26 @@ func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 	c.redlock.callers.Add(1)
 	defer c.redlock.callers.Add(-1)
 	e := c.newElection()
-	w := &waitingAcquire{election: e, busy: busy, pause: driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}}
+	w := &waitingAcquire{election: e, pause: driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}}
 	arrival := e.series.base
 	ctx, local := c.redlock.queues.enter(ctx, c.queueKey(), arrival, e.isTurn)
 	defer e.leave()
+	w.busy = func(reason error) {
+		now := time.Now()
+		local.waiting.CompareAndSwap(nil, &now)
+		if busy != nil {
+			busy(reason)
+		}
+	}
 	for {
 		claim, err := w.round(ctx)
 		switch {
 		case err == nil && claim == nil:
+			continue
+		case err == nil && c.redlock.queues.overtakes(c.queueKey(), e.begun):
+			c.redlock.engine.GiveBack(claim.Release)
+			e.startOver()
+			_ = driver.Sleep(ctx, w.pause.Next()) // The next round notices the end of ctx.
 			continue
 		case err == nil && e.handToEarlierWaiter(arrival, claim):
 			continue

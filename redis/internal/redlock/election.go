@@ -230,17 +230,22 @@ func (e *election) newBallot() *ballot {
 }
 
 // handToEarlierWaiter hands the hold that an election has won to the first waiter in its local queue, if that
-// one arrived earlier. The election then continues with its old ticket and a new queue entry. It
-// also needs a new series of tokens: the old one belongs to the hold, which may ask for more votes
-// while the election asks for its own.
+// one arrived earlier, and starts over.
 func (e *election) handToEarlierWaiter(arrival uint64, won driver.Claim) bool {
 	if !e.claimer.redlock.queues.handOver(e.claimer.queueKey(), arrival, won) {
 		return false
 	}
+	e.startOver()
+	return true
+}
+
+// startOver continues an election that has given its hold away, with its old ticket and a new queue
+// entry. It also needs a new series of tokens: the old one belongs to the hold, which may ask for more
+// votes while the election asks for its own.
+func (e *election) startOver() {
 	e.leave()
 	e.grantValue = 0
 	e.series = e.claimer.redlock.newSeries()
-	return true
 }
 
 // Waiters of one object may be in the queues of two servers: some arrived while the first server

@@ -5,6 +5,8 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
@@ -20,7 +22,8 @@ import (
 // waiters of one process are thus served in order whatever the servers do, and those of several
 // processes as long as the servers are up.
 //
-// Readers need no order, because they hold together. In a semaphore of several permits, waiters
+// Readers need no order among themselves, because they hold together. A reader cannot hand its hold
+// to a writer, or the reverse, so it gives the hold back: see overtakes. In a semaphore of several permits, waiters
 // may have their turn at the same time; a hold is not handed to a waiter whose turn has come.
 type localQueues struct {
 	mu  sync.Mutex
@@ -39,8 +42,9 @@ type queueKey struct {
 type localWaiter struct {
 	arrival  uint64 // grows with each acquire
 	stop     context.CancelFunc
-	received driver.Claim // the hold that it was passed, or nil
-	hasTurn  func() bool  // reports whether its turn has come
+	received driver.Claim              // the hold that it was passed, or nil
+	hasTurn  func() bool               // reports whether its turn has come
+	waiting  atomic.Pointer[time.Time] // since when it is known to wait, or nil
 }
 
 // enter adds an acquire to its queue. The context ends when the acquire is handed a hold, which
@@ -76,6 +80,23 @@ func (q *localQueues) handOver(key queueKey, arrival uint64, claim driver.Claim)
 		return true
 	}
 	return false
+}
+
+// overtakes reports whether the first local waiter for the other side of a reader-writer lock was
+// already waiting when an acquire began. While the servers keep the order, such an acquire cannot win.
+// The earliest waiter overtakes nobody, so somebody always keeps its hold.
+func (q *localQueues) overtakes(key queueKey, begun time.Time) bool {
+	if key.kind != core.KindRWLock {
+		return false
+	}
+	key.mode = map[byte]byte{'r': 'w', 'w': 'r'}[key.mode]
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.all[key]) == 0 {
+		return false
+	}
+	since := q.all[key][0].waiting.Load()
+	return since != nil && since.Before(begun)
 }
 
 // leave removes a waiter, and returns the hold that it was handed, or nil. Nothing is handed to
