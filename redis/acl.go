@@ -24,7 +24,7 @@ func ACL(namespace string, cluster bool) []string {
 	}
 	commands := []string{
 		"eval", "evalsha", "script|load", // the protocol
-		"get", "mget", "set", "del", "exists", "pexpire", "persist", "pttl", // a Lock, and the owner of a provider
+		"get", "mget", "set", "del", "exists", "pexpire", "pttl", // a Lock, and the owner of a provider
 		"zadd", "zrem", "zcard", "zcount", "zscore", "zrank", "zrange", "zrangebyscore", // holders and queues
 		"hget", "hset", "hdel", "time",
 		"publish", "subscribe", "unsubscribe", "pubsub|numsub", // hand-over

@@ -67,8 +67,8 @@
 //
 // # Eviction
 //
-// On a server with a maxmemory limit and a volatile maxmemory-policy, holds and values have
-// keys without a TTL, which such a server never evicts. With an allkeys policy, the server grants
+// On a server with a maxmemory limit and a volatile maxmemory-policy, holds have a copy
+// without a TTL, and values have no TTL. These are keys that such a server never evicts. With an allkeys policy, the server grants
 // only while it has evicted nothing for a lease; see Options.AllowEviction. A replica that accepts
 // writes grants nothing. A provider reads these settings with INFO, before its first script and
 // then about once a minute. Without the permission for INFO it assumes a master that never

@@ -57,7 +57,7 @@ func requireHeld(t testing.TB, objects ...core.Lock) {
 
 func requireNoHolderKeys(t testing.TB, c *goredis.Client) {
 	t.Helper()
-	for _, end := range []string{"", ":g", ":rw", ":sem"} {
+	for _, end := range []string{"", ":g", ":rw", ":rw:g", ":sem", ":sem:g"} {
 		require.Empty(t, c.Keys(testContext(t), "distlock:{*}"+end).Val())
 	}
 }
@@ -135,23 +135,32 @@ func TestOnlyWaitersThatKnowGuardsGetOne(t *testing.T) {
 	}
 }
 
-// Holds and values from before the upgrade, or from before the policy was set, lose their TTL too.
-func TestEarlierKeysLoseTheirTTL(t *testing.T) {
+// A value from before the policy was set loses its TTL when it is read. And a process that knows no
+// guards, with a short lease, does not cut the TTL of a set in which a guarded process holds.
+func TestGuardedAndUnguardedProcessesShareKeys(t *testing.T) {
 	t.Parallel()
 	server := start(t, testenv.RedisConfig{})
-	c, before, ctx := admin(t, server), open(t, server.URL(), longLease()), testContext(t)
-	require.NoError(t, core.WriteValue(ctx, keep(t, before.NewLock("a")), "done"))
-	keep(t, before.NewSemaphore("a", 2))
+	c, before, ctx := admin(t, server), open(t, server.URL(), longTimeout()), testContext(t)
+	h := acquire(t, before.NewLock("a"))
+	require.NoError(t, core.WriteValue(ctx, h, "done"))
 	require.Empty(t, c.Keys(ctx, "*:g").Val(), "a server that never evicts has no guards")
 	require.Positive(t, c.PTTL(ctx, "distlock:{a}:word").Val())
+	release(t, h)
 
 	require.NoError(t, c.Do(ctx, "config", "set", "maxmemory-policy", "volatile-lru").Err())
 	require.NoError(t, c.Do(ctx, "config", "set", "maxmemory", "100mb").Err())
 	after := open(t, server.URL(), longLease())
 	_, err := core.ReadValue(ctx, after.NewLock("a"))
 	require.NoError(t, err)
-	keep(t, after.NewSemaphore("a", 2))
-	evictAll(t, c, func() { require.EqualValues(t, 2, c.Exists(ctx, "distlock:{a}:word", "distlock:{a}:sem").Val()) })
+	keep(t, core.Reader(after.NewRWLock("a")))
+	release(t, acquire(t, core.Reader(before.NewRWLock("a"))))
+	require.Greater(t, c.PTTL(ctx, "distlock:{a}:rw").Val(), longLease().Lease/2)
+
+	evictAll(t, c, func() { require.EqualValues(t, 1, c.Exists(ctx, "distlock:{a}:word").Val()) })
+	all, err := after.List(ctx, "")
+	require.NoError(t, err)
+	require.Len(t, all, 1)
+	require.Zero(t, all[0].Holders[0].Since, "its token was evicted")
 }
 
 // Short-lived processes remove what dead holders have left, however many keys the server has.
@@ -167,8 +176,8 @@ func TestKeysOfDeadHoldersAreSwept(t *testing.T) {
 		for i = 1, 25000 do redis.call('SET', 'data:' .. i, '') end
 		for i = 1, 100 do
 			redis.call('SET', 'distlock:{dead' .. i .. '}:g', 'ab|1 1')
-			redis.call('ZADD', 'distlock:{dead' .. i .. '}:sem', 1, 'r|ab|1')
-			redis.call('ZADD', 'distlock:{dead' .. i .. '}:rw', 1, 'w|ab|1')
+			redis.call('ZADD', 'distlock:{dead' .. i .. '}:sem:g', 1, 'r|ab|1')
+			redis.call('ZADD', 'distlock:{dead' .. i .. '}:rw:g', 1, 'w|ab|1')
 		end
 		return 1`, nil).Err())
 	require.Eventually(t, func() bool {

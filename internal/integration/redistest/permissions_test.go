@@ -39,10 +39,6 @@ func TestMissingPermissions(t *testing.T) {
 				server = start(t, testenv.RedisConfig{})
 				c = admin(t, server)
 			}
-			if right == "+persist" { // Only a server that evicts needs it.
-				server = startEvicting(t, "volatile-lru")
-				c = admin(t, server)
-			}
 			user := "no-" + strings.ReplaceAll(right[1:], "|", "-")
 			setUser(t, c, append([]string{user, "on", ">pw"}, slices.DeleteFunc(slices.Clone(all), func(r string) bool { return r == right })...))
 			l := &restrictedUser{t: t, admin: c, server: server, right: right[1:], url: withUser(t, server.URL(), user, "pw")}
@@ -108,9 +104,9 @@ func (u *restrictedUser) tryAll() {
 			return slices.Contains(deniedCommands(u.t, u.admin, "no-mget"), "mget")
 		}, hangLimit, tick, "locks are asked for together")
 	}
-	if u.right == "info" || u.right == "persist" {
+	if u.right == "info" {
 		r, err := poor.Check(testContext(u.t))
-		if err != nil || !slices.ContainsFunc(r.Warnings, func(w string) bool { return strings.Contains(w, "grant +"+u.right) }) {
+		if err != nil || !slices.ContainsFunc(r.Warnings, func(w string) bool { return strings.Contains(w, "grant +info") }) {
 			u.t.Errorf("Check says %+v, %v; it must name the missing permission", r, err)
 		}
 	}

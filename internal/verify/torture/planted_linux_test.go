@@ -150,7 +150,7 @@ func TestNightlyDefectsAreFound(t *testing.T) {
 			t.Parallel()
 			program.find(t, Config{
 				// These faults give the most holds to judge, and destroy the stored tokens.
-				Settings: map[string]string{"restart": "appendonly", "login": "default", "pool": "default", "limits": "default", "data": "removed"},
+				Settings: map[string]string{"restart": "appendonly", "login": "default", "pool": "default", "limits": "default", "data": "removed", "eviction": noEviction, "names": "namespace"},
 				For:      3 * time.Second, KillEvery: 400 * time.Millisecond, StopEvery: 50 * time.Millisecond, FaultEvery: 20 * time.Millisecond, CutOffEvery: 100 * time.Millisecond,
 			})
 		})
@@ -191,7 +191,7 @@ func TestNightlyDefectsAreFoundInRecovery(t *testing.T) {
 					New: "h, err := s.lock.Acquire(ctx)\n\t\t\tif c.addResult(h, err) == nil {\n\t\t\t\tc.add(h)\n\t\t\t}\n\t\t\treturn err"},
 			}, func(r Report) bool { return r.Violations[core.KindSemaphore] > 0 && violatesRule(r, `"semaphore`) }},
 		},
-	}.find(t, Config{For: time.Second, Recovery: time.Second, Patience: 2 * time.Second, Settings: map[string]string{"data": "kept"}})
+	}.find(t, Config{For: time.Second, Recovery: time.Second, Patience: 2 * time.Second, Settings: map[string]string{"data": "kept", "eviction": noEviction, "names": "namespace"}})
 }
 
 // Some defects show under one kind of fault only. Each needs its own server and run.
@@ -210,7 +210,7 @@ func TestNightlyDefectsAreFoundByOneFault(t *testing.T) {
 	} {
 		t.Run(class, func(t *testing.T) {
 			program.find(t, Config{
-				For: 10 * time.Second, FaultEvery: 100 * time.Millisecond, Faults: class, Settings: map[string]string{"data": "kept"},
+				For: 10 * time.Second, FaultEvery: 100 * time.Millisecond, Faults: class, Settings: map[string]string{"data": "kept", "eviction": noEviction, "names": "namespace"},
 				Processes: 4, Actors: 3, Objects: []Object{{Kind: core.KindLock, Name: "a"}, {Kind: core.KindLock, Name: "b"}, {Kind: core.KindLock, Name: "c"}},
 			})
 		})
@@ -257,4 +257,13 @@ func find(t *testing.T, backend string, cfg Config, defects []plantedDefect) {
 		t.Logf("not found yet: %q; the error is %v\n%v", missing(all), err, rep)
 	}
 	t.Errorf("not found: %q", missing(all))
+}
+
+// On a server that is kept full, locks need their guards.
+func TestNightlyDefectsAreFoundOnAFullServer(t *testing.T) {
+	program{"redis": {
+		{"an evicted object is not restored", []mutants.Edit{
+			{File: "redis/internal/script/guarded.lua", Old: "if redis.call('EXISTS', objects[i]) == 0 then", New: "if false then"},
+		}, func(r Report) bool { return r.overlaps() > 0 || len(r.HistoryErrors) > 0 }},
+	}}.find(t, Config{For: 5 * time.Second, Settings: map[string]string{"data": "kept", "eviction": "volatile-ttl"}})
 }

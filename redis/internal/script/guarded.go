@@ -1,7 +1,6 @@
 package script
 
 import (
-	"strings"
 	"time"
 
 	"github.com/distlock/distlock-go/redis/internal/wire"
@@ -17,15 +16,19 @@ const NoCount = "-"
 // quietCount is the only number of evicted keys at which the server may grant, or "" for any.
 func (k Keyspace) Guarded(c *wire.Call, quietCount string) wire.Variant {
 	var states []string
-	switch name := c.Script.Name; {
-	case name == "lock_read_value":
-	case name == "lock_extend":
+	switch c.Script.Name {
+	case "lock_read_value":
+	case "lock_extend":
 		states = c.Keys
-	case name == "lock_merged":
+	case "shared_extend", "redlock_slot_extend":
+		for i := 0; i < len(c.Keys); i += 2 {
+			states = append(states, c.Keys[i])
+		}
+	case "lock_merged":
 		for _, part := range c.Parts {
 			states = append(states, part.Keys[StateKey])
 		}
-	case strings.HasPrefix(strings.TrimPrefix(name, "redlock_"), "lock_"), name == "redlock_value":
+	default:
 		states = c.Keys[:1]
 	}
 	keys := make([]string, 0, 2*len(states))

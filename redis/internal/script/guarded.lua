@@ -1,24 +1,24 @@
 -- Runs a script on a server that may evict keys, so that an eviction ends no hold. The
 -- volatile policies evict only keys with a TTL, and never during a script.
 --
--- A lock must keep its TTL, for earlier releases and other programs. So it has a guard: a key
--- without a TTL, "token deadline". A lock that is gone before the deadline of its guard was
--- evicted, and is restored before the script sees it. Afterwards the guard is made to match the
--- lock. Only a holder whose scripts will remove the guard gets one: the caller, or a waiter whose
--- process has marked itself in the hash of waiters. If the script fails halfway, the guard may
--- be that of a hold that has ended, which blocks others until its deadline, and no longer.
+-- A state must keep its TTL, for earlier releases and other programs. So it has a guard, a copy
+-- without a TTL: "token deadline" for a lock, and a sorted set for a set of holders. A state that
+-- is gone before a deadline in its guard was evicted, and is restored before the script sees it.
+-- Afterwards the guard of a lock is made to match it; the scripts of sets call mirror.
 --
--- A set of holders has their deadlines, and gets no TTL: see expire. sweep.lua removes the guards
--- and sets of dead holders.
+-- Only a holder whose scripts will remove it again enters a guard: the caller, or a waiter whose
+-- process has marked itself in the hash of waiters. If the script fails halfway, a guard may have
+-- a hold that has ended, which blocks others until its deadline, and no longer. sweep.lua removes
+-- the guards of dead holders.
 --
 -- The allkeys policies may evict a guard too. Then evicting holds back all grants.
--- KEYS   those of the script, then the state and the guard of each lock
--- ARGV   those of the script, then the number of locks, and the only value of evicted_keys at
+-- KEYS   those of the script, then the state and the guard of each object
+-- ARGV   those of the script, then the number of objects, and the only value of evicted_keys at
 --        which the server may grant, or '' for any
-local locks = {unpack(KEYS, #KEYS - 2 * ARGV[#ARGV - 1] + 1)}
+local objects = {unpack(KEYS, #KEYS - 2 * ARGV[#ARGV - 1] + 1)}
 local quietCount = ARGV[#ARGV]
-local KEYS, ARGV = {unpack(KEYS, 1, #KEYS - #locks)}, {unpack(ARGV, 1, #ARGV - 2)}
-local guardedTokens = {}
+local KEYS, ARGV = {unpack(KEYS, 1, #KEYS - #objects)}, {unpack(ARGV, 1, #ARGV - 2)}
+local guardOf, guardedTokens = {}, {}
 for _, arg in ipairs(ARGV) do
   if string.find(arg, '|', 1, true) then guardedTokens[arg] = true end
 end
@@ -35,37 +35,56 @@ local function evicting()
   end
   return evictingFor or 0
 end
--- Takes the place of expire.lua. A set has a TTL only if an unguarded script has given it one. A
--- user who may not remove that TTL must extend it.
-local function expire(key, ms)
-  local left = redis.call('PTTL', key)
-  if left >= 0 and type(redis.pcall('PERSIST', key)) == 'table' then redis.call('PEXPIRE', key, math.max(left, ms)) end
+-- Lets a waiter that is about to be granted the object enter its guard, if its process is marked.
+local function guardWaiter(waiters, inst, seq)
+  if string.sub(redis.call('HGET', waiters, inst), 1, 1) == 'g' then guardedTokens[inst .. '|' .. seq] = true end
+end
+-- Copies the new deadline of a member of a set to its guard, or its removal if there is none.
+local function mirror(state, member, deadline)
+  if deadline then redis.call('ZADD', guardOf[state], deadline, member) else redis.call('ZREM', guardOf[state], member) end
 end
 -- Removes the TTL of a string. A server that refuses the write still serves a read.
 local function persist(key)
   if redis.call('PTTL', key) >= 0 then redis.pcall('SET', key, redis.call('GET', key)) end
 end
-for i = 1, #locks, 2 do
-  if redis.call('EXISTS', locks[i]) == 0 then
-    local token, deadline = string.match(redis.call('GET', locks[i + 1]) or '', '^(%S+) (%d+)$')
-    local left = token and deadline - millis() or 0
-    if left > 0 then
-      redis.call('DEL', locks[i]) -- A server without memory refuses SET only as the first write.
-      redis.call('SET', locks[i], token, 'PX', left)
-    end
+-- In both, DEL comes first: a server without memory refuses only the first write of a script.
+local function restoreLock(state, guard)
+  local token, deadline = string.match(redis.call('GET', guard) or '', '^(%S+) (%d+)$')
+  local left = token and deadline - millis() or 0
+  if left <= 0 then return end
+  redis.call('DEL', state)
+  redis.call('SET', state, token, 'PX', left)
+end
+local function restoreSet(state, guard)
+  local now = millis()
+  local live = redis.call('ZRANGEBYSCORE', guard, string.format('(%.0f', now), '+inf', 'WITHSCORES')
+  if not live[1] then return end
+  redis.call('DEL', state)
+  for i = 1, #live, 2 do redis.call('ZADD', state, live[i + 1], live[i]) end
+  redis.call('PEXPIRE', state, live[#live] - now + 1000)
+end
+local function updateLockGuard(state, guard)
+  local holder = redis.pcall('GET', state)
+  if guardedTokens[holder] then
+    local left = redis.call('PTTL', state)
+    redis.call('SET', guard, string.format('%s %.0f', holder, left + millis()))
+  else
+    local token = string.match(redis.call('GET', guard) or '', '^%S+')
+    if token and token ~= holder then redis.pcall('DEL', guard) end
   end
+end
+local function updateSetGuard(_, guard)
+  local dead = redis.call('ZRANGEBYSCORE', guard, '-inf', millis(), 'LIMIT', 0, @BOUND@)
+  if dead[1] then redis.pcall('ZREM', guard, unpack(dead)) end
+end
+local restore, updateGuard = restoreSet, updateSetGuard
+if @FOR_LOCKS@ then restore, updateGuard = restoreLock, updateLockGuard end
+for i = 1, #objects, 2 do
+  guardOf[objects[i]] = objects[i + 1]
+  if redis.call('EXISTS', objects[i]) == 0 then restore(objects[i], objects[i + 1]) end
 end
 local reply = (function()
 --@script
 end)()
-for i = 1, #locks, 2 do
-  local holder = redis.pcall('GET', locks[i])
-  if guardedTokens[holder] then
-    local left = redis.call('PTTL', locks[i])
-    redis.call('SET', locks[i + 1], string.format('%s %.0f', holder, left + millis()))
-  else
-    local token = string.match(redis.call('GET', locks[i + 1]) or '', '^%S+')
-    if token and token ~= holder then redis.pcall('DEL', locks[i + 1]) end
-  end
-end
+for i = 1, #objects, 2 do updateGuard(objects[i], objects[i + 1]) end
 return reply

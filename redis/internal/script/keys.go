@@ -25,7 +25,7 @@ const maxNameLength = 256
 //	state:q               the queue
 //	state:f               the register of fencing tokens
 //	state:w               the processes that wait
-//	state:g               the guard of a Lock or a gate, on a server that evicts
+//	state:g               the guard of the state, on a server that evicts
 //	state:word            the value of a Lock
 //	state:seq:word        the hold that wrote it last, and the number of that write
 //
@@ -84,7 +84,7 @@ func (k Keyspace) ValueKey(state string) string { return k.base(state) + ":word"
 // WriteSeqKey returns the key of the sequence number of the last write to ValueKey.
 func (k Keyspace) WriteSeqKey(state string) string { return k.base(state) + ":seq:word" }
 
-// GuardKey returns the key of the guard that belongs to the state of a Lock or a gate.
+// GuardKey returns the key of the guard that belongs to a state.
 func (k Keyspace) GuardKey(state string) string { return k.base(state) + GuardSuffix }
 
 // GuardSuffix is the end of the key of a guard.
@@ -148,12 +148,12 @@ func (k Keyspace) ParseState(key string) (kind core.Kind, name string, ok bool) 
 }
 
 // StateOf returns the state key of the object to which a key in the namespace belongs, if the key
-// shows that the object may be in use. A raw name is known only by its queue and its last token.
+// shows that the object may be in use. A raw name is known only by its other keys.
 func (k Keyspace) StateOf(key string) (state string, ok bool) {
 	if state, ok = k.rawState(key); ok {
 		return state, true
 	}
-	state = strings.TrimSuffix(key, ":q")
+	state = strings.TrimSuffix(strings.TrimSuffix(key, ":q"), GuardSuffix)
 	_, _, ok = k.parseNamespaced(state)
 	return state, ok
 }

@@ -20,7 +20,7 @@ local function promote(own)
     redis.call('ZREM', KEYS[2], record)
     if inst == own or not isGone(inst) then
       redis.call('SET', KEYS[1], inst .. '|' .. seq, 'PX', '@CLAIM@')
-      if @GUARDED@ and string.sub(redis.call('HGET', KEYS[4], inst), 1, 1) == 'g' then guardedTokens[inst .. '|' .. seq] = true end
+      if @GUARDED@ then guardWaiter(KEYS[4], inst, seq) end
       if inst == own then
         message = grantMessage(seq, nextFence())
       else

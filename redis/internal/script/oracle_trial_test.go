@@ -69,11 +69,12 @@ func (t *trial) queue(c *wire.Call) *goredis.Cmd {
 
 func (t *trial) guardKey() string { return Keyspace{}.GuardKey(t.keys[StateKey]) }
 
-// evict sometimes deletes the state if it has a TTL. A lock is also given the TTL that the model's
+// evict sometimes deletes the state. Otherwise a lock is given the TTL that the model's
 // clock has left it.
 func (t *trial) evict() {
 	const evict = `
-		if ARGV[1] == '1' and redis.call('PTTL', KEYS[1]) >= 0 then return redis.call('DEL', KEYS[1]) end
+		if ARGV[1] == '1' then return redis.call('DEL', KEYS[1]) end
+		if redis.call('TYPE', KEYS[2]).ok ~= 'string' then return 0 end
 		local deadline = string.match(redis.call('GET', KEYS[2]) or '', '%d+$')
 		return deadline and redis.call('PEXPIRE', KEYS[1], deadline - ARGV[2]) or 0`
 	t.pipe.Eval(context.Background(), evict, []string{t.keys[StateKey], t.guardKey()}, t.rand.IntN(2), t.m.ms())

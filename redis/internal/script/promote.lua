@@ -20,6 +20,7 @@ local function promote(newcomer)
   local function admit(record, inst, seq, mode, limit)
     redis.call('ZREM', KEYS[2], record)
     if isGone(inst) then return 0 end
+    if @GUARDED@ then guardWaiter(KEYS[4], inst, seq) end
     grantTo(inst, seq, mode, limit)
     grants = grants + 1
     return 1

@@ -26,13 +26,14 @@ func (k Keyspace) base(state string) string {
 	return k.Namespace + ":{" + tagFor(state) + "}{" + escaper.Replace(state) + rawSuffix
 }
 
-// rawState returns the raw name whose queue or register of fencing tokens is key.
+// rawState returns the raw name whose queue, register of fencing tokens or guard is key.
 func (k Keyspace) rawState(key string) (state string, ok bool) {
-	rest, ok := strings.CutSuffix(key, rawSuffix+":q")
-	if !ok {
-		rest, ok = strings.CutSuffix(key, rawSuffix+":f")
+	for _, end := range []string{":q", ":f", GuardSuffix} {
+		if rest, found := strings.CutSuffix(key, rawSuffix+end); found && k.Raw {
+			return unescaper.Replace(rest[strings.LastIndexByte(rest, '{')+1:]), true
+		}
 	}
-	return unescaper.Replace(rest[strings.LastIndexByte(rest, '{')+1:]), ok && k.Raw
+	return "", false
 }
 
 // tagFor returns a hash tag that has the slot of key. A cluster hashes what stands between the

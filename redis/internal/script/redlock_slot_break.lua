@@ -26,6 +26,7 @@ local slots = redis.call('ZRANGE', KEYS[1], 0, @BOUND@ - 1)
 for _, slot in ipairs(slots) do
   local token = redis.call('HGET', KEYS[3], 's' .. slot)
   redis.call('ZREM', KEYS[1], slot)
+  if @GUARDED@ then mirror(KEYS[1], slot) end
   if token then
     drop(token)
     notifyBroken(token)

@@ -5,7 +5,6 @@
 -- ARGV   per hold its mode|inst|seq
 -- reply  per hold 1, or 0 if it does not hold
 --@clock
---@expire
 local reply = {}
 local function read(...)
   local got = redis.pcall(...)
@@ -18,9 +17,10 @@ for i = 1, #ARGV do
   local slot = read('HGET', register, token)
   local deadline = type(slot) == 'string' and read('ZSCORE', state, slot)
   if type(deadline) == 'string' and tonumber(deadline) > now and redis.call('HGET', register, 's' .. slot) == token then
-    redis.call('PEXPIRE', register, @RETENTION@)
-    expire(state, math.max(redis.call('PTTL', state), @LEASE@ + 1000))
+    redis.call('PEXPIRE', state, math.max(redis.call('PTTL', state), @LEASE@ + 1000))
     redis.call('ZADD', state, 'XX', now + @LEASE@, slot)
+    if @GUARDED@ then mirror(state, slot, now + @LEASE@) end
+    redis.call('PEXPIRE', register, @RETENTION@)
     reply[i] = 1
   end
 end

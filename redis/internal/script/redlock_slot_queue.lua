@@ -1,5 +1,4 @@
 --@queue
---@expire
 -- The permits of a semaphore are slots with numbers, and each is a mutex. The
 -- state is a set of the slots that are held, each with its deadline. The register
 -- is a hash: f, the last fencing token; l, the limit last used; m, see promote; s<slot>,
@@ -9,6 +8,7 @@ local function drop(token)
   redis.call('HDEL', KEYS[3], token, '#' .. token)
   if not slot or redis.call('HGET', KEYS[3], 's' .. slot) ~= token then return 0 end
   redis.call('HDEL', KEYS[3], 's' .. slot)
+  if @GUARDED@ then mirror(KEYS[1], slot) end
   return redis.call('ZREM', KEYS[1], slot)
 end
 local function removeExpired()
@@ -29,7 +29,8 @@ local function slotOf(token)
 end
 local function take(slot, token, ms)
   redis.call('ZADD', KEYS[1], now + ms, slot)
-  if @GUARDED@ or redis.call('PTTL', KEYS[1]) < ms + 1000 then expire(KEYS[1], ms + 1000) end
+  if @GUARDED@ and guardedTokens[token] then mirror(KEYS[1], slot, now + ms) end
+  if redis.call('PTTL', KEYS[1]) < ms + 1000 then redis.call('PEXPIRE', KEYS[1], ms + 1000) end
   redis.call('HSET', KEYS[3], 's' .. slot, token, token, slot)
   redis.call('PEXPIRE', KEYS[3], @RETENTION@)
 end

@@ -114,7 +114,7 @@ func (c Constants) assemble(to *strings.Builder, name string) {
 		switch {
 		case !isComment:
 			c.fill(to, line)
-		case !isPart, part == "quarantine" && c.Quarantine == 0, part == "expire" && c.guarded != "":
+		case !isPart, part == "quarantine" && c.Quarantine == 0:
 		case part == "script":
 			c.assemble(to, c.guarded)
 		default:
@@ -183,6 +183,8 @@ func (c Constants) constant(name string) string {
 		return left
 	case "GUARDED":
 		return strconv.FormatBool(c.guarded != "")
+	case "FOR_LOCKS":
+		return strconv.FormatBool(!strings.Contains(c.guarded, "shared_") && !strings.Contains(c.guarded, "slot_"))
 	case "EVICTING":
 		return strconv.FormatInt(EvictingFor.Milliseconds(), 10)
 	case "RAW_NAMES":

@@ -20,7 +20,8 @@ if redis.call('EXISTS', KEYS[1], KEYS[2]) == 0 then
   local last = redis.call('HGET', KEYS[3], 'f')
   if last and tonumber(last) >= fence then fence = last + 1 end
   redis.call('ZADD', KEYS[1], now + @LEASE@, ARGV[5] .. '|' .. ARGV[1])
-  if not @GUARDED@ then redis.call('PEXPIRE', KEYS[1], @LEASE@ + 1000) end
+  if @GUARDED@ then mirror(KEYS[1], ARGV[5] .. '|' .. ARGV[1], now + @LEASE@) end
+  redis.call('PEXPIRE', KEYS[1], @LEASE@ + 1000)
   redis.call('DEL', KEYS[3])
   redis.call('HSET', KEYS[3], 'f', fence, 'l', ARGV[6], ARGV[1], fence)
   redis.call('PEXPIRE', KEYS[3], '@RETENTION@')

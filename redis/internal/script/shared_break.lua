@@ -15,6 +15,7 @@ if #ARGV == 0 then members = redis.call('ZRANGE', KEYS[1], 0, @BOUND@ - 1) end
 for _, member in ipairs(members) do
   if redis.call('ZREM', KEYS[1], member) == 1 then
     redis.call('HDEL', KEYS[3], string.sub(member, 3))
+    if @GUARDED@ then mirror(KEYS[1], member) end
     notifyBroken(string.sub(member, 3))
     ended = ended + 1
   end

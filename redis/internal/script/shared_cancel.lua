@@ -5,6 +5,7 @@
 -- reply  2 if it held, 1 if it was queued, 0 if neither
 local ended = redis.call('ZREM', KEYS[2], ARGV[2])
 if redis.call('ZREM', KEYS[1], ARGV[3] .. '|' .. ARGV[1]) == 1 then ended = 2 end
+if @GUARDED@ then mirror(KEYS[1], ARGV[3] .. '|' .. ARGV[1]) end
 redis.call('HDEL', KEYS[3], ARGV[1])
 if redis.call('EXISTS', KEYS[2]) == 0 then
   redis.call('DEL', KEYS[4])

@@ -10,7 +10,6 @@
 -- ARGV   per hold its member mode|inst|seq
 -- reply  per hold 1, or 0 if it does not hold
 --@clock
---@expire
 local reply, written = {}, false
 for i = 1, #KEYS / 2 do
   reply[i] = 0
@@ -21,12 +20,13 @@ for i = 1, #KEYS / 2 do
   end
   if type(deadline) == 'string' and tonumber(deadline) > now then
     local left = redis.call('PTTL', state)
-    if @GUARDED@ or left < @LEASE@ * 2 or not written then
-      expire(state, math.max(left, @LEASE@ * 4))
+    if left < @LEASE@ * 2 or not written then
+      redis.call('PEXPIRE', state, math.max(left, @LEASE@ * 4))
       redis.call('PEXPIRE', KEYS[2 * i], @RETENTION@)
       written = true
     end
     redis.call('ZADD', state, 'XX', now + @LEASE@, ARGV[i])
+    if @GUARDED@ then mirror(state, ARGV[i], now + @LEASE@) end
     reply[i] = 1
   end
 end

@@ -1,5 +1,4 @@
 --@queue
---@expire
 -- The state is a set of holders, mode|inst|seq, each with its deadline. The
 -- register is a hash: f, the last fencing token; l, the limit last used; m, see promote;
 -- and the token of each holder. A holder whose deadline has passed counts for nothing,
@@ -17,7 +16,8 @@ end
 -- a server without memory refuses.
 local function hold(mode, token, ms)
   redis.call('ZADD', KEYS[1], now + ms, mode .. '|' .. token)
-  if @GUARDED@ or redis.call('PTTL', KEYS[1]) < ms + 1000 then expire(KEYS[1], ms + 1000) end
+  if @GUARDED@ and guardedTokens[token] then mirror(KEYS[1], mode .. '|' .. token, now + ms) end
+  if redis.call('PTTL', KEYS[1]) < ms + 1000 then redis.call('PEXPIRE', KEYS[1], ms + 1000) end
 end
 local function removeExpired()
   for _, member in ipairs(redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', now, 'LIMIT', 0, @BOUND@)) do

@@ -3,6 +3,7 @@
 -- ARGV   1 token  2 mode
 -- reply  1 if the token held, else 0
 local ended = redis.call('ZREM', KEYS[1], ARGV[2] .. '|' .. ARGV[1])
+if @GUARDED@ then mirror(KEYS[1], ARGV[2] .. '|' .. ARGV[1]) end
 redis.call('HDEL', KEYS[3], ARGV[1])
 if redis.call('EXISTS', KEYS[2]) == 0 then return ended end
 --@clock

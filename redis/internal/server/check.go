@@ -145,8 +145,7 @@ func (h *HealthCheck) CheckServer(ctx context.Context, p *Provider, c *goredis.C
 	return nil
 }
 
-// checkEviction warns of a policy under which locks stop, and of missing permissions for the keys
-// that keep holds from being evicted.
+// checkEviction warns of a policy under which locks stop, and if guards cannot be swept.
 func (h *HealthCheck) checkEviction(ctx context.Context, p *Provider, c *goredis.Client, info string) {
 	policy := evictionPolicy(info)
 	if evictsAnyKey(policy) {
@@ -162,10 +161,6 @@ func (h *HealthCheck) checkEviction(ctx context.Context, p *Provider, c *goredis
 	h.Eviction = policy
 	if _, _, err := p.scan(ctx, c, "0", ""); goredis.IsPermissionError(err) {
 		h.Warn("SCAN is not permitted, so on this server that evicts, the key of a holder that has died stays until its name is used again; grant +scan")
-	}
-	key := p.opts.Namespace + ":i:" + script.NewProviderID()
-	if err := p.Servers.Call(ctx, p.Servers.Plain(key, "persist", key)); goredis.IsPermissionError(err) {
-		h.Warn("PERSIST is not permitted, so the server may evict the holders of a reader-writer lock or a semaphore that an earlier release has used; grant +persist")
 	}
 }
 

@@ -249,11 +249,19 @@ func (c *Claimer) heldError(reply AcquireReply, owner core.Owner) error {
 		return &core.HeldError{Holder: core.Holder{}} // SET NX of another program.
 	}
 	h := core.Holder{Owner: owner, Shared: c.kind == core.KindRWLock && c.mode == 'r', Token: reply.HolderFence}
-	h.Since = time.UnixMicro(int64(reply.HolderFence))
+	h.Since = grantTime(h.Token)
 	if reply.left > 0 {
 		h.Until = time.UnixMilli(reply.now).Add(reply.left)
 	}
 	return &core.HeldError{Holder: h}
+}
+
+// grantTime returns when a fencing token was generated, or zero if the server no longer has it.
+func grantTime(token uint64) time.Time {
+	if token == 0 {
+		return time.Time{}
+	}
+	return time.UnixMicro(int64(token))
 }
 
 func (c *Claimer) shared() bool { return c.kind == core.KindRWLock && c.mode == 'r' }

@@ -15,12 +15,13 @@ import (
 // On a server that may evict, every script is guarded: see guarded.lua. That is enough for the
 // volatile policies. An allkeys policy may evict any key, so such a server grants only if it has
 // evicted nothing for a lease: a hold that was evicted before then has ended, because a renewal
-// restores no lock without its guard, and no set of holders.
+// restores nothing without its guard.
 //
 // The provider reads the count of evicted keys with the settings. Once its longest lease has passed
 // since the server first had that count, it passes the count to its scripts, which grant only if that is still the
-// server's. So a reading that is late or lost only delays grants. The count starts again with the
-// server: a crash within a lease of an eviction can forget a hold, like one without persistence.
+// server's. So a reading that is late or lost only delays grants. But the count is that of one
+// run of one server: a restart, a failover or a slot migration within a lease of an eviction is not
+// covered, nor is a reset of the count or a change of the policy.
 
 // evictionsMaxAge is how old the count may be when a script has found another one.
 const evictionsMaxAge = 250 * time.Millisecond
@@ -62,9 +63,11 @@ func (p *Provider) watchEvictions(last evictions, info string) evictions {
 		err := p.Servers.Call(ctx, call)
 		e.since = time.Now()
 		switch {
-		case err == nil && call.Int() >= 0:
+		case err != nil:
+			e.count = script.NoCount // The next reading asks again.
+		case call.Int() >= 0:
 			e.since = e.since.Add(-time.Duration(call.Int()) * time.Millisecond)
-		case err == nil && last.count == "":
+		case last.count == "" || last.count == script.NoCount:
 			e.since = time.Time{}
 		}
 	}

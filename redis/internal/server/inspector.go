@@ -130,7 +130,7 @@ func (i Inspector) status(ctx context.Context, c *Claimer, s Snapshot) core.Stat
 	for _, e := range s.Holders {
 		h := core.Holder{Shared: e.Shared, ID: HoldID(e.Token), Until: e.Until}
 		if inst, ours := script.ProviderOf(e.Token); ours {
-			h.Owner, h.Token, h.Since = i.p.owners.lookup(ctx, inst), uint64(e.Number), time.UnixMicro(e.Number)
+			h.Owner, h.Token, h.Since = i.p.owners.lookup(ctx, inst), uint64(e.Number), grantTime(uint64(e.Number))
 		}
 		st.Holders = append(st.Holders, h)
 	}

@@ -9,13 +9,12 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
-	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
-// A holder that dies on a server that evicts leaves a key without a TTL: the guard of its lock, or
-// the set of holders. The next acquire of that name removes the key. For the other names, one
+// A holder that dies on a server that evicts leaves a key without a TTL, the guard of its object.
+// The next acquire of that name removes the key. For the other names, one
 // provider of the namespace in each lease scans a part of every master, and stores where it has
 // stopped. Nothing depends on a sweep, so its errors are ignored, and Check warns if SCAN is not
 // permitted. Close waits for a sweep, because some namespaces have only short-lived processes.
@@ -57,9 +56,8 @@ func (p *Provider) sweepServer(ctx context.Context, client *goredis.Client) {
 		}
 		var calls []*wire.Call
 		for _, key := range keys {
-			kind, _, _ := p.space.ParseState(key)
-			if guard := strings.HasSuffix(key, script.GuardSuffix); guard || kind == core.KindRWLock || kind == core.KindSemaphore {
-				calls = append(calls, p.Servers.Script(remove, []string{key}, guard))
+			if strings.HasSuffix(key, script.GuardSuffix) {
+				calls = append(calls, p.Servers.Script(remove, []string{key}))
 			}
 		}
 		p.Servers.Send(calls...)
