@@ -162,3 +162,37 @@ func TestAnAttemptLeavesFewStaleSessions(t *testing.T) {
 	require.ErrorContains(t, err, "42P01")
 	require.EqualValues(t, 4, opened.Load())
 }
+
+// A request that goes ahead of the attempt, and ends its session, causes no endless reconnects either.
+func TestAnAttemptThatIsNeverSentGivesUp(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	_, url := role(t, db, c, "")
+	exec(t, c, postgres.TokenSQL(""))
+	revoke(t, c, "pg_advisory_lock_shared(int8)")
+	revoke(t, c, "pg_try_advisory_lock_shared(int8)")
+	p, opened := countingProvider(t, url, longTimeoutOptions())
+	_, err := p.NewSemaphore("a", 2).TryAcquire(t.Context())
+	require.ErrorIs(t, err, fs.ErrPermission)
+	require.LessOrEqual(t, int(opened.Load()), 5)
+}
+
+// Sessions from before a change of rights are left, however many there are.
+func TestAnAttemptLeavesAllOldSessions(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	_, url := role(t, db, c, "")
+	exec(t, c, postgres.TokenSQL(""))
+	opts := longTimeoutOptions()
+	opts.HoldsPerSession = 1
+	p := open(t, url, opts)
+	var holds []core.Handle
+	for _, name := range []string{"a", "b", "c", "d", "e", "f"} {
+		holds = append(holds, acquire(t, p.NewLock(name)))
+	}
+	for _, h := range holds {
+		release(t, h)
+	}
+	revoke(t, c, "pg_sleep(float8)")
+	require.NotZero(t, holdOnce(t, p))
+}

@@ -2,6 +2,7 @@ package holds
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
@@ -11,7 +12,8 @@ import (
 // freed with the reply.
 type LockSession struct {
 	*session.Session
-	owner sessionOwner
+	owner  sessionOwner
+	opened time.Time
 
 	// load counts the holds and attempts of this session, and poolLoad those of all. They grow
 	// only under the pool's lock, or while the pool does not offer the session.
@@ -33,7 +35,7 @@ type sessionOwner interface {
 }
 
 func newLockSession(conn *session.Conn, owner sessionOwner, poolLoad *atomic.Int64) *LockSession {
-	s := &LockSession{owner: owner, poolLoad: poolLoad, onLoss: map[*session.Op]func(error){}, keys: heldKeys{},
+	s := &LockSession{owner: owner, opened: time.Now(), poolLoad: poolLoad, onLoss: map[*session.Op]func(error){}, keys: heldKeys{},
 		semaphores: map[session.Key]*semaphoreSlots{}, listeners: map[int64]int{}}
 	s.Session = session.New(conn, s)
 	s.flags = notifyFlags{session: s.Session, byKey: map[int64]*notifyFlag{}}

@@ -40,10 +40,10 @@ func (o *Object) JustRefused() bool {
 // errNotSent is the result of an attempt that has not reached the server, and can be repeated.
 var errNotSent = errors.New("the attempt was not sent")
 
-// maxStaleSessions is how often one attempt moves on from a session that has lost its source of
-// tokens. A migration may change the source twice or so; if new sessions keep failing, the cause is
-// another.
-const maxStaleSessions = 3
+// maxFailedSessions is how often one attempt moves on from a session that was opened during the
+// attempt, and has ended or lost its source of tokens. A migration may change the source twice or so;
+// if new sessions keep failing, the cause is another. Each older session fails once, and does not count.
+const maxFailedSessions = 3
 
 // Try makes one attempt: a statement that takes the lock and, only if it is granted, generates
 // the token. With a listener the attempt is lazy: it may be delayed to share a round trip with
@@ -59,7 +59,14 @@ const maxStaleSessions = 3
 func (o *Object) Try(ctx context.Context, lazy *Listener) (driver.Claim, error) {
 	p := o.Pool
 	var left *LockSession // the session on which a request got no reply
-	for stale := 0; ; {
+	began, failed := time.Now(), 0
+	mayLeave := func(s *LockSession) bool {
+		if !s.opened.Before(began) {
+			failed++
+		}
+		return failed <= maxFailedSessions
+	}
+	for {
 		abandoned := p.abandoned.Get(o.Keys.Data)
 		s, err := p.Reserve(ctx)
 		if err == nil {
@@ -79,12 +86,14 @@ func (o *Object) Try(ctx context.Context, lazy *Listener) (driver.Claim, error) 
 			case ctx.Err() != nil, errors.Is(err, core.ErrClosed):
 				return nil, session.Classify(ctx, err)
 			case errors.Is(err, errNotSent):
-				continue
+				if s.Alive() || mayLeave(s) {
+					continue
+				}
+				return nil, session.Unavailable(err)
 			case errors.Is(err, session.ErrInterrupted), left == nil && !s.Alive() && session.Transient(err):
 				left = s
 				continue
-			case s.Stale() && s.Alive() && stale < maxStaleSessions:
-				stale++
+			case s.Stale() && s.Alive() && mayLeave(s):
 				continue // The next session finds out whether there are tokens.
 			default:
 				return nil, session.Unavailable(err)
@@ -117,7 +126,7 @@ func (o *Object) tryLock(ctx context.Context, s *LockSession, lazy *Listener, in
 		s.Unreserve()
 		switch {
 		case ended != nil:
-			return nil, errNotSent
+			return nil, fmt.Errorf("%w: %w", errNotSent, ended)
 		case changed != nil:
 			return nil, cmp.Or(o.Pool.Await(ctx, changed, interrupt), errNotSent)
 		}
