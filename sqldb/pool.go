@@ -154,9 +154,10 @@ func (p *pool) put(conn *sql.Conn, reusable bool) {
 	if reusable {
 		p.lastUsed = time.Now()
 	}
-	// If the program has set its limit anew, it may already wait for the connection that the pool has.
-	raised := p.holds > 0 && p.adjustLimit(0)
-	kept := reusable && !raised && p.keep(conn, limit)
+	if p.holds > 0 && p.adjustLimit(0) { // The program has set its limit anew, and may already wait for a connection.
+		p.prober.addConn()
+	}
+	kept := reusable && p.keep(conn, limit)
 	if !kept {
 		p.borrowed--
 	}

@@ -85,3 +85,11 @@ func (p *prober) ping(results chan<- *sql.Conn, done <-chan struct{}) context.Ca
 	})
 	return cancel
 }
+
+// addConn takes a connection and returns it, in the background. After a limit was raised, that serves a
+// query that has been waiting since before.
+func (p *prober) addConn() {
+	done := make(chan struct{})
+	close(done)
+	p.ping(nil, done)
+}

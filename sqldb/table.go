@@ -62,7 +62,7 @@ func (s session) resolvePostgres(ctx context.Context) (*statements, error) {
 	if err := s.row(ctx, postgresPath, &path); err != nil {
 		return nil, err
 	}
-	if s.create && separates(path, schemas) {
+	if s.sql == nil && s.create && separates(path, schemas) {
 		return nil, errNoTable
 	}
 	return nil, withRemedy(

@@ -106,6 +106,7 @@ func TestLimitOfASharedPool(t *testing.T) {
 		db.SetMaxOpenConns(c.own)
 		require.NoError(t, core.WriteValue(t.Context(), h, "any request"))
 		require.Equal(t, c.raised, limit())
+		require.True(t, c.own <= 1 || db.Stats().InUse > 0, "a connection stays reserved")
 		require.NoError(t, h.Release(t.Context()))
 		require.Equal(t, c.own, limit())
 	}

@@ -1,6 +1,7 @@
 package sqldbtest
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/url"
@@ -69,6 +70,17 @@ func TestTableForEachTenant(t *testing.T) {
 	_, p := providerWithTable(t, strings.Replace(source, "postgres@", login+"@", 1)+"&search_path="+schema+","+login, table)
 	_, err := p.NewLock("a").TryAcquire(t.Context())
 	require.ErrorContains(t, err, "lacks USAGE")
+}
+
+// A running provider does not create a second table after its own was moved, whatever its search_path.
+func TestMovedTableIsNotCreatedAgain(t *testing.T) {
+	t.Parallel()
+	table, schema := uniqueName(), uniqueName()
+	db, p := providerWithTable(t, sourceOf(t, "postgres")+"&search_path=public", table)
+	require.NoError(t, core.Do(t.Context(), p.NewLock("a"), func(context.Context) error { return nil }))
+	execute(t, db, "CREATE SCHEMA "+schema, "ALTER TABLE "+table+" SET SCHEMA "+schema)
+	_, err := p.NewLock("b").TryAcquire(t.Context())
+	require.ErrorContains(t, err, "does not see it")
 }
 
 // A table that exists is used wherever search_path finds it, whatever its schema is called. Check names a
