@@ -2,6 +2,7 @@ package record_test
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -140,24 +141,28 @@ func TestPauses(t *testing.T) {
 }
 
 // A lock that is held only briefly passes between processes about as fast as the store replies, and the
-// waiters do not flood the store for that.
+// waiters do not flood the store for that. The random pauses make one round take from 1 to a little over
+// 7 requests for a pair, so the test judges the mean of several.
 func TestShortHoldsOfSeveralProcesses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const roundTrip, pairs = 300 * time.Microsecond, 4 * 4 * 25
+		const roundTrip, rounds = 300 * time.Microsecond, 4
+		const pairs = rounds * 4 * 4 * 25
 		store := &counter{Store: &network{Memory: new(recordtest.Memory), roundTrip: roundTrip}}
 		start := time.Now()
-		var all sync.WaitGroup
-		for range 4 {
-			p := open(t, store, record.Options{})
+		for round := range rounds {
+			var all sync.WaitGroup
 			for range 4 {
-				all.Go(func() {
-					for range 25 {
-						release(t, acquire(t, p.NewLock("a")))
-					}
-				})
+				p := open(t, store, record.Options{})
+				for range 4 {
+					all.Go(func() {
+						for range 25 {
+							release(t, acquire(t, p.NewLock(fmt.Sprint("a", round))))
+						}
+					})
+				}
 			}
+			all.Wait()
 		}
-		all.Wait()
 		took, requests := time.Since(start)/pairs, float64(store.requests.Load())/pairs
 		t.Logf("%v and %.1f requests for a pair", took, requests)
 		if lone := 2 * roundTrip; took > 3*lone || requests > 7 {
