@@ -225,7 +225,9 @@ func (b *backend) table(d database, c *clockshift.Clock) error {
 	)
 	spaced := spacedBy(farthest + tableLease)
 	crash, restart := func() error { return killAndRestart(d.Server) }, func() error { return d.restart(context.Background()) }
-	granting := func(context.Context) error { return retry(func(ctx context.Context) error { return checkUptime(ctx, db) }) }
+	granting := func(context.Context) error {
+		return retry(func(ctx context.Context) error { return checkUptime(ctx, db) })
+	}
 	if d.forgets {
 		// The next restart comes when there are holders again. It is spaced, because tokens then depend on the clock.
 		settled := func(inject func() error) func() error {
