@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"time"
 
 	"github.com/distlock/distlock-go/distlock"
 )
@@ -17,6 +18,12 @@ type child struct {
 	onLost  onLost
 	signals chan os.Signal // that distlock receives
 
+	maxTime   time.Duration // 0: no limit
+	killAfter time.Duration // from SIGTERM to SIGKILL, after maxTime or the failure of a job
+	isJob     bool          // a failure may be followed by another attempt
+
+	timedOut     bool      // the command still ran at maxTime
+	stoppedBy    os.Signal // the request to end that distlock received while the command ran, or nil
 	lossReported bool
 	survivors    string // the processes that could not be ended after the loss of the lock
 }
@@ -29,6 +36,19 @@ const (
 	signalOnLoss onLost = "signal"
 	warnOnLoss   onLost = "warn"
 )
+
+// timeLimit returns a channel that receives at maxTime from now, or never.
+func (c *child) timeLimit() <-chan time.Time {
+	if c.maxTime == 0 {
+		return nil
+	}
+	return time.After(c.maxTime)
+}
+
+// timeoutError is the result of a command that has timed out, whatever its own exit code is.
+func (c *child) timeoutError() error {
+	return &exitError{code: codeTimedOut, err: fmt.Errorf("the command was ended after --max-time %v", c.maxTime)}
+}
 
 // reportLoss reports, once, that the lock was lost and what that means for the command.
 func (c *child) reportLoss(cause error, exited bool) {

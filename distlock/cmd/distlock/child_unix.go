@@ -28,8 +28,11 @@ type supervisor struct {
 
 	exited      bool  // the command has exited
 	result      error // makes distlock exit as the command did
-	interrupted bool  // a signal has ended the command, or was sent to end it
+	interrupted bool  // a signal has ended the command or was sent to end it, or a job has failed
 	mustStop    bool  // the lock was lost, and the command must not continue
+	mustKill    bool  // the processes get SIGKILL
+
+	killDue <-chan time.Time // nil until killAfter has begun
 
 	rescan      <-chan time.Time // nil until the cleanup begins; covers exits that raise no SIGCHLD
 	cleanupFrom time.Time
@@ -46,13 +49,15 @@ const (
 )
 
 // run starts the command in a process group of its own and waits for it. Meanwhile it forwards
-// signals, and applies --on-lost if the lock is lost. The error is an exitError, or nil if the
-// command succeeded.
+// signals, and applies --max-time and --on-lost. The error is an exitError, or nil if the command
+// succeeded.
 func (c *child) run() error {
 	changes := make(chan os.Signal, 1) // One SIGCHLD may stand for several.
 	signal.Notify(changes, syscall.SIGCHLD)
 	defer signal.Stop(changes)
-	signal.Notify(c.signals, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH, syscall.SIGTSTP, syscall.SIGCONT)
+	others := make(chan os.Signal, 16) // Unlike c.signals, these must not end a wait for the next attempt.
+	signal.Notify(others, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH, syscall.SIGTSTP, syscall.SIGCONT)
+	defer signal.Stop(others)
 	becomeSubreaper()
 
 	s := &supervisor{child: c, tree: processTree{runID: rand.Text(), inherited: inheritedProcesses(), terminated: map[string]bool{}}}
@@ -76,7 +81,7 @@ func (c *child) run() error {
 	defer s.terminal.close()
 	defer s.lossMessage.Wait()
 
-	lost, guardDue := c.hold.Done(), time.After(guardDelay)
+	lost, guardDue, limit := c.hold.Done(), time.After(guardDelay), c.timeLimit()
 	for {
 		select {
 		case <-changes:
@@ -85,6 +90,14 @@ func (c *child) run() error {
 			s.guard.wake()
 		case sig := <-c.signals:
 			s.forward(sig.(syscall.Signal))
+		case sig := <-others:
+			s.forward(sig.(syscall.Signal))
+		case <-limit:
+			if err := s.handleTimeLimit(); err != nil {
+				return err
+			}
+		case <-s.killDue:
+			s.mustKill = true
 		case <-lost:
 			lost = nil
 			s.handleLoss()
@@ -92,7 +105,11 @@ func (c *child) run() error {
 		if err := s.reap(); err != nil {
 			return err
 		}
-		if s.finished() {
+		switch {
+		case !s.finished():
+		case s.timedOut:
+			return s.timeoutError()
+		default:
 			return s.result
 		}
 	}
@@ -135,6 +152,9 @@ func (s *supervisor) forward(sig syscall.Signal) {
 		s.resume()
 	case syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGHUP:
 		s.interrupted = s.interrupted || sig != syscall.SIGHUP // A process that ignores SIGHUP is meant to continue.
+		if s.stoppedBy == nil || sig != syscall.SIGHUP {
+			s.stoppedBy = sig
+		}
 		s.signalGroup(sig)
 		s.tree.signalOutsideGroup(sig)
 	default:
@@ -158,39 +178,69 @@ func (s *supervisor) signalGroup(sig syscall.Signal) {
 	}
 }
 
+// terminate sends SIGTERM to the process tree. A stopped process receives it only when it continues.
+func (s *supervisor) terminate() {
+	s.guard.awaitReady()
+	s.signalGroup(syscall.SIGTERM)
+	s.tree.signalOutsideGroup(syscall.SIGTERM)
+	s.signalGroup(syscall.SIGCONT)
+}
+
+// killLater lets finished kill what is left after killAfter.
+func (s *supervisor) killLater() {
+	if s.killDue == nil {
+		s.killDue = time.After(s.killAfter)
+	}
+}
+
+// handleTimeLimit applies --max-time. A command that has exited keeps its result.
+func (s *supervisor) handleTimeLimit() error {
+	err := s.reap()
+	if err == nil && !s.exited {
+		s.timedOut, s.interrupted = true, true
+		s.terminate()
+	}
+	s.killLater()
+	return err
+}
+
 // handleLoss applies --on-lost; finished does the rest. It does not wait until somebody reads the
-// message. A stopped process receives SIGTERM only when it continues.
+// message.
 func (s *supervisor) handleLoss() {
 	cause := s.hold.Err()
 	s.lossMessage.Go(func() { s.reportLoss(cause, false) })
-	s.mustStop = s.onLost != warnOnLoss
+	if !s.mustStop && s.onLost != warnOnLoss {
+		s.mustStop, s.cleanupFrom = true, time.Now()
+	}
 	switch s.onLost {
 	case killOnLoss:
+		s.mustKill = true
 		s.signalGroup(syscall.SIGKILL)
 	case signalOnLoss:
-		s.guard.awaitReady()
-		s.signalGroup(syscall.SIGTERM)
-		s.tree.signalOutsideGroup(syscall.SIGTERM)
-		s.signalGroup(syscall.SIGCONT)
+		s.terminate()
 	}
 }
 
 // finished reports whether the run is over. A command that exits by itself may leave processes in
 // the background, which continue without the lock. But if a signal or the loss of the lock cut the
-// run short, nothing was left on purpose: then the remaining processes are ended too, and the run
-// is over, and the lock free, only when all of them have exited.
+// run short, nothing was left on purpose, and what a failed job has left would run beside the next
+// attempt. Then the remaining processes are ended too, and the run is over, and the lock free, only
+// when all of them have exited.
 func (s *supervisor) finished() bool {
-	if !s.mustStop && !(s.interrupted && s.exited) {
+	if s.isJob && s.result != nil && !s.interrupted {
+		s.interrupted = true
+		s.killLater()
+	}
+	if !s.mustStop && !s.mustKill && !(s.interrupted && s.exited) {
 		return s.exited
 	}
 	if s.rescan == nil {
 		s.rescan, s.cleanupFrom = time.Tick(rescanInterval), time.Now()
 	}
-	kill := s.mustStop && s.onLost == killOnLoss
 	remaining := s.tree.members()
 	for _, p := range remaining {
 		switch {
-		case kill:
+		case s.mustKill:
 			_ = p.signal(syscall.SIGKILL)
 		case s.exited && !s.tree.terminated[p.id()]:
 			s.tree.terminated[p.id()] = true
@@ -201,10 +251,10 @@ func (s *supervisor) finished() bool {
 	switch elapsed := time.Since(s.cleanupFrom); {
 	case len(remaining) == 0:
 		return s.exited
-	case s.mustStop && len(unkillables(remaining)) == len(remaining), kill && elapsed > killTimeout:
+	case s.mustStop && (len(unkillables(remaining)) == len(remaining) || s.onLost == killOnLoss && elapsed > killTimeout):
 		s.survivors = processNames(remaining)
 		return true
-	case !s.mustStop && !s.warnedSlow && elapsed >= time.Second:
+	case !s.mustStop && s.exited && !s.warnedSlow && elapsed >= time.Second:
 		s.warnedSlow = true
 		go warn(fmt.Errorf("the command has ended, but processes that it started still run: %s; the lock is kept until they end", processNames(remaining)))
 	}

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"syscall"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
@@ -29,7 +30,7 @@ func runAsGuard([]string) bool { return false }
 
 // run starts the command in a job object and waits for it. If distlock dies the
 // system closes the job, and ends all of its processes. Windows has no SIGTERM,
-// so --on-lost=signal ends the command too.
+// so --on-lost=signal and --max-time end the command at once.
 func (c *child) run() error {
 	j, err := newJobObject(c.onLost != warnOnLoss)
 	if err != nil {
@@ -45,15 +46,24 @@ func (c *child) run() error {
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- c.cmd.Wait() }()
-	lost := c.hold.Done()
+	lost, limit := c.hold.Done(), c.timeLimit()
 	for {
 		select {
 		case err := <-ended:
+			if c.timedOut || c.isJob && err != nil {
+				j.terminate(codeTimedOut)
+			}
+			if c.timedOut {
+				return c.timeoutError()
+			}
 			if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 				return &exitError{code: exit.ExitCode(), err: assignErr}
 			}
 			return err
-		case <-c.signals:
+		case c.stoppedBy = <-c.signals:
+		case <-limit:
+			c.timedOut = true
+			j.terminate(codeTimedOut)
 		case <-lost:
 			lost = nil
 			cause := c.hold.Err()
@@ -101,6 +111,24 @@ func (j *jobObject) assign(p *os.Process) error {
 		return err2
 	}
 	return os.NewSyscallError("AssignProcessToJobObject", err)
+}
+
+// terminate ends the processes of the job, and waits until they have exited.
+func (j *jobObject) terminate(code uint32) {
+	var info struct { // JOBOBJECT_BASIC_ACCOUNTING_INFORMATION
+		_      [4]int64
+		_      [2]uint32
+		active uint32
+		_      uint32
+	}
+	for windows.TerminateJobObject(j.handle, code) == nil {
+		err := windows.QueryInformationJobObject(j.handle, windows.JobObjectBasicAccountingInformation,
+			uintptr(unsafe.Pointer(&info)), uint32(unsafe.Sizeof(info)), nil)
+		if err != nil || info.active == 0 {
+			return
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
 }
 
 // close closes the job, but does not end what the command has left running.

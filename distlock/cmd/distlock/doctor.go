@@ -38,7 +38,8 @@ would make locks unsafe, slow or impossible. Each problem is shown with its fix:
               crash, a wrong clock, a driver that prepares statements behind a
               pooler
   Redis       an eviction policy that drops locks, a replica, a cluster that is
-              not used as one, missing permissions, messages that do not arrive
+              not used as one, missing permissions, messages that do not arrive;
+              the line "jobs" says whether a restart would forget jobs
   RedLock     the same for each server; servers that are down or do not vote yet,
               that forget votes in a crash, or whose clocks differ
   etcd        no compaction, members that are down, a version with a lease bug

@@ -18,6 +18,7 @@ const (
 	codeLost        = 79 // the first that sysexits.h does not use
 	codeSurvivors   = 80 // codeLost, and processes of the command still run
 	codeNoAttempts  = 81 // a job has used all its --attempts
+	codeTimedOut    = 82 // the command was ended at --max-time
 	codeCannotRun   = 126
 	codeNotFound    = 127
 	codeSignal      = 128

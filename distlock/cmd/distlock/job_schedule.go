@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -72,45 +73,77 @@ func parseCrontab(expression string, zone *time.Location) (distlock.Schedule, er
 	}
 	// The parser skips a time that the clock skips, and repeats one that the clock repeats.
 	spec.Location = time.UTC
-	schedule := distlock.InZone(spec, zone)
+	schedule := distlock.InZone(wallSchedule{spec, fields}, zone)
 	if schedule.Next(time.Now()).IsZero() {
 		return nil, errors.New("it is never due")
 	}
 	return schedule, nil
 }
 
-// sundayAsZero rewrites a day-of-week field for the parser, which does not know that 7 is Sunday.
+// A wallSchedule is a crontab expression that computes in UTC, for distlock.InZone.
+type wallSchedule struct {
+	cron.Schedule
+	fields []string
+}
+
+// FollowsClock is the rule of cron(8): the minute or the hour begins with a star.
+func (w wallSchedule) FollowsClock() bool {
+	return w.fields[0] == "@hourly" || len(w.fields) == 5 && (w.fields[0][0] == '*' || w.fields[1][0] == '*')
+}
+
+// sundayAsZero rewrites a day-of-week field for the parser, which knows neither that 7 is Sunday nor
+// that a range may end on Sunday.
 func sundayAsZero(field string) string {
 	items := strings.Split(field, ",")
 	for i, item := range items {
 		days, step, stepped := strings.Cut(item, "/")
-		from, isRange := strings.CutSuffix(days, "-7")
-		first, err := strconv.Atoi(from)
-		every, stepErr := strconv.Atoi(step)
+		from, to, _ := strings.Cut(days, "-")
+		first, last := dayOfWeek(from), dayOfWeek(to)
+		every, err := strconv.Atoi(step)
+		if !stepped {
+			every, err = 1, nil
+		}
 		switch {
-		case item == "7" || item == "7-7":
+		case item == "7":
 			items[i] = "0"
-		case isRange && !stepped:
-			items[i] = from + "-6,0"
-		case isRange && err == nil && stepErr == nil && every > 0:
-			if items[i] = from + "-6/" + step; (7-first)%every == 0 {
-				items[i] += ",0"
+		case first >= 0 && (last == 7 || last == 0 && first > 0) && err == nil && every > 0:
+			var list []string
+			for day := first; day <= 7; day += min(every, 8) {
+				list = append(list, strconv.Itoa(day%7))
 			}
+			items[i] = strings.Join(list, ",")
 		}
 	}
 	return strings.Join(items, ",")
 }
 
-// scheduleZone returns the time zone in which cron(8) reads the schedule. Package time silently
-// takes UTC for a zone that it does not know.
+// dayOfWeek returns the number from 0 to 7 that text is or names, or -1.
+func dayOfWeek(text string) int {
+	if n, err := strconv.Atoi(text); err == nil && n >= 0 && n <= 7 {
+		return n
+	}
+	return slices.Index([]string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}, strings.ToLower(text))
+}
+
+// scheduleZone returns the time zone of a job's schedule. Package time silently takes UTC for a zone
+// that it does not know.
 func scheduleZone() (*time.Location, error) {
 	name := strings.TrimPrefix(cmp.Or(os.Getenv("CRON_TZ"), os.Getenv("TZ")), ":")
-	if name == "" || filepath.IsAbs(name) {
+	switch {
+	case name == "", filepath.IsAbs(name) && os.Getenv("CRON_TZ") == "":
 		return time.Local, nil
+	case filepath.IsAbs(name):
+		data, err := os.ReadFile(name)
+		if err != nil {
+			return nil, fmt.Errorf("the time zone in CRON_TZ cannot be read: %w", err)
+		}
+		if zone, err := time.LoadLocationFromTZData(name, data); err == nil {
+			return zone, nil
+		}
+	default:
+		if zone, err := time.LoadLocation(name); err == nil {
+			return zone, nil
+		}
 	}
-	zone, err := time.LoadLocation(name)
-	if err != nil {
-		return nil, fmt.Errorf("the time zone %s is not known; CRON_TZ or TZ must be a name such as Europe/Berlin", quoteName(name))
-	}
-	return zone, nil
+	return nil, fmt.Errorf("the time zone %s is not known; CRON_TZ or TZ must be a name such as Europe/Berlin", quoteName(name))
 }

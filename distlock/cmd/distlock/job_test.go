@@ -77,6 +77,10 @@ func TestCrontabExpressions(t *testing.T) {
 		{"UTC", "0 0 * * 7", "2026-01-01T00:00:00Z", "01-04 00:00 01-11 00:00 01-18 00:00"},
 		{"UTC", "0 0 * * 6-7", "2026-01-01T00:00:00Z", "01-03 00:00 01-04 00:00 01-10 00:00"},
 		{"UTC", "0 0 * * 1-7/3", "2026-01-01T00:00:00Z", "01-04 00:00 01-05 00:00 01-08 00:00"},
+		{"UTC", "0 0 * * sat-SUN", "2026-01-01T00:00:00Z", "01-03 00:00 01-04 00:00 01-10 00:00"},
+		{"UTC", "0 0 * * 6-0", "2026-01-01T00:00:00Z", "01-03 00:00 01-04 00:00 01-10 00:00"},
+		{"UTC", "0 0 * * mon-sun/3", "2026-01-01T00:00:00Z", "01-04 00:00 01-05 00:00 01-08 00:00"},
+		{"UTC", "0 0 * * sun-sun", "2026-01-01T00:00:00Z", "01-04 00:00 01-11 00:00 01-18 00:00"},
 		{"UTC", "0 0 */2 * mon", "2026-01-01T00:00:00Z", "01-05 00:00 01-19 00:00 02-09 00:00"},
 		{"UTC", "0 0 2 * mon", "2026-01-01T00:00:00Z", "01-02 00:00 01-05 00:00 01-12 00:00"},
 		{"Europe/Berlin", "@monthly", "2028-12-31T12:00:00Z", "01-01 00:00 02-01 00:00 03-01 00:00"},
@@ -214,5 +218,23 @@ func TestChangedScheduleIsNamedAsACause(t *testing.T) {
 	runTool(t, url, 0, "run", "--schedule", "0 12 "+soon.Format("2 1")+" *", "a", "--", self(t), asExit, "0")
 	if _, errs := runTool(t, url, 70, "run", "--once-per", "day", "a", "--", self(t), asExit, "0"); !strings.Contains(errs, "a change of its schedule") {
 		t.Errorf("distlock says %q", errs)
+	}
+}
+
+// cronie takes the path of a zone file for CRON_TZ.
+func TestZoneFileInCronTZ(t *testing.T) {
+	const tokyo = "/usr/share/zoneinfo/Asia/Tokyo"
+	if _, err := os.Stat(tokyo); err != nil {
+		t.Skip(err)
+	}
+	t.Setenv("CRON_TZ", tokyo)
+	if zone, err := scheduleZone(); err != nil || time.Now().In(zone).Format("-07") != "+09" {
+		t.Errorf("the zone is %v, %v", zone, err)
+	}
+	for _, path := range []string{tokyo + "-missing", self(t)} {
+		t.Setenv("CRON_TZ", path)
+		if zone, err := scheduleZone(); err == nil {
+			t.Errorf("%s is read as %v", path, zone)
+		}
 	}
 }

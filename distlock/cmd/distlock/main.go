@@ -18,6 +18,7 @@
 //	79   the lock was lost while the command ran
 //	80   the same, and a process that the command started could not be ended
 //	81   a job has no --attempts left for its slot
+//	82   the command was ended at --max-time
 //	126  the command cannot be run
 //	127  the command was not found
 //

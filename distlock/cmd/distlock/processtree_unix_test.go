@@ -87,19 +87,25 @@ func TestLockIsKeptForTheRestOfTheCommand(t *testing.T) {
 	assertFree(t, url)
 }
 
+// awaitWaiter returns when the lock a has a holder, and a waiter that has its place in the queue.
+func awaitWaiter(t *testing.T, url string) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; {
+		if out, _ := runTool(t, url, 0, "inspect", "--json", "a"); strings.Count(out, `"owner"`) == 2 {
+			return
+		} else if time.Now().After(deadline) {
+			t.Fatalf("nobody waits: %s", out)
+		}
+	}
+}
+
 // Nobody holds the lock, and the waiter that is next was stopped. break does not call that free.
 func TestBreakNamesAStoppedWaiter(t *testing.T) {
 	url := newLockDir(t)
 	holder := start(t, url, "run", "a", "--", self(t), asHolder)
 	holder.holding()
 	waiter := start(t, url, "run", "a", "--", "true")
-	for deadline := time.Now().Add(time.Minute); ; {
-		if out, _ := runTool(t, url, 0, "inspect", "--json", "a"); strings.Count(out, `"owner"`) == 2 {
-			break
-		} else if time.Now().After(deadline) {
-			t.Fatalf("nobody waits: %s", out)
-		}
-	}
+	awaitWaiter(t, url)
 	waiter.signal(syscall.SIGSTOP)
 	var status syscall.WaitStatus
 	if _, err := syscall.Wait4(waiter.cmd.Process.Pid, &status, syscall.WUNTRACED, nil); err != nil {
@@ -211,5 +217,69 @@ func copyFile(t *testing.T, from, to string) {
 	}
 	if err := out.Close(); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// At the limit the command gets SIGTERM, and what ignores that gets SIGKILL. The exit code of the
+// command does not matter then.
+func TestMaxTimeEndsTheProcessTree(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct{ script, killAfter, says string }{
+		"exits with 0":         {`trap 'echo caught; exit 0' TERM; echo $$; while :; do sleep 0.05; done`, "1h", "caught"},
+		"is stopped":           {`trap 'echo caught; exit 0' TERM; echo $$; kill -STOP $$`, "1h", "caught"},
+		"ignores it":           {`trap '' TERM; echo $$; exec sleep 1000`, "50ms", ""},
+		"its child ignores it": {`sh -c 'trap "" TERM; echo $$; exec sleep 1000' & wait`, "50ms", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			url := newLockDir(t)
+			// On a busy machine the limit may come before the script has set its trap.
+			for limit := 200 * time.Millisecond; ; limit *= 2 {
+				x := shell(t, url, test.script, "--max-time", limit.String(), "--kill-after", test.killAfter)
+				x.wait(82)
+				out := remainingLines(x.out)
+				if len(out) == 0 || out[0] == "caught" {
+					continue
+				}
+				if pid, _ := strconv.Atoi(out[0]); syscall.Kill(pid, 0) == nil && !zombie(pid) || strings.Join(out[1:], "") != test.says {
+					t.Errorf("the script printed %q, and must have ended after %q", out, test.says)
+				}
+				assertFree(t, url)
+				return
+			}
+		})
+	}
+}
+
+// The lock of a failed job is free only when its workers have exited. A job that succeeds, and any
+// command under a plain lock, may leave processes behind.
+func TestFailedJobLeavesNoWorkers(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		trap  string
+		flags []string
+		code  int
+		stays bool
+	}{
+		"failed job":        {"-", []string{"--once-per=month", "--kill-after=1h"}, 3, false},
+		"stubborn worker":   {`""`, []string{"--once-per=month", "--kill-after=50ms"}, 3, false},
+		"successful job":    {"-", []string{"--once-per=month"}, 0, true},
+		"failed, not a job": {"-", nil, 3, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			script := `sh -c 'trap ` + test.trap + ` TERM; echo $$; exec sleep 1000' & read -r line; exit ` + strconv.Itoa(test.code)
+			x := shell(t, newLockDir(t), script, test.flags...)
+			worker := pids(t, x)[0]
+			_ = x.in.Close()
+			x.wait(test.code)
+			alive := syscall.Kill(worker, 0) == nil && !zombie(worker)
+			if alive {
+				_ = syscall.Kill(worker, syscall.SIGKILL)
+			}
+			if alive != test.stays {
+				t.Errorf("the worker is alive: %v", alive)
+			}
+		})
 	}
 }

@@ -30,6 +30,8 @@ type runCommand struct {
 	permits   int // of a semaphore; 0: not a semaphore
 	try       bool
 	timeout   time.Duration // 0: none
+	maxTime   time.Duration // 0: none
+	killAfter time.Duration
 	onLost    onLost
 	busyCode  int
 	quiet     bool
@@ -55,6 +57,10 @@ background then run without the lock. distlock forwards signals to COMMAND and
 its descendants. If a signal ends COMMAND, its descendants get SIGTERM, and the
 lock is kept until all have exited. If distlock is killed (kill -9), COMMAND and
 its descendants are killed too, unless --on-lost says otherwise.
+
+At --max-time, COMMAND and its descendants get SIGTERM, and after --kill-after
+SIGKILL. So do the processes that a failed job leaves behind, because they would
+run beside the next attempt.
 
 With --schedule or --once-per, COMMAND is a job: it runs once for each slot,
 however many hosts start it. distlock does not start jobs by itself: call it
@@ -82,6 +88,7 @@ The exit code is that of COMMAND, or 128+N if signal N ended it, or one of these
   79   the lock was lost while COMMAND ran (not with --on-lost=warn)
   80   the lock was lost, and a process that COMMAND started could not be killed
   81   the job has no --attempts left for this slot
+  82   COMMAND was ended at --max-time
   126  COMMAND cannot be run
   127  COMMAND was not found`,
 		Example: `  distlock run nightly-report -- ./report.sh --all
@@ -101,6 +108,8 @@ The exit code is that of COMMAND, or 128+N if signal N ended it, or one of these
 	f.SortFlags = false
 	f.BoolVar(&r.try, "try", false, "do not wait: fail if the lock is held elsewhere")
 	f.DurationVar(&r.timeout, "timeout", 0, "wait no longer than `DURATION`, such as 30s or 5m, also for an unreachable backend (default: no limit)")
+	f.DurationVar(&r.maxTime, "max-time", 0, "end COMMAND when it has run for `DURATION`, such as 2h (default: no limit)")
+	f.DurationVar(&r.killAfter, "kill-after", 30*time.Second, "send SIGKILL `DURATION` after SIGTERM, at --max-time or after a job has failed")
 	f.BoolVar(&r.shared, "shared", false, "hold the reader-writer lock NAME for reading, together with others")
 	f.BoolVar(&r.exclusive, "exclusive", false, "hold the reader-writer lock NAME for writing, alone")
 	f.IntVar(&r.permits, "semaphore", 0, "hold one of `N` permits of the semaphore NAME")
@@ -129,6 +138,12 @@ func (r *runCommand) parse(cmd *cobra.Command, args []string) error {
 		return errors.New("--try does not wait, so it takes no --timeout")
 	case given("timeout") && r.timeout <= 0:
 		return errors.New("--timeout must be longer than 0; use --try not to wait at all")
+	case given("max-time") && r.maxTime <= 0:
+		return errors.New("--max-time must be longer than 0")
+	case r.killAfter <= 0:
+		return errors.New("--kill-after must be longer than 0")
+	case given("kill-after") && !given("max-time") && !given("schedule") && !given("once-per"):
+		return errors.New("--kill-after needs --max-time, --schedule or --once-per")
 	case given("semaphore") && r.permits < 1:
 		return errors.New("--semaphore must be at least 1")
 	case r.busyCode < 0 || r.busyCode > 255:
@@ -200,6 +215,8 @@ func (r *runCommand) runChild(path string, h distlock.Handle, signals chan os.Si
 		hold:    h,
 		onLost:  r.onLost,
 		signals: signals,
+
+		maxTime: r.maxTime, killAfter: r.killAfter, isJob: r.schedule != nil,
 	}
 	return c, c.run()
 }

@@ -145,7 +145,7 @@ func TestTerminalLineFollowsTheHolder(t *testing.T) {
 	first := start(t, url, "run", "a", "--", self(t), asHolder)
 	first.holding()
 	second := start(t, url, "run", "a", "--", self(t), asHolder)
-	second.expect(second.errs, "distlock: waiting")
+	awaitWaiter(t, url)
 	c := openConsole(t, url, "run", "a", "--", "true")
 	c.await(fmt.Sprintf("held by pid %d on ", first.cmd.Process.Pid))
 	first.release()
