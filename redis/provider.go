@@ -141,8 +141,8 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 // deployment, checks that a cluster is used through a cluster client and that notifications
 // arrive, and acquires and releases a lock. The report's facts are the "version", the "mode"
 // ("standalone", "sentinel" or "cluster"), the number of "servers" that grant locks, how
-// "waiters" learn of their turn, the effect of a server "crash", and the "eviction" policy if the
-// server has a limit. Check fails if the server grants no lock now.
+// "waiters" learn of their turn, the effect of a server "crash", whether "jobs" and values survive
+// a restart, and the "eviction" policy if the server has a limit. Check fails if the server grants no lock now.
 //
 // Without the permission for INFO, the version and the eviction policy stay unknown, and a
 // warning says so. How often a server with an append-only file writes to the disk can be

@@ -274,7 +274,8 @@ func (l *RedLock) BreakHolds(ctx context.Context, kind core.Kind, name string, s
 // votes would be detected, and how far apart the servers' clocks are. It also acquires and
 // releases a lock. A warning about one server begins with its address. The report's facts
 // are the "version" of the first server that reports one, the "mode", which is "redlock",
-// how many "servers" are up, and whether their "clocks" agree.
+// how many "servers" are up, whether their "clocks" agree, and whether "jobs" and values survive
+// a restart of all servers.
 //
 // Without the permission for INFO, a restart is not detected, and a warning says what that
 // means for the server.

@@ -151,3 +151,18 @@ func TestRedLock(t *testing.T) {
 		doctor(t, url, 69).unusable(t, "no majority")
 	})
 }
+
+// Locks need no disk, so a server that would forget its jobs is still healthy.
+func TestDoctorSaysWhetherRedisForgetsJobs(t *testing.T) {
+	t.Parallel()
+	for want, cfg := range map[string]testenv.RedisConfig{
+		"forgets jobs":      {},
+		"last snapshot":     {Settings: map[string]string{"save": "3600 1"}},
+		"survive a restart": {Settings: map[string]string{"appendonly": "yes"}},
+	} {
+		d := doctor(t, testenv.NewRedis(t, cfg).URL(), 0)
+		if !strings.Contains(d.Facts["jobs"], want) {
+			t.Errorf("with %v, jobs %s", cfg.Settings, d.Facts["jobs"])
+		}
+	}
+}

@@ -40,6 +40,7 @@ func Check(ctx context.Context, l *RedLock) (*core.Report, error) {
 			continue
 		}
 		r.Servers++
+		r.Forgets = r.Forgets || f.Forgets
 		r.Version = cmp.Or(r.Version, f.Version)
 		for _, w := range f.Warnings {
 			r.Warn("%s: %s", addr, w)
@@ -73,6 +74,7 @@ func Check(ctx context.Context, l *RedLock) (*core.Report, error) {
 			"mode":    "redlock",
 			"servers": fmt.Sprintf("%d of %d are up", r.Servers, n),
 			"clocks":  clocks,
+			"jobs":    r.JobsFact(),
 		},
 		Warnings: r.Warnings,
 	}, nil

@@ -30,6 +30,7 @@ func Check(ctx context.Context, p *Provider) (*core.Report, error) {
 			"servers": strconv.Itoa(r.Servers),
 			"waiters": map[bool]string{true: "are woken by messages", false: "poll"}[r.push],
 			"crash":   cmp.Or(r.crash, "forgets nothing"),
+			"jobs":    r.JobsFact(),
 		},
 		Warnings: r.Warnings,
 	}
@@ -53,6 +54,7 @@ type HealthCheck struct {
 	replicas bool   // the last server has some
 	failover string // how long a cluster may take to replace a master, "" if no master has a replica
 	Eviction string // the policy of a server that may evict, or ""
+	Forgets  bool   // some server is not known to have an append-only file
 	Warnings []string
 
 	standalone bool // the last server is known to be in no cluster
@@ -121,6 +123,7 @@ func (h *HealthCheck) CheckServer(ctx context.Context, p *Provider, c *goredis.C
 	call, err := all.Command(ctx, c, "info")
 	switch {
 	case goredis.IsPermissionError(err):
+		h.Forgets = true
 		h.Warn("INFO is not permitted, so the version and the eviction policy are not known; grant +info")
 		return nil
 	case err != nil:
@@ -131,6 +134,7 @@ func (h *HealthCheck) CheckServer(ctx context.Context, p *Provider, c *goredis.C
 		h.Version = "valkey " + infoField(info, "valkey_version")
 	}
 	h.aof, h.replicas = infoField(info, "aof_enabled"), infoField(info, "slave0") != ""
+	h.Forgets = h.Forgets || h.aof != "1"
 	h.standalone = infoField(info, "cluster_enabled") == "0"
 	if tooOld(infoField(info, "redis_version")) {
 		h.Warn("the version %s is older than 6.0, with which this is tested", h.Version)
@@ -162,6 +166,15 @@ func (h *HealthCheck) checkEviction(ctx context.Context, p *Provider, c *goredis
 	if _, _, err := p.scan(ctx, c, "0", ""); goredis.IsPermissionError(err) {
 		h.Warn("SCAN is not permitted, so on this server that evicts, the key of a holder that has died stays until its name is used again; grant +scan")
 	}
+}
+
+// JobsFact says what a restart does to jobs. Many servers hold only locks, which need no disk, so
+// that is a fact and not a warning. INFO does not tell whether a server saves snapshots.
+func (h *HealthCheck) JobsFact() string {
+	if h.Forgets {
+		return "may run again after a restart: without appendonly yes, the server forgets jobs and values, all or those since its last snapshot"
+	}
+	return "survive a restart, as do values"
 }
 
 // checkPersistence finds out whether a server may forget its last holds in a crash. With default
