@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // AcquireAll acquires all of the locks, or none, and returns one [Handle] for them, which
@@ -20,36 +21,58 @@ import (
 //
 // Passing a semaphore several times requests that many permits, as [Permits] does. Passing no
 // lock, or any other lock of one provider twice, is an error that matches [ErrInvalid]. ctx
-// limits the whole wait. Any other error comes from the lock that could not be acquired, or
-// from a lock that was lost while AcquireAll waited for the others, which ends the wait.
+// limits the whole wait. The wait outlasts an outage: if that costs a lock which AcquireAll has
+// already got, it releases the others and begins again. Any other loss of such a lock, as by
+// [Break] or [Terms.MaxHold], ends the wait with its error, and so does a lock that cannot be acquired.
 // Before AcquireAll returns an error it releases the locks that it got, concurrently, within
 // one release timeout.
 func AcquireAll(ctx context.Context, locks ...Lock) (Handle, error) {
-	return acquireAll(ctx, locks, acquireStep.acquire)
-}
-
-// TryAcquireAll is [AcquireAll] with a single attempt at each lock. If one of them
-// is held elsewhere the error matches [ErrNotAcquired].
-func TryAcquireAll(ctx context.Context, locks ...Lock) (Handle, error) {
-	return acquireAll(ctx, locks, acquireStep.tryAcquire)
-}
-
-func acquireAll(ctx context.Context, locks []Lock, take func(acquireStep, context.Context, *composite) error) (Handle, error) {
 	steps, err := orderedSteps(locks)
 	if err != nil {
 		return nil, err
 	}
-	c, all := newComposite(), false
+	for {
+		c := newComposite()
+		h, err := c.acquire(ctx, steps, true)
+		if !c.waits.lostInOutage(err) || sleepJittered(ctx, restartDelay) != nil {
+			return h, err
+		}
+	}
+}
+
+// restartDelay is the pause before AcquireAll begins again.
+const restartDelay = 50 * time.Millisecond
+
+// TryAcquireAll is [AcquireAll] with a single attempt at each lock. If one of them
+// is held elsewhere the error matches [ErrNotAcquired].
+func TryAcquireAll(ctx context.Context, locks ...Lock) (Handle, error) {
+	steps, err := orderedSteps(locks)
+	if err != nil {
+		return nil, err
+	}
+	return newComposite().acquire(ctx, steps, false)
+}
+
+// acquire executes the steps and returns c, or else releases what they have acquired.
+func (c *composite) acquire(ctx context.Context, steps []acquireStep, wait bool) (Handle, error) {
+	all := false
 	defer func() {
 		if !all {
 			_ = c.Release(context.WithoutCancel(ctx)) // The error of the acquire matters more.
 		}
 	}()
-	waiting := ctx
-	if len(steps) > 1 || steps[0].count > 1 { // Stop waiting once a member is lost.
-		alive, stop := c.untilLost(ctx)
+	waiting, take := ctx, acquireStep.tryAcquire
+	several := len(steps) > 1 || steps[0].count > 1
+	if several { // Stop once a member is lost.
+		var stop context.CancelFunc
+		waiting, stop = c.untilLost(ctx)
 		defer stop()
-		waiting = c.waits.track(alive)
+	}
+	if wait {
+		take = acquireStep.acquire
+	}
+	if wait && several {
+		waiting = c.waits.track(waiting)
 	}
 	for _, s := range steps {
 		if err := take(s, waiting, c); err != nil {

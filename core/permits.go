@@ -17,7 +17,7 @@ import (
 // nobody starves. While the caller waits for its last permit, the permits that it already has
 // are idle, and that time counts towards their [Terms.MaxHold]. A process that is stopped
 // while it collects keeps only the permits that it has: waiters take the others within a few
-// seconds.
+// seconds. After an outage in which its permits have expired, the caller collects them again.
 //
 // TryAcquire succeeds if n permits are free, however many callers try for n at the same time.
 // Permits are acquired one by one, so a try for more than are free holds the free permits for

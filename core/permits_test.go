@@ -156,3 +156,37 @@ func TestLossOfAPermitJustBeforeTheDeadline(t *testing.T) {
 		}
 	})
 }
+
+// An outage that is longer than the lease costs the gate and what was collected. The wait begins again.
+func TestWaitsForSeveralOutlastAnOutage(t *testing.T) {
+	for name, acquire := range map[string]func(context.Context, core.Provider) (core.Handle, error){
+		"permits": func(ctx context.Context, p core.Provider) (core.Handle, error) {
+			return core.Permits(p.NewSemaphore("gpu", 3), 3).Acquire(ctx)
+		},
+		"locks": func(ctx context.Context, p core.Provider) (core.Handle, error) {
+			return core.AcquireAll(ctx, p.NewLock("a"), p.NewSemaphore("gpu", 1))
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server := memory.NewServer()
+			held, err := open(t, &memory.Options{Server: server}).NewSemaphore("gpu", 3).Acquire(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			var down atomic.Bool
+			p := open(t, &memory.Options{Server: server, Lease: time.Second, Fault: func(context.Context, memory.Message) error {
+				if down.Load() {
+					return errors.New("down")
+				}
+				return nil
+			}})
+			time.AfterFunc(time.Second, func() { down.Store(true) })
+			time.AfterFunc(time.Minute, func() { down.Store(false) })
+			time.AfterFunc(2*time.Minute, func() { _ = held.Release(t.Context()) })
+			h, err := acquire(t.Context(), p)
+			if err != nil || h.Err() != nil || held.Err() == nil {
+				t.Errorf("%s: the wait returned %v, and the earlier holder reports %v", name, err, held.Err())
+			}
+		})
+	}
+}

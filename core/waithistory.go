@@ -18,16 +18,18 @@ type waitHistory struct {
 	start     time.Time
 	lastGrant time.Time // when the last wait for a holder ended with a grant
 	reason    error     // what the current acquire waits for, or nil
+	outage    bool      // an acquire has waited for an unavailable backend
 }
 
 // track returns a context through which acquires report why they wait. Package driver looks up
-// the callback under the key EventWaiting, which both packages can name.
+// the callback under the key EventWaiting, which both packages can name. The callback also
+// marks a TryAcquire as a part of this wait.
 func (w *waitHistory) track(ctx context.Context) context.Context {
 	w.start = time.Now()
 	outer, nested := ctx.Value(EventWaiting).(func(error))
 	return context.WithValue(ctx, EventWaiting, func(reason error) {
 		w.mu.Lock()
-		w.reason = reason
+		w.reason, w.outage = reason, w.outage || errors.Is(reason, ErrUnavailable)
 		w.mu.Unlock()
 		if nested {
 			outer(reason)
@@ -59,4 +61,22 @@ func (w *waitHistory) wrapError(ctx context.Context, name string, err error) err
 		return err
 	}
 	return &Error{Op: "acquire", Name: name, Err: fmt.Errorf("%w; gave up waiting: %w", ErrNotAcquired, ctx.Err())}
+}
+
+// lostInOutage reports whether err is the loss of a member or a gate that an outage explains: its
+// lease has run out unrenewed, or its backend has been unavailable.
+func (w *waitHistory) lostInOutage(err error) bool {
+	if !errors.Is(err, ErrLost) || errors.Is(err, ErrClosed) {
+		return false
+	}
+	_, expired := errors.AsType[leaseExpiry](err)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return expired || w.outage || errors.Is(err, ErrUnavailable)
+}
+
+// A leaseExpiry is the cause of a loss in which no renewal succeeded in time; see core/internal/lease.
+type leaseExpiry interface {
+	error
+	LeaseExpired()
 }

@@ -61,11 +61,19 @@ func (e *Entry) cause() error {
 	case e.final:
 		return fmt.Errorf("it was held for the longest time allowed, %v", e.maxHold)
 	case e.lastErr != nil:
-		return fmt.Errorf("the lease expired; the last attempt to renew it failed: %w", e.lastErr)
+		return expiryError{fmt.Errorf("the lease expired; the last attempt to renew it failed: %w", e.lastErr)}
 	default:
-		return errors.New("the lease expired before it was renewed")
+		return expiryError{errors.New("the lease expired before it was renewed")}
 	}
 }
+
+// An expiryError says that no renewal succeeded in time.
+type expiryError struct{ error }
+
+func (e expiryError) Unwrap() error { return errors.Unwrap(e.error) }
+
+// LeaseExpired lets package core, which cannot import this one, recognize the error.
+func (expiryError) LeaseExpired() {}
 
 // renewTimeout returns how long the renewal of a lease may take; a batch gets the shortest
 // timeout of its leases. The renewal of a short grant must leave time for a retry: without a
