@@ -26,11 +26,11 @@ type Store struct {
 }
 
 var (
-	_ record.InexactClock = (*Store)(nil)
-	_ record.Watcher      = (*Store)(nil)
-	_ record.Lister       = (*Store)(nil)
-	_ record.Scanner      = (*Store)(nil)
-	_ record.Examiner     = (*Store)(nil)
+	_ record.AdjustableSkew = (*Store)(nil)
+	_ record.Watcher        = (*Store)(nil)
+	_ record.Lister         = (*Store)(nil)
+	_ record.Scanner        = (*Store)(nil)
+	_ record.Examiner       = (*Store)(nil)
 )
 
 // NewStore returns a store that uses only Lease and ClockSkew of the options. [Store.Close] frees it.
@@ -60,6 +60,9 @@ func (s *Store) Close() error {
 
 // ClockError implements [record.InexactClock]. The Date header has whole seconds.
 func (s *Store) ClockError() (resolution, skew time.Duration) { return time.Second, s.skew }
+
+// DefaultSkew implements [record.AdjustableSkew].
+func (*Store) DefaultSkew() time.Duration { return defaultClockSkew }
 
 // MaxValueSize returns the length of the longest value that fits into a Lease.
 func (s *Store) MaxValueSize() int { return maxValue }

@@ -57,6 +57,8 @@ const (
 
 	// DefaultCollection is the name of the collection, unless Options.Collection is set.
 	DefaultCollection = "distlock_records"
+
+	defaultClockSkew = 500 * time.Millisecond
 )
 
 // Options change how a provider works. The zero value, and nil, mean the defaults. Only Collection
@@ -107,7 +109,7 @@ type Options struct {
 func (o Options) withDefaults(database string) (Options, error) {
 	o.Collection = cmp.Or(o.Collection, DefaultCollection)
 	o.Lease = cmp.Or(o.Lease, 30*time.Second)
-	o.ClockSkew = cmp.Or(o.ClockSkew, 500*time.Millisecond)
+	o.ClockSkew = cmp.Or(o.ClockSkew, defaultClockSkew)
 	switch namespace := database + "." + o.Collection; {
 	case database == "" || len(database) > 63 || strings.ContainsAny(database, "/\\. \"$\x00"):
 		return o, lockurl.Invalid(`the name of the database must have 1 to 63 bytes, and no space or any of / \ . " $`)

@@ -86,6 +86,9 @@ func (s *store) ClockError() (resolution, skew time.Duration) {
 	return time.Millisecond, s.opts.ClockSkew
 }
 
+// DefaultSkew implements record.AdjustableSkew.
+func (*store) DefaultSkew() time.Duration { return defaultClockSkew }
+
 // write runs a write command on the primary, and waits until a majority has the result in its journal. It
 // does not use the methods of mongo.Collection, because the driver retries those if the client says so, and the
 // result of a second attempt says nothing about the first.

@@ -259,6 +259,22 @@ func reportWait(ctx context.Context, reason error) {
 	}
 }
 
+// AsWait returns a context for a TryAcquire whose caller goes on to wait if the object is held.
+// A backend does not give such an attempt the shortcuts of a caller that tries only once, such as
+// trusting a server's clock.
+func AsWait(ctx context.Context) context.Context {
+	if IsWait(ctx) {
+		return ctx
+	}
+	return context.WithValue(ctx, core.EventWaiting, func(error) {})
+}
+
+// IsWait reports whether ctx comes from [AsWait], or from a function of package core that waits.
+func IsWait(ctx context.Context) bool {
+	_, ok := ctx.Value(core.EventWaiting).(func(error))
+	return ok
+}
+
 // noteWaiting records why the attempt waits, and sends EventWaiting once.
 func (a *attempt) noteWaiting(ctx context.Context, err error) {
 	reportWait(ctx, err)

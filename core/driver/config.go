@@ -44,6 +44,10 @@ type Config struct {
 	// ReleaseTimeout bounds one release. Default: 5 s.
 	ReleaseTimeout time.Duration
 
+	// Latency, unless it is nil, lengthens ReleaseTimeout while the backend replies slowly, up to half
+	// of the lease. The backend records its requests there.
+	Latency *Latency
+
 	// GiveBackTimeout limits the retries of a release in the background. Default: 10 s, or the
 	// lease if that is longer.
 	GiveBackTimeout time.Duration

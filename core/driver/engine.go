@@ -92,7 +92,7 @@ func (e *Engine) Close() error {
 	for _, h := range held {
 		h.lose(core.ErrClosed)
 	}
-	timer := time.AfterFunc(e.cfg.ReleaseTimeout, e.cancelReleases)
+	timer := time.AfterFunc(e.releaseTimeout(), e.cancelReleases)
 	e.work.Wait()
 	timer.Stop()
 	e.cancelReleases()
@@ -136,13 +136,13 @@ func (e *Engine) retryRelease(undo func(ctx context.Context) error, failed core.
 	start := e.clock.Now()
 	parent, timeout := e.releaseCtx, e.cfg.GiveBackTimeout
 	if e.ctx.Err() != nil { // Close waits for this release, which gets a whole timeout of its own.
-		parent, timeout = context.Background(), e.cfg.ReleaseTimeout
+		parent, timeout = context.Background(), e.releaseTimeout()
 	}
 	ctx, cancel := context.WithTimeout(parent, timeout)
 	defer cancel()
 	pause := Backoff{Min: 20 * time.Millisecond, Max: time.Second}
 	for {
-		once, cancel := context.WithTimeout(ctx, e.cfg.ReleaseTimeout)
+		once, cancel := context.WithTimeout(ctx, e.releaseTimeout())
 		err := undo(once)
 		cancel()
 		if claimEnded(err) {
@@ -333,12 +333,16 @@ func (e *Engine) outageBackoff() Backoff {
 	return Backoff{Min: min(e.cfg.Backstop.Min, 50*time.Millisecond), Max: min(e.cfg.Backstop.Max, time.Second)}
 }
 
+func (e *Engine) releaseTimeout() time.Duration {
+	return e.cfg.Latency.releaseTimeout(e.cfg.ReleaseTimeout)
+}
+
 // releaseContext bounds a release by ctx and the timeout.
 func (e *Engine) releaseContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if e.cfg.NeverBlocks || e.cfg.BoundsItself {
 		return ctx, func() {}
 	}
-	return WithTimeout(ctx, e.cfg.ReleaseTimeout)
+	return WithTimeout(ctx, e.releaseTimeout())
 }
 
 // checkTerms returns an error for terms that no claimer can support.

@@ -364,7 +364,7 @@ func (h *hold) releaseClaim(ctx context.Context, entry *lease.Entry) error {
 	if !claimEnded(err) {
 		e.work.Go(func() { e.retryRelease(h.claim.Release, h.event(core.EventGiveBackFailed)) })
 		if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-			err = fmt.Errorf("%w: no reply within %v: %w", core.ErrUnavailable, e.cfg.ReleaseTimeout, err)
+			err = fmt.Errorf("%w: no reply within %v: %w", core.ErrUnavailable, e.releaseTimeout().Round(time.Millisecond), err)
 		}
 	}
 	h.leaveQueue()

@@ -206,7 +206,7 @@ var (
 func (w *batchWriter) awaitSlot(req *slotRequest) error {
 	queuedWith, urgent := w.batch[0].priority, w.setThrottled(true)
 	defer w.setThrottled(false)
-	timeout := time.NewTicker(requestTimeout)
+	timeout := time.NewTicker(usualTimeout)
 	defer timeout.Stop()
 	for granted := false; !granted; {
 		select {
@@ -216,7 +216,7 @@ func (w *batchWriter) awaitSlot(req *slotRequest) error {
 		case <-w.p.requests.ctx.Done():
 			return core.ErrClosed
 		case <-timeout.C:
-			if w.p.limiter.stalled() {
+			if w.p.limiter.stalled(w.p.requests.timeout()) {
 				return errStalled
 			}
 		}

@@ -21,6 +21,9 @@ type cachedRecord struct {
 	Record
 	at     time.Time
 	timers leaseTimers // never modified, only replaced
+
+	// The process has watched the record from firstLook to lastLook, with no gap longer than shortWaitMargin.
+	firstLook, lastLook time.Time
 }
 
 const maxCached = 4096
@@ -37,7 +40,8 @@ func (c *recordCache) put(key string, r Record, sent time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old := c.records[key]; old.Version < r.Version || old.Version == r.Version && old.at.Before(sent) {
-		c.set(key, cachedRecord{r, sent, old.timers})
+		old.Record, old.at = r, sent
+		c.set(key, old)
 	}
 }
 
@@ -46,7 +50,8 @@ func (c *recordCache) putEvent(key string, r Record) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if old := c.records[key]; old.Version <= r.Version {
-		c.set(key, cachedRecord{r, time.Now(), old.timers})
+		old.Record, old.at = r, time.Now()
+		c.set(key, old)
 	}
 }
 
@@ -55,7 +60,15 @@ func (c *recordCache) observe(key string, s *state) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if cached := c.records[key]; len(cached.timers)+len(s.entries) > 0 {
-		cached.timers = cached.timers.observe(s, time.Now())
+		now := time.Now()
+		if now.Sub(cached.lastLook) > shortWaitMargin {
+			cached.firstLook = now
+		}
+		cached.timers, cached.lastLook = cached.timers.observe(s, now), now
+		for i := range s.entries {
+			e := &s.entries[i]
+			e.recent = e.deadline.Sub(cached.firstLook) > e.timerDuration()
+		}
 		c.set(key, cached)
 	}
 }

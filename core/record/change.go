@@ -261,7 +261,7 @@ func (w *batchWriter) loadCached() (snap snapshot, usable bool) {
 	usable = usable && snap.Version > w.usedVersion
 	if _, watched := w.p.store.(Watcher); watched && usable {
 		s, err := decode(snap.Record)
-		usable = err == nil && !slices.ContainsFunc(s.entries, func(e entry) bool { return e.expired(snap.clock) || e.tooLong(snap.clock) })
+		usable = err == nil && !slices.ContainsFunc(s.entries, func(e entry) bool { return e.expiredInStore(snap.clock) || e.tooLong(snap.clock) })
 	}
 	return snap, usable
 }
@@ -275,7 +275,7 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 	s.maxIssued = max(s.version, snap.maxSeen)
 	if s.version <= 1 && snap.clock.inexact {
 		// A record with this key may have been deleted just now, with tokens from a clock that is ahead.
-		s.maxIssued = max(s.maxIssued, uint64(snap.clock.latest+(w.p.clock.resolution+w.p.clock.skew).Microseconds()))
+		s.maxIssued = max(s.maxIssued, uint64(snap.clock.latest+(w.p.clock.resolution+w.p.clock.tokenLead).Microseconds()))
 	}
 	for _, c := range w.batch {
 		write = c.apply(s, snap.clock) || write

@@ -11,6 +11,7 @@ import (
 type storeClock struct {
 	inexact          bool
 	resolution, skew time.Duration // see InexactClock; constant
+	tokenLead        time.Duration // see AdjustableSkew; constant
 
 	mu             sync.Mutex
 	tolerance      time.Duration // a greater deviation of the store's clock counts as a jump

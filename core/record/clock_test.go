@@ -119,3 +119,36 @@ func TestCheckComparesClocks(t *testing.T) {
 		}
 	})
 }
+
+// With a lease that is long enough, locks work on a store whose requests take longer than the usual timeout.
+func TestSlowStore(t *testing.T) {
+	for _, own := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			store, opts, terms := new(recordtest.Memory), record.Options{Lease: 2 * time.Minute}, core.Terms{}
+			if own {
+				opts.Lease, terms.Lease = 0, opts.Lease
+			}
+			h := acquire(t, core.WithTerms(open(t, &network{Memory: store, roundTrip: 8 * time.Second}, opts).NewLock("a"), terms))
+			time.Sleep(time.Hour)
+			release(t, h)
+			if _, err := open(t, store, record.Options{}).NewLock("a").TryAcquire(t.Context()); err != nil {
+				t.Errorf("after the release TryAcquire returned %v", err)
+			}
+		})
+	}
+}
+
+// A long lease does not make a caller wait longer for a dead connection, or for a release in an outage.
+func TestTimeoutsStayShortOnAQuickStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &hangingOnce{Memory: new(recordtest.Memory)}
+		p, began := open(t, store, record.Options{Lease: time.Hour}), time.Now()
+		store.hangNext.Store(true)
+		h := acquire(t, p.NewLock("a"))
+		store.hangNext.Store(true)
+		_ = h.Release(t.Context())
+		if took := time.Since(began); took > 11*time.Second {
+			t.Errorf("an acquire and a release took %v", took)
+		}
+	})
+}

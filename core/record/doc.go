@@ -42,14 +42,20 @@
 //
 // # Stores without an exact clock
 //
-// On a store with an [InexactClock], a lease expires in two ways. A process that has seen it unrenewed
-// for its whole duration removes it, whatever any clock shows; so a waiter follows a dead holder after one
-// lease. A process that has not watched for so long removes it once the store's time has passed its end by
-// the allowed skew. Exclusion then depends on the store's clocks being no further apart than that.
+// On a store with an [InexactClock], a process removes a lease once it has seen it unrenewed for its whole
+// duration, whatever any clock shows. So a waiter follows a dead holder one lease after it has first seen that
+// holder's last renewal, even if the holder died long ago. Two kinds of callers cannot watch for so long, and
+// also accept a lease that is over by the store's time:
 //
-// The first token of a new record is ahead of the time by the resolution and the skew, and so above the
-// tokens of a deleted predecessor. One exception remains: tokens may go back if a record is deleted by
-// hand right after its creation, within the resolution plus the actual difference between the clocks.
+//   - a TryAcquire, if the lease has been over for the allowed skew, unless it is a part of a wait ([driver.AsWait]);
+//   - a wait whose deadline comes first, if the lease has been over for ten minutes more.
+//
+// Against these callers, exclusion depends on the store's clocks being no further apart than that. A sweep
+// depends on their being no further apart than [Options].Retention.
+//
+// The first token of a new record is ahead of the time by the resolution and the skew (see [AdjustableSkew]), and
+// so above the tokens of a deleted predecessor. Tokens may go back only if a record is deleted by hand and the
+// clocks differ by more than that, or right after its creation, within the resolution plus their actual difference.
 //
 // # Load
 //

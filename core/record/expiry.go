@@ -18,6 +18,11 @@ type leaseID struct {
 
 func (e *entry) leaseID() leaseID { return leaseID{e.id, e.expires} }
 
+// timerDuration is a little longer than the lease, because clocks may differ in speed.
+func (e *entry) timerDuration() time.Duration {
+	return time.Duration(e.lease+e.lease/1000) * time.Microsecond
+}
+
 // leaseTimers has, for each lease in a record, the local time at which the lease has certainly expired.
 type leaseTimers map[leaseID]time.Time
 
@@ -28,7 +33,7 @@ func (timers leaseTimers) observe(s *state, now time.Time) leaseTimers {
 	for i := range s.entries {
 		e := &s.entries[i]
 		if e.deadline = timers[e.leaseID()]; e.deadline.IsZero() {
-			e.deadline = now.Add(time.Duration(e.lease+e.lease/1000) * time.Microsecond) // Clocks may differ in speed.
+			e.deadline = now.Add(e.timerDuration())
 		}
 		next[e.leaseID()] = e.deadline
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // This file translates between the entries of a state and Record.Holder, which other programs read and write.
@@ -15,14 +16,15 @@ import (
 // foreignToken makes the entry of a foreign holder count as a holder. It is never shown or stored.
 const foreignToken = 1
 
-// importHolder records the holder that the store has returned. If another program wrote it, that program
-// has ended our holds, after waiting for their lease. Its own hold, if it has one, becomes an exclusive
-// entry, with defaultLease if it states none.
+// importHolder records the holder that the store has returned. If that is another program's, it becomes
+// an exclusive entry before ours, with defaultLease if it states none.
+//
+// Our holders stay, because the other program may not have waited for their leases: a late release of
+// client-go empties the holder, whoever that is. A holder beside a foreign one is lost at its next renewal,
+// and releases its entry afterwards. So a foreign write never lets one of our attempts in before the handle
+// of another has ended.
 func (s *state) importHolder(h PublicHolder, defaultLease time.Duration) {
 	s.published = h
-	if h.Foreign {
-		s.entries = s.entries[s.holders():]
-	}
 	if h.Foreign && h.Identity != "" {
 		if h.Lease <= 0 {
 			h.Lease = defaultLease
@@ -37,6 +39,17 @@ func (s *state) importHolder(h PublicHolder, defaultLease time.Duration) {
 	if s.holders() > 0 {
 		s.publishedLease = s.entries[0].leaseID()
 	}
+}
+
+// heldByOther reports whether another program holds the object.
+func (s *state) heldByOther() bool { return len(s.entries) > 0 && s.entries[0].foreign }
+
+// holdID returns the core.Holder.ID of a holder. A foreign one has no token.
+func (e *entry) holdID() string {
+	if e.foreign {
+		return "foreign-" + strconv.FormatUint(e.id^uint64(e.since), 36)
+	}
+	return driver.TokenID(e.token)
 }
 
 // toRecord returns the record of the state, with its first holder. The entry of a foreign holder is not stored.

@@ -36,7 +36,7 @@ func (c *claimer) WithLease(lease time.Duration) (driver.Claimer, error) {
 	if most := min(maxLease, c.p.opts.Retention); lease > most {
 		return nil, fmt.Errorf("%w: the lease is %v; it must be at most %v", core.ErrInvalid, lease, most)
 	}
-	c.p.clock.allowLease(lease)
+	c.p.allowLease(lease)
 	other := c.p.newClaimer(c.kind, c.name, c.limit)
 	other.lease = lease
 	if c.kind == core.KindLock {
@@ -214,7 +214,7 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	if err := h.c.p.holdBack.pending(ctx, h.c.lease); err != nil {
 		return nil, clockBounds{}, err
 	}
-	a := acquireStep{h: h, mayWait: mayWait}
+	a := acquireStep{h: h, mayWait: mayWait, patience: patienceOf(ctx, mayWait)}
 	c := change{key: h.c.key, priority: priorityAcquire, startsLease: true, maxAge: maxAge, apply: a.apply, slow: slow}
 	if err := h.c.p.execute(ctx, &c, &h.pending); err != nil {
 		return nil, clockBounds{}, err
@@ -222,10 +222,20 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	return c.state, a.t, a.finish(ctx, &c)
 }
 
+// patienceOf returns for how long the caller of an acquire watches a holder.
+func patienceOf(ctx context.Context, mayWait bool) patience {
+	if !mayWait && !driver.IsWait(ctx) {
+		return patience{until: time.Now()}
+	}
+	deadline, _ := ctx.Deadline()
+	return patience{until: deadline, waits: true}
+}
+
 // An acquireStep is the part of a change that acquires the object for an attempt.
 type acquireStep struct {
-	h       *hold
-	mayWait bool
+	h        *hold
+	mayWait  bool
+	patience patience
 
 	// The result of the last call of apply.
 	t        clockBounds
@@ -235,6 +245,7 @@ type acquireStep struct {
 
 func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 	var at int
+	t.patience = a.patience
 	a.t, a.refusal, s.name = t, nil, a.h.c.longName
 	if at, write, a.extended = a.h.lease.acquire(s, a.h.newEntry(), a.mayWait, t); at < 0 {
 		a.refusal = &core.HeldError{Holder: holderOf(a.h.c.kind, s.entries[0])}
@@ -358,6 +369,9 @@ func (h *hold) WriteWord(ctx context.Context, text string) error {
 func lostError(s *state) error {
 	if s.version == 0 {
 		return fmt.Errorf("%w: the record of the lock is gone: it was deleted, or its table was dropped", core.ErrLost)
+	}
+	if s.heldByOther() {
+		return fmt.Errorf("%w: another program has taken the lock, as %q", core.ErrLost, s.published.Identity)
 	}
 	return fmt.Errorf("%w: the lease has run out, or an operator broke the lock", core.ErrLost)
 }

@@ -70,8 +70,10 @@ func (p *Provider) appendStatus(all []core.Status, kind core.Kind, key string, r
 	if err != nil {
 		return nil, err
 	}
-	s.removeExpired(clockBounds{earliest: r.Now.Add(-p.clock.skew).UnixMicro(), stableFor: math.MaxInt64, local: time.Now()})
-	if len(s.entries) == 0 {
+	// With an inexact clock, a lease that looks expired still blocks waiters. So it is shown while the object is in use.
+	t := clockBounds{earliest: r.Now.Add(-p.clock.skew).UnixMicro(), stableFor: math.MaxInt64, local: time.Now(), inexact: p.clock.inexact}
+	s.removeExpired(t)
+	if !slices.ContainsFunc(s.entries, func(e entry) bool { return !e.expiredInStore(t) }) {
 		return all, nil
 	}
 	st := core.Status{Name: cmp.Or(s.name, key[1:]), Kind: kind}
@@ -90,43 +92,49 @@ func (p *Provider) appendStatus(all []core.Status, kind core.Kind, key string, r
 
 func holderOf(kind core.Kind, e entry) core.Holder {
 	if e.foreign {
-		return core.Holder{Owner: e.owner, Since: time.UnixMicro(e.since), Until: time.UnixMicro(e.expires)}
+		return core.Holder{Owner: e.owner, Since: time.UnixMicro(e.since), Until: time.UnixMicro(e.expires), ID: e.holdID()}
 	}
 	return core.Holder{
 		Owner: e.owner, Shared: kind == core.KindRWLock && e.limit != exclusive, Token: e.token,
-		Since: time.UnixMicro(e.since), Until: time.UnixMicro(e.expires), ID: driver.TokenID(e.token),
+		Since: time.UnixMicro(e.since), Until: time.UnixMicro(e.expires), ID: e.holdID(),
 	}
 }
 
 // Break implements [core.Breaker]. A live holder notices at its next renewal, after a third of
 // its lease.
 func (p *Provider) Break(ctx context.Context, kind core.Kind, name string) (int, error) {
-	return p.evict(ctx, kind, name, func(uint64) bool { return true })
+	return p.evict(ctx, kind, name, func(entry) bool { return true })
 }
 
 // BreakHolds implements [core.HoldBreaker]. The swap that ends the holds fails if the record
 // has changed since they were compared.
 func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, shown ...core.Holder) (int, error) {
-	return p.evict(ctx, kind, name, func(token uint64) bool { return driver.Shown(shown, driver.TokenID(token)) })
+	return p.evict(ctx, kind, name, func(e entry) bool { return driver.Shown(shown, e.holdID()) })
 }
 
-// evict ends the holds whose tokens match.
+// evict ends the holds that match.
 //
 // A swap that got no reply may have ended them already, and granted the object to the next waiter.
 // So a retry spares every hold that began after the record which that swap was based on.
-func (p *Provider) evict(ctx context.Context, kind core.Kind, name string, matches func(token uint64) bool) (int, error) {
+func (p *Provider) evict(ctx context.Context, kind core.Kind, name string, matches func(entry) bool) (int, error) {
 	if err := cmp.Or(driver.CheckObject(kind, name), p.engine.Usable(ctx)); err != nil {
 		return 0, driver.OpError("break", name, err)
 	}
 	key, _ := keyOf(kind, name)
 	var newest uint64
+	var foreign string // the ID of the foreign holder
 	var n, most int
 	c := change{key: key, priority: priorityRelease}
 	c.apply = func(s *state, t clockBounds) bool {
 		if !c.lostReply {
-			newest = s.maxIssued
+			if newest = s.maxIssued; s.heldByOther() {
+				foreign = s.entries[0].holdID()
+			}
 		}
-		n = s.evict(func(token uint64) bool { return token <= newest && matches(token) }, t)
+		n = s.evict(func(e entry) bool {
+			later := e.token > newest || e.foreign && e.holdID() != foreign
+			return !later && matches(e)
+		}, t)
 		most = max(most, n)
 		return n > 0
 	}

@@ -104,8 +104,8 @@ func (l *limiter) grant(limit int) {
 }
 
 // stalled reports whether no request has got a reply for as long as a request may take.
-func (l *limiter) stalled() bool {
+func (l *limiter) stalled(timeout time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return time.Since(l.replied) >= requestTimeout
+	return time.Since(l.replied) >= timeout
 }

@@ -24,6 +24,7 @@ func TestModel(t *testing.T) {
 	inexactFaulty := scenario{limits: two, faults: 1, ticks: 1, lease: 1, spread: 1, skew: 1}
 	swept := scenario{limits: two, ticks: 1, lease: 2, sweep: true}
 	shared := scenario{limits: two[:1], ticks: 3, lease: 2, spread: 1, skew: 1, foreign: true}
+	erased := scenario{limits: two, ticks: 1, lease: 2, erases: true}
 	for _, c := range []struct {
 		name string
 		s    scenario
@@ -42,6 +43,8 @@ func TestModel(t *testing.T) {
 		{"events are delayed and clocks disagree", scenario{limits: two, ticks: 1, lease: 1, spread: 1, skew: 1, watch: true}, ""},
 		{"the record is swept", swept, ""},
 		{"another program takes the lock", shared, ""},
+		{"another program erases the holder", erased, ""},
+		{"waiters with clocks that differ by more than the allowance", scenario{limits: two, ticks: 2, lease: 2, spread: 3, waits: true}, ""},
 
 		{"a late swap is forgotten", faulty.with(ignorePendingSwap), "left behind"},
 		{"a lease counts from its reply", faulty.with(leaseFromReply), "hold it"},
@@ -51,6 +54,7 @@ func TestModel(t *testing.T) {
 		{"a new entry repeats an expiry time", inexactFaulty.with(forgetMaxExpires), "hold it"},
 		{"a swap restores a deleted record", swept.with(swapRecreates), "token"},
 		{"the other program misses a renewal", shared.with(tinyRenewal), "hold it"},
+		{"an erased holder ends our holds", erased.with(eraseEndsHolds), "hold it"},
 		{"clocks differ by more than the allowance", scenario{limits: two, ticks: 1, lease: 2, spread: 1}, "hold it"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -79,6 +83,8 @@ type scenario struct {
 	watch   bool // a waiter may act on an earlier record, which an event has carried
 	sweep   bool // the record is deleted once, when it is unused
 	foreign bool // another program uses Record.Holder
+	erases  bool // another program empties Record.Holder once, at any time
+	waits   bool // no process trusts an inexact clock; otherwise all do, like those that try once
 
 	defect defect
 }
@@ -95,6 +101,7 @@ const (
 	forgetMaxExpires
 	swapRecreates
 	tinyRenewal
+	eraseEndsHolds
 )
 
 func (sc scenario) with(d defect) scenario {
@@ -272,6 +279,15 @@ func (sc scenario) steps(w world, try func(func(*world))) {
 			try(func(w *world) { w.record.identity, w.record.tag, w.other.until = "", w.record.tag+1, 1 })
 		}
 	}
+	if sc.erases && w.record.tag == 0 && w.record.value != "" {
+		try(func(w *world) {
+			if s := w.record.state(); sc.defect == eraseEndsHolds {
+				s.entries = s.entries[s.holders():]
+				w.record.value = string(s.encode(s.version).Value)
+			}
+			w.record.foreign, w.record.tag = true, 1
+		})
+	}
 	for i, m := range w.late {
 		if m.next.version != 0 {
 			try(func(w *world) { w.late[i] = message{}; sc.deliver(w, m) })
@@ -349,7 +365,11 @@ func (sc scenario) reach(w *world, i int, p progress) {
 
 func (sc scenario) clock(w *world, ahead int64) clockBounds {
 	now := w.now + ahead*tick
-	return clockBounds{earliest: now - sc.skew*tick, latest: now, stableFor: 1 << 62, local: time.UnixMicro(w.local()), inexact: sc.spread > 0}
+	t := clockBounds{earliest: now - sc.skew*tick, latest: now, stableFor: 1 << 62, local: time.UnixMicro(w.local()), inexact: sc.spread > 0}
+	if !sc.waits {
+		t.patience.until = t.local
+	}
+	return t
 }
 
 // load returns the state of a record for an actor, as Provider.loadState does.

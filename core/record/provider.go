@@ -17,7 +17,8 @@ import (
 // that share locks may use different options.
 type Options struct {
 	// Lease is how long a hold, or a place in the queue, outlives its process. Holds are
-	// renewed after each third of it. Default: 15 s, at least 100 ms.
+	// renewed after each third of it. A request may take 5 s, and on a store that needs longer
+	// up to a quarter of the lease. Default: 15 s, at least 100 ms.
 	Lease time.Duration
 
 	// MaxHold is the longest time for which a hold is renewed: a process that hangs while it
@@ -71,13 +72,16 @@ func (o *Options) withDefaults() (Options, error) {
 		return d, fmt.Errorf("%w: Lease is %v; it must be at most %v", core.ErrInvalid, d.Lease, maxLease)
 	case d.Poll < time.Millisecond:
 		return d, fmt.Errorf("%w: Poll is %v; it must be at least 1 ms", core.ErrInvalid, d.Poll)
-	case d.Retention < max(time.Hour, d.Lease):
+	case d.Retention < max(minRetention, d.Lease):
 		return d, fmt.Errorf("%w: Retention is %v; it must be at least 1 h, and not less than the lease", core.ErrInvalid, d.Retention)
 	}
 	return d, nil
 }
 
-const maxLease = 24 * time.Hour
+const (
+	maxLease     = 24 * time.Hour
+	minRetention = time.Hour
+)
 
 // A Provider makes locks, reader-writer locks and semaphores over a [Store]. It implements
 // [core.Provider], [core.Inspector], [core.Breaker] and [core.Checker].
@@ -117,24 +121,35 @@ func New(store Store, opts *Options) (*Provider, error) {
 		MaxHold:     o.MaxHold,
 		Renewer:     renewer{p},
 		ServerQueue: o.FIFO,
+		Latency:     &p.requests.latency,
 	})
 	if err != nil {
 		return nil, driver.OpError("open", "", err)
 	}
 	p.requests.ctx, p.requests.cancel = context.WithCancel(context.Background()) //nolint:fatcontext // It runs once.
 	p.requests.work = make(chan func())
-	p.clock.allowLease(o.Lease)
+	p.allowLease(o.Lease)
 	p.cache = recordCache{limit: maxCached, records: make(map[string]cachedRecord)}
 	p.queues = changeQueues{p: p, stuckAfter: min(time.Second, o.Lease/5), byKey: make(map[string]*changeQueue)}
 	p.watches = watchSet{p: p, limit: maxWatches, byKey: make(map[string]*watch)}
 	if c, ok := store.(InexactClock); ok {
 		p.clock.inexact = true
 		p.clock.resolution, p.clock.skew = c.ClockError()
+		p.clock.tokenLead = p.clock.skew
+	}
+	if c, ok := store.(AdjustableSkew); ok {
+		p.clock.tokenLead = c.DefaultSkew()
 	}
 	p.limiter.pool, _ = store.(Pool)
 	p.holdBack.p = p
 	p.holdBack.store, _ = store.(Forgetful)
 	return p, nil
+}
+
+// allowLease adapts the limits that follow from the leases in use.
+func (p *Provider) allowLease(lease time.Duration) {
+	p.clock.allowLease(lease)
+	p.requests.latency.AllowLease(lease)
 }
 
 // NewLock returns the lock of that name.
@@ -191,8 +206,8 @@ func (p *Provider) loadState(key string, r Record) (*state, error) {
 	s.importHolder(r.Holder, p.opts.Lease)
 	if p.clock.inexact {
 		p.cache.observe(key, s)
-	} else if r.Holder.Foreign { // Only a foreign holder needs a timer.
-		p.cache.observe(key, &state{entries: s.entries[:s.holders()]})
+	} else if s.heldByOther() { // Only a foreign holder needs a timer.
+		p.cache.observe(key, &state{entries: s.entries[:1]})
 	}
 	return s, nil
 }

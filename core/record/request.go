@@ -12,8 +12,8 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 )
 
-// requestTimeout bounds one request to the store.
-const requestTimeout = 5 * time.Second
+// usualTimeout bounds one request to the store, unless the store has been slow; see driver.Latency.
+const usualTimeout = 5 * time.Second
 
 // A requestGroup tracks the requests that a provider has in flight. If the context of a caller
 // ends, the caller returns at once and its request continues: most database clients would have to
@@ -23,6 +23,7 @@ type requestGroup struct {
 	ctx      context.Context // ends when the provider is closed
 	cancel   context.CancelFunc
 	inFlight sync.WaitGroup
+	latency  driver.Latency
 
 	work    chan func() // to idle workers
 	idle    atomic.Int32
@@ -79,8 +80,11 @@ func (g *requestGroup) begin() error {
 
 func (g *requestGroup) end() { g.inFlight.Done() }
 
+// timeout returns how long a request may take now.
+func (g *requestGroup) timeout() time.Duration { return g.latency.RequestTimeout(usualTimeout) }
+
 // request sends one request to the store, with a context that has the values of ctx and ends after
-// requestTimeout or when the provider is closed.
+// g.timeout or when the provider is closed.
 func request[T any](ctx context.Context, g *requestGroup, send func(context.Context) (T, error)) (zero T, err error) {
 	if ctx.Err() != nil {
 		return zero, ctx.Err()
@@ -94,10 +98,15 @@ func request[T any](ctx context.Context, g *requestGroup, send func(context.Cont
 	run := func() {
 		defer g.end()
 		defer close(done)
-		limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
+		sent, timeout := time.Now(), g.timeout()
+		limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 		defer cancel()
 		defer context.AfterFunc(g.ctx, cancel)()
 		reply, sendErr = send(limited)
+		// A store may pass the deadline to its server, which then gives up a little earlier.
+		if took := time.Since(sent); sendErr == nil || took > timeout-timeout/10 {
+			g.latency.Record(took, sendErr != nil)
+		}
 	}
 	if ctx.Done() == nil {
 		run()

@@ -19,7 +19,7 @@ import (
 // waiters, in order of arrival. When a state is stored
 //
 //   - no entry has expired;
-//   - the holders are compatible, and each waiter either does not fit beside them or is behind
+//   - the holders are compatible, apart from a foreign one, and each waiter either does not fit beside them or is behind
 //     a waiter that does not fit and must not be overtaken;
 //   - the version is greater than any before, and so are the tokens of new holders.
 type state struct {
@@ -46,6 +46,7 @@ type entry struct {
 	uncommitted bool      // it was granted since the record was read, and the grant is not stored yet
 	foreign     bool      // it represents a foreign holder, whose times come from an unknown clock
 	deadline    time.Time // local time at which the lease has certainly expired, or zero; see leaseTimers
+	recent      bool      // the lease began while this process was watching the record, whatever the store's clock says
 }
 
 const (
@@ -66,11 +67,40 @@ type clockBounds struct {
 
 	local   time.Time // the local time of these bounds, or a little earlier
 	inexact bool      // the store has an InexactClock
+
+	patience patience // of the operation; it matters only with an inexact clock
 }
 
-// expired reports whether the lease has expired by the local timer or by the store's clock.
+// patience says for how long the caller of an operation can watch a lease. The zero value means for as
+// long as it takes, or that the caller does not need the lease to expire.
+type patience struct {
+	until time.Time // the local time at which the caller gives up
+	waits bool      // until then; otherwise the caller tries only once
+}
+
+// shortWaitMargin is for how long a lease must have been over by an inexact clock, before a wait that is too
+// short for the lease's timer removes it. Otherwise short-lived processes with such waits would never follow a
+// dead holder.
+const shortWaitMargin = 10 * time.Minute
+
+// expired reports whether the lease has expired by the local timer or by the store's clock. An inexact
+// clock counts only for a caller that gives up before the timer ends.
 func (e *entry) expired(t clockBounds) bool {
-	return !e.deadline.IsZero() && !t.local.Before(e.deadline) || !e.foreign && e.expires <= t.earliest && e.lease <= t.stableFor
+	switch p := t.patience; {
+	case !e.deadline.IsZero() && !t.local.Before(e.deadline):
+		return true
+	case !t.inexact:
+	case p.until.IsZero(), !p.until.Before(e.deadline), p.waits && e.recent:
+		return false
+	case p.waits:
+		t.earliest -= shortWaitMargin.Microseconds()
+	}
+	return e.expiredInStore(t)
+}
+
+// expiredInStore reports whether the lease has expired by the store's clock.
+func (e *entry) expiredInStore(t clockBounds) bool {
+	return !e.foreign && e.expires <= t.earliest && e.lease <= t.stableFor
 }
 
 // tooLong reports whether the entry would outlast its lease, because an exact clock was set back.
@@ -98,10 +128,12 @@ func (s *state) removeExpired(t clockBounds) {
 }
 
 // advance removes the expired entries, and grants the object to the next waiters. Every operation
-// calls it. It reports whether an entry would have outlasted its lease: then the store's clock was
-// set back, and the entry gets a whole lease from now. With an inexact clock the local timers cover that case.
+// calls it. It reports whether the record needs a correction. Either an entry would have outlasted its
+// lease: then the store's clock was set back, and the entry gets a whole lease from now. (With an inexact
+// clock the local timers cover that case.) Or another program has erased the published holder.
 func (s *state) advance(t clockBounds) (corrected bool) {
 	s.removeExpired(t)
+	corrected = s.published.Foreign && s.published.Identity == "" && s.holders() > 0
 	for i := range s.entries {
 		if e := &s.entries[i]; e.tooLong(t) {
 			e.extend(t)
@@ -144,9 +176,9 @@ func (s *state) find(id uint64) int {
 	return slices.IndexFunc(s.entries, func(e entry) bool { return e.id == id })
 }
 
-// holder returns the entry with that id if it holds the object, or nil.
+// holder returns the entry with that id if it holds the object, or nil. No entry does beside a foreign holder.
 func (s *state) holder(id uint64) *entry {
-	if at := s.find(id); at >= 0 && s.entries[at].token != 0 {
+	if at := s.find(id); at >= 0 && s.entries[at].token != 0 && !s.heldByOther() {
 		return &s.entries[at]
 	}
 	return nil
@@ -170,6 +202,10 @@ func (s *state) acquire(e entry, mayWait, refresh bool, t clockBounds) (at int, 
 	held := s.holder(e.id)
 	committed := held != nil && !held.uncommitted
 	corrected := s.advance(t)
+	if at = s.find(e.id); at >= 0 && s.entries[at].token != 0 && s.heldByOther() {
+		// Another program has taken the object before the attempt learned of its grant.
+		s.entries, corrected = slices.Delete(s.entries, at, at+1), true
+	}
 	if at = s.find(e.id); at < 0 {
 		if n := s.holders(); !mayWait && (n < len(s.entries) && !e.canOvertake() || !s.fits(n, e.limit)) {
 			return -1, corrected
@@ -235,7 +271,7 @@ func (s *state) takeOver(id uint64, e entry, t clockBounds) (token uint64, write
 	corrected := s.advance(t)
 	own := s.holder(e.id)
 	if own == nil {
-		if own = s.holder(id); own == nil || own.limit != exclusive {
+		if own = s.holder(id); own == nil || own.limit != exclusive || own.expiredInStore(t) {
 			return 0, corrected
 		}
 		e.token, e.since = s.issue(t), t.latest
@@ -255,11 +291,11 @@ func (s *state) setValue(id uint64, text string, t clockBounds) bool {
 	return e != nil
 }
 
-// evict removes the holders whose tokens match, and returns their number.
-func (s *state) evict(matches func(token uint64) bool, t clockBounds) int {
+// evict removes the holders that match, and returns their number.
+func (s *state) evict(matches func(entry) bool, t clockBounds) int {
 	s.removeExpired(t)
 	before := len(s.entries)
-	s.entries = slices.DeleteFunc(s.entries, func(e entry) bool { return e.token != 0 && matches(e.token) })
+	s.entries = slices.DeleteFunc(s.entries, func(e entry) bool { return e.token != 0 && matches(e) })
 	n := before - len(s.entries)
 	s.advance(t)
 	return n

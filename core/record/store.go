@@ -71,10 +71,10 @@ type PublicHolder struct {
 	Renewed  time.Time     // changes with each renewal
 	Lease    time.Duration // how long the hold lasts after each renewal
 
-	// Foreign says that another program wrote these fields last. That ends the holds in Value.
-	// Unless Identity is empty, the program holds the object exclusively, until this process has
-	// seen Identity and Renewed unchanged for Lease. If next.Holder is foreign, a swap must leave
-	// these fields as they are.
+	// Foreign says that another program wrote these fields last. Unless Identity is empty, the program
+	// holds the object exclusively, until this process has seen Identity and Renewed unchanged for Lease,
+	// and the holds in Value cannot be renewed. They still keep others out until they are released or
+	// expire. If next.Holder is foreign, a swap must leave these fields as they are.
 	Foreign bool
 }
 
@@ -82,14 +82,24 @@ type PublicHolder struct {
 // the Date header of an HTTP server.
 //
 // On such a store a lease expires when this process has seen it unrenewed for its whole duration,
-// which depends on no clock's time. A process that has not watched for that long, such as one that
-// tries only once, relies on Now instead, and waits for skew after the lease has expired.
+// which depends on no clock's time. Only a caller that cannot watch for that long relies on Now; see
+// "Stores without an exact clock" in the package comment.
 type InexactClock interface {
 	Store
 
 	// ClockError returns by how much Now may be rounded down, and by how much the clocks behind
 	// it may differ from each other. Both are constant, and at most 24 hours.
 	ClockError() (resolution, skew time.Duration)
+}
+
+// An AdjustableSkew is an InexactClock whose users choose the skew. The first token of a record is then
+// ahead of the time by the default skew, and not by the chosen one. Otherwise a token would go back when a
+// process with a smaller skew creates a deleted record again.
+type AdjustableSkew interface {
+	InexactClock
+
+	// DefaultSkew returns the skew of a user who chooses none. It is the same in all processes.
+	DefaultSkew() time.Duration
 }
 
 // A Watcher is a Store that can report changes of a record, so that waiters need not poll. The

@@ -4,16 +4,26 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 )
 
 // sweepKey is the key of a record whose version is the time of the last sweep. No object has this key.
 const sweepKey = ".sweep"
+
+const (
+	// sweepGrace is how long Close lets a sweep continue. Some stores have only short-lived processes.
+	sweepGrace = 2 * time.Second
+
+	// sweepTimeout bounds one call of the store in a sweep, which may look at every record.
+	sweepTimeout = time.Minute
+)
 
 // maybeSweep sweeps in the background if a sweep may be due, so that unused records do not stay
 // forever. All processes share one sweep for each quarter of the retention. Of many short-lived
@@ -28,16 +38,37 @@ func (p *Provider) maybeSweep() {
 		return
 	}
 	p.engine.GiveBack(func(context.Context) error {
-		ctx, due := p.engine.Context(), false // A large table may take longer than a release may.
-		c := change{key: sweepKey, priority: priorityRelease, apply: func(s *state, t clockBounds) bool {
-			due = t.earliest-int64(s.version) > (p.opts.Retention / 4).Microseconds()
-			return due
-		}}
-		if p.execute(ctx, &c, nil) == nil && due {
-			_, _ = p.sweep(ctx) // After a failure, the next sweep does the work.
-		}
+		p.sweepIfDue() // A large table may take longer than a release may.
 		return nil
 	})
+}
+
+// sweepIfDue sweeps and then notes the time, unless another process has done so recently. If Close ends a
+// sweep that was deleting records, the sweep stays due, and another process continues it. After any other
+// failure the next regular sweep does the work.
+func (p *Provider) sweepIfDue() {
+	ctx, cancel := p.afterClose(sweepGrace)
+	defer cancel()
+	last, err := p.read(ctx, sweepKey)
+	if err != nil || last.Now.Sub(time.UnixMicro(int64(last.Version))) <= p.opts.Retention/4 {
+		return
+	}
+	if n, err := p.sweep(ctx, last.Now, p.opts.Retention); n > 0 && err != nil && ctx.Err() != nil {
+		return
+	}
+	ctx, cancel = p.afterClose(sweepGrace / 2)
+	defer cancel()
+	_ = p.execute(ctx, &change{key: sweepKey, priority: priorityRelease, apply: func(*state, clockBounds) bool { return true }}, nil)
+}
+
+// afterClose returns a context that ends d after Close has begun, or d from now if that is later.
+func (p *Provider) afterClose(d time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.Background())
+	stop := context.AfterFunc(p.engine.Context(), func() {
+		_ = driver.Sleep(ctx, d)
+		cancel()
+	})
+	return ctx, func() { stop(); cancel() }
 }
 
 // Sweep deletes the records of objects that nobody has used for Options.Retention, and returns
@@ -45,12 +76,23 @@ func (p *Provider) maybeSweep() {
 // automatically, from time to time. If the store is no [Sweeper], the error matches
 // errors.ErrUnsupported.
 func (p *Provider) Sweep(ctx context.Context) (int, error) {
-	n, err := p.sweep(ctx)
+	n, err := p.sweepNow(ctx, p.opts.Retention)
 	return n, driver.OpError("sweep", "", err)
 }
 
-func (p *Provider) sweep(ctx context.Context) (int, error) {
-	store, ok := p.store.(Sweeper)
+// GC is Sweep with another retention. It keeps the records of the last hour, and of the last lease, whatever
+// olderThan says: fencing tokens could go back if a record were deleted while a request is in flight.
+func (p *Provider) GC(ctx context.Context, olderThan time.Duration) (removed int, err error) {
+	if olderThan < 0 {
+		err = fmt.Errorf("%w: the age is %v; it must not be negative", core.ErrInvalid, olderThan)
+	} else {
+		removed, err = p.sweepNow(ctx, max(olderThan, minRetention, p.opts.Lease))
+	}
+	return removed, driver.OpError("gc", "", err)
+}
+
+func (p *Provider) sweepNow(ctx context.Context, retention time.Duration) (int, error) {
+	_, ok := p.store.(Sweeper)
 	if err := p.engine.Usable(ctx); err != nil || !ok {
 		return 0, cmp.Or(err, unavailable(errors.ErrUnsupported))
 	}
@@ -58,13 +100,46 @@ func (p *Provider) sweep(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	below := uint64(max(r.Now.Add(-p.opts.Retention-p.clock.skew).UnixMicro(), 0))
-	if scanner, ok := store.(Scanner); ok {
-		if err := p.emptyAbandoned(ctx, scanner, below); err != nil {
-			return 0, err
+	return p.sweep(ctx, r.Now, retention)
+}
+
+// sweep deletes the records that were last used more than retention before now, which is the store's time.
+// It begins with the empty ones, so that a sweep makes progress even if it has no time for a scan.
+func (p *Provider) sweep(ctx context.Context, now time.Time, retention time.Duration) (deleted int, err error) {
+	if err := p.requests.begin(); err != nil {
+		return 0, err
+	}
+	defer p.requests.end()
+	open, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(p.requests.ctx, cancel)()
+	store, below := p.store.(Sweeper), uint64(max(now.Add(-retention).Add(-p.clock.skew).UnixMicro(), 0))
+	deleted, err = deleteEmpty(open, store, below)
+	if scanner, ok := store.(Scanner); ok && err == nil {
+		var emptied bool
+		if emptied, err = p.emptyAbandoned(open, scanner, below); emptied && err == nil {
+			var more int
+			more, err = deleteEmpty(open, store, below)
+			deleted += more
 		}
 	}
-	return request(ctx, &p.requests, func(ctx context.Context) (int, error) { return store.Sweep(ctx, below) })
+	if err != nil && open.Err() != nil {
+		return deleted, cmp.Or(ctx.Err(), core.ErrClosed)
+	}
+	return deleted, unavailable(err)
+}
+
+// deleteEmpty calls the store's Sweep, and again after each timeout for as long as that deletes records.
+func deleteEmpty(ctx context.Context, store Sweeper, below uint64) (total int, err error) {
+	for {
+		limited, cancel := context.WithTimeout(ctx, sweepTimeout)
+		n, err := store.Sweep(limited, below)
+		timedOut := limited.Err() != nil && ctx.Err() == nil
+		cancel()
+		if total += n; err == nil || !timedOut || n == 0 {
+			return total, err
+		}
+	}
 }
 
 // emptyAbandoned removes the value of each abandoned record, so that the store's Sweep deletes it.
@@ -72,14 +147,10 @@ func (p *Provider) sweep(ctx context.Context) (int, error) {
 // It does so by a swap, which fails if anybody has used the record since it was read. The next version
 // is only one more, so the record still counts as old. If the process dies before the record is
 // deleted, the next sweep deletes it.
-func (p *Provider) emptyAbandoned(ctx context.Context, store Scanner, below uint64) error {
+func (p *Provider) emptyAbandoned(ctx context.Context, store Scanner, below uint64) (emptied bool, _ error) {
 	for after := ""; ; {
-		page, err := request(ctx, &p.requests, func(ctx context.Context) (map[string]Record, error) {
-			return store.Scan(ctx, after, below)
-		})
-		if err != nil || len(page) == 0 {
-			return err
-		}
+		limited, cancel := context.WithTimeout(ctx, sweepTimeout)
+		page, err := store.Scan(limited, after, below)
 		var swaps []Exchange
 		for _, key := range slices.Sorted(maps.Keys(page)) {
 			after = key
@@ -87,8 +158,12 @@ func (p *Provider) emptyAbandoned(ctx context.Context, store Scanner, below uint
 				swaps = append(swaps, Exchange{key, page[key], Record{Version: page[key].Version + 1}})
 			}
 		}
-		if _, err := request(ctx, &p.requests, func(ctx context.Context) (any, error) { return nil, swapEach(ctx, store, swaps) }); err != nil {
-			return err
+		if err == nil && len(swaps) > 0 {
+			emptied, err = true, swapEach(limited, store, swaps)
+		}
+		cancel()
+		if err != nil || len(page) == 0 {
+			return emptied, err
 		}
 	}
 }

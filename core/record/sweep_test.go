@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
@@ -73,6 +74,59 @@ func TestSweepsAbandonedRecords(t *testing.T) {
 		}
 		for _, h := range held {
 			release(t, h)
+		}
+	})
+}
+
+// A slowSweeper needs a second for each record that it deletes.
+type slowSweeper struct{ *recordtest.Memory }
+
+func (s slowSweeper) Sweep(ctx context.Context, below uint64) (n int, err error) {
+	for version := uint64(2); version < 100 && err == nil; version++ {
+		if deleted, _ := s.Memory.Sweep(ctx, min(version, below)); deleted > 0 {
+			n, err = n+deleted, driver.Sleep(ctx, time.Second)
+		}
+	}
+	return n, err
+}
+
+// Processes that live for one hold finish a sweep together, and each waits for it only briefly.
+func TestShortLivedProcessesSweep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := slowSweeper{new(recordtest.Memory)}
+		const old = 10
+		for i := range uint64(old) {
+			_, _, _ = store.Swap(t.Context(), fmt.Sprint("lold ", i), record.Record{}, record.Record{Version: i + 1})
+		}
+		for range 1000 { // One in 16 checks whether a sweep is due.
+			p, began := open(t, store, record.Options{}), time.Now()
+			release(t, acquire(t, p.NewLock("a")))
+			if p.Close(); time.Since(began) > 3*time.Second {
+				t.Fatalf("a process took %v", time.Since(began))
+			}
+		}
+		if left, _ := store.Memory.Sweep(t.Context(), old+1); left > 0 {
+			t.Errorf("%d old records are left", left)
+		}
+	})
+}
+
+// GC goes by the age that it is given, but spares the last hour.
+func TestGC(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := new(recordtest.Memory)
+		p := open(t, store, record.Options{})
+		for _, name := range []string{"la", "lb", "lc"} {
+			_, _, _ = store.Swap(t.Context(), name, record.Record{}, record.Record{Version: uint64(time.Now().UnixMicro())})
+			time.Sleep(50 * time.Minute)
+		}
+		for _, olderThan := range []time.Duration{2 * time.Hour, 0} {
+			if n, err := p.GC(t.Context(), olderThan); n != 1 || err != nil {
+				t.Errorf("GC(%v) returned %d, %v", olderThan, n, err)
+			}
+		}
+		if _, err := p.GC(t.Context(), -1); !errors.Is(err, core.ErrInvalid) {
+			t.Errorf("GC with a negative age returned %v", err)
 		}
 	})
 }

@@ -362,7 +362,7 @@ func TestImportAndDeletionOnAnInexactClock(t *testing.T) {
 }
 
 // A foreign holder keeps the lock for as long as it renews, whatever time it writes. A waiter follows its
-// release at once, and its death after its lease. A foreign write ends our own hold.
+// release at once, and its death after its lease. A foreign holder ends our own hold.
 func TestForeignHolder(t *testing.T) {
 	for _, releases := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -387,7 +387,7 @@ func TestForeignHolder(t *testing.T) {
 			if r, _ := s.get("la"); after < want || after > want+100*time.Millisecond || r.Holder.Foreign || r.Holder.Identity == "" {
 				t.Errorf("the waiter followed after %v, want %v; the record shows %+v", after, want, r.Holder)
 			}
-			s.writeForeign("")
+			s.writeForeign("other")
 			if time.Sleep(6 * time.Second); !errors.Is(h.Err(), core.ErrLost) {
 				t.Errorf("after a foreign write the hold reports %v", h.Err())
 			}

@@ -346,7 +346,11 @@ func (r *runCommand) conflict(err error) error {
 // waits through a transient outage of the backend.
 func (r *runCommand) tryThenWait(ctx context.Context, p distlock.Provider) (distlock.Handle, error) {
 	lock, kind := r.object(p)
-	h, err := lock.TryAcquire(ctx)
+	first := ctx
+	if !r.try {
+		first = driver.AsWait(ctx)
+	}
+	h, err := lock.TryAcquire(first)
 	outage := errors.Is(err, distlock.ErrUnavailable) && !driver.IsPermanent(err)
 	if r.try || !outage && !errors.Is(err, distlock.ErrNotAcquired) {
 		return h, err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/internal/verify/history"
 )
 
@@ -156,6 +157,9 @@ func (a *actor) acquire() (core.Handle, time.Duration) {
 	if a.r.IntN(4) == 0 {
 		op.Action, get = history.Try, lock.TryAcquire
 	}
+	if a.wrongClocks && a.Defect != WaiterTrustsClock {
+		ctx = driver.AsWait(ctx)
+	}
 	// A client that learns of its grant late, from the server's time, counts the lease
 	// from a conservative start. That may be before the call.
 	if a.table == nil && (a.redisServers == nil || op.Action == history.Try) {
@@ -165,6 +169,10 @@ func (a *actor) acquire() (core.Handle, time.Duration) {
 	h, err := get(ctx)
 	a.acquired(n, h, err)
 	a.checkPrompt(ctx, cleanup, "an acquire")
+	// A table with a steady clock loses holds only by outages, which a wait must outlast.
+	if op.Action != history.Try && a.table != nil && a.steadyClock && ctx.Err() == nil && errors.Is(err, core.ErrLost) {
+		a.failf("a wait ends in an outage: %v", err)
+	}
 	return h, lease
 }
 

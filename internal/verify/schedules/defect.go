@@ -24,6 +24,7 @@ const (
 	SwapUnchecked       Defect = "a swap does not check whether the record has changed"
 	ClockUnseen         Defect = "a process begins just when the clock was set ahead"
 	SkewExceeded        Defect = "the clocks differ by more than the store says"
+	WaiterTrustsClock   Defect = "the try before a wait trusts the store's clock"
 	UncheckedResource   Defect = "the resource accepts every token"
 	FailedCommitCounts  Defect = "a returned row counts as a grant, although the commit fails"
 	ImportKeepsLease    Defect = "a repeated import does not restart the lease that the client counts from it"

@@ -25,7 +25,7 @@
 // table through database/sql and a simulated driver, where a commit may also fail after
 // its rows were returned. Most nodes of core/record also have watches, whose events are lost,
 // delayed and duplicated. With the backend Inexact, each request reads one of several rounded
-// clocks that disagree.
+// clocks that disagree; in some schedules by minutes, and then no acquire may trust them.
 //
 // What the actors saw must be a legal history of the object and of the resource
 // (internal/verify/history). Besides, a call must return when its context ends, Close must

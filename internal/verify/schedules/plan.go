@@ -79,6 +79,7 @@ type plan struct {
 	resets      float64 // the share of faults in which the connection fails, instead of being silent
 	healthyHalf bool    // every second node has a good network, and is quick to take a lock that expires
 	steadyClock bool    // nobody sets the clock of a table
+	wrongClocks bool    // the inexact clocks differ by far more than is allowed, and so every acquire is a part of a wait
 	tooLate     bool    // Redis may refuse an acquire as too late; see redisLink.refusesAsLate
 	cutOffs     float64 // the share of acquires with a fault after which the node is cut off
 	exports     float64 // the share of holds that are exported
@@ -142,6 +143,9 @@ func (s Schedule) plan() plan {
 	}
 	if s.Backend == Inexact {
 		p.steadyClock = true // Its clocks differ all the time, but only within the allowance.
+		if p.wrongClocks = s.Defect == WaiterTrustsClock || s.Defect == None && s.rng(5, 0).IntN(3) == 0; p.wrongClocks {
+			p.workload, p.exports = holding, 0
+		}
 	}
 	if s.Defect == FastServerClock {
 		p.rate = 1.1

@@ -64,6 +64,9 @@ func (i inexactClient) Swap(ctx context.Context, key string, old, next record.Re
 func (i inexactClient) skewed(r record.Record) record.Record {
 	if n := i.c.n; !r.Now.IsZero() {
 		ahead := clockSkew / 2 * time.Duration(n.rng(1000+n.node, n.calls.Load()).IntN(3))
+		if n.wrongClocks { // Each node has a router of its own.
+			ahead += time.Duration(n.id%3) * time.Minute
+		}
 		r.Now = r.Now.Add(ahead).Truncate(clockResolution)
 	}
 	return r

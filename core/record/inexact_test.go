@@ -1,0 +1,170 @@
+package record_test
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/record"
+)
+
+// No kind of wait, and no operation of another holder, ends a live hold because the store's clock is ahead.
+func TestWaitersIgnoreAClockThatIsAhead(t *testing.T) {
+	for name, c := range map[string]struct {
+		ahead, limit time.Duration
+		try          bool
+	}{
+		"a long wait":       {ahead: 3 * time.Hour, limit: time.Minute},
+		"a short wait":      {ahead: 9 * time.Minute, limit: time.Second},
+		"a try that begins": {ahead: 3 * time.Hour, limit: time.Minute, try: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newLeaseServer()
+			p, ahead := open(t, &leaseClient{leaseServer: s}, record.Options{}), open(t, &leaseClient{leaseServer: s, ahead: c.ahead}, record.Options{})
+			held := []core.Handle{acquire(t, p.NewLock("a")), acquire(t, p.NewSemaphore("s", 2))}
+			other := acquire(t, ahead.NewSemaphore("s", 2))
+			time.Sleep(time.Minute)
+			release(t, other)
+			for _, lock := range []core.Lock{ahead.NewLock("a"), core.Permits(ahead.NewSemaphore("s", 2), 2)} {
+				ctx, cancel := context.WithTimeout(t.Context(), c.limit)
+				get := lock.Acquire
+				if c.try {
+					ctx, get = driver.AsWait(ctx), lock.TryAcquire
+				}
+				if _, err := get(ctx); !errors.Is(err, core.ErrNotAcquired) {
+					t.Errorf("%s for %s returned %v", name, lock.Name(), err)
+				}
+				cancel()
+			}
+			time.Sleep(time.Minute)
+			for _, h := range held {
+				release(t, h)
+			}
+		})
+	}
+}
+
+// A wait follows a holder that died long ago after one lease. Processes whose waits are all shorter than
+// that follow it too, ten minutes after a single attempt would.
+func TestWaitsFollowAHolderThatDiedEarlier(t *testing.T) {
+	for _, c := range []struct {
+		dead, limit time.Duration
+		want        time.Duration // how long the wait takes; its limit if it fails
+	}{
+		{time.Hour, time.Minute, 15015 * time.Millisecond},
+		{10 * time.Minute, time.Second, time.Second},
+		{11 * time.Minute, time.Second, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newLeaseServer()
+			dead := &leaseClient{leaseServer: s}
+			h := acquire(t, open(t, dead, record.Options{}).NewLock("a"))
+			dead.cut.Store(true)
+			time.Sleep(c.dead)
+			runtime.KeepAlive(h)
+			began := time.Now()
+			_, err := core.Within(open(t, &leaseClient{leaseServer: s}, record.Options{}).NewLock("a"), c.limit).Acquire(t.Context())
+			if took := time.Since(began); took != c.want || (err == nil) == (c.want == c.limit) {
+				t.Errorf("%+v: the wait returned %v after %v", c, err, took)
+			}
+		})
+	}
+}
+
+// A skewedClient is a leaseClient whose user has chosen the skew.
+type skewedClient struct {
+	*leaseClient
+	skew time.Duration
+}
+
+func (c skewedClient) ClockError() (resolution, skew time.Duration) { return time.Second, c.skew }
+func (skewedClient) DefaultSkew() time.Duration                     { return 30 * time.Second }
+
+// Tokens grow when a record is deleted and created again by a process with a smaller skew.
+func TestTokensAfterTheSkewHasChanged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, last := newLeaseServer(), uint64(0)
+		for _, skew := range []time.Duration{24 * time.Hour, 30 * time.Second, time.Millisecond} {
+			h := acquire(t, open(t, skewedClient{&leaseClient{leaseServer: s}, skew}, record.Options{}).NewLock("a"))
+			if h.Token() <= last {
+				t.Errorf("with a skew of %v, the token %d follows %d", skew, h.Token(), last)
+			}
+			last = h.Token()
+			release(t, h)
+			time.Sleep(2 * time.Second)
+			s.update("la", func(r *record.Record) bool { *r = record.Record{}; return true })
+		}
+	})
+}
+
+// Whatever another program writes, a waiter gets the lock only after the holder's handle has ended. A holder
+// that was only erased keeps the lock, and is shown again at once.
+func TestForeignWritesNeverAdmitASecondHolder(t *testing.T) {
+	for name, writes := range map[string][]string{"erases": {""}, "takes and releases": {"other", ""}, "takes and dies": {"other"}} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newLeaseServer()
+			h := acquire(t, open(t, &leaseClient{leaseServer: s}, record.Options{Lease: time.Minute}).NewLock("a"))
+			next := make(chan core.Handle, 1)
+			go func() {
+				got := acquire(t, open(t, &leaseClient{leaseServer: s}, record.Options{}).NewLock("a"))
+				if h.Err() == nil {
+					t.Errorf("another program %s, and two handles are valid", name)
+				}
+				next <- got
+			}()
+			for _, identity := range writes {
+				synctest.Wait()
+				s.writeForeign(identity)
+			}
+			synctest.Wait()
+			if r, _ := s.get("la"); r.Holder.Identity == "" || tryOnce(t, &leaseClient{leaseServer: s}) {
+				t.Errorf("another program %s, and the lock is free", name)
+			}
+			time.Sleep(5 * time.Minute)
+			if err := h.Release(t.Context()); name == "erases" && err != nil {
+				t.Errorf("the holder that was erased reports %v", err)
+			}
+			release(t, <-next)
+		})
+	}
+}
+
+// A waiter that learns of its grant after another program has taken the lock goes on waiting.
+func TestForeignHolderOvertakesAGrant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newLeaseServer()
+		h, deaf := acquire(t, open(t, &leaseClient{leaseServer: s}, record.Options{}).NewLock("a")), &leaseClient{leaseServer: s}
+		deaf.dropEvents.Store(true)
+		hold := waitFor(t, open(t, deaf, record.Options{}))
+		release(t, h)
+		s.writeForeign("other")
+		if _, after := hold(); after < 10*time.Second {
+			t.Errorf("the waiter holds the lock after %v, within the other program's lease", after)
+		}
+	})
+}
+
+// BreakHolds ends the foreign hold that Inspect has shown, and no later one.
+func TestBreakOfAForeignHolder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newLeaseServer()
+		p := open(t, &leaseClient{leaseServer: s}, record.Options{})
+		for next, want := range map[string]int{"first": 1, "second": 0} {
+			s.writeForeign("first")
+			shown, err := p.Inspect(t.Context(), "a")
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.writeForeign(next)
+			n, err := p.BreakHolds(t.Context(), core.KindLock, "a", shown[0].Holders...)
+			if free := tryOnce(t, &leaseClient{leaseServer: s}); n != want || err != nil || free != (want == 1) {
+				t.Errorf("with the holder %q, BreakHolds returned %d, %v; the lock is free: %v", next, n, err, free)
+			}
+		}
+	})
+}
