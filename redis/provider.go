@@ -137,6 +137,15 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 	return ended, driver.OpError("break", name, err)
 }
 
+// Sweep removes the keys that dead holders have left on a server that evicts, and returns their number. All
+// other keys expire. Sweep scans the whole database; providers also do that by themselves, a part at a time.
+func (p *Provider) Sweep(ctx context.Context) (removed int, err error) {
+	if err = p.engine.Usable(ctx); err == nil {
+		removed, err = p.server.Sweep(ctx)
+	}
+	return removed, driver.OpError("sweep", "", err)
+}
+
 // Check implements core.Checker. It reads the version and the eviction policy of the
 // deployment, checks that a cluster is used through a cluster client and that notifications
 // arrive, and acquires and releases a lock. The report's facts are the "version", the "mode"

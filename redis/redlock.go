@@ -249,6 +249,14 @@ func (l *RedLock) List(ctx context.Context, prefix string) ([]core.Status, error
 	return all, driver.OpError("list", prefix, err)
 }
 
+// Sweep is [Provider.Sweep] on every server. If one fails, Sweep returns its error after it has swept the others.
+func (l *RedLock) Sweep(ctx context.Context) (removed int, err error) {
+	if err = l.engine.Usable(ctx); err == nil {
+		removed, err = l.votes.Inspector().Sweep(ctx)
+	}
+	return removed, driver.OpError("sweep", "", err)
+}
+
 // Break implements core.Breaker. It ends the holds that exist when it begins, on every
 // server that is up, and returns how many of them had the votes of a majority there.
 //

@@ -8,22 +8,38 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/file"
 )
+
+// A collector is a provider that can remove what has been unused for a given time.
+type collector interface {
+	GC(ctx context.Context, olderThan time.Duration) (removed int, err error)
+}
+
+// A sweeper is a provider that knows by itself what it no longer needs.
+type sweeper interface {
+	Sweep(ctx context.Context) (removed int, err error)
+}
 
 func newGC(backend *string) *cobra.Command {
 	olderThan := 24 * time.Hour
 	cmd := &cobra.Command{
 		Use:   "gc",
-		Short: "Remove the files of unused locks",
-		Long: `Remove the files of locks that are free and have not been used for --older-than.
-
-The file backend keeps a file for each lock name, because that makes the next run
-faster. If you keep using new names, such as one per upload, run gc regularly.
+		Short: "Remove what unused locks have left in the backend",
+		Long: `Remove what is stored for locks that are free and have not been used for a while.
 It is safe at any time. The values of locks, which record what jobs have done,
-are kept for 400 days whatever --older-than says.
+are kept for at least 400 days whatever --older-than says.
 
-On other backends gc does nothing: they delete unused locks by themselves. Only
-PostgreSQL keeps three rows for each job, in the table public.distlock_word.
+  files        one file for each name. Only gc removes them, so run it regularly if
+               you keep using new names, such as one per upload
+  a table, Kubernetes, MongoDB
+               one row, Lease or document for each name. Those of the last hour
+               always stay. The default of --older-than is the URL's retention
+  Redis        a key of each holder that died on a server that evicts, of any age
+  PostgreSQL, etcd
+               nothing is stored for an unused lock
+
+Except with files, the processes that use the locks do this too, from time to time.
 
 Exit codes:
   0    success, also if nothing was removed
@@ -32,21 +48,29 @@ Exit codes:
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return withProvider(cmd.Context(), *backend, func(p distlock.Provider) error {
-				collector, ok := p.(interface {
-					GC(ctx context.Context, olderThan time.Duration) (removed int, err error)
-				})
-				if !ok {
-					fmt.Printf("skipped: gc only removes lock files, and did not look at the backend %s\n", backendName(*backend))
+				var n int
+				var err error
+				byAge, hasAge := p.(collector)
+				switch s, sweeps := p.(sweeper); {
+				case sweeps && (!hasAge || !cmd.Flags().Changed("older-than")):
+					n, err = s.Sweep(cmd.Context())
+				case hasAge:
+					n, err = byAge.GC(cmd.Context(), olderThan)
+				default:
+					fmt.Printf("nothing to remove: the backend %s stores nothing for an unused lock\n", backendName(*backend))
 					return nil
 				}
-				n, err := collector.GC(cmd.Context(), olderThan)
-				if err == nil {
-					fmt.Printf("%s removed (backend %s)\n", plural(n, "file was", "files were"), backendName(*backend))
+				removed := plural(n, "record was", "records were")
+				if _, ok := p.(*file.Provider); ok {
+					removed = plural(n, "file was", "files were")
+				}
+				if err == nil || n > 0 {
+					fmt.Printf("%s removed (backend %s)\n", removed, backendName(*backend))
 				}
 				return err
 			})
 		},
 	}
-	cmd.Flags().DurationVar(&olderThan, "older-than", olderThan, "keep the files that were locked within `DURATION`")
+	cmd.Flags().DurationVar(&olderThan, "older-than", olderThan, "keep what was locked within `DURATION`")
 	return cmd
 }

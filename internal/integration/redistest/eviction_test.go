@@ -186,6 +186,10 @@ func TestKeysOfDeadHoldersAreSwept(t *testing.T) {
 		release(t, acquire(t, p.NewLock("other")))
 		return p.Close() == nil && len(c.Keys(ctx, "distlock:{dead*").Val()) == 0
 	}, hangLimit, tick)
+	require.NoError(t, c.Eval(ctx, `for i = 1, 100 do redis.call('SET', 'distlock:{dead' .. i .. '}:g', 'ab|1 1') end return 1`, nil).Err())
+	removed, err := live.Sweep(ctx)
+	require.NoError(t, err)
+	require.Equal(t, 100, removed, "one call looks at all keys")
 	evictAll(t, c, func() {})
 	requireHeld(t, exclusiveObjects(open(t, server.URL(), longLease()), "live")...)
 }

@@ -36,7 +36,7 @@ func TestToolOnLargeBackends(t *testing.T) {
 			require.Equal(t, name, report.Backend)
 			require.NotEmpty(t, report.Facts["version"])
 			holdInspectAndBreak(t, with(url, "lease=4s"), true)
-			require.Contains(t, run(t, url, 0, "gc"), "did not look at the backend")
+			require.Contains(t, run(t, url, 0, "gc"), map[string]string{"etcd": "nothing to remove", "mongodb": "0 records were removed"}[name])
 		})
 	}
 }

@@ -3,6 +3,7 @@ package redlock
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -46,6 +47,17 @@ func (i Inspector) List(ctx context.Context, prefix string) ([]core.Status, erro
 	all, err := i.statuses(ctx, slices.Collect(maps.Keys(found)))
 	slices.SortFunc(all, server.CompareStatus)
 	return all, err
+}
+
+// Sweep removes the guards of dead holders from every server, and returns their number.
+func (i Inspector) Sweep(ctx context.Context) (removed int, err error) {
+	for _, x := range i.redlock.peers {
+		n, failed := x.provider.Sweep(ctx)
+		if removed += n; failed != nil && err == nil {
+			err = fmt.Errorf("%s: %w", x.addr, failed)
+		}
+	}
+	return removed, err
 }
 
 // statuses returns the states of the objects with these names that are in use.

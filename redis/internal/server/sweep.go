@@ -40,7 +40,7 @@ func (p *Provider) sweep() {
 }
 
 func (p *Provider) sweepServer(ctx context.Context, client *goredis.Client) {
-	begun, remove := time.Now(), p.Constants.Unguarded("sweep")
+	begun := time.Now()
 	cursors, server := p.opts.Namespace+":sweep:cursors", ""
 	if p.Servers.Clustered() {
 		server = client.Options().Addr
@@ -54,16 +54,7 @@ func (p *Provider) sweepServer(ctx context.Context, client *goredis.Client) {
 		if cursor = next; err != nil {
 			break // The cursor may be wrong, so the next sweep starts again.
 		}
-		var calls []*wire.Call
-		for _, key := range keys {
-			if strings.HasSuffix(key, script.GuardSuffix) {
-				calls = append(calls, p.Servers.Script(remove, []string{key}))
-			}
-		}
-		p.Servers.Send(calls...)
-		for _, c := range calls {
-			_ = c.Wait(ctx)
-		}
+		_, _ = p.removeGuards(ctx, keys)
 		if cursor == "0" || time.Since(begun) > sweepTime/2 {
 			break
 		}
@@ -74,6 +65,45 @@ func (p *Provider) sweepServer(ctx context.Context, client *goredis.Client) {
 	case last.IsDone() && last.Err == nil:
 		_ = p.Servers.Call(ctx, p.Servers.Plain(cursors, "hdel", cursors, server))
 	}
+}
+
+// Sweep looks at all keys of every master, and returns how many guards it has removed.
+func (p *Provider) Sweep(ctx context.Context) (removed int, err error) {
+	masters, err := p.Servers.Masters(ctx)
+	for _, client := range masters {
+		for cursor := "0"; err == nil; {
+			var keys []string
+			if keys, cursor, err = p.scan(ctx, client, cursor, ""); err == nil {
+				var n int
+				n, err = p.removeGuards(ctx, keys)
+				removed += n
+			}
+			if cursor == "0" {
+				break
+			}
+		}
+	}
+	return removed, p.explain.DiagnoseContext(ctx, err)
+}
+
+// removeGuards removes those of the keys that are guards of dead holders, and returns their number.
+func (p *Provider) removeGuards(ctx context.Context, keys []string) (removed int, err error) {
+	var calls []*wire.Call
+	remove := p.Constants.Unguarded("sweep")
+	for _, key := range keys {
+		if strings.HasSuffix(key, script.GuardSuffix) {
+			calls = append(calls, p.Servers.Script(remove, []string{key}))
+		}
+	}
+	p.Servers.Send(calls...)
+	for _, c := range calls {
+		if failed := c.Wait(ctx); failed != nil {
+			err = failed
+		} else if n, _ := c.Result.(int64); n > 0 {
+			removed++
+		}
+	}
+	return removed, err
 }
 
 // scanPage is how many keys one SCAN looks at.
