@@ -230,10 +230,13 @@ linters:
             - $gostd
             - github.com/distlock/distlock-go/core
             - github.com/distlock/distlock-go/kubernetes
+            - golang.org/x/term
+            - k8s.io/client-go/pkg/apis/clientauthentication/v1
             - k8s.io/client-go/rest # Not the clientset, which adds 16 MB to a program.
             - k8s.io/client-go/tools/clientcmd
             - k8s.io/client-go/transport
             - k8s.io/client-go/util/connrotation
+            - sigs.k8s.io/yaml
         umbrella:
           list-mode: lax
           files: ["${config-path}/distlock/**.go"]

@@ -4,20 +4,16 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"strconv"
-	"sync"
 	"time"
 
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/transport"
-	"k8s.io/client-go/util/connrotation"
 
 	"github.com/distlock/distlock-go/core/driver"
 )
@@ -28,13 +24,9 @@ type client struct {
 	server    *url.URL
 	namespace string
 	transport http.RoundTripper
-	conns     *connrotation.Dialer
-	usesCert  bool // the connections are authenticated by a client certificate
-
-	mu sync.Mutex
-	// deniedSince has the verbs that the server has allowed before: with the time since when it
-	// denies them, or zero.
-	deniedSince map[string]time.Time
+	conns     *connector
+	login     *login // nil without a login plugin
+	denials   *denialLog
 }
 
 func newClient(config *rest.Config, namespace string, lease time.Duration) (*client, error) {
@@ -44,7 +36,8 @@ func newClient(config *rest.Config, namespace string, lease time.Duration) (*cli
 	if err != nil {
 		return nil, errors.New("its Host is neither a URL nor host:port") // The error would quote a password in the URL.
 	}
-	settings, err := config.TransportConfig()
+	c := &client{server: server, namespace: namespace, denials: newDenialLog()}
+	settings, err := c.transportSettings(config, lease)
 	if err != nil {
 		return nil, err
 	}
@@ -52,40 +45,37 @@ func newClient(config *rest.Config, namespace string, lease time.Duration) (*cli
 	if err != nil {
 		return nil, err
 	}
-	dial := (&net.Dialer{Timeout: 10 * time.Second}).DialContext
-	if settings.DialHolder != nil {
-		dial = settings.DialHolder.Dial
-	}
-	c := &client{
-		server: server, namespace: namespace, conns: connrotation.NewDialer(dial),
-		usesCert: tlsConfig != nil && tlsConfig.GetClientCertificate != nil, deniedSince: make(map[string]time.Time),
-	}
-	base := settings.Transport
-	if base == nil {
-		base = c.newTransport(settings, tlsConfig, lease)
-	}
-	c.transport, err = transport.HTTPWrappersForConfig(settings, base)
+	c.conns = newConnector(settings, tlsConfig, lease)
+	c.transport, err = transport.HTTPWrappersForConfig(settings, c.conns)
 	return c, err
 }
 
-// newTransport returns a transport that no other client shares. All its requests use one HTTP/2
-// connection, so it pings: a connection that died silently must be replaced well within a lease, and
-// client-go's transport needs 45 s for that.
-func (c *client) newTransport(settings *transport.Config, tlsConfig *tls.Config, lease time.Duration) *http.Transport {
-	t := &http.Transport{
-		Proxy: settings.Proxy, DialContext: c.conns.DialContext, DisableCompression: settings.DisableCompression,
-		TLSClientConfig: tlsConfig, TLSHandshakeTimeout: 10 * time.Second,
-		IdleConnTimeout: 90 * time.Second, MaxIdleConnsPerHost: 32,
-		ForceAttemptHTTP2: len(settings.TLS.NextProtos) == 0 || settings.TLS.NextProtos[0] == "h2",
-		HTTP2: &http.HTTP2Config{
-			SendPingTimeout: min(max(lease/8, time.Second), 10*time.Second),
-			PingTimeout:     min(max(lease/5, 2*time.Second), 10*time.Second),
-		},
+// transportSettings returns client-go's settings for config, with c.login in the place of client-go's way to
+// run a login plugin. As there, other credentials take precedence over the plugin.
+func (c *client) transportSettings(config *rest.Config, lease time.Duration) (*transport.Config, error) {
+	settings, err := config.TransportConfig() // It validates the plugin's configuration, and runs nothing.
+	if err != nil || config.ExecProvider == nil || settings.HasTokenAuth() || settings.HasBasicAuth() || settings.HasCertAuth() {
+		return settings, err
 	}
-	if t.Proxy == nil {
-		t.Proxy = http.ProxyFromEnvironment
+	p, err := newPlugin(config, lease)
+	if err != nil {
+		return nil, err
 	}
-	return t
+	config.ExecProvider = nil
+	if settings, err = config.TransportConfig(); err != nil {
+		return nil, err
+	}
+	c.login = newLogin(p, func() { c.conns.leave(nil) })
+	settings.Wrap(c.login.wrap)
+	settings.TLS.GetCertHolder = &transport.GetCertHolder{GetCert: c.login.certificate}
+	return settings, nil
+}
+
+func (c *client) close() {
+	if c.login != nil {
+		c.login.close()
+	}
+	c.conns.close()
 }
 
 // A request is one call of the API.
@@ -102,6 +92,8 @@ func (r request) method() string {
 		return http.MethodPost
 	case "patch":
 		return http.MethodPatch
+	case "update":
+		return http.MethodPut
 	case "delete":
 		return http.MethodDelete
 	}
@@ -128,15 +120,15 @@ func (c *client) call(ctx context.Context, req request, into any) (now time.Time
 // send sends a request. Unless it returns an error, the caller must close the reply's body.
 //
 // It repeats only a request that the server has rejected unexecuted: because of overload, after the pause
-// that the server asks for, and once for expired credentials, which a login plugin has then refreshed.
+// that the server asks for, and once for expired credentials, which a login plugin then refreshes.
 func (c *client) send(ctx context.Context, req request) (*http.Response, error) {
 	for first := true; ; first = false {
 		reply, err := c.roundTrip(ctx, req)
 		if err != nil {
-			return nil, c.transportError(req.verb, err)
+			return nil, c.transportError(req, err)
 		}
 		if reply.StatusCode < http.StatusMultipleChoices {
-			c.noteAllowed(req.verb)
+			c.denials.noteAllowed(req)
 			return reply, nil
 		}
 		body, _ := io.ReadAll(io.LimitReader(reply.Body, 1<<16)) // The status code alone is enough.
@@ -148,9 +140,6 @@ func (c *client) send(ctx context.Context, req request) (*http.Response, error) 
 				continue
 			}
 		case http.StatusUnauthorized:
-			if c.usesCert { // Only a new connection presents a renewed certificate.
-				c.conns.CloseAll()
-			}
 			if first {
 				continue
 			}
@@ -179,26 +168,4 @@ func (c *client) roundTrip(ctx context.Context, req request) (*http.Response, er
 		r.Header.Set("Content-Type", "application/merge-patch+json")
 	}
 	return c.transport.RoundTrip(r)
-}
-
-// denialGrace is how long a denial counts as transient, if the server has allowed the verb before. An API
-// server that is starting denies everything until it has loaded the roles and service accounts.
-const denialGrace = 30 * time.Second
-
-func (c *client) noteAllowed(verb string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.deniedSince[verb] = time.Time{}
-}
-
-// noteDenied records a denial, and reports whether it is permanent.
-func (c *client) noteDenied(verb string) (permanent bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	since, allowedBefore := c.deniedSince[verb]
-	if allowedBefore && since.IsZero() {
-		since = time.Now()
-		c.deniedSince[verb] = since
-	}
-	return !allowedBefore || time.Since(since) > denialGrace
 }

@@ -90,8 +90,49 @@ func TestDenials(t *testing.T) {
 	})
 }
 
+// A Role may name its Leases. Requests for those do not keep the denial of another Lease from becoming permanent.
+func TestDenialOfOneName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := scriptedStore(t, noLease, forbidden, noLease, forbidden, noLease, forbidden, noLease, forbidden)
+		for i, step := range []struct {
+			after     time.Duration
+			permanent bool
+		}{{0, false}, {time.Hour, false}, {20 * time.Second, false}, {20 * time.Second, true}} {
+			time.Sleep(step.after)
+			_, allowed := s.Read(t.Context(), "la")
+			if _, err := s.Read(t.Context(), "lb"); allowed != nil || errors.Is(err, fs.ErrPermission) != step.permanent {
+				t.Errorf("step %d: the reads returned %v and %v", i, allowed, err)
+			}
+		}
+	})
+}
+
+// A server that becomes ready during Inspect hides no holder, and a Role may allow any one of the kinds.
+func TestInspectWithDenials(t *testing.T) {
+	held := reply{200, `{"metadata": {"resourceVersion": "9"}, "spec": {"holderIdentity": "other", "renewTime": "2999-01-01T00:00:00.000000Z"}}`}
+	for i, c := range []struct {
+		replies []reply
+		want    core.Kind // "": an error
+	}{
+		{[]reply{held, forbidden}, core.KindLock},
+		{[]reply{forbidden, forbidden, held, forbidden}, core.KindSemaphore},
+		{[]reply{forbidden, noLease, noLease, held}, core.KindLock},
+		{[]reply{forbidden}, ""},
+		{[]reply{held, {500, ""}}, ""},
+	} {
+		p, err := New(&rest.Config{Host: "https://cluster.invalid", Transport: &scriptedServer{replies: c.replies}}, "ns", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if all, err := p.Inspect(t.Context(), "a"); (err != nil) != (c.want == "") || err == nil && (len(all) != 1 || all[0].Kind != c.want) {
+			t.Errorf("case %d: Inspect returned %v, %v", i, all, err)
+		}
+		p.Close()
+	}
+}
+
 func TestTerminatingNamespaceIsPermanent(t *testing.T) {
-	s, _ := scriptedStore(t, reply{201, "{}"}, reply{403, `{"kind": "Status", "details": {"kind": "leases", "causes": [{"reason": "NamespaceTerminating"}]}}`})
+	s, _ := scriptedStore(t, noLease, reply{201, "{}"}, reply{403, `{"kind": "Status", "details": {"kind": "leases", "causes": [{"reason": "NamespaceTerminating"}]}}`})
 	for _, want := range []error{nil, errors.ErrUnsupported} {
 		if _, _, err := s.Swap(t.Context(), "la", record.Record{}, record.Record{Version: 2}); !errors.Is(err, want) {
 			t.Errorf("Swap returned %v, want %v", err, want)

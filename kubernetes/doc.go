@@ -8,7 +8,7 @@
 // # What a hold depends on
 //
 // Each lock, reader-writer lock or semaphore is one Lease. Its annotations have the holders, the queue and
-// the value, and its spec shows the first holder. Every change is a patch that the API server applies only
+// the value, and its spec shows the first holder. Every change is a write that the API server applies only
 // if the resourceVersion is unchanged. etcd keeps what the API server has confirmed, so holds and fencing
 // tokens survive restarts and failovers of both. A hold is lost if the API server is unreachable for most
 // of its lease, and the handle reports that before anybody else can acquire.
@@ -39,4 +39,10 @@
 // The provider has its own connection, with the credentials, proxy, dialer and transport wrappers of the
 // rest.Config. QPS, Burst, RateLimiter and Timeout do not apply, so a renewal never waits behind the
 // program's other requests. The provider does wait when the server sends Retry-After.
+//
+// After a request has failed, or has taken an eighth of the lease, later requests and all watches use a new
+// connection, which a balancer can give to a healthier API server. With a Transport in the rest.Config, the
+// connections are the program's, and the provider cannot do that.
+//
+// The provider runs a login plugin itself, one at a time. A call that waits for the plugin ends with its context.
 package kubernetes

@@ -15,6 +15,7 @@ import (
 	"unicode"
 
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/record"
 )
 
 // The replies that the store handles itself.
@@ -22,6 +23,8 @@ var (
 	errNoLease  = errors.New("the Lease does not exist")
 	errConflict = errors.New("the Lease has changed")
 	errTooOld   = errors.New("the resourceVersion is too old")
+
+	errNoNamespace = errors.New("the namespace does not exist")
 )
 
 var errNotKubernetes = errors.New("the reply is not from a Kubernetes API server; check the server's address, and any proxy in front of it")
@@ -50,19 +53,19 @@ func (c *client) statusError(req request, code int, body []byte) error {
 	err := fmt.Errorf("the API server replied %d: %s", code, printable(cmp.Or(st.Message, http.StatusText(code))))
 	switch aboutLease := strings.HasPrefix(strings.ToLower(st.Details.Kind), "lease"); {
 	case code == http.StatusNotFound && aboutLease:
-		c.noteAllowed(req.verb)
+		c.denials.noteAllowed(req)
 		return errNoLease
 	case code == http.StatusConflict && aboutLease:
-		c.noteAllowed(req.verb)
+		c.denials.noteAllowed(req)
 		return errConflict
 	case code == http.StatusGone:
 		return errTooOld
 	case slices.Contains(st.Details.Causes, statusCause{"NamespaceTerminating"}):
 		return driver.WithKind(fmt.Errorf("%w; name another namespace", err), errors.ErrUnsupported)
 	case code == http.StatusUnauthorized || code == http.StatusForbidden:
-		return c.denied(req.verb, code, st.Message, err)
+		return c.denied(req, code, st.Message, err)
 	case code == http.StatusNotFound && st.Details.Kind == "namespaces":
-		return driver.WithKind(fmt.Errorf("%w; create the namespace, or name another one", err), errors.ErrUnsupported)
+		return driver.WithKind(fmt.Errorf("%w; create the namespace, or name another one", err), errors.ErrUnsupported, errNoNamespace)
 	case code == http.StatusBadRequest || code == http.StatusUnprocessableEntity:
 		return driver.WithKind(err, errors.ErrUnsupported)
 	case code == http.StatusTooManyRequests:
@@ -77,13 +80,14 @@ func (c *client) statusError(req request, code int, body []byte) error {
 var deniedUser = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`User "([^"\\]+)" cannot `) })
 
 // denied adds the remedy to the error of a request that the server has not allowed.
-func (c *client) denied(verb string, code int, message string, err error) error {
+func (c *client) denied(req request, code int, message string, err error) error {
 	if code == http.StatusUnauthorized {
 		err = fmt.Errorf("%w; the credentials are wrong or have expired", err)
 	} else if m := deniedUser().FindStringSubmatch(message); m != nil {
 		err = fmt.Errorf("%w; to allow it, let an administrator apply:\n%s", err, roleManifest(c.namespace, printable(m[1])))
+		err = driver.WithKind(err, record.ErrDenied)
 	}
-	if c.noteDenied(verb) {
+	if c.denials.noteDenied(req) {
 		return driver.WithKind(err, fs.ErrPermission)
 	}
 	return err
@@ -111,24 +115,17 @@ subjects:
 - %[4]s`, namespace, "get, create, patch, watch, list, delete", "distlock-"+notAlphanumeric().ReplaceAllString(strings.ToLower(user), "-"), subject)
 }
 
-// client-go keeps only the text of a login plugin's error, and crypto/tls exports no type for an alert that it receives.
-var (
-	pluginNotRunnable = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`^exec: (executable .* not found|fork/exec .*: (no such file or directory|permission denied|exec format error))`)
-	})
-	certificateRefused = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`remote error: tls: [a-z ]*certificate`) })
-)
+// crypto/tls exports no type for an alert that it receives.
+var certificateRefused = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`remote error: tls: [a-z ]*certificate`) })
 
 // transportError adds the remedy to the error of a request that got no reply, and marks it as permanent if a
 // retry cannot fix it. A login plugin that runs and fails counts as a denial.
-func (c *client) transportError(verb string, err error) error {
+func (c *client) transportError(req request, err error) error {
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
-	switch _, pluginError, fromPlugin := strings.Cut(err.Error(), "getting credentials: "); {
-	case fromPlugin && pluginNotRunnable().MatchString(pluginError):
-		return driver.WithKind(fmt.Errorf("install the login plugin of the kubeconfig, or correct its command: %w", err), fs.ErrPermission)
-	case fromPlugin && c.noteDenied(verb):
-		return driver.WithKind(fmt.Errorf("%w; check the login plugin of the kubeconfig, or log in again", err), fs.ErrPermission)
+	switch {
+	case errors.Is(err, errLogin) && c.denials.noteDenied(req):
+		return driver.WithKind(err, fs.ErrPermission)
 	case untrusted, certificateRefused().MatchString(err.Error()):
 		return driver.WithKind(fmt.Errorf("%w; check the server, the certificate authority and the client certificate of the configuration", err), fs.ErrPermission)
 	case notTLS:

@@ -2,7 +2,11 @@ package kubernetes
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
+	"net/url"
+	"strings"
 	"time"
 
 	"k8s.io/client-go/rest"
@@ -85,7 +89,26 @@ func New(config *rest.Config, namespace string, opts *Options) (*Provider, error
 	return &Provider{p, store}, nil
 }
 
-// Close ends all holds and waits, as [core.Provider] says, and closes the provider's connections.
+// Location names the namespace and the API server, for messages. It has no credentials.
+func (p *Provider) Location() string {
+	c := p.store.client
+	return "namespace " + c.namespace + " at " + c.server.Host + strings.TrimSuffix(c.server.Path, "/")
+}
+
+// NamespaceMissing reports whether the API server says that the namespace does not exist. Inspect and List
+// cannot tell that from a namespace in which nothing is held. NamespaceMissing reports false if it cannot find out.
+func (p *Provider) NamespaceMissing(ctx context.Context) bool {
+	c := p.store.client
+	_, err := c.call(ctx, request{verb: "get", path: "/api/v1/namespaces/" + c.namespace}, new(struct{}))
+	if errors.Is(err, record.ErrDenied) { // Whoever may create Leases in every namespace learns it from a dry run.
+		body := map[string]any{"metadata": map[string]string{"generateName": "distlock-"}}
+		_, err = c.call(ctx, request{verb: "create", path: p.store.leases, query: url.Values{"dryRun": {"All"}}, body: body}, new(struct{}))
+	}
+	return errors.Is(err, errNoNamespace)
+}
+
+// Close ends all holds and waits, as [core.Provider] says, closes the provider's connections, and kills
+// a login plugin that still runs.
 func (p *Provider) Close() error {
 	defer p.store.Close()
 	return p.Provider.Close()

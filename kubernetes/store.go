@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"k8s.io/client-go/rest"
@@ -23,6 +24,9 @@ type Store struct {
 	client *client
 	leases string // the path of the namespace's Leases
 	skew   time.Duration
+
+	updates  atomic.Bool // the Role has update and lacks patch
+	writable atomic.Bool // checkWritable has succeeded
 }
 
 var (
@@ -52,9 +56,9 @@ func NewStore(config *rest.Config, namespace string, opts *Options) (*Store, err
 	return &Store{client: c, leases: "/apis/coordination.k8s.io/v1/namespaces/" + namespace + "/leases", skew: skew}, nil
 }
 
-// Close closes the store's connections.
+// Close closes the store's connections, and kills a login plugin that still runs.
 func (s *Store) Close() error {
-	s.client.conns.CloseAll()
+	s.client.close()
 	return nil
 }
 
@@ -81,22 +85,25 @@ func (s *Store) Read(ctx context.Context, key string) (record.Record, error) {
 	return r, err
 }
 
-// Swap implements [record.Store]. It patches an existing Lease: a PUT would create a deleted Lease again,
-// despite its resourceVersion, and would drop the fields of other programs.
+// Swap implements [record.Store]. It keeps the fields that other programs have written.
 func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
 	if len(next.Value) > maxValue {
 		return record.Record{}, false, fmt.Errorf("the Lease %q has no room for more holders and waiters", leaseName(key))
 	}
-	l := newLease(key, next)
-	req := request{verb: "create", path: s.leases, body: l}
-	if old.Version != 0 {
-		if old.Tag == "" { // Without a resourceVersion the patch would be unconditional.
-			return record.Record{}, false, nil
+	l, stored := newLease(key, next), new(lease)
+	var now time.Time
+	var err error
+	switch {
+	case old.Version == 0:
+		if err = s.checkWritable(ctx, l.Metadata.Name); err == nil {
+			now, err = s.client.call(ctx, request{verb: "create", path: s.leases, body: l}, stored)
 		}
-		req.verb, req.path, l.Metadata.ResourceVersion = "patch", s.leases+"/"+l.Metadata.Name, old.Tag
+	case old.Tag == "": // Without a resourceVersion the write would be unconditional.
+		return record.Record{}, false, nil
+	default:
+		l.Metadata.ResourceVersion = old.Tag
+		now, err = s.modify(ctx, l, stored)
 	}
-	var stored lease
-	now, err := s.client.call(ctx, req, &stored)
 	if errors.Is(err, errConflict) || errors.Is(err, errNoLease) {
 		return record.Record{}, false, nil
 	}
@@ -109,6 +116,9 @@ func (s *Store) Watch(ctx context.Context, key string, from record.Record, chang
 	if errors.Is(err, errTooOld) { // A watch without a version begins with the current state, if the Lease exists.
 		changed(record.Record{})
 		err = s.watch(ctx, key, "", changed)
+	}
+	if errors.Is(err, errMoved) {
+		return nil
 	}
 	return err
 }
@@ -136,7 +146,11 @@ func (s *Store) watch(ctx context.Context, key, version string, changed func(rec
 		var r record.Record // It stays zero for a Lease that was deleted or is damaged.
 		switch event.Type {
 		case "ERROR":
-			return s.client.statusError(req, http.StatusInternalServerError, event.Object)
+			err := s.client.statusError(req, http.StatusInternalServerError, event.Object)
+			if !errors.Is(err, errTooOld) { // For example, this server's cache is behind.
+				s.client.conns.leave(nil)
+			}
+			return err
 		case "ADDED", "MODIFIED":
 			if json.Unmarshal(event.Object, &l) == nil {
 				r, _ = l.record()

@@ -15,16 +15,28 @@ import (
 
 var kinds = []core.Kind{core.KindLock, core.KindRWLock, core.KindSemaphore}
 
-// Inspect implements [core.Inspector].
+// Inspect implements [core.Inspector]. It leaves out the kinds that the store denies ([ErrDenied]), unless it
+// denies all of them.
 func (p *Provider) Inspect(ctx context.Context, name string) (all []core.Status, err error) {
 	if err := cmp.Or(driver.CheckName(name), p.engine.Usable(ctx)); err != nil {
 		return nil, driver.OpError("inspect", name, err)
 	}
-	for _, kind := range kinds {
-		key, _ := keyOf(kind, name)
+	var firstDenial error
+	allowed := false
+	for i, todo := 0, slices.Clone(kinds); i < len(todo); i++ {
+		key, _ := keyOf(todo[i], name)
 		r, err := p.read(ctx, key)
-		if err == nil {
-			all, err = p.appendStatus(all, kind, key, r)
+		if errors.Is(err, ErrDenied) {
+			// A server that is starting denies everything. So a denial counts only after another read was allowed.
+			if firstDenial = cmp.Or(firstDenial, err); !allowed && i < len(kinds)-1 {
+				todo = append(todo, todo[i])
+			} else if !allowed {
+				return nil, driver.OpError("inspect", name, firstDenial)
+			}
+			continue
+		}
+		if allowed = true; err == nil {
+			all, err = p.appendStatus(all, todo[i], key, r)
 		}
 		if err != nil {
 			return nil, driver.OpError("inspect", name, err)

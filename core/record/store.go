@@ -2,6 +2,7 @@ package record
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -32,6 +33,11 @@ type Store interface {
 	// was deleted meanwhile must fail, and must not create the record again.
 	Swap(ctx context.Context, key string, old, next Record) (Record, bool, error)
 }
+
+// ErrDenied matches the error of a request that a store does not allow for this key, although it may allow
+// other keys. [Provider.Inspect] leaves such a key out. The error is permanent only if it also matches
+// [io/fs.ErrPermission].
+var ErrDenied = errors.New("the store denies access to the key")
 
 // A Record is what a store keeps of one object.
 type Record struct {

@@ -12,8 +12,11 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
+
+	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
 // The variables for Kubernetes.
@@ -61,8 +64,15 @@ type Kubernetes struct {
 	Server
 	Etcd *Etcd
 
+	added        []*APIServer
 	certificates *Certificates
 	dir          string // of the kubeconfig
+}
+
+// An APIServer is a further API server of a cluster.
+type APIServer struct {
+	Server
+	ToEtcd *faultproxy.Proxy // While it is stalled, the server answers pings and serves no Lease.
 }
 
 // StartKubernetes starts a server and returns when it is ready. The caller must Close it.
@@ -85,7 +95,7 @@ func (k *Kubernetes) start(ctx context.Context, loc location) (err error) {
 	if k.Etcd, err = StartEtcd(ctx, EtcdConfig{}); err != nil {
 		return err
 	}
-	if err := k.create(ctx, "kube-apiserver", k.ping, func() (launcher, error) { return newLauncher(loc, k.program()) }); err != nil {
+	if err := k.create(ctx, "kube-apiserver", k.ping, func() (launcher, error) { return newLauncher(loc, k.program(k.Port(), k.Etcd.Members[0].URL())) }); err != nil {
 		return err
 	}
 	if k.dir, err = os.MkdirTemp("", "distlock-kubeconfig"); err != nil {
@@ -94,7 +104,24 @@ func (k *Kubernetes) start(ctx context.Context, loc location) (err error) {
 	return os.WriteFile(k.Kubeconfig(), []byte(k.KubeconfigFor(k.Addr())), 0o600)
 }
 
-func (k *Kubernetes) program() program {
+// AddServer starts another API server on the same etcd, and returns when it is ready. [Kubernetes.Close] closes it.
+func (k *Kubernetes) AddServer(ctx context.Context) (*APIServer, error) {
+	loc, err := locateKubernetes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s := new(APIServer)
+	if s.ToEtcd, err = faultproxy.Start(k.Etcd.Members[0].Addr()); err != nil {
+		return nil, err
+	}
+	k.added = append(k.added, s)
+	ready := func(ctx context.Context) error { return k.pingAt(ctx, s.Addr()) }
+	return orNil(s, s.create(ctx, "kube-apiserver", ready, func() (launcher, error) {
+		return newLauncher(loc, k.program(s.Port(), "http://"+s.ToEtcd.Addr()))
+	}))
+}
+
+func (k *Kubernetes) program(port int, etcdURL string) program {
 	c := k.certificates
 	return program{
 		env: map[string]string{"GOGC": "400"}, // It starts in much less CPU time.
@@ -104,8 +131,8 @@ func (k *Kubernetes) program() program {
 		},
 		args: func(string) []string {
 			return []string{
-				"--etcd-servers=" + k.Etcd.Members[0].URL(),
-				"--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--secure-port=" + strconv.Itoa(k.Port()), "--permit-address-sharing",
+				"--etcd-servers=" + etcdURL,
+				"--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--secure-port=" + strconv.Itoa(port), "--permit-address-sharing",
 				"--tls-cert-file=server.crt", "--tls-private-key-file=server.key", "--cert-dir=.",
 				"--token-auth-file=tokens.csv", "--authorization-mode=RBAC",
 				"--service-account-issuer=https://distlock.test", "--service-account-key-file=accounts.crt", "--service-account-signing-key-file=accounts.key",
@@ -116,21 +143,42 @@ func (k *Kubernetes) program() program {
 	}
 }
 
-func (k *Kubernetes) ping(ctx context.Context) error {
-	_, err := k.Get(ctx, "/readyz")
+func (k *Kubernetes) ping(ctx context.Context) error { return k.pingAt(ctx, k.Addr()) }
+
+func (k *Kubernetes) pingAt(ctx context.Context, addr string) error {
+	_, err := k.send(ctx, http.MethodGet, addr+"/readyz", "")
 	return err
 }
 
-// Wait returns when the running API server is ready, as after a restart of its etcd.
-func (k *Kubernetes) Wait(ctx context.Context) error { return retry(ctx, startTimeout, k.ping) }
+// Wait returns when all API servers, which must be running, are ready, as after a restart of their etcd.
+func (k *Kubernetes) Wait(ctx context.Context) error {
+	return retry(ctx, startTimeout, func(ctx context.Context) error {
+		err := k.ping(ctx)
+		for _, s := range k.added {
+			err = errors.Join(err, s.ready(ctx))
+		}
+		return err
+	})
+}
 
 // Get returns the body of the administrator's GET request.
 func (k *Kubernetes) Get(ctx context.Context, path string) ([]byte, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+k.Addr()+path, nil)
+	return k.send(ctx, http.MethodGet, k.Addr()+path, "")
+}
+
+// Patch applies a JSON merge patch as the administrator.
+func (k *Kubernetes) Patch(ctx context.Context, path, patch string) error {
+	_, err := k.send(ctx, http.MethodPatch, k.Addr()+path, patch)
+	return err
+}
+
+func (k *Kubernetes) send(ctx context.Context, method, addrAndPath, patch string) ([]byte, error) {
+	request, err := http.NewRequestWithContext(ctx, method, "https://"+addrAndPath, strings.NewReader(patch))
 	if err != nil {
 		return nil, err
 	}
 	request.Header.Set("Authorization", "Bearer "+KubernetesToken)
+	request.Header.Set("Content-Type", "application/merge-patch+json")
 	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{TLSClientConfig: k.certificates.ClientConfig(), DisableKeepAlives: true}}
 	response, err := client.Do(request)
 	if err != nil {
@@ -139,7 +187,7 @@ func (k *Kubernetes) Get(ctx context.Context, path string) ([]byte, error) {
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	if err == nil && response.StatusCode != http.StatusOK {
-		err = fmt.Errorf("testenv: GET %s: %s: %s", path, response.Status, body)
+		err = fmt.Errorf("testenv: %s %s: %s: %s", method, addrAndPath, response.Status, body)
 	}
 	return body, err
 }
@@ -167,9 +215,15 @@ func (k *Kubernetes) Restart(ctx context.Context) error {
 	return k.Start(ctx)
 }
 
-// Close kills the API server and etcd, and removes their data.
+// Close kills the API servers and etcd, and removes their data.
 func (k *Kubernetes) Close() error {
 	err := os.RemoveAll(k.dir)
+	for _, s := range k.added {
+		if s.launcher != nil {
+			err = errors.Join(err, s.Close())
+		}
+		s.ToEtcd.Close()
+	}
 	if k.launcher != nil {
 		err = errors.Join(err, k.Server.Close())
 	}

@@ -58,7 +58,6 @@ func byURL(url string) locktest.Harness {
 	}
 }
 
-// The rule "deleted" fails if the store updates by PUT, which creates a deleted Lease again.
 func TestStore(t *testing.T) {
 	t.Parallel()
 	namespace := newNamespace(t)

@@ -1,0 +1,189 @@
+package kubernetes
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"sync"
+	"time"
+
+	"k8s.io/client-go/transport"
+	"k8s.io/client-go/util/connrotation"
+)
+
+// A connector is a transport that leaves an API server which does not serve.
+//
+// A cluster has several API servers behind one address, and a balancer chooses among them only for a new
+// connection. A server that has lost its etcd still answers pings, so its connections stay open. Therefore the
+// first request that fails or is slow makes the connector leave its connection: later requests open another one,
+// and the watches end, so that they are opened there too. Requests in flight continue, because a slow one may
+// still succeed. Leaving a healthy server costs only a handshake.
+type connector struct {
+	custom    http.RoundTripper    // the program's own transport, whose connections we cannot choose; or nil
+	template  *http.Transport      // of each connection
+	all       *connrotation.Dialer // also knows the connections that were left
+	slowAfter time.Duration
+
+	mu      sync.Mutex
+	current *connection // nil until a request needs one
+}
+
+// A connection is one HTTP/2 connection, which is replaced if it dies, or a pool of HTTP/1 connections.
+type connection struct {
+	transport *http.Transport
+	dialer    *connrotation.Dialer
+	inUse     context.Context // ends when the connector leaves the connection
+	cancel    context.CancelFunc
+	requests  int // in flight; guarded by connector.mu
+}
+
+// errMoved ends a watch whose connection was left.
+var errMoved = errors.New("the client has left the connection")
+
+// newConnector returns a connector that shares no connection with other clients. It pings, because a watch
+// would not notice a connection that has died silently; client-go's transport needs 45 s for that.
+func newConnector(settings *transport.Config, tlsConfig *tls.Config, lease time.Duration) *connector {
+	connectTimeout := max(lease/8, 10*time.Second)
+	dial := (&net.Dialer{Timeout: connectTimeout}).DialContext
+	if settings.DialHolder != nil {
+		dial = settings.DialHolder.Dial
+	}
+	t := &http.Transport{
+		Proxy: settings.Proxy, DisableCompression: settings.DisableCompression,
+		TLSClientConfig: tlsConfig, TLSHandshakeTimeout: connectTimeout,
+		IdleConnTimeout: 90 * time.Second, MaxIdleConnsPerHost: 32,
+		ForceAttemptHTTP2: len(settings.TLS.NextProtos) == 0 || settings.TLS.NextProtos[0] == "h2",
+		HTTP2: &http.HTTP2Config{
+			SendPingTimeout: min(max(lease/8, time.Second), 10*time.Second),
+			PingTimeout:     min(max(lease/5, 2*time.Second), 10*time.Second),
+		},
+	}
+	if t.Proxy == nil {
+		t.Proxy = http.ProxyFromEnvironment
+	}
+	all := connrotation.NewDialer(dial)
+	t.DialContext = all.DialContext
+	// A renewal is repeated after a quarter of the lease, and must find the connection left by then.
+	return &connector{custom: settings.Transport, template: t, all: all, slowAfter: min(max(lease/8, 100*time.Millisecond), 10*time.Second)}
+}
+
+// RoundTrip implements [http.RoundTripper].
+func (c *connector) RoundTrip(r *http.Request) (*http.Response, error) {
+	if c.custom != nil {
+		return c.custom.RoundTrip(r)
+	}
+	conn := c.enter()
+	ctx, cancel := context.WithCancelCause(r.Context())
+	stop := func() bool { return false }
+	if r.URL.Query().Has("watch") {
+		stop = context.AfterFunc(conn.inUse, func() { cancel(errMoved) })
+	}
+	finish := sync.OnceFunc(func() {
+		stop()
+		cancel(nil)
+		c.exit(conn)
+	})
+
+	// The handshake does not count. Otherwise, on a slow network, each request would leave the connection that it has opened.
+	slow := time.AfterFunc(c.slowAfter, func() { c.leave(conn) })
+	slow.Stop()
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { slow.Reset(c.slowAfter) }}
+	reply, err := conn.transport.RoundTrip(r.WithContext(httptrace.WithClientTrace(ctx, trace)))
+	slow.Stop()
+	if err != nil {
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			c.leave(conn)
+		}
+		err = orMoved(ctx, err)
+		finish()
+		return nil, err
+	}
+	reply.Body = &replyBody{ReadCloser: reply.Body, ctx: ctx, finish: finish}
+	// After 401, only a new connection presents a renewed client certificate.
+	if code := reply.StatusCode; code >= http.StatusInternalServerError || code == http.StatusTooManyRequests || code == http.StatusUnauthorized {
+		stop() // A watch must still read why it has failed.
+		c.leave(conn)
+	}
+	return reply, nil
+}
+
+// enter returns the connection for a request, which must end in exit.
+func (c *connector) enter() *connection {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.current == nil {
+		conn := &connection{transport: c.template.Clone(), dialer: connrotation.NewDialer(c.all.DialContext)}
+		conn.transport.DialContext = conn.dialer.DialContext
+		conn.inUse, conn.cancel = context.WithCancel(context.Background())
+		c.current = conn
+	}
+	c.current.requests++
+	return c.current
+}
+
+// exit closes a connection that was left, after its last request.
+func (c *connector) exit(conn *connection) {
+	c.mu.Lock()
+	conn.requests--
+	unused := conn.requests == 0 && c.current != conn
+	c.mu.Unlock()
+	if unused {
+		conn.close()
+	}
+}
+
+// leave makes later requests open a new connection, if conn is the current one or nil.
+func (c *connector) leave(conn *connection) {
+	c.mu.Lock()
+	if c.current == nil || conn != nil && conn != c.current {
+		c.mu.Unlock()
+		return
+	}
+	conn, c.current = c.current, nil
+	unused := conn.requests == 0
+	c.mu.Unlock()
+	conn.cancel()
+	if unused {
+		conn.close()
+	}
+}
+
+// close closes all connections, also those with requests in flight.
+func (c *connector) close() {
+	c.leave(nil)
+	c.all.CloseAll()
+}
+
+func (conn *connection) close() {
+	conn.dialer.CloseAll()                // first, so that no TLS connection waits to say goodbye to a silent server
+	conn.transport.CloseIdleConnections() // It also cancels dials.
+}
+
+// A replyBody ends its request when it is closed.
+type replyBody struct {
+	io.ReadCloser
+	ctx    context.Context
+	finish func()
+}
+
+func (b *replyBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	return n, orMoved(b.ctx, err)
+}
+
+func (b *replyBody) Close() error {
+	defer b.finish()
+	return b.ReadCloser.Close()
+}
+
+// orMoved returns errMoved if that has caused err, and otherwise err.
+func orMoved(ctx context.Context, err error) error {
+	if err != nil && errors.Is(context.Cause(ctx), errMoved) {
+		return errMoved
+	}
+	return err
+}

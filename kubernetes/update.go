@@ -1,0 +1,106 @@
+package kubernetes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"net/url"
+	"time"
+
+	"github.com/distlock/distlock-go/core/record"
+)
+
+// This file changes an existing Lease, by patch or by update. The Role of a client-go election has only update.
+
+// modify replaces our fields of a Lease by those of l, if the Lease still has the resourceVersion of l.
+func (s *Store) modify(ctx context.Context, l, stored *lease) (now time.Time, err error) {
+	path := s.leases + "/" + l.Metadata.Name
+	err = s.withWriteVerb(func(verb string) (err error) {
+		req := request{verb: verb, path: path, body: l}
+		if verb == "update" {
+			if req.body, err = s.merged(ctx, path, l); err != nil {
+				return err
+			}
+		}
+		now, err = s.client.call(ctx, req, stored)
+		return err
+	})
+	return now, err
+}
+
+// merged reads a Lease, and returns what the patch l would make of it. An update drops what it does not send, so
+// the result keeps the fields of other programs. It also keeps the uid: without that, an update would create a
+// deleted Lease again, despite its resourceVersion.
+func (s *Store) merged(ctx context.Context, path string, l *lease) (object map[string]any, _ error) {
+	if _, err := s.client.call(ctx, request{verb: "get", path: path}, &object); err != nil {
+		return nil, err
+	}
+	if metadata, _ := object["metadata"].(map[string]any); metadata["resourceVersion"] != l.Metadata.ResourceVersion {
+		return nil, errConflict
+	}
+	var patch map[string]any
+	text, err := json.Marshal(l)
+	if err == nil {
+		err = json.Unmarshal(text, &patch)
+	}
+	return mergePatch(object, patch), err
+}
+
+// mergePatch applies a JSON merge patch (RFC 7386), and changes neither argument.
+func mergePatch(object, patch map[string]any) map[string]any {
+	result := make(map[string]any)
+	maps.Copy(result, object)
+	for name, value := range patch {
+		switch value := value.(type) {
+		case nil:
+			delete(result, name)
+		case map[string]any:
+			inner, _ := object[name].(map[string]any)
+			result[name] = mergePatch(inner, value)
+		default:
+			result[name] = value
+		}
+	}
+	return result
+}
+
+// withWriteVerb calls write with the verb that has worked last, at first patch. If the Role lacks that verb, it
+// calls write with the other one; a denied request has changed nothing. So a Role may change while locks are held.
+func (s *Store) withWriteVerb(write func(verb string) error) error {
+	verb, other, updates := "patch", "update", s.updates.Load()
+	if updates {
+		verb, other = other, verb
+	}
+	denial := write(verb)
+	if !errors.Is(denial, record.ErrDenied) {
+		return denial
+	}
+	err := write(other)
+	if errors.Is(err, record.ErrDenied) {
+		return denial
+	} else if err == nil {
+		s.updates.Store(!updates)
+	}
+	return err
+}
+
+// checkWritable returns an error if this user could create the Lease of that name, but could neither renew nor
+// release the hold. After its first success it sends no more requests. Its requests change nothing, and call no webhook.
+func (s *Store) checkWritable(ctx context.Context, name string) error {
+	if s.writable.Load() {
+		return nil
+	}
+	err := s.withWriteVerb(func(verb string) error {
+		body := map[string]any{"metadata": map[string]string{"name": name, "uid": "none", "resourceVersion": "1"}}
+		_, err := s.client.call(ctx, request{verb: verb, path: s.leases + "/" + name, query: url.Values{"dryRun": {"All"}}, body: body}, new(struct{}))
+		if errors.Is(err, errNoLease) || errors.Is(err, errConflict) || errors.Is(err, errors.ErrUnsupported) {
+			return nil // The server authorizes a request before it looks at the Lease.
+		}
+		return err
+	})
+	if err == nil {
+		s.writable.Store(true)
+	}
+	return err
+}
