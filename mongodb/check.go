@@ -2,6 +2,7 @@ package mongodb
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -12,7 +13,7 @@ import (
 
 // Examine implements record.Examiner. The facts are the "version", the "deployment", the "collection", and how
 // "waiters" learn of a release. It warns of arbiters, of a lease
-// that an election may outlast, and of a change stream that cannot be opened.
+// that an election may outlast, of parameters without effect, and of a change stream that cannot be opened.
 func (s *store) Examine(ctx context.Context) (*core.Report, error) {
 	ctx = withoutSession(ctx)
 	primary, err := s.hello(ctx)
@@ -27,12 +28,15 @@ func (s *store) Examine(ctx context.Context) (*core.Report, error) {
 		r.Facts["version"] = build.Version
 	}
 	switch members := len(primary.Hosts) + len(primary.Passives) + len(primary.Arbiters); {
-	case primary.Message == "isdbgrid":
+	case primary.isSharded():
 		r.Facts["deployment"] = "sharded cluster"
 	case primary.SetName == "":
 		r.Facts["deployment"] = "standalone server"
 	default:
 		r.Facts["deployment"] = fmt.Sprintf("replica set %s of %d", primary.SetName, members)
+	}
+	if len(s.ignoredParams) > 0 {
+		r.Warnings = append(r.Warnings, fmt.Sprintf("MongoDB's Go driver ignores these parameters of the URL: %q; check their spelling, or remove them", s.ignoredParams))
 	}
 	if len(primary.Arbiters) > 0 {
 		r.Warnings = append(r.Warnings, "the replica set has an arbiter: while a member with data is down, writes may reach no majority, "+
@@ -67,7 +71,7 @@ func (s *watchingStore) Examine(ctx context.Context) (*core.Report, error) {
 	case err == nil:
 		r.Facts["waiters"] = "are woken by a change stream"
 		_ = events.Close(ctx) // An idle cursor expires on the server.
-	case !hasCode(err, codeNoChangeStreams): // A standalone server has no change streams by design.
+	case !hasCode(err, codeNoChangeStreams) && !errors.Is(err, errSharded): // There waiters poll by design.
 		r.Warnings = append(r.Warnings, fmt.Sprintf("waiters poll, because no change stream can be opened: %v", s.classify(err)))
 	}
 	return r, nil

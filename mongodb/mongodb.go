@@ -28,7 +28,8 @@
 //
 // While a provider has waiters, and for 5 s afterwards, it keeps one change stream on the collection
 // open. The stream occupies one connection of the client's pool, and carries every change of every lock in it.
-// A standalone server has no change streams; there waiters poll, as they do while the stream is down.
+// A standalone server has no change streams; there waiters poll, as they do while the stream is down. They also poll
+// in a sharded cluster, whose streams delay an event until every shard has written something later: for up to 10 s.
 //
 // # Sessions and transactions
 //
@@ -113,7 +114,7 @@ func (o Options) withDefaults(database string) (Options, error) {
 	switch namespace := database + "." + o.Collection; {
 	case database == "" || len(database) > 63 || strings.ContainsAny(database, "/\\. \"$\x00"):
 		return o, lockurl.Invalid(`the name of the database must have 1 to 63 bytes, and no space or any of / \ . " $`)
-	case database == "admin" || database == "config" || database == "local":
+	case isServerDatabase(database):
 		return o, lockurl.Invalid("the database %s belongs to the server; choose another one, in a URL by the parameter database", database)
 	case strings.ContainsAny(o.Collection, "$\x00") || o.Collection[0] == '.' || strings.HasPrefix(o.Collection, "system."):
 		return o, lockurl.Invalid(`the name of the collection must have no "$", and must not begin with "." or "system."`)
@@ -125,10 +126,15 @@ func (o Options) withDefaults(database string) (Options, error) {
 	return o, nil
 }
 
+func isServerDatabase(name string) bool {
+	return name == "admin" || name == "config" || name == "local"
+}
+
 // A Provider makes locks, reader-writer locks and semaphores in a collection. It implements
 // [core.Provider], [core.Inspector], [core.Breaker] and [core.Checker].
 type Provider struct {
 	*record.Provider
+	store     *store
 	ownClient *mongo.Client // nil if the client is the program's
 }
 
@@ -167,7 +173,17 @@ func newProvider(s *store, o Options) (*Provider, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Provider{Provider: p}, nil
+	return &Provider{Provider: p, store: s}, nil
+}
+
+// Location names the collection, and the servers if the provider was opened by a URL. It is for messages, and has
+// no credentials.
+func (p *Provider) Location() string {
+	where := "collection " + p.store.db.Name() + "." + p.store.opts.Collection
+	if u := p.store.url; u != nil {
+		where += " at " + strings.Join(u.Hosts, ",")
+	}
+	return where
 }
 
 // Close ends all holds and waits, as [core.Provider] says. It disconnects the client only if the

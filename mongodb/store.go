@@ -25,6 +25,8 @@ type store struct {
 	opts       Options
 	url        *lockurl.URL // whose secrets errors must not show; may be nil
 
+	ignoredParams []string // of the URL
+
 	checked  atomic.Bool   // checkCollection has succeeded
 	checking chan struct{} // has a value while checkCollection sends commands
 }
@@ -166,6 +168,8 @@ type helloReply struct {
 	Arbiters   []string      `bson:"arbiters"`
 	Message    string        `bson:"msg"` // "isdbgrid" from a mongos
 }
+
+func (r helloReply) isSharded() bool { return r.Message == "isdbgrid" }
 
 func (s *store) hello(ctx context.Context) (reply helloReply, err error) {
 	err = s.db.RunCommand(withoutSession(ctx), bson.M{"hello": 1}).Decode(&reply)

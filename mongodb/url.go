@@ -23,13 +23,16 @@ import (
 // and mongodb+srv://user:password@name/database.
 //
 // The locks are in the database that the parameter database names, or else the path, or else in
-// [DefaultDatabase]. These parameters set the fields of [Options]: collection, lease, max_hold, clock_skew,
+// [DefaultDatabase]. A path such as /admin, which names a database of the server, only says where the user is
+// defined. These parameters set the fields of [Options]: collection, lease, max_hold, clock_skew,
 // polling, poll, fifo and retention. The driver's parameters go to the driver, but those for read
-// preference, read concern, write concern and retries of writes do not affect the locks. Any other
-// parameter is an error.
+// preference, read concern, write concern and retries of writes do not affect the locks. Like the driver, the
+// provider ignores other parameters, and [Provider.Check] warns of them. But a misspelling of the
+// provider's own is an error.
 func Scheme() lockurl.Scheme {
 	return lockurl.Scheme{
 		Names:      []string{"mongodb", srvScheme},
+		Escape:     escape,
 		PublicUser: true,
 		Parse: func(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
 			t, err := parseURL(u, Options{Owner: common.Owner, Observer: common.Observer})
@@ -60,19 +63,8 @@ type target struct {
 	url      *lockurl.URL // with only the driver's parameters
 	database string
 	opts     Options
+	ignored  []string // the parameters that neither the provider nor the driver knows, if they may be shown
 }
-
-// driverParams are the parameters that the driver knows, in lower case, and some of other drivers that
-// cannot matter for locks. The driver itself would ignore a mistyped one.
-const driverParams = `appname authmechanism authmechanismproperties authsource compressors connect connecttimeoutms
-	directconnection enableoverloadretargeting heartbeatfrequencyms heartbeatintervalms journal loadbalanced localthresholdms
-	maxadaptiveretries maxconnecting maxidletimems maxpoolsize maxstaleness maxstalenessseconds minpoolsize readconcernlevel
-	readpreference readpreferencetags replicaset retryreads retrywrites servermonitoringmode serverselectiontimeoutms
-	sockettimeoutms srvmaxhosts srvservicename ssl sslcertificateauthorityfile sslclientcertificatekeyfile
-	sslclientcertificatekeypassword sslinsecure timeoutms tls tlscafile tlscertificatefile tlscertificatekeyfile
-	tlscertificatekeyfilepassword tlsdisablecertificaterevocationcheck tlsdisableocspendpointcheck tlsinsecure
-	tlsprivatekeyfile w zlibcompressionlevel zstdcompressionlevel
-	uuidrepresentation waitqueuetimeoutms wtimeoutms`
 
 // parseURL validates a URL without contacting a server or a resolver.
 func parseURL(u *lockurl.URL, o Options) (t target, err error) {
@@ -83,7 +75,10 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 		return t, lockurl.Invalid("a mongodb+srv: URL has one host name and no port; list servers in a mongodb: URL")
 	}
 	u.Path = cmp.Or(u.Path, "/") // The driver wants a slash before the parameters.
-	t = target{url: u, database: cmp.Or(u.Path[1:], DefaultDatabase)}
+	t = target{url: u, database: u.Path[1:]}
+	if t.database == "" || t.database == "$external" || isServerDatabase(t.database) {
+		t.database = DefaultDatabase
+	}
 	params := []lockurl.Param{
 		lockurl.Text("database", &t.database),
 		lockurl.Text("collection", &o.Collection),
@@ -105,10 +100,12 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 		case u.Scheme == srvScheme && (lower == "srvmaxhosts" || lower == "srvservicename"):
 			plain.Query.Del(name)
 		case slices.Contains(strings.Fields(driverParams), lower):
-		case u.Sensitive(name):
+		case lower == "password", u.Sensitive(name) && meantForUs(name, params):
 			return t, lockurl.Invalid(`a parameter is unknown; the password belongs before the hosts: mongodb://user:password@host/database`)
-		default:
+		case meantForUs(name, params):
 			return t, lockurl.Invalid("unknown parameter %q; %s: URLs take %s, and the options of MongoDB's Go driver", name, u.Scheme, lockurl.Names(params))
+		case !u.Sensitive(name):
+			t.ignored = append(t.ignored, name)
 		}
 	}
 	client := options.Client().ApplyURI(plain.Encode())
@@ -122,9 +119,11 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 	return t, err
 }
 
-// selectionTimeout is how long one request waits for a primary, unless the URL says otherwise. With the
-// driver's 30 s, an attempt on a server that is down would take its requests' whole timeouts.
-const selectionTimeout = 2 * time.Second
+// selectionTimeout returns how long one request waits for a primary, unless the URL says otherwise: by default 2 s.
+// With the driver's 30 s, an attempt on a server that is down would take its requests' whole timeouts.
+func selectionTimeout(lease time.Duration) time.Duration {
+	return min(max(lease/15, 2*time.Second), 30*time.Second)
+}
 
 // connect returns a provider with a new client.
 func (t target) connect(ctx context.Context) (*Provider, error) {
@@ -133,7 +132,7 @@ func (t target) connect(ctx context.Context) (*Provider, error) {
 		return nil, driver.OpError("open", t.url.String(), t.url.Scrub(err))
 	}
 	s := newStore(client.Database(t.database), t.opts)
-	s.url = t.url
+	s.url, s.ignoredParams = t.url, t.ignored
 	p, err := newProvider(s, t.opts)
 	if err != nil {
 		disconnect(client)
@@ -150,7 +149,7 @@ func (t target) newClient(ctx context.Context) (*mongo.Client, error) {
 	// The driver's DNS lookups take no context. If ctx ends first, they end with the resolver's timeout.
 	resolved := make(chan *options.ClientOptions, 1)
 	go func() {
-		resolved <- options.Client().SetAppName("distlock").SetServerSelectionTimeout(selectionTimeout).ApplyURI(t.url.Encode())
+		resolved <- options.Client().SetAppName("distlock").SetServerSelectionTimeout(selectionTimeout(t.opts.Lease)).ApplyURI(t.url.Encode())
 	}()
 	select {
 	case <-ctx.Done():

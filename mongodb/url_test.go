@@ -1,10 +1,15 @@
 package mongodb
 
 import (
+	"cmp"
 	"errors"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/locktest"
@@ -32,6 +37,7 @@ func TestURL(t *testing.T) {
 		{"mongodb://a:1,[::1]:2?replicaSet=rs0", "mongodb://a:1,[::1]:2/?replicaSet=rs0", DefaultDatabase, defaults},
 		{"mongodb://u:p%40%3A%2F@a/app", "mongodb://u:p%40%3A%2F@a/app", "app", defaults},
 		{"mongodb://u:p@a/admin?database=app", "mongodb://u:p@a/admin", "app", defaults},
+		{"mongodb://u:p@a/admin", "mongodb://u:p@a/admin", DefaultDatabase, defaults},
 		{"mongodb://a/app?maxPoolSize=1", "mongodb://a/app?maxPoolSize=1", "app", polling},
 		{"mongodb+srv://u:p@a.b.invalid/?w=1&srvMaxHosts=2", "mongodb+srv://u:p@a.b.invalid/?srvMaxHosts=2&w=1", DefaultDatabase, defaults},
 		{
@@ -48,13 +54,48 @@ func TestURL(t *testing.T) {
 	}
 }
 
+// The driver reads the same from the URL that it gets as from the URL that the user wrote.
+func TestURLsThatTheDriverAccepts(t *testing.T) {
+	for url, ignored := range map[string][]string{
+		"mongodb://account:key==@a:10255/?ssl=true&retrywrites=false&appName=@account@":       nil,
+		"mongodb://u:p@a/admin?tls=true&replicaSet=rs0":                                       nil,
+		"mongodb://u:p@a/$external?authMechanism=PLAIN":                                       nil,
+		"mongodb://u#1:p?#;&+=@a/app":                                                         nil,
+		"mongodb://u:p;q@a/app#1?w=1;journal=true;appName=a#b+c":                              nil,
+		"mongodb://u:p@,a,,b%3A1,/app?":                                                       nil,
+		"mongodb://%2Ftmp%2Fm.sock,[::1]:1,/?w=1;&appName=":                                   nil,
+		"mongodb://u:p@a/?readPreference=nearest;readPreferenceTags=dc:x;readPreferenceTags=": nil,
+		"mongodb://a/?3t.uriVersion=3&tlsAllowInvalidHostnames=true&proxyPassword=x":          {"3t.uriVersion", "tlsAllowInvalidHostnames"},
+	} {
+		want := options.Client().ApplyURI(url)
+		got, err := parse(url)
+		if err = cmp.Or(want.Validate(), err); err != nil {
+			t.Errorf("%s: %v", url, err)
+			continue
+		}
+		settings := func(o *options.ClientOptions) []any {
+			return []any{o.Auth, o.Hosts, o.AppName, o.ReplicaSet, o.RetryWrites, o.WriteConcern, o.ReadPreference, o.TLSConfig != nil}
+		}
+		if !reflect.DeepEqual(settings(options.Client().ApplyURI(got.url.Encode())), settings(want)) || !slices.Equal(got.ignored, ignored) {
+			t.Errorf("%s: the driver gets %s, and %q are ignored", url, got.url.Encode(), got.ignored)
+		}
+	}
+}
+
 func TestInvalidURL(t *testing.T) {
 	for url, want := range map[string]string{
 		"mongodb:":                 "the server is missing",
 		"mongodb://u:hunter2@/app": "the server is missing",
 		"mongodb+srv://u:hunter2@a.b.invalid:27017":       "one host name and no port",
 		"mongodb+srv://a.b.invalid,c.d.invalid":           "one host name and no port",
-		"mongodb://u:hunter2@a/admin":                     "by the parameter database",
+		"mongodb://u:hunter2@a/?database=admin":           "by the parameter database",
+		"mongodb://u:hun@te/ter2@a/app":                   `write %2F for "/"`,
+		"mongodb://u:hun@te?ter2=ter2@a/app":              `write %2F for "/"`,
+		"mongodb://u:hunter2@a/?colection=c":              `unknown parameter "colection"`,
+		"mongodb://u:hunter2@a/?Database=c":               `unknown parameter "Database"`,
+		"mongodb://u:hunter2@a/?clockSkew=1s":             `unknown parameter "clockSkew"`,
+		"mongodb://u:hunter2@a/?w=1;laese=1s":             `unknown parameter "laese"`,
+		"mongodb://u:hunter2@a/?namespace=c":              `unknown parameter "namespace"`,
 		"mongodb://a/?database=local":                     "belongs to the server",
 		"mongodb://a/x.y":                                 "the name of the database",
 		"mongodb://a/?collection=system.js":               "the name of the collection",

@@ -2,8 +2,10 @@ package mongodb
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.mongodb.org/mongo-driver/v2/bson"
@@ -17,14 +19,21 @@ const (
 	// maxAwait is how long the server keeps a request for events open if there are none.
 	maxAwait = time.Second
 
-	// watchTimeout bounds each command of a watch.
+	// watchTimeout bounds the commands of a stream, none of which waits for a disk or a majority. It does not
+	// grow with the lease: waiters poll once a stream has failed, but sleep for as long as a command hangs.
 	watchTimeout = 5 * time.Second
 )
+
+// errSharded says why no stream is opened through a mongos. The mongos sorts the events of all shards and of the
+// config server, so it reports a write only when each of them has written something later. An idle one does
+// that every 10 s.
+var errSharded = errors.New("the change streams of a sharded cluster are slower than polling")
 
 // A watchingStore is a store that implements record.Watcher. All watches share one change stream, which
 // the first one opens and the last one closes.
 type watchingStore struct {
 	*store
+	sharded atomic.Bool // the server is a mongos
 
 	mu     sync.Mutex
 	stream *stream // the stream that new watches join, or nil
@@ -32,6 +41,7 @@ type watchingStore struct {
 
 // A stream is a change stream on the whole collection, and the watches that it serves.
 type stream struct {
+	ctx    context.Context // ends with the stream
 	cancel context.CancelFunc
 	opened chan struct{} // closed when every later write will be reported
 	ended  chan struct{} // closed when err is set and the goroutine has nothing left to do
@@ -44,7 +54,12 @@ type stream struct {
 
 // Watch implements record.Watcher. It reads the record after the stream is open, so that each write
 // is in the reply or in a later event. Events carry only writes that a majority has committed.
+//
+// In a sharded cluster it returns nil at once, so that waiters poll and the observer gets no event.
 func (s *watchingStore) Watch(ctx context.Context, key string, _ record.Record, changed func(record.Record)) error {
+	if s.sharded.Load() {
+		return nil
+	}
 	latest := make(chan record.Record, 1)
 	st := s.subscribe(key, latest)
 	defer s.unsubscribe(st, key, latest)
@@ -52,10 +67,10 @@ func (s *watchingStore) Watch(ctx context.Context, key string, _ record.Record, 
 		select {
 		case <-opened:
 			opened = nil
-			limited, cancel := context.WithTimeout(ctx, watchTimeout)
-			r, err := s.Read(limited, key)
-			cancel()
-			if err != nil {
+			r, err := s.readFor(ctx, st, key)
+			if err != nil && st.ctx.Err() != nil {
+				continue // The stream's own error says why.
+			} else if err != nil {
 				return err
 			}
 			changed(record.Record{Version: r.Version, Value: r.Value})
@@ -69,15 +84,24 @@ func (s *watchingStore) Watch(ctx context.Context, key string, _ record.Record, 
 	}
 }
 
+// readFor reads a record, unless the stream ends first. A read waits for a majority, so its limit follows the lease.
+func (s *watchingStore) readFor(ctx context.Context, st *stream, key string) (record.Record, error) {
+	ctx, cancel := context.WithTimeout(ctx, max(s.opts.Lease/3, watchTimeout))
+	defer cancel()
+	defer context.AfterFunc(st.ctx, cancel)()
+	return s.Read(ctx, key)
+}
+
 // subscribe adds a watch to the current stream, which it starts if there is none.
 func (s *watchingStore) subscribe(key string, latest chan record.Record) *stream {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stream == nil {
 		ctx, cancel := context.WithCancel(context.Background())
-		st := &stream{cancel: cancel, opened: make(chan struct{}), ended: make(chan struct{}), watches: make(map[string][]chan record.Record)}
+		st := &stream{ctx: ctx, cancel: cancel, opened: make(chan struct{}), ended: make(chan struct{}), watches: make(map[string][]chan record.Record)}
 		s.stream = st
 		go func() {
+			defer cancel()
 			defer close(st.ended)
 			st.err = s.classify(s.receive(ctx, st))
 			s.mu.Lock()
@@ -114,14 +138,17 @@ func (s *watchingStore) detach(st *stream) {
 	}
 }
 
-// receive opens the change stream and publishes its events. It returns nil if the stream should simply
-// be opened again: after the collection was dropped, or after an election.
+// receive opens the change stream and publishes its events. It returns nil in a sharded cluster, and if
+// the stream should simply be opened again: after the collection was dropped, or after an election.
 //
 // A cursor outlives its server's time as primary, and stays silent if that server is cut off from the
 // others. So whenever the stream has been idle for maxAwait, receive checks that the primary is the same.
 func (s *watchingStore) receive(ctx context.Context, st *stream) error {
 	events, election, err := s.open(ctx)
-	if err != nil {
+	if errors.Is(err, errSharded) {
+		s.sharded.Store(true)
+		return nil
+	} else if err != nil {
 		return err
 	}
 	defer func() {
@@ -142,6 +169,9 @@ func (s *watchingStore) open(ctx context.Context) (*mongo.ChangeStream, bson.Obj
 	ctx, cancel := context.WithTimeout(ctx, watchTimeout)
 	defer cancel()
 	primary, err := s.hello(ctx)
+	if err == nil && primary.isSharded() {
+		err = errSharded
+	}
 	if err != nil {
 		return nil, bson.ObjectID{}, err
 	}

@@ -41,6 +41,10 @@ type Scheme struct {
 	// LiteralPlus says that a "+" in the query is a plus sign, as in libpq, and not a space.
 	LiteralPlus bool
 
+	// Escape is for a driver whose own URLs have a looser syntax. Unless it is nil, it gets what follows
+	// "scheme:" in a URL that cannot be split as it is, and returns the same in the syntax of [URL].
+	Escape func(rest string) string
+
 	// PublicUser says that errors may show the user name. Otherwise a user without a password
 	// counts as a secret, because some services put an access token there.
 	PublicUser bool
@@ -113,6 +117,9 @@ func parse(rawURL string, schemes []Scheme) (Scheme, *URL, error) {
 			}
 			if ok && (written == name || anyDriver && strings.HasPrefix(written, name+"+")) {
 				u, err := s.split(name, rest)
+				if err != nil && s.Escape != nil {
+					u, err = s.split(name, s.Escape(rest))
+				}
 				if err != nil {
 					u = &URL{Scheme: name, display: name + ":"}
 				}
