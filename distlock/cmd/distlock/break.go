@@ -34,6 +34,7 @@ type breakResult struct {
 	Broken int           `json:"broken"` // holds that were ended
 
 	Backend   string   `json:"backend"`
+	Location  string   `json:"location,omitempty"`
 	AlsoEnded []string `json:"also_ended,omitempty"` // other locks that ended with the same sessions
 }
 
@@ -88,6 +89,9 @@ func (b *breakCommand) run(ctx context.Context, p distlock.Provider) error {
 	held, waited, err := b.inspect(ctx, p)
 	if err != nil {
 		return err
+	}
+	if len(held)+len(waited) == 0 {
+		b.where.checkNamespace(ctx, p)
 	}
 	b.where.announce(b.asJSON)
 	switch {
@@ -225,7 +229,7 @@ func (b *breakCommand) ask(in io.Reader, out io.Writer, held, others []distlock.
 }
 
 func (b *breakCommand) report(done breakResult) error {
-	done.Backend = b.where.url
+	done.Backend, done.Location = b.where.url, b.where.details
 	switch {
 	case b.asJSON:
 		return json.NewEncoder(os.Stdout).Encode(done)

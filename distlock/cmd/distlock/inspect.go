@@ -23,7 +23,7 @@ func newInspect(backend *string) *cobra.Command {
 		Short: "Show who holds a lock and who waits for it",
 		Long: `Show who holds the lock, reader-writer lock or semaphore NAME at this moment, and
 who waits for it. Waiters are in queue order, if the backend knows the order.
-The backend's URL is printed to standard error. On PostgreSQL, NAME may be a key
+Standard error says where distlock has looked. On PostgreSQL, NAME may be a key
 as distlock ls prints it, such as "key 42".
 
 If NAME is a job, its last run is shown too. Scripts get that from
@@ -47,6 +47,9 @@ Exit codes:
 					return printFile(p, name)
 				}
 				where := locate(*backend, p)
+				if len(all) == 0 {
+					where.checkNamespace(cmd.Context(), p)
+				}
 				where.announce(asJSON)
 				switch {
 				case asJSON:
@@ -129,6 +132,7 @@ Exit codes:
 				}
 				where := locate(*backend, p)
 				if watching {
+					where.checkNamespace(cmd.Context(), p)
 					where.announce(asJSON)
 					w := &watch{out: os.Stdout, errs: os.Stderr, live: isTerminal(os.Stdout) && !asJSON,
 						style: styleOf(os.Stdout), rows: rows, asJSON: asJSON, list: list}
@@ -137,6 +141,9 @@ Exit codes:
 				all, err := list(cmd.Context())
 				if err != nil {
 					return err
+				}
+				if len(all) == 0 {
+					where.checkNamespace(cmd.Context(), p)
 				}
 				where.announce(asJSON)
 				switch {
@@ -162,11 +169,12 @@ Exit codes:
 func printJSON(all []distlock.Status, where location) error {
 	type located struct {
 		distlock.Status
-		Backend string `json:"backend"`
+		Backend  string `json:"backend"`
+		Location string `json:"location,omitempty"`
 	}
 	list := make([]located, len(all))
 	for i, s := range withEmptyLists(all) {
-		list[i] = located{s, where.url}
+		list[i] = located{s, where.url, where.details}
 	}
 	return printIndented(list)
 }
