@@ -30,6 +30,19 @@ func identityOf(v any, kind Kind, name string) Identity {
 	return Identity{Kind: kind, Name: name}
 }
 
+// An engine is what the providers that are built on core/driver offer to this package.
+type engine interface {
+	Observer
+	Owner() Owner
+	Shared(key, fresh any) any
+}
+
+// engineOf returns the engine of the provider that has made lock.
+func engineOf(lock Lock) (engine, bool) {
+	e, ok := identityOf(lock, "", "").Provider.(engine)
+	return e, ok
+}
+
 // compare gives identities the same order in every process. It ignores
 // Provider, which has a meaning in one process only.
 func (id Identity) compare(other Identity) int {

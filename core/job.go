@@ -3,23 +3,9 @@ package core
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"slices"
 	"time"
-)
-
-// The reasons, other than [ErrDone], for which a [Job] does not start its function.
-var (
-	// ErrNoAttemptsLeft means that the slot is not done, and has used all attempts that
-	// [JobOptions] allow.
-	ErrNoAttemptsLeft = errors.New("no attempts left")
-
-	// ErrOvertaken means that a later slot became due before this one could be run.
-	ErrOvertaken = errors.New("overtaken by a later slot")
-
-	// ErrFutureSlot means that the job is recorded as done for a slot that cannot have begun
-	// yet: a clock is wrong, or was. [Job.Reset] and [Job.Force] remove the slot.
-	ErrFutureSlot = errors.New("recorded as done for a slot in the future")
 )
 
 // JobOptions change how a [Job] works. The zero value, and nil, mean the defaults.
@@ -36,37 +22,83 @@ type JobOptions struct {
 	// Terms are those of the job's lock; see [WithTerms]. Default: those of the provider.
 	Terms Terms
 
-	// Owner is who the run record names. Default: [ThisProcess].
+	// Owner is who the run record names. Default: the Owner of the provider.
 	Owner Owner
 
 	// Now is the clock of this host. Default: time.Now.
 	Now func() time.Time
+
+	// MaxTime limits one attempt. At the limit the function's context ends, with a cause that
+	// matches [ErrTimedOut]. The attempt counts as timed out and the slot is not done, whatever the
+	// function then returns. The lock is held until the function returns. Default: 0, no limit.
+	MaxTime time.Duration
+
+	// RetryDelay is the time from the end of an attempt to the next one for the same slot, on any
+	// host. After a crash it counts from the start of the attempt. The lock is free meanwhile.
+	//
+	// With a delay, a call whose own attempt has failed tries again too, whatever Wait is, until the
+	// slot is done, has no attempts left or is overtaken. Default: 0, no delay, and at most one
+	// attempt for each call.
+	RetryDelay time.Duration
+
+	// Grace is how long after the next slot has begun the job is overdue; see [JobStatus].
+	// Default: 0, which means five minutes for due times, and the whole period for a period.
+	Grace time.Duration
+
+	// Standbys limits how many calls wait at the backend, on all hosts together. A further call
+	// returns a [*StandbyError]. The limit is for programs that open a provider for each start,
+	// whose connections would add up behind a long run. Default: 0, no limit.
+	Standbys int
+}
+
+// check returns an error for an option that is not valid.
+func (o *JobOptions) check() error {
+	switch {
+	case o.Attempts < 0:
+		return fmt.Errorf("%w: Attempts is %d; 0 means no limit", ErrInvalid, o.Attempts)
+	case o.Standbys < 0:
+		return fmt.Errorf("%w: Standbys is %d; 0 means no limit", ErrInvalid, o.Standbys)
+	case o.MaxTime < 0:
+		return fmt.Errorf("%w: MaxTime is %v; 0 means no limit", ErrInvalid, o.MaxTime)
+	case o.RetryDelay < 0:
+		return fmt.Errorf("%w: RetryDelay is %v; 0 means no delay", ErrInvalid, o.RetryDelay)
+	case o.Grace < 0:
+		return fmt.Errorf("%w: Grace is %v; 0 means the default", ErrInvalid, o.Grace)
+	}
+	return nil
 }
 
 // A Job runs a function once for each slot of a [Schedule], however many hosts start it, and
-// keeps a record of the last run. A Job starts nothing by itself: cron, a scheduler or a ticker
-// calls [Job.Run], on every host.
+// keeps a record of its runs. A Job starts nothing by itself: cron, a scheduler or a ticker
+// calls [Job.Run], on every host. The [Observer] of the provider receives its events, such as
+// [EventJobFailed].
 //
 // The job holds the [Lock] of its name while the function runs, and stores the last slot that
-// was done in the lock's [Value], exactly as [Once] does. The run record and the list of jobs
-// are the values of internal locks, whose names begin with "\x00distlock\x00". So jobs work on
-// every backend whose locks have values.
+// was done in the lock's [Value], exactly as [Once] does. The run record, the history and the list
+// of jobs are the values of internal locks, whose names begin with "\x00distlock\x00". So jobs work
+// on every backend whose locks have values.
 //
 // A Job is only a reference: making one does no I/O, and several goroutines may use it at once.
 type Job struct {
-	locks    LockProvider
 	lock     Lock
-	schedule Schedule
 	opts     JobOptions
+	calendar calendar
+	store    jobStore
+	list     jobList
+	observer Observer // or nil
 }
 
-// NewJob returns the job of that name. All hosts must give it the same schedule. The schedule may
-// be nil for a caller of only [Job.Status] and [Job.Reset]. If the name, the schedule or an option
-// is not valid, the methods fail with an error that matches [ErrInvalid].
+// NewJob returns the job of that name. All hosts must give it the same schedule; see
+// [ErrOtherSchedule]. The schedule may be nil for a caller of only [Job.Status], [Job.History] and
+// [Job.Reset]. If the name, the schedule or an option is not valid, the methods fail with an error
+// that matches [ErrInvalid].
 func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions) *Job {
-	j := &Job{locks: locks, lock: locks.NewLock(name), schedule: schedule}
+	j := &Job{lock: locks.NewLock(name), store: newJobStore(locks, name), list: jobList{locks}}
 	if opts != nil {
 		j.opts = *opts
+	}
+	if engine, ok := engineOf(j.lock); ok {
+		j.observer, j.opts.Owner = engine, cmp.Or(j.opts.Owner, engine.Owner())
 	}
 	if j.opts.Terms != (Terms{}) {
 		j.lock = WithTerms(j.lock, j.opts.Terms)
@@ -74,74 +106,67 @@ func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions
 	if j.opts.Now == nil {
 		j.opts.Now = time.Now
 	}
+	j.calendar = calendar{schedule: schedule, clock: j.opts.Now, grace: j.opts.Grace}
 	return j
 }
 
-// Run runs fn for the slot that is due, under the job's lock as [Do] does, and returns the error
-// of fn. If fn returns nil the slot is done, even if its context has ended. One call makes at
-// most one attempt. While another host runs the job, Run waits, and takes over if that host
-// fails or dies; see [Once] for when that repeats a run.
+// Run runs fn for the slot that is due, which is that of [SlotAt], under the job's lock as [Do]
+// does, and returns the error of fn. While another host runs the job, Run waits, and takes over if
+// that host fails or dies; see [Once] for when that repeats a run.
+//
+// If fn returns nil within JobOptions.MaxTime, the slot is done. If ctx was cancelled by then, the
+// run is recorded as stopped; see [ErrStopped]. If fn panics, the panic is recorded and then goes on.
+// The slot has no attempts left after that, so that one defect does not end the program on every host.
 //
 // If fn is not called, the error says why. It matches [ErrDone] if the slot is done, which is
 // the normal result on all hosts but one. Otherwise it matches [ErrNoAttemptsLeft],
 // [ErrOvertaken], [ErrFutureSlot], or is that of the lock or the backend. fn is called only after
 // the run record has been written.
 //
+// Without JobOptions.RetryDelay, one call makes at most one attempt. With it, the error is that of the
+// call's last attempt, or matches ErrDone if another host has succeeded since.
+//
 // With a period, a start shortly before the end of a period that was done about a whole period
 // ago counts as an early start of the next period. Run waits until that period has begun.
 func (j *Job) Run(ctx context.Context, fn func(ctx context.Context) error) error {
-	now := j.now()
+	now := j.calendar.now()
 	if err := j.check(now); err != nil {
 		return err
 	}
-	p, ok := j.schedule.(period)
-	if !ok {
-		return j.RunSlot(ctx, SlotAt(j.schedule, now), fn)
-	}
-	c := j.periodCall(p, now)
-	err := c.run(ctx, fn)
-	if done, ok := errors.AsType[*DoneError](err); !ok || c.ran || !done.Slot.Equal(c.slot) {
-		return err
-	}
-	begin, earlyErr := j.earlyStart(ctx, p, c)
-	if earlyErr != nil || begin.IsZero() {
-		return cmp.Or(earlyErr, err)
-	}
-	if err := sleep(ctx, begin.Sub(j.now())); err != nil {
-		return j.failed(err)
-	}
-	c = j.periodCall(p, begin)
-	c.called = now
+	c := &jobCall{job: j, called: now, plan: j.calendar.planAt(now), mayBeEarly: true}
 	return c.run(ctx, fn)
 }
 
 // RunSlot is [Job.Run] for a caller that knows which due time it was started for, as some
 // schedulers do.
 func (j *Job) RunSlot(ctx context.Context, slot time.Time, fn func(ctx context.Context) error) error {
-	if err := j.check(j.now()); err != nil {
-		return err
-	}
-	return j.slotCall(slot).run(ctx, fn)
-}
-
-// Force runs fn for the latest slot that has begun, even if that slot is done or has no attempts
-// left, and even if a future slot is recorded. It waits for the lock like any run, but does not
-// give up when the next slot is due. If fn fails, what was done before stays done.
-func (j *Job) Force(ctx context.Context, fn func(ctx context.Context) error) error {
-	now := j.now()
+	now := j.calendar.now()
 	if err := j.check(now); err != nil {
 		return err
 	}
-	c := j.dueCall(lastSlot(j.schedule, now))
-	if p, ok := j.schedule.(period); ok {
-		c = j.periodCall(p, now)
+	c := &jobCall{job: j, called: now, plan: j.calendar.plan(slot)}
+	return c.run(ctx, fn)
+}
+
+// Force makes one attempt for the latest slot that has begun, even if that slot is done, has no
+// attempts left or is in a retry delay, and even if a future slot is recorded. It waits for the lock
+// like any run, but does not give up when the next slot is due, and is not limited by
+// JobOptions.Standbys. If fn fails, what was done before stays done.
+func (j *Job) Force(ctx context.Context, fn func(ctx context.Context) error) error {
+	now := j.calendar.now()
+	if err := j.check(now); err != nil {
+		return err
 	}
-	c.force, c.giveUp = true, time.Time{}
+	c := &jobCall{job: j, called: now, plan: j.calendar.plan(lastSlot(j.calendar.schedule, now)), force: true}
+	if _, ok := j.calendar.schedule.(period); ok {
+		c.plan = j.calendar.plan(now)
+	}
+	c.giveUp = time.Time{}
 	return c.run(ctx, fn)
 }
 
 // Reset forgets what was done and the run record, so the next start runs the job. [ListJobs]
-// leaves the job out until then. Reset waits for the lock like any run.
+// leaves the job out until then. The history is kept. Reset waits for the lock like any run.
 func (j *Job) Reset(ctx context.Context) error {
 	waiting, cancel := j.limitWait(ctx)
 	defer cancel()
@@ -150,17 +175,81 @@ func (j *Job) Reset(ctx context.Context) error {
 		return err
 	}
 	return Hold(ctx, h, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+		defer cancel()
 		if _, err := readDone(ctx, j.lock); err != nil { // The value may be that of an election.
 			return err
 		}
-		err := j.updateRecord(ctx, func(old runRecord) (runRecord, error) {
-			return runRecord{Entry: old.Entry}, writeDone(ctx, h, time.Time{})
+		err := j.store.update(ctx, func(old runRecord) (runRecord, error) {
+			next, _ := j.store.history().add(ctx, old)
+			return runRecord{Entry: old.Entry, Number: next}, writeDone(ctx, h, time.Time{})
 		})
 		if err != nil {
 			return j.failed(err)
 		}
 		return nil
 	})
+}
+
+// Status returns the status of the job. It takes no lock. A run is reported as interrupted only
+// if the provider is an [Inspector], as those of all backends are.
+func (j *Job) Status(ctx context.Context) (JobStatus, error) {
+	record, done, err := j.observeRecord(ctx)
+	if err != nil {
+		return JobStatus{}, err
+	}
+	return record.status(j.lock.Name(), done, j.calendar.now()), nil
+}
+
+// History returns the last 20 attempts, the newest first. It takes no lock. Runs of [Once] are not
+// in the history. An attempt is also missing if the history could not be written, which
+// [EventJobNotRecorded] reports, or if a release without a history made the attempt after it.
+func (j *Job) History(ctx context.Context) ([]JobRun, error) {
+	record, _, err := j.observeRecord(ctx)
+	if err != nil {
+		return nil, err
+	}
+	runs, err := j.store.history().runs(ctx, record)
+	if err != nil {
+		return nil, j.failed(err)
+	}
+	return runs, nil
+}
+
+// observeRecord returns the record and the last slot that was done, without holding the lock. The
+// outcome of a run that has not ended is JobInterrupted if nobody holds the lock.
+func (j *Job) observeRecord(ctx context.Context) (record runRecord, done time.Time, err error) {
+	for {
+		// A run writes the value before the record, so in this order the value is never behind.
+		if record, err = j.store.read(ctx); err != nil {
+			return record, done, j.failed(err)
+		}
+		if done, err = readDone(ctx, j.lock); err != nil || record.Outcome != JobRunning {
+			return record, done, err
+		}
+		if held, err := mayBeHeld(ctx, j.store.locks, j.lock.Name()); held || err != nil {
+			return record, done, err
+		}
+		// The run may have ended normally since the record was read.
+		again, err := j.store.read(ctx)
+		if err != nil {
+			return record, done, j.failed(err)
+		}
+		if again.sameRun(record) && again.Outcome == JobRunning {
+			record.Outcome = JobInterrupted
+			return record, done, nil
+		}
+	}
+}
+
+// mayBeHeld reports whether the lock of that name is held, or locks cannot tell.
+func mayBeHeld(ctx context.Context, locks LockProvider, name string) (bool, error) {
+	inspector, ok := unwrapTo[Inspector](locks)
+	if !ok {
+		return true, nil
+	}
+	objects, err := inspector.Inspect(ctx, name)
+	return slices.ContainsFunc(objects, func(o Status) bool { return o.Kind == KindLock && len(o.Holders) > 0 }), err
 }
 
 type slotKey struct{}
@@ -172,95 +261,8 @@ func SlotFromContext(ctx context.Context) time.Time {
 	return slot
 }
 
-// clockTolerance is how far a recorded time may be ahead of this host's clock before one of the
-// clocks counts as wrong, and how late a run may start before the job is overdue.
-const clockTolerance = 5 * time.Minute
-
-// inFuture reports whether no host whose clock is about right can have reached slot.
-func (j *Job) inFuture(slot time.Time) bool {
-	latest := j.now().Add(clockTolerance)
-	return slot.After(latest) && slot.After(SlotAt(j.schedule, latest))
-}
-
-// slotCall returns the call for a slot of either sort of schedule.
-func (j *Job) slotCall(slot time.Time) *jobCall {
-	if p, ok := j.schedule.(period); ok {
-		return j.periodCall(p, slot)
-	}
-	return j.dueCall(slot)
-}
-
-// dueCall returns the call for a due time.
-func (j *Job) dueCall(slot time.Time) *jobCall {
-	c := &jobCall{job: j, called: j.now(), slot: slot, next: j.schedule.Next(slot)}
-	if !c.next.IsZero() {
-		c.giveUp, c.overdue = c.next, c.next.Add(clockTolerance)
-	}
-	return c
-}
-
-// periodCall returns the call for the period that contains start. Whatever made this start makes
-// the next one a period later, and the call waits until then: a standby for a job that starts
-// at 23:59 must still take over after midnight. The job may start at any time of a period, so it
-// is overdue only when the whole next period has passed.
-func (j *Job) periodCall(p period, start time.Time) *jobCall {
-	c := &jobCall{job: j, called: j.now(), slot: p.slot(start), next: p.Next(start)}
-	c.giveUp, c.overdue = c.next.Add(max(start.Sub(c.slot), 0)), p.Next(c.next)
-	return c
-}
-
-// earlyStart returns when to start the next period's run if c, whose own period is done, has come
-// early; otherwise the zero time. There are two causes:
-//
-//   - The scheduler fires a few seconds early. Then the period was done long ago, unlike that of
-//     a job that every host starts at 23:59.
-//   - The scheduler ignores daylight saving time, so a start at 00:30 comes at 23:30 all winter.
-//     Then the start that did this period came one period ago by the wall clock, and either the
-//     clock has been set back since, or that start was early too.
-//
-// A job that is started every minute matches the second rule on the night of the change. That does
-// no harm, because the call only waits. It waits a little beyond the boundary, so that a punctual
-// start goes first and the rule does not match again.
-func (j *Job) earlyStart(ctx context.Context, p period, c *jobCall) (time.Time, error) {
-	const jitter, shift, slack = 30 * time.Second, time.Hour, 10 * time.Minute
-	left := c.next.Sub(c.called)
-	if left > min(jitter, p.length/4) && (p.length <= time.Hour || left > shift+slack) {
-		return time.Time{}, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	record, err := j.readRecord(ctx)
-	if err != nil {
-		return time.Time{}, j.failed(err)
-	}
-	known, previous := record.Slot.Equal(c.slot), c.slot
-	if known {
-		previous = record.Called
-	}
-	setBack := zoneOffset(c.slot) - zoneOffset(c.next)
-	length, since := c.next.Sub(c.slot)-setBack, c.called.Sub(previous)
-	shifted := setBack > 0 && left <= setBack || previous.Before(c.slot.Add(-jitter))
-	switch {
-	case left <= jitter && since > length/2:
-		return c.next, nil
-	case !shifted, known && (since-length).Abs() > slack:
-		return time.Time{}, nil
-	case !known:
-		return time.Time{}, j.failed(fmt.Errorf("the period that began at %s is done, but the clock was set back and there is no run record, "+
-			"so this start may be meant for the next period; use the scheduler's time zone for the job", c.slot.Format(time.RFC3339)))
-	case j.opts.Wait != 0 && j.opts.Wait < left:
-		return time.Time{}, j.failed(fmt.Errorf("this start seems to be meant for the period that begins at %s, but may not wait that long; "+
-			"use the scheduler's time zone for the job", c.next.Format(time.RFC3339)))
-	}
-	return c.next.Add(jitter), nil
-}
-
 func (j *Job) check(now time.Time) error {
-	err := checkSchedule(j.schedule, now)
-	if j.opts.Attempts < 0 {
-		err = fmt.Errorf("%w: Attempts is %d; 0 means no limit", ErrInvalid, j.opts.Attempts)
-	}
-	if err != nil {
+	if err := cmp.Or(j.opts.check(), checkSchedule(j.calendar.schedule, now)); err != nil {
 		return j.failed(err)
 	}
 	return nil
@@ -284,8 +286,12 @@ func (j *Job) acquire(ctx context.Context) (Handle, error) {
 	return j.lock.Acquire(ctx)
 }
 
-// now has no monotonic reading: slots are times on the wall clock.
-func (j *Job) now() time.Time { return j.opts.Now().Round(0) }
+func (j *Job) observe(ctx context.Context, e Event) {
+	if j.observer != nil {
+		e.Kind, e.Name = KindLock, j.lock.Name()
+		j.observer.Observe(ctx, e)
+	}
+}
 
 func (j *Job) failed(err error) error {
 	return &Error{Op: "job", Name: j.lock.Name(), Err: withoutName(err)}

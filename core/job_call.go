@@ -7,48 +7,124 @@ import (
 	"time"
 )
 
-// A jobCall is one call of a Job for one slot. Its steps, and what a crash after each leaves:
-//
-//  1. Read the value; acquire the lock; read the value again. Nothing has changed.
-//  2. Write the record "running". The attempt counts, and shows as interrupted.
-//  3. Run the function. As after step 2; the next host runs it again.
-//  4. On success write the value. The slot is done, and Status sees that the record is behind.
-//  5. Write the final record, and release.
+// A jobCall is one call of a Job for one slot. It waits for its turn, and makes a jobAttempt each
+// time it has the lock.
 type jobCall struct {
-	job     *Job
-	called  time.Time
-	slot    time.Time
-	next    time.Time // when the next slot begins; zero: never
-	giveUp  time.Time // when the call is overtaken; zero: never
-	overdue time.Time // when the job is overdue unless the next slot has been started; zero: never
-	force   bool
+	plan
+	job        *Job
+	called     time.Time
+	force      bool
+	mayBeEarly bool // the call may go on to the next period; see earlyStart
 
-	record runRecord // what step 2 has written, or tried to
-	ran    bool      // the function was called
+	last    *jobAttempt // the last one that has called the function, or nil
+	pending runRecord   // what an attempt has written, or tried to, without calling the function
+	awaited runRecord   // the run whose retry delay this call has waited out
+	seat    Handle      // held while the call waits; see JobOptions.Standbys
+	listing *listing    // or nil
 }
 
-// run repeats steps 1 and 2 as long as they fail for a transient reason and the call may wait.
+// run is the whole call.
 func (c *jobCall) run(ctx context.Context, fn func(ctx context.Context) error) error {
-	j := c.job
-	if checkSlot(c.slot) != nil {
-		return j.failed(fmt.Errorf("%w: the schedule has no due time for this run", ErrInvalid))
+	defer c.awaitListing(ctx)
+	err := c.runAttempts(ctx, fn)
+	if done, ok := errors.AsType[*DoneError](err); ok && c.last == nil && c.mayBeEarly && done.Slot.Equal(c.slot) {
+		if early, earlyErr := c.awaitNextPeriod(ctx); earlyErr != nil {
+			err = c.job.failed(earlyErr)
+		} else if early {
+			err = c.runAttempts(ctx, fn)
+		}
 	}
+	if _, again := errors.AsType[*StandbyError](err); c.last != nil || again {
+		return err
+	}
+	switch done, isDone := errors.AsType[*DoneError](err); {
+	case isDone:
+		err = c.noteSkip(ctx, done)
+	case errors.Is(err, ErrFutureSlot):
+		c.amendRecord(ctx, func(r *runRecord) { r.RefusedAt = c.called.Truncate(time.Second) })
+	}
+	c.observe(ctx, EventJobSkipped, err)
+	return err
+}
+
+// awaitNextPeriod waits for the next period and makes it that of the call, if the call has come early.
+func (c *jobCall) awaitNextPeriod(ctx context.Context) (early bool, err error) {
+	j := c.job
+	if !j.calendar.mayBeEarly(c.plan, c.called) {
+		return false, nil
+	}
+	reading, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	record, err := j.store.read(reading)
+	if err != nil {
+		return false, err
+	}
+	begin, err := earlyStart(c.plan, c.called, record, j.opts.Wait)
+	if err != nil || begin.IsZero() {
+		return false, err
+	}
+	c.plan = j.calendar.plan(begin)
+	return true, sleep(ctx, begin.Sub(j.calendar.now()))
+}
+
+// runAttempts makes one attempt, or as many as JobOptions.RetryDelay asks for.
+func (c *jobCall) runAttempts(ctx context.Context, fn func(ctx context.Context) error) error {
+	if checkSlot(c.slot) != nil {
+		return c.job.failed(fmt.Errorf("%w: the schedule has no due time for this run", ErrInvalid))
+	}
+	err := c.runOne(ctx, fn)
+	for a := c.last; a != nil && c.mayRetry(a) && sleep(ctx, c.job.opts.RetryDelay) == nil; a = c.last {
+		c.awaited = a.record
+		again := c.runOne(ctx, fn)
+		if c.last == a && !errors.Is(again, ErrDone) {
+			break // Why the function has failed says more than why it was not called again.
+		}
+		if err = again; c.last == a {
+			break
+		}
+	}
+	return err
+}
+
+// mayRetry reports whether the call tries again after its attempt a.
+func (c *jobCall) mayRetry(a *jobAttempt) bool {
+	o := &c.job.opts
+	return o.RetryDelay > 0 && !c.force && a.failed && (o.Attempts == 0 || a.record.Attempt < o.Attempts) &&
+		(c.giveUp.IsZero() || c.job.calendar.now().Add(o.RetryDelay).Before(c.giveUp))
+}
+
+// runOne waits until it has called the function once, or has a reason not to. It tries again as long
+// as that reason is transient and the call may wait.
+func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error) error {
+	j := c.job
 	if c.overtaken() {
 		return j.failed(ErrOvertaken)
 	}
+	defer c.leaveSeat(ctx)
 	waiting, cancel := j.limitWait(ctx)
 	defer cancel()
 	if !c.giveUp.IsZero() {
-		limited, cancel := context.WithTimeoutCause(waiting, c.giveUp.Sub(j.now()), ErrOvertaken)
+		limited, cancel := context.WithTimeoutCause(waiting, c.giveUp.Sub(j.calendar.now()), ErrOvertaken)
 		defer cancel()
 		waiting = limited
 	}
 	for {
-		retry, err := c.try(ctx, waiting, fn)
-		if retry && j.opts.Wait >= 0 && sleep(waiting, 100*time.Millisecond) == nil {
+		a := &jobAttempt{call: c}
+		err := a.run(ctx, waiting, fn)
+		if a == c.last {
+			return err
+		}
+		if delay, ok := errors.AsType[*RetryDelayError](err); ok {
+			if err = c.awaitDelay(waiting, delay); err != nil {
+				return j.failed(err)
+			}
+			c.awaited = a.previous
 			continue
 		}
-		if timedOut := retry || errors.Is(err, context.DeadlineExceeded); timedOut && !c.ran &&
+		if a.transient && j.opts.Wait >= 0 && sleep(waiting, retryPause) == nil {
+			continue
+		}
+		if timedOut := a.transient || errors.Is(err, context.DeadlineExceeded); timedOut &&
 			errors.Is(context.Cause(waiting), ErrOvertaken) && !errors.Is(err, ErrOvertaken) {
 			return j.failed(fmt.Errorf("%w: %w", ErrOvertaken, withoutName(err)))
 		}
@@ -56,137 +132,186 @@ func (c *jobCall) run(ctx context.Context, fn func(ctx context.Context) error) e
 	}
 }
 
-func (c *jobCall) overtaken() bool { return !c.giveUp.IsZero() && !c.job.now().Before(c.giveUp) }
-
-// try goes through the steps once. waiting limits step 1.
-func (c *jobCall) try(ctx, waiting context.Context, fn func(ctx context.Context) error) (retry bool, err error) {
-	if _, err := c.readDone(waiting); err != nil {
-		return false, err
-	}
-	h, err := c.job.acquire(waiting)
-	if err != nil {
-		return false, err
-	}
-	work, release := runAndRelease(ctx, h, func(held context.Context) error {
-		if err := c.begin(held, h); err != nil {
-			if lost := h.Err(); lost != nil && errors.Is(err, context.Canceled) {
-				err = lost
-			}
-			retry = !errors.Is(err, ErrClosed) && (errors.Is(err, ErrLost) || errors.Is(err, context.DeadlineExceeded))
-			return err
-		}
-		c.ran = true
-		return c.finish(held, h, fn(context.WithValue(held, slotKey{}, c.slot)))
-	})
-	if !c.ran {
-		return retry, work // The result of the release does not matter.
-	}
-	return false, errors.Join(work, release)
+func (c *jobCall) overtaken() bool {
+	return !c.giveUp.IsZero() && !c.job.calendar.now().Before(c.giveUp)
 }
 
-// readDone returns the last slot that was done, or the reason not to run.
+// awaitDelay waits for the end of a retry delay, if the call may wait that long.
+func (c *jobCall) awaitDelay(waiting context.Context, delay *RetryDelayError) error {
+	left := delay.Until.Sub(c.job.calendar.now())
+	if deadline, ok := waiting.Deadline(); c.job.opts.Wait < 0 || ok && time.Until(deadline) <= left {
+		return delay
+	}
+	if err := c.takeSeat(waiting); err != nil {
+		return err
+	}
+	return sleep(waiting, left)
+}
+
+// acquire takes the job's lock, and a seat if it has to wait for the lock.
+func (c *jobCall) acquire(waiting context.Context) (Handle, error) {
+	j := c.job
+	if j.opts.Wait >= 0 && c.needsSeat() {
+		h, err := j.lock.TryAcquire(waiting)
+		if err == nil {
+			return h, nil
+		}
+		if errors.Is(err, ErrNotAcquired) {
+			if err := c.takeSeat(waiting); err != nil {
+				return nil, j.failed(err)
+			}
+		}
+	}
+	return j.acquire(waiting)
+}
+
+// needsSeat is false for a call that has run the function, because it has a result to return.
+func (c *jobCall) needsSeat() bool {
+	return c.job.opts.Standbys > 0 && c.seat == nil && c.last == nil && !c.force
+}
+
+// takeSeat returns a StandbyError if all seats are taken. A seat is an internal lock, so it is freed
+// if its process dies. If the backend fails, the call waits without a seat and meets that failure itself.
+func (c *jobCall) takeSeat(ctx context.Context) (err error) {
+	if !c.needsSeat() {
+		return nil
+	}
+	for i := range c.job.opts.Standbys {
+		if c.seat, err = c.job.store.numbered("seat", i).TryAcquire(ctx); !errors.Is(err, ErrNotAcquired) {
+			return nil
+		}
+	}
+	return &StandbyError{Slot: c.origin}
+}
+
+func (c *jobCall) leaveSeat(ctx context.Context) {
+	if c.seat != nil {
+		release(ctx, c.seat)
+		c.seat = nil
+	}
+}
+
+// readDone returns the last slot that was done, or the reason not to run. A slot in the future counts
+// as none if a host with a right clock has run it by another schedule, as released versions can have.
 func (c *jobCall) readDone(ctx context.Context) (time.Time, error) {
 	j := c.job
 	done, err := readDone(ctx, j.lock)
 	switch {
 	case err != nil || c.force || done.Before(c.slot):
 		return done, err
-	case done.After(c.slot) && j.inFuture(done):
-		return done, j.failed(fmt.Errorf("%w, %s: check the clocks of all hosts, then reset the job", ErrFutureSlot, done.Format(time.RFC3339)))
+	case done.Equal(c.slot) || !j.calendar.inFuture(done):
+		return done, j.failed(&DoneError{done})
 	}
-	return done, j.failed(&DoneError{done})
+	if r, err := j.store.read(ctx); err != nil {
+		return done, j.failed(err)
+	} else if r.Slot.Equal(done) && !r.Start.After(j.calendar.now().Add(clockTolerance)) && j.calendar.compare(r, c.plan) != nil {
+		return time.Time{}, nil
+	}
+	return done, j.failed(fmt.Errorf("%w, %s: check the clocks of all hosts, then reset the job", ErrFutureSlot, done.Format(time.RFC3339)))
 }
 
-// begin decides under the lock whether the function runs, and writes the record "running".
-func (c *jobCall) begin(ctx context.Context, h Handle) error {
+// noteSkip returns the error of a call that has found its slot done. If the record has another
+// schedule or none, noteSkip stores this one, so that the status does not wait for the wrong due time.
+func (c *jobCall) noteSkip(ctx context.Context, done *DoneError) error {
 	j := c.job
-	reading, cancel := context.WithTimeout(ctx, writeTimeout)
+	err := error(done)
+	if j.calendar.notDue(c.plan, c.called) {
+		err = fmt.Errorf("%w; %w", err, ErrNotDue)
+	}
+	reading, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	done, err := c.readDone(reading)
-	if err != nil {
-		return err
+	seen, readErr := j.store.read(reading)
+	differs := j.calendar.compare(seen, c.plan)
+	if differs != nil {
+		c.observe(ctx, EventJobScheduleDiffers, differs)
+		err = fmt.Errorf("%w; %w", err, differs)
 	}
-	old, err := j.readRecord(reading)
-	if err != nil {
-		return j.failed(err)
+	if readErr == nil && (differs != nil || seen.span() == slotSpan{}) {
+		c.amendRecord(ctx, func(r *runRecord) {
+			if r.span() == seen.span() { // Otherwise a later start has been here.
+				r.replaceSchedule(j.calendar)
+				r.Due, r.Overdue = spanOf(c.slot, c.next), j.calendar.overdue(c.plan, done.Slot)
+			}
+		})
 	}
-	overdue := c.overdue
-	if done.After(c.slot) && !j.inFuture(done) { // Force: the slots up to done need no run.
-		overdue = j.slotCall(done).overdue
-	}
-	entry := j.register(ctx, old.Entry)
-	var refused error
-	err = j.updateRecord(ctx, func(old runRecord) (runRecord, error) {
-		var attempt int
-		if attempt, refused = c.attempt(old); refused != nil {
-			return old, refused
-		}
-		// This is the testWrite of Once, and the proof that updateRecord needs.
-		if err := writeDone(ctx, h, done); err != nil {
-			return old, err
-		}
-		c.record = runRecord{
-			JobRun: JobRun{Slot: c.slot, Attempt: attempt, Owner: j.owner(), Start: j.now(), Token: h.Token()},
-			Called: c.called, Next: c.next, Overdue: overdue, Done: done, LastSuccess: old.LastSuccess, Entry: entry,
-		}
-		return c.record, nil
-	})
-	switch {
-	case refused != nil:
-		return j.failed(refused)
-	case err != nil:
-		return j.failed(notStarted(err))
-	}
-	return h.Err()
+	return j.failed(err)
 }
 
-// attempt returns the number of the attempt that follows the record, or the reason for none.
-func (c *jobCall) attempt(old runRecord) (int, error) {
-	limit := c.job.opts.Attempts
-	switch {
-	case c.overtaken(), !c.force && old.Slot.After(c.slot) && !c.job.inFuture(old.Slot):
-		return 0, ErrOvertaken
-	case !old.Slot.Equal(c.slot):
-		return 1, nil
-	case old.sameRun(c.record): // Step 2 of this call is repeated; the function has not run.
-		return old.Attempt, nil
-	case c.force || limit == 0 || old.Attempt < limit:
-		return old.Attempt + 1, nil
+// amendRecord changes the record for a call that does not hold the job's lock, and lists the job.
+// change must not touch what describes the last run.
+func (c *jobCall) amendRecord(ctx context.Context, change func(r *runRecord)) {
+	writing, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	entry := 0
+	err := c.job.store.update(writing, func(r runRecord) (runRecord, error) {
+		change(&r)
+		entry = r.Entry
+		return r, nil
+	})
+	if err != nil {
+		c.notRecorded(ctx, "the run record", err)
+	} else if entry == 0 {
+		c.startListing(ctx)
 	}
-	result := "was interrupted"
-	if old.Error != "" {
-		result = "failed: " + old.Error
-	}
-	return 0, fmt.Errorf("%w for %s: attempt %d, by %s, %s", ErrNoAttemptsLeft, c.slot.Format(time.RFC3339), old.Attempt, old.Owner, result)
 }
 
-// finish stores the result of the function, and returns that of the run.
-func (c *jobCall) finish(ctx context.Context, h Handle, err error) error {
-	j, record := c.job, c.record
-	record.End = j.now()
-	if err == nil {
-		done := c.slot
-		if record.Done.After(done) && !j.inFuture(record.Done) { // Force never undoes a slot.
-			done = record.Done
-		}
-		if err = markDone(ctx, h, done); err == nil {
-			record.Done, record.LastSuccess = done, record.End
-		}
+// A listing adds a job to the list in the background, because the list is busy.
+type listing struct {
+	cancel context.CancelFunc
+	done   chan struct{}
+}
+
+// listTimeout is how long a call that has nothing else to do waits for its listing.
+const listTimeout = 2 * time.Minute
+
+func (c *jobCall) startListing(ctx context.Context) {
+	j := c.job
+	if c.listing != nil || !listable(j.lock.Name()) {
+		return
 	}
-	if err != nil {
-		record.setError(err)
-	}
-	ctx = context.WithoutCancel(ctx)
-	if record.Entry == 0 {
-		record.Entry = j.register(ctx, 0)
-	}
-	// The lock may be lost, so the record is written only if no other run has replaced it. A write
-	// that fails does not change the result: the value alone says what is done.
-	_ = j.updateRecord(ctx, func(old runRecord) (runRecord, error) {
-		if !old.sameRun(record) {
-			return old, ErrOvertaken
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	l, slot := &listing{cancel, make(chan struct{})}, c.slot
+	c.listing = l
+	go func() {
+		defer close(l.done)
+		entry, err := j.list.add(ctx, j.lock.Name(), j.calendar.now())
+		if err != nil {
+			j.observe(ctx, Event{Type: EventJobNotRecorded, Slot: slot, Err: notWritten("the list of jobs", err)})
+			return
 		}
-		return record, nil
-	})
-	return err
+		// If this write fails, the next run adds a duplicate, which ListJobs drops.
+		_ = j.store.update(ctx, func(r runRecord) (runRecord, error) {
+			r.Entry = entry
+			return r, nil
+		})
+	}()
+}
+
+// awaitListing ends the listing, if there is one. The job's lock has been released by then.
+func (c *jobCall) awaitListing(ctx context.Context) {
+	if c.listing == nil {
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	waiting, stop := outlast(limited, readTimeout)
+	defer stop()
+	select {
+	case <-c.listing.done:
+	case <-waiting.Done():
+	}
+	c.listing.cancel()
+	<-c.listing.done
+}
+
+func (c *jobCall) notRecorded(ctx context.Context, what string, err error) {
+	c.observe(ctx, EventJobNotRecorded, notWritten(what, err))
+}
+
+func notWritten(what string, err error) error {
+	return fmt.Errorf("%s could not be written: %w", what, withoutName(err))
+}
+
+func (c *jobCall) observe(ctx context.Context, t EventType, err error) {
+	c.job.observe(ctx, Event{Type: t, Slot: c.slot, Err: withoutName(err)})
 }

@@ -23,6 +23,13 @@ func (d dueEvery) Next(t time.Time) time.Time {
 	return t.Truncate(time.Duration(d)).Add(time.Duration(d))
 }
 
+// dailyAt is a schedule that is due each day, that long after midnight in UTC.
+type dailyAt time.Duration
+
+func (d dailyAt) Next(t time.Time) time.Time {
+	return dueEvery(24 * time.Hour).Next(t.Add(-time.Duration(d))).Add(time.Duration(d))
+}
+
 func report(ctx context.Context) error {
 	fmt.Println("report for", core.SlotFromContext(ctx).Format(time.DateTime))
 	return nil
@@ -43,8 +50,8 @@ func ExampleNewJob() {
 func ExampleJob_RunSlot() {
 	p, _ := memory.New(nil)
 	defer p.Close()
-	job := core.NewJob(p, "hourly-report", dueEvery(time.Hour), at("2026-03-04 09:40:00"))
-	tick := time.Date(2026, 3, 4, 9, 0, 0, 0, time.UTC) // Run would take 10:00, which is nearer.
+	job := core.NewJob(p, "hourly-report", dueEvery(time.Hour), at("2026-03-04 09:57:00"))
+	tick := time.Date(2026, 3, 4, 9, 0, 0, 0, time.UTC) // Run would take 10:00, which is almost due.
 	_ = job.RunSlot(context.Background(), tick, report)
 	// Output: report for 2026-03-04 09:00:00
 }
@@ -117,7 +124,7 @@ func ExampleSlotFromContext() {
 func ExampleSlotAt() {
 	start := time.Date(2026, 3, 4, 9, 59, 58, 0, time.UTC)
 	fmt.Println(core.SlotAt(core.Every(time.Hour, time.UTC), start)) // the period that contains it
-	fmt.Println(core.SlotAt(dueEvery(time.Hour), start))             // the nearest due time
+	fmt.Println(core.SlotAt(dueEvery(time.Hour), start))             // a due time that is close
 	// Output:
 	// 2026-03-04 09:00:00 +0000 UTC
 	// 2026-03-04 10:00:00 +0000 UTC
@@ -146,7 +153,10 @@ func ExampleMonthly() {
 
 func ExampleInZone() {
 	berlin, _ := time.LoadLocation("Europe/Berlin")
-	everyTwoHours := core.InZone(dueEvery(2*time.Hour), berlin)
-	fmt.Println(everyTwoHours.Next(time.Date(2026, 3, 29, 1, 0, 0, 0, berlin))) // The clock skips 02:00.
-	// Output: 2026-03-29 03:00:00 +0200 CEST
+	night := time.Date(2026, 3, 29, 1, 0, 0, 0, berlin)                 // The clock skips 02:00.
+	fmt.Println(core.InZone(dailyAt(2*time.Hour), berlin).Next(night))  // as "0 2 * * *"
+	fmt.Println(core.InZone(dueEvery(2*time.Hour), berlin).Next(night)) // as "0 */2 * * *"
+	// Output:
+	// 2026-03-29 03:00:00 +0200 CEST
+	// 2026-03-29 04:00:00 +0200 CEST
 }

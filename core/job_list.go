@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -15,9 +16,10 @@ import (
 // only their hashes. The value of one internal lock is the number of entries, and entry n is the
 // value of another. A job's record has the number of its entry.
 //
-// An entry is written under the lock of the count, and before the count. A crash between the two
-// leaves an entry that the next new job overwrites; a crash before the record is written leaves a
-// duplicate, which ListJobs drops. Every run checks its entry, so a lost write is repaired.
+// A job raises the count under its lock, and then writes the entry that it has reserved. Released
+// versions write the entry after the count's last one while they hold that lock, so nobody writes
+// another job's entry. A crash between the two writes leaves an empty entry; a crash before the record
+// is written leaves a duplicate. ListJobs drops both. Every run checks its entry, so a lost write is repaired.
 
 const (
 	// listPrefix begins the count, and each entry; an entry goes on with a date and the job's name.
@@ -55,55 +57,119 @@ func (l jobList) entry(ctx context.Context, n int) (name string, written time.Ti
 	return name, written, err
 }
 
-// register makes sure that the job is in the list, and returns the number of its entry. n is the
-// number that the job had before, or 0. All jobs share the lock of the count, so a failure here
-// must not stop a job: register returns n then, and the next run tries again.
-func (j *Job) register(ctx context.Context, n int) int {
-	l, name := jobList{j.locks}, j.lock.Name()
-	if len(name) > maxListedName {
+func listable(name string) bool { return len(name) <= maxListedName }
+
+// tryAdd makes sure that a job is in the list, and returns the number of its entry. n is the number
+// that the job had before, or 0. All jobs share the lock of the count, so tryAdd does not wait for
+// it, and returns 0 if the job is still to be added.
+func (l jobList) tryAdd(ctx context.Context, name string, n int, now time.Time) int {
+	if !listable(name) {
 		return 0
 	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	entry := 0
 	if n > 0 {
 		listed, written, entryErr := l.entry(ctx, n)
 		count, countErr := ReadValue(ctx, l.countLock())
 		if entryErr != nil || countErr != nil {
-			return n
+			return n // The next run checks the entry.
 		}
 		if listed == name && n <= parseCount(count.Text) {
-			if j.now().Sub(written).Abs() < refreshAge {
-				return n
+			if now.Sub(written).Abs() >= refreshAge {
+				// If the count is busy, somebody else is writing it.
+				if _, err := l.reserve(ctx, Lock.TryAcquire, func() int { return 0 }); err == nil || errors.Is(err, ErrNotAcquired) {
+					_ = l.write(ctx, n, name, now)
+				}
 			}
-			entry = n
+			return n
 		}
 	}
-	err := updateValue(ctx, l.countLock(), func(text string) (string, error) {
-		count := parseCount(text)
-		if entry == 0 || entry > count {
-			count++
-			entry = count
-		}
-		return listPrefix + strconv.Itoa(count), updateValue(ctx, l.entryLock(entry), func(string) (string, error) {
-			return listPrefix + j.now().UTC().Format(time.DateOnly) + " " + name, nil
-		})
-	})
+	n, err := l.reserve(ctx, Lock.TryAcquire, func() int { return 1 })
+	if err != nil || l.write(ctx, n, name, now) != nil {
+		return 0
+	}
+	return n
+}
+
+// add adds a job to the list, and returns the number of its entry. It waits until ctx ends.
+func (l jobList) add(ctx context.Context, name string, now time.Time) (int, error) {
+	numbers := &entryNumbers{turn: make(chan struct{}, 1)}
+	if engine, ok := engineOf(l.countLock()); ok {
+		numbers = engine.Shared(identityOf(l.countLock(), KindLock, ""), numbers).(*entryNumbers)
+	}
+	n, err := numbers.take(ctx, l)
 	if err != nil {
-		return n
+		return 0, err
 	}
-	return entry
+	return n, persist(ctx, func() error { return l.write(ctx, n, name, now) })
+}
+
+// reserve raises the count by size, which is called under the lock, and returns the first new number.
+func (l jobList) reserve(ctx context.Context, acquire func(Lock, context.Context) (Handle, error), size func() int) (first int, err error) {
+	lock := l.countLock()
+	err = updateValue(ctx, lock, func(ctx context.Context) (Handle, error) { return acquire(lock, ctx) }, func(text string) (string, error) {
+		count := parseCount(text)
+		first = count + 1
+		return listPrefix + strconv.Itoa(count+size()), nil
+	})
+	return first, err
+}
+
+func (l jobList) write(ctx context.Context, n int, name string, now time.Time) error {
+	return setValue(ctx, l.entryLock(n), listPrefix+now.UTC().Format(time.DateOnly)+" "+name)
+}
+
+// entryNumbers hands out numbers to the jobs of one provider that wait to be listed. One of them
+// reserves for all, so thousands of new jobs need only a few turns at the lock of the count.
+type entryNumbers struct {
+	waiting    atomic.Int64
+	turn       chan struct{} // full while somebody uses the fields below
+	next, left int           // what is reserved and not handed out
+}
+
+func (e *entryNumbers) take(ctx context.Context, l jobList) (int, error) {
+	e.waiting.Add(1)
+	select {
+	case e.turn <- struct{}{}:
+	case <-ctx.Done():
+		e.waiting.Add(-1)
+		return 0, ctx.Err()
+	}
+	defer func() {
+		e.waiting.Add(-1)
+		<-e.turn
+	}()
+	if e.left == 0 {
+		var size int
+		err := persist(ctx, func() (err error) {
+			e.next, err = l.reserve(ctx, Lock.Acquire, func() int {
+				size = int(e.waiting.Load())
+				return size
+			})
+			return err
+		})
+		if err != nil {
+			return 0, err
+		}
+		e.left = size
+	}
+	e.next, e.left = e.next+1, e.left-1
+	return e.next - 1, nil
 }
 
 // ListJobs returns the status of every job that a [Job] has started and that was not reset since,
 // in order of name. A job stays in the list for at least a year after its last run. Jobs whose
 // names are longer than 1000 bytes are not listed; [Job.Status] works for them.
+//
+// A job is listed before its first run starts, unless the list is busy. Then it is added during the
+// run, and the call waits for that for up to two minutes after it has released the lock.
+// [EventJobNotRecorded] reports a failure, which the next run repairs.
 func ListJobs(ctx context.Context, locks LockProvider) ([]JobStatus, error) {
 	l := jobList{locks}
 	count, err := ReadValue(ctx, l.countLock())
 	var all []JobStatus
 	// A batch is read concurrently, so that backends can combine the requests.
-	const batch = 16
+	const batch = 64
 	for first, last := 1, parseCount(count.Text); first <= last && err == nil; first += batch {
 		size := min(batch, last-first+1)
 		found, errs := make([]JobStatus, size), make([]error, size)

@@ -2,48 +2,80 @@ package core
 
 import (
 	"cmp"
-	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 	"unicode"
 )
 
-// internalPrefix begins the names of the locks whose values are run records and the list of
-// jobs. These locks are held only for a write. driver.IsInternalName has the same prefix.
-const internalPrefix = "\x00distlock\x00"
-
 // recordPrefix begins a stored runRecord; JSON follows.
 const recordPrefix = "run 1 "
 
-// A runRecord is what a Job stores about its last run. Once and released versions do not update
-// it, so it may be behind the value of the job's lock.
+// A runRecord is what a Job stores about its last run. Once does not update it, nor do the first
+// released versions, so it may be behind the value of the job's lock. Later ones ignore the fields
+// from Number on, and drop them when they write the record.
 type runRecord struct {
 	JobRun
 	Called      time.Time `json:"called,omitzero"`  // when Run was called
-	Next        time.Time `json:"next,omitzero"`    // see jobCall
-	Overdue     time.Time `json:"overdue,omitzero"` // see jobCall
+	Next        time.Time `json:"next,omitzero"`    // see plan
+	Overdue     time.Time `json:"overdue,omitzero"` // see plan
 	Done        time.Time `json:"done,omitzero"`    // the last slot that was done when the record was written
 	LastSuccess time.Time `json:"success,omitzero"`
 	Entry       int       `json:"entry,omitempty"` // the job's number in the list of jobs; 0: none
+
+	Number       uint64    `json:"n,omitempty"`      // of the run in the history; without a run, of the next one; 0: unknown
+	Due          slotSpan  `json:"due,omitzero"`     // of a start since the run that had another schedule
+	Former       slotSpan  `json:"former,omitzero"`  // of the schedule that the present one has replaced
+	TwoSchedules bool      `json:"two,omitempty"`    // the present schedule had been replaced before
+	RefusedAt    time.Time `json:"refused,omitzero"` // the last start since the run that failed with ErrFutureSlot
 }
 
-func (r *runRecord) sameRun(other runRecord) bool {
-	return r.Token == other.Token && r.Owner == other.Owner && r.Attempt == other.Attempt && r.Start.Equal(other.Start)
+// sameRun reports whether both records describe one attempt.
+func (r runRecord) sameRun(other runRecord) bool {
+	return !r.Slot.IsZero() && r.Token == other.Token && r.Owner == other.Owner && r.Attempt == other.Attempt && r.Start.Equal(other.Start)
 }
 
-func (r *runRecord) setError(err error) {
-	line, _, _ := strings.Cut(strings.TrimSpace(err.Error()), "\n")
+// span stands for the schedule of the last start. It is zero if the record has none.
+func (r *runRecord) span() slotSpan {
+	if r.Due != (slotSpan{}) || r.Slot.IsZero() {
+		return r.Due
+	}
+	return spanOf(r.Slot, r.Next)
+}
+
+// replaceSchedule notes that a start by the calendar follows one with another schedule. One change
+// is harmless. If the replaced schedule comes back, two are in use.
+func (r *runRecord) replaceSchedule(c calendar) {
+	r.TwoSchedules = r.TwoSchedules || r.Former != slotSpan{} && c.has(r.Former)
+	r.Former = r.span()
+}
+
+// end stores the end of the run. cause is nil only for a success, because released versions take a
+// run without an Error for one.
+func (r *runRecord) end(at time.Time, outcome JobState, cause error) {
+	r.End, r.Outcome = at, outcome
+	if cause == nil {
+		return
+	}
+	line, _, _ := strings.Cut(strings.TrimSpace(cause.Error()), "\n")
 	r.Error = cmp.Or(plainText(line, 200), "failed")
 	if exit, ok := errors.AsType[interface {
 		error
 		ExitCode() int
-	}](err); ok {
+	}](cause); ok {
 		r.ExitCode = exit.ExitCode()
 	}
+}
+
+// describe returns a sentence about a run that has not succeeded, for a holder of the job's lock.
+func (r *runRecord) describe() string {
+	result := "was interrupted"
+	if r.Error != "" {
+		result = "failed: " + r.Error
+	}
+	return fmt.Sprintf("attempt %d, by %s, %s", r.Attempt, r.Owner, result)
 }
 
 // encode returns the record as a value. It shortens the texts until the value fits.
@@ -58,12 +90,23 @@ func (r *runRecord) encode() (string, error) {
 }
 
 // decodeRecord returns the zero record for a text that is not a record. Such a text does not stop
-// the job; the next run replaces it.
+// the job; the next run replaces it. A record with a run always has an Outcome.
 func decodeRecord(text string) (r runRecord) {
 	if text, ok := strings.CutPrefix(text, recordPrefix); !ok || json.Unmarshal([]byte(text), &r) != nil {
 		return runRecord{}
 	}
-	r.Error = plainText(r.Error, MaxValue) // Any client of the backend may have written it.
+	// Any client of the backend may have written these texts.
+	r.Error, r.Outcome = plainText(r.Error, MaxValue), JobState(plainText(string(r.Outcome), 16))
+	switch {
+	case r.Slot.IsZero():
+		r.Outcome = ""
+	case r.End.IsZero():
+		r.Outcome = JobRunning
+	case r.Error == "":
+		r.Outcome = JobSucceeded
+	case r.Outcome == "" || r.Outcome == JobRunning || r.Outcome == JobSucceeded:
+		r.Outcome = JobFailed
+	}
 	return r
 }
 
@@ -78,62 +121,12 @@ func plainText(s string, limit int) string {
 	return strings.ToValidUTF8(s[:min(len(s), limit)], "")
 }
 
-// owner returns the owner for a record. Its texts are short even when JSON has escaped them.
-func (j *Job) owner() Owner {
-	o := j.opts.Owner
+// recordOwner returns the owner for a record. Its texts are short even when JSON has escaped them.
+func recordOwner(o Owner) Owner {
 	if o == (Owner{}) {
 		o = ThisProcess()
 	}
-	escapes := strings.NewReplacer("<", "?", ">", "?", "&", "?")
+	escapes := strings.NewReplacer("<", "?", ">", "?", "&", "?", `"`, "?", `\`, "/", "\u2028", "?", "\u2029", "?")
 	o.Program, o.Host = plainText(escapes.Replace(o.Program), 32), plainText(escapes.Replace(o.Host), 64)
 	return o
-}
-
-// recordLock returns the lock whose value is the job's record. Its name has a hash, because the
-// job's name may have the maximum length already.
-func (j *Job) recordLock() Lock {
-	sum := sha256.Sum256([]byte(j.lock.Name()))
-	return j.locks.NewLock(internalPrefix + "run:" + hex.EncodeToString(sum[:16]))
-}
-
-func (j *Job) readRecord(ctx context.Context) (runRecord, error) {
-	value, err := ReadValue(ctx, j.recordLock())
-	return decodeRecord(value.Text), err
-}
-
-// updateRecord replaces the record by the result of update, unless that is an error.
-//
-// update runs under the record's lock. If update has written the job's value, the backend has
-// confirmed the job's lock at that moment. So the next holder of the job gets the record's lock
-// later, and the backend refuses a write that arrives after that: a former holder never overwrites
-// the record of a later run.
-func (j *Job) updateRecord(ctx context.Context, update func(old runRecord) (runRecord, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
-	defer cancel()
-	return updateValue(ctx, j.recordLock(), func(text string) (string, error) {
-		record, err := update(decodeRecord(text))
-		if err != nil {
-			return "", err
-		}
-		return record.encode()
-	})
-}
-
-// updateValue replaces the value of lock by the result of update, under the lock.
-func updateValue(ctx context.Context, lock Lock, update func(text string) (string, error)) error {
-	h, err := lock.Acquire(ctx)
-	if err != nil {
-		return err
-	}
-	// After a release that failed, the provider frees the lock in the background.
-	defer func() { _ = h.Release(context.WithoutCancel(ctx)) }()
-	value, err := ReadValue(ctx, lock)
-	if err != nil {
-		return err
-	}
-	text, err := update(value.Text)
-	if err != nil {
-		return err
-	}
-	return WriteValue(ctx, h, text)
 }

@@ -3,6 +3,7 @@ package core
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"sort"
 	"time"
 )
@@ -13,8 +14,7 @@ import (
 // any number of times; a start belongs to the period that contains it.
 //
 // Any other Schedule has due times, as a cron expression has; those of robfig/cron implement
-// this interface. A start belongs to the nearest due time, so the clocks of the hosts may
-// differ by up to half of the shortest gap. See also [InZone].
+// this interface. A start may be a little early or very late; see [SlotAt], and also [InZone].
 type Schedule interface {
 	// Next returns the first due time after t, or the zero time if there is none. Due times
 	// must be fixed: "one hour after t" is not a schedule that several hosts can share.
@@ -97,56 +97,6 @@ func (p period) Next(t time.Time) time.Time {
 	return after(sort.Search(int(3*p.length/time.Second), func(s int) bool { return p.slot(after(s)).After(slot) }))
 }
 
-// InZone returns the due times of schedule on the clock of zone; nil is UTC. schedule must
-// compute in UTC, where the clock never changes. InZone then treats daylight saving time as
-// cron(8) does, which most parsers of cron expressions do not:
-//
-//   - A time that the clock skips is due at the moment of the change.
-//   - A time that the clock shows twice is due the first time.
-//   - Neither applies if schedule is also due an hour later: an hourly or more frequent job
-//     follows the clock.
-func InZone(schedule Schedule, zone *time.Location) Schedule {
-	if schedule == nil {
-		return nil // The job reports the invalid schedule.
-	}
-	return zonedSchedule{schedule, cmp.Or(zone, time.UTC)}
-}
-
-type zonedSchedule struct {
-	wall Schedule // its times are readings of the clock, written as UTC
-	zone *time.Location
-}
-
-// Next goes through the spans of time in which the offset of the zone is constant.
-func (z zonedSchedule) Next(t time.Time) time.Time {
-	for from := t.In(z.zone); ; { // from is in the present span.
-		offset := zoneOffset(from)
-		wall := z.wall.Next(t.UTC().Add(offset))
-		due := wall.Add(-offset).In(z.zone)
-		if wall.IsZero() || !due.After(t) {
-			return time.Time{}
-		}
-		begin, end := from.ZoneBounds()
-		if !end.IsZero() && !end.After(from) { // ZoneBounds can be a day short in a leap year.
-			end = end.Add(oneDay)
-		}
-		if end.IsZero() || due.Before(end) {
-			repeated := !begin.IsZero() && due.Sub(begin) < zoneOffset(begin.Add(-time.Second))-offset
-			if !repeated || z.hourly(wall) {
-				return due
-			}
-			t = due
-			continue
-		}
-		if skipped := due.Sub(end) < zoneOffset(end)-offset; skipped && !z.hourly(wall) {
-			return end
-		}
-		t, from = end.Add(-time.Nanosecond), end
-	}
-}
-
-func (z zonedSchedule) hourly(wall time.Time) bool { return isDue(z.wall, wall.Add(time.Hour)) }
-
 func zoneOffset(t time.Time) time.Duration {
 	_, seconds := t.Zone()
 	return time.Duration(seconds) * time.Second
@@ -168,14 +118,22 @@ func checkSchedule(s Schedule, now time.Time) error {
 	return nil
 }
 
-// SlotAt returns the slot to which a start at t belongs: the beginning of its period, or the nearest
-// due time. It is the zero time if s is never due.
-func SlotAt(s Schedule, t time.Time) time.Time {
+// SlotAt returns the slot to which a start at t belongs. With a period, that is the beginning of the
+// period that contains t. Otherwise it is the last due time that has begun, unless the next one is at
+// most five minutes away and nearer than the last. So a start never uses up a slot that is hours ahead.
+// The result is the zero time if there is no such due time.
+func SlotAt(s Schedule, t time.Time) time.Time { return slotWithin(s, t, clockTolerance) }
+
+// anyLead makes slotWithin return the nearest due time.
+const anyLead = time.Duration(math.MaxInt64)
+
+// slotWithin is SlotAt for starts that are at most lead early.
+func slotWithin(s Schedule, t time.Time, lead time.Duration) time.Time {
 	last := lastSlot(s, t)
 	if _, ok := s.(period); ok {
 		return last
 	}
-	if next := s.Next(t); !next.IsZero() && (last.IsZero() || next.Sub(t) < t.Sub(last)) {
+	if next := s.Next(t); !next.IsZero() && next.Sub(t) <= lead && (last.IsZero() || next.Sub(t) < t.Sub(last)) {
 		return next
 	}
 	return last

@@ -1,12 +1,12 @@
 package core
 
 import (
-	"context"
-	"slices"
+	"cmp"
+	"strings"
 	"time"
 )
 
-// A JobState is the outcome of a job's last run.
+// A JobState is the state of a job, or the outcome of one attempt.
 type JobState string
 
 // The states of a job.
@@ -17,6 +17,14 @@ const (
 	JobFailed      JobState = "failed"
 	JobInterrupted JobState = "interrupted" // recorded as running, but nobody holds the lock
 	JobBlocked     JobState = "blocked"     // every start fails with ErrFutureSlot
+	JobStopped     JobState = "stopped"     // the slot is done, but its run was told to stop; see ErrStopped
+)
+
+// The outcomes of an attempt that say why it has failed. The state of the job is [JobFailed] then.
+const (
+	JobTimedOut JobState = "timed out" // see ErrTimedOut
+	JobLost     JobState = "lost"      // the lock was lost during the run
+	JobPanicked JobState = "panicked"
 )
 
 // A JobRun is one attempt at one slot. Its times are those of the clock of its host.
@@ -27,8 +35,11 @@ type JobRun struct {
 	Token    uint64    `json:"token,omitempty"` // the fencing token of the run
 	Start    time.Time `json:"start,omitzero"`
 	End      time.Time `json:"end,omitzero"`        // zero: running or interrupted
-	Error    string    `json:"error,omitempty"`     // the beginning of the first line of the error
-	ExitCode int       `json:"exit_code,omitempty"` // if the error has an ExitCode method, as that of os/exec has
+	Error    string    `json:"error,omitempty"`     // the beginning of the first line of the cause
+	ExitCode int       `json:"exit_code,omitempty"` // if the cause has an ExitCode method, as the error of os/exec has
+
+	Outcome  JobState  `json:"outcome,omitempty"` // never JobNeverRun or JobBlocked
+	Deadline time.Time `json:"deadline,omitzero"` // Start plus JobOptions.MaxTime; zero: no limit
 }
 
 // A JobStatus is what the backend knows of a job. Show it to people and to monitoring; it is out
@@ -43,77 +54,89 @@ type JobStatus struct {
 	LastRun     *JobRun   `json:"last_run,omitempty"`
 	LastSuccess time.Time `json:"last_success,omitzero"` // the end of the last recorded run that succeeded
 
-	// OverdueAt is when the job is overdue unless a run for a later slot has started: five
-	// minutes after the next due time, or at the end of the next period. It is zero if unknown.
+	// OverdueAt is when the job is overdue unless a run for a later slot has started; see
+	// JobOptions.Grace. It is zero if the job is never due again, or if that is unknown.
 	OverdueAt time.Time `json:"overdue_at,omitzero"`
 	Overdue   bool      `json:"overdue"`
+
+	// OverTime means that the last run is still running after its Deadline.
+	OverTime bool `json:"over_time,omitempty"`
+
+	// ScheduleUnknown means that no record says when the job is due again, so it may be overdue.
+	// The next start by a [Job] records that, even if it finds its slot done.
+	ScheduleUnknown bool `json:"schedule_unknown,omitempty"`
+
+	// TwoSchedules means that the starts alternate between schedules or time zones, which drops or
+	// repeats runs. It ends when two slots in a row have had one schedule, or with [Job.Force].
+	TwoSchedules bool `json:"two_schedules,omitempty"`
+
+	// RefusedAt is the last start since the last run that has failed with [ErrFutureSlot].
+	RefusedAt time.Time `json:"refused_at,omitzero"`
 }
 
-// Healthy reports whether the last run has succeeded or is running, and the job is not overdue.
-func (s JobStatus) Healthy() bool {
-	return (s.State == JobSucceeded || s.State == JobRunning) && !s.Overdue
-}
+// Healthy reports whether all is well: the last run has succeeded or is running within its time
+// limit, and the job has one schedule, by which it is not overdue. Otherwise [JobStatus.Problem] says why.
+func (s JobStatus) Healthy() bool { return s.Problem() == "" }
 
-// Status returns the status of the job. It takes no lock. A run is reported as interrupted only
-// if the provider is an [Inspector], as those of all backends are.
-func (j *Job) Status(ctx context.Context) (JobStatus, error) {
-	for {
-		// A run writes the value before the record, so in this order the value is never behind.
-		record, err := j.readRecord(ctx)
-		if err != nil {
-			return JobStatus{}, j.failed(err)
-		}
-		done, err := readDone(ctx, j.lock)
-		if err != nil {
-			return JobStatus{}, err
-		}
-		status := record.status(j.lock.Name(), done, j.now())
-		inspector, ok := unwrapTo[Inspector](j.locks)
-		if status.State != JobRunning || !ok {
-			return status, nil
-		}
-		objects, err := inspector.Inspect(ctx, status.Name)
-		if err != nil {
-			return JobStatus{}, err
-		}
-		if slices.ContainsFunc(objects, func(o Status) bool { return o.Kind == KindLock && len(o.Holders) > 0 }) {
-			return status, nil
-		}
-		// The run may have ended normally since the record was read.
-		again, err := j.readRecord(ctx)
-		if err != nil {
-			return JobStatus{}, j.failed(err)
-		}
-		if again.sameRun(record) && again.End.IsZero() {
-			status.State = JobInterrupted
-			return status, nil
+// Problem says in one line why the job is not healthy, or returns "" if it is. Times are in the
+// local zone.
+func (s JobStatus) Problem() string {
+	local := func(t time.Time) string { return t.Local().Format(time.DateTime) }
+	run := cmp.Or(s.LastRun, &JobRun{})
+	var problems []string
+	add := func(applies bool, text string) {
+		if applies {
+			problems = append(problems, text)
 		}
 	}
+	switch {
+	case s.State == JobSucceeded, s.State == JobRunning:
+	case s.State == JobBlocked:
+		add(true, "blocked: done for "+local(s.Done)+", which is in the future; check the clocks, then reset the job")
+	case s.State == JobInterrupted:
+		add(true, "interrupted: "+run.Owner.String()+" has not recorded an end")
+	case run.Error == "":
+		add(true, cmp.Or(string(s.State), "unknown"))
+	case run.Outcome == JobTimedOut, run.Outcome == JobStopped && strings.HasPrefix(run.Error, string(JobStopped)):
+		add(true, run.Error)
+	default:
+		add(true, string(s.State)+": "+run.Error)
+	}
+	add(s.OverTime, "still running after its time limit, which ended at "+local(run.Deadline))
+	add(s.Overdue, "overdue since "+local(s.OverdueAt))
+	add(s.ScheduleUnknown, "no record says when it is due again")
+	add(s.TwoSchedules, "started with two schedules or time zones")
+	return strings.Join(problems, ", ")
 }
 
 // status combines the record with the last slot that was done.
 func (r *runRecord) status(name string, done, now time.Time) JobStatus {
-	s := JobStatus{Name: name, Done: done, LastRun: &r.JobRun, LastSuccess: r.LastSuccess, OverdueAt: r.Overdue}
+	s := JobStatus{
+		Name: name, State: r.Outcome, Done: done, LastRun: &r.JobRun, LastSuccess: r.LastSuccess,
+		OverdueAt: r.Overdue, TwoSchedules: r.TwoSchedules, RefusedAt: r.RefusedAt,
+	}
 	switch {
 	case done.IsZero() && (r.Slot.IsZero() || !r.Done.IsZero()): // The record may be left from an interrupted reset.
 		return JobStatus{Name: name, State: JobNeverRun}
-	case !done.Equal(r.Done) && !done.Before(r.Slot): // The record is older than the value.
+	case r.Slot.IsZero() || !done.Equal(r.Done) && !done.Before(r.Slot): // The record is older than the value.
 		s.State, s.LastRun = JobSucceeded, nil
-		if !r.Overdue.IsZero() {
-			s.OverdueAt = r.Overdue.Add(done.Sub(r.Slot))
+		if behind := max(done.Sub(r.span().slot()), 0); r.Overdue.IsZero() {
+			s.ScheduleUnknown = r.span() == slotSpan{} || behind >= time.Millisecond
+		} else {
+			s.OverdueAt = r.Overdue.Add(behind)
 		}
-	case r.End.IsZero():
-		s.State = JobRunning
-	case r.Error != "":
+	case s.State == JobRunning:
+		s.OverTime = !r.Deadline.IsZero() && now.After(r.Deadline)
+	case s.State != JobSucceeded && s.State != JobStopped && s.State != JobInterrupted:
 		s.State = JobFailed
-	default:
-		s.State = JobSucceeded
 	}
 	s.Overdue = !s.OverdueAt.IsZero() && now.After(s.OverdueAt)
-	// Without the schedule, a slot that has not begun is plausible if the clock repeats an hour (see
-	// period.slot), or if it was the nearest due time for a host whose clock is right.
+	// A start knows the schedule, so its refusal decides. Without one, a slot that has not begun is
+	// plausible if the clock repeats an hour (see period.slot), or if it was the nearest due time for
+	// a released version on a host whose clock is right.
 	latest := now.Add(clockTolerance)
-	if done.After(latest.Add(time.Hour)) && (r.Start.After(latest) || done.After(r.Slot) && done.After(r.Next)) {
+	if done.After(latest) && !r.RefusedAt.IsZero() ||
+		done.After(latest.Add(time.Hour)) && (r.Start.After(latest) || done.After(r.Slot) && done.After(r.Next)) {
 		s.State = JobBlocked
 	}
 	return s

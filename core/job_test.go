@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -47,6 +48,13 @@ func sleepUntil(t *testing.T, when string) {
 	time.Sleep(time.Until(at))
 }
 
+// crash starts the job, which then records no end.
+func crash(t *testing.T, job *core.Job) {
+	var run sync.WaitGroup
+	run.Go(func() { _ = job.Run(t.Context(), func(context.Context) error { runtime.Goexit(); return nil }) })
+	run.Wait()
+}
+
 func TestJobRecordsItsRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, start, owner := t.Context(), time.Now(), core.Owner{Host: "web-1", PID: 7}
@@ -85,10 +93,7 @@ func TestJobLimitsAttempts(t *testing.T) {
 		host := func() *core.Job {
 			return core.NewJob(open(t, &memory.Options{Server: server}), "report", core.Daily(nil), &core.JobOptions{Attempts: 3})
 		}
-		func() {
-			defer func() { _ = recover() }()
-			_ = host().Run(t.Context(), func(context.Context) error { panic("a crash counts too") })
-		}()
+		crash(t, host()) // A crash counts too.
 		expectState(t, host(), core.JobInterrupted)
 		var runs, refused atomic.Int32
 		var all sync.WaitGroup
@@ -177,7 +182,7 @@ func TestJobForceKeepsLaterSlotsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, start := t.Context(), time.Now()
 		job := core.NewJob(open(t, nil), "report", dueEvery(24*time.Hour), nil)
-		time.Sleep(20 * time.Hour) // Tomorrow is nearer.
+		time.Sleep(24*time.Hour - time.Minute) // A run would be for tomorrow.
 		expectError(t, job.Force(ctx, func(ctx context.Context) error {
 			if slot := core.SlotFromContext(ctx); !slot.Equal(start) {
 				t.Errorf("Force uses up the slot %v", slot)

@@ -8,11 +8,13 @@ import (
 
 // LogObserver returns an observer that writes each event to logger, or to [slog.Default] if
 // logger is nil. The message is "distlock: " and the event's type. The attributes are backend,
-// kind, name, shared, token, duration and err, where the event has them.
+// kind, name, shared, token, slot, attempt, duration and err, where the event has them.
 //
-// Events that need attention have the level Error: lost, abandoned, give_back_failed and
-// limit_mismatch. Warn is for degraded, recovered, renew_failed, probe_failed, an unconfirmed
-// release, and an acquire that waits or fails because the backend is unavailable. All others
+// Events that need attention have the level Error: lost, abandoned, give_back_failed,
+// limit_mismatch, job_failed and job_timed_out. Warn is for degraded, recovered, renew_failed,
+// probe_failed, an unconfirmed release, an acquire that waits or fails because the backend is
+// unavailable, and the other events of jobs but for these: job_started and job_succeeded have the
+// level Info, and job_skipped has Debug if a punctual start finds the job done or running. All others
 // have the level Debug.
 func LogObserver(logger *slog.Logger) Observer {
 	return ObserverFunc(func(ctx context.Context, e Event) {
@@ -33,6 +35,12 @@ func LogObserver(logger *slog.Logger) Observer {
 		if e.Token != 0 {
 			attrs = append(attrs, slog.Uint64("token", e.Token))
 		}
+		if !e.Slot.IsZero() {
+			attrs = append(attrs, slog.Time("slot", e.Slot))
+		}
+		if e.Attempt != 0 {
+			attrs = append(attrs, slog.Int("attempt", e.Attempt))
+		}
 		if e.Duration != 0 {
 			attrs = append(attrs, slog.Duration("duration", e.Duration))
 		}
@@ -45,10 +53,18 @@ func LogObserver(logger *slog.Logger) Observer {
 
 func logLevel(e Event) slog.Level {
 	switch e.Type {
-	case EventLost, EventAbandoned, EventGiveBackFailed, EventLimitMismatch:
+	case EventLost, EventAbandoned, EventGiveBackFailed, EventLimitMismatch, EventJobFailed, EventJobTimedOut:
 		return slog.LevelError
-	case EventDegraded, EventRecovered, EventRenewFailed, EventProbeFailed:
+	case EventDegraded, EventRecovered, EventRenewFailed, EventProbeFailed,
+		EventJobStopped, EventJobInterrupted, EventJobScheduleDiffers, EventJobNotRecorded:
 		return slog.LevelWarn
+	case EventJobStarted, EventJobSucceeded:
+		return slog.LevelInfo
+	case EventJobSkipped:
+		usual := errors.Is(e.Err, ErrDone) || errors.Is(e.Err, ErrNotAcquired)
+		if !usual || errors.Is(e.Err, ErrNotDue) || errors.Is(e.Err, ErrOvertaken) {
+			return slog.LevelWarn
+		}
 	}
 	if e.Type == EventReleased && e.Err != nil || errors.Is(e.Err, ErrUnavailable) {
 		return slog.LevelWarn

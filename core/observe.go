@@ -41,7 +41,7 @@ func MultiObserver(observers ...Observer) Observer {
 	})
 }
 
-// An Event is something that happened to a lock.
+// An Event is something that happened to a lock, or to the [Job] of its name.
 type Event struct {
 	Type    EventType
 	Backend string // such as "postgres", "redis", "redlock", "sqldb", "file" or "memory"
@@ -55,6 +55,10 @@ type Event struct {
 
 	// Err is the cause, where the type has one.
 	Err error
+
+	// The events of a job have its slot. Those that concern one attempt have its number, from 1.
+	Slot    time.Time
+	Attempt int
 }
 
 // An EventType says what happened. More types may be added; an observer should ignore types
@@ -119,4 +123,40 @@ const (
 	// EventProbeFailed: the health check of a connection or a subscription failed with Err,
 	// and the provider replaces it.
 	EventProbeFailed EventType = "probe_failed"
+)
+
+// The events of a [Job]. They come in addition to those of its lock. Each attempt sends
+// EventJobStarted, and then one of the next four, whose Duration is the time since the start.
+const (
+	// EventJobStarted: the function is being called.
+	EventJobStarted EventType = "job_started"
+
+	// EventJobSucceeded: the function has succeeded, and the slot is done.
+	EventJobSucceeded EventType = "job_succeeded"
+
+	// EventJobFailed: the attempt has failed because of Err, which may be a lost lock or a panic.
+	EventJobFailed EventType = "job_failed"
+
+	// EventJobTimedOut: the attempt has reached JobOptions.MaxTime. The function may still be
+	// running; if it panics then, EventJobFailed follows.
+	EventJobTimedOut EventType = "job_timed_out"
+
+	// EventJobStopped: the slot is done, but the function was told to stop. Err matches [ErrStopped].
+	EventJobStopped EventType = "job_stopped"
+
+	// EventJobSkipped: a call ends without an attempt, because of Err. That is [ErrDone] on all hosts
+	// but one. A [StandbyError] sends no event, because its caller comes back.
+	EventJobSkipped EventType = "job_skipped"
+
+	// EventJobInterrupted: the attempt before this call's has recorded no end. Slot, Attempt and Token
+	// are those of that attempt, and Err names its host.
+	EventJobInterrupted EventType = "job_interrupted"
+
+	// EventJobScheduleDiffers: the previous start had another schedule or time zone. Err matches
+	// [ErrOtherSchedule] and gives the due times of both. The call goes on by its own schedule.
+	EventJobScheduleDiffers EventType = "job_schedule_differs"
+
+	// EventJobNotRecorded: the history, the list of jobs or the run record could not be written,
+	// because of Err. The result of the call does not change.
+	EventJobNotRecorded EventType = "job_not_recorded"
 )

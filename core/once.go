@@ -55,8 +55,8 @@ func (e *DoneError) Is(target error) bool { return target == ErrDone }
 // resource that it changes, or do its work in one transaction that detects a repetition.
 //
 // If fn fails, the slot is not done and Once returns the error; a waiting process runs fn
-// then. If fn succeeds and the final write fails, the error says so. The final write is made
-// even if ctx has ended.
+// then. If fn succeeds and the final write fails, the error says so. The final write is retried
+// for as long as the lock is held, up to a day; once ctx has ended, for 10 s more.
 func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Context) error) error {
 	if err := checkSlot(slot); err != nil {
 		return &Error{Op: "once", Name: lock.Name(), Err: err}
@@ -140,7 +140,8 @@ func sleep(ctx context.Context, d time.Duration) error {
 // versions refuse a value that has anything after the slot. ("2 " begins that of an Election.)
 const donePrefix = "1 "
 
-// writeTimeout limits each write of a job. A write ends earlier if the lock is lost.
+// writeTimeout limits the writes before a run, and those after it once its context has ended. A
+// write ends earlier if the lock is lost.
 const writeTimeout = 10 * time.Second
 
 func checkSlot(slot time.Time) error {
@@ -179,8 +180,6 @@ func writeDone(ctx context.Context, h Handle, done time.Time) error {
 	if !done.IsZero() {
 		text = donePrefix + done.UTC().Format(time.RFC3339Nano)
 	}
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
-	defer cancel()
 	return WriteValue(ctx, h, text)
 }
 
@@ -188,6 +187,8 @@ func writeDone(ctx context.Context, h Handle, done time.Time) error {
 // such as a PostgreSQL role without a table for values, must not start the job: every other
 // process would run the job again.
 func testWrite(ctx context.Context, h Handle, done time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
 	if err := writeDone(ctx, h, done); err != nil {
 		return &Error{Op: "once", Name: h.Name(), Err: notStarted(err)}
 	}
@@ -198,9 +199,31 @@ func notStarted(err error) error {
 	return fmt.Errorf("the job was not started, because its result could not be recorded: %w", withoutName(err))
 }
 
-// markDone is the final write of a successful run. It does not end with ctx.
-func markDone(ctx context.Context, h Handle, slot time.Time) error {
-	if err := writeDone(context.WithoutCancel(ctx), h, slot); err != nil {
+// outlast returns a copy of ctx that ends d later than ctx does.
+func outlast(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	later, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		if sleep(later, d) == nil {
+			cancel(context.DeadlineExceeded)
+		}
+	})
+	return later, func() { stop(); cancel(nil) }
+}
+
+// afterRun returns the context of a write that follows a run under the context held. Giving up
+// early would repeat the job. The limit of a day only frees a lock whose backend keeps the hold, but
+// never takes the write.
+func afterRun(held context.Context) (context.Context, context.CancelFunc) {
+	later, stop := outlast(held, writeTimeout)
+	ctx, cancel := context.WithTimeout(later, oneDay)
+	return ctx, func() { cancel(); stop() }
+}
+
+// markDone is the final write of a successful run.
+func markDone(held context.Context, h Handle, slot time.Time) error {
+	ctx, cancel := afterRun(held)
+	defer cancel()
+	if err := writeDone(ctx, h, slot); err != nil {
 		return &Error{Op: "once", Name: h.Name(), Err: fmt.Errorf("the job was done, but that could not be recorded, so it may run again: %w", withoutName(err))}
 	}
 	return nil

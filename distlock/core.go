@@ -262,6 +262,8 @@ type (
 	//	Token uint64
 	//	Duration time.Duration
 	//	Err error
+	//	Slot time.Time
+	//	Attempt int
 	Event = core.Event
 
 	// An EventType says what happened; see [core.EventType].

@@ -16,28 +16,38 @@ type (
 	//	RunSlot(ctx context.Context, slot time.Time, fn func(ctx context.Context) error) error
 	//	Force(ctx context.Context, fn func(ctx context.Context) error) error
 	//	Status(ctx context.Context) (JobStatus, error)
+	//	History(ctx context.Context) ([]JobRun, error)
 	//	Reset(ctx context.Context) error
 	Job = core.Job
 
 	// JobOptions change how a Job works; see [core.JobOptions].
 	//
-	//	Attempts int
-	//	Wait     time.Duration
-	//	Terms    Terms
-	//	Owner    Owner
-	//	Now      func() time.Time
+	//	Attempts   int
+	//	Wait       time.Duration
+	//	Terms      Terms
+	//	Owner      Owner
+	//	Now        func() time.Time
+	//	MaxTime    time.Duration
+	//	RetryDelay time.Duration
+	//	Grace      time.Duration
+	//	Standbys   int
 	JobOptions = core.JobOptions
 
 	// A JobStatus is what the backend knows of a job; see [core.JobStatus].
 	//
-	//	Name        string
-	//	State       JobState
-	//	Done        time.Time
-	//	LastRun     *JobRun
-	//	LastSuccess time.Time
-	//	OverdueAt   time.Time
-	//	Overdue     bool
+	//	Name            string
+	//	State           JobState
+	//	Done            time.Time
+	//	LastRun         *JobRun
+	//	LastSuccess     time.Time
+	//	OverdueAt       time.Time
+	//	Overdue         bool
+	//	OverTime        bool
+	//	ScheduleUnknown bool
+	//	TwoSchedules    bool
+	//	RefusedAt       time.Time
 	//	Healthy() bool
+	//	Problem() string
 	JobStatus = core.JobStatus
 
 	// A JobRun is one attempt at one slot; see [core.JobRun].
@@ -50,15 +60,32 @@ type (
 	//	End      time.Time
 	//	Error    string
 	//	ExitCode int
+	//	Outcome  JobState
+	//	Deadline time.Time
 	JobRun = core.JobRun
 
-	// A JobState is the outcome of a job's last run; see [core.JobState].
+	// A JobState is the state of a job, or the outcome of one attempt; see [core.JobState].
 	JobState = core.JobState
 
 	// A Schedule says when a Job is due; see [core.Schedule].
 	//
 	//	Next(t time.Time) time.Time
 	Schedule = core.Schedule
+
+	// A RetryDelayError means that a call may not wait for the end of a retry delay; see
+	// [core.RetryDelayError].
+	//
+	//	Until time.Time
+	//	Error() string
+	//	Is(target error) bool
+	RetryDelayError = core.RetryDelayError
+
+	// A StandbyError means that enough other calls are waiting for the job; see [core.StandbyError].
+	//
+	//	Slot time.Time
+	//	Error() string
+	//	Is(target error) bool
+	StandbyError = core.StandbyError
 )
 
 // The states of a job.
@@ -69,6 +96,27 @@ const (
 	JobFailed      = core.JobFailed
 	JobInterrupted = core.JobInterrupted
 	JobBlocked     = core.JobBlocked
+	JobStopped     = core.JobStopped
+)
+
+// The outcomes of an attempt that say why it has failed.
+const (
+	JobTimedOut = core.JobTimedOut
+	JobLost     = core.JobLost
+	JobPanicked = core.JobPanicked
+)
+
+// The events of a job; see [core.EventJobStarted] and those after it.
+const (
+	EventJobStarted         = core.EventJobStarted
+	EventJobSucceeded       = core.EventJobSucceeded
+	EventJobFailed          = core.EventJobFailed
+	EventJobTimedOut        = core.EventJobTimedOut
+	EventJobStopped         = core.EventJobStopped
+	EventJobSkipped         = core.EventJobSkipped
+	EventJobInterrupted     = core.EventJobInterrupted
+	EventJobScheduleDiffers = core.EventJobScheduleDiffers
+	EventJobNotRecorded     = core.EventJobNotRecorded
 )
 
 // The reasons, other than [ErrDone], for which a [Job] does not start its function.
@@ -81,6 +129,24 @@ var (
 
 	// ErrFutureSlot means that the job is recorded as done for a slot that cannot have begun yet.
 	ErrFutureSlot = core.ErrFutureSlot
+)
+
+// What an [ErrDone] of a [Job] also matches if the start was unusual.
+var (
+	// ErrNotDue means that the start came long after its due time.
+	ErrNotDue = core.ErrNotDue
+
+	// ErrOtherSchedule means that the previous start of the job had other due times.
+	ErrOtherSchedule = core.ErrOtherSchedule
+)
+
+// The ways, other than success and failure, in which an attempt ends.
+var (
+	// ErrTimedOut means that an attempt has reached JobOptions.MaxTime.
+	ErrTimedOut = core.ErrTimedOut
+
+	// ErrStopped is for the function of a [Job] to return if it was told to stop; see [core.ErrStopped].
+	ErrStopped = core.ErrStopped
 )
 
 // NewJob returns the job of that name; see [core.NewJob].

@@ -47,6 +47,7 @@ func New(dir string, opts *Options) (*Provider, error) {
 	engine, err := driver.New(driver.Config{
 		Backend:      "file",
 		Observer:     o.Observer,
+		Owner:        o.Owner,
 		NeverBlocks:  true,
 		Backstop:     driver.Backstop{Min: time.Hour, Max: time.Hour}, // Sleepers have their own, and the monitor wakes all.
 		LocalHandoff: driver.Handoff{Count: o.HandoffCount, For: o.HandoffFor},

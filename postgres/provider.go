@@ -102,7 +102,7 @@ func newProvider(config *pgxpool.Config, o *Options) (*Provider, error) {
 		return nil, openError(err)
 	}
 	engine, err := driver.New(driver.Config{
-		Backend: "postgres", Observer: opts.Observer, BoundsItself: true,
+		Backend: "postgres", Observer: opts.Observer, Owner: opts.Owner, BoundsItself: true,
 		GiveBackTimeout: max(10*time.Second, 3*(opts.PingInterval+opts.PingTimeout)), // Any result is known sooner.
 	})
 	if err != nil {

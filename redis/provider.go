@@ -61,6 +61,7 @@ func newProvider(client goredis.UniversalClient, opts *Options) (*Provider, erro
 	p.engine, err = driver.New(driver.Config{
 		Backend:        "redis",
 		Observer:       o.Observer,
+		Owner:          o.Owner,
 		Lease:          o.Lease,
 		Renewer:        p.server,
 		MaxHold:        o.MaxHold,

@@ -189,6 +189,7 @@ func newRedLock(clients []goredis.UniversalClient, opts *Options) (*RedLock, err
 	l.engine, err = driver.New(driver.Config{
 		Backend:        "redlock",
 		Observer:       o.Observer,
+		Owner:          o.Owner,
 		Lease:          o.Lease,
 		Renewer:        l.votes,
 		MaxHold:        o.MaxHold,

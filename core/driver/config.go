@@ -14,6 +14,9 @@ type Config struct {
 	// Observer receives the events, unless it is nil.
 	Observer core.Observer
 
+	// Owner is who the records of jobs name. Default: core.ThisProcess.
+	Owner core.Owner
+
 	// Lease is how long the server keeps a claim after its last renewal. 0 means
 	// that claims do not expire. Otherwise Renewer must be set.
 	Lease   time.Duration

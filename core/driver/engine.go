@@ -20,6 +20,7 @@ type Engine struct {
 	start  time.Time
 	queues queue.Table
 	leases *lease.Scheduler // nil: no leases
+	shared sync.Map         // see Shared
 
 	ctx  context.Context // ends when Close begins, with cause core.ErrClosed
 	stop context.CancelCauseFunc
@@ -68,6 +69,16 @@ func newEngine(cfg Config, clock lease.Clock) (*Engine, error) {
 
 // Context ends when Close begins.
 func (e *Engine) Context() context.Context { return e.ctx }
+
+// Owner returns Config.Owner. A core.Job finds it by the identity of its lock.
+func (e *Engine) Owner() core.Owner { return e.cfg.Owner }
+
+// Shared returns the value that is stored under key, after storing fresh if there is none. Package
+// core keeps there what the jobs of one provider have in common. Backends have no use for it.
+func (e *Engine) Shared(key, fresh any) any {
+	value, _ := e.shared.LoadOrStore(key, fresh)
+	return value
+}
 
 // Close ends the engine. Acquires fail with core.ErrClosed; those that wait at the server see
 // their context end. Holds are lost and then released. Close waits for the calls and the

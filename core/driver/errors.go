@@ -96,7 +96,7 @@ func sentinels() []error {
 
 func (e contextCauseError) As(target any) bool {
 	switch target.(type) {
-	case **core.Error, **core.HeldError, **core.DoneError, *transientError:
+	case **core.Error, **core.HeldError, **core.DoneError, **core.RetryDelayError, **core.StandbyError, *transientError:
 		return false
 	}
 	return errors.As(e.cause, target)

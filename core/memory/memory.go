@@ -75,6 +75,7 @@ func New(opts *Options) (*Provider, error) {
 	cfg := driver.Config{
 		Backend:     "memory",
 		Observer:    opts.Observer,
+		Owner:       p.owner,
 		Lease:       p.lease,
 		ServerQueue: true,
 	}

@@ -117,6 +117,7 @@ func New(store Store, opts *Options) (*Provider, error) {
 	p.engine, err = driver.New(driver.Config{
 		Backend:     o.Backend,
 		Observer:    o.Observer,
+		Owner:       o.Owner,
 		Lease:       o.Lease,
 		MaxHold:     o.MaxHold,
 		Renewer:     renewer{p},

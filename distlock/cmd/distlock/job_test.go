@@ -211,16 +211,6 @@ func TestIntervals(t *testing.T) {
 	}
 }
 
-// A start by hand does the nearest slot, which may be in the future. That blocks the job under another schedule.
-func TestChangedScheduleIsNamedAsACause(t *testing.T) {
-	t.Parallel()
-	url, soon := newLockDir(t), time.Now().AddDate(0, 0, 5)
-	runTool(t, url, 0, "run", "--schedule", "0 12 "+soon.Format("2 1")+" *", "a", "--", self(t), asExit, "0")
-	if _, errs := runTool(t, url, 70, "run", "--once-per", "day", "a", "--", self(t), asExit, "0"); !strings.Contains(errs, "a change of its schedule") {
-		t.Errorf("distlock says %q", errs)
-	}
-}
-
 // cronie takes the path of a zone file for CRON_TZ.
 func TestZoneFileInCronTZ(t *testing.T) {
 	const tokyo = "/usr/share/zoneinfo/Asia/Tokyo"

@@ -50,7 +50,7 @@ func New(c *conn.Conn, cfg Config) (*Manager, error) {
 	m := &Manager{cfg: cfg, conn: c, leases: make(map[time.Duration]*lease), watches: make(map[string]*watch)}
 	var err error
 	m.Engine, err = driver.New(driver.Config{
-		Backend: "etcd", Observer: cfg.Observer, Lease: cfg.Lease, MaxHold: cfg.MaxHold, Renewer: m,
+		Backend: "etcd", Observer: cfg.Observer, Owner: cfg.Owner, Lease: cfg.Lease, MaxHold: cfg.MaxHold, Renewer: m,
 		ServerQueue: true, ReleaseTimeout: c.Timeout,
 	})
 	if err != nil {

@@ -1,0 +1,75 @@
+package core
+
+import (
+	"errors"
+	"time"
+)
+
+// The reasons, other than [ErrDone], for which a [Job] does not start its function.
+var (
+	// ErrNoAttemptsLeft means that the slot is not done, and has used all attempts that
+	// [JobOptions] allow, or that its last attempt has panicked.
+	ErrNoAttemptsLeft = errors.New("no attempts left")
+
+	// ErrOvertaken means that a later slot became due before this one could be run.
+	ErrOvertaken = errors.New("overtaken by a later slot")
+
+	// ErrFutureSlot means that the job is recorded as done for a slot that cannot have begun
+	// yet: a clock is wrong, or was. [Job.Reset] and [Job.Force] remove the slot.
+	ErrFutureSlot = errors.New("recorded as done for a slot in the future")
+)
+
+// What an [ErrDone] of a [Job] also matches if the start was unusual, so that somebody should be
+// told that the function was not called.
+var (
+	// ErrNotDue means that the start came more than five minutes after its due time, or more than
+	// JobOptions.Grace if that is longer. The start may be manual, or the scheduler may use another
+	// time zone. A start of a period is never unusual in this way.
+	ErrNotDue = errors.New("not started at a due time")
+
+	// ErrOtherSchedule means that the previous start of the job had other due times. Either the
+	// schedule was changed, or two schedules share one name; see [EventJobScheduleDiffers].
+	ErrOtherSchedule = errors.New("another schedule or time zone")
+)
+
+// The ways, other than success and failure, in which an attempt ends.
+var (
+	// ErrTimedOut means that an attempt has reached JobOptions.MaxTime.
+	ErrTimedOut = errors.New("timed out")
+
+	// ErrStopped is for the function of a [Job] to return, wrapped or not, if it was told to stop and
+	// has ended without a failure. The slot is done and Run returns nil, but the job's state is
+	// [JobStopped], because some of the work may be missing.
+	ErrStopped = errors.New("stopped")
+)
+
+// A RetryDelayError means that another call's attempt has failed, and that this call may not wait
+// for the end of JobOptions.RetryDelay. It matches [ErrNotAcquired].
+type RetryDelayError struct {
+	Until time.Time // when the next attempt may start
+}
+
+// Error says when the delay ends.
+func (e *RetryDelayError) Error() string {
+	return "the last attempt has failed, and the next may start at " + e.Until.Format(time.RFC3339)
+}
+
+// Is reports that a RetryDelayError is an [ErrNotAcquired].
+func (e *RetryDelayError) Is(target error) bool { return target == ErrNotAcquired }
+
+// A StandbyError means that the call would have to wait, and that as many calls are waiting as
+// JobOptions.Standbys allows. It matches [ErrNotAcquired].
+//
+// To wait without a connection, close the provider, pause, open it again and call [Job.RunSlot]
+// with Slot. That call fails with [ErrOvertaken] once the job is due again.
+type StandbyError struct {
+	Slot time.Time // the due time; for a period, the time of the first start
+}
+
+// Error says why the call does not wait.
+func (*StandbyError) Error() string {
+	return "not done yet, and enough other starts are waiting for it"
+}
+
+// Is reports that a StandbyError is an [ErrNotAcquired].
+func (*StandbyError) Is(target error) bool { return target == ErrNotAcquired }

@@ -1,0 +1,111 @@
+package core
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"strconv"
+	"time"
+)
+
+// internalPrefix begins the names of the locks whose values are run records, histories and the list
+// of jobs. These locks are held only for a write. driver.IsInternalName has the same prefix.
+const internalPrefix = "\x00distlock\x00"
+
+// A jobStore names the internal locks of one job, and stores its record.
+type jobStore struct {
+	locks LockProvider
+	key   string // a hash, because the job's name may have the maximum length already
+}
+
+func newJobStore(locks LockProvider, name string) jobStore {
+	sum := sha256.Sum256([]byte(name))
+	return jobStore{locks, hex.EncodeToString(sum[:16])}
+}
+
+func (s jobStore) recordLock() Lock { return s.locks.NewLock(internalPrefix + "run:" + s.key) }
+
+// numbered returns lock i of a series.
+func (s jobStore) numbered(series string, i int) Lock {
+	return s.locks.NewLock(internalPrefix + series + ":" + s.key + ":" + strconv.Itoa(i))
+}
+
+func (s jobStore) history() jobHistory { return jobHistory{s} }
+
+func (s jobStore) read(ctx context.Context) (runRecord, error) {
+	value, err := ReadValue(ctx, s.recordLock())
+	return decodeRecord(value.Text), err
+}
+
+// update replaces the record by the result of change, unless that is an error.
+//
+// change runs under the record's lock. If change has written the job's value, the backend has
+// confirmed the job's lock at that moment. So the next holder of the job gets the record's lock
+// later, and the backend refuses a write that arrives after that: a former holder never overwrites
+// the record of a later run.
+func (s jobStore) update(ctx context.Context, change func(old runRecord) (runRecord, error)) error {
+	return updateRecordIn(ctx, s.recordLock(), change)
+}
+
+// errReplaced means that a record describes another run by now.
+var errReplaced = errors.New("the record was replaced")
+
+func updateRecordIn(ctx context.Context, lock Lock, change func(old runRecord) (runRecord, error)) error {
+	return updateValue(ctx, lock, lock.Acquire, func(text string) (string, error) {
+		record, err := change(decodeRecord(text))
+		if err != nil {
+			return "", err
+		}
+		return record.encode()
+	})
+}
+
+// updateValue replaces the value of lock by the result of update, under a hold that acquire gets.
+func updateValue(ctx context.Context, lock Lock, acquire func(context.Context) (Handle, error), update func(text string) (string, error)) error {
+	h, err := acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer release(ctx, h)
+	value, err := ReadValue(ctx, lock)
+	if err != nil {
+		return err
+	}
+	text, err := update(value.Text)
+	if err != nil {
+		return err
+	}
+	return WriteValue(ctx, h, text)
+}
+
+// setValue replaces the value of lock, whatever it is.
+func setValue(ctx context.Context, lock Lock, text string) error {
+	h, err := lock.Acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer release(ctx, h)
+	return WriteValue(ctx, h, text)
+}
+
+// release ends the hold of an internal lock. If that fails, the provider frees the lock in the background.
+func release(ctx context.Context, h Handle) { _ = h.Release(context.WithoutCancel(ctx)) }
+
+// retryPause is the time before steps that have failed for a transient reason are repeated.
+const retryPause = 100 * time.Millisecond
+
+// mayPass reports whether steps under a lock have failed only because of an outage. Each single
+// request outlasts one by itself, but its hold or its time limit may not.
+func mayPass(err error) bool {
+	return !errors.Is(err, ErrClosed) && (errors.Is(err, ErrLost) || errors.Is(err, context.DeadlineExceeded))
+}
+
+// persist repeats steps until ctx ends, as long as their error may pass.
+func persist(ctx context.Context, steps func() error) error {
+	for {
+		if err := steps(); !mayPass(err) || sleep(ctx, retryPause) != nil {
+			return err
+		}
+	}
+}
