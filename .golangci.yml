@@ -277,6 +277,7 @@ linters:
             - github.com/distlock/distlock-go/core
             - github.com/go-co-op/gocron/v2
             - github.com/google/uuid # It comes with gocron, whose listeners take one.
+            - github.com/jonboulle/clockwork # It comes with gocron, whose clock it is.
         adapter-goose:
           list-mode: strict
           files: ["${config-path}/adapters/goose/**.go"]

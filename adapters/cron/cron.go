@@ -39,6 +39,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -53,23 +54,36 @@ type Options struct {
 	// Attempts limits the runs for one due time, on all hosts together. Default: 0, no limit.
 	Attempts int
 
+	// MaxTime limits one attempt: the function's context then ends, and the attempt counts as timed
+	// out. Default: 0, no limit.
+	MaxTime time.Duration
+
+	// RetryDelay is the time between two attempts, on any hosts. With a delay, the host whose attempt
+	// has failed tries again too. Default: 0, another host takes over at once.
+	RetryDelay time.Duration
+
+	// Grace is how long after a due time the job is overdue; see [core.JobOptions]. Default: 0, five minutes.
+	Grace time.Duration
+
 	// Terms are those of the job's lock; see [core.WithTerms]. Default: those of the provider.
 	Terms core.Terms
 
 	// OnError receives the error of the function, or the reason why the job could not be run.
-	// A due time that another host has done is not an error. Default: cron.DefaultLogger prints it.
+	// A due time that another host has done is not an error, unless that host has another schedule
+	// ([core.ErrOtherSchedule]). Default: cron.DefaultLogger prints it.
 	OnError func(err error)
 }
 
 // AddJob adds a job to c that runs on one host at each due time of spec, which the parser of c
-// reads. It is a [core.Job] of that name: its runs are recorded, and the other hosts wait until the
-// next due time and take over if the run fails or its host dies.
+// reads. It is a [core.Job] of that name: its runs are recorded and reported to the provider's
+// observer, and the other hosts wait until the next due time and take over if the run fails or its
+// host dies. If fn panics, the panic goes on to c, and no other host runs that due time.
 //
 // ctx ends these waits and is the parent of fn's context. Cancel it before waiting for
 // [cron.Cron.Stop].
 //
-// Two things differ from c.AddFunc, so that all hosts agree. Daylight saving time neither skips
-// nor repeats a daily job; see [core.InZone]. And "@every" is aligned with the clock, so its
+// Two things differ from c.AddFunc, so that all hosts agree. Daylight saving time is treated
+// as by cron(8); see [core.InZone]. And "@every" is aligned with the clock, so its
 // duration must be one that [core.Every] accepts; otherwise the error matches [core.ErrInvalid].
 func AddJob(ctx context.Context, c *cron.Cron, locks core.LockProvider, name, spec string,
 	fn func(ctx context.Context) error, opts *Options,
@@ -85,7 +99,9 @@ func AddJob(ctx context.Context, c *cron.Cron, locks core.LockProvider, name, sp
 	if err != nil {
 		return 0, &core.Error{Op: "job", Name: name, Err: fmt.Errorf("%w: the schedule %q: %w", core.ErrInvalid, spec, err)}
 	}
-	job := core.NewJob(locks, name, schedule, &core.JobOptions{Attempts: o.Attempts, Terms: o.Terms})
+	job := core.NewJob(locks, name, schedule, &core.JobOptions{
+		Attempts: o.Attempts, MaxTime: o.MaxTime, RetryDelay: o.RetryDelay, Grace: o.Grace, Terms: o.Terms,
+	})
 	var mu sync.Mutex // A scheduler that is running may start the job before id is set.
 	var id cron.EntryID
 	mu.Lock()
@@ -97,12 +113,14 @@ func AddJob(ctx context.Context, c *cron.Cron, locks core.LockProvider, name, sp
 		if entry.Prev.IsZero() { // The job was removed.
 			return
 		}
-		ran := false
+		var ran bool
+		var result error
 		err := job.RunSlot(ctx, entry.Prev, func(ctx context.Context) error {
-			ran = true
-			return fn(ctx)
+			ran, result = true, fn(ctx)
+			return result
 		})
-		if err != nil && (ran || ctx.Err() == nil && !errors.Is(err, core.ErrDone)) {
+		doneElsewhere := errors.Is(err, core.ErrDone) && !errors.Is(result, core.ErrDone) && !errors.Is(err, core.ErrOtherSchedule)
+		if err != nil && !doneElsewhere && (ran || ctx.Err() == nil) {
 			o.OnError(err)
 		}
 	}))
@@ -127,7 +145,7 @@ func parse(c *cron.Cron, spec string) (core.Schedule, error) {
 			zone = c.Location()
 		}
 		inUTC.Location = time.UTC
-		schedule = core.InZone(&inUTC, zone)
+		schedule = core.InZone(expression{&inUTC, strings.Fields(spec)}, zone)
 	case cron.ConstantDelaySchedule:
 		if schedule = core.Every(s.Delay, c.Location()); schedule.Next(time.Now()).IsZero() {
 			return nil, errors.New("the duration must divide a minute, an hour or a day")
@@ -137,4 +155,18 @@ func parse(c *cron.Cron, spec string) (core.Schedule, error) {
 		return nil, errors.New("it is never due")
 	}
 	return schedule, nil
+}
+
+// An expression is a parsed cron expression that computes in UTC, for core.InZone.
+type expression struct {
+	cron.Schedule
+	fields []string // they may begin with a zone and seconds
+}
+
+// FollowsClock is the rule of cron(8): the minute or the hour begins with a star.
+func (e expression) FollowsClock() bool {
+	if n := len(e.fields); n >= 5 {
+		return e.fields[n-5][0] == '*' || e.fields[n-4][0] == '*'
+	}
+	return slices.Contains(e.fields, "@hourly")
 }

@@ -6,9 +6,7 @@ require (
 	github.com/distlock/distlock-go/core v0.0.0-20261226153210-32b95b93da82
 	github.com/go-co-op/gocron/v2 v2.21.2
 	github.com/google/uuid v1.6.0
+	github.com/jonboulle/clockwork v0.5.0
 )
 
-require (
-	github.com/jonboulle/clockwork v0.5.0 // indirect
-	github.com/robfig/cron/v3 v3.0.1 // indirect
-)
+require github.com/robfig/cron/v3 v3.0.1 // indirect

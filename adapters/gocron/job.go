@@ -20,6 +20,17 @@ type Options struct {
 	// Attempts limits the runs for one tick, on all hosts together. Default: 0, no limit.
 	Attempts int
 
+	// MaxTime limits one attempt: the function's context then ends, and the attempt counts as timed
+	// out. Default: 0, no limit.
+	MaxTime time.Duration
+
+	// RetryDelay is the time between two attempts, on any hosts. With a delay, the host whose attempt
+	// has failed tries again too. Default: 0, another host takes over at once.
+	RetryDelay time.Duration
+
+	// Grace is how long after a tick the job is overdue; see [core.JobOptions]. Default: 0, five minutes.
+	Grace time.Duration
+
 	// Terms are those of the job's lock; see [core.WithTerms]. Default: those of the provider.
 	Terms core.Terms
 
@@ -29,19 +40,34 @@ type Options struct {
 }
 
 // AddJob adds a job to s that runs on one host at each tick of its schedule. It is a [core.Job]
-// of that name, so its runs are recorded, and fn's context ends if the lock is lost.
+// of that name, so its runs are recorded and reported to the provider's observer, and fn's context
+// ends if the lock is lost. If fn panics, the panic goes on to gocron, and no other host runs that tick.
 //
 // All hosts must define the same ticks. Those of a [gocron.DurationJob] or of "@every" may have
 // any offset: the job runs once in each multiple of the duration. A [gocron.DurationRandomJob] is
 // refused. The scheduler must not have an elector. A run outside the schedule, such as by RunNow,
 // counts as the last tick, and is an error before the first one.
 //
+// So that hosts agree, AddJob computes the ticks of cron, daily, weekly and monthly jobs itself, and
+// [gocron.Scheduler.Jobs] lists them all as cron jobs:
+//
+//   - An interval, such as every second week, counts from January 1, 1970, and not from the start of
+//     the scheduler. To choose the weeks, put the same [gocron.WithStartDateTimePast] into the
+//     [Options] of all hosts.
+//   - Daylight saving time is treated as by cron(8); see [core.InZone]. This does not apply with a
+//     [gocron.WithCronImplementation], or if the Options have a [gocron.WithDaylightSavingsTimePolicy]
+//     and the interval is 1.
+//
 // A host that finds the job running elsewhere does not wait in gocron, where it would occupy a slot
 // of [gocron.WithLimitConcurrentJobs]. It stands by in the background until the next tick, and has
 // gocron start the job again if the other host fails, dies or is shut down.
 //
+// The last tick before a [gocron.WithStopAt] is an exception, because gocron removes the job when that
+// tick begins. The hosts then wait in gocron, and a shutdown does not end fn's context.
+//
 // gocron receives the error of fn, or the reason why the job could not be run; see
-// [gocron.AfterJobRunsWithError]. A tick that another host runs is not an error.
+// [gocron.AfterJobRunsWithError]. A tick that another host runs is not an error, unless that
+// host has another schedule ([core.ErrOtherSchedule]).
 func AddJob(s gocron.Scheduler, locks core.LockProvider, name string, definition gocron.JobDefinition,
 	fn func(ctx context.Context) error, opts *Options,
 ) (gocron.Job, error) {
@@ -51,13 +77,18 @@ func AddJob(s gocron.Scheduler, locks core.LockProvider, name string, definition
 	}
 	j.mu.Lock() // A scheduler that is running may tick at once.
 	defer j.mu.Unlock()
-	options := append(slices.Clone(j.opts.Gocron), gocron.WithName(name), gocron.WithDistributedJobLocker(j))
-	added, err := s.NewJob(definition, gocron.NewTask(j.run), options...)
+	ticks, shared, options := sharedTicks(s, definition, slices.Clone(j.opts.Gocron))
+	added, err := s.NewJob(shared, gocron.NewTask(j.run), append(options, gocron.WithName(name), gocron.WithDistributedJobLocker(j))...)
 	if err != nil {
 		return nil, err
 	}
 	if _, random := added.Schedule().(gocron.DurationRandomJobSchedule); random {
 		return nil, errors.Join(j.invalid("hosts cannot share random ticks"), s.RemoveJob(added.ID()))
+	}
+	if ticks != nil {
+		if j.schedule = ticks.schedule; ticks.calendar != nil {
+			added = calendarJob{added, scheduleOf(definition, ticks.zone)}
+		}
 	}
 	j.added = added
 	return added, nil
@@ -70,10 +101,14 @@ type job struct {
 	fn    func(ctx context.Context) error
 	opts  Options
 
-	mu      sync.Mutex
-	added   gocron.Job
-	last    tick      // the last one that gocron has started
-	standby time.Time // the slot for which a goroutine stands by; zero: none
+	mu       sync.Mutex
+	added    gocron.Job
+	schedule core.Schedule // nil: only gocron knows the ticks
+	last     tick          // the last one that gocron has started
+	stops    bool          // last is the last tick before the time of gocron.WithStopAt
+	standby  time.Time     // the slot for which a goroutine stands by; zero: none
+	retryAt  time.Time     // when the RetryDelay after another host's attempt ends
+	awaited  time.Time     // the tick for which catchUp has started a goroutine
 }
 
 // A tick is a slot, and the time of the next tick on this host, which is zero if there is none.
@@ -92,7 +127,7 @@ func (t tick) Next(after time.Time) time.Time {
 
 // Lock implements gocron.Locker, and locks nothing. It is the only moment at which gocron still
 // lists the time for which it starts the job.
-func (j *job) Lock(context.Context, string) (gocron.Lock, error) {
+func (j *job) Lock(ctx context.Context, _ string) (gocron.Lock, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.added == nil {
@@ -111,10 +146,42 @@ func (j *job) Lock(context.Context, string) (gocron.Lock, error) {
 			continue
 		case past < 0 && len(times) > 0:
 			j.setTick(times[len(times)-1], time.Time{})
+			j.stops = true
+		case past == 0:
+			j.catchUp(ctx, times[0])
 		case past > 0:
 			j.setTick(times[past-1], times[past])
 		}
 		return j, nil
+	}
+}
+
+// catchUp is for a start before the coming tick. That may be a call of RunNow. But if the wall clock
+// was set back, it is gocron's timer, and gocron will not start the job at that tick again. So a
+// goroutine, which ends with ctx, starts the job after the tick unless gocron has done that.
+func (j *job) catchUp(ctx context.Context, at time.Time) {
+	if at.IsZero() || at.Equal(j.awaited) {
+		return
+	}
+	j.awaited = at
+	before := j.last
+	go func() {
+		sleepUntil(ctx, at.Add(500*time.Millisecond))
+		j.mu.Lock()
+		missed := j.last == before
+		j.awaited = time.Time{}
+		j.mu.Unlock()
+		if missed && ctx.Err() == nil {
+			_ = j.added.RunNow()
+		}
+	}()
+}
+
+// sleepUntil returns at t, or when ctx ends.
+func sleepUntil(ctx context.Context, t time.Time) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(time.Until(t)):
 	}
 }
 
@@ -157,28 +224,37 @@ func interval(schedule gocron.JobSchedule) time.Duration {
 // run is the task that gocron calls. ctx ends when the job is removed or the scheduler stops.
 func (j *job) run(ctx context.Context) error {
 	j.mu.Lock()
-	t := j.last
+	t, stops, schedule := j.last, j.stops, j.schedule
 	j.mu.Unlock()
 	if t.slot.IsZero() {
 		return j.invalid("this run belongs to no tick of the schedule, or the scheduler has an elector")
 	}
-	ran := false
-	shared := core.NewJob(j.locks, j.name, t, &core.JobOptions{Attempts: j.opts.Attempts, Terms: j.opts.Terms, Wait: -1})
+	// The whole schedule lets core notice a host with another one. It is wrong for a tick at a start
+	// date, before a stop, and if the job has a gocron.Cron of its own.
+	if schedule == nil || !schedule.Next(t.slot.Add(-time.Nanosecond)).Equal(t.slot) || !schedule.Next(t.slot).Equal(t.next) {
+		schedule = t
+	}
+	o := j.opts
+	opts := &core.JobOptions{Attempts: o.Attempts, MaxTime: o.MaxTime, RetryDelay: o.RetryDelay, Grace: o.Grace, Terms: o.Terms, Wait: -1}
+	if stops { // gocron has removed the job and ended ctx, so it would not start the job for a standby.
+		ctx, opts.Wait = context.WithoutCancel(ctx), 0
+	}
+	var ran bool
+	var result error
+	shared := core.NewJob(j.locks, j.name, schedule, opts)
 	err := shared.RunSlot(ctx, t.slot, func(ctx context.Context) error {
 		ran = true
 		j.endStandby(t)
-		return j.fn(ctx)
+		result = j.fn(ctx)
+		return result
 	})
-	busy := errors.Is(err, core.ErrNotAcquired)
-	switch {
-	case ran:
-		return err
-	case busy || transient(err):
-		j.beginStandby(ctx, shared, t)
-	default:
+	busy := !ran && errors.Is(err, core.ErrNotAcquired)
+	if busy || !ran && transient(err) {
+		j.beginStandby(ctx, shared, t, err)
+	} else {
 		j.endStandby(t)
 	}
-	if busy || errors.Is(err, core.ErrDone) {
+	if busy || errors.Is(err, core.ErrDone) && !errors.Is(result, core.ErrDone) && !errors.Is(err, core.ErrOtherSchedule) {
 		return nil
 	}
 	return err
@@ -191,9 +267,13 @@ func transient(err error) bool {
 
 // beginStandby starts a goroutine that has gocron run the job whenever the lock is free and the
 // slot is not done. The goroutine ends with ctx, at the next tick, or after a run on this host.
-func (j *job) beginStandby(ctx context.Context, shared *core.Job, t tick) {
+// reason is why this start has not run the job.
+func (j *job) beginStandby(ctx context.Context, shared *core.Job, t tick, reason error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	if delay, ok := errors.AsType[*core.RetryDelayError](reason); ok {
+		j.retryAt = delay.Until
+	}
 	if !j.standby.Before(t.slot) {
 		return
 	}
@@ -206,6 +286,10 @@ func (j *job) beginStandby(ctx context.Context, shared *core.Job, t tick) {
 		defer cancel()
 		defer j.endStandby(t)
 		for ctx.Err() == nil && j.standsBy(t) {
+			j.mu.Lock()
+			retryAt := j.retryAt
+			j.mu.Unlock()
+			sleepUntil(ctx, retryAt)
 			err := core.Do(ctx, j.locks.NewLock(j.name), func(context.Context) error { return nil })
 			status, statusErr := shared.Status(ctx)
 			if ctx.Err() != nil || errors.Is(err, core.ErrClosed) || statusErr == nil && !status.Done.Before(t.slot) || !j.standsBy(t) {
@@ -213,10 +297,7 @@ func (j *job) beginStandby(ctx context.Context, shared *core.Job, t tick) {
 			}
 			// The run reports what is wrong with the backend. gocron drops the request if it is at its limit.
 			_ = j.added.RunNow()
-			select {
-			case <-ctx.Done():
-			case <-time.After(time.Second):
-			}
+			sleepUntil(ctx, time.Now().Add(time.Second))
 		}
 	}()
 }

@@ -25,7 +25,7 @@ type replica struct {
 
 func newReplica(t *testing.T, locks core.Provider, options ...gocron.SchedulerOption) replica {
 	t.Helper()
-	s, err := gocron.NewScheduler(append(options, gocron.WithLocation(time.UTC))...)
+	s, err := gocron.NewScheduler(append([]gocron.SchedulerOption{gocron.WithLocation(time.UTC)}, options...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,5 +173,81 @@ func TestAddJobRefusesTicksThatHostsDoNotShare(t *testing.T) {
 		if err := <-errs; !errors.Is(err, core.ErrInvalid) {
 			t.Errorf("an immediate start: %v", err)
 		}
+	})
+}
+
+// Each attempt hangs until its time limit. The next one follows after the delay, on one host or on three.
+func TestTimeLimitDelayAndGrace(t *testing.T) {
+	for _, hosts := range []int{1, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			server := memory.NewServer()
+			var ran runLog
+			var starts, timedOut atomic.Int32
+			locks, err := memory.New(&memory.Options{Server: server, Observer: core.ObserverFunc(func(_ context.Context, e core.Event) {
+				if e.Type == core.EventJobTimedOut {
+					timedOut.Add(1)
+				}
+			})})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer locks.Close()
+			for range hosts {
+				newReplica(t, locks).add("report", gocron.CronJob("0 1 * * *", false), func(ctx context.Context) error {
+					_ = ran.run(ctx)
+					<-ctx.Done()
+					return ctx.Err()
+				}, &gocronlock.Options{Attempts: 3, MaxTime: 10 * time.Minute, RetryDelay: 5 * time.Minute, Grace: time.Hour, Gocron: []gocron.JobOption{
+					gocron.WithEventListeners(gocron.BeforeJobRuns(func(uuid.UUID, string) { starts.Add(1) })),
+				}})
+			}
+			time.Sleep(3 * time.Hour)
+			ran.expect(t, "01-01 01:00, 01-01 01:15, 01-01 01:30")
+			s, err := core.NewJob(locks, "report", nil, nil).Status(t.Context())
+			if err != nil || s.LastRun.Outcome != core.JobTimedOut || s.OverdueAt.Sub(s.LastRun.Slot) != 25*time.Hour || timedOut.Load() != 3 {
+				t.Errorf("after %d events: %+v, %+v, %v", timedOut.Load(), s, s.LastRun, err)
+			}
+			if starts.Load() > 30 {
+				t.Errorf("gocron has started the job %d times, so the standbys poll during the delay", starts.Load())
+			}
+		})
+	}
+}
+
+// A panic reaches gocron on one host. The others run the job again at the next tick.
+func TestPanicIsNotTakenOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := memory.NewServer()
+		var panics runs
+		for range 3 {
+			newReplica(t, host(t, server)).add("report", gocron.CronJob("0 * * * *", false), func(context.Context) error {
+				time.Sleep(time.Minute)
+				panic("a bug")
+			}, withOptions(gocron.WithEventListeners(gocron.AfterJobRunsWithPanic(func(uuid.UUID, string, any) { panics.add() }))))
+		}
+		time.Sleep(150 * time.Minute)
+		panics.expect(t, 2)
+		if s, err := core.NewJob(host(t, server), "report", nil, nil).Status(t.Context()); err != nil || s.LastRun.Error != "panic: a bug" {
+			t.Errorf("%+v, %v", s.LastRun, err)
+		}
+	})
+}
+
+// The weekly job finds its tick done by the hourly one of the same name.
+func TestOtherScheduleIsAnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := memory.NewServer()
+		var ran, reported runs
+		newReplica(t, host(t, server)).add("backup", gocron.CronJob("0 * * * *", false), ran.run, nil)
+		newReplica(t, host(t, server)).add("backup", gocron.CronJob("0 3 * * sat", false), ran.run, withOptions(gocron.WithEventListeners(
+			gocron.BeforeJobRuns(func(uuid.UUID, string) { time.Sleep(time.Second) }),
+			gocron.AfterJobRunsWithError(func(_ uuid.UUID, _ string, err error) {
+				if errors.Is(err, core.ErrOtherSchedule) {
+					reported.add()
+				}
+			}))))
+		time.Sleep(210 * time.Minute)
+		ran.expect(t, 3)
+		reported.expect(t, 1)
 	})
 }
