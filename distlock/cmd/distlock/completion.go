@@ -35,6 +35,25 @@ func completeNames(backend *string) cobra.CompletionFunc {
 	}
 }
 
+// completeJobs offers the names of the jobs that the command line does not have yet.
+func completeJobs(backend *string) cobra.CompletionFunc {
+	return func(_ *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
+		defer cancel()
+		var names []string
+		_ = withProvider(ctx, *backend, func(p distlock.Provider) error {
+			all, err := distlock.ListJobs(ctx, p)
+			for _, s := range all {
+				if strings.HasPrefix(s.Name, prefix) && printable(s.Name) == s.Name && !slices.Contains(args, s.Name) {
+					names = append(names, cobra.CompletionWithDesc(s.Name, printable(string(s.State))))
+				}
+			}
+			return err
+		})
+		return names, cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
 // completions returns each name once, with a description for the shell. A
 // backend that does not know names has keys without a kind, and a name with a
 // control character, such as a line break, cannot be completed.

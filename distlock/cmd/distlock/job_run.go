@@ -1,30 +1,34 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/distlock"
 )
 
 // jobFlags are the flags that make distlock run a scheduled job.
 type jobFlags struct {
-	every    interval
-	crontab  string
-	attempts int
-	force    bool
+	every      interval
+	crontab    string
+	attempts   int
+	force      bool
+	retryDelay time.Duration
+	grace      time.Duration
 
 	// Set by parse.
 	zone     *time.Location
 	schedule distlock.Schedule // nil: the run is not a job
-	slot     time.Time         // of --schedule; fixed at the start, however long the backend takes
+	slot     time.Time         // of --schedule, or of a StandbyError; fixed, however long the backend takes
+
+	running time.Time // the slot for which the command runs
 }
 
 func (f *jobFlags) register(cmd *cobra.Command) {
@@ -32,6 +36,10 @@ func (f *jobFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&f.crontab, "schedule", "", "run COMMAND once for each due time of the crontab `EXPRESSION`, on one of the hosts")
 	flags.Var(&f.every, "once-per", "run COMMAND once per day, hour, week, month or `INTERVAL` such as 15m, on one of the hosts")
 	flags.IntVar(&f.attempts, "attempts", 0, "start the job at most `N` times for one slot, on all hosts together (default: no limit)")
+	flags.DurationVar(&f.retryDelay, "retry-delay", 0, "wait `DURATION` after a failed attempt, then try again on this host or another (default: another host takes over at once)")
+	flags.DurationVar(&f.grace, "grace", 0, "the job is overdue `DURATION` after a slot has begun without a run (default: 5m, or the period of --once-per)")
+	_ = cmd.RegisterFlagCompletionFunc("once-per", // The flag exists.
+		cobra.FixedCompletions([]string{"hour", "day", "week", "month"}, cobra.ShellCompDirectiveNoFileComp))
 	flags.BoolVar(&f.force, "force", false, "run the job even if it has already succeeded in this slot, or has no attempts left")
 }
 
@@ -42,8 +50,8 @@ func (f *jobFlags) parse(given func(flag string) bool) (err error) {
 		flag = "--schedule"
 	}
 	switch isJob := given("schedule") || given("once-per"); {
-	case !isJob && (given("attempts") || f.force):
-		return errors.New("--attempts and --force need --schedule or --once-per")
+	case !isJob && (given("attempts") || given("retry-delay") || given("grace") || f.force):
+		return errors.New("--attempts, --retry-delay, --grace and --force need --schedule or --once-per")
 	case !isJob:
 		return nil
 	case given("schedule") && given("once-per"):
@@ -52,6 +60,10 @@ func (f *jobFlags) parse(given func(flag string) bool) (err error) {
 		return fmt.Errorf("%s needs a lock; --shared, --exclusive and --semaphore name other objects", flag)
 	case given("attempts") && f.attempts < 1:
 		return errors.New("--attempts must be at least 1")
+	case f.retryDelay < 0:
+		return errors.New("--retry-delay must not be negative")
+	case given("grace") && f.grace <= 0:
+		return errors.New("--grace must be longer than 0")
 	}
 	if f.zone, err = scheduleZone(); err != nil {
 		return fmt.Errorf("%s: %w", flag, err)
@@ -73,56 +85,127 @@ func (f *jobFlags) parse(given func(flag string) bool) (err error) {
 // --timeout only a job of --schedule does, until it is due again.
 func (r *runCommand) waitsForBackend() bool { return r.timeout > 0 || !r.slot.IsZero() && !r.try }
 
-// untilNextSlot returns a context that ends when a job of --schedule is due again.
-func (f *jobFlags) untilNextSlot(ctx context.Context) (context.Context, context.CancelFunc) {
-	if !f.slot.IsZero() {
-		if next := f.schedule.Next(f.slot); !next.IsZero() {
-			return context.WithDeadlineCause(ctx, next, distlock.ErrOvertaken)
-		}
+// untilGiveUp returns a context that ends at --timeout, or when the job is due again.
+func (r *runCommand) untilGiveUp(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := r.withTimeout(ctx, r.remaining(time.Since(r.started)))
+	if r.slot.IsZero() {
+		return ctx, cancel
 	}
-	return context.WithCancel(ctx)
+	next := r.schedule.Next(r.slot)
+	if next.IsZero() {
+		return ctx, cancel
+	}
+	// A start within a period is overtaken at the same point of the next period.
+	ctx, cancelDeadline := context.WithDeadlineCause(ctx, next.Add(r.slot.Sub(distlock.SlotAt(r.schedule, r.slot))), distlock.ErrOvertaken)
+	return ctx, func() { cancelDeadline(); cancel() }
 }
 
-// runJob runs the command unless anybody has done the slot. wait is what is left of --timeout.
-func (r *runCommand) runJob(ctx context.Context, p distlock.Provider, path string, signals chan os.Signal, wait time.Duration) error {
-	opts := &distlock.JobOptions{Attempts: r.attempts, Wait: wait, Owner: distlock.ThisProcess()}
-	opts.Owner.Program = filepath.Base(r.argv[0])
+// standbys is how many starts of a job wait at the backend. Each has connections, and a line that
+// starts the job every minute would otherwise use up those of a database during a long run.
+const standbys = 3
+
+// runJob runs the command unless anybody has done the slot. A start that finds enough standbys waits
+// without a connection, and looks again from time to time.
+func (r *runCommand) runJob(ctx context.Context, path string, signals chan os.Signal) error {
+	pauses := driver.Backoff{Min: time.Second, Max: 30 * time.Second}
+	for first := true; ; first = false {
+		err := r.startJob(ctx, path, signals)
+		standby, ok := errors.AsType[*distlock.StandbyError](err)
+		if !ok {
+			return err
+		}
+		if first && !r.quiet {
+			fmt.Fprintf(os.Stderr, "distlock: waiting for %s without a connection, because %d other starts wait already (backend %s)\n",
+				quoteName(r.name), standbys, backendName(r.backend))
+		}
+		r.slot = standby.Slot
+		if err := r.pause(ctx, pauses.Next(), signals); err != nil {
+			return err
+		}
+	}
+}
+
+// pause waits for d, or less so that the start looks at the job shortly before it gives up.
+func (r *runCommand) pause(ctx context.Context, d time.Duration, signals chan os.Signal) error {
+	const lastLook = 2 * time.Second
+	ctx, cancel := r.untilGiveUp(ctx)
+	defer cancel()
+	var again <-chan time.Time
+	if deadline, ok := ctx.Deadline(); !ok {
+		again = time.After(d)
+	} else if left := time.Until(deadline) - lastLook; left > 0 {
+		again = time.After(min(d, left))
+	}
+	select {
+	case <-again:
+		return nil
+	case <-ctx.Done():
+		return r.conflict(&distlock.Error{Op: "job", Name: r.name, Err: fmt.Errorf("%w: %w", distlock.ErrNotAcquired, context.Cause(ctx))})
+	case sig := <-signals:
+		return exitBySignal(sig.(syscall.Signal))
+	}
+}
+
+// startJob opens the backend for one call of the job. It returns a StandbyError as it is.
+func (r *runCommand) startJob(ctx context.Context, path string, signals chan os.Signal) error {
+	opening, cancel := r.untilGiveUp(ctx)
+	defer cancel()
+	p, err := r.open(opening, signals)
+	if err != nil {
+		return err
+	}
+	defer func() { warn(p.Close()) }()
+	opts := &distlock.JobOptions{
+		Attempts: r.attempts, MaxTime: r.maxTime, RetryDelay: r.retryDelay, Grace: r.grace, Standbys: standbys, Wait: r.remaining(time.Since(r.started)),
+	}
 	if r.try {
 		opts.Wait = -1
 	}
 	shared := distlock.NewJob(noticeProvider{p, r}, r.name, r.schedule, opts)
 
-	ctx, stopListening := cancelOnSignal(ctx, signals)
-	var child *child
-	var ended error
-	command := func(ctx context.Context) error {
-		if ended = stopListening(); ended != nil {
-			return commandError{ended}
-		}
-		r.slot = distlock.SlotFromContext(ctx)
-		if child, ended = r.runChild(path, distlock.HandleFromContext(ctx), signals); ended != nil {
-			return commandError{ended}
-		}
-		return nil
-	}
-	var err error
+	ctx, cancel = context.WithCancel(ctx)
+	defer cancel()
+	a := &jobAttempts{run: r, path: path, signals: signals, cancel: cancel, stopListening: onSignal(signals, cancel)}
 	switch {
 	case r.force:
-		err = shared.Force(ctx, command)
+		err = shared.Force(ctx, a.attempt)
 	case !r.slot.IsZero():
-		err = shared.RunSlot(ctx, r.slot, command)
+		err = shared.RunSlot(ctx, r.slot, a.attempt)
 	default:
-		err = shared.Run(ctx, command)
+		err = shared.Run(ctx, a.attempt)
 	}
-	switch interrupted := stopListening(); {
-	case interrupted != nil:
-		return interrupted
-	case child != nil && errors.Is(err, distlock.ErrLost):
-		return r.outcome(child, ended, &distlock.Error{Op: "hold", Name: r.name, Err: distlock.ErrLost})
-	case ended != nil:
-		return ended
+	return a.outcome(err)
+}
+
+// observeJob prints the events of a job that its exit code does not show, even with --quiet.
+func (r *runCommand) observeJob(e distlock.Event) {
+	switch e.Type {
+	case distlock.EventJobInterrupted, distlock.EventJobScheduleDiffers, distlock.EventJobNotRecorded:
+		warn(fmt.Errorf("%s: %w", quoteName(r.name), e.Err))
+	case distlock.EventJobStopped:
+		warn(fmt.Errorf("%s was stopped, but counts as done because the command exited with 0; --force runs it again", quoteName(r.name)))
+	case distlock.EventJobFailed, distlock.EventJobTimedOut:
+		if r.retryDelay > 0 {
+			warn(fmt.Errorf("%s: attempt %d has failed: %s", quoteName(r.name), e.Attempt, causeText(e.Err)))
+		}
 	}
-	return r.explainJob(err)
+}
+
+// reportDone says that the job was done already. A start far from any due time says so even with
+// --quiet, because it was made manually, or cron has another zone or schedule than the job.
+func (r *runCommand) reportDone(done time.Time, notDue bool) {
+	const layout = "2006-01-02 15:04 MST"
+	slot := done.In(r.zone).Format(layout)
+	if r.every != "" {
+		slot = fmt.Sprintf("the %s that began at %s", r.every, slot)
+	}
+	switch text := fmt.Sprintf("distlock: %s was done already for %s", quoteName(r.name), slot); {
+	case notDue && r.started.Sub(r.slot) > 5*time.Minute: // Otherwise the start was on time, and has waited.
+		fmt.Fprintf(os.Stderr, "%s; this start, at %s, is far from any due time of %s in that time zone; --force runs the job now\n",
+			text, r.started.In(r.zone).Format("15:04 MST (-07:00)"), quoteName(r.crontab))
+	case !r.quiet:
+		fmt.Fprintln(os.Stderr, text)
+	}
 }
 
 // explainJob returns the error by which distlock ends if the command has not failed.
@@ -130,18 +213,12 @@ func (r *runCommand) explainJob(err error) error {
 	done, isDone := errors.AsType[*distlock.DoneError](err)
 	switch {
 	case isDone:
-		slot := done.Slot.In(r.zone).Format("2006-01-02 15:04")
-		if r.every != "" {
-			slot = fmt.Sprintf("the %s that began at %s", r.every, slot)
-		}
-		if !r.quiet {
-			fmt.Fprintf(os.Stderr, "distlock: %s was done already for %s\n", quoteName(r.name), slot)
-		}
+		r.reportDone(done.Slot, errors.Is(err, distlock.ErrNotDue))
 		return nil
 	case errors.Is(err, distlock.ErrNoAttemptsLeft):
 		return &exitError{code: codeNoAttempts, err: fmt.Errorf("%w; --force runs it again", err)}
 	case errors.Is(err, distlock.ErrFutureSlot):
-		return &exitError{code: codeSoftware, err: fmt.Errorf("%w; a change of its schedule has the same effect; to reset it: distlock jobs --reset %s", err, quoteName(r.name))}
+		return &exitError{code: codeSoftware, err: fmt.Errorf("%w; to reset it: distlock jobs --reset %s", err, quoteName(r.name))}
 	case errors.Is(err, errors.ErrUnsupported) && !errors.Is(err, distlock.ErrInvalid):
 		return &exitError{code: codeUnavailable, err: err}
 	case errors.Is(err, distlock.ErrNotAcquired), errors.Is(err, distlock.ErrOvertaken) && !errors.Is(err, distlock.ErrUnavailable):
@@ -155,69 +232,5 @@ func (f *jobFlags) withSlot(env []string) []string {
 	if f.schedule == nil {
 		return env
 	}
-	return append(env, "DISTLOCK_SLOT="+f.slot.In(f.zone).Format(time.RFC3339))
+	return append(env, "DISTLOCK_SLOT="+f.running.In(f.zone).Format(time.RFC3339))
 }
-
-// A commandError describes the end of a command for the run record.
-type commandError struct{ ended error }
-
-func (e commandError) Error() string {
-	if exit, ok := errors.AsType[*exitError](e.ended); ok && exit.err == nil {
-		return fmt.Sprintf("exit code %d", exit.code)
-	}
-	return e.ended.Error()
-}
-
-// ExitCode is what distlock.Job looks for.
-func (e commandError) ExitCode() int {
-	if exit, ok := errors.AsType[*exitError](e.ended); ok {
-		return exit.code
-	}
-	return codeOf(e.ended)
-}
-
-// A noticeProvider wraps the job's lock so that a wait for it prints a waitNotice.
-type noticeProvider struct {
-	provider distlock.Provider
-	job      *runCommand
-}
-
-// NewLock implements distlock.LockProvider.
-func (p noticeProvider) NewLock(name string) distlock.Lock {
-	lock := p.provider.NewLock(name)
-	if name != p.job.name {
-		return lock
-	}
-	return noticeLock{lock, p}
-}
-
-type noticeLock struct {
-	distlock.Lock
-	p noticeProvider
-}
-
-// Acquire implements distlock.Lock.
-func (l noticeLock) Acquire(ctx context.Context) (distlock.Handle, error) {
-	return l.p.job.tryThenWait(ctx, l.p.provider)
-}
-
-// ReadWord implements distlock.WordReader. It reports an outage, or fails if the run must not wait for the backend.
-func (l noticeLock) ReadWord(ctx context.Context) (distlock.Value, error) {
-	r := l.p.job
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var unreachable error
-	value, err := distlock.ReadValue(context.WithValue(ctx, outageKey{}, func(cause error) {
-		if r.mustReach() && dialFailed(cause) {
-			unreachable = &distlock.Error{Op: "read value", Name: r.name, Err: cause}
-			cancel()
-		} else {
-			fmt.Fprintln(os.Stderr, outageMessage(backendName(r.backend), cause))
-		}
-	}), l.Lock)
-	r.reached = r.reached || err == nil
-	return value, cmp.Or(unreachable, err)
-}
-
-// Unwrap gives access to the optional methods of the lock.
-func (l noticeLock) Unwrap() distlock.Lock { return l.Lock }

@@ -11,7 +11,7 @@ import (
 	"github.com/distlock/distlock-go/distlock"
 )
 
-// yearly returns an expression whose nearest due time does not change during a test.
+// yearly returns an expression whose slot does not change during a test.
 func yearly() string { return fmt.Sprintf("0 0 1 %d *", time.Now().AddDate(0, 0, -3).Month()) }
 
 // A job through its life: it fails, runs out of attempts, is forced, checked and reset.
@@ -63,6 +63,11 @@ func TestJobUsage(t *testing.T) {
 		"give one of them":              {"run", "--schedule", "@daily", "--once-per", "day", "a", "--", "true"},
 		"at least 1":                    {"run", "--once-per", "day", "--attempts", "0", "a", "--", "true"},
 		"expected exactly 5 fields":     {"run", "--schedule", "30 1 * *", "a", "--", "true"},
+		"--grace and --force need":      {"run", "--retry-delay", "1m", "a", "--", "true"},
+		"must not be negative":          {"run", "--once-per", "day", "--retry-delay", "-1m", "a", "--", "true"},
+		"--grace must be longer":        {"run", "--once-per", "day", "--grace", "0", "a", "--", "true"},
+		"the NAME of one job":           {"jobs", "--history"},
+		"neither --check nor --reset":   {"jobs", "--history", "--check", "a"},
 		"needs the NAME":                {"jobs", "--reset"},
 	} {
 		if _, errs := runTool(t, fileURL(t.TempDir()), 64, args...); !strings.Contains(errs, want) {
@@ -88,6 +93,8 @@ func TestCrontabExpressions(t *testing.T) {
 		{"Europe/Berlin", "30 2 * * *", "2026-10-24T00:00:00Z", "10-24 02:30 10-25 02:30 10-26 02:30"},
 		{"Europe/Berlin", "30 * * * *", "2026-03-29T00:00:00Z", "03-29 01:30 03-29 03:30 03-29 04:30"},
 		{"Europe/Berlin", "30 * * * *", "2026-10-25T00:00:00Z", "10-25 02:30 10-25 02:30 10-25 03:30"},
+		{"Europe/Berlin", "30 1-3 * * *", "2026-03-29T00:00:00Z", "03-29 01:30 03-29 03:00 03-29 03:30"},
+		{"Europe/Berlin", "*/30 2 * * *", "2026-03-29T00:00:00Z", "03-30 02:00 03-30 02:30 03-31 02:00"},
 		{"America/Santiago", "0 0 * * *", "2026-09-04T12:00:00Z", "09-05 00:00 09-06 01:00 09-07 00:00"},
 		{"America/Santiago", "30 23 * * *", "2026-04-03T12:00:00Z", "04-03 23:30 04-04 23:30 04-05 23:30"},
 		{"Australia/Lord_Howe", "15 2 * * *", "2026-10-02T00:00:00Z", "10-03 02:15 10-04 02:30 10-05 02:15"},
@@ -209,6 +216,95 @@ func TestIntervals(t *testing.T) {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
+}
+
+// A start hours after the due time uses no coming slot, and says what it has found even with --quiet.
+// So does a start with another schedule, which needs no reset.
+func TestOddStartsAreReported(t *testing.T) {
+	t.Setenv("CRON_TZ", "Asia/Tokyo")
+	url, tokyo := newLockDir(t), time.FixedZone("", 9*60*60)
+	daily := func(ago time.Duration) string { return time.Now().Add(-ago).In(tokyo).Format("--schedule=4 15 * * *") }
+	late, onTime := daily(13*time.Hour), daily(0)
+	for _, step := range []struct{ schedule, out, errs string }{
+		{late, "ran", ""},
+		{late, "", "JST (+09:00), is far from any due time"},
+		{onTime, "ran", "another schedule or time zone"},
+		{onTime, "", ""},
+	} {
+		out, errs := runTool(t, url, 0, "run", "--quiet", step.schedule, "a", "--", self(t), asPrinter, "ran")
+		if !strings.Contains(out, step.out) || (out == "") != (step.out == "") || !strings.Contains(errs, step.errs) || (errs == "") != (step.errs == "") {
+			t.Fatalf("%s prints %q and says %q; want %q and %q", step.schedule, out, errs, step.out, step.errs)
+		}
+	}
+	runTool(t, url, 0, "jobs", "--check")
+	runTool(t, url, 0, "run", late, "a", "--", self(t), asExit, "3")
+	if _, errs := runTool(t, url, 1, "jobs", "--check"); !strings.Contains(errs, "two schedules") {
+		t.Errorf("jobs --check says %q", errs)
+	}
+}
+
+// history returns the attempts of the job a.
+func history(t *testing.T, url string) (runs []distlock.JobRun) {
+	t.Helper()
+	out, _ := runTool(t, url, 0, "jobs", "a", "--history", "--json")
+	if err := json.Unmarshal([]byte(out), &runs); err != nil || runs == nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return runs
+}
+
+// With a delay, one start makes all attempts. Each ends at its time limit.
+func TestRetriesOfOneStart(t *testing.T) {
+	t.Parallel()
+	url := newLockDir(t)
+	if runs := history(t, url); len(runs) > 0 {
+		t.Errorf("a new job has the history %+v", runs)
+	}
+	const delay = 200 * time.Millisecond
+	x := start(t, url, "run", "--schedule", yearly(), "--attempts=2", "--max-time=100ms", "--retry-delay", delay.String(), "--grace=3h", "a", "--", self(t), asHolder)
+	x.expect(x.errs, "distlock: a: attempt 1 has failed: timed out after 100ms")
+	x.wait(82)
+	runs := history(t, url)
+	if len(runs) != 2 || runs[1].Outcome != distlock.JobTimedOut || runs[0].Attempt != 2 || runs[0].Start.Before(runs[1].End.Add(delay)) {
+		t.Errorf("the history is %+v", runs)
+	}
+	if out, _ := runTool(t, url, 0, "jobs", "a", "--history"); !strings.HasPrefix(out, "SLOT") || strings.Count(out, "timed out after 100ms") != 2 {
+		t.Errorf("the history is\n%s", out)
+	}
+	var all []distlock.JobStatus
+	out, errs := runTool(t, url, 1, "jobs", "--check", "--json")
+	if err := json.Unmarshal([]byte(out), &all); err != nil || !strings.Contains(errs, "a: timed out after 100ms") ||
+		!all[0].OverdueAt.Equal(runs[0].Slot.AddDate(1, 0, 0).Add(3*time.Hour)) {
+		t.Errorf("jobs --check prints %s and says %q, %v", out, errs, err)
+	}
+	if out, _ := runTool(t, url, 0, "__complete", "jobs", ""); !strings.HasPrefix(out, "a\tfailed\n") {
+		t.Errorf("the shell is offered %q", out)
+	}
+}
+
+// Beyond the standbys a start waits without the backend, and can still time out, or take over.
+func TestStartsBeyondTheStandbys(t *testing.T) {
+	t.Parallel()
+	url := newLockDir(t)
+	job := func(args ...string) *tool {
+		return start(t, url, append([]string{"run", "--once-per=month"}, args...)...)
+	}
+	holder := job("a", "--", self(t), asHolder)
+	holder.holding()
+	var seated []*tool
+	for range standbys {
+		x := job("a", "--", self(t), asExit, "3")
+		x.expect(x.errs, "distlock: waiting for a, held by")
+		seated = append(seated, x)
+	}
+	further, impatient := job("a", "--", self(t), asPrinter, "ran"), job("--timeout=1s", "--conflict-exit-code=9", "a", "--", "true")
+	further.expect(further.errs, "distlock: waiting for a without a connection")
+	impatient.wait(9)
+	for _, x := range append(seated, holder) {
+		_ = x.cmd.Process.Kill()
+	}
+	further.expect(further.out, `["ran"]`)
+	further.wait(0)
 }
 
 // cronie takes the path of a zone file for CRON_TZ.

@@ -18,9 +18,9 @@ import (
 
 // jobsCommand has the flags of distlock jobs.
 type jobsCommand struct {
-	asJSON, check, reset bool
-	timeout              time.Duration
-	backend              string // its name, for messages
+	asJSON, check, reset, history bool
+	timeout                       time.Duration
+	backend                       string // its name, for messages
 }
 
 func newJobs(backend *string) *cobra.Command {
@@ -32,10 +32,13 @@ func newJobs(backend *string) *cobra.Command {
 distlock run --schedule or --once-per has started, or a Job of the Go library.
 SLOT is the due time, or the start of the period, that the run was for.
 
---check exits with 1 if a job has failed, was interrupted, has never run, or is
-overdue, and also if the backend has no jobs at all. A job with --schedule is
-overdue if no run has started five minutes after a due time. A job with
---once-per is overdue if a whole period has passed without a run.
+--history shows the last 20 attempts of one job, the newest first.
+
+--check exits with 0 only if all is well: the last run of each job has succeeded,
+or is running within its --max-time, and the job has one schedule, by which it is
+not overdue. It exits with 1 if it cannot tell, or if the backend has no jobs at
+all. A job is overdue if no run has started within the --grace after a slot has
+begun: by default five minutes with --schedule, and the period with --once-per.
 
 --reset forgets what a job has done, so that its next start runs the command.
 Until then the job is not listed. --reset waits for a run that is in progress.
@@ -47,11 +50,16 @@ Exit codes:
 		Example: `  distlock jobs
   distlock jobs --json | jq -r '.[] | select(.overdue) | .name'
   distlock jobs --check nightly-report || page-somebody
+  distlock jobs nightly-report --history
   distlock jobs --reset nightly-report`,
 		Args: func(_ *cobra.Command, names []string) error {
 			switch {
 			case c.reset && (c.check || c.asJSON):
 				return errors.New("--reset takes neither --check nor --json")
+			case c.history && (c.check || c.reset):
+				return errors.New("--history takes neither --check nor --reset")
+			case c.history && len(names) != 1:
+				return errors.New("--history needs the NAME of one job")
 			case c.reset && len(names) == 0:
 				return errors.New("--reset needs the NAME of a job")
 			case c.timeout <= 0:
@@ -59,6 +67,7 @@ Exit codes:
 			}
 			return nil
 		},
+		ValidArgsFunction: completeJobs(backend),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			ctx, cancel := context.WithTimeoutCause(cmd.Context(), c.timeout, fmt.Errorf("--timeout %v", c.timeout))
 			defer cancel()
@@ -70,13 +79,17 @@ Exit codes:
 				if c.reset {
 					return c.resetJobs(ctx, p, names)
 				}
+				if c.history {
+					return c.showHistory(ctx, p, names[0])
+				}
 				return c.show(ctx, p, names)
 			})
 		},
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.BoolVar(&c.check, "check", false, "exit with 1 if a job has failed or is overdue")
+	f.BoolVar(&c.check, "check", false, "exit with 1 unless all is well")
+	f.BoolVar(&c.history, "history", false, "show the last 20 attempts of the job")
 	f.BoolVar(&c.reset, "reset", false, "forget what the job has done")
 	f.BoolVar(&c.asJSON, "json", false, "print a JSON array of objects")
 	f.DurationVar(&c.timeout, "timeout", c.timeout, "wait no longer than `DURATION`")
@@ -124,13 +137,43 @@ func (c *jobsCommand) show(ctx context.Context, p distlock.Provider, names []str
 	var problems []string
 	for _, s := range all {
 		if !s.Healthy() {
-			problems = append(problems, quoteName(s.Name)+": "+jobResult(s))
+			problems = append(problems, quoteName(s.Name)+": "+s.Problem())
 		}
 	}
 	if len(problems) > 0 {
 		return &exitError{code: 1, err: fmt.Errorf("%s (backend %s)", strings.Join(problems, "; "), c.backend)}
 	}
 	return nil
+}
+
+func (c *jobsCommand) showHistory(ctx context.Context, p distlock.Provider, name string) error {
+	runs, err := distlock.NewJob(p, name, nil, nil).History(ctx)
+	switch {
+	case err != nil:
+		return err
+	case c.asJSON:
+		return printIndented(append([]distlock.JobRun{}, runs...))
+	case len(runs) == 0:
+		fmt.Fprintf(os.Stderr, "distlock: no attempt of %s is recorded on %s\n", quoteName(name), c.backend)
+		return nil
+	}
+	t := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "SLOT\tSTARTED\tHOST\tDURATION\tATTEMPT\tOUTCOME\tCAUSE")
+	for _, run := range runs {
+		fmt.Fprintf(t, "%s\t%s\t%s\n", runColumns(run, time.Now()), printable(string(run.Outcome)), cmp.Or(printable(run.Error), "-"))
+	}
+	return t.Flush()
+}
+
+// runColumns returns the slot, start, host, duration and attempt of a run, with tabs between them.
+func runColumns(run distlock.JobRun, now time.Time) string {
+	duration := "-"
+	if !run.End.IsZero() {
+		duration = age(run.Start, run.End)
+	} else if run.Outcome == distlock.JobRunning {
+		duration = age(run.Start, now)
+	}
+	return fmt.Sprintf("%s\t%s\t%s\t%s\t%d", localTime(run.Slot), localTime(run.Start), cmp.Or(printable(run.Owner.Host), "-"), duration, run.Attempt)
 }
 
 // readJobs returns the status of the named jobs, or of all if there are no names.
@@ -153,17 +196,11 @@ func printJobs(w io.Writer, all []distlock.JobStatus, now time.Time) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "NAME\tSLOT\tSTARTED\tHOST\tDURATION\tATTEMPT\tLAST SUCCESS\tRESULT")
 	for _, s := range all {
-		slot, started, host, duration, attempt := s.Done, "-", "-", "-", "-"
-		if run := s.LastRun; run != nil {
-			slot, started, host, attempt = run.Slot, localTime(run.Start), cmp.Or(printable(run.Owner.Host), "-"), fmt.Sprint(run.Attempt)
-			if !run.End.IsZero() {
-				duration = age(run.Start, run.End)
-			} else if s.State == distlock.JobRunning {
-				duration = age(run.Start, now)
-			}
+		columns := localTime(s.Done) + "\t-\t-\t-\t-"
+		if s.LastRun != nil {
+			columns = runColumns(*s.LastRun, now)
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			quoteName(s.Name), localTime(slot), started, host, duration, attempt, localTime(s.LastSuccess), jobResult(s))
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", quoteName(s.Name), columns, localTime(s.LastSuccess), jobResult(s))
 	}
 	return t.Flush()
 }
@@ -184,18 +221,16 @@ func printLastRun(ctx context.Context, w io.Writer, locks distlock.LockProvider,
 	}
 }
 
+// jobResult returns the state of a job, and what is wrong with the job.
 func jobResult(s distlock.JobStatus) string {
-	result := string(s.State)
-	switch s.State {
-	case distlock.JobFailed:
-		result += ": " + s.LastRun.Error
-	case distlock.JobBlocked:
-		result += ": done for " + localTime(s.Done) + ", which is in the future; check the clocks, then use --reset"
+	problem := printable(s.Problem())
+	switch {
+	case problem == "":
+		return string(s.State)
+	case s.State == distlock.JobSucceeded, s.State == distlock.JobRunning:
+		return string(s.State) + ", " + problem
 	}
-	if s.Overdue {
-		result += ", overdue since " + localTime(s.OverdueAt)
-	}
-	return result
+	return problem
 }
 
 func localTime(t time.Time) string {

@@ -37,6 +37,7 @@ type runCommand struct {
 	quiet     bool
 	jobFlags
 
+	started time.Time
 	reached bool // the backend has replied to a read
 }
 
@@ -65,11 +66,14 @@ run beside the next attempt.
 With --schedule or --once-per, COMMAND is a job: it runs once for each slot,
 however many hosts start it. distlock does not start jobs by itself: call it
 from cron or a timer on every host. With --schedule, give the time fields of
-the crontab line; the slot is the due time nearest to the start. With --once-per
-the slot is the current period, such as today. The other hosts wait until
-COMMAND has succeeded, and then exit with 0. If COMMAND fails, or its host dies,
-a waiting host runs it. Hosts stop waiting when the job is due again. The time
-zone (CRON_TZ or TZ) must be the same on all hosts. See also distlock jobs.
+the crontab line; the slot is the last due time, or the next one if that is at
+most five minutes away. With --once-per the slot is the current period, such as
+today. The other hosts wait until COMMAND has succeeded, and then exit with 0.
+If COMMAND fails, or its host dies, a waiting host runs it. With --retry-delay
+the next attempt comes that much later, and the host that has failed waits for
+it too. Hosts stop waiting when the job is due again. The time zone (CRON_TZ, TZ
+or that of the machine) must be the one in which cron starts the line, and the
+same on all hosts. See also distlock jobs.
 
 COMMAND gets these environment variables:
   DISTLOCK_NAME   NAME
@@ -93,6 +97,7 @@ The exit code is that of COMMAND, or 128+N if signal N ended it, or one of these
   127  COMMAND was not found`,
 		Example: `  distlock run nightly-report -- ./report.sh --all
   distlock run --schedule '30 1 * * *' --attempts 3 nightly-report -- ./report.sh
+  distlock run --schedule @daily --max-time 2h --attempts 3 --retry-delay 5m sync -- ./sync.sh
   distlock run --once-per month invoices -- ./invoices.sh
   distlock run --try deploy -- make deploy || echo "somebody else deploys"
   distlock run --timeout 30s --semaphore 3 encoders -- ffmpeg ...
@@ -116,7 +121,7 @@ The exit code is that of COMMAND, or 128+N if signal N ended it, or one of these
 	r.register(cmd)
 	choiceFlag(cmd, &r.onLost, "on-lost", "what to do when the lock is lost: kill the command, signal it (SIGTERM), or warn", killOnLoss, signalOnLoss, warnOnLoss)
 	f.IntVar(&r.busyCode, "conflict-exit-code", codeBusy, "exit `CODE` if the lock is held elsewhere")
-	f.BoolVarP(&r.quiet, "quiet", "q", false, "print nothing when the lock is held elsewhere, or the job is already done")
+	f.BoolVarP(&r.quiet, "quiet", "q", false, "print nothing when the lock is held elsewhere, or the job is already done for a start on time")
 	return cmd
 }
 
@@ -169,20 +174,18 @@ func (r *runCommand) run(ctx context.Context) error {
 		return cannotRun(r.argv[0], err)
 	}
 	signals := catchSignals()
-	start := time.Now()
+	r.started = time.Now()
+	if r.schedule != nil {
+		return r.runJob(ctx, path, signals)
+	}
 	opening, cancel := r.withTimeout(ctx, r.timeout)
-	defer cancel()
-	opening, cancel = r.untilNextSlot(opening)
 	defer cancel()
 	p, err := r.open(opening, signals)
 	if err != nil {
 		return err
 	}
 	defer func() { warn(p.Close()) }()
-	if r.schedule != nil {
-		return r.runJob(ctx, p, path, signals, r.remaining(time.Since(start)))
-	}
-	waiting, cancel := r.withTimeout(ctx, r.remaining(time.Since(start)))
+	waiting, cancel := r.withTimeout(ctx, r.remaining(time.Since(r.started)))
 	defer cancel()
 	h, err := r.acquire(waiting, p, signals)
 	if err != nil {
@@ -284,8 +287,8 @@ func (r *runCommand) open(ctx context.Context, signals <-chan os.Signal) (distlo
 // outageKey is the context key of a func(error), which learns that a read waits for the backend.
 type outageKey struct{}
 
-// observe reports what the library does not return as an error: a mismatch of semaphore limits, and
-// an outage during a read.
+// observe reports what the library does not return as an error: a mismatch of semaphore limits, an
+// outage during a read, and what happens to a job.
 func (r *runCommand) observe(ctx context.Context, e distlock.Event) {
 	if e.Type == distlock.EventLimitMismatch {
 		warn(fmt.Errorf("--semaphore %d of %s: %w; give the same number everywhere", r.permits, quoteName(r.name), e.Err))
@@ -296,6 +299,7 @@ func (r *runCommand) observe(ctx context.Context, e distlock.Event) {
 	if report, ok := ctx.Value(outageKey{}).(func(error)); ok && e.Type == distlock.EventWaiting {
 		report(e.Err)
 	}
+	r.observeJob(e)
 }
 
 // object returns the object that the flags name, and its kind.

@@ -17,9 +17,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
@@ -145,4 +147,49 @@ func TestScheduledJobWaitsForTheBackend(t *testing.T) {
 	proxy.Refuse(false)
 	_ = cmd.Wait()
 	require.Equal(t, 7, cmd.ProcessState.ExitCode())
+}
+
+// The tool kills the command of a job that has lost its lock. The record says that, and not "exit code 137".
+func TestRecordOfALostLock(t *testing.T) {
+	t.Parallel()
+	url, name := with(sharedServer(t, "REDIS"), jobLease), rand.Text()
+	cmd := command(t, url, "run", yearly(), name, "--", "sh", "-c", "echo runs >&2; exec sleep 1000")
+	startAndAwait(t, cmd, "runs")
+	run(t, url, 0, "break", "--yes", name)
+	_ = cmd.Wait()
+	require.Equal(t, 79, cmd.ProcessState.ExitCode())
+	for _, out := range []string{run(t, url, 1, "jobs", "--check", name), run(t, url, 0, "jobs", "--history", name)} {
+		require.Contains(t, out, "the lock was lost")
+		require.NotContains(t, out, "exit code")
+	}
+}
+
+// Starts that wait behind a long run leave the connections of the database to others.
+func TestWaitingStartsCloseTheirConnections(t *testing.T) {
+	t.Parallel()
+	url := testenv.NewPostgres(t, testenv.PostgresConfig{}).URL()
+	db, err := pgx.Connect(t.Context(), url)
+	require.NoError(t, err)
+	defer db.Close(t.Context())
+	connections := func() (n int) {
+		require.NoError(t, db.QueryRow(t.Context(), "select count(*) from pg_stat_activity where backend_type = 'client backend'").Scan(&n))
+		return n
+	}
+	start := func(says string) {
+		cmd := command(t, url, "run", "--once-per=month", "import", "--", "sh", "-c", "echo runs >&2; exec sleep 1000")
+		startAndAwait(t, cmd, says)
+		t.Cleanup(func() { _ = cmd.Wait() })
+	}
+	start("runs")
+	for range 3 {
+		start("waiting for import, held")
+	}
+	const further = 8
+	before := connections()
+	for range further {
+		start("without a connection")
+	}
+	for limit := time.Now().Add(time.Minute); connections() >= before+further/2; time.Sleep(50 * time.Millisecond) {
+		require.True(t, time.Now().Before(limit), "the further starts keep their connections")
+	}
 }

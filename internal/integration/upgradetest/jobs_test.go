@@ -4,20 +4,88 @@ package upgradetest
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/internal/testenv"
 )
 
-// shareJobs has the released tool and today's tool share a job, in both directions.
-func shareJobs(t *testing.T, url, old, current string) {
+// releasedJobs is the commit that fixed the formats of the run record and of the list of jobs.
+const releasedJobs = "d5e88f1c"
+
+// The tool of that commit shares jobs with today's, and each reads the records of the other.
+func TestNightlyRollingUpgradeOfJobs(t *testing.T) {
+	t.Parallel()
+	old, current := buildReleased(t, releasedJobs, toolFolder), filepath.Join(t.TempDir(), "distlock")
+	run(t, ".", "go", "build", "-ldflags=-s -w", "-o", current, "../../../distlock/"+toolFolder)
+	postgres := testenv.NewPostgres(t, testenv.PostgresConfig{}).URL()
+	for name, url := range map[string]string{
+		"file":     "file://" + t.TempDir(),
+		"postgres": postgres,
+		"table":    postgres + "&mode=table",
+		"redis":    testenv.NewRedis(t, testenv.RedisConfig{}).URL(),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			shareJobs(t, url, old, current, true)
+			shareRecords(t, url, old, current)
+		})
+	}
+}
+
+// shareRecords has the two tools take turns at the attempts of one slot.
+func shareRecords(t *testing.T, url, old, current string) {
+	t.Helper()
+	schedule := fmt.Sprintf("--schedule=30 1 1 %d *", time.Now().AddDate(0, 0, -3).Month())
+	tool := func(code int, program string, args ...string) []byte {
+		cmd := exec.CommandContext(t.Context(), program, append([]string{"--backend", url}, args...)...)
+		var errs bytes.Buffer
+		cmd.Stderr = &errs
+		out, _ := cmd.Output()
+		require.Equal(t, code, cmd.ProcessState.ExitCode(), "%q: %s", args, &errs)
+		require.NotContains(t, errs.String(), "another schedule")
+		return out
+	}
+	for i, step := range []struct {
+		program, flag, script string
+		code, check           int
+		state                 distlock.JobState
+	}{
+		{current, "--max-time=100ms", "exec sleep 1000", 82, 1, distlock.JobFailed},
+		{old, "--attempts=3", "exit 3", 3, 1, distlock.JobFailed},
+		{current, "--grace=1h", "exit 4", 4, 1, distlock.JobFailed},
+		{old, "--attempts=4", "true", 0, 0, distlock.JobSucceeded},
+		{current, "--force", "true", 0, 0, distlock.JobSucceeded},
+	} {
+		tool(step.code, step.program, "run", schedule, step.flag, "records", "--", "sh", "-c", step.script)
+		for _, reader := range []string{old, current} {
+			var status []distlock.JobStatus
+			require.NoError(t, json.Unmarshal(tool(step.check, reader, "jobs", "--check", "--json", "records"), &status))
+			require.Equal(t, step.state, status[0].State)
+			require.Equal(t, i+1, status[0].LastRun.Attempt)
+			require.Equal(t, step.code, status[0].LastRun.ExitCode)
+			require.False(t, status[0].OverdueAt.IsZero())
+			require.Contains(t, string(tool(0, reader, "jobs")), "records")
+		}
+	}
+	var history []distlock.JobRun
+	require.NoError(t, json.Unmarshal(tool(0, current, "jobs", "--history", "--json", "records"), &history))
+	require.Equal(t, 5, history[0].Attempt)
+	require.Equal(t, distlock.JobSucceeded, history[1].Outcome, "the attempt of the old tool")
+}
+
+// shareJobs has a released tool and today's tool share a job, in both directions. records says
+// whether the released one writes run records.
+func shareJobs(t *testing.T, url, old, current string, records bool) {
 	t.Helper()
 	// A zone in which it is about noon, so that the day does not end during the test.
 	zone := fmt.Sprintf("TZ=Etc/GMT%+d", time.Now().UTC().Hour()-12)
@@ -50,10 +118,10 @@ func shareJobs(t *testing.T, url, old, current string) {
 		require.Contains(t, lines.Text(), "done already", name)
 		require.NoError(t, standby.Wait(), name)
 
-		// The old tool leaves the record of the failure as it is.
+		// An old tool without records leaves the record of the failure as it is.
 		var status []distlock.JobStatus
 		require.NoError(t, json.Unmarshal([]byte(run(t, ".", current, "jobs", "--backend", url, "--check", "--json", name)), &status))
-		require.Equal(t, pair[0] == current, status[0].LastRun != nil, name)
+		require.Equal(t, records || pair[0] == current, status[0].LastRun != nil, name)
 	}
 	run(t, ".", current, "jobs", "--backend", url, "--reset", "new first")
 	out, err := job(old, "new first", "echo ran").Output()

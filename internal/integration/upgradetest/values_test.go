@@ -49,7 +49,7 @@ func TestRollingUpgradeOfValues(t *testing.T) {
 				}
 			}
 			countTogether(t, backend.url, old, current, old, current)
-			shareJobs(t, backend.url, oldTool, currentTool)
+			shareJobs(t, backend.url, oldTool, currentTool, false)
 		})
 	}
 }

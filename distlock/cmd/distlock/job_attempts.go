@@ -1,0 +1,93 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"syscall"
+
+	"github.com/distlock/distlock-go/distlock"
+)
+
+// jobAttempts are the runs of the command that one start makes.
+type jobAttempts struct {
+	run     *runCommand
+	path    string
+	signals chan os.Signal
+
+	cancel        context.CancelFunc // ends the start, so that no attempt follows
+	stopListening func() error       // of onSignal; a signal ends the start unless the command runs
+
+	child *child // of the last attempt, or nil
+	ended error  // the result of child
+}
+
+// attempt is the function of the job.
+func (a *jobAttempts) attempt(ctx context.Context) error {
+	if interrupted := a.stopListening(); interrupted != nil {
+		return commandError{interrupted}
+	}
+	r := a.run
+	r.running = distlock.SlotFromContext(ctx)
+	a.child, a.ended = r.runChild(a.path, distlock.HandleFromContext(ctx), a.signals)
+	stoppedBy := a.child.stoppedBy
+	// On a terminal, Ctrl-C may reach only the command.
+	exit, _ := errors.AsType[*exitError](a.ended)
+	if a.ended != nil && stoppedBy != nil || exit != nil && exit.signal == syscall.SIGINT || a.child.survivors != "" {
+		a.cancel()
+	} else if r.retryDelay > 0 {
+		a.stopListening = onSignal(a.signals, a.cancel)
+	}
+	switch {
+	case a.ended != nil:
+		return commandError{a.ended}
+	case stoppedBy != nil && stoppedBy != syscall.SIGHUP: // SIGHUP often asks only for a reload.
+		return fmt.Errorf("%w by %s", distlock.ErrStopped, signalName(stoppedBy))
+	}
+	return nil
+}
+
+// outcome returns the error with which distlock exits, from the result of the job.
+func (a *jobAttempts) outcome(err error) error {
+	r := a.run
+	_, standby := errors.AsType[*distlock.StandbyError](err)
+	switch interrupted := a.stopListening(); {
+	case interrupted != nil && (err != nil || a.child == nil):
+		return interrupted
+	case standby:
+		return err
+	case a.child == nil, errors.Is(err, distlock.ErrDone): // After a failure here, another host may have succeeded.
+	case errors.Is(err, distlock.ErrLost):
+		return r.outcome(a.child, a.ended, &distlock.Error{Op: "hold", Name: r.name, Err: distlock.ErrLost})
+	case errors.Is(err, distlock.ErrTimedOut):
+		return a.child.timeoutError()
+	case a.ended != nil:
+		return a.ended
+	}
+	return r.explainJob(err)
+}
+
+// signalName returns the name of a signal that asks a process to end.
+func signalName(sig os.Signal) string {
+	return cmp.Or(map[os.Signal]string{syscall.SIGINT: "SIGINT", syscall.SIGTERM: "SIGTERM", syscall.SIGQUIT: "SIGQUIT"}[sig], sig.String())
+}
+
+// A commandError describes the end of a command for the run record.
+type commandError struct{ ended error }
+
+func (e commandError) Error() string {
+	if exit, ok := errors.AsType[*exitError](e.ended); ok && exit.err == nil {
+		return fmt.Sprintf("exit code %d", exit.code)
+	}
+	return e.ended.Error()
+}
+
+// ExitCode is what distlock.Job looks for.
+func (e commandError) ExitCode() int {
+	if exit, ok := errors.AsType[*exitError](e.ended); ok {
+		return exit.code
+	}
+	return codeOf(e.ended)
+}
