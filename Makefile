@@ -10,6 +10,8 @@ MAKEFLAGS   += --no-print-directory
 GO        ?= go
 MODULES   := $(shell $(GO) work edit -json | sed -n 's/.*"DiskPath": "\.\/\(.*\)".*/\1/p')
 PUBLISHED := $(filter-out examples internal,$(MODULES))
+# The backends with large drivers, which a build tag can leave out of distlock/all.
+LARGE     := $(patsubst distlock/all/%_off.go,%,$(wildcard distlock/all/*_off.go))
 CACHE     := $(CURDIR)/.cache
 TESTENV   := $(CACHE)/testenv
 LINT      := $(CACHE)/golangci-lint
@@ -43,7 +45,7 @@ USERFLAGS := $(shell $(GO) env GOFLAGS)
 
 # The Docker client would be half of all code to compile, so the test environment includes
 # it only if a daemon replies, or an image is named.
-ifneq ($(strip $(DISTLOCK_PG_IMAGE)$(DISTLOCK_REDIS_IMAGE)$(DISTLOCK_VALKEY_IMAGE)$(DISTLOCK_PGBOUNCER_IMAGE)$(DISTLOCK_MARIADB_IMAGE)$(DISTLOCK_ETCD_IMAGE)$(DISTLOCK_MONGODB_IMAGE)$(shell docker version >/dev/null 2>&1 && echo docker)),)
+ifneq ($(strip $(foreach image,$(filter DISTLOCK_%_IMAGE,$(.VARIABLES)),$($(image)))$(shell docker version >/dev/null 2>&1 && echo docker)),)
 USERFLAGS += -tags=containers
 export GOFLAGS := $(strip $(USERFLAGS))
 endif
@@ -51,6 +53,8 @@ endif
 # What to test, and how: make test PKG=./file/... TESTFLAGS='-run Token -count 20'
 PKG       ?=
 TESTFLAGS ?=
+# With PKG, the servers to start, as for testenv -need.
+NEED      ?= auto
 BENCHTIME ?= 1s
 
 # What to torture, and how long: make torture BACKEND=redis FOR=10m
@@ -58,7 +62,7 @@ torture: BACKEND ?= file postgres redis redis-sentinel redis-cluster redlock sql
 
 # make torture takes these only if BACKEND names them. Each has a build tag of its name, and slower
 # fault rates, because its leases must outlast an election.
-TORTURE_SLOW := etcd kubernetes mongodb
+TORTURE_SLOW := $(LARGE)
 
 # Which fuzz targets to run: make fuzz FUZZ='Keys|Names' BUT=Seal FOR=1000000x
 FUZZ      ?=
@@ -102,16 +106,16 @@ ifeq ($(PKG),)
 # No race detector, and none of the large drivers: see distlock/all. Of two -tags, the
 # last one counts. The suites that wait for leases start first, and others run in the meantime.
 comma := ,
-test: TAGS = -tags=noetcd,nokubernetes,nomongodb,nosqlite$(if $(findstring containers,$(USERFLAGS)),$(comma)containers)
+test: TAGS = -tags=$(subst $() ,,$(LARGE:%=no%$(comma)))nosqlite$(if $(findstring containers,$(USERFLAGS)),$(comma)containers)
 test: testenv ## Prove what README.md promises on files, PostgreSQL and Redis, against real servers
 	@echo "testing files, PostgreSQL, a table in it, Redis and RedLock; the first result takes about a minute"
 	@$(TESTENV) -need postgres,redis -- $(GOTEST) -count=1 -vet=off -p 6 -parallel 4 -timeout 10m -run '$(QUICK)' -skip '$(NIGHTLY)' $(TESTFLAGS) \
 		./redis ./distlock $(call having,name ~ "$(QUICK)" && name !~ "$(NIGHTLY)")
-	@echo "left to .ci/run: Redis Cluster and Sentinel, MariaDB, SQLite, etcd, Kubernetes, MongoDB, the examples, unit and integration tests"
+	@echo "left to .ci/run: Redis Cluster and Sentinel, MariaDB, SQLite, $(LARGE:%=%,) the examples, unit and integration tests"
 	@echo "left to make test-long: other settings, searches, planted defects, long fault tests, packaging and other systems"
 else
 test: testenv
-	$(TESTENV) -- $(GOTEST) -race -timeout 30m -skip '$(NIGHTLY)' $(TESTFLAGS) $(PKG)
+	$(TESTENV) -need $(NEED) -- $(GOTEST) -race -timeout 30m -skip '$(NIGHTLY)' $(TESTFLAGS) $(PKG)
 endif
 
 # The servers of MongoDB and Kubernetes need a processor each, or a release misses its limit of 5 s.
@@ -142,7 +146,7 @@ test-compile: ## Compile what test-race needs, on all processors
 
 .PHONY: test-nightly
 test-nightly: testenv ## Run the whole suite in every setting, and the other tests named TestNightly, with the race detector (PKG=, TESTFLAGS=)
-	@$(TESTENV) -- $(GOTEST) -race -count=1 -vet=off -p 3 -timeout 60m -run '$(NIGHTLY)' -skip '$(DEFECTS)' $(TESTFLAGS) \
+	@$(TESTENV) -need $(NEED) -- $(GOTEST) -race -count=1 -vet=off -p 3 -timeout 60m -run '$(NIGHTLY)' -skip '$(DEFECTS)' $(TESTFLAGS) \
 		$(or $(PKG),$(call having,name ~ "$(NIGHTLY)" && name !~ "$(DEFECTS)"))
 
 # The parts of make test-long. Each runs, whatever the others have found. The schedules have new

@@ -2,24 +2,10 @@ version: 2
 updates:
   - package-ecosystem: gomod
     directories:
-      - /core
-      - /file
-      - /mongodb
-      - /postgres
-      - /redis
-      - /sqldb
-      - /etcd
-      - /kubernetes
-      - /distlock
+      - /*
+      - /adapters/*
       - /distlock/all
       - /distlock/cmd/distlock
-      - /adapters/cron
-      - /adapters/gocron
-      - /adapters/goose
-      - /adapters/migrate
-      - /adapters/otel
-      - /examples
-      - /internal
     schedule:
       interval: weekly
     groups:

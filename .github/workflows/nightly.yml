@@ -40,7 +40,6 @@ jobs:
     env:
       DISTLOCK_MARIADB_IMAGE: ${{ matrix.mysql }}
       DISTLOCK_COCKROACH_IMAGE: ${{ matrix.cockroach }}
-      DISTLOCK_TEST_SKIP: etcd mongodb redis
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
@@ -49,4 +48,4 @@ jobs:
         with:
           go-version: stable
           cache-dependency-path: "**/go.sum"
-      - run: make test test-nightly PKG=./internal/integration/sqldbtest
+      - run: make test test-nightly PKG=./internal/integration/sqldbtest NEED=sqldb

@@ -66,7 +66,7 @@ func startCron(ctx context.Context, cfg CronConfig) (*Cron, error) {
 		return nil, err
 	}
 	c := &Cron{}
-	if c.dir, err = makeWorkDir("cron", nil); err != nil {
+	if c.dir, err = makeWorkDir(os.TempDir(), "cron", nil); err != nil {
 		return nil, err
 	}
 	if err := c.start(ctx, filepath.Join(loc.dir, loc.server), cfg); err != nil {

@@ -1,13 +1,11 @@
 //go:build unix
 
-// Package testenv starts the real servers that the tests need: PostgreSQL,
-// PgBouncer, MariaDB, etcd, MongoDB, and Redis or Valkey alone, as a cluster, under Sentinel, or as
-// several independent nodes.
+// Package testenv starts the real servers that the tests need. Each kind has a file of its name.
 //
 // Two kinds of tests use it.
 //
 // Tests of a published module must not import it, since nobody who downloads
-// that module has it. They read the variables in vars.go and skip, by name, if
+// that module has it. They read variables such as [PostgresVar] and skip, by name, if
 // theirs is unset; [RequireServers] turns such a skip into a failure.
 // The command cmd/testenv starts what the modules in go.work need, sets the
 // variables, runs a command, and stops the servers, whatever happens to it:

@@ -13,41 +13,74 @@ import (
 	"time"
 )
 
-// Needs says which servers an [Environment] must have.
-type Needs struct {
-	Postgres   bool
-	Redis      bool
-	MariaDB    bool
-	Cockroach  bool
-	Etcd       bool
-	MongoDB    bool
-	Kubernetes bool // No module needs it: its tests start their own server.
+// A service is a set of servers that tests share, and find through a variable.
+type service struct {
+	name     string // for cmd/testenv and [SkipVar]; several services may have the same
+	modules  string // those whose tests need it, separated by spaces
+	variable string
+	start    starter
 }
 
-// NeedsOf returns what the tests of the given modules need, each a directory as
-// go.work has it. Modules that are listed in [SkipVar] need nothing.
-func NeedsOf(modules []string) Needs {
-	var needs Needs
-	for _, module := range modules {
-		module = strings.TrimPrefix(module, "./")
-		if skipped(module) {
-			continue
+// A starter starts servers, and adds them to the environment under the variable.
+type starter func(ctx context.Context, e *Environment, variable string) error
+
+// services is the list of all shared servers.
+func services() []service {
+	all := []service{
+		{"postgres", "postgres sqldb", PostgresVar, startSharedPostgres},
+		{"redis", "redis", RedisVar, share(StartRedis, RedisConfig{}, (*Redis).URL)},
+		{"redis", "redis", RedisClusterVar, share(StartRedisCluster, RedisClusterConfig{DownAfter: time.Minute}, joinAddrs)},
+		{"redis", "redis", RedisSentinelVar, share(StartRedisSentinel, RedisSentinelConfig{DownAfter: time.Minute}, func(s *RedisSentinel) string { return s.Name + "@" + joinAddrs(s) })},
+		{"redis", "redis", RedisNodesVar, share(func(ctx context.Context, n int) (RedisNodes, error) { return StartRedisNodes(ctx, n, RedisConfig{}) }, 5, joinAddrs)},
+		{"mariadb", "sqldb", MariaDBVar, share(StartMariaDB, MariaDBConfig{}, (*MariaDB).DSN)},
+		{"etcd", "etcd", EtcdVar, share(StartEtcd, EtcdConfig{}, joinAddrs)},
+		{"kubernetes", "", KubernetesVar, sharePlain(StartKubernetes, (*Kubernetes).Kubeconfig)}, // Its tests start their own server.
+		{"mongodb", "mongodb", MongoDBVar, share(StartMongoDB, MongoDBConfig{}, (*MongoDB).URL)},
+	}
+	if os.Getenv(CockroachBinVar)+os.Getenv(CockroachImageVar) != "" {
+		all = append(all, service{"cockroach", "sqldb", CockroachVar, sharePlain(StartCockroach, (*Cockroach).URL)})
+	}
+	return all
+}
+
+func share[C any, S io.Closer](start func(context.Context, C) (S, error), cfg C, value func(S) string) starter {
+	return sharePlain(func(ctx context.Context) (S, error) { return start(ctx, cfg) }, value)
+}
+
+func sharePlain[S io.Closer](start func(context.Context) (S, error), value func(S) string) starter {
+	return func(ctx context.Context, e *Environment, variable string) error {
+		server, err := start(ctx)
+		if err == nil {
+			e.add(server, variable, value(server))
 		}
-		switch module {
-		case "etcd":
-			needs.Etcd = true
-		case "mongodb":
-			needs.MongoDB = true
-		case "postgres":
-			needs.Postgres = true
-		case "redis":
-			needs.Redis = true
-		case "sqldb":
-			needs.Postgres, needs.MariaDB = true, true
-			needs.Cockroach = os.Getenv(CockroachBinVar)+os.Getenv(CockroachImageVar) != ""
+		return err
+	}
+}
+
+func joinAddrs[S interface{ Addrs() []string }](servers S) string {
+	return strings.Join(servers.Addrs(), ",")
+}
+
+// Names returns the names of the servers that [StartEnvironment] can start.
+func Names() (names []string) {
+	for _, s := range services() {
+		names = append(names, s.name)
+	}
+	return slices.Compact(names)
+}
+
+// NeedsOf returns the names of the servers that the tests of the given modules need. A module is a
+// directory as go.work has it. Modules that are listed in [SkipVar] need nothing.
+func NeedsOf(modules ...string) (names []string) {
+	for _, s := range services() {
+		for _, module := range modules {
+			module = strings.TrimPrefix(module, "./")
+			if !skipped(module) && slices.Contains(strings.Fields(s.modules), module) {
+				names = append(names, s.name)
+			}
 		}
 	}
-	return needs
+	return slices.Compact(names)
 }
 
 // Environment is a set of running servers and the variables with their addresses.
@@ -57,41 +90,17 @@ type Environment struct {
 	closers []io.Closer
 }
 
-// StartEnvironment starts what is needed and not already named by a variable of
-// this process. The caller must Close it.
-func StartEnvironment(ctx context.Context, needs Needs) (*Environment, error) {
+// StartEnvironment starts the servers with these names, unless a variable of this process already
+// names them. The caller must Close it.
+func StartEnvironment(ctx context.Context, names ...string) (*Environment, error) {
 	removeStaleDirs()
-	e := &Environment{vars: []string{RequireServers + "=1"}}
-	var starters []func(context.Context) error
-	if needs.Postgres {
-		starters = append(starters, e.startPostgres)
-	}
-	if needs.Redis {
-		starters = append(starters,
-			e.unlessSet(RedisVar, e.startRedis),
-			e.unlessSet(RedisClusterVar, e.startRedisCluster),
-			e.unlessSet(RedisSentinelVar, e.startRedisSentinel),
-			e.unlessSet(RedisNodesVar, e.startRedisNodes))
-	}
-	if needs.MariaDB {
-		starters = append(starters, e.unlessSet(MariaDBVar, e.startMariaDB))
-	}
-	if needs.MongoDB {
-		starters = append(starters, e.unlessSet(MongoDBVar, e.startMongoDB))
-	}
-	if needs.Cockroach {
-		starters = append(starters, e.unlessSet(CockroachVar, e.startCockroach))
-	}
-	if needs.Kubernetes {
-		starters = append(starters, e.unlessSet(KubernetesVar, e.startKubernetes))
-	}
-	if needs.Etcd {
-		starters = append(starters, e.unlessSet(EtcdVar, e.startEtcd))
-	}
-	errs := make([]error, len(starters))
+	e, all := &Environment{vars: []string{RequireServers + "=1"}}, services()
+	errs := make([]error, len(all))
 	var starting sync.WaitGroup
-	for i, start := range starters {
-		starting.Go(func() { errs[i] = start(ctx) })
+	for i, s := range all {
+		if slices.Contains(names, s.name) && os.Getenv(s.variable) == "" {
+			starting.Go(func() { errs[i] = s.start(ctx, e, s.variable) })
+		}
 	}
 	starting.Wait()
 	if err := errors.Join(errs...); err != nil {
@@ -113,13 +122,6 @@ func (e *Environment) Close() error {
 	return errors.Join(errs...)
 }
 
-func (e *Environment) unlessSet(name string, start func(context.Context) error) func(context.Context) error {
-	if os.Getenv(name) == "" {
-		return start
-	}
-	return func(context.Context) error { return nil }
-}
-
 // add keeps a server to be closed and sets its variable.
 func (e *Environment) add(c io.Closer, name, value string) {
 	e.mu.Lock()
@@ -128,12 +130,8 @@ func (e *Environment) add(c io.Closer, name, value string) {
 	e.vars = append(e.vars, name+"="+value)
 }
 
-// startPostgres starts a server and two poolers in front of it. If the caller provides
-// the server, no poolers are started either.
-func (e *Environment) startPostgres(ctx context.Context) error {
-	if os.Getenv(PostgresVar) != "" {
-		return nil
-	}
+// startSharedPostgres starts a server and two poolers in front of it.
+func startSharedPostgres(ctx context.Context, e *Environment, variable string) error {
 	made, err := makeTemplate(ctx)
 	if err != nil {
 		return err
@@ -145,7 +143,7 @@ func (e *Environment) startPostgres(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	e.add(pg, PostgresVar, pg.URL())
+	e.add(pg, variable, pg.URL())
 	for name, mode := range map[string]string{
 		PgBouncerSessionVar:     "session",
 		PgBouncerTransactionVar: "transaction",
@@ -159,68 +157,5 @@ func (e *Environment) startPostgres(ctx context.Context) error {
 		}
 		e.add(pooler, name, pooler.URL())
 	}
-	return nil
-}
-
-func (e *Environment) startRedis(ctx context.Context) error {
-	server, err := StartRedis(ctx, RedisConfig{})
-	if err != nil {
-		return err
-	}
-	e.add(server, RedisVar, server.URL())
-	return nil
-}
-
-func (e *Environment) startRedisCluster(ctx context.Context) error {
-	cluster, err := StartRedisCluster(ctx, RedisClusterConfig{DownAfter: time.Minute})
-	if err != nil {
-		return err
-	}
-	e.add(cluster, RedisClusterVar, strings.Join(cluster.Addrs(), ","))
-	return nil
-}
-
-func (e *Environment) startRedisSentinel(ctx context.Context) error {
-	sentinel, err := StartRedisSentinel(ctx, RedisSentinelConfig{DownAfter: time.Minute})
-	if err != nil {
-		return err
-	}
-	e.add(sentinel, RedisSentinelVar, sentinel.Name+"@"+strings.Join(sentinel.Addrs(), ","))
-	return nil
-}
-
-func (e *Environment) startRedisNodes(ctx context.Context) error {
-	nodes, err := StartRedisNodes(ctx, 5, RedisConfig{})
-	if err != nil {
-		return err
-	}
-	e.add(nodes, RedisNodesVar, strings.Join(nodes.Addrs(), ","))
-	return nil
-}
-
-func (e *Environment) startMariaDB(ctx context.Context) error {
-	server, err := StartMariaDB(ctx, MariaDBConfig{})
-	if err != nil {
-		return err
-	}
-	e.add(server, MariaDBVar, server.DSN())
-	return nil
-}
-
-func (e *Environment) startEtcd(ctx context.Context) error {
-	cluster, err := StartEtcd(ctx, EtcdConfig{})
-	if err != nil {
-		return err
-	}
-	e.add(cluster, EtcdVar, strings.Join(cluster.Addrs(), ","))
-	return nil
-}
-
-func (e *Environment) startCockroach(ctx context.Context) error {
-	server, err := StartCockroach(ctx)
-	if err != nil {
-		return err
-	}
-	e.add(server, CockroachVar, server.URL())
 	return nil
 }

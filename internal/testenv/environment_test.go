@@ -20,26 +20,23 @@ import (
 )
 
 func TestNeedsFollowTheWorkspace(t *testing.T) {
-	for _, test := range []struct {
-		modules string
-		want    Needs
-	}{
-		{"./core ./file ./internal", Needs{}},
-		{"./core ./postgres", Needs{Postgres: true}},
-		{"./core ./redis ./postgres", Needs{Postgres: true, Redis: true}},
-		{"./core ./etcd", Needs{Etcd: true}},
-		{"./core ./sqldb", Needs{Postgres: true, MariaDB: true}},
+	for modules, want := range map[string]string{
+		"./core ./file ./internal":  "[]",
+		"./core ./postgres":         "[postgres]",
+		"./core ./redis ./postgres": "[postgres redis]",
+		"./core ./etcd":             "[etcd]",
+		"./core ./sqldb":            "[postgres mariadb]",
 	} {
-		if got := NeedsOf(strings.Fields(test.modules)); got != test.want {
-			t.Errorf("NeedsOf(%s) = %+v, want %+v", test.modules, got, test.want)
+		if got := fmt.Sprint(NeedsOf(strings.Fields(modules)...)); got != want {
+			t.Errorf("NeedsOf(%s) = %s, want %s", modules, got, want)
 		}
 	}
 }
 
 func TestSkippedServersAreNotStarted(t *testing.T) {
-	t.Setenv(SkipVar, "mongodb,etcd")
+	t.Setenv(SkipVar, "postgres,etcd")
 	t.Setenv(RequireServers, "1")
-	if got := NeedsOf([]string{"./etcd", "./redis"}); got != (Needs{Redis: true}) {
+	if got := NeedsOf("./etcd", "./redis"); fmt.Sprint(got) != "[redis]" {
 		t.Errorf("NeedsOf = %+v, want only Redis", got)
 	}
 	if _, err := StartEtcd(t.Context(), EtcdConfig{}); !Unavailable(err) {
@@ -51,7 +48,7 @@ func TestEnvironmentUsesServersFromVariables(t *testing.T) {
 	for _, name := range []string{PostgresVar, RedisVar, RedisClusterVar, RedisSentinelVar, RedisNodesVar, MariaDBVar} {
 		t.Setenv(name, "somebody else's")
 	}
-	env, err := StartEnvironment(t.Context(), Needs{Postgres: true, Redis: true, MariaDB: true})
+	env, err := StartEnvironment(t.Context(), "postgres", "redis", "mariadb")
 	if err != nil {
 		t.Fatal(err)
 	}

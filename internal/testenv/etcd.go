@@ -19,6 +19,13 @@ import (
 	"time"
 )
 
+// The variables for etcd.
+const (
+	EtcdVar      = "DISTLOCK_TEST_ETCD"  // the members of a cluster without TLS or passwords: host:port,host:port
+	EtcdBinVar   = "DISTLOCK_ETCD_BIN"   // a directory with etcd
+	EtcdImageVar = "DISTLOCK_ETCD_IMAGE" // a container image with etcd
+)
+
 var etcdProduct = product{
 	name:           "etcd",
 	servers:        []string{"etcd"},

@@ -232,12 +232,3 @@ func (k *Kubernetes) Close() error {
 	}
 	return err
 }
-
-func (e *Environment) startKubernetes(ctx context.Context) error {
-	server, err := StartKubernetes(ctx)
-	if err != nil {
-		return err
-	}
-	e.add(server, KubernetesVar, server.Kubeconfig())
-	return nil
-}

@@ -12,6 +12,10 @@ type program struct {
 	args  func(dir string) []string
 	env   map[string]string
 	files map[string]string // written to the server's directory before its first start
+
+	// inMemory is for a server that has no setting to turn fsync off. On a disk that compilers are
+	// using, one write can take longer than a lease.
+	inMemory bool
 }
 
 // launcher starts a program, as often as needed, in the same directory: as a process

@@ -225,7 +225,7 @@ func TestDenyServices(t *testing.T) {
 
 func TestStaleDirectoriesAreRemoved(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	mine, err := makeWorkDir("redis", nil)
+	mine, err := makeWorkDir(os.TempDir(), "redis", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,6 +19,16 @@ import (
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
+// The variables for MongoDB.
+const (
+	// MongoDBVar is the URL of a replica set without passwords, with a database that tests may fill
+	// and at least one parameter: mongodb://host:port/test?replicaSet=name.
+	MongoDBVar = "DISTLOCK_TEST_MONGODB"
+
+	MongoDBBinVar   = "DISTLOCK_MONGODB_BIN"   // a directory with mongod
+	MongoDBImageVar = "DISTLOCK_MONGODB_IMAGE" // a container image with mongod
+)
+
 var mongodbProduct = product{
 	name:         "MongoDB",
 	servers:      []string{"mongod"},
@@ -150,7 +160,7 @@ func (d *MongoDB) start(ctx context.Context, loc location, cfg MongoDBConfig) (e
 
 // mongodProgram returns the command line and the files of member i.
 func mongodProgram(cfg MongoDBConfig, i, port int) program {
-	p := program{files: map[string]string{"keyfile": "sharedByTheMembers"}}
+	p := program{files: map[string]string{"keyfile": "sharedByTheMembers"}, inMemory: true}
 	if i < len(cfg.Env) {
 		p.env = cfg.Env[i]
 	}
@@ -299,13 +309,4 @@ func (d *MongoDB) Close() error {
 		}
 	}
 	return err
-}
-
-func (e *Environment) startMongoDB(ctx context.Context) error {
-	set, err := StartMongoDB(ctx, MongoDBConfig{})
-	if err != nil {
-		return err
-	}
-	e.add(set, MongoDBVar, set.URL())
-	return nil
 }

@@ -27,7 +27,7 @@ func newProcessLauncher(p program, loc location) (*processLauncher, error) {
 	if err != nil {
 		return nil, err
 	}
-	work, err := makeWorkDir(loc.server, as)
+	work, err := makeWorkDir(p.workDirParent(), loc.server, as)
 	if err != nil {
 		return nil, err
 	}

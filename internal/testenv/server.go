@@ -14,7 +14,7 @@ import (
 
 // startTimeout bounds how long a server may take to start. A machine busy with
 // other tests takes seconds for what takes 50 ms alone, and minutes for an API
-// server, or for a mongod that replays its oplog.
+// server, or for a database that replays its log.
 const startTimeout = 4 * time.Minute
 
 // Server controls one server program. [Postgres], [Redis] and the others embed

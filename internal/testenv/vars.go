@@ -4,7 +4,7 @@ package testenv
 
 // The variables that tell the tests of the published modules where the servers
 // are. A variable that is set already when cmd/testenv starts is used as it is,
-// and nothing is started for it.
+// and nothing is started for it. Further ones are in the files of their servers.
 const (
 	// PostgresVar is the URL of a PostgreSQL server whose user may create
 	// schemas, sequences and roles and terminate backends.
@@ -35,14 +35,6 @@ const (
 	// root@tcp(127.0.0.1:3306)/test.
 	MariaDBVar = "DISTLOCK_TEST_MARIADB"
 
-	// EtcdVar lists the members of an etcd cluster without TLS or passwords:
-	// host:port,host:port.
-	EtcdVar = "DISTLOCK_TEST_ETCD"
-
-	// MongoDBVar is the URL of a MongoDB replica set without passwords, with a database that
-	// tests may fill and at least one parameter: mongodb://host:port/test?replicaSet=name.
-	MongoDBVar = "DISTLOCK_TEST_MONGODB"
-
 	// CockroachVar is the URL of a CockroachDB server whose user may create tables.
 	CockroachVar = "DISTLOCK_TEST_COCKROACH"
 
@@ -67,10 +59,6 @@ const (
 	PgBouncerBinVar = "DISTLOCK_PGBOUNCER_BIN"
 	MariaDBBinVar   = "DISTLOCK_MARIADB_BIN"
 
-	// MongoDBBinVar and MongoDBImageVar are the same for MongoDB.
-	MongoDBBinVar   = "DISTLOCK_MONGODB_BIN"
-	MongoDBImageVar = "DISTLOCK_MONGODB_IMAGE"
-
 	// CockroachBinVar and CockroachImageVar are the same for CockroachDB, which is started
 	// only if one of them is set.
 	CockroachBinVar   = "DISTLOCK_COCKROACH_BIN"
@@ -85,12 +73,8 @@ const (
 	PgBouncerImageVar = "DISTLOCK_PGBOUNCER_IMAGE"
 	MariaDBImageVar   = "DISTLOCK_MARIADB_IMAGE"
 
-	// EtcdBinVar and EtcdImageVar are the same for etcd.
-	EtcdBinVar   = "DISTLOCK_ETCD_BIN"
-	EtcdImageVar = "DISTLOCK_ETCD_IMAGE"
-
 	// SkipVar lists servers, in lower case and separated by commas or spaces, that are neither installed
-	// nor started: kubernetes,mongodb. Tests that would start one are skipped.
+	// nor started: kubernetes,etcd. Tests that would start one are skipped.
 	SkipVar = "DISTLOCK_TEST_SKIP"
 
 	// CacheVar is the directory for programs from conda-forge. The default is distlock-test

@@ -33,10 +33,10 @@ func serverUser() (*syscall.Credential, error) {
 	return nil, fmt.Errorf("testenv: running as root, and there is neither a user postgres nor nobody to run servers as")
 }
 
-// makeWorkDir makes a directory that belongs to the servers' user. Its name contains
+// makeWorkDir makes a directory in parent that belongs to the servers' user. Its name contains
 // our process id, so that [removeStaleDirs] can tell when it is unused.
-func makeWorkDir(kind string, as *syscall.Credential) (string, error) {
-	dir, err := os.MkdirTemp(workDirParent(kind), fmt.Sprintf("%s%d-%s-", dirPrefix, os.Getpid(), kind))
+func makeWorkDir(parent, kind string, as *syscall.Credential) (string, error) {
+	dir, err := os.MkdirTemp(parent, fmt.Sprintf("%s%d-%s-", dirPrefix, os.Getpid(), kind))
 	if err != nil {
 		return "", err
 	}
@@ -51,12 +51,11 @@ func makeWorkDir(kind string, as *syscall.Credential) (string, error) {
 // memoryDir is a file system in memory, on Linux.
 const memoryDir = "/dev/shm"
 
-// workDirParent returns where a server keeps its files. Unlike the other servers, mongod has no
-// setting that turns fsync off, and on a disk that compilers are using one write can take longer
-// than a lease. So its files are in memory, if there is room for several members.
-func workDirParent(kind string) string {
+// workDirParent returns where a program keeps its files: in memory if it asks for that, and if there
+// is room for several servers.
+func (p program) workDirParent() string {
 	var fs syscall.Statfs_t
-	if kind == "mongod" && syscall.Statfs(memoryDir, &fs) == nil && int64(fs.Bavail)*int64(fs.Bsize) > 4<<30 { //nolint:unconvert // The types differ between systems.
+	if p.inMemory && syscall.Statfs(memoryDir, &fs) == nil && int64(fs.Bavail)*int64(fs.Bsize) > 4<<30 { //nolint:unconvert // The types differ between systems.
 		return memoryDir
 	}
 	return os.TempDir()

@@ -22,6 +22,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -29,7 +30,7 @@ import (
 )
 
 func main() {
-	need := flag.String("need", "auto", "`servers`: postgres, redis, mariadb, mongodb, etcd, kubernetes, several separated by commas, none, or auto for what go.work's modules need")
+	need := flag.String("need", "auto", "`servers`, separated by commas: "+choices())
 	flag.Parse()
 	code, err := run(*need, flag.Args())
 	if err != nil {
@@ -46,7 +47,7 @@ func run(need string, command []string) (code int, err error) {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	env, err := testenv.StartEnvironment(ctx, needs)
+	env, err := testenv.StartEnvironment(ctx, needs...)
 	if err != nil {
 		return 1, err
 	}
@@ -85,29 +86,25 @@ func exitCode(exit *exec.ExitError) int {
 	return exit.ExitCode()
 }
 
-func needsOf(need string) (testenv.Needs, error) {
-	if need == "auto" {
-		modules, err := workspace()
-		return testenv.NeedsOf(modules), err
-	}
-	var needs testenv.Needs
+func choices() string {
+	return strings.Join(testenv.Names(), ", ") + ", a module for what its tests need, none, or auto for all modules of go.work"
+}
+
+func needsOf(need string) (needs []string, err error) {
+	modules, err := workspace()
 	for name := range strings.SplitSeq(need, ",") {
-		switch name {
-		case "postgres":
-			needs.Postgres = true
-		case "redis":
-			needs.Redis = true
-		case "mongodb":
-			needs.MongoDB = true
-		case "mariadb":
-			needs.MariaDB = true
-		case "etcd":
-			needs.Etcd = true
-		case "kubernetes":
-			needs.Kubernetes = true
-		case "none", "":
+		switch {
+		case slices.Contains(testenv.Names(), name):
+			needs = append(needs, name)
+		case name == "none" || name == "":
+		case err != nil:
+			return nil, err
+		case name == "auto":
+			needs = append(needs, testenv.NeedsOf(modules...)...)
+		case slices.Contains(modules, "./"+name):
+			needs = append(needs, testenv.NeedsOf(name)...)
 		default:
-			return needs, fmt.Errorf("testenv: -need %s: there is no server %q; use postgres, redis, mariadb, mongodb, etcd, kubernetes, none or auto", need, name)
+			return nil, fmt.Errorf("testenv: -need %s: there is no server %q; use %s", need, name, choices())
 		}
 	}
 	return needs, nil
