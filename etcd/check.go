@@ -23,8 +23,9 @@ import (
 const compactionExpectedBy = 100_000
 
 // Check implements [core.Checker]. Its facts are "version", "members", "revision" and "database
-// size", as far as the user may read them. It warns of members that do not reply, alarms, versions
-// that may revoke live leases, a cluster of two, and a long history that was never compacted.
+// size", as far as the user may read them. It warns of members that do not reply, endpoints of
+// another cluster, alarms, a cluster of two, a long history that was never compacted, and a restore or a
+// loss of data that this provider has seen.
 func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
 	return operation(ctx, p, "check", "", nil, func(ctx context.Context) (*core.Report, error) {
 		if err := driver.CheckLocking(ctx, p.inNamespace()); err != nil {
@@ -74,6 +75,9 @@ func (c *healthCheck) history(ctx context.Context, key string) error {
 	if err != nil {
 		return err
 	}
+	if reason := c.conn.History().Began; reason != nil {
+		c.warn("%v: fencing tokens and values may have gone back, so reset the resources that check tokens; restore with --bump-revision", reason)
+	}
 	c.Facts["revision"] = strconv.FormatInt(reply.Header.Revision, 10)
 	if reply.Header.Revision < compactionExpectedBy {
 		return nil
@@ -112,13 +116,20 @@ func (c *healthCheck) endpoints(ctx context.Context) {
 	defer cancel()
 	endpoints := c.conn.Client.Endpoints()
 	statuses, errs := make([]*pb.StatusResponse, len(endpoints)), make([]error, len(endpoints))
+	clusters := make([]uint64, len(endpoints))
 	var requests sync.WaitGroup
 	for i, endpoint := range endpoints {
 		requests.Go(func() { statuses[i], errs[i] = c.conn.Status(ctx, endpoint) })
+		requests.Go(func() { clusters[i] = c.conn.ClusterOf(ctx, endpoint) })
 	}
 	requests.Wait()
 	var versions []string
 	for i, status := range statuses {
+		if own := c.conn.History().Cluster(); clusters[i] != 0 && clusters[i] != own {
+			c.warn("the endpoint %s belongs to another cluster (%x, not %x), and a process that reaches only that endpoint gets every lock again: "+
+				"remove it, or add it to the cluster as a new member", endpoints[i], clusters[i], own)
+			continue
+		}
 		if errs[i] != nil {
 			if conn.IsTransient(c.conn.Classify(errs[i])) {
 				c.warn("the member at %s does not reply: repair or replace it before another one fails", endpoints[i])
@@ -131,16 +142,5 @@ func (c *healthCheck) endpoints(ctx context.Context) {
 		for _, alarm := range status.Errors {
 			c.warn("the member at %s reports %q: see \"etcdctl alarm list\"", endpoints[i], alarm)
 		}
-		if revokesLiveLeases(status.Version) {
-			c.warn("in etcd %s a leader that hangs for most of a lease may revoke live leases, and so admit a second holder: "+
-				"upgrade to 3.4.31, 3.5.13 or later, and check fencing tokens", status.Version)
-		}
 	}
-}
-
-// revokesLiveLeases reports whether a version has the bug of https://github.com/etcd-io/etcd/issues/15247.
-func revokesLiveLeases(version string) bool {
-	var minor, patch int
-	_, err := fmt.Sscanf(version, "3.%d.%d", &minor, &patch)
-	return err == nil && (minor < 4 || minor == 4 && patch < 31 || minor == 5 && patch < 13)
 }

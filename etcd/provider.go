@@ -38,7 +38,7 @@ func New(client *clientv3.Client, opts *Options) (*Provider, error) {
 	if err != nil {
 		return nil, driver.OpError("open", "", err)
 	}
-	p, err := newProvider(&conn.Conn{Client: client, Timeout: o.Timeout}, o)
+	p, err := newProvider(conn.New(conn.Config{Client: client, Timeout: o.Timeout}), o)
 	return p, driver.OpError("open", "", err)
 }
 
@@ -73,9 +73,7 @@ func (p *Provider) NewSemaphore(name string, limit int) core.Semaphore {
 // if the provider came from a URL.
 func (p *Provider) Close() error {
 	p.locks.Close()
-	if p.conn.OwnsClient {
-		_ = p.conn.Client.Close() // Close fails only if it was called before.
-	}
+	p.conn.Close()
 	return nil
 }
 

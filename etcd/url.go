@@ -151,21 +151,22 @@ func (t target) open(ctx context.Context) (p *Provider, err error) {
 	if cfg.TLS != nil { // gRPC checks the certificate against the authority, and ignores ServerName.
 		cfg.DialOptions = append(cfg.DialOptions, grpc.WithAuthority(cfg.TLS.ServerName))
 	}
-	c := &conn.Conn{Timeout: t.opts.Timeout, Scrub: t.url.Scrub, OwnsClient: true}
+	own := conn.Config{Timeout: t.opts.Timeout, Scrub: t.url.Scrub, OwnsClient: true}
 	if password, _ := t.url.User.Password(); password != "" {
-		c.Login = &conn.Login{User: t.url.User.Username(), Password: password}
-		cfg.DialOptions = append(cfg.DialOptions, grpc.WithPerRPCCredentials(c.Login))
+		own.Login = &conn.Login{User: t.url.User.Username(), Password: password}
+		cfg.DialOptions = append(cfg.DialOptions, grpc.WithPerRPCCredentials(own.Login))
 	}
-	if c.Client, err = clientv3.New(cfg); err != nil {
+	if own.Client, err = clientv3.New(cfg); err != nil {
 		return nil, lockurl.Invalid("%v", t.url.Scrub(err))
 	}
+	c := conn.New(own)
 	if _, err = c.Get(ctx, t.opts.Namespace+"/", clientv3.WithCountOnly()); err == nil {
 		p, err = newProvider(c, t.opts)
 	} else if !errors.Is(err, core.ErrUnavailable) {
 		err = fmt.Errorf("%w: no reply from etcd: %w", core.ErrUnavailable, err)
 	}
 	if err != nil {
-		_ = c.Client.Close() // Close fails only if it was called before.
+		c.Close()
 		return nil, err
 	}
 	return p, nil

@@ -76,11 +76,3 @@ func TestNewRefusesInvalidArguments(t *testing.T) {
 		}
 	}
 }
-
-func TestVersionsThatRevokeLiveLeases(t *testing.T) {
-	for version, want := range map[string]bool{"3.3.27": true, "3.4.30": true, "3.4.31": false, "3.5.12": true, "3.5.13": false, "3.6.0-rc.1": false, "": false} {
-		if revokesLiveLeases(version) != want {
-			t.Errorf("revokesLiveLeases(%q) is not %v", version, want)
-		}
-	}
-}

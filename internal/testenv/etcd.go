@@ -70,6 +70,10 @@ type Etcd struct {
 	Members      []*EtcdMember
 	Certificates *Certificates // nil without TLS
 
+	location location
+	config   EtcdConfig
+	peers    []string // the addresses at which the members reach each other
+	proxies  []*EtcdMember
 	password string
 	http     *http.Client
 	network  *peerNetwork // nil unless partitionable
@@ -80,6 +84,11 @@ type Etcd struct {
 type EtcdMember struct {
 	Server
 	scheme string
+}
+
+func newEtcdMember(scheme string) (*EtcdMember, error) {
+	port, err := reserveAny()
+	return orNil(&EtcdMember{Server{name: "etcd", portReservation: port, ready: func(context.Context) error { return nil }}, scheme}, err)
 }
 
 // URL returns the member's http:// or https:// URL for clients.
@@ -110,6 +119,7 @@ func StartEtcd(ctx context.Context, cfg EtcdConfig) (*Etcd, error) {
 }
 
 func (e *Etcd) start(ctx context.Context, loc location, cfg EtcdConfig) (err error) {
+	e.location, e.config = loc, cfg
 	scheme := "http"
 	if cfg.TLS || cfg.ClientCerts {
 		scheme = "https"
@@ -120,26 +130,21 @@ func (e *Etcd) start(ctx context.Context, loc location, cfg EtcdConfig) (err err
 	e.http = &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{
 		TLSClientConfig: e.Certificates.ClientConfig(), DisableKeepAlives: true,
 	}}
-	var peers []string // the addresses at which the members reach each other
 	for range cmp.Or(cfg.Members, 1) {
-		port, err := reserveAny()
+		m, err := newEtcdMember(scheme)
 		if err != nil {
 			return err
 		}
-		m := &EtcdMember{Server{name: "etcd", portReservation: port, ready: func(context.Context) error { return nil }}, scheme}
-		e.Members, peers = append(e.Members, m), append(peers, m.peerAddr())
+		e.Members, e.peers = append(e.Members, m), append(e.peers, m.peerAddr())
 	}
 	if cfg.Partitionable {
 		e.network = new(peerNetwork)
-		if peers, err = e.network.start(peers); err != nil {
+		if e.peers, err = e.network.start(e.peers); err != nil {
 			return err
 		}
 	}
 	for i, m := range e.Members {
-		if m.launcher, err = newLauncher(loc, e.program(cfg, i, peers)); err != nil {
-			return err
-		}
-		if err := m.Start(ctx); err != nil {
+		if err := e.startAnew(ctx, m, e.program(i, nil)); err != nil {
 			return err
 		}
 	}
@@ -149,8 +154,22 @@ func (e *Etcd) start(ctx context.Context, loc location, cfg EtcdConfig) (err err
 	return e.enableAuth(ctx, cfg.Password)
 }
 
-// program returns the command line and the files of member i.
-func (e *Etcd) program(cfg EtcdConfig, i int, peers []string) program {
+// startAnew kills a member if it runs, and starts a program in its place, with an empty disk.
+func (e *Etcd) startAnew(ctx context.Context, m *EtcdMember, p program) (err error) {
+	if m.launcher != nil {
+		if err := errors.Join(m.Kill(), m.launcher.remove(ctx)); err != nil {
+			return err
+		}
+	}
+	if m.launcher, err = newLauncher(e.location, p); err != nil {
+		return err
+	}
+	return m.Start(ctx)
+}
+
+// program returns the command line and the files of member i, with further settings.
+func (e *Etcd) program(i int, further map[string]string) program {
+	cfg, peers := e.config, e.peers
 	var cluster []string
 	for n, peer := range peers {
 		cluster = append(cluster, fmt.Sprintf("m%d=http://%s", n, peer))
@@ -181,6 +200,7 @@ func (e *Etcd) program(cfg EtcdConfig, i int, peers []string) program {
 		settings["client-cert-auth"], settings["trusted-ca-file"] = "true", "ca.crt"
 	}
 	maps.Copy(settings, cfg.Settings)
+	maps.Copy(settings, further)
 	var args []string
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		args = append(args, "--"+name+"="+settings[name])
@@ -248,16 +268,24 @@ func (e *Etcd) request(ctx context.Context, method, url, body string, token ...s
 // Wait returns when every member reaches a majority. All must be running.
 func (e *Etcd) Wait(ctx context.Context) error {
 	for _, m := range e.Members {
-		err := retry(ctx, startTimeout, func(ctx context.Context) error {
-			if !m.Running() {
-				return errNotRunning
-			}
-			_, err := e.request(ctx, http.MethodGet, m.URL()+"/health", "")
+		if err := e.waitFor(ctx, m, "/health"); err != nil {
 			return err
-		})
-		if err != nil {
-			return fmt.Errorf("testenv: etcd at %s: %w\n%s", m.Addr(), err, m.Log())
 		}
+	}
+	return nil
+}
+
+// waitFor returns when a member serves a path.
+func (e *Etcd) waitFor(ctx context.Context, m *EtcdMember, path string) error {
+	err := retry(ctx, startTimeout, func(ctx context.Context) error {
+		if !m.Running() {
+			return errNotRunning
+		}
+		_, err := e.request(ctx, http.MethodGet, m.URL()+path, "")
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("testenv: etcd at %s: %w\n%s", m.Addr(), err, m.Log())
 	}
 	return nil
 }
@@ -294,7 +322,7 @@ func (e *Etcd) Addrs() []string { return addrs(e.Members) }
 
 // Close kills all members and removes their data.
 func (e *Etcd) Close() error {
-	err := closeAll(e.Members)
+	err := errors.Join(closeAll(e.proxies), closeAll(e.Members))
 	if e.network != nil {
 		e.network.close()
 	}

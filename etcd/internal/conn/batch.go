@@ -202,7 +202,9 @@ func (b *Batcher) send(batch []*pendingWrite) error {
 		if attempts.Add(1) == 1 {
 			kv = first
 		}
-		return kv.Txn(ctx).If(txn.If...).Then(txn.Then...).Else(txn.Else...).Commit()
+		return b.conn.atAnyEndpoint(kv, func(kv clientv3.KV) (*clientv3.TxnResponse, error) {
+			return kv.Txn(ctx).If(txn.If...).Then(txn.Then...).Else(txn.Else...).Commit()
+		})
 	})
 	sent := int(attempts.Load())
 	if routed && (sent > 1 || IsTransient(err)) {

@@ -3,7 +3,6 @@
 package conn
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,15 +11,21 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 )
 
-// A Conn wraps a client, which it neither changes nor closes.
-type Conn struct {
+// maxReads limits the reads that callers have in flight. Proxies allow about 128 streams on a connection,
+// and a renewal must never wait for one.
+const maxReads = 32
+
+// Config has the settings of a [Conn].
+type Config struct {
 	Client  *clientv3.Client
 	Timeout time.Duration     // of one request, with its retries
 	Login   *Login            // nil: the client logs in by itself, if at all
@@ -28,8 +33,60 @@ type Conn struct {
 
 	// OwnsClient allows connections beside the client's. They would bypass the wrappers of a user's client.
 	OwnsClient bool
+}
 
-	replyTime atomic.Int64 // moving average, in nanoseconds, over the attempts that have succeeded
+// A Conn wraps a client, which it never changes.
+type Conn struct {
+	Config
+
+	ctx        context.Context // ends with Close
+	cancel     context.CancelFunc
+	background sync.WaitGroup // logins and surveys, which outlive the request that needs them
+	reads      chan struct{}  // has a value for each read in flight
+	replyTime  atomic.Int64   // moving average, in nanoseconds, over the attempts that have succeeded
+	history    atomic.Pointer[History]
+
+	mu     sync.Mutex
+	survey *survey       // the latest, or nil
+	login  *pendingLogin // in flight, or nil
+}
+
+// New returns a Conn, which the caller must close. It sends no request.
+func New(cfg Config) *Conn {
+	c := &Conn{Config: cfg, reads: make(chan struct{}, maxReads)}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.history.Store(newHistory(0, nil))
+	return c
+}
+
+// Close ends the background work, and closes the client if the Conn owns it.
+func (c *Conn) Close() {
+	c.mu.Lock()
+	c.cancel()
+	c.mu.Unlock()
+	c.background.Wait()
+	if c.OwnsClient {
+		_ = c.Client.Close() // Close fails only if it was called before.
+	}
+}
+
+// spawn runs work in the background, unless the Conn is closed. The caller holds c.mu.
+func (c *Conn) spawn(work func()) {
+	if c.ctx.Err() == nil {
+		c.background.Go(work)
+	}
+}
+
+// await waits for work that was given to spawn.
+func (c *Conn) await(ctx context.Context, done <-chan struct{}) error {
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-c.ctx.Done():
+		return driver.WithKind(fmt.Errorf("%w: the provider is closed", core.ErrUnavailable), core.ErrClosed)
+	}
 }
 
 // resendAfter returns how long a request waits for a reply before it is sent again. A cluster that is
@@ -42,112 +99,6 @@ func (c *Conn) resendAfter(left time.Duration) time.Duration {
 // addReplyTime updates replyTime. Of concurrent samples one may get lost.
 func (c *Conn) addReplyTime(d time.Duration) {
 	c.replyTime.Store((3*c.replyTime.Load() + int64(d)) / 4)
-}
-
-// Call sends a request and returns its first reply. The request must be idempotent.
-//
-// The client sends requests to the members in turn, and does not notice a member that hangs or is
-// cut off. A proposal that was forwarded to a dead leader gets no reply either. So Call sends the
-// request again while there is no reply, and after a transient error. Earlier attempts stay in
-// flight, or a slow server would never get to reply.
-//
-// The error is ctx.Err(), or matches core.ErrUnavailable. Call returns at once if no member is
-// reachable, or the client is closed.
-func Call[T any](caller context.Context, c *Conn, request func(context.Context) (T, error)) (T, error) {
-	if err := c.clientClosed(); err != nil {
-		return *new(T), err
-	}
-	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(caller), c.Timeout)
-	defer cancel()
-	defer context.AfterFunc(c.Client.Ctx(), cancel)() // A closed client would retry, and log each attempt.
-
-	deadline, _ := ctx.Deadline()
-	k := call[T]{
-		conn: c, caller: caller, ctx: ctx, cancel: cancel, request: request, replies: make(chan reply[T], 1),
-		resendAfter: c.resendAfter(time.Until(deadline)),
-	}
-
-	// The first attempt needs no goroutine of its own, and usually is the only one.
-	retried := make(chan reply[T], 1)
-	slow := time.AfterFunc(k.resendAfter, func() { retried <- k.retry(0) })
-	r := k.attempt()
-	switch {
-	case !slow.Stop():
-		k.deliver(r)
-		r = <-retried
-	case r.err != nil:
-		k.replies <- r
-		r = k.retry(k.resendAfter)
-	}
-	return r.value, r.err
-}
-
-// A call is the attempts of one [Call].
-type call[T any] struct {
-	conn        *Conn
-	caller, ctx context.Context // ctx also ends with the timeout, and with the call
-	cancel      context.CancelFunc
-	request     func(context.Context) (T, error)
-	replies     chan reply[T]
-	resendAfter time.Duration
-}
-
-type reply[T any] struct {
-	value T
-	err   error
-}
-
-func (k *call[T]) attempt() (r reply[T]) {
-	sent := time.Now()
-	if r.err = k.conn.connect(k.ctx); r.err == nil {
-		r.err = k.conn.Login.do(k.ctx, k.conn.Client, func() (err error) {
-			r.value, err = k.request(k.ctx)
-			return err
-		})
-	}
-	if r.err == nil {
-		k.conn.addReplyTime(time.Since(sent))
-	}
-	return r
-}
-
-func (k *call[T]) deliver(r reply[T]) {
-	select {
-	case k.replies <- r:
-	case <-k.ctx.Done():
-	}
-}
-
-// retry starts further attempts, the first after delay, until it has the result of the call. Then it
-// cancels all attempts.
-func (k *call[T]) retry(delay time.Duration) reply[T] {
-	var attempts sync.WaitGroup
-	defer attempts.Wait()
-	defer k.cancel()
-	backoff := driver.Backoff{Min: 10 * time.Millisecond, Max: k.resendAfter}
-	resend := time.NewTimer(delay)
-	defer resend.Stop()
-	var lastErr error
-	for {
-		select {
-		case <-resend.C:
-			attempts.Go(func() { k.deliver(k.attempt()) })
-			resend.Reset(k.resendAfter)
-		case r := <-k.replies:
-			if r.err == nil {
-				return r
-			}
-			if codeOf(r.err) == codes.DeadlineExceeded || k.ctx.Err() != nil {
-				continue // The server may notice the deadline a moment before ctx does.
-			}
-			if lastErr = k.conn.Classify(r.err); !IsTransient(lastErr) || errors.Is(lastErr, errUnreachable) {
-				return reply[T]{err: lastErr}
-			}
-			resend.Reset(backoff.Next())
-		case <-k.ctx.Done():
-			return reply[T]{err: cmp.Or(k.conn.clientClosed(), lastErr, k.caller.Err(), Transient(fmt.Errorf("no reply from etcd within %v", k.conn.Timeout)))}
-		}
-	}
 }
 
 // connect returns an error if the client can connect to no member. The client's own methods would
@@ -176,9 +127,38 @@ func (c *Conn) Status(ctx context.Context, endpoint string) (*pb.StatusResponse,
 	return pb.NewMaintenanceClient(channel).Status(ctx, new(pb.StatusRequest))
 }
 
-// Get is a linearizable read, by [Call].
+// Get is a linearizable read, by [Call]. It waits for at most the timeout while too many others are in flight.
 func (c *Conn) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	select {
+	case c.reads <- struct{}{}:
+		defer func() { <-c.reads }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-time.After(c.Timeout):
+		return nil, Transient(fmt.Errorf("no reply from etcd within %v", c.Timeout))
+	}
 	return Call(ctx, c, func(ctx context.Context) (*clientv3.GetResponse, error) { return c.Client.Get(ctx, key, opts...) })
+}
+
+// Now returns the current Raft term and revision, by a linearizable read of a key that waits for no other.
+func (c *Conn) Now(ctx context.Context, key string) (term uint64, revision int64, err error) {
+	reply, err := Call(ctx, c, func(ctx context.Context) (*clientv3.GetResponse, error) {
+		return c.Client.Get(ctx, key, clientv3.WithCountOnly())
+	})
+	if err != nil {
+		return 0, 0, err
+	}
+	return reply.Header.RaftTerm, reply.Header.Revision, nil
+}
+
+// atAnyEndpoint sends a transaction to first. An endpoint of another cluster knows none of our leases, and an
+// error does not name its cluster. So a missing lease is reported only after as many tries as there are endpoints.
+func (c *Conn) atAnyEndpoint(first clientv3.KV, commit func(clientv3.KV) (*clientv3.TxnResponse, error)) (*clientv3.TxnResponse, error) {
+	reply, err := commit(first)
+	for tries := 1; errors.Is(err, rpctypes.ErrLeaseNotFound) && tries < len(c.Client.Endpoints()); tries++ {
+		reply, err = commit(c.Client.KV)
+	}
+	return reply, err
 }
 
 // TimeToLive describes a lease, by [Call].

@@ -30,7 +30,9 @@ func connected(t *testing.T, timeout time.Duration) *Conn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = client.Close() })
-	return &Conn{Client: client, Timeout: timeout}
+	c := New(Config{Client: client, Timeout: timeout})
+	t.Cleanup(c.Close)
+	return c
 }
 
 func TestASlowClusterGetsNoCopies(t *testing.T) {

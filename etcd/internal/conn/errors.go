@@ -38,6 +38,9 @@ func (c *Conn) clientClosed() error {
 // Classify turns an error of the client into one that matches core.ErrUnavailable. It still
 // matches the client's errors, such as rpctypes.ErrLeaseNotFound.
 func (c *Conn) Classify(err error) error {
+	if errors.Is(err, core.ErrUnavailable) {
+		return err // The error of a login has been classified.
+	}
 	code, text := codeOf(err), err.Error()
 	if known, ok := errors.AsType[rpctypes.EtcdError](rpctypes.Error(err)); ok && !errors.Is(err, errUnreachable) {
 		err = known

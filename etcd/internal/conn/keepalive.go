@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -31,9 +30,10 @@ func NewKeepAlive(ctx context.Context, c *Conn, id clientv3.LeaseID) *KeepAlive 
 }
 
 // Renew renews the lease, by [Call]. It returns the Raft term that the replying member was in
-// before the renewal. If the lease has ended, the error matches rpctypes.ErrLeaseNotFound.
-func (k *KeepAlive) Renew(ctx context.Context) (term uint64, err error) {
-	return Call(ctx, k.conn, k.attempt)
+// before the renewal, and whether its leader has the lease.
+func (k *KeepAlive) Renew(ctx context.Context) (term uint64, found bool, err error) {
+	reply, err := Call(ctx, k.conn, k.attempt)
+	return reply.GetHeader().GetRaftTerm(), reply.GetTTL() > 0, err
 }
 
 // Reset makes the next renewal use a new stream, and so probably another member.
@@ -45,7 +45,7 @@ func (k *KeepAlive) setIdle(s *keepAliveStream) {
 	}
 }
 
-func (k *KeepAlive) attempt(ctx context.Context) (term uint64, err error) {
+func (k *KeepAlive) attempt(ctx context.Context) (reply *pb.LeaseKeepAliveResponse, err error) {
 	s := k.idle.Swap(nil)
 	var streamCtx context.Context
 	if s == nil {
@@ -54,7 +54,7 @@ func (k *KeepAlive) attempt(ctx context.Context) (term uint64, err error) {
 	}
 	stop := context.AfterFunc(ctx, s.close)
 	defer func() {
-		if stop() && err == nil {
+		if stop() && err == nil && k.conn.History().owns(reply.Header) {
 			k.setIdle(s)
 		} else {
 			s.close()
@@ -62,13 +62,9 @@ func (k *KeepAlive) attempt(ctx context.Context) (term uint64, err error) {
 	}()
 	if streamCtx != nil {
 		if s.Lease_LeaseKeepAliveClient, err = pb.NewLeaseClient(k.conn.Client.ActiveConnection()).LeaseKeepAlive(streamCtx); err != nil {
-			return 0, err
+			return nil, err
 		}
 	}
 	_ = s.Send(&pb.LeaseKeepAliveRequest{ID: int64(k.id)}) // Recv returns the reason of a failure.
-	reply, err := s.Recv()
-	if err == nil && reply.TTL <= 0 {
-		err = rpctypes.ErrLeaseNotFound
-	}
-	return reply.GetHeader().GetRaftTerm(), err
+	return s.Recv()
 }

@@ -79,7 +79,7 @@ func (r *leaderRoute) lookup(ctx context.Context) {
 		status, err := pb.NewMaintenanceClient(channel).Status(limited, new(pb.StatusRequest))
 		cancel()
 		// After a pause of the process two lookups may overlap. The route of the other one may be in use.
-		if err == nil && status.Leader == status.Header.GetMemberId() &&
+		if err == nil && status.Leader == status.Header.GetMemberId() && r.conn.History().owns(status.Header) &&
 			r.current.CompareAndSwap(nil, &leaderConn{channel, clientv3.NewKVFromKVClient(pb.NewKVClient(channel), client), status.RaftTerm}) {
 			return
 		}

@@ -7,7 +7,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/credentials"
 )
 
@@ -35,26 +34,66 @@ func (l *Login) GetRequestMetadata(ctx context.Context, _ ...string) (map[string
 // RequireTransportSecurity allows passwords without TLS, as etcd does.
 func (*Login) RequireTransportSecurity() bool { return false }
 
-// do calls request, after logging in if there is no token. If the server refuses the token, do drops
-// it and returns a transient error. With a nil Login it only calls request.
-func (l *Login) do(ctx context.Context, client *clientv3.Client, request func() error) error {
-	if l == nil {
+// withLogin calls request, after logging in if there is no token. If the server refuses the token, withLogin
+// drops it and returns a transient error. Without a Login it only calls request.
+func (c *Conn) withLogin(ctx context.Context, request func() error) (err error) {
+	if c.Login == nil {
 		return request()
 	}
-	token := l.token.Load()
+	token := c.Login.token.Load()
 	if token == nil {
-		token = new(string)
-		if reply, err := client.Authenticate(ctx, l.User, l.Password); err == nil {
-			*token = reply.Token
-		} else if !errors.Is(err, rpctypes.ErrAuthNotEnabled) {
+		if token, err = c.logIn(ctx); err != nil {
 			return err
 		}
-		l.token.Store(token)
 	}
-	err := request()
+	err = request()
 	if known := rpctypes.Error(err); errors.Is(known, rpctypes.ErrInvalidAuthToken) || errors.Is(known, rpctypes.ErrUserEmpty) || errors.Is(known, rpctypes.ErrAuthOldRevision) {
-		l.token.CompareAndSwap(token, nil)
+		c.Login.token.CompareAndSwap(token, nil)
 		return rpctypes.ErrInvalidAuthToken
 	}
 	return err
+}
+
+type pendingLogin struct {
+	done  chan struct{} // closed when token and err are set
+	token *string
+	err   error
+}
+
+// logIn returns a token. All requests wait for one login, because each costs the server a password hash. It
+// goes on when they give up, so that a slow login serves their retries.
+func (c *Conn) logIn(ctx context.Context) (*string, error) {
+	c.mu.Lock()
+	token, p := c.Login.token.Load(), c.login
+	if token == nil && p == nil {
+		p = &pendingLogin{done: make(chan struct{})}
+		c.login = p
+		c.spawn(func() {
+			p.token, p.err = send(c.ctx, c, 0, c.authenticate)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.Login.token.Store(p.token)
+			c.login = nil
+			close(p.done)
+		})
+	}
+	c.mu.Unlock()
+	if token != nil {
+		return token, nil
+	}
+	if err := c.await(ctx, p.done); err != nil {
+		return nil, err
+	}
+	return p.token, p.err
+}
+
+// authenticate asks for a token, which is empty if the server has no passwords.
+func (c *Conn) authenticate(ctx context.Context) (*string, error) {
+	reply, err := c.Client.Authenticate(ctx, c.Login.User, c.Login.Password)
+	if errors.Is(err, rpctypes.ErrAuthNotEnabled) {
+		return new(string), nil
+	} else if err != nil {
+		return nil, err
+	}
+	return &reply.Token, nil
 }

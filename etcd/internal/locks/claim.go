@@ -1,12 +1,14 @@
 package locks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -29,8 +31,11 @@ type claim struct {
 	stopWatch    atomic.Pointer[func() bool] // saves a release the goroutine of [claim.Watch]
 
 	// Written under Manager.mu.
-	revision      int64     // at which the key was written; 0 until that is known
-	exportedUntil time.Time // zero unless the hold was exported
+	created       int64            // the create revision of the key; 0 until that is known
+	stored        *mvccpb.KeyValue // the key as it was last seen; nil until then
+	grant         *grant           // that the key was last seen on; it changes only once stored is set
+	missing       bool             // the last renewal did not list the key, and no read has found it since
+	exportedUntil time.Time        // zero unless the hold was exported
 
 	// resent is set if a copy of the put may still arrive. That copy could create the key again
 	// after a Break, so the key's existence does not prove that the claim is valid.
@@ -42,9 +47,13 @@ type claim struct {
 // leaves an orphan; see [lease.finishRenewal].
 func (c *claim) put(ctx context.Context, w conn.Write) (conn.Result, error) {
 	result, err := c.m.batcher.Do(ctx, w)
-	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		c.lease.end(errLeaseEnded)
+	switch {
+	case errors.Is(err, rpctypes.ErrLeaseNotFound):
+		_ = c.lease.renewUnlessSince(ctx, time.Now()) // A renewal ends a lease that is gone.
 		err = errRetry
+	case err == nil && c.lease.history.Context().Err() != nil: // The reply may be from the next history.
+		c.abandon(ctx)
+		return result, errRetry
 	}
 	switch {
 	case err == nil:
@@ -56,11 +65,53 @@ func (c *claim) put(ctx context.Context, w conn.Write) (conn.Result, error) {
 	return result, err
 }
 
-// setStored records that the key has been written.
-func (c *claim) setStored(revision int64, result conn.Result) {
+// abandon releases a claim that has not become a hold, in the background if that fails.
+func (c *claim) abandon(ctx context.Context) {
+	if c.Release(ctx) != nil {
+		c.m.Engine.GiveBack(c.Release)
+	}
+}
+
+// written describes the key that a put of the claim has written.
+func (c *claim) written(value string, created, modified int64) *mvccpb.KeyValue {
+	return &mvccpb.KeyValue{Value: []byte(value), Lease: int64(c.grant.id), CreateRevision: created, ModRevision: modified}
+}
+
+// setStored records the result of a put. kv is nil if the key has not been written.
+func (c *claim) setStored(kv *mvccpb.KeyValue, result conn.Result) {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
-	c.revision, c.resent = revision, c.resent || result.Attempts > 1
+	c.stored, c.created, c.resent = kv, kv.GetCreateRevision(), c.resent || result.Attempts > 1
+	if c.grant != c.lease.current {
+		signal(c.lease.untidy)
+	}
+}
+
+// entry returns the key as it was last seen.
+func (c *claim) entry() *entry {
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	return &entry{KeyValue: c.stored}
+}
+
+// update records a read of the claim's key, which may have moved to another lease. If the key is gone or
+// was replaced, update ends the claim and returns false.
+func (c *claim) update(read []*mvccpb.KeyValue) bool {
+	known := c.entry()
+	if len(read) == 0 || read[0].CreateRevision != c.created || read[0].Lease == 0 ||
+		read[0].ModRevision > known.ModRevision && string(read[0].Value) != known.moved() {
+		c.detach(errKeyDeleted)
+		return false
+	}
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	if c.missing = false; read[0].ModRevision > c.stored.ModRevision {
+		c.stored = read[0]
+	}
+	if c.stored.Lease == int64(c.lease.current.id) {
+		c.grant = c.lease.current
+	}
+	return true
 }
 
 // detach ends the claim. If its key still exists, that is now an orphan.
@@ -72,14 +123,22 @@ func (c *claim) detach(cause error) {
 	c.lease.lastUsed = time.Now()
 }
 
-// verify ends the claim if its key is gone or was replaced.
-func (c *claim) verify(ctx context.Context) error {
-	reply, err := c.m.conn.Get(ctx, c.key, clientv3.WithKeysOnly())
-	if err == nil && (len(reply.Kvs) == 0 || reply.Kvs[0].ModRevision != c.revision) {
-		c.detach(errKeyDeleted)
+// catchUp renews a claim that was granted with less than half of its lease left, as after an outage.
+// If none is left, it releases the claim and returns a transient error, after which a wait goes on.
+func (c *claim) catchUp(ctx context.Context) error {
+	if from, _ := c.Lease(); age(from) <= c.duration/2 {
+		return nil
 	}
-	return err
+	err := cmp.Or(c.lease.renewUnlessSince(ctx, time.Now().Add(-c.duration/2)), c.lease.move(ctx, anyClaim))
+	if from, _ := c.Lease(); err == nil || age(from) < c.duration {
+		return nil
+	}
+	c.m.Engine.GiveBack(c.Release)
+	return conn.Transient(errors.New("the lease could not be renewed in time for the grant"))
 }
+
+// isHeld reports whether the claim has become a hold.
+func (c *claim) isHeld() bool { return c.stopWatch.Load() != nil }
 
 // Token implements driver.Claim.
 func (c *claim) Token() uint64 { return c.token }
@@ -87,7 +146,9 @@ func (c *claim) Token() uint64 { return c.token }
 // Lease implements driver.Leased. The key was attached to a live lease, which cannot expire before
 // one duration after its last renewal was sent.
 func (c *claim) Lease() (from time.Time, duration time.Duration) {
-	return c.lease.renewedAt(), c.lease.duration
+	c.m.mu.Lock()
+	defer c.m.mu.Unlock()
+	return c.grant.renewed, c.duration
 }
 
 // Watch implements driver.Watched.
@@ -101,16 +162,16 @@ func (c *claim) Watch(lost func(cause error)) {
 }
 
 // Release implements driver.Claim. A late or repeated deletion does no harm: either it names the
-// key's revision, or no later attempt has this key. The import of an exported hold has the same key,
+// key's create revision, or no later attempt has this key. The import of an exported hold has the same key,
 // but an exported hold is never released.
 func (c *claim) Release(ctx context.Context) error {
 	if stop := c.stopWatch.Load(); stop != nil {
 		(*stop)()
 	}
 	conditions := c.deleteOnlyIf
-	reusable := conditions == nil && c.revision != 0 && !c.resent
+	reusable := conditions == nil && c.created != 0 && !c.resent
 	if reusable {
-		conditions = []clientv3.Cmp{unchanged(c.key, c.revision)}
+		conditions = []clientv3.Cmp{createdAt(c.key, c.created)}
 	}
 	result, err := c.m.batcher.Do(ctx, deletion(c.key, conditions...))
 	c.detach(core.ErrReleased)

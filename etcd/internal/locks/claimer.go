@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/distlock/distlock-go/core"
@@ -51,17 +52,17 @@ func (c *Claimer) WithLease(duration time.Duration) (driver.Claimer, error) {
 func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	return c.attempt(ctx, c.m.ids.get, func(cl *claim) error {
 		q, err := cl.enqueue(ctx, true)
-		if err == nil && cl.revision == 0 && q.holders() == len(q.queue) && q.admits(c.info()) {
+		if err == nil && cl.created == 0 && q.holders() == len(q.queue) && q.admits(c.info()) {
 			q, err = cl.enqueue(ctx, false)
 		}
 		if err != nil || cl.token != 0 {
 			return err
 		}
-		if cl.revision == 0 && !cl.resent {
+		if cl.created == 0 && !cl.resent {
 			cl.detach(core.ErrReleased)
 			c.m.ids.put(cl.id)
-		} else if cl.Release(ctx) != nil { // Another attempt came in between.
-			c.m.Engine.GiveBack(cl.Release)
+		} else { // Another attempt came in between.
+			cl.abandon(ctx)
 		}
 		return q.heldError(c.kind)
 	})
@@ -83,22 +84,22 @@ func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 }
 
 // attempt calls take with a new claim, whose key ends in nextID(). take must either set the token, or
-// release the claim and return an error. After errRetry, attempt starts again once.
+// release the claim and return an error. After errRetry, attempt starts again, at most twice.
 func (c *Claimer) attempt(ctx context.Context, nextID func() keyID, take func(*claim) error) (driver.Claim, error) {
 	err := c.m.cfg.Keys.check(c.kind, c.name)
 	if err != nil {
 		return nil, err
 	}
-	for range 2 {
+	for range 3 {
 		id := nextID()
 		cl := &claim{Claimer: c, id: id, key: c.prefix + id.text}
 		if err = c.m.attach(ctx, cl, c.duration); err == nil {
 			err = take(cl)
 		}
 		if err == nil {
-			if cl.lease.age() > c.duration/2 { // As after an outage: the hold would end almost at once.
-				_ = cl.lease.renew(ctx) // The engine refuses the claim if its lease is over.
-			}
+			err = cl.catchUp(ctx)
+		}
+		if err == nil {
 			return cl, nil
 		}
 		if !errors.Is(err, errRetry) {
@@ -117,7 +118,7 @@ func (c *Claimer) info() *attemptInfo {
 // and leaves it as it is.
 func (c *claim) enqueue(ctx context.Context, onlyIfEmpty bool) (snapshot, error) {
 	put := func(info *attemptInfo) []clientv3.Op {
-		return []clientv3.Op{clientv3.OpPut(c.key, info.encode(), clientv3.WithLease(c.lease.id))}
+		return []clientv3.Op{clientv3.OpPut(c.key, info.encode(), clientv3.WithLease(c.grant.id))}
 	}
 	w := conn.Write{Key: c.key, Group: c.prefix}
 	info := c.info()
@@ -135,22 +136,22 @@ func (c *claim) enqueue(ctx context.Context, onlyIfEmpty bool) (snapshot, error)
 		return snapshot{}, err
 	}
 	if result.Succeeded {
-		c.setStored(result.Revision, result)
+		c.setStored(c.written(string(w.Then[0].ValueBytes()), result.Revision, result.Revision), result)
 		c.token = uint64(result.Revision)
 		return snapshot{}, nil
 	}
 	q := newQueue(c.prefix, result.Responses[len(w.Else)-1].GetResponseRange().Kvs)
-	revision := int64(0)
+	var stored *mvccpb.KeyValue
 	if i := q.index(c.key); i >= 0 {
 		if q[i].info().Reuse != c.id.reuse { // The key is from a repeated put of an earlier attempt.
 			c.m.Engine.GiveBack(c.Release)
 			return snapshot{}, errRetry
 		}
-		if revision = q[i].ModRevision; i < q.holders() {
+		if stored = q[i].KeyValue; i < q.holders() {
 			c.token = q[i].token(c.kind, result.Revision)
 		}
 	}
-	c.setStored(revision, result)
+	c.setStored(stored, result)
 	if c.kind == core.KindSemaphore {
 		if i := slices.IndexFunc(q, func(e *entry) bool { return e.info().Limit != c.limit }); i >= 0 {
 			c.limits.Compare(ctx, c.m.Engine, c.name, c.token, c.limit, q[i].info().Limit)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/distlock/distlock-go/core"
@@ -22,12 +23,13 @@ func parseExportText(text string) (id string, revision int64, ok bool) {
 
 // Export implements driver.PortableClaim. The key stays on the provider's lease, which the engine
 // has just renewed. After one lease duration it becomes an orphan, and is deleted. If the provider
-// is closed before that, it lets the lease expire instead of revoking it.
+// is closed before that, it lets the lease expire instead of revoking it. The key no longer moves
+// to another lease, which would change its revision.
 func (c *claim) Export() string {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
 	c.exportedUntil = time.Now().Add(c.duration)
-	return exportText(c.id.text, c.revision)
+	return exportText(c.id.text, c.stored.ModRevision)
 }
 
 // Import implements driver.Portable. It overwrites the exported key, and so moves it to this
@@ -46,22 +48,25 @@ func (c *Claimer) Import(ctx context.Context, text string) (driver.Claim, error)
 		result, err := cl.put(ctx, conn.Write{
 			Key:  cl.key,
 			If:   []clientv3.Cmp{unchanged(cl.key, revision)},
-			Then: []clientv3.Op{clientv3.OpPut(cl.key, value, clientv3.WithLease(cl.lease.id))},
+			Then: []clientv3.Op{clientv3.OpPut(cl.key, value, clientv3.WithLease(cl.grant.id), clientv3.WithPrevKV())},
 			Else: []clientv3.Op{clientv3.OpGet(cl.key)},
 		})
 		if err != nil {
 			return err
 		}
-		if !result.Succeeded { // An earlier attempt of this request may have succeeded.
+		var stored *mvccpb.KeyValue
+		if result.Succeeded {
+			stored = cl.written(value, result.Responses[0].GetResponsePut().PrevKv.CreateRevision, result.Revision)
+		} else { // An earlier attempt of this request may have succeeded.
 			kvs := result.Responses[0].GetResponseRange().Kvs
 			if len(kvs) == 0 || string(kvs[0].Value) != value {
 				cl.detach(core.ErrReleased)
 				return errKeyDeleted
 			}
-			result.Revision = kvs[0].ModRevision
+			stored = kvs[0]
 		}
-		cl.setStored(result.Revision, result)
-		cl.token = uint64(result.Revision)
+		cl.setStored(stored, result)
+		cl.token, cl.deleteOnlyIf = uint64(stored.ModRevision), []clientv3.Cmp{createdAt(cl.key, cl.created)}
 		return nil
 	})
 }

@@ -12,12 +12,14 @@ import (
 const (
 	kindGate  core.Kind = "gate"
 	kindValue core.Kind = "value"
+	kindLease core.Kind = "lease"
 )
 
 // Keys maps names to keys:
 //
 //	NAMESPACE/KIND/NAME/ID    an attempt on a lock, rwlock, semaphore or gate
 //	NAMESPACE/value/NAME/     the value of a lock
+//	NAMESPACE/lease/ID        an empty key on each etcd lease, whose deletion tells its process of a revocation
 //	NAME/ID                   an attempt on a lock with a raw name
 //
 // In the namespace, "~" and "/" in a name are escaped as in a JSON pointer (RFC 6901). So no
@@ -44,6 +46,9 @@ func (k Keys) prefix(kind core.Kind, name string) string {
 	}
 	return k.folder(kind) + escape(name) + "/"
 }
+
+// leaseKey returns the key that lasts as long as an etcd lease.
+func (k Keys) leaseKey(id int64) string { return fmt.Sprintf("%s%x", k.folder(kindLease), id) }
 
 // check returns an error for a raw name that would share its keys with another object.
 func (k Keys) check(kind core.Kind, name string) error {

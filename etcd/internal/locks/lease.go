@@ -5,12 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/etcd/internal/conn"
 )
 
@@ -30,22 +31,38 @@ func CheckLease(d time.Duration) error {
 	return nil
 }
 
-// A lease is the etcd lease of all claims of a provider that have the same lease duration.
+// A lease keeps the keys of all claims of a provider alive that have the same lease duration. They are on
+// one etcd lease, its current [grant], which is replaced after each election in etcd.
 type lease struct {
 	m        *Manager
-	duration time.Duration   // that the client counts; the server's TTL is at least as long
+	duration time.Duration // that the client counts; the server's TTL is at least as long
+	history  *conn.History
 	ctx      context.Context // ends with the lease, and ends the claims
 	end      context.CancelCauseFunc
-	orphans  chan []conn.Write // deletions that a renewal has left to maintain
+	granted  chan struct{} // closed when current is set
+	untidy   chan struct{} // has a value if tidy has work
 
-	granted   chan struct{} // closed when id, keepAlive and renewed are set
-	id        clientv3.LeaseID
-	keepAlive *conn.KeepAlive
+	catchingUp, replacing, moving gate
 
 	// Guarded by Manager.mu.
-	renewed  time.Time // before the last successful renewal was sent
+	current  *grant
 	lastUsed time.Time
 	claims   map[*claim]struct{}
+	orphans  []conn.Write // deletions that the last renewal has left to tidy
+}
+
+// A gate admits one goroutine at a time.
+type gate chan struct{}
+
+// do calls work once no other call is running, unless ctx ends first.
+func (g gate) do(ctx context.Context, work func() error) error {
+	select {
+	case g <- struct{}{}:
+		defer func() { <-g }()
+		return work()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // attach adds a claim to the lease of a duration, which it first obtains if there is none. After
@@ -54,41 +71,48 @@ func (m *Manager) attach(ctx context.Context, c *claim, duration time.Duration) 
 	m.mu.Lock()
 	l := m.leases[duration]
 	if l == nil || l.ctx.Err() != nil {
-		l = &lease{m: m, duration: duration, granted: make(chan struct{}), orphans: make(chan []conn.Write, 1), claims: make(map[*claim]struct{})}
-		l.ctx, l.end = context.WithCancelCause(m.ctx)
+		l = &lease{
+			m: m, duration: duration, history: m.conn.History(), granted: make(chan struct{}), untidy: make(chan struct{}, 1),
+			catchingUp: make(gate, 1), replacing: make(gate, 1), moving: make(gate, 1), claims: make(map[*claim]struct{}),
+		}
+		l.ctx, l.end = m.within(l.history)
 		m.leases[duration] = l
 		m.background.Go(l.run)
 	}
-	c.lease = l
+	c.lease, c.grant = l, l.current
 	c.ctx, c.end = context.WithCancelCause(l.ctx)
 	l.claims[c], l.lastUsed = struct{}{}, time.Now()
 	m.mu.Unlock()
+	if c.grant != nil {
+		return nil // If the lease has ended since, the claim's put finds out.
+	}
 
 	select {
 	case <-l.granted:
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		c.grant = l.current
+		return nil
 	case <-l.ctx.Done():
 	case <-ctx.Done():
 	}
-	select {
-	case <-l.granted:
-		return nil // If the lease has ended since, the claim's put finds out.
-	default:
-		c.detach(core.ErrReleased)
-		return cmp.Or(ctx.Err(), context.Cause(l.ctx))
+	c.detach(core.ErrReleased)
+	if err := cmp.Or(ctx.Err(), context.Cause(l.ctx)); !errors.Is(err, core.ErrLost) {
+		return err
 	}
+	return errRetry
 }
 
-// run grants the lease, maintains it, and revokes it. A grant whose reply is lost leaves a lease
-// without keys, which expires.
+// run obtains the first grant, maintains the lease, and revokes the last grant.
 func (l *lease) run() {
-	m, sent := l.m, time.Now()
-	ttl := int64((l.duration + time.Second - 1) / time.Second)
-	reply, err := conn.Call(l.ctx, m.conn, func(ctx context.Context) (*clientv3.LeaseGrantResponse, error) {
-		return m.conn.Client.Grant(ctx, ttl)
-	})
+	m := l.m
+	term, _, err := m.conn.Now(l.ctx, m.cfg.Keys.root())
+	if err == nil || errors.Is(err, fs.ErrPermission) { // A user who has only raw names can hold until the first renewal.
+		err = l.replace(l.ctx, nil, term)
+	}
 	if err == nil {
-		l.id, l.keepAlive, l.renewed = reply.ID, conn.NewKeepAlive(l.ctx, m.conn, reply.ID), sent
 		close(l.granted)
+		m.background.Go(l.tidy)
 		l.maintain()
 	}
 	l.end(err)
@@ -97,7 +121,8 @@ func (l *lease) run() {
 	if m.leases[l.duration] == l {
 		delete(m.leases, l.duration)
 	}
-	revoke := l.id != 0 && !errors.Is(context.Cause(l.ctx), errLeaseEnded)
+	last := l.current
+	revoke := last != nil && !errors.Is(context.Cause(l.ctx), errLeaseEnded)
 	for c := range l.claims {
 		revoke = revoke && c.exportedUntil.IsZero() // An exported hold must outlive its provider.
 	}
@@ -106,32 +131,49 @@ func (l *lease) run() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		_, _ = conn.Call(ctx, m.conn, func(ctx context.Context) (*clientv3.LeaseRevokeResponse, error) {
-			return m.conn.Client.Revoke(ctx, l.id) // If this fails, the lease expires.
+			return m.conn.Client.Revoke(ctx, last.id) // If this fails, the lease expires.
 		})
 	}
 }
 
-// maintain renews the lease for waiters and later attempts, and deletes orphaned keys, until the
-// lease ends or is idle. It lets the engine go first, which renews holds after a third of the lease.
+// maintain renews the lease for waiters and later attempts, until the lease ends or is idle. It lets
+// the engine go first, which renews holds after a third of the lease.
 func (l *lease) maintain() {
 	renewAfter := l.duration / 5 * 2
-	for l.ctx.Err() == nil {
-		var orphans []conn.Write
+	for driver.Sleep(l.ctx, max(renewAfter-age(l.renewedAt()), l.duration/50)) == nil {
+		l.endIfIdle()
+		if age(l.renewedAt()) >= renewAfter {
+			ctx, cancel := context.WithTimeout(l.ctx, l.duration/4)
+			_ = l.renew(ctx) // After a failure the loop retries.
+			cancel()
+		}
+	}
+}
+
+// tidy does what follows a renewal, and what the renewal must not wait for. It moves keys to a new grant,
+// checks the keys that a late put may have replaced, and deletes orphans.
+func (l *lease) tidy() {
+	for {
 		select {
+		case <-l.untidy:
 		case <-l.ctx.Done():
 			return
-		case orphans = <-l.orphans:
-		case <-time.After(max(renewAfter-l.age(), l.duration/50)):
 		}
-		l.endIfIdle()
-		ctx, cancel := context.WithTimeout(l.ctx, l.duration/4)
+		for cmp.Or(l.move(l.ctx, (*claim).isHeld), l.move(l.ctx, anyClaim)) != nil {
+			if driver.Sleep(l.ctx, l.duration/50) != nil {
+				return
+			}
+		}
+		l.verify(l.ctx, l.storedClaims(func(c *claim) bool { return c.resent }))
+		l.m.mu.Lock()
+		orphans := l.orphans
+		l.orphans = nil
+		l.m.mu.Unlock()
 		for _, w := range orphans {
-			_, _ = l.m.batcher.Do(ctx, w) // After a failure the next renewal finds the key again.
+			if _, err := l.m.batcher.Do(l.ctx, w); conn.IsTransient(err) {
+				break // The next renewal finds the keys again.
+			}
 		}
-		if orphans == nil && l.age() >= renewAfter {
-			_ = l.renew(ctx) // After a failure the loop retries.
-		}
-		cancel()
 	}
 }
 
@@ -143,105 +185,151 @@ func (l *lease) endIfIdle() {
 	}
 }
 
+func (l *lease) currentGrant() *grant {
+	l.m.mu.Lock()
+	defer l.m.mu.Unlock()
+	return l.current
+}
+
 func (l *lease) renewedAt() time.Time {
 	l.m.mu.Lock()
 	defer l.m.mu.Unlock()
-	return l.renewed
+	return l.current.renewed
 }
 
-// age returns the time since the last renewal. The wall clock covers a suspended machine.
-func (l *lease) age() time.Duration {
-	at := l.renewedAt()
-	return max(time.Since(at), time.Since(at.Round(0)))
+// age returns the time since t. The wall clock covers a suspended machine.
+func age(t time.Time) time.Duration { return max(time.Since(t), time.Since(t.Round(0))) }
+
+// renewUnlessSince renews the lease unless a renewal was sent after t. Any number of concurrent calls share
+// one renewal that succeeds.
+func (l *lease) renewUnlessSince(ctx context.Context, t time.Time) error {
+	return l.catchingUp.do(ctx, func() error {
+		if at := l.renewedAt(); at.After(t) && at.Round(0).After(t.Round(0)) {
+			return nil
+		}
+		return l.renew(ctx)
+	})
 }
 
-// renew renews the lease, ends the claims whose keys are gone, and finds keys without a claim.
-//
-// Renewals do not go through Raft, so a leader that has been replaced without knowing it may
-// confirm one. So a linearizable read follows, and the renewal counts only if the Raft term is
-// still the same. Then the leader that confirmed it was the real one, and any later leader starts
-// all leases anew.
+// renew renews the current grant, or replaces it. After a replacement a claim is renewed only once it has moved.
 func (l *lease) renew(ctx context.Context) error {
-	if l.ctx.Err() != nil {
-		return context.Cause(l.ctx)
-	}
-	sent, stored := time.Now(), l.storedClaims()
-	term, err := l.keepAlive.Renew(ctx)
-	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		l.end(errLeaseEnded)
-	}
-	if err != nil {
-		return err
-	}
-	listing, err := l.m.conn.TimeToLive(ctx, l.id, clientv3.WithAttachedKeys())
-	if err != nil {
-		return err
-	}
-	read, err := l.m.conn.Get(ctx, l.m.cfg.Keys.root(), clientv3.WithCountOnly())
-	if err != nil {
-		return err
-	}
-	if read.Header.RaftTerm != term {
-		l.keepAlive.Reset()
-		return conn.Transient(errors.New("a member of an earlier Raft term confirmed the renewal"))
-	}
-	keys := make(map[string]bool, len(listing.Keys))
-	for _, key := range listing.Keys {
-		keys[string(key)] = true
-	}
-	for _, c := range stored {
-		if !keys[c.key] || c.resent {
-			if err := c.verify(ctx); err != nil {
-				return err
-			}
+	for began := time.Now(); ; {
+		if l.ctx.Err() != nil {
+			return context.Cause(l.ctx)
+		}
+		// Another call may have replaced the grant by one that is older than this call.
+		g := l.currentGrant()
+		if err := l.renewGrant(ctx, g); l.currentGrant() == g || !l.renewedAt().Before(began) {
+			return err
 		}
 	}
-	l.finishRenewal(sent, keys, read.Header.Revision)
+}
+
+// renewGrant renews a grant, ends the claims whose keys are gone, and finds keys without a claim.
+//
+// Renewals do not go through Raft, so a leader that has been replaced without knowing it may reply. So a
+// linearizable read follows, and the renewal counts only if the Raft term is still that of the grant. Then
+// the leader that confirmed it was the real one, and any later leader starts all leases anew.
+func (l *lease) renewGrant(ctx context.Context, g *grant) error {
+	sent, stored := time.Now(), l.storedClaims(func(c *claim) bool { return c.grant == g })
+	confirmedIn, found, err := g.keepAlive.Renew(ctx)
+	switch {
+	case err != nil:
+		return err
+	case !found && confirmedIn >= g.term: // An earlier leader has never had the lease.
+		return l.endWith(g)
+	case confirmedIn > g.term:
+		return l.replace(ctx, g, confirmedIn)
+	}
+	listing, err := l.m.conn.TimeToLive(ctx, g.id, clientv3.WithAttachedKeys())
+	if err != nil {
+		return err
+	}
+	term, revision, err := l.m.conn.Now(ctx, l.m.cfg.Keys.root())
+	switch {
+	case err != nil:
+		return err
+	case term != g.term || age(l.renewedAt()) >= l.duration: // The leader may have found the lease expired.
+		return l.replace(ctx, g, term)
+	case confirmedIn != term:
+		g.keepAlive.Reset()
+		return conn.Transient(errors.New("a member of an earlier Raft term confirmed the renewal"))
+	}
+	l.verify(ctx, l.finishRenewal(g, sent, stored, listing.Keys, revision))
 	return nil
 }
 
-// storedClaims returns the claims whose keys have been written. It drops exported holds whose time
-// is over, so that their keys become orphans.
-func (l *lease) storedClaims() (stored []*claim) {
+// endWith ends the lease because etcd has ended a grant, unless that grant has been replaced.
+func (l *lease) endWith(g *grant) error {
+	if l.currentGrant() == g {
+		l.end(errLeaseEnded)
+	}
+	return context.Cause(l.ctx)
+}
+
+// verify ends the claims whose keys are gone or were replaced. After a failed read the next renewal asks again.
+func (l *lease) verify(ctx context.Context, claims []*claim) {
+	reads := make([]clientv3.Op, len(claims))
+	for i, c := range claims {
+		reads[i] = clientv3.OpGet(c.key)
+	}
+	for i, read := range l.m.conn.Each(ctx, reads) {
+		if read.Err == nil {
+			claims[i].update(read.Response.GetResponseRange().Kvs)
+		}
+	}
+}
+
+func anyClaim(*claim) bool { return true }
+
+// storedClaims returns the selected claims whose keys have been written. It drops exported holds whose time
+// is over, so that their keys become orphans. selected is called with Manager.mu held.
+func (l *lease) storedClaims(selected func(*claim) bool) (stored []*claim) {
 	l.m.mu.Lock()
 	defer l.m.mu.Unlock()
 	for c := range l.claims {
 		if !c.exportedUntil.IsZero() && time.Now().After(c.exportedUntil) {
 			delete(l.claims, c)
 			c.end(core.ErrReleased)
-		} else if c.revision != 0 {
+		} else if c.stored != nil && selected(c) {
 			stored = append(stored, c)
 		}
 	}
 	return stored
 }
 
-// finishRenewal records a renewal, and requests the deletion of the lease's keys that belong to no
-// claim. Such orphans come from a put that arrived late or twice, or from a release that failed.
-// They would block their objects for as long as the process lives.
+// finishRenewal records a renewal, and returns the stored claims whose keys it has not listed. It requests the
+// deletion of listed keys that belong to no claim. Such orphans come from a put that arrived late or twice,
+// or from a release that failed. They would block their objects for as long as the process lives.
 //
 // A claim is attached before it writes its key. So an import that attaches after this check writes
 // the key after the given revision, and the deletion spares it.
-func (l *lease) finishRenewal(sent time.Time, keys map[string]bool, revision int64) {
+func (l *lease) finishRenewal(g *grant, sent time.Time, stored []*claim, listed [][]byte, revision int64) (missing []*claim) {
+	keys := make(map[string]bool, len(listed))
+	for _, key := range listed {
+		keys[string(key)] = true
+	}
 	l.m.mu.Lock()
 	defer l.m.mu.Unlock()
-	if sent.After(l.renewed) {
-		l.renewed = sent
+	if sent.After(g.renewed) {
+		g.renewed = sent
 	}
+	for _, c := range stored {
+		if c.missing = !keys[c.key]; c.missing {
+			missing = append(missing, c)
+		}
+	}
+	delete(keys, g.key)
 	for c := range l.claims {
 		delete(keys, c.key)
 	}
-	var orphans []conn.Write
+	l.orphans = nil
 	for key := range keys {
-		orphans = append(orphans, deletion(key,
-			clientv3.Compare(clientv3.LeaseValue(key), "=", l.id), clientv3.Compare(clientv3.ModRevision(key), "<", revision+1)))
+		l.orphans = append(l.orphans, deletion(key,
+			clientv3.Compare(clientv3.LeaseValue(key), "=", g.id), clientv3.Compare(clientv3.ModRevision(key), "<", revision+1)))
 	}
-	if orphans != nil {
-		select {
-		case l.orphans <- orphans:
-		default:
-		}
-	}
+	signal(l.untidy)
+	return missing
 }
 
 // deletion returns the write that deletes a key if the conditions are true.
@@ -252,4 +340,9 @@ func deletion(key string, conditions ...clientv3.Cmp) conn.Write {
 // unchanged is the condition that a key still has this modification revision.
 func unchanged(key string, revision int64) clientv3.Cmp {
 	return clientv3.Compare(clientv3.ModRevision(key), "=", revision)
+}
+
+// createdAt is the condition that a key still has this create revision, which a move does not change.
+func createdAt(key string, revision int64) clientv3.Cmp {
+	return clientv3.Compare(clientv3.CreateRevision(key), "=", revision)
 }

@@ -7,6 +7,7 @@
 package locks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -42,12 +43,12 @@ type Manager struct {
 
 	mu      sync.Mutex // also guards the mutable fields of leases and claims
 	leases  map[time.Duration]*lease
-	watches map[string]*watch // by prefix
+	watcher *watcher // nil until the first wait
 }
 
 // New returns a manager, which the caller must close. It sends no request.
 func New(c *conn.Conn, cfg Config) (*Manager, error) {
-	m := &Manager{cfg: cfg, conn: c, leases: make(map[time.Duration]*lease), watches: make(map[string]*watch)}
+	m := &Manager{cfg: cfg, conn: c, leases: make(map[time.Duration]*lease)}
 	var err error
 	m.Engine, err = driver.New(driver.Config{
 		Backend: "etcd", Observer: cfg.Observer, Owner: cfg.Owner, Lease: cfg.Lease, MaxHold: cfg.MaxHold, Renewer: m,
@@ -71,18 +72,43 @@ func (m *Manager) Close() {
 	})
 }
 
+// within returns a context that ends with a history, or when the manager is closed.
+func (m *Manager) within(h *conn.History) (context.Context, context.CancelCauseFunc) {
+	ctx, end := context.WithCancelCause(h.Context())
+	stop := context.AfterFunc(m.ctx, func() { end(core.ErrClosed) })
+	return ctx, func(cause error) {
+		stop()
+		end(cause)
+	}
+}
+
 // Renew implements driver.Renewer. Each lease is renewed once, however many claims it has.
 func (m *Manager) Renew(ctx context.Context, claims []driver.Claim) []error {
+	began := time.Now()
+	failures := make(map[*lease]error)
+	for _, c := range claims {
+		l := c.(*claim).lease
+		if _, done := failures[l]; !done {
+			err := l.renew(ctx)
+			failures[l] = cmp.Or(err, l.move(ctx, (*claim).isHeld))
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	errs := make([]error, len(claims))
-	renewed := make(map[*lease]error)
 	for i, c := range claims {
 		c := c.(*claim)
-		if _, done := renewed[c.lease]; !done {
-			renewed[c.lease] = c.lease.renew(ctx)
-		}
-		if errs[i] = context.Cause(c.ctx); !errors.Is(errs[i], core.ErrLost) {
-			errs[i] = errors.Join(renewed[c.lease], errs[i])
+		if errs[i] = context.Cause(c.ctx); errs[i] == nil && (c.missing || c.grant.renewed.Before(began)) {
+			errs[i] = cmp.Or(failures[c.lease], conn.Transient(errors.New("etcd has not confirmed that the key is on the renewed lease")))
 		}
 	}
 	return errs
+}
+
+// signal puts a value into a channel that has room for one, unless it is there already.
+func signal(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
 }

@@ -29,6 +29,10 @@ type attemptInfo struct {
 
 	// Import tells concurrent imports of one key apart.
 	Import string `json:"import,omitempty"`
+
+	// ID and Token are set once the key has moved to another lease; see [entry.moved].
+	ID    string `json:"id,omitempty"`
+	Token uint64 `json:"token,omitempty"`
 }
 
 func (a attemptInfo) encode() string {
@@ -62,6 +66,8 @@ func (e *entry) token(kind core.Kind, heldAt int64) uint64 {
 	switch {
 	case kind != core.KindLock:
 		return uint64(e.CreateRevision)
+	case e.info().Token != 0:
+		return e.info().Token
 	case e.info().Immediate:
 		return uint64(e.ModRevision)
 	}
@@ -76,7 +82,20 @@ func (e *entry) holder(kind core.Kind) core.Holder {
 }
 
 // id identifies the hold without revealing the key, which is the secret of an export.
-func (e *entry) id() string { return fmt.Sprintf("%x-%d", e.Lease, e.ModRevision) }
+func (e *entry) id() string {
+	return cmp.Or(e.info().ID, fmt.Sprintf("%x-%d", e.Lease, e.ModRevision))
+}
+
+// moved returns the value for the key on another lease, where it has another modification revision. The
+// value keeps what was derived from the two. A second move leaves it as it is.
+func (e *entry) moved() string {
+	info := *e.info()
+	info.ID = e.id()
+	if info.Immediate {
+		info.Immediate, info.Token = false, uint64(e.ModRevision)
+	}
+	return info.encode()
+}
 
 // isLock reports whether this package or a concurrency.Mutex can have written the entry. A Mutex names
 // its key after its lease, and stores no value.

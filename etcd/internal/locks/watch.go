@@ -9,16 +9,23 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/etcd/internal/conn"
 )
 
+// maxDeletions is after how many deletions a watch reads the queue and drops its list of them.
+const maxDeletions = 1024
+
+// A watchState says what a watch may expect from the server.
+type watchState int
+
 const (
-	watchIdleTimeout = 10 * time.Second // how long a watch stays open without waiters
-	maxDeletions     = 1024             // after this many deletions, a watch reads the queue and drops its list of them
+	closed  watchState = iota
+	opening            // the server has not confirmed the watch
+	opened             // the copy may lack a deletion from before that
+	current            // every deletion that the copy lacks is on its way
 )
 
 // A watch keeps a copy of one queue for all of a provider's waiters on that object.
@@ -30,10 +37,10 @@ const (
 // of its own, and has read those with its put. So the copy is the latest read of the queue, less the
 // keys that were deleted since.
 type watch struct {
-	m      *Manager
 	prefix string
+	stop   context.CancelFunc
 
-	mu        sync.Mutex // taken after Manager.mu
+	mu        sync.Mutex // taken after watcher.mu
 	queue     queue      // the keys that existed from readAt to revision
 	readAt    int64
 	revision  int64
@@ -41,13 +48,22 @@ type watch struct {
 	err       error                    // why the copy cannot be updated, or nil
 	waiters   map[string]chan struct{} // by key; receives when the waiter should check again
 	lastUsed  time.Time
+
+	state      watchState
+	stateSince time.Time
+	heardAt    time.Time // of the last event or read
+	missedAt   time.Time // when a read found a deletion that no event has reported since, or zero
 }
 
 // awaitGrant waits until a claim holds, and sets its token. The argument read contains the claim's
 // key. If ctx ends, the error is the last reason for the wait.
 func (m *Manager) awaitGrant(ctx context.Context, c *claim, read snapshot, busy func(error)) error {
 	reason := read.heldError(c.kind)
-	w, wake := m.addWaiter(c, read)
+	all := m.watcherOf(c.lease.history)
+	if all == nil {
+		return errRetry
+	}
+	w, wake := all.addWaiter(c, read)
 	defer w.removeWaiter(c)
 	for {
 		busy(reason)
@@ -68,15 +84,8 @@ func (m *Manager) awaitGrant(ctx context.Context, c *claim, read snapshot, busy 
 	}
 }
 
-func (m *Manager) addWaiter(c *claim, read snapshot) (*watch, <-chan struct{}) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	w := m.watches[c.prefix]
-	if w == nil {
-		w = &watch{m: m, prefix: c.prefix, waiters: make(map[string]chan struct{})}
-		m.watches[c.prefix] = w
-		m.background.Go(w.run)
-	}
+// addWaiter returns a channel that receives when the waiter should check again.
+func (w *watch) addWaiter(c *claim, read snapshot) <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.waiters[c.key] = make(chan struct{}, 1)
@@ -84,7 +93,7 @@ func (m *Manager) addWaiter(c *claim, read snapshot) (*watch, <-chan struct{}) {
 		w.wake(c.key)
 	}
 	w.replace(read)
-	return w, w.waiters[c.key]
+	return w.waiters[c.key]
 }
 
 func (w *watch) removeWaiter(c *claim) {
@@ -99,7 +108,7 @@ func (w *watch) check(c *claim) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch i := w.queue.index(c.key); {
-	case i < 0 || w.queue[i].ModRevision != c.revision:
+	case i < 0 || w.queue[i].CreateRevision != c.created:
 		return errRetry
 	case i < w.queue.holders():
 		c.token = w.queue[i].token(c.kind, w.revision)
@@ -111,96 +120,63 @@ func (w *watch) check(c *claim) error {
 }
 
 // wake wakes a waiter. The caller holds w.mu.
-func (w *watch) wake(key string) {
-	select {
-	case w.waiters[key] <- struct{}{}:
-	default:
-	}
-}
+func (w *watch) wake(key string) { signal(w.waiters[key]) }
 
-// run keeps the copy current until the watch is idle or the provider is closed.
-func (w *watch) run() {
+// follow applies the events of the server's watch, and opens it again after a failure, until ctx ends.
+// A read follows each opening, so no deletion is missed.
+func (w *watch) follow(ctx context.Context, all *watcher) {
 	backoff := driver.Backoff{Min: 20 * time.Millisecond, Max: time.Second}
-	for !w.removeIfIdle() {
-		started := time.Now()
-		w.follow()
+	for {
+		started, stream := time.Now(), all.currentStream()
+		w.setState(opening)
+		stream.Deletions(ctx, w.prefix, func(events []*clientv3.Event) {
+			if events == nil {
+				w.setState(opened)
+				all.noteOpened()
+				all.requestRead(w)
+			} else if w.apply(events) >= maxDeletions {
+				all.requestRead(w)
+			}
+		}, clientv3.WithPrefix())
+		if ctx.Err() != nil && all.ctx.Err() == nil {
+			return // The watch is idle, and the others keep the stream.
+		}
+		w.setState(closed)
+		all.drop(stream) // It keeps its member and its login token, which may be the cause.
+		all.requestRead(w)
 		if time.Since(started) > backoff.Max {
 			backoff.Reset()
 		}
-		if driver.Sleep(w.m.ctx, backoff.Next()) != nil {
+		if driver.Sleep(ctx, backoff.Next()) != nil {
 			return
 		}
 	}
 }
 
-func (w *watch) removeIfIdle() bool {
-	w.m.mu.Lock()
-	defer w.m.mu.Unlock()
-	idle := w.isIdle()
-	if idle {
-		delete(w.m.watches, w.prefix)
-	}
-	return idle
-}
-
-func (w *watch) isIdle() bool {
+func (w *watch) setState(state watchState) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return len(w.waiters) == 0 && time.Since(w.lastUsed) > watchIdleTimeout
+	w.state, w.stateSince, w.missedAt = state, time.Now(), time.Time{}
 }
 
-// follow opens a watch at the server, reads the queue, and applies events. It returns when the
-// watch fails, as after a compaction or when its member has no leader, or is idle.
-//
-// The read comes after the watch has started, so no event is missed. A member that hangs sends no
-// events and no error. So follow polls while there are no events, and gives the watch up if a
-// key has gone. If no watch can be opened, the reads of the retries are the polls.
-func (w *watch) follow() {
-	// Watches with the same metadata share a gRPC stream. A stream of our own does not stay with a
-	// member that hangs, and its errors do not end the application's watches.
-	ctx := metadata.AppendToOutgoingContext(clientv3.WithRequireLeader(w.m.ctx), "distlock-watch", newID())
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	pollEvery := min(w.m.cfg.Lease/3, 2*time.Second)
-	openTimeout := time.AfterFunc(pollEvery, cancel)
-	events := w.m.conn.Client.Watch(ctx, w.prefix, clientv3.WithPrefix(), clientv3.WithFilterPut(), clientv3.WithCreatedNotify())
-	created := <-events
-	openTimeout.Stop()
-	if _, err := w.poll(); err != nil || !created.Created || created.Err() != nil {
-		return
-	}
-	for silence := time.NewTimer(pollEvery); !w.isIdle(); silence.Reset(pollEvery) {
-		select {
-		case response, open := <-events:
-			if !open || response.Err() != nil {
-				return
-			}
-			if w.apply(response.Events) < maxDeletions {
-				continue
-			}
-			if _, err := w.poll(); err != nil {
-				return
-			}
-		case <-silence.C:
-			if missed, err := w.poll(); missed || err != nil {
-				return
-			}
+// setRead records the outcome of a linearizable read of the queue, which was sent at the given time.
+func (w *watch) setRead(read conn.Outcome, sent time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.heardAt = time.Now()
+	if w.err = read.Err; w.err == nil {
+		missed := w.replace(snapshot{newQueue(w.prefix, read.Response.GetResponseRange().Kvs), read.Revision})
+		switch {
+		case sent.Before(w.stateSince):
+		case w.state == opened:
+			w.state = current
+		case w.state == current && missed && w.missedAt.IsZero():
+			w.missedAt = w.heardAt
 		}
-	}
-}
-
-// poll replaces the copy by a linearizable read, and reports whether the copy had missed a deletion.
-func (w *watch) poll() (missed bool, err error) {
-	reply, err := w.m.conn.Get(w.m.ctx, w.prefix, clientv3.WithPrefix())
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.err = err; err == nil {
-		missed = w.replace(snapshot{newQueue(w.prefix, reply.Kvs), reply.Header.Revision})
 	}
 	for key := range w.waiters {
 		w.wake(key)
 	}
-	return missed, err
 }
 
 // replace makes a read the base of the copy, unless the copy is based on a later read. It reports
@@ -227,6 +203,7 @@ func (w *watch) replace(read snapshot) (missed bool) {
 func (w *watch) apply(events []*clientv3.Event) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.heardAt, w.missedAt = time.Now(), time.Time{}
 	known, first := w.revision, len(w.deletions)
 	for _, event := range events {
 		if event.Type == mvccpb.Event_DELETE && event.Kv.ModRevision > known {

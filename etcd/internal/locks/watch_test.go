@@ -31,7 +31,7 @@ func TestReadsAndDeletionsInAnyOrder(t *testing.T) {
 		return func(w *watch, _ *claim) { w.apply(events) }
 	}
 	var wake <-chan struct{}
-	put := func(w *watch, c *claim) { _, wake = w.m.addWaiter(c, read(5, map[string]int64{"holder": 4, "own": 5})) }
+	put := func(w *watch, c *claim) { wake = w.addWaiter(c, read(5, map[string]int64{"holder": 4, "own": 5})) }
 
 	for name, test := range map[string]struct {
 		steps []step
@@ -49,9 +49,8 @@ func TestReadsAndDeletionsInAnyOrder(t *testing.T) {
 		"own deletion before the reply":  {[]step{deleted(6, "own"), deleted(7, "holder"), put}, errRetry, 0},
 		"own key missing in a read":      {[]step{put, polled(8, map[string]int64{"holder": 4})}, errRetry, 0},
 	} {
-		w := &watch{m: new(Manager), waiters: make(map[string]chan struct{})}
-		w.m.watches = map[string]*watch{"": w}
-		c := &claim{Claimer: &Claimer{kind: core.KindLock}, key: "own", revision: 5}
+		w := &watch{waiters: make(map[string]chan struct{})}
+		c := &claim{Claimer: &Claimer{kind: core.KindLock}, key: "own", created: 5}
 		for _, step := range test.steps {
 			step(w, c)
 		}

@@ -38,8 +38,11 @@ func TestCheckWarnsOfTheCluster(t *testing.T) {
 }
 
 func TestCheckWarnsOfALongHistory(t *testing.T) {
-	p, c := newProvider(t, newServer(t))
+	e := newServer(t)
+	p, c := newProvider(t, e)
+	later := c.provider(t, etcd.Options{}) // For p, the revisions go back after the forged reply.
 	require.NotContains(t, warnings(t, p), "compact")
+	require.NotContains(t, warnings(t, later), "compact")
 
 	manyRevisions := func(_ context.Context, message any) error {
 		if reply, ok := message.(*pb.RangeResponse); ok {
@@ -52,7 +55,7 @@ func TestCheckWarnsOfALongHistory(t *testing.T) {
 
 	_, err := c.Compact(t.Context(), 2)
 	require.NoError(t, err)
-	require.NotContains(t, warnings(t, p), "compact")
+	require.NotContains(t, warnings(t, later), "compact")
 }
 
 func TestCheckReportsAlarms(t *testing.T) {

@@ -84,12 +84,12 @@ func TestLateRequestsDoNotHarmAReusedKey(t *testing.T) {
 	l := p.NewRWLock("a")
 	repeatPut := c.recordNextTxn(t, false)
 	reader := acquire(t, core.Reader(l))
-	keys := c.keys(t, "distlock/")
+	keys := c.keys(t, "distlock/rwlock/")
 	repeatDeletion := c.recordNextTxn(t, false)
 	require.NoError(t, reader.Release(t.Context()))
 
 	writer := acquire(t, core.Writer(l))
-	require.Equal(t, keys, c.keys(t, "distlock/"))
+	require.Equal(t, keys, c.keys(t, "distlock/rwlock/"))
 	repeatDeletion()
 	requireHeldElsewhere(t, core.Reader(l))
 	repeatPut()
@@ -105,10 +105,10 @@ func TestTheKeyOfARetriedPutIsNotReused(t *testing.T) {
 	p, c := newProvider(t, newServer(t))
 	c.recordNextTxn(t, true)
 	h := acquire(t, p.NewLock("a"))
-	keys := c.keys(t, "distlock/")
+	keys := c.keys(t, "distlock/lock/")
 	require.NoError(t, h.Release(t.Context()))
 	acquire(t, p.NewLock("a"))
-	require.NotEqual(t, keys, c.keys(t, "distlock/"))
+	require.NotEqual(t, keys, c.keys(t, "distlock/lock/"))
 }
 
 func TestALatePutDoesNotReviveABrokenHold(t *testing.T) {
@@ -136,7 +136,7 @@ func TestACancelledPutIsUndoneAfterItArrives(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 	close(returned)
 	<-arrived
-	eventually(t, "the key is deleted", func() bool { return len(c.keys(t, "distlock/")) == 0 })
+	eventually(t, "the key is deleted", func() bool { return len(c.keys(t, "distlock/lock/")) == 0 })
 }
 
 func TestALateValueIsNotWritten(t *testing.T) {

@@ -55,7 +55,8 @@ func newClient(t *testing.T, addrs ...string) *client {
 	t.Helper()
 	c := new(client)
 	unary := func(ctx context.Context, method string, request, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-		if !strings.HasSuffix(method, "/Status") { // The provider's probe for a connection.
+		// The provider probes for a connection, and puts a key on its lease in the background.
+		if !strings.HasSuffix(method, "/Status") && !strings.HasSuffix(method, "/Put") {
 			c.requests.Add(1)
 		}
 		send := func() error { return invoke(ctx, method, request, reply, cc, opts...) }

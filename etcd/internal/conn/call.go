@@ -1,0 +1,143 @@
+package conn
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+
+	"github.com/distlock/distlock-go/core/driver"
+)
+
+// steadyCopies is how many copies of a request follow each other at the same interval, which gets the
+// request through an election. Then the interval doubles, so that a slow request gets few more.
+const steadyCopies = 10
+
+// Call sends a request and returns its first reply. The request must be idempotent.
+//
+// The client sends requests to the members in turn, and does not notice a member that hangs or is
+// cut off. A proposal that was forwarded to a dead leader gets no reply either. So Call sends the
+// request again while there is no reply, and after a transient error. Earlier attempts stay in
+// flight, or a slow server would never get to reply. A reply from another cluster counts as a transient
+// error; see [History].
+//
+// The error is ctx.Err(), or matches core.ErrUnavailable. Call returns at once if no member is
+// reachable, or the client is closed.
+func Call[T any](caller context.Context, c *Conn, request func(context.Context) (T, error)) (T, error) {
+	return send(caller, c, steadyCopies, func(ctx context.Context) (reply T, err error) {
+		h := c.History()
+		known := h.revision.Load()
+		err = c.withLogin(ctx, func() (err error) {
+			sent := time.Now()
+			if reply, err = request(ctx); err == nil {
+				c.addReplyTime(time.Since(sent))
+			}
+			return err
+		})
+		if err == nil {
+			err = c.accept(ctx, h, known, reply)
+		}
+		return reply, err
+	})
+}
+
+// send is [Call] without the login and the check of the reply. After steady copies of the request, their
+// interval doubles.
+func send[T any](caller context.Context, c *Conn, steady int, request func(context.Context) (T, error)) (T, error) {
+	if err := c.clientClosed(); err != nil {
+		return *new(T), err
+	}
+	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(caller), c.Timeout)
+	defer cancel()
+	defer context.AfterFunc(c.Client.Ctx(), cancel)() // A closed client would retry, and log each attempt.
+
+	deadline, _ := ctx.Deadline()
+	k := call[T]{
+		conn: c, caller: caller, ctx: ctx, cancel: cancel, request: request, replies: make(chan reply[T], 1),
+		resendAfter: c.resendAfter(time.Until(deadline)), steady: steady,
+	}
+
+	// The first attempt needs no goroutine of its own, and usually is the only one.
+	retried := make(chan reply[T], 1)
+	slow := time.AfterFunc(k.resendAfter, func() { retried <- k.retry(0) })
+	r := k.attempt()
+	switch {
+	case !slow.Stop():
+		k.deliver(r)
+		r = <-retried
+	case r.err != nil:
+		k.replies <- r
+		r = k.retry(k.resendAfter)
+	}
+	return r.value, r.err
+}
+
+// A call is the attempts of one [Call].
+type call[T any] struct {
+	conn        *Conn
+	caller, ctx context.Context // ctx also ends with the timeout, and with the call
+	cancel      context.CancelFunc
+	request     func(context.Context) (T, error)
+	replies     chan reply[T]
+	resendAfter time.Duration
+	steady      int
+}
+
+type reply[T any] struct {
+	value T
+	err   error
+}
+
+func (k *call[T]) attempt() (r reply[T]) {
+	if r.err = k.conn.connect(k.ctx); r.err == nil {
+		r.value, r.err = k.request(k.ctx)
+	}
+	return r
+}
+
+func (k *call[T]) deliver(r reply[T]) {
+	select {
+	case k.replies <- r:
+	case <-k.ctx.Done():
+	}
+}
+
+// retry starts further attempts, the first after delay, until it has the result of the call. Then it
+// cancels all attempts.
+func (k *call[T]) retry(delay time.Duration) reply[T] {
+	var attempts sync.WaitGroup
+	defer attempts.Wait()
+	defer k.cancel()
+	backoff := driver.Backoff{Min: 10 * time.Millisecond, Max: k.resendAfter}
+	resend := time.NewTimer(delay)
+	defer resend.Stop()
+	var lastErr error
+	unanswered := 0
+	for {
+		select {
+		case <-resend.C:
+			attempts.Go(func() { k.deliver(k.attempt()) })
+			unanswered++
+			resend.Reset(k.resendAfter << max(0, unanswered-k.steady))
+		case r := <-k.replies:
+			if r.err == nil {
+				return r
+			}
+			if codeOf(r.err) == codes.DeadlineExceeded || k.ctx.Err() != nil {
+				continue // The server may notice the deadline a moment before ctx does.
+			}
+			if lastErr = k.conn.Classify(r.err); !IsTransient(lastErr) || errors.Is(lastErr, errUnreachable) {
+				return reply[T]{err: lastErr}
+			}
+			unanswered = 0
+			resend.Reset(backoff.Next())
+		case <-k.ctx.Done():
+			return reply[T]{err: cmp.Or(k.conn.clientClosed(), lastErr, k.caller.Err(), Transient(fmt.Errorf("no reply from etcd within %v", k.conn.Timeout)))}
+		}
+	}
+}

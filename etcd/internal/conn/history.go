@@ -1,0 +1,111 @@
+package conn
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/distlock/distlock-go/core"
+)
+
+var errHistoryEnded = errors.New("etcd has lost its data or was restored during the request")
+
+// A History is one sequence of revisions of one cluster. It ends when the revisions go back, as after
+// a restore or a restart with an empty disk, or when another cluster has taken the endpoints. Revisions
+// of different histories must never be compared.
+//
+// Revisions that have gone back, and have passed the old ones before the next reply, go unnoticed. That
+// is safe, because each reply is then later than all that is known, and so replaces it.
+type History struct {
+	ctx      context.Context
+	end      context.CancelCauseFunc
+	cluster  atomic.Uint64 // 0 until the first reply has been accepted
+	revision atomic.Int64  // the greatest in a reply or an event
+
+	// Began is why the previous history ended, or nil for the first.
+	Began error
+}
+
+func newHistory(cluster uint64, began error) *History {
+	h := &History{Began: began}
+	h.ctx, h.end = context.WithCancelCause(context.Background())
+	h.cluster.Store(cluster)
+	return h
+}
+
+// Context returns a context that ends with the history, before any reply of the next one is
+// returned. Its cause matches core.ErrLost.
+func (h *History) Context() context.Context { return h.ctx }
+
+// Cluster returns the ID of the cluster, or 0 before the first reply.
+func (h *History) Cluster() uint64 { return h.cluster.Load() }
+
+// owns reports whether a reply may come from the history's cluster. The gRPC proxy leaves the ID out of
+// some replies.
+func (h *History) owns(header *pb.ResponseHeader) bool {
+	return header.GetClusterId() == 0 || header.GetClusterId() == h.Cluster()
+}
+
+func (h *History) advance(revision int64) {
+	for known := h.revision.Load(); known < revision && !h.revision.CompareAndSwap(known, revision); {
+		known = h.revision.Load()
+	}
+}
+
+// History returns the current history.
+func (c *Conn) History() *History { return c.history.Load() }
+
+// endHistory begins the next history, unless h has already ended.
+func (c *Conn) endHistory(h *History, cluster uint64, reason error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.History() == h {
+		h.end(fmt.Errorf("%w: %w", core.ErrLost, reason))
+		c.history.Store(newHistory(cluster, reason))
+	}
+}
+
+// accept returns an error if a reply does not belong to h, whose revision was known when the request was
+// sent. A read or a transaction is linearizable, so within one history its revision is never smaller.
+func (c *Conn) accept(ctx context.Context, h *History, known int64, reply any) error {
+	header, linearizable := headerOf(reply)
+	if !h.owns(header) {
+		if err := c.identify(ctx, h, header.ClusterId); err != nil {
+			return err
+		}
+	}
+	if linearizable && header.Revision < known {
+		c.endHistory(h, h.Cluster(), fmt.Errorf("the revision of etcd went back from %d to %d, as after a restore or a restart with an empty disk", known, header.Revision))
+	}
+	if h.ctx.Err() != nil {
+		return errHistoryEnded
+	}
+	if linearizable {
+		h.advance(header.Revision)
+	}
+	return nil
+}
+
+func headerOf(reply any) (header *pb.ResponseHeader, linearizable bool) {
+	switch r := reply.(type) {
+	case *clientv3.GetResponse:
+		return r.Header, true
+	case *clientv3.TxnResponse:
+		return r.Header, true
+	case *clientv3.PutResponse:
+		return r.Header, true
+	case *clientv3.LeaseGrantResponse:
+		return r.ResponseHeader, false
+	case *clientv3.LeaseTimeToLiveResponse:
+		return r.ResponseHeader, false
+	case *pb.LeaseKeepAliveResponse:
+		return r.Header, false
+	case *clientv3.MemberListResponse:
+		return r.Header, false
+	}
+	return nil, false
+}
