@@ -38,7 +38,7 @@ func New(client *clientv3.Client, opts *Options) (*Provider, error) {
 	if err != nil {
 		return nil, driver.OpError("open", "", err)
 	}
-	p, err := newProvider(conn.New(conn.Config{Client: client, Timeout: o.Timeout}), o)
+	p, err := newProvider(conn.New(conn.Config{Client: client, Timeout: o.Timeout, FixedTimeout: opts != nil && opts.Timeout != 0}), o)
 	return p, driver.OpError("open", "", err)
 }
 

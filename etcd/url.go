@@ -68,6 +68,8 @@ type target struct {
 	url    *lockurl.URL
 	opts   Options
 	client clientv3.Config
+
+	fixedTimeout bool // the user has set it
 }
 
 // tlsParams are the parameters that only etcds: has.
@@ -104,6 +106,7 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 		}
 		t.client.Endpoints = append(t.client.Endpoints, net.JoinHostPort(name, cmp.Or(port, "2379")))
 	}
+	t.fixedTimeout = o.Timeout != 0
 	t.opts, err = o.withDefaults()
 	return t, err
 }
@@ -151,7 +154,7 @@ func (t target) open(ctx context.Context) (p *Provider, err error) {
 	if cfg.TLS != nil { // gRPC checks the certificate against the authority, and ignores ServerName.
 		cfg.DialOptions = append(cfg.DialOptions, grpc.WithAuthority(cfg.TLS.ServerName))
 	}
-	own := conn.Config{Timeout: t.opts.Timeout, Scrub: t.url.Scrub, OwnsClient: true}
+	own := conn.Config{Timeout: t.opts.Timeout, FixedTimeout: t.fixedTimeout, Scrub: t.url.Scrub, OwnsClient: true}
 	if password, _ := t.url.User.Password(); password != "" {
 		own.Login = &conn.Login{User: t.url.User.Username(), Password: password}
 		cfg.DialOptions = append(cfg.DialOptions, grpc.WithPerRPCCredentials(own.Login))
@@ -160,7 +163,8 @@ func (t target) open(ctx context.Context) (p *Provider, err error) {
 		return nil, lockurl.Invalid("%v", t.url.Scrub(err))
 	}
 	c := conn.New(own)
-	if _, err = c.Get(ctx, t.opts.Namespace+"/", clientv3.WithCountOnly()); err == nil {
+	c.AllowLease(t.opts.Lease)
+	if err = c.Reach(ctx, t.opts.Namespace+"/"); err == nil {
 		p, err = newProvider(c, t.opts)
 	} else if !errors.Is(err, core.ErrUnavailable) {
 		err = fmt.Errorf("%w: no reply from etcd: %w", core.ErrUnavailable, err)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -52,14 +51,15 @@ func send[T any](caller context.Context, c *Conn, steady int, request func(conte
 	if err := c.clientClosed(); err != nil {
 		return *new(T), err
 	}
-	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(caller), c.Timeout)
+	timeout := c.timeout()
+	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(caller), timeout)
 	defer cancel()
 	defer context.AfterFunc(c.Client.Ctx(), cancel)() // A closed client would retry, and log each attempt.
 
 	deadline, _ := ctx.Deadline()
 	k := call[T]{
 		conn: c, caller: caller, ctx: ctx, cancel: cancel, request: request, replies: make(chan reply[T], 1),
-		resendAfter: c.resendAfter(time.Until(deadline)), steady: steady,
+		resendAfter: c.resendAfter(time.Until(deadline)), timeout: timeout, steady: steady,
 	}
 
 	// The first attempt needs no goroutine of its own, and usually is the only one.
@@ -85,6 +85,7 @@ type call[T any] struct {
 	request     func(context.Context) (T, error)
 	replies     chan reply[T]
 	resendAfter time.Duration
+	timeout     time.Duration
 	steady      int
 }
 
@@ -94,8 +95,12 @@ type reply[T any] struct {
 }
 
 func (k *call[T]) attempt() (r reply[T]) {
+	sent := time.Now()
 	if r.err = k.conn.connect(k.ctx); r.err == nil {
 		r.value, r.err = k.request(k.ctx)
+	}
+	if r.err == nil {
+		k.conn.Latency.Record(time.Since(sent), false)
 	}
 	return r
 }
@@ -137,7 +142,12 @@ func (k *call[T]) retry(delay time.Duration) reply[T] {
 			unanswered = 0
 			resend.Reset(backoff.Next())
 		case <-k.ctx.Done():
-			return reply[T]{err: cmp.Or(k.conn.clientClosed(), lastErr, k.caller.Err(), Transient(fmt.Errorf("no reply from etcd within %v", k.conn.Timeout)))}
+			err := cmp.Or(k.conn.clientClosed(), lastErr, k.caller.Err())
+			if err == nil {
+				k.conn.Latency.Record(k.timeout, true)
+				err = noReply(k.timeout)
+			}
+			return reply[T]{err: err}
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 )
 
@@ -53,21 +54,19 @@ func (c *Conn) identify(ctx context.Context, h *History, replied uint64) error {
 }
 
 // chooseCluster chooses the cluster that more than half of the endpoints belong to. Without such a majority
-// it keeps the cluster that it has. A first choice may also be the only cluster that replies.
+// it keeps the cluster that it has.
 func (c *Conn) chooseCluster(h *History, replied uint64) error {
+	ctx, cancel := context.WithTimeout(c.ctx, c.timeout()/2)
+	defer cancel()
 	chosen, answers := replied, map[string]uint64(nil)
-	if endpoints := slices.Compact(slices.Sorted(slices.Values(c.Client.Endpoints()))); len(endpoints) > 1 {
-		chosen, answers = c.majority(endpoints)
+	endpoints := slices.Compact(slices.Sorted(slices.Values(c.Client.Endpoints())))
+	if len(endpoints) > 1 {
+		chosen, answers = c.majority(ctx, endpoints)
 	}
 	switch known := h.Cluster(); {
 	case known == 0 && chosen == 0:
-		var all []string
-		agree := true
-		for endpoint, id := range answers {
-			all, agree = append(all, fmt.Sprintf("%s to %x", endpoint, id)), agree && id == replied
-		}
-		if slices.Sort(all); !agree {
-			return fmt.Errorf("the endpoints belong to different etcd clusters (%s), and none has most of them: list only members of one cluster", strings.Join(all, ", "))
+		if err := c.checkMinority(replied, answers, len(endpoints) > 2 && ctx.Err() != nil); err != nil {
+			return err
 		}
 		h.cluster.Store(replied)
 	case known == 0:
@@ -78,10 +77,35 @@ func (c *Conn) chooseCluster(h *History, replied uint64) error {
 	return nil
 }
 
+// checkMinority returns an error unless a cluster may be the first choice although most endpoints have not named
+// it, as when they are down. No endpoint may name another cluster. If the others are silent, they may be
+// serving other processes, so the cluster must not look like a member that has come back alone.
+func (c *Conn) checkMinority(replied uint64, answers map[string]uint64, othersSilent bool) error {
+	var all []string
+	agree := true
+	for endpoint, id := range answers {
+		all, agree = append(all, fmt.Sprintf("%s to %x", endpoint, id)), agree && id == replied
+	}
+	if slices.Sort(all); !agree {
+		return fmt.Errorf("the endpoints belong to different etcd clusters (%s), and none has most of them: list only members of one cluster", strings.Join(all, ", "))
+	}
+	if !othersSilent {
+		return nil
+	}
+	members, err := send(c.ctx, c, steadyCopies, func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.Client.MemberList(ctx) })
+	switch {
+	case err != nil && (IsTransient(err) || c.ctx.Err() != nil):
+		return err
+	case err == nil && (len(members.Members) < 2 || members.Header.ClusterId != replied):
+		return fmt.Errorf("most endpoints do not reply, and the etcd cluster %x may be a member that has come back alone: list only members of one cluster", replied)
+	}
+	return nil // A cluster that refuses the user has not lost its disk.
+}
+
 // majority returns the cluster of more than half of the endpoints as soon as there is one. Otherwise it
-// returns 0, and the clusters of the endpoints that have replied in time.
-func (c *Conn) majority(endpoints []string) (cluster uint64, answers map[string]uint64) {
-	ctx, cancel := context.WithTimeout(c.ctx, c.Timeout/2)
+// returns 0, and the clusters of the endpoints that have replied before ctx ended.
+func (c *Conn) majority(ctx context.Context, endpoints []string) (cluster uint64, answers map[string]uint64) {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var mu sync.Mutex
 	var requests sync.WaitGroup

@@ -31,6 +31,9 @@ type Config struct {
 	Login   *Login            // nil: the client logs in by itself, if at all
 	Scrub   func(error) error // removes passwords from the client's errors; may be nil
 
+	// FixedTimeout keeps Timeout from growing while requests are slow; see [Conn.AllowLease].
+	FixedTimeout bool
+
 	// OwnsClient allows connections beside the client's. They would bypass the wrappers of a user's client.
 	OwnsClient bool
 }
@@ -38,6 +41,7 @@ type Config struct {
 // A Conn wraps a client, which it never changes.
 type Conn struct {
 	Config
+	Latency driver.Latency
 
 	ctx        context.Context // ends with Close
 	cancel     context.CancelFunc
@@ -89,11 +93,21 @@ func (c *Conn) await(ctx context.Context, done <-chan struct{}) error {
 	}
 }
 
+// AllowLease lets the timeout grow to a quarter of a lease while requests are slow, unless it is fixed.
+func (c *Conn) AllowLease(lease time.Duration) {
+	if !c.FixedTimeout {
+		c.Latency.AllowLease(lease)
+	}
+}
+
+// timeout returns how long a request may take now.
+func (c *Conn) timeout() time.Duration { return c.Latency.RequestTimeout(c.Timeout) }
+
 // resendAfter returns how long a request waits for a reply before it is sent again. A cluster that is
 // slow for all requests gets fewer copies: they would keep it overloaded.
 func (c *Conn) resendAfter(left time.Duration) time.Duration {
 	usual := time.Duration(c.replyTime.Load())
-	return max(min(c.Timeout/10, left/4), min(2*usual, c.Timeout/3), 50*time.Millisecond)
+	return max(min(c.Timeout/10, left/4), min(2*usual, c.timeout()/3), 50*time.Millisecond)
 }
 
 // addReplyTime updates replyTime. Of concurrent samples one may get lost.
@@ -129,15 +143,27 @@ func (c *Conn) Status(ctx context.Context, endpoint string) (*pb.StatusResponse,
 
 // Get is a linearizable read, by [Call]. It waits for at most the timeout while too many others are in flight.
 func (c *Conn) Get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	timeout := c.timeout()
 	select {
 	case c.reads <- struct{}{}:
 		defer func() { <-c.reads }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	case <-time.After(c.Timeout):
-		return nil, Transient(fmt.Errorf("no reply from etcd within %v", c.Timeout))
+	case <-time.After(timeout):
+		return nil, noReply(timeout)
 	}
 	return Call(ctx, c, func(ctx context.Context) (*clientv3.GetResponse, error) { return c.Client.Get(ctx, key, opts...) })
+}
+
+// Reach reads a key, for a check of the address and the permissions. After a timeout it tries again if the
+// next one is longer.
+func (c *Conn) Reach(ctx context.Context, key string) error {
+	for {
+		timeout := c.timeout()
+		if _, _, err := c.Now(ctx, key); !errors.Is(err, errNoReply) || c.timeout() <= timeout || c.Client.ActiveConnection().GetState() != connectivity.Ready {
+			return err
+		}
+	}
 }
 
 // Now returns the current Raft term and revision, by a linearizable read of a key that waits for no other.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
@@ -16,12 +17,17 @@ import (
 
 var (
 	errTransient   = errors.New("transient")
+	errNoReply     = errors.New("no reply from etcd")
 	errUnreachable = errors.New("no member of etcd is reachable")
 )
 
 // Transient returns an error that matches core.ErrUnavailable, after which a waiting acquire retries.
 func Transient(err error) error {
 	return driver.MayPass(driver.WithKind(fmt.Errorf("%w: %w", core.ErrUnavailable, err), errTransient))
+}
+
+func noReply(within time.Duration) error {
+	return Transient(fmt.Errorf("%w within %v", errNoReply, within))
 }
 
 // IsTransient reports whether err came from [Transient].

@@ -77,6 +77,7 @@ func (m *Manager) attach(ctx context.Context, c *claim, duration time.Duration) 
 		}
 		l.ctx, l.end = m.within(l.history)
 		m.leases[duration] = l
+		m.conn.AllowLease(duration)
 		m.background.Go(l.run)
 	}
 	c.lease, c.grant = l, l.current

@@ -52,11 +52,12 @@ func New(c *conn.Conn, cfg Config) (*Manager, error) {
 	var err error
 	m.Engine, err = driver.New(driver.Config{
 		Backend: "etcd", Observer: cfg.Observer, Owner: cfg.Owner, Lease: cfg.Lease, MaxHold: cfg.MaxHold, Renewer: m,
-		ServerQueue: true, ReleaseTimeout: c.Timeout,
+		ServerQueue: true, ReleaseTimeout: c.Timeout, Latency: &c.Latency,
 	})
 	if err != nil {
 		return nil, err
 	}
+	c.AllowLease(cfg.Lease)
 	m.batcher = conn.NewBatcher(c)
 	m.ctx, m.cancel = context.WithCancelCause(context.Background())
 	return m, nil

@@ -4,10 +4,12 @@ package etcdtest
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -74,7 +76,7 @@ func awaitWritesToLeader(t *testing.T, e *testenv.Etcd, p *etcd.Provider, failed
 		atFollowers := func() (counts string) {
 			for _, m := range e.Members {
 				if m != leader && !slices.Contains(failed, m) {
-					counts += transactionCount(t, m)
+					counts += fmt.Sprintln(requestCount(t, m, "Txn"))
 				}
 			}
 			return counts
@@ -89,8 +91,8 @@ func awaitWritesToLeader(t *testing.T, e *testenv.Etcd, p *etcd.Provider, failed
 	})
 }
 
-// transactionCount returns the line of a member's metrics that counts the transactions it has received.
-func transactionCount(t *testing.T, m *testenv.EtcdMember) string {
+// requestCount returns how many requests or streams of a method a member has received since its start.
+func requestCount(t *testing.T, m *testenv.EtcdMember, method string) int {
 	t.Helper()
 	request, err := http.NewRequestWithContext(testContext(t), http.MethodGet, m.URL()+"/metrics", nil)
 	require.NoError(t, err)
@@ -100,9 +102,11 @@ func transactionCount(t *testing.T, m *testenv.EtcdMember) string {
 	defer response.Body.Close()
 	metrics, err := io.ReadAll(response.Body)
 	require.NoError(t, err)
-	line := regexp.MustCompile(`grpc_server_started_total\{grpc_method="Txn".*`).Find(metrics)
+	line := regexp.MustCompile(`grpc_server_started_total\{grpc_method="` + method + `".* (\d+)`).FindSubmatch(metrics)
 	require.NotEmpty(t, line)
-	return string(line)
+	count, err := strconv.Atoi(string(line[1]))
+	require.NoError(t, err)
+	return count
 }
 
 func TestAWaitOutlastsAnOutage(t *testing.T) {

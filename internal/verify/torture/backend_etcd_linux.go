@@ -63,19 +63,13 @@ func (b *backend) etcd(ctx context.Context) error {
 	b.partitionsAll = true
 	b.enableExports()
 
-	// Old leaders may revoke live leases when they resume, and nobody can be notified before the
-	// next renewal. The setting shows in the report; -set leader_pause=strict finds the bug.
-	pauseMode := "strict"
-	if old && b.roundSettings.pool.fixed["leader_pause"] != pauseMode {
-		pauseMode = "may-revoke-leases"
-	}
 	b.roundSettings.pick("version", status.Version)
-	b.faults = c.faults(b.roundSettings.pick("leader_pause", pauseMode) == "strict")
+	b.faults = c.faults()
 	b.waitHealthy, b.leftovers = c.Wait, c.leftovers
 	return nil
 }
 
-func (c etcdCluster) faults(strictPause bool) faults {
+func (c etcdCluster) faults() faults {
 	ctx := context.Background()
 	leader := func(name string, weight int, do func(*testenv.EtcdMember) error) fault {
 		return fault{faultKind{classFailover, name}, weight, func() error {
@@ -103,13 +97,14 @@ func (c etcdCluster) faults(strictPause bool) faults {
 			defer c.Heal()
 			return outage(m)
 		}),
-		leader("the leader paused", 3, func(m *testenv.EtcdMember) error {
-			err := errors.Join(m.Pause(), outage(m))
-			if !strictPause {
-				c.backend.allowEarlyExpiry(etcdLease)
-			}
+		leader("the leader paused", 1, func(m *testenv.EtcdMember) error { return errors.Join(m.Pause(), outage(m), m.Continue()) }),
+		// The leader may then revoke all leases that it knew, which the next leader has renewed.
+		leader("the leader paused for longer than a lease", 3, func(m *testenv.EtcdMember) error {
+			err := m.Pause()
+			time.Sleep(etcdLease + rand.N(etcdLease))
 			return errors.Join(err, m.Continue())
 		}),
+		{faultKind{classServer, "one endpoint leads to another cluster"}, 2, c.mixUpClusters},
 		{faultKind{classServer, "all members killed and started"}, 1, func() (err error) {
 			for _, m := range c.Members {
 				err = errors.Join(err, m.Kill())
@@ -127,6 +122,20 @@ func (c etcdCluster) faults(strictPause bool) faults {
 		{faultKind{classData, "the history compacted"}, 2, c.compact},
 		c.backend.breakFault(),
 	}
+}
+
+// mixUpClusters lets one endpoint lead to an empty cluster for up to three leases, as if its member had lost its
+// disk and come back alone. A loss of all data is left out, because tokens then go back.
+func (c etcdCluster) mixUpClusters() error {
+	stray, err := testenv.StartEtcd(context.Background(), testenv.EtcdConfig{})
+	if err != nil {
+		return err
+	}
+	i := rand.IntN(len(c.Members))
+	c.backend.networks[i].redirect(stray.Addrs()[0])
+	time.Sleep(etcdLease + rand.N(2*etcdLease))
+	c.backend.networks[i].redirect(c.Members[i].Addr())
+	return stray.Close()
 }
 
 func (c etcdCluster) compact() error {

@@ -13,10 +13,9 @@ import (
 // A network leads to one server. Each process has its own link. A fault of the network applies to
 // the links that exist when it begins.
 type network struct {
+	mu     sync.Mutex
 	server string // its address
-
-	mu    sync.Mutex
-	links map[*link]bool
+	links  map[*link]bool
 }
 
 // A link is the proxy between one process and one server.
@@ -30,13 +29,13 @@ type link struct {
 
 // connect returns a link that listens on an address of this machine.
 func (n *network) connect(ip string) (*link, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	proxy, err := faultproxy.StartOn(ip, n.server)
 	if err != nil {
 		return nil, err
 	}
 	w := &link{Proxy: proxy, network: n}
-	n.mu.Lock()
-	defer n.mu.Unlock()
 	n.links[w] = true
 	return w, nil
 }
@@ -62,6 +61,17 @@ func (n *network) cut() error {
 		w.Cut()
 	}
 	return nil
+}
+
+// redirect leads all links, also later ones, to another server, and resets their connections.
+func (n *network) redirect(server string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.server = server
+	for w := range n.links {
+		w.SetTarget(server)
+		w.Cut()
+	}
 }
 
 // slow adds latency for a while.

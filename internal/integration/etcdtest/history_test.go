@@ -1,0 +1,111 @@
+//go:build unix
+
+package etcdtest
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/etcd"
+	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
+)
+
+// The waiter's copy of the queue is from a later revision than any that the new cluster has.
+func TestNothingOutlastsALossOfAllData(t *testing.T) {
+	t.Parallel()
+	for reason, token := range map[string]string{"went back from": "", "was replaced": "restored"} {
+		t.Run(reason, func(t *testing.T) {
+			e := newServer(t)
+			url := "etcd://" + e.Addrs()[0]
+			a, b, c := open(t, url, nil), open(t, url, nil), newClient(t, e.Addrs()...)
+			write := func(n int) {
+				for range n {
+					_, err := c.Put(testContext(t), "other", "")
+					require.NoError(t, err)
+				}
+			}
+			old, h := acquire(t, b.NewLock("old")), acquire(t, a.NewLock("job"))
+			granted := startWait(t, a, b.NewLock("job"))
+			write(50)
+			require.NoError(t, h.Release(testContext(t)))
+			require.NoError(t, granted().Release(testContext(t)))
+
+			require.NoError(t, e.Wipe(t.Context(), token))
+			write(5)
+			awaitReplies(t, a, b)
+			requireLost(t, old, "etcd")
+
+			h = acquire(t, a.NewLock("job"))
+			granted = startWait(t, a, b.NewLock("job"))
+			eventually(t, "the second process waits", func() bool {
+				activity, _ := core.ActivityOf(b)
+				require.Empty(t, activity.Holds)
+				return len(activity.Waits) == 1
+			})
+			require.Contains(t, warnings(t, b), reason)
+			write(1)
+			require.NoError(t, h.Release(testContext(t)))
+			require.Greater(t, granted().Token(), h.Token())
+			require.NoError(t, core.Do(testContext(t), a.NewLock("old"), func(context.Context) error { return nil }))
+		})
+	}
+}
+
+func TestEndpointsOfTwoClustersAreRefused(t *testing.T) {
+	a, b := newServer(t), testenv.NewEtcd(t, testenv.EtcdConfig{Password: "s3cr3t"})
+	eventually(t, "the error names the cause", func() bool { // A stall may hide an endpoint.
+		p, err := etcd.Open(testContext(t), fmt.Sprintf("etcd://root:s3cr3t@%s,%s?timeout=500ms", a.Addrs()[0], b.Addrs()[0]), nil)
+		if err == nil {
+			p.Close()
+		}
+		return err != nil && strings.Contains(err.Error(), "different etcd clusters")
+	})
+}
+
+func TestNightlyAMemberThatComesBackAloneIsIgnored(t *testing.T) {
+	t.Parallel()
+	e := testenv.NewEtcd(t, testenv.EtcdConfig{Members: 3, ElectionTimeout: time.Second})
+	holder := open(t, "etcd://"+strings.Join(e.Addrs(), ","), nil)
+	h := acquire(t, holder.NewLock("a"))
+	stray := e.Members[0]
+	require.NoError(t, e.Secede(t.Context(), stray))
+	_, err := e.Leader(t.Context(), stray)
+	require.NoError(t, err)
+
+	// The stray member is the nearest, and replies first.
+	far := []*faultproxy.Proxy{faultproxy.New(t, e.Members[1].Addr()), faultproxy.New(t, e.Members[2].Addr())}
+	for _, proxy := range far {
+		proxy.SetRoundTrip(40 * time.Millisecond)
+	}
+	endpoints := []string{stray.Addr(), far[0].Addr(), far[1].Addr()}
+	url := "etcd://" + strings.Join(endpoints, ",")
+	for _, p := range []*etcd.Provider{open(t, url, nil), newClient(t, endpoints...).provider(t, etcd.Options{})} {
+		for range 6 {
+			requireHeldElsewhere(t, p.NewLock("a"))
+		}
+		require.Contains(t, warnings(t, p), stray.Addr()+" belongs to another cluster")
+		granted := startWait(t, holder, p.NewLock("a"))
+		for range 6 {
+			eventually(t, "the hold is renewed", func() bool { return renew(t, holder) == nil })
+		}
+		require.NoError(t, h.Release(testContext(t)))
+		require.NoError(t, granted().Release(testContext(t)))
+		h = acquire(t, holder.NewLock("a"))
+	}
+
+	for _, proxy := range far {
+		proxy.BlackHole()
+	}
+	eventually(t, "the error names the cause", func() bool {
+		_, err := etcd.Open(testContext(t), url+"?timeout=2s", nil)
+		require.ErrorIs(t, err, core.ErrUnavailable)
+		return strings.Contains(err.Error(), "come back alone")
+	})
+}
