@@ -4,7 +4,8 @@
 //	p, err := etcd.New(client, nil) // over the application's own *clientv3.Client
 //
 // Everything that decides who holds a lock is committed by a majority of the members. So a lock is
-// never granted twice and fencing tokens never go back, also across a failover.
+// never granted twice and fencing tokens never go back, also across a failover, as long as the cluster
+// keeps its data.
 //
 // # What a hold rests on
 //
@@ -12,11 +13,14 @@
 // object are its queue, in the order in which etcd created them. If the process dies, is paused or
 // loses the network, the lease expires and etcd deletes the keys. The provider counts the lease from
 // before it sent the last successful renewal, so the handle reports the loss before anybody else can
-// hold. A hold survives an election or an outage that ends before that. A hold whose key was deleted
-// or whose lease was revoked is reported as lost at the next renewal, within a third of the lease.
+// hold. A hold survives an election or an outage that ends before that. A hold whose lease was revoked
+// is reported as lost at once, and one whose key was deleted at the next renewal, within a third of the lease.
 //
-// Servers before 3.4.31 and 3.5.13 have a bug: a leader that hangs for most of a lease may revoke
-// live leases when it resumes. [Provider.Check] warns of these versions.
+// In every version of etcd, a leader that was paused may revoke the leases that it knew when it resumes.
+// So after each election the provider moves its keys to a new lease, before it counts a renewal.
+//
+// The provider uses only the cluster that most of its endpoints belong to. If that cluster's revisions go
+// back or its ID changes, as after a restore, all holds are lost and all waits start again.
 //
 // # Tokens and waiting
 //

@@ -42,7 +42,7 @@ would make locks unsafe, slow or impossible. Each problem is shown with its fix:
               the line "jobs" says whether a restart would forget jobs
   RedLock     the same for each server; servers that are down or do not vote yet,
               that forget votes in a crash, or whose clocks differ
-  etcd        no compaction, members that are down, a version with a lease bug
+  etcd        no compaction, members that are down or belong to another cluster
   Kubernetes  missing permissions
   MongoDB     an arbiter, a lease that is too short for an election
 

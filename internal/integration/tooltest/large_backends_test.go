@@ -29,7 +29,7 @@ func TestToolOnLargeBackends(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			url := url(t)
-			out, _ := command(t, url, "doctor", "--json").Output() // It exits with 1 if it warns of an old server.
+			out, _ := command(t, url, "doctor", "--json").Output() // It exits with 1 if it warns of the server.
 			var report healthCheck
 			require.NoError(t, json.Unmarshal(out, &report))
 			require.Contains(t, []string{"healthy", "warnings"}, report.Verdict)
