@@ -182,6 +182,10 @@ test-local: ## Run the tests that need no server, on whatever system this is
 .PHONY: matrix
 matrix: matrix-postgres matrix-redis ## Run the tests of postgres and redis with every available server version
 
+.PHONY: matrix-mongodb
+matrix-mongodb: testenv ## Run the MongoDB tests against MongoDB 6.0, or other versions from conda-forge (VERSIONS="6.0 7.0", TESTFLAGS=)
+	VERSIONS="$(VERSIONS)" TESTFLAGS="$(TESTFLAGS)" bash internal/platforms/matrix/mongodb.sh
+
 .PHONY: matrix-postgres
 matrix-postgres: ## Run the PostgreSQL tests against PostgreSQL 13 to 18 (VERSIONS="13 18", TESTFLAGS=)
 	VERSIONS="$(VERSIONS)" TESTFLAGS="$(TESTFLAGS)" bash internal/platforms/matrix/postgres.sh

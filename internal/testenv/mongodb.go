@@ -41,7 +41,7 @@ var mongodbProduct = product{
 	installHint:  "micromamba install -c conda-forge mongodb, or set " + MongoDBBinVar + " or " + MongoDBVar,
 }
 
-// mongoSetName is the name of every replica set.
+// mongoSetName is the name of every replica set that is not part of a sharded cluster.
 const mongoSetName = "distlock"
 
 // MongoDBConfig configures a MongoDB deployment. The zero value is a replica set of one member that
@@ -62,6 +62,12 @@ type MongoDBConfig struct {
 
 	// Env has further environment variables, for each member.
 	Env []map[string]string
+
+	// TLS, if set, makes the members also accept connections with TLS, which need a client certificate.
+	TLS *Certificates
+
+	setName string   // "" means mongoSetName
+	args    []string // further arguments of each member
 }
 
 // MongoDB is a private MongoDB deployment.
@@ -136,7 +142,7 @@ func (d *MongoDB) start(ctx context.Context, loc location, cfg MongoDBConfig) (e
 	}
 	if !cfg.Standalone {
 		election := int(cmp.Or(cfg.ElectionTimeout, time.Minute).Milliseconds())
-		if _, err := mongoCommand(ctx, d.Members[0].Addr(), bsonDoc{"replSetInitiate", bsonDoc{"_id", mongoSetName, "members", members, "settings", bsonDoc{
+		if _, err := mongoCommand(ctx, d.Members[0].Addr(), bsonDoc{"replSetInitiate", bsonDoc{"_id", cmp.Or(cfg.setName, mongoSetName), "members", members, "settings", bsonDoc{
 			"electionTimeoutMillis", election, "heartbeatIntervalMillis", min(election/4, 500),
 			"catchUpTimeoutMillis", 0, // A new primary serves at once, and whatever it lacks is rolled back.
 		}}}); err != nil {
@@ -164,6 +170,9 @@ func mongodProgram(cfg MongoDBConfig, i, port int) program {
 	if i < len(cfg.Env) {
 		p.env = cfg.Env[i]
 	}
+	if c := cfg.TLS; c != nil {
+		p.files["ca.pem"], p.files["server.pem"] = c.CA, c.ServerCert+c.ServerKey
+	}
 	p.args = func(dir string) []string {
 		args := []string{
 			"--dbpath", dir, "--bind_ip", "127.0.0.1", "--port", strconv.Itoa(port), "--nounixsocket", "--quiet",
@@ -173,7 +182,7 @@ func mongodProgram(cfg MongoDBConfig, i, port int) program {
 			"--setParameter", "scramIterationCount=5000", "--setParameter", "scramSHA256IterationCount=5000",
 		}
 		if !cfg.Standalone {
-			args = append(args, "--replSet", mongoSetName, "--oplogSize", "200",
+			args = append(args, "--replSet", cmp.Or(cfg.setName, mongoSetName), "--oplogSize", "200",
 				"--setParameter", "oplogNetworkTimeoutBufferSeconds=1", // Members soon leave a paused primary.
 				"--setParameter", "replWriterThreadCount=1", // Each batch of the oplog wakes all of them.
 				"--setParameter", "shutdownTimeoutMillisForSignaledShutdown=100")
@@ -181,7 +190,10 @@ func mongodProgram(cfg MongoDBConfig, i, port int) program {
 		if cfg.Password != "" {
 			args = append(args, "--keyFile", "keyfile") // It implies --auth.
 		}
-		return args
+		if cfg.TLS != nil {
+			args = append(args, "--tlsMode", "allowTLS", "--tlsCAFile", "ca.pem", "--tlsCertificateKeyFile", "server.pem")
+		}
+		return append(args, cfg.args...)
 	}
 	return p
 }

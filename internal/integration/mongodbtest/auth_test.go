@@ -4,6 +4,9 @@ package mongodbtest
 
 import (
 	"io/fs"
+	"net/url"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -71,4 +74,43 @@ func TestPasswordsAndRoles(t *testing.T) {
 	h, granted := acquire(t, locker, "x"), queue(t, noStream, "x")
 	require.NoError(t, h.Release(t.Context()))
 	granted()
+}
+
+// The user is the subject of a client certificate, and the URL is as a client program prints it.
+func TestNightlyCertificateLogin(t *testing.T) {
+	t.Parallel()
+	certificates, err := testenv.NewCertificates()
+	require.NoError(t, err)
+	other, err := testenv.NewCertificates()
+	require.NoError(t, err)
+	set := testenv.NewMongoDB(t, testenv.MongoDBConfig{Password: "hunter2", TLS: certificates})
+	admin := connect(t, byURL(strings.Replace(set.URL(), "//", "//root:hunter2@", 1)+"&authSource=admin"))
+	require.NoError(t, admin.Database("$external").RunCommand(t.Context(), bson.D{
+		{Key: "createUser", Value: "CN=root"}, {Key: "roles", Value: bson.A{bson.M{"role": "readWrite", "db": "test"}}},
+	}).Err())
+	file := func(text string) string {
+		path := filepath.Join(t.TempDir(), "file.pem")
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+		return url.QueryEscape(path)
+	}
+	open := func(authority *testenv.Certificates) *mongodb.Provider {
+		p, err := mongodb.Open(t.Context(), set.URL()+"&authMechanism=MONGODB-X509&authSource=%24external&tls=true&3t.uriVersion=3&serverSelectionTimeoutMS=4000"+
+			"&tlsCAFile="+file(authority.CA)+"&tlsCertificateKeyFile="+file(certificates.ClientCert+certificates.ClientKey), &mongodb.Options{Lease: longLease})
+		require.NoError(t, err)
+		t.Cleanup(func() { p.Close() })
+		return p
+	}
+
+	a, b := open(certificates), open(certificates)
+	h, granted := acquire(t, a, "x"), queue(t, b, "x")
+	require.NoError(t, h.Release(t.Context()))
+	require.Greater(t, granted().Token(), h.Token())
+	report, err := a.Check(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, "are woken by a change stream", report.Facts["waiters"])
+	require.Contains(t, strings.Join(report.Warnings, "\n"), `ignores these parameters of the URL: ["3t.uriVersion"]`)
+
+	_, err = core.Within(open(other).NewLock("y"), hangLimit).Acquire(t.Context())
+	require.ErrorIs(t, err, fs.ErrPermission)
+	require.ErrorContains(t, err, "tlsCAFile")
 }
