@@ -41,6 +41,8 @@ the same account twice: distlock: acquire all "transfer: account 1": invalid: th
 	"fencing": fenced("HTTP store"),
 	"cron": `of 3 replicas, 1 failed, 1 took over and 1 skipped the job
 status: succeeded at attempt 2
+attempt 2: succeeded
+attempt 1: disk full
 `,
 	"stampede": `20 of 20 callers have the value, which was computed 1 time(s)
 `,

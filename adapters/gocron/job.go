@@ -63,7 +63,8 @@ type Options struct {
 // gocron start the job again if the other host fails, dies or is shut down.
 //
 // The last tick before a [gocron.WithStopAt] is an exception, because gocron removes the job when that
-// tick begins. The hosts then wait in gocron, and a shutdown does not end fn's context.
+// tick begins. The hosts then wait in gocron, and a shutdown does not end fn's context. In
+// singleton mode, or with [gocron.LimitModeWait], gocron may drop that tick.
 //
 // gocron receives the error of fn, or the reason why the job could not be run; see
 // [gocron.AfterJobRunsWithError]. A tick that another host runs is not an error, unless that

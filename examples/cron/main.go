@@ -33,7 +33,7 @@ func run(ctx context.Context) error {
 	}
 	defer p.Close()
 
-	job := distlock.NewJob(p, "example-report", distlock.Daily(time.UTC), &distlock.JobOptions{Attempts: 3})
+	job := distlock.NewJob(p, "example-report", distlock.Daily(time.UTC), &distlock.JobOptions{Attempts: 3, MaxTime: time.Hour})
 	if err := job.Reset(ctx); err != nil { // Otherwise this example could run only once a day.
 		return err
 	}
@@ -70,5 +70,13 @@ func run(ctx context.Context) error {
 		return err
 	}
 	fmt.Printf("status: %s at attempt %d\n", status.State, status.LastRun.Attempt)
+
+	history, err := job.History(ctx) // The newest first. It also has the attempts before the reset.
+	if err != nil {
+		return err
+	}
+	for _, run := range history[:min(len(history), failed+ran)] {
+		fmt.Printf("attempt %d: %s\n", run.Attempt, cmp.Or(run.Error, string(run.Outcome)))
+	}
 	return nil
 }

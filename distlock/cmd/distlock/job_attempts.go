@@ -33,6 +33,10 @@ func (a *jobAttempts) attempt(ctx context.Context) error {
 	r.running = distlock.SlotFromContext(ctx)
 	a.child, a.ended = r.runChild(a.path, distlock.HandleFromContext(ctx), a.signals)
 	stoppedBy := a.child.stoppedBy
+	select {
+	case stoppedBy = <-a.signals: // systemd signals all processes at once, so the command may have exited first.
+	default:
+	}
 	// On a terminal, Ctrl-C may reach only the command.
 	exit, _ := errors.AsType[*exitError](a.ended)
 	if a.ended != nil && stoppedBy != nil || exit != nil && exit.signal == syscall.SIGINT || a.child.survivors != "" {
@@ -40,7 +44,9 @@ func (a *jobAttempts) attempt(ctx context.Context) error {
 	} else if r.retryDelay > 0 {
 		a.stopListening = onSignal(a.signals, a.cancel)
 	}
-	switch {
+	switch cause := context.Cause(ctx); {
+	case errors.Is(cause, distlock.ErrTimedOut):
+		return commandError{&exitError{code: codeTimedOut, err: cause}}
 	case a.ended != nil:
 		return commandError{a.ended}
 	case stoppedBy != nil && stoppedBy != syscall.SIGHUP: // SIGHUP often asks only for a reload.
@@ -83,6 +89,8 @@ func (e commandError) Error() string {
 	}
 	return e.ended.Error()
 }
+
+func (e commandError) Unwrap() error { return e.ended }
 
 // ExitCode is what distlock.Job looks for.
 func (e commandError) ExitCode() int {
