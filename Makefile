@@ -60,9 +60,9 @@ BENCHTIME ?= 1s
 # What to torture, and how long: make torture BACKEND=redis FOR=10m
 torture: BACKEND ?= file postgres redis redis-sentinel redis-cluster redlock sqldb sqldb-postgres sqldb-sqlite
 
-# make torture takes these only if BACKEND names them. Each has a build tag of its name, and slower
-# fault rates, because its leases must outlast an election.
-TORTURE_SLOW := $(LARGE)
+# make torture takes the LARGE backends only if BACKEND names them. They have slower fault rates, because
+# their leases must outlast an election.
+TORTURE_TAGS = sqlite alldrivers $(foreach b,$(LARGE),$(if $(filter $(b),$(BACKEND)),$(b),no$(b)))
 
 # Which fuzz targets to run: make fuzz FUZZ='Keys|Names' BUT=Seal FOR=1000000x
 FUZZ      ?=
@@ -223,18 +223,18 @@ picture: testenv ## Record three hosts that share one job, and draw docs/three-h
 .PHONY: torture
 torture: FOR ?= 1m
 torture: ## Kill and pause processes and servers under load, and check that no handle claims a lock it does not have (BACKEND=, FOR=)
-	@$(GO) build -tags='sqlite $(filter $(TORTURE_SLOW),$(BACKEND))' -o $(CACHE)/torture ./internal/verify/torture/cmd/torture
+	@$(GO) build -tags='$(TORTURE_TAGS)' -o $(CACHE)/torture ./internal/verify/torture/cmd/torture
 	@for b in $(BACKEND); do $(CACHE)/torture -backend $$b -for $(FOR) -times; done
 
 .PHONY: torture-long
-torture-long: BACKEND ?= file postgres redis redis-sentinel redis-cluster redlock sqldb sqldb-postgres sqldb-sqlite $(TORTURE_SLOW)
+torture-long: BACKEND ?= file postgres redis redis-sentinel redis-cluster redlock sqldb sqldb-postgres sqldb-sqlite $(LARGE)
 torture-long: KILLS ?= 200
 torture-long: ## Torture each backend until KILLS processes were killed, half of them while holding, and others were paused and cut off (BACKEND=, KILLS=)
-	@$(GO) build -tags='sqlite $(filter $(TORTURE_SLOW),$(BACKEND))' -o $(CACHE)/torture ./internal/verify/torture/cmd/torture
+	@$(GO) build -tags='$(TORTURE_TAGS)' -o $(CACHE)/torture ./internal/verify/torture/cmd/torture
 	@bad=0; \
 	run() { $(CACHE)/torture -for 15m -backend "$$@" || bad=1; }; \
-	for b in $(filter-out $(TORTURE_SLOW),$(BACKEND)); do run $$b -kills $(KILLS) -stops $$(($(KILLS) / 10)) -sessions $$(($(KILLS) / 20)) -kill 40ms -stop 400ms -harm 500ms; done; \
-	for b in $(filter $(TORTURE_SLOW),$(BACKEND)); do run $$b -kills $(KILLS) -stops $$(($(KILLS) / 40)); done; \
+	for b in $(filter-out $(LARGE),$(BACKEND)); do run $$b -kills $(KILLS) -stops $$(($(KILLS) / 10)) -sessions $$(($(KILLS) / 20)) -kill 40ms -stop 400ms -harm 500ms; done; \
+	for b in $(filter $(LARGE),$(BACKEND)); do run $$b -kills $(KILLS) -stops $$(($(KILLS) / 40)); done; \
 	for b in $(filter redis redlock,$(BACKEND)); do run $$b -stops $$(($(KILLS) / 10)) -kill 0 -stop 100ms -harm 0 -cut 0; done; \
 	exit $$bad
 

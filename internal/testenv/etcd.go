@@ -310,6 +310,17 @@ func (e *Etcd) Leader(ctx context.Context, except ...*EtcdMember) (leader *EtcdM
 	return leader, err
 }
 
+// WaitLeaderless returns when a member has noticed that it has no leader.
+func (e *Etcd) WaitLeaderless(ctx context.Context, m *EtcdMember) error {
+	return retry(ctx, startTimeout, func(ctx context.Context) error {
+		metrics, err := e.request(ctx, http.MethodGet, m.URL()+"/metrics", "")
+		if err == nil && !strings.Contains(metrics, "\netcd_server_has_leader 0\n") {
+			err = errors.New("testenv: etcd still has a leader")
+		}
+		return err
+	})
+}
+
 // Isolate cuts a member off from the other members until [Etcd.Heal]. Clients still reach the
 // member. The cluster must be [EtcdConfig.Partitionable].
 func (e *Etcd) Isolate(m *EtcdMember) { e.network.isolate(slices.Index(e.Members, m)) }

@@ -192,6 +192,9 @@ func (k *Kubernetes) send(ctx context.Context, method, addrAndPath, patch string
 	return body, err
 }
 
+// Authority returns the certificate that clients must trust.
+func (k *Kubernetes) Authority() string { return k.certificates.CA }
+
 // Kubeconfig returns the path of the administrator's kubeconfig.
 func (k *Kubernetes) Kubeconfig() string { return filepath.Join(k.dir, "config") }
 

@@ -66,6 +66,9 @@ type MongoDBConfig struct {
 	// TLS, if set, makes the members also accept connections with TLS, which need a client certificate.
 	TLS *Certificates
 
+	// AnonymousTLS makes that certificate optional.
+	AnonymousTLS bool
+
 	setName string   // "" means mongoSetName
 	args    []string // further arguments of each member
 }
@@ -193,6 +196,9 @@ func mongodProgram(cfg MongoDBConfig, i, port int) program {
 		if cfg.TLS != nil {
 			args = append(args, "--tlsMode", "allowTLS", "--tlsCAFile", "ca.pem", "--tlsCertificateKeyFile", "server.pem")
 		}
+		if cfg.AnonymousTLS {
+			args = append(args, "--tlsAllowConnectionsWithoutCertificates")
+		}
 		return append(args, cfg.args...)
 	}
 	return p
@@ -286,6 +292,17 @@ func (d *MongoDB) firstToSucceed(ctx context.Context, except []*MongoDBMember, t
 		return err
 	})
 	return found, err
+}
+
+// RequireTLS makes a deployment of one member with [MongoDBConfig.TLS] refuse connections without TLS, and so
+// all further calls but Close.
+func (d *MongoDB) RequireTLS(ctx context.Context) (err error) {
+	for _, mode := range []string{"preferTLS", "requireTLS"} { // No step can be left out.
+		if err == nil {
+			_, err = mongoCommand(ctx, d.Members[0].Addr(), bsonDoc{"setParameter", 1, "tlsMode", mode})
+		}
+	}
+	return err
 }
 
 // Isolate cuts the primary off from the other members until [MongoDB.Heal]: nobody can connect to its Host, and

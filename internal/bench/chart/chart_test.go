@@ -36,7 +36,7 @@ func TestUpdate(t *testing.T) {
 
 	redis := []compare.Row{row("lone", 150, 200, 100), row("names", 50, 100, 200), row("hot", 105, 100, 200)}
 	require.NoError(t, Update(root, "redis", compare.Result{Rows: redis}))
-	require.NoError(t, Update(root, "mongodb", compare.Result{Rows: []compare.Row{row("lone", 1000), row("hot", 2500)}}))
+	require.NoError(t, Update(root, "kubernetes", compare.Result{Rows: []compare.Row{row("lone", 1000), row("hot", 2500)}}))
 
 	page := read(root, "docs/benchmarks.md")
 	assert.Contains(t, page, "ahead in 1 rows, level in 1 and behind in 1. It is behind here:\n\n* **Redis**: one goroutine (1.50 times `<b>`).\n")

@@ -110,7 +110,7 @@ func (p panel) setup() string {
 	if p.Server == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s, version %s.\n\n", p.Servers, p.Server)
+	return fmt.Sprintf("%s, version %s.\n\n", p.Bench.Servers, p.Server)
 }
 
 // peers returns the names of the other libraries that were measured.

@@ -16,7 +16,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/distlock/distlock-go/internal/bench/deploy"
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 // Ours is the name of distlock among the libraries.
@@ -34,33 +34,35 @@ type Library struct {
 	Name string
 
 	// open returns a new client. A library that waits by polling pauses for retry between two attempts.
-	open func(ctx context.Context, at deploy.Endpoint, retry time.Duration) (client, error)
+	open func(ctx context.Context, at backends.Endpoint, retry time.Duration) (client, error)
 }
 
 // A Backend is a kind of server, with the libraries that are compared on it.
 type Backend struct {
-	Name      string // as in [deploy.Config]
-	Title     string
-	Servers   string
+	backends.Backend
 	Libraries []Library
 
 	settle time.Duration // how much longer than usual a waiter needs until it is idle
 }
 
-// Backends returns all backends. Distlock is the first library of each.
-func Backends() []Backend {
-	ours, redsync := Library{Ours, openDistlock}, Library{"redsync", openRedsync}
-	const watchSync = 110 * time.Millisecond // etcd serves a watch that begins in the past only every 100 ms.
-	return []Backend{
-		{Name: "redis", Title: "Redis", Servers: "One server", Libraries: []Library{ours, {"redislock", openRedislock}, {"rueidislock", openRueidislock}, redsync}},
-		{Name: "postgres", Title: "PostgreSQL advisory locks", Servers: "One server", Libraries: []Library{ours, {"pg_advisory_lock", openAdvisory}}},
-		{Name: "table", Title: "SQL table", Servers: "One PostgreSQL server", Libraries: []Library{ours, {"pglock", openPglock}}},
-		{Name: "file", Title: "Files", Libraries: []Library{ours, {"flock.Lock", openFlock}, {"flock.TryLockContext", openPollingFlock}}},
-		{Name: "redlock", Title: "RedLock", Servers: "Three Redis servers", Libraries: []Library{ours, redsync}},
-		{Name: "etcd", Title: "etcd", Servers: "Three members", Libraries: append([]Library{ours}, etcdPeers()...), settle: watchSync},
-		{Name: "kubernetes", Title: "Kubernetes", Servers: "One API server", Libraries: []Library{ours}},
-		{Name: "mongodb", Title: "MongoDB", Servers: "A replica set of one member", Libraries: []Library{ours}},
+// Backends returns the backends that are measured. Distlock is the first library of each.
+func Backends() (all []Backend) {
+	redsync := Library{"redsync", openRedsync}
+	peers := map[string]Backend{
+		"redis":    {Libraries: []Library{{"redislock", openRedislock}, {"rueidislock", openRueidislock}, redsync}},
+		"postgres": {Libraries: []Library{{"pg_advisory_lock", openAdvisory}}},
+		"table":    {Libraries: []Library{{"pglock", openPglock}}},
+		"file":     {Libraries: []Library{{"flock.Lock", openFlock}, {"flock.TryLockContext", openPollingFlock}}},
+		"redlock":  {Libraries: []Library{redsync}},
+		"etcd":     {Libraries: etcdPeers(), settle: 110 * time.Millisecond}, // etcd serves a watch that begins in the past only every 100 ms.
 	}
+	for _, b := range backends.All() {
+		if b.Bench != nil {
+			b.Title = cmp.Or(b.Bench.Heading, b.Title)
+			all = append(all, Backend{b, append([]Library{{Ours, openDistlock}}, peers[b.Name].Libraries...), peers[b.Name].settle})
+		}
+	}
+	return all
 }
 
 // A Method says how long to measure.
@@ -114,7 +116,7 @@ func (r Row) BestPeer() (best Figure, ratio float64) {
 const stuckAfter = 30 * time.Second
 
 // Measure runs one kind of work with each library.
-func (m Method) Measure(ctx context.Context, d *deploy.Deployment, w Work, libraries []Library) (row Row, err error) {
+func (m Method) Measure(ctx context.Context, d *backends.Deployment, w Work, libraries []Library) (row Row, err error) {
 	at := d.Endpoint
 	if w.RoundTrip > 0 {
 		if at, err = d.Distant(w.RoundTrip); err != nil {
@@ -163,7 +165,7 @@ func (m Method) Measure(ctx context.Context, d *deploy.Deployment, w Work, libra
 	return row, nil
 }
 
-func (m Method) round(ctx context.Context, d *deploy.Deployment, w Work, clients []client, name string) (Figure, error) {
+func (m Method) round(ctx context.Context, d *backends.Deployment, w Work, clients []client, name string) (Figure, error) {
 	runtime.GC() // No library pays for the garbage of another.
 	// The context has no deadline, because some libraries would shorten their lease to it.
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -173,10 +175,10 @@ func (m Method) round(ctx context.Context, d *deploy.Deployment, w Work, clients
 	var before, after runtime.MemStats
 	servers := d.CPU().Sum()
 	runtime.ReadMemStats(&before)
-	own := deploy.ProcessCPU(os.Getpid())
+	own := backends.ProcessCPU(os.Getpid())
 	f := Figure{Time: w.measure(r, ctx)}
 	if pairs := r.pairs.Load(); pairs > 0 {
-		f.ClientCPU = (deploy.ProcessCPU(os.Getpid()) - own) / time.Duration(pairs)
+		f.ClientCPU = (backends.ProcessCPU(os.Getpid()) - own) / time.Duration(pairs)
 		runtime.ReadMemStats(&after)
 		f.Allocations = float64(after.Mallocs-before.Mallocs) / float64(pairs)
 		f.ServerCPU = (d.CPU().Sum() - servers) / time.Duration(pairs)

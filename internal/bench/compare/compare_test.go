@@ -12,13 +12,13 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/distlock/distlock-go/internal/bench/deploy"
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 // fake is a fair lock whose acquire takes the given time after the lock has become free.
 func fake(name string, takes time.Duration) Library {
 	held := make(chan struct{}, 1)
-	return Library{name, func(context.Context, deploy.Endpoint, time.Duration) (client, error) {
+	return Library{name, func(context.Context, backends.Endpoint, time.Duration) (client, error) {
 		return client{func(context.Context, string) (func() error, error) {
 			held <- struct{}{}
 			time.Sleep(takes)
@@ -36,7 +36,7 @@ func TestEachWorkMeasuresItsTime(t *testing.T) {
 				want += 15 * (takes + time.Millisecond)
 			}
 			libraries := []Library{fake(Ours, takes), fake("slow", 3*takes), fake("fast", 2*takes)}
-			row, err := Method{Rounds: 1, Round: 100 * time.Millisecond}.Measure(t.Context(), new(deploy.Deployment), withoutProxy(w), libraries)
+			row, err := Method{Rounds: 1, Round: 100 * time.Millisecond}.Measure(t.Context(), new(backends.Deployment), withoutProxy(w), libraries)
 			require.NoError(t, err)
 			assert.Equal(t, want, row.Time(Ours), w.Name)
 			best, ratio := row.BestPeer()
@@ -53,16 +53,16 @@ func withoutProxy(w Work) Work {
 
 func TestALibraryThatDoesNotExcludeLosesOnlyThatRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		broken := Library{Ours, func(context.Context, deploy.Endpoint, time.Duration) (client, error) {
+		broken := Library{Ours, func(context.Context, backends.Endpoint, time.Duration) (client, error) {
 			nothing := func() error { return nil }
 			return client{func(context.Context, string) (func() error, error) {
 				time.Sleep(time.Millisecond)
 				return nothing, nil
 			}, nothing}, nil
 		}}
-		works, err := deploy.Select(Works(), func(w Work) string { return w.Name }, "fairness,lone")
+		works, err := backends.Select(Works(), func(w Work) string { return w.Name }, "fairness,lone")
 		require.NoError(t, err)
-		result, err := Method{Rounds: 1, Round: 10 * time.Millisecond}.Run(t.Context(), Backend{Name: "file", Libraries: []Library{broken}}, works, io.Discard)
+		result, err := Method{Rounds: 1, Round: 10 * time.Millisecond}.Run(t.Context(), Backend{Backend: backends.Named("file"), Libraries: []Library{broken}}, works, io.Discard)
 		assert.ErrorIs(t, err, errTwoHolders)
 		require.Len(t, result.Rows, 1)
 		assert.Equal(t, Lone, result.Rows[0].Work)

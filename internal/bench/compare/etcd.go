@@ -10,13 +10,13 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
 
-	"github.com/distlock/distlock-go/internal/bench/deploy"
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 func etcdPeers() []Library { return []Library{{"concurrency.Mutex", openMutex}} }
 
 // openMutex reuses its sessions. Goroutines that shared a session would not exclude each other.
-func openMutex(_ context.Context, at deploy.Endpoint, _ time.Duration) (client, error) {
+func openMutex(_ context.Context, at backends.Endpoint, _ time.Duration) (client, error) {
 	c, err := clientv3.New(clientv3.Config{Endpoints: at.Addrs, Logger: zap.NewNop()})
 	if err != nil {
 		return client{}, err

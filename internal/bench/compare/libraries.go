@@ -23,15 +23,15 @@ import (
 	"github.com/redis/rueidis"
 	"github.com/redis/rueidis/rueidislock"
 
-	"github.com/distlock/distlock-go/internal/bench/deploy"
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 // lease is the lease duration of the peers, and distlock's default.
 const lease = 15 * time.Second
 
 // openDistlock uses the default options.
-func openDistlock(ctx context.Context, at deploy.Endpoint, _ time.Duration) (client, error) {
-	p, err := deploy.Open(ctx, at.URL, nil)
+func openDistlock(ctx context.Context, at backends.Endpoint, _ time.Duration) (client, error) {
+	p, err := backends.Open(ctx, at.URL, nil)
 	if err != nil {
 		return client{}, err
 	}
@@ -46,7 +46,7 @@ func newGoRedis(addr string) *goredis.Client {
 	return goredis.NewClient(&goredis.Options{Addr: addr, PoolSize: 64})
 }
 
-func openRedislock(_ context.Context, at deploy.Endpoint, retry time.Duration) (client, error) {
+func openRedislock(_ context.Context, at backends.Endpoint, retry time.Duration) (client, error) {
 	c := newGoRedis(at.Addrs[0])
 	locks, opts := redislock.New(c), &redislock.Options{RetryStrategy: redislock.LinearBackoff(retry)}
 	return client{func(ctx context.Context, name string) (func() error, error) {
@@ -56,7 +56,7 @@ func openRedislock(_ context.Context, at deploy.Endpoint, retry time.Duration) (
 }
 
 // openRueidislock uses one key for a lock instead of three, and no notifications of the client's own writes.
-func openRueidislock(_ context.Context, at deploy.Endpoint, _ time.Duration) (client, error) {
+func openRueidislock(_ context.Context, at backends.Endpoint, _ time.Duration) (client, error) {
 	locks, err := rueidislock.NewLocker(rueidislock.LockerOption{
 		ClientOption: rueidis.ClientOption{InitAddress: at.Addrs},
 		KeyMajority:  1, KeyValidity: lease, TryNextAfter: lease, NoLoopTracking: true,
@@ -79,7 +79,7 @@ func openRueidislock(_ context.Context, at deploy.Endpoint, _ time.Duration) (cl
 }
 
 // openRedsync uses one server, or a majority of several.
-func openRedsync(_ context.Context, at deploy.Endpoint, retry time.Duration) (client, error) {
+func openRedsync(_ context.Context, at backends.Endpoint, retry time.Duration) (client, error) {
 	var pools []redsyncredis.Pool
 	var clients []*goredis.Client
 	for _, addr := range at.Addrs {
@@ -107,8 +107,8 @@ func openRedsync(_ context.Context, at deploy.Endpoint, retry time.Duration) (cl
 }
 
 // openAdvisory calls pg_advisory_lock by hand, in prepared statements on a pool of 8 connections.
-func openAdvisory(ctx context.Context, at deploy.Endpoint, _ time.Duration) (client, error) {
-	pool, err := pgxpool.New(ctx, deploy.PostgresURL(at.Addrs[0])+"&pool_max_conns=8")
+func openAdvisory(ctx context.Context, at backends.Endpoint, _ time.Duration) (client, error) {
+	pool, err := pgxpool.New(ctx, backends.PostgresURL(at.Access)+"&pool_max_conns=8")
 	return client{func(ctx context.Context, name string) (func() error, error) {
 		hash := fnv.New64a()
 		_, _ = hash.Write([]byte(name))
@@ -131,8 +131,8 @@ func openAdvisory(ctx context.Context, at deploy.Endpoint, _ time.Duration) (cli
 
 // openPglock uses pgx, which needs half the round trips of lib/pq, with as many connections as distlock.
 // It sends no heartbeats and keeps the rows. It retries by hand, because pglock would sleep for a lease.
-func openPglock(_ context.Context, at deploy.Endpoint, retry time.Duration) (client, error) {
-	db, err := sql.Open("pgx", deploy.PostgresURL(at.Addrs[0]))
+func openPglock(_ context.Context, at backends.Endpoint, retry time.Duration) (client, error) {
+	db, err := sql.Open("pgx", backends.PostgresURL(at.Access))
 	if err != nil {
 		return client{}, err
 	}
@@ -161,14 +161,14 @@ func openPglock(_ context.Context, at deploy.Endpoint, retry time.Duration) (cli
 }
 
 // openFlock waits in the kernel, where no context can cancel the wait.
-func openFlock(_ context.Context, at deploy.Endpoint, _ time.Duration) (client, error) {
+func openFlock(_ context.Context, at backends.Endpoint, _ time.Duration) (client, error) {
 	return client{func(_ context.Context, name string) (func() error, error) {
 		l := flock.New(filepath.Join(at.Dir, name))
 		return l.Unlock, l.Lock()
 	}, func() error { return nil }}, nil
 }
 
-func openPollingFlock(_ context.Context, at deploy.Endpoint, retry time.Duration) (client, error) {
+func openPollingFlock(_ context.Context, at backends.Endpoint, retry time.Duration) (client, error) {
 	return client{func(ctx context.Context, name string) (func() error, error) {
 		l := flock.New(filepath.Join(at.Dir, name))
 		_, err := l.TryLockContext(ctx, retry)

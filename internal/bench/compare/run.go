@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/distlock/distlock-go/internal/bench/deploy"
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/bench/report"
 )
 
@@ -24,7 +24,7 @@ type Result struct {
 // error it goes on with the next kind of work, and returns the rows that it has.
 func (m Method) Run(ctx context.Context, b Backend, works []Work, out io.Writer) (Result, error) {
 	result := Result{Run: report.NewRun()}
-	d, err := deploy.Start(ctx, deploy.Config{Backend: b.Name})
+	d, err := b.Start(ctx, backends.Config{Members: b.Bench.Members})
 	if err != nil {
 		return result, err
 	}

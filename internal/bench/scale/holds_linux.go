@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/distlock/distlock-go/distlock"
-	"github.com/distlock/distlock-go/internal/bench/deploy"
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 // A Cost is what one of many holds, or waiters, of one process costs: the growth divided by their number.
@@ -32,7 +32,7 @@ type Cost struct {
 // A snapshot is what this process and the servers use at one time.
 type snapshot struct {
 	heap, goroutines, descriptors, connections int
-	memory                                     deploy.PerServer[int64]
+	memory                                     backends.PerServer[int64]
 }
 
 func (m *measurement) snapshot(ctx context.Context) snapshot {
@@ -46,7 +46,7 @@ func (m *measurement) snapshot(ctx context.Context) snapshot {
 }
 
 // clientConnections returns the connections to the servers that clients connect to.
-func (m *measurement) clientConnections() deploy.PerServer[int] {
+func (m *measurement) clientConnections() backends.PerServer[int] {
 	return m.servers.Connections()[:len(m.servers.Addrs)]
 }
 
@@ -142,7 +142,7 @@ func (m *measurement) waiters(ctx context.Context, n, others int) (c Cost, cpu t
 
 // openAndConnect returns a provider that has acquired and released a lock.
 func openAndConnect(ctx context.Context, url string, opts *distlock.Options) (distlock.Provider, error) {
-	p, err := deploy.Open(ctx, url, opts)
+	p, err := backends.Open(ctx, url, opts)
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
-	"github.com/distlock/distlock-go/internal/bench/deploy"
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 // Holders is what a process costs the busiest server while it holds one lock and does nothing else.
@@ -26,9 +26,9 @@ type Load struct {
 	Pairs             int
 	Elapsed           time.Duration
 	P50, P99, Longest time.Duration // of an acquire
-	CPU               deploy.PerServer[time.Duration]
-	Connections       deploy.PerServer[int] // the most at one time
-	Scripts           deploy.PerServer[int] // of a Redis Cluster
+	CPU               backends.PerServer[time.Duration]
+	Connections       backends.PerServer[int] // the most at one time
+	Scripts           backends.PerServer[int] // of a Redis Cluster
 }
 
 func (l *Load) perSecond(n float64) float64 { return n / l.Elapsed.Seconds() }
@@ -71,7 +71,7 @@ func (m *measurement) processes(ctx context.Context) error {
 }
 
 // load lets the workers work for d. others are the connections that do not belong to the workers.
-func (m *measurement) load(ctx context.Context, c *workerSet, goroutines, names int, d time.Duration, others deploy.PerServer[int]) (*Load, error) {
+func (m *measurement) load(ctx context.Context, c *workerSet, goroutines, names int, d time.Duration, others backends.PerServer[int]) (*Load, error) {
 	if _, err := c.do(task{}); err != nil {
 		return nil, err
 	}
@@ -82,9 +82,9 @@ func (m *measurement) load(ctx context.Context, c *workerSet, goroutines, names 
 	cpu := m.servers.CPU()
 	start := time.Now().Add(d / 40) // All workers have their task by then.
 
-	most := make(chan deploy.PerServer[int], 1)
+	most := make(chan backends.PerServer[int], 1)
 	go func() {
-		var peak deploy.PerServer[int]
+		var peak backends.PerServer[int]
 		for quarter := range 4 {
 			sleep(ctx, time.Until(start.Add(d*time.Duration(quarter+1)/4)))
 			if now := m.clientConnections().Minus(others); now.Sum() >= peak.Sum() {
@@ -110,7 +110,7 @@ func (m *measurement) load(ctx context.Context, c *workerSet, goroutines, names 
 }
 
 // scripts returns how many scripts each master of a Redis Cluster has run, or nil for other backends.
-func (m *measurement) scripts(ctx context.Context) (all deploy.PerServer[int], err error) {
+func (m *measurement) scripts(ctx context.Context) (all backends.PerServer[int], err error) {
 	if !m.backend.isCluster() {
 		return nil, nil
 	}

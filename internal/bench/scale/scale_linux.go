@@ -6,48 +6,52 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/distlock/distlock-go/internal/bench/deploy"
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/bench/report"
 )
 
 // A Backend is a deployment to measure.
 type Backend struct {
-	Name, Title string
-	config      deploy.Config
-	parameters  string        // appended to the URL
-	renewal     time.Duration // how often a hold is renewed by default
-	fewer       int           // divides the numbers of holds and waiters
-	limits      limits
+	backends.Backend
+	config     backends.Config
+	parameters string        // added to the URL
+	renewal    time.Duration // how often a hold is renewed or checked by default
+	fewer      int           // divides the numbers of holds and waiters
+	limits     limits
 }
 
-// Backends returns all backends, in the order of the tables.
-func Backends() []Backend {
-	const renewal = 5 * time.Second
+// Backends returns the backends that are measured, in the order of the tables.
+func Backends() (all []Backend) {
 	redis := limits{connections: 10_000, cores: 1}
 	// max_connections is 100 by default, of which 3 are reserved, and max_locks_per_transaction is 64.
-	table := limits{connections: 97, cores: modelCores}
-	postgres := limits{connections: 97, cores: modelCores, holds: 64 * 100, grants: 3900}
-	other := limits{cores: modelCores}
-	database := func(backend string) deploy.Config {
-		return deploy.Config{Backend: backend, Durable: true, Connections: 1000}
+	known := map[string]limits{
+		"redis": redis, "redlock": redis, "file": {},
+		"table":    {connections: 97, cores: modelCores},
+		"postgres": {connections: 97, cores: modelCores, holds: 64 * 100, grants: 3900},
 	}
-	cluster := func(masters int) Backend {
-		return Backend{fmt.Sprint("cluster", masters), fmt.Sprint("Redis Cluster of ", masters), deploy.Config{Backend: "cluster", Masters: masters}, "", renewal, 1, redis}
+	for _, described := range backends.All() {
+		if described.Bench == nil {
+			continue
+		}
+		b := Backend{Backend: described, renewal: described.Lease / 3, fewer: max(described.Bench.Fewer, 1), limits: limits{cores: modelCores}}
+		b.config = backends.Config{Members: b.Bench.Members, Durable: true, Connections: 1000}
+		if l, ok := known[b.Name]; ok {
+			b.limits = l
+		}
+		if b.Name == "postgres" {
+			b.parameters, b.renewal = "max_holds=20000", 5*time.Second
+		}
+		all = append(all, b)
 	}
-	return []Backend{
-		{"redis", "Redis", deploy.Config{Backend: "redis"}, "", renewal, 1, redis},
-		{"redlock", "RedLock", deploy.Config{Backend: "redlock"}, "", renewal, 1, redis},
-		{"postgres", "PostgreSQL", database("postgres"), "&max_holds=20000", renewal, 1, postgres},
-		{"table", "SQL table", database("table"), "", renewal, 1, table},
-		{"etcd", "etcd", deploy.Config{Backend: "etcd", Durable: true}, "", renewal, 1, other},
-		{"kubernetes", "Kubernetes", deploy.Config{Backend: "kubernetes"}, "", renewal, 20, other},
-		{"mongodb", "MongoDB", deploy.Config{Backend: "mongodb"}, "", 2 * renewal, 4, other},
-		{"file", "files", deploy.Config{Backend: "file"}, "", 0, 1, limits{}},
-		cluster(1), cluster(3), cluster(6),
+	for _, masters := range []int{1, 3, 6} {
+		b := backends.Named("cluster")
+		b.Name, b.Title = fmt.Sprint(b.Name, masters), fmt.Sprint(b.Title, " of ", masters)
+		all = append(all, Backend{b, backends.Config{Members: masters}, "", b.Lease / 3, 1, redis})
 	}
+	return all
 }
 
-func (b Backend) isCluster() bool { return b.config.Masters > 0 }
+func (b Backend) isCluster() bool { return b.Bench == nil }
 
 // A Size says how much to measure.
 type Size struct {
@@ -90,7 +94,7 @@ func Measure(ctx context.Context, b Backend, size Size) (Result, error) {
 	r := Result{Run: report.NewRun()}
 	// Each part has new servers, because a server does not give back the memory that it has used.
 	part := func(name string, measure func(*measurement, context.Context) error) error {
-		d, err := deploy.Start(ctx, b.config)
+		d, err := b.Start(ctx, b.config)
 		if err != nil {
 			return err
 		}
@@ -98,7 +102,7 @@ func Measure(ctx context.Context, b Backend, size Size) (Result, error) {
 		defer cancel(nil)
 		defer time.AfterFunc(partTimeout, func() { cancel(fmt.Errorf("no end after %v", partTimeout)) }).Stop()
 		r.Server = d.Version(ctx)
-		m := &measurement{Size: size, backend: b, servers: d, url: d.URL + b.parameters, result: &r}
+		m := &measurement{Size: size, backend: b, servers: d, url: backends.With(d.URL, b.parameters), result: &r}
 		if err = measure(m, ctx); err != nil {
 			err = fmt.Errorf("%s, %s: %w", b.Name, name, errors.Join(err, context.Cause(ctx)))
 		}
@@ -115,13 +119,13 @@ func Measure(ctx context.Context, b Backend, size Size) (Result, error) {
 type measurement struct {
 	Size
 	backend Backend
-	servers *deploy.Deployment
+	servers *backends.Deployment
 	url     string
 	result  *Result
 }
 
 // A cpuRate is the CPU time that each server uses in a second.
-type cpuRate = deploy.PerServer[time.Duration]
+type cpuRate = backends.PerServer[time.Duration]
 
 // watchCPU returns the servers' use of CPU time during d.
 func (m *measurement) watchCPU(ctx context.Context, d time.Duration) cpuRate {

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core/locktest"
-	"github.com/distlock/distlock-go/internal/bench/deploy"
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 func TestMain(m *testing.M) {
@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 // Files need no server, and no lease that a busy machine could let expire.
 func TestMeasure(t *testing.T) {
 	t.Parallel()
-	files, err := deploy.Select(Backends(), func(b Backend) string { return b.Name }, "file")
+	files, err := backends.Select(Backends(), func(b Backend) string { return b.Name }, "file")
 	require.NoError(t, err)
 	size := Size{Processes: 2, Names: 5, FewNames: 1, FewHolds: 2, ManyHolds: 4, Busy: 10 * time.Millisecond}
 	r, err := Measure(t.Context(), files[0], size)

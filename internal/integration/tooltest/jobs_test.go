@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
@@ -61,42 +62,29 @@ func listedJob(t *testing.T, url, name string) distlock.JobStatus {
 }
 
 // jobLease is for how long a killed holder blocks the lock of a job.
-const jobLease = "lease=4s"
+const jobLease = 4 * time.Second
 
 func TestPromisesOfJobs(t *testing.T) {
-	shareJob(t, map[string]func(t *testing.T) string{
-		"file":     func(t *testing.T) string { return "file://" + t.TempDir() },
-		"postgres": func(t *testing.T) string { return sharedServer(t, "POSTGRES") },
-		"table": func(t *testing.T) string {
-			return with(sharedServer(t, "PGBOUNCER_TRANSACTION"), "mode=table&"+jobLease)
-		},
-		"redis": func(t *testing.T) string { return with(sharedServer(t, "REDIS"), jobLease) },
-		"redlock": func(t *testing.T) string {
-			return "redis://" + sharedServer(t, "REDIS_NODES") + "/?mode=redlock&" + jobLease
-		},
-	})
+	shareJob(t, backendsWith(func(b backends.Backend) bool { return b.Quick }))
 }
 
 func TestJobsOnOtherBackends(t *testing.T) {
-	shareJob(t, map[string]func(t *testing.T) string{
-		"raw keys": func(t *testing.T) string { return with(sharedServer(t, "POSTGRES"), "keys=raw") },
-		"mysql":    func(t *testing.T) string { return with(mysqlURL(t), jobLease) },
-		"etcd":     func(t *testing.T) string { return with(etcdURL(t), jobLease) },
-		"mongodb":  func(t *testing.T) string { return with(mongodbURL(t), jobLease) },
-		"cluster": func(t *testing.T) string {
-			return "redis://" + sharedServer(t, "REDIS_CLUSTER") + "/?mode=cluster&" + jobLease
-		},
-	})
+	raw := backends.Named("postgres").Variant("raw keys", "keys=raw")
+	shareJob(t, append(backendsWith(func(b backends.Backend) bool { return !b.Quick && b.IsShared() }), raw))
+}
+
+func TestNightlyJobsOnOtherBackends(t *testing.T) {
+	shareJob(t, backendsWith(func(b backends.Backend) bool { return !b.IsShared() }))
 }
 
 // shareJob lets three hosts with different environments start one job, on each backend. The first
 // is killed, the second fails, and the third finishes the job.
-func shareJob(t *testing.T, backends map[string]func(t *testing.T) string) {
+func shareJob(t *testing.T, all []backends.Backend) {
 	t.Parallel()
-	for backend, url := range backends {
-		t.Run(backend, func(t *testing.T) {
+	for _, b := range all {
+		t.Run(b.Name, func(t *testing.T) {
 			t.Parallel()
-			url, name, log := url(t), strconv.FormatInt(time.Now().UnixNano(), 10), filepath.Join(t.TempDir(), "log")
+			url, name, log := b.WithLease(b.Shared(t), jobLease), strconv.FormatInt(time.Now().UnixNano(), 10), filepath.Join(t.TempDir(), "log")
 			const script = `echo "$DISTLOCK_SLOT" >>"$0"; case $(($(wc -l <"$0"))) in 1) echo first run >&2; exec sleep 1000;; 2) exit 3;; esac`
 			host := func(env ...string) *exec.Cmd {
 				cmd := command(t, url, "run", yearly(), "--attempts=3", name, "--", "sh", "-c", script, log)
@@ -152,7 +140,7 @@ func TestScheduledJobWaitsForTheBackend(t *testing.T) {
 // The tool kills the command of a job that has lost its lock. The record says that, and not "exit code 137".
 func TestRecordOfALostLock(t *testing.T) {
 	t.Parallel()
-	url, name := with(sharedServer(t, "REDIS"), jobLease), rand.Text()
+	url, name := with(sharedServer(t, "REDIS"), "lease=4s"), rand.Text()
 	cmd := command(t, url, "run", yearly(), name, "--", "sh", "-c", "echo runs >&2; exec sleep 1000")
 	startAndAwait(t, cmd, "runs")
 	run(t, url, 0, "break", "--yes", name)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
@@ -82,12 +83,7 @@ func TestPostgres(t *testing.T) {
 	})
 }
 
-func with(address, parameter string) string {
-	if strings.Contains(address, "?") {
-		return address + "&" + parameter
-	}
-	return address + "?" + parameter
-}
+func with(address, parameter string) string { return backends.With(address, parameter) }
 
 func TestPostgresWithASmallLockTable(t *testing.T) {
 	server := testenv.NewPostgres(t, testenv.PostgresConfig{Settings: map[string]string{"max_connections": "20", "max_locks_per_transaction": "10"}})

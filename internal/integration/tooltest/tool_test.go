@@ -4,17 +4,22 @@ package tooltest
 
 import (
 	"bytes"
+	"cmp"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 // tool is the program under test.
@@ -28,6 +33,10 @@ func TestMain(m *testing.M) {
 			return 1
 		}
 		defer os.RemoveAll(dir)
+		if err := os.Chmod(dir, 0o755); err != nil { // One test runs the tool as another user.
+			fmt.Fprintln(os.Stderr, err)
+			return 1
+		}
 		tool = filepath.Join(dir, "distlock")
 		if out, err := exec.Command("go", "build", "-ldflags=-w", "-o", tool, "../../../distlock/cmd/distlock").CombinedOutput(); err != nil {
 			fmt.Fprintf(os.Stderr, "go build: %v\n%s", err, out)
@@ -64,7 +73,7 @@ func run(t *testing.T, url string, code int, args ...string) string {
 
 // healthCheck is what distlock doctor --json prints.
 type healthCheck struct {
-	Backend, Verdict, Error, Cure string
+	Backend, Verdict, Error, Class, Cure string
 
 	Facts    map[string]string
 	Warnings []string
@@ -113,19 +122,49 @@ func (c healthCheck) unusable(t *testing.T, text string) {
 // An operator finds a backend healthy, and then the tool holds, shows and breaks locks
 // there.
 func TestPromisesOfTheTool(t *testing.T) {
-	for name, start := range map[string]func(t *testing.T) string{
-		"file":     func(t *testing.T) string { return "file://" + t.TempDir() },
-		"postgres": func(t *testing.T) string { return testenv.NewPostgres(t, testenv.PostgresConfig{Durable: true}).URL() },
-		// A broken hold is noticed when its lease would be renewed.
-		"redis": func(t *testing.T) string {
-			return testenv.NewRedis(t, testenv.RedisConfig{}).URL() + "?lease=1s&claim=500ms"
-		},
+	for name, parameters := range map[string]string{
+		"file": "", "postgres": "",
+		"redis": "lease=1s&claim=500ms", // A broken hold is noticed when its lease would be renewed.
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			url := start(t)
+			b := backends.Named(name)
+			url := with(b.New(t, backends.Config{Durable: true}).URL, parameters)
 			doctor(t, url, 0).healthy(t, name)
-			holdInspectAndBreak(t, url, name != "postgres") // Where the server knows keys, and not names.
+			holdInspectAndBreak(t, url, !b.Unlisted)
+		})
+	}
+}
+
+func TestToolOnLargeBackends(t *testing.T) {
+	useTool(t, backendsWith(func(b backends.Backend) bool { return b.Large && b.IsShared() }))
+}
+
+func TestNightlyToolOnOtherBackends(t *testing.T) {
+	useTool(t, backendsWith(func(b backends.Backend) bool { return !b.Large || !b.IsShared() }))
+}
+
+func backendsWith(keep func(backends.Backend) bool) []backends.Backend {
+	return slices.DeleteFunc(backends.All(), func(b backends.Backend) bool { return !keep(b) })
+}
+
+// useTool runs doctor, run, inspect, ls, break and gc on each backend.
+func useTool(t *testing.T, all []backends.Backend) {
+	t.Parallel()
+	for _, b := range all {
+		t.Run(b.Name, func(t *testing.T) {
+			t.Parallel()
+			url := b.Shared(t)
+			out, _ := command(t, url, "doctor", "--json").Output() // It exits with 1 if it warns of an old server.
+			var report healthCheck
+			require.NoError(t, json.Unmarshal(out, &report))
+			require.Contains(t, []string{"healthy", "warnings"}, report.Verdict)
+			require.Equal(t, cmp.Or(b.Provider, b.Name), report.Backend)
+			if b.Large {
+				require.NotEmpty(t, report.Facts["version"])
+			}
+			holdInspectAndBreak(t, b.WithLease(url, 4*time.Second), !b.Unlisted)
+			require.Contains(t, run(t, url, 0, "gc"), b.Collected)
 		})
 	}
 }
@@ -134,7 +173,7 @@ func TestPromisesOfTheTool(t *testing.T) {
 // it by yet another. listed says whether the backend knows the names of locks.
 func holdInspectAndBreak(t *testing.T, url string, listed bool) {
 	t.Helper()
-	const name = "nightly-report"
+	name := "nightly-" + rand.Text()
 	holder := command(t, url, "run", name, "--", "sh", "-c", "echo token $DISTLOCK_TOKEN; exec sleep 1000")
 	out, err := holder.StdoutPipe()
 	if err != nil {

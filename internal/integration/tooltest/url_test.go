@@ -18,6 +18,7 @@ import (
 	_ "modernc.org/sqlite" // for sqlite: URLs
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/postgres"
 	"github.com/distlock/distlock-go/redis"
 )
@@ -25,18 +26,13 @@ import (
 // sharedServer returns the value of DISTLOCK_TEST_name, or skips the test.
 func sharedServer(t *testing.T, name string) string {
 	t.Helper()
-	value := os.Getenv("DISTLOCK_TEST_" + name)
-	if value == "" {
-		require.NotEqual(t, "1", os.Getenv("DISTLOCK_REQUIRE_SERVERS"), "DISTLOCK_TEST_%s is not set", name)
-		t.Skipf("DISTLOCK_TEST_%s is not set", name)
-	}
-	return value
+	return backends.Variable(t, "DISTLOCK_TEST_"+name)
 }
 
 // mysqlURL returns the plain URL of the shared MariaDB server.
 func mysqlURL(t *testing.T) string {
 	t.Helper()
-	return "mysql://" + strings.NewReplacer("tcp(", "", ")", "").Replace(sharedServer(t, "MARIADB"))
+	return backends.Named("mysql").Shared(t)
 }
 
 // queryText returns the text that a query selects.

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/distlock"
-	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 // releasedJobs is the commit that fixed the formats of the run record and of the list of jobs.
@@ -27,15 +27,10 @@ func TestNightlyRollingUpgradeOfJobs(t *testing.T) {
 	t.Parallel()
 	old, current := buildReleased(t, releasedJobs, toolFolder), filepath.Join(t.TempDir(), "distlock")
 	run(t, ".", "go", "build", "-ldflags=-s -w", "-o", current, "../../../distlock/"+toolFolder)
-	postgres := testenv.NewPostgres(t, testenv.PostgresConfig{}).URL()
-	for name, url := range map[string]string{
-		"file":     "file://" + t.TempDir(),
-		"postgres": postgres,
-		"table":    postgres + "&mode=table",
-		"redis":    testenv.NewRedis(t, testenv.RedisConfig{}).URL(),
-	} {
+	for _, name := range []string{"file", "postgres", "table", "redis"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			url := backends.Named(name).New(t, backends.Config{}).URL
 			shareJobs(t, url, old, current, true)
 			shareRecords(t, url, old, current)
 		})

@@ -13,7 +13,7 @@ import (
 )
 
 // BenchmarkToolStart divides the time of "distlock run x -- true" by that of the last release that had
-// no drivers for etcd, Kubernetes and MongoDB. The two take turns, and the result is a ratio of medians.
+// none of the large drivers. The two take turns, and the result is a ratio of medians.
 func BenchmarkToolStart(b *testing.B) {
 	tools := []string{buildReleased(b, releasedValues, toolFolder), filepath.Join(b.TempDir(), "distlock")}
 	run(b, ".", "go", "build", "-trimpath", "-ldflags=-s -w", "-o", tools[1], "github.com/distlock/distlock-go/distlock/"+toolFolder)

@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 // released is the commit that counts as released: what its processes have stored stays valid,
@@ -38,18 +38,15 @@ func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	programs := map[version]string{before: buildReleased(t, released, "worker"), now: filepath.Join(t.TempDir(), "worker")}
 	run(t, ".", "go", "build", "-o", programs[now], "./worker")
-	for name, start := range map[string]func(t *testing.T) (url string){
-		"file":     func(t *testing.T) string { return "file://" + t.TempDir() },
-		"postgres": func(t *testing.T) string { return testenv.NewPostgres(t, testenv.PostgresConfig{}).URL() },
-		"redis":    func(t *testing.T) string { return testenv.NewRedis(t, testenv.RedisConfig{}).URL() + "?" + short },
-		"redlock": func(t *testing.T) string {
-			addrs := testenv.NewRedisNodes(t, 3, testenv.RedisConfig{}).Addrs()
-			return "redis://" + strings.Join(addrs, ",") + "/?mode=redlock&" + short
-		},
-	} {
+	for _, name := range []string{"file", "postgres", "redis", "redlock"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			newWorkerGroup(t, programs, start(t)).shareLocks()
+			b := backends.Named(name)
+			url := b.New(t, backends.Config{}).URL
+			if b.Lease > 0 {
+				url = backends.With(url, short)
+			}
+			newWorkerGroup(t, programs, url).shareLocks()
 		})
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 // releasedValues is the commit that fixed the formats of values, of records in tables and of exported holds.
@@ -26,30 +26,21 @@ func TestRollingUpgradeOfValues(t *testing.T) {
 	run(t, ".", "go", "build", "-o", current, "./values")
 	oldTool, currentTool := buildReleased(t, releasedValues, toolFolder), filepath.Join(t.TempDir(), "distlock")
 	run(t, ".", "go", "build", "-ldflags=-s -w", "-o", currentTool, "../../../distlock/"+toolFolder)
-	postgres := testenv.NewPostgres(t, testenv.PostgresConfig{}).URL()
-	nodes := testenv.NewRedisNodes(t, 3, testenv.RedisConfig{}).Addrs()
-	for name, backend := range map[string]struct {
-		url     string
-		exports bool
-	}{
-		"file":     {"file://" + t.TempDir(), false},
-		"postgres": {postgres, false},
-		"table":    {postgres + "&mode=table", true},
-		"redis":    {testenv.NewRedis(t, testenv.RedisConfig{}).URL(), true},
-		"redlock":  {"redis://" + strings.Join(nodes, ",") + "/?mode=redlock&lease=4s", false},
-	} {
+	for _, name := range []string{"file", "postgres", "table", "redis", "redlock"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			b := backends.Named(name)
+			url := b.New(t, backends.Config{}).URL
 			for i, pair := range [][2]string{{old, current}, {current, old}} {
 				slot := strconv.Itoa(i + 1)
-				require.Equal(t, "true", run(t, ".", pair[0], backend.url, "once", slot))
-				require.Equal(t, "false", run(t, ".", pair[1], backend.url, "once", slot))
-				if backend.exports {
-					run(t, ".", pair[1], backend.url, "import", run(t, ".", pair[0], backend.url, "export"))
+				require.Equal(t, "true", run(t, ".", pair[0], url, "once", slot))
+				require.Equal(t, "false", run(t, ".", pair[1], url, "once", slot))
+				if b.Exports {
+					run(t, ".", pair[1], url, "import", run(t, ".", pair[0], url, "export"))
 				}
 			}
-			countTogether(t, backend.url, old, current, old, current)
-			shareJobs(t, backend.url, oldTool, currentTool, false)
+			countTogether(t, url, old, current, old, current)
+			shareJobs(t, url, oldTool, currentTool, false)
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 // A backend is a lock backend with its running servers and their faults.
@@ -71,15 +72,14 @@ type backend struct {
 	breakHolds func() error
 }
 
-// backends maps the name of each backend to the method that starts its servers. The table backends
-// are MariaDB, PostgreSQL and SQLite. Some need a worker that was built with a tag: see
-// cmd/torture.
-func backends() map[string]func(*backend, context.Context) error {
-	return map[string]func(*backend, context.Context) error{
+// starters maps the name of each backend to the function that starts its servers. Those with faults that need
+// the torture's insight have a file here; the table backends are MariaDB, PostgreSQL and SQLite. Some need a
+// worker that was built with a tag: see cmd/torture.
+func starters() map[string]func(*backend, context.Context) error {
+	all := map[string]func(*backend, context.Context) error{
 		"etcd":           (*backend).etcd,
 		"file":           (*backend).files,
 		"kubernetes":     (*backend).kubernetes,
-		"mongodb":        (*backend).mongodb,
 		"postgres":       (*backend).postgres,
 		"redis":          (*backend).redis,
 		"redis-sentinel": (*backend).sentinel,
@@ -89,10 +89,16 @@ func backends() map[string]func(*backend, context.Context) error {
 		"sqldb-postgres": (*backend).postgresTable,
 		"sqldb-sqlite":   (*backend).sqlite,
 	}
+	for _, d := range backends.All() {
+		if d.Torture != nil && d.Torture.Lease > 0 {
+			all[d.Name] = func(b *backend, ctx context.Context) error { return b.described(ctx, d) }
+		}
+	}
+	return all
 }
 
 // Backends returns the names of the backends.
-func Backends() []string { return slices.Sorted(maps.Keys(backends())) }
+func Backends() []string { return slices.Sorted(maps.Keys(starters())) }
 
 // startBackend starts the servers of a backend.
 func startBackend(ctx context.Context, name string, settings *settingsPool) (*backend, error) {
@@ -104,7 +110,7 @@ func startBackend(ctx context.Context, name string, settings *settingsPool) (*ba
 		waitHealthy:   func(context.Context) error { return nil },
 		leftovers:     func(context.Context) ([]string, error) { return nil, nil },
 	}
-	start, ok := backends()[name]
+	start, ok := starters()[name]
 	if !ok {
 		return nil, fmt.Errorf("there is no backend %q; there are %v", name, Backends())
 	}

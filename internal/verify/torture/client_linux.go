@@ -21,7 +21,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/lockurl"
-	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/postgres"
 	"github.com/distlock/distlock-go/redis"
 	"github.com/distlock/distlock-go/sqldb"
@@ -89,7 +89,7 @@ func (c Client) connect(schemes []lockurl.Scheme) (*connection, error) {
 		p, err := lockurl.Open(context.Background(), c.URL, lockurl.Options{}, schemes...)
 		return &connection{Provider: p}, err
 	}
-	p, err := distlock.Open(context.Background(), c.URL)
+	p, err := backends.Open(context.Background(), c.URL, nil)
 	return &connection{Provider: p}, err
 }
 

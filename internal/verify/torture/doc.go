@@ -13,7 +13,7 @@
 // The processes acquire, try and release. They also take several permits at once, give
 // holds a lease of their own, write and read values, export holds that other processes
 // import, run jobs by core.Once and core.Job, and campaign in elections, on every backend that can.
-// On etcd, MongoDB and Kubernetes the controller also ends holds by core.Break.
+// On the backends with large drivers the controller also ends holds by core.Break.
 //
 // [DefaultConfig] has the load and the fault rates of each backend, which depend on its lease.
 //

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/verify/judge"
 )
 
@@ -69,11 +70,13 @@ type Config struct {
 // and a correct backend grants nothing. Server faults must leave time between them too: each election
 // in etcd restarts the leases of the dead.
 func DefaultConfig(backend string) Config {
-	harm, slow := map[string]time.Duration{"etcd": 15 * time.Second, "mongodb": 20 * time.Second, "kubernetes": 25 * time.Second}[backend]
-	if slow {
+	for _, b := range backends.All() {
+		if b.Name != backend || b.Torture == nil {
+			continue
+		}
 		return Config{
 			Processes: 8, Actors: 2, Objects: objects(8), Rest: time.Second, Round: 5 * time.Minute, Recovery: 6 * time.Second,
-			KillEvery: 220 * time.Millisecond, StopEvery: 8 * time.Second, StallEvery: 30 * time.Second, FaultEvery: harm, CutOffEvery: 15 * time.Second,
+			KillEvery: 220 * time.Millisecond, StopEvery: 8 * time.Second, StallEvery: 30 * time.Second, FaultEvery: b.Torture.FaultEvery, CutOffEvery: 15 * time.Second,
 		}
 	}
 	return Config{

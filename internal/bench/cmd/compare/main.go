@@ -18,9 +18,9 @@ import (
 	"runtime/trace"
 	"time"
 
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/bench/chart"
 	"github.com/distlock/distlock-go/internal/bench/compare"
-	"github.com/distlock/distlock-go/internal/bench/deploy"
 )
 
 type options struct {
@@ -30,9 +30,11 @@ type options struct {
 	root                          string
 }
 
+func backendName(b compare.Backend) string { return b.Name }
+
 func main() {
 	var o options
-	flag.StringVar(&o.backends, "backend", "", "a list of redis, postgres, table, file, redlock, etcd, kubernetes, mongodb (default all)")
+	flag.StringVar(&o.backends, "backend", "", "a list of "+backends.Names(compare.Backends(), backendName)+" (default all)")
 	flag.StringVar(&o.works, "work", "", "a list of lone, names, hot, providers, distant, handover, fairness (default all)")
 	flag.StringVar(&o.libraries, "library", "", "a list of distlock and its peers (default all)")
 	flag.IntVar(&o.Rounds, "rounds", 11, "the rounds of each library")
@@ -58,16 +60,16 @@ func (o *options) run(ctx context.Context) error {
 	if o.root != "" && o.works+o.libraries != "" {
 		return errors.New("-write needs whole tables: leave out -work and -library")
 	}
-	backends, err := deploy.Select(compare.Backends(), func(b compare.Backend) string { return b.Name }, o.backends)
+	selected, err := backends.Select(compare.Backends(), backendName, o.backends)
 	if err != nil {
 		return err
 	}
-	works, err := deploy.Select(compare.Works(), func(w compare.Work) string { return w.Name }, o.works)
+	works, err := backends.Select(compare.Works(), func(w compare.Work) string { return w.Name }, o.works)
 	if err != nil {
 		return err
 	}
-	for i, b := range backends {
-		if backends[i].Libraries, err = deploy.Select(b.Libraries, func(l compare.Library) string { return l.Name }, o.libraries); err != nil {
+	for i, b := range selected {
+		if selected[i].Libraries, err = backends.Select(b.Libraries, func(l compare.Library) string { return l.Name }, o.libraries); err != nil {
 			return err
 		}
 	}
@@ -82,7 +84,7 @@ func (o *options) run(ctx context.Context) error {
 	defer trace.Stop()
 
 	var errs []error
-	for _, b := range backends {
+	for _, b := range selected {
 		result, err := o.Run(ctx, b, works, os.Stdout)
 		if ctx.Err() != nil {
 			return ctx.Err()

@@ -12,13 +12,15 @@ import (
 	"os/signal"
 	"time"
 
-	"github.com/distlock/distlock-go/internal/bench/deploy"
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/bench/scale"
 )
 
+func backendName(b scale.Backend) string { return b.Name }
+
 func main() {
 	scale.RunIfWorker()
-	list := flag.String("backend", "", "a list of redis, redlock, postgres, table, etcd, kubernetes, mongodb, file, cluster1, cluster3, cluster6 (default all)")
+	list := flag.String("backend", "", "a list of "+backends.Names(scale.Backends(), backendName)+" (default all)")
 	tiny := flag.Bool("tiny", false, "only check that the measurement works")
 	processes := flag.Int("processes", 0, "the number of processes (default 100)")
 	holds := flag.Int("holds", 0, "the larger number of holds; the smaller one, and the waiters, are a tenth of it (default 10000)")
@@ -45,12 +47,12 @@ func main() {
 
 // run goes on after a backend has failed, and stores each result as soon as it exists.
 func run(ctx context.Context, list string, size scale.Size, root string) error {
-	backends, err := deploy.Select(scale.Backends(), func(b scale.Backend) string { return b.Name }, list)
+	selected, err := backends.Select(scale.Backends(), backendName, list)
 	if err != nil {
 		return err
 	}
 	var errs []error
-	for _, b := range backends {
+	for _, b := range selected {
 		start := time.Now()
 		result, err := scale.Measure(ctx, b, size)
 		if ctx.Err() != nil {

@@ -4,7 +4,8 @@
 // servers are killed, and reports violations. Exit code 1: there is one; 3: the servers are
 // missing, or are in containers.
 //
-// The backends whose drivers take long to compile need a build tag: sqlite, etcd, kubernetes, mongodb.
+// The backends whose drivers take long to compile need build tags: sqlite, or alldrivers and the name
+// of the backend.
 package main
 
 import (

@@ -23,12 +23,12 @@ import (
 var _ = addScheme(mongodb.Scheme(), lockurl.Scheme{Names: []string{"mongodbclient"}, Parse: parseMongoDBClient})
 
 // parseMongoDBClient opens a provider over an application's client. The parameter via lists the addresses
-// at which the client reaches the hosts; weak gives it the weakest consistency settings.
+// at which the client reaches the hosts; weak_client gives it the weakest consistency settings.
 func parseMongoDBClient(u *lockurl.URL, _ lockurl.Options) (lockurl.Opener, error) {
 	var opts mongodb.Options
 	var via string
 	var weak bool
-	err := u.Apply(lockurl.Text("via", &via), lockurl.Bool("weak", &weak),
+	err := u.Apply(lockurl.Text("via", &via), lockurl.Bool("weak_client", &weak),
 		lockurl.Duration("lease", &opts.Lease), lockurl.Bool("fifo", &opts.FIFO), lockurl.Bool("polling", &opts.Polling))
 	return func(context.Context) (core.Provider, error) {
 		dialer := routeDialer{}

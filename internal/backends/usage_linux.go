@@ -1,6 +1,4 @@
-//go:build linux
-
-package deploy
+package backends
 
 import (
 	"bytes"

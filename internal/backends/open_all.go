@@ -1,16 +1,15 @@
-//go:build linux && !alldrivers
+//go:build unix && alldrivers
 
-package deploy
+package backends
 
 import (
 	"context"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/all"
 )
-
-const allDrivers = false
 
 // Open opens a provider for the URL of an [Endpoint].
 func Open(ctx context.Context, url string, opts *distlock.Options) (distlock.Provider, error) {
-	return distlock.OpenWith(ctx, url, opts)
+	return all.OpenWith(ctx, url, opts)
 }

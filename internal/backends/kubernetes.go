@@ -1,0 +1,62 @@
+//go:build unix
+
+package backends
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/distlock/distlock-go/internal/testenv"
+)
+
+func kubernetesBackend() Backend {
+	return Backend{
+		Name: "kubernetes", Title: "Kubernetes", Large: true, Exports: true, Lease: 15 * time.Second, Collected: "0 records were removed",
+		Hosts: 1, Default: Access{Password: testenv.KubernetesToken, Place: "default", TLS: true},
+		URL: kubernetesURL, start: startKubernetes,
+		Mistakes: Mistakes{
+			Terms: []string{"Kubernetes", "kubeconfig", "kubectl", "RoleBinding"},
+			Hints: map[Mistake]string{
+				WrongPassword: "kubeconfig", MissingRight: "\nkind: Role\n", WrongPlace: "namespace",
+				TLSOnlyInServer: "https:", Untrusted: "certificate-authority", NoCertificate: "kubeconfig",
+			},
+			Impossible: map[Mistake]string{TLSOnlyInClient: "an API server has no port without TLS"},
+		},
+		Bench:   &Bench{Servers: "One API server", Fewer: 20},
+		Torture: &Torture{FaultEvery: 25 * time.Second},
+	}
+}
+
+// kubernetesURL writes a kubeconfig. The password is a token, and a user is one whom its owner impersonates.
+func kubernetesURL(a Access) (string, error) {
+	path := filepath.Join(a.Dir, "kubeconfig-"+rand.Text())
+	return "kubernetes:?namespace=" + a.Place + "&kubeconfig=" + path, os.WriteFile(path, fmt.Appendf(nil, `apiVersion: v1
+kind: Config
+current-context: test
+contexts: [{name: test, context: {cluster: test, user: test}}]
+clusters: [{name: test, cluster: {server: "%s://%s", certificate-authority: %q}}]
+users: [{name: test, user: {token: %q, as: %q}}]
+`, a.ifTLS("https", "http"), a.Addrs[0], a.CA, a.Password, a.User), 0o644)
+}
+
+func startKubernetes(ctx context.Context, d *Deployment, c Config) error {
+	k, err := testenv.StartKubernetes(ctx)
+	if err != nil {
+		return err
+	}
+	d.closers = append(d.closers, k.Close)
+	d.add(&k.Server)
+	etcd := &k.Etcd.Members[0].Server
+	d.Servers = append(d.Servers, etcd)
+	d.Interrupt = func(ctx context.Context) (func() error, error) {
+		return func() error { return etcd.Start(ctx) }, etcd.Kill()
+	}
+	if c.Certificates { // The server takes a certificate or a token, and treats a client without either as anonymous.
+		d.Password = ""
+	}
+	return d.trust(k.Authority())
+}

@@ -1,0 +1,48 @@
+//go:build unix
+
+package backends
+
+// A Mistake is a reason why a client cannot use its servers. The table of mistakes, in
+// internal/integration/tooltest, makes each one on each backend.
+type Mistake string
+
+// The mistakes.
+const (
+	ClosedPort      Mistake = "closed port"
+	ClosingPort     Mistake = "port that accepts and closes"
+	SilentServer    Mistake = "silent server"
+	WrongPassword   Mistake = "wrong password"
+	MissingRight    Mistake = "missing right"
+	TLSOnlyInClient Mistake = "TLS only in the client"
+	TLSOnlyInServer Mistake = "TLS only in the server"
+	Untrusted       Mistake = "untrusted certificate"
+	NoCertificate   Mistake = "missing client certificate"
+	WrongPlace      Mistake = "wrong database or namespace"
+	NotReady        Mistake = "server that is not ready"
+)
+
+// Mistakes is a backend's column in the table of mistakes.
+type Mistakes struct {
+	// Hints has a text that the fix for a mistake must contain.
+	Hints map[Mistake]string
+
+	// Terms are the names and parameters of this backend. A fix may contain those of another backend only
+	// if they are listed here too.
+	Terms []string
+
+	// Impossible has the reason why a mistake cannot be made.
+	Impossible map[Mistake]string
+
+	// LikeThoseOf names the backend whose column stands for this one, which only has another setting.
+	LikeThoseOf string
+}
+
+// Servers with [Config.Login] have a user who may use locks, and a guest who may not. Both have the password.
+const (
+	User     = "app"
+	Guest    = "guest"
+	Password = "hunter2"
+)
+
+// MissingPlace is an [Access.Place] that no server has.
+const MissingPlace = "99"
