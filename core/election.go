@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -88,7 +87,7 @@ func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) 
 			retry := false
 			work, release := runAndRelease(context.WithValue(ctx, leadingKey{}, h), h, func(ctx context.Context) error {
 				if err := e.announce(ctx, h); err != nil {
-					retry = isTransient(err)
+					retry = Retryable(err)
 					return err
 				}
 				return e.lead(ctx, h, fn)
@@ -98,7 +97,7 @@ func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) 
 			if !retry && !errors.Is(h.Err(), ErrLost) && !errors.Is(release, ErrLost) {
 				return err
 			}
-		case !isTransient(err):
+		case !Retryable(err):
 			return err
 		}
 		if ended := ctx.Err(); ended != nil {
@@ -112,11 +111,6 @@ func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) 
 		}
 		delay = min(2*delay, maxRetryDelay)
 	}
-}
-
-// isTransient reports whether err is an outage that may end by itself.
-func isTransient(err error) bool {
-	return errors.Is(err, ErrUnavailable) && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, errors.ErrUnsupported)
 }
 
 // validate returns the error that would make announce fail, so that a standby fails at
@@ -133,7 +127,7 @@ func (e *Election) validate(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if _, err := e.Leader(limited); limited.Err() == nil && !isTransient(err) {
+	if _, err := e.Leader(limited); limited.Err() == nil && !Retryable(err) {
 		return err
 	}
 	return nil

@@ -34,10 +34,7 @@ var (
 	// ErrUnavailable means that the backend could not be reached, or refuses requests; the
 	// error says why and what to do. It says nothing about who holds the lock.
 	//
-	// If a retry cannot help, because somebody must first change a setting or a permission,
-	// the error also matches a second sentinel: [io/fs.ErrPermission] if the login fails or a
-	// permission is missing, or [errors.ErrUnsupported] if locks cannot work in this setup, as
-	// on some file systems or behind a connection pooler.
+	// [Retryable] reports whether a retry may help, and [Explain] returns the class and the fix.
 	ErrUnavailable = errors.New("backend is unavailable")
 )
 

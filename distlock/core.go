@@ -88,6 +88,17 @@ type (
 	//	Unwrap() error
 	Error = core.Error
 
+	// A BackendError says why a backend cannot be used, and what to do; see [core.BackendError].
+	//
+	//	Class core.ErrorClass
+	//	Err error
+	//	Fix string
+	//	Option core.Option
+	//	Error() string
+	//	Unwrap() error
+	//	Is(target error) bool
+	BackendError = core.BackendError
+
 	// A HeldError is the form that ErrNotAcquired takes where the backend knows who holds
 	// the lock; see [core.HeldError].
 	//
@@ -485,3 +496,10 @@ func ActivityOf(p LockProvider) (a Activity, ok bool) { return core.ActivityOf(p
 
 // ThisProcess returns the owner that providers use by default.
 func ThisProcess() Owner { return core.ThisProcess() }
+
+// Retryable reports whether the backend has failed in a way that may end by itself, so that the same
+// call may succeed later. It is false if somebody must first change a setting or a permission.
+func Retryable(err error) bool { return core.Retryable(err) }
+
+// Explain returns the class, the cause and the fix of an error of any backend. Package core has the classes.
+func Explain(err error) BackendError { return core.Explain(err) }

@@ -6,6 +6,7 @@ import (
 	"go/token"
 	"io/fs"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -16,8 +17,10 @@ func TestEverythingOfCoreIsHere(t *testing.T) {
 	if len(there) < 40 {
 		t.Fatalf("only %d names were found in core", len(there))
 	}
+	// Few programs need these.
+	onlyInCore := []string{"ErrorClass", "Unreachable", "NotReady", "Refused", "Denied", "Misconfigured", "Unsupported", "Option"}
 	for name := range there {
-		if !here[name] {
+		if !here[name] && !slices.Contains(onlyInCore, name) {
 			t.Errorf("core.%s is not re-exported", name)
 		}
 	}

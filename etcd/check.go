@@ -131,7 +131,7 @@ func (c *healthCheck) endpoints(ctx context.Context) {
 			continue
 		}
 		if errs[i] != nil {
-			if conn.IsTransient(c.conn.Classify(errs[i])) {
+			if driver.IsTransient(c.conn.Classify(errs[i])) {
 				c.warn("the member at %s does not reply: repair or replace it before another one fails", endpoints[i])
 			}
 			continue

@@ -2,13 +2,14 @@ package etcd
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/etcd/internal/locks"
 )
 
@@ -48,19 +49,21 @@ type Options struct {
 // withDefaults returns a validated copy of o with all defaults set.
 func (o *Options) withDefaults() (Options, error) {
 	r := *cmp.Or(o, new(Options))
-	r.Namespace = cmp.Or(r.Namespace, "distlock")
-	r.Lease = cmp.Or(r.Lease, 15*time.Second)
+	err := r.common().Complete()
+	r.Namespace, r.Owner = cmp.Or(r.Namespace, "distlock"), cmp.Or(r.Owner, core.ThisProcess())
 	r.Timeout = cmp.Or(r.Timeout, min(5*time.Second, r.Lease))
-	if r.Owner == (core.Owner{}) {
-		r.Owner = core.ThisProcess()
-	}
 	switch {
+	case err != nil:
 	case len(r.Namespace) > 1024 || !utf8.ValidString(r.Namespace) || strings.ContainsFunc(r.Namespace, unicode.IsControl):
-		return r, fmt.Errorf("%w: the namespace must be at most 1024 bytes of UTF-8 without control characters", core.ErrInvalid)
+		err = driver.Invalid("the namespace must be at most 1024 bytes of UTF-8 without control characters")
 	case strings.HasSuffix(r.Namespace, "/"):
-		return r, fmt.Errorf("%w: the namespace %q must not end with a slash, which is added to it", core.ErrInvalid, r.Namespace)
-	case r.MaxHold < 0 || r.Lease > 0 && r.Timeout < 0:
-		return r, fmt.Errorf("%w: the longest hold and the timeout must not be negative", core.ErrInvalid)
+		err = driver.Invalid("the namespace %q must not end with a slash, which is added to it", r.Namespace)
+	case r.Timeout < 0:
+		err = driver.Invalid("%v must not be negative", core.Option("Timeout"))
 	}
-	return r, locks.CheckLease(r.Lease)
+	return r, err
+}
+
+func (o *Options) common() option.Set {
+	return option.Set{locks.LeaseOption(&o.Lease), option.MaxHold(&o.MaxHold)}
 }

@@ -77,10 +77,8 @@ type tlsParams struct{ ca, cert, key, serverName string }
 
 func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 	var files tlsParams
-	err = u.Apply(
-		lockurl.Text("namespace", &o.Namespace), lockurl.Bool("raw_names", &o.RawNames),
-		lockurl.Duration("lease", &o.Lease), lockurl.Duration("max_hold", &o.MaxHold), lockurl.Duration("timeout", &o.Timeout),
-		lockurl.Text("ca", &files.ca), lockurl.Text("cert", &files.cert), lockurl.Text("key", &files.key), lockurl.Text("server_name", &files.serverName))
+	err = u.Apply(append(o.common().Params(lockurl.Text("namespace", &o.Namespace), lockurl.Bool("raw_names", &o.RawNames)), lockurl.Duration("timeout", &o.Timeout),
+		lockurl.Text("ca", &files.ca), lockurl.Text("cert", &files.cert), lockurl.Text("key", &files.key), lockurl.Text("server_name", &files.serverName))...)
 	t.url = u
 	password, _ := u.User.Password()
 	switch {
@@ -88,6 +86,8 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 		return t, err
 	case u.Relative() || len(u.Hosts) == 0:
 		return t, lockurl.Invalid("the server is missing; write etcd://host:2379")
+	case strings.HasPrefix(u.Path, "//"):
+		return t, lockurl.Invalid("write the servers without http:// or https://, as in etcd://a:2379,b:2379; etcds:// is for TLS")
 	case u.Path != "" && u.Path != "/":
 		return t, lockurl.Invalid("an etcd URL has no path; set the prefix of the keys by ?namespace=")
 	case (u.User.Username() == "") != (password == ""):
@@ -167,7 +167,7 @@ func (t target) open(ctx context.Context) (p *Provider, err error) {
 	if err = c.Reach(ctx, t.opts.Namespace+"/"); err == nil {
 		p, err = newProvider(c, t.opts)
 	} else if !errors.Is(err, core.ErrUnavailable) {
-		err = fmt.Errorf("%w: no reply from etcd: %w", core.ErrUnavailable, err)
+		err = driver.Classify(core.Unreachable, fmt.Errorf("no reply from etcd: %w", err), "")
 	}
 	if err != nil {
 		c.Close()

@@ -44,7 +44,7 @@ func TestInvalidURLs(t *testing.T) {
 		"etcd://user@HOST":                  "both a user and a password",
 		"etcd://:s3cr3t@HOST":               "both a user and a password",
 		"etcd://app:s3cr3t@HOST?ttl=5s":     "ttl",
-		"etcd://HOST?lease=500ms":           "from 1s",
+		"etcd://HOST?lease=500ms":           "at least 1s",
 		"etcd://HOST?namespace=a/":          "slash",
 		"etcd://HOST?namespace=a%0A":        "control characters",
 		"etcd://HOST?ca=ca.pem":             "etcds://",

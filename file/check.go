@@ -147,7 +147,7 @@ func (c healthCheck) checkLocation() {
 // otherwise reports how they are woken.
 func (c healthCheck) checkEvents(f *flock.File, mapped bool) (why string) {
 	if c.polling {
-		return "Options.Polling is set"
+		return core.Option("Polling").String() + " is set"
 	}
 	if remote := c.Dir.Remote(); remote != "" {
 		return "the directory is on a file system of type " + remote + ", which does not report what other machines do (use a local disk if all processes run on one)"

@@ -470,7 +470,7 @@ func TestCheck(t *testing.T) {
 	if left := files(t, dir); len(left) > 0 {
 		t.Errorf("Check has left %v", left)
 	}
-	warnsOfPolling(t, provider(t, dir, &Options{Polling: true}), "Options.Polling is set")
+	warnsOfPolling(t, provider(t, dir, &Options{Polling: true}), "Options.Polling (polling in a URL) is set")
 	remote := provider(t, dir, nil)
 	remote.store.Dir.FSType = func(string) string { return "NFS" }
 	warnsOfPolling(t, remote, "of type NFS")

@@ -1,12 +1,13 @@
 package file
 
 import (
-	"fmt"
+	"cmp"
 	"io/fs"
 	"path/filepath"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // Options change how a provider works. The zero value, and nil, mean the defaults. [New]
@@ -63,35 +64,22 @@ type Options struct {
 // withDefaults returns a copy with the defaults filled in, or an error that matches
 // core.ErrInvalid.
 func (o *Options) withDefaults() (Options, error) {
-	var c Options
-	if o != nil {
-		c = *o
-	}
-	if c.Mode == 0 {
-		c.Mode = 0o600
-	}
-	if c.Owner == (core.Owner{}) {
-		c.Owner = core.ThisProcess()
-	}
-	if c.CheckInterval == 0 {
-		c.CheckInterval = 2 * time.Second
-	}
-	if c.IdleFiles == 0 {
-		c.IdleFiles = 256
-	}
+	c := *cmp.Or(o, new(Options))
+	c.Mode, c.Owner = cmp.Or(c.Mode, 0o600), cmp.Or(c.Owner, core.ThisProcess())
+	c.CheckInterval, c.IdleFiles = cmp.Or(c.CheckInterval, 2*time.Second), cmp.Or(c.IdleFiles, 256)
 	switch {
 	case c.Mode&^fs.ModePerm != 0:
-		return c, invalid("Mode is %v; it may only have permission bits", c.Mode)
+		return c, driver.Invalid("%v is %v; it may only have permission bits", core.Option("Mode"), c.Mode)
 	case c.Mode&0o600 != 0o600:
-		return c, invalid("Mode is %v; the owner must be able to read and write, as in 0o600", c.Mode)
+		return c, driver.Invalid("%v is %v; the owner must be able to read and write, as in 0o600", core.Option("Mode"), c.Mode)
 	case readWriteMismatch(c.Mode):
-		return c, invalid("Mode is %v; whoever may read must be able to write too, and nobody needs to execute", c.Mode)
+		return c, driver.Invalid("%v is %v; whoever may read must be able to write too, and nobody needs to execute", core.Option("Mode"), c.Mode)
 	case c.PollInterval < 0:
-		return c, invalid("PollInterval is %v; it must not be negative", c.PollInterval)
+		return c, driver.Invalid("%v is %v; it must not be negative", core.Option("PollInterval"), c.PollInterval)
 	case c.CheckInterval < 0:
-		return c, invalid("CheckInterval is %v; it must not be negative", c.CheckInterval)
+		return c, driver.Invalid("%v is %v; it must not be negative", core.Option("CheckInterval"), c.CheckInterval)
 	case c.IdleFiles < 0:
-		return c, invalid("IdleFiles is %d; it must not be negative", c.IdleFiles)
+		return c, driver.Invalid("%v is %d; it must not be negative", core.Option("IdleFiles"), c.IdleFiles)
 	}
 	return c, nil
 }
@@ -107,15 +95,11 @@ func readWriteMismatch(mode fs.FileMode) bool {
 // when the process changes its working directory.
 func checkDir(dir string) (string, error) {
 	if dir == "" {
-		return "", invalid("the directory is empty; name one that all the processes use")
+		return "", driver.Invalid("the directory is empty; name one that all the processes use")
 	}
 	abs, err := filepath.Abs(dir)
 	if err != nil {
-		return "", invalid("the directory %q: %w", dir, err)
+		return "", driver.Invalid("the directory %q: %w", dir, err)
 	}
 	return abs, nil
-}
-
-func invalid(format string, args ...any) error {
-	return fmt.Errorf("%w: %w", core.ErrInvalid, fmt.Errorf(format, args...))
 }

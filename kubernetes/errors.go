@@ -1,12 +1,11 @@
 package kubernetes
 
 import (
+	"bytes"
 	"cmp"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net/http"
 	"regexp"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"sync"
 	"unicode"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/record"
 )
@@ -61,15 +61,17 @@ func (c *client) statusError(req request, code int, body []byte) error {
 	case code == http.StatusGone:
 		return errTooOld
 	case slices.Contains(st.Details.Causes, statusCause{"NamespaceTerminating"}):
-		return driver.WithKind(fmt.Errorf("%w; name another namespace", err), errors.ErrUnsupported)
+		return driver.Classify(core.Misconfigured, err, "name another namespace")
 	case code == http.StatusUnauthorized || code == http.StatusForbidden:
 		return c.denied(req, code, st.Message, err)
 	case code == http.StatusNotFound && st.Details.Kind == "namespaces":
-		return driver.WithKind(fmt.Errorf("%w; create the namespace, or name another one", err), errors.ErrUnsupported, errNoNamespace)
+		return driver.Classify(core.Misconfigured, driver.WithKind(err, errNoNamespace), "create the namespace, or name another one")
+	case code == http.StatusBadRequest && bytes.Contains(body, []byte("HTTP request to an HTTPS server")):
+		return driver.Classify(core.Misconfigured, err, "the server expects TLS: %s", tlsHints().On)
 	case code == http.StatusBadRequest || code == http.StatusUnprocessableEntity:
-		return driver.WithKind(err, errors.ErrUnsupported)
+		return driver.Classify(core.Unsupported, err, "")
 	case code == http.StatusTooManyRequests:
-		return fmt.Errorf("%w; if that happens often, give this service account a FlowSchema of a higher priority", err)
+		return driver.Classify(core.NotReady, err, "if that happens often, give this service account a FlowSchema of a higher priority")
 	case code < http.StatusInternalServerError && st.Kind == "":
 		return fmt.Errorf("%w (status %d)", errNotKubernetes, code)
 	}
@@ -81,16 +83,16 @@ var deniedUser = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompil
 
 // denied adds the remedy to the error of a request that the server has not allowed.
 func (c *client) denied(req request, code int, message string, err error) error {
+	class, fix := core.NotReady, ""
 	if code == http.StatusUnauthorized {
-		err = fmt.Errorf("%w; the credentials are wrong or have expired", err)
+		fix = "the credentials are wrong or have expired"
 	} else if m := deniedUser().FindStringSubmatch(message); m != nil {
-		err = fmt.Errorf("%w; to allow it, let an administrator apply:\n%s", err, roleManifest(c.namespace, printable(m[1])))
-		err = driver.WithKind(err, record.ErrDenied)
+		err, fix = driver.WithKind(err, record.ErrDenied), "to allow it, let an administrator apply:\n"+roleManifest(c.namespace, printable(m[1]))
 	}
 	if c.denials.noteDenied(req) {
-		return driver.WithKind(err, fs.ErrPermission)
+		class = core.Denied
 	}
-	return err
+	return driver.Classify(class, err, "%s", fix)
 }
 
 // roleManifest returns the Role that distlock needs, and a binding of it to a user. The binding is named
@@ -115,23 +117,23 @@ subjects:
 - %[4]s`, namespace, "get, create, patch, watch, list, delete", "distlock-"+notAlphanumeric().ReplaceAllString(strings.ToLower(user), "-"), subject)
 }
 
-// crypto/tls exports no type for an alert that it receives.
-var certificateRefused = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`remote error: tls: [a-z ]*certificate`) })
-
-// transportError adds the remedy to the error of a request that got no reply, and marks it as permanent if a
-// retry cannot fix it. A login plugin that runs and fails counts as a denial.
+// transportError adds the class and the fix to the error of a request that got no reply. A login plugin that
+// runs and fails counts as a denial.
 func (c *client) transportError(req request, err error) error {
-	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
-	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
 	switch {
 	case errors.Is(err, errLogin) && c.denials.noteDenied(req):
-		return driver.WithKind(err, fs.ErrPermission)
-	case untrusted, certificateRefused().MatchString(err.Error()):
-		return driver.WithKind(fmt.Errorf("%w; check the server, the certificate authority and the client certificate of the configuration", err), fs.ErrPermission)
-	case notTLS:
-		return driver.WithKind(fmt.Errorf("%w; the server has no TLS: check its address", err), errors.ErrUnsupported)
+		return driver.Classify(core.Denied, err, "")
+	case errors.Is(err, errLogin):
+		return err
 	}
-	return err
+	return driver.ClassifyNetwork(err, core.Unreachable, tlsHints())
+}
+
+func tlsHints() driver.TLSHints {
+	return driver.TLSHints{
+		CA: "certificate-authority in the kubeconfig", ClientCert: "client-certificate and client-key in the kubeconfig",
+		On: "begin its address with https:", Off: "check its address in the kubeconfig",
+	}
 }
 
 // printable shortens a text from the server, and replaces characters that could steer a terminal.

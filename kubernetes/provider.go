@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/url"
 	"strings"
 	"time"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -49,10 +49,6 @@ type Options struct {
 }
 
 const (
-	defaultLease     = 15 * time.Second
-	defaultClockSkew = 30 * time.Second
-	maxClockSkew     = 24 * time.Hour
-
 	// pollInterval is record.Options.Poll, which applies while a watch is down. It is longer than the
 	// default because the whole cluster shares the API server.
 	pollInterval = 200 * time.Millisecond
@@ -74,7 +70,7 @@ func New(config *rest.Config, namespace string, opts *Options) (*Provider, error
 		return nil, driver.OpError("open", "", err)
 	}
 	p, err := record.New(store, &record.Options{
-		Lease:     cmp.Or(o.Lease, defaultLease),
+		Lease:     o.Lease,
 		MaxHold:   o.MaxHold,
 		Poll:      pollInterval,
 		FIFO:      o.FIFO,
@@ -114,6 +110,6 @@ func (p *Provider) Close() error {
 	return p.Provider.Close()
 }
 
-func invalid(format string, args ...any) error {
-	return fmt.Errorf("%w: %w", core.ErrInvalid, fmt.Errorf(format, args...))
+func (o *Options) common() option.Set {
+	return option.Set{option.Lease(&o.Lease), option.MaxHold(&o.MaxHold), option.ClockSkew(&o.ClockSkew), option.FIFO(&o.FIFO), option.Retention(&o.Retention)}
 }

@@ -15,6 +15,8 @@ import (
 
 	"k8s.io/client-go/rest"
 
+	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -39,21 +41,21 @@ var (
 
 // NewStore returns a store that uses only Lease and ClockSkew of the options. [Store.Close] frees it.
 func NewStore(config *rest.Config, namespace string, opts *Options) (*Store, error) {
-	opts = cmp.Or(opts, new(Options))
-	skew := cmp.Or(opts.ClockSkew, defaultClockSkew)
+	o := *cmp.Or(opts, new(Options))
+	invalid := option.Set{option.Lease(&o.Lease).WithLimits(0, 0), option.ClockSkew(&o.ClockSkew)}.Complete()
 	switch {
 	case config == nil || config.Host == "":
-		return nil, invalid("the rest.Config is nil or has no Host")
+		return nil, driver.Invalid("the rest.Config is nil or has no Host")
 	case !objectName().MatchString(namespace) || strings.Contains(namespace, ".") || len(namespace) > 63:
-		return nil, invalid("the namespace is %q; it must have 1 to 63 lower-case letters, digits and inner dashes", namespace)
-	case skew < time.Millisecond || skew > maxClockSkew:
-		return nil, invalid("ClockSkew is %v; it must be from 1 ms to 24 h", skew)
+		return nil, driver.Invalid("the namespace is %q; it must have 1 to 63 lower-case letters, digits and inner dashes", namespace)
+	case invalid != nil:
+		return nil, invalid
 	}
-	c, err := newClient(config, namespace, cmp.Or(opts.Lease, defaultLease))
+	c, err := newClient(config, namespace, o.Lease)
 	if err != nil {
-		return nil, invalid("the rest.Config is not usable: %w", err)
+		return nil, driver.Invalid("the rest.Config is not usable: %w", err)
 	}
-	return &Store{client: c, leases: "/apis/coordination.k8s.io/v1/namespaces/" + namespace + "/leases", skew: skew}, nil
+	return &Store{client: c, leases: "/apis/coordination.k8s.io/v1/namespaces/" + namespace + "/leases", skew: o.ClockSkew}, nil
 }
 
 // Close closes the store's connections, and kills a login plugin that still runs.
@@ -66,7 +68,7 @@ func (s *Store) Close() error {
 func (s *Store) ClockError() (resolution, skew time.Duration) { return time.Second, s.skew }
 
 // DefaultSkew implements [record.AdjustableSkew].
-func (*Store) DefaultSkew() time.Duration { return defaultClockSkew }
+func (*Store) DefaultSkew() time.Duration { return option.ClockSkew(nil).Default }
 
 // MaxValueSize returns the length of the longest value that fits into a Lease.
 func (s *Store) MaxValueSize() int { return maxValue }

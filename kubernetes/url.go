@@ -61,10 +61,8 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 		return t, lockurl.Invalid("a Kubernetes URL has no user, host or path, because the pod or the kubeconfig names the cluster; " +
 			"write kubernetes: or kubernetes:?namespace=NAME&context=NAME")
 	}
-	err = u.Apply(
-		lockurl.Text("namespace", &t.namespace), lockurl.Text("kubeconfig", &t.kubeconfig), lockurl.Text("context", &t.context),
-		lockurl.Duration("lease", &o.Lease), lockurl.Duration("max_hold", &o.MaxHold), lockurl.Duration("clock_skew", &o.ClockSkew),
-		lockurl.Bool("fifo", &o.FIFO), lockurl.Duration("retention", &o.Retention))
+	err = u.Apply(o.common().Params(
+		lockurl.Text("namespace", &t.namespace), lockurl.Text("kubeconfig", &t.kubeconfig), lockurl.Text("context", &t.context))...)
 	t.opts = o
 	return t, err
 }
@@ -72,7 +70,7 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 func (t target) open() (*Provider, error) {
 	config, namespace, err := t.loadConfig()
 	if err != nil {
-		return nil, driver.OpError("open", "", invalid("%w", err))
+		return nil, driver.OpError("open", "", driver.Invalid("%w", err))
 	}
 	return New(config, namespace, &t.opts)
 }

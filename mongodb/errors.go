@@ -1,12 +1,11 @@
 package mongodb
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"regexp"
 	"slices"
-	"sync"
+	"strings"
 
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
@@ -51,49 +50,55 @@ func isUnauthorized(err error) bool {
 	return hasCode(err, codeUnauthorized) || isAtlasError(err, "not allowed")
 }
 
-// When the driver finds no server, its stable API has the state of each server only as text.
-var (
-	certificateError = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`x509: |remote error: tls: [a-z ]*certificate`) })
-	connectedServer  = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`Type: (RS[A-Z]|Mongos|Standalone)`) })
-)
-
-// classify marks an error of the driver as permanent if a retry cannot fix it, adds the fix, and hides
-// the secrets of the URL. err may be nil.
+// classify adds the class and the fix to an error of the driver, and hides the secrets of the URL. err may be nil.
 func (s *store) classify(err error) error {
-	var kind error
-	var remedy string
+	class, fix := core.Misconfigured, ""
+	_, replied := errors.AsType[mongo.ServerError](err)
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, mongo.ErrClientDisconnected):
 		return fmt.Errorf("%w: the MongoDB client was disconnected; close the provider first", core.ErrClosed)
 	case hasCode(err, codeAuthenticationFailed, codeMechanismUnavailable), isAtlasError(err, "auth"):
-		kind, remedy = fs.ErrPermission, "check the user name and the password, and that authSource names the database in which the user was created"
+		class, fix = core.Denied, "check the user name and the password, and that authSource names the database in which the user was created"
 	case isUnauthorized(err):
-		kind, remedy = fs.ErrPermission, fmt.Sprintf("log in as a user with the role readWrite on the database %q, "+
+		class, fix = core.Denied, fmt.Sprintf("log in as a user with the role readWrite on the database %q, "+
 			"or with the actions find, insert, update, remove and changeStream on its collection %q", s.db.Name(), s.opts.Collection)
-	case certificateError().MatchString(err.Error()) && !connectedServer().MatchString(err.Error()):
-		err = errors.New(err.Error()) // It wraps the timeout of the server selection, which would count as transient.
-		kind, remedy = fs.ErrPermission, "check the certificate authority and the client certificate (in a URL: tlsCAFile and tlsCertificateKeyFile)"
 	case hasCode(err, codeNoChangeStreams):
-		kind, remedy = errors.ErrUnsupported, "use a replica set, or set Options.Polling (in a URL: polling=true)"
+		class, fix = core.Unsupported, "use a replica set, or set "+core.Option("Polling").String()
 	case hasCode(err, codeCommandNotSupportedOnView, codeDocumentValidationFailure, codeInvalidNamespace, codeDatabaseDifferCase):
-		kind, remedy = errors.ErrUnsupported, "check the names of the database and the collection; the locks need an ordinary collection without a validator"
+		fix = "check the names of the database and the collection; the locks need an ordinary collection without a validator"
 	case hasCode(err, codeCommandNotFound, codeCommandNotSupported, codeInvalidOptions, codeMajorityReadsNotEnabled):
-		kind, remedy = errors.ErrUnsupported, "the locks need an ordinary collection on MongoDB 4.4.2 or later, with majority reads"
+		class, fix = core.Unsupported, "the locks need an ordinary collection on MongoDB 4.4.2 or later, with majority reads"
 	case hasCode(err, codeNotWritablePrimary):
-		remedy = "unless an election is running, connect to the whole replica set, without directConnection"
-	default:
+		class, fix = core.NotReady, "unless an election is running, connect to the whole replica set, without directConnection"
+	case replied && !mongo.IsNetworkError(err), errors.Is(err, context.Canceled), driver.IsPermanent(err):
 		return s.url.Scrub(err)
+	default:
+		return s.url.Scrub(connectionError(err))
 	}
-	err = fmt.Errorf("%w: %s", s.url.Scrub(err), remedy)
-	if kind != nil {
-		err = driver.WithKind(err, kind)
+	return s.url.Scrub(driver.Classify(class, err, "%s", fix))
+}
+
+// connectionError classifies the error of a command that got no reply. When the driver finds no server, its
+// stable API has the state of each server only as text.
+func connectionError(err error) error {
+	text := err.Error()
+	if strings.Contains(text, "server selection") {
+		err = errors.New(text) // It wraps a timeout, which is not the cause.
 	}
-	return s.url.Scrub(err)
+	switch {
+	case strings.Contains(text, "Type: RS"), strings.Contains(text, "Type: Mongos"), strings.Contains(text, "Type: Standalone"):
+		return driver.Classify(core.NotReady, err, "there is no primary; unless an election is running, check that a majority of the members is up")
+	case strings.Contains(text, "ReplicaSetNoPrimary, Servers: []"):
+		return driver.Classify(core.Misconfigured, err, "the servers are not members of that replica set; correct the parameter replicaSet")
+	case strings.Contains(text, "load balancing mode"):
+		return driver.Classify(core.Misconfigured, err, "remove the parameter loadBalanced")
+	}
+	return driver.ClassifyNetwork(err, core.Unreachable, driver.TLSHints{CA: "tlsCAFile=FILE", ClientCert: "tlsCertificateKeyFile=FILE", On: "tls=true", Off: "tls=false"})
 }
 
 // foreignDocument returns the permanent error for a document that cannot be decoded.
 func foreignDocument(err error) error {
-	return driver.WithKind(fmt.Errorf("the collection has a document that is no lock: %w: give the locks a collection of their own", err), errors.ErrUnsupported)
+	return driver.Classify(core.Misconfigured, fmt.Errorf("the collection has a document that is no lock: %w", err), "give the locks a collection of their own")
 }

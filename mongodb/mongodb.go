@@ -49,6 +49,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -106,11 +107,9 @@ type Options struct {
 	Observer core.Observer
 }
 
-// withDefaults also validates the options that package record does not know.
+// withDefaults returns the complete options, or an error that matches core.ErrInvalid.
 func (o Options) withDefaults(database string) (Options, error) {
 	o.Collection = cmp.Or(o.Collection, DefaultCollection)
-	o.Lease = cmp.Or(o.Lease, 30*time.Second)
-	o.ClockSkew = cmp.Or(o.ClockSkew, defaultClockSkew)
 	switch namespace := database + "." + o.Collection; {
 	case database == "" || len(database) > 63 || strings.ContainsAny(database, "/\\. \"$\x00"):
 		return o, lockurl.Invalid(`the name of the database must have 1 to 63 bytes, and no space or any of / \ . " $`)
@@ -120,10 +119,17 @@ func (o Options) withDefaults(database string) (Options, error) {
 		return o, lockurl.Invalid(`the name of the collection must have no "$", and must not begin with "." or "system."`)
 	case len(namespace) > 235 || !utf8.ValidString(namespace):
 		return o, lockurl.Invalid("the names of the database and the collection must be valid UTF-8, and together shorter than 235 bytes")
-	case o.ClockSkew < 0 || o.ClockSkew > time.Hour:
-		return o, lockurl.Invalid("ClockSkew is %v; it must be between 0 and 1 h", o.ClockSkew)
 	}
-	return o, nil
+	err := o.common().Complete()
+	return o, err
+}
+
+func (o *Options) common() option.Set {
+	return option.Set{
+		option.Lease(&o.Lease).WithDefault(30 * time.Second), option.MaxHold(&o.MaxHold),
+		option.ClockSkew(&o.ClockSkew).WithDefault(defaultClockSkew).WithLimits(0, time.Hour),
+		option.Poll(&o.Poll), option.FIFO(&o.FIFO), option.Retention(&o.Retention),
+	}
 }
 
 func isServerDatabase(name string) bool {

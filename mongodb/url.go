@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"net"
 	"slices"
@@ -79,17 +78,7 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 	if t.database == "" || t.database == "$external" || isServerDatabase(t.database) {
 		t.database = DefaultDatabase
 	}
-	params := []lockurl.Param{
-		lockurl.Text("database", &t.database),
-		lockurl.Text("collection", &o.Collection),
-		lockurl.Duration("lease", &o.Lease),
-		lockurl.Duration("max_hold", &o.MaxHold),
-		lockurl.Duration("clock_skew", &o.ClockSkew),
-		lockurl.Bool("polling", &o.Polling),
-		lockurl.Duration("poll", &o.Poll),
-		lockurl.Bool("fifo", &o.FIFO),
-		lockurl.Duration("retention", &o.Retention),
-	}
+	params := o.common().Params(lockurl.Text("database", &t.database), lockurl.Text("collection", &o.Collection), lockurl.Bool("polling", &o.Polling))
 	if err := u.Take(params...); err != nil {
 		return t, err
 	}
@@ -157,7 +146,7 @@ func (t target) newClient(ctx context.Context) (*mongo.Client, error) {
 	case opts := <-resolved:
 		client, err := mongo.Connect(opts)
 		if _, ok := errors.AsType[*net.DNSError](err); ok {
-			return nil, fmt.Errorf("%w: %w", core.ErrUnavailable, err)
+			return nil, connectionError(err)
 		} else if err != nil {
 			return nil, lockurl.Invalid("%v", err)
 		}

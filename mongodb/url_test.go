@@ -26,7 +26,7 @@ func parse(url string) (target, error) {
 }
 
 func TestURL(t *testing.T) {
-	defaults := Options{Collection: DefaultCollection, Lease: 30 * time.Second, ClockSkew: 500 * time.Millisecond}
+	defaults := Options{Collection: DefaultCollection, Lease: 30 * time.Second, ClockSkew: 500 * time.Millisecond, Poll: 50 * time.Millisecond, Retention: 24 * time.Hour}
 	polling := defaults
 	polling.Polling = true
 	for _, c := range []struct {

@@ -84,7 +84,7 @@ func (h *healthCheck) describeServer(u session.Usage) {
 	}
 	if h.opts.MaxHolds > u.Capacity/2 {
 		h.warn("this provider may hold %d locks, of a lock table for about %d that all users of the server share: "+
-			"lower MaxHolds or raise max_locks_per_transaction", h.opts.MaxHolds, u.Capacity)
+			"lower %v or raise max_locks_per_transaction", h.opts.MaxHolds, u.Capacity, core.Option("MaxHolds"))
 	}
 	if u.InUse > u.Capacity/2 {
 		h.warn("%d advisory locks are held, of a lock table for about %d: raise max_locks_per_transaction", u.InUse, u.Capacity)

@@ -43,7 +43,7 @@ var (
 // caches are not used.
 func New(config *pgx.ConnConfig, opts *Options) (*Provider, error) {
 	if config == nil {
-		return nil, openError(session.Invalid("there is no configuration"))
+		return nil, openError(driver.Invalid("there is no configuration"))
 	}
 	return newProvider(&pgxpool.Config{ConnConfig: config.Copy()}, opts)
 }
@@ -59,7 +59,7 @@ func New(config *pgx.ConnConfig, opts *Options) (*Provider, error) {
 // not used.
 func NewFromPool(pool *pgxpool.Pool, opts *Options) (*Provider, error) {
 	if pool == nil {
-		return nil, openError(session.Invalid("there is no pool"))
+		return nil, openError(driver.Invalid("there is no pool"))
 	}
 	return newProvider(pool.Config(), opts)
 }

@@ -151,7 +151,7 @@ func tryTx(ctx context.Context, o *Options, tx Tx, kind core.Kind, name, lock st
 
 func txKeys(o *Options, kind core.Kind, name string) (holds.Keys, error) {
 	if name == "" {
-		return holds.Keys{}, session.Invalid("the name is empty")
+		return holds.Keys{}, driver.Invalid("the name is empty")
 	}
 	return o.keys(kind, name)
 }

@@ -1,12 +1,13 @@
 package redis
 
 import (
+	"cmp"
 	"errors"
-	"io/fs"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/redis/internal/redlock"
 	"github.com/distlock/distlock-go/redis/internal/server"
+	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
 // A Trouble is a reason why a server cannot be used.
@@ -41,7 +42,7 @@ const (
 // A TroubleError says why the server could not be used (Trouble), and how to fix that
 // (Cure). It matches core.ErrUnavailable and the driver's error that it wraps. WrongLogin
 // and NoPermission also match fs.ErrPermission, and WrongMode and Unsupported also
-// match errors.ErrUnsupported.
+// match errors.ErrUnsupported. [core.Explain] has the same in the terms of all backends.
 type TroubleError struct {
 	Trouble Trouble
 	Cure    string
@@ -60,19 +61,39 @@ func (e *TroubleError) Error() string {
 	return s
 }
 
-// Unwrap returns the errors that e matches.
+// Unwrap returns the errors that e matches. The first has its class.
 func (e *TroubleError) Unwrap() []error {
-	all := []error{core.ErrUnavailable, server.Reason(e.Trouble)} // The internal packages match the reason.
-	switch e.Trouble {
-	case WrongLogin, NoPermission:
-		all = append(all, fs.ErrPermission)
-	case WrongMode, Unsupported:
-		all = append(all, errors.ErrUnsupported)
+	cause := (&TroubleError{Trouble: e.Trouble, Err: e.Err}).Error()
+	class := &core.BackendError{Class: e.class(), Err: errors.New(cause), Fix: e.Cure}
+	if e.Trouble == NoMajority && e.Cure == "" {
+		class.Fix = core.Explain(e.Err).Fix
 	}
+	all := []error{class, server.Reason(e.Trouble)} // The internal packages match the reason.
 	if e.Err != nil {
 		all = append(all, e.Err)
 	}
 	return all
+}
+
+func (e *TroubleError) class() core.ErrorClass {
+	if errors.Is(e.Err, wire.ErrNoNode) && e.Trouble == ClusterDown {
+		return core.Unreachable
+	}
+	switch e.Trouble {
+	case Unreachable:
+		return core.Explain(server.ClassifyNetwork(cmp.Or(e.Err, core.ErrUnavailable))).Class
+	case NoMajority: // That of the first server that matters.
+		return cmp.Or(core.Explain(e.Err).Class, core.NotReady)
+	case Loading, ClusterDown, ReadOnly, ScriptRuns, Restarted, Evicting:
+		return core.NotReady
+	case WrongLogin, NoPermission:
+		return core.Denied
+	case WrongMode:
+		return core.Misconfigured
+	case Unsupported:
+		return core.Unsupported
+	}
+	return core.Refused
 }
 
 // explain builds a TroubleError for the internal packages.

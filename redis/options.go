@@ -1,14 +1,15 @@
 package redis
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/server"
-	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
 // Options change how a provider works. The zero value, and nil, mean the
@@ -105,44 +106,42 @@ func (o *Options) withDefaults() (Options, error) {
 	if o != nil {
 		r = *o
 	}
-	if r.Namespace == "" {
-		r.Namespace = "distlock"
+	r.Namespace = cmp.Or(r.Namespace, "distlock")
+	if err := r.common().Complete(); err != nil {
+		return r, err
 	}
-	setDefault(&r.Lease, 15*time.Second)
 	setDefault(&r.Claim, min(3*time.Second, r.Lease))
 	setDefault(&r.WaitLease, 15*time.Second)
 	setDefault(&r.TokenRetention, max(24*time.Hour, r.Lease))
 	setDefault(&r.Timeout, 5*time.Second)
 	setDefault(&r.ReplicaTimeout, max(min(500*time.Millisecond, r.Timeout/2), time.Millisecond))
 	setDefault(&r.ReleaseTimeout, 5*time.Second)
-	if r.Owner == (core.Owner{}) {
-		r.Owner = core.ThisProcess()
-	}
+	r.Owner = cmp.Or(r.Owner, core.ThisProcess())
 	return r, r.check()
+}
+
+func (o *Options) common() option.Set {
+	return option.Set{option.Lease(&o.Lease).WithLimits(driver.MinLease, server.MaxDuration), option.MaxHold(&o.MaxHold)}
 }
 
 func (o *Options) check() error {
 	switch {
 	case strings.IndexFunc(o.Namespace, badInNamespace) >= 0:
-		return wire.Invalid("the namespace %q may not have spaces, quotes, backslashes, braces, wildcards or anything that is not printable ASCII", o.Namespace)
-	case o.Lease < driver.MinLease:
-		return wire.Invalid("the lease is %v; it must be at least %v", o.Lease, driver.MinLease)
+		return driver.Invalid("the namespace %q may not have spaces, quotes, backslashes, braces, wildcards or anything that is not printable ASCII", o.Namespace)
 	case o.Claim < driver.MinLease || o.Claim > o.Lease:
-		return wire.Invalid("the claim is %v; it must be at least %v and at most the lease, %v", o.Claim, driver.MinLease, o.Lease)
+		return driver.Invalid("the claim is %v; it must be at least %v and at most the lease, %v", o.Claim, driver.MinLease, o.Lease)
 	case o.WaitLease < driver.MinLease:
-		return wire.Invalid("the wait lease is %v; it must be at least %v", o.WaitLease, driver.MinLease)
+		return driver.Invalid("the wait lease is %v; it must be at least %v", o.WaitLease, driver.MinLease)
 	case o.TokenRetention < o.Lease:
-		return wire.Invalid("the token retention is %v; it must not be shorter than the lease, %v", o.TokenRetention, o.Lease)
-	case max(o.Lease, o.WaitLease, o.TokenRetention) > server.MaxDuration:
-		return wire.Invalid("no duration may be longer than %v", server.MaxDuration)
-	case o.MaxHold < 0:
-		return wire.Invalid("the longest hold is %v; it must not be negative", o.MaxHold)
+		return driver.Invalid("the token retention is %v; it must not be shorter than the lease, %v", o.TokenRetention, o.Lease)
+	case max(o.WaitLease, o.TokenRetention) > server.MaxDuration:
+		return driver.Invalid("no duration may be longer than %v", server.MaxDuration)
 	case o.ReplicaAcks < 0:
-		return wire.Invalid("the number of replicas to wait for is %d; it must not be negative", o.ReplicaAcks)
+		return driver.Invalid("the number of replicas to wait for is %d; it must not be negative", o.ReplicaAcks)
 	case o.ReplicaAcks > 0 && o.ReplicaTimeout >= o.Timeout:
-		return wire.Invalid("the time for the replicas, %v, must be shorter than that of the whole call, %v", o.ReplicaTimeout, o.Timeout)
+		return driver.Invalid("the time for the replicas, %v, must be shorter than that of the whole call, %v", o.ReplicaTimeout, o.Timeout)
 	case o.ReplicaTimeout < time.Millisecond || o.Timeout < 10*time.Millisecond || o.ReleaseTimeout < 0:
-		return wire.Invalid("a timeout is too short: replicas %v (at least 1ms), call %v (at least 10ms), release %v", o.ReplicaTimeout, o.Timeout, o.ReleaseTimeout)
+		return driver.Invalid("a timeout is too short: replicas %v (at least 1ms), call %v (at least 10ms), release %v", o.ReplicaTimeout, o.Timeout, o.ReleaseTimeout)
 	}
 	return nil
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/redis/internal/redlock"
-	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
 // A RedLock makes locks, reader-writer locks and semaphores that live on several
@@ -176,11 +175,11 @@ func newRedLock(clients []goredis.UniversalClient, opts *Options) (*RedLock, err
 	case err != nil:
 		return nil, err
 	case len(clients) == 0:
-		return nil, wire.Invalid("RedLock needs at least one server")
+		return nil, driver.Invalid("RedLock needs at least one server")
 	case o.ReplicaAcks > 0:
-		return nil, wire.Invalid("ReplicaAcks does not go with RedLock: its servers have no replicas that count")
+		return nil, driver.Invalid("%v does not go with RedLock: its servers have no replicas that count", core.Option("ReplicaAcks"))
 	case o.Quarantine:
-		return nil, wire.Invalid("Quarantine does not go with RedLock: a server that has restarted gives no vote for a lease anyway")
+		return nil, driver.Invalid("Quarantine does not go with RedLock: a server that has restarted gives no vote for a lease anyway")
 	}
 	l := new(RedLock)
 	if l.votes, err = redlock.New(clients, o.config()); err != nil {

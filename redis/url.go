@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"math"
 	"net"
 	"net/url"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/option"
 )
 
 // Scheme returns the scheme of the URLs that [Open] takes, and of those with mode=redlock:
@@ -76,7 +76,7 @@ func parseTarget(u *lockurl.URL, opts *Options) (*target, error) {
 	}
 	return t, t.parse(u, append(optionParams(&t.opts),
 		lockurl.Int("replica_acks", &t.opts.ReplicaAcks, 0, math.MaxInt32),
-		durationParam("replica_timeout", &t.opts.ReplicaTimeout),
+		option.Duration("replica_timeout", &t.opts.ReplicaTimeout),
 		lockurl.Bool("quarantine", &t.opts.Quarantine),
 	)...)
 }
@@ -132,33 +132,20 @@ func parseServer(server string) (*target, error) {
 
 // optionParams returns the parameters for the options that a Provider and a RedLock both have.
 func optionParams(o *Options) []lockurl.Param {
-	return []lockurl.Param{
-		textParam("namespace", &o.Namespace),
-		durationParam("lease", &o.Lease),
-		durationParam("max_hold", &o.MaxHold),
-		durationParam("claim", &o.Claim),
-		durationParam("wait_lease", &o.WaitLease),
-		durationParam("token_retention", &o.TokenRetention),
-		durationParam("timeout", &o.Timeout),
+	return append(o.common().Params(textParam("namespace", &o.Namespace)),
+		option.Duration("claim", &o.Claim),
+		option.Duration("wait_lease", &o.WaitLease),
+		option.Duration("token_retention", &o.TokenRetention),
+		option.Duration("timeout", &o.Timeout),
 		lockurl.Bool("allow_eviction", &o.AllowEviction),
 		lockurl.Bool("raw_names", &o.RawNames),
-	}
+	)
 }
 
 // textParam is lockurl.Text, but an empty value means the default.
 func textParam(name string, to *string) lockurl.Param {
 	return lockurl.Param{Name: name, Set: func(value string) error {
 		*to = value
-		return nil
-	}}
-}
-
-// durationParam is lockurl.Duration without its bounds: the options have wider ones of their own.
-func durationParam(name string, to *time.Duration) lockurl.Param {
-	return lockurl.Param{Name: name, Set: func(value string) (err error) {
-		if *to, err = time.ParseDuration(value); err != nil {
-			return errors.New("a duration such as 30s or 1m30s")
-		}
 		return nil
 	}}
 }

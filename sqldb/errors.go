@@ -1,11 +1,7 @@
 package sqldb
 
 import (
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
-	"fmt"
-	"io/fs"
 	"reflect"
 	"slices"
 	"strconv"
@@ -26,7 +22,7 @@ const (
 	noDatabase                      // the database does not exist
 	readOnly                        // the server is a replica
 	badSetting                      // the server does not know a setting of the connection, or its value
-	noTLS                           // the client and the server do not agree on TLS
+	noTLS                           // the server requires TLS
 	notDatabase                     // the file is not a database
 	lostStatement                   // a prepared statement was lost between a pooler's connections
 	dbClosed                        // the program has closed the database
@@ -45,8 +41,6 @@ func classify(d Dialect, err error) errorClass {
 		return noTable
 	case errors.Is(err, errReadOnly):
 		return readOnly
-	case tlsMismatch(err):
-		return noTLS
 	}
 	code := codeOf(err)
 	switch d {
@@ -118,24 +112,6 @@ func classify(d Dialect, err error) errorClass {
 	return transient
 }
 
-// tlsMismatch reports whether every attempt to connect failed because the server has no TLS, or
-// a certificate that the client does not accept. One such attempt among others proves nothing:
-// with sslmode=prefer pgx tries TLS first, and reports that too when the plain attempt fails.
-func tlsMismatch(err error) bool {
-	switch e := err.(type) { //nolint:errorlint // It walks the tree itself.
-	case nil:
-		return false
-	case *tls.CertificateVerificationError, x509.UnknownAuthorityError, x509.HostnameError, x509.CertificateInvalidError:
-		return true
-	case interface{ Unwrap() []error }:
-		return len(e.Unwrap()) > 0 && !slices.ContainsFunc(e.Unwrap(), func(err error) bool { return !tlsMismatch(err) })
-	case interface{ Unwrap() error }:
-		return tlsMismatch(e.Unwrap())
-	}
-	// pgx, lib/pq and go-sql-driver/mysql have no types for this.
-	return containsAny(err.Error(), "server refused TLS connection", "SSL is not enabled on the server", "server does not support TLS")
-}
-
 func containsAny(text string, parts ...string) bool {
 	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
 }
@@ -172,46 +148,49 @@ func codeOf(err error) string {
 	return ""
 }
 
-// withRemedy adds the fix to an error. The result matches core.ErrUnavailable, the error itself, and kind,
-// which is nil unless the error is permanent.
-func withRemedy(err, kind error, remedy string) error {
-	return driver.WithKind(fmt.Errorf("%w: %s", err, remedy), core.ErrUnavailable, kind)
+// tlsHints returns how a URL of the dialect sets up TLS.
+func tlsHints(d Dialect) driver.TLSHints {
+	if d == MySQL {
+		const config = "tls=NAME, for a configuration that the program has registered with the driver"
+		return driver.TLSHints{CA: "SSL_CERT_FILE in the environment, or " + config, ClientCert: config, On: "tls=true", Off: "tls=false"}
+	}
+	return driver.TLSHints{CA: "sslrootcert=FILE", ClientCert: "sslcert=FILE and sslkey=FILE", On: "sslmode=require", Off: "sslmode=disable"}
 }
 
-// explain adds the fix to the error of a statement, and hides the secrets of the URL.
+// explain adds the class and the fix to the error of a statement, and hides the secrets of the URL.
 func (s *Store) explain(cause error) error {
 	d, err := s.dialect, s.url.Scrub(cause)
 	switch classify(d, cause) {
 	case noTable:
-		return withRemedy(err, errors.ErrUnsupported, "let somebody who may create tables run:\n"+s.named.create)
+		return driver.Classify(core.Misconfigured, err, "let somebody who may create tables run:\n%s", s.named.create)
 	case noPermission:
 		if d == SQLite {
-			return withRemedy(err, fs.ErrPermission, "see that the directory exists, and that this user may write to it and to the file")
+			return driver.Classify(core.Denied, err, "see that the directory exists, and that this user may write to it and to the file")
 		}
-		remedy := fmt.Sprintf("check the login, and see that it may SELECT, INSERT, UPDATE and DELETE in %s", s.named.table)
-		if d == PostgreSQL {
-			remedy += ", and has USAGE of its schema"
-		}
-		return withRemedy(err, fs.ErrPermission, remedy)
+		schema := map[Dialect]string{PostgreSQL: ", and has USAGE of its schema"}[d]
+		return driver.Classify(core.Denied, err, "check the login, and see that it may SELECT, INSERT, UPDATE and DELETE in %s%s", s.named.table, schema)
 	case noDatabase:
-		return withRemedy(err, errors.ErrUnsupported, "create the database, or name another one")
+		return driver.Classify(core.Misconfigured, err, "create the database, or name another one")
 	case readOnly:
-		return withRemedy(err, nil, "the server is a replica; connect to the primary")
+		return driver.Classify(core.NotReady, err, "the server is a replica; connect to the primary")
 	case badSetting:
 		if s.url != nil { // Only the server can tell that a parameter of the URL is invalid.
-			err = driver.WithKind(err, core.ErrInvalid)
+			err = driver.WithKind(err, core.ErrInvalid, core.ErrUnavailable, errors.ErrUnsupported)
 		}
-		return withRemedy(err, errors.ErrUnsupported, "correct the parameters of the connection")
+		return driver.Classify(core.Misconfigured, err, "correct the parameters of the connection")
 	case noTLS:
-		return withRemedy(err, errors.ErrUnsupported, "make the TLS parameters of the connection agree with the server and its certificate")
+		return driver.Classify(core.Misconfigured, err, "the server expects TLS: %s", tlsHints(d).On)
 	case notDatabase:
-		return withRemedy(err, errors.ErrUnsupported, "name a file that is a SQLite database, or one that does not exist yet")
+		return driver.Classify(core.Misconfigured, err, "name a file that is a SQLite database, or one that does not exist yet")
 	case dbClosed:
-		return withRemedy(err, core.ErrClosed, "close the provider first")
+		return driver.Classify("", driver.WithKind(err, core.ErrClosed), "close the provider first")
 	case lostStatement:
-		return withRemedy(err, errors.ErrUnsupported, "a pooler gives each statement another connection, and the driver prepares statements: "+noPrepareRemedy)
+		return driver.Classify(core.Unsupported, err, "a pooler gives each statement another connection, and the driver prepares statements: %s", noPrepareRemedy)
 	}
-	return err
+	if cause == nil || codeOf(cause) != "" { // The server has replied.
+		return err
+	}
+	return s.url.Scrub(driver.ClassifyNetwork(cause, core.NotReady, tlsHints(d)))
 }
 
 const noPrepareRemedy = "with pgx add default_query_exec_mode=exec to the connection string, or set Options.Args; with lib/pq add binary_parameters=yes"

@@ -7,6 +7,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 var errNoTable = errors.New("the table of locks does not exist")
@@ -65,12 +68,9 @@ func (s session) resolvePostgres(ctx context.Context) (*statements, error) {
 	if s.sql == nil && s.create && separates(path, schemas) {
 		return nil, errNoTable
 	}
-	return nil, withRemedy(
+	return nil, driver.Classify(core.Misconfigured,
 		fmt.Errorf("the table %s.%s exists, but this login does not see it: its search_path leads elsewhere, or it lacks USAGE of the schema", schemas[0], s.name),
-		errors.ErrUnsupported,
-		fmt.Sprintf("to share its locks, set Options.Table or the URL parameter table to %s.%s, and grant the login access; "+
-			"for separate locks, name another schema there", schemas[0], s.name),
-	)
+		"to share its locks, set %v to %s.%s, and grant the login access; for separate locks, name another schema there", core.Option("Table"), schemas[0], s.name)
 }
 
 // separates reports whether somebody has chosen a search_path that leaves out the schemas, as for each tenant

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/option"
 )
 
 // MySQLScheme returns the scheme of the URLs mysql://user:password@host/database, also spelled
@@ -44,9 +45,9 @@ func PostgresScheme(advisory lockurl.Scheme, connect func(*lockurl.URL) (*sql.DB
 	s := advisory
 	s.Parse = func(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
 		if !u.Query.Has("mode") {
-			for _, name := range []string{"table", "lease", "max_hold", "poll", "fifo", "retention"} {
-				if u.Query.Has(name) && !u.Sensitive(name) {
-					return nil, lockurl.Invalid("parameter %s is for locks in a table; remove it, or add mode=table for all processes that share the locks", name)
+			for _, p := range new(Options).common().Params(lockurl.Text("table", nil)) {
+				if u.Query.Has(p.Name) && !u.Sensitive(p.Name) {
+					return nil, lockurl.Invalid("parameter %s is for locks in a table; remove it, or add mode=table for all processes that share the locks", p.Name)
 				}
 			}
 			return advisory.Parse(u, common)
@@ -55,6 +56,10 @@ func PostgresScheme(advisory lockurl.Scheme, connect func(*lockurl.URL) (*sql.DB
 		return parseTableURL(u, common, PostgreSQL, connect)
 	}
 	return s
+}
+
+func (o *Options) common() option.Set {
+	return option.Set{option.Lease(&o.Lease), option.MaxHold(&o.MaxHold), option.Poll(&o.Poll), option.FIFO(&o.FIFO), option.Retention(&o.Retention)}
 }
 
 // parseTableURL takes the parameters that all dialects have. The opener calls connect with the rest.
@@ -68,15 +73,7 @@ func parseTableURL(u *lockurl.URL, common lockurl.Options, d Dialect, connect fu
 	if d == SQLite {
 		take, conns = u.Apply, 1 // Several connections would wait for each other by polling.
 	}
-	if err := take(
-		lockurl.Text("table", &o.Table),
-		lockurl.Bool("no_create", &o.NoCreate),
-		lockurl.Duration("lease", &o.Lease),
-		lockurl.Duration("max_hold", &o.MaxHold),
-		lockurl.Duration("poll", &o.Poll),
-		lockurl.Bool("fifo", &o.FIFO),
-		lockurl.Duration("retention", &o.Retention),
-	); err != nil {
+	if err := take(o.common().Params(lockurl.Text("table", &o.Table), lockurl.Bool("no_create", &o.NoCreate))...); err != nil {
 		return nil, err
 	}
 	return func(context.Context) (core.Provider, error) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 	"strings"
 	"sync"
@@ -262,8 +261,10 @@ func (j *job) run(ctx context.Context) error {
 }
 
 func transient(err error) bool {
-	permanent := errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, core.ErrClosed)
-	return !permanent && (errors.Is(err, core.ErrUnavailable) || errors.Is(err, core.ErrLost))
+	if core.Explain(err).Class != "" {
+		return core.Retryable(err)
+	}
+	return errors.Is(err, core.ErrLost) && !errors.Is(err, core.ErrClosed)
 }
 
 // beginStandby starts a goroutine that has gocron run the job whenever the lock is free and the

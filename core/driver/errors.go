@@ -35,6 +35,41 @@ func IsPermanent(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported)
 }
 
+// IsTransient reports whether a wait should continue after err: the backend is unreachable or not ready.
+func IsTransient(err error) bool {
+	class := core.Explain(err).Class
+	return class == core.Unreachable || class == core.NotReady
+}
+
+// MarkTransient returns err, with the mark of [MayPass] if it [IsTransient].
+func MarkTransient(err error) error {
+	if err != nil && IsTransient(err) {
+		return MayPass(err)
+	}
+	return err
+}
+
+// Classify returns err as a [*core.BackendError]. Its fix, which may be empty, is formatted as by
+// [fmt.Sprintf], and an argument that is a [core.Option] becomes its option.
+func Classify(class core.ErrorClass, err error, fix string, args ...any) error {
+	return &core.BackendError{Class: class, Err: err, Fix: fmt.Sprintf(fix, args...), Option: optionIn(args)}
+}
+
+// Invalid returns an error that matches core.ErrInvalid. It is formatted as by [fmt.Errorf], and
+// an argument that is a [core.Option] becomes its option.
+func Invalid(format string, args ...any) error {
+	return &core.BackendError{Class: core.Misconfigured, Err: fmt.Errorf("%w: %w", core.ErrInvalid, fmt.Errorf(format, args...)), Option: optionIn(args)}
+}
+
+func optionIn(args []any) core.Option {
+	for _, arg := range args {
+		if option, ok := arg.(core.Option); ok {
+			return option
+		}
+	}
+	return ""
+}
+
 // WithKind returns an error with the text of err that also matches kinds, such as
 // [io/fs.ErrPermission] or [errors.ErrUnsupported].
 func WithKind(err error, kinds ...error) error { return &kindError{err, kinds} }
@@ -61,10 +96,6 @@ func withoutOp(err error) error {
 		return e.Err
 	}
 	return err
-}
-
-func invalid(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", core.ErrInvalid, fmt.Sprintf(format, args...))
 }
 
 // contextError returns ctx.Err(), with the cause if that says more.
@@ -96,7 +127,7 @@ func sentinels() []error {
 
 func (e contextCauseError) As(target any) bool {
 	switch target.(type) {
-	case **core.Error, **core.HeldError, **core.DoneError, **core.RetryDelayError, **core.StandbyError, *transientError:
+	case **core.Error, **core.HeldError, **core.DoneError, **core.RetryDelayError, **core.StandbyError, **core.BackendError, *transientError:
 		return false
 	}
 	return errors.As(e.cause, target)

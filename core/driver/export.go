@@ -87,9 +87,9 @@ func (m *lockMode) decodeExport(text string) (secret string, err error) {
 	b, err := base64.RawURLEncoding.DecodeString(code)
 	switch {
 	case !ok || !cut || err != nil || len(b) == 0:
-		return "", invalid("the text did not come from Export")
+		return "", Invalid("the text did not come from Export")
 	case digest != m.nameDigest():
-		return "", invalid("the text belongs to a lock with another name")
+		return "", Invalid("the text belongs to a lock with another name")
 	}
 	return string(b), nil
 }

@@ -206,7 +206,7 @@ func CheckObject(kind core.Kind, name string) error {
 	case core.KindLock, core.KindRWLock, core.KindSemaphore:
 		return CheckName(name)
 	}
-	return invalid("there is no kind %q", kind)
+	return Invalid("there is no kind %q", kind)
 }
 
 // CheckName returns an error that matches core.ErrInvalid for a name that no backend
@@ -215,11 +215,11 @@ func CheckObject(kind core.Kind, name string) error {
 func CheckName(name string) error {
 	switch {
 	case name == "":
-		return invalid("the name is empty")
+		return Invalid("the name is empty")
 	case len(name) > MaxName:
-		return invalid("the name has %d bytes; at most %d are allowed", len(name), MaxName)
+		return Invalid("the name has %d bytes; at most %d are allowed", len(name), MaxName)
 	case !utf8.ValidString(name):
-		return invalid("the name is not valid UTF-8")
+		return Invalid("the name is not valid UTF-8")
 	}
 	return nil
 }

@@ -101,9 +101,9 @@ func (hd *handle) writeValue(ctx context.Context, text string) error {
 	case hd.hold.mode.kind != core.KindLock || !ok:
 		return errNoValue
 	case len(text) > core.MaxValue:
-		return invalid("the value has %d bytes; at most %d are allowed", len(text), core.MaxValue)
+		return Invalid("the value has %d bytes; at most %d are allowed", len(text), core.MaxValue)
 	case !utf8.ValidString(text):
-		return invalid("the value is not valid UTF-8")
+		return Invalid("the value is not valid UTF-8")
 	case hd.Err() != nil:
 		return hd.endCause()
 	case ctx.Err() != nil:

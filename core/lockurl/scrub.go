@@ -16,8 +16,8 @@ import (
 // calls it; a backend calls it on those errors of its driver that come later. It is safe for
 // concurrent use once the parameters have been taken. A nil URL has no secrets.
 //
-// The new error matches what err matches, by [errors.Is]. It cannot be unwrapped, because that
-// would lead to the secret. It keeps nothing of the text but the kind of the error: if only the
+// The new error matches what err matches, by [errors.Is]. It cannot be unwrapped to err, because that
+// would lead to the secret. It keeps nothing of the text but the kind of the error and its fix: if only the
 // secret were left out, a password that is a common word could be guessed from the gap.
 func (u *URL) Scrub(err error) error {
 	if u == nil || err == nil || !u.revealedBy(err.Error()) {
@@ -37,7 +37,11 @@ func (u *URL) Scrub(err error) error {
 		kinds = append(kinds, "check the user name and the password, and the user's permissions")
 	}
 	text := strings.Join(append(kinds, "the rest is not shown, because a secret of the URL occurs in it"), ": ")
-	return &scrubbedError{text: text, is: func(target error) bool { return errors.Is(err, target) }}
+	scrubbed := &scrubbedError{text: text, is: func(target error) bool { return errors.Is(err, target) }}
+	if known, ok := errors.AsType[*core.BackendError](err); ok && !u.revealedBy(known.Fix) {
+		return &core.BackendError{Class: known.Class, Err: scrubbed, Fix: known.Fix, Option: known.Option}
+	}
+	return scrubbed
 }
 
 // A scrubbedError keeps the original error in a closure, so that printing its fields does not

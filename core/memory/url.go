@@ -5,6 +5,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/option"
 )
 
 // Scheme returns the scheme of the URL mem:, whose only parameter is lease, for [Options].Lease.
@@ -16,7 +17,7 @@ func parseURL(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
 		return nil, lockurl.Invalid("mem: takes neither a host nor a path: its locks are in this process and no other")
 	}
 	o := Options{Owner: common.Owner, Observer: common.Observer}
-	if err := u.Apply(lockurl.Duration("lease", &o.Lease)); err != nil {
+	if err := u.Apply(option.Set{option.Lease(&o.Lease)}.Params()...); err != nil {
 		return nil, err
 	}
 	return func(context.Context) (core.Provider, error) { return New(&o) }, nil

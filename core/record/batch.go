@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // changeQueues has the changes that this process wants to make, in one queue for each record. Each
@@ -194,7 +194,7 @@ func (w *batchWriter) attemptWhenAdmitted(ctx context.Context) (at time.Time, fi
 }
 
 var (
-	errStalled = fmt.Errorf("%w: no reply in time to the earlier requests of this process", core.ErrUnavailable)
+	errStalled = driver.Classify(core.Unreachable, errors.New("no reply in time to the earlier requests of this process"), "")
 
 	// These two errors end the wait for a limiter slot, and never reach a caller.
 	errNoWork  = errors.New("the writer has nothing left to do")

@@ -3,11 +3,8 @@ package record
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
-
-	"github.com/distlock/distlock-go/core"
 )
 
 // A change is one operation of state.go on one record.
@@ -64,8 +61,8 @@ const (
 )
 
 var (
-	errStale     = fmt.Errorf("%w: reads return an old state, so a lagging replica serves them; connect to the primary", core.ErrUnavailable)
-	errSuspended = fmt.Errorf("%w: the clock of this machine has jumped", core.ErrUnavailable) // or the machine was suspended in a read
+	errStale     = notReady(errors.New("reads return an old state, so a lagging replica serves them; connect to the primary"))
+	errSuspended = notReady(errors.New("the clock of this machine has jumped")) // or the machine was suspended in a read
 )
 
 // execute queues a change and waits for its result. pending, unless it is nil, has the pending swaps

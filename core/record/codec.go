@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/option"
 )
 
 // format is the first byte of a value. A later release that changes the encoding must use
@@ -67,7 +68,7 @@ func decode(r Record) (*state, error) {
 		e := entry{id: d.id(), token: d.token(r.Version), limit: d.uvarint() - 1}
 		e.since, e.expires = d.varint()+int64(r.Version), d.varint()+int64(r.Version)
 		ms := d.uvarint()
-		d.bad = d.bad || ms > uint64(maxLease.Milliseconds())
+		d.bad = d.bad || ms > uint64(option.Lease(nil).Max.Milliseconds())
 		e.lease = int64(ms) * 1000
 		o := d.uvarint()
 		if o == uint64(len(owners)) {

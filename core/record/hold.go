@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/option"
 )
 
 // A claimer takes one object in one mode. It implements driver.Queuer.
@@ -33,7 +34,7 @@ func (p *Provider) newClaimer(kind core.Kind, name string, limit uint64) *claime
 
 // WithLease implements driver.Termed. Each entry of a record has its own lease.
 func (c *claimer) WithLease(lease time.Duration) (driver.Claimer, error) {
-	if most := min(maxLease, c.p.opts.Retention); lease > most {
+	if most := min(option.Lease(nil).Max, c.p.opts.Retention); lease > most {
 		return nil, fmt.Errorf("%w: the lease is %v; it must be at most %v", core.ErrInvalid, lease, most)
 	}
 	c.p.allowLease(lease)
@@ -56,7 +57,7 @@ func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	h := c.newHold(ctx)
 	if _, _, err := h.acquire(ctx, false, 0, nil); err != nil {
 		h.abandon()
-		return nil, markTransient(err)
+		return nil, driver.MarkTransient(err)
 	}
 	return h, nil
 }
@@ -89,7 +90,7 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 			return nil, err
 		case errors.Is(err, errRestarted): // The engine begins another attempt later.
 			h.abandon()
-			return nil, markTransient(err)
+			return nil, driver.MarkTransient(err)
 		case held:
 			retry.Reset()
 			if w == nil {
@@ -360,7 +361,7 @@ func (h *hold) WriteWord(ctx context.Context, text string) error {
 		return held
 	}}
 	if err := h.c.p.execute(ctx, &c, nil); err != nil || held {
-		return markTransient(err)
+		return driver.MarkTransient(err)
 	}
 	return lostError(c.state)
 }

@@ -2,6 +2,7 @@ package record
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -9,7 +10,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-var errRestarted = fmt.Errorf("%w: the server has just started, and may have forgotten who holds a lock", core.ErrUnavailable)
+var errRestarted = notReady(errors.New("the server has just started, and may have forgotten who holds a lock"))
 
 // A holdBack keeps a provider from using the grants of a [Forgetful] store that has not been up for a lease.
 type holdBack struct {

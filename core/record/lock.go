@@ -21,7 +21,7 @@ func (l lockClaimer) ReadWord(ctx context.Context) (core.Value, error) {
 		return false
 	}}
 	if err := l.p.execute(ctx, &c, nil); err != nil {
-		return core.Value{}, markTransient(err)
+		return core.Value{}, driver.MarkTransient(err)
 	}
 	return value, nil
 }

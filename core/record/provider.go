@@ -5,12 +5,12 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/option"
 )
 
 // Options change how a provider works. The zero value, and nil, mean the defaults. Processes
@@ -56,32 +56,13 @@ type Options struct {
 }
 
 func (o *Options) withDefaults() (Options, error) {
-	if o == nil {
-		o = &Options{}
-	}
-	d := *o
-	d.Lease = cmp.Or(d.Lease, 15*time.Second)
-	d.Poll = cmp.Or(d.Poll, 50*time.Millisecond)
-	d.Retention = cmp.Or(d.Retention, 24*time.Hour)
-	d.Backend = cmp.Or(d.Backend, "record")
-	if d.Owner == (core.Owner{}) {
-		d.Owner = core.ThisProcess()
-	}
-	switch {
-	case d.Lease > maxLease:
-		return d, fmt.Errorf("%w: Lease is %v; it must be at most %v", core.ErrInvalid, d.Lease, maxLease)
-	case d.Poll < time.Millisecond:
-		return d, fmt.Errorf("%w: Poll is %v; it must be at least 1 ms", core.ErrInvalid, d.Poll)
-	case d.Retention < max(minRetention, d.Lease):
-		return d, fmt.Errorf("%w: Retention is %v; it must be at least 1 h, and not less than the lease", core.ErrInvalid, d.Retention)
-	}
-	return d, nil
+	d := *cmp.Or(o, new(Options))
+	d.Backend, d.Owner = cmp.Or(d.Backend, "record"), cmp.Or(d.Owner, core.ThisProcess())
+	retention := option.Retention(&d.Retention)
+	retention.Min = max(retention.Min, d.Lease)
+	err := option.Set{option.Lease(&d.Lease), option.MaxHold(&d.MaxHold), option.Poll(&d.Poll), retention}.Complete()
+	return d, err
 }
-
-const (
-	maxLease     = 24 * time.Hour
-	minRetention = time.Hour
-)
 
 // A Provider makes locks, reader-writer locks and semaphores over a [Store]. It implements
 // [core.Provider], [core.Inspector], [core.Breaker] and [core.Checker].

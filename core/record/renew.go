@@ -3,13 +3,11 @@ package record
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 )
 
@@ -17,7 +15,7 @@ import (
 type renewer struct{ p *Provider }
 
 // errClockJumped means that the store's clock was set forward during a renewal, so the new lease is too short.
-var errClockJumped = fmt.Errorf("%w: the store's clock was set forward", core.ErrUnavailable)
+var errClockJumped = notReady(errors.New("the store's clock was set forward"))
 
 // maxRenewals is how many objects are renewed concurrently, if each needs a request of its own.
 const maxRenewals = 8

@@ -1,9 +1,9 @@
 package record
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -134,27 +134,28 @@ func requestWithDeadline[T any](ctx context.Context, g *requestGroup, send func(
 	})
 }
 
-// unavailable wraps an error of the store so that it matches core.ErrUnavailable.
+// unavailable returns an error of the store with a class. One that has none is transient; see Store.
 func unavailable(err error) error {
-	if err == nil || errors.Is(err, core.ErrUnavailable) || errors.Is(err, core.ErrClosed) {
+	if err == nil || errors.Is(err, core.ErrClosed) {
 		return err
 	}
+	e := core.Explain(err)
 	if errors.Is(err, context.DeadlineExceeded) {
 		// The request's timeout must not look like the end of the caller's context.
-		return fmt.Errorf("%w: no reply in time: %s", core.ErrUnavailable, err.Error())
+		e.Err = errors.New("no reply in time: " + e.Err.Error())
+		e.Class = cmp.Or(e.Class, core.Unreachable)
+		return &e
 	}
-	return fmt.Errorf("%w: %w", core.ErrUnavailable, err)
-}
-
-// isPermanent reports whether a retry cannot fix an error; see core.ErrUnavailable.
-func isPermanent(err error) bool {
-	return driver.IsPermanent(err) || errors.Is(err, core.ErrClosed)
-}
-
-// markTransient marks an error for the engine if a retry may fix it.
-func markTransient(err error) error {
-	if isPermanent(err) || !errors.Is(err, core.ErrUnavailable) {
+	if _, classified := errors.AsType[*core.BackendError](err); classified {
 		return err
 	}
-	return driver.MayPass(err)
+	return notReady(err)
+}
+
+// notReady returns a transient error, unless err matches a sentinel that says otherwise.
+func notReady(err error) error { return driver.Classify(core.NotReady, err, "") }
+
+// isPermanent reports whether a retry cannot fix an error.
+func isPermanent(err error) bool {
+	return driver.IsPermanent(err) || errors.Is(err, core.ErrClosed)
 }

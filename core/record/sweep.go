@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/option"
 )
 
 // sweepKey is the key of a record whose version is the time of the last sweep. No object has this key.
@@ -84,9 +84,9 @@ func (p *Provider) Sweep(ctx context.Context) (int, error) {
 // olderThan says: fencing tokens could go back if a record were deleted while a request is in flight.
 func (p *Provider) GC(ctx context.Context, olderThan time.Duration) (removed int, err error) {
 	if olderThan < 0 {
-		err = fmt.Errorf("%w: the age is %v; it must not be negative", core.ErrInvalid, olderThan)
+		err = driver.Invalid("the age is %v; it must not be negative", olderThan)
 	} else {
-		removed, err = p.sweepNow(ctx, max(olderThan, minRetention, p.opts.Lease))
+		removed, err = p.sweepNow(ctx, max(olderThan, option.Retention(nil).Min, p.opts.Lease))
 	}
 	return removed, driver.OpError("gc", "", err)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/redis"
@@ -79,7 +80,7 @@ Exit codes:
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON object: url, backend, verdict, facts, warnings, error, cure (the fix)")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON object: url, backend, verdict, facts, warnings, error, class, cure (the fix)")
 	cmd.Flags().DurationVar(&timeout, "timeout", timeout, "give up after `DURATION`")
 	return cmd
 }
@@ -101,7 +102,8 @@ type healthCheck struct {
 	Facts    map[string]string `json:"facts"`
 	Warnings []string          `json:"warnings"`
 	Error    string            `json:"error,omitempty"`
-	Remedy   string            `json:"cure,omitempty"` // the fix, unless the error names it
+	Class    core.ErrorClass   `json:"class,omitempty"`
+	Remedy   string            `json:"cure,omitempty"` // the fix
 }
 
 // checkBackend opens the backend and checks it. It returns an error only for an invalid command
@@ -129,7 +131,8 @@ func checkBackend(ctx context.Context, flag string) (*healthCheck, error) {
 	case e != nil && e.Op == "open" && errors.Is(err, distlock.ErrInvalid):
 		return nil, err
 	case err != nil:
-		d.Verdict, d.Error, d.Remedy = unusable, causeText(err), remedy(err)
+		why := distlock.Explain(withoutOp(err))
+		d.Verdict, d.Error, d.Class, d.Remedy = unusable, why.Err.Error(), why.Class, why.Fix
 	case len(d.Warnings) > 0:
 		d.Verdict = hasWarnings
 	}
@@ -148,13 +151,13 @@ func (h *healthCheck) print(w io.Writer, s style) error {
 		return err
 	}
 	for _, warning := range h.Warnings {
-		fmt.Fprintf(w, "%s %s\n", s.warn("warning:"), indentLines(warning))
+		fmt.Fprintf(w, "%s %s\n", s.warn("warning:"), printableLines(warning, "    "))
 	}
 	switch h.Verdict {
 	case unusable:
-		fmt.Fprintf(w, "%s %s\n", s.bad("unusable:"), indentLines(h.Error))
+		fmt.Fprintf(w, "%s %s\n", s.bad("unusable:"), printableLines(h.Error, "    "))
 		if h.Remedy != "" {
-			fmt.Fprintf(w, "%s %s\n", s.bad("fix:"), h.Remedy)
+			fmt.Fprintf(w, "%s %s\n", s.bad("fix:"), printableLines(h.Remedy, ""))
 		}
 	case hasWarnings:
 		fmt.Fprintln(w, s.warn("not healthy: see the warnings"))
@@ -164,12 +167,12 @@ func (h *healthCheck) print(w io.Writer, s style) error {
 	return nil
 }
 
-// indentLines returns a text that may have several lines, such as SQL to run, without
-// control characters and with later lines indented.
-func indentLines(text string) string {
-	lines := strings.Split(withURLParams(text), "\n")
+// printableLines returns a text that may have several lines, such as SQL to run, without
+// control characters and with indent before the later lines.
+func printableLines(text, indent string) string {
+	lines := strings.Split(text, "\n")
 	for i, line := range lines {
 		lines[i] = printable(line)
 	}
-	return strings.Join(lines, "\n    ")
+	return strings.Join(lines, "\n"+indent)
 }

@@ -1,9 +1,7 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -16,7 +14,7 @@ import (
 
 func TestDoctorOnFiles(t *testing.T) {
 	url := newLockDir(t)
-	if out, errs := runTool(t, url+"?polling=true", 1, "doctor"); !strings.Contains(out, "warning: waiters poll: polling in the URL is set") || errs != "" {
+	if out, errs := runTool(t, url+"?polling=true", 1, "doctor"); !strings.Contains(out, "warning: waiters poll: Options.Polling (polling in a URL) is set") || errs != "" {
 		t.Errorf("doctor prints %q, %q; want a warning", out, errs)
 	}
 	// Where the system cannot wake waiters, they can only poll.
@@ -71,24 +69,6 @@ func TestDoctorWithoutAServer(t *testing.T) {
 	for _, url := range []string{"mem:", "gopher://x", "redis://x/?sensible=yes"} {
 		if _, errs := runTool(t, url, 64, "doctor"); errs == "" {
 			t.Errorf("doctor on %s says nothing", url)
-		}
-	}
-}
-
-func TestRemedy(t *testing.T) {
-	for _, test := range []struct {
-		err      error
-		wantText string
-	}{
-		{fmt.Errorf("dial: %w", errRefused), "nothing listens"},
-		{&net.DNSError{IsNotFound: true}, "host name is unknown"},
-		{&net.DNSError{IsTimeout: true}, "could not be resolved"},
-		{context.DeadlineExceeded, "no reply in time"},
-		{&os.PathError{Op: "open", Path: "x", Err: os.ErrPermission}, "no permission"},
-		{errors.New("maxmemory-policy; set noeviction"), ""},
-	} {
-		if got := remedy(test.err); !strings.Contains(got, test.wantText) || test.wantText == "" && got != "" {
-			t.Errorf("the fix for %v is %q, want %q", test.err, got, test.wantText)
 		}
 	}
 }

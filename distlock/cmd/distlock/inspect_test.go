@@ -193,17 +193,14 @@ func TestNotice(t *testing.T) {
 	}
 }
 
-// A fix names what a user of the tool can set, and not the field of a Go struct.
-func TestMessagesNameParametersOfTheURL(t *testing.T) {
-	for text, want := range map[string]string{
-		"lower Options.IdleFiles":                                    "lower idle_files in the URL",
-		"set Options.Mode (mode=0660 in a URL) to 0o660 for a group": "add mode=0660 to the URL for a group",
-		"set AllowPooler if the pooler pools sessions":               "set allow_pooler in the URL if the pooler pools sessions",
-		"waiters poll: Options.Polling is set":                       "waiters poll: polling in the URL is set",
-		"Polling stations":                                           "Polling stations",
+// A message keeps the user's names as they are, and the lines of a fix.
+func TestMessagesAreNotEdited(t *testing.T) {
+	for want, err := range map[string]error{
+		"distlock: ./SyncNoCreate.sh; Options.MaxHold": errors.Join(errors.New("./SyncNoCreate.sh"), errors.New("Options.MaxHold")),
+		"distlock: no; apply:\nkind: Role?":            &distlock.BackendError{Err: errors.New("no"), Fix: "apply:\nkind: Role\x1b"},
 	} {
-		if got := withURLParams(text); got != want {
-			t.Errorf("%q becomes %q, want %q", text, got, want)
+		if got := message(err); got != want {
+			t.Errorf("the message is %q, want %q", got, want)
 		}
 	}
 }

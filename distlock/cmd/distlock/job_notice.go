@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/distlock"
 )
 
@@ -44,7 +45,7 @@ func (l noticeLock) ReadWord(ctx context.Context) (distlock.Value, error) {
 	defer cancel()
 	var unreachable error
 	value, err := distlock.ReadValue(context.WithValue(ctx, outageKey{}, func(cause error) {
-		if r.mustReach() && dialFailed(cause) {
+		if r.mustReach() && distlock.Explain(cause).Class == core.Unreachable {
 			unreachable = &distlock.Error{Op: "read value", Name: r.name, Err: cause}
 			cancel()
 		} else {

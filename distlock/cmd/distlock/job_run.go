@@ -186,7 +186,7 @@ func (r *runCommand) observeJob(e distlock.Event) {
 		warn(fmt.Errorf("%s was stopped, but counts as done because the command exited with 0; --force runs it again", quoteName(r.name)))
 	case distlock.EventJobFailed, distlock.EventJobTimedOut:
 		if r.retryDelay > 0 {
-			warn(fmt.Errorf("%s: attempt %d has failed: %s", quoteName(r.name), e.Attempt, causeText(e.Err)))
+			warn(fmt.Errorf("%s: attempt %d has failed: %w", quoteName(r.name), e.Attempt, withoutOp(e.Err)))
 		}
 	}
 }

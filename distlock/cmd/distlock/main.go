@@ -59,7 +59,8 @@ func main() {
 	text := message(err)
 	aboutBackend := !errors.Is(err, distlock.ErrInvalid) || errors.Is(err, distlock.ErrUnavailable)
 	if e, ok := errors.AsType[*distlock.Error](err); ok && e.Op != "open" && aboutBackend { // Errors of Open have the URL.
-		text += " (backend " + backendName(root.Flag("backend").Value.String()) + ")"
+		end := strings.IndexByte(text+"\n", '\n') // of the first line
+		text = text[:end] + " (backend " + backendName(root.Flag("backend").Value.String()) + ")" + text[end:]
 	}
 	if text != "" {
 		fmt.Fprintln(os.Stderr, text)
@@ -133,14 +134,25 @@ func usage(format string, args ...any) error {
 	return &exitError{code: codeUsage, err: fmt.Errorf(format, args...)}
 }
 
-// message returns the text to print for an error, on one line. The errors of the
+// message returns the text to print for an error: one line, unless its fix has several. The errors of the
 // library already begin with the name of the program.
 func message(err error) string {
-	text := withURLParams(printable(strings.ReplaceAll(err.Error(), "\n", "; ")))
+	text := printable(strings.ReplaceAll(err.Error(), "\n", "; "))
+	if strings.Contains(distlock.Explain(err).Fix, "\n") {
+		text = printableLines(err.Error(), "")
+	}
 	if text == "" || strings.HasPrefix(text, "distlock: ") {
 		return text
 	}
 	return "distlock: " + text
+}
+
+// withoutOp returns the cause of an error of the library, without its operation and the lock's name or the URL.
+func withoutOp(err error) error {
+	if e, ok := err.(*distlock.Error); ok { //nolint:errorlint // What wraps it has more to say.
+		return e.Err
+	}
+	return err
 }
 
 // discardLog keeps the Redis driver from logging the errors that it also returns.

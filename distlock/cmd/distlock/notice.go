@@ -86,7 +86,7 @@ func (n *waitNotice) run(ctx context.Context, reason error) {
 
 // outageMessage says that the command waits for the backend, and why.
 func outageMessage(backend string, err error) string {
-	return message(fmt.Errorf("waiting for the backend %s: %s", backend, causeText(err)))
+	return message(fmt.Errorf("waiting for the backend %s: %w", backend, withoutOp(err)))
 }
 
 // readHolders asks the backend who holds the lock now. It ignores an error: the acquire reports

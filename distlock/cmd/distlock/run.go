@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/file"
@@ -242,7 +243,7 @@ func (r *runCommand) outcome(child *child, ended, released error) error {
 	return &exitError{code: codeLost}
 }
 
-// open opens the backend, and retries transient errors if waitsForBackend. A signal that arrives
+// open opens the backend, and retries the errors that the run outlasts. A signal that arrives
 // meanwhile ends the program at once, as if it had not been caught. Nothing is held yet, so there
 // is no need to wait for a server that does not reply, as some drivers do even after their context
 // has ended.
@@ -258,7 +259,7 @@ func (r *runCommand) open(ctx context.Context, signals <-chan os.Signal) (distlo
 		retry := driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
 		for first := true; ; first = false {
 			p, err = open(ctx, withoutCreate(target), filepath.Base(r.argv[0]), distlock.ObserverFunc(r.observe))
-			if err == nil || !r.waitsForBackend() || !transient(err) || ctx.Err() != nil {
+			if !r.outlasts(err) || ctx.Err() != nil {
 				return
 			}
 			if first {
@@ -281,6 +282,18 @@ func (r *runCommand) open(ctx context.Context, signals <-chan os.Signal) (distlo
 		}
 	case sig := <-signals:
 		return nil, exitBySignal(sig.(syscall.Signal))
+	}
+}
+
+// outlasts reports whether the run waits for a backend that Open has reported err for.
+func (r *runCommand) outlasts(err error) bool {
+	switch distlock.Explain(err).Class {
+	case core.Unreachable:
+		return r.waitsForBackend()
+	case core.NotReady:
+		return !r.try
+	default:
+		return false
 	}
 }
 
@@ -355,13 +368,13 @@ func (r *runCommand) tryThenWait(ctx context.Context, p distlock.Provider) (dist
 		first = driver.AsWait(ctx)
 	}
 	h, err := lock.TryAcquire(first)
-	outage := errors.Is(err, distlock.ErrUnavailable) && !driver.IsPermanent(err)
+	outage := distlock.Retryable(err)
 	if r.try || !outage && !errors.Is(err, distlock.ErrNotAcquired) {
 		return h, err
 	}
 	if outage && r.mustReach() {
 		// A RedLock may work although a server is unreachable, so a read decides.
-		if _, readErr := distlock.Inspect(ctx, p, r.name); readErr != nil && dialFailed(readErr) {
+		if _, readErr := distlock.Inspect(ctx, p, r.name); distlock.Explain(readErr).Class == core.Unreachable {
 			return nil, err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // maxBatch leaves room for nested operations within etcd's default of 128 in a transaction.
@@ -125,13 +126,13 @@ func (b *Batcher) run() {
 func (b *Batcher) sendAll() {
 	for batch := b.nextBatch(); batch != nil; batch = b.nextBatch() {
 		err := b.send(batch)
-		if err != nil && !IsTransient(err) && len(batch) > 1 {
+		if err != nil && !driver.IsTransient(err) && len(batch) > 1 {
 			// One write can fail the whole transaction, as by an expired lease or a missing permission.
-			for i := 0; i < len(batch) && !IsTransient(err); i++ {
+			for i := 0; i < len(batch) && !driver.IsTransient(err); i++ {
 				err = b.send(batch[i : i+1])
 			}
 		}
-		if IsTransient(err) { // Otherwise the queued writes would wait for one timeout after the other.
+		if driver.IsTransient(err) { // Otherwise the queued writes would wait for one timeout after the other.
 			b.mu.Lock()
 			for _, p := range b.queue {
 				p.err = err
@@ -207,13 +208,13 @@ func (b *Batcher) send(batch []*pendingWrite) error {
 		})
 	})
 	sent := int(attempts.Load())
-	if routed && (sent > 1 || IsTransient(err)) {
+	if routed && (sent > 1 || driver.IsTransient(err)) {
 		b.leader.drop()
 	}
 	if err == nil {
 		b.leader.record(b.ctx, reply.Header)
 	}
-	if err != nil && !IsTransient(err) && sent > 0 {
+	if err != nil && !driver.IsTransient(err) && sent > 0 {
 		sent-- // The server has refused one attempt, which had no effect.
 	}
 	for i, p := range batch {

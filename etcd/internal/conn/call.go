@@ -136,7 +136,7 @@ func (k *call[T]) retry(delay time.Duration) reply[T] {
 			if codeOf(r.err) == codes.DeadlineExceeded || k.ctx.Err() != nil {
 				continue // The server may notice the deadline a moment before ctx does.
 			}
-			if lastErr = k.conn.Classify(r.err); !IsTransient(lastErr) || errors.Is(lastErr, errUnreachable) {
+			if lastErr = k.conn.Classify(r.err); !driver.IsTransient(lastErr) || errors.Is(lastErr, errUnreachable) {
 				return reply[T]{err: lastErr}
 			}
 			unanswered = 0

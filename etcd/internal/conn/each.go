@@ -7,6 +7,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // maxParallel is how many transactions of one [Conn.Each] are in flight. Several are, because every
@@ -29,7 +31,7 @@ func (c *Conn) Each(ctx context.Context, ops []clientv3.Op) []Outcome {
 		var reply *clientv3.TxnResponse
 		if earlier := outage.Load(); earlier != nil {
 			err = *earlier
-		} else if reply, err = c.commit(ctx, ops[from:to]); err != nil && (IsTransient(err) || ctx.Err() != nil) {
+		} else if reply, err = c.commit(ctx, ops[from:to]); err != nil && (driver.IsTransient(err) || ctx.Err() != nil) {
 			outage.Store(&err)
 		}
 		for i := range outcomes[from:to] {

@@ -16,22 +16,16 @@ import (
 )
 
 var (
-	errTransient   = errors.New("transient")
 	errNoReply     = errors.New("no reply from etcd")
 	errUnreachable = errors.New("no member of etcd is reachable")
 )
 
-// Transient returns an error that matches core.ErrUnavailable, after which a waiting acquire retries.
-func Transient(err error) error {
-	return driver.MayPass(driver.WithKind(fmt.Errorf("%w: %w", core.ErrUnavailable, err), errTransient))
-}
+// Transient returns an error after which a waiting acquire retries.
+func Transient(err error) error { return driver.MayPass(driver.Classify(core.NotReady, err, "")) }
 
 func noReply(within time.Duration) error {
-	return Transient(fmt.Errorf("%w within %v", errNoReply, within))
+	return driver.MayPass(driver.Classify(core.Unreachable, fmt.Errorf("%w within %v", errNoReply, within), "is a firewall in the way, is the address right, is the server overloaded?"))
 }
-
-// IsTransient reports whether err came from [Transient].
-func IsTransient(err error) bool { return errors.Is(err, errTransient) }
 
 // clientClosed returns a permanent error if the client has been closed, and otherwise nil.
 func (c *Conn) clientClosed() error {
@@ -47,37 +41,37 @@ func (c *Conn) Classify(err error) error {
 	if errors.Is(err, core.ErrUnavailable) {
 		return err // The error of a login has been classified.
 	}
-	code, text := codeOf(err), err.Error()
-	if known, ok := errors.AsType[rpctypes.EtcdError](rpctypes.Error(err)); ok && !errors.Is(err, errUnreachable) {
+	code, class, fix := codeOf(err), core.NotReady, ""
+	known, ok := errors.AsType[rpctypes.EtcdError](rpctypes.Error(err))
+	if ok && !errors.Is(err, errUnreachable) {
 		err = known
-	}
-	if c.Scrub != nil {
-		err = c.Scrub(err)
-	}
-	permanent := func(remedy string, kinds ...error) error {
-		return driver.WithKind(fmt.Errorf("%w: %w%s", core.ErrUnavailable, err, remedy), kinds...)
 	}
 	switch {
 	case c.clientClosed() != nil:
 		return c.clientClosed()
 	case errors.Is(err, rpctypes.ErrAuthFailed), errors.Is(err, rpctypes.ErrUserEmpty):
-		return permanent("; check the user and the password", fs.ErrPermission)
+		class, fix = core.Denied, "check the user and the password"
 	case code == codes.PermissionDenied:
-		return permanent("; the user needs a role with readwrite permission on the namespace's prefix, and on the prefixes of raw names", fs.ErrPermission)
-	case strings.Contains(text, "x509: "), strings.Contains(text, "remote error: tls: "): // gRPC keeps only the text of a dial error.
-		return permanent("; check the certificate authority and the client certificate", fs.ErrPermission)
-	case strings.Contains(text, "does not look like a TLS handshake"):
-		return permanent("; the server has no TLS", errors.ErrUnsupported)
+		class, fix = core.Denied, "the user needs a role with readwrite permission on the namespace's prefix, and on the prefixes of raw names"
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		return permanent("; compact and defragment etcd, and disarm its alarm")
+		class, fix = core.Refused, "compact and defragment etcd, and disarm its alarm"
 	case errors.Is(err, rpctypes.ErrTooManyRequests), errors.Is(err, rpctypes.ErrAuthOldRevision):
-		return Transient(err)
 	case code == codes.Unimplemented:
-		return permanent("; the server does not have the API of etcd 3.4", errors.ErrUnsupported)
+		class, fix = core.Unsupported, "the server does not have the API of etcd 3.4"
 	case code == codes.InvalidArgument, code == codes.NotFound, code == codes.OutOfRange, code == codes.ResourceExhausted, code == codes.DataLoss:
-		return permanent("")
+		class = core.Refused
+	case errors.Is(err, errUnreachable), code == codes.Unavailable && !strings.HasPrefix(known.Error(), "etcdserver:"):
+		// gRPC keeps only the text of a dial error, so the errors that err joins are one attempt.
+		e := core.Explain(driver.ClassifyNetwork(errors.New(err.Error()), core.Unreachable,
+			driver.TLSHints{CA: "ca=FILE", ClientCert: "cert=FILE and key=FILE", On: "etcds: instead of etcd:", Off: "use etcd: instead of etcds:"}))
+		if class, fix = e.Class, e.Fix; errors.Is(e.Err, fs.ErrPermission) {
+			err = driver.WithKind(err, fs.ErrPermission)
+		}
 	}
-	return Transient(err)
+	if err = driver.Classify(class, err, "%s", fix); c.Scrub != nil {
+		err = c.Scrub(err)
+	}
+	return driver.MarkTransient(err)
 }
 
 // codeOf returns the gRPC code of an error in any of the client's forms.

@@ -44,7 +44,7 @@ func (c *Claimer) Gate() driver.Claimer { return c.m.Claimer(kindGate, c.name, f
 func (c *Claimer) WithLease(duration time.Duration) (driver.Claimer, error) {
 	with := *c
 	with.duration = duration
-	return &with, CheckLease(duration)
+	return &with, LeaseOption(nil).Check(duration)
 }
 
 // Claim implements driver.Claimer. It adds a key only to a queue that is empty or has just been

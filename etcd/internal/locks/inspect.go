@@ -103,8 +103,8 @@ func (m *Manager) listFolder(ctx context.Context, kind core.Kind, prefix string)
 func (m *Manager) listRaw(ctx context.Context, kind core.Kind, prefix string) (objects []object, err error) {
 	groups, err := m.scan(ctx, prefix, clientv3.WithKeysOnly())
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, driver.WithKind(fmt.Errorf("%w: with raw names a listing reads all keys that begin with %q, which etcd denies to this user; "+
-			"list a prefix that the user may read, or inspect one name", core.ErrUnavailable, prefix), fs.ErrPermission)
+		return nil, driver.Classify(core.Denied, fmt.Errorf("with raw names a listing reads all keys that begin with %q, which etcd denies to this user", prefix),
+			"list a prefix that the user may read, or inspect one name")
 	}
 	for name := range groups {
 		o, err := m.read(ctx, kind, name)

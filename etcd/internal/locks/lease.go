@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/etcd/internal/conn"
 )
 
@@ -23,12 +24,9 @@ var (
 	errKeyDeleted = fmt.Errorf("%w: its key in etcd was deleted or replaced", core.ErrLost)
 )
 
-// CheckLease returns an error that matches core.ErrInvalid if etcd cannot have a lease of d.
-func CheckLease(d time.Duration) error {
-	if longest := clientv3.MaxLeaseTTL * time.Second; d < time.Second || d > longest {
-		return fmt.Errorf("%w: the lease is %v; on etcd it must be from 1s to %v", core.ErrInvalid, d, longest)
-	}
-	return nil
+// LeaseOption binds the option Lease, with etcd's limits.
+func LeaseOption(to *time.Duration) option.Field {
+	return option.Lease(to).WithLimits(time.Second, clientv3.MaxLeaseTTL*time.Second)
 }
 
 // A lease keeps the keys of all claims of a provider alive that have the same lease duration. They are on
@@ -171,7 +169,7 @@ func (l *lease) tidy() {
 		l.orphans = nil
 		l.m.mu.Unlock()
 		for _, w := range orphans {
-			if _, err := l.m.batcher.Do(l.ctx, w); conn.IsTransient(err) {
+			if _, err := l.m.batcher.Do(l.ctx, w); driver.IsTransient(err) {
 				break // The next renewal finds the keys again.
 			}
 		}

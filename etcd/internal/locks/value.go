@@ -2,7 +2,6 @@ package locks
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -38,8 +37,7 @@ func (c *Claimer) ReadWord(ctx context.Context) (core.Value, error) {
 	}
 	value, ok := decodeValue(string(reply.Kvs[0].Value))
 	if !ok {
-		return value, driver.WithKind(fmt.Errorf("%w: the key %.200q has no value of distlock; delete it, or use another namespace",
-			core.ErrUnavailable, key), errors.ErrUnsupported)
+		return value, driver.Classify(core.Misconfigured, fmt.Errorf("the key %.200q has no value of distlock", key), "delete it, or use another namespace")
 	}
 	return value, nil
 }

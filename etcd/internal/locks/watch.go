@@ -76,7 +76,7 @@ func (m *Manager) awaitGrant(ctx context.Context, c *claim, read snapshot, busy 
 		switch err := w.check(c); {
 		case ctx.Err() != nil && (err == nil || errors.Is(err, errRetry)):
 			return reason
-		case ctx.Err() != nil, errors.Is(err, errRetry), !errors.Is(err, core.ErrNotAcquired) && !conn.IsTransient(err):
+		case ctx.Err() != nil, errors.Is(err, errRetry), !errors.Is(err, core.ErrNotAcquired) && !driver.IsTransient(err):
 			return err
 		default:
 			reason = err

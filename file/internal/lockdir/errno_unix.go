@@ -3,26 +3,27 @@
 package lockdir
 
 import (
-	"errors"
 	"syscall"
+
+	"github.com/distlock/distlock-go/core"
 )
 
 func systemErrors() []knownError {
-	const tooManyFiles = "too many files are open; raise the limit (ulimit -n), or lower Options.IdleFiles"
+	const tooManyFiles = "too many files are open; raise the limit (ulimit -n), or lower Options.IdleFiles (idle_files in a URL)"
 	return []knownError{
-		{err: syscall.EROFS, permanent: errors.ErrUnsupported, remedy: readOnlyRemedy},
+		{err: syscall.EROFS, class: core.Misconfigured, remedy: readOnlyRemedy},
 		{err: syscall.ENOSPC, remedy: noSpaceRemedy},
 		{err: syscall.EDQUOT, remedy: noSpaceRemedy},
-		{err: syscall.EMFILE, transient: true, exhausted: true, remedy: tooManyFiles},
-		{err: syscall.ENFILE, transient: true, exhausted: true, remedy: tooManyFiles},
-		{err: syscall.ENOMEM, exhausted: true, remedy: "this process may not have more memory or mappings; raise the limit (ulimit -v, or sysctl vm.max_map_count), or lower Options.IdleFiles"},
+		{err: syscall.EMFILE, class: core.NotReady, exhausted: true, remedy: tooManyFiles},
+		{err: syscall.ENFILE, class: core.NotReady, exhausted: true, remedy: tooManyFiles},
+		{err: syscall.ENOMEM, exhausted: true, remedy: "this process may not have more memory or mappings; raise the limit (ulimit -v, or sysctl vm.max_map_count), or lower Options.IdleFiles (idle_files in a URL)"},
 		{err: syscall.EAGAIN, remedy: "this process may not lock more of its memory; raise the limit (ulimit -l)"},
-		{err: syscall.ESTALE, transient: true},
-		{err: syscall.ETIMEDOUT, transient: true},
-		{err: syscall.EHOSTDOWN, transient: true},
-		{err: syscall.EHOSTUNREACH, transient: true},
-		{err: syscall.ENETDOWN, transient: true},
-		{err: syscall.ENETUNREACH, transient: true},
-		{err: syscall.ECONNRESET, transient: true},
+		{err: syscall.ESTALE, class: core.NotReady},
+		{err: syscall.ETIMEDOUT, class: core.NotReady},
+		{err: syscall.EHOSTDOWN, class: core.NotReady},
+		{err: syscall.EHOSTUNREACH, class: core.NotReady},
+		{err: syscall.ENETDOWN, class: core.NotReady},
+		{err: syscall.ENETUNREACH, class: core.NotReady},
+		{err: syscall.ECONNRESET, class: core.NotReady},
 	}
 }

@@ -1,6 +1,7 @@
 package lockdir
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,22 +46,21 @@ func unsafeError(path, format string, args ...any) error {
 type knownError struct {
 	err       error
 	remedy    string
-	permanent error // the error by which core.ErrUnavailable says that waiting cannot help, or nil
-	transient bool  // waiting may help: this process frees resources, or the file server returns
-	exhausted bool  // closing files may help
+	class     core.ErrorClass // default: core.Refused
+	exhausted bool            // closing files may help
 }
 
 // classify returns the first knownError that err matches, or the zero value.
 func classify(err error) knownError {
 	for _, known := range append([]knownError{
-		{err: errors.ErrUnsupported, remedy: "this file system has no locks; use a directory on a local disk"},
-		{err: flock.ErrSymlink, permanent: fs.ErrPermission, remedy: "it was not followed; remove it, and ask who planted it"},
-		{err: flock.ErrLinked, permanent: fs.ErrPermission, remedy: "it was not written to; remove it, and ask who linked it"},
-		{err: errUnsafe, permanent: fs.ErrPermission},
-		{err: ErrNotLockFile, permanent: fs.ErrPermission},
-		{err: errNotDir, permanent: errors.ErrUnsupported},
-		{err: flock.ErrNotFile, permanent: errors.ErrUnsupported, remedy: "remove it, or use another directory"},
-		{err: syscall.ENOTDIR, permanent: errors.ErrUnsupported, remedy: "a file is where the directory should be; remove it, or use another directory"},
+		{err: errors.ErrUnsupported, class: core.Unsupported, remedy: "this file system has no locks; use a directory on a local disk"},
+		{err: flock.ErrSymlink, class: core.Denied, remedy: "it was not followed; remove it, and ask who planted it"},
+		{err: flock.ErrLinked, class: core.Denied, remedy: "it was not written to; remove it, and ask who linked it"},
+		{err: errUnsafe, class: core.Denied},
+		{err: ErrNotLockFile, class: core.Denied},
+		{err: errNotDir, class: core.Misconfigured},
+		{err: flock.ErrNotFile, class: core.Misconfigured, remedy: "remove it, or use another directory"},
+		{err: syscall.ENOTDIR, class: core.Misconfigured, remedy: "a file is where the directory should be; remove it, or use another directory"},
 	}, systemErrors()...) {
 		if errors.Is(err, known.err) {
 			return known
@@ -83,19 +83,9 @@ func Unavailable(err error) error {
 	}
 	known := classify(err)
 	if known.err == nil && errors.Is(err, fs.ErrPermission) {
-		known.remedy = permissionRemedy(err)
+		known.class, known.remedy = core.Denied, permissionRemedy(err)
 	}
-	if known.permanent != nil {
-		err = driver.WithKind(err, known.permanent)
-	}
-	err = fmt.Errorf("%w: %w", core.ErrUnavailable, err)
-	if known.remedy != "" {
-		err = fmt.Errorf("%w (%s)", err, known.remedy)
-	}
-	if known.transient {
-		return driver.MayPass(err)
-	}
-	return err
+	return driver.MarkTransient(driver.Classify(cmp.Or(known.class, core.Refused), err, "%s", known.remedy))
 }
 
 // permissionRemedy says what keeps this process from using a file.
@@ -118,7 +108,7 @@ func permissionRemedy(err error) string {
 		}
 		user, group := host.Owners(info)
 		if info.Mode()&0o020 != 0 {
-			return fmt.Sprintf("%s belongs to the group %s, which this user is not in; add the user, or change the group by chgrp; or set Options.Mode to 0o666, for all", path, group)
+			return fmt.Sprintf("%s belongs to the group %s, which this user is not in; add the user, or change the group by chgrp; or set Options.Mode (mode=0666 in a URL) to 0o666, for all", path, group)
 		}
 		return fmt.Sprintf("%s belongs to %s and has mode %v; if it was left by a command that ran as another user, remove it; or %s", path, user, info.Mode(), ownDirRemedy)
 	}

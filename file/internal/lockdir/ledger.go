@@ -80,7 +80,7 @@ func (l *Ledger) Do(ctx context.Context, use func() error) error {
 		case l.lockedSince.IsZero():
 			l.lockedSince = time.Now()
 		case min(time.Since(start), time.Since(l.lockedSince)) > l.Timeout:
-			return driver.MayPass(fmt.Errorf("%w: %s was locked for %v (%s)", core.ErrUnavailable, l.dir.Join(LedgerName), l.Timeout, stoppedRemedy))
+			return driver.MayPass(driver.Classify(core.NotReady, fmt.Errorf("%s was locked for %v", l.dir.Join(LedgerName), l.Timeout), stoppedRemedy))
 		}
 		if err := driver.Sleep(ctx, pause); err != nil {
 			return ctx.Err()

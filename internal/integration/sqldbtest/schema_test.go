@@ -41,7 +41,7 @@ func TestOneTableForAllSchemas(t *testing.T) {
 			continue
 		}
 		require.ErrorIs(t, err, errors.ErrUnsupported)
-		require.ErrorContains(t, err, "table to "+schema+"."+table)
+		require.ErrorContains(t, err, "(table in a URL) to "+schema+"."+table)
 		_, p := providerWithTable(t, source+"&search_path="+schemas[i], schema+"."+table)
 		_, err = p.NewLock("a").TryAcquire(t.Context())
 		require.ErrorIs(t, err, core.ErrNotAcquired)

@@ -106,7 +106,7 @@ func (o *Object) Try(ctx context.Context, lazy *Listener) (driver.Claim, error) 
 				return nil, err
 			}
 		case refused && left != nil && !left.Alive():
-			return nil, fmt.Errorf("%w: the connection was lost during the attempt, and the server may still hold the lock for it", core.ErrUnavailable)
+			return nil, session.Unavailable(errors.New("the connection was lost during the attempt, and the server may still hold the lock for it"))
 		default:
 			return nil, err
 		}

@@ -117,7 +117,7 @@ func (p *Pool) admit() error {
 	case p.ctx.Err() != nil:
 		return core.ErrClosed
 	case p.load.Load() >= int64(p.MaxHolds):
-		return fmt.Errorf("%w: this provider may hold %d (Options.MaxHolds)", session.ErrTooManyHolds, p.MaxHolds)
+		return driver.Classify(core.Refused, fmt.Errorf("%w: this provider may hold %d", session.ErrTooManyHolds, p.MaxHolds), "raise %v", core.Option("MaxHolds"))
 	}
 	return nil
 }
@@ -144,7 +144,7 @@ func (p *Pool) Reserve(ctx context.Context) (*LockSession, error) {
 		case errors.Is(err, core.ErrClosed):
 			return nil, err
 		case err != nil:
-			return nil, fmt.Errorf("%w: connecting: %w", core.ErrUnavailable, err)
+			return nil, session.Unavailable(fmt.Errorf("connecting: %w", err))
 		case session.SQLState(d.err) == session.CodeTooManyConnections && p.Yield():
 			p.AwaitFreed(ctx, time.Second) // The server is full, so use the session that a wait gives up.
 		case d.err != nil:

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"regexp"
 	"slices"
 	"strings"
@@ -12,27 +11,32 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // The causes that this backend adds to core's; package postgres documents them.
 var (
-	ErrPooler = unavailableError(errors.ErrUnsupported, "a connection pooler is between this process and the server, "+
-		"so a session lock would not be this process's own: connect to the server directly, set AllowPooler if the pooler pools sessions, "+
-		"use AcquireTx, or keep the locks in a table, by mode=table in the URL of distlock.Open or by package sqldb")
-	ErrStandby = unavailableError(nil, "the server is a standby, whose locks exclude nobody on the primary: "+
+	ErrPooler = sentinel(core.Unsupported, "a connection pooler is between this process and the server, so a session lock would not be this process's own",
+		"connect to the server directly; or, if the pooler pools sessions, set %v; or keep the locks in a table, "+
+			"by mode=table in the URL of all processes that share them, or by package sqldb; or use AcquireTx", core.Option("AllowPooler"))
+	ErrStandby = sentinel(core.Unreachable, "the server is a standby, whose locks exclude nobody on the primary",
 		"name all hosts and add target_session_attrs=primary to the connection string")
-	ErrTwoPrimaries = unavailableError(nil, "both hosts accept writes, and the locks of one exclude nobody on the other: "+
+	ErrTwoPrimaries = sentinel(core.Unreachable, "both hosts accept writes, and the locks of one exclude nobody on the other",
 		"name only one of them in the connection string, or make the other a standby")
-	ErrTooManyHolds = unavailableError(nil, "too many locks are held")
-	ErrNoToken      = unavailableError(errors.ErrUnsupported, "no fencing token can be generated")
-	ErrTxFailed     = unavailableError(nil, "the transaction has failed before")
-	ErrNoTx         = unavailableError(core.ErrInvalid, "there is no transaction, so the lock would be released at once: pass the result of Begin, not a pool or a connection")
-	ErrSnapshot     = unavailableError(errors.ErrUnsupported, "the transaction is REPEATABLE READ, so it would not see what earlier holders of the lock have written: "+
-		"use READ COMMITTED")
-	ErrAuth        = unavailableError(fs.ErrPermission, "the server refuses the credentials")
-	ErrNoPrivilege = unavailableError(fs.ErrPermission, "the role lacks a privilege")
-	errNoLocks     = unavailableError(errors.ErrUnsupported, "the server accepts advisory locks, but they exclude nobody")
+	ErrTooManyHolds = sentinel(core.Refused, "too many locks are held", "")
+	ErrNoToken      = sentinel(core.Misconfigured, "no fencing token can be generated", "")
+	ErrTxFailed     = sentinel(core.Refused, "the transaction has failed before", "")
+	ErrNoTx         = driver.WithKind(errors.New("there is no transaction, so the lock would be released at once: pass the result of Begin, not a pool or a connection"),
+		core.ErrInvalid, core.ErrUnavailable)
+	ErrSnapshot    = sentinel(core.Unsupported, "the transaction is REPEATABLE READ, so it would not see what earlier holders of the lock have written", "use READ COMMITTED")
+	ErrAuth        = sentinel(core.Denied, "the server refuses the credentials", "")
+	ErrNoPrivilege = sentinel(core.Denied, "the role lacks a privilege", "")
+	errNoLocks     = sentinel(core.Unsupported, "the server accepts advisory locks, but they exclude nobody", "")
 )
+
+func sentinel(class core.ErrorClass, text, fix string, args ...any) error {
+	return driver.Classify(class, errors.New(text), fix, args...)
+}
 
 // The errors of Session.Await and Op.Wait.
 var (
@@ -41,20 +45,6 @@ var (
 )
 
 var errReply = errors.New("the server's reply is not what the statement returns")
-
-// A sentinelError is a specific cause that matches core.ErrUnavailable.
-type sentinelError struct {
-	also error // another error that it matches, or nil
-	text string
-}
-
-func unavailableError(also error, text string) error { return &sentinelError{also, text} }
-
-func (e *sentinelError) Error() string { return e.text }
-
-func (e *sentinelError) Is(target error) bool {
-	return target == core.ErrUnavailable || target == e.also && target != nil
-}
 
 // The SQLSTATE codes that are handled:
 // https://www.postgresql.org/docs/current/errcodes-appendix.html
@@ -76,6 +66,7 @@ const (
 	codeDuplicateObject    = "42710" // such as the row type of a table
 	codeUniqueViolation    = "23505"
 	CodeNoSuchSchema       = "3F000"
+	codeNoSuchDatabase     = "3D000"
 	codeDuplicateStatement = "42P05"
 	codeNoStatement        = "26000"
 	codeWrongObject        = "42809"
@@ -102,9 +93,9 @@ func Unavailable(err error) error {
 	case err == nil, errors.Is(err, core.ErrUnavailable), errors.Is(err, core.ErrInvalid):
 		return err
 	case state == codeOutOfMemory:
-		return fmt.Errorf("%w: the server's lock table is full; raise max_locks_per_transaction: %w", ErrTooManyHolds, err)
+		return driver.Classify(core.Refused, fmt.Errorf("%w: the server's lock table is full: %w", ErrTooManyHolds, err), "raise max_locks_per_transaction")
 	case state == CodeLockTimeout:
-		return fmt.Errorf("%w: another transaction has locked the sequence of tokens, or the table of values: %w", core.ErrUnavailable, err)
+		return driver.Classify(core.NotReady, fmt.Errorf("another transaction has locked the sequence of tokens, or the table of values: %w", err), "")
 	case state == codeDeadlock:
 		return fmt.Errorf("%w: %w", core.ErrDeadlock, err)
 	case state == CodeNoTx:
@@ -112,11 +103,18 @@ func Unavailable(err error) error {
 	case state == CodeTxFailed:
 		return fmt.Errorf("%w: %w", ErrTxFailed, err)
 	case strings.HasPrefix(state, classAuthorization):
-		return fmt.Errorf("%w: %w", ErrAuth, err)
+		return driver.Classify(core.Denied, fmt.Errorf("%w: %w", ErrAuth, err), "check the user and the password, and what pg_hba.conf demands, such as TLS or a client certificate")
 	case state == CodeNoPrivilege:
-		return fmt.Errorf("%w: %w", ErrNoPrivilege, err)
+		return driver.Classify(core.Denied, fmt.Errorf("%w: %w", ErrNoPrivilege, err), "let an administrator grant it")
+	case state == codeNoSuchDatabase:
+		return driver.Classify(core.Misconfigured, err, "create the database, or name another one")
+	case state == "":
+		return driver.ClassifyNetwork(err, core.Unreachable,
+			driver.TLSHints{CA: "sslrootcert=FILE", ClientCert: "sslcert=FILE and sslkey=FILE", On: "sslmode=require", Off: "sslmode=disable"})
+	case Transient(err):
+		return driver.Classify(core.NotReady, err, "")
 	}
-	return fmt.Errorf("%w: %w", core.ErrUnavailable, err)
+	return driver.Classify(core.Refused, err, "")
 }
 
 // Transient reports whether a retry may succeed without an operator: the server is starting,
@@ -126,16 +124,15 @@ func Transient(err error) bool {
 	case errors.Is(err, ErrPooler), errors.Is(err, ErrNoToken), errors.Is(err, core.ErrInvalid), errors.Is(err, core.ErrClosed):
 		return false
 	case state == "":
-		return true // the network
+		return !driver.IsPermanent(err) // the network
 	default:
 		return RetryLater(err) || state == CodeCancelled || state == codeAdminShutdown || state == codeCrashShutdown || strings.HasPrefix(state, classConnection)
 	}
 }
 
-// WorthRetrying is Transient for a caller's own request. It also excludes what concerns the caller
-// although it is no error of the server: the limit of holds, the credentials, and a standby.
+// WorthRetrying reports whether a caller's own request should be repeated. A standby is reported to the caller instead.
 func WorthRetrying(err error) bool {
-	return Transient(err) && !errors.Is(err, ErrTooManyHolds) && !errors.Is(err, ErrAuth) && !errors.Is(err, ErrStandby)
+	return driver.IsTransient(Unavailable(err)) && !errors.Is(err, ErrStandby)
 }
 
 // permanent reports whether err is an error of the server that is caused neither by its load nor by
@@ -191,9 +188,4 @@ func Classify(ctx context.Context, err error) error {
 		return core.ErrClosed
 	}
 	return Unavailable(err)
-}
-
-// Invalid returns an error that matches core.ErrInvalid.
-func Invalid(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", core.ErrInvalid, fmt.Sprintf(format, args...))
 }

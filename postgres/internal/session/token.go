@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // DefaultTokenSequence is the default of Options.TokenSequence. It includes the schema, because two
@@ -81,7 +83,7 @@ func chooseSource(ctx context.Context, c *Conn) error {
 	case why == nil:
 		return advance(ctx, c, start)
 	case errors.Is(why, errBadSequence):
-		return Invalid("%v", why)
+		return driver.Invalid("%v", why)
 	case !errors.Is(why, errNoSequence) && !errors.Is(why, errDenied), o.RequireToken && RetryLater(why):
 		return why
 	case o.RequireToken:

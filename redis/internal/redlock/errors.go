@@ -4,6 +4,9 @@ import (
 	"errors"
 	"io/fs"
 	"strings"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // The reasons that only a RedLock has.
@@ -44,4 +47,7 @@ func (e nonFatalError) Is(target error) bool {
 	return target != fs.ErrPermission && target != errors.ErrUnsupported && errors.Is(e.error, target)
 }
 
-func (e nonFatalError) As(target any) bool { return errors.As(e.error, target) }
+func (e nonFatalError) As(target any) bool {
+	_, class := target.(**core.BackendError)
+	return (!class || !driver.IsPermanent(e.error)) && errors.As(e.error, target)
+}

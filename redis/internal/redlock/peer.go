@@ -54,9 +54,9 @@ func newPeer(l *RedLock, client goredis.UniversalClient) (*peer, error) {
 	single, ok := client.(*goredis.Client)
 	switch {
 	case !ok:
-		return nil, wire.Invalid("a %T cannot be used; pass a *redis.Client for each server", client)
+		return nil, driver.Invalid("a %T cannot be used; pass a *redis.Client for each server", client)
 	case single.Options().Addr == wire.FailoverAddr:
-		return nil, wire.Invalid("a failover client cannot be used: a replica that is promoted may lack votes that its master gave; pass a client of one server")
+		return nil, driver.Invalid("a failover client cannot be used: a replica that is promoted may lack votes that its master gave; pass a client of one server")
 	}
 	d := p.Constants
 	x := &peer{

@@ -54,7 +54,7 @@ func New(clients []goredis.UniversalClient, cfg server.Config) (*RedLock, error)
 	seen := make(map[goredis.UniversalClient]bool)
 	for i, c := range clients {
 		if seen[c] {
-			return nil, wire.Invalid("server %d of %d is named twice; each must be another one", i+1, len(clients))
+			return nil, driver.Invalid("server %d of %d is named twice; each must be another one", i+1, len(clients))
 		}
 		seen[c] = true
 		p, err := newPeer(l, c)
@@ -68,7 +68,7 @@ func New(clients []goredis.UniversalClient, cfg server.Config) (*RedLock, error)
 	slices.SortStableFunc(l.peers, func(a, b *peer) int { return strings.Compare(a.addr, b.addr) })
 	for i := 1; i < len(l.peers); i++ {
 		if l.peers[i].addr != "" && l.peers[i].addr == l.peers[i-1].addr {
-			return nil, wire.Invalid("the server %s is named twice; each must be another one", l.peers[i].addr)
+			return nil, driver.Invalid("the server %s is named twice; each must be another one", l.peers[i].addr)
 		}
 	}
 	return l, nil

@@ -122,9 +122,9 @@ func (h *HealthCheck) CheckServer(ctx context.Context, p *Provider, c *goredis.C
 	all := p.Servers
 	call, err := all.Command(ctx, c, "info")
 	switch {
-	case goredis.IsPermissionError(err):
+	case goredis.IsPermissionError(err), ReasonOf(p.explain.Diagnose(err)) == Refused: // A proxy may not have the command.
 		h.Forgets = true
-		h.Warn("INFO is not permitted, so the version and the eviction policy are not known; grant +info")
+		h.Warn("INFO is not permitted or not supported, so the version and the eviction policy are not known; if you can, grant +info")
 		return nil
 	case err != nil:
 		return err
@@ -144,7 +144,7 @@ func (h *HealthCheck) CheckServer(ctx context.Context, p *Provider, c *goredis.C
 	}
 	h.checkEviction(ctx, p, c, info)
 	if infoField(info, "cluster_enabled") == "1" && !all.Clustered() {
-		h.Warn("the server is part of a cluster and the client is not: locks of other servers' slots fail; use a cluster client")
+		h.Warn("the server is part of a cluster and the client is not: locks of other servers' slots fail; use a cluster client, which is mode=cluster in a URL")
 	}
 	return nil
 }

@@ -292,7 +292,7 @@ func (c *Claimer) newHold(a *Attempt, g Grant) *Hold {
 // WithLease implements driver.Termed.
 func (c *Claimer) WithLease(lease time.Duration) (driver.Claimer, error) {
 	if most := c.p.opts.TokenRetention; lease > most {
-		return nil, wire.Invalid("the lease is %v; it must be at most the token retention, %v", lease, most)
+		return nil, driver.Invalid("the lease is %v; it must be at most the token retention, %v", lease, most)
 	}
 	other := c.p.Claimer(c.kind, c.name, c.mode, c.limit)
 	if lease == c.p.opts.Lease {
@@ -340,7 +340,7 @@ func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 			pause.Reset()
 		case wire.IsContextError(ctx, err):
 			return nil, err
-		case !IsTransient(err) || p.Servers.ClientClosed(err):
+		case !driver.IsTransient(err) || p.Servers.ClientClosed(err):
 			return nil, err
 		default:
 			if busy != nil && !reported {

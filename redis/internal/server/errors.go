@@ -73,11 +73,12 @@ func (explain Explainer) Diagnose(err error) error {
 		{goredis.IsClusterDownError(err), ClusterDown, "some slots of the cluster are not served"},
 		{wire.IsMigrating(err), ClusterDown, "the slot is being moved; try again"},
 		{strings.Contains(err.Error(), "cluster support disabled"), WrongMode, "this is no cluster; use a client for one server"},
+		{goredis.HasErrorPrefix(err, "DB index is out of range"), WrongMode, "the server has no such database; name another one"},
 		{errors.Is(err, wire.ErrNoNode), ClusterDown, "no node of the cluster could be asked for its slots"},
 		{goredis.IsMasterDownError(err), ReadOnly, "the replica has lost its master"},
 		{goredis.IsNoReplicasError(err), NoReplicas, "min-replicas-to-write is not met"},
 		{goredis.HasErrorPrefix(err, "WRONGTYPE"), WrongType, "another program writes to keys of this namespace; choose another one"},
-		{goredis.HasErrorPrefix(err, "MOVED"), WrongMode, "this is a cluster; use a cluster client"},
+		{goredis.HasErrorPrefix(err, "MOVED"), WrongMode, "this is a cluster; use a cluster client, which is mode=cluster in a URL"},
 		{wire.IsCrossSlot(err), WrongMode, "the keys of one lock fell into several slots; the HashTag option must return the same for the same name"},
 		{errors.Is(err, wire.ErrMaxClients), Unreachable, "raise maxclients, or find out who has so many connections"},
 		{wire.IsServerError(err), Refused, ""},
@@ -86,7 +87,14 @@ func (explain Explainer) Diagnose(err error) error {
 			return explain(t.reason, t.remedy, err)
 		}
 	}
-	return explain(Unreachable, "", err)
+	return explain(Unreachable, core.Explain(ClassifyNetwork(err)).Fix, err)
+}
+
+// ClassifyNetwork returns the class and the fix of an error that is no reply of the server.
+func ClassifyNetwork(err error) error {
+	return driver.ClassifyNetwork(err, core.Unreachable, driver.TLSHints{
+		CA: "ca=FILE", ClientCert: "pass redis.New a client that has one", On: "rediss: instead of redis:", Off: "use redis: instead of rediss:",
+	})
 }
 
 // DiagnoseContext is Diagnose, but returns the error of ctx unchanged.
@@ -99,18 +107,5 @@ func (explain Explainer) DiagnoseContext(ctx context.Context, err error) error {
 
 // DiagnoseTransient is DiagnoseContext, and marks a transient error so that the engine retries.
 func (explain Explainer) DiagnoseTransient(ctx context.Context, err error) error {
-	if err = explain.DiagnoseContext(ctx, err); IsTransient(err) {
-		return driver.MayPass(err)
-	}
-	return err
-}
-
-// IsTransient reports whether an error is likely to end by itself, as when a server starts or
-// slots are migrated, so that a waiter may keep waiting.
-func IsTransient(err error) bool {
-	switch ReasonOf(err) {
-	case Loading, ClusterDown, ReadOnly, Unreachable, ScriptRuns, Restarted, Evicting:
-		return true
-	}
-	return false
+	return driver.MarkTransient(explain.DiagnoseContext(ctx, err))
 }

@@ -131,7 +131,7 @@ func (s *settingsCache) holdBackEvent() (ev core.Event, changed bool) {
 }
 
 func (s *settingsCache) holdBackError(e evictions) error {
-	return s.p.explain(Evicting, "set maxmemory-policy to volatile-lru or noeviction, or accept two holders by allow_eviction=true (Options.AllowEviction)",
+	return s.p.explain(Evicting, "set maxmemory-policy to volatile-lru or noeviction, or accept two holders by "+core.Option("AllowEviction").String(),
 		fmt.Errorf("maxmemory-policy is %s, so the server may have evicted a lock that is held; it grants nothing until it has evicted no key for %v",
 			e.policy, time.Duration(s.longestLease.Load())))
 }

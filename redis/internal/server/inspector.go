@@ -197,7 +197,7 @@ func (i Inspector) BreakMembers(ctx context.Context, kind core.Kind, name string
 			return ended, i.p.explain.DiagnoseContext(ctx, err)
 		}
 		if call.Reply().Int(0) < 0 {
-			return ended, wire.Invalid("the key %q is not a string with a TTL, so it is no lock; delete it yourself if it should go", c.Keys[script.StateKey])
+			return ended, driver.Invalid("the key %q is not a string with a TTL, so it is no lock; delete it yourself if it should go", c.Keys[script.StateKey])
 		}
 		ended += int(call.Reply().Int(0))
 		if call.Reply().Int(1) == 0 {

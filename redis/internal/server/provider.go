@@ -219,7 +219,7 @@ func (p *Provider) CheckConnection(ctx context.Context) error {
 		switch {
 		case err == nil || errors.Is(err, goredis.Nil):
 		case wire.IsContextError(ctx, err):
-			return p.explain(Unreachable, "", fmt.Errorf("no reply: %w", err))
+			return p.explain.Diagnose(fmt.Errorf("no reply: %w", err))
 		default:
 			return p.explain.Diagnose(err)
 		}

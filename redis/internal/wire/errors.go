@@ -212,11 +212,6 @@ func (e *earlierSentError) Error() string { return e.err.Error() }
 
 func (e *earlierSentError) Unwrap() error { return e.err }
 
-// Invalid returns an error that matches core.ErrInvalid.
-func Invalid(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", core.ErrInvalid, fmt.Sprintf(format, args...))
-}
-
 // IsContextError reports whether the caller's context, and not the server, ended a call.
 func IsContextError(ctx context.Context, err error) bool {
 	return ctx.Err() != nil && errors.Is(err, ctx.Err())
