@@ -180,10 +180,15 @@ func (j *Job) Reset(ctx context.Context) error {
 		if _, err := readDone(ctx, j.lock); err != nil { // The value may be that of an election.
 			return err
 		}
+		var unarchived error
 		err := j.store.update(ctx, func(old runRecord) (runRecord, error) {
-			next, _ := j.store.history().add(ctx, old)
+			var next uint64
+			next, unarchived = j.store.history().add(ctx, old)
 			return runRecord{Entry: old.Entry, Number: next}, writeDone(ctx, h, time.Time{})
 		})
+		if unarchived != nil {
+			j.observe(ctx, Event{Type: EventJobNotRecorded, Err: notWritten("the history", unarchived)})
+		}
 		if err != nil {
 			return j.failed(err)
 		}

@@ -75,9 +75,14 @@ func (a *jobAttempt) begin(held context.Context) error {
 	err = j.store.update(ctx, func(old runRecord) (runRecord, error) {
 		a.previous, a.record = old, a.successor(old, done)
 		if a.record.Attempt, refused = a.number(old); refused != nil {
-			return old, refused
+			if entry == 0 || entry == old.Entry {
+				return old, refused
+			}
+			old.Entry = entry // Otherwise each refused start would add another entry.
+			return old, nil
 		}
 		if !old.sameRun(c.pending) {
+			c.replaced = old
 			a.record.Number, unarchived = j.store.history().add(ctx, old)
 		}
 		// This is the testWrite of Once, and the proof that jobStore.update needs.
@@ -87,9 +92,6 @@ func (a *jobAttempt) begin(held context.Context) error {
 		a.record.Start, a.record.Entry = j.calendar.now(), cmp.Or(entry, old.Entry)
 		if j.opts.MaxTime > 0 {
 			a.record.Deadline = a.record.Start.Add(j.opts.MaxTime)
-		}
-		if old.sameRun(c.pending) {
-			a.previous = runRecord{}
 		}
 		c.pending = a.record
 		return a.record, nil
@@ -151,10 +153,10 @@ func (a *jobAttempt) number(old runRecord) (int, error) {
 // execute calls the function and stores its result. caller is the context of the call.
 func (a *jobAttempt) execute(caller, held context.Context, fn func(ctx context.Context) error) error {
 	c, j := a.call, a.call.job
-	if differs := j.calendar.compare(a.previous, c.plan); differs != nil {
+	if differs := j.calendar.compare(c.replaced, c.plan); differs != nil {
 		c.observe(held, EventJobScheduleDiffers, differs)
 	}
-	if p := a.previous; p.Outcome == JobRunning {
+	if p := c.replaced; p.Outcome == JobRunning {
 		j.observe(held, Event{Type: EventJobInterrupted, Slot: p.Slot, Attempt: p.Attempt, Token: p.Token, Err: errors.New(p.describe())})
 	}
 	start := time.Now()

@@ -16,11 +16,12 @@ type jobCall struct {
 	force      bool
 	mayBeEarly bool // the call may go on to the next period; see earlyStart
 
-	last    *jobAttempt // the last one that has called the function, or nil
-	pending runRecord   // what an attempt has written, or tried to, without calling the function
-	awaited runRecord   // the run whose retry delay this call has waited out
-	seat    Handle      // held while the call waits; see JobOptions.Standbys
-	listing *listing    // or nil
+	last     *jobAttempt // the last one that has called the function, or nil
+	pending  runRecord   // what an attempt has written, or tried to, without calling the function
+	replaced runRecord   // the record that pending has replaced
+	awaited  runRecord   // the run whose retry delay this call has waited out
+	seat     Handle      // held while the call waits; see JobOptions.Standbys
+	listing  *listing    // or nil
 }
 
 // run is the whole call.

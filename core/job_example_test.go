@@ -94,6 +94,26 @@ func ExampleJob_Status() {
 	// Output: failed 1 disk full false
 }
 
+func ExampleJob_History() {
+	ctx := context.Background()
+	p, _ := memory.New(&memory.Options{Owner: core.Owner{Host: "web-1"}})
+	defer p.Close()
+	opts := at("2026-03-04 01:30:00")
+	opts.Attempts, opts.MaxTime, opts.RetryDelay = 2, time.Millisecond, time.Millisecond
+	job := core.NewJob(p, "nightly-report", core.Daily(time.UTC), opts)
+	_ = job.Run(ctx, func(ctx context.Context) error {
+		<-ctx.Done() // a job that hangs
+		return ctx.Err()
+	})
+	runs, _ := job.History(ctx)
+	for _, run := range runs {
+		fmt.Println(run.Attempt, run.Owner.Host, run.Outcome)
+	}
+	// Output:
+	// 2 web-1 timed out
+	// 1 web-1 timed out
+}
+
 func ExampleListJobs() {
 	ctx := context.Background()
 	p, _ := memory.New(nil)

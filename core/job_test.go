@@ -3,7 +3,6 @@ package core_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"runtime"
 	"slices"
@@ -344,62 +343,6 @@ func TestJobIsTakenOverAfterMidnight(t *testing.T) {
 	})
 }
 
-func TestListJobs(t *testing.T) {
-	var p *memory.Provider
-	p = open(t, &memory.Options{
-		Observer: core.ObserverFunc(func(_ context.Context, e core.Event) {
-			if strings.HasPrefix(e.Name, "\x00") {
-				t.Errorf("the observer sees %+v", e)
-			}
-		}),
-		Fault: func(ctx context.Context, m memory.Message) error {
-			if m.Op == memory.OpWriteWord {
-				if all, _ := p.List(ctx, "\x00"); len(all) > 0 {
-					t.Errorf("List shows %+v", all)
-				}
-			}
-			return nil
-		},
-	})
-	want := []string{strings.Repeat("a ", 500)}
-	for i := range 20 {
-		want = append(want, fmt.Sprintf("job %02d", i))
-	}
-	var all sync.WaitGroup
-	for _, name := range append([]string{"reset", strings.Repeat("x", 64<<10)}, want...) {
-		all.Go(func() { expectError(t, core.NewJob(p, name, core.Daily(nil), nil).Run(t.Context(), succeed), nil) })
-	}
-	all.Wait()
-	expectError(t, core.NewJob(p, "reset", nil, nil).Reset(t.Context()), nil)
-	list, err := core.ListJobs(t.Context(), p)
-	if err != nil || !slices.EqualFunc(list, want, func(s core.JobStatus, name string) bool { return s.Name == name && s.Healthy() }) {
-		t.Errorf("the list is %+v, %v", list, err)
-	}
-}
-
-// A failover may lose a write of the list, and values expire unless they are written again.
-func TestListOfJobsIsRepairedAndRefreshed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, p := t.Context(), open(t, nil)
-		a, b := core.NewJob(p, "a", core.Daily(nil), nil), core.NewJob(p, "b", core.Daily(nil), nil)
-		count := p.NewLock("\x00distlock\x00jobs")
-		expectError(t, a.Run(ctx, succeed), nil)
-		expectError(t, core.Do(ctx, count, func(ctx context.Context) error { return core.WriteValue(ctx, core.HandleFromContext(ctx), "") }), nil)
-		expectError(t, errors.Join(b.Run(ctx, succeed), a.Force(ctx, succeed)), nil)
-		if list, err := core.ListJobs(ctx, p); len(list) != 2 {
-			t.Errorf("the list is %+v, %v", list, err)
-		}
-		for _, days := range []int{1, 31} {
-			before, _ := core.ReadValue(ctx, count)
-			time.Sleep(time.Duration(days) * 24 * time.Hour)
-			expectError(t, a.Run(ctx, succeed), nil)
-			if after, _ := core.ReadValue(ctx, count); after.Text != before.Text || (after.Token > before.Token) != (days == 31) {
-				t.Errorf("after %d days the count changes from %v to %v", days, before, after)
-			}
-		}
-	})
-}
-
 // relativeSchedule is due an hour after any time.
 type relativeSchedule struct{}
 
@@ -419,6 +362,10 @@ func TestJobRefuses(t *testing.T) {
 		core.NewJob(p, "a", core.Every(7*time.Minute, nil), nil),
 		core.NewJob(p, "a", core.Every(0, nil), nil),
 		core.NewJob(p, "a", core.Daily(nil), &core.JobOptions{Attempts: -1}),
+		core.NewJob(p, "a", core.Daily(nil), &core.JobOptions{MaxTime: -1}),
+		core.NewJob(p, "a", core.Daily(nil), &core.JobOptions{RetryDelay: -1}),
+		core.NewJob(p, "a", core.Daily(nil), &core.JobOptions{Grace: -1}),
+		core.NewJob(p, "a", core.Daily(nil), &core.JobOptions{Standbys: -1}),
 		core.NewJob(p, "a", core.Daily(nil), &core.JobOptions{Terms: core.Terms{Lease: time.Minute}}),
 	} {
 		expectError(t, job.Run(t.Context(), nil), core.ErrInvalid)
@@ -434,7 +381,7 @@ func FuzzRunRecord(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		ctx, p := t.Context(), open(t, nil)
-		_ = core.Do(ctx, p.NewLock("\x00distlock\x00run:ca978112ca1bbdcafac231b39a23dc4d"), func(ctx context.Context) error { // of "a"
+		_ = core.Do(ctx, p.NewLock(recordOfA), func(ctx context.Context) error {
 			return core.WriteValue(ctx, core.HandleFromContext(ctx), text)
 		})
 		job := core.NewJob(p, "a", core.Daily(nil), nil)
@@ -442,5 +389,8 @@ func FuzzRunRecord(f *testing.F) {
 			t.Errorf("%+v, %v", s, err)
 		}
 		expectError(t, job.Force(ctx, succeed), nil)
+		if runs, err := job.History(ctx); err != nil || len(runs) == 0 || runs[0].Outcome != core.JobSucceeded {
+			t.Errorf("the history is %+v, %v", runs, err)
+		}
 	})
 }

@@ -24,6 +24,11 @@ func TestLogObserverLevels(t *testing.T) {
 		{core.Event{Type: core.EventWaiting, Err: core.ErrUnavailable}, "WARN"},
 		{core.Event{Type: core.EventReleased, Err: context.Canceled}, "WARN"},
 		{core.Event{Type: core.EventRecovered}, "WARN"},
+		{core.Event{Type: core.EventJobStarted}, "INFO"},
+		{core.Event{Type: core.EventJobSkipped, Err: core.ErrDone}, "DEBUG"},
+		{core.Event{Type: core.EventJobSkipped, Err: errors.Join(core.ErrDone, core.ErrNotDue)}, "WARN"},
+		{core.Event{Type: core.EventJobSkipped, Err: core.ErrNoAttemptsLeft}, "WARN"},
+		{core.Event{Type: core.EventJobFailed, Slot: midnight, Attempt: 2}, `ERROR msg="distlock: job_failed" backend="" slot=` + midnight.Format("2006-01-02T15:04:05.000Z07:00") + " attempt=2"},
 		{core.Event{Type: core.EventLost, Err: core.ErrUnavailable}, "ERROR"},
 	} {
 		var out strings.Builder

@@ -56,12 +56,17 @@ func TestOneProgramOnEveryBackend(t *testing.T) {
 		}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			p, err := Open(t.Context(), test.url(t))
+			p, err := OpenWith(t.Context(), test.url(t), &Options{Owner: Owner{Host: "web-1"}})
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer p.Close()
 			program(t, p)
+			job := NewJob(p, "umbrella job", Daily(nil), nil)
+			err = job.Force(t.Context(), func(context.Context) error { return nil })
+			if status, _ := job.Status(t.Context()); err != nil || status.LastRun == nil || status.LastRun.Owner.Host != "web-1" {
+				t.Errorf("the last run is %+v, %v; want one by the provider's owner", status.LastRun, err)
+			}
 		})
 	}
 }

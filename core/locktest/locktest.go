@@ -190,6 +190,7 @@ func groups() []group {
 		group{"Leases", lockView, leaseRules},
 		group{"Exports", lockView, exportRules},
 		group{"Values", lockView, valueRules},
+		group{"Jobs", lockView, jobRules},
 		group{"Outages", lockView, outageRules},
 		group{"Names", lockView, nameRules},
 		group{"Close", lockView, closeRules},

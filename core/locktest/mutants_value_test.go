@@ -34,7 +34,7 @@ var valueMutants = []mutant{
 				return h.Release(ctx)
 			}}
 		}),
-		caughtBy: []string{"Values/value-outlives-its-hold", "Values/value-passes-to-the-next-holder"},
+		caughtBy: []string{"Values/value-outlives-its-hold", "Values/value-passes-to-the-next-holder", "Jobs/attempts-are-recorded"},
 	},
 	{
 		name: "error-matches-the-context-cause",

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -29,14 +30,16 @@ const (
 	year  = 2028 // a leap year
 )
 
+var zones = []string{"America/Santiago", "Australia/Lord_Howe", "Europe/Berlin"}
+
 // A line is a line of a crontab.
 type line struct {
 	name     string
 	schedule func(zone *time.Location) core.Schedule
 	matches  func(wall time.Time) bool // when the daemon starts the job, independently of the schedule
 
-	// around is set for a job that is due every hour or more often: how long it runs before and
-	// after each change of the clock, without -year.
+	// around is set for a job that follows the clock, as one with a star in its minute or hour does:
+	// how long it runs before and after each change of the clock, without -year.
 	around time.Duration
 }
 
@@ -60,6 +63,10 @@ var lines = []line{
 	{"each minute", crontab("* * * * *"), func(time.Time) bool { return true }, 70 * time.Minute},
 	{"per 15m", every(15 * time.Minute), func(t time.Time) bool { return t.Minute()%15 == 0 }, 4 * time.Hour},
 	{"hourly", crontab("40 * * * *"), func(t time.Time) bool { return t.Minute() == 40 }, 12 * time.Hour},
+	{"every two hours", crontab("0 */2 * * *"), func(t time.Time) bool { return t.Minute() == 0 && t.Hour()%2 == 0 }, 12 * time.Hour},
+	{"Sundays from 1:30 to 3:30", crontab("30 1-3 * * 0"), func(t time.Time) bool {
+		return t.Weekday() == time.Sunday && (at(1, 30, t) || at(2, 30, t) || at(3, 30, t))
+	}, 0},
 	{"at 2:15", crontab("15 2 * * *"), func(t time.Time) bool { return at(2, 15, t) }, 0},
 	{"weekends at 23:30 and 1:30", crontab("30 1,23 * * 0,6"), func(t time.Time) bool { return t.Weekday()%6 == 0 && (at(1, 30, t) || at(23, 30, t)) }, 0},
 	{"per day", core.Daily, func(t time.Time) bool { return at(0, 0, t) }, 0},
@@ -69,7 +76,7 @@ var lines = []line{
 }
 
 // starts returns when cron(8) starts the job in the year. After a change of the clock it catches up
-// on the skipped minutes, and waits out the repeated ones; only frequent jobs follow the clock.
+// on the skipped minutes, and waits out the repeated ones; only jobs with a star follow the clock.
 func (l line) starts(zone *time.Location) (all []time.Time) {
 	offset := func(t time.Time) time.Duration {
 		_, seconds := t.In(zone).Zone()
@@ -99,17 +106,31 @@ func (l line) starts(zone *time.Location) (all []time.Time) {
 	return all
 }
 
+// checkDueTimes checks that a cron expression is due when cron(8) starts the job, and at no other time.
+func (l line) checkDueTimes(t *testing.T, zone *time.Location, starts []time.Time) {
+	schedule := l.schedule(zone)
+	for i, start := range starts[1:] {
+		if nextChange := l.around > 0 && start.Sub(starts[i]) > 24*time.Hour; !l.isPeriod() && !nextChange {
+			require.Equal(t, start, schedule.Next(starts[i]).UTC(), "the due time after %v", starts[i])
+		}
+	}
+}
+
+func (l line) isPeriod() bool { return strings.HasPrefix(l.name, "per ") }
+
 // Every start of the daemons runs the job, and a second time only after a crash, a loss or a failure.
 func TestPromiseOfAYearOfJobs(t *testing.T) {
-	for i, name := range []string{"America/Santiago", "Australia/Lord_Howe", "Europe/Berlin"} {
+	for i, name := range zones {
 		zone, err := time.LoadLocation(name)
 		require.NoError(t, err)
 		for k, l := range lines {
 			t.Run(name+"/"+l.name, func(t *testing.T) {
 				t.Parallel()
+				starts := l.starts(zone)
+				l.checkDueTimes(t, zone, starts)
 				synctest.Test(t, func(t *testing.T) {
 					f := &hostGroup{t: t, server: memory.NewServer(), schedule: l.schedule(zone), rand: rand.New(rand.NewPCG(*seed, uint64(100*i+k)))}
-					f.run(l.starts(zone), l.around == 0)
+					f.run(starts, l.around == 0)
 				})
 			})
 		}

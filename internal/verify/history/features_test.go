@@ -148,6 +148,20 @@ func TestJobs(t *testing.T) {
 		return ops
 	}
 	two, reset := slices.Concat(attempt(0, 1, false), attempt(20, 2, false)), []Op{ok(ResetJob, 8, 35, 38, 0)}
+	// delayed is the second attempt with a retry delay; shows is a status between the two.
+	delayed := func(delay uint64) []Op {
+		ops := attempt(20, 2, false)
+		ops[0].From = delay
+		return slices.Concat(attempt(0, 1, false), ops)
+	}
+	shows := func(end uint64) Op { return valued(ok(ReadRun, 9, 11, 12, 1), end) }
+	inHistory := func(end uint64) Op {
+		op := valued(ok(ReadRun, 9, 31, 32, 1), end)
+		op.Shared = true
+		return op
+	}
+	retried := append(call(1, 0, 5, 1, Refused, OK), valued(ok(Job, 1, 7, 8, 2), 5))
+	retried[0].Permits, retried[0].From = 2, 3
 	const again, notRun = "runs again", "has not succeeded"
 	first := call(1, 0, 5, 1, OK, OK)
 	runCases(t, lock, nil, []checkCase{
@@ -170,6 +184,14 @@ func TestJobs(t *testing.T) {
 		{"a third attempt after a reset", "", slices.Concat(two, reset, attempt(40, 3, false))},
 		{"the status during a start", "", append(slices.Clone(two), ok(ReadRun, 9, 21, 30, 1))},
 		{"a status that is out of date", "an earlier run", append(slices.Clone(two), ok(ReadRun, 9, 23, 30, 1))},
+		{"twice in one call with a retry delay", "", retried},
+		{"an attempt after the retry delay", "", append(delayed(18), shows(runFailed))},
+		{"an attempt within the retry delay", "within the retry delay", append(delayed(30), shows(runFailed))},
+		{"an attempt after an end that may not be recorded", "", append(delayed(30), shows(runNotEnded), inHistory(runFailed))},
+		{"an attempt after a panic", "after a panic", append(slices.Clone(two), shows(runPanicked))},
+		{"a forced attempt after a panic", "", append(slices.Concat(attempt(0, 1, false), attempt(20, 2, true)), shows(runPanicked))},
+		{"a failure that is shown as a success", "shows a success", append(slices.Clone(two), inHistory(runDone))},
+		{"a history that differs from the status", "another end", append(slices.Clone(two), shows(runFailed), inHistory(runPanicked))},
 		{"twice in one call", "a second time", append(call(1, 0, 5, 1, OK, OK), valued(ok(Job, 1, 5, 6, 1), 5))},
 	})
 }

@@ -2,6 +2,8 @@ package history
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -16,12 +18,12 @@ import (
 // reported that the slot is done. So a slot runs again only after a call that did not
 // return nil, because of a crash, a loss or a failure. And a slot is reported as done only
 // after a job for it, or for a later slot, has succeeded. A Force may run a slot again, and
-// so may any call after a reset.
+// so may any call after a reset. Only a call with a retry delay runs the job more than once.
 func checkJobs(object Object, ops []Op) error {
 	var runs []jobRun
 	var ran, done timeline       // by slot
 	calls := make(map[uint64]Op) // the latest of each actor
-	own := make(map[Op]Op)       // the job of a call
+	own := make(map[Op]Op)       // the last job of a call
 	for _, op := range where(ops, func(op Op) bool { return op.Action == Once || op.Action == Job }) {
 		if op.Action == Once {
 			calls[op.Actor] = op
@@ -34,7 +36,7 @@ func checkJobs(object Object, ops []Op) error {
 		if !ok || call.Value != op.Value || call.Return < op.Call {
 			return fmt.Errorf("history: %v is not within a call of Once for its slot", op)
 		}
-		if first, twice := own[call]; twice {
+		if first, twice := own[call]; twice && (call.From == 0 || call.Shared) {
 			return object.violation(op, "runs a second time in one call, after", first)
 		}
 		own[call] = op
@@ -64,7 +66,7 @@ func checkJobs(object Object, ops []Op) error {
 		if p.rank >= r.job.Value && !r.call.Shared && !reset {
 			return object.violation(r.job, "runs again, after", p.op)
 		}
-		if r.call.Outcome == OK {
+		if r.call.Outcome == OK && own[r.call] == r.job {
 			recorded = r
 		}
 	}
@@ -101,23 +103,134 @@ func checkRunRecords(object Object, ops []Op, runs []jobRun) error {
 		attempts[r.job.Value] = append(earlier, r)
 	}
 	for _, read := range succeeded(ops, ReadRun) {
-		if p := begun.before(read.Call); read.Token != 0 && read.Token < p.rank {
+		if p := begun.before(read.Call); !read.Shared && read.Token != 0 && read.Token < p.rank {
 			return object.violation(read, "shows an earlier run than", p.op)
+		}
+	}
+	return checkEndsOfRuns(object, ops, runs, operated)
+}
+
+// checkEndsOfRuns checks the outcomes that the status and the history show, and what follows from them.
+//
+// A run is shown as done only if its function has succeeded, and is never shown with two ends. A fault
+// may keep the end of a run from the record. But once a status has shown it, the next attempt finds it:
+// none follows a panic, and one with a retry delay starts no sooner than that after the end.
+func checkEndsOfRuns(object Object, ops []Op, runs []jobRun, operated []Op) error {
+	shown := make(map[uint64]Op) // by token; a status if there is one
+	for _, read := range succeeded(ops, ReadRun) {
+		if read.Token == 0 || read.Value == runNotEnded {
+			continue
+		}
+		other, ok := shown[read.Token]
+		if ok && other.Value != read.Value {
+			return object.violation(read, "shows another end of a run than", other)
+		}
+		if !ok || other.Shared {
+			shown[read.Token] = read
+		}
+	}
+	ended := make(map[uint64]jobRun) // by slot: the last run whose end a status has shown
+	for _, r := range runs {
+		if r.call.Permits == 0 {
+			continue
+		}
+		if last, ok := ended[r.job.Value]; ok && !overlaps(operated, last.call.Call, r.job.Call) {
+			// The clock of a history never repeats a value, so it may be a little ahead.
+			if read := shown[last.job.Token]; read.Value == runPanicked {
+				return object.violation(r.job, "runs after a panic", last.job, read)
+			} else if r.job.Call-last.job.Return < int64(r.call.From)*99/100 {
+				return object.violation(r.job, "runs within the retry delay of", last.job, read)
+			}
+		}
+		read, ok := shown[r.job.Token]
+		if ok && read.Value == runDone && r.job.Outcome == Refused {
+			return object.violation(read, "shows a success of", r.job)
+		}
+		if ok && !read.Shared && r.job.Return != Never {
+			ended[r.job.Value] = r
 		}
 	}
 	return nil
 }
 
-// JobAttempts is the limit of attempts of [NewJob].
+// The Values of a ReadRun.
+const (
+	runNotEnded uint64 = iota
+	runDone
+	runFailed
+	runPanicked
+)
+
+// EndOfRun returns the Value of a [ReadRun] that shows the run.
+func EndOfRun(run core.JobRun) uint64 {
+	switch run.Outcome {
+	case core.JobRunning, core.JobInterrupted:
+		return runNotEnded
+	case core.JobSucceeded, core.JobStopped:
+		return runDone
+	case core.JobPanicked:
+		return runPanicked
+	}
+	return runFailed
+}
+
+// JobAttempts is the limit of attempts of [JobOptions].
 const JobAttempts = 2
 
-// NewJob returns a job whose only slot is the one of an operation with that Value. Its clock is far
-// past that slot, so that no other slot is in the future.
-func NewJob(locks core.LockProvider, name string, slot uint64, lease time.Duration) *core.Job {
+// JobOptions draws the settings of one call. unit is about the length of a run, and intN returns a
+// random number below its argument.
+func JobOptions(lease, unit time.Duration, intN func(int) int) *core.JobOptions {
+	sometimes := func(d time.Duration) time.Duration { return d * time.Duration(intN(2)*(1+intN(4))) / 2 }
+	return &core.JobOptions{
+		Attempts: JobAttempts, Terms: core.Terms{Lease: lease},
+		MaxTime: sometimes(unit), RetryDelay: sometimes(unit), Grace: sometimes(unit), Standbys: intN(3),
+	}
+}
+
+// NewJob returns a job whose only slot is the one of an operation with that Value. It sets opts.Now
+// to a clock that runs with now, the clock of the history, and is so far past that slot that no other
+// slot is in the future.
+func NewJob(locks core.LockProvider, name string, slot uint64, opts *core.JobOptions, now func() int64) *core.Job {
 	due := time.Unix(int64(slot), 0)
-	return core.NewJob(locks, name, dueOnce(due), &core.JobOptions{
-		Attempts: JobAttempts, Terms: core.Terms{Lease: lease}, Now: func() time.Time { return due.Add(1000 * time.Hour) },
-	})
+	opts.Now = func() time.Time { return due.Add(1000*time.Hour + time.Duration(now())) }
+	return core.NewJob(locks, name, dueOnce(due), opts)
+}
+
+// ErrJob is the error of a job's function that fails on purpose, and the value of its panic.
+var ErrJob = errors.New("the job has failed")
+
+// EndJob draws how the function of a job ends, and passes the outcome of its [Job] to record. A
+// function that has outlived its time limit claims a success all the same. once is set for a
+// function of core.Once, which cannot be stopped.
+func EndJob(ctx context.Context, once bool, intN func(int) int, record func(Outcome)) error {
+	switch n := intN(16); {
+	case errors.Is(context.Cause(ctx), core.ErrTimedOut):
+		record(Refused)
+	case n == 0:
+		record(Refused)
+		panic(ErrJob)
+	case n < 5:
+		record(Refused)
+		return ErrJob
+	case n == 5 && !once:
+		record(OK)
+		return core.ErrStopped
+	default:
+		record(OK)
+	}
+	return nil
+}
+
+// CatchJob returns the error of call, or [ErrJob] if [EndJob] has panicked.
+func CatchJob(call func() error) (err error) {
+	defer func() {
+		if v := recover(); v == ErrJob { //nolint:errorlint // Any other panic is a defect.
+			err = ErrJob
+		} else if v != nil {
+			panic(v)
+		}
+	}()
+	return call()
 }
 
 type dueOnce time.Time

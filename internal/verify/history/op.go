@@ -99,9 +99,11 @@ const (
 	// is nil, and Refused if the slot was done already; see [OutcomeOfOnce]. The
 	// hold is recorded apart from it, as any other. If Permits is above 0 it is a
 	// call of a core.Job with that limit of attempts, and Shared makes it a Force.
+	// From is its retry delay in nanoseconds.
 	Once
 	// Job is the run of the function within the same actor's Once, for the slot
-	// Value under the hold Token. It is OK if the function returned nil.
+	// Value under the hold Token. It is OK if the function did its work, and did not
+	// find its time limit exceeded.
 	Job
 
 	// Campaign is an acquire by an election that announces Value as the leader. It
@@ -114,7 +116,8 @@ const (
 	// ResetJob is a whole call of core.Job.Reset.
 	ResetJob
 	// ReadRun is a call of core.Job.Status. It returns the Token of the last run, or
-	// 0 if the status has none.
+	// 0 if the status has none, and as Value how that run has ended; see [EndOfRun].
+	// With Shared it is one run that core.Job.History has returned.
 	ReadRun
 )
 

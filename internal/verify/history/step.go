@@ -91,7 +91,7 @@ func (o Object) validate(op Op) error {
 		return fmt.Errorf("history: %v has an outcome without a return", op)
 	case (o.Kind == Resource) != (op.Action == Write):
 		return fmt.Errorf("history: %v is not for an object of kind %d", op, o.Kind)
-	case op.Action == Once && o.Kind == Lock && !o.Strict && o.Tokens != NoTokens: // Shared and Permits have other meanings here.
+	case (op.Action == Once || op.Action == ReadRun) && o.Kind == Lock && !o.Strict && o.Tokens != NoTokens: // Shared and Permits have other meanings here.
 	case op.Shared && o.Kind != RWLock:
 		return fmt.Errorf("history: %v is shared, and only an RWLock can be", op)
 	case op.Permits < 0 || op.Permits > math.MaxUint8 || op.Permits > 1 && (o.Kind != Semaphore || o.Strict):

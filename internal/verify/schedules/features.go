@@ -134,8 +134,6 @@ func (a *actor) importHold(text string, from uint64, left time.Duration) {
 	}
 }
 
-var errJob = errors.New("the job has failed")
-
 // once runs the job of the present slot, by a clock that is a little off. With a provider, most
 // calls are those of a core.Job, which needs further locks.
 func (a *actor) once() {
@@ -148,10 +146,12 @@ func (a *actor) once() {
 	run := func(ctx context.Context, fn func(context.Context) error) error {
 		return core.Once(ctx, lock, time.Unix(int64(slot), 0), fn)
 	}
+	var limit time.Duration
 	if a.n.provider != nil && a.r.IntN(4) > 0 {
-		job := history.NewJob(a.n.provider, lock.Name(), slot, a.ownLease*time.Duration(a.r.IntN(2)))
+		opts := history.JobOptions(a.ownLease*time.Duration(a.r.IntN(2)), defaultLease/4, a.r.IntN)
+		job := history.NewJob(a.n.provider, lock.Name(), slot, opts, func() int64 { return a.log.after(0) })
 		defer a.readRun(job)
-		op.Permits, run = history.JobAttempts, job.Run
+		op.Permits, op.From, limit, run = history.JobAttempts, uint64(opts.RetryDelay), opts.MaxTime, job.Run
 		switch a.r.IntN(16) {
 		case 0:
 			op.Shared, run = true, job.Force
@@ -161,24 +161,23 @@ func (a *actor) once() {
 		}
 	}
 	call := a.log.begin(op)
-	acquire, ran := a.acquiring(history.Op{Actor: a.id}), false
-	err := run(ctx, func(ctx context.Context) (err error) {
-		h := core.HandleFromContext(ctx)
-		ran = true
+	acquire := a.acquiring(history.Op{Actor: a.id})
+	fn := func(ctx context.Context) error {
+		h, start := core.HandleFromContext(ctx), time.Now()
 		a.acquired(acquire, h, nil)
 		job := a.log.begin(history.Op{Actor: a.id, Action: history.Job, Value: slot, Token: h.Token()})
 		a.hold(h, a.r.IntN(3) == 0)
-		outcome := history.OK
-		if a.r.IntN(4) == 0 {
-			outcome, err = history.Refused, errJob
+		if took := time.Since(start); limit > 0 && took > limit && ctx.Err() == nil {
+			a.failf("the context of a job with the limit %v has not ended after %v", limit, took)
 		}
-		a.log.end(job, func(op *history.Op) { op.Outcome = outcome })
-		a.log.note(history.Op{Actor: a.id, Action: history.Release})
-		return err
-	})
-	if !ran {
-		a.log.end(acquire, func(*history.Op) {})
+		return history.EndJob(ctx, op.Permits == 0, a.r.IntN, func(outcome history.Outcome) {
+			a.log.end(job, func(op *history.Op) { op.Outcome = outcome })
+			a.log.note(history.Op{Actor: a.id, Action: history.Release})
+			acquire = a.acquiring(history.Op{Actor: a.id}) // With a retry delay, the call may acquire again.
+		})
 	}
+	err := history.CatchJob(func() error { return run(ctx, fn) })
+	a.log.end(acquire, func(*history.Op) {})
 	a.log.end(call, func(op *history.Op) { op.Outcome = history.OutcomeOfOnce(err) })
 	a.checkSupported(err, "a run of a job")
 }
@@ -192,6 +191,7 @@ func (a *actor) resetJob(ctx context.Context, job *core.Job) {
 	a.checkSupported(err, "a reset of a job")
 }
 
+// readRun reads the status, and sometimes the history.
 func (a *actor) readRun(job *core.Job) {
 	ctx, cancel := a.timeout(defaultLease)
 	defer cancel()
@@ -199,9 +199,17 @@ func (a *actor) readRun(job *core.Job) {
 	status, err := job.Status(ctx)
 	a.log.end(n, func(op *history.Op) {
 		if op.Outcome = history.OutcomeOf(err); status.LastRun != nil {
-			op.Token = status.LastRun.Token
+			op.Token, op.Value = status.LastRun.Token, history.EndOfRun(*status.LastRun)
 		}
 	})
+	if a.r.IntN(8) > 0 {
+		return
+	}
+	runs, _ := job.History(ctx)
+	for _, run := range runs {
+		n := a.log.begin(history.Op{Actor: a.id, Action: history.ReadRun, Shared: true, Token: run.Token, Value: history.EndOfRun(run)})
+		a.log.end(n, func(op *history.Op) { op.Outcome = history.OK })
+	}
 }
 
 // campaign takes part in the election until it has led and resigned, or its time is over.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -13,10 +14,8 @@ import (
 // slotEvery is how often a job is due. Many workers try each slot, and some try a past one.
 const slotEvery = 300 * time.Millisecond
 
-var errJobFailed = errors.New("the job has failed")
-
-// once runs the job of a slot, unless that is done. Every fourth run fails. Half of the calls
-// are those of a core.Job.
+// once runs the job of a slot, unless that is done. Some runs fail, time out or panic. Half of the
+// calls are those of a core.Job.
 func (w *worker) once(ctx context.Context, s *section) error {
 	slot := history.Now()/int64(slotEvery) + 2 - rand.Int64N(5)/3
 	op, lock := history.Op{Action: history.Once, Value: uint64(slot)}, w.withTerms(s, s.modes[0])
@@ -24,8 +23,9 @@ func (w *worker) once(ctx context.Context, s *section) error {
 		return core.Once(ctx, lock, time.Unix(slot, 0), fn)
 	}
 	if rand.IntN(2) == 0 {
-		job := history.NewJob(w.conn.Provider, s.Name, uint64(slot), s.ownLease)
-		op.Permits, run = history.JobAttempts, job.Run
+		opts := history.JobOptions(s.ownLease, slotEvery/30, rand.IntN)
+		job := history.NewJob(w.conn.Provider, s.Name, uint64(slot), opts, history.Now)
+		op.Permits, op.From, run = history.JobAttempts, uint64(opts.RetryDelay), job.Run
 		switch n := rand.IntN(16); {
 		case n == 0 && s.Operated:
 			op.Shared, run = true, job.Force
@@ -35,25 +35,29 @@ func (w *worker) once(ctx context.Context, s *section) error {
 			return w.readRun(ctx, s, job)
 		}
 	}
+	// A section is one hold, so the call ends after its first attempt, and other calls make the retries.
+	calling, endCall := context.WithCancel(ctx)
+	defer endCall()
 	call := w.begin(s, op)
 	err := w.recordImplicitHold(s, history.Op{Action: history.Acquire}, func(inside func(core.Handle)) error {
-		return run(ctx, func(ctx context.Context) error {
-			h := core.HandleFromContext(ctx)
-			if w.tokenless(s, h.Token()) {
-				return errJobFailed
-			}
-			job := w.begin(s, history.Op{Action: history.Job, Value: uint64(slot), Token: h.Token()})
-			inside(h)
-			if rand.IntN(4) == 0 {
-				w.record.End(job, history.Refused, 0)
-				return errJobFailed
-			}
-			w.record.End(job, history.OK, 0)
-			return nil
+		return history.CatchJob(func() error {
+			return run(calling, func(ctx context.Context) error {
+				if op.From > 0 {
+					defer endCall()
+				}
+				h := core.HandleFromContext(ctx)
+				if w.tokenless(s, h.Token()) {
+					return history.ErrJob
+				}
+				job := w.begin(s, history.Op{Action: history.Job, Value: uint64(slot), Token: h.Token()})
+				inside(h)
+				return history.EndJob(ctx, op.Permits == 0, rand.IntN, func(outcome history.Outcome) { w.record.End(job, outcome, 0) })
+			})
 		})
 	})
 	w.record.End(call, history.OutcomeOfOnce(err), 0)
-	if errors.Is(err, core.ErrDone) || errors.Is(err, errJobFailed) || errors.Is(err, core.ErrNoAttemptsLeft) || errors.Is(err, core.ErrOvertaken) {
+	expected := []error{core.ErrDone, history.ErrJob, core.ErrNoAttemptsLeft, core.ErrOvertaken, core.ErrTimedOut}
+	if slices.ContainsFunc(expected, func(target error) bool { return errors.Is(err, target) }) {
 		return nil
 	}
 	return err
@@ -66,14 +70,22 @@ func (w *worker) resetJob(ctx context.Context, s *section, job *core.Job) error 
 	return err
 }
 
+// readRun reads the status, and sometimes the history.
 func (w *worker) readRun(ctx context.Context, s *section, job *core.Job) error {
 	read := w.begin(s, history.Op{Action: history.ReadRun})
 	status, err := job.Status(ctx)
-	var token uint64
+	var token, end uint64
 	if status.LastRun != nil {
-		token = status.LastRun.Token
+		token, end = status.LastRun.Token, history.EndOfRun(*status.LastRun)
 	}
-	w.record.End(read, history.OutcomeOf(err), token)
+	w.record.EndRead(read, history.OutcomeOf(err), token, end)
+	if err != nil || rand.IntN(16) > 0 {
+		return err
+	}
+	runs, err := job.History(ctx)
+	for _, run := range runs {
+		w.record.EndRead(w.begin(s, history.Op{Action: history.ReadRun, Shared: true}), history.OK, run.Token, history.EndOfRun(run))
+	}
 	return err
 }
 

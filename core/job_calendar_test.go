@@ -1,0 +1,246 @@
+package core_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+)
+
+func TestSlotOfAStart(t *testing.T) {
+	for _, test := range []struct{ gap, start, slot time.Duration }{
+		{24 * time.Hour, 13 * time.Hour, 0},
+		{24 * time.Hour, 24*time.Hour - 5*time.Minute - 1, 0},
+		{24 * time.Hour, 24*time.Hour - 5*time.Minute, 24 * time.Hour},
+		{time.Minute, 30 * time.Second, 0},
+		{time.Minute, 31 * time.Second, time.Minute},
+	} {
+		base := midnight.Truncate(24 * time.Hour)
+		if got := core.SlotAt(dueEvery(test.gap), base.Add(test.start)).Sub(base); got != test.slot {
+			t.Errorf("%+v: the slot is at %v", test, got)
+		}
+	}
+}
+
+func TestJobSaysThatALateStartWasNotDue(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		job := core.NewJob(f.host("a"), "report", dueEvery(24*time.Hour), &core.JobOptions{Grace: time.Hour})
+		expectError(t, job.Run(t.Context(), succeed), nil)
+		for _, notDue := range []bool{false, true} {
+			time.Sleep(time.Hour)
+			if err := job.Run(t.Context(), nil); !errors.As(err, new(*core.DoneError)) || errors.Is(err, core.ErrNotDue) != notDue {
+				t.Errorf("at %v: %v", time.Now(), err)
+			}
+		}
+	})
+}
+
+func TestJobGrace(t *testing.T) {
+	for schedule, overdue := range map[core.Schedule][2]time.Duration{
+		dueEvery(24 * time.Hour): {24*time.Hour + 5*time.Minute, 26 * time.Hour},
+		core.Daily(nil):          {48 * time.Hour, 26 * time.Hour},
+	} {
+		for i, grace := range []time.Duration{0, 2 * time.Hour} {
+			inFleet(t, func(t *testing.T, f *fleet) {
+				expectError(t, core.NewJob(f.host("a"), "report", schedule, &core.JobOptions{Grace: grace}).Run(t.Context(), succeed), nil)
+				monitor := core.NewJob(f.host("monitor"), "report", nil, nil)
+				time.Sleep(overdue[i])
+				expectProblem(t, monitor, "")
+				time.Sleep(time.Second)
+				expectProblem(t, monitor, "overdue since")
+			})
+		}
+	}
+}
+
+func TestJobNoticesAnotherSchedule(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		ctx, p := t.Context(), f.host("a")
+		hourly, daily := core.NewJob(p, "backup", dueEvery(time.Hour), nil), core.NewJob(p, "backup", dueEvery(24*time.Hour), nil)
+		expectError(t, hourly.Run(ctx, succeed), nil)
+
+		// The schedule is changed. That is reported once, and the job is no longer due each hour.
+		if err := daily.Run(ctx, nil); !errors.Is(err, core.ErrDone) || !errors.Is(err, core.ErrOtherSchedule) {
+			t.Errorf("the first start by the new schedule: %v", err)
+		}
+		expectError(t, daily.Run(ctx, nil), core.ErrDone)
+		expectError(t, f.expectEvents("started succeeded schedule_differs skipped skipped")[2].Err, core.ErrOtherSchedule)
+		time.Sleep(3 * time.Hour)
+		expectProblem(t, daily, "")
+
+		// The former schedule is still in use. A second attempt does not hide that; the next slot ends it.
+		_ = hourly.Run(ctx, fail)
+		expectError(t, hourly.Run(ctx, succeed), nil)
+		f.expectEvents("schedule_differs started failed started succeeded")
+		expectProblem(t, daily, "two schedules")
+		time.Sleep(time.Hour)
+		expectError(t, hourly.Run(ctx, succeed), nil)
+		expectProblem(t, daily, "")
+	})
+}
+
+func TestJobNoticesTwoZones(t *testing.T) {
+	tokyo, _ := time.LoadLocation("Asia/Tokyo")
+	inFleet(t, func(t *testing.T, f *fleet) {
+		for i := range 6 {
+			schedule := core.Daily([]*time.Location{time.UTC, tokyo}[i%2])
+			job := core.NewJob(f.host("a"), "report", schedule, nil)
+			time.Sleep(time.Until(schedule.Next(time.Now())))
+			expectError(t, job.Run(t.Context(), succeed), nil)
+			if s, _ := job.Status(t.Context()); s.TwoSchedules != (i >= 2) || s.Healthy() == s.TwoSchedules {
+				t.Errorf("after start %d: %+v", i, s)
+			}
+		}
+	})
+}
+
+// twoTicks is all that the adapter of a scheduler knows of its schedule.
+type twoTicks [2]time.Time
+
+func (s twoTicks) Next(t time.Time) time.Time {
+	for _, due := range s {
+		if due.After(t) {
+			return due
+		}
+	}
+	return time.Time{}
+}
+
+func TestJobDoesNotCompareTicks(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		for range 3 {
+			slot := time.Now()
+			for offset := range time.Duration(2) {
+				_ = core.NewJob(f.host("a"), "report", twoTicks{slot, slot.Add(time.Hour + offset*time.Minute)}, nil).RunSlot(t.Context(), slot, succeed)
+			}
+			f.expectEvents("started succeeded skipped")
+			time.Sleep(time.Hour)
+		}
+	})
+}
+
+// store writes a value as a released version would.
+func store(t *testing.T, p core.Provider, name, text string) {
+	t.Helper()
+	expectError(t, core.Do(t.Context(), p.NewLock(name), func(ctx context.Context) error {
+		return core.WriteValue(ctx, core.HandleFromContext(ctx), text)
+	}), nil)
+}
+
+// recordOfA is the lock that has the record of the job "a".
+const recordOfA = "\x00distlock\x00run:ca978112ca1bbdcafac231b39a23dc4d"
+
+// storeOldRun stores a successful run of the job "a" in the format of d5e88f1c.
+func storeOldRun(t *testing.T, p core.Provider, slot, next string) {
+	t.Helper()
+	store(t, p, "a", "1 "+slot)
+	store(t, p, recordOfA, fmt.Sprintf(`run 1 {"slot":%q,"attempt":1,"owner":{"host":"old"},"token":1,"start":%q,"end":%[2]q,"called":%[2]q,`+
+		`"next":%q,"overdue":%[3]q,"done":%[1]q,"success":%[2]q,"entry":1}`, slot, time.Now().Format(time.RFC3339), next))
+}
+
+func TestJobNeedsNoResetForAChangedSchedule(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) { // A released version has taken the nearest due time.
+		ctx, p := t.Context(), f.host("new")
+		time.Sleep(15 * time.Hour)
+		storeOldRun(t, p, "2000-01-02T00:00:00Z", "2000-01-03T00:00:00Z")
+		if err := core.NewJob(p, "a", dueEvery(24*time.Hour), nil).Run(ctx, nil); !errors.Is(err, core.ErrDone) || errors.Is(err, core.ErrOtherSchedule) {
+			t.Errorf("by the same schedule: %v", err)
+		}
+		hourly := core.NewJob(p, "a", dueEvery(time.Hour), nil)
+		_ = hourly.Run(ctx, fail)
+		expectError(t, hourly.Run(ctx, succeed), nil)
+		f.expectEvents("skipped schedule_differs started failed started succeeded")
+		expectProblem(t, hourly, "")
+	})
+	inFleet(t, func(t *testing.T, f *fleet) { // A later slot of the former schedule has failed.
+		time.Sleep(15 * time.Hour)
+		_ = core.NewJob(f.host("a"), "report", dueEvery(time.Hour), nil).Run(t.Context(), fail)
+		expectError(t, f.daily("a", core.JobOptions{}).Run(t.Context(), succeed), nil)
+	})
+}
+
+// A released version drops the fields of the record that it does not know.
+func TestJobHistoryGoesOnAfterAReleasedVersion(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		p := f.host("new")
+		job := core.NewJob(p, "a", dueEvery(24*time.Hour), nil)
+		for range 3 {
+			_ = job.Run(t.Context(), fail)
+		}
+		if record, _ := core.ReadValue(t.Context(), p.NewLock(recordOfA)); !strings.HasPrefix(record.Text, `run 1 {"slot":"2000-01-01T`) {
+			t.Errorf("the record is %q", record.Text)
+		}
+		storeOldRun(t, p, "2000-01-01T00:00:00Z", "2000-01-02T00:00:00Z")
+		expectHistory(t, job, "old succeeded", "new failed", "new failed")
+		time.Sleep(24 * time.Hour)
+		expectError(t, job.Run(t.Context(), succeed), nil)
+		expectHistory(t, job, "new succeeded", "old succeeded", "new failed", "new failed")
+	})
+}
+
+func TestJobStatusShowsARefusedStart(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		p, schedule := f.host("a"), dueEvery(5*time.Minute)
+		ahead := &core.JobOptions{Now: func() time.Time { return time.Now().Add(time.Hour) }}
+		expectError(t, core.NewJob(p, "poll", schedule, ahead).Run(t.Context(), succeed), nil)
+		job, monitor := core.NewJob(p, "poll", schedule, nil), core.NewJob(p, "poll", nil, nil)
+		for range 11 {
+			expectError(t, job.Run(t.Context(), nil), core.ErrFutureSlot)
+			if s := expectProblem(t, monitor, "blocked"); s.State != core.JobBlocked || !s.RefusedAt.Equal(time.Now()) {
+				t.Errorf("the status is %+v", s)
+			}
+			time.Sleep(5 * time.Minute)
+		}
+		time.Sleep(10 * time.Minute)
+		expectError(t, job.Run(t.Context(), succeed), nil)
+		if s := expectProblem(t, monitor, ""); !s.RefusedAt.IsZero() {
+			t.Errorf("the status is %+v", s)
+		}
+	})
+}
+
+func TestJobStatusThatCannotTellIsNotHealthy(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		ctx, p := t.Context(), f.host("a")
+		job := core.NewJob(p, "report", core.Daily(nil), nil)
+		expectError(t, core.Once(ctx, p.NewLock("report"), time.Now(), succeed), nil)
+		expectProblem(t, job, "no record says when it is due again")
+		expectError(t, job.Run(ctx, nil), core.ErrDone)
+		if list, err := core.ListJobs(ctx, p); len(list) != 1 || !list[0].Healthy() {
+			t.Errorf("after a start that knows the schedule: %+v, %v", list, err)
+		}
+		time.Sleep(49 * time.Hour)
+		expectProblem(t, job, "overdue")
+
+		// A job that is never due again is not overdue.
+		last := core.NewJob(p, "last", twoTicks{time.Now()}, nil)
+		expectError(t, last.Run(ctx, succeed), nil)
+		expectProblem(t, last, "")
+	})
+}
+
+// statedSchedule says whether its expression has a star.
+type statedSchedule struct {
+	core.Schedule
+	star bool
+}
+
+func (s statedSchedule) FollowsClock() bool { return s.star }
+
+func TestInZoneAsksTheSchedule(t *testing.T) {
+	berlin, _ := time.LoadLocation("Europe/Berlin")
+	night := time.Date(2026, 3, 29, 1, 0, 0, 0, berlin) // The clock skips 02:00.
+	for star, want := range map[bool]int{true: 4, false: 3} {
+		if due := core.InZone(statedSchedule{dueEvery(2 * time.Hour), star}, berlin).Next(night); due.Hour() != want {
+			t.Errorf("with a star: %v; the next due time is %v", star, due)
+		}
+	}
+	apia, _ := time.LoadLocation("Pacific/Apia") // The clock skips 30 December.
+	if due := core.InZone(dailyAt(9*time.Hour), apia).Next(time.Date(2011, 12, 29, 10, 0, 0, 0, apia)); due.Day() != 31 || due.Hour() != 9 {
+		t.Errorf("after a change of a whole day the next due time is %v", due)
+	}
+}

@@ -1,0 +1,132 @@
+package core_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/memory"
+)
+
+const listCount = "\x00distlock\x00jobs"
+
+func TestManyNewJobsAreListed(t *testing.T) { listNewJobs(t, 500) }
+
+func TestNightlyTenThousandNewJobsAreListed(t *testing.T) { listNewJobs(t, 10_000) }
+
+// listNewJobs starts n jobs together, on hosts that are 5 ms away from the server.
+func listNewJobs(t *testing.T, n int) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		f.fault = func(context.Context, memory.Message) error {
+			time.Sleep(5 * time.Millisecond / 2)
+			return nil
+		}
+		hosts, start := []core.Provider{f.host("a"), f.host("b"), f.host("c")}, time.Now()
+		var all sync.WaitGroup
+		for i := range n {
+			all.Go(func() {
+				_ = core.NewJob(hosts[i%len(hosts)], fmt.Sprint("customer ", i), core.Daily(nil), nil).Run(t.Context(), func(ctx context.Context) error {
+					if delay := time.Since(start); delay > 100*time.Millisecond {
+						t.Errorf("job %d starts after %v", i, delay)
+					}
+					return fail(ctx)
+				})
+			})
+		}
+		all.Wait()
+		took := time.Since(start)
+		list, err := core.ListJobs(t.Context(), hosts[0])
+		// Released versions read the same entries, up to the count.
+		count, _ := core.ReadValue(t.Context(), hosts[0].NewLock(listCount))
+		if len(list) != n || count.Text != fmt.Sprint("jobs 1 ", n) || took > time.Second {
+			t.Errorf("after %v, %d of %d jobs are listed (%v), and the count is %q", took, len(list), n, err, count.Text)
+		}
+	})
+}
+
+func TestJobRunsWhileTheListIsBusy(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		ctx, p, start := t.Context(), f.host("a"), time.Now()
+		busy, err := p.NewLock(listCount).Acquire(ctx)
+		expectError(t, err, nil)
+		job := f.daily("b", core.JobOptions{Attempts: 1})
+		_ = job.Run(ctx, func(ctx context.Context) error {
+			if time.Since(start) > 0 {
+				t.Errorf("the job starts after %v", time.Since(start))
+			}
+			return fail(ctx)
+		})
+		f.expectEvents("started failed not_recorded")
+		expectError(t, busy.Release(ctx), nil)
+		for range 3 { // A start that is refused lists the job too, and only once.
+			expectError(t, job.Run(ctx, nil), core.ErrNoAttemptsLeft)
+		}
+		count, _ := core.ReadValue(ctx, p.NewLock(listCount))
+		if list, err := core.ListJobs(ctx, p); len(list) != 1 || count.Text != "jobs 1 1" {
+			t.Errorf("the list is %+v, %v, and the count %q", list, err, count.Text)
+		}
+	})
+}
+
+func TestListJobs(t *testing.T) {
+	var p *memory.Provider
+	p = open(t, &memory.Options{
+		Observer: core.ObserverFunc(func(_ context.Context, e core.Event) {
+			if strings.HasPrefix(e.Name, "\x00") {
+				t.Errorf("the observer sees %+v", e)
+			}
+		}),
+		Fault: func(ctx context.Context, m memory.Message) error {
+			if m.Op == memory.OpWriteWord {
+				if all, _ := p.List(ctx, "\x00"); len(all) > 0 {
+					t.Errorf("List shows %+v", all)
+				}
+			}
+			return nil
+		},
+	})
+	want := []string{strings.Repeat("a ", 500)}
+	for i := range 20 {
+		want = append(want, fmt.Sprintf("job %02d", i))
+	}
+	var all sync.WaitGroup
+	for _, name := range append([]string{"reset", strings.Repeat("x", 64<<10)}, want...) {
+		all.Go(func() { expectError(t, core.NewJob(p, name, core.Daily(nil), nil).Run(t.Context(), succeed), nil) })
+	}
+	all.Wait()
+	expectError(t, core.NewJob(p, "reset", nil, nil).Reset(t.Context()), nil)
+	list, err := core.ListJobs(t.Context(), p)
+	if err != nil || !slices.EqualFunc(list, want, func(s core.JobStatus, name string) bool { return s.Name == name && s.Healthy() }) {
+		t.Errorf("the list is %+v, %v", list, err)
+	}
+}
+
+// A failover may lose a write of the list, and values expire unless they are written again.
+func TestListOfJobsIsRepairedAndRefreshed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, p := t.Context(), open(t, nil)
+		a, b := core.NewJob(p, "a", core.Daily(nil), nil), core.NewJob(p, "b", core.Daily(nil), nil)
+		count := p.NewLock(listCount)
+		expectError(t, a.Run(ctx, succeed), nil)
+		expectError(t, core.Do(ctx, count, func(ctx context.Context) error { return core.WriteValue(ctx, core.HandleFromContext(ctx), "") }), nil)
+		expectError(t, errors.Join(b.Run(ctx, succeed), a.Force(ctx, succeed)), nil)
+		if list, err := core.ListJobs(ctx, p); len(list) != 2 {
+			t.Errorf("the list is %+v, %v", list, err)
+		}
+		for _, days := range []int{1, 31} {
+			before, _ := core.ReadValue(ctx, count)
+			time.Sleep(time.Duration(days) * 24 * time.Hour)
+			expectError(t, a.Run(ctx, succeed), nil)
+			if after, _ := core.ReadValue(ctx, count); after.Text != before.Text || (after.Token > before.Token) != (days == 31) {
+				t.Errorf("after %d days the count changes from %v to %v", days, before, after)
+			}
+		}
+	})
+}
