@@ -34,13 +34,22 @@ func identityOf(v any, kind Kind, name string) Identity {
 type engine interface {
 	Observer
 	Owner() Owner
-	Shared(key, fresh any) any
+	Shared(key any, create func() any) any
 }
 
 // engineOf returns the engine of the provider that has made lock.
 func engineOf(lock Lock) (engine, bool) {
 	e, ok := identityOf(lock, "", "").Provider.(engine)
 	return e, ok
+}
+
+// sharedBy returns the one T under key that the users of the provider of lock have in common, or a
+// new one if that provider has no engine.
+func sharedBy[T any](lock Lock, key any, create func() T) T {
+	if e, ok := engineOf(lock); ok {
+		return e.Shared(key, func() any { return create() }).(T)
+	}
+	return create()
 }
 
 // compare gives identities the same order in every process. It ignores

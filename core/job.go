@@ -80,12 +80,13 @@ func (o *JobOptions) check() error {
 //
 // A Job is only a reference: making one does no I/O, and several goroutines may use it at once.
 type Job struct {
-	lock     Lock
-	opts     JobOptions
-	calendar calendar
-	store    jobStore
-	list     jobList
-	observer Observer // or nil
+	lock      Lock
+	opts      JobOptions
+	calendar  calendar
+	store     jobStore
+	list      jobList
+	throttles jobThrottles
+	observer  Observer // or nil
 }
 
 // NewJob returns the job of that name. All hosts must give it the same schedule; see
@@ -100,6 +101,7 @@ func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions
 	if engine, ok := engineOf(j.lock); ok {
 		j.observer, j.opts.Owner = engine, cmp.Or(j.opts.Owner, engine.Owner())
 	}
+	j.throttles = throttlesOf(j.lock)
 	if j.opts.Terms != (Terms{}) {
 		j.lock = WithTerms(j.lock, j.opts.Terms)
 	}

@@ -57,6 +57,10 @@ func (a *jobAttempt) run(ctx, waiting context.Context, fn func(ctx context.Conte
 // begin decides under the lock whether the function runs, and writes the record "running".
 func (a *jobAttempt) begin(held context.Context) error {
 	c, j := a.call, a.call.job
+	if err := j.throttles.starts.enter(held); err != nil {
+		return j.failed(err)
+	}
+	defer j.throttles.starts.leave()
 	ctx, cancel := context.WithTimeout(held, writeTimeout)
 	defer cancel()
 	done, err := c.readDone(ctx)
@@ -261,7 +265,7 @@ func (a *jobAttempt) finish(held context.Context, outcome JobState, cause error)
 	a.record.end(cmp.Or(a.record.End, j.calendar.now()), outcome, cause)
 	ctx, cancel := afterRun(held)
 	defer cancel()
-	err := persist(ctx, func() error {
+	err := j.throttles.others.persist(ctx, func() error {
 		return j.store.update(ctx, func(r runRecord) (runRecord, error) {
 			if !r.sameRun(a.record) {
 				return r, errReplaced

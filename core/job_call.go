@@ -275,16 +275,23 @@ func (c *jobCall) startListing(ctx context.Context) {
 	c.listing = l
 	go func() {
 		defer close(l.done)
-		entry, err := j.list.add(ctx, j.lock.Name(), j.calendar.now())
+		entry, err := j.list.newEntry(ctx)
+		if err == nil {
+			err = j.throttles.others.persist(ctx, func() error {
+				if err := j.list.write(ctx, entry, j.lock.Name(), j.calendar.now()); err != nil {
+					return err
+				}
+				// If this write fails, the next run adds a duplicate, which ListJobs drops.
+				_ = j.store.update(ctx, func(r runRecord) (runRecord, error) {
+					r.Entry = entry
+					return r, nil
+				})
+				return nil
+			})
+		}
 		if err != nil {
 			j.observe(ctx, Event{Type: EventJobNotRecorded, Slot: slot, Err: notWritten("the list of jobs", err)})
-			return
 		}
-		// If this write fails, the next run adds a duplicate, which ListJobs drops.
-		_ = j.store.update(ctx, func(r runRecord) (runRecord, error) {
-			r.Entry = entry
-			return r, nil
-		})
 	}()
 }
 

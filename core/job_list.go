@@ -91,17 +91,11 @@ func (l jobList) tryAdd(ctx context.Context, name string, n int, now time.Time) 
 	return n
 }
 
-// add adds a job to the list, and returns the number of its entry. It waits until ctx ends.
-func (l jobList) add(ctx context.Context, name string, now time.Time) (int, error) {
-	numbers := &entryNumbers{turn: make(chan struct{}, 1)}
-	if engine, ok := engineOf(l.countLock()); ok {
-		numbers = engine.Shared(identityOf(l.countLock(), KindLock, ""), numbers).(*entryNumbers)
-	}
-	n, err := numbers.take(ctx, l)
-	if err != nil {
-		return 0, err
-	}
-	return n, persist(ctx, func() error { return l.write(ctx, n, name, now) })
+// newEntry reserves an entry, and returns its number. It waits until ctx ends.
+func (l jobList) newEntry(ctx context.Context) (int, error) {
+	return sharedBy(l.countLock(), identityOf(l.countLock(), KindLock, ""), func() *entryNumbers {
+		return &entryNumbers{turn: make(throttle, 1)}
+	}).take(ctx, l)
 }
 
 // reserve raises the count by size, which is called under the lock, and returns the first new number.
@@ -123,22 +117,18 @@ func (l jobList) write(ctx context.Context, n int, name string, now time.Time) e
 // reserves for all, so thousands of new jobs need only a few turns at the lock of the count.
 type entryNumbers struct {
 	waiting    atomic.Int64
-	turn       chan struct{} // full while somebody uses the fields below
-	next, left int           // what is reserved and not handed out
+	turn       throttle // of one; guards the fields below
+	next, left int      // what is reserved and not handed out
 }
 
 func (e *entryNumbers) take(ctx context.Context, l jobList) (int, error) {
 	e.waiting.Add(1)
-	select {
-	case e.turn <- struct{}{}:
-	case <-ctx.Done():
+	if err := e.turn.enter(ctx); err != nil {
 		e.waiting.Add(-1)
-		return 0, ctx.Err()
+		return 0, err
 	}
-	defer func() {
-		e.waiting.Add(-1)
-		<-e.turn
-	}()
+	defer e.turn.leave()
+	defer e.waiting.Add(-1)
 	if e.left == 0 {
 		var size int
 		err := persist(ctx, func() (err error) {

@@ -33,7 +33,7 @@ func listNewJobs(t *testing.T, n int) {
 		for i := range n {
 			all.Go(func() {
 				_ = core.NewJob(hosts[i%len(hosts)], fmt.Sprint("customer ", i), core.Daily(nil), nil).Run(t.Context(), func(ctx context.Context) error {
-					if delay := time.Since(start); delay > 100*time.Millisecond {
+					if delay := time.Since(start); delay > time.Duration(1+n/256)*100*time.Millisecond { // 256 jobs start at a time.
 						t.Errorf("job %d starts after %v", i, delay)
 					}
 					return fail(ctx)
@@ -45,7 +45,7 @@ func listNewJobs(t *testing.T, n int) {
 		list, err := core.ListJobs(t.Context(), hosts[0])
 		// Released versions read the same entries, up to the count.
 		count, _ := core.ReadValue(t.Context(), hosts[0].NewLock(listCount))
-		if len(list) != n || count.Text != fmt.Sprint("jobs 1 ", n) || took > time.Second {
+		if len(list) != n || count.Text != fmt.Sprint("jobs 1 ", n) || took > time.Duration(n)*2*time.Millisecond {
 			t.Errorf("after %v, %d of %d jobs are listed (%v), and the count is %q", took, len(list), n, err, count.Text)
 		}
 	})

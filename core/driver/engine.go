@@ -73,10 +73,13 @@ func (e *Engine) Context() context.Context { return e.ctx }
 // Owner returns Config.Owner. A core.Job finds it by the identity of its lock.
 func (e *Engine) Owner() core.Owner { return e.cfg.Owner }
 
-// Shared returns the value that is stored under key, after storing fresh if there is none. Package
+// Shared returns the value that is stored under key, which create makes if there is none. Package
 // core keeps there what the jobs of one provider have in common. Backends have no use for it.
-func (e *Engine) Shared(key, fresh any) any {
-	value, _ := e.shared.LoadOrStore(key, fresh)
+func (e *Engine) Shared(key any, create func() any) any {
+	value, ok := e.shared.Load(key)
+	if !ok {
+		value, _ = e.shared.LoadOrStore(key, create())
+	}
 	return value
 }
 
