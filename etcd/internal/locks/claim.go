@@ -1,7 +1,6 @@
 package locks
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -124,13 +123,14 @@ func (c *claim) detach(cause error) {
 }
 
 // catchUp renews a claim that was granted with less than half of its lease left, as after an outage.
-// If none is left, it releases the claim and returns a transient error, after which a wait goes on.
+// If the claim has ended instead, it releases the claim and returns a transient error, after which a wait goes on.
 func (c *claim) catchUp(ctx context.Context) error {
 	if from, _ := c.Lease(); age(from) <= c.duration/2 {
 		return nil
 	}
-	err := cmp.Or(c.lease.renewUnlessSince(ctx, time.Now().Add(-c.duration/2)), c.lease.move(ctx, anyClaim))
-	if from, _ := c.Lease(); err == nil || age(from) < c.duration {
+	_ = c.lease.renewUnlessSince(ctx, time.Now().Add(-c.duration/2)) // Only the outcome for this claim counts.
+	_ = c.lease.move(ctx, anyClaim)
+	if from, _ := c.Lease(); c.ctx.Err() == nil && age(from) < c.duration {
 		return nil
 	}
 	c.m.Engine.GiveBack(c.Release)
