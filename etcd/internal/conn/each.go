@@ -24,38 +24,39 @@ type Outcome struct {
 
 // Each executes idempotent reads or transactions of different keys, in few requests and roughly in
 // their order. It does not wait for a [Batcher]. After a transient error it sends no more requests.
-func (c *Conn) Each(ctx context.Context, ops []clientv3.Op) []Outcome {
-	outcomes := make([]Outcome, len(ops))
+// It calls done for each operation as soon as that has its outcome, from several goroutines.
+func (c *Conn) Each(ctx context.Context, ops []clientv3.Op, done func(i int, outcome Outcome)) {
 	var outage atomic.Pointer[error]
-	send := func(from, to int) (err error) {
+	var send func(from, to int)
+	send = func(from, to int) {
 		var reply *clientv3.TxnResponse
+		var err error
 		if earlier := outage.Load(); earlier != nil {
 			err = *earlier
 		} else if reply, err = c.commit(ctx, ops[from:to]); err != nil && (driver.IsTransient(err) || ctx.Err() != nil) {
 			outage.Store(&err)
 		}
-		for i := range outcomes[from:to] {
-			if outcomes[from+i] = (Outcome{Err: err}); err == nil {
-				outcomes[from+i] = Outcome{Response: reply.Responses[i], Revision: reply.Header.Revision}
+		for i := from; i < to; i++ {
+			switch {
+			case err == nil:
+				done(i, Outcome{Response: reply.Responses[i-from], Revision: reply.Header.Revision})
+			case to-from > 1: // One operation can fail all, as by its size or a missing permission.
+				send(i, i+1)
+			default:
+				done(i, Outcome{Err: err})
 			}
 		}
-		return err
 	}
 	var taken atomic.Int64
 	var senders sync.WaitGroup
 	for range min(maxParallel, (len(ops)+maxBatch-1)/maxBatch) {
 		senders.Go(func() {
 			for from := int(taken.Add(maxBatch)) - maxBatch; from < len(ops); from = int(taken.Add(maxBatch)) - maxBatch {
-				if to := min(from+maxBatch, len(ops)); send(from, to) != nil && to-from > 1 && outage.Load() == nil {
-					for i := from; i < to; i++ { // One operation can fail all, as by its size or a missing permission.
-						_ = send(i, i+1) // The error is in the outcome.
-					}
-				}
+				send(from, min(from+maxBatch, len(ops)))
 			}
 		})
 	}
 	senders.Wait()
-	return outcomes
 }
 
 // commit executes operations in one request. A single read is no transaction, which a full database

@@ -1,6 +1,7 @@
 package locks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -90,7 +91,7 @@ func (l *lease) move(ctx context.Context, selected func(*claim) bool) error {
 	})
 }
 
-func (l *lease) moveOnce(ctx context.Context, claims []*claim) (err error) {
+func (l *lease) moveOnce(ctx context.Context, claims []*claim) error {
 	to := l.currentGrant().id
 	moves, values := make([]clientv3.Op, len(claims)), make([]string, len(claims))
 	for i, c := range claims {
@@ -99,17 +100,18 @@ func (l *lease) moveOnce(ctx context.Context, claims []*claim) (err error) {
 		moves[i] = clientv3.OpTxn([]clientv3.Cmp{unchanged(c.key, e.ModRevision)},
 			[]clientv3.Op{clientv3.OpPut(c.key, values[i], clientv3.WithLease(to))}, []clientv3.Op{clientv3.OpGet(c.key)})
 	}
-	for i, move := range l.m.conn.Each(ctx, moves) {
+	errs := make([]error, len(claims))
+	l.m.conn.Each(ctx, moves, func(i int, move conn.Outcome) {
 		switch c, txn := claims[i], move.Response.GetResponseTxn(); {
 		case move.Err != nil:
-			err = move.Err
+			errs[i] = move.Err
 		case txn.Succeeded:
 			c.update([]*mvccpb.KeyValue{{Value: []byte(values[i]), Lease: int64(to), CreateRevision: c.created, ModRevision: move.Revision}})
 		default:
 			c.update(txn.Responses[0].GetResponseRange().Kvs)
 		}
-	}
-	return err
+	})
+	return cmp.Or(errs...)
 }
 
 // guard puts a key on a grant and watches it, so that the process learns at once if somebody revokes the

@@ -272,11 +272,11 @@ func (l *lease) verify(ctx context.Context, claims []*claim) {
 	for i, c := range claims {
 		reads[i] = clientv3.OpGet(c.key)
 	}
-	for i, read := range l.m.conn.Each(ctx, reads) {
+	l.m.conn.Each(ctx, reads, func(i int, read conn.Outcome) {
 		if read.Err == nil {
 			claims[i].update(read.Response.GetResponseRange().Kvs)
 		}
-	}
+	})
 }
 
 func anyClaim(*claim) bool { return true }

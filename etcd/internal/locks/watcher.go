@@ -131,11 +131,11 @@ func (all *watcher) run() {
 		for i, w := range due {
 			reads[i] = clientv3.OpGet(w.prefix, clientv3.WithPrefix())
 		}
-		for i, read := range all.m.conn.Each(all.ctx, reads) {
+		all.m.conn.Each(all.ctx, reads, func(i int, read conn.Outcome) {
 			if all.ctx.Err() == nil { // Otherwise the read may be from the next history.
 				due[i].setRead(read, sent)
 			}
-		}
+		})
 	}
 }
 
