@@ -1,6 +1,17 @@
 // Package core defines the locks, reader-writer locks and semaphores that every distlock
 // backend provides, and the functions that work on any of them.
 //
+// Most programs need only these names:
+//
+//   - Get locks by name: a [Provider], from the package of a backend
+//   - Run a function under a lock: [Do], or [TryDo] to skip it if the lock is held
+//   - Limit the wait, not the work: [Within]
+//   - Acquire and release yourself: [Lock], [Handle]
+//   - Let several holders in: [RWLock], [Semaphore]
+//   - Run a job once on many hosts: [NewJob]
+//   - Choose a leader: [Elect]
+//   - Decide whether to try again: [Retryable]
+//
 // A program asks a [Provider] for a [Lock], an [RWLock] or a [Semaphore] by name, acquires it,
 // and gets a [Handle]:
 //
@@ -56,6 +67,7 @@
 // lock, or several of them, joined. An acquire that failed because the lock is held elsewhere
 // matches [ErrNotAcquired]. An acquire that could not reach its backend matches
 // [ErrUnavailable] and not ErrNotAcquired, even if a deadline ended it before any reply came.
+// [Retryable] reports whether a retry may help then, and [Explain] returns the class and the fix.
 //
 // # Wrappers
 //

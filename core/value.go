@@ -16,20 +16,15 @@ const MaxWord = MaxValue
 //
 // Only the current holder can write the value, so it never goes back to that of an earlier
 // hold. An RWLock and a Semaphore have no value.
-//
-// A Value is a struct with two fields:
-//
-//	Text  string
-//	Token uint64 // the fencing token of the hold that wrote the value; 0 if none did
-type Value = Word
+type Value struct {
+	Text  string
+	Token uint64 // the fencing token of the hold that wrote the value; 0 if none did
+}
 
 // Word is the former name of [Value].
 //
 // Deprecated: Use [Value], which is the same type.
-type Word struct {
-	Text  string
-	Token uint64 // the fencing token of the hold that wrote the value; 0 if none did
-}
+type Word = Value
 
 // ReadValue returns the value that was written last, or the zero Value if there is none.
 // The caller need not hold the lock. A holder reads what the holds before its own have left,

@@ -12,15 +12,16 @@ import (
 // and errors match the sentinels of both packages.
 type (
 	// A Lock is a mutual-exclusion lock with a name, shared by every process that uses the
-	// same backend; see [core.Lock].
+	// same backend. Acquire waits until its context ends; TryAcquire fails with [ErrNotAcquired]
+	// if the lock is held. The context limits only the wait. Locks are not reentrant. See [core.Lock].
 	//
 	//	Name() string
 	//	Acquire(ctx context.Context) (Handle, error)
 	//	TryAcquire(ctx context.Context) (Handle, error)
 	Lock = core.Lock
 
-	// An RWLock is a lock that any number of readers or a single writer can hold; see
-	// [core.RWLock].
+	// An RWLock is a lock that any number of readers or a single writer can hold. A waiting
+	// writer blocks later readers, and a reader cannot upgrade. See [core.RWLock].
 	//
 	//	Name() string
 	//	AcquireRead(ctx context.Context) (Handle, error)
@@ -29,7 +30,8 @@ type (
 	//	TryAcquireWrite(ctx context.Context) (Handle, error)
 	RWLock = core.RWLock
 
-	// A Semaphore admits up to Limit holders at a time; see [core.Semaphore].
+	// A Semaphore admits up to Limit holders at a time. It is a [Lock], of which each
+	// acquire takes one permit; [Permits] takes several. See [core.Semaphore].
 	//
 	//	Name() string
 	//	Limit() int
@@ -37,7 +39,9 @@ type (
 	//	TryAcquire(ctx context.Context) (Handle, error)
 	Semaphore = core.Semaphore
 
-	// A Handle is one hold on a lock; see [core.Handle].
+	// A Handle is one hold on a lock, which lasts until Release or until it is lost. Done is
+	// closed then, and Err says why. Token grows with each hold of the name, so that a resource
+	// can reject the late write of a former holder. See [core.Handle].
 	//
 	//	Name() string
 	//	Token() uint64
@@ -53,7 +57,8 @@ type (
 	//	Handles() []Handle
 	Composite = core.Composite
 
-	// A Provider is a backend: it offers every primitive; see [core.Provider].
+	// A Provider is a connection to one backend, and makes its locks by name, without I/O. A
+	// program needs one, for all goroutines. Close releases what it holds. See [core.Provider].
 	//
 	//	LockProvider
 	//	RWLockProvider
@@ -132,12 +137,12 @@ type (
 	// Deprecated: Use [Value], which is the same type.
 	Word = core.Value
 
-	// A WordReader is a Lock that supports [ReadValue]; see [core.WordReader].
+	// A WordReader is a Lock that supports [ReadValue]. For authors of backends and wrappers: [core.WordReader].
 	//
 	//	ReadWord(ctx context.Context) (Value, error)
 	WordReader = core.WordReader
 
-	// A WordWriter is a Handle that supports [WriteValue]; see [core.WordWriter].
+	// A WordWriter is a Handle that supports [WriteValue]. For authors of backends and wrappers: [core.WordWriter].
 	//
 	//	WriteWord(ctx context.Context, text string) error
 	WordWriter = core.WordWriter
@@ -163,23 +168,23 @@ const MaxWord = core.MaxValue
 
 // The optional methods of a provider, and their results.
 type (
-	// An Inspector is a provider that supports [Inspect] and [List]; see [core.Inspector].
+	// An Inspector is a provider that supports [Inspect] and [List]. For authors of backends and wrappers: [core.Inspector].
 	//
 	//	Inspect(ctx context.Context, name string) ([]Status, error)
 	//	List(ctx context.Context, prefix string) ([]Status, error)
 	Inspector = core.Inspector
 
-	// A Breaker is a provider that supports [Break]; see [core.Breaker].
+	// A Breaker is a provider that supports [Break]. For authors of backends and wrappers: [core.Breaker].
 	//
 	//	Break(ctx context.Context, kind Kind, name string) (int, error)
 	Breaker = core.Breaker
 
-	// A HoldBreaker is a Breaker that supports [BreakHolds]; see [core.HoldBreaker].
+	// A HoldBreaker is a Breaker that supports [BreakHolds]. For authors of backends and wrappers: [core.HoldBreaker].
 	//
 	//	BreakHolds(ctx context.Context, kind Kind, name string, shown ...Holder) (int, error)
 	HoldBreaker = core.HoldBreaker
 
-	// A Checker is a provider that supports [Check]; see [core.Checker].
+	// A Checker is a provider that supports [Check]. For authors of backends and wrappers: [core.Checker].
 	//
 	//	Check(ctx context.Context) (*Report, error)
 	Checker = core.Checker
@@ -291,26 +296,26 @@ type (
 
 // The optional methods of locks and handles.
 type (
-	// Termed is what a Lock or an RWLock implements that can have terms of its own; see
+	// Termed is what a Lock or an RWLock implements that can have terms of its own. For authors of backends and wrappers:
 	// [core.Termed].
 	//
 	//	WithTerms(t Terms) L
 	Termed[L any] = core.Termed[L]
 
-	// An Exporter is a Handle whose hold can be transferred to another process; see
+	// An Exporter is a Handle whose hold can be transferred to another process. For authors of backends and wrappers:
 	// [core.Exporter].
 	//
 	//	Export(ctx context.Context) (text string, err error)
 	Exporter = core.Exporter
 
-	// An Importer is a Lock that can take over a hold of another process; see
+	// An Importer is a Lock that can take over a hold of another process. For authors of backends and wrappers:
 	// [core.Importer].
 	//
 	//	Import(ctx context.Context, text string) (Handle, error)
 	Importer = core.Importer
 
 	// An Identity tells which object a Lock refers to, so that AcquireAll can put locks
-	// into one order and find the same one twice; see [core.Identity].
+	// into one order and find the same one twice. For authors of backends and wrappers: [core.Identity].
 	//
 	//	Backend string
 	//	Kind Kind
@@ -318,13 +323,13 @@ type (
 	//	Provider any
 	Identity = core.Identity
 
-	// An Identified lock knows its identity; see [core.Identified].
+	// An Identified lock knows its identity. For authors of backends and wrappers: [core.Identified].
 	//
 	//	Identity() Identity
 	Identified = core.Identified
 
-	// A Gated semaphore has a gate, a private lock for collecting several permits;
-	// see [core.Gated].
+	// A Gated semaphore has a gate, a private lock for collecting several permits.
+	// For authors of backends and wrappers: [core.Gated].
 	//
 	//	Gate() Lock
 	Gated = core.Gated
@@ -367,24 +372,28 @@ const (
 	EventProbeFailed    = core.EventProbeFailed
 )
 
-// Do runs fn while it holds lock; see [core.Do].
+// Do waits for lock, runs fn, and releases the lock, also if fn panics. ctx limits both the wait
+// and fn. If the lock is lost, fn's context is cancelled and the error matches [ErrLost],
+// whatever fn returns. [HandleFromContext] gives fn the fencing token. See [core.Do].
 func Do(ctx context.Context, lock Lock, fn func(ctx context.Context) error) error {
 	return core.Do(ctx, lock, fn)
 }
 
-// TryDo runs fn while it holds lock, or skips it if the lock is held elsewhere; see
-// [core.TryDo].
+// TryDo is [Do] for work that is skipped while another process does it. If the lock is held
+// elsewhere, fn is not called, ran is false and the error is nil.
 func TryDo(ctx context.Context, lock Lock, fn func(ctx context.Context) error) (ran bool, err error) {
 	return core.TryDo(ctx, lock, fn)
 }
 
 // Once runs fn under lock, unless the job was done for this slot or a later one, by
-// anybody; then the error matches [ErrDone]. See [core.Once].
+// anybody; then the error matches [ErrDone]. Most programs want [NewJob] instead. See [core.Once].
 func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Context) error) error {
 	return core.Once(ctx, lock, slot, fn)
 }
 
-// Within returns lock with a limit for its waits; see [core.Within].
+// Within returns lock with a timeout for its waits, so that the work under the lock can have a
+// longer one. A wait that runs out fails with [context.DeadlineExceeded], and also with
+// [ErrNotAcquired] if the lock is held elsewhere. See [core.Within].
 func Within(lock Lock, limit time.Duration) Lock { return core.Within(lock, limit) }
 
 // WithTerms returns lock with a lease, or a longest hold, of its own; see
@@ -478,7 +487,9 @@ func Reader(rw RWLock) Lock { return core.Reader(rw) }
 // Writer returns a [Lock] that takes rw for writing.
 func Writer(rw RWLock) Lock { return core.Writer(rw) }
 
-// Elect runs fn while this process leads; see [core.Elect].
+// Elect runs fn while this process leads, that is, holds lock. If the lock is lost, fn's context is
+// cancelled, and Elect campaigns again once fn has returned. It outlasts outages, and returns when
+// fn returns as the leader, when ctx ends, or on an error that is not [Retryable]. See [core.Elect].
 func Elect(ctx context.Context, lock Lock, fn func(ctx context.Context) error) error {
 	return core.Elect(ctx, lock, fn)
 }

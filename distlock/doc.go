@@ -1,6 +1,19 @@
 // Package distlock is the whole library under one import: the locks of package
 // core, the backends, and [Open], which chooses one by a URL.
 //
+// Most programs need only these names:
+//
+//   - Get locks by name: [Open], which returns a [Provider]
+//   - Run a function under a lock: [Do], or [TryDo] to skip it if the lock is held
+//   - Limit the wait, not the work: [Within]
+//   - Acquire and release yourself: [Lock], [Handle]
+//   - Let several holders in: [RWLock], [Semaphore]
+//   - Run a job once on many hosts: [NewJob]
+//   - Choose a leader: [Elect]
+//   - Decide whether to try again: [Retryable]
+//
+// For example:
+//
 //	p, err := distlock.Open(ctx, os.Getenv("DISTLOCK_URL"))
 //	if err != nil {
 //		return err
@@ -12,13 +25,13 @@
 //
 // Package [github.com/distlock/distlock-go/core] says what a hold guarantees, how
 // waiting works and what the errors mean; every name here that core has too is
-// the same thing. A program that needs only one backend can import the package
+// the same thing, and core has a few more. A program that needs only one backend can import the package
 // of that backend alone, and gets its driver and no other.
 //
 // # URLs
 //
-// The scheme names the backend, and each query parameter one of its Options. A
-// scheme or a parameter that is not listed here is an error, as is a value of
+// The scheme names the backend, and each query parameter one of its Options. An
+// unknown scheme or parameter is an error, as is a value of
 // another type. Characters that have a meaning in URLs must be escaped, for
 // example in a password: %40 for "@", %2F for "/", %3F for "?", %23 for "#".
 // White space and quotes around a URL are ignored.
@@ -54,65 +67,13 @@
 // Other backends are not built in, so that no program has to carry their drivers. Add
 // their schemes by [Options].Schemes.
 //
-// Parameters of file: URLs, and the fields of [FileOptions] that they set:
-//
-//	mode            octal     Mode, such as 0660 for a directory shared by a group
-//	polling         bool      Polling: true for file systems that do not report changes
-//	poll_interval   duration  PollInterval
-//	check_interval  duration  CheckInterval
-//	idle_files      number    IdleFiles
-//	handoff_count   number    HandoffCount
-//	handoff_for     duration  HandoffFor
-//	single_host     bool      SingleHost: true ends the warning of a mount whose locks stay on one machine
-//
-// Parameters of postgres: URLs, and the fields of [PostgresOptions] that they
-// set; any other one is a parameter of the connection:
-//
-//	namespace          text      Namespace
-//	keys               text      Keys: hashed, medallion or raw
-//	max_holds          number    MaxHolds
-//	holds_per_session  number    HoldsPerSession
-//	max_waiters        number    MaxWaiters
-//	max_queue          number    MaxQueue
-//	wait_slice         duration  WaitSlice
-//	ping_interval      duration  PingInterval
-//	ping_timeout       duration  PingTimeout
-//	server_timeout     duration  ServerTimeout
-//	idle_timeout       duration  IdleTimeout
-//	token_sequence     text      TokenSequence
-//	no_create          bool      NoCreate
-//	require_token      bool      RequireToken
-//	allow_pooler       bool      AllowPooler
-//
-// Parameters of mysql: and sqlite: URLs, and of postgres: URLs with mode=table, and the
-// fields of [SQLOptions] that they set; any other one is a parameter of the connection,
-// but on SQLite:
-//
-//	table           text      Table
-//	no_create       bool      NoCreate
-//	lease           duration  Lease
-//	max_hold        duration  MaxHold
-//	poll            duration  Poll
-//	fifo            bool      FIFO
-//	retention       duration  Retention
-//
-// mysql: URLs also take socket, and the TLS parameters of hosted services, such as
-// ssl-mode and sslaccept; see [sqldb.MySQLScheme].
+// The parameters are listed with each backend: [file.Scheme], [postgres.Scheme], [redis.Scheme],
+// [sqldb.MySQLScheme] for all tables, and [memory.Scheme]. Durations are written as in Go (500ms,
+// 30s, 1m30s), a bool is true or false.
 //
 // A program that opens mysql: or sqlite: URLs must import a driver of database/sql for
 // them, so that no other program has to carry it:
 //
 //	import _ "github.com/go-sql-driver/mysql"
 //	import _ "modernc.org/sqlite" // or another one that is called sqlite or sqlite3
-//
-// Parameters of redis: URLs are those of [redis.Open]. With mode=redlock they are
-// namespace, lease, max_hold, claim, wait_lease, token_retention, timeout, raw_names and
-// allow_eviction, for the fields of [RedisOptions]; and db, protocol, pool, ca, server_name
-// and insecure, which apply to each server, as user, password and database do.
-//
-// Parameters of mem: URLs, and the fields of [MemoryOptions] that they set:
-//
-//	lease           duration  Lease
-//
-// Durations are written as in Go (500ms, 30s, 1m30s), a bool is true or false.
 package distlock

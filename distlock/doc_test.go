@@ -2,6 +2,7 @@ package distlock
 
 import (
 	"os"
+	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -16,19 +17,17 @@ func packageDoc(t *testing.T) string {
 	return string(source)
 }
 
-// documented returns the parameters that the package documentation lists for a scheme.
-func documented(t *testing.T, scheme string) (names []string) {
+// schemeDoc returns the comments of the functions that document the URLs of a backend.
+func schemeDoc(t *testing.T, pkg string, functions ...string) (text string) {
 	t.Helper()
-	_, section, _ := strings.Cut(packageDoc(t), "// Parameters of "+scheme+": ")
-	_, section, _ = strings.Cut(section, "//\n")
-	section, _, _ = strings.Cut(section, "//\n")
-	for _, m := range regexp.MustCompile(`(?m)^//\t(\w+) `).FindAllStringSubmatch(section, -1) {
-		names = append(names, m[1])
+	for _, f := range functions {
+		out, err := exec.CommandContext(t.Context(), "go", "doc", "github.com/distlock/distlock-go/"+pkg, f).Output()
+		if err != nil {
+			t.Fatalf("go doc %s %s: %v", pkg, f, err)
+		}
+		text += string(out)
 	}
-	if len(names) == 0 {
-		t.Fatalf("the documentation has no parameters of %s:", scheme)
-	}
-	return names
+	return text
 }
 
 // accepted returns the parameters that Open lists when it refuses an unknown one.
@@ -42,23 +41,31 @@ func accepted(t *testing.T, url string) string {
 	return names
 }
 
-// The package documentation lists the parameters that there are, and no others.
+// The comments to which the package documentation points list the parameters that there are.
 func TestDocumentationListsEveryParameter(t *testing.T) {
-	for scheme, url := range map[string]string{"file": "file:///a", "mem": "mem:", "mysql": "sqlite:///a"} {
-		if got, want := strings.Join(documented(t, scheme), ", "), accepted(t, url); got != want {
-			t.Errorf("%s: the documentation lists\n%s\nand Open takes\n%s", scheme, got, want)
+	for url, doc := range map[string]string{
+		"file:///a":               schemeDoc(t, "file", "Scheme"),
+		"mem:":                    schemeDoc(t, "core/memory", "Scheme"),
+		"sqlite:///a":             schemeDoc(t, "sqldb", "MySQLScheme"),
+		"redis://a/?mode=redlock": schemeDoc(t, "redis", "Scheme"),
+		"redis://a/":              schemeDoc(t, "redis", "Open"),
+	} {
+		for name := range strings.SplitSeq(accepted(t, url), ", ") {
+			if !regexp.MustCompile(`\b` + name + `\b`).MatchString(doc) {
+				t.Errorf("the documentation of %s does not list %s", url, name)
+			}
 		}
 	}
-	for _, name := range documented(t, "postgres") { // An unknown one would go to the server.
+	// An unknown parameter of PostgreSQL would go to the server, so each one that is listed is tried.
+	_, list, _ := strings.Cut(schemeDoc(t, "postgres", "Scheme"), "Options:")
+	list, _, _ = strings.Cut(regexp.MustCompile(`\([^)]*\)|\band\b`).ReplaceAllString(list, ""), ".")
+	names := regexp.MustCompile(`\w+`).FindAllString(list, -1)
+	if len(names) < 15 {
+		t.Errorf("the documentation of postgres: lists only %q", names)
+	}
+	for _, name := range names {
 		if _, err := Open(t.Context(), "postgres:nowhere?"+name+"="); err == nil || !strings.Contains(err.Error(), "parameter "+name) {
 			t.Errorf("postgres: URLs do not take %s: %v", name, err)
-		}
-	}
-	_, section, _ := strings.Cut(packageDoc(t), "With mode=redlock they are")
-	section, _, _ = strings.Cut(section, "//\n")
-	for name := range strings.SplitSeq(accepted(t, "redis://a/?mode=redlock"), ", ") {
-		if name != "mode" && !regexp.MustCompile(`\b`+name+`\b`).MatchString(section) {
-			t.Errorf("the documentation does not list %s for mode=redlock", name)
 		}
 	}
 }

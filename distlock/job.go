@@ -149,7 +149,9 @@ var (
 	ErrStopped = core.ErrStopped
 )
 
-// NewJob returns the job of that name; see [core.NewJob].
+// NewJob returns a job that runs once for each slot of its schedule, however many hosts call
+// [Job.Run]. One host runs it; the others wait, take over if it fails or dies, and otherwise get
+// [ErrDone]. It starts nothing by itself: cron or a ticker does, on every host. See [core.NewJob].
 func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions) *Job {
 	return core.NewJob(locks, name, schedule, opts)
 }

@@ -24,6 +24,7 @@
 // of the API server's replies, and takes the lock when the lease has been over for [Options].ClockSkew:
 // by default about 47 s after the last renewal. Exclusion then requires that the clocks of the API servers,
 // and of proxies that write that header, differ by no more than ClockSkew and jump by no more than that.
+// A wait whose deadline comes before the end of the lease does the same, with ten minutes more.
 //
 // # client-go
 //

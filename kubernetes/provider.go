@@ -28,8 +28,8 @@ type Options struct {
 	MaxHold time.Duration
 
 	// ClockSkew is by how much the clocks of the API servers may differ; see "Clocks" in the package
-	// comment. If they cannot be trusted, set the maximum, and let jobs wait for one lease instead of
-	// trying once. Default: 30 s, from 1 ms to 24 h.
+	// comment. If they cannot be trusted, wait for longer than a lease instead of trying
+	// once. Default: 30 s, from 1 ms to 24 h.
 	ClockSkew time.Duration
 
 	// FIFO serves all waiters in order of arrival. Otherwise the waiters of a process queue inside it,

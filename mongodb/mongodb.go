@@ -21,8 +21,9 @@
 // holds are renewed after each third. By default that is 20 s, for elections that take about 12 s.
 //
 // The members have different clocks. A waiter takes over from a dead holder after it has seen the
-// lease unrenewed for its whole duration, which depends on none of them. A process that has not watched
-// for so long relies on the primary's clock, and allows for [Options].ClockSkew.
+// lease unrenewed for its whole duration, which depends on none of them. A process that tries only once
+// relies on the clock of the primary or of its mongos, and allows for [Options].ClockSkew. So does a wait
+// whose deadline comes before the end of the lease, with ten minutes more.
 //
 // # Waiting
 //
