@@ -49,6 +49,44 @@ type batchWriter struct {
 	throttled bool      // the writer waits for a slot of the limiter, and not for a reply
 }
 
+// execute queues a change and waits for its result. pending, unless it is nil, has the pending swaps
+// of the caller's attempt, and is updated.
+//
+// On success c.appliedAt is the local time of the clock bounds that apply got last. If the store's
+// clock turns out to have been ahead of these bounds, appliedAt is earlier by as much, because the
+// leases that apply has started expire earlier too.
+func (qs *changeQueues) execute(ctx context.Context, c *change, pending *pendingSwap) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if pending == nil {
+		pending = new(pendingSwap)
+	}
+	c.pending, c.done = *pending, make(chan struct{})
+	if err := qs.add(ctx, c); err != nil {
+		return err
+	}
+	stuck := time.NewTicker(qs.stuckAfter)
+	defer stuck.Stop()
+	for {
+		select {
+		case <-c.done:
+		case <-stuck.C:
+			qs.replaceStuckWriter(ctx, c)
+			if c.slow != nil {
+				c.slow()
+			}
+			continue
+		case <-ctx.Done():
+			if qs.cancel(c, pending) {
+				return ctx.Err()
+			}
+		}
+		*pending = c.pending
+		return c.err
+	}
+}
+
 // add queues a change, and starts a writer if the queue has none.
 func (qs *changeQueues) add(ctx context.Context, c *change) error {
 	qs.mu.Lock()

@@ -65,44 +65,6 @@ var (
 	errSuspended = notReady(errors.New("the clock of this machine has jumped")) // or the machine was suspended in a read
 )
 
-// execute queues a change and waits for its result. pending, unless it is nil, has the pending swaps
-// of the caller's attempt, and is updated.
-//
-// On success c.appliedAt is the local time of the clock bounds that apply got last. If the store's
-// clock turns out to have been ahead of these bounds, appliedAt is earlier by as much, because the
-// leases that apply has started expire earlier too.
-func (p *Provider) execute(ctx context.Context, c *change, pending *pendingSwap) error {
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	if pending == nil {
-		pending = new(pendingSwap)
-	}
-	c.pending, c.done = *pending, make(chan struct{})
-	if err := p.queues.add(ctx, c); err != nil {
-		return err
-	}
-	stuck := time.NewTicker(p.queues.stuckAfter)
-	defer stuck.Stop()
-	for {
-		select {
-		case <-c.done:
-		case <-stuck.C:
-			p.queues.replaceStuckWriter(ctx, c)
-			if c.slow != nil {
-				c.slow()
-			}
-			continue
-		case <-ctx.Done():
-			if p.queues.cancel(c, pending) {
-				return ctx.Err()
-			}
-		}
-		*pending = c.pending
-		return c.err
-	}
-}
-
 // attempt tries once to store the batch, and reports whether its changes are finished. If they are
 // not, there was a conflict or a transient error.
 //
@@ -183,7 +145,7 @@ func (w *batchWriter) attemptLocked(ctx context.Context, l Locker) (at time.Time
 	reply, err := request(ctx, &w.p.requests, func(ctx context.Context) (r swapReply, err error) {
 		r.Record, r.done, err = l.Change(ctx, w.queue.key, func(old Record) (Record, bool) {
 			w.p.clock.addSample(old.Now, began, time.Now())
-			if snap, applyErr = w.p.freshSnapshot(old, began, w.p.cache.get(w.queue.key).Version); applyErr == nil {
+			if snap, applyErr = freshSnapshot(&w.p.clock, old, began, w.p.cache.get(w.queue.key).Version); applyErr == nil {
 				next, write, applyErr = w.applyBatch(snap)
 			}
 			sent = write && applyErr == nil && w.beginSwap(snap.Version)
@@ -216,10 +178,10 @@ type snapshot struct {
 
 // freshSnapshot returns the snapshot of a record that was just read, by a request that was sent at
 // that time. maxSeen is the version that the process had seen before.
-func (p *Provider) freshSnapshot(r Record, sent time.Time, maxSeen uint64) (snapshot, error) {
+func freshSnapshot(clock *storeClock, r Record, sent time.Time, maxSeen uint64) (snapshot, error) {
 	snap := snapshot{Record: r, maxSeen: maxSeen, fresh: true, currentAt: sent}
 	var ok bool
-	if snap.clock, ok = p.clock.bounds(time.Hour); !ok {
+	if snap.clock, ok = clock.bounds(time.Hour); !ok {
 		return snapshot{}, errSuspended
 	}
 	return snap, nil
@@ -236,7 +198,7 @@ func (w *batchWriter) load(ctx context.Context) (snapshot, error) {
 	if err != nil {
 		return snapshot{}, err
 	}
-	return w.p.freshSnapshot(r, sent, snap.maxSeen)
+	return freshSnapshot(&w.p.clock, r, sent, snap.maxSeen)
 }
 
 // loadCached returns the cached record. It is usable if this writer has not used that version yet

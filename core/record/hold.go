@@ -27,7 +27,7 @@ type claimer struct {
 	limits   driver.Limits
 }
 
-func (p *Provider) newClaimer(kind core.Kind, name string, limit uint64) *claimer {
+func newClaimer(p *Provider, kind core.Kind, name string, limit uint64) *claimer {
 	key, longName := keyOf(kind, name)
 	return &claimer{p: p, kind: kind, name: name, key: key, longName: longName, limit: limit, lease: p.opts.Lease}
 }
@@ -38,7 +38,7 @@ func (c *claimer) WithLease(lease time.Duration) (driver.Claimer, error) {
 		return nil, fmt.Errorf("%w: the lease is %v; it must be at most %v", core.ErrInvalid, lease, most)
 	}
 	c.p.allowLease(lease)
-	other := c.p.newClaimer(c.kind, c.name, c.limit)
+	other := newClaimer(c.p, c.kind, c.name, c.limit)
 	other.lease = lease
 	if c.kind == core.KindLock {
 		return lockClaimer{other}, nil
@@ -50,7 +50,7 @@ func (c *claimer) WithLease(lease time.Duration) (driver.Claimer, error) {
 const kindGate core.Kind = "gate"
 
 // Gate implements driver.Gated.
-func (c *claimer) Gate() driver.Claimer { return c.p.newClaimer(kindGate, c.name, exclusive) }
+func (c *claimer) Gate() driver.Claimer { return newClaimer(c.p, kindGate, c.name, exclusive) }
 
 // Claim implements driver.Claimer.
 func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
@@ -217,7 +217,7 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	}
 	a := acquireStep{h: h, mayWait: mayWait, patience: patienceOf(ctx, mayWait)}
 	c := change{key: h.c.key, priority: priorityAcquire, startsLease: true, maxAge: maxAge, apply: a.apply, slow: slow}
-	if err := h.c.p.execute(ctx, &c, &h.pending); err != nil {
+	if err := h.c.p.queues.execute(ctx, &c, &h.pending); err != nil {
 		return nil, clockBounds{}, err
 	}
 	return c.state, a.t, a.finish(ctx, &c)
@@ -336,7 +336,7 @@ func (h *hold) release(ctx context.Context, c *change, then func(*state, clockBo
 		found, write = s.release(h.id, c.pending, t)
 		return then != nil && then(s, t) || write
 	}
-	if err := h.c.p.execute(ctx, c, &h.pending); err != nil {
+	if err := h.c.p.queues.execute(ctx, c, &h.pending); err != nil {
 		return err
 	}
 	h.c.p.maybeSweep()
@@ -360,7 +360,7 @@ func (h *hold) WriteWord(ctx context.Context, text string) error {
 		held = s.setValue(h.id, text, t)
 		return held
 	}}
-	if err := h.c.p.execute(ctx, &c, nil); err != nil || held {
+	if err := h.c.p.queues.execute(ctx, &c, nil); err != nil || held {
 		return driver.MarkTransient(err)
 	}
 	return lostError(c.state)

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -13,19 +15,22 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 )
 
+// An inspector shows and ends the holds of all processes, and checks the store.
+type inspector struct{ p *Provider }
+
 var kinds = []core.Kind{core.KindLock, core.KindRWLock, core.KindSemaphore}
 
 // Inspect implements [core.Inspector]. It leaves out the kinds that the store denies ([ErrDenied]), unless it
 // denies all of them.
-func (p *Provider) Inspect(ctx context.Context, name string) (all []core.Status, err error) {
-	if err := cmp.Or(driver.CheckName(name), p.engine.Usable(ctx)); err != nil {
+func (in *inspector) Inspect(ctx context.Context, name string) (all []core.Status, err error) {
+	if err := cmp.Or(driver.CheckName(name), in.p.engine.Usable(ctx)); err != nil {
 		return nil, driver.OpError("inspect", name, err)
 	}
 	var firstDenial error
 	allowed := false
 	for i, todo := 0, slices.Clone(kinds); i < len(todo); i++ {
 		key, _ := keyOf(todo[i], name)
-		r, err := p.read(ctx, key)
+		r, err := in.p.read(ctx, key)
 		if errors.Is(err, ErrDenied) {
 			// A server that is starting denies everything. So a denial counts only after another read was allowed.
 			if firstDenial = cmp.Or(firstDenial, err); !allowed && i < len(kinds)-1 {
@@ -36,7 +41,7 @@ func (p *Provider) Inspect(ctx context.Context, name string) (all []core.Status,
 			continue
 		}
 		if allowed = true; err == nil {
-			all, err = p.appendStatus(all, todo[i], key, r)
+			all, err = in.appendStatus(all, todo[i], key, r)
 		}
 		if err != nil {
 			return nil, driver.OpError("inspect", name, err)
@@ -47,19 +52,19 @@ func (p *Provider) Inspect(ctx context.Context, name string) (all []core.Status,
 
 // List implements [core.Inspector]. If the store is no [Lister], the error matches
 // errors.ErrUnsupported.
-func (p *Provider) List(ctx context.Context, prefix string) (all []core.Status, err error) {
-	l, ok := p.store.(Lister)
-	if err := p.engine.Usable(ctx); err != nil || !ok {
+func (in *inspector) List(ctx context.Context, prefix string) (all []core.Status, err error) {
+	l, ok := in.p.store.(Lister)
+	if err := in.p.engine.Usable(ctx); err != nil || !ok {
 		return nil, driver.OpError("inspect", "", cmp.Or(err, unavailable(errors.ErrUnsupported)))
 	}
 	for _, kind := range kinds {
 		for _, letter := range []string{string(kind[:1]), strings.ToUpper(string(kind[:1]))} {
-			found, err := request(ctx, &p.requests, func(ctx context.Context) (map[string]Record, error) {
+			found, err := request(ctx, &in.p.requests, func(ctx context.Context) (map[string]Record, error) {
 				return l.List(ctx, letter+prefix[:min(len(prefix), keyPrefix)])
 			})
 			for key, r := range found {
 				if err == nil {
-					all, err = p.appendStatus(all, kind, key, r)
+					all, err = in.appendStatus(all, kind, key, r)
 				}
 			}
 			if err != nil {
@@ -77,13 +82,13 @@ func (p *Provider) List(ctx context.Context, prefix string) (all []core.Status, 
 }
 
 // appendStatus appends the status of an object, if the object is in use.
-func (p *Provider) appendStatus(all []core.Status, kind core.Kind, key string, r Record) ([]core.Status, error) {
-	s, err := p.loadState(key, r)
+func (in *inspector) appendStatus(all []core.Status, kind core.Kind, key string, r Record) ([]core.Status, error) {
+	s, err := in.p.loadState(key, r)
 	if err != nil {
 		return nil, err
 	}
 	// With an inexact clock, a lease that looks expired still blocks waiters. So it is shown while the object is in use.
-	t := clockBounds{earliest: r.Now.Add(-p.clock.skew).UnixMicro(), stableFor: math.MaxInt64, local: time.Now(), inexact: p.clock.inexact}
+	t := clockBounds{earliest: r.Now.Add(-in.p.clock.skew).UnixMicro(), stableFor: math.MaxInt64, local: time.Now(), inexact: in.p.clock.inexact}
 	s.removeExpired(t)
 	if !slices.ContainsFunc(s.entries, func(e entry) bool { return !e.expiredInStore(t) }) {
 		return all, nil
@@ -114,22 +119,22 @@ func holderOf(kind core.Kind, e entry) core.Holder {
 
 // Break implements [core.Breaker]. A live holder notices at its next renewal, after a third of
 // its lease.
-func (p *Provider) Break(ctx context.Context, kind core.Kind, name string) (int, error) {
-	return p.evict(ctx, kind, name, func(entry) bool { return true })
+func (in *inspector) Break(ctx context.Context, kind core.Kind, name string) (int, error) {
+	return in.evict(ctx, kind, name, func(entry) bool { return true })
 }
 
 // BreakHolds implements [core.HoldBreaker]. The swap that ends the holds fails if the record
 // has changed since they were compared.
-func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, shown ...core.Holder) (int, error) {
-	return p.evict(ctx, kind, name, func(e entry) bool { return driver.Shown(shown, e.holdID()) })
+func (in *inspector) BreakHolds(ctx context.Context, kind core.Kind, name string, shown ...core.Holder) (int, error) {
+	return in.evict(ctx, kind, name, func(e entry) bool { return driver.Shown(shown, e.holdID()) })
 }
 
 // evict ends the holds that match.
 //
 // A swap that got no reply may have ended them already, and granted the object to the next waiter.
 // So a retry spares every hold that began after the record which that swap was based on.
-func (p *Provider) evict(ctx context.Context, kind core.Kind, name string, matches func(entry) bool) (int, error) {
-	if err := cmp.Or(driver.CheckObject(kind, name), p.engine.Usable(ctx)); err != nil {
+func (in *inspector) evict(ctx context.Context, kind core.Kind, name string, matches func(entry) bool) (int, error) {
+	if err := cmp.Or(driver.CheckObject(kind, name), in.p.engine.Usable(ctx)); err != nil {
 		return 0, driver.OpError("break", name, err)
 	}
 	key, _ := keyOf(kind, name)
@@ -150,11 +155,61 @@ func (p *Provider) evict(ctx context.Context, kind core.Kind, name string, match
 		most = max(most, n)
 		return n > 0
 	}
-	if err := p.execute(ctx, &c, nil); err != nil {
+	if err := in.p.queues.execute(ctx, &c, nil); err != nil {
 		return 0, driver.OpError("break", name, err)
 	}
 	if c.lostReply {
 		return most, nil // An earlier swap may have ended them.
 	}
 	return n, nil
+}
+
+// Check implements [core.Checker]: it acquires and releases a lock, compares the store's clock
+// with that of this machine, and adds the store's own report, if it is an [Examiner]. The fact
+// "clock" says how far the store's clock is ahead or behind.
+func (in *inspector) Check(ctx context.Context) (*core.Report, error) {
+	report, err := in.check(ctx)
+	return report, driver.OpError("check", "", err)
+}
+
+func (in *inspector) check(ctx context.Context) (*core.Report, error) {
+	if err := in.p.engine.Usable(ctx); err != nil {
+		return nil, err
+	}
+	refusal := driver.CheckLocking(ctx, in.p)
+	if refusal != nil && !errors.Is(refusal, errRestarted) {
+		return nil, refusal
+	}
+	began := time.Now()
+	r, err := in.p.read(ctx, sweepKey)
+	if err != nil {
+		return nil, err
+	}
+	took := time.Since(began)
+	off := r.Now.Add(in.p.clock.resolution / 2).Sub(began.Add(took / 2)).Round(time.Millisecond)
+	report := &core.Report{Facts: map[string]string{"clock": fmt.Sprintf("%v ahead of this machine's", off)}}
+	if refusal != nil {
+		report.Warnings = append(report.Warnings, refusal.Error())
+	}
+	if off < 0 {
+		report.Facts["clock"] = fmt.Sprintf("%v behind this machine's", -off)
+	}
+	if off.Abs() > max(time.Second, took)+in.p.clock.resolution {
+		report.Warnings = append(report.Warnings, fmt.Sprintf("the clocks of the store and of this machine differ by %v; "+
+			"leases depend only on the store's clock, but setting it forward expires them: synchronize both with a time server", off.Abs()))
+	}
+	if took > in.p.opts.Lease/10 {
+		report.Warnings = append(report.Warnings, fmt.Sprintf("a request took %v, and the lease is %v: a longer lease is safer", took.Round(time.Millisecond), in.p.opts.Lease))
+	}
+	if store, ok := in.p.store.(Examiner); ok {
+		more, err := request(ctx, &in.p.requests, store.Examine)
+		if err != nil {
+			return nil, err
+		}
+		if more != nil {
+			maps.Copy(report.Facts, more.Facts)
+			report.Warnings = append(report.Warnings, more.Warnings...)
+		}
+	}
+	return report, nil
 }

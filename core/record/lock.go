@@ -20,7 +20,7 @@ func (l lockClaimer) ReadWord(ctx context.Context) (core.Value, error) {
 		value = s.value
 		return false
 	}}
-	if err := l.p.execute(ctx, &c, nil); err != nil {
+	if err := l.p.queues.execute(ctx, &c, nil); err != nil {
 		return core.Value{}, driver.MarkTransient(err)
 	}
 	return value, nil
@@ -42,7 +42,7 @@ func (l lockClaimer) Import(ctx context.Context, text string) (driver.Claim, err
 		token, write = s.takeOver(exported, e, t)
 		return write
 	}}
-	if err = l.p.execute(ctx, &c, &h.pending); err == nil && token == 0 {
+	if err = l.p.queues.execute(ctx, &c, &h.pending); err == nil && token == 0 {
 		err = core.ErrLost
 	}
 	if h.hasEntry = err == nil; h.hasEntry {

@@ -67,6 +67,9 @@ func (o *Options) withDefaults() (Options, error) {
 // A Provider makes locks, reader-writer locks and semaphores over a [Store]. It implements
 // [core.Provider], [core.Inspector], [core.Breaker] and [core.Checker].
 type Provider struct {
+	inspector
+	sweeper
+
 	store    Store
 	opts     Options
 	engine   *driver.Engine
@@ -79,10 +82,9 @@ type Provider struct {
 	watches  watchSet
 	holdBack holdBack
 
-	swapsReturnTime atomic.Bool               // the reply to the last swap had the store's time
-	reserveReported atomic.Bool               // the observer knows that the store cannot reserve a connection
-	nextSweep       atomic.Pointer[time.Time] // when this process next checks whether a sweep is due
-	slowCause       atomic.Pointer[error]     // why renewals have timed out since the last one that succeeded, if known
+	swapsReturnTime atomic.Bool           // the reply to the last swap had the store's time
+	reserveReported atomic.Bool           // the observer knows that the store cannot reserve a connection
+	slowCause       atomic.Pointer[error] // why renewals have timed out since the last one that succeeded, if known
 }
 
 // New returns a provider; nil options are the defaults. It does no I/O. The error matches
@@ -123,7 +125,7 @@ func New(store Store, opts *Options) (*Provider, error) {
 		p.clock.tokenLead = c.DefaultSkew()
 	}
 	p.limiter.pool, _ = store.(Pool)
-	p.holdBack.p = p
+	p.inspector.p, p.sweeper.p, p.holdBack.p = p, p, p
 	p.holdBack.store, _ = store.(Forgetful)
 	return p, nil
 }
@@ -136,17 +138,17 @@ func (p *Provider) allowLease(lease time.Duration) {
 
 // NewLock returns the lock of that name.
 func (p *Provider) NewLock(name string) core.Lock {
-	return p.engine.NewLock(name, lockClaimer{p.newClaimer(core.KindLock, name, exclusive)})
+	return p.engine.NewLock(name, lockClaimer{newClaimer(p, core.KindLock, name, exclusive)})
 }
 
 // NewRWLock returns the reader-writer lock of that name.
 func (p *Provider) NewRWLock(name string) core.RWLock {
-	return p.engine.NewRWLock(name, p.newClaimer(core.KindRWLock, name, unlimited), p.newClaimer(core.KindRWLock, name, exclusive))
+	return p.engine.NewRWLock(name, newClaimer(p, core.KindRWLock, name, unlimited), newClaimer(p, core.KindRWLock, name, exclusive))
 }
 
 // NewSemaphore returns the semaphore of that name.
 func (p *Provider) NewSemaphore(name string, limit int) core.Semaphore {
-	return p.engine.NewSemaphore(name, limit, p.newClaimer(core.KindSemaphore, name, uint64(max(limit, 0))))
+	return p.engine.NewSemaphore(name, limit, newClaimer(p, core.KindSemaphore, name, uint64(max(limit, 0))))
 }
 
 // Close closes the provider; see [core.Provider].

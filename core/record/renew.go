@@ -37,7 +37,7 @@ func (r renewer) Renew(ctx context.Context, claims []driver.Claim) []error {
 	if b, ok := p.store.(Batcher); ok && len(todo) > 1 {
 		// Objects that another call is renewing wait for that call. One by one, they would keep a slow
 		// store so busy that it replied to none of them in time.
-		for busy := p.renewTogether(ctx, b, todo); busy != nil && ctx.Err() == nil; busy = p.renewTogether(ctx, b, todo) {
+		for busy := r.renewTogether(ctx, b, todo); busy != nil && ctx.Err() == nil; busy = r.renewTogether(ctx, b, todo) {
 			select {
 			case <-busy:
 			case <-ctx.Done():
@@ -49,7 +49,7 @@ func (r renewer) Renew(ctx context.Context, claims []driver.Claim) []error {
 	for _, x := range todo {
 		slots <- struct{}{}
 		all.Go(func() {
-			x.result = p.execute(ctx, &x.change, nil)
+			x.result = p.queues.execute(ctx, &x.change, nil)
 			<-slots
 		})
 	}
@@ -128,24 +128,24 @@ func newRenewal(key string) *renewal {
 // more, because waiters change a record from time to time. Renewals whose queue has a writer are
 // skipped. If another call has borrowed such a queue, renewTogether returns a channel that is closed
 // when that call is done.
-func (p *Provider) renewTogether(ctx context.Context, b Batcher, todo map[string]*renewal) (busy <-chan struct{}) {
+func (r renewer) renewTogether(ctx context.Context, b Batcher, todo map[string]*renewal) (busy <-chan struct{}) {
 	writers := make(map[string]*batchWriter)
 	for key, x := range todo {
-		if w, returned := p.queues.borrow(&x.change); w != nil {
+		if w, returned := r.p.queues.borrow(&x.change); w != nil {
 			writers[key] = w
 		} else if returned != nil {
 			busy = returned
 		}
 	}
-	defer p.queues.returnAll(ctx, writers)
-	conflicts := p.renewBatch(asRenewal(ctx), b, todo, writers)
-	p.renewBatch(asRenewal(ctx), b, todo, conflicts)
+	defer r.p.queues.returnAll(ctx, writers)
+	conflicts := r.renewBatch(asRenewal(ctx), b, todo, writers)
+	r.renewBatch(asRenewal(ctx), b, todo, conflicts)
 	return busy
 }
 
 // renewBatch makes one attempt for each writer, and returns the writers whose record had changed.
-func (p *Provider) renewBatch(ctx context.Context, b Batcher, todo map[string]*renewal, writers map[string]*batchWriter) (conflicts map[string]*batchWriter) {
-	snaps := p.loadAll(ctx, b, writers)
+func (r renewer) renewBatch(ctx context.Context, b Batcher, todo map[string]*renewal, writers map[string]*batchWriter) (conflicts map[string]*batchWriter) {
+	snaps := r.loadAll(ctx, b, writers)
 	var swaps []Exchange
 	for _, key := range slices.Sorted(maps.Keys(snaps)) { // A fixed order avoids deadlocks.
 		if next, write, err := writers[key].applyBatch(snaps[key]); write && err == nil {
@@ -156,7 +156,7 @@ func (p *Provider) renewBatch(ctx context.Context, b Batcher, todo map[string]*r
 		return nil
 	}
 	var now time.Time // After an error, the request may still write to it.
-	done, err := requestWithDeadline(ctx, &p.requests, func(ctx context.Context) (done []bool, err error) {
+	done, err := requestWithDeadline(ctx, &r.p.requests, func(ctx context.Context) (done []bool, err error) {
 		done, now, err = b.SwapAll(ctx, swaps)
 		return done, err
 	})
@@ -176,7 +176,7 @@ func (p *Provider) renewBatch(ctx context.Context, b Batcher, todo map[string]*r
 }
 
 // loadAll returns the writers' records, from the cache or else by one read. It returns nil if the read fails.
-func (p *Provider) loadAll(ctx context.Context, b Batcher, writers map[string]*batchWriter) map[string]snapshot {
+func (r renewer) loadAll(ctx context.Context, b Batcher, writers map[string]*batchWriter) map[string]snapshot {
 	snaps := make(map[string]snapshot)
 	var missing []string
 	var maxSeen []uint64
@@ -191,13 +191,13 @@ func (p *Provider) loadAll(ctx context.Context, b Batcher, writers map[string]*b
 		return snaps
 	}
 	sent := time.Now()
-	found, err := requestWithDeadline(ctx, &p.requests, func(ctx context.Context) ([]Record, error) { return b.ReadAll(ctx, missing) })
+	found, err := requestWithDeadline(ctx, &r.p.requests, func(ctx context.Context) ([]Record, error) { return b.ReadAll(ctx, missing) })
 	if err != nil {
 		return nil
 	}
-	p.clock.addSample(found[0].Now, sent, time.Now())
+	r.p.clock.addSample(found[0].Now, sent, time.Now())
 	for i, key := range missing {
-		if snap, err := p.freshSnapshot(found[i], sent, maxSeen[i]); err == nil {
+		if snap, err := freshSnapshot(&r.p.clock, found[i], sent, maxSeen[i]); err == nil {
 			snaps[key] = snap
 		}
 	}

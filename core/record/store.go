@@ -13,8 +13,8 @@ import (
 //
 // A permanent error, such as a missing privilege or an operation that the store does not
 // support, must be a [*core.BackendError] of such a class, or match [io/fs.ErrPermission] or
-// [errors.ErrUnsupported]. Any other error counts as transient. Methods need no timeout and no retries of their own; they must
-// return when ctx ends.
+// [errors.ErrUnsupported]. Any other error counts as transient. Methods need no timeout and no
+// retries of their own; they must return when ctx ends.
 type Store interface {
 	// Read returns the record of key and the store's clock, in one round trip. The
 	// zero Version means that there is no record. Read must see every Swap that has

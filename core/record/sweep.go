@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -25,20 +26,26 @@ const (
 	sweepTimeout = time.Minute
 )
 
+// A sweeper deletes the unused records of a provider.
+type sweeper struct {
+	p    *Provider
+	next atomic.Pointer[time.Time] // when this process next checks whether a sweep is due
+}
+
 // maybeSweep sweeps in the background if a sweep may be due, so that unused records do not stay
 // forever. All processes share one sweep for each quarter of the retention. Of many short-lived
 // processes, one in 16 checks. The caller must be a running Release.
-func (p *Provider) maybeSweep() {
-	last := p.nextSweep.Load()
-	if _, ok := p.store.(Sweeper); !ok || last != nil && !time.Now().After(*last) {
+func (sw *sweeper) maybeSweep() {
+	last := sw.next.Load()
+	if _, ok := sw.p.store.(Sweeper); !ok || last != nil && !time.Now().After(*last) {
 		return
 	}
-	next := time.Now().Add(p.opts.Retention / 4)
-	if !p.nextSweep.CompareAndSwap(last, &next) || last == nil && rand.N(16) != 0 {
+	next := time.Now().Add(sw.p.opts.Retention / 4)
+	if !sw.next.CompareAndSwap(last, &next) || last == nil && rand.N(16) != 0 {
 		return
 	}
-	p.engine.GiveBack(func(context.Context) error {
-		p.sweepIfDue() // A large table may take longer than a release may.
+	sw.p.engine.GiveBack(func(context.Context) error {
+		sw.sweepIfDue() // A large table may take longer than a release may.
 		return nil
 	})
 }
@@ -46,25 +53,25 @@ func (p *Provider) maybeSweep() {
 // sweepIfDue sweeps and then notes the time, unless another process has done so recently. If Close ends a
 // sweep that was deleting records, the sweep stays due, and another process continues it. After any other
 // failure the next regular sweep does the work.
-func (p *Provider) sweepIfDue() {
-	ctx, cancel := p.afterClose(sweepGrace)
+func (sw *sweeper) sweepIfDue() {
+	ctx, cancel := sw.afterClose(sweepGrace)
 	defer cancel()
-	last, err := p.read(ctx, sweepKey)
-	if err != nil || last.Now.Sub(time.UnixMicro(int64(last.Version))) <= p.opts.Retention/4 {
+	last, err := sw.p.read(ctx, sweepKey)
+	if err != nil || last.Now.Sub(time.UnixMicro(int64(last.Version))) <= sw.p.opts.Retention/4 {
 		return
 	}
-	if n, err := p.sweep(ctx, last.Now, p.opts.Retention); n > 0 && err != nil && ctx.Err() != nil {
+	if n, err := sw.sweep(ctx, last.Now, sw.p.opts.Retention); n > 0 && err != nil && ctx.Err() != nil {
 		return
 	}
-	ctx, cancel = p.afterClose(sweepGrace / 2)
+	ctx, cancel = sw.afterClose(sweepGrace / 2)
 	defer cancel()
-	_ = p.execute(ctx, &change{key: sweepKey, priority: priorityRelease, apply: func(*state, clockBounds) bool { return true }}, nil)
+	_ = sw.p.queues.execute(ctx, &change{key: sweepKey, priority: priorityRelease, apply: func(*state, clockBounds) bool { return true }}, nil)
 }
 
 // afterClose returns a context that ends d after Close has begun, or d from now if that is later.
-func (p *Provider) afterClose(d time.Duration) (context.Context, context.CancelFunc) {
+func (sw *sweeper) afterClose(d time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
-	stop := context.AfterFunc(p.engine.Context(), func() {
+	stop := context.AfterFunc(sw.p.engine.Context(), func() {
 		_ = driver.Sleep(ctx, d)
 		cancel()
 	})
@@ -75,49 +82,49 @@ func (p *Provider) afterClose(d time.Duration) (context.Context, context.CancelF
 // their number. The record of a lock that has a value ([core.Value]) stays. The provider also sweeps
 // automatically, from time to time. If the store is no [Sweeper], the error matches
 // errors.ErrUnsupported.
-func (p *Provider) Sweep(ctx context.Context) (int, error) {
-	n, err := p.sweepNow(ctx, p.opts.Retention)
+func (sw *sweeper) Sweep(ctx context.Context) (int, error) {
+	n, err := sw.sweepNow(ctx, sw.p.opts.Retention)
 	return n, driver.OpError("sweep", "", err)
 }
 
 // GC is Sweep with another retention. It keeps the records of the last hour, and of the last lease, whatever
 // olderThan says: fencing tokens could go back if a record were deleted while a request is in flight.
-func (p *Provider) GC(ctx context.Context, olderThan time.Duration) (removed int, err error) {
+func (sw *sweeper) GC(ctx context.Context, olderThan time.Duration) (removed int, err error) {
 	if olderThan < 0 {
 		err = driver.Invalid("the age is %v; it must not be negative", olderThan)
 	} else {
-		removed, err = p.sweepNow(ctx, max(olderThan, option.Retention(nil).Min, p.opts.Lease))
+		removed, err = sw.sweepNow(ctx, max(olderThan, option.Retention(nil).Min, sw.p.opts.Lease))
 	}
 	return removed, driver.OpError("gc", "", err)
 }
 
-func (p *Provider) sweepNow(ctx context.Context, retention time.Duration) (int, error) {
-	_, ok := p.store.(Sweeper)
-	if err := p.engine.Usable(ctx); err != nil || !ok {
+func (sw *sweeper) sweepNow(ctx context.Context, retention time.Duration) (int, error) {
+	_, ok := sw.p.store.(Sweeper)
+	if err := sw.p.engine.Usable(ctx); err != nil || !ok {
 		return 0, cmp.Or(err, unavailable(errors.ErrUnsupported))
 	}
-	r, err := p.read(ctx, sweepKey)
+	r, err := sw.p.read(ctx, sweepKey)
 	if err != nil {
 		return 0, err
 	}
-	return p.sweep(ctx, r.Now, retention)
+	return sw.sweep(ctx, r.Now, retention)
 }
 
 // sweep deletes the records that were last used more than retention before now, which is the store's time.
 // It begins with the empty ones, so that a sweep makes progress even if it has no time for a scan.
-func (p *Provider) sweep(ctx context.Context, now time.Time, retention time.Duration) (deleted int, err error) {
-	if err := p.requests.begin(); err != nil {
+func (sw *sweeper) sweep(ctx context.Context, now time.Time, retention time.Duration) (deleted int, err error) {
+	if err := sw.p.requests.begin(); err != nil {
 		return 0, err
 	}
-	defer p.requests.end()
+	defer sw.p.requests.end()
 	open, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(p.requests.ctx, cancel)()
-	store, below := p.store.(Sweeper), uint64(max(now.Add(-retention).Add(-p.clock.skew).UnixMicro(), 0))
+	defer context.AfterFunc(sw.p.requests.ctx, cancel)()
+	store, below := sw.p.store.(Sweeper), uint64(max(now.Add(-retention).Add(-sw.p.clock.skew).UnixMicro(), 0))
 	deleted, err = deleteEmpty(open, store, below)
 	if scanner, ok := store.(Scanner); ok && err == nil {
 		var emptied bool
-		if emptied, err = p.emptyAbandoned(open, scanner, below); emptied && err == nil {
+		if emptied, err = sw.emptyAbandoned(open, scanner, below); emptied && err == nil {
 			var more int
 			more, err = deleteEmpty(open, store, below)
 			deleted += more
@@ -147,14 +154,14 @@ func deleteEmpty(ctx context.Context, store Sweeper, below uint64) (total int, e
 // It does so by a swap, which fails if anybody has used the record since it was read. The next version
 // is only one more, so the record still counts as old. If the process dies before the record is
 // deleted, the next sweep deletes it.
-func (p *Provider) emptyAbandoned(ctx context.Context, store Scanner, below uint64) (emptied bool, _ error) {
+func (sw *sweeper) emptyAbandoned(ctx context.Context, store Scanner, below uint64) (emptied bool, _ error) {
 	for after := ""; ; {
 		limited, cancel := context.WithTimeout(ctx, sweepTimeout)
 		page, err := store.Scan(limited, after, below)
 		var swaps []Exchange
 		for _, key := range slices.Sorted(maps.Keys(page)) {
 			after = key
-			if s, err := p.loadState(key, page[key]); err == nil && s.abandoned(int64(below)) {
+			if s, err := sw.p.loadState(key, page[key]); err == nil && s.abandoned(int64(below)) {
 				swaps = append(swaps, Exchange{key, page[key], Record{Version: page[key].Version + 1}})
 			}
 		}
