@@ -26,8 +26,8 @@ func TestScenarios(t *testing.T) {
 			t.Fatalf("scenario %d is numbered %s", i+1, row[1])
 		}
 	}
-	if len(rows) != 145 {
-		t.Errorf("there are %d scenarios, not 145", len(rows))
+	if len(rows) != 149 {
+		t.Errorf("there are %d scenarios, not 149", len(rows))
 	}
 
 	known := make(map[string]map[string]bool) // the tests of a package, by its folder
