@@ -90,9 +90,7 @@ func (b *breakCommand) run(ctx context.Context, p distlock.Provider) error {
 	if err != nil {
 		return err
 	}
-	if len(held)+len(waited) == 0 {
-		b.where.checkNamespace(ctx, p)
-	}
+	b.where.missingNamespace = len(held)+len(waited) == 0 && namespaceMissing(ctx, p)
 	b.where.announce(b.asJSON)
 	switch {
 	case len(held) == 0 && len(waited) > 0:

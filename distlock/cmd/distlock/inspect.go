@@ -47,9 +47,7 @@ Exit codes:
 					return printFile(p, name)
 				}
 				where := locate(*backend, p)
-				if len(all) == 0 {
-					where.checkNamespace(cmd.Context(), p)
-				}
+				where.missingNamespace = len(all) == 0 && namespaceMissing(cmd.Context(), p)
 				where.announce(asJSON)
 				switch {
 				case asJSON:
@@ -132,7 +130,7 @@ Exit codes:
 				}
 				where := locate(*backend, p)
 				if watching {
-					where.checkNamespace(cmd.Context(), p)
+					where.missingNamespace = namespaceMissing(cmd.Context(), p)
 					where.announce(asJSON)
 					w := &watch{out: os.Stdout, errs: os.Stderr, live: isTerminal(os.Stdout) && !asJSON,
 						style: styleOf(os.Stdout), rows: rows, asJSON: asJSON, list: list}
@@ -142,9 +140,7 @@ Exit codes:
 				if err != nil {
 					return err
 				}
-				if len(all) == 0 {
-					where.checkNamespace(cmd.Context(), p)
-				}
+				where.missingNamespace = len(all) == 0 && namespaceMissing(cmd.Context(), p)
 				where.announce(asJSON)
 				switch {
 				case asJSON:

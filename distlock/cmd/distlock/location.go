@@ -29,7 +29,7 @@ type location struct {
 	isDefault  bool   // neither --backend nor DISTLOCK_URL has chosen it
 	missingDir string // the directory of the file backend, if it does not exist
 
-	missingNamespace bool // see checkNamespace
+	missingNamespace bool // set by the command; see namespaceMissing
 }
 
 // locate describes the backend for the value of --backend. provider may be nil.
@@ -88,13 +88,12 @@ func resolve(target string, provider distlock.Provider) string {
 	return ""
 }
 
-// checkNamespace asks a provider on Kubernetes whether its namespace exists. Call it if a query has found nothing.
-func (l *location) checkNamespace(ctx context.Context, provider distlock.Provider) {
-	if p, ok := provider.(interface{ NamespaceMissing(context.Context) bool }); ok {
-		ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // The result only improves a message.
-		defer cancel()
-		l.missingNamespace = p.NamespaceMissing(ctx)
-	}
+// namespaceMissing asks a provider on Kubernetes whether its namespace is missing. Call it if a query has found nothing.
+func namespaceMissing(ctx context.Context, provider distlock.Provider) bool {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // The result only improves a message.
+	defer cancel()
+	p, ok := provider.(interface{ NamespaceMissing(context.Context) bool })
+	return ok && p.NamespaceMissing(ctx)
 }
 
 // backendName names the backend for a message.
