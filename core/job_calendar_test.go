@@ -67,8 +67,9 @@ func TestJobNoticesAnotherSchedule(t *testing.T) {
 		if err := daily.Run(ctx, nil); !errors.Is(err, core.ErrDone) || !errors.Is(err, core.ErrOtherSchedule) {
 			t.Errorf("the first start by the new schedule: %v", err)
 		}
+		expectError(t, f.expectEvents("started succeeded schedule_differs skipped")[2].Err, core.ErrOtherSchedule)
 		expectError(t, daily.Run(ctx, nil), core.ErrDone)
-		expectError(t, f.expectEvents("started succeeded schedule_differs skipped skipped")[2].Err, core.ErrOtherSchedule)
+		f.expectEvents("skipped")
 		time.Sleep(3 * time.Hour)
 		expectProblem(t, daily, "")
 
@@ -114,8 +115,8 @@ func TestJobDoesNotCompareTicks(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		for range 3 {
 			slot := time.Now()
-			for offset := range time.Duration(2) {
-				_ = core.NewJob(f.host("a"), "report", twoTicks{slot, slot.Add(time.Hour + offset*time.Minute)}, nil).RunSlot(t.Context(), slot, succeed)
+			for _, gap := range []time.Duration{time.Hour, 61 * time.Minute} {
+				_ = core.NewJob(f.host("a"), "report", twoTicks{slot, slot.Add(gap)}, nil).RunSlot(t.Context(), slot, succeed)
 			}
 			f.expectEvents("started succeeded skipped")
 			time.Sleep(time.Hour)

@@ -203,9 +203,12 @@ func (c *jobCall) readDone(ctx context.Context) (time.Time, error) {
 	case done.Equal(c.slot) || !j.calendar.inFuture(done):
 		return done, j.failed(&DoneError{done})
 	}
-	if r, err := j.store.read(ctx); err != nil {
+	r, err := j.store.read(ctx)
+	if err != nil {
 		return done, j.failed(err)
-	} else if r.Slot.Equal(done) && !r.Start.After(j.calendar.now().Add(clockTolerance)) && j.calendar.compare(r, c.plan) != nil {
+	}
+	otherSchedule := j.calendar.compare(r, c.plan) != nil
+	if otherSchedule && r.Slot.Equal(done) && !r.Start.After(j.calendar.now().Add(clockTolerance)) {
 		return time.Time{}, nil
 	}
 	return done, j.failed(fmt.Errorf("%w, %s: check the clocks of all hosts, then reset the job", ErrFutureSlot, done.Format(time.RFC3339)))

@@ -92,7 +92,7 @@ func (h jobHistory) runs(ctx context.Context, current runRecord) ([]JobRun, erro
 		}
 	}
 	var runs []JobRun
-	for _, r := range slices.CompactFunc(slices.Insert(past, 0, current), runRecord.sameRun) {
+	for _, r := range slices.CompactFunc(slices.Insert(past, 0, current), func(a, b runRecord) bool { return a.sameRun(b) }) {
 		if !r.Slot.IsZero() && len(runs) < historyLength {
 			runs = append(runs, r.JobRun)
 		}

@@ -33,7 +33,7 @@ type runRecord struct {
 }
 
 // sameRun reports whether both records describe one attempt.
-func (r runRecord) sameRun(other runRecord) bool {
+func (r *runRecord) sameRun(other runRecord) bool {
 	return !r.Slot.IsZero() && r.Token == other.Token && r.Owner == other.Owner && r.Attempt == other.Attempt && r.Start.Equal(other.Start)
 }
 
