@@ -259,6 +259,39 @@ linters:
             - github.com/distlock/distlock-go/sqldb
             - github.com/distlock/distlock-go/distlock
             - github.com/jackc/pgx/v5 # It comes with postgres, and sqldb, which brings no driver, is given it.
+        # Packages of the tool are layers: main -> backend, child -> output, exit.
+        tool-exit:
+          list-mode: lax
+          files: ["${config-path}/distlock/cmd/distlock/internal/exit/**.go"]
+          deny:
+            - pkg: github.com/distlock/distlock-go/distlock/cmd/distlock/internal
+              desc: the exit codes are the lowest layer.
+            - pkg: github.com/spf13/cobra
+              desc: only main knows the command line.
+        tool-output:
+          list-mode: lax
+          files: ["${config-path}/distlock/cmd/distlock/internal/output/**.go"]
+          deny:
+            - pkg: github.com/distlock/distlock-go/distlock/cmd/distlock/internal
+              desc: the output is the lowest layer.
+            - pkg: github.com/spf13/cobra
+              desc: only main knows the command line.
+        tool-backend:
+          list-mode: lax
+          files: ["${config-path}/distlock/cmd/distlock/internal/backend/**.go"]
+          deny:
+            - pkg: github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child
+              desc: the choice of the backend knows no command.
+            - pkg: github.com/spf13/cobra
+              desc: only main knows the command line.
+        tool-child:
+          list-mode: lax
+          files: ["${config-path}/distlock/cmd/distlock/internal/child/**.go"]
+          deny:
+            - pkg: github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend
+              desc: a command runs under a hold of any backend.
+            - pkg: github.com/spf13/cobra
+              desc: only main knows the command line.
         # Each adapter brings the library that it adapts, and no backend.
         adapter-cron:
           list-mode: strict

@@ -16,6 +16,9 @@ import (
 	"golang.org/x/term"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 // A breakCommand is one run of distlock break.
@@ -24,7 +27,7 @@ type breakCommand struct {
 	kind   distlock.Kind // "": the only one that is held
 	yes    bool
 	asJSON bool
-	where  location
+	where  *backend.Location
 }
 
 // A breakResult is what distlock break --json prints.
@@ -38,7 +41,7 @@ type breakResult struct {
 	AlsoEnded []string `json:"also_ended,omitempty"` // other locks that ended with the same sessions
 }
 
-func newBreak(backend *string) *cobra.Command {
+func newBreak(flag *string) *cobra.Command {
 	b := &breakCommand{}
 	cmd := &cobra.Command{
 		Use:   "break [flags] NAME",
@@ -68,8 +71,8 @@ Exit codes:
   distlock break --yes --json nightly-report | jq .broken`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return withProvider(cmd.Context(), *backend, func(p distlock.Provider) error {
-				b.name, b.where = nameArgument(p, args[0]), locate(*backend, p)
+			return backend.With(cmd.Context(), *flag, func(p distlock.Provider) error {
+				b.name, b.where = backend.NameArgument(p, args[0]), backend.Locate(*flag, p)
 				return b.run(cmd.Context(), p)
 			})
 		},
@@ -84,21 +87,20 @@ Exit codes:
 
 func (b *breakCommand) run(ctx context.Context, p distlock.Provider) error {
 	if !b.yes && (b.asJSON || !term.IsTerminal(int(os.Stdin.Fd()))) {
-		return usage("nothing was broken: break cannot ask for confirmation without a terminal, or with --json; give --yes")
+		return exit.Usagef("nothing was broken: break cannot ask for confirmation without a terminal, or with --json; give --yes")
 	}
 	held, waited, err := b.inspect(ctx, p)
 	if err != nil {
 		return err
 	}
-	b.where.missingNamespace = len(held)+len(waited) == 0 && namespaceMissing(ctx, p)
-	b.where.announce(b.asJSON)
+	b.where.Announce(ctx, len(held)+len(waited) == 0, b.asJSON)
 	switch {
 	case len(held) == 0 && len(waited) > 0:
 		return b.unblock(ctx, p, waited)
 	case len(held) == 0:
 		return b.report(breakResult{Name: b.name, Kind: b.kind})
 	case len(held) > 1:
-		return usage("nothing was broken: %s is held as %s; say which with --kind", quoteName(b.name), kinds(held))
+		return exit.Usagef("nothing was broken: %s is held as %s; say which with --kind", output.QuoteName(b.name), kinds(held))
 	}
 	done := breakResult{Name: b.name, Kind: held[0].Kind}
 	if !b.yes {
@@ -154,7 +156,7 @@ func (b *breakCommand) breakShown(ctx context.Context, p distlock.Provider, show
 	}
 	now, _, err := b.inspect(ctx, p)
 	if err == nil && slices.ContainsFunc(now, func(s distlock.Status) bool { return s.Kind == shown.Kind }) {
-		err = &exitError{code: codeBusy, err: fmt.Errorf("nothing was broken: %s has a holder who was not shown; run the command again, or give --yes to end whoever it is", quoteName(b.name))}
+		err = &exit.Error{Code: exit.Busy, Err: fmt.Errorf("nothing was broken: %s has a holder who was not shown; run the command again, or give --yes to end whoever it is", output.QuoteName(b.name))}
 	}
 	return 0, err
 }
@@ -184,7 +186,7 @@ func (b *breakCommand) unblock(ctx context.Context, p distlock.Provider, waited 
 	}
 	for _, s := range waited {
 		fmt.Printf("%s has no holder, but %s waits and is next; if that process was stopped, continue it or end it\n",
-			nameAndKind(b.name, s.Kind), quoteName(s.Waiters[0].Owner.String()))
+			output.NameAndKind(b.name, s.Kind), output.QuoteName(s.Waiters[0].Owner.String()))
 	}
 	return nil
 }
@@ -207,12 +209,12 @@ func (b *breakCommand) inspect(ctx context.Context, p distlock.Provider) (held, 
 
 // ask shows the holders, and the other locks that would end with them, and asks for a yes.
 func (b *breakCommand) ask(in io.Reader, out io.Writer, held, others []distlock.Status) error {
-	if err := printDetails(out, held, time.Now()); err != nil {
+	if err := output.PrintDetails(out, held, time.Now()); err != nil {
 		return err
 	}
 	if len(others) > 0 {
-		fmt.Fprintf(out, "The whole session of each holder ends, and with it %s:\n", plural(len(others), "other lock", "other locks"))
-		fmt.Fprint(out, formatList(others, time.Now()))
+		fmt.Fprintf(out, "The whole session of each holder ends, and with it %s:\n", output.Plural(len(others), "other lock", "other locks"))
+		fmt.Fprint(out, output.FormatList(others, time.Now()))
 	}
 	fmt.Fprint(out, "Break the lock? The holder keeps running until it notices the loss. [y/N] ")
 	answer, err := bufio.NewReader(in).ReadString('\n')
@@ -223,21 +225,21 @@ func (b *breakCommand) ask(in io.Reader, out io.Writer, held, others []distlock.
 	case "y", "yes":
 		return nil
 	}
-	return &exitError{code: codeBusy, err: errors.New("nothing was broken")}
+	return &exit.Error{Code: exit.Busy, Err: errors.New("nothing was broken")}
 }
 
 func (b *breakCommand) report(done breakResult) error {
-	done.Backend, done.Location = b.where.url, b.where.details
+	done.Backend, done.Location = b.where.URL, b.where.Details
 	switch {
 	case b.asJSON:
 		return json.NewEncoder(os.Stdout).Encode(done)
 	case done.Broken == 0:
-		fmt.Println(b.where.notHeld(b.name))
+		fmt.Println(b.where.NotHeld(b.name))
 	default:
-		fmt.Printf("%s: %s ended\n", nameAndKind(b.name, done.Kind), plural(done.Broken, "hold was", "holds were"))
+		fmt.Printf("%s: %s ended\n", output.NameAndKind(b.name, done.Kind), output.Plural(done.Broken, "hold was", "holds were"))
 	}
 	if len(done.AlsoEnded) > 0 {
-		fmt.Printf("%s ended with the same session: %s\n", plural(len(done.AlsoEnded), "other lock", "other locks"), strings.Join(done.AlsoEnded, "; "))
+		fmt.Printf("%s ended with the same session: %s\n", output.Plural(len(done.AlsoEnded), "other lock", "other locks"), strings.Join(done.AlsoEnded, "; "))
 	}
 	return nil
 }

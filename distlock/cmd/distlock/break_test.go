@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 )
 
 func TestBreakEndsAHold(t *testing.T) {
@@ -105,7 +106,7 @@ func TestBreakKeepsALaterHolder(t *testing.T) {
 		t.Errorf("for a lock that is free by now, breakShown returned %d, %v", n, err)
 	}
 	h = acquire()
-	if n, err := b.breakShown(t.Context(), p, question); n != 0 || !refusedWith(err, codeBusy) || h.Err() != nil {
+	if n, err := b.breakShown(t.Context(), p, question); n != 0 || !refusedWith(err, exit.Busy) || h.Err() != nil {
 		t.Errorf("breakShown ended %d, %v; the newcomer's hold: %v", n, err, h.Err())
 	}
 	if n, err := b.breakShown(t.Context(), p, shown()); n != 1 || err != nil || h.Err() == nil {
@@ -114,8 +115,8 @@ func TestBreakKeepsALaterHolder(t *testing.T) {
 }
 
 func refusedWith(err error, code int) bool {
-	e, ok := errors.AsType[*exitError](err)
-	return ok && e.code == code
+	e, ok := errors.AsType[*exit.Error](err)
+	return ok && e.Code == code
 }
 
 func TestBreakShowsWhatElseEndsBeforeItAsks(t *testing.T) {

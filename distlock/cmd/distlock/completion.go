@@ -10,6 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 // completionTimeout is how long a shell may wait for names.
@@ -18,7 +20,7 @@ const completionTimeout = 2 * time.Second
 // completeNames offers the names that are held or waited for, as the first
 // argument only. It reports no errors, which would appear in the line that the
 // user is typing.
-func completeNames(backend *string) cobra.CompletionFunc {
+func completeNames(flag *string) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveDefault
@@ -26,7 +28,7 @@ func completeNames(backend *string) cobra.CompletionFunc {
 		ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
 		defer cancel()
 		var names []string
-		_ = withProvider(ctx, *backend, func(p distlock.Provider) error {
+		_ = backend.With(ctx, *flag, func(p distlock.Provider) error {
 			all, err := distlock.List(ctx, p, prefix)
 			names = completions(all)
 			return err
@@ -36,16 +38,16 @@ func completeNames(backend *string) cobra.CompletionFunc {
 }
 
 // completeJobs offers the names of the jobs that the command line does not have yet.
-func completeJobs(backend *string) cobra.CompletionFunc {
+func completeJobs(flag *string) cobra.CompletionFunc {
 	return func(_ *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
 		defer cancel()
 		var names []string
-		_ = withProvider(ctx, *backend, func(p distlock.Provider) error {
+		_ = backend.With(ctx, *flag, func(p distlock.Provider) error {
 			all, err := distlock.ListJobs(ctx, p)
 			for _, s := range all {
-				if strings.HasPrefix(s.Name, prefix) && printable(s.Name) == s.Name && !slices.Contains(args, s.Name) {
-					names = append(names, cobra.CompletionWithDesc(s.Name, printable(string(s.State))))
+				if strings.HasPrefix(s.Name, prefix) && output.Printable(s.Name) == s.Name && !slices.Contains(args, s.Name) {
+					names = append(names, cobra.CompletionWithDesc(s.Name, output.Printable(string(s.State))))
 				}
 			}
 			return err
@@ -60,13 +62,13 @@ func completeJobs(backend *string) cobra.CompletionFunc {
 func completions(all []distlock.Status) []string {
 	var names []string
 	for i, s := range all {
-		if s.Kind == "" || printable(s.Name) != s.Name {
+		if s.Kind == "" || output.Printable(s.Name) != s.Name {
 			continue
 		}
 		if i > 0 && all[i-1].Name == s.Name {
 			continue
 		}
-		names = append(names, cobra.CompletionWithDesc(s.Name, string(s.Kind)+" held by "+holderCount(s)))
+		names = append(names, cobra.CompletionWithDesc(s.Name, string(s.Kind)+" held by "+output.HolderCount(s)))
 	}
 	return names
 }

@@ -17,10 +17,13 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock-go/redis"
 )
 
-func newDoctor(backend *string) *cobra.Command {
+func newDoctor(flag *string) *cobra.Command {
 	var asJSON bool
 	timeout := 30 * time.Second
 	cmd := &cobra.Command{
@@ -61,21 +64,21 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if timeout <= 0 {
-				return usage("--timeout must be longer than 0")
+				return exit.Usagef("--timeout must be longer than 0")
 			}
 			ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("--timeout %v", timeout))
 			defer cancel()
-			d, err := checkBackend(ctx, *backend)
+			d, err := checkBackend(ctx, *flag)
 			if err != nil {
 				return err
 			}
 			if asJSON {
-				err = printIndented(d)
+				err = output.PrintJSON(d)
 			} else {
-				err = d.print(os.Stdout, styleOf(os.Stdout))
+				err = d.print(os.Stdout, output.StyleOf(os.Stdout))
 			}
 			if err == nil && d.Verdict != healthy {
-				err = &exitError{code: map[verdict]int{hasWarnings: codeBusy, unusable: codeUnavailable}[d.Verdict]}
+				err = &exit.Error{Code: map[verdict]int{hasWarnings: exit.Busy, unusable: exit.Unavailable}[d.Verdict]}
 			}
 			return err
 		},
@@ -109,7 +112,7 @@ type healthCheck struct {
 // checkBackend opens the backend and checks it. It returns an error only for an invalid command
 // line; a problem of the backend is part of the result.
 func checkBackend(ctx context.Context, flag string) (*healthCheck, error) {
-	target, err := backendURL(flag)
+	target, err := backend.URL(flag)
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +120,7 @@ func checkBackend(ctx context.Context, flag string) (*healthCheck, error) {
 	if d.Backend, _, _ = strings.Cut(d.URL, ":"); slices.Contains(redis.Scheme().Names, d.Backend) {
 		d.Backend = "redis" // also for unix: and valkey:
 	}
-	err = withProvider(ctx, flag, func(p distlock.Provider) error {
+	err = backend.With(ctx, flag, func(p distlock.Provider) error {
 		if a, ok := distlock.ActivityOf(p); ok {
 			d.Backend = a.Backend // The scheme does not distinguish RedLock from Redis.
 		}
@@ -131,7 +134,7 @@ func checkBackend(ctx context.Context, flag string) (*healthCheck, error) {
 	case e != nil && e.Op == "open" && errors.Is(err, distlock.ErrInvalid):
 		return nil, err
 	case err != nil:
-		why := distlock.Explain(withoutOp(err))
+		why := distlock.Explain(output.WithoutOp(err))
 		d.Verdict, d.Error, d.Class, d.Remedy = unusable, why.Err.Error(), why.Class, why.Fix
 	case len(d.Warnings) > 0:
 		d.Verdict = hasWarnings
@@ -140,39 +143,29 @@ func checkBackend(ctx context.Context, flag string) (*healthCheck, error) {
 }
 
 // print writes the result as text.
-func (h *healthCheck) print(w io.Writer, s style) error {
+func (h *healthCheck) print(w io.Writer, s output.Style) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "backend\t%s\n", h.Backend)
-	fmt.Fprintf(t, "url\t%s\n", printable(h.URL))
+	fmt.Fprintf(t, "url\t%s\n", output.Printable(h.URL))
 	for _, name := range slices.Sorted(maps.Keys(h.Facts)) {
-		fmt.Fprintf(t, "%s\t%s\n", strings.ReplaceAll(name, "_", " "), printable(h.Facts[name]))
+		fmt.Fprintf(t, "%s\t%s\n", strings.ReplaceAll(name, "_", " "), output.Printable(h.Facts[name]))
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
 	for _, warning := range h.Warnings {
-		fmt.Fprintf(w, "%s %s\n", s.warn("warning:"), printableLines(warning, "    "))
+		fmt.Fprintf(w, "%s %s\n", s.Paint(output.Warning, "warning:"), output.PrintableLines(warning, "    "))
 	}
 	switch h.Verdict {
 	case unusable:
-		fmt.Fprintf(w, "%s %s\n", s.bad("unusable:"), printableLines(h.Error, "    "))
+		fmt.Fprintf(w, "%s %s\n", s.Paint(output.Bad, "unusable:"), output.PrintableLines(h.Error, "    "))
 		if h.Remedy != "" {
-			fmt.Fprintf(w, "%s %s\n", s.bad("fix:"), printableLines(h.Remedy, ""))
+			fmt.Fprintf(w, "%s %s\n", s.Paint(output.Bad, "fix:"), output.PrintableLines(h.Remedy, ""))
 		}
 	case hasWarnings:
-		fmt.Fprintln(w, s.warn("not healthy: see the warnings"))
+		fmt.Fprintln(w, s.Paint(output.Warning, "not healthy: see the warnings"))
 	case healthy:
-		fmt.Fprintln(w, s.good("healthy"))
+		fmt.Fprintln(w, s.Paint(output.Good, "healthy"))
 	}
 	return nil
-}
-
-// printableLines returns a text that may have several lines, such as SQL to run, without
-// control characters and with indent before the later lines.
-func printableLines(text, indent string) string {
-	lines := strings.Split(text, "\n")
-	for i, line := range lines {
-		lines[i] = printable(line)
-	}
-	return strings.Join(lines, "\n"+indent)
 }

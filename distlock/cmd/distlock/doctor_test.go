@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/distlock/distlock-go/core/locktest"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
 )
 
 func TestDoctorOnFiles(t *testing.T) {
@@ -30,7 +31,7 @@ func TestDoctorOnFiles(t *testing.T) {
 	if err := os.WriteFile(blocked, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out, _ := runTool(t, fileURL(blocked), 69, "doctor"); !strings.Contains(out, "unusable: ") {
+	if out, _ := runTool(t, backend.FileURL(blocked), 69, "doctor"); !strings.Contains(out, "unusable: ") {
 		t.Errorf("doctor on a file instead of a directory prints %q", out)
 	}
 }

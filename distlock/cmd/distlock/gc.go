@@ -8,6 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock-go/file"
 )
 
@@ -21,7 +23,7 @@ type sweeper interface {
 	Sweep(ctx context.Context) (removed int, err error)
 }
 
-func newGC(backend *string) *cobra.Command {
+func newGC(flag *string) *cobra.Command {
 	olderThan := 24 * time.Hour
 	cmd := &cobra.Command{
 		Use:   "gc",
@@ -47,7 +49,7 @@ Exit codes:
 		Example: `  distlock gc --older-than 168h`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return withProvider(cmd.Context(), *backend, func(p distlock.Provider) error {
+			return backend.With(cmd.Context(), *flag, func(p distlock.Provider) error {
 				var n int
 				var err error
 				byAge, hasAge := p.(collector)
@@ -57,15 +59,15 @@ Exit codes:
 				case hasAge:
 					n, err = byAge.GC(cmd.Context(), olderThan)
 				default:
-					fmt.Printf("nothing to remove: the backend %s stores nothing for an unused lock\n", backendName(*backend))
+					fmt.Printf("nothing to remove: the backend %s stores nothing for an unused lock\n", backend.Name(*flag))
 					return nil
 				}
-				removed := plural(n, "record was", "records were")
+				removed := output.Plural(n, "record was", "records were")
 				if _, ok := p.(*file.Provider); ok {
-					removed = plural(n, "file was", "files were")
+					removed = output.Plural(n, "file was", "files were")
 				}
 				if err == nil || n > 0 {
-					fmt.Printf("%s removed (backend %s)\n", removed, backendName(*backend))
+					fmt.Printf("%s removed (backend %s)\n", removed, backend.Name(*flag))
 				}
 				return err
 			})

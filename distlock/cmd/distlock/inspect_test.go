@@ -9,9 +9,10 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 func TestInspectAndList(t *testing.T) {
@@ -94,61 +95,9 @@ func TestResultsNameTheBackend(t *testing.T) {
 		"postgres://db/app?namespace=billing?password=secret":     "postgres://db/app",
 		"redis://:secret@cache/1?namespace=billing&lease=1s":      "redis://cache/1?namespace=billing",
 	} {
-		if got := locate(target, nil).url; got != want {
+		if got := backend.Locate(target, nil).URL; got != want {
 			t.Errorf("%s is shown as %s, want %s", target, got, want)
 		}
-	}
-}
-
-// A placeless provider stands for one that has been opened, and does not know its location.
-type placeless struct{ distlock.Provider }
-
-func TestLocationHasWhatTheURLDoesNotShow(t *testing.T) {
-	for _, name := range []string{"PGPORT", "PGSERVICE", "PGSERVICEFILE"} {
-		t.Setenv(name, "")
-	}
-	t.Setenv("PGHOST", "other.invalid")
-	t.Setenv("PGDATABASE", "billing")
-	relative, err := filepath.Abs("locks")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for target, want := range map[string]string{
-		"postgres://app:secret@db/app":                     "postgres://db/app",
-		"postgres://?password=secret&mode=table":           "postgres:?mode=table, database billing at other.invalid, port 5432",
-		"postgres://db/app?dbname=x&port=1":                "postgres://db/app, database x at db, port 1",
-		"redis://:secret@a,b?mode=sentinel&master=m&db=2":  "redis://a,b?mode=sentinel, db=2&master=m",
-		"mysql://app:secret@/app?socket=s?password=secret": "mysql:///app",
-		"file:locks": "file:locks, " + relative,
-	} {
-		if got := locate(target, placeless{}).String(); got != want {
-			t.Errorf("%s is shown as %s, want %s", target, got, want)
-		}
-	}
-}
-
-func TestPrintDetails(t *testing.T) {
-	now := time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC)
-	all := []distlock.Status{{
-		Name: "data", Kind: distlock.KindRWLock,
-		Holders: []distlock.Holder{{
-			Owner: distlock.Owner{Program: "back\x1b[2Jup", Host: "web1", PID: 42}, Shared: true, Token: 7,
-			Since: now.Add(-90 * time.Second), Until: now.Add(14 * time.Second),
-		}, {Until: now.Add(-time.Hour)}},
-		Waiters: []distlock.Waiter{{Owner: distlock.Owner{Program: "migrate", Host: "web2", PID: 43}, Since: now.Add(time.Hour)}, {}},
-	}}
-	var out strings.Builder
-	if err := printDetails(&out, all, now); err != nil {
-		t.Fatal(err)
-	}
-	want := `data (rwlock): 2 held, 2 waiting
-  held by  back?[2Jup (pid 42) on web1  for 1m30s, shared    token 7, lease ends in 14s
-  held by  an unknown owner             for an unknown time  lease has expired
-  waiting  migrate (pid 43) on web2     for 0s               
-  waiting  an unknown owner             for an unknown time  
-`
-	if out.String() != want {
-		t.Errorf("got\n%s\nwant\n%s", out.String(), want)
 	}
 }
 
@@ -166,48 +115,9 @@ func TestVersionAndHelp(t *testing.T) {
 	}
 }
 
-func TestNotice(t *testing.T) {
-	now := time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC)
-	holder := func(pid int, ago time.Duration) distlock.Holder {
-		return distlock.Holder{Owner: distlock.Owner{Program: "distlock", Host: "web1", PID: pid}, Since: now.Add(-ago)}
-	}
-	for _, test := range []struct {
-		name    string
-		holders []distlock.Holder
-		want    string
-	}{
-		{"a", nil, "waiting for a, held elsewhere"},
-		{"a", []distlock.Holder{holder(42, 12*time.Second)}, "waiting for a, held by pid 42 on web1 for 12s"},
-		{"a", []distlock.Holder{holder(42, 12*time.Second), holder(43, time.Hour)}, "waiting for a, held by pid 43 on web1 for 1h0m0s, and by 1 more"},
-		{"a", []distlock.Holder{holder(42, -time.Second)}, "waiting for a, held by pid 42 on web1 for 0s"},
-		{"a", []distlock.Holder{{Owner: distlock.Owner{Program: "x"}}}, "waiting for a, held by x"},
-		{"a", []distlock.Holder{{Owner: distlock.Owner{Program: "x\x1b[2J\r"}}}, "waiting for a, held by x?[2J?"},
-		{"a", []distlock.Holder{{Owner: distlock.Owner{Host: "x\x1b[2J\r", PID: 4}}}, "waiting for a, held by pid 4 on x?[2J?"},
-		{"a b", nil, `waiting for "a b", held elsewhere`},
-		{"a\n\x1b[2J", nil, `waiting for "a\n\x1b[2J", held elsewhere`},
-	} {
-		n := &waitNotice{name: test.name, backend: "b", holders: test.holders}
-		if got := n.line(now); got != test.want+" (backend b)" {
-			t.Errorf("got  %q\nwant %q", got, test.want)
-		}
-	}
-}
-
-// A message keeps the user's names as they are, and the lines of a fix.
-func TestMessagesAreNotEdited(t *testing.T) {
-	for want, err := range map[string]error{
-		"distlock: ./SyncNoCreate.sh; Options.MaxHold": errors.Join(errors.New("./SyncNoCreate.sh"), errors.New("Options.MaxHold")),
-		"distlock: no; apply:\nkind: Role?":            &distlock.BackendError{Err: errors.New("no"), Fix: "apply:\nkind: Role\x1b"},
-	} {
-		if got := message(err); got != want {
-			t.Errorf("the message is %q, want %q", got, want)
-		}
-	}
-}
-
 // Text from a server cannot control the terminal, and a name that could is not completed.
 func TestNoEscapeSequenceReachesTheTerminal(t *testing.T) {
-	if got := message(errors.New("a\x1b[2Jb\u009b1mc\nd")); got != "distlock: a?[2Jb?1mc; d" {
+	if got := output.Message(errors.New("a\x1b[2Jb\u009b1mc\nd")); got != "distlock: a?[2Jb?1mc; d" {
 		t.Errorf("the message is %q", got)
 	}
 	held := []distlock.Status{{Kind: distlock.KindLock, Name: "a\u009b1m"}, {Kind: distlock.KindLock, Name: "b"}}
@@ -221,7 +131,7 @@ func TestReadsDoNotCreateTheDirectory(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(tempDir(t), "missing")
 	for _, args := range [][]string{{"jobs"}, {"jobs", "--json", "a"}, {"jobs", "--reset", "a"}, {"inspect", "a"}} {
-		if _, errs := runTool(t, fileURL(dir), 0, args...); !strings.Contains(errs, "the directory does not exist") {
+		if _, errs := runTool(t, backend.FileURL(dir), 0, args...); !strings.Contains(errs, "the directory does not exist") {
 			t.Errorf("%q says %q", args, errs)
 		}
 		if _, err := os.Stat(dir); err == nil {

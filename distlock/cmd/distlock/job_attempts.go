@@ -9,6 +9,8 @@ import (
 	"syscall"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 )
 
 // jobAttempts are the runs of the command that one start makes.
@@ -18,10 +20,10 @@ type jobAttempts struct {
 	signals chan os.Signal
 
 	cancel        context.CancelFunc // ends the start, so that no attempt follows
-	stopListening func() error       // of onSignal; a signal ends the start unless the command runs
+	stopListening func() error       // of exit.OnSignal; a signal ends the start unless the command runs
 
-	child *child // of the last attempt, or nil
-	ended error  // the result of child
+	child *child.Process // of the last attempt, or nil
+	ended error          // the result of child
 }
 
 // attempt is the function of the job.
@@ -32,21 +34,21 @@ func (a *jobAttempts) attempt(ctx context.Context) error {
 	r := a.run
 	r.running = distlock.SlotFromContext(ctx)
 	a.child, a.ended = r.runChild(a.path, distlock.HandleFromContext(ctx), a.signals)
-	stoppedBy := a.child.stoppedBy
+	stoppedBy := a.child.StoppedBy
 	select {
 	case stoppedBy = <-a.signals: // systemd signals all processes at once, so the command may have exited first.
 	default:
 	}
 	// On a terminal, Ctrl-C may reach only the command.
-	exit, _ := errors.AsType[*exitError](a.ended)
-	if a.ended != nil && stoppedBy != nil || exit != nil && exit.signal == syscall.SIGINT || a.child.survivors != "" {
+	e, _ := errors.AsType[*exit.Error](a.ended)
+	if a.ended != nil && stoppedBy != nil || e != nil && e.Signal == syscall.SIGINT || a.child.Survivors != "" {
 		a.cancel()
 	} else if r.retryDelay > 0 {
-		a.stopListening = onSignal(a.signals, a.cancel)
+		a.stopListening = exit.OnSignal(a.signals, a.cancel)
 	}
 	switch cause := context.Cause(ctx); {
 	case errors.Is(cause, distlock.ErrTimedOut):
-		return commandError{&exitError{code: codeTimedOut, err: cause}}
+		return commandError{&exit.Error{Code: exit.TimedOut, Err: cause}}
 	case a.ended != nil:
 		return commandError{a.ended}
 	case stoppedBy != nil && stoppedBy != syscall.SIGHUP: // SIGHUP often asks only for a reload.
@@ -68,7 +70,7 @@ func (a *jobAttempts) outcome(err error) error {
 	case errors.Is(err, distlock.ErrLost):
 		return r.outcome(a.child, a.ended, &distlock.Error{Op: "hold", Name: r.name, Err: distlock.ErrLost})
 	case errors.Is(err, distlock.ErrTimedOut):
-		return a.child.timeoutError()
+		return a.child.TimeoutError()
 	case a.ended != nil:
 		return a.ended
 	}
@@ -84,8 +86,8 @@ func signalName(sig os.Signal) string {
 type commandError struct{ ended error }
 
 func (e commandError) Error() string {
-	if exit, ok := errors.AsType[*exitError](e.ended); ok && exit.err == nil {
-		return fmt.Sprintf("exit code %d", exit.code)
+	if e, ok := errors.AsType[*exit.Error](e.ended); ok && e.Err == nil {
+		return fmt.Sprintf("exit code %d", e.Code)
 	}
 	return e.ended.Error()
 }
@@ -94,8 +96,8 @@ func (e commandError) Unwrap() error { return e.ended }
 
 // ExitCode is what distlock.Job looks for.
 func (e commandError) ExitCode() int {
-	if exit, ok := errors.AsType[*exitError](e.ended); ok {
-		return exit.code
+	if e, ok := errors.AsType[*exit.Error](e.ended); ok {
+		return e.Code
 	}
-	return codeOf(e.ended)
+	return exit.CodeOf(e.ended)
 }

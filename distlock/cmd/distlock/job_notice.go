@@ -8,6 +8,8 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 // A noticeProvider wraps the job's lock so that a wait for it prints a waitNotice.
@@ -49,7 +51,7 @@ func (l noticeLock) ReadWord(ctx context.Context) (distlock.Value, error) {
 			unreachable = &distlock.Error{Op: "read value", Name: r.name, Err: cause}
 			cancel()
 		} else {
-			fmt.Fprintln(os.Stderr, outageMessage(backendName(r.backend), cause))
+			fmt.Fprintln(os.Stderr, output.OutageMessage(backend.Name(r.backend), cause))
 		}
 	}), l.Lock)
 	r.reached = r.reached || err == nil

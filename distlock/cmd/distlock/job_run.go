@@ -12,6 +12,9 @@ import (
 
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 // jobFlags are the flags that make distlock run a scheduled job.
@@ -73,7 +76,7 @@ func (f *jobFlags) parse(given func(flag string) bool) (err error) {
 		return nil
 	}
 	if f.schedule, err = parseCrontab(f.crontab, f.zone); err != nil {
-		return fmt.Errorf("--schedule %s: %w", quoteName(f.crontab), err)
+		return fmt.Errorf("--schedule %s: %w", output.QuoteName(f.crontab), err)
 	}
 	if !f.force {
 		f.slot = distlock.SlotAt(f.schedule, time.Now())
@@ -116,7 +119,7 @@ func (r *runCommand) runJob(ctx context.Context, path string, signals chan os.Si
 		}
 		if first && !r.quiet {
 			fmt.Fprintf(os.Stderr, "distlock: waiting for %s without a connection, because %d other starts wait already (backend %s)\n",
-				quoteName(r.name), standbys, backendName(r.backend))
+				output.QuoteName(r.name), standbys, backend.Name(r.backend))
 		}
 		r.slot = standby.Slot
 		if err := r.pause(ctx, pauses.Next(), signals); err != nil {
@@ -142,7 +145,7 @@ func (r *runCommand) pause(ctx context.Context, d time.Duration, signals chan os
 	case <-ctx.Done():
 		return r.conflict(&distlock.Error{Op: "job", Name: r.name, Err: fmt.Errorf("%w: %w", distlock.ErrNotAcquired, context.Cause(ctx))})
 	case sig := <-signals:
-		return exitBySignal(sig.(syscall.Signal))
+		return exit.BySignal(sig.(syscall.Signal))
 	}
 }
 
@@ -154,7 +157,7 @@ func (r *runCommand) startJob(ctx context.Context, path string, signals chan os.
 	if err != nil {
 		return err
 	}
-	defer func() { warn(p.Close()) }()
+	defer func() { output.Warn(p.Close()) }()
 	opts := &distlock.JobOptions{
 		Attempts: r.attempts, MaxTime: r.maxTime, RetryDelay: r.retryDelay, Grace: r.grace, Standbys: standbys, Wait: r.remaining(time.Since(r.started)),
 	}
@@ -165,7 +168,7 @@ func (r *runCommand) startJob(ctx context.Context, path string, signals chan os.
 
 	ctx, cancel = context.WithCancel(ctx)
 	defer cancel()
-	a := &jobAttempts{run: r, path: path, signals: signals, cancel: cancel, stopListening: onSignal(signals, cancel)}
+	a := &jobAttempts{run: r, path: path, signals: signals, cancel: cancel, stopListening: exit.OnSignal(signals, cancel)}
 	switch {
 	case r.force:
 		err = shared.Force(ctx, a.attempt)
@@ -181,12 +184,12 @@ func (r *runCommand) startJob(ctx context.Context, path string, signals chan os.
 func (r *runCommand) observeJob(e distlock.Event) {
 	switch e.Type {
 	case distlock.EventJobInterrupted, distlock.EventJobScheduleDiffers, distlock.EventJobNotRecorded:
-		warn(fmt.Errorf("%s: %w", quoteName(r.name), e.Err))
+		output.Warnf("%s: %w", output.QuoteName(r.name), e.Err)
 	case distlock.EventJobStopped:
-		warn(fmt.Errorf("%s was stopped, but counts as done because the command exited with 0; --force runs it again", quoteName(r.name)))
+		output.Warnf("%s was stopped, but counts as done because the command exited with 0; --force runs it again", output.QuoteName(r.name))
 	case distlock.EventJobFailed, distlock.EventJobTimedOut:
 		if r.retryDelay > 0 {
-			warn(fmt.Errorf("%s: attempt %d has failed: %w", quoteName(r.name), e.Attempt, withoutOp(e.Err)))
+			output.Warnf("%s: attempt %d has failed: %w", output.QuoteName(r.name), e.Attempt, output.WithoutOp(e.Err))
 		}
 	}
 }
@@ -199,10 +202,10 @@ func (r *runCommand) reportDone(done time.Time, notDue bool) {
 	if r.every != "" {
 		slot = fmt.Sprintf("the %s that began at %s", r.every, slot)
 	}
-	switch text := fmt.Sprintf("distlock: %s was done already for %s", quoteName(r.name), slot); {
+	switch text := fmt.Sprintf("distlock: %s was done already for %s", output.QuoteName(r.name), slot); {
 	case notDue && r.started.Sub(r.slot) > 5*time.Minute: // Otherwise the start was on time, and has waited.
 		fmt.Fprintf(os.Stderr, "%s; this start, at %s, is far from any due time of %s in that time zone; --force runs the job now\n",
-			text, r.started.In(r.zone).Format("15:04 MST (-07:00)"), quoteName(r.crontab))
+			text, r.started.In(r.zone).Format("15:04 MST (-07:00)"), output.QuoteName(r.crontab))
 	case !r.quiet:
 		fmt.Fprintln(os.Stderr, text)
 	}
@@ -216,11 +219,11 @@ func (r *runCommand) explainJob(err error) error {
 		r.reportDone(done.Slot, errors.Is(err, distlock.ErrNotDue))
 		return nil
 	case errors.Is(err, distlock.ErrNoAttemptsLeft):
-		return &exitError{code: codeNoAttempts, err: fmt.Errorf("%w; --force runs it again", err)}
+		return &exit.Error{Code: exit.NoAttempts, Err: fmt.Errorf("%w; --force runs it again", err)}
 	case errors.Is(err, distlock.ErrFutureSlot):
-		return &exitError{code: codeSoftware, err: fmt.Errorf("%w; to reset it: distlock jobs --reset %s", err, quoteName(r.name))}
+		return &exit.Error{Code: exit.Software, Err: fmt.Errorf("%w; to reset it: distlock jobs --reset %s", err, output.QuoteName(r.name))}
 	case errors.Is(err, errors.ErrUnsupported) && !errors.Is(err, distlock.ErrInvalid):
-		return &exitError{code: codeUnavailable, err: err}
+		return &exit.Error{Code: exit.Unavailable, Err: err}
 	case errors.Is(err, distlock.ErrNotAcquired), errors.Is(err, distlock.ErrOvertaken) && !errors.Is(err, distlock.ErrUnavailable):
 		return r.conflict(err)
 	}

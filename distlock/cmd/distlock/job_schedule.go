@@ -15,6 +15,7 @@ import (
 	"github.com/robfig/cron/v3"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 // An interval is the flag --once-per: "hour", "day", "week", "month", or a duration that divides
@@ -145,5 +146,5 @@ func scheduleZone() (*time.Location, error) {
 			return zone, nil
 		}
 	}
-	return nil, fmt.Errorf("the time zone %s is not known; CRON_TZ or TZ must be a name such as Europe/Berlin", quoteName(name))
+	return nil, fmt.Errorf("the time zone %s is not known; CRON_TZ or TZ must be a name such as Europe/Berlin", output.QuoteName(name))
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
 )
 
 // yearly returns an expression whose slot does not change during a test.
@@ -17,7 +18,7 @@ func yearly() string { return fmt.Sprintf("0 0 1 %d *", time.Now().AddDate(0, 0,
 // A job through its life: it fails, runs out of attempts, is forced, checked and reset.
 func TestJobCommands(t *testing.T) {
 	t.Parallel()
-	url := fileURL(t.TempDir())
+	url := backend.FileURL(t.TempDir())
 	job := func(flags ...string) []string {
 		return append(append([]string{"run", "--schedule", yearly(), "--attempts", "2"}, flags...), "report", "--", self(t))
 	}
@@ -70,7 +71,7 @@ func TestJobUsage(t *testing.T) {
 		"neither --check nor --reset":   {"jobs", "--history", "--check", "a"},
 		"needs the NAME":                {"jobs", "--reset"},
 	} {
-		if _, errs := runTool(t, fileURL(t.TempDir()), 64, args...); !strings.Contains(errs, want) {
+		if _, errs := runTool(t, backend.FileURL(t.TempDir()), 64, args...); !strings.Contains(errs, want) {
 			t.Errorf("distlock %q says %q, want %q", args, errs, want)
 		}
 	}

@@ -1,19 +1,19 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 // jobsCommand has the flags of distlock jobs.
@@ -23,7 +23,7 @@ type jobsCommand struct {
 	backend                       string // its name, for messages
 }
 
-func newJobs(backend *string) *cobra.Command {
+func newJobs(flag *string) *cobra.Command {
 	c := &jobsCommand{timeout: 30 * time.Second}
 	cmd := &cobra.Command{
 		Use:   "jobs [NAME...]",
@@ -67,14 +67,14 @@ Exit codes:
 			}
 			return nil
 		},
-		ValidArgsFunction: completeJobs(backend),
+		ValidArgsFunction: completeJobs(flag),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			ctx, cancel := context.WithTimeoutCause(cmd.Context(), c.timeout, fmt.Errorf("--timeout %v", c.timeout))
 			defer cancel()
-			return withProvider(ctx, *backend, func(p distlock.Provider) error {
-				where := locate(*backend, p)
-				if c.backend = where.String(); where.missingDir != "" {
-					where.announce(c.asJSON)
+			return backend.With(ctx, *flag, func(p distlock.Provider) error {
+				where := backend.Locate(*flag, p)
+				if c.backend = where.String(); where.MissingDir != "" {
+					where.Announce(ctx, false, c.asJSON)
 				}
 				if c.reset {
 					return c.resetJobs(ctx, p, names)
@@ -104,15 +104,15 @@ func (c *jobsCommand) resetJobs(ctx context.Context, p distlock.Provider, names 
 			return err
 		}
 		if status.State == distlock.JobNeverRun {
-			fmt.Printf("%s has never run on %s; there is nothing to reset\n", quoteName(name), c.backend)
+			fmt.Printf("%s has never run on %s; there is nothing to reset\n", output.QuoteName(name), c.backend)
 			continue
 		}
 		if err := job.Reset(ctx); errors.Is(err, distlock.ErrNotAcquired) {
-			return &exitError{code: codeBusy, err: err}
+			return &exit.Error{Code: exit.Busy, Err: err}
 		} else if err != nil {
 			return err
 		}
-		fmt.Printf("%s was reset; its next start runs it\n", quoteName(name))
+		fmt.Printf("%s was reset; its next start runs it\n", output.QuoteName(name))
 	}
 	return nil
 }
@@ -122,9 +122,9 @@ func (c *jobsCommand) show(ctx context.Context, p distlock.Provider, names []str
 	switch {
 	case err != nil:
 	case c.asJSON:
-		err = printIndented(append([]distlock.JobStatus{}, all...))
+		err = output.PrintJSON(append([]distlock.JobStatus{}, all...))
 	case len(all) > 0:
-		err = printJobs(os.Stdout, all, time.Now())
+		err = output.PrintJobs(os.Stdout, all, time.Now())
 	case !c.check:
 		fmt.Fprintln(os.Stderr, "distlock: no job has run on "+c.backend)
 	}
@@ -132,16 +132,16 @@ func (c *jobsCommand) show(ctx context.Context, p distlock.Provider, names []str
 		return err
 	}
 	if len(all) == 0 { // A monitor that reads the wrong backend must not report success.
-		return &exitError{code: 1, err: errors.New("no job has run on " + c.backend)}
+		return &exit.Error{Code: 1, Err: errors.New("no job has run on " + c.backend)}
 	}
 	var problems []string
 	for _, s := range all {
 		if !s.Healthy() {
-			problems = append(problems, quoteName(s.Name)+": "+s.Problem())
+			problems = append(problems, output.QuoteName(s.Name)+": "+s.Problem())
 		}
 	}
 	if len(problems) > 0 {
-		return &exitError{code: 1, err: fmt.Errorf("%s (backend %s)", strings.Join(problems, "; "), c.backend)}
+		return &exit.Error{Code: 1, Err: fmt.Errorf("%s (backend %s)", strings.Join(problems, "; "), c.backend)}
 	}
 	return nil
 }
@@ -152,28 +152,12 @@ func (c *jobsCommand) showHistory(ctx context.Context, p distlock.Provider, name
 	case err != nil:
 		return err
 	case c.asJSON:
-		return printIndented(append([]distlock.JobRun{}, runs...))
+		return output.PrintJSON(append([]distlock.JobRun{}, runs...))
 	case len(runs) == 0:
-		fmt.Fprintf(os.Stderr, "distlock: no attempt of %s is recorded on %s\n", quoteName(name), c.backend)
+		fmt.Fprintf(os.Stderr, "distlock: no attempt of %s is recorded on %s\n", output.QuoteName(name), c.backend)
 		return nil
 	}
-	t := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "SLOT\tSTARTED\tHOST\tDURATION\tATTEMPT\tOUTCOME\tCAUSE")
-	for _, run := range runs {
-		fmt.Fprintf(t, "%s\t%s\t%s\n", runColumns(run, time.Now()), printable(string(run.Outcome)), cmp.Or(printable(run.Error), "-"))
-	}
-	return t.Flush()
-}
-
-// runColumns returns the slot, start, host, duration and attempt of a run, with tabs between them.
-func runColumns(run distlock.JobRun, now time.Time) string {
-	duration := "-"
-	if !run.End.IsZero() {
-		duration = age(run.Start, run.End)
-	} else if run.Outcome == distlock.JobRunning {
-		duration = age(run.Start, now)
-	}
-	return fmt.Sprintf("%s\t%s\t%s\t%s\t%d", localTime(run.Slot), localTime(run.Start), cmp.Or(printable(run.Owner.Host), "-"), duration, run.Attempt)
+	return output.PrintHistory(os.Stdout, runs, time.Now())
 }
 
 // readJobs returns the status of the named jobs, or of all if there are no names.
@@ -189,53 +173,4 @@ func readJobs(ctx context.Context, p distlock.Provider, names []string) (all []d
 		all = append(all, status)
 	}
 	return all, nil
-}
-
-// printJobs prints a line for each job, with times in the local zone.
-func printJobs(w io.Writer, all []distlock.JobStatus, now time.Time) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "NAME\tSLOT\tSTARTED\tHOST\tDURATION\tATTEMPT\tLAST SUCCESS\tRESULT")
-	for _, s := range all {
-		columns := localTime(s.Done) + "\t-\t-\t-\t-"
-		if s.LastRun != nil {
-			columns = runColumns(*s.LastRun, now)
-		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", quoteName(s.Name), columns, localTime(s.LastSuccess), jobResult(s))
-	}
-	return t.Flush()
-}
-
-// printLastRun prints the last run of the job of that name, for distlock inspect. It prints nothing
-// if the lock is not a job's, or if its value cannot be read.
-func printLastRun(ctx context.Context, w io.Writer, locks distlock.LockProvider, name string) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	s, err := distlock.NewJob(locks, name, nil, nil).Status(ctx)
-	switch run := s.LastRun; {
-	case err != nil || s.State == distlock.JobNeverRun:
-	case run == nil:
-		fmt.Fprintf(w, "last run: for %s: %s\n", localTime(s.Done), jobResult(s))
-	default:
-		fmt.Fprintf(w, "last run: for %s, attempt %d, started at %s by %s: %s\n",
-			localTime(run.Slot), run.Attempt, localTime(run.Start), run.Owner, jobResult(s))
-	}
-}
-
-// jobResult returns the state of a job, and what is wrong with the job.
-func jobResult(s distlock.JobStatus) string {
-	problem := printable(s.Problem())
-	switch {
-	case problem == "":
-		return string(s.State)
-	case s.State == distlock.JobSucceeded, s.State == distlock.JobRunning:
-		return string(s.State) + ", " + problem
-	}
-	return problem
-}
-
-func localTime(t time.Time) string {
-	if t.IsZero() {
-		return "-"
-	}
-	return t.Local().Format(time.DateTime)
 }

@@ -39,15 +39,25 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"syscall"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
+// commonExitCodes ends the list of exit codes in the help of a subcommand.
+const commonExitCodes = `  64   the command line or the URL is invalid
+  69   the backend cannot be used
+  70   any other error`
+
 func main() {
-	if runAsGuard(os.Args) {
+	if child.RunAsGuard(os.Args) {
 		return
 	}
 	redis.SetLogger(discardLog{})
@@ -56,16 +66,16 @@ func main() {
 	if err == nil {
 		return
 	}
-	text := message(err)
+	text := output.Message(err)
 	aboutBackend := !errors.Is(err, distlock.ErrInvalid) || errors.Is(err, distlock.ErrUnavailable)
 	if e, ok := errors.AsType[*distlock.Error](err); ok && e.Op != "open" && aboutBackend { // Errors of Open have the URL.
 		end := strings.IndexByte(text+"\n", '\n') // of the first line
-		text = text[:end] + " (backend " + backendName(root.Flag("backend").Value.String()) + ")" + text[end:]
+		text = text[:end] + " (backend " + backend.Name(root.Flag("backend").Value.String()) + ")" + text[end:]
 	}
-	if text != "" {
+	if e, ok := errors.AsType[*exit.Error](err); !ok || e.Err != nil {
 		fmt.Fprintln(os.Stderr, text)
 	}
-	exit(err)
+	exit.With(err)
 }
 
 // newRoot returns the root command with its subcommands.
@@ -95,19 +105,19 @@ see its command lines. distlock doctor checks a backend.`,
 		Args:          cobra.NoArgs,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	var backend string
-	root.PersistentFlags().StringVar(&backend, "backend", "", "`URL` of the backend (default $DISTLOCK_URL, or local files)")
+	var flag string
+	root.PersistentFlags().StringVar(&flag, "backend", "", "`URL` of the backend (default $DISTLOCK_URL, or local files)")
 	root.SetFlagErrorFunc(usageError)
 	root.SetVersionTemplate("distlock {{.Version}}\n")
-	root.AddCommand(newRun(&backend), newJobs(&backend), newList(&backend), newInspect(&backend), newBreak(&backend), newDoctor(&backend), newGC(&backend), newVersion())
+	root.AddCommand(newRun(&flag), newJobs(&flag), newList(&flag), newInspect(&flag), newBreak(&flag), newDoctor(&flag), newGC(&flag), newVersion())
 	for _, cmd := range append(root.Commands(), root) {
 		checkArgs(cmd)
 		if cmd != root && cmd.Name() != "version" {
-			cmd.PersistentPreRun = warnOfEmptyBackend
+			cmd.PersistentPreRun = prepareCommand
 		}
 		switch cmd.Name() {
 		case "run", "ls", "inspect", "break":
-			cmd.ValidArgsFunction = completeNames(&backend)
+			cmd.ValidArgsFunction = completeNames(&flag)
 		}
 	}
 	return root
@@ -126,33 +136,7 @@ func checkArgs(cmd *cobra.Command) {
 
 // usageError adds to an error in the command line where to find help.
 func usageError(cmd *cobra.Command, err error) error {
-	return &exitError{code: codeUsage, err: fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())}
-}
-
-// usage returns an error in the command line.
-func usage(format string, args ...any) error {
-	return &exitError{code: codeUsage, err: fmt.Errorf(format, args...)}
-}
-
-// message returns the text to print for an error: one line, unless its fix has several. The errors of the
-// library already begin with the name of the program.
-func message(err error) string {
-	text := printable(strings.ReplaceAll(err.Error(), "\n", "; "))
-	if strings.Contains(distlock.Explain(err).Fix, "\n") {
-		text = printableLines(err.Error(), "")
-	}
-	if text == "" || strings.HasPrefix(text, "distlock: ") {
-		return text
-	}
-	return "distlock: " + text
-}
-
-// withoutOp returns the cause of an error of the library, without its operation and the lock's name or the URL.
-func withoutOp(err error) error {
-	if e, ok := err.(*distlock.Error); ok { //nolint:errorlint // What wraps it has more to say.
-		return e.Err
-	}
-	return err
+	return &exit.Error{Code: exit.Usage, Err: fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())}
 }
 
 // discardLog keeps the Redis driver from logging the errors that it also returns.
@@ -160,3 +144,26 @@ type discardLog struct{}
 
 // Printf implements the driver's logger.
 func (discardLog) Printf(context.Context, string, ...any) {}
+
+// prepareCommand runs before each command that uses a backend.
+func prepareCommand(cmd *cobra.Command, _ []string) {
+	warnOfEmptyBackend(cmd)
+	if os.Getpid() == 1 && cmd.Name() != "run" { // No signal ends process 1 by itself. run catches them anyway.
+		signals := child.CatchSignals()
+		go func() { exit.With(exit.BySignal((<-signals).(syscall.Signal))) }()
+	}
+}
+
+// warnOfEmptyBackend reports an unset shell variable in the place of the URL. With the default
+// backend, local files, every host would run the job that only one should run.
+func warnOfEmptyBackend(cmd *cobra.Command) {
+	const local = "so the locks are local files, which exclude nobody on other machines; give it a URL,"
+	flag := cmd.Flag("backend")
+	switch env, set := os.LookupEnv("DISTLOCK_URL"); {
+	case flag.Value.String() != "" || env != "":
+	case flag.Changed:
+		output.Warnf("--backend is empty, %s or leave it out", local)
+	case set:
+		output.Warnf("DISTLOCK_URL is set but empty, %s or unset it", local)
+	}
+}

@@ -13,12 +13,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child"
 )
 
 // The test binary is also the tool, and the commands that the tool runs: its first argument selects
 // the role or, for the guard, its program name does.
 func TestMain(m *testing.M) {
-	if runAsGuard(os.Args) {
+	if child.RunAsGuard(os.Args) {
 		return
 	}
 	if len(os.Args) > 1 {
@@ -102,7 +105,7 @@ type tool struct {
 // newLockDir returns the URL of a directory of locks for one test.
 func newLockDir(t *testing.T) string {
 	t.Helper()
-	return fileURL(tempDir(t))
+	return backend.FileURL(tempDir(t))
 }
 
 // tempDir is t.TempDir, except that its removal may fail: Wine 8 cannot delete

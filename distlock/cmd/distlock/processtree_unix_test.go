@@ -3,6 +3,7 @@
 package main
 
 import (
+	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -13,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
 )
 
 func becomeRoot() error { return syscall.Setuid(0) }
@@ -37,7 +40,7 @@ func TestNothingRunsBesideTheNextHolder(t *testing.T) {
 					t.Skip("only Linux lets distlock inherit an orphan")
 				}
 				dir := tempDir(t)
-				x := start(t, fileURL(dir), "run", "a", "--", "sh", "-c", way.script, self(t))
+				x := start(t, backend.FileURL(dir), "run", "a", "--", "sh", "-c", way.script, self(t))
 				pid := pids(t, x)[0]
 				defer func() { _ = syscall.Kill(pid, syscall.SIGKILL) }()
 				end.do(x, dir)
@@ -46,7 +49,7 @@ func TestNothingRunsBesideTheNextHolder(t *testing.T) {
 				} else if syscall.Kill(pid, 0) == nil && !zombie(pid) {
 					t.Error("distlock ended before what the command had started")
 				}
-				assertFree(t, fileURL(dir))
+				assertFree(t, backend.FileURL(dir))
 			})
 		}
 	}
@@ -56,7 +59,7 @@ func TestNothingRunsBesideTheNextHolder(t *testing.T) {
 // distlock, but is neither signalled nor waited for.
 func TestEarlierChildrenAreLeftAlone(t *testing.T) {
 	dir := tempDir(t)
-	inner := prepare(t, fileURL(dir), "run", "a", "--", "sh", "-c", "echo started; exec sleep 1000")
+	inner := prepare(t, backend.FileURL(dir), "run", "a", "--", "sh", "-c", "echo started; exec sleep 1000")
 	cmd := exec.Command("sh", append([]string{"-c", `sleep 1000 <&- >&- 2>&- & echo $!; exec "$@"`, "sh"}, inner.Args...)...)
 	cmd.Env = inner.Env
 	x := launch(t, cmd)
@@ -137,7 +140,7 @@ func TestWhatCannotBeEnded(t *testing.T) {
 	binary := filepath.Join(dir, "tool")
 	copyFile(t, self(t), binary)
 	run := func(args ...string) *tool {
-		cmd := prepare(t, fileURL(locks), args...)
+		cmd := prepare(t, backend.FileURL(locks), args...)
 		cmd.Path, cmd.SysProcAttr, cmd.Dir = binary, nobody, "/"
 		return launch(t, cmd)
 	}
@@ -159,7 +162,7 @@ func TestWhatCannotBeEnded(t *testing.T) {
 // The program may be removed or replaced while it waits, as by an upgrade.
 func TestProgramIsReplacedDuringTheWait(t *testing.T) {
 	dir := tempDir(t)
-	url, program := fileURL(filepath.Join(dir, "locks")), filepath.Join(dir, "tool")
+	url, program := backend.FileURL(filepath.Join(dir, "locks")), filepath.Join(dir, "tool")
 	for _, replaced := range []bool{false, true} {
 		copyFile(t, self(t), program)
 		holder := start(t, url, "run", "a", "--", self(t), asHolder)
@@ -183,22 +186,6 @@ func TestProgramIsReplacedDuringTheWait(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-}
-
-// In a container distlock may be process 1, and inherit the orphans of others: they must not
-// remain as zombies.
-func TestOrphansOfAContainerAreReaped(t *testing.T) {
-	container := []string{"unshare", "--pid", "--fork", "--mount-proc", "--kill-child"}
-	if err := exec.Command(container[0], append(container[1:], "true")...).Run(); err != nil {
-		t.Skip("no container can be made here:", err)
-	}
-	const script = `orphan=$(sh -c 'true & echo $!'); while [ -d /proc/$orphan ]; do sleep 0.01; done; echo gone`
-	inner := prepare(t, newLockDir(t), "run", "a", "--", "sh", "-c", script)
-	cmd := exec.Command(container[0], append(container[1:], inner.Args...)...)
-	cmd.Env = inner.Env
-	x := launch(t, cmd)
-	x.expect(x.out, "gone")
-	x.wait(0)
 }
 
 func copyFile(t *testing.T, from, to string) {
@@ -282,4 +269,47 @@ func TestFailedJobLeavesNoWorkers(t *testing.T) {
 			}
 		})
 	}
+}
+
+// startAsProcessOne starts distlock as the first process of a container.
+func startAsProcessOne(t *testing.T, args ...string) *tool {
+	t.Helper()
+	container := []string{"unshare", "--pid", "--fork", "--mount-proc", "--kill-child"}
+	if err := exec.Command(container[0], append(container[1:], "true")...).Run(); err != nil {
+		t.Skip("no container can be made here:", err)
+	}
+	inner := prepare(t, newLockDir(t), args...)
+	cmd := exec.Command(container[0], append(container[1:], inner.Args...)...)
+	cmd.Env = inner.Env
+	return launch(t, cmd)
+}
+
+// In a container distlock may be process 1, and inherit the orphans of others: they must not
+// remain as zombies.
+func TestOrphansOfAContainerAreReaped(t *testing.T) {
+	const script = `orphan=$(sh -c 'true & echo $!'); while [ -d /proc/$orphan ]; do sleep 0.01; done; echo gone`
+	x := startAsProcessOne(t, "run", "a", "--", "sh", "-c", script)
+	x.expect(x.out, "gone")
+	x.wait(0)
+}
+
+// Process 1 cannot die of a signal, so its exit code must name the signal.
+func TestSignalGivesTheExitCodeOfProcessOne(t *testing.T) {
+	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGHUP, syscall.SIGKILL} {
+		startAsProcessOne(t, "run", "a", "--", "sh", "-c", fmt.Sprintf("kill -%d $$", sig)).wait(128 + int(sig))
+	}
+	x := startAsProcessOne(t, "ls", "--watch", "--json")
+	x.expect(x.out, "[]")
+	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", x.cmd.Process.Pid))
+	if err != nil {
+		t.Skip("this kernel does not list the children of a process:", err)
+	}
+	pid, err := strconv.Atoi(strings.TrimSpace(string(children)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
+		t.Fatal(err)
+	}
+	x.wait(128 + int(syscall.SIGTERM))
 }

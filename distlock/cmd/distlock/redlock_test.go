@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core/locktest"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 )
 
 // TestRedLockWithAServerDown has one of three servers down from the beginning: a
@@ -29,7 +30,7 @@ func TestRedLockWithAServerDown(t *testing.T) {
 
 	first := start(t, "", "run", "--backend", url, "a", "--", self(t), asHolder)
 	before, _ := first.holding()
-	runTool(t, url, codeBusy, "run", "--try", "a", "--", self(t), asPrinter)
+	runTool(t, url, exit.Busy, "run", "--try", "a", "--", self(t), asPrinter)
 	second := start(t, url, "run", "-q", "a", "--", self(t), asHolder)
 	out, _ := runTool(t, url, 0, "inspect", "a")
 	if want := fmt.Sprint(first.cmd.Process.Pid); !strings.Contains(out, want) {

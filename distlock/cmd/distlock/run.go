@@ -17,6 +17,10 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock-go/file"
 )
 
@@ -33,7 +37,7 @@ type runCommand struct {
 	timeout   time.Duration // 0: none
 	maxTime   time.Duration // 0: none
 	killAfter time.Duration
-	onLost    onLost
+	onLost    child.OnLost
 	busyCode  int
 	quiet     bool
 	jobFlags
@@ -42,8 +46,8 @@ type runCommand struct {
 	reached bool // the backend has replied to a read
 }
 
-func newRun(backend *string) *cobra.Command {
-	r := &runCommand{onLost: killOnLoss, busyCode: codeBusy}
+func newRun(flag *string) *cobra.Command {
+	r := &runCommand{onLost: child.KillOnLoss, busyCode: exit.Busy}
 	cmd := &cobra.Command{
 		Use:   "run [flags] NAME -- COMMAND [ARG...]",
 		Short: "Run a command while holding a lock",
@@ -106,7 +110,7 @@ The exit code is that of COMMAND, or 128+N if signal N ended it, or one of these
   distlock run --exclusive data -- ./migrate.sh`,
 		Args: func(cmd *cobra.Command, args []string) error { return r.parse(cmd, args) },
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r.backend = *backend
+			r.backend = *flag
 			return r.run(cmd.Context())
 		},
 	}
@@ -120,8 +124,8 @@ The exit code is that of COMMAND, or 128+N if signal N ended it, or one of these
 	f.BoolVar(&r.exclusive, "exclusive", false, "hold the reader-writer lock NAME for writing, alone")
 	f.IntVar(&r.permits, "semaphore", 0, "hold one of `N` permits of the semaphore NAME")
 	r.register(cmd)
-	choiceFlag(cmd, &r.onLost, "on-lost", "what to do when the lock is lost: kill the command, signal it (SIGTERM), or warn", killOnLoss, signalOnLoss, warnOnLoss)
-	f.IntVar(&r.busyCode, "conflict-exit-code", codeBusy, "exit `CODE` if the lock is held elsewhere")
+	choiceFlag(cmd, &r.onLost, "on-lost", "what to do when the lock is lost: kill the command, signal it (SIGTERM), or warn", child.KillOnLoss, child.SignalOnLoss, child.WarnOnLoss)
+	f.IntVar(&r.busyCode, "conflict-exit-code", exit.Busy, "exit `CODE` if the lock is held elsewhere")
 	f.BoolVarP(&r.quiet, "quiet", "q", false, "print nothing when the lock is held elsewhere, or the job is already done for a start on time")
 	return cmd
 }
@@ -133,9 +137,9 @@ func (r *runCommand) parse(cmd *cobra.Command, args []string) error {
 	case len(args) == 0:
 		return errors.New("the NAME of the lock is missing")
 	case dash < 0 && len(args) == 1 || dash == len(args):
-		return fmt.Errorf("the COMMAND is missing: distlock run %s -- COMMAND", quoteName(args[0]))
+		return fmt.Errorf("the COMMAND is missing: distlock run %s -- COMMAND", output.QuoteName(args[0]))
 	case dash < 0:
-		return fmt.Errorf(`there must be "--" before the command, as in: distlock run %s -- %s`, quoteName(args[0]), quoteName(args[1]))
+		return fmt.Errorf(`there must be "--" before the command, as in: distlock run %s -- %s`, output.QuoteName(args[0]), output.QuoteName(args[1]))
 	case dash != 1:
 		return fmt.Errorf(`there must be one NAME before "--", not %d`, dash)
 	case r.shared && r.exclusive, given("semaphore") && (r.shared || r.exclusive):
@@ -172,9 +176,9 @@ func (r *runCommand) run(ctx context.Context) error {
 	})
 	path, err := exec.LookPath(r.argv[0])
 	if err != nil {
-		return cannotRun(r.argv[0], err)
+		return child.CannotRun(r.argv[0], err)
 	}
-	signals := catchSignals()
+	signals := child.CatchSignals()
 	r.started = time.Now()
 	if r.schedule != nil {
 		return r.runJob(ctx, path, signals)
@@ -185,15 +189,15 @@ func (r *runCommand) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() { warn(p.Close()) }()
+	defer func() { output.Warn(p.Close()) }()
 	waiting, cancel := r.withTimeout(ctx, r.remaining(time.Since(r.started)))
 	defer cancel()
 	h, err := r.acquire(waiting, p, signals)
 	if err != nil {
 		return err
 	}
-	child, ended := r.runChild(path, h, signals)
-	return r.outcome(child, ended, h.Release(ctx))
+	c, ended := r.runChild(path, h, signals)
+	return r.outcome(c, ended, h.Release(ctx))
 }
 
 // remaining returns what is left of --timeout for the lock after spent was used to open the
@@ -213,34 +217,34 @@ func (r *runCommand) withTimeout(ctx context.Context, d time.Duration) (context.
 }
 
 // runChild runs the command, and returns the error that makes distlock exit as the command did.
-func (r *runCommand) runChild(path string, h distlock.Handle, signals chan os.Signal) (*child, error) {
-	c := &child{
-		cmd:     &exec.Cmd{Path: path, Args: r.argv, Env: r.environment(h), Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr},
-		hold:    h,
-		onLost:  r.onLost,
-		signals: signals,
+func (r *runCommand) runChild(path string, h distlock.Handle, signals chan os.Signal) (*child.Process, error) {
+	c := &child.Process{
+		Cmd:     &exec.Cmd{Path: path, Args: r.argv, Env: r.environment(h), Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr},
+		Hold:    h,
+		OnLost:  r.onLost,
+		Signals: signals,
 
-		maxTime: r.maxTime, killAfter: r.killAfter, isJob: r.schedule != nil,
+		MaxTime: r.maxTime, KillAfter: r.killAfter, IsJob: r.schedule != nil,
 	}
-	return c, c.run()
+	return c, c.Run()
 }
 
 // outcome returns the error with which distlock exits, from the result of the command and that
 // of the release.
-func (r *runCommand) outcome(child *child, ended, released error) error {
-	if child.survivors != "" {
-		return &exitError{code: codeSurvivors, err: fmt.Errorf(
-			"%s could not be ended, and may run at the same time as the next holder of %s", child.survivors, quoteName(r.name))}
+func (r *runCommand) outcome(c *child.Process, ended, released error) error {
+	if c.Survivors != "" {
+		return &exit.Error{Code: exit.Survivors, Err: fmt.Errorf(
+			"%s could not be ended, and may run at the same time as the next holder of %s", c.Survivors, output.QuoteName(r.name))}
 	}
 	if !errors.Is(released, distlock.ErrLost) {
-		warn(released)
+		output.Warn(released)
 		return ended
 	}
-	child.reportLoss(released, true)
-	if r.onLost == warnOnLoss {
+	c.ReportLoss(released, true)
+	if r.onLost == child.WarnOnLoss {
 		return ended
 	}
-	return &exitError{code: codeLost}
+	return &exit.Error{Code: exit.Lost}
 }
 
 // open opens the backend, and retries the errors that the run outlasts. A signal that arrives
@@ -249,7 +253,7 @@ func (r *runCommand) outcome(child *child, ended, released error) error {
 // has ended.
 func (r *runCommand) open(ctx context.Context, signals <-chan os.Signal) (distlock.Provider, error) {
 	var p distlock.Provider
-	target, err := backendURL(r.backend)
+	target, err := backend.URL(r.backend)
 	if err != nil {
 		return nil, err
 	}
@@ -258,12 +262,12 @@ func (r *runCommand) open(ctx context.Context, signals <-chan os.Signal) (distlo
 		defer close(opened)
 		retry := driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
 		for first := true; ; first = false {
-			p, err = open(ctx, withoutCreate(target), filepath.Base(r.argv[0]), distlock.ObserverFunc(r.observe))
+			p, err = backend.Open(ctx, backend.WithoutCreate(target), filepath.Base(r.argv[0]), distlock.ObserverFunc(r.observe))
 			if !r.outlasts(err) || ctx.Err() != nil {
 				return
 			}
 			if first {
-				fmt.Fprintln(os.Stderr, outageMessage(backendName(r.backend), err))
+				fmt.Fprintln(os.Stderr, output.OutageMessage(backend.Name(r.backend), err))
 			}
 			if driver.Sleep(ctx, retry.Next()) != nil {
 				return
@@ -278,10 +282,10 @@ func (r *runCommand) open(ctx context.Context, signals <-chan os.Signal) (distlo
 		case <-opened: // The error of Open is more informative.
 			return p, err
 		case <-time.After(100 * time.Millisecond):
-			return nil, &exitError{code: codeUnavailable, err: fmt.Errorf("the backend %s did not reply: %w", backendName(r.backend), context.Cause(ctx))}
+			return nil, &exit.Error{Code: exit.Unavailable, Err: fmt.Errorf("the backend %s did not reply: %w", backend.Name(r.backend), context.Cause(ctx))}
 		}
 	case sig := <-signals:
-		return nil, exitBySignal(sig.(syscall.Signal))
+		return nil, exit.BySignal(sig.(syscall.Signal))
 	}
 }
 
@@ -304,10 +308,10 @@ type outageKey struct{}
 // outage during a read, and what happens to a job.
 func (r *runCommand) observe(ctx context.Context, e distlock.Event) {
 	if e.Type == distlock.EventLimitMismatch {
-		warn(fmt.Errorf("--semaphore %d of %s: %w; give the same number everywhere", r.permits, quoteName(r.name), e.Err))
+		output.Warnf("--semaphore %d of %s: %w; give the same number everywhere", r.permits, output.QuoteName(r.name), e.Err)
 	}
 	if errors.Is(e.Err, file.ErrLocalLocks) {
-		warn(e.Err)
+		output.Warn(e.Err)
 	}
 	if report, ok := ctx.Value(outageKey{}).(func(error)); ok && e.Type == distlock.EventWaiting {
 		report(e.Err)
@@ -337,11 +341,12 @@ func (r *runCommand) environment(h distlock.Handle) []string {
 // then the program, as if it had not been caught; the place in the queue, or a
 // lock that was granted at that very moment, is released first.
 func (r *runCommand) acquire(ctx context.Context, p distlock.Provider, signals <-chan os.Signal) (distlock.Handle, error) {
-	ctx, stopListening := cancelOnSignal(ctx, signals)
+	ctx, cancel := context.WithCancel(ctx) // The caller ends the parent.
+	stopListening := exit.OnSignal(signals, cancel)
 	h, err := r.tryThenWait(ctx, p)
 	if interrupted := stopListening(); interrupted != nil {
 		if err == nil {
-			warn(h.Release(context.WithoutCancel(ctx)))
+			output.Warn(h.Release(context.WithoutCancel(ctx)))
 		}
 		return nil, interrupted
 	}
@@ -356,7 +361,7 @@ func (r *runCommand) conflict(err error) error {
 	if r.quiet {
 		err = nil
 	}
-	return &exitError{code: r.busyCode, err: err}
+	return &exit.Error{Code: r.busyCode, Err: err}
 }
 
 // tryThenWait tries once, to learn without delay whether the lock is held, and then waits. It also
@@ -378,8 +383,8 @@ func (r *runCommand) tryThenWait(ctx context.Context, p distlock.Provider) (dist
 			return nil, err
 		}
 	}
-	notice := &waitNotice{out: os.Stderr, provider: p, backend: backendName(r.backend), name: r.name, kind: kind, quiet: r.quiet}
-	defer notice.start(err)()
+	notice := &output.WaitNotice{Provider: p, Backend: backend.Name(r.backend), Name: r.name, Kind: kind, Quiet: r.quiet}
+	defer notice.Start(err)()
 	return lock.Acquire(ctx)
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core/locktest"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
 )
 
 func TestRunEndsAsTheCommandDoes(t *testing.T) {
@@ -157,7 +158,7 @@ func TestSemaphoreAdmitsItsLimit(t *testing.T) {
 // the lock is held; nothing is run, and nothing stays held.
 func TestRunRefusesBadInput(t *testing.T) {
 	dir := tempDir(t)
-	url := fileURL(dir)
+	url := backend.FileURL(dir)
 	holder := start(t, url, "run", "a", "--", self(t), asHolder)
 	holder.holding()
 
@@ -202,7 +203,7 @@ func TestRunRefusesBadInput(t *testing.T) {
 		{append(run("--backend", "\"\"\n", "a"), ok...), 64, "the URL of the backend is empty"},
 		{append(run("--backend", " 'MEM:'", "a"), ok...), 64, "whose locks exclude nobody outside this process"},
 		{append(run("--backend", "/var/locks", "a"), ok...), 64, "a directory is written file:///directory"},
-		{append(run("--backend", fileURL(plain), "a"), ok...), 69, "not a directory"},
+		{append(run("--backend", backend.FileURL(plain), "a"), ok...), 69, "not a directory"},
 		{append(run("--backend", "postgres://u:hunter2@"+locktest.Refusing(t)+"/db", "a"), ok...), 69, "refused"},
 		{append(run("--backend", "redis://u:hunter2@"+locktest.Refusing(t)+"/0", "a"), ok...), 69, "refused"},
 		{[]string{"ls", "--backend", "postgres://u:hunter2@" + locktest.Refusing(t) + "/db"}, 69, "refused"},
@@ -254,7 +255,7 @@ func TestDefaultBackend(t *testing.T) {
 
 	// It leaves the choice to the variable.
 	cmd = prepare(t, "", "run", "--backend", "", "--try", "a", "--", self(t), asExit, "0")
-	cmd.Env = slices.Concat(env, []string{"DISTLOCK_URL=" + fileURL(tempDir(t))})
+	cmd.Env = slices.Concat(env, []string{"DISTLOCK_URL=" + backend.FileURL(tempDir(t))})
 	launch(t, cmd).wait(0)
 
 	found := 0
@@ -285,7 +286,7 @@ func TestRunDoesNotCreateTheTokenSequence(t *testing.T) {
 		"file:///var/lib/locks":                   "file:///var/lib/locks",
 		"postgres://u:p@h/db?password=a%zz&x=y#z": "postgres://u:p@h/db?password=a%zz&x=y#z",
 	} {
-		if got := withoutCreate(target); got != want {
+		if got := backend.WithoutCreate(target); got != want {
 			t.Errorf("%s becomes %s, want %s", target, got, want)
 		}
 	}
@@ -300,5 +301,20 @@ func TestTimeoutIsCountedOnce(t *testing.T) {
 		if got := (&runCommand{timeout: c.timeout}).remaining(c.spent); got != c.want {
 			t.Errorf("of %v, %v is left after %v; want %v", c.timeout, got, c.spent, c.want)
 		}
+	}
+}
+
+// Names that contain the name of an option appear in messages as the user gave them, after one prefix.
+func TestMessagesKeepNames(t *testing.T) {
+	url := newLockDir(t)
+	holder := start(t, url, "run", "UpdatePollIntervals", "--", self(t), asHolder)
+	holder.holding()
+	_, errs := runTool(t, url, 1, "run", "--try", "UpdatePollIntervals", "--", self(t), asExit, "0")
+	if !strings.HasPrefix(errs, `distlock: acquire "UpdatePollIntervals": held by `) {
+		t.Errorf("for a lock that is held, run says %q", errs)
+	}
+	holder.release()
+	if _, errs := runTool(t, url, 127, "run", "a", "--", "./SyncNoCreate.sh"); !strings.HasPrefix(errs, "distlock: ./SyncNoCreate.sh") {
+		t.Errorf("for a missing command, run says %q", errs)
 	}
 }

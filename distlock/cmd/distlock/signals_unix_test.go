@@ -18,6 +18,9 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 )
 
 // shell starts distlock run a with a shell script.
@@ -230,12 +233,12 @@ func TestCommandThatLeavesItsGroup(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := tempDir(t)
-			x := start(t, fileURL(dir), "run", "a", "--", self(t), asLeaver)
+			x := start(t, backend.FileURL(dir), "run", "a", "--", self(t), asLeaver)
 			pid := pids(t, x)[0]
 			defer func() { _ = syscall.Kill(pid, syscall.SIGKILL) }()
 			test(x, dir)
 			awaitExit(t, pid)
-			assertFree(t, fileURL(dir))
+			assertFree(t, backend.FileURL(dir))
 		})
 	}
 }
@@ -261,7 +264,7 @@ func TestLossIsHandledBeforeItIsReported(t *testing.T) {
 	<-full
 	dir := tempDir(t)
 	cmd := exec.Command(self(t), asTool, "run", "a", "--", "sh", "-c", "echo $$; exec sleep 1000")
-	cmd.Env = append(os.Environ(), "DISTLOCK_URL="+fileURL(dir))
+	cmd.Env = append(os.Environ(), "DISTLOCK_URL="+backend.FileURL(dir))
 	cmd.Stderr = write
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -331,7 +334,7 @@ func TestLostLock(t *testing.T) {
 	} {
 		t.Run(test.mode, func(t *testing.T) {
 			dir := tempDir(t)
-			x := shell(t, fileURL(dir), test.script, "--on-lost", test.mode)
+			x := shell(t, backend.FileURL(dir), test.script, "--on-lost", test.mode)
 			pids := append(pids(t, x), pids(t, x)...)
 			unlink(t, dir)
 			if line := x.expect(x.errs, `distlock: hold "a": lost: `); !strings.HasSuffix(line, test.wantText) {
@@ -347,7 +350,7 @@ func TestLostLock(t *testing.T) {
 			if more := remainingLines(x.errs); len(more) > 0 {
 				t.Errorf("distlock says more: %q", more)
 			}
-			assertFree(t, fileURL(dir))
+			assertFree(t, backend.FileURL(dir))
 		})
 	}
 }
@@ -364,16 +367,16 @@ func TestLossIsDetectedBeforeTheCommandContinues(t *testing.T) {
 // runWithLostLock runs a command that stops itself, under a lock that is lost meanwhile.
 func runWithLostLock() int {
 	signals := make(chan os.Signal, 1)
-	x := &child{
-		cmd:     exec.Command("sh", "-c", "kill -STOP $$; echo went on"),
-		hold:    lostHold{},
-		onLost:  killOnLoss,
-		signals: signals,
+	x := &child.Process{
+		Cmd:     exec.Command("sh", "-c", "kill -STOP $$; echo went on"),
+		Hold:    lostHold{},
+		OnLost:  child.KillOnLoss,
+		Signals: signals,
 	}
 	signals <- syscall.SIGCONT
-	x.cmd.Stdout = os.Stdout
-	if e, ok := errors.AsType[*exitError](x.run()); ok {
-		return e.code
+	x.Cmd.Stdout = os.Stdout
+	if e, ok := errors.AsType[*exit.Error](x.Run()); ok {
+		return e.Code
 	}
 	return 0
 }

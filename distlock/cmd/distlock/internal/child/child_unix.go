@@ -1,17 +1,19 @@
 //go:build unix
 
-package main
+package child
 
 import (
 	"cmp"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"os"
 	"os/signal"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 // A supervisor waits for the command and forwards signals to the command's process group, which
@@ -20,7 +22,7 @@ import (
 // One goroutine both waits for the command and sends all signals. So no signal is sent after the
 // wait, when the command's process ID may belong to another process.
 type supervisor struct {
-	*child
+	*Process
 	tree          processTree
 	guard         *guardProcess // or nil
 	terminal      *terminal     // or nil
@@ -32,7 +34,7 @@ type supervisor struct {
 	mustStop    bool  // the lock was lost, and the command must not continue
 	mustKill    bool  // the processes get SIGKILL
 
-	killDue <-chan time.Time // nil until killAfter has begun
+	killDue <-chan time.Time // nil until KillAfter has begun
 
 	rescan      <-chan time.Time // nil until the cleanup begins; covers exits that raise no SIGCHLD
 	cleanupFrom time.Time
@@ -48,47 +50,47 @@ const (
 	killTimeout = 10 * time.Second // how long a process may take to die after SIGKILL
 )
 
-// run starts the command in a process group of its own and waits for it. Meanwhile it forwards
-// signals, and applies --max-time and --on-lost. The error is an exitError, or nil if the command
+// Run starts the command in a process group of its own and waits for it. Meanwhile it forwards
+// signals, and applies --max-time and --on-lost. The error is an exit.Error, or nil if the command
 // succeeded.
-func (c *child) run() error {
+func (c *Process) Run() error {
 	changes := make(chan os.Signal, 1) // One SIGCHLD may stand for several.
 	signal.Notify(changes, syscall.SIGCHLD)
 	defer signal.Stop(changes)
-	others := make(chan os.Signal, 16) // Unlike c.signals, these must not end a wait for the next attempt.
+	others := make(chan os.Signal, 16) // Unlike c.Signals, these must not end a wait for the next attempt.
 	signal.Notify(others, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGWINCH, syscall.SIGTSTP, syscall.SIGCONT)
 	defer signal.Stop(others)
 	becomeSubreaper()
 
-	s := &supervisor{child: c, tree: processTree{runID: rand.Text(), inherited: inheritedProcesses(), terminated: map[string]bool{}}}
-	c.cmd.Env = append(c.cmd.Env, runIDVariable+"="+s.tree.runID)
-	if c.onLost != warnOnLoss {
+	s := &supervisor{Process: c, tree: processTree{runID: rand.Text(), inherited: inheritedProcesses(), terminated: map[string]bool{}}}
+	c.Cmd.Env = append(c.Cmd.Env, runIDVariable+"="+s.tree.runID)
+	if c.OnLost != WarnOnLoss {
 		var err error
-		if s.guard, err = startGuard(c.onLost, c.hold.Name()); err != nil {
-			warn(fmt.Errorf("cannot start the guard of the command: %w; if distlock is killed, the command continues", err))
+		if s.guard, err = startGuard(c.OnLost, c.Hold.Name()); err != nil {
+			output.Warnf("cannot start the guard of the command: %w; if distlock is killed, the command continues", err)
 		}
 		defer s.guard.stop()
 	}
 	s.tree.guard = s.guard.pid()
-	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: s.tree.guard}
-	if err := c.cmd.Start(); err != nil {
-		return cannotRun(c.cmd.Args[0], err)
+	c.Cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: s.tree.guard}
+	if err := c.Cmd.Start(); err != nil {
+		return CannotRun(c.Cmd.Args[0], err)
 	}
-	s.tree.command = c.cmd.Process.Pid
+	s.tree.command = c.Cmd.Process.Pid
 	s.tree.group = cmp.Or(s.tree.guard, s.tree.command)
 	s.guard.setCommand(s.tree.command, s.tree.runID)
 	s.terminal = openTerminal()
 	defer s.terminal.close()
 	defer s.lossMessage.Wait()
 
-	lost, guardDue, limit := c.hold.Done(), time.After(guardDelay), c.timeLimit()
+	lost, guardDue, limit := c.Hold.Done(), time.After(guardDelay), c.timeLimit()
 	for {
 		select {
 		case <-changes:
 		case <-s.rescan:
 		case <-guardDue:
 			s.guard.wake()
-		case sig := <-c.signals:
+		case sig := <-c.Signals:
 			s.forward(sig.(syscall.Signal))
 		case sig := <-others:
 			s.forward(sig.(syscall.Signal))
@@ -108,7 +110,7 @@ func (c *child) run() error {
 		switch {
 		case !s.finished():
 		case s.timedOut:
-			return s.timeoutError()
+			return s.TimeoutError()
 		default:
 			return s.result
 		}
@@ -129,15 +131,15 @@ func (s *supervisor) reap() error {
 			return os.NewSyscallError("wait4", err)
 		case pid == s.tree.guard && !status.Stopped():
 			s.tree.guard = 0
-		case pid != s.cmd.Process.Pid:
+		case pid != s.Cmd.Process.Pid:
 		case status.Stopped():
 			s.handleStop(status.StopSignal())
 		case status.Signaled():
-			s.exited, s.tree.command, s.interrupted, s.result = true, 0, true, exitBySignal(status.Signal())
+			s.exited, s.tree.command, s.interrupted, s.result = true, 0, true, exit.BySignal(status.Signal())
 		default:
 			s.exited, s.tree.command = true, 0
 			if code := status.ExitStatus(); code != 0 {
-				s.result = &exitError{code: code}
+				s.result = &exit.Error{Code: code}
 			}
 		}
 	}
@@ -152,8 +154,8 @@ func (s *supervisor) forward(sig syscall.Signal) {
 		s.resume()
 	case syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGHUP:
 		s.interrupted = s.interrupted || sig != syscall.SIGHUP // A process that ignores SIGHUP is meant to continue.
-		if s.stoppedBy == nil || sig != syscall.SIGHUP {
-			s.stoppedBy = sig
+		if s.StoppedBy == nil || sig != syscall.SIGHUP {
+			s.StoppedBy = sig
 		}
 		s.signalGroup(sig)
 		s.tree.signalOutsideGroup(sig)
@@ -168,7 +170,7 @@ func (s *supervisor) forward(sig syscall.Signal) {
 // next reap finds.
 func (s *supervisor) signalGroup(sig syscall.Signal) {
 	_ = syscall.Kill(-s.tree.group, sig)
-	command := s.cmd.Process.Pid
+	command := s.Cmd.Process.Pid
 	switch group, err := syscall.Getpgid(command); {
 	case s.exited || err != nil || group == s.tree.group:
 	case group == command:
@@ -186,10 +188,10 @@ func (s *supervisor) terminate() {
 	s.signalGroup(syscall.SIGCONT)
 }
 
-// killLater lets finished kill what is left after killAfter.
+// killLater lets finished kill what is left after KillAfter.
 func (s *supervisor) killLater() {
 	if s.killDue == nil {
-		s.killDue = time.After(s.killAfter)
+		s.killDue = time.After(s.KillAfter)
 	}
 }
 
@@ -207,16 +209,16 @@ func (s *supervisor) handleTimeLimit() error {
 // handleLoss applies --on-lost; finished does the rest. It does not wait until somebody reads the
 // message.
 func (s *supervisor) handleLoss() {
-	cause := s.hold.Err()
-	s.lossMessage.Go(func() { s.reportLoss(cause, false) })
-	if !s.mustStop && s.onLost != warnOnLoss {
+	cause := s.Hold.Err()
+	s.lossMessage.Go(func() { s.ReportLoss(cause, false) })
+	if !s.mustStop && s.OnLost != WarnOnLoss {
 		s.mustStop, s.cleanupFrom = true, time.Now()
 	}
-	switch s.onLost {
-	case killOnLoss:
+	switch s.OnLost {
+	case KillOnLoss:
 		s.mustKill = true
 		s.signalGroup(syscall.SIGKILL)
-	case signalOnLoss:
+	case SignalOnLoss:
 		s.terminate()
 	}
 }
@@ -227,7 +229,7 @@ func (s *supervisor) handleLoss() {
 // attempt. Then the remaining processes are ended too, and the run is over, and the lock free, only
 // when all of them have exited.
 func (s *supervisor) finished() bool {
-	if s.isJob && s.result != nil && !s.interrupted {
+	if s.IsJob && s.result != nil && !s.interrupted {
 		s.interrupted = true
 		s.killLater()
 	}
@@ -251,12 +253,12 @@ func (s *supervisor) finished() bool {
 	switch elapsed := time.Since(s.cleanupFrom); {
 	case len(remaining) == 0:
 		return s.exited
-	case s.mustStop && (len(unkillables(remaining)) == len(remaining) || s.onLost == killOnLoss && elapsed > killTimeout):
-		s.survivors = processNames(remaining)
+	case s.mustStop && (len(unkillables(remaining)) == len(remaining) || s.OnLost == KillOnLoss && elapsed > killTimeout):
+		s.Survivors = processNames(remaining)
 		return true
 	case !s.mustStop && s.exited && !s.warnedSlow && elapsed >= time.Second:
 		s.warnedSlow = true
-		go warn(fmt.Errorf("the command has ended, but processes that it started still run: %s; the lock is kept until they end", processNames(remaining)))
+		go output.Warnf("the command has ended, but processes that it started still run: %s; the lock is kept until they end", processNames(remaining))
 	}
 	return false
 }
@@ -279,11 +281,23 @@ func (s *supervisor) handleStop(by syscall.Signal) {
 // resume continues the group after a stop, with the terminal if the command wants it. The lock may
 // have been lost while distlock was stopped: Err reads the clock, so it knows before any timer fires.
 func (s *supervisor) resume() {
-	if s.hold.Err() != nil {
+	if s.Hold.Err() != nil {
 		s.handleLoss()
 	}
 	if s.wantsTerminal {
 		s.wantsTerminal = !s.terminal.lend(s.tree.group)
 	}
 	s.signalGroup(syscall.SIGCONT)
+}
+
+// CatchSignals begins to catch the signals that distlock forwards. A signal that is
+// ignored, as SIGHUP is under nohup, stays ignored.
+func CatchSignals() chan os.Signal {
+	signals := make(chan os.Signal, 16)
+	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
+		if !signal.Ignored(sig) {
+			signal.Notify(signals, sig)
+		}
+	}
+	return signals
 }

@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package child
 
 import (
 	"errors"
@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 // A process is an entry of the system's process table.
@@ -33,7 +35,7 @@ func unkillables(all []process) []process {
 func processNames(all []process) string {
 	names := make([]string, len(all))
 	for i, p := range all {
-		names[i] = fmt.Sprintf("%s (pid %d)", quoteName(p.name), p.pid)
+		names[i] = fmt.Sprintf("%s (pid %d)", output.QuoteName(p.name), p.pid)
 	}
 	return strings.Join(names, ", ")
 }
@@ -117,6 +119,6 @@ func (t *processTree) signalOutsideGroup(sig syscall.Signal) {
 		}
 	}
 	if stuck := unkillables(members); len(stuck) > 0 {
-		go warn(fmt.Errorf("this user may not end %s", processNames(stuck)))
+		go output.Warnf("this user may not end %s", processNames(stuck))
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package backend
 
 import (
 	_ "github.com/go-sql-driver/mysql" // for mysql: URLs

@@ -1,10 +1,11 @@
-package main
+package output
 
 import (
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -12,26 +13,26 @@ import (
 	"github.com/distlock/distlock-go/distlock"
 )
 
-// A watch polls a list and shows it: on a terminal in place, elsewhere whenever it has changed.
+// A watch shows a list: on a terminal in place, elsewhere whenever it has changed.
 type watch struct {
 	out    io.Writer
 	errs   io.Writer // for errors of later polls, if out is not a terminal
 	live   bool      // out is a terminal
-	style  style
+	style  Style
 	rows   func() int // of the terminal, 0: not known
 	asJSON bool       // one array per line
-	list   func(context.Context) ([]distlock.Status, error)
 
 	last string // the fingerprint or the error that was shown last
 }
 
-// run polls until ctx ends. It returns the error of the first poll. The error of a later poll is
-// shown, because the next poll may succeed.
-func (w *watch) run(ctx context.Context, interval time.Duration) error {
+// Watch polls a list and shows it until ctx ends. It returns the error of the first poll. The
+// error of a later poll is shown, because the next poll may succeed.
+func Watch(ctx context.Context, interval time.Duration, asJSON bool, list func(context.Context) ([]distlock.Status, error)) error {
+	w := &watch{out: os.Stdout, errs: os.Stderr, live: isTerminal(os.Stdout) && !asJSON, style: StyleOf(os.Stdout), rows: rows, asJSON: asJSON}
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for first := true; ; first = false {
-		all, err := w.list(ctx)
+		all, err := list(ctx)
 		if ctx.Err() != nil || first && err != nil {
 			return err
 		}
@@ -48,13 +49,13 @@ func (w *watch) run(ctx context.Context, interval time.Duration) error {
 
 // show shows one state. Its error is that of the output.
 func (w *watch) show(all []distlock.Status, listErr error, now time.Time) error {
-	page := formatList(all, now)
+	page := FormatList(all, now)
 	if w.live {
 		return w.redraw(page, listErr, now)
 	}
 	state, err := fingerprint(all)
 	if listErr != nil {
-		state = message(listErr)
+		state = Message(listErr)
 	}
 	if err != nil || state == w.last {
 		return err
@@ -64,7 +65,7 @@ func (w *watch) show(all []distlock.Status, listErr error, now time.Time) error 
 	case listErr != nil:
 		_, err = fmt.Fprintln(w.errs, state)
 	case w.asJSON:
-		err = json.NewEncoder(w.out).Encode(withEmptyLists(all))
+		err = json.NewEncoder(w.out).Encode(WithEmptyLists(all))
 	case len(all) == 0:
 		_, err = fmt.Fprintf(w.out, "%s  nothing is held\n\n", now.Format(time.DateTime))
 	default:
@@ -79,11 +80,11 @@ func (w *watch) redraw(page string, listErr error, now time.Time) error {
 	text := now.Format(time.DateTime)
 	switch {
 	case listErr != nil:
-		text += "  " + w.style.bad(message(listErr)) + "\n"
+		text += "  " + w.style.Paint(Bad, Message(listErr)) + "\n"
 	case page == "":
 		text += "  nothing is held\n"
 	default:
-		text += "\n\n" + w.style.heading(truncateLines(page, w.rows()-3))
+		text += "\n\n" + w.style.Heading(truncateLines(page, w.rows()-3))
 	}
 	_, err := io.WriteString(w.out, erase+text)
 	return err
@@ -102,7 +103,7 @@ func truncateLines(page string, limit int) string {
 // fingerprint returns what counts as a change of a list: everything except the
 // renewal of leases.
 func fingerprint(all []distlock.Status) (string, error) {
-	list := withEmptyLists(all)
+	list := WithEmptyLists(all)
 	for i := range list {
 		list[i].Holders = slices.Clone(list[i].Holders)
 		for j := range list[i].Holders {

@@ -1,6 +1,6 @@
 //go:build !unix
 
-package main
+package backend
 
 // rootInForeignDir returns false: there is no root here.
 func rootInForeignDir(string) bool { return false }

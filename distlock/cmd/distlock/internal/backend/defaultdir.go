@@ -1,4 +1,4 @@
-package main
+package backend
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"runtime"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 )
 
 // defaultDir returns the directory of the user's locks. It must be the same for
@@ -29,7 +30,7 @@ func defaultDir() (string, error) {
 		return migrateXDGDir(filepath.Join(xdg, locks), dir), nil
 	}
 	if err != nil {
-		return "", &exitError{code: codeUnavailable, err: fmt.Errorf(
+		return "", &exit.Error{Code: exit.Unavailable, Err: fmt.Errorf(
 			"there is no directory for the locks of this user (%w); name one with --backend file:///directory or DISTLOCK_URL", err)}
 	}
 	return dir, nil

@@ -1,6 +1,6 @@
 //go:build unix
 
-package main
+package child
 
 import (
 	"fmt"
@@ -10,6 +10,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 // A guardProcess is a second process of this program, the guard. It leads the process group of the
@@ -45,7 +47,7 @@ const (
 	guardStartTimeout = 5 * time.Second       // how long the guard may take to become ready
 )
 
-func startGuard(o onLost, name string) (*guardProcess, error) {
+func startGuard(o OnLost, name string) (*guardProcess, error) {
 	exe, err := executable()
 	if err != nil {
 		return nil, err
@@ -118,9 +120,9 @@ func (g *guardProcess) stop() {
 	}
 }
 
-// runAsGuard does the guard's work if this process is the guard, and reports whether it is. The
+// RunAsGuard does the guard's work if this process is the guard, and reports whether it is. The
 // guard ignores the signals that its group receives: they are meant for the command.
-func runAsGuard(args []string) bool {
+func RunAsGuard(args []string) bool {
 	if len(args) != 3 || args[0] != guardName {
 		return false
 	}
@@ -136,7 +138,7 @@ func runAsGuard(args []string) bool {
 	var command process
 	var runID string
 	_, _ = fmt.Sscanln(string(input), &command.pid, &runID, &command.startTime)
-	if onLost(args[1]) == killOnLoss {
+	if OnLost(args[1]) == KillOnLoss {
 		killOrphans(command, runID)
 		return true
 	}
@@ -165,7 +167,7 @@ func killOrphans(command process, runID string) {
 		}
 		if len(unkillables(remaining)) == len(remaining) {
 			if len(remaining) > 0 {
-				warn(fmt.Errorf("distlock was killed, and this user may not end these processes, which continue without the lock: %s", processNames(remaining)))
+				output.Warnf("distlock was killed, and this user may not end these processes, which continue without the lock: %s", processNames(remaining))
 			}
 			return
 		}

@@ -1,6 +1,6 @@
 //go:build sqlite
 
-package main
+package backend
 
 import (
 	_ "modernc.org/sqlite" // for sqlite: URLs

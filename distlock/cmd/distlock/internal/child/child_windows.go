@@ -1,4 +1,4 @@
-package main
+package child
 
 import (
 	"errors"
@@ -10,67 +10,66 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/windows"
+
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 )
 
-// catchSignals begins to catch the signals that end distlock. The console sends them
+// CatchSignals begins to catch the signals that end distlock. The console sends them
 // to the command too, so there is nothing to forward: distlock only has to
 // outlive the command.
-func catchSignals() chan os.Signal {
+func CatchSignals() chan os.Signal {
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	return signals
 }
 
-// raise does nothing: on Windows the exit code must be enough.
-func raise(syscall.Signal) {}
-
-// runAsGuard returns false: on Windows the job object does
+// RunAsGuard returns false: on Windows the job object does
 // that work.
-func runAsGuard([]string) bool { return false }
+func RunAsGuard([]string) bool { return false }
 
-// run starts the command in a job object and waits for it. If distlock dies the
+// Run starts the command in a job object and waits for it. If distlock dies the
 // system closes the job, and ends all of its processes. Windows has no SIGTERM,
 // so --on-lost=signal and --max-time end the command at once.
-func (c *child) run() error {
-	j, err := newJobObject(c.onLost != warnOnLoss)
+func (c *Process) Run() error {
+	j, err := newJobObject(c.OnLost != WarnOnLoss)
 	if err != nil {
 		return err
 	}
 	defer j.close()
-	if err := c.cmd.Start(); err != nil {
-		return cannotRun(c.cmd.Args[0], err)
+	if err := c.Cmd.Start(); err != nil {
+		return CannotRun(c.Cmd.Args[0], err)
 	}
-	assignErr := j.assign(c.cmd.Process)
+	assignErr := j.assign(c.Cmd.Process)
 	if assignErr != nil {
-		_ = c.cmd.Process.Kill() // unless it has ended, which is why it could not be assigned
+		_ = c.Cmd.Process.Kill() // unless it has ended, which is why it could not be assigned
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- c.cmd.Wait() }()
-	lost, limit := c.hold.Done(), c.timeLimit()
+	go func() { ended <- c.Cmd.Wait() }()
+	lost, limit := c.Hold.Done(), c.timeLimit()
 	for {
 		select {
 		case err := <-ended:
-			if c.timedOut || c.isJob && err != nil {
-				j.terminate(codeTimedOut)
+			if c.timedOut || c.IsJob && err != nil {
+				j.terminate(exit.TimedOut)
 			}
 			if c.timedOut {
-				return c.timeoutError()
+				return c.TimeoutError()
 			}
-			if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-				return &exitError{code: exit.ExitCode(), err: assignErr}
+			if e, ok := errors.AsType[*exec.ExitError](err); ok {
+				return &exit.Error{Code: e.ExitCode(), Err: assignErr}
 			}
 			return err
-		case c.stoppedBy = <-c.signals:
+		case c.StoppedBy = <-c.Signals:
 		case <-limit:
 			c.timedOut = true
-			j.terminate(codeTimedOut)
+			j.terminate(exit.TimedOut)
 		case <-lost:
 			lost = nil
-			cause := c.hold.Err()
-			if c.onLost != warnOnLoss {
-				_ = windows.TerminateJobObject(j.handle, codeLost)
+			cause := c.Hold.Err()
+			if c.OnLost != WarnOnLoss {
+				_ = windows.TerminateJobObject(j.handle, exit.Lost)
 			}
-			c.reportLoss(cause, false) // Last, because it may block.
+			c.ReportLoss(cause, false) // Last, because it may block.
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package output
 
 import (
 	"context"
@@ -14,23 +14,22 @@ import (
 	"github.com/distlock/distlock-go/distlock"
 )
 
-// A waitNotice reports what the command waits for. The holder is shown on a terminal in one line
-// that is updated and disappears after the wait, and elsewhere in one plain line. Each outage of
-// the backend gets a line of its own, also with --quiet.
-type waitNotice struct {
-	out      *os.File
-	provider distlock.Provider
-	backend  string // for messages
-	name     string
-	kind     distlock.Kind
-	quiet    bool // do not show the holder
+// A WaitNotice reports on standard error what the command waits for. The holder is shown on a terminal
+// in one line that is updated and disappears after the wait, and elsewhere in one plain line. Each outage
+// of the backend gets a line of its own, also with --quiet.
+type WaitNotice struct {
+	Provider distlock.Provider
+	Backend  string // for messages
+	Name     string
+	Kind     distlock.Kind
+	Quiet    bool // do not show the holder
 
 	holders []distlock.Holder // as far as known
 }
 
-// start begins the notice; reason is the error of the first attempt. The function that start
+// Start begins the notice; reason is the error of the first attempt. The function that Start
 // returns ends the notice, and waits until nothing more is written.
-func (n *waitNotice) start(reason error) (stop func()) {
+func (n *WaitNotice) Start(reason error) (stop func()) {
 	if held, ok := errors.AsType[*distlock.HeldError](reason); ok {
 		n.holders = []distlock.Holder{held.Holder}
 	}
@@ -45,11 +44,11 @@ func (n *waitNotice) start(reason error) (stop func()) {
 
 // run updates the notice each second until ctx ends. It asks the provider, and not the server,
 // why the acquire waits, so a notice that is not on a terminal costs at most one request.
-func (n *waitNotice) run(ctx context.Context, reason error) {
+func (n *WaitNotice) run(ctx context.Context, reason error) {
 	erase := ""
-	if isTerminal(n.out) && !n.quiet {
+	if isTerminal(os.Stderr) && !n.Quiet {
 		erase = "\r\x1b[K"
-		defer fmt.Fprint(n.out, erase)
+		defer fmt.Fprint(os.Stderr, erase)
 	}
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -58,18 +57,18 @@ func (n *waitNotice) run(ctx context.Context, reason error) {
 		switch outage := errors.Is(reason, distlock.ErrUnavailable); {
 		case outage && !outageShown && !first: // The acquire may yet fail at once, or the outage be over in a moment.
 			outageShown = true
-			fmt.Fprintln(n.out, erase+outageMessage(n.backend, reason))
+			fmt.Fprintln(os.Stderr, erase+OutageMessage(n.Backend, reason))
 		case outage:
-		case n.quiet || holderShown && erase == "":
+		case n.Quiet || holderShown && erase == "":
 			outageShown = false
 		default:
 			if !first || len(n.holders) == 0 {
 				n.readHolders(ctx)
 			}
 			if erase != "" {
-				fmt.Fprint(n.out, erase+n.fit(n.line(time.Now())))
+				fmt.Fprint(os.Stderr, erase+n.fit(n.line(time.Now())))
 			} else if len(n.holders) > 0 || ctx.Err() == nil {
-				fmt.Fprintln(n.out, "distlock: "+n.line(time.Now()))
+				fmt.Fprintln(os.Stderr, "distlock: "+n.line(time.Now()))
 			}
 			outageShown, holderShown = false, true
 		}
@@ -78,34 +77,34 @@ func (n *waitNotice) run(ctx context.Context, reason error) {
 		case <-ctx.Done():
 			return
 		}
-		if a, _ := distlock.ActivityOf(n.provider); len(a.Waits) > 0 && a.Waits[0].Err != nil {
+		if a, _ := distlock.ActivityOf(n.Provider); len(a.Waits) > 0 && a.Waits[0].Err != nil {
 			reason = a.Waits[0].Err
 		}
 	}
 }
 
-// outageMessage says that the command waits for the backend, and why.
-func outageMessage(backend string, err error) string {
-	return message(fmt.Errorf("waiting for the backend %s: %w", backend, withoutOp(err)))
+// OutageMessage says that the command waits for the backend, and why.
+func OutageMessage(backend string, err error) string {
+	return Messagef("waiting for the backend %s: %w", backend, WithoutOp(err))
 }
 
 // readHolders asks the backend who holds the lock now. It ignores an error: the acquire reports
 // an outage that lasts.
-func (n *waitNotice) readHolders(ctx context.Context) {
-	all, _ := distlock.Inspect(ctx, n.provider, n.name)
-	i := slices.IndexFunc(all, func(s distlock.Status) bool { return s.Kind == n.kind })
+func (n *WaitNotice) readHolders(ctx context.Context) {
+	all, _ := distlock.Inspect(ctx, n.Provider, n.Name)
+	i := slices.IndexFunc(all, func(s distlock.Status) bool { return s.Kind == n.Kind })
 	if i >= 0 && len(all[i].Holders) > 0 {
 		n.holders = all[i].Holders
 	}
 }
 
 // line returns the text of the notice.
-func (n *waitNotice) line(now time.Time) string {
-	return fmt.Sprintf("waiting for %s, held %s (backend %s)", quoteName(n.name), n.heldBy(now), n.backend)
+func (n *WaitNotice) line(now time.Time) string {
+	return fmt.Sprintf("waiting for %s, held %s (backend %s)", QuoteName(n.Name), n.heldBy(now), n.Backend)
 }
 
 // heldBy describes the oldest holder, and counts the others.
-func (n *waitNotice) heldBy(now time.Time) string {
+func (n *WaitNotice) heldBy(now time.Time) string {
 	if len(n.holders) == 0 {
 		return "elsewhere"
 	}
@@ -117,7 +116,7 @@ func (n *waitNotice) heldBy(now time.Time) string {
 	}
 	s := "by " + first.Owner.String()
 	if o := first.Owner; o.PID != 0 && o.Host != "" {
-		s = fmt.Sprintf("by pid %d on %s", o.PID, printable(o.Host))
+		s = fmt.Sprintf("by pid %d on %s", o.PID, Printable(o.Host))
 	}
 	if !first.Since.IsZero() {
 		s += " for " + age(first.Since, now)
@@ -129,8 +128,8 @@ func (n *waitNotice) heldBy(now time.Time) string {
 }
 
 // fit cuts the line so that it does not wrap: only one line can be cleared.
-func (n *waitNotice) fit(s string) string {
-	width, _, err := term.GetSize(int(n.out.Fd()))
+func (n *WaitNotice) fit(s string) string {
+	width, _, err := term.GetSize(int(os.Stderr.Fd()))
 	runes := []rune(s)
 	if err != nil || width < 8 || len(runes) < width {
 		return s

@@ -1,4 +1,4 @@
-package main
+package backend
 
 import (
 	"cmp"
@@ -17,36 +17,38 @@ import (
 
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock-go/postgres"
 	"github.com/distlock/distlock-go/sqldb"
 )
 
-// A location is the backend that a command has queried. A result such as "backup is free" is
+// A Location is the backend that a command has queried. A result such as "backup is free" is
 // misleading without it.
-type location struct {
-	url        string // without credentials
-	details    string // what else selects the locks, such as the cluster that a kubeconfig names; may be empty
+type Location struct {
+	URL        string // without credentials
+	Details    string // what else selects the locks, such as the cluster that a kubeconfig names; may be empty
 	isDefault  bool   // neither --backend nor DISTLOCK_URL has chosen it
-	missingDir string // the directory of the file backend, if it does not exist
+	MissingDir string // the directory of the file backend, if it does not exist
 
-	missingNamespace bool // set by the command; see namespaceMissing
+	provider         distlock.Provider // or nil
+	missingNamespace bool              // set by Announce
 }
 
-// locate describes the backend for the value of --backend. provider may be nil.
-func locate(flag string, provider distlock.Provider) location {
-	target, _ := backendURL(flag) // An error here has already ended the command.
-	l := location{url: lockurl.Redact(target), isDefault: flag == "" && os.Getenv("DISTLOCK_URL") == ""}
+// Locate describes the backend for the value of --backend. provider may be nil.
+func Locate(flag string, provider distlock.Provider) *Location {
+	target, _ := URL(flag) // An error here has already ended the command.
+	l := &Location{provider: provider, URL: lockurl.Redact(target), isDefault: flag == "" && os.Getenv("DISTLOCK_URL") == ""}
 	_, query, _ := strings.Cut(target, "?")
 	given, _ := url.ParseQuery(query)
 	if selecting := showParams(given, "mode", "table", "namespace", "keys"); selecting != "" {
-		l.url += "?" + selecting
+		l.URL += "?" + selecting
 	}
 	// Scripts compare the URL in the JSON output, so further parameters belong in the details.
-	l.details = cmp.Or(resolve(target, provider), showParams(given, "db", "master", "socket", "unix_socket", "raw_names", "context", "database", "collection"))
+	l.Details = cmp.Or(resolve(target, provider), showParams(given, "db", "master", "socket", "unix_socket", "raw_names", "context", "database", "collection"))
 	if files, ok := provider.(*distlock.FileProvider); ok {
 		dir := filepath.Dir(files.Path(distlock.KindLock, "any"))
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-			l.missingDir = dir
+			l.MissingDir = dir
 		}
 	}
 	return l
@@ -88,33 +90,32 @@ func resolve(target string, provider distlock.Provider) string {
 	return ""
 }
 
-// namespaceMissing asks a provider on Kubernetes whether its namespace is missing. Call it if a query has found nothing.
-func namespaceMissing(ctx context.Context, provider distlock.Provider) bool {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // The result only improves a message.
-	defer cancel()
-	p, ok := provider.(interface{ NamespaceMissing(context.Context) bool })
-	return ok && p.NamespaceMissing(ctx)
-}
+// Name names the backend for a message.
+func Name(flag string) string { return Locate(flag, nil).String() }
 
-// backendName names the backend for a message.
-func backendName(flag string) string { return locate(flag, nil).String() }
-
-func (l location) String() string {
+// String describes the backend for a message.
+func (l *Location) String() string {
 	if l.isDefault {
-		return printable(l.url) + ", local files because neither --backend nor DISTLOCK_URL is set"
+		return output.Printable(l.URL) + ", local files because neither --backend nor DISTLOCK_URL is set"
 	}
-	if l.details != "" {
-		return printable(l.url + ", " + l.details)
+	if l.Details != "" {
+		return output.Printable(l.URL + ", " + l.Details)
 	}
-	return printable(l.url)
+	return output.Printable(l.URL)
 }
 
-// announce names the backend on standard error. JSON output has the backend in its objects, and scripts may
+// Announce names the backend on standard error. JSON output has the backend in its objects, and scripts may
 // mix both streams. So with JSON only a terminal gets the line, unless the directory or the namespace is missing.
-func (l location) announce(asJSON bool) {
+// Only if the query has found nothing is a provider on Kubernetes asked whether its namespace exists.
+func (l *Location) Announce(ctx context.Context, foundNothing, asJSON bool) {
+	if p, ok := l.provider.(interface{ NamespaceMissing(context.Context) bool }); ok && foundNothing {
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // The result only improves a message.
+		defer cancel()
+		l.missingNamespace = p.NamespaceMissing(ctx)
+	}
 	var missing string
 	switch {
-	case l.missingDir != "":
+	case l.MissingDir != "":
 		missing = ": the directory does not exist"
 	case l.missingNamespace:
 		missing = ": the namespace does not exist"
@@ -124,13 +125,27 @@ func (l location) announce(asJSON bool) {
 	}
 }
 
-// notHeld is the message for a name without holders.
-func (l location) notHeld(name string) string {
-	if l.missingDir != "" {
-		return fmt.Sprintf("%s was not found: there is no directory %s", quoteName(name), printable(l.missingDir))
+// NotHeld is the message for a name without holders.
+func (l *Location) NotHeld(name string) string {
+	if l.MissingDir != "" {
+		return fmt.Sprintf("%s was not found: there is no directory %s", output.QuoteName(name), output.Printable(l.MissingDir))
 	}
 	if l.missingNamespace {
-		return fmt.Sprintf("%s was not found: there is no %s", quoteName(name), printable(l.details))
+		return fmt.Sprintf("%s was not found: there is no %s", output.QuoteName(name), output.Printable(l.Details))
 	}
-	return quoteName(name) + " is free"
+	return output.QuoteName(name) + " is free"
+}
+
+// PrintJSON prints an array in which each object names its backend.
+func (l *Location) PrintJSON(all []distlock.Status) error {
+	type located struct {
+		distlock.Status
+		Backend  string `json:"backend"`
+		Location string `json:"location,omitempty"`
+	}
+	list := make([]located, len(all))
+	for i, s := range output.WithEmptyLists(all) {
+		list[i] = located{s, l.URL, l.Details}
+	}
+	return output.PrintJSON(list)
 }

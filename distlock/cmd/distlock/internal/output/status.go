@@ -1,0 +1,177 @@
+package output
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/distlock/distlock-go/distlock"
+)
+
+// WithEmptyLists returns a copy in which no list is null.
+func WithEmptyLists(all []distlock.Status) []distlock.Status {
+	list := make([]distlock.Status, len(all))
+	for i, s := range all {
+		list[i] = s
+		if s.Holders == nil {
+			list[i].Holders = []distlock.Holder{}
+		}
+		if s.Waiters == nil {
+			list[i].Waiters = []distlock.Waiter{}
+		}
+	}
+	return list
+}
+
+// FormatList returns a table with a line for each object, or "" if there is none.
+func FormatList(all []distlock.Status, now time.Time) string {
+	if len(all) == 0 {
+		return ""
+	}
+	var page strings.Builder
+	t := tabwriter.NewWriter(&page, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "NAME\tKIND\tHOLDERS\tWAITERS\tHELD BY\tFOR")
+	for _, s := range all {
+		by, since, kind := "-", "-", "-" // A backend that stores only keys may not know the kind.
+		if s.Kind != "" {
+			kind = string(s.Kind)
+		}
+		if len(s.Holders) > 0 {
+			by = s.Holders[0].Owner.String()
+			if from := s.Holders[0].Since; !from.IsZero() {
+				since = age(from, now)
+			}
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\t%s\n", QuoteName(s.Name), kind, HolderCount(s), len(s.Waiters), by, since)
+	}
+	_ = t.Flush() // A strings.Builder never fails.
+	return page.String()
+}
+
+// PrintDetails prints a line for each holder and waiter.
+func PrintDetails(w io.Writer, all []distlock.Status, now time.Time) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	for _, s := range all {
+		fmt.Fprintf(t, "%s: %s held, %d waiting\n", NameAndKind(s.Name, s.Kind), HolderCount(s), len(s.Waiters))
+		for _, h := range s.Holders {
+			var details []string
+			if h.Token != 0 {
+				details = append(details, fmt.Sprintf("token %d", h.Token))
+			}
+			switch {
+			case h.Until.IsZero():
+			case now.Sub(h.Until) > time.Minute: // A shorter time may be clock skew.
+				details = append(details, "lease has expired")
+			default:
+				details = append(details, "lease ends in "+age(now, h.Until))
+			}
+			fmt.Fprintf(t, "  held by\t%s\t%s\t%s\n", h.Owner, sinceText(h.Since, now, h.Shared), strings.Join(details, ", "))
+		}
+		for _, x := range s.Waiters {
+			fmt.Fprintf(t, "  waiting\t%s\t%s\t\n", x.Owner, sinceText(x.Since, now, x.Shared))
+		}
+	}
+	return t.Flush()
+}
+
+// NameAndKind returns "name (kind)", or only the name if the backend does not know the kind.
+func NameAndKind(name string, kind distlock.Kind) string {
+	if kind == "" {
+		return QuoteName(name)
+	}
+	return fmt.Sprintf("%s (%s)", QuoteName(name), kind)
+}
+
+// HolderCount returns the number of holders, of a semaphore out of its limit.
+func HolderCount(s distlock.Status) string {
+	if s.Limit > 0 {
+		return fmt.Sprintf("%d of %d", len(s.Holders), s.Limit)
+	}
+	return fmt.Sprint(len(s.Holders))
+}
+
+// sinceText returns how long a hold or a wait has lasted, and whether it is that of a reader.
+func sinceText(since, now time.Time, shared bool) string {
+	text := "for an unknown time"
+	if !since.IsZero() {
+		text = "for " + age(since, now)
+	}
+	if shared {
+		text += ", shared"
+	}
+	return text
+}
+
+// runColumns returns the slot, start, host, duration and attempt of a run, with tabs between them.
+func runColumns(run distlock.JobRun, now time.Time) string {
+	duration := "-"
+	if !run.End.IsZero() {
+		duration = age(run.Start, run.End)
+	} else if run.Outcome == distlock.JobRunning {
+		duration = age(run.Start, now)
+	}
+	return fmt.Sprintf("%s\t%s\t%s\t%s\t%d", localTime(run.Slot), localTime(run.Start), cmp.Or(Printable(run.Owner.Host), "-"), duration, run.Attempt)
+}
+
+// PrintJobs prints a line for each job, with times in the local zone.
+func PrintJobs(w io.Writer, all []distlock.JobStatus, now time.Time) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "NAME\tSLOT\tSTARTED\tHOST\tDURATION\tATTEMPT\tLAST SUCCESS\tRESULT")
+	for _, s := range all {
+		columns := localTime(s.Done) + "\t-\t-\t-\t-"
+		if s.LastRun != nil {
+			columns = runColumns(*s.LastRun, now)
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", QuoteName(s.Name), columns, localTime(s.LastSuccess), jobResult(s))
+	}
+	return t.Flush()
+}
+
+// PrintLastRun prints the last run of the job of that name, for distlock inspect. It prints nothing
+// if the lock is not a job's, or if its value cannot be read.
+func PrintLastRun(ctx context.Context, w io.Writer, locks distlock.LockProvider, name string) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	s, err := distlock.NewJob(locks, name, nil, nil).Status(ctx)
+	switch run := s.LastRun; {
+	case err != nil || s.State == distlock.JobNeverRun:
+	case run == nil:
+		fmt.Fprintf(w, "last run: for %s: %s\n", localTime(s.Done), jobResult(s))
+	default:
+		fmt.Fprintf(w, "last run: for %s, attempt %d, started at %s by %s: %s\n",
+			localTime(run.Slot), run.Attempt, localTime(run.Start), run.Owner, jobResult(s))
+	}
+}
+
+// jobResult returns the state of a job, and what is wrong with the job.
+func jobResult(s distlock.JobStatus) string {
+	problem := Printable(s.Problem())
+	switch {
+	case problem == "":
+		return string(s.State)
+	case s.State == distlock.JobSucceeded, s.State == distlock.JobRunning:
+		return string(s.State) + ", " + problem
+	}
+	return problem
+}
+
+func localTime(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return t.Local().Format(time.DateTime)
+}
+
+// PrintHistory prints a line for each attempt of a job.
+func PrintHistory(w io.Writer, runs []distlock.JobRun, now time.Time) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "SLOT\tSTARTED\tHOST\tDURATION\tATTEMPT\tOUTCOME\tCAUSE")
+	for _, run := range runs {
+		fmt.Fprintf(t, "%s\t%s\t%s\n", runColumns(run, now), Printable(string(run.Outcome)), cmp.Or(Printable(run.Error), "-"))
+	}
+	return t.Flush()
+}
