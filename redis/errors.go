@@ -42,7 +42,8 @@ const (
 // A TroubleError says why the server could not be used (Trouble), and how to fix that
 // (Cure). It matches core.ErrUnavailable and the driver's error that it wraps. WrongLogin
 // and NoPermission also match fs.ErrPermission, and WrongMode and Unsupported also
-// match errors.ErrUnsupported. [core.Explain] has the same in the terms of all backends.
+// match errors.ErrUnsupported; so does Unreachable, if a TLS setting is wrong.
+// [core.Explain] has the same in the terms of all backends.
 type TroubleError struct {
 	Trouble Trouble
 	Cure    string

@@ -426,7 +426,10 @@ func TestTLS(t *testing.T) {
 	}
 	release(t, acquire(t, alone.NewLock("a")))
 	_, err = redis.Open(testContext(t), url, longTimeout())
-	requireReason(t, err, redis.Unreachable)
+	require.Equal(t, core.Misconfigured, core.Explain(err).Class, "waiting is in vain")
+	var trouble *redis.TroubleError
+	require.ErrorAs(t, err, &trouble)
+	require.Equal(t, redis.Unreachable, trouble.Trouble)
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); !ok {
 		t.Errorf("a certificate of an unknown authority: %v", err)
 	}
