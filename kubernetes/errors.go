@@ -84,10 +84,12 @@ var deniedUser = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompil
 // denied adds the remedy to the error of a request that the server has not allowed.
 func (c *client) denied(req request, code int, message string, err error) error {
 	class, fix := core.NotReady, ""
-	if code == http.StatusUnauthorized {
-		fix = "the credentials are wrong or have expired"
-	} else if m := deniedUser().FindStringSubmatch(message); m != nil {
+	m := deniedUser().FindStringSubmatch(message)
+	if m != nil {
 		err, fix = driver.WithKind(err, record.ErrDenied), "to allow it, let an administrator apply:\n"+roleManifest(c.namespace, printable(m[1]))
+	}
+	if anonymous := m != nil && m[1] == "system:anonymous"; anonymous || code == http.StatusUnauthorized { // Its Role would be everybody's.
+		fix = "the credentials are wrong, missing or expired; check the token or the client certificate in the kubeconfig"
 	}
 	if c.denials.noteDenied(req) {
 		class = core.Denied

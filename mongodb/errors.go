@@ -75,7 +75,7 @@ func (s *store) classify(err error) error {
 	case replied && !mongo.IsNetworkError(err), errors.Is(err, context.Canceled), driver.IsPermanent(err):
 		return s.url.Scrub(err)
 	default:
-		return s.url.Scrub(connectionError(err))
+		return s.url.Scrub(s.checkTLS(connectionError(err)))
 	}
 	return s.url.Scrub(driver.Classify(class, err, "%s", fix))
 }
@@ -95,7 +95,26 @@ func connectionError(err error) error {
 	case strings.Contains(text, "load balancing mode"):
 		return driver.Classify(core.Misconfigured, err, "remove the parameter loadBalanced")
 	}
-	return driver.ClassifyNetwork(err, core.Unreachable, driver.TLSHints{CA: "tlsCAFile=FILE", ClientCert: "tlsCertificateKeyFile=FILE", On: "tls=true", Off: "tls=false"})
+	return driver.ClassifyNetwork(err, core.Unreachable, tlsHints())
+}
+
+func tlsHints() driver.TLSHints {
+	return driver.TLSHints{CA: "tlsCAFile=FILE", ClientCert: "tlsCertificateKeyFile=FILE", On: "tls=true", Off: "tls=false"}
+}
+
+// ping is that command as an OP_MSG.
+const ping = "\x33\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\xdd\x07\x00\x00\x00\x00\x00\x00\x00" +
+	"\x1e\x00\x00\x00\x10ping\x00\x01\x00\x00\x00\x02$db\x00\x06\x00\x00\x00admin\x00\x00"
+
+// checkTLS returns err, or a permanent error if the servers of the URL disagree with it about TLS. It connects to
+// them only until the first request has succeeded, so it delays no renewal.
+func (s *store) checkTLS(err error) error {
+	if why := core.Explain(err); why.Class == core.Unreachable && !s.checked.Load() && strings.Contains(err.Error(), "Last error") {
+		if class, fix := s.probe.Mistake(context.Background()); class != "" {
+			return driver.Classify(class, why.Err, "%s", fix)
+		}
+	}
+	return err
 }
 
 // foreignDocument returns the permanent error for a document that cannot be decoded.

@@ -16,6 +16,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/tlsprobe"
 )
 
 // Scheme returns the scheme of MongoDB's connection strings, mongodb://user:password@host,host/database
@@ -116,12 +117,16 @@ func selectionTimeout(lease time.Duration) time.Duration {
 
 // connect returns a provider with a new client.
 func (t target) connect(ctx context.Context) (*Provider, error) {
-	client, err := t.newClient(ctx)
+	client, opts, err := t.newClient(ctx)
 	if err != nil {
 		return nil, driver.OpError("open", t.url.String(), t.url.Scrub(err))
 	}
 	s := newStore(client.Database(t.database), t.opts)
-	s.url, s.ignoredParams = t.url, t.ignored
+	s.url, s.ignoredParams, s.probe = t.url, t.ignored, tlsprobe.Probe{TLS: opts.TLSConfig, Greeting: ping, Hints: tlsHints()}
+	for _, host := range opts.Hosts {
+		name, port := lockurl.SplitHost(host)
+		s.probe.Addrs = append(s.probe.Addrs, net.JoinHostPort(name, cmp.Or(port, "27017")))
+	}
 	p, err := newProvider(s, t.opts)
 	if err != nil {
 		disconnect(client)
@@ -131,9 +136,9 @@ func (t target) connect(ctx context.Context) (*Provider, error) {
 	return p, nil
 }
 
-func (t target) newClient(ctx context.Context) (*mongo.Client, error) {
+func (t target) newClient(ctx context.Context) (*mongo.Client, *options.ClientOptions, error) {
 	if ctx.Err() != nil {
-		return nil, ctx.Err()
+		return nil, nil, ctx.Err()
 	}
 	// The driver's DNS lookups take no context. If ctx ends first, they end with the resolver's timeout.
 	resolved := make(chan *options.ClientOptions, 1)
@@ -142,14 +147,14 @@ func (t target) newClient(ctx context.Context) (*mongo.Client, error) {
 	}()
 	select {
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return nil, nil, ctx.Err()
 	case opts := <-resolved:
 		client, err := mongo.Connect(opts)
 		if _, ok := errors.AsType[*net.DNSError](err); ok {
-			return nil, connectionError(err)
+			return nil, nil, connectionError(err)
 		} else if err != nil {
-			return nil, lockurl.Invalid("%v", err)
+			return nil, nil, lockurl.Invalid("%v", err)
 		}
-		return client, nil
+		return client, opts, nil
 	}
 }

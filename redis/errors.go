@@ -27,7 +27,7 @@ const (
 	NoReplicas   Trouble = server.NoReplicas   // fewer replicas acknowledged than are required
 	Restarted    Trouble = server.Restarted    // the server may have lost holds, and grants no locks yet; see Options.Quarantine
 	WrongType    Trouble = server.WrongType    // a key of this package has a value of another type
-	WrongMode    Trouble = server.WrongMode    // a cluster with a client for one server, or the reverse
+	WrongMode    Trouble = server.WrongMode    // the client is for another kind of server: a cluster or not, with TLS or not
 	Evicting     Trouble = server.Evicting     // the server may have evicted holds, and grants no locks yet; see Options.AllowEviction
 	Unsupported  Trouble = server.Unsupported  // the server does not allow scripts to call a command that locks need, such as TIME
 	Refused      Trouble = server.Refused      // any other error reply

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -9,6 +10,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/redis/internal/sentinel"
+	"github.com/distlock/distlock-go/redis/internal/server"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
@@ -70,7 +72,11 @@ func openTarget(ctx context.Context, t *target) (*Provider, error) {
 		return nil, err
 	}
 	p.server.OwnClient(c)
-	return connectedOrClose(ctx, p)
+	p, err = connectedOrClose(ctx, p)
+	if e, ok := errors.AsType[*TroubleError](err); ok && e.class() == core.Unreachable && t.network != "unix" {
+		err = cmp.Or(server.Explainer(explain).CheckTLS(ctx, t.addrs, t.tls, e.Err), err)
+	}
+	return p, err
 }
 
 // connectedOrClose returns the provider if the server replies, and otherwise closes the provider.

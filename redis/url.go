@@ -19,6 +19,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/core/option"
+	"github.com/distlock/distlock-go/redis/internal/server"
 )
 
 // Scheme returns the scheme of the URLs that [Open] takes, and of those with mode=redlock:
@@ -105,7 +106,24 @@ func parseRedLockURL(u *lockurl.URL, opts *Options) (lockurl.Opener, error) {
 		server.Hosts = []string{host}
 		servers = append(servers, server.Encode())
 	}
-	return func(context.Context) (core.Provider, error) { return OpenRedLock(servers, opts) }, nil
+	return func(ctx context.Context) (core.Provider, error) {
+		if err := checkRedLockTLS(ctx, servers); err != nil {
+			return nil, err
+		}
+		return OpenRedLock(servers, opts)
+	}, nil
+}
+
+// checkRedLockTLS finds a mistake that a RedLock, which connects only later, would take for an outage.
+func checkRedLockTLS(ctx context.Context, servers []string) error {
+	var addrs []string
+	var config *tls.Config
+	for _, s := range servers {
+		if t, err := parseServer(s); err == nil { // OpenRedLock reports an error.
+			addrs, config = append(addrs, t.addrs...), t.tls
+		}
+	}
+	return server.Explainer(explain).CheckTLS(ctx, addrs, config, nil)
 }
 
 // parseServer parses one server of a RedLock: a URL, or host:port.

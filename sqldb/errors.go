@@ -2,6 +2,7 @@ package sqldb
 
 import (
 	"errors"
+	"io/fs"
 	"reflect"
 	"slices"
 	"strconv"
@@ -51,6 +52,9 @@ func classify(d Dialect, err error) errorClass {
 		case "42P01", "3F000":
 			return noTable
 		case "42501", "28000", "28P01":
+			if text := err.Error(); containsAny(text, ", no encryption", ", SSL off") && !containsAny(text, ", SSL encryption", ", SSL on") {
+				return noTLS // pg_hba.conf has no line for the client without TLS, and it has not tried with TLS.
+			}
 			return noPermission
 		case "3D000":
 			return noDatabase
@@ -167,6 +171,9 @@ func (s *Store) explain(cause error) error {
 		if d == SQLite {
 			return driver.Classify(core.Denied, err, "see that the directory exists, and that this user may write to it and to the file")
 		}
+		if slices.Contains([]string{"28000", "28P01", "1045"}, codeOf(cause)) { // MySQL has the last code for all of these.
+			return driver.Classify(core.Denied, err, "check the login: the user, the password, and whether the server demands TLS (%s) or a client certificate (%s)", tlsHints(d).On, tlsHints(d).ClientCert)
+		}
 		schema := map[Dialect]string{PostgreSQL: ", and has USAGE of its schema"}[d]
 		return driver.Classify(core.Denied, err, "check the login, and see that it may SELECT, INSERT, UPDATE and DELETE in %s%s", s.named.table, schema)
 	case noDatabase:
@@ -179,13 +186,16 @@ func (s *Store) explain(cause error) error {
 		}
 		return driver.Classify(core.Misconfigured, err, "correct the parameters of the connection")
 	case noTLS:
-		return driver.Classify(core.Misconfigured, err, "the server expects TLS: %s", tlsHints(d).On)
+		return driver.Classify(core.Misconfigured, driver.WithKind(err, fs.ErrPermission), "the server does not accept this client without TLS: %s", tlsHints(d).On)
 	case notDatabase:
 		return driver.Classify(core.Misconfigured, err, "name a file that is a SQLite database, or one that does not exist yet")
 	case dbClosed:
 		return driver.Classify("", driver.WithKind(err, core.ErrClosed), "close the provider first")
 	case lostStatement:
 		return driver.Classify(core.Unsupported, err, "a pooler gives each statement another connection, and the driver prepares statements: %s", noPrepareRemedy)
+	}
+	if codeOf(cause) == "57P03" {
+		return driver.Classify(core.NotReady, err, "the server is starting or stopping; try again")
 	}
 	if cause == nil || codeOf(cause) != "" { // The server has replied.
 		return err

@@ -51,6 +51,7 @@ func (l noticeLock) ReadWord(ctx context.Context) (distlock.Value, error) {
 			unreachable = &distlock.Error{Op: "read value", Name: r.name, Err: cause}
 			cancel()
 		} else {
+			r.reached = true // A server that is stopping will be unreachable before it is ready.
 			fmt.Fprintln(os.Stderr, output.OutageMessage(backend.Name(r.backend), cause))
 		}
 	}), l.Lock)

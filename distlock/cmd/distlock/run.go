@@ -43,7 +43,7 @@ type runCommand struct {
 	jobFlags
 
 	started time.Time
-	reached bool // the backend has replied to a read
+	reached bool // the backend has replied
 }
 
 func newRun(flag *string) *cobra.Command {
@@ -293,8 +293,9 @@ func (r *runCommand) open(ctx context.Context, signals <-chan os.Signal) (distlo
 func (r *runCommand) outlasts(err error) bool {
 	switch distlock.Explain(err).Class {
 	case core.Unreachable:
-		return r.waitsForBackend()
+		return !r.mustReach()
 	case core.NotReady:
+		r.reached = true // A server that is stopping will be unreachable before it is ready.
 		return !r.try
 	default:
 		return false

@@ -55,6 +55,8 @@ func (c *Conn) Classify(err error) error {
 		class, fix = core.Denied, "the user needs a role with readwrite permission on the namespace's prefix, and on the prefixes of raw names"
 	case errors.Is(err, rpctypes.ErrNoSpace):
 		class, fix = core.Refused, "compact and defragment etcd, and disarm its alarm"
+	case errors.Is(err, rpctypes.ErrNoLeader):
+		fix = "unless an election is running, check that a majority of the members is up"
 	case errors.Is(err, rpctypes.ErrTooManyRequests), errors.Is(err, rpctypes.ErrAuthOldRevision):
 	case code == codes.Unimplemented:
 		class, fix = core.Unsupported, "the server does not have the API of etcd 3.4"
@@ -62,8 +64,7 @@ func (c *Conn) Classify(err error) error {
 		class = core.Refused
 	case errors.Is(err, errUnreachable), code == codes.Unavailable && !strings.HasPrefix(known.Error(), "etcdserver:"):
 		// gRPC keeps only the text of a dial error, so the errors that err joins are one attempt.
-		e := core.Explain(driver.ClassifyNetwork(errors.New(err.Error()), core.Unreachable,
-			driver.TLSHints{CA: "ca=FILE", ClientCert: "cert=FILE and key=FILE", On: "etcds: instead of etcd:", Off: "use etcd: instead of etcds:"}))
+		e := core.Explain(driver.ClassifyNetwork(errors.New(err.Error()), core.Unreachable, TLSHints()))
 		if class, fix = e.Class, e.Fix; errors.Is(e.Err, fs.ErrPermission) {
 			err = driver.WithKind(err, fs.ErrPermission)
 		}
@@ -72,6 +73,11 @@ func (c *Conn) Classify(err error) error {
 		err = c.Scrub(err)
 	}
 	return driver.MarkTransient(err)
+}
+
+// TLSHints returns how a URL sets up TLS.
+func TLSHints() driver.TLSHints {
+	return driver.TLSHints{CA: "ca=FILE", ClientCert: "cert=FILE and key=FILE", On: "etcds: instead of etcd:", Off: "use etcd: instead of etcds:"}
 }
 
 // codeOf returns the gRPC code of an error in any of the client's forms.

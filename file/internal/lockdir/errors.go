@@ -25,7 +25,7 @@ var (
 	ErrChurn = fmt.Errorf("%w: the lock files are removed as fast as they are created; find out by whom", core.ErrUnavailable)
 
 	errUnsafe   = errors.New("it is not safe")
-	errNotDir   = errors.New("it is not a directory; remove it, or use another directory")
+	errNotDir   = errors.New("it is not a directory")
 	errBadValue = errors.New("it is damaged, or was not created by this package; remove it if the value of the lock may be lost")
 )
 
@@ -58,7 +58,7 @@ func classify(err error) knownError {
 		{err: flock.ErrLinked, class: core.Denied, remedy: "it was not written to; remove it, and ask who linked it"},
 		{err: errUnsafe, class: core.Denied},
 		{err: ErrNotLockFile, class: core.Denied},
-		{err: errNotDir, class: core.Misconfigured},
+		{err: errNotDir, class: core.Misconfigured, remedy: "remove it, or use another directory"},
 		{err: flock.ErrNotFile, class: core.Misconfigured, remedy: "remove it, or use another directory"},
 		{err: syscall.ENOTDIR, class: core.Misconfigured, remedy: "a file is where the directory should be; remove it, or use another directory"},
 	}, systemErrors()...) {

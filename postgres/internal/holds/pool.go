@@ -43,7 +43,7 @@ type Pool struct {
 	freed   chan struct{}  // receives when a wait gives up its session
 
 	load      atomic.Int64 // holds, attempts and waits on all sessions
-	connected atomic.Bool  // a dial has succeeded at some time
+	connected atomic.Bool  // the server has accepted a dial, or has asked to come back later
 	noTokens  atomic.Bool  // the last new session had no tokens
 
 	// A release does not see a flag that its own session has set, so releases also notify the
@@ -191,6 +191,9 @@ func (p *Pool) dialDelay() time.Duration {
 func (p *Pool) dial(delay time.Duration) (*LockSession, error) {
 	_ = driver.Sleep(p.ctx, delay) // After Stop, Connect fails at once.
 	conn, err := p.Dialer.Connect(p.ctx)
+	if session.RetryLater(err) { // A server that is stopping will refuse connections before it is ready.
+		p.connected.Store(true)
+	}
 	var s *LockSession
 	if err == nil {
 		p.endFormerPrimarySessions(conn.Facts)

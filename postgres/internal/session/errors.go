@@ -102,8 +102,10 @@ func Unavailable(err error) error {
 		return fmt.Errorf("%w: %w", ErrNoTx, err)
 	case state == CodeTxFailed:
 		return fmt.Errorf("%w: %w", ErrTxFailed, err)
+	case strings.HasPrefix(state, classAuthorization) && refusedUnencrypted(err):
+		return driver.Classify(core.Misconfigured, fmt.Errorf("%w: %w", ErrAuth, err), "pg_hba.conf has no line for this client without TLS; set sslmode=require, or have a line added")
 	case strings.HasPrefix(state, classAuthorization):
-		return driver.Classify(core.Denied, fmt.Errorf("%w: %w", ErrAuth, err), "check the user and the password, and what pg_hba.conf demands, such as TLS or a client certificate")
+		return driver.Classify(core.Denied, fmt.Errorf("%w: %w", ErrAuth, err), "check the user and the password, and what pg_hba.conf demands, such as a client certificate (sslcert=FILE and sslkey=FILE)")
 	case state == CodeNoPrivilege:
 		return driver.Classify(core.Denied, fmt.Errorf("%w: %w", ErrNoPrivilege, err), "let an administrator grant it")
 	case state == codeNoSuchDatabase:
@@ -111,10 +113,18 @@ func Unavailable(err error) error {
 	case state == "":
 		return driver.ClassifyNetwork(err, core.Unreachable,
 			driver.TLSHints{CA: "sslrootcert=FILE", ClientCert: "sslcert=FILE and sslkey=FILE", On: "sslmode=require", Off: "sslmode=disable"})
+	case state == codeCannotConnectNow:
+		return driver.Classify(core.NotReady, err, "the server is starting or stopping; try again")
 	case Transient(err):
 		return driver.Classify(core.NotReady, err, "")
 	}
 	return driver.Classify(core.Refused, err, "")
+}
+
+// refusedUnencrypted reports whether pg_hba.conf has no line for the first attempt to connect, which had no TLS.
+func refusedUnencrypted(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && (strings.HasSuffix(e.Message, ", no encryption") || strings.HasSuffix(e.Message, ", SSL off"))
 }
 
 // Transient reports whether a retry may succeed without an operator: the server is starting,

@@ -80,10 +80,10 @@ func (w *pollingWait) Sleep(ctx context.Context, d time.Duration) bool {
 }
 
 // worthWaiting reports whether an attempt has failed for a transient reason. A server that was
-// never reached is no such reason, unless it has asked to come back later.
+// never reached is no such reason.
 func worthWaiting(p *holds.Pool, err error) bool {
 	return errors.Is(err, core.ErrUnavailable) && !errors.Is(err, core.ErrNotAcquired) &&
-		session.WorthRetrying(err) && (p.Connected() || session.RetryLater(err))
+		session.WorthRetrying(err) && p.Connected()
 }
 
 // A pollingReporter sends core.EventDegraded when a provider begins to poll, and

@@ -171,7 +171,7 @@ func (l *RedLock) onMajority(ctx context.Context, f func(context.Context, *peer)
 	for i, p := range l.peers {
 		calls.Go(func() {
 			if !p.up() {
-				errs[i] = fmt.Errorf("%s: %w", p.addr, p.lastError())
+				errs[i] = fmt.Errorf("%s: %w", p.addr, l.explain.Diagnose(p.lastError()))
 			} else if err := f(within, p); err != nil {
 				errs[i] = fmt.Errorf("%s: %w", p.addr, l.explain.Diagnose(err))
 			}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"strings"
 
@@ -9,6 +10,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/tlsprobe"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
@@ -31,7 +33,7 @@ const (
 	NoReplicas   = "no replicas"   // fewer replicas acknowledged than are required
 	Restarted    = "restarted"     // the server may have forgotten holds, and grants none yet
 	WrongType    = "wrong type"    // a key of this package has a value of another type
-	WrongMode    = "wrong mode"    // a cluster with a client for one server, or the reverse
+	WrongMode    = "wrong mode"    // the client is for another kind of server: a cluster or not, with TLS or not
 	Evicting     = "evicting"      // the server may have evicted holds, and grants none yet
 	Unsupported  = "unsupported"   // the server lets no script call a command that locks need
 	Refused      = "refused"       // any other error that the server replied
@@ -92,9 +94,20 @@ func (explain Explainer) Diagnose(err error) error {
 
 // ClassifyNetwork returns the class and the fix of an error that is no reply of the server.
 func ClassifyNetwork(err error) error {
-	return driver.ClassifyNetwork(err, core.Unreachable, driver.TLSHints{
-		CA: "ca=FILE", ClientCert: "pass redis.New a client that has one", On: "rediss: instead of redis:", Off: "use redis: instead of rediss:",
-	})
+	return driver.ClassifyNetwork(err, core.Unreachable, tlsHints())
+}
+
+func tlsHints() driver.TLSHints {
+	return driver.TLSHints{CA: "ca=FILE", ClientCert: "pass redis.New a client that has one", On: "rediss: instead of redis:", Off: "use redis: instead of rediss:"}
+}
+
+// CheckTLS returns an error with that cause if all servers disagree with the client about TLS, and otherwise nil.
+func (explain Explainer) CheckTLS(ctx context.Context, addrs []string, config *tls.Config, cause error) error {
+	class, fix := tlsprobe.Probe{Addrs: addrs, TLS: config, Greeting: "PING\r\n", Hints: tlsHints()}.Mistake(ctx)
+	if class == "" {
+		return nil
+	}
+	return explain(map[core.ErrorClass]Reason{core.Denied: WrongLogin, core.Misconfigured: WrongMode}[class], fix, cause)
 }
 
 // DiagnoseContext is Diagnose, but returns the error of ctx unchanged.

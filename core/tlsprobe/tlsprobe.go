@@ -1,0 +1,101 @@
+// Package tlsprobe tells a mistake about TLS from an outage, for authors of backends. Many servers close the
+// connection of a client that disagrees with them about TLS, or stay silent, just as a balancer without a server does.
+package tlsprobe
+
+import (
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
+)
+
+// A Probe describes a client.
+type Probe struct {
+	Addrs    []string    // host:port of each server
+	TLS      *tls.Config // nil without TLS
+	Greeting string      // a request that gets a reply before any login
+	Hints    driver.TLSHints
+}
+
+// Mistake returns the class and the fix of a mistake that all servers show, or else "". It connects to them
+// without credentials, takes at most 3 s, and returns as soon as one server shows no mistake.
+func (p Probe) Mistake(ctx context.Context) (class core.ErrorClass, fix string) {
+	ctx, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	found := make([]outcome, len(p.Addrs))
+	var probes sync.WaitGroup
+	for i, addr := range p.Addrs {
+		probes.Go(func() {
+			if found[i] = p.examine(ctx, addr); found[i] == replied {
+				giveUp()
+			}
+		})
+	}
+	switch probes.Wait(); {
+	case ctx.Err() != nil, len(slices.Compact(found)) != 1:
+		return "", ""
+	case found[0] == wantsCertificate:
+		return core.Denied, "the server wants a client certificate that it trusts: " + p.Hints.ClientCert
+	case p.TLS != nil:
+		return core.Misconfigured, "the server has no TLS on that port: " + p.Hints.Off
+	}
+	return core.Misconfigured, "the server expects TLS: " + p.Hints.On
+}
+
+type outcome int
+
+const (
+	replied          outcome = iota
+	failed                   // no connection, or no reply
+	wantsCertificate         // The server asked for one, and closed the connection.
+)
+
+// examine returns how the server fails the client, or replied if that proves no mistake. A failure counts only if
+// the server is then found alive, and fails in the same way again. So a crash or a start is no mistake.
+func (p Probe) examine(ctx context.Context, addr string) outcome {
+	useTLS := p.TLS != nil
+	first := p.greet(ctx, addr, useTLS)
+	switch {
+	case first == replied,
+		first == failed && p.greet(ctx, addr, !useTLS) == failed,
+		first == wantsCertificate && (len(p.TLS.Certificates) > 0 || p.TLS.GetClientCertificate != nil),
+		first != p.greet(ctx, addr, useTLS):
+		return replied
+	}
+	return first
+}
+
+// greet sends the greeting on a new connection, and waits a second for the reply.
+func (p Probe) greet(ctx context.Context, addr string, useTLS bool) outcome {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	raw, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return failed
+	}
+	defer raw.Close()
+	defer context.AfterFunc(ctx, func() { raw.Close() })()
+	conn, asked := raw, false
+	if useTLS { // Nothing secret is sent, and the reply is not used, so the server need not be verified.
+		host, _, _ := net.SplitHostPort(addr)
+		conn = tls.Client(raw, &tls.Config{ServerName: host, InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			asked = true
+			return new(tls.Certificate), nil
+		}})
+	}
+	const tlsAlert = "\x15\x03"
+	reply := make([]byte, len(tlsAlert))
+	_, _ = io.WriteString(conn, p.Greeting) // If it fails, so does the read.
+	if _, err := io.ReadFull(conn, reply); err == nil && string(reply) != tlsAlert {
+		return replied
+	} else if asked && ctx.Err() == nil {
+		return wantsCertificate
+	}
+	return failed
+}
