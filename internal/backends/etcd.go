@@ -22,9 +22,9 @@ func etcdBackend() Backend {
 			return "etcd://" + value(testenv.EtcdVar) + "/?namespace=" + rand.Text()
 		},
 		Mistakes: Mistakes{
-			Terms: []string{"etcd:", "etcds:", "etcdctl", "ca=", "cert="},
+			Terms: []string{"etcd:", "etcds:", "etcdctl", " ca=", " cert="},
 			Hints: map[Mistake]string{
-				WrongPassword: "password", MissingRight: "role",
+				WrongPassword: "password", MissingRight: "role", NotReady: "majority",
 				TLSOnlyInClient: "etcd:", TLSOnlyInServer: "etcds:", Untrusted: "ca=", NoCertificate: "cert=",
 			},
 			Impossible: map[Mistake]string{WrongPlace: "a namespace is a prefix of keys, which need not exist"},

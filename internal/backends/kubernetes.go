@@ -24,6 +24,7 @@ func kubernetesBackend() Backend {
 				WrongPassword: "kubeconfig", MissingRight: "\nkind: Role\n", WrongPlace: "namespace",
 				TLSOnlyInServer: "https:", Untrusted: "certificate-authority", NoCertificate: "kubeconfig",
 			},
+			Disguised:  map[Mistake]Mistake{NotReady: SilentServer}, // An API server whose etcd is not ready sends no reply.
 			Impossible: map[Mistake]string{TLSOnlyInClient: "an API server has no port without TLS"},
 		},
 		Bench:   &Bench{Servers: "One API server", Fewer: 20},

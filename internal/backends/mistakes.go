@@ -33,6 +33,15 @@ type Mistakes struct {
 	// Impossible has the reason why a mistake cannot be made.
 	Impossible map[Mistake]string
 
+	// Slow has further mistakes that the backend finds only after a timeout, for which .ci/run has no time.
+	Slow []Mistake
+
+	// Disguised has the mistakes to which the server replies exactly as to another one. They get its class.
+	Disguised map[Mistake]Mistake
+
+	// ServersOf names the backend whose shared servers are used instead of this one's.
+	ServersOf string
+
 	// LikeThoseOf names the backend whose column stands for this one, which only has another setting.
 	LikeThoseOf string
 }

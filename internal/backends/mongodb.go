@@ -25,9 +25,10 @@ func mongodbBackend() Backend {
 			return With(value(testenv.MongoDBVar), "collection="+rand.Text())
 		},
 		Mistakes: Mistakes{
+			Slow:  []Mistake{ClosedPort, ClosingPort},
 			Terms: []string{"MongoDB", "tls=", "tlsCAFile", "tlsCertificateKeyFile", "authSource", "replicaSet"},
 			Hints: map[Mistake]string{
-				WrongPassword: "authSource", MissingRight: "readWrite", WrongPlace: "replicaSet",
+				WrongPassword: "authSource", MissingRight: "readWrite", WrongPlace: "replicaSet", NotReady: "majority",
 				TLSOnlyInClient: "tls=", TLSOnlyInServer: "tls=true", Untrusted: "tlsCAFile", NoCertificate: "tlsCertificateKeyFile",
 			},
 		},

@@ -29,11 +29,12 @@ func mysqlBackend() Backend {
 			return "mysql://" + strings.NewReplacer("tcp(", "", ")", "").Replace(value(testenv.MariaDBVar))
 		},
 		Mistakes: Mistakes{
-			Terms: []string{"MySQL", "MariaDB", "ssl-mode", "SSL_CERT_FILE", "GRANT"},
+			Terms: []string{"MySQL", "MariaDB", "tls=", "SSL_CERT_FILE", "GRANT"},
 			Hints: map[Mistake]string{
-				WrongPassword: "password", MissingRight: "CREATE TABLE", WrongPlace: "database",
-				TLSOnlyInClient: "ssl-mode", TLSOnlyInServer: "ssl-mode", Untrusted: "SSL_CERT_FILE",
+				WrongPassword: "password", MissingRight: "INSERT", WrongPlace: "database",
+				TLSOnlyInClient: "tls=false", TLSOnlyInServer: "tls=true", Untrusted: "SSL_CERT_FILE", NoCertificate: "client certificate",
 			},
+			Disguised:  map[Mistake]Mistake{TLSOnlyInServer: WrongPassword}, // Both are error 1045.
 			Impossible: map[Mistake]string{NotReady: "a server accepts no connection until its recovery has ended, and holds no election"},
 		},
 	}
@@ -65,10 +66,10 @@ func startMariaDB(ctx context.Context, d *Deployment, c Config) error {
 			fmt.Sprintf("CREATE USER %s@'127.0.0.1' IDENTIFIED BY '%s'", user, Password),
 			fmt.Sprintf("GRANT %s ON test.* TO %s@'127.0.0.1'", rights, user))
 	}
-	if c.Certificates {
-		statements = append(statements, "ALTER USER "+User+"@'127.0.0.1' REQUIRE X509")
+	if c.TLS {
+		statements = append(statements, "ALTER USER "+User+"@'127.0.0.1' REQUIRE "+map[bool]string{false: "SSL", true: "X509"}[c.Certificates])
 	}
-	return execute(ctx, "mysql", server.DSN(), append(statements, fmt.Sprint("SET GLOBAL require_secure_transport = ", c.TLS))...)
+	return execute(ctx, "mysql", server.DSN(), statements...)
 }
 
 // execute runs statements on a new connection.

@@ -25,7 +25,7 @@ func postgresBackend() Backend {
 		Mistakes: Mistakes{
 			Terms: []string{"PostgreSQL", "sslmode", "sslrootcert", "sslcert", "GRANT"},
 			Hints: map[Mistake]string{
-				WrongPassword: "password", MissingRight: "GRANT", WrongPlace: "database",
+				WrongPassword: "password", MissingRight: "grant", WrongPlace: "database", NotReady: "starting",
 				TLSOnlyInClient: "sslmode", TLSOnlyInServer: "sslmode", Untrusted: "sslrootcert", NoCertificate: "sslcert",
 			},
 		},
@@ -42,7 +42,8 @@ func tableBackend() Backend {
 	b.shared = func(value func(string) string) string {
 		return With(value(testenv.PgBouncerTransactionVar), "mode=table")
 	}
-	b.Mistakes.Hints[MissingRight] = "CREATE TABLE"
+	b.Mistakes.Hints[MissingRight] = "INSERT"
+	b.Mistakes.ServersOf = "postgres" // While its own login fails, PgBouncer keeps a client waiting.
 	b.Bench = &Bench{Servers: "One PostgreSQL server"}
 	return b
 }

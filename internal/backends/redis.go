@@ -22,9 +22,10 @@ func redisBackend() Backend {
 		start:  func(ctx context.Context, d *Deployment, c Config) error { return startRedis(ctx, d, c, 1) },
 		shared: func(value func(string) string) string { return value(testenv.RedisVar) },
 		Mistakes: Mistakes{
-			Terms: []string{"Redis", "redis:", "rediss:", "ca=", "ACL"},
+			Slow:  []Mistake{TLSOnlyInClient},
+			Terms: []string{"Redis", "redis:", "rediss:", " ca=", "ACL"},
 			Hints: map[Mistake]string{
-				WrongPassword: "password", MissingRight: "ACL", WrongPlace: "database",
+				WrongPassword: "password", MissingRight: "ACL", WrongPlace: "database", NotReady: "starting",
 				TLSOnlyInClient: "redis:", TLSOnlyInServer: "rediss:", Untrusted: "ca=", NoCertificate: "certificate",
 			},
 		},

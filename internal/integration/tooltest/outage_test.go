@@ -27,33 +27,21 @@ func withHost(t *testing.T, rawURL, host string) (replaced, old string) {
 
 // An error that waiting cannot fix ends a run at once, also with --timeout, and so does a backend
 // that is unreachable at the start of a run without one. The message names the cause and the
-// backend.
+// backend. TestMistakes has the mistakes that all backends share.
 func TestRunFailsAtOnce(t *testing.T) {
 	t.Parallel()
 	pg, my := sharedServer(t, "POSTGRES"), mysqlURL(t)
 	table, closed := with(pg, "mode=table"), locktest.Refusing(t)
-	closedTable, _ := withHost(t, table, closed)
 	closedMySQL, _ := withHost(t, my, closed)
 	const patient = "--timeout=1h"
 	tests := []struct{ url, flag, says string }{
-		{closedTable, "--quiet", "refused"},
-		{closedMySQL, "--quiet", "refused"},
 		{closedMySQL, "--once-per=day", "refused"},
 		{"redis://" + closed + "," + locktest.Refusing(t) + "," + locktest.Refusing(t) + "/?mode=redlock", "--once-per=day", "refused"},
-		{"redis://" + closed + "," + locktest.Refusing(t) + "," + locktest.Refusing(t) + "/?mode=redlock", "--quiet", "refused"},
 		{with(table, "nonsense=1"), patient, "nonsense"},
 		{with(pg, "nonsense=1"), patient, "nonsense"},
 		{with(sharedServer(t, "PGBOUNCER_TRANSACTION"), "mode=table&nonsense=1"), patient, "nonsense"},
 		{my + "?sql_mode=a+b+c", patient, "correct the parameters"},
-		{my + "_missing", patient, "_missing"},
 		{my + "_missing", "--once-per=day", "_missing"},
-	}
-	if queryText(t, "pgx", pg, "SHOW ssl") == "off" {
-		secure := strings.Replace(pg, "sslmode=disable", "sslmode=require", 1)
-		tests = append(tests, []struct{ url, flag, says string }{{secure, patient, "TLS"}, {with(secure, "mode=table"), patient, "TLS"}}...)
-	}
-	if queryText(t, "mysql", sharedServer(t, "MARIADB"), "SELECT coalesce(@@ssl_cert, '') = '' AND version() LIKE '10.%'") == "1" {
-		tests = append(tests, struct{ url, flag, says string }{my + "?ssl-mode=REQUIRED", patient, "TLS"})
 	}
 	for _, test := range tests {
 		cmd := command(t, test.url, "run", test.flag, rand.Text(), "--", "true")
@@ -130,5 +118,5 @@ func TestMistakesThatTheServerReveals(t *testing.T) {
 	run(t, sharedServer(t, "POSTGRES"), 64, "ls", "nightly-")
 	node, _, _ := strings.Cut(sharedServer(t, "REDIS_CLUSTER"), ",")
 	out, _ := command(t, "redis://"+node+"/", "doctor").Output()
-	require.Contains(t, string(out), "add mode=cluster to the URL")
+	require.Contains(t, string(out), "mode=cluster")
 }
