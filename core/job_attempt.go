@@ -45,7 +45,6 @@ func (a *jobAttempt) run(ctx, waiting context.Context, fn func(ctx context.Conte
 			return err
 		}
 		c.last, c.pending = a, runRecord{}
-		c.leaveSeat(held)
 		return a.execute(ctx, held, fn)
 	})
 	if c.last != a {
@@ -112,7 +111,8 @@ func (a *jobAttempt) begin(held context.Context) error {
 	case err != nil:
 		return j.failed(notStarted(err))
 	}
-	return a.handle.Err()
+	c.leaveSeat(held)
+	return a.handle.Err() // This comes after all requests, because the hold may end during any of them.
 }
 
 // successor returns the record of this attempt, as far as it follows from the old one.

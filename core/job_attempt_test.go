@@ -376,3 +376,25 @@ func TestJobLimitsStandbys(t *testing.T) {
 		expectHistory(t, job, "standby succeeded", "a failed")
 	})
 }
+
+// A standby gives up its seat before it runs the function. The lock may be lost meanwhile.
+func TestJobDoesNotStartUnderALostLock(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		operator := f.host("operator")
+		running, err := operator.NewLock("report").Acquire(t.Context())
+		expectError(t, err, nil)
+		time.AfterFunc(time.Minute, func() { expectError(t, running.Release(t.Context()), nil) })
+		var broken atomic.Bool
+		f.fault = func(_ context.Context, m memory.Message) error {
+			if m.Op == memory.OpRelease && strings.Contains(m.Name, "seat:") && !broken.Swap(true) {
+				lose(t, operator, "report")
+				time.Sleep(time.Second)
+			}
+			return nil
+		}
+		expectError(t, f.daily("a", core.JobOptions{Standbys: 1, Attempts: 1}).Run(t.Context(), context.Cause), nil)
+		if !broken.Load() {
+			t.Error("the call had no seat")
+		}
+	})
+}
