@@ -29,7 +29,7 @@ import (
 // With mode=redlock each host is a server of a [RedLock]. The parameters namespace, lease,
 // max_hold, claim, wait_lease, token_retention, timeout, allow_eviction and raw_names set the
 // fields of [Options]; the user and the parameters db, protocol, pool, ca, server_name and insecure
-// apply to each server.
+// apply to each server. Opening such a URL fails if all servers disagree with it about TLS, and not if they are down.
 func Scheme() lockurl.Scheme {
 	return lockurl.Scheme{
 		Names: []string{"redis", "rediss", "valkey", "valkeys", "unix", "redis+sentinel", "rediss+sentinel", "valkey+sentinel", "valkeys+sentinel"},
