@@ -88,7 +88,7 @@ func (c *client) denied(req request, code int, message string, err error) error 
 	if m != nil {
 		err, fix = driver.WithKind(err, record.ErrDenied), "to allow it, let an administrator apply:\n"+roleManifest(c.namespace, printable(m[1]))
 	}
-	if anonymous := m != nil && m[1] == "system:anonymous"; anonymous || code == http.StatusUnauthorized { // Its Role would be everybody's.
+	if anonymous := len(m) > 1 && m[1] == "system:anonymous"; anonymous || code == http.StatusUnauthorized { // Its Role would be everybody's.
 		fix = "the credentials are wrong, missing or expired; check the token or the client certificate in the kubeconfig"
 	}
 	if c.denials.noteDenied(req) {

@@ -52,7 +52,8 @@ func isUnauthorized(err error) bool {
 
 // classify adds the class and the fix to an error of the driver, and hides the secrets of the URL. err may be nil.
 func (s *store) classify(err error) error {
-	class, fix := core.Misconfigured, ""
+	var fix string
+	class := core.Misconfigured
 	_, replied := errors.AsType[mongo.ServerError](err)
 	switch {
 	case err == nil:

@@ -121,11 +121,11 @@ func (o Options) withDefaults(database string) (Options, error) {
 	case len(namespace) > 235 || !utf8.ValidString(namespace):
 		return o, lockurl.Invalid("the names of the database and the collection must be valid UTF-8, and together shorter than 235 bytes")
 	}
-	err := o.common().Complete()
+	err := commonOptions(&o).Complete()
 	return o, err
 }
 
-func (o *Options) common() option.Set {
+func commonOptions(o *Options) option.Set {
 	return option.Set{
 		option.Lease(&o.Lease).WithDefault(30 * time.Second), option.MaxHold(&o.MaxHold),
 		option.ClockSkew(&o.ClockSkew).WithDefault(defaultClockSkew).WithLimits(0, time.Hour),

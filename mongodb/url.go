@@ -79,7 +79,7 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 	if t.database == "" || t.database == "$external" || isServerDatabase(t.database) {
 		t.database = DefaultDatabase
 	}
-	params := o.common().Params(lockurl.Text("database", &t.database), lockurl.Text("collection", &o.Collection), lockurl.Bool("polling", &o.Polling))
+	params := commonOptions(&o).Params(lockurl.Text("database", &t.database), lockurl.Text("collection", &o.Collection), lockurl.Bool("polling", &o.Polling))
 	if err := u.Take(params...); err != nil {
 		return t, err
 	}

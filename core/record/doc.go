@@ -1,6 +1,6 @@
 // Package record makes locks, reader-writer locks and semaphores from any store that can
-// read one record, replace it if it has not changed, and report the time: see [Store], which
-// takes about 100 lines, and package recordtest, which tests an implementation. Most databases
+// read one record, replace it if it has not changed, and report the time: see [Store],
+// and package recordtest, which tests an implementation. Most databases
 // can do that, and it needs no session.
 //
 // # What a hold depends on
