@@ -22,8 +22,9 @@ import (
 // Passing a semaphore several times requests that many permits, as [Permits] does. Passing no
 // lock, or any other lock of one provider twice, is an error that matches [ErrInvalid]. ctx
 // limits the whole wait. The wait outlasts an outage: if that costs a lock which AcquireAll has
-// already got, it releases the others and begins again. Any other loss of such a lock, as by
-// [Break] or [Terms.MaxHold], ends the wait with its error, and so does a lock that cannot be acquired.
+// already got, it releases the others and begins again. Any loss during an outage, or in the 5 s after
+// it, counts as such. Any other loss, as by [Break] or [Terms.MaxHold], ends the wait with its error, and
+// so does a lock that cannot be acquired.
 // Before AcquireAll returns an error it releases the locks that it got, concurrently, within
 // one release timeout.
 func AcquireAll(ctx context.Context, locks ...Lock) (Handle, error) {

@@ -190,3 +190,28 @@ func TestWaitsForSeveralOutlastAnOutage(t *testing.T) {
 		})
 	}
 }
+
+// An outage that is long over does not explain a loss.
+func TestBreakAfterAnOutageEndsAWaitForSeveral(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, began := memory.NewServer(), time.Now()
+		other := open(t, &memory.Options{Server: server})
+		held, err := other.NewLock("b").Acquire(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer held.Release(t.Context())
+		p := open(t, &memory.Options{Server: server, Fault: func(_ context.Context, m memory.Message) error {
+			if m.Name == "b" && time.Since(began) < time.Second {
+				return errors.New("down")
+			}
+			return nil
+		}})
+		time.AfterFunc(time.Minute, func() { lose(t, other, "a") })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		if _, err := core.AcquireAll(ctx, p.NewLock("a"), p.NewLock("b")); !errors.Is(err, core.ErrLost) {
+			t.Errorf("AcquireAll returned %v", err)
+		}
+	})
+}

@@ -18,7 +18,7 @@ type waitHistory struct {
 	start     time.Time
 	lastGrant time.Time // when the last wait for a holder ended with a grant
 	reason    error     // what the current acquire waits for, or nil
-	outage    bool      // an acquire has waited for an unavailable backend
+	recovered time.Time // when the last wait for an unavailable backend ended
 }
 
 // track returns a context through which acquires report why they wait. Package driver looks up
@@ -29,7 +29,7 @@ func (w *waitHistory) track(ctx context.Context) context.Context {
 	outer, nested := ctx.Value(EventWaiting).(func(error))
 	return context.WithValue(ctx, EventWaiting, func(reason error) {
 		w.mu.Lock()
-		w.reason, w.outage = reason, w.outage || errors.Is(reason, ErrUnavailable)
+		w.setReason(reason)
 		w.mu.Unlock()
 		if nested {
 			outer(reason)
@@ -44,7 +44,15 @@ func (w *waitHistory) granted() {
 	if errors.Is(w.reason, ErrNotAcquired) {
 		w.lastGrant = time.Now()
 	}
-	w.reason = nil
+	w.setReason(nil)
+}
+
+// setReason records what the current acquire waits for. The caller holds w.mu.
+func (w *waitHistory) setReason(reason error) {
+	if errors.Is(w.reason, ErrUnavailable) {
+		w.recovered = time.Now()
+	}
+	w.reason = reason
 }
 
 // wrapError returns the error of AcquireAll, whose last acquire failed with err. If ctx ended
@@ -64,7 +72,7 @@ func (w *waitHistory) wrapError(ctx context.Context, name string, err error) err
 }
 
 // lostInOutage reports whether err is the loss of a member or a gate that an outage explains: its
-// lease has run out unrenewed, or its backend has been unavailable.
+// lease has run out unrenewed, or its backend is unavailable, or was so a moment ago and may have lost its data.
 func (w *waitHistory) lostInOutage(err error) bool {
 	if !errors.Is(err, ErrLost) || errors.Is(err, ErrClosed) {
 		return false
@@ -72,7 +80,7 @@ func (w *waitHistory) lostInOutage(err error) bool {
 	_, expired := errors.AsType[leaseExpiry](err)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return expired || w.outage || errors.Is(err, ErrUnavailable)
+	return expired || errors.Is(err, ErrUnavailable) || errors.Is(w.reason, ErrUnavailable) || time.Since(w.recovered) < 5*time.Second
 }
 
 // A leaseExpiry is the cause of a loss in which no renewal succeeded in time; see core/internal/lease.

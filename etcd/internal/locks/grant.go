@@ -64,7 +64,8 @@ func (l *lease) replace(ctx context.Context, old *grant, term uint64) error {
 			old.retire()
 			signal(l.untidy)
 		}
-		if inUse.Err() == nil { // Otherwise Close may be waiting for the background work.
+		// A Mutex whose name is the namespace would wait for the guard. And Close may be waiting for the background work.
+		if !m.cfg.Keys.Raw && inUse.Err() == nil {
 			m.background.Go(func() { l.guard(inUse, g) })
 		}
 		return nil

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -153,4 +154,12 @@ func TestListHidesTheLocksOfJobs(t *testing.T) {
 	require.Len(t, all, 1)
 	require.Equal(t, "a/~1", all[0].Name)
 	require.Equal(t, 2, all[0].Limit)
+}
+
+// A Mutex waits for every key below its name, so a provider keeps no key of its own there.
+func TestARawNameMayBeTheNamespace(t *testing.T) {
+	c := newClient(t, newServer(t).Addrs()...)
+	h := acquire(t, c.provider(t, etcd.Options{RawNames: true, Namespace: "billing"}).NewLock("billing"))
+	require.Never(t, func() bool { return len(c.keys(t, "billing/")) > 1 }, 300*time.Millisecond, 50*time.Millisecond)
+	require.NoError(t, h.Release(testContext(t)))
 }

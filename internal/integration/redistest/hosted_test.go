@@ -39,6 +39,16 @@ func TestAServerWithoutTimeInScriptsIsUnsupported(t *testing.T) {
 	require.ErrorIs(t, err, errors.ErrUnsupported)
 }
 
+// On a server without INFO, as behind some proxies, locks work, and Check only warns.
+func TestCheckWithoutInfo(t *testing.T) {
+	t.Parallel()
+	p := open(t, start(t, testenv.RedisConfig{Settings: map[string]string{"rename-command INFO": ""}}).URL(), longTimeout())
+	release(t, acquire(t, p.NewLock("a")))
+	report, err := p.Check(testContext(t))
+	require.NoError(t, err)
+	require.Contains(t, strings.Join(report.Warnings, "\n"), "INFO is not permitted or not supported")
+}
+
 // A replica may have an older value of a lock, so a read that reaches a replica fails. A master
 // that refuses writes serves the read.
 func TestAValueIsNeverReadFromAReplica(t *testing.T) {
