@@ -34,11 +34,12 @@ type JobOptions struct {
 	MaxTime time.Duration
 
 	// RetryDelay is the time from the end of an attempt to the next one for the same slot, on any
-	// host. After a crash it counts from the start of the attempt. The lock is free meanwhile.
+	// host. If a crash or a lost lock has kept the end from the record, the delay counts from when
+	// another call has found the lock free. The lock is free during the delay.
 	//
 	// With a delay, a call whose own attempt has failed tries again too, whatever Wait is, until the
-	// slot is done, has no attempts left or is overtaken. Default: 0, no delay, and at most one
-	// attempt for each call.
+	// slot is done, has no attempts left or is overtaken; but see Standbys. Default: 0, no delay, and
+	// at most one attempt for each call.
 	RetryDelay time.Duration
 
 	// Grace is how long after the next slot has begun the job is overdue; see [JobStatus].
@@ -48,6 +49,10 @@ type JobOptions struct {
 	// Standbys limits how many calls wait at the backend, on all hosts together. A further call
 	// returns a [*StandbyError]. The limit is for programs that open a provider for each start,
 	// whose connections would add up behind a long run. Default: 0, no limit.
+	//
+	// As many calls again may wait to retry after their own attempt, and as many for a period that
+	// is more than 30 s away; see [Job.Run]. A further one leaves the work to them, and returns the
+	// error of its attempt, or [ErrDone].
 	Standbys int
 }
 
@@ -153,7 +158,8 @@ func (j *Job) RunSlot(ctx context.Context, slot time.Time, fn func(ctx context.C
 // Force makes one attempt for the latest slot that has begun, even if that slot is done, has no
 // attempts left or is in a retry delay, and even if a future slot is recorded. It waits for the lock
 // like any run, but does not give up when the next slot is due, and is not limited by
-// JobOptions.Standbys. If fn fails, what was done before stays done.
+// JobOptions.Standbys. If fn fails, what was done before stays done. If fn succeeds, a slot that is
+// more than five minutes ahead no longer counts as done.
 func (j *Job) Force(ctx context.Context, fn func(ctx context.Context) error) error {
 	now := j.calendar.now()
 	if err := j.check(now); err != nil {
@@ -170,9 +176,9 @@ func (j *Job) Force(ctx context.Context, fn func(ctx context.Context) error) err
 // Reset forgets what was done and the run record, so the next start runs the job. [ListJobs]
 // leaves the job out until then. The history is kept. Reset waits for the lock like any run.
 func (j *Job) Reset(ctx context.Context) error {
-	waiting, cancel := j.limitWait(ctx)
+	waiting, cancel := limitWait(ctx, j.opts.Wait)
 	defer cancel()
-	h, err := j.acquire(waiting)
+	h, err := j.acquire(waiting, j.opts.Wait)
 	if err != nil {
 		return err
 	}
@@ -275,19 +281,19 @@ func (j *Job) check(now time.Time) error {
 	return nil
 }
 
-// limitWait applies JobOptions.Wait to ctx.
-func (j *Job) limitWait(ctx context.Context) (context.Context, context.CancelFunc) {
+// limitWait applies a value of JobOptions.Wait to ctx.
+func limitWait(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
 	switch {
-	case j.opts.Wait > 0:
-		return context.WithTimeout(ctx, j.opts.Wait)
-	case j.opts.Wait < 0:
+	case wait > 0:
+		return context.WithTimeout(ctx, wait)
+	case wait < 0:
 		return context.WithTimeout(ctx, readTimeout)
 	}
 	return context.WithCancel(ctx)
 }
 
-func (j *Job) acquire(ctx context.Context) (Handle, error) {
-	if j.opts.Wait < 0 {
+func (j *Job) acquire(ctx context.Context, wait time.Duration) (Handle, error) {
+	if wait < 0 {
 		return j.lock.TryAcquire(ctx)
 	}
 	return j.lock.Acquire(ctx)

@@ -20,7 +20,7 @@ import (
 type jobAttempt struct {
 	call     *jobCall
 	handle   Handle
-	previous runRecord // what step 2 has found
+	previous runRecord // what step 2 has found, and when it has noticed a missing end
 	record   runRecord // what step 2 has written
 
 	transient bool // the function was not called, for a reason that may pass
@@ -78,11 +78,12 @@ func (a *jobAttempt) begin(held context.Context) error {
 	err = j.store.update(ctx, func(old runRecord) (runRecord, error) {
 		a.previous, a.record = old, a.successor(old, done)
 		if a.record.Attempt, refused = a.number(old); refused != nil {
-			if entry == 0 || entry == old.Entry {
+			amended := a.previous
+			amended.Entry = cmp.Or(entry, old.Entry) // Otherwise each refused start would add another entry.
+			if amended == old {
 				return old, refused
 			}
-			old.Entry = entry // Otherwise each refused start would add another entry.
-			return old, nil
+			return amended, nil
 		}
 		if !old.sameRun(c.pending) {
 			c.replaced = old
@@ -119,15 +120,31 @@ func (a *jobAttempt) begin(held context.Context) error {
 func (a *jobAttempt) successor(old runRecord, done time.Time) runRecord {
 	c, j := a.call, a.call.job
 	r := old
-	if j.calendar.compare(old, c.plan) != nil {
+	if !c.force && j.calendar.compare(old, c.plan) != nil {
 		r.replaceSchedule(j.calendar)
-	} else if c.force || old.span() != spanOf(c.slot, c.next) { // Two slots in a row had one schedule.
-		r.Former, r.TwoSchedules = slotSpan{}, false
+	} else if c.force || !old.expectsFormer(j.calendar.now()) {
+		r.Former, r.FormerAgain, r.TwoSchedules = slotSpan{}, 0, false
+	}
+	switch {
+	case old.sameRun(c.pending):
+	case old.Outcome == JobSucceeded, old.Outcome == JobStopped, old.behind(done), old.wasReset(done):
+		r.Failures = 0
+	default:
+		r.Failures = old.failures() + 1
 	}
 	r.JobRun = JobRun{Slot: c.slot, Owner: recordOwner(j.opts.Owner), Token: a.handle.Token()}
-	r.Called, r.Next, r.Overdue, r.Done = c.called, c.next, j.calendar.overdue(c.plan, done), done
-	r.Due, r.RefusedAt = slotSpan{}, time.Time{}
+	r.Called, r.Next, r.Overdue, r.Done = c.called, c.next, j.calendar.overdue(c.plan, a.doneAfter(done)), done
+	r.Due, r.Again, r.RefusedAt, r.Noticed = slotSpan{}, j.calendar.again(c.plan, c.called), time.Time{}, time.Time{}
 	return r
+}
+
+// doneAfter returns the last slot that is done if the attempt succeeds. Force undoes only a slot that
+// has not begun.
+func (a *jobAttempt) doneAfter(done time.Time) time.Time {
+	if c := a.call; !done.After(c.slot) || c.job.calendar.ahead(done) {
+		return c.slot
+	}
+	return done
 }
 
 // number returns the number of the attempt that follows the record, or the reason for none.
@@ -145,8 +162,13 @@ func (a *jobAttempt) number(old runRecord) (int, error) {
 	case old.Outcome == JobPanicked || limit > 0 && old.Attempt >= limit:
 		return 0, fmt.Errorf("%w for %s: %s", ErrNoAttemptsLeft, c.slot.Format(time.RFC3339), old.describe())
 	}
-	// The delay is by the other host's clock, but never longer than by this one's.
-	now, since := j.calendar.now(), cmp.Or(old.End, old.Start)
+	// The delay is by the other host's clock, but never longer than by this one's. An end that is not
+	// recorded may have been just now; begin stores that time, so that the delay starts only once.
+	now := j.calendar.now()
+	if old.End.IsZero() && old.Noticed.IsZero() && j.opts.RetryDelay > 0 {
+		a.previous.Noticed = now
+	}
+	since := cmp.Or(old.End, a.previous.Noticed, now)
 	left := min(since.Sub(now), 0) + j.opts.RetryDelay
 	if awaited := old.sameRun(c.awaited) && !old.End.After(c.awaited.End); left > 0 && !awaited && since.Sub(now) < clockTolerance {
 		return 0, &RetryDelayError{Until: now.Add(left)}
@@ -244,10 +266,7 @@ func limitTime(parent context.Context, limit time.Duration, expired func(cause e
 
 // markDone is step 4.
 func (a *jobAttempt) markDone(held context.Context) error {
-	done := a.call.slot
-	if a.record.Done.After(done) && !a.call.job.calendar.inFuture(a.record.Done) { // Force never undoes a slot.
-		done = a.record.Done
-	}
+	done := a.doneAfter(a.record.Done)
 	err := markDone(held, a.handle, done)
 	if err == nil {
 		a.record.Done = done

@@ -119,6 +119,37 @@ func TestJobTimeLimit(t *testing.T) {
 	})
 }
 
+// The record shows a failure only until the next attempt starts, which may be at once.
+func TestJobThatKeepsFailingIsNotHealthyWhileItRuns(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		job := f.daily("a", core.JobOptions{})
+		attempt := func(problem string, result error) {
+			t.Helper()
+			_ = job.Force(t.Context(), func(context.Context) error { expectProblem(t, job, problem); return result })
+		}
+		nextDay := func() { time.Sleep(24 * time.Hour) }
+		crash(t, job)
+		attempt("", fs.ErrExist) // an ordinary takeover
+		attempt("running after 2 attempts without a success", fs.ErrExist)
+		nextDay()
+		attempt("running after 3 attempts", nil)
+		expectProblem(t, job, "")
+		nextDay()
+		attempt("", fs.ErrExist)
+		nextDay()
+		attempt("running after a slot without a success", core.ErrStopped)
+		nextDay()
+		attempt("", fs.ErrExist)
+
+		// A success of Once ends the series too, and so does a reset.
+		expectError(t, core.Once(t.Context(), f.host("b").NewLock("report"), time.Now(), succeed), nil)
+		nextDay()
+		attempt("", fs.ErrExist)
+		expectError(t, job.Reset(t.Context()), nil)
+		attempt("", nil)
+	})
+}
+
 func TestJobRetryDelay(t *testing.T) {
 	for _, hosts := range []int{1, 3} {
 		inFleet(t, func(t *testing.T, f *fleet) {

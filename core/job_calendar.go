@@ -67,6 +67,22 @@ func (c calendar) overdue(p plan, done time.Time) time.Time {
 	return p.overdue
 }
 
+// again returns by when, in Unix seconds, whatever has made the start at called will have made the
+// next one. A scheduler with another zone than the job is late for each due time, but by less than a day.
+func (c calendar) again(p plan, called time.Time) int64 {
+	late := max(called.Sub(p.slot), 0)
+	if _, ok := c.schedule.(period); !ok {
+		late = min(late, oneDay)
+	}
+	return p.next.Add(late + max(c.grace, clockTolerance)).Unix()
+}
+
+// ahead reports whether slot has not begun on any host whose clock is about right.
+func (c calendar) ahead(slot time.Time) bool {
+	latest := c.now().Add(clockTolerance)
+	return slot.After(latest) && slot.After(lastSlot(c.schedule, latest))
+}
+
 // inFuture reports whether no host whose clock is about right can have reached slot. Released
 // versions give a start the nearest due time, which may be half a gap ahead.
 func (c calendar) inFuture(slot time.Time) bool {
@@ -151,9 +167,10 @@ func (c calendar) mayBeEarly(p plan, called time.Time) bool {
 //     Then the start that did this period came one period ago by the wall clock, and either the
 //     clock has been set back since, or that start was early too.
 //
-// A job that is started every minute matches the second rule on the night of the change. That does
-// no harm, because the call only waits. It waits a little beyond the boundary, so that a punctual
-// start goes first and the rule does not match again.
+// A job that is started every minute matches the second rule for earlySlack on the night of the
+// change, because the record does not show skipped starts. Such a call only waits, or fails if it may
+// not. It waits a little beyond the boundary, so that a punctual start goes first and the rule does
+// not match again.
 func earlyStart(p plan, called time.Time, record runRecord, wait time.Duration) (time.Time, error) {
 	known, previous := record.Slot.Equal(p.slot), p.slot
 	if known {
@@ -172,7 +189,7 @@ func earlyStart(p plan, called time.Time, record runRecord, wait time.Duration) 
 			"so this start may be meant for the next period; use the scheduler's time zone for the job", p.slot.Format(time.RFC3339))
 	case wait != 0 && wait < left:
 		return time.Time{}, fmt.Errorf("this start seems to be meant for the period that begins at %s, but may not wait that long; "+
-			"use the scheduler's time zone for the job", p.next.Format(time.RFC3339))
+			"use the scheduler's time zone for the job, or ignore this if another start comes in that period", p.next.Format(time.RFC3339))
 	}
 	return p.next.Add(earlyJitter), nil
 }

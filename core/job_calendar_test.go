@@ -73,15 +73,90 @@ func TestJobNoticesAnotherSchedule(t *testing.T) {
 		time.Sleep(3 * time.Hour)
 		expectProblem(t, daily, "")
 
-		// The former schedule is still in use. A second attempt does not hide that; the next slot ends it.
+		// The former schedule is still in use. Its further attempts and slots do not hide that.
 		_ = hourly.Run(ctx, fail)
 		expectError(t, hourly.Run(ctx, succeed), nil)
 		f.expectEvents("schedule_differs started failed started succeeded")
 		expectProblem(t, daily, "two schedules")
-		time.Sleep(time.Hour)
-		expectError(t, hourly.Run(ctx, succeed), nil)
-		expectProblem(t, daily, "")
+		for hour := 4; hour <= 25; hour++ {
+			expectProblem(t, daily, "two schedules")
+			time.Sleep(time.Hour)
+			expectError(t, hourly.Run(ctx, succeed), nil)
+		}
+		expectProblem(t, daily, "") // The daily start has not come.
 	})
+}
+
+func TestJobNoticesARareSchedule(t *testing.T) {
+	for _, rare := range []core.Schedule{core.Daily(nil), dueEvery(24 * time.Hour)} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			often := core.NewJob(f.host("a"), "report", dueEvery(time.Hour), nil)
+			for hour := range 4 * 24 {
+				expectError(t, often.Run(t.Context(), succeed), nil)
+				if hour%24 == 7 {
+					expectError(t, core.NewJob(f.host("b"), "report", rare, nil).Run(t.Context(), nil), core.ErrOtherSchedule)
+				}
+				if time.Sleep(time.Hour); hour > 7 {
+					expectProblem(t, often, "two schedules")
+				}
+			}
+		})
+	}
+}
+
+// One start by another schedule is over when it is not repeated. The job need not run for that.
+func TestJobForgetsAStrayStart(t *testing.T) {
+	const day = 24 * time.Hour
+	inFleet(t, func(t *testing.T, f *fleet) {
+		job, stray := core.NewJob(f.host("a"), "report", core.Monthly(nil), nil), core.NewJob(f.host("b"), "report", dueEvery(day), nil)
+		expectError(t, job.Run(t.Context(), succeed), nil)
+		time.Sleep(time.Hour)
+		expectError(t, stray.Run(t.Context(), nil), core.ErrOtherSchedule)
+		expectError(t, job.Run(t.Context(), nil), core.ErrOtherSchedule)
+		time.Sleep(day + 5*time.Minute)
+		expectProblem(t, job, "two schedules")
+		time.Sleep(time.Second)
+		expectProblem(t, job, "")
+	})
+}
+
+func TestJobForceEndsTwoSchedules(t *testing.T) {
+	for starts := 3; starts <= 4; starts++ { // Either schedule has made the last start.
+		inFleet(t, func(t *testing.T, f *fleet) {
+			p := f.host("a")
+			jobs := []*core.Job{core.NewJob(p, "report", dueEvery(time.Hour), nil), core.NewJob(p, "report", core.Daily(nil), nil)}
+			for i := range starts {
+				_ = jobs[i%2].Run(t.Context(), succeed)
+			}
+			expectProblem(t, jobs[0], "two schedules")
+			expectError(t, jobs[0].Force(t.Context(), succeed), nil)
+			expectProblem(t, jobs[0], "")
+		})
+	}
+}
+
+// The next due time is done although it is hours away, by a wrong clock or by a released version.
+func TestJobForceUndoesTheNearestSlot(t *testing.T) {
+	for _, want := range []error{core.ErrFutureSlot, core.ErrDone} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			ctx, p, due := t.Context(), f.host("a"), time.Now().Add(24*time.Hour)
+			job := core.NewJob(p, "a", dueEvery(24*time.Hour), nil)
+			if time.Sleep(15 * time.Hour); errors.Is(want, core.ErrDone) {
+				storeOldRun(t, p, "2000-01-02T00:00:00Z", "2000-01-03T00:00:00Z")
+			} else {
+				wrong := &core.JobOptions{Now: func() time.Time { return due }}
+				expectError(t, core.NewJob(p, "a", dueEvery(24*time.Hour), wrong).Run(ctx, succeed), nil)
+				expectProblem(t, job, "blocked")
+			}
+			expectError(t, job.Run(ctx, nil), want)
+			expectError(t, job.Force(ctx, succeed), nil)
+			if s := expectProblem(t, job, ""); !s.OverdueAt.Equal(due.Add(5 * time.Minute)) {
+				t.Errorf("the job is overdue at %v", s.OverdueAt)
+			}
+			time.Sleep(time.Until(due))
+			expectError(t, job.Run(ctx, succeed), nil)
+		})
+	}
 }
 
 func TestJobNoticesTwoZones(t *testing.T) {

@@ -64,6 +64,10 @@ func (c *jobCall) awaitNextPeriod(ctx context.Context) (early bool, err error) {
 	if err != nil || begin.IsZero() {
 		return false, err
 	}
+	if c.next.Sub(c.called) > earlyJitter && c.takeSeat(reading, earlySeats) != nil {
+		return false, nil
+	}
+	defer c.leaveSeat(ctx)
 	c.plan = j.calendar.plan(begin)
 	return true, sleep(ctx, begin.Sub(j.calendar.now()))
 }
@@ -73,8 +77,9 @@ func (c *jobCall) runAttempts(ctx context.Context, fn func(ctx context.Context) 
 	if checkSlot(c.slot) != nil {
 		return c.job.failed(fmt.Errorf("%w: the schedule has no due time for this run", ErrInvalid))
 	}
+	defer c.leaveSeat(ctx)
 	err := c.runOne(ctx, fn)
-	for a := c.last; a != nil && c.mayRetry(a) && sleep(ctx, c.job.opts.RetryDelay) == nil; a = c.last {
+	for a := c.last; a != nil && c.mayRetry(a) && c.awaitRetry(ctx); a = c.last {
 		c.awaited = a.record
 		again := c.runOne(ctx, fn)
 		if c.last == a && !errors.Is(again, ErrDone) {
@@ -94,6 +99,22 @@ func (c *jobCall) mayRetry(a *jobAttempt) bool {
 		(c.giveUp.IsZero() || c.job.calendar.now().Add(o.RetryDelay).Before(c.giveUp))
 }
 
+// awaitRetry waits out the delay after the call's own attempt, and reports whether the call goes on.
+func (c *jobCall) awaitRetry(ctx context.Context) bool {
+	until := time.Now().Add(c.job.opts.RetryDelay)
+	asking, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	return c.takeSeat(asking, retrySeats) == nil && sleep(ctx, time.Until(until)) == nil && ctx.Err() == nil
+}
+
+// wait is JobOptions.Wait, which applies only until the call has made an attempt.
+func (c *jobCall) wait() time.Duration {
+	if c.last != nil {
+		return 0
+	}
+	return c.job.opts.Wait
+}
+
 // runOne waits until it has called the function once, or has a reason not to. It tries again as long
 // as that reason is transient and the call may wait.
 func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error) error {
@@ -101,8 +122,7 @@ func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error
 	if c.overtaken() {
 		return j.failed(ErrOvertaken)
 	}
-	defer c.leaveSeat(ctx)
-	waiting, cancel := j.limitWait(ctx)
+	waiting, cancel := limitWait(ctx, c.wait())
 	defer cancel()
 	if !c.giveUp.IsZero() {
 		limited, cancel := context.WithTimeoutCause(waiting, c.giveUp.Sub(j.calendar.now()), ErrOvertaken)
@@ -122,7 +142,7 @@ func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error
 			c.awaited = a.previous
 			continue
 		}
-		if a.transient && j.opts.Wait >= 0 && sleep(waiting, retryPause) == nil {
+		if a.transient && c.wait() >= 0 && sleep(waiting, retryPause) == nil {
 			continue
 		}
 		if timedOut := a.transient || errors.Is(err, context.DeadlineExceeded); timedOut &&
@@ -140,10 +160,10 @@ func (c *jobCall) overtaken() bool {
 // awaitDelay waits for the end of a retry delay, if the call may wait that long.
 func (c *jobCall) awaitDelay(waiting context.Context, delay *RetryDelayError) error {
 	left := delay.Until.Sub(c.job.calendar.now())
-	if deadline, ok := waiting.Deadline(); c.job.opts.Wait < 0 || ok && time.Until(deadline) <= left {
+	if deadline, ok := waiting.Deadline(); c.wait() < 0 || ok && time.Until(deadline) <= left {
 		return delay
 	}
-	if err := c.takeSeat(waiting); err != nil {
+	if err := c.takeSeat(waiting, c.lockSeats()); err != nil {
 		return err
 	}
 	return sleep(waiting, left)
@@ -152,33 +172,44 @@ func (c *jobCall) awaitDelay(waiting context.Context, delay *RetryDelayError) er
 // acquire takes the job's lock, and a seat if it has to wait for the lock.
 func (c *jobCall) acquire(waiting context.Context) (Handle, error) {
 	j := c.job
-	if j.opts.Wait >= 0 && c.needsSeat() {
+	if c.wait() >= 0 && c.needsSeat() {
 		h, err := j.lock.TryAcquire(waiting)
 		if err == nil {
 			return h, nil
 		}
 		if errors.Is(err, ErrNotAcquired) {
-			if err := c.takeSeat(waiting); err != nil {
+			if err := c.takeSeat(waiting, c.lockSeats()); err != nil {
 				return nil, j.failed(err)
 			}
 		}
 	}
-	return j.acquire(waiting)
+	return j.acquire(waiting, c.wait())
 }
 
-// needsSeat is false for a call that has run the function, because it has a result to return.
+// Each reason to wait has seats of its own. A call that finds no seat for a retry or for the next
+// period leaves that work to the calls that have one, and a standby would not do: its Wait may end first.
+const standbySeats, retrySeats, earlySeats = "seat", "retry", "early"
+
+// lockSeats returns the seats in which the call waits for the job's lock.
+func (c *jobCall) lockSeats() string {
+	if c.last != nil {
+		return retrySeats
+	}
+	return standbySeats
+}
+
 func (c *jobCall) needsSeat() bool {
-	return c.job.opts.Standbys > 0 && c.seat == nil && c.last == nil && !c.force
+	return c.job.opts.Standbys > 0 && c.seat == nil && !c.force
 }
 
 // takeSeat returns a StandbyError if all seats are taken. A seat is an internal lock, so it is freed
 // if its process dies. If the backend fails, the call waits without a seat and meets that failure itself.
-func (c *jobCall) takeSeat(ctx context.Context) (err error) {
+func (c *jobCall) takeSeat(ctx context.Context, seats string) (err error) {
 	if !c.needsSeat() {
 		return nil
 	}
 	for i := range c.job.opts.Standbys {
-		if c.seat, err = c.job.store.numbered("seat", i).TryAcquire(ctx); !errors.Is(err, ErrNotAcquired) {
+		if c.seat, err = c.job.store.numbered(seats, i).TryAcquire(ctx); !errors.Is(err, ErrNotAcquired) || ctx.Err() != nil {
 			return nil
 		}
 	}
@@ -192,23 +223,29 @@ func (c *jobCall) leaveSeat(ctx context.Context) {
 	}
 }
 
-// readDone returns the last slot that was done, or the reason not to run. A slot in the future counts
-// as none if a host with a right clock has run it by another schedule, as released versions can have.
+// readDone returns the last slot that was done, or the reason not to run.
+//
+// A slot that has not begun is an error, unless a released version can have taken it for the nearest
+// due time on a host whose clock is right. It counts as done if it is the nearest by this schedule, and
+// as none if that host had another schedule.
 func (c *jobCall) readDone(ctx context.Context) (time.Time, error) {
 	j := c.job
 	done, err := readDone(ctx, j.lock)
 	switch {
 	case err != nil || c.force || done.Before(c.slot):
 		return done, err
-	case done.Equal(c.slot) || !j.calendar.inFuture(done):
+	case done.Equal(c.slot) || !j.calendar.ahead(done):
 		return done, j.failed(&DoneError{done})
 	}
 	r, err := j.store.read(ctx)
 	if err != nil {
 		return done, j.failed(err)
 	}
-	otherSchedule := j.calendar.compare(r, c.plan) != nil
-	if otherSchedule && r.Slot.Equal(done) && !r.Start.After(j.calendar.now().Add(clockTolerance)) {
+	switch {
+	case r.Start.After(j.calendar.now().Add(clockTolerance)): // A clock is wrong.
+	case !j.calendar.inFuture(done):
+		return done, j.failed(&DoneError{done})
+	case r.Slot.Equal(done) && j.calendar.compare(r, c.plan) != nil:
 		return time.Time{}, nil
 	}
 	return done, j.failed(fmt.Errorf("%w, %s: check the clocks of all hosts, then reset the job", ErrFutureSlot, done.Format(time.RFC3339)))
@@ -235,6 +272,7 @@ func (c *jobCall) noteSkip(ctx context.Context, done *DoneError) error {
 			if r.span() == seen.span() { // Otherwise a later start has been here.
 				r.replaceSchedule(j.calendar)
 				r.Due, r.Overdue = spanOf(c.slot, c.next), j.calendar.overdue(c.plan, done.Slot)
+				r.Again = j.calendar.again(c.plan, c.called)
 			}
 		})
 	}

@@ -15,7 +15,7 @@ var (
 	ErrOvertaken = errors.New("overtaken by a later slot")
 
 	// ErrFutureSlot means that the job is recorded as done for a slot that cannot have begun
-	// yet: a clock is wrong, or was. [Job.Reset] and [Job.Force] remove the slot.
+	// yet: a clock is wrong, or was. [Job.Reset] and a successful [Job.Force] remove the slot.
 	ErrFutureSlot = errors.New("recorded as done for a slot in the future")
 )
 

@@ -30,6 +30,31 @@ type runRecord struct {
 	Former       slotSpan  `json:"former,omitzero"`  // of the schedule that the present one has replaced
 	TwoSchedules bool      `json:"two,omitempty"`    // the present schedule had been replaced before
 	RefusedAt    time.Time `json:"refused,omitzero"` // the last start since the run that failed with ErrFutureSlot
+
+	Again       int64     `json:"again,omitempty"`        // calendar.again of the present schedule
+	FormerAgain int64     `json:"former_again,omitempty"` // and of the former one
+	Failures    int       `json:"failures,omitempty"`     // see JobStatus
+	Noticed     time.Time `json:"noticed,omitzero"`       // when the next holder of the lock found the run without an end
+}
+
+// behind reports whether done, the last slot that was done, was written after the record.
+func (r *runRecord) behind(done time.Time) bool {
+	return r.Slot.IsZero() || !done.Equal(r.Done) && !done.Before(r.Slot)
+}
+
+// wasReset reports whether nothing has run since a reset, which may have been interrupted before it
+// replaced the record.
+func (r *runRecord) wasReset(done time.Time) bool {
+	return done.IsZero() && (r.Slot.IsZero() || !r.Done.IsZero())
+}
+
+// failures returns how many attempts in a row have not succeeded before the run. Released versions
+// drop that count, but the earlier attempts for a slot that is not done are among them.
+func (r *runRecord) failures() int {
+	if r.Done.Before(r.Slot) {
+		return max(r.Failures, r.Attempt-1)
+	}
+	return r.Failures
 }
 
 // sameRun reports whether both records describe one attempt.
@@ -48,9 +73,12 @@ func (r *runRecord) span() slotSpan {
 // replaceSchedule notes that a start by the calendar follows one with another schedule. One change
 // is harmless. If the replaced schedule comes back, two are in use.
 func (r *runRecord) replaceSchedule(c calendar) {
-	r.TwoSchedules = r.TwoSchedules || r.Former != slotSpan{} && c.has(r.Former)
-	r.Former = r.span()
+	r.TwoSchedules = r.TwoSchedules && r.expectsFormer(c.now()) || r.Former != slotSpan{} && c.has(r.Former)
+	r.Former, r.FormerAgain = r.span(), cmp.Or(r.Again, r.Overdue.Unix())
 }
+
+// expectsFormer reports whether the former schedule may still be in use, because it has not missed a start.
+func (r *runRecord) expectsFormer(now time.Time) bool { return now.Unix() <= r.FormerAgain }
 
 // end stores the end of the run. cause is nil only for a success, because released versions take a
 // run without an Error for one.

@@ -2,6 +2,7 @@ package core
 
 import (
 	"cmp"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -16,7 +17,7 @@ const (
 	JobSucceeded   JobState = "succeeded"
 	JobFailed      JobState = "failed"
 	JobInterrupted JobState = "interrupted" // recorded as running, but nobody holds the lock
-	JobBlocked     JobState = "blocked"     // every start fails with ErrFutureSlot
+	JobBlocked     JobState = "blocked"     // done for a slot in the future; see ErrFutureSlot
 	JobStopped     JobState = "stopped"     // the slot is done, but its run was told to stop; see ErrStopped
 )
 
@@ -59,6 +60,10 @@ type JobStatus struct {
 	OverdueAt time.Time `json:"overdue_at,omitzero"`
 	Overdue   bool      `json:"overdue"`
 
+	// Failures is how many attempts in a row have not succeeded before the one that is running, for
+	// its slot or earlier ones. It is 0 in any other state.
+	Failures int `json:"failures,omitempty"`
+
 	// OverTime means that the last run is still running after its Deadline.
 	OverTime bool `json:"over_time,omitempty"`
 
@@ -67,7 +72,8 @@ type JobStatus struct {
 	ScheduleUnknown bool `json:"schedule_unknown,omitempty"`
 
 	// TwoSchedules means that the starts alternate between schedules or time zones, which drops or
-	// repeats runs. It ends when two slots in a row have had one schedule, or with [Job.Force].
+	// repeats runs. It ends when the schedule that did not make the last start has missed its next
+	// one, by JobOptions.Grace or at least five minutes. [Job.Force] and [Job.Reset] end it at once.
 	TwoSchedules bool `json:"two_schedules,omitempty"`
 
 	// RefusedAt is the last start since the last run that has failed with [ErrFutureSlot].
@@ -76,6 +82,9 @@ type JobStatus struct {
 
 // Healthy reports whether all is well: the last run has succeeded or is running within its time
 // limit, and the job has one schedule, by which it is not overdue. Otherwise [JobStatus.Problem] says why.
+//
+// A run that follows a failure has not cured it yet. The job counts as healthy during such a run only
+// if it is the second attempt for its slot and the first is the only failure, as in an ordinary takeover.
 func (s JobStatus) Healthy() bool { return s.Problem() == "" }
 
 // Problem says in one line why the job is not healthy, or returns "" if it is. Times are in the
@@ -90,6 +99,10 @@ func (s JobStatus) Problem() string {
 		}
 	}
 	switch {
+	case s.State == JobRunning && s.Failures > 1:
+		add(true, "running after "+strconv.Itoa(s.Failures)+" attempts without a success")
+	case s.State == JobRunning && s.Failures == 1 && run.Attempt == 1:
+		add(true, "running after a slot without a success")
 	case s.State == JobSucceeded, s.State == JobRunning:
 	case s.State == JobBlocked:
 		add(true, "blocked: done for "+local(s.Done)+", which is in the future; check the clocks, then reset the job")
@@ -113,12 +126,12 @@ func (s JobStatus) Problem() string {
 func (r *runRecord) status(name string, done, now time.Time) JobStatus {
 	s := JobStatus{
 		Name: name, State: r.Outcome, Done: done, LastRun: &r.JobRun, LastSuccess: r.LastSuccess,
-		OverdueAt: r.Overdue, TwoSchedules: r.TwoSchedules, RefusedAt: r.RefusedAt,
+		OverdueAt: r.Overdue, TwoSchedules: r.TwoSchedules && r.expectsFormer(now), RefusedAt: r.RefusedAt,
 	}
 	switch {
-	case done.IsZero() && (r.Slot.IsZero() || !r.Done.IsZero()): // The record may be left from an interrupted reset.
+	case r.wasReset(done):
 		return JobStatus{Name: name, State: JobNeverRun}
-	case r.Slot.IsZero() || !done.Equal(r.Done) && !done.Before(r.Slot): // The record is older than the value.
+	case r.behind(done):
 		s.State, s.LastRun = JobSucceeded, nil
 		if behind := max(done.Sub(r.span().slot()), 0); r.Overdue.IsZero() {
 			s.ScheduleUnknown = r.span() == slotSpan{} || behind >= time.Millisecond
@@ -126,7 +139,7 @@ func (r *runRecord) status(name string, done, now time.Time) JobStatus {
 			s.OverdueAt = r.Overdue.Add(behind)
 		}
 	case s.State == JobRunning:
-		s.OverTime = !r.Deadline.IsZero() && now.After(r.Deadline)
+		s.Failures, s.OverTime = r.failures(), !r.Deadline.IsZero() && now.After(r.Deadline)
 	case s.State != JobSucceeded && s.State != JobStopped && s.State != JobInterrupted:
 		s.State = JobFailed
 	}

@@ -56,7 +56,8 @@ type site struct {
 	runs    []*core.JobRun // what the history must show, the oldest first
 	changes []change
 	checks  []check
-	differs int // events that report another schedule
+	undone  []time.Time // the slots of the attempts since the last one that has done its slot
+	differs int         // events that report another schedule
 }
 
 // A change says whether all is well from its time on, until the job is overdue.
@@ -196,7 +197,9 @@ func (s *site) start(n *night, host string, ahead time.Duration) {
 			run.Outcome = n.plot[run.Attempt-1]
 		}
 		s.note(n, run, true)
-		time.Sleep(70 * time.Second)
+		time.Sleep(35 * time.Second)
+		s.check()
+		time.Sleep(35 * time.Second)
 		if run.Outcome == core.JobTimedOut {
 			<-ctx.Done()
 		}
@@ -231,8 +234,13 @@ func (s *site) note(n *night, run *core.JobRun, well bool) {
 	defer s.mu.Unlock()
 	if slices.Contains(s.runs[max(len(s.runs)-1, 0):], run) {
 		run.End = time.Now()
+		if run.Outcome == core.JobSucceeded || run.Outcome == core.JobStopped {
+			s.undone = nil
+		}
 	} else {
-		s.runs = append(s.runs, run)
+		// One takeover is no reason for an alarm. A job that keeps failing is one, even while it runs.
+		well = len(s.undone) == 0 || len(s.undone) == 1 && s.undone[0].Equal(run.Slot)
+		s.runs, s.undone = append(s.runs, run), append(s.undone, run.Slot)
 	}
 	s.changes = append(s.changes, change{time.Now(), n.next.Add(cmp.Or(n.grace, 5*time.Minute)), well})
 }
@@ -274,12 +282,7 @@ func (s *site) judgeNight(n *night, started, alone bool) {
 		if i == 0 {
 			continue
 		}
-		last := tonight[i-1]
-		since := last.End
-		if last.Outcome == core.JobInterrupted || last.Outcome == core.JobLost { // The next host finds no end.
-			since = last.Start
-		}
-		require.Greater(s.t, run.Start.Sub(since), retryDelay-20*time.Second, "the delay before attempt %d for %v", i+1, n.due)
+		require.Greater(s.t, run.Start.Sub(tonight[i-1].End), retryDelay-20*time.Second, "the delay before attempt %d for %v", i+1, n.due)
 	}
 	var history []core.JobRun
 	s.monitor(func(job *core.Job) (err error) {
@@ -315,7 +318,7 @@ func (s *site) judgeChecks() {
 		found[strings.TrimSuffix(cmp.Or(word, "healthy"), ":")]++
 	}
 	s.t.Logf("%d attempts; the checks found %v", len(s.runs), found)
-	for _, word := range []string{"healthy", "overdue", "failed", "stopped"} {
+	for _, word := range []string{"healthy", "overdue", "failed", "stopped", "running"} {
 		require.Positive(s.t, found[word], "no check has found %q", word)
 	}
 }
