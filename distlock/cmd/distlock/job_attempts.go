@@ -11,6 +11,7 @@ import (
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 // jobAttempts are the runs of the command that one start makes.
@@ -22,6 +23,7 @@ type jobAttempts struct {
 	cancel        context.CancelFunc // ends the start, so that no attempt follows
 	stopListening func() error       // of exit.OnSignal; a signal ends the start unless the command runs
 
+	input *jobInput      // nil until the first attempt, and if no second one can follow
 	child *child.Process // of the last attempt, or nil
 	ended error          // the result of child
 }
@@ -33,7 +35,14 @@ func (a *jobAttempts) attempt(ctx context.Context) error {
 	}
 	r := a.run
 	r.running = distlock.SlotFromContext(ctx)
-	a.child, a.ended = r.runChild(a.path, distlock.HandleFromContext(ctx), a.signals)
+	a.runChild(distlock.HandleFromContext(ctx))
+	cause := context.Cause(ctx)
+	timedOut := errors.Is(cause, distlock.ErrTimedOut)
+	if a.input != nil && a.input.tooLong && (a.ended != nil || timedOut) {
+		output.Warnf("%s: this start makes no further attempt, because it keeps only %d MiB of its standard input; redirect the input from a file",
+			output.QuoteName(r.name), maxKeptInput>>20)
+		a.cancel()
+	}
 	stoppedBy := a.child.StoppedBy
 	select {
 	case stoppedBy = <-a.signals: // systemd signals all processes at once, so the command may have exited first.
@@ -46,8 +55,8 @@ func (a *jobAttempts) attempt(ctx context.Context) error {
 	} else if r.retryDelay > 0 {
 		a.stopListening = exit.OnSignal(a.signals, a.cancel)
 	}
-	switch cause := context.Cause(ctx); {
-	case errors.Is(cause, distlock.ErrTimedOut):
+	switch {
+	case timedOut && (a.child.TimedOut || a.ended == nil): // Otherwise only the processes that it has left were late.
 		return commandError{&exit.Error{Code: exit.TimedOut, Err: cause}}
 	case a.ended != nil:
 		return commandError{a.ended}
@@ -55,6 +64,24 @@ func (a *jobAttempts) attempt(ctx context.Context) error {
 		return fmt.Errorf("%w by %s", distlock.ErrStopped, signalName(stoppedBy))
 	}
 	return nil
+}
+
+// runChild runs the command, and sets child and ended.
+func (a *jobAttempts) runChild(h distlock.Handle) {
+	r, stdin := a.run, os.Stdin
+	if r.retryDelay > 0 && r.attempts != 1 && !r.force {
+		if a.input == nil {
+			a.input = newJobInput(stdin)
+		}
+		again, done, err := a.input.open()
+		if err != nil {
+			a.child, a.ended = &child.Process{}, fmt.Errorf("standard input: %w", err)
+			return
+		}
+		defer done()
+		stdin = again
+	}
+	a.child, a.ended = r.runChild(a.path, h, stdin, a.signals)
 }
 
 // outcome returns the error with which distlock exits, from the result of the job.
@@ -69,10 +96,10 @@ func (a *jobAttempts) outcome(err error) error {
 	case a.child == nil, errors.Is(err, distlock.ErrDone): // After a failure here, another host may have succeeded.
 	case errors.Is(err, distlock.ErrLost):
 		return r.outcome(a.child, a.ended, &distlock.Error{Op: "hold", Name: r.name, Err: distlock.ErrLost})
-	case errors.Is(err, distlock.ErrTimedOut):
-		return a.child.TimeoutError()
 	case a.ended != nil:
 		return a.ended
+	case errors.Is(err, distlock.ErrTimedOut):
+		return a.child.TimeoutError()
 	}
 	return r.explainJob(err)
 }

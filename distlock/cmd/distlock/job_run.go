@@ -107,6 +107,10 @@ func (r *runCommand) untilGiveUp(ctx context.Context) (context.Context, context.
 // starts the job every minute would otherwise use up those of a database during a long run.
 const standbys = 3
 
+// lastLook is how long before it gives up a start waits at the backend, however many others do.
+// Otherwise it would miss a run that ends meanwhile.
+const lastLook = 2 * time.Second
+
 // runJob runs the command unless anybody has done the slot. A start that finds enough standbys waits
 // without a connection, and looks again from time to time.
 func (r *runCommand) runJob(ctx context.Context, path string, signals chan os.Signal) error {
@@ -128,25 +132,22 @@ func (r *runCommand) runJob(ctx context.Context, path string, signals chan os.Si
 	}
 }
 
-// pause waits for d, or less so that the start looks at the job shortly before it gives up.
+// pause waits for d, or until the lastLook.
 func (r *runCommand) pause(ctx context.Context, d time.Duration, signals chan os.Signal) error {
-	const lastLook = 2 * time.Second
 	ctx, cancel := r.untilGiveUp(ctx)
 	defer cancel()
-	var again <-chan time.Time
-	if deadline, ok := ctx.Deadline(); !ok {
-		again = time.After(d)
-	} else if left := time.Until(deadline) - lastLook; left > 0 {
-		again = time.After(min(d, left))
+	if deadline, ok := ctx.Deadline(); ok {
+		d = min(d, time.Until(deadline)-lastLook)
 	}
 	select {
-	case <-again:
-		return nil
-	case <-ctx.Done():
-		return r.conflict(&distlock.Error{Op: "job", Name: r.name, Err: fmt.Errorf("%w: %w", distlock.ErrNotAcquired, context.Cause(ctx))})
+	case <-time.After(d):
 	case sig := <-signals:
 		return exit.BySignal(sig.(syscall.Signal))
 	}
+	if ctx.Err() != nil {
+		return r.conflict(&distlock.Error{Op: "job", Name: r.name, Err: fmt.Errorf("%w: %w", distlock.ErrNotAcquired, context.Cause(ctx))})
+	}
+	return nil
 }
 
 // startJob opens the backend for one call of the job. It returns a StandbyError as it is.
@@ -160,6 +161,9 @@ func (r *runCommand) startJob(ctx context.Context, path string, signals chan os.
 	defer func() { output.Warn(p.Close()) }()
 	opts := &distlock.JobOptions{
 		Attempts: r.attempts, MaxTime: r.maxTime, RetryDelay: r.retryDelay, Grace: r.grace, Standbys: standbys, Wait: r.remaining(time.Since(r.started)),
+	}
+	if deadline, ok := opening.Deadline(); ok && time.Until(deadline) <= lastLook {
+		opts.Standbys = 0
 	}
 	if r.try {
 		opts.Wait = -1

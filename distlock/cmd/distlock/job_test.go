@@ -1,7 +1,9 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -306,6 +308,58 @@ func TestStartsBeyondTheStandbys(t *testing.T) {
 	}
 	further.expect(further.out, `["ran"]`)
 	further.wait(0)
+}
+
+// A start that is about to give up waits at the backend, even beyond the standbys, so it learns of a success.
+func TestLastLookOfAStart(t *testing.T) {
+	t.Parallel()
+	url := newLockDir(t)
+	job := func(args ...string) *tool {
+		return start(t, url, append([]string{"run", "--once-per=month"}, args...)...)
+	}
+	job("a", "--", self(t), asHolder).holding()
+	for range standbys {
+		x := job("a", "--", "true")
+		x.expect(x.errs, "distlock: waiting for a, held by")
+	}
+	for _, timeout := range []time.Duration{lastLook, lastLook + 500*time.Millisecond} {
+		// On a busy machine the timeout may come before the message.
+		for tries, waits := 0, false; !waits; tries++ {
+			if tries == 5 {
+				t.Fatalf("with --timeout %v the start never waits at the backend", timeout)
+			}
+			for line := range job("--timeout", timeout.String(), "a", "--", "true").errs {
+				if waits = strings.HasPrefix(line, "distlock: waiting for a, held by"); waits {
+					break
+				}
+			}
+		}
+	}
+}
+
+// A noNamespace stands for a provider on Kubernetes whose namespace does not exist.
+type noNamespace struct{ distlock.Provider }
+
+func (noNamespace) NamespaceMissing(context.Context) bool { return true }
+
+func TestJobsReportsAMissingNamespace(t *testing.T) {
+	url := newLockDir(t)
+	files, err := distlock.Open(t.Context(), url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer files.Close()
+	r, w := pipe(t)
+	stderr, said := os.Stderr, make(chan string, 64)
+	defer func() { os.Stderr = stderr }()
+	os.Stderr = w
+	go lines(r, said)
+	ctx, p := t.Context(), noNamespace{files}
+	c := &jobsCommand{where: backend.Locate(url, p)}
+	err = errors.Join(c.show(ctx, p, nil), c.show(ctx, p, []string{"a"}), c.showHistory(ctx, p, "a"), c.resetJobs(ctx, p, []string{"a", "b"}), w.Close())
+	if errs := strings.Join(remainingLines(said), "\n"); err != nil || strings.Count(errs, ": the namespace does not exist") != 4 {
+		t.Errorf("%v; jobs says:\n%s", err, errs)
+	}
 }
 
 // cronie takes the path of a zone file for CRON_TZ.

@@ -3,6 +3,12 @@
 package main
 
 import (
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -61,6 +67,47 @@ func TestSignalEndsTheRetries(t *testing.T) {
 		x.endedBy(syscall.SIGTERM)
 		if runs := history(t, url); len(runs) != 1 {
 			t.Errorf("the history is %+v", runs)
+		}
+	}
+}
+
+// Each attempt reads the same input. If that is too long to keep, the start makes no second attempt.
+func TestRetriesGetTheSameInput(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "input")
+	if err := os.WriteFile(path, []byte("used;input;"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	if _, err := file.Seek(int64(len("used;")), io.SeekStart); err != nil {
+		t.Fatal(err)
+	}
+	idle, writer := pipe(t)
+	defer idle.Close()
+	defer writer.Close()
+	for name, test := range map[string]struct {
+		input             io.Reader
+		script, out, errs string
+	}{
+		"file":         {file, "cat", "input;input;", ""},
+		"pipe":         {strings.NewReader("input;"), "cat", "input;input;", ""},
+		"idle pipe":    {idle, "printf 'ran;'", "ran;ran;", ""},
+		"read in part": {strings.NewReader("first\n" + strings.Repeat("more\n", 1<<18)), "head -n 1", "first\nfirst\n", ""},
+		"too long":     {bytes.NewReader(make([]byte, maxKeptInput+1)), "wc -c | tr -d ' '", "16777217\n", "no further attempt"},
+	} {
+		cmd := prepare(t, newLockDir(t), "run", "--once-per=month", "--attempts=2", "--retry-delay=1ms", "a", "--", "sh", "-c", test.script+"; exit 3")
+		cmd.Stdin = test.input
+		out, err := cmd.Output()
+		failed, ok := errors.AsType[*exec.ExitError](err)
+		if !ok {
+			t.Fatalf("%s: the result is %v", name, err)
+		}
+		if failed.ExitCode() != 3 || string(out) != test.out || !strings.Contains(string(failed.Stderr), test.errs) {
+			t.Errorf("%s: %v; distlock prints %q and says %q, want %q and %q", name, err, out, failed.Stderr, test.out, test.errs)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,7 +21,7 @@ import (
 type jobsCommand struct {
 	asJSON, check, reset, history bool
 	timeout                       time.Duration
-	backend                       string // its name, for messages
+	where                         *backend.Location
 }
 
 func newJobs(flag *string) *cobra.Command {
@@ -72,10 +73,7 @@ Exit codes:
 			ctx, cancel := context.WithTimeoutCause(cmd.Context(), c.timeout, fmt.Errorf("--timeout %v", c.timeout))
 			defer cancel()
 			return backend.With(ctx, *flag, func(p distlock.Provider) error {
-				where := backend.Locate(*flag, p)
-				if c.backend = where.String(); where.MissingDir != "" {
-					where.Announce(ctx, false, c.asJSON)
-				}
+				c.where = backend.Locate(*flag, p)
 				if c.reset {
 					return c.resetJobs(ctx, p, names)
 				}
@@ -97,6 +95,7 @@ Exit codes:
 }
 
 func (c *jobsCommand) resetJobs(ctx context.Context, p distlock.Provider, names []string) error {
+	announced := false
 	for _, name := range names {
 		job := distlock.NewJob(p, name, nil, nil)
 		status, err := job.Status(ctx)
@@ -104,7 +103,8 @@ func (c *jobsCommand) resetJobs(ctx context.Context, p distlock.Provider, names 
 			return err
 		}
 		if status.State == distlock.JobNeverRun {
-			fmt.Printf("%s has never run on %s; there is nothing to reset\n", output.QuoteName(name), c.backend)
+			announced = announced || c.where.AnnounceMissing(ctx, true)
+			fmt.Printf("%s has never run on %s; there is nothing to reset\n", output.QuoteName(name), c.where.String())
 			continue
 		}
 		if err := job.Reset(ctx); errors.Is(err, distlock.ErrNotAcquired) {
@@ -119,6 +119,7 @@ func (c *jobsCommand) resetJobs(ctx context.Context, p distlock.Provider, names 
 
 func (c *jobsCommand) show(ctx context.Context, p distlock.Provider, names []string) error {
 	all, err := readJobs(ctx, p, names)
+	c.where.AnnounceMissing(ctx, err == nil && !slices.ContainsFunc(all, func(s distlock.JobStatus) bool { return s.State != distlock.JobNeverRun }))
 	switch {
 	case err != nil:
 	case c.asJSON:
@@ -126,13 +127,13 @@ func (c *jobsCommand) show(ctx context.Context, p distlock.Provider, names []str
 	case len(all) > 0:
 		err = output.PrintJobs(os.Stdout, all, time.Now())
 	case !c.check:
-		fmt.Fprintln(os.Stderr, "distlock: no job has run on "+c.backend)
+		fmt.Fprintln(os.Stderr, "distlock: no job has run on "+c.where.String())
 	}
 	if err != nil || !c.check {
 		return err
 	}
 	if len(all) == 0 { // A monitor that reads the wrong backend must not report success.
-		return &exit.Error{Code: 1, Err: errors.New("no job has run on " + c.backend)}
+		return &exit.Error{Code: 1, Err: errors.New("no job has run on " + c.where.String())}
 	}
 	var problems []string
 	for _, s := range all {
@@ -141,20 +142,21 @@ func (c *jobsCommand) show(ctx context.Context, p distlock.Provider, names []str
 		}
 	}
 	if len(problems) > 0 {
-		return &exit.Error{Code: 1, Err: fmt.Errorf("%s (backend %s)", strings.Join(problems, "; "), c.backend)}
+		return &exit.Error{Code: 1, Err: fmt.Errorf("%s (backend %s)", strings.Join(problems, "; "), c.where.String())}
 	}
 	return nil
 }
 
 func (c *jobsCommand) showHistory(ctx context.Context, p distlock.Provider, name string) error {
 	runs, err := distlock.NewJob(p, name, nil, nil).History(ctx)
+	c.where.AnnounceMissing(ctx, err == nil && len(runs) == 0)
 	switch {
 	case err != nil:
 		return err
 	case c.asJSON:
 		return output.PrintJSON(append([]distlock.JobRun{}, runs...))
 	case len(runs) == 0:
-		fmt.Fprintf(os.Stderr, "distlock: no attempt of %s is recorded on %s\n", output.QuoteName(name), c.backend)
+		fmt.Fprintf(os.Stderr, "distlock: no attempt of %s is recorded on %s\n", output.QuoteName(name), c.where.String())
 		return nil
 	}
 	return output.PrintHistory(os.Stdout, runs, time.Now())

@@ -238,6 +238,44 @@ func TestMaxTimeEndsTheProcessTree(t *testing.T) {
 	}
 }
 
+// However a job's command has failed, --kill-after ends its workers, and the result stays that of the command.
+func TestWorkersOfAFailedJobAreKilled(t *testing.T) {
+	t.Parallel()
+	const worker = `sh -c 'trap "" TERM; echo $$; exec sleep 1000' & read -r line; `
+	for name, test := range map[string]struct {
+		end  func(x *tool)
+		code int
+	}{
+		"killed":     {func(x *tool) { _ = x.in.Close() }, 128 + int(syscall.SIGKILL)},
+		"terminated": {func(x *tool) { x.signal(syscall.SIGTERM) }, -1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			x := shell(t, newLockDir(t), worker+"kill -KILL $$", "--once-per=month", "--kill-after=50ms")
+			pid := pids(t, x)[0]
+			test.end(x)
+			x.wait(test.code)
+			awaitExit(t, pid)
+		})
+	}
+	t.Run("after the time limit", func(t *testing.T) {
+		t.Parallel()
+		// On a busy machine the limit may come before the command has failed.
+		for limit := 300 * time.Millisecond; limit < testTimeout/2; limit *= 2 {
+			url := newLockDir(t)
+			x := shell(t, url, `trap "" TERM; sleep 1000 & trap - TERM; exit 3`, "--once-per=month", "--max-time", limit.String(), "--kill-after", limit.String())
+			if x.code() != 3 {
+				continue
+			}
+			if run := history(t, url)[0]; run.ExitCode != 3 || !strings.Contains(run.Error, "exit code 3") {
+				t.Errorf("the record is %+v", run)
+			}
+			return
+		}
+		t.Error("the exit code is never that of the command")
+	})
+}
+
 // The lock of a failed job is free only when its workers have exited. A job that succeeds, and any
 // command under a plain lock, may leave processes behind.
 func TestFailedJobLeavesNoWorkers(t *testing.T) {

@@ -76,7 +76,8 @@ most five minutes away. With --once-per the slot is the current period, such as
 today. The other hosts wait until COMMAND has succeeded, and then exit with 0.
 If COMMAND fails, or its host dies, a waiting host runs it. With --retry-delay
 the next attempt comes that much later, and the host that has failed waits for
-it too. Hosts stop waiting when the job is due again. The time zone (CRON_TZ, TZ
+it too, and gives COMMAND the same standard input again (of a pipe, up to
+16 MiB). Hosts stop waiting when the job is due again. The time zone (CRON_TZ, TZ
 or that of the machine) must be the one in which cron starts the line, and the
 same on all hosts. See also distlock jobs.
 
@@ -196,7 +197,7 @@ func (r *runCommand) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c, ended := r.runChild(path, h, signals)
+	c, ended := r.runChild(path, h, os.Stdin, signals)
 	return r.outcome(c, ended, h.Release(ctx))
 }
 
@@ -217,9 +218,9 @@ func (r *runCommand) withTimeout(ctx context.Context, d time.Duration) (context.
 }
 
 // runChild runs the command, and returns the error that makes distlock exit as the command did.
-func (r *runCommand) runChild(path string, h distlock.Handle, signals chan os.Signal) (*child.Process, error) {
+func (r *runCommand) runChild(path string, h distlock.Handle, stdin *os.File, signals chan os.Signal) (*child.Process, error) {
 	c := &child.Process{
-		Cmd:     &exec.Cmd{Path: path, Args: r.argv, Env: r.environment(h), Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr},
+		Cmd:     &exec.Cmd{Path: path, Args: r.argv, Env: r.environment(h), Stdin: stdin, Stdout: os.Stdout, Stderr: os.Stderr},
 		Hold:    h,
 		OnLost:  r.onLost,
 		Signals: signals,

@@ -31,7 +31,7 @@ type Location struct {
 	MissingDir string // the directory of the file backend, if it does not exist
 
 	provider         distlock.Provider // or nil
-	missingNamespace bool              // set by Announce
+	missingNamespace bool              // set by AnnounceMissing
 }
 
 // Locate describes the backend for the value of --backend. provider may be nil.
@@ -106,8 +106,15 @@ func (l *Location) String() string {
 
 // Announce names the backend on standard error. JSON output has the backend in its objects, and scripts may
 // mix both streams. So with JSON only a terminal gets the line, unless the directory or the namespace is missing.
-// Only if the query has found nothing is a provider on Kubernetes asked whether its namespace exists.
 func (l *Location) Announce(ctx context.Context, foundNothing, asJSON bool) {
+	if !l.AnnounceMissing(ctx, foundNothing) && (!asJSON || term.IsTerminal(int(os.Stderr.Fd()))) {
+		fmt.Fprintln(os.Stderr, "distlock: backend "+l.String())
+	}
+}
+
+// AnnounceMissing names the backend only if its directory or namespace is missing, and reports whether it is.
+// Only if the query has found nothing is a provider on Kubernetes asked whether its namespace exists.
+func (l *Location) AnnounceMissing(ctx context.Context, foundNothing bool) bool {
 	if p, ok := l.provider.(interface{ NamespaceMissing(context.Context) bool }); ok && foundNothing {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // The result only improves a message.
 		defer cancel()
@@ -120,9 +127,10 @@ func (l *Location) Announce(ctx context.Context, foundNothing, asJSON bool) {
 	case l.missingNamespace:
 		missing = ": the namespace does not exist"
 	}
-	if !asJSON || missing != "" || term.IsTerminal(int(os.Stderr.Fd())) {
+	if missing != "" {
 		fmt.Fprintln(os.Stderr, "distlock: backend "+l.String()+missing)
 	}
+	return missing != ""
 }
 
 // NotHeld is the message for a name without holders.

@@ -26,7 +26,7 @@ type Process struct {
 	KillAfter time.Duration // from SIGTERM to SIGKILL, after MaxTime or the failure of a job
 	IsJob     bool          // a failure may be followed by another attempt
 
-	timedOut     bool      // the command still ran at MaxTime
+	TimedOut     bool      // the command still ran at MaxTime
 	StoppedBy    os.Signal // the request to end that distlock received while the command ran, or nil
 	lossReported bool
 	Survivors    string // the processes that could not be ended after the loss of the lock

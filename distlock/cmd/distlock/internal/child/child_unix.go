@@ -109,7 +109,7 @@ func (c *Process) Run() error {
 		}
 		switch {
 		case !s.finished():
-		case s.timedOut:
+		case s.TimedOut:
 			return s.TimeoutError()
 		default:
 			return s.result
@@ -199,7 +199,7 @@ func (s *supervisor) killLater() {
 func (s *supervisor) handleTimeLimit() error {
 	err := s.reap()
 	if err == nil && !s.exited {
-		s.timedOut, s.interrupted = true, true
+		s.TimedOut, s.interrupted = true, true
 		s.terminate()
 	}
 	s.killLater()
@@ -229,7 +229,7 @@ func (s *supervisor) handleLoss() {
 // attempt. Then the remaining processes are ended too, and the run is over, and the lock free, only
 // when all of them have exited.
 func (s *supervisor) finished() bool {
-	if s.IsJob && s.result != nil && !s.interrupted {
+	if s.IsJob && s.result != nil {
 		s.interrupted = true
 		s.killLater()
 	}

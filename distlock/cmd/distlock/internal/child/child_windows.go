@@ -49,10 +49,10 @@ func (c *Process) Run() error {
 	for {
 		select {
 		case err := <-ended:
-			if c.timedOut || c.IsJob && err != nil {
+			if c.TimedOut || c.IsJob && err != nil {
 				j.terminate(exit.TimedOut)
 			}
-			if c.timedOut {
+			if c.TimedOut {
 				return c.TimeoutError()
 			}
 			if e, ok := errors.AsType[*exec.ExitError](err); ok {
@@ -61,7 +61,7 @@ func (c *Process) Run() error {
 			return err
 		case c.StoppedBy = <-c.Signals:
 		case <-limit:
-			c.timedOut = true
+			c.TimedOut = true
 			j.terminate(exit.TimedOut)
 		case <-lost:
 			lost = nil
