@@ -102,13 +102,20 @@ func (c calendar) overtakes(slot time.Time, p plan) bool {
 // notDue reports whether a start at t is too long after the due time of p to be a punctual one.
 func (c calendar) notDue(p plan, t time.Time) bool {
 	_, isPeriod := c.schedule.(period)
-	return !isPeriod && t.Sub(p.slot) > max(c.grace, clockTolerance)
+	_, hasOffset := c.schedule.(offsetSchedule)
+	return !isPeriod && !hasOffset && t.Sub(p.slot) > max(c.grace, clockTolerance)
 }
 
 // knowsPast reports whether the schedule has a slot before t. The adapter of a scheduler may know
 // only the present tick and the next, which says nothing about the slots of other starts.
 func (c calendar) knowsPast(t time.Time) bool {
 	return !lastSlot(c.schedule, t.Add(-time.Nanosecond)).IsZero()
+}
+
+// An offsetSchedule is that of a scheduler whose hosts each start a slot at an offset of their own. It
+// knows only the present tick, but can tell whether a slot and the next start fit its interval.
+type offsetSchedule interface {
+	HasSlot(slot, next time.Time) bool
 }
 
 // A slotSpan is a slot and the beginning of the next one, in Unix milliseconds. It stands for a
@@ -122,6 +129,9 @@ func (s slotSpan) next() time.Time { return time.UnixMilli(s[1]) }
 
 // has reports whether s is a slot of the schedule and its successor.
 func (c calendar) has(s slotSpan) bool {
+	if o, ok := c.schedule.(offsetSchedule); ok {
+		return o.HasSlot(s.slot(), s.next())
+	}
 	t := s.next().Add(-time.Second)
 	if _, ok := c.schedule.(period); !ok {
 		t = c.schedule.Next(s.slot().Add(-time.Nanosecond))
@@ -134,7 +144,8 @@ func (c calendar) has(s slotSpan) bool {
 // schedule than the one with the plan p.
 func (c calendar) compare(r runRecord, p plan) error {
 	s := r.span()
-	if s == (slotSpan{}) || c.has(s) || !c.knowsPast(s.slot()) || !c.knowsPast(p.slot) {
+	_, hasOffset := c.schedule.(offsetSchedule)
+	if s == (slotSpan{}) || c.has(s) || !hasOffset && (!c.knowsPast(s.slot()) || !c.knowsPast(p.slot)) {
 		return nil
 	}
 	text := func(t time.Time) string {

@@ -199,6 +199,30 @@ func TestJobDoesNotCompareTicks(t *testing.T) {
 	})
 }
 
+// offsetTicks are those of a scheduler that ticks at an interval from its own start.
+type offsetTicks struct {
+	twoTicks
+	interval time.Duration
+}
+
+func (s offsetTicks) HasSlot(slot, next time.Time) bool {
+	return next.Truncate(s.interval).Sub(slot) == s.interval
+}
+
+func TestJobComparesTicksWithAnOffset(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		slot := time.Now()
+		for i, interval := range []time.Duration{time.Hour, time.Hour, 24 * time.Hour} {
+			time.Sleep(10 * time.Minute)
+			ticks := offsetTicks{twoTicks{slot, time.Now().Add(interval)}, interval}
+			err := core.NewJob(f.host("a"), "report", ticks, nil).RunSlot(t.Context(), slot, succeed)
+			if errors.Is(err, core.ErrNotDue) || errors.Is(err, core.ErrOtherSchedule) != (i == 2) {
+				t.Errorf("start %d: %v", i, err)
+			}
+		}
+	})
+}
+
 // store writes a value as a released version would.
 func store(t *testing.T, p core.Provider, name, text string) {
 	t.Helper()

@@ -173,7 +173,7 @@ func (c *jobCall) awaitDelay(waiting context.Context, delay *RetryDelayError) er
 func (c *jobCall) acquire(waiting context.Context) (Handle, error) {
 	j := c.job
 	if c.wait() >= 0 && c.needsSeat() {
-		h, err := j.lock.TryAcquire(waiting)
+		h, err := j.lock.TryAcquire(asWait(waiting))
 		if err == nil {
 			return h, nil
 		}
@@ -184,6 +184,14 @@ func (c *jobCall) acquire(waiting context.Context) (Handle, error) {
 		}
 	}
 	return j.acquire(waiting, c.wait())
+}
+
+// asWait is driver.AsWait: a try that is a part of a wait must not end a hold by a server's clock.
+func asWait(ctx context.Context) context.Context {
+	if _, ok := ctx.Value(EventWaiting).(func(error)); ok {
+		return ctx
+	}
+	return context.WithValue(ctx, EventWaiting, func(error) {})
 }
 
 // Each reason to wait has seats of its own. A call that finds no seat for a retry or for the next
@@ -209,7 +217,7 @@ func (c *jobCall) takeSeat(ctx context.Context, seats string) (err error) {
 		return nil
 	}
 	for i := range c.job.opts.Standbys {
-		if c.seat, err = c.job.store.numbered(seats, i).TryAcquire(ctx); !errors.Is(err, ErrNotAcquired) || ctx.Err() != nil {
+		if c.seat, err = c.job.store.numbered(seats, i).TryAcquire(asWait(ctx)); !errors.Is(err, ErrNotAcquired) || ctx.Err() != nil {
 			return nil
 		}
 	}

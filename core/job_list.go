@@ -77,14 +77,14 @@ func (l jobList) tryAdd(ctx context.Context, name string, n int, now time.Time) 
 		if listed == name && n <= parseCount(count.Text) {
 			if now.Sub(written).Abs() >= refreshAge {
 				// If the count is busy, somebody else is writing it.
-				if _, err := l.reserve(ctx, Lock.TryAcquire, func() int { return 0 }); err == nil || errors.Is(err, ErrNotAcquired) {
+				if _, err := l.reserve(ctx, tryBriefly, func() int { return 0 }); err == nil || errors.Is(err, ErrNotAcquired) {
 					_ = l.write(ctx, n, name, now)
 				}
 			}
 			return n
 		}
 	}
-	n, err := l.reserve(ctx, Lock.TryAcquire, func() int { return 1 })
+	n, err := l.reserve(ctx, tryBriefly, func() int { return 1 })
 	if err != nil || l.write(ctx, n, name, now) != nil {
 		return 0
 	}
@@ -99,9 +99,8 @@ func (l jobList) newEntry(ctx context.Context) (int, error) {
 }
 
 // reserve raises the count by size, which is called under the lock, and returns the first new number.
-func (l jobList) reserve(ctx context.Context, acquire func(Lock, context.Context) (Handle, error), size func() int) (first int, err error) {
-	lock := l.countLock()
-	err = updateValue(ctx, lock, func(ctx context.Context) (Handle, error) { return acquire(lock, ctx) }, func(text string) (string, error) {
+func (l jobList) reserve(ctx context.Context, acquire acquireFunc, size func() int) (first int, err error) {
+	err = updateValue(ctx, l.countLock(), acquire, func(text string) (string, error) {
 		count := parseCount(text)
 		first = count + 1
 		return listPrefix + strconv.Itoa(count+size()), nil
@@ -132,7 +131,7 @@ func (e *entryNumbers) take(ctx context.Context, l jobList) (int, error) {
 	if e.left == 0 {
 		var size int
 		err := persist(ctx, func() (err error) {
-			e.next, err = l.reserve(ctx, Lock.Acquire, func() int {
+			e.next, err = l.reserve(ctx, acquireBriefly, func() int {
 				size = int(e.waiting.Load())
 				return size
 			})

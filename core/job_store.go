@@ -52,7 +52,7 @@ func (s jobStore) update(ctx context.Context, change func(old runRecord) (runRec
 var errReplaced = errors.New("the record was replaced")
 
 func updateRecordIn(ctx context.Context, lock Lock, change func(old runRecord) (runRecord, error)) error {
-	return updateValue(ctx, lock, lock.Acquire, func(text string) (string, error) {
+	return updateValue(ctx, lock, acquireBriefly, func(text string) (string, error) {
 		record, err := change(decodeRecord(text))
 		if err != nil {
 			return "", err
@@ -61,9 +61,28 @@ func updateRecordIn(ctx context.Context, lock Lock, change func(old runRecord) (
 	})
 }
 
+// An acquireFunc is tryBriefly or acquireBriefly.
+type acquireFunc func(context.Context, Lock) (Handle, error)
+
+// tryBriefly tries an internal lock that is held only for a write. The try is never a part of a wait
+// (see asWait), so it may end a hold by a server's clock. If that clock is wrong, the backend refuses
+// the write of the former holder.
+func tryBriefly(ctx context.Context, lock Lock) (Handle, error) {
+	return lock.TryAcquire(context.WithValue(ctx, EventWaiting, nil))
+}
+
+// acquireBriefly waits for such a lock. It tries first, because the time limit of a write is too short
+// for a wait to see the lease of a dead holder run out.
+func acquireBriefly(ctx context.Context, lock Lock) (Handle, error) {
+	if h, err := tryBriefly(ctx, lock); err == nil {
+		return h, nil
+	}
+	return lock.Acquire(ctx)
+}
+
 // updateValue replaces the value of lock by the result of update, under a hold that acquire gets.
-func updateValue(ctx context.Context, lock Lock, acquire func(context.Context) (Handle, error), update func(text string) (string, error)) error {
-	h, err := acquire(ctx)
+func updateValue(ctx context.Context, lock Lock, acquire acquireFunc, update func(text string) (string, error)) error {
+	h, err := acquire(ctx, lock)
 	if err != nil {
 		return err
 	}
@@ -81,7 +100,7 @@ func updateValue(ctx context.Context, lock Lock, acquire func(context.Context) (
 
 // setValue replaces the value of lock, whatever it is.
 func setValue(ctx context.Context, lock Lock, text string) error {
-	h, err := lock.Acquire(ctx)
+	h, err := acquireBriefly(ctx, lock)
 	if err != nil {
 		return err
 	}
