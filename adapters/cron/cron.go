@@ -62,7 +62,8 @@ type Options struct {
 	// has failed tries again too. Default: 0, another host takes over at once.
 	RetryDelay time.Duration
 
-	// Grace is how long after a due time the job is overdue; see [core.JobOptions]. Default: 0, five minutes.
+	// Grace is how long after a due time the job is overdue; see [core.JobOptions]. Default: 0, five
+	// minutes, or for "@every" the whole duration.
 	Grace time.Duration
 
 	// Terms are those of the job's lock; see [core.WithTerms]. Default: those of the provider.

@@ -27,7 +27,8 @@ type Options struct {
 	// has failed tries again too. Default: 0, another host takes over at once.
 	RetryDelay time.Duration
 
-	// Grace is how long after a tick the job is overdue; see [core.JobOptions]. Default: 0, five minutes.
+	// Grace is how long after a tick the job is overdue; see [core.JobOptions]. Default: 0, five
+	// minutes, and one interval more if Gocron has a [gocron.WithIntervalFromCompletion].
 	Grace time.Duration
 
 	// Terms are those of the job's lock; see [core.WithTerms]. Default: those of the provider.
@@ -43,9 +44,10 @@ type Options struct {
 // ends if the lock is lost. If fn panics, the panic goes on to gocron, and no other host runs that tick.
 //
 // All hosts must define the same ticks. Those of a [gocron.DurationJob] or of "@every" may have
-// any offset: the job runs once in each multiple of the duration. A [gocron.DurationRandomJob] is
-// refused. The scheduler must not have an elector. A run outside the schedule, such as by RunNow,
-// counts as the last tick, and is an error before the first one.
+// any offset: the job runs once in each multiple of the duration. With
+// [gocron.WithIntervalFromCompletion] the ticks are further apart, so some multiples have no run.
+// A [gocron.DurationRandomJob] is refused. The scheduler must not have an elector. A run outside the
+// schedule, such as by RunNow, counts as the last tick, and is an error before the first one.
 //
 // So that hosts agree, AddJob computes the ticks of cron, daily, weekly and monthly jobs itself, and
 // [gocron.Scheduler.Jobs] lists them all as cron jobs:
@@ -59,11 +61,17 @@ type Options struct {
 //
 // A host that finds the job running elsewhere does not wait in gocron, where it would occupy a slot
 // of [gocron.WithLimitConcurrentJobs]. It stands by in the background until the next tick, and has
-// gocron start the job again if the other host fails, dies or is shut down.
+// gocron start the job again if the other host fails, dies or is shut down. It waits out a
+// RetryDelay in the same way.
 //
-// The last tick before a [gocron.WithStopAt] is an exception, because gocron removes the job when that
-// tick begins. The hosts then wait in gocron, and a shutdown does not end fn's context. In
-// singleton mode, or with [gocron.LimitModeWait], gocron may drop that tick.
+// A host waits in gocron only in these cases:
+//
+//   - With [gocron.WithLimitedRuns] in the [Options], because gocron counts every start as a run. Each
+//     host has that many ticks. The record does not know the limit, so the job is overdue after the
+//     last of them, until [core.Job.Reset].
+//   - At the last tick before a [gocron.WithStopAt], because gocron removes the job when that tick
+//     begins. A shutdown does not end fn's context then. In singleton mode, or with
+//     [gocron.LimitModeWait], gocron may drop that tick.
 //
 // gocron receives the error of fn, or the reason why the job could not be run; see
 // [gocron.AfterJobRunsWithError]. A tick that another host runs is not an error, unless that
@@ -90,6 +98,10 @@ func AddJob(s gocron.Scheduler, locks core.LockProvider, name string, definition
 			added = calendarJob{added, scheduleOf(definition, ticks.zone)}
 		}
 	}
+	j.interval, j.limited = interval(added.Schedule()), hasOption(options, gocron.WithLimitedRuns(1))
+	if j.opts.Grace == 0 && hasOption(options, gocron.WithIntervalFromCompletion()) {
+		j.opts.Grace = j.interval + 5*time.Minute // The next tick is late by the length of the run.
+	}
 	j.added = added
 	return added, nil
 }
@@ -101,14 +113,23 @@ type job struct {
 	fn    func(ctx context.Context) error
 	opts  Options
 
+	interval time.Duration // 0: the ticks are at fixed times
+	limited  bool          // gocron limits the number of starts
+
 	mu       sync.Mutex
 	added    gocron.Job
 	schedule core.Schedule // nil: only gocron knows the ticks
 	last     tick          // the last one that gocron has started
 	stops    bool          // last is the last tick before the time of gocron.WithStopAt
-	standby  time.Time     // the slot for which a goroutine stands by; zero: none
-	retryAt  time.Time     // when the RetryDelay after another host's attempt ends
+	standby  *standby      // or nil
 	awaited  time.Time     // the tick for which catchUp has started a goroutine
+}
+
+// A standby is the goroutine that stands by for a slot.
+type standby struct {
+	slot    time.Time
+	cancel  context.CancelFunc
+	retryAt time.Time // when the RetryDelay after the last attempt ends; guarded by job.mu
 }
 
 // A tick is a slot, and the time of the next tick on this host, which is zero if there is none.
@@ -123,6 +144,20 @@ func (t tick) Next(after time.Time) time.Time {
 		}
 	}
 	return time.Time{}
+}
+
+// An intervalTick is a tick whose offset in its slot differs between hosts.
+type intervalTick struct {
+	tick
+	length time.Duration
+}
+
+// HasSlot tells core whether a slot, and the next tick of the host that has started it, fit the
+// interval. next is zero before a stop. The record has both times in whole milliseconds.
+func (t intervalTick) HasSlot(slot, next time.Time) bool {
+	exact := slot.Add(time.Millisecond - time.Nanosecond).Truncate(t.length)
+	gap := next.Sub(exact)
+	return !exact.Before(slot) && (next.IsZero() || gap > t.length-time.Millisecond && gap < 2*t.length)
 }
 
 // Lock implements gocron.Locker, and locks nothing. It is the only moment at which gocron still
@@ -190,8 +225,11 @@ func (j *job) Unlock(context.Context) error { return nil }
 
 // setTick ignores the tick of gocron.WithStartImmediately, which is another time on each host.
 func (j *job) setTick(at, next time.Time) {
-	if d := interval(j.added.Schedule()); d > 0 {
-		j.last = tick{at.Truncate(d), next}
+	if j.interval > 0 {
+		if !next.IsZero() {
+			next = at.Add(j.interval) // gocron's list has a longer gap after the machine has slept.
+		}
+		j.last = tick{at.Truncate(j.interval), next}
 		return
 	}
 	switch schedule := j.added.Schedule().(type) {
@@ -231,7 +269,9 @@ func (j *job) run(ctx context.Context) error {
 	}
 	// The whole schedule lets core notice a host with another one. It is wrong for a tick at a start
 	// date, before a stop, and if the job has a gocron.Cron of its own.
-	if schedule == nil || !schedule.Next(t.slot.Add(-time.Nanosecond)).Equal(t.slot) || !schedule.Next(t.slot).Equal(t.next) {
+	if j.interval > 0 {
+		schedule = intervalTick{t, j.interval}
+	} else if schedule == nil || !schedule.Next(t.slot.Add(-time.Nanosecond)).Equal(t.slot) || !schedule.Next(t.slot).Equal(t.next) {
 		schedule = t
 	}
 	o := j.opts
@@ -239,19 +279,30 @@ func (j *job) run(ctx context.Context) error {
 	if stops { // gocron has removed the job and ended ctx, so it would not start the job for a standby.
 		ctx, opts.Wait = context.WithoutCancel(ctx), 0
 	}
-	var ran bool
+	if j.limited { // A start for a standby would use up a run, and the end of the last one removes the job.
+		opts.Wait = 0
+	}
+	call, endCall := context.WithCancel(ctx)
+	defer endCall()
+	var ran, retries bool
 	var result error
 	shared := core.NewJob(j.locks, j.name, schedule, opts)
-	err := shared.RunSlot(ctx, t.slot, func(ctx context.Context) error {
+	err := shared.RunSlot(call, t.slot, func(ctx context.Context) error {
 		ran = true
 		j.endStandby(t)
 		result = j.fn(ctx)
+		if retries = opts.Wait < 0 && o.RetryDelay > 0 && (result != nil || ctx.Err() != nil); retries {
+			endCall() // Otherwise core would wait out the delay in gocron.
+		}
 		return result
 	})
 	busy := !ran && errors.Is(err, core.ErrNotAcquired)
-	if busy || !ran && transient(err) {
+	switch {
+	case retries && err != nil:
+		j.beginStandby(ctx, shared, t, &core.RetryDelayError{Until: time.Now().Add(o.RetryDelay)})
+	case opts.Wait < 0 && (busy || !ran && transient(err)):
 		j.beginStandby(ctx, shared, t, err)
-	} else {
+	default:
 		j.endStandby(t)
 	}
 	if busy || errors.Is(err, core.ErrDone) && !errors.Is(result, core.ErrDone) && !errors.Is(err, core.ErrOtherSchedule) {
@@ -269,52 +320,66 @@ func transient(err error) bool {
 
 // beginStandby starts a goroutine that has gocron run the job whenever the lock is free and the
 // slot is not done. The goroutine ends with ctx, at the next tick, or after a run on this host.
-// reason is why this start has not run the job.
+// reason is why this start has not done the job.
 func (j *job) beginStandby(ctx context.Context, shared *core.Job, t tick, reason error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	s := &standby{slot: t.slot}
 	if delay, ok := errors.AsType[*core.RetryDelayError](reason); ok {
-		j.retryAt = delay.Until
+		s.retryAt = delay.Until
 	}
-	if !j.standby.Before(t.slot) {
+	switch old := j.standby; {
+	case old == nil:
+	case old.slot.Equal(t.slot):
+		old.retryAt = s.retryAt
 		return
+	case old.slot.After(t.slot):
+		return
+	default:
+		old.cancel()
 	}
-	j.standby = t.slot
-	cancel := func() {}
-	if !t.next.IsZero() {
-		ctx, cancel = context.WithDeadline(ctx, t.next)
+	if t.next.IsZero() {
+		ctx, s.cancel = context.WithCancel(ctx)
+	} else {
+		ctx, s.cancel = context.WithDeadline(ctx, t.next)
 	}
+	j.standby = s
 	go func() {
-		defer cancel()
-		defer j.endStandby(t)
-		for ctx.Err() == nil && j.standsBy(t) {
-			j.mu.Lock()
-			retryAt := j.retryAt
-			j.mu.Unlock()
-			sleepUntil(ctx, retryAt)
-			err := core.Do(ctx, j.locks.NewLock(j.name), func(context.Context) error { return nil })
-			status, statusErr := shared.Status(ctx)
-			if ctx.Err() != nil || errors.Is(err, core.ErrClosed) || statusErr == nil && !status.Done.Before(t.slot) || !j.standsBy(t) {
-				return
-			}
-			// The run reports what is wrong with the backend. gocron drops the request if it is at its limit.
-			_ = j.added.RunNow()
-			sleepUntil(ctx, time.Now().Add(time.Second))
+		defer s.cancel()
+		j.standBy(ctx, shared, s)
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		if j.standby == s {
+			j.standby = nil
 		}
 	}()
 }
 
-func (j *job) standsBy(t tick) bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.standby.Equal(t.slot)
+func (j *job) standBy(ctx context.Context, shared *core.Job, s *standby) {
+	for {
+		j.mu.Lock()
+		retryAt := s.retryAt
+		j.mu.Unlock()
+		if sleepUntil(ctx, retryAt); ctx.Err() != nil {
+			return
+		}
+		err := core.Do(ctx, j.locks.NewLock(j.name), func(context.Context) error { return nil })
+		status, statusErr := shared.Status(ctx)
+		if ctx.Err() != nil || errors.Is(err, core.ErrClosed) || statusErr == nil && !status.Done.Before(s.slot) {
+			return
+		}
+		// The run reports what is wrong with the backend. gocron drops the request if it is at its limit.
+		_ = j.added.RunNow()
+		sleepUntil(ctx, time.Now().Add(time.Second))
+	}
 }
 
 func (j *job) endStandby(t tick) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.standby.Equal(t.slot) {
-		j.standby = time.Time{}
+	if j.standby != nil && j.standby.slot.Equal(t.slot) {
+		j.standby.cancel()
+		j.standby = nil
 	}
 }
 

@@ -3,6 +3,7 @@ package gocronlock_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -142,6 +143,23 @@ func TestStandbyDoesNotUseUpTheLimit(t *testing.T) {
 	})
 }
 
+// A job that waits for its next attempt leaves the scheduler's only place to the other job.
+func TestRetryDelayDoesNotUseUpTheLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var failing runLog
+		var hourly runs
+		r := newReplica(t, host(t, memory.NewServer()), gocron.WithLimitConcurrentJobs(1, gocron.LimitModeReschedule))
+		r.add("failing", gocron.CronJob("30 0 * * *", false), func(ctx context.Context) error {
+			_ = failing.run(ctx)
+			return errors.New("disk full")
+		}, &gocronlock.Options{Attempts: 4, RetryDelay: time.Hour})
+		r.add("hourly", gocron.CronJob("0 * * * *", false), hourly.run, nil)
+		time.Sleep(6*time.Hour + time.Minute)
+		failing.expect(t, "01-01 00:30, 01-01 01:30, 01-01 02:30, 01-01 03:30")
+		hourly.expect(t, 6)
+	})
+}
+
 // The backend is down during three ticks. Only the last of them is run afterwards.
 func TestAddJobAfterAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -183,15 +201,11 @@ func TestTimeLimitDelayAndGrace(t *testing.T) {
 			server := memory.NewServer()
 			var ran runLog
 			var starts, timedOut atomic.Int32
-			locks, err := memory.New(&memory.Options{Server: server, Observer: core.ObserverFunc(func(_ context.Context, e core.Event) {
+			locks := observed(t, server, func(e core.Event) {
 				if e.Type == core.EventJobTimedOut {
 					timedOut.Add(1)
 				}
-			})})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer locks.Close()
+			})
 			for range hosts {
 				newReplica(t, locks).add("report", gocron.CronJob("0 1 * * *", false), func(ctx context.Context) error {
 					_ = ran.run(ctx)
@@ -250,4 +264,112 @@ func TestOtherScheduleIsAnError(t *testing.T) {
 		ran.expect(t, 3)
 		reported.expect(t, 1)
 	})
+}
+
+// observed returns a host whose events go to fn.
+func observed(t *testing.T, server *memory.Server, fn func(e core.Event)) core.Provider {
+	t.Helper()
+	locks, err := memory.New(&memory.Options{Server: server, Observer: core.ObserverFunc(func(_ context.Context, e core.Event) { fn(e) })})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = locks.Close() })
+	return locks
+}
+
+// Hosts with one interval agree, whatever their offsets are. A host with another interval is reported.
+func TestOtherIntervalIsAnError(t *testing.T) {
+	const odd = 7*time.Minute + time.Second/3
+	for _, test := range []struct{ first, second time.Duration }{
+		{time.Hour, time.Hour}, {odd, odd}, {time.Hour, day}, {day, time.Hour}, {time.Hour, 2 * time.Hour}, {odd, time.Hour},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			server := memory.NewServer()
+			var ran runs
+			var reported, late atomic.Bool
+			for _, d := range []time.Duration{test.first, test.second} {
+				time.Sleep(29 * time.Minute)
+				newReplica(t, observed(t, server, func(e core.Event) {
+					if errors.Is(e.Err, core.ErrNotDue) {
+						late.Store(true)
+					}
+				})).add("backup", gocron.DurationJob(d), ran.run, withOptions(gocron.WithEventListeners(
+					gocron.AfterJobRunsWithError(func(_ uuid.UUID, _ string, err error) {
+						if !errors.Is(err, core.ErrOtherSchedule) {
+							t.Errorf("%+v: %v", test, err)
+						}
+						reported.Store(true)
+					}))))
+			}
+			time.Sleep(3*max(test.first, test.second) + time.Minute)
+			if reported.Load() != (test.first != test.second) || late.Load() {
+				t.Errorf("%+v: another schedule is reported: %v; a late start: %v", test, reported.Load(), late.Load())
+			}
+		})
+	}
+}
+
+// Each tick comes later by the length of a run, which does not make the job overdue.
+func TestIntervalFromCompletionIsHealthy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReplica(t, host(t, memory.NewServer()))
+		r.add("report", gocron.DurationJob(time.Hour), func(context.Context) error {
+			time.Sleep(20 * time.Minute)
+			return nil
+		}, withOptions(gocron.WithIntervalFromCompletion()))
+		time.Sleep(time.Hour)
+		for range 60 {
+			time.Sleep(7 * time.Minute)
+			if s, err := core.NewJob(r.locks, "report", nil, nil).Status(t.Context()); err != nil || !s.Healthy() {
+				t.Fatalf("%s, %v", s.Problem(), err)
+			}
+		}
+	})
+}
+
+// The first attempt at each tick fails. A takeover uses up no run, and the last tick has one too.
+func TestLimitedRunsAreTakenOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := memory.NewServer()
+		var ran runLog
+		var tried sync.Map
+		for range 2 {
+			newReplica(t, host(t, server)).add("report", gocron.CronJob("0 * * * *", false), func(ctx context.Context) error {
+				_ = ran.run(ctx)
+				time.Sleep(time.Minute)
+				if _, again := tried.LoadOrStore(core.SlotFromContext(ctx).Unix(), true); !again {
+					return errors.New("disk full")
+				}
+				return ctx.Err()
+			}, withOptions(gocron.WithLimitedRuns(2)))
+		}
+		time.Sleep(5 * time.Hour)
+		ran.expect(t, "01-01 01:00, 01-01 01:01, 01-01 02:00, 01-01 02:01")
+	})
+}
+
+// Another host has the second attempt when the delay of the first host ends, and fails later.
+func TestHostThatHasFailedKeepsTrying(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := memory.NewServer()
+		var ran runLog
+		newReplica(t, host(t, server)).add("report", gocron.CronJob("0 1 * * *", false), func(ctx context.Context) error {
+			_ = ran.run(ctx)
+			return errors.New("disk full")
+		}, &gocronlock.Options{Attempts: 3, RetryDelay: 5 * time.Minute})
+		time.Sleep(61 * time.Minute)
+		other := core.NewJob(host(t, server), "report", dailyAtOne{}, nil)
+		_ = other.Run(t.Context(), func(context.Context) error {
+			time.Sleep(20 * time.Minute)
+			return errors.New("shut down")
+		})
+		time.Sleep(time.Hour)
+		ran.expect(t, "01-01 01:00, 01-01 01:26")
+	})
+}
+
+type dailyAtOne struct{}
+
+func (dailyAtOne) Next(t time.Time) time.Time {
+	return t.Add(-time.Hour).Truncate(day).Add(day + time.Hour)
 }
