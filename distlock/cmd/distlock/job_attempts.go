@@ -45,11 +45,17 @@ func (a *jobAttempts) attempt(ctx context.Context) error {
 	}
 	stoppedBy := a.child.StoppedBy
 	select {
-	case stoppedBy = <-a.signals: // systemd signals all processes at once, so the command may have exited first.
+	case sig := <-a.signals: // systemd signals all processes at once, so the command may have exited first.
+		if stoppedBy == nil || sig != syscall.SIGHUP {
+			stoppedBy = sig
+		}
 	default:
 	}
-	// On a terminal, Ctrl-C may reach only the command.
 	e, _ := errors.AsType[*exit.Error](a.ended)
+	if stoppedBy == syscall.SIGHUP && (e == nil || e.Code != exit.BySignal(syscall.SIGHUP).Code) {
+		stoppedBy = nil // The command has not died of it, and SIGHUP often asks only for a reload.
+	}
+	// On a terminal, Ctrl-C may reach only the command.
 	if a.ended != nil && stoppedBy != nil || e != nil && e.Signal == syscall.SIGINT || a.child.Survivors != "" {
 		a.cancel()
 	} else if r.retryDelay > 0 {
@@ -60,7 +66,7 @@ func (a *jobAttempts) attempt(ctx context.Context) error {
 		return commandError{&exit.Error{Code: exit.TimedOut, Err: cause}}
 	case a.ended != nil:
 		return commandError{a.ended}
-	case stoppedBy != nil && stoppedBy != syscall.SIGHUP: // SIGHUP often asks only for a reload.
+	case stoppedBy != nil:
 		return fmt.Errorf("%w by %s", distlock.ErrStopped, signalName(stoppedBy))
 	}
 	return nil

@@ -115,8 +115,8 @@ const lastLook = 2 * time.Second
 // without a connection, and looks again from time to time.
 func (r *runCommand) runJob(ctx context.Context, path string, signals chan os.Signal) error {
 	pauses := driver.Backoff{Min: time.Second, Max: 30 * time.Second}
-	for first := true; ; first = false {
-		err := r.startJob(ctx, path, signals)
+	for first, seats := true, standbys; ; first = false {
+		err := r.startJob(ctx, path, signals, seats)
 		standby, ok := errors.AsType[*distlock.StandbyError](err)
 		if !ok {
 			return err
@@ -126,32 +126,37 @@ func (r *runCommand) runJob(ctx context.Context, path string, signals chan os.Si
 				output.QuoteName(r.name), standbys, backend.Name(r.backend))
 		}
 		r.slot = standby.Slot
-		if err := r.pause(ctx, pauses.Next(), signals); err != nil {
+		last, err := r.pause(ctx, pauses.Next(), signals)
+		if err != nil {
 			return err
+		}
+		if last {
+			seats = 0
 		}
 	}
 }
 
-// pause waits for d, or until the lastLook.
-func (r *runCommand) pause(ctx context.Context, d time.Duration, signals chan os.Signal) error {
+// pause waits for d, or until the lastLook, and reports whether that has begun.
+func (r *runCommand) pause(ctx context.Context, d time.Duration, signals chan os.Signal) (last bool, err error) {
 	ctx, cancel := r.untilGiveUp(ctx)
 	defer cancel()
 	if deadline, ok := ctx.Deadline(); ok {
-		d = min(d, time.Until(deadline)-lastLook)
+		left := time.Until(deadline) - lastLook
+		d, last = min(d, left), left <= d
 	}
 	select {
 	case <-time.After(d):
 	case sig := <-signals:
-		return exit.BySignal(sig.(syscall.Signal))
+		return false, exit.BySignal(sig.(syscall.Signal))
 	}
 	if ctx.Err() != nil {
-		return r.conflict(&distlock.Error{Op: "job", Name: r.name, Err: fmt.Errorf("%w: %w", distlock.ErrNotAcquired, context.Cause(ctx))})
+		return false, r.conflict(&distlock.Error{Op: "job", Name: r.name, Err: fmt.Errorf("%w: %w", distlock.ErrNotAcquired, context.Cause(ctx))})
 	}
-	return nil
+	return last, nil
 }
 
-// startJob opens the backend for one call of the job. It returns a StandbyError as it is.
-func (r *runCommand) startJob(ctx context.Context, path string, signals chan os.Signal) error {
+// startJob opens the backend for one call of the job, with seats for JobOptions.Standbys. It returns a StandbyError as it is.
+func (r *runCommand) startJob(ctx context.Context, path string, signals chan os.Signal, seats int) error {
 	opening, cancel := r.untilGiveUp(ctx)
 	defer cancel()
 	p, err := r.open(opening, signals)
@@ -160,10 +165,7 @@ func (r *runCommand) startJob(ctx context.Context, path string, signals chan os.
 	}
 	defer func() { output.Warn(p.Close()) }()
 	opts := &distlock.JobOptions{
-		Attempts: r.attempts, MaxTime: r.maxTime, RetryDelay: r.retryDelay, Grace: r.grace, Standbys: standbys, Wait: r.remaining(time.Since(r.started)),
-	}
-	if deadline, ok := opening.Deadline(); ok && time.Until(deadline) <= lastLook {
-		opts.Standbys = 0
+		Attempts: r.attempts, MaxTime: r.maxTime, RetryDelay: r.retryDelay, Grace: r.grace, Standbys: seats, Wait: r.remaining(time.Since(r.started)),
 	}
 	if r.try {
 		opts.Wait = -1

@@ -71,6 +71,23 @@ func TestSignalEndsTheRetries(t *testing.T) {
 	}
 }
 
+// SIGHUP ends the retries only if it ends the command.
+func TestReloadDoesNotEndTheRetries(t *testing.T) {
+	t.Parallel()
+	for trap, attempts := range map[string]int{"'stop=1'": 2, "-": 1} {
+		url := newLockDir(t)
+		script := `read -r stop <"$0"; echo 1 >"$0"; trap ` + trap + ` HUP; echo ready; until [ "$stop" ]; do sleep 0.05; done; exit 3`
+		state := filepath.Join(t.TempDir(), "state")
+		x := start(t, url, "run", "--once-per=month", "--attempts=2", "--retry-delay=1ms", "a", "--", "sh", "-c", script, state)
+		x.expect(x.out, "ready")
+		x.signal(syscall.SIGHUP)
+		x.code()
+		if runs := history(t, url); len(runs) != attempts {
+			t.Errorf("with trap %s the history is %+v", trap, runs)
+		}
+	}
+}
+
 // Each attempt reads the same input. If that is too long to keep, the start makes no second attempt.
 func TestRetriesGetTheSameInput(t *testing.T) {
 	t.Parallel()

@@ -37,9 +37,11 @@ SLOT is the due time, or the start of the period, that the run was for.
 
 --check exits with 0 only if all is well: the last run of each job has succeeded,
 or is running within its --max-time, and the job has one schedule, by which it is
-not overdue. It exits with 1 if it cannot tell, or if the backend has no jobs at
-all. A job is overdue if no run has started within the --grace after a slot has
-begun: by default five minutes with --schedule, and the period with --once-per.
+not overdue. A run that follows failures counts only if it is the second attempt
+for its slot, and the first is the only failure. --check exits with 1 if it
+cannot tell, or if the backend has no jobs at all. A job is overdue if no run has
+started within the --grace after a slot has begun: by default five minutes with
+--schedule, and the period with --once-per.
 
 --reset forgets what a job has done, so that its next start runs the command.
 Until then the job is not listed. --reset waits for a run that is in progress.

@@ -74,12 +74,15 @@ from cron or a timer on every host. With --schedule, give the time fields of
 the crontab line; the slot is the last due time, or the next one if that is at
 most five minutes away. With --once-per the slot is the current period, such as
 today. The other hosts wait until COMMAND has succeeded, and then exit with 0.
-If COMMAND fails, or its host dies, a waiting host runs it. With --retry-delay
-the next attempt comes that much later, and the host that has failed waits for
-it too, and gives COMMAND the same standard input again (of a pipe, up to
-16 MiB). Hosts stop waiting when the job is due again. The time zone (CRON_TZ, TZ
-or that of the machine) must be the one in which cron starts the line, and the
-same on all hosts. See also distlock jobs.
+If COMMAND fails, or its host dies, a waiting host runs it. Hosts stop waiting
+when the job is due again. The time zone (CRON_TZ, TZ or that of the machine)
+must be the one in which cron starts the line, and the same on all hosts. See
+also distlock jobs.
+
+With --retry-delay the next attempt comes that much later. Up to three starts
+that have failed wait for it too, whatever --try and --timeout say. The attempts
+of one start get the same standard input (of a pipe, up to 16 MiB), and their
+output adds up: to replace a file, redirect inside COMMAND.
 
 COMMAND gets these environment variables:
   DISTLOCK_NAME   NAME

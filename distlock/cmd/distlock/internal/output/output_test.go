@@ -128,3 +128,16 @@ func TestMessagesAreNotEdited(t *testing.T) {
 		}
 	}
 }
+
+func TestResultOfARunningJob(t *testing.T) {
+	for failures, want := range []string{"running", "running", "running after 2 attempts without a success"} {
+		s := distlock.JobStatus{State: distlock.JobRunning, Failures: failures, LastRun: &distlock.JobRun{Attempt: failures + 1}}
+		if got := jobResult(s); got != want {
+			t.Errorf("the result is %q, want %q", got, want)
+		}
+		s.TwoSchedules = true
+		if got := jobResult(s); !strings.HasPrefix(got, want+", started with two") {
+			t.Errorf("with two schedules the result is %q", got)
+		}
+	}
+}

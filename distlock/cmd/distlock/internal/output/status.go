@@ -153,6 +153,8 @@ func jobResult(s distlock.JobStatus) string {
 	switch {
 	case problem == "":
 		return string(s.State)
+	case s.State == distlock.JobRunning && !(distlock.JobStatus{State: s.State, LastRun: s.LastRun, Failures: s.Failures}).Healthy():
+		// The failures are a problem, whose text names the state.
 	case s.State == distlock.JobSucceeded, s.State == distlock.JobRunning:
 		return string(s.State) + ", " + problem
 	}
