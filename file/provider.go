@@ -1,6 +1,7 @@
 package file
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -36,12 +37,9 @@ var (
 // [Provider.Check] reports it earlier. If an option is not valid, the error of New matches
 // core.ErrInvalid.
 func New(dir string, opts *Options) (*Provider, error) {
-	dir, err := checkDir(dir)
-	if err != nil {
-		return nil, &core.Error{Op: "open", Err: err}
-	}
+	dir, dirErr := checkDir(dir)
 	o, err := opts.withDefaults()
-	if err != nil {
+	if err := cmp.Or(dirErr, err); err != nil {
 		return nil, &core.Error{Op: "open", Err: err}
 	}
 	engine, err := driver.New(driver.Config{

@@ -23,12 +23,14 @@ type lockSnapshot struct {
 }
 
 // withSnapshot calls f with a new snapshot. It generates no token.
-func withSnapshot[T any](ctx context.Context, pool *holds.Pool, o *Options, f func(*lockSnapshot) (T, error)) (zero T, err error) {
-	if err := pool.Engine.Usable(ctx); err != nil {
+// It returns invalid instead, unless that is nil. Each error names op and name.
+func withSnapshot[T any](ctx context.Context, p *Provider, op, name string, invalid error, f func(*lockSnapshot) (T, error)) (zero T, err error) {
+	defer func() { err = driver.OpError(op, name, err) }()
+	if err := cmp.Or(invalid, p.engine.Usable(ctx)); err != nil {
 		return zero, err
 	}
-	s := &lockSnapshot{opts: o}
-	if s.conn, err = pool.Dialer.Open(ctx); err != nil {
+	s := &lockSnapshot{opts: p.opts}
+	if s.conn, err = p.pool.Dialer.Open(ctx); err != nil {
 		return zero, err
 	}
 	defer s.conn.Close()

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"strings"
 	"time"
 
@@ -113,20 +112,14 @@ type Options struct {
 
 const defaultWaitSlice = 5 * time.Second
 
-// maxTimeout is the longest lock_timeout that a server takes, in milliseconds:
-// https://www.postgresql.org/docs/current/config-setting.html (integers of 32 bits)
-const maxTimeout = math.MaxInt32
-
-// longestWaitSlice is within maxTimeout, even with the eighth by which a slice may be longer.
+// longestWaitSlice is within the longest lock_timeout of a server, 2^31-1 ms, even with the eighth by
+// which a slice may be longer.
 const longestWaitSlice = 20 * 24 * time.Hour
 
 // withDefaults returns a copy that is complete, or an error that matches
 // core.ErrInvalid.
 func (o *Options) withDefaults(connectTimeout time.Duration) (*Options, error) {
-	var c Options
-	if o != nil {
-		c = *o
-	}
+	c := *cmp.Or(o, new(Options))
 	c.Namespace = cmp.Or(c.Namespace, defaultNamespace)
 	c.Owner = cmp.Or(c.Owner, core.ThisProcess())
 	c.MaxHolds = cmp.Or(c.MaxHolds, 2048)

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"errors"
+	"math"
 	"math/big"
 	"testing"
 	"time"
@@ -50,3 +51,7 @@ func FuzzOptions(f *testing.F) {
 		}
 	})
 }
+
+// maxTimeout is the longest lock_timeout that a server takes, in milliseconds:
+// https://www.postgresql.org/docs/current/config-setting.html (integers of 32 bits)
+const maxTimeout = math.MaxInt32

@@ -167,11 +167,7 @@ func (p *Provider) Close() error {
 // name may also be one that List returns, such as "key 42", unless an object with exactly that
 // name is held or waited for.
 func (p *Provider) Inspect(ctx context.Context, name string) ([]core.Status, error) {
-	if err := driver.CheckName(name); err != nil {
-		return nil, driver.OpError("inspect", name, err)
-	}
-	all, err := withSnapshot(ctx, p.pool, p.opts, func(s *lockSnapshot) ([]core.Status, error) { return s.inspect(name) })
-	return all, driver.OpError("inspect", name, err)
+	return withSnapshot(ctx, p, "inspect", name, driver.CheckName(name), func(s *lockSnapshot) ([]core.Status, error) { return s.inspect(name) })
 }
 
 // List implements core.Inspector with a limitation: the server knows keys, not names. It returns
@@ -182,8 +178,7 @@ func (p *Provider) Inspect(ctx context.Context, name string) ([]core.Status, err
 // such a name is an error that matches errors.ErrUnsupported, because locks may be held under
 // names that begin with it.
 func (p *Provider) List(ctx context.Context, prefix string) ([]core.Status, error) {
-	all, err := withSnapshot(ctx, p.pool, p.opts, func(s *lockSnapshot) ([]core.Status, error) { return s.list(prefix) })
-	return all, driver.OpError("list", "", err)
+	return withSnapshot(ctx, p, "list", "", nil, func(s *lockSnapshot) ([]core.Status, error) { return s.list(prefix) })
 }
 
 // Break implements core.Breaker by pg_terminate_backend: it ends the sessions that
@@ -212,19 +207,11 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 // OtherHolds returns the other locks that Break would end with the object, because the
 // same sessions hold them. They are named as by List.
 func (p *Provider) OtherHolds(ctx context.Context, kind core.Kind, name string) ([]core.Status, error) {
-	if err := checkBreakable(kind, name); err != nil {
-		return nil, driver.OpError("inspect", name, err)
-	}
-	all, err := withSnapshot(ctx, p.pool, p.opts, func(s *lockSnapshot) ([]core.Status, error) { return s.otherHolds(kind, name) })
-	return all, driver.OpError("inspect", name, err)
+	return withSnapshot(ctx, p, "inspect", name, checkBreakable(kind, name), func(s *lockSnapshot) ([]core.Status, error) { return s.otherHolds(kind, name) })
 }
 
 func (p *Provider) terminate(ctx context.Context, kind core.Kind, name string, selected func(session.Grant) bool) (int, error) {
-	if err := checkBreakable(kind, name); err != nil {
-		return 0, driver.OpError("break", name, err)
-	}
-	n, err := withSnapshot(ctx, p.pool, p.opts, func(s *lockSnapshot) (int, error) { return s.terminate(ctx, kind, name, selected) })
-	return n, driver.OpError("break", name, err)
+	return withSnapshot(ctx, p, "break", name, checkBreakable(kind, name), func(s *lockSnapshot) (int, error) { return s.terminate(ctx, kind, name, selected) })
 }
 
 // Check implements core.Checker: it connects, takes and releases a lock, and queries the server's

@@ -102,20 +102,17 @@ type Options struct {
 // withDefaults returns the options to work with, or an error that matches
 // core.ErrInvalid.
 func (o *Options) withDefaults() (Options, error) {
-	var r Options
-	if o != nil {
-		r = *o
-	}
+	r := *cmp.Or(o, new(Options))
 	r.Namespace = cmp.Or(r.Namespace, "distlock")
 	if err := r.common().Complete(); err != nil {
 		return r, err
 	}
-	setDefault(&r.Claim, min(3*time.Second, r.Lease))
-	setDefault(&r.WaitLease, 15*time.Second)
-	setDefault(&r.TokenRetention, max(24*time.Hour, r.Lease))
-	setDefault(&r.Timeout, 5*time.Second)
-	setDefault(&r.ReplicaTimeout, max(min(500*time.Millisecond, r.Timeout/2), time.Millisecond))
-	setDefault(&r.ReleaseTimeout, 5*time.Second)
+	r.Claim = cmp.Or(r.Claim, min(3*time.Second, r.Lease))
+	r.WaitLease = cmp.Or(r.WaitLease, 15*time.Second)
+	r.TokenRetention = cmp.Or(r.TokenRetention, max(24*time.Hour, r.Lease))
+	r.Timeout = cmp.Or(r.Timeout, 5*time.Second)
+	r.ReplicaTimeout = cmp.Or(r.ReplicaTimeout, max(min(500*time.Millisecond, r.Timeout/2), time.Millisecond))
+	r.ReleaseTimeout = cmp.Or(r.ReleaseTimeout, 5*time.Second)
 	r.Owner = cmp.Or(r.Owner, core.ThisProcess())
 	return r, r.check()
 }
@@ -159,10 +156,4 @@ func (o *Options) config() server.Config {
 
 func badInNamespace(r rune) bool {
 	return r <= ' ' || r > '~' || strings.ContainsRune(`"'\{}*?[]%`, r)
-}
-
-func setDefault(d *time.Duration, to time.Duration) {
-	if *d == 0 {
-		*d = to
-	}
 }

@@ -83,6 +83,7 @@
 package sqldb
 
 import (
+	"cmp"
 	"database/sql"
 	"errors"
 	"time"
@@ -142,15 +143,14 @@ type Options struct {
 type Provider struct {
 	*record.Provider
 	store *Store
-	db    *sql.DB // to be closed, or nil
 }
 
 // Close ends all holds and waits, as [core.Provider] says, and then closes the database if
 // [Options].CloseDB is set.
 func (p *Provider) Close() error {
 	err := errors.Join(p.Provider.Close(), p.store.Close())
-	if p.db != nil {
-		err = errors.Join(err, p.db.Close())
+	if p.store.ownsDB {
+		err = errors.Join(err, p.store.pool.db.Close())
 	}
 	return err
 }
@@ -161,9 +161,7 @@ func (p *Provider) Close() error {
 // db must stay open until the provider is closed, which closes it only if CloseDB is set. Other
 // parts of the program may use it, too; see "Connections" in the package comment.
 func New(db *sql.DB, d Dialect, opts *Options) (*Provider, error) {
-	if opts == nil {
-		opts = &Options{}
-	}
+	opts = cmp.Or(opts, new(Options))
 	store, err := NewStore(db, d, opts)
 	if err != nil {
 		return nil, &core.Error{Op: "open", Err: err}
@@ -182,10 +180,7 @@ func New(db *sql.DB, d Dialect, opts *Options) (*Provider, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !opts.CloseDB {
-		db = nil
-	}
-	return &Provider{p, store, db}, nil
+	return &Provider{p, store}, nil
 }
 
 // TableSQL returns the statement that creates the table, for whoever may do that. table is the

@@ -44,9 +44,7 @@ var (
 // NewStore returns a store that uses only these of the options: Table, NoCreate and Args. Most
 // programs call [New] instead. [Store.Close] frees it.
 func NewStore(db *sql.DB, d Dialect, opts *Options) (*Store, error) {
-	if opts == nil {
-		opts = &Options{}
-	}
+	opts = cmp.Or(opts, new(Options))
 	name := cmp.Or(opts.Table, DefaultTable)
 	table, ok := d.quote(name)
 	switch {

@@ -127,10 +127,7 @@ func (s *Store) restoreTable(ctx context.Context) error {
 // in its own schema; the lock makes the second login see the table of the first. A table that was dropped is
 // recreated in the same schema.
 func (s session) restorePostgres(ctx context.Context, lock ...string) error {
-	if err := s.execAll(ctx, s.named.begin...); err != nil {
-		return err
-	}
-	if err := s.execAll(ctx, lock...); err != nil {
+	if err := s.execAll(ctx, slices.Concat(s.named.begin, lock)...); err != nil {
 		return err
 	}
 	found, err := s.resolvePostgres(ctx)

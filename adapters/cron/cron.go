@@ -36,6 +36,7 @@
 package cronlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -89,10 +90,7 @@ type Options struct {
 func AddJob(ctx context.Context, c *cron.Cron, locks core.LockProvider, name, spec string,
 	fn func(ctx context.Context) error, opts *Options,
 ) (cron.EntryID, error) {
-	var o Options
-	if opts != nil {
-		o = *opts
-	}
+	o := *cmp.Or(opts, new(Options))
 	if o.OnError == nil {
 		o.OnError = func(err error) { cron.DefaultLogger.Error(err, "job failed", "name", name) }
 	}

@@ -1,6 +1,7 @@
 package gocronlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/go-co-op/gocron/v2"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // Options change how [AddJob] works. The zero value, and nil, mean the defaults.
@@ -79,10 +81,7 @@ type Options struct {
 func AddJob(s gocron.Scheduler, locks core.LockProvider, name string, definition gocron.JobDefinition,
 	fn func(ctx context.Context) error, opts *Options,
 ) (gocron.Job, error) {
-	j := &job{locks: locks, name: name, fn: fn}
-	if opts != nil {
-		j.opts = *opts
-	}
+	j := &job{locks: locks, name: name, fn: fn, opts: *cmp.Or(opts, new(Options))}
 	j.mu.Lock() // A scheduler that is running may tick at once.
 	defer j.mu.Unlock()
 	ticks, shared, options := sharedTicks(s, definition, slices.Clone(j.opts.Gocron))
@@ -201,7 +200,7 @@ func (j *job) catchUp(ctx context.Context, at time.Time) {
 	j.awaited = at
 	before := j.last
 	go func() {
-		sleepUntil(ctx, at.Add(500*time.Millisecond))
+		_ = driver.Sleep(ctx, time.Until(at.Add(500*time.Millisecond)))
 		j.mu.Lock()
 		missed := j.last == before
 		j.awaited = time.Time{}
@@ -210,14 +209,6 @@ func (j *job) catchUp(ctx context.Context, at time.Time) {
 			_ = j.added.RunNow()
 		}
 	}()
-}
-
-// sleepUntil returns at t, or when ctx ends.
-func sleepUntil(ctx context.Context, t time.Time) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(time.Until(t)):
-	}
 }
 
 // Unlock implements gocron.Lock.
@@ -360,7 +351,7 @@ func (j *job) standBy(ctx context.Context, shared *core.Job, s *standby) {
 		j.mu.Lock()
 		retryAt := s.retryAt
 		j.mu.Unlock()
-		if sleepUntil(ctx, retryAt); ctx.Err() != nil {
+		if _ = driver.Sleep(ctx, time.Until(retryAt)); ctx.Err() != nil {
 			return
 		}
 		err := core.Do(ctx, j.locks.NewLock(j.name), func(context.Context) error { return nil })
@@ -370,7 +361,7 @@ func (j *job) standBy(ctx context.Context, shared *core.Job, s *standby) {
 		}
 		// The run reports what is wrong with the backend. gocron drops the request if it is at its limit.
 		_ = j.added.RunNow()
-		sleepUntil(ctx, time.Now().Add(time.Second))
+		_ = driver.Sleep(ctx, time.Second)
 	}
 }
 

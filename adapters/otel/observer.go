@@ -9,6 +9,7 @@
 package otellock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,13 +60,8 @@ type Observer struct {
 
 // NewObserver creates the instruments. It fails only if the meter provider rejects one.
 func NewObserver(opts *Options) (*Observer, error) {
-	tracers, meters := otel.GetTracerProvider(), otel.GetMeterProvider()
-	if opts != nil && opts.TracerProvider != nil {
-		tracers = opts.TracerProvider
-	}
-	if opts != nil && opts.MeterProvider != nil {
-		meters = opts.MeterProvider
-	}
+	opts = cmp.Or(opts, new(Options))
+	tracers, meters := cmp.Or(opts.TracerProvider, otel.GetTracerProvider()), cmp.Or(opts.MeterProvider, otel.GetMeterProvider())
 	o := &Observer{tracer: tracers.Tracer(scope), meter: meters.Meter(scope)}
 	var errs [5]error
 	o.acquireDuration, errs[0] = o.histogram("distlock.acquire.duration", "Time from the call of an acquire to its outcome.")

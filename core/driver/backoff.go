@@ -27,12 +27,19 @@ func (b *Backoff) Reset() { b.next = 0 }
 
 // Sleep waits for d, or returns ctx.Err() as soon as ctx ends.
 func Sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
 	select {
-	case <-t.C:
+	case <-time.After(d):
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
+	}
+}
+
+// Signal wakes the receiver of c without blocking. With a capacity of 1, c keeps one signal for a
+// receiver that is not waiting yet.
+func Signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }

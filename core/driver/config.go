@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -75,10 +76,10 @@ type Handoff struct {
 }
 
 func (c Config) withDefaults() (Config, error) {
-	setDefault(&c.Backstop.Min, 50*time.Millisecond)
-	setDefault(&c.Backstop.Max, max(time.Second, c.Backstop.Min))
-	setDefault(&c.ReleaseTimeout, 5*time.Second)
-	setDefault(&c.GiveBackTimeout, max(10*time.Second, c.Lease))
+	c.Backstop.Min = cmp.Or(c.Backstop.Min, 50*time.Millisecond)
+	c.Backstop.Max = cmp.Or(c.Backstop.Max, max(time.Second, c.Backstop.Min))
+	c.ReleaseTimeout = cmp.Or(c.ReleaseTimeout, 5*time.Second)
+	c.GiveBackTimeout = cmp.Or(c.GiveBackTimeout, max(10*time.Second, c.Lease))
 	switch {
 	case c.Backend == "":
 		return c, Invalid("a backend must have a name")
@@ -103,9 +104,3 @@ func (c Config) withDefaults() (Config, error) {
 // MinLease is the shortest lease. The margin for clock drift and the delays of
 // an ordinary machine would use up a shorter one.
 const MinLease = 100 * time.Millisecond
-
-func setDefault(d *time.Duration, to time.Duration) {
-	if *d == 0 {
-		*d = to
-	}
-}

@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -30,28 +31,25 @@ func (c *claimer) Gate() driver.Claimer { return c.p.claimer(kindGate, c.key.nam
 
 // Claim implements driver.Claimer.
 func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
-	r := c.newRequest()
-	reply, err := c.p.send(ctx, OpClaim, r, func() error { return c.p.server.enter(r, false) })
-	if err != nil {
-		// A lost request and a lost reply look the same from here.
-		c.releaseInBackground(r)
-		return nil, markTransient(err)
-	}
-	if reply != nil {
-		return nil, reply
-	}
-	return c.claim(ctx, r), nil
+	return c.ask(ctx, OpClaim, nil, func(r *request) error { return c.p.server.enter(r, false) })
 }
 
 // Wait implements driver.Queuer.
 func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
+	return c.ask(ctx, OpWait, busy, func(r *request) error { return c.p.server.enter(r, true) })
+}
+
+// ask sends a new request and returns its claim. After a refusal only OpWait waits for the grant.
+func (c *claimer) ask(ctx context.Context, op Op, busy func(error), do func(*request) error) (driver.Claim, error) {
 	r := c.newRequest()
-	reply, err := c.p.send(ctx, OpWait, r, func() error { return c.p.server.enter(r, true) })
-	if err != nil {
-		c.releaseInBackground(r)
+	switch reply, err := c.p.send(ctx, op, r, func() error { return do(r) }); {
+	case err != nil:
+		// A lost request and a lost reply look the same from here.
+		c.p.engine.GiveBack(claim{c.p, r}.Release)
 		return nil, markTransient(err)
-	}
-	if reply != nil {
+	case reply != nil && op != OpWait:
+		return nil, reply
+	case reply != nil:
 		busy(reply)
 		select {
 		case <-r.grant:
@@ -88,23 +86,9 @@ func (c *claimer) claim(ctx context.Context, r *request) driver.Claim {
 	return watchedClaim{claim{c.p, r}}
 }
 
-// releaseInBackground ends a request that may or may not have reached the server.
-func (c *claimer) releaseInBackground(r *request) {
-	c.p.engine.GiveBack(claim{c.p, r}.Release)
-}
-
 // Import implements driver.Portable.
 func (c *claimer) Import(ctx context.Context, text string) (driver.Claim, error) {
-	r := c.newRequest()
-	reply, err := c.p.send(ctx, OpImport, r, func() error { return c.p.server.importHold(r, text) })
-	if err != nil {
-		c.releaseInBackground(r)
-		return nil, err
-	}
-	if reply != nil {
-		return nil, reply
-	}
-	return c.claim(ctx, r), nil
+	return c.ask(ctx, OpImport, nil, func(r *request) error { return c.p.server.importHold(r, text) })
 }
 
 // ReadWord implements driver.Worded.
@@ -131,10 +115,7 @@ func (c claim) Token() uint64 { return c.r.token }
 // Release implements driver.Claim.
 func (c claim) Release(ctx context.Context) error {
 	reply, err := c.p.send(ctx, OpRelease, c.r, func() error { return c.p.server.leave(c.r) })
-	if err != nil {
-		return err
-	}
-	return reply
+	return cmp.Or(err, reply)
 }
 
 // WriteWord implements driver.WordedClaim.
@@ -174,10 +155,7 @@ func (rn renewer) Renew(ctx context.Context, claims []driver.Claim) []error {
 	for i, c := range claims {
 		r := c.(leasedClaim).r
 		reply, err := rn.p.send(ctx, OpRenew, r, func() error { return rn.p.server.renew(r) })
-		if err == nil {
-			err = reply
-		}
-		errs[i] = err
+		errs[i] = cmp.Or(err, reply)
 	}
 	return errs
 }

@@ -16,6 +16,7 @@
 package memory
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -59,30 +60,19 @@ type Provider struct {
 // New returns a provider; nil options are the defaults. The error matches
 // [core.ErrInvalid] and says which option is not valid.
 func New(opts *Options) (*Provider, error) {
-	if opts == nil {
-		opts = &Options{}
-	}
-	p := &Provider{server: opts.Server, owner: opts.Owner, lease: opts.Lease, fault: opts.Fault}
-	if p.server == nil {
-		p.server = NewServer()
-	}
-	if p.owner == (core.Owner{}) {
-		p.owner = core.ThisProcess()
-	}
+	opts = cmp.Or(opts, new(Options))
+	p := &Provider{server: cmp.Or(opts.Server, NewServer()), owner: cmp.Or(opts.Owner, core.ThisProcess()), lease: opts.Lease, fault: opts.Fault}
 	if p.lease < 0 {
-		return nil, &core.Error{Op: "open", Err: fmt.Errorf("%w: Lease is %v; 0 means no lease", core.ErrInvalid, p.lease)}
+		return nil, &core.Error{Op: "open", Err: driver.Invalid("Lease is %v; 0 means no lease", p.lease)}
 	}
-	cfg := driver.Config{
+	engine, err := driver.New(driver.Config{
 		Backend:     "memory",
 		Observer:    opts.Observer,
 		Owner:       p.owner,
 		Lease:       p.lease,
+		Renewer:     renewer{p},
 		ServerQueue: true,
-	}
-	if p.lease > 0 {
-		cfg.Renewer = renewer{p}
-	}
-	engine, err := driver.New(cfg)
+	})
 	if err != nil {
 		return nil, &core.Error{Op: "open", Err: err}
 	}
@@ -173,11 +163,7 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 }
 
 func (p *Provider) breakHolds(ctx context.Context, kind core.Kind, name string, match func(token uint64) bool) (int, error) {
-	err := driver.CheckObject(kind, name)
-	if err == nil {
-		err = p.engine.Usable(ctx)
-	}
-	if err != nil {
+	if err := cmp.Or(driver.CheckObject(kind, name), p.engine.Usable(ctx)); err != nil {
 		return 0, &core.Error{Op: "break", Name: name, Err: err}
 	}
 	return p.server.breakHolds(key{kind, name}, match), nil

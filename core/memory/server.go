@@ -252,11 +252,7 @@ func (s *Server) breakHolds(k key, match func(token uint64) bool) int {
 	var ended []*request
 	var onLost []func(error)
 	if o := s.objects[k]; o != nil {
-		for _, r := range o.holders {
-			if match(r.token) {
-				ended = append(ended, r)
-			}
-		}
+		ended = slices.DeleteFunc(slices.Clone(o.holders), func(r *request) bool { return !match(r.token) })
 	}
 	broken := len(ended)
 	if o := s.objects[key{kindGate, k.name}]; o != nil && k.kind == core.KindSemaphore && match(o.holders[0].token) {

@@ -4,8 +4,8 @@ package page
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
+	"os"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -63,8 +63,5 @@ func (p *Page) Close() error {
 	if p.file != nil {
 		return nil
 	}
-	if err := unix.Munmap(p.mem); err != nil {
-		return fmt.Errorf("unmap: %w", err)
-	}
-	return nil
+	return os.NewSyscallError("unmap", unix.Munmap(p.mem))
 }

@@ -1,8 +1,8 @@
 package queue
 
 import (
+	"cmp"
 	"context"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -55,12 +55,11 @@ type sleeper struct {
 	nextFutex   *lockfile.File // the file on whose futex the next sleep waits, or nil
 	futexSeen   uint32         // the value of that futex before the attempt
 
-	mu       sync.Mutex
-	onFutex  *lockfile.File // the file on whose futex it is sleeping, or nil
-	timer    *time.Timer    // nil: it does not poll
-	pause    time.Duration
-	maxPause time.Duration
-	stopped  bool
+	mu      sync.Mutex
+	onFutex *lockfile.File // the file on whose futex it is sleeping, or nil
+	timer   *time.Timer    // nil: it does not poll
+	pauses  driver.Backoff
+	stopped bool
 }
 
 func newSleeper(env *Env, c driver.Claimer) *sleeper {
@@ -72,10 +71,7 @@ func (s *sleeper) Wake() (wake <-chan struct{}, stop func(), err error) { return
 
 // Notify implements lockfile.Waiter.
 func (s *sleeper) Notify() {
-	select {
-	case s.woken <- struct{}{}:
-	default:
-	}
+	driver.Signal(s.woken)
 	s.interruptFutex()
 }
 
@@ -136,27 +132,20 @@ func (s *sleeper) startPolling() {
 	if s.timer != nil || s.stopped {
 		return
 	}
-	s.pause, s.maxPause = time.Millisecond, 25*time.Millisecond
+	least, most := time.Millisecond, 25*time.Millisecond
 	if s.env.Dir.Remote() != "" {
-		s.pause, s.maxPause = 5*time.Millisecond, 250*time.Millisecond
+		least, most = 5*time.Millisecond, 250*time.Millisecond
 	}
-	if s.env.pollInterval > 0 {
-		s.maxPause = s.env.pollInterval
-	}
-	s.timer = time.AfterFunc(s.nextPause(), func() {
+	most = cmp.Or(s.env.pollInterval, most)
+	s.pauses = driver.Backoff{Min: min(least, most), Max: most}
+	s.timer = time.AfterFunc(s.pauses.Next(), func() {
 		s.Notify()
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if !s.stopped {
-			s.timer.Reset(s.nextPause())
+			s.timer.Reset(s.pauses.Next())
 		}
 	})
-}
-
-func (s *sleeper) nextPause() time.Duration {
-	d := min(s.pause, s.maxPause)
-	s.pause = 2 * d
-	return d/2 + rand.N(d/2+1)
 }
 
 // prepareFutex makes the next sleep wait on the file's futex, and reports whether it will. It

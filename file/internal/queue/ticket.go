@@ -72,7 +72,7 @@ func (t *ticket) mayTry(gate *lockfile.File) bool {
 	switch now := time.Now(); {
 	case n > 0 && (t.yieldUntil.IsZero() || t.gateState != state):
 		t.gateState, t.extensions = state, 0
-		t.yieldUntil = now.Add(time.Duration(n) * (yieldTime + min(t.maxPause, yieldTime)))
+		t.yieldUntil = now.Add(time.Duration(n) * (yieldTime + min(t.pauses.Max, yieldTime)))
 		return false
 	case n > 0 && now.Before(t.yieldUntil):
 		return false

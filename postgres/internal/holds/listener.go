@@ -1,6 +1,10 @@
 package holds
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"github.com/distlock/distlock-go/core/driver"
+)
 
 // A Listener is notified of the releases of one object, by other processes and by this one.
 type Listener struct {
@@ -13,7 +17,7 @@ type Listener struct {
 
 func (l *Listener) notify() {
 	l.notified.Store(true)
-	signal(l.C)
+	driver.Signal(l.C)
 }
 
 // TakeNotified reports whether there was a release since the last call. The first call returns

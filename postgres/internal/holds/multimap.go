@@ -43,11 +43,3 @@ func (m *Multimap[K, V]) All() []V {
 	defer m.mu.Unlock()
 	return slices.Concat(slices.Collect(maps.Values(m.m))...)
 }
-
-// signal sends on a channel that has room for one value, unless it is full.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

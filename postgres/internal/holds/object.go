@@ -134,13 +134,11 @@ func (o *Object) tryLock(ctx context.Context, s *LockSession, lazy *Listener, in
 	}
 	s.AddAndUnlock(&c.op)
 	lazy.flushIfNotified(s)
-	switch err := s.Await(ctx, &c.op, interrupt); {
-	case errors.Is(err, session.ErrInFlight):
+	if err := s.Await(ctx, &c.op, interrupt); errors.Is(err, session.ErrInFlight) {
 		o.abandon(c.op.Done, func() (*Claim, error) { return c, attemptError(&c.op, c.op.Granted()) })
 		return nil, err
-	default:
-		return c, attemptError(&c.op, c.op.Granted())
 	}
+	return c, attemptError(&c.op, c.op.Granted())
 }
 
 // tryPermit is tryLock for a semaphore. If there is an observer, the first attempt of a session

@@ -302,7 +302,7 @@ func (p *Pool) EndWait(s *LockSession) {
 	defer p.mu.Unlock()
 	p.waiters--
 	p.offer(s)
-	signal(p.freed)
+	driver.Signal(p.freed)
 }
 
 // CanWait reports whether a session to wait on is available, or may be opened.

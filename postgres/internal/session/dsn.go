@@ -70,8 +70,8 @@ func isURL(dsn string) bool {
 // that ends the field. So the message is used only where that cannot happen.
 func dsnError(dsn string, err error) error {
 	const advice = "percent-encode special characters of the user and the password"
-	var parse *pgconn.ParseConfigError
-	if !errors.As(err, &parse) {
+	parse, ok := errors.AsType[*pgconn.ParseConfigError](err)
+	if !ok {
 		return driver.Invalid("the connection string cannot be read: %s", advice)
 	}
 	if strings.Contains(dsn, "://") {
@@ -93,15 +93,10 @@ func dsnError(dsn string, err error) error {
 
 // cause returns the innermost text of a ParseConfigError, without the string.
 func cause(err error) string {
-	for {
-		next := errors.Unwrap(err)
-		if next == nil {
-			break
-		}
-		err = next
+	for errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
 	}
-	parseConfigError := &pgconn.ParseConfigError{}
-	if errors.As(err, &parseConfigError) {
+	if _, quotes := errors.AsType[*pgconn.ParseConfigError](err); quotes {
 		return ""
 	}
 	return err.Error()

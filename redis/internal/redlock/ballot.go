@@ -182,11 +182,9 @@ func (b *ballot) ask(i int) {
 	}
 	p := b.l.peers[i]
 	b.l.background.Go(func() {
-		timer := time.NewTimer(p.replyTimeout())
-		defer timer.Stop()
 		select {
 		case <-call.Done:
-		case <-timer.C:
+		case <-time.After(p.replyTimeout()):
 			err := fmt.Errorf("no reply within %v", time.Since(b.begun).Round(time.Millisecond))
 			p.recordMiss(err, true)
 			b.update(i, func(v *ballotVote) { v.state, v.err, v.slow = failed, err, true })
@@ -478,12 +476,11 @@ func (b *ballot) cancelAttempt(i int) {
 // waitUntilFree waits until a lost ballot cannot keep the next acquire from a majority: for d at
 // most, or until ctx ends.
 func (b *ballot) waitUntilFree(ctx context.Context, d time.Duration) {
-	limit := time.NewTimer(d)
-	defer limit.Stop()
+	limit := time.After(d)
 	for b.mayBlockOthers() {
 		select {
 		case <-b.changes:
-		case <-limit.C:
+		case <-limit:
 			return
 		case <-ctx.Done():
 			return
@@ -498,7 +495,7 @@ func (b *ballot) waitUntilFree(ctx context.Context, d time.Duration) {
 func (b *ballot) changed() {
 	m := b.hold
 	if m == nil {
-		signal(b.changes)
+		driver.Signal(b.changes)
 		return
 	}
 	m.mu.Lock()
@@ -510,5 +507,5 @@ func (b *ballot) changed() {
 			m.unjoinedVotes[i] = cancelState{started: true}
 		}
 	}
-	signal(m.releaseProgress)
+	driver.Signal(m.releaseProgress)
 }

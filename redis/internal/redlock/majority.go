@@ -341,7 +341,7 @@ func (m *majorityHold) beginRefill(i int) (a server.Attempt, note func(error)) {
 		m.mu.Lock()
 		asked.record(err)
 		m.mu.Unlock()
-		signal(m.releaseProgress)
+		driver.Signal(m.releaseProgress)
 	}
 }
 
@@ -446,7 +446,7 @@ func (m *majorityHold) releaseVote(i int, v *vote) {
 		}
 		v.releaseFailed = v.releaseFailed || v.timeouts == 0 || v.timeouts >= maxReleaseTries
 		m.mu.Unlock()
-		signal(m.releaseProgress)
+		driver.Signal(m.releaseProgress)
 		if ended {
 			return nil
 		}

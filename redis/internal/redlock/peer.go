@@ -439,12 +439,10 @@ func (p *peer) wait(done <-chan struct{}) bool {
 		return true
 	case <-p.redlock.engine.Context().Done():
 	}
-	timer := time.NewTimer(4 * p.replyTimeout())
-	defer timer.Stop()
 	select {
 	case <-done:
 		return true
-	case <-timer.C:
+	case <-time.After(4 * p.replyTimeout()):
 		return false
 	}
 }

@@ -254,11 +254,3 @@ func count[T any](all []T, cond func(T) bool) (n int) {
 	}
 	return n
 }
-
-// signal wakes the receiver of a channel of capacity 1.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

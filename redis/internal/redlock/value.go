@@ -177,8 +177,7 @@ func (p proposer) broadcast(ctx context.Context, step valueStep) (valueReplies, 
 	var all valueReplies
 	var errs []error
 	gone, permanent := 0, 0
-	late := time.NewTimer(timeout)
-	defer late.Stop()
+	late := time.After(timeout)
 	for patient := true; sent > 0 && (patient || len(all) < l.quorum); sent-- {
 		if len(all) >= l.quorum && (votes != nil || step.what == "accept" || step.what == "promise" && all.known() >= l.quorum) {
 			break
@@ -197,7 +196,7 @@ func (p proposer) broadcast(ctx context.Context, step valueStep) (valueReplies, 
 			} else {
 				all = append(all, a)
 			}
-		case <-late.C:
+		case <-late:
 			patient = false
 			sent++
 		case <-ctx.Done():

@@ -76,12 +76,7 @@ func (s *source) dial(ctx context.Context, network, addr string) (net.Conn, erro
 }
 
 // askNow makes poll begin a query, after the one in flight if there is one.
-func (s *source) askNow() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
+func (s *source) askNow() { driver.Signal(s.wake) }
 
 // poll asks the sentinel for the master until the source ends.
 func (s *source) poll() {

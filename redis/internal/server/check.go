@@ -228,11 +228,9 @@ func ConfigGet(ctx context.Context, all *wire.Deployment, c *goredis.Client, nam
 
 // Warn adds a warning, once.
 func (h *HealthCheck) Warn(format string, args ...any) {
-	p := fmt.Sprintf(format, args...)
-	if slices.Contains(h.Warnings, p) {
-		return
+	if text := fmt.Sprintf(format, args...); !slices.Contains(h.Warnings, text) {
+		h.Warnings = append(h.Warnings, text)
 	}
-	h.Warnings = append(h.Warnings, p)
 }
 
 // tooOld reports whether a version is below 6.0, which is the first with ACLs.

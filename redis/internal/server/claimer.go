@@ -248,8 +248,7 @@ func (c *Claimer) heldError(reply AcquireReply, owner core.Owner) error {
 	if _, ours := reply.holderID(); !ours {
 		return &core.HeldError{Holder: core.Holder{}} // SET NX of another program.
 	}
-	h := core.Holder{Owner: owner, Shared: c.kind == core.KindRWLock && c.mode == 'r', Token: reply.HolderFence}
-	h.Since = grantTime(h.Token)
+	h := core.Holder{Owner: owner, Shared: c.shared(), Token: reply.HolderFence, Since: grantTime(reply.HolderFence)}
 	if reply.left > 0 {
 		h.Until = time.UnixMilli(reply.now).Add(reply.left)
 	}
@@ -318,8 +317,7 @@ func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 	defer func() { w.Leave() }()
 	pause := driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
 	asked, reported, named := false, false, false
-	last, stop := beforeDeadline(ctx)
-	defer stop()
+	last := beforeDeadline(ctx)
 	for {
 		reply, err := w.sendRequest(ctx)
 		var g Grant
@@ -382,14 +380,13 @@ func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 
 // beforeDeadline returns a channel that receives once, shortly before the deadline of a wait. The
 // waiter then asks again, so that its error does not name a holder that has long gone.
-func beforeDeadline(ctx context.Context) (soon <-chan time.Time, stop func()) {
+func beforeDeadline(ctx context.Context) <-chan time.Time {
 	at, ends := ctx.Deadline()
 	if !ends {
-		return nil, func() {}
+		return nil
 	}
 	left := time.Until(at)
-	timer := time.NewTimer(left - min(left/4, 200*time.Millisecond))
-	return timer.C, func() { timer.Stop() }
+	return time.After(left - min(left/4, 200*time.Millisecond))
 }
 
 // arrivedLate reports whether the server stalled for so long that little is left of the grant's

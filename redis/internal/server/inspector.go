@@ -74,24 +74,17 @@ func CompareStatus(a, b core.Status) int {
 // scan returns the state keys of all objects with that prefix that have a state or a
 // queue.
 func (i Inspector) scan(ctx context.Context, prefix string) ([]string, error) {
-	masters, err := i.p.Servers.Masters(ctx)
 	states := make(map[string]bool)
-	for _, client := range masters {
-		for cursor := "0"; err == nil; {
-			var keys []string
-			keys, cursor, err = i.p.scan(ctx, client, cursor, prefix)
-			for _, key := range keys {
-				state, ok := i.p.space.StateOf(key)
-				if kind, name, _ := i.p.space.ParseState(state); ok && kind != script.KindGate && !driver.IsInternalName(name) && strings.HasPrefix(name, prefix) {
-					states[state] = true
-				}
-			}
-			if cursor == "0" {
-				break
+	err := i.p.scanAll(ctx, prefix, func(keys []string) error {
+		for _, key := range keys {
+			state, ok := i.p.space.StateOf(key)
+			if kind, name, _ := i.p.space.ParseState(state); ok && kind != script.KindGate && !driver.IsInternalName(name) && strings.HasPrefix(name, prefix) {
+				states[state] = true
 			}
 		}
-	}
-	return slices.Sorted(maps.Keys(states)), i.p.explain.DiagnoseContext(ctx, err)
+		return nil
+	})
+	return slices.Sorted(maps.Keys(states)), err
 }
 
 // Names returns the names with that prefix of objects that have a state or a queue.
@@ -196,11 +189,11 @@ func (i Inspector) BreakMembers(ctx context.Context, kind core.Kind, name string
 		if err := i.p.Servers.Call(ctx, call); err != nil {
 			return ended, i.p.explain.DiagnoseContext(ctx, err)
 		}
-		if call.Reply().Int(0) < 0 {
+		n, more := call.Reply().Int(0), call.Reply().Int(1) != 0
+		if n < 0 {
 			return ended, driver.Invalid("the key %q is not a string with a TTL, so it is no lock; delete it yourself if it should go", c.Keys[script.StateKey])
 		}
-		ended += int(call.Reply().Int(0))
-		if call.Reply().Int(1) == 0 {
+		if ended += int(n); !more {
 			return ended, nil
 		}
 	}

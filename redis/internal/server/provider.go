@@ -341,10 +341,8 @@ func WaitFor(wait func(), ends bool, limit time.Duration) {
 		wait()
 		close(over)
 	}()
-	late := time.NewTimer(limit)
-	defer late.Stop()
 	select {
 	case <-over:
-	case <-late.C:
+	case <-time.After(limit):
 	}
 }

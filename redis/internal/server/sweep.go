@@ -69,21 +69,12 @@ func (p *Provider) sweepServer(ctx context.Context, client *goredis.Client) {
 
 // Sweep looks at all keys of every master, and returns how many guards it has removed.
 func (p *Provider) Sweep(ctx context.Context) (removed int, err error) {
-	masters, err := p.Servers.Masters(ctx)
-	for _, client := range masters {
-		for cursor := "0"; err == nil; {
-			var keys []string
-			if keys, cursor, err = p.scan(ctx, client, cursor, ""); err == nil {
-				var n int
-				n, err = p.removeGuards(ctx, keys)
-				removed += n
-			}
-			if cursor == "0" {
-				break
-			}
-		}
-	}
-	return removed, p.explain.DiagnoseContext(ctx, err)
+	err = p.scanAll(ctx, "", func(keys []string) error {
+		n, err := p.removeGuards(ctx, keys)
+		removed += n
+		return err
+	})
+	return removed, err
 }
 
 // removeGuards removes those of the keys that are guards of dead holders, and returns their number.
@@ -124,4 +115,18 @@ func (p *Provider) scan(ctx context.Context, client *goredis.Client, cursor, pre
 		keys = append(keys, p.space.Unprefixed(found.Text(at)))
 	}
 	return keys, cmp.Or(page.Reply().Text(0), "0"), err
+}
+
+// scanAll calls each for every page of keys with the prefix, on all masters, until there is an error.
+func (p *Provider) scanAll(ctx context.Context, prefix string, each func(keys []string) error) error {
+	masters, err := p.Servers.Masters(ctx)
+	for _, client := range masters {
+		for cursor, more := "0", true; more && err == nil; more = cursor != "0" {
+			var keys []string
+			if keys, cursor, err = p.scan(ctx, client, cursor, prefix); err == nil {
+				err = each(keys)
+			}
+		}
+	}
+	return p.explain.DiagnoseContext(ctx, err)
 }

@@ -171,12 +171,7 @@ func (w *Waiter) RecheckOthers() {
 }
 
 // recheck makes a waiter send its request again.
-func (w *Waiter) recheck() {
-	select {
-	case w.Recheck <- struct{}{}:
-	default:
-	}
-}
+func (w *Waiter) recheck() { driver.Signal(w.Recheck) }
 
 // recordRefusal records that the waiter had no grant when the server replied, at its time ms, to
 // a request that was sent at sent. A grant that has arrived but was made before that has ended,

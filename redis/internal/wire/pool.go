@@ -105,10 +105,7 @@ func (n *node) skipSilent(end time.Time) {
 				ctx, cancel := driver.WithTimeout(context.Background(), n.Timeout)
 				defer cancel()
 				pingPipeline(ctx, n.client)
-				select {
-				case returned <- struct{}{}:
-				default:
-				}
+				driver.Signal(returned)
 			})
 		}
 		select {
