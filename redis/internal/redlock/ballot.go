@@ -238,27 +238,26 @@ func (b *ballot) handleReply(i int, call *wire.Call) {
 		b.handleFailure(i, call, p.redlock.explain.Diagnose(call.Err))
 		return
 	}
-	r := call.Reply()
-	call.RecordTime(r.Int(2))
-	switch r.Int(0) {
-	case 1:
-		if err := p.identify(r.Text(4)); err != nil {
+	reply := server.ParseAcquireReply(call)
+	call.RecordTime(reply.Now)
+	switch reply.Status {
+	case server.ReplyGranted:
+		if err := p.identify(reply.Server); err != nil {
 			b.handleFailure(i, call, err)
 			return
 		}
-		b.handleGrant(i, call, r)
-	case 0:
-		b.handleRefusal(i, call, r)
-	case -2:
+		b.handleGrant(i, call, reply)
+	case server.ReplyHeld:
+		b.handleRefusal(i, reply)
+	case server.ReplyHeldBack:
 		retry, err := p.provider.HeldBack(call.Keys[script.StateKey], 0)
 		if !retry || !b.askAgain(i) {
 			p.markNotVoting(script.EvictingFor)
 			b.handleFailure(i, call, err)
 		}
-	case -3:
-		left := time.Duration(r.Int(1)) * time.Millisecond
-		p.markNotVoting(left)
-		b.handleFailure(i, call, fmt.Errorf("%w for %v: it is new, or was started again", errQuarantine, left.Round(time.Millisecond)))
+	case server.ReplyQuarantined:
+		p.markNotVoting(reply.Left)
+		b.handleFailure(i, call, fmt.Errorf("%w for %v: it is new, or was started again", errQuarantine, reply.Left))
 	default:
 		// The request was late, or the server's clock has moved. The reply has the server's
 		// time, so retry.
@@ -294,15 +293,14 @@ func (b *ballot) update(i int, change func(*ballotVote)) {
 func (b *ballot) handleFailure(i int, call *wire.Call, err error) {
 	b.update(i, func(v *ballotVote) {
 		v.state, v.err, v.slow, v.wasDown = failed, err, false, !b.l.peers[i].up()
-		if wire.MaybeExecuted(call.Err) || call.Err == nil && call.Reply().Int(0) == 1 || v.maybeGranted {
+		if wire.MaybeExecuted(call.Err) || call.Err == nil && server.ParseAcquireReply(call).Status == server.ReplyGranted || v.maybeGranted {
 			b.cancelUnlessWaiterAttempt(i)
 		}
 	})
 }
 
-func (b *ballot) handleGrant(i int, call *wire.Call, r wire.Reply) {
+func (b *ballot) handleGrant(i int, call *wire.Call, reply server.AcquireReply) {
 	e := b.election.claimer
-	reply := server.ParseAcquireReply(call)
 	e.redlock.observeFence(reply.Fence)
 	e.limits.Compare(context.Background(), e.redlock.engine, e.name, 0, e.limit, int(reply.Limit))
 	b.mu.Lock()
@@ -310,27 +308,25 @@ func (b *ballot) handleGrant(i int, call *wire.Call, r wire.Reply) {
 	defer b.changed()
 	v := &b.votes[i]
 	v.maybeGranted = true
-	slot := r.Int(5)
 	if !b.closed {
-		v.state, v.reply, v.slot, v.from = granted, reply, slot, call.Sent
+		v.state, v.reply, v.slot, v.from = granted, reply, reply.Slot, call.Sent
 		if b.slotted && i == b.arbiter {
-			b.slot = slot
+			b.slot = reply.Slot
 		}
 		return
 	}
 	v.state, v.slow = granted, false
-	if b.hold != nil && !b.isWaiterAttempt(i) && (!b.slotted || slot == b.slot) && b.hold.addVote(i, e.newVote(i, v.attempt, reply, call.Sent)) {
+	if b.hold != nil && !b.isWaiterAttempt(i) && (!b.slotted || reply.Slot == b.slot) && b.hold.addVote(i, e.newVote(i, v.attempt, reply, call.Sent)) {
 		return
 	}
 	b.cancelUnlessWaiterAttempt(i)
 }
 
-func (b *ballot) handleRefusal(i int, call *wire.Call, r wire.Reply) {
+func (b *ballot) handleRefusal(i int, reply server.AcquireReply) {
 	e := b.election.claimer
-	reply := server.ParseAcquireReply(call)
 	e.redlock.observeFence(reply.HolderFence)
 	e.limits.Compare(context.Background(), e.redlock.engine, e.name, 0, e.limit, int(reply.Limit))
-	_ = e.redlock.peers[i].identify(r.Text(8))
+	_ = e.redlock.peers[i].identify(reply.Server)
 	b.mu.Lock()
 	closed := b.closed
 	b.mu.Unlock()
@@ -338,7 +334,7 @@ func (b *ballot) handleRefusal(i int, call *wire.Call, r wire.Reply) {
 		b.waiter.Queued(reply)
 	}
 	b.update(i, func(v *ballotVote) {
-		v.state, v.reply, v.slot, v.slow, v.maybeGranted = refused, reply, r.Int(9), false, false
+		v.state, v.reply, v.slot, v.slow, v.maybeGranted = refused, reply, reply.Slot, false, false
 		if b.hold != nil {
 			b.retryRefusers()
 		}

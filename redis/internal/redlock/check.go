@@ -126,12 +126,11 @@ func (sc *serverCheck) checkQuarantine(ctx context.Context, x *peer) error {
 	if err := x.provider.Servers.Call(ctx, call); err != nil {
 		return err
 	}
-	if reply := call.Reply(); reply.Int(0) == -3 {
-		left := time.Duration(reply.Int(1)) * time.Millisecond
-		x.markNotVoting(left)
+	if reply := server.ParseAcquireReply(call); reply.Status == server.ReplyQuarantined {
+		x.markNotVoting(reply.Left)
 		// After that, each hold gets its vote with the second renewal at the latest.
-		safe := left + 2*x.redlock.opts.Lease/3
-		sc.Warn("it gives no vote for %v, because it is new or was started again; stop no other server for %v", left.Round(time.Millisecond), safe.Round(time.Millisecond))
+		safe := reply.Left + 2*x.redlock.opts.Lease/3
+		sc.Warn("it gives no vote for %v, because it is new or was started again; stop no other server for %v", reply.Left, safe.Round(time.Millisecond))
 	}
 	return nil
 }

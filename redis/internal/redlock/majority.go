@@ -270,7 +270,7 @@ func (m *majorityHold) refill(i int) {
 				note(nil)
 				return
 			}
-			if call.Err != nil || call.Reply().Int(0) != 0 || !m.awaitVote(p, w, call, pause.Next()) {
+			if call.Err != nil || server.ParseAcquireReply(call).Status != server.ReplyHeld || !m.awaitVote(p, w, call, pause.Next()) {
 				p.cancelAttempt(sc, a, call, had, note)
 				return
 			}
@@ -289,15 +289,15 @@ func (m *majorityHold) askForVote(i int, a server.Attempt) (call *wire.Call, joi
 	if call.Err != nil {
 		return call, false
 	}
-	r := call.Reply()
-	call.RecordTime(r.Int(2))
-	if r.Int(0) == -2 {
+	reply := server.ParseAcquireReply(call)
+	call.RecordTime(reply.Now)
+	if reply.Status == server.ReplyHeldBack {
 		_, _ = p.provider.HeldBack(call.Keys[script.StateKey], 0) // The next renewal asks with a new count.
 	}
-	if r.Int(0) != 1 || p.identify(r.Text(4)) != nil {
+	if reply.Status != server.ReplyGranted || p.identify(reply.Server) != nil {
 		return call, false
 	}
-	v := m.claimer.newVote(i, a, server.ParseAcquireReply(call), call.Sent)
+	v := m.claimer.newVote(i, a, reply, call.Sent)
 	v.refilledAt = time.Now()
 	return call, m.addVote(i, v)
 }

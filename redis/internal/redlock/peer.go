@@ -399,7 +399,7 @@ func (p *peer) cancelAttempt(sc *server.Claimer, a server.Attempt, call *wire.Ca
 // server. The outcome of a call that was repeated is that of its last request: the one
 // before, whose reply was lost, may have been granted.
 func mayHaveVote(call *wire.Call) bool {
-	return call.Repeated || call.Err == nil && call.Reply().Int(0) >= 0
+	return call.Repeated || call.Err == nil && server.ParseAcquireReply(call).Status >= server.ReplyHeld
 }
 
 // retryCancel calls undo until it succeeds or the attempt must have expired at the server, and

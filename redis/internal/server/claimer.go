@@ -62,13 +62,15 @@ func (c *Claimer) attemptOf(seq uint64, push bool) Attempt {
 // An AcquireReply is the parsed reply of an acquire script.
 type AcquireReply struct {
 	call     *wire.Call
-	repeated bool // an earlier request, whose reply was lost, may have been executed
-	granted  bool
+	repeated bool  // an earlier request, whose reply was lost, may have been executed
+	Status   int64 // one of the constants below; any other: the request was too late
 	Fence    uint64
-	now      int64 // the server's time, ms
+	Now      int64  // the server's time, ms
+	Server   string // of a RedLock: the name in its guard
+	Slot     int64  // of a RedLock's semaphore: that was granted, or that the holder has
 
 	// If it is held elsewhere:
-	left        time.Duration // until a holder's lease ends; negative: never, or nobody holds
+	Left        time.Duration // until a holder's lease ends, or the server grants again; negative: never, or nobody holds
 	ticket      int64         // in the queue, if the attempt queues
 	rank        int64
 	Holder      string
@@ -77,19 +79,26 @@ type AcquireReply struct {
 	Limit int64 // of a semaphore, as another process last used it; 0: none has
 }
 
-// ParseAcquireReply parses the reply of an acquire script that has granted the object or named
-// its holder.
+// The statuses of an AcquireReply.
+const (
+	ReplyGranted     = 1
+	ReplyHeld        = 0
+	ReplyHeldBack    = -2 // see Provider.HeldBack
+	ReplyQuarantined = -3 // the server of a RedLock gives no vote yet
+)
+
+// ParseAcquireReply parses the reply of an acquire script.
 func ParseAcquireReply(call *wire.Call) AcquireReply {
 	r := call.Reply()
-	reply := AcquireReply{call: call, repeated: call.Repeated, granted: r.Int(0) == 1, now: r.Int(2)}
-	if reply.granted {
-		reply.Fence, reply.Limit = uint64(r.Int(1)), r.Int(3)
+	reply := AcquireReply{call: call, repeated: call.Repeated, Status: r.Int(0), Now: r.Int(2)}
+	if reply.Status == ReplyGranted {
+		reply.Fence, reply.Limit, reply.Server, reply.Slot = uint64(r.Int(1)), r.Int(3), r.Text(4), r.Int(5)
 		return reply
 	}
-	reply.left = time.Duration(r.Int(1)) * time.Millisecond
+	reply.Left = time.Duration(r.Int(1)) * time.Millisecond
 	reply.ticket, reply.rank = r.Int(3), r.Int(4)
 	reply.Holder, reply.HolderFence = r.Text(5), uint64(r.Int(6))
-	reply.Limit = r.Int(7)
+	reply.Limit, reply.Server, reply.Slot = r.Int(7), r.Text(8), r.Int(9)
 	return reply
 }
 
@@ -102,7 +111,7 @@ func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	if err != nil {
 		return nil, err
 	}
-	if reply.granted {
+	if reply.Status == ReplyGranted {
 		return c.holdFromReply(&a, reply)
 	}
 	return nil, c.HeldError(ctx, reply)
@@ -137,12 +146,11 @@ func (c *Claimer) request(ctx context.Context, a *Attempt, ticket string) (Acqui
 		}
 		if fence, ok := call.Result.(int64); ok {
 			call.RecordTime(fence / 1000)
-			return AcquireReply{call: call, granted: true, Fence: uint64(fence), now: fence / 1000}, nil
+			return AcquireReply{call: call, Status: ReplyGranted, Fence: uint64(fence), Now: fence / 1000}, nil
 		}
-		r := call.Reply()
-		call.RecordTime(r.Int(2))
-		if r.Int(0) >= 0 {
-			reply := ParseAcquireReply(call)
+		reply := ParseAcquireReply(call)
+		call.RecordTime(reply.Now)
+		if reply.Status >= ReplyHeld {
 			reply.repeated = repeated
 			c.limits.Compare(ctx, c.p.engine, c.name, reply.Fence, c.limit, int(reply.Limit))
 			return reply, nil
@@ -150,8 +158,8 @@ func (c *Claimer) request(ctx context.Context, a *Attempt, ticket string) (Acqui
 		// Unless the server holds back grants, its clock has moved since its last reply, or this
 		// request took too long. The reply has the server's time, so try again.
 		retry, err := true, c.p.explain(Unreachable, "", fmt.Errorf("a request reached the server more than %v late, three times", c.p.opts.Timeout))
-		if r.Int(0) == -2 {
-			retry, err = c.p.HeldBack(c.Keys[script.StateKey], time.Duration(r.Int(1))*time.Millisecond)
+		if reply.Status == ReplyHeldBack {
+			retry, err = c.p.HeldBack(c.Keys[script.StateKey], reply.Left)
 		}
 		if retry && tries < 2 {
 			continue
@@ -200,7 +208,7 @@ func (c *Claimer) cancelInBackground(a Attempt, call *wire.Call, queued bool) {
 		if err := call.Wait(ctx); err != nil && wire.IsContextError(ctx, err) {
 			return err
 		}
-		refused := call.Err != nil && !wire.MaybeExecuted(call.Err) || call.Err == nil && call.Reply().Int(0) < 0
+		refused := call.Err != nil && !wire.MaybeExecuted(call.Err) || call.Err == nil && ParseAcquireReply(call).Status < ReplyHeld
 		if refused && !queued && !call.Repeated {
 			return nil
 		}
@@ -249,8 +257,8 @@ func (c *Claimer) heldError(reply AcquireReply, owner core.Owner) error {
 		return &core.HeldError{Holder: core.Holder{}} // SET NX of another program.
 	}
 	h := core.Holder{Owner: owner, Shared: c.shared(), Token: reply.HolderFence, Since: grantTime(reply.HolderFence)}
-	if reply.left > 0 {
-		h.Until = time.UnixMilli(reply.now).Add(reply.left)
+	if reply.Left > 0 {
+		h.Until = time.UnixMilli(reply.Now).Add(reply.Left)
 	}
 	return &core.HeldError{Holder: h}
 }
@@ -323,11 +331,11 @@ func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 		var g Grant
 		var gotGrant bool
 		switch {
-		case err == nil && reply.granted && !asked && c.arrivedLate(reply):
+		case err == nil && reply.Status == ReplyGranted && !asked && c.arrivedLate(reply):
 			asked = true
 			w.ensureTicket(reply.Fence)
 			continue // The same attempt gets it again, for a whole lease.
-		case err == nil && reply.granted:
+		case err == nil && reply.Status == ReplyGranted:
 			return c.holdFromReply(&w.Attempt, reply)
 		case err == nil:
 			p.subscriber.start()

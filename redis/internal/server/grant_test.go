@@ -86,14 +86,14 @@ func TestAGrantOlderThanTheLastRefusalIsIgnored(t *testing.T) {
 		do               func()
 		grants, rechecks int
 	}{
-		{"the first reply", func() { w.Queued(AcquireReply{call: &wire.Call{Sent: time.Now()}, now: 5000, ticket: 1}) }, 0, 0},
+		{"the first reply", func() { w.Queued(AcquireReply{call: &wire.Call{Sent: time.Now()}, Now: 5000, ticket: 1}) }, 0, 0},
 		{"a grant older than that reply", func() { p.queues.handleGrantMessage(w.seq, 7, 1000, 3000, c.Keys[script.StateKey]) }, 0, 1},
 		{"a grant found by an older poll", func() { p.queues.handlePolledGrant(w, 7, time.Now(), 4000, 3*time.Second) }, 0, 1},
 		{"a grant as old as that reply", func() { p.queues.handleGrantMessage(w.seq, 8, 5000, 3000, c.Keys[script.StateKey]) }, 1, 0},
 		{"a reply older than that grant", func() { p.queues.recordStillWaiting(w, time.Now(), 4500) }, 1, 0},
 		{"a newer poll: still queued", func() { p.queues.recordStillWaiting(w, time.Now(), 6000) }, 0, 1},
 		{"another grant", func() { p.queues.handleGrantMessage(w.seq, 9, 6001, 3000, c.Keys[script.StateKey]) }, 1, 0},
-		{"a newer reply: still queued", func() { w.Queued(AcquireReply{call: &wire.Call{Sent: time.Now()}, now: 7000, ticket: 1}) }, 0, 1},
+		{"a newer reply: still queued", func() { w.Queued(AcquireReply{call: &wire.Call{Sent: time.Now()}, Now: 7000, ticket: 1}) }, 0, 1},
 	} {
 		select {
 		case <-w.Recheck:
@@ -115,7 +115,7 @@ func TestAGrantIsNotDatedByARepeatedRequest(t *testing.T) {
 		w := c.NewWaiter(c.newAttempt(true), 0)
 		w.lastRefusal.sent = w.lastRefusal.sent.Add(-time.Minute)
 		sent := time.Now()
-		w.Queued(AcquireReply{call: &wire.Call{Sent: sent}, repeated: repeated, now: 5000, ticket: 1})
+		w.Queued(AcquireReply{call: &wire.Call{Sent: sent}, repeated: repeated, Now: 5000, ticket: 1})
 		p.queues.handleGrantMessage(w.seq, 7, 5001, 3000, c.Keys[script.StateKey])
 		if g := <-w.Grants; g.from.Before(sent) != repeated {
 			t.Errorf("repeated: %t; the grant is valid from %v before the request", repeated, sent.Sub(g.from))

@@ -76,7 +76,7 @@ func (c lockClaimer) Import(ctx context.Context, text string) (driver.Claim, err
 	if err != nil {
 		return nil, err
 	}
-	if !reply.granted {
+	if reply.Status != ReplyGranted {
 		return nil, core.ErrLost
 	}
 	return c.holdFromReply(&a, reply)

@@ -67,7 +67,7 @@ func (w *Waiter) sendRequest(ctx context.Context) (AcquireReply, error) {
 	w.sent, w.resent = true, w.sent
 	w.c.p.queues.mu.Unlock()
 	reply, err := w.c.request(ctx, &w.Attempt, strconv.FormatInt(w.Ticket(), 10))
-	if err == nil && !reply.granted {
+	if err == nil && reply.Status != ReplyGranted {
 		w.Queued(reply)
 	}
 	return reply, err
@@ -88,7 +88,7 @@ func (w *Waiter) confirm(ctx context.Context, call *wire.Call, g Grant) (driver.
 		switch {
 		case err != nil:
 			return nil, err
-		case !reply.granted:
+		case reply.Status != ReplyGranted:
 			w.c.cancelInBackground(w.Attempt, reply.call, true)
 			return nil, p.explain(Unreachable, "", errors.New("the grant had ended before it could be confirmed"))
 		}
@@ -149,10 +149,10 @@ func (w *Waiter) Queued(reply AcquireReply) {
 	l.enqueue(w)
 	w.ticket, w.queued, w.lastErr = reply.ticket, true, nil
 	w.resent = w.resent || reply.repeated
-	w.recordRefusal(reply.call.Sent, reply.now)
+	w.recordRefusal(reply.call.Sent, reply.Now)
 	w.queue.clock = reply.call.Clock
 	_, ours := reply.holderID()
-	l.schedule(w.queue, l.nextPoll(w.queue, reply.rank == 0, reply.left, reply.Holder != "" && !ours))
+	l.schedule(w.queue, l.nextPoll(w.queue, reply.rank == 0, reply.Left, reply.Holder != "" && !ours))
 }
 
 // RecheckOthers makes all other waiters in the queue of w send their requests again.
