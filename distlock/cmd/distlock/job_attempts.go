@@ -128,9 +128,4 @@ func (e commandError) Error() string {
 func (e commandError) Unwrap() error { return e.ended }
 
 // ExitCode is what distlock.Job looks for.
-func (e commandError) ExitCode() int {
-	if e, ok := errors.AsType[*exit.Error](e.ended); ok {
-		return e.Code
-	}
-	return exit.CodeOf(e.ended)
-}
+func (e commandError) ExitCode() int { return exit.CodeOf(e.ended) }

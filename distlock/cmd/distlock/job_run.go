@@ -235,11 +235,3 @@ func (r *runCommand) explainJob(err error) error {
 	}
 	return err
 }
-
-// withSlot adds the slot of a job to the environment of its command.
-func (f *jobFlags) withSlot(env []string) []string {
-	if f.schedule == nil {
-		return env
-	}
-	return append(env, "DISTLOCK_SLOT="+f.running.In(f.zone).Format(time.RFC3339))
-}

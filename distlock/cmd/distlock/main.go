@@ -34,14 +34,13 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
 	"strings"
 	"syscall"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock-go/distlock"
@@ -60,7 +59,7 @@ func main() {
 	if child.RunAsGuard(os.Args) {
 		return
 	}
-	redis.SetLogger(discardLog{})
+	logging.Disable() // The Redis driver would log the errors that it also returns.
 	root := newRoot()
 	err := root.Execute()
 	if err == nil {
@@ -138,12 +137,6 @@ func checkArgs(cmd *cobra.Command) {
 func usageError(cmd *cobra.Command, err error) error {
 	return &exit.Error{Code: exit.Usage, Err: fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())}
 }
-
-// discardLog keeps the Redis driver from logging the errors that it also returns.
-type discardLog struct{}
-
-// Printf implements the driver's logger.
-func (discardLog) Printf(context.Context, string, ...any) {}
 
 // prepareCommand runs before each command that uses a backend.
 func prepareCommand(cmd *cobra.Command, _ []string) {

@@ -339,7 +339,11 @@ func (r *runCommand) object(p distlock.Provider) (distlock.Lock, distlock.Kind) 
 
 // environment returns the environment of the command.
 func (r *runCommand) environment(h distlock.Handle) []string {
-	return append(r.withSlot(os.Environ()), "DISTLOCK_NAME="+r.name, "DISTLOCK_TOKEN="+strconv.FormatUint(h.Token(), 10))
+	env := append(os.Environ(), "DISTLOCK_NAME="+r.name, "DISTLOCK_TOKEN="+strconv.FormatUint(h.Token(), 10))
+	if r.schedule != nil {
+		env = append(env, "DISTLOCK_SLOT="+r.running.In(r.zone).Format(time.RFC3339))
+	}
+	return env
 }
 
 // acquire takes the lock. A signal that arrives meanwhile ends the wait, and

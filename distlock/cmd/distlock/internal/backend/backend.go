@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 
+	_ "github.com/go-sql-driver/mysql" // for mysql: URLs
+
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/all"

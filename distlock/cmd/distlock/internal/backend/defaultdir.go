@@ -8,6 +8,7 @@ import (
 	"os/user"
 	"path/filepath"
 	"runtime"
+	"slices"
 
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
@@ -23,7 +24,7 @@ func defaultDir() (string, error) {
 	locks := filepath.Join("distlock", "locks")
 	state, err := stateDir()
 	dir := filepath.Join(state, locks)
-	if xdg := os.Getenv("XDG_STATE_HOME"); filepath.IsAbs(xdg) && followsXDG() {
+	if xdg := os.Getenv("XDG_STATE_HOME"); filepath.IsAbs(xdg) && !slices.Contains([]string{"windows", "darwin", "ios"}, runtime.GOOS) {
 		if err != nil {
 			return filepath.Join(xdg, locks), nil //nolint:nilerr // No home is needed then.
 		}
@@ -34,10 +35,6 @@ func defaultDir() (string, error) {
 			"there is no directory for the locks of this user (%w); name one with --backend file:///directory or DISTLOCK_URL", err)}
 	}
 	return dir, nil
-}
-
-func followsXDG() bool {
-	return runtime.GOOS != "windows" && runtime.GOOS != "darwin" && runtime.GOOS != "ios"
 }
 
 // stateDir returns the directory for persistent state: the default of the

@@ -54,20 +54,18 @@ func (e *Error) Unwrap() error { return e.Err }
 
 // With ends the program with the code or the signal of err.
 func With(err error) {
-	e, ok := errors.AsType[*Error](err)
-	if !ok {
-		os.Exit(CodeOf(err))
-	}
-	if e.Signal != 0 {
+	if e, ok := errors.AsType[*Error](err); ok {
 		raise(e.Signal)
 	}
-	os.Exit(e.Code)
+	os.Exit(CodeOf(err))
 }
 
-// CodeOf returns the exit code for an error of the library. A deadline that
+// CodeOf returns the exit code for an error. A deadline that
 // passes while no holder is known means that the backend did not reply.
 func CodeOf(err error) int {
-	switch {
+	switch e, ok := errors.AsType[*Error](err); {
+	case ok:
+		return e.Code
 	case errors.Is(err, distlock.ErrInvalid):
 		return Usage
 	case errors.Is(err, distlock.ErrLost):

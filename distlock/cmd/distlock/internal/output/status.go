@@ -12,17 +12,12 @@ import (
 	"github.com/distlock/distlock-go/distlock"
 )
 
-// WithEmptyLists returns a copy in which no list is null.
+// WithEmptyLists returns a deep copy in which no list is null.
 func WithEmptyLists(all []distlock.Status) []distlock.Status {
-	list := make([]distlock.Status, len(all))
+	list := append([]distlock.Status{}, all...)
 	for i, s := range all {
-		list[i] = s
-		if s.Holders == nil {
-			list[i].Holders = []distlock.Holder{}
-		}
-		if s.Waiters == nil {
-			list[i].Waiters = []distlock.Waiter{}
-		}
+		list[i].Holders = append([]distlock.Holder{}, s.Holders...)
+		list[i].Waiters = append([]distlock.Waiter{}, s.Waiters...)
 	}
 	return list
 }
@@ -36,10 +31,7 @@ func FormatList(all []distlock.Status, now time.Time) string {
 	t := tabwriter.NewWriter(&page, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "NAME\tKIND\tHOLDERS\tWAITERS\tHELD BY\tFOR")
 	for _, s := range all {
-		by, since, kind := "-", "-", "-" // A backend that stores only keys may not know the kind.
-		if s.Kind != "" {
-			kind = string(s.Kind)
-		}
+		by, since, kind := "-", "-", cmp.Or(s.Kind, "-") // A backend that stores only keys may not know the kind.
 		if len(s.Holders) > 0 {
 			by = s.Holders[0].Owner.String()
 			if from := s.Holders[0].Since; !from.IsZero() {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -105,7 +104,6 @@ func truncateLines(page string, limit int) string {
 func fingerprint(all []distlock.Status) (string, error) {
 	list := WithEmptyLists(all)
 	for i := range list {
-		list[i].Holders = slices.Clone(list[i].Holders)
 		for j := range list[i].Holders {
 			list[i].Holders[j].Until = time.Time{}
 		}

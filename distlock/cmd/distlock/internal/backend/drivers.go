@@ -1,5 +1,0 @@
-package backend
-
-import (
-	_ "github.com/go-sql-driver/mysql" // for mysql: URLs
-)
