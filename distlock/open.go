@@ -1,6 +1,7 @@
 package distlock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,9 +61,7 @@ func (s *Schemes) With(more ...lockurl.Scheme) *Schemes {
 
 // OpenWith is [Open] with options.
 func OpenWith(ctx context.Context, url string, opts *Options) (Provider, error) {
-	if opts == nil {
-		opts = &Options{}
-	}
+	opts = cmp.Or(opts, new(Options))
 	p, err := lockurl.Open(ctx, url, lockurl.Options{Owner: opts.Owner, Observer: opts.Observer}, opts.Schemes.With(builtinSchemes()...).list...)
 	if unknown, ok := errors.AsType[*lockurl.UnknownSchemeError](err); ok {
 		return nil, &Error{Op: "open", Err: fmt.Errorf("%w%s", unknown, importHint(unknown.Name, opts.Schemes))}

@@ -66,19 +66,19 @@ func hashedKeys(namespace string, kind core.Kind, name string) holds.Keys {
 	return k
 }
 
-// makeKeys returns the keys of an object, or an error that matches core.ErrInvalid if the name is
+// keys returns the keys of an object, or an error that matches core.ErrInvalid if the name is
 // not valid in the scheme.
-func makeKeys(scheme KeyScheme, namespace string, kind core.Kind, name string) (k holds.Keys, err error) {
+func (o *Options) keys(kind core.Kind, name string) (k holds.Keys, err error) {
 	switch {
-	case scheme == Hashed, kind == core.KindSemaphore, kind == kindGate:
-		return hashedKeys(namespace, kind, name), nil
-	case scheme == Medallion, driver.IsInternalName(name): // An internal name is not a number.
+	case o.Keys == Hashed, kind == core.KindSemaphore, kind == kindGate:
+		return hashedKeys(o.Namespace, kind, name), nil
+	case o.Keys == Medallion, driver.IsInternalName(name): // An internal name is not a number.
 		k.Data = medallionKey(name)
 	default:
 		k.Data, err = rawKey(name)
 	}
 	// Objects of different kinds share this key, so they share the others too.
-	k.Gate, k.Flag = hashKey(namespace, "key", k.Data.String(), "gate"), hashKey(namespace, "key", k.Data.String(), "flag")
+	k.Gate, k.Flag = hashKey(o.Namespace, "key", k.Data.String(), "gate"), hashKey(o.Namespace, "key", k.Data.String(), "flag")
 	return k, err
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
-	"github.com/distlock/distlock-go/postgres/internal/holds"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
 
@@ -202,7 +201,3 @@ func (o *Options) sessionConfig(pool *pgxpool.Config) session.Config {
 
 // commonFlag returns the notify flag that is set whenever any other one is.
 func (o *Options) commonFlag() int64 { return hashKey(o.Namespace, "", "", "flag") }
-
-func (o *Options) keys(kind core.Kind, name string) (holds.Keys, error) {
-	return makeKeys(o.Keys, o.Namespace, kind, name)
-}

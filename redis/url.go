@@ -71,10 +71,7 @@ func parseURL(rawURL string, opts *Options) (*target, error) {
 }
 
 func parseTarget(u *lockurl.URL, opts *Options) (*target, error) {
-	t := &target{pool: 8}
-	if opts != nil {
-		t.opts = *opts
-	}
+	t := &target{pool: 8, opts: *cmp.Or(opts, new(Options))}
 	return t, t.parse(u, append(optionParams(&t.opts),
 		lockurl.Int("replica_acks", &t.opts.ReplicaAcks, 0, math.MaxInt32),
 		option.Duration("replica_timeout", &t.opts.ReplicaTimeout),

@@ -34,12 +34,3 @@ func Sleep(ctx context.Context, d time.Duration) error {
 		return ctx.Err()
 	}
 }
-
-// Signal wakes the receiver of c without blocking. With a capacity of 1, c keeps one signal for a
-// receiver that is not waiting yet.
-func Signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

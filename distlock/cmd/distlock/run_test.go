@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,7 +11,9 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core/locktest"
+	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/file"
 )
 
 func TestRunEndsAsTheCommandDoes(t *testing.T) {
@@ -316,5 +319,22 @@ func TestMessagesKeepNames(t *testing.T) {
 	holder.release()
 	if _, errs := runTool(t, url, 127, "run", "a", "--", "./SyncNoCreate.sh"); !strings.HasPrefix(errs, "distlock: ./SyncNoCreate.sh") {
 		t.Errorf("for a missing command, run says %q", errs)
+	}
+}
+
+// A mount with local locks cannot be made here, so the test passes the event of such a mount.
+func TestRunWarnsOfLocalLocks(t *testing.T) {
+	errs, err := os.Create(filepath.Join(tempDir(t), "errors"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer errs.Close()
+	defer func(was *os.File) { os.Stderr = was }(os.Stderr) //nolint:reassign // The warning goes there.
+	os.Stderr = errs                                        //nolint:reassign // See above.
+	r := &runCommand{quiet: true}
+	r.observe(t.Context(), distlock.Event{Type: distlock.EventDegraded, Err: errors.New("waiters poll")})
+	r.observe(t.Context(), distlock.Event{Type: distlock.EventDegraded, Err: fmt.Errorf("/mnt: %w", file.ErrLocalLocks)})
+	if got, err := os.ReadFile(errs.Name()); string(got) != "distlock: /mnt: "+file.ErrLocalLocks.Error()+"\n" {
+		t.Errorf("run says %q, %v; want only the warning of local locks", got, err)
 	}
 }

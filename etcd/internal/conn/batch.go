@@ -92,10 +92,7 @@ func (b *Batcher) Do(ctx context.Context, w Write) (Result, error) {
 	}
 	b.queue = append(b.queue, p)
 	b.mu.Unlock()
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	driver.Signal(b.wake)
 
 	select {
 	case <-p.done:

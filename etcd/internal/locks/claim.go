@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/etcd/internal/conn"
 )
 
@@ -82,7 +83,7 @@ func (c *claim) setStored(kv *mvccpb.KeyValue, result conn.Result) {
 	defer c.m.mu.Unlock()
 	c.stored, c.created, c.resent = kv, kv.GetCreateRevision(), c.resent || result.Attempts > 1
 	if c.grant != c.lease.current {
-		signal(c.lease.untidy)
+		driver.Signal(c.lease.untidy)
 	}
 }
 

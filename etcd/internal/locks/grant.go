@@ -62,7 +62,7 @@ func (l *lease) replace(ctx context.Context, old *grant, term uint64) error {
 		defer m.mu.Unlock()
 		if l.current = g; old != nil {
 			old.retire()
-			signal(l.untidy)
+			driver.Signal(l.untidy)
 		}
 		// A Mutex whose name is the namespace would wait for the guard. And Close may be waiting for the background work.
 		if !m.cfg.Keys.Raw && inUse.Err() == nil {

@@ -327,7 +327,7 @@ func (l *lease) finishRenewal(g *grant, sent time.Time, stored []*claim, listed 
 		l.orphans = append(l.orphans, deletion(key,
 			clientv3.Compare(clientv3.LeaseValue(key), "=", g.id), clientv3.Compare(clientv3.ModRevision(key), "<", revision+1)))
 	}
-	signal(l.untidy)
+	driver.Signal(l.untidy)
 	return missing
 }
 

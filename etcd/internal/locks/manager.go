@@ -105,11 +105,3 @@ func (m *Manager) Renew(ctx context.Context, claims []driver.Claim) []error {
 	}
 	return errs
 }
-
-// signal puts a value into a channel that has room for one, unless it is there already.
-func signal(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}

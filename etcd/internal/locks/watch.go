@@ -120,7 +120,7 @@ func (w *watch) check(c *claim) error {
 }
 
 // wake wakes a waiter. The caller holds w.mu.
-func (w *watch) wake(key string) { signal(w.waiters[key]) }
+func (w *watch) wake(key string) { driver.Signal(w.waiters[key]) }
 
 // follow applies the events of the server's watch, and opens it again after a failure, until ctx ends.
 // A read follows each opening, so no deletion is missed.

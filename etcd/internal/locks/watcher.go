@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/etcd/internal/conn"
 )
 
@@ -66,7 +67,7 @@ func (all *watcher) addWaiter(c *claim, read snapshot) (*watch, <-chan struct{})
 		w = &watch{prefix: c.prefix, stop: stop, waiters: make(map[string]chan struct{}), heardAt: time.Now()}
 		all.watches[c.prefix] = w
 		all.m.background.Go(func() { w.follow(ctx, all) })
-		signal(all.wake)
+		driver.Signal(all.wake)
 	}
 	return w, w.addWaiter(c, read)
 }
@@ -103,7 +104,7 @@ func (all *watcher) requestRead(w *watch) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	all.requested[w] = struct{}{}
-	signal(all.wake)
+	driver.Signal(all.wake)
 }
 
 // run reads the queues that need it, until the watcher ends.

@@ -183,7 +183,7 @@ func (c *Claim) Watch(lost func(cause error)) {
 	lf.mu.Lock()
 	c.onLost = lost
 	if c.store.watcher.watch(lf); lf.gone != nil {
-		c.store.tasks.start(lf.Verify)
+		c.store.tasks.Go(lf.Verify)
 	}
 	lf.mu.Unlock()
 	c.store.Monitor.start()

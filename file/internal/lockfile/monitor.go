@@ -3,6 +3,8 @@ package lockfile
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // touchAge is the age at which a file in use is touched. Cleaners of /tmp start at some days.
@@ -20,14 +22,14 @@ type Monitor struct {
 	Running      atomic.Bool
 
 	files *Cache
-	tasks *taskGroup
+	tasks *driver.Tasks
 	stop  <-chan struct{}
 }
 
 // start is called after a hold or a wait has begun.
 func (m *Monitor) start() {
 	if !m.Running.Load() && m.Running.CompareAndSwap(false, true) {
-		m.tasks.start(m.run)
+		m.tasks.Go(m.run)
 	}
 }
 

@@ -32,7 +32,7 @@ type Store struct {
 	Boot    uint64 // host.Boot
 
 	watcher *watcher
-	tasks   taskGroup
+	tasks   driver.Tasks
 }
 
 // NewStore returns the store of a directory. It can be used until the engine is closed.
@@ -74,7 +74,7 @@ func (s *Store) AddWaiter(lf *File, w Waiter) bool {
 // Close stops the goroutines and closes the files. The engine must be closed first.
 func (s *Store) Close() error {
 	err := s.watcher.close()
-	s.tasks.close()
+	s.tasks.Close()
 	s.Files.CloseIdle()
 	s.Ledger.Close()
 	return err

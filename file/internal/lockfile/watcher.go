@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/file/internal/fswatch"
 )
 
@@ -16,7 +17,7 @@ import (
 // waiters poll and the Monitor detects losses.
 type watcher struct {
 	files    *Cache
-	tasks    *taskGroup
+	tasks    *driver.Tasks
 	observer core.Observer
 
 	mu       sync.Mutex
@@ -56,7 +57,7 @@ func (w *watcher) tryAdd(lf *File) *fswatch.Watch {
 		if failed {
 			ev = core.Event{Type: core.EventDegraded, Err: fmt.Errorf("waiting by polling: %w", err)}
 		}
-		w.tasks.start(func() { w.observer.Observe(context.Background(), ev) }) // Not with a mutex held.
+		w.tasks.Go(func() { w.observer.Observe(context.Background(), ev) }) // Not with a mutex held.
 	}
 	return watch
 }
@@ -83,7 +84,7 @@ func (w *watcher) deliver(lf *File, what fswatch.Event) {
 		lf.wakeLocal()
 		lf.mu.Unlock()
 	} else if lf.events.Or(uint32(what)) == 0 { // Otherwise a started goroutine will see the event.
-		w.tasks.start(func() { w.handle(lf) })
+		w.tasks.Go(func() { w.handle(lf) })
 		return
 	}
 	w.files.Put(lf)

@@ -79,7 +79,7 @@ func TestFallbackToPolling(t *testing.T) {
 	}
 	second := <-events
 	_ = s.Engine.Close() // It stops the monitor.
-	s.tasks.close()
+	s.tasks.Close()
 	if first != core.EventDegraded || second != core.EventRecovered || len(events) > 0 {
 		t.Errorf("the events are %v, %v and %d more", first, second, len(events))
 	}

@@ -19,11 +19,8 @@ func applicationName(o core.Owner) string {
 	if o.PID != 0 {
 		pid = strconv.Itoa(o.PID)
 	}
-	program := printable(o.Program)
-	if room := longest - len(applicationPrefix) - len(pid) - 2; len(program) > room {
-		program = program[:room]
-	}
-	name := applicationPrefix + program + ":" + pid + ":" + printable(o.Host)
+	program, room := printable(o.Program), longest-len(applicationPrefix)-len(pid)-2
+	name := applicationPrefix + program[:min(len(program), room)] + ":" + pid + ":" + printable(o.Host)
 	return name[:min(len(name), longest)]
 }
 

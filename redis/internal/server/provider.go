@@ -91,9 +91,7 @@ type Provider struct {
 
 	// background counts the work that is neither a call nor a hold of the engine: polls, and
 	// cancellations of grants that nobody waits for.
-	mu         sync.Mutex
-	closed     bool
-	background sync.WaitGroup
+	background driver.Tasks
 }
 
 // New returns a provider for the deployment that client connects to. It does no I/O. Errors match
@@ -289,20 +287,15 @@ func (p *Provider) TrackReleases() { p.recent = &recentReleases{p: p} }
 // MasterChanged repairs what the former master may not have replicated, after sentinels have
 // promoted a replica.
 func (p *Provider) MasterChanged() {
-	p.goBackground(p.verifyHolds)
-	p.goBackground(p.recent.resend)
+	p.background.Go(p.verifyHolds)
+	p.background.Go(p.recent.resend)
 }
 
 // Close stops the provider's background work, and closes its own client. The engine must have
 // been closed before. See redis.Provider.Close for how long that may take.
 func (p *Provider) Close() {
-	p.mu.Lock()
-	first := !p.closed
-	p.closed = true
-	p.mu.Unlock()
 	p.queues.close()
-	p.background.Wait()
-	if !first {
+	if first := p.background.Close(); !first {
 		return
 	}
 	var listening sync.WaitGroup // With a silent server, ending the subscription may take as long as the rest.
@@ -319,15 +312,6 @@ func (p *Provider) Close() {
 
 // SkipCleanup makes Close send nothing, because the server is down.
 func (p *Provider) SkipCleanup() { p.owners.skipWithdraw() }
-
-// goBackground runs f in a goroutine that Close waits for, unless Close has begun.
-func (p *Provider) goBackground(f func()) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.closed {
-		p.background.Go(f)
-	}
-}
 
 // WaitFor calls wait, and returns when wait does. Unless wait is known to end,
 // WaitFor returns after limit at the latest.

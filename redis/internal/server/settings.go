@@ -143,7 +143,7 @@ func (s *settingsCache) learn(e *serverSettings, call *wire.Call) {
 	change, changed := s.holdBackEvent()
 	if s.guarded.Load() && time.Since(s.swept) > settingsInterval {
 		s.swept = time.Now()
-		p.goBackground(p.sweep)
+		p.background.Go(p.sweep)
 	}
 	s.mu.Unlock()
 	if changed {

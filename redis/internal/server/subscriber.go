@@ -247,7 +247,7 @@ func (s *subscriber) confirmed(sub *goredis.PubSub) {
 	}
 	s.p.queues.resync()
 	if again {
-		s.p.goBackground(s.p.verifyHolds)
+		s.p.background.Go(s.p.verifyHolds)
 	}
 }
 

@@ -193,7 +193,7 @@ func (wq *waitQueues) cancelOrphanGrant(seq uint64, state string) {
 	for _, c := range wq.p.claimers(kind, name) {
 		c.Keys = wq.p.space.KeysOf(state)
 		a := c.attemptOf(seq, true)
-		wq.p.goBackground(func() {
+		wq.p.background.Go(func() {
 			ctx, cancel := context.WithTimeout(wq.p.engine.Context(), wq.p.opts.Timeout)
 			defer cancel()
 			_ = c.CancelAttempt(ctx, a)
@@ -270,7 +270,7 @@ func (wq *waitQueues) pollNow(seq uint64) {
 
 // runPoll runs one poll, in the goroutine of the timer.
 func (wq *waitQueues) runPoll(q *waitQueue) {
-	wq.p.goBackground(func() {
+	wq.p.background.Go(func() {
 		wq.mu.Lock()
 		q.due = time.Time{}
 		if q.polling {

@@ -46,7 +46,7 @@ func (w *Waiter) reportHolder(ctx context.Context, reply AcquireReply, busy func
 		asking, cancel := context.WithCancel(ctx)
 		defer cancel()
 		found := make(chan core.Owner, 1)
-		w.c.p.goBackground(func() { found <- owners.lookup(asking, inst) })
+		w.c.p.background.Go(func() { found <- owners.lookup(asking, inst) })
 		select {
 		case owner = <-found:
 		case g = <-w.Grants:

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // Client returns a client of the server that the environment names, whose
@@ -47,10 +49,7 @@ func Down(t *testing.T) (*goredis.Client, <-chan struct{}) {
 		Addr:          "127.0.0.1:1", // The driver looks a name up, if it is one.
 		DialerRetries: 1,
 		Dialer: func(context.Context, string, string) (net.Conn, error) {
-			select {
-			case dials <- struct{}{}:
-			default:
-			}
+			driver.Signal(dials)
 			return nil, &net.OpError{Op: "dial", Err: errors.New("it is down")}
 		},
 	})

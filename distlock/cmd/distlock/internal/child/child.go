@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/distlock/distlock-go/distlock"
@@ -82,4 +84,17 @@ func CannotRun(command string, err error) error {
 		return &exit.Error{Code: exit.NotFound, Err: fmt.Errorf("%s cannot be run: %w", output.QuoteName(command), err)}
 	}
 	return &exit.Error{Code: exit.CannotRun, Err: fmt.Errorf("%s cannot be run: %w", output.QuoteName(command), err)}
+}
+
+// CatchSignals begins to catch the signals that distlock forwards. A signal that is
+// ignored, as SIGHUP is under nohup, stays ignored. On Windows the console sends them to the
+// command too, so there is nothing to forward: distlock only has to outlive the command.
+func CatchSignals() chan os.Signal {
+	signals := make(chan os.Signal, 16)
+	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
+		if !signal.Ignored(sig) {
+			signal.Notify(signals, sig)
+		}
+	}
+	return signals
 }

@@ -289,15 +289,3 @@ func (s *supervisor) resume() {
 	}
 	s.signalGroup(syscall.SIGCONT)
 }
-
-// CatchSignals begins to catch the signals that distlock forwards. A signal that is
-// ignored, as SIGHUP is under nohup, stays ignored.
-func CatchSignals() chan os.Signal {
-	signals := make(chan os.Signal, 16)
-	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
-		if !signal.Ignored(sig) {
-			signal.Notify(signals, sig)
-		}
-	}
-	return signals
-}

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"os"
 	"os/exec"
-	"os/signal"
-	"syscall"
 	"time"
 	"unsafe"
 
@@ -13,15 +11,6 @@ import (
 
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 )
-
-// CatchSignals begins to catch the signals that end distlock. The console sends them
-// to the command too, so there is nothing to forward: distlock only has to
-// outlive the command.
-func CatchSignals() chan os.Signal {
-	signals := make(chan os.Signal, 16)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	return signals
-}
 
 // RunAsGuard returns false: on Windows the job object does
 // that work.
