@@ -64,7 +64,7 @@ func (i inspector) list(ctx context.Context, prefix string) (all []core.Status, 
 			return nil, err
 		}
 	}
-	slices.SortFunc(all, func(a, b core.Status) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind)) })
+	slices.SortFunc(all, driver.CompareStatus)
 	return all, nil
 }
 

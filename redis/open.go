@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/redis/internal/sentinel"
 	"github.com/distlock/distlock-go/redis/internal/server"
 	"github.com/distlock/distlock-go/redis/internal/wire"
@@ -46,19 +47,12 @@ import (
 //
 // Any other parameter is an error.
 func Open(ctx context.Context, rawURL string, opts *Options) (*Provider, error) {
-	p, err := openURL(ctx, rawURL, opts)
-	if err != nil {
-		return nil, &core.Error{Op: "open", Err: err}
-	}
-	return p, nil
-}
-
-func openURL(ctx context.Context, rawURL string, opts *Options) (*Provider, error) {
 	t, err := parseURL(rawURL, opts)
 	if err != nil {
-		return nil, err
+		return nil, driver.OpError("open", "", err)
 	}
-	return openTarget(ctx, t)
+	p, err := openTarget(ctx, t)
+	return p, driver.OpError("open", "", err)
 }
 
 func openTarget(ctx context.Context, t *target) (*Provider, error) {

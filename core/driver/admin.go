@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -36,4 +37,9 @@ func CheckLocking(ctx context.Context, p core.LockProvider) error {
 		return nil
 	}
 	return withoutOp(err)
+}
+
+// CompareStatus is the order of a list of objects: by name, then by kind.
+func CompareStatus(a, b core.Status) int {
+	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind))
 }

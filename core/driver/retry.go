@@ -31,9 +31,6 @@ func (e *Engine) Retry(ctx context.Context, w Waker, busy func(error), try func(
 	}
 	sleeper, sleeps := w.(Sleeper)
 	backstop, outage := Backoff{Min: e.cfg.Backstop.Min, Max: e.cfg.Backstop.Max}, e.outageBackoff()
-	timer := time.NewTimer(0)
-	timer.Stop()
-	defer timer.Stop()
 	reported, wasTransient := false, false
 	var held error          // the error of the last attempt, if it found a holder
 	var heldSince time.Time // since when the attempts have found a holder
@@ -73,11 +70,10 @@ func (e *Engine) Retry(ctx context.Context, w Waker, busy func(error), try func(
 			}
 			continue
 		}
-		timer.Reset(backoff.Next())
 		select {
 		case <-wake:
 			backoff.Reset()
-		case <-timer.C:
+		case <-time.After(backoff.Next()):
 		case <-ctx.Done():
 			return nil, err
 		}

@@ -20,7 +20,6 @@ package lockurl
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -162,7 +161,7 @@ func (e *UnknownSchemeError) Unwrap() error { return core.ErrInvalid }
 
 // openError makes err the error of Open.
 func (u *URL) openError(err error) error {
-	if inner, ok := errors.AsType[*core.Error](err); ok && inner.Op == "open" && inner.Name == "" && err.Error() == inner.Error() {
+	if inner, ok := err.(*core.Error); ok && inner.Op == "open" && inner.Name == "" { //nolint:errorlint // What wraps it has more to say.
 		err = inner.Err // The new error says "open" too.
 	}
 	return &core.Error{Op: "open", Name: u.String(), Err: u.Scrub(err)}

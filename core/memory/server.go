@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -301,9 +300,7 @@ func (s *Server) status(match func(name string) bool) []core.Status {
 		}
 		all = append(all, st)
 	}
-	slices.SortFunc(all, func(a, b core.Status) int {
-		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(string(a.Kind), string(b.Kind)))
-	})
+	slices.SortFunc(all, driver.CompareStatus)
 	return all
 }
 

@@ -102,7 +102,7 @@ func (qs *changeQueues) add(ctx context.Context, c *change) error {
 	}
 	q.waiting = append(q.waiting, c)
 	if c.priority != priorityAcquire {
-		signal(q.urgent)
+		driver.Signal(q.urgent)
 	}
 	return nil
 }

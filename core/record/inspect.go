@@ -75,9 +75,7 @@ func (in *inspector) List(ctx context.Context, prefix string) (all []core.Status
 	all = slices.DeleteFunc(all, func(st core.Status) bool {
 		return !strings.HasPrefix(st.Name, prefix) || driver.IsInternalName(st.Name)
 	})
-	slices.SortFunc(all, func(a, b core.Status) int {
-		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(string(a.Kind), string(b.Kind)))
-	})
+	slices.SortFunc(all, driver.CompareStatus)
 	return all, nil
 }
 

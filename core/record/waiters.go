@@ -1,6 +1,10 @@
 package record
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/distlock/distlock-go/core/driver"
+)
 
 // localWaiters has the waiters of this process, by the id of their entry. Whoever changes or reads
 // a record sees which of them have been granted the object, and wakes them.
@@ -20,7 +24,7 @@ func (w *localWaiters) remove(id uint64) { w.wakeups.Delete(id) }
 func (w *localWaiters) wakeHolders(s *state) {
 	for _, e := range s.entries[:s.holders()] {
 		if c, ok := w.wakeups.Load(e.id); ok {
-			signal(c.(chan struct{}))
+			driver.Signal(c.(chan struct{}))
 		}
 	}
 }
@@ -29,16 +33,8 @@ func (w *localWaiters) wakeHolders(s *state) {
 func (w *localWaiters) wakeFirst(s *state) {
 	for _, e := range s.entries[s.holders():] {
 		if c, ok := w.wakeups.Load(e.id); ok {
-			signal(c.(chan struct{}))
+			driver.Signal(c.(chan struct{}))
 			return
 		}
-	}
-}
-
-// signal sends on a channel with a buffer of one, unless the buffer is full.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }

@@ -8,6 +8,7 @@
 package all
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/distlock/distlock-go/core/lockurl"
@@ -21,10 +22,7 @@ func Open(ctx context.Context, url string) (distlock.Provider, error) {
 
 // OpenWith is [distlock.OpenWith] with every backend. The schemes of opts take precedence.
 func OpenWith(ctx context.Context, url string, opts *distlock.Options) (distlock.Provider, error) {
-	var o distlock.Options
-	if opts != nil {
-		o = *opts
-	}
+	o := *cmp.Or(opts, new(distlock.Options))
 	o.Schemes = o.Schemes.With(
 		etcdScheme(),
 		kubernetesScheme(),

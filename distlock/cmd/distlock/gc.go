@@ -9,6 +9,7 @@ import (
 
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 	"github.com/distlock/distlock-go/file"
 )
@@ -45,7 +46,7 @@ Except with files, the processes that use the locks do this too, from time to ti
 
 Exit codes:
   0    success, also if nothing was removed
-` + commonExitCodes,
+` + exit.CommonHelp,
 		Example: `  distlock gc --older-than 168h`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

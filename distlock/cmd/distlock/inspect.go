@@ -29,7 +29,7 @@ distlock jobs --json NAME.
 
 Exit codes:
   0    success, also if the lock is free
-` + commonExitCodes,
+` + exit.CommonHelp,
 		Example: `  distlock inspect nightly-report
   distlock inspect --json nightly-report | jq '.[].holders[].owner.pid'
   flock "$(distlock inspect --file nightly-report)" ./report.sh`,

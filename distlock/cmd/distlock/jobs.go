@@ -49,7 +49,7 @@ Until then the job is not listed. --reset waits for a run that is in progress.
 Exit codes:
   0    success
   1    --check found a problem, or --reset found the job running until --timeout
-` + commonExitCodes,
+` + exit.CommonHelp,
 		Example: `  distlock jobs
   distlock jobs --json | jq -r '.[] | select(.overdue) | .name'
   distlock jobs --check nightly-report || page-somebody

@@ -35,7 +35,7 @@ place of a name.
 
 Exit codes:
   0    success, also if nothing is held
-` + commonExitCodes,
+` + exit.CommonHelp,
 		Example: `  distlock ls
   distlock ls --watch
   distlock ls --json nightly- | jq -r '.[].name'

@@ -50,11 +50,6 @@ import (
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
-// commonExitCodes ends the list of exit codes in the help of a subcommand.
-const commonExitCodes = `  64   the command line or the URL is invalid
-  69   the backend cannot be used
-  70   any other error`
-
 func main() {
 	if child.RunAsGuard(os.Args) {
 		return

@@ -2,6 +2,7 @@ package redlock
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"strings"
 
@@ -23,21 +24,12 @@ var (
 
 // joinErrors joins errors in one line.
 func joinErrors(errs []error) error {
-	text := make([]string, len(errs))
+	args := make([]any, len(errs))
 	for i, err := range errs {
-		text[i] = err.Error()
+		args[i] = err
 	}
-	return &joinedError{strings.Join(text, "; "), errs}
+	return fmt.Errorf(strings.TrimPrefix(strings.Repeat("; %w", len(errs)), "; "), args...)
 }
-
-type joinedError struct {
-	text string
-	errs []error
-}
-
-func (e *joinedError) Error() string { return e.text }
-
-func (e *joinedError) Unwrap() []error { return e.errs }
 
 // A nonFatalError is the error of a server without which a majority is still possible. It matches
 // what it wraps, except for the errors that mark a failure as permanent.

@@ -45,7 +45,7 @@ func (i Inspector) List(ctx context.Context, prefix string) ([]core.Status, erro
 		return nil, err
 	}
 	all, err := i.statuses(ctx, slices.Collect(maps.Keys(found)))
-	slices.SortFunc(all, server.CompareStatus)
+	slices.SortFunc(all, driver.CompareStatus)
 	return all, err
 }
 

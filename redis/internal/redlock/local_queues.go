@@ -111,11 +111,8 @@ func (q *localQueues) leave(key queueKey, w *localWaiter) driver.Claim {
 
 // remove removes a waiter. The caller holds q.mu.
 func (q *localQueues) remove(key queueKey, w *localWaiter) {
-	rest := q.all[key]
-	if at := slices.Index(rest, w); at >= 0 {
-		rest = slices.Delete(rest, at, at+1)
-	}
-	if q.all[key] = rest; len(rest) == 0 {
+	q.all[key] = slices.DeleteFunc(q.all[key], func(other *localWaiter) bool { return other == w })
+	if len(q.all[key]) == 0 {
 		delete(q.all, key)
 	}
 }

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -62,13 +61,8 @@ func (i Inspector) List(ctx context.Context, prefix string) ([]core.Status, erro
 		}
 		all = append(all, some...)
 	}
-	slices.SortFunc(all, CompareStatus)
+	slices.SortFunc(all, driver.CompareStatus)
 	return all, nil
-}
-
-// CompareStatus orders statuses by name and kind.
-func CompareStatus(a, b core.Status) int {
-	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind))
 }
 
 // scan returns the state keys of all objects with that prefix that have a state or a

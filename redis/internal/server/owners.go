@@ -47,10 +47,7 @@ func (o *ownerDirectory) publishCall() *wire.Call {
 		return nil
 	}
 	o.due = now.Add(o.ttl() / 3)
-	value, err := json.Marshal(o.p.opts.Owner)
-	if err != nil {
-		return nil
-	}
+	value, _ := json.Marshal(o.p.opts.Owner) // Strings and a number always encode.
 	key := o.key(o.p.id)
 	return o.p.Servers.Plain(key, "set", key, value, "px", o.ttl().Milliseconds())
 }

@@ -188,7 +188,7 @@ func MaybeExecuted(err error) bool {
 	switch {
 	case err == nil || errors.Is(err, ErrNoNode) || errors.Is(err, errNotSent) || errors.Is(err, core.ErrClosed):
 		return false
-	case errors.As(err, new(*earlierSentError)):
+	case errors.Is(err, errEarlierSent):
 		return true
 	}
 	if e, inScript := errors.AsType[*commandError](err); inScript {
@@ -204,13 +204,9 @@ func unsent(err error) bool {
 		errors.Is(err, goredis.ErrPoolTimeout) || errors.Is(err, goredis.ErrPoolExhausted)
 }
 
-// An earlierSentError is the error of a call whose last request was never sent, although an
+// errEarlierSent marks the error of a call whose last request was never sent, although an
 // earlier one was.
-type earlierSentError struct{ err error }
-
-func (e *earlierSentError) Error() string { return e.err.Error() }
-
-func (e *earlierSentError) Unwrap() error { return e.err }
+var errEarlierSent = errors.New("an earlier request of the call was sent")
 
 // IsContextError reports whether the caller's context, and not the server, ended a call.
 func IsContextError(ctx context.Context, err error) bool {

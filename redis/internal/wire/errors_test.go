@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	goredis "github.com/redis/go-redis/v9"
+
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // A serverError is an error reply from a server.
@@ -66,7 +68,7 @@ func TestAnUnsentCallWasNotExecuted(t *testing.T) {
 		if MaybeExecuted(err) {
 			t.Errorf("%v: an unsent call is not distinguished from one without a reply", err)
 		}
-		if !errors.Is(err, errNotSent) && !MaybeExecuted(&earlierSentError{err}) {
+		if !errors.Is(err, errNotSent) && !MaybeExecuted(driver.WithKind(err, errEarlierSent)) {
 			t.Errorf("%v: the request before it is forgotten", err)
 		}
 	}

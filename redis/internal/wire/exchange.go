@@ -158,7 +158,7 @@ func (e *exchange) complete(c *Call, now time.Time) (next []*Call) {
 	replied := c.Err == nil || IsServerError(c.Err)
 	e.replied = e.replied || replied
 	if c.Repeated && c.Err != nil && unsent(c.Err) {
-		c.Err = &earlierSentError{c.Err}
+		c.Err = driver.WithKind(c.Err, errEarlierSent)
 	}
 	switch {
 	case e.afterPing != nil:

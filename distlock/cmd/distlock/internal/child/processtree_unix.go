@@ -23,12 +23,9 @@ type process struct {
 // id distinguishes the process from a later one with the same pid.
 func (p process) id() string { return fmt.Sprint(p.pid, " ", p.startTime) }
 
-// unkillable reports whether this user may not signal the process, as with sudo(8).
-func (p process) unkillable() bool { return errors.Is(p.signal(syscall.Signal(0)), syscall.EPERM) }
-
-// unkillables returns the processes that this user may not signal.
+// unkillables returns the processes that this user may not signal, as with sudo(8).
 func unkillables(all []process) []process {
-	return slices.DeleteFunc(slices.Clone(all), func(p process) bool { return !p.unkillable() })
+	return slices.DeleteFunc(slices.Clone(all), func(p process) bool { return !errors.Is(p.signal(syscall.Signal(0)), syscall.EPERM) })
 }
 
 // processNames lists processes for a message.

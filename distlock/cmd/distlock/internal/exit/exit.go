@@ -30,6 +30,11 @@ const (
 	codeSignal  = 128
 )
 
+// CommonHelp ends the list of exit codes in the help of a subcommand.
+const CommonHelp = `  64   the command line or the URL is invalid
+  69   the backend cannot be used
+  70   any other error`
+
 // An Error ends the program with a code. Without an Err it does so
 // silently.
 type Error struct {
