@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -165,6 +167,31 @@ func TestBreakOfAForeignHolder(t *testing.T) {
 			if free := tryOnce(t, &leaseClient{leaseServer: s}); n != want || err != nil || free != (want == 1) {
 				t.Errorf("with the holder %q, BreakHolds returned %d, %v; the lock is free: %v", next, n, err, free)
 			}
+		}
+	})
+}
+
+// A job that limits its standbys tries before it waits, and that try does not trust the clock either.
+func TestAWaitingJobIgnoresAClockThatIsAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newLeaseServer()
+		var running atomic.Int32
+		var hosts sync.WaitGroup
+		for _, ahead := range []time.Duration{0, 5 * time.Minute} {
+			job := core.NewJob(open(t, &leaseClient{leaseServer: s, ahead: ahead}, record.Options{}), "a", core.Daily(time.UTC), &core.JobOptions{Standbys: 3})
+			hosts.Go(func() {
+				_ = job.Run(t.Context(), func(context.Context) error {
+					if running.Add(1) > 1 {
+						t.Error("the job runs twice")
+					}
+					time.Sleep(time.Minute)
+					return nil
+				})
+			})
+			time.Sleep(time.Second)
+		}
+		if hosts.Wait(); running.Load() == 0 {
+			t.Error("the job has not run")
 		}
 	})
 }
