@@ -217,7 +217,8 @@ func (a *jobAttempt) execute(caller, held context.Context, fn func(ctx context.C
 	if err == nil && errors.Is(caller.Err(), context.Canceled) {
 		err = fmt.Errorf("%w: its context was cancelled", ErrStopped)
 	}
-	if a.failed = err != nil && !errors.Is(err, ErrStopped); !a.failed {
+	stopped := errors.Is(err, ErrStopped)
+	if a.failed = err != nil && !stopped; !a.failed {
 		switch unrecorded := a.markDone(held); {
 		case unrecorded != nil:
 			err = unrecorded
@@ -234,7 +235,7 @@ func (a *jobAttempt) execute(caller, held context.Context, fn func(ctx context.C
 	outcome, cause := JobFailed, err
 	if lost := a.handle.Err(); lost != nil { // The function's error is only a consequence.
 		outcome, cause = JobLost, fmt.Errorf("the lock was %w", withoutName(lost))
-		a.failed = a.failed && !errors.Is(lost, ErrClosed)
+		a.failed = !stopped && !errors.Is(lost, ErrClosed)
 	}
 	a.finish(held, outcome, cause)
 	report(EventJobFailed, cause)
@@ -284,7 +285,7 @@ func (a *jobAttempt) finish(held context.Context, outcome JobState, cause error)
 	a.record.end(cmp.Or(a.record.End, j.calendar.now()), outcome, cause)
 	ctx, cancel := afterRun(held)
 	defer cancel()
-	err := j.throttles.others.persist(ctx, func() error {
+	write := func() error {
 		return j.store.update(ctx, func(r runRecord) (runRecord, error) {
 			if !r.sameRun(a.record) {
 				return r, errReplaced
@@ -295,7 +296,8 @@ func (a *jobAttempt) finish(held context.Context, outcome JobState, cause error)
 			}
 			return r, nil
 		})
-	})
+	}
+	err := outlastRefusal(ctx, func() error { return j.throttles.others.persist(ctx, write) })
 	if errors.Is(err, errReplaced) {
 		err = j.store.history().complete(ctx, a.record)
 	}

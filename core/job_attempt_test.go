@@ -1,6 +1,7 @@
 package core_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/memory"
 )
 
@@ -137,7 +139,7 @@ func TestJobThatKeepsFailingIsNotHealthyWhileItRuns(t *testing.T) {
 		nextDay()
 		attempt("", fs.ErrExist)
 		nextDay()
-		attempt("running after a slot without a success", core.ErrStopped)
+		attempt("running after an attempt without a success", core.ErrStopped)
 		nextDay()
 		attempt("", fs.ErrExist)
 
@@ -365,6 +367,37 @@ func TestFinalWriteOutlastsAnOutage(t *testing.T) {
 				}
 				if name == "Job" && !cancelled {
 					expectHistory(t, f.daily("b", core.JobOptions{}), "a succeeded")
+				}
+			})
+		}
+	}
+}
+
+// The backend's disk is full when the function ends.
+func TestFinalWriteOutlastsARefusal(t *testing.T) {
+	for _, lasts := range []time.Duration{50 * time.Second, time.Hour} {
+		for _, result := range []error{nil, fs.ErrExist} {
+			inFleet(t, func(t *testing.T, f *fleet) {
+				var full atomic.Bool
+				until := time.Now().Add(lasts)
+				f.fault = func(_ context.Context, m memory.Message) error {
+					if m.Op == memory.OpWriteWord && full.Load() && time.Now().Before(until) {
+						return driver.Classify(core.Refused, errors.New("out of space"), "")
+					}
+					return nil
+				}
+				job := f.daily("a", core.JobOptions{})
+				err := job.Run(t.Context(), func(context.Context) error { full.Store(true); return result })
+				switch {
+				case lasts == time.Hour:
+					if expectError(t, err, cmp.Or(result, core.ErrUnavailable)); time.Until(until) < 58*time.Minute {
+						t.Errorf("Run has returned at %v", time.Now())
+					}
+				case result == nil:
+					expectError(t, err, nil)
+					expectHistory(t, job, "a succeeded")
+				default:
+					expectHistory(t, job, "a failed")
 				}
 			})
 		}

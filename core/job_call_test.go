@@ -36,6 +36,29 @@ func TestJobRetriesWhateverWaitIs(t *testing.T) {
 	}
 }
 
+// A function may return nil when its context ends. Only one that was told to stop is not repeated.
+func TestJobRetriesAfterALostLock(t *testing.T) {
+	for _, result := range []error{nil, context.Canceled, core.ErrStopped} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			job, first := f.daily("a", core.JobOptions{RetryDelay: time.Minute}), true
+			_ = job.Run(t.Context(), func(ctx context.Context) error {
+				if !first {
+					return nil
+				}
+				first = false
+				lose(t, f.host("operator"), "report")
+				<-ctx.Done()
+				return result
+			})
+			if errors.Is(result, core.ErrStopped) {
+				expectHistory(t, job, "a lost")
+			} else {
+				expectHistory(t, job, "a succeeded", "a lost")
+			}
+		})
+	}
+}
+
 // A job that always fails is started every minute.
 func TestJobLimitsCallsThatRetry(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {

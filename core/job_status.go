@@ -16,7 +16,7 @@ const (
 	JobRunning     JobState = "running"
 	JobSucceeded   JobState = "succeeded"
 	JobFailed      JobState = "failed"
-	JobInterrupted JobState = "interrupted" // recorded as running, but nobody holds the lock
+	JobInterrupted JobState = "interrupted" // recorded as running, but nobody holds the lock: a crash, or an outage until the lock was lost
 	JobBlocked     JobState = "blocked"     // done for a slot in the future; see ErrFutureSlot
 	JobStopped     JobState = "stopped"     // the slot is done, but its run was told to stop; see ErrStopped
 )
@@ -102,7 +102,7 @@ func (s JobStatus) Problem() string {
 	case s.State == JobRunning && s.Failures > 1:
 		add(true, "running after "+strconv.Itoa(s.Failures)+" attempts without a success")
 	case s.State == JobRunning && s.Failures == 1 && run.Attempt == 1:
-		add(true, "running after a slot without a success")
+		add(true, "running after an attempt without a success")
 	case s.State == JobSucceeded, s.State == JobRunning:
 	case s.State == JobBlocked:
 		add(true, "blocked: done for "+local(s.Done)+", which is in the future; check the clocks, then reset the job")

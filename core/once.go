@@ -56,7 +56,8 @@ func (e *DoneError) Is(target error) bool { return target == ErrDone }
 //
 // If fn fails, the slot is not done and Once returns the error; a waiting process runs fn
 // then. If fn succeeds and the final write fails, the error says so. The final write is retried
-// for as long as the lock is held, up to a day; once ctx has ended, for 10 s more.
+// while the lock is held: for up to a day during an outage, and for a minute if the error has the
+// class [Refused], as for a full disk. Once ctx has ended, it is retried for 10 s more.
 func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Context) error) error {
 	if err := checkSlot(slot); err != nil {
 		return &Error{Op: "once", Name: lock.Name(), Err: err}
@@ -219,11 +220,21 @@ func afterRun(held context.Context) (context.Context, context.CancelFunc) {
 	return ctx, func() { cancel(); stop() }
 }
 
+// outlastRefusal repeats a write that follows a run while the backend refuses it. A write outlasts an
+// outage by itself. A refusal may need an operator, so the caller learns of it after a minute.
+func outlastRefusal(ctx context.Context, write func() error) error {
+	err := write()
+	for tries := 0; tries < 60 && Explain(err).Class == Refused && !errors.Is(err, ErrLost) && sleep(ctx, time.Second) == nil; tries++ {
+		err = write()
+	}
+	return err
+}
+
 // markDone is the final write of a successful run.
 func markDone(held context.Context, h Handle, slot time.Time) error {
 	ctx, cancel := afterRun(held)
 	defer cancel()
-	if err := writeDone(ctx, h, slot); err != nil {
+	if err := outlastRefusal(ctx, func() error { return writeDone(ctx, h, slot) }); err != nil {
 		return &Error{Op: "once", Name: h.Name(), Err: fmt.Errorf("the job was done, but that could not be recorded, so it may run again: %w", withoutName(err))}
 	}
 	return nil
