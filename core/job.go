@@ -3,6 +3,7 @@ package core
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -122,7 +123,8 @@ func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions
 // that host fails or dies; see [Once] for when that repeats a run.
 //
 // If fn returns nil within JobOptions.MaxTime, the slot is done. If ctx was cancelled by then, the
-// run is recorded as stopped; see [ErrStopped]. If fn panics, the panic is recorded and then goes on.
+// run is recorded as stopped; see [ErrStopped]. A deadline of ctx does not have that effect, because fn
+// may be meant to work until then. If fn panics, the panic is recorded and then goes on.
 // The slot has no attempts left after that, so that one defect does not end the program on every host.
 //
 // If fn is not called, the error says why. It matches [ErrDone] if the slot is done, which is
@@ -175,9 +177,20 @@ func (j *Job) Force(ctx context.Context, fn func(ctx context.Context) error) err
 
 // Reset forgets what was done and the run record, so the next start runs the job. [ListJobs]
 // leaves the job out until then. The history is kept. Reset waits for the lock like any run.
+//
+// If the lock has a value that is not a job's, Reset keeps that value and fails with an error that
+// matches [ErrInvalid]. ListJobs leaves the job out all the same.
 func (j *Job) Reset(ctx context.Context) error {
 	waiting, cancel := limitWait(ctx, j.opts.Wait)
 	defer cancel()
+	if _, err := readDone(waiting, j.lock); errors.Is(err, errOtherUse) { // Its holder may never release the lock.
+		return errors.Join(err, j.store.update(waiting, func(r runRecord) (runRecord, error) {
+			r.RefusedAt = time.Time{}
+			return r, nil
+		}))
+	} else if err != nil {
+		return err
+	}
 	h, err := j.acquire(waiting, j.opts.Wait)
 	if err != nil {
 		return err

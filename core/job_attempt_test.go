@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/memory"
 )
 
@@ -373,21 +372,48 @@ func TestFinalWriteOutlastsAnOutage(t *testing.T) {
 	}
 }
 
+// A fullDisk refuses writes until that time. A memory.Fault cannot, because its errors are outages.
+type fullDisk struct {
+	core.LockProvider
+	until time.Time
+}
+
+type fullLock struct {
+	core.Lock
+	disk *fullDisk
+}
+
+type fullHandle struct {
+	core.Handle
+	disk *fullDisk
+}
+
+func (d *fullDisk) NewLock(name string) core.Lock { return fullLock{d.LockProvider.NewLock(name), d} }
+
+func (l fullLock) Unwrap() core.Lock { return l.Lock }
+
+func (l fullLock) Acquire(ctx context.Context) (core.Handle, error) { return l.TryAcquire(ctx) }
+
+func (l fullLock) TryAcquire(ctx context.Context) (core.Handle, error) {
+	h, err := l.Lock.TryAcquire(ctx)
+	return fullHandle{h, l.disk}, err
+}
+
+func (h fullHandle) WriteWord(ctx context.Context, text string) error {
+	if time.Now().Before(h.disk.until) {
+		return &core.BackendError{Class: core.Refused, Err: errors.New("out of space")}
+	}
+	return core.WriteValue(ctx, h.Handle, text)
+}
+
 // The backend's disk is full when the function ends.
 func TestFinalWriteOutlastsARefusal(t *testing.T) {
 	for _, lasts := range []time.Duration{50 * time.Second, time.Hour} {
 		for _, result := range []error{nil, fs.ErrExist} {
 			inFleet(t, func(t *testing.T, f *fleet) {
-				var full atomic.Bool
-				until := time.Now().Add(lasts)
-				f.fault = func(_ context.Context, m memory.Message) error {
-					if m.Op == memory.OpWriteWord && full.Load() && time.Now().Before(until) {
-						return driver.Classify(core.Refused, errors.New("out of space"), "")
-					}
-					return nil
-				}
-				job := f.daily("a", core.JobOptions{})
-				err := job.Run(t.Context(), func(context.Context) error { full.Store(true); return result })
+				disk, until := &fullDisk{LockProvider: f.host("a")}, time.Now().Add(lasts)
+				job := core.NewJob(disk, "report", core.Daily(nil), nil)
+				err := job.Run(t.Context(), func(context.Context) error { disk.until = until; return result })
 				switch {
 				case lasts == time.Hour:
 					if expectError(t, err, cmp.Or(result, core.ErrUnavailable)); time.Until(until) < 58*time.Minute {

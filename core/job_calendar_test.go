@@ -177,7 +177,11 @@ func TestJobNoticesTwoZones(t *testing.T) {
 // twoTicks is all that the adapter of a scheduler knows of its schedule.
 type twoTicks [2]time.Time
 
-func (s twoTicks) Next(t time.Time) time.Time {
+func (s twoTicks) Next(t time.Time) time.Time { return dueTimes(s[:]).Next(t) }
+
+type dueTimes []time.Time
+
+func (s dueTimes) Next(t time.Time) time.Time {
 	for _, due := range s {
 		if due.After(t) {
 			return due
@@ -320,6 +324,40 @@ func TestJobStatusThatCannotTellIsNotHealthy(t *testing.T) {
 		last := core.NewJob(p, "last", twoTicks{time.Now()}, nil)
 		expectError(t, last.Run(ctx, succeed), nil)
 		expectProblem(t, last, "")
+	})
+}
+
+func TestJobWhoseValueWasOverwrittenStaysListed(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		ctx, p := t.Context(), f.host("a")
+		job := core.NewJob(p, "report", core.Daily(nil), nil)
+		expectError(t, job.Run(ctx, succeed), nil)
+		store(t, p, "report", "progress")
+		expectError(t, job.Run(ctx, nil), core.ErrInvalid)
+		if list, err := core.ListJobs(ctx, p); len(list) != 1 || !strings.Contains(list[0].Problem(), "used for something else") {
+			t.Errorf("after a start: %+v, %v", list, err)
+		}
+		expectError(t, job.Reset(ctx), core.ErrInvalid)
+		value, _ := core.ReadValue(ctx, p.NewLock("report"))
+		if list, err := core.ListJobs(ctx, p); len(list) != 0 || err != nil || value.Text != "progress" {
+			t.Errorf("after a reset: %+v, %v; the value is %q", list, err, value.Text)
+		}
+	})
+}
+
+// Once has done the last slot before a longer gap. A start that finds it done knows that gap.
+func TestJobStatusFollowsASkippedStart(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		ctx, p, start := t.Context(), f.host("a"), time.Now()
+		due := dueTimes{start, start.Add(time.Hour), start.Add(5 * time.Hour)}
+		job := core.NewJob(p, "report", due, nil)
+		expectError(t, job.Run(ctx, succeed), nil)
+		time.Sleep(time.Hour)
+		expectError(t, core.Once(ctx, p.NewLock("report"), due[1], succeed), nil)
+		expectError(t, job.Run(ctx, nil), core.ErrDone)
+		if s := expectProblem(t, job, ""); !s.OverdueAt.Equal(due[2].Add(5 * time.Minute)) {
+			t.Errorf("the job is overdue at %v", s.OverdueAt)
+		}
 	})
 }
 

@@ -41,7 +41,7 @@ func (c *jobCall) run(ctx context.Context, fn func(ctx context.Context) error) e
 	switch done, isDone := errors.AsType[*DoneError](err); {
 	case isDone:
 		err = c.noteSkip(ctx, done)
-	case errors.Is(err, ErrFutureSlot):
+	case errors.Is(err, ErrFutureSlot), errors.Is(err, errOtherUse):
 		c.amendRecord(ctx, func(r *runRecord) { r.RefusedAt = c.called.Truncate(time.Second) })
 	}
 	c.observe(ctx, EventJobSkipped, err)
@@ -260,7 +260,8 @@ func (c *jobCall) readDone(ctx context.Context) (time.Time, error) {
 }
 
 // noteSkip returns the error of a call that has found its slot done. If the record has another
-// schedule or none, noteSkip stores this one, so that the status does not wait for the wrong due time.
+// schedule, none, or only an earlier slot, noteSkip stores this one, so that the status does not wait
+// for the wrong due time.
 func (c *jobCall) noteSkip(ctx context.Context, done *DoneError) error {
 	j := c.job
 	err := error(done)
@@ -275,10 +276,13 @@ func (c *jobCall) noteSkip(ctx context.Context, done *DoneError) error {
 		c.observe(ctx, EventJobScheduleDiffers, differs)
 		err = fmt.Errorf("%w; %w", err, differs)
 	}
-	if readErr == nil && (differs != nil || seen.span() == slotSpan{}) {
+	behind := done.Slot.Equal(c.slot) && seen.span().slot().Before(c.slot.Truncate(time.Millisecond))
+	if readErr == nil && (differs != nil || behind || seen.span() == slotSpan{}) {
 		c.amendRecord(ctx, func(r *runRecord) {
 			if r.span() == seen.span() { // Otherwise a later start has been here.
-				r.replaceSchedule(j.calendar)
+				if differs != nil {
+					r.replaceSchedule(j.calendar)
+				}
 				r.Due, r.Overdue = spanOf(c.slot, c.next), j.calendar.overdue(c.plan, done.Slot)
 				r.Again = j.calendar.again(c.plan, c.called)
 			}

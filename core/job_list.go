@@ -148,7 +148,8 @@ func (e *entryNumbers) take(ctx context.Context, l jobList) (int, error) {
 
 // ListJobs returns the status of every job that a [Job] has started and that was not reset since,
 // in order of name. A job stays in the list for at least a year after its last run. Jobs whose
-// names are longer than 1000 bytes are not listed; [Job.Status] works for them.
+// names are longer than 1000 bytes are not listed; [Job.Status] works for them. A job whose lock
+// has another kind of value is listed only after a start has failed for that reason, as [JobBlocked].
 //
 // A job is listed before its first run starts, unless the list is busy. Then it is added during the
 // run, and the call waits for that for up to two minutes after it has released the lock.
@@ -186,8 +187,16 @@ func (l jobList) status(ctx context.Context, n int) (JobStatus, error) {
 	if err != nil || name == "" {
 		return none, err
 	}
-	status, err := NewJob(l.locks, name, nil, nil).Status(ctx)
-	if errors.Is(err, ErrInvalid) { // The lock is used for something else by now.
+	job := NewJob(l.locks, name, nil, nil)
+	status, err := job.Status(ctx)
+	if errors.Is(err, errOtherUse) { // That matters only if somebody still starts the job.
+		r, err := job.store.read(ctx)
+		if err != nil || r.RefusedAt.IsZero() {
+			return none, err
+		}
+		return JobStatus{Name: name, State: JobBlocked, LastSuccess: r.LastSuccess, RefusedAt: r.RefusedAt}, nil
+	}
+	if errors.Is(err, ErrInvalid) { // The entry has no valid name.
 		return none, nil
 	}
 	return status, err

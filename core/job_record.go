@@ -29,7 +29,7 @@ type runRecord struct {
 	Due          slotSpan  `json:"due,omitzero"`     // of a start since the run that had another schedule
 	Former       slotSpan  `json:"former,omitzero"`  // of the schedule that the present one has replaced
 	TwoSchedules bool      `json:"two,omitempty"`    // the present schedule had been replaced before
-	RefusedAt    time.Time `json:"refused,omitzero"` // the last start since the run that failed with ErrFutureSlot
+	RefusedAt    time.Time `json:"refused,omitzero"` // the last start since the run that failed with ErrFutureSlot or errOtherUse
 
 	Again       int64     `json:"again,omitempty"`        // calendar.again of the present schedule
 	FormerAgain int64     `json:"former_again,omitempty"` // and of the former one

@@ -17,7 +17,7 @@ const (
 	JobSucceeded   JobState = "succeeded"
 	JobFailed      JobState = "failed"
 	JobInterrupted JobState = "interrupted" // recorded as running, but nobody holds the lock: a crash, or an outage until the lock was lost
-	JobBlocked     JobState = "blocked"     // done for a slot in the future; see ErrFutureSlot
+	JobBlocked     JobState = "blocked"     // done for a slot in the future; see ErrFutureSlot, and also ListJobs
 	JobStopped     JobState = "stopped"     // the slot is done, but its run was told to stop; see ErrStopped
 )
 
@@ -76,7 +76,8 @@ type JobStatus struct {
 	// one, by JobOptions.Grace or at least five minutes. [Job.Force] and [Job.Reset] end it at once.
 	TwoSchedules bool `json:"two_schedules,omitempty"`
 
-	// RefusedAt is the last start since the last run that has failed with [ErrFutureSlot].
+	// RefusedAt is the last start since the last run that has failed with [ErrFutureSlot], or
+	// because the lock has a value that is not a job's.
 	RefusedAt time.Time `json:"refused_at,omitzero"`
 }
 
@@ -104,6 +105,8 @@ func (s JobStatus) Problem() string {
 	case s.State == JobRunning && s.Failures == 1 && run.Attempt == 1:
 		add(true, "running after an attempt without a success")
 	case s.State == JobSucceeded, s.State == JobRunning:
+	case s.State == JobBlocked && s.Done.IsZero():
+		add(true, "blocked: its lock is used for something else; give the job another name, then reset this one")
 	case s.State == JobBlocked:
 		add(true, "blocked: done for "+local(s.Done)+", which is in the future; check the clocks, then reset the job")
 	case s.State == JobInterrupted:

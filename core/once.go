@@ -152,6 +152,9 @@ func checkSlot(slot time.Time) error {
 	return nil
 }
 
+// errOtherUse is a part of the error for a value that is not a slot.
+var errOtherUse = errors.New("it is used for something else; give the job another name")
+
 // readDone returns the last slot that was done, or the zero time.
 func readDone(ctx context.Context, lock Lock) (done time.Time, err error) {
 	value, err := ReadValue(ctx, lock)
@@ -161,7 +164,7 @@ func readDone(ctx context.Context, lock Lock) (done time.Time, err error) {
 	text, ok := strings.CutPrefix(value.Text, donePrefix)
 	if !ok || done.UnmarshalText([]byte(text)) != nil {
 		return time.Time{}, &Error{Op: "once", Name: lock.Name(), Err: fmt.Errorf(
-			"%w: the value of the lock is %q, so it is used for something else; give the job another name", ErrInvalid, value.Text)}
+			"%w: the value of the lock is %q, so %w", ErrInvalid, value.Text, errOtherUse)}
 	}
 	return done, nil
 }
