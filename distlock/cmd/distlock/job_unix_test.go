@@ -113,7 +113,7 @@ func TestRetriesGetTheSameInput(t *testing.T) {
 		"file":         {file, "cat", "input;input;", ""},
 		"pipe":         {strings.NewReader("input;"), "cat", "input;input;", ""},
 		"idle pipe":    {idle, "printf 'ran;'", "ran;ran;", ""},
-		"read in part": {strings.NewReader("first\n" + strings.Repeat("more\n", 1<<18)), "head -n 1", "first\nfirst\n", ""},
+		"read in part": {strings.NewReader("first\n" + strings.Repeat("more\n", 1<<18)), "head -n 1", "first\nfirst\n", ""}, //nolint:dupword // Each attempt prints it.
 		"too long":     {bytes.NewReader(make([]byte, maxKeptInput+1)), "wc -c | tr -d ' '", "16777217\n", "no further attempt"},
 	} {
 		cmd := prepare(t, newLockDir(t), "run", "--once-per=month", "--attempts=2", "--retry-delay=1ms", "a", "--", "sh", "-c", test.script+"; exit 3")

@@ -329,8 +329,8 @@ func TestRunWarnsOfLocalLocks(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer errs.Close()
-	defer func(was *os.File) { os.Stderr = was }(os.Stderr) //nolint:reassign // The warning goes there.
-	os.Stderr = errs                                        //nolint:reassign // See above.
+	defer func(was *os.File) { os.Stderr = was }(os.Stderr)
+	os.Stderr = errs
 	r := &runCommand{quiet: true}
 	r.observe(t.Context(), distlock.Event{Type: distlock.EventDegraded, Err: errors.New("waiters poll")})
 	r.observe(t.Context(), distlock.Event{Type: distlock.EventDegraded, Err: fmt.Errorf("/mnt: %w", file.ErrLocalLocks)})
