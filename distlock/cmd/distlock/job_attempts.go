@@ -37,10 +37,8 @@ func (a *jobAttempts) attempt(ctx context.Context) error {
 	r.running = distlock.SlotFromContext(ctx)
 	a.runChild(distlock.HandleFromContext(ctx))
 	cause := context.Cause(ctx)
-	timedOut := errors.Is(cause, distlock.ErrTimedOut)
-	if a.input != nil && a.input.tooLong && (a.ended != nil || timedOut) {
-		output.Warnf("%s: this start makes no further attempt, because it keeps only %d MiB of its standard input; redirect the input from a file",
-			output.QuoteName(r.name), maxKeptInput>>20)
+	if a.input != nil && a.input.spent != nil && (a.ended != nil || cause != nil) {
+		output.Warnf("%s: this start makes no further attempt: %w", output.QuoteName(r.name), a.input.spent)
 		a.cancel()
 	}
 	stoppedBy := a.child.StoppedBy
@@ -62,7 +60,7 @@ func (a *jobAttempts) attempt(ctx context.Context) error {
 		a.stopListening = exit.OnSignal(a.signals, a.cancel)
 	}
 	switch {
-	case timedOut && (a.child.TimedOut || a.ended == nil): // Otherwise only the processes that it has left were late.
+	case errors.Is(cause, distlock.ErrTimedOut) && (a.child.TimedOut || a.ended == nil): // Otherwise only the processes that it has left were late.
 		return commandError{&exit.Error{Code: exit.TimedOut, Err: cause}}
 	case a.ended != nil:
 		return commandError{a.ended}
@@ -77,11 +75,11 @@ func (a *jobAttempts) runChild(h distlock.Handle) {
 	r, stdin := a.run, os.Stdin
 	if r.retryDelay > 0 && r.attempts != 1 && !r.force {
 		if a.input == nil {
-			a.input = newJobInput(stdin)
+			a.input = newJobInput(stdin, r.argv)
 		}
 		again, done, err := a.input.open()
 		if err != nil {
-			a.child, a.ended = &child.Process{}, fmt.Errorf("standard input: %w", err)
+			a.child, a.ended = &child.Process{}, fmt.Errorf("the input of the command: %w", err)
 			return
 		}
 		defer done()

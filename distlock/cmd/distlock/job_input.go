@@ -2,9 +2,12 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"regexp"
+	"strings"
 
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
@@ -20,15 +23,23 @@ type jobInput struct {
 	isFile bool
 	offset int64 // of a file, before the first attempt
 
-	chunks  chan []byte // of a pipe or a socket, closed at its end; otherwise nil
-	kept    []byte      // what was received from chunks
-	tooLong bool        // more than maxKeptInput was received, so no attempt may follow
+	chunks chan []byte // of a pipe or a socket, closed at its end; otherwise nil
+	kept   []byte      // what was received from chunks
+
+	used  bool  // by an attempt
+	spent error // why no further attempt can have the same input, or nil
 }
 
 // newJobInput begins to read source, if that is a pipe or a socket. The goroutine ends with the input
 // or with the program, because a read cannot be interrupted.
-func newJobInput(source *os.File) *jobInput {
+func newJobInput(source *os.File, argv []string) *jobInput {
 	in := &jobInput{source: source}
+	// A shell substitutes such a path for <(command).
+	for _, path := range regexp.MustCompile(`(/dev|/proc/self)/fd/(\d\d+|[3-9])`).FindAllString(strings.Join(argv, " "), -1) {
+		if info, err := os.Stat(path); err == nil && info.Mode()&fs.ModeNamedPipe != 0 {
+			in.spent = fmt.Errorf("the pipe %s cannot be read twice; use a file", path)
+		}
+	}
 	switch info, err := source.Stat(); {
 	case err != nil, info.Mode()&fs.ModeCharDevice != 0: // A terminal, or the null device.
 	case info.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) == 0:
@@ -58,6 +69,10 @@ func (in *jobInput) read() {
 
 // open returns the input from its beginning. The caller calls done when the attempt has ended.
 func (in *jobInput) open() (stdin *os.File, done func(), err error) {
+	if in.used && in.spent != nil { // The attempt had succeeded, but its result could not be stored.
+		return nil, nil, in.spent
+	}
+	in.used = true
 	if in.chunks == nil {
 		if in.isFile {
 			_, err = in.source.Seek(in.offset, io.SeekStart)
@@ -94,7 +109,11 @@ func (in *jobInput) feed(w io.Writer, ended <-chan struct{}) {
 			return
 		case chunk, more = <-in.chunks:
 		}
-		if in.tooLong = in.tooLong || len(in.kept)+len(chunk) > maxKeptInput; !in.tooLong {
+		switch {
+		case in.spent != nil:
+		case len(in.kept)+len(chunk) > maxKeptInput:
+			in.spent = fmt.Errorf("only %d MiB of standard input are kept; redirect it from a file", maxKeptInput>>20)
+		default:
 			in.kept = append(in.kept, chunk...)
 		}
 	}

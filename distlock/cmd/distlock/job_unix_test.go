@@ -88,7 +88,7 @@ func TestReloadDoesNotEndTheRetries(t *testing.T) {
 	}
 }
 
-// Each attempt reads the same input. If that is too long to keep, the start makes no second attempt.
+// Each attempt reads the same input. If that is impossible, the start makes no second attempt.
 func TestRetriesGetTheSameInput(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "input")
@@ -106,6 +106,11 @@ func TestRetriesGetTheSameInput(t *testing.T) {
 	idle, writer := pipe(t)
 	defer idle.Close()
 	defer writer.Close()
+	other, filler := pipe(t)
+	defer other.Close()
+	if _, err := filler.WriteString("other;"); errors.Join(err, filler.Close()) != nil {
+		t.Fatal("the pipe cannot be filled")
+	}
 	for name, test := range map[string]struct {
 		input             io.Reader
 		script, out, errs string
@@ -114,10 +119,11 @@ func TestRetriesGetTheSameInput(t *testing.T) {
 		"pipe":         {strings.NewReader("input;"), "cat", "input;input;", ""},
 		"idle pipe":    {idle, "printf 'ran;'", "ran;ran;", ""},
 		"read in part": {strings.NewReader("first\n" + strings.Repeat("more\n", 1<<18)), "head -n 1", "first\nfirst\n", ""}, //nolint:dupword // Each attempt prints it.
+		"other pipe":   {nil, "cat /dev/fd/3", "other;", "no further attempt: the pipe /dev/fd/3"},
 		"too long":     {bytes.NewReader(make([]byte, maxKeptInput+1)), "wc -c | tr -d ' '", "16777217\n", "no further attempt"},
 	} {
 		cmd := prepare(t, newLockDir(t), "run", "--once-per=month", "--attempts=2", "--retry-delay=1ms", "a", "--", "sh", "-c", test.script+"; exit 3")
-		cmd.Stdin = test.input
+		cmd.Stdin, cmd.ExtraFiles = test.input, []*os.File{other}
 		out, err := cmd.Output()
 		failed, ok := errors.AsType[*exec.ExitError](err)
 		if !ok {
