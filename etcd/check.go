@@ -15,6 +15,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/etcd/internal/conn"
 )
 
@@ -131,7 +132,7 @@ func (c *healthCheck) endpoints(ctx context.Context) {
 			continue
 		}
 		if errs[i] != nil {
-			if driver.IsTransient(c.conn.Classify(errs[i])) {
+			if errclass.IsTransient(c.conn.Classify(errs[i])) {
 				c.warn("the member at %s does not reply: repair or replace it before another one fails", endpoints[i])
 			}
 			continue

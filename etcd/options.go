@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/etcd/internal/locks"
 )
@@ -55,11 +55,11 @@ func (o *Options) withDefaults() (Options, error) {
 	switch {
 	case err != nil:
 	case len(r.Namespace) > 1024 || !utf8.ValidString(r.Namespace) || strings.ContainsFunc(r.Namespace, unicode.IsControl):
-		err = driver.Invalid("the namespace must be at most 1024 bytes of UTF-8 without control characters")
+		err = errclass.Invalid("the namespace must be at most 1024 bytes of UTF-8 without control characters")
 	case strings.HasSuffix(r.Namespace, "/"):
-		err = driver.Invalid("the namespace %q must not end with a slash, which is added to it", r.Namespace)
+		err = errclass.Invalid("the namespace %q must not end with a slash, which is added to it", r.Namespace)
 	case r.Timeout < 0:
-		err = driver.Invalid("%v must not be negative", core.Option("Timeout"))
+		err = errclass.Invalid("%v must not be negative", core.Option("Timeout"))
 	}
 	return r, err
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/core/tlsprobe"
 	"github.com/distlock/distlock-go/etcd/internal/conn"
@@ -168,12 +169,12 @@ func (t target) open(ctx context.Context) (p *Provider, err error) {
 	if err = c.Reach(ctx, t.opts.Namespace+"/"); err == nil {
 		p, err = newProvider(c, t.opts)
 	} else if !errors.Is(err, core.ErrUnavailable) {
-		err = driver.Classify(core.Unreachable, fmt.Errorf("no reply from etcd: %w", err), "")
+		err = errclass.New(core.Unreachable, fmt.Errorf("no reply from etcd: %w", err), "")
 	}
 	if why := core.Explain(err); why.Class == core.Unreachable {
 		const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" // RFC 9113, with empty settings
 		if class, fix := (tlsprobe.Probe{Addrs: cfg.Endpoints, TLS: cfg.TLS, Greeting: preface, Hints: conn.TLSHints()}).Mistake(ctx); class != "" {
-			err = driver.Classify(class, why.Err, "%s", fix)
+			err = errclass.New(class, why.Err, "%s", fix)
 		}
 	}
 	if err != nil {

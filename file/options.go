@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // Options change how a provider works. The zero value, and nil, mean the defaults. [New]
@@ -69,17 +69,17 @@ func (o *Options) withDefaults() (Options, error) {
 	c.CheckInterval, c.IdleFiles = cmp.Or(c.CheckInterval, 2*time.Second), cmp.Or(c.IdleFiles, 256)
 	switch {
 	case c.Mode&^fs.ModePerm != 0:
-		return c, driver.Invalid("%v is %v; it may only have permission bits", core.Option("Mode"), c.Mode)
+		return c, errclass.Invalid("%v is %v; it may only have permission bits", core.Option("Mode"), c.Mode)
 	case c.Mode&0o600 != 0o600:
-		return c, driver.Invalid("%v is %v; the owner must be able to read and write, as in 0o600", core.Option("Mode"), c.Mode)
+		return c, errclass.Invalid("%v is %v; the owner must be able to read and write, as in 0o600", core.Option("Mode"), c.Mode)
 	case readWriteMismatch(c.Mode):
-		return c, driver.Invalid("%v is %v; whoever may read must be able to write too, and nobody needs to execute", core.Option("Mode"), c.Mode)
+		return c, errclass.Invalid("%v is %v; whoever may read must be able to write too, and nobody needs to execute", core.Option("Mode"), c.Mode)
 	case c.PollInterval < 0:
-		return c, driver.Invalid("%v is %v; it must not be negative", core.Option("PollInterval"), c.PollInterval)
+		return c, errclass.Invalid("%v is %v; it must not be negative", core.Option("PollInterval"), c.PollInterval)
 	case c.CheckInterval < 0:
-		return c, driver.Invalid("%v is %v; it must not be negative", core.Option("CheckInterval"), c.CheckInterval)
+		return c, errclass.Invalid("%v is %v; it must not be negative", core.Option("CheckInterval"), c.CheckInterval)
 	case c.IdleFiles < 0:
-		return c, driver.Invalid("%v is %d; it must not be negative", core.Option("IdleFiles"), c.IdleFiles)
+		return c, errclass.Invalid("%v is %d; it must not be negative", core.Option("IdleFiles"), c.IdleFiles)
 	}
 	return c, nil
 }
@@ -95,11 +95,11 @@ func readWriteMismatch(mode fs.FileMode) bool {
 // when the process changes its working directory.
 func checkDir(dir string) (string, error) {
 	if dir == "" {
-		return "", driver.Invalid("the directory is empty; name one that all the processes use")
+		return "", errclass.Invalid("the directory is empty; name one that all the processes use")
 	}
 	abs, err := filepath.Abs(dir)
 	if err != nil {
-		return "", driver.Invalid("the directory %q: %w", dir, err)
+		return "", errclass.Invalid("the directory %q: %w", dir, err)
 	}
 	return abs, nil
 }

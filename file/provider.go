@@ -8,6 +8,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/file/internal/host"
 	"github.com/distlock/distlock-go/file/internal/lockdir"
 	"github.com/distlock/distlock-go/file/internal/lockfile"
@@ -148,7 +149,7 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 // least 400 days after it was written, whatever olderThan is, and as long as the lock's file.
 func (p *Provider) GC(ctx context.Context, olderThan time.Duration) (removed int, err error) {
 	if olderThan < 0 {
-		return 0, &core.Error{Op: "gc", Err: driver.Invalid("the age is %v; it must not be negative", olderThan)}
+		return 0, &core.Error{Op: "gc", Err: errclass.Invalid("the age is %v; it must not be negative", olderThan)}
 	}
 	removed, err = remover{inspector{p.store}}.collect(ctx, time.Now().Add(-olderThan))
 	return removed, driver.OpError("gc", "", lockdir.Unavailable(err))

@@ -15,6 +15,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -61,17 +62,17 @@ func (c *client) statusError(req request, code int, body []byte) error {
 	case code == http.StatusGone:
 		return errTooOld
 	case slices.Contains(st.Details.Causes, statusCause{"NamespaceTerminating"}):
-		return driver.Classify(core.Misconfigured, err, "name another namespace")
+		return errclass.New(core.Misconfigured, err, "name another namespace")
 	case code == http.StatusUnauthorized || code == http.StatusForbidden:
 		return c.denied(req, code, st.Message, err)
 	case code == http.StatusNotFound && st.Details.Kind == "namespaces":
-		return driver.Classify(core.Misconfigured, driver.WithKind(err, errNoNamespace), "create the namespace, or name another one")
+		return errclass.New(core.Misconfigured, driver.WithKind(err, errNoNamespace), "create the namespace, or name another one")
 	case code == http.StatusBadRequest && bytes.Contains(body, []byte("HTTP request to an HTTPS server")):
-		return driver.Classify(core.Misconfigured, err, "the server expects TLS: %s", tlsHints().On)
+		return errclass.New(core.Misconfigured, err, "the server expects TLS: %s", tlsHints().On)
 	case code == http.StatusBadRequest || code == http.StatusUnprocessableEntity:
-		return driver.Classify(core.Unsupported, err, "")
+		return errclass.New(core.Unsupported, err, "")
 	case code == http.StatusTooManyRequests:
-		return driver.Classify(core.NotReady, err, "if that happens often, give this service account a FlowSchema of a higher priority")
+		return errclass.New(core.NotReady, err, "if that happens often, give this service account a FlowSchema of a higher priority")
 	case code < http.StatusInternalServerError && st.Kind == "":
 		return fmt.Errorf("%w (status %d)", errNotKubernetes, code)
 	}
@@ -94,7 +95,7 @@ func (c *client) denied(req request, code int, message string, err error) error 
 	if c.denials.noteDenied(req) {
 		class = core.Denied
 	}
-	return driver.Classify(class, err, "%s", fix)
+	return errclass.New(class, err, "%s", fix)
 }
 
 // roleManifest returns the Role that distlock needs, and a binding of it to a user. The binding is named
@@ -124,15 +125,15 @@ subjects:
 func (c *client) transportError(req request, err error) error {
 	switch {
 	case errors.Is(err, errLogin) && c.denials.noteDenied(req):
-		return driver.Classify(core.Denied, err, "")
+		return errclass.New(core.Denied, err, "")
 	case errors.Is(err, errLogin):
 		return err
 	}
-	return driver.ClassifyNetwork(err, core.Unreachable, tlsHints())
+	return errclass.Network(err, core.Unreachable, tlsHints())
 }
 
-func tlsHints() driver.TLSHints {
-	return driver.TLSHints{
+func tlsHints() errclass.TLSHints {
+	return errclass.TLSHints{
 		CA: "certificate-authority in the kubeconfig", ClientCert: "client-certificate and client-key in the kubeconfig",
 		On: "begin its address with https:", Off: "check its address in the kubeconfig",
 	}

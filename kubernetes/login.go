@@ -8,6 +8,10 @@ import (
 	"reflect"
 	"sync"
 	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/record"
 )
 
 // A login gives requests the credentials of a login plugin. client-go would run the plugin without a context and
@@ -65,7 +69,8 @@ func (l *login) await(ctx context.Context) (*loginRun, error) {
 	case <-run.done:
 		return run, run.err
 	case <-ctx.Done():
-		return nil, fmt.Errorf("the login plugin %s has not finished; log in first, for example by kubectl: %w", l.plugin.config.Command, ctx.Err())
+		return nil, errclass.New(core.NotReady, errclass.WithKind(fmt.Errorf("the login plugin %s has not finished", l.plugin.config.Command), record.ErrLoggingIn, ctx.Err()),
+			"log in first, for example by kubectl")
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 
 	"k8s.io/client-go/rest"
 
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/core/record"
 )
@@ -45,15 +45,15 @@ func NewStore(config *rest.Config, namespace string, opts *Options) (*Store, err
 	invalid := option.Set{option.Lease(&o.Lease).WithLimits(0, 0), option.ClockSkew(&o.ClockSkew)}.Complete()
 	switch {
 	case config == nil || config.Host == "":
-		return nil, driver.Invalid("the rest.Config is nil or has no Host")
+		return nil, errclass.Invalid("the rest.Config is nil or has no Host")
 	case !objectName().MatchString(namespace) || strings.Contains(namespace, ".") || len(namespace) > 63:
-		return nil, driver.Invalid("the namespace is %q; it must have 1 to 63 lower-case letters, digits and inner dashes", namespace)
+		return nil, errclass.Invalid("the namespace is %q; it must have 1 to 63 lower-case letters, digits and inner dashes", namespace)
 	case invalid != nil:
 		return nil, invalid
 	}
 	c, err := newClient(config, namespace, o.Lease)
 	if err != nil {
-		return nil, driver.Invalid("the rest.Config is not usable: %w", err)
+		return nil, errclass.Invalid("the rest.Config is not usable: %w", err)
 	}
 	return &Store{client: c, leases: "/apis/coordination.k8s.io/v1/namespaces/" + namespace + "/leases", skew: o.ClockSkew}, nil
 }

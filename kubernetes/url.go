@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/lockurl"
 )
 
@@ -70,7 +71,7 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 func (t target) open() (*Provider, error) {
 	config, namespace, err := t.loadConfig()
 	if err != nil {
-		return nil, driver.OpError("open", "", driver.Invalid("%w", err))
+		return nil, driver.OpError("open", "", errclass.Invalid("%w", err))
 	}
 	return New(config, namespace, &t.opts)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // The server's error codes, by the names that its manual gives them.
@@ -78,7 +79,7 @@ func (s *store) classify(err error) error {
 	default:
 		return s.url.Scrub(s.checkTLS(connectionError(err)))
 	}
-	return s.url.Scrub(driver.Classify(class, err, "%s", fix))
+	return s.url.Scrub(errclass.New(class, err, "%s", fix))
 }
 
 // connectionError classifies the error of a command that got no reply. When the driver finds no server, its
@@ -90,17 +91,17 @@ func connectionError(err error) error {
 	}
 	switch {
 	case strings.Contains(text, "Type: RS"), strings.Contains(text, "Type: Mongos"), strings.Contains(text, "Type: Standalone"):
-		return driver.Classify(core.NotReady, err, "there is no primary; unless an election is running, check that a majority of the members is up")
+		return errclass.New(core.NotReady, err, "there is no primary; unless an election is running, check that a majority of the members is up")
 	case strings.Contains(text, "ReplicaSetNoPrimary, Servers: []"):
-		return driver.Classify(core.Misconfigured, err, "the servers are not members of that replica set; correct the parameter replicaSet")
+		return errclass.New(core.Misconfigured, err, "the servers are not members of that replica set; correct the parameter replicaSet")
 	case strings.Contains(text, "load balancing mode"):
-		return driver.Classify(core.Misconfigured, err, "remove the parameter loadBalanced")
+		return errclass.New(core.Misconfigured, err, "remove the parameter loadBalanced")
 	}
-	return driver.ClassifyNetwork(err, core.Unreachable, tlsHints())
+	return errclass.Network(err, core.Unreachable, tlsHints())
 }
 
-func tlsHints() driver.TLSHints {
-	return driver.TLSHints{CA: "tlsCAFile=FILE", ClientCert: "tlsCertificateKeyFile=FILE", On: "tls=true", Off: "tls=false"}
+func tlsHints() errclass.TLSHints {
+	return errclass.TLSHints{CA: "tlsCAFile=FILE", ClientCert: "tlsCertificateKeyFile=FILE", On: "tls=true", Off: "tls=false"}
 }
 
 // ping is that command as an OP_MSG.
@@ -112,7 +113,7 @@ const ping = "\x33\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\xdd\x07\x00\x00\x
 func (s *store) checkTLS(err error) error {
 	if why := core.Explain(err); why.Class == core.Unreachable && !s.checked.Load() && strings.Contains(err.Error(), "Last error") {
 		if class, fix := s.probe.Mistake(context.Background()); class != "" {
-			return driver.Classify(class, why.Err, "%s", fix)
+			return errclass.New(class, why.Err, "%s", fix)
 		}
 	}
 	return err
@@ -120,5 +121,5 @@ func (s *store) checkTLS(err error) error {
 
 // foreignDocument returns the permanent error for a document that cannot be decoded.
 func foreignDocument(err error) error {
-	return driver.Classify(core.Misconfigured, fmt.Errorf("the collection has a document that is no lock: %w", err), "give the locks a collection of their own")
+	return errclass.New(core.Misconfigured, fmt.Errorf("the collection has a document that is no lock: %w", err), "give the locks a collection of their own")
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/postgres/internal/holds"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
@@ -135,7 +136,7 @@ func hexKey(name string) (session.Key, bool) {
 
 // rawKey reads "42" or "1,2". It accepts each number in one form only.
 func rawKey(name string) (session.Key, error) {
-	invalid := driver.Invalid(`with raw keys a name must be a decimal int64, or two int32 as "1,2"`)
+	invalid := errclass.Invalid(`with raw keys a name must be a decimal int64, or two int32 as "1,2"`)
 	high, low, pair := strings.Cut(name, ",")
 	if !pair {
 		n, err := strconv.ParseInt(name, 10, 64)

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
 
@@ -138,29 +138,29 @@ func (o *Options) validate() error {
 	schema, name, qualified := strings.Cut(o.TokenSequence, ".")
 	switch {
 	case strings.Contains(o.Namespace, "\x00"):
-		return driver.Invalid("the namespace contains a zero byte")
+		return errclass.Invalid("the namespace contains a zero byte")
 	case o.Keys < Hashed || o.Keys > Raw:
-		return driver.Invalid("there is no key scheme %d", o.Keys)
+		return errclass.Invalid("there is no key scheme %d", o.Keys)
 	case o.MaxHolds < 1 || o.HoldsPerSession < 1:
-		return driver.Invalid("at most %d holds, %d on a connection; both must be at least 1", o.MaxHolds, o.HoldsPerSession)
+		return errclass.Invalid("at most %d holds, %d on a connection; both must be at least 1", o.MaxHolds, o.HoldsPerSession)
 	case o.MaxWaiters < 0:
-		return driver.Invalid("at most %d waiters; that must not be negative", o.MaxWaiters)
+		return errclass.Invalid("at most %d waiters; that must not be negative", o.MaxWaiters)
 	case o.MaxQueue < 0:
-		return driver.Invalid("at most %d in a queue; that must not be negative", o.MaxQueue)
+		return errclass.Invalid("at most %d in a queue; that must not be negative", o.MaxQueue)
 	case o.WaitSlice < time.Millisecond || o.WaitSlice > longestWaitSlice:
-		return driver.Invalid("a wait slice of %v; it must be from 1ms to %v", o.WaitSlice, longestWaitSlice)
+		return errclass.Invalid("a wait slice of %v; it must be from 1ms to %v", o.WaitSlice, longestWaitSlice)
 	case o.PingInterval < time.Millisecond || o.PingTimeout < time.Millisecond:
-		return driver.Invalid("pings every %v, with a reply within %v; both must be at least 1ms", o.PingInterval, o.PingTimeout)
+		return errclass.Invalid("pings every %v, with a reply within %v; both must be at least 1ms", o.PingInterval, o.PingTimeout)
 	case o.ServerTimeout < 2*time.Second || o.ServerTimeout > time.Hour:
-		return driver.Invalid("a server timeout of %v; it must be from 2s to 1h", o.ServerTimeout)
+		return errclass.Invalid("a server timeout of %v; it must be from 2s to 1h", o.ServerTimeout)
 	case o.PingInterval > o.ServerTimeout || o.PingTimeout > o.ServerTimeout || o.PingInterval+o.PingTimeout > o.ServerTimeout*2/3:
-		return driver.Invalid("a connection is given up after %v and the server keeps its locks for %v; "+
+		return errclass.Invalid("a connection is given up after %v and the server keeps its locks for %v; "+
 			"the former must be at most two thirds of the latter, so that a holder stops before another can begin",
 			o.PingInterval+o.PingTimeout, o.ServerTimeout)
 	case o.ConnectTimeout < 0 || o.IdleTimeout < 0:
-		return driver.Invalid("a timeout is negative")
+		return errclass.Invalid("a timeout is negative")
 	case !qualified || schema == "" || name == "" || strings.ContainsAny(o.TokenSequence, "\x00\""):
-		return driver.Invalid("the token sequence %q must be named as schema.name, without quotes", o.TokenSequence)
+		return errclass.Invalid("the token sequence %q must be named as schema.name, without quotes", o.TokenSequence)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/postgres/internal/holds"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 	"github.com/distlock/distlock-go/postgres/internal/waiting"
@@ -43,7 +44,7 @@ var (
 // caches are not used.
 func New(config *pgx.ConnConfig, opts *Options) (*Provider, error) {
 	if config == nil {
-		return nil, openError(driver.Invalid("there is no configuration"))
+		return nil, openError(errclass.Invalid("there is no configuration"))
 	}
 	return newProvider(&pgxpool.Config{ConnConfig: config.Copy()}, opts)
 }
@@ -59,7 +60,7 @@ func New(config *pgx.ConnConfig, opts *Options) (*Provider, error) {
 // not used.
 func NewFromPool(pool *pgxpool.Pool, opts *Options) (*Provider, error) {
 	if pool == nil {
-		return nil, openError(driver.Invalid("there is no pool"))
+		return nil, openError(errclass.Invalid("there is no pool"))
 	}
 	return newProvider(pool.Config(), opts)
 }

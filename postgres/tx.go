@@ -14,6 +14,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/postgres/internal/holds"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
@@ -151,7 +152,7 @@ func tryTx(ctx context.Context, o *Options, tx Tx, kind core.Kind, name, lock st
 
 func txKeys(o *Options, kind core.Kind, name string) (holds.Keys, error) {
 	if name == "" {
-		return holds.Keys{}, driver.Invalid("the name is empty")
+		return holds.Keys{}, errclass.Invalid("the name is empty")
 	}
 	return o.keys(kind, name)
 }

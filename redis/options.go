@@ -7,6 +7,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/server"
@@ -124,21 +125,21 @@ func (o *Options) common() option.Set {
 func (o *Options) check() error {
 	switch {
 	case strings.IndexFunc(o.Namespace, badInNamespace) >= 0:
-		return driver.Invalid("the namespace %q may not have spaces, quotes, backslashes, braces, wildcards or anything that is not printable ASCII", o.Namespace)
+		return errclass.Invalid("the namespace %q may not have spaces, quotes, backslashes, braces, wildcards or anything that is not printable ASCII", o.Namespace)
 	case o.Claim < driver.MinLease || o.Claim > o.Lease:
-		return driver.Invalid("the claim is %v; it must be at least %v and at most the lease, %v", o.Claim, driver.MinLease, o.Lease)
+		return errclass.Invalid("the claim is %v; it must be at least %v and at most the lease, %v", o.Claim, driver.MinLease, o.Lease)
 	case o.WaitLease < driver.MinLease:
-		return driver.Invalid("the wait lease is %v; it must be at least %v", o.WaitLease, driver.MinLease)
+		return errclass.Invalid("the wait lease is %v; it must be at least %v", o.WaitLease, driver.MinLease)
 	case o.TokenRetention < o.Lease:
-		return driver.Invalid("the token retention is %v; it must not be shorter than the lease, %v", o.TokenRetention, o.Lease)
+		return errclass.Invalid("the token retention is %v; it must not be shorter than the lease, %v", o.TokenRetention, o.Lease)
 	case max(o.WaitLease, o.TokenRetention) > server.MaxDuration:
-		return driver.Invalid("no duration may be longer than %v", server.MaxDuration)
+		return errclass.Invalid("no duration may be longer than %v", server.MaxDuration)
 	case o.ReplicaAcks < 0:
-		return driver.Invalid("the number of replicas to wait for is %d; it must not be negative", o.ReplicaAcks)
+		return errclass.Invalid("the number of replicas to wait for is %d; it must not be negative", o.ReplicaAcks)
 	case o.ReplicaAcks > 0 && o.ReplicaTimeout >= o.Timeout:
-		return driver.Invalid("the time for the replicas, %v, must be shorter than that of the whole call, %v", o.ReplicaTimeout, o.Timeout)
+		return errclass.Invalid("the time for the replicas, %v, must be shorter than that of the whole call, %v", o.ReplicaTimeout, o.Timeout)
 	case o.ReplicaTimeout < time.Millisecond || o.Timeout < 10*time.Millisecond || o.ReleaseTimeout < 0:
-		return driver.Invalid("a timeout is too short: replicas %v (at least 1ms), call %v (at least 10ms), release %v", o.ReplicaTimeout, o.Timeout, o.ReleaseTimeout)
+		return errclass.Invalid("a timeout is too short: replicas %v (at least 1ms), call %v (at least 10ms), release %v", o.ReplicaTimeout, o.Timeout, o.ReleaseTimeout)
 	}
 	return nil
 }

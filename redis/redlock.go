@@ -8,6 +8,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/redis/internal/redlock"
 )
 
@@ -175,11 +176,11 @@ func newRedLock(clients []goredis.UniversalClient, opts *Options) (*RedLock, err
 	case err != nil:
 		return nil, err
 	case len(clients) == 0:
-		return nil, driver.Invalid("RedLock needs at least one server")
+		return nil, errclass.Invalid("RedLock needs at least one server")
 	case o.ReplicaAcks > 0:
-		return nil, driver.Invalid("%v does not go with RedLock: its servers have no replicas that count", core.Option("ReplicaAcks"))
+		return nil, errclass.Invalid("%v does not go with RedLock: its servers have no replicas that count", core.Option("ReplicaAcks"))
 	case o.Quarantine:
-		return nil, driver.Invalid("Quarantine does not go with RedLock: a server that has restarted gives no vote for a lease anyway")
+		return nil, errclass.Invalid("Quarantine does not go with RedLock: a server that has restarted gives no vote for a lease anyway")
 	}
 	l := new(RedLock)
 	if l.votes, err = redlock.New(clients, o.config()); err != nil {

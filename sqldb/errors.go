@@ -10,6 +10,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // An errorClass is the meaning of a database error.
@@ -153,12 +154,12 @@ func codeOf(err error) string {
 }
 
 // tlsHints returns how a URL of the dialect sets up TLS.
-func tlsHints(d Dialect) driver.TLSHints {
+func tlsHints(d Dialect) errclass.TLSHints {
 	if d == MySQL {
 		const config = "tls=NAME, for a configuration that the program has registered with the driver"
-		return driver.TLSHints{CA: "SSL_CERT_FILE in the environment, or " + config, ClientCert: config, On: "tls=true", Off: "tls=false"}
+		return errclass.TLSHints{CA: "SSL_CERT_FILE in the environment, or " + config, ClientCert: config, On: "tls=true", Off: "tls=false"}
 	}
-	return driver.TLSHints{CA: "sslrootcert=FILE", ClientCert: "sslcert=FILE and sslkey=FILE", On: "sslmode=require", Off: "sslmode=disable"}
+	return errclass.TLSHints{CA: "sslrootcert=FILE", ClientCert: "sslcert=FILE and sslkey=FILE", On: "sslmode=require", Off: "sslmode=disable"}
 }
 
 // explain adds the class and the fix to the error of a statement, and hides the secrets of the URL.
@@ -166,41 +167,41 @@ func (s *Store) explain(cause error) error {
 	d, err := s.dialect, s.url.Scrub(cause)
 	switch classify(d, cause) {
 	case noTable:
-		return driver.Classify(core.Misconfigured, err, "let somebody who may create tables run:\n%s", s.named.create)
+		return errclass.New(core.Misconfigured, err, "let somebody who may create tables run:\n%s", s.named.create)
 	case noPermission:
 		if d == SQLite {
-			return driver.Classify(core.Denied, err, "see that the directory exists, and that this user may write to it and to the file")
+			return errclass.New(core.Denied, err, "see that the directory exists, and that this user may write to it and to the file")
 		}
 		if slices.Contains([]string{"28000", "28P01", "1045"}, codeOf(cause)) { // MySQL has the last code for all of these.
-			return driver.Classify(core.Denied, err, "check the login: the user, the password, and whether the server demands TLS (%s) or a client certificate (%s)", tlsHints(d).On, tlsHints(d).ClientCert)
+			return errclass.New(core.Denied, err, "check the login: the user, the password, and whether the server demands TLS (%s) or a client certificate (%s)", tlsHints(d).On, tlsHints(d).ClientCert)
 		}
 		schema := map[Dialect]string{PostgreSQL: ", and has USAGE of its schema"}[d]
-		return driver.Classify(core.Denied, err, "check the login, and see that it may SELECT, INSERT, UPDATE and DELETE in %s%s", s.named.table, schema)
+		return errclass.New(core.Denied, err, "check the login, and see that it may SELECT, INSERT, UPDATE and DELETE in %s%s", s.named.table, schema)
 	case noDatabase:
-		return driver.Classify(core.Misconfigured, err, "create the database, or name another one")
+		return errclass.New(core.Misconfigured, err, "create the database, or name another one")
 	case readOnly:
-		return driver.Classify(core.NotReady, err, "the server is a replica; connect to the primary")
+		return errclass.New(core.NotReady, err, "the server is a replica; connect to the primary")
 	case badSetting:
 		if s.url != nil { // Only the server can tell that a parameter of the URL is invalid.
 			err = driver.WithKind(err, core.ErrInvalid, core.ErrUnavailable, errors.ErrUnsupported)
 		}
-		return driver.Classify(core.Misconfigured, err, "correct the parameters of the connection")
+		return errclass.New(core.Misconfigured, err, "correct the parameters of the connection")
 	case noTLS:
-		return driver.Classify(core.Misconfigured, driver.WithKind(err, fs.ErrPermission), "the server does not accept this client without TLS: %s", tlsHints(d).On)
+		return errclass.New(core.Misconfigured, driver.WithKind(err, fs.ErrPermission), "the server does not accept this client without TLS: %s", tlsHints(d).On)
 	case notDatabase:
-		return driver.Classify(core.Misconfigured, err, "name a file that is a SQLite database, or one that does not exist yet")
+		return errclass.New(core.Misconfigured, err, "name a file that is a SQLite database, or one that does not exist yet")
 	case dbClosed:
-		return driver.Classify("", driver.WithKind(err, core.ErrClosed), "close the provider first")
+		return errclass.New("", driver.WithKind(err, core.ErrClosed), "close the provider first")
 	case lostStatement:
-		return driver.Classify(core.Unsupported, err, "a pooler gives each statement another connection, and the driver prepares statements: %s", noPrepareRemedy)
+		return errclass.New(core.Unsupported, err, "a pooler gives each statement another connection, and the driver prepares statements: %s", noPrepareRemedy)
 	}
 	if codeOf(cause) == "57P03" {
-		return driver.Classify(core.NotReady, err, "the server is starting or stopping; try again")
+		return errclass.New(core.NotReady, err, "the server is starting or stopping; try again")
 	}
 	if cause == nil || codeOf(cause) != "" { // The server has replied.
 		return err
 	}
-	return s.url.Scrub(driver.ClassifyNetwork(cause, core.NotReady, tlsHints(d)))
+	return s.url.Scrub(errclass.Network(cause, core.NotReady, tlsHints(d)))
 }
 
 const noPrepareRemedy = "with pgx add default_query_exec_mode=exec to the connection string, or set Options.Args; with lib/pq add binary_parameters=yes"

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 var errNoTable = errors.New("the table of locks does not exist")
@@ -68,7 +68,7 @@ func (s session) resolvePostgres(ctx context.Context) (*statements, error) {
 	if s.sql == nil && s.create && separates(path, schemas) {
 		return nil, errNoTable
 	}
-	return nil, driver.Classify(core.Misconfigured,
+	return nil, errclass.New(core.Misconfigured,
 		fmt.Errorf("the table %s.%s exists, but this login does not see it: its search_path leads elsewhere, or it lacks USAGE of the schema", schemas[0], s.name),
 		"to share its locks, set %v to %s.%s, and grant the login access; for separate locks, name another schema there", core.Option("Table"), schemas[0], s.name)
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // Config says how an [Engine] works. Fields that are not set take the defaults.
@@ -82,21 +83,21 @@ func (c Config) withDefaults() (Config, error) {
 	c.GiveBackTimeout = cmp.Or(c.GiveBackTimeout, max(10*time.Second, c.Lease))
 	switch {
 	case c.Backend == "":
-		return c, Invalid("a backend must have a name")
+		return c, errclass.Invalid("a backend must have a name")
 	case c.Lease < 0 || c.Lease > 0 && c.Lease < MinLease:
-		return c, Invalid("the lease is %v; it must be at least %v", c.Lease, MinLease)
+		return c, errclass.Invalid("the lease is %v; it must be at least %v", c.Lease, MinLease)
 	case c.Lease > 0 && c.Renewer == nil:
-		return c, Invalid("a backend with leases must renew them")
+		return c, errclass.Invalid("a backend with leases must renew them")
 	case c.MaxHold < 0 || c.MaxHold > 0 && c.Lease == 0:
-		return c, Invalid("the longest hold is %v; it must not be negative, and needs a lease", c.MaxHold)
+		return c, errclass.Invalid("the longest hold is %v; it must not be negative, and needs a lease", c.MaxHold)
 	case c.Backstop.Min < 0 || c.Backstop.Max < c.Backstop.Min:
-		return c, Invalid("the backstop grows from %v to %v; it must be above 0 and not shrink", c.Backstop.Min, c.Backstop.Max)
+		return c, errclass.Invalid("the backstop grows from %v to %v; it must be above 0 and not shrink", c.Backstop.Min, c.Backstop.Max)
 	case c.ReleaseTimeout < 0 || c.GiveBackTimeout < 0:
-		return c, Invalid("a timeout is negative")
+		return c, errclass.Invalid("a timeout is negative")
 	case c.LocalHandoff.Count < 0 || c.LocalHandoff.For < 0:
-		return c, Invalid("local hand-over is bounded by %d times and %v; neither may be negative", c.LocalHandoff.Count, c.LocalHandoff.For)
+		return c, errclass.Invalid("local hand-over is bounded by %d times and %v; neither may be negative", c.LocalHandoff.Count, c.LocalHandoff.For)
 	case c.LocalHandoff.Count > 0 && c.LocalHandoff.For == 0:
-		return c, Invalid("local hand-over must be bounded in time too")
+		return c, errclass.Invalid("local hand-over must be bounded in time too")
 	}
 	return c, nil
 }

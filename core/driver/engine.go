@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/internal/lease"
 	"github.com/distlock/distlock-go/core/internal/queue"
 )
@@ -336,7 +337,7 @@ func (e *Engine) NewSemaphore(name string, limit int, c Claimer) core.Semaphore 
 	s := &semaphore{e.newLockMode(core.KindSemaphore, name, c)}
 	s.limit = limit
 	if s.invalid == nil && limit < 1 {
-		s.invalid = Invalid("the limit of a semaphore is %d; it must be at least 1", limit)
+		s.invalid = errclass.Invalid("the limit of a semaphore is %d; it must be at least 1", limit)
 	}
 	return s
 }
@@ -369,9 +370,9 @@ func (e *Engine) checkTerms(t core.Terms) error {
 	case e.cfg.LocalHandoff.Count > 0:
 		return fmt.Errorf("%w (%w): local hand-off passes on the lease with the hold", core.ErrInvalid, errors.ErrUnsupported)
 	case t.Lease != 0 && t.Lease < MinLease:
-		return Invalid("the lease is %v; it must be at least %v", t.Lease, MinLease)
+		return errclass.Invalid("the lease is %v; it must be at least %v", t.Lease, MinLease)
 	case t.MaxHold < 0:
-		return Invalid("the longest hold is %v; it must not be negative", t.MaxHold)
+		return errclass.Invalid("the longest hold is %v; it must not be negative", t.MaxHold)
 	}
 	return nil
 }

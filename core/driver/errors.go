@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // MayPass marks the error of an attempt as transient, such as a restart of the server. err
@@ -35,52 +36,16 @@ func IsPermanent(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported)
 }
 
-// IsTransient reports whether a wait should continue after err: the backend is unreachable or not ready.
-func IsTransient(err error) bool {
-	class := core.Explain(err).Class
-	return class == core.Unreachable || class == core.NotReady
-}
-
-// MarkTransient returns err, with the mark of [MayPass] if it [IsTransient].
+// MarkTransient returns err, with the mark of [MayPass] if it is [errclass.IsTransient].
 func MarkTransient(err error) error {
-	if err != nil && IsTransient(err) {
+	if err != nil && errclass.IsTransient(err) {
 		return MayPass(err)
 	}
 	return err
 }
 
-// Classify returns err as a [*core.BackendError]. Its fix, which may be empty, is formatted as by
-// [fmt.Sprintf], and an argument that is a [core.Option] becomes its option.
-func Classify(class core.ErrorClass, err error, fix string, args ...any) error {
-	return &core.BackendError{Class: class, Err: err, Fix: fmt.Sprintf(fix, args...), Option: optionIn(args)}
-}
-
-// Invalid returns an error that matches core.ErrInvalid. It is formatted as by [fmt.Errorf], and
-// an argument that is a [core.Option] becomes its option.
-func Invalid(format string, args ...any) error {
-	return &core.BackendError{Class: core.Misconfigured, Err: fmt.Errorf("%w: %w", core.ErrInvalid, fmt.Errorf(format, args...)), Option: optionIn(args)}
-}
-
-func optionIn(args []any) core.Option {
-	for _, arg := range args {
-		if option, ok := arg.(core.Option); ok {
-			return option
-		}
-	}
-	return ""
-}
-
-// WithKind returns an error with the text of err that also matches kinds, such as
-// [io/fs.ErrPermission] or [errors.ErrUnsupported].
-func WithKind(err error, kinds ...error) error { return &kindError{err, kinds} }
-
-type kindError struct {
-	error
-	kinds []error
-}
-
-func (e *kindError) Unwrap() error        { return e.error }
-func (e *kindError) Is(target error) bool { return slices.Contains(e.kinds, target) }
+// WithKind is [errclass.WithKind].
+func WithKind(err error, kinds ...error) error { return errclass.WithKind(err, kinds...) }
 
 // OpError returns err as a *core.Error of the operation, or nil if err is nil.
 func OpError(op, name string, err error) error {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // A Portable claimer can take over a claim of another process. Only locks of core.KindLock can
@@ -87,9 +88,9 @@ func (m *lockMode) decodeExport(text string) (secret string, err error) {
 	b, err := base64.RawURLEncoding.DecodeString(code)
 	switch {
 	case !ok || !cut || err != nil || len(b) == 0:
-		return "", Invalid("the text did not come from Export")
+		return "", errclass.Invalid("the text did not come from Export")
 	case digest != m.nameDigest():
-		return "", Invalid("the text belongs to a lock with another name")
+		return "", errclass.Invalid("the text belongs to a lock with another name")
 	}
 	return string(b), nil
 }

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/internal/lease"
 	"github.com/distlock/distlock-go/core/internal/queue"
 )
@@ -207,7 +208,7 @@ func CheckObject(kind core.Kind, name string) error {
 	case core.KindLock, core.KindRWLock, core.KindSemaphore:
 		return CheckName(name)
 	}
-	return Invalid("there is no kind %q", kind)
+	return errclass.Invalid("there is no kind %q", kind)
 }
 
 // CheckName returns an error that matches core.ErrInvalid for a name that no backend
@@ -216,11 +217,11 @@ func CheckObject(kind core.Kind, name string) error {
 func CheckName(name string) error {
 	switch {
 	case name == "":
-		return Invalid("the name is empty")
+		return errclass.Invalid("the name is empty")
 	case len(name) > MaxName:
-		return Invalid("the name has %d bytes; at most %d are allowed", len(name), MaxName)
+		return errclass.Invalid("the name has %d bytes; at most %d are allowed", len(name), MaxName)
 	case !utf8.ValidString(name):
-		return Invalid("the name is not valid UTF-8")
+		return errclass.Invalid("the name is not valid UTF-8")
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // A Worded claimer takes a lock whose value can be read; see core.Value. Only locks of
@@ -101,9 +102,9 @@ func (hd *handle) writeValue(ctx context.Context, text string) error {
 	case hd.hold.mode.kind != core.KindLock || !ok:
 		return errNoValue
 	case len(text) > core.MaxValue:
-		return Invalid("the value has %d bytes; at most %d are allowed", len(text), core.MaxValue)
+		return errclass.Invalid("the value has %d bytes; at most %d are allowed", len(text), core.MaxValue)
 	case !utf8.ValidString(text):
-		return Invalid("the value is not valid UTF-8")
+		return errclass.Invalid("the value is not valid UTF-8")
 	case hd.Err() != nil:
 		return hd.endCause()
 	case ctx.Err() != nil:

@@ -24,6 +24,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // Options change how a provider works. The zero value, and nil, mean the defaults.
@@ -63,7 +64,7 @@ func New(opts *Options) (*Provider, error) {
 	opts = cmp.Or(opts, new(Options))
 	p := &Provider{server: cmp.Or(opts.Server, NewServer()), owner: cmp.Or(opts.Owner, core.ThisProcess()), lease: opts.Lease, fault: opts.Fault}
 	if p.lease < 0 {
-		return nil, &core.Error{Op: "open", Err: driver.Invalid("Lease is %v; 0 means no lease", p.lease)}
+		return nil, &core.Error{Op: "open", Err: errclass.Invalid("Lease is %v; 0 means no lease", p.lease)}
 	}
 	engine, err := driver.New(driver.Config{
 		Backend:     "memory",

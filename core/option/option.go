@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/lockurl"
 )
 
@@ -71,9 +72,9 @@ func (f Field) WithLimits(least, most time.Duration) Field {
 func (f Field) Check(d time.Duration) error {
 	switch {
 	case d < f.Min:
-		return driver.Invalid("%v is %v; it must be at least %v", f.Name, d, f.Min)
+		return errclass.Invalid("%v is %v; it must be at least %v", f.Name, d, f.Min)
 	case d > cmp.Or(f.Max, math.MaxInt64):
-		return driver.Invalid("%v is %v; it must be at most %v", f.Name, d, f.Max)
+		return errclass.Invalid("%v is %v; it must be at most %v", f.Name, d, f.Max)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // changeQueues has the changes that this process wants to make, in one queue for each record. Each
@@ -232,7 +233,7 @@ func (w *batchWriter) attemptWhenAdmitted(ctx context.Context) (at time.Time, fi
 }
 
 var (
-	errStalled = driver.Classify(core.Unreachable, errors.New("no reply in time to the earlier requests of this process"), "")
+	errStalled = errclass.New(core.Unreachable, errors.New("no reply in time to the earlier requests of this process"), "")
 
 	// These two errors end the wait for a limiter slot, and never reach a caller.
 	errNoWork  = errors.New("the writer has nothing left to do")
@@ -355,7 +356,7 @@ func (w *batchWriter) deliver(at time.Time, finished bool, err error) bool {
 		w.conflicts++
 	}
 	w.batch = slices.DeleteFunc(w.batch, func(c *change) bool {
-		if err != nil {
+		if waiter := c.slow != nil; err != nil && (waiter || !errors.Is(err, ErrLoggingIn)) { // A waiter reports it, and goes on.
 			c.failures++
 		}
 		if !finished && (err == nil || c.failures < maxFailures && !isPermanent(err)) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
@@ -149,6 +150,29 @@ func TestTimeoutsStayShortOnAQuickStore(t *testing.T) {
 		_ = h.Release(t.Context())
 		if took := time.Since(began); took > 11*time.Second {
 			t.Errorf("an acquire and a release took %v", took)
+		}
+	})
+}
+
+// A slowLogin store has its credentials only from a certain time on.
+type slowLogin struct {
+	*recordtest.Memory
+	done time.Time
+}
+
+func (s slowLogin) Read(ctx context.Context, key string) (record.Record, error) {
+	if driver.Sleep(ctx, time.Until(s.done)) != nil {
+		return record.Record{}, errors.Join(record.ErrLoggingIn, ctx.Err())
+	}
+	return s.Memory.Read(ctx, key)
+}
+
+// A single attempt outlasts a login that takes longer than all its requests may.
+func TestTryOutlastsALogin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := open(t, slowLogin{new(recordtest.Memory), time.Now().Add(time.Minute)}, record.Options{})
+		if _, err := p.NewLock("a").TryAcquire(t.Context()); err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // usualTimeout bounds one request to the store, unless the store has been slow; see driver.Latency.
@@ -143,6 +144,9 @@ func unavailable(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		// The request's timeout must not look like the end of the caller's context.
 		e.Err = errors.New("no reply in time: " + e.Err.Error())
+		if errors.Is(err, ErrLoggingIn) {
+			e.Err = errclass.WithKind(e.Err, ErrLoggingIn)
+		}
 		e.Class = cmp.Or(e.Class, core.Unreachable)
 		return &e
 	}
@@ -153,7 +157,7 @@ func unavailable(err error) error {
 }
 
 // notReady returns a transient error, unless err matches a sentinel that says otherwise.
-func notReady(err error) error { return driver.Classify(core.NotReady, err, "") }
+func notReady(err error) error { return errclass.New(core.NotReady, err, "") }
 
 // isPermanent reports whether a retry cannot fix an error.
 func isPermanent(err error) bool {

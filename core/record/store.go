@@ -34,6 +34,10 @@ type Store interface {
 	Swap(ctx context.Context, key string, old, next Record) (Record, bool, error)
 }
 
+// ErrLoggingIn matches the error of a request that has timed out while the store waits for its credentials.
+// A call that does not wait for a lock repeats such a request until its context ends.
+var ErrLoggingIn = errors.New("the store is logging in")
+
 // ErrDenied matches the error of a request that a store does not allow for this key, although it may allow
 // other keys. [Provider.Inspect] leaves such a key out. The error is permanent only if it also matches
 // [io/fs.ErrPermission].

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/option"
 )
 
@@ -91,7 +92,7 @@ func (sw *sweeper) Sweep(ctx context.Context) (int, error) {
 // olderThan says: fencing tokens could go back if a record were deleted while a request is in flight.
 func (sw *sweeper) GC(ctx context.Context, olderThan time.Duration) (removed int, err error) {
 	if olderThan < 0 {
-		err = driver.Invalid("the age is %v; it must not be negative", olderThan)
+		err = errclass.Invalid("the age is %v; it must not be negative", olderThan)
 	} else {
 		removed, err = sw.sweepNow(ctx, max(olderThan, option.Retention(nil).Min, sw.p.opts.Lease))
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // A Probe describes a client.
@@ -20,7 +20,7 @@ type Probe struct {
 	Addrs    []string    // host:port of each server
 	TLS      *tls.Config // nil without TLS
 	Greeting string      // a request that gets a reply before any login
-	Hints    driver.TLSHints
+	Hints    errclass.TLSHints
 }
 
 // Mistake returns the class and the fix of a mistake that all servers show, or else "". It connects to them

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // maxBatch leaves room for nested operations within etcd's default of 128 in a transaction.
@@ -123,13 +124,13 @@ func (b *Batcher) run() {
 func (b *Batcher) sendAll() {
 	for batch := b.nextBatch(); batch != nil; batch = b.nextBatch() {
 		err := b.send(batch)
-		if err != nil && !driver.IsTransient(err) && len(batch) > 1 {
+		if err != nil && !errclass.IsTransient(err) && len(batch) > 1 {
 			// One write can fail the whole transaction, as by an expired lease or a missing permission.
-			for i := 0; i < len(batch) && !driver.IsTransient(err); i++ {
+			for i := 0; i < len(batch) && !errclass.IsTransient(err); i++ {
 				err = b.send(batch[i : i+1])
 			}
 		}
-		if driver.IsTransient(err) { // Otherwise the queued writes would wait for one timeout after the other.
+		if errclass.IsTransient(err) { // Otherwise the queued writes would wait for one timeout after the other.
 			b.mu.Lock()
 			for _, p := range b.queue {
 				p.err = err
@@ -205,13 +206,13 @@ func (b *Batcher) send(batch []*pendingWrite) error {
 		})
 	})
 	sent := int(attempts.Load())
-	if routed && (sent > 1 || driver.IsTransient(err)) {
+	if routed && (sent > 1 || errclass.IsTransient(err)) {
 		b.leader.drop()
 	}
 	if err == nil {
 		b.leader.record(b.ctx, reply.Header)
 	}
-	if err != nil && !driver.IsTransient(err) && sent > 0 {
+	if err != nil && !errclass.IsTransient(err) && sent > 0 {
 		sent-- // The server has refused one attempt, which had no effect.
 	}
 	for i, p := range batch {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // steadyCopies is how many copies of a request follow each other at the same interval, which gets the
@@ -136,7 +137,7 @@ func (k *call[T]) retry(delay time.Duration) reply[T] {
 			if codeOf(r.err) == codes.DeadlineExceeded || k.ctx.Err() != nil {
 				continue // The server may notice the deadline a moment before ctx does.
 			}
-			if lastErr = k.conn.Classify(r.err); !driver.IsTransient(lastErr) || errors.Is(lastErr, errUnreachable) {
+			if lastErr = k.conn.Classify(r.err); !errclass.IsTransient(lastErr) || errors.Is(lastErr, errUnreachable) {
 				return reply[T]{err: lastErr}
 			}
 			unanswered = 0

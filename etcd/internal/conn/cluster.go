@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // surveyInterval is the least time from the end of a survey to the next one.
@@ -96,7 +96,7 @@ func (c *Conn) checkMinority(replied uint64, answers map[string]uint64, othersSi
 	}
 	members, err := send(c.ctx, c, steadyCopies, func(ctx context.Context) (*clientv3.MemberListResponse, error) { return c.Client.MemberList(ctx) })
 	switch {
-	case err != nil && (driver.IsTransient(err) || c.ctx.Err() != nil):
+	case err != nil && (errclass.IsTransient(err) || c.ctx.Err() != nil):
 		return err
 	case err == nil && (len(members.Members) < 2 || members.Header.ClusterId != replied):
 		return fmt.Errorf("most endpoints do not reply, and the etcd cluster %x may be a member that has come back alone: list only members of one cluster", replied)

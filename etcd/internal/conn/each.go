@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // maxParallel is how many transactions of one [Conn.Each] are in flight. Several are, because every
@@ -33,7 +33,7 @@ func (c *Conn) Each(ctx context.Context, ops []clientv3.Op, done func(i int, out
 		var err error
 		if earlier := outage.Load(); earlier != nil {
 			err = *earlier
-		} else if reply, err = c.commit(ctx, ops[from:to]); err != nil && (driver.IsTransient(err) || ctx.Err() != nil) {
+		} else if reply, err = c.commit(ctx, ops[from:to]); err != nil && (errclass.IsTransient(err) || ctx.Err() != nil) {
 			outage.Store(&err)
 		}
 		for i := from; i < to; i++ {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 var (
@@ -21,10 +22,10 @@ var (
 )
 
 // Transient returns an error after which a waiting acquire retries.
-func Transient(err error) error { return driver.MayPass(driver.Classify(core.NotReady, err, "")) }
+func Transient(err error) error { return driver.MayPass(errclass.New(core.NotReady, err, "")) }
 
 func noReply(within time.Duration) error {
-	return driver.MayPass(driver.Classify(core.Unreachable, fmt.Errorf("%w within %v", errNoReply, within), "is a firewall in the way, is the address right, is the server overloaded?"))
+	return driver.MayPass(errclass.New(core.Unreachable, fmt.Errorf("%w within %v", errNoReply, within), "is a firewall in the way, is the address right, is the server overloaded?"))
 }
 
 // clientClosed returns a permanent error if the client has been closed, and otherwise nil.
@@ -64,20 +65,20 @@ func (c *Conn) Classify(err error) error {
 		class = core.Refused
 	case errors.Is(err, errUnreachable), code == codes.Unavailable && !strings.HasPrefix(known.Error(), "etcdserver:"):
 		// gRPC keeps only the text of a dial error, so the errors that err joins are one attempt.
-		e := core.Explain(driver.ClassifyNetwork(errors.New(err.Error()), core.Unreachable, TLSHints()))
+		e := core.Explain(errclass.Network(errors.New(err.Error()), core.Unreachable, TLSHints()))
 		if class, fix = e.Class, e.Fix; errors.Is(e.Err, fs.ErrPermission) {
 			err = driver.WithKind(err, fs.ErrPermission)
 		}
 	}
-	if err = driver.Classify(class, err, "%s", fix); c.Scrub != nil {
+	if err = errclass.New(class, err, "%s", fix); c.Scrub != nil {
 		err = c.Scrub(err)
 	}
 	return driver.MarkTransient(err)
 }
 
 // TLSHints returns how a URL sets up TLS.
-func TLSHints() driver.TLSHints {
-	return driver.TLSHints{CA: "ca=FILE", ClientCert: "cert=FILE and key=FILE", On: "etcds: instead of etcd:", Off: "use etcd: instead of etcds:"}
+func TLSHints() errclass.TLSHints {
+	return errclass.TLSHints{CA: "ca=FILE", ClientCert: "cert=FILE and key=FILE", On: "etcds: instead of etcd:", Off: "use etcd: instead of etcds:"}
 }
 
 // codeOf returns the gRPC code of an error in any of the client's forms.

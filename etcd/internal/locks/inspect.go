@@ -14,6 +14,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // An object is a queue with its name.
@@ -103,7 +104,7 @@ func (m *Manager) listFolder(ctx context.Context, kind core.Kind, prefix string)
 func (m *Manager) listRaw(ctx context.Context, kind core.Kind, prefix string) (objects []object, err error) {
 	groups, err := m.scan(ctx, prefix, clientv3.WithKeysOnly())
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, driver.Classify(core.Denied, fmt.Errorf("with raw names a listing reads all keys that begin with %q, which etcd denies to this user", prefix),
+		return nil, errclass.New(core.Denied, fmt.Errorf("with raw names a listing reads all keys that begin with %q, which etcd denies to this user", prefix),
 			"list a prefix that the user may read, or inspect one name")
 	}
 	for name := range groups {

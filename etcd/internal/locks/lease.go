@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/etcd/internal/conn"
 )
@@ -169,7 +170,7 @@ func (l *lease) tidy() {
 		l.orphans = nil
 		l.m.mu.Unlock()
 		for _, w := range orphans {
-			if _, err := l.m.batcher.Do(l.ctx, w); driver.IsTransient(err) {
+			if _, err := l.m.batcher.Do(l.ctx, w); errclass.IsTransient(err) {
 				break // The next renewal finds the keys again.
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/etcd/internal/conn"
 )
 
@@ -37,7 +37,7 @@ func (c *Claimer) ReadWord(ctx context.Context) (core.Value, error) {
 	}
 	value, ok := decodeValue(string(reply.Kvs[0].Value))
 	if !ok {
-		return value, driver.Classify(core.Misconfigured, fmt.Errorf("the key %.200q has no value of distlock", key), "delete it, or use another namespace")
+		return value, errclass.New(core.Misconfigured, fmt.Errorf("the key %.200q has no value of distlock", key), "delete it, or use another namespace")
 	}
 	return value, nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/etcd/internal/conn"
 )
 
@@ -76,7 +77,7 @@ func (m *Manager) awaitGrant(ctx context.Context, c *claim, read snapshot, busy 
 		switch err := w.check(c); {
 		case ctx.Err() != nil && (err == nil || errors.Is(err, errRetry)):
 			return reason
-		case ctx.Err() != nil, errors.Is(err, errRetry), !errors.Is(err, core.ErrNotAcquired) && !driver.IsTransient(err):
+		case ctx.Err() != nil, errors.Is(err, errRetry), !errors.Is(err, core.ErrNotAcquired) && !errclass.IsTransient(err):
 			return err
 		default:
 			reason = err

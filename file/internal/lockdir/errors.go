@@ -13,6 +13,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/file/internal/flock"
 	"github.com/distlock/distlock-go/file/internal/host"
 )
@@ -85,7 +86,7 @@ func Unavailable(err error) error {
 	if known.err == nil && errors.Is(err, fs.ErrPermission) {
 		known.class, known.remedy = core.Denied, permissionRemedy(err)
 	}
-	return driver.MarkTransient(driver.Classify(cmp.Or(known.class, core.Refused), err, "%s", known.remedy))
+	return driver.MarkTransient(errclass.New(cmp.Or(known.class, core.Refused), err, "%s", known.remedy))
 }
 
 // permissionRemedy says what keeps this process from using a file.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/file/internal/flock"
 )
 
@@ -80,7 +81,7 @@ func (l *Ledger) Do(ctx context.Context, use func() error) error {
 		case l.lockedSince.IsZero():
 			l.lockedSince = time.Now()
 		case min(time.Since(start), time.Since(l.lockedSince)) > l.Timeout:
-			return driver.MayPass(driver.Classify(core.NotReady, fmt.Errorf("%s was locked for %v", l.dir.Join(LedgerName), l.Timeout), stoppedRemedy))
+			return driver.MayPass(errclass.New(core.NotReady, fmt.Errorf("%s was locked for %v", l.dir.Join(LedgerName), l.Timeout), stoppedRemedy))
 		}
 		if err := driver.Sleep(ctx, pause); err != nil {
 			return ctx.Err()

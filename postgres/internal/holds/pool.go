@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
 
@@ -117,7 +118,7 @@ func (p *Pool) admit() error {
 	case p.ctx.Err() != nil:
 		return core.ErrClosed
 	case p.load.Load() >= int64(p.MaxHolds):
-		return driver.Classify(core.Refused, fmt.Errorf("%w: this provider may hold %d", session.ErrTooManyHolds, p.MaxHolds), "raise %v", core.Option("MaxHolds"))
+		return errclass.New(core.Refused, fmt.Errorf("%w: this provider may hold %d", session.ErrTooManyHolds, p.MaxHolds), "raise %v", core.Option("MaxHolds"))
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // A Config says how the connections of a provider are opened and monitored. postgres.Options
@@ -251,7 +251,7 @@ func (d *Dialer) afterConnect(ctx context.Context, conn *pgx.Conn) error {
 		}
 	}
 	if conn.PgConn().TxStatus() != 'I' {
-		return driver.Invalid("AfterConnect has left a transaction open, so no fencing token would be committed: commit it in the hook")
+		return errclass.Invalid("AfterConnect has left a transaction open, so no fencing token would be committed: commit it in the hook")
 	}
 	if d.AfterConnect != nil {
 		sql := fmt.Sprintf(loginRoleSQL, quoteLiteral(quoteSequence(d.TokenSequence)), quoteLiteral(valueTable(d.TokenSequence)))

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // ParseDSN reads a connection string. An error matches core.ErrInvalid, and contains no part
@@ -41,7 +41,7 @@ func clientParams(config *pgconn.Config) error {
 		return nil
 	}
 	if len(eachHost(config)) > 1 || strings.Contains(address, ",") || strings.HasPrefix(config.Host, "/") {
-		return driver.Invalid("hostaddr is for one host that has a name")
+		return errclass.Invalid("hostaddr is for one host that has a name")
 	}
 	delete(params, "hostaddr")
 	config.LookupFunc = func(context.Context, string) ([]string, error) { return []string{address}, nil }
@@ -55,7 +55,7 @@ func clientParams(config *pgconn.Config) error {
 func checkURL(dsn string) error {
 	_, rest, _ := strings.Cut(dsn, "://")
 	if _, behind, _ := strings.Cut(rest, "/"); isURL(dsn) && strings.Contains(behind, "@") {
-		return driver.Invalid(`there is an "@" behind the place of the hosts: in a user or a password write %%2F for "/", and elsewhere %%40 for "@"`)
+		return errclass.Invalid(`there is an "@" behind the place of the hosts: in a user or a password write %%2F for "/", and elsewhere %%40 for "@"`)
 	}
 	return nil
 }
@@ -72,23 +72,23 @@ func dsnError(dsn string, err error) error {
 	const advice = "percent-encode special characters of the user and the password"
 	parse, ok := errors.AsType[*pgconn.ParseConfigError](err)
 	if !ok {
-		return driver.Invalid("the connection string cannot be read: %s", advice)
+		return errclass.Invalid("the connection string cannot be read: %s", advice)
 	}
 	if strings.Contains(dsn, "://") {
 		u, urlErr := url.Parse(dsn)
 		if urlErr != nil {
-			return driver.Invalid("the connection string is not a URL: %s", advice)
+			return errclass.Invalid("the connection string is not a URL: %s", advice)
 		}
 		password, _ := u.User.Password()
 		if text := cause(parse); text != "" && (password == "" || !strings.Contains(text, password)) {
-			return driver.Invalid("the connection string cannot be read: %s", text)
+			return errclass.Invalid("the connection string cannot be read: %s", text)
 		}
-		return driver.Invalid("the connection string cannot be read: %s", advice)
+		return errclass.Invalid("the connection string cannot be read: %s", advice)
 	}
 	if text := cause(parse); text != "" && !strings.Contains(dsn, "pass") {
-		return driver.Invalid("the connection string cannot be read: %s", text)
+		return errclass.Invalid("the connection string cannot be read: %s", text)
 	}
-	return driver.Invalid("the connection string cannot be read; it is postgres://user:password@host/database, or key=value pairs with quotes around special values")
+	return errclass.Invalid("the connection string cannot be read; it is postgres://user:password@host/database, or key=value pairs with quotes around special values")
 }
 
 // cause returns the innermost text of a ParseConfigError, without the string.

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // The causes that this backend adds to core's; package postgres documents them.
@@ -26,7 +26,7 @@ var (
 	ErrTooManyHolds = sentinel(core.Refused, "too many locks are held", "")
 	ErrNoToken      = sentinel(core.Misconfigured, "no fencing token can be generated", "")
 	ErrTxFailed     = sentinel(core.Refused, "the transaction has failed before", "")
-	ErrNoTx         = driver.WithKind(errors.New("there is no transaction, so the lock would be released at once: pass the result of Begin, not a pool or a connection"),
+	ErrNoTx         = errclass.WithKind(errors.New("there is no transaction, so the lock would be released at once: pass the result of Begin, not a pool or a connection"),
 		core.ErrInvalid, core.ErrUnavailable)
 	ErrSnapshot    = sentinel(core.Unsupported, "the transaction is REPEATABLE READ, so it would not see what earlier holders of the lock have written", "use READ COMMITTED")
 	ErrAuth        = sentinel(core.Denied, "the server refuses the credentials", "")
@@ -35,7 +35,7 @@ var (
 )
 
 func sentinel(class core.ErrorClass, text, fix string, args ...any) error {
-	return driver.Classify(class, errors.New(text), fix, args...)
+	return errclass.New(class, errors.New(text), fix, args...)
 }
 
 // The errors of Session.Await and Op.Wait.
@@ -93,9 +93,9 @@ func Unavailable(err error) error {
 	case err == nil, errors.Is(err, core.ErrUnavailable), errors.Is(err, core.ErrInvalid):
 		return err
 	case state == codeOutOfMemory:
-		return driver.Classify(core.Refused, fmt.Errorf("%w: the server's lock table is full: %w", ErrTooManyHolds, err), "raise max_locks_per_transaction")
+		return errclass.New(core.Refused, fmt.Errorf("%w: the server's lock table is full: %w", ErrTooManyHolds, err), "raise max_locks_per_transaction")
 	case state == CodeLockTimeout:
-		return driver.Classify(core.NotReady, fmt.Errorf("another transaction has locked the sequence of tokens, or the table of values: %w", err), "")
+		return errclass.New(core.NotReady, fmt.Errorf("another transaction has locked the sequence of tokens, or the table of values: %w", err), "")
 	case state == codeDeadlock:
 		return fmt.Errorf("%w: %w", core.ErrDeadlock, err)
 	case state == CodeNoTx:
@@ -103,22 +103,22 @@ func Unavailable(err error) error {
 	case state == CodeTxFailed:
 		return fmt.Errorf("%w: %w", ErrTxFailed, err)
 	case strings.HasPrefix(state, classAuthorization) && refusedUnencrypted(err):
-		return driver.Classify(core.Misconfigured, fmt.Errorf("%w: %w", ErrAuth, err), "pg_hba.conf has no line for this client without TLS; set sslmode=require, or have a line added")
+		return errclass.New(core.Misconfigured, fmt.Errorf("%w: %w", ErrAuth, err), "pg_hba.conf has no line for this client without TLS; set sslmode=require, or have a line added")
 	case strings.HasPrefix(state, classAuthorization):
-		return driver.Classify(core.Denied, fmt.Errorf("%w: %w", ErrAuth, err), "check the user and the password, and what pg_hba.conf demands, such as a client certificate (sslcert=FILE and sslkey=FILE)")
+		return errclass.New(core.Denied, fmt.Errorf("%w: %w", ErrAuth, err), "check the user and the password, and what pg_hba.conf demands, such as a client certificate (sslcert=FILE and sslkey=FILE)")
 	case state == CodeNoPrivilege:
-		return driver.Classify(core.Denied, fmt.Errorf("%w: %w", ErrNoPrivilege, err), "let an administrator grant it")
+		return errclass.New(core.Denied, fmt.Errorf("%w: %w", ErrNoPrivilege, err), "let an administrator grant it")
 	case state == codeNoSuchDatabase:
-		return driver.Classify(core.Misconfigured, err, "create the database, or name another one")
+		return errclass.New(core.Misconfigured, err, "create the database, or name another one")
 	case state == "":
-		return driver.ClassifyNetwork(err, core.Unreachable,
-			driver.TLSHints{CA: "sslrootcert=FILE", ClientCert: "sslcert=FILE and sslkey=FILE", On: "sslmode=require", Off: "sslmode=disable"})
+		return errclass.Network(err, core.Unreachable,
+			errclass.TLSHints{CA: "sslrootcert=FILE", ClientCert: "sslcert=FILE and sslkey=FILE", On: "sslmode=require", Off: "sslmode=disable"})
 	case state == codeCannotConnectNow:
-		return driver.Classify(core.NotReady, err, "the server is starting or stopping; try again")
+		return errclass.New(core.NotReady, err, "the server is starting or stopping; try again")
 	case Transient(err):
-		return driver.Classify(core.NotReady, err, "")
+		return errclass.New(core.NotReady, err, "")
 	}
-	return driver.Classify(core.Refused, err, "")
+	return errclass.New(core.Refused, err, "")
 }
 
 // refusedUnencrypted reports whether pg_hba.conf has no line for the first attempt to connect, which had no TLS.
@@ -134,7 +134,7 @@ func Transient(err error) bool {
 	case errors.Is(err, ErrPooler), errors.Is(err, ErrNoToken), errors.Is(err, core.ErrInvalid), errors.Is(err, core.ErrClosed):
 		return false
 	case state == "":
-		return !driver.IsPermanent(err) // the network
+		return core.Retryable(Unavailable(err)) // the network
 	default:
 		return RetryLater(err) || state == CodeCancelled || state == codeAdminShutdown || state == codeCrashShutdown || strings.HasPrefix(state, classConnection)
 	}
@@ -142,7 +142,7 @@ func Transient(err error) bool {
 
 // WorthRetrying reports whether a caller's own request should be repeated. A standby is reported to the caller instead.
 func WorthRetrying(err error) bool {
-	return driver.IsTransient(Unavailable(err)) && !errors.Is(err, ErrStandby)
+	return errclass.IsTransient(Unavailable(err)) && !errors.Is(err, ErrStandby)
 }
 
 // permanent reports whether err is an error of the server that is caused neither by its load nor by

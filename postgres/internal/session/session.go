@@ -24,7 +24,6 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
 )
 
 // Events receives what happens to a session. Its methods are called without the session's lock.
@@ -425,7 +424,10 @@ func (s *Session) receive(m pgproto3.BackendMessage) error {
 		}
 	case *pgproto3.NoticeResponse:
 		if st != nil && m.Message == queuedNotice && !st.ops[0].isSimple() {
-			driver.Signal(st.ops[0].Queued)
+			select {
+			case st.ops[0].Queued <- struct{}{}:
+			default:
+			}
 		}
 	case *pgproto3.DataRow:
 		err := s.decoder.row(st, m.Values)

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // DefaultTokenSequence is the default of Options.TokenSequence. It includes the schema, because two
@@ -83,7 +83,7 @@ func chooseSource(ctx context.Context, c *Conn) error {
 	case why == nil:
 		return advance(ctx, c, start)
 	case errors.Is(why, errBadSequence):
-		return driver.Invalid("%v", why)
+		return errclass.Invalid("%v", why)
 	case !errors.Is(why, errNoSequence) && !errors.Is(why, errDenied), o.RequireToken && RetryLater(why):
 		return why
 	case o.RequireToken:

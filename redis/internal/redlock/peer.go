@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/server"
 	"github.com/distlock/distlock-go/redis/internal/wire"
@@ -54,9 +55,9 @@ func newPeer(l *RedLock, client goredis.UniversalClient) (*peer, error) {
 	single, ok := client.(*goredis.Client)
 	switch {
 	case !ok:
-		return nil, driver.Invalid("a %T cannot be used; pass a *redis.Client for each server", client)
+		return nil, errclass.Invalid("a %T cannot be used; pass a *redis.Client for each server", client)
 	case single.Options().Addr == wire.FailoverAddr:
-		return nil, driver.Invalid("a failover client cannot be used: a replica that is promoted may lack votes that its master gave; pass a client of one server")
+		return nil, errclass.Invalid("a failover client cannot be used: a replica that is promoted may lack votes that its master gave; pass a client of one server")
 	}
 	d := p.Constants
 	x := &peer{

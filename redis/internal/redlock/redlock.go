@@ -22,6 +22,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/redis/internal/server"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
@@ -54,7 +55,7 @@ func New(clients []goredis.UniversalClient, cfg server.Config) (*RedLock, error)
 	seen := make(map[goredis.UniversalClient]bool)
 	for i, c := range clients {
 		if seen[c] {
-			return nil, driver.Invalid("server %d of %d is named twice; each must be another one", i+1, len(clients))
+			return nil, errclass.Invalid("server %d of %d is named twice; each must be another one", i+1, len(clients))
 		}
 		seen[c] = true
 		p, err := newPeer(l, c)
@@ -68,7 +69,7 @@ func New(clients []goredis.UniversalClient, cfg server.Config) (*RedLock, error)
 	slices.SortStableFunc(l.peers, func(a, b *peer) int { return strings.Compare(a.addr, b.addr) })
 	for i := 1; i < len(l.peers); i++ {
 		if l.peers[i].addr != "" && l.peers[i].addr == l.peers[i-1].addr {
-			return nil, driver.Invalid("the server %s is named twice; each must be another one", l.peers[i].addr)
+			return nil, errclass.Invalid("the server %s is named twice; each must be another one", l.peers[i].addr)
 		}
 	}
 	return l, nil

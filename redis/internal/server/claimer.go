@@ -10,6 +10,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
@@ -299,7 +300,7 @@ func (c *Claimer) newHold(a *Attempt, g Grant) *Hold {
 // WithLease implements driver.Termed.
 func (c *Claimer) WithLease(lease time.Duration) (driver.Claimer, error) {
 	if most := c.p.opts.TokenRetention; lease > most {
-		return nil, driver.Invalid("the lease is %v; it must be at most the token retention, %v", lease, most)
+		return nil, errclass.Invalid("the lease is %v; it must be at most the token retention, %v", lease, most)
 	}
 	other := c.p.Claimer(c.kind, c.name, c.mode, c.limit)
 	if lease == c.p.opts.Lease {
@@ -346,7 +347,7 @@ func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 			pause.Reset()
 		case wire.IsContextError(ctx, err):
 			return nil, err
-		case !driver.IsTransient(err) || p.Servers.ClientClosed(err):
+		case !errclass.IsTransient(err) || p.Servers.ClientClosed(err):
 			return nil, err
 		default:
 			if busy != nil && !reported {

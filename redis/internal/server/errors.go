@@ -10,6 +10,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/tlsprobe"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
@@ -94,11 +95,11 @@ func (explain Explainer) Diagnose(err error) error {
 
 // ClassifyNetwork returns the class and the fix of an error that is no reply of the server.
 func ClassifyNetwork(err error) error {
-	return driver.ClassifyNetwork(err, core.Unreachable, tlsHints())
+	return errclass.Network(err, core.Unreachable, tlsHints())
 }
 
-func tlsHints() driver.TLSHints {
-	return driver.TLSHints{CA: "ca=FILE", ClientCert: "pass redis.New a client that has one", On: "rediss: instead of redis:", Off: "use redis: instead of rediss:"}
+func tlsHints() errclass.TLSHints {
+	return errclass.TLSHints{CA: "ca=FILE", ClientCert: "pass redis.New a client that has one", On: "rediss: instead of redis:", Off: "use redis: instead of rediss:"}
 }
 
 // CheckTLS returns an error with that cause if all servers disagree with the client about TLS, and otherwise nil.

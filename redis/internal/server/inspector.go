@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
@@ -185,7 +186,7 @@ func (i Inspector) BreakMembers(ctx context.Context, kind core.Kind, name string
 		}
 		n, more := call.Reply().Int(0), call.Reply().Int(1) != 0
 		if n < 0 {
-			return ended, driver.Invalid("the key %q is not a string with a TTL, so it is no lock; delete it yourself if it should go", c.Keys[script.StateKey])
+			return ended, errclass.Invalid("the key %q is not a string with a TTL, so it is no lock; delete it yourself if it should go", c.Keys[script.StateKey])
 		}
 		if ended += int(n); !more {
 			return ended, nil

@@ -11,7 +11,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // A Config is what the calls to a deployment have in common.
@@ -67,27 +67,27 @@ func NewDeployment(client goredis.UniversalClient, cfg Config) (*Deployment, err
 	switch c := client.(type) {
 	case *goredis.Client:
 		if c == nil {
-			return nil, driver.Invalid("the client is nil")
+			return nil, errclass.Invalid("the client is nil")
 		}
 		o := c.Options()
 		if o.Addr == FailoverAddr && o.StreamingCredentialsProvider != nil {
-			return nil, driver.Invalid("a failover client with a StreamingCredentialsProvider cannot be used: go-redis panics when it connects; use CredentialsProviderContext")
+			return nil, errclass.Invalid("a failover client with a StreamingCredentialsProvider cannot be used: go-redis panics when it connects; use CredentialsProviderContext")
 		}
 		read, write, d.byContext = o.ReadTimeout, o.WriteTimeout, o.ContextTimeoutEnabled
 		d.single, _ = d.node(c)
 	case *goredis.ClusterClient:
 		if c == nil {
-			return nil, driver.Invalid("the client is nil")
+			return nil, errclass.Invalid("the client is nil")
 		}
 		o := c.Options()
 		read, write, d.byContext = o.ReadTimeout, o.WriteTimeout, o.ContextTimeoutEnabled
 		d.cluster, d.slots = c, newReloader(c, cfg.Timeout)
 	case *goredis.Ring:
-		return nil, driver.Invalid("a redis.Ring cannot be used: when a shard fails it moves its keys to others, and a lock with them; use a Client, a ClusterClient, or a failover client")
+		return nil, errclass.Invalid("a redis.Ring cannot be used: when a shard fails it moves its keys to others, and a lock with them; use a Client, a ClusterClient, or a failover client")
 	case nil:
-		return nil, driver.Invalid("the client is nil")
+		return nil, errclass.Invalid("the client is nil")
 	default:
-		return nil, driver.Invalid("a %T cannot be used; pass a *redis.Client or *redis.ClusterClient", client)
+		return nil, errclass.Invalid("a %T cannot be used; pass a *redis.Client or *redis.ClusterClient", client)
 	}
 	if read > 0 && write > 0 {
 		d.ioTimeout = max(read, write)

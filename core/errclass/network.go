@@ -1,4 +1,4 @@
-package driver
+package errclass
 
 import (
 	"errors"
@@ -9,44 +9,44 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// TLSHints complete the fixes of [ClassifyNetwork] with the parameters of one backend.
+// TLSHints complete the fixes of [Network] with the parameters of one backend.
 type TLSHints struct {
 	CA         string // how to name a certificate authority, such as "ca=FILE"
 	ClientCert string // how to name a client certificate
 	On, Off    string // how to turn TLS on and off
 }
 
-// ClassifyNetwork returns an error of the network or of TLS as a [*core.BackendError], and any other error
+// Network returns an error of the network or of TLS as a [*core.BackendError], and any other error
 // with the class otherwise. It goes by the texts of Go's library and of the drivers, because gRPC, MongoDB's
 // driver and others keep only those. An error that already has a class is returned unchanged, as is nil.
-func ClassifyNetwork(err error, otherwise core.ErrorClass, hints TLSHints) error {
+func Network(err error, otherwise core.ErrorClass, hints TLSHints) error {
 	if _, classified := errors.AsType[*core.BackendError](err); classified || err == nil {
 		return err
 	}
 	has := func(parts ...string) bool { return containsAny(err.Error(), parts) }
 	switch {
 	case everyAttemptHas(err, "x509: certificate is valid for", "x509: cannot validate certificate for", "x509: certificate is not valid for any names"):
-		return Classify(core.Misconfigured, WithKind(err, fs.ErrPermission), "the certificate is for another name; connect by the name in the certificate")
+		return New(core.Misconfigured, WithKind(err, fs.ErrPermission), "the certificate is for another name; connect by the name in the certificate")
 	case everyAttemptHas(err, "x509: "):
-		return Classify(core.Misconfigured, WithKind(err, fs.ErrPermission), "the server's certificate is not trusted here; name the certificate authority that signed it: %s", hints.CA)
+		return New(core.Misconfigured, WithKind(err, fs.ErrPermission), "the server's certificate is not trusted here; name the certificate authority that signed it: %s", hints.CA)
 	case everyAttemptHas(err, "tls: certificate required", "tls: bad certificate", "tls: unknown certificate", "tls: expired certificate", "tls: handshake failure"):
-		return Classify(core.Denied, err, "the server wants a client certificate that it trusts: %s", hints.ClientCert)
+		return New(core.Denied, err, "the server wants a client certificate that it trusts: %s", hints.ClientCert)
 	case everyAttemptHas(err, "does not look like a TLS handshake", "HTTP response to HTTPS client", "server refused TLS", "SSL is not enabled", "server does not support TLS"):
-		return Classify(core.Misconfigured, err, "the server has no TLS on that port: %s", hints.Off)
+		return New(core.Misconfigured, err, "the server has no TLS on that port: %s", hints.Off)
 	case has("no such host"):
-		return Classify(core.Unreachable, err, "the host name is unknown; check its spelling")
+		return New(core.Unreachable, err, "the host name is unknown; check its spelling")
 	case has("lookup ") && has("dial ", "resolving"):
-		return Classify(core.Unreachable, err, "the host name could not be resolved; is the network up?")
+		return New(core.Unreachable, err, "the host name could not be resolved; is the network up?")
 	case has("connection refused", "actively refused"), has("dial unix") && has("no such file"):
-		return Classify(core.Unreachable, err, "nothing listens at that address; is the server running, and is the port right?")
+		return New(core.Unreachable, err, "nothing listens at that address; is the server running, and is the port right?")
 	case has("no route to host", "network is unreachable", "unreachable host", "unreachable network"):
-		return Classify(core.Unreachable, err, "there is no route to that address from this machine")
+		return New(core.Unreachable, err, "there is no route to that address from this machine")
 	case has("EOF", "connection reset", "forcibly closed", "broken pipe", "invalid connection", "bad connection"):
-		return Classify(core.Unreachable, err, "the server closed the connection; does it expect TLS (%s), or does another program listen there?", hints.On)
+		return New(core.Unreachable, err, "the server closed the connection; does it expect TLS (%s), or does another program listen there?", hints.On)
 	case has("i/o timeout", "deadline exceeded", "timed out", "handshake timeout"):
-		return Classify(core.Unreachable, err, "there was no reply in time; is a firewall in the way, is the address right, is the server overloaded?")
+		return New(core.Unreachable, err, "there was no reply in time; is a firewall in the way, is the address right, is the server overloaded?")
 	}
-	return Classify(otherwise, err, "")
+	return New(otherwise, err, "")
 }
 
 // everyAttemptHas reports whether the text of err has one of the parts, in each of the errors that it joins. One

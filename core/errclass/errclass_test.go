@@ -1,4 +1,4 @@
-package driver_test
+package errclass_test
 
 import (
 	"context"
@@ -14,11 +14,12 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/locktest"
 )
 
 // The errors of Go's own library get their class and their fix, also if a driver keeps only their text.
-func TestClassifyNetwork(t *testing.T) {
+func TestNetwork(t *testing.T) {
 	_, refused := new(net.Dialer).DialContext(t.Context(), "tcp", locktest.Refusing(t))
 	untrusted := &tls.CertificateVerificationError{Err: x509.UnknownAuthorityError{}}
 	for _, c := range []struct {
@@ -37,13 +38,13 @@ func TestClassifyNetwork(t *testing.T) {
 		{errors.New("something else"), core.Refused, ""},
 	} {
 		for _, err := range []error{c.err, errors.New(c.err.Error())} {
-			got := driver.ClassifyNetwork(err, core.Refused, driver.TLSHints{CA: "ca", ClientCert: "cert", On: "on", Off: "off"})
+			got := errclass.Network(err, core.Refused, errclass.TLSHints{CA: "ca", ClientCert: "cert", On: "on", Off: "off"})
 			if e := core.Explain(got); e.Class != c.class || !strings.Contains(e.Fix, c.fix) || !errors.Is(got, err) {
 				t.Errorf("%v has the class %q and the fix %q", err, e.Class, e.Fix)
 			}
 		}
 	}
-	if err := driver.ClassifyNetwork(errors.Join(untrusted, refused), core.Refused, driver.TLSHints{}); !driver.IsTransient(err) {
+	if err := errclass.Network(errors.Join(untrusted, refused), core.Refused, errclass.TLSHints{}); !errclass.IsTransient(err) {
 		t.Errorf("one attempt with a wrong certificate makes the error permanent: %v", err)
 	}
 }
@@ -57,25 +58,25 @@ func TestClassesAndSentinels(t *testing.T) {
 		retryable, transient bool
 		matches              error
 	}{
-		{driver.Classify(core.Unreachable, cause, ""), core.Unreachable, true, true, core.ErrUnavailable},
-		{driver.Classify(core.NotReady, cause, ""), core.NotReady, true, true, core.ErrUnavailable},
-		{driver.Classify(core.Refused, cause, ""), core.Refused, true, false, core.ErrUnavailable},
-		{driver.Classify(core.Denied, cause, ""), core.Denied, false, false, fs.ErrPermission},
-		{driver.Classify(core.Misconfigured, cause, ""), core.Misconfigured, false, false, errors.ErrUnsupported},
-		{driver.Classify(core.Unsupported, cause, ""), core.Unsupported, false, false, errors.ErrUnsupported},
-		{driver.Invalid("wrong"), core.Misconfigured, false, false, core.ErrInvalid},
+		{errclass.New(core.Unreachable, cause, ""), core.Unreachable, true, true, core.ErrUnavailable},
+		{errclass.New(core.NotReady, cause, ""), core.NotReady, true, true, core.ErrUnavailable},
+		{errclass.New(core.Refused, cause, ""), core.Refused, true, false, core.ErrUnavailable},
+		{errclass.New(core.Denied, cause, ""), core.Denied, false, false, fs.ErrPermission},
+		{errclass.New(core.Misconfigured, cause, ""), core.Misconfigured, false, false, errors.ErrUnsupported},
+		{errclass.New(core.Unsupported, cause, ""), core.Unsupported, false, false, errors.ErrUnsupported},
+		{errclass.Invalid("wrong"), core.Misconfigured, false, false, core.ErrInvalid},
 		{core.ErrUnavailable, core.Refused, true, false, core.ErrUnavailable},
 		{driver.WithKind(core.ErrUnavailable, fs.ErrPermission), core.Denied, false, false, core.ErrUnavailable},
-		{driver.WithKind(driver.Classify(core.NotReady, cause, ""), errors.ErrUnsupported), core.Unsupported, false, false, cause},
+		{driver.WithKind(errclass.New(core.NotReady, cause, ""), errors.ErrUnsupported), core.Unsupported, false, false, cause},
 		{driver.WithKind(core.ErrUnavailable, core.ErrClosed), "", false, false, core.ErrClosed},
 		{core.ErrNotAcquired, "", false, false, core.ErrNotAcquired},
 	} {
 		err := driver.OpError("acquire", "a", fmt.Errorf("wrapped: %w", c.err))
-		if core.Explain(err).Class != c.class || core.Retryable(err) != c.retryable || driver.IsTransient(err) != c.transient || !errors.Is(err, c.matches) {
+		if core.Explain(err).Class != c.class || core.Retryable(err) != c.retryable || errclass.IsTransient(err) != c.transient || !errors.Is(err, c.matches) {
 			t.Errorf("%v: the class is %q; want %+v", err, core.Explain(err).Class, c)
 		}
 	}
-	err := driver.Invalid("%v is wrong", core.Option("MaxHold"))
+	err := errclass.Invalid("%v is wrong", core.Option("MaxHold"))
 	if e := core.Explain(err); errors.Is(err, core.ErrUnavailable) || errors.Is(err, errors.ErrUnsupported) || e.Option.Param() != "max_hold" {
 		t.Errorf("an invalid option is explained as %+v", e)
 	}
