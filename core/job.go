@@ -51,9 +51,9 @@ type JobOptions struct {
 	// returns a [*StandbyError]. The limit is for programs that open a provider for each start,
 	// whose connections would add up behind a long run. Default: 0, no limit.
 	//
-	// As many calls again may wait to retry after their own attempt, and as many for a period that
-	// is more than 30 s away; see [Job.Run]. A further one leaves the work to them, and returns the
-	// error of its attempt, or [ErrDone].
+	// As many calls again may wait to retry after another call's attempt has followed their own, and
+	// as many for a period that is more than 30 s away; see [Job.Run]. A further one leaves the work
+	// to them, and returns the error of its attempt, or [ErrDone].
 	Standbys int
 }
 

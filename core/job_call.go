@@ -77,9 +77,8 @@ func (c *jobCall) runAttempts(ctx context.Context, fn func(ctx context.Context) 
 	if checkSlot(c.slot) != nil {
 		return c.job.failed(fmt.Errorf("%w: the schedule has no due time for this run", ErrInvalid))
 	}
-	defer c.leaveSeat(ctx)
 	err := c.runOne(ctx, fn)
-	for a := c.last; a != nil && c.mayRetry(a) && c.awaitRetry(ctx); a = c.last {
+	for a := c.last; a != nil && c.mayRetry(a) && sleep(ctx, c.job.opts.RetryDelay) == nil; a = c.last {
 		c.awaited = a.record
 		again := c.runOne(ctx, fn)
 		if c.last == a && !errors.Is(again, ErrDone) {
@@ -99,14 +98,6 @@ func (c *jobCall) mayRetry(a *jobAttempt) bool {
 		(c.giveUp.IsZero() || c.job.calendar.now().Add(o.RetryDelay).Before(c.giveUp))
 }
 
-// awaitRetry waits out the delay after the call's own attempt, and reports whether the call goes on.
-func (c *jobCall) awaitRetry(ctx context.Context) bool {
-	until := time.Now().Add(c.job.opts.RetryDelay)
-	asking, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	return c.takeSeat(asking, retrySeats) == nil && sleep(ctx, time.Until(until)) == nil && ctx.Err() == nil
-}
-
 // wait is JobOptions.Wait, which applies only until the call has made an attempt.
 func (c *jobCall) wait() time.Duration {
 	if c.last != nil {
@@ -122,6 +113,7 @@ func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error
 	if c.overtaken() {
 		return j.failed(ErrOvertaken)
 	}
+	defer c.leaveSeat(ctx)
 	waiting, cancel := limitWait(ctx, c.wait())
 	defer cancel()
 	if !c.giveUp.IsZero() {
@@ -163,7 +155,11 @@ func (c *jobCall) awaitDelay(waiting context.Context, delay *RetryDelayError) er
 	if deadline, ok := waiting.Deadline(); c.wait() < 0 || ok && time.Until(deadline) <= left {
 		return delay
 	}
-	if err := c.takeSeat(waiting, c.lockSeats()); err != nil {
+	seats := standbySeats
+	if c.last != nil {
+		seats = retrySeats
+	}
+	if err := c.takeSeat(waiting, seats); err != nil {
 		return err
 	}
 	return sleep(waiting, left)
@@ -172,13 +168,13 @@ func (c *jobCall) awaitDelay(waiting context.Context, delay *RetryDelayError) er
 // acquire takes the job's lock, and a seat if it has to wait for the lock.
 func (c *jobCall) acquire(waiting context.Context) (Handle, error) {
 	j := c.job
-	if c.wait() >= 0 && c.needsSeat() {
+	if c.last == nil && c.wait() >= 0 && c.needsSeat() {
 		h, err := j.lock.TryAcquire(asWait(waiting))
 		if err == nil {
 			return h, nil
 		}
 		if errors.Is(err, ErrNotAcquired) {
-			if err := c.takeSeat(waiting, c.lockSeats()); err != nil {
+			if err := c.takeSeat(waiting, standbySeats); err != nil {
 				return nil, j.failed(err)
 			}
 		}
@@ -196,15 +192,10 @@ func asWait(ctx context.Context) context.Context {
 
 // Each reason to wait has seats of its own. A call that finds no seat for a retry or for the next
 // period leaves that work to the calls that have one, and a standby would not do: its Wait may end first.
+//
+// A call needs a seat for a retry only when it finds that another call's attempt for its slot has followed
+// its own. So the call with the last attempt always retries, even if calls for an earlier slot have all seats.
 const standbySeats, retrySeats, earlySeats = "seat", "retry", "early"
-
-// lockSeats returns the seats in which the call waits for the job's lock.
-func (c *jobCall) lockSeats() string {
-	if c.last != nil {
-		return retrySeats
-	}
-	return standbySeats
-}
 
 func (c *jobCall) needsSeat() bool {
 	return c.job.opts.Standbys > 0 && c.seat == nil && !c.force

@@ -77,7 +77,7 @@ func TestJobLimitsCallsThatRetry(t *testing.T) {
 					t.Errorf("the call has made an attempt: %v; its error is %v", ran, err)
 				}
 			})
-			if synctest.Wait(); calls.Load() > 4 {
+			if synctest.Wait(); calls.Load() > 2+2+2 { // standbys, earlier attempts, and the last two
 				t.Errorf("%d calls wait at %v", calls.Load(), time.Now())
 				break
 			}
@@ -87,6 +87,25 @@ func TestJobLimitsCallsThatRetry(t *testing.T) {
 			t.Errorf("%d attempts in five hours", attempts.Load())
 		}
 		cancel()
+		all.Wait()
+	})
+}
+
+// Calls for the day before have all seats when the first attempt of a day fails.
+func TestJobRetriesAlthoughAnEarlierSlotDoes(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		job := f.daily("a", core.JobOptions{Standbys: 1, RetryDelay: time.Hour})
+		var all sync.WaitGroup
+		time.Sleep(12*time.Hour + 30*time.Minute)
+		for range 4 {
+			all.Go(func() { _ = job.Run(t.Context(), fail) })
+		}
+		sleepUntil(t, "2000-01-02T00:00:00Z")
+		results := []error{fs.ErrExist, nil}
+		expectError(t, job.Run(t.Context(), func(context.Context) (err error) {
+			err, results = results[0], results[1:]
+			return err
+		}), nil)
 		all.Wait()
 	})
 }
