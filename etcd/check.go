@@ -117,18 +117,22 @@ func (c *healthCheck) endpoints(ctx context.Context) {
 	defer cancel()
 	endpoints := c.conn.Client.Endpoints()
 	statuses, errs := make([]*pb.StatusResponse, len(endpoints)), make([]error, len(endpoints))
-	clusters := make([]uint64, len(endpoints))
+	var foreign map[string]uint64
 	var requests sync.WaitGroup
+	requests.Go(func() { foreign = c.conn.Foreign(ctx) })
 	for i, endpoint := range endpoints {
 		requests.Go(func() { statuses[i], errs[i] = c.conn.Status(ctx, endpoint) })
-		requests.Go(func() { clusters[i] = c.conn.ClusterOf(ctx, endpoint) })
 	}
 	requests.Wait()
 	var versions []string
 	for i, status := range statuses {
-		if own := c.conn.History().Cluster(); clusters[i] != 0 && clusters[i] != own {
-			c.warn("the endpoint %s belongs to another cluster (%x, not %x), and a process that reaches only that endpoint gets every lock again: "+
-				"remove it, or add it to the cluster as a new member", endpoints[i], clusters[i], own)
+		if id, ok := foreign[endpoints[i]]; ok {
+			which := "with the same ID, but other members"
+			if own := c.conn.History().Cluster(); id != own {
+				which = fmt.Sprintf("%x, not %x", id, own)
+			}
+			c.warn("the endpoint %s belongs to another cluster (%s), and a process that reaches only that endpoint gets every lock again: "+
+				"remove it, or add it to the cluster as a new member", endpoints[i], which)
 			continue
 		}
 		if errs[i] != nil {

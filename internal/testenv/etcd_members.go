@@ -38,16 +38,36 @@ func (e *Etcd) Secede(ctx context.Context, m *EtcdMember) error {
 	return e.waitFor(ctx, m, "/health")
 }
 
+// Grow adds a member that votes, and returns when all members serve requests. The cluster keeps the ID that its
+// first members gave it, and must have neither TLS nor partitions.
+func (e *Etcd) Grow(ctx context.Context) error {
+	if _, err := e.addMember(ctx, false); err != nil {
+		return err
+	}
+	return e.Wait(ctx)
+}
+
+// Refound starts the first member with an empty disk and the flags of a cluster of one. If the cluster has grown
+// from that member, both then have the same ID.
+func (e *Etcd) Refound(ctx context.Context) error {
+	if err := e.startAnew(ctx, e.Members[0], e.program(0, map[string]string{"initial-cluster": "m0=http://" + e.peers[0]})); err != nil {
+		return err
+	}
+	return e.waitFor(ctx, e.Members[0], "/health")
+}
+
 // AddLearner adds a member that does not vote, and returns when it replies. The cluster must have neither TLS
 // nor partitions.
-func (e *Etcd) AddLearner(ctx context.Context) (*EtcdMember, error) {
+func (e *Etcd) AddLearner(ctx context.Context) (*EtcdMember, error) { return e.addMember(ctx, true) }
+
+func (e *Etcd) addMember(ctx context.Context, learner bool) (*EtcdMember, error) {
 	m, err := newEtcdMember("http")
 	if err != nil {
 		return nil, err
 	}
 	e.Members, e.peers = append(e.Members, m), append(e.peers, m.peerAddr())
 	err = retry(ctx, startTimeout, func(ctx context.Context) error { // The members must have been connected for 5 s.
-		return e.Call(ctx, "cluster/member/add", fmt.Sprintf(`{"peerURLs": ["http://%s"], "isLearner": true}`, m.peerAddr()), new(struct{}))
+		return e.Call(ctx, "cluster/member/add", fmt.Sprintf(`{"peerURLs": ["http://%s"], "isLearner": %t}`, m.peerAddr(), learner), new(struct{}))
 	})
 	if err == nil {
 		err = e.startAnew(ctx, m, e.program(len(e.Members)-1, map[string]string{"initial-cluster-state": "existing"}))

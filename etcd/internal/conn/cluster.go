@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/codes"
 
 	"github.com/distlock/distlock-go/core/errclass"
 )
@@ -27,12 +25,12 @@ type survey struct {
 	ended time.Time
 }
 
-// identify is called for a reply that names a cluster other than that of h. It returns nil if h had no
-// cluster yet, and the survey chooses this one. Only then does it wait for the survey.
-func (c *Conn) identify(ctx context.Context, h *History, replied uint64) error {
+// identify is called for a reply that h does not own. It returns nil if h had no cluster yet, and the survey
+// chooses that of the reply. Only then does it wait for the survey. With news it ignores surveyInterval.
+func (c *Conn) identify(ctx context.Context, h *History, replied *pb.ResponseHeader, news bool) error {
 	c.mu.Lock()
 	s := c.survey
-	if s == nil || !s.ended.IsZero() && time.Since(s.ended) > surveyInterval {
+	if s == nil || !s.ended.IsZero() && (news || time.Since(s.ended) > surveyInterval) {
 		s = &survey{done: make(chan struct{})}
 		c.survey = s
 		c.spawn(func() {
@@ -49,32 +47,58 @@ func (c *Conn) identify(ctx context.Context, h *History, replied uint64) error {
 			return cmp.Or(err, s.err)
 		}
 	}
-	if h.Cluster() == replied {
+	switch {
+	case h.owns(replied):
 		return nil
+	case h.Cluster() == replied.ClusterId:
+		return fmt.Errorf("the etcd member %x has lost its data, or is not in one cluster with most endpoints: remove its endpoint, or restart this process if the cluster was replaced", replied.MemberId)
 	}
-	return fmt.Errorf("an endpoint belongs to the etcd cluster %x, and not to %x: remove the endpoint, or restart this process if the cluster was replaced", replied, h.Cluster())
+	return fmt.Errorf("an endpoint belongs to the etcd cluster %x, and not to %x: remove the endpoint, or restart this process if the cluster was replaced", replied.ClusterId, h.Cluster())
+}
+
+// endpoints returns the client's endpoints without duplicates.
+func (c *Conn) endpoints() []string {
+	return slices.Compact(slices.Sorted(slices.Values(c.Client.Endpoints())))
 }
 
 // chooseCluster chooses the cluster that more than half of the endpoints belong to. Without such a majority
 // it keeps the cluster that it has.
-func (c *Conn) chooseCluster(h *History, replied uint64) error {
+func (c *Conn) chooseCluster(h *History, replied *pb.ResponseHeader) error {
 	ctx, cancel := context.WithTimeout(c.ctx, c.timeout()/2)
 	defer cancel()
-	chosen, answers := replied, map[string]uint64(nil)
-	endpoints := slices.Compact(slices.Sorted(slices.Values(c.Client.Endpoints())))
+	endpoints := c.endpoints()
+	p := poll{endpoints: 1, answers: map[string]answer{"": {cluster: replied.ClusterId, member: replied.MemberId}}}
 	if len(endpoints) > 1 {
-		chosen, answers = c.majority(ctx, endpoints)
+		// After a revision has gone back, the survey waits for all endpoints: a stray may have raised it.
+		first := h.Cluster() == 0
+		p = c.ask(ctx, endpoints, func(p poll) bool {
+			return p.cluster() != 0 && (first && p.heard(replied) || !first && replied.ClusterId != h.Cluster())
+		})
+	}
+	chosen, strays := p.cluster(), p.strays()
+	for _, member := range strays {
+		h.strays.Store(member, nil)
 	}
 	switch known := h.Cluster(); {
 	case known == 0 && chosen == 0:
-		if err := c.checkMinority(replied, answers, len(endpoints) > 2 && ctx.Err() != nil); err != nil {
+		if err := c.checkMinority(replied.ClusterId, p, len(endpoints) > 2 && ctx.Err() != nil); err != nil {
 			return err
 		}
-		h.cluster.Store(replied)
+		h.cluster.Store(replied.ClusterId)
 	case known == 0:
 		h.cluster.Store(chosen)
 	case chosen != 0 && chosen != known:
-		c.endHistory(h, chosen, fmt.Errorf("the etcd cluster %x was replaced by %x, as after a restore", known, chosen))
+		c.endHistory(h, chosen, fmt.Errorf("the etcd cluster %x was replaced by %x, as after a restore", known, chosen), strays...)
+	default:
+		for _, a := range p.answers {
+			if !p.inMajority(a) {
+				continue
+			}
+			if reason, wentBack := h.wentBack.Load(a.member); wentBack {
+				c.endHistory(h, known, reason.(error), strays...)
+			}
+			h.strays.Delete(a.member)
+		}
 	}
 	return nil
 }
@@ -82,11 +106,12 @@ func (c *Conn) chooseCluster(h *History, replied uint64) error {
 // checkMinority returns an error unless a cluster may be the first choice although most endpoints have not named
 // it, as when they are down. No endpoint may name another cluster. If the others are silent, they may be
 // serving other processes, so the cluster must not look like a member that has come back alone.
-func (c *Conn) checkMinority(replied uint64, answers map[string]uint64, othersSilent bool) error {
+func (c *Conn) checkMinority(replied uint64, p poll, othersSilent bool) error {
 	var all []string
 	agree := true
-	for endpoint, id := range answers {
-		all, agree = append(all, fmt.Sprintf("%s to %x", endpoint, id)), agree && id == replied
+	for endpoint, a := range p.answers {
+		all = append(all, fmt.Sprintf("%s to %x", endpoint, a.cluster))
+		agree = agree && a.cluster == replied && p.support(a) == len(p.answers)
 	}
 	if slices.Sort(all); !agree {
 		return fmt.Errorf("the endpoints belong to different etcd clusters (%s), and none has most of them: list only members of one cluster", strings.Join(all, ", "))
@@ -102,51 +127,4 @@ func (c *Conn) checkMinority(replied uint64, answers map[string]uint64, othersSi
 		return fmt.Errorf("most endpoints do not reply, and the etcd cluster %x may be a member that has come back alone: list only members of one cluster", replied)
 	}
 	return nil // A cluster that refuses the user has not lost its disk.
-}
-
-// majority returns the cluster of more than half of the endpoints as soon as there is one. Otherwise it
-// returns 0, and the clusters of the endpoints that have replied before ctx ended.
-func (c *Conn) majority(ctx context.Context, endpoints []string) (cluster uint64, answers map[string]uint64) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var mu sync.Mutex
-	var requests sync.WaitGroup
-	answers, votes := make(map[string]uint64), make(map[uint64]int)
-	for _, endpoint := range endpoints {
-		requests.Go(func() {
-			if id := c.ClusterOf(ctx, endpoint); id != 0 {
-				mu.Lock()
-				defer mu.Unlock()
-				answers[endpoint] = id
-				if votes[id]++; 2*votes[id] > len(endpoints) {
-					cluster = id
-					cancel()
-				}
-			}
-		})
-	}
-	requests.Wait()
-	return cluster, answers
-}
-
-// ClusterOf returns the ID of the cluster that an endpoint belongs to, or 0 if it does not reply.
-func (c *Conn) ClusterOf(ctx context.Context, endpoint string) uint64 {
-	channel, err := c.Client.Dial(endpoint)
-	if err != nil {
-		return 0
-	}
-	defer channel.Close()
-	status, err := pb.NewMaintenanceClient(channel).Status(ctx, new(pb.StatusRequest))
-	if err == nil || codeOf(err) == codes.Unavailable {
-		return status.GetHeader().GetClusterId()
-	}
-	// Newer servers keep their status from some users. Even the refusal of a watch names the cluster.
-	stream, err := pb.NewWatchClient(channel).Watch(ctx)
-	if err != nil {
-		return 0
-	}
-	create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("distlock")}}
-	_ = stream.Send(&pb.WatchRequest{RequestUnion: create}) // After a failure there is no reply.
-	reply, _ := stream.Recv()
-	return reply.GetHeader().GetClusterId()
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -18,6 +19,10 @@ var errHistoryEnded = errors.New("etcd has lost its data or was restored during 
 // a restore or a restart with an empty disk, or when another cluster has taken the endpoints. Revisions
 // of different histories must never be compared.
 //
+// One member whose revision goes back may also have come back alone, with the ID of its former cluster. So
+// with several endpoints its replies are ignored, and the history ends only if a [survey] finds that member
+// in one cluster with most endpoints.
+//
 // Revisions that have gone back, and have passed the old ones before the next reply, go unnoticed. That
 // is safe, because each reply is then later than all that is known, and so replaces it.
 type History struct {
@@ -25,6 +30,8 @@ type History struct {
 	end      context.CancelCauseFunc
 	cluster  atomic.Uint64 // 0 until the first reply has been accepted
 	revision atomic.Int64  // the greatest in a reply or an event
+	wentBack sync.Map      // member ID -> error; the members whose revision has gone back
+	strays   sync.Map      // member ID -> nil; the members that a survey has found outside the cluster
 
 	// Began is why the previous history ended, or nil for the first.
 	Began error
@@ -47,7 +54,9 @@ func (h *History) Cluster() uint64 { return h.cluster.Load() }
 // owns reports whether a reply may come from the history's cluster. The gRPC proxy leaves the ID out of
 // some replies.
 func (h *History) owns(header *pb.ResponseHeader) bool {
-	return header.GetClusterId() == 0 || header.GetClusterId() == h.Cluster()
+	_, wentBack := h.wentBack.Load(header.GetMemberId())
+	_, stray := h.strays.Load(header.GetMemberId())
+	return header.GetClusterId() == 0 || header.GetClusterId() == h.Cluster() && !wentBack && !stray
 }
 
 func (h *History) advance(revision int64) {
@@ -59,27 +68,38 @@ func (h *History) advance(revision int64) {
 // History returns the current history.
 func (c *Conn) History() *History { return c.history.Load() }
 
-// endHistory begins the next history, unless h has already ended.
-func (c *Conn) endHistory(h *History, cluster uint64, reason error) {
+// endHistory begins the next history, unless h has already ended. The next one ignores the members of strays.
+func (c *Conn) endHistory(h *History, cluster uint64, reason error, strays ...uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.History() == h {
+		next := newHistory(cluster, reason)
+		for _, member := range strays {
+			next.strays.Store(member, nil)
+		}
 		h.end(fmt.Errorf("%w: %w", core.ErrLost, reason))
-		c.history.Store(newHistory(cluster, reason))
+		c.history.Store(next)
 	}
 }
 
 // accept returns an error if a reply does not belong to h, whose revision was known when the request was
-// sent. A read or a transaction is linearizable, so within one history its revision is never smaller.
+// sent. A read, a transaction or a grant is linearizable, so within one history its revision is never smaller.
 func (c *Conn) accept(ctx context.Context, h *History, known int64, reply any) error {
 	header, linearizable := headerOf(reply)
-	if !h.owns(header) {
-		if err := c.identify(ctx, h, header.ClusterId); err != nil {
-			return err
+	news := false
+	if linearizable && header.Revision < known && (header.ClusterId == 0 || header.ClusterId == h.Cluster()) {
+		reason := fmt.Errorf("the revision of etcd went back from %d to %d, as after a restore or a restart with an empty disk", known, header.Revision)
+		if header.ClusterId == 0 || len(c.endpoints()) < 2 {
+			c.endHistory(h, h.Cluster(), reason)
+		} else {
+			_, seen := h.wentBack.LoadOrStore(header.MemberId, reason)
+			news = !seen
 		}
 	}
-	if linearizable && header.Revision < known {
-		c.endHistory(h, h.Cluster(), fmt.Errorf("the revision of etcd went back from %d to %d, as after a restore or a restart with an empty disk", known, header.Revision))
+	if h.ctx.Err() == nil && !h.owns(header) {
+		if err := c.identify(ctx, h, header, news); err != nil {
+			return err
+		}
 	}
 	if h.ctx.Err() != nil {
 		return errHistoryEnded
@@ -99,7 +119,7 @@ func headerOf(reply any) (header *pb.ResponseHeader, linearizable bool) {
 	case *clientv3.PutResponse:
 		return r.Header, true
 	case *clientv3.LeaseGrantResponse:
-		return r.ResponseHeader, false
+		return r.ResponseHeader, true
 	case *clientv3.LeaseTimeToLiveResponse:
 		return r.ResponseHeader, false
 	case *pb.LeaseKeepAliveResponse:

@@ -31,9 +31,16 @@ func NewKeepAlive(ctx context.Context, c *Conn, id clientv3.LeaseID) *KeepAlive 
 
 // Renew renews the lease, by [Call]. It returns the Raft term that the replying member was in
 // before the renewal, and whether its leader has the lease.
+//
+// A member that has come back alone has none of our leases, and may not have been noticed yet. So a missing
+// lease is reported only after as many such replies as there are endpoints.
 func (k *KeepAlive) Renew(ctx context.Context) (term uint64, found bool, err error) {
-	reply, err := Call(ctx, k.conn, k.attempt)
-	return reply.GetHeader().GetRaftTerm(), reply.GetTTL() > 0, err
+	for tries := 1; ; tries++ {
+		reply, err := Call(ctx, k.conn, k.attempt)
+		if found = reply.GetTTL() > 0; err != nil || found || tries >= len(k.conn.endpoints()) {
+			return reply.GetHeader().GetRaftTerm(), found, err
+		}
+	}
 }
 
 // Reset makes the next renewal use a new stream, and so probably another member.
@@ -54,7 +61,7 @@ func (k *KeepAlive) attempt(ctx context.Context) (reply *pb.LeaseKeepAliveRespon
 	}
 	stop := context.AfterFunc(ctx, s.close)
 	defer func() {
-		if stop() && err == nil && k.conn.History().owns(reply.Header) {
+		if stop() && err == nil && reply.TTL > 0 && k.conn.History().owns(reply.Header) {
 			k.setIdle(s)
 		} else {
 			s.close()

@@ -109,3 +109,70 @@ func TestNightlyAMemberThatComesBackAloneIsIgnored(t *testing.T) {
 		return strings.Contains(err.Error(), "come back alone")
 	})
 }
+
+func TestNightlyAFounderThatComesBackAloneIsIgnored(t *testing.T) {
+	e := newServer(t)
+	require.NoError(t, e.Grow(t.Context()))
+	require.NoError(t, e.Grow(t.Context()))
+	founder, rest := e.Members[0], newClient(t, e.Addrs()[1:]...)
+	far := []*faultproxy.Proxy{faultproxy.New(t, e.Members[1].Addr()), faultproxy.New(t, e.Members[2].Addr())}
+	holder, url := open(t, "etcd://"+strings.Join(e.Addrs(), ","), nil), "etcd://"+founder.Addr()+","+far[0].Addr()+","+far[1].Addr()
+	running := open(t, url, nil)
+	h := acquire(t, holder.NewLock("a"))
+	requireHeldElsewhere(t, running.NewLock("a"))
+
+	before, err := rest.Status(testContext(t), founder.Addr())
+	require.NoError(t, err)
+	require.NoError(t, founder.Stop(testContext(t)))
+	eventually(t, "the founder is removed", func() bool {
+		_, _ = rest.MemberRemove(testContext(t), before.Header.MemberId)
+		list, err := rest.MemberList(testContext(t))
+		return err == nil && len(list.Members) == 2
+	})
+	require.NoError(t, e.Refound(t.Context()))
+	alone := newClient(t, founder.Addr())
+	after, err := alone.Status(testContext(t), founder.Addr())
+	require.NoError(t, err)
+	require.Equal(t, before.Header.ClusterId, after.Header.ClusterId)
+
+	for _, p := range []*etcd.Provider{running, open(t, url, nil)} {
+		eventually(t, "the provider has met the founder", func() bool {
+			requireHeldElsewhere(t, p.NewLock("a"))
+			require.NoError(t, renew(t, holder))
+			return strings.Contains(warnings(t, p), founder.Addr()+" belongs to another cluster")
+		})
+		for range 6 {
+			requireHeldElsewhere(t, p.NewLock("a"))
+			require.NoError(t, renew(t, holder))
+		}
+		require.NotContains(t, warnings(t, p), "went back")
+	}
+
+	for range 100 { // The founder's revision passes that of the cluster.
+		_, err = alone.Put(testContext(t), "other", "")
+		require.NoError(t, err)
+	}
+	for _, proxy := range far {
+		proxy.BlackHole()
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	defer cancel()
+	_, err = running.NewLock("a").Acquire(ctx)
+	require.Error(t, err)
+	for _, proxy := range far {
+		proxy.Heal()
+	}
+	require.NoError(t, h.Release(testContext(t)))
+}
+
+func TestNightlyAllMembersLoseTheirData(t *testing.T) {
+	t.Parallel()
+	e := testenv.NewEtcd(t, testenv.EtcdConfig{Members: 3, ElectionTimeout: time.Second})
+	p := open(t, "etcd://"+strings.Join(e.Addrs(), ","), nil)
+	h := acquire(t, p.NewLock("a"))
+	require.NoError(t, e.Wipe(t.Context(), ""))
+	awaitReplies(t, p)
+	requireLost(t, h, "went back from")
+	require.NoError(t, acquire(t, p.NewLock("a")).Release(testContext(t)))
+	require.NotContains(t, warnings(t, p), "another cluster")
+}
