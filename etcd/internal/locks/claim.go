@@ -114,6 +114,15 @@ func (c *claim) update(read []*mvccpb.KeyValue) bool {
 	return true
 }
 
+// updateAfterConflict is [claim.update] for the read of a transaction that did not find the key at the expected
+// modification revision. An earlier version of the key has come back by a restore, and ends the claim.
+func (c *claim) updateAfterConflict(expected int64, read []*mvccpb.KeyValue) bool {
+	if len(read) > 0 && read[0].ModRevision < expected {
+		read = nil
+	}
+	return c.update(read)
+}
+
 // detach ends the claim. If its key still exists, that is now an orphan.
 func (c *claim) detach(cause error) {
 	c.end(cause)

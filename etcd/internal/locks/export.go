@@ -23,8 +23,8 @@ func parseExportText(text string) (id string, revision int64, ok bool) {
 
 // Export implements driver.PortableClaim. The key stays on the provider's lease, which the engine
 // has just renewed. After one lease duration it becomes an orphan, and is deleted. If the provider
-// is closed before that, it lets the lease expire instead of revoking it. The key no longer moves
-// to another lease, which would change its revision.
+// is closed before that, it lets the lease expire instead of revoking it. No further move of
+// the key begins, but one may be in flight.
 func (c *claim) Export() string {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
@@ -35,6 +35,7 @@ func (c *claim) Export() string {
 // Import implements driver.Portable. It overwrites the exported key, and so moves it to this
 // provider's lease. The key keeps its place in the queue and gets a new modification revision, so
 // other imports, the exporter's late writes and its deletion of orphans all fail their conditions.
+// If a move has changed the revision since the export, the import names the new one.
 func (c *Claimer) Import(ctx context.Context, text string) (driver.Claim, error) {
 	id, revision, ok := parseExportText(text)
 	if !ok {
@@ -45,12 +46,22 @@ func (c *Claimer) Import(ctx context.Context, text string) (driver.Claim, error)
 	value := info.encode()
 	return c.attempt(ctx, func() keyID { return keyID{text: id} }, func(cl *claim) error {
 		cl.deleteOnlyIf = []clientv3.Cmp{clientv3.Compare(clientv3.Value(cl.key), "=", value)}
-		result, err := cl.put(ctx, conn.Write{
-			Key:  cl.key,
-			If:   []clientv3.Cmp{unchanged(cl.key, revision)},
-			Then: []clientv3.Op{clientv3.OpPut(cl.key, value, clientv3.WithLease(cl.grant.id), clientv3.WithPrevKV())},
-			Else: []clientv3.Op{clientv3.OpGet(cl.key)},
-		})
+		take := func(revision int64) (conn.Result, error) {
+			return cl.put(ctx, conn.Write{
+				Key:  cl.key,
+				If:   []clientv3.Cmp{unchanged(cl.key, revision)},
+				Then: []clientv3.Op{clientv3.OpPut(cl.key, value, clientv3.WithLease(cl.grant.id), clientv3.WithPrevKV())},
+				Else: []clientv3.Op{clientv3.OpGet(cl.key)},
+			})
+		}
+		result, err := take(revision)
+		for err == nil && !result.Succeeded {
+			kvs := result.Responses[0].GetResponseRange().Kvs
+			if len(kvs) == 0 || !(&entry{KeyValue: kvs[0]}).movedSince(revision) {
+				break
+			}
+			result, err = take(kvs[0].ModRevision)
+		}
 		if err != nil {
 			return err
 		}

@@ -94,10 +94,10 @@ func (l *lease) move(ctx context.Context, selected func(*claim) bool) error {
 
 func (l *lease) moveOnce(ctx context.Context, claims []*claim) error {
 	to := l.currentGrant().id
-	moves, values := make([]clientv3.Op, len(claims)), make([]string, len(claims))
+	moves, values, revisions := make([]clientv3.Op, len(claims)), make([]string, len(claims)), make([]int64, len(claims))
 	for i, c := range claims {
 		e := c.entry()
-		values[i] = e.moved()
+		values[i], revisions[i] = e.moved(), e.ModRevision
 		moves[i] = clientv3.OpTxn([]clientv3.Cmp{unchanged(c.key, e.ModRevision)},
 			[]clientv3.Op{clientv3.OpPut(c.key, values[i], clientv3.WithLease(to))}, []clientv3.Op{clientv3.OpGet(c.key)})
 	}
@@ -109,7 +109,7 @@ func (l *lease) moveOnce(ctx context.Context, claims []*claim) error {
 		case txn.Succeeded:
 			c.update([]*mvccpb.KeyValue{{Value: []byte(values[i]), Lease: int64(to), CreateRevision: c.created, ModRevision: move.Revision}})
 		default:
-			c.update(txn.Responses[0].GetResponseRange().Kvs)
+			c.updateAfterConflict(revisions[i], txn.Responses[0].GetResponseRange().Kvs)
 		}
 	})
 	return cmp.Or(errs...)
@@ -119,12 +119,15 @@ func (l *lease) moveOnce(ctx context.Context, claims []*claim) error {
 // grant. It returns when ctx ends, or if the user may not write the key.
 func (l *lease) guard(ctx context.Context, g *grant) {
 	c := l.m.conn
+	put := func() (*clientv3.PutResponse, error) {
+		return conn.Call(ctx, c, func(ctx context.Context) (*clientv3.PutResponse, error) {
+			return c.Client.Put(ctx, g.key, "", clientv3.WithLease(g.id))
+		})
+	}
 	backoff := driver.Backoff{Min: guardAfter, Max: l.duration / 3}
 	for pause := guardAfter; driver.Sleep(ctx, pause) == nil; pause = backoff.Next() {
 		started := time.Now()
-		reply, err := conn.Call(ctx, c, func(ctx context.Context) (*clientv3.PutResponse, error) {
-			return c.Client.Put(ctx, g.key, "", clientv3.WithLease(g.id))
-		})
+		reply, err := put()
 		gone := errors.Is(err, rpctypes.ErrLeaseNotFound)
 		if err == nil {
 			stream := c.NewStream(l.history)
@@ -136,6 +139,13 @@ func (l *lease) guard(ctx context.Context, g *grant) {
 			}, clientv3.WithRev(reply.Header.Revision+1))
 			stop()
 			stream.Close()
+			// The gRPC proxy keeps a renewal waiting until it sends its own. A refused put alone would prove
+			// nothing, because it may come from another cluster.
+			if gone {
+				if _, err := put(); errors.Is(err, rpctypes.ErrLeaseNotFound) {
+					_ = l.endWith(g)
+				}
+			}
 		}
 		switch {
 		case gone:

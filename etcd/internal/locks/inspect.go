@@ -159,8 +159,8 @@ func (m *Manager) Break(ctx context.Context, kind core.Kind, name string) (int, 
 	return m.BreakHolds(ctx, kind, name, all)
 }
 
-// BreakHolds ends the holds whose IDs are selected, and returns their number. The server deletes a
-// key only if it is unchanged, so a hold that was imported meanwhile goes on.
+// BreakHolds ends the holds whose IDs are selected, and returns their number. A hold that was
+// imported meanwhile goes on.
 func (m *Manager) BreakHolds(ctx context.Context, kind core.Kind, name string, selected func(id string) bool) (ended int, err error) {
 	o, err := m.read(ctx, kind, name)
 	for _, e := range o.queue[:o.queue.holders()] {
@@ -171,13 +171,33 @@ func (m *Manager) BreakHolds(ctx context.Context, kind core.Kind, name string, s
 			return ended, fmt.Errorf("%w: the key %q is not a lock's, so it was not deleted; choose a name that the application's keys do not begin with",
 				core.ErrInvalid, e.Key)
 		}
-		result, err := m.batcher.Do(ctx, deletion(string(e.Key), unchanged(string(e.Key), e.ModRevision)))
+		deleted, err := m.breakHold(ctx, e)
 		if err != nil {
 			return ended, err
 		}
-		if result.Succeeded || result.Attempts > 1 { // An earlier attempt may have deleted the key.
+		if deleted {
 			ended++
 		}
 	}
 	return ended, err
+}
+
+// breakHold deletes the key of a hold, which it follows to other leases, and reports whether it may have done so.
+// Each deletion names one version of the key, so a late one does nothing.
+func (m *Manager) breakHold(ctx context.Context, e *entry) (deleted bool, err error) {
+	for key, id := string(e.Key), e.id(); ; {
+		w := deletion(key, unchanged(key, e.ModRevision))
+		w.Else = []clientv3.Op{clientv3.OpGet(key)}
+		result, err := m.batcher.Do(ctx, w)
+		if err != nil || result.Succeeded {
+			return err == nil, err
+		}
+		kvs := result.Responses[0].GetResponseRange().Kvs
+		if len(kvs) > 0 {
+			e = &entry{KeyValue: kvs[0]}
+		}
+		if len(kvs) == 0 || e.id() != id {
+			return result.Attempts > 1, nil // An earlier attempt may have deleted the key.
+		}
+	}
 }

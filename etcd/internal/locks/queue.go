@@ -97,6 +97,14 @@ func (e *entry) moved() string {
 	return info.encode()
 }
 
+// movedSince reports whether the entry is the attempt that its key had at a revision, and has only moved since.
+// The ID has the revision that first wrote the attempt. An import or a later attempt has a later one.
+func (e *entry) movedSince(revision int64) bool {
+	var lease, written int64
+	_, err := fmt.Sscanf(e.info().ID, "%x-%d", &lease, &written)
+	return err == nil && written <= revision && revision < e.ModRevision
+}
+
 // isLock reports whether this package or a concurrency.Mutex can have written the entry. A Mutex names
 // its key after its lease, and stores no value.
 func (e *entry) isLock() bool {

@@ -54,16 +54,17 @@ func (c *claim) WriteWord(ctx context.Context, text string) error {
 		clientv3.Compare(clientv3.Value(key), "<", encodeValue(c.token+1, 0, "")),
 	}
 	for {
+		revision := c.entry().ModRevision
 		result, err := c.m.batcher.Do(ctx, conn.Write{
 			Key:  key,
-			If:   []clientv3.Cmp{unchanged(c.key, c.entry().ModRevision)},
+			If:   []clientv3.Cmp{unchanged(c.key, revision)},
 			Then: []clientv3.Op{clientv3.OpTxn(overwritten, nil, []clientv3.Op{clientv3.OpPut(key, value)})},
 			Else: []clientv3.Op{clientv3.OpGet(c.key)},
 		})
 		if err != nil || result.Succeeded {
 			return err
 		}
-		if !c.update(result.Responses[0].GetResponseRange().Kvs) { // Otherwise the key has just moved to another lease.
+		if !c.updateAfterConflict(revision, result.Responses[0].GetResponseRange().Kvs) { // Otherwise the key has just moved to another lease.
 			return errKeyDeleted
 		}
 	}

@@ -4,6 +4,8 @@ package etcdtest
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -165,4 +167,86 @@ func TestARevocationIsReportedAtOnce(t *testing.T) {
 		require.NoError(t, err)
 		requireLost(t, h, "revoked")
 	}
+}
+
+// The gRPC proxy keeps a renewal waiting until it sends its own, which is not due during the test.
+func TestARevocationIsReportedAtOnceBehindTheGRPCProxy(t *testing.T) {
+	e := newServer(t)
+	proxy, err := e.StartProxy(t.Context())
+	require.NoError(t, err)
+	p, c := newClient(t, proxy).provider(t, etcd.Options{}), newClient(t, e.Addrs()...)
+	awaitReplies(t, p)
+	h := acquire(t, p.NewLock("a"))
+	require.NoError(t, renew(t, p))
+	eventually(t, "the lease has its key", func() bool { return len(c.keys(t, "distlock/lease/")) == 1 })
+	_, err = c.Revoke(testContext(t), c.leases(t)[0].ID)
+	require.NoError(t, err)
+	requireLost(t, h, "revoked")
+}
+
+func TestBreakFollowsAKeyThatMoves(t *testing.T) {
+	e := newServer(t)
+	p, _ := newProvider(t, e)
+	operator, c := newProvider(t, e)
+	h := acquire(t, p.NewLock("a"))
+	restart(t, e, p, operator)
+	c.nextTxn(func(_ *pb.TxnRequest, send func() error) error {
+		return errors.Join(renew(t, p), send())
+	})
+	ended, err := operator.Break(testContext(t), core.KindLock, "a")
+	require.NoError(t, err)
+	require.Equal(t, 1, ended)
+	require.ErrorIs(t, h.Release(testContext(t)), core.ErrLost)
+}
+
+// The test makes the move that was in flight during the export.
+func TestImportFollowsAKeyThatMoves(t *testing.T) {
+	p, c := newProvider(t, newServer(t))
+	move := func() {
+		reply, err := c.Get(testContext(t), "distlock/lock/a/", clientv3.WithPrefix())
+		require.NoError(t, err)
+		lease, err := c.Grant(testContext(t), 3600)
+		require.NoError(t, err)
+		kv := reply.Kvs[0]
+		value := fmt.Sprintf(`{"id":"%x-%d",%s`, kv.Lease, kv.ModRevision, kv.Value[1:])
+		_, err = c.Put(testContext(t), string(kv.Key), value, clientv3.WithLease(lease.ID))
+		require.NoError(t, err)
+	}
+	text, err := core.Export(testContext(t), acquire(t, p.NewLock("a")))
+	require.NoError(t, err)
+	move()
+	h, err := core.Import(testContext(t), p.NewLock("a"), text)
+	require.NoError(t, err)
+
+	move()
+	_, err = core.Import(testContext(t), p.NewLock("a"), text)
+	require.ErrorIs(t, err, core.ErrLost)
+	require.NoError(t, h.Release(testContext(t)))
+}
+
+// After a restore with raised revisions, a key can be older than the provider remembers. The test gets
+// there by raising the revision in the replies to transactions.
+func TestAKeyThatHasGoneBackEndsItsHold(t *testing.T) {
+	e := newServer(t)
+	p, c := newProvider(t, e)
+	other := newClient(t, e.Addrs()...)
+	written, moved := acquire(t, p.NewLock("written")), acquire(t, p.NewLock("moved"))
+	restart(t, e, p)
+	raise := func(ctx context.Context, message any) error {
+		reply, ok := message.(*pb.TxnResponse)
+		if !ok || len(reply.Responses) == 0 || reply.Responses[0].GetResponseTxn() == nil {
+			return nil
+		}
+		reply.Header.Revision++
+		_, err := other.Put(ctx, "other", "")
+		return err
+	}
+	c.onMessage.Store(&raise)
+	require.NoError(t, renew(t, p))
+	c.onMessage.Store(nil)
+
+	require.ErrorIs(t, core.WriteValue(testContext(t), written, "value"), core.ErrLost)
+	restart(t, e, p)
+	require.NoError(t, renew(t, p))
+	requireLost(t, moved, "replaced")
 }
