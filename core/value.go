@@ -16,15 +16,21 @@ const MaxWord = MaxValue
 //
 // Only the current holder can write the value, so it never goes back to that of an earlier
 // hold. An RWLock and a Semaphore have no value.
-type Value struct {
+//
+// A Value is a struct with two fields:
+//
+//	Text  string
+//	Token uint64 // the fencing token of the hold that wrote the value; 0 if none did
+type Value = Word
+
+// Word is the former name of [Value]. It stays the declared type, because tools that compare APIs
+// report a change of that as incompatible.
+//
+// Deprecated: Use [Value], which is the same type.
+type Word struct {
 	Text  string
 	Token uint64 // the fencing token of the hold that wrote the value; 0 if none did
 }
-
-// Word is the former name of [Value].
-//
-// Deprecated: Use [Value], which is the same type.
-type Word = Value
 
 // ReadValue returns the value that was written last, or the zero Value if there is none.
 // The caller need not hold the lock. A holder reads what the holds before its own have left,

@@ -77,10 +77,11 @@ func (e *TroubleError) Unwrap() []error {
 }
 
 func (e *TroubleError) class() core.ErrorClass {
-	if errors.Is(e.Err, wire.ErrNoNode) && e.Trouble == ClusterDown {
-		return core.Unreachable
+	trouble := e.Trouble
+	if trouble == ClusterDown && errors.Is(e.Err, wire.ErrNoNode) {
+		trouble = Unreachable
 	}
-	switch e.Trouble {
+	switch trouble {
 	case Unreachable:
 		return core.Explain(server.ClassifyNetwork(cmp.Or(e.Err, core.ErrUnavailable))).Class
 	case NoMajority: // That of the first server that matters.

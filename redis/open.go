@@ -3,6 +3,7 @@ package redis
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -56,9 +57,25 @@ func Open(ctx context.Context, rawURL string, opts *Options) (*Provider, error) 
 }
 
 func openTarget(ctx context.Context, t *target) (*Provider, error) {
+	open, secure := openDirect, t.tls
 	if t.mode == "sentinel" {
-		return openWatched(ctx, t)
+		open, secure = openWatched, t.tlsOfSentinels()
 	}
+	p, err := open(ctx, t)
+	if e, ok := errors.AsType[*TroubleError](err); ok && e.class() == core.Unreachable && t.network != "unix" {
+		err = cmp.Or(server.Explainer(explain).CheckTLS(ctx, t.addrs, secure, e.Err), err)
+	}
+	return p, err
+}
+
+func (t *target) tlsOfSentinels() *tls.Config {
+	if t.sentinelTLS == "false" {
+		return nil
+	}
+	return t.tls
+}
+
+func openDirect(ctx context.Context, t *target) (*Provider, error) {
 	c := t.client()
 	p, err := newProvider(c, &t.opts)
 	if err != nil {
@@ -66,11 +83,7 @@ func openTarget(ctx context.Context, t *target) (*Provider, error) {
 		return nil, err
 	}
 	p.server.OwnClient(c)
-	p, err = connectedOrClose(ctx, p)
-	if e, ok := errors.AsType[*TroubleError](err); ok && e.class() == core.Unreachable && t.network != "unix" {
-		err = cmp.Or(server.Explainer(explain).CheckTLS(ctx, t.addrs, t.tls, e.Err), err)
-	}
-	return p, err
+	return connectedOrClose(ctx, p)
 }
 
 // connectedOrClose returns the provider if the server replies, and otherwise closes the provider.
@@ -87,15 +100,11 @@ func connectedOrClose(ctx context.Context, p *Provider) (*Provider, error) {
 func openWatched(ctx context.Context, t *target) (*Provider, error) {
 	timeout, dial := t.timeouts()
 	quiet := &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
-	secure := t.tls
-	if t.sentinelTLS == "false" {
-		secure = nil
-	}
 	var p *Provider // Set before the first connection is made.
 	watch := sentinel.New(sentinel.Config{
 		Master: t.master, Addrs: t.addrs,
 		Sentinel: goredis.Options{
-			Username: t.sentinelUser, Password: t.sentinelPassword, Dialer: sentinel.NewDialer(dial, secure), MaxRetries: -1, ContextTimeoutEnabled: true,
+			Username: t.sentinelUser, Password: t.sentinelPassword, Dialer: sentinel.NewDialer(dial, t.tlsOfSentinels()), MaxRetries: -1, ContextTimeoutEnabled: true,
 			DialTimeout: dial, DialerRetries: 1, ReadTimeout: timeout, WriteTimeout: timeout, PoolTimeout: timeout, MaintNotificationsConfig: quiet,
 		},
 		Dial:  sentinel.NewDialer(dial, t.tls),

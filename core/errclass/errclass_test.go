@@ -37,7 +37,7 @@ func TestNetwork(t *testing.T) {
 		{&net.OpError{Op: "remote error", Err: tls.AlertError(116)}, core.Denied, "trusts: cert"},
 		{errors.New("something else"), core.Refused, ""},
 	} {
-		for _, err := range []error{c.err, errors.New(c.err.Error())} {
+		for _, err := range []error{c.err, errors.New(c.err.Error()), fmt.Errorf("%w: %w", errors.New("sentinel"), c.err)} {
 			got := errclass.Network(err, core.Refused, errclass.TLSHints{CA: "ca", ClientCert: "cert", On: "on", Off: "off"})
 			if e := core.Explain(got); e.Class != c.class || !strings.Contains(e.Fix, c.fix) || !errors.Is(got, err) {
 				t.Errorf("%v has the class %q and the fix %q", err, e.Class, e.Fix)

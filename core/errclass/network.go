@@ -53,7 +53,7 @@ func Network(err error, otherwise core.ErrorClass, hints TLSHints) error {
 // attempt among others proves nothing: with sslmode=prefer pgx tries TLS first, and reports that too.
 func everyAttemptHas(err error, parts ...string) bool {
 	for inner := err; inner != nil; inner = errors.Unwrap(inner) {
-		if joined, ok := inner.(interface{ Unwrap() []error }); ok {
+		if joined, ok := inner.(interface{ Unwrap() []error }); ok && strings.Contains(inner.Error(), "\n") { // errors.Join, and not a sentinel with its cause
 			return !slices.ContainsFunc(joined.Unwrap(), func(err error) bool { return !everyAttemptHas(err, parts...) })
 		}
 	}

@@ -298,6 +298,8 @@ func (r *runCommand) outlasts(err error) bool {
 	switch distlock.Explain(err).Class {
 	case core.Unreachable:
 		return !r.mustReach()
+	case core.Refused:
+		return r.waitsForBackend()
 	case core.NotReady:
 		r.reached = true // A server that is stopping will be unreachable before it is ready.
 		return !r.try

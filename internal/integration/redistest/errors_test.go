@@ -433,6 +433,11 @@ func TestTLS(t *testing.T) {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); !ok {
 		t.Errorf("a certificate of an unknown authority: %v", err)
 	}
+	plain := "redis" + strings.TrimPrefix(url, "rediss")
+	for _, wrong := range []string{url + "?mode=cluster", url + "?mode=sentinel&master=m", plain + "?mode=cluster", plain + "?mode=sentinel&master=m"} {
+		_, err = redis.Open(testContext(t), wrong, longTimeout())
+		require.Equal(t, core.Misconfigured, core.Explain(err).Class, "%s: %v", wrong, err)
+	}
 	_, err = redis.Open(testContext(t), url+"?server_name=other&ca="+ca, longTimeout())
 	if _, ok := errors.AsType[x509.HostnameError](err); !ok {
 		t.Errorf("a certificate of another server: %v", err)

@@ -104,13 +104,15 @@ func Unavailable(err error) error {
 		return fmt.Errorf("%w: %w", ErrTxFailed, err)
 	case strings.HasPrefix(state, classAuthorization) && refusedUnencrypted(err):
 		return errclass.New(core.Misconfigured, fmt.Errorf("%w: %w", ErrAuth, err), "pg_hba.conf has no line for this client without TLS; set sslmode=require, or have a line added")
-	case strings.HasPrefix(state, classAuthorization):
+	case strings.HasPrefix(state, classAuthorization), poolerSays(err, "authentication failed", "no such user", "login rejected"):
 		return errclass.New(core.Denied, fmt.Errorf("%w: %w", ErrAuth, err), "check the user and the password, and what pg_hba.conf demands, such as a client certificate (sslcert=FILE and sslkey=FILE)")
 	case state == CodeNoPrivilege:
 		return errclass.New(core.Denied, fmt.Errorf("%w: %w", ErrNoPrivilege, err), "let an administrator grant it")
-	case state == codeNoSuchDatabase:
+	case poolerSays(err, "unsupported startup parameter", "unsupported options startup parameter", "SSL required"):
+		return errclass.New(core.Misconfigured, err, "correct the parameters of the connection")
+	case state == codeNoSuchDatabase, poolerSays(err, "no such database"):
 		return errclass.New(core.Misconfigured, err, "create the database, or name another one")
-	case state == "":
+	case state == "", strings.HasPrefix(state, classConnection):
 		return errclass.Network(err, core.Unreachable,
 			errclass.TLSHints{CA: "sslrootcert=FILE", ClientCert: "sslcert=FILE and sslkey=FILE", On: "sslmode=require", Off: "sslmode=disable"})
 	case state == codeCannotConnectNow:
@@ -119,6 +121,12 @@ func Unavailable(err error) error {
 		return errclass.New(core.NotReady, err, "")
 	}
 	return errclass.New(core.Refused, err, "")
+}
+
+// poolerSays reports whether err is an error of PgBouncer with one of the texts. It has one code for all errors.
+func poolerSays(err error, texts ...string) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && e.Code == "08P01" && slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(e.Message, text) })
 }
 
 // refusedUnencrypted reports whether pg_hba.conf has no line for the first attempt to connect, which had no TLS.
@@ -133,10 +141,10 @@ func Transient(err error) bool {
 	switch state := SQLState(err); {
 	case errors.Is(err, ErrPooler), errors.Is(err, ErrNoToken), errors.Is(err, core.ErrInvalid), errors.Is(err, core.ErrClosed):
 		return false
-	case state == "":
+	case state == "", strings.HasPrefix(state, classConnection):
 		return core.Retryable(Unavailable(err)) // the network
 	default:
-		return RetryLater(err) || state == CodeCancelled || state == codeAdminShutdown || state == codeCrashShutdown || strings.HasPrefix(state, classConnection)
+		return RetryLater(err) || state == CodeCancelled || state == codeAdminShutdown || state == codeCrashShutdown
 	}
 }
 

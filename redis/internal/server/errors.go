@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -60,6 +61,7 @@ func (explain Explainer) Diagnose(err error) error {
 	if err == nil || errors.Is(err, core.ErrUnavailable) || errors.Is(err, core.ErrClosed) {
 		return err
 	}
+	network := core.Explain(ClassifyNetwork(err)).Fix
 	for _, t := range []struct {
 		is     bool
 		reason Reason
@@ -77,7 +79,7 @@ func (explain Explainer) Diagnose(err error) error {
 		{wire.IsMigrating(err), ClusterDown, "the slot is being moved; try again"},
 		{strings.Contains(err.Error(), "cluster support disabled"), WrongMode, "this is no cluster; use a client for one server"},
 		{goredis.HasErrorPrefix(err, "DB index is out of range"), WrongMode, "the server has no such database; name another one"},
-		{errors.Is(err, wire.ErrNoNode), ClusterDown, "no node of the cluster could be asked for its slots"},
+		{errors.Is(err, wire.ErrNoNode), ClusterDown, cmp.Or(network, "no node of the cluster could be asked for its slots")},
 		{goredis.IsMasterDownError(err), ReadOnly, "the replica has lost its master"},
 		{goredis.IsNoReplicasError(err), NoReplicas, "min-replicas-to-write is not met"},
 		{goredis.HasErrorPrefix(err, "WRONGTYPE"), WrongType, "another program writes to keys of this namespace; choose another one"},
@@ -90,7 +92,7 @@ func (explain Explainer) Diagnose(err error) error {
 			return explain(t.reason, t.remedy, err)
 		}
 	}
-	return explain(Unreachable, core.Explain(ClassifyNetwork(err)).Fix, err)
+	return explain(Unreachable, network, err)
 }
 
 // ClassifyNetwork returns the class and the fix of an error that is no reply of the server.
