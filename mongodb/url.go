@@ -122,7 +122,7 @@ func (t target) connect(ctx context.Context) (*Provider, error) {
 		return nil, driver.OpError("open", t.url.String(), t.url.Scrub(err))
 	}
 	s := newStore(client.Database(t.database), t.opts)
-	s.url, s.ignoredParams, s.probe = t.url, t.ignored, tlsprobe.Probe{TLS: opts.TLSConfig, Greeting: ping, Hints: tlsHints()}
+	s.url, s.ignoredParams, s.probe = t.url, t.ignored, tlsprobe.Probe{TLS: opts.TLSConfig, Greeting: ping, Hints: tlsHints(), NoAlert: true}
 	for _, host := range opts.Hosts {
 		name, port := lockurl.SplitHost(host)
 		s.probe.Addrs = append(s.probe.Addrs, net.JoinHostPort(name, cmp.Or(port, "27017")))

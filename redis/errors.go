@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/redis/internal/redlock"
 	"github.com/distlock/distlock-go/redis/internal/server"
 	"github.com/distlock/distlock-go/redis/internal/wire"
@@ -84,7 +85,10 @@ func (e *TroubleError) class() core.ErrorClass {
 	switch trouble {
 	case Unreachable:
 		return core.Explain(server.ClassifyNetwork(cmp.Or(e.Err, core.ErrUnavailable))).Class
-	case NoMajority: // That of the first server that matters.
+	case NoMajority: // That of the server that matters most.
+		if !driver.IsPermanent(e.Err) && errors.Is(e.Err, server.Reason(Unreachable)) {
+			return core.Unreachable
+		}
 		return cmp.Or(core.Explain(e.Err).Class, core.NotReady)
 	case Loading, ClusterDown, ReadOnly, ScriptRuns, Restarted, Evicting:
 		return core.NotReady

@@ -195,13 +195,16 @@ func (s *Store) explain(cause error) error {
 	case lostStatement:
 		return errclass.New(core.Unsupported, err, "a pooler gives each statement another connection, and the driver prepares statements: %s", noPrepareRemedy)
 	}
+	if code := codeOf(cause); code == "42703" || code == "1054" { // A column is missing.
+		return errclass.New(core.Misconfigured, err, "that is no table of locks; name another one by %v", core.Option("Table"))
+	}
 	if codeOf(cause) == "57P03" {
 		return errclass.New(core.NotReady, err, "the server is starting or stopping; try again")
 	}
 	if cause == nil || codeOf(cause) != "" { // The server has replied.
 		return err
 	}
-	return s.url.Scrub(errclass.Network(cause, core.NotReady, tlsHints(d)))
+	return s.url.Scrub(errclass.Network(cause, core.Unreachable, tlsHints(d)))
 }
 
 const noPrepareRemedy = "with pgx add default_query_exec_mode=exec to the connection string, or set Options.Args; with lib/pq add binary_parameters=yes"

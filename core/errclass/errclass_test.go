@@ -35,6 +35,7 @@ func TestNetwork(t *testing.T) {
 		{untrusted, core.Misconfigured, "signed it: ca"},
 		{x509.HostnameError{Certificate: &x509.Certificate{DNSNames: []string{"a"}}, Host: "b"}, core.Misconfigured, "another name"},
 		{&net.OpError{Op: "remote error", Err: tls.AlertError(116)}, core.Denied, "trusts: cert"},
+		{&net.OpError{Op: "remote error", Err: tls.AlertError(112)}, core.Misconfigured, "rejects the TLS settings"},
 		{errors.New("something else"), core.Refused, ""},
 	} {
 		for _, err := range []error{c.err, errors.New(c.err.Error()), fmt.Errorf("%w: %w", errors.New("sentinel"), c.err)} {

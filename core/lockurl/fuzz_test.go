@@ -95,3 +95,11 @@ func TestRoundTripNoticesAWrongParse(t *testing.T) {
 		}
 	}
 }
+
+// A password that occurs in the fix costs the fix, and not the class.
+func TestScrubKeepsTheClass(t *testing.T) {
+	err := mustParse(t, leaky(), "leak://user:port@host/").Scrub(&core.BackendError{Class: core.Unreachable, Err: errors.New("EOF"), Fix: "check the port"})
+	if core.Explain(err).Class != core.Unreachable || strings.Contains(err.Error(), "port") {
+		t.Errorf("%v has the class %q", err, core.Explain(err).Class)
+	}
+}

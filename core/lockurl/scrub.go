@@ -38,8 +38,12 @@ func (u *URL) Scrub(err error) error {
 	}
 	text := strings.Join(append(kinds, "the rest is not shown, because a secret of the URL occurs in it"), ": ")
 	scrubbed := &scrubbedError{text: text, is: func(target error) bool { return errors.Is(err, target) }}
-	if known, ok := errors.AsType[*core.BackendError](err); ok && !u.revealedBy(known.Fix) {
-		return &core.BackendError{Class: known.Class, Err: scrubbed, Fix: known.Fix, Option: known.Option}
+	if known, ok := errors.AsType[*core.BackendError](err); ok {
+		safe := *known
+		if safe.Err = scrubbed; u.revealedBy(safe.Fix) {
+			safe.Fix = ""
+		}
+		return &safe
 	}
 	return scrubbed
 }

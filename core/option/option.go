@@ -96,9 +96,12 @@ func (s Set) Complete() (err error) {
 // Params appends the URL parameters that set the fields to params.
 func (s Set) Params(params ...lockurl.Param) []lockurl.Param {
 	for _, f := range s {
-		if f.flag != nil {
+		switch {
+		case f.flag != nil:
 			params = append(params, lockurl.Bool(f.Name.Param(), f.flag))
-		} else {
+		case f.Max == 0 && f.Min > 0: // Backends multiply it, which must not overflow.
+			params = append(params, lockurl.Duration(f.Name.Param(), f.duration))
+		default:
 			params = append(params, Duration(f.Name.Param(), f.duration))
 		}
 	}

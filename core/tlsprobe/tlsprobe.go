@@ -5,6 +5,7 @@ package tlsprobe
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"slices"
@@ -21,6 +22,10 @@ type Probe struct {
 	TLS      *tls.Config // nil without TLS
 	Greeting string      // a request that gets a reply before any login
 	Hints    errclass.TLSHints
+
+	// NoAlert says that the server closes the connection of a client without a certificate, and sends no alert. It
+	// then cannot be told from a balancer that takes optional certificates and has no server.
+	NoAlert bool
 }
 
 // Mistake returns the class and the fix of a mistake that all servers show, or else "". It connects to them
@@ -91,10 +96,20 @@ func (p Probe) greet(ctx context.Context, addr string, useTLS bool) outcome {
 	}
 	const tlsAlert = "\x15\x03"
 	reply := make([]byte, len(tlsAlert))
+	if secure, ok := conn.(*tls.Conn); ok && !p.NoAlert {
+		if err = secure.HandshakeContext(ctx); err == nil && asked { // The alert could get lost in the reset that a request causes.
+			_ = conn.SetReadDeadline(time.Now().Add(500 * time.Millisecond))
+			_, err = conn.Read(reply)
+			_ = conn.SetReadDeadline(time.Time{})
+		}
+		if alert, ok := errors.AsType[*net.OpError](err); ok && asked && alert.Op == "remote error" {
+			return wantsCertificate
+		}
+	}
 	_, _ = io.WriteString(conn, p.Greeting) // If it fails, so does the read.
 	if _, err := io.ReadFull(conn, reply); err == nil && string(reply) != tlsAlert {
 		return replied
-	} else if asked && ctx.Err() == nil {
+	} else if asked && p.NoAlert && ctx.Err() == nil {
 		return wantsCertificate
 	}
 	return failed

@@ -390,7 +390,9 @@ func (r *runCommand) tryThenWait(ctx context.Context, p distlock.Provider) (dist
 	}
 	if outage && r.mustReach() {
 		// A RedLock may work although a server is unreachable, so a read decides.
-		if _, readErr := distlock.Inspect(ctx, p, r.name); distlock.Explain(readErr).Class == core.Unreachable {
+		_, readErr := distlock.Inspect(ctx, p, r.name)
+		unreachable := func(err error) bool { return distlock.Explain(err).Class == core.Unreachable }
+		if unreachable(readErr) || unreachable(err) && driver.IsPermanent(readErr) {
 			return nil, err
 		}
 	}

@@ -90,3 +90,28 @@ func (ss *serverSet) sortedClients(t *testing.T) (clients []*goredis.Client) {
 	slices.SortFunc(clients, func(a, b *goredis.Client) int { return strings.Compare(a.Options().Addr, b.Options().Addr) })
 	return clients
 }
+
+// A writer that has queued at the second server while the first was away keeps readers out once the first is
+// back, although its turn has not come.
+func TestAWaitingWriterReturnsToTheFirstServer(t *testing.T) {
+	t.Parallel()
+	f := newServerSet(t, 3)
+	servers := f.sortedClients(t)
+	queued := func(i int) bool {
+		return servers[i].ZCard(context.Background(), f.opts.Namespace+":{a}:rw:q").Val() > 0
+	}
+	for i, c := range servers { // Readers of another process, which outlast any stall.
+		require.NoError(t, c.ZAdd(t.Context(), f.opts.Namespace+":{a}:rw", goredis.Z{Score: 1e15, Member: "r|ab|" + strconv.Itoa(i)}).Err())
+	}
+	away := f.RedisNodes[slices.IndexFunc(f.Addrs(), func(addr string) bool { return addr == servers[0].Options().Addr })]
+	require.NoError(t, away.Pause())
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	lock := f.open(t).NewRWLock("a")
+	writer.Go(func() { _, _ = lock.AcquireWrite(ctx) })
+	require.Eventually(t, func() bool { return queued(1) }, hangLimit, tick, "the writer queues at the second server")
+	require.NoError(t, away.Continue())
+	require.Eventually(t, func() bool { return queued(0) && !queued(1) }, hangLimit, tick, "the writer queues at the first server")
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -194,6 +195,9 @@ func (p *Pool) dial(delay time.Duration) (*LockSession, error) {
 	conn, err := p.Dialer.Connect(p.ctx)
 	if session.RetryLater(err) { // A server that is stopping will refuse connections before it is ready.
 		p.connected.Store(true)
+	}
+	if cause := core.Explain(err).Err; err != nil && p.Connected() && strings.Contains(cause.Error(), "server refused TLS") {
+		err = errclass.New(core.NotReady, cause, "") // pgx says the same of a server that cannot fork.
 	}
 	var s *LockSession
 	if err == nil {

@@ -181,7 +181,7 @@ func (c *Conn) checkExclusion(ctx context.Context, version string) error {
 		return Classify(ctx, err)
 	}
 	if string(row[0]) != "t" || string(row[1]) != "t" || string(row[2]) != "f" {
-		return fmt.Errorf("%w: %.40q", errNoLocks, version)
+		return detailed(errNoLocks, "%.40q", version)
 	}
 	return nil
 }
@@ -199,7 +199,7 @@ func (c *Conn) checkDedicated(ctx context.Context) error {
 		row, err := c.row(ctx, sql, 1)
 		state := SQLState(err)
 		if state == codeDuplicateStatement || state == codeNoStatement || err == nil && string(row[0]) != strconv.FormatUint(uint64(c.PID), 10) {
-			return fmt.Errorf("the pooler shares a session among its clients: %w", ErrPooler)
+			return detailed(ErrPooler, "the pooler shares a session among its clients")
 		}
 		if err != nil {
 			return Unavailable(err)
@@ -220,7 +220,7 @@ func (c *Conn) checkSharedLocks(ctx context.Context, other *Conn) error {
 		return Unavailable(err)
 	}
 	if string(row[0]) == "t" {
-		return fmt.Errorf("%s and %s: %w", c.address, other.address, ErrTwoPrimaries)
+		return detailed(ErrTwoPrimaries, "%s and %s", c.address, other.address)
 	}
 	_, err = c.row(ctx, fmt.Sprintf(probeUnlockSQL, key), 1)
 	return Unavailable(err)

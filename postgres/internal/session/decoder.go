@@ -24,7 +24,7 @@ func (d *decoder) row(st *step, row [][]byte) error {
 		return errReply
 	}
 	if uint32(pid) != d.facts.PID {
-		return fmt.Errorf("%w: the server process changed from %d to %d", ErrPooler, d.facts.PID, pid)
+		return detailed(ErrPooler, "the server process changed from %d to %d", d.facts.PID, pid)
 	}
 	if st.stmt == stmtRelock && base == replyNotHeld {
 		st.ops[0].Reply = replyNotHeld

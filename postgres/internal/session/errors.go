@@ -38,6 +38,13 @@ func sentinel(class core.ErrorClass, text, fix string, args ...any) error {
 	return errclass.New(class, errors.New(text), fix, args...)
 }
 
+// detailed returns an error that matches a sentinel, and has its class and its fix and more about the cause.
+func detailed(sentinel error, format string, args ...any) error {
+	e := core.Explain(sentinel)
+	e.Err = errclass.WithKind(fmt.Errorf("%w: %w", e.Err, fmt.Errorf(format, args...)), sentinel)
+	return &e
+}
+
 // The errors of Session.Await and Op.Wait.
 var (
 	ErrInFlight    = errors.New("the request is still in flight")

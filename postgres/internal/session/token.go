@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
 )
 
@@ -87,7 +88,7 @@ func chooseSource(ctx context.Context, c *Conn) error {
 	case !errors.Is(why, errNoSequence) && !errors.Is(why, errDenied), o.RequireToken && RetryLater(why):
 		return why
 	case o.RequireToken:
-		return fmt.Errorf("%w from %s (%w); let the owner of the schema run:\n%s", ErrNoToken, o.TokenSequence, why, TokenSQL(o.TokenSequence))
+		return errclass.New(core.Misconfigured, fmt.Errorf("%w from %s (%w)", ErrNoToken, o.TokenSequence, why), "let the owner of the schema run:\n%s", TokenSQL(o.TokenSequence))
 	case errors.Is(why, errNoSequence):
 		f.Sequence, f.Clock = quoteSequence(o.TokenSequence), true
 	}

@@ -171,7 +171,8 @@ func (e *election) isTurn() bool {
 }
 
 // awaitTurn waits until it is this acquire's turn, until the server at which it waits no
-// longer knows it, or until that server is down.
+// longer knows it, or until that server is down. An acquire that waits at a later server returns to an
+// earlier one once that votes again, because new acquires ask only the first whose turn it is.
 func (e *election) awaitTurn(ctx context.Context) error {
 	p := e.claimer.redlock.peers[e.queueServer]
 	p.provider.Listen()
@@ -179,31 +180,43 @@ func (e *election) awaitTurn(ctx context.Context) error {
 	e.hasTurn.Store(false)
 	e.awaited.Store(e.waiter)
 	defer e.awaited.Store(nil)
-	select {
-	case g := <-e.waiter.Grants:
-		e.hasTurn.Store(true)
-		if e.grantValue = max(g.Fence, 1); !g.Stale() && e.claimer.kind != script.KindGate {
-			e.claimer.redlock.engine.Observe(ctx, core.Event{
-				Type: core.EventHandedOver, Kind: e.claimer.kind, Name: e.claimer.name, Shared: e.claimer.kind == core.KindRWLock && e.claimer.mode == 'r',
-				Duration: max(0, time.Since(g.Made)),
-			})
-		}
-	case <-e.waiter.Recheck:
-		e.grantValue = 0 // The same attempt takes its old queue position again.
-		if e.shouldMove() {
-			e.abandon()
-			e.queueServer = -1
-		}
-	case <-p.wentDown():
-		e.grantValue = 0
-		if !p.canQueueWaiters() {
-			e.abandon()
-			e.queueServer = -1
-		}
-	case <-ctx.Done():
-		return ctx.Err()
+	var look <-chan time.Time
+	if e.queueServer > 0 {
+		look = time.Tick(time.Second)
 	}
-	return nil
+	for {
+		select {
+		case <-look:
+			if !e.shouldMove() {
+				continue
+			}
+			e.grantValue = 0
+			e.moveTo(e.claimer.redlock.arbiter())
+		case g := <-e.waiter.Grants:
+			e.hasTurn.Store(true)
+			if e.grantValue = max(g.Fence, 1); !g.Stale() && e.claimer.kind != script.KindGate {
+				e.claimer.redlock.engine.Observe(ctx, core.Event{
+					Type: core.EventHandedOver, Kind: e.claimer.kind, Name: e.claimer.name, Shared: e.claimer.kind == core.KindRWLock && e.claimer.mode == 'r',
+					Duration: max(0, time.Since(g.Made)),
+				})
+			}
+		case <-e.waiter.Recheck:
+			e.grantValue = 0 // The same attempt takes its old queue position again.
+			if e.shouldMove() {
+				e.abandon()
+				e.queueServer = -1
+			}
+		case <-p.wentDown():
+			e.grantValue = 0
+			if !p.canQueueWaiters() {
+				e.abandon()
+				e.queueServer = -1
+			}
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		return nil
+	}
 }
 
 // newBallot begins a round.

@@ -139,7 +139,7 @@ func errorText(err error) string {
 	if strings.Contains(distlock.Explain(err).Fix, "\n") {
 		return PrintableLines(err.Error(), "")
 	}
-	return Printable(strings.ReplaceAll(err.Error(), "\n", "; "))
+	return Printable(strings.NewReplacer("\n\t", "; ", "\n", "; ").Replace(err.Error()))
 }
 
 // Warn prints an error that does not change the outcome.
