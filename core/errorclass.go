@@ -55,6 +55,7 @@ func (e *BackendError) Is(target error) bool {
 
 // Explain returns the class, the cause and the fix of an error of any backend. The class is "" if err is
 // not about the backend or its settings, as for a lock that is held elsewhere or a provider that is closed.
+// Every error that matches [ErrInvalid], also for a name, is [Misconfigured].
 func Explain(err error) BackendError {
 	e := BackendError{Err: err}
 	if found, ok := errors.AsType[*BackendError](err); ok {

@@ -70,7 +70,7 @@ func TestPostgres(t *testing.T) {
 		for mode, allowed := range map[string]bool{"transaction": false, "session": true} {
 			pooler := testenv.NewPgBouncer(t, testenv.PgBouncerConfig{Upstream: server, Mode: mode})
 			address := strings.Replace(server.URL(), server.Addr(), pooler.Addr(), 1)
-			doctor(t, address, 69).unusable(t, "add allow_pooler=true")
+			doctor(t, address, 69).unusable(t, "(allow_pooler in a URL) to true")
 			doctor(t, with(address, "mode=table"), 0).healthy(t, "sqldb")
 			if allowed {
 				doctor(t, with(address, "allow_pooler=true"), 0).healthy(t, "postgres")

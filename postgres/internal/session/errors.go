@@ -17,7 +17,7 @@ import (
 // The causes that this backend adds to core's; package postgres documents them.
 var (
 	ErrPooler = sentinel(core.Unsupported, "a connection pooler is between this process and the server, so a session lock would not be this process's own",
-		"connect to the server directly; or, if the pooler pools sessions, set %v; or keep the locks in a table, "+
+		"connect to the server directly; or, if the pooler pools sessions, set %v to true; or keep the locks in a table, "+
 			"by mode=table in the URL of all processes that share them, or by package sqldb; or use AcquireTx", core.Option("AllowPooler"))
 	ErrStandby = sentinel(core.Unreachable, "the server is a standby, whose locks exclude nobody on the primary",
 		"name all hosts and add target_session_attrs=primary to the connection string")
