@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/otel
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261226184118-0f1528583fe3
+	github.com/distlock/distlock-go/core v0.0.0-20261226185910-efc7b5ea10f0
 	go.opentelemetry.io/otel v1.47.0
 	go.opentelemetry.io/otel/metric v1.47.0
 	go.opentelemetry.io/otel/sdk v1.47.0
