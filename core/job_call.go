@@ -209,7 +209,7 @@ func (c *jobCall) takeSeat(ctx context.Context, seats string) (err error) {
 	}
 	for i := range c.job.opts.Standbys {
 		if c.seat, err = c.job.store.numbered(seats, i).TryAcquire(asWait(ctx)); !errors.Is(err, ErrNotAcquired) || ctx.Err() != nil {
-			return nil
+			return nil //nolint:nilerr // The call meets a failure itself; see above.
 		}
 	}
 	return &StandbyError{Slot: c.origin}
@@ -245,7 +245,7 @@ func (c *jobCall) readDone(ctx context.Context) (time.Time, error) {
 	case !j.calendar.inFuture(done):
 		return done, j.failed(&DoneError{done})
 	case r.Slot.Equal(done) && j.calendar.compare(r, c.plan) != nil:
-		return time.Time{}, nil
+		return time.Time{}, nil //nolint:nilerr // Another schedule is no failure here; the attempt reports it.
 	}
 	return done, j.failed(fmt.Errorf("%w, %s: check the clocks of all hosts, then reset the job", ErrFutureSlot, done.Format(time.RFC3339)))
 }

@@ -45,6 +45,7 @@ type (
 	//	OverTime        bool
 	//	ScheduleUnknown bool
 	//	TwoSchedules    bool
+	//	Failures        int
 	//	RefusedAt       time.Time
 	//	Healthy() bool
 	//	Problem() string

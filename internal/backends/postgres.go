@@ -86,7 +86,7 @@ func startPostgres(ctx context.Context, d *Deployment, c Config) error {
 // restrictPostgres applies the rules of c to all users but postgres, as whom testenv connects.
 func restrictPostgres(d *Deployment, c Config, config *testenv.PostgresConfig) error {
 	d.User, d.Password = User, Password
-	rule := "host all all 127.0.0.1/32 scram-sha-256"
+	rule := "host all all 127.0.0.1/32 scram-sha-256" //nolint:dupword // A line of pg_hba.conf.
 	if c.TLS {
 		certs, _, err := d.certify()
 		if err != nil {
@@ -94,7 +94,7 @@ func restrictPostgres(d *Deployment, c Config, config *testenv.PostgresConfig) e
 		}
 		config.TLS = &testenv.PostgresTLS{Certificate: certs.ServerCert, Key: certs.ServerKey}
 		config.Settings["ssl_ca_file"] = d.CA
-		rule = "hostssl all all 127.0.0.1/32 scram-sha-256"
+		rule = "hostssl all all 127.0.0.1/32 scram-sha-256" //nolint:dupword // A line of pg_hba.conf.
 	}
 	if c.Certificates {
 		rule += " clientcert=verify-ca"
