@@ -199,7 +199,7 @@ func (a *actor) acquired(n int, h core.Handle, err error) {
 		a.checkSupported(err, "an acquire")
 		return
 	}
-	a.watch(h)
+	a.watch(n, h)
 	if d := between(a.r, 3*defaultLease/4, 3*a.longestLease()/2); a.r.Float64() < a.cutOffs && a.n.faultState.faults.Load() > a.faults && !a.healed.Load() {
 		a.n.cutOff(true)
 		a.offline = time.Now().Add(d)
@@ -227,14 +227,13 @@ func (a *actor) checkPrompt(ctx context.Context, cleanup time.Duration, what str
 	}
 }
 
-// watch records a loss at the instant at which it is reported.
-func (a *actor) watch(h core.Handle) {
+// watch records the loss of the hold of the acquire with the number n, at the instant at which it is reported.
+func (a *actor) watch(n int, h core.Handle) {
 	a.watchers.Go(func() {
 		<-h.Done()
-		if !errors.Is(h.Err(), core.ErrLost) {
-			return
+		if errors.Is(h.Err(), core.ErrLost) {
+			a.log.lost(a.id, n)
 		}
-		a.log.note(history.Op{Actor: a.id, Action: history.Lost})
 	})
 }
 

@@ -37,6 +37,20 @@ func (l *opLog) after(d time.Duration) int64 { return int64(time.Since(l.began) 
 // note records an operation that takes no time and has no known outcome.
 func (l *opLog) note(op history.Op) { l.end(l.begin(op), func(*history.Op) {}) }
 
+// lost records the loss of the hold of the acquire with the number n. If the actor has begun another
+// acquire, it has recorded the end of that hold itself, and a note would be taken for the end of the next hold.
+func (l *opLog) lost(actor uint64, n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	next := func(op history.Op) bool { return op.Actor == actor && op.Action.Acquires() }
+	if l.dead[nodeOf(actor)] || slices.ContainsFunc(l.ops[n+1:], next) {
+		return
+	}
+	l.ops = append(l.ops, history.Op{Actor: actor, Action: history.Lost, Call: l.tick(), Return: l.tick()})
+	delete(l.holds, actor)
+	l.since = time.Now()
+}
+
 // exported reports whether the hold with that token was exported.
 func (l *opLog) exported(token uint64) bool { return l.succeeded(history.Export, token) }
 

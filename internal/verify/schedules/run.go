@@ -71,16 +71,13 @@ func (s Schedule) Run() error {
 }
 
 // open adds a node, with its actors if it has any.
-func (sim *simulation) open(actorCount bool) error {
-	sim.mu.Lock()
-	id := len(sim.nodes) + 1
+func (sim *simulation) open(withActors bool) error {
+	id := len(sim.nodes) + 1 // Only the simulation's main goroutine adds nodes.
 	n := &node{id: id, log: &sim.log, link: &link{Schedule: sim.Schedule, plan: sim.plan, node: uint64(id), healed: &sim.healed, down: &sim.down, faultState: new(faultState), inFlight: &sim.inFlight}}
 	if sim.healthyHalf && id%2 == 0 {
 		n.faultRate = 0
 	}
 	n.ctx, n.crash = context.WithCancel(context.Background())
-	sim.nodes = append(sim.nodes, n)
-	sim.mu.Unlock()
 	var err error
 	switch {
 	case sim.server != nil:
@@ -92,7 +89,11 @@ func (sim *simulation) open(actorCount bool) error {
 	default:
 		err = n.openEngine(sim.store)
 	}
-	if err != nil || !actorCount {
+	// Opening may take time, and no importer may use the node before.
+	sim.mu.Lock()
+	sim.nodes = append(sim.nodes, n)
+	sim.mu.Unlock()
+	if err != nil || !withActors {
 		return err
 	}
 	for range sim.plan.actors {
