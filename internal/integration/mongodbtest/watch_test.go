@@ -19,20 +19,6 @@ import (
 
 func TestOneChangeStreamWakesAllWaiters(t *testing.T) {
 	t.Parallel()
-	// A stall of the machine makes the provider reopen its stream.
-	want := streamCommands{reads: 0, streamsOpened: 0}
-	got := handOverByStream(t)
-	for retries := 5; got != want && retries > 0; retries-- {
-		got = handOverByStream(t)
-	}
-	require.Equal(t, want, got)
-}
-
-// streamCommands counts what a process with several waiters sends from the first release until it is
-// closed. The events of the one stream carry the grants.
-type streamCommands struct{ reads, streamsOpened int }
-
-func handOverByStream(t *testing.T) streamCommands {
 	opts := mongodb.Options{Collection: newCollection(), Lease: longLease, Poll: longLease}
 	a, b := newProcess(t, byURL(sharedURL(t)), opts), newProcess(t, byURL(sharedURL(t)), opts)
 	names := []string{"x", "ü\x00", "$z"}
@@ -42,14 +28,19 @@ func handOverByStream(t *testing.T) streamCommands {
 		holds, waiters = append(holds, acquire(t, a, name)), append(waiters, queue(t, b, name))
 	}
 	b.awaitIdleStream(t)
-	before := streamCommands{len(b.sent("findAndModify")), len(b.sent("aggregate"))}
+	reads, streams := len(b.sent("findAndModify")), len(b.sent("aggregate"))
 	for i, h := range holds {
 		require.NoError(t, h.Release(t.Context()))
 		require.Greater(t, waiters[i]().Token(), h.Token())
 	}
-	reads := len(b.sent("findAndModify")) - before.reads
+	reads = len(b.sent("findAndModify")) - reads
 	require.NoError(t, b.Close())
-	return streamCommands{reads, len(b.sent("aggregate")) - before.streamsOpened}
+
+	// The events carry the grants. Only a stream that times out, as in a stall of the machine, is opened
+	// again. The provider reports that, and each waiter reads after the failure and after the new start.
+	failures := len(b.observed(core.EventDegraded))
+	require.LessOrEqual(t, len(b.sent("aggregate"))-streams, failures*len(names), "new streams")
+	require.LessOrEqual(t, reads, 3*failures*len(names), "reads")
 }
 
 // A stream ends soon after its last waiter, and with its provider.
