@@ -67,8 +67,8 @@
 // A Lock is a plain string key, namespace:{name}, as SET NX PX creates it. A program that
 // locks this key with SET NX PX and the holders of the Lock exclude each other, but that
 // program does not queue. All keys of a lock have the same hash tag. The keys of an unused
-// lock expire: its fencing token after Options.TokenRetention, when the other keys are
-// already gone, and its value, if it has one, 400 days after it was written.
+// lock expire: its fencing token and its list of imported holds after Options.TokenRetention,
+// when the other keys are already gone, and its value, if it has one, 400 days after it was written.
 //
 // With Options.RawNames the key of a Lock is its name, as in redsync and redislock.
 //

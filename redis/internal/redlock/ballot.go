@@ -270,7 +270,7 @@ func (b *ballot) handleReply(i int, call *wire.Call) {
 	p := b.l.peers[i]
 	p.recordResult(call)
 	if call.Repeated {
-		b.update(i, func(v *ballotVote) { v.maybeGranted = true })
+		b.update(i, func(v *ballotVote) { v.maybeGranted, v.repeated = true, true })
 	}
 	if call.Err != nil {
 		b.handleFailure(i, call, p.redlock.explain.Diagnose(call.Err))
@@ -373,6 +373,9 @@ func (b *ballot) handleRefusal(i int, reply server.AcquireReply) {
 	}
 	b.update(i, func(v *ballotVote) {
 		v.state, v.reply, v.slot, v.slow, v.maybeGranted = refused, reply, reply.Slot, false, false
+		if v.repeated { // The refusal does not end a request that is still in flight.
+			b.cancelUnlessWaiterAttempt(i)
+		}
 		if b.hold != nil {
 			b.retryRefusers()
 		}

@@ -36,6 +36,7 @@ type ballotVote struct {
 	skipped         bool        // it was not asked, because it was down
 	wasDown         bool        // it has failed because it was down
 	maybeGranted    bool        // it was granted, or may have been by a request whose reply was lost
+	repeated        bool        // a request whose connection has failed may still arrive
 	slow            bool        // it counts as failed because there is no reply yet
 	cancel          cancelState // of the attempt
 }

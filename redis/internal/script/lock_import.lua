@@ -1,8 +1,8 @@
 -- Puts one token in the place of another that holds the lock, as a new hold. One attempt,
 -- whatever its number of deliveries. Each delivery starts the lease again, because the
 -- client counts it from the request that got the reply.
--- A late copy of the exported hold's acquire can make its token the holder again, until that
--- attempt is cancelled. So the last few imported tokens are remembered, and refused.
+-- A late copy of the exported hold's acquire can make its token the holder again, for a lease.
+-- So the last ten imported tokens are remembered, and refused.
 -- KEYS   1 state  2 queue  3 fence  4 waiters  5 imported tokens, each followed by a space
 -- ARGV   1 token  2 last server time, in ms, at which to execute this
 --        3 and 4 as in lock_acquire, not used  5 the token that holds the lock

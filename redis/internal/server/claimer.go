@@ -115,6 +115,7 @@ func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	if reply.Status == ReplyGranted {
 		return c.holdFromReply(&a, reply)
 	}
+	c.p.strays.attemptEnds(c, a.Token)
 	return nil, c.HeldError(ctx, reply)
 }
 
@@ -219,7 +220,7 @@ func (c *Claimer) cancelInBackground(a Attempt, call *wire.Call, queued bool) {
 		if err := c.CancelAttempt(ctx, a); err != nil || refused || call.Err == nil {
 			return err
 		}
-		left := time.Until(call.Sent.Add(c.p.opts.Timeout + 50*time.Millisecond))
+		left := time.Until(call.Sent.Add(c.p.opts.Timeout + limitMargin))
 		if err := driver.Sleep(ctx, left); err != nil {
 			return err
 		}
@@ -229,6 +230,12 @@ func (c *Claimer) cancelInBackground(a Attempt, call *wire.Call, queued bool) {
 
 // CancelAttempt cancels an attempt at the server.
 func (c *Claimer) CancelAttempt(ctx context.Context, a Attempt) error {
+	c.p.strays.attemptEnds(c, a.Token)
+	return c.sendCancel(ctx, a)
+}
+
+// sendCancel is CancelAttempt for an attempt whose owner has ended it already.
+func (c *Claimer) sendCancel(ctx context.Context, a Attempt) error {
 	args := []any{a.Token, a.Record}
 	if c.ScriptSet == c.p.shared {
 		args = append(args, string(c.mode))

@@ -93,6 +93,7 @@ func (h *Hold) markLost(cause error) {
 // be released any more, so nobody should go on trying.
 func (h *Hold) Release(ctx context.Context) error {
 	p := h.c.p
+	p.strays.attemptEnds(h.c, h.Part.Token)
 	call := h.releaseCall()
 	err := p.Servers.Call(ctx, call)
 	p.holds.remove(h)

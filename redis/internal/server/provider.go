@@ -84,13 +84,14 @@ type Provider struct {
 	seq         atomic.Uint64
 	renewSingly atomic.Bool // each renewal needs a script of its own
 	holds       holdRegistry
+	strays      strayRequests
 	queues      waitQueues
 	subscriber  subscriber
 	owners      ownerDirectory
 	settings    settingsCache
 
 	// background counts the work that is neither a call nor a hold of the engine: polls, and
-	// cancellations of grants that nobody waits for.
+	// cancellations of grants that nobody waits for and of stray requests.
 	background driver.Tasks
 }
 
@@ -122,11 +123,12 @@ func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
 	if p.Servers, err = wire.NewDeployment(client, wire.Config{
 		Timeout: cfg.Timeout, ReleaseTimeout: cfg.ReleaseTimeout,
 		Replicas: cfg.ReplicaAcks, ReplicaTimeout: cfg.ReplicaTimeout,
-		Merger: script.Merger{Script: p.lock.Merged}, Adapter: &p.settings,
+		Merger: script.Merger{Script: p.lock.Merged}, Adapter: &p.settings, Stray: p.strays.add,
 	}); err != nil {
 		return nil, err
 	}
 	p.holds.holds, p.holds.exported = make(map[uint64]*Hold), make(map[uint64]bool)
+	p.strays.p, p.strays.attempts = p, make(map[string]*strayAttempt)
 	p.settings.p, p.settings.servers = p, make(map[any]*serverSettings)
 	p.settings.noteLease(cfg.Lease)
 	p.queues = waitQueues{p: p, waiters: make(map[uint64]*Waiter), byState: make(map[string]*waitQueue)}

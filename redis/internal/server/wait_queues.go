@@ -181,7 +181,7 @@ func (wq *waitQueues) cancelOrphanGrant(seq uint64, state string) {
 		wq.p.background.Go(func() {
 			ctx, cancel := context.WithTimeout(wq.p.engine.Context(), wq.p.opts.Timeout)
 			defer cancel()
-			_ = c.CancelAttempt(ctx, a)
+			_ = c.sendCancel(ctx, a)
 		})
 	}
 }

@@ -28,8 +28,9 @@ const maxRetries = 3
 // A retry is safe: an acquire is still the same attempt, and a release that finds no hold is
 // marked as repeated. A request that timed out may still be in flight, and arrive after the retry
 // was granted and released. So an acquire carries the time at which its request times out, and
-// the server refuses it after that. Calls with AtMostOnce are not retried if they may have been
-// executed; a PING ahead of them finds a live connection instead.
+// the server refuses it after that. An acquire that is retried before that time is reported to
+// Config.Stray. Calls with AtMostOnce are not retried if they may have been executed; a PING ahead
+// of them finds a live connection instead.
 type exchange struct {
 	n     *node
 	batch []*Call // the original calls, before merging
@@ -134,6 +135,7 @@ func (e *exchange) advance() {
 		case e.retries != 0 && now.Before(e.end) && e.n.retriable(c, timedOut):
 			if MaybeExecuted(c.Err) {
 				c.markRepeated()
+				e.reportStray(c, now)
 			}
 			next, retry = append(next, c), true
 		default:
@@ -151,6 +153,19 @@ func (e *exchange) advance() {
 	}
 	e.retries, e.timeout = e.retries-1, 0
 	e.n.discardIdle(timedOut || errors.Is(next[0].Err, os.ErrDeadlineExceeded), e.end)
+}
+
+// reportStray passes a call, or each of its parts, to Config.Stray if the server may still accept its last request.
+func (e *exchange) reportStray(c *Call, now time.Time) {
+	if e.n.Stray == nil || c.UntilArg == 0 || !now.Before(e.limit) {
+		return
+	}
+	if c.Parts == nil {
+		e.n.Stray(c, e.limit)
+	}
+	for _, part := range c.Parts {
+		e.reportStray(part, now)
+	}
 }
 
 // complete handles the final result of a call, and returns the calls to send because of it.

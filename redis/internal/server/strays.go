@@ -1,0 +1,87 @@
+package server
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/redis/internal/script"
+	"github.com/distlock/distlock-go/redis/internal/wire"
+)
+
+// strayRequests knows the attempts that have a stray request: one whose connection has failed, and which was
+// retried at once. A proxy may still deliver that request, and the server accepts it until its time limit. If the
+// attempt has ended by then, the request takes the object for nobody, and blocks others for a lease.
+//
+// So an attempt that ends before the limit is cancelled again after the limit. An attempt that ends later needs
+// nothing, because its release or cancellation is sent after the server's last chance to accept the request. An
+// attempt that has ended never becomes a hold, so the second cancellation ends nobody's hold. If that cancellation
+// fails, or the process dies or closes the provider first, the lease expires as after a crash.
+type strayRequests struct {
+	p     *Provider
+	count atomic.Int64 // of requests, so that a release usually needs no mutex
+
+	mu       sync.Mutex
+	attempts map[string]*strayAttempt // by token
+}
+
+type strayAttempt struct {
+	requests int      // that the server may still accept
+	ended    *Claimer // of the attempt, once it has ended
+}
+
+// limitMargin is added to the time limit of a request, for the error of the server's estimated time.
+const limitMargin = 50 * time.Millisecond
+
+// add records a stray request of an acquire. It is called before the retry is sent.
+func (s *strayRequests) add(call *wire.Call, limit time.Time) {
+	args := call.Args
+	if call.Part != nil {
+		args = call.Part.Args(nil)
+	}
+	a := Attempt{Part: script.Part{Token: args[0].(string), Record: args[3].(string)}}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	stray := s.attempts[a.Token]
+	if stray == nil {
+		stray = new(strayAttempt)
+		s.attempts[a.Token] = stray
+	}
+	stray.requests++
+	s.count.Add(1)
+	s.p.background.Go(func() {
+		open := s.p.engine.Context()
+		err := driver.Sleep(open, time.Until(limit)+limitMargin)
+		if c := s.remove(a.Token); c != nil && err == nil {
+			ctx, cancel := context.WithTimeout(open, s.p.opts.Timeout)
+			defer cancel()
+			_ = c.sendCancel(ctx, a)
+		}
+	})
+}
+
+// remove forgets one request of an attempt. It returns the attempt's claimer if the attempt has ended.
+func (s *strayRequests) remove(token string) *Claimer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.count.Add(-1)
+	stray := s.attempts[token]
+	if stray.requests--; stray.requests == 0 {
+		delete(s.attempts, token)
+	}
+	return stray.ended
+}
+
+// attemptEnds must be called before the release or cancellation of an attempt is sent, or after its final refusal.
+func (s *strayRequests) attemptEnds(c *Claimer, token string) {
+	if s.count.Load() == 0 {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if stray := s.attempts[token]; stray != nil {
+		stray.ended = c
+	}
+}
