@@ -107,7 +107,7 @@ import (
 // processes disagree about which server has the queue, they lose time and order, but nothing
 // else. They lose order only between processes: within one process, a lock that any waiter
 // wins goes to the waiter that came first. A server that does not reply in time is skipped
-// until a probe reaches it again, so nobody waits for that server, unless there is no
+// until a probe reaches it again, so no acquire waits for that server, unless there is no
 // majority without it: then its waiters keep their places in the queue. Each renewal also
 // requests the votes that a hold lacks. A waiter that has such a vote yields it to the hold
 // within an eighth of a lease, and keeps its place.

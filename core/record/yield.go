@@ -14,7 +14,8 @@ import (
 // may not be enough if many processes are busy, because they do not pause at the same time.
 //
 // A pause only delays changes, so it cannot affect exclusion. The holder may be dead, so each of its leases
-// causes one pause at most, and no caller misses its deadline for it.
+// causes one pause at most. The pause ends for a caller whose deadline would leave it less than maxYield afterwards.
+// So callers with short timeouts prevent the pause, and on a very slow store a caller can miss its deadline.
 
 const (
 	swapsBeforeYield = 8                      // that a process makes without a break while a lease is overdue

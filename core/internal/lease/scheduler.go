@@ -244,7 +244,8 @@ func (s *Scheduler) collect() (lost []*Entry, due []*batch) {
 }
 
 // joinsEarly reports whether a lease that is not yet due joins a small batch that is about to be sent, which it
-// does up to a tenth of its duration early. An early renewal is always safe.
+// does up to a tenth of its duration early. An early renewal cannot affect exclusion. But a slow store
+// that renews one lease after the other takes longer for a larger batch, and then loses a few more holds.
 //
 // Otherwise leases that began at different times would keep a slow server busy with one small batch after
 // the other. On a store with compare-and-swap, other processes could then never renew their holds on that record.
