@@ -108,7 +108,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 	"syscall"
 
 	"github.com/redis/go-redis/v9/logging"
@@ -134,8 +133,7 @@ func main() {
 	text := output.Message(err)
 	aboutBackend := !errors.Is(err, distlock.ErrInvalid) || errors.Is(err, distlock.ErrUnavailable)
 	if e, ok := errors.AsType[*distlock.Error](err); ok && e.Op != "open" && aboutBackend { // Errors of Open have the URL.
-		end := strings.IndexByte(text+"\n", '\n') // of the first line
-		text = text[:end] + " (backend " + backend.Name(root.Flag("backend").Value.String()) + ")" + text[end:]
+		text = output.WithBackend(text, backend.Name(root.Flag("backend").Value.String()))
 	}
 	if e, ok := errors.AsType[*exit.Error](err); !ok || e.Err != nil {
 		fmt.Fprintln(os.Stderr, text)

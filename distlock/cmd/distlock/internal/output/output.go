@@ -159,3 +159,13 @@ func WithoutOp(err error) error {
 	}
 	return err
 }
+
+// WithBackend names the backend at the end of the first line of a message. If that line introduces
+// the others, such as a manifest to apply, the backend gets a line before it.
+func WithBackend(message, backend string) string {
+	first, _, _ := strings.Cut(message, "\n")
+	if strings.HasSuffix(first, ":") {
+		return "distlock: using the backend " + backend + "\n" + message
+	}
+	return first + " (backend " + backend + ")" + message[len(first):]
+}

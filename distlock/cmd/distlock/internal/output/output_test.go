@@ -141,3 +141,15 @@ func TestResultOfARunningJob(t *testing.T) {
 		}
 	}
 }
+
+func TestWithBackend(t *testing.T) {
+	for message, want := range map[string]string{
+		"denied":             "denied (backend b)",
+		"denied\nand more":   "denied (backend b)\nand more",
+		"apply:\nkind: Role": "distlock: using the backend b\napply:\nkind: Role",
+	} {
+		if got := WithBackend(message, "b"); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
