@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/etcd
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261227003212-1126320a507b
+	github.com/distlock/distlock-go/core v0.0.0-20261227044722-03612bea852f
 	go.etcd.io/etcd/api/v3 v3.7.4
 	go.etcd.io/etcd/client/v3 v3.7.4
 	go.uber.org/zap v1.27.1

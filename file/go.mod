@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261227003212-1126320a507b
+	github.com/distlock/distlock-go/core v0.0.0-20261227044722-03612bea852f
 	golang.org/x/sys v0.49.0
 )

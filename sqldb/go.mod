@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261227003212-1126320a507b
+require github.com/distlock/distlock-go/core v0.0.0-20261227044722-03612bea852f

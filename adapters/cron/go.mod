@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261227003212-1126320a507b
+	github.com/distlock/distlock-go/core v0.0.0-20261227044722-03612bea852f
 	github.com/robfig/cron/v3 v3.0.1
 )
