@@ -45,7 +45,8 @@ func (r rowLocking) Change(ctx context.Context, key string, f func(record.Record
 	return r.Memory.Swap(ctx, key, old, next)
 }
 
-// A client that is 80 ms away gets its turn among ten that are near.
+// A client that is 80 ms away gets its turn among ten that are near. Five lost swaps, their reads and one
+// transaction take 1.8 s on average. The random delays of the network can add half a second.
 func TestFarClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, lock := new(recordtest.Memory), make(chan struct{}, 1)
@@ -65,13 +66,15 @@ func TestFarClient(t *testing.T) {
 			})
 		}
 		far := at(80 * time.Millisecond)
+		var total, longest time.Duration
 		for range 10 {
 			start := time.Now()
 			h := acquire(t, far.NewLock("a"))
-			if took := time.Since(start); took > 2*time.Second {
-				t.Errorf("the distant client waited for %v", took)
-			}
+			total, longest = total+time.Since(start), max(longest, time.Since(start))
 			release(t, h)
+		}
+		if total/10 > 2*time.Second || longest > 2500*time.Millisecond {
+			t.Errorf("the distant client waited for %v on average, and for %v at most", total/10, longest)
 		}
 		stop.Store(true)
 		all.Wait()
