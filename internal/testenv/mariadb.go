@@ -90,6 +90,7 @@ func (m *MariaDB) prepare(ctx context.Context, loc location, cfg MariaDBConfig) 
 			return append([]string{
 				"--no-defaults", "--datadir=" + filepath.Join(dir, "data"), "--init-file=" + filepath.Join(dir, "init.sql"),
 				"--socket=" + filepath.Join(dir, "socket"), "--pid-file=" + filepath.Join(dir, "pid"),
+				"--tmpdir=" + dir, // A server that starts deletes all temporary tables in that directory, also those of others.
 			}, mariadbFlags(settings)...)
 		},
 	}, loc)
@@ -108,16 +109,16 @@ GRANT ALL ON *.* TO root@'127.0.0.1' WITH GRANT OPTION;
 
 // installMariaDB makes the data directory.
 func installMariaDB(ctx context.Context, l *processLauncher, loc location, settings map[string]string) error {
-	data := "--datadir=" + filepath.Join(l.workDir, "data")
+	data, tmp := "--datadir="+filepath.Join(l.workDir, "data"), "--tmpdir="+l.workDir
 	if loc.server == "mysqld" {
-		return l.run(ctx, loc.server, "--no-defaults", "--initialize-insecure", data,
+		return l.run(ctx, loc.server, "--no-defaults", "--initialize-insecure", data, tmp,
 			"--innodb_buffer_pool_size=32M", "--loose-innodb_redo_log_capacity=16M", "--secure-file-priv=NULL")
 	}
 	install, err := findMariaDBTool(loc.dir, "mariadb-install-db")
 	if err != nil {
 		return err
 	}
-	return runToCompletion(l.command(ctx, install, "--no-defaults", data, "--auth-root-authentication-method=normal",
+	return runToCompletion(l.command(ctx, install, "--no-defaults", data, tmp, "--auth-root-authentication-method=normal",
 		"--skip-name-resolve", "--innodb-log-file-size="+settings["innodb_log_file_size"]))
 }
 
