@@ -82,26 +82,38 @@ type simulation struct {
 
 func simulate(t *testing.T) *simulation {
 	t.Helper()
-	s := &simulation{waiting: make(chan struct{}, 100)}
+	s := simulateServers(t, 3)
 	for range 3 {
+		s.providers = append(s.providers, s.open(t, 0, 1, 2))
+	}
+	return s
+}
+
+// simulateServers returns a simulation with n servers and no process.
+func simulateServers(t *testing.T, n int) *simulation {
+	s := &simulation{waiting: make(chan struct{}, 100)}
+	for range n {
 		server := &stallingServer{Server: simredis.New(time.Now)}
 		t.Cleanup(server.underWay.Wait)
 		s.servers = append(s.servers, server)
 	}
-	for range 3 {
-		var clients []goredis.UniversalClient
-		for i, server := range s.servers {
-			c := server.Client(fmt.Sprint("simulated:", i+1), server)
-			t.Cleanup(func() { _ = c.Close() })
-			clients, s.clients = append(clients, c), append(s.clients, c)
-		}
-		p, err := redis.NewRedLock(clients, &redis.Options{Observer: s})
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = p.Close() })
-		require.NoError(t, p.Bootstrap(t.Context()))
-		s.providers = append(s.providers, p)
-	}
 	return s
+}
+
+// open returns a provider that uses the servers with these indexes.
+func (s *simulation) open(t *testing.T, servers ...int) *redis.RedLock {
+	t.Helper()
+	var clients []goredis.UniversalClient
+	for _, i := range servers {
+		c := s.servers[i].Client(fmt.Sprint("simulated:", i+1), s.servers[i])
+		t.Cleanup(func() { _ = c.Close() })
+		clients, s.clients = append(clients, c), append(s.clients, c)
+	}
+	p, err := redis.NewRedLock(clients, &redis.Options{Observer: s})
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = p.Close() })
+	require.NoError(t, p.Bootstrap(t.Context()))
+	return p
 }
 
 func (s *simulation) Observe(_ context.Context, ev core.Event) {

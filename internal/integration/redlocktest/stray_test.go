@@ -21,15 +21,7 @@ func TestARequestThatArrivesAfterItsRetry(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := simulate(t)
 			own, other := s.providers[0].NewLock("a"), s.providers[1].NewLock("a")
-			try := func(l core.Lock) error {
-				h, err := l.TryAcquire(t.Context())
-				if err == nil {
-					err = h.Release(t.Context())
-				}
-				time.Sleep(20 * time.Millisecond) // for the requests in the background
-				return err
-			}
-			require.NoError(t, try(own)) // The servers load the scripts.
+			require.NoError(t, tryAndRelease(t, own)) // The servers load the scripts.
 			held, err := other.TryAcquire(t.Context())
 			require.NoError(t, err)
 			if !refused {
@@ -37,20 +29,80 @@ func TestARequestThatArrivesAfterItsRetry(t *testing.T) {
 			}
 			time.Sleep(20 * time.Millisecond)
 
-			var arrive func()
-			reset := func(do func()) error {
-				arrive = do
-				s.servers[0].intercept.Store(nil)
-				return io.EOF
-			}
-			s.servers[0].intercept.Store(&reset)
-			require.Equal(t, refused, try(own) != nil)
+			arrive := s.servers[0].resetNext()
+			require.Equal(t, refused, tryAndRelease(t, own) != nil)
 			require.NoError(t, held.Release(t.Context()))
 			time.Sleep(20 * time.Millisecond)
 			arrive()
-			require.ErrorIs(t, try(other), core.ErrNotAcquired, "the late request was not executed")
+			require.ErrorIs(t, tryAndRelease(t, other), core.ErrNotAcquired, "the late request was not executed")
 			time.Sleep(2100 * time.Millisecond) // the request's time limit, with the margin
-			require.NoError(t, try(other))
+			require.NoError(t, tryAndRelease(t, other))
 		})
 	}
+}
+
+// A server that refuses the retry of a request is asked again like any other, because the last holder's release may
+// be on its way.
+func TestAServerThatRefusesARetryIsAskedAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := simulateServers(t, 4)
+		own, other := s.open(t, 0, 1, 2).NewLock("a"), s.open(t, 3, 1, 2).NewLock("a")
+		require.NoError(t, tryAndRelease(t, own)) // The servers load the scripts.
+		held, err := other.TryAcquire(t.Context())
+		require.NoError(t, err)
+		time.Sleep(20 * time.Millisecond)
+		s.servers[1].resetNext()
+		s.servers[2].resetNext()
+		time.AfterFunc(30*time.Millisecond, func() { _ = held.Release(t.Context()) })
+		require.NoError(t, tryAndRelease(t, own))
+	})
+}
+
+// A vote for a permit joins the hold late, while another server still refuses and is asked again. The late vote must stay.
+func TestALateVoteForAPermitIsKept(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const limit, refuser, late = 8, 3, 4
+		s := simulateServers(t, 7)
+		own, other := s.open(t, 0, 1, 2, refuser, late).NewSemaphore("a", limit), s.open(t, refuser, 5, 6).NewSemaphore("a", limit)
+		require.NoError(t, tryAndRelease(t, own)) // The servers load the scripts.
+		for range limit {
+			_, err := other.TryAcquire(t.Context())
+			require.NoError(t, err)
+			time.Sleep(20 * time.Millisecond)
+		}
+		for range 5 { // The slot is random, and the fault showed in every slot but the first.
+			s.servers[late].stall(25 * time.Millisecond)
+			h, err := own.TryAcquire(t.Context())
+			require.NoError(t, err)
+			time.Sleep(500 * time.Millisecond)
+			_, votes := s.servers[late].Members("distlock:{a}:sem")
+			require.Len(t, votes, 1)
+			require.NoError(t, h.Release(t.Context()))
+			time.Sleep(20 * time.Millisecond)
+		}
+	})
+}
+
+// tryAndRelease returns the error of a TryAcquire or of its release, when their requests in the background have ended.
+func tryAndRelease(t *testing.T, l core.Lock) error {
+	h, err := l.TryAcquire(t.Context())
+	if err == nil {
+		err = h.Release(t.Context())
+	}
+	time.Sleep(20 * time.Millisecond)
+	return err
+}
+
+// resetNext fails the next request with its connection. The function that it returns delivers that request.
+func (s *stallingServer) resetNext() (deliver func()) {
+	var request func()
+	reset := func(do func()) error {
+		request = do
+		s.intercept.Store(nil)
+		return io.EOF
+	}
+	s.intercept.Store(&reset)
+	return func() { request() }
 }

@@ -353,7 +353,7 @@ func (b *ballot) handleGrant(i int, call *wire.Call, reply server.AcquireReply) 
 		}
 		return
 	}
-	v.state, v.slow = granted, false
+	v.state, v.slot, v.slow = granted, reply.Slot, false // With the slot, askRefusers leaves the vote alone.
 	if b.hold != nil && !b.isWaiterAttempt(i) && (!b.slotted || reply.Slot == b.slot) && b.hold.addVote(i, e.newVote(i, v.attempt, reply, call.Sent)) {
 		return
 	}
@@ -373,11 +373,10 @@ func (b *ballot) handleRefusal(i int, reply server.AcquireReply) {
 	}
 	b.update(i, func(v *ballotVote) {
 		v.state, v.reply, v.slot, v.slow, v.maybeGranted = refused, reply, reply.Slot, false, false
-		if v.repeated { // The refusal does not end a request that is still in flight.
-			b.cancelUnlessWaiterAttempt(i)
-		}
 		if b.hold != nil {
 			b.retryRefusers()
+		} else if b.closed && v.repeated { // as in finish
+			b.cancelUnlessWaiterAttempt(i)
 		}
 	})
 }
@@ -477,7 +476,8 @@ func (b *ballot) retryRefusers() {
 }
 
 // finish ends the ballot. Unless the ballot was won, finish releases what was granted, but not the
-// queue entry, which belongs to the caller.
+// queue entry, which belongs to the caller. It also cancels a refused attempt whose earlier request may
+// still arrive. A ballot that was won goes on asking with such an attempt, at a minority of the servers.
 func (b *ballot) finish(out outcome) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -487,7 +487,8 @@ func (b *ballot) finish(out outcome) {
 		return
 	}
 	for i := range b.votes {
-		if b.votes[i].state == granted {
+		v := &b.votes[i]
+		if mayGetVote := v.state == refused && v.repeated; v.state == granted || mayGetVote {
 			b.cancelUnlessWaiterAttempt(i)
 		}
 	}

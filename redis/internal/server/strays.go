@@ -18,7 +18,8 @@ import (
 // So an attempt that ends before the limit is cancelled again after the limit. An attempt that ends later needs
 // nothing, because its release or cancellation is sent after the server's last chance to accept the request. An
 // attempt that has ended never becomes a hold, so the second cancellation ends nobody's hold. If that cancellation
-// fails, or the process dies or closes the provider first, the lease expires as after a crash.
+// fails, or the process dies or closes the provider first, the lease expires as after a crash. So it does if the
+// limit was by the local clock, before the server's first reply, and the server's clock is behind.
 type strayRequests struct {
 	p     *Provider
 	count atomic.Int64 // of requests, so that a release usually needs no mutex
