@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261227044722-03612bea852f
+require github.com/distlock/distlock-go/core v0.0.0-20261227051459-c35035b85497
