@@ -243,11 +243,11 @@ torture-long: ## Torture each backend until KILLS processes were killed, half of
 	exit $$bad
 
 .PHONY: evidence
-evidence: ## Run torture-long with 1,000 kills on each backend, and write the table in docs/guarantees.md (40 minutes, on an idle machine; BACKEND=)
+evidence: ## Run torture-long with 1,000 kills on each backend, and write the table in docs/guarantees.md (35 minutes, on an idle machine; BACKEND=)
 	@$(MAKE) torture-long KILLS=1000 PAGE=docs/guarantees.md
 
 .PHONY: scale
-scale: ## Measure many processes, holds and waiters on every backend, and write docs/scale.md (8 minutes, on an idle machine; BACKEND=)
+scale: ## Measure many processes, holds and waiters on every backend, and write docs/scale.md (6 minutes, on an idle machine; BACKEND=)
 	@$(GO) build -tags=alldrivers -o $(CACHE)/scale ./internal/bench/cmd/scale
 	$(CACHE)/scale -backend '$(BACKEND)' -write .
 
