@@ -26,6 +26,9 @@ import (
 //     Acquire may wait for all of d, even long after the end.
 //   - A server that grants nothing for a lease after a restart or an eviction refuses HoldFor for d.
 //
+// With the option Failover, HoldFor is granted only d after the end of a pause, so calls with the same d stay that
+// far apart. An Acquire may get the lock right after the pause.
+//
 // HoldFor works wherever [Export] does. Elsewhere the error matches [errors.ErrUnsupported]; [Once] works on
 // every backend, and for any period.
 func HoldFor(ctx context.Context, lock Lock, d time.Duration) error {

@@ -183,6 +183,9 @@ func (c *jobCall) runAttempts(ctx context.Context, fn func(ctx context.Context) 
 		return c.job.failed(fmt.Errorf("%w: the schedule has no due time for this run", ErrInvalid))
 	}
 	err := c.runOne(ctx, fn)
+	if c.last == nil && outlastedPause(ctx, c.job.lock, err) {
+		err = c.runOne(ctx, fn)
+	}
 	for a := c.last; a != nil && a.failed && c.MayRetry(a.record.Attempt, c.job.now()) && sleep(ctx, c.job.opts.RetryDelay) == nil; a = c.last {
 		c.Awaited = &a.record
 		again := c.runOne(ctx, fn)

@@ -71,6 +71,9 @@ func (c *preparingConn) QueryContext(ctx context.Context, query string, args []d
 	return c.Conn.QueryContext(ctx, query, args)
 }
 
+// PID returns the process ID that the server has announced. Package sqldb recognizes a pooler by it.
+func (c *preparingConn) PID() uint32 { return c.Conn.Conn().PgConn().PID() }
+
 // isDirect reports whether a connection has a server process of its own. A pooler that shares its
 // processes among clients announces a process ID that it has made up, to route cancel requests.
 func isDirect(ctx context.Context, conn *pgx.Conn) bool {

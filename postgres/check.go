@@ -8,14 +8,16 @@ import (
 	"strings"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
 
 // A healthCheck builds the report of Check.
 type healthCheck struct {
 	core.Report
-	opts   *Options
-	server session.Facts
+	opts     *Options
+	server   session.Facts
+	failover *driver.Failover // or nil
 }
 
 // run connects, asks the server about itself, and takes and releases a lock of newLock.
@@ -39,6 +41,13 @@ func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(n
 			return err
 		}
 		h.describeHosts(hosts)
+	}
+	h.Facts["failover"] = h.failover.Describe(!h.opts.NoFollow)
+	if seen, _ := c.ReadMarker(ctx); seen.Marker != "" && h.failover == nil { // A missing privilege has its warning.
+		driver.WarnOfMarker(&h.Report, c.DeleteMarkerSQL())
+	}
+	if paused, err := h.failover.Check(ctx, &h.Report); paused || err != nil {
+		return err
 	}
 	held, err := newLock(fmt.Sprint("distlock check ", c.PID)).Acquire(ctx)
 	if err != nil {

@@ -107,6 +107,18 @@ type Options struct {
 	// and locks give no mutual exclusion. A connection fails with [ErrPooler] when it detects that
 	// its session is shared.
 	AllowPooler bool
+
+	// Failover keeps one holder across a failover or a restart of the server: each ends all holds, and pauses
+	// grants for this long, as the first use does. Set it in all processes to 11 s plus the time in which a change
+	// of the address reaches all of them; usually 20 s. A provider that holds or waits then opens a connection every
+	// 3 s, and loses its holds after 10 s without one. [github.com/distlock/distlock-go/core/driver.Failover] has the conditions.
+	// It needs one host, no pooler, and the table of values, and does not cover [AcquireTx]. Default: 0, off.
+	Failover time.Duration
+
+	// NoFollow turns off the check by which a provider leaves a former primary that still serves its connections.
+	// The check opens a connection every 20 to 25 s while the provider holds or waits. Several hosts are
+	// checked after every ten pings.
+	NoFollow bool
 }
 
 const defaultWaitSlice = 5 * time.Second
@@ -159,6 +171,8 @@ func (o *Options) validate() error {
 			o.PingInterval+o.PingTimeout, o.ServerTimeout)
 	case o.ConnectTimeout < 0 || o.IdleTimeout < 0:
 		return errclass.Invalid("a timeout is negative")
+	case o.Failover != 0 && o.AllowPooler:
+		return session.RefusePooler()
 	case !qualified || schema == "" || name == "" || strings.ContainsAny(o.TokenSequence, "\x00\""):
 		return errclass.Invalid("the token sequence %q must be named as schema.name, without quotes", o.TokenSequence)
 	}
@@ -194,6 +208,7 @@ func (o *Options) sessionConfig(pool *pgxpool.Config) session.Config {
 		NoCreate:       o.NoCreate,
 		RequireToken:   o.RequireToken,
 		AllowPooler:    o.AllowPooler,
+		Identify:       o.Failover != 0,
 		HashSample:     o.Keys.hashSample(),
 		CommonFlag:     o.commonFlag(),
 		LazyDelay:      500 * time.Millisecond,

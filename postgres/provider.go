@@ -101,6 +101,10 @@ func openConfig(ctx context.Context, config *pgxpool.Config, opts *Options) (*Pr
 	if err != nil {
 		return nil, err
 	}
+	if err := p.pool.Failover.Verify(ctx); err != nil {
+		_ = p.Close()
+		return nil, openError(err)
+	}
 	switch s, err := p.pool.Reserve(ctx); {
 	case err == nil:
 		s.Unreserve()
@@ -116,8 +120,17 @@ func newProvider(config *pgxpool.Config, o *Options) (*Provider, error) {
 	if err != nil {
 		return nil, openError(err)
 	}
+	address := new(holds.Address)
+	failover, err := driver.NewFailover(opts.Failover, address)
+	if err != nil {
+		return nil, openError(err)
+	}
+	var follower driver.Follower
+	if !opts.NoFollow {
+		follower = address
+	}
 	engine, err := driver.New(driver.Config{
-		Backend: "postgres", Observer: opts.Observer, Owner: opts.Owner, BoundsItself: true,
+		Backend: "postgres", Observer: opts.Observer, Owner: opts.Owner, BoundsItself: true, Follower: follower, Failover: failover,
 		GiveBackTimeout: max(10*time.Second, 3*(opts.PingInterval+opts.PingTimeout)), // Any result is known sooner.
 	})
 	if err != nil {
@@ -126,8 +139,9 @@ func newProvider(config *pgxpool.Config, o *Options) (*Provider, error) {
 	pool := holds.NewPool(holds.Config{
 		Engine: engine, Dialer: &session.Dialer{Config: opts.sessionConfig(config)}, Observed: opts.Observer != nil,
 		MaxHolds: opts.MaxHolds, HoldsPerSession: opts.HoldsPerSession, MaxWaiters: opts.MaxWaiters,
-		WaitSlice: opts.WaitSlice, IdleTimeout: opts.IdleTimeout,
+		WaitSlice: opts.WaitSlice, IdleTimeout: opts.IdleTimeout, Failover: failover, NoFollow: opts.NoFollow,
 	})
+	address.Pool = pool
 	p := &Provider{opts: opts, engine: engine, pool: pool, queue: waiting.NewQueue(pool, opts.MaxQueue)}
 	backend := *p // without the Ref
 	p.ref = engine.NewRef(p, backend.Close)
@@ -235,12 +249,12 @@ func (p *Provider) terminate(ctx context.Context, kind core.Kind, name string, s
 // Check implements core.Checker: it connects, takes and releases a lock, and queries the server's
 // state. The facts are its "version", the "timeline" of the cluster, whether there are "tokens"
 // ("clock": without a sequence), how far the "sequence" is ahead of the clock if that is more
-// than a second, and how full the "lock_table" is. If the configuration names several "hosts",
+// than a second, how full the "lock_table" is, and what a "failover" would do. If the configuration names several "hosts",
 // each is asked whether it is the primary. An error also matches [ErrPooler], [ErrStandby],
 // [ErrAuth] or another cause.
 func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
 	defer runtime.KeepAlive(p)
-	h := &healthCheck{opts: p.opts}
+	h := &healthCheck{opts: p.opts, failover: p.pool.Failover}
 	err := h.run(ctx, p.pool.Dialer, func(name string) core.Lock {
 		c := p.newClaimer(core.KindLock, name, session.OpLock)
 		c.object.Keys, c.invalid = hashedKeys(p.opts.Namespace, core.KindLock, name), nil // No raw key is sure to be unused.

@@ -18,7 +18,7 @@ import (
 // postgresql: and, as SQLAlchemy has it, postgresql+driver:. These parameters set the fields of
 // [Options]: namespace, keys (hashed, medallion, raw, hashtext or hashtextextended), max_holds, holds_per_session,
 // max_waiters, max_queue, wait_slice, ping_interval, ping_timeout, server_timeout, idle_timeout,
-// token_sequence, no_create, require_token and allow_pooler. Any other parameter belongs to the
+// token_sequence, no_create, require_token, allow_pooler, failover and no_follow. Any other parameter belongs to the
 // connection, as for [Open]; the driver or the server accepts or refuses it.
 //
 // The scheme also takes pairs such as "host=db dbname=app keys=raw", and the parameters of lib/pq. Without
@@ -62,6 +62,8 @@ func urlParams(o *Options) []lockurl.Param {
 		lockurl.Bool("no_create", &o.NoCreate),
 		lockurl.Bool("require_token", &o.RequireToken),
 		lockurl.Bool("allow_pooler", &o.AllowPooler),
+		lockurl.Duration("failover", &o.Failover),
+		lockurl.Bool("no_follow", &o.NoFollow),
 	}
 }
 

@@ -28,8 +28,7 @@ func (t *target) clientOptions() *goredis.Options {
 }
 
 // client returns the client for one server or a cluster.
-func (t *target) client() goredis.UniversalClient {
-	o := t.clientOptions()
+func (t *target) client(o *goredis.Options) goredis.UniversalClient {
 	if t.mode != "cluster" {
 		return goredis.NewClient(o)
 	}

@@ -5,12 +5,13 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"slices"
 
 	goredis "github.com/redis/go-redis/v9"
-	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/redis/internal/address"
 	"github.com/distlock/distlock-go/redis/internal/sentinel"
 	"github.com/distlock/distlock-go/redis/internal/server"
 	"github.com/distlock/distlock-go/redis/internal/wire"
@@ -37,7 +38,7 @@ import (
 // needs. More parameters:
 //
 //	namespace, lease, max_hold, claim, wait_lease, token_retention, replica_acks,
-//	replica_timeout, quarantine, allow_eviction, raw_names, timeout
+//	replica_timeout, quarantine, allow_eviction, raw_names, timeout, failover, no_follow
 //	                           as in [Options], which they override
 //	db                         the database, where the path cannot name it
 //	protocol                   the version of RESP, 2 or 3; default 3
@@ -74,7 +75,10 @@ func openTarget(ctx context.Context, t *target) (*Provider, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err = p.server.CheckConnection(ctx); err == nil {
+	if err = p.failover.Verify(ctx); err == nil {
+		err = p.server.CheckConnection(ctx)
+	}
+	if err == nil {
 		return p, nil
 	}
 	_ = p.Close()
@@ -98,8 +102,16 @@ func (t *target) tlsOfSentinels() *tls.Config {
 }
 
 func openDirect(t *target) (*Provider, error) {
-	c := t.client()
-	p, err := newProvider(c, &t.opts)
+	if t.mode == "cluster" && t.opts.Failover != 0 {
+		return nil, address.RefuseCluster()
+	}
+	o := t.clientOptions()
+	addr, err := t.attachAddress(o, t.dialer(o.DialTimeout))
+	if err != nil {
+		return nil, err
+	}
+	c := t.client(o)
+	p, err := newProvider(c, &t.opts, addr)
 	if err != nil {
 		_ = c.Close()
 		return nil, err
@@ -108,15 +120,35 @@ func openDirect(t *target) (*Provider, error) {
 	return p, nil
 }
 
+// attachAddress returns what checks the address of the client with the options o, or nil if nothing does. dial
+// makes the connections of the checks.
+func (t *target) attachAddress(o *goredis.Options, dial sentinel.DialFunc) (*address.Address, error) {
+	follows := t.mode == "" && !t.opts.NoFollow
+	if !follows && t.opts.Failover == 0 {
+		return nil, nil
+	}
+	addr := &address.Address{Options: *t.clientOptions(), Dial: dial, Explain: explain}
+	var err error
+	if addr.Failover, err = driver.NewFailover(t.opts.Failover, addr); err != nil {
+		return nil, err
+	}
+	addr.Attach(o)
+	return addr, nil
+}
+
 // openWatched opens a provider for the master that the sentinels report. The provider
 // follows failovers.
 func openWatched(t *target) (*Provider, error) {
+	if t.opts.Failover != 0 && len(slices.Compact(slices.Sorted(slices.Values(t.addrs)))) < 3 {
+		return nil, driver.RefuseFailover("the URL names fewer than three sentinels, and a majority must confirm the master",
+			"name each sentinel by an address of its own, and the same ones in all processes")
+	}
 	timeout, dial := t.timeouts()
 	dialSentinel := t.dialer(dial)
 	if t.tlsOfSentinels() == nil {
 		dialSentinel = sentinel.NewDialer(dial, nil)
 	}
-	quiet := &maintnotifications.Config{Mode: maintnotifications.ModeDisabled, EndpointType: maintnotifications.EndpointTypeNone}
+	quiet := address.NoHandoffs()
 	var backend Provider // The provider without its Ref; set before the first connection is made.
 	watch := sentinel.New(sentinel.Config{
 		Master: t.master, Addrs: t.addrs,
@@ -149,9 +181,14 @@ func openWatched(t *target) (*Provider, error) {
 	o.TLSConfig = nil // The dialer has it.
 	o.OnConnect = onConnect
 	o.MaintNotificationsConfig = quiet
+	addr, err := t.attachAddress(o, watch.DialConfirmed)
+	if err != nil {
+		_ = watch.Close()
+		return nil, err
+	}
 	client := goredis.NewClient(o)
 	own := sentinelClient{client, watch}
-	p, err := newProvider(client, &t.opts)
+	p, err := newProvider(client, &t.opts, addr)
 	if err != nil {
 		_ = own.Close()
 		return nil, err

@@ -46,6 +46,17 @@ type Options struct {
 	// does. Default: 24 h; it must not be shorter than Lease.
 	TokenRetention time.Duration
 
+	// Failover keeps one holder across a failover or a restart of the server: each ends all holds, and pauses
+	// grants for this long, as the first use does. Set it in all processes to 11 s plus the time in which a change
+	// of the address reaches all of them; usually 20 s. A provider that holds or waits then opens a connection every
+	// 3 s, and loses its holds after 10 s without one. [github.com/distlock/distlock-go/core/driver.Failover] has the conditions.
+	// It needs [Open], and one address or at least three sentinels. Default: 0, off.
+	Failover time.Duration
+
+	// NoFollow turns off the check by which a provider leaves a former primary that still serves its connections.
+	// The check opens a connection every 20 to 25 s while the provider holds or waits. It needs [Open], and INFO.
+	NoFollow bool
+
 	// ReplicaAcks makes an acquire wait, on the same connection, until that many replicas have
 	// acknowledged the lock. If too few do, the acquire fails with an error that matches
 	// core.ErrUnavailable. A failover is then less likely to lose a lock, but still can.

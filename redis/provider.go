@@ -9,6 +9,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/redis/internal/address"
 	"github.com/distlock/distlock-go/redis/internal/server"
 )
 
@@ -19,6 +20,8 @@ type Provider struct {
 	engine *driver.Engine
 	server *server.Provider
 	ref    *driver.Ref
+
+	failover *driver.Failover // or nil
 }
 
 var (
@@ -44,6 +47,9 @@ var (
 //
 // A provider made by [Open] has its own client. That provider is faster when the latency to
 // the server is low, and is not affected when the application exhausts its connection pool.
+//
+// The client opens no new connection on request. So the provider stays with a former master for as long as
+// that serves the client's connections, which ConnMaxLifetime limits, and Options.Failover is refused.
 //
 // A failover client trusts a single sentinel. In a planned failover it may keep using the
 // old master, which still grants locks, for some seconds longer than other clients do, and
@@ -82,20 +88,34 @@ var (
 //     "read only". A client of NewFailoverClusterClient still uses the master.
 //   - A Ring is rejected, because it moves the keys of a failed shard to other shards.
 func New(client goredis.UniversalClient, opts *Options) (*Provider, error) {
-	p, err := newProvider(client, opts)
+	p, err := newProvider(client, opts, nil)
 	return p, driver.OpError("open", "", err)
 }
 
-func newProvider(client goredis.UniversalClient, opts *Options) (*Provider, error) {
+// newProvider returns a provider. addr is nil unless it is attached to the client.
+func newProvider(client goredis.UniversalClient, opts *Options, addr *address.Address) (*Provider, error) {
 	o, err := opts.withDefaults()
 	if err != nil {
 		return nil, err
 	}
+	serverConfig := o.config()
+	if addr != nil {
+		serverConfig.Failover = addr.Failover
+		serverConfig.Follows = true
+	} else if o.Failover != 0 {
+		return nil, driver.RefuseFailover("the program's own client opens no new connection on request", "use Open with the client's URL")
+	}
 	p := new(Provider)
-	if p.server, err = server.New(unwrapClient(client), o.config()); err != nil {
+	if p.server, err = server.New(unwrapClient(client), serverConfig); err != nil {
 		return nil, err
 	}
 	config := o.engineConfig("redis", p.server)
+	if addr != nil {
+		addr.Provider = p.server
+		config.Follower = addr
+		config.Failover = addr.Failover
+		p.failover = addr.Failover
+	}
 	config.BoundsItself = p.server.Servers.Bounded
 	// Long enough for a lease, and for the second cancellation after a call without a reply.
 	config.GiveBackTimeout = max(10*time.Second, o.Lease, 3*o.Timeout)
@@ -193,8 +213,8 @@ func (p *Provider) Sweep(ctx context.Context) (removed int, err error) {
 // known only with the permission for CONFIG GET, which [ACL] does not grant.
 //
 // If [Open] made the provider for a Sentinel deployment, Check queries each sentinel and
-// warns if one is down, disagrees with the others or denies a permission. On a cluster with
-// replicas, the fact "failover" says how long replacing a master takes, and Check warns if
+// warns if one is down, disagrees with the others or denies a permission. The fact "failover" says
+// whether a failover can give two holders. On a cluster with replicas it says how long replacing a master takes, and Check warns if
 // the lease is too short for that; this needs CONFIG GET.
 func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
 	defer runtime.KeepAlive(p)

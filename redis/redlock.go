@@ -190,6 +190,8 @@ func newRedLock(clients []goredis.UniversalClient, opts *Options) (*RedLock, err
 		return nil, errclass.Invalid("RedLock needs at least one server")
 	case o.ReplicaAcks > 0:
 		return nil, errclass.Invalid("%v does not go with RedLock: its servers have no replicas that count", core.Option("ReplicaAcks"))
+	case o.Failover != 0:
+		return nil, errclass.Invalid("%v does not go with RedLock, which keeps one holder without it: its servers have no replicas", core.Option("Failover"))
 	case o.Quarantine:
 		return nil, errclass.Invalid("Quarantine does not go with RedLock: a server that has restarted gives no vote for a lease anyway")
 	}

@@ -75,6 +75,8 @@ func parseTarget(u *lockurl.URL, opts *Options) (*target, error) {
 		lockurl.Int("replica_acks", &t.opts.ReplicaAcks, 0, math.MaxInt32),
 		option.Duration("replica_timeout", &t.opts.ReplicaTimeout),
 		lockurl.Bool("quarantine", &t.opts.Quarantine),
+		lockurl.Duration("failover", &t.opts.Failover),
+		lockurl.Bool("no_follow", &t.opts.NoFollow),
 	)...)
 	if err == nil && ofDriver {
 		t.expectFirstName()

@@ -8,9 +8,10 @@ import (
 	"strings"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
-// Examine implements [record.Examiner]. The facts are the "database", its "version" and the "table".
+// Examine implements [record.Examiner]. The facts are the "database", its "version", the "table", and what a "failover" would do.
 // It warns of a replica, of a server that may lose commits, of a second table of the
 // same name, of a shared pool of one connection, and of a driver that prepares statements behind a pooler.
 func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
@@ -19,6 +20,9 @@ func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
 		x = healthCheck{session: c, Report: &core.Report{Facts: map[string]string{"database": s.dialect.String(), "table": c.sql.table}}}
 		if err := s.checkPoolSize(); err != nil {
 			x.Warnf("%v", err)
+		}
+		if err := x.failover(ctx); err != nil {
+			return err
 		}
 		switch s.dialect {
 		case PostgreSQL:
@@ -66,6 +70,19 @@ type healthCheck struct {
 	session
 	*core.Report
 	version string
+}
+
+func (h *healthCheck) failover(ctx context.Context) error {
+	if h.dialect == SQLite {
+		return nil
+	}
+	follower, failover := h.Address()
+	h.Facts["failover"] = failover.Describe(follower != nil)
+	marker, err := h.readMarker(ctx)
+	if len(marker.Value) > 0 && failover == nil {
+		driver.WarnOfMarker(h.Report, fmt.Sprintf(deleteMarker, h.sql.table))
+	}
+	return err
 }
 
 func (h *healthCheck) postgres(ctx context.Context) error {

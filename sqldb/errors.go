@@ -165,6 +165,9 @@ func tlsHints(d Dialect) errclass.TLSHints {
 // explain adds the class and the fix to the error of a statement, and hides the secrets of the URL.
 func (s *Store) explain(cause error) error {
 	d, err := s.dialect, s.url.Scrub(cause)
+	if isFailoverRefused(cause) {
+		return err
+	}
 	switch classify(d, cause) {
 	case noTable:
 		if !s.create {

@@ -88,7 +88,7 @@ func (s *Store) needsNewConn(err error) bool {
 
 // runOnce runs a request once.
 func (s *Store) runOnce(ctx context.Context, kind requestKind, f func(session) error) (err error) {
-	conn, err := s.pool.get(ctx)
+	conn, err := s.primaryConn(ctx)
 	if err != nil {
 		return err
 	}

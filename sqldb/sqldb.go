@@ -96,7 +96,10 @@
 // Connect to the primary. A replica that serves reads may delay an acquire, but grants nothing.
 // Connections that a failover has left read-only are closed and replaced. A failover that loses the
 // last commits may let a second holder in, until the first one's next renewal; the fencing tokens
-// distinguish the two.
+// distinguish the two. [Options].Failover prevents that.
+//
+// A provider of [Open] or of a URL also leaves a former primary that still accepts writes. A program's own *sql.DB
+// opens no new connection on request, so there only SetConnMaxLifetime limits that time.
 package sqldb
 
 import (
@@ -112,7 +115,7 @@ import (
 // DefaultTable is the name of the table, unless Options.Table is set.
 const DefaultTable = "distlock_records"
 
-// Options change how a provider works. The zero value, and nil, mean the defaults. Only Table must
+// Options change how a provider works. The zero value, and nil, mean the defaults. Only Table and Failover must
 // be the same in all processes.
 type Options struct {
 	// Table is the name of the table, or schema.name. Default: [DefaultTable].
@@ -142,6 +145,17 @@ type Options struct {
 
 	// Retention is how long an unused row is kept; see [record.Options]. Default: 24 h.
 	Retention time.Duration
+
+	// Failover keeps one holder across a failover or a restart of the server: each ends all holds, and pauses
+	// grants for this long, as the first use does. Set it in all processes to 11 s plus the time in which a change
+	// of the address reaches all of them; usually 20 s. A provider that holds or waits then opens a connection every
+	// 3 s, and loses its holds after 10 s without one. [github.com/distlock/distlock-go/core/driver.Failover] has the conditions.
+	// It needs [Open] or a URL, one host and no pooler. Default: 0, off.
+	Failover time.Duration
+
+	// NoFollow turns off the check by which a provider leaves a former primary that still serves its connections.
+	// The check opens a connection every 20 to 25 s while the provider holds or waits. It needs [Open] or a URL.
+	NoFollow bool
 
 	// Owner identifies this process to others; see [core.Owner]. Default: [core.ThisProcess].
 	Owner core.Owner
@@ -178,6 +192,13 @@ func New(db *sql.DB, d Dialect, opts *Options) (*Provider, error) {
 	if err != nil {
 		return nil, &core.Error{Op: "open", Err: err}
 	}
+	if opts.Failover != 0 {
+		return nil, &core.Error{Op: "open", Err: refuseSharedDB()}
+	}
+	return newProvider(store, opts)
+}
+
+func newProvider(store *Store, opts *Options) (*Provider, error) {
 	store.ownsDB = opts.CloseDB
 	p, err := record.New(store, &record.Options{
 		Lease:     opts.Lease,

@@ -30,6 +30,7 @@ type Store struct {
 	args    []any        // before those of each statement
 	stmts   *stmtCache   // nil except for SQLite
 	url     *lockurl.URL // whose secrets no error may show, or nil
+	address *address     // nil if the store does not check its address
 
 	resolved atomic.Pointer[statements] // with the table's schema; nil until the table has been located
 	adapt    atomic.Bool                // each request on MySQL checks the settings of its session
@@ -71,6 +72,7 @@ func NewStore(db *sql.DB, d Dialect, opts *Options) (*Store, error) {
 // Close frees the store's prepared statements, and ends its pings. The database stays open.
 func (s *Store) Close() error {
 	s.pool.prober.close()
+	s.address.close()
 	if s.stmts != nil {
 		return s.stmts.Close()
 	}

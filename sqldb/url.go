@@ -7,15 +7,15 @@ import (
 	"maps"
 	"net"
 	"net/url"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/core/option"
-	"github.com/distlock/distlock-go/core/record"
 )
 
 // MySQLScheme returns the scheme of the URLs mysql://user:password@host/database, also spelled
@@ -24,8 +24,8 @@ import (
 // The driver's own connection string works too, and so the host may be written tcp(host:port). A Unix socket is unix(/path) in the place of the
 // host, or the parameter socket or unix_socket.
 //
-// These parameters set the fields of [Options]: table, no_create, lease, max_hold, poll, fifo
-// and retention. The parameters ssl-mode, sslaccept, ssl and useSSL of other clients are
+// These parameters set the fields of [Options]: table, no_create, lease, max_hold, poll, fifo,
+// retention, failover and no_follow. The parameters ssl-mode, sslaccept, ssl and useSSL of other clients are
 // translated to the driver's tls; one that cannot be translated is an error. Any other
 // parameter goes to the driver.
 //
@@ -77,7 +77,8 @@ func SQLiteScheme() lockurl.Scheme {
 // PostgresScheme adds the parameter mode=table to the scheme of package postgres. Such a URL
 // keeps its locks in a table, and takes the parameters of [MySQLScheme] that set [Options].
 // connect gets the URL without these, and returns a database without contacting it; the
-// driver must not prepare statements behind a pooler, which may lose them.
+// driver must not prepare statements behind a pooler, which may lose them. connect is called a second time
+// for the checks of the address, which need another *sql.DB.
 func PostgresScheme(advisory lockurl.Scheme, connect func(*lockurl.URL) (*sql.DB, error)) lockurl.Scheme {
 	s := advisory
 	s.Parse = func(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
@@ -105,35 +106,36 @@ func parseTableURL(u *lockurl.URL, common lockurl.Options, d Dialect, connect fu
 		return nil, lockurl.Invalid("parameter mode can only be table, which keeps the locks in a table")
 	}
 	u.Query.Del("mode")
-	o := Options{CloseDB: true, Owner: common.Owner, Observer: common.Observer}
-	take, conns := u.Take, 16
-	if d == SQLite {
-		take, conns = u.Apply, 1 // Several connections would wait for each other by polling.
+	o := Options{Owner: common.Owner, Observer: common.Observer}
+	params := o.common().Params(lockurl.Text("table", &o.Table), lockurl.Bool("no_create", &o.NoCreate))
+	take := u.Apply
+	if d != SQLite {
+		take = u.Take
+		params = append(params, lockurl.Duration("failover", &o.Failover), lockurl.Bool("no_follow", &o.NoFollow))
 	}
-	if err := take(o.common().Params(lockurl.Text("table", &o.Table), lockurl.Bool("no_create", &o.NoCreate))...); err != nil {
+	if err := take(params...); err != nil {
 		return nil, err
 	}
-	return func(context.Context) (core.Provider, error) {
-		db, err := connect(u)
+	newDB := func() (*sql.DB, error) {
+		own := *u
+		own.Query = maps.Clone(u.Query) // connect takes parameters out.
+		return connect(&own)
+	}
+	return func(ctx context.Context) (core.Provider, error) {
+		if o.Failover != 0 && d == PostgreSQL && namesSeveralHosts(u) {
+			return nil, driver.RefuseFailover("with several hosts, a process may reach only a former primary", "name one address that moves to the new primary")
+		}
+		p, err := open(ctx, newDB, d, o, u)
 		if err != nil {
 			return nil, err
 		}
-		db.SetMaxOpenConns(conns)
-		db.SetMaxIdleConns(conns)
-		db.SetConnMaxIdleTime(time.Minute)
-		p, err := New(db, d, &o)
-		if err != nil {
-			db.Close()
-			return nil, err
-		}
-		p.store.url, p.store.pool.private = u, true // The store has made no request yet.
-		store := p.store
-		record.CloseWhenCollected(p.Provider, func() {
-			_ = store.Close()
-			_ = db.Close()
-		})
 		return p, nil
 	}, nil
+}
+
+// namesSeveralHosts reports whether the driver of PostgreSQL gets a list of hosts.
+func namesSeveralHosts(u *lockurl.URL) bool {
+	return strings.Contains(cmp.Or(u.Query.Get("host"), strings.Join(u.Hosts, ","), os.Getenv("PGHOST"), u.Query.Get("hostaddr")), ",")
 }
 
 func parseSQLiteURL(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {

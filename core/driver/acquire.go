@@ -95,6 +95,9 @@ func (a *attempt) run(ctx context.Context, try bool) (*handle, error) {
 	}
 	defer s.engine.endAcquire(&a.hold)
 
+	if err := a.enterEpoch(ctx, try); err != nil {
+		return nil, err
+	}
 	if err := a.enterQueue(ctx, try); err != nil {
 		return nil, err
 	}
@@ -102,6 +105,7 @@ func (a *attempt) run(ctx context.Context, try bool) (*handle, error) {
 		if x, ok := a.turn.Handoff().(*chainLink); ok { // see hold.releaseOrHandOver
 			if x.claim != nil {
 				a.link = x
+				a.epoch = x.epoch
 				return a.startHold(x.claim)
 			}
 			if err := s.engine.sleep(ctx, chainPause); err != nil {
@@ -111,6 +115,11 @@ func (a *attempt) run(ctx context.Context, try bool) (*handle, error) {
 		}
 	}
 	if a.queued != nil {
+		if !a.updateEpoch() {
+			a.gaveUp()
+			a.turn.Leave()
+			return nil, s.engine.acquireError(ctx, errUnconfirmed, nil)
+		}
 		a.asked.Store(int64(s.engine.elapsed()))
 	}
 	c, err := a.requestClaim(ctx, try)

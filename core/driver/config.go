@@ -61,6 +61,12 @@ type Config struct {
 	// backend's claims are [Successive]. It is off by default, because it skips the waiters of
 	// other processes.
 	LocalHandoff Handoff
+
+	// Follower, unless it is nil, limits how long the provider stays with a former primary.
+	Follower Follower
+
+	// Failover, unless it is nil, keeps one holder across a failover. Follower is not called then.
+	Failover *Failover
 }
 
 // A Backstop is a polling interval that doubles from Min to Max, with jitter. It starts again

@@ -25,6 +25,7 @@ type Engine struct {
 	leases *lease.Scheduler  // nil: no leases
 	shared sync.Map          // see Shared
 	ref    weak.Pointer[Ref] // see NewRef
+	checks checkTimer        // of the address
 
 	ctx  context.Context // ends when Close begins, with cause core.ErrClosed
 	stop context.CancelCauseFunc
@@ -71,6 +72,15 @@ func newEngine(cfg Config, clock lease.Clock) (*Engine, error) {
 			Renew: e.renew,
 		})
 	}
+	e.checks.engine = e
+	switch {
+	case cfg.Failover != nil:
+		cfg.Failover.engine = e
+		e.checks.check = cfg.Failover.checkRegularly
+	case cfg.Follower != nil:
+		e.checks.check = (&following{engine: e}).check
+		e.checks.due = time.Now().Add(withJitter(followInterval))
+	}
 	return e, nil
 }
 
@@ -103,26 +113,33 @@ func (e *Engine) Close() error {
 	}
 	e.closed = true
 	e.cleanup.Stop()
-	var held []*hold
-	for h := e.holds.first; h != nil; h = h.next {
-		held = append(held, h)
-	}
 	e.mu.Unlock()
 
 	e.stop(core.ErrClosed)
 	e.leaks.stop()
-	for _, h := range held {
+	for _, h := range e.allHolds() {
 		h.lose(core.ErrClosed)
 	}
 	timer := time.AfterFunc(e.releaseTimeout(), e.cancelReleases)
 	e.work.Wait()
 	timer.Stop()
 	e.cancelReleases()
+	e.checks.close()
+	e.cfg.Failover.close()
 	if e.leases != nil {
 		e.leases.Close()
 	}
 	close(e.finished)
 	return nil
+}
+
+func (e *Engine) allHolds() (held []*hold) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for h := e.holds.first; h != nil; h = h.next {
+		held = append(held, h)
+	}
+	return held
 }
 
 // Usable returns core.ErrClosed once Close has begun, and otherwise ctx.Err(). Methods of a
@@ -254,6 +271,7 @@ func (e *Engine) beginAcquire(h *hold) error {
 	e.work.Add(1)
 	h.at, h.waiting = at, true
 	e.waits.add(h)
+	e.checks.start()
 	return nil
 }
 

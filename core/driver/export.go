@@ -43,12 +43,16 @@ type PortableClaim interface {
 var (
 	errNotExportable = fmt.Errorf("%w: this hold cannot be transferred to another process", errors.ErrUnsupported)
 	errImportLost    = fmt.Errorf("%w: the hold was already imported, or has ended since it was exported", core.ErrLost)
+	errImportEpoch   = fmt.Errorf("%w: a failover or a restart has ended the hold since it was exported", core.ErrLost)
 	errExported      = fmt.Errorf("%w: the hold was exported to another process", core.ErrReleased)
 )
 
 // exportPrefix begins the text that Export returns. A digest of the lock's name follows, and
-// then the backend's text.
+// then the backend's text. With a [Failover] the epoch comes last: a new primary may have missed an import,
+// or that the hold expired and others had the lock.
 const exportPrefix = "distlock-hold-1."
+
+const epochSeparator = ".epoch."
 
 // portable returns the claimer of m if its holds can be transferred, or nil.
 func (m *lockMode) portable() Portable {
@@ -109,6 +113,7 @@ func (a *attempt) importHold(ctx context.Context, text string) (*handle, error) 
 	case ctx.Err() != nil:
 		return nil, contextError(ctx)
 	}
+	text, epoch, hasEpoch := strings.Cut(strings.TrimSpace(text), epochSeparator)
 	secret, err := s.decodeExport(text)
 	if err != nil {
 		return nil, err
@@ -117,6 +122,12 @@ func (a *attempt) importHold(ctx context.Context, text string) (*handle, error) 
 		return nil, err
 	}
 	defer s.engine.endAcquire(&a.hold)
+	if err := a.enterEpoch(ctx, true); err != nil {
+		return nil, err
+	}
+	if hasEpoch && a.epoch != nil && a.epoch.marker.epoch != epoch {
+		return nil, errImportEpoch
+	}
 	importing, stop := s.engine.UntilClosed(ctx)
 	defer stop()
 	c, err := claimer.Import(importing, secret)
@@ -180,6 +191,9 @@ func (hd *handle) leaveToExpire(ctx context.Context, claim PortableClaim) (strin
 	h.cleanup.Stop()
 	e.leases.Remove(entry)
 	text := h.mode.encodeExport(claim.Export())
+	if h.epoch != nil {
+		text += epochSeparator + h.epoch.marker.epoch
+	}
 	h.leaveQueue()
 	e.unregister(h)
 	_ = h.finishRelease(nil)

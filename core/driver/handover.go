@@ -57,6 +57,7 @@ type chainLink struct {
 	chain
 	claim Claim        // or nil: the chain has ended, and the waiter pauses before its own attempt
 	lease *lease.Entry // which a [Successive] claim continues, so that there is no gap in the renewals; or nil
+	epoch *epoch       // in which the claim was requested
 }
 
 // releaseOrHandOver is the first release of the claim, whose lease is entry, and returns its result.
@@ -104,7 +105,7 @@ func (h *hold) nextWaiter() (turn, next *queue.Turn) {
 func (h *hold) releaseFor(ctx context.Context, entry *lease.Entry, next Claimer) (*chainLink, error) {
 	e := h.mode.engine
 	now, local := e.clock.Now(), e.cfg.LocalHandoff
-	link := &chainLink{chain: chain{began: now}}
+	link := &chainLink{chain: chain{began: now}, epoch: h.epoch}
 	if h.link != nil {
 		link.chain = h.link.chain
 	} else if local.Count > 0 {

@@ -30,6 +30,7 @@ type hold struct {
 	claim Claim
 	began *time.Time // nil unless the observer or Config.LocalHandoff needs it
 	link  *chainLink // nil unless the previous release has made the claim
+	epoch *epoch     // in which the claim was requested; nil without Config.Failover
 
 	asked atomic.Int64 // since when its acquire has had no reply, if that is later than at; or notAsking
 
@@ -85,6 +86,9 @@ func (h *hold) start() error {
 	if watched, ok := claim.(Watched); ok {
 		watched.Watch(h.lose)
 	}
+	if cause := h.epoch.err(); cause != nil {
+		h.lose(cause)
+	}
 	h.mu.Lock()
 	err := h.err // The scheduler has just checked the deadline.
 	h.started = err == nil
@@ -92,7 +96,7 @@ func (h *hold) start() error {
 	if errors.Is(err, core.ErrClosed) {
 		return core.ErrClosed
 	} else if err != nil {
-		// The lease had expired when the grant arrived. lose releases the claim.
+		// The lease or the epoch had ended when the grant arrived. lose releases the claim.
 		return fmt.Errorf("%w: %w: %s", core.ErrUnavailable, errTooLate, errors.Unwrap(err).Error())
 	}
 	return nil
@@ -132,6 +136,9 @@ func (h *hold) Err() error {
 // without asking the claim. It checks the clock and does not rely on the timer
 // of the deadline, so it is right at once after a pause of the process.
 func (h *hold) localErr() error {
+	if cause := h.epoch.err(); cause != nil {
+		h.lose(cause)
+	}
 	h.mu.Lock()
 	err, entry := h.err, h.lease
 	h.mu.Unlock()

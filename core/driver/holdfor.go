@@ -62,6 +62,7 @@ func (m *lockMode) forFixedTime(d time.Duration) (*lockMode, error) {
 		return nil, fmt.Errorf("%w: on this backend a hold cannot outlast its process; %s", errors.ErrUnsupported, useOnce)
 	}
 	fixed := *m
+	fixed.fixedTime = true
 	roundedUp := (d + time.Millisecond - 1).Truncate(time.Millisecond)
 	fixed.terms = core.Terms{Lease: max(d, roundedUp, MinLease)}
 	if c, ok := m.claimer.(FixedTimed); ok {

@@ -34,6 +34,8 @@ type lockMode struct {
 	isGate  bool // the gate of a semaphore; see Gated
 	terms   core.Terms
 	invalid error // what every acquire reports
+
+	fixedTime bool // for core.HoldFor: the hold lasts for terms.Lease
 }
 
 // setRef must follow each change of a mode that has a Ref. Holds get a copy without it, because a driver may keep
@@ -103,17 +105,7 @@ func (m *lockMode) acquire(ctx context.Context, try bool) (core.Handle, error) {
 		start = m.engine.clock.Now()
 	}
 	defer runtime.KeepAlive(m) // see Ref
-	x, err := m.newAttempt().run(ctx, try)
-	for backoff := m.engine.outageBackoff(); !try && errors.Is(err, errTooLate); {
-		if m.engine.sleep(ctx, backoff.Next()) != nil {
-			err = m.engine.acquireError(ctx, err, nil)
-			break
-		}
-		again := m.newAttempt()
-		again.waitReported = true
-		again.mistakes.reached = true
-		x, err = again.run(ctx, try)
-	}
+	x, err := m.runAttempts(ctx, try)
 	if m.engine.cfg.Observer != nil {
 		m.observeAcquire(ctx, x, err, m.engine.clock.Now().Sub(start))
 	}
@@ -121,6 +113,39 @@ func (m *lockMode) acquire(ctx context.Context, try bool) (core.Handle, error) {
 		return nil, &core.Error{Op: "acquire", Name: m.name, Err: err}
 	}
 	return x, nil
+}
+
+// maxTries is how many epochs may end during one try before it fails.
+const maxTries = 3
+
+// runAttempts makes one attempt. It makes another if the epoch has ended meanwhile, whatever the result was, or
+// if the grant of a wait came too late.
+func (m *lockMode) runAttempts(ctx context.Context, try bool) (*handle, error) {
+	backoff := m.engine.outageBackoff()
+	a := m.newAttempt()
+	for n := 1; ; n++ {
+		x, err := a.run(ctx, try)
+		if err == nil {
+			return x, nil
+		}
+		again := !try && errors.Is(err, errTooLate)
+		reported := true
+		if a.epoch.err() != nil {
+			err = a.errorAfterEpoch(ctx, err)
+			exhausted := try && n == maxTries
+			again = ctx.Err() == nil && !exhausted
+			reported = a.waitReported
+		}
+		if !again {
+			return nil, err
+		}
+		if m.engine.sleep(ctx, backoff.Next()) != nil {
+			return nil, m.engine.acquireError(ctx, err, nil)
+		}
+		a = m.newAttempt()
+		a.waitReported = reported
+		a.mistakes.reached = true
+	}
 }
 
 // observeAcquire reports the outcome of an acquire to the observer.
@@ -257,4 +282,6 @@ func CheckName(name string) error {
 // IsInternalName reports whether name is that of a lock which package core uses to store a value,
 // such as the run record of a core.Job. A backend treats such a lock like any other, but its List
 // leaves the lock out. The engine reports no events for it.
-func IsInternalName(name string) bool { return strings.HasPrefix(name, "\x00distlock\x00") }
+func IsInternalName(name string) bool { return strings.HasPrefix(name, internalPrefix) }
+
+const internalPrefix = "\x00distlock\x00"

@@ -38,6 +38,7 @@ type backend struct {
 // newBackend returns the state of a provider with complete options.
 func newBackend(store Store, o Options) (p *backend, err error) {
 	p = &backend{store: store, opts: o}
+	follower, failover := addressOf(store)
 	p.engine, err = driver.New(driver.Config{
 		Backend:     o.Backend,
 		Observer:    o.Observer,
@@ -47,6 +48,8 @@ func newBackend(store Store, o Options) (p *backend, err error) {
 		Renewer:     renewer{p},
 		ServerQueue: o.FIFO,
 		Latency:     &p.requests.latency,
+		Follower:    follower,
+		Failover:    failover,
 	})
 	if err != nil {
 		return nil, err

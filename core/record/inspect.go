@@ -162,7 +162,12 @@ func (in *inspector) check(ctx context.Context, locks core.LockProvider) (*core.
 	if err := in.p.engine.Usable(ctx); err != nil {
 		return nil, err
 	}
-	refusal := driver.CheckLocking(ctx, locks)
+	report := new(core.Report)
+	_, failover := addressOf(in.p.store)
+	paused, refusal := failover.Check(ctx, report)
+	if !paused && refusal == nil {
+		refusal = driver.CheckLocking(ctx, locks)
+	}
 	if refusal != nil && !errors.Is(refusal, errRestarted) {
 		return nil, refusal
 	}
@@ -173,7 +178,7 @@ func (in *inspector) check(ctx context.Context, locks core.LockProvider) (*core.
 	}
 	took := time.Since(began)
 	off := r.Now.Add(in.p.clock.resolution / 2).Sub(began.Add(took / 2)).Round(time.Millisecond)
-	report := &core.Report{Facts: map[string]string{"clock": fmt.Sprintf("%v ahead of this machine's", off)}}
+	report.Facts = map[string]string{"clock": fmt.Sprintf("%v ahead of this machine's", off)}
 	if refusal != nil {
 		report.Warnf("%v", refusal)
 	}

@@ -76,3 +76,6 @@ func (d Deadline) earlier(e Deadline) Deadline {
 	}
 	return d
 }
+
+// Time returns the deadline on the monotonic clock, for a timer.
+func (d Deadline) Time() time.Time { return d.mono }

@@ -21,7 +21,9 @@ import (
 type Config struct {
 	Engine   *driver.Engine
 	Dialer   *session.Dialer
-	Observed bool // there is an observer, to which differing limits are reported
+	Observed bool             // there is an observer, to which differing limits are reported
+	Failover *driver.Failover // of the engine, or nil
+	NoFollow bool
 
 	MaxHolds, HoldsPerSession, MaxWaiters int
 	WaitSlice, IdleTimeout                time.Duration
@@ -205,6 +207,8 @@ func (p *Pool) dial(delay time.Duration) (*LockSession, error) {
 		p.reportTokens(conn.Sequence == "")
 		if s, err = p.Adopt(conn); err != nil {
 			conn.Close()
+		} else {
+			p.Failover.Connected(conn.Identity)
 		}
 	}
 	p.mu.Lock()
@@ -370,20 +374,25 @@ func (p *Pool) retire(s *LockSession) bool {
 // have reached only the other one. mu is held.
 func (p *Pool) checkPrimary() {
 	interval := 10 * p.Dialer.PingInterval
-	if p.ctx.Err() != nil || !p.Dialer.SeveralHosts() || time.Since(p.lastProbe) < interval {
+	if p.ctx.Err() != nil || p.NoFollow || !p.Dialer.SeveralHosts() || time.Since(p.lastProbe) < interval {
 		return
 	}
 	p.lastProbe = time.Now().Add(rand.N(interval / 4)) // so that processes do not dial together
-	p.dials.Go(func() {
-		switch primary, err := p.Dialer.Primary(p.ctx); {
-		case err == nil:
-			p.endFormerPrimarySessions(primary)
-		case errors.Is(err, session.ErrTwoPrimaries):
-			for _, s := range p.sessions() {
-				s.End(err)
-			}
-		} // The next dial reports any other error.
-	})
+	p.dials.Go(func() { _ = p.followPrimary(p.ctx) })  // The next dial reports the error.
+}
+
+// followPrimary finds the primary over new connections, and ends the sessions that exclude nobody there.
+func (p *Pool) followPrimary(ctx context.Context) error {
+	primary, err := p.Dialer.Primary(ctx)
+	switch {
+	case err == nil:
+		p.endFormerPrimarySessions(primary)
+	case errors.Is(err, session.ErrTwoPrimaries):
+		for _, s := range p.sessions() {
+			s.End(err)
+		}
+	}
+	return err
 }
 
 // endFormerPrimarySessions ends the sessions on a former primary, whose locks exclude nobody on the current one.

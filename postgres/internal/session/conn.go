@@ -33,6 +33,7 @@ type Facts struct {
 	PID      uint32 // of the server process, as pg_backend_pid reports it
 	Version  int    // server_version_num, or 0 if it is unknown
 	Timeline uint64
+	Identity string  // differs on a standby and after a restart; "" without Config.Identify
 	Sequence string  // the quoted name of the token sequence, or "" if there are no tokens
 	Clock    bool    // tokens come from the clock for as long as that sequence does not exist
 	Remedy   string  // SQL that lets this role set the sequence, or "" if it may; see advanceSQL

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
 )
 
@@ -39,6 +40,7 @@ type Config struct {
 	RequireToken   bool
 	AllowPooler    bool
 	HashSample     *HashSample // or nil
+	Identify       bool        // each connection reads Facts.Identity, for driver.Failover
 
 	CommonFlag int64         // the notify flag that is set whenever any other one is
 	LazyDelay  time.Duration // how long a lazy op waits for others to share its round trip
@@ -109,6 +111,9 @@ func (d *Dialer) open(ctx context.Context, known string, grace time.Duration) (*
 		return nil, Unavailable(err)
 	}
 	hosts := eachHost(&config.Config)
+	if d.Identify && len(hosts) > 1 {
+		return nil, driver.RefuseFailover("with several hosts, a process may reach only a former primary", "name one address that moves to the new primary")
+	}
 	primaries, err := d.dialPrimaries(ctx, *config, hosts, known, grace)
 	var c *Conn
 	if err == nil {
@@ -222,6 +227,7 @@ func address(host *pgconn.Config) string {
 // dial opens a connection to one host, and refuses a standby.
 func (d *Dialer) dial(ctx context.Context, config pgx.ConnConfig, host *pgconn.Config) (*Conn, error) {
 	config.Config = *host
+	dialed := time.Now()
 	conn, err := pgx.ConnectConfig(ctx, &config)
 	if err != nil {
 		return nil, connectError(ctx, err)
@@ -238,6 +244,10 @@ func (d *Dialer) dial(ctx context.Context, config pgx.ConnConfig, host *pgconn.C
 		return nil, err
 	}
 	c.roundTrip = time.Since(start)
+	if err := c.identify(ctx, dialed); err != nil {
+		c.Close()
+		return nil, err
+	}
 	return c, nil
 }
 

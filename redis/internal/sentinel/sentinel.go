@@ -56,9 +56,9 @@ type Watch struct {
 	mu      sync.Mutex
 	sources map[string]*source
 	master  choice
-	runID   string        // of the master's process, or "" if no sentinel has reported it
-	conns   *connGroup    // to the master
-	changed chan struct{} // closed and replaced when a query has ended
+	runID   string          // of the master's process, or "" if no sentinel has reported it
+	conns   *wire.ConnGroup // to the master
+	changed chan struct{}   // closed and replaced when a query has ended
 }
 
 const (
@@ -73,7 +73,7 @@ const (
 
 // New returns a Watch that does nothing until it is asked for a connection.
 func New(cfg Config) *Watch {
-	w := &Watch{cfg: cfg, sources: make(map[string]*source), conns: new(connGroup), changed: make(chan struct{})}
+	w := &Watch{cfg: cfg, sources: make(map[string]*source), conns: new(wire.ConnGroup), changed: make(chan struct{})}
 	w.ctx, w.quit = context.WithCancel(context.Background())
 	return w
 }
@@ -93,7 +93,7 @@ func (w *Watch) Close() error {
 // ignores.
 func (w *Watch) Dial(ctx context.Context, network, _ string) (net.Conn, error) {
 	for {
-		if err := w.refresh(ctx); err != nil {
+		if _, err := w.refresh(ctx, false); err != nil {
 			return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 		}
 		w.mu.Lock()
@@ -103,10 +103,21 @@ func (w *Watch) Dial(ctx context.Context, network, _ string) (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if c, err := conns.add(c); err == nil { // Otherwise the master has changed meanwhile.
+		if c, err := conns.Add(c); err == nil { // Otherwise the master has changed meanwhile.
 			return c, nil
 		}
 	}
+}
+
+// DialConfirmed connects to the master that more than half of the given sentinels name, in queries that begin
+// after the call. Two majorities share a sentinel, and a sentinel never goes back to a former master. So once a
+// call has reached a new master, no later call reaches the old one, as driver.Failover requires.
+func (w *Watch) DialConfirmed(ctx context.Context, network, _ string) (net.Conn, error) {
+	addr, err := w.refresh(ctx, true)
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
+	}
+	return w.cfg.Dial(ctx, network, addr)
 }
 
 // Verify checks a new connection after its login, as the driver's OnConnect.
@@ -138,7 +149,8 @@ func (w *Watch) Verify(ctx context.Context, c *goredis.Conn) error {
 
 // refresh asks the given sentinels now. It returns when most of them have named the master, when
 // all queries have ended, or when a master has been known for dialWait. It fails if none is known.
-func (w *Watch) refresh(ctx context.Context) error {
+// With needMajority, only the first of these is a success.
+func (w *Watch) refresh(ctx context.Context, needMajority bool) (master string, err error) {
 	round := w.round.Add(1)
 	w.mu.Lock()
 	for _, addr := range w.cfg.Addrs {
@@ -167,21 +179,26 @@ func (w *Watch) refresh(ctx context.Context) error {
 				}
 			}
 		}
-		known, changed := w.master.addr != "", w.changed
+		master = w.master.addr
+		known := master != ""
+		changed := w.changed
 		w.mu.Unlock()
+		over := ended == given || ctx.Err() != nil
 		switch {
 		case w.ctx.Err() != nil:
-			return goredis.ErrClosed
-		case known && (agreed > given/2 || ended == given):
-			return nil
-		case ended == given || ctx.Err() != nil:
-			return fmt.Errorf("no sentinel names the master %q: %w", w.cfg.Master, errors.Join(append(errs, ctx.Err())...))
-		case known && enough == nil:
+			return "", goredis.ErrClosed
+		case known && agreed > given/2, known && ended == given && !needMajority:
+			return master, nil
+		case over && known && needMajority:
+			return "", fmt.Errorf("only %d of %d sentinels confirm the master %q", agreed, given, w.cfg.Master)
+		case over:
+			return "", fmt.Errorf("no sentinel names the master %q: %w", w.cfg.Master, errors.Join(append(errs, ctx.Err())...))
+		case known && enough == nil && !needMajority:
 			enough = time.After(dialWait)
 		}
 		select {
 		case <-enough:
-			return nil
+			return master, nil
 		case <-changed:
 		case <-ctx.Done():
 		case <-w.ctx.Done():
@@ -204,7 +221,7 @@ func (w *Watch) record(s *source, round uint64, a *report, err error) {
 	if err == nil { // Silence alone changes nothing, in whatever order the sentinels fall silent.
 		given, discovered := w.reports()
 		if w.master = choose(w.master, given, discovered); w.master.addr != former {
-			w.runID, w.conns = "", new(connGroup)
+			w.runID, w.conns = "", new(wire.ConnGroup)
 		}
 		if a.addr == w.master.addr {
 			w.runID = cmp.Or(a.runID, w.runID)
@@ -216,7 +233,7 @@ func (w *Watch) record(s *source, round uint64, a *report, err error) {
 	w.changed = make(chan struct{})
 	w.mu.Unlock()
 	if moved {
-		conns.close() // This may take time.
+		conns.Close() // This may take time.
 		w.cfg.Moved()
 	}
 }

@@ -31,7 +31,7 @@ type source struct {
 	addr       string
 	configured bool // by the Config, and not discovered
 	client     *goredis.SentinelClient
-	conns      connGroup
+	conns      wire.ConnGroup
 	ctx        context.Context // ends when the sentinel is forgotten, or with Close
 	stop       context.CancelFunc
 
@@ -57,7 +57,7 @@ func startSource(w *Watch, addr string, given bool) *source {
 	w.work.Go(s.listen)
 	w.work.Go(func() {
 		<-s.ctx.Done()
-		s.conns.close()
+		s.conns.Close()
 		_ = s.client.Close()
 	})
 	return s
@@ -72,7 +72,7 @@ func (s *source) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	if err != nil {
 		return nil, err
 	}
-	return s.conns.add(c)
+	return s.conns.Add(c)
 }
 
 // askNow makes poll begin a query, after the one in flight if there is one.

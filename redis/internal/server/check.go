@@ -12,6 +12,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
@@ -49,7 +50,7 @@ type HealthCheck struct {
 	aof      string // of the last server: 1 if it has an append-only file, 0 if not, "" if unknown
 	crash    string // what a server may forget in a crash, "" if nothing
 	replicas bool   // the last server has some
-	failover string // how long a cluster may take to replace a master, "" if no master has a replica
+	failover string // what a failover does; on a cluster how long it may take, or "" if no master has a replica
 	Eviction string // the policy of a server that may evict, or ""
 	Forgets  bool   // some server is not known to have an append-only file
 
@@ -83,13 +84,19 @@ func (h *HealthCheck) checkDeployment(ctx context.Context, p *Provider) error {
 		if p.Servers.Clustered() && !h.standalone {
 			h.checkNodeTimeout(ctx, p.Servers, c, p.opts.Lease)
 		}
-		if p.opts.Quarantine {
+		switch {
+		case p.opts.Failover != nil:
+			h.crash = "ends all holds, and pauses grants"
+		case p.opts.Quarantine:
 			h.crash = "costs a lease without new locks"
-		} else {
+		default:
 			h.checkPersistence(ctx, p.Servers, c)
 		}
 	}
 	if err := checkLocking(ctx, p); err != nil {
+		return err
+	}
+	if err := h.checkFailover(ctx, p); err != nil {
 		return err
 	}
 	if sentinels, ok := p.own.(interface {
@@ -98,6 +105,26 @@ func (h *HealthCheck) checkDeployment(ctx context.Context, p *Provider) error {
 		h.Warnings = append(h.Warnings, sentinels.Warnings(ctx)...)
 	}
 	return h.checkMessages(ctx, p)
+}
+
+// checkFailover says what a failover would do, except on a cluster.
+func (h *HealthCheck) checkFailover(ctx context.Context, p *Provider) error {
+	if p.Servers.Clustered() {
+		return nil
+	}
+	f := p.opts.Failover
+	h.failover = f.Describe(p.opts.Follows)
+	if f != nil {
+		_, err := f.Check(ctx, &h.Report)
+		return err
+	}
+	if h.mode == "sentinel" {
+		h.failover = "may give two holders, until a sentinel tells the first of the new master; see the option failover"
+	}
+	if p.hasMarker(ctx) {
+		driver.WarnOfMarker(&h.Report, "DEL "+p.MarkerKey())
+	}
+	return nil
 }
 
 // checkLocking takes and releases a lock whose name nobody else uses.
@@ -127,20 +154,20 @@ func (h *HealthCheck) CheckServer(ctx context.Context, p *Provider, c *goredis.C
 		return err
 	}
 	info, _ := call.Result.(string)
-	if h.Version = infoField(info, "redis_version"); infoField(info, "valkey_version") != "" {
-		h.Version = "valkey " + infoField(info, "valkey_version")
+	if h.Version = InfoField(info, "redis_version"); InfoField(info, "valkey_version") != "" {
+		h.Version = "valkey " + InfoField(info, "valkey_version")
 	}
-	h.aof, h.replicas = infoField(info, "aof_enabled"), infoField(info, "slave0") != ""
+	h.aof, h.replicas = InfoField(info, "aof_enabled"), InfoField(info, "slave0") != ""
 	h.Forgets = h.Forgets || h.aof != "1"
-	h.standalone = infoField(info, "cluster_enabled") == "0"
-	if tooOld(infoField(info, "redis_version")) {
+	h.standalone = InfoField(info, "cluster_enabled") == "0"
+	if tooOld(InfoField(info, "redis_version")) {
 		h.Warnf("the version %s is older than 6.0, with which this is tested", h.Version)
 	}
-	if role := infoField(info, "role"); role != "" && role != "master" {
+	if role := InfoField(info, "role"); role != "" && role != "master" {
 		h.Warnf("the server is a %s: it refuses locks; connect to the master, through Sentinel or the cluster", role)
 	}
 	h.checkEviction(ctx, p, c, info)
-	if infoField(info, "cluster_enabled") == "1" && !all.Clustered() {
+	if InfoField(info, "cluster_enabled") == "1" && !all.Clustered() {
 		h.Warnf("the server is part of a cluster and the client is not: locks of other servers' slots fail; use a cluster client, which is mode=cluster in a URL")
 	}
 	return nil

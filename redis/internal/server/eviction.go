@@ -37,13 +37,13 @@ type evictions struct {
 }
 
 // evictionPolicy returns the policy in a reply to INFO, or "" if the reply has none.
-func evictionPolicy(info string) string { return infoField(info, "maxmemory_policy") }
+func evictionPolicy(info string) string { return InfoField(info, "maxmemory_policy") }
 
 // mayEvict reports whether a server may evict when it is full: it has reported neither noeviction,
 // nor another policy together with the lack of a limit.
 func mayEvict(info string) bool {
 	policy := evictionPolicy(info)
-	unlimited := policy != "" && infoField(info, "maxmemory") == "0"
+	unlimited := policy != "" && InfoField(info, "maxmemory") == "0"
 	return policy != "noeviction" && !unlimited && !isMiniredis(info)
 }
 
@@ -61,14 +61,14 @@ func evictsAnyKey(policy string) bool {
 // watchEvictions returns what is known after a reply to INFO. If the count is new to the provider,
 // it asks the server since when other processes have seen that count.
 func (p *Provider) watchEvictions(last evictions, info string) evictions {
-	e := evictions{policy: evictionPolicy(info), count: cmp.Or(infoField(info, "evicted_keys"), script.NoCount), since: last.since}
+	e := evictions{policy: evictionPolicy(info), count: cmp.Or(InfoField(info, "evicted_keys"), script.NoCount), since: last.since}
 	if !mayEvict(info) || !evictsAnyKey(e.policy) || p.opts.AllowEviction {
 		return evictions{}
 	}
 	if e.count != last.count {
 		ctx, cancel := context.WithTimeout(p.engine.Context(), p.opts.Timeout)
 		defer cancel()
-		call := p.Servers.Script(p.Constants.Unguarded("evictions"), []string{p.opts.Namespace + ":evictions:" + infoField(info, "run_id")}, e.count)
+		call := p.Servers.Script(p.Constants.Unguarded("evictions"), []string{p.opts.Namespace + ":evictions:" + InfoField(info, "run_id")}, e.count)
 		err := p.Servers.Call(ctx, call)
 		e.since = time.Now()
 		switch {

@@ -55,6 +55,9 @@ type Config struct {
 	ProviderID string    // identifies the provider to all others; see script.NewProviderID
 	Votes      bool      // the server is one of a RedLock, and its locks are votes
 	Explain    Explainer // makes the errors
+
+	Failover *driver.Failover // of the engine, or nil
+	Follows  bool             // the engine has a driver.Follower
 }
 
 // MaxDuration keeps every time that a script computes far below the 2^53 up to which

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -42,6 +43,8 @@ type settingsCache struct {
 	servers  map[any]*serverSettings // by Deployment.Master
 	degraded bool                    // the observer knows that a server holds back grants
 	swept    time.Time               // when the provider last began a sweep
+
+	firstHistory string // see Provider.FirstHistory
 }
 
 // serverSettings are the settings of one server.
@@ -124,7 +127,7 @@ func (s *settingsCache) learn(e *serverSettings, call *wire.Call) {
 		err = nil
 	}
 	info, _ := call.Result.(string)
-	replica := infoField(info, "slave_read_only") == "0"
+	replica := InfoField(info, "slave_read_only") == "0"
 	if err == nil && mayEvict(info) {
 		s.guarded.Store(true)
 	}
@@ -139,6 +142,7 @@ func (s *settingsCache) learn(e *serverSettings, call *wire.Call) {
 	if err == nil {
 		e.read, e.expired, e.replica, e.evictions = call.Sent, false, replica, evictions
 		s.known.Store(true)
+		s.firstHistory = cmp.Or(s.firstHistory, strings.Clone(InfoField(info, "master_replid")))
 	}
 	change, changed := s.holdBackEvent()
 	s.sweepIfDue()
@@ -184,8 +188,8 @@ func (s *settingsCache) sweepIfDue() {
 	}
 }
 
-// infoField returns one field of a reply to INFO, or "".
-func infoField(info, name string) string {
+// InfoField returns one field of a reply to INFO, or "".
+func InfoField(info, name string) string {
 	_, rest, _ := strings.Cut(info, "\n"+name+":")
 	value, _, _ := strings.Cut(rest, "\n")
 	return strings.TrimSpace(value)

@@ -168,6 +168,22 @@ func explainRefusal(s *Script, err error) error {
 	return &commandError{command, unsupported, err}
 }
 
+// ScriptError returns the error of a script that was not sent as a Call, in the form that a Call would have.
+func ScriptError(s *Script, err error) error {
+	if err == nil {
+		return nil
+	}
+	return explainRefusal(s, normalizeScriptError(err))
+}
+
+// RefusedCommand returns the command of a script that the server has refused, or "".
+func RefusedCommand(err error) string {
+	if e, inScript := errors.AsType[*commandError](err); inScript {
+		return e.command
+	}
+	return ""
+}
+
 // IsPermissionError reports whether the server refused a script, or a command in it, because the
 // user lacks a permission.
 func IsPermissionError(err error) bool {

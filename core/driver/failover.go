@@ -1,0 +1,355 @@
+package driver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/internal/lease"
+)
+
+// A Primary is the server that a provider's address leads to. It is what a backend supplies for a [Failover].
+// Its errors have a class, and its methods must return promptly when ctx ends.
+type Primary interface {
+	// Read opens a new connection to the address, and returns what it finds there. Read must fail on a replica.
+	// Its error must come from [RefuseFailover] behind a pooler, or if the server hides its identity.
+	Read(ctx context.Context) (Sighting, error)
+
+	// Mark replaces the marker over a new connection, in one atomic step, if the server and its marker are still
+	// those of seen. Otherwise Mark does nothing, and returns nil.
+	Mark(ctx context.Context, seen Sighting, marker string) error
+
+	// LeaveOthers ends the use of every connection for which [Failover.Connected] was called with another server.
+	// No request that begins afterwards may be sent on one.
+	LeaveOthers(server string)
+}
+
+// A Sighting is what one connection has found.
+type Sighting struct {
+	Server string    // the identity of the server's process: it differs on a replica, and after a restart
+	Marker string    // as [Primary] has stored it, or ""
+	Now    time.Time // the server's clock
+}
+
+// A Failover keeps one holder across a failover or a restart of the server, whatever the new primary has missed
+// and whatever the old one still does. It serves one engine; see Config.Failover. A nil Failover does nothing.
+//
+// The server stores a marker: its identity, and when a client first found it. The time of one marker is an epoch.
+// While the provider holds or waits, it checks the marker every 3 s over a new connection, and replaces one that
+// is missing or names another server. The rule has two halves:
+//
+//   - A hold belongs to the epoch in which its acquire began. The hold ends when the provider meets another server
+//     or marker, and at the latest 10 s after the last successful check began.
+//   - No acquire begins until the marker is as old as the pause.
+//
+// Handles of two epochs then never claim a lock at the same time, under these conditions:
+//
+//  1. All processes have a Failover and the same address.
+//  2. Once a connection has reached the new primary, none that begins more than S later reaches the old one.
+//  3. The pause exceeds 10 s + S by 1 %, and the server's clock does not jump forward during it.
+//  4. A connection keeps its server.
+//  5. A former primary returns only after a restart, or with its successor's marker, and not within a pause.
+//
+// Proof: the new marker has a time T at which a connection had reached the new primary. By 2, every successful
+// check of the old epoch began before T + S, so its holds end before T + S + 10 s. By 3, new acquires begin later.
+// By 4 and [Failover.Connected], one server makes all grants and renewals of an epoch.
+//
+// A check counts only by what it has read. So it does not matter if the write of a marker fails, loses its reply,
+// or outlives its process or context; a duplicate finds the marker changed. A marker that is lost begins
+// another epoch. A process that was paused finds its deadline passed, on either of its clocks.
+type Failover struct {
+	pause   time.Duration
+	primary Primary
+	engine  *Engine
+
+	checking chan struct{}         // full during a check
+	retry    Backoff               // after failed checks; only the checkTimer uses it
+	current  atomic.Pointer[epoch] // or nil; written under mu
+	degraded atomic.Bool           // the observer knows of a pause, and not of its end
+
+	mu      sync.Mutex
+	lastErr error         // of the last check
+	checked chan struct{} // closed and replaced when a check or an epoch has ended
+}
+
+const (
+	// trustFor is how long a check vouches for its epoch. All processes rely on each other's, so it must never grow.
+	trustFor = 10 * time.Second
+
+	checkInterval = 3 * time.Second
+	checkTimeout  = 4 * time.Second // After a check that hangs, there is time for another.
+
+	// freshFor is how long after a check an acquire may begin. A later hold might end before the next check does.
+	freshFor = checkInterval + checkTimeout
+
+	minPause = trustFor + time.Second
+	maxPause = time.Hour
+
+	failoverOption core.Option = "Failover"
+)
+
+// NewFailover returns a Failover with that pause, or nil if the pause is 0. The error matches core.ErrInvalid.
+func NewFailover(pause time.Duration, primary Primary) (*Failover, error) {
+	if pause == 0 {
+		return nil, nil
+	}
+	if pause < minPause || pause > maxPause {
+		return nil, errclass.Invalid("%v is %v; it must be from %v to %v: add to %v the time in which a change of the address reaches all clients",
+			failoverOption, pause, minPause, maxPause, minPause)
+	}
+	return &Failover{
+		pause:    pause,
+		primary:  primary,
+		checking: make(chan struct{}, 1),
+		retry:    Backoff{Min: 2 * minCheckInterval, Max: 2 * time.Second},
+		checked:  make(chan struct{}),
+	}, nil
+}
+
+// RefuseFailover returns the error for a setup in which the proof of [Failover] does not hold. It matches
+// errors.ErrUnsupported.
+func RefuseFailover(reason, alternative string) error {
+	err := fmt.Errorf("%v cannot keep one holder here: %s", failoverOption, reason)
+	return &core.BackendError{Class: core.Unsupported, Err: err, Fix: alternative, Option: failoverOption}
+}
+
+var (
+	errOtherServer   = errors.New("the server has restarted, or another one has become the primary")
+	errOtherMarker   = errors.New("the server's failover marker was deleted or replaced")
+	errMarkerChanges = errclass.New(core.NotReady, errors.New("the failover marker keeps changing"), "the address must lead to one primary")
+)
+
+// Connected must be called with the identity of the server of each connection for locks, before its first request,
+// and after [Primary] LeaveOthers can find the connection. If that is not the server of the epoch, all holds
+// end. So the caller must hold no mutex that a release needs.
+func (f *Failover) Connected(server string) {
+	if f == nil {
+		return
+	}
+	if ep := f.current.Load(); ep != nil && ep.marker.server != server {
+		f.end(ep, errOtherServer)
+		f.engine.checks.hurry()
+	}
+}
+
+// Verify returns an error if the setup is refused, or the login or a setting is wrong. It writes nothing, and an
+// outage is no error. A backend calls Verify when it opens, which saves the first acquire its check.
+func (f *Failover) Verify(ctx context.Context) error {
+	if f == nil {
+		return nil
+	}
+	if err := f.check(ctx, false); !core.Retryable(err) {
+		return err
+	}
+	return nil
+}
+
+// Check is the first step of a core.Checker. It writes the marker if necessary. During a pause it adds a warning
+// to the report and returns true, and the caller should not try a lock.
+func (f *Failover) Check(ctx context.Context, r *core.Report) (paused bool, err error) {
+	if f == nil {
+		return false, nil
+	}
+	if err := f.check(ctx, true); err != nil {
+		return false, err
+	}
+	ep := f.current.Load()
+	if ep == nil {
+		return false, errMarkerChanges
+	}
+	if paused = time.Now().Before(ep.opens); paused {
+		r.Warnf("%v", pauseError(ep.opens))
+	}
+	return paused, nil
+}
+
+// Describe returns the fact "failover" of a core.Report. follows says whether the provider has a [Follower].
+func (f *Failover) Describe(follows bool) string {
+	switch {
+	case f != nil:
+		return fmt.Sprintf("keeps one holder: it ends all holds and pauses grants for %v, as a restart does", f.pause)
+	case follows:
+		return "may give two holders, until the next check of the address (every 20 to 25 s); see the option failover"
+	}
+	return "may give two holders, for as long as the former primary serves its connections; see the option failover"
+}
+
+// WarnOfMarker adds the warning for a provider without a [Failover] whose server has a marker. remove is the
+// command that deletes the marker.
+func WarnOfMarker(r *core.Report, remove string) {
+	r.Warnf("other processes set %v, and this one does not, so a failover can still give two holders: set it here too; "+
+		"if no process sets it any more, run: %s", failoverOption, remove)
+}
+
+// checkRegularly is the check of the checkTimer.
+func (f *Failover) checkRegularly(ctx context.Context) time.Duration {
+	const jitter = checkInterval / 10
+	if ep := f.current.Load(); ep.isFresh() {
+		// Verify or Check may have done the work.
+		if age := time.Since(ep.trust.Load().began); age < checkInterval-2*jitter {
+			return checkInterval - age
+		}
+	}
+	if f.check(ctx, true) != nil {
+		return f.retry.Next()
+	}
+	f.retry.Reset()
+	return checkInterval - rand.N(jitter)
+}
+
+// check reads the marker, and continues or begins its epoch. write allows it to replace the marker.
+func (f *Failover) check(ctx context.Context, write bool) error {
+	if err := f.engine.Usable(ctx); err != nil {
+		return err
+	}
+	select {
+	case f.checking <- struct{}{}:
+		defer func() { <-f.checking }()
+	case <-ctx.Done():
+		return f.engine.acquireError(ctx, ctx.Err(), nil)
+	}
+	err := f.readOrMark(ctx, write)
+	if ctx.Err() != nil { // That says nothing to the acquires that wait.
+		return f.engine.acquireError(ctx, err, nil)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.lastErr = err
+	f.wakeAcquires()
+	return err
+}
+
+func (f *Failover) readOrMark(ctx context.Context, write bool) error {
+	for range 3 {
+		var seen Sighting
+		began := f.engine.clock.Now()
+		instant := f.engine.clock.At(began)
+		err := withCheckTimeout(ctx, func(ctx context.Context) (err error) {
+			seen, err = f.primary.Read(ctx)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		m, stored := markerFor(seen)
+		f.endOtherEpoch(m)
+		if stored {
+			f.confirm(m, m.age(seen.Now), newTrust(began, instant))
+		}
+		if stored || !write {
+			return nil
+		}
+		if err := withCheckTimeout(ctx, func(ctx context.Context) error { return f.primary.Mark(ctx, seen, m.String()) }); err != nil {
+			return err
+		}
+	}
+	return errMarkerChanges
+}
+
+// withCheckTimeout limits one request. Its own timeout must not look like the end of an acquire's context.
+func withCheckTimeout(ctx context.Context, request func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	err := request(limited)
+	if err != nil && expired(limited) && ctx.Err() == nil {
+		return errclass.New(core.Unreachable, fmt.Errorf("no reply on a new connection within %v: %s", checkTimeout, err.Error()), "")
+	}
+	return err
+}
+
+// endOtherEpoch ends the current epoch, unless m continues it in time.
+func (f *Failover) endOtherEpoch(m marker) {
+	switch ep := f.current.Load(); {
+	case ep == nil:
+	case ep.marker.server != m.server:
+		f.end(ep, errOtherServer)
+	case ep.marker.epoch != m.epoch:
+		f.end(ep, errOtherMarker)
+	default:
+		f.endIfExpired(ep)
+	}
+}
+
+// confirm records a successful check. The current epoch is that of m, or there is none.
+//
+// A new epoch becomes the current one before LeaveOthers, and admits acquires only afterwards. So a connection to
+// another server is either left, or ends the epoch.
+func (f *Failover) confirm(m marker, age time.Duration, t *trust) {
+	f.mu.Lock()
+	ep := f.current.Load()
+	if ep != nil {
+		ep.trust.Store(t)
+		ep.expiry.Reset(time.Until(t.expires.Time()))
+		f.mu.Unlock()
+		return
+	}
+	ep = &epoch{failover: f, marker: m, opens: time.Now().Add(f.pause - age)}
+	ep.trust.Store(t)
+	ep.expiry = time.AfterFunc(time.Until(t.expires.Time()), func() { f.endIfExpired(ep) })
+	f.current.Store(ep)
+	f.mu.Unlock()
+	f.primary.LeaveOthers(m.server)
+	ep.ready.Store(true)
+}
+
+func (f *Failover) endIfExpired(ep *epoch) {
+	if cause := ep.err(); cause != nil {
+		f.end(ep, cause)
+	}
+}
+
+// end ends an epoch and its holds. A hold that begins at the same time finds the cause; see hold.start.
+func (f *Failover) end(ep *epoch, cause error) {
+	f.mu.Lock()
+	if ep.cause.CompareAndSwap(nil, &cause) {
+		ep.expiry.Stop()
+		f.current.Store(nil)
+		f.wakeAcquires()
+	}
+	f.mu.Unlock()
+	for _, h := range f.engine.allHolds() {
+		if h.epoch == ep {
+			h.lose(cause)
+		}
+	}
+}
+
+// wakeAcquires needs f.mu.
+func (f *Failover) wakeAcquires() {
+	close(f.checked)
+	f.checked = make(chan struct{})
+}
+
+// lastCheck returns a channel that is closed at the next change, and the error of the last check.
+func (f *Failover) lastCheck() (changed <-chan struct{}, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.checked, f.lastErr
+}
+
+// close stops the timer of the epoch. The checks have ended.
+func (f *Failover) close() {
+	if f == nil {
+		return
+	}
+	if ep := f.current.Load(); ep != nil {
+		f.end(ep, core.ErrClosed)
+	}
+}
+
+// A trust is what one successful check allows.
+type trust struct {
+	began   time.Time      // of the check
+	stale   lease.Deadline // from then on, an acquire waits for another check
+	expires lease.Deadline // the epoch ends then
+}
+
+func newTrust(began time.Time, at lease.Instant) *trust {
+	return &trust{began: began, stale: at.After(freshFor), expires: at.After(trustFor)}
+}

@@ -1,0 +1,72 @@
+package holds
+
+import (
+	"context"
+	"errors"
+
+	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/postgres/internal/session"
+)
+
+// An Address asks, over new connections, which server the address of a pool leads to. It implements
+// driver.Follower and driver.Primary.
+type Address struct {
+	Pool *Pool // set before the first call
+}
+
+// Follow implements driver.Follower. A successor has the same system identifier, and a greater timeline.
+// Sessions report their own end, so the engine need not know of a move.
+func (a *Address) Follow(ctx context.Context) (moved bool, err error) {
+	if a.Pool.Dialer.SeveralHosts() {
+		return false, nil // see Pool.checkPrimary
+	}
+	return false, a.Pool.followPrimary(ctx)
+}
+
+// open opens a connection for a check.
+func (a *Address) open(ctx context.Context) (*session.Conn, error) {
+	c, err := a.Pool.Dialer.Open(ctx)
+	if errors.Is(err, session.ErrPooler) {
+		return nil, session.RefusePooler()
+	}
+	return c, err
+}
+
+// Read implements driver.Primary.
+func (a *Address) Read(ctx context.Context) (driver.Sighting, error) {
+	c, err := a.open(ctx)
+	if err != nil {
+		return driver.Sighting{}, err
+	}
+	defer c.Close()
+	seen, err := c.ReadMarker(ctx)
+	return seen, valueError(ctx, a.Pool.Dialer, err)
+}
+
+// Mark implements driver.Primary.
+func (a *Address) Mark(ctx context.Context, seen driver.Sighting, marker string) error {
+	c, err := a.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if c.Identity != seen.Server {
+		return nil
+	}
+	err = c.SwapMarker(ctx, seen.Marker, marker)
+	if isMissingTable(err) {
+		if err = c.CreateValueTable(ctx); err == nil {
+			err = c.SwapMarker(ctx, seen.Marker, marker)
+		}
+	}
+	return valueError(ctx, a.Pool.Dialer, err)
+}
+
+// LeaveOthers implements driver.Primary.
+func (a *Address) LeaveOthers(server string) {
+	for _, s := range a.Pool.sessions() {
+		if s.Facts().Identity != server {
+			s.End(errors.New("the server has restarted, or another one has become the primary"))
+		}
+	}
+}

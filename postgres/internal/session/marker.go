@@ -1,0 +1,66 @@
+package session
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/distlock/distlock-go/core/driver"
+)
+
+// The marker of driver.Failover is a row of the table of values. The keys of all other rows are numbers.
+
+// RefusePooler returns the error for the option Failover behind a pooler.
+func RefusePooler() error {
+	return driver.RefuseFailover("a pooler keeps its connections to a former primary",
+		"connect to the server directly; or use mode=table without the option, and let commits wait for every standby that can be promoted")
+}
+
+// identify reads the identity of the server, if Config.Identify asks for that. dialed is a time before the connection
+// began. A server process that is older belongs to a pooler, even if that passes on its process ID.
+func (c *Conn) identify(ctx context.Context, dialed time.Time) error {
+	if !c.config.Identify {
+		return nil
+	}
+	row, err := c.row(ctx, identitySQL, 2)
+	if permanent(err) {
+		return driver.RefuseFailover("the server hides its identity: "+err.Error(), "allow pg_postmaster_start_time and pg_stat_get_activity, or fence the writes")
+	}
+	if err != nil {
+		return Unavailable(err)
+	}
+	age, _ := strconv.ParseFloat(string(row[1]), 64) // After SET ROLE it may be null.
+	if c.PID != c.pg.PID() || age > time.Since(dialed).Seconds()+1 {
+		return RefusePooler()
+	}
+	c.Identity = string(row[0])
+	return nil
+}
+
+// ReadMarker returns the marker, which is empty if there is no table.
+func (c *Conn) ReadMarker(ctx context.Context) (driver.Sighting, error) {
+	row, err := c.row(ctx, fmt.Sprintf(readMarkerSQL, c.valueTable), 2)
+	if state := SQLState(err); state == CodeNoSuchTable || state == CodeNoSuchSchema {
+		row, err = c.row(ctx, noMarkerSQL, 2)
+	}
+	if err != nil {
+		return driver.Sighting{}, err
+	}
+	now, err := strconv.ParseInt(string(row[0]), 10, 64)
+	if err != nil {
+		return driver.Sighting{}, err
+	}
+	marker, err := hex.DecodeString(string(row[1]))
+	return driver.Sighting{Server: c.Identity, Marker: string(marker), Now: time.UnixMicro(now)}, err
+}
+
+// SwapMarker replaces the marker if it is old, or missing.
+func (c *Conn) SwapMarker(ctx context.Context, old, marker string) error {
+	_, err := c.exec(ctx, fmt.Sprintf(swapMarkerSQL, c.valueTable, marker, old))
+	return err
+}
+
+// DeleteMarkerSQL returns the statement that deletes the marker.
+func (c *Conn) DeleteMarkerSQL() string { return fmt.Sprintf(deleteMarkerSQL, c.valueTable) }

@@ -1,0 +1,245 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/record"
+)
+
+// An address asks, over new connections, which server the address of a store leads to. It implements
+// driver.Follower and driver.Primary. The engine makes one call at a time.
+type address struct {
+	store    *Store
+	newDB    func() (*sql.DB, error)
+	failover *driver.Failover // or nil
+	conns    connRegistry     // of the store
+
+	lastHistory  history  // at the last Follow
+	lastIdentity identity // at the last Read
+
+	mu     sync.Mutex
+	checks *Store // on a *sql.DB that keeps no connection; made by the first check
+}
+
+var _ record.Addressed = (*Store)(nil)
+
+// Address implements [record.Addressed].
+func (s *Store) Address() (driver.Follower, *driver.Failover) {
+	if s.address == nil {
+		return nil, nil
+	}
+	return s.address, s.address.failover
+}
+
+// newAddress returns nil if the options ask for no checks.
+func newAddress(s *Store, newDB func() (*sql.DB, error), o Options) (a *address, err error) {
+	switch {
+	case s.dialect == SQLite && o.Failover != 0:
+		return nil, errclass.Invalid("SQLite has no server, and so no use for %v", failoverOption)
+	case s.dialect == SQLite, o.NoFollow && o.Failover == 0:
+		return nil, nil
+	}
+	a = &address{store: s, newDB: newDB}
+	a.failover, err = driver.NewFailover(o.Failover, a)
+	return a, err
+}
+
+const failoverOption core.Option = "Failover"
+
+func isFailoverRefused(err error) bool {
+	e, ok := errors.AsType[*core.BackendError](err)
+	return ok && e.Option == failoverOption
+}
+
+func refuseSharedDB() error {
+	return driver.RefuseFailover("the program's own *sql.DB opens no new connection on request", "use sqldb.Open with the driver's connector, or a URL")
+}
+
+// verify is driver.Failover.Verify. Only a second connection shows a pooler of MySQL.
+func (a *address) verify(ctx context.Context) error {
+	if a == nil {
+		return nil
+	}
+	if err := a.failover.Verify(ctx); err != nil || a.store.dialect != MySQL || a.lastIdentity.server == "" {
+		return err
+	}
+	return a.failover.Verify(ctx)
+}
+
+func (a *address) close() {
+	if a == nil {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.checks != nil {
+		_ = a.checks.Close()
+		_ = a.checks.pool.db.Close()
+	}
+}
+
+// checkStore returns a store each of whose requests has a new connection.
+func (a *address) checkStore() (*Store, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.checks != nil {
+		return a.checks, nil
+	}
+	s := a.store
+	db, err := a.newDB()
+	if err != nil {
+		return nil, err
+	}
+	if db == s.pool.db {
+		return nil, refuseSharedDB()
+	}
+	db.SetMaxIdleConns(0)
+	if a.checks, err = NewStore(db, s.dialect, &Options{Table: s.name, NoCreate: !s.create, Args: s.args}); err == nil {
+		a.checks.url = s.url
+	}
+	return a.checks, err
+}
+
+// ask calls f with a new connection.
+func (a *address) ask(ctx context.Context, f func(session) error) error {
+	checks, err := a.checkStore()
+	if err != nil {
+		return err
+	}
+	return withClass(checks.explain(checks.runOnce(ctx, locating, f)))
+}
+
+// withClass makes an error of the server transient unless it has a class, as package record does.
+func withClass(err error) error {
+	if err == nil || core.Explain(err).Class != "" {
+		return err
+	}
+	return errclass.New(core.NotReady, err, "")
+}
+
+// Follow implements driver.Follower. If the address leads to another server than at the last call, each connection
+// from before is compared with that server at its next use.
+func (a *address) Follow(ctx context.Context) (moved bool, err error) {
+	var h history
+	err = a.ask(ctx, func(c session) (err error) {
+		h, err = c.history(ctx)
+		return err
+	})
+	same := h.name == a.lastHistory.name && h.timeline == a.lastHistory.timeline
+	if err != nil || h.readOnly || same {
+		return false, err
+	}
+	a.lastHistory = h
+	if moved = h.mayHavePredecessor(a.store.dialect); moved {
+		a.conns.suspectAll(h)
+	}
+	return moved, nil
+}
+
+const (
+	// markerKey is the row of the marker of driver.Failover. The key of a record begins with a letter.
+	markerKey = ".failover"
+
+	// markerVersion is the least version of that row. No sweep, of any release, reads a row that is so young.
+	markerVersion = 1 << 62
+)
+
+func (s session) readMarker(ctx context.Context) (r record.Record, err error) {
+	err = s.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &r) }, s.sql.read, []byte(markerKey))
+	return r, err
+}
+
+// Read implements driver.Primary.
+func (a *address) Read(ctx context.Context) (seen driver.Sighting, err error) {
+	dialed := time.Now()
+	err = a.ask(ctx, func(c session) error {
+		id, err := a.identifyPrimary(ctx, c, dialed)
+		if err != nil {
+			return err
+		}
+		seen.Server = id.server
+		if c.sql == nil {
+			c.sql, err = c.resolve(ctx)
+		}
+		var marker record.Record
+		if err == nil {
+			marker, err = c.readMarker(ctx)
+		}
+		if classify(c.dialect, err) == noTable { // Mark creates it.
+			var now int64
+			err = c.row(ctx, "SELECT "+c.named.clock, &now)
+			marker.Now = c.time(now)
+		}
+		seen.Marker = string(marker.Value)
+		seen.Now = marker.Now
+		return err
+	})
+	return seen, err
+}
+
+// identifyPrimary returns an error unless a connection that began after dialed is a new session of a primary.
+func (a *address) identifyPrimary(ctx context.Context, c session, dialed time.Time) (identity, error) {
+	last := a.lastIdentity
+	if c.dialect == MySQL && last.server == "" {
+		var product string
+		if err := c.row(ctx, mysqlProduct, &product); err != nil {
+			return last, err
+		}
+		if strings.Contains(product, "ProxySQL") {
+			return last, refusePooler()
+		}
+	}
+	id, err := c.identity(ctx)
+	if err != nil {
+		return id, err
+	}
+	a.lastIdentity = id
+	announced := uint64(announcedPID(c.conn.(*sql.Conn)))
+	switch {
+	case announced != 0 && announced != id.session,
+		id.sessionAge > time.Since(dialed).Seconds()+1,
+		c.dialect == MySQL && id.server == last.server && id.session <= last.session:
+		return id, refusePooler()
+	case id.readOnly:
+		return id, errReadOnly
+	}
+	return id, nil
+}
+
+// Mark implements driver.Primary.
+func (a *address) Mark(ctx context.Context, seen driver.Sighting, marker string) error {
+	checks, err := a.checkStore()
+	if err != nil {
+		return err
+	}
+	_, err = checks.do(ctx, writing, func(c session) error {
+		id, err := c.identity(ctx)
+		if err != nil || id.server != seen.Server {
+			return err
+		}
+		old, err := c.readMarker(ctx)
+		if err != nil || string(old.Value) != seen.Marker {
+			return err
+		}
+		_, _, err = c.swap(ctx, markerKey, old, record.Record{Version: max(old.Version+1, markerVersion), Value: []byte(marker)})
+		return err
+	})
+	return withClass(err)
+}
+
+// LeaveOthers implements driver.Primary.
+func (a *address) LeaveOthers(server string) {
+	if a.conns.leaveOthers(server) {
+		// An idle connection that has never been used would later end the new holds.
+		a.store.pool.db.SetMaxIdleConns(0)
+		a.store.pool.db.SetMaxIdleConns(ownConns)
+	}
+}

@@ -1,0 +1,70 @@
+package sqldb
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/record"
+)
+
+// Open is like [New], for a provider that makes its own connections, as one from a URL does. Only such a provider
+// can check where its address leads; see [Options].Failover. Each call of the connector must dial one address, and
+// not borrow from a pool. Close closes the connections, but not the connector.
+//
+// Open does I/O only with Options.Failover, to refuse a server on which that cannot work. An outage is no error.
+func Open(ctx context.Context, connector driver.Connector, d Dialect, opts *Options) (*Provider, error) {
+	if connector == nil {
+		return nil, &core.Error{Op: "open", Err: errclass.Invalid("there is no connector")}
+	}
+	withoutClose := struct{ driver.Connector }{connector}
+	return open(ctx, func() (*sql.DB, error) { return sql.OpenDB(withoutClose), nil }, d, *cmp.Or(opts, new(Options)), nil)
+}
+
+// ownConns is the limit of a *sql.DB that a provider has made.
+const ownConns = 16
+
+// open returns a provider that owns the databases of newDB. u has the secrets that no error may show, or is nil.
+func open(ctx context.Context, newDB func() (*sql.DB, error), d Dialect, o Options, u *lockurl.URL) (*Provider, error) {
+	db, err := newDB()
+	if err != nil {
+		return nil, err
+	}
+	conns := ownConns
+	if d == SQLite {
+		conns = 1 // Several connections would wait for each other by polling.
+	}
+	db.SetMaxOpenConns(conns)
+	db.SetMaxIdleConns(conns)
+	db.SetConnMaxIdleTime(time.Minute)
+	o.CloseDB = true
+	store, err := NewStore(db, d, &o)
+	if err == nil {
+		store.url = u
+		store.pool.private = true
+		store.address, err = newAddress(store, newDB, o)
+	}
+	if err != nil {
+		db.Close()
+		return nil, &core.Error{Op: "open", Err: err}
+	}
+	p, err := newProvider(store, &o)
+	if err != nil {
+		db.Close()
+		return nil, err
+	}
+	record.CloseWhenCollected(p.Provider, func() {
+		_ = store.Close()
+		_ = db.Close()
+	})
+	if err := store.address.verify(ctx); err != nil {
+		_ = p.Close()
+		return nil, &core.Error{Op: "open", Err: err}
+	}
+	return p, nil
+}

@@ -1,0 +1,127 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"reflect"
+	"strings"
+
+	"github.com/distlock/distlock-go/core/driver"
+)
+
+// An identity describes the server and the session of one connection, for driver.Failover.
+type identity struct {
+	server     string // differs on a replica, and after a restart
+	readOnly   bool
+	session    uint64  // the server's process ID or connection ID
+	sessionAge float64 // in seconds, or 0 if it is unknown
+}
+
+// identity asks the server.
+func (s session) identity(ctx context.Context) (id identity, err error) {
+	if s.dialect == PostgreSQL {
+		err = s.row(ctx, postgresIdentity, &id.server, &id.readOnly, &id.session, &id.sessionAge)
+	} else {
+		id, err = s.mysqlIdentity(ctx)
+	}
+	noRow := err == nil && id.session == 0
+	if noRow || isRefusal(s.dialect, err) {
+		reason := "the server hides its identity"
+		if err != nil {
+			reason += ": " + err.Error() // The code is left out: the table of locks is not what is missing or forbidden.
+		}
+		return id, driver.RefuseFailover(reason, synchronousRemedy)
+	}
+	return id, err
+}
+
+func (s session) mysqlIdentity(ctx context.Context) (id identity, err error) {
+	var now, uptime uint64 // The uptime wraps around if the clock is set back, and the difference stays.
+	var readOnly string
+	err = s.row(ctx, mysqlIdentity, &id.server, &now, &uptime, &readOnly, &id.session)
+	id.server = fmt.Sprint(id.server, ":", now-uptime)
+	id.readOnly = isOn(readOnly)
+	return id, err
+}
+
+func isOn(setting string) bool { return setting != "0" && setting != "OFF" }
+
+// isRefusal reports whether the server does not have, or does not allow, what a statement names.
+func isRefusal(d Dialect, err error) bool {
+	switch codeOf(err) {
+	case "42883", "0A000", "1109", "1235", "1305":
+		return true
+	}
+	class := classify(d, err)
+	return class == noTable || class == noPermission || class == badSetting
+}
+
+const synchronousRemedy = "leave the option out, and let commits wait for every replica that can be promoted"
+
+func refusePooler() error {
+	return driver.RefuseFailover("a pooler keeps its connections to a former primary", "connect to the server directly; or "+synchronousRemedy)
+}
+
+// announcedPID returns the process ID that PostgreSQL has announced at the login, which a pooler makes up. It
+// returns 0 if the driver is not pgx, which this package must not import.
+func announcedPID(conn *sql.Conn) (pid uint32) {
+	call := func(method reflect.Value) reflect.Value {
+		if !method.IsValid() || method.Type().NumIn() != 0 || method.Type().NumOut() != 1 || method.Type().Out(0).Kind() != reflect.Pointer {
+			return reflect.ValueOf(0) // which has no methods
+		}
+		return method.Call(nil)[0]
+	}
+	_ = conn.Raw(func(driverConn any) error {
+		c, ok := driverConn.(interface{ PID() uint32 })
+		if !ok {
+			pgxConn := call(reflect.ValueOf(driverConn).MethodByName("Conn"))
+			c, ok = reflect.TypeAssert[interface{ PID() uint32 }](call(pgxConn.MethodByName("PgConn")))
+		}
+		if ok {
+			pid = c.PID()
+		}
+		return nil
+	})
+	return pid
+}
+
+// A history says where the data of a server has come from.
+type history struct {
+	name     string // the system identifier, which replicas share; on MySQL, how GTIDs name this one server
+	timeline int64  // of PostgreSQL
+	applied  string // the GTIDs of MySQL
+	hasGTIDs bool
+	readOnly bool
+}
+
+// history asks the server.
+func (s session) history(ctx context.Context) (h history, err error) {
+	if s.dialect == PostgreSQL {
+		err = s.row(ctx, postgresHistory, &h.name, &h.timeline)
+		h.readOnly = h.timeline == 0
+		return h, err
+	}
+	var readOnly string
+	err = s.row(ctx, mysqlHistory, &h.name, &h.applied, &readOnly, &h.hasGTIDs)
+	h.readOnly = isOn(readOnly)
+	return h, err
+}
+
+// mayHavePredecessor reports whether succeeds is true of any server.
+func (h history) mayHavePredecessor(d Dialect) bool {
+	if d == PostgreSQL {
+		return h.timeline > 1
+	}
+	return h.applied != "" || !h.hasGTIDs
+}
+
+// succeeds reports whether the primary h has taken over from old. MySQL without GTIDs keeps no evidence, so any
+// other primary counts there.
+func (h history) succeeds(d Dialect, old history) bool {
+	if d == PostgreSQL {
+		return h.name == old.name && h.timeline > old.timeline
+	}
+	replicated := strings.Contains(h.applied, old.name) || !h.hasGTIDs
+	return h.name != old.name && replicated
+}
