@@ -3,7 +3,12 @@ package core
 import (
 	"context"
 	"errors"
+	"time"
 )
+
+// minWaitAfterPause is the least wait of a job after a pause. Its first request may still hang on the former
+// primary, and a backend may take a second to send the next one beside it.
+const minWaitAfterPause = 2 * time.Second
 
 // outlastedPause reports whether a job should wait for its lock once more, because its limited wait has ended with
 // err while the option Failover may have paused grants. It first waits for the end of that pause.

@@ -184,6 +184,9 @@ func (c *jobCall) runAttempts(ctx context.Context, fn func(ctx context.Context) 
 	}
 	err := c.runOne(ctx, fn)
 	if c.last == nil && outlastedPause(ctx, c.job.lock, err) {
+		if c.maxWait > 0 {
+			c.maxWait = max(c.maxWait, minWaitAfterPause)
+		}
 		err = c.runOne(ctx, fn)
 	}
 	for a := c.last; a != nil && a.failed && c.MayRetry(a.record.Attempt, c.job.now()) && sleep(ctx, c.job.opts.RetryDelay) == nil; a = c.last {
