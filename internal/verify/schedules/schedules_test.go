@@ -32,6 +32,7 @@ func replay(t *testing.T, s Schedule) string {
 }
 
 func TestSchedules(t *testing.T) {
+	t.Run("failover", testFailovers)
 	for name, kind := range kinds {
 		for _, backend := range backends {
 			t.Run(name+"/"+string(backend), func(t *testing.T) {
