@@ -28,7 +28,7 @@
 // before the server can give the lock to another holder, whatever the network does, as long
 // as the clocks of client and server run at the same rate to within 1 %. Three cases are not
 // covered, because Redis gives no guarantee for them. First, a failover may promote a
-// replica that has not received the lock; Options.ReplicaAcks makes that less likely.
+// replica that has not received the lock; Options.Failover covers this case and the third.
 // Second, Redis measures a lease by the server's wall clock, so setting that clock forward
 // makes leases expire early. Setting it back makes them longer, and lets the server execute
 // an acquire that arrives after its cancellation, which blocks others for at most one lease

@@ -59,7 +59,7 @@ type Options struct {
 
 	// ReplicaAcks makes an acquire wait, on the same connection, until that many replicas have
 	// acknowledged the lock. If too few do, the acquire fails with an error that matches
-	// core.ErrUnavailable. A failover is then less likely to lose a lock, but still can.
+	// core.ErrUnavailable. A failover is then less likely to lose a lock, but still can; prefer Failover.
 	// Default: 0, off.
 	ReplicaAcks int
 
@@ -73,7 +73,7 @@ type Options struct {
 	// every process that uses the lock sets Quarantine and the same Lease. For a lock to which
 	// core.WithTerms gives a longer lease, the quarantine lasts that long.
 	// Quarantine does not cover a failover, because the new master has been up for a
-	// long time. It costs a few microseconds of server time per acquire. A [RedLock] has its own
+	// long time; prefer Failover. It costs a few microseconds of server time per acquire. A [RedLock] has its own
 	// quarantine and refuses this option. Default: false.
 	Quarantine bool
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
-	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // An epoch is the time in which a provider has trusted one marker without a gap; see [Failover].
@@ -118,9 +117,6 @@ func (a *attempt) awaitEpoch(ctx context.Context, try bool) error {
 	e := a.mode.engine
 	f := e.cfg.Failover
 	giveUp := time.Now().Add(2 * f.pause)
-	if s := wait.Of(ctx); s.WaitFollows && !s.Standby {
-		giveUp = time.Now() // The caller says why it waits, and then does.
-	}
 	var reason error
 	for first := true; ; first = false {
 		changed, checkErr := f.lastCheck()

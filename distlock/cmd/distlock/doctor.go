@@ -55,7 +55,9 @@ The main checks are:
   MongoDB     an arbiter, a lease that is too short for an election, a wrong clock
 
 Like any first lock, doctor may create the lock directory, the table, or the
-token sequence on PostgreSQL. It never shows a password.
+token sequence on PostgreSQL. With failover= in the URL it writes the marker,
+which begins the pause. The line "failover" says whether a failover can give
+two holders. doctor never shows a password.
 
 Exit codes:
   0    healthy

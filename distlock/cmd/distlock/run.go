@@ -342,6 +342,9 @@ func (r *runCommand) observe(ctx context.Context, e distlock.Event) {
 	if e.Type == distlock.EventLimitMismatch {
 		output.Warnf("--semaphore %d of %s: %w; give the same number everywhere", r.permits, output.QuoteName(r.name), e.Err)
 	}
+	if e.Type == distlock.EventDegraded && distlock.Explain(e.Err).Option == "Failover" { // Even a try waits for the pause.
+		fmt.Fprintln(os.Stderr, output.OutageMessage(backend.Name(r.backend), e.Err))
+	}
 	if errors.Is(e.Err, file.ErrLocalLocks) {
 		output.Warn(e.Err)
 	}

@@ -41,6 +41,15 @@ func openDistlock(ctx context.Context, at backends.Endpoint, _ time.Duration) (c
 	}, p.Close}, nil
 }
 
+// WithAndWithout returns distlock with further URL parameters, and as its only peer distlock without them.
+func WithAndWithout(parameters string) []Library {
+	with := func(ctx context.Context, at backends.Endpoint, retry time.Duration) (client, error) {
+		at.URL = backends.With(at.URL, parameters)
+		return openDistlock(ctx, at, retry)
+	}
+	return []Library{{Ours, with}, {"defaults", openDistlock}}
+}
+
 // newGoRedis returns a client with a connection for each goroutine.
 func newGoRedis(addr string) *goredis.Client {
 	return goredis.NewClient(&goredis.Options{Addr: addr, PoolSize: 64})

@@ -27,6 +27,7 @@ type options struct {
 	compare.Method
 	backends, works, libraries    string
 	cpuProfile, memProfile, trace string
+	with                          string
 	root                          string
 }
 
@@ -39,6 +40,7 @@ func main() {
 	flag.StringVar(&o.backends, "backend", "", "a list of "+backends.Names(compare.Backends(), backendName)+" (default all)")
 	flag.StringVar(&o.works, "work", "", "a list of "+backends.Names(compare.Works(), workName)+" (default all)")
 	flag.StringVar(&o.libraries, "library", "", "a list of distlock and its peers (default all)")
+	flag.StringVar(&o.with, "with", "", "compare distlock with these URL `parameters` to distlock without them")
 	flag.IntVar(&o.Rounds, "rounds", 11, "the rounds of each library")
 	flag.DurationVar(&o.Round, "round", 150*time.Millisecond, "the length of a round")
 	flag.StringVar(&o.cpuProfile, "cpuprofile", "", "write a CPU profile to this `file`")
@@ -59,8 +61,8 @@ func (o *options) run(ctx context.Context) error {
 	if o.Rounds < 1 {
 		return errors.New("-rounds must be at least 1")
 	}
-	if o.root != "" && o.works+o.libraries != "" {
-		return errors.New("-write needs whole tables: leave out -work and -library")
+	if o.root != "" && o.works+o.libraries+o.with != "" {
+		return errors.New("-write needs whole tables: leave out -work, -library and -with")
 	}
 	selected, err := backends.Select(compare.Backends(), backendName, o.backends)
 	if err != nil {
@@ -71,6 +73,9 @@ func (o *options) run(ctx context.Context) error {
 		return err
 	}
 	for i, b := range selected {
+		if o.with != "" {
+			b.Libraries = compare.WithAndWithout(o.with)
+		}
 		if selected[i].Libraries, err = backends.Select(b.Libraries, func(l compare.Library) string { return l.Name }, o.libraries); err != nil {
 			return err
 		}
