@@ -174,12 +174,16 @@ func TestOpenRefusesWhatTheProofDoesNotCover(t *testing.T) {
 	hidden := "postgres://app@" + pg.Addr() + "/postgres?sslmode=disable"
 	several := strings.Replace(pg.URL(), pg.Addr(), pg.Addr()+","+locktest.Refusing(t), 1)
 
+	noInfo := testenv.NewRedis(t, testenv.RedisConfig{})
+	client := noInfo.Client()
+	defer client.Close()
+	require.NoError(t, client.ACLSetUser(t.Context(), "default", "-info").Err())
+
 	for name, c := range map[string]struct{ url, alternative string }{
 		"cluster":              {"redis://" + node + "?mode=cluster", "RedLock"},
 		"node of a cluster":    {"redis://" + node, "RedLock"},
 		"one sentinel":         {"redis+sentinel://" + sentinel + "/" + master, "each sentinel"},
-		"INFO denied":          {testenv.NewRedis(t, testenv.RedisConfig{Settings: map[string]string{"user": "default on nopass ~* +@all -info"}}).URL(), "allow INFO"},
-		"INFO removed":         {testenv.NewRedis(t, testenv.RedisConfig{Settings: map[string]string{"rename-command": `INFO ""`}}).URL(), "allow INFO"},
+		"INFO denied":          {noInfo.URL(), "allow INFO"},
 		"pooler":               {sessions, "directly"},
 		"allowed pooler":       {sessions + "&allow_pooler=true", "directly"},
 		"table, sessions":      {sessions + "&mode=table", "directly"},
