@@ -20,6 +20,9 @@ type epoch struct {
 	opens    time.Time   // when the pause ends
 	expiry   *time.Timer // ends the epoch with its trust; guarded by Failover.mu
 
+	soleSince time.Time   // from when all requests have gone to this server; valid once ready is set
+	mixed     atomic.Bool // a connection has reached another server since
+
 	trust atomic.Pointer[trust] // of the last successful check
 	ready atomic.Bool           // the provider has left all other servers
 	cause atomic.Pointer[error] // why the epoch has ended, or nil

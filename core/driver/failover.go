@@ -71,6 +71,7 @@ type Failover struct {
 	checking chan struct{}         // full during a check
 	retry    Backoff               // after failed checks; only the checkTimer uses it
 	current  atomic.Pointer[epoch] // or nil; written under mu
+	latest   atomic.Pointer[epoch] // the same, but it stays when the epoch ends
 	degraded atomic.Bool           // the observer knows of a pause, and not of its end
 
 	mu      sync.Mutex
@@ -132,10 +133,29 @@ func (f *Failover) Connected(server string) {
 	if f == nil {
 		return
 	}
+	f.mu.Lock()
+	if ep := f.latest.Load(); ep != nil && ep.marker.server != server {
+		ep.mixed.Store(true)
+	}
+	f.mu.Unlock()
 	if ep := f.current.Load(); ep != nil && ep.marker.server != server {
 		f.end(ep, errOtherServer)
 		f.engine.checks.hurry()
 	}
+}
+
+// Settled reports whether all requests that began at that time or later have reached one server, whose pause is
+// over. Otherwise a backend must not change the holds of others by what such a request has returned: its next
+// request may reach a server that has another clock and other holders. Before the first epoch, Settled is true.
+func (f *Failover) Settled(since time.Time) bool {
+	if f == nil {
+		return true
+	}
+	ep := f.latest.Load()
+	if ep == nil {
+		return true
+	}
+	return ep.ready.Load() && !ep.mixed.Load() && !since.Before(ep.soleSince) && time.Until(ep.opens) <= 0
 }
 
 // Verify returns an error if the setup is refused, or the login or a setting is wrong. It writes nothing, and an
@@ -293,8 +313,13 @@ func (f *Failover) confirm(m marker, age time.Duration, t *trust) {
 	ep.trust.Store(t)
 	ep.expiry = time.AfterFunc(time.Until(t.expires.Time()), func() { f.endIfExpired(ep) })
 	f.current.Store(ep)
+	before := f.latest.Swap(ep)
 	f.mu.Unlock()
 	f.primary.LeaveOthers(m.server)
+	ep.soleSince = time.Now()
+	if before != nil && before.marker == m && !before.mixed.Load() {
+		ep.soleSince = before.soleSince
+	}
 	ep.ready.Store(true)
 }
 

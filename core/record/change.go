@@ -221,7 +221,7 @@ func (w *batchWriter) loadCached() (snap snapshot, usable bool) {
 	cached := w.p.cache.get(w.queue.key)
 	snap = snapshot{Record: cached.Record, maxSeen: cached.Version, fresh: time.Since(cached.at) < recordAge, currentAt: cached.at}
 	snap.clock, usable = w.p.clock.bounds(sampleAge)
-	usable = usable && snap.Version > w.usedVersion
+	usable = usable && snap.Version > w.usedVersion && w.p.isSettled(&snap)
 	if _, watched := w.p.store.(Watcher); watched && usable {
 		s, err := decode(snap.Record)
 		usable = err == nil && !slices.ContainsFunc(s.entries, func(e entry) bool { return e.expiredInStore(snap.clock) || e.tooLong(snap.clock) })
@@ -236,6 +236,7 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 		return Record{}, false, err
 	}
 	s.maxIssued = max(s.version, snap.maxSeen)
+	w.p.allowForFailover(&snap, s)
 	if s.version <= 1 && snap.clock.inexact {
 		// A record with this key may have been deleted just now, with tokens from a clock that is ahead.
 		s.maxIssued = max(s.maxIssued, uint64(snap.clock.latest+(w.p.clock.resolution+w.p.clock.tokenLead).Microseconds()))

@@ -69,6 +69,9 @@ type clockBounds struct {
 	local   time.Time // the local time of these bounds, or a little earlier
 	inexact bool      // the store has an InexactClock
 
+	sampled   time.Time // when the request was sent that has returned the time
+	unsettled bool      // the time may be that of another server, and so ends or shortens no lease
+
 	patience patience // of the operation; it matters only with an inexact clock
 }
 
@@ -85,12 +88,12 @@ func (e *entry) expired(t clockBounds) bool {
 
 // expiredInStore reports whether the lease has expired by the store's clock.
 func (e *entry) expiredInStore(t clockBounds) bool {
-	return !e.foreign && e.expires <= t.earliest && e.lease <= t.stableFor
+	return !t.unsettled && !e.foreign && e.expires <= t.earliest && e.lease <= t.stableFor
 }
 
 // tooLong reports whether the entry would outlast its lease, because an exact clock was set back.
 func (e *entry) tooLong(t clockBounds) bool {
-	return !t.inexact && !e.foreign && e.expires > t.latest+e.lease*3/2
+	return !t.unsettled && !t.inexact && !e.foreign && e.expires > t.latest+e.lease*3/2
 }
 
 // extend starts a new lease. An inexact clock may show the same time as before, or an earlier one, but the
