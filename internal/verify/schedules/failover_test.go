@@ -84,3 +84,18 @@ func caughtInFailovers(t *testing.T, defect Defect, sessions bool, workload fail
 	}
 	t.Errorf("sessions %t, workload %q: %d schedules have not noticed it", sessions, workload, runs)
 }
+
+// TestFailoverSeeds runs schedules with an order of events that few seeds have.
+func TestFailoverSeeds(t *testing.T) {
+	for name, seed := range map[string]uint64{
+		"a swap reaches another server than the read of the time": 12014,
+		"the new primary issues the version of a cached record":   26289,
+		"the first read of a job hangs until after the pause":     953,
+	} {
+		t.Run(name, func(t *testing.T) {
+			if err := runFailovers(t, FailoverSchedule{Seed: seed}); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
