@@ -82,7 +82,7 @@ func (c *pinningContext) Done() <-chan struct{} {
 // HandleFromContext returns the handle from a context that [Do], [TryDo], [Hold], [Once]
 // or [Elect] passed to its function, or that [WithHandle] returned. If there are several,
 // it returns the innermost; if there is none, nil. Use the handle for its fencing token,
-// and for [WriteValue].
+// for postgres.Fence and sqldb.Fence, and for [WriteValue].
 func HandleFromContext(ctx context.Context) Handle {
 	h, _ := ctx.Value(handleKey{}).(Handle)
 	return h

@@ -1,0 +1,68 @@
+package postgres
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/postgres/internal/session"
+)
+
+// fenceRollbackTimeout bounds the rollback after a failed [Fence]. After that time pgx closes the
+// connection, which also ends the transaction.
+const fenceRollbackTimeout = 2 * time.Second
+
+// FenceSQL returns the statement that creates distlock_fence, the table of [Fence]. Run it in a
+// migration. Fence finds the table by search_path, and needs SELECT, INSERT and UPDATE on it.
+func FenceSQL() string { return driver.PostgresFenceTable }
+
+// Fence keeps a former holder of a lock from writing. Call it first in a transaction. It fails with
+// [core.ErrLost] if h is lost, or if a later holder of the lock has committed a transaction that
+// fenced the same resource. Otherwise tx sees what the earlier fenced transactions wrote, and
+// ends before the next one passes. After any error, tx has been rolled back.
+//
+// h may be of any backend. Inside [core.Do], a job or an election, pass [core.HandleFromContext].
+// A handle of [core.AcquireAll] is fenced for each of its locks. For readers, permits and holds
+// without a token the error matches [core.ErrInvalid], and after a release [core.ErrReleased].
+//
+// resource is any name for what tx writes. Locks that have the same name in different namespaces
+// or backends need different resources.
+//
+// Fence waits, until ctx ends, for an open transaction that has fenced the same lock and resource,
+// even one of the same holder. Set idle_in_transaction_session_timeout, or a holder that is paused
+// inside its transaction delays the next without limit. At REPEATABLE READ and SERIALIZABLE such a wait
+// ends in a serialization failure: the error wraps that of pgx, and the transaction can be repeated.
+//
+// Pass the outermost transaction, because a nested one protects only its own statements. Fence takes
+// one statement for each lock and works behind a pooler. It needs the table of [FenceSQL], which
+// it shares with sqldb.Fence, its equivalent for database/sql.
+func Fence(ctx context.Context, tx pgx.Tx, h core.Handle, resource string) error {
+	if tx == nil {
+		return driver.OpError("fence", "", errclass.Invalid("the transaction is nil"))
+	}
+	raise := func(row driver.FenceRow) (stored string, err error) {
+		err = tx.QueryRow(ctx, driver.PostgresFenceRaise, row.ID, row.Resource, row.LockName, row.Token).Scan(&stored)
+		return stored, explainFence(err)
+	}
+	rollback := func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fenceRollbackTimeout)
+		defer cancel()
+		_ = tx.Rollback(ctx) // tx is closed even if this fails.
+	}
+	return driver.Fence(driver.FenceTx{Raise: raise, Rollback: rollback}, h, resource)
+}
+
+// explainFence adds the fix to the errors that an operator must act on.
+func explainFence(err error) error {
+	switch session.SQLState(err) {
+	case "42P01": // undefined_table
+		return errclass.New(core.Misconfigured, err, "run this in a migration:\n%s", FenceSQL())
+	case session.CodeNoPrivilege:
+		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence")
+	}
+	return err
+}
