@@ -76,6 +76,8 @@ type backend struct {
 
 	// breakHolds ends the holds of one object by core.Break.
 	breakHolds func() error
+
+	fenced *fencedDatabase // see Config.Fence; or nil
 }
 
 // starters maps the name of each backend to the function that starts its servers. Those with faults that need

@@ -39,6 +39,8 @@
 //     was stepped: then the next renewal must report the loss.
 //   - No token is smaller than an earlier one, and the resource accepts no late write after a
 //     later holder has written.
+//   - With [Config].Fence, fenced transactions on a real database commit in the order of their tokens,
+//     each sees the earlier ones, and only a later holder's commit makes Fence refuse one.
 //   - The handle of a process that was paused for longer than its lease reports the loss when
 //     the process resumes, and promptly.
 //   - The handle of a partitioned process reports the loss once the hold cannot have been

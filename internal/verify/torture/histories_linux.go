@@ -52,14 +52,16 @@ func (c *controller) checkHistories() error {
 		if c.backend.name == "redlock" && object.Kind == history.Semaphore {
 			object.Tokens = history.Following // See the documentation of redis.RedLock.
 		}
-		if i >= len(c.Objects) {
+		if i >= fencedObject(0, len(c.Objects)) {
+			object = history.Object{Name: "what is fenced by " + object.Name, Kind: history.Resource}
+		} else if i >= len(c.Objects) {
 			object = history.Object{Name: "what is guarded by " + object.Name, Kind: history.Resource}
 		}
 		if err := history.Check(object, ops, time.Minute); err != nil {
 			c.report.HistoryErrors = append(c.report.HistoryErrors, err.Error())
 		}
 	}
-	return nil
+	return c.checkFenced(ops)
 }
 
 // holdsBySetting counts the holds of the processes that had each setting.

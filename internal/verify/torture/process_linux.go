@@ -88,6 +88,10 @@ func (c *controller) spawn() (*process, error) {
 	}
 	settings := picker{pool: c.backend.roundSettings.pool, picked: slices.Clone(c.backend.roundSettings.picked)}
 	client := c.backend.client(&settings, line)
+	var fence *FenceClient
+	if c.backend.fenced != nil {
+		fence = c.backend.fenced.client(&settings)
+	}
 	c.mu.Lock()
 	record := filepath.Join(c.Dir, fmt.Sprintf("history-%d", len(c.records)))
 	c.records = append(c.records, processRecord{record, settings.picked})
@@ -96,7 +100,7 @@ func (c *controller) spawn() (*process, error) {
 		Settings: settings.picked, Client: client, Dir: c.Dir, History: record, Objects: c.Objects, Actors: c.Actors,
 		Lease: c.backend.lease, OwnLeases: c.backend.ownLeases, Exports: c.backend.exports,
 		RecoveryLease: c.backend.recoveryLease, RecoveryRest: c.backend.recoveryRest,
-		Bound: c.backend.bound, MaxSilence: c.backend.maxSilence, Patience: c.Patience, Rest: c.Rest,
+		Bound: c.backend.bound, MaxSilence: c.backend.maxSilence, Patience: c.Patience, Rest: c.Rest, Fence: fence,
 	}
 	if c.Rest > 0 && rand.IntN(3) > 0 {
 		job.OwnLeases = nil // On etcd each duration is a lease that the process keeps renewing.

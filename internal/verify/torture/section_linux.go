@@ -145,6 +145,7 @@ func (w *worker) write(s *section, by func(token uint64) bool) bool {
 	if s.shared || !s.ordered() {
 		return false
 	}
+	w.fencer.offer(s)
 	ticket := w.record.Begin(history.Op{
 		Object: s.number + len(w.objects), Actor: uint64(s.actor), Action: history.Write, Token: s.h.Token(),
 	})

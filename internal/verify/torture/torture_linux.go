@@ -38,6 +38,9 @@ type Config struct {
 	// picked at random for each process, or for each round if all processes must agree.
 	Settings map[string]string
 
+	// Fence is "postgres" or "mariadb": a further server, on which the holders run fenced transactions; "": none.
+	Fence string
+
 	// Faults selects the faults whose line in the report contains this text; "": all.
 	Faults string
 
@@ -213,6 +216,9 @@ func runRound(ctx context.Context, backend string, cfg Config, settings *setting
 	}
 	p.schemes = cfg.Schemes
 	defer func() { err = errors.Join(err, p.Close()) }()
+	if err := p.startFenced(ctx, cfg.Fence); err != nil {
+		return rep, err
+	}
 	p.faults = slices.DeleteFunc(p.faults, func(h fault) bool { return !strings.Contains(h.class+": "+h.name, cfg.Faults) })
 	if len(p.faults) == 0 {
 		cfg.FaultEvery = 0

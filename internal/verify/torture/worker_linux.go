@@ -23,6 +23,7 @@ type worker struct {
 	objects []*workerObject
 	record  *history.Recorder
 	lag     lagMeter
+	fencer  *fencer // or nil
 }
 
 // A workerObject is an object with its locks in one process.
@@ -62,12 +63,17 @@ func (c WorkerConfig) run(schemes []lockurl.Scheme) error {
 		}
 		w.objects = append(w.objects, &workerObject{o, i, arena, modesOf(p.Provider, o)})
 	}
+	if c.Fence != nil {
+		if w.fencer, err = c.Fence.open(w); err != nil {
+			return err
+		}
+	}
 	if _, err := fmt.Scanln(&w.first); err == nil {
 		w.runActors()
 	} else if !errors.Is(err, io.EOF) {
 		return err
 	}
-	err = errors.Join(p.Close(), w.record.Close())
+	err = errors.Join(w.fencer.close(), p.Close(), w.record.Close())
 	if leak := clean(); leak != nil {
 		w.control().Leaked.Add(leak)
 	}

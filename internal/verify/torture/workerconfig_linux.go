@@ -73,6 +73,7 @@ type WorkerConfig struct {
 	MaxSilence time.Duration // see backend.maxSilence
 	Patience   time.Duration // the timeout of an acquire in the recovery phase
 	Rest       time.Duration // see Config.Rest
+	Fence      *FenceClient  // see Config.Fence; or nil
 }
 
 func (c WorkerConfig) environ() string {

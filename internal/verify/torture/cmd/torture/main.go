@@ -46,6 +46,7 @@ func main() {
 	flag.DurationVar(&cfg.StallEvery, "stall", 0, "stop a waiting process for seconds about that often; 0: never"+byBackend)
 	flag.DurationVar(&cfg.FaultEvery, "harm", 0, "inject a server fault about that often; 0: never"+byBackend)
 	flag.StringVar(&cfg.Faults, "only", "", "inject only those faults whose line in the report has this `text`")
+	flag.StringVar(&cfg.Fence, "fence", "", "let the holders run fenced transactions on a further `server`: postgres or mariadb")
 	flag.DurationVar(&cfg.CutOffEvery, "cut", 0, "cut a process off from its servers about that often; 0: never"+byBackend)
 	flag.IntVar(&cfg.Processes, "processes", 0, "how many processes compete; fewer get more done on a busy machine"+byBackend)
 	flag.IntVar(&cfg.Actors, "actors", 0, "how many goroutines of each process compete, at most 64 in all"+byBackend)
