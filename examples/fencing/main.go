@@ -1,19 +1,46 @@
-// Fencing shows what a token is for: a holder that was paused for too long still believes
-// that it has the lock, and the resource rejects its late write. The resources are an HTTP
-// store and, if DISTLOCK_URL or FENCING_DATABASE is a postgres: URL, a table of that
-// database; the lock may be on any backend.
+// Fencing shows how to stop the late write of a holder that was paused for too long. In a SQL
+// database that takes one call, Fence. Any other resource compares tokens itself, as the HTTP
+// store here does. The lock may be on any backend.
 package main
 
 import (
 	"cmp"
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"os"
-	"strings"
+	"path/filepath"
+
+	_ "modernc.org/sqlite"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/sqldb"
 )
+
+// A sqlStore is a document in a table, which needs no column for tokens.
+type sqlStore struct{ db *sql.DB }
+
+func (s sqlStore) write(ctx context.Context, h distlock.Handle, value string) error {
+	tx, err := s.db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback() }()
+	// With pgx, this is postgres.Fence(ctx, tx, h, "document").
+	if err := sqldb.Fence(ctx, tx, sqldb.SQLite, h, "document"); err != nil {
+		return err
+	}
+	if _, err := tx.ExecContext(ctx, "UPDATE document SET value = ?", value); err != nil {
+		return err
+	}
+	return tx.Commit()
+}
+
+func (s sqlStore) read(ctx context.Context) (value string, err error) {
+	err = s.db.QueryRowContext(ctx, "SELECT value FROM document").Scan(&value)
+	return value, err
+}
 
 func main() {
 	if err := run(context.Background()); err != nil {
@@ -30,21 +57,33 @@ func run(ctx context.Context) error {
 	}
 	defer p.Close()
 
-	http := newHTTPStore()
-	defer http.server.Close()
-	if err := tooLate(ctx, p, "HTTP store", http); err != nil {
-		return err
-	}
-	database := cmp.Or(os.Getenv("FENCING_DATABASE"), url)
-	if !strings.HasPrefix(database, "postgres") {
-		return nil
-	}
-	table, err := newSQLStore(ctx, database)
+	dir, err := os.MkdirTemp("", "distlock-example-")
 	if err != nil {
 		return err
 	}
-	defer table.conn.Close(ctx)
-	return tooLate(ctx, p, "SQL table", table)
+	defer os.RemoveAll(dir)
+	db, err := sql.Open("sqlite", filepath.Join(dir, "app.db"))
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	migration := sqldb.FenceSQL(sqldb.SQLite) + "; CREATE TABLE document (value TEXT); INSERT INTO document VALUES ('')"
+	if _, err := db.ExecContext(ctx, migration); err != nil {
+		return err
+	}
+	if err := tooLate(ctx, p, "SQL table", sqlStore{db}); err != nil {
+		return err
+	}
+
+	http := newHTTPStore()
+	defer http.server.Close()
+	return tooLate(ctx, p, "HTTP store", http)
+}
+
+// A store is a resource that the lock guards. A former holder's write fails with ErrLost.
+type store interface {
+	write(ctx context.Context, h distlock.Handle, value string) error
+	read(ctx context.Context) (string, error)
 }
 
 // tooLate makes a holder write after its successor.
@@ -62,16 +101,16 @@ func tooLate(ctx context.Context, p distlock.Provider, what string, s store) err
 	if err != nil {
 		return err
 	}
-	if err := s.write(ctx, next.Token(), "by the next holder"); err != nil {
+	if err := s.write(ctx, next, "by the next holder"); err != nil {
 		return err
 	}
 	// Now it resumes and writes, without checking its handle.
-	late := s.write(ctx, paused.Token(), "by the past")
+	late := s.write(ctx, paused, "by the past")
 	value, err := s.read(ctx)
 	if err != nil {
 		return err
 	}
-	fmt.Printf("%s: the late write is refused: %t; it keeps what was written %s\n", what, errors.Is(late, errStale), value)
+	fmt.Printf("%s: the late write is refused: %t; it keeps what was written %s\n", what, errors.Is(late, distlock.ErrLost), value)
 	<-paused.Done()
 	fmt.Println("and the handle tells of the loss:", errors.Is(paused.Err(), distlock.ErrLost))
 	return next.Release(ctx)

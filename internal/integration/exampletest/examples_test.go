@@ -78,7 +78,6 @@ and the handle tells of the loss: true
 // A run is one execution of a program: its configuration, and what it must print.
 type run struct {
 	url  string // of the backend
-	env  string // one more variable
 	args []string
 	want string
 }
@@ -110,7 +109,7 @@ func TestExamples(t *testing.T) {
 		for name, want := range outputs {
 			check(t, name, run{url: url, want: want})
 		}
-		check(t, "fencing", fencingRuns(url)...)
+		check(t, "fencing", run{url: url, want: fenced("SQL table") + fenced("HTTP store")})
 		address := cmp.Or(url, "mem:")
 		scheme, _, _ := strings.Cut(address, ":")
 		check(t, "swap", run{args: []string{address}, want: scheme + ": counted to 10\n"})
@@ -137,22 +136,6 @@ func TestExamples(t *testing.T) {
 			}
 		})
 	}
-}
-
-// fencingRuns returns the runs of the example whose resources depend on the backend.
-func fencingRuns(url string) (runs []run) {
-	store, both := fenced("HTTP store"), fenced("HTTP store")+fenced("SQL table")
-	database := os.Getenv(testenv.PostgresVar)
-	switch {
-	case !strings.HasPrefix(url, "postgres"):
-		runs = append(runs, run{url: url, want: store})
-	case url == database: // The URL of locks in a table has parameters that the example's driver refuses.
-		runs = append(runs, run{url: url, want: both})
-	}
-	if database != "" { // The table and the lock may be on different servers.
-		runs = append(runs, run{url: url, env: "FENCING_DATABASE=" + database, want: both})
-	}
-	return runs
 }
 
 // redisRun returns the run of the example for Redis, with RedLock if there are servers for it.
@@ -190,9 +173,6 @@ func (r run) output(t *testing.T, program string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, r.args...)
 	cmd.Env = append(os.Environ(), "DISTLOCK_URL="+r.url)
-	if r.env != "" {
-		cmd.Env = append(cmd.Env, r.env)
-	}
 	var diagnosis strings.Builder
 	cmd.Stderr = &diagnosis
 	out, err := cmd.Output()

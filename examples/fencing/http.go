@@ -10,17 +10,8 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/jackc/pgx/v5"
+	"github.com/distlock/distlock-go/distlock"
 )
-
-// errStale is what a store returns to a former holder.
-var errStale = errors.New("the token is stale: the lock has had another holder since")
-
-// A store is a resource that the lock guards.
-type store interface {
-	write(ctx context.Context, token uint64, value string) error
-	read(ctx context.Context) (string, error)
-}
 
 // An httpStore is a document behind HTTP. Its server remembers the greatest token that it
 // has seen and rejects a smaller one. It uses a mutex, because the comparison and the
@@ -50,12 +41,12 @@ func newHTTPStore() *httpStore {
 	}))}
 }
 
-func (s *httpStore) write(ctx context.Context, token uint64, value string) error {
+func (s *httpStore) write(ctx context.Context, h distlock.Handle, value string) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPut, s.server.URL, nil)
 	if err != nil {
 		return err
 	}
-	r.Header.Set("Fencing-Token", strconv.FormatUint(token, 10))
+	r.Header.Set("Fencing-Token", strconv.FormatUint(h.Token(), 10))
 	q := r.URL.Query()
 	q.Set("value", value)
 	r.URL.RawQuery = q.Encode()
@@ -82,41 +73,9 @@ func (s *httpStore) do(r *http.Request) (string, error) {
 	case err != nil:
 		return "", err
 	case resp.StatusCode == http.StatusPreconditionFailed:
-		return "", errStale
+		return "", distlock.ErrLost
 	case resp.StatusCode != http.StatusOK:
 		return "", errors.New(resp.Status)
 	}
 	return string(body), nil
-}
-
-// A sqlStore is a row of a table, which keeps the token beside the value.
-type sqlStore struct{ conn *pgx.Conn }
-
-func newSQLStore(ctx context.Context, url string) (*sqlStore, error) {
-	conn, err := pgx.Connect(ctx, url)
-	if err != nil {
-		return nil, err
-	}
-	// The table is temporary, so that the example leaves nothing behind.
-	const create = `create temporary table document (id int primary key, value text, token bigint not null);
-		insert into document values (1, '', 0)`
-	if _, err := conn.Exec(ctx, create); err != nil {
-		return nil, errors.Join(err, conn.Close(ctx))
-	}
-	return &sqlStore{conn}, nil
-}
-
-// write compares and writes in one statement. A row that no longer exists, or whose token
-// is greater, is not changed, so the number of affected rows is 0.
-func (s *sqlStore) write(ctx context.Context, token uint64, value string) error {
-	tag, err := s.conn.Exec(ctx, "update document set value = $1, token = $2 where id = 1 and token <= $2", value, token)
-	if err == nil && tag.RowsAffected() == 0 {
-		err = errStale
-	}
-	return err
-}
-
-func (s *sqlStore) read(ctx context.Context) (value string, err error) {
-	err = s.conn.QueryRow(ctx, "select value from document where id = 1").Scan(&value)
-	return value, err
 }
