@@ -23,6 +23,9 @@ type MariaDBConfig struct {
 	// {"max_connections": "20"}.
 	Settings map[string]string
 
+	// InMemory is as in [PostgresConfig].
+	InMemory bool
+
 	// Env is added to the server's environment. It needs a MariaDB that is
 	// installed, and no container.
 	Env map[string]string
@@ -84,8 +87,9 @@ func (m *MariaDB) prepare(ctx context.Context, loc location, cfg MariaDBConfig) 
 		}}, nil
 	}
 	l, err := newProcessLauncher(program{
-		env:   cfg.Env,
-		files: map[string]string{"init.sql": mariadbInit},
+		env:      cfg.Env,
+		inMemory: cfg.InMemory,
+		files:    map[string]string{"init.sql": mariadbInit},
 		args: func(dir string) []string {
 			return append([]string{
 				"--no-defaults", "--datadir=" + filepath.Join(dir, "data"), "--init-file=" + filepath.Join(dir, "init.sql"),

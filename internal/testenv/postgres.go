@@ -41,6 +41,10 @@ type PostgresConfig struct {
 	// It needs pg_basebackup beside the other programs, and no container.
 	StandbyOf *Postgres
 
+	// InMemory keeps the server's files in memory, if there is room. Many servers that copy their data
+	// would otherwise keep a disk busy for longer than a lease.
+	InMemory bool
+
 	// Env is added to the server's environment. It needs a PostgreSQL that is
 	// installed, and no container.
 	Env map[string]string
@@ -92,7 +96,8 @@ func (p *Postgres) prepare(ctx context.Context, loc location, cfg PostgresConfig
 		}}, nil
 	}
 	l, err := newProcessLauncher(program{
-		env: cfg.Env,
+		env:      cfg.Env,
+		inMemory: cfg.InMemory,
 		args: func(dir string) []string {
 			return append([]string{"-D", filepath.Join(dir, "data")}, postgresFlags(settings)...)
 		},
@@ -148,8 +153,7 @@ func postgresFlags(settings map[string]string) []string {
 // initDataDir fills the data directory of a new server.
 func initDataDir(ctx context.Context, l *processLauncher, cfg PostgresConfig) error {
 	if cfg.StandbyOf != nil {
-		return l.run(ctx, "pg_basebackup", "-D", "data", "-R", "--no-sync", "-c", "fast",
-			"-d", cfg.StandbyOf.URL())
+		return copyPrimary(ctx, l, cfg.StandbyOf.URL())
 	}
 	if copied, err := copyTemplate(ctx, l, cfg); copied || err != nil {
 		return err
@@ -163,6 +167,11 @@ func initDataDir(ctx context.Context, l *processLauncher, cfg PostgresConfig) er
 	}
 	defer os.Remove(filepath.Join(l.workDir, "password"))
 	return l.run(ctx, "initdb", append(args, "--auth=scram-sha-256", "--pwfile=password")...)
+}
+
+// copyPrimary fills the data directory of a standby.
+func copyPrimary(ctx context.Context, l *processLauncher, url string) error {
+	return l.run(ctx, "pg_basebackup", "-D", "data", "-R", "--no-sync", "-c", "fast", "-d", url)
 }
 
 func (p *Postgres) ping(ctx context.Context) error { return pingPostgres(ctx, p.URL()) }
@@ -218,6 +227,32 @@ func (p *Postgres) Stop(ctx context.Context, how Shutdown) error {
 // Restart stops the server and starts it on the same port.
 func (p *Postgres) Restart(ctx context.Context, how Shutdown) error {
 	if err := p.Stop(ctx, how); err != nil {
+		return err
+	}
+	return p.Start(ctx)
+}
+
+// RebuildAsStandby kills the server, and starts it as a standby of the primary at addr, which has the same password.
+func (p *Postgres) RebuildAsStandby(ctx context.Context, addr string) error {
+	return p.rebuild(ctx, func(l *processLauncher) error { return copyPrimary(ctx, l, postgresURL(addr, p.password)) })
+}
+
+// RebuildEmpty kills the server, and starts it on a new cluster with a system identifier of its own.
+func (p *Postgres) RebuildEmpty(ctx context.Context) error {
+	return p.rebuild(ctx, func(l *processLauncher) error {
+		return initDataDir(ctx, l, PostgresConfig{Password: p.password, template: "none"})
+	})
+}
+
+func (p *Postgres) rebuild(ctx context.Context, fillDataDir func(*processLauncher) error) error {
+	l, ok := p.launcher.(*processLauncher)
+	if !ok {
+		return fmt.Errorf("%w: only a PostgreSQL that is installed can be rebuilt", ErrNeedsLocalServer)
+	}
+	if err := errors.Join(p.Kill(), removeSharedMemory(l.workDir), os.RemoveAll(filepath.Join(l.workDir, "data"))); err != nil {
+		return err
+	}
+	if err := fillDataDir(l); err != nil {
 		return err
 	}
 	return p.Start(ctx)

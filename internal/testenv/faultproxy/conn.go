@@ -24,6 +24,8 @@ type conn struct {
 	server *net.TCPConn // nil until dialled
 	cutOff bool
 
+	silent atomic.Bool // see Proxy.Silence
+
 	clientSentLast bool // guarded by proxy.mu: the last chunk came from the client
 
 	// The direction in which the connection ends after the queued chunks, plus one. From
@@ -42,7 +44,10 @@ type chunk struct {
 
 // forward forwards both directions until both have ended or the connection is cut.
 func (c *conn) forward(ctx context.Context) {
-	if !c.dial(ctx) {
+	if c.silent.Load() || !c.dial(ctx) {
+		if c.silent.Load() {
+			_, _ = io.Copy(io.Discard, c.client) // until the client gives up
+		}
 		c.cut()
 		return
 	}
@@ -110,7 +115,7 @@ func (c *conn) read(d Direction, from *net.TCPConn, queue chan<- chunk) {
 	muted := false
 	for n := 1; ; n++ {
 		size, err := from.Read(buffer)
-		if size > 0 {
+		if size > 0 && !c.silent.Load() {
 			hook := c.proxy.count(c, d, size)
 			action := Forward
 			if hook != nil && !muted {
@@ -144,6 +149,10 @@ func (c *conn) read(d Direction, from *net.TCPConn, queue chan<- chunk) {
 func (c *conn) ended(d Direction, queue chan<- chunk, err error, muted bool) {
 	orderly := d == Down && c.proxy.keepsLastReplies.Load()
 	switch {
+	case c.silent.Load():
+		if d == Up {
+			c.cut()
+		}
 	case !errors.Is(err, io.EOF) && !orderly:
 		c.cut() // One side was reset, so the other is.
 	case !muted:

@@ -73,6 +73,7 @@ func (p *Proxy) Heal() {
 	p.Resume(Down)
 	p.SetRoundTrip(0)
 	p.Refuse(false)
+	p.HangNew(false)
 	p.CutAfter(Up, -1)
 	p.CutAfter(Down, -1)
 	p.SetHook(nil)
@@ -93,6 +94,24 @@ func (p *Proxy) Refuse(refuse bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.refuse = refuse
+}
+
+// Silence makes the open connections lose all further data for good, as when the server's machine has lost power.
+// Their clients do not learn if the server ends. New connections are left alone.
+func (p *Proxy) Silence() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.conns {
+		c.silent.Store(true)
+	}
+}
+
+// HangNew makes the proxy accept new connections and never serve them, or serve new ones again. Open ones
+// are left alone.
+func (p *Proxy) HangNew(hang bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.hangNew = hang
 }
 
 // SetTarget sends new connections to another server, as a balancer does after a failover.

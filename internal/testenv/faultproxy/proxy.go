@@ -41,6 +41,7 @@ type Proxy struct {
 	conns   map[*conn]struct{}
 	hook    Hook
 	refuse  bool
+	hangNew bool
 	delay   [2]time.Duration
 	stalled [2]chan struct{} // non-nil while that direction is stalled; closed to resume
 	limited [2]bool          // that direction has a byte limit:
@@ -120,6 +121,7 @@ func (p *Proxy) admit(client *net.TCPConn) {
 	p.stats.Connections++
 	ctx, end := context.WithCancel(context.Background())
 	c := &conn{proxy: p, target: p.target, id: p.stats.Connections, client: client, gone: ctx.Done(), end: end}
+	c.silent.Store(p.hangNew)
 	p.conns[c] = struct{}{}
 	p.running.Go(func() {
 		defer p.forget(c)
