@@ -18,6 +18,15 @@ type Edit struct {
 // Build builds a package, in dir, into a program that has the defects. The
 // sources on disk are not touched.
 func Build(ctx context.Context, dir, out, pkg string, defects ...Edit) error {
+	return buildEdited(ctx, dir, out, pkg, defects, "build")
+}
+
+// BuildTest is [Build] for the tests of a package.
+func BuildTest(ctx context.Context, dir, out, pkg string, defects ...Edit) error {
+	return buildEdited(ctx, dir, out, pkg, defects, "test", "-c", "-vet=off")
+}
+
+func buildEdited(ctx context.Context, dir, out, pkg string, defects []Edit, command ...string) error {
 	tmp, err := os.MkdirTemp("", "mutant")
 	if err != nil {
 		return err
@@ -31,7 +40,7 @@ func Build(ctx context.Context, dir, out, pkg string, defects ...Edit) error {
 	if err != nil {
 		return err
 	}
-	text, err := goCommand(ctx, dir, "build", "-ldflags=-w", "-overlay", overlay, "-o", out, pkg).CombinedOutput()
+	text, err := goCommand(ctx, dir, append(command, "-ldflags=-w", "-overlay", overlay, "-o", out, pkg)...).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("go build: %w\n%s", err, text)
 	}
