@@ -1,0 +1,140 @@
+//go:build unix
+
+package failovertest
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
+	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
+)
+
+// beforeSecondCheck is a time after Open: each check comes 20 to 25 s after the last.
+const beforeSecondCheck = 40 * time.Second
+
+// A follower is a provider without the option failover, and its one hold.
+type follower struct {
+	core.Provider
+	t      *testing.T
+	opened time.Time
+	route  *faultproxy.Proxy // the provider's address
+	handle core.Handle
+	conns  int // that the provider had opened by the grant
+}
+
+func newFollower(t *testing.T, s setup, primary server, name, params string) *follower {
+	f := &follower{t: t, opened: time.Now(), route: faultproxy.New(t, primary.Addr())}
+	f.Provider = open(t, s.url(f.route.Addr())+params)
+	f.handle = acquire(t, f.NewLock(name))
+	f.conns = f.route.Stats().Connections
+	return f
+}
+
+func (f *follower) newConns() int { return f.route.Stats().Connections - f.conns }
+
+// awaitSecondCheck returns when the first check has had all its effects.
+func (f *follower) awaitSecondCheck() {
+	await(f.t, f.handle.Name()+" has been checked twice", func() bool { return f.newConns() >= 2 && time.Since(f.opened) > beforeSecondCheck })
+}
+
+// requireHoldsOn requires that the hold lasts, and that it and a new one exclude the other provider.
+func (f *follower) requireHoldsOn(other core.Provider) {
+	for _, h := range []core.Handle{f.handle, acquire(f.t, f.NewLock(f.handle.Name()+"-later"))} {
+		require.NoError(f.t, h.Err())
+		_, err := other.NewLock(h.Name()).TryAcquire(testContext(f.t))
+		require.ErrorIs(f.t, err, core.ErrNotAcquired, h.Name())
+	}
+}
+
+func TestTheFirstCheckEndsTheOverlap(t *testing.T) {
+	forEachSetup(t, func(t *testing.T, s setup) {
+		servers := newPair(t, s)
+		requireNoCostForAShortRun(t, s, servers.primary)
+		servers.beginLag()
+		followers := []*follower{newFollower(t, s, servers.primary, "default", "")}
+		if s.hasLeases {
+			followers = append(followers, newFollower(t, s, servers.primary, "long-lease", "&lease=1h"))
+		}
+		servers.promote()
+		rival := open(t, s.url(servers.primary.Addr()))
+		for _, f := range followers {
+			acquire(t, rival.NewLock(f.handle.Name()))
+			require.NoError(t, f.handle.Err(), "the overlap has begun")
+			f.route.SetTarget(servers.primary.Addr())
+		}
+		for _, f := range followers {
+			select {
+			case <-f.handle.Done():
+			case <-time.After(time.Until(f.opened.Add(beforeSecondCheck))):
+			}
+			require.ErrorIs(t, f.handle.Err(), core.ErrLost, "%s, before the second check", f.handle.Name())
+			require.Positive(t, f.newConns(), "the check has reached the new primary")
+			_, err := f.NewLock(f.handle.Name()).TryAcquire(testContext(t))
+			require.ErrorIs(t, err, core.ErrNotAcquired, "the provider has moved")
+		}
+	})
+}
+
+func requireNoCostForAShortRun(t *testing.T, s setup, primary server) {
+	connections := func(params string) int {
+		f := newFollower(t, s, primary, "short", params)
+		require.NoError(t, f.handle.Release(t.Context()))
+		require.NoError(t, f.Close())
+		return f.route.Stats().Connections
+	}
+	connections("") // This run creates the tables.
+	require.LessOrEqual(t, connections(""), connections("&no_follow=true"), "connections of a short run")
+}
+
+func TestNightlyOnlyASuccessorIsFollowed(t *testing.T) {
+	forEachSetup(t, func(t *testing.T, s setup) {
+		unrelated := newUnrelatedSuccessor(t, s)
+		servers := newPair(t, s)
+		former := servers.primary
+		off := newFollower(t, s, former, "no-follow", "&no_follow=true")
+		balanced := newFollower(t, s, former, "unrelated", "")
+		refused := newFollower(t, s, former, "refused", "")
+		hanging := newFollower(t, s, former, "hanging", "")
+		var replicated *follower
+		if s.hasLeases {
+			replicated = newFollower(t, s, former, "replicated", "&lease=1h")
+		}
+		servers.beginLag()
+		servers.promote()
+
+		off.route.SetTarget(servers.primary.Addr())
+		balanced.route.SetTarget(unrelated.Addr())
+		refused.route.SetTarget(locktest.Refusing(t))
+		hanging.route.HangNew(true)
+		if replicated != nil {
+			replicated.route.SetTarget(servers.primary.Addr())
+			replicated.awaitSecondCheck()
+			replicated.requireHoldsOn(open(t, s.url(servers.primary.Addr())))
+		}
+		for _, f := range []*follower{balanced, refused, hanging} {
+			f.awaitSecondCheck()
+		}
+		require.Zero(t, off.newConns(), "checks with no_follow")
+		onFormer := open(t, s.url(former.Addr()))
+		for _, f := range []*follower{off, balanced, refused, hanging} {
+			f.route.SetTarget(former.Addr()) // A pool may grow for the next acquire.
+			f.route.HangNew(false)
+			f.requireHoldsOn(onFormer)
+		}
+	})
+}
+
+// newUnrelatedSuccessor returns a server that has taken over from a primary of its own.
+func newUnrelatedSuccessor(t *testing.T, s setup) server {
+	servers := newPair(t, s)
+	servers.primary.empty()
+	servers.rebuildReplica()
+	acquire(t, open(t, s.url(servers.primary.Addr())).NewLock("history"))
+	servers.beginLag()
+	servers.promote()
+	return servers.primary
+}
