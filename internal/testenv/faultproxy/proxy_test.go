@@ -444,3 +444,24 @@ func TestCutAfterEndsWithinAMessage(t *testing.T) {
 	p.Heal()
 	dial(t, p).roundTrip(t, "everything passes again")
 }
+
+func TestSilenceAndHangNew(t *testing.T) {
+	p, server := setUp(t)
+	older := dial(t, p)
+	older.roundTrip(t, "before")
+	p.HangNew(true)
+	hanging := dial(t, p)
+	require.Eventually(t, func() bool { return p.Stats().Connections == 2 }, time.Minute, time.Millisecond)
+	hanging.send(t, "lost")
+	older.roundTrip(t, "still served")
+
+	p.Silence()
+	p.Heal()
+	older.send(t, "lost")
+	dial(t, p).roundTrip(t, "after")
+	for _, c := range []*client{older, hanging} {
+		_, err := c.receive(20 * time.Millisecond)
+		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+	}
+	require.False(t, server.hasReceived("lost"))
+}
