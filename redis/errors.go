@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 
+	goredis "github.com/redis/go-redis/v9"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/redis/internal/redlock"
@@ -92,6 +94,10 @@ func (e *TroubleError) class() core.ErrorClass {
 		return cmp.Or(core.Explain(e.Err).Class, core.NotReady)
 	case Loading, ClusterDown, ReadOnly, ScriptRuns, Restarted, Evicting:
 		return core.NotReady
+	case NoReplicas:
+		if goredis.IsNoReplicasError(e.Err) { // In a failover, both masters lack their replicas for a while.
+			return core.NotReady
+		}
 	case WrongLogin, NoPermission:
 		return core.Denied
 	case WrongMode:

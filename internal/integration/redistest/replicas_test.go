@@ -57,6 +57,23 @@ func TestReplicaAcks(t *testing.T) {
 	}
 }
 
+// With min-replicas-to-write, a master that has just been promoted refuses writes until it has a replica.
+func TestAWaitOutlastsMissingReplicas(t *testing.T) {
+	t.Parallel()
+	master := start(t, testenv.RedisConfig{Settings: map[string]string{"min-replicas-to-write": "1"}})
+	c := admin(t, master)
+	lock := open(t, master.URL(), longTimeout()).NewLock("a")
+	_, err := lock.TryAcquire(testContext(t))
+	requireReason(t, err, redis.NoReplicas)
+	require.Equal(t, core.NotReady, core.Explain(err).Class)
+
+	before := commandCount(t, c, "evalsha")
+	waiter := acquireAsync(testContext(t), lock)
+	require.Eventually(t, func() bool { return commandCount(t, c, "evalsha") > before+2 }, hangLimit, tick, "the wait tries again")
+	require.NoError(t, c.ConfigSet(t.Context(), "min-replicas-to-write", "0").Err())
+	release(t, granted(t, waiter))
+}
+
 // A request that is redirected, because the slot has moved or is migrating, is acknowledged
 // by the replicas of the node that executes it.
 func TestReplicaAcksFollowTheSlot(t *testing.T) {
