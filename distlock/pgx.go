@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -12,6 +13,9 @@ import (
 	"github.com/distlock/distlock-go/postgres"
 )
 
+// backgroundConnectTimeout limits a connection that a full *sql.DB opens by itself; see sqldb.PostgresScheme.
+const backgroundConnectTimeout = 10 * time.Second
+
 // openPgx gives package sqldb, which brings no driver, the driver of package postgres.
 func openPgx(u *lockurl.URL) (*sql.DB, error) {
 	pool, err := postgres.PoolConfigFromURL(u)
@@ -19,7 +23,13 @@ func openPgx(u *lockurl.URL) (*sql.DB, error) {
 		return nil, err
 	}
 	config := pool.ConnConfig
-	reread := stdlib.OptionBeforeConnect(pool.BeforeConnect)
+	reread := stdlib.OptionBeforeConnect(func(ctx context.Context, c *pgx.ConnConfig) error {
+		err := pool.BeforeConnect(ctx, c)
+		if _, limited := ctx.Deadline(); !limited && c.ConnectTimeout == 0 {
+			c.ConnectTimeout = backgroundConnectTimeout
+		}
+		return err
+	})
 	if u.Query.Has("default_query_exec_mode") {
 		return stdlib.OpenDB(*config, reread), nil
 	}

@@ -22,8 +22,43 @@ func Open(ctx context.Context, connector driver.Connector, d Dialect, opts *Opti
 	if connector == nil {
 		return nil, &core.Error{Op: "open", Err: errclass.Invalid("there is no connector")}
 	}
-	withoutClose := struct{ driver.Connector }{connector}
-	return open(ctx, func() (*sql.DB, error) { return sql.OpenDB(withoutClose), nil }, d, *cmp.Or(opts, new(Options)), nil)
+	return open(ctx, func() (*sql.DB, error) { return sql.OpenDB(limitedConnector{connector}), nil }, d, *cmp.Or(opts, new(Options)), nil)
+}
+
+// A limitedConnector limits the time of each call that has no deadline, and hides the connector's Close.
+//
+// A *sql.DB that is full replaces broken connections in one goroutine, without a deadline, and counts those that
+// it has yet to open. So one server that accepts a connection and never replies would keep it full for good.
+type limitedConnector struct{ driver.Connector }
+
+const backgroundConnectTimeout = 10 * time.Second
+
+// Connect implements driver.Connector.
+func (c limitedConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	if _, limited := ctx.Deadline(); limited {
+		return c.Connector.Connect(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, backgroundConnectTimeout)
+	defer cancel()
+	return c.Connector.Connect(ctx)
+}
+
+// openLimited is sql.Open with a [limitedConnector], if the driver's connections can be cancelled.
+func openLimited(name, dsn string) (*sql.DB, error) {
+	db, err := sql.Open(name, dsn)
+	if err != nil {
+		return nil, err
+	}
+	d, ok := db.Driver().(driver.DriverContext)
+	if !ok {
+		return db, nil
+	}
+	_ = db.Close() // It has no connection yet.
+	connector, err := d.OpenConnector(dsn)
+	if err != nil {
+		return nil, err
+	}
+	return sql.OpenDB(limitedConnector{connector}), nil
 }
 
 // ownConns is the limit of a *sql.DB that a provider has made.

@@ -78,7 +78,8 @@ func SQLiteScheme() lockurl.Scheme {
 // keeps its locks in a table, and takes the parameters of [MySQLScheme] that set [Options].
 // connect gets the URL without these, and returns a database without contacting it; the
 // driver must not prepare statements behind a pooler, which may lose them. connect is called a second time
-// for the checks of the address, which need another *sql.DB.
+// for the checks of the address, which need another *sql.DB. The driver must limit the time to connect: a full *sql.DB
+// connects without a deadline, and stays full while that hangs.
 func PostgresScheme(advisory lockurl.Scheme, connect func(*lockurl.URL) (*sql.DB, error)) lockurl.Scheme {
 	s := advisory
 	s.Parse = func(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
@@ -258,7 +259,7 @@ func translateMySQLTLS(u *lockurl.URL, name, key string) error {
 func openDriver(dsn, module string, names ...string) (*sql.DB, error) {
 	for _, name := range names {
 		if slices.Contains(sql.Drivers(), name) {
-			db, err := sql.Open(name, dsn)
+			db, err := openLimited(name, dsn)
 			if err != nil {
 				return nil, lockurl.Invalid("%v", err)
 			}
