@@ -3,9 +3,13 @@
 package failovertest
 
 import (
+	"fmt"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
@@ -15,6 +19,15 @@ import (
 
 // beforeSecondCheck is a time after Open: each check comes 20 to 25 s after the last.
 const beforeSecondCheck = 40 * time.Second
+
+// quiet returns parameters with which a holder sends nothing during a test. Then only a check can end the hold, and
+// no request that is late or concurrent opens a connection.
+func (s setup) quiet() string {
+	if s.hasLeases {
+		return "&lease=1h"
+	}
+	return "&ping_interval=5m&ping_timeout=1m&server_timeout=30m"
+}
 
 // A follower is a provider without the option failover, and its one hold.
 type follower struct {
@@ -55,16 +68,15 @@ func TestTheFirstCheckEndsTheOverlap(t *testing.T) {
 		servers := newPair(t, s)
 		requireNoCostForAShortRun(t, s, servers.primary)
 		servers.beginLag()
-		followers := []*follower{newFollower(t, s, servers.primary, "default", "")}
-		if s.hasLeases {
-			followers = append(followers, newFollower(t, s, servers.primary, "long-lease", "&lease=1h"))
-		}
+		followers := []*follower{newFollower(t, s, servers.primary, "default", ""), newFollower(t, s, servers.primary, "quiet", s.quiet())}
 		servers.promote()
-		rival := open(t, s.url(servers.primary.Addr()))
+		for _, f := range followers {
+			require.NoError(t, f.handle.Err())
+			f.route.SetTarget(servers.primary.Addr())
+		}
+		rival := open(t, s.url(servers.primary.Addr())+s.quiet())
 		for _, f := range followers {
 			acquire(t, rival.NewLock(f.handle.Name()))
-			require.NoError(t, f.handle.Err(), "the overlap has begun")
-			f.route.SetTarget(servers.primary.Addr())
 		}
 		for _, f := range followers {
 			select {
@@ -81,13 +93,18 @@ func TestTheFirstCheckEndsTheOverlap(t *testing.T) {
 
 func requireNoCostForAShortRun(t *testing.T, s setup, primary server) {
 	connections := func(params string) int {
-		f := newFollower(t, s, primary, "short", params)
+		f := newFollower(t, s, primary, "short", s.quiet()+params)
 		require.NoError(t, f.handle.Release(t.Context()))
 		require.NoError(t, f.Close())
 		return f.route.Stats().Connections
 	}
-	connections("") // This run creates the tables.
-	require.LessOrEqual(t, connections(""), connections("&no_follow=true"), "connections of a short run")
+	// A late reply adds a connection to some runs, and a check would add one to each.
+	var following, notFollowing []int
+	for range 8 {
+		following = append(following, connections(""))
+		notFollowing = append(notFollowing, connections("&no_follow=true"))
+	}
+	require.LessOrEqual(t, slices.Min(following), slices.Min(notFollowing), "connections of a short run")
 }
 
 func TestNightlyOnlyASuccessorIsFollowed(t *testing.T) {
@@ -95,17 +112,18 @@ func TestNightlyOnlyASuccessorIsFollowed(t *testing.T) {
 		unrelated := newUnrelatedSuccessor(t, s)
 		servers := newPair(t, s)
 		former := servers.primary
-		off := newFollower(t, s, former, "no-follow", "&no_follow=true")
-		balanced := newFollower(t, s, former, "unrelated", "")
-		refused := newFollower(t, s, former, "refused", "")
-		hanging := newFollower(t, s, former, "hanging", "")
+		off := newFollower(t, s, former, "no-follow", s.quiet()+"&no_follow=true")
+		balanced := newFollower(t, s, former, "unrelated", s.quiet())
+		refused := newFollower(t, s, former, "refused", s.quiet())
+		hanging := newFollower(t, s, former, "hanging", s.quiet())
 		var replicated *follower
 		if s.hasLeases {
-			replicated = newFollower(t, s, former, "replicated", "&lease=1h")
+			replicated = newFollower(t, s, former, "replicated", s.quiet())
 		}
 		servers.beginLag()
 		servers.promote()
 
+		off.conns = off.route.Stats().Connections
 		off.route.SetTarget(servers.primary.Addr())
 		balanced.route.SetTarget(unrelated.Addr())
 		refused.route.SetTarget(locktest.Refusing(t))
@@ -137,4 +155,24 @@ func newUnrelatedSuccessor(t *testing.T, s setup) server {
 	servers.beginLag()
 	servers.promote()
 	return servers.primary
+}
+
+// During a failover, an address may accept connections that are never served. They must not use up a pool.
+func TestNightlyGrantsResumeAfterConnectionsHaveHung(t *testing.T) {
+	forEachSetup(t, func(t *testing.T, s setup) {
+		f := newFollower(t, s, s.newServer(t), "before", "")
+		f.route.HangNew(true)
+		f.route.Cut()
+		var tries sync.WaitGroup
+		for i := range 48 { // The later ones wait for the pool while the first ones time out.
+			tries.Go(func() {
+				_, err := f.NewLock(fmt.Sprint(i)).TryAcquire(testContext(t))
+				assert.ErrorIs(t, err, core.ErrUnavailable)
+			})
+			time.Sleep(50 * time.Millisecond)
+		}
+		tries.Wait()
+		f.route.HangNew(false)
+		acquire(t, f.NewLock("after"))
+	})
 }
