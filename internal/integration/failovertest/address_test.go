@@ -19,6 +19,7 @@ func TestOneHolderBesideADeposedPrimary(t *testing.T) {
 	forEachSetup(t, func(t *testing.T, s setup) {
 		a := newAddressScene(t, s, newRandom(t, 0), minPause)
 		a.hangNewConnections()
+		a.reset() // Close would wait for the releases that hang.
 	})
 }
 
