@@ -47,9 +47,10 @@ func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions
 //     is later than JobOptions.CatchUp allows. A changed schedule is no reason to catch up.
 //   - Earlier slots never run; see JobRun.Missed.
 //
-// Failed runs and outages do not end the loop; the [Observer] and the status report them. A run that
-// has lost its lock is started again. A panic goes on, as with Run. JobOptions.Wait and Standbys do
-// not apply. The context of fn ends with ctx, unless JobOptions.Drain is set.
+// Failed runs, outages and a lock whose value is not a job's do not end the loop; the [Observer] and
+// the status report them. A run that has lost its lock is started again. A panic goes on, as with Run.
+// JobOptions.Wait and Standbys do not apply. The context of fn ends with ctx,
+// unless JobOptions.Drain is set.
 //
 // Loop returns when fn is not running. The error is that of ctx, or nil if the job is never due again.
 // It matches [ErrClosed] if a start finds the provider closed. Loop fails at once with [ErrInvalid],

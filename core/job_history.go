@@ -30,15 +30,15 @@ func (h jobHistory) lock(number uint64) Lock {
 func (h jobHistory) add(ctx context.Context, r runrecord.Record) (next uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout/3) // The record needs the rest.
 	defer cancel()
-	if r.Number == 0 {
-		r.Number = 1
-		if r.Entry != 0 || !r.Slot.IsZero() { // A released version has written the record, and dropped the number.
-			past, err := h.read(ctx)
-			if err != nil {
-				return 0, err
-			}
-			r.Number = past[0].Number + 1
+	if r.IsNew() {
+		return 1, nil
+	}
+	if r.Number == 0 { // A released version has written the record, and dropped the number.
+		past, err := h.read(ctx)
+		if err != nil {
+			return 0, err
 		}
+		r.Number = past[0].Number + 1
 	}
 	if r.Slot.IsZero() {
 		return r.Number, nil

@@ -85,7 +85,9 @@ func (l *jobLoop) tryJoin(ctx context.Context, cal calendar.Calendar, start *dec
 	}
 	stored, err := j.observeStored(ctx)
 	j.throttles.others.leave()
-	if err != nil {
+	if errors.Is(err, errOtherUse) { // The start is refused too, and reports that, as at any later due time.
+		return true, nil
+	} else if err != nil {
 		return false, err
 	}
 	switch action := start.Join(cal, stored); {

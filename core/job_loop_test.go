@@ -228,3 +228,55 @@ func TestLoopIsNotLateForASkippedMidnight(t *testing.T) {
 		f.expectEvents("started succeeded")
 	})
 }
+
+// The run of 02:00 has failed, and both schedules have that slot.
+func TestLoopWhoseScheduleChangesAfterAFailure(t *testing.T) {
+	for after, attempts := range map[time.Duration]int{time.Minute: 1, 70 * time.Minute: 0} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			time.Sleep(2 * time.Hour)
+			_ = f.hourly("a", core.JobOptions{}).Run(t.Context(), fail)
+			time.Sleep(after)
+			job := core.NewJob(f.host("b"), "report", dueEvery(2*time.Hour), &core.JobOptions{Attempts: attempts})
+			defer startLoop(t, job, succeed)()
+			time.Sleep(90*time.Minute - after)
+			expectHistory(t, job, "a failed")
+			if s := expectProblem(t, job, "failed"); s.Overdue {
+				t.Errorf("the status waits for the former schedule: %+v", s)
+			}
+		})
+	}
+}
+
+func TestLoopOutlastsAForeignValue(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		p := f.host("other")
+		store(t, p, "report", "progress")
+		defer startLoop(t, f.hourly("a", core.JobOptions{}), succeed)()
+		if list, err := core.ListJobs(t.Context(), p); len(list) != 1 || list[0].State != core.JobBlocked {
+			t.Errorf("the jobs are %+v, %v", list, err)
+		}
+		store(t, p, "report", "")
+		time.Sleep(90 * time.Minute)
+		expectError(t, f.expectEvents("skipped started succeeded")[0].Err, core.ErrInvalid)
+	})
+}
+
+// A thousand first runs that each search their history exceed the limit of holds on PostgreSQL.
+func TestLoopsFirstRunCostsNoMoreThanItsSecond(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		var messages atomic.Int64
+		f.fault = func(context.Context, memory.Message) error {
+			messages.Add(1)
+			return nil
+		}
+		time.Sleep(time.Minute)
+		defer startLoop(t, f.hourly("a", core.JobOptions{}), succeed)()
+		messages.Store(0)
+		time.Sleep(time.Hour)
+		first := messages.Swap(0)
+		time.Sleep(time.Hour)
+		if second := messages.Load(); first > second {
+			t.Errorf("the first run takes %d messages, and the second %d", first, second)
+		}
+	})
+}

@@ -210,6 +210,9 @@ func (j *jobRef) amend(ctx context.Context, change func(runrecord.Record) runrec
 	defer cancel()
 	err = j.store.update(ctx, func(r runrecord.Record) (runrecord.Record, error) {
 		listed = r.Entry != 0
+		if r.IsNew() { // Once the job is listed, its first run would search the whole history for a number.
+			r.Number = 1
+		}
 		return change(r), nil
 	})
 	return listed, err

@@ -25,18 +25,12 @@ func (s *Start) Join(cal calendar.Calendar, stored Stored) Action {
 	if s.Outdates(cal, stored) {
 		needsNoRun = Announce
 	}
-	startIf := func(ok bool) Action {
-		if ok {
-			return StartNow
-		}
-		return Sleep
-	}
 	switch {
 	case !stored.Done.Before(s.Slot), stored.Pause.Active(cal.Now):
 		return needsNoRun
-	case r.Slot.Equal(s.Slot):
-		return startIf(s.takesOver(r.Run, cal.Now))
-	case stored.Pause.Covers(due), cal.Differs(r.Span(), s.Plan):
+	case r.Slot.Equal(s.Slot) && s.takesOver(r, cal.Now):
+		return StartNow
+	case r.Slot.Equal(s.Slot), stored.Pause.Covers(due), cal.Differs(r.Span(), s.Plan):
 		return needsNoRun
 	case !stored.Known() && cal.IsPeriod() && s.inTime(due, cal.Now):
 		return StartNow
@@ -45,15 +39,19 @@ func (s *Start) Join(cal calendar.Calendar, stored Stored) Action {
 			return StartNow
 		}
 		return Announce
+	case r.Span().Before(s.Span()) && s.inTime(due, cal.Now):
+		return StartNow
 	}
 	// A slot that is too late stays in the record as due, so that the job is overdue.
-	return startIf(r.Span().Before(s.Span()) && s.inTime(due, cal.Now))
+	return Sleep
 }
 
 // takesOver reports whether a loop that begins goes on with the slot of the run, which is not done.
-func (s *Start) takesOver(r runrecord.Run, now time.Time) bool {
+func (s *Start) takesOver(r runrecord.Record, now time.Time) bool {
 	switch {
-	case s.exhausted(r):
+	case s.exhausted(r.Run):
+		return false
+	case !r.Next.IsZero() && !now.Before(r.Next): // The slot is over by the schedule that has started it.
 		return false
 	case r.Outcome == runrecord.Running, r.Outcome == runrecord.Interrupted, r.Outcome == runrecord.Lost, r.Cancelled:
 		return true

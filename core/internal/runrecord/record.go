@@ -98,6 +98,9 @@ type Record struct {
 	StartSlot   int64  `json:"nostart_slot,omitempty"` // the slot of that start, in Unix seconds
 }
 
+// IsNew reports whether the job has no number for its history yet, and cannot have had one.
+func (r *Record) IsNew() bool { return r.Number == 0 && r.Entry == 0 && r.Slot.IsZero() }
+
 // Behind reports whether done, the last slot that was done, was written after the record.
 func (r *Record) Behind(done time.Time) bool {
 	return r.Slot.IsZero() || !done.Equal(r.Done) && !done.Before(r.Slot)
