@@ -48,6 +48,7 @@ import (
 	"github.com/robfig/cron/v3"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // Options change how [AddJob] works. The zero value, and nil, mean the defaults.
@@ -85,6 +86,9 @@ type Options struct {
 //
 // When c starts, it joins a due time whose run is in progress or was cut short, as in a rolling
 // deployment. For that, c has a further entry for a moment.
+//
+// A run that has lost its lock is started again. A job that has reached its backend before reports a
+// mistake, and then waits it out; see [core.IsMistake].
 //
 // ctx ends these waits and is the parent of fn's context. Cancel it before waiting for
 // [cron.Cron.Stop].
@@ -127,6 +131,7 @@ type entry struct {
 	fn      func(ctx context.Context) error
 	onError func(err error)
 	started sync.Once
+	reached atomic.Bool // the backend has answered a request of this job
 
 	mu sync.Mutex // A scheduler that is running may start a job before its ID is known.
 	id cron.EntryID
@@ -150,7 +155,11 @@ func (e *entry) takeOver() {
 	ctx, cancel := context.WithDeadline(e.ctx, e.Schedule.Next(time.Now()))
 	defer cancel()
 	slot, err := e.job.Pending(ctx)
-	if err != nil || slot.IsZero() {
+	if err != nil {
+		return
+	}
+	e.reached.Store(true)
+	if slot.IsZero() {
 		return
 	}
 	e.mu.Lock()
@@ -165,20 +174,38 @@ func (e *entry) takeOver() {
 	}))
 }
 
+// runSlot makes one start, and another if the backend, and not the function, has kept the slot from being done.
 func (e *entry) runSlot(slot time.Time) {
-	var ran bool
+	lost, mistake := e.start(e.ctx, slot)
+	again := lost || mistake
+	for again && e.reached.Load() && driver.Sleep(e.ctx, time.Second) == nil {
+		again, _ = e.start(driver.AsReturningStandby(e.ctx), slot) // This start waits out a mistake by itself.
+	}
+}
+
+// start makes one start and reports its error. It returns whether the run has lost its lock, or a mistake has prevented it.
+func (e *entry) start(ctx context.Context, slot time.Time) (lost, mistake bool) {
+	var hold core.Handle
 	var result error
-	err := e.job.RunSlot(e.ctx, slot, func(ctx context.Context) error {
-		ran = true
+	err := e.job.RunSlot(ctx, slot, func(ctx context.Context) error {
+		hold = core.HandleFromContext(ctx)
 		result = e.fn(ctx)
 		return result
 	})
+	ran := hold != nil
+	if ran || errors.Is(err, core.ErrDone) {
+		e.reached.Store(true)
+	}
 	doneElsewhere := errors.Is(err, core.ErrDone) && !errors.Is(result, core.ErrDone) && !errors.Is(err, core.ErrOtherSchedule)
 	unwanted := e.ctx.Err() != nil || errors.Is(err, core.ErrPaused)
 	skipped := !ran && unwanted
 	if err != nil && !doneElsewhere && !skipped {
 		e.onError(err)
 	}
+	if !ran {
+		return false, core.IsMistake(err)
+	}
+	return errors.Is(hold.Err(), core.ErrLost) && !errors.Is(hold.Err(), core.ErrClosed), false
 }
 
 // atOnce is a cron.Schedule that is due when it is first asked, and never again.

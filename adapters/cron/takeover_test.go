@@ -2,6 +2,8 @@ package cronlock_test
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -51,5 +53,38 @@ func TestASchedulerThatStartsTakesOver(t *testing.T) {
 				t.Errorf("%s: %d runs have finished, want %d", name, finished.Load(), test.want)
 			}
 		})
+	}
+}
+
+// The backend fails for ten minutes, over the due time or during the run.
+func TestTheOnlyReplicaOutlastsItsBackend(t *testing.T) {
+	for _, failure := range []error{errors.New("unreachable"), fs.ErrPermission} {
+		for _, from := range []time.Duration{55 * time.Minute, 65 * time.Minute} {
+			synctest.Test(t, func(t *testing.T) {
+				begin := time.Now().Add(from)
+				p, _ := memory.New(&memory.Options{Lease: time.Minute, Fault: func(context.Context, memory.Message) error {
+					if since := time.Since(begin); since > 0 && since < 10*time.Minute {
+						return failure
+					}
+					return nil
+				}})
+				defer p.Close()
+				var finished, reported atomic.Int32
+				c := cron.New(cron.WithLocation(time.UTC))
+				_, err := cronlock.AddJob(t.Context(), c, p, "report", "@hourly", func(ctx context.Context) error {
+					err := driver.Sleep(ctx, 10*time.Minute)
+					if err == nil {
+						finished.Add(1)
+					}
+					return err
+				}, &cronlock.Options{OnError: func(error) { reported.Add(1) }})
+				c.Start()
+				time.Sleep(110 * time.Minute)
+				<-c.Stop().Done()
+				if err != nil || finished.Load() != 1 || reported.Load() > 1 {
+					t.Errorf("%v after %v: %d runs have finished, with %d errors; %v", failure, from, finished.Load(), reported.Load(), err)
+				}
+			})
+		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
@@ -66,10 +67,12 @@ type Options struct {
 // A host that finds the job running elsewhere does not wait in gocron, where it would occupy a slot
 // of [gocron.WithLimitConcurrentJobs]. It stands by in the background until the next tick, and has
 // gocron start the job again if the other host fails, dies or is shut down. It waits out a
-// RetryDelay in the same way.
+// RetryDelay in the same way, a lost lock, and a [core.IsMistake] if it has reached the backend before.
 //
-// When s starts, it joins a tick whose run is in progress or was cut short, as in a rolling deployment.
-// That needs an interval, or ticks that AddJob computes, and no [gocron.WithLimitedRuns].
+// When s first starts, it joins a tick whose run is in progress or was cut short, as in a rolling deployment.
+// The exceptions are a job with no tick left, and one with [gocron.WithLimitedRuns], which would lose a run.
+// To catch up a tick that no host has begun, the job needs an interval or ticks that AddJob computes. Only
+// the latter are counted if they are missed.
 //
 // A host waits in gocron only in these cases:
 //
@@ -86,12 +89,13 @@ type Options struct {
 func AddJob(s gocron.Scheduler, locks core.LockProvider, name string, definition gocron.JobDefinition,
 	fn func(ctx context.Context) error, opts *Options,
 ) (gocron.Job, error) {
-	j := &job{locks: locks, name: name, fn: fn, opts: *cmp.Or(opts, new(Options))}
+	j := &job{locks: locks, name: name, fn: fn, opts: *cmp.Or(opts, new(Options)), begun: make(chan struct{})}
+	j.begin = sync.OnceFunc(func() { close(j.begun) })
 	j.mu.Lock() // A scheduler that is running may tick at once.
 	defer j.mu.Unlock()
 	ticks, shared, options := sharedTicks(s, definition, slices.Clone(j.opts.Gocron))
 	if ticks != nil {
-		ticks.onNext = sync.OnceFunc(func() { go j.takeOver() })
+		ticks.onNext = sync.OnceFunc(func() { go j.takeOver(s) })
 	}
 	added, err := s.NewJob(shared, gocron.NewTask(j.run), append(options, gocron.WithName(name), gocron.WithDistributedJobLocker(j))...)
 	if err != nil {
@@ -110,8 +114,8 @@ func AddJob(s gocron.Scheduler, locks core.LockProvider, name string, definition
 		j.opts.Grace = j.interval + 5*time.Minute // The next tick is late by the length of the run.
 	}
 	j.added = added
-	if j.interval > 0 {
-		go j.takeOver()
+	if j.schedule == nil {
+		go j.takeOver(s)
 	}
 	return added, nil
 }
@@ -125,6 +129,10 @@ type job struct {
 
 	interval time.Duration // 0: the ticks are at fixed times
 	limited  bool          // gocron limits the number of starts
+
+	reached atomic.Bool   // the backend has answered a request of this job
+	begun   chan struct{} // is closed when gocron first starts the job
+	begin   func()        // closes begun
 
 	mu       sync.Mutex
 	added    gocron.Job
@@ -174,6 +182,7 @@ func (t intervalTick) HasSlot(slot, next time.Time) bool {
 // Lock implements gocron.Locker, and locks nothing. It is the only moment at which gocron still
 // lists the time for which it starts the job.
 func (j *job) Lock(ctx context.Context, _ string) (gocron.Lock, error) {
+	j.begin()
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.added == nil {
@@ -223,50 +232,6 @@ func (j *job) catchUp(ctx context.Context, at time.Time) {
 	}()
 }
 
-// takeOver has gocron start the pending tick, if there is one. It ends at the next tick at the latest,
-// whose start reports what is wrong with the backend.
-func (j *job) takeOver() {
-	j.mu.Lock()
-	added, schedule := j.added, j.schedule
-	j.mu.Unlock()
-	if added == nil || j.limited {
-		return
-	}
-	now := time.Now()
-	if j.interval > 0 {
-		schedule = intervalTick{tick{now.Truncate(j.interval), now.Add(j.interval)}, j.interval}
-	}
-	ctx, cancel := context.WithDeadline(context.Background(), schedule.Next(now))
-	defer cancel()
-	opts := &core.JobOptions{Attempts: j.opts.Attempts, RetryDelay: j.opts.RetryDelay, CatchUp: cmp.Or(j.opts.CatchUp, -1)}
-	slot, err := core.NewJob(j.locks, j.name, schedule, opts).Pending(ctx)
-	if err != nil || slot.IsZero() || !awaitStart(ctx, added) {
-		return
-	}
-	j.mu.Lock()
-	first := j.last.slot.IsZero()
-	if first {
-		j.last = tick{slot, schedule.Next(slot)}
-	}
-	j.mu.Unlock()
-	if first {
-		_ = added.RunNow() // This fails only if the scheduler has stopped.
-	}
-}
-
-// awaitStart waits until gocron has planned a run of the job, and reports whether it has. It polls, because
-// gocron gives no sign when it starts a job with an interval.
-func awaitStart(ctx context.Context, added gocron.Job) bool {
-	for pauses := (driver.Backoff{Min: time.Millisecond, Max: time.Second}); ; {
-		if next, err := added.NextRun(); err != nil || !next.IsZero() {
-			return err == nil
-		}
-		if driver.Sleep(ctx, pauses.Next()) != nil {
-			return false
-		}
-	}
-}
-
 // Unlock implements gocron.Lock.
 func (j *job) Unlock(context.Context) error { return nil }
 
@@ -308,6 +273,7 @@ func interval(schedule gocron.JobSchedule) time.Duration {
 
 // run is the task that gocron calls. ctx ends when the job is removed or the scheduler stops.
 func (j *job) run(ctx context.Context) error {
+	j.begin() // A scheduler with an elector does not call Lock.
 	j.mu.Lock()
 	t, stops, schedule := j.last, j.stops, j.schedule
 	j.mu.Unlock()
@@ -332,10 +298,12 @@ func (j *job) run(ctx context.Context) error {
 	call, endCall := context.WithCancel(ctx)
 	defer endCall()
 	var ran, retries bool
+	var hold core.Handle
 	var result error
 	shared := core.NewJob(j.locks, j.name, schedule, opts)
 	err := shared.RunSlot(call, t.slot, func(ctx context.Context) error {
 		ran = true
+		hold = core.HandleFromContext(ctx)
 		j.endStandby(t)
 		result = j.fn(ctx)
 		if retries = opts.Wait < 0 && o.RetryDelay > 0 && (result != nil || ctx.Err() != nil); retries {
@@ -344,12 +312,20 @@ func (j *job) run(ctx context.Context) error {
 		return result
 	})
 	busy := !ran && errors.Is(err, core.ErrNotAcquired)
+	if ran || busy || errors.Is(err, core.ErrDone) {
+		j.reached.Store(true)
+	}
+	lost := ran && errors.Is(hold.Err(), core.ErrLost) && !errors.Is(hold.Err(), core.ErrClosed)
+	outage := !ran && transient(err)
+	mistake := !ran && core.IsMistake(err)
+	firstMistake := mistake && j.reached.Load() && !j.standsBy(t)
+	mayPass := busy || lost || outage || firstMistake
 	switch {
 	case retries && err != nil:
 		j.beginStandby(ctx, shared, t, &core.RetryDelayError{Until: time.Now().Add(o.RetryDelay)})
-	case opts.Wait < 0 && (busy || !ran && transient(err)):
+	case opts.Wait < 0 && mayPass:
 		j.beginStandby(ctx, shared, t, err)
-	case !ran && core.IsMistake(err) && j.standbyOutlasts(t):
+	case mistake && j.standbyOutlasts(t):
 	default:
 		j.endStandby(t)
 	}
@@ -395,7 +371,7 @@ func (j *job) beginStandby(ctx context.Context, shared *core.Job, t tick, reason
 	}
 	j.standby = s
 	waiting := driver.AsStandby(ctx)
-	if !errors.Is(reason, core.ErrUnavailable) {
+	if j.reached.Load() || !errors.Is(reason, core.ErrUnavailable) {
 		waiting = driver.AsReturningStandby(ctx)
 	}
 	go func() {
@@ -441,6 +417,12 @@ func (j *job) standbyOutlasts(t tick) bool {
 	}
 	j.standby.mistakes++
 	return j.standby.mistakes <= retries
+}
+
+func (j *job) standsBy(t tick) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.standby != nil && j.standby.slot.Equal(t.slot)
 }
 
 func (j *job) endStandby(t tick) {

@@ -77,3 +77,25 @@ func TestStandbyWithoutTheRightToWriteGivesUp(t *testing.T) {
 		}
 	})
 }
+
+// The backend fails for ten minutes, over the due time or during the run.
+func TestTheOnlyReplicaOutlastsItsBackend(t *testing.T) {
+	for _, failure := range []error{errors.New("unreachable"), fs.ErrPermission} {
+		for _, from := range []time.Duration{55 * time.Minute, 65 * time.Minute} {
+			synctest.Test(t, func(t *testing.T) {
+				begin := time.Now().Add(from)
+				p, _ := memory.New(&memory.Options{Lease: time.Minute, Fault: func(context.Context, memory.Message) error {
+					if since := time.Since(begin); since > 0 && since < 10*time.Minute {
+						return failure
+					}
+					return nil
+				}})
+				defer p.Close()
+				var finished runs
+				newReplica(t, p).add("report", gocron.CronJob("@hourly", false), afterTenMinutes(finished.run), nil)
+				time.Sleep(110 * time.Minute)
+				finished.expect(t, 1)
+			})
+		}
+	}
+}
