@@ -185,6 +185,9 @@ func (c *cronCommand) printJobs(file *crontab.File) error {
 	for _, warning := range file.Warnings {
 		output.Warnf("%s: %w", c.path, warning)
 	}
+	if len(file.Jobs) == 0 {
+		output.Warnf("%s: there are no jobs", c.path)
+	}
 	if i := slices.IndexFunc(file.Jobs, func(job crontab.Job) bool { return !job.Named }); i >= 0 {
 		output.Warnf(`%s: line %d: a job without a name becomes a new job when its line is edited; put "# distlock: NAME" above each`, c.path, file.Jobs[i].Line)
 	}

@@ -41,9 +41,18 @@ func cutInput(text string) (command, input string, found bool) {
 	return command, input, found
 }
 
+// continues reports whether a script of the shell would go on in the next line. Under PowerShell, a
+// final backslash is the end of a path.
+func continues(text, shell string) bool {
+	backslashes := len(text) - len(strings.TrimRight(text, `\`))
+	return backslashes%2 == 1 && strings.HasSuffix(shell, "sh") && !strings.HasSuffix(shell, "pwsh")
+}
+
 // patterns are the regular expressions of a parser.
 type patterns struct {
 	comment    *regexp.Regexp // what begins a "# distlock:" comment
+	noColon    *regexp.Regexp // such a comment with flags, but without its colon
+	quoted     *regexp.Regexp // a part of a command in quotes, or after a backslash
 	assignment *regexp.Regexp // a name and a value
 	timeField  *regexp.Regexp // a word that is a time field, and no command
 	extension  *regexp.Regexp // L, W or # in a day field
@@ -56,6 +65,8 @@ func newPatterns() patterns {
 	const day = `(sun|mon|fri)(day)?|tue(sday)?|wed(nesday)?|thu(rsday)?|sat(urday)?`
 	return patterns{
 		comment:    regexp.MustCompile(`(?i)^#+\s*distlock\s*:`),
+		noColon:    regexp.MustCompile(`(?i)^#+\s*distlock\s+(\S+\s+)?--(attempts|max-time|kill-after|retry-delay|grace|catch-up|keep-stderr)`),
+		quoted:     regexp.MustCompile(`\\.|'[^']*'|"(\\.|[^"\\])*"`),
 		assignment: regexp.MustCompile(`^([A-Za-z_][\w.-]*)\s*=\s*(.*)$`),
 		timeField:  regexp.MustCompile(`(?i)^(\d|\*|\?|` + day + `)([\d*,/#L-]|` + day + `)*$`),
 		extension:  regexp.MustCompile(`(?i)#|(^|[\d, ])(L|W|LW)($|[, -])`),

@@ -182,6 +182,9 @@ func (p *parser) take() Job {
 func (p *parser) readComment(line string) (err error) {
 	prefix := p.comment.FindString(line)
 	if prefix == "" {
+		if p.noColon.MatchString(line) {
+			p.warn(`this comment has no effect; a name and flags follow "# distlock:", with the colon`)
+		}
 		// The name of a job that is commented out must not pass to the next job.
 		if p.next.Line != 0 && p.isJob(strings.TrimLeft(line, "# \t")) {
 			p.warn("this job is commented out, so the comment in line %d is ignored", p.take().Line)
@@ -206,6 +209,12 @@ func (p *parser) assign(name, value string) (err error) {
 	isZone := name == "CRON_TZ" || name == "TZ"
 	if _, rest := cutWord(value); isZone && strings.ContainsAny(rest, "*@") { // robfig/cron takes a zone before the time fields.
 		return fmt.Errorf("%s needs a line of its own, above the job", name)
+	}
+	if _, rest := cutWord(value); p.isJob(rest) {
+		p.warn("the whole line is the value of %s, and no job; give the variable a line of its own", name)
+	}
+	if continues(value, p.shell()) {
+		p.warn("the backslash is a part of the value; a crontab does not join lines")
 	}
 	switch name {
 	case "CRON_TZ":
@@ -285,11 +294,15 @@ func (p *parser) readJob(line string) (err error) {
 	if job.Command, job.Input, err = p.readCommand(command); err != nil {
 		return err
 	}
+	if err := p.checkCommand(job.Command); err != nil {
+		return err
+	}
+	p.checkSteps(fields)
 	job.Line = p.line
 	job.Expression = strings.Join(fields, " ")
 	job.Zone = p.zone
 	job.Env = slices.Clip(p.env)
-	job.Shell = cmp.Or(p.values["SHELL"], defaultShell())
+	job.Shell = p.shell()
 	if job.Named = job.Name != ""; !job.Named {
 		// One line may come again, with other variables or another zone.
 		job.Name = p.defaultName(job.Expression, command)
@@ -309,6 +322,8 @@ func isDuration(word string) bool {
 	_, err := duration.Parse(word)
 	return err == nil
 }
+
+func (p *parser) shell() string { return cmp.Or(p.values["SHELL"], defaultShell()) }
 
 func defaultShell() string {
 	if runtime.GOOS == "windows" {
@@ -368,6 +383,40 @@ func (p *parser) checkProgram(command string) error {
 		p.warn("%s is not in PATH; if it is a user: %s", output.QuoteName(word), advice)
 	case !isProgram:
 		p.warn("%s is not in PATH", output.QuoteName(word))
+	}
+	return nil
+}
+
+// checkSteps warns of a step such as the */90 of somebody who means every 90 minutes.
+func (p *parser) checkSteps(fields []string) {
+	sizes := []int{60, 24, 31, 12, 7}
+	for i, field := range fields {
+		_, text, _ := strings.Cut(field, "/")
+		if step, _ := strconv.Atoi(text); step > sizes[i] {
+			p.warn("a step counts only within its field, so /%d matches only the first value", step)
+		}
+	}
+}
+
+// checkCommand looks for what the shell would read otherwise than it is meant.
+func (p *parser) checkCommand(command string) error {
+	const background = "in the background, without its lock, and its failure counts as a success"
+	masked := p.quoted.ReplaceAllString(command, "_")
+	code, comment, commented := strings.Cut(strings.ReplaceAll(masked, "\t", " "), " #")
+	code = strings.TrimSpace(code)
+	shell := filepath.Base(p.shell())
+	mayBeDash := shell == "sh" || shell == "dash"
+	switch {
+	case !commented && continues(command, shell):
+		return errors.New("the line ends with a backslash, but a crontab does not join lines; write the command on one line")
+	case p.comment.MatchString("#" + comment):
+		return errors.New(`"# distlock:" needs a line of its own, above the job`)
+	case strings.HasSuffix(code, "&&"), strings.HasSuffix(code, "|"):
+		return errors.New("the command ends with an operator; write the whole command on one line")
+	case strings.HasSuffix(code, "&"):
+		p.warn("the final & runs the command %s; remove the &", background)
+	case mayBeDash && strings.Contains(strings.ReplaceAll(code, "&&", ""), "&>"):
+		p.warn("with &>, the sh of Debian and Ubuntu runs the command %s; write >FILE 2>&1", background)
 	}
 	return nil
 }

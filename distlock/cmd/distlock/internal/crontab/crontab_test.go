@@ -44,6 +44,9 @@ var readable = []struct {
 	{"", "CRON_TZ='Asia/Tokyo'\n0 12 * * * a", "01-01 12:00 JST|a||CRON_TZ=Asia/Tokyo"},
 	{"", "@every 5min a", "01-01 00:05 UTC|a||"},
 	{"", `@daily date +\%F`, "01-02 00:00 UTC|date +%F||"},
+	{"", `@daily a '&>' "b # distlock: c" \& \\`, `01-02 00:00 UTC|a '&>' "b # distlock: c" \& \\||`},
+	{"", "SHELL=bash\n@daily a &>b # c \\", `01-02 00:00 UTC|a &>b # c \||SHELL=bash`},
+	{"", "SHELL=pwsh\n@daily a C:\\", `01-02 00:00 UTC|a C:\||SHELL=pwsh`},
 	{Cron, "0 0 */2 * mon cat%a%b\\%\nA=1", "01-11 00:00 UTC|cat|a\nb%\n|"},
 	{Supercronic, "0 0 */2 * mon date +%F\nA=1", "01-03 00:00 UTC|date +%F||A=1"},
 }
@@ -69,6 +72,9 @@ var wrong = map[string]string{
 	"@daily www-data a":                            "www-data is a user",
 	"@reboot a\n@reboot b":                         "line 2: @reboot",
 	"@every 1h 30m a":                              "one duration",
+	"SHELL=sh\n@daily a secret \\":                 "line 2: the line ends with a backslash",
+	"@daily a &&":                                  "an operator",
+	"@daily a # distlock: b":                       "a line of its own",
 	"@daily -n a":                                  "options before",
 	"CRON_TZ=UTC 0 1 * * * a secret":               "a line of its own",
 	"TZ=UTC @daily a":                              "a line of its own",
@@ -106,6 +112,12 @@ func TestErrors(t *testing.T) {
 
 func TestWarnings(t *testing.T) {
 	for text, want := range map[string]string{
+		"@daily a & # b":                     "the final &",
+		"SHELL=sh\n@daily a &>b":             "2>&1",
+		"SHELL=sh\nA=b \\":                   "does not join",
+		"A=1 0 0 * * * a":                    "and no job",
+		"*/90 * * * * a":                     "only the first value",
+		"# distlock a --max-time 1h":         "with the colon",
 		"MAILTO=ops":                         "line 1: MAILTO",
 		"TZ=Asia/Tokyo":                      "CRON_TZ sets",
 		"PATH=$PATH:/opt":                    "does not expand",

@@ -79,6 +79,9 @@ func newJobRow(job distlock.JobStatus, runs []distlock.JobRun, now time.Time) jo
 		LastSuccess: momentOf(job.LastSuccess, now), NextDue: momentOf(job.NextDue, now), Partial: runs == nil,
 		PausedUntil: momentOf(job.PausedUntil, now), Schedule: plain(job.Schedule), Output: plain(strings.ReplaceAll(job.Output, "\t", " ")),
 	}
+	if !job.NextDue.IsZero() && job.NextDue.Before(job.PausedUntil) {
+		row.NextDue = moment{Relative: "after the pause", Exact: "after " + row.PausedUntil.Exact}
+	}
 	if job.Overdue {
 		row.Advice = output.HowToRetire
 	}

@@ -5,6 +5,9 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"testing"
+	"time"
+
+	"github.com/distlock/distlock-go/distlock"
 )
 
 func TestHostHeader(t *testing.T) {
@@ -67,5 +70,15 @@ func TestTextsShowWhatIsInvisible(t *testing.T) {
 	}
 	if got := plain("a\x00\xff\u202e"); got != "a\ufffd\ufffd\ufffd" {
 		t.Errorf("the text is shown as %q", got)
+	}
+}
+
+func TestAPausedSlotIsNotShownAsDue(t *testing.T) {
+	now := time.Now()
+	for pause, want := range map[time.Duration]string{time.Hour: "in 6 h", 7 * time.Hour: "after the pause"} {
+		job := distlock.JobStatus{State: distlock.JobScheduled, NextDue: now.Add(6 * time.Hour), PausedUntil: now.Add(pause)}
+		if got := newJobRow(job, nil, now).NextDue.Relative; got != want {
+			t.Errorf("with a pause of %v the job is due %q, want %q", pause, got, want)
+		}
 	}
 }
