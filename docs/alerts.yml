@@ -89,6 +89,28 @@ groups:
         annotations:
           summary: "The job {{ $labels.distlock_name }} has a problem. Run distlock jobs --check."
 
+      # The next two report what has passed too quickly for JobFailed and JobOverdue, and last for an hour.
+      # They avoid increase(), which takes any fall for a reset: the count of failed runs falls by one
+      # for as long as somebody holds the lock of an interrupted job.
+      - alert: JobFailsOften
+        expr: |
+          max by (distlock_backend, distlock_name) (
+            last_over_time(distlock_job_failed_runs_total[1h]) - min_over_time(distlock_job_failed_runs_total[1h])
+          ) >= 3
+            unless on (distlock_backend, distlock_name) max_over_time(ALERTS{alertname="JobFailed", alertstate="firing"}[70m])
+        for: 2m
+        annotations:
+          summary: "{{ $value }} attempts of the job {{ $labels.distlock_name }} have failed within an hour. Run distlock jobs --history."
+
+      - alert: JobMissedRuns
+        expr: |
+          max by (distlock_backend, distlock_name) (
+            last_over_time(distlock_job_missed_runs_total[1h]) - min_over_time(distlock_job_missed_runs_total[1h])
+          ) > 0
+            unless on (distlock_backend, distlock_name) max_over_time(ALERTS{alertname="JobOverdue"}[70m])
+        annotations:
+          summary: "The job {{ $labels.distlock_name }} has missed {{ $value }} of its slots. Run distlock jobs --history."
+
       # The backend has lost its data, or the job was reset. The alert lasts until the job starts, or for a day.
       - alert: JobMissing
         expr: |

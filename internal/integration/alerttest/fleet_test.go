@@ -175,8 +175,8 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// scrape adds a value to each series. Only gauges are kept, because the rules use nothing else. The
-// clock of promtool begins at 0, so timestamps are moved there.
+// scrape adds a value to each series. Only gauges and the counters of jobs are kept, because the rules use
+// nothing else. The clock of promtool begins at 0, so timestamps are moved there.
 func (f *fleet) scrape(minute int) {
 	f.mu.Lock()
 	processes := maps.Clone(f.processes)
@@ -196,10 +196,13 @@ func (f *fleet) scrape(minute int) {
 		}
 		for _, family := range families {
 			for _, m := range family.GetMetric() {
-				if m.Gauge == nil || fails && family.GetName() != "distlock_backend_up" {
+				used := m.Gauge != nil || strings.HasPrefix(family.GetName(), "distlock_job_")
+				absent := fails && family.GetName() != "distlock_backend_up"
+				if !used || absent {
 					continue
 				}
-				name, value := fmt.Sprintf("%s{instance=%q", family.GetName(), instance), m.GetGauge().GetValue()
+				name := fmt.Sprintf("%s{instance=%q", family.GetName(), instance)
+				value := m.GetGauge().GetValue() + m.GetCounter().GetValue()
 				if fails { // This is all that a failed read exports.
 					value = 0
 				}

@@ -84,7 +84,7 @@ func TestNightlyPrometheusFiresTheRules(t *testing.T) {
 	textFile, err := exec.Command(tool, "jobs", "--prometheus", "--backend", d.URL).Output()
 	require.NoError(t, err)
 	served, exported := get(t, "http://"+serve+"/metrics"), get(t, "http://"+program+"/metrics")
-	require.Len(t, jobSeries(served), 1+5*5+2) // Two of the five jobs have had a success.
+	require.Len(t, jobSeries(served), 1+5*8+2) // Two of the five jobs have had a success.
 	require.Equal(t, jobSeries(served), jobSeries(exported))
 	require.Equal(t, jobSeries(served), jobSeries(string(textFile)))
 	for _, metrics := range []string{served, exported, string(textFile)} {

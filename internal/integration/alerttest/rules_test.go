@@ -104,7 +104,8 @@ func TestNightlyNoAlertOnAHealthyDay(t *testing.T) {
 type incident struct {
 	name   string
 	begin  func(f *fleet) (repair func())
-	alerts []string // all that fire
+	alerts []string // all that fire, except those of counts
+	counts []string // the alerts on counters, which last for an hour
 	over   []string // those of them that have ended before the repair
 }
 
@@ -206,8 +207,8 @@ func incidents() []incident {
 			})
 			return func() { close(repaired) }
 		}},
-		{name: "a job succeeds between two scrapes and runs again", alerts: []string{"JobFailed extra"}, begin: func(f *fleet) func() {
-			job := core.NewJob(f.connect(nil), "extra", core.Every(5*time.Minute, time.UTC), &core.JobOptions{Attempts: 1, Grace: time.Hour})
+		{name: "a job succeeds between two scrapes and runs again", alerts: []string{"JobFailed extra"}, counts: []string{"JobMissedRuns extra"}, begin: func(f *fleet) func() {
+			job := core.NewJob(f.connect(nil), "extra", core.Every(5*time.Minute, time.UTC), &core.JobOptions{Attempts: 1, Grace: 3 * time.Hour})
 			require.Error(f.t, job.Run(f.t.Context(), func(context.Context) error { return errors.New("the disk is full") }))
 			return func() { // Each later scrape finds the job running.
 				go func() {
@@ -216,6 +217,15 @@ func incidents() []incident {
 					}
 				}()
 			}
+		}},
+		{name: "each first attempt fails", counts: []string{"JobFailsOften extra"}, begin: func(f *fleet) func() {
+			job := core.NewJob(f.connect(nil), "extra", core.Every(time.Minute, time.UTC), &core.JobOptions{Grace: 3 * time.Hour})
+			for range 4 {
+				require.Error(f.t, job.Run(f.t.Context(), func(context.Context) error { return errors.New("the disk is full") }))
+				require.NoError(f.t, job.Run(f.t.Context(), nothing))
+				time.Sleep(time.Minute)
+			}
+			return func() {}
 		}},
 		{name: "a job starts only once", alerts: []string{"JobOverdue extra"}, begin: func(f *fleet) func() {
 			job := core.NewJob(f.connect(nil), "extra", core.Every(5*time.Minute, time.UTC), &core.JobOptions{Grace: 2 * time.Minute})
@@ -272,19 +282,29 @@ func TestNightlyEachAlertFiresInItsIncident(t *testing.T) {
 	const begin, repair, end = 106, 121, 140
 	proven := map[string]bool{}
 	for _, incident := range incidents() {
-		for _, alert := range incident.alerts {
+		for _, alert := range slices.Concat(incident.alerts, incident.counts) {
 			proven[strings.Fields(alert)[0]] = true
 		}
 		t.Run(incident.name, func(t *testing.T) {
-			series := runFleet(t, end, func(f *fleet) {
+			last := end
+			if incident.counts != nil {
+				last = repair + 65
+			}
+			series := runFleet(t, last, func(f *fleet) {
 				f.sleepUntil(begin*time.Minute + 30*time.Second)
 				undo := incident.begin(f)
 				f.sleepUntil(repair*time.Minute + 30*time.Second)
 				undo()
 			})
 			lasting := slices.DeleteFunc(slices.Clone(incident.alerts), func(alert string) bool { return slices.Contains(incident.over, alert) })
-			judge(t, series, expectation{0, begin, nil}, expectation{begin, end, incident.alerts},
-				expectation{begin + 9, begin + 9, incident.alerts}, expectation{repair, repair, lasting}, expectation{repair + 10, end, nil})
+			during := incident.alerts
+			if during == nil { // The counters have risen before the repair.
+				during = incident.counts
+				lasting = incident.counts
+			}
+			judge(t, series, expectation{0, begin, nil}, expectation{begin, end, slices.Concat(incident.alerts, incident.counts)},
+				expectation{begin + 9, begin + 9, during}, expectation{repair, repair, lasting},
+				expectation{repair + 10, end, incident.counts}, expectation{last, last, nil})
 		})
 	}
 	promtool(t, "", "check", "rules", "--lint-fatal", rulesFile)
