@@ -70,7 +70,7 @@ func checkJobs(object Object, ops []Op) error {
 			recorded = r
 		}
 	}
-	return cmp.Or(checkPauses(object, ops, runs), checkRunRecords(object, ops, runs))
+	return cmp.Or(checkPauses(object, ops, runs), checkStarts(object, ops, runs), checkRunRecords(object, ops, runs))
 }
 
 // checkPauses checks that a call of a core.Job which begins during a pause runs nothing, unless it is forced.
@@ -100,7 +100,7 @@ func overlaps(ops []Op, from, to int64) bool {
 // A slot has no more runs than the limit of attempts, unless a Force or a reset has replaced the
 // record in between. And a status never shows an earlier run than one that had begun before.
 func checkRunRecords(object Object, ops []Op, runs []jobRun) error {
-	operated := where(ops, func(op Op) bool { return op.Action == ResetJob || op.Action == Once && op.Shared })
+	operated := where(ops, replacesRecord)
 	attempts := make(map[uint64][]jobRun) // by slot
 	var begun timeline                    // by token
 	for _, r := range runs {

@@ -152,8 +152,14 @@ func (a *actor) once() {
 		opts := history.JobOptions(a.ownLease*time.Duration(a.r.IntN(2)), defaultLease/4, a.r.IntN)
 		kind := a.r.IntN(16)
 		opts.Drain = kind == 3
-		if kind == 4 {
-			opts.CatchUp = -1
+		op.Token = []uint64{0, history.FirstCommand, history.SecondCommand}[a.r.IntN(3)]
+		opts.Command = text(op.Token)
+		switch kind { // The clocks of history.NewJob are about 1,000 hours past the slot.
+		case 4:
+			opts.CatchUp = []time.Duration{-1, defaultLease, time.Hour}[a.r.IntN(3)]
+			op.Token |= history.LateLoop
+		case 5:
+			opts.CatchUp = 2000 * time.Hour
 		}
 		job := history.NewJob(a.n.provider, lock.Name(), slot, opts, func() int64 { return a.log.after(0) })
 		defer a.readRun(job)
@@ -169,6 +175,9 @@ func (a *actor) once() {
 			return
 		case 3, 4, 5:
 			run = loopOnce(job)
+		case 6:
+			a.reportFailedStart(ctx, job, op)
+			return
 		}
 	}
 	call := a.log.begin(op)
@@ -189,7 +198,12 @@ func (a *actor) once() {
 	}
 	err := history.CatchJob(func() error { return run(ctx, fn) })
 	a.log.end(acquire, func(*history.Op) {})
-	a.log.end(call, func(op *history.Op) { op.Outcome = history.OutcomeOfOnce(err) })
+	a.log.end(call, func(op *history.Op) {
+		op.Outcome = history.OutcomeOfOnce(err)
+		if errors.Is(err, core.ErrOtherCommand) {
+			op.Token |= history.OtherCommand
+		}
+	})
 	a.checkSupported(err, "a run of a job")
 }
 
@@ -205,6 +219,19 @@ func loopOnce(job *core.Job) func(context.Context, func(context.Context) error) 
 		})
 		return cmp.Or(err, context.Canceled)
 	}
+}
+
+// reportFailedStart gives the slot of the call as the cause, which a status then shows.
+func (a *actor) reportFailedStart(ctx context.Context, job *core.Job, call history.Op) {
+	call.Token = history.FailedStart
+	n := a.log.begin(call)
+	err := job.ReportFailedStart(ctx, errors.New(text(call.Value)))
+	a.log.end(n, func(op *history.Op) {
+		if err == nil {
+			op.Token |= history.Reported
+		}
+	})
+	a.checkSupported(err, "a report of a failed start")
 }
 
 // pauseJob pauses the job for a moment, or for good if the backend then fails.
@@ -239,6 +266,7 @@ func (a *actor) readRun(job *core.Job) {
 	n := a.log.begin(history.Op{Actor: a.id, Action: history.ReadRun})
 	status, err := job.Status(ctx)
 	a.log.end(n, func(op *history.Op) {
+		op.From, _ = strconv.ParseUint(status.StartError, 10, 64)
 		if op.Outcome = history.OutcomeOf(err); status.LastRun != nil {
 			op.Token, op.Value = status.LastRun.Token, history.EndOfRun(*status.LastRun)
 		}

@@ -1,0 +1,28 @@
+package history
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestStartsOfJobs(t *testing.T) {
+	call := func(at int64, marks uint64) []Op {
+		return []Op{{Actor: uint64(at), Action: Once, Call: at, Return: at + 5, Value: 7, Permits: JobAttempts, Token: marks}}
+	}
+	run := func(at int64, marks uint64) []Op {
+		return append(call(at, marks), valued(ok(Job, uint64(at), at+1, at+2, uint64(at)), 7))
+	}
+	shown := []Op{{Actor: 1, Action: ReadRun, Call: 50, Return: 51, Outcome: OK, From: 7}}
+	report := call(20, FailedStart|Reported)
+	runCases(t, lock, nil, []checkCase{
+		{"a late loop takes over", "", slices.Concat(run(10, 0), run(20, LateLoop))},
+		{"a late loop begins", "CatchUp", slices.Concat(report, run(30, LateLoop))},
+		{"two commands", "", slices.Concat(run(10, FirstCommand), call(20, SecondCommand|OtherCommand))},
+		{"one command", "another command", slices.Concat(run(10, FirstCommand), call(20, FirstCommand|OtherCommand))},
+		{"no command", "another command", slices.Concat(run(10, FirstCommand), call(20, OtherCommand))},
+		{"a report", "", slices.Concat(report, shown)},
+		{"no report", "failed start", shown},
+		{"a run after the report", "failed start", slices.Concat(report, run(30, 0), shown)},
+		{"a run before the report", "failed start", slices.Concat(run(10, 0), report, shown)},
+	})
+}
