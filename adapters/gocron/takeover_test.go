@@ -53,14 +53,14 @@ func TestASchedulerThatStartsTakesOver(t *testing.T) {
 }
 
 // restartAt has the only replica start and stop in turn at these minutes. add defines its jobs.
-func restartAt(t *testing.T, minutes []time.Duration, add func(replica), options ...gocron.SchedulerOption) {
+func restartAt(t *testing.T, minutes []int, add func(replica), options ...gocron.SchedulerOption) {
 	server := memory.NewServer()
 	begin := time.Now()
 	for life := range slices.Chunk(minutes, 2) {
-		time.Sleep(time.Until(begin.Add(life[0] * time.Minute)))
+		time.Sleep(time.Until(begin.Add(time.Duration(life[0]) * time.Minute)))
 		r := newReplica(t, host(t, server), options...)
 		add(r)
-		time.Sleep(time.Until(begin.Add(life[1] * time.Minute)))
+		time.Sleep(time.Until(begin.Add(time.Duration(life[1]) * time.Minute)))
 		_ = r.Shutdown()
 	}
 }
@@ -92,11 +92,11 @@ func TestEachKindOfJobIsTakenOver(t *testing.T) {
 		"duration":            {gocron.DurationJob(time.Hour), nil},
 		"from completion":     {gocron.DurationJob(time.Hour), withOptions(gocron.WithIntervalFromCompletion())},
 	} {
-		for back, want := range map[time.Duration]int{122: 1, 177: 0} {
+		for back, want := range map[int]int{122: 1, 177: 0} {
 			t.Run(name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					var finished runs
-					restartAt(t, []time.Duration{55, 120, back, back + 30}, func(r replica) {
+					restartAt(t, []int{55, 120, back, back + 30}, func(r replica) {
 						r.add("report", test.definition, afterTenMinutes(finished.run), test.opts)
 					})
 					finished.expect(t, want)
@@ -111,7 +111,7 @@ func TestTakeoverWaitsForAPlace(t *testing.T) {
 	for _, mode := range []gocron.LimitMode{gocron.LimitModeReschedule, gocron.LimitModeWait} {
 		synctest.Test(t, func(t *testing.T) {
 			var finished runs
-			restartAt(t, []time.Duration{0, 65, 67, 110}, func(r replica) {
+			restartAt(t, []int{0, 65, 67, 110}, func(r replica) {
 				_, _ = r.NewJob(gocron.OneTimeJob(gocron.OneTimeJobStartImmediately()), gocron.NewTask(time.Sleep, 5*time.Minute))
 				synctest.Wait()
 				r.add("report", gocron.CronJob("0 * * * *", false), afterTenMinutes(func(ctx context.Context) error {
