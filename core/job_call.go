@@ -274,8 +274,9 @@ func (c *jobCall) acquire(waiting context.Context) (Handle, error) {
 	j := c.job
 	if c.last == nil && c.wait() >= 0 && c.needsWaitPermit() {
 		h, err := j.lock.TryAcquire(wait.AsWait(waiting))
-		if err == nil {
-			return h, nil
+		timedOut := waiting.Err() != nil && errors.Is(err, waiting.Err()) // An Acquire would not know the reason.
+		if err == nil || timedOut {
+			return h, err
 		}
 		if errors.Is(err, ErrNotAcquired) {
 			if err := c.takeWaitPermit(waiting, standbySeries); err != nil {

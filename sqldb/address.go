@@ -1,11 +1,14 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -15,15 +18,17 @@ import (
 )
 
 // An address asks, over new connections, which server the address of a store leads to. It implements
-// driver.Follower and driver.Primary. The engine makes one call at a time.
+// driver.Follower and driver.Primary.
 type address struct {
 	store    *Store
 	newDB    func() (*sql.DB, error)
 	failover *driver.Failover // or nil
 	conns    connRegistry     // of the store
 
-	lastHistory  history  // at the last Follow
-	lastIdentity identity // at the last Read
+	lastHistory  history                   // at the last call of Follow, which is never concurrent
+	lastIdentity atomic.Pointer[identity]  // at the last call of Read, or nil
+	lastFull     atomic.Pointer[time.Time] // when Read last found no free connection, or nil
+	inFlight     atomic.Int32              // checks from which the driver has not returned
 
 	mu     sync.Mutex
 	checks *Store // on a *sql.DB that keeps no connection; made by the first check
@@ -68,7 +73,7 @@ func (a *address) verify(ctx context.Context) error {
 	if a == nil {
 		return nil
 	}
-	if err := a.failover.Verify(ctx); err != nil || a.store.dialect != MySQL || a.lastIdentity.server == "" {
+	if err := a.failover.Verify(ctx); err != nil || a.store.dialect != MySQL || a.lastIdentity.Load() == nil {
 		return err
 	}
 	return a.failover.Verify(ctx)
@@ -108,13 +113,45 @@ func (a *address) checkStore() (*Store, error) {
 	return a.checks, err
 }
 
-// ask calls f with a new connection.
+// ask calls f with a new connection. After an error f may still run, so the caller must not read what f writes.
 func (a *address) ask(ctx context.Context, f func(session) error) error {
+	return a.run(ctx, func(checks *Store) error { return checks.explain(checks.runOnce(ctx, locating, f)) })
+}
+
+const (
+	maxChecksInFlight = 64
+	driverGrace       = 250 * time.Millisecond // for a driver to return once the context has ended
+)
+
+var errChecksHang = errclass.New(core.Unreachable, errors.New("the driver does not return from new connections"), "set its connect_timeout")
+
+// run calls check, and returns soon after ctx has ended. lib/pq ignores the context while it logs in, so its
+// goroutine is left behind until that connection ends.
+func (a *address) run(ctx context.Context, check func(*Store) error) error {
 	checks, err := a.checkStore()
 	if err != nil {
 		return err
 	}
-	return withClass(checks.explain(checks.runOnce(ctx, locating, f)))
+	if a.inFlight.Load() >= maxChecksInFlight {
+		return errChecksHang
+	}
+	a.inFlight.Add(1)
+	result := make(chan error, 1)
+	go func() {
+		defer a.inFlight.Add(-1)
+		result <- withClass(check(checks))
+	}()
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(driverGrace):
+		return errChecksHang
+	}
 }
 
 // withClass makes an error of the server transient unless it has a class, as package record does.
@@ -133,9 +170,12 @@ func (a *address) Follow(ctx context.Context) (moved bool, err error) {
 		h, err = c.history(ctx)
 		return err
 	})
-	same := h.name == a.lastHistory.name && h.timeline == a.lastHistory.timeline
-	if err != nil || h.readOnly || same {
+	if err != nil {
 		return false, err
+	}
+	same := h.name == a.lastHistory.name && h.timeline == a.lastHistory.timeline
+	if h.readOnly || same {
+		return false, nil
 	}
 	a.lastHistory = h
 	if moved = h.mayHavePredecessor(a.store.dialect); moved {
@@ -158,10 +198,12 @@ func (s session) readMarker(ctx context.Context) (r record.Record, err error) {
 }
 
 // Read implements driver.Primary.
-func (a *address) Read(ctx context.Context) (seen driver.Sighting, err error) {
+func (a *address) Read(ctx context.Context) (driver.Sighting, error) {
+	var seen driver.Sighting
+	last := *cmp.Or(a.lastIdentity.Load(), new(identity))
 	dialed := time.Now()
-	err = a.ask(ctx, func(c session) error {
-		id, err := a.identifyPrimary(ctx, c, dialed)
+	err := a.ask(ctx, func(c session) error {
+		id, err := a.identifyPrimary(ctx, c, last, dialed)
 		if err != nil {
 			return err
 		}
@@ -182,12 +224,29 @@ func (a *address) Read(ctx context.Context) (seen driver.Sighting, err error) {
 		seen.Now = marker.Now
 		return err
 	})
-	return seen, err
+	if slices.Contains([]string{"53300", "1040", "1203", "1226"}, codeOf(err)) { // too many connections
+		a.lastFull.Store(new(time.Now()))
+		a.closeIdle()
+	}
+	if err != nil {
+		return driver.Sighting{}, err
+	}
+	return seen, nil
+}
+
+// needsRoom reports whether a request should close its connection, because a check has just found the server full.
+// Waiters would otherwise keep it full until every hold has ended.
+func (a *address) needsRoom() bool {
+	if a == nil {
+		return false
+	}
+	full := a.lastFull.Load()
+	return full != nil && time.Since(*full) < 5*time.Second
 }
 
 // identifyPrimary returns an error unless a connection that began after dialed is a new session of a primary.
-func (a *address) identifyPrimary(ctx context.Context, c session, dialed time.Time) (identity, error) {
-	last := a.lastIdentity
+// last is from before dialed.
+func (a *address) identifyPrimary(ctx context.Context, c session, last identity, dialed time.Time) (identity, error) {
 	if c.dialect == MySQL && last.server == "" {
 		var product string
 		if err := c.row(ctx, mysqlProduct, &product); err != nil {
@@ -201,7 +260,7 @@ func (a *address) identifyPrimary(ctx context.Context, c session, dialed time.Ti
 	if err != nil {
 		return id, err
 	}
-	a.lastIdentity = id
+	a.lastIdentity.Store(&id)
 	announced := uint64(announcedPID(c.conn.(*sql.Conn)))
 	switch {
 	case announced != 0 && announced != id.session,
@@ -216,11 +275,11 @@ func (a *address) identifyPrimary(ctx context.Context, c session, dialed time.Ti
 
 // Mark implements driver.Primary.
 func (a *address) Mark(ctx context.Context, seen driver.Sighting, marker string) error {
-	checks, err := a.checkStore()
-	if err != nil {
-		return err
-	}
-	_, err = checks.do(ctx, writing, func(c session) error {
+	return a.run(ctx, func(checks *Store) error { return checks.swapMarker(ctx, seen, marker) })
+}
+
+func (s *Store) swapMarker(ctx context.Context, seen driver.Sighting, marker string) error {
+	_, err := s.do(ctx, writing, func(c session) error {
 		id, err := c.identity(ctx)
 		if err != nil || id.server != seen.Server {
 			return err
@@ -232,14 +291,17 @@ func (a *address) Mark(ctx context.Context, seen driver.Sighting, marker string)
 		_, _, err = c.swap(ctx, markerKey, old, record.Record{Version: max(old.Version+1, markerVersion), Value: []byte(marker)})
 		return err
 	})
-	return withClass(err)
+	return err
 }
 
 // LeaveOthers implements driver.Primary.
 func (a *address) LeaveOthers(server string) {
 	if a.conns.leaveOthers(server) {
-		// An idle connection that has never been used would later end the new holds.
-		a.store.pool.db.SetMaxIdleConns(0)
-		a.store.pool.db.SetMaxIdleConns(ownConns)
+		a.closeIdle() // One that has never been used would later end the new holds.
 	}
+}
+
+func (a *address) closeIdle() {
+	a.store.pool.db.SetMaxIdleConns(0)
+	a.store.pool.db.SetMaxIdleConns(ownConns)
 }

@@ -102,6 +102,7 @@ func (s *Store) runOnce(ctx context.Context, kind requestKind, f func(session) e
 	}
 	discard := false
 	defer func() {
+		discard = discard || s.address.needsRoom()
 		if discard = discard || s.needsNewConn(err) || err != nil && (kind == transaction || kind == creating); discard {
 			discardConn(conn)
 		}

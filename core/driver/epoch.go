@@ -26,6 +26,19 @@ type epoch struct {
 	trust atomic.Pointer[trust] // of the last successful check
 	ready atomic.Bool           // the provider has left all other servers
 	cause atomic.Pointer[error] // why the epoch has ended, or nil
+
+	leaving atomic.Pointer[chan struct{}] // set if a check has found another server; closed after Primary.LeaveOthers
+}
+
+// awaitLeaving delays the release of a lost hold until it would reach the new primary. The replicated hold
+// would otherwise block its lock there for a lease.
+func (ep *epoch) awaitLeaving() {
+	if ep == nil {
+		return
+	}
+	if left := ep.leaving.Load(); left != nil {
+		<-*left
+	}
 }
 
 // err returns why the epoch has ended, or nil. It reads the clock, and so is right at once after a pause of the process.
@@ -82,7 +95,7 @@ var errUnconfirmed = errclass.New(core.NotReady, errors.New("the server is not c
 // A hold for a fixed time has no handle that could end, so its pause is longer by that time.
 func (f *Failover) openEpoch(m *lockMode) (ep *epoch, opens time.Time) {
 	ep = f.current.Load()
-	if !ep.isFresh() {
+	if !ep.isFresh() || f.recentRefusal() != nil {
 		return nil, time.Time{}
 	}
 	opens = ep.opens
@@ -123,6 +136,7 @@ func (a *attempt) awaitEpoch(ctx context.Context, try bool) error {
 	var reason error
 	for first := true; ; first = false {
 		changed, checkErr := f.lastCheck()
+		checkErr = cmp.Or(checkErr, f.recentRefusal())
 		ep, opens := f.openEpoch(a.mode)
 		var opened <-chan time.Time
 		switch {

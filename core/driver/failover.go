@@ -11,14 +11,13 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
-	"github.com/distlock/distlock-go/core/internal/lease"
 )
 
 // A Primary is the server that a provider's address leads to. It is what a backend supplies for a [Failover].
 // Its errors have a class, and its methods must return promptly when ctx ends.
 type Primary interface {
 	// Read opens a new connection to the address, and returns what it finds there. Read must fail on a replica.
-	// Its error must come from [RefuseFailover] behind a pooler, or if the server hides its identity.
+	// Its error must come from [RefuseFailover] behind a pooler, or if the server hides its identity. Two calls may overlap.
 	Read(ctx context.Context) (Sighting, error)
 
 	// Mark replaces the marker over a new connection, in one atomic step, if the server and its marker are still
@@ -55,10 +54,11 @@ type Sighting struct {
 //  3. The pause exceeds 10 s + S by 1 %, and the server's clock does not jump forward during it.
 //  4. A connection keeps its server.
 //  5. A former primary returns only after a restart, or with its successor's marker, and not within a pause.
+//  6. After the pause, the new primary applies no more changes of the old one, as one of two masters might.
 //
 // Proof: the new marker has a time T at which a connection had reached the new primary. By 2, every successful
 // check of the old epoch began before T + S, so its holds end before T + S + 10 s. By 3, new acquires begin later.
-// By 4 and [Failover.Connected], one server makes all grants and renewals of an epoch.
+// By 4, 6 and [Failover.Connected], one server makes all grants and renewals of an epoch.
 //
 // A check counts only by what it has read. So it does not matter if the write of a marker fails, loses its reply,
 // or outlives its process or context; a duplicate finds the marker changed. A marker that is lost begins
@@ -68,11 +68,12 @@ type Failover struct {
 	primary Primary
 	engine  *Engine
 
-	checking chan struct{}         // full during a check
-	retry    Backoff               // after failed checks; only the checkTimer uses it
-	current  atomic.Pointer[epoch] // or nil; written under mu
-	latest   atomic.Pointer[epoch] // the same, but it stays when the epoch ends
-	degraded atomic.Bool           // the observer knows of a pause, and not of its end
+	checking chan struct{}           // full during a check
+	retry    Backoff                 // after failed checks; only the checkTimer uses it
+	current  atomic.Pointer[epoch]   // or nil; written under mu
+	latest   atomic.Pointer[epoch]   // the same, but it stays when the epoch ends
+	refused  atomic.Pointer[refusal] // the last one, or nil
+	degraded atomic.Bool             // the observer knows of a pause, and not of its end
 
 	mu      sync.Mutex
 	lastErr error         // of the last check
@@ -118,6 +119,23 @@ func NewFailover(pause time.Duration, primary Primary) (*Failover, error) {
 func RefuseFailover(reason, alternative string) error {
 	err := fmt.Errorf("%v cannot keep one holder here: %s", failoverOption, reason)
 	return &core.BackendError{Class: core.Unsupported, Err: err, Fix: alternative, Option: failoverOption}
+}
+
+// A refusal is an error of RefuseFailover that a check has returned. Some poolers show only in some checks, so no
+// acquire begins for refusalMemory afterwards.
+type refusal struct {
+	err   error
+	until time.Time
+}
+
+const refusalMemory = 30 * time.Second
+
+// recentRefusal returns the error of a refusal that still counts, or nil.
+func (f *Failover) recentRefusal() error {
+	if r := f.refused.Load(); r != nil && time.Now().Before(r.until) {
+		return r.err
+	}
+	return nil
 }
 
 var (
@@ -217,6 +235,9 @@ func (f *Failover) checkRegularly(ctx context.Context) time.Duration {
 		}
 	}
 	if f.check(ctx, true) != nil {
+		if f.current.Load() != nil {
+			f.retry.Reset() // Holds may depend on the next one.
+		}
 		return f.retry.Next()
 	}
 	f.retry.Reset()
@@ -238,6 +259,9 @@ func (f *Failover) check(ctx context.Context, write bool) error {
 	if ctx.Err() != nil { // That says nothing to the acquires that wait.
 		return f.engine.acquireError(ctx, err, nil)
 	}
+	if e := core.Explain(err); e.Class == core.Unsupported && e.Option == failoverOption {
+		f.refused.Store(&refusal{err, time.Now().Add(refusalMemory)})
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.lastErr = err
@@ -247,20 +271,15 @@ func (f *Failover) check(ctx context.Context, write bool) error {
 
 func (f *Failover) readOrMark(ctx context.Context, write bool) error {
 	for range 3 {
-		var seen Sighting
-		began := f.engine.clock.Now()
-		instant := f.engine.clock.At(began)
-		err := withCheckTimeout(ctx, func(ctx context.Context) (err error) {
-			seen, err = f.primary.Read(ctx)
-			return err
-		})
-		if err != nil {
-			return err
+		r := f.read(ctx)
+		if r.err != nil {
+			return r.err
 		}
+		seen := r.seen
 		m, stored := markerFor(seen)
 		f.endOtherEpoch(m)
 		if stored {
-			f.confirm(m, m.age(seen.Now), newTrust(began, instant))
+			f.confirm(m, m.age(seen.Now), r.trust)
 		}
 		if stored || !write {
 			return nil
@@ -278,7 +297,7 @@ func withCheckTimeout(ctx context.Context, request func(context.Context) error) 
 	defer cancel()
 	err := request(limited)
 	if err != nil && expired(limited) && ctx.Err() == nil {
-		return errclass.New(core.Unreachable, fmt.Errorf("no reply on a new connection within %v: %s", checkTimeout, err.Error()), "")
+		return errclass.New(core.Unreachable, fmt.Errorf("no reply on a new connection within %v", checkTimeout), "")
 	}
 	return err
 }
@@ -288,7 +307,11 @@ func (f *Failover) endOtherEpoch(m marker) {
 	switch ep := f.current.Load(); {
 	case ep == nil:
 	case ep.marker.server != m.server:
+		left := make(chan struct{})
+		ep.leaving.Store(&left)
 		f.end(ep, errOtherServer)
+		f.primary.LeaveOthers(m.server)
+		close(left)
 	case ep.marker.epoch != m.epoch:
 		f.end(ep, errOtherMarker)
 	default:
@@ -366,15 +389,4 @@ func (f *Failover) close() {
 	if ep := f.current.Load(); ep != nil {
 		f.end(ep, core.ErrClosed)
 	}
-}
-
-// A trust is what one successful check allows.
-type trust struct {
-	began   time.Time      // of the check
-	stale   lease.Deadline // from then on, an acquire waits for another check
-	expires lease.Deadline // the epoch ends then
-}
-
-func newTrust(began time.Time, at lease.Instant) *trust {
-	return &trust{began: began, stale: at.After(freshFor), expires: at.After(trustFor)}
 }

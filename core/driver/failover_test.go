@@ -176,7 +176,7 @@ func TestShortHoldsNeverWaitForACheck(t *testing.T) {
 func TestTrustCountsFromBeforeTheCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
-		p.delay = 2 * time.Second
+		p.delay = time.Second
 		start := time.Now()
 		h := acquire(t, p.lock(p.open(t), "x"))
 		p.with(func() { p.err = errDown })
@@ -185,14 +185,63 @@ func TestTrustCountsFromBeforeTheCheck(t *testing.T) {
 	})
 }
 
-func TestAHoldOutlastsACheckThatHangs(t *testing.T) {
+func TestAHoldOutlastsFiveSecondsWithoutNewConnections(t *testing.T) {
+	for begin := time.Duration(0); begin < checkInterval; begin += 100 * time.Millisecond {
+		for _, delay := range []time.Duration{0, time.Hour} {
+			synctest.Test(t, func(t *testing.T) {
+				p := settledPrimary()
+				h := acquire(t, p.lock(p.open(t), "x"))
+				time.Sleep(begin)
+				p.with(func() { p.delay = delay })
+				p.with(func() { p.err = errDown })
+				time.Sleep(5 * time.Second)
+				p.with(func() { p.err = nil })
+				p.with(func() { p.delay = 0 })
+				time.Sleep(time.Minute)
+				wantSame(t, "the hold", h.Err(), nil)
+			})
+		}
+	}
+}
+
+// A slowLeaver needs a second to leave a server.
+type slowLeaver struct{ *fakePrimary }
+
+func (p slowLeaver) LeaveOthers(server string) {
+	time.Sleep(time.Second)
+	p.fakePrimary.LeaveOthers(server)
+}
+
+func TestALostHoldIsReleasedOnTheNewPrimary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
-		h := acquire(t, p.lock(p.open(t), "x"))
-		p.with(func() { p.delay = time.Hour })
-		time.Sleep(5 * time.Second)
-		p.with(func() { p.delay = 0 })
-		time.Sleep(time.Minute)
+		releasedAt := make(chan string, 1)
+		p.onRelease = func(context.Context) error {
+			p.with(func() { releasedAt <- p.left[len(p.left)-1] })
+			return nil
+		}
+		e := p.open(t)
+		e.cfg.Failover.primary = slowLeaver{p}
+		h := acquire(t, p.lock(e, "x"))
+		p.with(func() { p.server = "b" })
+		wantSame(t, "lost before that", lostAfter(t, h, time.Now()) <= checkInterval-time.Second, true)
+		e.Close()
+		wantSame(t, "the server", <-releasedAt, "b")
+	})
+}
+
+func TestOneRefusalStopsAcquiresForAWhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := settledPrimary()
+		e := p.open(t)
+		h := acquire(t, p.lock(e, "x"))
+		p.with(func() { p.err = RefuseFailover("a pooler", "") })
+		time.Sleep(checkInterval + time.Second)
+		p.with(func() { p.err = nil })
+		_, err := p.lock(e, "y").Acquire(t.Context())
+		wantSame(t, "refused", errors.Is(err, errors.ErrUnsupported), true)
+		time.Sleep(refusalMemory)
+		acquire(t, p.lock(e, "y"))
 		wantSame(t, "the hold", h.Err(), nil)
 	})
 }
@@ -239,7 +288,7 @@ func TestWhatEndsAnEpoch(t *testing.T) {
 				lost := time.Now()
 				acquire(t, p.lock(e, "x"))
 				wantSame(t, "the pause", time.Since(lost).Round(time.Millisecond), testPause)
-				wantSame(t, "servers kept", slices.Equal(p.left, []string{"a", p.server}), true)
+				wantSame(t, "servers kept", slices.Equal(slices.Compact(p.left), slices.Compact([]string{"a", p.server})), true)
 			})
 		})
 	}
@@ -274,9 +323,9 @@ func TestAWaitThatEndsInThePauseNamesNoHolder(t *testing.T) {
 		acquire(t, p.lock(p.engine(t, nil), "x")).Done()
 		l := p.lock(p.open(t), "x")
 		errs := make(chan error)
-		for _, limit := range []time.Duration{10, 8, 12, 60} {
+		for _, limit := range []int{10, 8, 12, 60} {
 			go func() {
-				_, err := core.Within(l, limit*time.Second).Acquire(t.Context())
+				_, err := core.Within(l, time.Duration(limit)*time.Second).Acquire(t.Context())
 				errs <- err
 			}()
 			synctest.Wait()

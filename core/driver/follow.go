@@ -4,6 +4,8 @@ import (
 	"context"
 	"math/rand/v2"
 	"time"
+
+	"github.com/distlock/distlock-go/core"
 )
 
 // A Follower keeps a provider on the server that its address leads to. After a failover the former primary may
@@ -14,7 +16,8 @@ type Follower interface {
 	// server alone proves nothing, because an address may balance among several.
 	//
 	// The engine calls Follow in the background, every 20 to 25 s while the provider holds or waits, and not in
-	// its first 20 s. An error only makes the calls rarer. Follow must return promptly when ctx ends.
+	// its first 20 s. An error only makes the calls rarer; that of a refused login must have the class
+	// core.Denied. Follow must return promptly when ctx ends.
 	Follow(ctx context.Context) (moved bool, err error)
 }
 
@@ -22,6 +25,10 @@ const (
 	followInterval    = 20 * time.Second
 	maxFollowInterval = 80 * time.Second // after failures
 	followTimeout     = 10 * time.Second
+
+	// deniedInterval follows a refused login. A process may work on its open connections long after its password
+	// has changed, and a few more failures could lock the account.
+	deniedInterval = time.Hour
 )
 
 // following calls the Follower of an engine.
@@ -36,6 +43,9 @@ func (f *following) check(ctx context.Context) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, followTimeout)
 	defer cancel()
 	moved, err := f.engine.cfg.Follower.Follow(ctx)
+	if core.Explain(err).Class == core.Denied {
+		return withJitter(deniedInterval)
+	}
 	if err != nil {
 		f.backoff = min(max(2*f.backoff, followInterval), maxFollowInterval)
 		return withJitter(f.backoff)

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 type followFunc func(context.Context) (bool, error)
@@ -22,7 +25,7 @@ func TestFollowingBacksOffAndRecovers(t *testing.T) {
 		for i, step := range []struct {
 			seconds int
 			result  error
-		}{{20, nil}, {20, errDown}, {20, errDown}, {40, errDown}, {80, errDown}, {80, nil}, {20, errDown}, {20, nil}} {
+		}{{20, nil}, {20, errDown}, {20, errDown}, {40, errDown}, {80, errDown}, {80, nil}, {20, errDown}, {20, errclass.New(core.Denied, errDown, "")}, {3600, nil}} {
 			start := time.Now()
 			results <- step.result
 			want := time.Duration(step.seconds) * time.Second

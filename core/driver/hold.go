@@ -221,6 +221,7 @@ func (h *hold) lose(cause error) {
 			ev.Err = cause
 			h.mode.observe(context.Background(), ev)
 		}
+		h.epoch.awaitLeaving()
 		e.retryRelease(h.claim.Release, h.event(core.EventGiveBackFailed))
 	})
 	h.leaveQueue()

@@ -404,7 +404,9 @@ func (r *runCommand) tryThenWait(ctx context.Context, p distlock.Provider) (dist
 	h, err := lock.TryAcquire(ctx)
 	outage := distlock.Retryable(err) || r.waitsOut(err)
 	r.standby = r.standby || errors.Is(err, distlock.ErrNotAcquired)
-	if r.try || !outage && !errors.Is(err, distlock.ErrNotAcquired) {
+	timedOut := ctx.Err() != nil && errors.Is(err, ctx.Err()) // An Acquire would not know the reason.
+	worthWaiting := outage || errors.Is(err, distlock.ErrNotAcquired)
+	if r.try || timedOut || !worthWaiting {
 		return h, err
 	}
 	if outage && r.mustReach() {

@@ -88,7 +88,7 @@ func TestFromTheFirstUseToTheLast(t *testing.T) {
 		for _, wait := range []time.Duration{-1, 0, 5 * time.Second} {
 			jobs.Go(func() {
 				var ran time.Time
-				job := core.NewJob(p, wait.String(), core.Every(24*time.Hour, time.UTC), &core.JobOptions{Wait: wait})
+				job := core.NewJob(p, wait.String(), core.Every(24*time.Hour, time.UTC), &core.JobOptions{Wait: wait, Standbys: 3})
 				assert.NoError(t, job.Run(ctx, func(context.Context) error {
 					ran = time.Now()
 					return nil

@@ -3,6 +3,8 @@ package holds
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
+	"time"
 
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/postgres/internal/session"
@@ -29,7 +31,41 @@ func (a *Address) open(ctx context.Context) (*session.Conn, error) {
 	if errors.Is(err, session.ErrPooler) {
 		return nil, session.RefusePooler()
 	}
+	if session.SQLState(err) == session.CodeTooManyConnections {
+		a.Pool.makeRoom(err)
+	}
 	return c, err
+}
+
+// A dialBan is the time in which a pool opens no session.
+type dialBan struct {
+	err   error // of the server
+	until time.Time
+}
+
+// makeRoom ends the sessions without holds, and opens no other for 5 to 10 s. The checks of all holders need
+// a free connection, and waiters would otherwise keep the server full until every hold has ended.
+func (p *Pool) makeRoom(full error) {
+	const least = 5 * time.Second
+	if ban := p.ban.Load(); ban == nil || time.Now().After(ban.until) {
+		p.ban.Store(&dialBan{full, time.Now().Add(least + rand.N(least))})
+	}
+	for _, s := range p.sessions() {
+		s.Lock()
+		holds := len(s.onLoss)
+		s.Unlock()
+		if holds == 0 {
+			s.End(full)
+		}
+	}
+}
+
+// connect is Dialer.Connect, except after makeRoom.
+func (p *Pool) connect() (*session.Conn, error) {
+	if ban := p.ban.Load(); ban != nil && time.Now().Before(ban.until) {
+		return nil, ban.err
+	}
+	return p.Dialer.Connect(p.ctx)
 }
 
 // Read implements driver.Primary.

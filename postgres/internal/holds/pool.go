@@ -50,6 +50,8 @@ type Pool struct {
 	connected atomic.Bool  // the server has accepted a dial, or has asked to come back later
 	noTokens  atomic.Bool  // the last new session had no tokens
 
+	ban atomic.Pointer[dialBan] // the last one, or nil
+
 	// A release does not see a flag that its own session has set, so releases also notify the
 	// listeners of this process directly.
 	listeners Multimap[int64, *Listener]
@@ -194,7 +196,7 @@ func (p *Pool) dialDelay() time.Duration {
 // other callers may wait for it too.
 func (p *Pool) dial(delay time.Duration) (*LockSession, error) {
 	_ = driver.Sleep(p.ctx, delay) // After Stop, Connect fails at once.
-	conn, err := p.Dialer.Connect(p.ctx)
+	conn, err := p.connect()
 	if session.RetryLater(err) { // A server that is stopping will refuse connections before it is ready.
 		p.connected.Store(true)
 	}

@@ -143,7 +143,7 @@ func (a *Address) Follow(ctx context.Context) (moved bool, err error) {
 	reply, err := a.ask(ctx, "info", "replication")
 	info, _ := reply.(string)
 	if err != nil || server.InfoField(info, "role") != "master" {
-		return false, err
+		return false, a.Explain.Diagnose(err)
 	}
 	before := a.lastHistory
 	if before == "" {

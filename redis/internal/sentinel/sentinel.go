@@ -110,8 +110,8 @@ func (w *Watch) Dial(ctx context.Context, network, _ string) (net.Conn, error) {
 }
 
 // DialConfirmed connects to the master that more than half of the given sentinels name, in queries that begin
-// after the call. Two majorities share a sentinel, and a sentinel never goes back to a former master. So once a
-// call has reached a new master, no later call reaches the old one, as driver.Failover requires.
+// after the call. Two majorities share a sentinel, and a sentinel that keeps its configuration file never goes back
+// to a former master. So once a call has reached a new master, no later call reaches the old one, as driver.Failover requires.
 func (w *Watch) DialConfirmed(ctx context.Context, network, _ string) (net.Conn, error) {
 	addr, err := w.refresh(ctx, true)
 	if err != nil {
