@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -36,17 +35,22 @@ type changeQueue struct {
 
 // A batchWriter stores the changes of one queue. Only one goroutine uses a batchWriter.
 type batchWriter struct {
-	p     *backend
-	queue *changeQueue
-	batch []*change // the changes of the next swap, by priority
-	state *state    // the result of the batch
+	contention
 
-	usedVersion uint64 // the last version that this writer has swapped or found insufficient
-	conflicts   int    // since the last success
-	staleReads  int    // reads that returned an older version than was seen before
+	p         *backend
+	queue     *changeQueue
+	batch     []*change     // the changes of the next swap, by priority
+	state     *state        // the result of the batch
+	late      []lateLease   // of the record to which the batch was applied
+	latePause time.Duration // that these leases ask for
+
+	usedVersion    uint64        // the last version that this writer has swapped or found insufficient
+	refusedVersion uint64        // of the last swap that was not done
+	staleReads     int           // reads that returned an older version than was seen before
+	yielding       time.Duration // the pause for which the last attempt has held back its swap, or 0
 
 	// Guarded by changeQueues.mu.
-	began     time.Time // of the current attempt
+	began     time.Time // of the current attempt; during a pause, of the next one
 	throttled bool      // the writer waits for a slot of the limiter, and not for a reply
 }
 
@@ -64,7 +68,10 @@ func (qs *changeQueues) execute(ctx context.Context, c *change, pending *pending
 		pending = new(pendingSwap)
 	}
 	c.pending, c.done = *pending, make(chan struct{})
-	c.deadline, _ = ctx.Deadline()
+	if deadline, ok := ctx.Deadline(); ok {
+		c.deadline = deadline
+		c.hurryAt = time.Now().Add(time.Until(deadline) / 3)
+	}
 	if err := qs.add(ctx, c); err != nil {
 		return err
 	}
@@ -110,7 +117,7 @@ func (qs *changeQueues) add(ctx context.Context, c *change) error {
 		defer w.start(ctx)
 	}
 	q.waiting = append(q.waiting, c)
-	if c.priority != priorityAcquire {
+	if c.priority != priorityAcquire || time.Until(q.writer.began) > c.longestPause() {
 		driver.Signal(q.urgent)
 	}
 	return nil
@@ -185,6 +192,9 @@ func (qs *changeQueues) cancel(c *change, pending *pendingSwap) bool {
 	default:
 	}
 	c.cancelled, *pending = true, c.pending
+	if q := qs.byKey[c.key]; q != nil && time.Until(q.writer.began) > 0 {
+		driver.Signal(q.urgent) // Later changes must not inherit the pause of this one.
+	}
 	if c.inFlight {
 		*pending = pending.add(c.sentVersion)
 	}
@@ -199,7 +209,8 @@ func (w *batchWriter) start(ctx context.Context) {
 // run stores the changes of the queue until none is left.
 func (w *batchWriter) run(ctx context.Context) {
 	defer w.p.requests.end()
-	for w.collect() && w.yield() {
+	for w.collect() {
+		w.yielding = 0
 		at, finished, err := w.attemptWhenAdmitted(ctx)
 		switch {
 		case errors.Is(err, errNoWork):
@@ -207,19 +218,35 @@ func (w *batchWriter) run(ctx context.Context) {
 		case errors.Is(err, errRequeue):
 			continue
 		case finished && err == nil:
-			w.conflicts, w.staleReads = 0, 0
+			w.contention = contention{}
+			w.staleReads = 0
 			w.p.waiters.wakeHolders(w.state)
 		}
 		if !w.deliver(at, finished, err) {
 			return
 		}
 		if pause := w.backoff(finished, err); pause > 0 {
-			select {
-			case <-time.After(pause):
-			case <-w.queue.urgent:
-			case <-w.p.requests.ctx.Done():
-			}
+			w.sleep(pause)
 		}
+	}
+}
+
+// sleep pauses the writer, but not for longer than the changes can wait that are queued or arrive meanwhile.
+func (w *batchWriter) sleep(pause time.Duration) {
+	var urgent <-chan struct{}
+	w.p.queues.mu.Lock()
+	if w.queue.writer == w {
+		urgent = w.queue.urgent
+		for _, c := range w.queue.waiting {
+			pause = min(pause, c.longestPause())
+		}
+	}
+	w.began = time.Now().Add(pause)
+	w.p.queues.mu.Unlock()
+	select {
+	case <-time.After(pause):
+	case <-urgent:
+	case <-w.p.requests.ctx.Done():
 	}
 }
 
@@ -360,7 +387,7 @@ func (w *batchWriter) endSwap(version uint64, done bool, err error) {
 func (w *batchWriter) deliver(at time.Time, finished bool, err error) bool {
 	w.p.queues.mu.Lock()
 	defer w.p.queues.mu.Unlock()
-	if !finished && err == nil {
+	if !finished && err == nil && w.yielding == 0 {
 		w.conflicts++
 	}
 	w.batch = slices.DeleteFunc(w.batch, func(c *change) bool {
@@ -387,10 +414,8 @@ func (w *batchWriter) backoff(finished bool, err error) time.Duration {
 	case err != nil:
 		least := slices.MinFunc(w.batch, func(a, b *change) int { return cmp.Compare(a.failures, b.failures) })
 		return 10 * time.Millisecond << least.failures
-	case w.conflicts == 1:
-		return 0
-	case w.batch[0].priority == priorityAcquire:
-		return rand.N(time.Millisecond << min(w.conflicts, 6))
+	case w.yielding > 0:
+		return w.yielding
 	}
-	return rand.N(2 * time.Millisecond)
+	return w.afterConflict()
 }

@@ -19,9 +19,9 @@ type recordCache struct {
 // A cachedRecord is a record and the time at which it was known to be current.
 type cachedRecord struct {
 	Record
-	at     time.Time
-	timers leaseTimers // never modified, only replaced
-	yield  yieldState
+	at      time.Time
+	timers  leaseTimers // never modified, only replaced
+	traffic traffic
 
 	previousAt time.Time // when the version that was cached before was known to be current, or zero
 }
@@ -78,14 +78,14 @@ func (c *recordCache) observe(key string, s *state) {
 	}
 }
 
-// noteSwap records that this process has stored s; see yieldState.
-func (c *recordCache) noteSwap(key string, s *state, began time.Time) {
+// updateTraffic lets f change the traffic of a record, and returns the result.
+func (c *recordCache) updateTraffic(key string, f func(*traffic)) traffic {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if cached, ok := c.records[key]; ok {
-		cached.yield.noteSwap(s, began)
-		c.records[key] = cached
-	}
+	cached := c.records[key]
+	f(&cached.traffic)
+	c.set(key, cached)
+	return cached.traffic
 }
 
 // set stores a record. If the cache is full it evicts a random one, if possible of an unused object, so

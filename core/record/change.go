@@ -29,7 +29,11 @@ type change struct {
 	// slow, unless it is nil, is called from time to time by execute while that has no result.
 	slow func()
 
+	// maxBackoff is the longest pause of an acquire in a crowd, if that is above a few milliseconds.
+	maxBackoff time.Duration
+
 	deadline time.Time // of the caller, or zero
+	hurryAt  time.Time // from when the change no longer yields; zero if the caller has no deadline
 
 	// The result, which is valid once done is closed.
 	done      chan struct{}
@@ -59,7 +63,7 @@ const (
 const (
 	maxFailures   = 3  // errors after which a change fails
 	maxStaleReads = 20 // stale reads after which it is clear that reads never reach the primary
-	maxConflicts  = 5  // conflicts after which the record is locked
+
 )
 
 var (
@@ -68,7 +72,7 @@ var (
 )
 
 // attempt tries once to store the batch, and reports whether its changes are finished. If they are
-// not, there was a conflict or a transient error.
+// not, there was a conflict or a transient error, or the writer yields.
 //
 // Only a swap proves what a record is. A cached record may be outdated. A record that is older than
 // one seen before comes from a lagging replica, or the store has lost writes in a failover. So a
@@ -99,8 +103,12 @@ func (w *batchWriter) attempt(ctx context.Context) (at time.Time, finished bool,
 			return at, true, errStale
 		}
 	}
-	if l, ok := w.p.store.(Locker); ok && w.conflicts >= maxConflicts {
-		return w.attemptLocked(ctx, l)
+	if w.yielding = w.yieldFor(); w.yielding > 0 {
+		w.usedVersion = snap.Version
+		return at, false, nil
+	}
+	if locker, ok := w.p.store.(Locker); ok && w.shouldLock(w.p.clock.roundTrip()) {
+		return w.attemptLocked(ctx, locker)
 	}
 	if !w.beginSwap(snap.Version) {
 		return w.attempt(ctx)
@@ -125,12 +133,14 @@ type swapReply struct {
 // finishSwap records the outcome of a swap, and returns what attempt returns.
 func (w *batchWriter) finishSwap(snap snapshot, next Record, reply swapReply, err error) (at time.Time, finished bool, _ error) {
 	w.endSwap(snap.Version, reply.done, err)
+	if err == nil {
+		w.noteSwap(snap, reply.done)
+	}
 	if err != nil || !reply.done {
 		return at, false, err
 	}
 	next.Tag = reply.Tag
 	w.p.cache.put(w.queue.key, next, snap.clock.local)
-	w.p.cache.noteSwap(w.queue.key, w.state, snap.clock.local)
 	if reply.Now.IsZero() {
 		return snap.clock.local, true, nil
 	}
@@ -161,7 +171,7 @@ func (w *batchWriter) attemptLocked(ctx context.Context, l Locker) (at time.Time
 	case applyErr != nil:
 		return at, !errors.Is(applyErr, errSuspended), applyErr
 	case snap.clock.local.IsZero(): // There is no record, which only a swap creates, or it could not be locked.
-		w.conflicts = 0
+		w.contention = contention{}
 		return at, false, err
 	case err == nil && !write:
 		return snap.clock.local, true, nil
@@ -202,6 +212,7 @@ func (w *batchWriter) load(ctx context.Context) (snapshot, error) {
 	if err != nil {
 		return snapshot{}, err
 	}
+	w.noteRead(r, w.refusedVersion)
 	return freshSnapshot(&w.p.clock, r, sent, snap.maxSeen)
 }
 
@@ -240,6 +251,10 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 		// A record with this key may have been deleted just now, with tokens from a clock that is ahead.
 		s.maxIssued = max(s.maxIssued, uint64(snap.clock.latest+(w.p.clock.resolution+w.p.clock.tokenLead).Microseconds()))
 	}
+	w.noteLook(w.state, s, snap.currentAt)
+	w.late = s.lateLeases(snap.clock, w.p.clock.resolution)
+	w.latePause = w.yieldToLateHolders(s)
+	s.yielding = w.latePause > 0
 	for _, c := range w.batch {
 		write = c.apply(s, snap.clock) || write
 	}

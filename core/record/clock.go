@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"sync"
 	"time"
 )
@@ -15,6 +16,7 @@ type storeClock struct {
 
 	mu             sync.Mutex
 	tolerance      time.Duration // a greater deviation of the store's clock counts as a jump
+	quickest       time.Duration // see roundTrip
 	now            int64
 	sent, received time.Time
 	jumped         time.Time // when the last jump was detected; zero: never
@@ -49,6 +51,7 @@ func (c *storeClock) addSample(now time.Time, sent, received time.Time) {
 			c.jumped = received
 		}
 	}
+	c.quickest = min(received.Sub(sent), cmp.Or(c.quickest+c.quickest/16, time.Hour))
 	c.now, c.sent, c.received = now.UnixMicro(), sent, received
 }
 
@@ -86,4 +89,11 @@ func (c *storeClock) jumpSince(t clockBounds, now time.Time, elapsed time.Durati
 		return jump
 	}
 	return 0
+}
+
+// roundTrip returns about how long the quickest of the recent requests took.
+func (c *storeClock) roundTrip() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.quickest
 }

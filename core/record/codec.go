@@ -3,6 +3,7 @@ package record
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/option"
@@ -11,6 +12,9 @@ import (
 // format is the first byte of a value. A later release that changes the encoding must use
 // another number, and must keep writing this format until all processes can read the new one.
 const format = 1
+
+// minEntrySize is the length of the shortest entry: its id and six numbers.
+const minEntrySize = 14
 
 var errFormat = errors.New("the record was not written by this version of distlock: a newer version or another program wrote it")
 
@@ -64,7 +68,9 @@ func decode(r Record) (*state, error) {
 	s.name = d.text()
 	s.value = core.Value{Text: d.text(), Token: d.token(r.Version)}
 	var owners []core.Owner
-	for n := d.uvarint(); n > 0 && !d.bad; n-- {
+	n := d.uvarint()
+	s.entries = slices.Grow(s.entries, int(min(n, uint64(len(d.b)/minEntrySize))))
+	for ; n > 0 && !d.bad; n-- {
 		e := entry{id: d.id(), token: d.token(r.Version), limit: d.uvarint() - 1}
 		e.since, e.expires = d.varint()+int64(r.Version), d.varint()+int64(r.Version)
 		ms := d.uvarint()

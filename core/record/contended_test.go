@@ -126,7 +126,7 @@ func TestABusyLockOfSeveralProcessesIsReleasedByOneSwap(t *testing.T) {
 		}
 		all.Wait()
 		ratio := float64(time.Since(began)) / float64(processes*rounds*(hold+roundTrip))
-		if ratio > 1.8 {
+		if ratio > 1.6 {
 			t.Errorf("a pair takes %.2f times a hold and a round trip", ratio)
 		}
 	})

@@ -110,7 +110,9 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 				w = c.p.watches.join(c.key)
 				reread = c.p.watches.rereadSignal(w)
 			}
-			if pause = h.pollInterval(s, t); reread != nil {
+			if !h.hasEntry {
+				pause = c.p.opts.Poll
+			} else if pause = h.pollInterval(s, t); reread != nil {
 				pause = h.watchTimeout(s, t)
 			} else if t.inexact {
 				pause = min(pause, h.untilExpiry(s, t))
@@ -152,13 +154,19 @@ const maxQuickReads = 4
 func (h *hold) pollInterval(s *state, t clockBounds) time.Duration {
 	n, poll := s.holders(), h.c.p.opts.Poll
 	held := time.Duration(t.latest-s.entries[n-1].since) * time.Microsecond
-	if held < poll/5 && s.find(h.id) == n && h.quickReads < maxQuickReads {
+	ahead := time.Duration(s.find(h.id) - n)
+	roundTrip := h.c.p.clock.roundTrip()
+	if !t.inexact && held >= 0 && held < min(8*roundTrip, poll) {
+		return min(ahead*roundTrip*3/2, h.c.lease/3) // No hand-over is quicker, so this pause does not overshoot.
+	}
+	if held < poll/5 && ahead == 0 && h.quickReads < maxQuickReads {
 		h.quickReads++
 		return 0
 	}
 	shortest := min(max(held/2, poll/100), poll/10)
 	d := min(max(held/8, shortest), 10*poll)
-	d = min(d*time.Duration(s.find(h.id)-n+1), h.c.lease/3)
+	// held includes the time for which the holder has slept through its grant. A pause above that would grow with each hand-over.
+	d = min(d*(ahead+1), max(d, held/4, ahead*roundTrip), h.c.lease/3)
 	return d - rand.N(d/8+1)
 }
 
@@ -247,6 +255,9 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	}
 	a := acquireStep{h: h, mayWait: mayWait, savesTimers: mayWait && !time.Now().Before(h.saveTimersAt)}
 	c := change{key: h.c.key, priority: priorityAcquire, startsLease: true, maxAge: maxAge, apply: a.apply, slow: slow}
+	if c.maxBackoff = h.c.lease / 2; h.hasEntry { // The entry may be granted at any time, and needs its renewal.
+		c.maxBackoff = h.c.lease / 30
+	}
 	if err := h.c.p.queues.execute(ctx, &c, &h.pending); err != nil {
 		return nil, clockBounds{}, err
 	}
@@ -262,18 +273,27 @@ type acquireStep struct {
 	// The result of the last call of apply.
 	t        clockBounds
 	extended bool
-	refusal  error
+	refusal  error // why the attempt has no entry
 }
 
 func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 	var at int
 	t.patience = a.h.patience
 	a.t, a.refusal, s.name = t, nil, a.h.c.longName
-	if at, write, a.extended = a.h.lease.acquire(s, a.h.newEntry(), a.mayWait, t); at < 0 {
+	if at, write, a.extended = a.h.lease.acquire(s, a.h.newEntry(), a.mayJoin(s), t); at < 0 {
 		a.refusal = &core.HeldError{Holder: holderOf(a.h.c.kind, s.entries[0])}
 	}
-	unsaved := a.savesTimers && s.hasUnsavedTimers(t)
+	unsaved := at >= 0 && a.savesTimers && s.hasUnsavedTimers(t)
 	return write || unsaved
+}
+
+// mayJoin reports whether the attempt may join the queue now. A wait with a deadline would soon stop yielding
+// to a late holder, so it stays outside until the pause is over.
+func (a *acquireStep) mayJoin(s *state) bool {
+	until := a.h.patience.until
+	short := !until.IsZero() && time.Until(until) < a.h.c.lease
+	staysOutside := s.yielding && short
+	return a.mayWait && !staysOutside
 }
 
 // finish updates the attempt after the change has succeeded. It returns an error unless the attempt holds the object.

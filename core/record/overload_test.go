@@ -202,9 +202,9 @@ func busyProcess(t *testing.T, store *recordtest.Memory) func(d, timeout, rest t
 }
 
 // deadHolder leaves a permit of the semaphore "a" that is never renewed.
-func deadHolder(t *testing.T, store *recordtest.Memory, lease time.Duration) {
+func deadHolder(t *testing.T, store *recordtest.Memory, permits int, lease time.Duration) {
 	n := &network{Memory: store}
-	h := acquire(t, open(t, inexactNetwork{n}, record.Options{Lease: lease}).NewSemaphore("a", 10))
+	h := acquire(t, open(t, inexactNetwork{n}, record.Options{Lease: lease}).NewSemaphore("a", permits))
 	n.set(func() { n.cut = true })
 	t.Cleanup(func() { _ = h.Release(context.Background()) })
 }
@@ -216,7 +216,7 @@ func TestABusyProcessYieldsToADistantHolder(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			store := new(recordtest.Memory)
 			h := acquire(t, open(t, inexactNetwork{&network{Memory: store, roundTrip: far}}, record.Options{}).NewSemaphore("a", 10))
-			deadHolder(t, store, time.Minute)
+			deadHolder(t, store, 10, time.Minute)
 			if busyProcess(t, store)(time.Minute, time.Minute, 0); h.Err() != nil {
 				t.Fatalf("the hold at a distance of %v is lost: %v", far, h.Err())
 			}
@@ -225,19 +225,19 @@ func TestABusyProcessYieldsToADistantHolder(t *testing.T) {
 	}
 }
 
-// A dead holder costs a busy process one pause and no acquire, and costs other processes nothing.
+// A dead holder costs a busy process three pauses and no acquire, and costs other processes nothing.
 func TestYieldingToADeadHolder(t *testing.T) {
 	for _, c := range []struct {
 		timeout, rest time.Duration
 		least, most   int // pauses
 	}{
-		{timeout: time.Minute, least: 1, most: 1},
+		{timeout: time.Minute, least: 3, most: 3},
 		{timeout: time.Minute, rest: 200 * time.Millisecond},
-		{timeout: 250 * time.Millisecond, most: 1}, // A release may pause.
+		{timeout: 250 * time.Millisecond, most: 3}, // A release may pause.
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			store := new(recordtest.Memory)
-			deadHolder(t, store, 15*time.Second)
+			deadHolder(t, store, 10, 15*time.Second)
 			if pauses := busyProcess(t, store)(20*time.Second, c.timeout, c.rest); pauses < c.least || pauses > c.most {
 				t.Errorf("%+v: the process paused %d times", c, pauses)
 			}

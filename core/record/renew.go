@@ -148,7 +148,7 @@ func (r renewer) renewBatch(ctx context.Context, b Batcher, todo map[string]*ren
 	snaps := r.loadAll(ctx, b, writers)
 	var swaps []Exchange
 	for _, key := range slices.Sorted(maps.Keys(snaps)) { // A fixed order avoids deadlocks.
-		if next, write, err := writers[key].applyBatch(snaps[key]); write && err == nil {
+		if next, write, err := writers[key].applyBatch(snaps[key]); write && err == nil && writers[key].yieldFor() == 0 {
 			swaps = append(swaps, Exchange{key, snaps[key].Record, next})
 		}
 	}
@@ -169,6 +169,7 @@ func (r renewer) renewBatch(ctx context.Context, b Batcher, todo map[string]*ren
 			todo[swap.Key].appliedAt, _, _ = w.finishSwap(snaps[swap.Key], swap.Next, swapReply{Record{Now: now}, true}, nil)
 			delete(todo, swap.Key)
 		} else {
+			w.noteSwap(snaps[swap.Key], false)
 			w.usedVersion, conflicts[swap.Key] = swap.Old.Version, w
 		}
 	}

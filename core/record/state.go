@@ -31,6 +31,8 @@ type state struct {
 
 	published      PublicHolder // the record's Holder when it was read
 	publishedLease leaseID      // the lease that published describes
+
+	yielding bool // writers pause for a late holder, unless they are in a hurry; see yield.go
 }
 
 // An entry is one attempt to take the object, from its arrival until it is released or expires.

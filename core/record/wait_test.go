@@ -45,8 +45,8 @@ func (r rowLocking) Change(ctx context.Context, key string, f func(record.Record
 	return r.Memory.Swap(ctx, key, old, next)
 }
 
-// A client that is 80 ms away gets its turn among ten that are near. Five lost swaps, their reads and one
-// transaction take 1.8 s on average. The random delays of the network can add half a second.
+// A client that is 80 ms away gets its turn among ten that are near. Three lost swaps, their reads and one
+// transaction take 1.4 s on average. The random delays of the network can add half a second.
 func TestFarClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, lock := new(recordtest.Memory), make(chan struct{}, 1)
@@ -170,6 +170,26 @@ func TestShortHoldsOfSeveralProcesses(t *testing.T) {
 		t.Logf("%v and %.1f requests for a pair", took, requests)
 		if lone := 2 * roundTrip; took > 3*lone || requests > 7 {
 			t.Errorf("a pair takes %v and %.1f requests; without contention it takes %v and 2", took, requests, lone)
+		}
+	})
+}
+
+// A long queue drains quickly after a long hold: a waiter that is late does not make those behind it later still.
+func TestAQueueDrainsAfterALongHold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite("locking")
+		h := acquire(t, open(t, s.at(ms), record.Options{}).NewLock("a"))
+		var all sync.WaitGroup
+		for range 100 {
+			p := open(t, s.at(ms), record.Options{})
+			all.Go(func() { release(t, acquire(t, p.NewLock("a"))) })
+			time.Sleep(100 * ms)
+		}
+		began := time.Now()
+		release(t, h)
+		all.Wait()
+		if time.Since(began) > 3500*ms {
+			t.Errorf("100 empty holds took %v", time.Since(began))
 		}
 	})
 }

@@ -3,69 +3,152 @@ package record
 import (
 	"slices"
 	"time"
-
-	"github.com/distlock/distlock-go/core/driver"
 )
 
-// A process that swaps a record without a break starves the renewals of a more distant process: between
-// that process's read and its swap, the record has always changed. A [Locker] lets the loser lock the record.
-// On a store with an [InexactClock], the busy process yields instead: if it sees that a holder has missed its
-// renewal, it leaves the record alone for a moment, so that the holder's next attempt can succeed. That
-// may not be enough if many processes are busy, because they do not pause at the same time.
+// Processes that swap a record without a break starve the renewals of a more distant process: between that
+// process's read and its swap, the record has always changed. So they yield: while a holder is late with its
+// renewal, they leave the record alone for a moment in each sixth of that holder's lease.
 //
-// A pause only delays changes, so it cannot affect exclusion. The holder may be dead, so each of its leases
-// causes one pause at most. The pause ends for a caller whose deadline would leave it less than maxYield afterwards.
-// So callers with short timeouts prevent the pause, and on a very slow store a caller can miss its deadline.
+// These moments follow from the late lease itself, so all processes pause together, without a message. They lie on
+// a grid of the store's time, so many late holders cause the same pauses as one. A pause ends as soon as no holder
+// is late, and goes on while late holders keep succeeding. Only a dead holder costs all of its pauses,
+// which add up to a fifth of its lease on a quick store.
+//
+// A pause only delays a swap that was not sent yet. So neither a failure nor a wrong clock during a pause can affect
+// exclusion. A change yields for at most a third of its caller's time. After that it is sent, unless it would only
+// join the queue.
 
 const (
-	swapsBeforeYield = 8                      // that a process makes without a break while a lease is overdue
+	swapsBeforeYield = 8                      // that a process makes without a break before it counts as busy
 	minBreak         = 100 * time.Millisecond // between two swaps
-	maxYield         = time.Second
-	yieldTick        = 10 * time.Millisecond // how often a pausing writer looks for changes that cannot wait
+	crowdSize        = 8                      // entries, whose renewals alone may keep a record busy
+	usualYield       = time.Second            // the longest pause, unless the store is slow
+	yieldRoundTrips  = 32                     // the length of a pause on a slow store
 )
 
-// A yieldState is what a process keeps for each record to decide on a pause.
-type yieldState struct {
-	swaps    map[leaseID]int // for each overdue lease; never modified, only replaced
-	lastSwap time.Time       // when its reply came
-	until    time.Time       // the end of the last pause
+// traffic is what a process knows of how busy a record is. Nobody yields on a quiet record.
+type traffic struct {
+	swaps     int       // of this process, since its last break
+	lastSwap  time.Time // when the reply to the last of them came
+	busyAt    time.Time // when the record was last found busy
+	crowdedAt time.Time // when a batch had last lost crowdConflicts swaps
+
+	late     []lateLease // at the last look that found any
+	lateAt   time.Time   // of that look
+	helpedAt time.Time   // when one of the late leases was last found renewed or released
 }
 
-// noteSwap records that this process has stored s, by an attempt that began at the given time.
-func (y *yieldState) noteSwap(s *state, began time.Time) {
-	now, before := time.Now(), y.swaps
-	afterBreak := began.Sub(y.lastSwap) >= minBreak
-	y.swaps, y.lastSwap = nil, now
-	for i := range s.entries {
+// noteSwap records the outcome of a swap of the batch.
+func (w *batchWriter) noteSwap(snap snapshot, done bool) {
+	if !done {
+		w.refusedVersion = snap.Version
+	}
+	changesOften := time.Since(snap.currentAt) < usualYield || len(w.state.entries) > crowdSize
+	contended := !done && changesOften
+	w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
+		if snap.clock.local.Sub(tr.lastSwap) >= minBreak {
+			tr.swaps = 0
+		}
+		tr.swaps++
+		tr.lastSwap = time.Now()
+		if contended || tr.swaps >= swapsBeforeYield {
+			tr.busyAt = tr.lastSwap
+		}
+		if w.conflicts >= crowdConflicts {
+			tr.crowdedAt = tr.lastSwap
+		}
+	})
+}
+
+// likelyAge estimates for how long the lease of e has run. An inexact clock counts only for the time in which this
+// process has not looked at the record.
+func (e *entry) likelyAge(t clockBounds, resolution time.Duration) time.Duration {
+	byClock := e.duration() - time.Duration(e.expires-t.latest)*time.Microsecond - resolution
+	switch {
+	case e.deadline.IsZero():
+		return byClock
+	case byClock > min(e.duration(), t.local.Sub(e.notBefore)):
+		return e.age(t)
+	}
+	return max(e.age(t), byClock)
+}
+
+// A lateLease belongs to a holder that should have renewed it by now, and still can.
+type lateLease struct {
+	id            leaseID
+	age, duration time.Duration
+}
+
+// lateLeases returns the leases to which others yield. A renewal is due after a third of the lease.
+func (s *state) lateLeases(t clockBounds, resolution time.Duration) (late []lateLease) {
+	for i := range s.holders() {
 		e := &s.entries[i]
-		if e.token == 0 || e.deadline.IsZero() || e.deadline.Sub(now) >= e.timerDuration()/2 {
-			continue
+		if age := e.likelyAge(t, resolution); !e.foreign && age >= e.duration()*2/5 && age < e.duration()*9/10 {
+			late = append(late, lateLease{e.leaseID(), age, e.duration()})
 		}
-		n := before[e.leaseID()] + 1
-		switch {
-		case n <= swapsBeforeYield && afterBreak:
-			n = 1
-		case n == swapsBeforeYield:
-			y.until = now.Add(min(e.timerDuration()/15, maxYield))
-		}
-		if y.swaps == nil {
-			y.swaps = make(map[leaseID]int)
-		}
-		y.swaps[e.leaseID()] = n
 	}
+	return late
 }
 
-// yield waits for the end of the record's pause, or until the batch has a renewal or a change with a near
-// deadline. It returns hasWork.
-func (w *batchWriter) yield() bool {
-	until := w.p.cache.get(w.queue.key).yield.until
-	cannotWait := func(c *change) bool {
-		return c.priority == priorityRenewal || !c.deadline.IsZero() && c.deadline.Sub(until) < maxYield
+// pause returns the length of the lease's pauses, and how much is left of the current one, if that is positive.
+func (l lateLease) pause(roundTrip time.Duration) (length, left time.Duration) {
+	period := l.duration / 6
+	length = min(max(min(l.duration/15, usualYield), yieldRoundTrips*roundTrip), period)
+	now := time.Duration(l.id.expires)*time.Microsecond - l.duration + l.age
+	return length, length - now%period
+}
+
+// hasEndedOne reports whether one of the leases was renewed or removed in s.
+func (s *state) hasEndedOne(late []lateLease) bool {
+	return slices.ContainsFunc(late, func(l lateLease) bool {
+		at := s.find(l.id.entry)
+		return at < 0 || s.entries[at].leaseID() != l.id
+	})
+}
+
+// endsLateLease reports whether the batch renews or releases a late lease, and so is what the others yield to.
+func (w *batchWriter) endsLateLease() bool { return w.state.hasEndedOne(w.late) }
+
+// yieldFor returns how long the writer should wait before it looks at the record again, or 0 if it may store the
+// batch that it has just applied.
+func (w *batchWriter) yieldFor() time.Duration {
+	if w.endsLateLease() {
+		return 0
 	}
-	for time.Now().Before(until) && !slices.ContainsFunc(w.batch, cannotWait) && driver.Sleep(w.p.requests.ctx, yieldTick) == nil {
-		if !w.collect() {
-			return false
+	return w.affordable(max(w.latePause, w.yieldToStrangers()))
+}
+
+// yieldToLateHolders returns how long the late leases of s ask the writer to wait before its next look.
+func (w *batchWriter) yieldToLateHolders(s *state) (d time.Duration) {
+	if len(w.late) == 0 || len(w.batch) == 0 {
+		return 0
+	}
+	tr := w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
+		if s.hasEndedOne(tr.late) {
+			tr.helpedAt = tr.lateAt
+		}
+		tr.late = w.late
+		tr.lateAt = time.Now()
+	})
+	for _, l := range w.late {
+		length, left := l.pause(w.p.clock.roundTrip())
+		// Releases and renewals cannot afford the pauses of a slow store. They yield there only if it was not
+		// enough that the acquires did.
+		concerned := w.batch[0].priority == priorityAcquire || length < l.duration/12 || l.age >= l.duration*3/5
+		if concerned && time.Since(tr.busyAt) < l.duration {
+			left = max(left, length-time.Since(tr.helpedAt))
+			d = max(d, min(left, length/5))
 		}
 	}
-	return true
+	return d
+}
+
+// affordable shortens a pause to what the callers of the batch can spare.
+func (w *batchWriter) affordable(pause time.Duration) time.Duration {
+	for _, c := range w.batch {
+		if !c.hurryAt.IsZero() {
+			pause = min(pause, time.Until(c.hurryAt))
+		}
+	}
+	return max(pause, 0)
 }

@@ -1,0 +1,109 @@
+package record
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"time"
+)
+
+// This file decides what a writer does after it has lost a swap. A record takes about one swap in each round trip
+// of its nearest writers, and further attempts only defeat each other. So acquires back off steeply, and leave
+// the record to the releases and renewals.
+
+const (
+	// Conflicts after which a batch locks the record of a [Locker]. That keeps all others out for two round
+	// trips, so a crowd in which everybody locks gets half as much done.
+	conflictsWithoutChance = 3 // if swaps are hopeless
+	maxConflicts           = 10
+
+	crowdConflicts = 4                     // in a row, which show that the record has a crowd
+	maxBackoff     = 128                   // in units of contention.pace
+	briefPause     = 40 * time.Millisecond // which every change can afford
+)
+
+// contention is what a writer has learned since its last success.
+type contention struct {
+	conflicts int              // lost swaps; the first one may only show that the cached record was outdated
+	gaps      [2]time.Duration // for how long the last two reads have found the record unchanged
+	spacing   time.Duration    // the shortest mean time between swaps that two looks have proved, or 0
+	lookedAt  time.Time        // when the record was last known to be current
+	retryAt   time.Time        // the end of the last backoff, which an opening only interrupts
+	backedOff time.Duration    // the sum of the backoffs
+	blocked   bool             // a swap was refused although the record had not changed
+}
+
+// noteRead records a read. A version is about the time of its swap. If a clock is wrong, the gap looks long.
+func (c *contention) noteRead(r Record, refusedVersion uint64) {
+	if c.conflicts > 0 {
+		c.gaps = [2]time.Duration{c.gaps[1], r.Now.Sub(time.UnixMicro(int64(r.Version))).Abs()}
+		c.blocked = r.Version == refusedVersion
+	}
+}
+
+// noteLook counts the swaps between two states by their new leases, which needs no clock of the store.
+func (c *contention) noteLook(before, after *state, at time.Time) {
+	elapsed := at.Sub(c.lookedAt)
+	c.lookedAt = at
+	if c.conflicts == 0 || elapsed <= 0 {
+		return
+	}
+	known := make(map[int64]bool, len(after.entries)) // The leases of one swap begin at the same time.
+	for _, e := range before.entries {
+		known[e.expires-e.lease] = true
+	}
+	old := len(known)
+	for _, e := range after.entries {
+		known[e.expires-e.lease] = true
+	}
+	if swaps := len(known) - old; swaps > 1 {
+		spacing := elapsed / time.Duration(swaps-1)
+		c.spacing = min(spacing, cmp.Or(c.spacing, spacing))
+	}
+}
+
+// pace estimates the round trip of the record's nearest writers.
+func (c *contention) pace(roundTrip time.Duration) time.Duration {
+	return min(2*min(max(c.gaps[0], c.gaps[1]), roundTrip/2), cmp.Or(c.spacing, roundTrip))
+}
+
+// outpaced reports whether the other writers are so much nearer that swaps are hopeless.
+func (c *contention) outpaced(roundTrip time.Duration) bool {
+	return c.conflicts >= conflictsWithoutChance && c.pace(roundTrip) < roundTrip/2
+}
+
+// shouldLock reports whether the writer should lock the record, if the store can.
+func (c *contention) shouldLock(roundTrip time.Duration) bool {
+	return c.outpaced(roundTrip) || c.blocked || c.conflicts >= maxConflicts
+}
+
+// afterConflict returns how long the writer waits before its next attempt.
+func (w *batchWriter) afterConflict() time.Duration {
+	if w.conflicts <= 1 {
+		return 0
+	}
+	_, canLock := w.p.store.(Locker)
+	aboutToLock := canLock && w.outpaced(w.p.clock.roundTrip())
+	if w.batch[0].priority != priorityAcquire || w.endsLateLease() || aboutToLock {
+		return rand.N(2 * time.Millisecond)
+	}
+	limit := w.pace(w.p.clock.roundTrip()) * min(time.Duration(1)<<min(2*(w.conflicts-1), 16), maxBackoff)
+	for _, c := range w.batch {
+		limit = min(limit, c.longestPause())
+	}
+	limit = max(limit, time.Millisecond<<min(w.conflicts, 6))
+	if left := time.Until(w.retryAt); left <= 0 || left > limit {
+		pause := rand.N(limit)
+		w.retryAt = time.Now().Add(pause)
+		w.backedOff += pause
+	}
+	return w.untilOpening(time.Until(w.retryAt))
+}
+
+// longestPause returns how long a writer may pause while the change waits for it.
+func (c *change) longestPause() time.Duration {
+	d := c.maxBackoff
+	if !c.deadline.IsZero() {
+		d = min(d, time.Until(c.deadline)/2)
+	}
+	return max(d, briefPause)
+}

@@ -1,0 +1,224 @@
+package record_test
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/record"
+	"github.com/distlock/distlock-go/core/record/recordtest"
+)
+
+// A site is a store that processes reach from different distances.
+type site struct {
+	kind     string // "plain", "inexact" or "locking"
+	records  recordtest.Memory
+	row      chan struct{} // has a value while a transaction is open
+	routes   atomic.Uint64
+	requests atomic.Int64
+}
+
+func newSite(kind string) *site { return &site{kind: kind, row: make(chan struct{}, 1)} }
+
+// at returns the store of a process at that distance.
+func (s *site) at(roundTrip time.Duration) record.Store {
+	r := &route{site: s, roundTrip: roundTrip, random: rand.New(rand.NewPCG(1, s.routes.Add(1)))}
+	switch s.kind {
+	case "inexact":
+		return inexactRoute{r}
+	case "locking":
+		return lockingRoute{r}
+	}
+	return r
+}
+
+// A route leads to a site, and never fails.
+type route struct {
+	*site
+	roundTrip time.Duration
+	mu        sync.Mutex
+	random    *rand.Rand
+}
+
+// travel takes about half a round trip.
+func (r *route) travel() {
+	r.mu.Lock()
+	share := 0.4 + 0.2*r.random.Float64()
+	r.mu.Unlock()
+	time.Sleep(time.Duration(share * float64(r.roundTrip)))
+}
+
+func (r *route) dated(found record.Record) record.Record {
+	if r.kind == "inexact" {
+		found.Now = found.Now.Truncate(time.Second)
+	}
+	return found
+}
+
+func (r *route) Read(ctx context.Context, key string) (record.Record, error) {
+	r.requests.Add(1)
+	r.travel()
+	defer r.travel()
+	found, err := r.records.Read(ctx, key)
+	return r.dated(found), err
+}
+
+func (r *route) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
+	r.requests.Add(1)
+	r.travel()
+	defer r.travel()
+	r.row <- struct{}{}
+	defer func() { <-r.row }()
+	found, done, err := r.records.Swap(ctx, key, old, next)
+	return r.dated(found), done, err
+}
+
+type inexactRoute struct{ *route }
+
+func (inexactRoute) ClockError() (resolution, skew time.Duration) {
+	return time.Second, 30 * time.Second
+}
+
+type lockingRoute struct{ *route }
+
+// Change implements record.Locker as a table does: it waits briefly for the row, and keeps it for two round trips.
+func (r lockingRoute) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (record.Record, bool, error) {
+	r.requests.Add(1)
+	time.Sleep(2 * r.roundTrip)
+	r.travel()
+	defer r.travel()
+	select {
+	case r.row <- struct{}{}:
+		defer func() { <-r.row }()
+	case <-time.After(time.Second):
+		return record.Record{}, false, nil
+	}
+	old, err := r.records.Read(ctx, key)
+	if err != nil || old.Version == 0 {
+		return record.Record{}, false, err
+	}
+	time.Sleep(r.roundTrip)
+	next, write := f(old)
+	if !write {
+		return record.Record{}, false, nil
+	}
+	time.Sleep(r.roundTrip)
+	return r.records.Swap(ctx, key, old, next)
+}
+
+// A crowd shares a semaphore. Four distant processes keep a permit, while the near ones take one again and again.
+type crowd struct {
+	processes, permits int
+	near, far          time.Duration // round trips
+	work               time.Duration // how long a near process holds, on average
+	dead               int           // further holders, which die one after the other
+	lasts              time.Duration
+}
+
+// A tally is what has happened to a crowd.
+type tally struct {
+	holds, lost, failedReleases atomic.Int64
+}
+
+func (n *tally) release(h core.Handle) {
+	n.holds.Add(1)
+	if h.Err() != nil {
+		n.lost.Add(1)
+	} else if h.Release(context.Background()) != nil {
+		n.failedReleases.Add(1)
+	}
+}
+
+func (c crowd) semaphore(t *testing.T, store record.Store) core.Lock {
+	return open(t, store, record.Options{}).NewSemaphore("a", c.permits)
+}
+
+// run runs the crowd, but only until beside returns, unless that is nil.
+func (c crowd) run(t *testing.T, s *site, beside func(context.Context)) *tally {
+	var long []core.Handle
+	for range 4 {
+		long = append(long, acquire(t, c.semaphore(t, s.at(c.far))))
+	}
+	for range c.dead {
+		deadHolder(t, &s.records, c.permits, 15*time.Second)
+		time.Sleep(5 * time.Second / time.Duration(c.dead))
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	time.AfterFunc(c.lasts, cancel)
+	n := new(tally)
+	var all sync.WaitGroup
+	for i := range c.processes {
+		lock := c.semaphore(t, s.at(c.near))
+		random := rand.New(rand.NewPCG(2, uint64(i)))
+		all.Go(func() {
+			time.Sleep(time.Duration(random.Int64N(int64(time.Second))))
+			for h, err := lock.Acquire(ctx); err == nil; h, err = lock.Acquire(ctx) {
+				time.Sleep(c.work/2 + time.Duration(random.Int64N(int64(c.work))))
+				n.release(h)
+			}
+		})
+	}
+	if beside != nil {
+		beside(ctx)
+		cancel()
+	}
+	all.Wait()
+	for _, h := range long {
+		n.release(h)
+	}
+	return n
+}
+
+// onEachSite runs a test in virtual time, on each kind of store.
+func onEachSite(t *testing.T, name string, test func(*testing.T, *site)) {
+	for _, kind := range []string{"plain", "inexact", "locking"} {
+		t.Run(name+"/"+kind, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { test(t, newSite(kind)) })
+		})
+	}
+}
+
+const ms = time.Millisecond
+
+// check fails the test if the crowd loses a hold, or gets fewer holds than it should.
+func (c crowd) check(t *testing.T, name string, leastHolds, mostFailedReleases int64) {
+	onEachSite(t, name, func(t *testing.T, s *site) {
+		n := c.run(t, s, nil)
+		t.Logf("%d holds took %d requests", n.holds.Load(), s.requests.Load())
+		if n.lost.Load() > 0 || n.holds.Load() < leastHolds || n.failedReleases.Load() > mostFailedReleases {
+			t.Errorf("of %d holds %d were lost, and %d releases failed", n.holds.Load(), n.lost.Load(), n.failedReleases.Load())
+		}
+	})
+}
+
+// On the slow store about one release in 500 outlasts its timeout, and is finished in the background.
+func TestACrowdLosesNoHold(t *testing.T) {
+	crowd{processes: 12, permits: 20, near: 25 * ms, far: 180 * ms, work: 100 * ms, lasts: 16 * time.Second}.check(t, "far", 80, 0)
+	crowd{processes: 30, permits: 20, near: 100 * ms, far: 120 * ms, work: 200 * ms, lasts: 20 * time.Second}.check(t, "slow", 30, 4)
+}
+
+func TestNightlyLargeCrowdsLoseNoHold(t *testing.T) {
+	const lasts = 20 * time.Second
+	crowd{processes: 30, permits: 20, near: 5 * ms, far: 100 * ms, work: 200 * ms, lasts: lasts}.check(t, "quick", 300, 0)
+	crowd{processes: 30, permits: 100, near: 10 * ms, far: 100 * ms, work: 100 * ms, dead: 15, lasts: lasts}.check(t, "dead", 300, 0)
+	crowd{processes: 100, permits: 200, near: 5 * ms, far: 20 * ms, work: 100 * ms, lasts: lasts}.check(t, "busy", 500, 0)
+	crowd{processes: 150, permits: 200, near: 5 * ms, far: 100 * ms, work: 30 * time.Second, lasts: lasts}.check(t, "idle", 150, 0)
+}
+
+// A distant process, of which the record shows nothing, gets a permit in a crowd.
+func TestAStrangerGetsIntoACrowd(t *testing.T) {
+	onEachSite(t, "semaphore", func(t *testing.T, s *site) {
+		c := crowd{processes: 12, permits: 20, near: 15 * ms, far: 15 * ms, work: 50 * ms, lasts: 2 * time.Minute}
+		c.run(t, s, func(ctx context.Context) {
+			time.Sleep(2 * time.Second)
+			if _, err := c.semaphore(t, s.at(70*ms)).Acquire(ctx); err != nil {
+				t.Error(err)
+			}
+		})
+	})
+}
