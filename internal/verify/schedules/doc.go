@@ -39,6 +39,9 @@
 // Some schedules end with a fleet: holders and waiters crash, and processes that each live for a
 // fraction of a lease must get all that the dead had, within a stated time.
 //
+// A crowd is a schedule without faults, in which many nodes keep the object busy while more distant
+// ones hold it for long. There no hold may be lost, and no call may fail.
+//
 // A seed fixes the faults and the times; which of two goroutines runs first at one
 // instant is left to the Go scheduler, so a seed that fails may need several runs to
 // fail again.

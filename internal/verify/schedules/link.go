@@ -62,6 +62,10 @@ func (l *link) nextDelivery() delivery {
 	if l.hot {
 		f.outbound, f.back = f.outbound/20, f.back/20
 	}
+	if l.distance > 0 {
+		f.outbound = between(r, l.distance*2/5, l.distance*3/5)
+		f.back = between(r, l.distance*2/5, l.distance*3/5)
+	}
 	faultRate := l.faultRate
 	if l.faultState.focused.Add(-1) >= 0 && faultRate > 0 {
 		faultRate = max(faultRate, l.focus)

@@ -37,6 +37,7 @@ type Schedule struct {
 	Kind    history.Kind // Lock, RWLock or Semaphore
 	Seed    uint64
 	Defect  Defect
+	Crowd   bool // many nodes and no faults; see runCrowd
 }
 
 // defaultLease is the lease duration. All other times are derived from it.
@@ -71,6 +72,7 @@ type plan struct {
 	eventGap              time.Duration
 	workload              workload
 	ownLease              time.Duration // of the acquires that use core.WithTerms; 0: none does
+	distance              time.Duration // the round trip of a node in a crowd; otherwise 0
 	loginPeriod           time.Duration // for how long a login is accepted or refused at a time; 0: none is refused
 
 	// A rare order of events needs several rare things at once. So each schedule has many
@@ -154,6 +156,9 @@ func (s Schedule) plan() plan {
 		p.rate = 1.1
 	}
 	p.fleet = s.fleetStyle(p)
+	if s.Crowd {
+		return s.crowdPlan(p)
+	}
 	return p
 }
 

@@ -58,9 +58,13 @@ func (s Schedule) Run() error {
 			return err
 		}
 	}
-	w.injectFaults()
-	w.actors.Wait()
-	w.finish()
+	if s.Crowd {
+		w.runCrowd()
+	} else {
+		w.injectFaults()
+		w.actors.Wait()
+		w.finish()
+	}
 	w.closing.Wait()
 	w.watchers.Wait()
 	w.inFlight.Wait()

@@ -1,0 +1,100 @@
+package schedules
+
+import (
+	"context"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/internal/verify/history"
+)
+
+const (
+	distantHolders = 3
+	crowdLasts     = 3 * defaultLease / 2
+)
+
+// crowdPlan returns the plan of a crowd, which has no faults, and no nodes but those of runCrowd.
+func (s Schedule) crowdPlan(usual plan) plan {
+	limit := 12 + s.rng(20, 0).IntN(12)
+	return plan{limit: limit, former: limit, rate: usual.rate, tombstones: usual.tombstones, steadyClock: true}
+}
+
+// runCrowd checks that no hold is lost without a fault. In proportion to the usual lease of 15 s, the busy nodes are
+// 20 to 45 ms away, and the distant holders 90 to 120 ms.
+func (sim *simulation) runCrowd() {
+	sim.healed.Store(true)
+	r := sim.rng(21, 0)
+	distant := distantHolders
+	if sim.Kind == history.Lock {
+		distant = 1
+	}
+	var all []*actor
+	for i := range distant + 10 + r.IntN(15) {
+		sim.distance = between(r, 3*time.Millisecond, 6*time.Millisecond)
+		if i < distant {
+			sim.distance = between(r, 12*time.Millisecond, 16*time.Millisecond)
+		}
+		if a := sim.startProcess(); a != nil {
+			all = append(all, a)
+		}
+	}
+	var end time.Time
+	for i, a := range all {
+		if i >= distant {
+			sim.actors.Go(func() { a.keepBusy(end) })
+			continue
+		}
+		h := a.acquireInCrowd(context.Background())
+		end = time.Now().Add(crowdLasts)
+		sim.actors.Go(func() { a.holdInCrowd(h, crowdLasts) })
+	}
+	sim.actors.Wait()
+	for _, n := range sim.alive() {
+		sim.close(n, "in the end")
+	}
+}
+
+// keepBusy acquires and releases until the given time. A lock has no second holder, so there the actor keeps
+// joining and leaving the queue.
+func (a *actor) keepBusy(end time.Time) {
+	for time.Now().Before(end) {
+		patience := 20 * defaultLease
+		if a.Kind == history.Lock {
+			patience = between(a.r, defaultLease/40, defaultLease/10)
+		}
+		ctx, cancel := context.WithTimeout(a.n.ctx, patience)
+		h := a.acquireInCrowd(ctx)
+		cancel()
+		a.holdInCrowd(h, between(a.r, defaultLease/50, defaultLease/15))
+	}
+}
+
+// acquireInCrowd returns a hold, or nil.
+func (a *actor) acquireInCrowd(ctx context.Context) core.Handle {
+	op := history.Op{Actor: a.id, Shared: a.Kind == history.RWLock}
+	n := a.acquiring(op)
+	h, err := a.n.lock(op.Shared).Acquire(ctx)
+	a.acquired(n, h, err)
+	if gaveUp := a.Kind == history.Lock && ctx.Err() != nil; err != nil && !gaveUp {
+		a.failf("without a fault, an acquire has failed: %v", err)
+	}
+	return h
+}
+
+// holdInCrowd keeps a hold for that long and releases it, unless the hold is nil.
+func (a *actor) holdInCrowd(h core.Handle, d time.Duration) {
+	if h == nil {
+		return
+	}
+	a.pause(d)
+	if h.Err() != nil {
+		a.failf("without a fault, a hold at a distance of %v is lost: %v", a.n.distance, h.Err())
+		return
+	}
+	n := a.log.begin(history.Op{Actor: a.id, Action: history.Release})
+	err := h.Release(a.n.ctx)
+	a.log.end(n, func(op *history.Op) { op.Outcome = history.OutcomeOf(err) })
+	if err != nil {
+		a.failf("without a fault, a release has failed: %v", err)
+	}
+}
