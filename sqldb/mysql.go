@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // A mysqlSession has the settings of a connection to MySQL or MariaDB, by name.
@@ -48,7 +49,7 @@ func (s session) rereadMySQL(ctx context.Context) (mysqlSession, error) {
 	m := make(mysqlSession)
 	for i, name := range names {
 		m[name] = strings.ToUpper(values[i])
-		if value := map[string]string{"0": "OFF", "1": "ON"}[m[name]]; value != "" && name != "wait_timeout" {
+		if value := map[string]string{"0": "OFF", "1": "ON"}[m[name]]; value != "" && !strings.HasSuffix(name, "_timeout") {
 			m[name] = value
 		}
 	}
@@ -108,8 +109,9 @@ func (s session) resolveMySQL(ctx context.Context) (*statements, error) {
 // caller must run that also after an error.
 //
 // Every transaction calls it. So a write that mysqlGuard has blocked soon leads here too: it looks
-// like a conflict, and after a few conflicts package record uses a transaction.
+// like a conflict, and package record uses a transaction when it finds the row unchanged.
 func (s session) adaptMySQL(ctx context.Context, kind requestKind) (restore string, err error) {
+	sent := time.Now()
 	m, err := s.rereadMySQL(ctx)
 	if err != nil {
 		return "", err
@@ -123,10 +125,13 @@ func (s session) adaptMySQL(ctx context.Context, kind requestKind) (restore stri
 		s.adapt.Store(true)
 		finish = []string{commit} // With these settings the connection may be in a transaction.
 	}
-	if seconds, err := strconv.Atoi(m["wait_timeout"]); err == nil && kind == transaction {
-		// The row must be unlocked if this process stops. The server has no time limit for a
-		// transaction, but has one for a silent client.
-		set, undo = append(set, "wait_timeout = 5"), append(undo, "wait_timeout = "+strconv.Itoa(seconds))
+	// The server has no time limit for a transaction, but has one for a silent client.
+	limit := strconv.Itoa(int(transactionLimit(time.Since(sent)) / time.Second))
+	for _, name := range []string{"wait_timeout", "innodb_lock_wait_timeout"} {
+		if seconds, err := strconv.Atoi(m[name]); err == nil && kind == transaction {
+			set = append(set, name+" = "+limit)
+			undo = append(undo, name+" = "+strconv.Itoa(seconds))
+		}
 	}
 	if len(set) == 0 {
 		return "", nil

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/distlock/distlock-go/core/record"
 )
@@ -43,7 +45,7 @@ type statements struct {
 	list   string   // key, clock, version and value, between two keys
 	scan   string   // the same, from a key on and below a version; one page at a time
 	sweep  string   // below a version, given as often as there are arguments; one page at a time
-	begin  []string // a transaction; on PostgreSQL it ends soon if this process stops
+	begin  []string // a transaction
 	lock   string   // clock, version and value, of a key
 
 	// For the statements about many records.
@@ -54,9 +56,21 @@ type statements struct {
 	otherSchemas []string // of PostgreSQL, which had a table of the same name when this one was chosen
 	settings     []string // of MySQL, which the server has and which can change
 	forgets      bool     // MySQL loses the last commits if its process crashes
+
+	cannotSkip atomic.Bool // the server has refused SKIP LOCKED
 }
 
-const commit = `COMMIT`
+const (
+	commit   = `COMMIT`
+	rollback = `ROLLBACK`
+)
+
+// postgresLimits returns the statement that limits how long a transaction may be idle, and may wait for a lock.
+// PostgreSQL may wait for several locks to get one row.
+func postgresLimits(limit time.Duration) string {
+	return fmt.Sprintf(`SELECT set_config('idle_in_transaction_session_timeout', '%d', true), set_config('lock_timeout', '%d', true)`,
+		limit.Milliseconds(), limit.Milliseconds()*2/5)
+}
 
 // mysqlGuard is a condition of each write on MySQL. It blocks a write that would never be
 // committed, and one on a read-only replica, where root could still write. Being part
@@ -67,7 +81,7 @@ const mysqlGuard = ` AND @@SESSION.autocommit = 1 AND CONCAT(@@GLOBAL.read_only)
 // mysqlSettings returns the names and values of the variables that mysqlSession needs. Not every server
 // has each.
 const mysqlSettings = `SHOW SESSION VARIABLES WHERE variable_name IN ('autocommit', 'binlog_format', 'completion_type', ` +
-	`'innodb_flush_log_at_trx_commit', 'read_only', 'transaction_isolation', 'tx_isolation', 'wait_timeout')`
+	`'innodb_flush_log_at_trx_commit', 'innodb_lock_wait_timeout', 'read_only', 'transaction_isolation', 'tx_isolation', 'wait_timeout')`
 
 const mysqlUptime = `SHOW GLOBAL STATUS LIKE 'Uptime'`
 
@@ -128,7 +142,7 @@ func (d Dialect) statements(table, guard string) *statements {
 		// each write turns that on for its own commit.
 		s.returned = s.clock + `, CASE WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'on', true) END`
 		s.create = fill(`CREATE TABLE IF NOT EXISTS TABLE_NAME (name bytea PRIMARY KEY, version bigint NOT NULL, value bytea NOT NULL)`)
-		s.begin = []string{`BEGIN ISOLATION LEVEL READ COMMITTED`, `SET LOCAL idle_in_transaction_session_timeout = 5000`}
+		s.begin = []string{`BEGIN ISOLATION LEVEL READ COMMITTED`}
 	case MySQL:
 		// UNIX_TIMESTAMP would convert from the time zone of the session, which repeats one
 		// hour a year.
@@ -165,8 +179,9 @@ func (s *statements) readMany(n int) string {
 }
 
 // updateMany returns the statement that updates records on PostgreSQL and SQLite, and its arguments. The
-// statement returns the key of each updated record, and then s.returned.
-func (s *statements) updateMany(d Dialect, swaps []record.Exchange) (text string, args []any) {
+// statement returns the key of each updated record, and then s.returned. With skipLocked it leaves out the rows
+// that another transaction has locked.
+func (s *statements) updateMany(d Dialect, swaps []record.Exchange, skipLocked bool) (text string, args []any) {
 	for _, x := range swaps {
 		args = append(args, []byte(x.Key), int64(x.Old.Version), int64(x.Next.Version), value(x.Next))
 	}
@@ -174,8 +189,17 @@ func (s *statements) updateMany(d Dialect, swaps []record.Exchange) (text string
 	if d == PostgreSQL { // The database cannot infer the types.
 		row = `(?::bytea, ?::bigint, ?::bigint, ?::bytea)`
 	}
-	return fmt.Sprintf(`UPDATE %s SET version = k.column3, value = k.column4 FROM (VALUES %s) k WHERE name = k.column1 AND version = k.column2 RETURNING name, %s`,
-		s.table, commaList(row, len(swaps)), s.returned), args
+	rows := `VALUES ` + commaList(row, len(swaps))
+	if skipLocked {
+		rows = fmt.Sprintf(`SELECT v.* FROM (%s) v JOIN %s r ON r.name = v.column1 FOR UPDATE OF r SKIP LOCKED`, rows, s.table)
+	}
+	return fmt.Sprintf(`UPDATE %s SET version = k.column3, value = k.column4 FROM (%s) k WHERE name = k.column1 AND version = k.column2 RETURNING name, %s`,
+		s.table, rows, s.returned), args
+}
+
+// unlockedKeys returns the statement that finds out which of n rows no transaction has locked.
+func (s *statements) unlockedKeys(n int) string {
+	return fmt.Sprintf(`SELECT name FROM %s WHERE name IN (%s) FOR UPDATE SKIP LOCKED`, s.table, commaList("?", n))
 }
 
 // updateCases is updateMany for MySQL, whose updates return no rows. With sql_safe_updates, MySQL refuses

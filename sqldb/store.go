@@ -208,36 +208,6 @@ func (s session) swap(ctx context.Context, key string, old, next record.Record) 
 	return r, done && err == nil, err
 }
 
-// Change implements [record.Locker], by a transaction that locks the row.
-func (s *Store) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (r record.Record, done bool, err error) {
-	conflicted, err := s.do(ctx, transaction, func(c session) error {
-		if err := c.execAll(ctx, c.sql.begin...); err != nil {
-			return err
-		}
-		var old record.Record
-		if err := c.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &old) }, c.sql.lock, []byte(key)); err != nil {
-			return err
-		}
-		r, done = record.Record{}, false
-		if old.Version != 0 {
-			if next, write := f(old); write {
-				if r, done, err = c.swap(ctx, key, old, next); err != nil {
-					return err
-				}
-			}
-		}
-		err := c.execAll(ctx, commit)
-		if errors.Is(err, driver.ErrBadConn) {
-			return errNoReply // It may have been committed, so it must not be repeated.
-		}
-		return err
-	})
-	if conflicted || err != nil {
-		return record.Record{}, false, err
-	}
-	return r, done, nil
-}
-
 // batchSize is the maximum number of records in one statement.
 const batchSize = 64
 
@@ -259,7 +229,7 @@ func (s *Store) ReadAll(ctx context.Context, keys []string) (all []record.Record
 	return all, nil
 }
 
-// SwapAll implements [record.Batcher].
+// SwapAll implements [record.Batcher]. It reports false for a locked row, and does not wait for it.
 func (s *Store) SwapAll(ctx context.Context, swaps []record.Exchange) (done []bool, now time.Time, err error) {
 	swapped := make(map[string]bool, len(swaps))
 	for some := range slices.Chunk(swaps, batchSize) {
@@ -282,7 +252,7 @@ func (s *Store) SwapAll(ctx context.Context, swaps []record.Exchange) (done []bo
 func (s *Store) swapReturning(ctx context.Context, swaps []record.Exchange, swapped map[string]bool) (now time.Time, err error) {
 	_, err = s.do(ctx, writing, func(c session) error {
 		keys := make(map[string]bool)
-		text, args := c.sql.updateMany(s.dialect, swaps)
+		text, args := c.sql.updateMany(s.dialect, swaps, c.skipsLocked())
 		err := c.query(ctx, func(rows *sql.Rows) error {
 			var key []byte
 			var clock int64
@@ -293,7 +263,7 @@ func (s *Store) swapReturning(ctx context.Context, swaps []record.Exchange, swap
 		if err == nil { // The commit can fail after the rows were sent.
 			maps.Copy(swapped, keys)
 		}
-		return err
+		return c.unlessCannotSkip(err)
 	})
 	return now, err
 }
@@ -304,6 +274,9 @@ func (s *Store) swapReturning(ctx context.Context, swaps []record.Exchange, swap
 func (s *Store) swapCounting(ctx context.Context, swaps []record.Exchange, swapped map[string]bool) error {
 	n := 0
 	if _, err := s.do(ctx, writing, func(c session) (err error) {
+		if swaps, err = c.withoutLocked(ctx, swaps); err != nil || len(swaps) == 0 {
+			return err
+		}
 		text, args := c.sql.updateCases(swaps)
 		n, err = c.exec(ctx, text, args...)
 		return err

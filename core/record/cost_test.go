@@ -3,6 +3,8 @@ package record_test
 import (
 	"context"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -185,4 +187,33 @@ func TestNightlyManyHoldsOnASlowStore(t *testing.T) {
 	if lost > tries*60/2 {
 		t.Errorf("on a slower store %d of %d holds were lost", lost, tries*60)
 	}
+}
+
+// A lateBatcher replies to its first batch of swaps after that renewal's deadline.
+type lateBatcher struct {
+	batcher
+	first       sync.Once
+	interrupted atomic.Bool
+}
+
+func (b *lateBatcher) SwapAll(ctx context.Context, swaps []record.Exchange) ([]bool, time.Time, error) {
+	var delay time.Duration
+	b.first.Do(func() { delay = 600 * time.Millisecond })
+	if time.Sleep(delay); ctx.Err() != nil {
+		b.interrupted.Store(true)
+	}
+	return b.batcher.SwapAll(ctx, swaps)
+}
+
+// To interrupt a request, a database client closes its connection, which may be the one reserved for renewals.
+func TestOneLateBatchIsNotInterrupted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &lateBatcher{batcher: batcher{&counter{Store: new(recordtest.Memory)}}}
+		p := open(t, store, record.Options{Lease: 2 * time.Second})
+		defer release(t, acquire(t, p.NewLock("a")))
+		defer release(t, acquire(t, p.NewLock("b")))
+		if time.Sleep(5 * time.Second); store.interrupted.Load() {
+			t.Error("the batch was interrupted")
+		}
+	})
 }

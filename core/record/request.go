@@ -25,6 +25,7 @@ type requestGroup struct {
 	cancel   context.CancelFunc
 	inFlight sync.WaitGroup
 	latency  driver.Latency
+	overtime atomic.Bool // a request has outlived its deadline; see requestWithDeadline
 
 	work    chan func() // to idle workers
 	idle    atomic.Int32
@@ -122,14 +123,22 @@ func request[T any](ctx context.Context, g *requestGroup, send func(context.Cont
 	}
 }
 
-// requestWithDeadline is like request, but also cancels the request at the deadline of ctx, which may
-// cost a connection. Many abandoned requests would keep a slow store from serving the next ones.
+// requestWithDeadline is like request, but lets only one request at a time continue after the deadline of its ctx.
+// Many abandoned requests would keep a slow store from serving the next ones. But to cancel the first one could
+// cost the connection that is reserved for renewals.
 func requestWithDeadline[T any](ctx context.Context, g *requestGroup, send func(context.Context) (T, error)) (T, error) {
 	return request(ctx, g, func(limited context.Context) (T, error) {
+		limited, cancel := context.WithCancel(limited)
+		defer cancel()
 		if at, ok := ctx.Deadline(); ok {
-			var cancel context.CancelFunc
-			limited, cancel = context.WithDeadline(limited, at)
-			defer cancel()
+			defer time.AfterFunc(time.Until(at), func() {
+				<-ctx.Done() // The caller gets the error of its own context.
+				if g.overtime.CompareAndSwap(false, true) {
+					<-limited.Done()
+					g.overtime.Store(false)
+				}
+				cancel()
+			}).Stop()
 		}
 		return send(limited)
 	})

@@ -157,7 +157,8 @@ type Locker interface {
 	// Change stores the record that f returns, unless f returns false, and nobody else
 	// changes the record in between. It returns what Swap returns, which is also false
 	// if there is no record, or if f returned false. The record must be unlocked soon
-	// if this process, or its network, stops during the call.
+	// if this process, or its network, stops during the call, also if many such calls wait for
+	// the record. So Change should wait only briefly, and then report false.
 	Change(ctx context.Context, key string, f func(Record) (Record, bool)) (Record, bool, error)
 }
 

@@ -1,0 +1,82 @@
+package sqldbtest
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/core/record"
+	"github.com/distlock/distlock-go/sqldb"
+)
+
+// onEachServer runs a test on each database that locks rows, in a new table with the records "a", "b" and "c".
+func onEachServer(t *testing.T, test func(ctx context.Context, t *testing.T, db *sql.DB, table string, s *sqldb.Store)) {
+	sources := Sources(t.TempDir())
+	delete(sources, "sqlite")
+	for name, source := range sources {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second) // less than MySQL waits for a row by default
+			defer cancel()
+			db, dialect, err := Open(source)
+			require.NoError(t, err)
+			defer db.Close()
+			table := "rows_" + strings.ToLower(rand.Text())
+			s, err := sqldb.NewStore(db, dialect, &sqldb.Options{Table: table})
+			require.NoError(t, err)
+			defer s.Close()
+			defer db.ExecContext(ctx, "DROP TABLE "+table)
+			for _, key := range []string{"a", "b", "c"} {
+				_, _, err := s.Swap(ctx, key, record.Record{}, record.Record{Version: 1})
+				require.NoError(t, err)
+			}
+			test(ctx, t, db, table, s)
+		})
+	}
+}
+
+// While a row stays locked, a batch swaps the other rows, and a transaction gives up and keeps its connection.
+func TestNobodyQueuesForALockedRow(t *testing.T) {
+	t.Parallel()
+	onEachServer(t, func(ctx context.Context, t *testing.T, db *sql.DB, table string, s *sqldb.Store) {
+		tx, err := db.BeginTx(ctx, nil)
+		require.NoError(t, err)
+		defer tx.Rollback()
+		require.NoError(t, tx.QueryRowContext(ctx, "SELECT version FROM "+table+" WHERE name = 'b' FOR UPDATE").Scan(new(int64)))
+
+		var swaps []record.Exchange
+		for _, key := range []string{"a", "b", "c"} {
+			swaps = append(swaps, record.Exchange{Key: key, Old: record.Record{Version: 1}, Next: record.Record{Version: 2}})
+		}
+		swapped, _, err := s.SwapAll(ctx, swaps)
+		require.NoError(t, err)
+		require.Equal(t, []bool{true, false, true}, swapped)
+
+		connections := db.Stats().OpenConnections
+		_, done, err := s.Change(ctx, "b", func(record.Record) (record.Record, bool) { return record.Record{Version: 2}, true })
+		require.NoError(t, err)
+		require.False(t, done)
+		require.Equal(t, connections, db.Stats().OpenConnections)
+	})
+}
+
+// The server ends the transaction of a client that has gone silent, and that client cannot commit afterwards.
+func TestASilentClientLosesItsRow(t *testing.T) {
+	t.Parallel()
+	onEachServer(t, func(ctx context.Context, t *testing.T, _ *sql.DB, _ string, s *sqldb.Store) {
+		_, done, _ := s.Change(ctx, "b", func(old record.Record) (record.Record, bool) {
+			_, _, err := s.Swap(ctx, "b", record.Record{Version: 1}, record.Record{Version: 3})
+			require.NoError(t, err)
+			return record.Record{Version: 2}, old.Version == 1
+		})
+		require.False(t, done)
+		r, err := s.Read(ctx, "b")
+		require.NoError(t, err)
+		require.EqualValues(t, 3, r.Version)
+	})
+}

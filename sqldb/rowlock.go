@@ -1,0 +1,103 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/distlock/distlock-go/core/record"
+)
+
+// This file has the one transaction that locks a row, and what keeps a locked row from delaying other rows.
+
+// transactionLimit returns how long a transaction may wait for its row, and how long its client may be silent.
+// The result is in whole seconds, as MySQL needs it.
+//
+// If a machine dies, all of its transactions have therefore got the row or given up after one limit, and have ended
+// after another, however many they are. A transaction that the server ends has changed nothing.
+func transactionLimit(roundTrip time.Duration) time.Duration {
+	return min((4*roundTrip).Truncate(time.Second)+time.Second, 5*time.Second)
+}
+
+// Change implements [record.Locker], by a transaction that locks the row. It reports false if others keep
+// the row locked for about a second.
+func (s *Store) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (r record.Record, done bool, err error) {
+	conflicted, err := s.do(ctx, transaction, func(c session) error {
+		r = record.Record{}
+		done = false
+		if err := c.begin(ctx); err != nil {
+			return err
+		}
+		var old record.Record
+		err := c.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &old) }, c.sql.lock, []byte(key))
+		if classify(s.dialect, err) == conflict {
+			return c.execAll(ctx, rollback) // An error would cost the connection.
+		} else if err != nil {
+			return err
+		}
+		if old.Version != 0 {
+			if next, write := f(old); write {
+				if r, done, err = c.swap(ctx, key, old, next); err != nil {
+					return err
+				}
+			}
+		}
+		err = c.execAll(ctx, commit)
+		if errors.Is(err, driver.ErrBadConn) {
+			return errNoReply // It may have been committed, so it must not be repeated.
+		}
+		return err
+	})
+	if conflicted || err != nil {
+		return record.Record{}, false, err
+	}
+	return r, done, nil
+}
+
+// begin begins a transaction within transactionLimit. On MySQL, adaptMySQL has set that limit.
+func (s session) begin(ctx context.Context) error {
+	sent := time.Now()
+	if err := s.execAll(ctx, s.sql.begin...); err != nil || s.dialect != PostgreSQL {
+		return err
+	}
+	return s.execAll(ctx, postgresLimits(transactionLimit(time.Since(sent))))
+}
+
+// skipsLocked reports whether a statement about many rows can leave out the locked ones.
+func (s session) skipsLocked() bool { return s.dialect != SQLite && !s.sql.cannotSkip.Load() }
+
+// unlessCannotSkip returns the error of a statement that may have SKIP LOCKED. If the server does not know that
+// clause, as MySQL before 8.0 and MariaDB before 10.6, it returns nil, and later statements do without.
+func (s session) unlessCannotSkip(err error) error {
+	if s.skipsLocked() && slices.Contains([]string{"1064", "1105", "1235", "0A000", "42601"}, codeOf(err)) {
+		s.sql.cannotSkip.Store(true)
+		return nil
+	}
+	return err
+}
+
+// withoutLocked returns the swaps whose rows are not locked now, or all of them if it cannot tell. An update of MySQL
+// cannot skip a row, and would keep the others locked while it waits.
+func (s session) withoutLocked(ctx context.Context, swaps []record.Exchange) ([]record.Exchange, error) {
+	if !s.skipsLocked() {
+		return swaps, nil
+	}
+	keys := make([]any, len(swaps))
+	for i, x := range swaps {
+		keys[i] = []byte(x.Key)
+	}
+	unlocked := make(map[string]bool, len(swaps))
+	err := s.query(ctx, func(rows *sql.Rows) error {
+		var key string
+		err := rows.Scan(&key)
+		unlocked[key] = true
+		return err
+	}, s.sql.unlockedKeys(len(keys)), keys...)
+	if err != nil {
+		return swaps, s.unlessCannotSkip(err)
+	}
+	return slices.DeleteFunc(slices.Clone(swaps), func(x record.Exchange) bool { return !unlocked[x.Key] }), nil
+}
