@@ -26,6 +26,7 @@ type backend struct {
 	limiter  limiter
 	waiters  localWaiters
 	watches  watchSet
+	polls    pollSet
 	holdBack holdBack
 
 	closeStore atomic.Pointer[func()] // see CloseWhenCollected
@@ -56,6 +57,7 @@ func newBackend(store Store, o Options) (p *backend, err error) {
 	p.allowLease(o.Lease)
 	p.cache = recordCache{limit: maxCached, records: make(map[string]cachedRecord)}
 	p.queues = changeQueues{p: p, stuckAfter: min(time.Second, o.Lease/5), byKey: make(map[string]*changeQueue)}
+	p.polls = pollSet{p: p, planned: make(map[*plannedPoll]bool)}
 	p.watches = watchSet{p: p, limit: maxWatches, byKey: make(map[string]*watch)}
 	if c, ok := store.(InexactClock); ok {
 		p.clock.inexact = true

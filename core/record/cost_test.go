@@ -217,3 +217,36 @@ func TestOneLateBatchIsNotInterrupted(t *testing.T) {
 		}
 	})
 }
+
+// A process that waits for many names polls them together, and finds each grant as soon as it would alone.
+func TestPollsAreMadeTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := batcher{&counter{Store: new(recordtest.Memory)}}
+		p := open(t, serial{store, make(chan struct{}, 16), 2 * ms}, record.Options{})
+		holder := open(t, store.Store, record.Options{})
+		var held []core.Handle
+		granted := make(chan core.Handle)
+		for i := range 100 {
+			held = append(held, acquire(t, holder.NewLock(fmt.Sprint(i))))
+			go func() { granted <- acquire(t, p.NewLock(fmt.Sprint(i))) }()
+			time.Sleep(7 * ms)
+		}
+		time.Sleep(5 * time.Second)
+		before := store.requests.Load()
+		time.Sleep(15 * time.Second)
+		perSecond := (store.requests.Load() - before) / 15
+		if t.Logf("%d requests a second", perSecond); perSecond > 40 {
+			t.Error("the waiters send too many requests")
+		}
+		began := time.Now()
+		for _, h := range held {
+			release(t, h)
+		}
+		for range held {
+			defer release(t, <-granted)
+		}
+		if took := time.Since(began); took > 550*ms {
+			t.Errorf("the hand-overs took %v", took)
+		}
+	})
+}

@@ -91,6 +91,7 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 		reread := c.p.watches.rereadSignal(w)
 		s, t, err := h.acquire(ctx, true, maxAge, slow)
 		held := errors.Is(err, core.ErrNotAcquired)
+		var poll *plannedPoll
 		switch {
 		case err == nil:
 			if errors.Is(lastErr, core.ErrNotAcquired) && reread == nil {
@@ -110,12 +111,8 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 				w = c.p.watches.join(c.key)
 				reread = c.p.watches.rereadSignal(w)
 			}
-			if !h.hasEntry {
-				pause = c.p.opts.Poll
-			} else if pause = h.pollInterval(s, t); reread != nil {
-				pause = h.watchTimeout(s, t)
-			} else if t.inexact {
-				pause = min(pause, h.untilExpiry(s, t))
+			if pause = h.nextLook(s, t, reread != nil); reread == nil {
+				poll = c.p.polls.add(c.key, pause)
 			}
 		default:
 			pause = retry.Next()
@@ -129,9 +126,14 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 			maxAge = c.lease / 10 // Whoever woke this waiter has just cached the record.
 		case <-reread:
 			maxAge = 0
+		case maxAge = <-poll.result():
 		case <-time.After(pause):
+			if poll != nil {
+				maxAge = c.p.polls.read(ctx, poll)
+			}
 		case <-ctx.Done():
 		}
+		c.p.polls.remove(poll)
 		if ctx.Err() != nil {
 			h.abandon()
 			if held {
@@ -140,6 +142,21 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 			return nil, err
 		}
 	}
+}
+
+// nextLook returns how long a waiter that has seen s may sleep.
+func (h *hold) nextLook(s *state, t clockBounds, watched bool) time.Duration {
+	switch {
+	case !h.hasEntry: // see acquireStep.mayJoin
+		return h.c.p.opts.Poll
+	case watched:
+		return h.watchTimeout(s, t)
+	}
+	pause := h.pollInterval(s, t, s.find(h.id)-s.holders())
+	if t.inexact {
+		return min(pause, h.untilExpiry(s, t))
+	}
+	return pause
 }
 
 // maxQuickReads is how often, in one wait, the first waiter reads again without a pause, while the hold
@@ -151,10 +168,10 @@ const maxQuickReads = 4
 // A granted object stays unused until its new holder reads the record. So while holds are short, the
 // pause is short too. Each read that finds the same hold lengthens it by half, which costs six reads
 // more than a pause of poll/10 from the start.
-func (h *hold) pollInterval(s *state, t clockBounds) time.Duration {
+func (h *hold) pollInterval(s *state, t clockBounds, waitersAhead int) time.Duration {
 	n, poll := s.holders(), h.c.p.opts.Poll
 	held := time.Duration(t.latest-s.entries[n-1].since) * time.Microsecond
-	ahead := time.Duration(s.find(h.id) - n)
+	ahead := time.Duration(waitersAhead)
 	roundTrip := h.c.p.clock.roundTrip()
 	if !t.inexact && held >= 0 && held < min(8*roundTrip, poll) {
 		return min(ahead*roundTrip*3/2, h.c.lease/3) // No hand-over is quicker, so this pause does not overshoot.

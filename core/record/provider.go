@@ -24,9 +24,8 @@ type Options struct {
 
 	// Poll sets how often waiters read the record of an object. The first one pauses for an eighth of
 	// the time for which the object has been held, but at least a tenth of Poll and at most
-	// ten times Poll; the second one twice as long, and so on, up to a third of the lease. While a
-	// hold is younger than a fifth of Poll, the pause is half of its age, but at least a hundredth of Poll,
-	// and the first waiter reads up to four times without a pause.
+	// ten times Poll. Those behind it pause for longer, up to a quarter of that time or a third of the lease.
+	// While a hold is younger than Poll, the pauses are shorter, and follow the store's round trip.
 	// With a [Watcher], waiters poll only while the watch is down. Default: 50 ms.
 	Poll time.Duration
 

@@ -163,7 +163,7 @@ type Locker interface {
 }
 
 // A Batcher is a Store that can execute several requests in one round trip, or in a
-// few. Renewals use it.
+// few. Renewals and polls use it.
 type Batcher interface {
 	Store
 
