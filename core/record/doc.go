@@ -66,8 +66,8 @@
 // the process, for as long as the store replies. Renewals do not wait there. See [Pool] for stores
 // whose connections are shared.
 //
-// On a store with an [InexactClock], a process that keeps a record busy pauses for up to a second if another
-// holder has missed its renewal, which may have lost every swap to that process.
+// A record takes about one swap in a round trip. If processes ask for more, their acquires back off. While a holder
+// is late with its renewal, they all pause together, three times for a second if that holder is dead.
 //
 // # Waiting
 //
@@ -77,4 +77,7 @@
 //
 // If the store is a [Watcher], waiters do not poll. A release writes the next grant, and the event
 // carries the record, so the waiter holds the object without another request.
+//
+// Without [Options].FIFO, only the first waiters of a long queue are in the record, and so in Inspect: 128 if they
+// poll, 64 if they watch, and 4 of those once the queue stands still. The others follow in about their order of arrival.
 package record

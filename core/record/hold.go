@@ -91,7 +91,6 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 		reread := c.p.watches.rereadSignal(w)
 		s, t, err := h.acquire(ctx, true, maxAge, slow)
 		held := errors.Is(err, core.ErrNotAcquired)
-		var poll *plannedPoll
 		switch {
 		case err == nil:
 			if errors.Is(lastErr, core.ErrNotAcquired) && reread == nil {
@@ -111,29 +110,15 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 				w = c.p.watches.join(c.key)
 				reread = c.p.watches.rereadSignal(w)
 			}
-			if pause = h.nextLook(s, t, reread != nil); reread == nil {
-				poll = c.p.polls.add(c.key, pause)
-			}
+			pause = h.nextLook(s, t, reread != nil)
 		default:
 			pause = retry.Next()
 		}
 		if !driver.SameReason(lastErr, err) {
 			busy(err)
 		}
-		lastErr, maxAge = err, pause/2
-		select {
-		case <-wakeup:
-			maxAge = c.lease / 10 // Whoever woke this waiter has just cached the record.
-		case <-reread:
-			maxAge = 0
-		case maxAge = <-poll.result():
-		case <-time.After(pause):
-			if poll != nil {
-				maxAge = c.p.polls.read(ctx, poll)
-			}
-		case <-ctx.Done():
-		}
-		c.p.polls.remove(poll)
+		lastErr = err
+		maxAge = h.sleep(ctx, pause, held, wakeup, reread)
 		if ctx.Err() != nil {
 			h.abandon()
 			if held {
@@ -144,9 +129,45 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 	}
 }
 
+// sleep waits for the end of a pause, or for news. held says that the last look has succeeded, and reread is nil
+// without a watch. sleep returns the age up to which the next look may use a cached record.
+func (h *hold) sleep(ctx context.Context, pause time.Duration, held bool, wakeup, reread <-chan struct{}) (maxAge time.Duration) {
+	p := h.c.p
+	timer := time.NewTimer(pause)
+	defer timer.Stop()
+	var poll *plannedPoll
+	if held && reread == nil {
+		poll = p.polls.add(h.c.key, pause)
+		defer p.polls.remove(poll)
+	} else if held && h.standsBy {
+		sb := &standby{place: h.place, wake: timer, wakeAt: time.Now().Add(pause), spread: 10 * p.opts.Poll}
+		p.waiters.addStandby(h.c.key, sb)
+		defer p.waiters.removeStandby(h.c.key, sb)
+		if s, err := decode(p.cache.get(h.c.key).Record); err == nil { // An event may have come since the last look.
+			p.waiters.callStandbys(h.c.key, s)
+		}
+	}
+	select {
+	case <-wakeup:
+		return h.c.lease / 10 // Whoever woke this waiter has just cached the record.
+	case maxAge = <-poll.result():
+		return maxAge
+	case <-timer.C:
+		if poll != nil {
+			return p.polls.read(ctx, poll)
+		}
+		return pause / 2
+	case <-reread:
+	case <-ctx.Done():
+	}
+	return 0
+}
+
 // nextLook returns how long a waiter that has seen s may sleep.
 func (h *hold) nextLook(s *state, t clockBounds, watched bool) time.Duration {
 	switch {
+	case h.standsBy:
+		return h.standbyPause(s, t, watched)
 	case !h.hasEntry: // see acquireStep.mayJoin
 		return h.c.p.opts.Poll
 	case watched:
@@ -236,6 +257,9 @@ type hold struct {
 	pending    pendingSwap
 	quickReads int // see maxQuickReads
 
+	standsBy bool  // the attempt waits without an entry; see standby.go
+	place    place // from when it last did
+
 	patience     patience
 	saveTimersAt time.Time // see saveTimersAfter
 
@@ -291,16 +315,29 @@ type acquireStep struct {
 	t        clockBounds
 	extended bool
 	refusal  error // why the attempt has no entry
+	standsBy bool
+	place    place // if it stands by
 }
 
 func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 	var at int
 	t.patience = a.h.patience
 	a.t, a.refusal, s.name = t, nil, a.h.c.longName
-	if at, write, a.extended = a.h.lease.acquire(s, a.h.newEntry(), a.mayJoin(s), t); at < 0 {
-		a.refusal = &core.HeldError{Holder: holderOf(a.h.c.kind, s.entries[0])}
+	a.standsBy = false
+	before := s.find(a.h.id)
+	added := before < 0 || s.entries[before].expired(t)
+	at, write, a.extended = a.h.lease.acquire(s, a.h.newEntry(), a.mayJoin(s), t)
+	if at >= 0 && write && s.entries[at].token == 0 {
+		a.settle(s, at, added)
 	}
-	unsaved := at >= 0 && a.savesTimers && s.hasUnsavedTimers(t)
+	if a.standsBy {
+		write = before >= 0
+	}
+	if at < 0 || a.standsBy {
+		a.refusal = &core.HeldError{Holder: holderOf(a.h.c.kind, s.entries[0])}
+		return write
+	}
+	unsaved := a.savesTimers && s.hasUnsavedTimers(t)
 	return write || unsaved
 }
 
@@ -316,6 +353,9 @@ func (a *acquireStep) mayJoin(s *state) bool {
 // finish updates the attempt after the change has succeeded. It returns an error unless the attempt holds the object.
 func (a *acquireStep) finish(ctx context.Context, c *change) error {
 	h := a.h
+	if h.standsBy = a.standsBy; h.standsBy {
+		h.place = a.place
+	}
 	if h.hasEntry = a.refusal == nil; !h.hasEntry {
 		return a.refusal
 	}

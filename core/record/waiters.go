@@ -1,6 +1,7 @@
 package record
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/distlock/distlock-go/core/driver"
@@ -10,6 +11,9 @@ import (
 // a record sees which of them have been granted the object, and wakes them.
 type localWaiters struct {
 	wakeups sync.Map // entry id -> chan struct{}
+
+	mu       sync.Mutex
+	standbys map[string][]*standby // by key; those that were not called yet
 }
 
 func (w *localWaiters) add(id uint64) (wakeup <-chan struct{}) {
@@ -36,5 +40,34 @@ func (w *localWaiters) wakeFirst(s *state) {
 			driver.Signal(c.(chan struct{}))
 			return
 		}
+	}
+}
+
+// addStandby lets callStandbys find a standby, until removeStandby.
+func (w *localWaiters) addStandby(key string, sb *standby) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.standbys == nil {
+		w.standbys = make(map[string][]*standby)
+	}
+	w.standbys[key] = append(w.standbys[key], sb)
+}
+
+func (w *localWaiters) removeStandby(key string, sb *standby) {
+	w.dropStandbys(key, func(other *standby) bool { return other == sb })
+}
+
+// callStandbys shortens the sleep of the standbys that should soon take their place in s.
+func (w *localWaiters) callStandbys(key string, s *state) {
+	w.dropStandbys(key, func(sb *standby) bool { return sb.notice(s) })
+}
+
+func (w *localWaiters) dropStandbys(key string, matches func(*standby) bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if left := slices.DeleteFunc(w.standbys[key], matches); len(left) > 0 {
+		w.standbys[key] = left
+	} else {
+		delete(w.standbys, key)
 	}
 }

@@ -183,6 +183,7 @@ func (ws *watchSet) deliver(key string, r Record) bool {
 	ws.p.cache.putEvent(key, r)
 	ws.p.waiters.wakeHolders(s)
 	ws.p.waiters.wakeFirst(s)
+	ws.p.waiters.callStandbys(key, s)
 	return true
 }
 

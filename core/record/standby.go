@@ -1,0 +1,115 @@
+package record
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+)
+
+// Each waiter renews its entry, and each renewal sends all entries to all watchers. So the traffic of an idle queue
+// would grow with the cube of its length. Without Options.FIFO, a waiter that has enough others ahead of it therefore
+// stands by: it has no entry, and only looks at the record.
+//
+// A standby remembers when it arrived. Once too few of those who arrived before are left, it takes its place before
+// all who came later, and so it cannot starve. The waiters that it pushes back leave when their entry is due for
+// renewal. Only waiters of the same mode and limit count as ahead, and a writer never stands by, because it must
+// keep later readers out.
+//
+// To stand by is to end a wait, and to take a place is to begin one. Only entries without a token move. So exclusion
+// does not depend on any of this, and earlier releases see an ordinary queue. After a lost reply a standby may have
+// an entry, which its next look finds, or which is released with its pending swaps. A wrong clock changes only the order.
+
+// The number of waiters that have an entry.
+const (
+	placesIfPolled  = 128
+	placesIfWatched = 64
+	placesIfIdle    = 4 // if the record is watched, and its first waiter has waited for half of a lease
+)
+
+// A place is where a waiter belongs in the queue, whether it has an entry or not.
+type place struct {
+	id, limit uint64 // of its entry
+	arrived   int64  // by the store's clock; 0 until the waiter has stood by
+}
+
+// ahead returns the number of waiters in s that are served before this one, and that seem to be alive.
+func (pl place) ahead(s *state, t clockBounds) (n int) {
+	for _, e := range s.entries[s.holders():] {
+		if e.id == pl.id {
+			break
+		}
+		if e.limit == pl.limit && e.since <= pl.arrived && !e.overdue(t) {
+			n++
+		}
+	}
+	return n
+}
+
+// takePlace moves the last entry of s, which waits, before the waiters that have arrived after the given time.
+func (s *state) takePlace(arrived int64, t clockBounds) {
+	at := len(s.entries) - 1
+	s.entries[at].since = arrived
+	for ; s.entries[at-1].token == 0 && s.entries[at-1].since > arrived; at-- {
+		s.entries[at-1], s.entries[at] = s.entries[at], s.entries[at-1]
+	}
+	s.advance(t)
+}
+
+// places returns how many waiters of s should have an entry.
+func (c *claimer) places(s *state, t clockBounds) int {
+	_, watched := c.p.store.(Watcher)
+	writer := c.kind == core.KindRWLock && c.limit == exclusive
+	switch {
+	case c.p.opts.FIFO || writer:
+		return len(s.entries)
+	case !watched:
+		return placesIfPolled
+	case t.latest-s.entries[s.holders()].since < c.lease.Microseconds()/2:
+		return placesIfWatched
+	}
+	return placesIfIdle
+}
+
+// settle decides about a waiter's entry, which the step has just added or renewed at that index. It puts the entry
+// in its place, or else removes it and sets a.standsBy.
+func (a *acquireStep) settle(s *state, at int, added bool) {
+	own := s.entries[at]
+	pl := place{id: own.id, limit: own.limit, arrived: own.since}
+	if before := a.h.place.arrived; before != 0 {
+		pl.arrived = min(before, own.since) // The clock may have been set back.
+	}
+	if pl.ahead(s, a.t) >= a.h.c.places(s, a.t) {
+		s.entries = slices.Delete(s.entries, at, at+1)
+		a.standsBy = true
+		a.place = pl
+	} else if added && pl.arrived < own.since {
+		s.takePlace(pl.arrived, a.t)
+	}
+}
+
+// standbyPause returns how long a standby may sleep. With a watch, it is called when the queue runs out.
+func (h *hold) standbyPause(s *state, t clockBounds, watched bool) time.Duration {
+	if watched {
+		return h.c.lease/3 - rand.N(h.c.lease/12)
+	}
+	return h.pollInterval(s, t, h.place.ahead(s, t))
+}
+
+// A standby is a sleeping waiter without an entry.
+type standby struct {
+	place
+	wake   *time.Timer   // ends the sleep
+	wakeAt time.Time     // when wake fires
+	spread time.Duration // over which the standbys of all processes wake, so that they do not write at once
+}
+
+// notice shortens the sleep if few waiters are left ahead in s, and reports whether that is so.
+func (sb *standby) notice(s *state) bool {
+	called := sb.ahead(s, clockBounds{}) <= placesIfIdle/2
+	if called {
+		sb.wake.Reset(min(rand.N(sb.spread+1), time.Until(sb.wakeAt)))
+	}
+	return called
+}

@@ -1,0 +1,154 @@
+package record_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/record"
+)
+
+// A cluster has processes that watch one leaseServer, and counts what they receive.
+type cluster struct {
+	t       *testing.T
+	server  *leaseServer
+	clients []*leaseClient
+	bytes   atomic.Int64
+}
+
+// count adds a record, with about as much as Kubernetes sends around it.
+func (c *cluster) count(r record.Record) { c.bytes.Add(int64(1400 + len(r.Value)*4/3)) }
+
+type meteredClient struct {
+	*leaseClient
+	cluster *cluster
+}
+
+func (m meteredClient) Read(ctx context.Context, key string) (record.Record, error) {
+	r, err := m.leaseClient.Read(ctx, key)
+	m.cluster.count(r)
+	return r, err
+}
+
+func (m meteredClient) Watch(ctx context.Context, key string, from record.Record, changed func(record.Record)) error {
+	return m.leaseClient.Watch(ctx, key, from, func(r record.Record) {
+		m.cluster.count(r)
+		changed(r)
+	})
+}
+
+func (c *cluster) process() *record.Provider {
+	client := &leaseClient{leaseServer: c.server}
+	c.clients = append(c.clients, client)
+	return open(c.t, meteredClient{client, c}, record.Options{Owner: core.Owner{Host: fmt.Sprint("node-agent-", len(c.clients))}})
+}
+
+func (c *cluster) waiters() int {
+	all, err := c.process().Inspect(c.t.Context(), "a")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return len(all[0].Waiters)
+}
+
+func inCluster(t *testing.T, test func(*testing.T, *cluster)) {
+	synctest.Test(t, func(t *testing.T) { test(t, &cluster{t: t, server: newLeaseServer()}) })
+}
+
+func TestAnIdleElection(t *testing.T)            { testIdleElection(t, 100) }
+func TestNightlyALargeIdleElection(t *testing.T) { testIdleElection(t, 1000) }
+
+// Each standby of an idle election costs the same, however many there are.
+func testIdleElection(t *testing.T, standbys int64) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		leader := acquire(t, c.process().NewLock("a"))
+		for range standbys {
+			go c.process().NewLock("a").Acquire(t.Context())
+			time.Sleep(30 * time.Second / time.Duration(standbys))
+		}
+		c.bytes.Store(0)
+		time.Sleep(15 * time.Second)
+		each := c.bytes.Load() / 15 / standbys
+		if t.Logf("%d bytes a second for each standby", each); each > 3000 || leader.Err() != nil {
+			t.Errorf("the traffic is too high, or the leader is lost: %v", leader.Err())
+		}
+	})
+}
+
+// Standbys are served in their order of arrival, although each holder queues again at once.
+func TestStandbysDoNotStarve(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		const processes = 10
+		served := make(chan int, 2*processes)
+		var all sync.WaitGroup
+		for i := range processes {
+			lock := c.process().NewLock("a")
+			all.Go(func() {
+				for range 2 {
+					h := acquire(t, lock)
+					served <- i
+					time.Sleep(40 * time.Second)
+					release(t, h)
+				}
+			})
+			time.Sleep(3 * time.Second)
+		}
+		if n := c.waiters(); n != 4 {
+			t.Errorf("%d waiters have an entry", n)
+		}
+		all.Wait()
+		for i := range 2 * processes {
+			if got := <-served; got != i%processes {
+				t.Errorf("turn %d went to process %d", i, got)
+			}
+		}
+	})
+}
+
+// A standby follows promptly when all who are ahead of it have left, and within a lease when they have died.
+func TestAStandbyFollows(t *testing.T) {
+	for die, most := range map[bool]time.Duration{false: 500 * ms, true: 15100 * ms} {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			h := acquire(t, c.process().NewLock("a"))
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			for range 4 {
+				go c.process().NewLock("a").Acquire(ctx)
+			}
+			ahead := slices.Clone(c.clients)
+			time.Sleep(20 * time.Second)
+			hold := waitFor(t, c.process())
+			time.Sleep(10100 * ms)
+			for _, client := range ahead {
+				client.cut.Store(die)
+			}
+			if !die {
+				cancel()
+				release(t, h)
+			}
+			if _, after := hold(); after > most || h.Err() == nil {
+				t.Errorf("dead %v: the standby followed after %v, and the holder reports %v", die, after, h.Err())
+			}
+		})
+	}
+}
+
+// A writer always has an entry, so that later readers stay out when those ahead of it give up.
+func TestAWriterNeverStandsBy(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		acquire(t, core.Reader(c.process().NewRWLock("a")))
+		for range 8 {
+			go core.Writer(c.process().NewRWLock("a")).Acquire(t.Context())
+		}
+		time.Sleep(time.Minute)
+		if n := c.waiters(); n != 8 {
+			t.Errorf("%d of 8 writers have an entry", n)
+		}
+	})
+}
