@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -95,7 +96,7 @@ func read(ctx context.Context, s *Store) error {
 	return err
 }
 
-// After one failure, requests and watches use another connection, and the old one is closed.
+// After one failure, or a lasting overload, requests and watches use another connection, and the old one is closed.
 func TestFailingServerIsLeft(t *testing.T) {
 	for name, fail := range map[string]http.HandlerFunc{
 		"500":   reply{500, `{"kind": "Status", "message": "etcdserver: request timed out"}`}.ServeHTTP,
@@ -170,5 +171,22 @@ func TestHealthyServerIsKept(t *testing.T) {
 		}
 		cancel()
 		receive(t, watch)
+	}
+}
+
+// A server that rejects a request now and then keeps its connection.
+func TestBusyServerIsKept(t *testing.T) {
+	t.Parallel()
+	var requests atomic.Int64
+	s := newBalancer(t, true, func(w http.ResponseWriter, r *http.Request) {
+		[]reply{noLease, {429, ""}}[requests.Add(1)%2].ServeHTTP(w, r)
+	}).store(t, time.Hour)
+	for range 3 {
+		if err := read(t.Context(), s); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if n := requests.Load(); n != 6 {
+		t.Errorf("the first connection got %d of 6 requests", n)
 	}
 }

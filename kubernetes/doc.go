@@ -48,7 +48,8 @@
 //
 // The provider has its own connection, with the credentials, proxy, dialer and transport wrappers of the
 // rest.Config. QPS, Burst, RateLimiter and Timeout do not apply, so a renewal never waits behind the
-// program's other requests. The provider does wait when the server sends Retry-After.
+// program's other requests. The provider does wait when the server sends Retry-After, and
+// keeps its connection unless the server goes on rejecting everything.
 //
 // After a request has failed, or has taken an eighth of the lease, later requests and all watches use a new
 // connection, which a balancer can give to a healthier API server. With a Transport in the rest.Config, the

@@ -27,8 +27,9 @@ type Store struct {
 	leases string // the path of the namespace's Leases
 	skew   time.Duration
 
-	updates  atomic.Bool // the Role has update and lacks patch
+	updates  atomic.Bool // writes try update before patch
 	writable atomic.Bool // checkWritable has succeeded
+	seen     seenLeases  // while updates is set
 }
 
 var (
@@ -55,7 +56,9 @@ func NewStore(config *rest.Config, namespace string, opts *Options) (*Store, err
 	if err != nil {
 		return nil, errclass.Invalid("the rest.Config is not usable: %w", err)
 	}
-	return &Store{client: c, leases: "/apis/coordination.k8s.io/v1/namespaces/" + namespace + "/leases", skew: o.ClockSkew}, nil
+	s := &Store{client: c, leases: "/apis/coordination.k8s.io/v1/namespaces/" + namespace + "/leases", skew: o.ClockSkew}
+	s.updates.Store(namespace == systemNamespace)
+	return s, nil
 }
 
 // Close closes the store's connections, and kills a login plugin that still runs.
@@ -76,7 +79,7 @@ func (s *Store) MaxValueSize() int { return maxValue }
 // Read implements [record.Store]. A get without a resourceVersion is a linearizable read of etcd.
 func (s *Store) Read(ctx context.Context, key string) (record.Record, error) {
 	var l lease
-	now, err := s.client.call(ctx, request{verb: "get", path: s.leases + "/" + leaseName(key)}, &l)
+	now, err := s.client.call(ctx, request{verb: "get", path: s.leases + "/" + leaseName(key)}, s.into(&l))
 	if errors.Is(err, errNoLease) {
 		return record.Record{Now: now}, nil
 	} else if err != nil {
@@ -101,7 +104,7 @@ func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (
 	switch {
 	case old.Version == 0:
 		if err = s.checkWritable(ctx, l.Metadata.Name); err == nil {
-			now, err = s.client.call(ctx, request{verb: "create", path: s.leases, body: l}, stored)
+			now, err = s.client.call(ctx, request{verb: "create", path: s.leases, body: l}, s.into(stored))
 		}
 	case old.Tag == "": // Without a resourceVersion the write would be unconditional.
 		return record.Record{}, false, nil
@@ -157,7 +160,7 @@ func (s *Store) watch(ctx context.Context, key, version string, changed func(rec
 			}
 			return err
 		case "ADDED", "MODIFIED":
-			if json.Unmarshal(event.Object, &l) == nil {
+			if json.Unmarshal(event.Object, s.into(&l)) == nil {
 				r, _ = l.record()
 			}
 		}

@@ -13,6 +13,11 @@ import (
 
 // This file changes an existing Lease, by patch or by update. The Role of a client-go election has only update.
 
+// systemNamespace is where update is tried first. The built-in FlowSchemas give its service accounts the priority
+// of leader elections for get, create and update, but not for patch. Elsewhere, the Roles and FlowSchemas that
+// were written for this package name patch.
+const systemNamespace = "kube-system"
+
 // modify replaces our fields of a Lease by those of l, if the Lease still has the resourceVersion of l.
 func (s *Store) modify(ctx context.Context, l, stored *lease) (now time.Time, err error) {
 	path := s.leases + "/" + l.Metadata.Name
@@ -23,18 +28,20 @@ func (s *Store) modify(ctx context.Context, l, stored *lease) (now time.Time, er
 				return err
 			}
 		}
-		now, err = s.client.call(ctx, req, stored)
+		now, err = s.client.call(ctx, req, s.into(stored))
 		return err
 	})
 	return now, err
 }
 
-// merged reads a Lease, and returns what the patch l would make of it. An update drops what it does not send, so
+// merged returns what the patch l would make of its Lease. An update drops what it does not send, so
 // the result keeps the fields of other programs. It also keeps the uid: without that, an update would create a
 // deleted Lease again, despite its resourceVersion.
 func (s *Store) merged(ctx context.Context, path string, l *lease) (object map[string]any, _ error) {
-	if _, err := s.client.call(ctx, request{verb: "get", path: path}, &object); err != nil {
-		return nil, err
+	if object = s.seen.get(l.Metadata.Name, l.Metadata.ResourceVersion); object == nil {
+		if _, err := s.client.call(ctx, request{verb: "get", path: path}, &object); err != nil {
+			return nil, err
+		}
 	}
 	if metadata, _ := object["metadata"].(map[string]any); metadata["resourceVersion"] != l.Metadata.ResourceVersion {
 		return nil, errConflict
@@ -45,6 +52,14 @@ func (s *Store) merged(ctx context.Context, path string, l *lease) (object map[s
 		err = json.Unmarshal(text, &patch)
 	}
 	return mergePatch(object, patch), err
+}
+
+// into returns the target for decoding a reply into l, which also keeps the whole Lease if updates need it.
+func (s *Store) into(l *lease) any {
+	if s.updates.Load() {
+		return &leaseKeeper{l, &s.seen}
+	}
+	return l
 }
 
 // mergePatch applies a JSON merge patch (RFC 7386), and changes neither argument.
@@ -65,7 +80,7 @@ func mergePatch(object, patch map[string]any) map[string]any {
 	return result
 }
 
-// withWriteVerb calls write with the verb that has worked last, at first patch. If the Role lacks that verb, it
+// withWriteVerb calls write with the verb that has worked last. If the Role lacks that verb, it
 // calls write with the other one; a denied request has changed nothing. So a Role may change while locks are held.
 func (s *Store) withWriteVerb(write func(verb string) error) error {
 	verb, other, updates := "patch", "update", s.updates.Load()

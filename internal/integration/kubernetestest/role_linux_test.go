@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -147,4 +148,42 @@ func TestNamespaceMissing(t *testing.T) {
 		require.ErrorIs(t, err, errors.ErrUnsupported)
 	}
 	require.NotContains(t, kubectl(t, "", "-n", namespace, "get", "lease", "-o", "name"), "lease")
+}
+
+// A service account of kube-system gets the built-in priority of leader elections, and each write is one request.
+func TestPriorityOfLeaderElections(t *testing.T) {
+	t.Parallel()
+	const user = "system:serviceaccount:kube-system:agent"
+	kubectl(t, fmt.Sprintf(`{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: agent}, rules: [%s]}
+---
+{apiVersion: rbac.authorization.k8s.io/v1, kind: RoleBinding, metadata: {name: agent}, roleRef: {kind: Role, name: agent}, subjects: [{kind: User, name: %q}]}`,
+		rule("get, create, patch, update"), user), "-n", "kube-system", "apply", "--validate=false", "-f", "-")
+	awaitPermission(t, user, "kube-system", "update", "")
+	var mu sync.Mutex
+	var levels []string
+	config := configOf(t, user)
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper {
+		return roundTripperFunc(func(r *http.Request) (*http.Response, error) {
+			reply, err := next.RoundTrip(r)
+			if err == nil && !r.URL.Query().Has("dryRun") {
+				mu.Lock()
+				defer mu.Unlock()
+				levels = append(levels, reply.Header.Get("X-Kubernetes-Pf-Prioritylevel-Uid"))
+			}
+			return reply, err
+		})
+	})
+	s, err := kubernetes.NewStore(config, "kube-system", nil)
+	require.NoError(t, err)
+	defer s.Close()
+	key := fmt.Sprint("lagent", time.Now().UnixNano())
+	var old record.Record
+	for range 3 {
+		stored, done, err := s.Swap(t.Context(), key, old, record.Record{Version: old.Version + 2})
+		require.NoError(t, err)
+		require.True(t, done)
+		old = record.Record{Version: old.Version + 2, Tag: stored.Tag}
+	}
+	want := kubectl(t, "", "get", "prioritylevelconfiguration", "leader-election", "-o", "jsonpath={.metadata.uid}")
+	require.Equal(t, []string{want, want, want}, levels)
 }
