@@ -90,6 +90,9 @@ func (w *batchWriter) afterConflict() time.Duration {
 	for _, c := range w.batch {
 		limit = min(limit, c.longestPause())
 	}
+	if w.blocked { // No crowd is to blame.
+		limit = 0
+	}
 	limit = max(limit, time.Millisecond<<min(w.conflicts, 6))
 	if left := time.Until(w.retryAt); left <= 0 || left > limit {
 		pause := rand.N(limit)
