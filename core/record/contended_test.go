@@ -126,6 +126,7 @@ func TestABusyLockOfSeveralProcessesIsReleasedByOneSwap(t *testing.T) {
 		}
 		all.Wait()
 		ratio := float64(time.Since(began)) / float64(processes*rounds*(hold+roundTrip))
+		t.Logf("%.2f times the limit", ratio)
 		if ratio > 1.6 {
 			t.Errorf("a pair takes %.2f times a hold and a round trip", ratio)
 		}

@@ -17,7 +17,7 @@ const (
 	maxConflicts           = 10
 
 	crowdConflicts = 4                     // in a row, which show that the record has a crowd
-	maxBackoff     = 128                   // in units of contention.pace
+	maxDoublings   = 7                     // of contention.pace, in a backoff
 	briefPause     = 40 * time.Millisecond // which every change can afford
 )
 
@@ -86,7 +86,7 @@ func (w *batchWriter) afterConflict() time.Duration {
 	if w.batch[0].priority != priorityAcquire || w.endsLateLease() || aboutToLock {
 		return rand.N(2 * time.Millisecond)
 	}
-	limit := w.pace(w.p.clock.roundTrip()) * min(time.Duration(1)<<min(2*(w.conflicts-1), 16), maxBackoff)
+	limit := w.pace(w.p.clock.roundTrip()) << min(2*(w.conflicts-1), maxDoublings)
 	for _, c := range w.batch {
 		limit = min(limit, c.longestPause())
 	}

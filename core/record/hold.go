@@ -189,13 +189,12 @@ const maxQuickReads = 4
 // A granted object stays unused until its new holder reads the record. So while holds are short, the
 // pause is short too. Each read that finds the same hold lengthens it by half, which costs six reads
 // more than a pause of poll/10 from the start.
-func (h *hold) pollInterval(s *state, t clockBounds, waitersAhead int) time.Duration {
+func (h *hold) pollInterval(s *state, t clockBounds, ahead int) time.Duration {
 	n, poll := s.holders(), h.c.p.opts.Poll
 	held := time.Duration(t.latest-s.entries[n-1].since) * time.Microsecond
-	ahead := time.Duration(waitersAhead)
 	roundTrip := h.c.p.clock.roundTrip()
 	if !t.inexact && held >= 0 && held < min(8*roundTrip, poll) {
-		return min(ahead*roundTrip*3/2, h.c.lease/3) // No hand-over is quicker, so this pause does not overshoot.
+		return min(time.Duration(2*ahead)*roundTrip, h.c.lease/3) // A hand-over takes a read and a swap, so this pause hardly overshoots.
 	}
 	if held < poll/5 && ahead == 0 && h.quickReads < maxQuickReads {
 		h.quickReads++
@@ -204,7 +203,7 @@ func (h *hold) pollInterval(s *state, t clockBounds, waitersAhead int) time.Dura
 	shortest := min(max(held/2, poll/100), poll/10)
 	d := min(max(held/8, shortest), 10*poll)
 	// held includes the time for which the holder has slept through its grant. A pause above that would grow with each hand-over.
-	d = min(d*(ahead+1), max(d, held/4, ahead*roundTrip), h.c.lease/3)
+	d = min(d*time.Duration(ahead+1), max(d, held/4, time.Duration(ahead)*roundTrip), h.c.lease/3)
 	return d - rand.N(d/8+1)
 }
 
