@@ -29,7 +29,7 @@ type Store struct {
 
 	updates  atomic.Bool // writes try update before patch
 	writable atomic.Bool // checkWritable has succeeded
-	seen     seenLeases  // while updates is set
+	seen     *seenLeases // while updates is set
 }
 
 var (
@@ -56,7 +56,7 @@ func NewStore(config *rest.Config, namespace string, opts *Options) (*Store, err
 	if err != nil {
 		return nil, errclass.Invalid("the rest.Config is not usable: %w", err)
 	}
-	s := &Store{client: c, leases: "/apis/coordination.k8s.io/v1/namespaces/" + namespace + "/leases", skew: o.ClockSkew}
+	s := &Store{client: c, leases: "/apis/coordination.k8s.io/v1/namespaces/" + namespace + "/leases", skew: o.ClockSkew, seen: new(seenLeases)}
 	s.updates.Store(namespace == systemNamespace)
 	return s, nil
 }

@@ -57,7 +57,7 @@ func (s *Store) merged(ctx context.Context, path string, l *lease) (object map[s
 // into returns the target for decoding a reply into l, which also keeps the whole Lease if updates need it.
 func (s *Store) into(l *lease) any {
 	if s.updates.Load() {
-		return &leaseKeeper{l, &s.seen}
+		return &leaseKeeper{l, s.seen}
 	}
 	return l
 }
