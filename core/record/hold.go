@@ -110,26 +110,15 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 				w = c.p.watches.join(c.key)
 				reread = c.p.watches.rereadSignal(w)
 			}
-			if pause = h.pollInterval(s, t); reread != nil {
-				pause = h.watchTimeout(s, t)
-			} else if t.inexact {
-				pause = min(pause, h.untilExpiry(s, t))
-			}
+			pause = h.nextLook(s, t, reread != nil)
 		default:
 			pause = retry.Next()
 		}
 		if !driver.SameReason(lastErr, err) {
 			busy(err)
 		}
-		lastErr, maxAge = err, pause/2
-		select {
-		case <-wakeup:
-			maxAge = c.lease / 10 // Whoever woke this waiter has just cached the record.
-		case <-reread:
-			maxAge = 0
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		lastErr = err
+		maxAge = h.sleep(ctx, pause, held, wakeup, reread)
 		if ctx.Err() != nil {
 			h.abandon()
 			if held {
@@ -138,6 +127,57 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 			return nil, err
 		}
 	}
+}
+
+// sleep waits for the end of a pause, or for news. held says that the last look has succeeded, and reread is nil
+// without a watch. sleep returns the age up to which the next look may use a cached record.
+func (h *hold) sleep(ctx context.Context, pause time.Duration, held bool, wakeup, reread <-chan struct{}) (maxAge time.Duration) {
+	p := h.c.p
+	timer := time.NewTimer(pause)
+	defer timer.Stop()
+	var poll *plannedPoll
+	if held && reread == nil {
+		poll = p.polls.add(h.c.key, pause)
+		defer p.polls.remove(poll)
+	} else if held && h.standsBy {
+		sb := &standby{place: h.place, wake: timer, wakeAt: time.Now().Add(pause), spread: 10 * p.opts.Poll}
+		p.waiters.addStandby(h.c.key, sb)
+		defer p.waiters.removeStandby(h.c.key, sb)
+		if s, err := decode(p.cache.get(h.c.key).Record); err == nil { // An event may have come since the last look.
+			p.waiters.callStandbys(h.c.key, s)
+		}
+	}
+	select {
+	case <-wakeup:
+		return h.c.lease / 10 // Whoever woke this waiter has just cached the record.
+	case maxAge = <-poll.result():
+		return maxAge
+	case <-timer.C:
+		if poll != nil {
+			return p.polls.read(ctx, poll)
+		}
+		return pause / 2
+	case <-reread:
+	case <-ctx.Done():
+	}
+	return 0
+}
+
+// nextLook returns how long a waiter that has seen s may sleep.
+func (h *hold) nextLook(s *state, t clockBounds, watched bool) time.Duration {
+	switch {
+	case h.standsBy:
+		return h.standbyPause(s, t, watched)
+	case !h.hasEntry: // see acquireStep.mayJoin
+		return h.c.p.opts.Poll
+	case watched:
+		return h.watchTimeout(s, t)
+	}
+	pause := h.pollInterval(s, t, s.find(h.id)-s.holders())
+	if t.inexact {
+		return min(pause, h.untilExpiry(s, t))
+	}
+	return pause
 }
 
 // maxQuickReads is how often, in one wait, the first waiter reads again without a pause, while the hold
@@ -149,16 +189,21 @@ const maxQuickReads = 4
 // A granted object stays unused until its new holder reads the record. So while holds are short, the
 // pause is short too. Each read that finds the same hold lengthens it by half, which costs six reads
 // more than a pause of poll/10 from the start.
-func (h *hold) pollInterval(s *state, t clockBounds) time.Duration {
+func (h *hold) pollInterval(s *state, t clockBounds, ahead int) time.Duration {
 	n, poll := s.holders(), h.c.p.opts.Poll
 	held := time.Duration(t.latest-s.entries[n-1].since) * time.Microsecond
-	if held < poll/5 && s.find(h.id) == n && h.quickReads < maxQuickReads {
+	roundTrip := h.c.p.clock.roundTrip()
+	if !t.inexact && held >= 0 && held < min(8*roundTrip, poll) {
+		return min(time.Duration(2*ahead)*roundTrip, h.c.lease/3) // A hand-over takes a read and a swap, so this pause hardly overshoots.
+	}
+	if held < poll/5 && ahead == 0 && h.quickReads < maxQuickReads {
 		h.quickReads++
 		return 0
 	}
 	shortest := min(max(held/2, poll/100), poll/10)
 	d := min(max(held/8, shortest), 10*poll)
-	d = min(d*time.Duration(s.find(h.id)-n+1), h.c.lease/3)
+	// held includes the time for which the holder has slept through its grant. A pause above that would grow with each hand-over.
+	d = min(d*time.Duration(ahead+1), max(d, held/4, time.Duration(ahead)*roundTrip), h.c.lease/3)
 	return d - rand.N(d/8+1)
 }
 
@@ -211,6 +256,9 @@ type hold struct {
 	pending    pendingSwap
 	quickReads int // see maxQuickReads
 
+	standsBy bool  // the attempt waits without an entry; see standby.go
+	place    place // from when it last did
+
 	patience     patience
 	saveTimersAt time.Time // see saveTimersAfter
 
@@ -247,6 +295,9 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	}
 	a := acquireStep{h: h, mayWait: mayWait, savesTimers: mayWait && !time.Now().Before(h.saveTimersAt)}
 	c := change{key: h.c.key, priority: priorityAcquire, startsLease: true, maxAge: maxAge, apply: a.apply, slow: slow}
+	if c.maxBackoff = h.c.lease / 2; h.hasEntry { // The entry may be granted at any time, and needs its renewal.
+		c.maxBackoff = h.c.lease / 30
+	}
 	if err := h.c.p.queues.execute(ctx, &c, &h.pending); err != nil {
 		return nil, clockBounds{}, err
 	}
@@ -262,23 +313,48 @@ type acquireStep struct {
 	// The result of the last call of apply.
 	t        clockBounds
 	extended bool
-	refusal  error
+	refusal  error // why the attempt has no entry
+	standsBy bool
+	place    place // if it stands by
 }
 
 func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 	var at int
 	t.patience = a.h.patience
 	a.t, a.refusal, s.name = t, nil, a.h.c.longName
-	if at, write, a.extended = a.h.lease.acquire(s, a.h.newEntry(), a.mayWait, t); at < 0 {
+	a.standsBy = false
+	before := s.find(a.h.id)
+	added := before < 0 || s.entries[before].expired(t)
+	at, write, a.extended = a.h.lease.acquire(s, a.h.newEntry(), a.mayJoin(s), t)
+	if at >= 0 && write && s.entries[at].token == 0 {
+		a.settle(s, at, added)
+	}
+	if a.standsBy {
+		write = before >= 0
+	}
+	if at < 0 || a.standsBy {
 		a.refusal = &core.HeldError{Holder: holderOf(a.h.c.kind, s.entries[0])}
+		return write
 	}
 	unsaved := a.savesTimers && s.hasUnsavedTimers(t)
 	return write || unsaved
 }
 
+// mayJoin reports whether the attempt may join the queue now. A wait with a deadline would soon stop yielding
+// to a late holder, so it stays outside until the pause is over.
+func (a *acquireStep) mayJoin(s *state) bool {
+	until := a.h.patience.until
+	short := !until.IsZero() && time.Until(until) < a.h.c.lease
+	staysOutside := s.yielding && short
+	return a.mayWait && !staysOutside
+}
+
 // finish updates the attempt after the change has succeeded. It returns an error unless the attempt holds the object.
 func (a *acquireStep) finish(ctx context.Context, c *change) error {
 	h := a.h
+	if h.standsBy = a.standsBy; h.standsBy {
+		h.place = a.place
+	}
 	if h.hasEntry = a.refusal == nil; !h.hasEntry {
 		return a.refusal
 	}
