@@ -29,6 +29,10 @@ type change struct {
 	// slow, unless it is nil, is called from time to time by execute while that has no result.
 	slow func()
 
+	// stillWaits, unless it is nil, reports whether the last apply has left a waiter without the object, during a
+	// pause for a late holder. Such a change gains nothing by hurrying.
+	stillWaits func(*state) bool
+
 	// maxBackoff is the longest pause of an acquire in a crowd, if that is above a few milliseconds.
 	maxBackoff time.Duration
 

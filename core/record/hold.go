@@ -295,6 +295,9 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	}
 	a := acquireStep{h: h, mayWait: mayWait, savesTimers: mayWait && !time.Now().Before(h.saveTimersAt)}
 	c := change{key: h.c.key, priority: priorityAcquire, startsLease: true, maxAge: maxAge, apply: a.apply, slow: slow}
+	if mayWait {
+		c.stillWaits = func(s *state) bool { return s.yielding && s.holder(h.id) == nil }
+	}
 	if c.maxBackoff = h.c.lease / 2; h.hasEntry { // The entry may be granted at any time, and needs its renewal.
 		c.maxBackoff = h.c.lease / 30
 	}
@@ -340,8 +343,8 @@ func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 	return write || unsaved
 }
 
-// mayJoin reports whether the attempt may join the queue now. A wait with a deadline would soon stop yielding
-// to a late holder, so it stays outside until the pause is over.
+// mayJoin reports whether the attempt may join the queue now. A short wait stays outside during a pause for a
+// late holder, and so learns who holds the object before its deadline.
 func (a *acquireStep) mayJoin(s *state) bool {
 	until := a.h.patience.until
 	short := !until.IsZero() && time.Until(until) < a.h.c.lease

@@ -15,8 +15,8 @@ import (
 // which add up to a fifth of its lease on a quick store.
 //
 // A pause only delays a swap that was not sent yet. So neither a failure nor a wrong clock during a pause can affect
-// exclusion. A change yields for at most a third of its caller's time. After that it is sent, unless it would only
-// join the queue.
+// exclusion. A change yields for at most a third of its caller's time. After that it is sent, unless its caller would
+// have to wait anyway.
 
 const (
 	swapsBeforeYield = 8                      // that a process makes without a break before it counts as busy
@@ -146,7 +146,8 @@ func (w *batchWriter) yieldToLateHolders(s *state) (d time.Duration) {
 // affordable shortens a pause to what the callers of the batch can spare.
 func (w *batchWriter) affordable(pause time.Duration) time.Duration {
 	for _, c := range w.batch {
-		if !c.hurryAt.IsZero() {
+		waits := c.stillWaits != nil && c.stillWaits(w.state)
+		if !waits && !c.hurryAt.IsZero() {
 			pause = min(pause, time.Until(c.hurryAt))
 		}
 	}
