@@ -2,6 +2,8 @@ package postgres
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -46,7 +48,7 @@ func Fence(ctx context.Context, tx pgx.Tx, h core.Handle, resource string) error
 	}
 	raise := func(row driver.FenceRow) (stored string, err error) {
 		err = tx.QueryRow(ctx, driver.PostgresFenceRaise, row.ID, row.Resource, row.LockName, row.Token).Scan(&stored)
-		return stored, explainFence(err)
+		return stored, explainFence(ctx, err)
 	}
 	rollback := func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fenceRollbackTimeout)
@@ -56,13 +58,17 @@ func Fence(ctx context.Context, tx pgx.Tx, h core.Handle, resource string) error
 	return driver.Fence(driver.FenceTx{Raise: raise, Rollback: rollback}, h, resource)
 }
 
-// explainFence adds the fix to the errors that an operator must act on.
-func explainFence(err error) error {
+// explainFence adds the fix to the errors that an operator must act on, and the error of ctx to that of a
+// statement that the server has cancelled.
+func explainFence(ctx context.Context, err error) error {
 	switch session.SQLState(err) {
 	case "42P01": // undefined_table
 		return errclass.New(core.Misconfigured, err, "run this in a migration:\n%s", FenceSQL())
 	case session.CodeNoPrivilege:
 		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence")
+	}
+	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+		return fmt.Errorf("%w: %w", ctx.Err(), err)
 	}
 	return err
 }

@@ -3,6 +3,8 @@ package sqldb
 import (
 	"context"
 	"database/sql"
+	"errors"
+	"fmt"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
@@ -72,7 +74,7 @@ func Fence(ctx context.Context, tx *sql.Tx, d Dialect, h core.Handle, resource s
 	}
 	raise := func(row driver.FenceRow) (string, error) {
 		stored, err := raiseFence(ctx, tx, d, row)
-		return stored, explainFence(d, err)
+		return stored, explainFence(ctx, d, err)
 	}
 	rollback := func() { _ = tx.Rollback() } // tx is closed even if this fails.
 	return driver.Fence(driver.FenceTx{Raise: raise, Rollback: rollback}, h, resource)
@@ -95,13 +97,17 @@ func raiseFence(ctx context.Context, tx *sql.Tx, d Dialect, row driver.FenceRow)
 	return stored, err
 }
 
-// explainFence adds the fix to the errors that an operator must act on.
-func explainFence(d Dialect, err error) error {
+// explainFence adds the fix to the errors that an operator must act on, and the error of ctx to that of a
+// statement that the server has cancelled.
+func explainFence(ctx context.Context, d Dialect, err error) error {
 	switch class := classify(d, err); {
 	case class == noTable:
 		return errclass.New(core.Misconfigured, err, "run this in a migration:\n%s", FenceSQL(d))
 	case class == noPermission && d != SQLite:
 		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence")
+	}
+	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+		return fmt.Errorf("%w: %w", ctx.Err(), err)
 	}
 	return err
 }

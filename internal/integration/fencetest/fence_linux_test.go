@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
@@ -125,6 +128,39 @@ func TestFenceReportsALossDuringItsWait(t *testing.T) {
 			require.NoError(t, err)
 			require.ErrorIs(t, waiter.Wait(), core.ErrLost)
 			require.Equal(t, []string{"no wait"}, d.authors(t))
+		})
+	}
+}
+
+// lib/pq has the server cancel the statement, and returns only the server's error. So does pgx with this handler.
+func TestFenceReportsTheEndOfItsContext(t *testing.T) {
+	for _, kind := range []string{"pgx", "pq"} {
+		t.Run(kind, func(t *testing.T) {
+			d := newClient(t, kind).openFor(t)
+			d.createTables(t)
+			if d.Native {
+				cfg := d.pool.Config()
+				cfg.ConnConfig.BuildContextWatcherHandler = func(c *pgconn.PgConn) ctxwatch.Handler {
+					return &pgconn.CancelRequestContextWatcherHandler{Conn: c, DeadlineDelay: time.Minute}
+				}
+				pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
+				require.NoError(t, err)
+				t.Cleanup(pool.Close)
+				d.pool = pool
+			}
+			h := acquire(t, memoryLocks(t).NewLock("a"))
+			d.beginFenced(t, h)
+			tx, err := d.begin(t.Context())
+			require.NoError(t, err)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			var waiter errgroup.Group
+			waiter.Go(func() error { return tx.fence(ctx, h, "entries") })
+			d.awaitWaiter(t)
+			cancel()
+			require.ErrorIs(t, waiter.Wait(), context.Canceled)
+			require.Error(t, tx.finish("cancelled"))
+			require.Empty(t, d.authors(t))
 		})
 	}
 }
