@@ -20,6 +20,9 @@ const fenceRollbackTimeout = 2 * time.Second
 
 // FenceSQL returns the statement that creates distlock_fence, the table of [Fence]. Run it in a
 // migration. Fence finds the table by search_path, and needs SELECT, INSERT and UPDATE on it.
+//
+// The table keeps a row for each lock and resource. Delete a row only when no former holder can still write.
+// The columns resource and lock_name are escaped as by [strconv.QuoteToASCII], and cut to 255 bytes.
 func FenceSQL() string { return driver.PostgresFenceTable }
 
 // Fence keeps a former holder of a lock from writing. Call it first in a transaction. It fails with
@@ -32,12 +35,19 @@ func FenceSQL() string { return driver.PostgresFenceTable }
 // without a token the error matches [core.ErrInvalid], and after a release [core.ErrReleased].
 //
 // resource is any name for what tx writes. Locks that have the same name in different namespaces
-// or backends need different resources.
+// or backends need different resources. Only holds of one name and kind are compared, even where a key
+// scheme of PostgreSQL makes a lock and a reader-writer lock one object.
+//
+// A wrapper of a handle may change its Token, and needs an Unwrap method. A wrapper of a [core.Composite]
+// must instead have a Handles method that wraps each member.
 //
 // Fence waits, until ctx ends, for an open transaction that has fenced the same lock and resource,
-// even one of the same holder. Set idle_in_transaction_session_timeout, or a holder that is paused
-// inside its transaction delays the next without limit. At REPEATABLE READ and SERIALIZABLE such a wait
-// ends in a serialization failure: the error wraps that of pgx, and the transaction can be repeated.
+// even one of the same holder. At REPEATABLE READ and SERIALIZABLE such a wait ends in a serialization
+// failure: the error wraps that of pgx, and the transaction can be repeated.
+//
+// So a holder that is paused inside its transaction delays the next. The server's
+// idle_in_transaction_session_timeout limits that between statements, and its tcp_user_timeout during a
+// large result. Neither ends a paused COPY FROM; use pg_terminate_backend.
 //
 // Pass the outermost transaction, because a nested one protects only its own statements. Fence takes
 // one statement for each lock and works behind a pooler. It needs the table of [FenceSQL], which

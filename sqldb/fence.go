@@ -44,6 +44,9 @@ func (d Dialect) fenceStatements() fenceStatements {
 // FenceSQL returns the statement that creates distlock_fence, the table of [Fence], or "" if d is not
 // valid. Run it in a migration: Fence creates no table, because on MySQL that would commit the
 // transaction. Fence names no schema, and needs SELECT, INSERT and UPDATE on the table.
+//
+// The table keeps a row for each lock and resource. Delete a row only when no former holder can still write.
+// The columns resource and lock_name are escaped as by [strconv.QuoteToASCII], and cut to 255 bytes.
 func FenceSQL(d Dialect) string { return d.fenceStatements().create }
 
 // Fence keeps a former holder of a lock from writing. Call it first in a transaction. It fails with
@@ -56,15 +59,20 @@ func FenceSQL(d Dialect) string { return d.fenceStatements().create }
 // without a token the error matches [core.ErrInvalid], and after a release [core.ErrReleased].
 //
 // resource is any name for what tx writes. Locks that have the same name in different namespaces
-// or backends need different resources.
+// or backends need different resources. Only holds of one name and kind are compared, even where a key
+// scheme of PostgreSQL makes a lock and a reader-writer lock one object.
+//
+// A wrapper of a handle may change its Token, and needs an Unwrap method. A wrapper of a [core.Composite]
+// must instead have a Handles method that wraps each member.
 //
 // Fence waits for an open transaction that has fenced the same lock and resource, even one of the
 // same holder, until ctx ends or the database gives up. So a holder that is paused inside its
 // transaction delays the next, unless the server ends idle transactions. A wait may end in a serialization
 // failure, a deadlock or SQLITE_BUSY: the error wraps the driver's, and the transaction can be repeated.
 //
-// The protection ends with the transaction on the server. MySQL ends that at a statement such as
-// TRUNCATE or CREATE TABLE, and at a deadlock, although tx still accepts statements.
+// The protection ends with the transaction on the server, although tx may still accept statements, which
+// then commit at once. MySQL ends it at a statement such as TRUNCATE or CREATE TABLE, and at a deadlock;
+// SQLite when a write is cancelled, and after some other errors. So roll back when any statement fails.
 //
 // Fence works behind a pooler. It needs the table of [FenceSQL], which it shares with
 // postgres.Fence, its equivalent for pgx.

@@ -165,6 +165,22 @@ func TestFenceReportsTheEndOfItsContext(t *testing.T) {
 	}
 }
 
+// A session that is sending a result is not idle, so docs/fencing.md recommends a second setting.
+func TestNightlyFencePassesAHolderThatStopsReading(t *testing.T) {
+	d := newClient(t, "pgx").openFor(t)
+	d.createTables(t)
+	lock := memoryLocks(t).NewLock("a")
+	old := d.beginFenced(t, former(t, lock))
+	require.NoError(t, old.exec("SET tcp_user_timeout = '1s'"))
+	unread := old.row("SELECT repeat('x', 10000) FROM generate_series(1, 100000)")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	require.NoError(t, d.write(ctx, acquire(t, lock), "next"))
+	require.Error(t, unread.Scan(new(string)))
+	require.Error(t, old.finish("late"))
+	require.Equal(t, []string{"next"}, d.authors(t))
+}
+
 func TestFenceSharesItsTableBetweenDrivers(t *testing.T) {
 	require.Equal(t, postgres.FenceSQL(), sqldb.FenceSQL(sqldb.PostgreSQL))
 	d := newClient(t, "pgx").openFor(t)
