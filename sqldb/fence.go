@@ -3,6 +3,8 @@ package sqldb
 import (
 	"context"
 	"database/sql"
+	"errors"
+	"fmt"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
@@ -42,6 +44,9 @@ func (d Dialect) fenceStatements() fenceStatements {
 // FenceSQL returns the statement that creates distlock_fence, the table of [Fence], or "" if d is not
 // valid. Run it in a migration: Fence creates no table, because on MySQL that would commit the
 // transaction. Fence names no schema, and needs SELECT, INSERT and UPDATE on the table.
+//
+// The table keeps a row for each lock and resource. Delete a row only when no former holder can still write.
+// The columns resource and lock_name are escaped as by [strconv.QuoteToASCII], and cut to 255 bytes.
 func FenceSQL(d Dialect) string { return d.fenceStatements().create }
 
 // Fence keeps a former holder of a lock from writing. Call it first in a transaction. It fails with
@@ -54,15 +59,20 @@ func FenceSQL(d Dialect) string { return d.fenceStatements().create }
 // without a token the error matches [core.ErrInvalid], and after a release [core.ErrReleased].
 //
 // resource is any name for what tx writes. Locks that have the same name in different namespaces
-// or backends need different resources.
+// or backends need different resources. Only holds of one name and kind are compared, even where a key
+// scheme of PostgreSQL makes a lock and a reader-writer lock one object.
+//
+// A wrapper of a handle may change its Token, and needs an Unwrap method. A wrapper of a [core.Composite]
+// must instead have a Handles method that wraps each member.
 //
 // Fence waits for an open transaction that has fenced the same lock and resource, even one of the
 // same holder, until ctx ends or the database gives up. So a holder that is paused inside its
 // transaction delays the next, unless the server ends idle transactions. A wait may end in a serialization
 // failure, a deadlock or SQLITE_BUSY: the error wraps the driver's, and the transaction can be repeated.
 //
-// The protection ends with the transaction on the server. MySQL ends that at a statement such as
-// TRUNCATE or CREATE TABLE, and at a deadlock, although tx still accepts statements.
+// The protection ends with the transaction on the server, although tx may still accept statements, which
+// then commit at once. MySQL ends it at a statement such as TRUNCATE or CREATE TABLE, and at a deadlock;
+// SQLite when a write is cancelled, and after some other errors. So roll back when any statement fails.
 //
 // Fence works behind a pooler. It needs the table of [FenceSQL], which it shares with
 // postgres.Fence, its equivalent for pgx.
@@ -72,7 +82,7 @@ func Fence(ctx context.Context, tx *sql.Tx, d Dialect, h core.Handle, resource s
 	}
 	raise := func(row driver.FenceRow) (string, error) {
 		stored, err := raiseFence(ctx, tx, d, row)
-		return stored, explainFence(d, err)
+		return stored, explainFence(ctx, d, err)
 	}
 	rollback := func() { _ = tx.Rollback() } // tx is closed even if this fails.
 	return driver.Fence(driver.FenceTx{Raise: raise, Rollback: rollback}, h, resource)
@@ -95,13 +105,17 @@ func raiseFence(ctx context.Context, tx *sql.Tx, d Dialect, row driver.FenceRow)
 	return stored, err
 }
 
-// explainFence adds the fix to the errors that an operator must act on.
-func explainFence(d Dialect, err error) error {
+// explainFence adds the fix to the errors that an operator must act on, and the error of ctx to that of a
+// statement that the server has cancelled.
+func explainFence(ctx context.Context, d Dialect, err error) error {
 	switch class := classify(d, err); {
 	case class == noTable:
 		return errclass.New(core.Misconfigured, err, "run this in a migration:\n%s", FenceSQL(d))
 	case class == noPermission && d != SQLite:
 		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence")
+	}
+	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+		return fmt.Errorf("%w: %w", ctx.Err(), err)
 	}
 	return err
 }

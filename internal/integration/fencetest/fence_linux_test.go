@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
@@ -127,6 +130,55 @@ func TestFenceReportsALossDuringItsWait(t *testing.T) {
 			require.Equal(t, []string{"no wait"}, d.authors(t))
 		})
 	}
+}
+
+// lib/pq has the server cancel the statement, and returns only the server's error. So does pgx with this handler.
+func TestFenceReportsTheEndOfItsContext(t *testing.T) {
+	for _, kind := range []string{"pgx", "pq"} {
+		t.Run(kind, func(t *testing.T) {
+			d := newClient(t, kind).openFor(t)
+			d.createTables(t)
+			if d.Native {
+				cfg := d.pool.Config()
+				cfg.ConnConfig.BuildContextWatcherHandler = func(c *pgconn.PgConn) ctxwatch.Handler {
+					return &pgconn.CancelRequestContextWatcherHandler{Conn: c, DeadlineDelay: time.Minute}
+				}
+				pool, err := pgxpool.NewWithConfig(t.Context(), cfg)
+				require.NoError(t, err)
+				t.Cleanup(pool.Close)
+				d.pool = pool
+			}
+			h := acquire(t, memoryLocks(t).NewLock("a"))
+			d.beginFenced(t, h)
+			tx, err := d.begin(t.Context())
+			require.NoError(t, err)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			var waiter errgroup.Group
+			waiter.Go(func() error { return tx.fence(ctx, h, "entries") })
+			d.awaitWaiter(t)
+			cancel()
+			require.ErrorIs(t, waiter.Wait(), context.Canceled)
+			require.Error(t, tx.finish("cancelled"))
+			require.Empty(t, d.authors(t))
+		})
+	}
+}
+
+// A session that is sending a result is not idle, so docs/fencing.md recommends a second setting.
+func TestNightlyFencePassesAHolderThatStopsReading(t *testing.T) {
+	d := newClient(t, "pgx").openFor(t)
+	d.createTables(t)
+	lock := memoryLocks(t).NewLock("a")
+	old := d.beginFenced(t, former(t, lock))
+	require.NoError(t, old.exec("SET tcp_user_timeout = '1s'"))
+	unread := old.row("SELECT repeat('x', 10000) FROM generate_series(1, 100000)")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	require.NoError(t, d.write(ctx, acquire(t, lock), "next"))
+	require.Error(t, unread.Scan(new(string)))
+	require.Error(t, old.finish("late"))
+	require.Equal(t, []string{"next"}, d.authors(t))
 }
 
 func TestFenceSharesItsTableBetweenDrivers(t *testing.T) {
