@@ -35,8 +35,8 @@ func FenceSQL() string { return driver.PostgresFenceTable }
 // without a token the error matches [core.ErrInvalid], and after a release [core.ErrReleased].
 //
 // resource is any name for what tx writes. Locks that have the same name in different namespaces
-// or backends need different resources. Only holds of one name and kind are compared, even where a key
-// scheme of PostgreSQL makes a lock and a reader-writer lock one object.
+// or backends need different resources. So do a lock and a reader-writer lock of one name, unless a key
+// scheme of PostgreSQL makes them one object.
 //
 // A wrapper of a handle may change its Token, and needs an Unwrap method. A wrapper of a [core.Composite]
 // must instead have a Handles method that wraps each member.

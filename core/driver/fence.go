@@ -28,7 +28,7 @@ const (
 // A FenceRow is what a database stores for one lock and one resource. This is a stored format. All
 // fields are printable ASCII, so no encoding or collation changes their meaning.
 type FenceRow struct {
-	ID       string // the key: a digest of the resource and of the lock's kind and name, in 64 hex digits
+	ID       string // the key: a digest of the resource and of the lock's name, in 64 hex digits
 	Resource string // for operators only: escaped, and cut to 255 bytes
 	LockName string // likewise
 	Token    string // 20 decimal digits, which sort like the number; SQLite has no type for a uint64
@@ -121,7 +121,11 @@ func fenceRows(h core.Handle, resource string) ([]FenceRow, error) {
 	for inner := h; ; {
 		switch found := inner.(type) {
 		case *handle:
-			row, err := newFenceRow(found.hold.mode, h.Token(), resource)
+			token := h.Token()
+			if found.Token() == 0 { // An offset would give all holders the same token.
+				token = 0
+			}
+			row, err := newFenceRow(found.hold.mode, token, resource)
 			return []FenceRow{row}, err
 		case core.Composite:
 			return memberFenceRows(found.Handles(), resource)
@@ -154,7 +158,8 @@ func newFenceRow(m *lockMode, token uint64, resource string) (FenceRow, error) {
 	case token == 0:
 		return FenceRow{}, errclass.Invalid("the hold has no fencing token; on PostgreSQL let the role use the token sequence, and on files lock a name instead of a path")
 	}
-	id := sha256.Sum256(fmt.Appendf(nil, "%s %d %s%s", m.kind, len(m.name), m.name, resource))
+	// A lock and a writer share the row, because some key schemes of PostgreSQL make them one object.
+	id := sha256.Sum256(fmt.Appendf(nil, "lock %d %s%s", len(m.name), m.name, resource))
 	return FenceRow{
 		ID:       hex.EncodeToString(id[:]),
 		Resource: fenceLabel(resource),

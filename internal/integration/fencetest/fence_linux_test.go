@@ -222,7 +222,8 @@ func TestFenceStoredValues(t *testing.T) {
 			write(p.NewLock("x"), name)
 		}
 		write(p.NewLock("x"), "\xff")
-		write(core.Writer(p.NewRWLock("e")), "x")
+		writer := withToken{former(t, core.Writer(p.NewRWLock("e"))), token}
+		require.ErrorIs(t, d.writeTo(t.Context(), writer, "x", "late"), core.ErrLost, "with raw keys, the lock of that name is the same object")
 	})
 }
 
