@@ -43,7 +43,7 @@ func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(n
 		h.describeHosts(hosts)
 	}
 	h.Facts["failover"] = h.failover.Describe(!h.opts.NoFollow)
-	if seen, _ := c.ReadMarker(ctx); seen.Marker != "" && h.failover == nil { // A missing privilege has its warning.
+	if marker, _, _ := c.ReadMarker(ctx); marker != "" && h.failover == nil { // A missing privilege has its warning.
 		driver.WarnOfMarker(&h.Report, c.DeleteMarkerSQL())
 	}
 	if paused, err := h.failover.Check(ctx, &h.Report); paused || err != nil {

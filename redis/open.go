@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/redis/internal/address"
 	"github.com/distlock/distlock-go/redis/internal/sentinel"
 	"github.com/distlock/distlock-go/redis/internal/server"
@@ -140,7 +141,7 @@ func (t *target) attachAddress(o *goredis.Options, dial sentinel.DialFunc) (*add
 // follows failovers.
 func openWatched(t *target) (*Provider, error) {
 	if t.opts.Failover != 0 && len(slices.Compact(slices.Sorted(slices.Values(t.addrs)))) < 3 {
-		return nil, driver.RefuseFailover("the URL names fewer than three sentinels, and a majority must confirm the master",
+		return nil, errclass.RefuseFailover("the URL names fewer than three sentinels, and a majority must confirm the master",
 			"name each sentinel by an address of its own, and the same ones in all processes")
 	}
 	timeout, dial := t.timeouts()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/redis/internal/address"
 	"github.com/distlock/distlock-go/redis/internal/server"
 )
@@ -103,7 +104,7 @@ func newProvider(client goredis.UniversalClient, opts *Options, addr *address.Ad
 		serverConfig.Failover = addr.Failover
 		serverConfig.Follows = true
 	} else if o.Failover != 0 {
-		return nil, driver.RefuseFailover("the program's own client opens no new connection on request", "use Open with the client's URL")
+		return nil, errclass.RefuseFailover("the program's own client opens no new connection on request", "use Open with the client's URL")
 	}
 	p := new(Provider)
 	if p.server, err = server.New(unwrapClient(client), serverConfig); err != nil {

@@ -65,7 +65,7 @@ func isFailoverRefused(err error) bool {
 }
 
 func refuseSharedDB() error {
-	return driver.RefuseFailover("the program's own *sql.DB opens no new connection on request", "use sqldb.Open with the driver's connector, or a URL")
+	return errclass.RefuseFailover("the program's own *sql.DB opens no new connection on request", "use sqldb.Open with the driver's connector, or a URL")
 }
 
 // verify is driver.Failover.Verify. Only a second connection shows a pooler of MySQL.
@@ -241,7 +241,7 @@ func (a *address) needsRoom() bool {
 		return false
 	}
 	full := a.lastFull.Load()
-	return full != nil && time.Since(*full) < 5*time.Second
+	return full != nil && time.Since(*full) < 5*time.Second && !a.failover.Holding()
 }
 
 // identifyPrimary returns an error unless a connection that began after dialed is a new session of a primary.

@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"strings"
 
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // An identity describes the server and the session of one connection, for driver.Failover.
@@ -31,7 +31,7 @@ func (s session) identity(ctx context.Context) (id identity, err error) {
 		if err != nil {
 			reason += ": " + err.Error() // The code is left out: the table of locks is not what is missing or forbidden.
 		}
-		return id, driver.RefuseFailover(reason, synchronousRemedy)
+		return id, errclass.RefuseFailover(reason, synchronousRemedy)
 	}
 	return id, err
 }
@@ -60,7 +60,7 @@ func isRefusal(d Dialect, err error) bool {
 const synchronousRemedy = "leave the option out, and let commits wait for every replica that can be promoted"
 
 func refusePooler() error {
-	return driver.RefuseFailover("a pooler keeps its connections to a former primary", "connect to the server directly; or "+synchronousRemedy)
+	return errclass.RefuseFailover("a pooler keeps its connections to a former primary", "connect to the server directly; or "+synchronousRemedy)
 }
 
 // announcedPID returns the process ID that PostgreSQL has announced at the login, which a pooler makes up. It

@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/core/option"
 )
@@ -124,7 +124,7 @@ func parseTableURL(u *lockurl.URL, common lockurl.Options, d Dialect, connect fu
 	}
 	return func(ctx context.Context) (core.Provider, error) {
 		if o.Failover != 0 && d == PostgreSQL && namesSeveralHosts(u) {
-			return nil, driver.RefuseFailover("with several hosts, a process may reach only a former primary", "name one address that moves to the new primary")
+			return nil, errclass.RefuseFailover("with several hosts, a process may reach only a former primary", "name one address that moves to the new primary")
 		}
 		p, err := open(ctx, newDB, d, o, u)
 		if err != nil {

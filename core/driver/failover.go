@@ -17,7 +17,7 @@ import (
 // Its errors have a class, and its methods must return promptly when ctx ends.
 type Primary interface {
 	// Read opens a new connection to the address, and returns what it finds there. Read must fail on a replica.
-	// Its error must come from [RefuseFailover] behind a pooler, or if the server hides its identity. Two calls may overlap.
+	// Its error must come from [errclass.RefuseFailover] behind a pooler, or if the server hides its identity. Two calls may overlap.
 	Read(ctx context.Context) (Sighting, error)
 
 	// Mark replaces the marker over a new connection, in one atomic step, if the server and its marker are still
@@ -114,14 +114,7 @@ func NewFailover(pause time.Duration, primary Primary) (*Failover, error) {
 	}, nil
 }
 
-// RefuseFailover returns the error for a setup in which the proof of [Failover] does not hold. It matches
-// errors.ErrUnsupported.
-func RefuseFailover(reason, alternative string) error {
-	err := fmt.Errorf("%v cannot keep one holder here: %s", failoverOption, reason)
-	return &core.BackendError{Class: core.Unsupported, Err: err, Fix: alternative, Option: failoverOption}
-}
-
-// A refusal is an error of RefuseFailover that a check has returned. Some poolers show only in some checks, so no
+// A refusal is an error of errclass.RefuseFailover that a check has returned. Some poolers show only in some checks, so no
 // acquire begins for refusalMemory afterwards.
 type refusal struct {
 	err   error
@@ -174,6 +167,14 @@ func (f *Failover) Settled(since time.Time) bool {
 		return true
 	}
 	return ep.ready.Load() && !ep.mixed.Load() && !since.Before(ep.soleSince) && time.Until(ep.opens) <= 0
+}
+
+// Holding reports whether the provider holds anything. One that only waits should give up its connections when a
+// check finds the server full, because the checks of all holders need one.
+func (f *Failover) Holding() bool {
+	f.engine.mu.Lock()
+	defer f.engine.mu.Unlock()
+	return f.engine.holds.first != nil
 }
 
 // Verify returns an error if the setup is refused, or the login or a setting is wrong. It writes nothing, and an

@@ -150,7 +150,9 @@ func TestOnlyAProviderInUseChecks(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		wantSame(t, "checks of a short run", p.readCount(), 1)
+		wantSame(t, "holding before", e.cfg.Failover.Holding(), false)
 		h := acquire(t, p.lock(e, "x"))
+		wantSame(t, "holding", e.cfg.Failover.Holding(), true)
 		wantSame(t, "checks after idleness", p.readCount(), 2)
 		time.Sleep(5 * time.Minute)
 		if n := p.readCount() - 2; n < 100 || n > 112 || h.Err() != nil {
@@ -235,7 +237,7 @@ func TestOneRefusalStopsAcquiresForAWhile(t *testing.T) {
 		p := settledPrimary()
 		e := p.open(t)
 		h := acquire(t, p.lock(e, "x"))
-		p.with(func() { p.err = RefuseFailover("a pooler", "") })
+		p.with(func() { p.err = errclass.RefuseFailover("a pooler", "") })
 		time.Sleep(checkInterval + time.Second)
 		p.with(func() { p.err = nil })
 		_, err := p.lock(e, "y").Acquire(t.Context())

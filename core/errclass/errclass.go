@@ -20,6 +20,13 @@ func Invalid(format string, args ...any) error {
 	return &core.BackendError{Class: core.Misconfigured, Err: fmt.Errorf("%w: %w", core.ErrInvalid, fmt.Errorf(format, args...)), Option: optionIn(args)}
 }
 
+// RefuseFailover returns the error for a setup in which the proof of driver.Failover does not hold. It matches
+// errors.ErrUnsupported.
+func RefuseFailover(reason, alternative string) error {
+	const option core.Option = "Failover"
+	return &core.BackendError{Class: core.Unsupported, Err: fmt.Errorf("%v cannot keep one holder here: %s", option, reason), Fix: alternative, Option: option}
+}
+
 func optionIn(args []any) core.Option {
 	for _, arg := range args {
 		if option, ok := arg.(core.Option); ok {

@@ -37,19 +37,15 @@ func (a *Address) open(ctx context.Context) (*session.Conn, error) {
 	return c, err
 }
 
-// A dialBan is the time in which a pool opens no session.
-type dialBan struct {
-	err   error // of the server
-	until time.Time
-}
-
 // makeRoom ends the sessions without holds, and opens no other for 5 to 10 s. The checks of all holders need
 // a free connection, and waiters would otherwise keep the server full until every hold has ended.
 func (p *Pool) makeRoom(full error) {
 	const least = 5 * time.Second
-	if ban := p.ban.Load(); ban == nil || time.Now().After(ban.until) {
-		p.ban.Store(&dialBan{full, time.Now().Add(least + rand.N(least))})
+	p.mu.Lock()
+	if time.Now().After(p.noDialUntil) {
+		p.noDialUntil = time.Now().Add(least + rand.N(least))
 	}
+	p.mu.Unlock()
 	for _, s := range p.sessions() {
 		s.Lock()
 		holds := len(s.onLoss)
@@ -60,14 +56,6 @@ func (p *Pool) makeRoom(full error) {
 	}
 }
 
-// connect is Dialer.Connect, except after makeRoom.
-func (p *Pool) connect() (*session.Conn, error) {
-	if ban := p.ban.Load(); ban != nil && time.Now().Before(ban.until) {
-		return nil, ban.err
-	}
-	return p.Dialer.Connect(p.ctx)
-}
-
 // Read implements driver.Primary.
 func (a *Address) Read(ctx context.Context) (driver.Sighting, error) {
 	c, err := a.open(ctx)
@@ -75,8 +63,8 @@ func (a *Address) Read(ctx context.Context) (driver.Sighting, error) {
 		return driver.Sighting{}, err
 	}
 	defer c.Close()
-	seen, err := c.ReadMarker(ctx)
-	return seen, valueError(ctx, a.Pool.Dialer, err)
+	marker, now, err := c.ReadMarker(ctx)
+	return driver.Sighting{Server: c.Identity, Marker: marker, Now: now}, valueError(ctx, a.Pool.Dialer, err)
 }
 
 // Mark implements driver.Primary.

@@ -50,8 +50,6 @@ type Pool struct {
 	connected atomic.Bool  // the server has accepted a dial, or has asked to come back later
 	noTokens  atomic.Bool  // the last new session had no tokens
 
-	ban atomic.Pointer[dialBan] // the last one, or nil
-
 	// A release does not see a flag that its own session has set, so releases also notify the
 	// listeners of this process directly.
 	listeners Multimap[int64, *Listener]
@@ -65,6 +63,7 @@ type Pool struct {
 	waiters          int            // sessions on which an acquire waits
 	lastFull         time.Time      // when the server last refused another connection
 	lastProbe        time.Time      // see checkPrimary
+	noDialUntil      time.Time      // see makeRoom
 	replacing        bool           // replaceSilent is in progress
 	lastNeedlessDial time.Time      // when replaceSilent last replaced nothing
 }
@@ -183,8 +182,11 @@ func (p *Pool) dialShared() *sharedDial {
 	return p.dialing
 }
 
-// dialDelay returns the backoff before the next dial, which grows to a second. mu is held.
+// dialDelay returns the backoff before the next dial, which grows to a second, or the rest of that of makeRoom. mu is held.
 func (p *Pool) dialDelay() time.Duration {
+	if left := time.Until(p.noDialUntil); left > 0 {
+		return left
+	}
 	if p.failures == 0 {
 		return 0
 	}
@@ -196,7 +198,7 @@ func (p *Pool) dialDelay() time.Duration {
 // other callers may wait for it too.
 func (p *Pool) dial(delay time.Duration) (*LockSession, error) {
 	_ = driver.Sleep(p.ctx, delay) // After Stop, Connect fails at once.
-	conn, err := p.connect()
+	conn, err := p.Dialer.Connect(p.ctx)
 	if session.RetryLater(err) { // A server that is stopping will refuse connections before it is ready.
 		p.connected.Store(true)
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
 )
 
@@ -112,7 +111,7 @@ func (d *Dialer) open(ctx context.Context, known string, grace time.Duration) (*
 	}
 	hosts := eachHost(&config.Config)
 	if d.Identify && len(hosts) > 1 {
-		return nil, driver.RefuseFailover("with several hosts, a process may reach only a former primary", "name one address that moves to the new primary")
+		return nil, errclass.RefuseFailover("with several hosts, a process may reach only a former primary", "name one address that moves to the new primary")
 	}
 	primaries, err := d.dialPrimaries(ctx, *config, hosts, known, grace)
 	var c *Conn

@@ -7,14 +7,14 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // The marker of driver.Failover is a row of the table of values. The keys of all other rows are numbers.
 
 // RefusePooler returns the error for the option Failover behind a pooler.
 func RefusePooler() error {
-	return driver.RefuseFailover("a pooler keeps its connections to a former primary",
+	return errclass.RefuseFailover("a pooler keeps its connections to a former primary",
 		"connect to the server directly; or use mode=table without the option, and let commits wait for every standby that can be promoted")
 }
 
@@ -26,7 +26,7 @@ func (c *Conn) identify(ctx context.Context, dialed time.Time) error {
 	}
 	row, err := c.row(ctx, identitySQL, 2)
 	if permanent(err) {
-		return driver.RefuseFailover("the server hides its identity: "+err.Error(), "allow pg_postmaster_start_time and pg_stat_get_activity, or fence the writes")
+		return errclass.RefuseFailover("the server hides its identity: "+err.Error(), "allow pg_postmaster_start_time and pg_stat_get_activity, or fence the writes")
 	}
 	if err != nil {
 		return Unavailable(err)
@@ -39,21 +39,21 @@ func (c *Conn) identify(ctx context.Context, dialed time.Time) error {
 	return nil
 }
 
-// ReadMarker returns the marker, which is empty if there is no table.
-func (c *Conn) ReadMarker(ctx context.Context) (driver.Sighting, error) {
+// ReadMarker returns the marker, which is empty if there is no table, and the time of the server.
+func (c *Conn) ReadMarker(ctx context.Context) (string, time.Time, error) {
 	row, err := c.row(ctx, fmt.Sprintf(readMarkerSQL, c.valueTable), 2)
 	if state := SQLState(err); state == CodeNoSuchTable || state == CodeNoSuchSchema {
 		row, err = c.row(ctx, noMarkerSQL, 2)
 	}
 	if err != nil {
-		return driver.Sighting{}, err
+		return "", time.Time{}, err
 	}
 	now, err := strconv.ParseInt(string(row[0]), 10, 64)
 	if err != nil {
-		return driver.Sighting{}, err
+		return "", time.Time{}, err
 	}
 	marker, err := hex.DecodeString(string(row[1]))
-	return driver.Sighting{Server: c.Identity, Marker: string(marker), Now: time.UnixMicro(now)}, err
+	return string(marker), time.UnixMicro(now), err
 }
 
 // SwapMarker replaces the marker if it is old, or missing.

@@ -15,6 +15,7 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/sentinel"
 	"github.com/distlock/distlock-go/redis/internal/server"
@@ -182,7 +183,7 @@ func (a *Address) Read(ctx context.Context) (driver.Sighting, error) {
 	case strings.Contains(info, "_mode:cluster"): // redis_mode or server_mode
 		err = RefuseCluster()
 	case strings.Trim(runID, "0") == "":
-		err = driver.RefuseFailover("INFO has no run_id", Alternative)
+		err = errclass.RefuseFailover("INFO has no run_id", Alternative)
 	case server.InfoField(info, "role") != "master":
 		err = a.Explain(server.ReadOnly, "connect to the master", errors.New("the address leads to a replica"))
 	}
@@ -191,7 +192,7 @@ func (a *Address) Read(ctx context.Context) (driver.Sighting, error) {
 
 // RefuseCluster returns the error for the option Failover on a cluster.
 func RefuseCluster() error {
-	return driver.RefuseFailover("no one address says which nodes of a cluster are masters", Alternative)
+	return errclass.RefuseFailover("no one address says which nodes of a cluster are masters", Alternative)
 }
 
 // Mark implements driver.Primary.
@@ -212,7 +213,7 @@ func (a *Address) eval(ctx context.Context, name string, args ...any) (any, erro
 	case goredis.HasErrorPrefix(err, "MOVED"), wire.IsCrossSlot(err):
 		return nil, RefuseCluster()
 	case wire.RefusedCommand(err) == "INFO":
-		return nil, driver.RefuseFailover("the server hides its identity: "+err.Error(), "allow INFO, or "+Alternative)
+		return nil, errclass.RefuseFailover("the server hides its identity: "+err.Error(), "allow INFO, or "+Alternative)
 	}
 	return nil, a.Explain.Diagnose(err)
 }
