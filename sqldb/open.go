@@ -33,14 +33,40 @@ type limitedConnector struct{ driver.Connector }
 
 const backgroundConnectTimeout = 10 * time.Second
 
-// Connect implements driver.Connector.
+// Connect implements driver.Connector. It returns soon after ctx has ended. lib/pq ignores the context while it
+// logs in, so its goroutine is left behind until that connection ends.
 func (c limitedConnector) Connect(ctx context.Context) (driver.Conn, error) {
-	if _, limited := ctx.Deadline(); limited {
-		return c.Connector.Connect(ctx)
+	if _, limited := ctx.Deadline(); !limited {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, backgroundConnectTimeout)
+		defer cancel()
 	}
-	ctx, cancel := context.WithTimeout(ctx, backgroundConnectTimeout)
-	defer cancel()
-	return c.Connector.Connect(ctx)
+	var conn driver.Conn
+	result := make(chan error)
+	abandoned := make(chan struct{})
+	go func() {
+		var err error
+		conn, err = c.Connector.Connect(ctx)
+		select {
+		case result <- err:
+		case <-abandoned:
+			if err == nil {
+				_ = conn.Close()
+			}
+		}
+	}()
+	select {
+	case err := <-result:
+		return conn, err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-result:
+		return conn, err
+	case <-time.After(driverGrace):
+		close(abandoned)
+		return nil, ctx.Err()
+	}
 }
 
 // openLimited is sql.Open with a [limitedConnector], if the driver's connections can be cancelled.

@@ -65,14 +65,16 @@ func (c deafConnector) Connect(context.Context) (driver.Conn, error) {
 
 func (deafConnector) Driver() driver.Driver { return nil }
 
-func TestADriverThatHangsBlocksNeitherChecksNorClose(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		connector := make(deafConnector)
-		defer close(connector)
-		p, err := sqldb.Open(t.Context(), connector, sqldb.PostgreSQL, &sqldb.Options{Failover: pause})
-		require.NoError(t, err)
-		_, err = p.NewLock("x").TryAcquire(t.Context())
-		require.Equal(t, core.Unreachable, core.Explain(err).Class)
-		require.NoError(t, p.Close())
-	})
+func TestADriverThatHangsBlocksNeitherATryNorClose(t *testing.T) {
+	for _, failover := range []time.Duration{0, pause} {
+		synctest.Test(t, func(t *testing.T) {
+			connector := make(deafConnector)
+			defer close(connector)
+			p, err := sqldb.Open(t.Context(), connector, sqldb.PostgreSQL, &sqldb.Options{Failover: failover})
+			require.NoError(t, err)
+			_, err = p.NewLock("x").TryAcquire(t.Context())
+			require.Equal(t, core.Unreachable, core.Explain(err).Class)
+			require.NoError(t, p.Close())
+		})
+	}
 }

@@ -20,7 +20,7 @@ import (
 const tableLease = 600 * time.Millisecond
 
 // tableRecoveryLease is the shortest lease that the docs recommend. A table cannot keep every hold with
-// tableLease: a waiter may be granted half a lease, a renewal on a contended row takes up to 11 requests,
+// tableLease: a waiter may be granted half a lease, a renewal on a contended row can take a dozen requests or more,
 // and each of them takes 5 round trips if a MySQL session has to be adapted.
 const tableRecoveryLease = 2 * time.Second
 
