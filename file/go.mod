@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261227204554-5dfedfa0764d
+	github.com/distlock/distlock-go/core v0.0.0-20261227211509-91987712887c
 	golang.org/x/sys v0.30.0
 )

@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261227204554-5dfedfa0764d
+	github.com/distlock/distlock-go/core v0.0.0-20261227211509-91987712887c
 	github.com/robfig/cron/v3 v3.0.1
 )
