@@ -48,11 +48,11 @@ var (
 )
 
 // exportPrefix begins the text that Export returns. A digest of the lock's name follows, and
-// then the backend's text. With a [Failover] the epoch comes last: a new primary may have missed an import,
+// then the backend's text. With a [Failover] the digest has the epoch appended: a new primary may have missed an import,
 // or that the hold expired and others had the lock.
 const exportPrefix = "distlock-hold-1."
 
-const epochSeparator = ".epoch."
+const epochSeparator = "~"
 
 // portable returns the claimer of m if its holds can be transferred, or nil.
 func (m *lockMode) portable() Portable {
@@ -77,8 +77,12 @@ func (m *lockMode) Import(ctx context.Context, text string) (core.Handle, error)
 	return x, nil
 }
 
-func (m *lockMode) encodeExport(secret string) string {
-	return exportPrefix + m.nameDigest() + "." + base64.RawURLEncoding.EncodeToString([]byte(secret))
+func (m *lockMode) encodeExport(secret string, ep *epoch) string {
+	scope := m.nameDigest()
+	if ep != nil {
+		scope += epochSeparator + ep.marker.epoch
+	}
+	return exportPrefix + scope + "." + base64.RawURLEncoding.EncodeToString([]byte(secret))
 }
 
 func (m *lockMode) nameDigest() string {
@@ -87,17 +91,18 @@ func (m *lockMode) nameDigest() string {
 }
 
 // decodeExport reverses encodeExport. Its errors do not quote the text, which is a secret.
-func (m *lockMode) decodeExport(text string) (secret string, err error) {
+func (m *lockMode) decodeExport(text string) (secret, epoch string, err error) {
 	rest, ok := strings.CutPrefix(strings.TrimSpace(text), exportPrefix)
-	digest, code, cut := strings.Cut(rest, ".")
+	scope, code, cut := strings.Cut(rest, ".")
+	digest, epoch, _ := strings.Cut(scope, epochSeparator)
 	b, err := base64.RawURLEncoding.DecodeString(code)
 	switch {
 	case !ok || !cut || err != nil || len(b) == 0:
-		return "", errclass.Invalid("the text did not come from Export")
+		return "", "", errclass.Invalid("the text did not come from Export")
 	case digest != m.nameDigest():
-		return "", errclass.Invalid("the text belongs to a lock with another name")
+		return "", "", errclass.Invalid("the text belongs to a lock with another name")
 	}
-	return string(b), nil
+	return string(b), epoch, nil
 }
 
 // importHold is like run, for a claim that another process exported. It skips the local queue,
@@ -113,8 +118,7 @@ func (a *attempt) importHold(ctx context.Context, text string) (*handle, error) 
 	case ctx.Err() != nil:
 		return nil, contextError(ctx)
 	}
-	text, epoch, hasEpoch := strings.Cut(strings.TrimSpace(text), epochSeparator)
-	secret, err := s.decodeExport(text)
+	secret, epoch, err := s.decodeExport(text)
 	if err != nil {
 		return nil, err
 	}
@@ -125,7 +129,7 @@ func (a *attempt) importHold(ctx context.Context, text string) (*handle, error) 
 	if err := a.enterEpoch(ctx, true); err != nil {
 		return nil, err
 	}
-	if hasEpoch && a.epoch != nil && a.epoch.marker.epoch != epoch {
+	if epoch != "" && a.epoch != nil && a.epoch.marker.epoch != epoch {
 		return nil, errImportEpoch
 	}
 	importing, stop := s.engine.UntilClosed(ctx)
@@ -190,10 +194,7 @@ func (hd *handle) leaveToExpire(ctx context.Context, claim PortableClaim) (strin
 	}
 	h.cleanup.Stop()
 	e.leases.Remove(entry)
-	text := h.mode.encodeExport(claim.Export())
-	if h.epoch != nil {
-		text += epochSeparator + h.epoch.marker.epoch
-	}
+	text := h.mode.encodeExport(claim.Export(), h.epoch)
 	h.leaveQueue()
 	e.unregister(h)
 	_ = h.finishRelease(nil)

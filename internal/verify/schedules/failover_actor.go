@@ -188,7 +188,9 @@ func (a failoverActor) export(h core.Handle, holder uint64) bool {
 		return false
 	}
 	if a.Defect == ExportWithoutEpoch {
-		exported, _, _ = strings.Cut(exported, ".epoch.")
+		before, epoch, _ := strings.Cut(exported, "~")
+		_, after, _ := strings.Cut(epoch, ".")
+		exported = before + "." + after
 	}
 	for _, delay := range []time.Duration{3 * time.Second, 2 * a.pause} {
 		importer := failoverActor{drawOne(a.r, a.alive()...), rand.New(rand.NewPCG(a.r.Uint64(), 0))}
