@@ -133,8 +133,11 @@ func runAsOperator(t *testing.T, b backends.Backend, d *backends.Deployment, com
 	if b.Name == "redis" {
 		client := goredis.NewClient(&goredis.Options{Addr: d.Addrs[0]})
 		defer client.Close()
-		verb, key, _ := strings.Cut(command, " ")
-		require.NoError(t, client.Do(t.Context(), verb, key).Err())
+		var args []any
+		for arg := range strings.FieldsSeq(command) {
+			args = append(args, arg)
+		}
+		require.NoError(t, client.Do(t.Context(), args...).Err())
 		return
 	}
 	driverName := "pgx"

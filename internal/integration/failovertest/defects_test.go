@@ -25,7 +25,7 @@ func TestNightlyDefectsGiveTwoHolders(t *testing.T) {
 			{File: "core/driver/hold.go", Old: "localErr() error {\n\tif cause := h.epoch.err(); cause != nil {", New: "localErr() error {\n\tif cause := h.epoch.err(); false {"},
 		},
 		"no deadline": {
-			{File: failoverFile, Old: "at.After(trustFor)", New: "at.After(time.Hour)"},
+			{File: "core/driver/failover_read.go", Old: "at.After(trustFor)", New: "at.After(time.Hour)"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
