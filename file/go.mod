@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261227211509-91987712887c
+	github.com/distlock/distlock-go/core v0.0.0-20261227212958-f7abfea9de28
 	golang.org/x/sys v0.30.0
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/redis
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261227211509-91987712887c
+	github.com/distlock/distlock-go/core v0.0.0-20261227212958-f7abfea9de28
 	github.com/redis/go-redis/v9 v9.20.1
 )
 
