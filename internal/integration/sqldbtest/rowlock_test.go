@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/rand"
 	"database/sql"
+	"database/sql/driver"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -79,4 +81,71 @@ func TestASilentClientLosesItsRow(t *testing.T) {
 		require.NoError(t, err)
 		require.EqualValues(t, 3, r.Version)
 	})
+}
+
+// An oldServer makes connections on which SKIP LOCKED is a syntax error, as on MySQL 5.7.
+type oldServer struct {
+	driver.Connector
+	refusals atomic.Int32
+}
+
+func (s *oldServer) Connect(ctx context.Context) (driver.Conn, error) {
+	conn, err := s.Connector.Connect(ctx)
+	return oldServerConn{conn, s}, err
+}
+
+type oldServerConn struct {
+	driver.Conn
+	server *oldServer
+}
+
+func (c oldServerConn) Prepare(text string) (driver.Stmt, error) {
+	if strings.Contains(text, "SKIP LOCKED") {
+		c.server.refusals.Add(1)
+	}
+	return c.Conn.Prepare(strings.ReplaceAll(text, "SKIP LOCKED", "SKIP NOTHING"))
+}
+
+// A server without SKIP LOCKED is asked once, and each batch reports what it has really swapped.
+func TestBatchesWithoutSkipLocked(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"postgres", "mariadb"} {
+		t.Run(name, func(t *testing.T) {
+			ctx := t.Context()
+			source := sourceOf(t, name)
+			direct, dialect, err := Open(source)
+			require.NoError(t, err)
+			defer direct.Close()
+			_, dsn, _ := strings.Cut(source, " ")
+			connector, err := direct.Driver().(driver.DriverContext).OpenConnector(dsn)
+			require.NoError(t, err)
+			server := &oldServer{Connector: connector}
+			db := sql.OpenDB(server)
+			defer db.Close()
+			table := uniqueName()
+			s, err := sqldb.NewStore(db, dialect, &sqldb.Options{Table: table})
+			require.NoError(t, err)
+			defer s.Close()
+			defer direct.ExecContext(ctx, "DROP TABLE "+table)
+			for _, key := range []string{"a", "b"} {
+				_, _, err := s.Swap(ctx, key, record.Record{}, record.Record{Version: 1})
+				require.NoError(t, err)
+			}
+
+			current := record.Record{Version: 1}
+			for batch := range 3 {
+				next := record.Record{Version: current.Version + 1}
+				swapped, _, err := s.SwapAll(ctx, []record.Exchange{
+					{Key: "a", Old: current, Next: next},
+					{Key: "b", Old: record.Record{Version: 99}, Next: record.Record{Version: 100}},
+				})
+				require.NoError(t, err)
+				current, err = s.Read(ctx, "a")
+				require.NoError(t, err)
+				require.Equal(t, []bool{current.Version == next.Version, false}, swapped)
+				require.True(t, swapped[0] || batch == 0, "only the refused batch may leave its swaps to the caller")
+			}
+			require.EqualValues(t, 1, server.refusals.Load())
+		})
+	}
 }
