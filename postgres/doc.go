@@ -32,7 +32,7 @@
 // with the server when it resumes. Handle.Err blocks until the reply, at most for
 // Options.PingTimeout. The hold survives if only the process was stopped. It is lost if the whole
 // machine was suspended and the server has ended the session. Fencing tokens protect against
-// writes that the holder makes before it notices the loss: see core.Handle.Token.
+// writes that the holder makes before it notices the loss: see [Fence].
 //
 // # Waiting
 //
