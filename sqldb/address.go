@@ -26,6 +26,7 @@ type address struct {
 	conns    connRegistry     // of the store
 
 	lastHistory  history                   // at the last call of Follow, which is never concurrent
+	locksAccount atomic.Bool               // Follow has found that refused logins lock the account
 	lastIdentity atomic.Pointer[identity]  // at the last call of Read, or nil
 	lastFull     atomic.Pointer[time.Time] // when Read last found no free connection, or nil
 	inFlight     atomic.Int32              // checks from which the driver has not returned
@@ -164,9 +165,18 @@ func withClass(err error) error {
 
 // Follow implements driver.Follower. If the address leads to another server than at the last call, each connection
 // from before is compared with that server at its next use.
+//
+// Follow does nothing once it has found that refused logins lock the account. After a change of the password,
+// one check by each process could otherwise lock out every client of that account.
 func (a *address) Follow(ctx context.Context) (moved bool, err error) {
+	if a.locksAccount.Load() {
+		return false, nil
+	}
 	var h history
 	err = a.ask(ctx, func(c session) (err error) {
+		if c.locksAccount(ctx) {
+			a.locksAccount.Store(true)
+		}
 		h, err = c.history(ctx)
 		return err
 	})

@@ -78,6 +78,9 @@ func (h *healthCheck) failover(ctx context.Context) error {
 	}
 	follower, failover := h.Address()
 	h.Facts["failover"] = failover.Describe(follower != nil)
+	if follower != nil && failover == nil && h.locksAccount(ctx) {
+		h.Facts["failover"] = failover.Describe(false) + " (the address is not checked, because refused logins lock this account)"
+	}
 	marker, err := h.readMarker(ctx)
 	if len(marker.Value) > 0 && failover == nil {
 		driver.WarnOfMarker(h.Report, fmt.Sprintf(deleteMarker, h.sql.table))

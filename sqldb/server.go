@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"math"
 	"reflect"
 	"strings"
 
@@ -84,6 +85,21 @@ func announcedPID(conn *sql.Conn) (pid uint32) {
 		return nil
 	})
 	return pid
+}
+
+// locksAccount reports whether the server is known to lock the session's account after some refused logins.
+// PostgreSQL has no such setting, and a server that refuses the question is taken to have none.
+func (s session) locksAccount(ctx context.Context) bool {
+	if s.dialect != MySQL {
+		return false
+	}
+	var limit uint64
+	if err := s.row(ctx, mariadbLoginLimit, new(string), &limit); err == nil && limit != 0 {
+		return limit < math.MaxUint32 // the default
+	}
+	var account string
+	err := s.row(ctx, mysqlAccount, &account)
+	return err == nil && strings.Contains(account, " FAILED_LOGIN_ATTEMPTS ") && strings.Contains(account, " PASSWORD_LOCK_TIME ")
 }
 
 // A history says where the data of a server has come from.

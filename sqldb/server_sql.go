@@ -24,5 +24,11 @@ const mysqlProduct = `select @@version_comment limit 1`
 const mysqlHistory = `SELECT /*M! CONCAT('-', @@GLOBAL.server_id, '-'), @@gtid_slave_pos, CONCAT(@@GLOBAL.read_only), 1 */ ` +
 	`/*!50706 @@server_uuid, @@GLOBAL.gtid_executed, CONCAT(@@GLOBAL.read_only), @@gtid_mode = 'ON' */`
 
+// mariadbLoginLimit returns a name and after how many refused logins MariaDB blocks an account. MySQL returns no row.
+const mariadbLoginLimit = `SHOW GLOBAL VARIABLES LIKE 'max_password_errors'`
+
+// mysqlAccount returns the definition of the session's account, which needs no privilege.
+const mysqlAccount = `SHOW CREATE USER CURRENT_USER()`
+
 // deleteMarker is for an operator. Its argument is the table.
 const deleteMarker = `DELETE FROM %s WHERE name = '` + markerKey + `';`

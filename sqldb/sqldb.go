@@ -96,7 +96,7 @@
 // Connect to the primary. A replica that serves reads may delay an acquire, but grants nothing.
 // Connections that a failover has left read-only are closed and replaced. A failover that loses the
 // last commits may let a second holder in, until the first one's next renewal; the fencing tokens
-// distinguish the two. [Options].Failover prevents that.
+// distinguish the two. [Options].Failover prevents that, and [Fence] rejects a former holder's late writes.
 //
 // A provider of [Open] or of a URL also leaves a former primary that still accepts writes. A program's own *sql.DB
 // opens no new connection on request, so there only SetConnMaxLifetime limits that time.
@@ -155,6 +155,7 @@ type Options struct {
 
 	// NoFollow turns off the check by which a provider leaves a former primary that still serves its connections.
 	// The check opens a connection every 20 to 25 s while the provider holds or waits. It needs [Open] or a URL.
+	// It turns itself off if MySQL or MariaDB locks the account after refused logins.
 	NoFollow bool
 
 	// Owner identifies this process to others; see [core.Owner]. Default: [core.ThisProcess].

@@ -17,6 +17,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/sqldb"
 )
@@ -52,6 +53,36 @@ func TestNightlyWaitersLeaveRoomForTheChecksOfAHolder(t *testing.T) {
 			_ = h.Release(ctx) // A full server may leave that to the background.
 			waiters.Wait()
 		})
+	}
+}
+
+// Holders work on their open connections after the password has changed. Their checks must not lock the account.
+func TestNightlyAChangedPasswordLocksNoAccount(t *testing.T) {
+	t.Parallel()
+	const untilChecked = 35 * time.Second // the longest interval, and the time limit of a check
+	b := backends.Named("mysql")
+	d := b.New(t, backends.Config{})
+	runAsOperator(t, b, d, "CREATE USER rotated@'127.0.0.1' IDENTIFIED BY 'old'")
+	runAsOperator(t, b, d, "GRANT ALL ON "+d.Place+".* TO rotated@'127.0.0.1'")
+	runAsOperator(t, b, d, "/*M! SET GLOBAL max_password_errors = 2 */ /*!80019 ALTER USER rotated@'127.0.0.1' FAILED_LOGIN_ATTEMPTS 2 PASSWORD_LOCK_TIME 1 */")
+	login := func(password string) core.Provider {
+		return open(t, fmt.Sprintf("mysql://rotated:%s@%s/%s", password, d.Addrs[0], d.Place))
+	}
+
+	var holds []core.Handle
+	for i := range 4 {
+		h, err := login("old").NewLock(fmt.Sprint(i)).Acquire(t.Context())
+		require.NoError(t, err)
+		holds = append(holds, h)
+	}
+	time.Sleep(untilChecked)
+	runAsOperator(t, b, d, "ALTER USER rotated@'127.0.0.1' IDENTIFIED BY 'new'")
+	time.Sleep(untilChecked)
+
+	fact, _ := check(t, login("new"))
+	require.Contains(t, fact, "refused logins lock this account")
+	for _, h := range holds {
+		require.NoError(t, h.Release(t.Context()))
 	}
 }
 
