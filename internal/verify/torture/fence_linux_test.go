@@ -28,7 +28,8 @@ func TestNightlyFencedTransactions(t *testing.T) {
 		t.Run(backend+" locks, data in "+database, func(t *testing.T) {
 			cfg := fenceConfig(database, 3*time.Minute)
 			cfg.Worker = worker
-			cfg.Until = Targets{Kills: 50}
+			cfg.Round = 20 * time.Second
+			cfg.Until = Targets{Kills: 50, Refusals: 5}
 			rep, err := Torture(t.Context(), backend, cfg)
 			t.Log(rep)
 			skipIfUnavailable(t, err)

@@ -7,6 +7,7 @@ type Targets struct {
 	Kills    int // of processes; half of them must have been in a critical section
 	Stops    int // of processes, past the lease, where there is one
 	Sessions int // killed sessions, on backends whose holds are sessions
+	Refusals int // of fenced transactions; they are counted at the end of each round
 }
 
 // Unmet describes the targets that were not reached.
@@ -18,6 +19,7 @@ func (r Report) Unmet(f Targets) (lacks []string) {
 	}
 	want(r.Kills, f.Kills, "kills")
 	want(r.KillsInside, (f.Kills+1)/2, "kills inside")
+	want(r.Features[fencedRefusals], f.Refusals, fencedRefusals)
 	if r.lease > 0 {
 		want(r.Stops, f.Stops, "stops past the lease")
 	}
