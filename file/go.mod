@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261227212958-f7abfea9de28
+	github.com/distlock/distlock-go/core v0.0.0-20261228003907-4b8be659c3d2
 	golang.org/x/sys v0.30.0
 )
