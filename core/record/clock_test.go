@@ -57,6 +57,22 @@ func TestAGrantAfterTheClockWasSetBack(t *testing.T) {
 	})
 }
 
+// After the clock was set back, or a failover to a server whose clock is behind, a hold seems to begin in the future.
+func TestAHoldFromTheFutureIsPolledAtTheUsualRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := new(recordtest.Memory)
+		defer release(t, acquire(t, open(t, store, record.Options{}).NewLock("a")))
+		store.SetClock(-time.Hour)
+		counted := &counter{Store: store}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		_, err := open(t, counted, record.Options{}).NewLock("a").Acquire(ctx)
+		if n := counted.requests.Load(); !errors.Is(err, core.ErrNotAcquired) || n > 250 {
+			t.Errorf("a wait of 10 s made %d requests, want about one in 50 ms; %v", n, err)
+		}
+	})
+}
+
 // A process that has sent no request for a while sees only that the clock was set back, and not that it was
 // then set forward.
 func TestClockIsSetBackAndAhead(t *testing.T) {
