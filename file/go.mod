@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261228003907-4b8be659c3d2
+	github.com/distlock/distlock-go/core v0.0.0-20261228004539-cad306c41b88
 	golang.org/x/sys v0.30.0
 )

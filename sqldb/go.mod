@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261228003907-4b8be659c3d2
+require github.com/distlock/distlock-go/core v0.0.0-20261228004539-cad306c41b88
