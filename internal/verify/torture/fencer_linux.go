@@ -92,7 +92,8 @@ func (f *fencer) transact(h core.Handle, object, actor int) {
 	ctx, cancel := context.WithTimeout(context.Background(), randomTimeout())
 	defer cancel()
 	op := history.Op{Object: fencedObject(object, len(f.w.objects)), Actor: uint64(actor), Action: history.Write, Token: h.Token(), Call: history.Now()}
-	tx, err := f.begin()
+	// A lock and a writer of one name do not exclude each other here, and would share their row for one resource.
+	tx, err := f.begin("ledger of each " + string(f.w.objects[object].Kind))
 	if err != nil {
 		time.Sleep(20 * time.Millisecond) // The server is down.
 		return
@@ -129,15 +130,15 @@ type fencedTx struct {
 	rollback func()
 }
 
-// begin starts a transaction at any isolation level.
-func (f *fencer) begin() (fencedTx, error) {
+// begin starts a transaction at any isolation level, which will fence that resource.
+func (f *fencer) begin(resource string) (fencedTx, error) {
 	ctx := context.Background()
 	levels := []sql.IsolationLevel{sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable}
 	level := levels[rand.IntN(len(levels))]
 	if f.pool != nil {
 		tx, err := f.pool.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.TxIsoLevel(level.String())})
 		return fencedTx{
-			fence:    func(ctx context.Context, h core.Handle) error { return postgres.Fence(ctx, tx, h, "ledger") },
+			fence:    func(ctx context.Context, h core.Handle) error { return postgres.Fence(ctx, tx, h, resource) },
 			row:      func(s string) pgx.Row { return tx.QueryRow(ctx, s) },
 			exec:     func(s string) error { _, err := tx.Exec(ctx, s); return err },
 			commit:   func() error { return tx.Commit(ctx) },
@@ -146,7 +147,7 @@ func (f *fencer) begin() (fencedTx, error) {
 	}
 	tx, err := f.db.BeginTx(ctx, &sql.TxOptions{Isolation: level})
 	return fencedTx{
-		fence:    func(ctx context.Context, h core.Handle) error { return sqldb.Fence(ctx, tx, f.Dialect, h, "ledger") },
+		fence:    func(ctx context.Context, h core.Handle) error { return sqldb.Fence(ctx, tx, f.Dialect, h, resource) },
 		row:      func(s string) pgx.Row { return tx.QueryRowContext(ctx, s) },
 		exec:     func(s string) error { _, err := tx.ExecContext(ctx, s); return err },
 		commit:   tx.Commit,
