@@ -11,6 +11,7 @@ import (
 type batch struct {
 	ops       []*Op
 	steps     []step
+	firstStep [1]step // the memory of steps, unless there are several
 	sent      time.Time
 	extraTime time.Duration // the longest of its ops
 	current   int           // the step whose reply is being read
@@ -44,6 +45,7 @@ func takeBatch(pending []*Op) (b *batch, rest []*Op) {
 		n++
 	}
 	b = &batch{ops: pending[:n:n]}
+	b.steps = b.firstStep[:0]
 	for _, o := range b.ops {
 		if o.isSimple() {
 			continue
@@ -56,7 +58,7 @@ func takeBatch(pending []*Op) (b *batch, rest []*Op) {
 		}
 		b.extraTime = max(b.extraTime, o.extraTime)
 	}
-	if simple := slices.DeleteFunc(slices.Clone(b.ops), func(o *Op) bool { return !o.isSimple() }); len(simple) > 0 {
+	if simple := simpleOps(b.ops); len(simple) > 0 {
 		stmt := cheapestStatement(simple)
 		for _, o := range simple {
 			o.Relock = stmt == stmtRelock // Ops that share a statement gain more by that.
@@ -64,6 +66,15 @@ func takeBatch(pending []*Op) (b *batch, rest []*Op) {
 		b.steps = slices.Insert(b.steps, 0, step{stmt: stmt, ops: simple})
 	}
 	return b, append([]*Op(nil), pending[n:]...) // A copy, which keeps no finished op reachable.
+}
+
+// simpleOps returns the simple ones of ops. The result may be ops itself.
+func simpleOps(ops []*Op) []*Op {
+	hasStatement := func(o *Op) bool { return !o.isSimple() }
+	if !slices.ContainsFunc(ops, hasStatement) {
+		return ops
+	}
+	return slices.DeleteFunc(slices.Clone(ops), hasStatement)
 }
 
 // cheapestStatement returns the statement for simple ops that costs the server least.

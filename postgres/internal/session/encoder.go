@@ -51,7 +51,9 @@ func (e *encoder) encode(b *batch) (err error) {
 			fallthrough
 		default:
 			s.sql = e.prepared[s.stmt]
-			add(e.bind(e.names[s.stmt], s))
+			if err == nil {
+				e.out, err = e.bind(e.names[s.stmt], s)
+			}
 		}
 		add(&pgproto3.Execute{})
 	}
@@ -72,30 +74,38 @@ func (e *encoder) newName(stmt statement) string {
 	return name
 }
 
-// bind returns the Bind message of a step. Results, and the parameters of simple ops, are binary.
-func (e *encoder) bind(name string, s *step) *pgproto3.Bind {
-	m := &pgproto3.Bind{PreparedStatement: name, ResultFormatCodes: []int16{pgproto3.BinaryFormat}}
+// bind appends the Bind message of a step to e.out. Results, and the parameters of simple ops, are binary.
+// The message stays on the stack, because each acquire and each release needs one.
+func (e *encoder) bind(name string, s *step) ([]byte, error) {
+	m := pgproto3.Bind{PreparedStatement: name, ResultFormatCodes: []int16{pgproto3.BinaryFormat}}
 	first := s.ops[0]
 	if !first.isSimple() {
 		m.Parameters = first.args
-		return m
+		return m.Encode(e.out)
 	}
-	number := func(v int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(v)) }
+	firstKey := encodeInt8(first.Key.Value)
+	firstGate := encodeInt8(first.Gate)
+	commonFlag := encodeInt8(e.commonFlag)
 	code := func(o *Op) int64 { return int64(o.Code) }
 	key := func(o *Op) int64 { return o.Key.Value }
 	gate := func(o *Op) int64 { return o.Gate }
 	m.ParameterFormatCodes = m.ResultFormatCodes
 	switch s.stmt {
 	case stmtLock:
-		m.Parameters = [][]byte{number(key(first))}
+		m.Parameters = [][]byte{firstKey[:]}
 	case stmtUnlock, stmtRelock:
-		m.Parameters = [][]byte{number(key(first)), number(gate(first)), number(e.commonFlag)}
+		m.Parameters = [][]byte{firstKey[:], firstGate[:], commonFlag[:]}
 	case stmtLocks:
 		m.Parameters = [][]byte{encodeArray(oidInt8, s.ops, OpLock, key), encodeArray(oidInt8, s.ops, OpUnlock, key),
-			encodeArray(oidInt8, s.ops, OpUnlock, gate), number(e.commonFlag)}
+			encodeArray(oidInt8, s.ops, OpUnlock, gate), commonFlag[:]}
 	default:
 		m.Parameters = [][]byte{encodeArray(oidInt4, s.ops, 0, code), encodeArray(oidInt8, s.ops, 0, key),
-			encodeArray(oidInt8, s.ops, 0, gate), number(e.commonFlag)}
+			encodeArray(oidInt8, s.ops, 0, gate), commonFlag[:]}
 	}
-	return m
+	return m.Encode(e.out)
+}
+
+func encodeInt8(v int64) (b [8]byte) {
+	binary.BigEndian.PutUint64(b[:], uint64(v))
+	return b
 }

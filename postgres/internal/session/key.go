@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"strconv"
-	"strings"
 )
 
 // A Key is the key of an advisory lock. PostgreSQL has two spaces of them, one
@@ -56,6 +55,13 @@ func (k Key) space() string {
 // Hash returns the first 64 bits, big-endian, of SHA-256 over the parts, with a zero byte
 // between them.
 func Hash(parts ...string) int64 {
-	sum := sha256.Sum256([]byte(strings.Join(parts, "\x00")))
+	joined := make([]byte, 0, 128) // Most names fit, and need no allocation.
+	for i, part := range parts {
+		if i > 0 {
+			joined = append(joined, 0)
+		}
+		joined = append(joined, part...)
+	}
+	sum := sha256.Sum256(joined)
 	return int64(binary.BigEndian.Uint64(sum[:]))
 }
