@@ -95,6 +95,7 @@ type Bench struct {
 	Heading string // in the comparison with other libraries; "" is the Title
 	Servers string // what the comparison runs on
 	Members int    // see [Config]
+	Crowds  bool   // processes on one name compete for one record, so make scale measures them
 	Fewer   int    // divides the numbers of holds and waiters of make scale; 0 is 1
 }
 

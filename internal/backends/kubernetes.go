@@ -33,7 +33,7 @@ func kubernetesBackend() Backend {
 			},
 			StandIn: kubernetesStandIn,
 		},
-		Bench:   &Bench{Servers: "One API server", Fewer: 20},
+		Bench:   &Bench{Servers: "One API server", Fewer: 20, Crowds: true},
 		Torture: &Torture{FaultEvery: 25 * time.Second},
 	}
 }

@@ -35,7 +35,7 @@ func mongodbBackend() Backend {
 			ProxiedHints: map[Mistake]string{NotReady: "directConnection"},
 			NeverLater:   map[Mistake]string{WrongPlace: "a running replica set cannot be renamed, and a client that names a set bypasses proxies"},
 		},
-		Bench: &Bench{Servers: "A replica set of one member", Fewer: 4},
+		Bench: &Bench{Servers: "A replica set of one member", Fewer: 4, Crowds: true},
 		Torture: &Torture{FaultEvery: 20 * time.Second, Lease: mongodbTortureLease, Observe: "clock_skew=1ms", Settings: [][]string{
 			{"fifo", "false", "true"}, {"polling", "false", "true"}, {"weak_client", "false", "true"},
 		}},

@@ -46,7 +46,7 @@ func tableBackend() Backend {
 	b.Mistakes.Hints[MissingRight] = "INSERT"
 	b.Mistakes.OutageLater = nil
 	b.Mistakes.ServersOf = "postgres" // While its own login fails, PgBouncer keeps a client waiting.
-	b.Bench = &Bench{Servers: "One PostgreSQL server"}
+	b.Bench = &Bench{Servers: "One PostgreSQL server", Crowds: true}
 	return b
 }
 

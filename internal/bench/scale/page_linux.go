@@ -56,6 +56,7 @@ func tables(results map[string]Result) map[string]*report.Table {
 		"processes":  {{"backend", "processes", "connections, idle", "connections, busy", "server memory", "server CPU"}},
 		"holds":      {{"backend", "holds", "heap", "server CPU", "waiters", "heap", "server CPU"}},
 		"throughput": {{"backend", "many processes", "server CPU", "one process", "server CPU"}},
+		"crowds":     {{"backend", "processes", "holds per second", "lost holds"}},
 	}
 	for _, b := range Backends() {
 		r := results[b.Name]
@@ -71,6 +72,9 @@ func tables(results map[string]Result) map[string]*report.Table {
 		}
 		if r.Spread != nil || r.Batched != nil {
 			t["throughput"].Add(slices.Concat([]string{b.Title}, r.Spread.cells(), r.Batched.cells())...)
+		}
+		if len(r.Crowds) > 0 {
+			t["crowds"].Add(slices.Concat([]string{b.Title}, crowdCells(r.Crowds))...)
 		}
 	}
 	return t
@@ -92,4 +96,15 @@ func (l *Load) cells() []string {
 		return []string{report.None, report.None}
 	}
 	return []string{report.Number(float64(l.Pairs)/l.Elapsed.Seconds(), 3) + "/s", report.Duration(l.cpuPerPair())}
+}
+
+// crowdCells returns cells that have one figure for each crowd.
+func crowdCells(crowds []Crowd) []string {
+	var processes, rates, lost []string
+	for _, c := range crowds {
+		processes = append(processes, report.Count(c.Processes))
+		rates = append(rates, report.Number(float64(c.Holds)/c.Elapsed.Seconds(), 2))
+		lost = append(lost, report.Count(c.Lost))
+	}
+	return []string{strings.Join(processes, ", "), strings.Join(rates, ", "), strings.Join(lost, ", ")}
 }

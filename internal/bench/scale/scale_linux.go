@@ -42,16 +42,24 @@ type Size struct {
 	FewHolds, ManyHolds int           // of one process; it has as many waiters as FewHolds
 	Busy                time.Duration // how long the processes acquire and release
 	Idle                time.Duration // the longest time for which idle servers are watched
+	Crowds              []int         // the numbers of processes on one name
+	Crowded             time.Duration // how long a crowd works; only after a lease can a hold be lost
 }
 
 // Full is the size for docs/scale.md.
 func Full() Size {
-	return Size{Processes: 100, Names: 10_000, FewHolds: 1000, ManyHolds: 10_000, Busy: 4 * time.Second, Idle: time.Minute}
+	return Size{
+		Processes: 100, Names: 10_000, FewHolds: 1000, ManyHolds: 10_000, Busy: 4 * time.Second, Idle: time.Minute,
+		Crowds: []int{30, 100, 300}, Crowded: 30 * time.Second,
+	}
 }
 
 // Tiny is a size that only shows whether the measurement works.
 func Tiny() Size {
-	return Size{Processes: 3, Names: 50, FewHolds: 20, ManyHolds: 60, Busy: 100 * time.Millisecond, Idle: 50 * time.Millisecond}
+	return Size{
+		Processes: 3, Names: 50, FewHolds: 20, ManyHolds: 60, Busy: 100 * time.Millisecond, Idle: 50 * time.Millisecond,
+		Crowds: []int{3}, Crowded: time.Second,
+	}
 }
 
 // A Result has the figures of one backend. A part that failed, or was not measured, is missing.
@@ -60,8 +68,9 @@ type Result struct {
 	Holds   *Cost
 	Waiters *Cost
 	Holders *Holders
-	Batched *Load // of one process with many goroutines
-	Spread  *Load // of all processes, with one goroutine each
+	Batched *Load   // of one process with many goroutines
+	Spread  *Load   // of all processes, with one goroutine each
+	Crowds  []Crowd `json:",omitempty"`
 }
 
 // IsEmpty reports whether nothing was measured.
@@ -91,6 +100,11 @@ func Measure(ctx context.Context, b Backend, size Size) (Result, error) {
 	}
 	err := part("processes", (*measurement).processes)
 	err = errors.Join(err, part("holds", (*measurement).holds))
+	if b.Bench.Crowds {
+		for _, n := range size.Crowds {
+			err = errors.Join(err, part(fmt.Sprint("crowd of ", n), func(m *measurement, ctx context.Context) error { return m.crowd(ctx, n) }))
+		}
+	}
 	return r, err
 }
 

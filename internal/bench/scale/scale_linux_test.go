@@ -47,6 +47,7 @@ func TestPage(t *testing.T) {
 	}
 	postgres := Result{
 		Spread:  load,
+		Crowds:  []Crowd{{30, 80, 0, 2 * time.Second}, {100, 30, 3, 2 * time.Second}},
 		Holders: &Holders{Processes: 100, Connections: 1, ServerCPU: 100 * time.Microsecond, ServerMemory: 2e6},
 		Holds:   &Cost{Count: 10, Heap: 1000, ServerCPU: time.Microsecond},
 		Waiters: &Cost{Count: 1, Heap: 4000, ServerCPU: 20 * time.Microsecond},
@@ -60,6 +61,7 @@ func TestPage(t *testing.T) {
 		"| PostgreSQL | 100 | 1 | 2 | 2 MB | 100 µs |",
 		"| PostgreSQL | 10 | 1 kB | 1 µs | 1 | 4 kB | 20 µs |",
 		"| PostgreSQL | 5,000/s | 100 µs | – | – |",
+		"| PostgreSQL | 30, 100 | 40, 15 | 0, 3 |",
 		"| Redis | – | – | 5,000/s | 100 µs |",
 		"| etcd | 5, **2 lost** | – | – | – | – | – |",
 	} {

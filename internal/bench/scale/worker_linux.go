@@ -24,7 +24,8 @@ const workerVar = "DISTLOCK_SCALE_WORKER"
 // A task tells a worker what to do. The worker first releases the hold of an earlier task. The zero task
 // does nothing else.
 type task struct {
-	Hold bool // acquire one lock, and keep it
+	Hold  bool // acquire one lock, and keep it
+	Crowd bool // see joinCrowd; until End
 
 	// Each of the goroutines acquires and releases random names, from Start to End.
 	Goroutines, Names int
@@ -34,6 +35,7 @@ type task struct {
 // A reply is the outcome of a task.
 type reply struct {
 	Pairs int
+	Lost  int // holds
 	Done  time.Time
 	Err   string
 }
@@ -68,7 +70,12 @@ func serve(ctx context.Context, url string) error {
 			return err
 		}
 		var r reply
-		if r.Pairs, err = w.do(ctx, t); err != nil {
+		if t.Crowd {
+			r.Pairs, r.Lost, err = joinCrowd(ctx, p, t.End)
+		} else {
+			r.Pairs, err = w.do(ctx, t)
+		}
+		if err != nil {
 			r.Err = err.Error()
 		}
 		r.Done = time.Now()
@@ -183,6 +190,7 @@ func (ws *workerSet) do(t task) (all reply, err error) {
 			err = fmt.Errorf("a worker failed: %s", r.Err)
 		}
 		all.Pairs += r.Pairs
+		all.Lost += r.Lost
 		if r.Done.After(all.Done) {
 			all.Done = r.Done
 		}
