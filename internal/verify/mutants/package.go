@@ -21,6 +21,7 @@ type pkg struct {
 	skip     string        // tests that are not run, as for go test -skip
 	tests    string        // the test program with all mutants; empty: it has no tests
 	duration time.Duration // how long the tests take without a mutant
+	surveyed []surveyedTest
 }
 
 // A file is a source file and its mutants.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -29,7 +31,7 @@ var errBaselineFails = errors.New("the tests fail without any mutant, so no muta
 func (s *Search) baseline(ctx context.Context, packages []*pkg) error {
 	for _, p := range packages {
 		start := time.Now()
-		outcome, out, err := s.run(ctx, p, 0)
+		outcome, out, err := s.run(ctx, p.allTests(), 0)
 		if err != nil {
 			return err
 		}
@@ -44,22 +46,26 @@ func (s *Search) baseline(ctx context.Context, packages []*pkg) error {
 // try runs the tests against a mutant: those of its own package first, and if they
 // notice nothing those of the others.
 func (s *Search) try(ctx context.Context, packages []*pkg, m Mutant) (Outcome, error) {
-	for _, own := range []bool{true, false} {
-		for _, p := range packages {
-			if own != (p.name == m.Package) {
-				continue
-			}
-			if outcome, _, err := s.run(ctx, p, m.number); err != nil || outcome != Survived {
-				return outcome, err
-			}
+	own := slices.IndexFunc(packages, func(p *pkg) bool { return p.name == m.Package })
+	ordered := slices.Concat(packages[own:own+1], packages[:own], packages[own+1:])
+	for _, tests := range selections(ordered, m.number) {
+		if outcome, _, err := s.run(ctx, tests, m.number); err != nil || outcome != Survived {
+			return outcome, err
 		}
 	}
 	return Survived, nil
 }
 
-// run runs the tests of a package, in its directory, with the mutant of that number;
-// 0: with none.
-func (s *Search) run(ctx context.Context, p *pkg, number int) (Outcome, []byte, error) {
+// command returns the package's test program, in its directory.
+func (p *pkg) command(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, p.tests, args...)
+	cmd.Dir = p.dir
+	cmd.WaitDelay = time.Second
+	return cmd
+}
+
+// run runs tests with the mutant of that number; 0: with none. env has further variables.
+func (s *Search) run(ctx context.Context, p selection, number int, env ...string) (Outcome, []byte, error) {
 	if p.tests == "" {
 		return Survived, nil, nil
 	}
@@ -69,15 +75,17 @@ func (s *Search) run(ctx context.Context, p *pkg, number int) (Outcome, []byte, 
 	case number == 0:
 		timeout = time.Minute
 	default:
-		timeout = 5*time.Second + 5*p.duration
+		timeout = 5*time.Second + 5*p.expected
 	}
 	// Kill a program that ignores even its own timeout.
 	limited, cancel := context.WithTimeout(ctx, timeout+10*time.Second)
 	defer cancel()
-	cmd := exec.CommandContext(limited, p.tests,
+	cmd := p.command(limited,
 		"-test.short", "-test.skip="+p.skip, "-test.failfast", "-test.paniconexit0", "-test.timeout="+timeout.String())
-	cmd.Dir, cmd.WaitDelay = p.dir, time.Second
-	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d", mutantEnv, number))
+	if len(p.names) > 0 {
+		cmd.Args = append(cmd.Args, "-test.run=^("+strings.Join(p.names, "|")+")$")
+	}
+	cmd.Env = slices.Concat(os.Environ(), env, []string{fmt.Sprintf("%s=%d", mutantEnv, number)})
 	out, err := cmd.CombinedOutput()
 	switch {
 	case err == nil:

@@ -54,6 +54,11 @@ func (s *Search) Run(ctx context.Context) (Report, error) {
 	if err := s.baseline(ctx, packages); err != nil {
 		return nil, err
 	}
+	for _, p := range packages {
+		if err := s.survey(ctx, tmp, p); err != nil {
+			return nil, err
+		}
+	}
 	report, err := s.testAll(ctx, packages, all, uncompilable)
 	if err != nil {
 		return nil, err

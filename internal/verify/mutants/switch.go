@@ -9,17 +9,30 @@ import (
 // is unset, no mutant is active.
 const mutantEnv = "DISTLOCK_MUTANT"
 
+// reachedEnv names a file to which a test program appends the number of each mutant that it reaches.
+const reachedEnv = "DISTLOCK_MUTANTS_REACHED"
+
 // switchSource is the source of a file that is added to each package.
 const switchSource = `package %s
 
 import (
 	"os"
 	"strconv"
+	"sync/atomic"
 )
 
 var planted, _ = strconv.Atoi(os.Getenv("` + mutantEnv + `"))
 
-func mutant(n int) bool { return n == planted }
+var mutantLog, _ = os.OpenFile(os.Getenv("` + reachedEnv + `"), os.O_WRONLY|os.O_APPEND, 0)
+
+var mutantLogged [1 << 14]atomic.Bool
+
+func mutant(n int) bool {
+	if mutantLog != nil && n < len(mutantLogged) && !mutantLogged[n].Swap(true) {
+		mutantLog.WriteString(strconv.Itoa(n) + "\n")
+	}
+	return n == planted
+}
 `
 
 // on returns the expression that is true when the mutant is active.
