@@ -45,7 +45,9 @@ type connection struct {
 	cancel    context.CancelFunc
 	requests  int // in flight; guarded by connector.mu
 
-	rejectedSince time.Time // since when all replies were 429, or zero; guarded by connector.mu
+	// Since when all replies to reads, and all to writes, were 429; or zero. A server has separate limits for
+	// the two. Guarded by connector.mu.
+	readsRejectedSince, writesRejectedSince time.Time
 }
 
 // errMoved ends a watch whose connection was left.
@@ -132,29 +134,33 @@ func (c *connector) send(r *http.Request) (*http.Response, error) {
 	}
 	reply.Body = &replyBody{ReadCloser: reply.Body, ctx: ctx, finish: finish}
 	// After 401, only a new connection presents a renewed client certificate or token.
-	if code := reply.StatusCode; c.staysOverloaded(conn, code) || code >= http.StatusInternalServerError || code == http.StatusUnauthorized {
+	if code := reply.StatusCode; c.staysOverloaded(conn, r.Method, code) || code >= http.StatusInternalServerError || code == http.StatusUnauthorized {
 		stop() // A watch must still read why it has failed.
 		c.leave(conn)
 	}
 	return reply, nil
 }
 
-// overloadPatience is how long a server may reject all requests. It usually asks for a retry after a second.
+// overloadPatience is how long a server may reject all reads or all writes. It usually asks for a retry after a second.
 const overloadPatience = 1500 * time.Millisecond
 
-// staysOverloaded records the status of a reply, and reports whether the server has only replied 429 for a while.
-// One such reply is no reason to leave: a handshake and new watches would add to the load.
-func (c *connector) staysOverloaded(conn *connection, status int) bool {
+// staysOverloaded records the status of a reply, and reports whether the server has only replied 429 to
+// such requests for a while. One such reply is no reason to leave: a handshake and new watches would add to the load.
+func (c *connector) staysOverloaded(conn *connection, method string, status int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	since := &conn.writesRejectedSince
+	if method == http.MethodGet {
+		since = &conn.readsRejectedSince
+	}
 	if status != http.StatusTooManyRequests {
-		conn.rejectedSince = time.Time{}
+		*since = time.Time{}
 		return false
 	}
-	if conn.rejectedSince.IsZero() {
-		conn.rejectedSince = time.Now()
+	if since.IsZero() {
+		*since = time.Now()
 	}
-	return time.Since(conn.rejectedSince) >= min(c.slowAfter, overloadPatience)
+	return time.Since(*since) >= min(c.slowAfter, overloadPatience)
 }
 
 // enter returns the connection for a request, which must end in exit.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"k8s.io/client-go/rest"
@@ -189,4 +190,18 @@ func TestBusyServerIsKept(t *testing.T) {
 	if n := requests.Load(); n != 6 {
 		t.Errorf("the first connection got %d of 6 requests", n)
 	}
+}
+
+// Reads that succeed do not keep a client on a server that rejects its renewals.
+func TestServerThatRejectsOnlyWritesIsLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &connector{slowAfter: time.Hour}
+		conn := new(connection)
+		for second, want := range []bool{false, false, true} {
+			if c.staysOverloaded(conn, http.MethodGet, http.StatusOK) || c.staysOverloaded(conn, http.MethodPatch, http.StatusTooManyRequests) != want {
+				t.Errorf("after %d s, leaving should be %v", second, want)
+			}
+			time.Sleep(time.Second)
+		}
+	})
 }
