@@ -79,9 +79,28 @@ func (s session) unlessCannotSkip(err error) error {
 	return err
 }
 
+// indexHint returns what keeps MySQL from scanning, and so locking, the whole table when a statement names most of its
+// rows. A table that a user has created with another primary key gets no hint, nor does a server that refuses the question.
+func (s session) indexHint(ctx context.Context) (string, error) {
+	if known := s.sql.indexHint.Load(); known != nil {
+		return *known, nil
+	}
+	hint := ""
+	err := s.query(ctx, func(*sql.Rows) error {
+		hint = forcePrimary
+		return nil
+	}, s.sql.keyedByName())
+	if err == nil {
+		s.sql.indexHint.Store(&hint)
+	} else if codeOf(err) == "" {
+		return "", err
+	}
+	return hint, nil
+}
+
 // withoutLocked returns the swaps whose rows are not locked now, or all of them if it cannot tell. An update of MySQL
 // cannot skip a row, and would keep the others locked while it waits.
-func (s session) withoutLocked(ctx context.Context, swaps []record.Exchange) ([]record.Exchange, error) {
+func (s session) withoutLocked(ctx context.Context, hint string, swaps []record.Exchange) ([]record.Exchange, error) {
 	if !s.skipsLocked() {
 		return swaps, nil
 	}
@@ -95,7 +114,7 @@ func (s session) withoutLocked(ctx context.Context, swaps []record.Exchange) ([]
 		err := rows.Scan(&key)
 		unlocked[key] = true
 		return err
-	}, s.sql.unlockedKeys(len(keys)), keys...)
+	}, s.sql.unlockedKeys(hint, len(keys)), keys...)
 	if err != nil {
 		return swaps, s.unlessCannotSkip(err)
 	}

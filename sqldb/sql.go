@@ -57,7 +57,8 @@ type statements struct {
 	settings     []string // of MySQL, which the server has and which can change
 	forgets      bool     // MySQL loses the last commits if its process crashes
 
-	cannotSkip atomic.Bool // the server has refused SKIP LOCKED
+	cannotSkip atomic.Bool            // the server has refused SKIP LOCKED
+	indexHint  atomic.Pointer[string] // see session.indexHint; nil until it is known
 }
 
 const (
@@ -198,13 +199,21 @@ func (s *statements) updateMany(d Dialect, swaps []record.Exchange, skipLocked b
 }
 
 // unlockedKeys returns the statement that finds out which of n rows no transaction has locked.
-func (s *statements) unlockedKeys(n int) string {
-	return fmt.Sprintf(`SELECT name FROM %s WHERE name IN (%s) FOR UPDATE SKIP LOCKED`, s.table, commaList("?", n))
+func (s *statements) unlockedKeys(hint string, n int) string {
+	return fmt.Sprintf(`SELECT name FROM %s WHERE name IN (%s) FOR UPDATE SKIP LOCKED`, s.table+hint, commaList("?", n))
 }
+
+// keyedByName returns a statement for MySQL that has a row if the table's primary key begins with the name.
+func (s *statements) keyedByName() string {
+	return `SHOW INDEX FROM ` + s.table + ` WHERE Key_name = 'PRIMARY' AND Seq_in_index = 1 AND Column_name = 'name'`
+}
+
+// forcePrimary follows the name of such a table.
+const forcePrimary = ` FORCE INDEX (PRIMARY)`
 
 // updateCases is updateMany for MySQL, whose updates return no rows. With sql_safe_updates, MySQL refuses
 // an update which joins a table that has no key.
-func (s *statements) updateCases(swaps []record.Exchange) (text string, args []any) {
+func (s *statements) updateCases(hint string, swaps []record.Exchange) (text string, args []any) {
 	cases := func(what func(record.Exchange) any) string {
 		for _, x := range swaps {
 			args = append(args, []byte(x.Key), what(x))
@@ -218,7 +227,7 @@ func (s *statements) updateCases(swaps []record.Exchange) (text string, args []a
 		args = append(args, []byte(x.Key))
 	}
 	keys := commaList("?", len(swaps))
-	return fmt.Sprintf(`UPDATE %s SET value = %s, version = %s WHERE version = %s AND name IN (%s)%s`, s.table, data, next, old, keys, s.guard), args
+	return fmt.Sprintf(`UPDATE %s SET value = %s, version = %s WHERE version = %s AND name IN (%s)%s`, s.table+hint, data, next, old, keys, s.guard), args
 }
 
 // commaList returns n copies of item, separated by commas.

@@ -275,11 +275,15 @@ func (s *Store) swapReturning(ctx context.Context, swaps []record.Exchange, swap
 // same version.
 func (s *Store) swapCounting(ctx context.Context, swaps []record.Exchange, swapped map[string]bool) error {
 	n := 0
-	if _, err := s.do(ctx, writing, func(c session) (err error) {
-		if swaps, err = c.withoutLocked(ctx, swaps); err != nil || len(swaps) == 0 {
+	if _, err := s.do(ctx, writing, func(c session) error {
+		hint, err := c.indexHint(ctx)
+		if err != nil {
 			return err
 		}
-		text, args := c.sql.updateCases(swaps)
+		if swaps, err = c.withoutLocked(ctx, hint, swaps); err != nil || len(swaps) == 0 {
+			return err
+		}
+		text, args := c.sql.updateCases(hint, swaps)
 		n, err = c.exec(ctx, text, args...)
 		return err
 	}); err != nil || n == 0 {

@@ -46,24 +46,48 @@ func onEachServer(t *testing.T, test func(ctx context.Context, t *testing.T, db 
 func TestNobodyQueuesForALockedRow(t *testing.T) {
 	t.Parallel()
 	onEachServer(t, func(ctx context.Context, t *testing.T, db *sql.DB, table string, s *sqldb.Store) {
+		keys := strings.Split("abcdefghijklmnopqrstuvwxyz", "") // For so many, MariaDB would rather scan the table.
+		for _, key := range keys[3:] {
+			_, _, err := s.Swap(ctx, key, record.Record{}, record.Record{Version: 1})
+			require.NoError(t, err)
+		}
 		tx, err := db.BeginTx(ctx, nil)
 		require.NoError(t, err)
 		defer tx.Rollback()
 		require.NoError(t, tx.QueryRowContext(ctx, "SELECT version FROM "+table+" WHERE name = 'b' FOR UPDATE").Scan(new(int64)))
 
 		var swaps []record.Exchange
-		for _, key := range []string{"a", "b", "c"} {
+		var want []bool
+		for _, key := range keys {
 			swaps = append(swaps, record.Exchange{Key: key, Old: record.Record{Version: 1}, Next: record.Record{Version: 2}})
+			want = append(want, key != "b")
 		}
 		swapped, _, err := s.SwapAll(ctx, swaps)
 		require.NoError(t, err)
-		require.Equal(t, []bool{true, false, true}, swapped)
+		require.Equal(t, want, swapped)
 
 		connections := db.Stats().OpenConnections
 		_, done, err := s.Change(ctx, "b", func(record.Record) (record.Record, bool) { return record.Record{Version: 2}, true })
 		require.NoError(t, err)
 		require.False(t, done)
 		require.Equal(t, connections, db.Stats().OpenConnections)
+	})
+}
+
+// A batch also works on a table that a user has created without a primary key.
+func TestABatchWithoutAPrimaryKey(t *testing.T) {
+	t.Parallel()
+	onEachServer(t, func(ctx context.Context, t *testing.T, db *sql.DB, table string, s *sqldb.Store) {
+		if strings.HasSuffix(t.Name(), "/mariadb") { // The other dialects name no index.
+			_, err := db.ExecContext(ctx, "ALTER TABLE "+table+" DROP PRIMARY KEY, ADD UNIQUE (name)")
+			require.NoError(t, err)
+		}
+		swapped, _, err := s.SwapAll(ctx, []record.Exchange{
+			{Key: "a", Old: record.Record{Version: 1}, Next: record.Record{Version: 2}},
+			{Key: "b", Old: record.Record{Version: 1}, Next: record.Record{Version: 2}},
+		})
+		require.NoError(t, err)
+		require.Equal(t, []bool{true, true}, swapped)
 	})
 }
 
