@@ -69,7 +69,6 @@ func (qs *changeQueues) execute(ctx context.Context, c *change, pending *pending
 	}
 	c.pending, c.done = *pending, make(chan struct{})
 	if deadline, ok := ctx.Deadline(); ok {
-		c.deadline = deadline
 		c.hurryAt = time.Now().Add(time.Until(deadline) / 3)
 	}
 	if err := qs.add(ctx, c); err != nil {

@@ -36,8 +36,7 @@ type change struct {
 	// maxBackoff is the longest pause of an acquire in a crowd, if that is above a few milliseconds.
 	maxBackoff time.Duration
 
-	deadline time.Time // of the caller, or zero
-	hurryAt  time.Time // from when the change no longer yields; zero if the caller has no deadline
+	hurryAt time.Time // from when the change no longer yields or backs off; zero if the caller has no deadline
 
 	// The result, which is valid once done is closed.
 	done      chan struct{}

@@ -3,18 +3,23 @@ package record
 import (
 	"cmp"
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
 // This file decides what a writer does after it has lost a swap. A record takes about one swap in each round trip
 // of its nearest writers, and further attempts only defeat each other. So acquires back off steeply, and leave
 // the record to the releases and renewals.
+//
+// The winner of a swap begins its next change without a backoff, so a long one is unfair. A backoff is therefore no longer
+// than one swap for each entry. If that leaves too little room for the releases, the entries grow, and so does the backoff.
 
 const (
 	// Conflicts after which a batch locks the record of a [Locker]. That keeps all others out for two round
 	// trips, so a crowd in which everybody locks gets half as much done.
-	conflictsWithoutChance = 3 // if swaps are hopeless
-	maxConflicts           = 10
+	conflictsWithoutChance = 3 // if swaps are hopeless, or the caller has little time left
+	maxConflicts           = 5
+	maxConflictsInCrowd    = 10
 
 	crowdConflicts = 4                     // in a row, which show that the record has a crowd
 	maxDoublings   = 7                     // of contention.pace, in a backoff
@@ -72,8 +77,15 @@ func (c *contention) outpaced(roundTrip time.Duration) bool {
 }
 
 // shouldLock reports whether the writer should lock the record, if the store can.
-func (c *contention) shouldLock(roundTrip time.Duration) bool {
-	return c.outpaced(roundTrip) || c.blocked || c.conflicts >= maxConflicts
+func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
+	most := maxConflictsInCrowd
+	switch {
+	case slices.ContainsFunc(w.batch, (*change).hurries):
+		most = conflictsWithoutChance
+	case len(w.state.entries) <= crowdSize:
+		most = maxConflicts
+	}
+	return w.outpaced(roundTrip) || w.blocked || w.conflicts >= most
 }
 
 // afterConflict returns how long the writer waits before its next attempt.
@@ -86,7 +98,8 @@ func (w *batchWriter) afterConflict() time.Duration {
 	if w.batch[0].priority != priorityAcquire || w.endsLateLease() || aboutToLock {
 		return rand.N(2 * time.Millisecond)
 	}
-	limit := w.pace(w.p.clock.roundTrip()) << min(2*(w.conflicts-1), maxDoublings)
+	turns := min(1<<min(2*(w.conflicts-1), maxDoublings), len(w.state.entries))
+	limit := w.pace(w.p.clock.roundTrip()) * time.Duration(turns)
 	for _, c := range w.batch {
 		limit = min(limit, c.longestPause())
 	}
@@ -105,8 +118,11 @@ func (w *batchWriter) afterConflict() time.Duration {
 // longestPause returns how long a writer may pause while the change waits for it.
 func (c *change) longestPause() time.Duration {
 	d := c.maxBackoff
-	if !c.deadline.IsZero() {
-		d = min(d, time.Until(c.deadline)/2)
+	if !c.hurryAt.IsZero() {
+		d = min(d, time.Until(c.hurryAt))
 	}
 	return max(d, briefPause)
 }
+
+// hurries reports whether the change has used up the time that its caller can spare for others.
+func (c *change) hurries() bool { return !c.hurryAt.IsZero() && time.Now().After(c.hurryAt) }

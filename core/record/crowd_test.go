@@ -222,3 +222,61 @@ func TestAStrangerGetsIntoACrowd(t *testing.T) {
 		})
 	})
 }
+
+// keepBusy lets a process take the lock again and again, and returns a function that stops it.
+func keepBusy(t *testing.T, lock core.Lock, work time.Duration) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var process sync.WaitGroup
+	process.Go(func() {
+		for h, err := lock.Acquire(ctx); err == nil; h, err = lock.Acquire(ctx) {
+			time.Sleep(work)
+			release(t, h)
+		}
+	})
+	return func() {
+		cancel()
+		process.Wait()
+	}
+}
+
+// A reader that changes the record more often than a distant writer can read it does not keep that writer out.
+func TestADistantWriterGetsPastABusyReader(t *testing.T) {
+	onEachSite(t, "rwlock", func(t *testing.T, s *site) {
+		defer keepBusy(t, core.Reader(open(t, s.at(5*ms), record.Options{}).NewRWLock("a")), 30*ms)()
+		time.Sleep(time.Second)
+		most := 20 * time.Second
+		if s.kind == "locking" {
+			most = 2 * time.Second
+		}
+		ctx, cancel := context.WithCancel(t.Context()) // With a deadline the writer would hurry.
+		defer time.AfterFunc(most, cancel).Stop()
+		h, err := core.Writer(open(t, s.at(50*ms), record.Options{}).NewRWLock("a")).Acquire(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		release(t, h)
+	})
+}
+
+// Among a few busy processes, the loser of some swaps does not back off as it would in a crowd.
+func TestAFreePermitComesSoonInASmallGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite("locking")
+		var all sync.WaitGroup
+		for range 8 {
+			permits := open(t, s.at(30*ms), record.Options{}).NewSemaphore("a", 100)
+			all.Go(func() {
+				for i := range 30 {
+					began := time.Now()
+					h := acquire(t, permits)
+					if took := time.Since(began); took > 4*time.Second {
+						t.Errorf("an acquire took %v", took)
+					}
+					time.Sleep(time.Duration(i%10) * 30 * ms)
+					release(t, h)
+				}
+			})
+		}
+		all.Wait()
+	})
+}

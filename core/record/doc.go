@@ -79,5 +79,6 @@
 // carries the record, so the waiter holds the object without another request.
 //
 // Without [Options].FIFO, only the first waiters of a long queue are in the record, and so in Inspect: 128 if they
-// poll, 64 if they watch, and 4 of those once the queue stands still. The others follow in about their order of arrival.
+// poll, 64 if they watch, and 4 of those once the queue of a lock or a semaphore stands still. The others follow
+// in about their order of arrival.
 package record

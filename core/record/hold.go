@@ -74,6 +74,7 @@ func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
 func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
 	h := c.newHold(ctx)
 	h.patience = patienceOf(ctx, true)
+	c.letStandbysPass(ctx)
 	wakeup := c.p.waiters.add(h.id)
 	defer c.p.waiters.remove(h.id)
 	var w *watch
@@ -140,7 +141,7 @@ func (h *hold) sleep(ctx context.Context, pause time.Duration, held bool, wakeup
 		poll = p.polls.add(h.c.key, pause)
 		defer p.polls.remove(poll)
 	} else if held && h.standsBy {
-		sb := &standby{place: h.place, wake: timer, wakeAt: time.Now().Add(pause), spread: 10 * p.opts.Poll}
+		sb := &standby{place: h.place, wake: timer, wakeAt: time.Now().Add(pause), spread: p.standbySpread()}
 		p.waiters.addStandby(h.c.key, sb)
 		defer p.waiters.removeStandby(h.c.key, sb)
 		if s, err := decode(p.cache.get(h.c.key).Record); err == nil { // An event may have come since the last look.
@@ -440,6 +441,9 @@ func (h *hold) release(ctx context.Context, c *change, then func(*state, clockBo
 	wasPending := h.pending.exists
 	var found bool
 	c.apply = func(s *state, t clockBounds) (write bool) {
+		if s.holder(h.id) != nil && h.c.mayHaveStandbys(s, t) {
+			h.c.p.cache.updateTraffic(h.c.key, func(tr *traffic) { tr.releasedToStandbys = time.Now() })
+		}
 		found, write = s.release(h.id, c.pending, t)
 		return then != nil && then(s, t) || write
 	}

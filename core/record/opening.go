@@ -9,12 +9,15 @@ import (
 // strangers without being asked. Like the pauses of yield.go, these cannot affect exclusion.
 //
 // On a quick store, the whole crowd pauses at regular times, unless strangers can lock the record. Only the machines'
-// own clocks are precise enough for that. If those disagree, the openings are merely of no use.
+// own clocks are precise enough for that. If those disagree, the openings are merely of no use. A single process
+// or an orderly queue can keep a distant process out as well. Once those have been busy for a whole period, they
+// leave the rare openings, which cost them 2.5 % of their time.
 //
 // On a slow store, a process pauses between a swap and its next acquire. That acquire needs no read, and so would
 // always be ahead of the others.
 const (
 	openingPeriod       = 4 * time.Second // less than a release may take
+	rareOpeningPeriod   = 3 * openingPeriod
 	openingLength       = 300 * time.Millisecond
 	conflictsForOpening = 8 // after which a batch may use an opening
 
@@ -28,14 +31,14 @@ func (c *contention) needsOpening() bool {
 }
 
 // nextOpening returns when the current or the next opening begins.
-func nextOpening() time.Time {
-	return time.Now().Truncate(openingPeriod).Add(openingPeriod - openingLength)
+func nextOpening(period time.Duration) time.Time {
+	return time.Now().Truncate(period).Add(period - openingLength)
 }
 
 // yieldToStrangers returns what is left of an opening that the writer should respect, if that is positive.
 func (w *batchWriter) yieldToStrangers() time.Duration {
 	tr := w.p.cache.get(w.queue.key).traffic
-	if tr.crowdedAt.IsZero() || w.batch[0].priority == priorityRenewal {
+	if w.batch[0].priority == priorityRenewal {
 		return 0
 	}
 	if roundTrip := w.p.clock.roundTrip(); roundTrip > slowRoundTrip {
@@ -45,12 +48,20 @@ func (w *batchWriter) yieldToStrangers() time.Duration {
 		}
 		return 0
 	}
-	_, canLock := w.p.store.(Locker)
-	begins := nextOpening()
-	if canLock || w.needsOpening() || time.Now().Before(begins) || time.Since(tr.crowdedAt) > openingPeriod {
+	if _, canLock := w.p.store.(Locker); canLock || w.needsOpening() {
 		return 0
 	}
-	return time.Until(begins.Add(openingLength))
+	period := openingPeriod
+	if time.Since(tr.crowdedAt) > openingPeriod {
+		if time.Since(tr.busyAt) > usualYield || time.Since(tr.busySince) < openingPeriod {
+			return 0
+		}
+		period = rareOpeningPeriod
+	}
+	if begins := nextOpening(period); !time.Now().Before(begins) {
+		return time.Until(begins.Add(openingLength))
+	}
+	return 0
 }
 
 // untilOpening shortens a pause, so that a writer which needs an opening does not sleep through it.
@@ -58,5 +69,5 @@ func (w *batchWriter) untilOpening(pause time.Duration) time.Duration {
 	if _, canLock := w.p.store.(Locker); canLock || !w.needsOpening() {
 		return pause
 	}
-	return min(pause, max(time.Until(nextOpening()), rand.N(2*time.Millisecond)))
+	return min(pause, max(time.Until(nextOpening(openingPeriod)), rand.N(2*time.Millisecond)))
 }

@@ -1,6 +1,7 @@
 package record
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -66,6 +67,8 @@ func (c *claimer) places(s *state, t clockBounds) int {
 		return len(s.entries)
 	case !watched:
 		return placesIfPolled
+	case c.kind == core.KindRWLock: // Readers are granted together, and one that stands by may miss that turn.
+		return placesIfWatched
 	case t.latest-s.entries[s.holders()].since < c.lease.Microseconds()/2:
 		return placesIfWatched
 	}
@@ -89,12 +92,43 @@ func (a *acquireStep) settle(s *state, at int, added bool) {
 	}
 }
 
-// standbyPause returns how long a standby may sleep. With a watch, it is called when the queue runs out.
+// standbyPause returns how long a standby may sleep. With a watch, it is called when the queue runs out. No event
+// tells it that all entries have died, so it also looks three times within their leases.
 func (h *hold) standbyPause(s *state, t clockBounds, watched bool) time.Duration {
-	if watched {
-		return h.c.lease/3 - rand.N(h.c.lease/12)
+	if !watched {
+		return h.pollInterval(s, t, h.place.ahead(s, t))
 	}
-	return h.pollInterval(s, t, h.place.ahead(s, t))
+	longest := h.c.p.opts.Poll
+	for _, e := range s.entries {
+		longest = max(longest, e.duration())
+	}
+	lease := min(h.c.lease, longest)
+	return lease/3 - rand.N(lease/12+1)
+}
+
+// standbySpread returns the time over which the standbys of all processes wake, so that they do not write at once.
+func (p *backend) standbySpread() time.Duration { return 10 * p.opts.Poll }
+
+// mayHaveStandbys reports whether the few places of an idle queue are all taken.
+func (c *claimer) mayHaveStandbys(s *state, t clockBounds) bool {
+	return !c.p.opts.FIFO && c.kind != core.KindRWLock && len(s.entries)-s.holders() >= placesIfIdle && c.places(s, t) == placesIfIdle
+}
+
+// letStandbysPass delays a wait that follows a release to such a queue. If the waiters in the record hold briefly,
+// this process would otherwise have its next turn before the standbys have woken.
+func (c *claimer) letStandbysPass(ctx context.Context) {
+	released := c.p.cache.get(c.key).traffic.releasedToStandbys
+	if released.IsZero() {
+		return
+	}
+	pause := 2*c.p.standbySpread() - time.Since(released)
+	if deadline, ok := ctx.Deadline(); ok {
+		pause = min(pause, time.Until(deadline)/3)
+	}
+	select {
+	case <-time.After(min(pause, c.lease/3)):
+	case <-ctx.Done():
+	}
 }
 
 // A standby is a sleeping waiter without an entry.
@@ -102,7 +136,7 @@ type standby struct {
 	place
 	wake   *time.Timer   // ends the sleep
 	wakeAt time.Time     // when wake fires
-	spread time.Duration // over which the standbys of all processes wake, so that they do not write at once
+	spread time.Duration // see standbySpread
 }
 
 // notice shortens the sleep if few waiters are left ahead in s, and reports whether that is so.

@@ -152,3 +152,55 @@ func TestAWriterNeverStandsBy(t *testing.T) {
 		}
 	})
 }
+
+// All who have waited through a long hold get a brief turn before that holder's next one.
+func TestALongHolderDoesNotOvertakeStandbys(t *testing.T) {
+	for name, sides := range map[string]func(*record.Provider) (long, brief core.Lock){
+		"lock": func(p *record.Provider) (_, _ core.Lock) { return p.NewLock("a"), p.NewLock("a") },
+		"rwlock": func(p *record.Provider) (_, _ core.Lock) {
+			return core.Writer(p.NewRWLock("a")), core.Reader(p.NewRWLock("a"))
+		},
+	} {
+		inCluster(t, func(t *testing.T, c *cluster) {
+			long, _ := sides(c.process())
+			h := acquire(t, long)
+			var served atomic.Int64
+			var all sync.WaitGroup
+			for range 12 {
+				_, brief := sides(c.process())
+				all.Go(func() {
+					h := acquire(t, brief)
+					served.Add(1)
+					release(t, h)
+				})
+				time.Sleep(2 * time.Second)
+			}
+			release(t, h)
+			h = acquire(t, long)
+			if n := served.Load(); n != 12 {
+				t.Errorf("%s: %d of 12 waiters were served", name, n)
+			}
+			release(t, h)
+			all.Wait()
+		})
+	}
+}
+
+// How soon a standby follows dead processes depends on their lease, and not on its own.
+func TestAStandbyWithALongLeaseFollows(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		h := acquire(t, c.process().NewLock("a"))
+		for range 4 {
+			go c.process().NewLock("a").Acquire(t.Context())
+		}
+		time.Sleep(6 * time.Minute)
+		hold := waitFor(t, open(t, &leaseClient{leaseServer: c.server}, record.Options{Lease: 10 * time.Minute}))
+		time.Sleep(10100 * ms)
+		for _, client := range c.clients {
+			client.cut.Store(true)
+		}
+		if _, after := hold(); after > 15100*ms || h.Err() == nil {
+			t.Errorf("the standby followed after %v, and the holder reports %v", after, h.Err())
+		}
+	})
+}

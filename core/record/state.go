@@ -206,7 +206,7 @@ func (s *state) acquire(e entry, mayWait, refresh bool, t clockBounds) (at int, 
 		e.since = t.latest
 		e.extend(t)
 		if n := len(s.entries); n > 0 {
-			e.since = max(e.since, s.entries[n-1].since) // The time is not known exactly, but the order is.
+			e.since = max(e.since, s.entries[n-1].since+1) // The time is not known exactly, but the order is.
 		}
 		s.entries = append(s.entries, e)
 		s.advance(t)

@@ -24,3 +24,14 @@ func TestGrantWithinABatch(t *testing.T) {
 		t.Errorf("the first waiter is at %d of %+v, and writes: %v", at, read.entries, write)
 	}
 }
+
+// Standbys find their place by the times of arrival, so these must grow also after the clock was set back.
+func TestArrivalsAfterTheClockWasSetBack(t *testing.T) {
+	var s state
+	for id, now := range []int64{900 * tick, 901 * tick, tick, 2 * tick} {
+		at, _ := s.acquire(entry{id: uint64(id + 1), lease: 1000 * tick}, true, false, clockBounds{earliest: now, latest: now})
+		if at > 0 && s.entries[at].since <= s.entries[at-1].since {
+			t.Errorf("waiter %d has not arrived after the one before it", at)
+		}
+	}
+}

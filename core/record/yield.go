@@ -31,7 +31,10 @@ type traffic struct {
 	swaps     int       // of this process, since its last break
 	lastSwap  time.Time // when the reply to the last of them came
 	busyAt    time.Time // when the record was last found busy
+	busySince time.Time // from when it had been found busy at least once in each usualYield
 	crowdedAt time.Time // when a batch had last lost crowdConflicts swaps
+
+	releasedToStandbys time.Time // see letStandbysPass
 
 	late     []lateLease // at the last look that found any
 	lateAt   time.Time   // of that look
@@ -46,18 +49,27 @@ func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 	changesOften := time.Since(snap.currentAt) < usualYield || len(w.state.entries) > crowdSize
 	contended := !done && changesOften
 	w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
+		takesTurns := w.batch[0].priority == priorityRelease && w.state.hasNewGrant() && time.Since(tr.lastSwap) < usualYield
 		if snap.clock.local.Sub(tr.lastSwap) >= minBreak {
 			tr.swaps = 0
 		}
 		tr.swaps++
 		tr.lastSwap = time.Now()
-		if contended || tr.swaps >= swapsBeforeYield {
+		if contended || takesTurns || tr.swaps >= swapsBeforeYield {
+			if tr.lastSwap.Sub(tr.busyAt) > usualYield {
+				tr.busySince = tr.lastSwap
+			}
 			tr.busyAt = tr.lastSwap
 		}
 		if w.conflicts >= crowdConflicts {
 			tr.crowdedAt = tr.lastSwap
 		}
 	})
+}
+
+// hasNewGrant reports whether the operations on s have granted the object to anybody.
+func (s *state) hasNewGrant() bool {
+	return slices.ContainsFunc(s.entries, func(e entry) bool { return e.uncommitted })
 }
 
 // likelyAge estimates for how long the lease of e has run. An inexact clock counts only for the time in which this
