@@ -142,9 +142,10 @@ func (m *lockMode) runAttempts(ctx context.Context, try bool) (*handle, error) {
 		if m.engine.sleep(ctx, backoff.Next()) != nil {
 			return nil, m.engine.acquireError(ctx, err, nil)
 		}
+		mistakes := mistakeWait{reached: true, degraded: a.mistakes.degraded}
 		a = m.newAttempt()
 		a.waitReported = reported
-		a.mistakes.reached = true
+		a.mistakes = mistakes
 	}
 }
 
