@@ -26,6 +26,7 @@ type address struct {
 	conns    connRegistry     // of the store
 
 	lastHistory  history                   // at the last call of Follow, which is never concurrent
+	askedPool    bool                      // Follow has called askPoolAboutAccount
 	locksAccount atomic.Bool               // Follow has found that refused logins lock the account
 	lastIdentity atomic.Pointer[identity]  // at the last call of Read, or nil
 	lastFull     atomic.Pointer[time.Time] // when Read last found no free connection, or nil
@@ -169,6 +170,10 @@ func withClass(err error) error {
 // Follow does nothing once it has found that refused logins lock the account. After a change of the password,
 // one check by each process could otherwise lock out every client of that account.
 func (a *address) Follow(ctx context.Context) (moved bool, err error) {
+	if a.store.dialect == MySQL && !a.askedPool {
+		a.askedPool = true
+		a.askPoolAboutAccount(ctx)
+	}
 	if a.locksAccount.Load() {
 		return false, nil
 	}
@@ -192,6 +197,21 @@ func (a *address) Follow(ctx context.Context) (moved bool, err error) {
 		a.conns.suspectAll(h)
 	}
 	return moved, nil
+}
+
+// askPoolAboutAccount sets locksAccount without a new login, whose password may be outdated already. The pool
+// may lead to a dead server, so the question is brief, and each check repeats it on its own connection.
+func (a *address) askPoolAboutAccount(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_ = a.run(ctx, func(*Store) error {
+		return a.store.runOnce(ctx, locating, func(c session) error {
+			if c.locksAccount(ctx) {
+				a.locksAccount.Store(true)
+			}
+			return ctx.Err()
+		})
+	})
 }
 
 const (

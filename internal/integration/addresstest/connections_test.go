@@ -75,8 +75,7 @@ func TestNightlyAChangedPasswordLocksNoAccount(t *testing.T) {
 		require.NoError(t, err)
 		holds = append(holds, h)
 	}
-	time.Sleep(untilChecked)
-	runAsOperator(t, b, d, "ALTER USER rotated@'127.0.0.1' IDENTIFIED BY 'new'")
+	runAsOperator(t, b, d, "ALTER USER rotated@'127.0.0.1' IDENTIFIED BY 'new'") // before the first check
 	time.Sleep(untilChecked)
 
 	fact, _ := check(t, login("new"))
