@@ -138,6 +138,8 @@ func (w *batchWriter) finishSwap(snap snapshot, next Record, reply swapReply, er
 	w.endSwap(snap.Version, reply.done, err)
 	if err == nil {
 		w.noteSwap(snap, reply.done)
+	} else if time.Since(snap.clock.local) >= w.p.queues.stuckAfter {
+		w.setHungVersion(snap.Version)
 	}
 	if err != nil || !reply.done {
 		return at, false, err
@@ -170,6 +172,9 @@ func (w *batchWriter) attemptLocked(ctx context.Context, l Locker) (at time.Time
 		})
 		return r, err
 	})
+	if err != nil { // The store may allow no transactions, or be too slow for them.
+		defer w.setHungVersion(0)
+	}
 	switch {
 	case applyErr != nil:
 		return at, !errors.Is(applyErr, errSuspended), applyErr

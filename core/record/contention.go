@@ -77,7 +77,14 @@ func (c *contention) outpaced(roundTrip time.Duration) bool {
 }
 
 // shouldLock reports whether the writer should lock the record, if the store can.
+//
+// If a swap hung and the record has not changed since, another session probably keeps it locked. Further swaps would
+// pile up in the server, whereas a lock gives up soon. Renewals are few, and have no time for more round trips.
 func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
+	hung := w.p.cache.get(w.queue.key).traffic.hungVersion
+	if hung != 0 && hung == w.state.version && w.batch[0].priority != priorityRenewal {
+		return true
+	}
 	most := maxConflictsInCrowd
 	switch {
 	case slices.ContainsFunc(w.batch, (*change).hurries):
@@ -86,6 +93,10 @@ func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
 		most = maxConflicts
 	}
 	return w.outpaced(roundTrip) || w.blocked || w.conflicts >= most
+}
+
+func (w *batchWriter) setHungVersion(version uint64) {
+	w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) { tr.hungVersion = version })
 }
 
 // afterConflict returns how long the writer waits before its next attempt.

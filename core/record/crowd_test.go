@@ -280,3 +280,40 @@ func TestAFreePermitComesSoonInASmallGroup(t *testing.T) {
 		all.Wait()
 	})
 }
+
+// A queueingRoute counts the swaps that are given up at a locked row. MySQL keeps a connection for each of them.
+type queueingRoute struct {
+	lockingRoute
+	givenUp *atomic.Int64
+}
+
+func (r queueingRoute) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
+	select {
+	case r.row <- struct{}{}:
+		defer func() { <-r.row }()
+		return r.records.Swap(ctx, key, old, next)
+	case <-ctx.Done():
+		r.givenUp.Add(1)
+		return record.Record{}, false, ctx.Err()
+	}
+}
+
+func TestSwapsDoNotPileUpAtALockedRow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite("locking")
+		var givenUp atomic.Int64
+		lock := open(t, queueingRoute{s.at(5 * ms).(lockingRoute), &givenUp}, record.Options{}).NewLock("a")
+		release(t, acquire(t, lock))
+		s.row <- struct{}{}
+		for range 50 {
+			if _, err := core.Within(lock, time.Second).Acquire(t.Context()); err == nil {
+				t.Fatal("a locked row was changed")
+			}
+		}
+		<-s.row
+		release(t, acquire(t, lock))
+		if n := givenUp.Load(); n > 8 {
+			t.Errorf("%d swaps were left in the server", n)
+		}
+	})
+}

@@ -34,6 +34,7 @@ type traffic struct {
 	busySince time.Time // from when it had been found busy at least once in each usualYield
 	crowdedAt time.Time // when a batch had last lost crowdConflicts swaps
 
+	hungVersion        uint64    // that a swap expected which got no reply in time, or 0; see shouldLock
 	releasedToStandbys time.Time // see letStandbysPass
 
 	late     []lateLease // at the last look that found any
