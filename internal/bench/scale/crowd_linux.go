@@ -30,8 +30,10 @@ type Crowd struct {
 func (m *measurement) crowd(ctx context.Context, processes int) error {
 	var workers workerSet
 	defer workers.stop()
-	if err := workers.grow(ctx, m.url, processes); err != nil {
-		return err
+	for len(workers) < processes { // Starting all at once would overload the machine.
+		if err := workers.grow(ctx, m.url, min(len(workers)+20, processes)); err != nil {
+			return err
+		}
 	}
 	distant, err := m.servers.Distant(distantRoundTrip)
 	if err != nil {
@@ -48,6 +50,7 @@ func (m *measurement) crowd(ctx context.Context, processes int) error {
 		if err != nil {
 			return err
 		}
+		distlock.Keep(h)
 		kept = append(kept, h)
 	}
 	r, err := workers.do(task{Crowd: true, End: time.Now().Add(m.Crowded)})

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/distlock/distlock-go/internal/bench/report"
@@ -104,7 +105,7 @@ func crowdCells(crowds []Crowd) []string {
 	for _, c := range crowds {
 		processes = append(processes, report.Count(c.Processes))
 		rates = append(rates, report.Number(float64(c.Holds)/c.Elapsed.Seconds(), 2))
-		lost = append(lost, report.Count(c.Lost))
+		lost = append(lost, strconv.Itoa(c.Lost))
 	}
 	return []string{strings.Join(processes, ", "), strings.Join(rates, ", "), strings.Join(lost, ", ")}
 }
