@@ -262,7 +262,7 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 	}
 	w.noteLook(w.state, s, snap.currentAt)
 	w.late = s.lateLeases(snap.clock, w.p.clock.resolution)
-	w.latePause = w.yieldToLateHolders(s)
+	w.latePause = w.yieldToLateHolders(s, snap.clock)
 	s.yielding = w.latePause > 0
 	for _, c := range w.batch {
 		write = c.apply(s, snap.clock) || write

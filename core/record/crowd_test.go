@@ -202,6 +202,11 @@ func TestACrowdLosesNoHold(t *testing.T) {
 	crowd{processes: 30, permits: 20, near: 100 * ms, far: 120 * ms, work: 200 * ms, lasts: 20 * time.Second}.check(t, "slow", 30, 4)
 }
 
+// A single process that never loses a swap yields too.
+func TestOneProcessStarvesNoHolder(t *testing.T) {
+	crowd{processes: 1, permits: 20, near: 5 * ms, far: 170 * ms, work: 120 * ms, lasts: 30 * time.Second}.check(t, "one", 50, 0)
+}
+
 func TestNightlyLargeCrowdsLoseNoHold(t *testing.T) {
 	const lasts = 20 * time.Second
 	crowd{processes: 30, permits: 20, near: 5 * ms, far: 100 * ms, work: 200 * ms, lasts: lasts}.check(t, "quick", 300, 0)

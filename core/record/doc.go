@@ -67,7 +67,8 @@
 // whose connections are shared.
 //
 // A record takes about one swap in a round trip. If processes ask for more, their acquires back off. While a holder
-// is late with its renewal, they all pause together, three times for a second if that holder is dead.
+// is late with its renewal, they all pause together, three times for a second if that holder is dead. On a slow
+// store those pauses can add up to half of a lease.
 //
 // # Waiting
 //

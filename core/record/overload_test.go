@@ -232,7 +232,8 @@ func TestYieldingToADeadHolder(t *testing.T) {
 		least, most   int // pauses
 	}{
 		{timeout: time.Minute, least: 3, most: 3},
-		{timeout: time.Minute, rest: 200 * time.Millisecond},
+		{timeout: time.Minute, rest: 200 * time.Millisecond, least: 3, most: 3}, // That would starve a holder 200 ms away.
+		{timeout: time.Minute, rest: 600 * time.Millisecond},
 		{timeout: 250 * time.Millisecond, most: 3}, // A release may pause.
 	} {
 		synctest.Test(t, func(t *testing.T) {

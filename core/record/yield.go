@@ -21,9 +21,10 @@ import (
 const (
 	swapsBeforeYield = 8                      // that a process makes without a break before it counts as busy
 	minBreak         = 100 * time.Millisecond // between two swaps
+	recentSwap       = 500 * time.Millisecond // the age below which a record may change too often for a distant holder
 	crowdSize        = 8                      // entries, whose renewals alone may keep a record busy
 	usualYield       = time.Second            // the longest pause, unless the store is slow
-	yieldRoundTrips  = 32                     // the length of a pause on a slow store
+	yieldRoundTrips  = 32                     // the length of a pause on a slow store; a quarter of that without a crowd
 )
 
 // traffic is what a process knows of how busy a record is. Nobody yields on a quiet record.
@@ -42,6 +43,14 @@ type traffic struct {
 	helpedAt time.Time   // when one of the late leases was last found renewed or released
 }
 
+func (tr *traffic) noteBusy() {
+	now := time.Now()
+	if now.Sub(tr.busyAt) > usualYield {
+		tr.busySince = now
+	}
+	tr.busyAt = now
+}
+
 // noteSwap records the outcome of a swap of the batch.
 func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 	if !done {
@@ -57,10 +66,7 @@ func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 		tr.swaps++
 		tr.lastSwap = time.Now()
 		if contended || takesTurns || tr.swaps >= swapsBeforeYield {
-			if tr.lastSwap.Sub(tr.busyAt) > usualYield {
-				tr.busySince = tr.lastSwap
-			}
-			tr.busyAt = tr.lastSwap
+			tr.noteBusy()
 		}
 		if w.conflicts >= crowdConflicts {
 			tr.crowdedAt = tr.lastSwap
@@ -104,9 +110,10 @@ func (s *state) lateLeases(t clockBounds, resolution time.Duration) (late []late
 }
 
 // pause returns the length of the lease's pauses, and how much is left of the current one, if that is positive.
-func (l lateLease) pause(roundTrip time.Duration) (length, left time.Duration) {
+// needed is the length that the store's speed asks for.
+func (l lateLease) pause(needed time.Duration) (length, left time.Duration) {
 	period := l.duration / 6
-	length = min(max(min(l.duration/15, usualYield), yieldRoundTrips*roundTrip), period)
+	length = min(max(min(l.duration/15, usualYield), needed), period)
 	now := time.Duration(l.id.expires)*time.Microsecond - l.duration + l.age
 	return length, length - now%period
 }
@@ -132,11 +139,18 @@ func (w *batchWriter) yieldFor() time.Duration {
 }
 
 // yieldToLateHolders returns how long the late leases of s ask the writer to wait before its next look.
-func (w *batchWriter) yieldToLateHolders(s *state) (d time.Duration) {
+//
+// A process that wins every swap, or has just started, has not found the record busy. So an acquire also goes by the
+// version, which is about the time of the last swap.
+func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Duration) {
 	if len(w.late) == 0 || len(w.batch) == 0 {
 		return 0
 	}
+	joinsHolders := w.batch[0].priority == priorityAcquire && s.entries[0].limit != exclusive
 	tr := w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
+		if joinsHolders && t.latest-int64(s.version) < recentSwap.Microseconds() {
+			tr.noteBusy()
+		}
 		if s.hasEndedOne(tr.late) {
 			tr.helpedAt = tr.lateAt
 		}
@@ -144,7 +158,11 @@ func (w *batchWriter) yieldToLateHolders(s *state) (d time.Duration) {
 		tr.lateAt = time.Now()
 	})
 	for _, l := range w.late {
-		length, left := l.pause(w.p.clock.roundTrip())
+		needed := yieldRoundTrips * w.p.clock.roundTrip()
+		if len(s.entries) <= crowdSize && time.Since(tr.crowdedAt) > l.duration {
+			needed /= 4
+		}
+		length, left := l.pause(needed)
 		// Releases and renewals cannot afford the pauses of a slow store. They yield there only if it was not
 		// enough that the acquires did.
 		concerned := w.batch[0].priority == priorityAcquire || length < l.duration/12 || l.age >= l.duration*3/5
