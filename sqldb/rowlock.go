@@ -120,3 +120,44 @@ func (s session) withoutLocked(ctx context.Context, hint string, swaps []record.
 	}
 	return slices.DeleteFunc(slices.Clone(swaps), func(x record.Exchange) bool { return !unlocked[x.Key] }), nil
 }
+
+// sweepByKeys is Sweep for MySQL. There, a DELETE that searches the table locks each row that it passes, and keeps
+// them all while it waits for a locked one. The DELETE of the keys tests each row again, so it deletes no new hold.
+func (s *Store) sweepByKeys(ctx context.Context, below uint64) (total int, _ error) {
+	for after := ""; ; {
+		var unused []record.Exchange
+		conflicted, err := s.do(ctx, writing, func(c session) error {
+			unused = nil
+			err := c.query(ctx, func(rows *sql.Rows) error {
+				unused = append(unused, record.Exchange{})
+				return rows.Scan(&unused[len(unused)-1].Key)
+			}, c.sql.unusedKeys(), []byte(after), int64(below))
+			if err != nil || len(unused) == 0 {
+				return err
+			}
+			n, err := c.deleteUnlocked(ctx, unused, below)
+			total += n
+			return err
+		})
+		if err != nil || conflicted || len(unused) == 0 {
+			return total, err
+		}
+		after = unused[len(unused)-1].Key
+	}
+}
+
+// deleteUnlocked deletes those of the rows that are still unused and not locked, and returns their number.
+func (s session) deleteUnlocked(ctx context.Context, rows []record.Exchange, below uint64) (int, error) {
+	hint, err := s.indexHint(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if rows, err = s.withoutLocked(ctx, hint, rows); err != nil || len(rows) == 0 {
+		return 0, err
+	}
+	var args []any
+	for _, row := range rows {
+		args = append(args, []byte(row.Key))
+	}
+	return s.exec(ctx, s.sql.deleteUnused(hint, len(rows)), append(args, int64(below))...)
+}

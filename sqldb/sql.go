@@ -165,7 +165,6 @@ func (d Dialect) statements(table, guard string) *statements {
 		// ON DUPLICATE KEY UPDATE would report a row that was there as one that was inserted, if
 		// the client asks for found rows.
 		s.insert = fill(`INSERT IGNORE INTO TABLE_NAME (version, value, name) SELECT ?, ?, ? FROM DUAL WHERE 1 = 1`) + guard
-		s.sweep = fill(`DELETE FROM TABLE_NAME WHERE length(value) = 0 AND version < ?`) + guard + ` LIMIT 1000`
 	}
 	if d != SQLite {
 		s.lock += ` FOR UPDATE`
@@ -201,6 +200,21 @@ func (s *statements) updateMany(d Dialect, swaps []record.Exchange, skipLocked b
 // unlockedKeys returns the statement that finds out which of n rows no transaction has locked.
 func (s *statements) unlockedKeys(hint string, n int) string {
 	return fmt.Sprintf(`SELECT name FROM %s WHERE name IN (%s) FOR UPDATE SKIP LOCKED`, s.table+hint, commaList("?", n))
+}
+
+// unusedKeys returns a statement for MySQL that reads, without locks, what a sweep may delete. Its arguments
+// are the key after which it begins, and the sweep's version.
+func (s *statements) unusedKeys() string {
+	return `SELECT name FROM ` + s.table + ` WHERE name > ? AND length(value) = 0 AND version < ? ORDER BY name LIMIT 500`
+}
+
+// deleteUnused returns the statement that follows unusedKeys. Its arguments are n keys and the sweep's version.
+func (s *statements) deleteUnused(hint string, n int) string {
+	target := "FROM " + s.table
+	if hint != "" { // Only this form takes a hint.
+		target = s.table + " FROM " + s.table + hint
+	}
+	return fmt.Sprintf(`DELETE %s WHERE name IN (%s) AND length(value) = 0 AND version < ?%s`, target, commaList("?", n), s.guard)
 }
 
 // keyedByName returns a statement for MySQL that has a row if the table's primary key begins with the name.

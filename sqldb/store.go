@@ -356,6 +356,9 @@ func prefixEnd(prefix string) []byte {
 
 // Sweep implements [record.Sweeper].
 func (s *Store) Sweep(ctx context.Context, below uint64) (total int, err error) {
+	if s.dialect == MySQL {
+		return s.sweepByKeys(ctx, below)
+	}
 	for {
 		n := 0
 		conflicted, err := s.do(ctx, writing, func(c session) (err error) {

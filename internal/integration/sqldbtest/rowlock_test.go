@@ -74,6 +74,27 @@ func TestNobodyQueuesForALockedRow(t *testing.T) {
 	})
 }
 
+// A sweep does not wait for a locked row that is in use. MySQL would keep all rows before that one locked.
+func TestASweepPassesALockedRow(t *testing.T) {
+	t.Parallel()
+	onEachServer(t, func(ctx context.Context, t *testing.T, db *sql.DB, table string, s *sqldb.Store) {
+		for _, key := range strings.Split("defghijklmnopqrstuvwxyz", "") {
+			_, _, err := s.Swap(ctx, key, record.Record{}, record.Record{Version: 1})
+			require.NoError(t, err)
+		}
+		_, _, err := s.Swap(ctx, "m", record.Record{Version: 1}, record.Record{Version: 2, Value: []byte("held")})
+		require.NoError(t, err)
+		tx, err := db.BeginTx(ctx, nil)
+		require.NoError(t, err)
+		defer tx.Rollback()
+		require.NoError(t, tx.QueryRowContext(ctx, "SELECT version FROM "+table+" WHERE name = 'm' FOR UPDATE").Scan(new(int64)))
+
+		deleted, err := s.Sweep(ctx, 3)
+		require.NoError(t, err)
+		require.Equal(t, 25, deleted)
+	})
+}
+
 // A batch also works on a table that a user has created without a primary key.
 func TestABatchWithoutAPrimaryKey(t *testing.T) {
 	t.Parallel()
@@ -88,6 +109,9 @@ func TestABatchWithoutAPrimaryKey(t *testing.T) {
 		})
 		require.NoError(t, err)
 		require.Equal(t, []bool{true, true}, swapped)
+		deleted, err := s.Sweep(ctx, 2)
+		require.NoError(t, err)
+		require.Equal(t, 1, deleted)
 	})
 }
 
