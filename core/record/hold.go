@@ -193,8 +193,8 @@ const maxQuickReads = 4
 func (h *hold) pollInterval(s *state, t clockBounds, ahead int) time.Duration {
 	n, poll := s.holders(), h.c.p.opts.Poll
 	held := time.Duration(t.latest-s.entries[n-1].since) * time.Microsecond
-	if held < -poll { // The clock was set back, so the age is unknown. This one gives a pause of poll.
-		held = 8 * poll
+	if held < -poll { // The clock was set back, so the age is unknown. This one gives a pause of poll at first.
+		held = max(8*poll, time.Since(h.patience.since))
 	}
 	roundTrip := h.c.p.clock.roundTrip()
 	if !t.inexact && held >= 0 && held < min(8*roundTrip, poll) {

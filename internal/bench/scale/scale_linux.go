@@ -50,7 +50,7 @@ type Size struct {
 func Full() Size {
 	return Size{
 		Processes: 100, Names: 10_000, FewHolds: 1000, ManyHolds: 10_000, Busy: 4 * time.Second, Idle: time.Minute,
-		Crowds: []int{30, 100, 300}, Crowded: 30 * time.Second,
+		Crowds: []int{30, 100, 200}, Crowded: 30 * time.Second,
 	}
 }
 
