@@ -65,12 +65,15 @@ func TestTheFirstReplyCountsAsAContact(t *testing.T) {
 	})
 }
 
-func TestATryReportsNoMistakeToTheObserver(t *testing.T) {
+func TestOnlyAMistakeThatIsWaitedOutIsObserved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, c := newHeldLock(t)
 		c.replyFor(0, errorOf(core.Denied))
-		_, err := l.TryAcquire(AsReturningStandby(t.Context()))
-		wantSame(t, "a mistake", core.IsMistake(err), true)
+		ctx := AsReturningStandby(t.Context())
+		_, err := l.TryAcquire(ctx)
+		wantSame(t, "a try meets the mistake", core.IsMistake(err), true)
+		_, err = core.Within(l, time.Microsecond).Acquire(ctx)
+		wantSame(t, "so does a wait whose time is over", core.IsMistake(err), true)
 		wantSame(t, "events", len(c.events), 0)
 	})
 }
@@ -81,8 +84,23 @@ func TestTheReadOfAStandbyOutlastsAMistake(t *testing.T) {
 		f := new(fakeBackend)
 		f.replyWith(errorOf(core.Denied), errorOf(core.Denied))
 		c := valueClaimer{read: func(ctx context.Context) (core.Value, error) { return core.Value{}, f.onClaim(ctx) }}
-		_, err := core.ReadValue(AsReturningStandby(t.Context()), f.engine(t, recordEventTypes(&types)).NewLock("a", c))
+		e := f.engine(t, func(cfg *Config) {
+			cfg.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) {
+				types = append(types, ev.Type)
+				wantSame(t, "the event names the mistake", core.IsMistake(ev.Err), ev.Type != core.EventRecovered)
+			})
+		})
+		_, err := core.ReadValue(AsReturningStandby(t.Context()), e.NewLock("a", c))
 		wantSame(t, "the read", err, nil)
 		wantSame(t, "events", fmt.Sprint(types), fmt.Sprint([]core.EventType{core.EventDegraded, core.EventWaiting, core.EventRecovered}))
+	})
+}
+
+func TestAnOutageIsNoContact(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := new(fakeBackend)
+		f.replyWith(MayPass(errorOf(core.Unreachable)), errorOf(core.Denied))
+		_, err := f.lock(f.engine(t, nil), "a").Acquire(t.Context())
+		wantSame(t, "the mistake ends the wait", core.IsMistake(err), true)
 	})
 }

@@ -13,17 +13,15 @@ import (
 	"github.com/distlock/distlock-go/core/errclass"
 )
 
-// withReasons returns a context whose acquire appends each reason for its wait to reasons.
-func withReasons(ctx context.Context, reasons *[]error) context.Context {
-	return context.WithValue(ctx, core.EventWaiting, func(reason error) { *reasons = append(*reasons, reason) })
-}
-
 func TestOnlyAWaitReportsThePause(t *testing.T) {
 	for _, try := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			p := &fakePrimary{server: "a"}
 			var reasons []error
-			_, err := p.lock(p.open(t), "x").(*lockMode).acquire(withReasons(t.Context(), &reasons), try)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*testPause)
+			defer cancel()
+			ctx = context.WithValue(ctx, core.EventWaiting, func(reason error) { reasons = append(reasons, reason) })
+			_, err := p.lock(p.open(t), "x").(*lockMode).acquire(ctx, try)
 			wantSame(t, "the acquire", err, nil)
 			wantSame(t, "reported", len(reasons) > 0, !try)
 			for _, reason := range reasons {
@@ -36,7 +34,7 @@ func TestOnlyAWaitReportsThePause(t *testing.T) {
 func TestAWaitThatHasSeenThePauseOutlastsAMistake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakePrimary{server: "a"}
-		result := startAcquire(t.Context(), p.lock(p.open(t), "x"))
+		result := startAcquire(t.Context(), core.Within(p.lock(p.open(t), "x"), time.Hour))
 		p.failReads(errorOf(core.Denied))
 		time.Sleep(time.Minute)
 		p.failReads(nil)
@@ -70,6 +68,24 @@ func TestANewAcquireDoesNotWaitForTheBackoffOfTheChecks(t *testing.T) {
 	})
 }
 
+func TestATryInThePauseOutlastsAFailedCheckOnlyDuringItsEpoch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &fakePrimary{server: "a"}
+		e := p.open(t)
+		go func() {
+			time.Sleep(time.Millisecond)
+			p.failReads(errDown)
+			_ = checkNow(t, e)
+			time.Sleep(time.Millisecond)
+			e.cfg.Failover.Connected("b")
+		}()
+		start := time.Now()
+		_, err := p.lock(e, "x").TryAcquire(t.Context())
+		wantError(t, "the try", err, errDown)
+		wantSame(t, "its end", time.Since(start), 2*time.Millisecond)
+	})
+}
+
 func TestAwaitPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakePrimary{server: "a"}
@@ -78,6 +94,8 @@ func TestAwaitPause(t *testing.T) {
 		start := time.Now()
 		wantSame(t, "with one", e.AwaitPause(t.Context()), true)
 		wantSame(t, "the wait", time.Since(start), testPause)
+		acquire(t, p.lock(e, "x"))
+		wantSame(t, "events", fmt.Sprint(p.events), fmt.Sprint([]core.EventType{core.EventDegraded, core.EventRecovered}))
 		e.Close()
 		wantSame(t, "after Close", e.AwaitPause(t.Context()), false)
 	})
@@ -123,7 +141,7 @@ func TestAWaiterWhoseTurnComesInThePauseSendsNothing(t *testing.T) {
 		acquire(t, p.lock(e, "x"))
 		keeper := &placeKeeper{Claimer: new(nopClaimer)}
 		time.AfterFunc(time.Second, func() { p.moveTo("b", e) })
-		wantSame(t, "requests", acquire(t, e.NewLock("x", keeper)).Token(), 1)
+		wantSame(t, "requests", acquire(t, core.Within(e.NewLock("x", keeper), time.Hour)).Token(), 1)
 		wantSame(t, "places given up", keeper.calls.Load(), 1)
 	})
 }
@@ -145,6 +163,7 @@ func TestATryFailsIfEachOfItsEpochsEnds(t *testing.T) {
 }
 
 // The first request ends its epoch. The acquire has then reached the backend, but has not reported a wait yet.
+// The third ends the next epoch during a mistake, whose end the observer must still learn.
 func TestAnAcquireContinuesInTheNextEpoch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()

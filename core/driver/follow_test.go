@@ -74,3 +74,17 @@ func TestAMoveRenewsLongLeasesAtOnce(t *testing.T) {
 		})
 	}
 }
+
+func TestFollowingLeaksNoContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		calls := make(chan context.Context)
+		f := new(fakeBackend)
+		e := f.engine(t, func(c *Config) {
+			c.Follower = followFunc(func(ctx context.Context) (bool, error) { calls <- ctx; return false, nil })
+		})
+		acquire(t, f.lock(e, "x"))
+		ctx := <-calls
+		synctest.Wait()
+		wantError(t, "the context after the call", ctx.Err(), context.Canceled)
+	})
+}

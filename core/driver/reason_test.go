@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 func TestWaitReportsEachChangeOfItsReason(t *testing.T) {
@@ -48,5 +49,17 @@ func TestMistakeThatTheBackendWaitsOutIsObserved(t *testing.T) {
 	_, err = e.NewLock("a", stayingQueuer{c}).Acquire(t.Context())
 	if want := []core.EventType{core.EventDegraded, core.EventRecovered}; err != nil || !slices.Equal(c.events, want) {
 		t.Errorf("the events were %v, want %v: %v", c.events, want, err)
+	}
+}
+
+func TestSameReason(t *testing.T) {
+	withFix := errclass.New(core.Denied, errDown, "log in")
+	reasons := []error{nil, errDown, core.ErrNotAcquired, errorOf(core.Unreachable), errorOf(core.Denied), withFix}
+	for i, a := range reasons {
+		for j, b := range reasons {
+			if got := SameReason(a, b); got != (i == j) {
+				t.Errorf("SameReason(%v, %v) = %t", a, b, got)
+			}
+		}
 	}
 }

@@ -78,3 +78,12 @@ func TestADroppedProviderServesItsLastHold(t *testing.T) {
 		wantError(t, "a later call", err, core.ErrClosed)
 	})
 }
+
+func TestTermsApplyToTheLockOfARef(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := new(fakeBackend)
+		l := f.engine(t, nil).NewRef(stubProvider{}, nil).NewLock("a", fakeClaimer{f, "a"})
+		h := acquire(t, core.WithTerms(l, core.Terms{MaxHold: time.Minute}))
+		wantSame(t, "lost by MaxHold", lostAfter(t, h, time.Now()) <= time.Minute, true)
+	})
+}
