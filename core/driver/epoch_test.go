@@ -56,13 +56,14 @@ func TestFailedChecksAreTheReasonOfAWaitAndAStall(t *testing.T) {
 func TestANewAcquireDoesNotWaitForTheBackoffOfTheChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := settledPrimary()
+		p.delay = time.Millisecond // A try ignores a check that has failed before the try looks.
 		p.failReads(errDown)
 		l := p.lock(p.open(t), "x")
 		start := time.Now()
 		for i := range 5 {
 			_, err := l.TryAcquire(t.Context())
 			wantError(t, "the try", err, errDown)
-			wantSame(t, "its end", time.Since(start), time.Duration(i)*minCheckInterval)
+			wantSame(t, "its end", time.Since(start), time.Duration(i)*minCheckInterval+p.delay)
 			synctest.Wait()
 		}
 	})

@@ -79,7 +79,7 @@ func TestRequestsAreSettledOnOneServerAfterItsPause(t *testing.T) {
 		wantSame(t, "the check", checkNow(t, e), nil)
 		time.Sleep(testPause - 1)
 		wantSame(t, "in the pause", f.Settled(start), false)
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		wantSame(t, "after the pause", f.Settled(start), true)
 		wantSame(t, "a request from before the epoch", f.Settled(start.Add(-1)), false)
 
@@ -104,7 +104,7 @@ func TestAConnectionToAnotherServerHurriesTheCheck(t *testing.T) {
 		e.cfg.Failover.Connected("b")
 		time.Sleep(minCheckInterval - 1)
 		wantSame(t, "checks within the shortest interval", p.readCount(), 1)
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		wantSame(t, "checks after it", p.readCount(), 2)
 	})
 }
@@ -171,9 +171,9 @@ func TestACheckOfASilentServer(t *testing.T) {
 
 func TestACheckEndsItsRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var request context.Context
-		_ = withCheckTimeout(t.Context(), func(ctx context.Context) error { request = ctx; return nil })
-		wantError(t, "the context of a request", request.Err(), context.Canceled)
+		requests := make(chan context.Context, 1)
+		_ = withCheckTimeout(t.Context(), func(ctx context.Context) error { requests <- ctx; return nil })
+		wantError(t, "the context of a request", (<-requests).Err(), context.Canceled)
 
 		e := settledPrimary().openWithHook(t, func(ctx context.Context, n int) error {
 			if n == 1 {
