@@ -159,5 +159,10 @@ func (s session) deleteUnlocked(ctx context.Context, rows []record.Exchange, bel
 	for _, row := range rows {
 		args = append(args, []byte(row.Key))
 	}
-	return s.exec(ctx, s.sql.deleteUnused(hint, len(rows)), append(args, int64(below))...)
+	args = append(args, int64(below))
+	n, err := s.exec(ctx, s.sql.deleteUnused(hint, len(rows)), args...)
+	if codeOf(err) == "1175" { // With sql_safe_updates, MariaDB refuses the form that takes a hint.
+		return s.exec(ctx, s.sql.deleteUnused("", len(rows)), args...)
+	}
+	return n, err
 }

@@ -44,7 +44,7 @@ type statements struct {
 	update string   // version, value, key, old version; likewise
 	list   string   // key, clock, version and value, between two keys
 	scan   string   // the same, from a key on and below a version; one page at a time
-	sweep  string   // below a version, given as often as there are arguments; one page at a time
+	sweep  string   // below a version, given as often as there are arguments; one page at a time; not for MySQL
 	begin  []string // a transaction
 	lock   string   // clock, version and value, of a key
 
@@ -210,11 +210,11 @@ func (s *statements) unusedKeys() string {
 
 // deleteUnused returns the statement that follows unusedKeys. Its arguments are n keys and the sweep's version.
 func (s *statements) deleteUnused(hint string, n int) string {
-	target := "FROM " + s.table
+	where := fmt.Sprintf(`WHERE name IN (%s) AND length(value) = 0 AND version < ?%s`, commaList("?", n), s.guard)
 	if hint != "" { // Only this form takes a hint.
-		target = s.table + " FROM " + s.table + hint
+		return fmt.Sprintf(`DELETE %s FROM %s %s`, s.table, s.table+hint, where)
 	}
-	return fmt.Sprintf(`DELETE %s WHERE name IN (%s) AND length(value) = 0 AND version < ?%s`, target, commaList("?", n), s.guard)
+	return fmt.Sprintf(`DELETE FROM %s %s LIMIT %d`, s.table, where, n)
 }
 
 // keyedByName returns a statement for MySQL that has a row if the table's primary key begins with the name.
