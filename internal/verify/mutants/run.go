@@ -49,11 +49,31 @@ func (s *Search) try(ctx context.Context, packages []*pkg, m Mutant) (Outcome, e
 	own := slices.IndexFunc(packages, func(p *pkg) bool { return p.name == m.Package })
 	ordered := slices.Concat(packages[own:own+1], packages[:own], packages[own+1:])
 	for _, tests := range selections(ordered, m.number) {
-		if outcome, _, err := s.run(ctx, tests, m.number); err != nil || outcome != Survived {
+		if outcome, err := s.judge(ctx, tests, m.number); err != nil || outcome != Survived {
 			return outcome, err
 		}
 	}
 	return Survived, nil
+}
+
+// judge runs tests with a mutant. A timeout counts only if the same tests are quick without the mutant right
+// afterwards. Otherwise the machine is overloaded, and the mutant gets more time.
+func (s *Search) judge(ctx context.Context, tests selection, number int) (Outcome, error) {
+	for {
+		outcome, _, err := s.run(ctx, tests, number)
+		if err != nil || outcome != TimedOut || s.Timeout != 0 {
+			return outcome, err
+		}
+		start := time.Now()
+		if _, _, err := s.run(ctx, tests, 0); err != nil {
+			return "", err
+		}
+		took := time.Since(start)
+		if took < time.Second+2*tests.expected {
+			return TimedOut, nil
+		}
+		tests.expected = took
+	}
 }
 
 // command returns the package's test program, in its directory.
