@@ -11,19 +11,21 @@ import (
 // of its nearest writers, and further attempts only defeat each other. So acquires back off steeply, and leave
 // the record to the releases and renewals.
 //
-// The winner of a swap begins its next change without a backoff, so a long one is unfair. A backoff is therefore no longer
-// than one swap for each entry. If that leaves too little room for the releases, the entries grow, and so does the backoff.
+// The winner of a swap begins its next change without a backoff, so a long one is unfair. Once its delay is
+// noticeable, a loser therefore pauses for no longer than one swap for each entry. If that leaves too little room for
+// the releases, the entries grow, and so does the backoff.
 
 const (
 	// Conflicts after which a batch locks the record of a [Locker]. That keeps all others out for two round
 	// trips, so a crowd in which everybody locks gets half as much done.
 	conflictsWithoutChance = 3 // if swaps are hopeless, or the caller has little time left
-	maxConflicts           = 5
+	maxConflicts           = 5 // if they have taken a noticeable time
 	maxConflictsInCrowd    = 10
 
-	crowdConflicts = 4                     // in a row, which show that the record has a crowd
-	maxDoublings   = 7                     // of contention.pace, in a backoff
-	briefPause     = 40 * time.Millisecond // which every change can afford
+	crowdConflicts = 4                      // in a row, which show that the record has a crowd
+	maxDoublings   = 7                      // of contention.pace, in a backoff
+	briefPause     = 40 * time.Millisecond  // which every change can afford
+	noticeable     = 300 * time.Millisecond // the delay of a change from which fairness comes before throughput
 )
 
 // contention is what a writer has learned since its last success.
@@ -85,11 +87,12 @@ func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
 	if hung != 0 && hung == w.state.version && w.batch[0].priority != priorityRenewal {
 		return true
 	}
+	spent := w.backedOff + time.Duration(2*w.conflicts)*roundTrip
 	most := maxConflictsInCrowd
 	switch {
 	case slices.ContainsFunc(w.batch, (*change).hurries):
 		most = conflictsWithoutChance
-	case len(w.state.entries) <= crowdSize:
+	case len(w.state.entries) <= crowdSize && spent >= noticeable:
 		most = maxConflicts
 	}
 	return w.outpaced(roundTrip) || w.blocked || w.conflicts >= most
@@ -109,8 +112,9 @@ func (w *batchWriter) afterConflict() time.Duration {
 	if w.batch[0].priority != priorityAcquire || w.endsLateLease() || aboutToLock {
 		return rand.N(2 * time.Millisecond)
 	}
-	turns := min(1<<min(2*(w.conflicts-1), maxDoublings), len(w.state.entries))
-	limit := w.pace(w.p.clock.roundTrip()) * time.Duration(turns)
+	pace := w.pace(w.p.clock.roundTrip())
+	fair := max(pace*time.Duration(len(w.state.entries)), noticeable-w.backedOff)
+	limit := min(pace<<min(2*(w.conflicts-1), maxDoublings), fair)
 	for _, c := range w.batch {
 		limit = min(limit, c.longestPause())
 	}
