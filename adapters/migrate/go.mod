@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/migrate
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261228004539-cad306c41b88
+	github.com/distlock/distlock-go/core v0.0.0-20261228023003-319459ea966a
 	github.com/golang-migrate/migrate/v4 v4.18.1
 )
 
