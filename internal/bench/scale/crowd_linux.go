@@ -45,7 +45,7 @@ func (m *measurement) crowd(ctx context.Context, processes int) error {
 		if err != nil {
 			return err
 		}
-		defer p.Close()
+		defer p.Close() //nolint:gocritic // The holders stay until the measurement ends.
 		h, err := p.NewSemaphore(crowdName, crowdPermits).Acquire(ctx)
 		if err != nil {
 			return err

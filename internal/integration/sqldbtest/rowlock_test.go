@@ -78,7 +78,7 @@ func TestNobodyQueuesForALockedRow(t *testing.T) {
 func TestASweepPassesALockedRow(t *testing.T) {
 	t.Parallel()
 	onEachServer(t, func(ctx context.Context, t *testing.T, db *sql.DB, table string, s *sqldb.Store) {
-		for _, key := range strings.Split("defghijklmnopqrstuvwxyz", "") {
+		for key := range strings.SplitSeq("defghijklmnopqrstuvwxyz", "") {
 			_, _, err := s.Swap(ctx, key, record.Record{}, record.Record{Version: 1})
 			require.NoError(t, err)
 		}
