@@ -12,7 +12,7 @@ import (
 type Latency struct {
 	mu      sync.Mutex
 	lease   time.Duration // the longest one in use
-	request peak          // of all requests
+	timeout peak          // of the requests that timed out
 	reply   peak          // of those that got a reply
 }
 
@@ -38,6 +38,10 @@ func (p *peak) add(took, keep time.Duration) {
 // slowRequest is the duration below which a request changes no timeout.
 const slowRequest = time.Second
 
+// timeoutMemory is how long a timeout counts at most. That is enough for a retry to show whether the backend is slow.
+// With a long lease, each dead connection would otherwise double the time that the next one costs.
+const timeoutMemory = 30 * time.Second
+
 // AllowLease tells l that holds with that lease use the backend.
 func (l *Latency) AllowLease(lease time.Duration) {
 	l.mu.Lock()
@@ -52,7 +56,9 @@ func (l *Latency) Record(took time.Duration, timedOut bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.request.add(took, l.lease); !timedOut {
+	if timedOut {
+		l.timeout.add(took, min(l.lease, timeoutMemory))
+	} else {
 		l.reply.add(took, l.lease)
 	}
 }
@@ -62,7 +68,7 @@ func (l *Latency) Record(took time.Duration, timedOut bool) {
 func (l *Latency) RequestTimeout(usual time.Duration) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return max(usual, min(2*l.request.get(), l.lease/4))
+	return max(usual, min(2*max(l.timeout.get(), l.reply.get()), l.lease/4))
 }
 
 // releaseTimeout returns how long a release may take: usual, or three times as long as a recent reply,

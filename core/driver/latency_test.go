@@ -21,6 +21,8 @@ func TestTimeoutsFollowSlowRequests(t *testing.T) {
 		"a quick request":                {[]request{{took: slowRequest - 1}}, usual, usual},
 		"a slow reply":                   {[]request{{took: slowRequest}}, 2 * time.Second, 3 * time.Second},
 		"a timeout":                      {[]request{{took: 3 * time.Second, timedOut: true}}, 6 * time.Second, usual},
+		"a retry after a timeout":        {[]request{{took: 3 * time.Second, timedOut: true, then: timeoutMemory}}, 6 * time.Second, usual},
+		"an old timeout":                 {[]request{{took: 3 * time.Second, timedOut: true, then: timeoutMemory + 1}}, usual, usual},
 		"a very slow reply":              {[]request{{took: lease}}, lease / 4, lease / 2},
 		"a lease later":                  {[]request{{took: 4 * time.Second, then: lease}}, 8 * time.Second, 12 * time.Second},
 		"more than a lease later":        {[]request{{took: 4 * time.Second, then: lease + 1}}, usual, usual},
