@@ -94,8 +94,15 @@ test-long: ## All that .ci/run leaves out, or the parts in LONG=
 	done; \
 	printf '%s\n' "$${table[@]}"; [[ $${table[*]} != *FAILED* ]]
 
+# The failovers have dozens of servers, each of which must accept a login within 4 s. So no other package runs beside them.
+NIGHTLY   = $(GOTEST) -race -timeout 1h -run ^TestNightly -skip ^TestNightlyDefects $(TESTFLAGS)
+FAILOVERS = $(INTEG)/failovertest/
+
 test-nightly: testenv ## The suite in every setting, and other slow tests (PKG=)
-	$(GOTEST) -race -timeout 1h -run ^TestNightly -skip ^TestNightlyDefects $(TESTFLAGS) $(or $(PKG),$(call having,TestNightly,TestNightlyDefects))
+	bad=0; \
+	$(if $(PKG),,$(NIGHTLY) $(FAILOVERS) || bad=1;) \
+	$(NIGHTLY) $(or $(PKG),$(filter-out $(FAILOVERS),$(call having,TestNightly,TestNightlyDefects))) || bad=1; \
+	exit $$bad
 
 # core and sqldb have no dependencies. The suite of Kubernetes needs a server from internal.
 OLDEST ?= $(filter-out core sqldb,$(LIBRARIES)) kubernetes:internal/integration/kubernetestest
