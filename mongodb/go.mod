@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/mongodb
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261228023003-319459ea966a
+	github.com/distlock/distlock-go/core v0.0.0-20261228030727-60aa67932d57
 	go.mongodb.org/mongo-driver/v2 v2.10.1
 )
 
