@@ -57,7 +57,7 @@ func NewStore(config *rest.Config, namespace string, opts *Options) (*Store, err
 		return nil, errclass.Invalid("the rest.Config is not usable: %w", err)
 	}
 	s := &Store{client: c, leases: "/apis/coordination.k8s.io/v1/namespaces/" + namespace + "/leases", skew: o.ClockSkew, seen: new(seenLeases)}
-	s.updates.Store(namespace == systemNamespace)
+	s.updates.Store(namespace == systemNamespace && isSystemAccount(config))
 	return s, nil
 }
 

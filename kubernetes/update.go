@@ -1,22 +1,47 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"maps"
 	"net/url"
+	"os"
+	"strings"
 	"time"
+
+	"k8s.io/client-go/rest"
 
 	"github.com/distlock/distlock-go/core/record"
 )
 
 // This file changes an existing Lease, by patch or by update. The Role of a client-go election has only update.
 
-// systemNamespace is where update is tried first. The built-in FlowSchemas give its service accounts the priority
-// of leader elections for get, create and update, but not for patch. Elsewhere, the Roles and FlowSchemas that
+// systemNamespace is where its own service accounts try update first. The built-in FlowSchemas give them the priority
+// of leader elections for get, create and update, but not for patch. For all others, the Roles and FlowSchemas that
 // were written for this package name patch.
 const systemNamespace = "kube-system"
+
+// isSystemAccount reports whether the client is known to act as a service account of systemNamespace. The answer
+// only chooses a verb, so the token is not verified.
+func isSystemAccount(config *rest.Config) bool {
+	token := config.BearerToken
+	if token == "" && config.BearerTokenFile != "" {
+		stored, _ := os.ReadFile(config.BearerTokenFile) // client-go reports a file that it cannot read.
+		token = string(stored)
+	}
+	var claims struct {
+		Subject string `json:"sub"`
+	}
+	if parts := strings.Split(token, "."); len(parts) == 3 {
+		payload, _ := base64.RawURLEncoding.DecodeString(parts[1])
+		_ = json.Unmarshal(payload, &claims) // A token of another kind has no subject.
+	}
+	user := cmp.Or(config.Impersonate.UserName, claims.Subject)
+	return strings.HasPrefix(user, "system:serviceaccount:"+systemNamespace+":")
+}
 
 // modify replaces our fields of a Lease by those of l, if the Lease still has the resourceVersion of l.
 func (s *Store) modify(ctx context.Context, l, stored *lease) (now time.Time, err error) {
