@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261228030727-60aa67932d57
+	github.com/distlock/distlock-go/core v0.0.0-20261228044335-d3207dcdf0de
 	golang.org/x/sys v0.30.0
 )

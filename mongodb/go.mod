@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/mongodb
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261228030727-60aa67932d57
+	github.com/distlock/distlock-go/core v0.0.0-20261228044335-d3207dcdf0de
 	go.mongodb.org/mongo-driver/v2 v2.10.1
 )
 

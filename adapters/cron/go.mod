@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261228030727-60aa67932d57
+	github.com/distlock/distlock-go/core v0.0.0-20261228044335-d3207dcdf0de
 	github.com/robfig/cron/v3 v3.0.1
 )
