@@ -1,6 +1,7 @@
 package file
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"os/exec"
@@ -23,6 +24,7 @@ type waiterGroup struct {
 	kind   core.Kind
 	served chan int
 	size   int
+	yield  time.Duration // after which a slow waiter counts as dead, or 0 for the default, which a busy machine exceeds
 	leave  chan struct{} // makes the current holder release
 	over   sync.WaitGroup
 }
@@ -39,7 +41,9 @@ func newWaiterGroup(t *testing.T, kind core.Kind) *waiterGroup {
 func (g *waiterGroup) join() {
 	g.t.Helper()
 	rec := new(recorder)
-	l := of(provider(g.t, g.dir, &Options{Observer: rec}), g.kind)
+	p := provider(g.t, g.dir, &Options{Observer: rec})
+	p.waiters.YieldTime = cmp.Or(g.yield, p.waiters.YieldTime)
+	l := of(p, g.kind)
 	i := g.size
 	g.size++
 	g.over.Go(func() {
@@ -105,6 +109,7 @@ func TestProcessesAreServedInOrder(t *testing.T) {
 		t.Run(string(kind), func(t *testing.T) {
 			c := newWaiterGroup(t, kind)
 			h := acquire(t, of(provider(t, c.dir, nil), kind))
+			c.yield = time.Hour
 			for range 8 {
 				c.join()
 			}
@@ -128,13 +133,13 @@ func TestMoreWaitersThanTickets(t *testing.T) {
 	c.serve()
 }
 
-// A process that is killed while it waits leaves its ticket, which blocks nobody. Those
-// behind it overtake it at different times, which a busy machine may reorder.
+// A process that is killed while it waits leaves its ticket, which blocks nobody.
 func TestKilledWaiterLeavesItsTicket(t *testing.T) {
 	for _, kind := range kinds {
 		t.Run(string(kind), func(t *testing.T) {
 			c := newWaiterGroup(t, kind)
 			h := acquire(t, of(provider(t, c.dir, nil), kind))
+			c.yield = time.Hour
 			c.join() // It has the gate.
 			for range 3 {
 				c.join()
@@ -149,16 +154,17 @@ func TestKilledWaiterLeavesItsTicket(t *testing.T) {
 				t.Fatal(err)
 			}
 			_ = child.Wait()
-			for range 3 {
+			c.yield = time.Second // The next waiter overtakes the dead one, and clears its ticket for all.
+			c.join()
+			c.yield = time.Hour
+			for range 2 {
 				c.join()
 			}
 			if n := len(c.tickets()); n != 7 {
 				t.Errorf("%d tickets are stored, want those of 6 waiters and of the one that was killed", n)
 			}
 			release(t, h)
-			if order := c.serve(); !slices.Equal(order[:4], []int{0, 1, 2, 3}) {
-				t.Errorf("the waiters were served in the order %v; the one that was killed was the fifth", order)
-			}
+			c.inOrder()
 		})
 	}
 }

@@ -19,6 +19,7 @@ func holdGate(t *testing.T, p *Env, kind core.Kind) *gate {
 	if err != nil {
 		t.Fatal(err)
 	}
+	g.announce(ts.shared, ts.limit)
 	t.Cleanup(func() { ts.leaveGate(g) })
 	main, err := p.Files.Get(ts.Main, ts.Name)
 	if err != nil {

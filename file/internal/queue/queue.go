@@ -168,13 +168,22 @@ func (q *queue) advance(ctx context.Context, a attempter, t *ticket) (driver.Cla
 	if !mayTry {
 		return nil, lockfile.ErrQueued
 	}
+	return q.tryGate(ctx, a, t)
+}
+
+// tryGate is the rest of advance, for a waiter that need not yield.
+func (q *queue) tryGate(ctx context.Context, a attempter, t *ticket) (driver.Claim, error) {
 	if q.shared { // Readers that have waited for one writer are admitted together.
 		if claim, err := a.try(ctx, beforeGate, nil); !errors.Is(err, core.ErrNotAcquired) {
 			return claim, err
 		}
 	}
 	switch g, err := q.takeGate(t.sleeper); {
+	case err == nil && t.mustYieldAgain():
+		g.unlock() // That wakes those who have found the gate locked meanwhile.
+		return q.advance(ctx, a, t)
 	case err == nil:
+		g.announce(q.shared, q.limit)
 		return g, nil
 	case !errors.Is(err, core.ErrNotAcquired): // Which names the gate's holder, not the object's.
 		return nil, err
@@ -220,11 +229,7 @@ func (q *queue) takeGate(s *sleeper) (*gate, error) {
 			err = lf.TryLock() // An unlock before follow must not be missed.
 		}
 		if err == nil {
-			g := &gate{env: q.env, file: lf}
-			if s != nil {
-				g.announce(q.shared, q.limit)
-			}
-			return g, nil
+			return &gate{env: q.env, file: lf}, nil
 		}
 		q.env.Files.Put(lf)
 		if !errors.Is(err, lockfile.ErrReplaced) {

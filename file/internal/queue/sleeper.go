@@ -21,6 +21,7 @@ const maxFutexWaiters = 4
 // An Env is what all waiters of one provider share.
 type Env struct {
 	*lockfile.Store
+	YieldTime    time.Duration // yieldTime, unless a test has changed it before the first wait
 	pollInterval time.Duration // Options.PollInterval
 	futexWaiters chan struct{} // a semaphore of maxFutexWaiters
 	futexTimeout time.Duration // limits one wait, in case a truncation has broken the futex
@@ -29,7 +30,13 @@ type Env struct {
 
 // NewEnv returns the Env for a store. A pollInterval of 0 selects the default.
 func NewEnv(s *lockfile.Store, pollInterval time.Duration) *Env {
-	return &Env{Store: s, pollInterval: pollInterval, futexWaiters: make(chan struct{}, maxFutexWaiters), futexTimeout: time.Second}
+	return &Env{
+		Store:        s,
+		YieldTime:    yieldTime,
+		pollInterval: pollInterval,
+		futexWaiters: make(chan struct{}, maxFutexWaiters),
+		futexTimeout: time.Second,
+	}
 }
 
 // checkMount tells the observer, once, if locks exclude nobody on other machines.

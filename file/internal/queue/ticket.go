@@ -61,6 +61,7 @@ func newTicket(s *sleeper, at time.Time, shared bool) *ticket {
 // mayTry reports whether the waiter may try the gate. If not, an unlock of the gate wakes it.
 func (t *ticket) mayTry(gate *lockfile.File) bool {
 	if !gate.Page.Mapped() {
+		t.overtaking = false
 		return true
 	}
 	t.join(gate)
@@ -72,7 +73,7 @@ func (t *ticket) mayTry(gate *lockfile.File) bool {
 	switch now := time.Now(); {
 	case n > 0 && (t.yieldUntil.IsZero() || t.gateState != state):
 		t.gateState, t.extensions = state, 0
-		t.yieldUntil = now.Add(time.Duration(n) * (yieldTime + min(t.pauses.Max, yieldTime)))
+		t.yieldUntil = now.Add(time.Duration(n) * (t.env.YieldTime + min(t.pauses.Max, yieldTime)))
 		return false
 	case n > 0 && now.Before(t.yieldUntil):
 		return false
@@ -83,6 +84,16 @@ func (t *ticket) mayTry(gate *lockfile.File) bool {
 	}
 	t.yieldUntil, t.overtaking = time.Time{}, n > 0
 	return true
+}
+
+// mustYieldAgain reports whether the gate, which the waiter has just locked, became free only after mayTry. The
+// waiter's time to yield then ran out while those ahead could not take the gate.
+func (t *ticket) mustYieldAgain() bool {
+	if !t.overtaking {
+		return false
+	}
+	n, state := t.ahead()
+	return n > 0 && state != t.gateState
 }
 
 // Sleep implements driver.Sleeper.

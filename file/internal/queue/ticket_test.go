@@ -1,9 +1,12 @@
 package queue
 
 import (
+	"errors"
 	"testing"
 	"time"
 
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/file/internal/lockdir"
 	"github.com/distlock/distlock-go/file/internal/lockfile"
 	"github.com/distlock/distlock-go/file/internal/page"
 )
@@ -77,4 +80,47 @@ func TestTickets(t *testing.T) {
 	now = time.Now().Add(time.Millisecond)
 	eventually(t, "the time has passed", func() bool { return time.Now().After(now) })
 	mayTry("one who came after it", arrive(0, false), false)
+}
+
+// The gate becomes free between the end of a waiter's time to yield and its attempt.
+func TestYieldingToAHeldGateDoesNotCount(t *testing.T) {
+	if !page.Maps {
+		t.Skip("there are no tickets here")
+	}
+	dir := t.TempDir()
+	arrive := func(ago time.Duration) (*queue, attempter, *ticket) {
+		q := &queue{env: provider(t, dir), Object: lockdir.NewObject(core.KindLock, "a")}
+		w := newTicket(newSleeper(q.env, nil), time.Now().Add(-ago), false)
+		t.Cleanup(func() { w.leave(false); w.stop() })
+		return q, Lock(q.env, q.Object, false).(attempter), w
+	}
+	first, firstLock, firstTicket := arrive(3 * time.Hour)
+	held, err := first.advance(t.Context(), firstLock, firstTicket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	firstTicket.leave(false)
+	second, secondLock, secondTicket := arrive(2 * time.Hour)
+	if _, err := second.advance(t.Context(), secondLock, secondTicket); !errors.Is(err, core.ErrNotAcquired) {
+		t.Fatalf("the second waiter, at a held gate: %v", err)
+	}
+	third, thirdLock, thirdTicket := arrive(time.Hour)
+	file, err := third.gateFile()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer third.env.Files.Put(file)
+	eventually(t, "the third waiter has yielded for long enough", func() bool { return thirdTicket.mayTry(file) })
+
+	first.leaveGate(held.(*gate))
+	if _, err := third.tryGate(t.Context(), thirdLock, thirdTicket); !errors.Is(err, lockfile.ErrQueued) {
+		t.Fatalf("the third waiter has overtaken the second: %v", err)
+	}
+	if thirdTicket.yieldUntil.IsZero() {
+		t.Error("the third waiter would not try again if the second had died")
+	}
+	if held, err = second.advance(t.Context(), secondLock, secondTicket); err != nil {
+		t.Fatalf("the second waiter, at a free gate: %v", err)
+	}
+	second.leaveGate(held.(*gate))
 }
