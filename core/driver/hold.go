@@ -378,6 +378,9 @@ func (h *hold) isKept() bool {
 
 // abandon releases a hold whose handle was garbage-collected, unless the hold is kept.
 func (h *hold) abandon() {
+	if h.mode.engine.ctx.Err() != nil { // The program has left the release to Close, which will reach this hold.
+		return
+	}
 	if h.isKept() {
 		unpin := pin.Value(h) // The program may have dropped the provider too, whose files must stay open.
 		h.onEnd.Add(&h.mu, &h.err, func(error) { unpin() })

@@ -2,6 +2,7 @@ package driver
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"runtime"
 	"sync"
@@ -211,4 +212,25 @@ func TestCloseDoesNotWaitForTheLeakDetector(t *testing.T) {
 			t.Errorf("Close took %v", took)
 		}
 	})
+}
+
+// Close needs a while to end thousands of holds, whose handles the program no longer needs.
+func TestHandleIsNotAbandonedDuringClose(t *testing.T) {
+	var abandoned atomic.Bool
+	f := &fakeBackend{}
+	e := f.engine(t, func(c *Config) {
+		c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) {
+			if ev.Type == core.EventAbandoned {
+				abandoned.Store(true)
+			}
+		})
+	})
+	dropped := acquire(t, f.lock(e, "dropped")).(*handle)
+	newer := acquire(t, f.lock(e, "newer")).(*handle) // Close ends it first.
+	newer.hold.onEnd.Add(&newer.hold.mu, &newer.hold.err, func(error) { dropped.hold.abandon() })
+	_ = e.Close()
+	if err := dropped.Err(); abandoned.Load() || !errors.Is(err, core.ErrClosed) {
+		t.Errorf("the hold ended with %v; reported as abandoned: %v", err, abandoned.Load())
+	}
+	runtime.KeepAlive(newer)
 }
