@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"slices"
@@ -93,17 +94,19 @@ func (a *acquireStep) settle(s *state, at int, added bool) {
 }
 
 // standbyPause returns how long a standby may sleep. With a watch, it is called when the queue runs out. No event
-// tells it that all entries have died, so it also looks three times within their leases.
+// tells it that all entries have died, so it also looks three times within their leases, and when the last one ends.
 func (h *hold) standbyPause(s *state, t clockBounds, watched bool) time.Duration {
 	if !watched {
 		return h.pollInterval(s, t, h.place.ahead(s, t))
 	}
 	longest := h.c.p.opts.Poll
+	var left time.Duration // by the local timers, which only a store with an inexact clock needs
 	for _, e := range s.entries {
 		longest = max(longest, e.duration())
+		left = max(left, time.Until(e.deadline))
 	}
 	lease := min(h.c.lease, longest)
-	return lease/3 - rand.N(lease/12+1)
+	return min(lease/3-rand.N(lease/12+1), cmp.Or(left, lease))
 }
 
 // standbySpread returns the time over which the standbys of all processes wake, so that they do not write at once.
