@@ -179,7 +179,7 @@ func (w *batchWriter) attemptLocked(ctx context.Context, l Locker) (at time.Time
 	case applyErr != nil:
 		return at, !errors.Is(applyErr, errSuspended), applyErr
 	case snap.clock.local.IsZero(): // There is no record, which only a swap creates, or it could not be locked.
-		w.contention = contention{}
+		w.contention = contention{lockFailed: true}
 		return at, false, err
 	case err == nil && !write:
 		return snap.clock.local, true, nil

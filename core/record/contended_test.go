@@ -2,6 +2,7 @@ package record_test
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,20 +13,15 @@ import (
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
 
-// A contended store refuses some swaps, as if others were always quicker, and then calls a function.
-// Its records can be locked.
+// A contended store refuses some swaps, as if others were always quicker. Its records can be locked.
 type contended struct {
 	*recordtest.Memory
-	refuse atomic.Int64
-	then   func()
+	refuse     atomic.Int64
+	beforeLock func() // or nil
 }
 
 func (c *contended) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
-	switch n := c.refuse.Add(-1); {
-	case n > 0:
-		return record.Record{}, false, nil
-	case n == 0:
-		c.then()
+	if c.refuse.Add(-1) >= 0 {
 		return record.Record{}, false, nil
 	}
 	return c.Memory.Swap(ctx, key, old, next)
@@ -33,6 +29,9 @@ func (c *contended) Swap(ctx context.Context, key string, old, next record.Recor
 
 // Change implements record.Locker.
 func (c *contended) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (record.Record, bool, error) {
+	if c.beforeLock != nil {
+		c.beforeLock()
+	}
 	old, err := c.Read(ctx, key)
 	if err != nil || old.Version == 0 {
 		return record.Record{}, false, err
@@ -48,19 +47,22 @@ func (c *contended) Change(ctx context.Context, key string, f func(record.Record
 func TestContendedRecordIsDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &contended{Memory: new(recordtest.Memory)}
-		s.then = func() {
-			if n, err := s.Sweep(t.Context(), 1<<62); n != 1 || err != nil {
+		p := open(t, s, record.Options{})
+		release(t, acquire(t, p.NewLock("a")))
+		synctest.Wait() // The provider may sweep, which has a record of its own.
+		deletions := 0
+		s.beforeLock = func() {
+			deletions++
+			if n, err := s.Sweep(t.Context(), 1<<62); n == 0 || err != nil {
 				t.Errorf("%d records were deleted, %v", n, err)
 			}
 		}
-		p := open(t, s, record.Options{})
-		release(t, acquire(t, p.NewLock("a")))
 		s.refuse.Store(5)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		h, err := p.NewLock("a").Acquire(ctx)
-		if err != nil {
-			t.Fatal(err)
+		if err != nil || deletions != 1 {
+			t.Fatalf("after %d deletions: %v", deletions, err)
 		}
 		release(t, h)
 	})
@@ -70,7 +72,7 @@ func TestContendedRecordIsDeleted(t *testing.T) {
 // whose clock is behind.
 func TestContendedRecordIsOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &contended{Memory: new(recordtest.Memory), then: func() {}}
+		s := &contended{Memory: new(recordtest.Memory)}
 		p := open(t, s, record.Options{})
 		release(t, acquire(t, p.NewLock("a")))
 		restore := s.Snapshot()
@@ -129,6 +131,52 @@ func TestABusyLockOfSeveralProcessesIsReleasedByOneSwap(t *testing.T) {
 		t.Logf("%.2f times the limit", ratio)
 		if ratio > 1.6 {
 			t.Errorf("a pair takes %.2f times a hold and a round trip", ratio)
+		}
+	})
+}
+
+// An unlockable store cannot lock a record for a while, and says so at once.
+type unlockable struct {
+	contended
+	until time.Time
+	locks atomic.Int64
+}
+
+func (u *unlockable) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (record.Record, bool, error) {
+	if u.locks.Add(1) > 200 {
+		return record.Record{}, false, errors.New("the writer locks without a pause")
+	}
+	if time.Now().Before(u.until) {
+		return record.Record{}, false, nil
+	}
+	return u.contended.Change(ctx, key, f)
+}
+
+// A server may refuse the swap that creates a record although there is none, as the victim of a deadlock.
+func TestAMissingRecordIsNeverLocked(t *testing.T) {
+	for refusals := range int64(15) {
+		synctest.Test(t, func(t *testing.T) {
+			s := &unlockable{contended: contended{Memory: new(recordtest.Memory)}}
+			s.refuse.Store(refusals)
+			h, err := open(t, s, record.Options{}).NewLock("a").TryAcquire(t.Context())
+			if err != nil || s.locks.Load() > 0 {
+				t.Fatalf("%d refusals: %d attempts to lock, %v", refusals, s.locks.Load(), err)
+			}
+			release(t, h)
+		})
+	}
+}
+
+func TestAFailedLockIsRepeatedAfterAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &unlockable{contended: contended{Memory: new(recordtest.Memory)}}
+		h := acquire(t, open(t, s, record.Options{}).NewLock("a"))
+		synctest.Wait()
+		s.until = time.Now().Add(time.Second)
+		s.refuse.Store(1)
+		release(t, h)
+		if n := s.locks.Load(); n < 2 || n > 110 {
+			t.Errorf("%d attempts to lock in a second", n)
 		}
 	})
 }

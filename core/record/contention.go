@@ -13,7 +13,8 @@ import (
 //
 // The winner of a swap begins its next change without a backoff, so a long one is unfair. Once its delay is
 // noticeable, a loser therefore pauses for no longer than one swap for each entry. If that leaves too little room for
-// the releases, the entries grow, and so does the backoff.
+// the releases, the entries grow, and so does the backoff. That limit applies sooner if there is no crowd,
+// and the loser cannot end its wait by locking the record.
 
 const (
 	// Conflicts after which a batch locks the record of a [Locker]. That keeps all others out for two round
@@ -24,19 +25,21 @@ const (
 
 	crowdConflicts = 4                      // in a row, which show that the record has a crowd
 	maxDoublings   = 7                      // of contention.pace, in a backoff
+	lockRetryPause = 10 * time.Millisecond  // in case the store gives up a lock at once
 	briefPause     = 40 * time.Millisecond  // which every change can afford
 	noticeable     = 300 * time.Millisecond // the delay of a change from which fairness comes before throughput
 )
 
 // contention is what a writer has learned since its last success.
 type contention struct {
-	conflicts int              // lost swaps; the first one may only show that the cached record was outdated
-	gaps      [2]time.Duration // for how long the last two reads have found the record unchanged
-	spacing   time.Duration    // the shortest mean time between swaps that two looks have proved, or 0
-	lookedAt  time.Time        // when the record was last known to be current
-	retryAt   time.Time        // the end of the last backoff, which an opening only interrupts
-	backedOff time.Duration    // the sum of the backoffs
-	blocked   bool             // a swap was refused although the record had not changed
+	conflicts  int              // lost swaps; the first one may only show that the cached record was outdated
+	gaps       [2]time.Duration // for how long the last two reads have found the record unchanged
+	spacing    time.Duration    // the shortest mean time between swaps that two looks have proved, or 0
+	lookedAt   time.Time        // when the record was last known to be current
+	retryAt    time.Time        // the end of the last backoff, which an opening only interrupts
+	backedOff  time.Duration    // the sum of the backoffs
+	blocked    bool             // a swap was refused although the record had not changed
+	lockFailed bool             // the conflicts count from an attempt to lock that got no record
 }
 
 // noteRead records a read. A version is about the time of its swap. If a clock is wrong, the gap looks long.
@@ -83,8 +86,11 @@ func (c *contention) outpaced(roundTrip time.Duration) bool {
 // If a swap hung and the record has not changed since, another session probably keeps it locked. Further swaps would
 // pile up in the server, whereas a lock gives up soon. Renewals are few, and have no time for more round trips.
 func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
+	if w.state.version == 0 { // Only a swap can create the record.
+		return false
+	}
 	hung := w.p.cache.get(w.queue.key).traffic.hungVersion
-	if hung != 0 && hung == w.state.version && w.batch[0].priority != priorityRenewal {
+	if hung == w.state.version && w.batch[0].priority != priorityRenewal {
 		return true
 	}
 	spent := w.backedOff + time.Duration(2*w.conflicts)*roundTrip
@@ -104,6 +110,9 @@ func (w *batchWriter) setHungVersion(version uint64) {
 
 // afterConflict returns how long the writer waits before its next attempt.
 func (w *batchWriter) afterConflict() time.Duration {
+	if w.conflicts == 1 && w.lockFailed {
+		return lockRetryPause
+	}
 	if w.conflicts <= 1 {
 		return 0
 	}
@@ -113,7 +122,11 @@ func (w *batchWriter) afterConflict() time.Duration {
 		return rand.N(2 * time.Millisecond)
 	}
 	pace := w.pace(w.p.clock.roundTrip())
-	fair := max(pace*time.Duration(len(w.state.entries)), noticeable-w.backedOff)
+	steepFor := noticeable
+	if !canLock && len(w.state.entries) <= crowdSize {
+		steepFor /= 3
+	}
+	fair := max(pace*time.Duration(len(w.state.entries)), steepFor-w.backedOff)
 	limit := min(pace<<min(2*(w.conflicts-1), maxDoublings), fair)
 	for _, c := range w.batch {
 		limit = min(limit, c.longestPause())

@@ -144,11 +144,11 @@ func TestPauses(t *testing.T) {
 }
 
 // A lock that is held only briefly passes between processes about as fast as the store replies, and the
-// waiters do not flood the store for that. The random pauses make one round take from 1 to a little over
-// 7 requests for a pair, so the test judges the mean of several.
+// waiters do not flood the store for that. The random pauses make one round take from 1 to about
+// 8 requests for a pair, so the test judges the mean of many.
 func TestShortHoldsOfSeveralProcesses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const roundTrip, rounds = 300 * time.Microsecond, 4
+		const roundTrip, rounds = 300 * time.Microsecond, 16
 		const pairs = rounds * 4 * 4 * 25
 		store := &counter{Store: &network{Memory: new(recordtest.Memory), roundTrip: roundTrip}}
 		start := time.Now()
