@@ -116,12 +116,22 @@ func (c client) Read(ctx context.Context, key string) (record.Record, error) {
 
 // Swap implements record.Store.
 func (c client) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
+	rolledBack := c.isDeadlockVictim()
 	r, err := exchange(ctx, c.n.link, true, func() swapped {
+		if rolledBack {
+			return swapped{}
+		}
 		c.row <- struct{}{}
 		defer func() { <-c.row }()
 		return c.swap(c.n, key, old, next)
 	})
 	return r.Record, r.done, err
+}
+
+// isDeadlockVictim decides whether the table refuses the next swap, although the record may have the expected version.
+func (c client) isDeadlockVictim() bool {
+	l := c.n.link
+	return !l.healed.Load() && l.rng(2000+l.node, l.calls.Load()).Float64() < l.faultRate/8
 }
 
 // Change implements record.Locker, by a transaction that the table ends if it stays idle.
