@@ -119,7 +119,7 @@ func (s *Store) withWriteVerb(write func(verb string) error) error {
 	err := write(other)
 	if errors.Is(err, record.ErrDenied) {
 		return denial
-	} else if err == nil {
+	} else if err == nil || errors.Is(err, errConflict) { // The server authorizes a request first.
 		s.updates.Store(!updates)
 	}
 	return err

@@ -2,9 +2,13 @@ package kubernetes
 
 import (
 	"encoding/base64"
+	"errors"
+	"slices"
 	"testing"
 
 	"k8s.io/client-go/rest"
+
+	"github.com/distlock/distlock-go/core/record"
 )
 
 // Other accounts keep to patch, which their FlowSchemas name.
@@ -22,5 +26,25 @@ func TestOnlySystemAccountsBeginWithUpdate(t *testing.T) {
 			t.Errorf("token %q: the store begins with update: %v", token, got)
 		}
 		s.Close()
+	}
+}
+
+func TestALostSwapShowsWhichVerbIsAllowed(t *testing.T) {
+	var s Store
+	var sent []string
+	for range 2 {
+		err := s.withWriteVerb(func(verb string) error {
+			sent = append(sent, verb)
+			if verb == "patch" {
+				return record.ErrDenied
+			}
+			return errConflict
+		})
+		if !errors.Is(err, errConflict) {
+			t.Fatal(err)
+		}
+	}
+	if !slices.Equal(sent, []string{"patch", "update", "update"}) {
+		t.Errorf("the store has sent %v", sent)
 	}
 }
