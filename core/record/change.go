@@ -36,7 +36,8 @@ type change struct {
 	// maxBackoff is the longest pause of an acquire in a crowd, if that is above a few milliseconds.
 	maxBackoff time.Duration
 
-	hurryAt time.Time // from when the change no longer yields or backs off; zero if the caller has no deadline
+	hurryAt    time.Time // from when the change no longer yields or backs off; zero if the caller has no deadline
+	yieldUntil time.Time // from when an acquire no longer yields, whatever its deadline; otherwise zero
 
 	// The result, which is valid once done is closed.
 	done      chan struct{}
@@ -107,10 +108,14 @@ func (w *batchWriter) attempt(ctx context.Context) (at time.Time, finished bool,
 		}
 	}
 	if w.yielding = w.yieldFor(); w.yielding > 0 {
+		if snap.fresh { // Later looks can then tell a late lease from a wrong clock; see likelyAge.
+			w.p.cache.put(w.queue.key, snap.Record, snap.currentAt)
+		}
 		w.usedVersion = snap.Version
 		return at, false, nil
 	}
 	if locker, ok := w.p.store.(Locker); ok && w.shouldLock(w.p.clock.roundTrip()) {
+		w.usedVersion = snap.Version // If the lock fails, only a read shows that the record is gone.
 		return w.attemptLocked(ctx, locker)
 	}
 	if !w.beginSwap(snap.Version) {

@@ -2,6 +2,7 @@ package record
 
 import (
 	"cmp"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -19,7 +20,7 @@ import (
 const (
 	// Conflicts after which a batch locks the record of a [Locker]. That keeps all others out for two round
 	// trips, so a crowd in which everybody locks gets half as much done.
-	conflictsWithoutChance = 3 // if swaps are hopeless, or the caller has little time left
+	conflictsWithoutChance = 3 // if swaps are hopeless, or an acquire has little time left
 	maxConflicts           = 5 // if they have taken a noticeable time
 	maxConflictsInCrowd    = 10
 
@@ -89,19 +90,36 @@ func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
 	if w.state.version == 0 { // Only a swap can create the record.
 		return false
 	}
+	renews := w.batch[0].priority == priorityRenewal
 	hung := w.p.cache.get(w.queue.key).traffic.hungVersion
-	if hung == w.state.version && w.batch[0].priority != priorityRenewal {
+	if hung == w.state.version && !renews {
 		return true
 	}
 	spent := w.backedOff + time.Duration(2*w.conflicts)*roundTrip
 	most := maxConflictsInCrowd
 	switch {
+	case renews && !w.state.affordsLockedRenewals(roundTrip):
+		most = math.MaxInt
+	case w.batch[0].priority != priorityAcquire && w.batch[0].hurries():
+		most = 1 // Swaps wait behind the locks of others, and would leave no time for a lock.
 	case slices.ContainsFunc(w.batch, (*change).hurries):
 		most = conflictsWithoutChance
 	case len(w.state.entries) <= crowdSize && spent >= noticeable:
 		most = maxConflicts
 	}
 	return w.outpaced(roundTrip) || w.blocked || w.conflicts >= most
+}
+
+// affordsLockedRenewals reports whether the record would be free for half of the time if all long holders locked it
+// for their renewals. One lock makes the others lose their swaps, so that they soon lock too.
+func (s *state) affordsLockedRenewals(roundTrip time.Duration) bool {
+	var locked float64 // the share of the time
+	for _, e := range s.entries[:s.holders()] {
+		if renewed := e.expires-e.lease-e.since > e.lease/4; renewed {
+			locked += float64(2*roundTrip) / float64(e.duration()/3)
+		}
+	}
+	return locked < 0.5
 }
 
 func (w *batchWriter) setHungVersion(version uint64) {

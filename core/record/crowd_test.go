@@ -196,7 +196,7 @@ func (c crowd) check(t *testing.T, name string, leastHolds, mostFailedReleases i
 	})
 }
 
-// On the slow store about one release in 500 outlasts its timeout, and is finished in the background.
+// On the slow store a rare release outlasts its timeout, and is finished in the background.
 func TestACrowdLosesNoHold(t *testing.T) {
 	crowd{processes: 12, permits: 20, near: 25 * ms, far: 180 * ms, work: 100 * ms, lasts: 16 * time.Second}.check(t, "far", 80, 0)
 	crowd{processes: 30, permits: 20, near: 100 * ms, far: 120 * ms, work: 200 * ms, lasts: 20 * time.Second}.check(t, "slow", 30, 4)
@@ -319,6 +319,93 @@ func TestSwapsDoNotPileUpAtALockedRow(t *testing.T) {
 		release(t, acquire(t, lock))
 		if n := givenUp.Load(); n > 8 {
 			t.Errorf("%d swaps were left in the server", n)
+		}
+	})
+}
+
+// A row at which a swap has hung is deleted, while the process still has the row in its cache.
+func TestALockedRowIsDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite("locking")
+		p := open(t, queueingRoute{s.at(2 * ms).(lockingRoute), new(atomic.Int64)}, record.Options{})
+		other := acquire(t, p.NewLock("other")) // Its renewals keep the store's time known.
+		release(t, acquire(t, p.NewLock("a")))
+		s.row <- struct{}{}
+		if _, err := core.Within(p.NewLock("a"), time.Second).Acquire(t.Context()); err == nil {
+			t.Fatal("a locked row was changed")
+		}
+		time.Sleep(5 * time.Second)
+		if n, err := s.records.Sweep(t.Context(), 1<<62); n == 0 || err != nil {
+			t.Fatalf("%d records were deleted, %v", n, err)
+		}
+		<-s.row
+		time.Sleep(time.Minute)
+		release(t, acquire(t, core.Within(p.NewLock("a"), time.Second)))
+		release(t, other)
+	})
+}
+
+// idleHolders lets n processes take a permit each, one after the other, and then waits for some leases.
+func idleHolders(t *testing.T, n int, store func(i int) record.Store) (held []core.Handle) {
+	for i := range n {
+		held = append(held, acquire(t, crowd{permits: 100}.semaphore(t, store(i))))
+		time.Sleep(time.Duration(i*370%1000) * ms)
+	}
+	time.Sleep(45 * time.Second)
+	return held
+}
+
+// These renewals fit into a slow table as swaps, and would not as transactions.
+func TestIdleHoldersDoNotLockEachOtherOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite("locking")
+		for _, h := range idleHolders(t, 30, func(int) record.Store { return s.at(100 * ms) }) {
+			if err := h.Err(); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+// An aheadRoute leads to a server whose clock is ahead.
+type aheadRoute struct {
+	inexactRoute
+	by time.Duration
+}
+
+func (r aheadRoute) Read(ctx context.Context, key string) (record.Record, error) {
+	found, err := r.inexactRoute.Read(ctx, key)
+	found.Now = found.Now.Add(r.by)
+	return found, err
+}
+
+func (r aheadRoute) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
+	found, done, err := r.inexactRoute.Swap(ctx, key, old, next)
+	if !found.Now.IsZero() {
+		found.Now = found.Now.Add(r.by)
+	}
+	return found, done, err
+}
+
+// By a wrong clock some holders always seem late. A new process without a deadline does not yield to them for ever.
+func TestYieldingEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite("inexact")
+		idleHolders(t, 30, func(int) record.Store { return s.at(5 * ms) })
+		for range 10 {
+			for most, take := range map[time.Duration]func(core.Lock, context.Context) (core.Handle, error){
+				6 * time.Second:  core.Lock.TryAcquire,
+				10 * time.Second: core.Lock.Acquire,
+			} {
+				ctx, cancel := context.WithCancel(t.Context())
+				time.AfterFunc(most, cancel)
+				h, err := take(crowd{permits: 100}.semaphore(t, aheadRoute{s.at(5 * ms).(inexactRoute), 5 * time.Second}), ctx)
+				if err != nil {
+					t.Fatalf("after %v: %v", most, err)
+				}
+				release(t, h)
+				time.Sleep(700 * ms)
+			}
 		}
 	})
 }

@@ -299,7 +299,9 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	}
 	a := acquireStep{h: h, mayWait: mayWait, savesTimers: mayWait && !time.Now().Before(h.saveTimersAt)}
 	c := change{key: h.c.key, priority: priorityAcquire, startsLease: true, maxAge: maxAge, apply: a.apply, slow: slow}
+	c.yieldUntil = time.Now().Add(h.c.lease / 3) // Among many holders, one or another may always be late.
 	if mayWait {
+		c.yieldUntil = time.Now().Add(h.c.lease)
 		c.stillWaits = func(s *state) bool { return s.yielding && s.holder(h.id) == nil }
 	}
 	if c.maxBackoff = h.c.lease / 2; h.hasEntry { // The entry may be granted at any time, and needs its renewal.

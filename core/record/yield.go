@@ -15,8 +15,8 @@ import (
 // which add up to a fifth of its lease on a quick store.
 //
 // A pause only delays a swap that was not sent yet. So neither a failure nor a wrong clock during a pause can affect
-// exclusion. A change yields for at most a third of its caller's time. After that it is sent, unless its caller would
-// have to wait anyway.
+// exclusion. A change yields for at most a third of its caller's time, a wait for at most a lease, and a try for
+// a third of one. After that it is sent, unless its caller would have to wait anyway.
 
 const (
 	swapsBeforeYield = 8                      // that a process makes without a break before it counts as busy
@@ -178,8 +178,10 @@ func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Durati
 func (w *batchWriter) affordable(pause time.Duration) time.Duration {
 	for _, c := range w.batch {
 		waits := c.stillWaits != nil && c.stillWaits(w.state)
-		if !waits && !c.hurryAt.IsZero() {
-			pause = min(pause, time.Until(c.hurryAt))
+		for _, end := range []time.Time{c.hurryAt, c.yieldUntil} {
+			if !waits && !end.IsZero() {
+				pause = min(pause, time.Until(end))
+			}
 		}
 	}
 	return max(pause, 0)
