@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/mongodb
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261228044335-d3207dcdf0de
+	github.com/distlock/distlock-go/core v0.0.0-20261228075614-d1d37ca7fa7d
 	go.mongodb.org/mongo-driver/v2 v2.10.1
 )
 
