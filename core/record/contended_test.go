@@ -57,7 +57,7 @@ func TestContendedRecordIsDeleted(t *testing.T) {
 				t.Errorf("%d records were deleted, %v", n, err)
 			}
 		}
-		s.refuse.Store(5)
+		s.refuse.Store(2) // one update and one insert
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		h, err := p.NewLock("a").Acquire(ctx)
@@ -153,13 +153,13 @@ func (u *unlockable) Change(ctx context.Context, key string, f func(record.Recor
 }
 
 // A server may refuse the swap that creates a record although there is none, as the victim of a deadlock.
-func TestAMissingRecordIsNeverLocked(t *testing.T) {
+func TestARefusedInsertIsRepeated(t *testing.T) {
 	for refusals := range int64(15) {
 		synctest.Test(t, func(t *testing.T) {
 			s := &unlockable{contended: contended{Memory: new(recordtest.Memory)}}
 			s.refuse.Store(refusals)
 			h, err := open(t, s, record.Options{}).NewLock("a").TryAcquire(t.Context())
-			if err != nil || s.locks.Load() > 0 {
+			if err != nil || s.locks.Load() > refusals/4 {
 				t.Fatalf("%d refusals: %d attempts to lock, %v", refusals, s.locks.Load(), err)
 			}
 			release(t, h)

@@ -87,8 +87,8 @@ func (c *contention) outpaced(roundTrip time.Duration) bool {
 // If a swap hung and the record has not changed since, another session probably keeps it locked. Further swaps would
 // pile up in the server, whereas a lock gives up soon. Renewals are few, and have no time for more round trips.
 func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
-	if w.state.version == 0 { // Only a swap can create the record.
-		return false
+	if w.state.version == 0 { // Only a swap creates the record, but a lock can reveal that the server is read-only.
+		return w.conflicts >= maxConflicts
 	}
 	renews := w.batch[0].priority == priorityRenewal
 	hung := w.p.cache.get(w.queue.key).traffic.hungVersion
