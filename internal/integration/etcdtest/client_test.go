@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"fmt"
 	"os/exec"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -41,8 +42,10 @@ func TestTheClientIsUsedAsConfigured(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, (<-events).Events, 1)
 
+	// The watcher of package namespace has a data race of its own if it is closed while a watch begins.
+	c = newClient(t, e.Addrs()...)
 	p = c.provider(t, etcd.Options{})
-	acquire(t, p.NewLock("a"))
+	defer runtime.KeepAlive(acquire(t, p.NewLock("a")))
 	ctx, waited := testContext(t), make(chan error, 1)
 	go func() {
 		_, err := p.NewLock("a").Acquire(ctx)
