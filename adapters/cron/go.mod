@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261228075614-d1d37ca7fa7d
+	github.com/distlock/distlock-go/core v0.0.0-20261228082751-70ed641b2ec6
 	github.com/robfig/cron/v3 v3.0.1
 )
