@@ -103,7 +103,10 @@ func Commit(root, version string) ([]string, error) {
 	} else if dirty != "" {
 		return nil, fmt.Errorf("the work tree is not clean; commit or remove this first:\n%s", dirty)
 	}
-	branch, err := git(root, "rev-parse", "--abbrev-ref", "HEAD")
+	before, err := git(root, "rev-parse", "--abbrev-ref", "HEAD")
+	if before == "HEAD" { // It is detached.
+		before, err = git(root, "rev-parse", "HEAD")
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +114,7 @@ func Commit(root, version string) ([]string, error) {
 		return nil, err
 	}
 	tags, err := commit(root, version, modules)
-	if _, back := git(root, "checkout", "--quiet", "--force", branch); err == nil {
+	if _, back := git(root, "checkout", "--quiet", "--force", before); err == nil {
 		err = back
 	}
 	return tags, err

@@ -120,6 +120,18 @@ func TestVerifyFinds(t *testing.T) {
 	}
 }
 
+func TestCommitReturnsToADetachedHead(t *testing.T) {
+	root := repository(t)
+	must(t, root, "checkout", "--quiet", "--detach")
+	before := must(t, root, "rev-parse", "HEAD")
+	if _, err := Commit(root, "v0.2.0"); err != nil {
+		t.Fatal(err)
+	}
+	if after := must(t, root, "rev-parse", "HEAD"); after != before {
+		t.Errorf("HEAD has moved from %s to %s", before, after)
+	}
+}
+
 func TestCommitRefuses(t *testing.T) {
 	root := repository(t)
 	for _, version := range []string{"", "0.2.0", "v0.2", "v2.0.0"} {
