@@ -38,16 +38,73 @@ func (n *faultyNetwork) Carry(_ context.Context, do func()) error {
 	return nil
 }
 
+// open returns a provider that reaches a server through the network.
+func (n *faultyNetwork) open(t *testing.T, server *simredis.Server, o *redis.Options) core.Provider {
+	t.Helper()
+	client := server.Client("simulated:1", n)
+	t.Cleanup(func() { _ = client.Close() })
+	p, err := redis.New(client, o)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = p.Close() })
+	return p
+}
+
+// exclusiveKinds returns the constructors of the objects that have room for one holder.
+func exclusiveKinds() map[string]func(core.Provider) core.Lock {
+	return map[string]func(core.Provider) core.Lock{
+		"lock":   func(p core.Provider) core.Lock { return p.NewLock("a") },
+		"writer": func(p core.Provider) core.Lock { return core.Writer(p.NewRWLock("a")) },
+		"permit": func(p core.Provider) core.Lock { return p.NewSemaphore("a", 1) },
+	}
+}
+
+// However late the message of a hand-over is, the new hold survives an outage that begins at once and
+// lasts for half of the claim time.
+func TestHoldAfterALateHandOver(t *testing.T) {
+	t.Parallel()
+	for kind, object := range exclusiveKinds() {
+		for late := time.Duration(0); late <= 2200*time.Millisecond; late += 300 * time.Millisecond {
+			t.Run(fmt.Sprintf("%s/late=%v", kind, late), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { lateHandOver(t, object, late) })
+			})
+		}
+	}
+}
+
+func lateHandOver(t *testing.T, object func(core.Provider) core.Lock, late time.Duration) {
+	t.Helper()
+	var handOvers atomic.Int64
+	observer := core.ObserverFunc(func(_ context.Context, e core.Event) {
+		if e.Type == core.EventHandedOver {
+			handOvers.Add(1)
+		}
+	})
+	server := simredis.New(time.Now)
+	way := new(faultyNetwork)
+	first, err := object(new(faultyNetwork).open(t, server, nil)).Acquire(t.Context())
+	require.NoError(t, err)
+	released := make(chan error, 1)
+	time.AfterFunc(time.Second, func() {
+		way.delay.Store(int64(late))
+		released <- first.Release(t.Context())
+	})
+	second, err := object(way.open(t, server, &redis.Options{Observer: observer})).Acquire(t.Context())
+	require.NoError(t, err)
+	way.closed.Store(true)
+	time.Sleep(1500 * time.Millisecond)
+	way.closed.Store(false)
+	time.Sleep(time.Minute)
+	require.NoError(t, <-released)
+	require.NoError(t, second.Release(t.Context()))
+	require.EqualValues(t, 1, handOvers.Load())
+}
+
 // A grant expires while its message is in flight, and another process acquires. Then the
 // server's clock is set back, so that the grant looks new. The waiter must ignore the grant,
 // whether it has queued again meanwhile or has only seen the new time.
 func TestExpiredGrantAfterTheClockWasSetBack(t *testing.T) {
 	t.Parallel()
-	for kind, object := range map[string]func(core.Provider) core.Lock{
-		"lock":   func(p core.Provider) core.Lock { return p.NewLock("a") },
-		"writer": func(p core.Provider) core.Lock { return core.Writer(p.NewRWLock("a")) },
-		"permit": func(p core.Provider) core.Lock { return p.NewSemaphore("a", 1) },
-	} {
+	for kind, object := range exclusiveKinds() {
 		for _, late := range []time.Duration{3200 * time.Millisecond, 4500 * time.Millisecond} {
 			for _, back := range []time.Duration{0, 2 * time.Second, 5 * time.Second, time.Minute} {
 				t.Run(fmt.Sprintf("%s/late=%v/back=%v", kind, late, back), func(t *testing.T) {
@@ -63,14 +120,7 @@ func expiredGrant(t *testing.T, object func(core.Provider) core.Lock, late, back
 	const claim = 3 * time.Second
 	var behind atomic.Int64
 	server := simredis.New(func() time.Time { return time.Now().Add(-time.Duration(behind.Load())) })
-	process := func(way *faultyNetwork) core.Provider {
-		client := server.Client("simulated:1", way)
-		t.Cleanup(func() { _ = client.Close() })
-		p, err := redis.New(client, &redis.Options{Claim: claim})
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = p.Close() })
-		return p
-	}
+	process := func(way *faultyNetwork) core.Provider { return way.open(t, server, &redis.Options{Claim: claim}) }
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	way := new(faultyNetwork)

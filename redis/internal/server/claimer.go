@@ -409,8 +409,13 @@ requests:
 				return nil, w.contextError(ctx)
 			}
 		}
-		// Any other grant that is still ours goes to the same attempt again.
-		if !g.Stale() && c.trustsHandOver() {
+		// A grant that is not accepted here goes to the same attempt again, for a whole lease, if it
+		// is still ours. The caller has no hold until that reply, so asking again cannot break exclusion.
+		if g.Stale() || !c.trustsHandOver() {
+			continue
+		}
+		w.reportHandOver(ctx, g)
+		if g.fresh() {
 			return w.confirm(ctx, reply.call, g)
 		}
 	}

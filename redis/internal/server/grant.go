@@ -19,6 +19,11 @@ type Grant struct {
 // was paused, or the message was late.
 func (g Grant) Stale() bool { return time.Until(g.from.Add(g.duration)) < g.duration/4 }
 
+// fresh reports whether two thirds of a grant are left, as they are of a lease when it is renewed. A
+// hand-over lasts only for the claim time, and a process that got it late is probably overloaded. It
+// could lose the hold before its first renewal, when the caller has already begun to work.
+func (g Grant) fresh() bool { return time.Since(g.from) <= g.duration/3 }
+
 // A lastRefusal is a time before every grant to an attempt: the server has replied that the
 // attempt waits, or has not been asked yet.
 type lastRefusal struct {

@@ -75,16 +75,20 @@ func (w *Waiter) sendRequest(ctx context.Context) (AcquireReply, error) {
 	return reply, err
 }
 
-// confirm turns a grant into a hold. The renewal that follows at once confirms
-// it to the server; with ReplicaAcks the hold must wait for replicas first.
-func (w *Waiter) confirm(ctx context.Context, call *wire.Call, g Grant) (driver.Claim, error) {
-	p := w.c.p
+// reportHandOver tells the observer of a grant that another call has made.
+func (w *Waiter) reportHandOver(ctx context.Context, g Grant) {
 	if w.c.kind != script.KindGate { // A gate is no permit.
-		p.engine.Observe(ctx, core.Event{
+		w.c.p.engine.Observe(ctx, core.Event{
 			Type: core.EventHandedOver, Kind: w.c.kind, Name: w.c.name, Shared: w.c.shared(),
 			Token: g.Fence, Duration: max(0, time.Since(g.Made)),
 		})
 	}
+}
+
+// confirm turns a grant into a hold. The renewal that follows at once confirms
+// it to the server; with ReplicaAcks the hold must wait for replicas first.
+func (w *Waiter) confirm(ctx context.Context, call *wire.Call, g Grant) (driver.Claim, error) {
+	p := w.c.p
 	if p.opts.ReplicaAcks > 0 {
 		reply, err := w.sendRequest(ctx)
 		switch {
