@@ -81,6 +81,16 @@ func (c *Clock) Environ() map[string]string {
 	return map[string]string{"LD_PRELOAD": c.library, "DISTLOCK_CLOCK": c.path}
 }
 
+// EnvironInSession is like Environ, but a process that calls setsid gets only a new process group.
+//
+// Each PostgreSQL backend calls setsid, and Linux's autogroup scheduling shares the CPU equally between
+// sessions. So 30 backends that start together would leave a 31st of it to a test and all its clients.
+func (c *Clock) EnvironInSession() map[string]string {
+	env := c.Environ()
+	env["DISTLOCK_KEEP_SESSION"] = "1"
+	return env
+}
+
 // Shift sets the clock to the real time plus an offset, at once.
 func (c *Clock) Shift(by time.Duration) {
 	(*atomic.Int64)(unsafe.Pointer(&c.page[0])).Store(int64(by))

@@ -4,6 +4,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/testenv/clockshift"
 )
@@ -29,5 +33,28 @@ func TestServerClock(t *testing.T) {
 		if after := time.Now().Add(shift); at.Before(before.Add(-time.Second)) || at.After(after.Add(time.Second)) {
 			t.Errorf("the clock was set off by %v and is so by %v", shift, time.Until(at))
 		}
+	}
+}
+
+// A backend stays in the session of the test only on request. It always leads a process group, to
+// which the server sends its signals.
+func TestSessionOfABackend(t *testing.T) {
+	clocks, err := clockshift.New(1)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, clocks.Close()) })
+	ours, err := unix.Getsid(0)
+	require.NoError(t, err)
+	clock := clocks.All[0]
+	for stays, env := range map[bool]map[string]string{false: clock.Environ(), true: clock.EnvironInSession()} {
+		conn, err := pgx.Connect(t.Context(), testenv.NewPostgres(t, testenv.PostgresConfig{Env: env}).URL())
+		require.NoError(t, err)
+		pid := int(conn.PgConn().PID())
+		session, err := unix.Getsid(pid)
+		require.NoError(t, err)
+		require.Equal(t, stays, session == ours)
+		group, err := unix.Getpgid(pid)
+		require.NoError(t, err)
+		require.Equal(t, pid, group)
+		require.NoError(t, conn.Close(t.Context()))
 	}
 }

@@ -96,10 +96,11 @@ func (b *backend) postgresTable(ctx context.Context) error {
 	}
 	srv, err := testenv.StartPostgres(ctx, testenv.PostgresConfig{Settings: map[string]string{
 		"max_connections": "400", "synchronous_commit": b.roundSettings.pick("synchronous_commit", "on", "off"),
-	}, Env: clocks[0].Environ()})
+	}, Env: clocks[0].EnvironInSession(), InMemory: true})
 	if err != nil {
 		return err
 	}
+	b.usesDisk = false // The server syncs nothing, so a slow disk excuses no round.
 	b.closers = append(b.closers, srv.Close)
 	a := &adminSession{url: srv.URL()}
 	b.closers = append(b.closers, a.Close)

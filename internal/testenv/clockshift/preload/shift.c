@@ -62,3 +62,11 @@ time_t time(time_t *at)
 		*at = ts.tv_sec;
 	return ts.tv_sec;
 }
+
+/* See Clock.EnvironInSession. */
+pid_t setsid(void)
+{
+	if (getenv("DISTLOCK_KEEP_SESSION") == NULL)
+		return syscall(SYS_setsid);
+	return setpgid(0, 0) == 0 ? getpid() : -1;
+}
