@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -74,6 +75,7 @@ func TestRunnerAsProcessOne(t *testing.T) {
 // Two runners have 1,000 lines, which are all due together.
 func TestNightlyRunnersOfAThousandLines(t *testing.T) {
 	const lines = 1000
+	errorLines := regexp.MustCompile(`.*level=ERROR.*`)
 	var crontab strings.Builder
 	for i := range lines {
 		fmt.Fprintf(&crontab, "@every 24h echo %d\n", i)
@@ -94,7 +96,12 @@ func TestNightlyRunnersOfAThousandLines(t *testing.T) {
 						t.Error("the limits are 100 MB and 40 connections")
 					}
 				})
-				defer func() { require.NotContains(t, await("", 0), "level=ERROR") }()
+				defer func() {
+					// The whole log would be cut off before its first error.
+					if found := errorLines.FindAllString(await("", 0), 10); found != nil {
+						t.Errorf("a runner has logged errors:\n%s", strings.Join(found, "\n"))
+					}
+				}()
 			}
 			defer runners.Wait()
 			require.Eventually(t, func() bool {
