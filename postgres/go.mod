@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/postgres
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261228082751-70ed641b2ec6
+	github.com/distlock/distlock-go/core v0.0.0-20261228121012-edb5594ebb2f
 	github.com/jackc/pgx/v5 v5.7.4
 )
 
