@@ -32,7 +32,7 @@ type Options struct {
 
 	// Claim is how long the server reserves a lock that it has granted to a waiter. The waiter's
 	// first renewal must arrive within this time. If less than two thirds of it are left, Acquire
-	// gets a whole lease before it returns. Default: 3 s, or Lease if that is shorter.
+	// tries that renewal before it returns. Default: 3 s, or Lease if that is shorter.
 	Claim time.Duration
 
 	// WaitLease is how long the server keeps a process's waiters in their queues after the last

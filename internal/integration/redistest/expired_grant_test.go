@@ -58,20 +58,25 @@ func exclusiveKinds() map[string]func(core.Provider) core.Lock {
 	}
 }
 
-// However late the message of a hand-over is, the new hold survives an outage that begins at once and
-// lasts for half of the claim time.
+// However late a message or a poll finds a hand-over, the new hold survives an outage that begins at
+// once and lasts for half of the claim time.
 func TestHoldAfterALateHandOver(t *testing.T) {
 	t.Parallel()
 	for kind, object := range exclusiveKinds() {
 		for late := time.Duration(0); late <= 2200*time.Millisecond; late += 300 * time.Millisecond {
 			t.Run(fmt.Sprintf("%s/late=%v", kind, late), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { lateHandOver(t, object, late) })
+				synctest.Test(t, func(t *testing.T) { lateHandOver(t, object, time.Second, late) })
+			})
+		}
+		for at := time.Second; at < 6*time.Second; at += 250 * time.Millisecond {
+			t.Run(fmt.Sprintf("%s/polled/release=%v", kind, at), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { lateHandOver(t, object, at, 2200*time.Millisecond) })
 			})
 		}
 	}
 }
 
-func lateHandOver(t *testing.T, object func(core.Provider) core.Lock, late time.Duration) {
+func lateHandOver(t *testing.T, object func(core.Provider) core.Lock, releaseAt, late time.Duration) {
 	t.Helper()
 	var handOvers atomic.Int64
 	observer := core.ObserverFunc(func(_ context.Context, e core.Event) {
@@ -84,7 +89,7 @@ func lateHandOver(t *testing.T, object func(core.Provider) core.Lock, late time.
 	first, err := object(new(faultyNetwork).open(t, server, nil)).Acquire(t.Context())
 	require.NoError(t, err)
 	released := make(chan error, 1)
-	time.AfterFunc(time.Second, func() {
+	time.AfterFunc(releaseAt, func() {
 		way.delay.Store(int64(late))
 		released <- first.Release(t.Context())
 	})
@@ -97,6 +102,31 @@ func lateHandOver(t *testing.T, object func(core.Provider) core.Lock, late time.
 	require.NoError(t, <-released)
 	require.NoError(t, second.Release(t.Context()))
 	require.EqualValues(t, 1, handOvers.Load())
+}
+
+// A waiter keeps its turn if the first renewal of a late hand-over fails.
+func TestLateHandOverDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server := simredis.New(time.Now)
+		way := new(faultyNetwork)
+		first, err := new(faultyNetwork).open(t, server, nil).NewLock("a").Acquire(t.Context())
+		require.NoError(t, err)
+		released := make(chan error, 1)
+		time.AfterFunc(time.Second, func() {
+			way.closed.Store(true)
+			way.delay.Store(int64(1200 * time.Millisecond))
+			released <- first.Release(t.Context())
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		second, err := way.open(t, server, nil).NewLock("a").Acquire(ctx)
+		require.NoError(t, err)
+		way.closed.Store(false)
+		time.Sleep(time.Minute)
+		require.NoError(t, <-released)
+		require.NoError(t, second.Release(t.Context()))
+	})
 }
 
 // A grant expires while its message is in flight, and another process acquires. Then the

@@ -409,13 +409,8 @@ requests:
 				return nil, w.contextError(ctx)
 			}
 		}
-		// A grant that is not accepted here goes to the same attempt again, for a whole lease, if it
-		// is still ours. The caller has no hold until that reply, so asking again cannot break exclusion.
-		if g.Stale() || !c.trustsHandOver() {
-			continue
-		}
-		w.reportHandOver(ctx, g)
-		if g.fresh() {
+		// Any other grant that is still ours goes to the same attempt again.
+		if !g.Stale() && c.trustsHandOver() && w.renewIfLate(ctx, &g) {
 			return w.confirm(ctx, reply.call, g)
 		}
 	}

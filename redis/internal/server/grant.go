@@ -17,12 +17,10 @@ type Grant struct {
 
 // Stale reports whether too little of a grant is left to confirm it: the process
 // was paused, or the message was late.
-func (g Grant) Stale() bool { return time.Until(g.from.Add(g.duration)) < g.duration/4 }
+func (g Grant) Stale() bool { return g.left() < g.duration/4 }
 
-// fresh reports whether two thirds of a grant are left, as they are of a lease when it is renewed. A
-// hand-over lasts only for the claim time, and a process that got it late is probably overloaded. It
-// could lose the hold before its first renewal, when the caller has already begun to work.
-func (g Grant) fresh() bool { return time.Since(g.from) <= g.duration/3 }
+// left returns for how much longer the grant is sure to be valid.
+func (g Grant) left() time.Duration { return time.Until(g.from.Add(g.duration)) }
 
 // A lastRefusal is a time before every grant to an attempt: the server has replied that the
 // attempt waits, or has not been asked yet.

@@ -75,20 +75,46 @@ func (w *Waiter) sendRequest(ctx context.Context) (AcquireReply, error) {
 	return reply, err
 }
 
-// reportHandOver tells the observer of a grant that another call has made.
-func (w *Waiter) reportHandOver(ctx context.Context, g Grant) {
-	if w.c.kind != script.KindGate { // A gate is no permit.
-		w.c.p.engine.Observe(ctx, core.Event{
-			Type: core.EventHandedOver, Kind: w.c.kind, Name: w.c.name, Shared: w.c.shared(),
-			Token: g.Fence, Duration: max(0, time.Since(g.Made)),
-		})
+// renewIfLate renews a grant of which less than two thirds of the claim time are left, and reports
+// whether the waiter may use the grant. A process that gets a grant so late is probably overloaded, and
+// could lose the hold before its first renewal, when the caller has already begun to work.
+//
+// Exclusion holds as for any renewal: the script creates nothing, the lease is counted from before the
+// request, and a reply counts only while the grant is valid. Without a reply the waiter asks for the
+// object again. After a quick error, or when ctx ends, the grant is as good as it was, and the waiter
+// keeps its turn.
+func (w *Waiter) renewIfLate(ctx context.Context, g *Grant) (usable bool) {
+	c := w.c
+	asksAnyway := c.p.opts.ReplicaAcks > 0
+	if asksAnyway || g.left() >= min(c.p.opts.Claim, c.lease)*2/3 {
+		return true
 	}
+	sent := time.Now()
+	timeout := g.left() / 2
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err := c.p.Renew(ctx, []driver.Claim{c.newHold(&w.Attempt, *g)})[0]
+	switch {
+	case g.left() <= 0, errors.Is(err, core.ErrLost):
+		return false
+	case err != nil:
+		return time.Since(sent) < timeout
+	}
+	g.from = sent
+	g.duration = c.lease
+	return true
 }
 
 // confirm turns a grant into a hold. The renewal that follows at once confirms
 // it to the server; with ReplicaAcks the hold must wait for replicas first.
 func (w *Waiter) confirm(ctx context.Context, call *wire.Call, g Grant) (driver.Claim, error) {
 	p := w.c.p
+	if w.c.kind != script.KindGate { // A gate is no permit.
+		p.engine.Observe(ctx, core.Event{
+			Type: core.EventHandedOver, Kind: w.c.kind, Name: w.c.name, Shared: w.c.shared(),
+			Token: g.Fence, Duration: max(0, time.Since(g.Made)),
+		})
+	}
 	if p.opts.ReplicaAcks > 0 {
 		reply, err := w.sendRequest(ctx)
 		switch {
