@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261228121012-edb5594ebb2f
+	github.com/distlock/distlock-go/core v0.0.0-20261228123156-9a8cce485824
 	golang.org/x/sys v0.30.0
 )

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261228121012-edb5594ebb2f
+require github.com/distlock/distlock-go/core v0.0.0-20261228123156-9a8cce485824
