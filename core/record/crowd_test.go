@@ -409,3 +409,27 @@ func TestYieldingEnds(t *testing.T) {
 		}
 	})
 }
+
+// Waits follow each other beside a dead holder, so each finds a record that has just changed. A wait that is
+// cancelled leaves the queue without a pause, because its process may exit at once.
+func TestACancelledWaitDoesNotYield(t *testing.T) {
+	onEachSite(t, "semaphore", func(t *testing.T, s *site) {
+		const roundTrip = 2 * ms
+		deadHolder(t, &s.records, 1, 15*time.Second)
+		for range 18 {
+			p := open(t, s.at(roundTrip), record.Options{})
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(770*ms, cancel)
+			if _, err := p.NewSemaphore("a", 1).Acquire(ctx); err == nil {
+				t.Fatal("the permit was granted before its lease had ended")
+			}
+			cancelled := time.Now()
+			if err := p.Close(); err != nil {
+				t.Fatal(err)
+			}
+			if took := time.Since(cancelled); took > 5*roundTrip {
+				t.Errorf("the waiter took %v to leave", took)
+			}
+		}
+	})
+}

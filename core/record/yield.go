@@ -34,6 +34,7 @@ type traffic struct {
 	busyAt    time.Time // when the record was last found busy
 	busySince time.Time // from when it had been found busy at least once in each usualYield
 	crowdedAt time.Time // when a batch had last lost crowdConflicts swaps
+	youngAt   time.Time // when an acquire last found a version that was younger than recentSwap
 
 	hungVersion        uint64    // that a swap expected which got no reply in time, or 0; see shouldLock
 	releasedToStandbys time.Time // see letStandbysPass
@@ -141,15 +142,17 @@ func (w *batchWriter) yieldFor() time.Duration {
 // yieldToLateHolders returns how long the late leases of s ask the writer to wait before its next look.
 //
 // A process that wins every swap, or has just started, has not found the record busy. So an acquire also goes by the
-// version, which is about the time of the last swap.
+// version, which is about the time of the last swap. A release does so only in a crowd. Elsewhere few releases are
+// left once the acquires pause, and the process of an abandoned wait may exit before a pause ends.
 func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Duration) {
 	if len(w.late) == 0 || len(w.batch) == 0 {
 		return 0
 	}
-	joinsHolders := w.batch[0].priority == priorityAcquire && s.entries[0].limit != exclusive
+	acquires := w.batch[0].priority == priorityAcquire
+	joinsHolders := acquires && s.entries[0].limit != exclusive
 	tr := w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
 		if joinsHolders && t.latest-int64(s.version) < recentSwap.Microseconds() {
-			tr.noteBusy()
+			tr.youngAt = time.Now()
 		}
 		if s.hasEndedOne(tr.late) {
 			tr.helpedAt = tr.lateAt
@@ -157,6 +160,10 @@ func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Durati
 		tr.late = w.late
 		tr.lateAt = time.Now()
 	})
+	quietFor := time.Since(tr.busyAt)
+	if acquires || len(s.entries) > crowdSize {
+		quietFor = min(quietFor, time.Since(tr.youngAt))
+	}
 	for _, l := range w.late {
 		needed := yieldRoundTrips * w.p.clock.roundTrip()
 		if len(s.entries) <= crowdSize && time.Since(tr.crowdedAt) > l.duration {
@@ -165,8 +172,8 @@ func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Durati
 		length, left := l.pause(needed)
 		// Releases and renewals cannot afford the pauses of a slow store. They yield there only if it was not
 		// enough that the acquires did.
-		concerned := w.batch[0].priority == priorityAcquire || length < l.duration/12 || l.age >= l.duration*3/5
-		if concerned && time.Since(tr.busyAt) < l.duration {
+		concerned := acquires || length < l.duration/12 || l.age >= l.duration*3/5
+		if concerned && quietFor < l.duration {
 			left = max(left, length-time.Since(tr.helpedAt))
 			d = max(d, min(left, length/5))
 		}
