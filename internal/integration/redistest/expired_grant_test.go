@@ -19,10 +19,11 @@ import (
 	"github.com/distlock/distlock-go/redis"
 )
 
-// A faultyNetwork is a simulated network that can refuse requests and delay a message.
+// A faultyNetwork is a simulated network that can refuse requests, and delay a message or a reply.
 type faultyNetwork struct {
-	closed atomic.Bool
-	delay  atomic.Int64 // of the next message
+	closed     atomic.Bool
+	delay      atomic.Int64 // of the next message
+	replyDelay atomic.Int64 // of the next reply
 }
 
 func (*faultyNetwork) Dial() error { return nil }
@@ -35,6 +36,7 @@ func (n *faultyNetwork) Carry(_ context.Context, do func()) error {
 	}
 	time.Sleep(time.Millisecond)
 	do()
+	time.Sleep(time.Duration(n.replyDelay.Swap(0)))
 	return nil
 }
 
@@ -127,6 +129,79 @@ func TestLateHandOverDuringAnOutage(t *testing.T) {
 		require.NoError(t, <-released)
 		require.NoError(t, second.Release(t.Context()))
 	})
+}
+
+// The renewal of a late hand-over gets its reply too late. The waiter still comes before the one behind it.
+func TestLateHandOverWithASlowRenewal(t *testing.T) {
+	t.Parallel()
+	for kind, object := range exclusiveKinds() {
+		t.Run(kind, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				server := simredis.New(time.Now)
+				way := new(faultyNetwork)
+				direct := object(new(faultyNetwork).open(t, server, nil))
+				first, err := direct.Acquire(t.Context())
+				require.NoError(t, err)
+				second := acquireAndHold(t, object(way.open(t, server, nil)))
+				time.Sleep(500 * time.Millisecond)
+				third := acquireAndHold(t, direct)
+				time.Sleep(500 * time.Millisecond)
+
+				way.delay.Store(int64(1200 * time.Millisecond))
+				require.NoError(t, first.Release(t.Context()))
+				time.Sleep(1190 * time.Millisecond)
+				require.Empty(t, second, "a poll has found the grant before its message")
+				way.replyDelay.Store(int64(2500 * time.Millisecond))
+				time.Sleep(time.Minute)
+				require.Empty(t, third)
+				require.NoError(t, (<-second).Release(t.Context()))
+				require.NoError(t, (<-third).Release(t.Context()))
+			})
+		})
+	}
+}
+
+// The server forgets a grant whose message is late, and another process acquires. The renewal tells the
+// waiter, which therefore waits again.
+func TestLateHandOverThatIsGone(t *testing.T) {
+	t.Parallel()
+	for kind, object := range exclusiveKinds() {
+		t.Run(kind, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				server := simredis.New(time.Now)
+				way := new(faultyNetwork)
+				direct := object(new(faultyNetwork).open(t, server, nil))
+				first, err := direct.Acquire(t.Context())
+				require.NoError(t, err)
+				waiter := acquireAndHold(t, object(way.open(t, server, nil)))
+				time.Sleep(time.Second)
+
+				way.delay.Store(int64(1200 * time.Millisecond))
+				require.NoError(t, first.Release(t.Context()))
+				server.Evict(func(string) bool { return true })
+				second, err := direct.TryAcquire(t.Context())
+				require.NoError(t, err)
+				time.Sleep(time.Minute)
+				require.Empty(t, waiter, "the waiter acquired while the lock was held")
+				require.NoError(t, second.Release(t.Context()))
+				require.NoError(t, (<-waiter).Release(t.Context()))
+			})
+		})
+	}
+}
+
+// acquireAndHold waits for the lock in the background, and delivers the handle.
+func acquireAndHold(t *testing.T, lock core.Lock) <-chan core.Handle {
+	held := make(chan core.Handle, 1)
+	go func() {
+		h, err := lock.Acquire(t.Context())
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		held <- h
+	}()
+	return held
 }
 
 // A grant expires while its message is in flight, and another process acquires. Then the

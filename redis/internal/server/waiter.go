@@ -81,8 +81,8 @@ func (w *Waiter) sendRequest(ctx context.Context) (AcquireReply, error) {
 //
 // Exclusion holds as for any renewal: the script creates nothing, the lease is counted from before the
 // request, and a reply counts only while the grant is valid. Without a reply the waiter asks for the
-// object again. After a quick error, or when ctx ends, the grant is as good as it was, and the waiter
-// keeps its turn.
+// object again. After a quick error, or when ctx ends, the waiter keeps its turn and uses the rest of the
+// grant, which is at least half of what was left before.
 func (w *Waiter) renewIfLate(ctx context.Context, g *Grant) (usable bool) {
 	c := w.c
 	asksAnyway := c.p.opts.ReplicaAcks > 0
