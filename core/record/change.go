@@ -29,7 +29,7 @@ type change struct {
 	// slow, unless it is nil, is called from time to time by execute while that has no result.
 	slow func()
 
-	// stillWaits, unless it is nil, reports whether the last apply has left a waiter without the object, during a
+	// stillWaits, unless it is nil, reports whether the last apply has left a new waiter without the object, during a
 	// pause for a late holder. Such a change gains nothing by hurrying.
 	stillWaits func(*state) bool
 
@@ -269,6 +269,7 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 	w.late = s.lateLeases(snap.clock, w.p.clock.resolution)
 	w.latePause = w.yieldToLateHolders(s, snap.clock)
 	s.yielding = w.latePause > 0
+	s.fresh = snap.fresh
 	for _, c := range w.batch {
 		write = c.apply(s, snap.clock) || write
 	}

@@ -433,3 +433,51 @@ func TestACancelledWaitDoesNotYield(t *testing.T) {
 		}
 	})
 }
+
+// Processes that each wait once for a lock, and give up, leave room for the renewals of its distant holder.
+func TestShortLivedWaitersStarveNoHolder(t *testing.T) {
+	onEachSite(t, "lock", func(t *testing.T, s *site) {
+		h := acquire(t, open(t, s.at(140*ms), record.Options{}).NewLock("a"))
+		var all sync.WaitGroup
+		for range 200 {
+			lock := core.Within(open(t, s.at(2*ms), record.Options{}).NewLock("a"), 250*ms)
+			all.Go(func() {
+				if _, err := lock.Acquire(t.Context()); err == nil {
+					t.Error("a waiter got the lock")
+				}
+			})
+			time.Sleep(100 * ms)
+		}
+		all.Wait()
+		release(t, h)
+	})
+}
+
+// The pauses for a dead holder do not change the order of the waiters, even if their leases are shorter than a pause.
+func TestYieldingKeepsTheOrderOfWaiters(t *testing.T) {
+	for _, lease := range []time.Duration{time.Second, 15 * time.Second} {
+		onEachSite(t, lease.String(), func(t *testing.T, s *site) {
+			gap := 300 * ms
+			deadHolder(t, &s.records, 1, 15*time.Second)
+			var served []int // guarded by the permit
+			var all sync.WaitGroup
+			for i := range 40 {
+				permit := open(t, s.at(2*ms), record.Options{FIFO: true, Lease: lease}).NewSemaphore("a", 1)
+				all.Go(func() {
+					h := acquire(t, permit)
+					served = append(served, i)
+					release(t, h)
+				})
+				time.Sleep(gap)
+			}
+			all.Wait()
+			for at, i := range served {
+				overtaken := time.Duration(at-i) * gap
+				sameSecond := s.kind == "inexact" && overtaken < time.Second // Its clock cannot tell who came first.
+				if overtaken > 0 && !sameSecond {
+					t.Fatalf("the waiters were served in the order %v", served)
+				}
+			}
+		})
+	}
+}

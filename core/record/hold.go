@@ -261,7 +261,7 @@ type hold struct {
 	quickReads int // see maxQuickReads
 
 	standsBy bool  // the attempt waits without an entry; see standby.go
-	place    place // from when it last did
+	place    place // from when it last did, or yielded
 
 	patience     patience
 	saveTimersAt time.Time // see saveTimersAfter
@@ -297,15 +297,18 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	if err := h.c.p.holdBack.pending(ctx, h.c.lease); err != nil {
 		return nil, clockBounds{}, err
 	}
-	a := acquireStep{h: h, mayWait: mayWait, savesTimers: mayWait && !time.Now().Before(h.saveTimersAt)}
+	a := acquireStep{h: h, mayWait: mayWait, savesTimers: mayWait && !time.Now().Before(h.saveTimersAt), arrived: h.place.arrived}
 	c := change{key: h.c.key, priority: priorityAcquire, startsLease: true, maxAge: maxAge, apply: a.apply, slow: slow}
-	c.yieldUntil = time.Now().Add(h.c.lease / 3) // Among many holders, one or another may always be late.
-	if mayWait {
+	c.maxBackoff = h.c.lease / 2
+	switch {
+	case h.hasEntry: // The entry may be granted at any time, and needs its renewal.
+		c.maxBackoff = h.c.lease / 30
+		c.yieldUntil = h.lease.confirmed.Add(h.c.lease * 3 / 4)
+	case mayWait:
 		c.yieldUntil = time.Now().Add(h.c.lease)
 		c.stillWaits = func(s *state) bool { return s.yielding && s.holder(h.id) == nil }
-	}
-	if c.maxBackoff = h.c.lease / 2; h.hasEntry { // The entry may be granted at any time, and needs its renewal.
-		c.maxBackoff = h.c.lease / 30
+	default: // Among many holders, one or another may always be late.
+		c.yieldUntil = time.Now().Add(h.c.lease / 3)
 	}
 	if err := h.c.p.queues.execute(ctx, &c, &h.pending); err != nil {
 		return nil, clockBounds{}, err
@@ -317,7 +320,8 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 type acquireStep struct {
 	h           *hold
 	mayWait     bool
-	savesTimers bool // the step writes if the record lacks what the timers of this process show
+	savesTimers bool  // the step writes if the record lacks what the timers of this process show
+	arrived     int64 // see place.arrived
 
 	// The result of the last call of apply.
 	t        clockBounds
@@ -334,6 +338,9 @@ func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 	a.standsBy = false
 	before := s.find(a.h.id)
 	added := before < 0 || s.entries[before].expired(t)
+	if a.arrived == 0 && before < 0 && s.yielding && s.fresh { // A pause must not change the order of the waiters.
+		a.arrived = s.nextArrival(t)
+	}
 	at, write, a.extended = a.h.lease.acquire(s, a.h.newEntry(), a.mayJoin(s), t)
 	if at >= 0 && write && s.entries[at].token == 0 {
 		a.settle(s, at, added)
@@ -361,6 +368,7 @@ func (a *acquireStep) mayJoin(s *state) bool {
 // finish updates the attempt after the change has succeeded. It returns an error unless the attempt holds the object.
 func (a *acquireStep) finish(ctx context.Context, c *change) error {
 	h := a.h
+	h.place.arrived = a.arrived
 	if h.standsBy = a.standsBy; h.standsBy {
 		h.place = a.place
 	}

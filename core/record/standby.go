@@ -33,7 +33,7 @@ const (
 // A place is where a waiter belongs in the queue, whether it has an entry or not.
 type place struct {
 	id, limit uint64 // of its entry
-	arrived   int64  // by the store's clock; 0 until the waiter has stood by
+	arrived   int64  // by the store's clock; 0 until the waiter has stood by, or has yielded before it joined
 }
 
 // ahead returns the number of waiters in s that are served before this one, and that seem to be alive.
@@ -81,8 +81,8 @@ func (c *claimer) places(s *state, t clockBounds) int {
 func (a *acquireStep) settle(s *state, at int, added bool) {
 	own := s.entries[at]
 	pl := place{id: own.id, limit: own.limit, arrived: own.since}
-	if before := a.h.place.arrived; before != 0 {
-		pl.arrived = min(before, own.since) // The clock may have been set back.
+	if a.arrived != 0 {
+		pl.arrived = min(a.arrived, own.since) // The clock may have been set back.
 	}
 	if pl.ahead(s, a.t) >= a.h.c.places(s, a.t) {
 		s.entries = slices.Delete(s.entries, at, at+1)

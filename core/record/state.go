@@ -33,6 +33,7 @@ type state struct {
 	publishedLease leaseID      // the lease that published describes
 
 	yielding bool // writers pause for a late holder, unless they are in a hurry; see yield.go
+	fresh    bool // the record was just read
 }
 
 // An entry is one attempt to take the object, from its arrival until it is released or expires.
@@ -203,11 +204,8 @@ func (s *state) acquire(e entry, mayWait, refresh bool, t clockBounds) (at int, 
 		if n := s.holders(); !mayWait && (n < len(s.entries) && !e.canOvertake() || !s.fits(n, e.limit)) {
 			return -1, corrected
 		}
-		e.since = t.latest
+		e.since = s.nextArrival(t)
 		e.extend(t)
-		if n := len(s.entries); n > 0 {
-			e.since = max(e.since, s.entries[n-1].since+1) // The time is not known exactly, but the order is.
-		}
 		s.entries = append(s.entries, e)
 		s.advance(t)
 		return s.find(e.id), true
@@ -218,6 +216,14 @@ func (s *state) acquire(e entry, mayWait, refresh bool, t clockBounds) (at int, 
 	}
 	own.extend(t)
 	return at, true
+}
+
+// nextArrival returns the arrival time of an attempt that comes now. The time is not known exactly, but the order is.
+func (s *state) nextArrival(t clockBounds) int64 {
+	if n := len(s.entries); n > 0 {
+		return max(t.latest, s.entries[n-1].since+1)
+	}
+	return t.latest
 }
 
 // pendingSwap describes the swaps of an attempt whose outcome the sender does not know. Each may

@@ -16,7 +16,8 @@ import (
 //
 // A pause only delays a swap that was not sent yet. So neither a failure nor a wrong clock during a pause can affect
 // exclusion. A change yields for at most a third of its caller's time, a wait for at most a lease, and a try for
-// a third of one. After that it is sent, unless its caller would have to wait anyway.
+// a third of one. After that it is sent, unless its caller would only join the queue. Such a waiter later takes the
+// place that it would have had, as a standby does. A waiter in the queue stops yielding before its entry expires.
 
 const (
 	swapsBeforeYield = 8                      // that a process makes without a break before it counts as busy
@@ -149,9 +150,8 @@ func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Durati
 		return 0
 	}
 	acquires := w.batch[0].priority == priorityAcquire
-	joinsHolders := acquires && s.entries[0].limit != exclusive
 	tr := w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
-		if joinsHolders && t.latest-int64(s.version) < recentSwap.Microseconds() {
+		if acquires && t.latest-int64(s.version) < recentSwap.Microseconds() {
 			tr.youngAt = time.Now()
 		}
 		if s.hasEndedOne(tr.late) {

@@ -2,6 +2,7 @@ package schedules
 
 import (
 	"context"
+	"math/rand/v2"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -52,21 +53,53 @@ func (sim *simulation) runCrowd() {
 	for _, n := range sim.alive() {
 		sim.close(n, "in the end")
 	}
+	if sim.Backend.usesRecords() {
+		sim.runShortLivedCrowd(r)
+	}
 }
 
-// keepBusy acquires and releases until the given time. A lock has no second holder, so there the actor keeps
-// joining and leaving the queue.
+// runShortLivedCrowd keeps the object busy with processes that acquire once, and so cannot learn that there is a crowd.
+// Only the clock can tell such a process that a holder is late.
+func (sim *simulation) runShortLivedCrowd(r *rand.Rand) {
+	sim.usualClocks = true
+	time.Sleep(clockSkew) // until no version is ahead of the clock
+	sim.distance = between(r, 12*time.Millisecond, 16*time.Millisecond)
+	holder := sim.startProcess()
+	if holder == nil {
+		return
+	}
+	h := holder.acquireInCrowd(context.Background())
+	sim.actors.Go(func() { holder.holdInCrowd(h, defaultLease) })
+	sim.distance = 300 * time.Microsecond
+	for end := time.Now().Add(defaultLease); time.Now().Before(end); time.Sleep(between(r, 0, defaultLease/150)) {
+		if a := sim.startProcess(); a != nil {
+			sim.actors.Go(func() {
+				a.takeTurn()
+				sim.close(a.n, "after one turn")
+			})
+		}
+	}
+	sim.actors.Wait()
+	sim.close(holder.n, "in the end")
+}
+
+// keepBusy takes turns until the given time.
 func (a *actor) keepBusy(end time.Time) {
 	for time.Now().Before(end) {
-		patience := 20 * defaultLease
-		if a.Kind == history.Lock {
-			patience = between(a.r, defaultLease/40, defaultLease/10)
-		}
-		ctx, cancel := context.WithTimeout(a.n.ctx, patience)
-		h := a.acquireInCrowd(ctx)
-		cancel()
-		a.holdInCrowd(h, between(a.r, defaultLease/50, defaultLease/15))
+		a.takeTurn()
 	}
+}
+
+// takeTurn acquires and releases once. A lock has no second holder, so there the actor joins the queue and leaves it.
+func (a *actor) takeTurn() {
+	patience := 20 * defaultLease
+	if a.Kind == history.Lock {
+		patience = between(a.r, defaultLease/40, defaultLease/10)
+	}
+	ctx, cancel := context.WithTimeout(a.n.ctx, patience)
+	h := a.acquireInCrowd(ctx)
+	cancel()
+	a.holdInCrowd(h, between(a.r, defaultLease/50, defaultLease/15))
 }
 
 // acquireInCrowd returns a hold, or nil.

@@ -83,6 +83,7 @@ type plan struct {
 	healthyHalf bool       // every second node has a good network, and is quick to take a lock that expires
 	steadyClock bool       // nobody sets the clock of a table
 	wrongClocks bool       // the inexact clocks differ by far more than is allowed, and so every acquire is a part of a long wait
+	usualClocks bool       // the inexact clocks agree, and have usualResolution
 	tooLate     bool       // Redis may refuse an acquire as too late; see redisLink.refusesAsLate
 	cutOffs     float64    // the share of acquires with a fault after which the node is cut off
 	exports     float64    // the share of holds that are exported

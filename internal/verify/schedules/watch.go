@@ -33,6 +33,7 @@ func (c client) store() record.Store {
 const (
 	clockResolution = defaultLease / 4
 	clockSkew       = 2 * defaultLease
+	usualResolution = defaultLease / 15 // a second, in proportion to the usual lease
 )
 
 // An inexactClient reads another clock in each request, as if a balancer chose among several servers. Its
@@ -41,8 +42,11 @@ type inexactClient struct{ c client }
 
 // ClockError implements record.InexactClock.
 func (i inexactClient) ClockError() (resolution, skew time.Duration) {
-	if i.c.Defect == SkewExceeded {
+	switch {
+	case i.c.Defect == SkewExceeded:
 		return clockResolution, 0
+	case i.c.n.usualClocks:
+		return usualResolution, clockSkew
 	}
 	return clockResolution, clockSkew
 }
@@ -62,7 +66,11 @@ func (i inexactClient) Swap(ctx context.Context, key string, old, next record.Re
 }
 
 func (i inexactClient) skewed(r record.Record) record.Record {
-	if n := i.c.n; !r.Now.IsZero() {
+	switch n := i.c.n; {
+	case r.Now.IsZero():
+	case n.usualClocks:
+		r.Now = r.Now.Truncate(usualResolution)
+	default:
 		ahead := clockSkew / 2 * time.Duration(n.rng(1000+n.node, n.calls.Load()).IntN(3))
 		if n.wrongClocks { // Each node has a router of its own.
 			ahead += time.Duration(n.id%3) * time.Minute
