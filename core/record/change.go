@@ -108,10 +108,13 @@ func (w *batchWriter) attempt(ctx context.Context) (at time.Time, finished bool,
 		}
 	}
 	if w.yielding = w.yieldFor(); w.yielding > 0 {
+		w.usedVersion = snap.Version
 		if snap.fresh { // Later looks can then tell a late lease from a wrong clock; see likelyAge.
 			w.p.cache.put(w.queue.key, snap.Record, snap.currentAt)
+		} else if w.latePause > 0 { // A cached record lacks the latest renewals.
+			w.yielding = 0
+			return w.attempt(ctx)
 		}
-		w.usedVersion = snap.Version
 		return at, false, nil
 	}
 	if locker, ok := w.p.store.(Locker); ok && w.shouldLock(w.p.clock.roundTrip()) {
@@ -260,6 +263,7 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 		return Record{}, false, err
 	}
 	s.maxIssued = max(s.version, snap.maxSeen)
+	s.fresh = snap.fresh
 	w.p.allowForFailover(&snap, s)
 	if s.version <= 1 && snap.clock.inexact {
 		// A record with this key may have been deleted just now, with tokens from a clock that is ahead.
@@ -269,7 +273,6 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 	w.late = s.lateLeases(snap.clock, w.p.clock.resolution)
 	w.latePause = w.yieldToLateHolders(s, snap.clock)
 	s.yielding = w.latePause > 0
-	s.fresh = snap.fresh
 	for _, c := range w.batch {
 		write = c.apply(s, snap.clock) || write
 	}

@@ -481,3 +481,23 @@ func TestYieldingKeepsTheOrderOfWaiters(t *testing.T) {
 		})
 	}
 }
+
+// In a cached record, healthy holders look late. That costs an acquire one read, and no pause.
+func TestNobodyYieldsToAnOutdatedRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const roundTrip = 2 * ms
+		s := newSite("locking")
+		idleHolders(t, 7, func(int) record.Store { return s.at(roundTrip) })
+		permits := crowd{permits: 100}.semaphore(t, s.at(roundTrip))
+		for range 30 {
+			for range 10 { // This process finds the record busy.
+				began := time.Now()
+				release(t, acquire(t, permits))
+				if took := time.Since(began); took > 20*roundTrip {
+					t.Fatalf("an acquire and its release took %v", took)
+				}
+			}
+			time.Sleep(2300 * ms)
+		}
+	})
+}

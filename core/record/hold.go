@@ -303,7 +303,7 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	switch {
 	case h.hasEntry: // The entry may be granted at any time, and needs its renewal.
 		c.maxBackoff = h.c.lease / 30
-		c.yieldUntil = h.lease.confirmed.Add(h.c.lease * 3 / 4)
+		c.yieldUntil = h.lease.confirmed.Add(h.c.lease * 2 / 3)
 	case mayWait:
 		c.yieldUntil = time.Now().Add(h.c.lease)
 		c.stillWaits = func(s *state) bool { return s.yielding && s.holder(h.id) == nil }

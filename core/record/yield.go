@@ -154,6 +154,9 @@ func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Durati
 		if acquires && t.latest-int64(s.version) < recentSwap.Microseconds() {
 			tr.youngAt = time.Now()
 		}
+		if !s.fresh { // Its leases may only look late.
+			return
+		}
 		if s.hasEndedOne(tr.late) {
 			tr.helpedAt = tr.lateAt
 		}
