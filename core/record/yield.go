@@ -100,11 +100,16 @@ type lateLease struct {
 	age, duration time.Duration
 }
 
-// lateLeases returns the leases to which others yield. A renewal is due after a third of the lease.
+// lateLeases returns the leases to which others yield. A renewal is due after a third of the lease. A waiter keeps its
+// lease when it is granted the object, so it first gets some time to learn of that.
 func (s *state) lateLeases(t clockBounds, resolution time.Duration) (late []lateLease) {
 	for i := range s.holders() {
 		e := &s.entries[i]
-		if age := e.likelyAge(t, resolution); !e.foreign && age >= e.duration()*2/5 && age < e.duration()*9/10 {
+		justGranted := (time.Duration(t.latest-e.since) * time.Microsecond).Abs() < e.duration()/30
+		if e.foreign || justGranted {
+			continue
+		}
+		if age := e.likelyAge(t, resolution); age >= e.duration()*2/5 && age < e.duration()*9/10 {
 			late = append(late, lateLease{e.leaseID(), age, e.duration()})
 		}
 	}
