@@ -5,6 +5,8 @@ package redistest
 import (
 	"context"
 	"net"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -20,7 +22,8 @@ import (
 // A switchableClient connects to the server that the test selects.
 type switchableClient struct {
 	*goredis.Client
-	addr atomic.Pointer[string]
+	addr    atomic.Pointer[string]
+	dialing sync.RWMutex // the test locks it to delay new connections
 }
 
 func (s *switchableClient) to(r *testenv.Redis) {
@@ -33,11 +36,25 @@ func newSwitchableClient(t *testing.T, first *testenv.Redis) *switchableClient {
 	s.to(first)
 	s.Client = goredis.NewClient(&goredis.Options{
 		Dialer: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			s.dialing.RLock()
+			defer s.dialing.RUnlock()
 			return new(net.Dialer).DialContext(ctx, network, *s.addr.Load())
 		},
 	})
 	t.Cleanup(func() { _ = s.Close() })
 	return s
+}
+
+// saidThatItListens reports whether the server counts a process that waits for "x" as subscribed.
+func saidThatItListens(c *goredis.Client) bool {
+	for _, kind := range []string{"", ":rw", ":sem"} {
+		for _, process := range c.HVals(context.Background(), "distlock:{x}"+kind+":w").Val() {
+			if strings.HasSuffix(process, "+") {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // A waiter's subscription stays with the old master, which has become a replica of the new
@@ -55,9 +72,10 @@ func TestASubscriptionThatStayedWithTheOldMaster(t *testing.T) {
 			older, newer := start(t, testenv.RedisConfig{}), start(t, testenv.RedisConfig{})
 			old, young := admin(t, older), admin(t, newer)
 			replicate(t, young, older)
-			client := newSwitchableClient(t, older)
+			holderClient := newSwitchableClient(t, older)
+			waiterClient := newSwitchableClient(t, older)
 			o := &redis.Options{Lease: 90 * time.Second, Claim: 60 * time.Second, WaitLease: 90 * time.Second, Timeout: 10 * time.Second}
-			provider := func() *redis.Provider {
+			provider := func(client *switchableClient) *redis.Provider {
 				p, err := redis.New(client.Client, o)
 				if err != nil {
 					t.Fatal(err)
@@ -65,7 +83,8 @@ func TestASubscriptionThatStayedWithTheOldMaster(t *testing.T) {
 				t.Cleanup(func() { _ = p.Close() })
 				return p
 			}
-			p, q := provider(), provider()
+			p := provider(holderClient)
+			q := provider(waiterClient)
 			ensureSubscribed(t, old, q)
 			h := acquire(t, lock(p))
 			first := acquireAsync(testContext(t), lock(q))
@@ -76,12 +95,18 @@ func TestASubscriptionThatStayedWithTheOldMaster(t *testing.T) {
 				}, hangLimit, tick, "the waiters are in the queue")
 			}
 			inQueue(young, 1)
+			require.Eventually(t, func() bool { return saidThatItListens(young) }, hangLimit, tick, "the waiter has said that it is subscribed")
 
-			// The failover. All connections but those of subscriptions go to the new master.
+			// The failover. All connections but those of subscriptions go to the new master. A poll of the first waiter
+			// would move its subscription too, so that waiter reaches the new master only after the release.
+			waiterClient.dialing.Lock()
+			letWaiterDial := sync.OnceFunc(waiterClient.dialing.Unlock)
+			defer letWaiterDial()
 			if err := young.SlaveOf(t.Context(), "NO", "ONE").Err(); err != nil {
 				t.Fatal(err)
 			}
-			client.to(newer)
+			holderClient.to(newer)
+			waiterClient.to(newer)
 			if err := old.ClientKillByFilter(t.Context(), "TYPE", "normal", "SKIPME", "yes").Err(); err != nil {
 				t.Fatal(err)
 			}
@@ -90,6 +115,7 @@ func TestASubscriptionThatStayedWithTheOldMaster(t *testing.T) {
 			inQueue(young, 2)
 			release(t, h)
 			h2 := granted(t, second)
+			letWaiterDial()
 			select {
 			case o := <-first:
 				t.Fatalf("the first waiter returns %v, %v while the second one holds", o.h, o.err)
