@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261228123156-9a8cce485824
+require github.com/distlock/distlock-go/core v0.0.0-20261228230258-a4b8db10ea3e
