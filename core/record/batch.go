@@ -195,7 +195,7 @@ func (qs *changeQueues) cancel(c *change, pending *pendingSwap) bool {
 		driver.Signal(q.urgent) // Later changes must not inherit the pause of this one.
 	}
 	if c.inFlight {
-		*pending = pending.add(c.sentVersion)
+		*pending = pending.add(c.sentVersion, nil)
 	}
 	return true
 }
@@ -375,7 +375,8 @@ func (w *batchWriter) endSwap(version uint64, done bool, err error) {
 	for _, c := range w.batch {
 		c.inFlight = false
 		if err != nil {
-			c.lostReply, c.pending = true, c.pending.add(version)
+			c.lostReply = true
+			c.pending = c.pending.add(version, err)
 		} else if done {
 			c.pending = pendingSwap{} // No earlier swap can succeed any more.
 		}

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
@@ -85,6 +87,62 @@ func TestLateSwap(t *testing.T) {
 			release(t, h)
 		})
 	}
+}
+
+// A denyingStore denies all swaps while denied is set.
+type denyingStore struct {
+	record.Store
+	denied    atomic.Bool
+	losesNext atomic.Bool // the next swap is stored, but gets no reply and sets denied
+}
+
+func (s *denyingStore) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
+	if s.denied.Load() {
+		return record.Record{}, false, errclass.New(core.Denied, errors.New("wrong password"), "")
+	}
+	r, done, err := s.Store.Swap(ctx, key, old, next)
+	if s.losesNext.Swap(false) {
+		s.denied.Store(true)
+		<-ctx.Done()
+		return record.Record{}, false, ctx.Err()
+	}
+	return r, done, err
+}
+
+// The release of a swap without a reply outlasts a refused login.
+func TestAnAbandonedSwapIsReleasedAfterARefusedLogin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		memory := new(recordtest.Memory)
+		store := &denyingStore{Store: memory}
+		store.losesNext.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		if _, err := open(t, store, record.Options{Lease: time.Hour}).NewLock("a").Acquire(ctx); err == nil {
+			t.Fatal("the lock was acquired without a reply")
+		}
+		time.Sleep(8 * time.Second)
+		store.denied.Store(false)
+		time.Sleep(2 * time.Second)
+		if left, err := open(t, memory, record.Options{}).Inspect(t.Context(), "a"); len(left) > 0 || err != nil {
+			t.Errorf("left behind: %+v, %v", left, err)
+		}
+	})
+}
+
+// Close does not wait for the release of a swap that the store has denied.
+func TestCloseDoesNotRetryAfterADeniedSwap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &denyingStore{Store: new(recordtest.Memory)}
+		store.denied.Store(true)
+		p := open(t, store, record.Options{})
+		began := time.Now()
+		if _, err := p.NewLock("a").Acquire(t.Context()); err == nil {
+			t.Fatal("the lock was acquired without a write")
+		}
+		if err := p.Close(); err != nil || time.Since(began) > 0 {
+			t.Errorf("Close returned %v after %v", err, time.Since(began))
+		}
+	})
 }
 
 // A holder whose store is unreachable notices before the next one acquires, and a dead waiter is skipped.

@@ -398,16 +398,17 @@ func (h *hold) newEntry() entry {
 	return entry{id: h.id, limit: h.c.limit, lease: h.c.lease.Milliseconds() * 1000, owner: h.c.p.opts.Owner}
 }
 
-// abandon releases in the background what the attempt has, or may still get. If the attempt was never
-// seen in the record, a permanent error ends that: a store that refuses all writes has most likely refused
-// the first one too, and Close should not wait for retries. Otherwise the entry expires.
+// abandon releases in the background what the attempt has, or may still get. If the store has
+// refused every swap of the attempt with a permanent error, another such error ends that: there is most likely
+// no entry, and Close should not wait for retries. If there is one, it expires.
 func (h *hold) abandon() {
 	if !h.hasEntry && !h.pending.exists {
 		h.unreserve()
 		return
 	}
+	likelyStored := h.hasEntry || h.pending.likely
 	h.c.p.engine.GiveBack(func(ctx context.Context) error {
-		if err := h.Release(ctx); h.hasEntry || !isPermanent(err) {
+		if err := h.Release(ctx); likelyStored || !isPermanent(err) {
 			return err
 		}
 		return nil

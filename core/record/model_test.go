@@ -319,7 +319,7 @@ func (sc scenario) swapSteps(w *world, i int, try func(func(*world))) {
 	}
 	timeOut := func(w *world) {
 		a := &w.actors[i]
-		w.faults, a.sent, a.pending = w.faults+1, message{}, a.pending.add(m.old.version)
+		w.faults, a.sent, a.pending = w.faults+1, message{}, a.pending.add(m.old.version, nil)
 	}
 	try(func(w *world) { sc.deliver(w, m); timeOut(w) }) // The reply is lost.
 	if free := slices.Index(w.late[:], message{}); free >= 0 && sc.spread == 0 {

@@ -231,11 +231,12 @@ func (s *state) nextArrival(t clockBounds) int64 {
 type pendingSwap struct {
 	exists     bool
 	maxVersion uint64
+	likely     bool // not all of the swaps have ended in a permanent error, such as a denied write
 }
 
-// add returns p with one more swap, which expects that version.
-func (p pendingSwap) add(version uint64) pendingSwap {
-	return pendingSwap{exists: true, maxVersion: max(p.maxVersion, version)}
+// add returns p with one more swap, which expects that version and has ended in err. err is nil while it is in flight.
+func (p pendingSwap) add(version uint64, err error) pendingSwap {
+	return pendingSwap{exists: true, maxVersion: max(p.maxVersion, version), likely: p.likely || !isPermanent(err)}
 }
 
 // release removes an entry, whether it waits or holds, and reports whether it was there. It
