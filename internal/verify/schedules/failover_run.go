@@ -44,7 +44,12 @@ func (s FailoverSchedule) Run() error {
 		}
 	}
 	f.injectFaults(r)
+	moving := f.untilAllHaveMoved() > 0
 	f.checkGrantsResume()
+	if moving { // Those grants may have come from a former primary.
+		time.Sleep(f.untilAllHaveMoved())
+		f.checkGrantsResume()
+	}
 	f.checkNothingLeft()
 	f.checkJobInPause(r)
 	for _, p := range f.alive() {
@@ -150,6 +155,16 @@ func (f *failoverRun) injectFaults(r *rand.Rand) {
 		f.healed = true
 		f.notef("the network is healed")
 	})
+}
+
+// untilAllHaveMoved returns for how long a process may still use a former primary.
+func (f *failoverRun) untilAllHaveMoved() (d time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, t := range f.tenures[:len(f.tenures)-1] {
+		d = max(d, time.Until(t.ends)+checkTrust)
+	}
+	return d
 }
 
 // checkGrantsResume stops the actors. Each process must then get the object, after a pause and the leases that are left.
