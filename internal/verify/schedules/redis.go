@@ -8,6 +8,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -38,6 +39,27 @@ type server struct {
 	began time.Time
 	rate  float64
 	back  atomic.Int64 // by how much its clock was set back
+
+	// The queue entries that the copy of a request has added after the client had its reply. No client can know of
+	// such a copy, so these stay until their turn.
+	unknownEntries sync.Map
+}
+
+// runUnknownCopy runs the copy of a request that has had its reply, and notes the entries that it adds to the queue.
+func (s *server) runUnknownCopy(queue string, do func()) {
+	_, before := s.Members(queue)
+	do()
+	_, after := s.Members(queue)
+	for record := range after {
+		if _, old := before[record]; !old {
+			s.unknownEntries.Store(record, true)
+		}
+	}
+}
+
+// stateKey returns the key of the object on a Redis server.
+func (s Schedule) stateKey() string {
+	return "p:{object}" + map[history.Kind]string{history.Lock: "", history.RWLock: ":rw", history.Semaphore: ":sem"}[s.Kind]
 }
 
 func (s *server) now() time.Time {
@@ -171,14 +193,20 @@ func (r *redisLink) Carry(ctx context.Context, do func()) error {
 		return &net.OpError{Op: "dial", Err: errReset}
 	}
 	late := r.refusesAsLate()
+	var replied atomic.Bool
 	_, err := exchange(ctx, r.link, true, func() bool {
 		if late {
 			_, _ = r.server.Do("SET", lateKey, "1")
 			defer func() { _, _ = r.server.Do("DEL", lateKey) }()
 		}
-		do()
+		if replied.Load() {
+			r.server.runUnknownCopy(r.stateKey()+":q", do)
+		} else {
+			do()
+		}
 		return true
 	})
+	replied.Store(err == nil)
 	r.failed.Store(err != nil)
 	if errors.Is(err, errReset) || errors.Is(err, loginError{}) || err == nil {
 		return err
@@ -348,9 +376,8 @@ func (rs *redisServers) plantRestartDefect(s *server) {
 // has expired: holds, and queue entries of live processes.
 func (rs *redisServers) leaked() (left []string) {
 	time.Sleep(rs.setBacks + 2*defaultLease + rs.longestLease())
-	state := map[history.Kind]string{history.Lock: "", history.RWLock: ":rw", history.Semaphore: ":sem"}[rs.Kind]
 	for i, s := range rs.servers {
-		text, holders := s.Members("p:{object}" + state)
+		text, holders := s.Members(rs.stateKey())
 		if text != "" {
 			left = append(left, fmt.Sprintf("server %d: the hold %s", i+1, text))
 		}
@@ -365,8 +392,11 @@ func (rs *redisServers) leaked() (left []string) {
 			// nobody.
 			continue
 		}
-		_, waiters := s.Members("p:{object}" + state + ":q")
+		_, waiters := s.Members(rs.stateKey() + ":q")
 		for record := range waiters {
+			if _, unknown := s.unknownEntries.Load(record); unknown {
+				continue
+			}
 			inst, _, _ := strings.Cut(record, "|")
 			owner := rs.owner(inst)
 			for _, n := range rs.alive() {
