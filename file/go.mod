@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261228230258-a4b8db10ea3e
+	github.com/distlock/distlock-go/core v0.0.0-20261229003550-51c3b50a91f0
 	golang.org/x/sys v0.30.0
 )
