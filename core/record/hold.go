@@ -338,7 +338,7 @@ func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 	a.standsBy = false
 	before := s.find(a.h.id)
 	added := before < 0 || s.entries[before].expired(t)
-	if a.arrived == 0 && before < 0 && s.yielding && s.fresh { // A pause must not change the order of the waiters.
+	if a.arrived == 0 && before < 0 && s.yielding && s.fresh { // The waiter keeps this place through the pause.
 		a.arrived = s.nextArrival(t)
 	}
 	at, write, a.extended = a.h.lease.acquire(s, a.h.newEntry(), a.mayJoin(s), t)
@@ -398,9 +398,9 @@ func (h *hold) newEntry() entry {
 	return entry{id: h.id, limit: h.c.limit, lease: h.c.lease.Milliseconds() * 1000, owner: h.c.p.opts.Owner}
 }
 
-// abandon releases in the background what the attempt has, or may still get. If the store has
-// refused every swap of the attempt with a permanent error, another such error ends that: there is most likely
-// no entry, and Close should not wait for retries. If there is one, it expires.
+// abandon releases in the background what the attempt has, or may still get. If the attempt has
+// seen all its swaps end in a permanent error, another such error ends that: there is most likely no entry, and
+// Close should not wait for retries. If there is one, it expires. A swap that was in flight may have been stored.
 func (h *hold) abandon() {
 	if !h.hasEntry && !h.pending.exists {
 		h.unreserve()

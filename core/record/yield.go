@@ -16,8 +16,9 @@ import (
 //
 // A pause only delays a swap that was not sent yet. So neither a failure nor a wrong clock during a pause can affect
 // exclusion. A change yields for at most a third of its caller's time, a wait for at most a lease, and a try for
-// a third of one. After that it is sent, unless its caller would only join the queue. Such a waiter later takes the
-// place that it would have had, as a standby does. A waiter in the queue stops yielding before its entry expires.
+// a third of one. After that it is sent, unless its caller would only join the queue. If such a waiter must still wait
+// afterwards, it takes its place by the time of its first look, as a standby does. A free object goes to whoever swaps
+// first. A waiter that has seen its entry in the queue stops yielding before that entry expires.
 
 const (
 	swapsBeforeYield = 8                      // that a process makes without a break before it counts as busy
