@@ -28,6 +28,7 @@ type pool struct {
 	mu       sync.Mutex
 	holds    int            // calls of reserve that were not undone
 	borrowed int            // connections that get has returned, and the reserved one
+	taking   int            // calls of get that have found room in the *sql.DB, and connect or ping
 	reserved *sql.Conn      // idle, or nil
 	waiters  []*connRequest // the requests that found the *sql.DB full, oldest first
 	lastUsed time.Time      // when a connection last served a request
@@ -94,6 +95,7 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	}
 	if !full(stats) {
 		probe := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle
+		p.taking++
 		p.mu.Unlock()
 		var conn *sql.Conn
 		var err error
@@ -105,6 +107,7 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
+		p.taking--
 		p.count(conn)
 		return conn, err
 	}
@@ -191,12 +194,17 @@ func (p *pool) keep(conn *sql.Conn, limit int) bool {
 	return true
 }
 
-// exhausted returns an error if other code of the program has all connections.
+// passingTime is how long a connection may take from one request of the pool, through the *sql.DB, to the next one.
+const passingTime = 100 * time.Millisecond
+
+// exhausted returns an error if other code of the program has all connections. The *sql.DB also counts a connection
+// as in use while it is on its way to a request of the pool, or back from one.
 func (p *pool) exhausted() error {
 	stats := p.db.Stats()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.borrowed > 0 || !full(stats) {
+	mayBeOurs := p.borrowed > 0 || p.taking > 0 || time.Since(p.lastUsed) < passingTime
+	if mayBeOurs || !full(stats) {
 		return nil
 	}
 	return &exhaustedError{p.db, stats.InUse}
