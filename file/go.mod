@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261229003550-51c3b50a91f0
+	github.com/distlock/distlock-go/core v0.0.0-20261229013056-cc9f32197570
 	golang.org/x/sys v0.30.0
 )
