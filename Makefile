@@ -141,7 +141,7 @@ test-windows: ## Tests under Wine
 
 test-qemu: ## Tests on emulated processors
 	bash internal/platforms/qemu/test.sh 'arm64 386 s390x' ./core/... ./file/...
-	TESTFLAGS='-run Key $(TESTFLAGS)' bash internal/platforms/qemu/test.sh 'arm64 386 s390x' ./redis ./postgres
+	TESTFLAGS='-run Key $(TESTFLAGS)' bash internal/platforms/qemu/test.sh 'arm64 386 s390x' ./redis/internal/script ./postgres
 
 matrix-%: testenv ## Other versions of postgres, redis or mongodb (VERSIONS=)
 	bash internal/platforms/matrix/$*.sh
