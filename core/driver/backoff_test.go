@@ -1,7 +1,11 @@
 package driver
 
 import (
+	"context"
+	"errors"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -36,4 +40,28 @@ func TestBackoffOfOneNanosecond(t *testing.T) {
 			t.Fatalf("the delay is %v, want at most 1ns", got)
 		}
 	}
+}
+
+// With a timer for each call, this crashes the race detector of Go 1.26.
+func TestSleepOfZeroInManyGoroutines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var wg sync.WaitGroup
+		for range 8 {
+			wg.Go(func() {
+				for range 50000 {
+					if err := Sleep(t.Context(), 0); err != nil {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
+		wg.Wait()
+
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := Sleep(ended, -time.Second); !errors.Is(err, context.Canceled) {
+			t.Errorf("a sleep with a cancelled context returns %v", err)
+		}
+	})
 }

@@ -134,6 +134,15 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 // without a watch. sleep returns the age up to which the next look may use a cached record.
 func (h *hold) sleep(ctx context.Context, pause time.Duration, held bool, wakeup, reread <-chan struct{}) (maxAge time.Duration) {
 	p := h.c.p
+	ifWoken := h.c.lease / 10 // Whoever woke this waiter has just cached the record.
+	if pause <= 0 {           // No timer, as in driver.Sleep.
+		select {
+		case <-wakeup:
+			return ifWoken
+		default:
+			return 0
+		}
+	}
 	timer := time.NewTimer(pause)
 	defer timer.Stop()
 	var poll *plannedPoll
@@ -150,7 +159,7 @@ func (h *hold) sleep(ctx context.Context, pause time.Duration, held bool, wakeup
 	}
 	select {
 	case <-wakeup:
-		return h.c.lease / 10 // Whoever woke this waiter has just cached the record.
+		return ifWoken
 	case maxAge = <-poll.result():
 		return maxAge
 	case <-timer.C:

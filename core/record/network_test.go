@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
@@ -37,12 +38,7 @@ func (n *network) set(change func()) {
 }
 
 func (n *network) delay(ctx context.Context) error {
-	select {
-	case <-time.After(n.roundTrip/2 + rand.N(n.roundTrip/4+1)):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return driver.Sleep(ctx, n.roundTrip/2+rand.N(n.roundTrip/4+1))
 }
 
 func (n *network) Read(ctx context.Context, key string) (record.Record, error) {

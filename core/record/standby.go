@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // Each waiter renews its entry, and each renewal sends all entries to all watchers. So the traffic of an idle queue
@@ -128,10 +129,7 @@ func (c *claimer) letStandbysPass(ctx context.Context) {
 	if deadline, ok := ctx.Deadline(); ok {
 		pause = min(pause, time.Until(deadline)/3)
 	}
-	select {
-	case <-time.After(min(pause, c.lease/3)):
-	case <-ctx.Done():
-	}
+	_ = driver.Sleep(ctx, min(pause, c.lease/3)) // The wait notices the end of ctx.
 }
 
 // A standby is a sleeping waiter without an entry.

@@ -188,9 +188,11 @@ func (s *Scheduler) run(sleep time.Duration) {
 	timer := time.NewTimer(sleep)
 	defer timer.Stop()
 	for {
-		select {
-		case <-timer.C:
-		case <-s.wake:
+		if sleep > 0 { // driver.Sleep says why a timer that is already due is not read.
+			select {
+			case <-timer.C:
+			case <-s.wake:
+			}
 		}
 		s.mu.Lock()
 		if len(s.heap) == 0 || s.ctx.Err() != nil {
@@ -199,8 +201,8 @@ func (s *Scheduler) run(sleep time.Duration) {
 			return
 		}
 		lost, due := s.collect()
-		next := s.nextDelay()
-		s.wakeAt = s.cfg.Clock.Now().Add(next)
+		sleep = s.nextDelay()
+		s.wakeAt = s.cfg.Clock.Now().Add(sleep)
 		s.mu.Unlock()
 
 		for _, e := range lost {
@@ -209,7 +211,7 @@ func (s *Scheduler) run(sleep time.Duration) {
 		for _, b := range due {
 			go s.renew(b)
 		}
-		timer.Reset(next)
+		timer.Reset(sleep)
 	}
 }
 
