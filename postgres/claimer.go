@@ -11,7 +11,7 @@ import (
 
 // A claimer presents an object to the engine.
 type claimer struct {
-	object    *holds.Object
+	object    holds.Object
 	queue     *waiting.Queue
 	invalid   error // of the name; every attempt returns it
 	sharesKey bool  // other kinds or names may have the same key
@@ -30,7 +30,7 @@ func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	if c.invalid != nil {
 		return nil, c.invalid
 	}
-	return c.queue.Try(ctx, c.object)
+	return c.queue.Try(ctx, &c.object)
 }
 
 // Wait implements driver.Queuer.
@@ -38,13 +38,13 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 	if c.invalid != nil {
 		return nil, c.invalid
 	}
-	return c.queue.Acquire(ctx, c.object, busy)
+	return c.queue.Acquire(ctx, &c.object, busy)
 }
 
 // GaveUp implements driver.PlaceKeeper.
 func (c *claimer) GaveUp() {
 	if c.invalid == nil {
-		c.queue.GaveUp(c.object)
+		c.queue.GaveUp(&c.object)
 	}
 }
 
@@ -57,7 +57,7 @@ func (c *claimer) ReadWord(ctx context.Context) (core.Value, error) {
 }
 
 // Object returns what the claimer takes, for holds.Claim.ReleaseAndClaim.
-func (c *claimer) Object() *holds.Object { return c.object }
+func (c *claimer) Object() *holds.Object { return &c.object }
 
 // Key implements driver.Keyed.
 func (c *claimer) Key() (string, bool) {

@@ -98,6 +98,9 @@ func isLockKey(k holds.Keys, kind core.Kind, key session.Key) bool {
 }
 
 func isGateKey(k holds.Keys, kind core.Kind, key session.Key) bool {
+	if k.Gate == 0 {
+		return false
+	}
 	return key == session.Int64Key(k.Gate) || kind == core.KindSemaphore && k.IsLimitGate(key)
 }
 

@@ -68,8 +68,10 @@ const kindGate core.Kind = "gate"
 func hashedKeys(namespace string, kind core.Kind, name string) holds.Keys {
 	k := holds.Keys{
 		Data: session.Int64Key(hashKey(namespace, kind, name, "")),
-		Gate: hashKey(namespace, kind, name, "gate"),
 		Flag: hashKey(namespace, kind, name, "flag"),
+	}
+	if kind != core.KindLock {
+		k.Gate = hashKey(namespace, kind, name, "gate")
 	}
 	if kind == core.KindSemaphore {
 		k.Limits = int32(hashKey(namespace, kind, name, "limit") >> 32)

@@ -152,8 +152,12 @@ func openError(err error) error { return driver.OpError("open", "", err) }
 
 func (p *Provider) newClaimer(kind core.Kind, name string, take session.Opcode) *claimer {
 	keys, err := p.opts.keys(kind, name)
-	object := &holds.Object{Pool: p.pool, Kind: kind, Name: name, Keys: keys, Take: take}
-	return &claimer{object: object, queue: p.queue, invalid: err, sharesKey: p.opts.Keys != Hashed}
+	return &claimer{
+		object:    holds.Object{Pool: p.pool, Kind: kind, Name: name, Keys: keys, Take: take},
+		queue:     p.queue,
+		invalid:   err,
+		sharesKey: p.opts.Keys != Hashed,
+	}
 }
 
 // NewLock implements core.LockProvider.

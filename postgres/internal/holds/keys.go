@@ -15,7 +15,7 @@ import (
 // used only by this library.
 type Keys struct {
 	Data   session.Key // the lock itself; of a semaphore, slot 0
-	Gate   int64       // the turnstile of a reader-writer lock, or the gate of a semaphore
+	Gate   int64       // the turnstile of a reader-writer lock, or the gate of a semaphore; 0 if there is none
 	Flag   int64       // the notify flag: a session holds it shared to be notified of releases
 	Limits int32       // of a semaphore; see LimitKey
 }

@@ -10,6 +10,7 @@ import (
 // A batch is the statements up to one Sync: one implicit transaction, and one round trip.
 type batch struct {
 	ops       []*Op
+	firstOp   [1]*Op // the memory of ops, unless there are several
 	steps     []step
 	firstStep [1]step // the memory of steps, unless there are several
 	sent      time.Time
@@ -38,13 +39,14 @@ func (s *step) tokens() int {
 
 // takeBatch splits the next batch off the pending ops. An op that must be alone has its own
 // batch. Up to MaxBatchOps others go together, with the simple ones as the first statement.
-// Undos go only with undos.
+// Undos go only with undos. rest reuses the memory of pending.
 func takeBatch(pending []*Op) (b *batch, rest []*Op) {
 	first, n := pending[0], 1
 	for !first.alone && n < min(len(pending), MaxBatchOps) && !pending[n].alone && pending[n].isUndo == first.isUndo {
 		n++
 	}
-	b = &batch{ops: pending[:n:n]}
+	b = new(batch)
+	b.ops = append(b.firstOp[:0], pending[:n]...)
 	b.steps = b.firstStep[:0]
 	for _, o := range b.ops {
 		if o.isSimple() {
@@ -65,7 +67,7 @@ func takeBatch(pending []*Op) (b *batch, rest []*Op) {
 		}
 		b.steps = slices.Insert(b.steps, 0, step{stmt: stmt, ops: simple})
 	}
-	return b, append([]*Op(nil), pending[n:]...) // A copy, which keeps no finished op reachable.
+	return b, slices.Delete(pending, 0, n)
 }
 
 // simpleOps returns the simple ones of ops. The result may be ops itself.

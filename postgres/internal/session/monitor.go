@@ -55,8 +55,8 @@ func (m *monitor) check() (time.Duration, error) {
 		if quiet := s.unconfirmedFor(); quiet < m.interval || s.writing {
 			return max(m.interval-quiet, m.interval/10), nil
 		}
-		s.send(&batch{}) // A Sync alone is the cheapest request that has a reply.
-		s.flush()        // Ops may have been added during the write, and the reply may be there already.
+		s.send(&batch{sent: time.Now()}) // A Sync alone is the cheapest request that has a reply.
+		s.flush()                        // Ops may have been added during the write, and the reply may be there already.
 		return min(m.interval, m.timeout), nil
 	}
 	allowed, since := m.timeout+s.inFlight[0].extraTime, m.silentSince()

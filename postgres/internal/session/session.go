@@ -64,15 +64,15 @@ type Session struct {
 	events  Events
 	monitor monitor
 
-	stale     atomic.Bool
-	confirmed atomic.Pointer[time.Time] // when the last batch that has a reply was sent
-	replaced  chan struct{}             // see Replace
-	done      chan struct{}             // closed when the session has ended
-	closed    chan struct{}             // closed after done, when the connection is
+	stale    atomic.Bool
+	replaced chan struct{} // see Replace
+	done     chan struct{} // closed when the session has ended
+	closed   chan struct{} // closed after done, when the connection is
 
 	cause        error // why the session has ended
 	lastReceived time.Time
 	lastUsed     time.Time // when an op was last sent
+	confirmed    time.Time // when the last batch that has a reply was sent
 	pending      []*Op
 	inFlight     []*batch    // sent and without a reply, at most maxInFlight
 	lazyTimer    *time.Timer // sends the lazy ops, or nil
@@ -90,14 +90,13 @@ const maxInFlight = 2
 func New(c *Conn, events Events) *Session {
 	now := time.Now()
 	s := &Session{
-		conn: c, net: c.pg.Conn(), events: events, lastReceived: now, lastUsed: now,
+		conn: c, net: c.pg.Conn(), events: events, lastReceived: now, lastUsed: now, confirmed: now,
 		replaced: make(chan struct{}), done: make(chan struct{}), closed: make(chan struct{}),
 		encoder: encoder{facts: &c.Facts, commonFlag: c.config.CommonFlag},
 		decoder: decoder{facts: &c.Facts, lastBase: c.tokenBase},
 	}
 	s.monitor = monitor{session: s, interval: c.config.PingInterval, timeout: c.config.PingTimeout,
 		stallAfter: max(c.config.PingTimeout/15, 2*c.roundTrip)}
-	s.confirmed.Store(&now)
 	return s
 }
 
@@ -233,10 +232,11 @@ func (s *Session) flushUpTo(batches int) {
 	for len(s.pending) > 0 && len(s.inFlight) < batches && !s.corked && !s.writing {
 		var b *batch
 		b, s.pending = takeBatch(s.pending)
+		b.sent = time.Now()
 		for _, o := range b.ops {
 			o.Sent = true
 		}
-		s.lastUsed = time.Now()
+		s.lastUsed = b.sent
 		s.monitor.expectReply()
 		s.send(b)
 	}
@@ -244,7 +244,6 @@ func (s *Session) flushUpTo(batches int) {
 
 // send writes a batch. Nobody else is writing. The lock is held, except during the write.
 func (s *Session) send(b *batch) {
-	b.sent = time.Now()
 	s.inFlight = append(s.inFlight, b)
 	err := s.encoder.encode(b)
 	if err == nil {
@@ -324,7 +323,10 @@ func (s *Session) Ping() *Op {
 // A reply proves something only about the time at which its request was sent, because the reply
 // may have waited in a buffer during the whole pause.
 func (s *Session) Confirm() error {
-	if s.unconfirmedFor() <= s.conn.config.ServerTimeout*2/3 {
+	s.Lock()
+	age := s.unconfirmedFor()
+	s.Unlock()
+	if age <= s.conn.config.ServerTimeout*2/3 {
 		return nil
 	}
 	ping := s.Ping()
@@ -333,10 +335,10 @@ func (s *Session) Confirm() error {
 }
 
 // unconfirmedFor returns the age of the last request that has a reply. It also uses the wall
-// clock, because the monotonic clock stops while a machine is suspended.
+// clock, because the monotonic clock stops while a machine is suspended. The lock is held.
 func (s *Session) unconfirmedFor() time.Duration {
-	now, then := time.Now(), *s.confirmed.Load()
-	return max(now.Sub(then), now.Round(0).Sub(then))
+	now := time.Now()
+	return max(now.Sub(s.confirmed), now.Round(0).Sub(s.confirmed))
 }
 
 // End ends the session, and with it all its locks. Only the first call has an effect: it calls
@@ -395,6 +397,7 @@ func (s *Session) read() error {
 			return err
 		}
 		switch m := m.(type) {
+		case *pgproto3.BindComplete: // It is part of every reply, and says nothing.
 		case *pgproto3.ReadyForQuery:
 			err = s.completeBatch()
 		case *pgproto3.NotificationResponse:
@@ -418,7 +421,11 @@ func (s *Session) receive(m pgproto3.BackendMessage) error {
 	if s.cause != nil {
 		return s.cause // The ops already have their result.
 	}
-	s.lastReceived = time.Now()
+	switch m.(type) {
+	case *pgproto3.DataRow, *pgproto3.CommandComplete: // The server buffers these until the batch ends.
+	default:
+		s.lastReceived = time.Now()
+	}
 	var b *batch
 	var st *step // that the server is replying to
 	if len(s.inFlight) > 0 {
@@ -473,7 +480,7 @@ func (s *Session) completeBatch() error {
 	}
 	s.inFlight = slices.Delete(s.inFlight, 0, 1)
 	s.lastReceived = time.Now()
-	s.confirmed.Store(new(b.sent))
+	s.confirmed = b.sent
 	const worthGathering = 8 // ops in a batch
 	gathers := len(b.ops) >= worthGathering
 	s.corked = gathers || b.err != nil
