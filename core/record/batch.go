@@ -44,6 +44,8 @@ type batchWriter struct {
 	late      []lateLease   // of the record to which the batch was applied
 	latePause time.Duration // that these leases ask for
 
+	strictPause bool // latePause applies also to acquires that are in a hurry
+
 	usedVersion    uint64        // the last version that this writer has swapped or found insufficient
 	refusedVersion uint64        // of the last swap that was not done
 	staleReads     int           // reads that returned an older version than was seen before
@@ -391,6 +393,13 @@ func (w *batchWriter) deliver(at time.Time, finished bool, err error) bool {
 		w.conflicts++
 	}
 	w.batch = slices.DeleteFunc(w.batch, func(c *change) bool {
+		switch {
+		case c.cancelled: // Its caller reads heldBack without the lock.
+		case err != nil:
+			c.heldBack = nil
+		case w.yielding > 0 && w.latePause > 0:
+			c.heldBack = w.state
+		}
 		if waiter := c.slow != nil; err != nil && (waiter || !errors.Is(err, ErrLoggingIn)) { // A waiter reports it, and goes on.
 			c.failures++
 		}

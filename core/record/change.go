@@ -53,6 +53,7 @@ type change struct {
 	cancelled   bool   // the caller has given up
 	inFlight    bool   // the change is part of a swap in flight
 	sentVersion uint64 // the version that this swap expects
+	heldBack    *state // what would have been stored but for a pause for a late holder; nil after an error
 }
 
 // A priority orders the changes of a batch.
@@ -271,7 +272,7 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 	}
 	w.noteLook(w.state, s, snap.currentAt)
 	w.late = s.lateLeases(snap.clock, w.p.clock.resolution)
-	w.latePause = w.yieldToLateHolders(s, snap.clock)
+	w.latePause, w.strictPause = w.yieldToLateHolders(s, snap.clock)
 	s.yielding = w.latePause > 0
 	for _, c := range w.batch {
 		write = c.apply(s, snap.clock) || write

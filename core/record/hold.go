@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -319,10 +320,31 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	default: // Among many holders, one or another may always be late.
 		c.yieldUntil = time.Now().Add(h.c.lease / 3)
 	}
-	if err := h.c.p.queues.execute(ctx, &c, &h.pending); err != nil {
-		return nil, clockBounds{}, err
+	err := h.c.p.queues.execute(ctx, &c, &h.pending)
+	switch {
+	case err == nil:
+		return c.state, a.t, a.finish(ctx, &c)
+	case errors.Is(err, ctx.Err()):
+		err = cmp.Or(h.obstacle(ctx, c.heldBack), err)
 	}
-	return c.state, a.t, a.finish(ctx, &c)
+	return nil, clockBounds{}, err
+}
+
+var errYielded = notReady(errors.New("another holder is late with its renewal, and acquires pause briefly to let that through"))
+
+// obstacle returns why an acquire had no result when ctx ended, or nil if that is not known. heldBack is that of its change.
+func (h *hold) obstacle(ctx context.Context, heldBack *state) error {
+	switch {
+	case heldBack != nil && heldBack.holder(h.id) == nil && heldBack.holders() > 0:
+		return &core.HeldError{Holder: holderOf(h.c.kind, heldBack.entries[0])}
+	case h.hasEntry || h.standsBy: // The attempt has waited for a holder.
+		return nil
+	case !errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return nil
+	case heldBack != nil:
+		return errYielded
+	}
+	return h.c.p.exhausted()
 }
 
 // An acquireStep is the part of a change that acquires the object for an attempt.

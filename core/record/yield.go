@@ -19,6 +19,10 @@ import (
 // a third of one. After that it is sent, unless its caller would only join the queue. If such a waiter must still wait
 // afterwards, it takes its place by the time of its first look, as a standby does. A free object goes to whoever swaps
 // first. A waiter that has seen its entry in the queue stops yielding before that entry expires.
+//
+// Acquires with short timeouts would thus fill each pause. So once a lease is in danger, and unless its renewal can lock the
+// record, they leave the first half of a pause free even if that takes all their time. A hold counts for more than an
+// acquire. Beside a dead holder, acquires with a timeout below that half then fail, for two such halves.
 
 const (
 	swapsBeforeYield = 8                      // that a process makes without a break before it counts as busy
@@ -101,6 +105,9 @@ type lateLease struct {
 	age, duration time.Duration
 }
 
+// inDanger reports whether the first pause has not helped, so that at most two more are left.
+func (l lateLease) inDanger() bool { return l.age >= l.duration*3/5 }
+
 // lateLeases returns the leases to which others yield. A renewal is due after a third of the lease. A waiter keeps its
 // lease when it is granted the object, so it first gets some time to learn of that.
 func (s *state) lateLeases(t clockBounds, resolution time.Duration) (late []lateLease) {
@@ -146,14 +153,15 @@ func (w *batchWriter) yieldFor() time.Duration {
 	return w.affordable(max(w.latePause, w.yieldToStrangers()))
 }
 
-// yieldToLateHolders returns how long the late leases of s ask the writer to wait before its next look.
+// yieldToLateHolders returns how long the late leases of s ask the writer to wait before its next look. strict
+// says that acquires wait even if they are in a hurry.
 //
 // A process that wins every swap, or has just started, has not found the record busy. So an acquire also goes by the
 // version, which is about the time of the last swap. A release does so only in a crowd. Elsewhere few releases are
 // left once the acquires pause, and the process of an abandoned wait may exit before a pause ends.
-func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Duration) {
+func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Duration, strict bool) {
 	if len(w.late) == 0 || len(w.batch) == 0 {
-		return 0
+		return 0, false
 	}
 	acquires := w.batch[0].priority == priorityAcquire
 	tr := w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
@@ -173,6 +181,7 @@ func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Durati
 	if acquires || len(s.entries) > crowdSize {
 		quietFor = min(quietFor, time.Since(tr.youngAt))
 	}
+	_, canLock := w.p.store.(Locker)
 	for _, l := range w.late {
 		needed := yieldRoundTrips * w.p.clock.roundTrip()
 		if len(s.entries) <= crowdSize && time.Since(tr.crowdedAt) > l.duration {
@@ -181,23 +190,33 @@ func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Durati
 		length, left := l.pause(needed)
 		// Releases and renewals cannot afford the pauses of a slow store. They yield there only if it was not
 		// enough that the acquires did.
-		concerned := acquires || length < l.duration/12 || l.age >= l.duration*3/5
+		concerned := acquires || length < l.duration/12 || l.inDanger()
 		if concerned && quietFor < l.duration {
 			left = max(left, length-time.Since(tr.helpedAt))
 			d = max(d, min(left, length/5))
+			if left > length/2 && l.inDanger() && !canLock && time.Since(tr.busyAt) < l.duration {
+				strict = true
+			}
 		}
 	}
-	return d
+	return d, strict
 }
 
 // affordable shortens a pause to what the callers of the batch can spare.
 func (w *batchWriter) affordable(pause time.Duration) time.Duration {
 	for _, c := range w.batch {
-		waits := c.stillWaits != nil && c.stillWaits(w.state)
-		for _, end := range []time.Time{c.hurryAt, c.yieldUntil} {
-			if !waits && !end.IsZero() {
-				pause = min(pause, time.Until(end))
-			}
+		if c.stillWaits != nil && c.stillWaits(w.state) {
+			continue
+		}
+		if !c.yieldUntil.IsZero() {
+			pause = min(pause, time.Until(c.yieldUntil))
+		}
+		switch {
+		case c.hurryAt.IsZero():
+		case w.strictPause && c.priority == priorityAcquire: // It only looks more often.
+			pause = min(pause, max(time.Until(c.hurryAt), briefPause))
+		default:
+			pause = min(pause, time.Until(c.hurryAt))
 		}
 	}
 	return max(pause, 0)

@@ -1,0 +1,157 @@
+package record_test
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/record"
+)
+
+// serveRequests runs 8 servers for that long. Each request takes a permit for 10 ms, and gives up after the timeout.
+// serveRequests returns the number of requests, and the errors of those that got no permit.
+func serveRequests(t *testing.T, s *site, timeout, lasts time.Duration) (requests int, failures []error) {
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	began := time.Now()
+	for i := range 8 {
+		permits := crowd{permits: 100}.semaphore(t, s.at(3*ms))
+		take := []func(context.Context) (core.Handle, error){permits.Acquire, permits.TryAcquire}[i%2]
+		serve := func() {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			h, err := take(ctx)
+			if err == nil {
+				time.Sleep(10 * ms)
+				release(t, h)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			requests++
+			if err != nil {
+				failures = append(failures, err)
+			}
+		}
+		random := rand.New(rand.NewPCG(3, uint64(i)))
+		all.Go(func() {
+			for time.Since(began) < lasts {
+				time.Sleep(100*ms + time.Duration(random.Int64N(int64(200*ms))))
+				all.Go(serve)
+			}
+		})
+	}
+	all.Wait()
+	return requests, failures
+}
+
+// Acquires whose timeout is shorter than a pause leave room for the renewals of a distant holder.
+func TestShortTimeoutsStarveNoHolder(t *testing.T) {
+	onEachSite(t, "semaphore", func(t *testing.T, s *site) {
+		h := acquire(t, crowd{permits: 100}.semaphore(t, s.at(140*ms)))
+		requests, failures := serveRequests(t, s, 200*ms, 30*time.Second)
+		release(t, h)
+		t.Logf("%d of %d requests got no permit", len(failures), requests)
+		if len(failures) > requests/20 {
+			t.Errorf("that is too many: %v", failures[0])
+		}
+	})
+}
+
+// A dead holder makes short acquires fail only in its last pauses, and not at all where renewals can lock the record.
+func TestShortTimeoutsBesideADeadHolder(t *testing.T) {
+	onEachSite(t, "semaphore", func(t *testing.T, s *site) {
+		deadHolder(t, &s.records, 100, 15*time.Second)
+		requests, failures := serveRequests(t, s, 200*ms, 15*time.Second)
+		t.Logf("%d of %d requests got no permit", len(failures), requests)
+		most := requests / 15
+		if s.kind == "locking" {
+			most = 0
+		}
+		if len(failures) > most {
+			t.Error("that is too many")
+		}
+		for _, err := range failures {
+			if !errors.Is(err, core.ErrUnavailable) || !strings.Contains(err.Error(), "late with its renewal") {
+				t.Fatalf("the error does not give the reason: %v", err)
+			}
+		}
+	})
+}
+
+// A wait that is cancelled during a pause has seen the holder, although it has not joined the queue.
+func TestAWaitThatEndsInAPauseNamesTheHolder(t *testing.T) {
+	onEachSite(t, "semaphore", func(t *testing.T, s *site) {
+		deadHolder(t, &s.records, 1, 15*time.Second)
+		for range 45 {
+			permit := open(t, s.at(2*ms), record.Options{}).NewSemaphore("a", 1)
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(300*ms, cancel)
+			_, err := permit.Acquire(ctx)
+			if _, ok := errors.AsType[*core.HeldError](err); !ok || !errors.Is(err, context.Canceled) {
+				t.Fatalf("a cancelled wait returns %v", err)
+			}
+		}
+	})
+}
+
+// A countingRoute counts how often a process locks a record.
+type countingRoute struct {
+	lockingRoute
+	locks *atomic.Int64
+}
+
+func (r countingRoute) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (record.Record, bool, error) {
+	r.locks.Add(1)
+	return r.lockingRoute.Change(ctx, key, f)
+}
+
+// Without a crowd, a lost swap shows only that the cache was outdated. A transaction would keep a slow connection
+// for twice as long as another swap.
+func TestAHurriedReleaseDoesNotLockAQuietRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite("locking")
+		var locks atomic.Int64
+		distant := crowd{permits: 2}.semaphore(t, countingRoute{s.at(300 * ms).(lockingRoute), &locks})
+		h := acquire(t, distant)
+		acquire(t, crowd{permits: 2}.semaphore(t, s.at(2*ms)))
+		ctx, cancel := context.WithTimeout(t.Context(), 1300*ms)
+		defer cancel()
+		if err := h.Release(ctx); err != nil || locks.Load() > 0 {
+			t.Errorf("the release has locked the record %d times, and returns %v", locks.Load(), err)
+		}
+	})
+}
+
+// A starvedRoute belongs to a program that keeps all connections for itself.
+type starvedRoute struct{ *route }
+
+func (starvedRoute) MaxConns() int    { return 1 }
+func (starvedRoute) Reserve() error   { return nil }
+func (starvedRoute) Unreserve()       {}
+func (starvedRoute) Exhausted() error { return errors.New("no free connection") }
+
+func (starvedRoute) Read(ctx context.Context, _ string) (record.Record, error) {
+	<-ctx.Done()
+	return record.Record{}, ctx.Err()
+}
+
+func TestAShortAcquireSaysThatThePoolIsExhausted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := open(t, starvedRoute{newSite("plain").at(ms).(*route)}, record.Options{})
+		for _, take := range []func(core.Lock, context.Context) (core.Handle, error){core.Lock.Acquire, core.Lock.TryAcquire} {
+			ctx, cancel := context.WithTimeout(t.Context(), 300*ms)
+			_, err := take(p.NewLock("a"), ctx)
+			cancel()
+			if !errors.Is(err, core.ErrUnavailable) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "no free connection") {
+				t.Errorf("the acquire returns %v", err)
+			}
+		}
+	})
+}
