@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -28,17 +29,17 @@ type pool struct {
 	mu       sync.Mutex
 	holds    int            // calls of reserve that were not undone
 	borrowed int            // connections that get has returned, and the reserved one
-	taking   int            // calls of get that have found room in the *sql.DB, and connect or ping
 	reserved *sql.Conn      // idle, or nil
-	waiters  []*connRequest // the requests that found the *sql.DB full, oldest first
+	requests []*connRequest // that have no connection yet, oldest first
 	lastUsed time.Time      // when a connection last served a request
 }
 
-// A connRequest waits for a connection of a full *sql.DB, or for one that put hands to it.
+// A connRequest is a call of get that asks the *sql.DB for a connection.
 type connRequest struct {
 	renewal bool
-	conn    *sql.Conn // the connection that put has handed over
-	cancel  context.CancelFunc
+	blocked bool               // the *sql.DB was full, so put may hand over a connection; otherwise the request connects or pings
+	conn    *sql.Conn          // the connection that put has handed over
+	cancel  context.CancelFunc // ends the wait for the *sql.DB
 }
 
 const ownDBRemedy = "give the locks a *sql.DB of their own, or raise SetMaxOpenConns above what the program uses at a time"
@@ -82,7 +83,6 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	stats := p.db.Stats()
 	p.mu.Lock()
 	if conn := p.reserved; conn != nil {
 		p.reserved = nil
@@ -93,39 +93,37 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 		}
 		return conn, nil
 	}
-	if !full(stats) {
-		probe := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle
-		p.taking++
-		p.mu.Unlock()
-		var conn *sql.Conn
-		var err error
-		if probe {
-			conn = p.prober.liveConn(ctx)
-		}
-		if conn == nil {
-			conn, err = p.db.Conn(ctx)
-		}
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.taking--
-		p.count(conn)
-		return conn, err
-	}
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
-	req := &connRequest{renewal: record.IsRenewal(ctx), cancel: cancel}
-	p.waiters = append(p.waiters, req)
+	stats := p.db.Stats()
+	req := &connRequest{renewal: record.IsRenewal(ctx), blocked: full(stats), cancel: cancel}
+	p.requests = append(p.requests, req)
+	probe := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle
 	p.mu.Unlock()
-	return p.wait(waiting, req)
+	if probe {
+		if conn := p.prober.liveConn(waiting); conn != nil {
+			return p.finish(ctx, req, conn, nil)
+		}
+		p.mu.Lock()
+		req.blocked = full(p.db.Stats())
+		p.mu.Unlock()
+	}
+	conn, err := p.db.Conn(waiting)
+	return p.finish(ctx, req, conn, err)
 }
 
-// wait waits for a connection of the *sql.DB until waiting ends: together with the request's context,
-// or when put hands a connection to req.
-func (p *pool) wait(waiting context.Context, req *connRequest) (*sql.Conn, error) {
-	conn, err := p.db.Conn(waiting)
+// finish ends a request with what the *sql.DB has returned, and returns the result of get.
+func (p *pool) finish(ctx context.Context, req *connRequest, conn *sql.Conn, err error) (*sql.Conn, error) {
 	p.mu.Lock()
-	p.waiters = slices.DeleteFunc(p.waiters, func(w *connRequest) bool { return w == req })
-	p.count(conn)
+	p.requests = slices.DeleteFunc(p.requests, func(other *connRequest) bool { return other == req })
+	if conn != nil {
+		p.borrowed++
+		if len(p.requests) > 0 && full(p.db.Stats()) { // The others may have found the same room as req.
+			for _, other := range p.requests {
+				other.blocked = true
+			}
+		}
+	}
 	p.mu.Unlock()
 	switch {
 	case req.conn != nil:
@@ -133,20 +131,10 @@ func (p *pool) wait(waiting context.Context, req *connRequest) (*sql.Conn, error
 			p.put(conn, true)
 		}
 		return req.conn, nil
-	case err == nil || waiting.Err() == nil:
+	case err == nil || ctx.Err() == nil || !req.blocked:
 		return conn, err
 	}
-	if cause := p.exhausted(); cause != nil {
-		return nil, cause
-	}
-	return nil, err
-}
-
-// count notes a connection that the *sql.DB has returned, unless that is nil. The caller holds p.mu.
-func (p *pool) count(conn *sql.Conn) {
-	if conn != nil {
-		p.borrowed++
-	}
+	return nil, cmp.Or(p.exhausted(), err)
 }
 
 // put takes back a connection that get returned. A connection that may be broken is not reusable,
@@ -174,21 +162,22 @@ func (p *pool) put(conn *sql.Conn, reusable bool) {
 // go before the program's own queries; other requests get a connection in this way only if it is the last
 // one that the pool has. The caller holds p.mu.
 func (p *pool) keep(conn *sql.Conn, limit int) bool {
-	next := slices.IndexFunc(p.waiters, func(w *connRequest) bool { return w.renewal })
+	oldest := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.blocked })
+	next := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.blocked && req.renewal })
 	switch {
 	case next >= 0:
 	case p.holds == 0 || limit <= 1 || p.reserved != nil: // Without a limit there is always a connection.
 		return false
-	case len(p.waiters) == 0:
+	case oldest < 0:
 		p.reserved = conn
 		return true
 	case p.borrowed > 1:
 		return false
 	default:
-		next = 0
+		next = oldest
 	}
-	req := p.waiters[next]
-	p.waiters = slices.Delete(p.waiters, next, next+1)
+	req := p.requests[next]
+	p.requests = slices.Delete(p.requests, next, next+1)
 	req.conn = conn
 	req.cancel()
 	return true
@@ -203,21 +192,23 @@ func (p *pool) exhausted() error {
 	stats := p.db.Stats()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	mayBeOurs := p.borrowed > 0 || p.taking > 0 || time.Since(p.lastUsed) < passingTime
+	connecting := slices.ContainsFunc(p.requests, func(req *connRequest) bool { return !req.blocked })
+	mayBeOurs := p.borrowed > 0 || connecting || time.Since(p.lastUsed) < passingTime
 	if mayBeOurs || !full(stats) {
 		return nil
 	}
 	return &exhaustedError{p.db, stats.InUse}
 }
 
-// An exhaustedError says that other code of the program has all connections of a *sql.DB.
+// An exhaustedError says that other code of the program has all connections of a *sql.DB. The statistics of a *sql.DB
+// do not distinguish those from the connections that it opens in the background.
 type exhaustedError struct {
 	db    *sql.DB
 	inUse int
 }
 
 func (e *exhaustedError) Error() string {
-	return fmt.Sprintf("no free connection: other code of this program is using all of the *sql.DB (%d): %s", e.inUse, ownDBRemedy)
+	return fmt.Sprintf("no free connection: other code of this program is using all of the *sql.DB (%d), or they are still being opened: %s", e.inUse, ownDBRemedy)
 }
 
 // WaitsFor reports whether conn is the only connection of the *sql.DB, so that whoever keeps conn waits

@@ -4,6 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -52,4 +54,92 @@ func TestOnlyOtherCodeExhaustsThePool(t *testing.T) {
 			t.Error("other code keeps the only connection, and the pool does not say so")
 		}
 	})
+}
+
+// A connectFunc is a driver.Connector.
+type connectFunc func() (driver.Conn, error)
+
+func (f connectFunc) Connect(context.Context) (driver.Conn, error) { return f() }
+func (connectFunc) Driver() driver.Driver                          { return nil }
+
+// Requests that begin together share the one connection that the program has left.
+func TestNoRequestWaitsBesideTheReservedConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := sql.OpenDB(connectFunc(func() (driver.Conn, error) { return closableConn{}, nil }))
+		defer db.Close()
+		db.SetMaxOpenConns(2)
+		for range 2 {
+			conn, err := db.Conn(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+		}
+		p := &pool{db: db}
+		for i := 0; i < 5000 && !t.Failed(); i++ {
+			p.reserve()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			var requests sync.WaitGroup
+			for range 4 {
+				requests.Go(func() {
+					if conn, err := p.get(ctx); err != nil {
+						t.Error(err)
+					} else {
+						p.put(conn, true)
+					}
+				})
+			}
+			requests.Wait()
+			cancel()
+			p.unreserve()
+		}
+	})
+}
+
+// A droppedConn never replies.
+type droppedConn struct{ closableConn }
+
+func (droppedConn) Ping(ctx context.Context) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// The probe closes the only connection, and the program may get the next one.
+func TestAProbeDoesNotHideAnExhaustedPool(t *testing.T) {
+	for range 20 { // database/sql serves its waiters in random order.
+		synctest.Test(t, func(t *testing.T) {
+			var dialed atomic.Bool
+			db := sql.OpenDB(connectFunc(func() (driver.Conn, error) {
+				if dialed.Swap(true) {
+					return closableConn{}, nil
+				}
+				return droppedConn{}, nil
+			}))
+			defer db.Close()
+			db.SetMaxOpenConns(1)
+			s, err := NewStore(db, PostgreSQL, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer s.Close()
+			request := func() {
+				if conn, err := s.pool.get(t.Context()); err == nil {
+					s.pool.put(conn, true)
+				}
+			}
+			request()
+			time.Sleep(2 * probeAfterIdle)
+			go request()
+			synctest.Wait()
+			conn, err := db.Conn(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			time.Sleep(time.Second / 2)
+			if s.Exhausted() == nil {
+				t.Error("other code keeps the only connection, and the pool does not say so")
+			}
+		})
+	}
 }

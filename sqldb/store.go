@@ -173,7 +173,7 @@ func (s *Store) Read(ctx context.Context, key string) (r record.Record, err erro
 //
 // A driver reports a bad connection to say that nothing was sent, and the swap is then sent again.
 // But lib/pq also reports one if the reply was lost. So if the second swap fails, the first one may be
-// the reason, and the outcome is not known.
+// the reason, and the outcome is not known. That also holds if the second one ends in a refused login.
 func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (r record.Record, done bool, err error) {
 	resent := false
 	_, err = s.do(ctx, writing, func(c session) (err error) {
@@ -181,7 +181,7 @@ func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (
 		resent = resent || errors.Is(err, driver.ErrBadConn)
 		return err
 	})
-	if err == nil && !done && resent {
+	if !done && resent {
 		err = errNoReply
 	}
 	return r, done, err
