@@ -41,6 +41,7 @@ type actor struct {
 	offline   time.Time // until when the node is cut off after the start of the hold
 	faults    int64     // the node's count when the actor's last acquire began
 	handovers int       // of an importer: how often its hold has been exported
+	impatient bool      // in a crowd: its acquires have a very short timeout
 }
 
 // actorsPerNode is more than a node ever has.

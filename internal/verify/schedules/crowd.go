@@ -55,6 +55,7 @@ func (sim *simulation) runCrowd() {
 	}
 	if sim.Backend.usesRecords() {
 		sim.runShortLivedCrowd(r)
+		sim.runImpatientCrowd(r)
 	}
 }
 
@@ -83,6 +84,39 @@ func (sim *simulation) runShortLivedCrowd(r *rand.Rand) {
 	sim.close(holder.n, "in the end")
 }
 
+// runImpatientCrowd keeps the object busy with acquires whose timeout is shorter than a pause for a late holder,
+// as the requests of a server have. Only these acquires may fail.
+func (sim *simulation) runImpatientCrowd(r *rand.Rand) {
+	sim.distance = between(r, 12*time.Millisecond, 16*time.Millisecond)
+	holder := sim.startProcess()
+	if holder == nil {
+		return
+	}
+	h := holder.acquireInCrowd(context.Background())
+	sim.actors.Go(func() { holder.holdInCrowd(h, defaultLease) })
+	sim.distance = 300 * time.Microsecond
+	end := time.Now().Add(defaultLease)
+	for range 8 {
+		if server := sim.startProcess(); server != nil {
+			sim.actors.Go(func() { server.serveRequests(end) })
+		}
+	}
+	sim.actors.Wait()
+	for _, n := range sim.alive() {
+		sim.close(n, "in the end")
+	}
+}
+
+// serveRequests starts an impatient actor for each request to the node, until the given time.
+func (a *actor) serveRequests(end time.Time) {
+	for time.Now().Before(end) {
+		a.pause(between(a.r, defaultLease/150, defaultLease/50))
+		request := a.newActor(a.n)
+		request.impatient = true
+		a.actors.Go(request.takeTurn)
+	}
+}
+
 // keepBusy takes turns until the given time.
 func (a *actor) keepBusy(end time.Time) {
 	for time.Now().Before(end) {
@@ -93,13 +127,18 @@ func (a *actor) keepBusy(end time.Time) {
 // takeTurn acquires and releases once. A lock has no second holder, so there the actor joins the queue and leaves it.
 func (a *actor) takeTurn() {
 	patience := 20 * defaultLease
-	if a.Kind == history.Lock {
+	work := between(a.r, defaultLease/50, defaultLease/15)
+	switch {
+	case a.impatient:
+		patience = defaultLease / 75
+		work = defaultLease / 1000
+	case a.Kind == history.Lock:
 		patience = between(a.r, defaultLease/40, defaultLease/10)
 	}
 	ctx, cancel := context.WithTimeout(a.n.ctx, patience)
 	h := a.acquireInCrowd(ctx)
 	cancel()
-	a.holdInCrowd(h, between(a.r, defaultLease/50, defaultLease/15))
+	a.holdInCrowd(h, work)
 }
 
 // acquireInCrowd returns a hold, or nil.
@@ -108,7 +147,8 @@ func (a *actor) acquireInCrowd(ctx context.Context) core.Handle {
 	n := a.acquiring(op)
 	h, err := a.n.lock(op.Shared).Acquire(ctx)
 	a.acquired(n, h, err)
-	if gaveUp := a.Kind == history.Lock && ctx.Err() != nil; err != nil && !gaveUp {
+	mayGiveUp := a.Kind == history.Lock || a.impatient
+	if gaveUp := mayGiveUp && ctx.Err() != nil; err != nil && !gaveUp {
 		a.failf("without a fault, an acquire has failed: %v", err)
 	}
 	return h

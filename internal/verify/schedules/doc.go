@@ -41,7 +41,7 @@
 //
 // A crowd is a schedule without faults, in which many nodes keep the object busy while more distant
 // ones hold it for long. There no hold may be lost, and no call may fail. On core/record, a second crowd
-// follows, whose nodes each acquire only once.
+// follows, whose nodes each acquire only once, and a third, whose acquires have short timeouts.
 //
 // A seed fixes the faults and the times; which of two goroutines runs first at one
 // instant is left to the Go scheduler, so a seed that fails may need several runs to
