@@ -25,7 +25,7 @@ type Lock interface {
 
 // An RWLock is a lock that any number of readers or a single writer can hold.
 //
-// A waiting writer blocks later readers. Once the writer is done, the readers of its
+// A writer blocks later readers from when the backend has queued it. Once the writer is done, the readers of its
 // process that wait behind it acquire together. A reader cannot upgrade to a writer:
 // two readers that both waited for the upgrade would wait for ever.
 type RWLock interface {
@@ -35,7 +35,7 @@ type RWLock interface {
 	// AcquireRead waits like [Lock.Acquire] to hold the lock for reading.
 	AcquireRead(ctx context.Context) (Handle, error)
 
-	// TryAcquireRead makes one attempt. A writer that holds the lock, or waits
+	// TryAcquireRead makes one attempt. A writer that holds the lock, or is queued
 	// for it, makes it fail with an error that matches [ErrNotAcquired].
 	TryAcquireRead(ctx context.Context) (Handle, error)
 

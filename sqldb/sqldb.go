@@ -14,23 +14,29 @@
 //
 // The program may use the *sql.DB too. If SetMaxOpenConns limits it to 2 or more, each provider keeps
 // one connection for renewals while it holds or waits for anything, and raises the limit by one for that
-// time. A limit that the program sets meanwhile counts as its new share, unless it equals the raised one.
+// time. A limit that the program sets meanwhile counts as its new share from the provider's next request, unless it
+// equals the raised one.
 // SetConnMaxLifetime applies to the reserved connection once the provider has returned it.
 //
-// If the reserved connection breaks, or a request on it times out, its replacement waits for the
-// *sql.DB like a query of the program. So if the program can keep every connection busy for as long as
-// a lease, only a *sql.DB of their own protects the locks from that.
+// The provider asks the *sql.DB for that connection like a query of the program: at first, and again if it
+// breaks or a request on it times out. Another query may get the added one. So the locks need a *sql.DB of
+// their own if the program can keep every connection busy for as long as a lease, or if all its connections
+// can be in transactions that wait for a lock.
+//
+// Set a connect timeout in the driver: connect_timeout for PostgreSQL, and timeout and readTimeout for MySQL. A full
+// *sql.DB replaces connections without a deadline, so one login that hangs can keep it full.
 //
 // A balancer may drop idle connections silently. So after 6 s without a request, the provider pings its
-// connection first. If that takes 200 ms, it pings the other idle ones and a new one, and uses the first that
-// replies. It closes only connections that stay silent for 5 s, or, if there is no room for a new one, the first
-// one that it tried. It cannot tell that a connection is dead while others stay in use, and lib/pq cannot
-// interrupt a ping, so also set SetConnMaxIdleTime below the balancer's timeout.
+// connection first, unless that is the reserved one. If that takes 200 ms, it pings the other idle ones and a
+// new one, and uses the first that replies. It closes only connections that stay silent for 5 s, or, if there
+// is no room for a new one, the first one that it tried. It cannot tell that a connection is dead while others
+// stay in use, and lib/pq cannot interrupt a ping, so also set SetConnMaxIdleTime below the balancer's
+// timeout.
 //
-// A *sql.DB with a single connection has none to spare. It works, but a hold is lost if the program
-// keeps the connection busy for most of a lease. The provider reports that risk at its first acquire,
-// as a [core.EventDegraded], and in Check, unless [Options].CloseDB says that the *sql.DB is its own. An
-// acquire waits for the connection, and reports that as its reason within a second. So code that keeps the
+// A *sql.DB with a single connection has none to spare. It works, but a hold is lost if the program keeps the
+// connection busy for most of a lease. The provider reports that risk at its first acquire, as a
+// [core.EventDegraded], and in Check, unless [Options].CloseDB says that the *sql.DB is its own. An acquire
+// waits for the connection, and reports that as its reason, usually within a second. So code that keeps the
 // connection while it acquires a lock waits until its context ends.
 //
 // The number of acquires in flight is one less than the raised limit, at least 4, and 32 without a
