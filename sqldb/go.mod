@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261229013056-cc9f32197570
+require github.com/distlock/distlock-go/core v0.0.0-20261229055216-bdff4476d053

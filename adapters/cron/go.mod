@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261229013056-cc9f32197570
+	github.com/distlock/distlock-go/core v0.0.0-20261229055216-bdff4476d053
 	github.com/robfig/cron/v3 v3.0.1
 )
