@@ -35,7 +35,7 @@ func (p *prober) close() {
 // It pings one connection. If that is slow, it pings all other idle connections and one more: database/sql
 // opens a new connection only when none is idle. The first reply wins. The other pings continue, so a
 // connection that is only slow returns to the *sql.DB unharmed. Only if the *sql.DB has no room for a new
-// connection is the first one closed early. The program may get that room, so liveConn then returns nil.
+// connection is the first one closed early.
 func (p *prober) liveConn(ctx context.Context) *sql.Conn {
 	results, done := make(chan *sql.Conn), make(chan struct{})
 	defer close(done)
@@ -56,7 +56,6 @@ func (p *prober) liveConn(ctx context.Context) *sql.Conn {
 				}
 			} else if full(p.db.Stats()) {
 				cancelFirst()
-				return nil
 			}
 		case <-ctx.Done():
 			return nil

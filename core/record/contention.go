@@ -20,7 +20,7 @@ import (
 const (
 	// Conflicts after which a batch locks the record of a [Locker]. That keeps all others out for two round
 	// trips, so a crowd in which everybody locks gets half as much done.
-	conflictsWithoutChance = 3 // if swaps are hopeless, or the caller has little time left
+	conflictsWithoutChance = 3 // if swaps are hopeless, or an acquire has little time left
 	maxConflicts           = 5 // if they have taken a noticeable time
 	maxConflictsInCrowd    = 10
 
@@ -91,19 +91,16 @@ func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
 		return w.conflicts >= maxConflicts
 	}
 	renews := w.batch[0].priority == priorityRenewal
-	tr := w.p.cache.get(w.queue.key).traffic
-	if tr.hungVersion == w.state.version && !renews {
+	hung := w.p.cache.get(w.queue.key).traffic.hungVersion
+	if hung == w.state.version && !renews {
 		return true
 	}
-	inCrowd := len(w.state.entries) > crowdSize || time.Since(tr.crowdedAt) < w.p.opts.Lease
-	releasesInCrowd := w.batch[0].priority == priorityRelease && inCrowd
-	cannotWait := renews || releasesInCrowd
 	spent := w.backedOff + time.Duration(2*w.conflicts)*roundTrip
 	most := maxConflictsInCrowd
 	switch {
 	case renews && !w.state.affordsLockedRenewals(roundTrip):
 		most = math.MaxInt
-	case cannotWait && w.batch[0].hurries():
+	case w.batch[0].priority != priorityAcquire && w.batch[0].hurries():
 		most = 1 // Swaps wait behind the locks of others, and would leave no time for a lock.
 	case slices.ContainsFunc(w.batch, (*change).hurries):
 		most = conflictsWithoutChance

@@ -455,7 +455,7 @@ func (p *Pool) replaceSilent(late *LockSession) {
 }
 
 // Listen returns a listener on s for the releases of the object with that notify flag. Other
-// sessions are sure to notify only while somebody has set that flag and the common flag.
+// sessions notify only while somebody has set that flag and the common flag.
 func (p *Pool) Listen(s *LockSession, flag int64) *Listener {
 	l := &Listener{Session: s, C: make(chan struct{}, 1)}
 	l.notified.Store(true)

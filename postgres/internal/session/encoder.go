@@ -94,7 +94,7 @@ func (e *encoder) bind(name string, s *step) ([]byte, error) {
 	case stmtLock:
 		m.Parameters = [][]byte{firstKey[:]}
 	case stmtUnlock, stmtRelock:
-		m.Parameters = [][]byte{firstKey[:], firstGate[:]}
+		m.Parameters = [][]byte{firstKey[:], firstGate[:], commonFlag[:]}
 	case stmtLocks:
 		m.Parameters = [][]byte{encodeArray(oidInt8, s.ops, OpLock, key), encodeArray(oidInt8, s.ops, OpUnlock, key),
 			encodeArray(oidInt8, s.ops, OpUnlock, gate), commonFlag[:]}

@@ -206,8 +206,8 @@ from (select
 	offset 0) a`
 
 // lockSQL takes the lock $1; its second column is null if the lock is held elsewhere. unlockSQL
-// releases it, with the flag $2; its first column is null if the lock is not held. A statement
-// for many locks costs twice as much.
+// releases it, with the flag $2 and the common flag $3; its first column is null if the lock is
+// not held. A statement for many locks costs twice as much.
 //
 // relockSQL is unlockSQL and then lockSQL; its second column is replyNotHeld if the lock is not
 // held. The unlock itself grants the lock to the first session in the server's queue, so the
@@ -219,9 +219,11 @@ const (
 	relockSQL = `select 1, case when not pg_advisory_unlock($1::int8) then -3 when not ` + silentSQL + ` then null
 	when pg_try_advisory_lock($1::int8) then {token} end, pg_backend_pid()`
 
-	// silentSQL returns true if nobody has set the flag. Otherwise it notifies, and returns false. For one lock the
-	// common flag would save no test, and each function costs the server time, even in a branch that is not taken.
-	silentSQL = `case when pg_try_advisory_lock($2::int8) then pg_advisory_unlock($2::int8)
+	// silentSQL returns true if nobody has set the flag. Otherwise it notifies, and returns false. It tests the common
+	// flag first, because List cannot tell the test of any other flag from a lock. Each function or cast costs the
+	// server time, even in a branch that is not taken.
+	silentSQL = `case when pg_try_advisory_lock($3::int8) then pg_advisory_unlock($3::int8)
+	when pg_try_advisory_lock($2::int8) then pg_advisory_unlock($2::int8)
 	else pg_notify('` + channelPrefix + `' || to_hex($2::int8), '') is null end`
 )
 
