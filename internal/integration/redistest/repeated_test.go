@@ -227,3 +227,24 @@ func TestALateAcquireAllowsNoSecondImport(t *testing.T) {
 		require.ErrorIs(t, err, core.ErrLost)
 	})
 }
+
+// An acquire that was retried is cancelled again once its first request has expired. If that cancellation overtakes
+// the release, the release finds no hold, although nothing was lost.
+func TestSlowReleaseAfterARetriedAcquire(t *testing.T) {
+	t.Parallel()
+	for held := time.Duration(0); held < 3*time.Second; held += 200 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			p, way := simulate().process(t, nil)
+			release(t, acquire(t, p.NewLock("before"))) // The server loads the script.
+			way.plan(func(func()) error { return io.EOF })
+			h := acquire(t, p.NewLock("a"))
+			time.Sleep(held)
+			way.plan(func(do func()) error {
+				time.Sleep(300 * time.Millisecond)
+				do()
+				return nil
+			})
+			require.NoError(t, h.Release(t.Context()), "after a hold of %v", held)
+		})
+	}
+}

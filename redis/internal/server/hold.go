@@ -31,7 +31,7 @@ type Hold struct {
 	mu            sync.Mutex
 	onLost        func(error) // the engine's callback, once it watches
 	lostErr       error       // a loss that came before the engine watched
-	maybeReleased bool        // a release got no reply
+	maybeReleased bool        // a release got no reply, or strayRequests cancels the attempt
 	clientClosed  bool        // a release has found the client closed
 }
 
@@ -94,13 +94,13 @@ func (h *Hold) markLost(cause error) {
 // be released any more, so nobody should go on trying.
 func (h *Hold) Release(ctx context.Context) error {
 	p := h.c.p
-	p.strays.attemptEnds(h.c, h.Part.Token)
+	cancelsAgain := p.strays.attemptEnds(h.c, h.Part.Token)
 	call := h.releaseCall()
 	err := p.Servers.Call(ctx, call)
 	p.holds.remove(h)
 
 	h.mu.Lock()
-	before := h.maybeReleased
+	before := h.maybeReleased || cancelsAgain
 	h.maybeReleased = before || wire.IsContextError(ctx, err) || wire.MaybeExecuted(err) || err != nil && call.Repeated
 	again := h.clientClosed
 	h.clientClosed = p.Servers.ClientClosed(err) && !p.opts.Votes

@@ -76,13 +76,16 @@ func (s *strayRequests) remove(token string) *Claimer {
 }
 
 // attemptEnds must be called before the release or cancellation of an attempt is sent, or after its final refusal.
-func (s *strayRequests) attemptEnds(c *Claimer, token string) {
+// It reports whether a second cancellation follows, which may overtake a slow release.
+func (s *strayRequests) attemptEnds(c *Claimer, token string) (cancelsAgain bool) {
 	if s.count.Load() == 0 {
-		return
+		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if stray := s.attempts[token]; stray != nil {
+	stray := s.attempts[token]
+	if stray != nil {
 		stray.ended = c
 	}
+	return stray != nil
 }
