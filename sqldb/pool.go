@@ -38,6 +38,7 @@ type pool struct {
 type connRequest struct {
 	renewal bool
 	blocked bool               // the *sql.DB was full, so put may hand over a connection; otherwise the request connects or pings
+	began   time.Time          // when it found the *sql.DB full or not
 	conn    *sql.Conn          // the connection that put has handed over
 	cancel  context.CancelFunc // ends the wait for the *sql.DB
 }
@@ -84,6 +85,7 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 		return nil, err
 	}
 	p.mu.Lock()
+	stats := p.awaitSettledRoom()
 	if conn := p.reserved; conn != nil {
 		p.reserved = nil
 		p.mu.Unlock()
@@ -95,8 +97,7 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	}
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stats := p.db.Stats()
-	req := &connRequest{renewal: record.IsRenewal(ctx), blocked: full(stats), cancel: cancel}
+	req := &connRequest{renewal: record.IsRenewal(ctx), blocked: full(stats), began: time.Now(), cancel: cancel}
 	p.requests = append(p.requests, req)
 	probe := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle
 	p.mu.Unlock()
@@ -104,12 +105,34 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 		if conn := p.prober.liveConn(waiting); conn != nil {
 			return p.finish(ctx, req, conn, nil)
 		}
-		p.mu.Lock()
-		req.blocked = full(p.db.Stats())
-		p.mu.Unlock()
 	}
 	conn, err := p.db.Conn(waiting)
 	return p.finish(ctx, req, conn, err)
+}
+
+// settlingTime is how long the statistics of the *sql.DB may lack a request that has found room in it.
+const settlingTime = 5 * time.Millisecond
+
+// awaitSettledRoom returns the statistics of the *sql.DB, once no earlier request may be about to take the last room
+// that they show. Otherwise one of the two requests would wait inside the *sql.DB without being blocked, even beside
+// an idle reserved connection. To hand a connection to any request is no remedy, because that would abort logins.
+// The caller holds p.mu, which is released meanwhile.
+func (p *pool) awaitSettledRoom() sql.DBStats {
+	for {
+		stats := p.db.Stats()
+		expected := stats
+		for _, req := range p.requests {
+			if !req.blocked && time.Since(req.began) < settlingTime {
+				expected.InUse++
+			}
+		}
+		if p.reserved != nil || full(stats) == full(expected) {
+			return stats
+		}
+		p.mu.Unlock()
+		time.Sleep(settlingTime / 50)
+		p.mu.Lock()
+	}
 }
 
 // finish ends a request with what the *sql.DB has returned, and returns the result of get.
@@ -118,11 +141,6 @@ func (p *pool) finish(ctx context.Context, req *connRequest, conn *sql.Conn, err
 	p.requests = slices.DeleteFunc(p.requests, func(other *connRequest) bool { return other == req })
 	if conn != nil {
 		p.borrowed++
-		if len(p.requests) > 0 && full(p.db.Stats()) { // The others may have found the same room as req.
-			for _, other := range p.requests {
-				other.blocked = true
-			}
-		}
 	}
 	p.mu.Unlock()
 	switch {

@@ -96,50 +96,46 @@ func TestNoRequestWaitsBesideTheReservedConnection(t *testing.T) {
 	})
 }
 
-// A droppedConn never replies.
-type droppedConn struct{ closableConn }
-
-func (droppedConn) Ping(ctx context.Context) error {
-	<-ctx.Done()
-	return ctx.Err()
+// A slowLogin takes 100 ms for each connection, and counts those that it has to give up.
+type slowLogin struct {
+	driver.Connector
+	aborted atomic.Int64
 }
 
-// The probe closes the only connection, and the program may get the next one.
-func TestAProbeDoesNotHideAnExhaustedPool(t *testing.T) {
-	for range 20 { // database/sql serves its waiters in random order.
-		synctest.Test(t, func(t *testing.T) {
-			var dialed atomic.Bool
-			db := sql.OpenDB(connectFunc(func() (driver.Conn, error) {
-				if dialed.Swap(true) {
-					return closableConn{}, nil
-				}
-				return droppedConn{}, nil
-			}))
-			defer db.Close()
-			db.SetMaxOpenConns(1)
-			s, err := NewStore(db, PostgreSQL, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer s.Close()
-			request := func() {
-				if conn, err := s.pool.get(t.Context()); err == nil {
-					s.pool.put(conn, true)
-				}
-			}
-			request()
-			time.Sleep(2 * probeAfterIdle)
-			go request()
-			synctest.Wait()
-			conn, err := db.Conn(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer conn.Close()
-			time.Sleep(time.Second / 2)
-			if s.Exhausted() == nil {
-				t.Error("other code keeps the only connection, and the pool does not say so")
-			}
-		})
+func (l *slowLogin) Connect(ctx context.Context) (driver.Conn, error) {
+	select {
+	case <-time.After(100 * time.Millisecond):
+		return closableConn{}, nil
+	case <-ctx.Done():
+		l.aborted.Add(1)
+		return nil, ctx.Err()
 	}
+}
+
+// A request that opens the last connection finishes that, even if another connection becomes free first.
+func TestABurstAbortsNoLogin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		logins := new(slowLogin)
+		db := sql.OpenDB(logins)
+		defer db.Close()
+		db.SetMaxOpenConns(2)
+		p := &pool{db: db}
+		p.reserve()
+		defer p.unreserve()
+		var requests sync.WaitGroup
+		for range 3 {
+			requests.Go(func() {
+				if conn, err := p.get(t.Context()); err != nil {
+					t.Error(err)
+				} else {
+					p.put(conn, true)
+				}
+			})
+			time.Sleep(30 * time.Millisecond)
+		}
+		requests.Wait()
+		if n := logins.aborted.Load(); n > 0 {
+			t.Errorf("%d logins were aborted", n)
+		}
+	})
 }
