@@ -393,12 +393,9 @@ func (w *batchWriter) deliver(at time.Time, finished bool, err error) bool {
 		w.conflicts++
 	}
 	w.batch = slices.DeleteFunc(w.batch, func(c *change) bool {
-		switch {
-		case c.cancelled: // Its caller reads heldBack without the lock.
-		case err != nil:
-			c.heldBack = nil
-		case w.yielding > 0 && w.latePause > 0:
+		if w.yielding > 0 && w.latePause > 0 && !c.cancelled {
 			c.heldBack = w.state
+			c.heldBackAt = time.Now()
 		}
 		if waiter := c.slow != nil; err != nil && (waiter || !errors.Is(err, ErrLoggingIn)) { // A waiter reports it, and goes on.
 			c.failures++

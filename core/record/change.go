@@ -53,7 +53,11 @@ type change struct {
 	cancelled   bool   // the caller has given up
 	inFlight    bool   // the change is part of a swap in flight
 	sentVersion uint64 // the version that this swap expects
-	heldBack    *state // what would have been stored but for a pause for a late holder; nil after an error
+
+	// What would last have been stored but for a pause for a late holder, or nil, and when. Both are guarded
+	// by changeQueues.mu, and do not change once the caller has given up.
+	heldBack   *state
+	heldBackAt time.Time
 }
 
 // A priority orders the changes of a batch.

@@ -100,8 +100,10 @@ func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
 	switch {
 	case renews && !w.state.affordsLockedRenewals(roundTrip):
 		most = math.MaxInt
-	case w.batch[0].priority != priorityAcquire && w.batch[0].hurries():
+	case renews && w.batch[0].hurries():
 		most = 1 // Swaps wait behind the locks of others, and would leave no time for a lock.
+	case w.batch[0].priority == priorityRelease && w.batch[0].hurries():
+		most = 2 // The first conflict may only show an outdated cache.
 	case slices.ContainsFunc(w.batch, (*change).hurries):
 		most = conflictsWithoutChance
 	case len(w.state.entries) <= crowdSize && spent >= noticeable:

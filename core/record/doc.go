@@ -68,8 +68,8 @@
 //
 // A record takes about one swap in a round trip. If processes ask for more, their acquires back off. While a holder
 // is late with its renewal, they all pause together, three times for a second if that holder is dead. On a slow
-// store those pauses can add up to half of a lease. Unless the store is a [Locker], an acquire with a timeout below half a
-// second can fail in the last two.
+// store those pauses can add up to half of a lease. Unless the store is a [Locker], an acquire with a timeout below half
+// of a pause can fail in the last two.
 //
 // # Waiting
 //

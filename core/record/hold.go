@@ -325,23 +325,24 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	case err == nil:
 		return c.state, a.t, a.finish(ctx, &c)
 	case errors.Is(err, ctx.Err()):
-		err = cmp.Or(h.obstacle(ctx, c.heldBack), err)
+		err = cmp.Or(h.obstacle(ctx, &c), err)
 	}
 	return nil, clockBounds{}, err
 }
 
 var errYielded = notReady(errors.New("another holder is late with its renewal, and acquires pause briefly to let that through"))
 
-// obstacle returns why an acquire had no result when ctx ended, or nil if that is not known. heldBack is that of its change.
-func (h *hold) obstacle(ctx context.Context, heldBack *state) error {
+// obstacle returns why the change of an acquire had no result when ctx ended, or nil if that is not known.
+func (h *hold) obstacle(ctx context.Context, c *change) error {
+	paused := c.heldBack != nil && time.Since(c.heldBackAt) < usualYield
 	switch {
-	case heldBack != nil && heldBack.holder(h.id) == nil && heldBack.holders() > 0:
-		return &core.HeldError{Holder: holderOf(h.c.kind, heldBack.entries[0])}
+	case paused && c.heldBack.holder(h.id) == nil && c.heldBack.holders() > 0:
+		return &core.HeldError{Holder: holderOf(h.c.kind, c.heldBack.entries[0])}
 	case h.hasEntry || h.standsBy: // The attempt has waited for a holder.
 		return nil
 	case !errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return nil
-	case heldBack != nil:
+	case paused:
 		return errYielded
 	}
 	return h.c.p.exhausted()

@@ -112,7 +112,7 @@ func (r countingRoute) Change(ctx context.Context, key string, f func(record.Rec
 	return r.lockingRoute.Change(ctx, key, f)
 }
 
-// Without a crowd, a lost swap shows only that the cache was outdated. A transaction would keep a slow connection
+// One lost swap may show only that the cache was outdated. A transaction would keep a slow connection
 // for twice as long as another swap.
 func TestAHurriedReleaseDoesNotLockAQuietRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -154,4 +154,41 @@ func TestAShortAcquireSaysThatThePoolIsExhausted(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A hushedRoute stops replying to reads.
+type hushedRoute struct {
+	*route
+	silent *atomic.Bool
+}
+
+func (r hushedRoute) Read(ctx context.Context, key string) (record.Record, error) {
+	if r.silent.Load() {
+		return starvedRoute{}.Read(ctx, key)
+	}
+	return r.route.Read(ctx, key)
+}
+
+// A pause that is long over is not the reason why an acquire gets no reply.
+func TestAnOutageIsNotBlamedOnAPause(t *testing.T) {
+	for began := 6 * time.Second; began < 9*time.Second; began += 400 * ms { // Some of these times are in a pause.
+		synctest.Test(t, func(t *testing.T) {
+			s := newSite("plain")
+			deadHolder(t, &s.records, 100, 15*time.Second)
+			time.Sleep(began)
+			ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+			defer cancel()
+			hurried, stop := context.WithTimeout(ctx, 30*ms)
+			defer stop()
+			if _, err := (crowd{permits: 100}).semaphore(t, s.at(ms)).Acquire(hurried); err != nil { // The record is now young.
+				t.Fatal(err)
+			}
+			var silent atomic.Bool
+			time.AfterFunc(50*ms, func() { silent.Store(true) })
+			_, err := crowd{permits: 100}.semaphore(t, hushedRoute{s.at(ms).(*route), &silent}).Acquire(ctx)
+			if err != nil && !strings.Contains(err.Error(), "no reply in time") {
+				t.Errorf("the acquire returns %v", err)
+			}
+		})
+	}
 }
