@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261229055216-bdff4476d053
+	github.com/distlock/distlock-go/core v0.0.0-20261229063144-94c0d854f5a4
 	golang.org/x/sys v0.30.0
 )

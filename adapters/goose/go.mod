@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/goose
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261229055216-bdff4476d053
+	github.com/distlock/distlock-go/core v0.0.0-20261229063144-94c0d854f5a4
 	github.com/pressly/goose/v3 v3.24.2
 )
 
