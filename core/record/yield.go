@@ -39,6 +39,7 @@ type traffic struct {
 	lastSwap  time.Time // when the reply to the last of them came
 	busyAt    time.Time // when the record was last found busy
 	busySince time.Time // from when it had been found busy at least once in each usualYield
+	beatenAt  time.Time // when a swap was last lost on a record that changes often
 	crowdedAt time.Time // when a batch had last lost crowdConflicts swaps
 	youngAt   time.Time // when an acquire last found a version that was younger than recentSwap
 
@@ -74,6 +75,9 @@ func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 		tr.lastSwap = time.Now()
 		if contended || takesTurns || tr.swaps >= swapsBeforeYield {
 			tr.noteBusy()
+		}
+		if contended {
+			tr.beatenAt = tr.lastSwap
 		}
 		if w.conflicts >= crowdConflicts {
 			tr.crowdedAt = tr.lastSwap
@@ -194,7 +198,9 @@ func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Durati
 		if concerned && quietFor < l.duration {
 			left = max(left, length-time.Since(tr.helpedAt))
 			d = max(d, min(left, length/5))
-			if left > length/2 && l.inDanger() && !canLock && time.Since(tr.busyAt) < l.duration {
+			// A caller that has the record to itself may hurry, because its release then pauses.
+			alone := len(w.batch) == 1 && time.Since(tr.beatenAt) > l.duration
+			if left > length/2 && l.inDanger() && !canLock && !alone && time.Since(tr.busyAt) < l.duration {
 				strict = true
 			}
 		}
