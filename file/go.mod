@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261229063144-94c0d854f5a4
+	github.com/distlock/distlock-go/core v0.0.0-20261229072917-07143159d82a
 	golang.org/x/sys v0.30.0
 )

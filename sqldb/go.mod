@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261229063144-94c0d854f5a4
+require github.com/distlock/distlock-go/core v0.0.0-20261229072917-07143159d82a

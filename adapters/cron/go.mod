@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261229063144-94c0d854f5a4
+	github.com/distlock/distlock-go/core v0.0.0-20261229072917-07143159d82a
 	github.com/robfig/cron/v3 v3.0.1
 )
