@@ -42,6 +42,19 @@ func TestBackoffOfOneNanosecond(t *testing.T) {
 	}
 }
 
+// A timer allocates, so this test sees one without the race detector.
+func TestSleepOfZeroSetsNoTimer(t *testing.T) {
+	ctx := t.Context()
+	allocations := testing.AllocsPerRun(1000, func() {
+		if err := Sleep(ctx, 0); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if allocations != 0 {
+		t.Errorf("a sleep of zero makes %v allocations, want none", allocations)
+	}
+}
+
 // With a timer for each call, this crashes the race detector of Go 1.26.
 func TestSleepOfZeroInManyGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
