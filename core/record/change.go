@@ -171,17 +171,17 @@ func (w *batchWriter) finishSwap(snap snapshot, next Record, reply swapReply, er
 func (w *batchWriter) attemptLocked(ctx context.Context, l Locker) (at time.Time, finished bool, err error) {
 	var snap snapshot
 	var next Record
-	var write, sent bool
+	var write bool
 	var applyErr error
 	began := time.Now()
 	reply, err := request(ctx, &w.p.requests, func(ctx context.Context) (r swapReply, err error) {
 		r.Record, r.done, err = l.Change(ctx, w.queue.key, func(old Record) (Record, bool) {
 			w.p.clock.addSample(old.Now, began, time.Now())
-			if snap, applyErr = freshSnapshot(&w.p.clock, old, began, w.p.cache.get(w.queue.key).Version); applyErr == nil {
-				next, write, applyErr = w.applyBatch(snap)
+			snap, applyErr = freshSnapshot(&w.p.clock, old, began, w.p.cache.get(w.queue.key).Version)
+			if applyErr == nil {
+				next, write, applyErr = w.applyLocked(snap)
 			}
-			sent = write && applyErr == nil && w.beginSwap(snap.Version)
-			return next, sent
+			return next, write
 		})
 		return r, err
 	})
@@ -196,10 +196,26 @@ func (w *batchWriter) attemptLocked(ctx context.Context, l Locker) (at time.Time
 		return at, false, err
 	case err == nil && !write:
 		return snap.clock.local, true, nil
-	case !sent:
+	case !write:
 		return at, false, err
 	}
 	return w.finishSwap(snap, next, reply, err)
+}
+
+// applyLocked applies the batch to a locked record, and begins the swap if it reports true.
+//
+// A caller that has given up meanwhile must not cost the others the lock. A slow renewal is repeated while the earlier
+// call times out, so every attempt could have such a caller. Nothing was sent yet, so the rest is simply applied again.
+func (w *batchWriter) applyLocked(snap snapshot) (next Record, write bool, err error) {
+	for {
+		next, write, err = w.applyBatch(snap)
+		if err != nil || !write {
+			return next, false, err
+		}
+		if w.beginSwap(snap.Version) {
+			return next, true, nil
+		}
+	}
 }
 
 // A snapshot is the input of a batch: a record that is assumed to be current, and the time.

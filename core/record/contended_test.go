@@ -180,3 +180,43 @@ func TestAFailedLockIsRepeatedAfterAPause(t *testing.T) {
 		}
 	})
 }
+
+// A caller that gives up while the record is being locked does not cost the others of its batch that lock.
+func TestALockOutlastsACallerThatGivesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &unlockable{contended: contended{Memory: new(recordtest.Memory)}}
+		permits := open(t, s, record.Options{}).NewSemaphore("a", 2)
+		release(t, acquire(t, permits))
+		synctest.Wait()
+
+		impatient, giveUp := context.WithCancel(t.Context())
+		defer giveUp()
+		locks := 0
+		s.beforeLock = func() {
+			locks++
+			giveUp()
+			time.Sleep(time.Millisecond)
+		}
+		s.until = time.Now().Add(100 * time.Millisecond) // Both acquires are in one batch by then.
+		s.refuse.Store(1000)
+		var other sync.WaitGroup
+		other.Go(func() {
+			if _, err := permits.Acquire(impatient); !errors.Is(err, context.Canceled) {
+				t.Errorf("the cancelled acquire returns %v", err)
+			}
+		})
+		h := acquire(t, permits)
+		other.Wait()
+		if locks != 1 {
+			t.Errorf("the record was locked %d times, want once", locks)
+		}
+
+		s.refuse.Store(0)
+		second, err := permits.TryAcquire(t.Context())
+		if err != nil {
+			t.Fatalf("the cancelled acquire has kept a permit: %v", err)
+		}
+		release(t, second)
+		release(t, h)
+	})
+}
