@@ -292,7 +292,7 @@ func (w *batchWriter) awaitSlot(req *slotRequest) error {
 			return core.ErrClosed
 		case <-timeout.C:
 			if w.p.limiter.stalled(w.p.requests.timeout()) {
-				return errStalled
+				return cmp.Or(w.p.exhausted(), errStalled)
 			}
 		}
 		if !w.collect() {

@@ -3,6 +3,7 @@ package record_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -153,6 +154,31 @@ func TestAShortAcquireSaysThatThePoolIsExhausted(t *testing.T) {
 				t.Errorf("the acquire returns %v", err)
 			}
 		}
+	})
+}
+
+// An explainingRoute is starved, and says so when a request times out, as package sqldb does.
+type explainingRoute struct{ starvedRoute }
+
+func (r explainingRoute) Read(ctx context.Context, _ string) (record.Record, error) {
+	<-ctx.Done()
+	return record.Record{}, r.Exhausted()
+}
+
+// Acquires that wait in the process give the same reason as the one whose request waits for a connection.
+func TestQueuedAcquiresSayThatThePoolIsExhausted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := open(t, explainingRoute{starvedRoute{newSite("plain").at(ms).(*route)}}, record.Options{})
+		var all sync.WaitGroup
+		for i := range 30 {
+			all.Go(func() {
+				_, err := p.NewLock(fmt.Sprint(i)).TryAcquire(t.Context())
+				if !errors.Is(err, core.ErrUnavailable) || !strings.Contains(err.Error(), "no free connection") {
+					t.Errorf("the acquire returns %v", err)
+				}
+			})
+		}
+		all.Wait()
 	})
 }
 
