@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261229072917-07143159d82a
+	github.com/distlock/distlock-go/core v0.0.0-20261229095342-1877cc87a928
 	golang.org/x/sys v0.30.0
 )
