@@ -39,10 +39,10 @@
 // waits for the connection, and reports that as its reason, usually within a second. So code that keeps the
 // connection while it acquires a lock waits until its context ends.
 //
-// The number of acquires in flight is one less than the raised limit, but at least 4. It is 1 with a single
-// connection, and 32 without a limit. Further acquires wait in the process, and renewals go first. An acquire
-// and its release take two statements, and one more if the process has been idle for a lease, or on MySQL
-// and MariaDB for a second.
+// The number of acquires in flight is one less than the raised limit, at least 4, and 32 without a
+// limit. Further acquires wait in the process, and renewals go first. An acquire and its release
+// take two statements, and one more if the process has been idle for a lease, or on MySQL and
+// MariaDB for a second.
 //
 // # The table
 //

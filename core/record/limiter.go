@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// How many changes may be in flight if the store does not limit its connections, and the minimum for several
-// connections. With fewer, one record that is locked in the store would block all others.
+// How many changes may be in flight if the store does not limit its connections, and the minimum. With
+// fewer, one record that is locked in the store would block all others.
 const (
 	defaultInFlight = 32
 	minInFlight     = 4
@@ -37,16 +37,10 @@ type slotRequest struct {
 }
 
 func (l *limiter) limit() int {
-	if l.pool == nil {
-		return defaultInFlight
-	}
-	switch n := l.pool.MaxConns(); {
-	case n == 1:
-		// Further writers would only wait inside the client, which may serve them in any order. Their requests
-		// would also come between a writer's read and its swap, so that the swap fails on a busy record.
-		return 1
-	case n > 1:
-		return max(n-1, minInFlight) // One connection is left for renewals.
+	if l.pool != nil {
+		if n := l.pool.MaxConns(); n > 0 {
+			return max(n-1, minInFlight) // One connection is left for renewals.
+		}
 	}
 	return defaultInFlight
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -120,50 +119,6 @@ func TestAcquiresDoNotStarveRenewals(t *testing.T) {
 			t.Errorf("%d reservations are left", n)
 		}
 	})
-}
-
-// On a single connection no other acquire comes between an acquire's read and its swap, which would give other
-// processes several times as long to change the record.
-func TestASingleConnectionServesOneAcquireAtATime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		store := &loggingPool{pooled: pooled{Memory: new(recordtest.Memory), conns: make(chan struct{}, 1)}}
-		p := open(t, store, record.Options{})
-		handles := make([]core.Handle, 10)
-		var all sync.WaitGroup
-		for i := range handles {
-			all.Go(func() { handles[i] = acquire(t, p.NewLock(fmt.Sprint(i))) })
-		}
-		all.Wait()
-		if turns := slices.Compact(slices.Clone(store.keys)); len(turns) != len(handles) {
-			t.Errorf("the requests were for the keys %q", store.keys)
-		}
-		for _, h := range handles {
-			release(t, h)
-		}
-	})
-}
-
-// A loggingPool notes the key of each read and swap that it has served.
-type loggingPool struct {
-	pooled
-	mu   sync.Mutex
-	keys []string
-}
-
-func (p *loggingPool) note(key string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.keys = append(p.keys, key)
-}
-
-func (p *loggingPool) Read(ctx context.Context, key string) (record.Record, error) {
-	defer p.note(key)
-	return p.pooled.Read(ctx, key)
-}
-
-func (p *loggingPool) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
-	defer p.note(key)
-	return p.pooled.Swap(ctx, key, old, next)
 }
 
 // If the store stops replying, attempts that wait in the limiter fail about as soon as those in flight.

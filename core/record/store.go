@@ -228,8 +228,7 @@ type Pool interface {
 	Store
 
 	// MaxConns returns the maximum number of connections, or 0 if there is no limit. Besides
-	// renewals, the provider keeps one request less than that in flight, but at least 4. With a single
-	// connection it sends one at a time.
+	// renewals, the provider keeps one request less than that in flight, but at least 4.
 	MaxConns() int
 
 	// Reserve asks the store to keep a connection for renewals, from its next request until

@@ -165,7 +165,7 @@ func (r explainingRoute) Read(ctx context.Context, _ string) (record.Record, err
 	return record.Record{}, r.Exhausted()
 }
 
-// Acquires that wait in the process give the same reason as the one whose request waits for a connection.
+// Acquires that wait in the process give the same reason as those whose requests wait for a connection.
 func TestQueuedAcquiresSayThatThePoolIsExhausted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, explainingRoute{starvedRoute{newSite("plain").at(ms).(*route)}}, record.Options{})
