@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261229095342-1877cc87a928
+	github.com/distlock/distlock-go/core v0.0.0-20261229100933-5e4cc77d71eb
 	golang.org/x/sys v0.30.0
 )

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261229095342-1877cc87a928
+require github.com/distlock/distlock-go/core v0.0.0-20261229100933-5e4cc77d71eb

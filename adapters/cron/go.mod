@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261229095342-1877cc87a928
+	github.com/distlock/distlock-go/core v0.0.0-20261229100933-5e4cc77d71eb
 	github.com/robfig/cron/v3 v3.0.1
 )
