@@ -29,9 +29,9 @@ type SemaphoreProvider interface {
 //
 // Close ends the provider. Waiting acquires and later ones fail with
 // [ErrClosed]. Handles that are still held are lost, with ErrClosed as the
-// cause, and are released on the backend. Close waits for the provider's
-// background work, and closes what the provider itself
-// opened. Closing again does nothing.
+// cause, and are released on the backend. Close gives these releases about 5 s in all, and returns no
+// error for those that fail: such a hold ends with its lease or its session. Close waits for the
+// provider's background work, and closes what the provider itself opened. Closing again does nothing.
 //
 // The garbage collector closes a provider of distlock that holds nothing, once the program refers neither to
 // it nor to its locks. That may take minutes, during which its connections stay open, so prefer one
