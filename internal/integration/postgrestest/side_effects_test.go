@@ -120,7 +120,7 @@ func createValueTable(t *testing.T, l core.Lock) {
 	release(t, h)
 }
 
-// Neither a wait of many slices nor a cancelled wait causes an error in the server's log: none of
+// Neither a wait of many slices nor one that times out causes an error in the server's log: none of
 // their transactions is rolled back.
 func TestWaitsLogNoServerErrors(t *testing.T) {
 	t.Parallel()

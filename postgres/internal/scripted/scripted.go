@@ -3,11 +3,14 @@
 package scripted
 
 import (
+	"context"
 	"encoding/binary"
+	"errors"
 	"io"
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -27,6 +30,8 @@ type Server struct {
 
 	Asked []string // the statements of the last batch
 	Ops   int      // in the last one, if it is that of simple ops
+
+	Cancels atomic.Int32 // how many cancel requests the client has tried to send; all fail
 }
 
 // New returns a server, and the connection of its client, which has room for what is written.
@@ -55,11 +60,16 @@ func Between(t testing.TB, client, server net.Conn) (*Server, *pgconn.PgConn) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	s := &Server{TB: t, Conn: server, Backend: pgproto3.NewBackend(server, server)}
+	config.DialFunc = func(context.Context, string, string) (net.Conn, error) {
+		s.Cancels.Add(1)
+		return nil, errors.New("the scripted server accepts no cancel request")
+	}
 	conn, err := pgconn.Construct(&pgconn.HijackedConn{Conn: client, PID: PID, Config: config})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &Server{TB: t, Conn: server, Backend: pgproto3.NewBackend(server, server)}, conn
+	return s, conn
 }
 
 // Batch receives a batch, and returns the names of its statements.

@@ -48,8 +48,9 @@ type sessionWait struct {
 	maxQueue int
 	holder   int64 // the server process that last held the lock, or 0; see checkQueue
 
-	expires  time.Time // when the last statement ends, if a deadline has shortened its slice; or zero
-	outlived bool      // a shortened slice has ended while later callers needed the wait
+	expires   time.Time // when the slice of the last statement ends
+	shortened bool      // a deadline has shortened that slice
+	outlived  bool      // a shortened slice has ended while later callers needed the wait
 
 	gateLimit int         // whose gate the wait uses; 0 is the main gate
 	key       session.Key // that was granted
@@ -98,11 +99,12 @@ func (w *sessionWait) slice() time.Duration {
 	d := w.Pool.WaitSlice
 	whole := max(time.Millisecond, d-d/8+rand.N(d/4+1))
 	needed := w.wait.neededFor(whole)
-	if !w.expires.IsZero() && time.Now().After(w.expires) && needed > lingerTime {
+	if w.shortened && time.Now().After(w.expires) && needed > lingerTime {
 		w.outlived = true
 	}
-	if needed == whole || w.outlived {
-		w.expires = time.Time{}
+	w.shortened = needed < whole && !w.outlived
+	if !w.shortened {
+		w.expires = time.Now().Add(whole)
 		return whole
 	}
 	w.expires = time.Now().Add(needed)
@@ -112,10 +114,10 @@ func (w *sessionWait) slice() time.Duration {
 func (w *sessionWait) send(ops ...*session.Op) { w.wait.sender.send(w.session, ops...) }
 
 // cancel ends an op that waits at the server. An op that is timing out anyway gets a moment for that, because a
-// cancel request costs a connection.
+// cancel request costs a connection, and is an error in the server's log if it arrives just after the slice.
 func (w *sessionWait) cancel(o *session.Op) {
 	const moment = 100 * time.Millisecond
-	if !w.expires.IsZero() && time.Until(w.expires) < lingerTime {
+	if time.Until(w.expires) < lingerTime {
 		select {
 		case <-o.Done:
 		case <-time.After(moment):
@@ -205,7 +207,7 @@ func undoEverything() ([]*session.Op, bool) {
 // such processes one leads. So if Options.MaxQueue limits the queue of a lock, the others leave it
 // once one holder has kept the lock for a slice.
 func (w *sessionWait) checkQueue() waitState {
-	if w.maxQueue == 0 || !w.expires.IsZero() { // A shortened slice does not show that the queue stands still.
+	if w.maxQueue == 0 || w.shortened { // A shortened slice does not show that the queue stands still.
 		return atLock
 	}
 	if o := w.do(session.QueueLength(w.Keys.Data)); o.Err == nil && len(o.Numbers) == 2 {

@@ -1,8 +1,10 @@
 package waiting
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"net"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -71,6 +73,48 @@ func TestWaitIsReportedOnceQueued(t *testing.T) {
 		}
 		s.session.End(core.ErrClosed)
 		<-served
+	}
+}
+
+// A statement that is timing out gets no cancel request when its caller gives up, even if the reply
+// is late. The request could hit the next statement, which is an error in the server's log.
+func TestWaitThatIsTimingOutIsNotCancelled(t *testing.T) {
+	const slice, late = time.Second, 50 * time.Millisecond
+	for name, c := range map[string]struct {
+		timeout   time.Duration // of the caller
+		giveUp    time.Duration // when the caller leaves; 0 is just after the end of the slice
+		cancelled bool
+	}{
+		"a shortened slice":            {timeout: slice / 2},
+		"a whole slice":                {timeout: time.Hour},
+		"a slice that is still to run": {timeout: time.Hour, giveUp: slice / 2, cancelled: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client, server := net.Pipe()
+				s, conn := scripted.Between(t, client, server)
+				f := newFixtureOn(t, s, conn)
+				st := f.newWait(session.OpLock)
+				st.wait.callers[0].deadline = time.Now().Add(c.timeout)
+				d := st.slice()
+				served := make(chan waitState)
+				go func() { served <- st.block(session.WaitLock(st.Keys.Data, d, false), granted, atLock) }()
+				s.Expect("", "distlock_wait_lock")
+				time.Sleep(cmp.Or(c.giveUp, d+time.Millisecond))
+				st.wait.end()
+				time.Sleep(late)
+				s.Done()
+				s.Row(scripted.Number(0), nil)
+				s.Ready()
+				if state := <-served; state != atLock {
+					t.Errorf("the state is %d, want that of a timeout", state)
+				}
+				if n := s.Cancels.Load(); (n > 0) != c.cancelled {
+					t.Errorf("%d cancel requests, want any: %v", n, c.cancelled)
+				}
+				_ = server.Close()
+			})
+		})
 	}
 }
 
