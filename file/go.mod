@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261229103217-ce35ccada3e2
+	github.com/distlock/distlock-go/core v0.0.0-20261229142642-d912c8edcebb
 	golang.org/x/sys v0.30.0
 )

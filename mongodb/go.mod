@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/mongodb
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261229103217-ce35ccada3e2
+	github.com/distlock/distlock-go/core v0.0.0-20261229142642-d912c8edcebb
 	go.mongodb.org/mongo-driver/v2 v2.10.1
 )
 
