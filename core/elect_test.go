@@ -95,10 +95,12 @@ func TestElectCampaignsAgainWhenTheReleaseFindsTheLoss(t *testing.T) {
 	})
 }
 
+// The context ends in the middle of a term. Only whole terms count, because a grant can cross the
+// end of the context, and begin a term that ends at once.
 func TestElectHasOneLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := memory.NewServer()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour+30*time.Second)
 		defer cancel()
 		var leaders, terms atomic.Int64
 		results := make(chan error)
@@ -111,9 +113,9 @@ func TestElectHasOneLeader(t *testing.T) {
 							t.Error("there are two leaders at a time")
 						}
 						defer leaders.Add(-1)
-						terms.Add(1)
 						select {
 						case <-time.After(time.Minute): // Longer than the lease.
+							terms.Add(1)
 						case <-ctx.Done():
 						}
 						return nil
@@ -130,7 +132,7 @@ func TestElectHasOneLeader(t *testing.T) {
 				t.Errorf("Elect returned %v", err)
 			}
 		}
-		if n := terms.Load(); n < 60 || n > 61 {
+		if n := terms.Load(); n != 60 {
 			t.Errorf("there were %d terms of a minute in an hour", n)
 		}
 	})
