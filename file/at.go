@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"runtime"
+	"runtime/metrics"
 	"strings"
 	"sync"
 	"syscall"
@@ -26,15 +27,24 @@ import (
 //
 // The lock never writes or deletes the file, and needs only the right to read it. So holds have the token 0, and
 // there are no values and no names of holders. Symbolic links are followed. A missing file is created with mode
-// 0600, but a missing directory is an error. A relative path counts from the working directory at the call of At.
+// 0600, as by gofrs/flock; see [AtWithMode]. A missing directory is an error. A relative path counts from the
+// working directory at the call of At.
 //
-// Waiters poll, at least ten times a second, because a wait in the kernel cannot be cancelled. Those that share
-// the result of At are served in order. Others are not, and a program that waits in the kernel goes first.
+// A waiter whose context cannot end, such as [context.Background], waits in the kernel, as flock(1) does. It
+// occupies a thread, and waits for the holder of the file that it has opened even if that file is removed. Such a
+// wait cannot be cancelled, so other waiters poll, at least ten times a second, and may never get a lock that
+// is seldom free. New waiters also poll while 64 goroutines are in system calls, so that a crowd cannot exhaust
+// the threads. Only waiters that share the result of At are served in order.
 //
 // If the file is removed, renamed or replaced, the next process would lock another file. So the hold is lost,
 // even if the holder did that: Err and Release report it at once, and Done within two seconds. On Windows an open
 // file cannot be removed, a directory cannot be locked, and the lock keeps other opens from the file's first byte.
-func At(path string) core.RWLock {
+func At(path string) core.RWLock { return AtWithMode(path, 0o600) }
+
+// AtWithMode is like [At], but creates a missing file with the permissions mode, less the umask. flock(1) uses
+// 0o666. Every user who may read the file can lock it. The mode has no effect on an existing file, or on Windows.
+// Unless mode has only permission bits and lets the owner read, each acquire fails with [core.ErrInvalid].
+func AtWithMode(path string, mode fs.FileMode) core.RWLock {
 	engine, err := driver.New(driver.Config{
 		Backend: "file", NeverBlocks: true,
 		Backstop: driver.Backstop{Min: time.Millisecond, Max: 100 * time.Millisecond},
@@ -43,9 +53,12 @@ func At(path string) core.RWLock {
 		panic(err) // The configuration is constant.
 	}
 	path, invalid := absolutePath(path)
-	write := pathClaimer{path: path, invalid: invalid}
+	if mode != mode.Perm() || mode&0o400 == 0 {
+		invalid = errclass.Invalid("the mode is %v; it must be permissions that let the owner read, such as 0o666", mode)
+	}
+	write := pathClaimer{engine: engine, request: flock.Exact{Path: path, Mode: mode}, invalid: invalid}
 	read := write
-	read.shared = true
+	read.request.Shared = true
 	return pathLock{engine.NewRWLock(strings.ToValidUTF8(path, "\uFFFD"), read, write)}
 }
 
@@ -85,22 +98,48 @@ func absolutePath(path string) (string, error) {
 
 // A pathClaimer locks one path in one mode.
 type pathClaimer struct {
-	path    string
-	shared  bool
+	engine  *driver.Engine
+	request flock.Exact
 	invalid error // what every attempt returns
 }
 
 // Key implements driver.Keyed, so that core.AcquireAll orders paths alike however they are spelled.
-func (c pathClaimer) Key() (string, bool) { return filepath.Clean(c.path), true }
+func (c pathClaimer) Key() (string, bool) { return filepath.Clean(c.request.Path), true }
 
-// Claim implements driver.Claimer. Some programs remove the file before they unlock it. A lock on such a file
-// would not exclude the next process, so it counts only if the path still names the file.
+// Claim implements driver.Claimer.
 func (c pathClaimer) Claim(context.Context) (driver.Claim, error) {
+	return c.claim(func() bool { return false })
+}
+
+// Wait implements driver.Queuer. Nothing closes the engine of a path, so only the caller's context could end a wait.
+func (c pathClaimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
+	if !driver.Uninterrupted(ctx) {
+		return c.engine.Retry(ctx, nil, busy, c.Claim)
+	}
+	mayWait := func() bool {
+		busy(core.ErrNotAcquired)
+		return hasSpareThread()
+	}
+	return c.engine.Retry(ctx, nil, busy, func(context.Context) (driver.Claim, error) { return c.claim(mayWait) })
+}
+
+// hasSpareThread reports whether another goroutine may block in a system call. The runtime ends a program that
+// cannot start a thread, and a container may allow only a few hundred. The count is approximate.
+func hasSpareThread() bool {
+	const maxBlocked = 64
+	blocked := []metrics.Sample{{Name: "/sched/goroutines/not-in-go:goroutines"}}
+	metrics.Read(blocked)
+	return blocked[0].Value.Kind() == metrics.KindUint64 && blocked[0].Value.Uint64() < maxBlocked
+}
+
+// claim locks the file; see flock.Exact.Lock for mayWait. Some programs remove the file before they unlock it. A lock
+// on such a file would not exclude the next process, so it counts only if the path still names the file.
+func (c pathClaimer) claim(mayWait func() bool) (driver.Claim, error) {
 	if c.invalid != nil {
 		return nil, c.invalid
 	}
 	for range lockdir.MaxRetries {
-		f, err := flock.TryExact(c.path, c.shared)
+		f, err := c.request.Lock(mayWait)
 		if f == nil {
 			return nil, cmp.Or(pathError(err), core.ErrNotAcquired)
 		}

@@ -63,6 +63,7 @@ A plain lock, a reader-writer lock (--shared, --exclusive) and a semaphore
 
 With --path, NAME is a file or directory, which is locked as by flock(1):
 exclusively, unless there is --shared. No backend is used, and the token is 0.
+A missing file is created with mode 0666, less the umask.
 
 The lock is held until COMMAND exits. Processes that COMMAND leaves in the
 background then run without the lock. distlock forwards signals to COMMAND and

@@ -21,6 +21,9 @@ func TestRunLocksAnExactPath(t *testing.T) {
 	if _, errs := runTool(t, unused, 1, "run", "--try", "--path", path, "--", self(t), asExit, "0"); strings.Contains(errs, "backend") {
 		t.Errorf("the message is %q", errs)
 	}
+	if _, errs := runTool(t, unused, 1, "run", "--timeout=1s", "--path", path, "--", self(t), asExit, "0"); !strings.Contains(errs, "--timeout 1s") {
+		t.Errorf("the message is %q", errs)
+	}
 	waiter := start(t, unused, "run", "--path", path, "--", self(t), asHolder)
 	if err := reader.Release(t.Context()); err != nil {
 		t.Fatal(err)

@@ -6,25 +6,40 @@ import (
 	"syscall"
 )
 
-// TryExact opens a file that belongs to another program, and locks it as flock(1) and github.com/gofrs/flock do.
-// It follows symbolic links, takes any kind of file, and creates a missing one. The file is nil after an error,
-// and if another open has a conflicting lock.
-func TryExact(path string, shared bool) (*File, error) {
-	f, err := tryExact(path, shared, false)
+// An Exact is a request to lock a file that belongs to another program, as flock(1) and github.com/gofrs/flock do.
+type Exact struct {
+	Path   string
+	Mode   fs.FileMode // of the file if it is missing, before the umask
+	Shared bool
+}
+
+// Lock opens the file and locks it. It follows symbolic links, takes any kind of file, and creates a missing one.
+// If another open has a conflicting lock and mayWait returns true, Lock waits in the kernel, which occupies a
+// thread and cannot be cancelled. The file is nil unless it is locked.
+//
+// A wait that fails counts as a conflict, because a file system may have locks but no waits. If the cause is
+// another one, the next call reports it.
+func (e Exact) Lock(mayWait func() bool) (*File, error) {
+	f, err := e.lock(false, mayWait)
 	if errors.Is(err, syscall.EBADF) || errors.Is(err, syscall.EIO) { // On NFS an exclusive lock needs the right to write.
-		return tryExact(path, shared, true)
+		return e.lock(true, mayWait)
 	}
 	return f, err
 }
 
-func tryExact(path string, shared, writable bool) (*File, error) {
-	f, err := openExact(path, writable)
+func (e Exact) lock(writable bool, mayWait func() bool) (*File, error) {
+	f, err := openExact(e.Path, e.Mode, writable)
 	if err != nil {
-		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
+		return nil, &fs.PathError{Op: "open", Path: e.Path, Err: err}
 	}
-	if locked, err := f.TryLock(shared); !locked {
-		_ = f.Close()
-		return nil, err
+	locked, err := f.TryLock(e.Shared)
+	if locked {
+		return f, nil
 	}
-	return f, nil
+	if err == nil && mayWait() && f.awaitLock(e.Shared) == nil {
+		f.acquired()
+		return f, nil
+	}
+	_ = f.Close()
+	return nil, err
 }

@@ -141,8 +141,8 @@ func opened(path string, flags int) (*File, error) {
 	return f, nil
 }
 
-// openExact opens a file for TryExact. O_CREAT comes second, for the reason that Open gives, and for directories.
-func openExact(path string, writable bool) (*File, error) {
+// openExact opens a file for Exact.Lock. O_CREAT comes second, for the reason that Open gives, and for directories.
+func openExact(path string, mode fs.FileMode, writable bool) (*File, error) {
 	flags := unix.O_RDONLY | unix.O_CLOEXEC | unix.O_NONBLOCK | unix.O_NOCTTY
 	if writable {
 		flags |= unix.O_RDWR
@@ -150,7 +150,7 @@ func openExact(path string, writable bool) (*File, error) {
 	f := &File{sysFile: sysFile{viaLink: true}, path: path}
 	err := retry(func() (err error) {
 		if f.fd, err = unix.Open(path, flags, 0); errors.Is(err, unix.ENOENT) {
-			f.fd, err = unix.Open(path, flags|unix.O_CREAT, 0o600)
+			f.fd, err = unix.Open(path, flags|unix.O_CREAT, uint32(mode.Perm()))
 		}
 		return err
 	})
@@ -170,12 +170,19 @@ func openExact(path string, writable bool) (*File, error) {
 // Foreign reports whether the file belongs to a user other than this one and root.
 func (f *File) Foreign() bool { return host.ForeignID(f.uid) }
 
-func (f *File) tryLock(shared bool) (bool, error) {
+// flock calls flock(2) with further flags.
+func (f *File) flock(shared bool, flags int) error {
 	how := unix.LOCK_EX
 	if shared {
 		how = unix.LOCK_SH
 	}
-	err := retry(func() error { return unix.Flock(f.fd, how|unix.LOCK_NB) })
+	return retry(func() error { return unix.Flock(f.fd, how|flags) })
+}
+
+func (f *File) awaitLock(shared bool) error { return f.flock(shared, 0) }
+
+func (f *File) tryLock(shared bool) (bool, error) {
+	err := f.flock(shared, unix.LOCK_NB)
 	if err != nil && errors.Is(err, unix.EWOULDBLOCK) {
 		return false, nil
 	}

@@ -78,8 +78,8 @@ func opened(path string, access, share, disposition, flags uint32) (*File, error
 	return f, nil
 }
 
-// openExact opens a file for TryExact. Other programs lock its first byte.
-func openExact(path string, _ bool) (*File, error) {
+// openExact opens a file for Exact.Lock. Other programs lock its first byte.
+func openExact(path string, _ fs.FileMode, _ bool) (*File, error) {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		return nil, fmt.Errorf("%w: Windows cannot lock a directory", errors.ErrUnsupported)
 	}
@@ -115,12 +115,19 @@ func at(off int64) *windows.Overlapped {
 	return &windows.Overlapped{Offset: uint32(off), OffsetHigh: uint32(off >> 32)}
 }
 
-func (f *File) tryLock(shared bool) (bool, error) {
-	how := uint32(windows.LOCKFILE_FAIL_IMMEDIATELY)
+// lockFile calls LockFileEx with further flags.
+func (f *File) lockFile(shared bool, flags uint32) error {
 	if !shared {
-		how |= windows.LOCKFILE_EXCLUSIVE_LOCK
+		flags |= windows.LOCKFILE_EXCLUSIVE_LOCK
 	}
-	err := windows.LockFileEx(f.handle, how, 0, 1, 0, at(f.offset))
+	return windows.LockFileEx(f.handle, flags, 0, 1, 0, at(f.offset))
+}
+
+// awaitLock blocks, because the file was not opened for overlapped I/O.
+func (f *File) awaitLock(shared bool) error { return f.lockFile(shared, 0) }
+
+func (f *File) tryLock(shared bool) (bool, error) {
+	err := f.lockFile(shared, windows.LOCKFILE_FAIL_IMMEDIATELY)
 	if errors.Is(err, windows.ERROR_LOCK_VIOLATION) || errors.Is(err, windows.ERROR_IO_PENDING) {
 		return false, nil
 	}

@@ -57,6 +57,17 @@ func byGofrs(t *testing.T, path string, shared bool) func() {
 	return func() { assert.NoError(t, f.Unlock()) }
 }
 
+// inKernel returns a locker that waits with a context that cannot end.
+func inKernel(rw core.RWLock) locker {
+	return func(t *testing.T, _ string, shared bool) func() {
+		h, err := side(rw, shared).Acquire(context.WithoutCancel(t.Context()))
+		if !assert.NoError(t, err) {
+			return func() {}
+		}
+		return func() { assert.NoError(t, h.Release(t.Context())) }
+	}
+}
+
 // checkModes tries both directions, in each pair of modes.
 func checkModes(t *testing.T, path string, other locker) {
 	for i, order := range [][2]locker{{byDistlock, other}, {other, byDistlock}} {
@@ -93,7 +104,7 @@ func TestHistoryOfAMixedCrowd(t *testing.T) {
 		}
 		return func() { assert.NoError(t, h.Release(t.Context())) }
 	}
-	lockers := []locker{byGofrs, byGofrs, byDistlock, byDistlock, byWaiting, byWaiting}
+	lockers := []locker{byGofrs, byGofrs, byDistlock, byDistlock, byWaiting, byWaiting, inKernel(common), inKernel(file.At(path))}
 	logs := make([][]history.Op, len(lockers))
 	var clock atomic.Int64
 	var actors sync.WaitGroup
