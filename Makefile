@@ -21,7 +21,7 @@ export GOFLAGS := $(FLAGS)
 export GORACE := atexit_sleep_ms=50 $(GORACE)
 
 # Tests and checks share one quick build: no debug information, and no inlining in modules of others.
-TESTING := test test-suites test-programs test-race test-nightly test-compile test-long check lint apidiff pin-check fuzz schedules defects model year oldest packaging
+TESTING := test test-suites test-programs test-otherunix test-race test-nightly test-compile test-long check lint apidiff pin-check fuzz schedules defects model year oldest packaging
 COMPILE := -trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/distlock/distlock-go/...=-dwarf=false
 $(TESTING): export GOGC ?= 300
 $(TESTING): export GOFLAGS = $(FLAGS) $(COMPILE) $(TAGS)
@@ -71,6 +71,10 @@ test-suites: testenv ## The conformance suite on the other backends
 
 test-programs: testenv ## The tool, upgrades, examples, kills and docs
 	@$(GOTEST) -skip '^($(NAMED))' $(TESTFLAGS) $(INTEG)/upgradetest $(filter $(PROGRAMS),$(PACKAGES))
+
+test-otherunix: TAGS = -tags=otherunix
+test-otherunix: ## The tool, finding processes as on macOS and the BSDs
+	@$(NICETEST) -skip '^($(NAMED))' $(TESTFLAGS) ./distlock/cmd/distlock ./distlock/cmd/distlock/internal/child
 
 test-race: testenv ## Unit and integration tests
 	@$(GOTEST) -race -skip '^($(NAMED))' $(TESTFLAGS) $(foreach p,postgres redlock redis mongodb sqldb kubernetes,$(INTEG)/$ptest) $(filter-out $(PROGRAMS),$(PACKAGES))

@@ -44,6 +44,7 @@ const (
 	asExit    = "as-exit"    // ends at once with the code of its argument
 	asPrinter = "as-printer" // prints its arguments
 	asLeaver  = "as-leaver"  // leaves its process group, prints its pid, and reads its input
+	asWorker  = "as-worker"  // leaves its process group, prints its pid, and sleeps
 	asRoot    = "as-root"    // becomes root, as sudo does, prints its pid, and reads its input
 	asLoser   = "as-loser"   // runs a command under a lock that is lost
 )
@@ -62,7 +63,7 @@ func command(role string, args []string) int {
 		return code
 	case asLoser:
 		return runWithLostLock()
-	case asLeaver, asRoot:
+	case asLeaver, asWorker, asRoot:
 		change := leaveGroup
 		if role == asRoot {
 			change = becomeRoot
@@ -72,6 +73,9 @@ func command(role string, args []string) int {
 			return 1
 		}
 		fmt.Println(os.Getpid())
+		if role == asWorker {
+			time.Sleep(10 * testTimeout)
+		}
 		_, _ = io.Copy(io.Discard, os.Stdin)
 	case asPrinter:
 		fmt.Printf("%q\n", args)

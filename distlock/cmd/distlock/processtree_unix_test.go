@@ -36,7 +36,7 @@ func TestNothingRunsBesideTheNextHolder(t *testing.T) {
 			{"killed", func(x *tool, _ string) { x.signal(syscall.SIGKILL); x.endedBy(syscall.SIGKILL) }},
 		} {
 			t.Run(way.name+" "+end.name, func(t *testing.T) {
-				if way.name == "orphan" && runtime.GOOS != "linux" {
+				if way.name == "orphan" && !inheritsOrphans {
 					t.Skip("only Linux lets distlock inherit an orphan")
 				}
 				dir := tempDir(t)
@@ -52,6 +52,33 @@ func TestNothingRunsBesideTheNextHolder(t *testing.T) {
 				assertFree(t, backend.FileURL(dir))
 			})
 		}
+	}
+}
+
+// Whichever process of distlock cron is killed, the workers of a line end, in any process group.
+func TestKilledCronTakesTheWorkersWithIt(t *testing.T) {
+	t.Parallel()
+	for _, victim := range []string{"runner", "supervisor"} {
+		t.Run(victim, func(t *testing.T) {
+			t.Parallel()
+			line := fmt.Sprintf("echo $PPID; (sleep 1000 & echo $!); '%s' %s; echo went on", self(t), asWorker)
+			x := start(t, newLockDir(t), "cron", writeCrontab(t, "", dueNow("a --attempts 1", line)))
+			nextPID := func() int {
+				pid, err := strconv.Atoi(x.logged("stdout="))
+				if err != nil {
+					t.Fatal(err)
+				}
+				return pid
+			}
+			victims := map[string]int{"runner": x.cmd.Process.Pid, "supervisor": nextPID()}
+			orphan := nextPID()
+			worker := nextPID()
+			if err := syscall.Kill(victims[victim], syscall.SIGKILL); err != nil {
+				t.Fatal(err)
+			}
+			awaitExit(t, worker)
+			awaitExit(t, orphan)
+		})
 	}
 }
 

@@ -159,8 +159,7 @@ func (s *supervisor) forward(sig syscall.Signal) {
 		if s.StoppedBy == nil || sig != syscall.SIGHUP {
 			s.StoppedBy = sig
 		}
-		s.signalGroup(sig)
-		s.tree.signalOutsideGroup(sig)
+		s.signalTree(sig)
 	default:
 		s.signalGroup(sig)
 	}
@@ -182,11 +181,26 @@ func (s *supervisor) signalGroup(sig syscall.Signal) {
 	}
 }
 
+// signalTree sends a termination signal to the process tree.
+func (s *supervisor) signalTree(sig syscall.Signal) {
+	s.tree.noteGroups()
+	s.signalGroup(sig)
+	s.tree.signalOutsideGroup(sig)
+}
+
+// kill kills the process tree. The guard dies last, so it finishes the work if distlock dies meanwhile.
+func (s *supervisor) kill() {
+	s.signalGroup(syscall.SIGSTOP)
+	command, _ := readProcess(s.tree.command)
+	killDescendants(command)
+	killTree(command, s.tree.members)
+	s.signalGroup(syscall.SIGKILL)
+}
+
 // terminate sends SIGTERM to the process tree. A stopped process receives it only when it continues.
 func (s *supervisor) terminate() {
 	s.guard.awaitReady()
-	s.signalGroup(syscall.SIGTERM)
-	s.tree.signalOutsideGroup(syscall.SIGTERM)
+	s.signalTree(syscall.SIGTERM)
 	s.signalGroup(syscall.SIGCONT)
 }
 
@@ -219,7 +233,7 @@ func (s *supervisor) handleLoss() {
 	switch s.OnLost {
 	case KillOnLoss:
 		s.mustKill = true
-		s.signalGroup(syscall.SIGKILL)
+		s.kill()
 	case SignalOnLoss:
 		s.terminate()
 	}

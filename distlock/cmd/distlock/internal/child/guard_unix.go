@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -43,6 +44,9 @@ const (
 	// it is the guard.
 	guardName = "distlock-guard"
 
+	// parentVariable tells the guard the process ID of distlock, which may be dead when the guard starts up.
+	parentVariable = "DISTLOCK_GUARD_PARENT"
+
 	guardDelay        = 50 * time.Millisecond // how long the guard stays stopped
 	guardStartTimeout = 5 * time.Second       // how long the guard may take to become ready
 )
@@ -53,7 +57,12 @@ func startGuard(o OnLost, name string) (*guardProcess, error) {
 		return nil, err
 	}
 	g := &guardProcess{cmd: &exec.Cmd{
-		Path: exe, Args: []string{guardName, string(o), name}, Env: []string{}, Dir: "/", Stderr: os.Stderr, SysProcAttr: guardAttr(),
+		Path:        exe,
+		Args:        []string{guardName, string(o), name},
+		Env:         []string{parentVariable + "=" + strconv.Itoa(os.Getpid())},
+		Dir:         "/",
+		Stderr:      os.Stderr,
+		SysProcAttr: guardAttr(),
 	}}
 	if g.stdin, err = g.cmd.StdinPipe(); err != nil {
 		return nil, err
@@ -123,8 +132,11 @@ func (g *guardProcess) stop() {
 // RunAsGuard does the guard's work if this process is the guard, and reports whether it is. The
 // guard ignores the signals that its group receives: they are meant for the command.
 func RunAsGuard(args []string) bool {
-	if len(args) != 3 || args[0] != guardName {
+	if len(args) == 0 || args[0] != guardName {
 		return false
+	}
+	if len(args) != 3 {
+		return true // This process only founds a group; see leaveGroup.
 	}
 	signal.Ignore(
 		syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2,
@@ -139,7 +151,7 @@ func RunAsGuard(args []string) bool {
 	var runID string
 	_, _ = fmt.Sscanln(string(input), &command.pid, &runID, &command.startTime)
 	if OnLost(args[1]) == KillOnLoss {
-		killOrphans(command, runID)
+		killOrphans(command, func() []process { return orphans(command, runID) })
 		return true
 	}
 	remaining := orphans(command, runID)
@@ -154,17 +166,57 @@ func RunAsGuard(args []string) bool {
 	return true
 }
 
-// killOrphans kills the process tree of a command whose distlock has died. It first stops the
-// command, so that the command starts nothing new during the scan.
-func killOrphans(command process, runID string) {
-	if command.pid > 0 {
-		_ = command.signal(syscall.SIGSTOP)
+// killOrphans kills the process tree of a command whose distlock has died. The lock may be free already, so
+// the quickest steps come first: the command's descendants, then its group, and then what only scan finds.
+func killOrphans(command process, scan func() []process) {
+	killDescendants(command)
+	group := os.Getpid()
+	left := leaveGroup()
+	if left && hasSubreaper { // Elsewhere the SIGHUP that this risks would cut the only link to children in other groups.
+		_ = syscall.Kill(-group, syscall.SIGSTOP)
 	}
+	awaitNewParent()
+	if left {
+		_ = syscall.Kill(-group, syscall.SIGSTOP)
+	}
+	killTree(command, scan)
+	killRemaining(scan)
+	_ = syscall.Kill(-group, syscall.SIGKILL) // The scans may have failed. This ends a guard that has not left.
+}
+
+// awaitNewParent waits, for a second at most, until the dying distlock has passed its children on, which it
+// does after closing its files. If the command's group has a stopped process at that moment, the kernel sends
+// SIGHUP and SIGCONT to the group. So only a later stop is sure to last.
+func awaitNewParent() {
+	dying, _ := strconv.Atoi(os.Getenv(parentVariable))
+	for deadline := time.Now().Add(time.Second); os.Getppid() == dying && time.Now().Before(deadline); {
+		time.Sleep(100 * time.Microsecond)
+	}
+}
+
+// leaveGroup moves the guard out of the command's process group, so that one signal can stop that group
+// without the guard, and reports whether it has. The leader of a group cannot found a second one, so the
+// guard joins the group of a child that it starts for this purpose.
+func leaveGroup() bool {
+	exe, err := executable()
+	if err != nil {
+		return false
+	}
+	attr := &syscall.ProcAttr{Sys: &syscall.SysProcAttr{Setpgid: true}}
+	founder, err := syscall.ForkExec(exe, []string{guardName}, attr)
+	if err != nil {
+		return false
+	}
+	err = syscall.Setpgid(0, founder)
+	_ = syscall.Kill(founder, syscall.SIGKILL) // There is no time to wait for it. Process 1 collects it with the guard.
+	return err == nil
+}
+
+// killRemaining kills what scan returns until nothing is left that this user may kill, and reports the rest.
+func killRemaining(scan func() []process) {
 	for deadline := time.Now().Add(killTimeout); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
-		remaining := orphans(command, runID)
-		for _, p := range remaining {
-			_ = p.signal(syscall.SIGKILL)
-		}
+		remaining := scan()
+		killAll(remaining)
 		if len(unkillables(remaining)) == len(remaining) {
 			if len(remaining) > 0 {
 				output.Warnf("distlock was killed, and this user may not end these processes, which continue without the lock: %s", processNames(remaining))

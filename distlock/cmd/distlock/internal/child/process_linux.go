@@ -1,7 +1,10 @@
+//go:build !otherunix
+
 package child
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"slices"
 	"strconv"
@@ -58,6 +61,44 @@ func readProcess(pid int) (process, bool) {
 	p.group, _ = strconv.Atoi(fields[group])
 	exited := slices.Contains([]string{"Z", "X", "x"}, fields[state]) && fields[threads] <= "1"
 	return p, !exited
+}
+
+// children returns the living children of a process, and whether the kernel has listed them. The list is
+// reliable only while the process is stopped; see proc_tid_children(5).
+func (p process) children() (all []process, listed bool) {
+	dir := "/proc/" + strconv.Itoa(p.pid) + "/task/"
+	threads, _ := os.ReadDir(dir)
+	for _, thread := range threads {
+		list, err := os.ReadFile(dir + thread.Name() + "/children")
+		listed = listed || err == nil
+		for field := range strings.FieldsSeq(string(list)) {
+			pid, _ := strconv.Atoi(field)
+			if child, ok := readProcess(pid); ok && child.parent == p.pid {
+				all = append(all, child)
+			}
+		}
+	}
+	return all, listed
+}
+
+// killDescendants kills a process and its descendants, in a time that does not depend on the number of
+// other processes. It stops all before it kills one, for the reasons that killTree gives. If a process cannot
+// be stopped, or the kernel lists no children, the rest stay stopped, so that a scan can follow their links.
+func killDescendants(root process) {
+	complete := true
+	found := []process{root}
+	for i := 0; i < len(found); i++ {
+		err := found[i].signal(syscall.SIGSTOP)
+		if errors.Is(err, os.ErrProcessDone) {
+			continue
+		}
+		children, listed := found[i].children()
+		found = append(found, children...)
+		complete = complete && listed && err == nil
+	}
+	if complete {
+		killAll(found)
+	}
 }
 
 // runID returns the distlock run that the process belongs to, from its initial environment,

@@ -1,12 +1,13 @@
-//go:build unix && !linux
+//go:build unix && (!linux || otherunix)
+
+// This file is for macOS and the BSDs. The build tag otherunix selects it on Linux, for tests.
 
 package child
 
 import (
 	"os"
 	"os/exec"
-	"strconv"
-	"strings"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -23,29 +24,29 @@ func becomeSubreaper() {}
 // readProcess returns a process.
 func readProcess(pid int) (process, bool) { return process{pid: pid}, syscall.Kill(pid, 0) == nil }
 
-// processes returns the living processes of the system.
+// processes returns the living processes of the system, except for the ps that lists them. The guard has
+// no PATH, and all these systems have /bin/ps. In a group of its own, ps gets no signal from a terminal.
 func processes() []process {
-	out, _ := exec.Command("ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid=", "-o", "state=", "-o", "comm=").Output()
-	var all []process
-	for line := range strings.Lines(string(out)) {
-		fields := strings.Fields(line)
-		if len(fields) < 5 || strings.HasPrefix(fields[3], "Z") {
-			continue
-		}
-		p := process{name: strings.Join(fields[4:], " ")}
-		p.pid, _ = strconv.Atoi(fields[0])
-		p.parent, _ = strconv.Atoi(fields[1])
-		p.group, _ = strconv.Atoi(fields[2])
-		all = append(all, p)
-	}
-	return all
+	ps := exec.Command("/bin/ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid=", "-o", "state=", "-o", "comm=")
+	ps.Env = []string{} // COLUMNS would cut the lines.
+	ps.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	out, _ := ps.Output()
+	return slices.DeleteFunc(parseProcesses(string(out)), func(p process) bool { return p.pid == ps.Process.Pid })
 }
+
+// killDescendants does nothing: only a scan of all processes finds the children of one.
+func killDescendants(process) {}
 
 // runID returns "": not every system shows the environment of a process.
 func (p process) runID() string { return "" }
 
 // signal sends a signal to the process.
-func (p process) signal(sig os.Signal) error { return syscall.Kill(p.pid, sig.(syscall.Signal)) }
+func (p process) signal(sig os.Signal) error {
+	if p.pid <= 0 { // kill(2) would signal a whole group.
+		return os.ErrProcessDone
+	}
+	return syscall.Kill(p.pid, sig.(syscall.Signal))
+}
 
 // guardStartsStopped is false because nothing would continue a stopped guard when distlock dies.
 const guardStartsStopped = false

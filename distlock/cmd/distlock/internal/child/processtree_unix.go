@@ -39,16 +39,58 @@ func processNames(all []process) string {
 
 // subtrees returns the living processes that are a root, and all their descendants.
 func subtrees(isRoot func(process) bool) []process {
-	all, found := processes(), map[int]bool{}
+	all := processes()
+	found := map[int]bool{}
+	for _, p := range all {
+		found[p.pid] = found[p.parent] || isRoot(p)
+	}
 	for grown := true; grown; {
 		grown = false
 		for _, p := range all {
-			if !found[p.pid] && (found[p.parent] || isRoot(p)) {
-				found[p.pid], grown = true, true
+			if !found[p.pid] && found[p.parent] {
+				found[p.pid] = true
+				grown = true
 			}
 		}
 	}
 	return slices.DeleteFunc(all, func(p process) bool { return !found[p.pid] })
+}
+
+// killTree kills the command and the processes that scan returns. A scan reads all processes of the system,
+// and the next holder may be running by then, so the caller first stops what it can reach without one.
+//
+// killTree stops all members before it kills one. A stopped process starts nothing, remains the parent of its
+// children, and cannot take the death of the process before it in a pipeline for the end of its input. So
+// when a scan finds no new member, all are known. Only a member that this user may not stop can keep adding more.
+func killTree(command process, scan func() []process) {
+	const maxScans = 10
+	var members []process
+	stopped := map[string]bool{}
+	stop := func(p process) {
+		if !stopped[p.id()] && p.signal(syscall.SIGSTOP) == nil {
+			stopped[p.id()] = true
+			members = append(members, p)
+		}
+	}
+	stop(command)
+	for range maxScans {
+		known := len(members)
+		for _, p := range scan() {
+			stop(p)
+		}
+		if len(members) == known {
+			break
+		}
+	}
+	killAll(members)
+}
+
+// killAll kills processes in reverse order, which usually puts children first. The death of a parent may
+// make the kernel continue its stopped children.
+func killAll(all []process) {
+	for _, p := range slices.Backward(all) {
+		_ = p.signal(syscall.SIGKILL)
+	}
 }
 
 // A processTree is the command and all its descendants, in any process group or session. On
@@ -100,6 +142,14 @@ func (t *processTree) members() []process {
 		t.groups[p.group] = p.group != ownGroup
 	}
 	return all
+}
+
+// noteGroups must precede a signal that may end the command. Without a subreaper, the command's
+// orphans are found only by the groups that an earlier scan has seen.
+func (t *processTree) noteGroups() {
+	if !hasSubreaper {
+		t.members()
+	}
 }
 
 // signalOutsideGroup sends a signal to the members that have left the command's process group.
