@@ -160,7 +160,7 @@ func pathError(err error) error {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
 		return errclass.New(core.Misconfigured, err, "create the directory, or correct the path")
 	case errors.Is(err, fs.ErrPermission):
-		return errclass.New(core.Denied, err, "create the file, and let this user read it")
+		return errclass.New(core.Denied, err, "create the file, and let this user read it and enter its directories")
 	case errors.Is(err, errors.ErrUnsupported):
 		return errclass.New(core.Unsupported, err, "lock a regular file on a file system that has locks")
 	}

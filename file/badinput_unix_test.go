@@ -77,7 +77,7 @@ func TestNoPermission(t *testing.T) {
 	chmod(dir, 0o500) // Existing files can be locked, but none can be created.
 	release(t, try(t, p.NewLock("a")))
 	err := refuses(t, p.NewLock("b"), core.ErrUnavailable, fs.ErrPermission)
-	errorSays(t, err, dir, "Options.Mode")
+	errorSays(t, err, dir, "chmod u+rwX")
 	if _, err := p.Check(t.Context()); !errors.Is(err, core.ErrUnavailable) {
 		t.Errorf("Check: %v", err)
 	}

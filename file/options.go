@@ -70,13 +70,15 @@ func (o *Options) withDefaults() (Options, error) {
 	case c.Mode&^fs.ModePerm != 0:
 		return c, errclass.Invalid("%v is %v; it may only have permission bits", core.Option("Mode"), c.Mode)
 	case c.Mode&0o600 != 0o600:
-		return c, errclass.Invalid("%v is %v; the owner must be able to read and write, as in 0o600", core.Option("Mode"), c.Mode)
+		return c, errclass.Invalid("%v is %v; the owner must be able to read and write, as in 0600", core.Option("Mode"), c.Mode)
 	case readWriteMismatch(c.Mode):
 		return c, errclass.Invalid("%v is %v; whoever may read must be able to write too, and nobody needs to execute", core.Option("Mode"), c.Mode)
 	case c.PollInterval < 0:
 		return c, errclass.Invalid("%v is %v; it must not be negative", core.Option("PollInterval"), c.PollInterval)
 	case c.CheckInterval < 0:
 		return c, errclass.Invalid("%v is %v; it must not be negative", core.Option("CheckInterval"), c.CheckInterval)
+	case c.HandoffCount > 0 && c.HandoffFor == 0:
+		return c, errclass.Invalid("%v needs %v too", core.Option("HandoffCount"), core.Option("HandoffFor"))
 	case c.IdleFiles < 0:
 		return c, errclass.Invalid("%v is %d; it must not be negative", core.Option("IdleFiles"), c.IdleFiles)
 	}

@@ -198,7 +198,11 @@ func TestCheckAllocatesAToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := p.Check(t.Context())
-	errorSays(t, err, lockdir.LedgerName, "used up")
+	errorSays(t, err, lockdir.LedgerName, "used up", "remove that file and the lock files")
+	if err := errors.Join(p.Close(), os.Remove(filepath.Join(dir, lockdir.LedgerName))); err != nil {
+		t.Fatal(err)
+	}
+	release(t, try(t, provider(t, dir, nil).NewLock("a")))
 }
 
 // Root creates no directory for a user, who could never use it: by sudo, or with that user's HOME.

@@ -18,3 +18,6 @@ func Owners(fs.FileInfo) (usr, group string) { return "?", "?" }
 
 // GroupOf returns false.
 func GroupOf(string) (gid int, ok bool) { return 0, false }
+
+// Own is always false here.
+func Own(fs.FileInfo) bool { return false }

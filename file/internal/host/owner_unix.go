@@ -26,6 +26,12 @@ func Foreign(info fs.FileInfo) (name string, foreign bool) {
 	return name, true
 }
 
+// Own reports whether a file belongs to this user.
+func Own(info fs.FileInfo) bool {
+	st, ok := info.Sys().(*syscall.Stat_t)
+	return ok && int(st.Uid) == os.Geteuid()
+}
+
 // ForeignGroup returns the group to which a file belongs, unless that is root's, or the
 // private group of this user. Systems that give each user a group of the same name also
 // set the umask 002, so that group may write to every directory of the user.

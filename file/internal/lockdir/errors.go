@@ -33,10 +33,14 @@ var (
 // Remedies that several errors share.
 const (
 	SingleHostRemedy = "if only one machine uses it, set Options.SingleHost, which is single_host=true in a URL"
-	ownDirRemedy     = "use a directory of your own or, to share this one, set Options.Mode (mode=0660 in a URL) to 0o660 for a group, in all the processes"
 	stoppedRemedy    = "a process was stopped while it had the file locked; resume it, or end it"
 	noSpaceRemedy    = "there is no space left; free some, or use another directory"
 	readOnlyRemedy   = "the file system is mounted read-only; use another directory"
+
+	// Options.Mode alone would not do: it applies only to new files, and does not choose their group.
+	ownDirRemedy = "use a directory of your own; or, to share a directory DIR that has only locks, " +
+		`run as root "chgrp -R GROUP DIR && chmod -R g+rwX DIR && chmod g+s DIR", let the group enter its parents, ` +
+		"and set Options.Mode to 0660 (mode=0660 in a URL) in all the processes"
 )
 
 func unsafeError(path, format string, args ...any) error {
@@ -89,9 +93,10 @@ func Unavailable(err error) error {
 	return driver.MarkTransient(errclass.New(cmp.Or(known.class, core.Refused), err, "%s", known.remedy))
 }
 
-// permissionRemedy says what keeps this process from using a file.
+// permissionRemedy says what keeps this process from using a file. The obstacle may be any parent, such as
+// /var/lib, so no remedy removes it or changes its owner.
 func permissionRemedy(err error) string {
-	const general = "it belongs to another user; " + ownDirRemedy
+	const general = "let this user change the directory and its files, or use another directory"
 	p, ok := errors.AsType[*fs.PathError](err)
 	if !ok || runtime.GOOS == "windows" {
 		return general
@@ -108,9 +113,16 @@ func permissionRemedy(err error) string {
 			return general
 		}
 		user, group := host.Owners(info)
-		if info.Mode()&0o020 != 0 {
-			return fmt.Sprintf("%s belongs to the group %s, which this user is not in; add the user, or change the group by chgrp; or set Options.Mode (mode=0666 in a URL) to 0o666, for all", path, group)
+		obstacle := fmt.Sprintf("%s belongs to %s and the group %s, and has mode %v; ", path, user, group, info.Mode())
+		switch _, err := os.Lstat(p.Path); {
+		case host.Own(info):
+			return obstacle + "let its owner use it by chmod u+rwX, or use another directory"
+		case p.Op == "mkdir" && errors.Is(err, fs.ErrNotExist):
+			return obstacle + "create the lock directory as root, and give it to this user by chown; or use another directory"
+		case info.Mode()&0o020 != 0:
+			return obstacle + "add this user to that group, and log in again; or " + ownDirRemedy
 		}
-		return fmt.Sprintf("%s belongs to %s and has mode %v; run as that user; or, if it was left by mistake and its values and jobs may be lost, remove it; or %s", path, user, info.Mode(), ownDirRemedy)
+		return obstacle + "run as that user; or, if that user has created the lock directory by mistake, " +
+			"give it and the parents that were created with it to this user by chown -R; or " + ownDirRemedy
 	}
 }

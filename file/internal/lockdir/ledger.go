@@ -143,7 +143,8 @@ func (l *Ledger) Allocate(floor, n uint64) (base uint64, err error) {
 	}
 	base = max(floor, last, Clock())
 	if base > MaxToken-n {
-		return 0, fmt.Errorf("%w: the tokens are used up (somebody has written %s); remove that file if no fencing token of this directory is in use, or use another directory", core.ErrUnavailable, l.file.Path())
+		return 0, fmt.Errorf("%w: the tokens are used up (somebody has written %s); "+
+			"if no fencing token of this directory is in use, end its processes and remove that file and the lock files; or use another directory", core.ErrUnavailable, l.file.Path())
 	}
 	order.PutUint64(b, base+n)
 	order.PutUint64(b[8:], ^(base + n))

@@ -3,6 +3,7 @@
 package lockdir
 
 import (
+	"errors"
 	"io/fs"
 	"os"
 	"strings"
@@ -11,12 +12,17 @@ import (
 
 // Somebody who only wants to see the jobs of another user must not be led to delete them.
 func TestRemedyForTheDirectoryOfAnotherUser(t *testing.T) {
-	dir := t.TempDir()
-	if err := os.Chmod(dir, 0o700); err != nil {
-		t.Fatal(err)
+	dir := "/"
+	if os.Geteuid() == 0 {
+		dir = t.TempDir()
+		if err := errors.Join(os.Chmod(dir, 0o700), os.Chown(dir, 54321, 54321)); err != nil {
+			t.Fatal(err)
+		}
 	}
-	remedy := permissionRemedy(&fs.PathError{Op: "open", Path: dir, Err: fs.ErrPermission})
-	if before, _, _ := strings.Cut(remedy, "remove it"); !strings.Contains(before, "run as that user") || !strings.Contains(before, "jobs may be lost") {
-		t.Errorf("the remedy is %q", remedy)
+	for op, want := range map[string]string{"open": "run as that user", "mkdir": "create the lock directory"} {
+		remedy := permissionRemedy(&fs.PathError{Op: op, Path: dir + "/missing", Err: fs.ErrPermission})
+		if !strings.Contains(remedy, want) || strings.Contains(remedy, "remove") {
+			t.Errorf("the remedy is %q", remedy)
+		}
 	}
 }
