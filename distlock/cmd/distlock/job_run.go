@@ -276,6 +276,15 @@ func (r *runCommand) reportDone(done time.Time, notDue bool) {
 	}
 }
 
+// howToReset names the command that resets the job. It does not repeat the URL, which may have a password.
+func (r *runCommand) howToReset() string {
+	command := "distlock jobs --reset " + output.ShellWord(r.name, "NAME")
+	if r.backend != "" {
+		return command + " --backend URL resets it, with the URL of this run"
+	}
+	return command + " resets it"
+}
+
 // explainJob returns the error by which distlock ends if the command has not failed.
 func (r *runCommand) explainJob(err error) error {
 	done, isDone := errors.AsType[*distlock.DoneError](err)
@@ -294,7 +303,7 @@ func (r *runCommand) explainJob(err error) error {
 	case errors.Is(err, distlock.ErrNoAttemptsLeft):
 		return &exit.Error{Code: exit.NoAttempts, Err: fmt.Errorf("%w; --force runs it again", err)}
 	case errors.Is(err, distlock.ErrFutureSlot):
-		return &exit.Error{Code: exit.Software, Err: fmt.Errorf("%w; to reset it: distlock jobs --reset %s", err, output.QuoteName(r.name))}
+		return &exit.Error{Code: exit.Software, Err: fmt.Errorf("%w; %s", err, r.howToReset())}
 	case errors.Is(err, errors.ErrUnsupported) && !errors.Is(err, distlock.ErrInvalid):
 		return &exit.Error{Code: exit.Unavailable, Err: err}
 	case errors.Is(err, distlock.ErrNotAcquired), errors.Is(err, distlock.ErrOvertaken) && !errors.Is(err, distlock.ErrUnavailable):

@@ -33,7 +33,7 @@ func (i *interval) Set(s string) error {
 		s = "week"
 	}
 	if (*interval)(&s).schedule(time.UTC).Next(time.Now()).IsZero() {
-		return errors.New("must be day, hour, week, month, or minutes or hours that divide an hour or a day, such as 15m or 6h")
+		return errors.New("must be day, hour, week, month, minutes that divide an hour, or hours that divide a day, such as 15m or 6h")
 	}
 	*i = interval(s)
 	return nil
@@ -64,7 +64,7 @@ func parseCrontab(expression string, zone *time.Location) (distlock.Schedule, er
 	case strings.Contains(expression, "="):
 		return nil, errors.New("it must be only the five time fields; set the time zone in the environment, as CRON_TZ")
 	case strings.HasPrefix(strings.TrimSpace(expression), "@every"):
-		return nil, errors.New("@every has no fixed times; use --once-per for an interval")
+		return nil, errors.New("@every has no fixed times; use --once-per for an interval, or distlock cron for one of less than a minute")
 	}
 	return cronlock.Parse(expression, zone)
 }

@@ -220,7 +220,9 @@ func usageError(cmd *cobra.Command, err error) error {
 
 // prepareCommand runs before each command that uses a backend.
 func prepareCommand(cmd *cobra.Command, _ []string) {
-	warnOfEmptyBackend(cmd)
+	if isPath, _ := cmd.Flags().GetBool("path"); !isPath {
+		warnOfEmptyBackend(cmd)
+	}
 	if os.Getpid() == 1 && !slices.Contains([]string{"run", "cron", "serve"}, cmd.Name()) { // No signal ends process 1 by itself. These catch them anyway.
 		signals := child.CatchSignals()
 		go func() { exit.With(exit.BySignal((<-signals).(syscall.Signal))) }()

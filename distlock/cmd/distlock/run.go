@@ -153,9 +153,10 @@ func (r *runCommand) parse(cmd *cobra.Command, args []string) error {
 	case len(args) == 0:
 		return errors.New("the NAME of the lock is missing")
 	case dash < 0 && len(args) == 1 || dash == len(args):
-		return fmt.Errorf("the COMMAND is missing: distlock run %s -- COMMAND", output.QuoteName(args[0]))
+		return fmt.Errorf("the COMMAND is missing: distlock run %s -- COMMAND", output.ShellWord(args[0], "NAME"))
 	case dash < 0:
-		return fmt.Errorf(`there must be "--" before the command, as in: distlock run %s -- %s`, output.QuoteName(args[0]), output.QuoteName(args[1]))
+		return fmt.Errorf(`there must be "--" before the command, as in: distlock run %s -- %s`,
+			output.ShellWord(args[0], "NAME"), output.ShellWord(args[1], "COMMAND"))
 	case dash != 1:
 		return fmt.Errorf(`there must be one NAME before "--", not %d`, dash)
 	case r.shared && r.exclusive, given("semaphore") && (r.shared || r.exclusive):

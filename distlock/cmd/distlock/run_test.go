@@ -191,7 +191,7 @@ func TestRunRefusesBadInput(t *testing.T) {
 		{append(run("--semaphore", "0", "a"), ok...), 64, "--semaphore must be at least 1"},
 		{append(run("--semaphore", "2", "--shared", "a"), ok...), 64, "name different objects; give one"},
 		{append(run("--exclusive", "--shared", "a"), ok...), 64, "name different objects; give one"},
-		{append(run("--once-per", "year", "a"), ok...), 64, "must be day, hour, week, month, or minutes or hours that divide"},
+		{append(run("--once-per", "year", "a"), ok...), 64, "must be day, hour, week, month, minutes that divide an hour"},
 		{append(run("--once-per", "day", "--shared", "a"), ok...), 64, "--once-per needs a lock"},
 		{append(run("--on-lost", "cry", "a"), ok...), 64, "must be kill, signal or warn"},
 		{append(run("--conflict-exit-code", "256", "a"), ok...), 64, "must be from 0 to 255"},

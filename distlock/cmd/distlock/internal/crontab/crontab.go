@@ -40,6 +40,8 @@ const (
 
 const chooseDialect = "choose with --dialect cron or --dialect supercronic"
 
+const everyRule = "a whole number of seconds, minutes or hours that divides the next larger unit, such as 10s, 15m or 6h"
+
 // Options say how to read a crontab.
 type Options struct {
 	Dialect  Dialect
@@ -208,7 +210,7 @@ func (p *parser) isJob(line string) bool {
 func (p *parser) assign(name, value string) (err error) {
 	isZone := name == "CRON_TZ" || name == "TZ"
 	if _, rest := cutWord(value); isZone && strings.ContainsAny(rest, "*@") { // robfig/cron takes a zone before the time fields.
-		return fmt.Errorf("%s needs a line of its own, above the job", name)
+		return errors.New("the time zone needs a line of its own, above the job, as CRON_TZ=ZONE")
 	}
 	if _, rest := cutWord(value); p.isJob(rest) {
 		p.warn("the whole line is the value of %s, and no job; give the variable a line of its own", name)
@@ -281,7 +283,7 @@ func (p *parser) readJob(line string) (err error) {
 	case p.timeField.MatchString(first):
 		return errors.New("there is a sixth time field, which some programs read as seconds and others as a year; give five fields, or @every 10s")
 	case fields[0] == "@every" && isDuration(first):
-		return errors.New("@every takes one duration, without spaces")
+		return errors.New("@every takes one duration: " + everyRule)
 	case command[0] == '-':
 		return errors.New("options before the command, such as -n, are not supported")
 	}
@@ -341,7 +343,7 @@ func (p *parser) schedule(fields []string, dialect Dialect) (distlock.Schedule, 
 		if every := distlock.Every(d, p.zone); !every.Next(time.Now()).IsZero() {
 			return every, nil
 		}
-		return nil, errors.New("@every needs a duration that divides a minute, an hour or a day, such as 10s or 6h")
+		return nil, errors.New("@every needs " + everyRule)
 	case len(fields) == 1:
 		return cronlock.Parse(fields[0], p.zone)
 	case slices.ContainsFunc(fields, func(field string) bool { return strings.ContainsAny(field, `.:=$"'`) || strings.HasPrefix(field, "/") }):
@@ -416,7 +418,7 @@ func (p *parser) checkCommand(command string) error {
 	case strings.HasSuffix(code, "&"):
 		p.warn("the final & runs the command %s; remove the &", background)
 	case mayBeDash && strings.Contains(strings.ReplaceAll(code, "&&", ""), "&>"):
-		p.warn("with &>, the sh of Debian and Ubuntu runs the command %s; write >FILE 2>&1", background)
+		p.warn("with &>, the sh of Debian and Ubuntu runs the command %s; write >FILE 2>&1, or >>FILE 2>&1 to append", background)
 	}
 	return nil
 }

@@ -180,3 +180,34 @@ func FuzzCrontabFile(f *testing.F) {
 		}
 	})
 }
+
+// A file that is corrected as its error or warning says has neither, and does what was meant.
+func TestRemediesWork(t *testing.T) {
+	const daily = "01-02 00:00 UTC|"
+	for _, test := range []struct{ text, remedy, corrected, want string }{
+		{"TZ=Asia/Tokyo @daily a", "as CRON_TZ=ZONE", "CRON_TZ=Asia/Tokyo\n@daily a", "01-02 00:00 JST|a|"},
+		{"TZ=Asia/Tokyo\n@daily a", "CRON_TZ sets", "CRON_TZ=Asia/Tokyo\n@daily a", "01-02 00:00 JST|a|"},
+		{"CRON_TZ=Berlin\n@daily a", "Europe/Berlin", "CRON_TZ=Europe/Berlin\n@daily a", "01-02 00:00 CET|a|"},
+		{"SHELL=sh\n@daily a &>>b", ">>FILE 2>&1", "SHELL=sh\n@daily a >>b 2>&1", daily + "a >>b 2>&1|"},
+		{"@daily a &", "remove the &", "@daily a", daily + "a|"},
+		{"@daily date +%F", `write \%`, `@daily date +\%F`, daily + "date +%F|"},
+		{"@daily root a", "remove that column", "@daily a", daily + "a|"},
+		{"export A=1\n@daily a", "without export", "A=1\n@daily a", daily + "a||A=1"},
+		{"A=1 @daily a", "a line of its own", "A=1\n@daily a", daily + "a||A=1"},
+		{"@daily a # distlock: b", "above the job", "# distlock: b\n@daily a", daily + "a|"},
+		{"*/10 * * * * * a", "@every 10s", "@every 10s a", "01-01 00:00 UTC|a|"},
+		{"@every 1h 30m a", "hours that divides the next larger unit", "@every 2h a", "01-01 02:00 UTC|a|"},
+	} {
+		f, err := Parse(test.text, options(""))
+		said := fmt.Sprint(err)
+		if err == nil {
+			said = fmt.Sprint(f.Warnings)
+		}
+		if !strings.Contains(said, test.remedy) {
+			t.Errorf("%q: the message is %s, want %q", test.text, said, test.remedy)
+		}
+		if f = mustParse(t, test.corrected, ""); len(f.Warnings) > 0 || !strings.HasPrefix(describe(f.Jobs[0]), test.want) {
+			t.Errorf("%q is read as %q, with the warnings %v", test.corrected, describe(f.Jobs[0]), f.Warnings)
+		}
+	}
+}

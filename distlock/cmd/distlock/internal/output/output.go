@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
 	"time"
@@ -91,6 +92,25 @@ func QuoteName(name string) string {
 		return name
 	}
 	return quoted
+}
+
+// ShellWord returns text as one word of a command that the user may paste into a shell. If the text is too long
+// for a message or cannot be printed, ShellWord returns placeholder.
+func ShellWord(text, placeholder string) string {
+	const maxLen = 200
+	isSpecial := func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_./:", r)
+	}
+	isHidden := func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }
+	switch {
+	case text == "" || len(text) > maxLen || strings.ContainsFunc(text, isHidden):
+		return placeholder
+	case !strings.ContainsFunc(text, isSpecial):
+		return text
+	case runtime.GOOS == "windows": // Its shells do not agree on quotes.
+		return placeholder
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
 // Printable replaces the control characters in a text from another program, which could otherwise
