@@ -63,14 +63,14 @@ func readProcess(pid int) (process, bool) {
 	return p, !exited
 }
 
-// children returns the living children of a process, and whether the kernel has listed them. The list is
-// reliable only while the process is stopped; see proc_tid_children(5).
-func (p process) children() (all []process, listed bool) {
+// children returns the living children of a process. The list is complete only while the process is
+// stopped; see proc_tid_children(5).
+func (p process) children() []process {
+	var all []process
 	dir := "/proc/" + strconv.Itoa(p.pid) + "/task/"
 	threads, _ := os.ReadDir(dir)
 	for _, thread := range threads {
-		list, err := os.ReadFile(dir + thread.Name() + "/children")
-		listed = listed || err == nil
+		list, _ := os.ReadFile(dir + thread.Name() + "/children")
 		for field := range strings.FieldsSeq(string(list)) {
 			pid, _ := strconv.Atoi(field)
 			if child, ok := readProcess(pid); ok && child.parent == p.pid {
@@ -78,26 +78,45 @@ func (p process) children() (all []process, listed bool) {
 			}
 		}
 	}
-	return all, listed
+	return all
+}
+
+// withDescendants returns the roots and their descendants, parents first. It calls visit for each process
+// before it reads that process's children.
+func withDescendants(roots []process, visit func(process)) []process {
+	var found []process
+	seen := map[string]bool{}
+	for queue := slices.Clone(roots); len(queue) > 0; queue = queue[1:] {
+		if p := queue[0]; !seen[p.id()] {
+			seen[p.id()] = true
+			visit(p)
+			found = append(found, p)
+			queue = append(queue, p.children()...)
+		}
+	}
+	return found
 }
 
 // killDescendants kills a process and its descendants, in a time that does not depend on the number of
-// other processes. It stops all before it kills one, for the reasons that killTree gives. If a process cannot
-// be stopped, or the kernel lists no children, the rest stay stopped, so that a scan can follow their links.
+// other processes. It stops all before it kills one, for the reasons that killTree gives. If a process may
+// not be stopped, the rest stay stopped, so that a scan can follow their links to it.
 func killDescendants(root process) {
-	complete := true
-	found := []process{root}
-	for i := 0; i < len(found); i++ {
-		err := found[i].signal(syscall.SIGSTOP)
-		if errors.Is(err, os.ErrProcessDone) {
-			continue
-		}
-		children, listed := found[i].children()
-		found = append(found, children...)
-		complete = complete && listed && err == nil
+	if _, err := os.Stat("/proc/thread-self/children"); err != nil {
+		return // The kernel was built without these lists.
 	}
-	if complete {
-		killAll(found)
+	if now, alive := readProcess(root.pid); !alive || now.id() != root.id() {
+		return
+	}
+	// The first stop may cause a SIGHUP that orphans children (see awaitNewParent), so they are read before it too.
+	known := withDescendants([]process{root}, func(process) {})
+	denied := false
+	stopped := withDescendants(known, func(p process) {
+		if errors.Is(p.signal(syscall.SIGSTOP), syscall.EPERM) {
+			denied = true
+		}
+	})
+	if !denied {
+		killAll(stopped)
 	}
 }
 
