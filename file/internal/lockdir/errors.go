@@ -96,7 +96,7 @@ func Unavailable(err error) error {
 // permissionRemedy says what keeps this process from using a file. The obstacle may be any parent, such as
 // /var/lib, so no remedy removes it or changes its owner.
 func permissionRemedy(err error) string {
-	const general = "let this user change the directory and its files, or use another directory"
+	const general = "it belongs to another user; let this user change the directory and its files, or use another directory"
 	p, ok := errors.AsType[*fs.PathError](err)
 	if !ok || runtime.GOOS == "windows" {
 		return general
