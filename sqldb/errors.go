@@ -23,6 +23,8 @@ const (
 	noPermission                    // the login has failed, or lacks a privilege
 	noDatabase                      // the database does not exist
 	readOnly                        // the server is a replica
+	outOfCluster                    // the server is a node of Galera that serves no queries
+	badLogFormat                    // MySQL cannot log a write at the isolation level of the session
 	badSetting                      // the server does not know a setting of the connection, or its value
 	noTLS                           // the server requires TLS
 	notDatabase                     // the file is not a database
@@ -83,9 +85,15 @@ func classify(d Dialect, err error) errorClass {
 			return conflict
 		case "1146":
 			return noTable
-		// MySQL 8.4 sometimes replies 1524 to an unknown user. The last four are an expired password and a locked account.
-		case "1044", "1045", "1130", "1142", "1143", "1227", "1251", "1524", "1698", "1820", "1862", "3118", "4151":
+		// MySQL 8.4 sometimes replies 1524 to an unknown user.
+		case "1044", "1045", "1130", "1142", "1143", "1227", "1251", "1524", "1698":
 			return noPermission
+		case "1820", "1862", "3118", "3955", "4150", "4151": // See loginRemedy.
+			return noPermission
+		case "1047":
+			return outOfCluster
+		case "1665":
+			return badLogFormat
 		case "1046", "1049", "1102":
 			return noDatabase
 		case "1290", "1792", "1836":
@@ -162,6 +170,22 @@ func tlsHints(d Dialect) errclass.TLSHints {
 	return errclass.TLSHints{CA: "sslrootcert=FILE", ClientCert: "sslcert=FILE and sslkey=FILE", On: "sslmode=require", Off: "sslmode=disable"}
 }
 
+// loginRemedy returns the fix for a refused login, or "" if the code may also mean a missing privilege.
+func loginRemedy(d Dialect, code string) string {
+	switch code {
+	case "28000", "28P01", "08P01", "1045": // MySQL has the last code for all of these.
+		hints := tlsHints(d)
+		return "check the login: the user, the password, and whether the server demands TLS (" + hints.On + ") or a client certificate (" + hints.ClientCert + ")"
+	case "1820", "1862":
+		return "the password has expired; set a new one by ALTER USER ... IDENTIFIED BY"
+	case "3118", "4151":
+		return "let an administrator run ALTER USER ... ACCOUNT UNLOCK"
+	case "3955", "4150": // of MySQL and of MariaDB
+		return "refused logins have blocked the account; correct the password in all of its clients, then let an administrator run ALTER USER ... ACCOUNT UNLOCK"
+	}
+	return ""
+}
+
 // explain adds the class and the fix to the error of a statement, and hides the secrets of the URL.
 func (s *Store) explain(cause error) error {
 	d, err := s.dialect, s.url.Scrub(cause)
@@ -179,8 +203,8 @@ func (s *Store) explain(cause error) error {
 			return errclass.New(core.Denied, err, "see that the directory exists, and that this user may write to it, to the file, "+
 				"and to the files beside it that end in -wal and -shm; a process that only reads needs the same")
 		}
-		if slices.Contains([]string{"28000", "28P01", "1045"}, codeOf(cause)) { // MySQL has the last code for all of these.
-			return errclass.New(core.Denied, err, "check the login: the user, the password, and whether the server demands TLS (%s) or a client certificate (%s)", tlsHints(d).On, tlsHints(d).ClientCert)
+		if remedy := loginRemedy(d, codeOf(cause)); remedy != "" {
+			return errclass.New(core.Denied, err, "%s", remedy)
 		}
 		schema := map[Dialect]string{PostgreSQL: ", and has USAGE of its schema"}[d]
 		return errclass.New(core.Denied, err, "check the login, and see that it may SELECT, INSERT, UPDATE and DELETE in %s%s", s.named.table, schema)
@@ -188,6 +212,10 @@ func (s *Store) explain(cause error) error {
 		return errclass.New(core.Misconfigured, err, "create the database, or name another one")
 	case readOnly:
 		return errclass.New(core.NotReady, err, "the server is a replica; connect to the primary")
+	case outOfCluster:
+		return errclass.New(core.NotReady, err, "this node is not a working member of its cluster; wait until it has joined, or connect to another node")
+	case badLogFormat:
+		return errclass.New(core.Misconfigured, err, "set the server's binlog_format to ROW or MIXED, or the isolation level to REPEATABLE READ")
 	case badSetting:
 		if s.url != nil { // Only the server can tell that a parameter of the URL is invalid.
 			err = driver.WithKind(err, core.ErrInvalid, core.ErrUnavailable, errors.ErrUnsupported)

@@ -33,7 +33,7 @@ func (s session) mysqlSession(ctx context.Context) (mysqlSession, error) {
 // changeable returns the names of those settings that each request may have to read again.
 func (m mysqlSession) changeable() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(m)), func(name string) bool {
-		return name == flushLog || name == "binlog_format"
+		return name == flushLog || name == "binlog_format" || name == "wsrep_on"
 	})
 }
 
@@ -102,6 +102,9 @@ func (s session) resolveMySQL(ctx context.Context) (*statements, error) {
 	found := MySQL.statements(table, guard)
 	found.settings = m.changeable()
 	found.forgets = m[flushLog] == "0" // also with Galera, all of whose nodes may crash
+	if m["wsrep_on"] == "ON" {
+		found.adaptToGalera()
+	}
 	return found, nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/record"
 )
 
 // A session runs the statements of one request, on one connection.
@@ -48,7 +49,9 @@ func (s *Store) do(ctx context.Context, kind requestKind, f func(session) error)
 		}
 		err = s.retry(ctx, kind, f)
 		if failed != nil && classify(s.dialect, err) == noTable {
-			if class := classify(s.dialect, failed); class == readOnly || class == conflict || class == transient && codeOf(failed) == "" {
+			class := classify(s.dialect, failed)
+			noReply := class == transient && codeOf(failed) == ""
+			if noReply || class == readOnly || class == outOfCluster || class == conflict {
 				err = failed // That is transient, unlike a missing privilege.
 			} else {
 				err = fmt.Errorf("%w; it could not be created: %w", err, failed)
@@ -81,9 +84,11 @@ func (s *Store) retry(ctx context.Context, kind requestKind, f func(session) err
 	return err
 }
 
-// needsNewConn reports whether an error means that its connection is unusable, but a new one may work.
+// needsNewConn reports whether an error means that its connection is unusable, but a new one may work: a balancer
+// may send it to another server, and only a new session gets a corrected setting of the server.
 func (s *Store) needsNewConn(err error) bool {
-	return errors.Is(err, driver.ErrBadConn) || classify(s.dialect, err) == readOnly
+	class := classify(s.dialect, err)
+	return errors.Is(err, driver.ErrBadConn) || class == readOnly || class == outOfCluster || class == badLogFormat
 }
 
 // runOnce runs a request once.
@@ -93,7 +98,7 @@ func (s *Store) runOnce(ctx context.Context, kind requestKind, f func(session) e
 		return err
 	}
 	c := session{Store: s, conn: conn, sql: s.resolved.Load()}
-	if s.stmts != nil && kind <= writing && s.MaxConns() <= 1 {
+	if s.usesCache(ctx, kind) {
 		// A prepared statement finds a connection by itself, and there is none to reserve.
 		conn.Close()
 		defer s.pool.put(conn, false)
@@ -123,6 +128,18 @@ func (s *Store) runOnce(ctx context.Context, kind requestKind, f func(session) e
 	// The program must not get its connection back with other settings.
 	discard = restore != "" && c.execAll(ctx, restore) != nil
 	return err
+}
+
+// usesCache reports whether a request should give its connection back, and use prepared statements. Those queue for
+// the connection again, among the program's queries and in random order. A renewal has no time for that, and other
+// requests do so only if no other code uses the *sql.DB.
+func (s *Store) usesCache(ctx context.Context, kind requestKind) bool {
+	if s.stmts == nil || kind > writing {
+		return false
+	}
+	limit := s.MaxConns()
+	mayQueueAgain := limit == 1 && s.ownsDB && !record.IsRenewal(ctx)
+	return limit == 0 || mayQueueAgain
 }
 
 // discardConn makes database/sql close a connection instead of reusing it.

@@ -55,6 +55,7 @@ type statements struct {
 
 	otherSchemas []string // of PostgreSQL, which had a table of the same name when this one was chosen
 	settings     []string // of MySQL, which the server has and which can change
+	galera       bool     // the server is a node of a Galera cluster
 	forgets      bool     // MySQL loses the last commits if its process crashes
 
 	cannotSkip atomic.Bool            // the server has refused SKIP LOCKED
@@ -82,7 +83,7 @@ const mysqlGuard = ` AND @@SESSION.autocommit = 1 AND CONCAT(@@GLOBAL.read_only)
 // mysqlSettings returns the names and values of the variables that mysqlSession needs. Not every server
 // has each.
 const mysqlSettings = `SHOW SESSION VARIABLES WHERE variable_name IN ('autocommit', 'binlog_format', 'completion_type', ` +
-	`'innodb_flush_log_at_trx_commit', 'innodb_lock_wait_timeout', 'read_only', 'transaction_isolation', 'tx_isolation', 'wait_timeout')`
+	`'innodb_flush_log_at_trx_commit', 'innodb_lock_wait_timeout', 'read_only', 'transaction_isolation', 'tx_isolation', 'wait_timeout', 'wsrep_on')`
 
 const mysqlUptime = `SHOW GLOBAL STATUS LIKE 'Uptime'`
 
@@ -172,10 +173,33 @@ func (d Dialect) statements(table, guard string) *statements {
 	return s
 }
 
+// adaptToGalera makes the reads see every swap that has returned on any node, as record.Store demands.
+//
+// A node applies the commits of the others a little later. Swaps are safe anyway, because the cluster rejects one
+// that was based on an outdated row. But an outdated read would report a free lock as held, an exported hold as lost,
+// or an earlier value. A sweep needs no current rows, because it tests them again when it writes.
+func (s *statements) adaptToGalera() {
+	s.galera = true
+	s.read = s.current(s.read)
+	s.list = s.current(s.list)
+	// A node does not catch up inside a transaction.
+	s.begin = append([]string{s.current(`SELECT 1 FROM ` + s.table + ` LIMIT 0`)}, s.begin...)
+}
+
+// current returns a SELECT before which a node of Galera catches up with its cluster. The settings apply only to this
+// statement, so they cost no request and do not affect the program's queries. MariaDB executes the first comment, and
+// Percona XtraDB Cluster 8 the second.
+func (s *statements) current(query string) string {
+	if !s.galera {
+		return query
+	}
+	return `/*M! SET STATEMENT wsrep_sync_wait = 1, wsrep_dirty_reads = 0 FOR */ SELECT /*+ SET_VAR(wsrep_sync_wait = 1) */` + strings.TrimPrefix(query, "SELECT")
+}
+
 // readMany returns the statement that reads the records of n keys: key, clock, version and value. If
 // none exists, it returns one row with only the clock.
 func (s *statements) readMany(n int) string {
-	return fmt.Sprintf(`SELECT r.name, %s, r.version, r.value FROM (SELECT 1 AS x) one LEFT JOIN %s r ON r.name IN (%s)`, s.clock, s.table, commaList("?", n))
+	return s.current(fmt.Sprintf(`SELECT r.name, %s, r.version, r.value FROM (SELECT 1 AS x) one LEFT JOIN %s r ON r.name IN (%s)`, s.clock, s.table, commaList("?", n)))
 }
 
 // updateMany returns the statement that updates records on PostgreSQL and SQLite, and its arguments. The
