@@ -97,6 +97,6 @@ func importHint(scheme string, added *Schemes) string {
 	if !ok {
 		return "; package " + root + "distlock/all also has etcd:, kubernetes: and mongodb:"
 	}
-	return fmt.Sprintf("; import %[1]s%[2]s and set Options.Schemes to distlock.NewSchemes(%[2]s.Scheme()), "+
+	return fmt.Sprintf("; import %[1]s%[2]s and set Options.Schemes to distlock.NewSchemes(%[2]s.Scheme()) for distlock.OpenWith, "+
 		"or open the URL with %[1]sdistlock/all, which has every backend", root, backend)
 }

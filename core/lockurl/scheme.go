@@ -21,6 +21,7 @@ package lockurl
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/distlock/distlock-go/core"
@@ -150,12 +151,14 @@ func parse(rawURL string, schemes []Scheme) (Scheme, *URL, error) {
 		err = Invalid("the URL is empty; a URL begins with one of %s", names)
 	case rawURL[0] == '"' || rawURL[0] == '\'':
 		err = Invalid("the URL begins with a quote and does not end with one")
-	case !strings.HasPrefix(rest, "//") && goAddress(rawURL) != nil:
+	case !strings.HasPrefix(rest, "//") && goAddress(rawURL) != nil && slices.Contains(known, "mysql:"):
 		err = Invalid("no scheme: write mysql:// before a connection string of the form user:password@tcp(host:port)/database")
-	case !ok && strings.Contains(rawURL, "="):
+	case !ok && strings.Contains(rawURL, "=") && slices.Contains(known, "postgres:"):
 		err = Invalid(`no scheme: a URL begins with one of %s; PostgreSQL's pairs are written host=db dbname='with space'`, names)
-	case !ok:
+	case !ok && slices.Contains(known, "file:"):
 		err = Invalid("no scheme: a URL begins with one of %s; a directory is written file:///directory", names)
+	case !ok:
+		err = Invalid("no scheme: a URL begins with one of %s", names)
 	case written == "jdbc":
 		err = Invalid(`unknown scheme "jdbc": remove "jdbc:" and the parameters of the Java driver; known are %s`, names)
 	default:

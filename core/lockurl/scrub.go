@@ -23,6 +23,29 @@ func (u *URL) Scrub(err error) error {
 	if u == nil || err == nil || !u.revealedBy(err.Error()) {
 		return err
 	}
+	return u.hide(err, "a secret of the URL occurs in it")
+}
+
+// Hide is [URL.Scrub] for an error of a driver that was not configured by a [URL]. Besides the given secrets, it
+// hides text of the form password=VALUE. A driver takes that for the value of the keyword before it, if the
+// connection string has "user= password=VALUE" because a variable was not set.
+func Hide(err error, secrets ...string) error {
+	if err == nil {
+		return nil
+	}
+	u := &URL{secrets: secrets}
+	redactedByDriver := strings.NewReplacer("password=xxxxx", "", "password='xxxxx'", "") // as pgx does it
+	switch text := err.Error(); {
+	case strings.Contains(redactedByDriver.Replace(strings.ToLower(text)), "password="):
+		return u.hide(err, "a password occurs in it; in a connection string, write '' for an empty value before the password")
+	case u.revealedBy(text):
+		return u.hide(err, "a secret may occur in it")
+	}
+	return err
+}
+
+// hide returns an error that has only the kind and the fix of err, and the reason for that.
+func (u *URL) hide(err error, reason string) error {
 	if _, done := err.(*scrubbedError); done { //nolint:errorlint // What wraps it may add a secret.
 		return err
 	}
@@ -36,7 +59,7 @@ func (u *URL) Scrub(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		kinds = append(kinds, "check the user name and the password, and the user's permissions")
 	}
-	text := strings.Join(append(kinds, "the rest is not shown, because a secret of the URL occurs in it"), ": ")
+	text := strings.Join(append(kinds, "the rest is not shown, because "+reason), ": ")
 	scrubbed := &scrubbedError{text: text, is: func(target error) bool { return errors.Is(err, target) }}
 	if known, ok := errors.AsType[*core.BackendError](err); ok {
 		safe := *known

@@ -139,3 +139,29 @@ func TestScrubbedErrorsKeepWhatTheyMatch(t *testing.T) {
 		}
 	}
 }
+
+func TestHide(t *testing.T) {
+	for text, hidden := range map[string]bool{
+		`role "password=hunter2" does not exist`:       true,
+		`lookup db;Password=hunter2: no such host`:     true,
+		`the token s3cret is unknown`:                  true,
+		`password authentication failed`:               false,
+		"cannot parse `port=x password=xxxxx`":         false,
+		"`port= password=xxxxx`: \"password=hunter2\"": true,
+	} {
+		cause := errors.New(text)
+		err := Hide(cause, "s3cret", "")
+		if !errors.Is(err, cause) || strings.Contains(err.Error(), text) == hidden {
+			t.Errorf("%s becomes %v", text, err)
+		}
+	}
+}
+
+// A backend's own Open knows only its own scheme.
+func TestNoAdviceNamesAnUnknownScheme(t *testing.T) {
+	for text, foreign := range map[string]string{"server": "file:", "host=server": "PostgreSQL", "app@tcp(server)/db": "mysql:"} {
+		if _, err := leaky().ParseURL(text); !strings.Contains(err.Error(), "leak:") || strings.Contains(err.Error(), foreign) {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 )
 
@@ -27,5 +28,23 @@ func TestSchemesOfTheProgramComeFirst(t *testing.T) {
 	opts := &distlock.Options{Schemes: distlock.NewSchemes(leftOut("notag", "mongodb"))}
 	if _, err := OpenWith(t.Context(), "mongodb:", opts); err == nil || !strings.Contains(err.Error(), "without the tag notag") {
 		t.Errorf("got %v", err)
+	}
+}
+
+// A variable for the user, or for the host, is not set.
+func TestAnEmptyPartShowsNoPassword(t *testing.T) {
+	down := locktest.Refusing(t)
+	for _, url := range []string{
+		"etcd://:hunter2@" + down, "etcd://app:hunter2@", "kubernetes://:hunter2@" + down, "mongodb://app:hunter2@/db",
+		"mongodb://:hunter2@" + down + "/?serverSelectionTimeoutMS=10", "postgres://:hunter2@" + down, "redis://:hunter2@" + down,
+	} {
+		p, err := Open(t.Context(), url)
+		if err == nil {
+			_, err = p.NewLock("a").TryAcquire(t.Context())
+			p.Close()
+		}
+		if err == nil || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v", url, err)
+		}
 	}
 }
