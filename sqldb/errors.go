@@ -11,6 +11,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/lockurl"
 )
 
 // An errorClass is the meaning of a database error.
@@ -45,6 +46,8 @@ func classify(d Dialect, err error) errorClass {
 		return noTable
 	case errors.Is(err, errReadOnly):
 		return readOnly
+	case errors.Is(err, errBehind):
+		return outOfCluster
 	}
 	code := codeOf(err)
 	switch d {
@@ -164,8 +167,9 @@ func codeOf(err error) string {
 // tlsHints returns how a URL of the dialect sets up TLS.
 func tlsHints(d Dialect) errclass.TLSHints {
 	if d == MySQL {
+		const alone = ", as the only parameter for TLS"
 		const config = "tls=NAME, for a configuration that the program has registered with the driver"
-		return errclass.TLSHints{CA: "SSL_CERT_FILE in the environment, or " + config, ClientCert: config, On: "tls=true", Off: "tls=false"}
+		return errclass.TLSHints{CA: "SSL_CERT_FILE in the environment, or " + config, ClientCert: config, On: "tls=true" + alone, Off: "tls=false" + alone}
 	}
 	return errclass.TLSHints{CA: "sslrootcert=FILE", ClientCert: "sslcert=FILE and sslkey=FILE", On: "sslmode=require", Off: "sslmode=disable"}
 }
@@ -186,18 +190,31 @@ func loginRemedy(d Dialect, code string) string {
 	return ""
 }
 
+// noTableRemedy returns the fix for a table that is missing, and that the store has not created.
+func (s *Store) noTableRemedy() string {
+	remedy := "let somebody who may create tables run:\n" + s.named.create
+	if s.hasSchema() {
+		remedy = "see that the table's schema exists, and " + remedy
+	}
+	if !s.create {
+		remedy = "this process creates no table; take a lock in one that does, or " + remedy
+	}
+	return remedy
+}
+
+// scrub hides an error that shows a password.
+func (s *Store) scrub(err error) error { return lockurl.Hide(s.url.Scrub(err)) }
+
 // explain adds the class and the fix to the error of a statement, and hides the secrets of the URL.
 func (s *Store) explain(cause error) error {
-	d, err := s.dialect, s.url.Scrub(cause)
+	d := s.dialect
+	err := s.scrub(cause)
 	if isFailoverRefused(cause) {
 		return err
 	}
 	switch classify(d, cause) {
 	case noTable:
-		if !s.create {
-			return errclass.New(core.Misconfigured, err, "this process creates no table; take a lock in one that does, or let somebody who may create tables run:\n%s", s.named.create)
-		}
-		return errclass.New(core.Misconfigured, err, "let somebody who may create tables run:\n%s", s.named.create)
+		return errclass.New(core.Misconfigured, err, "%s", s.noTableRemedy())
 	case noPermission:
 		if d == SQLite {
 			return errclass.New(core.Denied, err, "see that the directory exists, and that this user may write to it, to the file, "+
@@ -217,9 +234,10 @@ func (s *Store) explain(cause error) error {
 	case badLogFormat:
 		return errclass.New(core.Misconfigured, err, "set the server's binlog_format to ROW or MIXED, or the isolation level to REPEATABLE READ")
 	case badSetting:
-		if s.url != nil { // Only the server can tell that a parameter of the URL is invalid.
-			err = driver.WithKind(err, core.ErrInvalid, core.ErrUnavailable, errors.ErrUnsupported)
+		if s.url == nil {
+			return errclass.New(core.Misconfigured, err, "correct the parameters of the connection; the driver knows none of distlock's, so remove mode=table, and set the others in sqldb.Options")
 		}
+		err = driver.WithKind(err, core.ErrInvalid, core.ErrUnavailable, errors.ErrUnsupported) // Only the server can tell that the URL is invalid.
 		return errclass.New(core.Misconfigured, err, "correct the parameters of the connection")
 	case noTLS:
 		return errclass.New(core.Misconfigured, driver.WithKind(err, fs.ErrPermission), "the server does not accept this client without TLS: %s", tlsHints(d).On)
@@ -239,7 +257,8 @@ func (s *Store) explain(cause error) error {
 	if cause == nil || codeOf(cause) != "" { // The server has replied.
 		return err
 	}
-	return s.url.Scrub(errclass.Network(cause, core.Unreachable, tlsHints(d)))
+	return s.scrub(errclass.Network(cause, core.Unreachable, tlsHints(d)))
 }
 
-const noPrepareRemedy = "with pgx add default_query_exec_mode=exec to the connection string, or set Options.Args; with lib/pq add binary_parameters=yes"
+const noPrepareRemedy = "with pgx set default_query_exec_mode=exec in the connection string, " +
+	"or give sqldb.New or sqldb.Open the Options.Args []any{pgx.QueryExecModeExec}; with lib/pq add binary_parameters=yes"

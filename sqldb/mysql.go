@@ -16,7 +16,10 @@ type mysqlSession map[string]string
 
 const flushLog = "innodb_flush_log_at_trx_commit"
 
-var errReadOnly = errors.New("the server is read-only")
+var (
+	errReadOnly = errors.New("the server is read-only")
+	errBehind   = errors.New("the node of Galera cannot catch up")
+)
 
 // mysqlSession reads the settings.
 func (s session) mysqlSession(ctx context.Context) (mysqlSession, error) {

@@ -43,10 +43,12 @@ type connRequest struct {
 	cancel  context.CancelFunc // ends the wait for the *sql.DB
 }
 
-const ownDBRemedy = "give the locks a *sql.DB of their own, or raise SetMaxOpenConns above what the program uses at a time"
+const ownDBRemedy = "give the locks a *sql.DB of their own and set Options.CloseDB, or raise SetMaxOpenConns above what the program uses at a time"
 
 var errNoSpare = errors.New("the *sql.DB has only one connection, so none can be kept for renewals, and a hold is lost " +
 	"if other code keeps that connection busy for most of a lease: " + ownDBRemedy)
+
+var errStillConnecting = errors.New("no free connection: all of them are still being opened or tested; check that the server accepts logins")
 
 func (p *pool) maxConns() int { return p.db.Stats().MaxOpenConnections }
 
@@ -214,6 +216,9 @@ func (p *pool) exhausted() error {
 	mayBeOurs := p.borrowed > 0 || connecting || time.Since(p.lastUsed) < passingTime
 	if mayBeOurs || !full(stats) {
 		return nil
+	}
+	if p.private {
+		return errStillConnecting
 	}
 	return &exhaustedError{p.db, stats.InUse}
 }

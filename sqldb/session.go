@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/record"
@@ -84,11 +85,16 @@ func (s *Store) retry(ctx context.Context, kind requestKind, f func(session) err
 	return err
 }
 
-// needsNewConn reports whether an error means that its connection is unusable, but a new one may work: a balancer
-// may send it to another server, and only a new session gets a corrected setting of the server.
+// needsNewConn reports whether an error means that its connection is unusable, but a new one may work. A balancer
+// may send that to another server, and only a new session sees what an administrator has corrected.
 func (s *Store) needsNewConn(err error) bool {
-	class := classify(s.dialect, err)
-	return errors.Is(err, driver.ErrBadConn) || class == readOnly || class == outOfCluster || class == badLogFormat
+	switch classify(s.dialect, err) {
+	case readOnly, outOfCluster, badLogFormat:
+		return true
+	case noPermission:
+		return codeOf(err) == "1820" // The session has begun with an expired password.
+	}
+	return errors.Is(err, driver.ErrBadConn)
 }
 
 // runOnce runs a request once.
@@ -149,6 +155,9 @@ func discardConn(conn *sql.Conn) { _ = conn.Raw(func(any) error { return driver.
 func (s session) query(ctx context.Context, scan func(*sql.Rows) error, text string, args ...any) error {
 	text, args = s.dialect.prepare(text, args)
 	rows, err := s.conn.QueryContext(ctx, text, slices.Concat(s.args, args)...)
+	if codeOf(err) == "1205" && strings.HasPrefix(text, galeraSelect) { // No conflict: such a read locks no row.
+		return fmt.Errorf("%w: %w", errBehind, err)
+	}
 	if err != nil {
 		return err
 	}

@@ -186,14 +186,17 @@ func (s *statements) adaptToGalera() {
 	s.begin = append([]string{s.current(`SELECT 1 FROM ` + s.table + ` LIMIT 0`)}, s.begin...)
 }
 
-// current returns a SELECT before which a node of Galera catches up with its cluster. The settings apply only to this
+// galeraSelect begins a query before which a node of Galera catches up with its cluster. The settings apply only to this
 // statement, so they cost no request and do not affect the program's queries. MariaDB executes the first comment, and
 // Percona XtraDB Cluster 8 the second.
+const galeraSelect = `/*M! SET STATEMENT wsrep_sync_wait = 1, wsrep_dirty_reads = 0 FOR */ SELECT /*+ SET_VAR(wsrep_sync_wait = 1) */`
+
+// current returns a SELECT in the form that sees all commits.
 func (s *statements) current(query string) string {
 	if !s.galera {
 		return query
 	}
-	return `/*M! SET STATEMENT wsrep_sync_wait = 1, wsrep_dirty_reads = 0 FOR */ SELECT /*+ SET_VAR(wsrep_sync_wait = 1) */` + strings.TrimPrefix(query, "SELECT")
+	return galeraSelect + strings.TrimPrefix(query, "SELECT")
 }
 
 // readMany returns the statement that reads the records of n keys: key, clock, version and value. If

@@ -75,7 +75,8 @@
 // completion_type other than NO_CHAIN or with binlog_format=STATEMENT, each request first checks its
 // session, and changes it for the duration of the request if necessary. That costs up to four more statements.
 // The settings are read at the provider's first request. If autocommit is turned off later, the next write
-// notices; until then a free lock may be reported as held.
+// notices; until then a free lock may be reported as held. The server itself refuses writes with both
+// binlog_format=STATEMENT and READ COMMITTED.
 //
 // A read_only server grants nothing, not even to root. A server that has
 // innodb_flush_log_at_trx_commit=0 at the first request forgets grants when it crashes, so it grants nothing
@@ -87,6 +88,11 @@
 // core.ErrUnavailable; a refused import may end the exported hold. Renewals and releases continue.
 // The wait is the provider's lease or the lock's own, whichever is longer, and setting the server's
 // clock back prolongs it.
+//
+// # Galera
+//
+// Any node may serve any request. Each read first waits until its node has applied the cluster's commits,
+// without a change to the session. Connections to a node that has left the cluster are closed and replaced.
 //
 // # SQLite
 //
@@ -115,6 +121,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -198,6 +205,9 @@ func New(db *sql.DB, d Dialect, opts *Options) (*Provider, error) {
 	store, err := NewStore(db, d, opts)
 	if err != nil {
 		return nil, &core.Error{Op: "open", Err: err}
+	}
+	if opts.Failover != 0 && d == SQLite {
+		return nil, &core.Error{Op: "open", Err: errclass.RefuseFailover("SQLite has no server", "leave the option out")}
 	}
 	if opts.Failover != 0 {
 		return nil, &core.Error{Op: "open", Err: refuseSharedDB()}

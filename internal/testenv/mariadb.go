@@ -74,6 +74,9 @@ func (m *MariaDB) prepare(ctx context.Context, loc location, cfg MariaDBConfig) 
 		settings["innodb_log_file_size"] = "16M"
 	}
 	maps.Copy(settings, cfg.Settings)
+	if _, logs := settings["log-bin"]; logs {
+		delete(settings, "skip-log-bin")
+	}
 	if loc.dir == "" {
 		if cfg.Env != nil {
 			return nil, fmt.Errorf("%w: an environment needs a MariaDB that is installed", ErrNeedsLocalServer)

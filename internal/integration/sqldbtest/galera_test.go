@@ -5,6 +5,8 @@ import (
 	"context"
 	"crypto/rand"
 	"database/sql"
+	"os"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -72,6 +74,7 @@ func tryAcquire(t *testing.T, l core.Lock) core.Handle {
 	t.Helper()
 	h, err := l.TryAcquire(t.Context())
 	require.NoError(t, err)
+	t.Cleanup(func() { _ = h.Release(context.Background()) }) // The test may have ended the hold.
 	return h
 }
 
@@ -170,8 +173,13 @@ func TestNightlyGaleraNodeThatLags(t *testing.T) {
 
 // The conformance suite passes if the providers of each case take turns in writing to the two nodes.
 func TestNightlyGaleraWithTwoWriters(t *testing.T) {
-	first, second := startGalera(t)
-	nodes := []locktest.Harness{harness(mysqlURL(first.addr)), harness(mysqlURL(second.addr))}
+	const variable = "DISTLOCK_TEST_GALERA_NODES" // The suite runs this test again in many processes, which share the cluster.
+	if os.Getenv(variable) == "" {
+		majority, minority := startGalera(t)
+		t.Setenv(variable, majority.addr+","+minority.addr)
+	}
+	first, second, _ := strings.Cut(os.Getenv(variable), ",")
+	nodes := []locktest.Harness{harness(mysqlURL(first)), harness(mysqlURL(second))}
 	var opened atomic.Int64
 	h := nodes[0]
 	h.Brief = true
@@ -198,9 +206,11 @@ func TestNightlyGaleraNodeThatLeaves(t *testing.T) {
 	minority.await(t, "wsrep_ready", "OFF")
 	majority.await(t, "wsrep_cluster_size", "1")
 
-	_, err := open(t, mysqlURL(minority.addr)).NewLock("a").TryAcquire(ctx)
-	assert.Equal(t, core.NotReady, core.Explain(err).Class)
-	assert.ErrorContains(t, err, "another node")
+	for _, params := range []string{"", "?wsrep_dirty_reads=ON"} {
+		_, err := open(t, mysqlURL(minority.addr)+params).NewLock("a").TryAcquire(ctx)
+		require.Equal(t, core.NotReady, core.Explain(err).Class, err)
+		require.ErrorContains(t, err, "another node")
+	}
 
 	balancer.SetTarget(majority.addr)
 	for name, p := range providers {

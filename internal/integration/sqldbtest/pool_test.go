@@ -8,7 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -190,4 +192,33 @@ func TestSQLiteWithItsDefaults(t *testing.T) {
 		}()
 	}
 	require.NoError(t, errors.Join(<-errs, <-errs, <-errs))
+}
+
+// database/sql serves its waiters in random order, so each further turn in its queue may cost a hold.
+func TestARequestQueuesOnceForASharedConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, s := newStore(t, sourceOf(t, "sqlite"), "")
+		_, err := s.Read(t.Context(), "creates the table")
+		require.NoError(t, err)
+		var program sync.WaitGroup
+		defer program.Wait()
+		for range 2 { // One of the two always waits.
+			program.Go(func() {
+				for range 100 {
+					if conn, err := db.Conn(t.Context()); err == nil {
+						time.Sleep(time.Second)
+						conn.Close()
+					}
+				}
+			})
+		}
+		time.Sleep(time.Second / 2)
+		before := db.Stats().WaitCount
+		began := time.Now()
+		_, err = s.Read(t.Context(), "a")
+		require.NoError(t, err)
+		synctest.Wait()
+		waitsOfProgram := int64(time.Since(began)/time.Second) + 1 // One begins at each full second.
+		require.Equal(t, waitsOfProgram+1, db.Stats().WaitCount-before)
+	})
 }
