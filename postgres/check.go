@@ -71,21 +71,21 @@ func (h *healthCheck) describeServer(u session.Usage) {
 		h.Warnf("before PostgreSQL 14 the server does not notice that a client which waits has vanished until it is granted the lock, " +
 			"and a waiter that is stopped keeps others out of a semaphore or a reader-writer lock until that is broken")
 	}
-	create := session.TokenSQL(sequence) + "\n" + session.GrantUpdateSQL(sequence, u.Role)
+	create := session.OwnerRemedy(sequence, session.TokenSQL(sequence)+"\n"+session.GrantUpdateSQL(sequence, u.Role))
 	switch {
 	case f.Sequence == "":
 		h.Facts["tokens"] = "no"
-		h.Warnf("no fencing tokens: this role may not use %s; let the owner of the schema run:\n%s", sequence, create)
+		h.Warnf("no fencing tokens: this role may not use %s; %s", sequence, create)
 	case f.Clock:
 		h.Facts["tokens"] = "clock"
-		h.Warnf("fencing tokens come from the server's clock, and go back if it is set back; for a sequence let the owner of the schema run:\n%s", create)
+		h.Warnf("fencing tokens come from the server's clock, and go back if it is set back; for a sequence %s", create)
 	case f.Remedy != "":
 		h.Warnf("this role can generate fencing tokens but not set their sequence, so they may go back after the sequence was restarted or loaded from an older dump; "+
 			"let the owner of %s run:\n%s", sequence, f.Remedy)
 	}
 	if !u.Values {
-		h.Warnf("this role can neither use nor create the table of values, so jobs do not start and leaders cannot describe themselves; "+
-			"let the owner of the schema run:\n%s", session.ValueTableSQL(sequence))
+		h.Warnf("this role can neither use nor create the table of values, so jobs do not start and leaders cannot describe themselves; %s",
+			session.OwnerRemedy(sequence, session.ValueTableSQL(sequence)))
 	}
 	if h.opts.MaxHolds > u.Capacity/2 {
 		h.Warnf("this provider may hold %d locks, of a lock table for about %d that all users of the server share: "+

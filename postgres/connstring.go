@@ -46,7 +46,7 @@ func keywordsToURL(dsn string) (string, bool) {
 		params.Del("host")
 		params.Del("port")
 	}
-	if name := params.Get("dbname"); name != "" && name[0] != '/' {
+	if name := params.Get("dbname"); name != "" && name[0] != '/' && !strings.Contains(name, "=") { // That may be the next pair.
 		u.Path += take("dbname")
 	}
 	return u.Encode(), true

@@ -187,6 +187,10 @@ func TokenSQL(sequence string) string { return session.TokenSQL(sequence) }
 
 // sessionConfig returns the configuration of a provider's connections.
 func (o *Options) sessionConfig(pool *pgxpool.Config) session.Config {
+	var params []string
+	for _, p := range urlParams(o) {
+		params = append(params, p.Name)
+	}
 	return session.Config{
 		ConnConfig: func(ctx context.Context) (*pgx.ConnConfig, error) {
 			c := pool.ConnConfig.Copy()
@@ -195,7 +199,7 @@ func (o *Options) sessionConfig(pool *pgxpool.Config) session.Config {
 					return nil, fmt.Errorf("BeforeConnect: %w", err)
 				}
 			}
-			return c, nil
+			return c, session.CheckNames(&c.Config)
 		},
 		AfterConnect:   pool.AfterConnect,
 		BeforeClose:    pool.BeforeClose,
@@ -210,6 +214,7 @@ func (o *Options) sessionConfig(pool *pgxpool.Config) session.Config {
 		AllowPooler:    o.AllowPooler,
 		Identify:       o.Failover != 0,
 		HashSample:     o.Keys.hashSample(),
+		OptionParams:   params,
 		CommonFlag:     o.commonFlag(),
 		LazyDelay:      500 * time.Millisecond,
 	}

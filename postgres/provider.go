@@ -13,6 +13,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/postgres/internal/holds"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 	"github.com/distlock/distlock-go/postgres/internal/waiting"
@@ -79,6 +80,7 @@ func NewFromPool(pool *pgxpool.Pool, opts *Options) (*Provider, error) {
 // Open is like [New], with a connection string as libpq and pgx accept it: a URL or key=value
 // pairs, with several hosts, target_session_attrs, sslmode, Unix sockets, and the environment
 // variables of libpq. A URL may also have the parameters of [Scheme], which override opts.
+// mode=table is an error: locks in a table come from distlock.Open, or from package sqldb.
 // Open connects, so that a mistake is reported here: the error matches
 // core.ErrInvalid if the string or an option is wrong, and otherwise core.ErrUnavailable. It is
 // not an error if the server is starting or has no free connection: acquires wait until it has
@@ -116,6 +118,9 @@ func openConfig(ctx context.Context, config *pgxpool.Config, opts *Options) (*Pr
 }
 
 func newProvider(config *pgxpool.Config, o *Options) (*Provider, error) {
+	if config.ConnConfig.RuntimeParams["mode"] == "table" {
+		return nil, openError(errclass.Invalid("package postgres has only advisory locks, and pgx does not know mode=table; to %s without that parameter", session.TableRemedy))
+	}
 	opts, err := o.withDefaults(config.ConnConfig.ConnectTimeout)
 	if err != nil {
 		return nil, openError(err)
@@ -148,7 +153,7 @@ func newProvider(config *pgxpool.Config, o *Options) (*Provider, error) {
 	return p, nil
 }
 
-func openError(err error) error { return driver.OpError("open", "", err) }
+func openError(err error) error { return driver.OpError("open", "", lockurl.Hide(err)) }
 
 func (p *Provider) newClaimer(kind core.Kind, name string, take session.Opcode) *claimer {
 	keys, err := p.opts.keys(kind, name)

@@ -87,7 +87,7 @@ func PoolConfigFromURL(u *lockurl.URL) (*pgxpool.Config, error) {
 	}
 	for _, p := range urlParams(new(Options)) {
 		if u.Query.Has(p.Name) {
-			return nil, lockurl.Invalid("parameter %s is for advisory locks, and means nothing with mode=table", p.Name)
+			return nil, lockurl.Invalid("parameter %s is for advisory locks, and means nothing with mode=table; remove it", p.Name)
 		}
 	}
 	config, err := driverConfig(u)
@@ -116,18 +116,12 @@ func hideSecrets(config *pgx.ConnConfig, u *lockurl.URL) {
 }
 
 // parseDSN reads the connection string of [Open], and sets the options that it has.
-func parseDSN(dsn string, o *Options) (*pgxpool.Config, error) {
-	config, err := readDSN(lockurl.Clean(dsn), o)
-	if err == nil && strings.Contains(strings.ToLower(config.ConnConfig.Database), "password=") {
-		return nil, lockurl.Invalid(`the name of the database has a password in it; parameters begin with "?", and have "&" between them`)
-	}
-	return config, err
-}
-
-// readDSN accepts the spellings of [Scheme], but leaves the parsing to the driver, which accepts a "#"
+//
+// It accepts the spellings of [Scheme], but leaves the parsing to the driver, which accepts a "#"
 // in a password. The exceptions are URLs that the driver would misread: those with options, and those with
 // an "@" in the password, whose rest it would look up as a host.
-func readDSN(dsn string, o *Options) (*pgxpool.Config, error) {
+func parseDSN(dsn string, o *Options) (*pgxpool.Config, error) {
+	dsn = lockurl.Clean(dsn)
 	u, urlErr := Scheme().ParseURL(dsn)
 	params := urlParams(o)
 	misread := func() bool {

@@ -41,8 +41,8 @@ func valueError(ctx context.Context, d *session.Dialer, err error) error {
 	case ctx.Err() != nil && errors.Is(err, ctx.Err()):
 		return ctx.Err()
 	case state == session.CodeNoPrivilege || state == session.CodeNoSuchSchema:
-		return fmt.Errorf("%w: values need a table that all roles can use; let the owner of the schema run:\n%s\n(%w)",
-			session.ErrNoPrivilege, session.ValueTableSQL(d.TokenSequence), err)
+		return fmt.Errorf("%w: values need a table that all roles can use; %s\n(%w)",
+			session.ErrNoPrivilege, session.OwnerRemedy(d.TokenSequence, session.ValueTableSQL(d.TokenSequence)), err)
 	case session.WorthRetrying(err):
 		return driver.MayPass(session.Classify(ctx, err))
 	}

@@ -41,6 +41,8 @@ type Config struct {
 	HashSample     *HashSample // or nil
 	Identify       bool        // each connection reads Facts.Identity, for driver.Failover
 
+	OptionParams []string // the URL parameters of distlock, which the server does not know
+
 	CommonFlag int64         // the notify flag that is set whenever any other one is
 	LazyDelay  time.Duration // how long a lazy op waits for others to share its round trip
 }
@@ -229,7 +231,7 @@ func (d *Dialer) dial(ctx context.Context, config pgx.ConnConfig, host *pgconn.C
 	dialed := time.Now()
 	conn, err := pgx.ConnectConfig(ctx, &config)
 	if err != nil {
-		return nil, connectError(ctx, err)
+		return nil, d.connectError(ctx, host, err)
 	}
 	if err := d.afterConnect(ctx, conn); err != nil {
 		_ = conn.Close(ctx)

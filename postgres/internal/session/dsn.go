@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/lockurl"
 )
 
 // ParseDSN reads a connection string. An error matches core.ErrInvalid, and contains no part
@@ -23,13 +24,43 @@ func ParseDSN(dsn string) (*pgxpool.Config, error) {
 	dsn = hostsAsParams(escapeLogin(dsn))
 	config, err := parseConfig(dsn) // It takes a pool's parameters, too.
 	if err != nil {
-		return nil, dsnError(dsn, err)
+		return nil, lockurl.Hide(dsnError(dsn, err))
 	}
-	if err := clientParams(&config.ConnConfig.Config); err != nil {
+	if err := cmp.Or(CheckNames(&config.ConnConfig.Config), clientParams(&config.ConnConfig.Config)); err != nil {
 		return nil, err
 	}
 	config.BeforeConnect = rereadCredentials(dsn, config.ConnConfig.Config.Copy())
 	return config, nil
+}
+
+// CheckNames refuses a configuration whose password has become a part of a name. A connection would show it
+// to a resolver, or in the server's log.
+func CheckNames(config *pgconn.Config) error {
+	check := func(what, name string) error {
+		if !strings.Contains(strings.ToLower(name), "password=") {
+			return nil
+		}
+		return errclass.Invalid(`the name of the %s has a password in it; write '' for an empty value, and a space between pairs; `+
+			`in a URL, parameters begin with "?", and have "&" between them`, what)
+	}
+	err := cmp.Or(check("user", config.User), check("database", config.Database))
+	for _, r := range routes(config) {
+		err = cmp.Or(err, check("host", r.Host))
+	}
+	return err
+}
+
+// strayPasswords returns the parts of a configuration that may be a password or the rest of one, and that errors quote.
+func strayPasswords(config *pgconn.Config) (secrets []string) {
+	if config.Password == "" && strings.ContainsAny(config.User, ":;") { // The ":" of a URL was escaped, or typed without Shift.
+		secrets = append(secrets, config.User)
+	}
+	for name := range config.RuntimeParams {
+		if strings.Contains(name, " ") { // A password with a space had no quotes.
+			secrets = append(secrets, name)
+		}
+	}
+	return secrets
 }
 
 // TLSConfigs returns the TLS settings for all hosts.
@@ -131,7 +162,7 @@ func dsnError(dsn string, err error) error {
 		}
 		return errclass.Invalid("the connection string cannot be read: %s", advice)
 	}
-	if text := cause(parse); text != "" && !strings.Contains(dsn, "pass") {
+	if text := cause(parse); text != "" && !strings.Contains(strings.ToLower(dsn), "pass") {
 		return errclass.Invalid("the connection string cannot be read: %s", text)
 	}
 	return errclass.Invalid("the connection string cannot be read; it is postgres://user:password@host/database, or key=value pairs with quotes around special values")

@@ -12,15 +12,19 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/lockurl"
 )
+
+// TableRemedy says how to get locks in a table, which no constructor of package postgres can return.
+const TableRemedy = "keep the locks in a table: give distlock.Open or the tool a URL with mode=table, or give sqldb.New a *sql.DB"
 
 // The causes that this backend adds to core's; package postgres documents them.
 var (
 	ErrPooler = sentinel(core.Unsupported, "a connection pooler is between this process and the server, so a session lock would not be this process's own",
-		"connect to the server directly; or, if the pooler pools sessions, set %v to true; or keep the locks in a table, "+
-			"by mode=table in the URL of all processes that share them, or by package sqldb; or use AcquireTx", core.Option("AllowPooler"))
+		"connect to the server directly; or, if the pooler pools sessions, set %v to true; or, in all processes that share the locks, "+
+			TableRemedy+"; or use AcquireTx", core.Option("AllowPooler"))
 	ErrStandby = sentinel(core.Unreachable, "the server is a standby, whose locks exclude nobody on the primary",
-		"name all hosts and add target_session_attrs=primary to the connection string")
+		"connect to the primary, or name all hosts and add target_session_attrs=primary to the connection string")
 	ErrTwoPrimaries = sentinel(core.Unreachable, "both hosts accept writes, and the locks of one exclude nobody on the other",
 		"name only one of them in the connection string, or make the other a standby")
 	ErrTooManyHolds = sentinel(core.Refused, "too many locks are held", "")
@@ -184,7 +188,33 @@ func RetryLater(err error) bool {
 // connectError describes a failed attempt to connect. The driver's error contains its
 // configuration, including the password, so only what it says about the host and the cause is
 // passed on.
-func connectError(ctx context.Context, err error) error {
+func (d *Dialer) connectError(ctx context.Context, config *pgconn.Config, err error) error {
+	err = classifyConnectError(ctx, err)
+	unknownParam := SQLState(err) == codeNoSuchObject || poolerSays(err, "unsupported startup parameter")
+	for _, name := range d.OptionParams {
+		if _, sent := config.RuntimeParams[name]; sent && unknownParam {
+			cause := core.Explain(err).Err
+			err = errclass.New(core.Misconfigured, cause, "pgx sends %s to the server; remove it from the connection string, and set its field of postgres.Options", name)
+			break
+		}
+	}
+	shown := lockurl.Hide(err, strayPasswords(config)...)
+	if state := SQLState(err); state != SQLState(shown) {
+		return hiddenError{shown, state}
+	}
+	return shown
+}
+
+// A hiddenError keeps the SQLSTATE of an error whose text is not shown, because retries depend on it.
+type hiddenError struct {
+	error
+	state string
+}
+
+func (e hiddenError) Unwrap() error    { return e.error }
+func (e hiddenError) SQLState() string { return e.state }
+
+func classifyConnectError(ctx context.Context, err error) error {
 	if c, ok := errors.AsType[*pgconn.ConnectError](err); ok {
 		err = fmt.Errorf("connect as %q to database %q: %w", c.Config.User, c.Config.Database, c.Unwrap())
 	}

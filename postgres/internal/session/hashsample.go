@@ -35,5 +35,5 @@ func (s *HashSample) check(ctx context.Context, conn *pgconn.PgConn) error {
 		return nil
 	}
 	return errclass.New(core.Unsupported, errors.New("hashtext has other results here, because the database is not in UTF-8 or the server is big-endian"),
-		"use keys=raw, with the result of select hashtext(name) as the name")
+		"set Options.Keys to Raw (keys=raw in a URL), and use the result of select hashtext(name) as the name")
 }

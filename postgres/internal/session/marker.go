@@ -15,7 +15,7 @@ import (
 // RefusePooler returns the error for the option Failover behind a pooler.
 func RefusePooler() error {
 	return errclass.RefuseFailover("a pooler keeps its connections to a former primary",
-		"connect to the server directly; or use mode=table without the option, and let commits wait for every standby that can be promoted")
+		"connect to the server directly; or leave the option out, let commits wait for every standby that can be promoted, and "+TableRemedy)
 }
 
 // identify reads the identity of the server, if Config.Identify asks for that. dialed is a time before the connection

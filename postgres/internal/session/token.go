@@ -50,6 +50,13 @@ func TokenSQL(sequence string) string {
 		quoteLiteral("begin execute "+quoteLiteral(create)+" || "+timeSQL+"; end"), q)
 }
 
+// OwnerRemedy returns the advice to run statements about objects in the schema of the sequence. A right to an
+// object is useless without one to its schema. The statements do not grant that, because it affects other objects too.
+func OwnerRemedy(sequence, statements string) string {
+	schema, _, _ := strings.Cut(sequence, ".")
+	return fmt.Sprintf("see that the schema %q exists and that this role has USAGE of it, and let the owner of the schema run:\n%s", schema, statements)
+}
+
 // GrantUpdateSQL returns the statement that lets a role, which is quoted, set the sequence.
 func GrantUpdateSQL(sequence, role string) string {
 	return fmt.Sprintf("grant update on sequence %s to %s;", quoteSequence(sequence), role)
@@ -88,7 +95,7 @@ func chooseSource(ctx context.Context, c *Conn) error {
 	case !errors.Is(why, errNoSequence) && !errors.Is(why, errDenied), o.RequireToken && RetryLater(why):
 		return why
 	case o.RequireToken:
-		return errclass.New(core.Misconfigured, fmt.Errorf("%w from %s (%w)", ErrNoToken, o.TokenSequence, why), "let the owner of the schema run:\n%s", TokenSQL(o.TokenSequence))
+		return errclass.New(core.Misconfigured, fmt.Errorf("%w from %s (%w)", ErrNoToken, o.TokenSequence, why), "%s", OwnerRemedy(o.TokenSequence, TokenSQL(o.TokenSequence)))
 	case errors.Is(why, errNoSequence):
 		f.Sequence, f.Clock = quoteSequence(o.TokenSequence), true
 	}
