@@ -73,7 +73,8 @@ linters:
         kubernetes: # Not the clientset, which adds 16 MB.
           files: ["${config-path}/kubernetes/**"]
           allow: [$gostd, *core, github.com/distlock/distlock-go/kubernetes, golang.org/x/term, sigs.k8s.io/yaml, k8s.io/client-go/rest, k8s.io/client-go/transport,
-            k8s.io/client-go/tools/clientcmd, k8s.io/client-go/util/connrotation, k8s.io/client-go/pkg/apis/clientauthentication/v1]
+            k8s.io/client-go/tools/clientcmd, k8s.io/client-go/util/connrotation, k8s.io/client-go/pkg/apis/clientauthentication/v1,
+            k8s.io/client-go/plugin/pkg/client/auth/oidc]
         cron:
           files: ["${config-path}/adapters/cron/**"]
           allow: [$gostd, *core, github.com/distlock/distlock-go/adapters/cron, github.com/robfig/cron/v3]

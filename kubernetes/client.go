@@ -27,6 +27,7 @@ type client struct {
 	conns     *connector
 	login     *login // nil without a login plugin
 	denials   *denialLog
+	hints     hints // Open replaces them before the first request.
 
 	// config returns the configuration whose credentials a new connection uses. Open replaces it before the first request.
 	config func() *rest.Config
@@ -39,7 +40,7 @@ func newClient(config *rest.Config, namespace string, lease time.Duration) (*cli
 	if err != nil {
 		return nil, errors.New("its Host is neither a URL nor host:port") // The error would quote a password in the URL.
 	}
-	c := &client{server: server, namespace: namespace, denials: newDenialLog()}
+	c := &client{server: server, namespace: namespace, denials: newDenialLog(), hints: restConfigHints()}
 	settings, err := c.transportSettings(config, lease)
 	if err != nil {
 		return nil, err
@@ -58,8 +59,13 @@ func newClient(config *rest.Config, namespace string, lease time.Duration) (*cli
 // run a login plugin. As there, other credentials take precedence over the plugin.
 func (c *client) transportSettings(config *rest.Config, lease time.Duration) (*transport.Config, error) {
 	settings, err := config.TransportConfig() // It validates the plugin's configuration, and runs nothing.
-	if err != nil || config.ExecProvider == nil || settings.HasTokenAuth() || settings.HasBasicAuth() || settings.HasCertAuth() {
+	switch {
+	case err != nil, settings.HasTokenAuth(), settings.HasBasicAuth():
 		return settings, err
+	case usesOIDC(config):
+		return c.oidcSettings(config)
+	case config.ExecProvider == nil, settings.HasCertAuth():
+		return settings, nil
 	}
 	p, err := newPlugin(config, lease)
 	if err != nil {
@@ -73,6 +79,19 @@ func (c *client) transportSettings(config *rest.Config, lease time.Duration) (*t
 	settings.Wrap(c.login.wrap)
 	settings.TLS.GetCertHolder = &transport.GetCertHolder{GetCert: c.login.certificate}
 	return settings, nil
+}
+
+// oidcSettings is transportSettings for the auth provider oidc.
+func (c *client) oidcSettings(config *rest.Config) (*transport.Config, error) {
+	source, err := newOIDCSource(config, func() *rest.Config { return c.config() })
+	if err != nil {
+		return nil, err
+	}
+	c.login = newLogin(source, func() {}) // The source returns no certificate.
+	plain := rest.CopyConfig(config)
+	plain.AuthProvider = nil
+	plain.Wrap(c.login.wrap)
+	return plain.TransportConfig()
 }
 
 func (c *client) close() {

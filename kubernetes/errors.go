@@ -68,7 +68,7 @@ func (c *client) statusError(req request, code int, body []byte) error {
 	case code == http.StatusNotFound && st.Details.Kind == "namespaces":
 		return errclass.New(core.Misconfigured, driver.WithKind(err, errNoNamespace), "create the namespace, or name another one")
 	case code == http.StatusBadRequest && bytes.Contains(body, []byte("HTTP request to an HTTPS server")):
-		return errclass.New(core.Misconfigured, err, "the server expects TLS: %s", tlsHints().On)
+		return errclass.New(core.Misconfigured, err, "the server expects TLS: %s", c.hints.tls.On)
 	case code == http.StatusBadRequest || code == http.StatusUnprocessableEntity:
 		return errclass.New(core.Unsupported, err, "")
 	case code == http.StatusTooManyRequests:
@@ -90,7 +90,7 @@ func (c *client) denied(req request, code int, message string, err error) error 
 		err, fix = driver.WithKind(err, record.ErrDenied), "to allow it, let an administrator apply:\n"+roleManifest(c.namespace, printable(m[1]))
 	}
 	if anonymous := len(m) > 1 && m[1] == "system:anonymous"; anonymous || code == http.StatusUnauthorized { // Its Role would be everybody's.
-		fix = "the credentials are wrong, missing or expired; check the token or the client certificate in the kubeconfig"
+		fix = "the credentials are wrong, missing or expired; " + c.hints.credentials
 	}
 	if c.denials.noteDenied(req) {
 		class = core.Denied
@@ -129,13 +129,44 @@ func (c *client) transportError(req request, err error) error {
 	case errors.Is(err, errLogin):
 		return err
 	}
-	return errclass.Network(err, core.Unreachable, tlsHints())
+	return errclass.Network(err, core.Unreachable, c.hints.tls)
 }
 
-func tlsHints() errclass.TLSHints {
-	return errclass.TLSHints{
-		CA: "certificate-authority in the kubeconfig", ClientCert: "client-certificate and client-key in the kubeconfig",
-		On: "begin its address with https:", Off: "check its address in the kubeconfig",
+// hints complete the fixes of errors with the place from which a client has its settings.
+type hints struct {
+	tls         errclass.TLSHints
+	credentials string // what to do if the server refuses them
+}
+
+func kubeconfigHints() hints {
+	return hints{
+		tls: errclass.TLSHints{
+			CA: "certificate-authority in the kubeconfig", ClientCert: "client-certificate and client-key in the kubeconfig",
+			On: "begin its address with https:", Off: "check its address in the kubeconfig",
+		},
+		credentials: "check the token or the client certificate in the kubeconfig",
+	}
+}
+
+func restConfigHints() hints {
+	const origin = " in the rest.Config, or the kubeconfig that it comes from"
+	return hints{
+		tls: errclass.TLSHints{
+			CA: "CAFile" + origin, ClientCert: "CertFile and KeyFile" + origin,
+			On: "begin its address with https:", Off: "check Host" + origin,
+		},
+		credentials: "check BearerToken or the client certificate" + origin,
+	}
+}
+
+func podHints() hints {
+	const address = "check KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT"
+	return hints{
+		tls: errclass.TLSHints{
+			CA: "ca.crt in the volume of the pod's service account", ClientCert: "set KUBECONFIG to a kubeconfig with client-certificate and client-key",
+			On: address, Off: address,
+		},
+		credentials: "check that the pod's service account exists, and replace the pod to get a new token",
 	}
 }
 

@@ -20,7 +20,7 @@ import (
 // One plugin runs at a time. Requests share its result, and stop waiting when their context ends; the plugin
 // keeps running for the next request, until it reaches its limit or the login is closed.
 type login struct {
-	plugin      *plugin
+	plugin      credentialSource
 	certChanged func() // Only a new connection presents another certificate.
 
 	ctx     context.Context // ends when the login is closed
@@ -32,6 +32,14 @@ type login struct {
 	cert    *tls.Certificate // of the last run that succeeded; may be nil
 }
 
+// A credentialSource is a login plugin: a program, or client-go's auth provider oidc.
+type credentialSource interface {
+	name() string // for errors
+
+	// run returns credentials, or an error once ctx has ended. It is not called concurrently.
+	run(ctx context.Context) (credentials, error)
+}
+
 // A loginRun is one run of the plugin. Its result is valid once done is closed.
 type loginRun struct {
 	done chan struct{}
@@ -39,7 +47,7 @@ type loginRun struct {
 	err error
 }
 
-func newLogin(p *plugin, certChanged func()) *login {
+func newLogin(p credentialSource, certChanged func()) *login {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &login{plugin: p, certChanged: certChanged, ctx: ctx, cancel: cancel}
 }
@@ -69,7 +77,7 @@ func (l *login) await(ctx context.Context) (*loginRun, error) {
 	case <-run.done:
 		return run, run.err
 	case <-ctx.Done():
-		return nil, errclass.New(core.NotReady, errclass.WithKind(fmt.Errorf("the login plugin %s has not finished", l.plugin.config.Command), record.ErrLoggingIn, ctx.Err()),
+		return nil, errclass.New(core.NotReady, errclass.WithKind(fmt.Errorf("the login plugin %s has not finished", l.plugin.name()), record.ErrLoggingIn, ctx.Err()),
 			"log in first, for example by kubectl")
 	}
 }

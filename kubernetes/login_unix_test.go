@@ -118,11 +118,11 @@ func TestLoginPluginThatHangs(t *testing.T) {
 func TestLoginPluginIsRunAgainAfterItsLimit(t *testing.T) {
 	s := newScript(t, "cat reply 2>/dev/null || exec sleep 600", acceptAll)
 	store := s.open(t).store
-	store.client.login.plugin.limit = 10 * time.Millisecond
+	store.client.login.plugin.(*plugin).limit = 10 * time.Millisecond
 	if err := read(t.Context(), store); err == nil || errors.Is(err, fs.ErrPermission) {
 		t.Errorf("Read returned %v", err)
 	}
-	store.client.login.plugin.limit = time.Hour
+	store.client.login.plugin.(*plugin).limit = time.Hour
 	s.setStatus(t, map[string]string{"token": "a"})
 	if err := read(t.Context(), store); err != nil {
 		t.Error(err)

@@ -58,6 +58,8 @@ func newPlugin(config *rest.Config, lease time.Duration) (*plugin, error) {
 	return p, authv1.Convert_clientauthentication_Cluster_To_v1_Cluster(cluster, p.cluster, nil)
 }
 
+func (p *plugin) name() string { return p.config.Command }
+
 // run runs the plugin once, and kills it if ctx ends. An error matches errLogin if the plugin has failed, and
 // fs.ErrPermission if the plugin cannot run at all.
 func (p *plugin) run(ctx context.Context) (credentials, error) {

@@ -75,14 +75,30 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 func (t *target) open() (*Provider, error) {
 	config, namespace, err := t.loadConfig()
 	if err != nil {
-		return nil, driver.OpError("open", "", errclass.Invalid("%w", err))
+		return nil, driver.OpError("open", "", errclass.Invalid("%w", withoutProxyURL(err)))
 	}
 	p, err := New(config, namespace, &t.opts)
+	if err != nil {
+		return nil, err
+	}
+	if t.context == "" {
+		p.store.client.hints = podHints()
+		return p, nil
+	}
+	p.store.client.hints = kubeconfigHints()
 	fromPipe := slices.ContainsFunc(filepath.SplitList(cmp.Or(t.kubeconfig, os.Getenv(clientcmd.RecommendedConfigPathEnvVar))), credfile.IsPipe)
-	if err == nil && t.context != "" && !fromPipe {
+	if !fromPipe {
 		p.store.client.config = credfile.New(config, t.reloadConfig).Current
 	}
-	return p, err
+	return p, nil
+}
+
+// withoutProxyURL replaces client-go's error for an invalid proxy-url, which quotes the URL with its password.
+func withoutProxyURL(err error) error {
+	if !strings.Contains(err.Error(), "'proxy-url'") {
+		return err
+	}
+	return errors.New("the proxy-url of the kubeconfig is invalid; begin it with http://, https:// or socks5://, and percent-encode special characters of its password")
 }
 
 // reloadConfig reads the kubeconfig again, for its credentials. Those of another server must not be sent to ours.
