@@ -120,18 +120,19 @@ func (c *healthCheck) endpoints(ctx context.Context) {
 	requests.Wait()
 	var versions []string
 	for i, status := range statuses {
+		shown := conn.WithoutLogin(endpoints[i])
 		if id, ok := foreign[endpoints[i]]; ok {
 			which := "with the same ID, but other members"
 			if own := c.conn.History().Cluster(); id != own {
 				which = fmt.Sprintf("%x, not %x", id, own)
 			}
 			c.Warnf("the endpoint %s belongs to another cluster (%s), and a process that reaches only that endpoint gets every lock again: "+
-				"remove it, or add it to the cluster as a new member", endpoints[i], which)
+				"remove it, or add it to the cluster as a new member", shown, which)
 			continue
 		}
 		if errs[i] != nil {
 			if errclass.IsTransient(c.conn.Classify(errs[i])) {
-				c.Warnf("the member at %s does not reply: repair or replace it before another one fails", endpoints[i])
+				c.Warnf("the member at %s does not reply: repair or replace it before another one fails", shown)
 			}
 			continue
 		}
@@ -139,7 +140,7 @@ func (c *healthCheck) endpoints(ctx context.Context) {
 		c.Facts["version"] = strings.Join(slices.Compact(slices.Sorted(slices.Values(versions))), ", ")
 		c.Facts["database size"] = fmt.Sprintf("%.1f MB", float64(status.DbSize)/1e6)
 		for _, alarm := range status.Errors {
-			c.Warnf("the member at %s reports %q: see \"etcdctl alarm list\"", endpoints[i], alarm)
+			c.Warnf("the member at %s reports %q: see \"etcdctl alarm list\"", shown, alarm)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-// Package etcd provides distributed locks, reader-writer locks and semaphores on etcd 3.4 and later.
+// Package etcd provides distributed locks, reader-writer locks and semaphores on etcd 3.4.23 and later.
 //
 //	p, err := etcd.Open(ctx, "etcd://10.0.0.1,10.0.0.2,10.0.0.3", nil)
 //	p, err := etcd.New(client, nil) // over the application's own *clientv3.Client

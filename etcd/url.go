@@ -98,7 +98,7 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 	case (u.User.Username() == "") != (password == ""):
 		return t, lockurl.Invalid("etcd needs both a user and a password, or neither; write etcd://user:password@host")
 	case u.Scheme == "etcd" && needsTLS:
-		return t, lockurl.Invalid("ca, cert, key and server_name need TLS; write etcds://")
+		return t, lockurl.Invalid("ca, cert, key and server_name need TLS; write etcds://, or remove them")
 	case u.Scheme == "etcds":
 		if t.files, err = files.Load(&tls.Config{ServerName: serverName}); err != nil {
 			return t, err
@@ -152,7 +152,7 @@ func (t target) open(ctx context.Context) (p *Provider, err error) {
 	}
 	if why := core.Explain(err); why.Class == core.Unreachable {
 		const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" // RFC 9113, with empty settings
-		if class, fix := (tlsprobe.Probe{Addrs: cfg.Endpoints, TLS: cfg.TLS, Greeting: preface, Hints: conn.TLSHints()}).Mistake(ctx); class != "" {
+		if class, fix := (tlsprobe.Probe{Addrs: cfg.Endpoints, TLS: cfg.TLS, Greeting: preface, Hints: c.TLSHints()}).Mistake(ctx); class != "" {
 			err = errclass.New(class, why.Err, "%s", fix)
 		}
 	}

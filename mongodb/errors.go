@@ -84,14 +84,14 @@ func (s *store) classify(err error) error {
 	case replied && !mongo.IsNetworkError(err), errors.Is(err, context.Canceled), driver.IsPermanent(err):
 		return s.url.Scrub(err)
 	default:
-		return s.url.Scrub(s.checkTLS(connectionError(err)))
+		return s.url.Scrub(s.checkTLS(connectionError(err, s.tlsHints())))
 	}
 	return s.url.Scrub(errclass.New(class, err, "%s", fix))
 }
 
 // connectionError classifies the error of a command that got no reply. When the driver finds no server, its
 // stable API has the state of each server only as text.
-func connectionError(err error) error {
+func connectionError(err error, hints errclass.TLSHints) error {
 	text := err.Error()
 	if strings.Contains(text, "server selection") {
 		err = errors.New(text) // It wraps a timeout, which is not the cause.
@@ -104,11 +104,23 @@ func connectionError(err error) error {
 	case strings.Contains(text, "load balancing mode"):
 		return errclass.New(core.Misconfigured, err, "remove the parameter loadBalanced")
 	}
-	return errclass.Network(err, core.Unreachable, tlsHints())
+	return errclass.Network(err, core.Unreachable, hints)
 }
 
-func tlsHints() errclass.TLSHints {
-	return errclass.TLSHints{CA: "tlsCAFile=FILE", ClientCert: "tlsCertificateKeyFile=FILE", On: "tls=true", Off: "tls=false"}
+// tlsHints returns how the user sets up TLS: by a URL, or in the program's own client.
+func (s *store) tlsHints() errclass.TLSHints {
+	hints := urlTLSHints()
+	if s.url == nil {
+		hints.CA += " in the client's URI, or RootCAs for SetTLSConfig"
+		hints.ClientCert += " in the client's URI, or Certificates for SetTLSConfig"
+		hints.On += " in the client's URI, or SetTLSConfig"
+		hints.Off += " in the client's URI, and no SetTLSConfig"
+	}
+	return hints
+}
+
+func urlTLSHints() errclass.TLSHints {
+	return errclass.TLSHints{CA: "tlsCAFile=FILE", ClientCert: "tlsCertificateKeyFile=FILE", On: "tls=true", Off: "tls=false, as the only parameter for TLS"}
 }
 
 // ping is that command as an OP_MSG.
@@ -122,7 +134,7 @@ func (s *store) checkTLS(err error) error {
 	if s.clientOptions == nil || why.Class != core.Unreachable || s.checked.Load() || !strings.Contains(err.Error(), "Last error") {
 		return err
 	}
-	probe := tlsprobe.Probe{TLS: currentTLS(s.clientOptions), Greeting: ping, Hints: tlsHints(), NoAlert: true}
+	probe := tlsprobe.Probe{TLS: currentTLS(s.clientOptions), Greeting: ping, Hints: s.tlsHints(), NoAlert: true}
 	for _, host := range s.clientOptions.Hosts {
 		name, port := lockurl.SplitHost(host)
 		probe.Addrs = append(probe.Addrs, net.JoinHostPort(name, cmp.Or(port, "27017")))

@@ -151,7 +151,7 @@ func (t target) newClient(ctx context.Context) (*mongo.Client, *options.ClientOp
 		rereadTLSFiles(opts, t.url)
 		client, err := mongo.Connect(opts)
 		if _, ok := errors.AsType[*net.DNSError](err); ok {
-			return nil, nil, connectionError(err)
+			return nil, nil, connectionError(err, urlTLSHints())
 		} else if err != nil {
 			return nil, nil, lockurl.Invalid("%v", err)
 		}

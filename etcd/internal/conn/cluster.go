@@ -112,7 +112,7 @@ func (c *Conn) checkMinority(replied uint64, p poll, othersSilent bool) error {
 	var all []string
 	agree := true
 	for endpoint, a := range p.answers {
-		all = append(all, fmt.Sprintf("%s to %x", endpoint, a.cluster))
+		all = append(all, fmt.Sprintf("%s to %x", WithoutLogin(endpoint), a.cluster))
 		agree = agree && a.cluster == replied && p.support(a) == len(p.answers)
 	}
 	if slices.Sort(all); !agree {

@@ -68,7 +68,7 @@ func (c *Conn) Classify(err error) error {
 	case errors.Is(err, errUnreachable) && strings.Contains(err.Error(), net.ErrClosed.Error()):
 		class, fix = core.Unreachable, noReplyFix // gRPC itself closes a connection that gets no greeting.
 	case errors.Is(err, errUnreachable), code == codes.Unavailable && !strings.HasPrefix(known.Error(), "etcdserver:"):
-		network := core.Explain(errclass.Network(err, core.Unreachable, TLSHints()))
+		network := core.Explain(errclass.Network(err, core.Unreachable, c.TLSHints()))
 		class, fix, err = network.Class, network.Fix, network.Err
 	}
 	if err = errclass.New(class, err, "%s", fix); c.Scrub != nil {
@@ -77,9 +77,15 @@ func (c *Conn) Classify(err error) error {
 	return driver.MarkTransient(err)
 }
 
-// TLSHints returns how a URL sets up TLS.
-func TLSHints() errclass.TLSHints {
-	return errclass.TLSHints{CA: "ca=FILE", ClientCert: "cert=FILE and key=FILE", On: "etcds: instead of etcd:", Off: "use etcd: instead of etcds:"}
+// TLSHints returns how the user sets up TLS: by a URL, or in the program's own client.
+func (c *Conn) TLSHints() errclass.TLSHints {
+	if !c.OwnsClient {
+		return errclass.TLSHints{
+			CA: "TLS.RootCAs in the clientv3.Config", ClientCert: "TLS.Certificates in the clientv3.Config",
+			On: "TLS in the clientv3.Config, and endpoints with https://", Off: "begin the endpoints of the clientv3.Config with http://",
+		}
+	}
+	return errclass.TLSHints{CA: "ca=FILE", ClientCert: "cert=FILE and key=FILE", On: "etcds: instead of etcd:", Off: "use etcd: instead of etcds:, without the parameters for TLS"}
 }
 
 // codeOf returns the gRPC code of an error in any of the client's forms.
@@ -92,3 +98,6 @@ func codeOf(err error) codes.Code {
 	}
 	return status.FromContextError(err).Code()
 }
+
+// WithoutLogin returns an endpoint for a message. The client accepts and ignores a user and a password in it.
+func WithoutLogin(endpoint string) string { return endpoint[strings.LastIndexByte(endpoint, '@')+1:] }
