@@ -150,7 +150,7 @@ linters:
         - Owner
         - Terms
 
-    # A library prints nothing and logs nothing: it has errors and an Observer.
+    # A library has errors and an Observer. Only core/internal/defaultlog logs, what no caller will see.
     forbidigo:
       analyze-types: true
       forbid:

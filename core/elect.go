@@ -20,7 +20,8 @@ import "context"
 // Elect also returns for an invalid name, a closed provider, and a mistake such as a wrong password
 // at its first contact with the backend. Once Elect has led or has found another leader, it waits a
 // mistake out; see [IsMistake]. While the backend is unavailable for any other reason, Elect retries,
-// with delays that grow from 0.1 to 5 seconds.
+// with delays that grow from 0.1 to 5 seconds. Without an [Observer], Elect logs a mistake at once,
+// an outage after a minute, and the recovery.
 //
 // Elect leaves the [Value] of the lock alone. An [Election] uses it to tell others who leads, and
 // reports no leader while one that uses Elect leads.

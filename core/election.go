@@ -31,6 +31,9 @@ type Election struct {
 // description or an unsuitable lock before it campaigns.
 func NewElection(lock Lock, as string) *Election { return &Election{lock: lock, identity: as} }
 
+// Lock returns the lock whose holder is the leader.
+func (e *Election) Lock() Lock { return e.lock }
+
 // Leading returns the handle under which this process leads, or nil if it does not lead. The
 // hold may end a moment later; use its fencing token to reject late writes.
 func (e *Election) Leading() Handle {
@@ -128,6 +131,9 @@ func (e *Election) serve(ctx context.Context, h Handle, c *candidacy, fn func(ct
 		c.running(ctx)
 		return e.lead(ctx, h, fn)
 	})
+	if Retryable(unannounced) || mayPass(unannounced) {
+		c.outage.Fail(failureOf(e.lock, unannounced))
+	}
 	lost := errors.Is(h.Err(), ErrLost) || errors.Is(release, ErrLost) // The release may be the first to notice.
 	if lost {
 		c.contact.ReachAll()

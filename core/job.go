@@ -47,8 +47,9 @@ func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions
 //     is later than JobOptions.CatchUp allows. A changed schedule is no reason to catch up.
 //   - Earlier slots never run; see JobRun.Missed.
 //
-// Failed runs, outages and a lock whose value is not a job's do not end the loop; the [Observer] and
-// the status report them. A run that has lost its lock is started again. A panic goes on, as with Run.
+// Failed runs, outages and a lock whose value is not a job's do not end the loop. They go to the
+// provider's [Observer], or to [log/slog.Default] if there is none.
+// A run that has lost its lock is started again. A panic goes on, as with Run.
 // JobOptions.Wait and Standbys do not apply. The context of fn ends with ctx,
 // unless JobOptions.Drain is set.
 //
@@ -56,7 +57,10 @@ func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions
 // It matches [ErrClosed] if a start finds the provider closed. Loop fails at once with [ErrInvalid],
 // and if its first contact meets a mistake; see [IsMistake].
 func (j *Job) Loop(ctx context.Context, fn func(ctx context.Context) error) error {
-	return (&jobLoop{job: &j.ref, fn: fn}).run(ctx)
+	ref := j.ref
+	ref.log.scheduled = true
+	ref.log.loop = true
+	return (&jobLoop{job: &ref, fn: fn}).run(ctx)
 }
 
 // Pending returns the slot of a known job that [Job.Loop] would start if it began now, or the zero
@@ -115,7 +119,9 @@ func (j *Job) RunSlot(ctx context.Context, slot time.Time, fn func(ctx context.C
 	if err != nil {
 		return err
 	}
-	return newJobCall(&j.ref, cal.Plan(slot), cal.Now).run(ctx, fn)
+	ref := j.ref
+	ref.log.scheduled = true
+	return newJobCall(&ref, cal.Plan(slot), cal.Now).run(ctx, fn)
 }
 
 // Force makes one attempt for the latest slot that has begun, even if that slot is done or paused, has no

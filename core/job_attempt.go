@@ -22,6 +22,8 @@ type jobAttempt struct {
 	record   runrecord.Record // what step 3 has written
 	began    time.Time        // when the function was called, by the monotonic clock
 
+	failure Event // the event that has ended a failed attempt, until it is logged
+
 	unlisted  bool // the job is still to be added to the list
 	transient bool // the function was not called, for a reason that may pass
 	failed    bool // the function was called and has not done its work, but another attempt may
@@ -122,7 +124,20 @@ func (a *jobAttempt) announce(held context.Context) {
 // report sends the event that ends the attempt.
 func (a *jobAttempt) report(held context.Context, t EventType, err error) {
 	r := &a.record
-	a.job.observe(held, Event{Type: t, Slot: r.Slot, Attempt: r.Attempt, Token: r.Token, Duration: time.Since(a.began), Err: withoutName(err)})
+	e := Event{Type: t, Slot: r.Slot, Attempt: r.Attempt, Token: r.Token, Duration: time.Since(a.began), Err: withoutName(err)}
+	unloggedTimeout := t == EventJobTimedOut && !a.job.log.loop
+	if t == EventJobFailed || unloggedTimeout {
+		a.failure = e
+	}
+	a.job.observe(held, e)
+}
+
+// logFailure logs the failure of the attempt, if it has failed, because the call will not return that error.
+func (a *jobAttempt) logFailure(ctx context.Context) {
+	if a.failure.Err != nil {
+		a.job.log.failed(ctx, a.failure)
+		a.failure = Event{}
+	}
 }
 
 func (a *jobAttempt) notRecorded(held context.Context, what string, err error) {
@@ -191,6 +206,10 @@ func (a *jobAttempt) recordEnd(caller, held context.Context, timedOut bool, err 
 	a.record.Cancelled = cancelled
 	a.finish(held, outcome, cause)
 	a.report(held, EventJobFailed, cause)
+	endsTheLoop := caller.Err() != nil && errors.Is(cause, caller.Err()) // Job.Loop returns that error.
+	if a.job.log.loop && !endsTheLoop {
+		a.logFailure(held)
+	}
 	return err
 }
 

@@ -81,6 +81,9 @@ func (c *jobCall) begin(caller, held context.Context, a *jobAttempt) error {
 		a.transient = mayPass(err)
 		return err
 	}
+	if c.last != nil {
+		c.last.logFailure(held)
+	}
 	c.last = a
 	c.Pending = nil
 	c.candidacy.running(held)
@@ -196,6 +199,7 @@ func (c *jobCall) runAttempts(ctx context.Context, fn func(ctx context.Context) 
 			break // Why the function has failed says more than why it was not called again.
 		}
 		if err = again; c.last == a {
+			a.logFailure(ctx)
 			break
 		}
 	}
@@ -239,6 +243,7 @@ func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error
 			continue
 		}
 		if a.transient && c.wait() >= 0 && sleep(waiting, retryPause) == nil {
+			c.candidacy.outage.Fail(failureOf(j.lock, err))
 			continue
 		}
 		if c.wait() >= 0 && c.candidacy.waitOut(waiting, err) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distlock/distlock-go/core/internal/calendar"
 	"github.com/distlock/distlock-go/core/internal/decide"
+	"github.com/distlock/distlock-go/core/internal/defaultlog"
 	"github.com/distlock/distlock-go/core/internal/runrecord"
 	"github.com/distlock/distlock-go/core/internal/wait"
 )
@@ -20,8 +21,9 @@ const clockCheck = time.Minute
 // A jobLoop is one call of Job.Loop. It only chooses when to make a jobCall. So a loop that dies, or
 // whose clock jumps, can do nothing that an outside start could not.
 type jobLoop struct {
-	job *jobRef
-	fn  func(ctx context.Context) error
+	job    *jobRef
+	fn     func(ctx context.Context) error
+	outage defaultlog.Outage // spans the starts, each of which may end at the next due time
 }
 
 func (l *jobLoop) run(ctx context.Context) error {
@@ -32,12 +34,13 @@ func (l *jobLoop) run(ctx context.Context) error {
 	contact := wait.Of(ctx).WithContact().Contact
 	// The calendar stays that of the beginning, so a slot that becomes due during an outage is started below.
 	start := l.job.start(cal.Current(), cal.Now)
-	due, err := l.join(wait.With(ctx, wait.Settings{}), cal, &start, contact.Reached(nil))
+	due, err := l.join(wait.With(ctx, wait.Settings{Outage: &l.outage}), cal, &start, contact.Reached(nil))
 	if err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
+	l.outage.End()
 	contact.ReachAll()
-	ctx = wait.With(ctx, wait.Settings{Contact: contact})
+	ctx = wait.With(ctx, wait.Settings{Contact: contact, Outage: &l.outage})
 	for {
 		if due {
 			if err := l.runSlot(ctx, start.Plan); err != nil {
@@ -54,6 +57,7 @@ func (l *jobLoop) run(ctx context.Context) error {
 		if due = !start.Overslept(cal); !due {
 			late := fmt.Errorf("%w, but %v after it", ErrNotDue, cal.Now.Sub(start.Slot).Round(time.Second))
 			l.job.observe(ctx, Event{Type: EventJobSkipped, Slot: start.Slot, Err: late})
+			l.job.log.skipped(ctx, start.Slot, late)
 		}
 	}
 }
@@ -69,6 +73,9 @@ func (l *jobLoop) join(ctx context.Context, cal calendar.Calendar, start *decide
 		}
 		if tries == 0 && ctx.Err() == nil {
 			l.job.observe(ctx, Event{Type: EventWaiting, Err: withoutName(err)})
+		}
+		if ctx.Err() == nil {
+			l.outage.Fail(failureOf(l.job.lock, err))
 		}
 		if err := backOff(ctx, tries); err != nil {
 			return false, err
@@ -123,8 +130,15 @@ func (l *jobLoop) runSlot(ctx context.Context, p calendar.Plan) error {
 			again = c.last.record.Outcome == runrecord.Lost
 		case errors.Is(err, ErrClosed):
 			return err
+		case again:
+			l.outage.Fail(failureOf(j.lock, err))
+		case !errors.Is(err, ErrOvertaken):
+			l.outage.End()
 		}
 		if !again || c.Expired(j.now()) {
+			if c.last == nil {
+				j.log.skipped(ctx, p.Slot, err)
+			}
 			return nil
 		}
 		if err := backOff(ctx, tries); err != nil {

@@ -22,6 +22,7 @@ type jobRef struct {
 	list      jobList
 	throttles jobThrottles
 	observer  Observer // or nil
+	log       jobLog
 }
 
 func newJobRef(locks LockProvider, name string, schedule Schedule, opts *JobOptions) *jobRef {
@@ -32,6 +33,7 @@ func newJobRef(locks LockProvider, name string, schedule Schedule, opts *JobOpti
 	if engine, ok := engineOf(j.lock); ok {
 		j.observer, j.opts.Owner = engine, cmp.Or(j.opts.Owner, engine.Owner())
 	}
+	j.log = jobLog{log: defaultLogOf(j.lock), name: name}
 	j.throttles = throttlesOf(j.lock)
 	if j.opts.Terms != (Terms{}) {
 		j.lock = WithTerms(j.lock, j.opts.Terms)
@@ -261,6 +263,7 @@ func (j *jobRef) acquire(ctx context.Context, wait time.Duration) (Handle, error
 }
 
 func (j *jobRef) observe(ctx context.Context, e Event) {
+	j.log.event(ctx, e)
 	if j.observer != nil {
 		e.Kind, e.Name = KindLock, j.lock.Name()
 		j.observer.Observe(ctx, e)

@@ -2,6 +2,7 @@ package core_test
 
 import (
 	"context"
+	"log"
 	"log/slog"
 	"runtime"
 	"strings"
@@ -126,6 +127,7 @@ func (w lineWriter) Write(line []byte) (int, error) {
 
 func TestCollectedHoldIsLoggedUnlessObserved(t *testing.T) {
 	lines := make(lineWriter, 10)
+	defer log.SetOutput(log.Writer()) // SetDefault redirects package log, and does not undo that.
 	defer slog.SetDefault(slog.Default())
 	slog.SetDefault(slog.New(slog.NewTextHandler(lines, nil)))
 	observed := open(t, &memory.Options{Observer: core.ObserverFunc(ignoreEvents)})

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+
+	"github.com/distlock/distlock-go/core/internal/defaultlog"
 )
 
 // LogObserver returns an observer that writes each event to logger, or to [slog.Default] if
@@ -68,4 +70,14 @@ func logLevel(e Event) slog.Level {
 		return slog.LevelWarn
 	}
 	return slog.LevelDebug
+}
+
+// defaultLogOf returns the log of the provider of lock, which is nil if that provider has an observer.
+func defaultLogOf(lock Lock) *defaultlog.Log {
+	return sharedBy(lock, defaultlog.Key{}, func() *defaultlog.Log { return defaultlog.New("") })
+}
+
+// failureOf describes an error after which a call on lock tries again.
+func failureOf(lock Lock, err error) defaultlog.Failure {
+	return defaultlog.Failure{Log: defaultLogOf(lock), Name: lock.Name(), Err: withoutName(err), Mistake: IsMistake(err)}
 }

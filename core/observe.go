@@ -15,6 +15,18 @@ import (
 // one caller. A panic in Observe is ignored, because a bug in an observer must not cost a
 // lock. Without an observer, events cost nothing and allocate nothing.
 //
+// A provider without an observer writes to [log/slog.Default] what no caller will see:
+//
+//   - a run of [Job.Loop] that has failed, was missed or was not started, and a run of any job that was
+//     retried, interrupted, stopped or not recorded;
+//   - a refused login, permission or setting that a call waits out ([IsMistake]), and an outage that has kept
+//     a call waiting for a minute, unless that is an acquire with a deadline within five minutes;
+//   - the recovery from those;
+//   - the loss of a hold after [Keep], and the release of a hold by the garbage collector.
+//
+// A healthy program logs nothing. A problem that lasts gets up to three lines, and then one in 15 minutes.
+// To log nothing at all, set an observer that does nothing, such as MultiObserver().
+//
 // ctx is the context of the acquire or release that caused the event, so that a tracer can
 // attach the event to a span. For events of background work, ctx is empty.
 type Observer interface {

@@ -102,8 +102,8 @@
 //
 // # Logs
 //
-// This package writes no logs; a [core.Observer] receives the events that a log would
-// record. The driver, go-redis, logs to standard error when a connection fails. Its logger
+// A [core.Observer] receives the provider's events; its comment says what is logged without
+// one. The driver, go-redis, logs to standard error when a connection fails. Its logger
 // is global, so this package leaves it alone; a program can change it with the driver's
 // SetLogger, or with Disable in the driver's logging package.
 package redis

@@ -110,7 +110,7 @@ func AddJob(ctx context.Context, c *cron.Cron, locks core.LockProvider, name, sp
 	job := core.NewJob(locks, name, schedule, &core.JobOptions{
 		Attempts: o.Attempts, MaxTime: o.MaxTime, RetryDelay: o.RetryDelay, Grace: o.Grace, Terms: o.Terms, CatchUp: cmp.Or(o.CatchUp, -1),
 	})
-	e := &entry{Schedule: schedule, ctx: ctx, cron: c, job: job, fn: fn, onError: o.OnError}
+	e := &entry{Schedule: schedule, ctx: ctx, cron: c, job: job, lock: locks.NewLock(name), fn: fn, onError: o.OnError}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.id = c.Schedule(e, cron.FuncJob(func() {
@@ -128,6 +128,7 @@ type entry struct {
 	ctx     context.Context
 	cron    *cron.Cron
 	job     *core.Job
+	lock    core.Lock // of the job
 	fn      func(ctx context.Context) error
 	onError func(err error)
 	started sync.Once
@@ -150,12 +151,15 @@ func (e *entry) Next(t time.Time) time.Time {
 }
 
 // takeOver has the scheduler start the pending slot, so that its wrappers apply and Stop waits for the
-// run. It waits for the backend until ctx ends or the job is due again; that start reports what is wrong.
+// run. It waits for the backend until ctx ends or the job is due again.
 func (e *entry) takeOver() {
 	ctx, cancel := context.WithDeadline(e.ctx, e.Schedule.Next(time.Now()))
 	defer cancel()
 	slot, err := e.job.Pending(ctx)
 	if err != nil {
+		if ctx.Err() == nil && !errors.Is(err, core.ErrClosed) { // The next start may be a month away.
+			driver.LogError(ctx, e.lock, "job cannot be read", err)
+		}
 		return
 	}
 	e.reached.Store(true)

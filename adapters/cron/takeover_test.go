@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"log"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -86,5 +88,28 @@ func TestTheOnlyReplicaOutlastsItsBackend(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestWrongLoginIsLoggedBeforeTheFirstDueTime(t *testing.T) {
+	var logged strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged)
+	synctest.Test(t, func(t *testing.T) {
+		locks, err := memory.New(&memory.Options{Fault: func(context.Context, memory.Message) error { return fs.ErrPermission }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer locks.Close()
+		c := cron.New()
+		if _, err := cronlock.AddJob(t.Context(), c, locks, "report", "@monthly", func(context.Context) error { return nil }, nil); err != nil {
+			t.Fatal(err)
+		}
+		c.Start()
+		time.Sleep(time.Second)
+		<-c.Stop().Done()
+	})
+	if !strings.Contains(logged.String(), "permission denied") {
+		t.Errorf("logged %q", &logged)
 	}
 }

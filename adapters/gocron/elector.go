@@ -2,8 +2,10 @@ package gocronlock
 
 import (
 	"context"
+	"errors"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // An Elector lets the leading scheduler run all jobs. It is a [gocron.Elector], for
@@ -29,13 +31,17 @@ func NewElector(election *core.Election) *Elector {
 			<-ctx.Done()
 			return ctx.Err()
 		})
+		if ctx.Err() == nil && !errors.Is(e.err, core.ErrClosed) { // gocron takes any error for "not the leader".
+			driver.LogError(ctx, election.Lock(), "the scheduler has left the election, and runs no jobs", e.err)
+		}
 	}()
 	return e
 }
 
 // IsLeader returns nil if this scheduler leads. It does not wait. The error matches
 // [core.ErrNotAcquired] if another scheduler leads, or none yet. Any other error says why
-// this scheduler has left the election, such as an invalid lock name.
+// this scheduler has left the election, such as an invalid lock name. That error is also logged, unless
+// the provider has an observer.
 func (e *Elector) IsLeader(context.Context) error {
 	if e.election.Leading() != nil {
 		return nil

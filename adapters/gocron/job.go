@@ -85,7 +85,8 @@ type Options struct {
 //
 // gocron receives the error of fn, or the reason why the job could not be run; see
 // [gocron.AfterJobRunsWithError]. A tick that is paused or that another host runs is not an error, unless
-// that host has another schedule ([core.ErrOtherSchedule]).
+// that host has another schedule ([core.ErrOtherSchedule]). By default gocron drops these errors. So they
+// also go to [log/slog.Default], unless the Options have that listener or the provider has an observer.
 func AddJob(s gocron.Scheduler, locks core.LockProvider, name string, definition gocron.JobDefinition,
 	fn func(ctx context.Context) error, opts *Options,
 ) (gocron.Job, error) {
@@ -113,6 +114,7 @@ func AddJob(s gocron.Scheduler, locks core.LockProvider, name string, definition
 	if j.opts.Grace == 0 && hasOption(options, gocron.WithIntervalFromCompletion()) {
 		j.opts.Grace = j.interval + 5*time.Minute // The next tick is late by the length of the run.
 	}
+	j.listened = hasErrorListener(options)
 	j.added = added
 	if j.schedule == nil {
 		go j.takeOver(s)
@@ -129,6 +131,9 @@ type job struct {
 
 	interval time.Duration // 0: the ticks are at fixed times
 	limited  bool          // gocron limits the number of starts
+	listened bool          // the options have a listener for errors
+
+	unreadable sync.Once // see logUnreadable
 
 	reached atomic.Bool   // the backend has answered a request of this job
 	begun   chan struct{} // is closed when gocron first starts the job
@@ -278,7 +283,7 @@ func (j *job) run(ctx context.Context) error {
 	t, stops, schedule := j.last, j.stops, j.schedule
 	j.mu.Unlock()
 	if t.slot.IsZero() {
-		return j.invalid("this run belongs to no tick of the schedule, or the scheduler has an elector")
+		return j.logged(ctx, j.invalid("this run belongs to no tick of the schedule, or the scheduler has an elector"))
 	}
 	// The whole schedule lets core notice a host with another one. It is wrong for a tick at a start
 	// date, before a stop, and if the job has a gocron.Cron of its own.
@@ -333,6 +338,14 @@ func (j *job) run(ctx context.Context) error {
 	doneElsewhere := errors.Is(err, core.ErrDone) && !errors.Is(result, core.ErrDone) && !errors.Is(err, core.ErrOtherSchedule)
 	if busy || paused || doneElsewhere {
 		return nil
+	}
+	return j.logged(ctx, err)
+}
+
+// logged returns err for gocron, and logs it if gocron would drop it. A shutdown is no failure.
+func (j *job) logged(ctx context.Context, err error) error {
+	if err != nil && !j.listened && !errors.Is(err, ctx.Err()) {
+		driver.LogError(ctx, j.locks.NewLock(j.name), "job failed", err)
 	}
 	return err
 }

@@ -40,10 +40,20 @@ func NewLocker(locks core.LockProvider, apart time.Duration) *Locker {
 
 // Lock waits until this scheduler may run the job. If another one has run it, the
 // error matches [core.ErrDone]. Anything else that keeps the scheduler from running the
-// job is an error too; [gocron.AfterLockError] receives it.
+// job is an error too; [gocron.AfterLockError] receives it. gocron drops the error by default, so it
+// also goes to [log/slog.Default], unless the provider has an observer.
 func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 	lock := l.locks.NewLock("gocron:" + job)
-	r := run{name: lock.Name(), tick: time.Now()}
+	r, err := l.acquire(ctx, lock)
+	elsewhere := errors.Is(err, core.ErrDone) || errors.Is(err, core.ErrNotAcquired)
+	if err != nil && !elsewhere && ctx.Err() == nil {
+		driver.LogError(ctx, lock, "job was not started", err)
+	}
+	return r, err
+}
+
+func (l *Locker) acquire(ctx context.Context, lock core.Lock) (gocron.Lock, error) {
+	r := run{lock: lock, tick: time.Now()}
 	if l.apart <= 0 {
 		return nil, r.failed(fmt.Errorf("%w: two runs are %v apart; it must be above 0", core.ErrInvalid, l.apart))
 	}
@@ -96,7 +106,7 @@ const writeTimeout = 10 * time.Second
 
 // A run is one run of a job.
 type run struct {
-	name string
+	lock core.Lock
 	tick time.Time // when gocron started the job, by the clock of this host
 	hold core.Handle
 }
@@ -112,7 +122,12 @@ func (r *run) Unlock(ctx context.Context) error {
 		defer cancel()
 		err = core.WriteValue(writing, r.hold, valuePrefix+r.tick.UTC().Format(time.RFC3339Nano))
 	}
+	if err != nil { // gocron ignores the result.
+		driver.LogError(ctx, r.lock, "job was not recorded, and may run again", err)
+	}
 	return errors.Join(err, r.hold.Release(ctx))
 }
 
-func (r *run) failed(err error) error { return &core.Error{Op: "run once", Name: r.name, Err: err} }
+func (r *run) failed(err error) error {
+	return &core.Error{Op: "run once", Name: r.lock.Name(), Err: err}
+}

@@ -3,6 +3,7 @@ package gocronlock
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -15,8 +16,7 @@ import (
 // unknownGap limits a takeover if only gocron knows the next tick.
 const unknownGap = 24 * time.Hour
 
-// takeOver has gocron start the pending tick, if there is one. The start of the next tick reports what
-// is wrong with the backend.
+// takeOver has gocron start the pending tick, if there is one.
 func (j *job) takeOver(s gocron.Scheduler) {
 	j.mu.Lock()
 	added, schedule := j.added, j.schedule
@@ -61,6 +61,7 @@ func (j *job) pending(ctx context.Context, schedule core.Schedule) tick {
 	opts := &core.JobOptions{Attempts: j.opts.Attempts, RetryDelay: j.opts.RetryDelay, CatchUp: cmp.Or(j.opts.CatchUp, -1)}
 	slot, err := core.NewJob(j.locks, j.name, schedule, opts).Pending(ctx)
 	if err != nil {
+		j.logUnreadable(ctx, err)
 		return tick{}
 	}
 	j.reached.Store(true)
@@ -75,6 +76,7 @@ func (j *job) pending(ctx context.Context, schedule core.Schedule) tick {
 func (j *job) pendingByRecord(ctx context.Context) tick {
 	status, err := core.NewJob(j.locks, j.name, nil, nil).Status(ctx)
 	if err != nil {
+		j.logUnreadable(ctx, err)
 		return tick{}
 	}
 	j.reached.Store(true)
@@ -89,6 +91,13 @@ func (j *job) pendingByRecord(ctx context.Context) tick {
 		return tick{}
 	}
 	return t
+}
+
+// logUnreadable logs why a takeover cannot read the job. The next tick, which reports that too, may be a month away.
+func (j *job) logUnreadable(ctx context.Context, err error) {
+	if ctx.Err() == nil && errors.Is(err, core.ErrUnavailable) && !errors.Is(err, core.ErrClosed) {
+		j.unreadable.Do(func() { driver.LogError(ctx, j.locks.NewLock(j.name), "job cannot be read", err) })
+	}
 }
 
 // startFirst has gocron start the job for t, unless it has started a tick. It repeats the request, which

@@ -85,6 +85,17 @@ func hasOption[O ~func(*J, time.Time) error, J any](options []O, like O) bool {
 	})
 }
 
+// hasErrorListener reports whether the options have a [gocron.AfterJobRunsWithError]. Functions cannot be
+// compared, so it looks at gocron's field. If gocron renames the field, errors are logged needlessly.
+func hasErrorListener[O ~func(*J, time.Time) error, J any](options []O) bool {
+	var job J
+	for _, option := range options {
+		_ = option(&job, time.Time{}) // NewJob reports an invalid option.
+	}
+	listener := reflect.ValueOf(job).FieldByName("afterJobRunsWithError")
+	return listener.IsValid() && !listener.IsZero()
+}
+
 // IsValid implements gocron.Cron. The parser of gocron has accepted the expression already.
 func (t *ticks) IsValid(crontab string, zone *time.Location, now time.Time) (err error) {
 	if t.zone = zone; t.calendar != nil {

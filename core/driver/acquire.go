@@ -18,6 +18,7 @@ type attempt struct {
 	waitErr      error       // why the attempt waits, as the backend reported, or nil
 	waitReported bool        // the observer got EventWaiting
 	mistakes     mistakeWait // whether a mistake ends the attempt
+	log          waitLog     // of the whole acquire, which may make several attempts
 	queued       *queueWait  // nil unless the attempt had to queue locally
 	inlineTurn   queue.Turn  // the turn, if the local queue admitted it at once
 }
@@ -165,6 +166,7 @@ func (a *attempt) enterQueue(ctx context.Context, try bool) error {
 	q := &queueWait{since: time.Now()}
 	a.queued = q
 	a.asked.Store(notAsking)
+	a.log.finish(ctx, s, nil) // A wait for the epoch is over, and the first attempt in the queue logs for all.
 	if !a.mistakes.hasReached(ctx, s) {
 		req.EndedBy = core.IsMistake // The attempt ahead waits the mistake out, but this is a first contact.
 	}
@@ -264,6 +266,7 @@ func (a *attempt) requestClaim(ctx context.Context, try bool) (Claim, error) {
 		a.mistakes.noteReply(ctx, a.mode, err)
 		a.noteReason(ctx, err)
 		a.noteWaiting(ctx, err)
+		a.log.waiting(ctx, a.mode, err)
 	}
 	waiting := ctx
 	if !e.cfg.BoundsItself {

@@ -165,6 +165,7 @@ func (a *attempt) awaitEpoch(ctx context.Context, try bool) error {
 		}
 		if reason != nil && !try {
 			a.noteWaiting(ctx, reason)
+			a.log.waiting(ctx, a.mode, reason)
 		}
 		select {
 		case <-changed:

@@ -36,3 +36,10 @@ func (hd *handle) AfterEnd(f func(err error)) (stop func()) {
 
 // endCause returns why the hold has ended, without the name of the lock.
 func (hd *handle) endCause() error { return withoutOp(hd.Err()) }
+
+// LogLoss makes a loss of the hold go to the default log. core.Keep calls it.
+func (hd *handle) LogLoss() {
+	hd.hold.mu.Lock()
+	defer hd.hold.mu.Unlock()
+	hd.hold.unwatched = true
+}

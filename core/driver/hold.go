@@ -46,8 +46,9 @@ type hold struct {
 	started     bool // its acquire has succeeded, or is about to
 	releasing   bool // Release, and not a loss, ended it
 	releaseDone bool // the first Release has its result
+	unwatched   bool // core.Keep was called, so the program may never learn of a loss
 
-	mu          sync.Mutex      // guards the fields below, and the three above
+	mu          sync.Mutex      // guards the fields below, and the four above
 	turn        *queue.Turn     // in the local queue, or nil
 	lease       *lease.Entry    // or nil
 	err         error           // why it ended; nil: it is held
@@ -214,12 +215,16 @@ func (h *hold) lose(cause error) {
 	e.stopRenewal(entry)
 	h.mu.Lock()
 	started := h.started // This cannot change any more.
+	unseen := h.unwatched && !errors.Is(cause, core.ErrClosed)
 	h.mu.Unlock()
 	e.work.Go(func() {
 		if started {
 			ev := h.event(core.EventLost)
 			ev.Err = cause
 			h.mode.observe(context.Background(), ev)
+		}
+		if unseen {
+			e.log.Problem(context.Background(), slog.LevelError, "a lock that the program keeps was lost", h.mode.name, "err", cause)
 		}
 		h.epoch.awaitLeaving()
 		e.retryRelease(h.claim.Release, h.event(core.EventGiveBackFailed))
@@ -398,7 +403,7 @@ func (h *hold) abandon() {
 }
 
 // reportAbandoned tells the observer that the garbage collector ends the hold. Without an observer it logs a
-// line, the only one that the library ever prints: the program may still believe that it holds the lock.
+// line, because the program may still believe that it holds the lock.
 func (h *hold) reportAbandoned() {
 	cfg := &h.mode.engine.cfg
 	if cfg.Observer != nil {

@@ -120,9 +120,10 @@ const maxTries = 3
 
 // runAttempts makes one attempt. It makes another if the epoch has ended meanwhile, whatever the result was, or
 // if the grant of a wait came too late.
-func (m *lockMode) runAttempts(ctx context.Context, try bool) (*handle, error) {
+func (m *lockMode) runAttempts(ctx context.Context, try bool) (_ *handle, err error) {
 	backoff := m.engine.outageBackoff()
 	a := m.newAttempt()
+	defer func() { a.log.finish(ctx, m, err) }()
 	for n := 1; ; n++ {
 		x, err := a.run(ctx, try)
 		if err == nil {
@@ -143,7 +144,9 @@ func (m *lockMode) runAttempts(ctx context.Context, try bool) (*handle, error) {
 			return nil, m.engine.acquireError(ctx, err, nil)
 		}
 		mistakes := mistakeWait{reached: true, degraded: a.mistakes.degraded}
+		log := a.log
 		a = m.newAttempt()
+		a.log = log
 		a.waitReported = reported
 		a.mistakes = mistakes
 	}

@@ -82,13 +82,19 @@ func (e *Engine) Retry(ctx context.Context, w Waker, busy func(error), try func(
 
 // retryTransient calls try until it succeeds, or fails with an error that [MayPass] does not
 // mark, or until ctx ends. It returns the last error, without the mark.
-func (e *Engine) retryTransient(ctx context.Context, try func() error) error {
+func (m *lockMode) retryTransient(ctx context.Context, try func() error) error {
+	e := m.engine
+	var log waitLog
 	backoff := e.outageBackoff()
 	for {
 		sent := e.elapsed()
 		transient, err := unwrapTransient(try())
 		e.noteResult(ctx, sent, err)
+		if transient {
+			log.waiting(ctx, m, err)
+		}
 		if !transient || Sleep(ctx, backoff.Next()) != nil {
+			log.finish(ctx, m, err)
 			return err
 		}
 	}

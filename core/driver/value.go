@@ -76,7 +76,7 @@ func (m *lockMode) readValue(ctx context.Context) (value core.Value, err error) 
 	defer stop()
 	reported := false
 	var mistakes mistakeWait
-	err = m.engine.retryTransient(reading, func() (err error) {
+	err = m.retryTransient(reading, func() (err error) {
 		value, err = claimer.ReadWord(reading)
 		mistakes.noteReply(ctx, m, err)
 		if marked, _ := unwrapTransient(err); !marked && mistakes.outlasts(reading, m, err) {
@@ -143,7 +143,7 @@ func (h *hold) write(ctx context.Context, try func() error) error {
 	select {
 	case writes <- struct{}{}:
 		defer func() { <-writes }()
-		return h.mode.engine.retryTransient(ctx, try)
+		return h.mode.retryTransient(ctx, try)
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -4,10 +4,13 @@
 package wait
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/distlock/distlock-go/core/internal/defaultlog"
 )
 
 // Settings describe the wait. The zero value is that of an ordinary call.
@@ -21,6 +24,10 @@ type Settings struct {
 
 	// Contact is shared by all requests of one wait. It is nil if the wait is a single acquire.
 	Contact *Contact
+
+	// Outage is shared by all requests of an election or a job, so that their failures add up to one
+	// outage in the log. It is nil for other calls.
+	Outage *defaultlog.Outage
 }
 
 type key struct{}
@@ -42,10 +49,11 @@ func (s Settings) WithContact() Settings {
 	return s
 }
 
-// AsStandby returns a copy of ctx that has Standby and a Contact.
+// AsStandby returns a copy of ctx that has Standby, a Contact and an Outage.
 func AsStandby(ctx context.Context) context.Context {
 	s := Of(ctx).WithContact()
 	s.Standby = true
+	s.Outage = cmp.Or(s.Outage, new(defaultlog.Outage))
 	return With(ctx, s)
 }
 

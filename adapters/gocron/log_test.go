@@ -1,0 +1,71 @@
+package gocronlock_test
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+	"github.com/google/uuid"
+
+	gocronlock "github.com/distlock/distlock-go/adapters/gocron"
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/memory"
+)
+
+func TestWhatGocronDropsIsLogged(t *testing.T) {
+	fail := func(context.Context) error { return errors.New("disk full") }
+	denied := func(t *testing.T) core.Provider {
+		return faultyHost(t, nil, func(context.Context, memory.Message) error { return fs.ErrPermission })
+	}
+	failWith := func(listener gocron.EventListener) func(*testing.T) {
+		return func(t *testing.T) {
+			opts := &gocronlock.Options{Gocron: []gocron.JobOption{gocron.WithEventListeners(listener)}}
+			newReplica(t, host(t, nil)).add("report", gocron.DurationJob(time.Hour), fail, opts)
+		}
+	}
+	tests := []struct {
+		name  string
+		start func(t *testing.T)
+		want  []string
+	}{
+		{"healthy", func(t *testing.T) {
+			server := memory.NewServer()
+			for range 3 {
+				newReplica(t, host(t, server)).add("report", gocron.DurationJob(time.Minute), new(runs).run, nil)
+				schedule(t, func() {}, gocron.WithDistributedLocker(gocronlock.NewLocker(host(t, server), time.Minute)))
+			}
+		}, nil},
+		{"a listener for errors", failWith(gocron.AfterJobRunsWithError(func(uuid.UUID, string, error) {})), nil},
+		{"another listener", failWith(gocron.BeforeJobRuns(func(uuid.UUID, string) {})), []string{"disk full"}},
+		{"AddJob without a login", func(t *testing.T) {
+			newReplica(t, denied(t)).add("report", gocron.DurationJob(time.Hour), fail, nil)
+		}, []string{"job cannot be read", "permission denied"}},
+		{"Locker without a login", func(t *testing.T) {
+			gocronlock.NewLocker(denied(t), time.Minute).Lock(t.Context(), "report")
+		}, []string{"job was not started"}},
+		{"Elector without a login", func(t *testing.T) {
+			gocronlock.NewElector(core.NewElection(denied(t).NewLock("leader"), ""))
+		}, []string{"has left the election"}},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			var logged strings.Builder
+			defer log.SetOutput(log.Writer())
+			log.SetOutput(&logged)
+			synctest.Test(t, func(t *testing.T) {
+				test.start(t)
+				time.Sleep(90*time.Minute + time.Second/2)
+			})
+			if lines := slices.Collect(strings.Lines(logged.String())); !slices.EqualFunc(lines, test.want, strings.Contains) {
+				t.Errorf("logged %q, want %q", lines, test.want)
+			}
+		})
+	}
+}

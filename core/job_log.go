@@ -1,0 +1,67 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/distlock/distlock-go/core/internal/defaultlog"
+)
+
+// jobFailedMessage is the message for a failed attempt. The adapter for gocron uses the same text, so that a
+// success resolves its lines too.
+const jobFailedMessage = "job failed"
+
+// A jobLog chooses the events of a job that go to the default log: the problems that the call does not return.
+type jobLog struct {
+	log       *defaultlog.Log // nil if the provider has an observer
+	name      string
+	scheduled bool // a scheduler starts the job at each due time, so no slot should be missed
+	loop      bool // the results of attempts are returned to nobody
+}
+
+// event logs e, if it is such a problem. A failed attempt and a skipped start are left to failed and skipped,
+// because only their caller knows what becomes of the error.
+func (l jobLog) event(ctx context.Context, e Event) {
+	switch {
+	case e.Type == EventJobSucceeded:
+		l.log.Resolved(ctx, jobFailedMessage, "job succeeded again", l.name)
+	case e.Type == EventJobTimedOut && l.loop: // The function may hang, so the line cannot wait for its result.
+		l.failed(ctx, e)
+	case e.Type == EventJobMissed && l.scheduled:
+		l.problem(ctx, slog.LevelWarn, "job missed runs", e)
+	case e.Type == EventJobInterrupted:
+		l.problem(ctx, slog.LevelWarn, "job was interrupted", e)
+	case e.Type == EventJobStopped:
+		l.problem(ctx, slog.LevelWarn, "job was stopped, and counts as done", e)
+	case e.Type == EventJobNotRecorded:
+		l.problem(ctx, slog.LevelWarn, "job was not recorded", e)
+	}
+}
+
+// failed logs the event that has ended a failed attempt.
+func (l jobLog) failed(ctx context.Context, e Event) {
+	l.problem(ctx, slog.LevelError, jobFailedMessage, e)
+}
+
+// skipped logs that a loop gives up a slot because of err, unless that is the normal result of a start:
+// the slot is paused, or another host has done it or is still running the job.
+func (l jobLog) skipped(ctx context.Context, slot time.Time, err error) {
+	sharesItsName := errors.Is(err, ErrOtherSchedule) || errors.Is(err, ErrOtherCommand)
+	normal := errors.Is(err, ErrDone) || errors.Is(err, ErrPaused) || errors.Is(err, ErrNotAcquired)
+	if sharesItsName || !normal {
+		l.problem(ctx, slog.LevelWarn, "job was not started", Event{Slot: slot, Err: withoutName(err)})
+	}
+}
+
+func (l jobLog) problem(ctx context.Context, level slog.Level, message string, e Event) {
+	var args []any
+	if !e.Slot.IsZero() {
+		args = append(args, "slot", e.Slot)
+	}
+	if e.Attempt != 0 {
+		args = append(args, "attempt", e.Attempt)
+	}
+	l.log.Problem(ctx, level, message, l.name, append(args, "err", e.Err)...)
+}
