@@ -145,9 +145,21 @@ func (h *healthCheck) parsesSeparately(ctx context.Context) (separate bool, err 
 	return separate, err
 }
 
-// pooled reports whether a pooler gives the statements of one client different connections. While
-// another client has a transaction, this client then cannot get its previous connection.
+// pooled reports whether a pooler gives the statements of one client different connections. One trial
+// misses a busy pooler if a third client happens to borrow the first connection, and to return it in time.
 func (h *healthCheck) pooled(ctx context.Context) (bool, error) {
+	const trials = 6
+	for range trials {
+		if found, err := h.switchesConnection(ctx); found || err != nil {
+			return found, err
+		}
+	}
+	return false, nil
+}
+
+// switchesConnection is one trial of pooled. A second client begins a transaction, for which a pooler
+// usually takes the connection that the first client has just used.
+func (h *healthCheck) switchesConnection(ctx context.Context) (bool, error) {
 	const pid = `SELECT pg_backend_pid()`
 	var first, others, second int
 	if full(h.pool.db.Stats()) {
