@@ -71,7 +71,7 @@
 //
 // With Options.RawNames the key of a Lock is its name, as in redsync and redislock.
 //
-// List then shows a Lock only if a process of this package waits for it, or has acquired it within
+// List then shows a Lock only if a process of this package holds it, waits for it, or has acquired it within
 // Options.TokenRetention. Without RawNames, "%", "{" and "}" in a name are escaped, and a long name
 // is hashed.
 //
@@ -85,7 +85,9 @@
 // volatile policy, and [Provider.Check] warns of that.
 //
 // With a volatile policy, a holder that dies leaves its copy until the name is used again, or until
-// a busy provider finds it; each scans 10,000 keys of each server once a minute. A queue may be
+// a busy provider finds it; each scans 10,000 keys of each server once a minute. The copies of
+// core.HoldFor and core.Export are listed in namespace:sweep:{exports}, and removed when their time has
+// ended, by their provider or by a later one. That needs no SCAN. A queue may be
 // evicted: its waiters queue again within 5 s, and others may overtake them until then. A value
 // that was written before the policy was set keeps its TTL until it is next read or written.
 //

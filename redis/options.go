@@ -40,11 +40,13 @@ type Options struct {
 	// WaitLease/3. Default: 15 s, at least 100 ms.
 	WaitLease time.Duration
 
-	// TokenRetention is how long the server remembers the last fencing token. For a
-	// Lock this time begins when the token is generated, even if the Lock is held for
-	// longer. For an RWLock or a Semaphore it begins when a token was last generated or
-	// the object was last held. After that, tokens grow only as the server's clock
-	// does. Default: 24 h; it must not be shorter than Lease.
+	// TokenRetention is how long the server remembers the last fencing token of a name, which takes
+	// 140 to 250 bytes. The time begins when the token is generated, and a token is never dropped while
+	// its hold lasts. After that, tokens grow only as the server's clock does: they can go back if
+	// that clock is set back by more than TokenRetention.
+	//
+	// Default: 15 minutes, with leases of up to 24 h or Lease. If TokenRetention is set, it is
+	// also the longest lease, and the longest time of core.HoldFor.
 	TokenRetention time.Duration
 
 	// Failover keeps one holder across a failover or a restart of the server: each ends all holds, and pauses
@@ -111,7 +113,7 @@ type Options struct {
 }
 
 // withDefaults returns the options to work with, or an error that matches
-// core.ErrInvalid.
+// core.ErrInvalid. TokenRetention stays 0, because its default also allows longer leases; see config.
 func (o *Options) withDefaults() (Options, error) {
 	r := *cmp.Or(o, new(Options))
 	r.Namespace = cmp.Or(r.Namespace, "distlock")
@@ -120,7 +122,6 @@ func (o *Options) withDefaults() (Options, error) {
 	}
 	r.Claim = cmp.Or(r.Claim, min(3*time.Second, r.Lease))
 	r.WaitLease = cmp.Or(r.WaitLease, 15*time.Second)
-	r.TokenRetention = cmp.Or(r.TokenRetention, max(24*time.Hour, r.Lease))
 	r.Timeout = cmp.Or(r.Timeout, 5*time.Second)
 	r.ReplicaTimeout = cmp.Or(r.ReplicaTimeout, max(min(500*time.Millisecond, r.Timeout/2), time.Millisecond))
 	r.ReleaseTimeout = cmp.Or(r.ReleaseTimeout, 5*time.Second)
@@ -140,7 +141,7 @@ func (o *Options) check() error {
 		return errclass.Invalid("the claim is %v; it must be at least %v and at most the lease, %v", o.Claim, driver.MinLease, o.Lease)
 	case o.WaitLease < driver.MinLease:
 		return errclass.Invalid("the wait lease is %v; it must be at least %v", o.WaitLease, driver.MinLease)
-	case o.TokenRetention < o.Lease:
+	case o.TokenRetention != 0 && o.TokenRetention < o.Lease:
 		return errclass.Invalid("the token retention is %v; it must not be shorter than the lease, %v", o.TokenRetention, o.Lease)
 	case max(o.WaitLease, o.TokenRetention) > server.MaxDuration:
 		return errclass.Invalid("no duration may be longer than %v", server.MaxDuration)
@@ -158,8 +159,10 @@ func (o *Options) check() error {
 func (o *Options) config() server.Config {
 	return server.Config{
 		Namespace: o.Namespace, HashTag: o.HashTag, RawNames: o.RawNames,
-		Lease: o.Lease, Claim: o.Claim, WaitLease: o.WaitLease, TokenRetention: o.TokenRetention,
-		ReplicaAcks: o.ReplicaAcks, ReplicaTimeout: o.ReplicaTimeout, Quarantine: o.Quarantine, AllowEviction: o.AllowEviction,
+		Lease: o.Lease, Claim: o.Claim, WaitLease: o.WaitLease,
+		TokenRetention: cmp.Or(o.TokenRetention, 15*time.Minute),
+		MaxLease:       cmp.Or(o.TokenRetention, max(24*time.Hour, o.Lease)),
+		ReplicaAcks:    o.ReplicaAcks, ReplicaTimeout: o.ReplicaTimeout, Quarantine: o.Quarantine, AllowEviction: o.AllowEviction,
 		Timeout: o.Timeout, ReleaseTimeout: o.ReleaseTimeout, Owner: o.Owner,
 		ProviderID: script.NewProviderID(), Explain: explain,
 	}

@@ -42,14 +42,14 @@ func FuzzOptions(f *testing.F) {
 		if again, err := full.withDefaults(); err != nil || !reflect.DeepEqual(again, full) {
 			t.Errorf("the defaults of %+v, which are complete, are %+v, %v", full, again, err)
 		}
-		for what, d := range map[string]time.Duration{"lease": full.Lease, "claim": full.Claim, "wait lease": full.WaitLease, "token retention": full.TokenRetention} {
+		for what, d := range map[string]time.Duration{"lease": full.Lease, "claim": full.Claim, "wait lease": full.WaitLease, "token retention": full.config().TokenRetention} {
 			// A script adds it to the time of day in microseconds, as a number that is
 			// exact up to 2^53.
 			if ms := d.Milliseconds(); ms < 100 || time.Now().UnixMicro()+1000*ms > 1<<53 {
 				t.Errorf("the %s is %v", what, d)
 			}
 		}
-		if full.Claim > full.Lease || full.TokenRetention < full.Lease || full.MaxHold < 0 || full.ReplicaAcks < 0 || full.Timeout <= 0 || full.ReleaseTimeout <= 0 {
+		if full.Claim > full.Lease || full.config().MaxLease < full.Lease || full.MaxHold < 0 || full.ReplicaAcks < 0 || full.Timeout <= 0 || full.ReleaseTimeout <= 0 {
 			t.Errorf("%+v is taken", full)
 		}
 		space := script.Keyspace{Namespace: full.Namespace}

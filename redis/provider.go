@@ -38,6 +38,9 @@ var (
 // caller's: Close does not close it, and it must stay open until Close has returned.
 // New does no I/O. Errors match core.ErrInvalid.
 //
+// Make one provider for the program, and not one for each request: each has a connection of its own while
+// it holds or waits, and asks the server for its settings first.
+//
 // client may also be a struct that embeds such a client, or has a method Unwrap() redis.UniversalClient. The
 // provider then uses the client that is inside now, and calls no method of the wrapper.
 //

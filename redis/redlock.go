@@ -73,8 +73,7 @@ import (
 // token than its majority had stored, and any later majority has a server that stored
 // it. This depends on no clock, with two exceptions: a token counter that was unused for
 // TokenRetention, or that was lost with the data of its server, restarts from the current
-// time. A Lock does not use its counter while it is held, so the first exception includes a
-// Lock that is held for longer than TokenRetention. In both cases tokens keep growing as
+// time. In both cases tokens keep growing as
 // long as the servers' clocks agree to within a quarter of the lease. The same holds for a
 // counter that was evicted, unless it had been used within the last lease.
 //

@@ -268,6 +268,9 @@ func (n *node) openRedis(f *redisServers) error {
 			}
 		}),
 	}
+	if f.evicts && n.rng(603, 0).IntN(2) == 0 { // No clock is set back there. Tokens expire, and each renewal extends them.
+		opts.TokenRetention = n.longestLease()
+	}
 	var clients []goredis.UniversalClient
 	var ways []simredis.Network
 	for i, s := range f.servers {

@@ -2,7 +2,7 @@
 -- whatever its number of deliveries. Each delivery starts the lease again, because the
 -- client counts it from the request that got the reply.
 -- A late copy of the exported hold's acquire can make its token the holder again, for a lease.
--- So the last ten imported tokens are remembered, and refused.
+-- So the last ten imported tokens are remembered beyond the exporter's lease, and refused.
 -- KEYS   1 state  2 queue  3 fence  4 waiters  5 imported tokens, each followed by a space
 --        6 guard, which the exporter may have written although this process writes none
 -- ARGV   1 token  2 last server time, in ms, at which to execute this
@@ -22,7 +22,8 @@ if holder == ARGV[1] then
 end
 local imported = redis.call('GET', KEYS[5]) or ''
 if holder ~= ARGV[5] or string.find(imported, ARGV[5] .. ' ', 1, true) then return {0, -1, now, 0, -1, '', 0} end
-redis.call('SET', KEYS[5], ARGV[5] .. ' ' .. string.sub(imported, 1, 256), 'PX', '@RETENTION@')
+local remember = math.max(redis.call('PTTL', KEYS[5]), redis.call('PTTL', KEYS[1]) + @IDLE_RETENTION@)
+redis.call('SET', KEYS[5], ARGV[5] .. ' ' .. string.sub(imported, 1, 256), 'PX', remember)
 redis.call('SET', KEYS[1], ARGV[1], 'PX', @LEASE@)
 redis.call('DEL', KEYS[6])
 return {1, nextFence(), now}

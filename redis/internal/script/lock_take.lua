@@ -19,6 +19,7 @@ if not holder then
 end
 if holder == ARGV[1] then
   redis.call('PEXPIRE', KEYS[1], @LEASE@)
+  redis.call('PEXPIRE', KEYS[3], @RETENTION@)
   return {1, tonumber(redis.call('GET', KEYS[3]) or nextFence()), now}
 end
 if not holder and redis.call('EXISTS', KEYS[2]) == 0 then

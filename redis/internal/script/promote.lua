@@ -1,10 +1,10 @@
--- Admits waiters to a reader-writer lock or a semaphore. Needs removeExpired, holderCount,
+-- Admits waiters to a reader-writer lock or a semaphore. Needs keepRegister, removeExpired, holderCount,
 -- fits and grantTo of the script set, and as KEYS[3] a hash whose field m is at least every
 -- waiter's limit.
 local function maxLimit() return tonumber(redis.call('HGET', KEYS[3], 'm') or 0) end
 local function setMaxLimit(limit)
   redis.call('HSET', KEYS[3], 'm', limit)
-  redis.call('PEXPIRE', KEYS[3], @RETENTION@)
+  keepRegister()
 end
 -- Admits waiters from the head of the queue while they fit, each for the time within which
 -- it must confirm. A first waiter that does not fit blocks all behind it, so a writer

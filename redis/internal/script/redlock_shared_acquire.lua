@@ -19,7 +19,7 @@ local function grant()
     fence = proposeFence(redis.call('HGET', KEYS[3], 'f'), ARGV[5])
     redis.call('HSET', KEYS[3], 'f', fence, token, fence)
   end
-  redis.call('PEXPIRE', KEYS[3], @RETENTION@)
+  keepRegister()
   return {1, fence, now, 0, server, 0}
 end
 if redis.call('EXISTS', KEYS[2]) == 1 then promote() else removeExpired() end

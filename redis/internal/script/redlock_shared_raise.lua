@@ -11,5 +11,5 @@ local fence, mine = tonumber(ARGV[3]), tonumber(redis.call('HGET', KEYS[2], ARGV
 if mine == fence then return fence end
 fence = math.max(fence, tonumber(redis.call('HGET', KEYS[2], 'f') or 0) + 1)
 redis.call('HSET', KEYS[2], 'f', fence, ARGV[1], fence)
-redis.call('PEXPIRE', KEYS[2], @RETENTION@)
+redis.call('PEXPIRE', KEYS[2], math.max(@RETENTION@, redis.call('PTTL', KEYS[1])))
 return fence

@@ -1,4 +1,5 @@
 --@queue
+--@register
 -- The permits of a semaphore are slots with numbers, and each is a mutex. The
 -- state is a set of the slots that are held, each with its deadline. The register
 -- is a hash: f, the last fencing token; l, the limit last used; m, see promote; s<slot>,
@@ -32,7 +33,7 @@ local function take(slot, token, ms)
   if @GUARDED@ and guardedTokens[token] then mirror(KEYS[1], slot, now + ms) end
   if redis.call('PTTL', KEYS[1]) < ms + 1000 then redis.call('PEXPIRE', KEYS[1], ms + 1000) end
   redis.call('HSET', KEYS[3], 's' .. slot, token, token, slot)
-  redis.call('PEXPIRE', KEYS[3], @RETENTION@)
+  keepRegister()
 end
 local function holderCount() return redis.call('ZCARD', KEYS[1]) end
 local function fits(_, limit) return holderCount() < limit end

@@ -131,6 +131,7 @@ func (c Constants) fill(to *strings.Builder, line string) {
 	}
 	if c.Lease == 0 {
 		line = strings.ReplaceAll(line, "'@LEASE@'", "ARGV[#ARGV]")
+		line = strings.ReplaceAll(line, "'@RETENTION@'", "@RETENTION@")
 	}
 	for {
 		text, rest, found := strings.Cut(line, "@")
@@ -156,7 +157,12 @@ func (c Constants) constant(name string) string {
 		return strconv.FormatInt(c.Claim, 10)
 	case "WAIT":
 		return strconv.FormatInt(c.Wait, 10)
-	case "RETENTION":
+	case "RETENTION": // of the token of a hold, which must last until the hold's next renewal
+		if c.Lease == 0 {
+			return "math.max(" + c.constant("IDLE_RETENTION") + ", " + c.constant("LEASE") + ")"
+		}
+		return strconv.FormatInt(max(c.Retention, c.Lease), 10)
+	case "IDLE_RETENTION": // of the token of an object that nobody holds
 		return strconv.FormatInt(c.Retention, 10)
 	case "VALUE_RETENTION":
 		return strconv.FormatInt(max(c.Retention, valueRetention.Milliseconds()), 10)

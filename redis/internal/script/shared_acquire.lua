@@ -44,7 +44,7 @@ if held or (allAdmitted and limit > 0 or redis.call('EXISTS', KEYS[2]) == 0) and
   hold(mode, token, @LEASE@)
   redis.call('ZREM', KEYS[2], ARGV[4])
   local fence = held and tonumber(redis.call('HGET', KEYS[3], token) or 0) or 0
-  if fence == 0 then fence = nextFence(token) end
+  if fence == 0 then fence = nextFence(token) else keepRegister() end
   if limit > 0 then redis.call('HSET', KEYS[3], 'l', limit) end
   return {1, fence, now, other}
 end

@@ -22,7 +22,7 @@ for i = 1, #KEYS / 2 do
     local left = redis.call('PTTL', state)
     if left < @LEASE@ * 2 or not written then
       redis.call('PEXPIRE', state, math.max(left, @LEASE@ * 4))
-      redis.call('PEXPIRE', KEYS[2 * i], @RETENTION@)
+      redis.call('PEXPIRE', KEYS[2 * i], math.max(left, @LEASE@ * 4, @RETENTION@))
       written = true
     end
     redis.call('ZADD', state, 'XX', now + @LEASE@, ARGV[i])

@@ -1,4 +1,5 @@
 --@queue
+--@register
 -- The state is a set of holders, mode|inst|seq, each with its deadline. The
 -- register is a hash: f, the last fencing token; l, the limit last used; m, see promote;
 -- and the token of each holder. A holder whose deadline has passed counts for nothing,
@@ -8,7 +9,7 @@ local function nextFence(token)
   local last = redis.call('HGET', KEYS[3], 'f')
   if last and tonumber(last) >= fence then fence = last + 1 end
   redis.call('HSET', KEYS[3], 'f', fence, token, fence)
-  redis.call('PEXPIRE', KEYS[3], @RETENTION@)
+  keepRegister()
   return fence
 end
 -- Sets a deadline and lets the key outlive it: the key ends by itself when all

@@ -323,8 +323,8 @@ func (c *Claimer) WithLease(lease time.Duration) (driver.Claimer, error) {
 }
 
 func (c *Claimer) withLease(lease time.Duration, fixedTime bool) (driver.Claimer, error) {
-	if most := c.p.opts.TokenRetention; lease > most {
-		return nil, errclass.Invalid("the lease is %v; it must be at most the token retention, %v", lease, most)
+	if most := c.p.opts.MaxLease; lease > most {
+		return nil, errclass.Invalid("the lease is %v; it must be at most %v, unless %v is as long as the lease", lease, most, core.Option("TokenRetention"))
 	}
 	other := c.p.Claimer(c.kind, c.name, c.mode, c.limit)
 	if lease == c.p.opts.Lease {

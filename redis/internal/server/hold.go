@@ -26,7 +26,8 @@ type Hold struct {
 	from     time.Time // not after the lease began at the server
 	duration time.Duration
 
-	writes atomic.Uint64 // the sequence number of the last WriteWord
+	writes    atomic.Uint64 // the sequence number of the last WriteWord
+	tokenKept atomic.Int64  // when the TTL of its fencing token last began, as a time.Duration since from
 
 	mu            sync.Mutex
 	onLost        func(error) // the engine's callback, once it watches
@@ -129,13 +130,21 @@ func (h *Hold) releaseCall() *wire.Call {
 	p := h.c.p
 	call := h.c.newCall(h.c.Release, h.c.Keys[:])
 	call.Direct = !p.opts.Votes // The acquires of votes are never direct, and would need another connection.
+	tokenTTL := h.c.lease
+	if h.c.ScriptSet != p.lock {
+		tokenTTL *= 4 // see shared_extend.lua
+	}
+	longLease := tokenTTL > p.opts.TokenRetention // The release then shortens the TTL.
 	switch {
-	case h.c.ScriptSet == p.lock && call.Lease <= p.opts.Lease: // A merged call has the provider's lease.
+	case h.c.ScriptSet == p.lock && call.Lease <= p.opts.Lease && !longLease: // A merged call has the provider's lease.
 		call.Part = &h.Part
 	case h.c.ScriptSet == p.shared:
 		call.Args = []any{h.Part.Token, string(h.c.mode)}
 	default:
 		call.Args = []any{h.Part.Token}
+	}
+	if longLease {
+		call.Args = append(call.Args, "long")
 	}
 	return call
 }
@@ -146,7 +155,11 @@ func (h *Hold) Server() any { return h.c.p.Servers.Master(h.c.Keys[script.StateK
 
 // Export implements driver.PortableClaim. The server knows a holder by its token.
 func (h *Hold) Export() string {
-	h.c.p.holds.export(h)
+	p := h.c.p
+	p.holds.export(h)
+	if p.settings.guarded.Load() {
+		p.exports.add(p.space.GuardKey(h.c.Keys[script.StateKey]), h.c.lease)
+	}
 	return h.Part.Token
 }
 

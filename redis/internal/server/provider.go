@@ -44,6 +44,7 @@ type Config struct {
 	Claim          time.Duration
 	WaitLease      time.Duration
 	TokenRetention time.Duration
+	MaxLease       time.Duration // the longest lease of core.WithTerms and core.HoldFor
 	ReplicaAcks    int
 	ReplicaTimeout time.Duration
 	Quarantine     bool
@@ -83,6 +84,7 @@ type Provider struct {
 	lock, shared *script.ScriptSet
 	slots        *script.ScriptSet // of semaphores, if they have their own scripts
 	customLease  func() *customLeaseScripts
+	keepTokens   func() *wire.Script // see Provider.tokenCall
 
 	seq         atomic.Uint64
 	renewSingly atomic.Bool // each renewal needs a script of its own
@@ -92,6 +94,7 @@ type Provider struct {
 	subscriber  subscriber
 	owners      ownerDirectory
 	settings    settingsCache
+	exports     exportSweeper
 	longLeases  longLeases
 	fixedTimes  longLeases // those of core.HoldFor, whose many names would push the others out
 
@@ -127,6 +130,7 @@ func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
 			extendGuard: script.Constants{}.Unguarded("guard_extend"),
 		}
 	})
+	p.keepTokens = sync.OnceValue(func() *wire.Script { return d.Unguarded("lock_keep_tokens") })
 	var err error
 	if p.Servers, err = wire.NewDeployment(client, wire.Config{
 		Timeout: cfg.Timeout, ReleaseTimeout: cfg.ReleaseTimeout,
@@ -140,8 +144,9 @@ func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
 	p.settings.p, p.settings.servers = p, make(map[any]*serverSettings)
 	p.queues = waitQueues{p: p, waiters: make(map[uint64]*Waiter), byState: make(map[string]*waitQueue)}
 	p.owners = ownerDirectory{p: p, cache: make(map[string]cachedOwner)}
+	p.exports = exportSweeper{p: p, wake: make(chan struct{}, 1)}
 	ctx, quit := context.WithCancel(context.Background())
-	p.subscriber = subscriber{p: p, ctx: ctx, quit: quit, done: make(chan struct{})}
+	p.subscriber = subscriber{p: p, ctx: ctx, quit: quit, done: make(chan struct{}), resume: make(chan struct{}, 1)}
 	return p, nil
 }
 

@@ -75,6 +75,12 @@ func (r *holdRegistry) all() []driver.Claim {
 	return all
 }
 
+func (r *holdRegistry) isEmpty() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.holds) == 0
+}
+
 // oldest returns when the oldest hold began, or zero if there is no hold.
 func (r *holdRegistry) oldest() (from time.Time) {
 	r.mu.Lock()

@@ -19,8 +19,18 @@ func (p *Provider) Renew(ctx context.Context, claims []driver.Claim) []error {
 		calls = append(calls, b.call)
 		p.settings.refresh(b.call.Keys[script.StateKey], settingsInterval)
 	}
+	var tokens []tokenCall
+	for _, b := range batches {
+		if t, due := p.tokenCall(claims, b); due {
+			tokens = append(tokens, t)
+			calls = append(calls, t.call)
+		}
+	}
 	p.owners.refresh()
 	p.Servers.SendSeparately(calls...)
+	for _, t := range tokens {
+		p.Servers.After(t.call, t.record)
+	}
 	errs := make([]error, len(claims))
 	var split []int
 	for _, b := range batches {
@@ -115,4 +125,43 @@ func (p *Provider) renewCalls(claims []driver.Claim) []*renewCall {
 		b.call.Args = claims[b.indexes[0]].(*Hold).c.args(b.call.Args)
 	}
 	return batches
+}
+
+// A tokenCall keeps the fencing tokens of locks that are held for long, so that Inspect and Break find them. It
+// follows the renewals in their pipeline, and no renewal waits for it. If it fails, the next renewal repeats it.
+//
+// It is not a part of lock_extend, because a cluster refuses a script with two keys while their slot is being moved.
+type tokenCall struct {
+	call  *wire.Call
+	holds []*Hold
+}
+
+// tokenCall returns the call for those holds of a batch whose tokens would not outlast the renewed lease by half of the
+// retention. With the defaults, that is once in seven minutes. The scripts of other kinds keep their tokens themselves.
+func (p *Provider) tokenCall(claims []driver.Claim, b *renewCall) (t tokenCall, due bool) {
+	var keys []string
+	for _, at := range b.indexes {
+		h := claims[at].(*Hold)
+		age := time.Since(h.from) - time.Duration(h.tokenKept.Load())
+		if h.c.ScriptSet == p.lock && age+h.c.lease > p.opts.TokenRetention/2 {
+			t.holds = append(t.holds, h)
+			keys = append(keys, h.c.Keys[script.FenceKey])
+		}
+	}
+	if len(keys) == 0 {
+		return t, false
+	}
+	ttl := max(p.opts.TokenRetention, t.holds[0].c.lease) // A batch has one lease.
+	t.call = p.Servers.Script(p.keepTokens(), keys, ttl.Milliseconds())
+	return t, true
+}
+
+// record notes the result of the call, which is done.
+func (t tokenCall) record() {
+	if t.call.Err != nil {
+		return
+	}
+	for _, h := range t.holds {
+		h.tokenKept.Store(int64(t.call.Sent.Sub(h.from)))
+	}
 }

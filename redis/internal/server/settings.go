@@ -185,6 +185,7 @@ func (s *settingsCache) sweepIfDue() {
 	if s.guarded.Load() && s.acquires.Load() && time.Since(s.swept) > settingsInterval {
 		s.swept = time.Now()
 		s.p.background.Go(s.p.sweep)
+		s.p.exports.start()
 	}
 }
 

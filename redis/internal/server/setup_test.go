@@ -37,7 +37,7 @@ func newTestProvider(client goredis.UniversalClient, o *testOptions) (*testProvi
 	}
 	cfg := Config{
 		Namespace: cmp.Or(o.Namespace, "distlock"), Lease: cmp.Or(o.Lease, 15*time.Second), WaitLease: cmp.Or(o.WaitLease, 15*time.Second),
-		TokenRetention: 24 * time.Hour, ReplicaTimeout: 500 * time.Millisecond,
+		TokenRetention: 24 * time.Hour, MaxLease: 24 * time.Hour, ReplicaTimeout: 500 * time.Millisecond,
 		Timeout: cmp.Or(o.Timeout, 5*time.Second), ReleaseTimeout: cmp.Or(o.ReleaseTimeout, 5*time.Second),
 		Owner: core.ThisProcess(), ProviderID: script.NewProviderID(), Explain: plainError,
 	}

@@ -34,6 +34,11 @@ type subscriber struct {
 	timer            *time.Timer // of startIfHeld
 	done             chan struct{}
 
+	idleTimer *time.Timer   // of suspendIfIdle, or nil
+	needed    bool          // there has been a hold or a wait since that timer last fired
+	suspended bool          // the subscription was given back, and run waits for resume
+	resume    chan struct{} // ends the suspension
+
 	replaced sync.WaitGroup // subscriptions that are being closed; run waits for them
 
 	sentProbe  int64 // the number of the last probe that was sent
@@ -64,7 +69,9 @@ func (s *subscriber) live() bool {
 func (s *subscriber) startIfHeld() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.started || s.closing || s.timer != nil {
+	s.needed = true
+	listening := s.started && !s.suspended
+	if listening || s.closing || s.timer != nil {
 		return
 	}
 	s.timer = time.AfterFunc(subscribeAfter, func() {
@@ -76,16 +83,56 @@ func (s *subscriber) startIfHeld() {
 		case time.Since(from) < subscribeAfter:
 			s.timer.Reset(subscribeAfter - time.Since(from))
 		default:
+			s.timer = nil
 			s.begin()
 		}
 	})
 }
 
-// begin starts the subscriber, once. The caller holds s.mu.
+// begin starts or resumes the subscriber. The caller holds s.mu.
 func (s *subscriber) begin() {
-	if !s.started && !s.closing {
+	s.needed = true
+	switch {
+	case s.closing:
+	case s.suspended:
+		s.suspended = false
+		driver.Signal(s.resume)
+	case !s.started:
 		s.started = true
 		go s.run()
+		if !s.p.Servers.OwnsClient {
+			began := time.Now()
+			s.idleTimer = time.AfterFunc(idleCheck, func() { s.suspendIfIdle(began) })
+		}
+	}
+}
+
+// idleCheck is the interval of suspendIfIdle. A provider that is busy for longLived keeps its subscription.
+const (
+	idleCheck = 500 * time.Millisecond
+	longLived = time.Minute
+)
+
+// suspendIfIdle gives back the first subscription of a provider on the program's client, within two idleChecks
+// of the last hold or wait. Some programs make such a provider for each request, and leave it to the garbage
+// collector. A provider that needs a second subscription is long-lived and keeps it, so it pays for one SUBSCRIBE.
+//
+// A hold or wait that begins during this check sets needed, or else resumes the subscriber. Then it is as if the
+// connection had been lost: the new subscription polls all queues, and verifies all holds.
+func (s *subscriber) suspendIfIdle(began time.Time) {
+	inUse := !s.p.holds.isEmpty() || !s.p.queues.isEmpty() // The mutex of the queues comes before s.mu.
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.closing, time.Since(began) > longLived:
+	case inUse, s.needed:
+		s.needed = inUse
+		s.idleTimer.Reset(idleCheck)
+	default:
+		s.suspended = true
+		if s.subscribed { // Otherwise the driver may be connecting, and confirmed drops the subscription.
+			s.drop()
+		}
 	}
 }
 
@@ -106,6 +153,9 @@ func (s *subscriber) close() {
 	}
 	if s.probeTimer != nil {
 		s.probeTimer.Stop()
+	}
+	if s.idleTimer != nil {
+		s.idleTimer.Stop()
 	}
 	sub := s.sub
 	s.mu.Unlock()
@@ -158,11 +208,19 @@ func (s *subscriber) run() {
 	}
 }
 
-// subscribe returns a new subscription, or nil after close. The driver connects in the second
+// subscribe returns a new subscription once that is needed, or nil after close. The driver connects in the second
 // call, and a silent server blocks it there until it times out. s.mu is not held meanwhile, so
 // that live need not wait.
 func (s *subscriber) subscribe() (*goredis.PubSub, error) {
 	s.mu.Lock()
+	for s.suspended && !s.closing {
+		s.mu.Unlock()
+		select {
+		case <-s.resume:
+		case <-s.ctx.Done():
+		}
+		s.mu.Lock()
+	}
 	if s.closing {
 		s.mu.Unlock()
 		return nil, nil
@@ -232,6 +290,9 @@ func (s *subscriber) confirmTimeout(sub *goredis.PubSub) {
 // polls. If the server was unreachable before, it may have restarted and forgotten holds.
 func (s *subscriber) confirmed(sub *goredis.PubSub) {
 	s.mu.Lock()
+	if s.sub == sub && s.suspended {
+		s.drop()
+	}
 	if s.sub != sub {
 		s.mu.Unlock()
 		return // It is being replaced.
@@ -357,12 +418,19 @@ func (s *subscriber) replace(sub *goredis.PubSub, why error) {
 	s.mu.Lock()
 	current := sub != nil && s.sub == sub && !s.closing
 	if current {
-		s.sub, s.subscribed = nil, false
-		s.seenProbe = s.sentProbe
-		s.replaced.Go(func() { _ = sub.Close() })
+		s.drop()
 	}
 	s.mu.Unlock()
 	if current {
 		s.p.engine.Observe(context.Background(), core.Event{Type: core.EventProbeFailed, Err: why})
 	}
+}
+
+// drop closes the current subscription in the background. The caller holds s.mu.
+func (s *subscriber) drop() {
+	sub := s.sub
+	s.sub = nil
+	s.subscribed = false
+	s.seenProbe = s.sentProbe
+	s.replaced.Go(func() { _ = sub.Close() })
 }

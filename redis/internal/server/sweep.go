@@ -18,6 +18,7 @@ import (
 // provider of the namespace in each lease scans a part of every master, and stores where it has
 // stopped. Nothing depends on a sweep, so its errors are ignored, and Check warns if SCAN is not
 // permitted. Close waits for a sweep, because some namespaces have only short-lived processes.
+// The guards of exported holds can be too many for a scan; see exportSweeper.
 const (
 	sweepPages = 10 // of scanPage keys
 	sweepTime  = time.Second
@@ -54,7 +55,7 @@ func (p *Provider) sweepServer(ctx context.Context, client *goredis.Client) {
 		if cursor = next; err != nil {
 			break // The cursor may be wrong, so the next sweep starts again.
 		}
-		_, _ = p.removeGuards(ctx, keys)
+		_, _, _ = p.removeGuards(ctx, keys)
 		if cursor == "0" || time.Since(begun) > sweepTime/2 {
 			break
 		}
@@ -70,7 +71,7 @@ func (p *Provider) sweepServer(ctx context.Context, client *goredis.Client) {
 // Sweep looks at all keys of every master, and returns how many guards it has removed.
 func (p *Provider) Sweep(ctx context.Context) (removed int, err error) {
 	err = p.scanAll(ctx, "", func(keys []string) error {
-		n, err := p.removeGuards(ctx, keys)
+		n, _, err := p.removeGuards(ctx, keys)
 		removed += n
 		return err
 	})
@@ -78,7 +79,8 @@ func (p *Provider) Sweep(ctx context.Context) (removed int, err error) {
 }
 
 // removeGuards removes those of the keys that are guards of dead holders, and returns their number.
-func (p *Provider) removeGuards(ctx context.Context, keys []string) (removed int, err error) {
+// gone has the guards that no longer exist, whoever has removed them.
+func (p *Provider) removeGuards(ctx context.Context, keys []string) (removed int, gone []string, err error) {
 	var calls []*wire.Call
 	remove := p.Constants.Unguarded("sweep")
 	for _, key := range keys {
@@ -90,11 +92,12 @@ func (p *Provider) removeGuards(ctx context.Context, keys []string) (removed int
 	for _, c := range calls {
 		if failed := c.Wait(ctx); failed != nil {
 			err = failed
-		} else if n, _ := c.Result.(int64); n > 0 {
-			removed++
+		} else if n, _ := c.Result.(int64); n >= 0 {
+			removed += int(n)
+			gone = append(gone, c.Keys[0])
 		}
 	}
-	return removed, err
+	return removed, gone, err
 }
 
 // scanPage is how many keys one SCAN looks at.

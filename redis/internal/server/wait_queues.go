@@ -79,6 +79,12 @@ func (wq *waitQueues) find(seq uint64) *Waiter {
 	return wq.waiters[seq]
 }
 
+func (wq *waitQueues) isEmpty() bool {
+	wq.mu.Lock()
+	defer wq.mu.Unlock()
+	return len(wq.waiters) == 0
+}
+
 func (wq *waitQueues) close() {
 	wq.mu.Lock()
 	defer wq.mu.Unlock()
