@@ -104,7 +104,7 @@ linters:
           files: ["${config-path}/core/*.go", "!$test"]
           allow: [$gostd, github.com/distlock/distlock-go/core/internal/onend, github.com/distlock/distlock-go/core/internal/pin, github.com/distlock/distlock-go/core/internal/wait,
             &calendar github.com/distlock/distlock-go/core/internal/calendar, &runrecord github.com/distlock/distlock-go/core/internal/runrecord,
-            github.com/distlock/distlock-go/core/internal/decide]
+            github.com/distlock/distlock-go/core/internal/decide, github.com/distlock/distlock-go/core/internal/defaultlog]
         decisions-do-no-io:
           files: ["${config-path}/core/internal/{calendar,runrecord,decide}/**", "!$test"]
           allow: [cmp, crypto/sha256, encoding, errors, fmt, iter, math, slices, sort, strconv, strings, time, unicode, *calendar, *runrecord]

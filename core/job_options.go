@@ -9,7 +9,8 @@ import (
 // JobOptions change how a [Job] works. The zero value, and nil, mean the defaults.
 type JobOptions struct {
 	// Attempts limits how often the function is started for one slot, on all hosts together.
-	// A run that ends in a crash counts too. Default: 0, no limit.
+	// A run that ends in a crash counts too. Attempts is only a limit: without RetryDelay, a failed
+	// run is repeated only by another host. Default: 0, no limit.
 	Attempts int
 
 	// Wait limits how long a call waits for another host's run, or for a backend that is

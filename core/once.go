@@ -51,8 +51,9 @@ func (e *DoneError) Is(target error) bool { return target == ErrDone }
 //	after fn, before the final write  the next process runs fn a second time
 //	after the final write             nobody runs fn again
 //
-// Where a second run does harm, fn must pass its fencing token ([HandleFromContext]) to the
-// resource that it changes, or do its work in one transaction that detects a repetition.
+// Where a second run does harm, fn must insert the slot under a unique key, in the transaction that does
+// the work, and return nil if the slot is there already; see examples/invoices. A fencing token does not
+// help, because the second run has a greater token.
 //
 // If fn fails, the slot is not done and Once returns the error; a waiting process runs fn
 // then. If fn succeeds and the final write fails, the error says so. The final write is retried

@@ -21,7 +21,7 @@ func ExampleAddJob() {
 
 	id, err := cronlock.AddJob(ctx, c, locks, "nightly-report", "30 1 * * *", func(context.Context) error {
 		return nil // Only one host gets here each night.
-	}, &cronlock.Options{Attempts: 3})
+	}, &cronlock.Options{Attempts: 3, RetryDelay: time.Minute})
 	if err != nil {
 		fmt.Println(err)
 		return

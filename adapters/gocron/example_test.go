@@ -3,6 +3,7 @@ package gocronlock_test
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/go-co-op/gocron/v2"
 
@@ -18,7 +19,7 @@ func ExampleAddJob() {
 
 	job, err := gocronlock.AddJob(s, locks, "nightly-report", gocron.CronJob("30 1 * * *", false), func(context.Context) error {
 		return nil // Only one host gets here each night.
-	}, &gocronlock.Options{Attempts: 3})
+	}, &gocronlock.Options{Attempts: 3, RetryDelay: time.Minute})
 	if err != nil {
 		fmt.Println(err)
 		return

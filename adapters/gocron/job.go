@@ -19,7 +19,8 @@ import (
 
 // Options change how [AddJob] works. The zero value, and nil, mean the defaults.
 type Options struct {
-	// Attempts limits the runs for one tick, on all hosts together. Default: 0, no limit.
+	// Attempts limits the runs for one tick, on all hosts together. Without RetryDelay, a failed
+	// run is repeated only by another host. Default: 0, no limit.
 	Attempts int
 
 	// MaxTime limits one attempt; see [core.JobOptions]. Default: 0, no limit.

@@ -55,7 +55,7 @@ the command fails or its host dies.
 
   CRON_TZ=Europe/Berlin
   SHELL=/bin/bash
-  # distlock: nightly-backup --max-time 2h --attempts 3
+  # distlock: nightly-backup --max-time 2h --attempts 3 --retry-delay 5m
   30 1 * * *  set -o pipefail; pg_dump app | gzip > /backup/app.gz
 
 The comment is optional. It has the name of the next job, and any of the flags

@@ -116,7 +116,7 @@ The exit code is that of COMMAND, or 128+N if signal N ended it, or one of these
   126  COMMAND cannot be run
   127  COMMAND was not found`,
 		Example: `  distlock run nightly-report -- ./report.sh --all
-  distlock run --schedule '30 1 * * *' --attempts 3 nightly-report -- ./report.sh
+  distlock run --schedule '30 1 * * *' nightly-report -- ./report.sh
   distlock run --schedule @daily --max-time 2h --attempts 3 --retry-delay 5m sync -- ./sync.sh
   distlock run --once-per month invoices -- ./invoices.sh
   distlock run --try deploy -- make deploy || echo "somebody else deploys"

@@ -45,6 +45,10 @@ status: succeeded at attempt 2
 attempt 2: succeeded
 attempt 1: disk full
 `,
+	"invoices": `the first run has lost its lock: true
+the slot runs again
+invoices: 1
+`,
 	"stampede": `20 of 20 callers have the value, which was computed 1 time(s)
 `,
 	"shutdown": `the worker stopped waiting: true
