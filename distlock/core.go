@@ -152,6 +152,7 @@ type (
 	// An Election is an Elect that can be asked who leads, by this process and by others;
 	// see [core.Election].
 	//
+	//	Lock() Lock
 	//	Leading() Handle
 	//	Leader(ctx context.Context) (Value, error)
 	//	Run(ctx context.Context, fn func(ctx context.Context) error) error
