@@ -11,105 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/record"
-	"github.com/distlock/distlock-go/core/record/recordtest"
 )
-
-// A site is a store that processes reach from different distances.
-type site struct {
-	kind     string // "plain", "inexact" or "locking"
-	records  recordtest.Memory
-	row      chan struct{} // has a value while a transaction is open
-	routes   atomic.Uint64
-	requests atomic.Int64
-}
-
-func newSite(kind string) *site { return &site{kind: kind, row: make(chan struct{}, 1)} }
-
-// at returns the store of a process at that distance.
-func (s *site) at(roundTrip time.Duration) record.Store {
-	r := &route{site: s, roundTrip: roundTrip, random: rand.New(rand.NewPCG(1, s.routes.Add(1)))}
-	switch s.kind {
-	case "inexact":
-		return inexactRoute{r}
-	case "locking":
-		return lockingRoute{r}
-	}
-	return r
-}
-
-// A route leads to a site, and never fails.
-type route struct {
-	*site
-	roundTrip time.Duration
-	mu        sync.Mutex
-	random    *rand.Rand
-}
-
-// travel takes about half a round trip.
-func (r *route) travel() {
-	r.mu.Lock()
-	share := 0.4 + 0.2*r.random.Float64()
-	r.mu.Unlock()
-	time.Sleep(time.Duration(share * float64(r.roundTrip)))
-}
-
-func (r *route) dated(found record.Record) record.Record {
-	if r.kind == "inexact" {
-		found.Now = found.Now.Truncate(time.Second)
-	}
-	return found
-}
-
-func (r *route) Read(ctx context.Context, key string) (record.Record, error) {
-	r.requests.Add(1)
-	r.travel()
-	defer r.travel()
-	found, err := r.records.Read(ctx, key)
-	return r.dated(found), err
-}
-
-func (r *route) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
-	r.requests.Add(1)
-	r.travel()
-	defer r.travel()
-	r.row <- struct{}{}
-	defer func() { <-r.row }()
-	found, done, err := r.records.Swap(ctx, key, old, next)
-	return r.dated(found), done, err
-}
-
-type inexactRoute struct{ *route }
-
-func (inexactRoute) ClockError() (resolution, skew time.Duration) {
-	return time.Second, 30 * time.Second
-}
-
-type lockingRoute struct{ *route }
-
-// Change implements record.Locker as a table does: it waits briefly for the row, and keeps it for two round trips.
-func (r lockingRoute) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (record.Record, bool, error) {
-	r.requests.Add(1)
-	time.Sleep(2 * r.roundTrip)
-	r.travel()
-	defer r.travel()
-	select {
-	case r.row <- struct{}{}:
-		defer func() { <-r.row }()
-	case <-time.After(time.Second):
-		return record.Record{}, false, nil
-	}
-	old, err := r.records.Read(ctx, key)
-	if err != nil || old.Version == 0 {
-		return record.Record{}, false, err
-	}
-	time.Sleep(r.roundTrip)
-	next, write := f(old)
-	if !write {
-		return record.Record{}, false, nil
-	}
-	time.Sleep(r.roundTrip)
-	return r.records.Swap(ctx, key, old, next)
-}
 
 // A crowd shares a semaphore. Four distant processes keep a permit, while the near ones take one again and again.
 type crowd struct {
@@ -173,17 +75,6 @@ func (c crowd) run(t *testing.T, s *site, beside func(context.Context)) *tally {
 	}
 	return n
 }
-
-// onEachSite runs a test in virtual time, on each kind of store.
-func onEachSite(t *testing.T, name string, test func(*testing.T, *site)) {
-	for _, kind := range []string{"plain", "inexact", "locking"} {
-		t.Run(name+"/"+kind, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { test(t, newSite(kind)) })
-		})
-	}
-}
-
-const ms = time.Millisecond
 
 // check fails the test if the crowd loses a hold, or gets fewer holds than it should.
 func (c crowd) check(t *testing.T, name string, leastHolds, mostFailedReleases int64) {
