@@ -100,8 +100,7 @@ func (qs *changeQueues) execute(ctx context.Context, c *change, pending *pending
 // refresh reads a record into the cache, in the background. A swap from an outdated record costs two more
 // round trips, during which a lock that is being released stands unused. The outcome affects only that cost.
 func (qs *changeQueues) refresh(ctx context.Context, key string) {
-	read := func(*state, clockBounds) bool { return false }
-	_ = qs.add(ctx, &change{key: key, priority: priorityAcquire, apply: read, done: make(chan struct{})}) // It fails only after Close.
+	_ = qs.add(ctx, &change{key: key, priority: priorityAcquire, apply: readOnly, done: make(chan struct{})}) // It fails only after Close.
 }
 
 // add queues a change, and starts a writer if the queue has none.

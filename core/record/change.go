@@ -23,6 +23,9 @@ type change struct {
 	// counts. Other changes of the same batch may modify the state before and afterwards.
 	apply func(s *state, t clockBounds) (write bool)
 
+	// begins says that the change is an acquire whose attempt has no entry yet.
+	begins bool
+
 	// maxAge is the age up to which a cached record counts as just read.
 	maxAge time.Duration
 
@@ -59,6 +62,9 @@ type change struct {
 	heldBack   *state
 	heldBackAt time.Time
 }
+
+// readOnly is the apply of a change that only looks at the record.
+func readOnly(*state, clockBounds) bool { return false }
 
 // A priority orders the changes of a batch.
 type priority int
@@ -292,7 +298,7 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 	}
 	w.noteLook(w.state, s, snap.currentAt)
 	w.late = s.lateLeases(snap.clock, w.p.clock.resolution)
-	w.latePause, w.strictPause = w.yieldToLateHolders(s, snap.clock)
+	w.latePause, w.strictPause = w.yieldToLateHolders(s, snap)
 	s.yielding = w.latePause > 0
 	for _, c := range w.batch {
 		write = c.apply(s, snap.clock) || write

@@ -9,13 +9,14 @@ import (
 )
 
 // This file decides what a writer does after it has lost a swap. A record takes about one swap in each round trip
-// of its nearest writers, and further attempts only defeat each other. So acquires back off steeply, and leave
-// the record to the releases and renewals.
+// of its nearest writers, and further attempts only defeat each other. So in a crowd acquires back off steeply, and
+// leave the record to the releases and renewals. The unit is the duration of the lost swap, which grows with the load of
+// the server. Releases back off too, by the time for which their swap has waited in the server. Among a few
+// processes all backoffs are brief.
 //
-// The winner of a swap begins its next change without a backoff, so a long one is unfair. Once its delay is
-// noticeable, a loser therefore pauses for no longer than one swap for each entry. If that leaves too little room for
-// the releases, the entries grow, and so does the backoff. That limit applies sooner if there is no crowd,
-// and the loser cannot end its wait by locking the record.
+// The winner of a swap begins its next change without a backoff, so a long one is unfair. A loser therefore pauses for
+// no longer than one swap for each entry. If that leaves too little room for the releases, the entries grow, and so does
+// the backoff.
 
 const (
 	// Conflicts after which a batch locks the record of a [Locker]. That keeps all others out for two round
@@ -24,20 +25,27 @@ const (
 	maxConflicts           = 5 // if they have taken a noticeable time
 	maxConflictsInCrowd    = 10
 
-	crowdConflicts = 4                      // in a row, which show that the record has a crowd
-	maxDoublings   = 7                      // of contention.pace, in a backoff
-	lockRetryPause = 10 * time.Millisecond  // in case the store gives up a lock at once
-	briefPause     = 40 * time.Millisecond  // which every change can afford
-	noticeable     = 300 * time.Millisecond // the delay of a change from which fairness comes before throughput
+	crowdConflicts       = 4                      // in a row, which show that the record has a crowd
+	maxDoublings         = 7                      // of the unit of a backoff
+	lockRetryPause       = 10 * time.Millisecond  // in case the store gives up a lock at once
+	briefPause           = 40 * time.Millisecond  // which every change can afford
+	quickRetry           = 2 * time.Millisecond   // the longest backoff of a change to which the others give way
+	hurriedBackoff       = 8 * time.Millisecond   // the longest one of an acquire with little time left, outside a crowd
+	releaseBackoffFactor = 6                      // the longest backoff of a release in a crowd, as a multiple of the delay of its swap
+	maxReleaseBackoff    = 500 * time.Millisecond // a tenth of what a release may take
+	noticeable           = 300 * time.Millisecond // the delay of a change from which fairness comes before throughput
 )
+
+// hasCrowd reports whether the object has more than a few holders and waiters.
+func (s *state) hasCrowd() bool { return len(s.entries) > crowdSize }
 
 // contention is what a writer has learned since its last success.
 type contention struct {
 	conflicts  int              // lost swaps; the first one may only show that the cached record was outdated
 	gaps       [2]time.Duration // for how long the last two reads have found the record unchanged
 	spacing    time.Duration    // the shortest mean time between swaps that two looks have proved, or 0
+	swapTook   time.Duration    // the duration of the last lost swap, which grows with the load of the server
 	lookedAt   time.Time        // when the record was last known to be current
-	retryAt    time.Time        // the end of the last backoff, which an opening only interrupts
 	backedOff  time.Duration    // the sum of the backoffs
 	blocked    bool             // a swap was refused although the record had not changed
 	lockFailed bool             // the conflicts count from an attempt to lock that got no record
@@ -98,6 +106,8 @@ func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
 	spent := w.backedOff + time.Duration(2*w.conflicts)*roundTrip
 	most := maxConflictsInCrowd
 	switch {
+	case renews && w.savesLease():
+		most = 1 // This is the last chance, whatever it costs the others.
 	case renews && !w.state.affordsLockedRenewals(roundTrip):
 		most = math.MaxInt
 	case renews && w.batch[0].hurries():
@@ -106,7 +116,7 @@ func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
 		most = 2 // The first conflict may only show an outdated cache.
 	case slices.ContainsFunc(w.batch, (*change).hurries):
 		most = conflictsWithoutChance
-	case len(w.state.entries) <= crowdSize && spent >= noticeable:
+	case !w.state.hasCrowd() && spent >= noticeable:
 		most = maxConflicts
 	}
 	return w.outpaced(roundTrip) || w.blocked || w.conflicts >= most
@@ -118,10 +128,15 @@ func (s *state) affordsLockedRenewals(roundTrip time.Duration) bool {
 	var locked float64 // the share of the time
 	for _, e := range s.entries[:s.holders()] {
 		if renewed := e.expires-e.lease-e.since > e.lease/4; renewed {
-			locked += float64(2*roundTrip) / float64(e.duration()/3)
+			locked += e.lockedShare(roundTrip)
 		}
 	}
 	return locked < 0.5
+}
+
+// lockedShare returns the share of the time for which the renewals of e would keep the record locked.
+func (e *entry) lockedShare(roundTrip time.Duration) float64 {
+	return float64(2*roundTrip) / float64(e.duration()/3)
 }
 
 func (w *batchWriter) setHungVersion(version uint64) {
@@ -136,31 +151,45 @@ func (w *batchWriter) afterConflict() time.Duration {
 	if w.conflicts <= 1 {
 		return 0
 	}
+	roundTrip := w.p.clock.roundTrip()
 	_, canLock := w.p.store.(Locker)
-	aboutToLock := canLock && w.outpaced(w.p.clock.roundTrip())
-	if w.batch[0].priority != priorityAcquire || w.endsLateLease() || aboutToLock {
-		return rand.N(2 * time.Millisecond)
+	aboutToLock := canLock && w.outpaced(roundTrip)
+	if w.batch[0].priority == priorityRenewal || w.endsLateLease() || aboutToLock {
+		return rand.N(quickRetry)
 	}
-	pace := w.pace(w.p.clock.roundTrip())
-	steepFor := noticeable
-	if !canLock && len(w.state.entries) <= crowdSize {
-		steepFor /= 3
+	crowded := w.state.hasCrowd() && !w.blocked
+	if w.batch[0].priority == priorityRelease {
+		if !crowded {
+			return rand.N(quickRetry)
+		}
+		queued := w.swapTook - roundTrip // Distance alone is no reason to wait: a distant release has time for few attempts.
+		return w.untilOpening(rand.N(min(max(releaseBackoffFactor*queued, quickRetry), maxReleaseBackoff)))
 	}
-	fair := max(pace*time.Duration(len(w.state.entries)), steepFor-w.backedOff)
-	limit := min(pace<<min(2*(w.conflicts-1), maxDoublings), fair)
+	limit := time.Millisecond << min(w.conflicts, 6)
+	if crowded {
+		limit = max(limit, w.steepBackoff())
+	} else if !w.blocked && slices.ContainsFunc(w.batch, (*change).hurries) {
+		limit = min(limit, hurriedBackoff)
+	}
+	pause := w.untilOpening(rand.N(limit))
+	w.backedOff += pause
+	return pause
+}
+
+// steepBackoff returns the longest backoff of an acquire in a crowd.
+func (w *batchWriter) steepBackoff() time.Duration {
+	unit := w.swapTook
+	if _, canLock := w.p.store.(Locker); canLock { // There a slow swap has waited for a locked record, and shows no load.
+		unit = w.pace(w.p.clock.roundTrip())
+	}
+	limit := unit * time.Duration(min(1<<min(2*(w.conflicts-1), maxDoublings), len(w.state.entries)))
+	if w.p.clock.roundTrip() > slowRoundTrip { // A release has time for only a few attempts, and needs more room.
+		limit *= 2
+	}
 	for _, c := range w.batch {
 		limit = min(limit, c.longestPause())
 	}
-	if w.blocked { // No crowd is to blame.
-		limit = 0
-	}
-	limit = max(limit, time.Millisecond<<min(w.conflicts, 6))
-	if left := time.Until(w.retryAt); left <= 0 || left > limit {
-		pause := rand.N(limit)
-		w.retryAt = time.Now().Add(pause)
-		w.backedOff += pause
-	}
-	return w.untilOpening(time.Until(w.retryAt))
+	return limit
 }
 
 // longestPause returns how long a writer may pause while the change waits for it.

@@ -392,3 +392,13 @@ func TestNobodyYieldsToAnOutdatedRecord(t *testing.T) {
 		}
 	})
 }
+
+// A few processes that take turns at a lock let a distant process join their queue.
+func TestAStrangerGetsIntoAShortQueue(t *testing.T) {
+	onSites(t, "lock", func(t *testing.T, s *site) {
+		o := workload{permits: 1, processes: 5, work: 30 * ms, guest: 60 * ms, lasts: 30 * time.Second}.run(t, s)
+		if percentile(o.guestWaits, 100) > 18*time.Second {
+			t.Error(o)
+		}
+	}, "kubernetes")
+}

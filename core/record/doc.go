@@ -66,10 +66,33 @@
 // the process, for as long as the store replies. Renewals do not wait there. See [Pool] for stores
 // whose connections are shared.
 //
-// A record takes about one swap in a round trip. If processes ask for more, their acquires back off. While a holder
-// is late with its renewal, they all pause together, three times for a second if that holder is dead. On a slow
-// store those pauses can add up to half of a lease. Unless the store is a [Locker], an acquire with a timeout below half
-// of a pause can fail in the last two.
+// # Pauses
+//
+// A record takes about one swap in a round trip, and the nearest process wins. So processes sometimes hold back
+// a request. No pause affects exclusion. A crowd is more than 8 holders and waiters, and the times are for a lease of 15 s.
+//
+//   - Backoff, after the second lost swap in a row, protects the server and the renewals. An acquire waits for up to
+//     64 ms, and a release or a renewal for 2 ms. In a crowd, an acquire waits for up to one swap for each holder and
+//     waiter, or two on a slow store, and at most half a lease; a release for up to 500 ms if the server is loaded.
+//   - Yielding protects a holder whose renewal is a second late, on a busy record. All changes pause, up to three
+//     times for a second, or 2.5 s if round trips are long, and longer while late holders keep succeeding. With an
+//     [InexactClock], a process goes on as soon as it has seen the record unchanged for four of that holder's round trips,
+//     and at least 20 ms, unless an earlier release has written the record since the lease began. On a [Locker] the holder
+//     locks the record instead. Others yield there only if the store is too slow for all holders to do that, or if
+//     there are more than 6 holders and several processes are late.
+//   - Openings let a distant process acquire or release, unless the store is a Locker. A crowd that keeps losing
+//     swaps pauses for 300 ms every 4 s. On any other busy record, processes pause for 300 ms every 12 s, unless they have
+//     used a try or a timeout below 3 s in the last minute. Without a crowd only new waits do so, for 600 ms if they would queue.
+//   - A rest protects the others from the winner of a swap, if a round trip takes more than 60 ms. On a contended
+//     object with several holders, a process waits for eight round trips between a swap and its next acquire.
+//   - Passing protects the waiters outside the record of a [Watcher]. A process that releases to a queue which has stood
+//     still, and waits again before that queue is empty, first sleeps for up to 20 times [Options].Poll or a third of the lease.
+//   - Naps protect the server from a moving queue of more than 8 waiters, with more than 20 holders and waiters in all.
+//     A waiter far from the front sleeps without a watch for half of its expected wait, and at most 1.5 s.
+//
+// A call with a deadline spends at most a third of its time on yielding, openings, a rest or passing. The exception
+// is the last two pauses for a late holder, unless the store is a Locker: an acquire can fail there if its timeout is
+// below four of that holder's round trips, or below half of a pause if these are unknown.
 //
 // # Waiting
 //
@@ -77,7 +100,7 @@
 // has been held, within bounds that [Options].Poll sets, and those behind it less often. So a
 // lock that changes hands quickly is handed over quickly, and idle waiters cost little.
 //
-// If the store is a [Watcher], waiters do not poll. A release writes the next grant, and the event
+// If the store is a [Watcher], waiters do not poll, except after a nap. A release writes the next grant, and the event
 // carries the record, so the waiter holds the object without another request.
 //
 // Without [Options].FIFO, only the first waiters of a long queue are in the record, and so in Inspect: 128 if they

@@ -64,6 +64,7 @@ func (c *claimer) Gate() driver.Claimer { return newClaimer(c.p, kindGate, c.nam
 func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	h := c.newHold(ctx)
 	h.patience = patienceOf(ctx, false)
+	h.noteImpatience()
 	if _, _, err := h.acquire(ctx, false, 0, nil); err != nil {
 		h.abandon()
 		return nil, driver.MarkTransient(err)
@@ -75,6 +76,7 @@ func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
 func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
 	h := c.newHold(ctx)
 	h.patience = patienceOf(ctx, true)
+	h.noteImpatience()
 	c.letStandbysPass(ctx)
 	wakeup := c.p.waiters.add(h.id)
 	defer c.p.waiters.remove(h.id)
@@ -108,6 +110,12 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 			return nil, driver.MarkTransient(err)
 		case held:
 			retry.Reset()
+			if pause = h.nap(s, t); pause > 0 {
+				c.p.watches.leave(w)
+				w = nil
+				reread = nil
+				break
+			}
 			if w == nil {
 				w = c.p.watches.join(c.key)
 				reread = c.p.watches.rereadSignal(w)
@@ -268,7 +276,8 @@ type hold struct {
 	lease      ownLease
 	hasEntry   bool // the attempt was in the record when that was last seen
 	pending    pendingSwap
-	quickReads int // see maxQuickReads
+	quickReads int           // see maxQuickReads
+	progress   queueProgress // see nap
 
 	standsBy bool  // the attempt waits without an entry; see standby.go
 	place    place // from when it last did, or yielded
@@ -310,6 +319,7 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	a := acquireStep{h: h, mayWait: mayWait, savesTimers: mayWait && !time.Now().Before(h.saveTimersAt), arrived: h.place.arrived}
 	c := change{key: h.c.key, priority: priorityAcquire, startsLease: true, maxAge: maxAge, apply: a.apply, slow: slow}
 	c.maxBackoff = h.c.lease / 2
+	c.begins = !h.hasEntry
 	switch {
 	case h.hasEntry: // The entry may be granted at any time, and needs its renewal.
 		c.maxBackoff = h.c.lease / 30

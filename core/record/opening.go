@@ -2,6 +2,7 @@ package record
 
 import (
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -11,7 +12,7 @@ import (
 // On a quick store, the whole crowd pauses at regular times, unless strangers can lock the record. Only the machines'
 // own clocks are precise enough for that. If those disagree, the openings are merely of no use. A single process
 // or an orderly queue can keep a distant process out as well. Once those have been busy for a whole period, they
-// leave the rare openings, which cost them 2.5 % of their time.
+// leave the rare openings, which cost them 2.5 % of their time. A process with tries or short waits leaves none.
 //
 // On a slow store, a process pauses between a swap and its next acquire. That acquire needs no read, and so would
 // always be ahead of the others.
@@ -21,9 +22,20 @@ const (
 	openingLength       = 300 * time.Millisecond
 	conflictsForOpening = 8 // after which a batch may use an opening
 
+	shortTimeout    = 10 * openingLength // below which a wait cannot afford an opening
+	impatienceLasts = time.Minute        // for how long a process expects another try or short wait
+
 	slowRoundTrip  = openingLength / 5
-	restRoundTrips = 4 // the pause on a slow store
+	restRoundTrips = 8 // the pause on a slow store
 )
+
+// noteImpatience records the beginning of a try or a short wait. While one acquire of a process pauses, the next
+// ones may be refused or kept waiting in the engine's queue, so such a process must not pause any acquire.
+func (h *hold) noteImpatience() {
+	if until := h.patience.until; !until.IsZero() && time.Until(until) < shortTimeout {
+		h.c.p.cache.updateTraffic(h.c.key, func(tr *traffic) { tr.impatientAt = time.Now() })
+	}
+}
 
 // needsOpening reports whether the writer has been losing for so long that it counts as a stranger.
 func (c *contention) needsOpening() bool {
@@ -43,7 +55,7 @@ func (w *batchWriter) yieldToStrangers() time.Duration {
 	}
 	if roundTrip := w.p.clock.roundTrip(); roundTrip > slowRoundTrip {
 		newAcquire := w.batch[0].priority == priorityAcquire && w.conflicts == 0
-		if newAcquire && w.state.holders() > 1 && time.Since(tr.crowdedAt) < w.p.opts.Lease {
+		if newAcquire && w.state.holders() > 1 && time.Since(tr.outdoneAt) < w.p.opts.Lease {
 			return time.Until(tr.lastSwap.Add(restRoundTrips * roundTrip))
 		}
 		return 0
@@ -51,15 +63,31 @@ func (w *batchWriter) yieldToStrangers() time.Duration {
 	if _, canLock := w.p.store.(Locker); canLock || w.needsOpening() {
 		return 0
 	}
-	period := openingPeriod
-	if time.Since(tr.crowdedAt) > openingPeriod {
-		if time.Since(tr.busyAt) > usualYield || time.Since(tr.busySince) < openingPeriod {
-			return 0
-		}
-		period = rareOpeningPeriod
+	switch {
+	case time.Since(tr.crowdedAt) <= openingPeriod:
+		return leftOfOpening(openingPeriod, 0)
+	case !w.leavesRareOpenings(&tr):
+		return 0
+	case !w.state.hasCrowd() && w.state.holders() < len(w.state.entries):
+		return leftOfOpening(rareOpeningPeriod, openingLength) // The releases go on, so the queue must run empty first.
 	}
-	if begins := nextOpening(period); !time.Now().Before(begins) {
-		return time.Until(begins.Add(openingLength))
+	return leftOfOpening(rareOpeningPeriod, 0)
+}
+
+// leavesRareOpenings reports whether the record has long been busy, and the batch can pause without making an acquire
+// fail. A change of an attempt that has an entry would keep the object from others, which only a crowd accepts.
+func (w *batchWriter) leavesRareOpenings(tr *traffic) bool {
+	busy := time.Since(tr.busyAt) <= usualYield && time.Since(tr.busySince) >= openingPeriod
+	if !busy || time.Since(tr.impatientAt) < impatienceLasts {
+		return false
+	}
+	return w.state.hasCrowd() || !slices.ContainsFunc(w.batch, func(c *change) bool { return !c.begins })
+}
+
+// leftOfOpening returns the time until the end of the current opening, or of one that begins within soon. Otherwise it returns 0.
+func leftOfOpening(period, soon time.Duration) time.Duration {
+	if until := time.Until(nextOpening(period)); until <= soon {
+		return until + openingLength
 	}
 	return 0
 }

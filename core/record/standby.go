@@ -118,14 +118,21 @@ func (c *claimer) mayHaveStandbys(s *state, t clockBounds) bool {
 	return !c.p.opts.FIFO && c.kind != core.KindRWLock && len(s.entries)-s.holders() >= placesIfIdle && c.places(s, t) == placesIfIdle
 }
 
-// letStandbysPass delays a wait that follows a release to such a queue. If the waiters in the record hold briefly,
-// this process would otherwise have its next turn before the standbys have woken.
+// letStandbysPass delays a wait that follows a release to such a queue, while that queue is still being served. If the
+// waiters in the record hold briefly, this process would otherwise have its next turn before the standbys have woken.
 func (c *claimer) letStandbysPass(ctx context.Context) {
 	released := c.p.cache.get(c.key).traffic.releasedToStandbys
-	if released.IsZero() {
+	pause := 2*c.p.standbySpread() - time.Since(released)
+	if pause <= 0 {
 		return
 	}
-	pause := 2*c.p.standbySpread() - time.Since(released)
+	look := change{key: c.key, priority: priorityAcquire, apply: readOnly, maxAge: 2*c.p.clock.roundTrip() + time.Millisecond}
+	if c.p.queues.execute(ctx, &look, nil) != nil { // The wait meets the error again, and reports it.
+		return
+	}
+	if noWaiters := look.state.holders() == len(look.state.entries); noWaiters {
+		return
+	}
 	if deadline, ok := ctx.Deadline(); ok {
 		pause = min(pause, time.Until(deadline)/3)
 	}

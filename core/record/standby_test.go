@@ -204,3 +204,24 @@ func TestAStandbyWithALongLeaseFollows(t *testing.T) {
 		}
 	})
 }
+
+// A former holder does not wait for standbys once the queue has run empty.
+func TestAFreeLockComesAtOnceAfterALongQueue(t *testing.T) {
+	onEachBackend(t, "lock", func(t *testing.T, s *site) {
+		process := func() core.Lock { return open(t, s.at(2*ms), record.Options{Poll: s.poll}).NewLock("a") }
+		first := process()
+		h := acquire(t, first)
+		var others sync.WaitGroup
+		for range 4 {
+			others.Go(func() { release(t, acquire(t, process())) })
+		}
+		time.Sleep(20 * time.Second)
+		release(t, h)
+		others.Wait()
+		began := time.Now()
+		release(t, acquire(t, first))
+		if took := time.Since(began); took > 50*ms {
+			t.Errorf("the free lock took %v", took)
+		}
+	})
+}

@@ -176,8 +176,7 @@ func TestShortHoldsOfSeveralProcesses(t *testing.T) {
 
 // A long queue drains quickly after a long hold: a waiter that is late does not make those behind it later still.
 func TestAQueueDrainsAfterALongHold(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newSite("locking")
+	onSites(t, "lock", func(t *testing.T, s *site) {
 		h := acquire(t, open(t, s.at(ms), record.Options{}).NewLock("a"))
 		var all sync.WaitGroup
 		for range 100 {
@@ -191,5 +190,5 @@ func TestAQueueDrainsAfterALongHold(t *testing.T) {
 		if time.Since(began) > 3500*ms {
 			t.Errorf("100 empty holds took %v", time.Since(began))
 		}
-	})
+	}, "plain", "locking")
 }

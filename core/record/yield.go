@@ -3,6 +3,8 @@ package record
 import (
 	"slices"
 	"time"
+
+	"github.com/distlock/distlock-go/core"
 )
 
 // Processes that swap a record without a break starve the renewals of a more distant process: between that
@@ -12,7 +14,7 @@ import (
 // These moments follow from the late lease itself, so all processes pause together, without a message. They lie on
 // a grid of the store's time, so many late holders cause the same pauses as one. A pause ends as soon as no holder
 // is late, and goes on while late holders keep succeeding. Only a dead holder costs all of its pauses,
-// which add up to a fifth of its lease on a quick store.
+// which add up to a fifth of its lease on a quick store. gap.go spares the writers most of that if the holder was near.
 //
 // A pause only delays a swap that was not sent yet. So neither a failure nor a wrong clock during a pause can affect
 // exclusion. A change yields for at most a third of its caller's time, a wait for at most a lease, and a try for
@@ -21,8 +23,8 @@ import (
 // first. A waiter that has seen its entry in the queue stops yielding before that entry expires.
 //
 // Acquires with short timeouts would thus fill each pause. So once a lease is in danger, and unless its renewal can lock the
-// record, they leave the first half of a pause free even if that takes all their time. A hold counts for more than an
-// acquire. Beside a dead holder, acquires with a timeout below that half then fail, for two such halves.
+// record, they pause even if that takes all their time: until the record has had a gap, or for the first half of a pause
+// if the holder's distance is unknown. A hold counts for more than an acquire.
 
 const (
 	swapsBeforeYield = 8                      // that a process makes without a break before it counts as busy
@@ -30,22 +32,26 @@ const (
 	recentSwap       = 500 * time.Millisecond // the age below which a record may change too often for a distant holder
 	crowdSize        = 8                      // entries, whose renewals alone may keep a record busy
 	usualYield       = time.Second            // the longest pause, unless the store is slow
+	distantRoundTrip = 100 * time.Millisecond // see lateHoldersCanLock
 	yieldRoundTrips  = 32                     // the length of a pause on a slow store; a quarter of that without a crowd
 )
 
 // traffic is what a process knows of how busy a record is. Nobody yields on a quiet record.
 type traffic struct {
-	swaps     int       // of this process, since its last break
-	lastSwap  time.Time // when the reply to the last of them came
-	busyAt    time.Time // when the record was last found busy
-	busySince time.Time // from when it had been found busy at least once in each usualYield
-	beatenAt  time.Time // when a swap was last lost on a record that changes often
-	crowdedAt time.Time // when a batch had last lost crowdConflicts swaps
-	youngAt   time.Time // when an acquire last found a version that was younger than recentSwap
+	swaps       int       // of this process, since its last break
+	lastSwap    time.Time // when the reply to the last of them came
+	busyAt      time.Time // when the record was last found busy
+	busySince   time.Time // from when it had been found busy at least once in each usualYield
+	beatenAt    time.Time // when a swap was last lost on a record that changes often
+	outdoneAt   time.Time // when a batch had last lost crowdConflicts swaps
+	crowdedAt   time.Time // when that last happened on a record with a crowd
+	youngAt     time.Time // when an acquire last found a version that was younger than recentSwap
+	impatientAt time.Time // when an acquire last began that cannot afford an opening
 
 	hungVersion        uint64    // that a swap expected which got no reply in time, or 0; see shouldLock
 	releasedToStandbys time.Time // see letStandbysPass
 
+	gaps     gapWatch
 	late     []lateLease // at the last look that found any
 	lateAt   time.Time   // of that look
 	helpedAt time.Time   // when one of the late leases was last found renewed or released
@@ -63,13 +69,19 @@ func (tr *traffic) noteBusy() {
 func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 	if !done {
 		w.refusedVersion = snap.Version
+		w.swapTook = time.Since(snap.clock.local)
 	}
-	changesOften := time.Since(snap.currentAt) < usualYield || len(w.state.entries) > crowdSize
+	changesOften := time.Since(snap.currentAt) < usualYield || w.state.hasCrowd()
+	gap := w.neededGap()
 	contended := !done && changesOften
 	w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
 		takesTurns := w.batch[0].priority == priorityRelease && w.state.hasNewGrant() && time.Since(tr.lastSwap) < usualYield
 		if snap.clock.local.Sub(tr.lastSwap) >= minBreak {
 			tr.swaps = 0
+		}
+		if done {
+			tr.gaps.note(snap.Version, snap.clock.local, gap)
+			tr.gaps.note(w.state.maxIssued, snap.clock.local, gap) // the new version
 		}
 		tr.swaps++
 		tr.lastSwap = time.Now()
@@ -80,7 +92,10 @@ func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 			tr.beatenAt = tr.lastSwap
 		}
 		if w.conflicts >= crowdConflicts {
-			tr.crowdedAt = tr.lastSwap
+			tr.outdoneAt = tr.lastSwap
+			if w.state.hasCrowd() {
+				tr.crowdedAt = tr.lastSwap
+			}
 		}
 	})
 }
@@ -107,6 +122,8 @@ func (e *entry) likelyAge(t clockBounds, resolution time.Duration) time.Duration
 type lateLease struct {
 	id            leaseID
 	age, duration time.Duration
+	owner         core.Owner
+	roundTrip     time.Duration // of the holder; 0: unknown
 }
 
 // inDanger reports whether the first pause has not helped, so that at most two more are left.
@@ -122,7 +139,7 @@ func (s *state) lateLeases(t clockBounds, resolution time.Duration) (late []late
 			continue
 		}
 		if age := e.likelyAge(t, resolution); age >= e.duration()*2/5 && age < e.duration()*9/10 {
-			late = append(late, lateLease{e.leaseID(), age, e.duration()})
+			late = append(late, lateLease{e.leaseID(), age, e.duration(), e.owner, e.roundTrip})
 		}
 	}
 	return late
@@ -148,6 +165,11 @@ func (s *state) hasEndedOne(late []lateLease) bool {
 // endsLateLease reports whether the batch renews or releases a late lease, and so is what the others yield to.
 func (w *batchWriter) endsLateLease() bool { return w.state.hasEndedOne(w.late) }
 
+// savesLease reports whether the batch renews or releases a lease that is in danger.
+func (w *batchWriter) savesLease() bool {
+	return slices.ContainsFunc(w.late, func(l lateLease) bool { return l.inDanger() && w.state.hasEndedOne([]lateLease{l}) })
+}
+
 // yieldFor returns how long the writer should wait before it looks at the record again, or 0 if it may store the
 // batch that it has just applied.
 func (w *batchWriter) yieldFor() time.Duration {
@@ -163,49 +185,93 @@ func (w *batchWriter) yieldFor() time.Duration {
 // A process that wins every swap, or has just started, has not found the record busy. So an acquire also goes by the
 // version, which is about the time of the last swap. A release does so only in a crowd. Elsewhere few releases are
 // left once the acquires pause, and the process of an abandoned wait may exit before a pause ends.
-func (w *batchWriter) yieldToLateHolders(s *state, t clockBounds) (d time.Duration, strict bool) {
-	if len(w.late) == 0 || len(w.batch) == 0 {
+func (w *batchWriter) yieldToLateHolders(s *state, snap snapshot) (d time.Duration, strict bool) {
+	if len(w.late) == 0 || len(w.batch) == 0 || w.lateHoldersCanLock(s) {
+		return 0, false
+	}
+	tr := w.noteLateHolders(s, snap)
+	gap := w.neededGap()
+	if tr.gaps.had(gap, gapExcuses*gap) {
 		return 0, false
 	}
 	acquires := w.batch[0].priority == priorityAcquire
-	tr := w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
-		if acquires && t.latest-int64(s.version) < recentSwap.Microseconds() {
+	quietFor := time.Since(tr.busyAt)
+	if acquires || s.hasCrowd() {
+		quietFor = min(quietFor, time.Since(tr.youngAt))
+	}
+	for _, l := range w.late {
+		needed := yieldRoundTrips * w.p.clock.roundTrip()
+		if !s.hasCrowd() && time.Since(tr.outdoneAt) > l.duration {
+			needed /= 4
+		}
+		length, left := l.pause(max(needed, 2*gapRoundTrips*l.roundTrip))
+		// Releases and renewals cannot afford the pauses of a slow store. They yield there only if it was not
+		// enough that the acquires did.
+		concerned := acquires || length < l.duration/12 || l.inDanger()
+		if !concerned || quietFor >= l.duration {
+			continue
+		}
+		left = max(left, length-time.Since(tr.helpedAt))
+		d = max(d, min(left, length/5))
+		inStrictPart := left > length/2
+		if gap > 0 { // The first gap since the renewal was due ends that part.
+			inStrictPart = left > 0 && !tr.gaps.had(gap, l.age-l.duration/3)
+		}
+		if inStrictPart && w.endangers(l, &tr) {
+			strict = true
+		}
+	}
+	if gap > 0 { // The next look can find a gap.
+		d = min(d, max(gap-time.Since(tr.gaps.since), time.Millisecond))
+	}
+	return d, strict
+}
+
+// noteLateHolders records a look that has found late holders, and returns the traffic of the record.
+func (w *batchWriter) noteLateHolders(s *state, snap snapshot) traffic {
+	gap := w.neededGap()
+	return w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
+		if w.batch[0].priority == priorityAcquire && snap.clock.latest-int64(s.version) < recentSwap.Microseconds() {
 			tr.youngAt = time.Now()
 		}
 		if !s.fresh { // Its leases may only look late.
 			return
 		}
+		tr.gaps.note(s.version, snap.currentAt, gap)
 		if s.hasEndedOne(tr.late) {
 			tr.helpedAt = tr.lateAt
 		}
 		tr.late = w.late
 		tr.lateAt = time.Now()
 	})
-	quietFor := time.Since(tr.busyAt)
-	if acquires || len(s.entries) > crowdSize {
-		quietFor = min(quietFor, time.Since(tr.youngAt))
-	}
+}
+
+// endangers reports whether acquires that hurry through a pause could cost the holder of l its lease.
+func (w *batchWriter) endangers(l lateLease, tr *traffic) bool {
 	_, canLock := w.p.store.(Locker)
-	for _, l := range w.late {
-		needed := yieldRoundTrips * w.p.clock.roundTrip()
-		if len(s.entries) <= crowdSize && time.Since(tr.crowdedAt) > l.duration {
-			needed /= 4
-		}
-		length, left := l.pause(needed)
-		// Releases and renewals cannot afford the pauses of a slow store. They yield there only if it was not
-		// enough that the acquires did.
-		concerned := acquires || length < l.duration/12 || l.inDanger()
-		if concerned && quietFor < l.duration {
-			left = max(left, length-time.Since(tr.helpedAt))
-			d = max(d, min(left, length/5))
-			// A caller that has the record to itself may hurry, because its release then pauses.
-			alone := len(w.batch) == 1 && time.Since(tr.beatenAt) > l.duration
-			if left > length/2 && l.inDanger() && !canLock && !alone && time.Since(tr.busyAt) < l.duration {
-				strict = true
-			}
-		}
+	alone := len(w.batch) == 1 && time.Since(tr.beatenAt) > l.duration // Such a caller's release then pauses.
+	return l.inDanger() && !canLock && !alone && time.Since(tr.busyAt) < l.duration
+}
+
+// lateHoldersCanLock reports whether the late holders need no help, because the store is a Locker and would be free
+// for most of the time if all holders locked the record for their renewals.
+//
+// The holders are assumed to be as near as this process. But if several processes are late, they may be distant
+// ones that keep each other waiting for the lock. A pause for them goes on for the last one too.
+func (w *batchWriter) lateHoldersCanLock(s *state) bool {
+	if _, canLock := w.p.store.(Locker); !canLock {
+		return false
 	}
-	return d, strict
+	roundTrip := w.p.clock.roundTrip()
+	several := slices.ContainsFunc(w.late, func(l lateLease) bool { return l.owner != w.late[0].owner })
+	if helped := time.Since(w.p.cache.get(w.queue.key).traffic.helpedAt) < usualYield; several || helped {
+		roundTrip = max(roundTrip, distantRoundTrip)
+	}
+	var locked float64
+	for i := range s.holders() {
+		locked += s.entries[i].lockedShare(roundTrip)
+	}
+	return locked < 0.25
 }
 
 // affordable shortens a pause to what the callers of the batch can spare.

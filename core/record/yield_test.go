@@ -218,3 +218,25 @@ func TestAnOutageIsNotBlamedOnAPause(t *testing.T) {
 		})
 	}
 }
+
+// Many distant holders outlast a few busy processes. On a table, their locks alone would keep each other out, and
+// elsewhere they do not fit into a pause of the usual length.
+func TestManyDistantHoldersKeepTheirHolds(t *testing.T) {
+	onEachBackend(t, "semaphore", func(t *testing.T, s *site) {
+		var held []core.Handle
+		for i := range 20 {
+			p := open(t, s.at(100*ms), record.Options{Owner: core.Owner{PID: i + 1}})
+			held = append(held, acquire(t, p.NewSemaphore("a", 100)))
+			time.Sleep(time.Duration(i*370%1000) * ms)
+		}
+		for range 3 {
+			defer keepBusy(t, crowd{permits: 100}.semaphore(t, s.at(5*ms)), 30*ms)()
+		}
+		time.Sleep(30 * time.Second)
+		for _, h := range held {
+			if err := h.Err(); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
