@@ -3,19 +3,34 @@ package schedules
 import "testing"
 
 // Without a fault, no hold is lost. A crowd costs as much as dozens of other schedules, so there are few.
-func TestCrowds(t *testing.T) { runCrowds(t, []Backend{Inexact, SQL}, []string{"semaphore"}, 1) }
-
-func TestNightlyCrowds(t *testing.T) {
-	runCrowds(t, backends, []string{"lock", "rwlock", "semaphore"}, 1+*count/2000)
+func TestCrowds(t *testing.T) {
+	runCrowds(t, Schedule{Crowd: true}, []Backend{Inexact, SQL}, []string{"semaphore"}, 1)
 }
 
-func runCrowds(t *testing.T, backends []Backend, kindNames []string, n int) {
+func TestNightlyCrowds(t *testing.T) {
+	runCrowds(t, Schedule{Crowd: true}, backends, []string{"lock", "rwlock", "semaphore"}, 1+*count/2000)
+}
+
+// The rules of core/record for crowds meet faults.
+func TestLongQueues(t *testing.T) {
+	runCrowds(t, Schedule{LongQueue: true}, []Backend{Record, Inexact}, []string{"lock", "semaphore"}, 1)
+}
+
+func TestNightlyLongQueues(t *testing.T) {
+	runCrowds(t, Schedule{LongQueue: true}, []Backend{Record, Inexact, SQL}, []string{"lock", "rwlock", "semaphore"}, 1+*count/100)
+}
+
+// runCrowds runs n schedules like the given one, for each backend and kind.
+func runCrowds(t *testing.T, like Schedule, backends []Backend, kindNames []string, n int) {
 	for _, name := range kindNames {
 		for _, backend := range backends {
 			t.Run(name+"/"+string(backend), func(t *testing.T) {
 				t.Parallel()
+				s := like
+				s.Backend = backend
+				s.Kind = kinds[name]
 				for i := range n {
-					s := Schedule{Backend: backend, Kind: kinds[name], Seed: *seed + uint64(i), Crowd: true}
+					s.Seed = *seed + uint64(i)
 					if err := run(t, s); err != nil {
 						t.Fatalf("seed %d: %v\n%s", s.Seed, err, replay(t, s))
 					}

@@ -138,7 +138,10 @@ func (c *connection) send(ctx context.Context, query string, named []driver.Name
 	if query == "COMMIT" {
 		c.tx = nil
 	}
-	r, err := exchange(ctx, c.n.link, tx == nil, func() result { return c.execute(tx, fault, query, args) })
+	r, err := exchange(ctx, c.n.link, tx == nil, func() result {
+		c.work(requestCost)
+		return c.execute(tx, fault, query, args)
+	})
 	c.broken = err != nil || r.err != nil && !errors.Is(r.err, errSerialization)
 	if errors.Is(err, errReset) && c.resends {
 		err = driver.ErrBadConn

@@ -43,6 +43,8 @@
 // ones hold it for long. There no hold may be lost, and no call may fail. On core/record, a second crowd
 // follows, whose nodes each acquire only once, and a third, whose acquires have short timeouts.
 //
+// A long queue is a schedule of core/record with faults and a dozen nodes, which reaches its rules for crowds.
+//
 // A seed fixes the faults and the times; which of two goroutines runs first at one
 // instant is left to the Go scheduler, so a seed that fails may need several runs to
 // fail again.

@@ -33,11 +33,12 @@ func (b Backend) usesScripts() bool { return b == Redis || b == Cluster || b == 
 
 // A Schedule says what to run.
 type Schedule struct {
-	Backend Backend
-	Kind    history.Kind // Lock, RWLock or Semaphore
-	Seed    uint64
-	Defect  Defect
-	Crowd   bool // many nodes and no faults; see runCrowd
+	Backend   Backend
+	Kind      history.Kind // Lock, RWLock or Semaphore
+	Seed      uint64
+	Defect    Defect
+	Crowd     bool // many nodes and no faults; see runCrowd
+	LongQueue bool // faults, and so many nodes that the waiters of core/record nap or stand by, and its writers back off
 }
 
 // defaultLease is the lease duration. All other times are derived from it.
@@ -157,6 +158,12 @@ func (s Schedule) plan() plan {
 		p.rate = 1.1
 	}
 	p.fleet = s.fleetStyle(p)
+	if s.LongQueue {
+		p.nodes = 12
+		p.actors = 1
+		p.rounds = 2
+		p.faultRate /= 4 // The queue must move.
+	}
 	if s.Crowd {
 		return s.crowdPlan(p)
 	}

@@ -26,6 +26,7 @@ type table struct {
 	jumped   time.Time       // when it was last set ahead
 	row      chan struct{}
 	watchers watchers
+	cores    chan struct{} // has a value for each busy core; see work
 }
 
 // minJump is the smallest forward jump of the clock. A jump shorter than two requests is
@@ -39,8 +40,24 @@ func (t *table) unsafeAfterJump() time.Duration { return t.plan().longestLease()
 func newTable(s Schedule) *table {
 	r := s.rng(800, 0)
 	t := &table{Schedule: s, began: time.Now(), rate: 0.9991 + 0.0018*r.Float64(), row: make(chan struct{}, 1)}
+	t.cores = make(chan struct{}, 2)
 	t.records.Terse = r.IntN(2) == 0
 	return t
+}
+
+// The processor time that the table needs. In proportion to the usual lease of 15 s, it is 1.5 ms and 0.15 ms.
+const (
+	requestCost = defaultLease / 10_000
+	eventCost   = requestCost / 10
+)
+
+// work waits for a core and uses it, so that a crowd makes the table slow. In other schedules, the faults do that.
+func (t *table) work(cost time.Duration) {
+	if t.Crowd {
+		t.cores <- struct{}{}
+		time.Sleep(cost)
+		<-t.cores
+	}
 }
 
 func (t *table) now() time.Time {
@@ -111,13 +128,17 @@ type client struct {
 
 // Read implements record.Store.
 func (c client) Read(ctx context.Context, key string) (record.Record, error) {
-	return exchange(ctx, c.n.link, true, func() record.Record { return c.read(key) })
+	return exchange(ctx, c.n.link, true, func() record.Record {
+		c.work(requestCost)
+		return c.read(key)
+	})
 }
 
 // Swap implements record.Store.
 func (c client) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
 	rolledBack := c.isDeadlockVictim()
 	r, err := exchange(ctx, c.n.link, true, func() swapped {
+		c.work(requestCost)
 		if rolledBack {
 			return swapped{}
 		}

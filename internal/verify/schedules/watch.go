@@ -113,6 +113,7 @@ func (w watcher) Watch(ctx context.Context, key string, _ record.Record, changed
 	w.c.watchers.open.Store(events, key)
 	defer w.c.watchers.open.Delete(events)
 	for r := w.c.read(key); ; {
+		w.c.work(eventCost)
 		f := link.nextDelivery()
 		select {
 		case <-time.After(f.back):
