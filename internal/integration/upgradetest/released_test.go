@@ -122,12 +122,18 @@ func (p releasedPackage) build(t *testing.T, old string) (program string) {
 		require.NoError(t, err)
 		files[filepath.Join(top, p.folder, filepath.Base(harness))] = harness
 	}
+	return buildOverlaid(t, p.folder, files)
+}
+
+// buildOverlaid compiles the tests of a package of today. files has the replacement of each path, or "" to remove it.
+func buildOverlaid(t *testing.T, folder string, files map[string]string) (program string) {
+	t.Helper()
 	text, err := json.Marshal(map[string]any{"Replace": files})
 	require.NoError(t, err)
 	overlay := filepath.Join(t.TempDir(), "overlay.json")
 	require.NoError(t, os.WriteFile(overlay, text, 0o600))
 	program = filepath.Join(t.TempDir(), "released.test")
-	run(t, top, "go", "test", "-c", "-vet=off", "-overlay", overlay, "-o", program, "./"+p.folder)
+	run(t, repository(t), "go", "test", "-c", "-vet=off", "-overlay", overlay, "-o", program, "./"+folder)
 	return program
 }
 

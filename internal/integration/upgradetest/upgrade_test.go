@@ -150,7 +150,7 @@ func run(t testing.TB, dir, name string, args ...string) string {
 
 // A workerGroup is the processes that use one backend.
 type workerGroup struct {
-	t        *testing.T
+	t        testing.TB
 	programs map[version]string
 	url      string
 	log      *os.File // their standard output
@@ -165,7 +165,7 @@ type process struct {
 	errs   *bytes.Buffer
 }
 
-func newWorkerGroup(t *testing.T, programs map[version]string, url string) *workerGroup {
+func newWorkerGroup(t testing.TB, programs map[version]string, url string) *workerGroup {
 	log, err := os.OpenFile(filepath.Join(t.TempDir(), "log"), os.O_CREATE|os.O_APPEND|os.O_RDWR, 0o600)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = log.Close() })
