@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261229142642-d912c8edcebb
+	github.com/distlock/distlock-go/core v0.0.0-20261230023515-f572011a043a
 	github.com/robfig/cron/v3 v3.0.1
 )
