@@ -18,7 +18,7 @@ import "context"
 // decides what Elect returns.
 //
 // Elect also returns for an invalid name, a closed provider, and a mistake such as a wrong password
-// at its first contact with the backend. Once Elect has led or has found another leader, it waits a
+// before it has reached the backend. Once Elect has led or has found another leader, it waits a
 // mistake out; see [IsMistake]. While the backend is unavailable for any other reason, Elect retries,
 // with delays that grow from 0.1 to 5 seconds. Without an [Observer], Elect logs a mistake at once,
 // an outage after a minute, and the recovery.

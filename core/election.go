@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 	"unicode/utf8"
+
+	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // An Election is an [Elect] in which any process can ask who the leader is. Its methods are
@@ -96,15 +98,15 @@ func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) 
 	if err := e.validate(ctx); err != nil {
 		return err
 	}
-	candidacy, ctx := newCandidacy(ctx, e.lock)
+	retrier, ctx := newRetrier(ctx, e.lock)
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		var again bool
-		h, err := e.lock.Acquire(candidacy.standby(ctx))
+		h, err := e.lock.Acquire(retrier.Standby(ctx))
 		if err == nil {
 			delay = minRetryDelay
-			again, err = e.serve(ctx, h, candidacy, fn)
+			again, err = e.serve(ctx, h, retrier, fn)
 		} else {
-			again = retriesAfter(ctx, candidacy, err)
+			again = retriesAfter(ctx, retrier, err)
 		}
 		if !again {
 			return err
@@ -122,32 +124,32 @@ func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) 
 }
 
 // serve leads under h, releases h, and reports whether Run campaigns again.
-func (e *Election) serve(ctx context.Context, h Handle, c *candidacy, fn func(ctx context.Context) error) (again bool, err error) {
+func (e *Election) serve(ctx context.Context, h Handle, retrier *wait.Retrier, fn func(ctx context.Context) error) (again bool, err error) {
 	var unannounced error
 	work, release := runAndRelease(context.WithValue(ctx, leadingKey{}, h), h, func(ctx context.Context) error {
 		if unannounced = e.announce(ctx, h); unannounced != nil {
 			return unannounced
 		}
-		c.running(ctx)
+		retrier.Running(ctx)
 		return e.lead(ctx, h, fn)
 	})
 	if Retryable(unannounced) || mayPass(unannounced) {
-		c.outage.Fail(failureOf(e.lock, unannounced))
+		retrier.LogFailure(failure(unannounced))
 	}
 	lost := errors.Is(h.Err(), ErrLost) || errors.Is(release, ErrLost) // The release may be the first to notice.
 	if lost {
-		c.contact.ReachAll()
+		retrier.Granted()
 	}
-	return lost || retriesAfter(ctx, c, unannounced), errors.Join(work, release)
+	return lost || retriesAfter(ctx, retrier, unannounced), errors.Join(work, release)
 }
 
 // retriesAfter reports whether Run goes on after a request that has returned err. It also does so once
 // ctx has ended, to report that.
-func retriesAfter(ctx context.Context, c *candidacy, err error) bool {
+func retriesAfter(ctx context.Context, retrier *wait.Retrier, err error) bool {
 	if err == nil {
 		return false
 	}
-	return Retryable(err) || c.waitOut(ctx, err) || ctx.Err() != nil
+	return Retryable(err) || waitOut(ctx, retrier, err) || ctx.Err() != nil
 }
 
 // validate returns the error that would make announce fail, so that a standby fails at
@@ -228,5 +230,7 @@ const (
 // sleepJittered waits until ctx is done or for d, less a random part of up to a quarter, so
 // that competing processes do not all retry at the same moment.
 func sleepJittered(ctx context.Context, d time.Duration) error {
-	return sleep(ctx, d-rand.N(d/4))
+	return sleep(ctx, jittered(d))
 }
+
+func jittered(d time.Duration) time.Duration { return d - rand.N(d/4) }

@@ -55,12 +55,12 @@ func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions
 //
 // Loop returns when fn is not running. The error is that of ctx, or nil if the job is never due again.
 // It matches [ErrClosed] if a start finds the provider closed. Loop fails at once with [ErrInvalid],
-// and if its first contact meets a mistake; see [IsMistake].
+// and if its first requests meet a mistake; see [IsMistake].
 func (j *Job) Loop(ctx context.Context, fn func(ctx context.Context) error) error {
 	ref := j.ref
 	ref.log.scheduled = true
 	ref.log.loop = true
-	return (&jobLoop{job: &ref, fn: fn}).run(ctx)
+	return newJobLoop(&ref, fn).run(ctx)
 }
 
 // Pending returns the slot of a known job that [Job.Loop] would start if it began now, or the zero

@@ -23,10 +23,10 @@ type jobCall struct {
 	mayBeEarly bool          // the call may go on to the next period; see calendar.EarlyStart
 	mayBeLate  bool          // the call is never far from its due time by mistake; see ErrNotDue
 
-	candidacy  *candidacy  // decides whether a mistake ends the call
-	last       *jobAttempt // the last one that has called the function, or nil
-	waitPermit Handle      // held while the call waits; see JobOptions.Standbys
-	listing    *listing    // or nil
+	retrier    *wait.Retrier // decides whether a mistake ends the call
+	last       *jobAttempt   // the last one that has called the function, or nil
+	waitPermit Handle        // held while the call waits; see JobOptions.Standbys
+	listing    *listing      // or nil
 }
 
 func newJobCall(j *jobRef, p calendar.Plan, called time.Time) *jobCall {
@@ -86,7 +86,7 @@ func (c *jobCall) begin(caller, held context.Context, a *jobAttempt) error {
 	}
 	c.last = a
 	c.Pending = nil
-	c.candidacy.running(held)
+	c.retrier.Running(held)
 	return nil
 }
 
@@ -110,7 +110,7 @@ func (c *jobCall) lookAgainAndRecord(caller, held context.Context, a *jobAttempt
 
 // run is the whole call.
 func (c *jobCall) run(ctx context.Context, fn func(ctx context.Context) error) error {
-	c.candidacy, ctx = newCandidacy(ctx, c.job.lock)
+	c.retrier, ctx = newRetrier(ctx, c.job.lock)
 	defer c.awaitListing(ctx)
 	err := c.awaitDueTime(ctx)
 	if err == nil {
@@ -222,7 +222,7 @@ func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error
 		return j.failed(ErrOvertaken)
 	}
 	defer c.releaseWaitPermit(ctx)
-	waiting, cancel := limitWait(c.candidacy.standby(ctx), c.wait())
+	waiting, cancel := limitWait(c.retrier.Standby(ctx), c.wait())
 	defer cancel()
 	if !c.GiveUp.IsZero() {
 		limited, cancel := context.WithTimeoutCause(waiting, c.GiveUp.Sub(j.now()), ErrOvertaken)
@@ -243,10 +243,10 @@ func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error
 			continue
 		}
 		if a.transient && c.wait() >= 0 && sleep(waiting, retryPause) == nil {
-			c.candidacy.outage.Fail(failureOf(j.lock, err))
+			c.retrier.LogFailure(failure(err))
 			continue
 		}
-		if c.wait() >= 0 && c.candidacy.waitOut(waiting, err) {
+		if c.wait() >= 0 && waitOut(waiting, c.retrier, err) {
 			continue
 		}
 		if timedOut := a.transient || errors.Is(err, context.DeadlineExceeded); timedOut &&
@@ -263,7 +263,7 @@ func (c *jobCall) awaitDelay(waiting context.Context, delay *RetryDelayError) er
 	if deadline, ok := waiting.Deadline(); c.wait() < 0 || ok && time.Until(deadline) <= left {
 		return delay
 	}
-	c.candidacy.contact.ReachAll() // The call has had the lock, and is a standby now.
+	c.retrier.Granted() // The call has had the lock, and is a standby now.
 	series := standbySeries
 	if c.last != nil {
 		series = retrySeries

@@ -9,7 +9,6 @@ import (
 
 	"github.com/distlock/distlock-go/core/internal/calendar"
 	"github.com/distlock/distlock-go/core/internal/decide"
-	"github.com/distlock/distlock-go/core/internal/defaultlog"
 	"github.com/distlock/distlock-go/core/internal/runrecord"
 	"github.com/distlock/distlock-go/core/internal/wait"
 )
@@ -21,9 +20,19 @@ const clockCheck = time.Minute
 // A jobLoop is one call of Job.Loop. It only chooses when to make a jobCall. So a loop that dies, or
 // whose clock jumps, can do nothing that an outside start could not.
 type jobLoop struct {
-	job    *jobRef
-	fn     func(ctx context.Context) error
-	outage defaultlog.Outage // spans the starts, each of which may end at the next due time
+	job       *jobRef
+	fn        func(ctx context.Context) error
+	retrier   *wait.Retrier // spans the starts, each of which may end at the next due time
+	restarter Restarter
+}
+
+// maxLoopPause is the longest pause before a loop asks the backend again.
+const maxLoopPause = 32 * time.Second
+
+func newJobLoop(job *jobRef, fn func(ctx context.Context) error) *jobLoop {
+	return &jobLoop{job: job, fn: fn, restarter: Restarter{
+		AfterLoss: true, AfterOutage: true, AfterMistake: true, MistakeRetries: -1, MaxPause: maxLoopPause,
+	}}
 }
 
 func (l *jobLoop) run(ctx context.Context) error {
@@ -31,16 +40,16 @@ func (l *jobLoop) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	contact := wait.Of(ctx).WithContact().Contact
+	l.retrier, ctx = newRetrier(ctx, l.job.lock)
 	// The calendar stays that of the beginning, so a slot that becomes due during an outage is started below.
 	start := l.job.start(cal.Current(), cal.Now)
-	due, err := l.join(wait.With(ctx, wait.Settings{Outage: &l.outage}), cal, &start, contact.Reached(nil))
+	due, err := l.join(l.retrier.LogOnly(ctx), cal, &start)
 	if err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
-	l.outage.End()
-	contact.ReachAll()
-	ctx = wait.With(ctx, wait.Settings{Contact: contact, Outage: &l.outage})
+	l.retrier.LogRecovery()
+	l.restarter.MarkReached()
+	ctx = l.restarter.Context(l.retrier.Standby(ctx))
 	for {
 		if due {
 			if err := l.runSlot(ctx, start.Plan); err != nil {
@@ -64,20 +73,19 @@ func (l *jobLoop) run(ctx context.Context) error {
 
 // join lists the job, and reports whether the current slot is to be started. It outlasts an outage, and
 // also a mistake if the caller has reached the backend before.
-func (l *jobLoop) join(ctx context.Context, cal calendar.Calendar, start *decide.Start, reached bool) (due bool, err error) {
+func (l *jobLoop) join(ctx context.Context, cal calendar.Calendar, start *decide.Start) (due bool, err error) {
 	for tries := 0; ; tries++ {
 		due, err := l.tryJoin(ctx, cal, start)
-		waitsOut := reached && IsMistake(err)
-		if !Retryable(err) && !waitsOut {
+		if !Retryable(err) && !l.retrier.Retry(ctx, failure(err)) {
 			return due, err
 		}
 		if tries == 0 && ctx.Err() == nil {
 			l.job.observe(ctx, Event{Type: EventWaiting, Err: withoutName(err)})
 		}
 		if ctx.Err() == nil {
-			l.outage.Fail(failureOf(l.job.lock, err))
+			l.retrier.LogFailure(failure(err))
 		}
-		if err := backOff(ctx, tries); err != nil {
+		if err := sleep(ctx, growingPause(tries, maxLoopPause)); err != nil {
 			return false, err
 		}
 	}
@@ -111,45 +119,42 @@ func (l *jobLoop) tryJoin(ctx context.Context, cal calendar.Calendar, start *dec
 	return false, nil
 }
 
-// runSlot makes one start, and another whenever the backend, and not the function, has kept the slot
-// from being done. The calls report their results to the observer. An error ends the loop.
+// runSlot makes one start, and further ones as the Restarter decides. The calls report their results
+// to the observer. An error ends the loop.
 func (l *jobLoop) runSlot(ctx context.Context, p calendar.Plan) error {
 	j := l.job
 	c := &jobCall{}
-	for tries := 0; ; tries++ {
+	for {
 		before := c
 		c = &jobCall{Start: j.start(p, j.now()), job: j, mayBeLate: true}
 		c.Pending = before.Pending // A write whose reply was lost uses no attempt.
 		c.Replaced = before.Replaced
 		err := c.run(ctx, l.fn)
-		again := errors.Is(err, ErrUnavailable)
+		result := StartResult{Slot: p.Slot, Err: err, Ran: c.last != nil}
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case c.last != nil: // The error may be about other locks, which the function uses.
-			again = c.last.record.Outcome == runrecord.Lost
+		case result.Ran && c.last.record.Outcome == runrecord.Lost:
+			result.HoldErr = ErrLost // If the provider is closed, the restart ends the loop.
+		case result.Ran:
 		case errors.Is(err, ErrClosed):
 			return err
-		case again:
-			l.outage.Fail(failureOf(j.lock, err))
+		case errors.Is(err, ErrUnavailable):
+			l.retrier.LogFailure(failure(err))
 		case !errors.Is(err, ErrOvertaken):
-			l.outage.End()
+			l.retrier.LogRecovery()
 		}
+		pause, again := l.restarter.Next(result)
 		if !again || c.Expired(j.now()) {
-			if c.last == nil {
+			if !result.Ran {
 				j.log.skipped(ctx, p.Slot, err)
 			}
 			return nil
 		}
-		if err := backOff(ctx, tries); err != nil {
+		if err := sleep(ctx, pause); err != nil {
 			return err
 		}
 	}
-}
-
-// backOff pauses for about a second at first, and for up to half a minute after several tries.
-func backOff(ctx context.Context, tries int) error {
-	return sleepJittered(ctx, time.Second<<min(tries, 5))
 }
 
 // sleepUntil returns the calendar when the wall clock has reached next, which is the first due time

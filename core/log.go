@@ -76,8 +76,3 @@ func logLevel(e Event) slog.Level {
 func defaultLogOf(lock Lock) *defaultlog.Log {
 	return sharedBy(lock, defaultlog.Key{}, func() *defaultlog.Log { return defaultlog.New("") })
 }
-
-// failureOf describes an error after which a call on lock tries again.
-func failureOf(lock Lock, err error) defaultlog.Failure {
-	return defaultlog.Failure{Log: defaultLogOf(lock), Name: lock.Name(), Err: withoutName(err), Mistake: IsMistake(err)}
-}

@@ -63,7 +63,7 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 	if err := checkSlot(slot); err != nil {
 		return &Error{Op: "once", Name: lock.Name(), Err: err}
 	}
-	candidacy, ctx := newCandidacy(ctx, lock)
+	retrier, ctx := newRetrier(ctx, lock)
 	waiting := ctx // The first read and all waits share the limit of Within.
 	if w, ok := unwrapTo[waitLimitLock](lock); ok && w.limit > 0 {
 		limited, cancel := context.WithTimeout(ctx, w.limit)
@@ -76,7 +76,7 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 		return err
 	}
 	for start := time.Now(); ; {
-		h, err := lock.Acquire(candidacy.standby(waiting))
+		h, err := lock.Acquire(retrier.Standby(waiting))
 		if err != nil {
 			return err
 		}
@@ -95,7 +95,7 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 				return err
 			}
 			ran = true
-			candidacy.running(ctx)
+			retrier.Running(ctx)
 			if err := fn(ctx); err != nil {
 				return err
 			}
@@ -106,7 +106,7 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 			_ = sleep(waiting, pause) // Acquire reports a context that has ended.
 		case !ran && errors.Is(work, ErrDone):
 			return work // The result of the release does not matter.
-		case !ran && candidacy.waitOut(waiting, work):
+		case !ran && waitOut(waiting, retrier, work):
 		default:
 			return errors.Join(work, release)
 		}

@@ -17,8 +17,8 @@ func TestEverythingOfCoreIsHere(t *testing.T) {
 	if len(there) < 40 {
 		t.Fatalf("only %d names were found in core", len(there))
 	}
-	// Few programs need these.
-	onlyInCore := []string{"ErrorClass", "Unreachable", "NotReady", "Refused", "Denied", "Misconfigured", "Unsupported", "Option", "CronInZone"}
+	// Few programs need these. The last two are for the authors of schedulers.
+	onlyInCore := []string{"ErrorClass", "Unreachable", "NotReady", "Refused", "Denied", "Misconfigured", "Unsupported", "Option", "CronInZone", "Restarter", "StartResult"}
 	for name := range there {
 		if !here[name] && !slices.Contains(onlyInCore, name) {
 			t.Errorf("core.%s is not re-exported", name)

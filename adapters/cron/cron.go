@@ -112,6 +112,7 @@ func AddJob(ctx context.Context, c *cron.Cron, locks core.LockProvider, name, sp
 		Attempts: o.Attempts, MaxTime: o.MaxTime, RetryDelay: o.RetryDelay, Grace: o.Grace, Terms: o.Terms, CatchUp: cmp.Or(o.CatchUp, -1),
 	})
 	e := &entry{Schedule: schedule, ctx: ctx, cron: c, job: job, lock: locks.NewLock(name), fn: fn, onError: o.OnError}
+	e.restarter = core.Restarter{AfterLoss: true, AfterMistake: true}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.id = c.Schedule(e, cron.FuncJob(func() {
@@ -126,14 +127,14 @@ func AddJob(ctx context.Context, c *cron.Cron, locks core.LockProvider, name, sp
 // An entry is one call of AddJob.
 type entry struct {
 	core.Schedule
-	ctx     context.Context
-	cron    *cron.Cron
-	job     *core.Job
-	lock    core.Lock // of the job
-	fn      func(ctx context.Context) error
-	onError func(err error)
-	started sync.Once
-	reached atomic.Bool // the backend has answered a request of this job
+	ctx       context.Context
+	cron      *cron.Cron
+	job       *core.Job
+	lock      core.Lock // of the job
+	fn        func(ctx context.Context) error
+	onError   func(err error)
+	started   sync.Once
+	restarter core.Restarter
 
 	mu sync.Mutex // A scheduler that is running may start a job before its ID is known.
 	id cron.EntryID
@@ -163,7 +164,7 @@ func (e *entry) takeOver() {
 		}
 		return
 	}
-	e.reached.Store(true)
+	e.restarter.MarkReached()
 	if slot.IsZero() {
 		return
 	}
@@ -179,17 +180,18 @@ func (e *entry) takeOver() {
 	}))
 }
 
-// runSlot makes one start, and another if the backend, and not the function, has kept the slot from being done.
+// runSlot makes one start, and further ones as the Restarter decides. The first start returns a mistake at once, for OnError.
 func (e *entry) runSlot(slot time.Time) {
-	lost, mistake := e.start(e.ctx, slot)
-	again := lost || mistake
-	for again && e.reached.Load() && driver.Sleep(e.ctx, time.Second) == nil {
-		again, _ = e.start(driver.AsReturningStandby(e.ctx), slot) // This start waits out a mistake by itself.
+	for ctx := e.ctx; ; ctx = e.restarter.Context(e.ctx) {
+		pause, again := e.restarter.Next(e.start(ctx, slot))
+		if !again || driver.Sleep(e.ctx, pause) != nil {
+			return
+		}
 	}
 }
 
-// start makes one start and reports its error. It returns whether the run has lost its lock, or a mistake has prevented it.
-func (e *entry) start(ctx context.Context, slot time.Time) (lost, mistake bool) {
+// start makes one start and reports its error.
+func (e *entry) start(ctx context.Context, slot time.Time) core.StartResult {
 	var hold core.Handle
 	var result error
 	err := e.job.RunSlot(ctx, slot, func(ctx context.Context) error {
@@ -198,9 +200,6 @@ func (e *entry) start(ctx context.Context, slot time.Time) (lost, mistake bool) 
 		return result
 	})
 	ran := hold != nil
-	if ran || errors.Is(err, core.ErrDone) {
-		e.reached.Store(true)
-	}
 	doneElsewhere := errors.Is(err, core.ErrDone) && !errors.Is(result, core.ErrDone) && !errors.Is(err, core.ErrOtherSchedule)
 	unwanted := e.ctx.Err() != nil || errors.Is(err, core.ErrPaused)
 	skipped := !ran && unwanted
@@ -208,9 +207,9 @@ func (e *entry) start(ctx context.Context, slot time.Time) (lost, mistake bool) 
 		e.onError(err)
 	}
 	if !ran {
-		return false, core.IsMistake(err)
+		return core.StartResult{Slot: slot, Err: err}
 	}
-	return errors.Is(hold.Err(), core.ErrLost) && !errors.Is(hold.Err(), core.ErrClosed), false
+	return core.StartResult{Slot: slot, Err: err, Ran: true, HoldErr: hold.Err()}
 }
 
 // atOnce is a cron.Schedule that is due when it is first asked, and never again.

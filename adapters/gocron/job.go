@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
@@ -92,6 +91,7 @@ func AddJob(s gocron.Scheduler, locks core.LockProvider, name string, definition
 	fn func(ctx context.Context) error, opts *Options,
 ) (gocron.Job, error) {
 	j := &job{locks: locks, name: name, fn: fn, opts: *cmp.Or(opts, new(Options)), begun: make(chan struct{})}
+	j.restarter = core.Restarter{AfterLoss: true, AfterOutage: true, AfterMistake: true, MistakeRetries: 3, AfterBusy: true}
 	j.begin = sync.OnceFunc(func() { close(j.begun) })
 	j.mu.Lock() // A scheduler that is running may tick at once.
 	defer j.mu.Unlock()
@@ -136,9 +136,9 @@ type job struct {
 
 	unreadable sync.Once // see logUnreadable
 
-	reached atomic.Bool   // the backend has answered a request of this job
-	begun   chan struct{} // is closed when gocron first starts the job
-	begin   func()        // closes begun
+	restarter core.Restarter // decides whether a start is followed by a standby
+	begun     chan struct{}  // is closed when gocron first starts the job
+	begin     func()         // closes begun
 
 	mu       sync.Mutex
 	added    gocron.Job
@@ -151,10 +151,9 @@ type job struct {
 
 // A standby is the goroutine that stands by for a slot.
 type standby struct {
-	slot     time.Time
-	cancel   context.CancelFunc
-	retryAt  time.Time // when the RetryDelay after the last attempt ends; guarded by job.mu
-	mistakes int       // how many of its starts have ended with a core.IsMistake; guarded by job.mu
+	slot    time.Time
+	cancel  context.CancelFunc
+	retryAt time.Time // when the RetryDelay after the last attempt ends; guarded by job.mu
 }
 
 // A tick is a slot, and the time of the next tick on this host, which is zero if there is none.
@@ -317,24 +316,19 @@ func (j *job) run(ctx context.Context) error {
 		}
 		return result
 	})
-	busy := !ran && errors.Is(err, core.ErrNotAcquired)
-	if ran || busy || errors.Is(err, core.ErrDone) {
-		j.reached.Store(true)
+	ended := core.StartResult{Slot: t.slot, Err: err}
+	if retries && err != nil { // The start has left its RetryDelay to a standby.
+		ended.Err = &core.RetryDelayError{Until: time.Now().Add(o.RetryDelay)}
+	} else if ran {
+		ended.Ran = true
+		ended.HoldErr = hold.Err()
 	}
-	lost := ran && errors.Is(hold.Err(), core.ErrLost) && !errors.Is(hold.Err(), core.ErrClosed)
-	outage := !ran && transient(err)
-	mistake := !ran && core.IsMistake(err)
-	firstMistake := mistake && j.reached.Load() && !j.standsBy(t)
-	mayPass := busy || lost || outage || firstMistake
-	switch {
-	case retries && err != nil:
-		j.beginStandby(ctx, shared, t, &core.RetryDelayError{Until: time.Now().Add(o.RetryDelay)})
-	case opts.Wait < 0 && mayPass:
-		j.beginStandby(ctx, shared, t, err)
-	case mistake && j.standbyOutlasts(t):
-	default:
+	if _, again := j.restarter.Next(ended); again && opts.Wait < 0 {
+		j.beginStandby(ctx, shared, t, ended.Err)
+	} else {
 		j.endStandby(t)
 	}
+	busy := !ran && errors.Is(err, core.ErrNotAcquired)
 	paused := !ran && errors.Is(err, core.ErrPaused)
 	doneElsewhere := errors.Is(err, core.ErrDone) && !errors.Is(result, core.ErrDone) && !errors.Is(err, core.ErrOtherSchedule)
 	if busy || paused || doneElsewhere {
@@ -349,13 +343,6 @@ func (j *job) logged(ctx context.Context, err error) error {
 		driver.LogError(ctx, j.locks.NewLock(j.name), "job failed", err)
 	}
 	return err
-}
-
-func transient(err error) bool {
-	if core.Explain(err).Class != "" {
-		return core.Retryable(err)
-	}
-	return errors.Is(err, core.ErrLost) && !errors.Is(err, core.ErrClosed)
 }
 
 // beginStandby starts a goroutine that has gocron run the job whenever the lock is free and the
@@ -384,10 +371,7 @@ func (j *job) beginStandby(ctx context.Context, shared *core.Job, t tick, reason
 		ctx, s.cancel = context.WithDeadline(ctx, t.next)
 	}
 	j.standby = s
-	waiting := driver.AsStandby(ctx)
-	if j.reached.Load() || !errors.Is(reason, core.ErrUnavailable) {
-		waiting = driver.AsReturningStandby(ctx)
-	}
+	waiting := j.restarter.Context(ctx)
 	go func() {
 		defer s.cancel()
 		j.standBy(ctx, waiting, shared, s)
@@ -417,26 +401,6 @@ func (j *job) standBy(ctx, waiting context.Context, shared *core.Job, s *standby
 		_ = j.added.RunNow()
 		_ = driver.Sleep(ctx, time.Second)
 	}
-}
-
-// standbyOutlasts counts a start that has met a mistake, and reports whether the tick has a standby that goes on.
-// The standby waits the mistake out, and starts the job only after a grant of the lock. So if several starts
-// fail, the login works and lacks a right.
-func (j *job) standbyOutlasts(t tick) bool {
-	const retries = 3
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.standby == nil || !j.standby.slot.Equal(t.slot) {
-		return false
-	}
-	j.standby.mistakes++
-	return j.standby.mistakes <= retries
-}
-
-func (j *job) standsBy(t tick) bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.standby != nil && j.standby.slot.Equal(t.slot)
 }
 
 func (j *job) endStandby(t tick) {

@@ -64,7 +64,7 @@ func (j *job) pending(ctx context.Context, schedule core.Schedule) tick {
 		j.logUnreadable(ctx, err)
 		return tick{}
 	}
-	j.reached.Store(true)
+	j.restarter.MarkReached()
 	if slot.IsZero() {
 		return tick{}
 	}
@@ -79,7 +79,7 @@ func (j *job) pendingByRecord(ctx context.Context) tick {
 		j.logUnreadable(ctx, err)
 		return tick{}
 	}
-	j.reached.Store(true)
+	j.restarter.MarkReached()
 	if status.LastRun == nil || !status.NextDue.After(time.Now()) {
 		return tick{}
 	}

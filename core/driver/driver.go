@@ -196,3 +196,10 @@ type Placed interface {
 	// must neither block nor call the engine.
 	Server() any
 }
+
+// A PlaceKeeper is a [Queuer] that keeps a place at the server for the acquires of [Engine.LastQueued].
+type PlaceKeeper interface {
+	// GaveUp is called before an acquire that was in the local queue returns an error. That acquire may never have
+	// called Wait. GaveUp must not wait for a reply.
+	GaveUp()
+}

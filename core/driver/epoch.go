@@ -108,110 +108,87 @@ func (f *Failover) openEpoch(m *lockMode) (ep *epoch, opens time.Time) {
 	return ep, opens
 }
 
-// enterEpoch waits until the attempt may begin, and sets its epoch.
+// enterEpoch waits until an attempt may begin, and returns its epoch.
 //
 // A try waits too: otherwise the first process after a failover, which only begins the pause, would skip its
 // work. But a try fails with a check, and if it would have to wait for more than two pauses.
-func (a *attempt) enterEpoch(ctx context.Context, try bool) error {
-	e := a.mode.engine
-	f := e.cfg.Failover
-	if f == nil {
-		return nil
-	}
-	if a.epoch, _ = f.openEpoch(a.mode); a.epoch == nil {
-		if err := a.awaitEpoch(ctx, try); err != nil {
-			return e.acquireError(ctx, err, nil)
+func (f *Failover) enterEpoch(ctx context.Context, reasons *waitReasons, try bool) (ep *epoch, err error) {
+	if ep, _ = f.openEpoch(reasons.hold.mode); ep == nil {
+		if ep, err = f.awaitEpoch(ctx, reasons, try); err != nil {
+			return nil, err
 		}
 	}
 	if f.degraded.Load() && f.degraded.Swap(false) {
-		e.Observe(ctx, core.Event{Type: core.EventRecovered})
+		f.engine.Observe(ctx, core.Event{Type: core.EventRecovered})
 	}
-	return nil
+	return ep, nil
 }
 
-func (a *attempt) awaitEpoch(ctx context.Context, try bool) error {
-	e := a.mode.engine
-	f := e.cfg.Failover
+func (f *Failover) awaitEpoch(ctx context.Context, reasons *waitReasons, try bool) (*epoch, error) {
+	e := f.engine
 	giveUp := time.Now().Add(2 * f.pause)
 	var reason error
 	for first := true; ; first = false {
 		changed, checkErr := f.lastCheck()
 		checkErr = cmp.Or(checkErr, f.recentRefusal())
-		ep, opens := f.openEpoch(a.mode)
+		ep, opens := f.openEpoch(reasons.hold.mode)
 		var opened <-chan time.Time
 		switch {
 		case ep != nil:
-			a.epoch = ep
-			return nil
+			return ep, nil
 		case !opens.IsZero():
 			reason = pauseError(opens)
 			if try && opens.After(giveUp) {
-				return reason
+				return nil, reason
 			}
 			if !f.degraded.Swap(true) {
 				e.Observe(ctx, core.Event{Type: core.EventDegraded, Err: reason})
 			}
-			a.mistakes.reached = true
+			reasons.retrier.MarkReached()
 			opened = time.After(time.Until(opens))
 		case checkErr == nil, first: // The error of an earlier check may be long over.
 			e.checks.hurry()
 		case try:
-			return checkErr
-		case errclass.IsTransient(checkErr), a.mistakes.outlasts(ctx, a.mode, checkErr):
+			return nil, checkErr
+		case errclass.IsTransient(checkErr), reasons.retrier.Retry(ctx, resultOf(checkErr)):
 			reason = checkErr
-			a.noteReason(ctx, reason)
+			reasons.updateStall(ctx, reason)
 		default:
-			return checkErr
+			return nil, checkErr
 		}
 		if reason != nil && !try {
-			a.noteWaiting(ctx, reason)
-			a.log.waiting(ctx, a.mode, reason)
+			reasons.forEpoch(ctx, reason)
 		}
 		select {
 		case <-changed:
 		case <-opened:
 		case <-e.ctx.Done():
-			return core.ErrClosed
+			return nil, core.ErrClosed
 		case <-ctx.Done():
-			return cmp.Or(reason, ctx.Err())
+			return nil, cmp.Or(reason, ctx.Err())
 		}
 	}
 }
 
-// updateEpoch moves an attempt that has waited in the local queue, and has sent nothing, to the current epoch.
-// It reports false if the attempt must begin again.
-func (a *attempt) updateEpoch() bool {
-	if a.epoch.err() == nil {
-		return true
+// orCurrent returns the epoch for an attempt that has waited in the local queue since ep, and has sent nothing.
+// If ep has ended and no later one is open, it returns ep and false, and the attempt must begin again.
+func (ep *epoch) orCurrent(m *lockMode) (_ *epoch, open bool) {
+	if ep.err() == nil {
+		return ep, true
 	}
-	ep, _ := a.epoch.failover.openEpoch(a.mode)
-	a.epoch = cmp.Or(ep, a.epoch)
-	return ep != nil
+	current, _ := ep.failover.openEpoch(m)
+	return cmp.Or(current, ep), current != nil
 }
 
-// errorAfterEpoch returns the error of an attempt that has failed with err, and whose epoch has ended. A holder
+// errorAfterEnd returns the error of an attempt that has failed with err, after ep has ended. A holder
 // that the attempt has found is no reason while grants are paused: that hold has ended too.
-func (a *attempt) errorAfterEpoch(ctx context.Context, err error) error {
-	ep, opens := a.epoch.failover.openEpoch(a.mode)
+func (ep *epoch) errorAfterEnd(ctx context.Context, m *lockMode, err error) error {
+	current, opens := ep.failover.openEpoch(m)
 	switch {
-	case ep != nil, !errors.Is(err, core.ErrNotAcquired):
+	case current != nil, !errors.Is(err, core.ErrNotAcquired):
 		return err
 	case opens.IsZero():
-		return a.mode.engine.acquireError(ctx, errUnconfirmed, nil)
+		return m.engine.acquireError(ctx, errUnconfirmed, nil)
 	}
-	return a.mode.engine.acquireError(ctx, pauseError(opens), nil)
-}
-
-// AwaitPause waits as a try does until grants are not paused, and reports whether the engine has a [Failover] and
-// that time has come. A core.Job calls it, so that a pause does not use up the job's wait.
-func (e *Engine) AwaitPause(ctx context.Context) bool {
-	if e.cfg.Failover == nil {
-		return false
-	}
-	a := (&lockMode{engine: e, name: internalPrefix}).newAttempt()
-	if e.beginAcquire(&a.hold) != nil {
-		return false
-	}
-	defer e.endAcquire(&a.hold)
-	return a.enterEpoch(ctx, true) == nil
+	return m.engine.acquireError(ctx, pauseError(opens), nil)
 }

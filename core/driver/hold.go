@@ -7,14 +7,13 @@ import (
 	"log/slog"
 	"runtime"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/internal/lease"
-	"github.com/distlock/distlock-go/core/internal/onend"
 	"github.com/distlock/distlock-go/core/internal/pin"
 	"github.com/distlock/distlock-go/core/internal/queue"
+	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // A hold is the state machine of everything that is held:
@@ -32,40 +31,23 @@ type hold struct {
 	link  *chainLink // nil unless the previous release has made the claim
 	epoch *epoch     // in which the claim was requested; nil without Config.Failover
 
-	asked atomic.Int64 // since when its acquire has had no reply, if that is later than at; or notAsking
+	entry    listEntry     // its place in the engine's list of holds or of waits
+	wait     waitStatus    // what the gauges show of its acquire
+	gc       handleWatch   // ends the hold if the program drops its handle
+	released releaseResult // for repeated calls of Release
 
-	// Guarded by Engine.mu.
-	next, prev *hold         // in Engine.holds or Engine.waits
-	at         time.Duration // when it began, since Engine.start
-	waitCause  error         // why the acquire waits, as far as is known
-	round      uint32        // Engine.leaks.round when it began
-	hasCleanup bool          // see leakDetector
-	standby    bool          // see core.Use
-
-	waiting     bool // it is in Engine.waits; only its acquire changes that
-	started     bool // its acquire has succeeded, or is about to
-	releasing   bool // Release, and not a loss, ended it
-	releaseDone bool // the first Release has its result
-	unwatched   bool // core.Keep was called, so the program may never learn of a loss
-
-	mu          sync.Mutex      // guards the fields below, and the four above
-	turn        *queue.Turn     // in the local queue, or nil
-	lease       *lease.Entry    // or nil
-	err         error           // why it ended; nil: it is held
-	done        chan struct{}   // made by the first call of Done
-	releaseWait chan struct{}   // made by a later Release that waits for the first
-	writes      chan struct{}   // made by the first WriteWord; full while one is in flight
-	releaseErr  *core.Error     // of the first Release, if that failed
-	onEnd       onend.List      // see handle.AfterEnd
-	handle      *handle         // until the handle has a cleanup
-	cleanup     runtime.Cleanup // of the handle
+	mu     sync.Mutex    // guards the fields below
+	state  holdState     // whether the hold has ended
+	turn   *queue.Turn   // in the local queue, or nil
+	lease  *lease.Entry  // in the scheduler of renewals, or nil
+	writes chan struct{} // made by the first WriteWord; full while one is in flight
 }
 
 // start begins the hold of a claim, or releases the claim if it cannot.
 func (h *hold) start() error {
 	e, claim := h.mode.engine, h.claim
-	at := h.at
-	if observed := e.cfg.Observer != nil || e.cfg.LocalHandoff.Count > 0; observed || h.waitCause != nil {
+	at := h.entry.at
+	if observed := e.cfg.Observer != nil || e.cfg.LocalHandoff.Count > 0; observed || h.wait.cause != nil {
 		now := e.clock.Now()
 		at = now.Sub(e.start)
 		if observed {
@@ -91,8 +73,8 @@ func (h *hold) start() error {
 		h.lose(cause)
 	}
 	h.mu.Lock()
-	err := h.err // The scheduler has just checked the deadline.
-	h.started = err == nil
+	err := h.state.err // The scheduler has just checked the deadline.
+	h.state.started = err == nil
 	h.mu.Unlock()
 	if errors.Is(err, core.ErrClosed) {
 		return core.ErrClosed
@@ -111,7 +93,7 @@ var errTooLate = errors.New("the grant came too late")
 func (h *hold) setLease(entry *lease.Entry) {
 	h.mu.Lock()
 	h.lease = entry
-	over := h.err != nil
+	over := h.state.err != nil
 	h.mu.Unlock()
 	if over {
 		h.mode.engine.leases.Remove(entry)
@@ -141,7 +123,7 @@ func (h *hold) localErr() error {
 		h.lose(cause)
 	}
 	h.mu.Lock()
-	err, entry := h.err, h.lease
+	err, entry := h.state.err, h.lease
 	h.mu.Unlock()
 	if err != nil || entry == nil {
 		return err
@@ -153,20 +135,14 @@ func (h *hold) localErr() error {
 	h.lose(leases.Cause(entry))
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.err
+	return h.state.err
 }
 
 // Done implements part of core.Handle.
 func (h *hold) Done() <-chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.done == nil {
-		h.done = make(chan struct{})
-		if h.err != nil {
-			close(h.done)
-		}
-	}
-	return h.done
+	return h.state.doneChannel()
 }
 
 // end ends the hold, once. It reports whether this call did so, and returns the
@@ -174,15 +150,7 @@ func (h *hold) Done() <-chan struct{} {
 func (h *hold) end(err error, releasing bool) (*lease.Entry, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.err != nil {
-		return nil, false
-	}
-	h.err, h.releasing = err, releasing
-	if h.done != nil {
-		close(h.done)
-	}
-	h.onEnd.Run(err)
-	return h.lease, true
+	return h.lease, h.state.end(err, releasing)
 }
 
 // Lost implements lease.Holder.
@@ -214,8 +182,8 @@ func (h *hold) lose(cause error) {
 	}
 	e.stopRenewal(entry)
 	h.mu.Lock()
-	started := h.started // This cannot change any more.
-	unseen := h.unwatched && !errors.Is(cause, core.ErrClosed)
+	started := h.state.started // This cannot change any more.
+	unseen := h.state.unwatched && !errors.Is(cause, core.ErrClosed)
 	h.mu.Unlock()
 	e.work.Go(func() {
 		if started {
@@ -258,10 +226,10 @@ func (h *hold) event(t core.EventType) core.Event {
 func (h *hold) addCleanup() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.err == nil {
-		h.cleanup = runtime.AddCleanup(h.handle, (*hold).abandon, h)
+	if h.state.err == nil {
+		h.gc.cleanup = runtime.AddCleanup(h.gc.handle, (*hold).abandon, h)
 	}
-	h.handle = nil
+	h.gc.handle = nil
 }
 
 // Server implements lease.Holder. Claims that are not [Placed] are all renewed in one call:
@@ -281,7 +249,7 @@ func (h *hold) release(ctx context.Context) error {
 	if !first {
 		return h.awaitRelease(ctx)
 	}
-	h.cleanup.Stop() // None is added to a hold that has ended.
+	h.gc.cleanup.Stop() // None is added to a hold that has ended.
 	err := h.finishRelease(h.releaseClaim(ctx, entry))
 	if h.mode.engine.cfg.Observer != nil {
 		ev := h.event(core.EventReleased)
@@ -306,7 +274,7 @@ func (h *hold) releaseClaim(ctx context.Context, entry *lease.Entry) error {
 	err := h.releaseOrHandOver(limited, entry)
 	stop()
 	if err == nil && e.stall.active.Load() { // The retries below record a failure.
-		e.noteResult(ctx, 0, nil)
+		e.recordReply(ctx, 0, nil)
 	}
 	if !claimEnded(err) {
 		e.work.Go(func() { e.retryRelease(h.claim.Release, h.event(core.EventGiveBackFailed)) })
@@ -322,55 +290,21 @@ func (h *hold) releaseClaim(ctx context.Context, entry *lease.Entry) error {
 // finishRelease records the result of the release for later calls, and returns it in the
 // same form.
 func (h *hold) finishRelease(err error) error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if err != nil {
-		h.releaseErr = &core.Error{Op: "release", Name: h.mode.name, Err: err}
-	}
-	h.releaseDone = true
-	if h.releaseWait != nil {
-		close(h.releaseWait)
-	}
-	return h.releaseResult()
+	return h.released.set(OpError("release", h.mode.name, err))
 }
 
-// releaseResult returns the result of the first Release, which must have ended. Its
-// caller holds h.mu.
-func (h *hold) releaseResult() error {
-	if h.releaseErr == nil {
-		return nil
-	}
-	return h.releaseErr
-}
-
-// awaitRelease is Release for every call after the first.
+// awaitRelease is Release for a hold that has ended, whose state therefore no longer changes.
 func (h *hold) awaitRelease(ctx context.Context) error {
-	h.mu.Lock()
-	switch {
-	case !h.releasing:
-		defer h.mu.Unlock()
-		return &core.Error{Op: "release", Name: h.mode.name, Err: errors.Unwrap(h.err)}
-	case h.releaseDone:
-		defer h.mu.Unlock()
-		return h.releaseResult()
+	if !h.state.released {
+		return OpError("release", h.mode.name, errors.Unwrap(h.state.err))
 	}
-	if h.releaseWait == nil {
-		h.releaseWait = make(chan struct{})
-	}
-	freed := h.releaseWait
-	h.mu.Unlock()
-
 	if ctx.Err() != nil {
 		ctx = context.WithoutCancel(ctx) // The first call is limited by itself.
 	}
-	select {
-	case <-freed:
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		return h.releaseResult()
-	case <-ctx.Done():
-		return &core.Error{Op: "release", Name: h.mode.name, Err: contextError(ctx)}
+	if known, err := h.released.await(ctx); known {
+		return err
 	}
+	return OpError("release", h.mode.name, contextError(ctx))
 }
 
 // isKept reports whether the hold outlasts its handle. A goroutine that waits on the channel of Done believes
@@ -378,7 +312,7 @@ func (h *hold) awaitRelease(ctx context.Context) error {
 func (h *hold) isKept() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.done != nil || h.mode.leaseTerms().MaxHold > 0
+	return h.state.done != nil || h.mode.leaseTerms().MaxHold > 0
 }
 
 // abandon releases a hold whose handle was garbage-collected, unless the hold is kept.
@@ -388,7 +322,7 @@ func (h *hold) abandon() {
 	}
 	if h.isKept() {
 		unpin := pin.Value(h) // The program may have dropped the provider too, whose files must stay open.
-		h.onEnd.Add(&h.mu, &h.err, func(error) { unpin() })
+		h.state.onEnd.Add(&h.mu, &h.state.err, func(error) { unpin() })
 		return
 	}
 	entry, first := h.end(core.ErrReleased, true)
@@ -417,3 +351,27 @@ func (h *hold) reportAbandoned() {
 
 // claimEnded reports whether an error of Claim.Release means that the claim has ended.
 func claimEnded(err error) bool { return err == nil || errors.Is(err, core.ErrLost) }
+
+// unansweredSince returns since when the acquire has waited for the backend, if it does.
+func (h *hold) unansweredSince() (sent time.Duration, asking bool) {
+	asked := time.Duration(h.wait.asked.Load())
+	return max(asked, h.entry.at), asked != notAsking
+}
+
+// write calls try as retryTransient does, once no other write of this hold is in flight.
+// Otherwise a retry could bring back a value that a concurrent write has replaced.
+func (h *hold) write(ctx context.Context, try func() error) error {
+	h.mu.Lock()
+	if h.writes == nil {
+		h.writes = make(chan struct{}, 1)
+	}
+	writes := h.writes
+	h.mu.Unlock()
+	select {
+	case writes <- struct{}{}:
+		defer func() { <-writes }()
+		return h.mode.retryTransient(ctx, func(*wait.Retrier) error { return try() }, func(error) {})
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

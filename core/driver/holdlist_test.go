@@ -16,8 +16,8 @@ func (e *Engine) countHolds(t *testing.T) (n int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var prev *hold
-	for h := e.holds.first; h != nil; prev, h = h, h.next {
-		if h.prev != prev {
+	for h := e.holds.first; h != nil; prev, h = h, h.entry.next {
+		if h.entry.prev != prev {
 			t.Fatal("the list of holds is broken")
 		}
 		if n++; n > 1000 {

@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"runtime"
 	"time"
 
 	"github.com/distlock/distlock-go/core/internal/pin"
@@ -26,13 +27,24 @@ type leakDetector struct {
 	round   uint32 // counts how often the timer has fired
 }
 
+// A handleWatch is the part of a hold that belongs to the leakDetector.
+type handleWatch struct {
+	// Guarded by Engine.mu.
+	round      uint32 // leakDetector.round when the hold began
+	hasCleanup bool   // the timer has chosen the hold for addCleanup
+
+	// Guarded by hold.mu.
+	handle  *handle         // keeps the handle alive until it has a cleanup
+	cleanup runtime.Cleanup // of the handle
+}
+
 // track starts the delay for h, which was just added to Engine.holds. The caller holds
 // Engine.mu.
 func (d *leakDetector) track(h *hold) {
 	if !d.enabled {
 		return
 	}
-	h.round = d.round
+	h.gc.round = d.round
 	if d.armed {
 		return
 	}
@@ -56,11 +68,11 @@ func (d *leakDetector) onTimer() {
 	var old []*hold
 	e.mu.Lock()
 	h := e.holds.first
-	for ; h != nil && h.round == d.round; h = h.next {
+	for ; h != nil && h.gc.round == d.round; h = h.entry.next {
 	}
 	pending := e.holds.first != h
-	for ; h != nil && !h.hasCleanup; h = h.next {
-		h.hasCleanup = true
+	for ; h != nil && !h.gc.hasCleanup; h = h.entry.next {
+		h.gc.hasCleanup = true
 		old = append(old, h)
 	}
 	d.round++

@@ -69,11 +69,11 @@ func TestOldHoldGetsACleanup(t *testing.T) {
 //go:noinline
 func acquireWithCleanup(t *testing.T, l core.Lock, e *Engine) *handle {
 	h := acquire(t, l).(*handle)
-	e.waitUntil(t, "the handle has its cleanup", func() bool { return h.hold.hasCleanup })
+	e.waitUntil(t, "the handle has its cleanup", func() bool { return h.hold.gc.hasCleanup })
 	e.waitUntil(t, "the leak timer has stopped", e.leakTimerStopped)
 	h.hold.mu.Lock()
 	defer h.hold.mu.Unlock()
-	if h.hold.handle != nil {
+	if h.hold.gc.handle != nil {
 		t.Error("an old hold keeps its handle alive")
 	}
 	return h
@@ -189,7 +189,7 @@ func TestNewHoldGetsNoCleanupTooEarly(t *testing.T) {
 			time.Sleep(c.after)
 			synctest.Wait()
 			e.mu.Lock()
-			older, hasCleanup := first.(*handle).hold.hasCleanup, second.(*handle).hold.hasCleanup
+			older, hasCleanup := first.(*handle).hold.gc.hasCleanup, second.(*handle).hold.gc.hasCleanup
 			e.mu.Unlock()
 			if !older || hasCleanup != c.hasCleanup {
 				t.Errorf("%v later the old handle has a cleanup: %v, the new handle: %v", c.after, older, hasCleanup)
@@ -227,7 +227,7 @@ func TestHandleIsNotAbandonedDuringClose(t *testing.T) {
 	})
 	dropped := acquire(t, f.lock(e, "dropped")).(*handle)
 	newer := acquire(t, f.lock(e, "newer")).(*handle) // Close ends it first.
-	newer.hold.onEnd.Add(&newer.hold.mu, &newer.hold.err, func(error) { dropped.hold.abandon() })
+	newer.hold.state.onEnd.Add(&newer.hold.mu, &newer.hold.state.err, func(error) { dropped.hold.abandon() })
 	_ = e.Close()
 	if err := dropped.Err(); abandoned.Load() || !errors.Is(err, core.ErrClosed) {
 		t.Errorf("the hold ended with %v; reported as abandoned: %v", err, abandoned.Load())

@@ -14,6 +14,7 @@ import (
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/internal/lease"
 	"github.com/distlock/distlock-go/core/internal/queue"
+	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // MaxName is the longest name, in bytes.
@@ -51,8 +52,11 @@ func (m *lockMode) setRef(r *Ref) {
 	m.noRef = &noRef
 }
 
-func (m *lockMode) newAttempt() *attempt {
-	return &attempt{hold: hold{mode: cmp.Or(m.noRef, m)}}
+func (m *lockMode) newAttempt(ctx context.Context) *attempt {
+	a := &attempt{hold: hold{mode: cmp.Or(m.noRef, m)}}
+	a.reasons.hold = &a.hold
+	a.reasons.retrier = wait.NewRetrier(ctx, retrySubject{a.mode})
+	return a
 }
 
 func (m *lockMode) Name() string { return m.name }
@@ -122,20 +126,20 @@ const maxTries = 3
 // if the grant of a wait came too late.
 func (m *lockMode) runAttempts(ctx context.Context, try bool) (_ *handle, err error) {
 	backoff := m.engine.outageBackoff()
-	a := m.newAttempt()
-	defer func() { a.log.finish(ctx, m, err) }()
+	a := m.newAttempt(ctx)
+	defer func() { a.reasons.retrier.Finish(resultOf(err)) }()
 	for n := 1; ; n++ {
 		x, err := a.run(ctx, try)
 		if err == nil {
 			return x, nil
 		}
 		again := !try && errors.Is(err, errTooLate)
-		reported := true
+		announced := true
 		if a.epoch.err() != nil {
-			err = a.errorAfterEpoch(ctx, err)
+			err = a.epoch.errorAfterEnd(ctx, m, err)
 			exhausted := try && n == maxTries
 			again = ctx.Err() == nil && !exhausted
-			reported = a.waitReported
+			announced = a.reasons.announced
 		}
 		if !again {
 			return nil, err
@@ -143,12 +147,11 @@ func (m *lockMode) runAttempts(ctx context.Context, try bool) (_ *handle, err er
 		if m.engine.sleep(ctx, backoff.Next()) != nil {
 			return nil, m.engine.acquireError(ctx, err, nil)
 		}
-		mistakes := mistakeWait{reached: true, degraded: a.mistakes.degraded}
-		log := a.log
-		a = m.newAttempt()
-		a.log = log
-		a.waitReported = reported
-		a.mistakes = mistakes
+		retrier := a.reasons.retrier
+		retrier.MarkReached()
+		a = m.newAttempt(ctx)
+		a.reasons.announced = announced
+		a.reasons.retrier = retrier
 	}
 }
 

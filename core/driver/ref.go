@@ -1,9 +1,6 @@
 package driver
 
 import (
-	"runtime"
-	"weak"
-
 	"github.com/distlock/distlock-go/core"
 )
 
@@ -17,41 +14,6 @@ import (
 type Ref struct {
 	engine   *Engine
 	provider core.LockProvider
-}
-
-// NewRef returns the one Ref of the engine, before its first use. Package core asks provider for internal
-// locks; see [IsInternalName].
-//
-// If the Ref becomes unreachable before Close, the engine waits for its holds and releases and then
-// calls closeProvider, unless that is nil. closeProvider must not refer to provider or to the Ref.
-func (e *Engine) NewRef(provider core.LockProvider, closeProvider func() error) *Ref {
-	r := &Ref{engine: e, provider: provider}
-	e.ref = weak.Make(r)
-	if closeProvider != nil && cleanupsAllowed() {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		e.cleanup = runtime.AddCleanup(r, e.closeDropped, closeProvider)
-	}
-	return r
-}
-
-// closeDropped closes a provider that the program has dropped. A cleanup must not block.
-func (e *Engine) closeDropped(closeProvider func() error) {
-	e.mu.Lock()
-	e.dropped = true
-	e.mu.Unlock()
-	go func() {
-		e.work.Wait()       // Close would end the holds, and cut the retries of releases short.
-		_ = closeProvider() // There is no caller to report to.
-	}()
-}
-
-// Locks returns the provider of [Engine.NewRef], or nil.
-func (e *Engine) Locks() core.LockProvider {
-	if r := e.ref.Value(); r != nil {
-		return r.provider
-	}
-	return nil
 }
 
 // NewLock is [Engine.NewLock] for a lock that keeps the provider open.

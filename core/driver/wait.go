@@ -3,10 +3,11 @@ package driver
 import (
 	"context"
 	"errors"
-	"time"
+	"log/slog"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/internal/defaultlog"
 	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
@@ -26,11 +27,7 @@ func AsStandby(ctx context.Context) context.Context { return wait.AsStandby(ctx)
 
 // AsReturningStandby is [AsStandby] for a standby that has reached its backend before, by another provider
 // or by a call that has ended. So even its first request waits out a mistake.
-func AsReturningStandby(ctx context.Context) context.Context {
-	ctx = wait.AsStandby(ctx)
-	wait.Of(ctx).Contact.ReachAll()
-	return ctx
-}
+func AsReturningStandby(ctx context.Context) context.Context { return wait.AsReturningStandby(ctx) }
 
 // reportWait tells the caller why an attempt waits, if the caller has put a callback into the context under
 // the key core.EventWaiting. core.AcquireAll does so, and every released version of the adapter for goose.
@@ -53,56 +50,53 @@ func SameReason(a, b error) bool {
 	return x.Class == y.Class && x.Fix == y.Fix && errors.Is(a, core.ErrNotAcquired) == errors.Is(b, core.ErrNotAcquired)
 }
 
-// A mistakeWait applies the rule of [core.IsMistake] to one acquire, or to one read of a value.
-type mistakeWait struct {
-	reached  bool // this call has found the object held
-	degraded bool // the observer got EventDegraded, and no EventRecovered since
+// resultOf classifies the result of a request for a wait.Retrier.
+func resultOf(err error) wait.Result {
+	class := wait.Other
+	switch {
+	case err == nil:
+		class = wait.Success
+	case errors.Is(err, core.ErrNotAcquired):
+		class = wait.Held
+	case core.IsMistake(err):
+		class = wait.Mistake
+	case errclass.IsTransient(err):
+		class = wait.Outage
+	case core.Retryable(err):
+		class = wait.Refusal
+	}
+	return wait.Result{Class: class, Err: err}
 }
 
-// mistakeBackoff returns the delays between attempts during a mistake. They are longer than in an outage,
-// because a server logs each login that it refuses.
-func mistakeBackoff() Backoff { return Backoff{Min: 100 * time.Millisecond, Max: 2 * time.Second} }
+// A retrySubject implements wait.Subject.
+type retrySubject struct{ mode *lockMode }
 
-// noteReply records the result of a request if that is a success or a holder.
-func (w *mistakeWait) noteReply(ctx context.Context, m *lockMode, err error) {
-	held := errors.Is(err, core.ErrNotAcquired)
-	if held && !w.reached {
-		w.reached = true
-		wait.Of(ctx).Contact.Reach(m.engine)
+func (s retrySubject) Provider() any { return s.mode.engine }
+
+func (s retrySubject) Log() (log *defaultlog.Log, name string) {
+	if !IsInternalName(s.mode.name) {
+		name = s.mode.name
 	}
-	if replied := held || err == nil; replied && w.degraded {
-		w.degraded = false
-		m.observe(ctx, m.event(core.EventRecovered))
-	}
+	return s.mode.engine.log, name
 }
 
-// hasReached reports whether the call, or the wait that it belongs to, has reached the backend.
-func (w *mistakeWait) hasReached(ctx context.Context, m *lockMode) bool {
-	return w.reached || wait.Of(ctx).Contact.Reached(m.engine)
+func (s retrySubject) Observe(ctx context.Context, mistake error) {
+	ev := s.mode.event(core.EventRecovered)
+	if mistake != nil {
+		ev.Type = core.EventDegraded
+		ev.Err = mistake
+	}
+	s.mode.observe(ctx, ev)
 }
 
-// outlasts reports whether the call retries after an error without the mark of [MayPass]. A backend may leave
-// the mark off an outage that is probably a mistake at first contact, such as a server that is only a replica.
-func (w *mistakeWait) outlasts(ctx context.Context, m *lockMode, err error) bool {
-	if err == nil || ctx.Err() != nil || !w.hasReached(ctx, m) {
-		return false
+// LogError writes an error that no caller will see to [slog.Default], unless the provider of lock has an
+// observer. It is for adapters to libraries that drop errors. message must be a constant, such as "job
+// failed": lines with the same message and lock are limited to three, and then one in 15 minutes.
+func LogError(ctx context.Context, lock core.Lock, message string, err error) {
+	log := defaultlog.New("")
+	identity := core.Within(lock, 0).(core.Identified).Identity() // Within finds the identity behind wrappers.
+	if e, ok := identity.Provider.(*Engine); ok {
+		log = e.log
 	}
-	if !core.IsMistake(err) {
-		return errclass.IsTransient(err)
-	}
-	w.noteMistake(ctx, m, err)
-	return true
-}
-
-// noteMistake sends EventDegraded if err begins a mistake. A backend that keeps its place in a queue through
-// the mistake does not return err, and only gives it as the reason for the wait.
-func (w *mistakeWait) noteMistake(ctx context.Context, m *lockMode, err error) {
-	contact := wait.Of(ctx).Contact
-	reportedByCaller := contact != nil && contact.Degraded.Load()
-	if core.IsMistake(err) && !w.degraded && !reportedByCaller {
-		w.degraded = true
-		ev := m.event(core.EventDegraded)
-		ev.Err = err
-		m.observe(ctx, ev)
-	}
+	log.Problem(ctx, slog.LevelError, message, lock.Name(), "err", err)
 }

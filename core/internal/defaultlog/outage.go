@@ -18,6 +18,7 @@ const (
 
 // An Outage is the time for which the backend keeps one call from its work. The call may make several
 // requests in that time, as an election does. The zero value is ready for use, and safe for concurrent use.
+// End and Unwatch may be called on a nil Outage.
 type Outage struct {
 	mu      sync.Mutex
 	since   time.Time   // of the first failure; zero if there is no outage
@@ -73,6 +74,9 @@ func (o *Outage) Watch() {
 
 // Unwatch stops the timer of Watch. The outage goes on with the next call of Fail.
 func (o *Outage) Unwatch() {
+	if o == nil {
+		return
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.timer != nil {
@@ -83,6 +87,9 @@ func (o *Outage) Unwatch() {
 
 // End ends the outage, if there is one, because the backend has served the call.
 func (o *Outage) End() {
+	if o == nil {
+		return
+	}
 	o.Unwatch()
 	o.mu.Lock()
 	last := o.last

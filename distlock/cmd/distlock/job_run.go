@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child"
@@ -168,20 +167,21 @@ func (r *runCommand) failStart(ctx context.Context, cause error, signals chan os
 // repeatStart calls start from time to time, for as long as that finds enough standbys. In between the run
 // has no connection.
 func (r *runCommand) repeatStart(ctx context.Context, signals chan os.Signal, start func(maxStandbys int) error) error {
-	pauses := driver.Backoff{Min: time.Second, Max: 30 * time.Second}
+	r.restarter = core.Restarter{AfterStandbyLimit: true, MaxPause: 30 * time.Second}
 	for first, maxStandbys := true, standbys; ; first = false {
 		err := start(maxStandbys)
-		standby, ok := errors.AsType[*distlock.StandbyError](err)
-		if !ok {
+		if standby, ok := errors.AsType[*distlock.StandbyError](err); ok {
+			r.slot = standby.Slot
+		}
+		pause, again := r.restarter.Next(core.StartResult{Slot: r.slot, Err: err})
+		if !again {
 			return err
 		}
 		if first && !r.quiet {
 			fmt.Fprintf(os.Stderr, "distlock: waiting for %s without a connection, because %d other starts wait already (backend %s)\n",
 				output.QuoteName(r.name), standbys, backend.Name(r.backend))
 		}
-		r.slot = standby.Slot
-		r.standby = true
-		last, err := r.pause(ctx, pauses.Next(), signals)
+		last, err := r.pause(ctx, pause, signals)
 		if err != nil {
 			return err
 		}
@@ -228,10 +228,7 @@ func (r *runCommand) startJob(ctx context.Context, path string, signals chan os.
 	}
 	shared := distlock.NewJob(noticeProvider{p, r}, r.name, r.schedule, opts)
 
-	if r.standby {
-		ctx = driver.AsReturningStandby(ctx)
-	}
-	ctx, cancel = context.WithCancel(ctx)
+	ctx, cancel = context.WithCancel(r.restarter.Context(ctx))
 	defer cancel()
 	a := &jobAttempts{run: r, path: path, signals: signals, cancel: cancel, stopListening: exit.OnSignal(signals, cancel)}
 	switch {

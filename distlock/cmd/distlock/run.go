@@ -44,9 +44,9 @@ type runCommand struct {
 	quiet     bool
 	jobFlags
 
-	started time.Time
-	reached bool // the backend has replied
-	standby bool // the run has found its lock held
+	started   time.Time
+	reached   bool           // the backend has replied, so a failure to connect is an outage
+	restarter core.Restarter // also knows whether the run has found its lock held, and so waits out a mistake
 }
 
 func newRun(flag *string) *cobra.Command {
@@ -328,12 +328,9 @@ func (r *runCommand) outlasts(err error) bool {
 		r.reached = true // A server that is stopping will be unreachable before it is ready.
 		return !r.try
 	default:
-		return r.waitsOut(err)
+		return r.restarter.WaitsOut(err)
 	}
 }
-
-// waitsOut reports whether err is a mistake that the run waits out, because it has reached the backend before.
-func (r *runCommand) waitsOut(err error) bool { return r.standby && distlock.IsMistake(err) }
 
 // outageKey is the context key of a func(error), which learns that a read waits for the backend.
 type outageKey struct{}
@@ -404,8 +401,10 @@ func (r *runCommand) tryThenWait(ctx context.Context, p distlock.Provider) (dist
 		ctx = driver.AsWait(ctx)
 	}
 	h, err := lock.TryAcquire(ctx)
-	outage := distlock.Retryable(err) || r.waitsOut(err)
-	r.standby = r.standby || errors.Is(err, distlock.ErrNotAcquired)
+	outage := distlock.Retryable(err) || r.restarter.WaitsOut(err)
+	if errors.Is(err, distlock.ErrNotAcquired) {
+		r.restarter.MarkReached()
+	}
 	timedOut := ctx.Err() != nil && errors.Is(err, ctx.Err()) // An Acquire would not know the reason.
 	worthWaiting := outage || errors.Is(err, distlock.ErrNotAcquired)
 	if r.try || timedOut || !worthWaiting {

@@ -1,0 +1,210 @@
+package driver
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/internal/queue"
+	"github.com/distlock/distlock-go/core/internal/wait"
+)
+
+// waitReasons collects why an attempt waits: for a holder, or for the backend. Each step of the attempt tells it
+// what it has learned, and it passes that on to the Retrier, the observer, the gauges and the attempts behind in the
+// local queue. If the attempt fails, the last reason becomes a part of its error.
+type waitReasons struct {
+	hold      *hold        // of the attempt
+	retrier   wait.Retrier // decides whether a mistake ends the attempt
+	backend   error        // the last reason that the backend has given, or nil
+	queued    *queueWait   // nil unless the attempt has waited in the local queue
+	announced bool         // the observer has got EventWaiting
+}
+
+// A queueWait is what an attempt learned in the local queue from the attempts ahead of it.
+type queueWait struct {
+	reason error     // why they waited; nil if the backend replied to none of them
+	since  time.Time // when the attempt entered the queue
+	until  time.Time // when reason was last known to be true
+}
+
+// forEpoch records why the attempt waits for the option Failover.
+func (w *waitReasons) forEpoch(ctx context.Context, reason error) {
+	w.retrier.Waiting(ctx, resultOf(reason))
+	w.announce(ctx, reason)
+}
+
+// enterQueue records that the attempt waits behind others of its provider, which ask the backend and log for all.
+func (w *waitReasons) enterQueue() {
+	w.queued = &queueWait{since: time.Now()}
+	w.hold.wait.asking(notAsking)
+	w.retrier.Finish(resultOf(nil))
+}
+
+// endsAtOnce reports whether the attempts ahead wait out a mistake that would end this attempt.
+func (w *waitReasons) endsAtOnce(reason error) bool {
+	return core.IsMistake(reason) && !w.retrier.Reached()
+}
+
+// inQueue records why the attempts ahead wait, which is nil if they have had no reply yet. A holder that they have
+// found counts for this attempt too.
+func (w *waitReasons) inQueue(ctx context.Context, reason error, silent bool) {
+	if reason != nil {
+		w.retrier.Record(ctx, resultOf(queuedError(reason)))
+	}
+	if !silent {
+		w.announce(ctx, queuedError(reason))
+	}
+}
+
+// admittedByQueue records what the attempt has waited for, when it gets its turn.
+func (w *waitReasons) admittedByQueue(ctx context.Context, turn *queue.Turn) {
+	until, reason := turn.Reason()
+	w.inQueue(ctx, reason, true)
+	if core.IsMistake(reason) { // It began while this attempt was queued, behind one that had reached the backend.
+		w.retrier.MarkReached()
+	}
+	w.leaveQueue(ctx, reason, until)
+}
+
+// refusedByQueue returns the error of an attempt that has got no turn.
+func (w *waitReasons) refusedByQueue(ctx context.Context, refusal *queue.RefusedError) error {
+	if errors.Is(refusal, queue.ErrBusy) { // The attempt may not wait.
+		w.queued = nil
+		w.inQueue(ctx, refusal.Reason, true)
+		return queuedError(refusal.Reason)
+	}
+	w.leaveQueue(ctx, refusal.Reason, refusal.Until)
+	return w.hold.mode.engine.acquireError(ctx, refusal.Err, w.current())
+}
+
+func (w *waitReasons) leaveQueue(ctx context.Context, reason error, until time.Time) {
+	w.queued.reason = reason
+	w.queued.until = until
+	if errors.Is(reason, core.ErrUnavailable) {
+		reportWait(ctx, reason)
+	}
+}
+
+// atBackend records why the attempt waits at the backend. It is the callback busy of a [Queuer], so nil means a holder.
+func (w *waitReasons) atBackend(ctx context.Context, reason error) {
+	if reason == nil {
+		reason = core.ErrNotAcquired
+	}
+	if errors.Is(reason, core.ErrUnavailable) && expired(ctx) {
+		return // The caller's deadline interrupted the request, which tells the other waiters nothing.
+	}
+	if w.hold.turn != nil {
+		w.hold.turn.Waiting(reason)
+	}
+	w.backend = reason
+	w.retrier.Waiting(ctx, resultOf(reason))
+	w.updateStall(ctx, reason)
+	w.announce(ctx, reason)
+}
+
+// toWaitOut returns err, without the mark of [MayPass], if a waiting attempt asks again after it. Otherwise it returns nil.
+func (w *waitReasons) toWaitOut(ctx context.Context, err error) error {
+	transient, cause := unwrapTransient(err)
+	retries := transient || w.retrier.Retry(ctx, resultOf(err))
+	if !retries || w.hold.mode.engine.Usable(ctx) != nil {
+		return nil
+	}
+	return cause
+}
+
+// result records the backend's last reply, and returns the error of the attempt, or nil.
+//
+// A first request that the end of ctx has interrupted may look like an outage, as an aborted dial does. A holder
+// that is known from the local queue is then the better reason, except for a try that has met a transient error.
+func (w *waitReasons) result(ctx context.Context, err error, try bool) error {
+	if err != nil {
+		transient, cause := unwrapTransient(err)
+		known := w.current()
+		if try && transient {
+			known = nil
+		}
+		if w.backend == nil && ctx.Err() != nil && errors.Is(known, core.ErrNotAcquired) && errors.Is(cause, core.ErrUnavailable) {
+			cause = ctx.Err()
+		}
+		err = w.hold.mode.engine.acquireError(ctx, cause, known)
+		w.updateStall(ctx, err)
+	}
+	w.retrier.Record(ctx, resultOf(err))
+	return err
+}
+
+// current returns why the attempt has had to wait, or nil.
+//
+// In a burst each waiter gets its turn when the waiter ahead times out, just before its own
+// deadline, so the backend's replies to the waiters ahead count for it too. A holder is the
+// reason only while the time without a reply is shorter than the time that the attempt waited
+// for the holder. After that, most of the wait was for the backend.
+func (w *waitReasons) current() error {
+	q := w.queued
+	switch {
+	case w.backend != nil || q == nil || q.reason == nil:
+		return w.backend
+	case errors.Is(q.reason, core.ErrUnavailable):
+		return q.reason
+	case q.until.IsZero() || stillHeld(q.since, q.until):
+		return core.ErrNotAcquired
+	}
+	return nil
+}
+
+// updateStall passes a holder or an error to the gauge of core.Activity.Stalled. The first error after
+// a holder begins a new wait for the backend.
+func (w *waitReasons) updateStall(ctx context.Context, reply error) {
+	h := w.hold
+	e := h.mode.engine
+	h.wait.asked.CompareAndSwap(notAsking, int64(e.elapsed()))
+	sent, _ := h.unansweredSince()
+	if errors.Is(reply, core.ErrNotAcquired) {
+		h.wait.asking(notAsking)
+	}
+	e.recordReply(ctx, sent, reply)
+}
+
+// announce shows the reason to the caller and in core.Activity, and sends EventWaiting once.
+func (w *waitReasons) announce(ctx context.Context, reason error) {
+	reportWait(ctx, reason)
+	m := w.hold.mode
+	standby := wait.Of(ctx).Standby
+	m.engine.mu.Lock()
+	w.hold.wait.cause = reason
+	w.hold.wait.standby = standby
+	m.engine.mu.Unlock()
+	if w.announced {
+		return
+	}
+	w.announced = true
+	ev := m.event(core.EventWaiting)
+	ev.Err = reason
+	m.observe(ctx, ev)
+}
+
+// stillHeld reports whether a holder that was seen from since to until is the reason for
+// a wait that ends now.
+func stillHeld(since, until time.Time) bool {
+	silence := time.Since(until)
+	return silence == 0 || silence < until.Sub(since)
+}
+
+// expired reports whether ctx has ended or reached its deadline. A socket with the same
+// deadline may time out a moment before ctx does.
+func expired(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
+}
+
+// queuedError returns the error of an attempt that is behind others in the local queue. reason
+// is why those others wait. If they wait for an unreachable backend, the error says so;
+// otherwise it says that the object is held elsewhere. The error does not name the holder, who
+// may have changed since.
+func queuedError(reason error) error {
+	if errors.Is(reason, core.ErrUnavailable) {
+		return reason
+	}
+	return core.ErrNotAcquired
+}
