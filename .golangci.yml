@@ -231,7 +231,7 @@ linters:
       - path: _test\.go$
         linters: [errcheck, unparam]
       # LogObserver logs because the user asked for that.
-      - path: ^core/log\.go$
+      - path: ^core/observe\.go$
         linters: [forbidigo]
       # What a test exports to itself needs no documentation.
       - path: _test\.go$

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -12,6 +14,42 @@ import (
 
 	"github.com/distlock/distlock-go/core/internal/wait"
 )
+
+// Elect runs fn while this process is the leader, that is, while it holds lock. Elect
+// campaigns by waiting for the lock. If leadership is lost, Elect waits for fn to return and
+// campaigns again.
+//
+// When leadership is lost, the context passed to fn is cancelled with a cause that matches
+// [ErrLost], and fn must return. Elect does not campaign until then, so two calls of fn never
+// overlap in this process. Use the fencing token, which [Leading] gives, to reject what fn
+// writes after the loss.
+//
+// If fn returns while this process leads, Elect returns the error of fn or of the release. If
+// leadership had been lost by then, the loss may be why fn returned, so Elect campaigns again,
+// even if only the release detects the loss. If ctx ends while this process does not lead, the
+// error matches ctx.Err(). If ctx ends while it leads, fn's context is cancelled, and fn
+// decides what Elect returns.
+//
+// Elect also returns for an invalid name, a closed provider, and a mistake such as a wrong password
+// before it has reached the backend. Once Elect has led or has found another leader, it waits a
+// mistake out; see [IsMistake]. While the backend is unavailable for any other reason, Elect retries,
+// with delays that grow from 0.1 to 5 seconds. Without an [Observer], Elect logs a mistake at once,
+// an outage after a minute, and the recovery.
+//
+// Elect leaves the [Value] of the lock alone. An [Election] uses it to tell others who leads, and
+// reports no leader while one that uses Elect leads.
+func Elect(ctx context.Context, lock Lock, fn func(ctx context.Context) error) error {
+	return (&Election{lock: lock, keepValue: true}).Run(ctx, fn)
+}
+
+type leadingKey struct{}
+
+// Leading returns the leader's handle from the context that [Elect] passed to its function, or
+// nil.
+func Leading(ctx context.Context) Handle {
+	h, _ := ctx.Value(leadingKey{}).(Handle)
+	return h
+}
 
 // An Election is an [Elect] in which any process can ask who the leader is. Its methods are
 // safe for concurrent use.
@@ -234,3 +272,35 @@ func sleepJittered(ctx context.Context, d time.Duration) error {
 }
 
 func jittered(d time.Duration) time.Duration { return d - rand.N(d/4) }
+
+// A formerLeader is the internal lock whose value names, by its token, a description that [Elect] has found when
+// it took over. Elect cannot clear the description, because it may be a value of its caller that only looks like one.
+//
+// The description has a smaller token than the hold of Elect, so its leader has ended. Tokens never repeat, so a
+// write that comes late or twice never hides a later leader. If the write fails, the dead leader is still reported.
+type formerLeader struct{ lock Lock }
+
+// formerLeaderOf returns false if the provider cannot make the lock, or has no tokens.
+func formerLeaderOf(election Lock, description Value) (formerLeader, bool) {
+	defer runtime.KeepAlive(election) // The engine knows its provider only while that or a lock is reachable.
+	e, ok := engineOf(election)
+	if !ok || e.Locks() == nil || description.Token == 0 {
+		return formerLeader{}, false
+	}
+	name := identityOf(election, "", "").Name // A wrapper may have another name, which other elections have too.
+	return formerLeader{e.Locks().NewLock(internalPrefix + "former:" + internalKey(name))}, true
+}
+
+func (f formerLeader) set(ctx context.Context, description Value) error {
+	return setValue(ctx, f.lock, strconv.FormatUint(description.Token, 10))
+}
+
+// is reports whether the description is that of a leader whom Elect has replaced. A login may have the right
+// to read the election's lock alone, so a mistake is no error here.
+func (f formerLeader) is(ctx context.Context, description Value) (bool, error) {
+	value, err := ReadValue(ctx, f.lock)
+	if err != nil && !IsMistake(err) {
+		return false, err
+	}
+	return value.Text == strconv.FormatUint(description.Token, 10), nil
+}

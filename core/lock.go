@@ -1,6 +1,12 @@
 package core
 
-import "context"
+import (
+	"context"
+	"io"
+	"time"
+
+	"github.com/distlock/distlock-go/core/internal/wait"
+)
 
 // A Lock is a mutual-exclusion lock with a name, shared by every process that
 // uses the same backend. It has at most one holder at a time.
@@ -66,4 +72,142 @@ type Semaphore interface {
 
 	// TryAcquire makes one attempt at one permit.
 	TryAcquire(ctx context.Context) (Handle, error)
+}
+
+// Reader returns a [Lock] that takes rw for reading. Several may hold it at a
+// time, so it excludes only writers.
+func Reader(rw RWLock) Lock { return reader{rw} }
+
+// Writer returns a [Lock] that takes rw for writing.
+func Writer(rw RWLock) Lock { return writer{rw} }
+
+type reader struct{ rw RWLock }
+
+func (r reader) Name() string                                   { return r.rw.Name() }
+func (r reader) Acquire(ctx context.Context) (Handle, error)    { return r.rw.AcquireRead(ctx) }
+func (r reader) TryAcquire(ctx context.Context) (Handle, error) { return r.rw.TryAcquireRead(ctx) }
+func (r reader) Identity() Identity                             { return identityOf(r.rw, KindRWLock, r.rw.Name()) }
+
+// WithTerms implements [Termed].
+func (r reader) WithTerms(t Terms) Lock {
+	if rw, ok := r.rw.(Termed[RWLock]); ok {
+		return reader{rw.WithTerms(t)}
+	}
+	return unsupportedTerms{r}
+}
+
+type writer struct{ rw RWLock }
+
+func (w writer) Name() string                                   { return w.rw.Name() }
+func (w writer) Acquire(ctx context.Context) (Handle, error)    { return w.rw.AcquireWrite(ctx) }
+func (w writer) TryAcquire(ctx context.Context) (Handle, error) { return w.rw.TryAcquireWrite(ctx) }
+func (w writer) Identity() Identity                             { return identityOf(w.rw, KindRWLock, w.rw.Name()) }
+
+// WithTerms implements [Termed].
+func (w writer) WithTerms(t Terms) Lock {
+	if rw, ok := w.rw.(Termed[RWLock]); ok {
+		return writer{rw.WithTerms(t)}
+	}
+	return unsupportedTerms{w}
+}
+
+// A LockProvider makes locks by name. Making one does no I/O and cannot fail: a
+// name or limit that is not valid is reported by the first acquire, with an
+// error that matches [ErrInvalid].
+//
+// A name is any non-empty UTF-8 of up to 64 KiB. Names that differ in a single
+// byte are different names, on every backend.
+type LockProvider interface {
+	NewLock(name string) Lock
+}
+
+// An RWLockProvider makes reader-writer locks by name, as a [LockProvider] makes
+// locks.
+type RWLockProvider interface {
+	NewRWLock(name string) RWLock
+}
+
+// A SemaphoreProvider makes semaphores by name, as a [LockProvider] makes locks.
+// The limit must be at least 1.
+type SemaphoreProvider interface {
+	NewSemaphore(name string, limit int) Semaphore
+}
+
+// A Provider is a backend: it offers every primitive. Ask for the narrowest
+// interface that will do; most code needs only a [LockProvider].
+//
+// Close ends the provider. Waiting acquires and later ones fail with
+// [ErrClosed]. Handles that are still held are lost, with ErrClosed as the
+// cause, and are released on the backend. Close gives these releases about 5 s in all, and returns no
+// error for those that fail: such a hold ends with its lease or its session. Close waits for the
+// provider's background work, and closes what the provider itself opened. Closing again does nothing.
+//
+// The garbage collector closes a provider of distlock that holds nothing, once the program refers neither to
+// it nor to its locks. That may take minutes, during which its connections stay open, so prefer one
+// provider for the whole program.
+type Provider interface {
+	LockProvider
+	RWLockProvider
+	SemaphoreProvider
+	io.Closer
+}
+
+// Within returns lock with a timeout for its waits: Acquire waits no longer than limit, even
+// if its context allows more. So the wait and the work after it can have different timeouts:
+//
+//	err := core.Do(ctx, core.Within(lock, 2*time.Second), work)
+//
+// When the limit ends the wait, the error matches [context.DeadlineExceeded], and also
+// [ErrNotAcquired] if the lock is known to be held elsewhere. If limit is 0 or less, Acquire
+// is TryAcquire.
+//
+// The limit also applies to [ReadValue], which retries while the backend is unavailable; if
+// limit is 0 or less, ReadValue gets five seconds. In [Once], the first read and the wait for
+// the lock share one limit.
+func Within(lock Lock, limit time.Duration) Lock { return waitLimitLock{lock, limit} }
+
+type waitLimitLock struct {
+	Lock
+	limit time.Duration
+}
+
+func (w waitLimitLock) Acquire(ctx context.Context) (Handle, error) {
+	if w.limit <= 0 {
+		return w.TryAcquire(singleTry(ctx))
+	}
+	waiting, cancel := context.WithTimeout(ctx, w.limit)
+	defer cancel()
+	return w.Lock.Acquire(waiting)
+}
+
+// singleTry returns the context of a try that no wait follows, whatever wait ctx belongs to. Such a try may
+// end the hold of a dead process by a server's clock.
+func singleTry(ctx context.Context) context.Context { return wait.With(ctx, wait.Settings{}) }
+
+// readTimeout limits a read that is not meant to wait for a backend that is unavailable.
+const readTimeout = 5 * time.Second
+
+// Unwrap returns the lock without the limit.
+func (w waitLimitLock) Unwrap() Lock { return w.Lock }
+
+// Identity implements [Identified].
+func (w waitLimitLock) Identity() Identity { return identityOf(w.Lock, "", w.Name()) }
+
+// ReadWord implements [WordReader].
+func (w waitLimitLock) ReadWord(ctx context.Context) (Value, error) {
+	limit := w.limit
+	if limit <= 0 {
+		limit = readTimeout
+	}
+	reading, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	return ReadValue(reading, w.Lock)
+}
+
+// WithTerms implements [Termed].
+func (w waitLimitLock) WithTerms(t Terms) Lock { return waitLimitLock{WithTerms(w.Lock, t), w.limit} }
+
+// Import implements [Importer].
+func (w waitLimitLock) Import(ctx context.Context, text string) (Handle, error) {
+	return Import(ctx, w.Lock, text)
 }

@@ -508,7 +508,7 @@ func Writer(rw RWLock) Lock { return core.Writer(rw) }
 
 // Elect runs fn while this process leads, that is, holds lock. If the lock is lost, fn's context is
 // cancelled, and Elect campaigns again once fn has returned. It outlasts outages, and returns when
-// fn returns as the leader, when ctx ends, or on a mistake at its first contact. See [core.Elect].
+// fn returns as the leader, when ctx ends, or on a mistake before it has reached the backend. See [core.Elect].
 func Elect(ctx context.Context, lock Lock, fn func(ctx context.Context) error) error {
 	return core.Elect(ctx, lock, fn)
 }

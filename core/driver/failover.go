@@ -29,7 +29,7 @@ type Primary interface {
 	LeaveOthers(server string)
 }
 
-// A Sighting is what one connection has found.
+// A Sighting is the result of one check of the address: which server a new connection has reached, and its marker.
 type Sighting struct {
 	Server string    // the identity of the server's process: it differs on a replica, and after a restart
 	Marker string    // as [Primary] has stored it, or ""

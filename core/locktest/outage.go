@@ -9,7 +9,7 @@ import (
 var outageRules = []rule{
 	{
 		name:     "wait-outlasts-an-outage",
-		text:     "A wait ends with its context, with Close, or with a mistake at its first contact. During a short outage of the backend it continues, and then succeeds.",
+		text:     "A wait ends with its context, with Close, or with a mistake before it has reached the backend. During a short outage of the backend it continues, and then succeeds.",
 		requires: []requirement{hasOutage},
 		test: func(t *testCase) {
 			p, name := t.open(), t.name()

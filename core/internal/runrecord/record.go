@@ -83,7 +83,7 @@ type Record struct {
 	Due          calendar.Span `json:"due,omitzero"`     // of a start since the run that needed no run
 	Former       calendar.Span `json:"former,omitzero"`  // of the schedule that the present one has replaced
 	TwoSchedules bool          `json:"two,omitempty"`    // the present schedule had been replaced before
-	RefusedAt    time.Time     `json:"refused,omitzero"` // the last start since the run that the value of the job's lock has blocked
+	RefusedAt    time.Time     `json:"refused,omitzero"` // when a start after this run was last refused because the lock stored a future slot or another program's value
 
 	Again       int64     `json:"again,omitempty"`        // Calendar.Again of the present schedule
 	FormerAgain int64     `json:"former_again,omitempty"` // and of the former one

@@ -7,7 +7,7 @@ import (
 )
 
 // failoverShare is how many schedules each primitive has for one with failovers.
-const failoverShare = 4
+const failoverShare = 2
 
 func runFailovers(t *testing.T, s FailoverSchedule) (err error) {
 	t.Helper()

@@ -50,7 +50,7 @@ type sessionWait struct {
 
 	expires   time.Time // when the slice of the last statement ends
 	shortened bool      // a deadline has shortened that slice
-	outlived  bool      // a shortened slice has ended while later callers needed the wait
+	outlived  bool      // the statement has timed out at one caller's deadline while other callers were still waiting
 
 	gateLimit int         // whose gate the wait uses; 0 is the main gate
 	key       session.Key // that was granted

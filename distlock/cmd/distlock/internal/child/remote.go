@@ -29,7 +29,8 @@ const supervisorName = "distlock-supervisor"
 // A Task is the command of a job, for a program that runs several at a time. A [Process] waits for any
 // child and adopts all orphans, so each task gets a process of its own, the supervisor.
 //
-// The supervisor reads the task from its standard input, and then signals for the command. The end of
+// The supervisor reads the task from its standard input, and after the task the signals that it must
+// forward to the command. The end of
 // that input means that the lock is lost, so the command is also killed if the program that holds the
 // lock dies. The command shares the supervisor's other two streams, on which reports follow a random mark.
 type Task struct {
