@@ -156,7 +156,7 @@ func (s *exportSweeper) listAndRemove(ctx context.Context, batch []exportedGuard
 	}
 	reply := claim.Reply()
 	s.remove(ctx, index, reply.Int(0), reply.List(2))
-	if reply.Int(1) < 0 {
+	if len(reply) == 0 || reply.Int(1) < 0 {
 		return claimTime, nil
 	}
 	return time.Duration(reply.Int(1)) * time.Millisecond, nil
