@@ -29,7 +29,7 @@ func TestOneRoundTripEach(t *testing.T) {
 
 // noTimeouts is longLease for a provider that never retries, however long a reply takes on a
 // busy machine. Direct calls are retried early, so a test that counts requests also uses a
-// small pool, which turns them off.
+// small pool, which turns them off. TestOneRoundTripEachByDefault counts direct calls, in virtual time.
 func noTimeouts() *redis.Options {
 	o := longLease()
 	o.Timeout, o.ReleaseTimeout = time.Minute, time.Minute

@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -176,26 +179,6 @@ func TestDirectCallThatArrivesLate(t *testing.T) {
 	}
 }
 
-// An error reply is the final result: the call is not retried.
-func TestDirectCallThatIsRefused(t *testing.T) {
-	p, w := newDirectProvider(t)
-	key := p.Claimer(core.KindLock, "a", 'w', 1).Keys[script.StateKey]
-	if err := w.Client.HSet(t.Context(), key, "not", "ours").Err(); err != nil {
-		t.Fatal(err)
-	}
-	// On a busy machine a slow reply causes a retry, but not in every round.
-	for range 1000 {
-		before := w.sent()
-		if _, err := p.NewLock("a").TryAcquire(t.Context()); err == nil || errors.Is(err, core.ErrNotAcquired) {
-			t.Errorf("an acquire of a key with another type: %v", err)
-		}
-		if w.sent()-before == 1 {
-			return
-		}
-	}
-	t.Error("the request was sent twice")
-}
-
 // A caller whose direct call gets no reply returns soon after it is cancelled.
 func TestDirectCallIsCancelled(t *testing.T) {
 	p, w := newDirectProvider(t)
@@ -230,4 +213,81 @@ func TestDirectCallThatCannotBeRepeated(t *testing.T) {
 			t.Fatal("nobody holds the lock, and nobody can get it")
 		}
 	}
+}
+
+// A timedConn counts the requests of direct calls, which it knows by their short deadline.
+type timedConn struct {
+	net.Conn
+	direct *atomic.Int64
+}
+
+func (c timedConn) SetWriteDeadline(at time.Time) error {
+	if time.Until(at) == 10*time.Millisecond {
+		c.direct.Add(1)
+	}
+	return c.Conn.SetWriteDeadline(at)
+}
+
+// withNearServer runs test in virtual time, where no reply is ever slow. The provider has the pool that Open gives it,
+// and has found out that its server is near. sendsOnce requires that call makes exactly one request, a direct one.
+func withNearServer(t *testing.T, test func(t *testing.T, p *testProvider, srv *testserver.Server, sendsOnce func(call func()))) {
+	synctest.Test(t, func(t *testing.T) {
+		srv := new(testserver.Server)
+		srv.Reply.Store(fmt.Sprintf(":%d\r\n", time.Now().UnixMicro())) // a grant, or a release
+		var direct atomic.Int64
+		client := goredis.NewClient(&goredis.Options{
+			Addr: "127.0.0.1:1", PoolSize: 8, MaxRetries: -1, ContextTimeoutEnabled: true, Protocol: 2, DisableIdentity: true,
+			Dialer: func(context.Context, string, string) (net.Conn, error) { return timedConn{srv.Pipe(), &direct}, nil },
+		})
+		p, err := newTestProvider(client, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.OwnClient(client)
+		defer p.Close()
+		for range 50 {
+			if err := core.Do(t.Context(), p.NewLock("a"), func(context.Context) error { return nil }); err != nil {
+				t.Fatal(err)
+			}
+		}
+		test(t, p, srv, func(call func()) {
+			synctest.Wait()
+			srv.Others.Store(0)
+			direct.Store(0)
+			call()
+			time.Sleep(50 * time.Millisecond)
+			if srv.Others.Load() != 1 || direct.Load() != 1 {
+				t.Fatalf("%d requests, of which %d are direct", srv.Others.Load(), direct.Load())
+			}
+		})
+	})
+}
+
+func TestOneRoundTripEachByDefault(t *testing.T) {
+	withNearServer(t, func(t *testing.T, p *testProvider, _ *testserver.Server, sendsOnce func(func())) {
+		rw := p.core.NewRWLock("a", p.Claimer(core.KindRWLock, "a", 'r', 0), p.Claimer(core.KindRWLock, "a", 'w', 0))
+		permit := p.core.NewSemaphore("a", 3, p.Claimer(core.KindSemaphore, "a", 'r', 3))
+		for _, l := range slices.Repeat([]core.Lock{p.NewLock("a"), core.Reader(rw), core.Writer(rw), permit}, 10) {
+			var h core.Handle
+			var err error
+			if sendsOnce(func() { h, err = l.Acquire(t.Context()) }); err != nil {
+				t.Fatal(err)
+			}
+			if sendsOnce(func() { err = h.Release(t.Context()) }); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}
+
+// An error that the server has replied is the result of a direct call, which is not sent again.
+func TestDirectCallThatIsRefused(t *testing.T) {
+	withNearServer(t, func(t *testing.T, p *testProvider, srv *testserver.Server, sendsOnce func(func())) {
+		srv.Reply.Store("-WRONGTYPE the key holds another kind of value\r\n")
+		sendsOnce(func() {
+			if _, err := p.NewLock("a").TryAcquire(t.Context()); ReasonOf(err) != WrongType {
+				t.Errorf("an acquire of a key with another type: %v", err)
+			}
+		})
+	})
 }

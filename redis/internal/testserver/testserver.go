@@ -124,6 +124,13 @@ func New(t *testing.T) *Server {
 	return m
 }
 
+// Pipe returns a connection to the server that works in virtual time. The Server needs no Listener for that.
+func (srv *Server) Pipe() net.Conn {
+	client, server := net.Pipe()
+	srv.conns.Go(func() { srv.serve(server) })
+	return client
+}
+
 func (srv *Server) serve(c net.Conn) {
 	defer c.Close()
 	in, lost := bufio.NewReader(c), false
