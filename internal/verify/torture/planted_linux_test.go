@@ -108,9 +108,9 @@ func TestNightlyDefectsAreFound(t *testing.T) {
 				}, func(r Report) bool { return r.TokenRegressions > 0 }},
 				{"a loss is reported late", []mutants.Edit{
 					{
-						File: "core/driver/hold.go", Old: "\tif h.done != nil {\n\t\tclose(h.done)\n\t}\n\th.onEnd",
-						New: "\tif done := h.done; done != nil && releasing {\n\t\tclose(done)\n\t} else if done != nil {\n" +
-							"\t\ttime.AfterFunc(300*time.Millisecond, func() { close(done) })\n\t}\n\th.onEnd",
+						File: "core/driver/hold_parts.go", Old: "\tif s.done != nil {\n\t\tclose(s.done)\n\t}\n\ts.onEnd",
+						New: "\tif done := s.done; done != nil && released {\n\t\tclose(done)\n\t} else if done != nil {\n" +
+							"\t\ttime.AfterFunc(300*time.Millisecond, func() { close(done) })\n\t}\n\ts.onEnd",
 					},
 				}, func(r Report) bool { return r.ResumeRunTime > notifyWithin && r.PartitionOverdue > notifyWithin }},
 			},
