@@ -13,7 +13,8 @@ import (
 type Follower interface {
 	// Follow opens a new connection to the address. If that reaches a proven successor of the provider's server,
 	// Follow ends the use of the older connections and returns true, and the engine renews all leases. Another
-	// server alone proves nothing, because an address may balance among several.
+	// server alone proves nothing, because an address may balance among several. If something else is about to move all
+	// providers together, Follow should leave that the time until its next call.
 	//
 	// The engine calls Follow in the background, every 20 to 25 s while the provider holds or waits, and not in
 	// its first 20 s. An error only makes the calls rarer; that of a refused login must have the class

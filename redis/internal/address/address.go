@@ -30,7 +30,8 @@ type Address struct {
 	Provider *server.Provider
 	Failover *driver.Failover // or nil
 
-	lastHistory string // master_replid at the last call of Follow, which is never concurrent
+	follow followState
+	ages   connAges
 
 	mu      sync.Mutex
 	conns   *wire.ConnGroup // of the client
@@ -53,7 +54,7 @@ func (a *Address) Attach(o *goredis.Options) {
 		}
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		return a.conns.Add(c)
+		return a.conns.Add(a.ages.add(c))
 	}
 	if a.Failover == nil {
 		return
@@ -134,34 +135,6 @@ func (a *Address) ask(ctx context.Context, args ...any) (any, error) {
 	client := goredis.NewClient(&o)
 	defer client.Close()
 	return client.Do(ctx, args...).Result()
-}
-
-// Follow implements driver.Follower. A promoted replica keeps the ID of its master's history as master_replid2.
-//
-// A master gets a new ID when its first replica attaches, so the provider's server is asked again. That
-// connection may be the only one that leads to the successor, so the ID from before counts too.
-func (a *Address) Follow(ctx context.Context) (moved bool, err error) {
-	reply, err := a.ask(ctx, "info", "replication")
-	info, _ := reply.(string)
-	if err != nil || server.InfoField(info, "role") != "master" {
-		return false, a.Explain.Diagnose(err)
-	}
-	before := a.lastHistory
-	if before == "" {
-		before = a.Provider.FirstHistory()
-	}
-	a.lastHistory = server.InfoField(info, "master_replid")
-	inherited := server.InfoField(info, "master_replid2")
-	if strings.Trim(inherited, "0") == "" {
-		return false, nil
-	}
-	if inherited != before {
-		if now, err := a.Provider.History(ctx); now != inherited {
-			return false, err
-		}
-	}
-	a.closeConns()
-	return true, nil
 }
 
 // Alternative is what to use where the option Failover is refused.

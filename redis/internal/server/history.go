@@ -28,3 +28,15 @@ func (p *Provider) MarkerKey() string { return p.opts.Namespace + ":failover" }
 func (p *Provider) hasMarker(ctx context.Context) bool {
 	return p.Servers.Call(ctx, p.Servers.Plain(p.MarkerKey(), "get", p.MarkerKey())) == nil
 }
+
+// HasSentinels reports whether a sentinel has subscribed to the server that ask sends a command to. After an
+// error the result is false.
+func HasSentinels(ask func(args ...any) (any, error)) bool {
+	reply, _ := ask("pubsub", "numsub", "__sentinel__:hello")
+	fields, _ := reply.([]any)
+	if len(fields) != 2 {
+		return false
+	}
+	subscribers, _ := fields[1].(int64)
+	return subscribers > 0
+}
