@@ -36,6 +36,10 @@ type Report struct {
 	// Warnings are problems that somebody should fix, each with its fix. There are
 	// none if all is well.
 	Warnings []string `json:"warnings"`
+
+	// Advice is about dangers that depend on what Check cannot see, such as the settings of a
+	// proxy. A sound setup may have advice too.
+	Advice []string `json:"advice,omitempty"`
 }
 
 // Warnf adds a warning, unless the report has it already. It is for authors of backends.

@@ -36,6 +36,10 @@ type Holder struct {
 	// and not holds: all holds of a session have the session's ID, as in the server's log
 	// (%c).
 	ID string `json:"id,omitempty"`
+
+	// SilentSince is when the server last heard from a holder that seems to be dead or paused, by the
+	// server's clock. Otherwise it is zero. Only PostgreSQL's advisory locks report it.
+	SilentSince time.Time `json:"silent_since,omitzero"`
 }
 
 // A Waiter is one place in the queue for a lock, as the backend sees it.

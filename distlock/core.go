@@ -194,6 +194,7 @@ type (
 	//
 	//	Facts map[string]string
 	//	Warnings []string
+	//	Advice []string
 	//	Warnf(format string, args ...any)
 	Report = core.Report
 
@@ -217,6 +218,7 @@ type (
 	//	Since time.Time
 	//	Until time.Time
 	//	ID string
+	//	SilentSince time.Time
 	Holder = core.Holder
 
 	// A Waiter is one place in the queue for a lock, as the backend sees it; see

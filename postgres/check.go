@@ -21,7 +21,7 @@ type healthCheck struct {
 }
 
 // run connects, asks the server about itself, and takes and releases a lock of newLock.
-func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(name string) core.Lock) error {
+func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(name string) (core.Lock, driver.Claimer)) error {
 	c, err := d.Connect(ctx)
 	if err != nil {
 		return err
@@ -31,8 +31,14 @@ func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(n
 	if err != nil {
 		return err
 	}
+	if h.failover != nil && !usage.Values {
+		return session.NoValueTable(h.opts.TokenSequence, fmt.Errorf("%v keeps its marker there", core.Option("Failover")))
+	}
 	h.server = c.Facts
 	h.describeServer(usage)
+	if err := h.describeSilence(ctx, c); err != nil {
+		return err
+	}
 	if d.SeveralHosts() {
 		soon, cancel := context.WithTimeout(ctx, h.opts.PingTimeout) // A host that hangs is reported as such.
 		defer cancel()
@@ -42,18 +48,52 @@ func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(n
 		}
 		h.describeHosts(hosts)
 	}
-	h.Facts["failover"] = h.failover.Describe(!h.opts.NoFollow)
+	h.Facts["failover"] = h.describeFailover(c, d)
 	if marker, _, _ := c.ReadMarker(ctx); marker != "" && h.failover == nil { // A missing privilege has its warning.
 		driver.WarnOfMarker(&h.Report, c.DeleteMarkerSQL())
 	}
-	if paused, err := h.failover.Check(ctx, &h.Report); paused || err != nil {
+	paused, err := h.failover.Check(ctx, &h.Report)
+	if err != nil {
 		return err
 	}
-	held, err := newLock(fmt.Sprint("distlock check ", c.PID)).Acquire(ctx)
+	lock, claimer := newLock(fmt.Sprint("distlock check ", c.PID))
+	if paused {
+		return driver.CheckClaim(ctx, claimer)
+	}
+	held, err := lock.Acquire(ctx)
 	if err != nil {
 		return err
 	}
 	return held.Release(ctx)
+}
+
+// describeFailover returns the fact "failover".
+func (h *healthCheck) describeFailover(c *session.Conn, d *session.Dialer) string {
+	switch {
+	case c.Pooled():
+		return driver.DescribeUnlimitedOverlap("a pooler keeps its connections there; stop a primary before it is replaced")
+	case d.SeveralHosts() && !h.opts.NoFollow:
+		return fmt.Sprintf("may give two holders, until the next check of all hosts (about every %v), "+
+			"if (not checked) each process can then reach the new primary", h.opts.PingInterval*10)
+	}
+	return h.failover.Describe(!h.opts.NoFollow)
+}
+
+// describeSilence says what becomes of the locks of a client that sends nothing more. A proxy is only advice,
+// because it may have the right settings, or be a NAT.
+func (h *healthCheck) describeSilence(ctx context.Context, c *session.Conn) error {
+	if c.SilenceLimit != 0 {
+		h.Facts["silent_holders"] = fmt.Sprintf("lose their locks after %v", c.SilenceLimit)
+		return nil
+	}
+	proxied, err := c.Proxied(ctx)
+	if proxied {
+		h.Advice = append(h.Advice, fmt.Sprintf("a proxy or a NAT is between this process and the server. A NAT is harmless, but a proxy answers the server's keepalives, "+
+			"so a machine that dies keeps its locks until the proxy gives up, and not for %v. Turn on the proxy's TCP keepalive towards its clients, as docs/haproxy/patroni.cfg does; "+
+			"or set %v to true, which needs PostgreSQL 14 and also ends the holds of a paused process; or use mode=table in all processes",
+			h.opts.ServerTimeout, core.Option("EndSilentSessions")))
+	}
+	return err
 }
 
 func (h *healthCheck) describeServer(u session.Usage) {

@@ -78,6 +78,15 @@ type Options struct {
 	// it, and little effect on servers that do not run Linux.
 	ServerTimeout time.Duration
 
+	// EndSilentSessions makes the server end a session that has sent nothing for ServerTimeout. Set it behind
+	// a proxy such as HAProxy, which answers the server's keepalives for a machine that has died. The price is
+	// that a process which is paused for about that long loses its locks too. A waiter's time counts from the end of its
+	// statement, which takes up to a WaitSlice. It does not cover [AcquireTx].
+	//
+	// A connection to a server before PostgreSQL 14 fails with an error that matches errors.ErrUnsupported.
+	// Failover implies this option on later servers, with at least 15 s. Default: false.
+	EndSilentSessions bool
+
 	// ConnectTimeout bounds the opening of a connection. Default: the
 	// connect_timeout of the connection string, or else 10 s.
 	ConnectTimeout time.Duration
@@ -121,7 +130,10 @@ type Options struct {
 	NoFollow bool
 }
 
-const defaultWaitSlice = 5 * time.Second
+const (
+	defaultWaitSlice     = 5 * time.Second
+	defaultServerTimeout = 15 * time.Second
+)
 
 // longestWaitSlice is within the longest lock_timeout of a server, 2^31-1 ms, even with the eighth by
 // which a slice may be longer.
@@ -139,7 +151,7 @@ func (o *Options) withDefaults(connectTimeout time.Duration) (*Options, error) {
 	c.WaitSlice = cmp.Or(c.WaitSlice, defaultWaitSlice)
 	c.PingInterval = cmp.Or(c.PingInterval, 2*time.Second)
 	c.PingTimeout = cmp.Or(c.PingTimeout, 3*time.Second)
-	c.ServerTimeout = cmp.Or(c.ServerTimeout, 15*time.Second)
+	c.ServerTimeout = cmp.Or(c.ServerTimeout, defaultServerTimeout)
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, connectTimeout, 10*time.Second)
 	c.IdleTimeout = cmp.Or(c.IdleTimeout, time.Minute)
 	c.TokenSequence = cmp.Or(c.TokenSequence, session.DefaultTokenSequence)
@@ -201,23 +213,37 @@ func (o *Options) sessionConfig(pool *pgxpool.Config) session.Config {
 			}
 			return c, session.CheckNames(&c.Config)
 		},
-		AfterConnect:   pool.AfterConnect,
-		BeforeClose:    pool.BeforeClose,
-		Owner:          o.Owner,
-		PingInterval:   o.PingInterval,
-		PingTimeout:    o.PingTimeout,
-		ServerTimeout:  o.ServerTimeout,
-		ConnectTimeout: o.ConnectTimeout,
-		TokenSequence:  o.TokenSequence,
-		NoCreate:       o.NoCreate,
-		RequireToken:   o.RequireToken,
-		AllowPooler:    o.AllowPooler,
-		Identify:       o.Failover != 0,
-		HashSample:     o.Keys.hashSample(),
-		OptionParams:   params,
-		CommonFlag:     o.commonFlag(),
-		LazyDelay:      500 * time.Millisecond,
+		AfterConnect:        pool.AfterConnect,
+		BeforeClose:         pool.BeforeClose,
+		Owner:               o.Owner,
+		PingInterval:        o.PingInterval,
+		PingTimeout:         o.PingTimeout,
+		ServerTimeout:       o.ServerTimeout,
+		ConnectTimeout:      o.ConnectTimeout,
+		TokenSequence:       o.TokenSequence,
+		NoCreate:            o.NoCreate,
+		RequireToken:        o.RequireToken,
+		AllowPooler:         o.AllowPooler,
+		Identify:            o.Failover != 0,
+		SilenceLimit:        o.silenceLimit(),
+		RequireSilenceLimit: o.EndSilentSessions,
+		HashSample:          o.Keys.hashSample(),
+		OptionParams:        params,
+		CommonFlag:          o.commonFlag(),
+		LazyDelay:           500 * time.Millisecond,
 	}
+}
+
+// silenceLimit returns after how long the server should end a silent session, or 0 for never. With Failover
+// alone, a short ServerTimeout must not end a paused holder whose last check of the address is still valid.
+func (o *Options) silenceLimit() time.Duration {
+	switch {
+	case o.EndSilentSessions:
+		return o.ServerTimeout
+	case o.Failover != 0:
+		return max(o.ServerTimeout, defaultServerTimeout)
+	}
+	return 0
 }
 
 // commonFlag returns the notify flag that is set whenever any other one is.

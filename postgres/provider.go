@@ -203,7 +203,8 @@ func (p *Provider) Close() error {
 // The server does not record when a lock was granted. Holder.Since is known only if the session
 // has been idle since a wait, or since its first second, like the session of distlock run; and
 // only to roles that may see the session's statements. Waiter.Since requires PostgreSQL 14 or
-// later.
+// later. The same roles get Holder.SilentSince for a session of this library that has sent nothing for longer than this
+// provider's ServerTimeout.
 //
 // name may also be one that List returns, such as "key 42", unless an object with exactly that
 // name is held or waited for.
@@ -261,13 +262,16 @@ func (p *Provider) terminate(ctx context.Context, kind core.Kind, name string, s
 // than a second, how full the "lock_table" is, and what a "failover" would do. If the configuration names several "hosts",
 // each is asked whether it is the primary. An error also matches [ErrPooler], [ErrStandby],
 // [ErrAuth] or another cause.
+//
+// The fact "silent_holders" says when the server ends a silent session. If it never does, the report has advice
+// behind a proxy. With Options.Failover, "grants" says that the first acquire will begin a pause.
 func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
 	defer runtime.KeepAlive(p)
 	h := &healthCheck{opts: p.opts, failover: p.pool.Failover}
-	err := h.run(ctx, p.pool.Dialer, func(name string) core.Lock {
+	err := h.run(ctx, p.pool.Dialer, func(name string) (core.Lock, driver.Claimer) {
 		c := p.newClaimer(core.KindLock, name, session.OpLock)
 		c.object.Keys, c.invalid = hashedKeys(p.opts.Namespace, core.KindLock, name), nil // No raw key is sure to be unused.
-		return p.ref.NewLock(name, c)
+		return p.ref.NewLock(name, c), c
 	})
 	if err != nil {
 		return nil, driver.OpError("check", "", err)

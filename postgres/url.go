@@ -17,7 +17,7 @@ import (
 // Scheme returns the scheme of the URLs postgres://user:password@host/database, also spelled
 // postgresql: and, as SQLAlchemy has it, postgresql+driver:. These parameters set the fields of
 // [Options]: namespace, keys (hashed, medallion, raw, hashtext or hashtextextended), max_holds, holds_per_session,
-// max_waiters, max_queue, wait_slice, ping_interval, ping_timeout, server_timeout, idle_timeout,
+// max_waiters, max_queue, wait_slice, ping_interval, ping_timeout, server_timeout, end_silent_sessions, idle_timeout,
 // token_sequence, no_create, require_token, allow_pooler, failover and no_follow. Any other parameter belongs to the
 // connection, as for [Open]; the driver or the server accepts or refuses it.
 //
@@ -57,6 +57,7 @@ func urlParams(o *Options) []lockurl.Param {
 		lockurl.Duration("ping_interval", &o.PingInterval),
 		lockurl.Duration("ping_timeout", &o.PingTimeout),
 		lockurl.Duration("server_timeout", &o.ServerTimeout),
+		lockurl.Bool("end_silent_sessions", &o.EndSilentSessions),
 		lockurl.Duration("idle_timeout", &o.IdleTimeout),
 		lockurl.Text("token_sequence", &o.TokenSequence),
 		lockurl.Bool("no_create", &o.NoCreate),

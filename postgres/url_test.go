@@ -12,7 +12,7 @@ import (
 
 func TestURLParametersSetOptions(t *testing.T) {
 	u, err := Scheme().ParseURL("postgres://h/d?namespace=n&keys=medallion&max_holds=1&holds_per_session=2&max_waiters=3&max_queue=9&wait_slice=4s&" +
-		"ping_interval=5s&ping_timeout=6s&server_timeout=7s&idle_timeout=8s&token_sequence=a.b&no_create=true&require_token=true&allow_pooler=true")
+		"ping_interval=5s&ping_timeout=6s&server_timeout=7s&idle_timeout=8s&token_sequence=a.b&no_create=true&require_token=true&allow_pooler=true&end_silent_sessions=true")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +22,7 @@ func TestURLParametersSetOptions(t *testing.T) {
 	}
 	want := Options{Namespace: "n", Keys: Medallion, MaxHolds: 1, HoldsPerSession: 2, MaxWaiters: 3, MaxQueue: 9,
 		WaitSlice: 4 * time.Second, PingInterval: 5 * time.Second, PingTimeout: 6 * time.Second, ServerTimeout: 7 * time.Second,
-		IdleTimeout: 8 * time.Second, TokenSequence: "a.b", NoCreate: true, RequireToken: true, AllowPooler: true}
+		IdleTimeout: 8 * time.Second, TokenSequence: "a.b", NoCreate: true, RequireToken: true, AllowPooler: true, EndSilentSessions: true}
 	if got != want {
 		t.Errorf("the query sets %+v, want %+v", got, want)
 	}

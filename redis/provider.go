@@ -219,7 +219,8 @@ func (p *Provider) Sweep(ctx context.Context) (removed int, err error) {
 // If [Open] made the provider for a Sentinel deployment, Check queries each sentinel and
 // warns if one is down, disagrees with the others or denies a permission. The fact "failover" says
 // whether a failover can give two holders. On a cluster with replicas it says how long replacing a master takes, and Check warns if
-// the lease is too short for that; this needs CONFIG GET.
+// the lease is too short for that; this needs CONFIG GET. If Sentinel watches a server that the provider reaches
+// by a plain address, the report has advice. With Options.Failover, "grants" says that the first acquire will begin a pause.
 func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
 	defer runtime.KeepAlive(p)
 	r, err := server.Check(ctx, p.server)

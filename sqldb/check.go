@@ -21,9 +21,6 @@ func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
 		if err := s.checkPoolSize(); err != nil {
 			x.Warnf("%v", err)
 		}
-		if err := x.failover(ctx); err != nil {
-			return err
-		}
 		switch s.dialect {
 		case PostgreSQL:
 			return x.postgres(ctx)
@@ -69,23 +66,57 @@ func (s *Store) Diagnose(ctx context.Context) error {
 type healthCheck struct {
 	session
 	*core.Report
-	version string
+	version           string
+	poolsTransactions bool // a pooler of PostgreSQL gives each transaction another connection
 }
 
 func (h *healthCheck) failover(ctx context.Context) error {
-	if h.dialect == SQLite {
-		return nil
-	}
 	follower, failover := h.Address()
 	h.Facts["failover"] = failover.Describe(follower != nil)
-	if follower != nil && failover == nil && h.locksAccount(ctx) {
-		h.Facts["failover"] = failover.Describe(false) + " (the address is not checked, because refused logins lock this account)"
+	if failover == nil {
+		if reason := h.obstacleToFollowing(ctx, follower != nil); reason != "" {
+			h.Facts["failover"] = driver.DescribeUnlimitedOverlap(reason)
+		}
 	}
 	marker, err := h.readMarker(ctx)
 	if len(marker.Value) > 0 && failover == nil {
 		driver.WarnOfMarker(h.Report, fmt.Sprintf(deleteMarker, h.sql.table))
 	}
 	return err
+}
+
+// obstacleToFollowing returns why a check of the address would not find a new primary, or "" if no reason is known.
+func (h *healthCheck) obstacleToFollowing(ctx context.Context, follows bool) string {
+	const remedy = "; stop a primary before it is replaced, or let commits wait for every replica that can be promoted"
+	switch {
+	case h.poolsTransactions, h.hasPooler(ctx):
+		return "a pooler keeps its connections there" + remedy
+	case h.dialect == PostgreSQL && h.url != nil && namesSeveralHosts(h.url):
+		return "the driver takes the first of several hosts that accepts it" + remedy
+	case !follows:
+		return ""
+	case h.locksAccount(ctx):
+		return "refused logins lock this account, and so the address is not checked; see the option failover"
+	}
+	if _, err := h.history(ctx); err != nil {
+		return "the server does not say which primary it has replaced; see the option failover"
+	}
+	return ""
+}
+
+// hasPooler reports whether the connection is known to lead to ProxySQL, or to a pooler of PostgreSQL in any mode.
+func (h *healthCheck) hasPooler(ctx context.Context) bool {
+	if h.dialect == MySQL {
+		var product string
+		return h.row(ctx, mysqlProduct, &product) == nil && strings.Contains(product, "ProxySQL")
+	}
+	conn, ok := h.conn.(*sql.Conn)
+	if !ok {
+		return false
+	}
+	id, err := h.identity(ctx)
+	announced := uint64(announcedPID(conn))
+	return err == nil && announced != 0 && announced != id.session
 }
 
 func (h *healthCheck) postgres(ctx context.Context) error {
@@ -120,7 +151,10 @@ func (h *healthCheck) postgres(ctx context.Context) error {
 	}
 	h.Facts["pooler"] = "no"
 	if pooled {
+		h.poolsTransactions = true
 		h.Facts["pooler"] = "yes, of transactions"
+	} else if h.hasPooler(ctx) {
+		h.Facts["pooler"] = "yes"
 	}
 	if pooled && !prepares {
 		if prepares, err = h.parsesSeparately(ctx); err != nil {
@@ -130,7 +164,7 @@ func (h *healthCheck) postgres(ctx context.Context) error {
 	if pooled && prepares {
 		h.Warnf("a pooler gives each statement another connection, and the driver prepares statements, which will fail now and then: " + noPrepareRemedy)
 	}
-	return nil
+	return h.failover(ctx)
 }
 
 // parsesSeparately reports whether the driver has a statement with arguments parsed in one request
@@ -204,5 +238,5 @@ func (h *healthCheck) mysql(ctx context.Context) error {
 	default:
 		h.Warnf(flushLog + " is not 1: after a power failure the server may forget who holds a lock, and let a second holder in; set it to 1")
 	}
-	return nil
+	return h.failover(ctx)
 }

@@ -189,43 +189,6 @@ func (f *Failover) Verify(ctx context.Context) error {
 	return nil
 }
 
-// Check is the first step of a core.Checker. It writes the marker if necessary. During a pause it adds a warning
-// to the report and returns true, and the caller should not try a lock.
-func (f *Failover) Check(ctx context.Context, r *core.Report) (paused bool, err error) {
-	if f == nil {
-		return false, nil
-	}
-	if err := f.check(ctx, true); err != nil {
-		return false, err
-	}
-	ep := f.current.Load()
-	if ep == nil {
-		return false, errMarkerChanges
-	}
-	if paused = time.Now().Before(ep.opens); paused {
-		r.Warnf("%v", pauseError(ep.opens))
-	}
-	return paused, nil
-}
-
-// Describe returns the fact "failover" of a core.Report. follows says whether the provider has a [Follower].
-func (f *Failover) Describe(follows bool) string {
-	switch {
-	case f != nil:
-		return fmt.Sprintf("keeps one holder: it ends all holds and pauses grants for %v, as a restart does", f.pause)
-	case follows:
-		return "may give two holders, until the next check of the address (every 20 to 25 s); see the option failover"
-	}
-	return "may give two holders, for as long as the former primary serves its connections; see the option failover"
-}
-
-// WarnOfMarker adds the warning for a provider without a [Failover] whose server has a marker. remove is the
-// command that deletes the marker.
-func WarnOfMarker(r *core.Report, remove string) {
-	r.Warnf("other processes set %v, and this one does not, so a failover can still give two holders: set it here too; "+
-		"if no process sets it any more, run: %s", failoverOption, remove)
-}
-
 // checkRegularly is the check of the checkTimer.
 func (f *Failover) checkRegularly(ctx context.Context) time.Duration {
 	const jitter = checkInterval / 10

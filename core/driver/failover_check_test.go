@@ -42,8 +42,7 @@ func (p *fakePrimary) moveTo(server string, e *Engine) {
 func (p *fakePrimary) failReads(err error) { p.with(func() { p.err = err }) }
 
 func checkNow(t *testing.T, e *Engine) error {
-	_, err := e.cfg.Failover.Check(t.Context(), new(core.Report))
-	return err
+	return e.cfg.Failover.check(t.Context(), true)
 }
 
 func wantError(t *testing.T, what string, got, want error) {
@@ -59,10 +58,12 @@ func TestWhatAReportSaysAboutFailover(t *testing.T) {
 	var r core.Report
 	WarnOfMarker(&r, "DEL marker")
 	for want, text := range map[string]string{
-		"pauses grants for 20s":     on.Describe(true),
-		"until the next check":      off.Describe(true),
-		"for as long as the former": off.Describe(false),
-		"run: DEL marker":           fmt.Sprint(r.Warnings),
+		"pauses grants for 20s":         on.Describe(true),
+		"for all within 9.8s":           on.Describe(true),
+		"connections, because it is so": DescribeUnlimitedOverlap("it is so"),
+		"until the next check":          off.Describe(true),
+		"for as long as the former":     off.Describe(false),
+		"run: DEL marker":               fmt.Sprint(r.Warnings),
 	} {
 		wantSame(t, text, strings.Contains(text, want), true)
 	}
@@ -232,4 +233,18 @@ func TestAMarkerMayBeALittleAhead(t *testing.T) {
 		_, stored := markerFor(Sighting{"a", marker{"x", now.Add(lead).UnixMicro(), "a"}.String(), now})
 		wantSame(t, fmt.Sprint("valid with a lead of ", lead), stored, want)
 	}
+}
+
+func TestCheckClaim(t *testing.T) {
+	f := new(fakeBackend)
+	lock := fakeClaimer{f, "x"}
+	wantSame(t, "a free lock", CheckClaim(t.Context(), lock), nil)
+	_, err := lock.Claim(t.Context())
+	wantSame(t, "a claim after the check", err, nil)
+	wantSame(t, "a lock that another check holds", CheckClaim(t.Context(), lock), nil)
+
+	f.onRelease = func(context.Context) error { return errDown }
+	wantError(t, "a failed release", CheckClaim(t.Context(), fakeClaimer{f, "y"}), errDown)
+	f.onClaim = func(context.Context) error { return errDown }
+	wantError(t, "a failed claim", CheckClaim(t.Context(), lock), errDown)
 }

@@ -387,12 +387,23 @@ func TestAClockThatIsSetBackCostsOnePauseAndNoHold(t *testing.T) {
 	})
 }
 
-func TestVerifyOnlyReadsAndCheckWrites(t *testing.T) {
+func TestVerifyAndCheckOnlyRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &fakePrimary{server: "a"}
 		e := p.open(t)
 		wantSame(t, "Verify", e.cfg.Failover.Verify(t.Context()), nil)
-		wantSame(t, "the marker", p.marker, "")
+		for _, stored := range []string{"", marker{"replicated", 1, "former"}.String()} {
+			p.with(func() { p.marker = stored })
+			var r core.Report
+			paused, err := e.cfg.Failover.Check(t.Context(), &r)
+			wantSame(t, "Check", err, nil)
+			wantSame(t, "paused", paused, true)
+			wantSame(t, "warnings", len(r.Warnings), 0)
+			wantSame(t, "the fact", r.Facts["grants"], "begin 20s after the first acquire on this server")
+		}
+		time.Sleep(testPause)
+		wantSame(t, "markers written", p.marks, 0)
+		wantSame(t, "the check of an acquire", checkNow(t, e), nil)
 		for _, want := range []bool{true, false} {
 			var r core.Report
 			paused, err := e.cfg.Failover.Check(t.Context(), &r)

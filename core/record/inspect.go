@@ -162,10 +162,12 @@ func (in *inspector) check(ctx context.Context, locks core.LockProvider) (*core.
 	if err := in.p.engine.Usable(ctx); err != nil {
 		return nil, err
 	}
-	report := new(core.Report)
+	report := &core.Report{Facts: make(map[string]string)}
 	_, failover := addressOf(in.p.store)
 	paused, refusal := failover.Check(ctx, report)
-	if !paused && refusal == nil {
+	if paused {
+		refusal = driver.CheckClaim(ctx, newClaimer(in.p, core.KindLock, "distlock check", exclusive))
+	} else if refusal == nil {
 		refusal = driver.CheckLocking(ctx, locks)
 	}
 	if refusal != nil && !errors.Is(refusal, errRestarted) {
@@ -178,7 +180,7 @@ func (in *inspector) check(ctx context.Context, locks core.LockProvider) (*core.
 	}
 	took := time.Since(began)
 	off := r.Now.Add(in.p.clock.resolution / 2).Sub(began.Add(took / 2)).Round(time.Millisecond)
-	report.Facts = map[string]string{"clock": fmt.Sprintf("%v ahead of this machine's", off)}
+	report.Facts["clock"] = fmt.Sprintf("%v ahead of this machine's", off)
 	if refusal != nil {
 		report.Warnf("%v", refusal)
 	}
@@ -200,6 +202,7 @@ func (in *inspector) check(ctx context.Context, locks core.LockProvider) (*core.
 		if more != nil {
 			maps.Copy(report.Facts, more.Facts)
 			report.Warnings = append(report.Warnings, more.Warnings...)
+			report.Advice = append(report.Advice, more.Advice...)
 		}
 	}
 	return report, nil

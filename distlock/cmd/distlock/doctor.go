@@ -55,9 +55,12 @@ The main checks are:
   MongoDB     an arbiter, a lease that is too short for an election, a wrong clock
 
 Like any first lock, doctor may create the lock directory, the table, or the
-token sequence on PostgreSQL. With failover= in the URL it writes the marker,
-which begins the pause. The line "failover" says whether a failover can give
-two holders. doctor never shows a password.
+token sequence on PostgreSQL. It never begins the pause of failover=. The line
+"failover" says whether a failover can give two holders, and under which
+conditions that doctor cannot check. doctor never shows a password.
+
+Two warnings do not change the exit code, because the setup may be sound: a proxy
+before PostgreSQL, and Sentinel behind a plain address. --json has them as advice.
 
 Exit codes:
   0    healthy
@@ -89,7 +92,7 @@ Exit codes:
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON object: url, backend, verdict, facts, warnings, error, class, cure (the fix)")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON object: url, backend, verdict, facts, warnings, advice, error, class, cure (the fix)")
 	cmd.Flags().Var(duration.Flag(&timeout, timeout), "timeout", "give up after `DURATION`")
 	return cmd
 }
@@ -110,6 +113,7 @@ type healthCheck struct {
 	Verdict  verdict           `json:"verdict"`
 	Facts    map[string]string `json:"facts"`
 	Warnings []string          `json:"warnings"`
+	Advice   []string          `json:"advice,omitempty"` // warnings that do not change the verdict
 	Error    string            `json:"error,omitempty"`
 	Class    core.ErrorClass   `json:"class,omitempty"`
 	Remedy   string            `json:"cure,omitempty"` // the fix
@@ -132,7 +136,9 @@ func checkBackend(ctx context.Context, flag string) (*healthCheck, error) {
 		}
 		report, err := distlock.Check(ctx, p)
 		if err == nil {
-			d.Facts, d.Warnings = report.Facts, append(d.Warnings, report.Warnings...)
+			d.Facts = report.Facts
+			d.Warnings = append(d.Warnings, report.Warnings...)
+			d.Advice = report.Advice
 		}
 		return err
 	})
@@ -159,7 +165,7 @@ func (h *healthCheck) print(w io.Writer, s output.Style) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	for _, warning := range h.Warnings {
+	for _, warning := range slices.Concat(h.Warnings, h.Advice) {
 		fmt.Fprintf(w, "%s %s\n", s.Paint(output.Warning, "warning:"), output.PrintableLines(warning, "    "))
 	}
 	switch h.Verdict {

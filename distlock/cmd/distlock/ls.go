@@ -33,6 +33,7 @@ after each change, with --json as one array per line.
 PostgreSQL stores a numeric key for each lock, and not its name. There ls shows
 the keys and takes no PREFIX; distlock inspect and distlock break accept a key in
 place of a name. The table, but not --json, shows the lock of a job by its name.
+A holder that has sent nothing for longer than server_timeout is marked silent.
 
 Exit codes:
   0    success, also if nothing is held

@@ -79,11 +79,13 @@ func TestFromTheFirstUseToTheLast(t *testing.T) {
 		fact, _ = check(t, open(t, backends.With(d.URL, "no_follow=true")))
 		require.Contains(t, fact, "two holders, for as long as")
 
-		beforeMarker := time.Now()
 		fact, warning = check(t, p)
-		require.Contains(t, fact, "keeps one holder")
-		require.Contains(t, warning, "grants are paused")
+		require.Contains(t, fact, "keeps one holder if (not checked)")
+		require.Empty(t, warning, "a first check")
+		_, warning = check(t, without)
+		require.Empty(t, warning, "Check writes no marker")
 
+		beforeMarker := time.Now()
 		var jobs sync.WaitGroup
 		for _, wait := range []time.Duration{-1, 0, 5 * time.Second} {
 			jobs.Go(func() {
@@ -237,8 +239,11 @@ func TestClientsOfTheProgram(t *testing.T) {
 
 			p, err := sqldb.Open(t.Context(), connector, dialect, opts)
 			require.NoError(t, err)
-			_, warning := check(t, p)
-			require.Contains(t, warning, "grants are paused")
+			report, err := p.Check(t.Context())
+			require.NoError(t, err)
+			require.Contains(t, report.Facts["grants"], "after the first acquire")
+			_, err = core.Within(p.NewLock("x"), pause/2).Acquire(t.Context())
+			require.ErrorContains(t, err, "grants are paused")
 			require.NoError(t, p.Close())
 			_, err = db.ExecContext(t.Context(), "DROP TABLE "+opts.Table)
 			require.NoError(t, err)

@@ -9,9 +9,11 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
 func execute(t *testing.T, serverURL string, statements ...string) {
@@ -75,6 +77,21 @@ func TestPostgres(t *testing.T) {
 			if allowed {
 				doctor(t, with(address, "allow_pooler=true"), 0).healthy(t, "postgres")
 			}
+		}
+	})
+	t.Run("proxy", func(t *testing.T) {
+		proxied := strings.Replace(server.URL(), server.Addr(), faultproxy.New(t, server.Addr()).Addr(), 1)
+		require.Regexp(t, `warning: a proxy .*end_silent_sessions.*\nhealthy`, run(t, proxied, 0, "doctor"))
+		require.Contains(t, run(t, proxied, 0, "doctor", "--json"), `"advice"`)
+		sound := []string{server.URL(), with(server.URL(), "failover=20s"), with(proxied, "mode=table")}
+		if server.SocketURL() != "" {
+			sound = append(sound, server.SocketURL())
+		}
+		if !strings.HasPrefix(doctor(t, proxied, 0).Facts["version"], "13.") {
+			sound = append(sound, with(proxied, "end_silent_sessions=true"), with(proxied, "failover=20s"))
+		}
+		for _, address := range sound {
+			require.NotContains(t, run(t, address, 0, "doctor"), "warning")
 		}
 	})
 	t.Run("standby", func(t *testing.T) {

@@ -3,7 +3,6 @@ package holds
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/postgres/internal/session"
@@ -41,8 +40,7 @@ func valueError(ctx context.Context, d *session.Dialer, err error) error {
 	case ctx.Err() != nil && errors.Is(err, ctx.Err()):
 		return ctx.Err()
 	case state == session.CodeNoPrivilege || state == session.CodeNoSuchSchema:
-		return fmt.Errorf("%w: values need a table that all roles can use; %s\n(%w)",
-			session.ErrNoPrivilege, session.OwnerRemedy(d.TokenSequence, session.ValueTableSQL(d.TokenSequence)), err)
+		return session.NoValueTable(d.TokenSequence, err)
 	case session.WorthRetrying(err):
 		return driver.MayPass(session.Classify(ctx, err))
 	}

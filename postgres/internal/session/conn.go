@@ -39,6 +39,8 @@ type Facts struct {
 	Remedy   string  // SQL that lets this role set the sequence, or "" if it may; see advanceSQL
 	Lead     float64 // seconds by which the sequence was ahead of the server's clock
 
+	SilenceLimit time.Duration // Config.SilenceLimit, or 0 if the server does not apply it
+
 	system       string        // identifies the cluster, or "" if it is unknown
 	tokenBase    int64         // the value of the sequence before the session is used
 	valueTable   string        // quoted
@@ -109,6 +111,7 @@ func (c *Conn) setUp(ctx context.Context, proxied bool) error {
 	if !proxied {
 		where = "pg_backend_pid() = " + strconv.FormatUint(uint64(c.pg.PID()), 10)
 	}
+	c.SilenceLimit = c.config.SilenceLimit
 	var rows []string
 	for _, s := range sessionSettings(c.config) {
 		rows = append(rows, "("+quoteLiteral(s.name)+", "+quoteLiteral(s.value)+")")
@@ -136,6 +139,9 @@ func (c *Conn) setUp(ctx context.Context, proxied bool) error {
 		return Unavailable(err)
 	}
 	c.system, c.maySleep = string(row[4]), string(row[6]) == "t"
+	if err := c.checkSilenceLimit(); err != nil {
+		return err
+	}
 	if !strings.HasPrefix(string(row[5]), "PostgreSQL ") {
 		return c.checkExclusion(ctx, string(row[5]))
 	}
@@ -166,7 +172,10 @@ func (c *Conn) setUpStepwise(ctx context.Context, where string) (row [][]byte, e
 		}
 	}
 	for _, s := range sessionSettings(c.config) {
-		query(fmt.Sprintf(settingSQL, quoteLiteral(s.name), quoteLiteral(s.value), where))
+		set := query(fmt.Sprintf(settingSQL, quoteLiteral(s.name), quoteLiteral(s.value), where))
+		if set == nil && s.name == idleSetting {
+			c.SilenceLimit = 0
+		}
 	}
 	if err == nil && row[0] == nil {
 		err = errReply
@@ -242,7 +251,6 @@ func sessionSettings(c *Config) []setting {
 		// sequence, and that must fail before the session times out.
 		{"statement_timeout", "0"},
 		{"lock_timeout", strconv.FormatInt(max(10, (c.PingTimeout/3).Milliseconds()), 10)},
-		{"idle_session_timeout", "0"},
 		{"idle_in_transaction_session_timeout", "0"},
 		{"transaction_timeout", "0"},
 		// When the server gives up on a client.
@@ -250,6 +258,7 @@ func sessionSettings(c *Config) []setting {
 		{"tcp_keepalives_interval", strconv.Itoa(max(1, idle/2))},
 		{"tcp_keepalives_count", "4"},
 		{"tcp_user_timeout", strconv.FormatInt(timeout.Milliseconds(), 10)},
+		{idleSetting, strconv.FormatInt(c.SilenceLimit.Milliseconds(), 10)},
 		{"client_connection_check_interval", "1000"},
 		// A token must be in the WAL, but no standby needs it, because a failover begins a new
 		// timeline. So nothing waits for a synchronous standby that is down.
@@ -270,7 +279,7 @@ func (c *Conn) Grants(ctx context.Context) (all []Grant, err error) {
 	if c.Version >= 140000 {
 		waitstart = "extract(epoch from l.waitstart)"
 	}
-	table, err := c.rows(ctx, fmt.Sprintf(grantsSQL, waitstart), 13)
+	table, err := c.rows(ctx, fmt.Sprintf(grantsSQL, waitstart, c.config.ServerTimeout.Milliseconds()), 14)
 	if err != nil {
 		return nil, Classify(ctx, err)
 	}

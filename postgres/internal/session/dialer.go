@@ -41,6 +41,9 @@ type Config struct {
 	HashSample     *HashSample // or nil
 	Identify       bool        // each connection reads Facts.Identity, for driver.Failover
 
+	SilenceLimit        time.Duration // the server ends a session that is silent for this long, if it can; 0: never
+	RequireSilenceLimit bool          // a server that cannot do that is refused
+
 	OptionParams []string // the URL parameters of distlock, which the server does not know
 
 	CommonFlag int64         // the notify flag that is set whenever any other one is

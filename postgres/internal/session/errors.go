@@ -49,6 +49,12 @@ func detailed(sentinel error, format string, args ...any) error {
 	return &e
 }
 
+// NoValueTable returns the error for a role that can neither use nor create the table of values. Its fix has the SQL.
+func NoValueTable(sequence string, cause error) error {
+	return errclass.New(core.Denied, fmt.Errorf("%w: values need a table that all roles can use (%w)", ErrNoPrivilege, cause),
+		"%s", OwnerRemedy(sequence, ValueTableSQL(sequence)))
+}
+
 // The errors of Session.Await and Op.Wait.
 var (
 	ErrInFlight    = errors.New("the request is still in flight")
@@ -68,6 +74,7 @@ const (
 	codeCannotConnectNow   = "57P03"
 	codeAdminShutdown      = "57P01"
 	codeCrashShutdown      = "57P02"
+	codeIdleTimeout        = "57P05"
 	CodeNoTx               = "25P01"
 	CodeTxFailed           = "25P02"
 	codeNoSuchObject       = "42704"
@@ -128,7 +135,7 @@ func Unavailable(err error) error {
 			errclass.TLSHints{CA: "sslrootcert=FILE", ClientCert: "sslcert=FILE and sslkey=FILE", On: "sslmode=require", Off: "sslmode=disable"})
 	case state == codeCannotConnectNow:
 		return errclass.New(core.NotReady, err, "the server is starting or stopping; try again")
-	case RetryLater(err), state == CodeCancelled, state == codeAdminShutdown, state == codeCrashShutdown:
+	case RetryLater(err), state == CodeCancelled, state == codeAdminShutdown, state == codeCrashShutdown, state == codeIdleTimeout:
 		return errclass.New(core.NotReady, err, "")
 	}
 	return errclass.New(core.Refused, err, "")

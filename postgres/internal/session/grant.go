@@ -20,6 +20,8 @@ type Grant struct {
 	Kind    core.Kind // of the object, or "" if that is not known; see statementLabel
 	Ours    bool      // the session belongs to this library
 	GID     string    // of a prepared transaction, if it could be found
+
+	SilentSince time.Time // as in core.Holder
 }
 
 func readGrant(row [][]byte) (g Grant, err error) {
@@ -48,10 +50,20 @@ func readGrant(row [][]byte) (g Grant, err error) {
 	if g.Granted && g.Ours && (waited || string(row[12]) == "t") {
 		since = row[11]
 	}
-	if s, err := strconv.ParseFloat(string(since), 64); err == nil {
-		g.Since = time.UnixMicro(int64(s * 1e6))
+	g.Since = readTime(since)
+	if g.Ours { // Other programs need not ping.
+		g.SilentSince = readTime(row[13])
 	}
 	return g, nil
+}
+
+// readTime parses seconds since 1970. It returns the zero time for a null.
+func readTime(text []byte) time.Time {
+	seconds, err := strconv.ParseFloat(string(text), 64)
+	if err != nil {
+		return time.Time{}
+	}
+	return time.UnixMicro(int64(seconds * 1e6))
 }
 
 // Prepared names the prepared transaction that holds the lock.
@@ -61,7 +73,7 @@ func (g Grant) Prepared() string {
 
 // Holder describes a lock that is granted.
 func (g Grant) Holder() core.Holder {
-	h := core.Holder{Owner: g.Owner, Shared: g.Shared, ID: g.Session, Since: g.Since}
+	h := core.Holder{Owner: g.Owner, Shared: g.Shared, ID: g.Session, Since: g.Since, SilentSince: g.SilentSince}
 	if g.PID == 0 {
 		h.ID = g.Prepared()
 	}

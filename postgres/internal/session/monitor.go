@@ -26,8 +26,8 @@ type monitor struct {
 // interval + timeout, which is at most two thirds of that.
 //
 // A process that was paused for longer does not know whether it still has its locks: it does if
-// the kernel kept the connection alive, and not if the whole machine was suspended. So it pings
-// at once, and Session.Confirm waits for the reply.
+// the kernel kept the connection alive, and not if the whole machine was suspended or the session has a
+// silence limit. So it pings at once, and Session.Confirm waits for the reply.
 func (m *monitor) run() (err error) {
 	for next := m.interval; err == nil; next, err = m.check() {
 		select {

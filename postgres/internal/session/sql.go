@@ -120,7 +120,8 @@ func (st statement) sql(f *Facts) string {
 	}
 	enter, leave := "''", "''"
 	if f.Version >= 140000 {
-		enter, leave = fmt.Sprintf(idleTimeoutSQL, f.gateTimeout.Milliseconds()), fmt.Sprintf(idleTimeoutSQL, 0)
+		enter = fmt.Sprintf(idleTimeoutSQL, f.gateTimeout.Milliseconds())
+		leave = fmt.Sprintf(idleTimeoutSQL, f.SilenceLimit.Milliseconds())
 	}
 	return strings.NewReplacer(append([]string{"{token}", token, "{values}", f.valueTable, "{enter gate}", enter, "{leave gate}", leave}, p.with...)...).Replace(text)
 }
@@ -129,7 +130,7 @@ func (st statement) sql(f *Facts) string {
 // gate: its process was stopped, and would keep everybody out although it holds no lock. Such a
 // session has no holds. The timeout is set in the transaction that is granted the gate ({enter
 // gate}), and reset in the one that is granted the lock or unlocks everything ({leave gate}), so a
-// session with holds never has it. PostgreSQL 13 lacks the setting.
+// session with holds has only Facts.SilenceLimit. PostgreSQL 13 lacks the setting.
 const idleTimeoutSQL = "set_config('idle_session_timeout', '%d', false)"
 
 // batchSQL runs any number of ops, in order, and generates one token base for all grants: the token
@@ -422,6 +423,8 @@ const maySleepSQL = `has_function_privilege('pg_sleep(float8)', 'execute')`
 
 const settingSQL = `select set_config(name, %[2]s, false) from pg_catalog.pg_settings where name = %[1]s and %[3]s`
 
+const clientPortSQL = `select coalesce(inet_client_port(), 0)`
+
 // exclusionSQL takes a lock once and unlocks it twice. The second unlock succeeds only on a server
 // that keeps no locks.
 const exclusionSQL = `select pg_try_advisory_lock(k), pg_advisory_unlock(k), pg_advisory_unlock(k)
@@ -463,14 +466,16 @@ from pg_catalog.pg_locks where locktype = 'advisory' and classid::int8 << 32 | o
 // grantsSQL reads the advisory locks of this database, which every role may do. A prepared
 // transaction has no process, but holds a lock on its own transaction id, by which it is found. The
 // tenth column is %c of log_line_prefix, or only the process id if the role may not see when the
-// session began. The last three describe the session's last statement.
+// session began. The next three describe the session's last statement. The last is since when the session is idle,
+// if that is longer than the given milliseconds; a ping changes state_change, and not query_start.
 const grantsSQL = `select l.classid::int8 << 32 | l.objid::int8, l.objsubid = 2, l.mode = 'ShareLock', l.granted, coalesce(l.pid, 0),
 	a.application_name, coalesce(host(a.client_addr), ''), %s,
 	case when l.pid is null then (select min(x.gid)
 		from pg_catalog.pg_locks n join pg_catalog.pg_prepared_xacts x on x.transaction = n.transactionid
 		where n.locktype = 'transactionid' and n.pid is null and n.virtualtransaction = l.virtualtransaction) end,
 	coalesce(to_hex(trunc(extract(epoch from a.backend_start))::int8) || '.', '') || to_hex(l.pid),
-	left(a.query, 40), case when a.state = 'idle' then extract(epoch from a.query_start) end, a.query_start - a.backend_start < '1 second'
+	left(a.query, 40), case when a.state = 'idle' then extract(epoch from a.query_start) end, a.query_start - a.backend_start < '1 second',
+	case when a.state = 'idle' and statement_timestamp() - a.state_change > '%d ms' then extract(epoch from a.state_change) end
 from pg_catalog.pg_locks l left join pg_catalog.pg_stat_activity a using (pid)
 where l.locktype = 'advisory' and l.database = (select oid from pg_catalog.pg_database where datname = current_database())
 order by 8, 5`

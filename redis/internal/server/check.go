@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 	"time"
@@ -19,18 +20,18 @@ import (
 
 // Check implements redis.Provider.Check.
 func Check(ctx context.Context, p *Provider) (*core.Report, error) {
-	r := &HealthCheck{mode: "standalone"}
+	r := &HealthCheck{Report: core.Report{Facts: make(map[string]string)}, mode: "standalone"}
 	if err := r.checkDeployment(ctx, p); err != nil {
 		return nil, p.explain.DiagnoseContext(ctx, err)
 	}
-	r.Facts = map[string]string{
+	maps.Copy(r.Facts, map[string]string{
 		"version": cmp.Or(r.Version, "unknown"),
 		"mode":    r.mode,
 		"servers": strconv.Itoa(r.Servers),
 		"waiters": map[bool]string{true: "are woken by messages", false: "poll"}[r.push],
 		"crash":   cmp.Or(r.crash, "forgets nothing"),
 		"jobs":    r.JobsFact(),
-	}
+	})
 	if r.Eviction != "" {
 		r.Facts["eviction"] = r.Eviction
 	}
@@ -55,6 +56,7 @@ type HealthCheck struct {
 	Forgets  bool   // some server is not known to have an append-only file
 
 	standalone bool // the last server is known to be in no cluster
+	hasHistory bool // the last server would show which master it has replaced
 }
 
 // checkDeployment asks every master about itself, and tries a lock and a message.
@@ -107,10 +109,24 @@ func (h *HealthCheck) checkDeployment(ctx context.Context, p *Provider) error {
 	return h.checkMessages(ctx, p)
 }
 
+const sentinelAdvice = "Sentinel watches this server, and this address does not name the sentinels. A failover has two masters for about 10 s, " +
+	"and a proxy that accepts both gives two holders, even with the option failover; " +
+	"use redis+sentinel://host1,host2,host3/NAME, or let the proxy ask the sentinels, as docs/haproxy/sentinel.cfg does"
+
 // checkFailover says what a failover would do, except on a cluster.
 func (h *HealthCheck) checkFailover(ctx context.Context, p *Provider) error {
 	if p.Servers.Clustered() {
 		return nil
+	}
+	hiddenSentinels := h.mode != "sentinel" && HasSentinels(func(args ...any) (any, error) {
+		call := p.Servers.Plain("", args...)
+		if err := p.Servers.Call(ctx, call); err != nil {
+			return nil, err
+		}
+		return call.Result, nil
+	})
+	if hiddenSentinels {
+		h.Advice = append(h.Advice, sentinelAdvice)
 	}
 	f := p.opts.Failover
 	h.failover = f.Describe(p.opts.Follows)
@@ -118,8 +134,15 @@ func (h *HealthCheck) checkFailover(ctx context.Context, p *Provider) error {
 		_, err := f.Check(ctx, &h.Report)
 		return err
 	}
-	if h.mode == "sentinel" {
+	switch {
+	case h.mode == "sentinel":
 		h.failover = "may give two holders, until a sentinel tells the first of the new master; see the option failover"
+	case !p.opts.Follows:
+	case !h.hasHistory:
+		h.failover = driver.DescribeUnlimitedOverlap("INFO does not show master_replid2, by which a check of the address would recognize the new one")
+	case hiddenSentinels:
+		h.failover = "may give two holders, until Sentinel demotes the former master, or else until two checks of the address (every 20 to 25 s) " +
+			"have reached the new one; see the option failover"
 	}
 	if p.hasMarker(ctx) {
 		driver.WarnOfMarker(&h.Report, "DEL "+p.MarkerKey())
@@ -159,6 +182,7 @@ func (h *HealthCheck) CheckServer(ctx context.Context, p *Provider, c *goredis.C
 	}
 	h.aof, h.replicas = InfoField(info, "aof_enabled"), InfoField(info, "slave0") != ""
 	h.Forgets = h.Forgets || h.aof != "1"
+	h.hasHistory = InfoField(info, "master_replid2") != ""
 	h.standalone = InfoField(info, "cluster_enabled") == "0"
 	if tooOld(InfoField(info, "redis_version")) {
 		h.Warnf("the version %s is older than 6.0, with which this is tested", h.Version)

@@ -153,3 +153,23 @@ func TestWithBackend(t *testing.T) {
 		}
 	}
 }
+
+func TestSilentHolders(t *testing.T) {
+	now := time.Now()
+	silent := distlock.Holder{SilentSince: now.Add(-40 * time.Second)}
+	all := []distlock.Status{
+		{Name: "a", Holders: []distlock.Holder{silent}},
+		{Name: "b", Holders: []distlock.Holder{{}, silent}},
+		{Name: "c", Holders: []distlock.Holder{{}}},
+	}
+	lines := strings.Split(FormatList(all, now), "\n")
+	for i, end := range []string{"(silent for 40s)", "(1 silent)", "-"} {
+		if !strings.HasSuffix(lines[i+1], end) {
+			t.Errorf("the line %q does not end with %q", lines[i+1], end)
+		}
+	}
+	var details strings.Builder
+	if err := PrintDetails(&details, all, now); err != nil || strings.Count(details.String(), "silent for 40s") != 2 {
+		t.Errorf("the details are %q, %v; want two silent holders", details.String(), err)
+	}
+}

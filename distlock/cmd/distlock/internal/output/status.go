@@ -38,10 +38,27 @@ func FormatList(all []distlock.Status, now time.Time) string {
 				since = age(from, now)
 			}
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\t%s\n", QuoteName(s.Name), kind, HolderCount(s), len(s.Waiters), by, since)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\t%s\n", QuoteName(s.Name), kind, HolderCount(s), len(s.Waiters), by, since+silenceNote(s, now))
 	}
 	_ = t.Flush() // A strings.Builder never fails.
 	return page.String()
+}
+
+// silenceNote returns the end of the line of an object whose holders seem to be dead or paused, or "".
+func silenceNote(s distlock.Status, now time.Time) string {
+	silent := 0
+	for _, h := range s.Holders {
+		if !h.SilentSince.IsZero() {
+			silent++
+		}
+	}
+	switch {
+	case silent == 0:
+		return ""
+	case len(s.Holders) == 1:
+		return " (silent for " + age(s.Holders[0].SilentSince, now) + ")"
+	}
+	return fmt.Sprintf(" (%d silent)", silent)
 }
 
 // PrintDetails prints a line for each holder and waiter.
@@ -53,6 +70,9 @@ func PrintDetails(w io.Writer, all []distlock.Status, now time.Time) error {
 			var details []string
 			if h.Token != 0 {
 				details = append(details, fmt.Sprintf("token %d", h.Token))
+			}
+			if !h.SilentSince.IsZero() {
+				details = append(details, "silent for "+age(h.SilentSince, now)+": dead, paused or cut off")
 			}
 			switch {
 			case h.Until.IsZero():

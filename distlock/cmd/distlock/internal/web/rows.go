@@ -154,12 +154,14 @@ type lockRow struct {
 	Limit            int
 	Users            []lockUser
 	MoreUsers        int
+	Silent           int // holders that seem to be dead or paused
 }
 
 // A lockUser holds a lock or waits for it.
 type lockUser struct {
 	Role, Owner, Age string
 	Token            uint64
+	SilentFor        string // of a holder that seems to be dead or paused, or ""
 }
 
 // maxUsers is how many holders, and how many waiters, are shown for one lock.
@@ -183,8 +185,17 @@ func newLockRow(lock distlock.Status, now time.Time) lockRow {
 	holders := slices.SortedStableFunc(slices.Values(lock.Holders), func(a, b distlock.Holder) int {
 		return cmp.Or(a.Since, now).Compare(cmp.Or(b.Since, now))
 	})
+	for _, h := range holders {
+		if !h.SilentSince.IsZero() {
+			row.Silent++
+		}
+	}
 	for _, h := range holders[:min(len(holders), maxUsers)] {
-		row.Users = append(row.Users, user("holds", h.Owner, h.Shared, h.Since, h.Token))
+		u := user("holds", h.Owner, h.Shared, h.Since, h.Token)
+		if !h.SilentSince.IsZero() {
+			u.SilentFor = durationText(now.Sub(h.SilentSince).Truncate(time.Second))
+		}
+		row.Users = append(row.Users, u)
 	}
 	if len(holders) > 0 {
 		row.Holder, row.Age = row.Users[0].Owner, row.Users[0].Age

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"strings"
 	"testing"
 	"time"
 
@@ -80,5 +81,23 @@ func TestAPausedSlotIsNotShownAsDue(t *testing.T) {
 		if got := newJobRow(job, nil, now).NextDue.Relative; got != want {
 			t.Errorf("with a pause of %v the job is due %q, want %q", pause, got, want)
 		}
+	}
+}
+
+func TestSilentHolders(t *testing.T) {
+	now := time.Now()
+	render := func(holders ...distlock.Holder) string {
+		var html strings.Builder
+		if err := newPage(nil, 0).template.ExecuteTemplate(&html, "lock", newLockRow(distlock.Status{Holders: holders}, now)); err != nil {
+			t.Fatal(err)
+		}
+		return html.String()
+	}
+	if html := render(distlock.Holder{}); strings.Contains(html, "silent") {
+		t.Errorf("a running holder is shown as %s", html)
+	}
+	html := render(distlock.Holder{}, distlock.Holder{SilentSince: now.Add(-40 * time.Second)})
+	if !strings.Contains(html, "1 silent</span>") || strings.Count(html, "silent for 40") != 1 {
+		t.Errorf("a running and a silent holder are shown as %s", html)
 	}
 }
