@@ -46,6 +46,10 @@ type backend struct {
 	maxSilence   time.Duration
 	killSessions func(pid int) error
 
+	// holdsLocks is set if the server ends the sessions of a silent process by itself. It reports whether
+	// the process may still hold something there.
+	holdsLocks func(pid int) bool
+
 	// partitionsAll is set if a process needs only one of the servers, so that a partition must cut
 	// it off from all of them.
 	partitionsAll bool

@@ -45,7 +45,13 @@ func (b *backend) postgres(ctx context.Context) error {
 	// Tokens grow if the clock is set or if the sequence is dropped, but not if both happens.
 	changed := b.roundSettings.pick("sequence", "stays", "changes") == "changes"
 	keys := b.roundSettings.pick("keys", "hashed", "hashed", "hashed", "medallion", "hashtext", "hashtextextended")
-	b.client = func(d *picker, l route) Client { return postgresClient(d, l, pooler.Addr(), keys, changed) }
+	endSilent, err := b.pickSilentSessions(a)
+	if err != nil {
+		return err
+	}
+	b.client = func(d *picker, l route) Client {
+		return postgresClient(d, l, pooler.Addr(), keys, changed, d.pick("end_silent_sessions", endSilent...) == "true")
+	}
 	b.bound, b.maxIdle = 500*time.Millisecond, 600*time.Millisecond
 	b.maxSilence = postgresSilence
 	run := a.run
@@ -76,7 +82,7 @@ func (b *backend) postgres(ctx context.Context) error {
 	}
 	if changed {
 		b.faults = append(b.faults, sequenceFaults(a)...)
-	} else {
+	} else if b.holdsLocks == nil { // A step of the clock can delay the server's timers by as much.
 		b.faults = append(b.faults, fault{faultKind{classClock, "for a while"}, 1, func() error {
 			return stepClock(clocks[0], time.Hour, rand.N(500*time.Millisecond), func() {})
 		}})
@@ -88,9 +94,24 @@ func (b *backend) postgres(ctx context.Context) error {
 	return nil
 }
 
+// pickSilentSessions returns the values of end_silent_sessions that the processes of a round pick from. If all
+// have the option, the server must free the locks of paused and partitioned processes by itself.
+func (b *backend) pickSilentSessions(a *adminSession) ([]string, error) {
+	switch err := a.run(`select from pg_settings where name = 'idle_session_timeout'`); {
+	case errors.Is(err, errNoTarget): // PostgreSQL 13
+		return []string{"false"}, nil
+	case err != nil:
+		return nil, err
+	case b.roundSettings.pick("silent_sessions", "some-end", "all-end") == "some-end":
+		return []string{"false", "true"}, nil
+	}
+	b.holdsLocks = func(pid int) bool { return !errors.Is(a.run(locksOfProcess, pid), errNoTarget) }
+	return []string{"true"}, nil
+}
+
 // postgresClient picks the settings of a process with advisory locks. In rounds that change the
 // token sequence, few processes create it, or it would never be missing for long.
-func postgresClient(d *picker, l route, pooler, keys string, changed bool) (c Client) {
+func postgresClient(d *picker, l route, pooler, keys string, changed, endSilent bool) (c Client) {
 	login, noCreate := d.pick("isolation", postgresIsolations...), false
 	if changed {
 		switch d.pick("role", "creates", "owner", "owner", "owner", "unprivileged", "unprivileged", "unprivileged", "unprivileged") {
@@ -106,12 +127,12 @@ func postgresClient(d *picker, l route, pooler, keys string, changed bool) (c Cl
 		l[0].SetTarget(pooler)
 	}
 	if d.pick("client", "url", "pgxpool") == "pgxpool" {
-		c.PgxPool = &PgxPoolClient{URL: source, AllowPooler: pooled, NoCreate: noCreate}
+		c.PgxPool = &PgxPoolClient{URL: source, AllowPooler: pooled, NoCreate: noCreate, EndSilentSessions: endSilent}
 		c.PgxPool.Keys = map[string]postgres.KeyScheme{"medallion": postgres.Medallion, "hashtext": postgres.HashText, "hashtextextended": postgres.HashTextExtended}[keys]
 		return c
 	}
-	c.URL = fmt.Sprintf("%s&ping_interval=%v&ping_timeout=%v&server_timeout=%v&allow_pooler=%v&no_create=%v&keys=%s",
-		source, pingInterval, pingTimeout, serverTimeout, pooled, noCreate, keys)
+	c.URL = fmt.Sprintf("%s&ping_interval=%v&ping_timeout=%v&server_timeout=%v&allow_pooler=%v&no_create=%v&keys=%s&end_silent_sessions=%v",
+		source, pingInterval, pingTimeout, serverTimeout, pooled, noCreate, keys, endSilent)
 	if !changed {
 		c.URL += "&require_token=" + d.pick("require_token", "false", "true")
 	}
@@ -209,7 +230,9 @@ const (
 	) as holders order by random() limit 1`
 	killAny = `select pg_terminate_backend(pid) from pg_stat_activity
 		where backend_type = 'client backend' and pid <> pg_backend_pid() order by random() limit 1`
-	killProcess  = `select pg_terminate_backend(pid) from pg_stat_activity where split_part(application_name, ':', 2) = $1::int::text`
+	killProcess    = `select pg_terminate_backend(pid) from pg_stat_activity where split_part(application_name, ':', 2) = $1::int::text`
+	locksOfProcess = `select from pg_locks join pg_stat_activity using (pid)
+		where locktype = 'advisory' and granted and split_part(application_name, ':', 2) = $1::int::text`
 	leftoversSQL = `select 'lock ' || classid || ' ' || objid || ' ' || objsubid || ' of ' || pid from pg_locks where locktype = 'advisory'
 		union all
 		select 'session of ' || application_name || ': ' || coalesce(query, '') from pg_stat_activity

@@ -170,6 +170,8 @@ type PgxPoolClient struct {
 	AllowPooler bool
 	NoCreate    bool
 	Keys        postgres.KeyScheme
+
+	EndSilentSessions bool
 }
 
 func (c *PgxPoolClient) connect() (*connection, error) {
@@ -190,6 +192,7 @@ func (c *PgxPoolClient) connect() (*connection, error) {
 	}
 	conn.Provider, err = postgres.NewFromPool(pool, &postgres.Options{
 		PingInterval: pingInterval, PingTimeout: pingTimeout, ServerTimeout: serverTimeout, AllowPooler: c.AllowPooler, NoCreate: c.NoCreate, Keys: c.Keys,
+		EndSilentSessions: c.EndSilentSessions,
 	})
 	return conn, err
 }

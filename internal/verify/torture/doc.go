@@ -47,6 +47,7 @@
 //     renewed, before others acquire.
 //   - Every loss is reported soon after the fault that may have caused it.
 //   - No acquire fails, or waits for ever, without a fault to explain it.
+//   - With end_silent_sessions, PostgreSQL frees the locks of a paused or partitioned process by itself.
 //   - Others overtake a paused waiter, unless it is shown as a holder.
 //   - A process that runs while a master is replaced acquires again.
 //

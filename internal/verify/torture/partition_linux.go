@@ -43,13 +43,24 @@ func (c *controller) partitionSlot(a *workerSlot, only bool) error {
 	}
 	time.Sleep(c.backend.maxSilence)
 	c.awaitHandles(a, since)
-	if c.backend.killSessions != nil {
+	if c.backend.holdsLocks != nil && rand.IntN(2) == 0 {
+		c.awaitSessionsEnded(a)
+	} else if c.backend.killSessions != nil {
 		if err := c.backend.killSessions(a.cmd.Process.Pid); err != nil {
 			return err
 		}
 	}
 	time.Sleep(c.backend.maxIdle/2 + rand.N(c.backend.maxIdle/2))
 	return nil
+}
+
+// awaitSessionsEnded waits until the server has freed the locks of a silent process. Otherwise it records a failure.
+func (c *controller) awaitSessionsEnded(a *workerSlot) {
+	pid := a.cmd.Process.Pid
+	// A server that is shutting down must get no new connections.
+	if !c.await(c.serversHealthy, func() bool { return c.serversHealthy() && !c.backend.holdsLocks(pid) }) {
+		c.arenas[0].Failed.Add(fmt.Errorf("the server has not ended the silent sessions of the pid %d within %v", pid, c.Patience))
+	}
 }
 
 // awaitHandles waits until all holders of a process have checked their handles, which may take a

@@ -286,3 +286,15 @@ func TestNightlyDefectsAreFoundOnAFullServer(t *testing.T) {
 		}, func(r Report) bool { return r.overlaps() > 0 || len(r.HistoryErrors) > 0 }},
 	}}.find(t, Config{For: 5 * time.Second, Settings: map[string]string{"data": "kept", "eviction": "volatile-ttl"}})
 }
+
+// With end_silent_sessions, a hold that was granted after a wait must end too.
+func TestNightlyDefectsAreFoundInSilentSessions(t *testing.T) {
+	program{"postgres": {
+		{"a wait turns the limit off", []mutants.Edit{
+			{File: "postgres/internal/session/sql.go", Old: "f.SilenceLimit.Milliseconds()", New: "0"},
+		}, func(r Report) bool { return strings.Contains(r.FirstFailure, "has not ended the silent sessions") }},
+	}}.find(t, Config{
+		For: 5 * time.Second, StopEvery: 100 * time.Millisecond, Patience: 15 * time.Second, Settings: map[string]string{"silent_sessions": "all-end"},
+		Processes: 4, Actors: 1, Objects: []Object{{Kind: core.KindSemaphore, Name: "a", Limit: 1}},
+	})
+}

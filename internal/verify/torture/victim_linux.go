@@ -127,6 +127,9 @@ func (c *controller) pauseSlot(a *workerSlot, only bool) (inside bool, err error
 		lease := max(c.backend.lease, 50*time.Millisecond)
 		nap := lease + rand.N(lease)
 		time.Sleep(nap)
+		if c.backend.holdsLocks != nil && rand.IntN(8) == 0 { // That takes seconds.
+			c.awaitSessionsEnded(a)
+		}
 		c.noteResume(a, nap)
 	}
 	err = errors.Join(err, a.cmd.Process.Signal(syscall.SIGCONT))
