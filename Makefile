@@ -101,12 +101,12 @@ test-long: ## All that .ci/run leaves out, or the parts in LONG=
 # The failovers have dozens of servers, each of which must accept a login within 4 s. So no other package runs beside them.
 # The same holds for a thousand commands at once: each has a session, to which Linux gives as much CPU as to all other tests together.
 NIGHTLY   = $(GOTEST) -race -timeout 1h -run ^TestNightly -skip '^TestNightlyDefects$(if $(PKG),,|^$(THOUSAND))' $(TESTFLAGS)
-FAILOVERS = $(INTEG)/failovertest/
+FAILOVERS = $(INTEG)/failovertest/ $(INTEG)/haproxytest/
 THOUSAND  = TestNightlyRunnersOfAThousandLines
 
 test-nightly: testenv ## The suite in every setting, and other slow tests (PKG=)
 	bad=0; \
-	$(if $(PKG),,$(NIGHTLY) $(FAILOVERS) || bad=1;) \
+	$(if $(PKG),,$(NIGHTLY) -p 1 $(FAILOVERS) || bad=1;) \
 	$(if $(PKG),,$(GOTEST) -race -run ^$(THOUSAND) $(TESTFLAGS) $(INTEG)/tooltest/ || bad=1;) \
 	$(NIGHTLY) $(or $(PKG),$(filter-out $(FAILOVERS),$(call having,TestNightly,TestNightlyDefects))) || bad=1; \
 	exit $$bad

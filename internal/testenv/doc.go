@@ -52,7 +52,7 @@
 // # Where the programs come from
 //
 // The package takes the first of the following. NAME is PG, PGBOUNCER, REDIS, VALKEY, MARIADB, ETCD,
-// KUBERNETES or MONGODB.
+// KUBERNETES or MONGODB; or HAPROXY or PATRONI, which never run in a container.
 //
 //  1. The container image in DISTLOCK_NAME_IMAGE, as in DISTLOCK_REDIS_IMAGE=redis:6.0. With
 //     DISTLOCK_MARIADB_IMAGE=mysql:8.4, MySQL takes the place of MariaDB.
