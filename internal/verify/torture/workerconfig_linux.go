@@ -3,6 +3,7 @@ package torture
 import (
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
@@ -89,6 +90,7 @@ func RunIfWorker(schemes ...lockurl.Scheme) {
 	if !ok {
 		return
 	}
+	slog.SetDefault(slog.New(slog.DiscardHandler)) // Providers would log each job that a fault interrupts.
 	var j WorkerConfig
 	err := json.Unmarshal([]byte(text), &j)
 	if err == nil {
