@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
@@ -21,7 +22,7 @@ const fenceRollbackTimeout = 2 * time.Second
 // FenceSQL returns the statement that creates distlock_fence, the table of [Fence]. Run it in a
 // migration. Fence finds the table by search_path, and needs SELECT, INSERT and UPDATE on it.
 //
-// The table keeps a row for each lock and resource. Delete a row only when no former holder can still write.
+// The table keeps a row for each lock and resource, until [PruneFences] deletes it.
 // The columns resource and lock_name are escaped as by [strconv.QuoteToASCII], and cut to 255 bytes.
 func FenceSQL() string { return driver.PostgresFenceTable }
 
@@ -68,6 +69,54 @@ func Fence(ctx context.Context, tx pgx.Tx, h core.Handle, resource string) error
 	return driver.Fence(driver.FenceTx{Raise: raise, Rollback: rollback}, h, resource)
 }
 
+// A Querier runs statements, as a transaction, a connection or a pool of pgx does. The DBTX that sqlc generates is one.
+type Querier interface {
+	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
+	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
+}
+
+// FenceOn is [Fence] for code that has its transaction as another interface, such as the DBTX of sqlc. If tx
+// is no [pgx.Tx], the error matches [core.ErrInvalid]. For GORM and sqlx, see sqldb.FenceOn.
+func FenceOn(ctx context.Context, tx Querier, h core.Handle, resource string) error {
+	transaction, ok := tx.(pgx.Tx)
+	if !ok && tx != nil {
+		return driver.OpError("fence", "", errclass.Invalid("a %T is no transaction; pass what Begin returns, and with sqlc call WithTx first", tx))
+	}
+	return Fence(ctx, transaction, h, resource)
+}
+
+// PruneFences deletes the rows of distlock_fence that no [Fence] has used for olderThan, at least an hour, and
+// returns their number. Call it regularly, as in a daily job with an age of a week. A row's age counts from the first
+// call after its last use, so the very first call deletes nothing.
+//
+// PruneFences is safe while programs run, and never makes Fence refuse a current holder. A former holder whose row
+// is gone is refused by its own [core.Handle.Err]. So olderThan must exceed the time for which a machine may be frozen
+// together with its clocks, and any pause of a process whose release of distlock lacks PruneFences.
+//
+// It reads the whole table, commits in batches, and may wait for an open fenced transaction. It needs SELECT, UPDATE and DELETE.
+// db is a pool or a connection; for a transaction, the error matches [core.ErrInvalid].
+func PruneFences(ctx context.Context, db Querier, olderThan time.Duration) (removed int, err error) {
+	if _, isTx := db.(pgx.Tx); isTx || db == nil {
+		return 0, driver.OpError("prune fences", "", errclass.Invalid("pass a pool or a connection; a transaction would keep all rows locked"))
+	}
+	page := func(after string) ([]driver.FenceUse, error) {
+		rows, err := db.Query(ctx, driver.PostgresFencePage, after)
+		if err != nil {
+			return nil, explainFence(ctx, err)
+		}
+		uses, err := pgx.CollectRows(rows, pgx.RowToStructByPos[driver.FenceUse])
+		return uses, explainFence(ctx, err)
+	}
+	exec := func(statement string) (int64, error) {
+		tag, err := db.Exec(ctx, statement)
+		if state := session.SQLState(err); state == "40001" || state == "40P01" { // serialization_failure, deadlock_detected
+			return 0, nil
+		}
+		return tag.RowsAffected(), explainFence(ctx, err)
+	}
+	return driver.PruneFences(driver.FenceTable{Page: page, Exec: exec}, olderThan)
+}
+
 // explainFence adds the fix to the errors that an operator must act on, and the error of ctx to that of a
 // statement that the server has cancelled.
 func explainFence(ctx context.Context, err error) error {
@@ -75,7 +124,7 @@ func explainFence(ctx context.Context, err error) error {
 	case "42P01": // undefined_table
 		return errclass.New(core.Misconfigured, err, "run this in a migration:\n%s", FenceSQL())
 	case session.CodeNoPrivilege:
-		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence")
+		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence, and DELETE for PruneFences")
 	}
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("%w: %w", ctx.Err(), err)

@@ -1,10 +1,13 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
+	sqldriver "database/sql/driver"
 	"errors"
 	"fmt"
+	"reflect"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
@@ -16,13 +19,14 @@ type fenceStatements struct {
 	create string
 	raise  string // takes the fields of a driver.FenceRow; returns the stored token, unless read is set
 	read   string // returns the stored token of an ID
+	page   string // implements driver.FenceTable.Page
 }
 
 func (d Dialect) fenceStatements() fenceStatements {
 	const insert = `INSERT INTO distlock_fence (id, resource, lock_name, token, commits) VALUES (?, ?, ?, ?, 1) `
 	switch d {
 	case PostgreSQL:
-		return fenceStatements{create: driver.PostgresFenceTable, raise: driver.PostgresFenceRaise}
+		return fenceStatements{create: driver.PostgresFenceTable, raise: driver.PostgresFenceRaise, page: driver.PostgresFencePage}
 	case MySQL:
 		return fenceStatements{
 			create: `CREATE TABLE IF NOT EXISTS distlock_fence (id varchar(64) PRIMARY KEY, resource varchar(255) NOT NULL, ` +
@@ -30,12 +34,14 @@ func (d Dialect) fenceStatements() fenceStatements {
 			raise: insert + `ON DUPLICATE KEY UPDATE token = GREATEST(token, VALUES(token)), commits = commits + 1`,
 			// A plain read would take the transaction's snapshot, before the wait for the next row.
 			read: `SELECT token FROM distlock_fence WHERE id = ? FOR UPDATE`,
+			page: `SELECT id, commits, UNIX_TIMESTAMP() FROM distlock_fence WHERE id > ? ORDER BY id LIMIT 500`,
 		}
 	case SQLite:
 		return fenceStatements{
 			create: `CREATE TABLE IF NOT EXISTS distlock_fence (id TEXT PRIMARY KEY, resource TEXT NOT NULL, ` +
 				`lock_name TEXT NOT NULL, token TEXT NOT NULL, commits INTEGER NOT NULL) WITHOUT ROWID`,
 			raise: insert + `ON CONFLICT (id) DO UPDATE SET token = max(token, excluded.token), commits = commits + 1 RETURNING token`,
+			page:  `SELECT id, commits, CAST(strftime('%s', 'now') AS INTEGER) FROM distlock_fence WHERE id > ? ORDER BY id LIMIT 500`,
 		}
 	}
 	return fenceStatements{}
@@ -45,7 +51,7 @@ func (d Dialect) fenceStatements() fenceStatements {
 // valid. Run it in a migration: Fence creates no table, because on MySQL that would commit the
 // transaction. Fence names no schema, and needs SELECT, INSERT and UPDATE on the table.
 //
-// The table keeps a row for each lock and resource. Delete a row only when no former holder can still write.
+// The table keeps a row for each lock and resource, until [PruneFences] deletes it.
 // The columns resource and lock_name are escaped as by [strconv.QuoteToASCII], and cut to 255 bytes.
 func FenceSQL(d Dialect) string { return d.fenceStatements().create }
 
@@ -75,34 +81,77 @@ func FenceSQL(d Dialect) string { return d.fenceStatements().create }
 // SQLite when a write is cancelled, and after some other errors. So roll back when any statement fails.
 //
 // Fence works behind a pooler. It needs the table of [FenceSQL], which it shares with
-// postgres.Fence, its equivalent for pgx.
+// postgres.Fence, its equivalent for pgx. For GORM, sqlx and sqlc, see [FenceOn].
 func Fence(ctx context.Context, tx *sql.Tx, d Dialect, h core.Handle, resource string) error {
-	if tx == nil {
+	return FenceOn(ctx, tx, d, h, resource)
+}
+
+// A Querier runs statements, as a [sql.Tx] does, and the types of libraries that wrap one.
+type Querier interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+// FenceOn is [Fence] for the transaction of a library:
+//
+//	sqldb.FenceOn(ctx, tx.Statement.ConnPool, d, h, "accounts") // GORM, also with PrepareStmt
+//	sqldb.FenceOn(ctx, tx, d, h, "accounts")                    // sqlx
+//	sqldb.FenceOn(ctx, q.db, d, h, "accounts")                  // sqlc, in a method of Queries
+//
+// The value in tx must also have the methods Commit and Rollback of [sql.Tx]. For a pool, a connection or anything
+// else, the error matches [core.ErrInvalid], and nothing is sent.
+//
+// Call FenceOn in the outermost transaction, which also protects the nested ones. A rollback to an earlier
+// savepoint undoes the call. An error in a nested transaction of GORM rolls back the outermost one.
+func FenceOn(ctx context.Context, tx Querier, d Dialect, h core.Handle, resource string) error {
+	value := reflect.ValueOf(tx)
+	nilPointer := value.Kind() == reflect.Pointer && value.IsNil()
+	if tx == nil || nilPointer {
 		return driver.OpError("fence", "", errclass.Invalid("the transaction is nil"))
+	}
+	transaction, ok := tx.(sqldriver.Tx)
+	if !ok {
+		return driver.OpError("fence", "", errclass.Invalid("a %T is no transaction, because it lacks Commit or Rollback; begin one: "+
+			"with GORM use the argument of Transaction's function, and with sqlc call WithTx first", tx))
 	}
 	raise := func(row driver.FenceRow) (string, error) {
 		stored, err := raiseFence(ctx, tx, d, row)
 		return stored, explainFence(ctx, d, err)
 	}
-	rollback := func() { _ = tx.Rollback() } // tx is closed even if this fails.
+	rollback := func() { _ = transaction.Rollback() } // tx is closed even if this fails.
 	return driver.Fence(driver.FenceTx{Raise: raise, Rollback: rollback}, h, resource)
 }
 
-func raiseFence(ctx context.Context, tx *sql.Tx, d Dialect, row driver.FenceRow) (stored string, err error) {
+func raiseFence(ctx context.Context, tx Querier, d Dialect, row driver.FenceRow) (stored string, err error) {
 	s := d.fenceStatements()
 	if s.raise == "" {
 		return "", errclass.Invalid("%v is no dialect; use PostgreSQL, MySQL or SQLite", d)
 	}
 	args := []any{row.ID, row.Resource, row.LockName, row.Token}
 	if s.read == "" {
-		err = tx.QueryRowContext(ctx, s.raise, args...).Scan(&stored)
-		return stored, err
+		return queryToken(ctx, tx, s.raise, args...)
 	}
 	if _, err := tx.ExecContext(ctx, s.raise, args...); err != nil {
 		return "", err
 	}
-	err = tx.QueryRowContext(ctx, s.read, row.ID).Scan(&stored)
-	return stored, err
+	return queryToken(ctx, tx, s.read, row.ID)
+}
+
+// queryToken returns the single value of a query. It avoids QueryRowContext: if GORM cannot prepare a
+// statement, that method drops the error and returns a row whose Scan panics.
+func queryToken(ctx context.Context, tx Querier, query string, args ...any) (token string, _ error) {
+	rows, err := tx.QueryContext(ctx, query, args...)
+	if err != nil {
+		return "", err
+	}
+	defer rows.Close()
+	if !rows.Next() {
+		return "", cmp.Or(rows.Err(), sql.ErrNoRows)
+	}
+	if err := rows.Scan(&token); err != nil {
+		return "", err
+	}
+	return token, rows.Close()
 }
 
 // explainFence adds the fix to the errors that an operator must act on, and the error of ctx to that of a
@@ -112,7 +161,7 @@ func explainFence(ctx context.Context, d Dialect, err error) error {
 	case class == noTable:
 		return errclass.New(core.Misconfigured, err, "run this in a migration:\n%s", FenceSQL(d))
 	case class == noPermission && d != SQLite:
-		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence")
+		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence, and DELETE for PruneFences")
 	}
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("%w: %w", ctx.Err(), err)

@@ -55,6 +55,9 @@ type FenceTx struct {
 // The token commits together with the user's writes: a death, a failed commit or a failover keeps both
 // or neither. A lost reply and an ended context end in a rollback. A repeated call finds its own token.
 // No clock is involved; the proof does not rely on h.Err.
+//
+// Only a row that [PruneFences] has deleted needs h.Err, which is why Fence asks again once the rows are locked.
+// A hold that lasts until then has had no successor, and a later one waits for this transaction.
 func Fence(tx FenceTx, h core.Handle, resource string) error {
 	err := raiseFences(tx, h, resource)
 	runtime.KeepAlive(h) // Otherwise its cleanup could end the hold during the call.
@@ -85,12 +88,27 @@ func raiseFences(tx FenceTx, h core.Handle, resource string) error {
 			return err
 		}
 		if stored != row.Token {
-			return fmt.Errorf(`%w: a later holder has fenced "%s" with the token %s, and this hold has %s; `+
-				`if tokens have gone back, as after a change of backend, delete the resource's rows from distlock_fence`,
-				core.ErrLost, row.Resource, strings.TrimLeft(stored, "0"), strings.TrimLeft(row.Token, "0"))
+			return refusedByFence(row, stored)
 		}
 	}
+	if ended := h.Err(); ended != nil {
+		return withoutOp(ended)
+	}
 	return nil
+}
+
+// refusedByFence returns the error for a row that has a greater token. One refusal cannot show whether the
+// hold is lost or tokens have gone back, so the error says how to tell.
+func refusedByFence(row FenceRow, stored string) error {
+	resource := "'" + row.Resource + "'"
+	if strings.ContainsAny(row.Resource, `'\`) { // Databases disagree on escapes. MySQL needs the inner table.
+		resource = "(SELECT resource FROM (SELECT DISTINCT resource FROM distlock_fence WHERE id = '" + row.ID + "') AS refused)"
+	}
+	return fmt.Errorf(`%w: a later holder has fenced "%s" with the token %s, and this hold has %s; `+
+		`if new holders are refused too, tokens have gone back, as after a restore from a backup or a change of backend, `+
+		`such as from advisory locks to a table: stop the processes that held locks before that, and then run: `+
+		`DELETE FROM distlock_fence WHERE resource = %s`,
+		core.ErrLost, row.Resource, strings.TrimLeft(stored, "0"), strings.TrimLeft(row.Token, "0"), resource)
 }
 
 // sortedFenceRows returns the rows of h in the order in which all processes lock them.

@@ -27,7 +27,7 @@ func (s sqlStore) write(ctx context.Context, h distlock.Handle, value string) er
 		return err
 	}
 	defer func() { _ = tx.Rollback() }()
-	// With pgx, this is postgres.Fence(ctx, tx, h, "document").
+	// With pgx, this is postgres.Fence(ctx, tx, h, "document"). GORM, sqlx and sqlc use FenceOn.
 	if err := sqldb.Fence(ctx, tx, sqldb.SQLite, h, "document"); err != nil {
 		return err
 	}

@@ -181,12 +181,12 @@ func (d *database) authors(t *testing.T) (all []string) {
 	return all
 }
 
-// awaitWaiter returns when a call of Fence has reached the server. SQLite can only show that a connection is in use.
+// awaitWaiter returns when a call of Fence or PruneFences has reached the server. SQLite can only show that a connection is in use.
 func (d *database) awaitWaiter(t *testing.T) {
 	t.Helper()
 	query := "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND application_name = current_setting('application_name')"
 	if d.Dialect == sqldb.MySQL {
-		query = "SELECT 1 FROM information_schema.processlist WHERE db = DATABASE() AND info LIKE 'INSERT INTO distlock_fence%'"
+		query = "SELECT 1 FROM information_schema.processlist WHERE db = DATABASE() AND info RLIKE '^(INSERT INTO|DELETE FROM) distlock_fence'"
 	}
 	require.Eventually(t, func() bool {
 		if d.Dialect == sqldb.SQLite {

@@ -1,0 +1,103 @@
+package driver
+
+import (
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/distlock/distlock-go/core/errclass"
+)
+
+// The statements of [PruneFences]. Those that write are the same on all databases.
+const (
+	// PostgresFencePage implements [FenceTable.Page].
+	PostgresFencePage = `SELECT id, commits, extract(epoch FROM clock_timestamp())::bigint FROM distlock_fence WHERE id > $1 ORDER BY id LIMIT 500`
+
+	fenceMarkSQL   = `UPDATE distlock_fence SET commits = %d WHERE commits = %d AND id IN ('%s')`
+	fenceDeleteSQL = `DELETE FROM distlock_fence WHERE commits = %d AND id IN ('%s')`
+)
+
+const (
+	// fenceMarkUnit is what a mark multiplies the Unix time by. This is a stored format.
+	fenceMarkUnit = 1_000_000_000
+
+	// minFenceMark is a mark of the year 2001. No row has had that many commits.
+	minFenceMark = 1_000_000_000 * fenceMarkUnit
+
+	// minFenceAge is the least age of PruneFences. It also catches a number that lacks its unit.
+	minFenceAge = time.Hour
+)
+
+// A FenceUse is what [PruneFences] reads of a row.
+type FenceUse struct {
+	ID      string
+	Commits int64
+	Now     int64 // the database's Unix time, in seconds
+}
+
+// A FenceTable is the table of [Fence], as [PruneFences] needs it.
+type FenceTable struct {
+	// Page returns some hundreds of the rows after an ID, in order. It locks none.
+	Page func(after string) ([]FenceUse, error)
+
+	// Exec runs and commits a statement, and returns the number of its rows. After a deadlock or a
+	// serialization failure it returns 0 and no error, because some of the rows are in use.
+	Exec func(statement string) (int64, error)
+}
+
+// PruneFences implements postgres.PruneFences and sqldb.PruneFences.
+//
+// The table has no time, but each Fence of any release adds 1 to commits. So PruneFences marks a row by setting
+// commits to the database's time with nine zeros. A row that still has such a number has been unused since that time.
+// Both the mark and the deletion apply only if commits is what was read, so they spare a row that was fenced
+// meanwhile. Each statement commits by itself: after a death, a lost reply or a concurrent call, the next call goes on.
+//
+// A deleted row could only have refused holds that had ended before its mark, more than olderThan ago. Fence
+// refuses those by Handle.Err. That also covers a row that goes early because the database's clock has jumped.
+func PruneFences(table FenceTable, olderThan time.Duration) (removed int, err error) {
+	if olderThan < minFenceAge {
+		return 0, OpError("prune fences", "", errclass.Invalid("the age is %v; it must be at least %v", olderThan, minFenceAge))
+	}
+	for after := ""; ; {
+		page, err := table.Page(after)
+		if err != nil || len(page) == 0 {
+			return removed, OpError("prune fences", "", err)
+		}
+		n, err := pruneFencePage(table, page, olderThan)
+		removed += n
+		if err != nil {
+			return removed, OpError("prune fences", "", err)
+		}
+		after = page[len(page)-1].ID
+	}
+}
+
+// pruneFencePage sends one statement for the rows that have the same number of commits. A busy row seldom shares its
+// number, so a statement that waits for that row keeps no others locked.
+func pruneFencePage(table FenceTable, page []FenceUse, olderThan time.Duration) (removed int, _ error) {
+	groups := make(map[int64][]string)
+	for _, row := range page {
+		if _, err := hex.DecodeString(row.ID); err == nil { // Any other row is not ours, and its ID must not become SQL.
+			groups[row.Commits] = append(groups[row.Commits], row.ID)
+		}
+	}
+	now := page[0].Now
+	for commits, ids := range groups {
+		list := strings.Join(ids, "', '")
+		marked := commits >= minFenceMark && commits%fenceMarkUnit == 0
+		var deleted int64
+		var err error
+		switch {
+		case !marked:
+			_, err = table.Exec(fmt.Sprintf(fenceMarkSQL, now*fenceMarkUnit, commits, list))
+		case now-commits/fenceMarkUnit > int64(olderThan/time.Second):
+			deleted, err = table.Exec(fmt.Sprintf(fenceDeleteSQL, commits, list))
+		}
+		if err != nil {
+			return removed, err
+		}
+		removed += int(deleted)
+	}
+	return removed, nil
+}
