@@ -11,7 +11,8 @@ import "strings"
 // If cluster is true, the user may also read the slot map of the cluster. A HashTag option
 // needs no other rules, because all keys begin with the namespace. The rules do not include
 // SCAN, which List needs, and which removes the keys of dead holders on a server that evicts.
-// With Options.RawNames, add a rule such as ~lock:* for the names. Redis 6.0 has no channel permissions and refuses rules for them:
+// With Options.RawNames, add a rule such as ~lock:* for the names. A client that has a name
+// needs +client|setname. Redis 6.0 has no channel permissions and refuses rules for them:
 // leave out "resetchannels" and the rule that begins with &. Where scripts may not call TIME, add
 // +pexpiretime, which Redis 6 would refuse as unknown.
 //

@@ -3,6 +3,9 @@ package redis
 import (
 	"cmp"
 	"errors"
+	"net"
+	"slices"
+	"strings"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -110,5 +113,100 @@ func (e *TroubleError) class() core.ErrorClass {
 
 // explain builds a TroubleError for the internal packages.
 func explain(why server.Reason, remedy string, err error) error {
-	return &TroubleError{Trouble(why), remedy, err}
+	return &TroubleError{Trouble(why), remedy, withoutPasswords(err)}
 }
+
+// explainForRedLock is explain without the advice to use Sentinel or a cluster, which a RedLock refuses. It also
+// hides the given addresses.
+func explainForRedLock(secretAddrs []string) server.Explainer {
+	return func(why server.Reason, remedy string, err error) error {
+		if why != redlock.NoMajority {
+			remedy = cmp.Or(redLockRemedy(why, err), remedy)
+		}
+		return explain(why, remedy, hide(err, secretAddrs...))
+	}
+}
+
+// redLockRemedy returns the remedy for a server that is of the wrong kind for a RedLock, or "".
+func redLockRemedy(why server.Reason, err error) string {
+	const independent = "RedLock needs independent servers, each a master that is in no cluster"
+	switch {
+	case why == server.ReadOnly:
+		return "this is a replica; " + independent
+	case err == nil:
+		return ""
+	case wire.IsCrossSlot(err), goredis.HasErrorPrefix(err, "MOVED"), goredis.HasErrorPrefix(err, "SELECT is not allowed in cluster mode"):
+		return "this is a node of a cluster; " + independent
+	case slices.Contains([]string{"get", "evalsha"}, server.UnknownCommand(err)):
+		return "this may be a sentinel; " + independent
+	}
+	return ""
+}
+
+// withoutPasswords hides what others repeat of a login. A server that does not know a command quotes its
+// arguments, and package net quotes a bad address, such as a URL in the Addr of the program's client.
+func withoutPasswords(err error) error {
+	if err == nil {
+		return nil
+	}
+	var secrets []string
+	for line := range strings.SplitSeq(err.Error(), "\n") {
+		if command := server.UnknownCommand(errors.New(line)); command == "auth" || command == "hello" {
+			if at := strings.Index(line, "with args beginning with"); at >= 0 {
+				secrets = append(secrets, line[at:])
+			}
+		}
+	}
+	for _, addr := range badAddrs(err) {
+		if mayHavePassword(addr) {
+			secrets = append(secrets, addr)
+		}
+	}
+	return hide(err, secrets...)
+}
+
+// badAddrs returns the addresses that package net has rejected. A failover client joins an error for each sentinel.
+func badAddrs(err error) (addrs []string) {
+	switch e := err.(type) { //nolint:errorlint // errors.As would stop at the first.
+	case *net.AddrError:
+		return []string{e.Addr}
+	case *net.DNSError:
+		return []string{e.Name}
+	case interface{ Unwrap() error }:
+		return badAddrs(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, inner := range e.Unwrap() {
+			addrs = append(addrs, badAddrs(inner)...)
+		}
+	}
+	return addrs
+}
+
+// mayHavePassword reports whether an address has more than a host and a port.
+func mayHavePassword(addr string) bool {
+	afterIPv6 := addr[strings.LastIndex(addr, "]")+1:]
+	return strings.ContainsAny(addr, "@=") || strings.Count(afterIPv6, ":") > 1
+}
+
+// hide returns an error that matches err, and whose text lacks the secrets.
+func hide(err error, secrets ...string) error {
+	if err == nil || len(secrets) == 0 {
+		return err
+	}
+	return &hiddenError{hideText(err.Error(), secrets), err}
+}
+
+func hideText(text string, secrets []string) string {
+	for _, secret := range secrets {
+		text = strings.ReplaceAll(text, secret, "(hidden, because it may have a password)")
+	}
+	return text
+}
+
+type hiddenError struct {
+	text  string
+	cause error
+}
+
+func (e *hiddenError) Error() string { return e.text }
+func (e *hiddenError) Unwrap() error { return e.cause }

@@ -125,6 +125,8 @@ type RedLock struct {
 	engine *driver.Engine
 	votes  *redlock.RedLock
 	ref    *driver.Ref
+
+	secretAddrs *[]string // of clients, which errors and warnings must not show; a pointer keeps RedLock comparable
 }
 
 var (
@@ -194,13 +196,18 @@ func newRedLock(clients []goredis.UniversalClient, opts *Options) (*RedLock, err
 	case o.Quarantine:
 		return nil, errclass.Invalid("Quarantine does not go with RedLock: a server that has restarted gives no vote for a lease anyway")
 	}
+	l := &RedLock{secretAddrs: new([]string)}
 	inner := make([]goredis.UniversalClient, len(clients))
 	for i, c := range clients {
 		inner[i] = unwrapClient(c)
+		if single, _ := inner[i].(*goredis.Client); single != nil && mayHavePassword(single.Options().Addr) {
+			*l.secretAddrs = append(*l.secretAddrs, single.Options().Addr)
+		}
 	}
-	l := new(RedLock)
-	if l.votes, err = redlock.New(inner, o.config()); err != nil {
-		return nil, err
+	config := o.config()
+	config.Explain = explainForRedLock(*l.secretAddrs)
+	if l.votes, err = redlock.New(inner, config); err != nil {
+		return nil, hide(err, *l.secretAddrs...)
 	}
 	if l.engine, err = driver.New(o.engineConfig("redlock", l.votes)); err != nil {
 		return nil, err
@@ -245,7 +252,7 @@ func (l *RedLock) Close() error {
 // nothing for servers that already vote.
 func (l *RedLock) Bootstrap(ctx context.Context) error {
 	defer runtime.KeepAlive(l)
-	return driver.OpError("bootstrap", "", l.votes.Bootstrap(ctx))
+	return driver.OpError("bootstrap", "", hide(l.votes.Bootstrap(ctx), *l.secretAddrs...))
 }
 
 // Inspect implements core.Inspector. It reports the holders that have a majority of
@@ -269,7 +276,7 @@ func (l *RedLock) Sweep(ctx context.Context) (removed int, err error) {
 	if err = l.engine.Usable(ctx); err == nil {
 		removed, err = l.votes.Inspector().Sweep(ctx)
 	}
-	return removed, driver.OpError("sweep", "", err)
+	return removed, driver.OpError("sweep", "", hide(err, *l.secretAddrs...))
 }
 
 // Break implements core.Breaker. It ends the holds that exist when it begins, on every
@@ -307,5 +314,10 @@ func (l *RedLock) BreakHolds(ctx context.Context, kind core.Kind, name string, s
 func (l *RedLock) Check(ctx context.Context) (*core.Report, error) {
 	defer runtime.KeepAlive(l)
 	r, err := redlock.Check(ctx, l.votes)
+	if r != nil {
+		for i, warning := range r.Warnings {
+			r.Warnings[i] = hideText(warning, *l.secretAddrs)
+		}
+	}
 	return r, driver.OpError("check", "", err)
 }

@@ -143,6 +143,9 @@ func parseServer(server string) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(u.Hosts) > 1 || u.Query.Get("mode") == "redlock" {
+		return nil, lockurl.Invalid("pass each server of a RedLock as a string of its own, and without a mode")
+	}
 	t := &target{}
 	if err = t.parse(u); err == nil && t.mode != "" {
 		err = lockurl.Invalid("a server of a RedLock has no mode of its own")
@@ -273,7 +276,7 @@ func (t *target) parseHosts(u *lockurl.URL) error {
 func (t *target) check() error {
 	switch watched := t.mode == "sentinel"; {
 	case t.mode == "redlock":
-		return lockurl.Invalid("mode=redlock is for distlock.Open and for Scheme; here, call OpenRedLock")
+		return lockurl.Invalid("mode=redlock is for distlock.Open and for Scheme; here, call OpenRedLock with a string for each server")
 	case t.mode != "" && t.mode != "cluster" && !watched:
 		return lockurl.Invalid("the mode %q is not cluster, sentinel or redlock", t.mode)
 	case t.mode == "" && len(t.addrs) > 1:

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"net"
 	"strings"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -62,13 +63,16 @@ func (explain Explainer) Diagnose(err error) error {
 		return err
 	}
 	network := core.Explain(ClassifyNetwork(err)).Fix
+	if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() && network != "" {
+		network += " A server without TLS also leaves a client with TLS waiting"
+	}
 	for _, t := range []struct {
 		is     bool
 		reason Reason
 		remedy string
 	}{
-		{goredis.IsAuthError(err), WrongLogin, "check the user name and the password"},
-		{wire.IsPermissionError(err), NoPermission, "grant the rights that the package documentation lists (see ACL)"},
+		{goredis.IsAuthError(err), WrongLogin, loginRemedy(err)},
+		{wire.IsPermissionError(err), NoPermission, permissionRemedy(err)},
 		{wire.IsUnsupported(err), Unsupported, "locks cannot work on this server; use a Redis or Valkey without that restriction, or another backend"},
 		{goredis.IsReadOnlyError(err), ReadOnly, "this is a replica; connect to the master, or through Sentinel or the cluster"},
 		{goredis.IsLoadingError(err), Loading, "the server is starting; try again"},
@@ -77,16 +81,18 @@ func (explain Explainer) Diagnose(err error) error {
 		{goredis.HasErrorPrefix(err, "BUSY "), ScriptRuns, "a script of somebody else keeps the server; see SCRIPT KILL"},
 		{goredis.IsClusterDownError(err), ClusterDown, "some slots of the cluster are not served"},
 		{wire.IsMigrating(err), ClusterDown, "the slot is being moved; try again"},
-		{strings.Contains(err.Error(), "cluster support disabled"), WrongMode, "this is no cluster; use a client for one server"},
+		{strings.Contains(err.Error(), "cluster support disabled"), WrongMode, "this is no cluster; use a client for one server, or a URL with one host and without mode=cluster"},
 		{goredis.HasErrorPrefix(err, "DB index is out of range"), WrongMode, "the server has no such database; name another one"},
 		{errors.Is(err, wire.ErrNoNode), ClusterDown, cmp.Or(network, "no node of the cluster could be asked for its slots")},
 		{goredis.IsMasterDownError(err), ReadOnly, "the replica has lost its master"},
 		{goredis.IsNoReplicasError(err), NoReplicas, "min-replicas-to-write is not met"},
-		{goredis.HasErrorPrefix(err, "WRONGTYPE"), WrongType, "another program writes to keys of this namespace; choose another one"},
+		{goredis.HasErrorPrefix(err, "WRONGTYPE"), WrongType, "another program writes to keys of this namespace, or to the key of a raw name; choose another one"},
 		{goredis.HasErrorPrefix(err, "MOVED"), WrongMode, "this is a cluster; use a cluster client, which is mode=cluster in a URL"},
 		{wire.IsCrossSlot(err), WrongMode, "the keys of one lock fell into several slots; the HashTag option must return the same for the same name"},
 		{errors.Is(err, wire.ErrMaxClients), Unreachable, "raise maxclients, or find out who has so many connections"},
-		{wire.IsServerError(err), Refused, ""},
+		{goredis.HasErrorPrefix(err, "SELECT is not allowed in cluster mode"), Refused, "this is a cluster, which has only the database 0"},
+		{goredis.HasErrorPrefix(err, "No such master"), Refused, "name the master as SENTINEL MASTERS lists it"},
+		{wire.IsServerError(err), Refused, unknownCommandRemedy(err)},
 	} {
 		if t.is {
 			return explain(t.reason, t.remedy, err)
@@ -95,13 +101,66 @@ func (explain Explainer) Diagnose(err error) error {
 	return explain(Unreachable, network, err)
 }
 
+// loginRemedy tells the login of the sentinels from that of the servers. Only a sentinel refuses a login during a dial.
+func loginRemedy(err error) string {
+	const remedy = "check the user name and the password"
+	_, inDial := errors.AsType[*net.OpError](err)
+	if inDial || strings.Contains(err.Error(), "all sentinels") { // The text is that of go-redis.
+		return remedy + " of the sentinels: sentinel_user and sentinel_password in a URL, or SentinelUsername and SentinelPassword of your client"
+	}
+	return remedy
+}
+
+// permissionRemedy names the rule that is missing, because redis.ACL does not have those for List, raw names and a client's name.
+func permissionRemedy(err error) string {
+	const remedy = "grant the rights that are missing, by ACL SETUSER: "
+	const others = "the rules that the function redis.ACL returns"
+	command := quotedAfter(err, "to run the ")
+	switch {
+	case command != "":
+		return remedy + "+" + command + ", and " + others
+	case strings.Contains(err.Error(), " key"):
+		return remedy + others + " for this namespace, and ~PREFIX* for raw names"
+	}
+	return remedy + others
+}
+
+// unknownCommandRemedy returns the remedy for a server that lacks a command, or "".
+func unknownCommandRemedy(err error) string {
+	switch UnknownCommand(err) {
+	case "auth", "hello":
+		return "the server has no login; leave out the user name and the password"
+	case "sentinel":
+		return "this is no sentinel; name the sentinels, whose usual port is 26379"
+	case "get", "evalsha":
+		return "if this is a sentinel, use mode=sentinel&master=NAME in a URL, or a failover client"
+	}
+	return ""
+}
+
+// UnknownCommand returns the command that the server does not know, in lower case, or "".
+func UnknownCommand(err error) string { return quotedAfter(err, "unknown command ") }
+
+// quotedAfter returns the quoted word after a phrase of the server, in lower case, or "". Redis 6 quotes with backticks.
+func quotedAfter(err error, phrase string) string {
+	_, rest, _ := strings.Cut(strings.ReplaceAll(err.Error(), "`", "'"), phrase+"'")
+	word, _, _ := strings.Cut(rest, "'")
+	return strings.ToLower(word)
+}
+
 // ClassifyNetwork returns the class and the fix of an error that is no reply of the server.
 func ClassifyNetwork(err error) error {
 	return errclass.Network(err, core.Unreachable, tlsHints())
 }
 
+// tlsHints names the settings of both a URL and a client of go-redis.
 func tlsHints() errclass.TLSHints {
-	return errclass.TLSHints{CA: "ca=FILE", ClientCert: "cert=FILE and key=FILE", On: "rediss: instead of redis:", Off: "use redis: instead of rediss:"}
+	return errclass.TLSHints{
+		CA:         "ca=FILE in a URL, or TLSConfig.RootCAs of your client",
+		ClientCert: "cert=FILE and key=FILE in a URL, or TLSConfig.Certificates of your client",
+		On:         "rediss: instead of redis: in a URL, or a TLSConfig for your client",
+		Off:        "use redis: instead of rediss: and no parameters for TLS in a URL, or no TLSConfig for your client",
+	}
 }
 
 // CheckTLS returns an error with that cause if all servers disagree with the client about TLS, and otherwise nil.
