@@ -2,7 +2,6 @@ package etcd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -10,18 +9,14 @@ import (
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/etcd/internal/conn"
+	"github.com/distlock/distlock-go/etcd/internal/locks"
 )
-
-// compactionExpectedBy is the revision by which a cluster with auto-compaction has probably
-// compacted. The history has about 10 MB by then.
-const compactionExpectedBy = 100_000
 
 // Check implements [core.Checker]. Its facts are "version", "members", "revision" and "database
 // size", as far as the user may read them. It warns of members that do not reply, endpoints of
@@ -64,7 +59,7 @@ type healthCheck struct {
 	core.Report
 }
 
-// history reads a key at the first revision, which fails once there has been a compaction.
+// history warns of a history that has gone back, or that was never compacted.
 func (c *healthCheck) history(ctx context.Context, key string) error {
 	reply, err := c.conn.Get(ctx, key)
 	if err != nil {
@@ -74,16 +69,11 @@ func (c *healthCheck) history(ctx context.Context, key string) error {
 		c.Warnf("%v: fencing tokens and values may have gone back, so reset the resources that check tokens; restore with --bump-revision", reason)
 	}
 	c.Facts["revision"] = strconv.FormatInt(reply.Header.Revision, 10)
-	if reply.Header.Revision < compactionExpectedBy {
-		return nil
+	warning, err := locks.CompactionWarning(ctx, c.conn, key, reply.Header.Revision)
+	if warning != "" {
+		c.Warnf("%s", warning)
 	}
-	if _, err = c.conn.Get(ctx, key, clientv3.WithRev(1)); err == nil {
-		c.Warnf("etcd has never compacted its %d revisions, and every hold adds two until the database is full: start etcd with --auto-compaction-retention=1h",
-			reply.Header.Revision)
-	} else if !errors.Is(err, rpctypes.ErrCompacted) {
-		return err
-	}
-	return nil
+	return err
 }
 
 func (c *healthCheck) members(ctx context.Context) {

@@ -57,7 +57,7 @@ func (c *Conn) Classify(err error) error {
 	case code == codes.PermissionDenied:
 		class, fix = core.Denied, "the user needs a role with readwrite permission on the namespace's prefix, and on the prefixes of raw names"
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		class, fix = core.Refused, "compact and defragment etcd, and disarm its alarm"
+		class, fix = core.Refused, "compact and defragment etcd, and disarm its alarm; --auto-compaction-retention=1h keeps it from filling again"
 	case errors.Is(err, rpctypes.ErrNoLeader):
 		fix = "unless an election is running, check that a majority of the members is up"
 	case errors.Is(err, rpctypes.ErrTooManyRequests), errors.Is(err, rpctypes.ErrAuthOldRevision):

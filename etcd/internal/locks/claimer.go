@@ -101,6 +101,7 @@ func (c *Claimer) attempt(ctx context.Context, nextID func() keyID, take func(*c
 			err = cl.catchUp(ctx)
 		}
 		if err == nil {
+			cl.checkCompaction()
 			return cl, nil
 		}
 		if !errors.Is(err, errRetry) {

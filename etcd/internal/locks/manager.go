@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -35,6 +36,8 @@ type Manager struct {
 	conn    *conn.Conn
 	batcher *conn.Batcher
 	ids     idPool
+
+	compactionRound atomic.Int64 // in which this provider last checked the history; see claim.checkCompaction
 
 	ctx        context.Context // ends when the engine has been closed
 	cancel     context.CancelCauseFunc
