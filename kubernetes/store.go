@@ -7,9 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -172,6 +175,18 @@ func (s *Store) watch(ctx context.Context, key, version string, changed func(rec
 // It leaves out damaged ones.
 func (s *Store) find(ctx context.Context, selector string, keep func(key string, r record.Record) bool) (map[string]record.Record, error) {
 	found := make(map[string]record.Record)
+	err := s.eachPage(ctx, selector, keep, func(page map[string]record.Record) error {
+		maps.Copy(found, page)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return found, nil
+}
+
+// eachPage is find, but passes the records of each page to use before it asks for the next page.
+func (s *Store) eachPage(ctx context.Context, selector string, keep func(key string, r record.Record) bool, use func(map[string]record.Record) error) error {
 	for query := (url.Values{"labelSelector": {selector}, "limit": {"500"}}); ; {
 		var page struct {
 			Metadata struct{ Continue string }
@@ -179,8 +194,9 @@ func (s *Store) find(ctx context.Context, selector string, keep func(key string,
 		}
 		now, err := s.client.call(ctx, request{verb: "list", path: s.leases, query: query}, &page)
 		if err != nil {
-			return nil, err
+			return err
 		}
+		found := make(map[string]record.Record)
 		for _, l := range page.Items {
 			key, ours := l.key()
 			if r, err := l.record(); ours && err == nil && keep(key, r) {
@@ -188,8 +204,8 @@ func (s *Store) find(ctx context.Context, selector string, keep func(key string,
 				found[key] = r
 			}
 		}
-		if page.Metadata.Continue == "" {
-			return found, nil
+		if err := use(found); err != nil || page.Metadata.Continue == "" {
+			return err
 		}
 		query.Set("continue", page.Metadata.Continue)
 	}
@@ -210,17 +226,44 @@ func (s *Store) Scan(ctx context.Context, after string, below uint64) (map[strin
 // Sweep implements [record.Sweeper]. It spares a Lease that another program holds, or that has changed
 // since it was listed.
 func (s *Store) Sweep(ctx context.Context, below uint64) (deleted int, err error) {
-	unused, err := s.find(ctx, kindLabel, func(_ string, r record.Record) bool {
+	unused := func(_ string, r record.Record) bool {
 		return len(r.Value) == 0 && r.Holder.Identity == "" && r.Version < below
+	}
+	// The whole list may take longer than a sweep has, so each page is deleted at once.
+	err = s.eachPage(ctx, kindLabel, unused, func(page map[string]record.Record) error {
+		n, err := s.deleteAll(ctx, page)
+		deleted += n
+		return err
 	})
-	for key, r := range unused {
-		options := map[string]any{"preconditions": map[string]string{"resourceVersion": r.Tag}}
-		switch _, err := s.client.call(ctx, request{verb: "delete", path: s.leases + "/" + leaseName(key), body: options}, new(struct{})); {
-		case err == nil:
-			deleted++
-		case !errors.Is(err, errConflict) && !errors.Is(err, errNoLease):
-			return deleted, err
+	return deleted, err
+}
+
+// parallelDeletes is how many deletions a sweep has in flight. One cannot keep up with concurrent callers.
+const parallelDeletes = 16
+
+// deleteAll deletes the Leases that still are as they were read. It stops after the batch in which one fails.
+func (s *Store) deleteAll(ctx context.Context, records map[string]record.Record) (deleted int, failure error) {
+	for batch := range slices.Chunk(slices.Collect(maps.Keys(records)), parallelDeletes) {
+		errs := make([]error, len(batch))
+		var requests sync.WaitGroup
+		for i, key := range batch {
+			requests.Go(func() {
+				options := map[string]any{"preconditions": map[string]string{"resourceVersion": records[key].Tag}}
+				_, errs[i] = s.client.call(ctx, request{verb: "delete", path: s.leases + "/" + leaseName(key), body: options}, new(struct{}))
+			})
+		}
+		requests.Wait()
+		for _, err := range errs {
+			switch {
+			case err == nil:
+				deleted++
+			case !errors.Is(err, errConflict) && !errors.Is(err, errNoLease):
+				failure = err
+			}
+		}
+		if failure != nil {
+			break
 		}
 	}
-	return deleted, err
+	return deleted, failure
 }

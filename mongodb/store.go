@@ -3,6 +3,7 @@ package mongodb
 import (
 	"bytes"
 	"context"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -307,14 +308,36 @@ func (s *store) Scan(ctx context.Context, after string, below uint64) (map[strin
 
 // Sweep implements record.Sweeper. It also deletes the documents that reads have created, which are no
 // records and so do not count.
+//
+// It deletes in batches, so that a sweep that is cut short reports its progress, and is continued.
 func (s *store) Sweep(ctx context.Context, below uint64) (n int, _ error) {
-	for _, version := range []any{0, bson.M{"$gt": 0, "$lt": int64(below)}} {
-		filter := bson.M{"value": []byte{}, "version": version}
-		reply, err := s.write(withoutSession(ctx), "delete", bson.D{{Key: "deletes", Value: bson.A{bson.M{"q": filter, "limit": 0}}}})
+	ctx = withoutSession(ctx)
+	deleteAll := func(filter bson.M) (int, error) {
+		reply, err := s.write(ctx, "delete", bson.D{{Key: "deletes", Value: bson.A{bson.M{"q": filter, "limit": 0}}}})
 		if err != nil {
 			return 0, s.classify(err)
 		}
-		n = count(reply)
+		return count(reply), nil
 	}
-	return n, nil
+	unused := func(ids bson.M) bson.M {
+		return bson.M{"_id": ids, "value": []byte{}, "version": bson.M{"$gt": 0, "$lt": int64(below)}}
+	}
+	for after := ""; ; {
+		page, err := s.find(ctx, unused(bson.M{"$gt": after}), maxBatch)
+		if err != nil {
+			return n, err
+		}
+		if len(page) == 0 {
+			break
+		}
+		last := idOf(slices.Max(slices.Collect(maps.Keys(page))))
+		deleted, err := deleteAll(unused(bson.M{"$gt": after, "$lte": last}))
+		if err != nil {
+			return n, err
+		}
+		n += deleted
+		after = last
+	}
+	_, err := deleteAll(bson.M{"value": []byte{}, "version": 0})
+	return n, err
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"runtime"
 	"strings"
 	"testing"
@@ -143,6 +144,33 @@ func TestSweepKeepsValuesAndForeignHolders(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, kept, r.Version != 0, name)
 	}
+}
+
+// The list of a large namespace takes longer than a sweep has, so a sweep must not wait for its end.
+func TestSweepDeletesBeforeTheListEnds(t *testing.T) {
+	t.Parallel()
+	namespace := newNamespace(t)
+	p := open(t, adminConfig(t), namespace, kubernetes.Options{})
+	for _, name := range []string{"a", "b", "c"} {
+		require.NoError(t, acquire(t, p.NewLock(name)).Release(t.Context()))
+	}
+	require.NoError(t, p.Close())
+	config := adminConfig(t)
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper {
+		return roundTripperFunc(func(r *http.Request) (*http.Response, error) {
+			if r.URL.Query().Has("continue") {
+				return nil, context.DeadlineExceeded
+			}
+			r.URL.RawQuery = strings.Replace(r.URL.RawQuery, "limit=500", "limit=2", 1)
+			return next.RoundTrip(r)
+		})
+	})
+	store, err := kubernetes.NewStore(config, namespace, nil)
+	require.NoError(t, err)
+	defer store.Close()
+	deleted, err := store.Sweep(t.Context(), 1<<62)
+	require.Error(t, err)
+	require.Equal(t, 2, deleted)
 }
 
 // A wrong setting ends a wait at once, with an error that says what to do.

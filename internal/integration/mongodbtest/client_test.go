@@ -199,13 +199,19 @@ func TestSweepKeepsValuesAndOtherDocuments(t *testing.T) {
 	require.NoError(t, err)
 	_, err = collection.InsertOne(ctx, bson.M{"_id": "the application's", "version": 1})
 	require.NoError(t, err)
+	var unused []any // More than one batch.
+	for i := range 2500 {
+		unused = append(unused, bson.M{"_id": fmt.Sprint("lé", i), "version": int64(1), "value": []byte{}})
+	}
+	_, err = collection.InsertMany(ctx, unused)
+	require.NoError(t, err)
 
 	p = newProcess(t, byURL(sharedURL(t)), mongodb.Options{Collection: name})
 	_, err = p.Inspect(ctx, "never used") // Its reads create documents.
 	require.NoError(t, err)
 	n, err := p.Sweep(ctx)
 	require.NoError(t, err)
-	require.Equal(t, 1, n)
+	require.Equal(t, 1+len(unused), n)
 	var left []string
 	require.NoError(t, collection.Distinct(ctx, "_id", bson.M{"_id": bson.M{"$ne": ".sweep"}}).Decode(&left))
 	require.ElementsMatch(t, []string{"lvalued", "the application's"}, left)
