@@ -17,12 +17,12 @@ import (
 // job is due again, because a start then fails with [ErrOvertaken]. The schedulers of distlock differ as follows:
 //
 //	                   Job.Loop   robfig/cron   gocron   distlock run
-//	AfterLoss          yes        yes           yes
-//	AfterOutage        yes                      yes
-//	AfterMistake       yes        yes           yes
+//	AfterLoss          ✓          ✓             ✓
+//	AfterOutage        ✓                        ✓
+//	AfterMistake       ✓          ✓             ✓
 //	MistakeRetries     no limit   0             3
-//	AfterBusy                                   yes
-//	AfterStandbyLimit                                    yes
+//	AfterBusy                                   ✓
+//	AfterStandbyLimit                                    ✓
 //	MaxPause           32 s                              30 s
 //
 // A loop has nobody to return an error to, so it never gives up. robfig/cron reports each error to OnError. gocron's

@@ -52,7 +52,7 @@ var (
 // A provider made by [Open] has its own client. That provider is faster when the latency to
 // the server is low, and is not affected when the application exhausts its connection pool.
 //
-// The client opens no new connection on request. So the provider stays with a former master for as long as
+// A shared client cannot be made to open a fresh connection. So the provider stays with a former master for as long as
 // that serves the client's connections, which ConnMaxLifetime limits, and Options.Failover is refused.
 //
 // A failover client trusts a single sentinel. In a planned failover it may keep using the
@@ -107,7 +107,7 @@ func newProvider(client goredis.UniversalClient, opts *Options, addr *address.Ad
 		serverConfig.Failover = addr.Failover
 		serverConfig.Follows = true
 	} else if o.Failover != 0 {
-		return nil, errclass.RefuseFailover("the program's own client opens no new connection on request", "use Open with the client's URL")
+		return nil, errclass.RefuseFailover("each check needs a fresh connection, which the program's own client cannot guarantee", "use Open with the client's URL")
 	}
 	p := new(Provider)
 	if p.server, err = server.New(unwrapClient(client), serverConfig); err != nil {

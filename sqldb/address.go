@@ -67,7 +67,7 @@ func isFailoverRefused(err error) bool {
 }
 
 func refuseSharedDB() error {
-	return errclass.RefuseFailover("the program's own *sql.DB opens no new connection on request", "use sqldb.Open with the driver's connector, or a URL")
+	return errclass.RefuseFailover("each check needs a fresh connection, which the program's own *sql.DB cannot guarantee", "use sqldb.Open with the driver's connector, or a URL")
 }
 
 // verify is driver.Failover.Verify. Only a second connection shows a pooler of MySQL.

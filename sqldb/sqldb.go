@@ -111,7 +111,7 @@
 // distinguish the two. [Options].Failover prevents that, and [Fence] rejects a former holder's late writes.
 //
 // A provider of [Open] or of a URL also leaves a former primary that still accepts writes. A program's own *sql.DB
-// opens no new connection on request, so there only SetConnMaxLifetime limits that time.
+// cannot be made to open a fresh connection, so there only SetConnMaxLifetime limits that time.
 package sqldb
 
 import (

@@ -107,10 +107,10 @@ func (w *waitReasons) atBackend(ctx context.Context, reason error) {
 func (w *waitReasons) toWaitOut(ctx context.Context, err error) error {
 	transient, cause := unwrapTransient(err)
 	retries := transient || w.retrier.Retry(ctx, resultOf(err))
-	if !retries || w.hold.mode.engine.Usable(ctx) != nil {
-		return nil
+	if retries && w.hold.mode.engine.Usable(ctx) == nil {
+		return cause
 	}
-	return cause
+	return nil
 }
 
 // result records the backend's last reply, and returns the error of the attempt, or nil.

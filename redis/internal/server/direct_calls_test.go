@@ -55,12 +55,6 @@ func (st *scriptTap) on(next func(net.Conn, []byte) error) {
 	st.next = next
 }
 
-func (st *scriptTap) sent() int {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	return st.scripts
-}
-
 // newDirectProvider returns a provider that sends single calls directly, and the tap of its
 // client.
 func newDirectProvider(t *testing.T) (*testProvider, *scriptTap) {
