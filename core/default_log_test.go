@@ -257,3 +257,43 @@ func TestLossOfAKeptHoldIsLogged(t *testing.T) {
 		u.expectAfter(0, "was lost backend=memory name=kept")
 	})
 }
+
+func TestReadsDoNotEndAnOutageOfWrites(t *testing.T) {
+	testUnobserved(t, func(t *testing.T, u *unobserved) {
+		defer startLoop(t, core.NewJob(u, "report", dueEvery(20*time.Second), nil), succeedAtOnce)()
+		u.expectAfter(time.Minute)
+		u.fail(errNetwork)
+		u.after(5 * time.Minute)
+		u.fail(errNetwork, memory.OpWriteWord)
+		if lines := strings.Join(u.after(5*time.Minute), ""); strings.Contains(lines, "works again") {
+			t.Errorf("logged %s", lines)
+		}
+		u.fail(nil)
+		u.expectAfter(time.Minute, "the backend works again", "job missed runs")
+	})
+}
+
+func TestHungRunIsLogged(t *testing.T) {
+	testUnobserved(t, func(t *testing.T, u *unobserved) {
+		defer startLoop(t, core.NewJob(u, "loop", dueEvery(time.Hour), nil), leadUntilLost)()
+		limited := core.NewJob(u, "limited", core.Daily(time.UTC), &core.JobOptions{MaxTime: time.Minute})
+		go limited.Run(t.Context(), func(context.Context) error { return leadUntilLost(t.Context()) })
+		u.expectAfter(179*time.Minute, "blocks later runs backend=memory name=limited")
+		u.expectAfter(time.Minute, "blocks later runs backend=memory name=loop")
+	})
+}
+
+func TestShortOutageOfManyLoopsLogsFewLines(t *testing.T) {
+	testUnobserved(t, func(t *testing.T, u *unobserved) {
+		for i := range 40 {
+			defer startLoop(t, core.NewJob(u, fmt.Sprint(i), dueEvery(10*time.Second), nil), succeedAtOnce)()
+		}
+		u.expectAfter(time.Minute)
+		u.fail(errNetwork)
+		time.Sleep(25 * time.Second)
+		u.fail(nil)
+		if lines := u.after(time.Minute); len(lines) != 20 {
+			t.Errorf("logged %q, want ten skipped starts and ten missed runs", lines)
+		}
+	})
+}

@@ -147,6 +147,10 @@ func (a *jobAttempt) notRecorded(held context.Context, what string, err error) {
 // run is step 4: it calls the function. A panic is recorded, and goes on.
 func (a *jobAttempt) run(held context.Context, fn func(ctx context.Context) error) (timedOut bool, err error) {
 	a.announce(held)
+	if after, ok := a.hangsAfter(); ok {
+		slot := a.start.Slot
+		defer time.AfterFunc(after, func() { a.job.log.hangs(held, slot) }).Stop()
+	}
 	ctx, stop := limitTime(held, a.job.opts.MaxTime, func(cause error) { a.report(held, EventJobTimedOut, cause) })
 	defer func() {
 		_ = stop()
@@ -168,6 +172,21 @@ func (a *jobAttempt) run(held context.Context, fn func(ctx context.Context) erro
 		return true, fmt.Errorf("%w: %w", limit, err)
 	}
 	return true, err
+}
+
+// hangsAfter returns the time after which a function that has not returned is logged: when it has ignored its
+// time limit for a minute, or has blocked a whole slot. A loop logs the time limit itself.
+func (a *jobAttempt) hangsAfter() (_ time.Duration, ok bool) {
+	j := a.job
+	switch {
+	case j.log.log == nil:
+	case j.opts.MaxTime > 0:
+		return j.opts.MaxTime + time.Minute, !j.log.loop
+	case j.log.loop && !a.start.Next.IsZero():
+		missedAt := j.calendar().Schedule.Next(a.start.Next)
+		return missedAt.Sub(j.now()), !missedAt.IsZero()
+	}
+	return 0, false
 }
 
 // recordEnd is step 5: it stores the result of run, and returns that of the attempt. caller is the
@@ -215,8 +234,8 @@ func (a *jobAttempt) recordEnd(caller, held context.Context, timedOut bool, err 
 
 type slotKey struct{}
 
-// SlotFromContext returns the slot for which a [Job] runs the function that was given ctx, or
-// the zero time.
+// SlotFromContext returns the slot for which a [Job] or [Once] runs the function that was given ctx, or
+// the zero time. A call of Once inside such a function leaves the slot as it is.
 func SlotFromContext(ctx context.Context) time.Time {
 	slot, _ := ctx.Value(slotKey{}).(time.Time)
 	return slot

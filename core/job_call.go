@@ -128,6 +128,7 @@ func (c *jobCall) run(ctx context.Context, fn func(ctx context.Context) error) e
 	}
 	switch done, isDone := errors.AsType[*DoneError](err); {
 	case isDone:
+		c.retrier.LogRecovery()
 		err = c.noteSkip(ctx, done)
 	case errors.Is(err, ErrFutureSlot), errors.Is(err, errOtherUse):
 		c.amendRecord(ctx, func(r runrecord.Record) runrecord.Record {

@@ -45,6 +45,11 @@ func (l jobLog) failed(ctx context.Context, e Event) {
 	l.problem(ctx, slog.LevelError, jobFailedMessage, e)
 }
 
+// hangs logs a run that has not ended in time.
+func (l jobLog) hangs(ctx context.Context, slot time.Time) {
+	l.log.Problem(ctx, slog.LevelError, "job is still running, and blocks later runs", l.name, "slot", slot)
+}
+
 // skipped logs that a loop gives up a slot because of err, unless that is the normal result of a start:
 // the slot is paused, or another host has done it or is still running the job.
 func (l jobLog) skipped(ctx context.Context, slot time.Time, err error) {

@@ -1,11 +1,13 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
 	"time"
 
+	"github.com/distlock/distlock-go/core/internal/defaultlog"
 	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
@@ -55,7 +57,8 @@ type Restarter struct {
 	// MaxPause lets the pause before a restart double from 1 s up to this time, with jitter. Default: always 1 s.
 	MaxPause time.Duration
 
-	history wait.History // whether the job has reached its backend, for any slot
+	history wait.History      // whether the job has reached its backend, for any slot
+	outage  defaultlog.Outage // spans the slots, so that a later start logs the recovery
 
 	mu       sync.Mutex
 	slot     time.Time // the slot that the two counts belong to
@@ -75,6 +78,7 @@ type StartResult struct {
 func (r *Restarter) Next(s StartResult) (pause time.Duration, again bool) {
 	if s.Ran || errors.Is(s.Err, ErrDone) || errors.Is(s.Err, ErrNotAcquired) || errors.Is(s.Err, ErrLost) {
 		r.MarkReached()
+		r.outage.End()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -129,6 +133,9 @@ func (r *Restarter) WaitsOut(err error) bool { return IsMistake(err) && r.histor
 // Context returns the context for a restart, or for a wait for the job's lock. If the job has reached its
 // backend, even the first request with that context waits out a mistake.
 func (r *Restarter) Context(ctx context.Context) context.Context {
+	settings := wait.Of(ctx)
+	settings.Outage = cmp.Or(settings.Outage, &r.outage)
+	ctx = wait.With(ctx, settings)
 	if r.history.Reached(nil) {
 		return wait.AsReturningStandby(ctx)
 	}

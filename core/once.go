@@ -96,6 +96,9 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 			}
 			ran = true
 			retrier.Running(ctx)
+			if SlotFromContext(ctx).IsZero() {
+				ctx = context.WithValue(ctx, slotKey{}, slot)
+			}
 			if err := fn(ctx); err != nil {
 				return err
 			}

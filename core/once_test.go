@@ -196,3 +196,13 @@ func TestOnceWithin(t *testing.T) {
 		})
 	}
 }
+
+func TestOnceGivesItsSlot(t *testing.T) {
+	slot := time.Now()
+	expectError(t, core.Once(t.Context(), open(t, nil).NewLock("invoices"), slot, func(ctx context.Context) error {
+		if got := core.SlotFromContext(ctx); !got.Equal(slot) {
+			t.Errorf("the slot is %v, want %v", got, slot)
+		}
+		return nil
+	}), nil)
+}

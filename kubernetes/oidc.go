@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 	"time"
 
@@ -99,7 +100,7 @@ func (t *tokenRecorder) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
 }
 
-// oidcError returns an error that matches errLogin, unless the issuer was not reached. err may be nil.
+// oidcError returns an error that matches errLogin, unless the issuer has an outage. err may be nil.
 func oidcError(err error, config *rest.Config) error {
 	if err == nil {
 		return nil
@@ -111,5 +112,9 @@ func oidcError(err error, config *rest.Config) error {
 	}
 	settings := config.AuthProvider.Config
 	err = lockurl.Hide(err, settings["refresh-token"], settings["client-secret"]) // The error quotes the issuer's reply.
+	// client-go keeps only the text of the issuer's status.
+	if regexp.MustCompile(`(cannot fetch token:|metadata endpoint) (429|5\d\d)\b`).MatchString(err.Error()) {
+		return errclass.New(core.NotReady, errors.New("the token of oidc cannot be refreshed: "+printable(err.Error())), "check the issuer")
+	}
 	return fmt.Errorf("the login plugin oidc has failed: %s; %w", printable(err.Error()), errLogin)
 }

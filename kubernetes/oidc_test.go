@@ -44,6 +44,8 @@ func newOIDCCluster(t *testing.T) *oidcCluster {
 			fmt.Fprintf(w, `{"token_endpoint": "http://%s/token"}`, r.Host)
 		case "good":
 			fmt.Fprintf(w, `{"access_token": "unused", "refresh_token": "rotated", "id_token": %q}`, c.valid)
+		case "overloaded":
+			http.Error(w, "try later", http.StatusServiceUnavailable)
 		case "hangs":
 			c.hanging <- struct{}{}
 			<-t.Context().Done()
@@ -113,6 +115,14 @@ func TestOIDCIssuerThatIsDownIsAnOutage(t *testing.T) {
 	c.issuer = "http://" + locktest.Refusing(t)
 	c.logIn(idToken(-time.Hour), "good")
 	if err := read(t.Context(), c.open().store); core.Explain(err).Class != core.Unreachable {
+		t.Errorf("Read returned %v", err)
+	}
+}
+
+func TestOIDCIssuerThatIsOverloadedIsAnOutage(t *testing.T) {
+	c := newOIDCCluster(t)
+	c.logIn(idToken(-time.Hour), "overloaded")
+	if err := read(t.Context(), c.open().store); core.Explain(err).Class != core.NotReady {
 		t.Errorf("Read returned %v", err)
 	}
 }

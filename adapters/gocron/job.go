@@ -154,6 +154,7 @@ type standby struct {
 	slot    time.Time
 	cancel  context.CancelFunc
 	retryAt time.Time // when the RetryDelay after the last attempt ends; guarded by job.mu
+	reason  error     // why the last start has not done the job; guarded by job.mu
 }
 
 // A tick is a slot, and the time of the next tick on this host, which is zero if there is none.
@@ -323,7 +324,9 @@ func (j *job) run(ctx context.Context) error {
 		ended.Ran = true
 		ended.HoldErr = hold.Err()
 	}
-	if _, again := j.restarter.Next(ended); again && opts.Wait < 0 {
+	_, again := j.restarter.Next(ended)
+	standsBy := again && opts.Wait < 0
+	if standsBy {
 		j.beginStandby(ctx, shared, t, ended.Err)
 	} else {
 		j.endStandby(t)
@@ -333,6 +336,9 @@ func (j *job) run(ctx context.Context) error {
 	doneElsewhere := errors.Is(err, core.ErrDone) && !errors.Is(result, core.ErrDone) && !errors.Is(err, core.ErrOtherSchedule)
 	if busy || paused || doneElsewhere {
 		return nil
+	}
+	if standsBy && !ran { // The standby logs the error if the tick is lost.
+		return err
 	}
 	return j.logged(ctx, err)
 }
@@ -351,7 +357,7 @@ func (j *job) logged(ctx context.Context, err error) error {
 func (j *job) beginStandby(ctx context.Context, shared *core.Job, t tick, reason error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	s := &standby{slot: t.slot}
+	s := &standby{slot: t.slot, reason: reason}
 	if delay, ok := errors.AsType[*core.RetryDelayError](reason); ok {
 		s.retryAt = delay.Until
 	}
@@ -359,6 +365,7 @@ func (j *job) beginStandby(ctx context.Context, shared *core.Job, t tick, reason
 	case old == nil:
 	case old.slot.Equal(t.slot):
 		old.retryAt = s.retryAt
+		old.reason = reason
 		return
 	case old.slot.After(t.slot):
 		return
@@ -376,9 +383,14 @@ func (j *job) beginStandby(ctx context.Context, shared *core.Job, t tick, reason
 		defer s.cancel()
 		j.standBy(ctx, waiting, shared, s)
 		j.mu.Lock()
-		defer j.mu.Unlock()
 		if j.standby == s {
 			j.standby = nil
+		}
+		last := s.reason
+		j.mu.Unlock()
+		tickIsOver := !t.next.IsZero() && !time.Now().Before(t.next)
+		if tickIsOver && !j.listened && errors.Is(last, core.ErrUnavailable) {
+			driver.LogError(ctx, j.locks.NewLock(j.name), "job was not started", last)
 		}
 	}()
 }

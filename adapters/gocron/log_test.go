@@ -30,6 +30,18 @@ func TestWhatGocronDropsIsLogged(t *testing.T) {
 			newReplica(t, host(t, nil)).add("report", gocron.DurationJob(time.Hour), fail, opts)
 		}
 	}
+	failBetween := func(failure error, from, until time.Duration) func(*testing.T) {
+		return func(t *testing.T) {
+			began := time.Now()
+			locks := faultyHost(t, nil, func(context.Context, memory.Message) error {
+				if elapsed := time.Since(began); elapsed > from && elapsed < until {
+					return failure
+				}
+				return nil
+			})
+			newReplica(t, locks).add("report", gocron.DurationJob(10*time.Minute), new(runs).run, nil)
+		}
+	}
 	tests := []struct {
 		name  string
 		start func(t *testing.T)
@@ -42,6 +54,8 @@ func TestWhatGocronDropsIsLogged(t *testing.T) {
 				schedule(t, func() {}, gocron.WithDistributedLocker(gocronlock.NewLocker(host(t, server), time.Minute)))
 			}
 		}, nil},
+		{"a short outage", failBetween(errors.New("connection refused"), 19*time.Minute, 20*time.Minute+30*time.Second), nil},
+		{"a refused login for a whole tick", failBetween(fs.ErrPermission, 19*time.Minute, 30*time.Minute), []string{"refuses a login", "the backend works again", "job was not started"}},
 		{"a listener for errors", failWith(gocron.AfterJobRunsWithError(func(uuid.UUID, string, error) {})), nil},
 		{"another listener", failWith(gocron.BeforeJobRuns(func(uuid.UUID, string) {})), []string{"disk full"}},
 		{"AddJob without a login", func(t *testing.T) {
@@ -63,8 +77,9 @@ func TestWhatGocronDropsIsLogged(t *testing.T) {
 				test.start(t)
 				time.Sleep(90*time.Minute + time.Second/2)
 			})
-			if lines := slices.Collect(strings.Lines(logged.String())); !slices.EqualFunc(lines, test.want, strings.Contains) {
-				t.Errorf("logged %q, want %q", lines, test.want)
+			missing := func(text string) bool { return !strings.Contains(logged.String(), text) } // Lines of one instant have no order.
+			if strings.Count(logged.String(), "\n") != len(test.want) || slices.ContainsFunc(test.want, missing) {
+				t.Errorf("logged %q, want %q", logged.String(), test.want)
 			}
 		})
 	}

@@ -43,6 +43,7 @@ func (m *lockMode) readValue(ctx context.Context) (value core.Value, err error) 
 	reading, stop := m.engine.UntilClosed(ctx)
 	defer stop()
 	read := func(retrier *wait.Retrier) (err error) {
+		retrier.MarkRead()
 		value, err = claimer.ReadWord(reading)
 		if marked, _ := unwrapTransient(err); !marked && retrier.Retry(reading, resultOf(err)) {
 			return MayPass(err)

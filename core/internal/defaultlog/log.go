@@ -16,6 +16,9 @@ const (
 
 	// burst is how many lines a problem gets before repeatInterval applies.
 	burst = 3
+
+	// warningsPerMinute limits one warning for all names together: a short outage makes every job miss a run.
+	warningsPerMinute = 10
 )
 
 // Key is the key under which an engine shares its *Log with package core.
@@ -29,6 +32,9 @@ type Log struct {
 	mu       sync.Mutex
 	problems map[topic]*problem
 	pruneAt  int // the number of problems at which the old ones are forgotten
+
+	minute   time.Time      // when the counting of warnings began
+	warnings map[string]int // the lines since then, by message
 }
 
 // A topic identifies a problem. The name is empty if the problem is that of the whole backend.
@@ -53,14 +59,31 @@ func (l *Log) Problem(ctx context.Context, level slog.Level, message, name strin
 	}
 	l.mu.Lock()
 	suppressed, allowed := l.problem(topic{message, name}).allowLine()
+	lines := 0
+	if allowed && level < slog.LevelError {
+		lines = l.countWarning(message)
+	}
 	l.mu.Unlock()
-	if !allowed {
+	if !allowed || lines > warningsPerMinute {
 		return
+	}
+	if lines == warningsPerMinute {
+		args = append(args, "note", "further names are left out for up to a minute")
 	}
 	if suppressed > 0 {
 		args = append(args, "suppressed", suppressed)
 	}
 	l.write(ctx, level, message, name, args...)
+}
+
+// countWarning counts a line, and returns how many of this minute have its message. The caller holds l.mu.
+func (l *Log) countWarning(message string) int {
+	if time.Since(l.minute) >= time.Minute {
+		l.minute = time.Now()
+		l.warnings = make(map[string]int)
+	}
+	l.warnings[message]++
+	return l.warnings[message]
 }
 
 // Resolved logs message if the problem with the message of has had a line since it was last resolved.

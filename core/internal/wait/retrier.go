@@ -29,6 +29,7 @@ type Retrier struct {
 	settings Settings
 	outage   *defaultlog.Outage // nil until the request has had to wait for the backend
 
+	onlyReads     bool // see MarkRead
 	reached       bool // this call itself has reached the backend
 	degraded      bool // this call has sent EventDegraded, and no EventRecovered since
 	hasRun        bool // the function of the election or job has been called
@@ -87,6 +88,10 @@ func (r *Retrier) Reached() bool {
 // grant came too late, or it has queued behind a request that waits out a mistake.
 func (r *Retrier) MarkReached() { r.reached = true }
 
+// MarkRead is for a request that only reads. Its success does not end the outage of its election or job,
+// because a backend may serve reads and refuse writes.
+func (r *Retrier) MarkRead() { r.onlyReads = true }
+
 // Retry reports whether a request is repeated after an error that the backend has not marked as transient, by
 // rules 1 and 2. That may also be an outage: a server that is only a replica is probably a mistake at first.
 func (r *Retrier) Retry(ctx context.Context, result Result) bool {
@@ -95,8 +100,6 @@ func (r *Retrier) Retry(ctx context.Context, result Result) bool {
 }
 
 // Record records a reply. A success or a holder ends a mistake.
-//
-// A success ends only an outage for which this request has waited: a backend may serve reads and refuse writes.
 func (r *Retrier) Record(ctx context.Context, result Result) {
 	switch result.Class {
 	case Held:
@@ -107,7 +110,7 @@ func (r *Retrier) Record(ctx context.Context, result Result) {
 	default:
 		return
 	}
-	r.outage.End()
+	r.endOutage()
 	if r.degraded {
 		r.degraded = false
 		r.subject.Observe(ctx, nil)
@@ -144,10 +147,17 @@ func (r *Retrier) Finish(result Result) {
 	r.outage.Unwatch()
 	switch result.Class {
 	case Success:
-		r.outage.End()
+		r.endOutage()
 	case Outage, Refusal:
 		r.LogFailure(result)
 	default:
+	}
+}
+
+// endOutage ends the outage for which this request has waited, if there is one.
+func (r *Retrier) endOutage() {
+	if !r.onlyReads || r.outage != r.settings.Outage {
+		r.outage.End()
 	}
 }
 

@@ -111,6 +111,7 @@ func (b *ballot) isWaiterAttempt(i int) bool { return i == b.arbiter && b.waiter
 func (b *ballot) askAll(arbiterFirst bool) {
 	l := b.l
 	up := count(l.peers, (*peer).up)
+	b.inOutage = up < l.quorum
 	for i, p := range l.peers {
 		v := &b.votes[i]
 		if up >= l.quorum && !p.up() {
@@ -125,7 +126,7 @@ func (b *ballot) askAll(arbiterFirst bool) {
 	for i := range l.peers {
 		switch {
 		case b.state(i) != pending:
-		case arbiterFirst && i != b.arbiter:
+		case arbiterFirst && !b.inOutage && i != b.arbiter:
 			b.deferred = append(b.deferred, i)
 		default:
 			b.ask(i)

@@ -18,6 +18,10 @@ type ballotReplies struct {
 	slotted bool
 	begun   time.Time
 
+	// inOutage is set if fewer than a majority of the servers were up at the beginning. A refusal then
+	// counts only once a majority has replied, because it may be due to another waiter's vote.
+	inOutage bool
+
 	mu    sync.Mutex
 	votes []ballotVote
 	slot  int64
@@ -117,6 +121,8 @@ func (r *ballotReplies) tally() (outcome, ballotState) {
 		return 0, awaiting // There is no majority without the slow servers.
 	case down > len(r.votes)-q:
 		return unavailable, decided
+	case arb == refused && r.inOutage && have+no < q:
+		return 0, awaiting
 	case arb == refused && decider != r.arbiter:
 		return split, decided
 	case arb == refused:

@@ -32,3 +32,16 @@ func TestOwnVoteIsNotMistakenForAHolder(t *testing.T) {
 func seq(acquire, attempt uint64) string {
 	return strconv.FormatUint(acquire<<seriesBits|attempt, 36)
 }
+
+func TestRefusalInAnOutageNeedsAMajority(t *testing.T) {
+	for last, want := range map[voteState]outcome{failed: unavailable, refused: queued, granted: queued} {
+		r := &ballotReplies{l: &RedLock{quorum: 2}, inOutage: true, votes: []ballotVote{{state: refused}, {state: failed}, {state: pending}}}
+		if _, state := r.tally(); state != awaiting {
+			t.Fatalf("one reply of three gives the state %v", state)
+		}
+		r.votes[2].state = last
+		if got, state := r.tally(); state != decided || got != want {
+			t.Errorf("with the vote %v, the outcome is %v, want %v", last, got, want)
+		}
+	}
+}
