@@ -2,14 +2,12 @@ package main
 
 import (
 	"encoding/json"
-	"errors"
 	"reflect"
 	"runtime"
 	"strings"
 	"testing"
 
-	"github.com/distlock/distlock-go/distlock"
-	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/admin"
 )
 
 func TestBreakEndsAHold(t *testing.T) {
@@ -62,72 +60,10 @@ func TestBreakWantsToKnowTheKind(t *testing.T) {
 		return // See above.
 	}
 	out, _ := runTool(t, url, 0, "break", "--yes", "--json", "--kind", "semaphore", "a")
-	var done breakResult
-	if err := json.Unmarshal([]byte(out), &done); err != nil || !reflect.DeepEqual(done, breakResult{Name: "a", Kind: "semaphore", Broken: 1, Backend: url}) {
+	var done admin.BreakResult
+	if err := json.Unmarshal([]byte(out), &done); err != nil || !reflect.DeepEqual(done, admin.BreakResult{Name: "a", Kind: "semaphore", Broken: 1, Backend: url}) {
 		t.Errorf("break --json prints %q, %v", out, err)
 	}
 	permit.wait(79)
 	lock.release()
-}
-
-// break ends the holds that the prompt showed, and no hold that began later.
-func TestBreakKeepsALaterHolder(t *testing.T) {
-	if runtime.GOOS == "windows" {
-		t.Skip("an open file cannot be removed")
-	}
-	p, err := distlock.Open(t.Context(), newLockDir(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer p.Close()
-	acquire := func() distlock.Handle {
-		t.Helper()
-		h, err := p.NewLock("a").TryAcquire(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		return h
-	}
-	b := &breakCommand{name: "a"}
-	shown := func() distlock.Status {
-		t.Helper()
-		held, _, err := b.inspect(t.Context(), p)
-		if err != nil || len(held) != 1 {
-			t.Fatalf("for one hold the prompt shows %v, %v", held, err)
-		}
-		return held[0]
-	}
-	h := acquire()
-	question := shown()
-	if err := h.Release(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if n, err := b.breakShown(t.Context(), p, question); n != 0 || err != nil {
-		t.Errorf("for a lock that is free by now, breakShown returned %d, %v", n, err)
-	}
-	h = acquire()
-	if n, err := b.breakShown(t.Context(), p, question); n != 0 || !refusedWith(err, exit.Busy) || h.Err() != nil {
-		t.Errorf("breakShown ended %d, %v; the newcomer's hold: %v", n, err, h.Err())
-	}
-	if n, err := b.breakShown(t.Context(), p, shown()); n != 1 || err != nil || h.Err() == nil {
-		t.Errorf("breakShown ended %d, %v; the hold that was shown: %v", n, err, h.Err())
-	}
-}
-
-func refusedWith(err error, code int) bool {
-	e, ok := errors.AsType[*exit.Error](err)
-	return ok && e.Code == code
-}
-
-func TestBreakShowsWhatElseEndsBeforeItAsks(t *testing.T) {
-	var out strings.Builder
-	held := []distlock.Status{{Name: "key 1", Holders: []distlock.Holder{{}}}}
-	others := []distlock.Status{{Name: "key 2", Kind: distlock.KindLock, Holders: []distlock.Holder{{}}}}
-	if err := (&breakCommand{}).ask(strings.NewReader("y\n"), &out, held, others); err != nil {
-		t.Fatal(err)
-	}
-	before, _, asked := strings.Cut(out.String(), "[y/N]")
-	if !asked || !strings.HasPrefix(before, `"key 1": 1 held`) || !strings.Contains(before, "1 other lock") || !strings.Contains(before, `"key 2"`) {
-		t.Errorf("the prompt is %q", out.String())
-	}
 }

@@ -14,7 +14,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/distlock/distlock-go/distlock"
@@ -172,19 +171,5 @@ func TestJobIsNeverWrongInSilence(t *testing.T) {
 	cmd.Env = append(cmd.Env, "HOME="+t.TempDir(), "XDG_STATE_HOME=", "XDG_RUNTIME_DIR=")
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "run on every host") {
 		t.Errorf("without a URL distlock says %q, %v", out, err)
-	}
-}
-
-func TestAnEarlyStartWaits(t *testing.T) {
-	t.Parallel()
-	for r, want := range map[*runCommand]time.Duration{{}: time.Minute, {timeout: time.Hour}: time.Minute, {timeout: time.Minute}: 0, {try: true}: 0} {
-		synctest.Test(t, func(t *testing.T) {
-			begin := time.Now()
-			r.quiet = true
-			r.slot = begin.Add(time.Minute)
-			if err := r.awaitDueTime(nil); err != nil || time.Since(begin) != want {
-				t.Errorf("%+v has waited for %v, %v", r, time.Since(begin), err)
-			}
-		})
 	}
 }

@@ -2,26 +2,14 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"maps"
-	"os"
-	"slices"
-	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/lockurl"
-	"github.com/distlock/distlock-go/distlock"
-	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/admin"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/duration"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
-	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
-	"github.com/distlock/distlock-go/redis"
 )
 
 func newDoctor(flag *string) *cobra.Command {
@@ -77,107 +65,10 @@ Exit codes:
 			}
 			ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("--timeout %v", timeout))
 			defer cancel()
-			d, err := checkBackend(ctx, *flag)
-			if err != nil {
-				return err
-			}
-			if asJSON {
-				err = output.PrintJSON(d)
-			} else {
-				err = d.print(os.Stdout, output.StyleOf(os.Stdout))
-			}
-			if err == nil && d.Verdict != healthy {
-				err = &exit.Error{Code: map[verdict]int{hasWarnings: exit.Busy, unusable: exit.Unavailable}[d.Verdict]}
-			}
-			return err
+			return admin.Doctor(ctx, *flag, asJSON)
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print a JSON object: url, backend, verdict, facts, warnings, advice, error, class, cure (the fix)")
 	cmd.Flags().Var(duration.Flag(&timeout, timeout), "timeout", "give up after `DURATION`")
 	return cmd
-}
-
-// A verdict is the summary of a health check.
-type verdict string
-
-const (
-	healthy     verdict = "healthy"
-	hasWarnings verdict = "warnings"
-	unusable    verdict = "unusable"
-)
-
-// A healthCheck is the result of distlock doctor.
-type healthCheck struct {
-	URL      string            `json:"url"` // without user, password and parameters
-	Backend  string            `json:"backend"`
-	Verdict  verdict           `json:"verdict"`
-	Facts    map[string]string `json:"facts"`
-	Warnings []string          `json:"warnings"`
-	Advice   []string          `json:"advice,omitempty"` // warnings that do not change the verdict
-	Error    string            `json:"error,omitempty"`
-	Class    core.ErrorClass   `json:"class,omitempty"`
-	Remedy   string            `json:"cure,omitempty"` // the fix
-}
-
-// checkBackend opens the backend and checks it. It returns an error only for an invalid command
-// line; a problem of the backend is part of the result.
-func checkBackend(ctx context.Context, flag string) (*healthCheck, error) {
-	target, err := backend.URL(flag)
-	if err != nil {
-		return nil, err
-	}
-	d := &healthCheck{URL: lockurl.Redact(target), Verdict: healthy, Facts: map[string]string{}, Warnings: []string{}}
-	if d.Backend, _, _ = strings.Cut(d.URL, ":"); slices.Contains(redis.Scheme().Names, d.Backend) {
-		d.Backend = "redis" // also for unix: and valkey:
-	}
-	err = backend.With(ctx, flag, func(p distlock.Provider) error {
-		if a, ok := distlock.ActivityOf(p); ok {
-			d.Backend = a.Backend // The scheme does not distinguish RedLock from Redis.
-		}
-		report, err := distlock.Check(ctx, p)
-		if err == nil {
-			d.Facts = report.Facts
-			d.Warnings = append(d.Warnings, report.Warnings...)
-			d.Advice = report.Advice
-		}
-		return err
-	})
-	switch e, _ := errors.AsType[*distlock.Error](err); {
-	case e != nil && e.Op == "open" && errors.Is(err, distlock.ErrInvalid):
-		return nil, err
-	case err != nil:
-		why := distlock.Explain(output.WithoutOp(err))
-		d.Verdict, d.Error, d.Class, d.Remedy = unusable, why.Err.Error(), why.Class, why.Fix
-	case len(d.Warnings) > 0:
-		d.Verdict = hasWarnings
-	}
-	return d, nil
-}
-
-// print writes the result as text.
-func (h *healthCheck) print(w io.Writer, s output.Style) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "backend\t%s\n", h.Backend)
-	fmt.Fprintf(t, "url\t%s\n", output.Printable(h.URL))
-	for _, name := range slices.Sorted(maps.Keys(h.Facts)) {
-		fmt.Fprintf(t, "%s\t%s\n", strings.ReplaceAll(name, "_", " "), output.Printable(h.Facts[name]))
-	}
-	if err := t.Flush(); err != nil {
-		return err
-	}
-	for _, warning := range slices.Concat(h.Warnings, h.Advice) {
-		fmt.Fprintf(w, "%s %s\n", s.Paint(output.Warning, "warning:"), output.PrintableLines(warning, "    "))
-	}
-	switch h.Verdict {
-	case unusable:
-		fmt.Fprintf(w, "%s %s\n", s.Paint(output.Bad, "unusable:"), output.PrintableLines(h.Error, "    "))
-		if h.Remedy != "" {
-			fmt.Fprintf(w, "%s %s\n", s.Paint(output.Bad, "fix:"), output.PrintableLines(h.Remedy, ""))
-		}
-	case hasWarnings:
-		fmt.Fprintln(w, s.Paint(output.Warning, "not healthy: see the warnings"))
-	case healthy:
-		fmt.Fprintln(w, s.Paint(output.Good, "healthy"))
-	}
-	return nil
 }

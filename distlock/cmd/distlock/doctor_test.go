@@ -39,11 +39,11 @@ func TestDoctorOnFiles(t *testing.T) {
 func TestDoctorForScripts(t *testing.T) {
 	out, _ := runTool(t, newLockDir(t)+"?polling=true", 1, "doctor", "--json")
 	var d struct {
-		Verdict  verdict
+		Verdict  string
 		Facts    map[string]string
 		Warnings []string
 	}
-	if err := json.Unmarshal([]byte(out), &d); err != nil || d.Verdict != hasWarnings || d.Facts["waiters"] != "poll" || len(d.Warnings) != 1 {
+	if err := json.Unmarshal([]byte(out), &d); err != nil || d.Verdict != "warnings" || d.Facts["waiters"] != "poll" || len(d.Warnings) != 1 {
 		t.Errorf("doctor --json prints %s, %v", out, err)
 	}
 	if out, _ := runTool(t, newLockDir(t), 0, "doctor", "--json"); !strings.Contains(out, `"warnings": []`) {

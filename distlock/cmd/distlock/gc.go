@@ -1,29 +1,14 @@
 package main
 
 import (
-	"context"
-	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/distlock/distlock-go/distlock"
-	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/admin"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/duration"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
-	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
-	"github.com/distlock/distlock-go/file"
 )
-
-// A collector is a provider that can remove what has been unused for a given time.
-type collector interface {
-	GC(ctx context.Context, olderThan time.Duration) (removed int, err error)
-}
-
-// A sweeper is a provider that knows by itself what it no longer needs.
-type sweeper interface {
-	Sweep(ctx context.Context) (removed int, err error)
-}
 
 func newGC(flag *string) *cobra.Command {
 	olderThan := 24 * time.Hour
@@ -51,28 +36,7 @@ Exit codes:
 		Example: `  distlock gc --older-than 168h`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return backend.With(cmd.Context(), *flag, func(p distlock.Provider) error {
-				var n int
-				var err error
-				byAge, hasAge := p.(collector)
-				switch s, sweeps := p.(sweeper); {
-				case sweeps && (!hasAge || !cmd.Flags().Changed("older-than")):
-					n, err = s.Sweep(cmd.Context())
-				case hasAge:
-					n, err = byAge.GC(cmd.Context(), olderThan)
-				default:
-					fmt.Printf("nothing to remove: the backend %s stores nothing for an unused lock\n", backend.Name(*flag))
-					return nil
-				}
-				removed := output.Plural(n, "record was", "records were")
-				if _, ok := p.(*file.Provider); ok {
-					removed = output.Plural(n, "file was", "files were")
-				}
-				if err == nil || n > 0 {
-					fmt.Printf("%s removed (backend %s)\n", removed, backend.Name(*flag))
-				}
-				return err
-			})
+			return admin.GC(cmd.Context(), *flag, olderThan, cmd.Flags().Changed("older-than"))
 		},
 	}
 	cmd.Flags().Var(duration.Flag(&olderThan, olderThan), "older-than", "keep what was locked within `DURATION`")

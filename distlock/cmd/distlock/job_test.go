@@ -1,19 +1,17 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/runner"
 )
 
 // yearly returns an expression whose slot does not change during a test.
@@ -297,7 +295,7 @@ func TestStartsBeyondTheStandbys(t *testing.T) {
 	holder := job("a", "--", self(t), asHolder)
 	holder.holding()
 	var seated []*tool
-	for range standbys {
+	for range runner.Standbys {
 		x := job("a", "--", self(t), asExit, "3")
 		x.expect(x.errs, "distlock: waiting for a, held by")
 		seated = append(seated, x)
@@ -310,50 +308,6 @@ func TestStartsBeyondTheStandbys(t *testing.T) {
 	}
 	further.expect(further.out, `["ran"]`)
 	further.wait(0)
-}
-
-// A start that is about to give up waits at the backend, even beyond the standbys, so it learns of a success.
-func TestLastLookOfAStart(t *testing.T) {
-	t.Parallel()
-	for _, timeout := range []time.Duration{lastLook, lastLook + 500*time.Millisecond, time.Hour} {
-		synctest.Test(t, func(t *testing.T) {
-			r := &runCommand{timeout: timeout, started: time.Now(), quiet: true}
-			err := r.repeatStart(t.Context(), nil, func(maxStandbys int) error {
-				if maxStandbys > 0 {
-					return new(distlock.StandbyError)
-				}
-				return nil
-			})
-			if left := timeout - time.Since(r.started); err != nil || left != lastLook {
-				t.Errorf("with --timeout %v the start returned %v, with %v left", timeout, err, left)
-			}
-		})
-	}
-}
-
-// A noNamespace stands for a provider on Kubernetes whose namespace does not exist.
-type noNamespace struct{ distlock.Provider }
-
-func (noNamespace) NamespaceMissing(context.Context) bool { return true }
-
-func TestJobsReportsAMissingNamespace(t *testing.T) {
-	url := newLockDir(t)
-	files, err := distlock.Open(t.Context(), url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer files.Close()
-	r, w := pipe(t)
-	stderr, said := os.Stderr, make(chan string, 64)
-	defer func() { os.Stderr = stderr }()
-	os.Stderr = w
-	go lines(r, said)
-	ctx, p := t.Context(), noNamespace{files}
-	c := &jobsCommand{where: backend.Locate(url, p)}
-	err = errors.Join(c.show(ctx, p, nil), c.show(ctx, p, []string{"a"}), c.showHistory(ctx, p, "a"), c.resetJobs(ctx, p, []string{"a", "b"}), w.Close())
-	if errs := strings.Join(remainingLines(said), "\n"); err != nil || strings.Count(errs, ": the namespace does not exist") != 4 {
-		t.Errorf("%v; jobs says:\n%s", err, errs)
-	}
 }
 
 // cronie takes the path of a zone file for CRON_TZ.

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/runner"
 )
 
 // The record has the cause of the end, and not only the exit code that follows from it.
@@ -120,7 +121,7 @@ func TestRetriesGetTheSameInput(t *testing.T) {
 		"idle pipe":    {idle, "printf 'ran;'", "ran;ran;", ""},
 		"read in part": {strings.NewReader("first\n" + strings.Repeat("more\n", 1<<18)), "head -n 1", "first\nfirst\n", ""}, //nolint:dupword // Each attempt prints it.
 		"other pipe":   {nil, "cat /dev/fd/3", "other;", "no further attempt: the pipe /dev/fd/3"},
-		"too long":     {bytes.NewReader(make([]byte, maxKeptInput+1)), "wc -c | tr -d ' '", "16777217\n", "no further attempt"},
+		"too long":     {bytes.NewReader(make([]byte, runner.MaxKeptInput+1)), "wc -c | tr -d ' '", "16777217\n", "no further attempt"},
 	} {
 		cmd := prepare(t, newLockDir(t), "run", "--once-per=month", "--attempts=2", "--retry-delay=1ms", "a", "--", "sh", "-c", test.script+"; exit 3")
 		cmd.Stdin, cmd.ExtraFiles = test.input, []*os.File{other}

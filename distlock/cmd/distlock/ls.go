@@ -1,20 +1,13 @@
 package main
 
 import (
-	"context"
-	"errors"
-	"fmt"
-	"os"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/distlock/distlock-go/distlock"
-	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/admin"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/duration"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
-	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 func newList(flag *string) *cobra.Command {
@@ -47,38 +40,7 @@ Exit codes:
 			if interval <= 0 {
 				return exit.Usagef("--interval must be longer than 0")
 			}
-			return backend.With(cmd.Context(), *flag, func(p distlock.Provider) error {
-				where := backend.Locate(*flag, p)
-				_, hasKeys := p.(*distlock.PostgresProvider)
-				jobs := recentJobs(p)
-				list := func(ctx context.Context) ([]distlock.Status, error) {
-					all, err := distlock.List(ctx, p, strings.Join(args, ""))
-					if hasKeys && len(args) > 0 && errors.Is(err, errors.ErrUnsupported) {
-						err = &exit.Error{Code: exit.Usage, Err: err}
-					}
-					if hasKeys && !asJSON && len(all) > 0 {
-						where.NameJobLocks(all, jobs(ctx))
-					}
-					return all, err
-				}
-				if watching {
-					where.Announce(cmd.Context(), true, asJSON)
-					return output.Watch(cmd.Context(), interval, asJSON, list)
-				}
-				all, err := list(cmd.Context())
-				if err != nil {
-					return err
-				}
-				where.Announce(cmd.Context(), len(all) == 0, asJSON)
-				switch {
-				case asJSON:
-					return where.PrintJSON(all)
-				case len(all) == 0:
-					fmt.Fprintln(os.Stderr, "distlock: nothing is held")
-				}
-				fmt.Print(output.StyleOf(os.Stdout).Heading(output.FormatList(all, time.Now())))
-				return nil
-			})
+			return admin.List(cmd.Context(), *flag, args, asJSON, watching, interval)
 		},
 	}
 	f := cmd.Flags()
@@ -87,20 +49,4 @@ Exit codes:
 	f.Var(duration.Flag(&interval, interval), "interval", "how often --watch polls, as a `DURATION`")
 	f.BoolVar(&asJSON, "json", false, "print a JSON array of objects")
 	return cmd
-}
-
-// recentJobs returns a function that lists the jobs, at most twice a minute. It ignores errors, because
-// the jobs only improve a table.
-func recentJobs(p distlock.Provider) func(context.Context) []distlock.JobStatus {
-	var jobs []distlock.JobStatus
-	var read time.Time
-	return func(ctx context.Context) []distlock.JobStatus {
-		if time.Since(read) > 30*time.Second {
-			ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-			defer cancel()
-			jobs, _ = distlock.ListJobs(ctx, p)
-			read = time.Now()
-		}
-		return jobs
-	}
 }

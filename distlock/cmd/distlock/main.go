@@ -242,17 +242,3 @@ func warnOfEmptyBackend(cmd *cobra.Command) {
 		output.Warnf("DISTLOCK_URL is set but empty, %s or unset it", local)
 	}
 }
-
-// localJobWarning returns what a job must say if nothing has chosen its backend, or "". That is what
-// happens under cron(8), which does not pass DISTLOCK_URL on. warnOfEmptyBackend covers an empty URL.
-func localJobWarning(flag string) string {
-	if _, set := os.LookupEnv("DISTLOCK_URL"); set || flag != "" {
-		return ""
-	}
-	local, err := backend.URL("")
-	if err != nil {
-		return "" // The command fails with that error.
-	}
-	return "neither --backend nor DISTLOCK_URL is set, so jobs use local files and run on every host that starts them; " +
-		"if there is only this host, set one of them to " + output.Printable(local)
-}

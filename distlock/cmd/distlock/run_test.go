@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,9 +10,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core/locktest"
-	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
-	"github.com/distlock/distlock-go/file"
 )
 
 func TestRunEndsAsTheCommandDoes(t *testing.T) {
@@ -295,18 +292,6 @@ func TestRunDoesNotCreateTheTokenSequence(t *testing.T) {
 	}
 }
 
-// The opening of the backend and the wait for the lock share --timeout.
-func TestTimeoutIsCountedOnce(t *testing.T) {
-	const ms = time.Millisecond
-	for _, c := range []struct{ timeout, spent, want time.Duration }{
-		{4000 * ms, 0, 4000 * ms}, {4000 * ms, 3000 * ms, 1000 * ms}, {4000 * ms, 3900 * ms, 500 * ms}, {50 * ms, 40 * ms, 50 * ms},
-	} {
-		if got := (&runCommand{timeout: c.timeout}).remaining(c.spent); got != c.want {
-			t.Errorf("of %v, %v is left after %v; want %v", c.timeout, got, c.spent, c.want)
-		}
-	}
-}
-
 // Names that contain the name of an option appear in messages as the user gave them, after one prefix.
 func TestMessagesKeepNames(t *testing.T) {
 	url := newLockDir(t)
@@ -319,22 +304,5 @@ func TestMessagesKeepNames(t *testing.T) {
 	holder.release()
 	if _, errs := runTool(t, url, 127, "run", "a", "--", "./SyncNoCreate.sh"); !strings.HasPrefix(errs, "distlock: ./SyncNoCreate.sh") {
 		t.Errorf("for a missing command, run says %q", errs)
-	}
-}
-
-// A mount with local locks cannot be made here, so the test passes the event of such a mount.
-func TestRunWarnsOfLocalLocks(t *testing.T) {
-	errs, err := os.Create(filepath.Join(tempDir(t), "errors"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer errs.Close()
-	defer func(was *os.File) { os.Stderr = was }(os.Stderr)
-	os.Stderr = errs
-	r := &runCommand{quiet: true}
-	r.observe(t.Context(), distlock.Event{Type: distlock.EventDegraded, Err: errors.New("waiters poll")})
-	r.observe(t.Context(), distlock.Event{Type: distlock.EventDegraded, Err: fmt.Errorf("/mnt: %w", file.ErrLocalLocks)})
-	if got, err := os.ReadFile(errs.Name()); string(got) != "distlock: /mnt: "+file.ErrLocalLocks.Error()+"\n" {
-		t.Errorf("run says %q, %v; want only the warning of local locks", got, err)
 	}
 }

@@ -13,9 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/duration"
-	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
-	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/status"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/web"
 )
 
@@ -57,7 +55,7 @@ Exit codes:
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			context.AfterFunc(ctx, stop) // A second signal ends the program at once.
-			return c.run(ctx, *flag, func(url string) { output.Warnf("serving on %s", url) })
+			return web.ListenAndServe(ctx, c.listen, *flag, c.Options, func(url string) { output.Warnf("serving on %s", url) })
 		},
 	}
 	f := cmd.Flags()
@@ -85,22 +83,4 @@ func (c *serveCommand) check(cmd *cobra.Command) error {
 		return errors.New("--timeout must be longer than 0")
 	}
 	return web.CheckHosts(c.Hosts)
-}
-
-// run serves until ctx ends. It calls listening when it has its address.
-func (c *serveCommand) run(ctx context.Context, flag string, listening func(url string)) error {
-	source, err := status.NewSource(flag, c.Timeout)
-	if err != nil {
-		return err
-	}
-	defer func() { output.Warn(source.Close()) }()
-	if err := source.Open(ctx); status.IsInvalid(err) { // The page shows any other error.
-		return err
-	}
-	listener, err := net.Listen("tcp", c.listen)
-	if err != nil {
-		return &exit.Error{Code: exit.Software, Err: fmt.Errorf("%w; choose another address with --listen", err)}
-	}
-	listening("http://" + listener.Addr().String() + "/")
-	return web.Serve(ctx, listener, source, c.Options)
 }

@@ -1,10 +1,8 @@
-// Package runner runs the jobs of a crontab, each as a loop on one shared provider.
 package runner
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -16,7 +14,6 @@ import (
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/crontab"
-	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
@@ -131,10 +128,9 @@ func (r *Runner) Force(ctx context.Context, line *crontab.Job) <-chan error {
 func argv(line *crontab.Job) []string { return []string{line.Shell, "-c", line.Command} }
 
 func (r *Runner) job(line *crontab.Job) *distlock.Job {
-	return distlock.NewJob(r.locks, line.Name, line.Schedule, &distlock.JobOptions{
-		Attempts: line.Attempts, MaxTime: line.MaxTime, RetryDelay: line.RetryDelay, Grace: line.Grace, CatchUp: line.CatchUp,
-		Drain: true, Command: child.Identity(argv(line)),
-	})
+	opts := jobOptions(line.Settings, argv(line))
+	opts.Drain = true
+	return distlock.NewJob(r.locks, line.Name, line.Schedule, opts)
 }
 
 // attempt returns the function of a job.
@@ -145,20 +141,11 @@ func (r *Runner) attempt(line *crontab.Job) func(context.Context) error {
 			return fmt.Errorf("the command could not be started: %w", err)
 		}
 		result := r.await(command, distlock.HandleFromContext(ctx))
-		failure := child.JobError{Ended: result.Err()}
+		end := commandEnd{err: result.Err(), stoppedBy: result.StoppedBy}
 		if line.KeepStderr {
-			failure.Stderr = result.Stderr
+			end.stderr = result.Stderr
 		}
-		if cause := context.Cause(ctx); errors.Is(cause, distlock.ErrTimedOut) {
-			failure.Ended = &exit.Error{Code: exit.TimedOut, Err: cause}
-		}
-		switch {
-		case failure.Ended != nil:
-			return failure
-		case result.StoppedBy != "":
-			return fmt.Errorf("%w by %s", distlock.ErrStopped, result.StoppedBy)
-		}
-		return nil
+		return end.result(ctx)
 	}
 }
 

@@ -1,4 +1,4 @@
-package main
+package runner
 
 import (
 	"errors"
@@ -12,8 +12,8 @@ import (
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
-// maxKeptInput is how much of a pipe is kept for further attempts. It is kept in memory, because it may be secret.
-const maxKeptInput = 16 << 20
+// MaxKeptInput is how much of a pipe is kept for further attempts. It is kept in memory, because it may be secret.
+const MaxKeptInput = 16 << 20
 
 // A jobInput gives each attempt of one start the same standard input. Otherwise sh or psql would
 // find the input used up, do nothing and succeed.
@@ -111,8 +111,8 @@ func (in *jobInput) feed(w io.Writer, ended <-chan struct{}) {
 		}
 		switch {
 		case in.spent != nil:
-		case len(in.kept)+len(chunk) > maxKeptInput:
-			in.spent = fmt.Errorf("only %d MiB of standard input are kept; redirect it from a file", maxKeptInput>>20)
+		case len(in.kept)+len(chunk) > MaxKeptInput:
+			in.spent = fmt.Errorf("only %d MiB of standard input are kept; redirect it from a file", MaxKeptInput>>20)
 		default:
 			in.kept = append(in.kept, chunk...)
 		}

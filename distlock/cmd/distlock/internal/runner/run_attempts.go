@@ -1,4 +1,4 @@
-package main
+package runner
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 
 // jobAttempts are the runs of the command that one start makes.
 type jobAttempts struct {
-	run     *runCommand
+	run     *Run
 	path    string
 	signals chan os.Signal
 
@@ -34,11 +34,11 @@ func (a *jobAttempts) attempt(ctx context.Context) error {
 		return child.JobError{Ended: interrupted}
 	}
 	r := a.run
-	r.running = distlock.SlotFromContext(ctx).In(r.zone)
+	r.running = distlock.SlotFromContext(ctx).In(r.Zone)
 	a.runChild(distlock.HandleFromContext(ctx))
 	cause := context.Cause(ctx)
 	if a.input != nil && a.input.spent != nil && (a.ended != nil || cause != nil) {
-		output.Warnf("%s: this start makes no further attempt: %w", output.QuoteName(r.name), a.input.spent)
+		output.Warnf("%s: this start makes no further attempt: %w", output.QuoteName(r.Name), a.input.spent)
 		a.cancel()
 	}
 	stoppedBy := a.child.StoppedBy
@@ -56,26 +56,22 @@ func (a *jobAttempts) attempt(ctx context.Context) error {
 	// On a terminal, Ctrl-C may reach only the command.
 	if a.ended != nil && stoppedBy != nil || e != nil && e.Signal == syscall.SIGINT || a.child.Survivors != "" {
 		a.cancel()
-	} else if r.retryDelay > 0 {
+	} else if r.RetryDelay > 0 {
 		a.stopListening = exit.OnSignal(a.signals, a.cancel)
 	}
-	switch {
-	case errors.Is(cause, distlock.ErrTimedOut) && (a.child.TimedOut || a.ended == nil): // Otherwise only the processes that it has left were late.
-		return child.JobError{Ended: &exit.Error{Code: exit.TimedOut, Err: cause}, Stderr: a.stderr}
-	case a.ended != nil:
-		return child.JobError{Ended: a.ended, Stderr: a.stderr}
-	case stoppedBy != nil:
-		return fmt.Errorf("%w by %s", distlock.ErrStopped, child.SignalName(stoppedBy))
+	end := commandEnd{err: a.ended, stderr: a.stderr, failedInTime: a.ended != nil && !a.child.TimedOut}
+	if stoppedBy != nil {
+		end.stoppedBy = child.SignalName(stoppedBy)
 	}
-	return nil
+	return end.result(ctx)
 }
 
 // runChild runs the command, and sets child and ended.
 func (a *jobAttempts) runChild(h distlock.Handle) {
 	r, stdin := a.run, os.Stdin
-	if r.retryDelay > 0 && r.attempts != 1 && !r.force {
+	if r.RetryDelay > 0 && r.Attempts != 1 && !r.Force {
 		if a.input == nil {
-			a.input = newJobInput(stdin, r.argv)
+			a.input = newJobInput(stdin, r.Argv)
 		}
 		again, done, err := a.input.open()
 		if err != nil {
@@ -86,7 +82,7 @@ func (a *jobAttempts) runChild(h distlock.Handle) {
 		stdin = again
 	}
 	stderr := os.Stderr
-	if r.keepStderr {
+	if r.KeepStderr {
 		if tee, finish, err := child.TeeStderr(); err != nil {
 			output.Warnf("--keep-stderr: %w", err)
 		} else {
@@ -108,7 +104,7 @@ func (a *jobAttempts) outcome(err error) error {
 		return err
 	case a.child == nil, errors.Is(err, distlock.ErrDone): // After a failure here, another host may have succeeded.
 	case errors.Is(err, distlock.ErrLost):
-		return r.outcome(a.child, a.ended, &distlock.Error{Op: "hold", Name: r.name, Err: distlock.ErrLost})
+		return r.outcome(a.child, a.ended, &distlock.Error{Op: "hold", Name: r.Name, Err: distlock.ErrLost})
 	case a.ended != nil:
 		return a.ended
 	case errors.Is(err, distlock.ErrTimedOut):

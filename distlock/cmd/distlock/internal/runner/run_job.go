@@ -1,4 +1,4 @@
-package main
+package runner
 
 import (
 	"cmp"
@@ -9,117 +9,42 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
-	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child"
-	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/duration"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
-// jobFlags are the flags that make distlock run a scheduled job.
-type jobFlags struct {
-	every      interval
-	crontab    string
-	attempts   int
-	force      bool
-	retryDelay time.Duration
-	grace      time.Duration
-	keepStderr bool
-
-	// Set by parse.
-	zone     *time.Location
-	schedule distlock.Schedule // nil: the run is not a job
-	slot     time.Time         // of --schedule, or of a StandbyError; fixed, however long the backend takes
-
-	running time.Time // the slot for which the command runs, in zone
-}
-
-func (f *jobFlags) register(cmd *cobra.Command) {
-	flags := cmd.Flags()
-	flags.StringVar(&f.crontab, "schedule", "", "run COMMAND once for each due time of the crontab `EXPRESSION`, on one of the hosts")
-	flags.Var(&f.every, "once-per", "run COMMAND once per day, hour, week, month or `INTERVAL` such as 15m, on one of the hosts")
-	flags.IntVar(&f.attempts, "attempts", 0, "start the job at most `N` times for one slot, on all hosts together (default: no limit)")
-	flags.Var(duration.Flag(&f.retryDelay, 0), "retry-delay", "wait `DURATION` after a failed attempt, then try again on this host or another (default: another host takes over at once)")
-	flags.Var(duration.Flag(&f.grace, 0), "grace", "the job is overdue `DURATION` after a slot has begun without a run (default: 5m, or the period of --once-per)")
-	_ = cmd.RegisterFlagCompletionFunc("once-per", // The flag exists.
-		cobra.FixedCompletions([]string{"hour", "day", "week", "month"}, cobra.ShellCompDirectiveNoFileComp))
-	flags.BoolVar(&f.keepStderr, "keep-stderr", false, "store the last kilobyte of standard error if the job fails, for distlock jobs and the status page")
-	flags.BoolVar(&f.force, "force", false, "run the job even if it has already succeeded in this slot, is paused or has no attempts left")
-}
-
-// parse checks the flags and sets the schedule.
-func (f *jobFlags) parse(given func(flag string) bool) (err error) {
-	flag := "--once-per"
-	if given("schedule") {
-		flag = "--schedule"
-	}
-	switch isJob := given("schedule") || given("once-per"); {
-	case !isJob && (given("attempts") || given("retry-delay") || given("grace") || f.force):
-		return errors.New("--attempts, --retry-delay, --grace and --force need --schedule or --once-per")
-	case !isJob && f.keepStderr:
-		return errors.New("--keep-stderr needs --schedule or --once-per")
-	case !isJob:
-		return nil
-	case given("schedule") && given("once-per"):
-		return errors.New("--schedule and --once-per both say when the job is due; give one of them")
-	case given("shared") || given("exclusive") || given("semaphore"):
-		return fmt.Errorf("%s needs a lock; --shared, --exclusive and --semaphore name other objects", flag)
-	case given("attempts") && f.attempts < 1:
-		return errors.New("--attempts must be at least 1")
-	case f.retryDelay < 0:
-		return errors.New("--retry-delay must not be negative")
-	case given("grace") && f.grace <= 0:
-		return errors.New("--grace must be longer than 0")
-	}
-	if f.zone, err = scheduleZone(); err != nil {
-		return fmt.Errorf("%s: %w", flag, err)
-	}
-	if given("once-per") {
-		f.schedule = f.every.schedule(f.zone)
-		return nil
-	}
-	if f.schedule, err = parseCrontab(f.crontab, f.zone); err != nil {
-		return fmt.Errorf("--schedule %s: %w", output.QuoteName(f.crontab), err)
-	}
-	if !f.force {
-		f.slot = distlock.SlotAt(f.schedule, time.Now())
-	}
-	return nil
-}
-
 // waitsForBackend reports whether the run waits for a backend that cannot be opened. Without
 // --timeout only a job of --schedule does, until it is due again.
-func (r *runCommand) waitsForBackend() bool { return r.timeout > 0 || !r.slot.IsZero() && !r.try }
+func (r *Run) waitsForBackend() bool { return r.Timeout > 0 || !r.slot.IsZero() && !r.Try }
 
 // untilGiveUp returns a context that ends at --timeout, or when the job is due again.
-func (r *runCommand) untilGiveUp(ctx context.Context) (context.Context, context.CancelFunc) {
+func (r *Run) untilGiveUp(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := r.withTimeout(ctx, r.remaining(time.Since(r.started)))
 	if r.slot.IsZero() {
 		return ctx, cancel
 	}
-	next := r.schedule.Next(r.slot)
+	next := r.Schedule.Next(r.slot)
 	if next.IsZero() {
 		return ctx, cancel
 	}
 	// A start within a period is overtaken at the same point of the next period.
-	ctx, cancelDeadline := context.WithDeadlineCause(ctx, next.Add(r.slot.Sub(distlock.SlotAt(r.schedule, r.slot))), distlock.ErrOvertaken)
+	ctx, cancelDeadline := context.WithDeadlineCause(ctx, next.Add(r.slot.Sub(distlock.SlotAt(r.Schedule, r.slot))), distlock.ErrOvertaken)
 	return ctx, func() { cancelDeadline(); cancel() }
 }
 
-// standbys is how many starts of a job wait at the backend. Each has connections, and a line that
+// Standbys is how many starts of a job wait at the backend. Each has connections, and a line that
 // starts the job every minute would otherwise use up those of a database during a long run.
-const standbys = 3
+const Standbys = 3
 
 // lastLook is how long before it gives up a start waits at the backend, however many others do.
 // Otherwise it would miss a run that ends meanwhile.
 const lastLook = 2 * time.Second
 
 // runJob runs the command unless anybody has done the slot.
-func (r *runCommand) runJob(ctx context.Context, path string, signals chan os.Signal) error {
+func (r *Run) runJob(ctx context.Context, path string, signals chan os.Signal) error {
 	if err := r.awaitDueTime(signals); err != nil {
 		return err
 	}
@@ -128,14 +53,14 @@ func (r *runCommand) runJob(ctx context.Context, path string, signals chan os.Si
 
 // awaitDueTime waits for the slot of a start that is early, if it may wait that long. The job would do
 // so too, but with a connection.
-func (r *runCommand) awaitDueTime(signals chan os.Signal) error {
+func (r *Run) awaitDueTime(signals chan os.Signal) error {
 	early := time.Until(r.slot)
-	impatient := r.timeout > 0 && r.timeout <= early+lastLook
-	if early <= 0 || r.try || impatient {
+	impatient := r.Timeout > 0 && r.Timeout <= early+lastLook
+	if early <= 0 || r.Try || impatient {
 		return nil
 	}
-	if early > time.Second && !r.quiet {
-		output.Warnf("waiting until %s is due, at %s", output.QuoteName(r.name), r.slot.In(r.zone).Format("15:04 MST"))
+	if early > time.Second && !r.Quiet {
+		output.Warnf("waiting until %s is due, at %s", output.QuoteName(r.Name), r.slot.In(r.Zone).Format("15:04 MST"))
 	}
 	select {
 	case <-time.After(early):
@@ -146,29 +71,29 @@ func (r *runCommand) awaitDueTime(signals chan os.Signal) error {
 }
 
 // failStart returns cause, which says why the command cannot start. For a job it records that first.
-func (r *runCommand) failStart(ctx context.Context, cause error, signals chan os.Signal) error {
-	if r.schedule == nil {
+func (r *Run) failStart(ctx context.Context, cause error, signals chan os.Signal) error {
+	if r.Schedule == nil {
 		return cause
 	}
 	const limit = 10 * time.Second
-	ctx, cancel := context.WithTimeout(ctx, min(cmp.Or(r.timeout, limit), limit))
+	ctx, cancel := context.WithTimeout(ctx, min(cmp.Or(r.Timeout, limit), limit))
 	defer cancel()
-	r.try = true // Nobody waits for a backend because of a command that does not exist.
+	r.Try = true // Nobody waits for a backend because of a command that does not exist.
 	p, err := r.open(ctx, signals)
 	if err == nil {
-		err = errors.Join(distlock.NewJob(p, r.name, r.schedule, nil).ReportFailedStart(ctx, cause), p.Close())
+		err = errors.Join(distlock.NewJob(p, r.Name, r.Schedule, nil).ReportFailedStart(ctx, cause), p.Close())
 	}
 	if err != nil {
-		output.Warnf("the failed start of %s could not be recorded: %w", output.QuoteName(r.name), output.WithoutOp(err))
+		output.Warnf("the failed start of %s could not be recorded: %w", output.QuoteName(r.Name), output.WithoutOp(err))
 	}
 	return cause
 }
 
 // repeatStart calls start from time to time, for as long as that finds enough standbys. In between the run
 // has no connection.
-func (r *runCommand) repeatStart(ctx context.Context, signals chan os.Signal, start func(maxStandbys int) error) error {
+func (r *Run) repeatStart(ctx context.Context, signals chan os.Signal, start func(maxStandbys int) error) error {
 	r.restarter = core.Restarter{AfterStandbyLimit: true, MaxPause: 30 * time.Second}
-	for first, maxStandbys := true, standbys; ; first = false {
+	for first, maxStandbys := true, Standbys; ; first = false {
 		err := start(maxStandbys)
 		if standby, ok := errors.AsType[*distlock.StandbyError](err); ok {
 			r.slot = standby.Slot
@@ -177,9 +102,9 @@ func (r *runCommand) repeatStart(ctx context.Context, signals chan os.Signal, st
 		if !again {
 			return err
 		}
-		if first && !r.quiet {
+		if first && !r.Quiet {
 			fmt.Fprintf(os.Stderr, "distlock: waiting for %s without a connection, because %d other starts wait already (backend %s)\n",
-				output.QuoteName(r.name), standbys, backend.Name(r.backend))
+				output.QuoteName(r.Name), Standbys, backend.Name(r.Backend))
 		}
 		last, err := r.pause(ctx, pause, signals)
 		if err != nil {
@@ -192,7 +117,7 @@ func (r *runCommand) repeatStart(ctx context.Context, signals chan os.Signal, st
 }
 
 // pause waits for d, or until the lastLook, and reports whether that has begun.
-func (r *runCommand) pause(ctx context.Context, d time.Duration, signals chan os.Signal) (last bool, err error) {
+func (r *Run) pause(ctx context.Context, d time.Duration, signals chan os.Signal) (last bool, err error) {
 	ctx, cancel := r.untilGiveUp(ctx)
 	defer cancel()
 	if deadline, ok := ctx.Deadline(); ok {
@@ -205,13 +130,13 @@ func (r *runCommand) pause(ctx context.Context, d time.Duration, signals chan os
 		return false, exit.BySignal(sig.(syscall.Signal))
 	}
 	if ctx.Err() != nil {
-		return false, r.conflict(&distlock.Error{Op: "job", Name: r.name, Err: fmt.Errorf("%w: %w", distlock.ErrNotAcquired, context.Cause(ctx))})
+		return false, r.conflict(&distlock.Error{Op: "job", Name: r.Name, Err: fmt.Errorf("%w: %w", distlock.ErrNotAcquired, context.Cause(ctx))})
 	}
 	return last, nil
 }
 
 // startJob opens the backend for one call of the job, with maxStandbys as JobOptions.Standbys. It returns a StandbyError as it is.
-func (r *runCommand) startJob(ctx context.Context, path string, signals chan os.Signal, maxStandbys int) error {
+func (r *Run) startJob(ctx context.Context, path string, signals chan os.Signal, maxStandbys int) error {
 	opening, cancel := r.untilGiveUp(ctx)
 	defer cancel()
 	p, err := r.open(opening, signals)
@@ -219,20 +144,19 @@ func (r *runCommand) startJob(ctx context.Context, path string, signals chan os.
 		return err
 	}
 	defer func() { output.Warn(p.Close()) }()
-	opts := &distlock.JobOptions{
-		Attempts: r.attempts, MaxTime: r.maxTime, RetryDelay: r.retryDelay, Grace: r.grace, Standbys: maxStandbys, Wait: r.remaining(time.Since(r.started)),
-		Command: child.Identity(r.argv),
-	}
-	if r.try {
+	opts := jobOptions(r.Settings, r.Argv)
+	opts.Standbys = maxStandbys
+	opts.Wait = r.remaining(time.Since(r.started))
+	if r.Try {
 		opts.Wait = -1
 	}
-	shared := distlock.NewJob(noticeProvider{p, r}, r.name, r.schedule, opts)
+	shared := distlock.NewJob(noticeProvider{p, r}, r.Name, r.Schedule, opts)
 
 	ctx, cancel = context.WithCancel(r.restarter.Context(ctx))
 	defer cancel()
 	a := &jobAttempts{run: r, path: path, signals: signals, cancel: cancel, stopListening: exit.OnSignal(signals, cancel)}
 	switch {
-	case r.force:
+	case r.Force:
 		err = shared.Force(ctx, a.attempt)
 	case !r.slot.IsZero():
 		err = shared.RunSlot(ctx, r.slot, a.attempt)
@@ -243,55 +167,55 @@ func (r *runCommand) startJob(ctx context.Context, path string, signals chan os.
 }
 
 // observeJob prints the events of a job that its exit code does not show, even with --quiet.
-func (r *runCommand) observeJob(e distlock.Event) {
+func (r *Run) observeJob(e distlock.Event) {
 	switch e.Type {
 	case distlock.EventJobInterrupted, distlock.EventJobScheduleDiffers, distlock.EventJobMissed, distlock.EventJobNotRecorded:
-		output.Warnf("%s: %w", output.QuoteName(r.name), e.Err)
+		output.Warnf("%s: %w", output.QuoteName(r.Name), e.Err)
 	case distlock.EventJobStopped:
-		output.Warnf("%s was stopped, but counts as done because the command exited with 0; --force runs it again", output.QuoteName(r.name))
+		output.Warnf("%s was stopped, but counts as done because the command exited with 0; --force runs it again", output.QuoteName(r.Name))
 	case distlock.EventJobFailed, distlock.EventJobTimedOut:
-		if r.retryDelay > 0 {
-			output.Warnf("%s: attempt %d has failed: %w", output.QuoteName(r.name), e.Attempt, output.WithoutOp(e.Err))
+		if r.RetryDelay > 0 {
+			output.Warnf("%s: attempt %d has failed: %w", output.QuoteName(r.Name), e.Attempt, output.WithoutOp(e.Err))
 		}
 	}
 }
 
 // reportDone says that the job was done already. A start far from any due time says so even with
 // --quiet, because it was made manually, or cron has another zone or schedule than the job.
-func (r *runCommand) reportDone(done time.Time, notDue bool) {
+func (r *Run) reportDone(done time.Time, notDue bool) {
 	const layout = "2006-01-02 15:04 MST"
-	slot := done.In(r.zone).Format(layout)
-	if r.every != "" {
-		slot = fmt.Sprintf("the %s that began at %s", r.every, slot)
+	slot := done.In(r.Zone).Format(layout)
+	if r.Period != "" {
+		slot = fmt.Sprintf("the %s that began at %s", r.Period, slot)
 	}
-	switch text := fmt.Sprintf("distlock: %s was done already for %s", output.QuoteName(r.name), slot); {
+	switch text := fmt.Sprintf("distlock: %s was done already for %s", output.QuoteName(r.Name), slot); {
 	case notDue && r.started.Sub(r.slot) > 5*time.Minute: // Otherwise the start was on time, and has waited.
 		fmt.Fprintf(os.Stderr, "%s; this start, at %s, is far from any due time of %s in that time zone; --force runs the job now\n",
-			text, r.started.In(r.zone).Format("15:04 MST (-07:00)"), output.QuoteName(r.crontab))
-	case !r.quiet:
+			text, r.started.In(r.Zone).Format("15:04 MST (-07:00)"), output.QuoteName(r.Expression))
+	case !r.Quiet:
 		fmt.Fprintln(os.Stderr, text)
 	}
 }
 
 // howToReset names the command that resets the job. It does not repeat the URL, which may have a password.
-func (r *runCommand) howToReset() string {
-	command := "distlock jobs --reset " + output.ShellWord(r.name, "NAME")
-	if r.backend != "" {
+func (r *Run) howToReset() string {
+	command := "distlock jobs --reset " + output.ShellWord(r.Name, "NAME")
+	if r.Backend != "" {
 		return command + " --backend URL resets it, with the URL of this run"
 	}
 	return command + " resets it"
 }
 
 // explainJob returns the error by which distlock ends if the command has not failed.
-func (r *runCommand) explainJob(err error) error {
+func (r *Run) explainJob(err error) error {
 	done, isDone := errors.AsType[*distlock.DoneError](err)
 	switch {
 	case errors.Is(err, distlock.ErrOtherCommand):
 		output.Warn(err)
 		return nil
 	case errors.Is(err, distlock.ErrPaused):
-		if !r.quiet {
-			output.Warnf("%s is skipped: %w; --force runs it", output.QuoteName(r.name), output.WithoutOp(err))
+		if !r.Quiet {
+			output.Warnf("%s is skipped: %w; --force runs it", output.QuoteName(r.Name), output.WithoutOp(err))
 		}
 		return nil
 	case isDone:
@@ -312,13 +236,13 @@ func (r *runCommand) explainJob(err error) error {
 // A noticeProvider wraps the job's lock so that a wait for it prints a waitNotice.
 type noticeProvider struct {
 	provider distlock.Provider
-	job      *runCommand
+	job      *Run
 }
 
 // NewLock implements distlock.LockProvider.
 func (p noticeProvider) NewLock(name string) distlock.Lock {
 	lock := p.provider.NewLock(name)
-	if name != p.job.name {
+	if name != p.job.Name {
 		return lock
 	}
 	return noticeLock{lock, p}
@@ -345,11 +269,11 @@ func (l noticeLock) ReadWord(ctx context.Context) (distlock.Value, error) {
 	var unreachable error
 	value, err := distlock.ReadValue(context.WithValue(ctx, outageKey{}, func(cause error) {
 		if r.mustReach() && distlock.Explain(cause).Class == core.Unreachable {
-			unreachable = &distlock.Error{Op: "read value", Name: r.name, Err: cause}
+			unreachable = &distlock.Error{Op: "read value", Name: r.Name, Err: cause}
 			cancel()
 		} else {
 			r.reached = true // A server that is stopping will be unreachable before it is ready.
-			fmt.Fprintln(os.Stderr, output.OutageMessage(backend.Name(r.backend), cause))
+			fmt.Fprintln(os.Stderr, output.OutageMessage(backend.Name(r.Backend), cause))
 		}
 	}), l.Lock)
 	r.reached = r.reached || err == nil
