@@ -277,7 +277,10 @@ func TestHungRunIsLogged(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		defer startLoop(t, core.NewJob(u, "loop", dueEvery(time.Hour), nil), leadUntilLost)()
 		limited := core.NewJob(u, "limited", core.Daily(time.UTC), &core.JobOptions{MaxTime: time.Minute})
-		go limited.Run(t.Context(), func(context.Context) error { return leadUntilLost(t.Context()) })
+		go limited.Run(t.Context(), func(context.Context) error {
+			<-t.Context().Done()
+			return nil
+		})
 		u.expectAfter(179*time.Minute, "blocks later runs backend=memory name=limited")
 		u.expectAfter(time.Minute, "blocks later runs backend=memory name=loop")
 	})

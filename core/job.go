@@ -29,7 +29,7 @@ type Job struct{ ref jobRef }
 
 // NewJob returns the job of that name. All hosts must give it the same schedule; see
 // [ErrOtherSchedule]. The schedule may be nil for a caller of only [Job.Status], [Job.History], [Job.Pause],
-// [Job.Resume] and [Job.Reset]. If the name, the schedule or an option is not valid, the methods fail with an error
+// [Job.Resume], [Job.Retire] and [Job.Reset]. If the name, the schedule or an option is not valid, the methods fail with an error
 // that matches [ErrInvalid].
 func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions) *Job {
 	return &Job{*newJobRef(locks, name, schedule, opts)}
@@ -74,7 +74,7 @@ func (j *Job) Pending(ctx context.Context) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
-	if start := j.ref.start(cal.Current(), cal.Now); stored.Known() && start.Join(cal, stored) == decide.StartNow {
+	if start := j.ref.start(cal.Current(), cal.Now); stored.Known() && !stored.Record.Retired && start.Join(cal, stored) == decide.StartNow {
 		return start.Slot, nil
 	}
 	return time.Time{}, nil
@@ -175,6 +175,15 @@ func (j *Job) Pause(ctx context.Context, until time.Time) error {
 func (j *Job) Resume(ctx context.Context) error {
 	now := j.ref.now()
 	return j.ref.endPauseAt(ctx, now, now)
+}
+
+// Retire says that no host is meant to start the job any more. The job keeps its history and what it has done, and
+// counts as healthy. Any later start ends the retirement. [Job.Loop] then begins as for a new job, and no slot in between
+// counts as missed. Retire does nothing to a job that is unknown, and does not wait for a run.
+//
+// It is one write of the run record, which may be repeated. It never keeps a running loop from its next due time.
+func (j *Job) Retire(ctx context.Context) error {
+	return j.ref.retire(ctx)
 }
 
 // Reset forgets what was done and the run record, so the next start runs the job. [ListJobs]
@@ -330,6 +339,24 @@ type JobOptions struct {
 	// Command says what the function does, so that two jobs that share a name by mistake are noticed;
 	// see [ErrOtherCommand]. Only a hash of 24 bits is stored. Default: "", which is never compared.
 	Command string
+
+	// Environment says where the function runs, so that two applications that share a job by mistake are noticed;
+	// see [ErrOtherEnvironment]. Only a hash of 24 bits is stored. Default: "", which is never compared.
+	Environment string
+
+	// NoRetry makes a failure final for its slot, as under cron: after the function has returned an error or has
+	// reached MaxTime, no host repeats it, and their calls fail with [ErrNoAttemptsLeft]. A run that a crash, a cancelled
+	// context or a lost lock has cut short is still taken over, within Attempts; see also [ErrInterrupted].
+	// All hosts must set NoRetry, and it excludes RetryDelay. Default: false, each waiting host makes an attempt.
+	NoRetry bool
+
+	// Since is when the program has started, if it could call [Job.Loop] only later, as after waiting for the
+	// backend. A new job then runs for a due time in between. Default: the time of the call.
+	Since time.Time
+
+	// Group is stored with each start, so that a scheduler can find its own jobs by [ListJobs], and retire those that it
+	// no longer has. It has up to 16 lower-case letters, digits and hyphens. distlock cron uses "cron". Default: "".
+	Group string
 }
 
 // check returns an error for an option that is not valid.
@@ -343,6 +370,10 @@ func (o *JobOptions) check() error {
 		return fmt.Errorf("%w: MaxTime is %v; 0 means no limit", ErrInvalid, o.MaxTime)
 	case o.RetryDelay < 0:
 		return fmt.Errorf("%w: RetryDelay is %v; 0 means no delay", ErrInvalid, o.RetryDelay)
+	case o.NoRetry && o.RetryDelay > 0:
+		return fmt.Errorf("%w: NoRetry forbids the retries that RetryDelay asks for; set one of them", ErrInvalid)
+	case len(o.Group) > 16 || strings.Trim(o.Group, "abcdefghijklmnopqrstuvwxyz0123456789-") != "":
+		return fmt.Errorf("%w: Group is %q; it may have 16 lower-case letters, digits and hyphens", ErrInvalid, o.Group)
 	case o.Grace < 0:
 		return fmt.Errorf("%w: Grace is %v; 0 means the default", ErrInvalid, o.Grace)
 	}

@@ -223,6 +223,10 @@ func (a *jobAttempt) recordEnd(caller, held context.Context, timedOut bool, err 
 		a.failed = !stopped && !errors.Is(lost, ErrClosed)
 	}
 	a.record.Cancelled = cancelled
+	if opts := &a.job.opts; opts.NoRetry {
+		wasToldToStop := cancelled && !opts.Drain
+		a.record.Cancelled = wasToldToStop || errors.Is(err, ErrInterrupted)
+	}
 	a.finish(held, outcome, cause)
 	a.report(held, EventJobFailed, cause)
 	endsTheLoop := caller.Err() != nil && errors.Is(cause, caller.Err()) // Job.Loop returns that error.

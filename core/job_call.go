@@ -368,6 +368,8 @@ func (c *jobCall) noteSkip(ctx context.Context, done *DoneError) error {
 	}
 	if c.OtherCommand(seen) {
 		err = fmt.Errorf("%w, but by %w; unless the command was changed, give each command a name of its own", err, ErrOtherCommand)
+	} else if c.OtherEnvironment(seen) {
+		err = fmt.Errorf("%w, but in %w; unless a deployment is in progress, give each application its own namespace", err, ErrOtherEnvironment)
 	}
 	if stored := (decide.Stored{Record: seen, Done: done.Slot}); readErr == nil && c.Outdates(cal, stored) {
 		c.amendRecord(ctx, func(r runrecord.Record) runrecord.Record { return c.Pass(cal, stored, r) })

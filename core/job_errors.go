@@ -40,6 +40,9 @@ var (
 
 	// ErrOtherCommand means that the run which has done the slot had another JobOptions.Command.
 	ErrOtherCommand = errors.New("another command")
+
+	// ErrOtherEnvironment means that the run which has done the slot had another JobOptions.Environment.
+	ErrOtherEnvironment = errors.New("another environment")
 )
 
 // The ways, other than success and failure, in which an attempt ends.
@@ -51,6 +54,10 @@ var (
 	// has ended without a failure. The slot is done and Run returns nil, but the job's state is
 	// [JobStopped], because some of the work may be missing.
 	ErrStopped = errors.New("stopped")
+
+	// ErrInterrupted is for the function of a [Job] to return, wrapped or not, if something other than its context has
+	// cut it short. The attempt has failed, but another host takes over even with JobOptions.NoRetry.
+	ErrInterrupted = errors.New("interrupted")
 )
 
 // A RetryDelayError means that another call's attempt has failed, and that this call may not wait

@@ -53,7 +53,7 @@ func (l jobLog) hangs(ctx context.Context, slot time.Time) {
 // skipped logs that a loop gives up a slot because of err, unless that is the normal result of a start:
 // the slot is paused, or another host has done it or is still running the job.
 func (l jobLog) skipped(ctx context.Context, slot time.Time, err error) {
-	sharesItsName := errors.Is(err, ErrOtherSchedule) || errors.Is(err, ErrOtherCommand)
+	sharesItsName := errors.Is(err, ErrOtherSchedule) || errors.Is(err, ErrOtherCommand) || errors.Is(err, ErrOtherEnvironment)
 	normal := errors.Is(err, ErrDone) || errors.Is(err, ErrPaused) || errors.Is(err, ErrNotAcquired)
 	if sharesItsName || !normal {
 		l.problem(ctx, slog.LevelWarn, "job was not started", Event{Slot: slot, Err: withoutName(err)})

@@ -280,3 +280,71 @@ func TestLoopsFirstRunCostsNoMoreThanItsSecond(t *testing.T) {
 		}
 	})
 }
+
+func TestNoRetryRepeatsOnlyWhatWasCutShort(t *testing.T) {
+	failLater := func(err error) func(context.Context) error {
+		return func(ctx context.Context) error { return errors.Join(workTenMinutes(ctx), err) }
+	}
+	for name, test := range map[string]struct {
+		opts core.JobOptions
+		fn   func(context.Context) error
+		want error // of the next host
+	}{
+		"a failure":                {fn: fail, want: core.ErrNoAttemptsLeft},
+		"a timeout":                {opts: core.JobOptions{MaxTime: time.Second}, fn: workTenMinutes, want: core.ErrNoAttemptsLeft},
+		"a shutdown":               {fn: workTenMinutes},
+		"a failure while draining": {opts: core.JobOptions{Drain: true}, fn: failLater(errMail), want: core.ErrNoAttemptsLeft},
+		"a signal while draining":  {opts: core.JobOptions{Drain: true}, fn: failLater(core.ErrInterrupted)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFleet(t, func(t *testing.T, f *fleet) {
+				test.opts.NoRetry = true
+				stop := startLoop(t, f.daily("a", test.opts), test.fn)
+				time.Sleep(time.Minute)
+				stop()
+				expectError(t, f.daily("b", test.opts).Run(t.Context(), succeed), test.want)
+			})
+		})
+	}
+}
+
+func TestRetiredJobBeginsAnew(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		job := f.hourly("a", core.JobOptions{})
+		expectError(t, job.Retire(t.Context()), nil)
+		expectProblem(t, job, "never run")
+		expectError(t, job.Run(t.Context(), succeed), nil)
+		expectError(t, job.Retire(t.Context()), nil)
+		time.Sleep(210 * time.Minute)
+		expectProblem(t, job, "")
+		startLoop(t, job, succeed)()
+		f.expectEvents("started succeeded")
+		time.Sleep(time.Hour)
+		if s := expectProblem(t, job, "overdue"); s.MissedRuns != 0 {
+			t.Errorf("the status is %+v", s)
+		}
+	})
+}
+
+func TestNewJobCountsFromSince(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		began := time.Now()
+		time.Sleep(61 * time.Minute)
+		startLoop(t, f.hourly("late", core.JobOptions{}), succeed)()
+		startLoop(t, f.hourly("early", core.JobOptions{Since: began}), succeed)()
+		expectHistory(t, f.hourly("monitor", core.JobOptions{}), "early succeeded")
+	})
+}
+
+func TestAnotherEnvironmentIsReportedButHealthy(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		expectError(t, f.daily("a", core.JobOptions{Environment: "staging"}).Run(t.Context(), succeed), nil)
+		for environment, differs := range map[string]bool{"staging": false, "": false, "production": true} {
+			job := f.daily("b", core.JobOptions{Environment: environment})
+			if err := job.Run(t.Context(), succeed); !errors.Is(err, core.ErrDone) || errors.Is(err, core.ErrOtherEnvironment) != differs {
+				t.Errorf("in %q, Run returned %v", environment, err)
+			}
+			expectProblem(t, job, "")
+		}
+	})
+}

@@ -69,7 +69,8 @@ func (j *jobRef) start(p calendar.Plan, called time.Time) decide.Start {
 	o := &j.opts
 	return decide.Start{
 		Plan: p, Called: called, Command: runrecord.Fingerprint(o.Command),
-		Attempts: o.Attempts, RetryDelay: o.RetryDelay, CatchUp: o.CatchUp,
+		Attempts: o.Attempts, RetryDelay: o.RetryDelay, CatchUp: o.CatchUp, NoRetry: o.NoRetry,
+		Environment: runrecord.Fingerprint(o.Environment), Group: o.Group,
 	}
 }
 
@@ -189,6 +190,14 @@ func (j *jobRef) reset(ctx context.Context) error {
 		}
 		return nil
 	})
+}
+
+func (j *jobRef) retire(ctx context.Context) error {
+	status, err := j.status(ctx)
+	if err != nil || status.State == JobNeverRun || status.Retired {
+		return err
+	}
+	return j.amendAndList(ctx, decide.Retire)
 }
 
 // endPauseAt moves the end of the present pause, or begins one. That is a single write, which may be repeated.

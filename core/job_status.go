@@ -98,6 +98,12 @@ type JobStatus struct {
 	// PausedUntil is the end of the present pause, or zero; see [Job.Pause]. A paused job is not overdue.
 	PausedUntil time.Time `json:"paused_until,omitzero"`
 
+	// Retired means that no host is meant to start the job; see [Job.Retire]. Such a job is healthy.
+	Retired bool `json:"retired,omitempty"`
+
+	// Group is the JobOptions.Group of the last start.
+	Group string `json:"group,omitempty"`
+
 	// FailedRuns counts the attempts and starts that have failed or were interrupted, and MissedRuns
 	// is the sum of JobRun.Missed. A reset, or a start by a release without them, sets both to 0.
 	FailedRuns int `json:"failed_runs,omitempty"`
@@ -123,6 +129,9 @@ func (s JobStatus) Healthy() bool { return s.Problem() == "" }
 // Problem says in one line why the job is not healthy, or returns "" if it is. Times are in the
 // local zone.
 func (s JobStatus) Problem() string {
+	if s.Retired {
+		return ""
+	}
 	local := func(t time.Time) string { return t.Local().Format(time.DateTime) }
 	run := cmp.Or(s.LastRun, &JobRun{})
 	var problems []string
@@ -176,6 +185,7 @@ func publicStatus(name string, stored decide.Stored, now time.Time) JobStatus {
 		NextDue: s.NextDue, OverdueAt: s.OverdueAt, Overdue: s.Overdue, OverTime: s.OverTime, PausedUntil: s.PausedUntil,
 		Schedule: r.Schedule, ScheduleUnknown: s.ScheduleUnknown, TwoSchedules: s.TwoSchedules,
 		Failures: s.Failures, FailedRuns: s.FailedRuns, MissedRuns: r.MissedTotal, StartError: s.StartError,
+		Retired: r.Retired, Group: r.Group,
 	}
 	if s.HasRun {
 		status.LastRun = new(publicRun(r.Run))

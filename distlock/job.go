@@ -21,6 +21,7 @@ type (
 	//	Reset(ctx context.Context) error
 	//	Pause(ctx context.Context, until time.Time) error
 	//	Resume(ctx context.Context) error
+	//	Retire(ctx context.Context) error
 	//	Pending(ctx context.Context) (time.Time, error)
 	//	ReportFailedStart(ctx context.Context, cause error) error
 	Job = core.Job
@@ -39,6 +40,10 @@ type (
 	//	CatchUp    time.Duration
 	//	Drain      bool
 	//	Command    string
+	//	Environment string
+	//	NoRetry    bool
+	//	Since      time.Time
+	//	Group      string
 	JobOptions = core.JobOptions
 
 	// A JobStatus is what the backend knows of a job; see [core.JobStatus].
@@ -58,6 +63,8 @@ type (
 	//	RefusedAt       time.Time
 	//	Schedule        string
 	//	PausedUntil     time.Time
+	//	Retired         bool
+	//	Group           string
 	//	FailedRuns      int
 	//	MissedRuns      int
 	//	StartError      string
@@ -163,6 +170,9 @@ var (
 
 	// ErrOtherCommand means that the run which has done the slot had another JobOptions.Command.
 	ErrOtherCommand = core.ErrOtherCommand
+
+	// ErrOtherEnvironment means that the run which has done the slot had another JobOptions.Environment.
+	ErrOtherEnvironment = core.ErrOtherEnvironment
 )
 
 // The ways, other than success and failure, in which an attempt ends.
@@ -172,6 +182,9 @@ var (
 
 	// ErrStopped is for the function of a [Job] to return if it was told to stop; see [core.ErrStopped].
 	ErrStopped = core.ErrStopped
+
+	// ErrInterrupted is for the function of a [Job] to return if it was cut short; see [core.ErrInterrupted].
+	ErrInterrupted = core.ErrInterrupted
 )
 
 // NewJob returns a job that runs once for each slot of its schedule, however many hosts call

@@ -77,7 +77,11 @@ func (g *jobGauges) observe(to metric.Observer, read *jobRead) {
 	for _, s := range read.jobs {
 		name := nameKey.String(s.Name)
 		job := metric.WithAttributes(backend, name)
-		to.ObserveInt64(g.state, 1, metric.WithAttributes(backend, name, stateKey.String(string(s.State))))
+		state := string(s.State)
+		if s.Retired { // An alert on the state "failed" must end.
+			state = "retired"
+		}
+		to.ObserveInt64(g.state, 1, metric.WithAttributes(backend, name, stateKey.String(state)))
 		to.ObserveInt64(g.ok, oneIf(s.Healthy()), job)
 		to.ObserveInt64(g.overdue, oneIf(s.Overdue), job)
 		to.ObserveInt64(g.overTime, oneIf(s.OverTime), job)

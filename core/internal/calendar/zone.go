@@ -11,13 +11,12 @@ func InZone(wall Schedule, zone *time.Location) Schedule { return zonedSchedule{
 
 // Cron adds to a schedule the expression that a parser has made it of.
 func Cron(schedule Schedule, expression string) Schedule {
-	fields := strings.Fields(expression)
+	fields := slices.DeleteFunc(strings.Fields(expression), func(field string) bool { return strings.Contains(field, "TZ=") })
 	star := slices.Contains(fields, "@hourly")
-	if n := len(fields); n >= 5 {
-		minute, hour := fields[n-5], fields[n-4]
-		star = minute[0] == '*' || hour[0] == '*'
+	if len(fields) >= 5 {
+		minute := min(len(fields)-5, 1) // Six and seven fields begin with the second.
+		star = fields[minute][0] == '*' || fields[minute+1][0] == '*'
 	}
-	fields = slices.DeleteFunc(fields, func(field string) bool { return strings.Contains(field, "TZ=") })
 	return cronSchedule{schedule, strings.Join(fields, " "), star}
 }
 

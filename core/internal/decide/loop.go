@@ -28,6 +28,10 @@ func (s *Start) Join(cal calendar.Calendar, stored Stored) Action {
 	switch {
 	case !stored.Done.Before(s.Slot), stored.Pause.Active(cal.Now):
 		return needsNoRun
+	case r.Retired && cal.IsPeriod() && !r.Slot.Equal(s.Slot) && s.inTime(due, cal.Now):
+		return StartNow
+	case r.Retired:
+		return needsNoRun
 	case r.Slot.Equal(s.Slot) && s.takesOver(r, cal.Now):
 		return StartNow
 	case r.Slot.Equal(s.Slot), stored.Pause.Covers(due), cal.Differs(r.Span(), s.Plan):

@@ -20,7 +20,7 @@ func (s *Start) successor(cal calendar.Calendar, stored Stored, attempt int) run
 		r.TwoSchedules = false
 	}
 	missed := s.missed(cal, stored)
-	r.Run = runrecord.Run{Slot: s.Slot, Attempt: attempt, Command: s.Command, Missed: old.MissedSince + missed}
+	r.Run = runrecord.Run{Slot: s.Slot, Attempt: attempt, Command: s.Command, Environment: s.Environment, Missed: old.MissedSince + missed}
 	switch {
 	case s.Repeats(&old):
 		r.Missed = old.Missed
@@ -37,6 +37,7 @@ func (s *Start) successor(cal calendar.Calendar, stored Stored, attempt int) run
 	r.Overdue = cal.Overdue(s.Plan, s.DoneAfter(cal, done))
 	r.Again = cal.Again(s.Plan, s.Called)
 	r.Schedule = cal.Describe()
+	r.Group = s.Group
 
 	// These describe the time since the last run.
 	r.Due = calendar.Span{}
@@ -45,6 +46,7 @@ func (s *Start) successor(cal calendar.Calendar, stored Stored, attempt int) run
 	r.MissedSince = 0
 	r.StartError = ""
 	r.StartSlot = 0
+	r.Retired = false
 	return r
 }
 
@@ -53,6 +55,9 @@ const maxMissed = 10_000
 
 // missed returns how many slots nobody has begun between the last start and this one.
 func (s *Start) missed(cal calendar.Calendar, stored Stored) (n int) {
+	if stored.Record.Retired {
+		return 0
+	}
 	last := stored.Record.Span()
 	seen := 0
 	for slot := range cal.Between(last, s.Plan) {
@@ -81,10 +86,14 @@ func replaceSchedule(r *runrecord.Record, cal calendar.Calendar) {
 
 // Outdates reports whether a start that needs no run must change the record by [Start.Pass]: the record has
 // another schedule, none, or only an earlier slot. Otherwise the status would wait for the wrong due time.
+// The start also ends a retirement, and adds a missing group.
 func (s *Start) Outdates(cal calendar.Calendar, stored Stored) bool {
 	last := stored.Record.Span()
 	behind := last.Before(s.Span()) && !stored.Done.After(s.Slot)
-	return behind || last.IsZero() || cal.Differs(last, s.Plan)
+	isLatest := !s.Span().Before(last)
+	lacksGroup := s.Group != "" && stored.Record.Group == ""
+	needsMark := isLatest && (lacksGroup || stored.Record.Retired)
+	return behind || needsMark || last.IsZero() || cal.Differs(last, s.Plan)
 }
 
 // Pass returns the record r with the slot of a start that needs no run. seen is what the start had read
@@ -103,6 +112,15 @@ func (s *Start) Pass(cal calendar.Calendar, seen Stored, r runrecord.Record) run
 	r.Overdue = cal.Overdue(s.Plan, seen.Done)
 	r.Again = cal.Again(s.Plan, s.Called)
 	r.Schedule = cal.Describe()
+	r.Group = s.Group
+	r.Retired = false
+	return r
+}
+
+// Retire returns the record of a retired job. Releases that do not know Retired see a job that is never overdue.
+func Retire(r runrecord.Record) runrecord.Record {
+	r.Retired = true
+	r.Overdue = time.Time{}
 	return r
 }
 
@@ -121,6 +139,7 @@ func (s *Start) Fail(cal calendar.Calendar, stored Stored, cause error) runrecor
 	if stored.Done.Before(s.Slot) && r.Slot.Before(s.Slot) {
 		r.StartError = runrecord.ErrorText(cause)
 		r.StartSlot = s.Slot.Unix()
+		r.Retired = false
 		r.Schedule = cmp.Or(r.Schedule, cal.Describe())
 		r.FailedTotal++
 	}

@@ -23,14 +23,17 @@ func (s Stored) Known() bool { return !s.Done.IsZero() || !s.Record.Span().IsZer
 // A Start is one call of a job for one slot. No method changes it.
 type Start struct {
 	calendar.Plan
-	Called  time.Time
-	Force   bool
-	Command string // see runrecord.Fingerprint
+	Called      time.Time
+	Force       bool
+	Command     string // see runrecord.Fingerprint
+	Environment string // see runrecord.Fingerprint
 
 	// These are the fields of core.JobOptions.
 	Attempts   int
 	RetryDelay time.Duration
 	CatchUp    time.Duration
+	NoRetry    bool
+	Group      string
 
 	// Each of these may be nil. They are pointers because a Start is on the stack of every idle loop.
 	Pending  *runrecord.Record // what the call has written, or tried to, without calling the function
@@ -157,7 +160,9 @@ func (s *Start) paused(cal calendar.Calendar, p runrecord.Pause) bool {
 // exhausted reports whether no attempt may follow the run.
 func (s *Start) exhausted(r runrecord.Run) bool {
 	atLimit := s.Attempts > 0 && r.Attempt >= s.Attempts
-	return atLimit || r.Outcome == runrecord.Panicked
+	failedByItself := r.Outcome == runrecord.Failed && !r.Cancelled
+	isFinal := s.NoRetry && (failedByItself || r.Outcome == runrecord.TimedOut)
+	return atLimit || isFinal || r.Outcome == runrecord.Panicked
 }
 
 // MayRetry reports whether the start tries again after its attempt of that number has failed.
@@ -177,4 +182,9 @@ func (s *Start) DoneAfter(cal calendar.Calendar, done time.Time) time.Time {
 // OtherCommand reports whether another command has run for the slot of the start.
 func (s *Start) OtherCommand(r runrecord.Record) bool {
 	return r.Slot.Equal(s.Slot) && r.Command != "" && s.Command != "" && r.Command != s.Command
+}
+
+// OtherEnvironment reports whether the slot of the start has run in another environment.
+func (s *Start) OtherEnvironment(r runrecord.Record) bool {
+	return r.Slot.Equal(s.Slot) && r.Environment != "" && s.Environment != "" && r.Environment != s.Environment
 }

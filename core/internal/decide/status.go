@@ -56,7 +56,9 @@ func StatusOf(stored Stored, now time.Time) Status {
 	if s.StartError != "" && s.State != runrecord.Running {
 		s.State = runrecord.Failed
 	}
-	s.addDueTimes(stored, now)
+	if !r.Retired {
+		s.addDueTimes(stored, now)
+	}
 	if blocked(r, done, now) {
 		s.State = Blocked
 	}

@@ -27,6 +27,8 @@ func (r *Record) Encode() (string, error) {
 		}
 		if limit == 0 {
 			short.Command = ""
+			short.Environment = ""
+			short.Group = ""
 			short.FailedTotal = 0
 			short.MissedTotal = 0
 			short.MissedSince = 0
@@ -48,6 +50,7 @@ func Decode(text string) (r Record) {
 	r.Error = PlainText(r.Error, maxValue)
 	r.StartError = PlainText(r.StartError, maxValue)
 	r.Schedule = PlainText(r.Schedule, maxValue)
+	r.Group = PlainText(r.Group, 16)
 	r.Outcome = Outcome(PlainText(string(r.Outcome), 16))
 	switch {
 	case r.Slot.IsZero():

@@ -18,11 +18,11 @@ func TestTheLargestRecordFits(t *testing.T) {
 	r := Record{
 		Run: Run{
 			Slot: whole, Attempt: 1000, Owner: ShortOwner(Owner{long, long, 1 << 22}), Token: math.MaxUint64, Start: exact, End: exact, Deadline: exact,
-			Error: long, ExitCode: 255, Outcome: TimedOut, Missed: 10_000, Command: Fingerprint(long), Cancelled: true, HasOutput: true,
+			Error: long, ExitCode: 255, Outcome: TimedOut, Missed: 10_000, Command: Fingerprint(long), Environment: Fingerprint(long), Cancelled: true, HasOutput: true,
 		},
 		Called: exact, Next: whole, Overdue: whole, Done: whole, LastSuccess: exact, Entry: 1e5, Number: 1e7, Due: span, Former: span, TwoSchedules: true,
 		RefusedAt: whole, Again: 2e9, FormerAgain: 2e9, Failures: 1e5, Noticed: exact,
-		Schedule: long, FailedTotal: 1e6, MissedTotal: 1e6, MissedSince: 1e4, StartError: long, StartSlot: 2e9,
+		Schedule: long, FailedTotal: 1e6, MissedTotal: 1e6, MissedSince: 1e4, StartError: long, StartSlot: 2e9, Group: long[:16], Retired: true,
 	}
 	text, err := r.Encode()
 	if got := Decode(text); err != nil || len(text) > maxValue || !got.SameRun(r) || got.Outcome != TimedOut || got.StartError == "" {

@@ -45,9 +45,10 @@ type Run struct {
 	Deadline time.Time `json:"deadline,omitzero"`
 	Missed   int       `json:"missed,omitempty"`
 
-	Command   string `json:"cmd,omitempty"`       // see [Fingerprint]
-	Cancelled bool   `json:"cancelled,omitempty"` // the run has failed after its caller's context had ended
-	HasOutput bool   `json:"out,omitempty"`       // see [EncodeOutput]
+	Command     string `json:"cmd,omitempty"`       // see [Fingerprint]
+	Environment string `json:"env,omitempty"`       // see [Fingerprint]
+	Cancelled   bool   `json:"cancelled,omitempty"` // the run has failed because it was cut short, as by a shutdown
+	HasOutput   bool   `json:"out,omitempty"`       // see [EncodeOutput]
 }
 
 // Finish stores the end of the run. cause is nil only for a success, because released versions take a
@@ -96,6 +97,9 @@ type Record struct {
 	MissedSince int    `json:"gap,omitempty"`          // those of them since the run, which the next run shows
 	StartError  string `json:"nostart,omitempty"`      // why a host could not start the job since the run
 	StartSlot   int64  `json:"nostart_slot,omitempty"` // the slot of that start, in Unix seconds
+
+	Group   string `json:"group,omitempty"`   // of the last start
+	Retired bool   `json:"retired,omitempty"` // since the last start
 }
 
 // IsNew reports whether the job has no number for its history yet, and cannot have had one.

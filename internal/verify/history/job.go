@@ -152,6 +152,8 @@ func checkEndsOfRuns(object Object, ops []Op, runs []jobRun, operated []Op) erro
 			// The clock of a history never repeats a value, so it may be a little ahead.
 			if read := shown[last.job.Token]; read.Value == runPanicked {
 				return object.violation(r.job, "runs after a panic", last.job, read)
+			} else if r.call.Token&NoRetry != 0 && isFinal(last.call, read.Value) {
+				return object.violation(r.job, "runs despite NoRetry, after", last.job, read)
 			} else if r.job.Call-last.job.Return < int64(r.call.From)*99/100 {
 				return object.violation(r.job, "runs within the retry delay of", last.job, read)
 			}
@@ -167,12 +169,20 @@ func checkEndsOfRuns(object Object, ops []Op, runs []jobRun, operated []Op) erro
 	return nil
 }
 
+// isFinal reports whether NoRetry forbids another attempt after a call whose run has had that end.
+func isFinal(call Op, end uint64) bool {
+	failedByItself := end == runFailed && call.Token&Uncancelled != 0
+	return failedByItself || end == runTimedOut
+}
+
 // The Values of a ReadRun.
 const (
 	runNotEnded uint64 = iota
 	runDone
 	runFailed
 	runPanicked
+	runTimedOut
+	runLost
 )
 
 // EndOfRun returns the Value of a [ReadRun] that shows the run.
@@ -184,6 +194,10 @@ func EndOfRun(run core.JobRun) uint64 {
 		return runDone
 	case core.JobPanicked:
 		return runPanicked
+	case core.JobTimedOut:
+		return runTimedOut
+	case core.JobLost:
+		return runLost
 	}
 	return runFailed
 }

@@ -1,6 +1,9 @@
 package history
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // A [Once] of a core.Job has no token of its own, so its Token is a set of these marks.
 const (
@@ -13,6 +16,12 @@ const (
 	// shows the report has its slot as From.
 	FailedStart
 	Reported // that call has returned nil
+
+	NoRetry     // the call has JobOptions.NoRetry
+	Uncancelled // its context was not cancelled before it returned
+
+	// Retirement marks a Job.Retire, like FailedStart and with Reported. A [ReadRun] that shows a retired job has Permits 1.
+	Retirement
 )
 
 // checkStarts checks what follows from the marks of the calls.
@@ -20,7 +29,7 @@ const (
 // A late loop only goes on with a slot that another call may have begun. A call is told of another
 // command only if it has one itself, and a call for its slot had the other.
 func checkStarts(object Object, ops []Op, runs []jobRun) error {
-	starts := where(ops, func(op Op) bool { return op.Action == Once && op.Permits > 0 && op.Token&FailedStart == 0 })
+	starts := where(ops, func(op Op) bool { return op.Action == Once && op.Permits > 0 && op.Token&(FailedStart|Retirement) == 0 })
 	for _, r := range runs {
 		began := func(op Op) bool { return op.Value == r.job.Value && op.Call < r.job.Call && op.Token&LateLoop == 0 }
 		if r.call.Token&LateLoop != 0 && !slices.ContainsFunc(starts, began) {
@@ -36,7 +45,23 @@ func checkStarts(object Object, ops []Op, runs []jobRun) error {
 			return object.violation(call, "is told of another command, which no call for its slot had")
 		}
 	}
-	return checkFailedStarts(object, ops, runs)
+	return cmp.Or(checkFailedStarts(object, ops, runs), checkRetirements(object, ops, runs))
+}
+
+// checkRetirements checks that a job is shown as retired only after a retirement that no run has ended.
+func checkRetirements(object Object, ops []Op, runs []jobRun) error {
+	retirements := where(ops, func(op Op) bool { return op.Action == Once && op.Token&Retirement != 0 })
+	for _, read := range succeeded(ops, ReadRun) {
+		explains := func(retire Op) bool {
+			return retire.Call < read.Return && !slices.ContainsFunc(runs, func(r jobRun) bool {
+				return r.call.Permits > 0 && retire.Token&Reported != 0 && retire.Return < r.call.Call && r.job.Call < read.Call
+			})
+		}
+		if read.Permits == 1 && !slices.ContainsFunc(retirements, explains) {
+			return object.violation(read, "shows a retirement that was not made, or has ended")
+		}
+	}
+	return nil
 }
 
 // checkFailedStarts checks that a status shows only a failed start that was reported and still counts. The

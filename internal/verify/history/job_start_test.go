@@ -14,9 +14,17 @@ func TestStartsOfJobs(t *testing.T) {
 	}
 	shown := []Op{{Actor: 1, Action: ReadRun, Call: 50, Return: 51, Outcome: OK, From: 7}}
 	report := call(20, FailedStart|Reported)
+	ended := func(end uint64) []Op { return []Op{valued(ok(ReadRun, 1, 16, 17, 10), end)} }
+	retired := []Op{{Actor: 1, Action: ReadRun, Call: 50, Return: 51, Outcome: OK, Permits: 1}}
 	runCases(t, lock, nil, []checkCase{
 		{"a late loop takes over", "", slices.Concat(run(10, 0), run(20, LateLoop))},
 		{"a late loop begins", "CatchUp", slices.Concat(report, run(30, LateLoop))},
+		{"a retry after a failure", "NoRetry", slices.Concat(run(10, Uncancelled), ended(runFailed), run(20, NoRetry))},
+		{"a retry after a timeout", "NoRetry", slices.Concat(run(10, 0), ended(runTimedOut), run(20, NoRetry))},
+		{"a takeover after a shutdown", "", slices.Concat(run(10, 0), ended(runFailed), run(20, NoRetry))},
+		{"a takeover after a loss", "", slices.Concat(run(10, Uncancelled), ended(runLost), run(20, NoRetry))},
+		{"a retirement", "", slices.Concat(run(10, 0), call(20, Retirement|Reported), retired)},
+		{"a run after the retirement", "retirement", slices.Concat(call(20, Retirement|Reported), run(30, 0), retired)},
 		{"two commands", "", slices.Concat(run(10, FirstCommand), call(20, SecondCommand|OtherCommand))},
 		{"one command", "another command", slices.Concat(run(10, FirstCommand), call(20, FirstCommand|OtherCommand))},
 		{"no command", "another command", slices.Concat(run(10, FirstCommand), call(20, OtherCommand))},

@@ -148,18 +148,25 @@ func (a *actor) once() {
 		return core.Once(ctx, lock, time.Unix(int64(slot), 0), fn)
 	}
 	var limit time.Duration
+	cancelsItself := false
 	if a.n.provider != nil && a.r.IntN(4) > 0 {
 		opts := history.JobOptions(a.ownLease*time.Duration(a.r.IntN(2)), defaultLease/4, a.r.IntN)
 		kind := a.r.IntN(16)
 		opts.Drain = kind == 3
 		op.Token = []uint64{0, history.FirstCommand, history.SecondCommand}[a.r.IntN(3)]
 		opts.Command = text(op.Token)
+		opts.Environment = text(a.id % 3)
+		opts.Group = text(a.id % 2)
+		if opts.NoRetry = opts.RetryDelay == 0 && a.r.IntN(2) == 0; opts.NoRetry {
+			op.Token |= history.NoRetry
+		}
 		switch kind { // The clocks of history.NewJob are about 1,000 hours past the slot.
 		case 4:
 			opts.CatchUp = []time.Duration{-1, defaultLease, time.Hour}[a.r.IntN(3)]
 			op.Token |= history.LateLoop
 		case 5:
 			opts.CatchUp = 2000 * time.Hour
+			opts.Since = time.Unix(int64(slot), 0).Add(time.Hour)
 		}
 		job := history.NewJob(a.n.provider, lock.Name(), slot, opts, func() int64 { return a.log.after(0) })
 		defer a.readRun(job)
@@ -175,8 +182,12 @@ func (a *actor) once() {
 			return
 		case 3, 4, 5:
 			run = loopOnce(job)
+			cancelsItself = true
 		case 6:
-			a.reportFailedStart(ctx, job, op)
+			a.amendJob(op, history.FailedStart, func() error { return job.ReportFailedStart(ctx, errors.New(text(slot))) })
+			return
+		case 7:
+			a.amendJob(op, history.Retirement, func() error { return job.Retire(ctx) })
 			return
 		}
 	}
@@ -200,6 +211,9 @@ func (a *actor) once() {
 	a.log.end(acquire, func(*history.Op) {})
 	a.log.end(call, func(op *history.Op) {
 		op.Outcome = history.OutcomeOfOnce(err)
+		if !cancelsItself && !errors.Is(ctx.Err(), context.Canceled) {
+			op.Token |= history.Uncancelled
+		}
 		if errors.Is(err, core.ErrOtherCommand) {
 			op.Token |= history.OtherCommand
 		}
@@ -221,17 +235,17 @@ func loopOnce(job *core.Job) func(context.Context, func(context.Context) error) 
 	}
 }
 
-// reportFailedStart gives the slot of the call as the cause, which a status then shows.
-func (a *actor) reportFailedStart(ctx context.Context, job *core.Job, call history.Op) {
-	call.Token = history.FailedStart
+// amendJob records a call that changes the run record without a run.
+func (a *actor) amendJob(call history.Op, mark uint64, amend func() error) {
+	call.Token = mark
 	n := a.log.begin(call)
-	err := job.ReportFailedStart(ctx, errors.New(text(call.Value)))
+	err := amend()
 	a.log.end(n, func(op *history.Op) {
 		if err == nil {
 			op.Token |= history.Reported
 		}
 	})
-	a.checkSupported(err, "a report of a failed start")
+	a.checkSupported(err, "a change of a run record")
 }
 
 // pauseJob pauses the job for a moment, or for good if the backend then fails.
@@ -266,6 +280,9 @@ func (a *actor) readRun(job *core.Job) {
 	n := a.log.begin(history.Op{Actor: a.id, Action: history.ReadRun})
 	status, err := job.Status(ctx)
 	a.log.end(n, func(op *history.Op) {
+		if status.Retired {
+			op.Permits = 1
+		}
 		op.From, _ = strconv.ParseUint(status.StartError, 10, 64)
 		if op.Outcome = history.OutcomeOf(err); status.LastRun != nil {
 			op.Token, op.Value = status.LastRun.Token, history.EndOfRun(*status.LastRun)
