@@ -13,72 +13,158 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
+// ErrNeverDue is what the error of [Parse] also matches for a date that does not exist, such as "0 0 31 2 *".
+var ErrNeverDue = errors.New("it is never due")
+
 // Parse returns the due times of a crontab expression on the clock of zone; nil is UTC. With
 // [core.Job.Loop] it needs no scheduler.
 //
 // The expression has five fields, or is a word such as "@daily", and is read as by cron(8): Sunday is 0
 // or 7, and both day fields must match if one begins with a star. Names may be written out, in any
 // case. For daylight saving time see [core.InZone]. The error matches [core.ErrInvalid].
+//
+// Seven fields begin with the second and end with the year, from 1970 to 2199. Six are refused, because
+// programs disagree on which of the two they have. The day fields also take these items:
+//
+//	L     the last day of the month
+//	15W   the day from Monday to Friday that is nearest to the 15th, within its month
+//	LW    the last such day of the month
+//	5L    as the day of the week: the last Friday of the month
+//	5#2   as the day of the week: the second Friday of the month
 func Parse(expression string, zone *time.Location) (core.Schedule, error) {
-	schedule, err := parseStandard(strings.ToLower(expression), zone)
+	expression = strings.ToLower(expression)
+	schedule, err := parseInUTC(expression)
+	if err == nil && schedule.Next(time.Unix(-1, 0).UTC()).IsZero() {
+		err = ErrNeverDue
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", core.ErrInvalid, err)
 	}
-	return schedule, nil
+	return core.CronInZone(schedule, expression, zone), nil
 }
 
-func parseStandard(expression string, zone *time.Location) (core.Schedule, error) {
-	fields := strings.Fields(expression)
-	switch {
+// The fields of an expression of seven.
+const (
+	secondField = iota
+	minuteField
+	hourField
+	dayField
+	monthField
+	weekdayField
+	yearField
+)
+
+// starBit is set by robfig/cron in a field that has a star without a step.
+const starBit = 1 << 63
+
+func parseInUTC(expression string) (core.Schedule, error) {
+	switch fields := strings.Fields(expression); {
 	case strings.Contains(expression, "="):
 		return nil, errors.New("it must be only the five time fields, without a zone or a variable")
 	case strings.Contains(expression, "@every"):
 		return nil, errors.New("@every has no fixed times; use a period")
+	case len(fields) == 1 && fields[0][0] == '@':
+		return cron.ParseStandard("CRON_TZ=UTC " + fields[0])
 	case len(fields) == 5:
-		for month := time.January; month <= time.December; month++ {
-			fields[3] = abbreviate(fields[3], month.String())
-		}
-		for day := time.Sunday; day <= time.Saturday; day++ {
-			fields[4] = abbreviate(fields[4], day.String())
-		}
-		fields[4] = sundayAsZero(fields[4])
+		return parseFields(slices.Concat([]string{"0"}, fields, []string{"*"}))
+	case len(fields) == 6:
+		return nil, errors.New("six fields may begin with the second or end with the year; write all seven, as in 0 30 1 * * * *")
+	case len(fields) == 7:
+		return parseFields(fields)
+	default:
+		return nil, fmt.Errorf("expected exactly 5 fields, or 7 with the second and the year, but found %d", len(fields))
 	}
-	// The parser takes a list of only commas for one that never matches, and then searches for years.
-	if slices.ContainsFunc(fields, func(field string) bool { return strings.Trim(field, ",") == "" }) {
-		return nil, errors.New("a field has only commas")
-	}
-	parsed, err := cron.ParseStandard(strings.Join(fields, " "))
-	if err != nil {
-		return nil, withField(fields, err)
-	}
-	spec := parsed.(*cron.SpecSchedule)
-	// Both day fields must match if either begins with a star. The parser does not count "*/2" as a star.
-	if len(fields) == 5 && (fields[2][0] == '*' || fields[4][0] == '*') {
-		spec.Dom |= 1 << 63
-	}
-	// The parser skips a time that the clock skips, and repeats one that the clock repeats.
-	spec.Location = time.UTC
-	schedule := core.CronInZone(spec, expression, zone)
-	if schedule.Next(time.Now()).IsZero() {
-		return nil, errors.New("it is never due")
-	}
-	return schedule, nil
 }
 
-// withField adds to an error of the parser which field is wrong.
-func withField(fields []string, err error) error {
-	names := []string{"minute", "hour", "day of the month", "month", "day of the week"}
-	if len(fields) != len(names) {
-		return err
+func parseFields(fields []string) (_ core.Schedule, err error) {
+	for month := time.January; month <= time.December; month++ {
+		fields[monthField] = abbreviate(fields[monthField], month.String())
 	}
-	for i, name := range names {
-		alone := slices.Repeat([]string{"*"}, len(names))
-		alone[i] = fields[i]
-		if _, err := cron.ParseStandard(strings.Join(alone, " ")); err != nil {
-			return fmt.Errorf("the %s: %w", name, err)
+	for day := time.Sunday; day <= time.Saturday; day++ {
+		fields[weekdayField] = abbreviate(fields[weekdayField], day.String())
+	}
+	fields[weekdayField] = sundayAsZero(fields[weekdayField])
+
+	var s dateSchedule
+	var values [yearField]uint64
+	for i, field := range fields[:yearField] {
+		items := strings.FieldsFunc(field, func(r rune) bool { return r == ',' })
+		if len(items) == 0 {
+			return nil, errors.New("a field has only commas")
+		}
+		for _, item := range items {
+			if s.addRelativeDay(i, item) {
+				continue
+			}
+			bits, err := parseItem(i, item)
+			if err != nil {
+				return nil, err
+			}
+			values[i] |= bits
 		}
 	}
-	return err
+	if s.years, err = parseYears(fields[yearField]); err != nil {
+		return nil, err
+	}
+	const all = ^uint64(0)
+	s.times = cron.SpecSchedule{
+		Second: values[secondField], Minute: values[minuteField], Hour: values[hourField],
+		Dom: all, Month: values[monthField], Dow: all, Location: time.UTC,
+	}
+	s.days = values[dayField]
+	s.weekdays = values[weekdayField]
+	s.needsBoth = (s.days|s.weekdays)&starBit != 0 || fields[dayField][0] == '*' || fields[weekdayField][0] == '*'
+	return &s, nil
+}
+
+// parseItem returns a bit for each value of one item of a field.
+func parseItem(field int, item string) (uint64, error) {
+	alone := slices.Repeat([]string{"*"}, yearField)
+	alone[field] = item
+	parsed, err := cron.NewParser(cron.Second | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow).Parse(strings.Join(alone, " "))
+	if err != nil {
+		rules := []string{
+			"second must be from 0 to 59", "minute must be from 0 to 59", "hour must be from 0 to 23",
+			"day of the month must be from 1 to 31, or as in L, LW or 15W", "month must be from 1 to 12, or a name",
+			"day of the week must be from 0 to 7, a name, or as in 5L or 5#2",
+		}
+		return 0, fmt.Errorf("the %s, not %q; a range such as 1-5 must rise, and a step such as */2 be above 0", rules[field], item)
+	}
+	spec := parsed.(*cron.SpecSchedule)
+	return []uint64{spec.Second, spec.Minute, spec.Hour, spec.Dom, spec.Month, spec.Dow}[field], nil
+}
+
+// parseYears returns the years of a field in order, or nil for all.
+func parseYears(field string) (years []int, _ error) {
+	const minYear, maxYear = 1970, 2199
+	if field == "*" || field == "?" {
+		return nil, nil
+	}
+	for item := range strings.SplitSeq(field, ",") {
+		span, stepText, stepped := strings.Cut(item, "/")
+		if span == "*" {
+			span = fmt.Sprint(minYear, "-", maxYear)
+		}
+		from, to, ranged := strings.Cut(span, "-")
+		first, _ := strconv.Atoi(from) // The 0 of an error is refused below.
+		last := first
+		step := 1
+		if stepped {
+			last = maxYear
+			step, _ = strconv.Atoi(stepText)
+		}
+		if ranged {
+			last, _ = strconv.Atoi(to)
+		}
+		if first < minYear || last < first || last > maxYear || step < 1 {
+			return nil, fmt.Errorf("the year must be from %d to %d, not %q", minYear, maxYear, item)
+		}
+		for year := first; year <= last; year += min(step, maxYear) {
+			years = append(years, year)
+		}
+	}
+	slices.Sort(years)
+	return slices.Compact(years), nil
 }
 
 // abbreviate replaces a name in a field by the three letters that the parser knows.
