@@ -13,6 +13,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/postgres/internal/session"
+	"github.com/distlock/distlock-go/postgres/internal/waiting"
 )
 
 // Options configures a [Provider]. A zero field takes its default; nil Options means all
@@ -248,3 +249,6 @@ func (o *Options) silenceLimit() time.Duration {
 
 // commonFlag returns the notify flag that is set whenever any other one is.
 func (o *Options) commonFlag() int64 { return hashKey(o.Namespace, "", "", "flag") }
+
+// ErrWaitersBusy is the error of the core.EventDegraded that says that waits poll, because of Options.MaxWaiters.
+var ErrWaitersBusy = waiting.ErrNoSession

@@ -19,13 +19,14 @@ type cronCommand struct {
 
 func newCron(flag *string) *cobra.Command {
 	c := &cronCommand{server: newServeCommand()}
-	c.Options = crontab.Options{Defaults: crontab.Settings{KillAfter: 30 * time.Second}, Host: crontab.ThisHost{}}
+	c.Options = crontab.Options{Defaults: crontab.Settings{KillAfter: 30 * time.Second, NoRetry: true}, Host: crontab.ThisHost{}}
 	cmd := &cobra.Command{
 		Use:   "cron [flags] FILE",
 		Short: "Run a crontab on many hosts, each line once",
 		Long: `Run the jobs of the crontab FILE at their due times. Start it on any number of
 hosts with one backend: each line runs on one of them, and another takes over if
-the command fails or its host dies.
+that host dies. A command that fails is repeated only if its line has --attempts
+or --retry-delay.
 
   CRON_TZ=Europe/Berlin
   SHELL=/bin/bash
@@ -42,17 +43,25 @@ The whole line runs under the lock, by SHELL -c, as under distlock run. SHELL is
 environment, and NAME=value applies to the lines after it. FILE may set
 DISTLOCK_URL if nothing else does.
 
-A new job first runs at its next due time. A known job whose last due time is not
-done runs at once; see --catch-up. "@every 10s" is a period on the clock, and the
-current one is due. FILE may have 1 MiB and 10,000 jobs. A column of users, a
-sixth time field, @reboot, RANDOM_DELAY, ~, L, W and # are errors. So are a bare %
-and days such as "*/2 * mon", which cron and supercronic read differently, unless
---dialect chooses.
+A column of users is detected by root, or by a user that is no program; otherwise
+give --system. Such a command runs in its user's home directory. Only root can
+run commands as other users, who get neither DISTLOCK_URL nor PGPASSWORD.
 
-Each start, end and line of output is logged on standard output. SIGHUP reads FILE
-again, and keeps the old jobs if it has errors. After SIGTERM or SIGINT nothing
-new starts, and runs may finish. A second signal sends them SIGTERM, and a third
-kills them.
+Seven time fields begin with the second and end with the year. The days take L,
+LW, 15W, 5L and 5#2. A date that does not exist turns a line off. @reboot runs on
+each host when its runner starts. "@every 10s" is a period on the clock, and the
+current one is due; a time that divides no minute, hour or day counts from 1970.
+Six time fields, a bare % and days such as "*/2 * mon" need --dialect.
+RANDOM_DELAY and ~ are errors. FILE may have 1 MiB and 10,000 jobs.
+
+A new job first runs at its next due time. A known job whose last due time is not
+done runs at once; see --catch-up. FILE is read again some seconds after a change,
+and at SIGHUP or SIGUSR2. If it has errors, the old jobs stay. The job of a line
+that is gone is retired; for a line that goes during a restart, see --prune.
+
+Each start, end and line of output is logged on standard output. After SIGTERM or
+SIGINT nothing new starts, and runs may finish; only those of @reboot get SIGTERM.
+A second signal sends SIGTERM to all, and a third kills them.
 
 Exit codes (with --run, those of distlock run):
   0    a signal has ended the runner, or --check found no error
@@ -77,7 +86,11 @@ Exit codes (with --run, those of distlock run):
 	f.BoolVar(&c.AsJSON, "json", false, "log as JSON, one object a line; with --check, print an array")
 	f.StringVar(&c.server.listen, "listen", "", "serve the page and the metrics of distlock serve at `ADDRESS`, as host:port")
 	f.StringSliceVar(&c.server.Hosts, "allow-host", nil, "answer requests for this `NAME` and for localhost, and no others; may be repeated")
-	choiceFlag(cmd, &c.Options.Dialect, "dialect", "whose reading of FILE applies where the two differ", crontab.Cron, crontab.Supercronic)
+	choiceFlag(cmd, &c.Options.Dialect, "dialect", "whose reading of FILE applies where they differ", crontab.Cron, crontab.Supercronic, crontab.Ofelia)
+	f.BoolVar(&c.Options.System, "system", false, "FILE has a user before each command, as /etc/crontab has")
+	f.BoolVar(&c.Prune, "prune", false, "FILE is the only crontab of the namespace: retire the jobs of lines that it lacks")
+	f.BoolVar(&c.Verbose, "verbose", false, "also log the due times that other hosts run")
+	f.BoolVar(&c.Passthrough, "passthrough-logs", false, "pass the output of commands on unchanged, instead of logging each line")
 	f.AddGoFlagSet(c.Options.Defaults.Flags())
 	return cmd
 }
@@ -99,6 +112,7 @@ func (c *cronCommand) parse(cmd *cobra.Command, args []string) (err error) {
 		}
 	}
 	c.Path = args[0]
+	c.Options.Defaults.NoteRetryFlags(cmd.Flags().Changed)
 	c.Options.Zone, err = scheduleZone()
 	return cmp.Or(err, c.Options.Defaults.Check())
 }

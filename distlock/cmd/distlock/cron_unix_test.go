@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 )
 
@@ -172,4 +174,111 @@ func TestJobIsNeverWrongInSilence(t *testing.T) {
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "run on every host") {
 		t.Errorf("without a URL distlock says %q, %v", out, err)
 	}
+}
+
+// stopRunner lets a runner finish, and returns the rest of its log.
+func stopRunner(x *tool) string {
+	x.cmd.Process.Signal(syscall.SIGTERM)
+	rest := remainingLines(x.out)
+	x.wait(0)
+	return strings.Join(rest, "\n")
+}
+
+func TestCronRepeatsAFailureOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	url := newLockDir(t)
+	gate := filepath.Join(t.TempDir(), "gate")
+	file := writeCrontab(t, "", dueNow("a", "until test -e "+gate+"; do sleep 0.05; done; false"))
+	first := start(t, url, "cron", file)
+	first.logged("line=" + file + ":3")
+	second := start(t, url, "cron", "--verbose", file)
+	second.logged("standing by")
+	writeCrontab(t, gate, "")
+	second.logged("no attempts left")
+	third := start(t, url, "cron", "--attempts=0", file)
+	third.logged("attempt=2")
+	for _, x := range []*tool{first, second, third} {
+		stopRunner(x)
+	}
+	run := []string{"run", "--schedule", yearly(), "--no-retry", "b", "--", "false"}
+	runSteps(t, url, []toolStep{
+		{1, "", run},
+		{81, "no attempts left", run},
+		{0, "b is retired", []string{"jobs", "--retire", "a", "b"}},
+		{0, "failed, retired", []string{"jobs", "--check"}},
+	})
+}
+
+func TestCronRetiresLinesThatAreGoneOrOff(t *testing.T) {
+	t.Parallel()
+	url := newLockDir(t)
+	file := writeCrontab(t, "", dueNow("a", "false")+dueNow("b", "false"))
+	x := start(t, url, "cron", file)
+	x.logged("msg=failed")
+	x.logged("msg=failed")
+	writeCrontab(t, file, "# distlock: b\n0 0 31 2 * echo by hand\n")
+	x.logged("msg=reloaded") // without a signal
+	x.cmd.Process.Signal(syscall.SIGUSR2)
+	x.logged("msg=reloaded")
+	stopRunner(x)
+	runSteps(t, url, []toolStep{
+		{0, "retired", []string{"jobs", "--check"}},
+		{0, "never", []string{"cron", "--check", file}},
+		{0, "by hand", []string{"cron", "--run=b", file}},
+	})
+}
+
+func TestCronRunsLocalLinesDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	file := writeCrontab(t, "", dueNow("a --every-host", "echo local")+"@daily true\n@reboot echo local; sleep 1000\n")
+	x := start(t, "redis://"+locktest.Refusing(t), "cron", file)
+	x.logged("stdout=local")
+	x.logged("stdout=local")
+	if rest := stopRunner(x); !strings.Contains(rest, "SIGTERM") {
+		t.Errorf("the log ends with %s", rest)
+	}
+}
+
+func TestCronOverlapsRuns(t *testing.T) {
+	t.Parallel()
+	gate := filepath.Join(t.TempDir(), "gate")
+	file := writeCrontab(t, "", "# distlock: a --overlap\n@every 2s echo $DISTLOCK_SLOT; until test -e "+gate+"; do sleep 0.05; done; false\n")
+	x := start(t, newLockDir(t), "cron", "--listen=127.0.0.1:0", "--dialect=cron", file)
+	page := x.logged("url=")
+	if first := x.logged("stdout="); x.logged("stdout=") == first {
+		t.Errorf("%s has run twice", first)
+	}
+	writeCrontab(t, gate, "")
+	x.logged("msg=failed")
+	for path, want := range map[string]string{"": "crontab:2", "metrics": `distlock_cron_runs_total.distlock_name="a",distlock_state="failed". [1-9]`} {
+		reply, err := http.Get(page + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if body, _ := io.ReadAll(reply.Body); !regexp.MustCompile(want).Match(body) {
+			t.Errorf("/%s is %s", path, body)
+		}
+		reply.Body.Close()
+	}
+	if rest := stopRunner(x); strings.Contains(rest, "succeeded") {
+		t.Errorf("the log ends with %s", rest)
+	}
+}
+
+func TestCronPassesOutputThrough(t *testing.T) {
+	t.Parallel()
+	out, err := prepare(t, newLockDir(t), "cron", "--passthrough-logs", "--run=a", writeCrontab(t, "", dueNow("a", `printf 'a\r\n\n"b'`))).Output()
+	if err != nil || !strings.Contains(string(out), "\na\r\n\n\"btime=") {
+		t.Errorf("the output is %q, %v", out, err)
+	}
+}
+
+func TestCronRunsALineAsItsUser(t *testing.T) {
+	t.Parallel()
+	file := writeCrontab(t, "", dueNow("a", `nobody test "$(id -G)" = "$(id -G nobody)" -a "$HOME" = ~nobody && echo $(id -un),$LOGNAME url=$DISTLOCK_URL. >/dev/stdout`))
+	step := toolStep{0, "nobody,nobody url=.", []string{"cron", "--system", "--run=a", file}}
+	if os.Geteuid() != 0 {
+		step = toolStep{64, "only root", step.args}
+	}
+	runSteps(t, newLockDir(t), []toolStep{step})
 }

@@ -104,7 +104,7 @@ func TestCrontabExpressions(t *testing.T) {
 		{"Australia/Lord_Howe", "45 1 * * *", "2026-04-03T00:00:00Z", "04-04 01:45 04-05 01:45 04-06 01:45"},
 	} {
 		zone, _ := time.LoadLocation(test.zone)
-		schedule, err := parseCrontab(test.expression, zone)
+		schedule, err := parseCrontab(test.expression, "", zone)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -121,7 +121,7 @@ func TestCrontabExpressions(t *testing.T) {
 		}
 	}
 	for _, expression := range []string{"", "TZ=UTC", "@every 1h", " @every\t1h", "@reboot", "0 0 30 2 *", "0 0 * * 8", "* * * * * *"} {
-		if _, err := parseCrontab(expression, time.UTC); err == nil {
+		if _, err := parseCrontab(expression, "", time.UTC); err == nil {
 			t.Errorf("%q is accepted", expression)
 		}
 	}
@@ -134,11 +134,15 @@ func FuzzCrontab(f *testing.F) {
 	}
 	zone, _ := time.LoadLocation("Australia/Lord_Howe")
 	f.Fuzz(func(t *testing.T, expression string) {
-		schedule, err := parseCrontab(expression, zone)
+		schedule, err := parseCrontab(expression, "", zone)
 		if err != nil {
 			return
 		}
-		if due := schedule.Next(time.Now()); !distlock.SlotAt(schedule, due.Add(20*time.Second)).Equal(due) {
+		late := 20 * time.Second
+		if len(strings.Fields(expression)) == 7 {
+			late = time.Second / 3
+		}
+		if due := schedule.Next(time.Now()); !due.IsZero() && !distlock.SlotAt(schedule, due.Add(late)).Equal(due) {
 			t.Errorf("a start just after %v belongs to another slot", due)
 		}
 	})

@@ -36,6 +36,9 @@ A run in progress goes on. A paused job is not overdue, and the slots that becom
 due meanwhile are not caught up, except that run --once-per still runs the
 current period afterwards. Releases without --pause ignore it.
 
+--retire is for a job that nobody is meant to start any more. The job keeps its
+history and passes --check. Any later start ends that, and catches nothing up.
+
 --reset forgets what a job has done, so that its next start runs the command.
 Until then the job is not listed. --reset waits for a run that is in progress.
 
@@ -58,6 +61,8 @@ Exit codes:
 			pausing := c.Pause || c.Resume
 			others := c.Check || c.AsJSON || c.History || c.Reset || c.Prometheus
 			switch {
+			case c.Retire && pausing, c.Retire && others, c.Retire && len(names) == 0:
+				return errors.New("--retire needs the NAME of a job, and takes no other action and no --json")
 			case c.Pause && c.Resume, pausing && others:
 				return errors.New("--pause and --resume take no other action, and no --json")
 			case pausing && len(names) == 0:
@@ -93,6 +98,7 @@ Exit codes:
 	f.BoolVar(&c.Pause, "pause", false, "start the job on no host, for the time of --for")
 	f.Var(duration.Flag(&c.PauseFor, 0), "for", "how long --pause lasts, as a `DURATION` such as 2h or 3d")
 	f.BoolVar(&c.Resume, "resume", false, "end the pause of the job")
+	f.BoolVar(&c.Retire, "retire", false, "expect no further runs of the job")
 	f.BoolVar(&c.Reset, "reset", false, "forget what the job has done")
 	f.BoolVar(&c.AsJSON, "json", false, "print a JSON array of objects")
 	f.BoolVar(&c.Prometheus, "prometheus", false, "print metrics in the text format of Prometheus")

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/crontab"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/duration"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
@@ -18,7 +19,8 @@ import (
 // A runCommand is the command line of distlock run.
 type runCommand struct {
 	runner.Run
-	every interval // --once-per
+	every   interval // --once-per
+	dialect crontab.Dialect
 }
 
 func newRun(flag *string) *cobra.Command {
@@ -83,7 +85,7 @@ The exit code is that of COMMAND, or 128+N if signal N ended it, or one of these
   70   any other error
   79   the lock was lost while COMMAND ran (not with --on-lost=warn)
   80   the lock was lost, and a process that COMMAND started could not be killed
-  81   the job has no --attempts left for this slot
+  81   the job has no --attempts left for this slot, or has failed with --no-retry
   82   COMMAND was ended at --max-time
   126  COMMAND cannot be run
   127  COMMAND was not found`,
@@ -159,6 +161,8 @@ func (r *runCommand) addJobFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&r.Expression, "schedule", "", "run COMMAND once for each due time of the crontab `EXPRESSION`, on one of the hosts")
 	flags.Var(&r.every, "once-per", "run COMMAND once per day, hour, week, month or `INTERVAL` such as 15m, on one of the hosts")
+	choiceFlag(cmd, &r.dialect, "dialect", "whose reading of --schedule applies: six fields end with the year in supercronic, and begin with the second in ofelia", crontab.Cron, crontab.Supercronic, crontab.Ofelia)
+	flags.BoolVar(&r.NoRetry, "no-retry", false, "do not repeat COMMAND for a slot after it has failed; a run that was cut short is still taken over")
 	flags.IntVar(&r.Attempts, "attempts", 0, "start the job at most `N` times for one slot, on all hosts together (default: no limit)")
 	flags.Var(duration.Flag(&r.RetryDelay, 0), "retry-delay", "wait `DURATION` after a failed attempt, then try again on this host or another (default: another host takes over at once)")
 	flags.Var(duration.Flag(&r.Grace, 0), "grace", "the job is overdue `DURATION` after a slot has begun without a run (default: 5m, or the period of --once-per)")
@@ -179,6 +183,12 @@ func (r *runCommand) parseJobFlags(given func(flag string) bool) (err error) {
 		return errors.New("--attempts, --retry-delay, --grace and --force need --schedule or --once-per")
 	case !isJob && r.KeepStderr:
 		return errors.New("--keep-stderr needs --schedule or --once-per")
+	case !isJob && r.NoRetry:
+		return errors.New("--no-retry needs --schedule or --once-per")
+	case given("dialect") && !given("schedule"):
+		return errors.New("--dialect needs --schedule")
+	case r.NoRetry && r.RetryDelay > 0:
+		return errors.New("--no-retry forbids what --retry-delay asks for; give one of them")
 	case !isJob:
 		return nil
 	case given("schedule") && given("once-per"):
@@ -200,7 +210,7 @@ func (r *runCommand) parseJobFlags(given func(flag string) bool) (err error) {
 		r.Schedule = r.every.schedule(r.Zone)
 		return nil
 	}
-	if r.Schedule, err = parseCrontab(r.Expression, r.Zone); err != nil {
+	if r.Schedule, err = parseCrontab(r.Expression, r.dialect, r.Zone); err != nil {
 		return fmt.Errorf("--schedule %s: %w", output.QuoteName(r.Expression), err)
 	}
 	return nil

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	cronlock "github.com/distlock/distlock-go/adapters/cron"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/crontab"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/duration"
@@ -58,15 +57,15 @@ func (i *interval) schedule(zone *time.Location) distlock.Schedule {
 	return distlock.Every(d, zone)
 }
 
-// parseCrontab returns the due times of a crontab expression as cron(8) reads it.
-func parseCrontab(expression string, zone *time.Location) (distlock.Schedule, error) {
+// parseCrontab returns the due times of a crontab expression as the dialect reads it, or else cron(8).
+func parseCrontab(expression string, dialect crontab.Dialect, zone *time.Location) (distlock.Schedule, error) {
 	switch {
 	case strings.Contains(expression, "="):
 		return nil, errors.New("it must be only the five time fields; set the time zone in the environment, as CRON_TZ")
 	case strings.HasPrefix(strings.TrimSpace(expression), "@every"):
 		return nil, errors.New("@every has no fixed times; use --once-per for an interval, or distlock cron for one of less than a minute")
 	}
-	return cronlock.Parse(expression, zone)
+	return crontab.ParseFields(strings.Fields(expression), cmp.Or(dialect, crontab.Cron), zone)
 }
 
 // scheduleZone returns the time zone of a job's schedule. Package time silently takes UTC for a zone

@@ -77,8 +77,8 @@ func manifests(t *testing.T, page string) (all string) {
 func TestManifestsOfTheGuide(t *testing.T) {
 	t.Parallel()
 	namespace, config := newNamespace(t), adminConfig(t)
-	applied := kubectl(t, manifests(t, "guides/kubernetes.md")+manifests(t, "backends/kubernetes.md"), "-n", namespace, "apply", "--validate=strict", "-f", "-")
-	for _, object := range []string{"deployment.apps/billing", "cronjob.batch/invoices", "flowschema"} {
+	applied := kubectl(t, manifests(t, "guides/kubernetes.md")+manifests(t, "backends/kubernetes.md"), "-n", namespace, "apply", "--validate=strict", "-f", "-", "-f", "../../../docs/deploy/distlock-cron.yaml")
+	for _, object := range []string{"deployment.apps/billing", "deployment.apps/cron", "cronjob.batch/invoices", "flowschema"} {
 		require.Contains(t, applied, object)
 	}
 	config.BearerToken = accountToken(t, namespace, "billing")

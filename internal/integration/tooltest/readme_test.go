@@ -134,7 +134,7 @@ func runInTwoShells(t *testing.T, line string) {
 	require.NoError(t, second.Wait())
 }
 
-// The report fails when it is run by hand. Two hosts then start with the crontab, and one of them repeats
+// The report is cut short when it is run by hand. Two hosts then start with the crontab, and one of them repeats
 // it. Only the server's name is replaced.
 func runOnTwoHosts(t *testing.T, crontab string) {
 	require.Contains(t, crontab, "=redis://cache/\n")
@@ -148,7 +148,10 @@ func runOnTwoHosts(t *testing.T, crontab string) {
 		return cmd
 	}
 	name := regexp.MustCompile(`report\.sh-\w+`).FindString(combinedOutput(t, host("--check", "")))
-	require.EqualError(t, host("--run "+name, "exit 3").Run(), "exit status 3")
+	byHand := host("--passthrough-logs --run "+name, "echo reporting >&2; sleep 1000")
+	startAndAwait(t, byHand, "reporting")
+	require.NoError(t, byHand.Process.Signal(syscall.SIGTERM))
+	require.EqualError(t, byHand.Wait(), "exit status 143")
 
 	log, w, err := os.Pipe()
 	require.NoError(t, err)

@@ -57,6 +57,20 @@ func TestRunnerOnPostgres(t *testing.T) {
 	require.Contains(t, await("msg=succeeded", 1), "the lock was lost")
 }
 
+// The standbys of twelve lines share a connection, and log nothing.
+func TestStandbysOfARunnerAreLight(t *testing.T) {
+	t.Parallel()
+	url := with(sharedServer(t, "POSTGRES"), fmt.Sprint("namespace=standbys", time.Now().UnixNano()))
+	crontab := strings.Repeat("@every 24h sleep 1000\n", 12)
+	startRunner(t, command(t, url, "cron"), crontab)("msg=started", 12)
+	quiet := startRunner(t, command(t, url, "cron"), crontab)
+	quiet("msg=running", 1)
+	standby := command(t, url, "cron", "--verbose")
+	startRunner(t, standby, crontab)("standing by", 12)
+	require.Eventually(t, func() bool { return countSockets(standby.Process.Pid) <= 4 }, 30*time.Second, 100*time.Millisecond)
+	require.NotRegexp(t, "standing by|all connections", quiet("", 0))
+}
+
 // One job leaves an orphan. Another waits until that has been collected, and then signals process 1.
 func TestRunnerAsProcessOne(t *testing.T) {
 	t.Parallel()
@@ -116,14 +130,18 @@ func TestNightlyRunnersOfAThousandLines(t *testing.T) {
 // watchUse returns the peak of a process's resident memory and of its sockets, when done returns true.
 func watchUse(pid int, done func() bool) (kilobytes, sockets int) {
 	for ; !done(); time.Sleep(100 * time.Millisecond) {
-		files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
-		sockets = max(sockets, len(slices.DeleteFunc(files, func(file string) bool {
-			target, _ := os.Readlink(file)
-			return !strings.HasPrefix(target, "socket:")
-		})))
+		sockets = max(sockets, countSockets(pid))
 	}
 	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	_, peak, _ := strings.Cut(string(status), "VmHWM:")
 	_, _ = fmt.Sscan(peak, &kilobytes)
 	return kilobytes, sockets
+}
+
+func countSockets(pid int) int {
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
+	return len(slices.DeleteFunc(files, func(file string) bool {
+		target, _ := os.Readlink(file)
+		return !strings.HasPrefix(target, "socket:")
+	}))
 }

@@ -130,3 +130,43 @@ func (s *cronSite) run() {
 		require.Equal(s.t, len(slots), strings.Count(run(s.t, ".", tool, "jobs", "--backend", s.url, "--history", "job"), "succeeded"))
 	}
 }
+
+// A runner of the last release with a crontab and two of today share a file. The one that runs the job is killed
+// in each slot, and replaced by one of its version.
+func TestNightlyRunnersOfTwoReleases(t *testing.T) {
+	t.Parallel()
+	tools := buildBoth(t, releasedCrowds, toolFolder)
+	s := &cronSite{t: t, dir: t.TempDir(), url: backends.Named("postgres").New(t, backends.Config{}).URL, runners: map[string]*exec.Cmd{}}
+	versions := map[string]version{"old": before, "a": now, "b": now}
+	start := func(host string) { s.runners[host] = s.start(host, tools[versions[host]], "cron", "crontab") }
+	s.write("crontab", "* * * * * "+slotScript) // Both must give the line one name.
+	begin := time.Now().UTC().Truncate(time.Minute).Add(time.Minute)
+	time.Sleep(time.Until(begin))
+	var slots []string
+	for minute, first := range []string{"old", "a", "old"} {
+		for host := range s.runners {
+			s.kill(host)
+		}
+		start(first)
+		slot := begin.Add(time.Duration(minute+1) * time.Minute).Format(time.RFC3339)
+		slots = append(slots, slot)
+		s.lines(slot, 1)
+		for host, v := range versions {
+			if v != versions[first] {
+				start(host)
+			}
+		}
+		s.kill(first)
+		second := s.lines(slot, 2)[1]
+		start(first)
+		s.write(slot+"."+second, "")
+		require.Equal(t, slots, s.lines("finished", len(slots)))
+		require.Eventually(t, func() bool {
+			return strings.Contains(run(t, ".", tools[now], "jobs", "--backend", s.url), "succeeded")
+		}, time.Minute, 100*time.Millisecond)
+		defer s.lines(slot, 2) // No attempt may have followed by the end of the test.
+	}
+	for _, tool := range tools {
+		run(t, ".", tool, "jobs", "--backend", s.url, "--check")
+	}
+}

@@ -107,7 +107,7 @@ func (r *pollingReporter) begin(ctx context.Context, o *holds.Object) {
 	r.stopTimer()
 	if !r.degraded {
 		r.degraded = true
-		r.observer.Observe(ctx, core.Event{Type: core.EventDegraded, Kind: o.Kind, Name: o.Name, Shared: o.Take == session.OpRead, Err: errNoSession})
+		r.observer.Observe(ctx, core.Event{Type: core.EventDegraded, Kind: o.Kind, Name: o.Name, Shared: o.Take == session.OpRead, Err: ErrNoSession})
 	}
 }
 

@@ -90,7 +90,7 @@ func (q *Queue) Acquire(ctx context.Context, o *holds.Object, busy func(error)) 
 	}
 	for {
 		c, err := q.waitAtServer(ctx, o, r, refused)
-		if !errors.Is(err, errNoSession) {
+		if !errors.Is(err, ErrNoSession) {
 			return c, err
 		}
 		if c, err = q.poll(ctx, o, r, errors.Is(err, errYielded)); !errors.Is(err, errSessionAvailable) {

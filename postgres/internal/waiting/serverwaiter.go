@@ -46,7 +46,7 @@ func (sw *serverWaiter) useNextSession(ctx context.Context) error {
 		sw.pool.AwaitFreed(ctx, 50*time.Millisecond)
 		return nil
 	case s == nil:
-		return errNoSession
+		return ErrNoSession
 	}
 	state, spare := sw.waitOn(ctx, s)
 	for _, c := range spare {

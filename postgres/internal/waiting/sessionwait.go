@@ -33,11 +33,11 @@ const (
 	sessionLost // the session has ended or is stale, and the wait needs another
 )
 
-// errNoSession is the result of a wait that cannot get a session.
-var errNoSession = errors.New("all connections to wait on are in use")
+// ErrNoSession is the result of a wait that cannot get a session.
+var ErrNoSession = errors.New("all connections to wait on are in use")
 
-// errYielded is errNoSession for a wait that has given up its session to another one.
-var errYielded = fmt.Errorf("%w: others wait there in turn", errNoSession)
+// errYielded is ErrNoSession for a wait that has given up its session to another one.
+var errYielded = fmt.Errorf("%w: others wait there in turn", ErrNoSession)
 
 // A sessionWait is the part of a sharedWait that runs on one session.
 type sessionWait struct {

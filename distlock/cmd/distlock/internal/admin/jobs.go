@@ -28,6 +28,7 @@ type Jobs struct {
 	Pause      bool
 	PauseFor   time.Duration
 	Resume     bool
+	Retire     bool
 	Timeout    time.Duration
 
 	where *backend.Location
@@ -42,8 +43,8 @@ func (c *Jobs) Execute(ctx context.Context, flag string, names []string) error {
 	}
 	return backend.With(ctx, flag, func(p distlock.Provider) error {
 		c.where = backend.Locate(flag, p)
-		if c.Pause || c.Resume {
-			return c.pauseJobs(ctx, p, names)
+		if c.Pause || c.Resume || c.Retire {
+			return c.changeJobs(ctx, p, names)
 		}
 		if c.Reset {
 			return c.resetJobs(ctx, p, names)
@@ -78,9 +79,9 @@ func (c *Jobs) resetJobs(ctx context.Context, p distlock.Provider, names []strin
 	return nil
 }
 
-// pauseJobs is --pause and --resume. It changes nothing if a name is unknown, because the job that was
+// changeJobs is --pause, --resume and --retire. It changes nothing if a name is unknown, because the job that was
 // meant would go on.
-func (c *Jobs) pauseJobs(ctx context.Context, p distlock.Provider, names []string) error {
+func (c *Jobs) changeJobs(ctx context.Context, p distlock.Provider, names []string) error {
 	all, err := status.ReadJobs(ctx, p, names)
 	if err != nil {
 		return err
@@ -94,6 +95,9 @@ func (c *Jobs) pauseJobs(ctx context.Context, p distlock.Provider, names []strin
 	for _, s := range all {
 		result := "is not paused"
 		switch job := distlock.NewJob(p, s.Name, nil, nil); {
+		case c.Retire:
+			err = job.Retire(ctx)
+			result = "is retired until its next start"
 		case c.Pause:
 			err = job.Pause(ctx, until)
 			result = "is paused until " + until.Format(time.DateTime)

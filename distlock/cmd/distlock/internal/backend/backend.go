@@ -52,6 +52,16 @@ func WithoutCreate(target string) string {
 	return before + "?" + strings.TrimPrefix(query+"&no_create=true", "&")
 }
 
+// WithOneWaiter lets all standbys of a runner share one connection to PostgreSQL, unless the URL chooses a number.
+func WithOneWaiter(target string) string {
+	u, err := postgres.Scheme().ParseURL(target)
+	if err != nil || u.Query.Has("max_waiters") || strings.EqualFold(u.Query.Get("mode"), "table") {
+		return target
+	}
+	before, query := cutQuery(target)
+	return before + "?" + strings.TrimPrefix(query+"&max_waiters=1", "&")
+}
+
 // cutQuery cuts a URL at the "?" that begins its parameters. In the form user:password@tcp(host:port)
 // or unix(/path), the password and the path may have a "?" too.
 func cutQuery(target string) (before, query string) {

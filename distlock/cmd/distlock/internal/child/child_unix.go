@@ -74,7 +74,9 @@ func (c *Process) Run() error {
 		defer s.guard.stop()
 	}
 	s.tree.guard = s.guard.pid()
-	c.Cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: s.tree.guard}
+	c.Cmd.SysProcAttr = cmp.Or(c.Cmd.SysProcAttr, new(syscall.SysProcAttr))
+	c.Cmd.SysProcAttr.Setpgid = true
+	c.Cmd.SysProcAttr.Pgid = s.tree.guard
 	if err := c.Cmd.Start(); err != nil {
 		return CannotRun(c.Cmd.Args[0], err)
 	}

@@ -140,3 +140,10 @@ func (j *jobObject) close() {
 	_ = j.limit(0)
 	_ = windows.CloseHandle(j.handle)
 }
+
+// ReloadSignals returns a signal that Windows never sends.
+func ReloadSignals() []os.Signal { return []os.Signal{syscall.SIGHUP} }
+
+// A process on Windows gets no further descriptors, and LookupAccount refuses every user.
+func (Task) passedStreams() []*os.File { return nil }
+func (Task) prepare(*exec.Cmd)         {}

@@ -21,7 +21,7 @@ func RunAsInit() error {
 		return err
 	}
 	signals := CatchSignals()
-	signal.Notify(signals, syscall.SIGHUP)
+	signal.Notify(signals, ReloadSignals()...)
 	changes := make(chan os.Signal, 1)
 	signal.Notify(changes, syscall.SIGCHLD)
 	cmd := &exec.Cmd{Path: exe, Args: os.Args, Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, SysProcAttr: detached()}

@@ -14,13 +14,15 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
 )
 
 // A JobError describes the end of a command for the run record.
 type JobError struct {
-	Ended  error  // the result of the command
-	Stderr string // the end of its standard error, if that is to be stored
+	Ended    error  // the result of the command
+	Stderr   string // the end of its standard error, if that is to be stored
+	CutShort bool   // a signal or a crash has ended the command, so the error matches distlock.ErrInterrupted
 }
 
 // Error returns the exit code, with what it means to a shell.
@@ -42,6 +44,9 @@ func (e JobError) Error() string {
 }
 
 func (e JobError) Unwrap() error { return e.Ended }
+
+// Is implements CutShort.
+func (e JobError) Is(target error) bool { return e.CutShort && target == distlock.ErrInterrupted }
 
 // ExitCode is what distlock.Job looks for.
 func (e JobError) ExitCode() int { return exit.CodeOf(e.Ended) }

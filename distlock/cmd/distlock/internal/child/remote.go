@@ -40,6 +40,12 @@ type Task struct {
 	Input     string
 	MaxTime   time.Duration // 0: no limit
 	KillAfter time.Duration
+	Account   *Account // nil: the user and the working directory of this process
+
+	// PassStdout and PassStderr give the command that stream of this process, so that Start does not see its lines.
+	// They have no effect on Windows.
+	PassStdout bool
+	PassStderr bool
 }
 
 // A Result says how the command of a task has ended.
@@ -47,6 +53,7 @@ type Result struct {
 	Code      int
 	Problem   string // why distlock has chosen the code, or ""
 	StoppedBy string // the signal that has asked the command to end, or ""
+	Crashed   bool   // the supervisor has died
 	Stderr    string `json:"-"` // the last kilobyte
 }
 
@@ -86,6 +93,7 @@ func (t Task) Start(printed func(stream, line string)) (_ *Remote, err error) {
 	}
 	// A supervisor mostly sleeps, so it needs no thread for each processor.
 	cmd := &exec.Cmd{Path: exe, Args: []string{supervisorName, t.Name}, Env: append(os.Environ(), "GOMAXPROCS=1"), SysProcAttr: detached()}
+	cmd.ExtraFiles = t.passedStreams()
 	r := &Remote{cmd: cmd, ready: make(chan struct{})}
 	mark := rand.Text()
 	if err := r.spawn(mark, printed); err != nil {
@@ -177,7 +185,7 @@ func (r *Remote) Kill() { _ = r.control.Close() }
 func (r *Remote) Wait() Result {
 	result := cmp.Or(<-r.results[0], <-r.results[1])
 	if err := r.cmd.Wait(); result == nil {
-		result = &Result{Code: exit.Software, Problem: fmt.Sprint("the supervisor of the command has died: ", err)}
+		result = &Result{Code: exit.Software, Crashed: true, Problem: fmt.Sprint("the supervisor of the command has died: ", err)}
 	}
 	result.Stderr = r.stderr.String()
 	return *result
@@ -215,6 +223,7 @@ func (t Task) supervise(hold Hold, signals chan os.Signal) (r Result) {
 	cmd.Env = t.Env
 	cmd.Stdout = os.Stdout
 	cmd.Stderr = os.Stderr
+	t.prepare(cmd)
 	if t.Input != "" {
 		cmd.Stdin = strings.NewReader(t.Input)
 	}

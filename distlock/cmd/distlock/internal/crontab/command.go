@@ -55,7 +55,6 @@ type patterns struct {
 	quoted     *regexp.Regexp // a part of a command in quotes, or after a backslash
 	assignment *regexp.Regexp // a name and a value
 	timeField  *regexp.Regexp // a word that is a time field, and no command
-	extension  *regexp.Regexp // L, W or # in a day field
 	bareWord   *regexp.Regexp // a word that may be the name of a user
 	program    *regexp.Regexp // the base name of the program, after any cd and assignments
 }
@@ -65,11 +64,10 @@ func newPatterns() patterns {
 	const day = `(sun|mon|fri)(day)?|tue(sday)?|wed(nesday)?|thu(rsday)?|sat(urday)?`
 	return patterns{
 		comment:    regexp.MustCompile(`(?i)^#+\s*distlock\s*:`),
-		noColon:    regexp.MustCompile(`(?i)^#+\s*distlock\s+(\S+\s+)?--(attempts|max-time|kill-after|retry-delay|grace|catch-up|keep-stderr)`),
+		noColon:    regexp.MustCompile(`(?i)^#+\s*distlock\s+(\S+\s+)?--(attempts|max-time|kill-after|retry-delay|grace|catch-up|keep-stderr|every-host|overlap)`),
 		quoted:     regexp.MustCompile(`\\.|'[^']*'|"(\\.|[^"\\])*"`),
 		assignment: regexp.MustCompile(`^([A-Za-z_][\w.-]*)\s*=\s*(.*)$`),
 		timeField:  regexp.MustCompile(`(?i)^(\d|\*|\?|` + day + `)([\d*,/#L-]|` + day + `)*$`),
-		extension:  regexp.MustCompile(`(?i)#|(^|[\d, ])(L|W|LW)($|[, -])`),
 		bareWord:   regexp.MustCompile(`^[A-Za-z_][\w.-]*$`),
 		program:    regexp.MustCompile(`^\(?\s*(?:(?:cd|\.|source)\s+` + value + `\s*(?:&&|;)\s*|\w+=` + value + `\s+)*["']?(?:[\w./~${}-]*/)?(\w[\w.-]{0,39})(?:["'\s;|&>]|$)`),
 	}
@@ -77,12 +75,12 @@ func newPatterns() patterns {
 
 // defaultName returns the base name of the program and a hash of the line. It has nothing else of the
 // command, which may have a password.
-func (p patterns) defaultName(expression, command string) string {
+func (p patterns) defaultName(line, command string) string {
 	program := "job"
 	if m := p.program.FindStringSubmatch(command); m != nil {
 		program = m[1]
 	}
-	sum := sha256.Sum256([]byte(expression + " " + command))
+	sum := sha256.Sum256([]byte(line))
 	return program + "-" + hex.EncodeToString(sum[:4])
 }
 

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"time"
 
-	cronlock "github.com/distlock/distlock-go/adapters/cron"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/duration"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
@@ -35,17 +34,17 @@ type Dialect string
 // The dialects.
 const (
 	Cron        Dialect = "cron"
-	Supercronic Dialect = "supercronic"
+	Supercronic Dialect = "supercronic" // six time fields end with the year
+	Ofelia      Dialect = "ofelia"      // six time fields begin with the second, and % is literal
 )
 
 const chooseDialect = "choose with --dialect cron or --dialect supercronic"
-
-const everyRule = "a whole number of seconds, minutes or hours that divides the next larger unit, such as 10s, 15m or 6h"
 
 // Options say how to read a crontab.
 type Options struct {
 	Dialect  Dialect
 	Zone     *time.Location // until the crontab sets CRON_TZ
+	System   bool           // each job has a user before its command; Parse also detects that
 	Defaults Settings
 	Host     Host
 }
@@ -65,30 +64,25 @@ type Job struct {
 	Named      bool // by a comment
 	Expression string
 	Zone       *time.Location
-	Schedule   distlock.Schedule
+	Schedule   distlock.Schedule // nil: @reboot, or the line is turned off by a date that does not exist
+	User       string            // or ""
 	Shell      string
 	Command    string
 	Input      string
 	Env        []string // the assignments that apply, in order
 }
 
+// AtReboot reports whether the job runs when the runner starts.
+func (j *Job) AtReboot() bool { return j.Expression == "@reboot" }
+
 // Same reports whether two jobs differ only in their place in the file.
 func (j *Job) Same(o *Job) bool {
 	return j.Name == o.Name && j.Settings == o.Settings && j.Expression == o.Expression && j.Zone.String() == o.Zone.String() &&
-		j.Command == o.Command && j.Input == o.Input && slices.Equal(j.Env, o.Env)
+		j.User == o.User && j.Command == o.Command && j.Input == o.Input && slices.Equal(j.Env, o.Env)
 }
 
-// Load reads and parses a file.
-func Load(path string, opts Options) (*File, error) {
-	data, err := readFile(path)
-	if err != nil {
-		return nil, err
-	}
-	return Parse(string(data), opts)
-}
-
-// readFile returns a file, or enough of it to see that it is larger than MaxSize.
-func readFile(path string) ([]byte, error) {
+// ReadFile returns a file, or enough of it to see that it is larger than MaxSize.
+func ReadFile(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -106,6 +100,9 @@ func Parse(text string, opts Options) (*File, error) {
 		return nil, errors.New("the file is in UTF-16; save it as UTF-8")
 	}
 	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")
+	if opts.System { // Only cron(8) has such files.
+		opts.Dialect = cmp.Or(opts.Dialect, Cron)
+	}
 	p := &parser{Options: opts, patterns: newPatterns(), zone: opts.Zone, values: map[string]string{}, names: map[string]int{}, copies: map[string]int{}}
 	p.next.Settings = opts.Defaults
 	if opts.Dialect == Supercronic { // All assignments apply to all lines.
@@ -113,6 +110,10 @@ func Parse(text string, opts Options) (*File, error) {
 		p.read(lines, func(line string) bool { return !p.assignment.MatchString(line) })
 	} else {
 		p.read(lines, func(string) bool { return true })
+	}
+	if p.foundUser {
+		opts.System = true
+		return Parse(text, opts)
 	}
 	if p.next.Line != 0 && len(p.errs) == 0 {
 		p.errs = append(p.errs, atLine(p.next.Line, errNoJobLine))
@@ -131,8 +132,9 @@ func atLine(n int, err error) error { return fmt.Errorf("line %d: %w", n, err) }
 type parser struct {
 	Options
 	patterns
-	file File
-	errs []error
+	file      File
+	errs      []error
+	foundUser bool // the file must be read again, as a system crontab
 
 	line   int // the number of the present line
 	next   Job // what a comment has said about the next job; Line is that of the comment, or 0
@@ -202,8 +204,11 @@ func (p *parser) readComment(line string) (err error) {
 }
 
 func (p *parser) isJob(line string) bool {
-	fields, command := cutFields(line)
-	_, err := p.schedule(fields, Cron)
+	fields, command := p.cutFields(line)
+	_, err := p.schedule(fields, Supercronic)
+	if err != nil {
+		_, err = p.schedule(fields, Ofelia)
+	}
 	return err == nil && command != ""
 }
 
@@ -252,23 +257,9 @@ func (p *parser) assign(name, value string) (err error) {
 	return nil
 }
 
-// cutFields returns the time fields of a line, in lower case, and what follows them.
-func cutFields(line string) (fields []string, rest string) {
-	for count := 5; len(fields) < count; {
-		var field string
-		field, line = cutWord(line)
-		if fields = append(fields, strings.ToLower(field)); fields[0] == "@every" {
-			count = 2
-		} else if strings.HasPrefix(fields[0], "@") {
-			count = 1
-		}
-	}
-	return fields, line
-}
-
 func (p *parser) readJob(line string) (err error) {
 	job := p.take()
-	fields, command := cutFields(line)
+	fields, command := p.cutFields(line)
 	switch first, _ := cutWord(command); {
 	case len(p.file.Jobs) == MaxJobs:
 		return fmt.Errorf("a crontab may have %d jobs", MaxJobs)
@@ -281,18 +272,24 @@ func (p *parser) readJob(line string) (err error) {
 	case command == "" || command[0] == '#' || command[0] == '%':
 		return errors.New("a job needs five time fields, or a word such as @daily, and then a command")
 	case p.timeField.MatchString(first):
-		return errors.New("there is a sixth time field, which some programs read as seconds and others as a year; give five fields, or @every 10s")
+		return errors.New("there are too many time fields")
 	case fields[0] == "@every" && isDuration(first):
 		return errors.New("@every takes one duration: " + everyRule)
 	case command[0] == '-':
 		return errors.New("options before the command, such as -n, are not supported")
 	}
+	withUser := command
+	if p.System {
+		if job.User, command, err = p.cutUser(command); err != nil {
+			return err
+		}
+	} else if p.hasUserColumn(command) {
+		p.foundUser = true
+	}
 	if job.Schedule, err = p.schedule(fields, p.Dialect); err != nil {
 		return err
 	}
-	if err := p.checkProgram(command); err != nil {
-		return err
-	}
+	p.checkProgram(command)
 	if job.Command, job.Input, err = p.readCommand(command); err != nil {
 		return err
 	}
@@ -305,9 +302,15 @@ func (p *parser) readJob(line string) (err error) {
 	job.Zone = p.zone
 	job.Env = slices.Clip(p.env)
 	job.Shell = p.shell()
+	job.EveryHost = job.EveryHost || job.AtReboot()
+	return p.addJob(job, p.defaultName(job.Expression+" "+withUser, command))
+}
+
+// addJob names a job, and adds it to the file.
+func (p *parser) addJob(job Job, defaultName string) error {
 	if job.Named = job.Name != ""; !job.Named {
 		// One line may come again, with other variables or another zone.
-		job.Name = p.defaultName(job.Expression, command)
+		job.Name = defaultName
 		if p.copies[job.Name]++; p.copies[job.Name] > 1 {
 			job.Name += "-" + strconv.Itoa(p.copies[job.Name])
 		}
@@ -332,72 +335,6 @@ func defaultShell() string {
 		return "powershell" // It takes -c.
 	}
 	return "/bin/sh"
-}
-
-func (p *parser) schedule(fields []string, dialect Dialect) (distlock.Schedule, error) {
-	switch {
-	case fields[0] == "@reboot":
-		return nil, errors.New("@reboot is not supported, because hosts share no such time; run the command before distlock cron")
-	case fields[0] == "@every":
-		d, _ := duration.Parse(fields[1])
-		if every := distlock.Every(d, p.zone); !every.Next(time.Now()).IsZero() {
-			return every, nil
-		}
-		return nil, errors.New("@every needs " + everyRule)
-	case len(fields) == 1:
-		return cronlock.Parse(fields[0], p.zone)
-	case slices.ContainsFunc(fields, func(field string) bool { return strings.ContainsAny(field, `.:=$"'`) || strings.HasPrefix(field, "/") }):
-		return nil, errors.New("there must be five time fields before the command")
-	case strings.Contains(strings.Join(fields, ""), "~"):
-		return nil, errors.New("a random time (~) is not supported, because hosts would not agree on it")
-	case p.extension.MatchString(fields[2] + " " + fields[4]):
-		return nil, errors.New("the day fields do not support L, W and #; let the command test the date")
-	}
-	fields = slices.Clone(fields)
-	bothDays := strings.Trim(fields[2], "*?") != "" && strings.Trim(fields[4], "*?") != ""
-	star := strings.HasPrefix(fields[2], "*") || strings.HasPrefix(fields[4], "*")
-	switch {
-	case !bothDays || !star || dialect == Cron:
-	case dialect == Supercronic:
-		fields[2] = strings.ReplaceAll(fields[2], "*", "1-31")
-		fields[4] = strings.ReplaceAll(fields[4], "*", "0-6")
-	default:
-		return nil, errors.New("cron runs this job when both day fields match, and supercronic when either does; " + chooseDialect)
-	}
-	return cronlock.Parse(strings.Join(fields, " "), p.zone)
-}
-
-// checkProgram looks for the column of users that a system crontab has.
-func (p *parser) checkProgram(command string) error {
-	const advice = "all commands run as the user of distlock cron, so remove that column"
-	word, rest := cutWord(command)
-	if !p.bareWord.MatchString(word) || isBuiltin(word) {
-		return nil
-	}
-	inColumn := rest != "" && rest[0] != '-'
-	isUser := inColumn && p.Host.HasUser(word)
-	switch isProgram := p.Host.HasProgram(word, p.values["PATH"]); {
-	case word == "root", isUser && !isProgram:
-		return fmt.Errorf("%s is a user, as in /etc/crontab; %s", output.QuoteName(word), advice)
-	case isUser:
-		p.warn("%s is taken for the program; if the user is meant: %s", output.QuoteName(word), advice)
-	case !isProgram && inColumn:
-		p.warn("%s is not in PATH; if it is a user: %s", output.QuoteName(word), advice)
-	case !isProgram:
-		p.warn("%s is not in PATH", output.QuoteName(word))
-	}
-	return nil
-}
-
-// checkSteps warns of a step such as the */90 of somebody who means every 90 minutes.
-func (p *parser) checkSteps(fields []string) {
-	sizes := []int{60, 24, 31, 12, 7}
-	for i, field := range fields {
-		_, text, _ := strings.Cut(field, "/")
-		if step, _ := strconv.Atoi(text); step > sizes[i] {
-			p.warn("a step counts only within its field, so /%d matches only the first value", step)
-		}
-	}
 }
 
 // checkCommand looks for what the shell would read otherwise than it is meant.
@@ -427,7 +364,7 @@ func (p *parser) checkCommand(command string) error {
 func (p *parser) readCommand(text string) (command, input string, err error) {
 	command, input, hasInput := cutInput(text)
 	switch {
-	case p.Dialect == Supercronic:
+	case p.Dialect == Supercronic, p.Dialect == Ofelia:
 		return text, "", nil
 	case p.Dialect == Cron:
 	case hasInput:

@@ -47,6 +47,13 @@ var readable = []struct {
 	{"", `@daily a '&>' "b # distlock: c" \& \\`, `01-02 00:00 UTC|a '&>' "b # distlock: c" \& \\||`},
 	{"", "SHELL=bash\n@daily a &>b # c \\", `01-02 00:00 UTC|a &>b # c \||SHELL=bash`},
 	{"", "SHELL=pwsh\n@daily a C:\\", `01-02 00:00 UTC|a C:\||SHELL=pwsh`},
+	{"", "@every 7m a", "01-01 00:02 UTC|a||"},
+	{"", "0 0 L * * a", "01-31 00:00 UTC|a||"},
+	{"", "0 5 4 * * 5#2 2027 a", "01-08 04:05 UTC|a||"},
+	{"", "@daily root cat%a", "01-02 00:00 UTC|cat|a\n|"},
+	{"", "@daily www-data a", "01-02 00:00 UTC|a||"},
+	{Supercronic, "5 4 3 * * * a", "01-03 04:05 UTC|a||"},
+	{Ofelia, "5 4 3 * * * a", "01-01 03:04 UTC|a||"},
 	{Cron, "0 0 */2 * mon cat%a%b\\%\nA=1", "01-11 00:00 UTC|cat|a\nb%\n|"},
 	{Supercronic, "0 0 */2 * mon date +%F\nA=1", "01-03 00:00 UTC|date +%F||A=1"},
 }
@@ -68,9 +75,11 @@ var wrong = map[string]string{
 	"0 0 0 ? * MON-FRI a":                          "sixth",
 	"0 0 9 * * monday,friday a":                    "sixth",
 	"0 0 9 * * Saturday a":                         "sixth",
-	"@daily root a":                                "root is a user",
-	"@daily www-data a":                            "www-data is a user",
-	"@reboot a\n@reboot b":                         "line 2: @reboot",
+	"@daily root a\n@daily /bin/a":                 "line 2: this file has a column",
+	"@every 1500ms a":                              "whole number",
+	"0 0 * * 5#6 a":                                "day of the week",
+	"0 0 0 * * * * * a":                            "too many",
+	"#distlock: --overlap --attempts 2":            "never repeated",
 	"@every 1h 30m a":                              "one duration",
 	"SHELL=sh\n@daily a secret \\":                 "line 2: the line ends with a backslash",
 	"@daily a &&":                                  "an operator",
@@ -78,10 +87,7 @@ var wrong = map[string]string{
 	"@daily -n a":                                  "options before",
 	"CRON_TZ=UTC 0 1 * * * a secret":               "a line of its own",
 	"TZ=UTC @daily a":                              "a line of its own",
-	"@every 7m a":                                  "divides",
 	"0~30 * * * * a":                               "random",
-	"0 0 L * * a":                                  "L, W and #",
-	"0 0 * * 5#2 a":                                "L, W and #",
 	"0\u00a00 * * * a":                             "no-break space",
 	"@daily curl u:secret%40@host":                 "--dialect",
 	"0 0 */2 * mon a":                              "--dialect",
@@ -173,7 +179,8 @@ func FuzzCrontabFile(f *testing.F) {
 		again := mustParse(t, strings.ReplaceAll(text, "\n", "\r\n")+"\r\n", d)
 		names := map[string]bool{"": true}
 		for i, job := range file.Jobs {
-			if names[job.Name] || !utf8.ValidString(job.Name) || job.Command == "" || job.Schedule.Next(time.Now()).IsZero() || !job.Same(&again.Jobs[i]) {
+			neverDue := job.Schedule != nil && job.Schedule.Next(time.Unix(-86400, 0)).IsZero()
+			if names[job.Name] || !utf8.ValidString(job.Name) || job.Command == "" || neverDue || !job.Same(&again.Jobs[i]) {
 				t.Fatalf("job %d is %+v, and with CRLF %+v", i, job, again.Jobs[i])
 			}
 			names[job.Name] = true
@@ -191,12 +198,10 @@ func TestRemediesWork(t *testing.T) {
 		{"SHELL=sh\n@daily a &>>b", ">>FILE 2>&1", "SHELL=sh\n@daily a >>b 2>&1", daily + "a >>b 2>&1|"},
 		{"@daily a &", "remove the &", "@daily a", daily + "a|"},
 		{"@daily date +%F", `write \%`, `@daily date +\%F`, daily + "date +%F|"},
-		{"@daily root a", "remove that column", "@daily a", daily + "a|"},
 		{"export A=1\n@daily a", "without export", "A=1\n@daily a", daily + "a||A=1"},
 		{"A=1 @daily a", "a line of its own", "A=1\n@daily a", daily + "a||A=1"},
 		{"@daily a # distlock: b", "above the job", "# distlock: b\n@daily a", daily + "a|"},
-		{"*/10 * * * * * a", "@every 10s", "@every 10s a", "01-01 00:00 UTC|a|"},
-		{"@every 1h 30m a", "hours that divides the next larger unit", "@every 2h a", "01-01 02:00 UTC|a|"},
+		{"@every 1h 30m a", "1h30m", "@every 1h30m a", "01-01 01:30 UTC|a|"},
 	} {
 		f, err := Parse(test.text, options(""))
 		said := fmt.Sprint(err)
@@ -208,6 +213,22 @@ func TestRemediesWork(t *testing.T) {
 		}
 		if f = mustParse(t, test.corrected, ""); len(f.Warnings) > 0 || !strings.HasPrefix(describe(f.Jobs[0]), test.want) {
 			t.Errorf("%q is read as %q, with the warnings %v", test.corrected, describe(f.Jobs[0]), f.Warnings)
+		}
+	}
+}
+
+func TestOneUserMakesASystemCrontab(t *testing.T) {
+	j := mustParse(t, "@daily node a\n@daily root a", "").Jobs
+	if j[0].User != "node" || j[0].Command != "a" || !strings.HasPrefix(j[0].Name, "a-") || strings.HasPrefix(j[1].Name, j[0].Name) {
+		t.Errorf("the jobs are %+v", j)
+	}
+}
+
+func TestEitherFlagAsksForRetries(t *testing.T) {
+	for comment, want := range map[string]bool{"a --max-time 1h": true, "--attempts 0 a": false, "--retry-delay 1m": false} {
+		s := Settings{KillAfter: time.Second, NoRetry: true}
+		if _, err := s.parse(comment); err != nil || s.NoRetry != want {
+			t.Errorf("%q gives %+v, %v", comment, s, err)
 		}
 	}
 }

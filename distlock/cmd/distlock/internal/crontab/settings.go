@@ -23,6 +23,9 @@ type Settings struct {
 	Grace      time.Duration
 	CatchUp    time.Duration // as in distlock.JobOptions
 	KeepStderr bool
+	NoRetry    bool // as in distlock.JobOptions; --attempts and --retry-delay turn it off
+	EveryHost  bool // the job does not use the backend
+	Overlap    bool // the job holds its lock only to start the command
 }
 
 // Flags returns the flags that change s. Their defaults are the present values.
@@ -30,10 +33,10 @@ func (s *Settings) Flags() *flag.FlagSet {
 	f := flag.NewFlagSet("", flag.ContinueOnError)
 	f.SetOutput(io.Discard)
 	length := func(d *time.Duration, name, usage string) { f.Var(duration.Flag(d, *d), name, usage) }
-	f.IntVar(&s.Attempts, "attempts", s.Attempts, "start a job at most `N` times for one due time, on all hosts together (default: no limit)")
+	f.IntVar(&s.Attempts, "attempts", s.Attempts, "start a job at most `N` times for one due time, on all hosts together; 0 is no limit (default: a command that has failed is not repeated)")
 	length(&s.MaxTime, "max-time", "end a command when it has run for `DURATION` (default: no limit)")
 	length(&s.KillAfter, "kill-after", "send SIGKILL `DURATION` after SIGTERM, at --max-time or after a job has failed")
-	length(&s.RetryDelay, "retry-delay", "wait `DURATION` after a failed attempt, then try again (default: another host takes over at once)")
+	length(&s.RetryDelay, "retry-delay", "wait `DURATION` after a failed attempt, then try again on this host or another")
 	length(&s.Grace, "grace", "a job is overdue `DURATION` after a due time without a run (default: 5m)")
 	f.Func("catch-up", "start a due time at most `DURATION` late, which may be 0; an interrupted run is taken over regardless (default: until the next one)", func(text string) error {
 		d, err := duration.Parse(text)
@@ -44,7 +47,16 @@ func (s *Settings) Flags() *flag.FlagSet {
 		return err
 	})
 	f.BoolVar(&s.KeepStderr, "keep-stderr", s.KeepStderr, "store the last kilobyte of standard error if a job fails")
+	f.BoolVar(&s.EveryHost, "every-host", s.EveryHost, "run a job on each host, without the backend")
+	f.BoolVar(&s.Overlap, "overlap", s.Overlap, "start a job at each due time, even while earlier runs go on; nobody takes such a run over")
 	return f
+}
+
+// NoteRetryFlags turns NoRetry off if a flag that asks for retries was given, with any value.
+func (s *Settings) NoteRetryFlags(given func(flag string) bool) {
+	if given("attempts") || given("retry-delay") {
+		s.NoRetry = false
+	}
 }
 
 // Check returns an error for a value that is not valid.
@@ -75,6 +87,13 @@ func (s *Settings) parse(text string) (name string, err error) {
 			return "", fmt.Errorf("%w; see distlock cron --help", err)
 		}
 		if flags.NArg() == 0 {
+			given := make(map[string]bool)
+			flags.Visit(func(f *flag.Flag) { given[f.Name] = true })
+			s.NoteRetryFlags(func(flag string) bool { return given[flag] })
+			asksForRetries := given["attempts"] || given["retry-delay"]
+			if s.Overlap && asksForRetries {
+				return "", errors.New("a job with --overlap is never repeated, so it takes neither --attempts nor --retry-delay")
+			}
 			return name, s.Check()
 		}
 		if name != "" {

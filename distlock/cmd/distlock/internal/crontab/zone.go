@@ -13,7 +13,7 @@ import (
 func LoadZone(name string) (*time.Location, error) {
 	switch {
 	case filepath.IsAbs(name):
-		data, err := readFile(name)
+		data, err := ReadFile(name)
 		if err != nil {
 			return nil, fmt.Errorf("the time zone in CRON_TZ cannot be read: %w", err)
 		}

@@ -162,7 +162,7 @@ func PrintLastRun(ctx context.Context, w io.Writer, locks distlock.LockProvider,
 }
 
 // HowToRetire belongs to a message about a job that is overdue, or will be.
-const HowToRetire = "if a job was removed or renamed, distlock jobs --reset NAME retires it"
+const HowToRetire = "if a job was removed or renamed, distlock jobs --retire NAME retires it"
 
 // PrintOutputs prints what is kept of the output of each job's last run.
 func PrintOutputs(w io.Writer, all []distlock.JobStatus) {
@@ -173,8 +173,11 @@ func PrintOutputs(w io.Writer, all []distlock.JobStatus) {
 	}
 }
 
-// jobResult is stateAndProblem, and says if the job is paused.
+// jobResult is stateAndProblem, and says if the job is paused or retired.
 func jobResult(s distlock.JobStatus) string {
+	if s.Retired {
+		return string(s.State) + ", retired"
+	}
 	if s.PausedUntil.IsZero() {
 		return stateAndProblem(s)
 	}

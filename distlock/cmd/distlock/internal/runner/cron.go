@@ -28,16 +28,20 @@ import (
 
 // A Cron is one invocation of distlock cron. Its exported fields are the arguments and flags of that command.
 type Cron struct {
-	Backend string // the flag --backend, or ""
-	Path    string // of the crontab
-	Check   bool
-	RunNow  string // the name of a job, or ""
-	AsJSON  bool
-	Options crontab.Options
-	Listen  string // the address of the status page, or ""
-	Page    web.Options
+	Backend     string // the flag --backend, or ""
+	Path        string // of the crontab
+	Check       bool
+	RunNow      string // the name of a job, or ""
+	AsJSON      bool
+	Options     crontab.Options
+	Listen      string // the address of the status page, or ""
+	Page        web.Options
+	Prune       bool
+	Verbose     bool
+	Passthrough bool
 
-	log *slog.Logger
+	log  *cronLog
+	text string // of the crontab that is in force
 }
 
 // Execute reads the crontab, and checks or runs it.
@@ -45,7 +49,11 @@ func (c *Cron) Execute(ctx context.Context) error {
 	if os.Getpid() == 1 {
 		return child.RunAsInit()
 	}
-	file, err := crontab.Load(c.Path, c.Options)
+	var file *crontab.File
+	data, err := crontab.ReadFile(c.Path)
+	if err == nil {
+		file, err = c.parse(string(data))
+	}
 	if err != nil {
 		for problem := range strings.SplitSeq(err.Error(), "\n") {
 			output.Warnf("%s: %s", c.Path, problem)
@@ -57,21 +65,55 @@ func (c *Cron) Execute(ctx context.Context) error {
 	}
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // Unlike signal.Ignore, this does not pass to the commands.
 	out := &LogWriter{To: os.Stdout, Warn: output.Warn, Patient: c.RunNow != ""}
-	c.log = slog.New(slog.NewTextHandler(out, nil))
+	c.log = &cronLog{Logger: slog.New(slog.NewTextHandler(out, nil)), path: c.Path, verbose: c.Verbose}
 	if c.AsJSON {
-		c.log = slog.New(slog.NewJSONHandler(out, nil))
+		c.log.Logger = slog.New(slog.NewJSONHandler(out, nil))
 	}
 	if c.chosenBackend() == "" && file.Backend != "" {
 		_ = os.Setenv("DISTLOCK_URL", file.Backend) // The value has no zero byte.
 	}
+	c.logWarnings(file)
+	s, err := newScheduler(c.log, newLauncher(c.log, c.chosenBackend(), c.Passthrough))
+	if err != nil {
+		return err
+	}
+	defer func() { output.Warn(s.local.Close()) }()
+	if c.RunNow != "" {
+		return c.runOne(ctx, s, file)
+	}
+	return c.runAll(ctx, s, file)
+}
+
+// parse returns the jobs of a text, which is then in force. A user whose commands cannot run here is only a
+// warning for --check, which may run on another machine.
+func (c *Cron) parse(text string) (*crontab.File, error) {
+	file, err := crontab.Parse(text, c.Options)
+	if err != nil {
+		return nil, err
+	}
+	checked := map[string]bool{"": true}
+	for _, job := range file.Jobs {
+		willRun := c.RunNow == "" || c.RunNow == job.Name
+		if checked[job.User] || !willRun {
+			continue
+		}
+		checked[job.User] = true
+		if _, err := child.LookupAccount(job.User); err != nil {
+			err = fmt.Errorf("line %d: %w", job.Line, err)
+			if !c.Check {
+				return nil, err
+			}
+			file.Warnings = append(file.Warnings, err)
+		}
+	}
+	c.text = text
+	return file, nil
+}
+
+func (c *Cron) warnOfLocalFiles() {
 	if warning := localJobWarning(c.Backend); warning != "" {
 		c.log.Warn(warning)
 	}
-	c.logWarnings(file)
-	if c.RunNow != "" {
-		return c.runOne(ctx, file)
-	}
-	return c.runAll(ctx, file)
 }
 
 func (c *Cron) chosenBackend() string { return cmp.Or(c.Backend, os.Getenv("DISTLOCK_URL")) }
@@ -107,7 +149,10 @@ func (c *Cron) printJobs(file *crontab.File) error {
 	}
 	rows := make([]row, len(file.Jobs))
 	for i, job := range file.Jobs {
-		rows[i] = row{Line: job.Line, Name: job.Name, Schedule: job.Expression}
+		rows[i] = row{Line: job.Line, Name: job.Name, Schedule: job.Expression, Next: []time.Time{}}
+		if job.Schedule == nil {
+			continue
+		}
 		for due := job.Schedule.Next(time.Now()); !due.IsZero() && len(rows[i].Next) < 3; due = job.Schedule.Next(due) {
 			rows[i].Next = append(rows[i].Next, due)
 		}
@@ -117,12 +162,16 @@ func (c *Cron) printJobs(file *crontab.File) error {
 	}
 	t := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "LINE\tNAME\tSCHEDULE\tNEXT DUE")
-	for _, r := range rows {
+	for i, r := range rows {
 		var times []string
 		for _, due := range r.Next {
 			times = append(times, due.Format("Mon 2006-01-02 15:04:05 MST"))
 		}
-		fmt.Fprintf(t, "%d\t%s\t%s\t%s\n", r.Line, r.Name, output.Printable(r.Schedule), strings.Join(times, ", "))
+		when := cmp.Or(strings.Join(times, ", "), "never")
+		if file.Jobs[i].AtReboot() {
+			when = "when the runner starts"
+		}
+		fmt.Fprintf(t, "%d\t%s\t%s\t%s\n", r.Line, r.Name, output.Printable(r.Schedule), when)
 	}
 	return t.Flush()
 }
@@ -132,29 +181,34 @@ func (c *Cron) open(ctx context.Context) (distlock.Provider, error) {
 	if err != nil {
 		return nil, err
 	}
-	return backend.Open(ctx, backend.WithoutCreate(target), "", Observer(c.log))
+	return backend.Open(ctx, backend.WithOneWaiter(backend.WithoutCreate(target)), "", c.log)
 }
 
 // runOne is --run.
-func (c *Cron) runOne(ctx context.Context, file *crontab.File) error {
+func (c *Cron) runOne(ctx context.Context, s *scheduler, file *crontab.File) error {
 	i := slices.IndexFunc(file.Jobs, func(job crontab.Job) bool { return job.Name == c.RunNow })
 	if i < 0 {
 		return exit.Usagef("%s has no job %s; --check lists the names", c.Path, output.QuoteName(c.RunNow))
 	}
-	p, err := c.open(ctx)
-	if err != nil {
-		return err
+	if !file.Jobs[i].EveryHost {
+		c.warnOfLocalFiles()
+		p, err := c.open(ctx)
+		if err != nil {
+			return err
+		}
+		defer func() { output.Warn(p.Close()) }()
+		s.connect(p)
 	}
-	defer func() { output.Warn(p.Close()) }()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	signals := child.CatchSignals()
-	r := New(p, c.log)
-	for result := r.Force(ctx, &file.Jobs[i]); ; {
+	result := make(chan error, 1)
+	go func() { result <- s.force(ctx, &file.Jobs[i]) }()
+	for {
 		select {
 		case sig := <-signals:
 			cancel(exit.BySignal(sig.(syscall.Signal)))
-			r.Interrupt()
+			s.commands.interrupt()
 		case err := <-result:
 			switch {
 			case errors.Is(err, distlock.ErrLost):
@@ -168,59 +222,107 @@ func (c *Cron) runOne(ctx context.Context, file *crontab.File) error {
 }
 
 // runAll runs the jobs until a signal arrives, and then waits for the runs in progress.
-func (c *Cron) runAll(ctx context.Context, file *crontab.File) (err error) {
+func (c *Cron) runAll(ctx context.Context, s *scheduler, file *crontab.File) (err error) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(50) // The runner mostly sleeps, and the limit of a container is for its peak.
 	}
 	stops := make(chan os.Signal, 4)
 	signal.Notify(stops, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
 	reloads := make(chan os.Signal, 1)
-	signal.Notify(reloads, syscall.SIGHUP)
+	signal.Notify(reloads, child.ReloadSignals()...)
 	stopServer, err := c.startServer(ctx)
 	if err != nil {
 		return err
 	}
 	defer stopServer()
-	var p distlock.Provider
-	opened := make(chan error, 1)
-	go func() { // Some drivers ignore their context, so after a signal this ends with the program.
-		var err error
-		p, err = c.awaitBackend(ctx)
-		opened <- err
-	}()
-	select {
-	case <-stops:
-		return nil
-	case err := <-opened:
-		if err != nil {
-			return err
-		}
+	p, err := c.schedule(ctx, s, file, stops, reloads)
+	if p != nil {
+		defer func() { output.Warn(p.Close()) }()
 	}
-	defer func() { output.Warn(p.Close()) }()
-
-	r := New(p, c.log)
-	c.log.Info("running", "file", c.Path, "jobs", len(file.Jobs), "backend", backend.Name(c.Backend))
-	r.Apply(file.Jobs)
-	for running := true; running; {
-		select {
-		case <-reloads:
-			c.reload(r)
-		case err = <-r.Failed():
-			running = false
-		case <-stops:
-			running = false
-		}
-	}
-	finished := r.Stop()
+	finished := s.stop()
 	c.log.Info("stopping when the runs in progress have finished")
 	for {
 		select {
 		case <-stops:
-			r.Interrupt()
+			s.commands.interrupt()
 		case <-finished:
 			return err
 		}
 	}
+}
+
+// schedule keeps the scheduler's lines up to date, until a signal or an error ends the runner. It opens the backend
+// when a line needs that, and returns the provider, or nil.
+func (c *Cron) schedule(ctx context.Context, s *scheduler, file *crontab.File, stops, reloads <-chan os.Signal) (p distlock.Provider, _ error) {
+	opened := make(chan distlock.Provider, 1)
+	refused := make(chan error, 1)
+	open := sync.OnceFunc(func() {
+		c.warnOfLocalFiles()
+		go func() { // Some drivers ignore their context, so after a signal this ends with the program.
+			if p, err := c.awaitBackend(ctx); err != nil {
+				refused <- err
+			} else {
+				opened <- p
+			}
+		}()
+	})
+	if !c.needsBackend(file) {
+		c.log.Info("running", "file", c.Path, "jobs", len(file.Jobs))
+	}
+	s.apply(file.Jobs)
+	versions := make(chan version)
+	go watchFile(s.running, c.Path, versions) // A read may hang, so nobody waits for the end of this.
+	for {
+		if c.needsBackend(file) {
+			open()
+		}
+		select {
+		case p = <-opened:
+			c.log.Info("running", "file", c.Path, "jobs", len(file.Jobs), "backend", backend.Name(c.Backend))
+			s.connect(p)
+			if c.Prune {
+				s.all.Go(s.prune)
+			}
+		case v := <-versions:
+			if v == (version{text: c.text}) {
+				continue
+			}
+			if v.problem == "" && seemsCutOff(v.text, c.text) {
+				v.problem = "the file is empty or has lost its final line break, so it may be cut off; add the line break, or send SIGHUP"
+			}
+			file = cmp.Or(c.reload(s, v), file)
+		case <-reloads:
+			file = cmp.Or(c.reload(s, readVersion(c.Path)), file)
+		case err := <-refused:
+			return nil, err
+		case err := <-s.failed:
+			return p, err
+		case <-stops:
+			return p, nil
+		}
+	}
+}
+
+func (c *Cron) needsBackend(file *crontab.File) bool {
+	return c.Prune || len(file.Jobs) == 0 || slices.ContainsFunc(file.Jobs, func(job crontab.Job) bool { return !job.EveryHost })
+}
+
+// reload puts a version in force and returns its jobs, or logs why not and returns nil.
+func (c *Cron) reload(s *scheduler, v version) *crontab.File {
+	const failed = "not reloaded; the old jobs stay in force"
+	if v.problem != "" {
+		c.log.Error(failed, "file", c.Path, "cause", v.problem)
+		return nil
+	}
+	file, err := c.parse(v.text)
+	if err != nil {
+		c.log.Error(failed, "file", c.Path, "cause", err.Error())
+		return nil
+	}
+	c.logWarnings(file)
+	s.apply(file.Jobs)
+	c.log.Info("reloaded", "file", c.Path, "jobs", len(file.Jobs))
+	return file
 }
 
 // awaitBackend opens the backend, and waits out an outage.
@@ -240,28 +342,13 @@ func (c *Cron) awaitBackend(ctx context.Context) (distlock.Provider, error) {
 	}
 }
 
-func (c *Cron) reload(r *Runner) {
-	const failed = "not reloaded; the old jobs stay in force"
-	if info, err := os.Stat(c.Path); err == nil && !info.Mode().IsRegular() { // A pipe would be empty by now.
-		c.log.Error(failed, "file", c.Path, "cause", "only a regular file can be read again")
-		return
-	}
-	file, err := crontab.Load(c.Path, c.Options)
-	if err != nil {
-		c.log.Error(failed, "file", c.Path, "cause", err.Error())
-		return
-	}
-	c.logWarnings(file)
-	r.Apply(file.Jobs)
-	c.log.Info("reloaded", "file", c.Path, "jobs", len(file.Jobs))
-}
-
 // startServer is --listen. The server reads by a provider of its own, and no job depends on it once it listens.
 func (c *Cron) startServer(ctx context.Context) (stop func(), err error) {
 	if c.Listen == "" {
 		return func() {}, nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
+	c.Page.Lines = c.log.statusLines
 	started := make(chan error, 1)
 	var server sync.WaitGroup
 	server.Go(func() {

@@ -1,5 +1,5 @@
 // Package runner runs commands under locks. [Run] is distlock run, and [Cron] is distlock cron, whose lines
-// a [Runner] schedules. Both turn a command into a job by jobOptions and commandEnd.
+// a scheduler runs. Both turn a command into a job by jobOptions and commandEnd.
 package runner
 
 import (
@@ -25,6 +25,7 @@ func jobOptions(s crontab.Settings, argv []string) *distlock.JobOptions {
 		RetryDelay: s.RetryDelay,
 		Grace:      s.Grace,
 		CatchUp:    s.CatchUp,
+		NoRetry:    s.NoRetry,
 		Command:    child.Identity(argv),
 	}
 }
@@ -34,6 +35,7 @@ type commandEnd struct {
 	err          error  // nil if the command has exited with 0
 	stderr       string // what --keep-stderr stores
 	stoppedBy    string // the signal that has asked the command to end, or ""
+	crashed      bool   // the supervisor has died, or has been told to kill the command
 	failedInTime bool   // the command has failed before --max-time, and only the processes that it has left were late
 }
 
@@ -43,7 +45,7 @@ func (e commandEnd) result(ctx context.Context) error {
 	case errors.Is(cause, distlock.ErrTimedOut) && !e.failedInTime:
 		return child.JobError{Ended: &exit.Error{Code: exit.TimedOut, Err: cause}, Stderr: e.stderr}
 	case e.err != nil:
-		return child.JobError{Ended: e.err, Stderr: e.stderr}
+		return child.JobError{Ended: e.err, Stderr: e.stderr, CutShort: e.crashed || e.stoppedBy != ""}
 	case e.stoppedBy != "":
 		return fmt.Errorf("%w by %s", distlock.ErrStopped, e.stoppedBy)
 	}

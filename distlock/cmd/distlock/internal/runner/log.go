@@ -3,52 +3,173 @@ package runner
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/crontab"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/status"
+	"github.com/distlock/distlock-go/postgres"
 )
 
-// Observer returns the observer for the provider of a [Runner]. It logs what happens to each job, and
-// the problems of the backend.
-func Observer(log *slog.Logger) distlock.Observer {
-	others := distlock.LogObserver(log)
-	return distlock.ObserverFunc(func(ctx context.Context, e distlock.Event) {
-		if e.Type == distlock.EventWaiting && errors.Is(e.Err, distlock.ErrNotAcquired) && !driver.IsInternalName(e.Name) {
-			log.InfoContext(ctx, "standing by", "job", e.Name, "cause", e.Err.Error())
-			return
-		}
-		what, ofJob := strings.CutPrefix(string(e.Type), "job_")
-		if !ofJob {
-			others.Observe(ctx, e)
-			return
-		}
-		attrs := []any{"job", e.Name, "slot", e.Slot.Format(time.RFC3339)}
-		if e.Attempt > 0 {
-			attrs = append(attrs, "attempt", e.Attempt)
-		}
-		if e.Duration > 0 {
-			attrs = append(attrs, "seconds", float64(e.Duration.Milliseconds())/1000)
-		}
-		if e.Err != nil {
-			attrs = append(attrs, "cause", e.Err.Error())
-		}
-		log.Log(ctx, levelOf(e), strings.ReplaceAll(what, "_", " "), attrs...)
-	})
+// A cronLog is the log of distlock cron, and the observer of its providers. It also keeps what only this runner
+// knows of each line, for the page and the metrics. It is safe for concurrent use.
+type cronLog struct {
+	*slog.Logger
+	path    string // of the crontab
+	verbose bool   // also log what other hosts do
+
+	degraded atomic.Bool // an EventDegraded has been logged, so recoveries are logged too
+
+	mu    sync.Mutex
+	lines map[string]lineState // by name
 }
 
-func levelOf(e distlock.Event) slog.Level {
+// A lineState is what a cronLog knows of a line.
+type lineState struct {
+	status.Line
+	everyHost bool
+	overlap   bool
+	warned    time.Time // when another environment was last logged
+}
+
+// setLines replaces the lines. Those that stay keep their counts.
+func (l *cronLog) setLines(lines []crontab.Job) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	old := l.lines
+	l.lines = make(map[string]lineState, len(lines))
+	for _, line := range lines {
+		state := old[line.Name]
+		state.Source = fmt.Sprintf("%s:%d", l.path, line.Line)
+		state.Unrecorded = line.EveryHost || line.Overlap
+		state.everyHost = line.EveryHost
+		state.overlap = line.Overlap
+		l.lines[line.Name] = state
+	}
+}
+
+// statusLines implements web.Options.Lines.
+func (l *cronLog) statusLines() status.Lines {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	lines := make(status.Lines, len(l.lines))
+	for name, state := range l.lines {
+		lines[name] = state.Line
+	}
+	return lines
+}
+
+func (l *cronLog) line(name string) (_ lineState, exists bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	state, exists := l.lines[name]
+	return state, exists
+}
+
+// hasSharedLine reports whether the crontab has that job of the backend.
+func (l *cronLog) hasSharedLine(name string) bool {
+	state, exists := l.line(name)
+	return exists && !state.everyHost
+}
+
+// Observe implements distlock.Observer.
+func (l *cronLog) Observe(ctx context.Context, e distlock.Event) {
+	switch {
+	case strings.HasPrefix(string(e.Type), "job_"):
+		if state, _ := l.line(e.Name); !state.overlap || e.Type != distlock.EventJobSucceeded { // The command has only started.
+			l.logJob(e)
+		}
+	case e.Type == distlock.EventWaiting && errors.Is(e.Err, distlock.ErrNotAcquired):
+		if l.verbose && !driver.IsInternalName(e.Name) {
+			l.Info("standing by", "job", e.Name, "cause", e.Err.Error())
+		}
+	case errors.Is(e.Err, postgres.ErrWaitersBusy) && !l.verbose: // Standbys are meant to share a connection.
+	case e.Type == distlock.EventRecovered && !l.degraded.Swap(false) && !l.verbose:
+	default:
+		if e.Type == distlock.EventDegraded {
+			l.degraded.Store(true)
+		}
+		distlock.LogObserver(l.Logger).Observe(ctx, e)
+	}
+}
+
+// ended logs the result of a command for which no job sends an event.
+func (l *cronLog) ended(name string, slot, began time.Time, err error) {
+	e := distlock.Event{Type: distlock.EventJobFailed, Name: name, Slot: slot, Duration: time.Since(began), Err: err}
+	switch {
+	case err == nil:
+		e.Type = distlock.EventJobSucceeded
+	case errors.Is(err, distlock.ErrStopped):
+		e.Type = distlock.EventJobStopped
+	}
+	l.logJob(e)
+}
+
+func (l *cronLog) logJob(e distlock.Event) {
+	source, level := l.count(e)
+	attrs := []any{"job", e.Name}
+	if !e.Slot.IsZero() {
+		attrs = append(attrs, "slot", e.Slot.Format(time.RFC3339))
+	}
+	if e.Attempt > 0 {
+		attrs = append(attrs, "attempt", e.Attempt)
+	}
+	if e.Duration > 0 {
+		attrs = append(attrs, "seconds", float64(e.Duration.Milliseconds())/1000)
+	}
+	if e.Err != nil {
+		attrs = append(attrs, "cause", e.Err.Error())
+	}
+	if errors.Is(e.Err, distlock.ErrOtherEnvironment) {
+		attrs = append(attrs, "advice", "another host runs this line in another directory or below other assignments; namespace= in the URL separates applications, as does another directory, table or collection")
+	}
+	if source != "" {
+		attrs = append(attrs, "line", source)
+	}
+	what := strings.TrimPrefix(string(e.Type), "job_")
+	l.Log(context.Background(), level, strings.ReplaceAll(what, "_", " "), attrs...)
+}
+
+// count adds an event to the state of its line. It returns the line's place, and the level of the event.
+func (l *cronLog) count(e distlock.Event) (source string, level slog.Level) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	level = l.levelOf(e)
+	state, exists := l.lines[e.Name]
+	if !exists {
+		return "", level
+	}
+	switch {
+	case e.Type == distlock.EventJobSucceeded:
+		state.Succeeded++
+	case e.Type == distlock.EventJobFailed, e.Type == distlock.EventJobTimedOut:
+		state.Failed++
+	case errors.Is(e.Err, distlock.ErrOtherEnvironment) && time.Since(state.warned) > time.Hour:
+		state.warned = time.Now()
+		level = slog.LevelWarn
+	}
+	l.lines[e.Name] = state
+	return state.Source, level
+}
+
+// levelOf returns LevelDebug for an event that is not logged.
+func (l *cronLog) levelOf(e distlock.Event) slog.Level {
+	ranElsewhere := errors.Is(e.Err, distlock.ErrDone) || errors.Is(e.Err, distlock.ErrNoAttemptsLeft)
 	switch {
 	case e.Type == distlock.EventJobStarted, e.Type == distlock.EventJobSucceeded:
 		return slog.LevelInfo
 	case e.Type == distlock.EventJobFailed, e.Type == distlock.EventJobTimedOut:
 		return slog.LevelError
 	case e.Type != distlock.EventJobSkipped, errors.Is(e.Err, distlock.ErrOtherCommand):
-	case errors.Is(e.Err, context.Canceled):
+	case errors.Is(e.Err, context.Canceled), ranElsewhere && !l.verbose:
 		return slog.LevelDebug
-	case errors.Is(e.Err, distlock.ErrDone), errors.Is(e.Err, distlock.ErrPaused):
+	case ranElsewhere, errors.Is(e.Err, distlock.ErrPaused):
 		return slog.LevelInfo
 	}
 	return slog.LevelWarn

@@ -15,9 +15,35 @@ const MetricsType = "text/plain; version=" + expfmt.TextVersion + "; charset=utf
 
 // WriteMetrics writes the snapshot in the text format of Prometheus. The names and labels are those that
 // the metrics of adapters/otel have there. What the snapshot does not know has no series.
-func (s *Snapshot) WriteMetrics(w io.Writer) error {
+func (s *Snapshot) WriteMetrics(w io.Writer) error { return writeMetrics(w, s.metrics()) }
+
+// A Line is what only a runner knows of a line of its crontab.
+type Line struct {
+	Source     string // the file and the number of the line
+	Unrecorded bool   // the backend does not get the results
+	Succeeded  int    // the runs of this runner
+	Failed     int
+}
+
+// Lines has the lines of a crontab by the names of their jobs.
+type Lines map[string]Line
+
+// WriteMetrics writes the results that the backend does not get.
+func (l Lines) WriteMetrics(w io.Writer) error {
+	desc := prometheus.NewDesc("distlock_cron_runs_total", "Runs on this host of a line with --every-host, --overlap or @reboot.", []string{"distlock_name", "distlock_state"}, nil)
+	return writeMetrics(w, []metric{{desc, prometheus.CounterValue, func(add addFunc) {
+		for name, line := range l {
+			if line.Unrecorded {
+				add(float64(line.Succeeded), name, string(distlock.JobSucceeded))
+				add(float64(line.Failed), name, string(distlock.JobFailed))
+			}
+		}
+	}}})
+}
+
+func writeMetrics(w io.Writer, metrics []metric) error {
 	// Each metric has a registry of its own, so that only one is in memory at a time.
-	for _, m := range s.metrics() {
+	for _, m := range metrics {
 		registry := prometheus.NewRegistry()
 		if err := registry.Register(m); err != nil {
 			return err
@@ -92,7 +118,11 @@ func (s *Snapshot) metrics() []metric {
 		{prometheus.NewDesc("distlock_job_state", "1 for the current state of the job.", []string{"distlock_name", "distlock_state"}, backend), prometheus.GaugeValue,
 			func(add addFunc) {
 				for _, job := range s.Jobs {
-					add(1, job.Name, string(job.State))
+					state := string(job.State)
+					if job.Retired { // An alert on the state "failed" must end.
+						state = "retired"
+					}
+					add(1, job.Name, state)
 				}
 			}},
 	}

@@ -35,19 +35,21 @@ const pageSize = 50
 // A page serves /.
 type page struct {
 	cache    *status.Cache
+	lines    func() status.Lines
 	refresh  time.Duration
 	template *template.Template
 	policy   string // lets the browser run the page's own style and script, and load nothing else
 }
 
-func newPage(cache *status.Cache, interval time.Duration) *page {
+func newPage(cache *status.Cache, opts Options) *page {
 	hash := func(text string) string {
 		sum := sha256.Sum256([]byte(strings.ReplaceAll(text, "\r\n", "\n"))) // as the browser reads it
 		return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 	}
 	return &page{
 		cache:   cache,
-		refresh: max(interval, time.Second),
+		lines:   opts.lines,
+		refresh: max(opts.Interval, time.Second),
 		template: template.Must(template.New("page").Funcs(template.FuncMap{
 			"style":  func() template.CSS { return template.CSS(pageCSS) },
 			"script": func() template.JS { return template.JS(pageJS) },
@@ -129,7 +131,7 @@ func rankOf(job *distlock.JobStatus) int {
 		return rankAttention
 	case job.State == distlock.JobRunning:
 		return rankRunning
-	case job.State == distlock.JobScheduled, !job.PausedUntil.IsZero():
+	case job.State == distlock.JobScheduled, !job.PausedUntil.IsZero(), job.Retired:
 		return rankIdle
 	}
 	return rankFine
@@ -151,10 +153,13 @@ func (p *page) addJobs(ctx context.Context, c *content, jobs []distlock.JobStatu
 	for _, job := range paginate(&c.JobPages, slices.Concat(ranked[:]...), query, "jobs") {
 		onPage = append(onPage, *job)
 	}
-	groups := []group{{ID: "attention", Title: "Needs attention"}, {ID: "running", Title: "Running"}, {ID: "idle", Title: "Paused or not yet due"}, {ID: "fine", Title: "Succeeded"}}
+	groups := []group{{ID: "attention", Title: "Needs attention"}, {ID: "running", Title: "Running"}, {ID: "idle", Title: "Paused, retired or not yet due"}, {ID: "fine", Title: "Succeeded"}}
+	lines := p.lines()
 	for i, runs := range p.cache.Histories(ctx, onPage) {
 		g := &groups[rankOf(&onPage[i])]
-		g.Jobs = append(g.Jobs, newJobRow(onPage[i], runs, now))
+		row := newJobRow(onPage[i], runs, now)
+		row.Source = plain(lines[onPage[i].Name].Source)
+		g.Jobs = append(g.Jobs, row)
 	}
 	c.Groups = slices.DeleteFunc(groups, func(g group) bool { return len(g.Jobs) == 0 })
 }

@@ -50,6 +50,7 @@ type jobRow struct {
 	PausedUntil          moment
 	Schedule, Output     string
 	Advice               string
+	Source               string    // the file and the number of the job's line, or ""
 	Attempts             []attempt // the newest first
 	Partial              bool      // The history has not been read, so only the last attempt is known.
 	Summary              string    // of the strip, for a screen reader
@@ -81,6 +82,9 @@ func newJobRow(job distlock.JobStatus, runs []distlock.JobRun, now time.Time) jo
 	}
 	if !job.NextDue.IsZero() && job.NextDue.Before(job.PausedUntil) {
 		row.NextDue = moment{Relative: "after the pause", Exact: "after " + row.PausedUntil.Exact}
+	}
+	if job.Retired {
+		row.NextDue.Relative = "never"
 	}
 	if job.Overdue {
 		row.Advice = output.HowToRetire
@@ -130,6 +134,8 @@ func (r jobRow) Strip() []attempt {
 // stateOf returns the word that says most about a job. A job that needs attention never looks good.
 func stateOf(job distlock.JobStatus) badge {
 	switch b := (badge{string(job.State), lookOf(job.State)}); {
+	case job.Retired && job.State != distlock.JobRunning:
+		return badge{"retired", lookRunning}
 	case job.Healthy() && !job.PausedUntil.IsZero() && job.State != distlock.JobRunning:
 		return badge{"paused", lookWarning}
 	case job.Healthy():

@@ -26,6 +26,15 @@ type Options struct {
 
 	Interval time.Duration // see status.NewCache
 	Timeout  time.Duration // that of the source
+
+	Lines func() status.Lines // of the runner that serves the page, or nil
+}
+
+func (o Options) lines() status.Lines {
+	if o.Lines == nil {
+		return nil
+	}
+	return o.Lines()
 }
 
 // CheckHosts returns an error if one of the Hosts of the options can match no request.
@@ -73,8 +82,8 @@ func Serve(ctx context.Context, listener net.Listener, source *status.Source, op
 // loopback answers. Such a request has that name in its Host header, so the handler checks the header.
 func newHandler(cache *status.Cache, opts Options, onLoopback bool) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /{$}", newPage(cache, opts.Interval))
-	mux.Handle("GET /metrics", &metrics{cache: cache})
+	mux.Handle("GET /{$}", newPage(cache, opts))
+	mux.Handle("GET /metrics", &metrics{cache: cache, lines: opts.lines})
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "no-store")
@@ -105,6 +114,7 @@ func hostOf(header string) string {
 // 60,000 series, and the memory for those must not grow with the number of scrapers.
 type metrics struct {
 	cache *status.Cache
+	lines func() status.Lines
 
 	mu      sync.Mutex
 	of      *status.Snapshot
@@ -141,7 +151,7 @@ func (m *metrics) encode(s *status.Snapshot) ([]byte, error) {
 	if m.of != s {
 		var b bytes.Buffer
 		z, _ := gzip.NewWriterLevel(&b, gzip.BestSpeed) // The level is valid.
-		if err := errors.Join(s.WriteMetrics(z), z.Close()); err != nil {
+		if err := errors.Join(s.WriteMetrics(z), m.lines().WriteMetrics(z), z.Close()); err != nil {
 			return nil, err
 		}
 		m.of, m.gzipped = s, b.Bytes()

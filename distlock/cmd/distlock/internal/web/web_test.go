@@ -88,7 +88,7 @@ func TestSilentHolders(t *testing.T) {
 	now := time.Now()
 	render := func(holders ...distlock.Holder) string {
 		var html strings.Builder
-		if err := newPage(nil, 0).template.ExecuteTemplate(&html, "lock", newLockRow(distlock.Status{Holders: holders}, now)); err != nil {
+		if err := newPage(nil, Options{}).template.ExecuteTemplate(&html, "lock", newLockRow(distlock.Status{Holders: holders}, now)); err != nil {
 			t.Fatal(err)
 		}
 		return html.String()

@@ -1,0 +1,47 @@
+//go:build unix
+
+package child
+
+import (
+	"os"
+	"os/exec"
+	"syscall"
+)
+
+// ReloadSignals returns the signals that make distlock cron read its file again.
+func ReloadSignals() []os.Signal { return []os.Signal{syscall.SIGHUP, syscall.SIGUSR2} }
+
+// passedStreams returns the descriptors 3 and 4 of the supervisor.
+func (t Task) passedStreams() []*os.File {
+	if !t.PassStdout && !t.PassStderr {
+		return nil
+	}
+	return []*os.File{os.Stdout, os.Stderr}
+}
+
+// prepare gives the command its streams, its user and its directory. It runs in the supervisor.
+func (t Task) prepare(cmd *exec.Cmd) {
+	for i := range t.passedStreams() {
+		syscall.CloseOnExec(3 + i)
+	}
+	if t.PassStdout {
+		cmd.Stdout = os.NewFile(3, "stdout")
+	}
+	if t.PassStderr {
+		cmd.Stderr = os.NewFile(4, "stderr")
+	}
+	a := t.Account
+	if a == nil {
+		return
+	}
+	cmd.Dir = "/"
+	if info, err := os.Stat(a.Home); err == nil && info.IsDir() {
+		cmd.Dir = a.Home
+	}
+	if a.IsOther {
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: a.UID, Gid: a.GID, Groups: a.Groups}}
+		for _, pipe := range []*os.File{os.Stdout, os.Stderr} { // Otherwise Linux refuses ">/dev/stderr".
+			_ = pipe.Chown(int(a.UID), -1)
+		}
+	}
+}

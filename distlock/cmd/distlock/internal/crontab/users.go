@@ -1,0 +1,44 @@
+package crontab
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
+)
+
+// hasUserColumn reports whether what follows the time fields begins with a user, and cannot begin with a program.
+func (p *parser) hasUserColumn(command string) bool {
+	word, rest := cutWord(command)
+	if !p.bareWord.MatchString(word) || isBuiltin(word) {
+		return false
+	}
+	isOnlyAUser := rest != "" && rest[0] != '-' && p.Host.HasUser(word) && !p.Host.HasProgram(word, p.values["PATH"])
+	return word == "root" || isOnlyAUser
+}
+
+// cutUser returns the user of a line of a system crontab, and its command.
+func (p *parser) cutUser(text string) (user, command string, err error) {
+	user, command = cutWord(text)
+	if !p.bareWord.MatchString(user) || isBuiltin(user) || command == "" || strings.ContainsAny(command[:1], "#%-") {
+		return "", "", errors.New("this file has a column of users, so a job needs a user and then a command")
+	}
+	return user, command, nil
+}
+
+// checkProgram warns of a first word that may not be meant as a program.
+func (p *parser) checkProgram(command string) {
+	word, rest := cutWord(command)
+	if !p.bareWord.MatchString(word) || isBuiltin(word) {
+		return
+	}
+	mayBeUser := !p.System && rest != "" && rest[0] != '-'
+	switch isProgram := p.Host.HasProgram(word, p.values["PATH"]); {
+	case mayBeUser && p.Host.HasUser(word):
+		p.warn("%s is taken for the program; if the user is meant, give --system", output.QuoteName(word))
+	case mayBeUser && !isProgram:
+		p.warn("%s is not in PATH; if it is a user, give --system", output.QuoteName(word))
+	case !isProgram:
+		p.warn("%s is not in PATH", output.QuoteName(word))
+	}
+}

@@ -1,0 +1,79 @@
+package runner
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/crontab"
+)
+
+func TestPruneWaitsUntilNobodyStartsAJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, err := newScheduler(&cronLog{Logger: slog.New(slog.DiscardHandler)}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.local.Close()
+		s.connect(s.local)
+		s.log.setLines([]crontab.Job{{Name: "kept"}})
+		others, stopOthers := context.WithCancel(t.Context())
+		for name, group := range map[string]string{"dropped": cronGroup, "kept": cronGroup, "program": ""} {
+			job := distlock.NewJob(s.local, name, distlock.Every(time.Hour, nil), &distlock.JobOptions{Group: group})
+			go job.Loop(others, func(context.Context) error { return nil })
+		}
+		s.all.Go(s.prune)
+		defer func() { <-s.stop() }()
+		expectAfter := func(d time.Duration, want string) {
+			time.Sleep(d)
+			jobs, err := distlock.ListJobs(t.Context(), s.local)
+			got := ""
+			for _, job := range jobs {
+				if job.Retired {
+					got += job.Name
+				}
+			}
+			if got != want || len(jobs) != 3 {
+				t.Errorf("the retired jobs are %q, want %q: %v", got, want, err)
+			}
+		}
+		expectAfter(179*time.Minute, "")
+		stopOthers()
+		expectAfter(time.Hour, "dropped") // A minute before the job would be overdue.
+		expectAfter(24*time.Hour, "dropped")
+	})
+}
+
+func TestWatchWaitsForTheWriter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file, err := os.Create(filepath.Join(t.TempDir(), "crontab"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		versions := make(chan version, 10)
+		go watchFile(t.Context(), file.Name(), versions)
+		for range 5 {
+			fmt.Fprint(file, "#")
+			time.Sleep(3 * time.Second)
+		}
+		if runtime.GOOS == "linux" {
+			time.Sleep(time.Minute)
+		}
+		fmt.Fprintln(file)
+		file.Close()
+		time.Sleep(time.Minute)
+		if v := <-versions; v.text != "#####\n" || len(versions) > 0 {
+			t.Errorf("the first version is %q, and %d follow", v, len(versions))
+		}
+	})
+	if !seemsCutOff("", "a") || !seemsCutOff("rm /tmp", "a\n") || seemsCutOff("b", "a") {
+		t.Error("a file that is cut off is not recognized, or a whole one is refused")
+	}
+}
