@@ -80,4 +80,24 @@
 //
 // [WithTerms] is the exception, because its result would bypass the wrapper. Call WithTerms
 // first and wrap its result.
+//
+// # How long a release may take
+//
+// On PostgreSQL's advisory locks the limit is about ping_timeout, and the connection then ends with all its
+// holds. On Redis and RedLock it is ReleaseTimeout, by default 5 s, or up to twice the option timeout behind
+// requests that hang.
+//
+// On etcd, SQL tables, Kubernetes and MongoDB it is 5 s by default, and grows to at most half the lease while
+// the server replies slowly.
+//
+// The provider retries an unconfirmed release in the background, and Close waits for those retries. If a Redis
+// server does not reply, Close takes about 10 s.
+//
+// # Errors that backends classify differently
+//
+// With PostgreSQL's advisory locks, a new acquire also ends if the provider has never reached the server, or
+// reaches only a standby. SQL tables, Kubernetes and MongoDB class an error that they do not recognize, such
+// as a full disk, as "not ready".
+//
+// A disagreement about TLS that begins during a wait may be reported as an outage.
 package core

@@ -12,8 +12,15 @@ import (
 
 // FileProvider and FileOptions are those of package file.
 type (
+	// FileProvider is [file.Provider].
+	//
+	// In a terminal: go doc -all distlock-go/file Provider
 	FileProvider = file.Provider
-	FileOptions  = file.Options
+
+	// FileOptions is [file.Options].
+	//
+	// In a terminal: go doc -all distlock-go/file Options
+	FileOptions = file.Options
 )
 
 // NewFile returns a provider whose locks are files in dir; see [file.New].
@@ -24,9 +31,20 @@ func FileAt(path string) RWLock { return file.At(path) }
 
 // MemoryProvider, MemoryOptions and MemoryServer are those of package core/memory.
 type (
+	// MemoryProvider is [memory.Provider].
+	//
+	// In a terminal: go doc -all distlock-go/core/memory Provider
 	MemoryProvider = memory.Provider
-	MemoryOptions  = memory.Options
-	MemoryServer   = memory.Server
+
+	// MemoryOptions is [memory.Options].
+	//
+	// In a terminal: go doc -all distlock-go/core/memory Options
+	MemoryOptions = memory.Options
+
+	// MemoryServer is [memory.Server].
+	//
+	// In a terminal: go doc -all distlock-go/core/memory Server
+	MemoryServer = memory.Server
 )
 
 // NewMemoryServer returns a server in memory that several providers can share, as if each were
@@ -39,8 +57,15 @@ func NewMemory(opts *MemoryOptions) (*MemoryProvider, error) { return memory.New
 
 // PostgresProvider and PostgresOptions are those of package postgres.
 type (
+	// PostgresProvider is [postgres.Provider].
+	//
+	// In a terminal: go doc -all distlock-go/postgres Provider
 	PostgresProvider = postgres.Provider
-	PostgresOptions  = postgres.Options
+
+	// PostgresOptions is [postgres.Options].
+	//
+	// In a terminal: go doc -all distlock-go/postgres Options
+	PostgresOptions = postgres.Options
 )
 
 // OpenPostgres returns a provider whose locks are advisory locks of the database
@@ -51,9 +76,20 @@ func OpenPostgres(ctx context.Context, dsn string, opts *PostgresOptions) (*Post
 
 // RedisProvider, RedLockProvider and RedisOptions are those of package redis.
 type (
-	RedisProvider   = redis.Provider
+	// RedisProvider is [redis.Provider].
+	//
+	// In a terminal: go doc -all distlock-go/redis Provider
+	RedisProvider = redis.Provider
+
+	// RedLockProvider is [redis.RedLock].
+	//
+	// In a terminal: go doc -all distlock-go/redis RedLock
 	RedLockProvider = redis.RedLock
-	RedisOptions    = redis.Options
+
+	// RedisOptions is [redis.Options].
+	//
+	// In a terminal: go doc -all distlock-go/redis Options
+	RedisOptions = redis.Options
 )
 
 // OpenRedis returns a provider whose locks are on the Redis deployment that a URL
@@ -70,6 +106,13 @@ func OpenRedLock(servers []string, opts *RedisOptions) (*RedLockProvider, error)
 
 // SQLProvider and SQLOptions are those of package sqldb.
 type (
+	// SQLProvider is [sqldb.Provider].
+	//
+	// In a terminal: go doc -all distlock-go/sqldb Provider
 	SQLProvider = sqldb.Provider
-	SQLOptions  = sqldb.Options
+
+	// SQLOptions is [sqldb.Options].
+	//
+	// In a terminal: go doc -all distlock-go/sqldb Options
+	SQLOptions = sqldb.Options
 )

@@ -18,6 +18,8 @@ type (
 	//	Name() string
 	//	Acquire(ctx context.Context) (Handle, error)
 	//	TryAcquire(ctx context.Context) (Handle, error)
+	//
+	// In a terminal: go doc -all distlock-go/core Lock
 	Lock = core.Lock
 
 	// An RWLock is a lock that any number of readers or a single writer can hold. A waiting
@@ -28,6 +30,8 @@ type (
 	//	TryAcquireRead(ctx context.Context) (Handle, error)
 	//	AcquireWrite(ctx context.Context) (Handle, error)
 	//	TryAcquireWrite(ctx context.Context) (Handle, error)
+	//
+	// In a terminal: go doc -all distlock-go/core RWLock
 	RWLock = core.RWLock
 
 	// A Semaphore admits up to Limit holders at a time. It is a [Lock], of which each
@@ -37,6 +41,8 @@ type (
 	//	Limit() int
 	//	Acquire(ctx context.Context) (Handle, error)
 	//	TryAcquire(ctx context.Context) (Handle, error)
+	//
+	// In a terminal: go doc -all distlock-go/core Semaphore
 	Semaphore = core.Semaphore
 
 	// A Handle is one hold on a lock, which lasts until Release or until it is lost. Done is
@@ -48,6 +54,8 @@ type (
 	//	Done() <-chan struct{}
 	//	Err() error
 	//	Release(ctx context.Context) error
+	//
+	// In a terminal: go doc -all distlock-go/core Handle
 	Handle = core.Handle
 
 	// A Composite is the handle to several locks that AcquireAll returns; see
@@ -55,6 +63,8 @@ type (
 	//
 	//	Handle
 	//	Handles() []Handle
+	//
+	// In a terminal: go doc -all distlock-go/core Composite
 	Composite = core.Composite
 
 	// A Provider is a connection to one backend, and makes its locks by name, without I/O. A
@@ -69,18 +79,24 @@ type (
 	// A LockProvider makes locks by name; see [core.LockProvider].
 	//
 	//	NewLock(name string) Lock
+	//
+	// In a terminal: go doc -all distlock-go/core LockProvider
 	LockProvider = core.LockProvider
 
 	// An RWLockProvider makes reader-writer locks by name, as a LockProvider makes locks;
 	// see [core.RWLockProvider].
 	//
 	//	NewRWLock(name string) RWLock
+	//
+	// In a terminal: go doc -all distlock-go/core RWLockProvider
 	RWLockProvider = core.RWLockProvider
 
 	// A SemaphoreProvider makes semaphores by name, as a LockProvider makes locks; see
 	// [core.SemaphoreProvider].
 	//
 	//	NewSemaphore(name string, limit int) Semaphore
+	//
+	// In a terminal: go doc -all distlock-go/core SemaphoreProvider
 	SemaphoreProvider = core.SemaphoreProvider
 
 	// An Error records a failed operation and the lock that it was for, as
@@ -91,6 +107,8 @@ type (
 	//	Err error
 	//	Error() string
 	//	Unwrap() error
+	//
+	// In a terminal: go doc -all distlock-go/core Error
 	Error = core.Error
 
 	// A BackendError says why a backend cannot be used, and what to do; see [core.BackendError].
@@ -102,6 +120,8 @@ type (
 	//	Error() string
 	//	Unwrap() error
 	//	Is(target error) bool
+	//
+	// In a terminal: go doc -all distlock-go/core BackendError
 	BackendError = core.BackendError
 
 	// A HeldError is the form that ErrNotAcquired takes where the backend knows who holds
@@ -110,6 +130,8 @@ type (
 	//	Holder Holder
 	//	Error() string
 	//	Is(target error) bool
+	//
+	// In a terminal: go doc -all distlock-go/core HeldError
 	HeldError = core.HeldError
 
 	// A DoneError is the form that ErrDone takes; see [core.DoneError].
@@ -117,6 +139,8 @@ type (
 	//	Slot time.Time
 	//	Error() string
 	//	Is(target error) bool
+	//
+	// In a terminal: go doc -all distlock-go/core DoneError
 	DoneError = core.DoneError
 )
 
@@ -140,11 +164,15 @@ type (
 	// A WordReader is a Lock that supports [ReadValue]. For authors of backends and wrappers: [core.WordReader].
 	//
 	//	ReadWord(ctx context.Context) (Value, error)
+	//
+	// In a terminal: go doc -all distlock-go/core WordReader
 	WordReader = core.WordReader
 
 	// A WordWriter is a Handle that supports [WriteValue]. For authors of backends and wrappers: [core.WordWriter].
 	//
 	//	WriteWord(ctx context.Context, text string) error
+	//
+	// In a terminal: go doc -all distlock-go/core WordWriter
 	WordWriter = core.WordWriter
 )
 
@@ -156,6 +184,8 @@ type (
 	//	Leading() Handle
 	//	Leader(ctx context.Context) (Value, error)
 	//	Run(ctx context.Context, fn func(ctx context.Context) error) error
+	//
+	// In a terminal: go doc -all distlock-go/core Election
 	Election = core.Election
 )
 
@@ -173,21 +203,29 @@ type (
 	//
 	//	Inspect(ctx context.Context, name string) ([]Status, error)
 	//	List(ctx context.Context, prefix string) ([]Status, error)
+	//
+	// In a terminal: go doc -all distlock-go/core Inspector
 	Inspector = core.Inspector
 
 	// A Breaker is a provider that supports [Break]. For authors of backends and wrappers: [core.Breaker].
 	//
 	//	Break(ctx context.Context, kind Kind, name string) (int, error)
+	//
+	// In a terminal: go doc -all distlock-go/core Breaker
 	Breaker = core.Breaker
 
 	// A HoldBreaker is a Breaker that supports [BreakHolds]. For authors of backends and wrappers: [core.HoldBreaker].
 	//
 	//	BreakHolds(ctx context.Context, kind Kind, name string, shown ...Holder) (int, error)
+	//
+	// In a terminal: go doc -all distlock-go/core HoldBreaker
 	HoldBreaker = core.HoldBreaker
 
 	// A Checker is a provider that supports [Check]. For authors of backends and wrappers: [core.Checker].
 	//
 	//	Check(ctx context.Context) (*Report, error)
+	//
+	// In a terminal: go doc -all distlock-go/core Checker
 	Checker = core.Checker
 
 	// A Report is what Check found out about a working backend; see [core.Report].
@@ -196,6 +234,8 @@ type (
 	//	Warnings []string
 	//	Advice []string
 	//	Warnf(format string, args ...any)
+	//
+	// In a terminal: go doc -all distlock-go/core Report
 	Report = core.Report
 
 	// A Status is what the backend knows of one object; see [core.Status].
@@ -235,6 +275,8 @@ type (
 	//	Host string
 	//	PID int
 	//	String() string
+	//
+	// In a terminal: go doc -all distlock-go/core Owner
 	Owner = core.Owner
 
 	// An Activity is what a provider holds and waits for at one moment; see
@@ -247,6 +289,8 @@ type (
 	//	LongestWait() time.Duration
 	//	Holding(name string) bool
 	//	Stalled() time.Duration
+	//
+	// In a terminal: go doc -all distlock-go/core Activity
 	Activity = core.Activity
 
 	// A Use is one hold of a provider, or one acquire that is in progress; see [core.Use].
@@ -267,11 +311,15 @@ type (
 	// metrics, traces and logs; see [core.Observer].
 	//
 	//	Observe(ctx context.Context, e Event)
+	//
+	// In a terminal: go doc -all distlock-go/core Observer
 	Observer = core.Observer
 
 	// An ObserverFunc is a function that is an Observer; see [core.ObserverFunc].
 	//
 	//	Observe(ctx context.Context, e Event)
+	//
+	// In a terminal: go doc -all distlock-go/core ObserverFunc
 	ObserverFunc = core.ObserverFunc
 
 	// An Event is something that happened to a lock; see [core.Event].
@@ -306,24 +354,32 @@ type (
 	// [core.Termed].
 	//
 	//	WithTerms(t Terms) L
+	//
+	// In a terminal: go doc -all distlock-go/core Termed
 	Termed[L any] = core.Termed[L]
 
 	// An Exporter is a Handle whose hold can be transferred to another process. For authors of backends and wrappers:
 	// [core.Exporter].
 	//
 	//	Export(ctx context.Context) (text string, err error)
+	//
+	// In a terminal: go doc -all distlock-go/core Exporter
 	Exporter = core.Exporter
 
 	// An Importer is a Lock that can take over a hold of another process. For authors of backends and wrappers:
 	// [core.Importer].
 	//
 	//	Import(ctx context.Context, text string) (Handle, error)
+	//
+	// In a terminal: go doc -all distlock-go/core Importer
 	Importer = core.Importer
 
 	// A FixedHolder is a Lock that can be held for a fixed time. For authors of backends and wrappers:
 	// [core.FixedHolder].
 	//
 	//	HoldFor(ctx context.Context, d time.Duration) error
+	//
+	// In a terminal: go doc -all distlock-go/core FixedHolder
 	FixedHolder = core.FixedHolder
 
 	// An Identity tells which object a Lock refers to, so that AcquireAll can put locks
@@ -338,12 +394,16 @@ type (
 	// An Identified lock knows its identity. For authors of backends and wrappers: [core.Identified].
 	//
 	//	Identity() Identity
+	//
+	// In a terminal: go doc -all distlock-go/core Identified
 	Identified = core.Identified
 
 	// A Gated semaphore has a gate, a private lock for collecting several permits.
 	// For authors of backends and wrappers: [core.Gated].
 	//
 	//	Gate() Lock
+	//
+	// In a terminal: go doc -all distlock-go/core Gated
 	Gated = core.Gated
 )
 

@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io/fs"
 	"os/exec"
 	"slices"
@@ -61,6 +62,16 @@ func TestAliasesListTheirMethods(t *testing.T) {
 	if found < 80 {
 		t.Errorf("only %d methods and fields were looked for", found)
 	}
+}
+
+// The comment of each alias links to the type that has the methods.
+func TestAliasesLinkToTheirTypes(t *testing.T) {
+	specs(t, ".", func(ts *ast.TypeSpec) {
+		target, _, _ := strings.Cut(types.ExprString(ts.Type), "[")
+		if doc := ts.Doc.Text(); ts.Assign != 0 && !strings.Contains(doc, "Deprecated:") && !strings.Contains(doc, "["+target+"]") {
+			t.Errorf("the comment of the alias %s has no link to %s", ts.Name.Name, target)
+		}
+	}, nil)
 }
 
 // specs calls each for the types, and method for the exported methods, of a package.

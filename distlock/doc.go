@@ -28,6 +28,10 @@
 // the same thing, and core has a few more. A program that needs only one backend can import the package
 // of that backend alone, and gets its driver and no other.
 //
+// The types here are aliases, so their methods are described in the other packages. For example:
+//
+//	go doc distlock-go/core Job.Loop
+//
 // # URLs
 //
 // The scheme names the backend, and each query parameter one of its Options. An

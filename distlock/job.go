@@ -24,6 +24,8 @@ type (
 	//	Retire(ctx context.Context) error
 	//	Pending(ctx context.Context) (time.Time, error)
 	//	ReportFailedStart(ctx context.Context, cause error) error
+	//
+	// In a terminal: go doc -all distlock-go/core Job
 	Job = core.Job
 
 	// JobOptions change how a Job works; see [core.JobOptions].
@@ -71,6 +73,8 @@ type (
 	//	Output          string
 	//	Healthy() bool
 	//	Problem() string
+	//
+	// In a terminal: go doc -all distlock-go/core JobStatus
 	JobStatus = core.JobStatus
 
 	// A JobRun is one attempt at one slot; see [core.JobRun].
@@ -94,6 +98,8 @@ type (
 	// A Schedule says when a Job is due; see [core.Schedule].
 	//
 	//	Next(t time.Time) time.Time
+	//
+	// In a terminal: go doc -all distlock-go/core Schedule
 	Schedule = core.Schedule
 
 	// A RetryDelayError means that a call may not wait for the end of a retry delay; see
@@ -102,6 +108,8 @@ type (
 	//	Until time.Time
 	//	Error() string
 	//	Is(target error) bool
+	//
+	// In a terminal: go doc -all distlock-go/core RetryDelayError
 	RetryDelayError = core.RetryDelayError
 
 	// A StandbyError means that enough other calls are waiting for the job; see [core.StandbyError].
@@ -109,6 +117,8 @@ type (
 	//	Slot time.Time
 	//	Error() string
 	//	Is(target error) bool
+	//
+	// In a terminal: go doc -all distlock-go/core StandbyError
 	StandbyError = core.StandbyError
 )
 

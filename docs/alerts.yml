@@ -1,5 +1,5 @@
 # Prometheus rules for distlock. Copy this file, and name it under rule_files in prometheus.yml.
-# docs/observability.md says which rule needs adapters/otel, and which also works with `distlock serve`.
+# docs/monitoring.md says which rule needs adapters/otel, and which also works with `distlock serve`.
 # A rule without series is silent.
 #
 # Each rule merges all processes. If one Prometheus watches several deployments, or several backends

@@ -51,4 +51,22 @@
 // # Sharing locks with concurrency.Mutex
 //
 // With [Options].RawNames, a Lock excludes a concurrency.Mutex and "etcdctl lock" of the same name.
+//
+// # Rare cases
+//
+// A cancelled acquire whose request arrives late can block the lock for up to 0.4 leases.
+//
+// An exported hold that nobody imports ends after one to two leases.
+//
+// A member that has lost its disk can come back as a cluster of its own, which would grant every lock again. A
+// process therefore uses only the cluster that more than half of its endpoints belong to, and distlock doctor
+// names any other endpoint. The wrong cluster can still go unnoticed in these cases:
+//
+// The process has only one endpoint, such as a load balancer.
+//
+// The process is new, and the other endpoints refuse connections.
+//
+// The cluster has grown from one member, and that member comes back alone with its original flags, and so with
+// the cluster's ID. A process detects that member by its smaller revision, and may miss it once the revision
+// has caught up.
 package etcd

@@ -98,4 +98,59 @@
 // needs, the error matches fs.ErrPermission and names the function, except for pg_backend_pid. The
 // table of values belongs to the owner of the schema or the database if the connecting role is a
 // member of that owner, and otherwise to the role that created it.
+//
+// # The fields of pgx's configuration
+//
+// The provider uses: Host, Port, Fallbacks, Database, User, Password, OAuthTokenProvider, KerberosSrvName,
+// KerberosSpn, RequireAuth, ChannelBinding, TLSConfig, SSLNegotiation, SSLCertMode, MinProtocolVersion,
+// MaxProtocolVersion, MaxProtocolMessageBodyLen, DialFunc, LookupFunc, ConnectTimeout, BeforeConnect,
+// AfterConnect, AfterNetConnect, ValidateConnect, BeforeClose, Tracer.
+//
+// The provider partly overrides: RuntimeParams.
+//
+// The provider uses, except for acquires and releases: OnNotice, OnNotification, OnPgError,
+// BuildContextWatcherHandler, BuildFrontend.
+//
+// The provider ignores: DefaultQueryExecMode, StatementCacheCapacity, DescriptionCacheCapacity, PrepareConn,
+// BeforeAcquire, AfterRelease, ShouldPing, MaxConns, MinConns, MinIdleConns, MaxConnLifetime,
+// MaxConnLifetimeJitter, MaxConnIdleTime, HealthCheckPeriod, PingTimeout.
+//
+// # Rare cases
+//
+// Order. A process rejoins the end of the server's queue after each wait_slice, because its statement delays
+// VACUUM and CREATE INDEX CONCURRENTLY. A wait_slice above your longest wait gives strict order, but a holder
+// that builds such an index then hangs. A process also loses its place when its last caller gives up, and once
+// at the deadline of the callers that it had when it joined.
+//
+// NOTIFY. A release sends NOTIFY to processes that wait for a semaphore, or for more than max_waiters names.
+// The server commits notifying transactions one at a time, including your application's.
+//
+// Values. A failover may lose the last value, even with synchronous standbys.
+//
+// If a context ends during the round trip that takes a free lock, and the process is then paused, it releases
+// that lock only when it runs again.
+//
+// end_silent_sessions sets idle_session_timeout in the provider's own sessions, so processes with and without
+// it can share locks. A dead waiter may still be granted the lock within its wait_slice, and then keeps it for
+// server_timeout. The option does not cover AcquireTx, or a machine that dies halfway through sending a
+// request.
+//
+// PgBouncer 1.18 in session mode can crash after a cancelled wait (bad client state). Pgpool-II 4.3 is tested
+// with one server; with standbys, turn load_balance_mode off.
+//
+// If roles have only USAGE on the token sequence, its migration must commit within 10 minutes, and a crash
+// while over 16 connections wait for the disk can set tokens back. So can a crash after SET UNLOGGED.
+//
+// Above 3,900 granting statements a second, or after the clock is set back, distlock doctor prints a line
+// sequence. A crash can then set tokens back by about a second, if over 128 connections were waiting for the
+// disk, or the clock has just caught up when the first connection arrives.
+//
+// Dropping or renaming the sequence then sets it back. Otherwise, this is safe while programs run:
+//
+//	BEGIN;
+//	SET LOCAL statement_timeout = '5s';
+//	ALTER SEQUENCE public.distlock_token NO CYCLE; -- blocks acquires
+//	SELECT pg_sleep_until(to_timestamp((last_value + 256) / 1e6)) FROM public.distlock_token;
+//	DROP SEQUENCE public.distlock_token;
+//	COMMIT;
 package postgres

@@ -108,4 +108,65 @@
 // one. The driver, go-redis, logs to standard error when a connection fails. Its logger
 // is global, so this package leaves it alone; a program can change it with the driver's
 // SetLogger, or with Disable in the driver's logging package.
+//
+// # Rare cases
+//
+// Resharding. Acquires and releases wait while their slot is being moved. A held lock is still renewed, unless
+// its key was evicted. A permit or a reader-writer hold is lost if the move keeps its keys apart for two
+// thirds of a lease.
+//
+// Break. The holder is usually notified at once, and otherwise at its next renewal, within 5 s by default.
+//
+// A request that a proxy delivers after a connection reset can block a free lock for up to 5 s. If its process
+// has closed the provider or exported the hold by then, it blocks the lock for a lease, and the exported text
+// may work although the hold was broken.
+//
+// Memory. Each name takes 140 to 250 bytes for token_retention after its last use, and up to 400 more after
+// imports. A value is kept for 400 days after it was written, so that a yearly job remembers its last run.
+//
+// If a name's last fencing token is evicted, its tokens grow only as the server's clock does.
+//
+// A server that has nothing left to evict refuses acquires, but still renews and releases holds.
+//
+// Running providers take up to two minutes to notice a change of the eviction policy. Under a volatile policy
+// values have no TTL, and Close can take a second while ended holds of HoldFor wait for removal.
+//
+// allkeys-* policies can evict holds and job records, so nothing is granted until the server has evicted no
+// key for one lease: the provider's, or the longest with which it has recently used that name. While the cache
+// is full, Acquire therefore waits, and TryAcquire fails with the error evicting. Give a lock the same lease
+// in all processes. A lock can still have two holders if an eviction is followed within a lease by a restart
+// without quarantine, a failover, a slot migration, CONFIG RESETSTAT or a change of the policy.
+//
+// Where scripts may not call TIME, they read the clock from a key's expiry. That needs no option, but Redis 7
+// or Valkey, and +pexpiretime in addition to redis.ACL. This clock has only milliseconds: a fencing token can
+// repeat if the server evicts the last one within the millisecond of its grant.
+//
+// A waiter's new hold survives an outage of only about half of Options.Claim until its first renewal, which is
+// sent at once.
+//
+// An upgrade from Redis 6.0 to 7 can remove the users' channel permissions. Sentinels then cannot fail over
+// (NOGOODSLAVE), and waiters poll. After each restart, grant the channels to the sentinels' user and the
+// locks' user at the redis-cli prompt:
+//
+//	ACL SETUSER default &*
+//	ACL SETUSER locker &distlock:n:* +info
+//	CONFIG REWRITE
+//
+// To move the locks of a Sentinel deployment to another server, stop the old server and wait for the longest
+// lease. Run SENTINEL REMOVE on all sentinels, and delete the master from the configuration of any that is
+// down. Then run SENTINEL MONITOR on all. If at least half of the URL's sentinels are down, restart the
+// programs. Values and the state of jobs stay on the old server.
+//
+// On RedLock: A new or restarted server gives no vote for one lease, even if it has kept its data. If its
+// clock is set back, that can take ten leases.
+//
+// On RedLock: A semaphore's permit is lost, without a second holder, if a majority evicts the key that names
+// its holder. If a server evicts a name's last token within a lease of its grant, the next token can be the
+// same or smaller. After a later eviction, tokens grow if the servers' clocks agree.
+//
+// On RedLock: Waiters queue at one server. If it does not reply for about 300 ms, they move to the next one
+// and may change places, and a reader of another process may pass a waiting writer. A reader with a deadline
+// waits for half of its time at most, but at least 100 ms.
+//
+// Concurrent permits on RedLock may have tokens out of order.
 package redis

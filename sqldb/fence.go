@@ -103,6 +103,7 @@ type Querier interface {
 //
 // Call FenceOn in the outermost transaction, which also protects the nested ones. A rollback to an earlier
 // savepoint undoes the call. An error in a nested transaction of GORM rolls back the outermost one.
+// If a hook of GORM fences outside Transaction, GORM keeps only the error's text, so errors.Is does not find ErrLost.
 func FenceOn(ctx context.Context, tx Querier, d Dialect, h core.Handle, resource string) error {
 	value := reflect.ValueOf(tx)
 	nilPointer := value.Kind() == reflect.Pointer && value.IsNil()

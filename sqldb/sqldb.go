@@ -112,6 +112,29 @@
 //
 // A provider of [Open] or of a URL also leaves a former primary that still accepts writes. A program's own *sql.DB
 // cannot be made to open a fresh connection, so there only SetConnMaxLifetime limits that time.
+//
+// # Rare cases
+//
+// Any isolation level, sql_mode, time zone, autocommit and synchronous_commit works. On MySQL, autocommit=0,
+// READ UNCOMMITTED or a completion_type makes each request take five round trips, and the server itself
+// refuses writes with both binlog_format=STATEMENT and READ COMMITTED. These settings make grants less
+// durable:
+//
+// With innodb_flush_log_at_trx_commit=2 or fsync=off, a power failure may lose grants. distlock doctor warns.
+//
+// With innodb_flush_log_at_trx_commit=0, any crash loses the last grants and values, also with Galera. The
+// provider therefore grants nothing until the server has been up for one lease, so give a lock the same lease
+// in all processes. This protection fails behind a proxy that sends SHOW GLOBAL STATUS to a replica; use the
+// value 1 there.
+//
+// Short leases. A dead machine can block a busy row for 2 s.
+//
+// MySQL proxies. If a proxy ignores SET SESSION wait_timeout, a process that is paused during a contended
+// change blocks that lock until the proxy ends the transaction.
+//
+// The check of the address follows only a promoted replica, except on MySQL without GTIDs. It stops if MySQL's
+// FAILED_LOGIN_ATTEMPTS or MariaDB's max_password_errors is set, because an outdated password could lock the
+// account.
 package sqldb
 
 import (

@@ -1,7 +1,7 @@
 // Package otellock reports distlock's events to OpenTelemetry, as metrics and spans.
 //
 // Pass an [Observer] in the options of a provider, and then let it [Observer.Watch] the
-// provider for the gauges, and [Observer.WatchJobs] for those of jobs. docs/observability.md
+// provider for the gauges, and [Observer.WatchJobs] for those of jobs. docs/monitoring.md
 // in distlock's repository lists the instruments, their attributes, and alerts on them.
 //
 // Lock names appear in spans only, because in a metric each name would be a time series.

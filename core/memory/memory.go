@@ -13,6 +13,16 @@
 //
 // Everything works in the virtual time of testing/synctest, if the server and the providers
 // are created inside the bubble.
+//
+// # Testing a program
+//
+// To simulate two processes, create two providers with one NewServer in Options.Server. For an outage, return
+// an error from Options.Fault. For a slow or lost reply, block or fail there when Message.Reply is set.
+//
+// Without Options.Lease, an outage never ends a hold. With it, a holder detects a Break at its next renewal.
+//
+// To run a job for several days in no time, create the provider inside synctest.Test, and call time.Sleep
+// there.
 package memory
 
 import (

@@ -106,4 +106,26 @@
 // Without [Options].FIFO, only the first waiters of a long queue are in the record, and so in Inspect: 128 if they
 // poll, 64 if they watch, and 4 of those once the queue of a lock or a semaphore stands still. The others follow
 // in about their order of arrival.
+//
+// # Which callers rely on the clock
+//
+// Kubernetes and MongoDB have several servers, whose clocks may differ. So a hold expires when others have
+// seen no renewal for a whole lease. Holders and waiters add up the times for which they have watched it, so
+// none of them has to live that long. Only a caller that would give up before relies on the server's clock.
+//
+// A single attempt gets a dead holder's lock at lease plus clock_skew after the last renewal. So does a wait
+// with a deadline of less than a lease, after it has watched until a third of the lease, or 1 s, is left. A
+// longer wait gets it after one lease of watching.
+//
+// If the servers' clocks differ or jump by more than clock_skew, the first two can get a lock that is held.
+// The first holder notices at its next renewal. Waiters can then also lose their places in the queue. If the
+// clocks differ by more than retention, the cleanup of unused records can free a held lock.
+//
+// If you cannot trust the clocks, wait without a deadline, or for two leases. A wait of just one lease may end
+// before a slow server grants the lock; the next wait then gets it. What counts is the time that is left when
+// the call asks the server for that lock: after the earlier locks of AcquireAll, and after the waiters ahead
+// of it in the same process.
+//
+// Inspect, break and the status of a job use the rule of a single attempt, but show a dead holder while
+// somebody waits for it.
 package record

@@ -116,6 +116,25 @@
 //
 // On SQLite, every command but run refuses a user who may write to the directory but not to the
 // database file, because that user's -wal and -shm files would keep all others from writing.
+//
+// # Further details of run
+//
+// --timeout covers both connecting and waiting for the lock. After connecting, the tool always tries the lock
+// once, so it can exceed the timeout by half a second.
+//
+// With --retry-delay, a pipe on standard input is read ahead, as ssh does, so add </dev/null inside a "while
+// read" loop. The start does not retry if an argument names another pipe, as <(...) does.
+//
+// Even with --quiet, run reports a changed schedule, zone or command, missed slots, a takeover from a dead
+// host, and a start far from any due time that finds the job done.
+//
+// After kill -9, a second process ends the command while the backend frees the lock. It first stops the
+// command's process group and, on Linux, the command's descendants, which usually takes less time than the
+// next holder needs to start. It finds the rest by a scan of all processes, which on macOS and the BSDs needs
+// /bin/ps. Only a fencing token rules out a write in that moment.
+//
+// With CRON_TZ, cronie drops a time that the clock skips, so the job becomes overdue. Root may not use the
+// default directory in another user's home, so use sudo -H.
 package main
 
 import (

@@ -14,8 +14,8 @@ import (
 
 // The layout, in pixels: two columns of panels. A bar grows from the axis, by doubling for each factor of two.
 const (
-	columnWidth = 480
-	axis        = 392
+	columnWidth = 560
+	axis        = 480
 	doubling    = 22
 	longestBar  = 3 * doubling
 	headHeight  = 42

@@ -39,7 +39,7 @@ func TestNightlyBehindHAProxyAndSentinel(t *testing.T) {
 	}
 	nothing := func() error { return nil }
 	failOver := func() error { return d.send(d.Sentinels[0].Addr(), "sentinel", "failover", d.Name).Err() }
-	runbook := func() error { // as in docs/operations.md
+	runbook := func() error { // as in docs/failover.md
 		d.do(master.Addr(), "client", "pause", 12000, "write")
 		return failOver()
 	}

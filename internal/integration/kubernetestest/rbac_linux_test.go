@@ -77,7 +77,7 @@ func manifests(t *testing.T, page string) (all string) {
 func TestManifestsOfTheGuide(t *testing.T) {
 	t.Parallel()
 	namespace, config := newNamespace(t), adminConfig(t)
-	applied := kubectl(t, manifests(t, "guides/kubernetes.md")+manifests(t, "backends/kubernetes.md"), "-n", namespace, "apply", "--validate=strict", "-f", "-", "-f", "../../../docs/deploy/distlock-cron.yaml")
+	applied := kubectl(t, manifests(t, "backends/kubernetes.md"), "-n", namespace, "apply", "--validate=strict", "-f", "-", "-f", "../../../docs/deploy/distlock-cron.yaml")
 	for _, object := range []string{"deployment.apps/billing", "deployment.apps/cron", "cronjob.batch/invoices", "flowschema"} {
 		require.Contains(t, applied, object)
 	}
@@ -96,7 +96,7 @@ func TestManifestsOfTheGuide(t *testing.T) {
 		}
 		host, port, err := net.SplitHostPort(strings.TrimPrefix(config.Host, "https://"))
 		require.NoError(t, err)
-		rawURL := regexp.MustCompile(`DISTLOCK_URL, value: "(.*)"`).FindStringSubmatch(manifests(t, "guides/kubernetes.md"))[1]
+		rawURL := regexp.MustCompile(`DISTLOCK_URL, value: "(.*)"`).FindStringSubmatch(manifests(t, "backends/kubernetes.md"))[1]
 		cmd := exec.CommandContext(t.Context(), "unshare", "-rm", "sh", "-c", isolate+` && mkdir -p "$1" && cp "$HOME"/* "$1" && exec "$0"`, os.Args[0], account)
 		cmd.Env = []string{podVar + "=" + rawURL, "PATH=" + os.Getenv("PATH"), "HOME=" + dir, "KUBERNETES_SERVICE_HOST=" + host, "KUBERNETES_SERVICE_PORT=" + port}
 		out, err := cmd.CombinedOutput()

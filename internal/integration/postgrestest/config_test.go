@@ -3,9 +3,9 @@
 package postgrestest
 
 import (
-	"bytes"
 	"os"
 	"reflect"
+	"regexp"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -17,12 +17,12 @@ import (
 // A new option of pgx fails this test until the documentation says whether the provider uses it.
 func TestEveryOptionOfPgxIsDocumented(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../../docs/backends/postgres.md")
+	page, err := os.ReadFile("../../../postgres/doc.go")
 	require.NoError(t, err)
 	var missing []string
 	for _, config := range []reflect.Type{reflect.TypeFor[pgxpool.Config](), reflect.TypeFor[pgx.ConnConfig](), reflect.TypeFor[pgconn.Config]()} {
 		for f := range config.Fields() {
-			if f.IsExported() && !f.Anonymous && f.Name != "ConnConfig" && !bytes.Contains(page, []byte("`"+f.Name+"`")) {
+			if f.IsExported() && !f.Anonymous && f.Name != "ConnConfig" && !regexp.MustCompile(" "+f.Name+"[,.]").Match(page) {
 				missing = append(missing, f.Name)
 			}
 		}

@@ -28,7 +28,7 @@ func (c *tokenCheck) grows(when string, providers ...*postgres.Provider) {
 	}
 }
 
-// dropSequence drops the sequence once the clock has passed it, as docs/fencing.md says.
+// dropSequence drops the sequence once the clock has passed it, as postgres/doc.go says.
 const dropSequence = "alter sequence " + tokenSequence + " no cycle;" +
 	"select pg_sleep_until(to_timestamp((last_value + 256) / 1e6)) from " + tokenSequence + "; drop sequence " + tokenSequence + ";"
 

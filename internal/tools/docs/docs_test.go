@@ -4,6 +4,7 @@
 package docs
 
 import (
+	"bufio"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -11,7 +12,12 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/internal/testenv"
 )
 
 const root = "../../.."
@@ -58,33 +64,60 @@ var codeSpan = regexp.MustCompile("`([^`]+)`")
 var goBlock = regexp.MustCompile("(?s)```go\n(.*?)```")
 
 // A Go snippet is a whole file, so that a reader can copy it. A snippet with tests must pass
-// them, one that ends with an "Output:" comment must print that, and any other must compile.
+// them, and one that ends with an "Output:" comment must print that. A service must start, and end at SIGTERM.
+// Any other snippet must compile.
 func TestGoSnippetsWork(t *testing.T) {
+	env := append(os.Environ(), "DISTLOCK_URL=mem:", "REDIS_URL="+testenv.NewRedis(t, testenv.RedisConfig{}).URL())
 	n := 0
 	for page, text := range pages(t) {
 		for _, m := range goBlock.FindAllStringSubmatch(text, -1) {
 			n++
-			name, command := "main.go", "vet"
-			_, output, hasOutput := strings.Cut(m[1], "\n// Output:\n")
-			if strings.Contains(m[1], "\nfunc Test") {
-				name, command = "snippet_test.go", "test"
-			} else if hasOutput {
-				command = "run"
-			}
-			file := filepath.Join(t.TempDir(), name)
-			if err := os.WriteFile(file, []byte(m[1]), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			cmd := exec.CommandContext(t.Context(), "go", command, file)
-			cmd.Env = append(os.Environ(), "DISTLOCK_URL=mem:")
-			out, err := cmd.CombinedOutput()
-			if want := strings.ReplaceAll("\n"+output, "\n// ", "\n")[1:]; err != nil || hasOutput && string(out) != want {
-				t.Errorf("%s: go %s of a snippet: %v\n%s\n%s", page, command, err, out, m[1])
-			}
+			t.Run(filepath.Base(page), func(t *testing.T) { checkSnippet(t, m[1], env) })
 		}
 	}
-	if n == 0 {
-		t.Error("there is no snippet")
+	require.NotZero(t, n)
+}
+
+func checkSnippet(t *testing.T, code string, env []string) {
+	dir := t.TempDir()
+	goTool := func(file string, args ...string) string {
+		path := filepath.Join(dir, file)
+		require.NoError(t, os.WriteFile(path, []byte(code), 0o600))
+		cmd := exec.CommandContext(t.Context(), "go", append(args, path)...)
+		cmd.Env = env
+		out, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s\n%s", out, code)
+		return string(out)
+	}
+	switch _, output, hasOutput := strings.Cut(code, "\n// Output:\n"); {
+	case strings.Contains(code, "\nfunc Test"):
+		goTool("snippet_test.go", "test")
+	case hasOutput:
+		require.Equal(t, strings.ReplaceAll("\n"+output, "\n// ", "\n")[1:], goTool("main.go", "run"))
+	case strings.Contains(code, "syscall.SIGTERM") && strings.Contains(code, "distlock.Open("):
+		service := exec.CommandContext(t.Context(), filepath.Join(dir, "service"))
+		goTool("main.go", "build", "-ldflags=-w", "-o", service.Path)
+		service.Env = env
+		log, err := service.StderrPipe()
+		require.NoError(t, err)
+		require.NoError(t, service.Start())
+		line, err := bufio.NewReader(log).ReadString('\n')
+		require.NoError(t, err)
+		require.NoError(t, service.Process.Signal(syscall.SIGTERM))
+		require.NoError(t, service.Wait(), line)
+	default:
+		goTool("main.go", "vet")
+	}
+}
+
+// Each published module has a README, whose link into the manual leads to a page.
+func TestModulesHaveAReadme(t *testing.T) {
+	modules := regexp.MustCompile(`(?m)^\t\./(\S+)$`).FindAllStringSubmatch(read(t, "go.work"), -1)
+	require.NotEmpty(t, modules)
+	for _, module := range modules {
+		for _, page := range regexp.MustCompile(`blob/main/([^)]+)`).FindAllStringSubmatch(read(t, module[1]+"/README.md"), -1) {
+			require.FileExists(t, filepath.Join(root, page[1]))
+		}
 	}
 }
 
@@ -177,7 +210,7 @@ func TestEventsAreListed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile(filepath.Join(root, "docs/observability.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs/monitoring.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,11 +220,11 @@ func TestEventsAreListed(t *testing.T) {
 	}
 	for _, m := range types {
 		if row := "| `" + string(m[2]) + "` | `" + string(m[1]) + "` |"; !strings.Contains(string(page), row) {
-			t.Errorf("docs/observability.md lacks %s", row)
+			t.Errorf("docs/monitoring.md lacks %s", row)
 		}
 	}
 	if rows := strings.Count(string(page), "` | `Event"); rows != len(types) {
-		t.Errorf("docs/observability.md lists %d events of %d", rows, len(types))
+		t.Errorf("docs/monitoring.md lists %d events of %d", rows, len(types))
 	}
 }
 

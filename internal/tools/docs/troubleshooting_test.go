@@ -20,13 +20,13 @@ import (
 func TestTroubleshootingQuotesRealErrors(t *testing.T) {
 	t.Parallel()
 	messages := publishedStrings(t)
-	rows := regexp.MustCompile("(?m)^\\| (`[^|]+) \\|").FindAllStringSubmatch(read(t, "docs/guides/troubleshooting.md"), -1)
+	rows := regexp.MustCompile("(?m)^\\| (`[^|]+) \\|").FindAllStringSubmatch(read(t, "docs/troubleshooting.md"), -1)
 	require.NotEmpty(t, rows)
 	for _, row := range rows {
 		for _, quoted := range codeSpan.FindAllStringSubmatch(row[1], -1) {
 			text := regexp.MustCompile(strings.ReplaceAll(regexp.QuoteMeta(quoted[1]), "…", "%[a-z]"))
 			if !slices.ContainsFunc(messages, text.MatchString) {
-				t.Errorf("docs/guides/troubleshooting.md quotes %q, which no error contains", quoted[1])
+				t.Errorf("docs/troubleshooting.md quotes %q, which no error contains", quoted[1])
 			}
 		}
 	}

@@ -142,7 +142,7 @@ func TestDockerfileFromSource(t *testing.T) {
 // dockerfiles returns the two ways of the Kubernetes guide: from source, and from the image.
 func dockerfiles(t *testing.T, root string) (blocks []string) {
 	t.Helper()
-	for _, m := range regexp.MustCompile("(?s)```dockerfile\n(.*?)```").FindAllSubmatch(readFile(t, root, "docs/guides/kubernetes.md"), -1) {
+	for _, m := range regexp.MustCompile("(?s)```dockerfile\n(.*?)```").FindAllSubmatch(readFile(t, root, "docs/cli.md"), -1) {
 		blocks = append(blocks, string(m[1]))
 	}
 	require.Len(t, blocks, 2)

@@ -133,7 +133,7 @@ func (s *sentinelGroup) drain() error {
 	return awaitReply(&s.replica.Server, "slave_repl_offset:"+infoField(info, "master_repl_offset")+"\r", "INFO", "replication")
 }
 
-// plannedFailover is the failover that docs/operations.md describes, except that the old master
+// plannedFailover is the failover that docs/failover.md describes, except that the old master
 // becomes a replica at once, and not ten seconds later by the sentinels.
 func (s *sentinelGroup) plannedFailover() error {
 	if err := errors.Join(s.drain(), s.failOver(), s.follow()); err != nil {

@@ -13,7 +13,7 @@ import (
 
 const tokenSequence = "public.distlock_token"
 
-// dropSequenceSQL drops the sequence as docs/fencing.md says: with acquires held back until the clock has
+// dropSequenceSQL drops the sequence as postgres/doc.go says: with acquires held back until the clock has
 // passed it. A sequence that is too far ahead for that is created again, and set to its last value.
 func dropSequenceSQL() string {
 	return `do $drop$ declare last int8; ahead float8; begin
