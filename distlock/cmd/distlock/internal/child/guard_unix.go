@@ -59,7 +59,7 @@ func startGuard(o OnLost, name string) (*guardProcess, error) {
 	g := &guardProcess{cmd: &exec.Cmd{
 		Path:        exe,
 		Args:        []string{guardName, string(o), name},
-		Env:         []string{parentVariable + "=" + strconv.Itoa(os.Getpid())},
+		Env:         []string{parentVariable + "=" + strconv.Itoa(os.Getpid()), "GOMAXPROCS=1"}, // That saves memory.
 		Dir:         "/",
 		Stderr:      os.Stderr,
 		SysProcAttr: guardAttr(),
