@@ -26,7 +26,7 @@ const (
 	keyAnnotation     = "distlock.github.io/key"     // percent-encoded
 	versionAnnotation = "distlock.github.io/version" // decimal
 	recordAnnotation  = "distlock.github.io/record"  // base64
-	timersAnnotation  = "distlock.github.io/timers"  // base64; see record.Record.Timers
+	timersAnnotation  = "distlock.github.io/timers"  // base64; missing until a lease is overdue
 
 	// holderAnnotation repeats the holderIdentity that we wrote last. If the two differ, another program has
 	// written the spec since.

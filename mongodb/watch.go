@@ -76,7 +76,7 @@ func (s *watchingStore) Watch(ctx context.Context, key string, _ record.Record, 
 			} else if err != nil {
 				return err
 			}
-			changed(record.Record{Version: r.Version, Value: r.Value, Timers: r.Timers})
+			changed(record.Record{Version: r.Version, Value: r.Value})
 		case r := <-latest:
 			changed(r)
 		case <-st.ended:

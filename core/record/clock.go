@@ -72,7 +72,6 @@ func (c *storeClock) bounds(maxAge time.Duration) (clockBounds, bool) {
 		latest:    c.now + (late + late/1000 + c.resolution).Microseconds(),
 		stableFor: 1 << 62,
 		local:     now,
-		roundTrip: c.received.Sub(c.sent),
 		sampled:   c.sent,
 		inexact:   c.inexact,
 	}

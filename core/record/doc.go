@@ -75,9 +75,7 @@
 //     64 ms, and a release or a renewal for 2 ms. In a crowd, an acquire waits for up to one swap for each holder and
 //     waiter, or two on a slow store, and at most half a lease; a release for up to 500 ms if the server is loaded.
 //   - Yielding protects a holder whose renewal is a second late, on a busy record. All changes pause, up to three
-//     times for a second, or 2.5 s if round trips are long, and longer while late holders keep succeeding. With an
-//     [InexactClock], a process goes on as soon as it has seen the record unchanged for four of that holder's round trips,
-//     and at least 20 ms, unless an earlier release has written the record since the lease began. On a [Locker] the holder
+//     times for a second, or 2.5 s if round trips are long, and longer while late holders keep succeeding. On a [Locker] the holder
 //     locks the record instead. Others yield there only if the store is too slow for all holders to do that, or if
 //     there are more than 6 holders and several processes are late.
 //   - Openings let a distant process acquire or release, unless the store is a Locker. A crowd that keeps losing
@@ -92,7 +90,7 @@
 //
 // A call with a deadline spends at most a third of its time on yielding, openings, a rest or passing. The exception
 // is the last two pauses for a late holder, unless the store is a Locker: an acquire can fail there if its timeout is
-// below four of that holder's round trips, or below half of a pause if these are unknown.
+// below half of a pause.
 //
 // # Waiting
 //

@@ -23,7 +23,8 @@ func ordinary(processes int, style string, dead bool) workload {
 	return w
 }
 
-// The rules for crowds and for distant processes cost a few near processes little, even beside a dead holder.
+// The rules for crowds and for distant processes cost a few near processes little. A dead holder costs its three
+// pauses, except on a table; see TestHoldersThatBecomeDistantKeepTheirHolds.
 func TestOrdinaryWorkloads(t *testing.T) {
 	for _, processes := range []int{1, 3, 20} {
 		for _, style := range []string{"try", "deadline"} {
@@ -44,7 +45,13 @@ func TestOrdinaryWorkloads(t *testing.T) {
 
 // ordinaryLimits returns the most refusals and the highest 99th percentile that a workload may have.
 func ordinaryLimits(w workload, s *site) (refused int, p99 time.Duration) {
-	switch {
+	switch pauses := w.dead && !s.locks; {
+	case pauses && w.timeout > 0:
+		return 50, w.timeout
+	case pauses && w.processes == 1: // A try is refused while the previous one pauses.
+		return 60, 1100 * ms
+	case pauses:
+		return 40, 2500 * ms
 	case w.processes == 1:
 		return 0, 30 * ms
 	case s.locks:
@@ -53,17 +60,30 @@ func ordinaryLimits(w workload, s *site) (refused int, p99 time.Duration) {
 		return 0, 200 * ms
 	case w.timeout > 0: // Twenty processes lose so many swaps to each other that a rare request misses its deadline.
 		return 8, 190 * ms
-	case w.dead:
-		return 0, 700 * ms
 	}
 	return 0, 280 * ms
 }
 
 // Waits without a deadline leave the rare openings, and pause for no longer than that.
 func TestOrdinaryWaits(t *testing.T) {
-	onEachBackend(t, "dead", func(t *testing.T, s *site) {
-		if o := ordinary(3, "wait", true).run(t, s); o.lost+o.refused+o.failedReleases > 0 || percentile(o.waits, 99) > 500*ms {
+	onEachBackend(t, "healthy", func(t *testing.T, s *site) {
+		if o := ordinary(3, "wait", false).run(t, s); o.lost+o.refused+o.failedReleases > 0 || percentile(o.waits, 99) > 500*ms {
 			t.Error(o)
 		}
 	})
+}
+
+// The past says nothing about how long a pause a holder needs, which is why a dead holder gets whole pauses.
+func TestHoldersThatBecomeDistantKeepTheirHolds(t *testing.T) {
+	for _, processes := range []int{1, 3} {
+		onSites(t, fmt.Sprint(processes), func(t *testing.T, s *site) {
+			w := ordinary(processes, "try", false)
+			w.permits = 20
+			w.long = 2 * ms
+			w.congested = true
+			if o := w.run(t, s); o.lost > 0 {
+				t.Error(o)
+			}
+		}, "kubernetes", "mongodb")
+	}
 }

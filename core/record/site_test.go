@@ -96,6 +96,7 @@ type route struct {
 	*site
 	roundTrip time.Duration
 	dead      atomic.Bool // the process has died, so its requests do not arrive
+	congested atomic.Bool // each round trip takes 100 ms more
 	mu        sync.Mutex
 	random    *rand.Rand
 }
@@ -121,7 +122,12 @@ func (r *route) about(d time.Duration) time.Duration {
 }
 
 // travel takes about half a round trip.
-func (r *route) travel() { time.Sleep(r.about(r.roundTrip / 2)) }
+func (r *route) travel() {
+	time.Sleep(r.about(r.roundTrip / 2))
+	if r.congested.Load() {
+		time.Sleep(50 * ms)
+	}
+}
 
 // work waits for a core, and uses it for a message about the record of key.
 func (r *route) work(ctx context.Context, cost time.Duration, key string) {

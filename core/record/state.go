@@ -51,7 +51,6 @@ type entry struct {
 
 	leaseTimer               // zero if the lease has none
 	storedAge  time.Duration // for how long other processes have watched the lease; see timers.go
-	roundTrip  time.Duration // of the owner when the lease began; 0: unknown
 }
 
 const (
@@ -75,8 +74,6 @@ type clockBounds struct {
 
 	sampled   time.Time // when the request was sent that has returned the time
 	unsettled bool      // the time may be that of another server, and so ends or shortens no lease
-
-	roundTrip time.Duration // of the request that has returned the time
 
 	patience patience // of the operation; it matters only with an inexact clock
 }
@@ -112,7 +109,6 @@ func (e *entry) extend(t clockBounds) {
 	e.expires = expires
 	e.leaseTimer = leaseTimer{}
 	e.storedAge = 0
-	e.roundTrip = t.roundTrip
 }
 
 // canOvertake reports whether e may overtake waiters that do not fit, and be overtaken by others. A

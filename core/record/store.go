@@ -78,10 +78,9 @@ type Record struct {
 	Holder PublicHolder
 
 	// Timers is for a store with an [InexactClock], which keeps next.Timers in each swap and returns it
-	// with the record. It has at most 8 KiB, and is empty unless the object has holders. Processes add up there
-	// for how long they have watched an overdue lease, and note their distance from the store. A store that drops
-	// Timers is safe, but short-lived processes that wait without a deadline then never remove a dead holder, and
-	// a dead holder causes longer pauses.
+	// with the record. It has at most 8 KiB, and is empty unless a lease is overdue. Processes add up there
+	// for how long they have watched that lease. A store that drops Timers is safe, but short-lived
+	// processes that wait without a deadline then never remove a dead holder.
 	Timers []byte
 }
 

@@ -16,13 +16,10 @@ import (
 //
 // "This lease is at least so old" stays true forever, and a renewal is another lease. So it is harmless if a swap
 // is late, repeated or lost, or if a process of an earlier release drops the field or leaves an outdated one.
-//
-// The field also has the round trip of each entry's owner, for gap.go. That decides only how long writers pause. If an
-// earlier release drops it, they make whole pauses.
 
 const (
 	timersFormat = 1   // the first byte of Record.Timers; any other format is ignored
-	maxTimers    = 256 // items in one record; the holders come first, and the others follow when these have expired
+	maxTimers    = 256 // in one record; the holders come first, and the others follow when these have expired
 
 	// saveTimersAfter is when a waiter first writes only to store its timers, in case it gets killed. It does
 	// so again whenever its wait has doubled.
@@ -33,7 +30,7 @@ const (
 func (e *entry) age(t clockBounds) time.Duration { return e.timerDuration() - e.deadline.Sub(t.local) }
 
 // overdue reports whether the timer of the entry is worth storing: its owner seems to have missed a renewal,
-// or the store's clock is so far behind that it cannot tell. A healthy record stores no ages.
+// or the store's clock is so far behind that it cannot tell. A healthy record stores no timers.
 func (e *entry) overdue(t clockBounds) bool {
 	if !t.inexact || e.deadline.IsZero() {
 		return false
@@ -47,42 +44,25 @@ func (s *state) hasUnsavedTimers(t clockBounds) bool {
 	return slices.ContainsFunc(s.entries, func(e entry) bool { return e.overdue(t) && e.age(t)-e.storedAge >= saveTimersAfter/2 })
 }
 
-// roundTripID returns the name under which Record.Timers has the round trip of the entry's owner. No lease has that
-// expiry time, so earlier releases ignore the item.
-func (e *entry) roundTripID() leaseID { return leaseID{entry: e.id} }
-
-// encodeTimers returns Record.Timers: the format, and items that consist of the id of an entry, an expiry time and
-// milliseconds. These are the ages of the overdue leases, and then the known round trips.
+// encodeTimers returns Record.Timers: the format, and for each overdue lease the id of its entry, its expiry
+// time, and its age in milliseconds.
 func (s *state) encodeTimers(t clockBounds) (b []byte) {
-	if !t.inexact {
-		return nil
-	}
-	items := 0
-	add := func(id leaseID, d time.Duration) {
-		if items++; items > maxTimers {
-			return
+	for i, n := 0, 0; i < len(s.entries) && n < maxTimers; i++ {
+		e := &s.entries[i]
+		if !e.overdue(t) {
+			continue
 		}
-		if items == 1 {
+		if n++; n == 1 {
 			b = append(b, timersFormat)
 		}
-		b = binary.BigEndian.AppendUint64(b, id.entry)
-		b = binary.AppendVarint(b, id.expires)
-		b = binary.AppendUvarint(b, uint64(d.Milliseconds()))
-	}
-	for i := range s.entries {
-		if e := &s.entries[i]; e.overdue(t) {
-			add(e.leaseID(), max(e.age(t), e.storedAge))
-		}
-	}
-	for i := range s.entries {
-		if e := &s.entries[i]; e.roundTrip > 0 {
-			add(e.roundTripID(), e.roundTrip+time.Millisecond-1) // rounded up
-		}
+		b = binary.BigEndian.AppendUint64(b, e.id)
+		b = binary.AppendVarint(b, e.expires)
+		b = binary.AppendUvarint(b, uint64(max(e.age(t), e.storedAge).Milliseconds()))
 	}
 	return b
 }
 
-// importTimers sets the stored age and the round trip of each entry from Record.Timers, unless that is damaged.
+// importTimers sets the stored age of each entry from Record.Timers, unless that is damaged.
 func (s *state) importTimers(b []byte) {
 	if len(b) == 0 || b[0] != timersFormat {
 		return
@@ -96,7 +76,6 @@ func (s *state) importTimers(b []byte) {
 	}
 	for i := range s.entries {
 		e := &s.entries[i]
-		e.roundTrip = time.Duration(min(ages[e.roundTripID()], uint64(usualYield.Milliseconds()))) * time.Millisecond
 		e.storedAge = time.Duration(min(ages[e.leaseID()], uint64(e.timerDuration().Milliseconds()+1))) * time.Millisecond
 	}
 }

@@ -50,7 +50,7 @@ func TestShortHoldsRemoveTheDead(t *testing.T) {
 				live := acquire(t, object(open(t, &leaseClient{leaseServer: s}, record.Options{})))
 				for range 40 {
 					holdBriefly(t, &leaseClient{leaseServer: s, ahead: ahead}, object)
-					if r, _ := s.get(key); ahead == 0 && len(r.Timers) > 0 { // This server takes no time, so there are no round trips to store.
+					if r, _ := s.get(key); ahead == 0 && len(r.Timers) > 0 {
 						t.Fatalf("%s: a healthy record has timers", key)
 					}
 				}

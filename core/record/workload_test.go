@@ -27,6 +27,7 @@ type workload struct {
 	try       bool          // a request calls TryAcquire
 	timeout   time.Duration // of a request; 0: none
 	long      time.Duration // the round trip of four more processes, which hold all the time; 0: there are none
+	congested bool          // the routes of those four become slow after their acquires
 	guest     time.Duration // the round trip of one more process, which acquires every few seconds; 0: there is none
 	dead      bool          // one more near process dies with a hold, at the beginning
 	lasts     time.Duration
@@ -79,6 +80,7 @@ func (w workload) run(t *testing.T, s *site) outcome {
 	var long []core.Handle
 	for w.long > 0 && len(long) < 4 {
 		long = append(long, tr.keep(w.long))
+		tr.routes[len(tr.routes)-1].congested.Store(w.congested)
 	}
 	ctx, cancel := context.WithCancel(t.Context()) // A deadline would make acquires hurry.
 	defer cancel()

@@ -14,7 +14,8 @@ import (
 // These moments follow from the late lease itself, so all processes pause together, without a message. They lie on
 // a grid of the store's time, so many late holders cause the same pauses as one. A pause ends as soon as no holder
 // is late, and goes on while late holders keep succeeding. Only a dead holder costs all of its pauses,
-// which add up to a fifth of its lease on a quick store. gap.go spares the writers most of that if the holder was near.
+// which add up to a fifth of its lease on a quick store. A holder that was near gets them in full too, because a network that has
+// become slow is a common reason for being late.
 //
 // A pause only delays a swap that was not sent yet. So neither a failure nor a wrong clock during a pause can affect
 // exclusion. A change yields for at most a third of its caller's time, a wait for at most a lease, and a try for
@@ -23,8 +24,7 @@ import (
 // first. A waiter that has seen its entry in the queue stops yielding before that entry expires.
 //
 // Acquires with short timeouts would thus fill each pause. So once a lease is in danger, and unless its renewal can lock the
-// record, they pause even if that takes all their time: until the record has had a gap, or for the first half of a pause
-// if the holder's distance is unknown. A hold counts for more than an acquire.
+// record, they leave the first half of a pause free even if that takes all their time. A hold counts for more than an acquire.
 
 const (
 	swapsBeforeYield = 8                      // that a process makes without a break before it counts as busy
@@ -51,7 +51,6 @@ type traffic struct {
 	hungVersion        uint64    // that a swap expected which got no reply in time, or 0; see shouldLock
 	releasedToStandbys time.Time // see letStandbysPass
 
-	gaps     gapWatch
 	late     []lateLease // at the last look that found any
 	lateAt   time.Time   // of that look
 	helpedAt time.Time   // when one of the late leases was last found renewed or released
@@ -72,16 +71,11 @@ func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 		w.swapTook = time.Since(snap.clock.local)
 	}
 	changesOften := time.Since(snap.currentAt) < usualYield || w.state.hasCrowd()
-	gap := w.neededGap()
 	contended := !done && changesOften
 	w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
 		takesTurns := w.batch[0].priority == priorityRelease && w.state.hasNewGrant() && time.Since(tr.lastSwap) < usualYield
 		if snap.clock.local.Sub(tr.lastSwap) >= minBreak {
 			tr.swaps = 0
-		}
-		if done {
-			tr.gaps.note(snap.Version, snap.clock.local, gap)
-			tr.gaps.note(w.state.maxIssued, snap.clock.local, gap) // the new version
 		}
 		tr.swaps++
 		tr.lastSwap = time.Now()
@@ -123,7 +117,6 @@ type lateLease struct {
 	id            leaseID
 	age, duration time.Duration
 	owner         core.Owner
-	roundTrip     time.Duration // of the holder; 0: unknown
 }
 
 // inDanger reports whether the first pause has not helped, so that at most two more are left.
@@ -139,7 +132,7 @@ func (s *state) lateLeases(t clockBounds, resolution time.Duration) (late []late
 			continue
 		}
 		if age := e.likelyAge(t, resolution); age >= e.duration()*2/5 && age < e.duration()*9/10 {
-			late = append(late, lateLease{e.leaseID(), age, e.duration(), e.owner, e.roundTrip})
+			late = append(late, lateLease{e.leaseID(), age, e.duration(), e.owner})
 		}
 	}
 	return late
@@ -190,10 +183,6 @@ func (w *batchWriter) yieldToLateHolders(s *state, snap snapshot) (d time.Durati
 		return 0, false
 	}
 	tr := w.noteLateHolders(s, snap)
-	gap := w.neededGap()
-	if tr.gaps.had(gap, gapExcuses*gap) {
-		return 0, false
-	}
 	acquires := w.batch[0].priority == priorityAcquire
 	quietFor := time.Since(tr.busyAt)
 	if acquires || s.hasCrowd() {
@@ -204,7 +193,7 @@ func (w *batchWriter) yieldToLateHolders(s *state, snap snapshot) (d time.Durati
 		if !s.hasCrowd() && time.Since(tr.outdoneAt) > l.duration {
 			needed /= 4
 		}
-		length, left := l.pause(max(needed, 2*gapRoundTrips*l.roundTrip))
+		length, left := l.pause(needed)
 		// Releases and renewals cannot afford the pauses of a slow store. They yield there only if it was not
 		// enough that the acquires did.
 		concerned := acquires || length < l.duration/12 || l.inDanger()
@@ -213,23 +202,15 @@ func (w *batchWriter) yieldToLateHolders(s *state, snap snapshot) (d time.Durati
 		}
 		left = max(left, length-time.Since(tr.helpedAt))
 		d = max(d, min(left, length/5))
-		inStrictPart := left > length/2
-		if gap > 0 { // The first gap since the renewal was due ends that part.
-			inStrictPart = left > 0 && !tr.gaps.had(gap, l.age-l.duration/3)
-		}
-		if inStrictPart && w.endangers(l, &tr) {
+		if left > length/2 && w.endangers(l, &tr) {
 			strict = true
 		}
-	}
-	if gap > 0 { // The next look can find a gap.
-		d = min(d, max(gap-time.Since(tr.gaps.since), time.Millisecond))
 	}
 	return d, strict
 }
 
 // noteLateHolders records a look that has found late holders, and returns the traffic of the record.
 func (w *batchWriter) noteLateHolders(s *state, snap snapshot) traffic {
-	gap := w.neededGap()
 	return w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
 		if w.batch[0].priority == priorityAcquire && snap.clock.latest-int64(s.version) < recentSwap.Microseconds() {
 			tr.youngAt = time.Now()
@@ -237,7 +218,6 @@ func (w *batchWriter) noteLateHolders(s *state, snap snapshot) traffic {
 		if !s.fresh { // Its leases may only look late.
 			return
 		}
-		tr.gaps.note(s.version, snap.currentAt, gap)
 		if s.hasEndedOne(tr.late) {
 			tr.helpedAt = tr.lateAt
 		}
