@@ -93,7 +93,7 @@ func FenceOn(ctx context.Context, tx Querier, h core.Handle, resource string) er
 // is gone is refused by its own [core.Handle.Err]. So olderThan must exceed the time for which a machine may be frozen
 // together with its clocks, and any pause of a process whose release of distlock lacks PruneFences.
 //
-// It reads the whole table, commits in batches, and may wait for an open fenced transaction. It needs SELECT, UPDATE and DELETE.
+// It reads the whole table, commits each row by itself, and may wait for an open fenced transaction. It needs SELECT, UPDATE and DELETE.
 // db is a pool or a connection; for a transaction, the error matches [core.ErrInvalid].
 func PruneFences(ctx context.Context, db Querier, olderThan time.Duration) (removed int, err error) {
 	if _, isTx := db.(pgx.Tx); isTx || db == nil {

@@ -17,7 +17,7 @@ import (
 // is gone is refused by its own [core.Handle.Err]. So olderThan must exceed the time for which a machine may be frozen
 // together with its clocks, and any pause of a process whose release of distlock lacks PruneFences.
 //
-// It reads the whole table, commits in batches, and may wait for an open fenced transaction. It needs SELECT, UPDATE and DELETE.
+// It reads the whole table, commits each row by itself, and may wait for an open fenced transaction. It needs SELECT, UPDATE and DELETE.
 func PruneFences(ctx context.Context, db *sql.DB, d Dialect, olderThan time.Duration) (removed int, err error) {
 	query := d.fenceStatements().page
 	switch {

@@ -3,7 +3,6 @@ package driver
 import (
 	"encoding/hex"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/distlock/distlock-go/core/errclass"
@@ -14,8 +13,8 @@ const (
 	// PostgresFencePage implements [FenceTable.Page].
 	PostgresFencePage = `SELECT id, commits, extract(epoch FROM clock_timestamp())::bigint FROM distlock_fence WHERE id > $1 ORDER BY id LIMIT 500`
 
-	fenceMarkSQL   = `UPDATE distlock_fence SET commits = %d WHERE commits = %d AND id IN ('%s')`
-	fenceDeleteSQL = `DELETE FROM distlock_fence WHERE commits = %d AND id IN ('%s')`
+	fenceMarkSQL   = `UPDATE distlock_fence SET commits = %d WHERE commits = %d AND id = '%s'`
+	fenceDeleteSQL = `DELETE FROM distlock_fence WHERE commits = %d AND id = '%s'`
 )
 
 const (
@@ -42,7 +41,7 @@ type FenceTable struct {
 	Page func(after string) ([]FenceUse, error)
 
 	// Exec runs and commits a statement, and returns the number of its rows. After a deadlock or a
-	// serialization failure it returns 0 and no error, because some of the rows are in use.
+	// serialization failure it returns 0 and no error, because the row is in use.
 	Exec func(statement string) (int64, error)
 }
 
@@ -73,26 +72,21 @@ func PruneFences(table FenceTable, olderThan time.Duration) (removed int, err er
 	}
 }
 
-// pruneFencePage sends one statement for the rows that have the same number of commits. A busy row seldom shares its
-// number, so a statement that waits for that row keeps no others locked.
+// pruneFencePage sends one statement for each row. A statement for several rows would keep them locked while it
+// waits for one open transaction, and so block the fences of unrelated locks.
 func pruneFencePage(table FenceTable, page []FenceUse, olderThan time.Duration) (removed int, _ error) {
-	groups := make(map[int64][]string)
 	for _, row := range page {
-		if _, err := hex.DecodeString(row.ID); err == nil { // Any other row is not ours, and its ID must not become SQL.
-			groups[row.Commits] = append(groups[row.Commits], row.ID)
+		if _, err := hex.DecodeString(row.ID); err != nil { // The row is not ours, and its ID must not become SQL.
+			continue
 		}
-	}
-	now := page[0].Now
-	for commits, ids := range groups {
-		list := strings.Join(ids, "', '")
-		marked := commits >= minFenceMark && commits%fenceMarkUnit == 0
+		marked := row.Commits >= minFenceMark && row.Commits%fenceMarkUnit == 0
 		var deleted int64
 		var err error
 		switch {
 		case !marked:
-			_, err = table.Exec(fmt.Sprintf(fenceMarkSQL, now*fenceMarkUnit, commits, list))
-		case now-commits/fenceMarkUnit > int64(olderThan/time.Second):
-			deleted, err = table.Exec(fmt.Sprintf(fenceDeleteSQL, commits, list))
+			_, err = table.Exec(fmt.Sprintf(fenceMarkSQL, row.Now*fenceMarkUnit, row.Commits, row.ID))
+		case row.Now-row.Commits/fenceMarkUnit > int64(olderThan/time.Second):
+			deleted, err = table.Exec(fmt.Sprintf(fenceDeleteSQL, row.Commits, row.ID))
 		}
 		if err != nil {
 			return removed, err

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/distlock/distlock-go/core"
 )
@@ -89,6 +90,52 @@ func TestFenceRejectsOnlyAnEarlierHoldOfTheSameLockAndResource(t *testing.T) {
 	db.expect(t, later, "bc", nil)
 	db.expect(t, earlier, "other", nil)
 	db.expect(t, holdWithToken(t, "ab", 10), "c", nil)
+}
+
+func TestFenceChecksTheHandleAfterItsStatements(t *testing.T) {
+	h := holdWithToken(t, "a", 10)
+	raise := func(row FenceRow) (string, error) { return row.Token, h.Release(t.Context()) }
+	if err := Fence(FenceTx{Raise: raise, Rollback: func() {}}, h, "ledger"); !errors.Is(err, core.ErrReleased) {
+		t.Errorf("Fence returned %v", err)
+	}
+}
+
+func TestARefusalEndsWithItsRemedy(t *testing.T) {
+	for resource, want := range map[string]string{"ledger": "resource = 'ledger'", "it's": "id = 'ab') AS refused)"} {
+		if err := refusedByFence(FenceRow{ID: "ab", Resource: resource}, "2"); !strings.HasSuffix(err.Error(), want) {
+			t.Errorf("the error is %v", err)
+		}
+	}
+}
+
+func TestPruneFencesChangesOneRowAtATime(t *testing.T) {
+	const now = 2_000_000_000
+	pages := map[string][]FenceUse{
+		"":   {{"01", fenceMarkUnit, now}, {"02", minFenceMark, now}, {"no hex", 1, now}, {"03", (now - 3600) * fenceMarkUnit, now}},
+		"03": {{"04", minFenceMark + 1, now}, {"05", (now - 3601) * fenceMarkUnit, now}},
+	}
+	var sent []string
+	var readErr, writeErr error
+	table := FenceTable{
+		Page: func(after string) ([]FenceUse, error) { return pages[after], readErr },
+		Exec: func(statement string) (int64, error) {
+			sent = append(sent, statement[:6]+statement[len(statement)-4:])
+			return 1, writeErr
+		},
+	}
+	expect := func(age time.Duration, wantRemoved int, wantErr error, wantSent string) {
+		t.Helper()
+		sent = nil
+		if removed, err := PruneFences(table, age); removed != wantRemoved || !errors.Is(err, wantErr) || strings.Join(sent, " ") != wantSent {
+			t.Errorf("PruneFences returned %d, %v after %q", removed, err, sent)
+		}
+	}
+	expect(time.Hour, 2, nil, "UPDATE'01' DELETE'02' UPDATE'04' DELETE'05'")
+	expect(time.Hour-1, 0, core.ErrInvalid, "")
+	writeErr = errDown
+	expect(time.Hour, 0, errDown, "UPDATE'01'")
+	readErr = errDown
+	expect(time.Hour, 0, errDown, "")
 }
 
 func TestFenceLocksRowsInOneOrder(t *testing.T) {
