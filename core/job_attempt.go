@@ -98,7 +98,11 @@ func (a *jobAttempt) refusal(d decide.Decision) error {
 	case decide.Paused:
 		return fmt.Errorf("%w until %s", ErrPaused, d.Until.In(a.start.Slot.Location()).Format(time.RFC3339))
 	case decide.NoAttemptsLeft:
-		return fmt.Errorf("%w for %s: %s", ErrNoAttemptsLeft, a.start.Slot.Format(time.RFC3339), describeRun(d.Record.Run))
+		err := fmt.Errorf("%w for %s: %s", ErrNoAttemptsLeft, a.start.Slot.Format(time.RFC3339), describeRun(d.Record.Run))
+		if a.start.OtherEnvironment(d.Record) {
+			return fmt.Errorf("%w, in %w", err, ErrOtherEnvironment)
+		}
+		return err
 	case decide.Delayed:
 		return &RetryDelayError{Until: d.Until}
 	}

@@ -42,6 +42,7 @@ var (
 	ErrOtherCommand = errors.New("another command")
 
 	// ErrOtherEnvironment means that the run which has done the slot had another JobOptions.Environment.
+	// An [ErrNoAttemptsLeft] can match it too.
 	ErrOtherEnvironment = errors.New("another environment")
 )
 

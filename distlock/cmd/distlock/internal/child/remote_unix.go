@@ -5,6 +5,7 @@ package child
 import (
 	"os"
 	"os/exec"
+	"strconv"
 	"syscall"
 )
 
@@ -39,6 +40,12 @@ func (t Task) prepare(cmd *exec.Cmd) {
 		cmd.Dir = a.Home
 	}
 	if a.IsOther {
+		inherited, _ := os.ReadDir("/dev/fd") // The runner's own parent may have left files of root open.
+		for _, entry := range inherited {
+			if fd, _ := strconv.Atoi(entry.Name()); fd > 2 {
+				syscall.CloseOnExec(fd)
+			}
+		}
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: a.UID, Gid: a.GID, Groups: a.Groups}}
 		for _, pipe := range []*os.File{os.Stdout, os.Stderr} { // Otherwise Linux refuses ">/dev/stderr".
 			_ = pipe.Chown(int(a.UID), -1)

@@ -112,8 +112,7 @@ func Parse(text string, opts Options) (*File, error) {
 		p.read(lines, func(string) bool { return true })
 	}
 	if p.foundUser {
-		opts.System = true
-		return Parse(text, opts)
+		return parseWithUsers(text, opts)
 	}
 	if p.next.Line != 0 && len(p.errs) == 0 {
 		p.errs = append(p.errs, atLine(p.next.Line, errNoJobLine))
@@ -303,6 +302,9 @@ func (p *parser) readJob(line string) (err error) {
 	job.Env = slices.Clip(p.env)
 	job.Shell = p.shell()
 	job.EveryHost = job.EveryHost || job.AtReboot()
+	if job.AtReboot() && job.RetryDelay > 0 {
+		p.warn("a job with @reboot is never repeated, so --retry-delay has no effect")
+	}
 	return p.addJob(job, p.defaultName(job.Expression+" "+withUser, command))
 }
 

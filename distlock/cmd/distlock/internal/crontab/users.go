@@ -2,6 +2,8 @@ package crontab
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
@@ -41,4 +43,15 @@ func (p *parser) checkProgram(command string) {
 	case !isProgram:
 		p.warn("%s is not in PATH", output.QuoteName(word))
 	}
+}
+
+// parseWithUsers reads a file that seems to have a column of users. A user such as backup may also be a program that is missing.
+func parseWithUsers(text string, opts Options) (*File, error) {
+	opts.System = true
+	file, err := Parse(text, opts)
+	if err == nil && !slices.ContainsFunc(file.Jobs, func(job Job) bool { return job.User == "root" }) {
+		first := file.Jobs[0]
+		file.Warnings = append(file.Warnings, atLine(first.Line, fmt.Errorf("%s is taken for a user; give --system to confirm that, or write the path of a program", output.QuoteName(first.User))))
+	}
+	return file, err
 }

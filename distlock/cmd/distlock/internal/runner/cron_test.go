@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -76,4 +77,34 @@ func TestWatchWaitsForTheWriter(t *testing.T) {
 	if !seemsCutOff("", "a") || !seemsCutOff("rm /tmp", "a\n") || seemsCutOff("b", "a") {
 		t.Error("a file that is cut off is not recognized, or a whole one is refused")
 	}
+}
+
+func TestAnotherEnvironmentIsLoggedOnlyForLaterSlots(t *testing.T) {
+	l := new(cronLog)
+	l.setLines([]crontab.Job{{Name: "a"}})
+	for i, want := range []slog.Level{slog.LevelDebug, slog.LevelWarn, slog.LevelDebug} {
+		slot := time.Now().Add(time.Duration(2*i-1) * time.Hour)
+		if _, level := l.count(distlock.Event{Type: distlock.EventJobSkipped, Name: "a", Slot: slot, Err: errors.Join(distlock.ErrDone, distlock.ErrOtherEnvironment)}); level != want {
+			t.Errorf("event %d has the level %v, want %v", i, level, want)
+		}
+	}
+}
+
+func TestAReloadDuringAnOutageKeepsTheFirstDueTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, err := newScheduler(new(cronLog), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.local.Close()
+		began := time.Now()
+		for _, command := range []string{"old", "new"} {
+			s.apply([]crontab.Job{{Name: "a", Schedule: distlock.Daily(nil), Command: command}})
+			time.Sleep(time.Hour)
+		}
+		<-s.stop()
+		if since := s.loops[loopKey{name: "a"}].since; !since.Equal(began) {
+			t.Errorf("due times count from %v, want %v", since, began)
+		}
+	})
 }

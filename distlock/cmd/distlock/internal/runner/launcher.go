@@ -91,6 +91,15 @@ func (l *launcher) task(ctx context.Context, line *crontab.Job) (task child.Task
 		if task.Account, err = child.LookupAccount(line.User); err != nil {
 			return task, err
 		}
+		if task.Account.IsOther { // That user could not open the runner's streams as /dev/stdout.
+			task.PassStdout = false
+			task.PassStderr = false
+		}
+		for _, assignment := range line.Env {
+			if home, ok := strings.CutPrefix(assignment, "HOME="); ok {
+				task.Account.Home = home
+			}
+		}
 	}
 	task.Env = child.Environment(l.environment(line, task.Account), distlock.HandleFromContext(ctx), distlock.SlotFromContext(ctx).In(line.Zone))
 	return task, nil

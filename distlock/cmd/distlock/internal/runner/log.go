@@ -33,9 +33,11 @@ type cronLog struct {
 // A lineState is what a cronLog knows of a line.
 type lineState struct {
 	status.Line
-	everyHost bool
-	overlap   bool
-	warned    time.Time // when another environment was last logged
+	everyHost   bool
+	overlap     bool
+	environment string    // see environmentOf
+	changed     time.Time // when the line got that environment
+	warned      time.Time // when another environment was last logged
 }
 
 // setLines replaces the lines. Those that stay keep their counts.
@@ -50,6 +52,10 @@ func (l *cronLog) setLines(lines []crontab.Job) {
 		state.Unrecorded = line.EveryHost || line.Overlap
 		state.everyHost = line.EveryHost
 		state.overlap = line.Overlap
+		if environment := environmentOf(&line); environment != state.environment {
+			state.environment = environment
+			state.changed = time.Now()
+		}
 		l.lines[line.Name] = state
 	}
 }
@@ -150,6 +156,7 @@ func (l *cronLog) count(e distlock.Event) (source string, level slog.Level) {
 		state.Succeeded++
 	case e.Type == distlock.EventJobFailed, e.Type == distlock.EventJobTimedOut:
 		state.Failed++
+	case e.Slot.Before(state.changed): // A run from before a reload or a deployment has the former environment.
 	case errors.Is(e.Err, distlock.ErrOtherEnvironment) && time.Since(state.warned) > time.Hour:
 		state.warned = time.Now()
 		level = slog.LevelWarn
@@ -163,6 +170,8 @@ func (l *cronLog) levelOf(e distlock.Event) slog.Level {
 	ranElsewhere := errors.Is(e.Err, distlock.ErrDone) || errors.Is(e.Err, distlock.ErrNoAttemptsLeft)
 	switch {
 	case e.Type == distlock.EventJobStarted, e.Type == distlock.EventJobSucceeded:
+		return slog.LevelInfo
+	case e.Type == distlock.EventJobStopped && e.Slot.IsZero(): // A line with @reboot ends with its runner.
 		return slog.LevelInfo
 	case e.Type == distlock.EventJobFailed, e.Type == distlock.EventJobTimedOut:
 		return slog.LevelError

@@ -8,8 +8,8 @@ import (
 	"github.com/distlock/distlock-go/distlock"
 )
 
-// pruneInterval is the longest time between two reads of the list of jobs.
-const pruneInterval = 10 * time.Minute
+// pruneInterval is the longest time between two reads of the list of jobs, unless that has hundreds.
+const pruneInterval = time.Minute
 
 // prune is --prune: until the scheduler stops, it retires the jobs of crontabs that this one lacks. The scheduler must be connected.
 //
@@ -34,7 +34,7 @@ func (s *scheduler) pruneOnce(ctx context.Context) (pause time.Duration, _ error
 	if err != nil {
 		return 0, err
 	}
-	pause = pruneInterval
+	pause = max(pruneInterval, time.Duration(len(jobs))*time.Second/4)
 	for _, job := range jobs {
 		if job.Group != cronGroup || job.Retired || s.log.hasSharedLine(job.Name) {
 			continue
@@ -44,7 +44,6 @@ func (s *scheduler) pruneOnce(ctx context.Context) (pause time.Duration, _ error
 		case left > 0:
 			pause = min(pause, left)
 		case job.State == distlock.JobRunning:
-			pause = min(pause, time.Minute)
 		default:
 			if err := distlock.NewJob(s.shared, job.Name, nil, nil).Retire(ctx); err != nil {
 				return 0, err

@@ -52,9 +52,10 @@ type loopKey struct {
 
 // A loop is a goroutine that works for a line.
 type loop struct {
-	line *crontab.Job
-	stop context.CancelFunc
-	done chan struct{} // is closed when the goroutine has returned
+	line  *crontab.Job
+	since time.Time // from when due times count for a new job; zero if the line is being retired
+	stop  context.CancelFunc
+	done  chan struct{} // is closed when the goroutine has returned
 }
 
 // newScheduler returns a scheduler without jobs. The caller closes its field local.
@@ -113,12 +114,12 @@ func (s *scheduler) apply(lines []crontab.Job) {
 			s.retiring[key] = s.retire(l.line, l)
 		}
 	}
-	maps.DeleteFunc(s.retiring, func(_ loopKey, l *loop) bool { return l.isDone() })
+	maps.DeleteFunc(s.retiring, func(_ loopKey, l *loop) bool { return isClosed(l.done) })
 }
 
-func (l *loop) isDone() bool {
+func isClosed(c <-chan struct{}) bool {
 	select {
-	case <-l.done:
+	case <-c:
 		return true
 	default:
 		return false
@@ -142,7 +143,10 @@ func (s *scheduler) start(line *crontab.Job, previous *loop, reloaded bool) *loo
 		return s.retire(line, previous)
 	}
 	since := time.Now()
-	return s.spawn(s.running, line, func(ctx context.Context) {
+	if previous != nil && previous.line.Expression == line.Expression && !line.EveryHost && !isClosed(s.connected) {
+		since = cmp.Or(previous.since, since) // The previous loop has not listed the job.
+	}
+	l := s.spawn(s.running, line, func(ctx context.Context) {
 		if line.AtReboot() {
 			if !reloaded {
 				_ = s.runUnrecorded(ctx, s.local, line) // The result is logged.
@@ -167,6 +171,8 @@ func (s *scheduler) start(line *crontab.Job, previous *loop, reloaded bool) *loo
 			}
 		}
 	})
+	l.since = since
+	return l
 }
 
 // retire retires the job of a line, and waits out an outage for that. It begins when the previous loop, if there is
@@ -212,7 +218,7 @@ func (s *scheduler) force(ctx context.Context, line *crontab.Job) error {
 		return err
 	case line.Overlap: // The lock of the backend would block the due times.
 		return s.runUnrecorded(ctx, s.local, line)
-	case line.Schedule == nil:
+	case line.Schedule == nil || line.Schedule.Next(time.Now().AddDate(-8, 0, 0)).After(time.Now()) || distlock.SlotAt(line.Schedule, time.Now()).IsZero(): // No slot has begun.
 		return s.runUnrecorded(ctx, locks, line)
 	default:
 		return newLineJob(locks, line, time.Time{}).Force(ctx, func(ctx context.Context) error { return s.attempt(ctx, line) })
@@ -266,6 +272,9 @@ func (s *scheduler) runUnrecorded(ctx context.Context, locks distlock.LockProvid
 		if err == nil {
 			defer context.AfterFunc(s.running, command.Terminate)()
 			err = s.commands.await(command, distlock.HandleFromContext(ctx).Done()).result(ctx)
+		}
+		if s.running.Err() != nil && errors.Is(err, distlock.ErrInterrupted) {
+			err = fmt.Errorf("%w with the runner: %w", distlock.ErrStopped, err)
 		}
 		s.log.ended(line.Name, time.Time{}, began, err)
 		return err
