@@ -87,16 +87,19 @@ func openLimited(name, dsn string) (*sql.DB, error) {
 	return sql.OpenDB(limitedConnector{connector}), nil
 }
 
-// ownConns is the limit of a *sql.DB that a provider has made.
+// ownConns is the highest limit of a *sql.DB that a provider has made.
 const ownConns = 16
 
 // open returns a provider that owns the databases of newDB. u has the secrets that no error may show, or is nil.
 func open(ctx context.Context, newDB func() (*sql.DB, error), d Dialect, o Options, u *lockurl.URL) (*Provider, error) {
+	conns := cmp.Or(o.MaxConns, ownConns)
+	if conns < 2 || conns > ownConns {
+		return nil, errclass.Invalid("%v is %d; it must be from 2 to %d", core.Option("MaxConns"), conns, ownConns)
+	}
 	db, err := newDB()
 	if err != nil {
 		return nil, err
 	}
-	conns := ownConns
 	if d == SQLite {
 		conns = 1 // Several connections would wait for each other by polling.
 	}

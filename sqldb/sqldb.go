@@ -194,6 +194,10 @@ type Options struct {
 	// It turns itself off if MySQL or MariaDB locks the account after refused logins.
 	NoFollow bool
 
+	// MaxConns limits the connections of a provider from [Open] or a URL, apart from the brief one that checks the address.
+	// It must be from 2 to 16. SQLite has one connection, and your own *sql.DB keeps its limit. Default: 16.
+	MaxConns int
+
 	// Owner identifies this process to others; see [core.Owner]. Default: [core.ThisProcess].
 	Owner core.Owner
 

@@ -25,7 +25,7 @@ import (
 // host, or the parameter socket or unix_socket.
 //
 // These parameters set the fields of [Options]: table, no_create, lease, max_hold, poll, fifo,
-// retention, failover and no_follow. The parameters ssl-mode, sslaccept, ssl and useSSL of other clients are
+// retention, max_conns, failover and no_follow. The parameters ssl-mode, sslaccept, ssl and useSSL of other clients are
 // translated to the driver's tls; one that cannot be translated is an error. Any other
 // parameter goes to the driver.
 //
@@ -112,7 +112,7 @@ func parseTableURL(u *lockurl.URL, common lockurl.Options, d Dialect, connect fu
 	take := u.Apply
 	if d != SQLite {
 		take = u.Take
-		params = append(params, lockurl.Duration("failover", &o.Failover), lockurl.Bool("no_follow", &o.NoFollow))
+		params = append(params, lockurl.Duration("failover", &o.Failover), lockurl.Bool("no_follow", &o.NoFollow), lockurl.Int("max_conns", &o.MaxConns, 2, ownConns))
 	}
 	if err := take(params...); err != nil {
 		return nil, err

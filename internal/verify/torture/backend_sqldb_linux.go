@@ -168,6 +168,9 @@ func postgresTableClient(d *picker, l route, pooler string) Client {
 
 // tableURL completes a URL that has parameters already.
 func tableURL(d *picker, url string) Client {
+	if !strings.HasPrefix(url, "sqlite") {
+		url += "&max_conns=" + d.pick("max_conns", "16", "3", "2")
+	}
 	return Client{URL: fmt.Sprintf("%s&lease=%v&fifo=%s", url, tableLease, d.pick("fifo", "false", "true"))}
 }
 
