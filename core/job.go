@@ -347,6 +347,7 @@ type JobOptions struct {
 	// NoRetry makes a failure final for its slot, as under cron: after the function has returned an error or has
 	// reached MaxTime, no host repeats it, and their calls fail with [ErrNoAttemptsLeft]. A run that a crash, a cancelled
 	// context or a lost lock has cut short is still taken over, within Attempts; see also [ErrInterrupted].
+	// A deadline of the context counts as a time limit.
 	// All hosts must set NoRetry, and it excludes RetryDelay. Default: false, each waiting host makes an attempt.
 	NoRetry bool
 

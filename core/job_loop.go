@@ -42,9 +42,6 @@ func (l *jobLoop) run(ctx context.Context) error {
 	}
 	l.retrier, ctx = newRetrier(ctx, l.job.lock)
 	// The calendar stays that of the beginning, so a slot that becomes due during an outage is started below.
-	if since := l.job.opts.Since; !since.IsZero() && since.Before(cal.Now) {
-		cal.Now = since.Round(0)
-	}
 	start := l.job.start(cal.Current(), cal.Now)
 	due, err := l.join(l.retrier.LogOnly(ctx), cal, &start)
 	if err != nil {

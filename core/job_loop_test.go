@@ -333,6 +333,12 @@ func TestNewJobCountsFromSince(t *testing.T) {
 		startLoop(t, f.hourly("late", core.JobOptions{}), succeed)()
 		startLoop(t, f.hourly("early", core.JobOptions{Since: began}), succeed)()
 		expectHistory(t, f.hourly("monitor", core.JobOptions{}), "early succeeded")
+
+		time.Sleep(time.Hour) // CatchUp still counts up to the present.
+		began = time.Now()
+		time.Sleep(3 * time.Minute)
+		startLoop(t, f.hourly("too late", core.JobOptions{Since: began, CatchUp: 2 * time.Minute}), succeed)()
+		f.expectEvents("started succeeded")
 	})
 }
 

@@ -27,7 +27,8 @@ import (
 //	AfterStandbyLimit                                    ✓
 //	MaxPause           32 s                              30 s
 //
-// A loop has nobody to return an error to, so it never gives up. robfig/cron reports each error to OnError. gocron's
+// A loop has nobody to return an error to, so it never gives up. A start of robfig/cron waits out an outage
+// by itself, and reports any other error to OnError. gocron's
 // starts must not wait, so its adapter waits for the lock in between, instead of the pause. The tool reports errors by
 // its exit code, and restarts only to wait without a connection.
 //
@@ -43,7 +44,8 @@ type Restarter struct {
 	// before; see [IsMistake]. The restart waits the mistake out by itself; see [Restarter.Context].
 	AfterMistake bool
 
-	// MistakeRetries is how many restarts that still end with a mistake are repeated. Those have been granted the
+	// MistakeRetries is how many restarts that still end with a mistake are repeated, after the one of AfterMistake.
+	// Those have been granted the
 	// lock, so the login probably lacks a permission. If it is negative, there is no limit.
 	MistakeRetries int
 

@@ -21,6 +21,7 @@ const (
 func (s *Start) Join(cal calendar.Calendar, stored Stored) Action {
 	r := stored.Record
 	due := cal.DueTime(s.Slot)
+	wasThere := !s.Since.IsZero() && s.Since.Before(due)
 	needsNoRun := Sleep
 	if s.Outdates(cal, stored) {
 		needsNoRun = Announce
@@ -28,6 +29,8 @@ func (s *Start) Join(cal calendar.Calendar, stored Stored) Action {
 	switch {
 	case !stored.Done.Before(s.Slot), stored.Pause.Active(cal.Now):
 		return needsNoRun
+	case wasThere && r.Slot.Before(s.Slot) && !stored.Pause.Covers(due) && !s.Overslept(cal):
+		return StartNow
 	case r.Retired && cal.IsPeriod() && !r.Slot.Equal(s.Slot) && s.inTime(due, cal.Now):
 		return StartNow
 	case r.Retired:

@@ -33,6 +33,7 @@ type Start struct {
 	RetryDelay time.Duration
 	CatchUp    time.Duration
 	NoRetry    bool
+	Since      time.Time
 	Group      string
 
 	// Each of these may be nil. They are pointers because a Start is on the stack of every idle loop.

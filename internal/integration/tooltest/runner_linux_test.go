@@ -60,7 +60,12 @@ func TestRunnerOnPostgres(t *testing.T) {
 // The standbys of twelve lines share a connection, and log nothing.
 func TestStandbysOfARunnerAreLight(t *testing.T) {
 	t.Parallel()
-	url := with(sharedServer(t, "POSTGRES"), fmt.Sprint("namespace=standbys", time.Now().UnixNano()))
+	for _, place := range []string{"namespace", "mode=table&table"} {
+		checkStandbys(t, with(sharedServer(t, "POSTGRES"), fmt.Sprint(place, "=standbys", time.Now().UnixNano())))
+	}
+}
+
+func checkStandbys(t *testing.T, url string) {
 	crontab := strings.Repeat("@every 24h sleep 1000\n", 12)
 	startRunner(t, command(t, url, "cron"), crontab)("msg=started", 12)
 	quiet := startRunner(t, command(t, url, "cron"), crontab)

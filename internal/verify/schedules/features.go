@@ -166,7 +166,7 @@ func (a *actor) once() {
 			op.Token |= history.LateLoop
 		case 5:
 			opts.CatchUp = 2000 * time.Hour
-			opts.Since = time.Unix(int64(slot), 0).Add(time.Hour)
+			opts.Since = time.Unix(int64(slot), 0).Add(time.Duration(a.r.IntN(3)-1) * time.Hour)
 		}
 		job := history.NewJob(a.n.provider, lock.Name(), slot, opts, func() int64 { return a.log.after(0) })
 		defer a.readRun(job)

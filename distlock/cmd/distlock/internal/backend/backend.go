@@ -52,14 +52,23 @@ func WithoutCreate(target string) string {
 	return before + "?" + strings.TrimPrefix(query+"&no_create=true", "&")
 }
 
-// WithOneWaiter lets all standbys of a runner share one connection to PostgreSQL, unless the URL chooses a number.
-func WithOneWaiter(target string) string {
+// WithFewConnections limits the connections of a runner with that many lines to an SQL server, unless the URL does.
+// With advisory locks, all standbys share one. A table needs more than three only if hundreds of lines are due together.
+func WithFewConnections(target string, lines int) string {
 	u, err := postgres.Scheme().ParseURL(target)
-	if err != nil || u.Query.Has("max_waiters") || strings.EqualFold(u.Query.Get("mode"), "table") {
+	isTable := err != nil || u.Query.Has("mode")
+	if err != nil {
+		u, err = sqldb.MySQLScheme().ParseURL(target)
+	}
+	if err != nil || u.Query.Has("max_waiters") || u.Query.Has("max_conns") {
 		return target
 	}
+	limit := "&max_waiters=1"
+	if isTable {
+		limit = "&max_conns=" + strconv.Itoa(min(max(3, lines/30), 16))
+	}
 	before, query := cutQuery(target)
-	return before + "?" + strings.TrimPrefix(query+"&max_waiters=1", "&")
+	return before + "?" + strings.TrimPrefix(query+limit, "&")
 }
 
 // cutQuery cuts a URL at the "?" that begins its parameters. In the form user:password@tcp(host:port)

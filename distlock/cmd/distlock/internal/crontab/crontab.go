@@ -111,8 +111,8 @@ func Parse(text string, opts Options) (*File, error) {
 	} else {
 		p.read(lines, func(string) bool { return true })
 	}
-	if p.foundUser {
-		return parseWithUsers(text, opts)
+	if p.userLine != 0 {
+		return parseWithUsers(text, opts, p.userLine)
 	}
 	if p.next.Line != 0 && len(p.errs) == 0 {
 		p.errs = append(p.errs, atLine(p.next.Line, errNoJobLine))
@@ -131,9 +131,9 @@ func atLine(n int, err error) error { return fmt.Errorf("line %d: %w", n, err) }
 type parser struct {
 	Options
 	patterns
-	file      File
-	errs      []error
-	foundUser bool // the file must be read again, as a system crontab
+	file     File
+	errs     []error
+	userLine int // a line that shows a column of users, or 0
 
 	line   int // the number of the present line
 	next   Job // what a comment has said about the next job; Line is that of the comment, or 0
@@ -283,7 +283,7 @@ func (p *parser) readJob(line string) (err error) {
 			return err
 		}
 	} else if p.hasUserColumn(command) {
-		p.foundUser = true
+		p.userLine = p.line
 	}
 	if job.Schedule, err = p.schedule(fields, p.Dialect); err != nil {
 		return err

@@ -46,12 +46,15 @@ func (p *parser) checkProgram(command string) {
 }
 
 // parseWithUsers reads a file that seems to have a column of users. A user such as backup may also be a program that is missing.
-func parseWithUsers(text string, opts Options) (*File, error) {
+func parseWithUsers(text string, opts Options, userLine int) (*File, error) {
 	opts.System = true
 	file, err := Parse(text, opts)
-	if err == nil && !slices.ContainsFunc(file.Jobs, func(job Job) bool { return job.User == "root" }) {
+	if err != nil {
+		return nil, errors.Join(err, atLine(userLine, errors.New("this command begins with the name of a user, so all jobs were read with one")))
+	}
+	if !slices.ContainsFunc(file.Jobs, func(job Job) bool { return job.User == "root" }) {
 		first := file.Jobs[0]
 		file.Warnings = append(file.Warnings, atLine(first.Line, fmt.Errorf("%s is taken for a user; give --system to confirm that, or write the path of a program", output.QuoteName(first.User))))
 	}
-	return file, err
+	return file, nil
 }

@@ -72,7 +72,7 @@ func PrintDetails(w io.Writer, all []distlock.Status, now time.Time) error {
 				details = append(details, fmt.Sprintf("token %d", h.Token))
 			}
 			if !h.SilentSince.IsZero() {
-				details = append(details, "silent for "+age(h.SilentSince, now)+": dead, paused or cut off")
+				details = append(details, "silent for "+age(h.SilentSince, now)+": dead, paused or cut off, unless its ping_interval is that long")
 			}
 			switch {
 			case h.Until.IsZero():

@@ -176,12 +176,12 @@ func (c *Cron) printJobs(file *crontab.File) error {
 	return t.Flush()
 }
 
-func (c *Cron) open(ctx context.Context) (distlock.Provider, error) {
+func (c *Cron) open(ctx context.Context, lines int) (distlock.Provider, error) {
 	target, err := backend.URL(c.Backend)
 	if err != nil {
 		return nil, err
 	}
-	return backend.Open(ctx, backend.WithOneWaiter(backend.WithoutCreate(target)), "", c.log)
+	return backend.Open(ctx, backend.WithFewConnections(backend.WithoutCreate(target), lines), "", c.log)
 }
 
 // runOne is --run.
@@ -192,7 +192,7 @@ func (c *Cron) runOne(ctx context.Context, s *scheduler, file *crontab.File) err
 	}
 	if !file.Jobs[i].EveryHost {
 		c.warnOfLocalFiles()
-		p, err := c.open(ctx)
+		p, err := c.open(ctx, 1)
 		if err != nil {
 			return err
 		}
@@ -258,8 +258,9 @@ func (c *Cron) schedule(ctx context.Context, s *scheduler, file *crontab.File, s
 	refused := make(chan error, 1)
 	open := sync.OnceFunc(func() {
 		c.warnOfLocalFiles()
+		lines := len(file.Jobs)
 		go func() { // Some drivers ignore their context, so after a signal this ends with the program.
-			if p, err := c.awaitBackend(ctx); err != nil {
+			if p, err := c.awaitBackend(ctx, lines); err != nil {
 				refused <- err
 			} else {
 				opened <- p
@@ -326,10 +327,10 @@ func (c *Cron) reload(s *scheduler, v version) *crontab.File {
 }
 
 // awaitBackend opens the backend, and waits out an outage.
-func (c *Cron) awaitBackend(ctx context.Context) (distlock.Provider, error) {
+func (c *Cron) awaitBackend(ctx context.Context, lines int) (distlock.Provider, error) {
 	var causes output.Causes
 	for pauses := (driver.Backoff{Min: 50 * time.Millisecond, Max: 5 * time.Second}); ; {
-		p, err := c.open(ctx)
+		p, err := c.open(ctx, lines)
 		if !distlock.Retryable(err) {
 			return p, err
 		}

@@ -84,7 +84,7 @@ func (l *launcher) task(ctx context.Context, line *crontab.Job) (task child.Task
 		Name: line.Name, Argv: argv(line), Input: line.Input, MaxTime: line.MaxTime, KillAfter: line.KillAfter,
 		PassStdout: l.passthrough, PassStderr: l.passthrough && !line.KeepStderr,
 	}
-	if deadline, ok := ctx.Deadline(); ok {
+	if deadline, ok := ctx.Deadline(); ok && !line.Overlap {
 		task.MaxTime = max(time.Until(deadline), 1)
 	}
 	if line.User != "" {

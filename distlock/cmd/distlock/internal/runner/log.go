@@ -167,7 +167,8 @@ func (l *cronLog) count(e distlock.Event) (source string, level slog.Level) {
 
 // levelOf returns LevelDebug for an event that is not logged.
 func (l *cronLog) levelOf(e distlock.Event) slog.Level {
-	ranElsewhere := errors.Is(e.Err, distlock.ErrDone) || errors.Is(e.Err, distlock.ErrNoAttemptsLeft)
+	heldElsewhere := errors.Is(e.Err, distlock.ErrNotAcquired) // The next run reports a slot that nobody has begun.
+	ranElsewhere := heldElsewhere || errors.Is(e.Err, distlock.ErrDone) || errors.Is(e.Err, distlock.ErrNoAttemptsLeft)
 	switch {
 	case e.Type == distlock.EventJobStarted, e.Type == distlock.EventJobSucceeded:
 		return slog.LevelInfo

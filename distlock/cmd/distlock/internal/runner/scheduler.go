@@ -143,8 +143,8 @@ func (s *scheduler) start(line *crontab.Job, previous *loop, reloaded bool) *loo
 		return s.retire(line, previous)
 	}
 	since := time.Now()
-	if previous != nil && previous.line.Expression == line.Expression && !line.EveryHost && !isClosed(s.connected) {
-		since = cmp.Or(previous.since, since) // The previous loop has not listed the job.
+	if previous != nil && previous.line.Expression == line.Expression && previous.line.Zone.String() == line.Zone.String() {
+		since = cmp.Or(previous.since, since) // The previous loop may not have started the current slot yet.
 	}
 	l := s.spawn(s.running, line, func(ctx context.Context) {
 		if line.AtReboot() {
