@@ -58,7 +58,7 @@ func (f *Failover) Describe(follows bool) string {
 	case f != nil:
 		return fmt.Sprintf("ends all holds and pauses grants for %v, as a restart does; that keeps one holder if (not checked) "+
 			"all processes have this option and address, the address moves for all within %v, it never leads back to a former primary that has kept running, "+
-			"no proxy pools connections, the new primary stops replicating, and its clock does not jump", f.pause, f.maxAddressDelay())
+			"no proxy pools connections or closes those of advisory locks, the new primary stops replicating, and its clock does not jump", f.pause, f.maxAddressDelay())
 	case follows:
 		return "may give two holders, until the next check of the address (every 20 to 25 s), " +
 			"if (not checked) new connections then reach only a promoted replica of this server; see the option failover"

@@ -51,7 +51,7 @@ func Network(err error, otherwise core.ErrorClass, hints TLSHints) error {
 	case has("no route to host", "network is unreachable", "unreachable host", "unreachable network"):
 		return New(core.Unreachable, err, "there is no route to that address from this machine")
 	case has("EOF", "connection reset", "forcibly closed", "broken pipe", "invalid connection", "bad connection"):
-		return New(core.Unreachable, err, "the server closed the connection; does it expect TLS (%s), or does another program listen there?", hints.On)
+		return New(core.Unreachable, err, "the server closed the connection; is it or a proxy restarting, has a proxy no server, does it expect TLS (%s), or does another program listen there?", hints.On)
 	case has("i/o timeout", "deadline exceeded", "timed out", "handshake timeout"):
 		return New(core.Unreachable, err, "there was no reply in time; is a firewall in the way, is the address right, is the server overloaded?")
 	case has("connectex: ", "wsarecv: ", "wsasend: "): // Windows may give the reason in another language.
