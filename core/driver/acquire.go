@@ -115,7 +115,8 @@ func (a *attempt) takeHandOver(ctx context.Context) (claim Claim, err error) {
 }
 
 // askBackend returns a claim of the backend. It begins with a single request, unless the backend has a wait
-// of its own that would repeat that request.
+// of its own that would repeat that request. Config.NeverBlocks marks a backend whose single request is cheap,
+// and Config.BoundsItself one whose requests end at Close without the engine.
 func (a *attempt) askBackend(ctx context.Context, try bool) (claim Claim, err error) {
 	e := a.mode.engine
 	if a.reasons.queued != nil {

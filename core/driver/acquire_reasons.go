@@ -69,7 +69,7 @@ func (w *waitReasons) admittedByQueue(ctx context.Context, turn *queue.Turn) {
 
 // refusedByQueue returns the error of an attempt that has got no turn.
 func (w *waitReasons) refusedByQueue(ctx context.Context, refusal *queue.RefusedError) error {
-	if errors.Is(refusal, queue.ErrBusy) { // The attempt may not wait.
+	if errors.Is(refusal, queue.ErrBusy) { // The attempt may not wait, so it has had no place to give up.
 		w.queued = nil
 		w.inQueue(ctx, refusal.Reason, true)
 		return queuedError(refusal.Reason)

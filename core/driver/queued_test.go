@@ -28,6 +28,8 @@ func TestAPlaceKeeperLearnsOfEachQueuedAcquireThatFails(t *testing.T) {
 		third := startAcquire(t.Context(), core.Within(l, 2*time.Second))
 		deadline, _ := e.LastQueued(core.KindLock, "a", false)
 		wantSame(t, "the time of the last waiter", time.Until(deadline), 2*time.Second)
+		_, err := l.TryAcquire(t.Context())
+		wantError(t, "a try", err, core.ErrNotAcquired)
 		<-first
 		wantSame(t, "calls after an acquire that never queued", keeper.calls.Load(), 0)
 		<-third

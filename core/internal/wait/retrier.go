@@ -16,11 +16,14 @@ import (
 //
 //  1. A call that has never reached its backend fails at once, because its configuration is probably wrong.
 //  2. A call that has reached its backend retries until its context ends, because certificates are renewed and
-//     logins come back. It has reached the backend once it has found its lock held, or has run its function.
+//     logins come back. It has reached the backend once it has found its lock held, or has had the lock.
+//     MarkReached lists three rarer proofs.
 //  3. An election or a job that is granted its lock, but has never been allowed to write the lock's value, retries
 //     only firstStartRetries times. The grants prove that its login works and lacks a permission.
 //  4. The observer gets one EventDegraded, and EventRecovered when the mistake has passed. Without an observer a
 //     mistake is logged at once, and an outage after a minute.
+//
+// Whether a scheduler repeats a job's call that has ended is a separate decision, that of core.Restarter.
 //
 // The engine has a Retrier for each acquire, read and write. An election or a job has another for its whole
 // call. They share a [History]. A Retrier is not safe for concurrent use.
@@ -64,7 +67,7 @@ const (
 	Outage        // the backend is unreachable or not ready
 	Refusal       // the backend has replied with another error, as for a full disk
 	Mistake       // see core.IsMistake
-	Other         // the error is not about the backend
+	Other         // no rule depends on the error
 )
 
 // firstStartRetries is the limit of rule 3.
