@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261230023515-f572011a043a
+	github.com/distlock/distlock-go/core v0.0.0-20261230055813-918695b3dfdd
 	golang.org/x/sys v0.30.0
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/mongodb
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261230023515-f572011a043a
+	github.com/distlock/distlock-go/core v0.0.0-20261230055813-918695b3dfdd
 	go.mongodb.org/mongo-driver/v2 v2.10.1
 )
 

@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261230023515-f572011a043a
+	github.com/distlock/distlock-go/core v0.0.0-20261230055813-918695b3dfdd
 	github.com/robfig/cron/v3 v3.0.1
 )
