@@ -60,7 +60,7 @@ func TestRedis(t *testing.T) {
 		locker := strings.Replace(server.URL(), "redis://", "redis://locker:pw@", 1)
 		doctor(t, locker, 1).warns(t, "INFO is not permitted", "grant +info")
 		redisDo(t, server, "acl setuser locker +info -evalsha -eval")
-		doctor(t, locker, 69).unusable(t, "grant +evalsha")
+		doctor(t, locker, 69).unusable(t, "grant the rights")
 		doctor(t, strings.Replace(server.URL(), "redis://", "redis://locker:wrong@", 1), 69).unusable(t, "check the user name and the password")
 	})
 	t.Run("replica", func(t *testing.T) {
