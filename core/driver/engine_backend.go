@@ -84,15 +84,8 @@ func (e *Engine) Observe(ctx context.Context, ev core.Event) {
 // backend that gets the caller's own context ([Config.BoundsItself]). The function
 // that it returns frees the resources of the copy.
 func (e *Engine) UntilClosed(ctx context.Context) (context.Context, context.CancelFunc) {
-	open, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(e.ctx, func() { cancel(core.ErrClosed) })
-	if e.ctx.Err() != nil {
-		cancel(core.ErrClosed) // AfterFunc does so later, in a goroutine.
-	}
-	return &limitedContext{open, ctx}, func() {
-		stop()
-		cancel(nil)
-	}
+	b := &lazyContext{Context: ctx, closing: e.ctx}
+	return b, b.stop
 }
 
 // newLockMode returns a mode that admits one holder at a time.
