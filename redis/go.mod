@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/redis
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261230055813-918695b3dfdd
+	github.com/distlock/distlock-go/core v0.0.0-20261230062804-a458f015ff52
 	github.com/redis/go-redis/v9 v9.20.1
 )
 

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261230055813-918695b3dfdd
+require github.com/distlock/distlock-go/core v0.0.0-20261230062804-a458f015ff52

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/goose
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261230055813-918695b3dfdd
+	github.com/distlock/distlock-go/core v0.0.0-20261230062804-a458f015ff52
 	github.com/pressly/goose/v3 v3.24.2
 )
 

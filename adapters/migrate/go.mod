@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/migrate
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261230055813-918695b3dfdd
+	github.com/distlock/distlock-go/core v0.0.0-20261230062804-a458f015ff52
 	github.com/golang-migrate/migrate/v4 v4.18.1
 )
 
