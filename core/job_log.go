@@ -24,6 +24,8 @@ type jobLog struct {
 // event logs e, if it is such a problem. A failed attempt and a skipped start are left to failed and skipped,
 // because only their caller knows what becomes of the error.
 func (l jobLog) event(ctx context.Context, e Event) {
+	// A standby may be shut down while it takes over. The next start then makes the same writes.
+	shutDown := errors.Is(e.Err, context.Canceled) && !errors.Is(e.Err, context.DeadlineExceeded) && !errors.Is(e.Err, ErrUnavailable)
 	switch {
 	case e.Type == EventJobSucceeded:
 		l.log.Resolved(ctx, jobFailedMessage, "job succeeded again", l.name)
@@ -35,7 +37,7 @@ func (l jobLog) event(ctx context.Context, e Event) {
 		l.problem(ctx, slog.LevelWarn, "job was interrupted", e)
 	case e.Type == EventJobStopped:
 		l.problem(ctx, slog.LevelWarn, "job was stopped, and counts as done", e)
-	case e.Type == EventJobNotRecorded:
+	case e.Type == EventJobNotRecorded && !shutDown:
 		l.problem(ctx, slog.LevelWarn, "job was not recorded", e)
 	}
 }
