@@ -148,6 +148,7 @@ func (Merger) Split(c *wire.Call) (again []*wire.Call) {
 		c.RecordTime(time / 1000)
 	}
 	for _, part := range c.Parts {
+		part.Err = nil // A retried call still has the error of its earlier request.
 		switch {
 		case c.Err != nil && wire.IsServerError(c.Err):
 			again = append(again, part)
