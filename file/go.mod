@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261230063318-1f228a8fcd4a
+	github.com/distlock/distlock-go/core v0.0.0-20261230064842-6926342e8002
 	golang.org/x/sys v0.30.0
 )
