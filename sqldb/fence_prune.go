@@ -15,7 +15,8 @@ import (
 //
 // PruneFences is safe while programs run, and never makes Fence refuse a current holder. A former holder whose row
 // is gone is refused by its own [core.Handle.Err]. So olderThan must exceed the time for which a machine may be frozen
-// together with its clocks, and any pause of a process whose release of distlock lacks PruneFences.
+// together with its clocks, any pause of a process whose release of distlock lacks PruneFences, and the longest
+// fenced transaction, whose snapshot could otherwise miss the writes of the previous holder.
 //
 // It reads the whole table, commits each row by itself, and may wait for an open fenced transaction. It needs SELECT, UPDATE and DELETE.
 func PruneFences(ctx context.Context, db *sql.DB, d Dialect, olderThan time.Duration) (removed int, err error) {

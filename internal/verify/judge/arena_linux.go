@@ -40,6 +40,7 @@ type Arena struct {
 	Double              atomic.Uint64 // the actors of Inside that have two permits
 	Holds               atomic.Uint64
 	OwnLeases           atomic.Uint64 // holds with a lease duration of their own
+	PrunedFences        atomic.Uint64 // rows that PruneFences has deleted
 	Numbers             atomic.Uint64 // the last number that was given to a value or a leader
 	Losses              atomic.Uint64 // holds whose handle reported a loss when the actor left
 	StaleTokens         atomic.Uint64 // tokens that were not greater than all earlier ones

@@ -40,7 +40,8 @@
 //   - No token is smaller than an earlier one, and the resource accepts no late write after a
 //     later holder has written.
 //   - With [Config].Fence, fenced transactions on a real database commit in the order of their tokens,
-//     each sees the earlier ones, and only a later holder's commit makes Fence refuse one.
+//     each sees the earlier ones, and only a later holder's commit makes Fence refuse one. The processes also call
+//     PruneFences, which must keep recent rows; with [Config].FenceClockJumps it deletes them, and the order must still hold.
 //   - The handle of a process that was paused for longer than its lease reports the loss when
 //     the process resumes, and promptly.
 //   - The handle of a partitioned process reports the loss once the hold cannot have been

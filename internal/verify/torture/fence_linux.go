@@ -14,6 +14,7 @@ import (
 const (
 	fencedCommits  = "fenced commits"
 	fencedRefusals = "fenced transactions refused"
+	prunedFences   = "rows of Fence pruned"
 )
 
 // Each fenced transaction reads the last position of its object in the ledger, and appends its token
@@ -99,6 +100,11 @@ func (c *controller) checkFenced(ops []history.Op) error {
 		if op.Object >= fencedObject(0, len(c.Objects)) {
 			c.report.Features[names[op.Outcome]]++
 		}
+	}
+	pruned := int(c.arenas[0].PrunedFences.Load())
+	c.report.Features[prunedFences] = pruned
+	if pruned > 0 && !c.FenceClockJumps {
+		c.report.HistoryErrors = append(c.report.HistoryErrors, fmt.Sprintf("%d rows were pruned too early", pruned))
 	}
 	for query, violation := range map[string]string{
 		ledgerRepeats:   "did not see an earlier one",

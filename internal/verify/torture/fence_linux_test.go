@@ -41,25 +41,65 @@ func TestNightlyFencedTransactions(t *testing.T) {
 	}
 }
 
+// pruneConfig has holds that outlast a transaction, and rows that are unused for long enough to be deleted.
+func pruneConfig(database string, d time.Duration) Config {
+	cfg := fenceConfig(database, d)
+	cfg.FenceClockJumps = true
+	cfg.Faults = "the fenced database"
+	cfg.Rest = 100 * time.Millisecond
+	return cfg
+}
+
+func TestNightlyFencedTransactionsWhileRowsArePruned(t *testing.T) {
+	worker := build(t)
+	for _, database := range []string{"postgres", "mariadb"} {
+		t.Run(database, func(t *testing.T) {
+			cfg := pruneConfig(database, 3*time.Minute)
+			cfg.Worker = worker
+			cfg.Round = 15 * time.Second
+			cfg.Until = Targets{Kills: 30, Pruned: 30}
+			rep, err := Torture(t.Context(), "redis", cfg)
+			t.Log(rep)
+			skipIfUnavailable(t, err)
+			require.NoError(t, err)
+			require.NoError(t, rep.Err(), "the histories are in %s", rep.Dir)
+			require.Positive(t, rep.Features[fencedCommits])
+		})
+	}
+}
+
+// hasLateWrite reports whether both the history and the ledger show a commit after that of a later holder.
+func hasLateWrite(r Report) bool {
+	return violatesRule(r, "what is fenced by") && violatesRule(r, "wrote after a later holder")
+}
+
+func TestNightlyDefectsOfFenceWithoutARowAreFound(t *testing.T) {
+	cfg := pruneConfig("postgres", 5*time.Second)
+	cfg.FaultEvery = 0
+	program{"file": {{"no check of the handle once the row is locked", []mutants.Edit{
+		{File: "core/driver/fence.go", Old: "\t\treturn withoutOp(ended)\n", New: "\t\treturn nil\n"},
+	}, hasLateWrite}}}.find(t, cfg)
+}
+
 func TestNightlyDefectsOfFenceAreFound(t *testing.T) {
 	const shared = "core/driver/fence.go"
-	lateWrite := func(r Report) bool {
-		return violatesRule(r, "what is fenced by") && violatesRule(r, "wrote after a later holder")
-	}
 	for _, c := range []struct {
 		database string
 		defect   plantedDefect
 	}{
 		{"postgres", plantedDefect{"no rollback after a refusal", []mutants.Edit{
 			{File: shared, Old: "\ttx.Rollback()\n", New: ""},
-		}, lateWrite}},
+		}, hasLateWrite}},
 		{"mariadb", plantedDefect{"a stored token that can fall", []mutants.Edit{
 			{File: "sqldb/fence.go", Old: "GREATEST(token, VALUES(token))", New: "VALUES(token)"},
-		}, lateWrite}},
+		}, hasLateWrite}},
 		{"postgres", plantedDefect{"a row that is only locked if its token stays", []mutants.Edit{
 			{File: shared, Old: "`INSERT INTO distlock_fence AS f", New: "`WITH raised AS (INSERT INTO distlock_fence AS f"},
 			{File: shared, Old: "RETURNING token`", New: "WHERE f.token <> $4 RETURNING token) SELECT coalesce(max(token), $4) FROM raised`"},
 		}, breaks("did not see an earlier one")}},
+		{"postgres", plantedDefect{"a recent row is pruned", []mutants.Edit{
+			{File: "core/driver/fence_prune.go", Old: "> int64(olderThan/time.Second)", New: "< int64(olderThan/time.Second)"},
+		}, breaks("pruned too early")}},
 	} {
 		t.Run(c.defect.name, func(t *testing.T) {
 			cfg := fenceConfig(c.database, 3*time.Second)

@@ -26,6 +26,8 @@ type FenceClient struct {
 	Driver  string // of database/sql, or nativePgx
 	Source  string
 	Dialect sqldb.Dialect
+
+	ClockJumps bool // see Config.FenceClockJumps
 }
 
 // A fencer runs the fenced transactions of one process. They run beside the critical sections, which
@@ -67,17 +69,28 @@ func (f *fencer) offer(s *section) {
 	if f == nil || s.Kind == core.KindSemaphore {
 		return
 	}
-	h := unawareHandle{s.h}
+	h := s.h
 	select {
 	case f.slots <- struct{}{}:
 		f.running.Go(func() {
 			for range 1 + rand.IntN(3) {
-				f.transact(h, s.number, s.actor)
+				f.transact(f.wrap(h), s.number, s.actor)
+			}
+			if rand.IntN(5) == 0 {
+				f.prune()
 			}
 			<-f.slots
 		})
 	default:
 	}
+}
+
+// wrap returns the handle for one transaction. The handle knows only as much of its end as Fence needs.
+func (f *fencer) wrap(h core.Handle) core.Handle {
+	if f.ClockJumps {
+		return &delayedHandle{Handle: h}
+	}
+	return unawareHandle{h}
 }
 
 // An unawareHandle never reports its end, as if its process had been paused right after a look at it.

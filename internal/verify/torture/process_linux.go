@@ -91,6 +91,7 @@ func (c *controller) spawn() (*process, error) {
 	var fence *FenceClient
 	if c.backend.fenced != nil {
 		fence = c.backend.fenced.client(&settings)
+		fence.ClockJumps = c.FenceClockJumps
 	}
 	c.mu.Lock()
 	record := filepath.Join(c.Dir, fmt.Sprintf("history-%d", len(c.records)))

@@ -8,6 +8,7 @@ type Targets struct {
 	Stops    int // of processes, past the lease, where there is one
 	Sessions int // killed sessions, on backends whose holds are sessions
 	Refusals int // of fenced transactions; they are counted at the end of each round
+	Pruned   int // rows that PruneFences has deleted; counted likewise
 }
 
 // Unmet describes the targets that were not reached.
@@ -20,6 +21,7 @@ func (r Report) Unmet(f Targets) (lacks []string) {
 	want(r.Kills, f.Kills, "kills")
 	want(r.KillsInside, (f.Kills+1)/2, "kills inside")
 	want(r.Features[fencedRefusals], f.Refusals, fencedRefusals)
+	want(r.Features[prunedFences], f.Pruned, prunedFences)
 	if r.lease > 0 {
 		want(r.Stops, f.Stops, "stops past the lease")
 	}

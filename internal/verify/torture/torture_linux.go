@@ -41,6 +41,10 @@ type Config struct {
 	// Fence is "postgres" or "mariadb": a further server, on which the holders run fenced transactions; "": none.
 	Fence string
 
+	// FenceClockJumps makes PruneFences delete rows right after their use, as if the clock of that server kept
+	// jumping ahead. Only Handle.Err then stops a former holder, so select Faults that end no hold unnoticed.
+	FenceClockJumps bool
+
 	// Faults selects the faults whose line in the report contains this text; "": all.
 	Faults string
 
