@@ -44,7 +44,8 @@ func TestNightlyConformance(t *testing.T) {
 			d := b.New(t, backends.Config{Connections: 500})
 			url := backends.With(d.URL, option)
 			p := open(t, url)
-			check(t, p)
+			_, err := core.Within(p.NewLock("first"), pause/2).Acquire(t.Context()) // The first acquire writes the marker.
+			require.ErrorContains(t, err, "grants are paused")
 			require.NoError(t, p.Close())
 			ageMarker(t, b, d) // The suite holds a lock for a fixed half hour.
 			urls = append(urls, url)
