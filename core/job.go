@@ -70,7 +70,7 @@ func (j *Job) Pending(ctx context.Context) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
-	stored, err := j.ref.observeStored(ctx)
+	stored, err := j.ref.readStored(ctx, j.ref.readRecord)
 	if err != nil {
 		return time.Time{}, err
 	}

@@ -169,6 +169,32 @@ func (v jobViewer) Inspect(ctx context.Context, name string) ([]core.Status, err
 	return v.Provider.Inspect(ctx, name)
 }
 
+// A standby acts alike whether a run's host is alive or dead. On PostgreSQL, asking would cost a connection for each job.
+func TestStandbyOfARunningJobDoesNotInspect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := open(t, nil)
+		var loops sync.WaitGroup
+		defer loops.Wait()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		job := core.NewJob(jobViewer{p, func() error {
+			t.Error("Inspect was called")
+			return nil
+		}}, "job", core.Daily(nil), nil)
+		work := func(ctx context.Context) error {
+			<-ctx.Done()
+			return nil
+		}
+		loops.Go(func() { _ = job.Run(ctx, work) })
+		synctest.Wait()
+		loops.Go(func() { _ = job.Loop(ctx, work) })
+		synctest.Wait()
+		if slot, err := job.Pending(ctx); slot.IsZero() || err != nil {
+			t.Errorf("Pending = %v, %v; want the slot of the run", slot, err)
+		}
+	})
+}
+
 func TestListOfRunningJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const jobs = 12

@@ -98,7 +98,7 @@ func (l *jobLoop) tryJoin(ctx context.Context, cal calendar.Calendar, start *dec
 	if err := j.throttles.others.enter(ctx); err != nil {
 		return false, err
 	}
-	stored, err := j.observeStored(ctx)
+	stored, err := j.readStored(ctx, j.readRecord)
 	j.throttles.others.leave()
 	if errors.Is(err, errOtherUse) { // The start is refused too, and reports that, as at any later due time.
 		return true, nil

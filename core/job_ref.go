@@ -86,7 +86,7 @@ func (j *jobRef) owner() runrecord.Owner {
 func (j *jobRef) history() jobHistory { return jobHistory{j.store} }
 
 func (j *jobRef) status(ctx context.Context) (JobStatus, error) {
-	stored, err := j.observeStored(ctx)
+	stored, err := j.readStored(ctx, j.observeRecord)
 	if err != nil {
 		return JobStatus{}, err
 	}
@@ -101,9 +101,12 @@ func (j *jobRef) status(ctx context.Context) (JobStatus, error) {
 	return status, nil
 }
 
-// observeStored is observeRecord with the pause.
-func (j *jobRef) observeStored(ctx context.Context) (stored decide.Stored, err error) {
-	if stored.Record, stored.Done, err = j.observeRecord(ctx); err != nil {
+// A recordReader is jobRef.readRecord or jobRef.observeRecord.
+type recordReader func(context.Context) (record runrecord.Record, done time.Time, err error)
+
+// readStored adds the pause to what read returns.
+func (j *jobRef) readStored(ctx context.Context, read recordReader) (stored decide.Stored, err error) {
+	if stored.Record, stored.Done, err = read(ctx); err != nil {
 		return stored, err
 	}
 	if stored.Pause, err = j.store.readPause(ctx); err != nil {
@@ -112,15 +115,21 @@ func (j *jobRef) observeStored(ctx context.Context) (stored decide.Stored, err e
 	return stored, nil
 }
 
-// observeRecord returns the record and the last slot that was done, without holding the lock. The
-// outcome of a run that has not ended is JobInterrupted if nobody holds the lock.
+// readRecord returns the record and the last slot that was done, without holding the lock.
+func (j *jobRef) readRecord(ctx context.Context) (record runrecord.Record, done time.Time, err error) {
+	// A run writes the value before the record, so in this order the value is never behind.
+	if record, err = j.store.read(ctx); err != nil {
+		return record, done, j.failed(err)
+	}
+	done, err = readDone(ctx, j.lock)
+	return record, done, err
+}
+
+// observeRecord is readRecord, but the outcome of a run that has not ended is JobInterrupted if nobody holds the lock.
+// Only reports need that: a loop that begins starts the slot in both cases.
 func (j *jobRef) observeRecord(ctx context.Context) (record runrecord.Record, done time.Time, err error) {
 	for {
-		// A run writes the value before the record, so in this order the value is never behind.
-		if record, err = j.store.read(ctx); err != nil {
-			return record, done, j.failed(err)
-		}
-		if done, err = readDone(ctx, j.lock); err != nil || record.Outcome != runrecord.Running {
+		if record, done, err = j.readRecord(ctx); err != nil || record.Outcome != runrecord.Running {
 			return record, done, err
 		}
 		if held, err := j.mayBeHeld(ctx); held || err != nil {

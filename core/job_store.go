@@ -405,7 +405,7 @@ func (t throttle) persist(ctx context.Context, steps func() error) error {
 // their own, so that neither the list nor the ends of other runs delay them.
 type jobThrottles struct{ starts, others, inspects throttle }
 
-// maxInspects limits the calls of Inspect in progress. A status or a new loop makes one for a job that is
+// maxInspects limits the calls of Inspect in progress. A status makes one for a job that is
 // running, and on PostgreSQL each opens a connection.
 const maxInspects = 4
 
