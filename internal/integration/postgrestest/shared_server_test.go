@@ -18,6 +18,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 	"github.com/distlock/distlock-go/postgres"
 )
 
@@ -253,4 +254,28 @@ func TestFormerPrimaryRestarts(t *testing.T) {
 	require.Contains(t, hosts(former.Addr()+" primary on timeline 1, "+standby.Addr()+" primary on timeline 2"),
 		former.Addr()+" says that it is the primary, and is a former one")
 	release(t, leader)
+}
+
+// In a new database, all jobs that start together miss the table of values. One connection creates it for all.
+func TestFirstValuesShareOneConnection(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	proxy := faultproxy.New(t, c.PgConn().Conn().RemoteAddr().String())
+	p := open(t, proxyURL(t, db, proxy), &postgres.Options{NoFollow: true})
+	var held []core.Handle
+	for i := range 30 {
+		held = append(held, acquire(t, p.NewLock(fmt.Sprint(i))))
+	}
+	before := proxy.Stats().Connections
+	written := make(chan error, len(held))
+	for _, h := range held {
+		go func() { written <- core.WriteValue(t.Context(), h, "first") }()
+	}
+	for range held {
+		require.NoError(t, <-written)
+	}
+	require.LessOrEqual(t, proxy.Stats().Connections-before, 2, "one for the table, and one if a reply was late")
+	for _, h := range held {
+		release(t, h)
+	}
 }

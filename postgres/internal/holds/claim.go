@@ -209,9 +209,10 @@ func (c *Claim) Finish(o *session.Op) {
 
 // WriteWord implements driver.WordedClaim.
 func (c *Claim) WriteWord(ctx context.Context, text string) error {
+	seen := c.pool.valueTable.attempts.Load()
 	err := c.writeValue(ctx, text)
 	if isMissingTable(err) {
-		if err := createValueTable(ctx, c.pool.Dialer); err != nil {
+		if err := c.pool.valueTable.create(ctx, c.pool.Dialer, seen); err != nil {
 			return valueError(ctx, c.pool.Dialer, err)
 		}
 		err = c.writeValue(ctx, text)

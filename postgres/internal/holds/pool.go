@@ -55,6 +55,8 @@ type Pool struct {
 	listeners Multimap[int64, *Listener]
 	abandoned Multimap[session.Key, chan struct{}] // see Object.abandon
 
+	valueTable tableCreator
+
 	mu               sync.Mutex
 	all              []*LockSession // that have not ended
 	ready            []*LockSession // those on which nobody waits
@@ -77,6 +79,7 @@ type sharedDial struct {
 // NewPool returns a pool without sessions.
 func NewPool(c Config) *Pool {
 	p := &Pool{Config: c, freed: make(chan struct{}, 1), Yield: func() bool { return false }}
+	p.valueTable.turn = make(chan struct{}, 1)
 	p.ctx, p.Stop = context.WithCancel(context.Background())
 	return p
 }

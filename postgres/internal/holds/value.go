@@ -3,6 +3,7 @@ package holds
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/postgres/internal/session"
@@ -15,6 +16,34 @@ import (
 // runs the requests of a session in order, and frees the locks of a session only after its
 // transaction has ended. So a write takes effect while the lock is held or not at all, whatever
 // happens to the client or its requests.
+
+// A tableCreator lets writers that miss the table together share one attempt to create it. Otherwise hundreds of
+// new jobs would open a connection each.
+type tableCreator struct {
+	turn     chan struct{} // has an element while a writer is in create
+	attempts atomic.Uint64 // counts the attempts that have a result
+	err      error         // the last result; guarded by turn
+}
+
+// create creates the table, or returns the result of an attempt that has ended since the caller read seen from
+// attempts. An attempt whose context has ended has no result, so the next writer makes its own.
+func (t *tableCreator) create(ctx context.Context, d *session.Dialer, seen uint64) error {
+	select {
+	case t.turn <- struct{}{}:
+		defer func() { <-t.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if t.attempts.Load() != seen {
+		return t.err
+	}
+	err := createValueTable(ctx, d)
+	if ctx.Err() == nil {
+		t.err = err
+		t.attempts.Add(1)
+	}
+	return err
+}
 
 // createValueTable creates the table, on a connection of its own.
 func createValueTable(ctx context.Context, d *session.Dialer) error {
