@@ -279,3 +279,33 @@ func TestFirstValuesShareOneConnection(t *testing.T) {
 		release(t, h)
 	}
 }
+
+// A standby takes over the locks of a process that has died. The locks are free, so none needs a connection to wait on.
+func TestTakeoverOfManyLocksNeedsFewConnections(t *testing.T) {
+	t.Parallel()
+	const names = 100
+	db, c := database(t)
+	dying := open(t, db, nil)
+	for i := range names {
+		core.Keep(acquire(t, dying.NewLock(fmt.Sprint(i))))
+	}
+	const locksHere = ` from pg_locks where locktype = 'advisory' and database = (select oid from pg_database where datname = current_database())`
+	dyingSessions := query[[]int32](t, c, "select array_agg(distinct pid)"+locksHere)
+	standby := open(t, db, &postgres.Options{MaxWaiters: 1})
+	acquired := make(chan error, names)
+	for i := range names {
+		go func() {
+			h, err := standby.NewLock(fmt.Sprint(i)).Acquire(t.Context())
+			if err == nil {
+				core.Keep(h)
+			}
+			acquired <- err
+		}()
+	}
+	require.Eventually(t, func() bool { return countAdvisoryLocks(t, c, true) >= 2*names }, hangs, tick, "the notify flags are set")
+	exec(t, c, "select pg_terminate_backend(unnest($1::int[]))", dyingSessions)
+	for range names {
+		require.NoError(t, <-acquired)
+	}
+	require.LessOrEqual(t, query[int](t, c, "select count(distinct pid)"+locksHere), 3, "one for the wait, one for the polls, and one if a reply was late")
+}

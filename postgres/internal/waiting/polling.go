@@ -28,7 +28,13 @@ type pollingWait struct {
 // listening, because its session was lost or it has not begun, it listens before the attempt.
 func (w *pollingWait) Claim(ctx context.Context) (c driver.Claim, err error) {
 	if w.canWait() {
-		return nil, errSessionAvailable
+		// A lock that is granted to a wait keeps that wait's connection. So a free lock is taken here, on a shared one.
+		if claim, err := w.Try(ctx, nil); err == nil {
+			return claim, nil
+		}
+		if w.canWait() { // Another wait may have taken the session meanwhile.
+			return nil, errSessionAvailable
+		}
 	}
 	if w.listener == nil || !w.listener.Session.Alive() {
 		w.unlisten()
