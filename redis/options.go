@@ -45,7 +45,8 @@ type Options struct {
 	// its hold lasts. After that, tokens grow only as the server's clock does: they can go back if
 	// that clock is set back by more than TokenRetention.
 	//
-	// Default: 15 minutes, with leases of up to 24 h or Lease. If TokenRetention is set, it is
+	// Default: 15 minutes, with leases of up to 24 h or Lease. Under the policy volatile-ttl, which would evict
+	// such short-lived keys first, the default is 24 h. If TokenRetention is set, it is
 	// also the longest lease, and the longest time of core.HoldFor.
 	TokenRetention time.Duration
 

@@ -181,6 +181,27 @@ func TestExplicitRetentionIsAlsoTheLongestLease(t *testing.T) {
 	})
 }
 
+func TestRetentionDependsOnThePolicyUnlessItIsSet(t *testing.T) {
+	for _, c := range []struct {
+		policy    string
+		set, want time.Duration
+	}{
+		{"volatile-lru", 0, 15 * time.Minute},
+		{"volatile-ttl", 0, 24 * time.Hour},
+		{"volatile-ttl", time.Minute, time.Minute},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSimServer(t, c.policy)
+			for _, l := range exclusiveObjects(s.provider(&redis.Options{TokenRetention: c.set}), "a") {
+				release(t, acquire(t, l))
+			}
+			for _, key := range []string{"distlock:{a}:f", "distlock:{a}:rw:f", "distlock:{a}:sem:f"} {
+				require.Equal(t, c.want.Milliseconds(), s.number("PTTL", key), "%s under %s", key, c.policy)
+			}
+		})
+	}
+}
+
 // leftOfCooldowns returns how many of the guards of the names 0 to n-1 and of the index exist.
 func (s *simServer) leftOfCooldowns(n int) int {
 	command := []any{"EXISTS", "distlock:sweep:{exports}"}

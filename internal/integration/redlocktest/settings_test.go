@@ -4,8 +4,11 @@ package redlocktest
 
 import (
 	"errors"
+	"fmt"
 	"runtime"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -51,6 +54,24 @@ func TestVotesAndValuesOutlastEviction(t *testing.T) {
 	require.Equal(t, "done", must[core.Value](t)(core.ReadValue(t.Context(), other.NewLock("a"))).Text)
 	require.NoError(t, errors.Join(holds[0].Release(t.Context()), holds[1].Release(t.Context())))
 	runtime.KeepAlive(holds) // A permit is lost with the key that names its holder.
+}
+
+// volatile-ttl evicts the shortest TTL first. The key that names a permit's holder must outlast the entries of a cache.
+func TestPermitOutlastsAFullCache(t *testing.T) {
+	t.Parallel()
+	f, _ := newLongLeaseServerSet(t)
+	f.setPolicy(t, "volatile-ttl")
+	permit := must[core.Handle](t)(f.open(t).NewSemaphore("a", 1).Acquire(t.Context()))
+	entry := strings.Repeat("x", 64<<10)
+	for _, n := range f.RedisNodes {
+		c := n.Client()
+		require.NoError(t, c.ConfigSet(t.Context(), "maxmemory", "8mb").Err())
+		for i := range 400 {
+			require.NoError(t, c.Set(t.Context(), fmt.Sprint("cache:", i), entry, 6*time.Hour).Err())
+		}
+		require.NoError(t, c.Close())
+	}
+	require.NoError(t, permit.Release(t.Context()))
 }
 
 // A server that may have evicted a vote could vote twice.

@@ -19,7 +19,8 @@ func AlwaysGuarded(s *wire.Script) bool { return strings.HasSuffix(s.Name, "_bre
 
 // Guarded returns what to send for a call to a server that may evict keys; see guarded.lua.
 // quietCount is the only number of evicted keys at which the server may grant, or "" for any.
-func (k Keyspace) Guarded(c *wire.Call, quietCount string) wire.Variant {
+// retention replaces Constants.Retention for tokens, because it depends on the server's policy.
+func (k Keyspace) Guarded(c *wire.Call, quietCount string, retention time.Duration) wire.Variant {
 	var states []string
 	switch c.Script.Name {
 	case "lock_read_value":
@@ -40,5 +41,5 @@ func (k Keyspace) Guarded(c *wire.Call, quietCount string) wire.Variant {
 	for _, state := range states {
 		keys = append(keys, state, k.GuardKey(state))
 	}
-	return wire.Variant{Script: c.Script.Guarded(), Keys: keys, Args: []any{len(states), quietCount}}
+	return wire.Variant{Script: c.Script.Guarded(), Keys: keys, Args: []any{retention.Milliseconds(), len(states), quietCount}}
 }

@@ -13,11 +13,12 @@
 --
 -- The allkeys policies may evict a guard too. Then evicting holds back all grants.
 -- KEYS   those of the script, then the state and the guard of each object
--- ARGV   those of the script, then the number of objects, and the only value of evicted_keys at
---        which the server may grant, or '' for any
+-- ARGV   those of the script, then the retention of tokens in ms, the number of objects, and the
+--        only value of evicted_keys at which the server may grant, or '' for any
 local objects = {unpack(KEYS, #KEYS - 2 * ARGV[#ARGV - 1] + 1)}
+local retention = tonumber(ARGV[#ARGV - 2])
 local quietCount = ARGV[#ARGV]
-local KEYS, ARGV = {unpack(KEYS, 1, #KEYS - #objects)}, {unpack(ARGV, 1, #ARGV - 2)}
+local KEYS, ARGV = {unpack(KEYS, 1, #KEYS - #objects)}, {unpack(ARGV, 1, #ARGV - 3)}
 local guardOf, guardedTokens = {}, {}
 for _, arg in ipairs(ARGV) do
   if string.find(arg, '|', 1, true) then guardedTokens[arg] = true end

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -58,7 +59,7 @@ func (t *trial) run(s *wire.Script, judge func(reply any), args ...any) {
 func (t *trial) queue(c *wire.Call) *goredis.Cmd {
 	if t.guarded {
 		t.evict()
-		c.Variant = Keyspace{}.Guarded(c, "")
+		c.Variant = Keyspace{}.Guarded(c, "", 24*time.Hour)
 	}
 	cmd := goredis.NewCmd(context.Background(), c.CommandArgs(false)...)
 	cmd.SetFirstKeyPos(wire.ScriptArgs)

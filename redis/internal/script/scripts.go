@@ -131,6 +131,8 @@ func (c Constants) fill(to *strings.Builder, line string) {
 	}
 	if c.Lease == 0 {
 		line = strings.ReplaceAll(line, "'@LEASE@'", "ARGV[#ARGV]")
+	}
+	if c.retentionVaries() {
 		line = strings.ReplaceAll(line, "'@RETENTION@'", "@RETENTION@")
 	}
 	for {
@@ -145,6 +147,9 @@ func (c Constants) fill(to *strings.Builder, line string) {
 	}
 }
 
+// retentionVaries reports whether RETENTION depends on the arguments of a call.
+func (c Constants) retentionVaries() bool { return c.Lease == 0 || c.guarded != "" }
+
 // constant returns the Lua for a constant.
 func (c Constants) constant(name string) string {
 	switch name {
@@ -158,11 +163,14 @@ func (c Constants) constant(name string) string {
 	case "WAIT":
 		return strconv.FormatInt(c.Wait, 10)
 	case "RETENTION": // of the token of a hold, which must last until the hold's next renewal
-		if c.Lease == 0 {
+		if c.retentionVaries() {
 			return "math.max(" + c.constant("IDLE_RETENTION") + ", " + c.constant("LEASE") + ")"
 		}
 		return strconv.FormatInt(max(c.Retention, c.Lease), 10)
 	case "IDLE_RETENTION": // of the token of an object that nobody holds
+		if c.guarded != "" {
+			return "retention" // see guarded.lua
+		}
 		return strconv.FormatInt(c.Retention, 10)
 	case "VALUE_RETENTION":
 		return strconv.FormatInt(max(c.Retention, valueRetention.Milliseconds()), 10)

@@ -119,7 +119,17 @@ func (s *settingsCache) Variant(c *wire.Call) wire.Variant {
 	if e.holdsBack(s.holdBackTime(c)) {
 		e.count = script.NoCount
 	}
-	return s.p.space.Guarded(c, e.count)
+	return s.p.space.Guarded(c, e.count, s.tokenRetention())
+}
+
+// tokenRetention returns the TTL of tokens on a server that may evict. volatile-ttl evicts the shortest TTL first, so
+// with the default of minutes it would evict the tokens of current holds before any entry of a cache. On RedLock that
+// loses permits, and lets tokens go back. MaxLease is a day by default, and equals a retention that the user has set.
+func (s *settingsCache) tokenRetention() time.Duration {
+	if s.evictsByTTL.Load() {
+		return s.p.opts.MaxLease
+	}
+	return s.p.opts.TokenRetention
 }
 
 // holdBackEvent returns the event for the observer, if the first server has begun to hold back

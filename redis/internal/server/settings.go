@@ -39,6 +39,8 @@ type settingsCache struct {
 	guarded  atomic.Bool // some server may evict. It is never reset, so every guard is removed
 	acquires atomic.Bool // the provider has sent an acquire
 
+	evictsByTTL atomic.Bool // some server has had the policy volatile-ttl and a memory limit
+
 	mu       sync.Mutex
 	servers  map[any]*serverSettings // by Deployment.Master
 	degraded bool                    // the observer knows that a server holds back grants
@@ -129,6 +131,9 @@ func (s *settingsCache) learn(e *serverSettings, call *wire.Call) {
 	info, _ := call.Result.(string)
 	replica := InfoField(info, "slave_read_only") == "0"
 	if err == nil && mayEvict(info) {
+		if evictionPolicy(info) == "volatile-ttl" {
+			s.evictsByTTL.Store(true)
+		}
 		s.guarded.Store(true)
 	}
 	evictions := e.evictions // Only the call in e.reading writes it.
