@@ -93,6 +93,7 @@ type Options struct {
 	ConnectTimeout time.Duration
 
 	// IdleTimeout is the time after which a connection that holds nothing is closed. Default: 1 min.
+	// If there are more than twice MaxWaiters besides those that the holds need, the rest close after a PingInterval.
 	IdleTimeout time.Duration
 
 	// TokenSequence is the sequence that generates fencing tokens, as schema.name. All processes must

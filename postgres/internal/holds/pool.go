@@ -331,9 +331,15 @@ func (p *Pool) CanWait() bool {
 func (p *Pool) canWait() bool {
 	// Each lock that was granted after a wait may keep a session. That must neither fill the
 	// server, nor prevent all further waits.
-	spare := len(p.ready) + p.waiters - (int(p.load.Load())/p.HoldsPerSession + 1)
 	return p.waiters < p.MaxWaiters &&
-		(p.unused() != nil || time.Since(p.lastFull) > p.WaitSlice && (p.waiters == 0 || spare < 2*p.MaxWaiters))
+		(p.unused() != nil || time.Since(p.lastFull) > p.WaitSlice && (p.waiters == 0 || p.excess() < 0))
+}
+
+// excess returns by how many sessions the pool exceeds its usual size: those that its holds would fill, and two for each
+// of MaxWaiters. mu is held.
+func (p *Pool) excess() int {
+	forHolds := int(p.load.Load())/p.HoldsPerSession + 1
+	return len(p.ready) + p.waiters - forHolds - 2*p.MaxWaiters
 }
 
 // unused returns the last ready session on which nothing relies, or nil; the first ones have the
@@ -361,12 +367,16 @@ func (p *Pool) CloseIfUnused(s *LockSession) {
 }
 
 // retire withdraws a session that holds nothing, if it is stale or has been idle for too long, and
-// reports whether it did. Each session calls it periodically.
+// reports whether it did. Each session calls it periodically. An excess session goes early, because a burst of
+// waits in each IdleTimeout would otherwise keep it for ever.
 func (p *Pool) retire(s *LockSession) bool {
 	lastUsed, _ := s.Activity()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if (s.Stale() || time.Since(lastUsed) >= p.IdleTimeout) && s.load.Load() == 0 && p.withdraw(s) {
+	idle := time.Since(lastUsed)
+	isExcess := idle >= p.Dialer.PingInterval && p.excess() > 0 && s.unused()
+	unwanted := s.Stale() || idle >= p.IdleTimeout || isExcess
+	if unwanted && s.load.Load() == 0 && p.withdraw(s) {
 		return true
 	}
 	p.checkPrimary()
