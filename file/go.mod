@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261230081626-446075ae87c1
+	github.com/distlock/distlock-go/core v0.0.0-20261230082620-d012f404c730
 	golang.org/x/sys v0.30.0
 )
