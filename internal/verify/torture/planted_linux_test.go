@@ -119,12 +119,6 @@ func TestNightlyDefectsAreFound(t *testing.T) {
 					{File: "redis/internal/redlock/redlock.go", Old: "quorum: len(clients)/2 + 1}", New: "quorum: len(clients) / 2}"},
 				}, func(r Report) bool { return r.overlaps() > 0 }},
 			},
-			"postgres": {
-				{"an unresponsive server never times out", []mutants.Edit{
-					{File: "postgres/internal/session/monitor.go", Old: "\tcase due > 0:\n\t\treturn min(due, m.interval), nil\n", New: "\tcase due > 0 || m.interval > 0:\n\t\treturn m.interval, nil\n"},
-					{File: "postgres/internal/holds/claim.go", Old: "return c.session.Confirm()", New: "return nil"},
-				}, func(r Report) bool { return r.PartitionsUnnoticed > 0 }},
-			},
 		},
 		"4": {
 			"file": {
@@ -297,4 +291,14 @@ func TestNightlyDefectsAreFoundInSilentSessions(t *testing.T) {
 		For: 5 * time.Second, StopEvery: 100 * time.Millisecond, Patience: 15 * time.Second, Settings: map[string]string{"silent_sessions": "all-end"},
 		Processes: 4, Actors: 1, Objects: []Object{{Kind: core.KindSemaphore, Name: "a", Limit: 1}},
 	})
+}
+
+// This defect needs a partition without other faults: a reset of the connection would tell the holder of its loss.
+func TestNightlyDefectsAreFoundInAPartition(t *testing.T) {
+	program{"postgres": {
+		{"an unresponsive server never times out", []mutants.Edit{
+			{File: "postgres/internal/session/monitor.go", Old: "\tcase due > 0:\n\t\treturn min(due, m.interval), nil\n", New: "\tcase due > 0 || m.interval > 0:\n\t\treturn m.interval, nil\n"},
+			{File: "postgres/internal/holds/claim.go", Old: "return c.session.Confirm()", New: "return nil"},
+		}, func(r Report) bool { return r.PartitionsUnnoticed > 0 }},
+	}}.find(t, Config{For: 3 * time.Second, CutOffEvery: 100 * time.Millisecond})
 }
