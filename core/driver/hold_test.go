@@ -469,3 +469,14 @@ func TestBackgroundReleaseDuringCloseGetsAWholeTimeout(t *testing.T) {
 		}
 	})
 }
+
+func TestReleaseMayBeRepeatedManyTimes(t *testing.T) {
+	f := new(fakeBackend)
+	h := acquire(t, f.lock(f.engine(t, nil), "a"))
+	for range 3 {
+		if err := h.Release(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantSame(t, "releases at the backend", f.releases, 1)
+}
