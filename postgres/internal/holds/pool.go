@@ -329,10 +329,16 @@ func (p *Pool) CanWait() bool {
 }
 
 func (p *Pool) canWait() bool {
+	if p.waiters >= p.MaxWaiters {
+		return false
+	}
+	if p.unused() != nil {
+		return true
+	}
 	// Each lock that was granted after a wait may keep a session. That must neither fill the
 	// server, nor prevent all further waits.
-	return p.waiters < p.MaxWaiters &&
-		(p.unused() != nil || time.Since(p.lastFull) > p.WaitSlice && (p.waiters == 0 || p.excess() < 0))
+	mayGrow := p.waiters == 0 || p.excess() < 0
+	return mayGrow && time.Since(p.lastFull) > p.WaitSlice
 }
 
 // excess returns by how many sessions the pool exceeds its usual size: those that its holds would fill, and two for each
