@@ -46,8 +46,8 @@ type Options struct {
 	// that clock is set back by more than TokenRetention.
 	//
 	// Default: 15 minutes, with leases of up to 24 h or Lease. Under the policy volatile-ttl, which would evict
-	// such short-lived keys first, the default is 24 h. If TokenRetention is set, it is
-	// also the longest lease, and the longest time of core.HoldFor.
+	// such short-lived keys first, the default is 24 h. RedLock assumes that policy of a server that does not
+	// report one. If TokenRetention is set, it is also the longest lease, and the longest time of core.HoldFor.
 	TokenRetention time.Duration
 
 	// Failover keeps one holder across a failover or a restart of the server: each ends all holds, and pauses

@@ -262,6 +262,30 @@ func (policyHider) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis
 	}
 }
 
+// A server that hides its policy may never evict, so its tokens must expire soon. If the policy is volatile-ttl,
+// they are the first keys to be evicted, which must cost neither a hold nor the order of tokens.
+func TestAServerThatOmitsItsPolicyKeepsTokensBriefly(t *testing.T) {
+	t.Parallel()
+	server := startEvicting(t, "volatile-ttl")
+	client := admin(t, server)
+	client.AddHook(policyHider{})
+	p, err := redis.New(client, longLease())
+	require.NoError(t, err)
+	defer p.Close()
+	release(t, acquire(t, p.NewLock("released")))
+	ttl, err := client.PTTL(testContext(t), "distlock:{released}:f").Result()
+	require.NoError(t, err)
+	require.Positive(t, ttl)
+	require.LessOrEqual(t, ttl, 15*time.Minute)
+
+	for _, l := range exclusiveObjects(p, "a") {
+		first := acquire(t, l)
+		evictAll(t, admin(t, server), func() {})
+		release(t, first)
+		require.Greater(t, keep(t, l).Token(), first.Token())
+	}
+}
+
 func TestAServerThatOmitsItsPolicyIsGuarded(t *testing.T) {
 	t.Parallel()
 	server := startEvicting(t, "volatile-lru")

@@ -59,11 +59,25 @@ func TestVotesAndValuesOutlastEviction(t *testing.T) {
 // volatile-ttl evicts the shortest TTL first. The key that names a permit's holder must outlast the entries of a cache.
 func TestPermitOutlastsAFullCache(t *testing.T) {
 	t.Parallel()
-	f, _ := newLongLeaseServerSet(t)
-	f.setPolicy(t, "volatile-ttl")
-	permit := must[core.Handle](t)(f.open(t).NewSemaphore("a", 1).Acquire(t.Context()))
+	for _, rule := range []string{"+info", "-info"} {
+		t.Run(rule, func(t *testing.T) {
+			f, _ := newLongLeaseServerSet(t)
+			f.setPolicy(t, "volatile-ttl")
+			for _, n := range f.RedisNodes {
+				c := n.Client()
+				require.NoError(t, errors.Join(c.Do(t.Context(), "ACL", "SETUSER", "default", rule).Err(), c.Close()))
+			}
+			permit := must[core.Handle](t)(f.open(t).NewSemaphore("a", 1).Acquire(t.Context()))
+			f.overfill(t)
+			require.NoError(t, permit.Release(t.Context()))
+		})
+	}
+}
+
+// overfill writes three times as many cache entries to each server as fit. Their TTL is six hours.
+func (ss *serverSet) overfill(t *testing.T) {
 	entry := strings.Repeat("x", 64<<10)
-	for _, n := range f.RedisNodes {
+	for _, n := range ss.RedisNodes {
 		c := n.Client()
 		require.NoError(t, c.ConfigSet(t.Context(), "maxmemory", "8mb").Err())
 		for i := range 400 {
@@ -71,7 +85,6 @@ func TestPermitOutlastsAFullCache(t *testing.T) {
 		}
 		require.NoError(t, c.Close())
 	}
-	require.NoError(t, permit.Release(t.Context()))
 }
 
 // A server that may have evicted a vote could vote twice.

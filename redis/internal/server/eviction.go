@@ -122,11 +122,22 @@ func (s *settingsCache) Variant(c *wire.Call) wire.Variant {
 	return s.p.space.Guarded(c, e.count, s.tokenRetention())
 }
 
-// tokenRetention returns the TTL of tokens on a server that may evict. volatile-ttl evicts the shortest TTL first, so
-// with the default of minutes it would evict the tokens of current holds before any entry of a cache. On RedLock that
-// loses permits, and lets tokens go back. MaxLease is a day by default, and equals a retention that the user has set.
+// needsLongTokens reports whether the default retention of minutes is too short under a policy, which is "" if
+// the server hides it. volatile-ttl evicts the shortest TTL first, so it would evict the tokens of current holds
+// before any entry of a cache. On RedLock that loses permits and lets tokens go back, so RedLock assumes that
+// a hidden policy is volatile-ttl. One server keeps its holds and continues its tokens from its clock. There the greater
+// risk is a hidden noeviction, under which a day of tokens would fill the memory.
+func (p *Provider) needsLongTokens(policy string) bool {
+	if policy == "" {
+		return p.opts.Votes
+	}
+	return policy == "volatile-ttl"
+}
+
+// tokenRetention returns the TTL of tokens on a server that may evict. MaxLease is a day by default,
+// and equals a retention that the user has set.
 func (s *settingsCache) tokenRetention() time.Duration {
-	if s.evictsByTTL.Load() {
+	if s.longTokens.Load() {
 		return s.p.opts.MaxLease
 	}
 	return s.p.opts.TokenRetention

@@ -39,7 +39,7 @@ type settingsCache struct {
 	guarded  atomic.Bool // some server may evict. It is never reset, so every guard is removed
 	acquires atomic.Bool // the provider has sent an acquire
 
-	evictsByTTL atomic.Bool // some server has had the policy volatile-ttl and a memory limit
+	longTokens atomic.Bool // some server has had a policy for which needsLongTokens is true
 
 	mu       sync.Mutex
 	servers  map[any]*serverSettings // by Deployment.Master
@@ -131,8 +131,8 @@ func (s *settingsCache) learn(e *serverSettings, call *wire.Call) {
 	info, _ := call.Result.(string)
 	replica := InfoField(info, "slave_read_only") == "0"
 	if err == nil && mayEvict(info) {
-		if evictionPolicy(info) == "volatile-ttl" {
-			s.evictsByTTL.Store(true)
+		if p.needsLongTokens(evictionPolicy(info)) {
+			s.longTokens.Store(true)
 		}
 		s.guarded.Store(true)
 	}
