@@ -41,9 +41,9 @@ type Options struct {
 	WaitLease time.Duration
 
 	// TokenRetention is how long the server remembers the last fencing token of a name, which takes
-	// 140 to 250 bytes. The time begins when the token is generated, and a token is never dropped while
-	// its hold lasts. After that, tokens grow only as the server's clock does: they can go back if
-	// that clock is set back by more than TokenRetention.
+	// 140 to 250 bytes. The time begins when the token is generated. A token never expires while
+	// its hold lasts, but a full server may evict it. Once it is gone, tokens grow only as the server's
+	// clock does: they can go back if that clock is set back by more than TokenRetention.
 	//
 	// Default: 15 minutes, with leases of up to 24 h or Lease. Under the policy volatile-ttl, which would evict
 	// such short-lived keys first, the default is 24 h. RedLock assumes that policy of a server that does not

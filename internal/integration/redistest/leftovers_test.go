@@ -181,6 +181,20 @@ func TestExplicitRetentionIsAlsoTheLongestLease(t *testing.T) {
 	})
 }
 
+// Under volatile-ttl, a token whose TTL runs down during a long hold would be evicted before the entries of a cache.
+func TestLongHoldKeepsTheRetentionOfItsPolicy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSimServer(t, "volatile-ttl")
+		for _, l := range exclusiveObjects(s.provider(&redis.Options{Lease: 5 * time.Minute}), "a") {
+			keep(t, l)
+		}
+		time.Sleep(3 * time.Hour)
+		for _, key := range []string{"distlock:{a}:f", "distlock:{a}:rw:f", "distlock:{a}:sem:f"} {
+			require.Greater(t, s.number("PTTL", key), (23 * time.Hour).Milliseconds(), key)
+		}
+	})
+}
+
 func TestRetentionDependsOnThePolicyUnlessItIsSet(t *testing.T) {
 	for _, c := range []struct {
 		policy    string

@@ -134,7 +134,7 @@ func (p *Provider) needsLongTokens(policy string) bool {
 	return policy == "volatile-ttl"
 }
 
-// tokenRetention returns the TTL of tokens on a server that may evict. MaxLease is a day by default,
+// tokenRetention returns the TTL of tokens under the servers' policies. MaxLease is a day by default,
 // and equals a retention that the user has set.
 func (s *settingsCache) tokenRetention() time.Duration {
 	if s.longTokens.Load() {

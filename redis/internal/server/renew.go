@@ -151,7 +151,7 @@ func (p *Provider) tokenCall(claims []driver.Claim, b *renewCall) (t tokenCall, 
 	if len(keys) == 0 {
 		return t, false
 	}
-	ttl := max(p.opts.TokenRetention, t.holds[0].c.lease) // A batch has one lease.
+	ttl := max(p.settings.tokenRetention(), t.holds[0].c.lease) // A batch has one lease.
 	t.call = p.Servers.Script(p.keepTokens(), keys, ttl.Milliseconds())
 	return t, true
 }
