@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/postgres
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261230104658-a3335d3b7b99
+	github.com/distlock/distlock-go/core v0.0.0-20261230113245-299e740507a6
 	github.com/jackc/pgx/v5 v5.7.4
 )
 

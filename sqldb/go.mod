@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261230104658-a3335d3b7b99
+require github.com/distlock/distlock-go/core v0.0.0-20261230113245-299e740507a6

@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261230104658-a3335d3b7b99
+	github.com/distlock/distlock-go/core v0.0.0-20261230113245-299e740507a6
 	github.com/robfig/cron/v3 v3.0.1
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/goose
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261230104658-a3335d3b7b99
+	github.com/distlock/distlock-go/core v0.0.0-20261230113245-299e740507a6
 	github.com/pressly/goose/v3 v3.24.2
 )
 
