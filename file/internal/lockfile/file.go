@@ -38,10 +38,11 @@ var (
 // Err, Release and the goroutine that reports losses need the mutex, so nobody may wait for
 // anything while holding it.
 type File struct {
-	Name       string
-	OS         *flock.File
-	Page       *page.Page
-	LastPermit atomic.Int64 // of a semaphore: the permit that this provider took last
+	Name        string
+	OS          *flock.File
+	Page        *page.Page
+	LastPermit  atomic.Int64 // of a semaphore: the permit that this provider took last
+	FutexBroken atomic.Bool  // waiting on the page's futex has failed
 
 	dir        *lockdir.Dir
 	objectName string        // if this is the main file of an object

@@ -73,7 +73,7 @@ const (
 // The bits of AtWakeFlags.
 const (
 	WakeByEvent = 1 << iota // by an event of package fswatch
-	WakeByFutex             // by the futex in the page; only older releases request this
+	WakeByFutex             // by the futex in the page
 )
 
 // EntryAt returns the offset of entry i.

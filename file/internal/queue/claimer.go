@@ -44,7 +44,7 @@ func (c *lockClaimer) try(ctx context.Context, pos position, s *sleeper) (driver
 			return claim, err
 		}
 		setGated(main, true)
-		s.follow(main)
+		s.follow(main, true)
 		return lockfile.TryClaim(ctx, c.env.Store, main, main, c.shared)
 	})
 }
@@ -147,7 +147,7 @@ func (c *permitClaimer) tryPermit(ctx context.Context, main *lockfile.File, i in
 		return nil, err
 	}
 	if s != nil {
-		s.follow(lf)
+		s.follow(lf, false)
 	}
 	claim, err := lockfile.TryClaim(ctx, c.env.Store, lf, main, false)
 	if err != nil {

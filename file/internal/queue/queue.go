@@ -225,7 +225,7 @@ func (q *queue) takeGate(s *sleeper) (*gate, error) {
 			return nil, err
 		}
 		if err = lf.TryLock(); s != nil && errors.Is(err, core.ErrNotAcquired) {
-			s.follow(lf)
+			s.follow(lf, false)
 			err = lf.TryLock() // An unlock before follow must not be missed.
 		}
 		if err == nil {

@@ -10,13 +10,21 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/file/internal/lockfile"
+	"github.com/distlock/distlock-go/file/internal/page"
 )
+
+// maxFutexWaiters is how many sleepers of a provider may wait on a futex. A hand-over is then about
+// a tenth faster than by an event, but each sleeper blocks a thread. So the futex is only for the next
+// waiter of an object, and only for a few.
+const maxFutexWaiters = 4
 
 // An Env is what all waiters of one provider share.
 type Env struct {
 	*lockfile.Store
 	YieldTime    time.Duration // yieldTime, unless a test has changed it before the first wait
 	pollInterval time.Duration // Options.PollInterval
+	futexWaiters chan struct{} // a semaphore of maxFutexWaiters
+	futexTimeout time.Duration // limits one wait, in case a truncation has broken the futex
 	mountChecked atomic.Bool
 }
 
@@ -26,6 +34,8 @@ func NewEnv(s *lockfile.Store, pollInterval time.Duration) *Env {
 		Store:        s,
 		YieldTime:    yieldTime,
 		pollInterval: pollInterval,
+		futexWaiters: make(chan struct{}, maxFutexWaiters),
+		futexTimeout: time.Second,
 	}
 }
 
@@ -48,8 +58,13 @@ type sleeper struct {
 	woken chan struct{}
 	files map[string]*lockfile.File
 
+	mayUseFutex bool           // it is counted in env.futexWaiters
+	nextFutex   *lockfile.File // the file on whose futex the next sleep waits, or nil
+	futexSeen   uint32         // the value of that futex before the attempt
+
 	mu      sync.Mutex
-	timer   *time.Timer // nil: it does not poll
+	onFutex *lockfile.File // the file on whose futex it is sleeping, or nil
+	timer   *time.Timer    // nil: it does not poll
 	pauses  driver.Backoff
 	stopped bool
 }
@@ -64,12 +79,14 @@ func (s *sleeper) Wake() (wake <-chan struct{}, stop func(), err error) { return
 // Notify implements lockfile.Waiter.
 func (s *sleeper) Notify() {
 	driver.Signal(s.woken)
+	s.interruptFutex()
 }
 
 // follow makes the next unlock of the file wake the sleeper: it subscribes to the file first,
 // and then requests a wake-up. Each attempt must call it again, because an unlock clears the
-// request. A removed file of the same name is no longer followed.
-func (s *sleeper) follow(lf *lockfile.File) {
+// request. next says that this is the object's next waiter, which may use the futex. A removed
+// file of the same name is no longer followed.
+func (s *sleeper) follow(lf *lockfile.File, next bool) {
 	if old := s.files[lf.Name]; old != lf {
 		if old != nil {
 			s.unfollow(old)
@@ -82,12 +99,19 @@ func (s *sleeper) follow(lf *lockfile.File) {
 			s.startPolling()
 		}
 	}
-	if lf.Page.Mapped() {
+	switch {
+	case !lf.Page.Mapped():
+	case next && s.prepareFutex(lf):
+		lf.RequestWake(lockfile.WakeByFutex)
+	default:
 		lf.RequestWake(lockfile.WakeByEvent)
 	}
 }
 
 func (s *sleeper) unfollow(lf *lockfile.File) {
+	if s.nextFutex == lf {
+		s.nextFutex = nil
+	}
 	delete(s.files, lf.Name)
 	lf.RemoveWaiter(s)
 	s.env.Files.Put(lf)
@@ -102,6 +126,9 @@ func (s *sleeper) stop() {
 	s.mu.Unlock()
 	for _, lf := range s.files {
 		s.unfollow(lf)
+	}
+	if s.mayUseFutex {
+		<-s.env.futexWaiters
 	}
 }
 
@@ -128,8 +155,36 @@ func (s *sleeper) startPolling() {
 	})
 }
 
+// prepareFutex makes the next sleep wait on the file's futex, and reports whether it will. It
+// must be called before the attempt, so that any later increment ends that sleep at once.
+//
+// A holder that dies does not wake the futex. Therefore the sleeper also follows the file's
+// events, and Notify wakes the futex for it.
+func (s *sleeper) prepareFutex(lf *lockfile.File) bool {
+	if !page.HasFutex || lf.FutexBroken.Load() {
+		return false
+	}
+	if !s.mayUseFutex {
+		select {
+		case s.env.futexWaiters <- struct{}{}:
+			s.mayUseFutex = true
+		default:
+			return false
+		}
+	}
+	if lf.Page.Do(func() { s.futexSeen = lf.Page.FutexLoad(lockfile.AtFutex) }) != nil {
+		return false
+	}
+	s.nextFutex = lf
+	return true
+}
+
 // Sleep implements driver.Sleeper.
 func (s *sleeper) Sleep(ctx context.Context, d time.Duration) bool {
+	if lf := s.nextFutex; lf != nil {
+		s.nextFutex = nil
+		return s.sleepOnFutex(ctx, lf, d)
+	}
 	select {
 	case <-s.woken:
 		return true
@@ -137,4 +192,44 @@ func (s *sleeper) Sleep(ctx context.Context, d time.Duration) bool {
 	case <-ctx.Done():
 	}
 	return false
+}
+
+func (s *sleeper) sleepOnFutex(ctx context.Context, lf *lockfile.File, d time.Duration) bool {
+	defer context.AfterFunc(ctx, s.interruptFutex)()
+	s.setOnFutex(lf)
+	defer s.setOnFutex(nil)
+	for end := time.Now().Add(d); ctx.Err() == nil; {
+		var now uint32
+		err := lf.Page.Do(func() { now = lf.Page.FutexLoad(lockfile.AtFutex) })
+		select {
+		case <-s.woken:
+			return true
+		default:
+		}
+		switch left := time.Until(end); {
+		case err != nil, now != s.futexSeen:
+			return true
+		case left <= 0:
+			return false
+		case !lf.Page.FutexWait(lockfile.AtFutex, s.futexSeen, min(left, s.env.futexTimeout)):
+			lf.FutexBroken.Store(true)
+			return true // The next attempt requests an event.
+		}
+	}
+	return false
+}
+
+func (s *sleeper) setOnFutex(lf *lockfile.File) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.onFutex = lf
+}
+
+// interruptFutex ends the sleeper's futex wait. Other waiters on that futex get a spurious wake-up.
+func (s *sleeper) interruptFutex() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if lf := s.onFutex; lf != nil && lf.Page.Do(func() { lf.Page.FutexIncrement(lockfile.AtFutex) }) == nil {
+		lf.Page.FutexWake(lockfile.AtFutex)
+	}
 }
