@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261230113245-299e740507a6
+	github.com/distlock/distlock-go/core v0.0.0-20261230124829-cb2e20ab0624
 	golang.org/x/sys v0.30.0
 )
