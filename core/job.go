@@ -29,7 +29,7 @@ type Job struct{ ref jobRef }
 
 // NewJob returns the job of that name. All hosts must give it the same schedule; see
 // [ErrOtherSchedule]. The schedule may be nil for a caller of only [Job.Status], [Job.History], [Job.Pause],
-// [Job.Resume], [Job.Retire] and [Job.Reset]. If the name, the schedule or an option is not valid, the methods fail with an error
+// [Job.Resume], [Job.Skip], [Job.Retire] and [Job.Reset]. If the name, the schedule or an option is not valid, the methods fail with an error
 // that matches [ErrInvalid].
 func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions) *Job {
 	return &Job{*newJobRef(locks, name, schedule, opts)}
@@ -177,9 +177,22 @@ func (j *Job) Resume(ctx context.Context) error {
 	return j.ref.endPauseAt(ctx, now, now)
 }
 
+// Skip makes every slot that has begun count as done, without a run, even if its last attempt has failed or was interrupted.
+// Call it after restoring the backend from a backup, which does not know what has run since. The job next runs at its next
+// due time, or in its next period, and is [JobSkipped] until then. The history, a pause and a retirement are kept.
+// Skip changes nothing if the current slot is done. It waits for the lock like any run.
+//
+// Skip stores the time of the call as the last slot that was done, so it needs no schedule, and [Once] and all releases
+// obey it. That one write decides, and never lowers the value. After an error or a crash, call Skip again. If only the write
+// of the record was lost, the job shows as succeeded. A clock that is ahead also skips the slots up to its time; see [ErrFutureSlot].
+func (j *Job) Skip(ctx context.Context) error {
+	return j.ref.skip(ctx)
+}
+
 // Retire says that no host is meant to start the job any more. The job keeps its history and what it has done, and
-// counts as healthy. Any later start ends the retirement. [Job.Loop] then begins as for a new job, and no slot in between
-// counts as missed. Retire does nothing to a job that is unknown, and does not wait for a run.
+// counts as healthy. Any later start ends the retirement. [Job.Loop] then begins as for a new job: it does not take over
+// a run that was interrupted or has failed, and no slot in between counts as missed.
+// Retire does nothing to a job that is unknown, and does not wait for a run.
 //
 // It is one write of the run record, which may be repeated. It never keeps a running loop from its next due time.
 func (j *Job) Retire(ctx context.Context) error {

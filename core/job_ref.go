@@ -201,6 +201,39 @@ func (j *jobRef) reset(ctx context.Context) error {
 	})
 }
 
+func (j *jobRef) skip(ctx context.Context) error {
+	now := j.now()
+	waiting, cancel := limitWait(ctx, j.opts.Wait)
+	defer cancel()
+	record, done, err := j.readRecord(waiting)
+	if err != nil || !decide.NeedsSkip(decide.Stored{Record: record, Done: done}, now) {
+		return err
+	}
+	h, err := j.acquire(waiting, j.opts.Wait)
+	if err != nil {
+		return err
+	}
+	return Hold(ctx, h, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+		defer cancel()
+		done, err := readDone(ctx, j.lock)
+		if err != nil {
+			return err
+		}
+		err = j.store.update(ctx, func(old runrecord.Record) (runrecord.Record, error) {
+			stored := decide.Stored{Record: old, Done: done}
+			if !decide.NeedsSkip(stored, now) { // The run that held the lock has succeeded.
+				return old, nil
+			}
+			return decide.Skip(stored, now), writeDone(ctx, h, now)
+		})
+		if err != nil {
+			return j.failed(err)
+		}
+		return nil
+	})
+}
+
 func (j *jobRef) retire(ctx context.Context) error {
 	status, err := j.status(ctx)
 	if err != nil || status.State == JobNeverRun || status.Retired {

@@ -23,6 +23,7 @@ const (
 	JobInterrupted JobState = "interrupted" // recorded as running, but nobody holds the lock: a crash, or an outage until the lock was lost
 	JobBlocked     JobState = "blocked"     // done for a slot in the future; see ErrFutureSlot, and also ListJobs
 	JobStopped     JobState = "stopped"     // the slot is done, but its run was told to stop; see ErrStopped
+	JobSkipped     JobState = "skipped"     // the slot counts as done without a successful run; see Job.Skip
 )
 
 // The outcomes of an attempt that say why it has failed. The state of the job is [JobFailed] then.
@@ -43,7 +44,7 @@ type JobRun struct {
 	Error    string    `json:"error,omitempty"`     // the first line of the cause; of a long one, both ends
 	ExitCode int       `json:"exit_code,omitempty"` // if the cause has an ExitCode method, as the error of os/exec has
 
-	Outcome  JobState  `json:"outcome,omitempty"` // never JobNeverRun, JobScheduled or JobBlocked
+	Outcome  JobState  `json:"outcome,omitempty"` // never JobNeverRun, JobScheduled, JobSkipped or JobBlocked
 	Deadline time.Time `json:"deadline,omitzero"` // Start plus JobOptions.MaxTime; zero: no limit
 
 	// Missed is how many slots nobody has begun between the previous attempt and this one, up to 10,000.
@@ -56,10 +57,10 @@ type JobRun struct {
 type JobStatus struct {
 	Name  string    `json:"name"`
 	State JobState  `json:"state"`
-	Done  time.Time `json:"done,omitzero"` // the last slot that was done
+	Done  time.Time `json:"done,omitzero"` // the last slot that was done, or the time of a Job.Skip since
 
 	// LastRun is nil if the last run has left no record, as those of [Once] and of
-	// earlier releases do not.
+	// earlier releases do not, and in the state [JobSkipped].
 	LastRun     *JobRun   `json:"last_run,omitempty"`
 	LastSuccess time.Time `json:"last_success,omitzero"` // the end of the last recorded run that succeeded
 
@@ -119,8 +120,8 @@ type JobStatus struct {
 	Output string `json:"output,omitempty"`
 }
 
-// Healthy reports whether all is well: the first run is still to come, or the last one has succeeded or is running
-// within its time limit; and the job has one schedule, by which it is not overdue. Otherwise [JobStatus.Problem] says why.
+// Healthy reports whether all is well: the first run is still to come, the slot was skipped, or the last run has succeeded or
+// is running within its time limit; and the job has one schedule, by which it is not overdue. Otherwise [JobStatus.Problem] says why.
 //
 // A run that follows a failure has not cured it yet. The job counts as healthy during such a run only
 // if it is the second attempt for its slot and the first is the only failure, as in an ordinary takeover.
@@ -145,7 +146,7 @@ func (s JobStatus) Problem() string {
 		add(true, "running after "+strconv.Itoa(s.Failures)+" attempts without a success")
 	case s.State == JobRunning && s.Failures == 1 && run.Attempt == 1:
 		add(true, "running after an attempt without a success")
-	case s.State == JobSucceeded, s.State == JobRunning, s.State == JobScheduled:
+	case s.State == JobSucceeded, s.State == JobRunning, s.State == JobScheduled, s.State == JobSkipped:
 	case s.State == JobFailed && s.StartError != "":
 	case s.State == JobBlocked && s.Done.IsZero():
 		add(true, "blocked: its lock is used for something else; give the job another name, then reset this one")

@@ -132,6 +132,7 @@ const (
 	JobInterrupted = core.JobInterrupted
 	JobBlocked     = core.JobBlocked
 	JobStopped     = core.JobStopped
+	JobSkipped     = core.JobSkipped
 )
 
 // The outcomes of an attempt that say why it has failed.

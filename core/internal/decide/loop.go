@@ -56,7 +56,7 @@ func (s *Start) Join(cal calendar.Calendar, stored Stored) Action {
 // takesOver reports whether a loop that begins goes on with the slot of the run, which is not done.
 func (s *Start) takesOver(r runrecord.Record, now time.Time) bool {
 	switch {
-	case s.exhausted(r.Run):
+	case r.Abandoned, s.exhausted(r.Run):
 		return false
 	case !r.Next.IsZero() && !now.Before(r.Next): // The slot is over by the schedule that has started it.
 		return false

@@ -46,6 +46,8 @@ func (s *Start) successor(cal calendar.Calendar, stored Stored, attempt int) run
 	r.MissedSince = 0
 	r.StartError = ""
 	r.StartSlot = 0
+	r.Skipped = 0
+	r.Abandoned = false
 	r.Retired = false
 	return r
 }
@@ -89,7 +91,9 @@ func replaceSchedule(r *runrecord.Record, cal calendar.Calendar) {
 // The start also ends a retirement, and adds a missing group.
 func (s *Start) Outdates(cal calendar.Calendar, stored Stored) bool {
 	last := stored.Record.Span()
-	behind := last.Before(s.Span()) && !stored.Done.After(s.Slot)
+	skippedInSlot := stored.Record.WasSkipped(stored.Done) && stored.Done.Before(s.Next)
+	laterIsDone := stored.Done.After(s.Slot) && !skippedInSlot
+	behind := last.Before(s.Span()) && !laterIsDone
 	isLatest := !s.Span().Before(last)
 	lacksGroup := s.Group != "" && stored.Record.Group == ""
 	needsMark := isLatest && (lacksGroup || stored.Record.Retired)
@@ -113,6 +117,7 @@ func (s *Start) Pass(cal calendar.Calendar, seen Stored, r runrecord.Record) run
 	r.Again = cal.Again(s.Plan, s.Called)
 	r.Schedule = cal.Describe()
 	r.Group = s.Group
+	r.Abandoned = r.Abandoned || r.Retired
 	r.Retired = false
 	return r
 }
@@ -121,6 +126,25 @@ func (s *Start) Pass(cal calendar.Calendar, seen Stored, r runrecord.Record) run
 func Retire(r runrecord.Record) runrecord.Record {
 	r.Retired = true
 	r.Overdue = time.Time{}
+	return r
+}
+
+// NeedsSkip reports whether a slot that has begun by now may not be done.
+func NeedsSkip(stored Stored, now time.Time) bool {
+	span := stored.Record.Span()
+	currentIsDone := now.Before(span.Next()) && !stored.Done.Before(span.Slot())
+	return stored.Done.Before(now) && !currentIsDone
+}
+
+// Skip returns the record of a job whose lock gets the value now. The caller holds that lock. The record keeps its run
+// for the history, and is behind the value from then on, so releases that do not know Skipped see a success.
+func Skip(stored Stored, now time.Time) runrecord.Record {
+	r := stored.Record
+	if r.Outcome == runrecord.Running {
+		stored.Record.Outcome = runrecord.Interrupted
+	}
+	r.FailedTotal = StatusOf(stored, now).FailedRuns // A counter that falls looks like new failures to Prometheus.
+	r.Skipped = now.Unix()
 	return r
 }
 

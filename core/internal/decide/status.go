@@ -12,6 +12,7 @@ const (
 	NeverRun  runrecord.Outcome = "never run"
 	Scheduled runrecord.Outcome = "scheduled"
 	Blocked   runrecord.Outcome = "blocked"
+	Skipped   runrecord.Outcome = "skipped"
 )
 
 // A Status has those fields of a core.JobStatus that are not simply stored.
@@ -44,12 +45,7 @@ func StatusOf(stored Stored, now time.Time) Status {
 	case r.WasReset(done):
 		s.State = Scheduled
 	case r.Behind(done):
-		s.State = runrecord.Succeeded
-		if behind := max(done.Sub(r.Span().Slot()), 0); r.Overdue.IsZero() {
-			s.ScheduleUnknown = r.Span().IsZero() || behind >= time.Millisecond
-		} else {
-			s.OverdueAt = r.Overdue.Add(behind)
-		}
+		s.addDoneWithoutRun(r, done)
 	default:
 		s.addRun(r, now)
 	}
@@ -63,6 +59,23 @@ func StatusOf(stored Stored, now time.Time) Status {
 		s.State = Blocked
 	}
 	return s
+}
+
+// addDoneWithoutRun is for a record that is behind done. If the record has an earlier slot, the next due time
+// is unknown, and is taken to be one gap after done.
+func (s *Status) addDoneWithoutRun(r runrecord.Record, done time.Time) {
+	s.State = runrecord.Succeeded
+	if r.WasSkipped(done) {
+		s.State = Skipped
+		if done.Before(r.Span().Next()) {
+			return
+		}
+	}
+	if behind := max(done.Sub(r.Span().Slot()), 0); r.Overdue.IsZero() {
+		s.ScheduleUnknown = r.Span().IsZero() || behind >= time.Millisecond
+	} else {
+		s.OverdueAt = r.Overdue.Add(behind)
+	}
 }
 
 func (s *Status) addRun(r runrecord.Record, now time.Time) {

@@ -32,6 +32,7 @@ func (r *Record) Encode() (string, error) {
 			short.FailedTotal = 0
 			short.MissedTotal = 0
 			short.MissedSince = 0
+			short.Skipped = 0
 		}
 		b, err := json.Marshal(short)
 		if text := recordPrefix + string(b); err != nil || len(text) <= maxValue || limit == 0 {

@@ -23,6 +23,7 @@ func TestTheLargestRecordFits(t *testing.T) {
 		Called: exact, Next: whole, Overdue: whole, Done: whole, LastSuccess: exact, Entry: 1e5, Number: 1e7, Due: span, Former: span, TwoSchedules: true,
 		RefusedAt: whole, Again: 2e9, FormerAgain: 2e9, Failures: 1e5, Noticed: exact,
 		Schedule: long, FailedTotal: 1e6, MissedTotal: 1e6, MissedSince: 1e4, StartError: long, StartSlot: 2e9, Group: long[:16], Retired: true,
+		Abandoned: true, Skipped: 2e9,
 	}
 	text, err := r.Encode()
 	if got := Decode(text); err != nil || len(text) > maxValue || !got.SameRun(r) || got.Outcome != TimedOut || got.StartError == "" {

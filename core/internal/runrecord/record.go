@@ -100,7 +100,13 @@ type Record struct {
 
 	Group   string `json:"group,omitempty"`   // of the last start
 	Retired bool   `json:"retired,omitempty"` // since the last start
+
+	Abandoned bool  `json:"left,omitempty"` // a retirement has ended since the run, so no loop takes the run over
+	Skipped   int64 `json:"skip,omitempty"` // what a skip since the run has stored as done, in Unix seconds
 }
+
+// WasSkipped reports whether done, the value of the job's lock, was written by a skip.
+func (r *Record) WasSkipped(done time.Time) bool { return r.Skipped != 0 && r.Skipped == done.Unix() }
 
 // IsNew reports whether the job has no number for its history yet, and cannot have had one.
 func (r *Record) IsNew() bool { return r.Number == 0 && r.Entry == 0 && r.Slot.IsZero() }

@@ -29,9 +29,8 @@ that host dies. A command that fails is repeated only if its line has --attempts
 or --retry-delay.
 
   CRON_TZ=Europe/Berlin
-  SHELL=/bin/bash
-  # distlock: nightly-backup --max-time 2h --attempts 3 --retry-delay 5m
-  30 1 * * *  set -o pipefail; pg_dump app | gzip > /backup/app.gz
+  # distlock: nightly-report --max-time 2h --attempts 3 --retry-delay 5m
+  30 1 * * *  /app/send-report
 
 The comment is optional. It has the name of the next job, and any of the flags
 from --attempts to --retry-delay; on the command line these apply to all jobs.

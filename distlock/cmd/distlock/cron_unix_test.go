@@ -209,6 +209,27 @@ func TestCronRepeatsAFailureOnlyOnRequest(t *testing.T) {
 	})
 }
 
+func TestSkippedJobsDoNotRun(t *testing.T) {
+	t.Parallel()
+	schedule := yearly()
+	run := func(name string) []string { return []string{"run", "--schedule", schedule, name, "--", "false"} }
+	runSteps(t, newLockDir(t), []toolStep{
+		{1, "", run("a")},
+		{1, "", run("b")},
+		{64, "either the NAME", []string{"jobs", "--skip"}},
+		{64, "either the NAME", []string{"jobs", "--skip", "--all", "a"}},
+		{64, "--all needs --skip", []string{"jobs", "--all"}},
+		{64, "there is no job c", []string{"jobs", "--skip", "b", "c"}},
+		{0, "a does not run before", []string{"jobs", "--skip", "a"}},
+		{0, "", run("a")},
+		{1, "", run("b")},
+		{0, "b does not run before", []string{"jobs", "--skip", "--all"}},
+		{0, "", run("b")},
+		{0, "skipped", []string{"jobs", "--check"}},
+		{0, "failed", []string{"jobs", "--history", "a"}},
+	})
+}
+
 func TestCronRetiresLinesThatAreGoneOrOff(t *testing.T) {
 	t.Parallel()
 	url := newLockDir(t)

@@ -15,7 +15,7 @@ func newJobs(flag *string) *cobra.Command {
 	c := &admin.Jobs{Timeout: 30 * time.Second}
 	cmd := &cobra.Command{
 		Use:   "jobs [NAME...]",
-		Short: "Show, check, pause or reset scheduled jobs",
+		Short: "Show, check, pause, skip or reset scheduled jobs",
 		Long: `Show the last run of the named jobs, or of all jobs. A job is a command that
 distlock cron, run --schedule or run --once-per starts, or a Job of the library.
 SLOT is the due time, or the start of the period, that the run was for.
@@ -36,8 +36,14 @@ A run in progress goes on. A paused job is not overdue, and the slots that becom
 due meanwhile are not caught up, except that run --once-per still runs the
 current period afterwards. Releases without --pause ignore it.
 
+--skip makes the current slot of the named jobs, or of --all, count as done, even
+if its run has failed or was interrupted. Use it after restoring the backend from
+a backup, before any job starts. Each job keeps its history, and next runs at its
+next due time. --skip waits for a run that is in progress.
+
 --retire is for a job that nobody is meant to start any more. The job keeps its
-history and passes --check. Any later start ends that, and catches nothing up.
+history and passes --check. Any later start ends that, and treats the job as new:
+distlock cron catches nothing up, not even a run that was interrupted.
 
 --reset forgets what a job has done, so that its next start runs the command.
 Until then the job is not listed. --reset waits for a run that is in progress.
@@ -48,19 +54,27 @@ distlock_backend_up 0 and exits with 0, so that the new file replaces the old on
 
 Exit codes:
   0    success
-  1    --check found a problem, or --reset found the job running until --timeout
+  1    --check found a problem, or --reset or --skip found a job running until
+       --timeout
 ` + exit.CommonHelp,
 		Example: `  distlock jobs
   distlock jobs --json | jq -r '.[] | select(.overdue) | .name'
   distlock jobs --check nightly-report || page-somebody
   distlock jobs nightly-report --history
   distlock jobs --pause nightly-report --for 2h
+  distlock jobs --skip --all
   distlock jobs --reset nightly-report
   distlock jobs --prometheus >distlock.tmp && mv distlock.tmp distlock.prom`,
 		Args: func(cmd *cobra.Command, names []string) error {
 			pausing := c.Pause || c.Resume
 			others := c.Check || c.AsJSON || c.History || c.Reset || c.Prometheus
 			switch {
+			case c.Skip && pausing, c.Skip && others, c.Skip && c.Retire:
+				return errors.New("--skip takes no other action, and no --json")
+			case c.Skip && c.All == (len(names) > 0):
+				return errors.New("--skip needs either the NAME of a job or --all")
+			case c.All && !c.Skip:
+				return errors.New("--all needs --skip")
 			case c.Retire && pausing, c.Retire && others, c.Retire && len(names) == 0:
 				return errors.New("--retire needs the NAME of a job, and takes no other action and no --json")
 			case c.Pause && c.Resume, pausing && others:
@@ -98,6 +112,8 @@ Exit codes:
 	f.BoolVar(&c.Pause, "pause", false, "start the job on no host, for the time of --for")
 	f.Var(duration.Flag(&c.PauseFor, 0), "for", "how long --pause lasts, as a `DURATION` such as 2h or 3d")
 	f.BoolVar(&c.Resume, "resume", false, "end the pause of the job")
+	f.BoolVar(&c.Skip, "skip", false, "count the current slot of the job as done")
+	f.BoolVar(&c.All, "all", false, "with --skip, all jobs")
 	f.BoolVar(&c.Retire, "retire", false, "expect no further runs of the job")
 	f.BoolVar(&c.Reset, "reset", false, "forget what the job has done")
 	f.BoolVar(&c.AsJSON, "json", false, "print a JSON array of objects")

@@ -61,8 +61,8 @@ of the machine) must be the one in which cron starts the line, and the same on
 all hosts. See also distlock jobs.
 
 Your shell runs whatever follows a |, > or && on every host, also on those that
-skip COMMAND, and would replace a backup with nothing. Put it all inside the job:
-  distlock run --schedule @daily backup -- sh -c 'pg_dump app | gzip >app.gz'
+skip COMMAND, and would replace a report with nothing. Put it all inside the job:
+  distlock run --schedule @daily report -- sh -c 'make-report >report.csv'
 
 With --retry-delay the next attempt comes that much later. Up to three starts
 that have failed wait for it too, whatever --try and --timeout say. The attempts

@@ -19,12 +19,21 @@ import (
 // return nil, because of a crash, a loss or a failure. And a slot is reported as done only
 // after a job for it, or for a later slot, has succeeded. A Force may run a slot again, and
 // so may any call after a reset. Only a call with a retry delay runs the job more than once.
+// A skip counts as a success of its slot.
 func checkJobs(object Object, ops []Op) error {
 	var runs []jobRun
 	var ran, done timeline       // by slot
 	calls := make(map[uint64]Op) // the latest of each actor
 	own := make(map[Op]Op)       // the last job of a call
-	for _, op := range where(ops, func(op Op) bool { return op.Action == Once || op.Action == Job }) {
+	for _, op := range where(ops, func(op Op) bool { return op.Action == Once || op.Action == Job || op.Action == SkipJob }) {
+		if op.Action == SkipJob {
+			if op.Outcome == OK {
+				done.add(op, op.Value)
+			}
+			op.Return = op.Call // Others may see the skip before it returns, and even if it fails.
+			ran.add(op, op.Value)
+			continue
+		}
 		if op.Action == Once {
 			calls[op.Actor] = op
 			if op.Outcome != Unknown {
@@ -222,6 +231,12 @@ func NewJob(locks core.LockProvider, name string, slot uint64, opts *core.JobOpt
 	due := time.Unix(int64(slot), 0)
 	opts.Now = func() time.Time { return due.Add(1000*time.Hour + time.Duration(now())) }
 	return core.NewJob(locks, name, dueOnce(due), opts)
+}
+
+// Skip makes the call of a [SkipJob] with that Value.
+func Skip(ctx context.Context, locks core.LockProvider, name string, slot uint64, terms core.Terms) error {
+	now := func() time.Time { return time.Unix(int64(slot), 0) }
+	return core.NewJob(locks, name, nil, &core.JobOptions{Terms: terms, Now: now}).Skip(ctx)
 }
 
 // ErrJob is the error of a job's function that fails on purpose, and the value of its panic.

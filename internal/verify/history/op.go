@@ -123,13 +123,15 @@ const (
 	PauseJob
 	// ResumeJob is a call of core.Job.Resume.
 	ResumeJob
+	// SkipJob is a whole call of core.Job.Skip, by a clock that shows the slot Value.
+	SkipJob
 )
 
 var actionNames = [...]string{
 	Acquire: "acquire", Try: "try", Release: "release", Lost: "lost", Crash: "crash", Write: "write",
 	Export: "export", Import: "import", WriteValue: "write value", ReadValue: "read value",
 	Once: "once", Job: "job", Campaign: "campaign", ReadLeader: "read leader",
-	ResetJob: "reset job", ReadRun: "read run", PauseJob: "pause job", ResumeJob: "resume job",
+	ResetJob: "reset job", ReadRun: "read run", PauseJob: "pause job", ResumeJob: "resume job", SkipJob: "skip job",
 }
 
 // Acquires reports whether the action begins a hold if it is OK.

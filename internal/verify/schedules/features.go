@@ -175,7 +175,7 @@ func (a *actor) once() {
 		case 0:
 			op.Shared, run = true, job.Force
 		case 1:
-			a.resetJob(ctx, job)
+			a.operateJob(history.Op{Action: history.ResetJob}, func() error { return job.Reset(ctx) })
 			return
 		case 2:
 			a.pauseJob(ctx, job)
@@ -188,6 +188,11 @@ func (a *actor) once() {
 			return
 		case 7:
 			a.amendJob(op, history.Retirement, func() error { return job.Retire(ctx) })
+			return
+		case 8:
+			a.operateJob(history.Op{Action: history.SkipJob, Value: slot}, func() error {
+				return history.Skip(ctx, a.n.provider, lock.Name(), slot, opts.Terms)
+			})
 			return
 		}
 	}
@@ -264,13 +269,15 @@ func (a *actor) pauseJob(ctx context.Context, job *core.Job) {
 	record(history.ResumeJob, func() error { return job.Resume(resuming) })
 }
 
-func (a *actor) resetJob(ctx context.Context, job *core.Job) {
-	reset := a.log.begin(history.Op{Actor: a.id, Action: history.ResetJob})
+// operateJob records a call that takes the job's lock without a run.
+func (a *actor) operateJob(call history.Op, operate func() error) {
+	call.Actor = a.id
+	n := a.log.begin(call)
 	acquire := a.acquiring(history.Op{Actor: a.id})
-	err := job.Reset(ctx)
+	err := operate()
 	a.log.end(acquire, func(*history.Op) {})
-	a.log.end(reset, func(op *history.Op) { op.Outcome = history.OutcomeOfOnce(err) })
-	a.checkSupported(err, "a reset of a job")
+	a.log.end(n, func(op *history.Op) { op.Outcome = history.OutcomeOfOnce(err) })
+	a.checkSupported(err, "a reset or a skip of a job")
 }
 
 // readRun reads the status, and sometimes the history.

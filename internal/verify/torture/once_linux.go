@@ -30,7 +30,11 @@ func (w *worker) once(ctx context.Context, s *section) error {
 		case n == 0 && s.Operated:
 			op.Shared, run = true, job.Force
 		case n == 1 && s.Operated:
-			return w.resetJob(ctx, s, job)
+			return w.operateJob(s, history.Op{Action: history.ResetJob}, func() error { return job.Reset(ctx) })
+		case n == 2 && s.Operated:
+			return w.operateJob(s, history.Op{Action: history.SkipJob, Value: op.Value}, func() error {
+				return history.Skip(ctx, w.conn.Provider, s.Name, op.Value, opts.Terms)
+			})
 		case n >= 12:
 			return w.readRun(ctx, s, job)
 		}
@@ -63,10 +67,11 @@ func (w *worker) once(ctx context.Context, s *section) error {
 	return err
 }
 
-func (w *worker) resetJob(ctx context.Context, s *section, job *core.Job) error {
-	reset := w.begin(s, history.Op{Action: history.ResetJob})
-	err := w.recordImplicitHold(s, history.Op{Action: history.Acquire}, func(func(core.Handle)) error { return job.Reset(ctx) })
-	w.record.End(reset, history.OutcomeOfOnce(err), 0)
+// operateJob records a call that takes the job's lock without a run.
+func (w *worker) operateJob(s *section, op history.Op, operate func() error) error {
+	call := w.begin(s, op)
+	err := w.recordImplicitHold(s, history.Op{Action: history.Acquire}, func(func(core.Handle)) error { return operate() })
+	w.record.End(call, history.OutcomeOfOnce(err), 0)
 	return err
 }
 

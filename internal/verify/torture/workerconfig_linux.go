@@ -21,7 +21,7 @@ type Object struct {
 	Limit int // of a semaphore
 	Use   Use // of a lock
 
-	// Operated says that a job is also forced and reset, after which the history says less.
+	// Operated says that a job is also forced, skipped and reset, after which the history says less.
 	Operated bool
 }
 

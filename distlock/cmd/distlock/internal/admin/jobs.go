@@ -29,6 +29,8 @@ type Jobs struct {
 	PauseFor   time.Duration
 	Resume     bool
 	Retire     bool
+	Skip       bool
+	All        bool
 	Timeout    time.Duration
 
 	where *backend.Location
@@ -45,6 +47,9 @@ func (c *Jobs) Execute(ctx context.Context, flag string, names []string) error {
 		c.where = backend.Locate(flag, p)
 		if c.Pause || c.Resume || c.Retire {
 			return c.changeJobs(ctx, p, names)
+		}
+		if c.Skip {
+			return c.skipJobs(ctx, p, names)
 		}
 		if c.Reset {
 			return c.resetJobs(ctx, p, names)
@@ -79,17 +84,56 @@ func (c *Jobs) resetJobs(ctx context.Context, p distlock.Provider, names []strin
 	return nil
 }
 
-// changeJobs is --pause, --resume and --retire. It changes nothing if a name is unknown, because the job that was
-// meant would go on.
-func (c *Jobs) changeJobs(ctx context.Context, p distlock.Provider, names []string) error {
+// readKnown reads the jobs that are to be changed. An unknown name is an error, because the job that was meant would go on.
+func (c *Jobs) readKnown(ctx context.Context, p distlock.Provider, names []string) ([]distlock.JobStatus, error) {
 	all, err := status.ReadJobs(ctx, p, names)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, s := range all {
 		if s.State == distlock.JobNeverRun && s.PausedUntil.IsZero() {
-			return exit.Usagef("there is no job %s on %s; distlock jobs lists the names", output.QuoteName(s.Name), c.where.String())
+			return nil, exit.Usagef("there is no job %s on %s; distlock jobs lists the names", output.QuoteName(s.Name), c.where.String())
 		}
+	}
+	return all, nil
+}
+
+// skipJobs is --skip. Jobs whose locks are busy come last, so that one long run does not keep the others from being skipped.
+func (c *Jobs) skipJobs(ctx context.Context, p distlock.Provider, names []string) error {
+	left, err := c.readKnown(ctx, p, names)
+	if err != nil {
+		return err
+	}
+	if len(left) == 0 {
+		fmt.Fprintln(os.Stderr, "distlock: no job has run on "+c.where.String()+"; there is nothing to skip")
+	}
+	var errs []error
+	for _, wait := range []time.Duration{-1, 0} {
+		errs = nil
+		left = slices.DeleteFunc(left, func(s distlock.JobStatus) bool {
+			if s.State == distlock.JobBlocked {
+				fmt.Println(output.QuoteName(s.Name), "is blocked, and stays so")
+				return true
+			}
+			if err := distlock.NewJob(p, s.Name, nil, &distlock.JobOptions{Wait: wait}).Skip(ctx); err != nil {
+				errs = append(errs, fmt.Errorf("%s was not skipped: %w", output.QuoteName(s.Name), output.WithoutOp(err)))
+				return false
+			}
+			fmt.Println(output.QuoteName(s.Name), "does not run before its next due time")
+			return true
+		})
+	}
+	if err = errors.Join(errs...); errors.Is(err, distlock.ErrNotAcquired) {
+		return &exit.Error{Code: exit.Busy, Err: err}
+	}
+	return err
+}
+
+// changeJobs is --pause, --resume and --retire.
+func (c *Jobs) changeJobs(ctx context.Context, p distlock.Provider, names []string) error {
+	all, err := c.readKnown(ctx, p, names)
+	if err != nil {
+		return err
 	}
 	until := time.Now().Add(c.PauseFor)
 	for _, s := range all {

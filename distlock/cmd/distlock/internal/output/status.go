@@ -153,6 +153,8 @@ func PrintLastRun(ctx context.Context, w io.Writer, locks distlock.LockProvider,
 	case err != nil || s.State == distlock.JobNeverRun:
 	case run == nil && s.Done.IsZero():
 		fmt.Fprintf(w, "no run yet: %s\n", jobResult(s))
+	case s.State == distlock.JobSkipped:
+		fmt.Fprintf(w, "due times up to %s: %s\n", localTime(s.Done), jobResult(s))
 	case run == nil:
 		fmt.Fprintf(w, "last run: for %s: %s\n", localTime(s.Done), jobResult(s))
 	default:
@@ -192,7 +194,7 @@ func stateAndProblem(s distlock.JobStatus) string {
 		return string(s.State)
 	case s.State == distlock.JobRunning && !(distlock.JobStatus{State: s.State, LastRun: s.LastRun, Failures: s.Failures}).Healthy():
 		// The failures are a problem, whose text names the state.
-	case s.State == distlock.JobSucceeded, s.State == distlock.JobRunning, s.State == distlock.JobScheduled:
+	case s.State == distlock.JobSucceeded, s.State == distlock.JobRunning, s.State == distlock.JobScheduled, s.State == distlock.JobSkipped:
 		return string(s.State) + ", " + problem
 	}
 	return problem

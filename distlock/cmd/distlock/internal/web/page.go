@@ -131,7 +131,7 @@ func rankOf(job *distlock.JobStatus) int {
 		return rankAttention
 	case job.State == distlock.JobRunning:
 		return rankRunning
-	case job.State == distlock.JobScheduled, !job.PausedUntil.IsZero(), job.Retired:
+	case job.State == distlock.JobScheduled, job.State == distlock.JobSkipped, !job.PausedUntil.IsZero(), job.Retired:
 		return rankIdle
 	}
 	return rankFine

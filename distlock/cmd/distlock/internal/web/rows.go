@@ -28,7 +28,7 @@ func lookOf(outcome distlock.JobState) look {
 	switch outcome {
 	case distlock.JobSucceeded:
 		return lookGood
-	case distlock.JobRunning, distlock.JobScheduled:
+	case distlock.JobRunning, distlock.JobScheduled, distlock.JobSkipped:
 		return lookRunning
 	case distlock.JobStopped, distlock.JobInterrupted:
 		return lookWarning
