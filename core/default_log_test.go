@@ -237,7 +237,7 @@ func TestMistakeIsLoggedAtOnce(t *testing.T) {
 			go core.NewElection(u.NewLock("leader"), "host").Run(t.Context(), leadUntilLost)
 			u.fail(fs.ErrPermission, ops...)
 			lose(t, u.Provider, "leader")
-			u.expectAfter(time.Second, "ERROR distlock: the backend refuses a login")
+			u.expectAfter(time.Second, "leadership was lost", "ERROR distlock: the backend refuses a login")
 			u.expectAfter(20*time.Minute, fs.ErrPermission.Error())
 			u.fail(nil)
 			u.expectAfter(time.Hour, "the backend works again")

@@ -11,14 +11,18 @@ import (
 // limit).
 //
 // If the lock is lost, the context passed to fn is cancelled with a cause that matches
-// [ErrLost]. Do joins fn's error with the error of the release, so errors.Is(err, ErrLost)
-// tells whether fn ran unprotected, whatever fn returned. The context also ends with ctx: fn
-// should then return, and the lock is held until it does. [HandleFromContext] gives fn the
-// handle, and with it the fencing token.
+// [ErrLost]. The context also ends with ctx: fn should then return, and the lock is held until
+// it does. [HandleOf] gives fn the handle, and with it the fencing token.
+//
+// Once fn has been called, Do returns the error of fn, which may be that of another lock, such as a helper's
+// [ErrNotAcquired]. To tell that from a failed acquire, call [Lock.Acquire] and [Hold] instead.
+// If fn may have run unprotected, Do adds an error that matches ErrLost, and neither [ErrUnavailable] nor
+// ErrNotAcquired. The result is then never [Retryable].
 //
 // Do releases the lock even if ctx has ended, and waits for the release, which takes at most
-// the provider's release timeout. So the result does not change if ctx ends after fn has
-// returned.
+// the provider's release timeout. A release that the backend does not confirm goes on in the background.
+// That is no error if the hold had a valid lease when fn returned: the [Observer] or the default log hears of it.
+// A hold without a lease, such as that of a session, then counts as lost.
 func Do(ctx context.Context, lock Lock, fn func(ctx context.Context) error) error {
 	h, err := lock.Acquire(ctx)
 	if err != nil {
@@ -45,10 +49,13 @@ func TryDo(ctx context.Context, lock Lock, fn func(ctx context.Context) error) (
 // cancelled context.
 func Hold(ctx context.Context, h Handle, fn func(ctx context.Context) error) error {
 	work, release := runAndRelease(ctx, h, fn)
-	return errors.Join(work, release)
+	if lost := afterWork(ctx, release); lost != nil {
+		return errors.Join(work, lost)
+	}
+	return work
 }
 
-// runAndRelease is Hold, but returns the error of fn and the error of the release separately.
+// runAndRelease is Hold, but returns the error of fn and that of Handle.Release separately; see afterWork.
 func runAndRelease(ctx context.Context, h Handle, fn func(ctx context.Context) error) (work, release error) {
 	held, cancel := withHandle(ctx, h)
 	defer func() {

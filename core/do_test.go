@@ -329,3 +329,13 @@ func TestWithHandleKeepsNoDroppedHandle(t *testing.T) {
 		}
 	}
 }
+
+func BenchmarkDo(b *testing.B) {
+	lock := open(b, &memory.Options{Lease: time.Minute}).NewLock("a")
+	b.ReportAllocs()
+	for b.Loop() {
+		if err := core.Do(context.Background(), lock, succeedAtOnce); err != nil {
+			b.Fatal(err)
+		}
+	}
+}

@@ -34,7 +34,8 @@
 // and leaves nothing behind: a lock that was granted at the same moment is released.
 //
 // Locks are not reentrant: acquiring a lock that the same goroutine already holds waits like
-// any other acquire.
+// any other acquire. If the acquire's context has that hold, as inside [Do], the wait is reported after a second
+// and in the error of its timeout. [HandleOf] lets a helper use its caller's hold instead.
 //
 // # What a hold guarantees
 //
@@ -71,7 +72,7 @@
 //
 // # Wrappers
 //
-// Functions such as [ReadValue], [Inspect], [Once] and [Export] need optional methods. To keep
+// Functions such as [ReadValue], [Inspect], [Once], [HandleOf] and [Export] need optional methods. To keep
 // them working through your own wrapper around a lock, a handle or a provider, give the
 // wrapper an Unwrap method that returns the wrapped [Lock], [RWLock], [Semaphore], [Handle],
 // [Provider] or [LockProvider]:

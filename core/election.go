@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"runtime"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/distlock/distlock-go/core/internal/defaultlog"
 	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
@@ -21,10 +23,10 @@ import (
 //
 // When leadership is lost, the context passed to fn is cancelled with a cause that matches
 // [ErrLost], and fn must return. Elect does not campaign until then, so two calls of fn never
-// overlap in this process. Use the fencing token, which [Leading] gives, to reject what fn
+// overlap in this process. Use the fencing token, which [HandleOf] gives, to reject what fn
 // writes after the loss.
 //
-// If fn returns while this process leads, Elect returns the error of fn or of the release. If
+// If fn returns while this process leads, Elect returns what [Do] would. If
 // leadership had been lost by then, the loss may be why fn returned, so Elect campaigns again,
 // even if only the release detects the loss. If ctx ends while this process does not lead, the
 // error matches ctx.Err(). If ctx ends while it leads, fn's context is cancelled, and fn
@@ -33,8 +35,8 @@ import (
 // Elect also returns for an invalid name, a closed provider, and a mistake such as a wrong password
 // before it has reached the backend. Once Elect has led or has found another leader, it waits a
 // mistake out; see [IsMistake]. While the backend is unavailable for any other reason, Elect retries,
-// with delays that grow from 0.1 to 5 seconds. Without an [Observer], Elect logs a mistake at once,
-// an outage after a minute, and the recovery.
+// with delays that grow from 0.1 to 5 seconds. Without an [Observer], Elect logs a lost leadership and a
+// mistake at once, an outage after a minute, and the recovery.
 //
 // Elect leaves the [Value] of the lock alone. An [Election] uses it to tell others who leads, and
 // reports no leader while one that uses Elect leads.
@@ -45,7 +47,7 @@ func Elect(ctx context.Context, lock Lock, fn func(ctx context.Context) error) e
 type leadingKey struct{}
 
 // Leading returns the leader's handle from the context that [Elect] passed to its function, or
-// nil.
+// nil. Inside several elections, that is the handle of the innermost; [HandleOf] finds each.
 func Leading(ctx context.Context) Handle {
 	h, _ := ctx.Value(leadingKey{}).(Handle)
 	return h
@@ -137,12 +139,13 @@ func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) 
 		return err
 	}
 	retrier, ctx := newRetrier(ctx, e.lock)
+	log := defaultLogOf(e.lock)
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		var again bool
 		h, err := e.lock.Acquire(retrier.Standby(ctx))
 		if err == nil {
 			delay = minRetryDelay
-			again, err = e.serve(ctx, h, retrier, fn)
+			again, err = e.serve(ctx, h, retrier, log, fn)
 		} else {
 			again = retriesAfter(ctx, retrier, err)
 		}
@@ -162,21 +165,34 @@ func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) 
 }
 
 // serve leads under h, releases h, and reports whether Run campaigns again.
-func (e *Election) serve(ctx context.Context, h Handle, retrier *wait.Retrier, fn func(ctx context.Context) error) (again bool, err error) {
+func (e *Election) serve(ctx context.Context, h Handle, retrier *wait.Retrier, log *defaultlog.Log, fn func(ctx context.Context) error) (again bool, err error) {
 	var unannounced error
+	var logged sync.Once
+	logLoss := func(cause error) {
+		if errors.Is(cause, ErrLost) && !errors.Is(cause, ErrClosed) {
+			logged.Do(func() {
+				log.Problem(ctx, slog.LevelWarn, "leadership was lost", e.lock.Name(), "err", withoutName(cause))
+			})
+		}
+	}
 	work, release := runAndRelease(context.WithValue(ctx, leadingKey{}, h), h, func(ctx context.Context) error {
 		if unannounced = e.announce(ctx, h); unannounced != nil {
 			return unannounced
 		}
 		retrier.Running(ctx)
+		defer context.AfterFunc(ctx, func() { logLoss(h.Err()) })() // fn may hang, so the line cannot wait for it.
 		return e.lead(ctx, h, fn)
 	})
+	logLoss(release)
 	if Retryable(unannounced) || mayPass(unannounced) {
 		retrier.LogFailure(failure(unannounced))
 	}
 	lost := errors.Is(h.Err(), ErrLost) || errors.Is(release, ErrLost) // The release may be the first to notice.
 	if lost {
 		retrier.Granted()
+	}
+	if unannounced == nil {
+		release = afterWork(ctx, release)
 	}
 	return lost || retriesAfter(ctx, retrier, unannounced), errors.Join(work, release)
 }

@@ -143,15 +143,17 @@ func (e *BackendError) Is(target error) bool {
 
 // Explain returns the class, the cause and the fix of an error of any backend. The class is "" if err is
 // not about the backend or its settings, as for a lock that is held elsewhere or a provider that is closed.
-// Every error that matches [ErrInvalid], also for a name, is [Misconfigured].
+// It is also "" for an error that came after the work, such as the [ErrLost] of [Do].
+// Every other error that matches [ErrInvalid], also for a name, is [Misconfigured].
 func Explain(err error) BackendError {
 	e := BackendError{Err: err}
 	if found, ok := errors.AsType[*BackendError](err); ok {
 		e = *found
 	}
+	_, ran := errors.AsType[*afterWorkError](err)
 	// A backend need not use BackendError, so the sentinels have the last word on what is permanent.
 	switch {
-	case errors.Is(err, ErrClosed):
+	case ran, errors.Is(err, ErrClosed):
 		e.Class = ""
 	case e.Class == Denied, e.Class == Misconfigured, e.Class == Unsupported:
 	case errors.Is(err, ErrInvalid):
@@ -170,7 +172,8 @@ func Explain(err error) BackendError {
 }
 
 // Retryable reports whether the backend has failed in a way that may end by itself, so that the same
-// call may succeed later. It is false if somebody must first change a setting or a permission.
+// call may succeed later. It is false if somebody must first change a setting or a permission, and
+// if the failure came after the function of [Do] or a job had run, because a retry would repeat that work.
 func Retryable(err error) bool {
 	class := Explain(err).Class
 	return class == Unreachable || class == NotReady || class == Refused

@@ -119,8 +119,9 @@ func ExampleWriteValue() {
 	p := provider()
 	defer p.Close()
 
-	err := core.Do(ctx, p.NewLock("import"), func(ctx context.Context) error {
-		return core.WriteValue(ctx, core.HandleFromContext(ctx), "row 5000")
+	lock := p.NewLock("import")
+	err := core.Do(ctx, lock, func(ctx context.Context) error {
+		return core.WriteValue(ctx, core.HandleOf(ctx, lock), "row 5000")
 	})
 	fmt.Println(err)
 	// Output:
@@ -141,7 +142,7 @@ func ExampleReadValue() {
 				return err
 			}
 			fmt.Printf("continuing after %q\n", value.Text)
-			return core.WriteValue(ctx, core.HandleFromContext(ctx), progress)
+			return core.WriteValue(ctx, core.HandleOf(ctx, lock), progress)
 		})
 		if err != nil {
 			fmt.Println(err)
@@ -152,16 +153,33 @@ func ExampleReadValue() {
 	// continuing after "row 5000"
 }
 
+// A helper's lock does not hide the hold of its caller.
+func ExampleHandleOf() {
+	p := provider()
+	defer p.Close()
+	customer := p.NewLock("customer:7")
+
+	_ = core.Do(context.Background(), customer, func(ctx context.Context) error {
+		return core.Do(ctx, p.NewLock("invoice:42"), func(ctx context.Context) error {
+			h := core.HandleOf(ctx, customer)
+			fmt.Println(h.Name(), "has the fencing token", h.Token())
+			return nil
+		})
+	})
+	// Output:
+	// customer:7 has the fencing token 1
+}
+
 func ExampleHandleFromContext() {
 	p := provider()
 	defer p.Close()
 
 	_ = core.Do(context.Background(), p.NewLock("account:7"), func(ctx context.Context) error {
-		fmt.Println("fencing token", core.HandleFromContext(ctx).Token())
+		fmt.Println("holding", core.HandleFromContext(ctx).Name())
 		return nil
 	})
 	// Output:
-	// fencing token 1
+	// holding account:7
 }
 
 func ExampleLeading() {

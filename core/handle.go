@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/distlock/distlock-go/core/internal/pin"
+	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // A Handle is one hold on a lock. The hold ends when it is released, or when it is lost
@@ -74,7 +75,7 @@ func Keep(h Handle) {
 // WithHandle returns a copy of parent that is cancelled when h ends; [context.Cause] then
 // returns h.Err(). With the handles of distlock's backends, the context is cancelled by the
 // time h.Err() returns an error. Calling cancel frees the context's resources and does not
-// release h. [HandleFromContext] finds h in the context.
+// release h. [HandleOf] and [HandleFromContext] find h in the context.
 //
 // From the first call of the context's Done until the context ends, the garbage collector does not
 // release h.
@@ -120,14 +121,28 @@ type handleContext struct {
 	h Handle
 }
 
-type handleKey struct{}
+// innermostHold returns the nearest handleContext from which ctx derives, or nil.
+func innermostHold(ctx context.Context) *handleContext {
+	c, _ := ctx.Value(wait.HoldsKey{}).(*handleContext)
+	return c
+}
 
 // Value implements context.Context.
 func (c *handleContext) Value(key any) any {
-	if key == (handleKey{}) {
-		return c.h
+	if key == (wait.HoldsKey{}) {
+		return c
 	}
 	return c.Context.Value(key)
+}
+
+// AllHandles yields the handles of c and its ancestors, and in place of a composite its members. Package
+// driver uses it to recognize a wait for oneself.
+func (c *handleContext) AllHandles(yield func(Handle) bool) {
+	for held := c; held != nil; held = innermostHold(held.Context) {
+		if !yieldMembers(held.h, yield) {
+			return
+		}
+	}
 }
 
 // A pinningContext keeps its handle alive once the program watches it. A goroutine that waits on the
@@ -145,11 +160,13 @@ func (c *pinningContext) Done() <-chan struct{} {
 
 // HandleFromContext returns the handle from a context that [Do], [TryDo], [Hold], [Once]
 // or [Elect] passed to its function, or that [WithHandle] returned. If there are several,
-// it returns the innermost; if there is none, nil. Use the handle for its fencing token,
-// for postgres.Fence and sqldb.Fence, and for [WriteValue].
+// it returns the innermost; if there is none, nil. Inside a helper that takes a lock of its own,
+// that is the helper's hold. So use [HandleOf] for fencing and for [WriteValue].
 func HandleFromContext(ctx context.Context) Handle {
-	h, _ := ctx.Value(handleKey{}).(Handle)
-	return h
+	if c := innermostHold(ctx); c != nil {
+		return c.h
+	}
+	return nil
 }
 
 // Held is the former name of [HandleFromContext].

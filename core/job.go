@@ -35,6 +35,9 @@ func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions
 	return &Job{*newJobRef(locks, name, schedule, opts)}
 }
 
+// Lock returns the lock that the job holds while its function runs, for [HandleOf]. The lock's [Value] belongs to the job.
+func (j *Job) Lock() Lock { return j.ref.lock }
+
 // Loop runs fn at each due time, as [Job.Run] does, until ctx ends. Call it on every host. Between
 // runs it holds no lock and sends nothing. It reads the wall clock at least once a minute, so it
 // follows a step of the clock or a suspended machine within that time.

@@ -61,7 +61,7 @@ func (c *jobCall) attempt(ctx, waiting context.Context, a *jobAttempt, fn func(c
 	if c.last != a {
 		return work // The result of the release does not matter.
 	}
-	return errors.Join(work, release)
+	return afterJob(ctx, work, release)
 }
 
 // begin makes a the last attempt of the call, or returns the reason not to call the function.

@@ -17,7 +17,7 @@ import (
 // has found its lock held, or has led or run. The call retries at least every 2 s. The observer gets one
 // [EventDegraded], and [EventRecovered] if the call sees the mistake pass. Without an [Observer], both are logged.
 func IsMistake(err error) bool {
-	return errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrClosed) && !Retryable(err)
+	return errors.Is(err, ErrUnavailable) && Explain(err).Class != "" && !Retryable(err)
 }
 
 // newRetrier returns what decides whether a mistake ends one call of an election or a job on lock. It reads from ctx

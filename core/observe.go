@@ -27,7 +27,9 @@ import (
 //   - a refused login, permission or setting that a call waits out ([IsMistake]), and an outage that has kept
 //     a call waiting for a minute, unless that is an acquire with a deadline within five minutes;
 //   - the recovery from those;
-//   - the loss of a hold after [Keep], and the release of a hold by the garbage collector.
+//   - the loss of a leadership, or of a hold after [Keep], and the release of a hold by the garbage collector;
+//   - a release after finished work that the backend has not confirmed; see [Do];
+//   - an acquire that has waited for a second for a hold of its own context.
 //
 // A healthy program logs nothing. A problem that lasts gets up to three lines, and then one in 15 minutes.
 // To log nothing at all, set an observer that does nothing, such as MultiObserver().
@@ -132,10 +134,11 @@ const (
 	EventLimitMismatch EventType = "limit_mismatch"
 
 	// EventDegraded: the provider fell back to a slower mode, such as polling, because of Err. Or a
-	// call waits for the mistake Err to pass; see [IsMistake].
+	// call waits for the mistake Err to pass; see [IsMistake]. Or an acquire has waited for a second for a hold of its
+	// own context, and Err matches [ErrNotAcquired].
 	EventDegraded EventType = "degraded"
 
-	// EventRecovered: the provider left the slower mode, or the mistake has passed.
+	// EventRecovered: the provider left the slower mode, the mistake has passed, or that acquire has succeeded.
 	EventRecovered EventType = "recovered"
 
 	// EventProbeFailed: the health check of a connection or a subscription failed with Err,

@@ -56,7 +56,8 @@ func (e *DoneError) Is(target error) bool { return target == ErrDone }
 // help, because the second run has a greater token.
 //
 // If fn fails, the slot is not done and Once returns the error; a waiting process runs fn
-// then. If fn succeeds and the final write fails, the error says so. The final write is retried
+// then. Once the final write has succeeded, the error is nil, whatever becomes of the release.
+// If fn succeeds and the final write fails, the error says so, and is not [Retryable]. The final write is retried
 // while the lock is held: for up to a day during an outage, and for a minute if the error has the
 // class [Refused], as for a full disk, or is a mistake ([IsMistake]). Once ctx has ended, it is retried for 10 s more.
 func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Context) error) error {
@@ -110,8 +111,10 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 		case !ran && errors.Is(work, ErrDone):
 			return work // The result of the release does not matter.
 		case !ran && waitOut(waiting, retrier, work):
-		default:
+		case !ran:
 			return errors.Join(work, release)
+		default:
+			return afterJob(ctx, work, release)
 		}
 	}
 }
@@ -245,7 +248,8 @@ func markDone(held context.Context, h Handle, slot time.Time) error {
 	ctx, cancel := afterRun(held)
 	defer cancel()
 	if err := outlastRefusal(ctx, func() error { return writeDone(ctx, h, slot) }); err != nil {
-		return &Error{Op: "once", Name: h.Name(), Err: fmt.Errorf("the job was done, but that could not be recorded, so it may run again: %w", withoutName(err))}
+		unrecorded := &afterWorkError{errors.New("the job was done, but that could not be recorded, so it may run again")}
+		return &Error{Op: "once", Name: h.Name(), Err: fmt.Errorf("%w: %w", unrecorded, withoutName(err))}
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ type (
 	// A Job runs a function once for each slot of a schedule, however many hosts start it; see
 	// [core.Job].
 	//
+	//	Lock() Lock
 	//	Loop(ctx context.Context, fn func(ctx context.Context) error) error
 	//	Run(ctx context.Context, fn func(ctx context.Context) error) error
 	//	RunSlot(ctx context.Context, slot time.Time, fn func(ctx context.Context) error) error

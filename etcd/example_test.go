@@ -23,8 +23,9 @@ func ExampleNew() {
 	}
 	defer p.Close()
 
-	err = core.Do(context.Background(), p.NewLock("/jobs/report"), func(ctx context.Context) error {
-		log.Println("holding with the token", core.HandleFromContext(ctx).Token())
+	lock := p.NewLock("/jobs/report")
+	err = core.Do(context.Background(), lock, func(ctx context.Context) error {
+		log.Println("holding with the token", core.HandleOf(ctx, lock).Token())
 		return nil
 	})
 	if err != nil {

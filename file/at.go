@@ -46,7 +46,7 @@ func At(path string) core.RWLock { return AtWithMode(path, 0o600) }
 // Unless mode has only permission bits and lets the owner read, each acquire fails with [core.ErrInvalid].
 func AtWithMode(path string, mode fs.FileMode) core.RWLock {
 	engine, err := driver.New(driver.Config{
-		Backend: "file", NeverBlocks: true,
+		Backend: "file", NeverBlocks: true, Standalone: true,
 		Backstop: driver.Backstop{Min: time.Millisecond, Max: 100 * time.Millisecond},
 	})
 	if err != nil {
@@ -59,23 +59,7 @@ func AtWithMode(path string, mode fs.FileMode) core.RWLock {
 	write := pathClaimer{engine: engine, request: flock.Exact{Path: path, Mode: mode}, invalid: invalid}
 	read := write
 	read.request.Shared = true
-	return pathLock{engine.NewRWLock(strings.ToValidUTF8(path, "\uFFFD"), read, write)}
-}
-
-// A pathLock is the result of At.
-type pathLock struct{ core.RWLock }
-
-// Identity implements core.Identified. It leaves out the engine, of which each call of At has its own, so that
-// core.AcquireAll finds the same path twice.
-func (l pathLock) Identity() core.Identity {
-	id := l.RWLock.(core.Identified).Identity()
-	id.Provider = nil
-	return id
-}
-
-// WithTerms implements core.Termed.
-func (l pathLock) WithTerms(t core.Terms) core.RWLock {
-	return pathLock{l.RWLock.(core.Termed[core.RWLock]).WithTerms(t)}
+	return engine.NewRWLock(strings.ToValidUTF8(path, "\uFFFD"), read, write)
 }
 
 // absolutePath is filepath.Abs, except that it keeps a "..", which after a symbolic link leads elsewhere.

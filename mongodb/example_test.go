@@ -26,8 +26,9 @@ func ExampleNew() {
 	}
 	defer locks.Close()
 
-	err = core.Do(ctx, locks.NewLock("invoices"), func(ctx context.Context) error {
-		fmt.Println("fencing token:", core.HandleFromContext(ctx).Token())
+	lock := locks.NewLock("invoices")
+	err = core.Do(ctx, lock, func(ctx context.Context) error {
+		fmt.Println("fencing token:", core.HandleOf(ctx, lock).Token())
 		return nil
 	})
 	if err != nil {

@@ -77,7 +77,8 @@ func (t sqlTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 // token, since it cannot commit once its session is lost.
 //
 // A transaction that has the lock already is granted it again: PostgreSQL's locks
-// are reentrant. AcquireTx uses the default namespace and key scheme; the methods
+// are reentrant. But inside [core.Do] of the same lock, AcquireTx waits for its own caller, which is logged
+// after a second and named in the error of a timeout. AcquireTx uses the default namespace and key scheme; the methods
 // of [Provider] and [KeyScheme] use their own.
 func AcquireTx(ctx context.Context, tx Tx, name string) error {
 	return acquireTx(ctx, defaultOptions, tx, core.KindLock, name, session.TxLock)
@@ -121,6 +122,11 @@ func acquireTx(ctx context.Context, o *Options, tx Tx, kind core.Kind, name, loc
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return err
 	}
+	finish := driver.WatchSelfWait(ctx, func(held driver.Claimer) bool {
+		c, ok := held.(*claimer)
+		return ok && c.object.Keys.Data == k.Data
+	})
+	defer func() { err = finish(err) }()
 	queryCtx, cancel := txContext(ctx)
 	defer cancel()
 	// Each slice is twice as long as the last, because it begins at the end of the queue.

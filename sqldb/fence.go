@@ -60,7 +60,7 @@ func FenceSQL(d Dialect) string { return d.fenceStatements().create }
 // fenced the same resource. Otherwise tx sees what the earlier fenced transactions wrote, and
 // ends before the next one passes. After any error, tx has been rolled back.
 //
-// h may be of any backend. Inside [core.Do], a job or an election, pass [core.HandleFromContext].
+// h may be of any backend. Inside [core.Do], a job or an election, pass [core.HandleOf].
 // A handle of [core.AcquireAll] is fenced for each of its locks. For readers, permits and holds
 // without a token the error matches [core.ErrInvalid], and after a release [core.ErrReleased].
 //

@@ -114,18 +114,19 @@ type run struct {
 // Unlock implements [gocron.Lock]. ctx is that of the job, which gocron cancels at shutdown. Then
 // the job may have stopped half done, so the run is not recorded and a waiting scheduler repeats it.
 func (r *run) Unlock(ctx context.Context) error {
-	var err error
 	interrupted := ctx.Err() != nil
-	ctx = context.WithoutCancel(ctx)
-	if !interrupted {
+	return core.Hold(context.WithoutCancel(ctx), r.hold, func(ctx context.Context) error {
+		if interrupted {
+			return nil
+		}
 		writing, cancel := context.WithTimeout(ctx, writeTimeout)
 		defer cancel()
-		err = core.WriteValue(writing, r.hold, valuePrefix+r.tick.UTC().Format(time.RFC3339Nano))
-	}
-	if err != nil { // gocron ignores the result.
-		driver.LogError(ctx, r.lock, "job was not recorded, and may run again", err)
-	}
-	return errors.Join(err, r.hold.Release(ctx))
+		err := core.WriteValue(writing, r.hold, valuePrefix+r.tick.UTC().Format(time.RFC3339Nano))
+		if err != nil { // gocron ignores the result.
+			driver.LogError(ctx, r.lock, "job was not recorded, and may run again", err)
+		}
+		return err
+	})
 }
 
 func (r *run) failed(err error) error {

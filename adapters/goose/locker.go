@@ -186,7 +186,7 @@ var errOnlyConn = fmt.Errorf("%w: %w: no free connection: goose has the only one
 	"give the locks a *sql.DB of their own, or raise SetMaxOpenConns", core.ErrUnavailable, errors.ErrUnsupported)
 
 // SessionUnlock releases the lock. The error matches [core.ErrLost] if it had been lost; the
-// connection is closed then.
+// connection is closed then. As with [core.Do], a release that fails under a valid lease is no error.
 func (l *Locker) SessionUnlock(ctx context.Context, conn *sql.Conn) error {
 	l.mu.Lock()
 	s := l.holds[conn]
@@ -195,7 +195,7 @@ func (l *Locker) SessionUnlock(ctx context.Context, conn *sql.Conn) error {
 	if s == nil {
 		return &core.Error{Op: "release", Name: l.lock.Name(), Err: fmt.Errorf("%w: it is not held for this connection", core.ErrInvalid)}
 	}
-	err := s.hold.Release(ctx)
+	err := core.Hold(ctx, s.hold, func(context.Context) error { return nil })
 	<-s.stopped
 	return err
 }

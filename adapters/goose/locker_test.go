@@ -141,3 +141,22 @@ func TestUnlockWithoutALock(t *testing.T) {
 		t.Errorf("SessionUnlock returned %v", err)
 	}
 }
+
+func TestFailedReleaseFailsNoMigration(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, err := memory.New(&memory.Options{Lease: time.Minute, Fault: func(_ context.Context, m memory.Message) error {
+			if m.Op == memory.OpRelease {
+				return errors.New("connection reset")
+			}
+			return nil
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Close()
+		locker := gooselock.New(p.NewLock("migrations"))
+		if err := errors.Join(locker.SessionLock(t.Context(), nil), locker.SessionUnlock(t.Context(), nil)); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -137,7 +137,8 @@ func (d *driver) Unlock() error {
 	if h == nil {
 		return database.ErrNotLocked
 	}
-	if err := h.Release(context.Background()); !dropped {
+	// Unlike Release, Hold does not fail finished migrations for a release that goes on in the background.
+	if err := core.Hold(context.Background(), h, func(context.Context) error { return nil }); !dropped {
 		return err
 	}
 	return nil

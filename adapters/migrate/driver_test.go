@@ -1,6 +1,7 @@
 package migratelock_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -191,4 +192,22 @@ func TestDrop(t *testing.T) {
 	if err := d.Drop(); !errors.Is(err, core.ErrLost) || drops != 1 {
 		t.Errorf("Drop after a loss returned %v, and there were %d drops", err, drops)
 	}
+}
+
+func TestFailedReleaseFailsNoMigration(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, err := memory.New(&memory.Options{Lease: time.Minute, Fault: func(_ context.Context, m memory.Message) error {
+			if m.Op == memory.OpRelease {
+				return errors.New("connection reset")
+			}
+			return nil
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Close()
+		if err := migration(t, &dbstub.Stub{CurrentVersion: database.NilVersion}, p).Up(); err != nil {
+			t.Error(err)
+		}
+	})
 }

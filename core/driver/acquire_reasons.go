@@ -19,6 +19,7 @@ type waitReasons struct {
 	backend   error        // the last reason that the backend has given, or nil
 	queued    *queueWait   // nil unless the attempt has waited in the local queue
 	announced bool         // the observer has got EventWaiting
+	self      *selfWait    // nil unless the acquire has had to wait, and its context has holds
 }
 
 // A queueWait is what an attempt learned in the local queue from the attempts ahead of it.
@@ -175,6 +176,9 @@ func (w *waitReasons) announce(ctx context.Context, reason error) {
 	w.hold.wait.cause = reason
 	w.hold.wait.standby = standby
 	m.engine.mu.Unlock()
+	if w.self == nil && errors.Is(reason, core.ErrNotAcquired) {
+		w.self = m.watchSelfWait(ctx)
+	}
 	if w.announced {
 		return
 	}

@@ -67,6 +67,10 @@ type Config struct {
 
 	// Failover, unless it is nil, keeps one holder across a failover. Follower is not called then.
 	Failover *Failover
+
+	// Standalone means that the engine belongs to no provider, and that its objects are the same as those of
+	// the backend's other standalone engines. Their core.Identity has no Provider.
+	Standalone bool
 }
 
 // A Backstop is a polling interval that doubles from Min to Max, with jitter. It starts again

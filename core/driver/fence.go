@@ -115,7 +115,8 @@ func refusedByFence(row FenceRow, stored string) error {
 func sortedFenceRows(h core.Handle, resource string) ([]FenceRow, error) {
 	switch {
 	case h == nil:
-		return nil, errclass.Invalid("the handle is nil; HandleFromContext needs the context that Do, a job or an election passes to its function")
+		return nil, errclass.Invalid("the handle is nil; HandleOf needs the context that Do, a job or an election passes to its function, " +
+			"a lock of the same provider, and an Unwrap method in each wrapper")
 	case resource == "":
 		return nil, errclass.Invalid("the resource is empty; name what the transaction writes, such as a table")
 	}

@@ -39,6 +39,15 @@ func (hd *handle) AfterEnd(f func(err error)) (stop func()) {
 	return h.state.onEnd.Add(&h.mu, &h.state.err, f)
 }
 
+// HeldObject returns what the handle holds, and whether as a reader. core.HandleOf calls it. A gate is
+// no permit of its semaphore, so it has no identity.
+func (hd *handle) HeldObject() (id core.Identity, shared bool) {
+	if m := hd.hold.mode; !m.isGate {
+		return m.Identity(), m.shared
+	}
+	return core.Identity{}, false
+}
+
 // endCause returns why the hold has ended, without the name of the lock.
 func (hd *handle) endCause() error { return withoutOp(hd.Err()) }
 

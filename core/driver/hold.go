@@ -281,6 +281,9 @@ func (h *hold) releaseClaim(ctx context.Context, entry *lease.Entry) error {
 		if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
 			err = fmt.Errorf("%w: no reply within %v: %w", core.ErrUnavailable, e.releaseTimeout().Round(time.Millisecond), err)
 		}
+		if entry != nil {
+			err = leasedReleaseError{cause: err, mode: h.mode}
+		}
 	}
 	h.leaveQueue()
 	e.unregister(h)

@@ -2,6 +2,7 @@ package driver
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -81,6 +82,21 @@ func (r *releaseResult) await(ctx context.Context) (known bool, err error) {
 	case <-ctx.Done():
 		return false, nil
 	}
+}
+
+// A leasedReleaseError is the error of an unconfirmed release that began while the hold's lease was valid. It
+// reads and matches as its cause. core.Do recognizes it by LogUnconfirmed, and does not return it.
+type leasedReleaseError struct {
+	cause error
+	mode  *lockMode // of the hold
+}
+
+func (e leasedReleaseError) Error() string { return e.cause.Error() }
+func (e leasedReleaseError) Unwrap() error { return e.cause }
+
+// LogUnconfirmed writes the error to the default log.
+func (e leasedReleaseError) LogUnconfirmed(ctx context.Context) {
+	e.mode.engine.log.Problem(ctx, slog.LevelWarn, "a release was not confirmed, and goes on in the background", e.mode.name, "err", e.cause)
 }
 
 // A waitStatus is what core.Activity shows of an acquire in progress; see waitReasons.

@@ -73,12 +73,23 @@ func (m *lockMode) TryAcquire(ctx context.Context) (core.Handle, error) {
 // place of the kind and the name.
 func (m *lockMode) Identity() core.Identity {
 	id := core.Identity{Backend: m.engine.cfg.Backend, Kind: m.kind, Name: m.name, Provider: m.engine}
+	if m.engine.cfg.Standalone {
+		id.Provider = nil
+	}
 	if c, ok := m.claimer.(Keyed); ok {
 		if key, ok := c.Key(); ok {
 			id.Kind, id.Name = "", key
 		}
 	}
 	return id
+}
+
+// watchSelfWait begins to watch an acquire that has found the object held.
+func (m *lockMode) watchSelfWait(ctx context.Context) *selfWait {
+	if core.HandleFromContext(ctx) == nil { // This saves most waits an allocation.
+		return nil
+	}
+	return watchSelfWait(ctx, func(held *lockMode) bool { return held.Identity() == m.Identity() })
 }
 
 func (m *lockMode) key() queue.Key {
@@ -127,7 +138,11 @@ const maxTries = 3
 func (m *lockMode) runAttempts(ctx context.Context, try bool) (_ *handle, err error) {
 	backoff := m.engine.outageBackoff()
 	a := m.newAttempt(ctx)
-	defer func() { a.reasons.retrier.Finish(resultOf(err)) }()
+	defer func() {
+		a.reasons.retrier.Finish(resultOf(err))
+		err = a.reasons.self.finish(err)
+		a.reasons.self = nil // The hold must not keep the context, and with it other handles, alive.
+	}()
 	for n := 1; ; n++ {
 		x, err := a.run(ctx, try)
 		if err == nil {
@@ -149,7 +164,9 @@ func (m *lockMode) runAttempts(ctx context.Context, try bool) (_ *handle, err er
 		}
 		retrier := a.reasons.retrier
 		retrier.MarkReached()
+		self := a.reasons.self
 		a = m.newAttempt(ctx)
+		a.reasons.self = self
 		a.reasons.announced = announced
 		a.reasons.retrier = retrier
 	}

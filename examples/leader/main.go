@@ -65,9 +65,10 @@ func newReplica(name string) *replica {
 }
 
 func (r *replica) run(ctx context.Context, p distlock.LockProvider) {
-	r.ended <- distlock.Elect(ctx, p.NewLock("leader"), func(ctx context.Context) error {
-		r.leads <- distlock.Leading(ctx).Token() // pass it to the resources that the leader writes to
-		<-ctx.Done()                             // the work of a leader, which ends with the leadership
+	lock := p.NewLock("leader")
+	r.ended <- distlock.Elect(ctx, lock, func(ctx context.Context) error {
+		r.leads <- distlock.HandleOf(ctx, lock).Token() // pass it to the resources that the leader writes to
+		<-ctx.Done()                                    // the work of a leader, which ends with the leadership
 		r.deposed <- context.Cause(ctx)
 		return ctx.Err()
 	})

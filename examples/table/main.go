@@ -48,9 +48,10 @@ func run(ctx context.Context) error {
 	defer locks.Close()
 
 	var first distlock.Handle
+	lock := locks.NewLock("account")
 	for i := range 2 {
-		err := distlock.Do(ctx, locks.NewLock("account"), func(ctx context.Context) error {
-			h := distlock.HandleFromContext(ctx)
+		err := distlock.Do(ctx, lock, func(ctx context.Context) error {
+			h := distlock.HandleOf(ctx, lock)
 			if i == 0 {
 				first = h
 			}

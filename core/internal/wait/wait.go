@@ -29,6 +29,9 @@ type Settings struct {
 	Outage *defaultlog.Outage
 }
 
+// HoldsKey is the context key under which package core stores the holds that a call runs under.
+type HoldsKey struct{}
+
 type key struct{}
 
 // With returns a copy of ctx with the settings, which replace those of ctx.

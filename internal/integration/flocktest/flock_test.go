@@ -176,3 +176,18 @@ func TestAcquireAllFindsTheSamePathTwice(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, both.Release(t.Context()))
 }
+
+// Each call of At has an engine of its own, and still names the same lock.
+func TestContextKnowsItsHoldOfAPath(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "lock")
+	err := core.Do(t.Context(), core.Writer(file.At(path)), func(ctx context.Context) error {
+		again := core.Writer(file.At(path))
+		require.NotNil(t, core.HandleOf(ctx, again))
+		require.Nil(t, core.HandleOf(ctx, core.Writer(file.At(path+"2"))))
+		waiting, cancel := context.WithCancel(ctx)
+		defer cancel()
+		_, err := again.Acquire(context.WithValue(waiting, core.EventWaiting, func(error) { cancel() }))
+		return err
+	})
+	require.ErrorContains(t, err, "held by the caller itself")
+}

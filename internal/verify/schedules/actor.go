@@ -108,6 +108,10 @@ func (a *actor) contend() {
 // use keeps a hold for a while and ends it. It reports whether the hold was exported.
 func (a *actor) use(h core.Handle, lease time.Duration) (exported bool) {
 	exports := a.Kind == history.Lock && a.Backend != RedLock && a.handovers < 4 && a.r.Float64() < a.exports
+	if !exports && a.r.IntN(3) == 0 {
+		a.do(h)
+		return false
+	}
 	a.hold(h, !exports && a.r.IntN(3) == 0)
 	if exports && a.export(h, lease) {
 		return true
@@ -325,16 +329,21 @@ func (a *actor) release(h core.Handle) {
 	defer cancel()
 	began := time.Now()
 	n := a.log.begin(history.Op{Actor: a.id, Action: history.Release})
-	err := h.Release(ctx)
+	a.recordRelease(n, h.Release(ctx))
+	if took := time.Since(began); took > a.releaseTimeout()+10*time.Millisecond {
+		a.failf("a release took %v, with a timeout of %v", took, a.releaseTimeout())
+	}
+}
+
+// recordRelease records the end of the release with the number n.
+func (a *actor) recordRelease(n int, err error) {
 	a.log.end(n, func(op *history.Op) {
 		op.Outcome = history.OutcomeOf(err)
 		if op.Outcome == history.Gone {
 			// No loss had been reported, so nobody else may have been granted the object
 			// before.
-			op.Action, op.Outcome = history.Lost, history.Unknown
+			op.Action = history.Lost
+			op.Outcome = history.Unknown
 		}
 	})
-	if took := time.Since(began); took > a.releaseTimeout()+10*time.Millisecond {
-		a.failf("a release took %v, with a timeout of %v", took, a.releaseTimeout())
-	}
 }

@@ -36,12 +36,13 @@ const (
 	OwnLeaseIgnored     Defect = "a lock with a lease of its own gets that of its provider"
 	FixedTimeHalved     Defect = "a hold for a fixed time ends after half of it"
 	HandOverKeepsToken  Defect = "a claim that travels with a release gets the token of the released one"
+	DoIgnoresLease      Defect = "a failed release fails finished work, although the lease was valid"
 )
 
 // biasesPlan reports whether the plan of a schedule is changed so that the defect shows
 // sooner. The defects that the library once had must show in the ordinary schedules.
 func (d Defect) biasesPlan() bool {
-	return d != None && d != FailedCommitCounts && d != ImportKeepsLease && d != ValueGoesBack
+	return d != None && d != FailedCommitCounts && d != ImportKeepsLease && d != ValueGoesBack && d != DoIgnoresLease
 }
 
 // plant returns a Lua script with the defect, if the defect belongs in that script.

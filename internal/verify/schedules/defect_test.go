@@ -47,6 +47,7 @@ func TestNightlyDefects(t *testing.T) {
 		{ValueDropped, []Backend{Queue}, all[:1], []string{"a former leader", "names nobody"}},
 		{ImportUnchecked, []Backend{Events}, all[:1], []string{"another hold came after"}},
 		{HandOverKeepsToken, []Backend{Events, Polling}, all[:1], []string{rules}},
+		{DoIgnoresLease, backends, all, []string{"under a valid lease"}},
 		{OwnLeaseIgnored, []Backend{Events}, all, []string{"before the lease could expire"}},
 	} {
 		t.Run(strings.ReplaceAll(string(c.defect), " ", "-"), func(t *testing.T) {

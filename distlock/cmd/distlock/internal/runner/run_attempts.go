@@ -109,6 +109,8 @@ func (a *jobAttempts) outcome(err error) error {
 		return a.ended
 	case errors.Is(err, distlock.ErrTimedOut):
 		return a.child.TimeoutError()
+	case err != nil: // The success was not recorded. exit.Unavailable would say that the command has not run.
+		return &exit.Error{Code: exit.Software, Err: err}
 	}
 	return r.explainJob(err)
 }

@@ -171,6 +171,10 @@ func (r *Run) observeJob(e distlock.Event) {
 	switch e.Type {
 	case distlock.EventJobInterrupted, distlock.EventJobScheduleDiffers, distlock.EventJobMissed, distlock.EventJobNotRecorded:
 		output.Warnf("%s: %w", output.QuoteName(r.Name), e.Err)
+	case distlock.EventReleased:
+		if r.Schedule != nil { // Any other run gets this error from its own release.
+			output.Warn(e.Err)
+		}
 	case distlock.EventJobStopped:
 		output.Warnf("%s was stopped, but counts as done because the command exited with 0; --force runs it again", output.QuoteName(r.Name))
 	case distlock.EventJobFailed, distlock.EventJobTimedOut:
