@@ -61,7 +61,8 @@
 // release also makes its attempt, so the pair is one round trip. A hold uses one entry of the server's lock table, and shares
 // a connection with other holds, 512 at most (Options.HoldsPerSession). Waiting uses one
 // connection for each contended name, 8 at most (Options.MaxWaiters), and that connection then
-// holds the lock; a process that holds nothing waits on its existing connection. If very many
+// holds the lock; a process that holds nothing waits on its existing connection.
+// Options.MaxWaiters also bounds the total. If very many
 // processes wait for one lock, Options.MaxQueue reduces their connections. A provider that holds
 // nothing and waits for nothing closes its connections after a minute (Options.IdleTimeout).
 //

@@ -47,7 +47,10 @@ type Options struct {
 	// each contended name. Waits for further names use notifications and slow polling, and take
 	// turns on these connections: a wait that is new, or has had no connection for a WaitSlice,
 	// replaces the wait that has lasted longest. The observer gets core.EventDegraded when polling
-	// begins, and core.EventRecovered a WaitSlice after it has ended. Default: 8.
+	// begins, and core.EventRecovered a WaitSlice after it has ended.
+	//
+	// A lock that was granted after a wait may keep its connection. The provider keeps at most
+	// 2*MaxWaiters + 4 connections besides those that HoldsPerSession calls for. Default: 8.
 	MaxWaiters int
 
 	// MaxQueue limits how many processes wait in the server's queue for a lock while its holder does

@@ -310,27 +310,29 @@ func TestTakeoverOfManyLocksNeedsFewConnections(t *testing.T) {
 	require.LessOrEqual(t, query[int](t, c, "select count(distinct pid)"+locksHere), 3, "one for the wait, one for the polls, and one if a reply was late")
 }
 
-// Each lock that is granted after a wait keeps a connection. Once those locks are released, only a few connections stay.
+// A burst of waits opens a spare connection, which is closed long before IdleTimeout.
 func TestConnectionsOfABurstOfWaitsAreClosed(t *testing.T) {
 	t.Parallel()
 	db, c := database(t)
 	user, userURL := role(t, db, c, "")
 	rival := open(t, db, nil)
 	p := open(t, userURL, &postgres.Options{
-		MaxWaiters: 1, IdleTimeout: time.Hour,
+		MaxWaiters: 1, IdleTimeout: time.Hour, WaitSlice: time.Hour,
 		PingInterval: 100 * time.Millisecond, PingTimeout: 30 * time.Second, ServerTimeout: time.Minute,
 	})
 	var held []core.Handle
+	waitedOn := make(map[int]bool)
 	for i := range 6 {
 		theirs := acquire(t, rival.NewLock(fmt.Sprint(i)))
 		got := make(chan core.Handle, 1)
 		go func() { got <- acquire(t, p.NewLock(fmt.Sprint(i))) }()
 		require.Eventually(t, func() bool { return countAdvisoryLocks(t, c, false) == 1 }, hangs, tick, "the acquire waits at the server")
+		waitedOn[query[int](t, c, "select pid from pg_locks join pg_stat_activity using (pid) where not granted and usename = $1", user)] = true
 		release(t, theirs)
 		held = append(held, <-got)
 	}
 	connections := func() int { return query[int](t, c, "select count(*) from pg_stat_activity where usename = $1", user) }
-	require.GreaterOrEqual(t, connections(), len(held))
+	require.Greater(t, len(waitedOn), 3)
 	for _, h := range held[1:] {
 		release(t, h)
 	}

@@ -335,17 +335,34 @@ func (p *Pool) canWait() bool {
 	if p.unused() != nil {
 		return true
 	}
-	// Each lock that was granted after a wait may keep a session. That must neither fill the
-	// server, nor prevent all further waits.
-	mayGrow := p.waiters == 0 || p.excess() < 0
+	excess := p.excess()
+	mayUseSpare := p.waiters == 0 && excess < spareSessions
+	mayGrow := excess < 0 || mayUseSpare
 	return mayGrow && time.Since(p.lastFull) > p.WaitSlice
 }
 
-// excess returns by how many sessions the pool exceeds its usual size: those that its holds would fill, and two for each
-// of MaxWaiters. mu is held.
-func (p *Pool) excess() int {
-	forHolds := int(p.load.Load())/p.HoldsPerSession + 1
-	return len(p.ready) + p.waiters - forHolds - 2*p.MaxWaiters
+// spareSessions is how many sessions a pool may have beyond its usual size. A lock that was granted after a wait
+// keeps its session, so long holds can occupy all usual ones. A wait that could then only poll would never
+// pass the waiters in the server's queue. waiting.Queue keeps long holds off the spare sessions.
+const spareSessions = 4
+
+// usualSize returns the number of sessions that the holds would fill, and two for each of MaxWaiters.
+func (p *Pool) usualSize() int { return int(p.load.Load())/p.HoldsPerSession + 1 + 2*p.MaxWaiters }
+
+// excess returns by how many sessions the pool exceeds its usual size. mu is held.
+func (p *Pool) excess() int { return len(p.ready) + p.waiters - p.usualSize() }
+
+// SparesInUse returns by how many the sessions that have holds exceed the usual size of the pool, or 0.
+func (p *Pool) SparesInUse() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	holding := 0
+	for _, s := range p.ready {
+		if s.load.Load() > 0 {
+			holding++
+		}
+	}
+	return max(holding-p.usualSize(), 0)
 }
 
 // unused returns the last ready session on which nothing relies, or nil; the first ones have the

@@ -66,7 +66,7 @@ func (q *Queue) Try(ctx context.Context, o *holds.Object) (driver.Claim, error) 
 
 // Acquire implements driver.Queuer for an object. It tries once, and then waits in the server's
 // own queue, on a session that does nothing else meanwhile. So the release itself wakes it, in
-// order of arrival. The claim stays on that session.
+// order of arrival. The claim stays on that session, unless that is a spare one; see moveToSharedSession.
 func (q *Queue) Acquire(ctx context.Context, o *holds.Object, busy func(error)) (driver.Claim, error) {
 	var c driver.Claim
 	err, refused := core.ErrNotAcquired, o.JustRefused()
@@ -88,8 +88,14 @@ func (q *Queue) Acquire(ctx context.Context, o *holds.Object, busy func(error)) 
 	if refused {
 		r.report(nil) // The caller comes from the local queue, and was reported as waiting there.
 	}
-	for {
+	for lostTurns := 0; ; {
 		c, err := q.waitAtServer(ctx, o, r, refused)
+		if err == nil && q.pool.SparesInUse() > lostTurns {
+			if c, err = q.moveToSharedSession(ctx, o, c); err != nil && ctx.Err() == nil {
+				lostTurns++
+				continue
+			}
+		}
 		if !errors.Is(err, ErrNoSession) {
 			return c, err
 		}
@@ -97,6 +103,23 @@ func (q *Queue) Acquire(ctx context.Context, o *holds.Object, busy func(error)) 
 			return c, err
 		}
 	}
+}
+
+// moveToSharedSession releases a claim that would occupy a spare session, and tries for the object on a session that
+// has other holds. The server cannot move a lock, so a waiter of another process gets the object in between, if there is one.
+//
+// The acquire then queues again, and may keep the nth spare session once it has lost n turns. So a hold that
+// a deployment hands over costs no session, and a waiter for a busy lock is served. Only a lock that keeps changing
+// hands, and so is held briefly, can occupy the last spare session.
+//
+// No caller has seen the claim, so exclusion does not depend on this step. The release and the attempt are
+// ordinary ones: if a reply is lost the session ends, and if ctx ends they are finished in the background.
+func (q *Queue) moveToSharedSession(ctx context.Context, o *holds.Object, c driver.Claim) (driver.Claim, error) {
+	if err := c.Release(ctx); err != nil {
+		q.pool.Engine.GiveBack(c.Release)
+		return nil, err
+	}
+	return q.Try(ctx, o)
 }
 
 // tryUnlessWaiting is Try, unless this process already has a wait that the caller should join.
