@@ -39,7 +39,8 @@ func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions
 func (j *Job) Lock() Lock { return j.ref.lock }
 
 // Loop runs fn at each due time, as [Job.Run] does, until ctx ends. Call it on every host. Between
-// runs it holds no lock and sends nothing. It reads the wall clock at least once a minute, so it
+// runs it holds no lock, and sends only the reads by which it follows a deployment that changes the schedule.
+// It reads the wall clock at least once a minute, so it
 // follows a step of the clock or a suspended machine within that time.
 //
 // When the loop begins:
@@ -193,7 +194,7 @@ func (j *Job) Skip(ctx context.Context) error {
 }
 
 // Retire says that no host is meant to start the job any more. The job keeps its history and what it has done, and
-// counts as healthy. Any later start ends the retirement. [Job.Loop] then begins as for a new job: it does not take over
+// counts as healthy. Any later start ends the retirement. [Job.Loop] then waits for the next due time or period: it does not take over
 // a run that was interrupted or has failed, and no slot in between counts as missed.
 // Retire does nothing to a job that is unknown, and does not wait for a run.
 //
@@ -345,6 +346,8 @@ type JobOptions struct {
 	// A run that a crash, a shutdown or a lost lock has cut short is taken over regardless. If CatchUp is
 	// negative, a loop that begins starts only such a run, or one that awaits its RetryDelay.
 	// A loop that was there at the due time may always be five minutes late, and waits out an outage.
+	// A slot is left out if the previous run ends more than CatchUp after its due time, or with a negative
+	// CatchUp at any time after it. Such a slot does not count as missed.
 	// Default: 0, until the next slot is due.
 	CatchUp time.Duration
 

@@ -95,6 +95,8 @@ func (a *jobAttempt) refusal(d decide.Decision) error {
 	switch d.Verdict {
 	case decide.Overtaken:
 		return ErrOvertaken
+	case decide.Overlapped:
+		return fmt.Errorf("%w, because the previous run was still going on", ErrNotDue)
 	case decide.Paused:
 		return fmt.Errorf("%w until %s", ErrPaused, d.Until.In(a.start.Slot.Location()).Format(time.RFC3339))
 	case decide.NoAttemptsLeft:

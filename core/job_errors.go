@@ -31,7 +31,8 @@ var (
 var (
 	// ErrNotDue means that the start came more than five minutes after its due time, or more than
 	// JobOptions.Grace if that is longer. The start may be manual, or the scheduler may use another
-	// time zone. A start of a period is never unusual in this way.
+	// time zone. A start of a period is never unusual in this way. [Job.Loop] also reports it for a slot
+	// that it leaves out because of JobOptions.CatchUp.
 	ErrNotDue = errors.New("not started at a due time")
 
 	// ErrOtherSchedule means that the previous start of the job had other due times. Either the

@@ -24,13 +24,15 @@ type jobLoop struct {
 	fn        func(ctx context.Context) error
 	retrier   *wait.Retrier // spans the starts, each of which may end at the next due time
 	restarter Restarter
+	watch     scheduleWatch
+	lastRun   *runrecord.Run // the last attempt of this loop, or nil
 }
 
 // maxLoopPause is the longest pause before a loop asks the backend again.
 const maxLoopPause = 32 * time.Second
 
 func newJobLoop(job *jobRef, fn func(ctx context.Context) error) *jobLoop {
-	return &jobLoop{job: job, fn: fn, restarter: Restarter{
+	return &jobLoop{job: job, fn: fn, watch: scheduleWatch{job: job}, restarter: Restarter{
 		AfterLoss: true, AfterOutage: true, AfterMistake: true, MistakeRetries: -1, MaxPause: maxLoopPause,
 	}}
 }
@@ -55,6 +57,7 @@ func (l *jobLoop) run(ctx context.Context) error {
 			if err := l.runSlot(ctx, start.Plan); err != nil {
 				return err
 			}
+			l.watch.afterStart(start.Plan)
 		}
 		if start.Next.IsZero() {
 			return nil
@@ -63,7 +66,9 @@ func (l *jobLoop) run(ctx context.Context) error {
 			return err
 		}
 		start = l.job.start(cal.Current(), cal.Now)
-		if due = !start.Overslept(cal); !due {
+		// The start of a slot that the last run has overlapped only records that, so that the job is not overdue.
+		overlapped := l.lastRun != nil && start.Overlaps(cal, *l.lastRun, start.Slot)
+		if due = overlapped || !start.Overslept(cal); !due {
 			late := fmt.Errorf("%w, but %v after it", ErrNotDue, cal.Now.Sub(start.Slot).Round(time.Second))
 			l.job.observe(ctx, Event{Type: EventJobSkipped, Slot: start.Slot, Err: late})
 			l.job.log.skipped(ctx, start.Slot, late)
@@ -105,6 +110,7 @@ func (l *jobLoop) tryJoin(ctx context.Context, cal calendar.Calendar, start *dec
 	} else if err != nil {
 		return false, err
 	}
+	l.watch.begin(cal, start, stored.Record)
 	switch action := start.Join(cal, stored); {
 	case action == decide.StartNow:
 		return true, nil
@@ -131,6 +137,9 @@ func (l *jobLoop) runSlot(ctx context.Context, p calendar.Plan) error {
 		c.Replaced = before.Replaced
 		err := c.run(ctx, l.fn)
 		result := StartResult{Slot: p.Slot, Err: err, Ran: c.last != nil}
+		if result.Ran {
+			l.lastRun = new(c.last.record.Run)
+		}
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
@@ -171,7 +180,8 @@ func (l *jobLoop) sleepUntil(ctx context.Context, from, next time.Time) (calenda
 		if !cal.Now.Before(next) {
 			return cal, ctx.Err()
 		}
-		timer.Reset(min(next.Sub(cal.Now), clockCheck))
+		longest := l.watch.checkIfDue(ctx, cal, next)
+		timer.Reset(max(min(next.Sub(l.job.now()), longest), time.Nanosecond))
 		select {
 		case <-timer.C:
 		case <-ctx.Done():

@@ -101,6 +101,24 @@ func TestLoopWhoseScheduleIsRolledBack(t *testing.T) {
 	})
 }
 
+func TestLoopsOfTwoSchedules(t *testing.T) {
+	for overlap, problem := range map[time.Duration]string{35 * time.Minute: "", 48 * time.Hour: "two schedules"} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			stop := startLoop(t, core.NewJob(f.host("old"), "report", dueEvery(10*time.Minute), nil), succeed)
+			time.Sleep(time.Hour + time.Minute)
+			job := core.NewJob(f.host("new"), "report", dueEvery(24*time.Hour), nil)
+			defer startLoop(t, job, succeed)()
+			time.Sleep(overlap)
+			expectProblem(t, job, problem)
+			stop()
+			for range 100 {
+				time.Sleep(15 * time.Minute)
+				expectProblem(t, job, "")
+			}
+		})
+	}
+}
+
 func TestLoopOutlastsItsBackend(t *testing.T) {
 	for _, failure := range []error{errors.New("unreachable"), fs.ErrPermission, &core.BackendError{Class: core.Refused, Err: errors.New("disk full")}} {
 		for from, want := range map[time.Duration][]string{55 * time.Minute: {"a succeeded"}, 65 * time.Minute: {"a succeeded", "a interrupted"}} {

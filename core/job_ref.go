@@ -70,7 +70,7 @@ func (j *jobRef) start(p calendar.Plan, called time.Time) decide.Start {
 	return decide.Start{
 		Plan: p, Called: called, Command: runrecord.Fingerprint(o.Command),
 		Attempts: o.Attempts, RetryDelay: o.RetryDelay, CatchUp: o.CatchUp, NoRetry: o.NoRetry,
-		Environment: runrecord.Fingerprint(o.Environment), Group: o.Group, Since: o.Since,
+		Environment: runrecord.Fingerprint(o.Environment), Group: o.Group, Since: o.Since, InLoop: j.log.loop,
 	}
 }
 

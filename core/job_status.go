@@ -87,6 +87,7 @@ type JobStatus struct {
 	// TwoSchedules means that the starts alternate between schedules or time zones, which drops or
 	// repeats runs. It ends when the schedule that did not make the last start has missed its next
 	// one, by JobOptions.Grace or at least five minutes. [Job.Force] and [Job.Reset] end it at once.
+	// The starts of loops within an hour after a [Job.Loop] has begun with a new schedule count as a deployment instead.
 	TwoSchedules bool `json:"two_schedules,omitempty"`
 
 	// RefusedAt is the last start since the last run that has failed with [ErrFutureSlot], or
@@ -104,6 +105,10 @@ type JobStatus struct {
 
 	// Group is the JobOptions.Group of the last start.
 	Group string `json:"group,omitempty"`
+
+	// Since is the JobOptions.Since of the last start, in whole seconds, or zero. By that, a scheduler that
+	// lacks the job can tell whether the job belongs to an earlier deployment or to a later one.
+	Since time.Time `json:"since,omitzero"`
 
 	// FailedRuns counts the attempts and starts that have failed or were interrupted, and MissedRuns
 	// is the sum of JobRun.Missed. A reset, or a start by a release without them, sets both to 0.
@@ -187,6 +192,9 @@ func publicStatus(name string, stored decide.Stored, now time.Time) JobStatus {
 		Schedule: r.Schedule, ScheduleUnknown: s.ScheduleUnknown, TwoSchedules: s.TwoSchedules,
 		Failures: s.Failures, FailedRuns: s.FailedRuns, MissedRuns: r.MissedTotal, StartError: s.StartError,
 		Retired: r.Retired, Group: r.Group,
+	}
+	if r.Since != 0 {
+		status.Since = time.Unix(r.Since, 0)
 	}
 	if s.HasRun {
 		status.LastRun = new(publicRun(r.Run))

@@ -68,6 +68,7 @@ type (
 	//	PausedUntil     time.Time
 	//	Retired         bool
 	//	Group           string
+	//	Since           time.Time
 	//	FailedRuns      int
 	//	MissedRuns      int
 	//	StartError      string

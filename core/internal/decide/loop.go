@@ -27,11 +27,9 @@ func (s *Start) Join(cal calendar.Calendar, stored Stored) Action {
 		needsNoRun = Announce
 	}
 	switch {
-	case !stored.Done.Before(s.Slot), stored.Pause.Active(cal.Now):
+	case !stored.Done.Before(s.Slot), stored.Pause.Active(cal.Now), s.Overlaps(cal, r.Run, s.Slot):
 		return needsNoRun
 	case wasThere && r.Slot.Before(s.Slot) && !stored.Pause.Covers(due) && !s.Overslept(cal):
-		return StartNow
-	case r.Retired && cal.IsPeriod() && !r.Slot.Equal(s.Slot) && s.inTime(due, cal.Now):
 		return StartNow
 	case r.Retired:
 		return needsNoRun
@@ -75,4 +73,15 @@ func (s *Start) inTime(due, now time.Time) bool { return s.CatchUp == 0 || now.S
 func (s *Start) Overslept(cal calendar.Calendar) bool {
 	due := cal.DueTime(s.Slot)
 	return cal.Now.Sub(due) > calendar.Tolerance && !s.inTime(due, cal.Now)
+}
+
+// Overlaps reports whether a loop leaves a slot out because the previous run has ended too late for CatchUp. All hosts
+// decide by the recorded end, so they agree. A run that was cut short has not done its work, and replaces no other.
+func (s *Start) Overlaps(cal calendar.Calendar, previous runrecord.Run, slot time.Time) bool {
+	cutShort := previous.Outcome == runrecord.Lost || previous.Cancelled
+	wrongClock := previous.End.After(cal.Now.Add(calendar.Tolerance))
+	if !s.InLoop || s.CatchUp == 0 || cutShort || wrongClock || !previous.Slot.Before(slot) {
+		return false
+	}
+	return previous.End.After(cal.DueTime(slot).Add(max(s.CatchUp, 0)))
 }

@@ -13,11 +13,14 @@ func (s *Start) successor(cal calendar.Calendar, stored Stored, attempt int) run
 	old, done := stored.Record, stored.Done
 	r := old
 	if !s.Force && cal.Differs(old.Span(), s.Plan) {
-		replaceSchedule(&r, cal)
+		s.replaceSchedule(&r, cal)
 	} else if s.Force || !old.ExpectsFormer(cal.Now) {
 		r.Former = calendar.Span{}
 		r.FormerAgain = 0
 		r.TwoSchedules = false
+	}
+	if r.Former.IsZero() && !startedInRollout(&r) {
+		r.Deployed = 0
 	}
 	missed := s.missed(cal, stored)
 	r.Run = runrecord.Run{Slot: s.Slot, Attempt: attempt, Command: s.Command, Environment: s.Environment, Missed: old.MissedSince + missed}
@@ -38,6 +41,7 @@ func (s *Start) successor(cal calendar.Calendar, stored Stored, attempt int) run
 	r.Again = cal.Again(s.Plan, s.Called)
 	r.Schedule = cal.Describe()
 	r.Group = s.Group
+	r.Since = max(s.Since.Unix(), 0)
 
 	// These describe the time since the last run.
 	r.Due = calendar.Span{}
@@ -66,7 +70,7 @@ func (s *Start) missed(cal calendar.Calendar, stored Stored) (n int) {
 		if seen == 0 && cal.Differs(last, s.Plan) {
 			break
 		}
-		if slot.After(stored.Done) && !stored.Pause.Covers(cal.DueTime(slot)) {
+		if slot.After(stored.Done) && !stored.Pause.Covers(cal.DueTime(slot)) && !s.Overlaps(cal, stored.Record.Run, slot) {
 			n++
 		}
 		if seen++; seen == maxMissed {
@@ -77,10 +81,12 @@ func (s *Start) missed(cal calendar.Calendar, stored Stored) (n int) {
 }
 
 // replaceSchedule notes that a start by the calendar follows one with another schedule. One change
-// is harmless. If the replaced schedule comes back, two are in use.
-func replaceSchedule(r *runrecord.Record, cal calendar.Calendar) {
+// is harmless. If the replaced schedule comes back, two are in use, unless loops
+// overlap in a deployment.
+func (s *Start) replaceSchedule(r *runrecord.Record, cal calendar.Calendar) {
 	stillTwo := r.TwoSchedules && r.ExpectsFormer(cal.Now)
-	isBack := !r.Former.IsZero() && cal.Has(r.Former)
+	deploying := s.InLoop && startedInRollout(r)
+	isBack := !r.Former.IsZero() && cal.Has(r.Former) && !deploying
 	r.TwoSchedules = stillTwo || isBack
 	r.Former = r.Span()
 	r.FormerAgain = cmp.Or(r.Again, r.Overdue.Unix())
@@ -107,7 +113,7 @@ func (s *Start) Pass(cal calendar.Calendar, seen Stored, r runrecord.Record) run
 		return r
 	}
 	if cal.Differs(r.Span(), s.Plan) {
-		replaceSchedule(&r, cal)
+		s.replaceSchedule(&r, cal)
 	}
 	missed := s.missed(cal, seen)
 	r.MissedSince += missed
@@ -117,6 +123,7 @@ func (s *Start) Pass(cal calendar.Calendar, seen Stored, r runrecord.Record) run
 	r.Again = cal.Again(s.Plan, s.Called)
 	r.Schedule = cal.Describe()
 	r.Group = s.Group
+	r.Since = max(s.Since.Unix(), 0)
 	r.Abandoned = r.Abandoned || r.Retired
 	r.Retired = false
 	return r
@@ -152,6 +159,9 @@ func Skip(stored Stored, now time.Time) runrecord.Record {
 // rollback, so only a later start by the other one shows that two are in use.
 func (s *Start) Announce(cal calendar.Calendar, seen Stored, r runrecord.Record) runrecord.Record {
 	stillTwo := r.TwoSchedules && r.ExpectsFormer(cal.Now)
+	if cal.Differs(r.Span(), s.Plan) {
+		r.Deployed = cal.Now.Unix()
+	}
 	r = s.Pass(cal, seen, r)
 	r.TwoSchedules = stillTwo
 	return r

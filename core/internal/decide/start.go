@@ -25,6 +25,7 @@ type Start struct {
 	calendar.Plan
 	Called      time.Time
 	Force       bool
+	InLoop      bool   // Job.Loop makes the start
 	Command     string // see runrecord.Fingerprint
 	Environment string // see runrecord.Fingerprint
 
@@ -57,6 +58,7 @@ const (
 	Future         Verdict = "done for a slot that has not begun"
 	Overtaken      Verdict = "overtaken"
 	Paused         Verdict = "paused"
+	Overlapped     Verdict = "due during the previous run"
 	NoAttemptsLeft Verdict = "no attempts left"
 	Delayed        Verdict = "in a retry delay"
 )
@@ -125,6 +127,11 @@ func (s *Start) Begin(cal calendar.Calendar, stored Stored) Decision {
 			old = s.Pass(cal, stored, old)
 		}
 		return Decision{Verdict: Paused, Until: stored.Pause.Until, Record: old}
+	case s.Overlaps(cal, old.Run, s.Slot):
+		if s.Outdates(cal, stored) {
+			old = s.Pass(cal, stored, old)
+		}
+		return Decision{Verdict: Overlapped, Record: old}
 	case !old.Slot.Equal(s.Slot):
 		return run(1)
 	case s.Repeats(&old): // The write is repeated; the function has not run.

@@ -33,6 +33,8 @@ func (r *Record) Encode() (string, error) {
 			short.MissedTotal = 0
 			short.MissedSince = 0
 			short.Skipped = 0
+			short.Deployed = 0
+			short.Since = 0
 		}
 		b, err := json.Marshal(short)
 		if text := recordPrefix + string(b); err != nil || len(text) <= maxValue || limit == 0 {

@@ -88,6 +88,7 @@ type Record struct {
 
 	Again       int64     `json:"again,omitempty"`        // Calendar.Again of the present schedule
 	FormerAgain int64     `json:"former_again,omitempty"` // and of the former one
+	Deployed    int64     `json:"deployed,omitempty"`     // when a loop that began last replaced the schedule, in Unix seconds
 	Failures    int       `json:"failures,omitempty"`     // see JobStatus
 	Noticed     time.Time `json:"noticed,omitzero"`       // when the next holder of the lock found the run without an end
 
@@ -99,6 +100,7 @@ type Record struct {
 	StartSlot   int64  `json:"nostart_slot,omitempty"` // the slot of that start, in Unix seconds
 
 	Group   string `json:"group,omitempty"`   // of the last start
+	Since   int64  `json:"since,omitempty"`   // the JobOptions.Since of the last start, in Unix seconds, or 0
 	Retired bool   `json:"retired,omitempty"` // since the last start
 
 	Abandoned bool  `json:"left,omitempty"` // a retirement has ended since the run, so no loop takes the run over

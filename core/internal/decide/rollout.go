@@ -1,0 +1,66 @@
+package decide
+
+import (
+	"time"
+
+	"github.com/distlock/distlock-go/core/internal/calendar"
+	"github.com/distlock/distlock-go/core/internal/runrecord"
+)
+
+// Rollout is how long the processes of a deployment may use the old and the new schedule side by side, before that
+// counts as two schedules.
+const Rollout = time.Hour
+
+// startedInRollout reports whether the last start belongs to the deployment that has last changed the schedule.
+func startedInRollout(r *runrecord.Record) bool {
+	return r.Deployed != 0 && r.Span().Slot().Before(time.Unix(r.Deployed, 0).Add(Rollout))
+}
+
+// Restores reports whether a sleeping loop must store its schedule again, by [Start.Restore]. The record has another
+// schedule then, whose hosts have missed a due time, or by which the death of all hosts would be noticed too late.
+//
+// Two loops cannot take turns at this: only one of them has the earlier due time, and a living loop misses none.
+func (s *Start) Restores(cal calendar.Calendar, r runrecord.Record) bool {
+	if r.Retired || !cal.Differs(r.Span(), s.Plan) {
+		return false
+	}
+	return !cal.Now.Before(missedAt(r)) || s.Next.Before(r.Span().Next())
+}
+
+// missedAt returns when the hosts of the recorded schedule count as gone: halfway through the grace, and so before
+// the job is overdue.
+func missedAt(r runrecord.Record) time.Time {
+	next := r.Span().Next()
+	return next.Add(max(r.Overdue.Sub(next), 0) / 2)
+}
+
+// Restore is [Start.Pass] for a sleeping loop. A schedule whose hosts are gone is no second one in use.
+func (s *Start) Restore(cal calendar.Calendar, seen Stored, r runrecord.Record) runrecord.Record {
+	if r.Span() != seen.Record.Span() || r.Retired {
+		return r
+	}
+	gone := !cal.Now.Before(missedAt(r))
+	r = s.Pass(cal, seen, r)
+	r.TwoSchedules = r.TwoSchedules && !gone
+	return r
+}
+
+// NextCheck returns when a sleeping loop reads the record again, or the zero time if no start by another schedule is
+// expected. conflict is when the loop has last found another schedule in the record, or zero.
+func (s *Start) NextCheck(cal calendar.Calendar, r runrecord.Record, conflict time.Time) time.Time {
+	mayComeBack := r.ExpectsFormer(cal.Now) || cal.Now.Sub(conflict) < Rollout // A long run can delay the next start.
+	switch due := r.Former.Next(); {
+	case r.Retired:
+		return time.Time{}
+	case s.Restores(cal, r):
+		return cal.Now.Add(time.Second)
+	case cal.Differs(r.Span(), s.Plan):
+		return missedAt(r)
+	case r.Former.IsZero(), !mayComeBack:
+		return time.Time{}
+	case cal.Now.Before(due):
+		return due.Add(time.Second)
+	default:
+		return cal.Now.Add(min(time.Second+cal.Now.Sub(due), time.Minute))
+	}
+}
