@@ -127,7 +127,7 @@ linters:
           files: ["**/cmd/distlock/internal/**"]
           deny: [pkg: github.com/spf13/cobra]
         lowest-layer-of-the-tool:
-          files: ["**/cmd/distlock/internal/{duration,exit,output}/**"]
+          files: ["**/cmd/distlock/internal/{duration,exit,output,users}/**"]
           deny: [pkg: github.com/distlock/distlock-go/distlock/cmd/distlock/internal]
         parts-of-the-tool-are-apart:
           files: ["**/cmd/distlock/internal/{backend,child,crontab,web}/**"]

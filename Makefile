@@ -130,8 +130,9 @@ model: ## Search all states of a small RedLock
 schedules: ## Seeded faults in virtual time (SCHEDULES=, SEED=)
 	go test -count=1 -timeout 1h -run '^TestSchedules$$' ./internal/verify/schedules -args $(SCHEDULES:%=-schedules %) $(SEED:%=-seed %)
 
-year: ## Frequent jobs through a simulated year
+year: ## Frequent jobs, and deployments of a crontab, through a simulated year
 	go test -count=1 -timeout 40m -run 'TestPromiseOfAYearOfJobs/././(15m|hourly)' $(INTEG)/jobtest -args -year
+	go test -count=1 -timeout 1h -run TestAlertsAreTrueThroughDeployments ./distlock/cmd/distlock/internal/runner -args -days 365 $(SEED:%=-seed %)
 
 fuzz: testenv ## Fuzz targets (FOR=1m, FUZZ=, BUT=)
 	$(CACHE)/testenv -need redis -- bash internal/verify/fuzz/run.sh '$(or $(FOR),10s)' '$(FUZZ)' '$(BUT)'

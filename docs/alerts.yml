@@ -111,6 +111,23 @@ groups:
         annotations:
           summary: "The job {{ $labels.distlock_name }} has missed {{ $value }} of its slots. Run distlock jobs --history."
 
+      # For the lines of distlock cron --listen whose results the backend does not get. A line with --every-host or
+      # @reboot must succeed on the host where it has failed, and one with --overlap on any host.
+      - alert: CronLineFailed
+        expr: |
+          group by (distlock_name) (
+            distlock_cron_last_run_timestamp_seconds{distlock_state="failed", distlock_every_host="true"}
+              unless ignoring (distlock_state) (
+                distlock_cron_last_run_timestamp_seconds{distlock_state="succeeded"}
+                  > ignoring (distlock_state) distlock_cron_last_run_timestamp_seconds{distlock_state="failed"}
+              )
+          )
+          or max by (distlock_name) (distlock_cron_last_run_timestamp_seconds{distlock_state="failed", distlock_every_host="false"})
+            >= max by (distlock_name) (max_over_time(distlock_cron_last_run_timestamp_seconds[1d]))
+        for: 1m
+        annotations:
+          summary: "The line {{ $labels.distlock_name }} has failed. Its runner's log has the cause."
+
       # The backend has lost its data, or the job was reset. The alert lasts until the job starts, or for a day.
       - alert: JobMissing
         expr: |

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"errors"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -42,6 +43,13 @@ The whole line runs under the lock, by SHELL -c, as under distlock run. SHELL is
 environment, and NAME=value applies to the lines after it. FILE may set
 DISTLOCK_URL if nothing else does.
 
+FILE may be a directory, such as /etc/cron.d. Its files count if their names have
+only letters, digits, - and _. A faulty file leaves the others running.
+
+--ping-url and --on-failure report results from the host that ran the line. FILE
+may set them for later lines by DISTLOCK_PING_URL and DISTLOCK_ON_FAILURE. The
+COMMAND gets DISTLOCK_NAME, DISTLOCK_SLOT, DISTLOCK_EXIT_CODE and DISTLOCK_ERROR.
+
 A column of users is detected by root, or by a user that is no program; otherwise
 give --system. Such a command runs in its user's home directory. Only root can
 run commands as other users, who get neither DISTLOCK_URL nor PGPASSWORD.
@@ -80,7 +88,7 @@ Exit codes (with --run, those of distlock run):
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.BoolVar(&c.Check, "check", false, "print each job's name and next due times, and exit; needs no backend")
+	f.BoolVar(&c.Check, "check", false, "print each job's name, next due times, user and command, and exit; needs no backend")
 	f.StringVar(&c.RunNow, "run", "", "run the job `NAME` now, even if it is done or paused, and exit")
 	f.BoolVar(&c.AsJSON, "json", false, "log as JSON, one object a line; with --check, print an array")
 	f.StringVar(&c.server.listen, "listen", "", "serve the page and the metrics of distlock serve at `ADDRESS`, as host:port")
@@ -111,6 +119,12 @@ func (c *cronCommand) parse(cmd *cobra.Command, args []string) (err error) {
 		}
 	}
 	c.Path = args[0]
+	if !cmd.Flags().Changed("ping-url") { // As the flag's default, the secret would be in the help.
+		c.Options.Defaults.PingURL = os.Getenv(crontab.PingURLVariable)
+	}
+	if !cmd.Flags().Changed("on-failure") {
+		c.Options.Defaults.OnFailure = os.Getenv(crontab.OnFailureVariable)
+	}
 	c.Options.Defaults.NoteRetryFlags(cmd.Flags().Changed)
 	c.Options.Zone, err = scheduleZone()
 	return cmp.Or(err, c.Options.Defaults.Check())

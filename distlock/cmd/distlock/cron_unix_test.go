@@ -271,7 +271,8 @@ func TestCronOverlapsRuns(t *testing.T) {
 	}
 	writeCrontab(t, gate, "")
 	x.logged("msg=failed")
-	for path, want := range map[string]string{"": "crontab:2", "metrics": `distlock_cron_runs_total.distlock_name="a",distlock_state="failed". [1-9]`} {
+	for path, want := range map[string]string{"": "crontab:2", "metrics": `(?s)distlock_cron_runs_total.distlock_name="a",distlock_state="failed". [1-9].*` +
+		`distlock_cron_last_run_timestamp_seconds.distlock_every_host="false",distlock_name="a",distlock_state="failed". [1-9]`} {
 		reply, err := http.Get(page + path)
 		if err != nil {
 			t.Fatal(err)

@@ -42,8 +42,8 @@ func judge(t *testing.T, series map[string][]string, expectations ...expectation
 		samples := []object{}
 		for _, alert := range e.alerts {
 			labels := fmt.Sprintf(`alertname=%q, distlock_backend="memory"`, strings.Fields(alert)[0])
-			if alert == "JobMetricsStale" { // node_exporter knows no backend.
-				labels = fmt.Sprintf("alertname=%q", alert)
+			if rule := strings.Fields(alert)[0]; rule == "JobMetricsStale" || rule == "CronLineFailed" { // Their series have no backend.
+				labels = fmt.Sprintf("alertname=%q", rule)
 			}
 			if _, name, ok := strings.Cut(alert, " "); ok {
 				labels += fmt.Sprintf(", distlock_name=%q", name)
@@ -98,6 +98,23 @@ func TestNightlyNoAlertOnAHealthyDay(t *testing.T) {
 			}
 		}
 	}), expectation{0, day, nil})
+}
+
+// Both lines fail on host a after ten minutes, succeed on host b after twenty, and on host a after thirty.
+func TestNightlyAlertOnLinesThatAreNotRecorded(t *testing.T) {
+	t.Parallel()
+	series := make(map[string][]string)
+	for _, name := range []string{"local", "overlap"} {
+		add := func(host, state string, values ...string) {
+			series[fmt.Sprintf(`distlock_cron_last_run_timestamp_seconds{distlock_name=%q, distlock_state=%q, distlock_every_host="%v", instance=%q}`,
+				name, state, name == "local", host)] = values
+		}
+		add("a", "failed", "_x10", "600x30")
+		add("b", "succeeded", "1x19", "1200x20")
+		add("a", "succeeded", "_x30", "1800x10")
+	}
+	judge(t, series, expectation{0, 9, nil}, expectation{12, 19, []string{"CronLineFailed local", "CronLineFailed overlap"}},
+		expectation{21, 29, []string{"CronLineFailed local"}}, expectation{31, 40, nil})
 }
 
 // An incident begins while no job runs, and is repaired a quarter of an hour later.

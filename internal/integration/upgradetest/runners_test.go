@@ -131,11 +131,20 @@ func (s *cronSite) run() {
 	}
 }
 
-// A runner of the last release with a crontab and two of today share a file. The one that runs the job is killed
+// A runner of a release with a crontab and two of today share a file. The one that runs the job is killed
 // in each slot, and replaced by one of its version.
 func TestNightlyRunnersOfTwoReleases(t *testing.T) {
 	t.Parallel()
-	tools := buildBoth(t, releasedCrowds, toolFolder)
+	for _, release := range []string{releasedCrowds, releasedBeforeSkip} {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			shareCrontabWith(t, release)
+		})
+	}
+}
+
+func shareCrontabWith(t *testing.T, release string) {
+	tools := buildBoth(t, release, toolFolder)
 	s := &cronSite{t: t, dir: t.TempDir(), url: backends.Named("postgres").New(t, backends.Config{}).URL, runners: map[string]*exec.Cmd{}}
 	versions := map[string]version{"old": before, "a": now, "b": now}
 	start := func(host string) { s.runners[host] = s.start(host, tools[versions[host]], "cron", "crontab") }

@@ -3,10 +3,10 @@ package child
 import (
 	"fmt"
 	"os"
-	"os/user"
 	"strconv"
 
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/users"
 )
 
 // An Account is the user of a line in a system crontab.
@@ -22,8 +22,8 @@ type Account struct {
 
 // LookupAccount returns the account of a user, or why this process cannot run commands as that user.
 func LookupAccount(name string) (*Account, error) {
-	u, err := user.Lookup(name)
-	if err != nil {
+	u := users.Lookup(name)
+	if u == nil {
 		return nil, fmt.Errorf("this host has no user %s", output.QuoteName(name))
 	}
 	a := &Account{Name: name, Home: u.HomeDir, IsOther: u.Uid != strconv.Itoa(os.Geteuid())}
@@ -33,7 +33,7 @@ func LookupAccount(name string) (*Account, error) {
 	if os.Geteuid() != 0 {
 		return nil, fmt.Errorf("only root can run a command as %s; start distlock cron as root or as that user", output.QuoteName(name))
 	}
-	groups, err := u.GroupIds()
+	groups, err := u.Groups()
 	if err != nil {
 		return nil, fmt.Errorf("the groups of %s cannot be read: %w", output.QuoteName(name), err)
 	}

@@ -27,7 +27,8 @@ type Process struct {
 
 	MaxTime   time.Duration // 0: no limit
 	KillAfter time.Duration // from SIGTERM to SIGKILL, after MaxTime or the failure of a job
-	IsJob     bool          // a failure may be followed by another attempt
+	IsJob     bool          // another attempt may follow a run that fails or is cut short
+	Final     bool          // no attempt follows if the job fails by itself, so its background processes go on
 
 	TimedOut     bool      // the command still ran at MaxTime
 	StoppedBy    os.Signal // the request to end that distlock received while the command ran, or nil
@@ -37,7 +38,6 @@ type Process struct {
 
 // A Hold is what a Process needs of a distlock.Handle.
 type Hold interface {
-	Name() string
 	Done() <-chan struct{}
 	Err() error
 }

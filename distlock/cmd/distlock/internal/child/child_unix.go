@@ -68,7 +68,7 @@ func (c *Process) Run() error {
 	c.Cmd.Env = append(c.Cmd.Env, runIDVariable+"="+s.tree.runID)
 	if c.OnLost != WarnOnLoss {
 		var err error
-		if s.guard, err = startGuard(c.OnLost, c.Hold.Name()); err != nil {
+		if s.guard, err = startGuard(c.OnLost); err != nil {
 			output.Warnf("cannot start the guard of the command: %w; if distlock is killed, the command continues", err)
 		}
 		defer s.guard.stop()
@@ -244,10 +244,11 @@ func (s *supervisor) handleLoss() {
 // finished reports whether the run is over. A command that exits by itself may leave processes in
 // the background, which continue without the lock. But if a signal or the loss of the lock cut the
 // run short, nothing was left on purpose, and what a failed job has left would run beside the next
-// attempt. Then the remaining processes are ended too, and the run is over, and the lock free, only
+// attempt, if one can follow. Then the remaining processes are ended too, and the run is over, and the lock free, only
 // when all of them have exited.
 func (s *supervisor) finished() bool {
-	if s.IsJob && s.result != nil {
+	mayLeaveProcesses := s.Final && !s.interrupted && s.StoppedBy == nil
+	if s.IsJob && s.result != nil && !mayLeaveProcesses {
 		s.interrupted = true
 		s.killLater()
 	}

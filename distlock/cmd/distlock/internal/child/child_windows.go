@@ -54,7 +54,9 @@ func (c *Process) Run() error {
 	for {
 		select {
 		case err := <-ended:
-			if c.TimedOut || c.IsJob && err != nil {
+			mayLeaveProcesses := c.Final && c.StoppedBy == nil
+			mayBeRepeated := c.IsJob && err != nil && !mayLeaveProcesses
+			if c.TimedOut || mayBeRepeated {
 				j.terminate(exit.TimedOut)
 			}
 			if c.TimedOut {

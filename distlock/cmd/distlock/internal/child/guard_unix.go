@@ -51,14 +51,14 @@ const (
 	guardStartTimeout = 5 * time.Second       // how long the guard may take to become ready
 )
 
-func startGuard(o OnLost, name string) (*guardProcess, error) {
+func startGuard(o OnLost) (*guardProcess, error) {
 	exe, err := executable()
 	if err != nil {
 		return nil, err
 	}
 	g := &guardProcess{cmd: &exec.Cmd{
 		Path:        exe,
-		Args:        []string{guardName, string(o), name},
+		Args:        []string{guardName, string(o), noName},
 		Env:         []string{parentVariable + "=" + strconv.Itoa(os.Getpid()), "GOMAXPROCS=1"}, // That saves memory.
 		Dir:         "/",
 		Stderr:      os.Stderr,

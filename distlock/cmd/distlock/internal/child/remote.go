@@ -26,6 +26,10 @@ import (
 // supervisorName is the name of a supervisor in a list of processes, by which the program also knows that it is one.
 const supervisorName = "distlock-supervisor"
 
+// noName is the last argument of a supervisor and of a guard. The name of the job would make pgrep -f find them in
+// place of a program of that name. The argument stays, because the executable may be that of another release by now.
+const noName = ""
+
 // A Task is the command of a job, for a program that runs several at a time. A [Process] waits for any
 // child and adopts all orphans, so each task gets a process of its own, the supervisor.
 //
@@ -34,12 +38,12 @@ const supervisorName = "distlock-supervisor"
 // that input means that the lock is lost, so the command is also killed if the program that holds the
 // lock dies. The command shares the supervisor's other two streams, on which reports follow a random mark.
 type Task struct {
-	Name      string
 	Argv      []string
 	Env       []string
 	Input     string
 	MaxTime   time.Duration // 0: no limit
 	KillAfter time.Duration
+	Final     bool     // see Process
 	Account   *Account // nil: the user and the working directory of this process
 
 	// PassStdout and PassStderr give the command that stream of this process, so that Start does not see its lines.
@@ -55,6 +59,7 @@ type Result struct {
 	StoppedBy string // the signal that has asked the command to end, or ""
 	Crashed   bool   // the supervisor has died
 	Stderr    string `json:"-"` // the last kilobyte
+	Output    string `json:"-"` // the last kilobyte of both streams
 }
 
 // Err returns an exit.Error, or nil for a success.
@@ -82,6 +87,7 @@ type Remote struct {
 	ready    chan struct{}   // is closed when the supervisor has started up, or has died
 	results  [2]chan *Result // for each stream, when it has been read up to the report; nil: it has none
 	stderr   tail
+	output   tail // of both streams
 }
 
 // Start starts a supervisor, and waits until that has started up. printed gets each line of output that is
@@ -92,7 +98,7 @@ func (t Task) Start(printed func(stream, line string)) (_ *Remote, err error) {
 		return nil, err
 	}
 	// A supervisor mostly sleeps, so it needs no thread for each processor.
-	cmd := &exec.Cmd{Path: exe, Args: []string{supervisorName, t.Name}, Env: append(os.Environ(), "GOMAXPROCS=1"), SysProcAttr: detached()}
+	cmd := &exec.Cmd{Path: exe, Args: []string{supervisorName, noName}, Env: append(os.Environ(), "GOMAXPROCS=1"), SysProcAttr: detached()}
 	cmd.ExtraFiles = t.passedStreams()
 	r := &Remote{cmd: cmd, ready: make(chan struct{})}
 	mark := rand.Text()
@@ -145,6 +151,7 @@ func (r *Remote) stream(i int, mark string, isReady func(), printed func(line st
 			switch report, marked := bytes.CutPrefix(line, []byte(mark)); {
 			case len(line) == 0:
 			case !marked:
+				fmt.Fprintf(&r.output, "%s\n", line)
 				printed(string(line))
 			case len(report) == 0:
 				isReady()
@@ -188,6 +195,7 @@ func (r *Remote) Wait() Result {
 		result = &Result{Code: exit.Software, Crashed: true, Problem: fmt.Sprint("the supervisor of the command has died: ", err)}
 	}
 	result.Stderr = r.stderr.String()
+	result.Output = r.output.String()
 	return *result
 }
 
@@ -203,7 +211,7 @@ func RunAsSupervisor(args []string) bool {
 	if messages.Decode(&o) != nil {
 		return true
 	}
-	hold := remoteHold{o.Task.Name, make(chan struct{})}
+	hold := remoteHold{make(chan struct{})}
 	go func() {
 		defer close(hold.lost)
 		for sig := syscall.Signal(0); messages.Decode(&sig) == nil; {
@@ -218,7 +226,8 @@ func RunAsSupervisor(args []string) bool {
 	return true
 }
 
-func (t Task) supervise(hold Hold, signals chan os.Signal) (r Result) {
+// command returns the command of the task. It runs in the supervisor.
+func (t Task) command() *exec.Cmd {
 	cmd := exec.Command(t.Argv[0], t.Argv[1:]...)
 	cmd.Env = t.Env
 	cmd.Stdout = os.Stdout
@@ -227,7 +236,11 @@ func (t Task) supervise(hold Hold, signals chan os.Signal) (r Result) {
 	if t.Input != "" {
 		cmd.Stdin = strings.NewReader(t.Input)
 	}
-	p := &Process{Cmd: cmd, Hold: hold, OnLost: KillOnLoss, Signals: signals, MaxTime: t.MaxTime, KillAfter: t.KillAfter, IsJob: true}
+	return cmd
+}
+
+func (t Task) supervise(hold Hold, signals chan os.Signal) (r Result) {
+	p := &Process{Cmd: t.command(), Hold: hold, OnLost: KillOnLoss, Signals: signals, MaxTime: t.MaxTime, KillAfter: t.KillAfter, IsJob: true, Final: t.Final}
 	if err := p.Run(); err != nil {
 		r.Code = exit.CodeOf(err)
 		r.Problem = err.Error()
@@ -248,11 +261,9 @@ func (t Task) supervise(hold Hold, signals chan os.Signal) (r Result) {
 
 // A remoteHold is the hold of the program that has started this supervisor.
 type remoteHold struct {
-	name string
 	lost chan struct{}
 }
 
-func (h remoteHold) Name() string          { return h.name }
 func (h remoteHold) Done() <-chan struct{} { return h.lost }
 
 func (h remoteHold) Err() error {

@@ -3,10 +3,13 @@
 package child
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"strconv"
 	"syscall"
+
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 // ReloadSignals returns the signals that make distlock cron read its file again.
@@ -35,10 +38,6 @@ func (t Task) prepare(cmd *exec.Cmd) {
 	if a == nil {
 		return
 	}
-	cmd.Dir = "/"
-	if info, err := os.Stat(a.Home); err == nil && info.IsDir() {
-		cmd.Dir = a.Home
-	}
 	if a.IsOther {
 		inherited, _ := os.ReadDir("/dev/fd") // The runner's own parent may have left files of root open.
 		for _, entry := range inherited {
@@ -51,4 +50,20 @@ func (t Task) prepare(cmd *exec.Cmd) {
 			_ = pipe.Chown(int(a.UID), -1)
 		}
 	}
+	cmd.Dir = "/"
+	if info, err := os.Stat(a.Home); err != nil || !info.IsDir() {
+		return
+	}
+	if !mayEnter(a.Home, cmd.SysProcAttr) {
+		output.Warnf("%s may not enter the home directory %s, so the command runs in /", output.QuoteName(a.Name), output.Printable(a.Home))
+		return
+	}
+	cmd.Dir = a.Home
+}
+
+// mayEnter reports whether a process with these attributes may change to dir. Only the kernel knows all ACLs, so a
+// child tries that. The child then finds no program with the empty name, and so runs nothing.
+func mayEnter(dir string, attributes *syscall.SysProcAttr) bool {
+	_, err := syscall.ForkExec("", []string{""}, &syscall.ProcAttr{Dir: dir, Sys: attributes})
+	return !errors.Is(err, syscall.EACCES)
 }

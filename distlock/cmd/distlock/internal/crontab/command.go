@@ -6,11 +6,12 @@ import (
 	"encoding/hex"
 	"os"
 	"os/exec"
-	"os/user"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/users"
 )
 
 // cutWord returns the first word of a text, and the rest without the blanks before it.
@@ -64,11 +65,11 @@ func newPatterns() patterns {
 	const day = `(sun|mon|fri)(day)?|tue(sday)?|wed(nesday)?|thu(rsday)?|sat(urday)?`
 	return patterns{
 		comment:    regexp.MustCompile(`(?i)^#+\s*distlock\s*:`),
-		noColon:    regexp.MustCompile(`(?i)^#+\s*distlock\s+(\S+\s+)?--(attempts|max-time|kill-after|retry-delay|grace|catch-up|keep-stderr|every-host|overlap)`),
+		noColon:    regexp.MustCompile(`(?i)^#+\s*distlock\s+(\S+\s+)?--(attempts|max-time|kill-after|retry-delay|grace|catch-up|keep-stderr|every-host|overlap|ping-url|on-failure)`),
 		quoted:     regexp.MustCompile(`\\.|'[^']*'|"(\\.|[^"\\])*"`),
 		assignment: regexp.MustCompile(`^([A-Za-z_][\w.-]*)\s*=\s*(.*)$`),
 		timeField:  regexp.MustCompile(`(?i)^(\d|\*|\?|` + day + `)([\d*,/#L-]|` + day + `)*$`),
-		bareWord:   regexp.MustCompile(`^[A-Za-z_][\w.-]*$`),
+		bareWord:   regexp.MustCompile(`^[A-Za-z_][\w.@-]*$`),
 		program:    regexp.MustCompile(`^\(?\s*(?:(?:cd|\.|source)\s+` + value + `\s*(?:&&|;)\s*|\w+=` + value + `\s+)*["']?(?:[\w./~${}-]*/)?(\w[\w.-]{0,39})(?:["'\s;|&>]|$)`),
 	}
 }
@@ -94,10 +95,7 @@ type Host interface {
 type ThisHost struct{}
 
 // HasUser implements [Host].
-func (ThisHost) HasUser(name string) bool {
-	_, err := user.Lookup(name)
-	return err == nil
-}
+func (ThisHost) HasUser(name string) bool { return users.Lookup(name) != nil }
 
 // HasProgram implements [Host].
 func (ThisHost) HasProgram(name, path string) bool {

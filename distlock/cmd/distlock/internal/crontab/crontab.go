@@ -70,6 +70,10 @@ type Job struct {
 	Command    string
 	Input      string
 	Env        []string // the assignments that apply, in order
+
+	// The runner sets these.
+	File      string // the path of the crontab
+	Suspended bool   // the file has become blank, so the line neither runs nor is retired
 }
 
 // AtReboot reports whether the job runs when the runner starts.
@@ -78,7 +82,7 @@ func (j *Job) AtReboot() bool { return j.Expression == "@reboot" }
 // Same reports whether two jobs differ only in their place in the file.
 func (j *Job) Same(o *Job) bool {
 	return j.Name == o.Name && j.Settings == o.Settings && j.Expression == o.Expression && j.Zone.String() == o.Zone.String() &&
-		j.User == o.User && j.Command == o.Command && j.Input == o.Input && slices.Equal(j.Env, o.Env)
+		j.User == o.User && j.Command == o.Command && j.Input == o.Input && slices.Equal(j.Env, o.Env) && j.Suspended == o.Suspended
 }
 
 // ReadFile returns a file, or enough of it to see that it is larger than MaxSize.
@@ -103,7 +107,7 @@ func Parse(text string, opts Options) (*File, error) {
 	if opts.System { // Only cron(8) has such files.
 		opts.Dialect = cmp.Or(opts.Dialect, Cron)
 	}
-	p := &parser{Options: opts, patterns: newPatterns(), zone: opts.Zone, values: map[string]string{}, names: map[string]int{}, copies: map[string]int{}}
+	p := &parser{Options: opts, patterns: newPatterns(), zone: opts.Zone, values: map[string]string{}, names: map[string]int{}, copies: map[string]int{}, users: map[string]bool{}}
 	p.next.Settings = opts.Defaults
 	if opts.Dialect == Supercronic { // All assignments apply to all lines.
 		p.read(lines, p.assignment.MatchString)
@@ -142,6 +146,7 @@ type parser struct {
 	values map[string]string // the same, by name
 	names  map[string]int    // the line of each job
 	copies map[string]int    // how many lines have had each default name
+	users  map[string]bool   // the replies of Host.HasUser
 }
 
 func (p *parser) warn(format string, args ...any) {
@@ -235,7 +240,7 @@ func (p *parser) assign(name, value string) (err error) {
 		}
 	case "MAILTO":
 		if value != "" {
-			p.warn("MAILTO has no effect: the output is logged, and no mail is sent")
+			p.warn("MAILTO has no effect: the output is logged, and no mail is sent; --on-failure can send one")
 		}
 	case "PATH":
 		if strings.Contains(value, "$") {
@@ -245,6 +250,10 @@ func (p *parser) assign(name, value string) (err error) {
 		if dir, program := filepath.Split(value); value != "" && !p.Host.HasProgram(program, dir) {
 			p.warn("SHELL is no program on this host; it must be the path of a shell, without arguments")
 		}
+	case PingURLVariable, OnFailureVariable:
+		if err := p.setReport(name, value); err != nil {
+			return err
+		}
 	case "RANDOM_DELAY":
 		return errors.New("RANDOM_DELAY is not supported; remove it, or let the command sleep")
 	}
@@ -253,6 +262,21 @@ func (p *parser) assign(name, value string) (err error) {
 	}
 	p.values[name] = value
 	p.env = append(p.env, name+"="+value)
+	return nil
+}
+
+// setReport changes the default of --ping-url or --on-failure for the lines that follow.
+func (p *parser) setReport(variable, value string) error {
+	field := func(s *Settings) *string { return &s.PingURL }
+	if variable == OnFailureVariable {
+		field = func(s *Settings) *string { return &s.OnFailure }
+	} else if err := checkPingURL(value); err != nil {
+		return err
+	}
+	if *field(&p.next.Settings) == *field(&p.Defaults) { // Otherwise the next job's comment has chosen.
+		*field(&p.next.Settings) = value
+	}
+	*field(&p.Defaults) = value
 	return nil
 }
 

@@ -6,9 +6,11 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/duration"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
@@ -23,10 +25,18 @@ type Settings struct {
 	Grace      time.Duration
 	CatchUp    time.Duration // as in distlock.JobOptions
 	KeepStderr bool
-	NoRetry    bool // as in distlock.JobOptions; --attempts and --retry-delay turn it off
-	EveryHost  bool // the job does not use the backend
-	Overlap    bool // the job holds its lock only to start the command
+	NoRetry    bool   // as in distlock.JobOptions; --attempts and --retry-delay turn it off
+	EveryHost  bool   // the job does not use the backend
+	Overlap    bool   // the job holds its lock only to start the command
+	PingURL    string // is told of each start and result, or ""; it is a secret
+	OnFailure  string // the command that runs after the last failed attempt, or ""
 }
+
+// The variables that set the defaults of --ping-url and --on-failure, in a crontab or in the runner's environment.
+const (
+	PingURLVariable   = "DISTLOCK_PING_URL"
+	OnFailureVariable = "DISTLOCK_ON_FAILURE"
+)
 
 // Flags returns the flags that change s. Their defaults are the present values.
 func (s *Settings) Flags() *flag.FlagSet {
@@ -38,7 +48,7 @@ func (s *Settings) Flags() *flag.FlagSet {
 	length(&s.KillAfter, "kill-after", "send SIGKILL `DURATION` after SIGTERM, at --max-time or after a job has failed")
 	length(&s.RetryDelay, "retry-delay", "wait `DURATION` after a failed attempt, then try again on this host or another")
 	length(&s.Grace, "grace", "a job is overdue `DURATION` after a due time without a run (default: 5m)")
-	f.Func("catch-up", "start a due time at most `DURATION` late, which may be 0; an interrupted run is taken over regardless (default: until the next one)", func(text string) error {
+	f.Func("catch-up", "start a due time at most `DURATION` late; 0 also skips it while the last run goes on; an interrupted run is taken over regardless (default: until the next one)", func(text string) error {
 		d, err := duration.Parse(text)
 		if d < 0 {
 			return errors.New("the duration must not be negative")
@@ -49,6 +59,8 @@ func (s *Settings) Flags() *flag.FlagSet {
 	f.BoolVar(&s.KeepStderr, "keep-stderr", s.KeepStderr, "store the last kilobyte of standard error if a job fails")
 	f.BoolVar(&s.EveryHost, "every-host", s.EveryHost, "run a job on each host, without the backend")
 	f.BoolVar(&s.Overlap, "overlap", s.Overlap, "start a job at each due time, even while earlier runs go on; nobody takes such a run over")
+	f.StringVar(&s.PingURL, "ping-url", s.PingURL, "report a success to `URL`, a start to URL/start and a failure to URL/fail; {name} is the job's name (default: $"+PingURLVariable+")")
+	f.StringVar(&s.OnFailure, "on-failure", s.OnFailure, "run `COMMAND` after the last failed attempt, with the end of the output as its input (default: $"+OnFailureVariable+")")
 	return f
 }
 
@@ -67,7 +79,50 @@ func (s *Settings) Check() error {
 	if s.KillAfter <= 0 {
 		return errors.New("--kill-after must be longer than 0")
 	}
+	if strings.HasPrefix(s.OnFailure, "-") {
+		return errors.New("--on-failure needs a command")
+	}
+	return checkPingURL(s.PingURL)
+}
+
+// checkPingURL returns an error, which does not quote the text, unless that is a URL or "".
+func checkPingURL(text string) error {
+	u, err := url.Parse(text)
+	isHTTP := err == nil && slices.Contains([]string{"http", "https"}, u.Scheme) && u.Hostname() != ""
+	switch {
+	case text == "":
+	case strings.ContainsAny(text, "$ "):
+		return errors.New("the ping URL has a space or a $, but a crontab expands no variable; " + PingURLVariable + " may be in the runner's environment")
+	case !isHTTP:
+		return errors.New("the ping URL must be a valid URL that begins with https:// or http://")
+	}
 	return nil
+}
+
+// splitWords returns the words of a comment up to a #. A word, or the value in --flag=value, may be in quotes.
+func splitWords(text string) (words []string) {
+	for text = strings.TrimSpace(text); text != "" && text[0] != '#'; text = strings.TrimSpace(text) {
+		end := wordLength(text)
+		value := 0 // where the value begins
+		if text[0] == '-' {
+			value = strings.IndexByte(text[:end], '=') + 1
+		}
+		if value < end && strings.ContainsRune(`'"`, rune(text[value])) {
+			closing := value + 1 + strings.IndexByte(text[value+1:], text[value])
+			end = closing + wordLength(text[closing:])
+		}
+		words = append(words, text[:value]+unquote(text[value:end]))
+		text = text[end:]
+	}
+	return words
+}
+
+// wordLength returns the number of bytes before the first white space.
+func wordLength(text string) int {
+	if i := strings.IndexFunc(text, unicode.IsSpace); i >= 0 {
+		return i
+	}
+	return len(text)
 }
 
 // maxName is the longest name of a job, in bytes.
@@ -75,13 +130,7 @@ const maxName = 200
 
 // parse applies what follows "# distlock:", and returns the name in it, or "".
 func (s *Settings) parse(text string) (name string, err error) {
-	words := strings.Fields(text)
-	if i := slices.IndexFunc(words, func(word string) bool { return word[0] == '#' }); i >= 0 {
-		words = words[:i]
-	}
-	for i := range words {
-		words[i] = unquote(words[i])
-	}
+	words := splitWords(text)
 	for flags := s.Flags(); ; words = flags.Args()[1:] {
 		if err := flags.Parse(words); err != nil {
 			return "", fmt.Errorf("%w; see distlock cron --help", err)
@@ -96,8 +145,8 @@ func (s *Settings) parse(text string) (name string, err error) {
 			}
 			return name, s.Check()
 		}
-		if name != "" {
-			return "", errors.New(`"# distlock:" takes one name without spaces, and flags`)
+		if name != "" || strings.ContainsFunc(flags.Arg(0), unicode.IsSpace) {
+			return "", errors.New(`"# distlock:" takes one name without spaces, and flags; put a value with spaces in quotes`)
 		}
 		name = flags.Arg(0)
 		if len(name) > maxName || output.Printable(name) != name {

@@ -9,13 +9,23 @@ import (
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
+// hasUser asks the host once for each word, because that may take a request to a directory server.
+func (p *parser) hasUser(word string) bool {
+	found, asked := p.users[word]
+	if !asked {
+		found = p.Host.HasUser(word)
+		p.users[word] = found
+	}
+	return found
+}
+
 // hasUserColumn reports whether what follows the time fields begins with a user, and cannot begin with a program.
 func (p *parser) hasUserColumn(command string) bool {
 	word, rest := cutWord(command)
 	if !p.bareWord.MatchString(word) || isBuiltin(word) {
 		return false
 	}
-	isOnlyAUser := rest != "" && rest[0] != '-' && p.Host.HasUser(word) && !p.Host.HasProgram(word, p.values["PATH"])
+	isOnlyAUser := rest != "" && rest[0] != '-' && p.hasUser(word) && !p.Host.HasProgram(word, p.values["PATH"])
 	return word == "root" || isOnlyAUser
 }
 
@@ -36,7 +46,7 @@ func (p *parser) checkProgram(command string) {
 	}
 	mayBeUser := !p.System && rest != "" && rest[0] != '-'
 	switch isProgram := p.Host.HasProgram(word, p.values["PATH"]); {
-	case mayBeUser && p.Host.HasUser(word):
+	case mayBeUser && p.hasUser(word):
 		p.warn("%s is taken for the program; if the user is meant, give --system", output.QuoteName(word))
 	case mayBeUser && !isProgram:
 		p.warn("%s is not in PATH; if it is a user, give --system", output.QuoteName(word))

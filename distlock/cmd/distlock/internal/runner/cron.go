@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"os/signal"
 	"runtime/debug"
@@ -13,7 +14,6 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-	"text/tabwriter"
 	"time"
 
 	"github.com/distlock/distlock-go/core/driver"
@@ -29,7 +29,7 @@ import (
 // A Cron is one invocation of distlock cron. Its exported fields are the arguments and flags of that command.
 type Cron struct {
 	Backend     string // the flag --backend, or ""
-	Path        string // of the crontab
+	Path        string // of the crontab, or of a directory of crontabs
 	Check       bool
 	RunNow      string // the name of a job, or ""
 	AsJSON      bool
@@ -40,8 +40,10 @@ type Cron struct {
 	Verbose     bool
 	Passthrough bool
 
-	log  *cronLog
-	text string // of the crontab that is in force
+	log      *cronLog
+	source   source
+	crontabs *crontabSet
+	lines    []crontab.Job // those of all crontabs that are in force
 }
 
 // Execute reads the crontab, and checks or runs it.
@@ -49,42 +51,77 @@ func (c *Cron) Execute(ctx context.Context) error {
 	if os.Getpid() == 1 {
 		return child.RunAsInit()
 	}
-	var file *crontab.File
-	data, err := crontab.ReadFile(c.Path)
-	if err == nil {
-		file, err = c.parse(string(data))
-	}
+	valid, err := c.load()
 	if err != nil {
-		for problem := range strings.SplitSeq(err.Error(), "\n") {
-			output.Warnf("%s: %s", c.Path, problem)
-		}
-		return &exit.Error{Code: exit.Usage}
+		return err
 	}
 	if c.Check {
-		return c.printJobs(file)
+		return c.check(valid)
 	}
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // Unlike signal.Ignore, this does not pass to the commands.
 	out := &LogWriter{To: os.Stdout, Warn: output.Warn, Patient: c.RunNow != ""}
-	c.log = &cronLog{Logger: slog.New(slog.NewTextHandler(out, nil)), path: c.Path, verbose: c.Verbose}
+	c.log = &cronLog{Logger: slog.New(slog.NewTextHandler(out, nil)), verbose: c.Verbose}
 	if c.AsJSON {
 		c.log.Logger = slog.New(slog.NewJSONHandler(out, nil))
 	}
-	if c.chosenBackend() == "" && file.Backend != "" {
-		_ = os.Setenv("DISTLOCK_URL", file.Backend) // The value has no zero byte.
+	if c.chosenBackend() == "" && c.crontabs.backend() != "" {
+		_ = os.Setenv("DISTLOCK_URL", c.crontabs.backend()) // The value has no zero byte.
 	}
-	c.logWarnings(file)
+	for _, path := range c.crontabs.paths() {
+		c.logWarnings(path, &c.crontabs.files[path].File)
+	}
 	s, err := newScheduler(c.log, newLauncher(c.log, c.chosenBackend(), c.Passthrough))
 	if err != nil {
 		return err
 	}
 	defer func() { output.Warn(s.local.Close()) }()
 	if c.RunNow != "" {
-		return c.runOne(ctx, s, file)
+		return c.runOne(ctx, s)
 	}
-	return c.runAll(ctx, s, file)
+	s.pruner.all = c.Prune
+	return c.runAll(ctx, s)
 }
 
-// parse returns the jobs of a text, which is then in force. A user whose commands cannot run here is only a
+// load reads the crontabs for the first time, prints their errors, and reports whether there were none. The
+// runner of a directory goes on without a faulty file, unless that file may be the one that names the backend.
+func (c *Cron) load() (valid bool, _ error) {
+	c.source = newSource(c.Path)
+	c.crontabs = newCrontabSet(c.parse)
+	var first versions
+	if c.source.isDir {
+		_, ignored, err := c.source.list()
+		if err != nil {
+			return false, &exit.Error{Code: exit.Usage, Err: err}
+		}
+		for _, path := range ignored {
+			output.Warnf("%s is ignored, as by cron: a name may have only letters, digits, - and _", output.Printable(path))
+		}
+		first = c.source.read(nil)
+	} else {
+		first = versions{c.Path: readVersion(c.Path)}
+	}
+	valid = true
+	for _, path := range slices.Sorted(maps.Keys(first)) {
+		if _, err := c.crontabs.load(path, first[path], true); err != nil {
+			valid = false
+			for problem := range strings.SplitSeq(err.Error(), "\n") {
+				output.Warnf("%s: %s", path, problem)
+			}
+		}
+	}
+	knowsBackend := c.Check || c.chosenBackend() != "" || c.crontabs.backend() != ""
+	if mayGoOn := c.source.isDir && knowsBackend; !valid && !mayGoOn {
+		return false, &exit.Error{Code: exit.Usage}
+	}
+	var conflicts []error
+	c.lines, conflicts = c.crontabs.merge()
+	for _, conflict := range conflicts {
+		output.Warn(conflict)
+	}
+	return valid && len(conflicts) == 0, nil
+}
+
+// parse returns the jobs of a text. A user whose commands cannot run here is only a
 // warning for --check, which may run on another machine.
 func (c *Cron) parse(text string) (*crontab.File, error) {
 	file, err := crontab.Parse(text, c.Options)
@@ -106,7 +143,6 @@ func (c *Cron) parse(text string) (*crontab.File, error) {
 			file.Warnings = append(file.Warnings, err)
 		}
 	}
-	c.text = text
 	return file, nil
 }
 
@@ -118,62 +154,13 @@ func (c *Cron) warnOfLocalFiles() {
 
 func (c *Cron) chosenBackend() string { return cmp.Or(c.Backend, os.Getenv("DISTLOCK_URL")) }
 
-func (c *Cron) logWarnings(file *crontab.File) {
+func (c *Cron) logWarnings(path string, file *crontab.File) {
 	for _, warning := range file.Warnings {
-		c.log.Warn(warning.Error(), "file", c.Path)
+		c.log.Warn(warning.Error(), "file", path)
 	}
 	if file.Backend != "" && file.Backend != c.chosenBackend() {
-		c.log.Warn("DISTLOCK_URL applies only to the commands, because the runner has a backend already", "file", c.Path)
+		c.log.Warn("DISTLOCK_URL applies only to the commands, because the runner has a backend already", "file", path)
 	}
-	if len(file.Jobs) == 0 {
-		c.log.Warn("there are no jobs", "file", c.Path)
-	}
-}
-
-// printJobs is --check.
-func (c *Cron) printJobs(file *crontab.File) error {
-	type row struct {
-		Line     int         `json:"line"`
-		Name     string      `json:"name"`
-		Schedule string      `json:"schedule"`
-		Next     []time.Time `json:"next"`
-	}
-	for _, warning := range file.Warnings {
-		output.Warnf("%s: %w", c.Path, warning)
-	}
-	if len(file.Jobs) == 0 {
-		output.Warnf("%s: there are no jobs", c.Path)
-	}
-	if i := slices.IndexFunc(file.Jobs, func(job crontab.Job) bool { return !job.Named }); i >= 0 {
-		output.Warnf(`%s: line %d: a job without a name becomes a new job when its line is edited; put "# distlock: NAME" above each`, c.Path, file.Jobs[i].Line)
-	}
-	rows := make([]row, len(file.Jobs))
-	for i, job := range file.Jobs {
-		rows[i] = row{Line: job.Line, Name: job.Name, Schedule: job.Expression, Next: []time.Time{}}
-		if job.Schedule == nil {
-			continue
-		}
-		for due := job.Schedule.Next(time.Now()); !due.IsZero() && len(rows[i].Next) < 3; due = job.Schedule.Next(due) {
-			rows[i].Next = append(rows[i].Next, due)
-		}
-	}
-	if c.AsJSON {
-		return output.PrintJSON(rows)
-	}
-	t := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "LINE\tNAME\tSCHEDULE\tNEXT DUE")
-	for i, r := range rows {
-		var times []string
-		for _, due := range r.Next {
-			times = append(times, due.Format("Mon 2006-01-02 15:04:05 MST"))
-		}
-		when := cmp.Or(strings.Join(times, ", "), "never")
-		if file.Jobs[i].AtReboot() {
-			when = "when the runner starts"
-		}
-		fmt.Fprintf(t, "%d\t%s\t%s\t%s\n", r.Line, r.Name, output.Printable(r.Schedule), when)
-	}
-	return t.Flush()
 }
 
 func (c *Cron) open(ctx context.Context, lines int) (distlock.Provider, error) {
@@ -185,12 +172,12 @@ func (c *Cron) open(ctx context.Context, lines int) (distlock.Provider, error) {
 }
 
 // runOne is --run.
-func (c *Cron) runOne(ctx context.Context, s *scheduler, file *crontab.File) error {
-	i := slices.IndexFunc(file.Jobs, func(job crontab.Job) bool { return job.Name == c.RunNow })
+func (c *Cron) runOne(ctx context.Context, s *scheduler) error {
+	i := slices.IndexFunc(c.lines, func(job crontab.Job) bool { return job.Name == c.RunNow })
 	if i < 0 {
 		return exit.Usagef("%s has no job %s; --check lists the names", c.Path, output.QuoteName(c.RunNow))
 	}
-	if !file.Jobs[i].EveryHost {
+	if !c.lines[i].EveryHost {
 		c.warnOfLocalFiles()
 		p, err := c.open(ctx, 1)
 		if err != nil {
@@ -203,7 +190,11 @@ func (c *Cron) runOne(ctx context.Context, s *scheduler, file *crontab.File) err
 	defer cancel(nil)
 	signals := child.CatchSignals()
 	result := make(chan error, 1)
-	go func() { result <- s.force(ctx, &file.Jobs[i]) }()
+	go func() {
+		err := s.force(ctx, &c.lines[i])
+		<-s.stop() // The reports may not have been sent yet.
+		result <- err
+	}()
 	for {
 		select {
 		case sig := <-signals:
@@ -222,7 +213,7 @@ func (c *Cron) runOne(ctx context.Context, s *scheduler, file *crontab.File) err
 }
 
 // runAll runs the jobs until a signal arrives, and then waits for the runs in progress.
-func (c *Cron) runAll(ctx context.Context, s *scheduler, file *crontab.File) (err error) {
+func (c *Cron) runAll(ctx context.Context, s *scheduler) (err error) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(50) // The runner mostly sleeps, and the limit of a container is for its peak.
 	}
@@ -235,7 +226,7 @@ func (c *Cron) runAll(ctx context.Context, s *scheduler, file *crontab.File) (er
 		return err
 	}
 	defer stopServer()
-	p, err := c.schedule(ctx, s, file, stops, reloads)
+	p, err := c.schedule(ctx, s, stops, reloads)
 	if p != nil {
 		defer func() { output.Warn(p.Close()) }()
 	}
@@ -253,12 +244,12 @@ func (c *Cron) runAll(ctx context.Context, s *scheduler, file *crontab.File) (er
 
 // schedule keeps the scheduler's lines up to date, until a signal or an error ends the runner. It opens the backend
 // when a line needs that, and returns the provider, or nil.
-func (c *Cron) schedule(ctx context.Context, s *scheduler, file *crontab.File, stops, reloads <-chan os.Signal) (p distlock.Provider, _ error) {
+func (c *Cron) schedule(ctx context.Context, s *scheduler, stops, reloads <-chan os.Signal) (p distlock.Provider, _ error) {
 	opened := make(chan distlock.Provider, 1)
 	refused := make(chan error, 1)
 	open := sync.OnceFunc(func() {
 		c.warnOfLocalFiles()
-		lines := len(file.Jobs)
+		lines := len(c.lines)
 		go func() { // Some drivers ignore their context, so after a signal this ends with the program.
 			if p, err := c.awaitBackend(ctx, lines); err != nil {
 				refused <- err
@@ -267,33 +258,25 @@ func (c *Cron) schedule(ctx context.Context, s *scheduler, file *crontab.File, s
 			}
 		}()
 	})
-	if !c.needsBackend(file) {
-		c.log.Info("running", "file", c.Path, "jobs", len(file.Jobs))
+	if !c.needsBackend() {
+		c.log.Info("running", "file", c.Path, "jobs", len(c.lines))
 	}
-	s.apply(file.Jobs)
-	versions := make(chan version)
-	go watchFile(s.running, c.Path, versions) // A read may hang, so nobody waits for the end of this.
+	c.apply(s)
+	changes, stopWatching := c.watch(s.running)
 	for {
-		if c.needsBackend(file) {
+		if c.needsBackend() {
 			open()
 		}
 		select {
 		case p = <-opened:
-			c.log.Info("running", "file", c.Path, "jobs", len(file.Jobs), "backend", backend.Name(c.Backend))
+			c.log.Info("running", "file", c.Path, "jobs", len(c.lines), "backend", backend.Name(c.Backend))
 			s.connect(p)
-			if c.Prune {
-				s.all.Go(s.prune)
-			}
-		case v := <-versions:
-			if v == (version{text: c.text}) {
-				continue
-			}
-			if v.problem == "" && seemsCutOff(v.text, c.text) {
-				v.problem = "the file is empty or has lost its final line break, so it may be cut off; add the line break, or send SIGHUP"
-			}
-			file = cmp.Or(c.reload(s, v), file)
+		case changed := <-changes:
+			c.reload(s, changed, false)
 		case <-reloads:
-			file = cmp.Or(c.reload(s, readVersion(c.Path)), file)
+			c.reload(s, c.source.read(c.crontabs.versions()), true)
+			stopWatching() // The watcher may not know a file that this reload has added.
+			changes, stopWatching = c.watch(s.running)
 		case err := <-refused:
 			return nil, err
 		case err := <-s.failed:
@@ -304,26 +287,51 @@ func (c *Cron) schedule(ctx context.Context, s *scheduler, file *crontab.File, s
 	}
 }
 
-func (c *Cron) needsBackend(file *crontab.File) bool {
-	return c.Prune || len(file.Jobs) == 0 || slices.ContainsFunc(file.Jobs, func(job crontab.Job) bool { return !job.EveryHost })
+func (c *Cron) needsBackend() bool {
+	return c.Prune || len(c.lines) == 0 || slices.ContainsFunc(c.lines, func(job crontab.Job) bool { return !job.EveryHost })
 }
 
-// reload puts a version in force and returns its jobs, or logs why not and returns nil.
-func (c *Cron) reload(s *scheduler, v version) *crontab.File {
-	const failed = "not reloaded; the old jobs stay in force"
-	if v.problem != "" {
-		c.log.Error(failed, "file", c.Path, "cause", v.problem)
-		return nil
+// watch begins to watch the crontabs. A read may hang, so nobody waits for the end of the watcher.
+func (c *Cron) watch(ctx context.Context) (_ <-chan versions, stop func()) {
+	ctx, stop = context.WithCancel(ctx)
+	changes := make(chan versions)
+	go c.source.watch(ctx, c.crontabs.versions(), changes)
+	return changes, stop
+}
+
+// reload puts the versions in force, or logs why not. forced says that a signal has asked for that.
+func (c *Cron) reload(s *scheduler, changed versions, forced bool) {
+	maps.DeleteFunc(changed, func(path string, v version) bool { return !forced && c.crontabs.has(path, v) })
+	if len(changed) == 0 {
+		return
 	}
-	file, err := c.parse(v.text)
-	if err != nil {
-		c.log.Error(failed, "file", c.Path, "cause", err.Error())
-		return nil
+	for _, path := range slices.Sorted(maps.Keys(changed)) {
+		file, err := c.crontabs.load(path, changed[path], forced)
+		if err != nil {
+			c.log.Error("not reloaded; the old jobs stay in force", "file", path, "cause", err.Error())
+			continue
+		}
+		c.logWarnings(path, file)
+		c.log.Info("reloaded", "file", path, "jobs", len(file.Jobs))
 	}
-	c.logWarnings(file)
-	s.apply(file.Jobs)
-	c.log.Info("reloaded", "file", c.Path, "jobs", len(file.Jobs))
-	return file
+	var conflicts []error
+	c.lines, conflicts = c.crontabs.merge()
+	for _, conflict := range conflicts {
+		c.log.Error(conflict.Error())
+	}
+	c.apply(s)
+}
+
+// apply gives the scheduler the lines that are in force.
+func (c *Cron) apply(s *scheduler) {
+	if !slices.ContainsFunc(c.lines, func(line crontab.Job) bool { return !line.Suspended }) {
+		c.log.Warn("there are no jobs", "file", c.Path)
+	}
+	complete := c.crontabs.complete()
+	if c.Prune && !complete {
+		c.log.Warn("--prune has no effect while a file is blank or faulty, or there are no jobs", "file", c.Path)
+	}
+	s.apply(c.lines, complete)
 }
 
 // awaitBackend opens the backend, and waits out an outage.

@@ -18,19 +18,19 @@ import (
 
 func TestPruneWaitsUntilNobodyStartsAJob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, err := newScheduler(&cronLog{Logger: slog.New(slog.DiscardHandler)}, nil)
+		s, err := newScheduler(&cronLog{Logger: slog.New(slog.DiscardHandler)}, newLauncher(nil, "", false))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer s.local.Close()
-		s.connect(s.local)
-		s.log.setLines([]crontab.Job{{Name: "kept"}})
+		s.pruner.all = true
+		s.pruner.setLines([]crontab.Job{{Name: "kept", Schedule: distlock.Daily(nil)}}, true)
 		others, stopOthers := context.WithCancel(t.Context())
 		for name, group := range map[string]string{"dropped": cronGroup, "kept": cronGroup, "program": ""} {
 			job := distlock.NewJob(s.local, name, distlock.Every(time.Hour, nil), &distlock.JobOptions{Group: group})
 			go job.Loop(others, func(context.Context) error { return nil })
 		}
-		s.all.Go(s.prune)
+		s.connect(s.local)
 		defer func() { <-s.stop() }()
 		expectAfter := func(d time.Duration, want string) {
 			time.Sleep(d)
@@ -58,8 +58,8 @@ func TestWatchWaitsForTheWriter(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		versions := make(chan version, 10)
-		go watchFile(t.Context(), file.Name(), versions)
+		changes := make(chan versions, 10)
+		go newSource(file.Name()).watch(t.Context(), nil, changes)
 		for range 5 {
 			fmt.Fprint(file, "#")
 			time.Sleep(3 * time.Second)
@@ -70,11 +70,11 @@ func TestWatchWaitsForTheWriter(t *testing.T) {
 		fmt.Fprintln(file)
 		file.Close()
 		time.Sleep(time.Minute)
-		if v := <-versions; v.text != "#####\n" || len(versions) > 0 {
-			t.Errorf("the first version is %q, and %d follow", v, len(versions))
+		if v := (<-changes)[file.Name()]; v.text != "#####\n" || len(changes) > 0 {
+			t.Errorf("the first version is %q, and %d follow", v.text, len(changes))
 		}
 	})
-	if !seemsCutOff("", "a") || !seemsCutOff("rm /tmp", "a\n") || seemsCutOff("b", "a") {
+	if !seemsCutOff("", "a") || !seemsCutOff(" \r\n", "a\n") || !seemsCutOff("rm /tmp", "a\n") || seemsCutOff("b", "a") {
 		t.Error("a file that is cut off is not recognized, or a whole one is refused")
 	}
 }
@@ -92,14 +92,14 @@ func TestAnotherEnvironmentIsLoggedOnlyForLaterSlots(t *testing.T) {
 
 func TestAReloadDuringAnOutageKeepsTheFirstDueTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, err := newScheduler(new(cronLog), nil)
+		s, err := newScheduler(new(cronLog), newLauncher(nil, "", false))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer s.local.Close()
 		began := time.Now()
 		for _, command := range []string{"old", "new"} {
-			s.apply([]crontab.Job{{Name: "a", Schedule: distlock.Daily(nil), Command: command}})
+			s.apply([]crontab.Job{{Name: "a", Schedule: distlock.Daily(nil), Command: command}}, true)
 			time.Sleep(time.Hour)
 		}
 		<-s.stop()

@@ -30,10 +30,21 @@ func jobOptions(s crontab.Settings, argv []string) *distlock.JobOptions {
 	}
 }
 
+// isLastAttempt reports whether --attempts forbids any attempt after the one with that number.
+func isLastAttempt(s crontab.Settings, attempt int) bool {
+	return s.Attempts > 0 && attempt >= s.Attempts
+}
+
+// failureIsFinal reports whether no attempt follows the one with that number, if its command fails by itself.
+func failureIsFinal(s crontab.Settings, attempt int) bool {
+	return s.NoRetry || isLastAttempt(s, attempt)
+}
+
 // A commandEnd is how the command of one attempt has ended.
 type commandEnd struct {
 	err          error  // nil if the command has exited with 0
 	stderr       string // what --keep-stderr stores
+	output       string // the end of both streams, for --on-failure
 	stoppedBy    string // the signal that has asked the command to end, or ""
 	crashed      bool   // the supervisor has died, or has been told to kill the command
 	failedInTime bool   // the command has failed before --max-time, and only the processes that it has left were late

@@ -21,8 +21,7 @@ import (
 // knows of each line, for the page and the metrics. It is safe for concurrent use.
 type cronLog struct {
 	*slog.Logger
-	path    string // of the crontab
-	verbose bool   // also log what other hosts do
+	verbose bool // also log what other hosts do
 
 	degraded atomic.Bool // an EventDegraded has been logged, so recoveries are logged too
 
@@ -33,7 +32,6 @@ type cronLog struct {
 // A lineState is what a cronLog knows of a line.
 type lineState struct {
 	status.Line
-	everyHost   bool
 	overlap     bool
 	environment string    // see environmentOf
 	changed     time.Time // when the line got that environment
@@ -48,10 +46,13 @@ func (l *cronLog) setLines(lines []crontab.Job) {
 	l.lines = make(map[string]lineState, len(lines))
 	for _, line := range lines {
 		state := old[line.Name]
-		state.Source = fmt.Sprintf("%s:%d", l.path, line.Line)
+		state.Source = fmt.Sprintf("%s:%d", line.File, line.Line)
 		state.Unrecorded = line.EveryHost || line.Overlap
-		state.everyHost = line.EveryHost
+		state.EveryHost = line.EveryHost
 		state.overlap = line.Overlap
+		if line.Schedule == nil && !line.AtReboot() { // A line that is turned off raises no alert.
+			state.LastFailure = time.Time{}
+		}
 		if environment := environmentOf(&line); environment != state.environment {
 			state.environment = environment
 			state.changed = time.Now()
@@ -71,24 +72,20 @@ func (l *cronLog) statusLines() status.Lines {
 	return lines
 }
 
-func (l *cronLog) line(name string) (_ lineState, exists bool) {
+func (l *cronLog) overlaps(name string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	state, exists := l.lines[name]
-	return state, exists
-}
-
-// hasSharedLine reports whether the crontab has that job of the backend.
-func (l *cronLog) hasSharedLine(name string) bool {
-	state, exists := l.line(name)
-	return exists && !state.everyHost
+	return l.lines[name].overlap
 }
 
 // Observe implements distlock.Observer.
 func (l *cronLog) Observe(ctx context.Context, e distlock.Event) {
+	if number, ok := ctx.Value(attemptKey{}).(*int); ok && e.Type == distlock.EventJobStarted {
+		*number = e.Attempt
+	}
 	switch {
 	case strings.HasPrefix(string(e.Type), "job_"):
-		if state, _ := l.line(e.Name); !state.overlap || e.Type != distlock.EventJobSucceeded { // The command has only started.
+		if !l.overlaps(e.Name) || e.Type != distlock.EventJobSucceeded { // The command has only started.
 			l.logJob(e)
 		}
 	case e.Type == distlock.EventWaiting && errors.Is(e.Err, distlock.ErrNotAcquired):
@@ -154,8 +151,10 @@ func (l *cronLog) count(e distlock.Event) (source string, level slog.Level) {
 	switch {
 	case e.Type == distlock.EventJobSucceeded:
 		state.Succeeded++
+		state.LastSuccess = time.Now()
 	case e.Type == distlock.EventJobFailed, e.Type == distlock.EventJobTimedOut:
 		state.Failed++
+		state.LastFailure = time.Now()
 	case e.Slot.Before(state.changed): // A run from before a reload or a deployment has the former environment.
 	case errors.Is(e.Err, distlock.ErrOtherEnvironment) && time.Since(state.warned) > time.Hour:
 		state.warned = time.Now()

@@ -49,6 +49,7 @@ type Run struct {
 	started   time.Time
 	slot      time.Time      // of --schedule, or of a StandbyError; fixed, however long the backend takes
 	running   time.Time      // the slot for which the command runs, in Zone
+	attempt   int            // the number of that run among the attempts at its slot
 	reached   bool           // the backend has replied, so a failure to connect is an outage
 	restarter core.Restarter // also knows whether the run has found its lock held, and so waits out a mistake
 }
@@ -122,7 +123,7 @@ func (r *Run) runChild(path string, h distlock.Handle, stdin, stderr *os.File, s
 		OnLost:  r.OnLost,
 		Signals: signals,
 
-		MaxTime: r.MaxTime, KillAfter: r.KillAfter, IsJob: r.Schedule != nil,
+		MaxTime: r.MaxTime, KillAfter: r.KillAfter, IsJob: r.Schedule != nil, Final: failureIsFinal(r.Settings, r.attempt),
 	}
 	return c, c.Run()
 }

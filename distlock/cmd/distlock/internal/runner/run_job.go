@@ -171,6 +171,8 @@ func (r *Run) observeJob(e distlock.Event) {
 	switch e.Type {
 	case distlock.EventJobInterrupted, distlock.EventJobScheduleDiffers, distlock.EventJobMissed, distlock.EventJobNotRecorded:
 		output.Warnf("%s: %w", output.QuoteName(r.Name), e.Err)
+	case distlock.EventJobStarted:
+		r.attempt = e.Attempt
 	case distlock.EventReleased:
 		if r.Schedule != nil { // Any other run gets this error from its own release.
 			output.Warn(e.Err)

@@ -30,6 +30,8 @@ const retireGrace = 5 * time.Second
 type scheduler struct {
 	log      *cronLog
 	commands *launcher
+	pings    *pinger
+	pruner   *pruner
 
 	local     distlock.Provider     // in memory, for the lines that run on every host
 	shared    distlock.LockProvider // the backend; set before connected is closed
@@ -65,6 +67,8 @@ func newScheduler(log *cronLog, commands *launcher) (*scheduler, error) {
 		return nil, err
 	}
 	s := &scheduler{log: log, commands: commands, local: local, connected: make(chan struct{}), retiring: map[loopKey]*loop{}, failed: make(chan error, 1)}
+	s.pings = newPinger(log)
+	s.pruner = newPruner(log)
 	s.running, s.cancel = context.WithCancel(context.Background())
 	return s, nil
 }
@@ -73,6 +77,7 @@ func newScheduler(log *cronLog, commands *launcher) (*scheduler, error) {
 func (s *scheduler) connect(locks distlock.LockProvider) {
 	s.shared = locks
 	close(s.connected)
+	s.all.Go(func() { s.pruner.run(s.running, locks) })
 }
 
 // locksOf waits for the provider of a line.
@@ -90,7 +95,9 @@ func (s *scheduler) locksOf(ctx context.Context, line *crontab.Job) (distlock.Lo
 
 // apply makes lines the jobs of the scheduler. The loop of a line that has not changed goes on. The run of a
 // line that has changed or is gone may finish, and its lock keeps the new loop from repeating it.
-func (s *scheduler) apply(lines []crontab.Job) {
+// complete is that of crontabSet.
+func (s *scheduler) apply(lines []crontab.Job, complete bool) {
+	s.pruner.setLines(lines, complete)
 	s.log.setLines(lines)
 	old := s.loops
 	s.loops = make(map[loopKey]*loop, len(lines))
@@ -142,6 +149,13 @@ func (s *scheduler) start(line *crontab.Job, previous *loop, reloaded bool) *loo
 	if line.Schedule == nil && !line.AtReboot() {
 		return s.retire(line, previous)
 	}
+	if line.Suspended {
+		return s.spawn(s.running, line, func(context.Context) {
+			if previous != nil {
+				<-previous.done // A later retirement waits for this.
+			}
+		})
+	}
 	since := time.Now()
 	if previous != nil && previous.line.Expression == line.Expression && previous.line.Zone.String() == line.Zone.String() {
 		since = cmp.Or(previous.since, since) // The previous loop may not have started the current slot yet.
@@ -158,7 +172,8 @@ func (s *scheduler) start(line *crontab.Job, previous *loop, reloaded bool) *loo
 			ctx = driver.AsReturningStandby(ctx)
 		}
 		if err == nil {
-			err = newLineJob(locks, line, since).Loop(ctx, func(ctx context.Context) error { return s.attempt(ctx, line) })
+			job := newLineJob(locks, line, since)
+			err = s.callJob(ctx, lineAttempt{line: line, job: job}, job.Loop)
 		}
 		switch {
 		case err == nil || ctx.Err() != nil:
@@ -199,12 +214,13 @@ func (s *scheduler) retire(line *crontab.Job, previous *loop) *loop {
 	})
 }
 
-// stop ends all loops, and returns a channel that is closed when the runs in progress have finished.
+// stop ends all loops, and returns a channel that is closed when the runs in progress and their reports have finished.
 func (s *scheduler) stop() <-chan struct{} {
 	s.cancel()
 	finished := make(chan struct{})
 	go func() {
 		s.all.Wait()
+		s.pings.close(s.commands.killing)
 		close(finished)
 	}()
 	return finished
@@ -221,7 +237,8 @@ func (s *scheduler) force(ctx context.Context, line *crontab.Job) error {
 	case line.Schedule == nil || line.Schedule.Next(time.Now().AddDate(-8, 0, 0)).After(time.Now()) || distlock.SlotAt(line.Schedule, time.Now()).IsZero(): // No slot has begun.
 		return s.runUnrecorded(ctx, locks, line)
 	default:
-		return newLineJob(locks, line, time.Time{}).Force(ctx, func(ctx context.Context) error { return s.attempt(ctx, line) })
+		job := newLineJob(locks, line, time.Time{})
+		return s.callJob(ctx, lineAttempt{line: line, job: job, manual: true}, job.Force)
 	}
 }
 
@@ -243,40 +260,4 @@ func environmentOf(line *crontab.Job) string {
 	assignments := slices.DeleteFunc(slices.Clone(line.Env), func(a string) bool { return strings.HasPrefix(a, "DISTLOCK_URL=") })
 	slices.Sort(assignments)
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, place, assignments)))
-}
-
-// attempt is the function of a line's job. With --overlap it returns once the command has started, which marks the
-// slot as done. If the runner dies or loses the lock between these two steps, another host starts the command again.
-func (s *scheduler) attempt(ctx context.Context, line *crontab.Job) error {
-	if !line.Overlap {
-		return s.commands.run(ctx, line)
-	}
-	began := time.Now()
-	command, err := s.commands.start(ctx, line)
-	if err == nil {
-		s.all.Go(func() {
-			result := s.commands.await(command, nil).result(context.Background())
-			s.log.ended(line.Name, distlock.SlotFromContext(ctx), began, result)
-		})
-	}
-	return err
-}
-
-// runUnrecorded runs a line once under its lock, without a slot. The command gets SIGTERM when the scheduler
-// stops, because a line with @reboot often starts a server.
-func (s *scheduler) runUnrecorded(ctx context.Context, locks distlock.LockProvider, line *crontab.Job) error {
-	return distlock.Do(ctx, locks.NewLock(line.Name), func(ctx context.Context) error {
-		began := time.Now()
-		s.log.logJob(distlock.Event{Type: distlock.EventJobStarted, Name: line.Name})
-		command, err := s.commands.start(ctx, line)
-		if err == nil {
-			defer context.AfterFunc(s.running, command.Terminate)()
-			err = s.commands.await(command, distlock.HandleFromContext(ctx).Done()).result(ctx)
-		}
-		if s.running.Err() != nil && errors.Is(err, distlock.ErrInterrupted) {
-			err = fmt.Errorf("%w with the runner: %w", distlock.ErrStopped, err)
-		}
-		s.log.ended(line.Name, time.Time{}, began, err)
-		return err
-	})
 }

@@ -2,6 +2,7 @@ package status
 
 import (
 	"io"
+	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -23,6 +24,10 @@ type Line struct {
 	Unrecorded bool   // the backend does not get the results
 	Succeeded  int    // the runs of this runner
 	Failed     int
+
+	EveryHost   bool      // the success of another host says nothing about this one
+	LastSuccess time.Time // when a run of this runner last ended so, or zero
+	LastFailure time.Time
 }
 
 // Lines has the lines of a crontab by the names of their jobs.
@@ -31,14 +36,28 @@ type Lines map[string]Line
 // WriteMetrics writes the results that the backend does not get.
 func (l Lines) WriteMetrics(w io.Writer) error {
 	desc := prometheus.NewDesc("distlock_cron_runs_total", "Runs on this host of a line with --every-host, --overlap or @reboot.", []string{"distlock_name", "distlock_state"}, nil)
-	return writeMetrics(w, []metric{{desc, prometheus.CounterValue, func(add addFunc) {
-		for name, line := range l {
-			if line.Unrecorded {
-				add(float64(line.Succeeded), name, string(distlock.JobSucceeded))
-				add(float64(line.Failed), name, string(distlock.JobFailed))
+	last := prometheus.NewDesc("distlock_cron_last_run_timestamp_seconds", "When a run of such a line last ended on this host with that result.",
+		[]string{"distlock_name", "distlock_state", "distlock_every_host"}, nil)
+	return writeMetrics(w, []metric{{desc, prometheus.CounterValue, l.addRuns}, {last, prometheus.GaugeValue, l.addLastRuns}})
+}
+
+func (l Lines) addRuns(add addFunc) {
+	for name, line := range l {
+		if line.Unrecorded {
+			add(float64(line.Succeeded), name, string(distlock.JobSucceeded))
+			add(float64(line.Failed), name, string(distlock.JobFailed))
+		}
+	}
+}
+
+func (l Lines) addLastRuns(add addFunc) {
+	for name, line := range l {
+		for state, at := range map[distlock.JobState]time.Time{distlock.JobSucceeded: line.LastSuccess, distlock.JobFailed: line.LastFailure} {
+			if line.Unrecorded && !at.IsZero() {
+				add(float64(at.UnixMilli())/1000, name, string(state), strconv.FormatBool(line.EveryHost))
 			}
 		}
-	}}})
+	}
 }
 
 func writeMetrics(w io.Writer, metrics []metric) error {

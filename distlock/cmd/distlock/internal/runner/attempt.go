@@ -1,0 +1,202 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/crontab"
+)
+
+// A lineAttempt is one run of the command of a line on this host, with the reports of its start and result.
+type lineAttempt struct {
+	scheduler *scheduler
+	line      *crontab.Job
+	job       *distlock.Job // nil if the run is not recorded
+	slot      time.Time     // zero if the run is not recorded
+	number    int           // among the attempts at the slot, from 1
+	manual    bool          // by --run, which exits after this attempt
+}
+
+// attemptKey is the context key of an *int. The observer stores the number of each attempt there, just before the job's function is called.
+type attemptKey struct{}
+
+// callJob calls a method of the job of a line, such as Loop, with the function that runs the line.
+func (s *scheduler) callJob(ctx context.Context, next lineAttempt, method func(context.Context, func(context.Context) error) error) error {
+	next.scheduler = s
+	return method(context.WithValue(ctx, attemptKey{}, &next.number), func(ctx context.Context) error {
+		a := next
+		a.slot = distlock.SlotFromContext(ctx)
+		return a.run(ctx)
+	})
+}
+
+// runUnrecorded runs a line once under its lock, without a slot. The command gets SIGTERM when the scheduler
+// stops, because a line with @reboot often starts a server.
+func (s *scheduler) runUnrecorded(ctx context.Context, locks distlock.LockProvider, line *crontab.Job) error {
+	a := &lineAttempt{scheduler: s, line: line}
+	return distlock.Do(ctx, locks.NewLock(line.Name), func(ctx context.Context) error {
+		began := time.Now()
+		s.log.logJob(distlock.Event{Type: distlock.EventJobStarted, Name: line.Name})
+		var end commandEnd
+		command, err := a.start(ctx)
+		if err == nil {
+			defer context.AfterFunc(s.running, command.Terminate)()
+			end = s.commands.await(command, distlock.HandleFromContext(ctx).Done())
+			err = end.result(ctx)
+		}
+		if s.running.Err() != nil && errors.Is(err, distlock.ErrInterrupted) {
+			err = fmt.Errorf("%w with the runner: %w", distlock.ErrStopped, err)
+		}
+		s.log.ended(line.Name, time.Time{}, began, err)
+		if s.running.Err() == nil || !errors.Is(err, distlock.ErrStopped) {
+			a.report(err, end)
+		}
+		return err
+	})
+}
+
+// run is the function of a line's job. With --overlap it returns once the command has started, which marks the
+// slot as done. If the runner dies or loses the lock between these two steps, another host starts the command again.
+func (a *lineAttempt) run(ctx context.Context) error {
+	s := a.scheduler
+	began := time.Now()
+	command, err := a.start(ctx)
+	if err != nil {
+		a.reportIfLast(ctx, err, commandEnd{})
+		return err
+	}
+	if a.line.Overlap {
+		s.all.Go(func() {
+			end := s.commands.await(command, nil)
+			err := end.result(context.Background())
+			s.log.ended(a.line.Name, a.slot, began, err)
+			a.report(err, end)
+		})
+		return nil
+	}
+	running, stop := context.WithCancel(context.Background())
+	defer stop()
+	s.all.Go(func() { a.warnAtDueTimes(running, began) })
+	end := s.commands.await(command, distlock.HandleFromContext(ctx).Done())
+	if !a.line.KeepStderr {
+		end.stderr = ""
+	}
+	err = end.result(ctx)
+	a.reportIfLast(ctx, err, end)
+	return err
+}
+
+func (a *lineAttempt) start(ctx context.Context) (command, error) {
+	a.scheduler.pings.send(ping{line: a.line, slot: a.slot, kind: pingStart})
+	return a.scheduler.commands.start(ctx, a.line, a.failureIsFinal())
+}
+
+// failureIsFinal reports whether no attempt can follow if the command fails by itself.
+func (a *lineAttempt) failureIsFinal() bool {
+	nobodyRetries := a.line.EveryHost && a.line.RetryDelay == 0
+	return a.job == nil || a.line.Overlap || nobodyRetries || failureIsFinal(a.line.Settings, a.number)
+}
+
+// warnAtDueTimes logs the first due time that passes before ctx ends, then the second, the fourth and so on,
+// and at least one in each hour.
+func (a *lineAttempt) warnAtDueTimes(ctx context.Context, began time.Time) {
+	warned := began
+	for passed := 1; ; passed++ {
+		next := a.line.Schedule.Next(time.Now())
+		if next.IsZero() || driver.Sleep(ctx, time.Until(next)) != nil {
+			return
+		}
+		if isPowerOfTwo := passed&(passed-1) == 0; isPowerOfTwo || next.Sub(warned) >= time.Hour {
+			warned = next
+			a.scheduler.log.Warn("still running at its next due time", "job", a.line.Name, "slot", a.slot.Format(time.RFC3339),
+				"seconds", int(time.Since(began).Seconds()), "due_times", passed, "advice", "--max-time ends a command that hangs")
+		}
+	}
+}
+
+// reportIfLast reports the result, unless another attempt follows. Whether one follows depends on the other
+// hosts, so a failure that is not final is reported only after they have had time for that.
+func (a *lineAttempt) reportIfLast(held context.Context, err error, end commandEnd) {
+	if a.line.PingURL == "" && a.line.OnFailure == "" {
+		return
+	}
+	isDone := err == nil || errors.Is(err, distlock.ErrStopped)
+	lost := distlock.HandleFromContext(held).Err() != nil
+	failedForGood := a.failureIsFinal() && !lost && !errors.Is(err, distlock.ErrInterrupted)
+	next := a.line.Schedule.Next(a.slot)
+	noTimeLeft := !next.IsZero() && time.Until(next) <= a.line.RetryDelay
+	if isDone || failedForGood || noTimeLeft || a.manual || isLastAttempt(a.line.Settings, a.number) {
+		a.report(err, end)
+		return
+	}
+	a.scheduler.all.Go(func() {
+		switch repeated, outdated := a.awaitNextAttempt(lost, next); {
+		case repeated:
+		case outdated: // The receiver would take the failure for the latest result.
+			a.runOnFailure(err, end)
+		default:
+			a.report(err, end)
+		}
+	})
+}
+
+const (
+	takeoverTime = 10 * time.Second // within which a standby begins the next attempt
+	recoveryTime = 40 * time.Second // the same after an outage, in which loops make longer pauses
+)
+
+// awaitNextAttempt reports whether another attempt at the slot has begun, and whether a later slot has. A runner that
+// stops leaves the next attempt to its successor. next is the due time after the slot, or zero.
+func (a *lineAttempt) awaitNextAttempt(lost bool, next time.Time) (repeated, outdated bool) {
+	ctx := a.scheduler.running
+	pause := a.line.RetryDelay + takeoverTime
+	for afterOutage := lost; driver.Sleep(ctx, pause) == nil; pause = recoveryTime {
+		reading, cancel := context.WithTimeout(ctx, takeoverTime)
+		runs, err := a.job.History(reading)
+		cancel()
+		for _, run := range runs {
+			if run.Slot.Equal(a.slot) && run.Attempt > a.number {
+				return true, false
+			}
+		}
+		slotIsOver := !next.IsZero() && time.Now().After(next)
+		if known := err == nil && !afterOutage; known || slotIsOver {
+			return false, len(runs) > 0 && runs[0].Slot.After(a.slot)
+		}
+		afterOutage = err != nil
+		if !afterOutage { // The retry delay of a lost run may begin only now.
+			_ = driver.Sleep(ctx, a.line.RetryDelay)
+		}
+	}
+	return true, false
+}
+
+// report sends the result to the line's URL, and runs its --on-failure. It waits for neither.
+func (a *lineAttempt) report(err error, end commandEnd) {
+	result := ping{line: a.line, slot: a.slot, kind: pingSuccess}
+	if err != nil {
+		result.kind = pingFail
+		result.body = err.Error() + "\n"
+		if a.line.KeepStderr {
+			result.body += end.stderr
+		}
+		a.runOnFailure(err, end)
+	}
+	a.scheduler.pings.send(result)
+}
+
+func (a *lineAttempt) runOnFailure(cause error, end commandEnd) {
+	if a.line.OnFailure == "" {
+		return
+	}
+	s := a.scheduler
+	s.all.Go(func() {
+		if err := s.commands.runOnFailure(a.line, a.slot, cause, end.output); err != nil {
+			s.log.Warn("not reported", "job", a.line.Name, "cause", "--on-failure has failed: "+err.Error())
+		}
+	})
+}

@@ -1,0 +1,145 @@
+package runner
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/crontab"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
+)
+
+// A crontabSet has what is in force of each file of a runner. A fault of one file changes no other.
+type crontabSet struct {
+	parse  func(text string) (*crontab.File, error)
+	files  map[string]*crontabFile // by path
+	owners map[string]string       // the path of each job that is in force, by name
+}
+
+// A crontabFile is the last good version of one file.
+type crontabFile struct {
+	crontab.File
+	text  string // from which File was parsed
+	fault error  // why a later version was refused, or nil
+}
+
+func newCrontabSet(parse func(text string) (*crontab.File, error)) *crontabSet {
+	return &crontabSet{parse: parse, files: make(map[string]*crontabFile)}
+}
+
+// paths returns those of all files, in order.
+func (c *crontabSet) paths() []string { return slices.Sorted(maps.Keys(c.files)) }
+
+// versions returns the texts that are in force.
+func (c *crontabSet) versions() versions {
+	all := make(versions, len(c.files))
+	for path, f := range c.files {
+		all[path] = version{text: f.text}
+	}
+	return all
+}
+
+// has reports whether loading the version would change nothing.
+func (c *crontabSet) has(path string, v version) bool {
+	f := c.files[path]
+	if f == nil {
+		return v.removed
+	}
+	return f.fault == nil && v == version{text: f.text}
+}
+
+// load puts a version in force and returns its contents, or returns why the old one stays. Only with forced does it
+// take a file that seems cut off. The lines that a blank file had are suspended, so that their jobs become overdue.
+func (c *crontabSet) load(path string, v version, forced bool) (_ *crontab.File, err error) {
+	if v.removed {
+		delete(c.files, path)
+		return new(crontab.File), nil
+	}
+	f := cmp.Or(c.files[path], new(crontabFile))
+	c.files[path] = f
+	defer func() { f.fault = err }()
+	if v.problem != "" {
+		return nil, errors.New(v.problem)
+	}
+	if !forced && seemsCutOff(v.text, f.text) {
+		return nil, errors.New("the file is empty or has lost its final line break, so it may be cut off; add the line break or a comment, or send SIGHUP")
+	}
+	parsed, err := c.parse(v.text)
+	if err != nil {
+		return nil, err
+	}
+	f.text = v.text
+	if !isBlank(v.text) {
+		f.File = *parsed
+		return parsed, nil
+	}
+	for i := range f.Jobs {
+		f.Jobs[i].Suspended = true
+	}
+	return parsed, nil
+}
+
+// complete reports whether a job that no file has can be taken for removed on purpose.
+func (c *crontabSet) complete() bool {
+	jobs := 0
+	for _, f := range c.files {
+		if f.fault != nil || isBlank(f.text) {
+			return false
+		}
+		jobs += len(f.Jobs)
+	}
+	return jobs > 0
+}
+
+// backend returns the DISTLOCK_URL of the first file that has one, or "".
+func (c *crontabSet) backend() (url string) {
+	for _, path := range c.paths() {
+		url = cmp.Or(url, c.files[path].Backend)
+	}
+	return url
+}
+
+// merge returns the lines of all files, and an error for each line that is left out because another file has
+// its name. A name stays with the file that has it in force, and otherwise goes to the first file.
+func (c *crontabSet) merge() (lines []crontab.Job, conflicts []error) {
+	all := c.allLines()
+	owners := make(map[string]string, len(all))
+	for _, line := range all {
+		mayClaim := owners[line.Name] == "" || c.owners[line.Name] == line.File
+		if mayClaim && !line.Suspended {
+			owners[line.Name] = line.File
+		}
+	}
+	for _, line := range all {
+		owner := cmp.Or(owners[line.Name], line.File)
+		owners[line.Name] = owner
+		if owner == line.File {
+			lines = append(lines, line)
+		} else if !line.Suspended {
+			conflicts = append(conflicts, fmt.Errorf("%s: line %d: %s has a job %s too, so this line does not run; give it another name",
+				line.File, line.Line, owner, output.QuoteName(line.Name)))
+		}
+	}
+	c.owners = owners
+	return lines, conflicts
+}
+
+// allLines returns the lines of all files in order. Equal lines without a name may have different variables,
+// so those of later files get the file's name as a suffix.
+func (c *crontabSet) allLines() (all []crontab.Job) {
+	taken := make(map[string]bool)
+	for _, path := range c.paths() {
+		for _, line := range c.files[path].Jobs {
+			line.File = path
+			if !line.Named && taken[line.Name] {
+				line.Name += "-" + filepath.Base(path)
+			}
+			taken[line.Name] = true
+			all = append(all, line)
+		}
+	}
+	return all
+}
