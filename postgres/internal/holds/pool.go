@@ -63,6 +63,7 @@ type Pool struct {
 	dialing          *sharedDial    // of the next ready session, or nil
 	failures         int            // consecutive failed dials
 	waiters          int            // sessions on which an acquire waits
+	borrowed         int            // those of them that have holds; see Object.WaitBriefly
 	lastFull         time.Time      // when the server last refused another connection
 	lastProbe        time.Time      // see checkPrimary
 	noDialUntil      time.Time      // see makeRoom

@@ -103,6 +103,13 @@ func WaitLock(key Key, slice time.Duration, report bool) *Op {
 	return newWait(stmtWaitLock, fillWaitSQL(wait, undoAllSQL, key, false, slice), slice)
 }
 
+// WaitBesideHolds waits for a key that the session does not hold, and leaves its other locks alone. The reply is due
+// as soon as that of any other op, so limit must be far below the ping timeout.
+func WaitBesideHolds(key Key, shared bool, limit time.Duration) *Op {
+	o := newWait(stmtWaitLock, fillWaitSQL(tryFirstSQL, undoDataSQL, key, shared, limit), 0)
+	return o.OnUndo(func() ([]*Op, bool) { return []*Op{Drop(key, shared)}, true })
+}
+
 // WaitGate is WaitLock for a turnstile or a gate.
 func WaitGate(key Key, shared bool, slice time.Duration) *Op {
 	return newWait(stmtWaitGate, fillWaitSQL(tryFirstSQL, undoAllSQL, key, shared, slice), slice)

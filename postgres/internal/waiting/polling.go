@@ -3,6 +3,7 @@ package waiting
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -22,6 +23,10 @@ type pollingWait struct {
 	*holds.Object
 	canWait  func() bool     // reports whether the wait should return to the server's queue
 	listener *holds.Listener // nil while the wait could not listen
+
+	began     time.Time
+	nextBrief time.Duration // after began, when a brief wait is due without a notification
+	passed    int           // the brief waits after a notification that have failed
 }
 
 // Claim makes an attempt, which is urgent at first and after a notification. If the wait is not
@@ -48,12 +53,41 @@ func (w *pollingWait) Claim(ctx context.Context) (c driver.Claim, err error) {
 		if lazy != nil && lazy.TakeNotified() {
 			lazy = nil
 		}
-		c, err = w.Try(ctx, lazy)
+		if c, err = w.Try(ctx, lazy); errors.Is(err, core.ErrNotAcquired) {
+			if claim := w.waitBriefly(ctx, lazy == nil); claim != nil {
+				return claim, nil
+			}
+		}
 	}
 	if err != nil && ctx.Err() == nil && worthWaiting(w.Pool, err) {
 		return nil, driver.MayPass(err)
 	}
 	return c, err
+}
+
+// oftenPassed is the number of failed brief waits at which the wait is logged.
+const oftenPassed = 10
+
+// waitBriefly joins the server's queue for a moment if the pool is at its bound, and another process has got the object
+// after a release. Transactions and other programs send no notification, so it also does that at growing intervals.
+func (w *pollingWait) waitBriefly(ctx context.Context, notified bool) driver.Claim {
+	age := time.Since(w.began)
+	if !notified && age < w.nextBrief {
+		return nil
+	}
+	claim, waited := w.WaitBriefly(ctx)
+	if claim != nil || !waited {
+		return claim
+	}
+	w.nextBrief = 2 * age
+	if !notified {
+		return nil
+	}
+	if w.passed++; w.passed == oftenPassed {
+		cause := fmt.Errorf("%w; raise %v", ErrNoSession, core.Option("MaxWaiters"))
+		driver.LogError(ctx, w.Pool.Engine.NewLock(w.Name, w), "other processes keep passing a wait", cause)
+	}
+	return nil
 }
 
 func (w *pollingWait) unlisten() {

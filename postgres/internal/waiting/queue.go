@@ -23,6 +23,7 @@ type Queue struct {
 	pool     *holds.Pool
 	maxQueue int
 	polling  pollingReporter
+	lost     lostTurns
 	running  sync.WaitGroup
 
 	joining sync.Mutex                               // makes it one step to find or begin a wait
@@ -32,6 +33,7 @@ type Queue struct {
 // NewQueue returns the queue of a pool. maxQueue is Options.MaxQueue.
 func NewQueue(p *holds.Pool, maxQueue int) *Queue {
 	q := &Queue{pool: p, maxQueue: maxQueue, polling: pollingReporter{observer: p.Engine, quiet: p.WaitSlice}}
+	q.lost.keep = p.WaitSlice
 	p.Yield = func() bool { return q.yield(0) }
 	return q
 }
@@ -88,11 +90,13 @@ func (q *Queue) Acquire(ctx context.Context, o *holds.Object, busy func(error)) 
 	if refused {
 		r.report(nil) // The caller comes from the local queue, and was reported as waiting there.
 	}
-	for lostTurns := 0; ; {
+	lost := q.lost.get(o.Keys.Data)
+	defer func() { q.lost.set(o.Keys.Data, lost) }()
+	for {
 		c, err := q.waitAtServer(ctx, o, r, refused)
-		if err == nil && q.pool.SparesInUse() > lostTurns {
+		if err == nil && q.pool.SparesInUse() > lost {
 			if c, err = q.moveToSharedSession(ctx, o, c); err != nil && ctx.Err() == nil {
-				lostTurns++
+				lost++
 				continue
 			}
 		}
@@ -109,8 +113,8 @@ func (q *Queue) Acquire(ctx context.Context, o *holds.Object, busy func(error)) 
 // has other holds. The server cannot move a lock, so a waiter of another process gets the object in between, if there is one.
 //
 // The acquire then queues again, and may keep the nth spare session once it has lost n turns. So a hold that
-// a deployment hands over costs no session, and a waiter for a busy lock is served. Only a lock that keeps changing
-// hands, and so is held briefly, can occupy the last spare session.
+// a deployment hands over costs no session, and a waiter for a busy lock is served. If long holds of busy
+// locks occupy all spare sessions, holds.Object.WaitBriefly is left.
 //
 // No caller has seen the claim, so exclusion does not depend on this step. The release and the attempt are
 // ordinary ones: if a reply is lost the session ends, and if ctx ends they are finished in the background.
@@ -246,7 +250,7 @@ func (q *Queue) poll(ctx context.Context, o *holds.Object, reason *reporter, yie
 	q.polling.begin(ctx, o)
 	defer q.polling.end()
 	start, slice := time.Now(), q.pool.WaitSlice
-	w := &pollingWait{Object: o, canWait: func() bool {
+	w := &pollingWait{Object: o, began: start, canWait: func() bool {
 		if time.Since(start) < slice {
 			return !yielded && q.pool.CanWait()
 		}
