@@ -173,7 +173,8 @@ func Explain(err error) BackendError {
 
 // Retryable reports whether the backend has failed in a way that may end by itself, so that the same
 // call may succeed later. It is false if somebody must first change a setting or a permission, and
-// if the failure came after the function of [Do] or a job had run, because a retry would repeat that work.
+// for the errors that [Do] or a job adds after its function, because a retry would repeat that work. An error that the
+// function itself returns, such as that of a helper's acquire, can be retryable although a part of the work is done.
 func Retryable(err error) bool {
 	class := Explain(err).Class
 	return class == Unreachable || class == NotReady || class == Refused

@@ -248,6 +248,9 @@ func markDone(held context.Context, h Handle, slot time.Time) error {
 	ctx, cancel := afterRun(held)
 	defer cancel()
 	if err := outlastRefusal(ctx, func() error { return writeDone(ctx, h, slot) }); err != nil {
+		if errors.Is(err, ErrLost) {
+			err = &afterWorkError{withoutName(err)}
+		}
 		unrecorded := &afterWorkError{errors.New("the job was done, but that could not be recorded, so it may run again")}
 		return &Error{Op: "once", Name: h.Name(), Err: fmt.Errorf("%w: %w", unrecorded, withoutName(err))}
 	}
