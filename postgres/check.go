@@ -57,14 +57,70 @@ func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(n
 		return err
 	}
 	lock, claimer := newLock(fmt.Sprint("distlock check ", c.PID))
-	if paused {
-		return driver.CheckClaim(ctx, claimer)
+	return h.checkTables(ctx, c, func() (uint64, error) {
+		if paused {
+			noting := &tokenNoter{Claimer: claimer}
+			err := driver.CheckClaim(ctx, noting)
+			return noting.token, err
+		}
+		held, err := lock.Acquire(ctx)
+		if err != nil {
+			return 0, err
+		}
+		return held.Token(), held.Release(ctx)
+	})
+}
+
+// A tokenNoter keeps the token of its last claim.
+type tokenNoter struct {
+	driver.Claimer
+	token uint64
+}
+
+// Claim implements driver.Claimer.
+func (n *tokenNoter) Claim(ctx context.Context) (driver.Claim, error) {
+	claim, err := n.Claimer.Claim(ctx)
+	if err == nil {
+		n.token = claim.Token()
 	}
-	held, err := lock.Acquire(ctx)
+	return claim, err
+}
+
+// checkTables looks for what a restore may have done to the tables of values and of fences. It calls lockOnce, which
+// returns a token, after it has read the fences, so that no running program can have stored a later one.
+func (h *healthCheck) checkTables(ctx context.Context, c *session.Conn, lockOnce func() (uint64, error)) error {
+	greatest, unread := c.GreatestFence(ctx)
+	token, err := lockOnce()
 	if err != nil {
 		return err
 	}
-	return held.Release(ctx)
+	switch {
+	case session.SQLState(unread) == session.CodeNoSuchTable:
+	case unread != nil:
+		h.Facts["fence"] = "not checked: " + unread.Error()
+	case token == 0:
+		h.Facts["fence"] = "not checked: there is no token to compare"
+	default:
+		driver.CompareFence(&h.Report, greatest, token)
+		if err := h.checkKey(ctx, c, driver.FenceKey()); err != nil {
+			h.Facts["fence"] += "; its key was not checked: " + err.Error()
+		}
+	}
+	// The first write creates a missing table, and a missing privilege has its warning.
+	if err := h.checkKey(ctx, c, session.ValueKey(h.opts.TokenSequence)); err != nil && session.SQLState(err) == "" {
+		return session.Classify(ctx, err)
+	}
+	return nil
+}
+
+// checkKey warns of a missing key. It returns an error if it cannot tell.
+func (h *healthCheck) checkKey(ctx context.Context, c *session.Conn, key driver.UniqueKey) error {
+	err := c.ProbeKey(ctx, key)
+	if session.SQLState(err) != driver.PostgresNoKey {
+		return err
+	}
+	h.Warnf("%v", session.MissingKey(key))
+	return nil
 }
 
 // describeFailover returns the fact "failover".

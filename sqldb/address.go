@@ -309,6 +309,9 @@ func (a *address) Mark(ctx context.Context, seen driver.Sighting, marker string)
 }
 
 func (s *Store) swapMarker(ctx context.Context, seen driver.Sighting, marker string) error {
+	if err := s.requireKey(ctx, seen.Marker == ""); err != nil {
+		return err
+	}
 	_, err := s.do(ctx, writing, func(c session) error {
 		id, err := c.identity(ctx)
 		if err != nil || id.server != seen.Server {

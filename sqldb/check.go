@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
@@ -13,13 +14,20 @@ import (
 
 // Examine implements [record.Examiner]. The facts are the "database", its "version", the "table", and what a "failover" would do.
 // It warns of a replica, of a server that may lose commits, of a second table of the
-// same name, of a shared pool of one connection, and of a driver that prepares statements behind a pooler.
+// same name, of a shared pool of one connection, and of a driver that prepares statements behind a pooler. If the database has
+// the table of [Fence], the fact "fence" says whether its tokens are ahead. A table of locks without its unique key is an error.
 func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
+	if err := s.checkKey(ctx); err != nil {
+		return nil, err
+	}
 	var x healthCheck
 	err := s.read(ctx, func(c session) error {
 		x = healthCheck{session: c, Report: &core.Report{Facts: map[string]string{"database": s.dialect.String(), "table": c.sql.table}}}
 		if err := s.checkPoolSize(); err != nil {
 			x.Warnf("%v", err)
+		}
+		if err := x.fence(ctx); err != nil {
+			return err
 		}
 		switch s.dialect {
 		case PostgreSQL:
@@ -68,6 +76,34 @@ type healthCheck struct {
 	*core.Report
 	version           string
 	poolsTransactions bool // a pooler of PostgreSQL gives each transaction another connection
+}
+
+// tokenLead is more than tokens are ahead of the server's clock, which is as long as a request takes.
+const tokenLead = time.Minute
+
+// fence checks the table of Fence, if this database has one.
+func (h *healthCheck) fence(ctx context.Context) error {
+	var greatest driver.FenceRow
+	switch err := h.row(ctx, driver.GreatestFenceSQL, &greatest.Resource, &greatest.Token); {
+	case classify(h.dialect, err) == noTable:
+		return nil
+	case codeOf(err) != "":
+		h.Facts["fence"] = "not checked: " + h.scrub(err).Error()
+		return nil
+	case err != nil:
+		return err
+	}
+	var clock int64
+	if err := h.row(ctx, "SELECT "+h.sql.clock, &clock); err != nil {
+		return err
+	}
+	driver.CompareFence(h.Report, greatest, uint64(h.time(clock).Add(tokenLead).UnixMicro()))
+	if declared, err := h.declares(ctx, driver.FenceKey()); err != nil {
+		h.Facts["fence"] += "; its key was not checked: " + h.scrub(err).Error()
+	} else if !declared {
+		h.Warnf("%v", h.dialect.missingKey(driver.FenceKey()))
+	}
+	return nil
 }
 
 func (h *healthCheck) failover(ctx context.Context) error {

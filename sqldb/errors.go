@@ -21,6 +21,7 @@ const (
 	transient     errorClass = iota // a broken connection, or any other transient error; a swap may have been done
 	conflict                        // nothing was done, because of another transaction
 	noTable                         // the table, or its schema, is missing
+	noKey                           // the table lacks its unique key
 	noPermission                    // the login has failed, or lacks a privilege
 	noDatabase                      // the database does not exist
 	readOnly                        // the server is a replica
@@ -44,6 +45,8 @@ func classify(d Dialect, err error) errorClass {
 		return dbClosed
 	case errors.Is(err, errNoTable):
 		return noTable
+	case errors.Is(err, errNoKey):
+		return noKey
 	case errors.Is(err, errReadOnly):
 		return readOnly
 	case errors.Is(err, errBehind):
@@ -57,6 +60,8 @@ func classify(d Dialect, err error) errorClass {
 			return conflict
 		case "42P01", "3F000":
 			return noTable
+		case driver.PostgresNoKey:
+			return noKey
 		case "42501", "28000", "28P01":
 			if text := err.Error(); containsAny(text, ", no encryption", ", SSL off") && !containsAny(text, ", SSL encryption", ", SSL on") {
 				return noTLS // pg_hba.conf has no line for the client without TLS, and it has not tried with TLS.
@@ -118,6 +123,9 @@ func classify(d Dialect, err error) errorClass {
 		case 1: // SQLITE_ERROR
 			if strings.Contains(err.Error(), "no such table") {
 				return noTable
+			}
+			if strings.Contains(err.Error(), "ON CONFLICT clause does not match") {
+				return noKey
 			}
 		case 3, 8, 14, 23: // SQLITE_PERM, SQLITE_READONLY, SQLITE_CANTOPEN, SQLITE_AUTH
 			return noPermission

@@ -152,7 +152,10 @@ func queryToken(ctx context.Context, tx Querier, query string, args ...any) (tok
 	if err := rows.Scan(&token); err != nil {
 		return "", err
 	}
-	return token, rows.Close()
+	if rows.Next() { // MySQL has inserted a second row instead of raising the first.
+		return "", errNoKey
+	}
+	return token, rows.Err()
 }
 
 // explainFence adds the fix to the errors that an operator must act on, and the error of ctx to that of a
@@ -161,6 +164,8 @@ func explainFence(ctx context.Context, d Dialect, err error) error {
 	switch class := classify(d, err); {
 	case class == noTable:
 		return errclass.New(core.Misconfigured, err, "run this in a migration:\n%s", FenceSQL(d))
+	case class == noKey:
+		return d.missingKey(driver.FenceKey())
 	case class == noPermission && d != SQLite:
 		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence, and DELETE for PruneFences")
 	}

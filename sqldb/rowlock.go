@@ -25,6 +25,9 @@ func transactionLimit(roundTrip time.Duration) time.Duration {
 // Change implements [record.Locker], by a transaction that locks the row. It reports false if others keep
 // the row locked for about a second.
 func (s *Store) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (r record.Record, done bool, err error) {
+	if err := s.requireKey(ctx, false); err != nil {
+		return r, false, err
+	}
 	conflicted, err := s.do(ctx, transaction, func(c session) error {
 		r = record.Record{}
 		done = false

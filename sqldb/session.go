@@ -42,6 +42,7 @@ const (
 func (s *Store) do(ctx context.Context, kind requestKind, f func(session) error) (conflicted bool, err error) {
 	err = s.retry(ctx, kind, f)
 	if classify(s.dialect, err) == noTable {
+		s.keyCheck.Store(nil)
 		// Another process may create it at the same time, which some databases report as an
 		// error. So what counts is whether the table exists afterwards.
 		failed := s.restoreTable(ctx)
@@ -59,8 +60,12 @@ func (s *Store) do(ctx context.Context, kind requestKind, f func(session) error)
 			}
 		}
 	}
-	if classify(s.dialect, err) == conflict {
+	switch classify(s.dialect, err) {
+	case conflict:
 		return true, nil
+	case noKey:
+		s.keyCheck.Store(nil)
+		return false, s.dialect.missingKey(s.resolved.Load().key())
 	}
 	return false, s.explain(err)
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -47,6 +48,8 @@ type statements struct {
 	sweep  string   // below a version, given as often as there are arguments; one page at a time; not for MySQL
 	begin  []string // a transaction
 	lock   string   // clock, version and value, of a key
+
+	insertByKey string // insert, but an error if the names have no unique key of their own; on MySQL just insert
 
 	// For the statements about many records.
 	table, clock string
@@ -167,10 +170,38 @@ func (d Dialect) statements(table, guard string) *statements {
 		// the client asks for found rows.
 		s.insert = fill(`INSERT IGNORE INTO TABLE_NAME (version, value, name) SELECT ?, ?, ? FROM DUAL WHERE 1 = 1`) + guard
 	}
+	s.insertByKey = strings.Replace(s.insert, `?) ON CONFLICT`, `?) ON CONFLICT (name)`, 1)
 	if d != SQLite {
 		s.lock += ` FOR UPDATE`
 	}
 	return s
+}
+
+func (s *statements) key() driver.UniqueKey {
+	return driver.UniqueKey{Table: s.table, Column: "name", Order: "version"}
+}
+
+// mysqlIndexes has a row for each column of each index of a table.
+const mysqlIndexes = `SHOW INDEX FROM %s`
+
+// repairSQL returns the statements by which an operator deletes all duplicates but the newest, and adds the key.
+func (d Dialect) repairSQL(k driver.UniqueKey) string {
+	nameAt := strings.LastIndexByte(k.Table, '.') + 1 // The table's own name has no dot.
+	schema := k.Table[:nameAt]
+	name := k.Table[nameAt:]
+	switch d {
+	case MySQL: // A DELETE cannot tell equal rows apart.
+		return fmt.Sprintf(`CREATE TABLE %[4]sdistlock_repaired LIKE %[1]s;
+ALTER TABLE %[4]sdistlock_repaired ADD UNIQUE (%[2]s);
+INSERT IGNORE INTO %[4]sdistlock_repaired SELECT * FROM %[1]s ORDER BY %[3]s DESC;
+RENAME TABLE %[1]s TO %[4]sdistlock_damaged, %[4]sdistlock_repaired TO %[1]s;
+DROP TABLE %[4]sdistlock_damaged;`, k.Table, k.Column, k.Order, schema)
+	case SQLite:
+		index := schema + d.identifier(strings.Trim(name, `"`)+"_key")
+		return fmt.Sprintf(`DELETE FROM %[1]s WHERE rowid NOT IN (SELECT newest FROM (SELECT rowid AS newest, max(%[3]s) FROM %[1]s GROUP BY %[2]s));
+CREATE UNIQUE INDEX %[4]s ON %[5]s (%[2]s);`, k.Table, k.Column, k.Order, index, name)
+	}
+	return k.PostgresRepairSQL()
 }
 
 // adaptToGalera makes the reads see every swap that has returned on any node, as record.Store demands.

@@ -50,6 +50,10 @@
 // to run, which is also what [TableSQL] returns. The login needs SELECT, INSERT, UPDATE and DELETE.
 // All programs that share locks must use the same table.
 //
+// A table of your own must keep the names unique, by any key. One statement before a provider's first write checks that. Without such a
+// key nothing is granted, and the error has the SQL that adds one. On MySQL, and with a key of further columns, the first
+// lock of a new name repeats a check that is older than a minute.
+//
 // A name without a schema is looked up once, at the first request; a later SET search_path or USE
 // changes nothing. On PostgreSQL, a search_path that was set to other schemas gets a table, and so locks, of
 // its own, and Check warns of that. With the default search_path no second table is created: the error

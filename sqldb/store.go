@@ -33,6 +33,7 @@ type Store struct {
 	address *address     // nil if the store does not check its address
 
 	resolved atomic.Pointer[statements] // with the table's schema; nil until the table has been located
+	keyCheck atomic.Pointer[keyCheck]   // nil until the table is known to have its key
 	adapt    atomic.Bool                // each request on MySQL checks the settings of its session
 }
 
@@ -175,6 +176,9 @@ func (s *Store) Read(ctx context.Context, key string) (r record.Record, err erro
 // But lib/pq also reports one if the reply was lost. So if the second swap fails, the first one may be
 // the reason, and the outcome is not known. That also holds if the second one ends in a refused login.
 func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (r record.Record, done bool, err error) {
+	if err := s.requireKey(ctx, old.Version == 0); err != nil {
+		return r, false, err
+	}
 	resent := false
 	_, err = s.do(ctx, writing, func(c session) (err error) {
 		r, done, err = c.swap(ctx, key, old, next)
@@ -190,7 +194,7 @@ func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (
 // swap reports true only if the statement has completed. PostgreSQL sends the returned row before it
 // commits, and under SERIALIZABLE the commit may fail.
 func (s session) swap(ctx context.Context, key string, old, next record.Record) (r record.Record, done bool, err error) {
-	text, args := s.sql.insert, []any{int64(next.Version), value(next), []byte(key)}
+	text, args := s.insertSQL(), []any{int64(next.Version), value(next), []byte(key)}
 	if old.Version != 0 {
 		text, args = s.sql.update, append(args, int64(old.Version))
 	}

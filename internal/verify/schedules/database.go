@@ -181,7 +181,7 @@ func (d *database) execute(tx *transaction, fault commitFault, query string, arg
 	has := func(words string) bool { return strings.Contains(query, words) }
 	verb, _, _ := strings.Cut(query, " ")
 	switch {
-	case verb == "BEGIN", verb == "SET":
+	case verb == "BEGIN", verb == "SET", verb == "EXPLAIN":
 	case verb == "COMMIT" && tx != nil:
 		r.err = fault.err
 		if !tx.end(d.table, func(writes []record.Exchange) { d.commit(writes, fault) }) {

@@ -61,7 +61,7 @@ func isMissingTable(err error) bool {
 }
 
 // valueError classifies the error of reading or writing a value. It marks a transient error as
-// such, and adds the remedy for a missing privilege.
+// such, and adds the remedy for a missing privilege or key.
 func valueError(ctx context.Context, d *session.Dialer, err error) error {
 	switch state := session.SQLState(err); {
 	case err == nil:
@@ -70,6 +70,8 @@ func valueError(ctx context.Context, d *session.Dialer, err error) error {
 		return ctx.Err()
 	case state == session.CodeNoPrivilege || state == session.CodeNoSuchSchema:
 		return session.NoValueTable(d.TokenSequence, err)
+	case state == driver.PostgresNoKey:
+		return session.MissingKey(session.ValueKey(d.TokenSequence))
 	case session.WorthRetrying(err):
 		return driver.MayPass(session.Classify(ctx, err))
 	}

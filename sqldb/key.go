@@ -1,0 +1,134 @@
+package sqldb
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/record"
+)
+
+// Only the unique key on the names keeps two processes from both inserting the first record of a lock. So a store
+// checks that key before its first swap. The table may be replaced later, as by a restore. On PostgreSQL and SQLite each
+// insert therefore names the key, and fails without it. Where an insert cannot do that, the check is repeated.
+
+var errNoKey = errors.New("the table has no unique key")
+
+// A keyCheck is a check that has found the key.
+type keyCheck struct {
+	at       time.Time
+	inInsert bool // an insert can name the key
+}
+
+// keyCheckLife is how long inserts that cannot name the key rely on a check.
+const keyCheckLife = time.Minute
+
+// requireKey returns an error unless the table has its key. A renewal grants nothing, and must not wait for a check.
+func (s *Store) requireKey(ctx context.Context, inserts bool) error {
+	last := s.keyCheck.Load()
+	due := last == nil || inserts && !last.inInsert && time.Since(last.at) > keyCheckLife
+	if !due || record.IsRenewal(ctx) {
+		return nil
+	}
+	return s.checkKey(ctx)
+}
+
+func (s *Store) checkKey(ctx context.Context) error {
+	declared := false
+	err := s.read(ctx, func(c session) (err error) {
+		declared, err = c.declares(ctx, c.sql.key())
+		if codeOf(err) != "" && classify(s.dialect, err) != noTable {
+			return nil // The server refuses the question, so the trial decides.
+		}
+		return err
+	})
+	if err == nil && !declared {
+		var conflicted bool
+		if conflicted, err = s.do(ctx, transaction, func(c session) error { return c.tryDuplicate(ctx) }); conflicted {
+			return errConflict
+		}
+	}
+	if err == nil {
+		s.keyCheck.Store(&keyCheck{at: time.Now(), inInsert: declared && s.dialect != MySQL})
+	}
+	return err
+}
+
+// declares reports whether a table has a unique key of exactly that column.
+func (s session) declares(ctx context.Context, key driver.UniqueKey) (bool, error) {
+	if s.dialect != MySQL {
+		err := s.query(ctx, func(*sql.Rows) error { return nil }, key.ProbeSQL())
+		if classify(s.dialect, err) == noKey {
+			return false, nil
+		}
+		return err == nil, err
+	}
+	matches := make(map[string]bool) // by index
+	err := s.query(ctx, func(rows *sql.Rows) error {
+		row, err := scanByName(rows)
+		_, hasMoreColumns := matches[row["Key_name"]]
+		matches[row["Key_name"]] = !hasMoreColumns && row["Non_unique"] == "0" && row["Column_name"] == key.Column
+		return err
+	}, fmt.Sprintf(mysqlIndexes, key.Table))
+	return err == nil && slices.Contains(slices.Collect(maps.Values(matches)), true), err
+}
+
+// scanByName returns a row whose columns differ among the versions of a server.
+func scanByName(rows *sql.Rows) (map[string]string, error) {
+	names, err := rows.Columns()
+	if err != nil {
+		return nil, err
+	}
+	values := make([]any, len(names))
+	for i := range values {
+		values[i] = new(sql.NullString)
+	}
+	err = rows.Scan(values...)
+	row := make(map[string]string, len(names))
+	for i, name := range names {
+		row[name] = values[i].(*sql.NullString).String
+	}
+	return row, err
+}
+
+// tryDuplicate returns errNoKey if one name can be inserted twice. So it accepts whatever else keeps names
+// unique, such as a key that includes a tenant, or the table behind a view. The transaction is never committed:
+// after an error, a lost reply or the death of the process, the connection ends, and the server rolls back.
+func (s session) tryDuplicate(ctx context.Context) error {
+	if err := s.begin(ctx); err != nil {
+		return err
+	}
+	name := []byte(".trial " + rand.Text()) // The key of a record begins with a letter.
+	inserted := 0
+	for version := range int64(2) {
+		n, err := s.exec(ctx, s.sql.insert, version+1, []byte{}, name)
+		if err != nil {
+			return err
+		}
+		inserted += n
+	}
+	err := s.execAll(ctx, rollback)
+	switch inserted {
+	case 0: // mysqlGuard has blocked both.
+		return errReadOnly
+	case 1:
+		return err
+	}
+	return errNoKey
+}
+
+// insertSQL returns the insert that names the key, if the table allows that.
+func (s session) insertSQL() string {
+	if last := s.keyCheck.Load(); last != nil && !last.inInsert {
+		return s.sql.insert
+	}
+	return s.sql.insertByKey
+}
+
+func (d Dialect) missingKey(key driver.UniqueKey) error { return key.Missing(d.repairSQL(key)) }
