@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
-	"net/url"
 	"regexp"
 	"strings"
 	"time"
@@ -105,16 +106,35 @@ func oidcError(err error, config *rest.Config) error {
 	if err == nil {
 		return nil
 	}
-	if _, unreachable := errors.AsType[*url.Error](err); unreachable {
+	settings := config.AuthProvider.Config
+	secrets := []string{settings["refresh-token"], settings["client-secret"]} // The error may quote the issuer's reply.
+	if isIssuerUnreachable(err) {
 		const address = "check idp-issuer-url of the auth provider"
 		hints := errclass.TLSHints{CA: "idp-certificate-authority of the auth provider", On: address, Off: address}
-		return errclass.Network(fmt.Errorf("the token of oidc cannot be refreshed: %w", err), core.Unreachable, hints)
+		return errclass.Network(fmt.Errorf("the token of oidc cannot be refreshed: %w", lockurl.Hide(err, secrets...)), core.Unreachable, hints)
 	}
-	settings := config.AuthProvider.Config
-	err = lockurl.Hide(err, settings["refresh-token"], settings["client-secret"]) // The error quotes the issuer's reply.
-	// client-go keeps only the text of the issuer's status.
-	if regexp.MustCompile(`(cannot fetch token:|metadata endpoint) (429|5\d\d)\b`).MatchString(err.Error()) {
+	outage := reportsOutage(err.Error())
+	err = lockurl.Hide(err, secrets...)
+	if outage {
 		return errclass.New(core.NotReady, errors.New("the token of oidc cannot be refreshed: "+printable(err.Error())), "check the issuer")
 	}
 	return fmt.Errorf("the login plugin oidc has failed: %s; %w", printable(err.Error()), errLogin)
+}
+
+// isIssuerUnreachable reports whether a request to the issuer got no complete reply. Of an error at the token
+// endpoint, client-go keeps only the text.
+func isIssuerUnreachable(err error) bool {
+	_, ofNetwork := errors.AsType[net.Error](err)
+	return ofNetwork || errors.Is(err, io.ErrUnexpectedEOF) ||
+		regexp.MustCompile(`^failed to refresh token: (Post "|oauth2: cannot fetch token: \D)`).MatchString(err.Error())
+}
+
+// reportsOutage reports whether the text of an error has a reply of an issuer that cannot serve now. If the reply has an
+// error code, the text lacks the status. The codes of refusals are few and mostly standard, and those of outages are not.
+func reportsOutage(text string) bool {
+	if code := regexp.MustCompile(`^failed to refresh token: oauth2: "([^"]*)`).FindStringSubmatch(text); code != nil {
+		const refusal = `(?i)invalid|unauthorized|unsupported|denied|required|expired|revoked|inactive|forbidden|incorrect|not.?allowed|not.?found|bad.re`
+		return !regexp.MustCompile(refusal).MatchString(code[1])
+	}
+	return regexp.MustCompile(`(cannot fetch token:|metadata endpoint) (408|429|5\d\d)\b`).MatchString(text)
 }

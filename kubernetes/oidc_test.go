@@ -46,6 +46,16 @@ func newOIDCCluster(t *testing.T) *oidcCluster {
 			fmt.Fprintf(w, `{"access_token": "unused", "refresh_token": "rotated", "id_token": %q}`, c.valid)
 		case "overloaded":
 			http.Error(w, "try later", http.StatusServiceUnavailable)
+		case "temporarily_unavailable", "no healthy upstream":
+			w.WriteHeader(http.StatusServiceUnavailable)
+			fmt.Fprintf(w, `{"error": %q}`, refresh)
+		case "used-up":
+			w.WriteHeader(http.StatusBadRequest)
+			fmt.Fprint(w, `{"error": "invalid_grant", "error_description": "Session not active"}`)
+		case "no-reply":
+			panic(http.ErrAbortHandler)
+		case "half-a-reply":
+			w.Header().Set("Content-Length", "100")
 		case "hangs":
 			c.hanging <- struct{}{}
 			<-t.Context().Done()
@@ -95,7 +105,7 @@ func TestOIDCTokenIsRefreshedAndStored(t *testing.T) {
 }
 
 func TestOIDCRefusalEndsAWaitAndANewLoginHelps(t *testing.T) {
-	for _, refresh := range []string{"", "hunter2"} {
+	for _, refresh := range []string{"", "hunter2", "used-up"} {
 		c := newOIDCCluster(t)
 		c.logIn(idToken(-time.Hour), refresh)
 		p := c.open()
@@ -120,10 +130,15 @@ func TestOIDCIssuerThatIsDownIsAnOutage(t *testing.T) {
 }
 
 func TestOIDCIssuerThatIsOverloadedIsAnOutage(t *testing.T) {
-	c := newOIDCCluster(t)
-	c.logIn(idToken(-time.Hour), "overloaded")
-	if err := read(t.Context(), c.open().store); core.Explain(err).Class != core.NotReady {
-		t.Errorf("Read returned %v", err)
+	for refresh, want := range map[string]core.ErrorClass{
+		"overloaded": core.NotReady, "temporarily_unavailable": core.NotReady, "no healthy upstream": core.NotReady,
+		"no-reply": core.Unreachable, "half-a-reply": core.Unreachable,
+	} {
+		c := newOIDCCluster(t)
+		c.logIn(idToken(-time.Hour), refresh)
+		if err := read(t.Context(), c.open().store); core.Explain(err).Class != want {
+			t.Errorf("%s: Read returned %v", refresh, err)
+		}
 	}
 }
 
