@@ -13,7 +13,7 @@ import (
 )
 
 // Examine implements [record.Examiner]. The facts are the "database", its "version", the "table", and what a "failover" would do.
-// It warns of a replica, of a server that may lose commits, of a second table of the
+// It warns of a replica, of two primaries among the "hosts" of a URL, of a server that may lose commits, of a second table of the
 // same name, of a shared pool of one connection, and of a driver that prepares statements behind a pooler. If the database has
 // the table of [Fence], the fact "fence" says whether its tokens are ahead. A table of locks without its unique key is an error.
 func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
@@ -41,6 +41,7 @@ func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
 		return nil, err
 	}
 	x.Facts["version"] = x.version
+	s.describeHosts(ctx, x.Report)
 	return x.Report, nil
 }
 
@@ -112,6 +113,8 @@ func (h *healthCheck) failover(ctx context.Context) error {
 	if failover == nil {
 		if reason := h.obstacleToFollowing(ctx, follower != nil); reason != "" {
 			h.Facts["failover"] = driver.DescribeUnlimitedOverlap(reason)
+		} else if follower != nil && h.dialect == MySQL {
+			h.Facts["failover"] += "; there is no limit if the address returns to a former primary that lacks this server's GTIDs"
 		}
 	}
 	marker, err := h.readMarker(ctx)
@@ -127,10 +130,12 @@ func (h *healthCheck) obstacleToFollowing(ctx context.Context, follows bool) str
 	switch {
 	case h.poolsTransactions, h.hasPooler(ctx):
 		return "a pooler keeps its connections there" + remedy
-	case h.dialect == PostgreSQL && h.url != nil && namesSeveralHosts(h.url):
+	case len(h.hosts) > 1:
 		return "the driver takes the first of several hosts that accepts it" + remedy
 	case !follows:
 		return ""
+	case h.sql.galera, h.inGroup(ctx):
+		return "the check cannot tell that a server outside this cluster has replaced it; a change of node within the cluster keeps one holder"
 	case h.locksAccount(ctx):
 		return "refused logins lock this account, and so the address is not checked; see the option failover"
 	}
@@ -138,6 +143,12 @@ func (h *healthCheck) obstacleToFollowing(ctx context.Context, follows bool) str
 		return "the server does not say which primary it has replaced; see the option failover"
 	}
 	return ""
+}
+
+// inGroup reports whether the server is known to use MySQL's group replication, whose GTIDs name no server.
+func (h *healthCheck) inGroup(ctx context.Context) bool {
+	var group sql.NullString
+	return h.dialect == MySQL && h.row(ctx, mysqlGroup, new(string), &group) == nil && group.String != ""
 }
 
 // hasPooler reports whether the connection is known to lead to ProxySQL, or to a pooler of PostgreSQL in any mode.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/distlock/distlock-go/core/errclass"
@@ -108,6 +109,7 @@ type history struct {
 	timeline int64  // of PostgreSQL
 	applied  string // the GTIDs of MySQL
 	hasGTIDs bool
+	galera   bool // of MariaDB, where applied lacks the writes of the other nodes
 	readOnly bool
 }
 
@@ -119,9 +121,14 @@ func (s session) history(ctx context.Context) (h history, err error) {
 		return h, err
 	}
 	var readOnly string
-	err = s.row(ctx, mysqlHistory, &h.name, &h.applied, &readOnly, &h.hasGTIDs)
+	err = s.row(ctx, mysqlHistory, &h.name, &h.applied, &readOnly, &h.hasGTIDs, &h.galera)
 	h.readOnly = isOn(readOnly)
 	return h, err
+}
+
+// namesOthers reports whether a server of MySQL has the GTIDs of another server.
+func (h history) namesOthers() bool {
+	return slices.ContainsFunc(strings.Split(h.applied, ","), func(gtids string) bool { return gtids != "" && !strings.Contains(gtids, h.name) })
 }
 
 // mayHavePredecessor reports whether succeeds is true of any server.
@@ -129,15 +136,21 @@ func (h history) mayHavePredecessor(d Dialect) bool {
 	if d == PostgreSQL {
 		return h.timeline > 1
 	}
-	return h.applied != "" || !h.hasGTIDs
+	return h.applied != "" || !h.galera
 }
 
 // succeeds reports whether the primary h has taken over from old. MySQL without GTIDs keeps no evidence, so any
 // other primary counts there.
+//
+// A promotion may also erase the evidence, as that of mariadb-operator does. So a primary that names no other server
+// counts too, with two exceptions. The nodes of Galera all look like that, and share their locks. And a server from which old has
+// replicated is a former primary: if the address leads there for a moment, following would split the providers.
 func (h history) succeeds(d Dialect, old history) bool {
 	if d == PostgreSQL {
 		return h.name == old.name && h.timeline > old.timeline
 	}
 	replicated := strings.Contains(h.applied, old.name) || !h.hasGTIDs
-	return h.name != old.name && replicated
+	mayHaveForgotten := !h.namesOthers() && !h.galera && !strings.Contains(old.applied, h.name)
+	tookOver := replicated || mayHaveForgotten
+	return h.name != old.name && tookOver
 }

@@ -20,9 +20,14 @@ const mysqlIdentity = `SELECT CONCAT_WS(':', @@server_id, @@hostname, @@port), U
 // mysqlProduct is spelled as the command-line client sends it, because ProxySQL answers only that by itself.
 const mysqlProduct = `select @@version_comment limit 1`
 
-// mysqlHistory returns the name of the server in GTIDs, the GTIDs that it has applied, read_only, and whether it uses GTIDs.
-const mysqlHistory = `SELECT /*M! CONCAT('-', @@GLOBAL.server_id, '-'), @@gtid_slave_pos, CONCAT(@@GLOBAL.read_only), 1 */ ` +
-	`/*!50706 @@server_uuid, @@GLOBAL.gtid_executed, CONCAT(@@GLOBAL.read_only), @@gtid_mode = 'ON' */`
+// mysqlHistory returns the name of the server in GTIDs, the GTIDs that it has applied, read_only, whether it uses GTIDs, and
+// whether it is MariaDB with Galera. Not every build has the variable wsrep_on.
+const mysqlHistory = `SELECT /*M! CONCAT('-', @@GLOBAL.server_id, '-'), @@gtid_slave_pos, CONCAT(@@GLOBAL.read_only), 1, ` +
+	`EXISTS (SELECT 1 FROM information_schema.global_variables WHERE variable_name = 'wsrep_on' AND variable_value = 'ON') */ ` +
+	`/*!50706 @@server_uuid, @@GLOBAL.gtid_executed, CONCAT(@@GLOBAL.read_only), @@gtid_mode = 'ON', 0 */`
+
+// mysqlGroup returns a name, and the group of a member of group replication. Another server returns no row, or no group.
+const mysqlGroup = `SHOW GLOBAL VARIABLES LIKE 'group_replication_group_name'`
 
 // mariadbLoginLimit returns a name and after how many refused logins MariaDB blocks an account. MySQL returns no row.
 const mariadbLoginLimit = `SHOW GLOBAL VARIABLES LIKE 'max_password_errors'`

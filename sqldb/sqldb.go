@@ -136,7 +136,8 @@
 // MySQL proxies. If a proxy ignores SET SESSION wait_timeout, a process that is paused during a contended
 // change blocks that lock until the proxy ends the transaction.
 //
-// The check of the address follows only a promoted replica, except on MySQL without GTIDs. It stops if MySQL's
+// The check of the address follows only a promoted replica. On MySQL and MariaDB, it also follows a primary whose GTIDs name no other
+// server, unless it is a node of Galera, or the provider's server has replicated from it. The check stops if MySQL's
 // FAILED_LOGIN_ATTEMPTS or MariaDB's max_password_errors is set, because an outdated password could lock the
 // account.
 package sqldb

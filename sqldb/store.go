@@ -30,6 +30,7 @@ type Store struct {
 	args    []any        // before those of each statement
 	stmts   *stmtCache   // nil except for SQLite
 	url     *lockurl.URL // whose secrets no error may show, or nil
+	hosts   []host       // of a URL of PostgreSQL that names several; otherwise nil
 	address *address     // nil if the store does not check its address
 
 	resolved atomic.Pointer[statements] // with the table's schema; nil until the table has been located

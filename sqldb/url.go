@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net"
 	"net/url"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -123,20 +122,20 @@ func parseTableURL(u *lockurl.URL, common lockurl.Options, d Dialect, connect fu
 		return connect(&own)
 	}
 	return func(ctx context.Context) (core.Provider, error) {
-		if o.Failover != 0 && d == PostgreSQL && namesSeveralHosts(u) {
+		var hosts []host
+		if d == PostgreSQL {
+			hosts = severalHosts(u, connect)
+		}
+		if o.Failover != 0 && hosts != nil {
 			return nil, errclass.RefuseFailover("with several hosts, a process may reach only a former primary", "name one address that moves to the new primary")
 		}
 		p, err := open(ctx, newDB, d, o, u)
 		if err != nil {
 			return nil, err
 		}
+		p.store.hosts = hosts
 		return p, nil
 	}, nil
-}
-
-// namesSeveralHosts reports whether the driver of PostgreSQL gets a list of hosts.
-func namesSeveralHosts(u *lockurl.URL) bool {
-	return strings.Contains(cmp.Or(u.Query.Get("host"), strings.Join(u.Hosts, ","), os.Getenv("PGHOST"), u.Query.Get("hostaddr")), ",")
 }
 
 func parseSQLiteURL(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {

@@ -3,6 +3,7 @@
 package addresstest
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -92,4 +93,27 @@ func TestCheckFindsSentinelBehindAnAddress(t *testing.T) {
 	require.Contains(t, advice(backends.With(watched.Primary.URL(), option)), "redis+sentinel://")
 	require.Empty(t, advice("redis+sentinel://"+strings.Join(watched.Addrs(), ",")+"/"+watched.Name))
 	require.Empty(t, advice(testenv.NewRedis(t, testenv.RedisConfig{}).URL()))
+}
+
+func TestNightlyCheckOfATableFindsTwoPrimaries(t *testing.T) {
+	t.Parallel()
+	first := testenv.NewPostgres(t, testenv.PostgresConfig{})
+	second := testenv.NewPostgres(t, testenv.PostgresConfig{StandbyOf: first})
+	requireRoles := func(other *testenv.Postgres, role string, warns bool) {
+		for _, format := range []string{
+			"postgres://postgres@127.0.0.1:%d,127.0.0.1:%d/postgres?sslmode=disable&target_session_attrs=primary&mode=table",
+			"host=127.0.0.1,127.0.0.1 port=%d,%d user=postgres sslmode=disable mode=table",
+		} {
+			r, err := core.Check(t.Context(), open(t, fmt.Sprintf(format, first.Port(), other.Port())))
+			require.NoError(t, err)
+			require.Equal(t, first.Addr()+" primary, "+other.Addr()+" "+role, r.Facts["hosts"], r.Warnings)
+			require.Equal(t, warns, strings.Contains(strings.Join(r.Warnings, ""), "are each a primary"), r.Warnings)
+		}
+	}
+	requireRoles(first, "primary", false)
+	requireRoles(second, "standby", false)
+	require.NoError(t, second.Promote(t.Context()))
+	requireRoles(second, "primary", true)
+	require.NoError(t, second.Kill())
+	requireRoles(second, "does not answer", false)
 }

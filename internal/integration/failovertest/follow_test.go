@@ -91,6 +91,22 @@ func TestTheFirstCheckEndsTheOverlap(t *testing.T) {
 	})
 }
 
+// mariadb-operator empties gtid_slave_pos when it promotes a replica.
+func TestNightlyPromotionThatErasesItsGTIDsIsFollowed(t *testing.T) {
+	t.Parallel()
+	s := setups()[slices.IndexFunc(setups(), func(s setup) bool { return s.name == "mariadb-table" })]
+	servers := newPair(t, s)
+	servers.beginLag()
+	f := newFollower(t, s, servers.primary, "leader", s.quiet())
+	servers.promote()
+	servers.primary.(mariadbServer).exec("RESET MASTER; SET GLOBAL gtid_slave_pos = ''")
+	f.route.SetTarget(servers.primary.Addr())
+	acquire(t, open(t, s.url(servers.primary.Addr())+s.quiet()).NewLock("leader"))
+	await(t, "the hold on the former primary has ended", func() bool { return f.handle.Err() != nil })
+	_, err := f.NewLock("leader").TryAcquire(testContext(t))
+	require.ErrorIs(t, err, core.ErrNotAcquired, "the provider has moved")
+}
+
 func requireNoCostForAShortRun(t *testing.T, s setup, primary server) {
 	connections := func(params string) int {
 		f := newFollower(t, s, primary, "short", s.quiet()+params)

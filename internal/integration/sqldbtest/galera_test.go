@@ -86,6 +86,11 @@ func TestNightlyGaleraNodeThatLags(t *testing.T) {
 	there := open(t, mysqlURL(second.addr)+"?lease=1h")
 	require.NoError(t, tryAcquire(t, here.NewLock("creates the table")).Release(ctx))
 
+	t.Run("Check promises no limit", func(t *testing.T) {
+		report, err := core.Check(ctx, there)
+		require.NoError(t, err)
+		require.Contains(t, report.Facts["failover"], "cannot tell")
+	})
 	t.Run("a released lock is free", func(t *testing.T) {
 		h := tryAcquire(t, here.NewLock(t.Name()))
 		second.lag(t, func() { require.NoError(t, h.Release(ctx)) })
