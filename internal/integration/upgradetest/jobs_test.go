@@ -35,6 +35,22 @@ func TestNightlyRollingUpgradeOfJobs(t *testing.T) {
 	}
 }
 
+// releasedBeforeSkip is the last release without Job.Skip.
+const releasedBeforeSkip = "ac76b2be"
+
+func TestNightlyReleasedToolObeysASkip(t *testing.T) {
+	t.Parallel()
+	tools := buildBoth(t, releasedBeforeSkip, toolFolder)
+	url := backends.Named("file").New(t, backends.Config{}).URL
+	schedule := fmt.Sprintf("--schedule=30 1 1 %d *", time.Now().AddDate(0, 0, -3).Month())
+	start := []string{"run", "--backend", url, schedule, "report", "--", "false"}
+	require.Error(t, exec.CommandContext(t.Context(), tools[before], start...).Run())
+	run(t, ".", tools[now], "jobs", "--backend", url, "--skip", "--all")
+	run(t, ".", tools[before], start...)
+	run(t, ".", tools[before], "jobs", "--backend", url, "--check")
+	require.Contains(t, run(t, ".", tools[before], "jobs", "--backend", url, "--history", "report"), "failed")
+}
+
 // shareRecords has the two tools take turns at the attempts of one slot.
 func shareRecords(t *testing.T, url, old, current string) {
 	t.Helper()
