@@ -22,6 +22,7 @@ type (
 	//	Reset(ctx context.Context) error
 	//	Pause(ctx context.Context, until time.Time) error
 	//	Resume(ctx context.Context) error
+	//	Skip(ctx context.Context) error
 	//	Retire(ctx context.Context) error
 	//	Pending(ctx context.Context) (time.Time, error)
 	//	ReportFailedStart(ctx context.Context, cause error) error

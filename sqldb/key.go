@@ -32,7 +32,8 @@ const keyCheckLife = time.Minute
 // requireKey returns an error unless the table has its key. A renewal grants nothing, and must not wait for a check.
 func (s *Store) requireKey(ctx context.Context, inserts bool) error {
 	last := s.keyCheck.Load()
-	due := last == nil || inserts && !last.inInsert && time.Since(last.at) > keyCheckLife
+	outdated := last != nil && inserts && !last.inInsert && time.Since(last.at) > keyCheckLife
+	due := last == nil || outdated
 	if !due || record.IsRenewal(ctx) {
 		return nil
 	}

@@ -31,6 +31,7 @@ The main checks are:
   tables      missing permissions, a replica, a server that may lose commits in a
               crash, a wrong clock, a driver that prepares statements behind a
               pooler
+  both        a table without its key, fences that are ahead of the tokens
   Redis       an unsuitable eviction policy, a replica, a cluster that is not
               used as one, a failover that is too slow for the lease, missing
               permissions, messages that do not arrive; the line "jobs" says

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-sql-driver/mysql"
 	"github.com/redis/go-redis/v9/logging"
 	"github.com/stretchr/testify/require"
 
@@ -16,7 +17,8 @@ import (
 
 // TestMain fails if goroutines or descriptors are left in the end.
 func TestMain(m *testing.M) {
-	logging.Disable() // The driver and the providers write to stderr when a server is gone.
+	logging.Disable() // The drivers and the providers write to stderr when a server is gone.
+	_ = mysql.SetLogger(new(mysql.NopLogger))
 	slog.SetDefault(slog.New(slog.DiscardHandler))
 	os.Exit(locktest.Tidy(m).Run())
 }
