@@ -9,6 +9,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/postgres/internal/holds"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
 
@@ -89,7 +90,7 @@ func (n *tokenNoter) Claim(ctx context.Context) (driver.Claim, error) {
 // checkTables looks for what a restore may have done to the tables of values and of fences. It calls lockOnce, which
 // returns a token, after it has read the fences, so that no running program can have stored a later one.
 func (h *healthCheck) checkTables(ctx context.Context, c *session.Conn, lockOnce func() (uint64, error)) error {
-	greatest, unread := c.GreatestFence(ctx)
+	greatest, unread := c.FirstRow(ctx, driver.GreatestFenceSQL, 2)
 	token, err := lockOnce()
 	if err != nil {
 		return err
@@ -101,13 +102,13 @@ func (h *healthCheck) checkTables(ctx context.Context, c *session.Conn, lockOnce
 	case token == 0:
 		h.Facts["fence"] = "not checked: there is no token to compare"
 	default:
-		driver.CompareFence(&h.Report, greatest, token)
+		driver.CompareFence(&h.Report, driver.FenceRow{Resource: greatest[0], Token: greatest[1]}, token)
 		if err := h.checkKey(ctx, c, driver.FenceKey()); err != nil {
 			h.Facts["fence"] += "; its key was not checked: " + err.Error()
 		}
 	}
 	// The first write creates a missing table, and a missing privilege has its warning.
-	if err := h.checkKey(ctx, c, session.ValueKey(h.opts.TokenSequence)); err != nil && session.SQLState(err) == "" {
+	if err := h.checkKey(ctx, c, holds.ValueKey(h.opts.TokenSequence)); err != nil && session.SQLState(err) == "" {
 		return session.Classify(ctx, err)
 	}
 	return nil
@@ -115,11 +116,11 @@ func (h *healthCheck) checkTables(ctx context.Context, c *session.Conn, lockOnce
 
 // checkKey warns of a missing key. It returns an error if it cannot tell.
 func (h *healthCheck) checkKey(ctx context.Context, c *session.Conn, key driver.UniqueKey) error {
-	err := c.ProbeKey(ctx, key)
+	_, err := c.FirstRow(ctx, key.ProbeSQL(), 1)
 	if session.SQLState(err) != driver.PostgresNoKey {
 		return err
 	}
-	h.Warnf("%v", session.MissingKey(key))
+	h.Warnf("%v", key.MissingOnPostgres())
 	return nil
 }
 

@@ -125,7 +125,7 @@ func explainFence(ctx context.Context, err error) error {
 	case "42P01": // undefined_table
 		return errclass.New(core.Misconfigured, err, "run this in a migration:\n%s", FenceSQL())
 	case driver.PostgresNoKey:
-		return session.MissingKey(driver.FenceKey())
+		return driver.FenceKey().MissingOnPostgres()
 	case session.CodeNoPrivilege:
 		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence, and DELETE for PruneFences")
 	}

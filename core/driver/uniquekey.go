@@ -34,3 +34,6 @@ func (k UniqueKey) Missing(repair string) error {
 	return errclass.New(core.Misconfigured, fmt.Errorf("the table %s has no unique key on the column %s", k.Table, k.Column),
 		"if a restore is in progress, wait for its end; otherwise stop the programs that use the table, and let its owner run:\n%s", repair)
 }
+
+// MissingOnPostgres is Missing with [UniqueKey.PostgresRepairSQL].
+func (k UniqueKey) MissingOnPostgres() error { return k.Missing(k.PostgresRepairSQL()) }

@@ -55,6 +55,11 @@ func createValueTable(ctx context.Context, d *session.Dialer) error {
 	return c.CreateValueTable(ctx)
 }
 
+// ValueKey returns the key of the table of values, which is in the schema of that sequence.
+func ValueKey(sequence string) driver.UniqueKey {
+	return driver.UniqueKey{Table: session.ValueTable(sequence), Column: "lock", Order: "token"}
+}
+
 func isMissingTable(err error) bool {
 	state := session.SQLState(err)
 	return state == session.CodeNoSuchTable || state == session.CodeNoSuchSchema
@@ -71,7 +76,7 @@ func valueError(ctx context.Context, d *session.Dialer, err error) error {
 	case state == session.CodeNoPrivilege || state == session.CodeNoSuchSchema:
 		return session.NoValueTable(d.TokenSequence, err)
 	case state == driver.PostgresNoKey:
-		return session.MissingKey(session.ValueKey(d.TokenSequence))
+		return ValueKey(d.TokenSequence).MissingOnPostgres()
 	case session.WorthRetrying(err):
 		return driver.MayPass(session.Classify(ctx, err))
 	}
