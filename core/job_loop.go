@@ -42,6 +42,7 @@ func (l *jobLoop) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	l.job.loopBegan = cal.Now
 	l.retrier, ctx = newRetrier(ctx, l.job.lock)
 	// The calendar stays that of the beginning, so a slot that becomes due during an outage is started below.
 	start := l.job.start(cal.Current(), cal.Now)

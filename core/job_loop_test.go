@@ -119,6 +119,17 @@ func TestLoopsOfTwoSchedules(t *testing.T) {
 	}
 }
 
+func TestLoopDeployedDuringARunThatBothSchedulesHave(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		defer startLoop(t, core.NewJob(f.host("old"), "report", dueEvery(20*time.Minute), nil), workTenMinutes)()
+		time.Sleep(2*time.Hour + time.Minute)
+		job := f.hourly("new", core.JobOptions{})
+		defer startLoop(t, job, succeed)()
+		time.Sleep(35 * time.Minute)
+		expectProblem(t, job, "")
+	})
+}
+
 func TestLoopOutlastsItsBackend(t *testing.T) {
 	for _, failure := range []error{errors.New("unreachable"), fs.ErrPermission, &core.BackendError{Class: core.Refused, Err: errors.New("disk full")}} {
 		for from, want := range map[time.Duration][]string{55 * time.Minute: {"a succeeded"}, 65 * time.Minute: {"a succeeded", "a interrupted"}} {

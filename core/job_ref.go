@@ -23,6 +23,7 @@ type jobRef struct {
 	throttles jobThrottles
 	observer  Observer // or nil
 	log       jobLog
+	loopBegan time.Time // zero unless this is the copy of a Job.Loop
 }
 
 func newJobRef(locks LockProvider, name string, schedule Schedule, opts *JobOptions) *jobRef {
@@ -70,7 +71,7 @@ func (j *jobRef) start(p calendar.Plan, called time.Time) decide.Start {
 	return decide.Start{
 		Plan: p, Called: called, Command: runrecord.Fingerprint(o.Command),
 		Attempts: o.Attempts, RetryDelay: o.RetryDelay, CatchUp: o.CatchUp, NoRetry: o.NoRetry,
-		Environment: runrecord.Fingerprint(o.Environment), Group: o.Group, Since: o.Since, InLoop: j.log.loop,
+		Environment: runrecord.Fingerprint(o.Environment), Group: o.Group, Since: o.Since, LoopBegan: j.loopBegan,
 	}
 }
 

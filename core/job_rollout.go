@@ -17,14 +17,12 @@ import (
 // loops have a watch too, because the record names the former schedule.
 type scheduleWatch struct {
 	job      *jobRef
-	began    time.Time // when the loop began
 	due      time.Time // of the next check; zero: none
 	conflict time.Time // when the record last had another schedule, or zero
 }
 
 // begin plans the first check, from the record that the loop has found.
 func (w *scheduleWatch) begin(cal calendar.Calendar, start *decide.Start, r runrecord.Record) {
-	w.began = cal.Now
 	w.due = start.NextCheck(cal, r, w.conflict)
 	if cal.Differs(r.Span(), start.Plan) {
 		w.conflict = cal.Now
@@ -36,7 +34,7 @@ func (w *scheduleWatch) begin(cal calendar.Calendar, start *decide.Start, r runr
 // differ from then on, as every day and every weekday do on a Friday.
 func (w *scheduleWatch) afterStart(p calendar.Plan) {
 	soon := w.job.now().Add(clockCheck)
-	inRollout := p.Slot.After(w.began) && p.Slot.Sub(w.began) < decide.Rollout
+	inRollout := p.Slot.After(w.job.loopBegan) && p.Slot.Sub(w.job.loopBegan) < decide.Rollout
 	if inRollout && w.due.IsZero() && p.Next.After(soon.Add(calendar.Tolerance)) {
 		w.due = soon
 	}

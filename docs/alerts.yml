@@ -123,7 +123,8 @@ groups:
               )
           )
           or max by (distlock_name) (distlock_cron_last_run_timestamp_seconds{distlock_state="failed", distlock_every_host="false"})
-            >= max by (distlock_name) (max_over_time(distlock_cron_last_run_timestamp_seconds[1d]))
+            unless max by (distlock_name) (max_over_time(distlock_cron_last_run_timestamp_seconds{distlock_state="succeeded"}[1d]))
+              > max by (distlock_name) (distlock_cron_last_run_timestamp_seconds{distlock_state="failed"})
         for: 1m
         annotations:
           summary: "The line {{ $labels.distlock_name }} has failed. Its runner's log has the cause."

@@ -80,7 +80,7 @@ func (s *Start) Overslept(cal calendar.Calendar) bool {
 func (s *Start) Overlaps(cal calendar.Calendar, previous runrecord.Run, slot time.Time) bool {
 	cutShort := previous.Outcome == runrecord.Lost || previous.Cancelled
 	wrongClock := previous.End.After(cal.Now.Add(calendar.Tolerance))
-	if !s.InLoop || s.CatchUp == 0 || cutShort || wrongClock || !previous.Slot.Before(slot) {
+	if s.LoopBegan.IsZero() || s.CatchUp == 0 || cutShort || wrongClock || !previous.Slot.Before(slot) {
 		return false
 	}
 	return previous.End.After(cal.DueTime(slot).Add(max(s.CatchUp, 0)))

@@ -84,8 +84,9 @@ func (s *Start) missed(cal calendar.Calendar, stored Stored) (n int) {
 // is harmless. If the replaced schedule comes back, two are in use, unless loops
 // overlap in a deployment.
 func (s *Start) replaceSchedule(r *runrecord.Record, cal calendar.Calendar) {
-	stillTwo := r.TwoSchedules && r.ExpectsFormer(cal.Now)
-	deploying := s.InLoop && startedInRollout(r)
+	stillTwo := r.TwoSchedules && r.ExpectsFormer(cal.Now) && !s.mistakenForTwo(r)
+	r.Deployed = max(r.Deployed, s.LoopBegan.Unix())
+	deploying := !s.LoopBegan.IsZero() && startedInRollout(r)
 	isBack := !r.Former.IsZero() && cal.Has(r.Former) && !deploying
 	r.TwoSchedules = stillTwo || isBack
 	r.Former = r.Span()
@@ -159,9 +160,6 @@ func Skip(stored Stored, now time.Time) runrecord.Record {
 // rollback, so only a later start by the other one shows that two are in use.
 func (s *Start) Announce(cal calendar.Calendar, seen Stored, r runrecord.Record) runrecord.Record {
 	stillTwo := r.TwoSchedules && r.ExpectsFormer(cal.Now)
-	if cal.Differs(r.Span(), s.Plan) {
-		r.Deployed = cal.Now.Unix()
-	}
 	r = s.Pass(cal, seen, r)
 	r.TwoSchedules = stillTwo
 	return r

@@ -16,6 +16,11 @@ func startedInRollout(r *runrecord.Record) bool {
 	return r.Deployed != 0 && r.Span().Slot().Before(time.Unix(r.Deployed, 0).Add(Rollout))
 }
 
+// mistakenForTwo reports whether a release that drops Record.Deployed has taken this loop's deployment for two schedules.
+func (s *Start) mistakenForTwo(r *runrecord.Record) bool {
+	return r.TwoSchedules && r.Deployed == 0 && r.Span().Slot().Before(s.LoopBegan.Add(Rollout))
+}
+
 // Restores reports whether a sleeping loop must store its schedule again, by [Start.Restore]. The record has another
 // schedule then, whose hosts have missed a due time, or by which the death of all hosts would be noticed too late.
 //
@@ -24,7 +29,7 @@ func (s *Start) Restores(cal calendar.Calendar, r runrecord.Record) bool {
 	if r.Retired || !cal.Differs(r.Span(), s.Plan) {
 		return false
 	}
-	return !cal.Now.Before(missedAt(r)) || s.Next.Before(r.Span().Next())
+	return !cal.Now.Before(missedAt(r)) || s.Next.Before(r.Span().Next()) || s.mistakenForTwo(&r)
 }
 
 // missedAt returns when the hosts of the recorded schedule count as gone: halfway through the grace, and so before

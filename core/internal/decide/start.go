@@ -25,9 +25,9 @@ type Start struct {
 	calendar.Plan
 	Called      time.Time
 	Force       bool
-	InLoop      bool   // Job.Loop makes the start
-	Command     string // see runrecord.Fingerprint
-	Environment string // see runrecord.Fingerprint
+	LoopBegan   time.Time // when the Job.Loop that makes the start began; zero for any other start
+	Command     string    // see runrecord.Fingerprint
+	Environment string    // see runrecord.Fingerprint
 
 	// These are the fields of core.JobOptions.
 	Attempts   int

@@ -88,7 +88,7 @@ type Record struct {
 
 	Again       int64     `json:"again,omitempty"`        // Calendar.Again of the present schedule
 	FormerAgain int64     `json:"former_again,omitempty"` // and of the former one
-	Deployed    int64     `json:"deployed,omitempty"`     // when a loop that began last replaced the schedule, in Unix seconds
+	Deployed    int64     `json:"deployed,omitempty"`     // when the youngest loop that has replaced the schedule began, in Unix seconds
 	Failures    int       `json:"failures,omitempty"`     // see JobStatus
 	Noticed     time.Time `json:"noticed,omitzero"`       // when the next holder of the lock found the run without an end
 

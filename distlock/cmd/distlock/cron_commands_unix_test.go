@@ -27,21 +27,24 @@ func TestCronReportsResults(t *testing.T) {
 	}))
 	defer receiver.Close()
 	url := newLockDir(t)
-	file := writeCrontab(t, "", "DISTLOCK_PING_URL="+receiver.URL+"/Zq7key/{name}?create=1\n"+dueNow("a/b", "echo $DISTLOCK_PING_URL")+
+	file := writeCrontab(t, "", "DISTLOCK_PING_URL="+receiver.URL+"/Zq7key/{name}?create=1\n"+dueNow("A/b", "echo $DISTLOCK_PING_URL")+
 		dueNow(`bad --on-failure='echo "$DISTLOCK_NAME,$DISTLOCK_EXIT_CODE,${DISTLOCK_SLOT:+slot},$(cat)"' # why`, "echo '$(id)'; exit 3")+
 		dueNow("quiet --ping-url=", "true"))
-	if out, errs := runTool(t, url, 0, "cron", "--run=a/b", file); strings.Contains(out+errs, "Zq7key") {
+	if out, errs := runTool(t, url, 0, "cron", "--run=A/b", file); strings.Contains(out+errs, "Zq7key") {
 		t.Errorf("the URL is in %s%s", out, errs)
 	}
 	runSteps(t, url, []toolStep{
 		{3, "bad,3,slot,$(id)", []string{"cron", "--passthrough-logs", "--run=bad", file}},
 		{0, "", []string{"cron", "--run=quiet", file}},
+		{64, "the closing quote", []string{"cron", "--check", writeCrontab(t, "", dueNow("--on-failure 'mail", "true"))}},
+		{64, "write --ping-url URL", []string{"cron", "--check", writeCrontab(t, "", dueNow("--ping-url= http://host/Zq7key", "true"))}},
+		{64, "write --ping-url URL", []string{"cron", "--check", writeCrontab(t, "", dueNow("--grace --ping-url=http://host/Zq7key", "true"))}},
 		{64, "must be a valid URL", []string{"cron", "--check", "--ping-url=host/path", file}},
 	})
 	mu.Lock()
 	defer mu.Unlock()
 	got := regexp.MustCompile(`\?create=1&rid=[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`).ReplaceAllString(requests.String(), "")
-	if want := "POST /Zq7key/a%2Fb/start ;POST /Zq7key/a%2Fb ;POST /Zq7key/bad/start ;POST /Zq7key/bad/fail exit code 3\n;"; got != want {
+	if want := "POST /Zq7key/a-b/start ;POST /Zq7key/a-b ;POST /Zq7key/bad/start ;POST /Zq7key/bad/fail exit code 3\n;"; got != want {
 		t.Errorf("the requests are %q, want %q", got, want)
 	}
 }

@@ -46,6 +46,7 @@ func TestHandedOverHoldsKeepFewConnections(t *testing.T) {
 	user, userURL := role(t, db, c, "")
 	opts := &postgres.Options{MaxWaiters: 1, WaitSlice: time.Hour, PingTimeout: 5 * time.Minute, ServerTimeout: 10 * time.Minute}
 	const usual = 3 // one for the holds, and twice MaxWaiters
+
 	rivals := []core.Provider{open(t, db, opts), open(t, db, opts)} // They create the token sequence, so p replaces no connection.
 	p := open(t, userURL, opts)
 	holding := func() int {

@@ -73,7 +73,7 @@ type Job struct {
 
 	// The runner sets these.
 	File      string // the path of the crontab
-	Suspended bool   // the file has become blank, so the line neither runs nor is retired
+	Suspended bool   // the line may have gone by mistake, so it neither runs nor is retired
 }
 
 // AtReboot reports whether the job runs when the runner starts.
@@ -139,14 +139,15 @@ type parser struct {
 	errs     []error
 	userLine int // a line that shows a column of users, or 0
 
-	line   int // the number of the present line
-	next   Job // what a comment has said about the next job; Line is that of the comment, or 0
-	zone   *time.Location
-	env    []string          // the assignments so far; jobs share it
-	values map[string]string // the same, by name
-	names  map[string]int    // the line of each job
-	copies map[string]int    // how many lines have had each default name
-	users  map[string]bool   // the replies of Host.HasUser
+	line      int    // the number of the present line
+	next      Job    // what a comment has said about the next job; Line is that of the comment, or 0
+	nextFlags string // the text of that comment
+	zone      *time.Location
+	env       []string          // the assignments so far; jobs share it
+	values    map[string]string // the same, by name
+	names     map[string]int    // the line of each job
+	copies    map[string]int    // how many lines have had each default name
+	users     map[string]bool   // the replies of Host.HasUser
 }
 
 func (p *parser) warn(format string, args ...any) {
@@ -203,7 +204,8 @@ func (p *parser) readComment(line string) (err error) {
 		return fmt.Errorf(`a job takes one "# distlock:" comment, and that of line %d has had no job yet`, unused.Line)
 	}
 	p.next.Line = p.line
-	p.next.Name, err = p.next.parse(line[len(prefix):])
+	p.nextFlags = line[len(prefix):]
+	p.next.Name, err = p.next.parse(p.nextFlags)
 	return err
 }
 
@@ -267,17 +269,19 @@ func (p *parser) assign(name, value string) (err error) {
 
 // setReport changes the default of --ping-url or --on-failure for the lines that follow.
 func (p *parser) setReport(variable, value string) error {
-	field := func(s *Settings) *string { return &s.PingURL }
+	if _, again := p.values[variable]; again && p.Dialect == Supercronic {
+		p.warn(`in this dialect the last %s applies to all lines; use a flag in a "# distlock:" comment for one line`, variable)
+	}
 	if variable == OnFailureVariable {
-		field = func(s *Settings) *string { return &s.OnFailure }
-	} else if err := checkPingURL(value); err != nil {
-		return err
+		p.Defaults.OnFailure = value
+	} else {
+		p.Defaults.PingURL = value
 	}
-	if *field(&p.next.Settings) == *field(&p.Defaults) { // Otherwise the next job's comment has chosen.
-		*field(&p.next.Settings) = value
+	p.next.Settings = p.Defaults
+	if p.next.Line != 0 {
+		_, _ = p.next.parse(p.nextFlags) // The comment still wins. Its errors have been reported.
 	}
-	*field(&p.Defaults) = value
-	return nil
+	return checkPingURL(p.Defaults.PingURL)
 }
 
 func (p *parser) readJob(line string) (err error) {

@@ -82,6 +82,11 @@ func (s *Settings) Check() error {
 	if strings.HasPrefix(s.OnFailure, "-") {
 		return errors.New("--on-failure needs a command")
 	}
+	for _, quote := range []string{`"`, "'"} {
+		if strings.LastIndex(s.OnFailure, quote) == 0 {
+			return errors.New("--on-failure lacks the closing quote")
+		}
+	}
 	return checkPingURL(s.PingURL)
 }
 
@@ -132,7 +137,13 @@ const maxName = 200
 func (s *Settings) parse(text string) (name string, err error) {
 	words := splitWords(text)
 	for flags := s.Flags(); ; words = flags.Args()[1:] {
-		if err := flags.Parse(words); err != nil {
+		err := flags.Parse(words)
+		quotesURL := err != nil && strings.Contains(err.Error(), "://")
+		urlAsName := err == nil && strings.Contains(flags.Arg(0), "://") && strings.Contains(text, "ping-url")
+		if quotesURL || urlAsName { // The URL is a secret.
+			return "", errors.New("a URL is out of place; write --ping-url URL")
+		}
+		if err != nil {
 			return "", fmt.Errorf("%w; see distlock cron --help", err)
 		}
 		if flags.NArg() == 0 {

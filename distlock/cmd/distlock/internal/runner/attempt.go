@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/distlock/distlock-go/core/driver"
@@ -18,6 +20,7 @@ type lineAttempt struct {
 	job       *distlock.Job // nil if the run is not recorded
 	slot      time.Time     // zero if the run is not recorded
 	number    int           // among the attempts at the slot, from 1
+	began     time.Time     // when the command was started
 	manual    bool          // by --run, which exits after this attempt
 }
 
@@ -63,7 +66,7 @@ func (s *scheduler) runUnrecorded(ctx context.Context, locks distlock.LockProvid
 // slot as done. If the runner dies or loses the lock between these two steps, another host starts the command again.
 func (a *lineAttempt) run(ctx context.Context) error {
 	s := a.scheduler
-	began := time.Now()
+	a.began = time.Now()
 	command, err := a.start(ctx)
 	if err != nil {
 		a.reportIfLast(ctx, err, commandEnd{})
@@ -73,14 +76,14 @@ func (a *lineAttempt) run(ctx context.Context) error {
 		s.all.Go(func() {
 			end := s.commands.await(command, nil)
 			err := end.result(context.Background())
-			s.log.ended(a.line.Name, a.slot, began, err)
+			s.log.ended(a.line.Name, a.slot, a.began, err)
 			a.report(err, end)
 		})
 		return nil
 	}
 	running, stop := context.WithCancel(context.Background())
 	defer stop()
-	s.all.Go(func() { a.warnAtDueTimes(running, began) })
+	s.all.Go(func() { a.warnAtDueTimes(running) })
 	end := s.commands.await(command, distlock.HandleFromContext(ctx).Done())
 	if !a.line.KeepStderr {
 		end.stderr = ""
@@ -98,13 +101,19 @@ func (a *lineAttempt) start(ctx context.Context) (command, error) {
 // failureIsFinal reports whether no attempt can follow if the command fails by itself.
 func (a *lineAttempt) failureIsFinal() bool {
 	nobodyRetries := a.line.EveryHost && a.line.RetryDelay == 0
-	return a.job == nil || a.line.Overlap || nobodyRetries || failureIsFinal(a.line.Settings, a.number)
+	return a.job == nil || a.line.Overlap || nobodyRetries || a.noTimeLeft() || failureIsFinal(a.line.Settings, a.number)
+}
+
+// noTimeLeft reports whether the line is due again before another attempt could begin.
+func (a *lineAttempt) noTimeLeft() bool {
+	next := a.line.Schedule.Next(a.slot)
+	return !next.IsZero() && time.Until(next) <= a.line.RetryDelay
 }
 
 // warnAtDueTimes logs the first due time that passes before ctx ends, then the second, the fourth and so on,
 // and at least one in each hour.
-func (a *lineAttempt) warnAtDueTimes(ctx context.Context, began time.Time) {
-	warned := began
+func (a *lineAttempt) warnAtDueTimes(ctx context.Context) {
+	warned := a.began
 	for passed := 1; ; passed++ {
 		next := a.line.Schedule.Next(time.Now())
 		if next.IsZero() || driver.Sleep(ctx, time.Until(next)) != nil {
@@ -113,7 +122,7 @@ func (a *lineAttempt) warnAtDueTimes(ctx context.Context, began time.Time) {
 		if isPowerOfTwo := passed&(passed-1) == 0; isPowerOfTwo || next.Sub(warned) >= time.Hour {
 			warned = next
 			a.scheduler.log.Warn("still running at its next due time", "job", a.line.Name, "slot", a.slot.Format(time.RFC3339),
-				"seconds", int(time.Since(began).Seconds()), "due_times", passed, "advice", "--max-time ends a command that hangs")
+				"seconds", int(time.Since(a.began).Seconds()), "due_times", passed, "advice", "--max-time ends a command that hangs")
 		}
 	}
 }
@@ -126,17 +135,23 @@ func (a *lineAttempt) reportIfLast(held context.Context, err error, end commandE
 	}
 	isDone := err == nil || errors.Is(err, distlock.ErrStopped)
 	lost := distlock.HandleFromContext(held).Err() != nil
-	failedForGood := a.failureIsFinal() && !lost && !errors.Is(err, distlock.ErrInterrupted)
-	next := a.line.Schedule.Next(a.slot)
-	noTimeLeft := !next.IsZero() && time.Until(next) <= a.line.RetryDelay
-	if isDone || failedForGood || noTimeLeft || a.manual || isLastAttempt(a.line.Settings, a.number) {
+	if lost && !isDone {
+		err = fmt.Errorf("the lock was lost: %w", err)
+	}
+	cutShort := lost || errors.Is(err, distlock.ErrInterrupted)
+	takenOver := cutShort && !a.line.EveryHost
+	failedForGood := a.failureIsFinal() && !takenOver
+	if isDone || failedForGood || a.noTimeLeft() || a.manual || isLastAttempt(a.line.Settings, a.number) {
 		a.report(err, end)
 		return
 	}
 	a.scheduler.all.Go(func() {
-		switch repeated, outdated := a.awaitNextAttempt(lost, next); {
-		case repeated:
-		case outdated: // The receiver would take the failure for the latest result.
+		later := a.awaitLaterRuns(lost)
+		switch {
+		case slices.ContainsFunc(later, func(run distlock.JobRun) bool { return run.Slot.Equal(a.slot) }):
+		case takenOver && a.scheduler.running.Err() != nil: // The runner's successor repeats the run.
+		case slices.ContainsFunc(later, func(run distlock.JobRun) bool { return run.Outcome == distlock.JobSucceeded }):
+			// The receiver would take the failure for the latest result.
 			a.runOnFailure(err, end)
 		default:
 			a.report(err, end)
@@ -149,30 +164,26 @@ const (
 	recoveryTime = 40 * time.Second // the same after an outage, in which loops make longer pauses
 )
 
-// awaitNextAttempt reports whether another attempt at the slot has begun, and whether a later slot has. A runner that
-// stops leaves the next attempt to its successor. next is the due time after the slot, or zero.
-func (a *lineAttempt) awaitNextAttempt(lost bool, next time.Time) (repeated, outdated bool) {
-	ctx := a.scheduler.running
-	pause := a.line.RetryDelay + takeoverTime
-	for afterOutage := lost; driver.Sleep(ctx, pause) == nil; pause = recoveryTime {
-		reading, cancel := context.WithTimeout(ctx, takeoverTime)
+// awaitLaterRuns waits until the next attempt must have begun, or the runner stops. It returns the runs since this one.
+func (a *lineAttempt) awaitLaterRuns(afterOutage bool) []distlock.JobRun {
+	for pause := a.line.RetryDelay + takeoverTime; ; {
+		stopping := driver.Sleep(a.scheduler.running, pause) != nil
+		reading, cancel := context.WithTimeout(context.Background(), retireGrace)
 		runs, err := a.job.History(reading)
 		cancel()
-		for _, run := range runs {
-			if run.Slot.Equal(a.slot) && run.Attempt > a.number {
-				return true, false
-			}
+		if known := err == nil && !afterOutage; known || stopping || a.noTimeLeft() {
+			return slices.DeleteFunc(runs, func(run distlock.JobRun) bool {
+				laterAttempt := run.Slot.Equal(a.slot) && run.Attempt > a.number // Its host's clock may be behind.
+				earlierAttempt := run.Slot.Equal(a.slot) && run.Attempt < a.number
+				startedLater := run.Start.After(a.began) && !earlierAttempt
+				return !laterAttempt && !startedLater
+			})
 		}
-		slotIsOver := !next.IsZero() && time.Now().After(next)
-		if known := err == nil && !afterOutage; known || slotIsOver {
-			return false, len(runs) > 0 && runs[0].Slot.After(a.slot)
-		}
-		afterOutage = err != nil
-		if !afterOutage { // The retry delay of a lost run may begin only now.
-			_ = driver.Sleep(ctx, a.line.RetryDelay)
+		pause = recoveryTime
+		if afterOutage = err != nil; !afterOutage {
+			pause += a.line.RetryDelay // That of a lost run may begin only now.
 		}
 	}
-	return true, false
 }
 
 // report sends the result to the line's URL, and runs its --on-failure. It waits for neither.
@@ -182,7 +193,7 @@ func (a *lineAttempt) report(err error, end commandEnd) {
 		result.kind = pingFail
 		result.body = err.Error() + "\n"
 		if a.line.KeepStderr {
-			result.body += end.stderr
+			result.body += strings.ToValidUTF8(end.stderr, "?")
 		}
 		a.runOnFailure(err, end)
 	}

@@ -15,13 +15,13 @@ func TestOnlyTheLastFailedAttemptIsReported(t *testing.T) {
 		runs  string // each command; a "!" says that its background processes would be killed
 		pings string
 	}{
-		{"", 3, "false notify", failure},
-		{"--overlap", 3, "false notify", failure},
-		{"--every-host", 1, "false notify", failure},
-		{"--attempts 3 --retry-delay 5m", 3, "false! false! false notify", "/a/start /a/start " + failure},
-		{"--attempts 3", 1, "false! notify", failure},
-		{"--attempts 0", 2, "false! false! notify", "/a/start " + failure},
-		{"--retry-delay 40m", 2, "false! false! notify", "/a/start " + failure},
+		{"", 3, "false,notify", failure},
+		{"--overlap", 3, "false,notify", failure},
+		{"--every-host", 1, "false,notify", failure},
+		{"--attempts 3 --retry-delay 5m", 3, "false!,false!,false,notify", "/a/start /a/start " + failure},
+		{"--attempts 3", 1, "false!,notify", failure},
+		{"--attempts 0", 2, "false!,false!,notify", "/a/start " + failure},
+		{"--retry-delay 40m", 2, "false!,false,notify", "/a/start " + failure},
 	} {
 		t.Run(c.flags, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s *site) {
@@ -37,7 +37,7 @@ func TestOnlyTheLastFailedAttemptIsReported(t *testing.T) {
 					}
 					commands = append(commands, command)
 				}
-				if strings.Join(commands, " ") != c.runs || strings.Join(pings, " ") != c.pings {
+				if strings.Join(commands, ",") != c.runs || strings.Join(pings, " ") != c.pings {
 					t.Errorf("the commands are %q and the pings %q; the log is\n%s", commands, pings, log)
 				}
 			})
@@ -138,5 +138,37 @@ func TestFilesOfADirectoryAreIndependent(t *testing.T) {
 		if !slices.Equal(r.crontabs.paths(), []string{"earlier", "faulty", "twin"}) {
 			t.Errorf("the files are %q", r.crontabs.paths())
 		}
+	})
+}
+
+func TestLineThatMovesIntoAFaultyFileIsOverdue(t *testing.T) {
+	simulate(t, func(t *testing.T, s *site) {
+		const line = "# distlock: a\n@hourly backup\n"
+		r := s.start(line)
+		r.reload(r.scheduler, versions{"tab": {removed: true}, "moved": {text: line + "nonsense\n"}}, false)
+		if s.after(2 * time.Hour); !s.jobs()["a"].Overdue {
+			t.Errorf("the status is %+v", s.jobs())
+		}
+	})
+}
+
+func TestRestartOfAnOldRunnerHidesNoFailure(t *testing.T) {
+	simulate(t, func(t *testing.T, s *site) {
+		s.prune = true
+		s.start("@daily kept\n# distlock: added\n0 1 * * * false\n")
+		s.after(2 * time.Hour)
+		s.start("@daily kept\n").stop()
+		if s.after(pruneInterval); s.jobs()["added"].Healthy() {
+			t.Errorf("the status is %+v", s.jobs())
+		}
+	})
+}
+
+func TestStoppingRunnerReportsItsFailure(t *testing.T) {
+	simulate(t, func(_ *testing.T, s *site) {
+		r := s.start("# distlock: a --retry-delay 20m --on-failure notify\n@hourly false\n")
+		s.expectRuns(70*time.Minute, "01:00 false")
+		r.stop()
+		s.expectRuns(time.Minute, "01:10 notify")
 	})
 }

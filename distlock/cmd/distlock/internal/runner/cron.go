@@ -68,7 +68,11 @@ func (c *Cron) Execute(ctx context.Context) error {
 		_ = os.Setenv("DISTLOCK_URL", c.crontabs.backend()) // The value has no zero byte.
 	}
 	for _, path := range c.crontabs.paths() {
-		c.logWarnings(path, &c.crontabs.files[path].File)
+		f := c.crontabs.files[path]
+		if f.fault != nil {
+			c.log.Error("not loaded", "file", path, "cause", f.fault.Error())
+		}
+		c.logWarnings(path, &f.File)
 	}
 	s, err := newScheduler(c.log, newLauncher(c.log, c.chosenBackend(), c.Passthrough))
 	if err != nil {
@@ -109,7 +113,8 @@ func (c *Cron) load() (valid bool, _ error) {
 			}
 		}
 	}
-	knowsBackend := c.Check || c.chosenBackend() != "" || c.crontabs.backend() != ""
+	namedByFiles := c.crontabs.backend() != "" && !c.crontabs.faultyFileHas("DISTLOCK_URL")
+	knowsBackend := c.Check || c.chosenBackend() != "" || namedByFiles
 	if mayGoOn := c.source.isDir && knowsBackend; !valid && !mayGoOn {
 		return false, &exit.Error{Code: exit.Usage}
 	}

@@ -69,7 +69,7 @@ func TestWatchWaitsForTheWriter(t *testing.T) {
 		}
 		fmt.Fprintln(file)
 		file.Close()
-		time.Sleep(time.Minute)
+		time.Sleep(30 * time.Second)
 		if v := (<-changes)[file.Name()]; v.text != "#####\n" || len(changes) > 0 {
 			t.Errorf("the first version is %q, and %d follow", v.text, len(changes))
 		}

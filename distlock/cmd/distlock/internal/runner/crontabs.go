@@ -7,6 +7,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/crontab"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
@@ -17,13 +18,15 @@ type crontabSet struct {
 	parse  func(text string) (*crontab.File, error)
 	files  map[string]*crontabFile // by path
 	owners map[string]string       // the path of each job that is in force, by name
+	lines  []crontab.Job           // the last result of merge
 }
 
 // A crontabFile is the last good version of one file.
 type crontabFile struct {
 	crontab.File
-	text  string // from which File was parsed
-	fault error  // why a later version was refused, or nil
+	text    string  // from which File was parsed
+	fault   error   // why a later version was refused, or nil
+	refused version // that version
 }
 
 func newCrontabSet(parse func(text string) (*crontab.File, error)) *crontabSet {
@@ -48,7 +51,24 @@ func (c *crontabSet) has(path string, v version) bool {
 	if f == nil {
 		return v.removed
 	}
-	return f.fault == nil && v == version{text: f.text}
+	if f.fault == nil {
+		return v == version{text: f.text}
+	}
+	if v != f.refused {
+		return false
+	}
+	_, err := c.parse(v.text) // A directory server may know the user by now.
+	return err != nil || v.problem != "" || seemsCutOff(v.text, f.text)
+}
+
+// faultyFileHas reports whether a version that was refused contains the text.
+func (c *crontabSet) faultyFileHas(text string) bool {
+	for _, f := range c.files {
+		if f.fault != nil && strings.Contains(f.refused.text, text) {
+			return true
+		}
+	}
+	return false
 }
 
 // load puts a version in force and returns its contents, or returns why the old one stays. Only with forced does it
@@ -60,7 +80,10 @@ func (c *crontabSet) load(path string, v version, forced bool) (_ *crontab.File,
 	}
 	f := cmp.Or(c.files[path], new(crontabFile))
 	c.files[path] = f
-	defer func() { f.fault = err }()
+	defer func() {
+		f.fault = err
+		f.refused = v
+	}()
 	if v.problem != "" {
 		return nil, errors.New(v.problem)
 	}
@@ -104,6 +127,7 @@ func (c *crontabSet) backend() (url string) {
 
 // merge returns the lines of all files, and an error for each line that is left out because another file has
 // its name. A name stays with the file that has it in force, and otherwise goes to the first file.
+// A line that seems to have moved into a faulty file is suspended, and not removed.
 func (c *crontabSet) merge() (lines []crontab.Job, conflicts []error) {
 	all := c.allLines()
 	owners := make(map[string]string, len(all))
@@ -123,7 +147,15 @@ func (c *crontabSet) merge() (lines []crontab.Job, conflicts []error) {
 				line.File, line.Line, owner, output.QuoteName(line.Name)))
 		}
 	}
+	for _, line := range c.lines {
+		mark, _, _ := strings.Cut(line.Command, "%") // The file has a backslash there.
+		if owners[line.Name] == "" && c.faultyFileHas(mark) {
+			line.Suspended = true
+			lines = append(lines, line)
+		}
+	}
 	c.owners = owners
+	c.lines = lines
 	return lines, conflicts
 }
 

@@ -97,6 +97,7 @@ func (l *launcher) runOnFailure(line *crontab.Job, slot time.Time, cause error, 
 	hook.Command = line.OnFailure
 	hook.Input = printed
 	hook.MaxTime = onFailureTime
+	hook.KillAfter = time.Second
 	task, err := l.task(&hook)
 	if err != nil {
 		return err
@@ -116,7 +117,9 @@ func (l *launcher) runOnFailure(line *crontab.Job, slot time.Time, cause error, 
 		return err
 	}
 	defer context.AfterFunc(l.killing, started.Kill)()
-	if err := started.Wait().Err(); err != nil {
+	if result := started.Wait(); result.Code == exit.TimedOut && result.Problem != "" {
+		return fmt.Errorf("the command was ended after %v", onFailureTime)
+	} else if err := result.Err(); err != nil {
 		return child.JobError{Ended: err}
 	}
 	return nil

@@ -45,8 +45,7 @@ type ping struct {
 // url returns the address of the ping. Its parameter rid is the same for all attempts at a slot, so the receiver
 // can match an end with its start, also if runs overlap or change hosts.
 func (p ping) url() (string, error) {
-	name := strings.ReplaceAll(url.QueryEscape(p.line.Name), "+", "%20") // This suits both a path and a query.
-	u, err := url.Parse(strings.ReplaceAll(p.line.PingURL, "{name}", name))
+	u, err := url.Parse(strings.ReplaceAll(p.line.PingURL, "{name}", slugOf(p.line.Name)))
 	if err != nil {
 		return "", err
 	}
@@ -59,6 +58,16 @@ func (p ping) url() (string, error) {
 	query := fmt.Sprintf("%s&rid=%x-%x-%x-%x-%x", u.RawQuery, id[:4], id[4:6], id[6:8], id[8:10], id[10:16])
 	u.RawQuery = strings.TrimPrefix(query, "&")
 	return u.String(), nil
+}
+
+// slugOf returns a name in lower case, with a hyphen for each character that healthchecks.io refuses.
+func slugOf(name string) string {
+	return strings.Map(func(r rune) rune {
+		if strings.ContainsRune("abcdefghijklmnopqrstuvwxyz0123456789_", r) {
+			return r
+		}
+		return '-'
+	}, strings.ToLower(name))
 }
 
 // A pinger sends pings in the background, in order for each line. It is safe for concurrent use.

@@ -27,14 +27,16 @@ const (
 // A job is retired when nobody has started it in the first half of its grace, which is before it is overdue. If all
 // runners are dead, nobody prunes, and the alert is raised.
 type pruner struct {
-	log *cronLog
-	all bool // --prune
+	log    *cronLog
+	all    bool                    // --prune
+	revive func(line *crontab.Job) // ends the retirement of a line's job
 
 	mu       sync.Mutex
-	wanted   map[string]bool      // for each line that uses the backend, whether it is turned on
-	dropped  map[string]time.Time // the jobs of the former file, and until when old runners may start them
-	complete bool                 // see crontabSet.complete
-	changed  time.Time            // when the lines came in force
+	wanted   map[string]bool         // for each line that uses the backend, whether it is turned on
+	running  map[string]*crontab.Job // those of them that have a loop
+	dropped  map[string]time.Time    // the jobs of the former file, and until when old runners may start them
+	complete bool                    // see crontabSet.complete
+	changed  time.Time               // when the lines came in force
 }
 
 func newPruner(log *cronLog) *pruner { return &pruner{log: log, dropped: make(map[string]time.Time)} }
@@ -46,12 +48,18 @@ func (p *pruner) setLines(lines []crontab.Job, complete bool) {
 	before := p.wanted
 	p.wanted = make(map[string]bool, len(lines))
 	p.complete = complete
-	p.changed = time.Now()
-	for _, line := range lines {
+	p.running = make(map[string]*crontab.Job, len(lines))
+	for i, line := range lines {
+		if !line.EveryHost && line.Schedule != nil && !line.Suspended {
+			p.running[line.Name] = &lines[i]
+		}
 		if !line.EveryHost {
 			p.wanted[line.Name] = line.Schedule != nil
 			p.dropped[line.Name] = time.Now().Add(rollout)
 		}
+	}
+	if !maps.Equal(before, p.wanted) {
+		p.changed = time.Now()
 	}
 	for name := range before {
 		p.dropped[name] = time.Now().Add(rollout)
@@ -81,6 +89,7 @@ func (p *pruner) pruneOnce(ctx context.Context, locks distlock.LockProvider) (pa
 	}
 	pause = max(pruneInterval, time.Duration(len(jobs))*time.Second/4)
 	for _, job := range jobs {
+		p.reviveIfFailed(job)
 		switch left, unwanted := p.timeLeft(job); {
 		case !unwanted:
 		case left > 0:
@@ -114,6 +123,19 @@ func (p *pruner) read(ctx context.Context, locks distlock.LockProvider) (jobs []
 		jobs = append(jobs, job)
 	}
 	return jobs, nil
+}
+
+// reviveIfFailed shows the failure of one of this runner's lines again, which a runner with another file has retired.
+// That runner cannot tell its own restart from a rollback. So the runner that lives longer decides.
+func (p *pruner) reviveIfFailed(job distlock.JobStatus) {
+	p.mu.Lock()
+	line := p.running[job.Name]
+	p.mu.Unlock()
+	active := job
+	active.Retired = false
+	if line != nil && job.Retired && job.LastRun != nil && !active.Healthy() {
+		p.revive(line)
+	}
 }
 
 // timeLeft reports whether the job is to be retired, and after what time. It forgets a dropped job that has

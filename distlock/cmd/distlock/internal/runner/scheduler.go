@@ -69,6 +69,7 @@ func newScheduler(log *cronLog, commands *launcher) (*scheduler, error) {
 	s := &scheduler{log: log, commands: commands, local: local, connected: make(chan struct{}), retiring: map[loopKey]*loop{}, failed: make(chan error, 1)}
 	s.pings = newPinger(log)
 	s.pruner = newPruner(log)
+	s.pruner.revive = s.revive
 	s.running, s.cancel = context.WithCancel(context.Background())
 	return s, nil
 }
@@ -211,6 +212,16 @@ func (s *scheduler) retire(line *crontab.Job, previous *loop) *loop {
 		if err != nil && wanted.Err() == nil {
 			s.log.Warn("not retired", "job", line.Name, "cause", err.Error(), "advice", output.HowToRetire)
 		}
+	})
+}
+
+// revive ends the retirement of a line's job, as any loop does when it begins. The pruner repeats this after a failure.
+func (s *scheduler) revive(line *crontab.Job) {
+	s.all.Go(func() {
+		ctx, cancel := context.WithTimeout(s.running, retireGrace)
+		defer cancel()
+		job := newLineJob(s.shared, line, time.Time{})
+		_ = s.callJob(ctx, lineAttempt{line: line, job: job}, job.Loop)
 	})
 }
 

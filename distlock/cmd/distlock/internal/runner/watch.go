@@ -19,6 +19,9 @@ const (
 
 	// stableReads is how many reads in a row must agree before a change counts.
 	stableReads = 3
+
+	// repeatReads is after how many reads a version is sent again, because its fault may have been one of the host.
+	repeatReads = 30
 )
 
 // A version is the result of one read of a crontab.
@@ -124,7 +127,7 @@ func (s source) watch(ctx context.Context, known versions, changes chan<- versio
 			}
 			reads[path]++
 			switch {
-			case reads[path] != stableReads:
+			case reads[path]%repeatReads != stableReads:
 			case v.problem == "" && isOpenForWriting(path):
 				reads[path] = 0
 			default:
