@@ -72,6 +72,39 @@ func TestDelayedWriteDoesNotReplaceALaterValue(t *testing.T) {
 	})
 }
 
+// A server that forgot its promise could give the same ballot to a reader and to a writer. The reader's delayed
+// request would then replace the value that was written.
+func TestEvictionSparesAPromiseWithoutAValue(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := simulateServers(t, 3)
+		stored := func(server *stallingServer) string {
+			text, _ := server.Members("distlock:{a}:word")
+			return text
+		}
+		for _, server := range s.servers {
+			server.Policy = "volatile-lru"
+			server.intercept.Store(new(func(func()) error {
+				if stored(server) == "" {
+					return nil
+				}
+				time.Sleep(5 * time.Millisecond)
+				return io.EOF // Only the first step of the write arrives.
+			}))
+		}
+		h := must[core.Handle](t)(s.open(t, 0, 1, 2).NewLock("a").Acquire(t.Context()))
+		time.Sleep(time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.Error(t, core.WriteValue(ctx, h, "step 1"))
+		for _, server := range s.servers {
+			server.Evict(func(string) bool { return true })
+			require.NotEmpty(t, stored(server))
+			server.intercept.Store(nil)
+		}
+	})
+}
+
 // Many callers of Once read the value while the lock goes from one to the next. They must not
 // abort each other's reads: each caller costs a few round trips.
 func TestManyReadersOfAValue(t *testing.T) {

@@ -25,7 +25,8 @@ local epoch, number = ARGV[3], ARGV[4]
 local ahead = tonumber(epoch) - tonumber(pe)
 if ahead == 0 then ahead = tonumber(number) - tonumber(pn) end
 local function reply(done)
-  if @GUARDED@ and ae ~= '0' then persist(KEYS[3]) end
+  -- A server that evicted a promise could give it twice, and a late reader would undo a write.
+  if @GUARDED@ then persist(KEYS[3]) end
   return {done, pe, pn, ae, an, token, text, known, be, bn}
 end
 local function write(ms)
