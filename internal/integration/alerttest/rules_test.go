@@ -100,9 +100,9 @@ func TestNightlyNoAlertOnAHealthyDay(t *testing.T) {
 	}), expectation{0, day, nil})
 }
 
+// failUnrecordedLines is an incident of runners, which the fleet lacks.
 // Both lines fail on host a after ten minutes, succeed on host b after twenty, and on host a after thirty.
-func TestNightlyAlertOnLinesThatAreNotRecorded(t *testing.T) {
-	t.Parallel()
+func failUnrecordedLines(t *testing.T) {
 	series := make(map[string][]string)
 	for _, name := range []string{"local", "overlap"} {
 		add := func(host, state string, values ...string) {
@@ -324,6 +324,7 @@ func TestNightlyEachAlertFiresInItsIncident(t *testing.T) {
 				expectation{repair + 10, end, incident.counts}, expectation{last, last, nil})
 		})
 	}
+	proven["CronLineFailed"] = t.Run("lines that are not recorded fail", failUnrecordedLines)
 	promtool(t, "", "check", "rules", "--lint-fatal", rulesFile)
 	rules, err := os.ReadFile(rulesFile)
 	require.NoError(t, err)

@@ -28,8 +28,8 @@ const (
 // runners are dead, nobody prunes, and the alert is raised.
 type pruner struct {
 	log    *cronLog
-	all    bool                    // --prune
-	revive func(line *crontab.Job) // ends the retirement of a line's job
+	all    bool                                     // --prune
+	revive func(line *crontab.Job, since time.Time) // ends the retirement of a line's job
 
 	mu       sync.Mutex
 	wanted   map[string]bool         // for each line that uses the backend, whether it is turned on
@@ -130,11 +130,12 @@ func (p *pruner) read(ctx context.Context, locks distlock.LockProvider) (jobs []
 func (p *pruner) reviveIfFailed(job distlock.JobStatus) {
 	p.mu.Lock()
 	line := p.running[job.Name]
+	since := p.changed
 	p.mu.Unlock()
 	active := job
 	active.Retired = false
 	if line != nil && job.Retired && job.LastRun != nil && !active.Healthy() {
-		p.revive(line)
+		p.revive(line, since)
 	}
 }
 

@@ -216,11 +216,11 @@ func (s *scheduler) retire(line *crontab.Job, previous *loop) *loop {
 }
 
 // revive ends the retirement of a line's job, as any loop does when it begins. The pruner repeats this after a failure.
-func (s *scheduler) revive(line *crontab.Job) {
+func (s *scheduler) revive(line *crontab.Job, since time.Time) {
 	s.all.Go(func() {
 		ctx, cancel := context.WithTimeout(s.running, retireGrace)
 		defer cancel()
-		job := newLineJob(s.shared, line, time.Time{})
+		job := newLineJob(s.shared, line, since)
 		_ = s.callJob(ctx, lineAttempt{line: line, job: job}, job.Loop)
 	})
 }
