@@ -24,7 +24,7 @@ import (
 )
 
 // released lists the commits that count as released, newest first.
-var released = []string{"7feca9d2", "64b592ca", "d5e88f1c", "3de9e7b", "95781c4"}
+var released = []string{"ac76b2be", "7feca9d2", "64b592ca", "d5e88f1c", "3de9e7b", "95781c4"}
 
 func main() {
 	newest := flag.Bool("newest", false, "compare only with the last tags and the newest released commit")
