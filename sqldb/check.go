@@ -101,6 +101,8 @@ func (h *healthCheck) fence(ctx context.Context) error {
 	driver.CompareFence(h.Report, greatest, uint64(h.time(clock).Add(tokenLead).UnixMicro()))
 	if declared, err := h.declares(ctx, driver.FenceKey()); err != nil {
 		h.Facts["fence"] += "; its key was not checked: " + h.scrub(err).Error()
+	} else if !declared && h.mayHaveOtherFenceKey(ctx) {
+		h.Facts["fence"] += "; its key was not checked, because it is a view or the key has further columns"
 	} else if !declared {
 		h.Warnf("%v", h.dialect.missingKey(driver.FenceKey()))
 	}

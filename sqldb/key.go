@@ -5,9 +5,9 @@ import (
 	"crypto/rand"
 	"database/sql"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/distlock/distlock-go/core/driver"
@@ -44,6 +44,9 @@ func (s *Store) checkKey(ctx context.Context) error {
 	declared := false
 	err := s.read(ctx, func(c session) (err error) {
 		declared, err = c.declares(ctx, c.sql.key())
+		if err == nil && !declared {
+			err = c.checkKeysLackTime(ctx)
+		}
 		if codeOf(err) != "" && classify(s.dialect, err) != noTable {
 			return nil // The server refuses the question, so the trial decides.
 		}
@@ -70,14 +73,58 @@ func (s session) declares(ctx context.Context, key driver.UniqueKey) (bool, erro
 		}
 		return err == nil, err
 	}
-	matches := make(map[string]bool) // by index
+	keys, err := s.keysWith(ctx, key)
+	return slices.ContainsFunc(keys, func(columns []string) bool { return len(columns) == 1 }), err
+}
+
+// keysWith returns the columns of each unique key of the table that includes the column.
+func (s session) keysWith(ctx context.Context, key driver.UniqueKey) ([][]string, error) {
+	byIndex := make(map[string][]string)
+	query, args := s.dialect.indexesSQL(key.Table)
 	err := s.query(ctx, func(rows *sql.Rows) error {
 		row, err := scanByName(rows)
-		_, hasMoreColumns := matches[row["Key_name"]]
-		matches[row["Key_name"]] = !hasMoreColumns && row["Non_unique"] == "0" && row["Column_name"] == key.Column
+		if row["Non_unique"] == "0" {
+			byIndex[row["Key_name"]] = append(byIndex[row["Key_name"]], row["Column_name"])
+		}
 		return err
-	}, fmt.Sprintf(mysqlIndexes, key.Table))
-	return err == nil && slices.Contains(slices.Collect(maps.Values(matches)), true), err
+	}, query, args...)
+	if err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(byIndex, func(_ string, columns []string) bool { return !slices.Contains(columns, key.Column) })
+	return slices.Collect(maps.Values(byIndex)), nil
+}
+
+// checkKeysLackTime returns errNoKey if each key on the names also has a date or a time, as in a table that is partitioned
+// by time. tryDuplicate cannot find that out, because its two rows get the same time.
+func (s session) checkKeysLackTime(ctx context.Context) error {
+	keys, err := s.keysWith(ctx, s.sql.key())
+	if err != nil || len(keys) == 0 {
+		return err
+	}
+	query, args := s.dialect.columnsSQL(s.sql.table)
+	err = s.query(ctx, func(rows *sql.Rows) error {
+		row, err := scanByName(rows)
+		if kind := strings.ToLower(row["Type"]); strings.HasPrefix(kind, "date") || strings.HasPrefix(kind, "time") {
+			keys = slices.DeleteFunc(keys, func(columns []string) bool { return slices.Contains(columns, row["Field"]) })
+		}
+		return err
+	}, query, args...)
+	if err == nil && len(keys) == 0 {
+		return errNoKey
+	}
+	return err
+}
+
+// mayHaveOtherFenceKey reports whether Fence may work without a key of exactly its column. MySQL takes a key
+// with further columns too, and shows none for a view.
+func (s session) mayHaveOtherFenceKey(ctx context.Context) bool {
+	if s.dialect != MySQL {
+		return false
+	}
+	var views int
+	keys, err := s.keysWith(ctx, driver.FenceKey())
+	return err != nil || len(keys) > 0 || s.row(ctx, mysqlFenceViews, &views) != nil || views > 0
 }
 
 // scanByName returns a row whose columns differ among the versions of a server.

@@ -181,8 +181,38 @@ func (s *statements) key() driver.UniqueKey {
 	return driver.UniqueKey{Table: s.table, Column: "name", Order: "version"}
 }
 
-// mysqlIndexes has a row for each column of each index of a table.
-const mysqlIndexes = `SHOW INDEX FROM %s`
+// indexesSQL returns a query with a row for each column of each index of a table, in the form of MySQL.
+func (d Dialect) indexesSQL(table string) (query string, args []any) {
+	switch d {
+	case MySQL:
+		return `SHOW INDEX FROM ` + table, nil
+	case SQLite:
+		return `SELECT i.name AS Key_name, c.name AS Column_name, NOT i."unique" AS Non_unique
+FROM pragma_index_list(?) i, pragma_index_info(i.name) c`, []any{bareName(table)}
+	}
+	return `SELECT i.indexrelid::text AS "Key_name", a.attname::text AS "Column_name", (NOT i.indisunique)::int AS "Non_unique"
+FROM pg_catalog.pg_index i JOIN pg_catalog.pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = ANY (i.indkey[0:i.indnkeyatts - 1])
+WHERE i.indrelid = convert_from(?, 'UTF8')::regclass`, []any{[]byte(table)}
+}
+
+// columnsSQL returns a query for the name and the type of each column of a table, in the form of MySQL.
+func (d Dialect) columnsSQL(table string) (query string, args []any) {
+	switch d {
+	case MySQL:
+		return `SHOW COLUMNS FROM ` + table, nil
+	case SQLite:
+		return `SELECT name AS Field, type AS Type FROM pragma_table_info(?)`, []any{bareName(table)}
+	}
+	return `SELECT attname::text AS "Field", atttypid::regtype::text AS "Type" FROM pg_catalog.pg_attribute WHERE attrelid = convert_from(?, 'UTF8')::regclass`, []any{[]byte(table)}
+}
+
+// bareName returns the name of a table of SQLite without its schema and quotes.
+func bareName(table string) string {
+	return strings.Trim(table[strings.LastIndexByte(table, '.')+1:], `"`)
+}
+
+// mysqlFenceViews returns 1 if the table of Fence is a view, and otherwise 0.
+const mysqlFenceViews = `SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'distlock_fence' AND table_type = 'VIEW'`
 
 // repairSQL returns the statements by which an operator deletes all duplicates but the newest, and adds the key.
 func (d Dialect) repairSQL(k driver.UniqueKey) string {

@@ -72,6 +72,16 @@ func TestFenceTableWithoutItsKey(t *testing.T) {
 	})
 }
 
+func TestViewOfTheFenceTableIsNoFault(t *testing.T) {
+	eachDatabase(t, func(t *testing.T, d *database) {
+		if d.Dialect != sqldb.SQLite { // Its views take no writes.
+			d.exec(t, "ALTER TABLE distlock_fence RENAME TO fences", "CREATE VIEW distlock_fence AS SELECT * FROM fences")
+		}
+		require.NoError(t, d.write(t.Context(), acquire(t, memoryLocks(t).NewLock("a")), "first"))
+		require.Empty(t, advisedSQL(t, d.ownLocks(t), "no unique key"))
+	})
+}
+
 func TestValueTableWithoutItsKey(t *testing.T) {
 	d := newClient(t, "pgx").openFor(t)
 	p := d.ownLocks(t)

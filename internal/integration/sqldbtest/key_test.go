@@ -131,6 +131,9 @@ func TestAnyKeyThatKeepsNamesUniqueWorks(t *testing.T) {
 			id:                              false,
 			id + ", UNIQUE (name, id)":      false,
 			", PRIMARY KEY (name, version)": false,
+
+			", created timestamp DEFAULT CURRENT_TIMESTAMP, PRIMARY KEY (name, created)":                      false,
+			", created timestamp DEFAULT CURRENT_TIMESTAMP, tenant int DEFAULT 1, PRIMARY KEY (tenant, name)": true,
 		} {
 			table.recreate(keys)
 			p := table.open()
