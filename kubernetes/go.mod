@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/kubernetes
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231004448-c745987c4a02
+	github.com/distlock/distlock-go/core v0.0.0-20261231013340-e2ad51a7b416
 	golang.org/x/term v0.43.0
 	k8s.io/client-go v0.34.1
 	sigs.k8s.io/yaml v1.6.0

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/postgres
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231004448-c745987c4a02
+	github.com/distlock/distlock-go/core v0.0.0-20261231013340-e2ad51a7b416
 	github.com/jackc/pgx/v5 v5.7.4
 )
 

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261231004448-c745987c4a02
+require github.com/distlock/distlock-go/core v0.0.0-20261231013340-e2ad51a7b416
