@@ -92,7 +92,7 @@ func postgresBaseBackup(t *testing.T) restorable {
 		require.NoError(t, pg.Stop(t.Context(), testenv.Fast))
 		sh(blocks[1])
 		require.NoError(t, pg.Start(t.Context()))
-		sh("rm -r backup/base data.before-restore")
+		sh("rm -r backup/base data.before-restore.*")
 	}
 	return r
 }
