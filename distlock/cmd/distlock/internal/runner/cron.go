@@ -334,7 +334,7 @@ func (c *Cron) apply(s *scheduler) {
 	}
 	complete := c.crontabs.complete()
 	if c.Prune && !complete {
-		c.log.Warn("--prune has no effect while a file is blank or faulty, or there are no jobs", "file", c.Path)
+		c.log.Warn("--prune has no effect while a file is blank or has never been loaded, or there are no jobs", "file", c.Path)
 	}
 	s.apply(c.lines, complete)
 }

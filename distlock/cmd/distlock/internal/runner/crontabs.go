@@ -109,7 +109,7 @@ func (c *crontabSet) load(path string, v version, forced bool) (_ *crontab.File,
 func (c *crontabSet) complete() bool {
 	jobs := 0
 	for _, f := range c.files {
-		if f.fault != nil || isBlank(f.text) {
+		if isBlank(f.text) { // So is the text of a file that has never been loaded.
 			return false
 		}
 		jobs += len(f.Jobs)
