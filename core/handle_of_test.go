@@ -141,6 +141,29 @@ func TestWaitForOneselfSaysSo(t *testing.T) {
 	}
 }
 
+func TestCancelledWaitForAWrappedHoldNamesItsCauses(t *testing.T) {
+	testUnobserved(t, func(t *testing.T, u *unobserved) {
+		_, h := under(t.Context(), t, u.NewLock("a"))
+		ctx, cancel := core.WithHandle(t.Context(), offsetHandle{h})
+		time.AfterFunc(time.Minute, cancel)
+		if _, err := u.NewLock("a").Acquire(ctx); !strings.HasSuffix(err.Error(), "hold); gave up waiting: context canceled") {
+			t.Errorf("the error is %v", err)
+		}
+		u.expectAfter(0, "locks are not reentrant")
+	})
+}
+
+func TestOutageIsNoWaitForOneself(t *testing.T) {
+	testUnobserved(t, func(t *testing.T, u *unobserved) {
+		semaphore := u.NewSemaphore("a", 2)
+		ctx, _ := under(t.Context(), t, semaphore)
+		u.fail(errors.New("connection refused"))
+		_, err := core.Within(semaphore, 5*time.Second).Acquire(ctx)
+		expectError(t, err, core.ErrUnavailable)
+		u.expectAfter(0)
+	})
+}
+
 func TestGoroutineMayWaitForItsParent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var events []core.EventType

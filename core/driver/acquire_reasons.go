@@ -188,6 +188,13 @@ func (w *waitReasons) announce(ctx context.Context, reason error) {
 	m.observe(ctx, ev)
 }
 
+// endSelfWait ends the watch of the attempt, if it has one, and returns the attempt's error.
+func (w *waitReasons) endSelfWait(err error) error {
+	err = w.self.finish(err)
+	w.self = nil // The hold must not keep the context, and with it other handles, alive.
+	return err
+}
+
 // stillHeld reports whether a holder that was seen from since to until is the reason for
 // a wait that ends now.
 func stillHeld(since, until time.Time) bool {

@@ -138,13 +138,10 @@ const maxTries = 3
 func (m *lockMode) runAttempts(ctx context.Context, try bool) (_ *handle, err error) {
 	backoff := m.engine.outageBackoff()
 	a := m.newAttempt(ctx)
-	defer func() {
-		a.reasons.retrier.Finish(resultOf(err))
-		err = a.reasons.self.finish(err)
-		a.reasons.self = nil // The hold must not keep the context, and with it other handles, alive.
-	}()
+	defer func() { a.reasons.retrier.Finish(resultOf(err)) }()
 	for n := 1; ; n++ {
 		x, err := a.run(ctx, try)
+		err = a.reasons.endSelfWait(err)
 		if err == nil {
 			return x, nil
 		}
@@ -164,9 +161,7 @@ func (m *lockMode) runAttempts(ctx context.Context, try bool) (_ *handle, err er
 		}
 		retrier := a.reasons.retrier
 		retrier.MarkReached()
-		self := a.reasons.self
 		a = m.newAttempt(ctx)
-		a.reasons.self = self
 		a.reasons.announced = announced
 		a.reasons.retrier = retrier
 	}
