@@ -346,8 +346,7 @@ type JobOptions struct {
 	// A run that a crash, a shutdown or a lost lock has cut short is taken over regardless. If CatchUp is
 	// negative, a loop that begins starts only such a run, or one that awaits its RetryDelay.
 	// A loop that was there at the due time may always be five minutes late, and waits out an outage.
-	// A slot is left out if the previous run ends more than CatchUp after its due time, or with a negative
-	// CatchUp at any time after it. Such a slot does not count as missed.
+	// With a negative CatchUp, a slot that becomes due during the previous run is left out, and does not count as missed.
 	// Default: 0, until the next slot is due.
 	CatchUp time.Duration
 

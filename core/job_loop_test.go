@@ -130,6 +130,17 @@ func TestLoopDeployedDuringARunThatBothSchedulesHave(t *testing.T) {
 	})
 }
 
+func TestOnlyANegativeCatchUpSkipsASlotDuringARun(t *testing.T) {
+	for catchUp, want := range map[time.Duration][]string{-1: {"a succeeded"}, time.Second: {"a running", "a succeeded"}} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			job := core.NewJob(f.host("a"), "report", dueEvery(8*time.Minute), &core.JobOptions{CatchUp: catchUp})
+			defer startLoop(t, job, workTenMinutes)()
+			time.Sleep(20 * time.Minute)
+			expectHistory(t, job, want...)
+		})
+	}
+}
+
 func TestLoopOutlastsItsBackend(t *testing.T) {
 	for _, failure := range []error{errors.New("unreachable"), fs.ErrPermission, &core.BackendError{Class: core.Refused, Err: errors.New("disk full")}} {
 		for from, want := range map[time.Duration][]string{55 * time.Minute: {"a succeeded"}, 65 * time.Minute: {"a succeeded", "a interrupted"}} {

@@ -75,13 +75,13 @@ func (s *Start) Overslept(cal calendar.Calendar) bool {
 	return cal.Now.Sub(due) > calendar.Tolerance && !s.inTime(due, cal.Now)
 }
 
-// Overlaps reports whether a loop leaves a slot out because the previous run has ended too late for CatchUp. All hosts
+// Overlaps reports whether a loop with a negative CatchUp leaves a slot out, because it was due during the previous run. All hosts
 // decide by the recorded end, so they agree. A run that was cut short has not done its work, and replaces no other.
 func (s *Start) Overlaps(cal calendar.Calendar, previous runrecord.Run, slot time.Time) bool {
 	cutShort := previous.Outcome == runrecord.Lost || previous.Cancelled
 	wrongClock := previous.End.After(cal.Now.Add(calendar.Tolerance))
-	if s.LoopBegan.IsZero() || s.CatchUp == 0 || cutShort || wrongClock || !previous.Slot.Before(slot) {
+	if s.LoopBegan.IsZero() || s.CatchUp >= 0 || cutShort || wrongClock || !previous.Slot.Before(slot) {
 		return false
 	}
-	return previous.End.After(cal.DueTime(slot).Add(max(s.CatchUp, 0)))
+	return previous.End.After(cal.DueTime(slot))
 }

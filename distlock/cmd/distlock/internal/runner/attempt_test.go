@@ -75,7 +75,6 @@ func TestCatchUpSkipsDueTimesDuringARun(t *testing.T) {
 	for flags, want := range map[string][]string{
 		"":               {"01:00 sleep 130m", "03:10 sleep 130m"},
 		"--catch-up 15m": {"01:00 sleep 130m", "03:10 sleep 130m"},
-		"--catch-up 7m":  {"01:00 sleep 130m"},
 		"--catch-up 0":   {"01:00 sleep 130m"},
 	} {
 		for _, hosts := range []int{1, 3} {
