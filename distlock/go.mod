@@ -3,11 +3,11 @@ module github.com/distlock/distlock-go/distlock
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231020745-8f8d9249675c
-	github.com/distlock/distlock-go/file v0.0.0-20261231020745-8f8d9249675c
-	github.com/distlock/distlock-go/postgres v0.0.0-20261231020745-8f8d9249675c
-	github.com/distlock/distlock-go/redis v0.0.0-20261231020745-8f8d9249675c
-	github.com/distlock/distlock-go/sqldb v0.0.0-20261231020745-8f8d9249675c
+	github.com/distlock/distlock-go/core v0.0.0-20261231021317-79888b32a2db
+	github.com/distlock/distlock-go/file v0.0.0-20261231021317-79888b32a2db
+	github.com/distlock/distlock-go/postgres v0.0.0-20261231021317-79888b32a2db
+	github.com/distlock/distlock-go/redis v0.0.0-20261231021317-79888b32a2db
+	github.com/distlock/distlock-go/sqldb v0.0.0-20261231021317-79888b32a2db
 	github.com/jackc/pgx/v5 v5.7.4
 )
 

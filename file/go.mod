@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231020745-8f8d9249675c
+	github.com/distlock/distlock-go/core v0.0.0-20261231021317-79888b32a2db
 	golang.org/x/sys v0.30.0
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/postgres
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231020745-8f8d9249675c
+	github.com/distlock/distlock-go/core v0.0.0-20261231021317-79888b32a2db
 	github.com/jackc/pgx/v5 v5.7.4
 )
 

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/redis
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231020745-8f8d9249675c
+	github.com/distlock/distlock-go/core v0.0.0-20261231021317-79888b32a2db
 	github.com/redis/go-redis/v9 v9.20.1
 )
 

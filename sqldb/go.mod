@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261231020745-8f8d9249675c
+require github.com/distlock/distlock-go/core v0.0.0-20261231021317-79888b32a2db

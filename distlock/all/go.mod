@@ -3,11 +3,11 @@ module github.com/distlock/distlock-go/distlock/all
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231020745-8f8d9249675c
-	github.com/distlock/distlock-go/distlock v0.0.0-20261231020745-8f8d9249675c
-	github.com/distlock/distlock-go/etcd v0.0.0-20261231020745-8f8d9249675c
-	github.com/distlock/distlock-go/kubernetes v0.0.0-20261231020745-8f8d9249675c
-	github.com/distlock/distlock-go/mongodb v0.0.0-20261231020745-8f8d9249675c
+	github.com/distlock/distlock-go/core v0.0.0-20261231021317-79888b32a2db
+	github.com/distlock/distlock-go/distlock v0.0.0-20261231021317-79888b32a2db
+	github.com/distlock/distlock-go/etcd v0.0.0-20261231021317-79888b32a2db
+	github.com/distlock/distlock-go/kubernetes v0.0.0-20261231021317-79888b32a2db
+	github.com/distlock/distlock-go/mongodb v0.0.0-20261231021317-79888b32a2db
 )
 
 require (
@@ -15,10 +15,10 @@ require (
 	github.com/coreos/go-semver v0.3.1 // indirect
 	github.com/coreos/go-systemd/v22 v22.5.0 // indirect
 	github.com/davecgh/go-spew v1.1.1 // indirect
-	github.com/distlock/distlock-go/file v0.0.0-20261231020745-8f8d9249675c // indirect
-	github.com/distlock/distlock-go/postgres v0.0.0-20261231020745-8f8d9249675c // indirect
-	github.com/distlock/distlock-go/redis v0.0.0-20261231020745-8f8d9249675c // indirect
-	github.com/distlock/distlock-go/sqldb v0.0.0-20261231020745-8f8d9249675c // indirect
+	github.com/distlock/distlock-go/file v0.0.0-20261231021317-79888b32a2db // indirect
+	github.com/distlock/distlock-go/postgres v0.0.0-20261231021317-79888b32a2db // indirect
+	github.com/distlock/distlock-go/redis v0.0.0-20261231021317-79888b32a2db // indirect
+	github.com/distlock/distlock-go/sqldb v0.0.0-20261231021317-79888b32a2db // indirect
 	github.com/fxamacker/cbor/v2 v2.9.0 // indirect
 	github.com/go-logr/logr v1.4.2 // indirect
 	github.com/gogo/protobuf v1.3.2 // indirect
