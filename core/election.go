@@ -184,7 +184,7 @@ func (e *Election) serve(ctx context.Context, h Handle, retrier *wait.Retrier, l
 		return e.lead(ctx, h, fn)
 	})
 	logLoss(release)
-	if Retryable(unannounced) || mayPass(unannounced) {
+	if Retryable(unannounced) || lostOrTimedOut(unannounced) {
 		retrier.LogFailure(failure(unannounced))
 	}
 	lost := errors.Is(h.Err(), ErrLost) || errors.Is(release, ErrLost) // The release may be the first to notice.

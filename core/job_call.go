@@ -78,7 +78,7 @@ func (c *jobCall) begin(caller, held context.Context, a *jobAttempt) error {
 		err = cmp.Or(a.handle.Err(), err)
 	}
 	if err != nil {
-		a.transient = mayPass(err)
+		a.transient = lostOrTimedOut(err)
 		return err
 	}
 	if c.last != nil {

@@ -135,16 +135,16 @@ func release(ctx context.Context, h Handle) { _ = h.Release(context.WithoutCance
 // retryPause is the time before steps that have failed for a transient reason are repeated.
 const retryPause = 100 * time.Millisecond
 
-// mayPass reports whether steps under a lock have failed only because of an outage. Each single
+// lostOrTimedOut reports whether steps under a lock have failed only because of an outage. Each single
 // request outlasts one by itself, but its hold or its time limit may not.
-func mayPass(err error) bool {
+func lostOrTimedOut(err error) bool {
 	return !errors.Is(err, ErrClosed) && (errors.Is(err, ErrLost) || errors.Is(err, context.DeadlineExceeded))
 }
 
 // persist repeats steps until ctx ends, as long as their error may pass.
 func persist(ctx context.Context, steps func() error) error {
 	for {
-		if err := steps(); !mayPass(err) || sleep(ctx, retryPause) != nil {
+		if err := steps(); !lostOrTimedOut(err) || sleep(ctx, retryPause) != nil {
 			return err
 		}
 	}

@@ -134,7 +134,7 @@ func TestModes(t *testing.T) {
 					t.Errorf("umask %03o, files of mode %v: %s has mode %v, want %v", umask, mode, d, info.Mode(), of)
 				}
 			}
-			for _, name := range append(files(t, dir), lockdir.LedgerName) {
+			for _, name := range append(files(t, dir), lockdir.HighWaterFile) {
 				info, err := os.Stat(filepath.Join(dir, name))
 				if err != nil {
 					t.Fatal(err)

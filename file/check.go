@@ -39,9 +39,9 @@ func (c healthCheck) run(ctx context.Context) error {
 	defer os.Remove(f.Path())
 	defer f.Close()
 	mapped, err := c.checkLock(f)
-	if err == nil { // An exhausted ledger would stop every new lock.
-		err = c.Ledger.Do(ctx, func() error {
-			_, err := c.Ledger.Allocate(0, 1)
+	if err == nil { // An exhausted high-water file would stop every new lock.
+		err = c.HighWaterMark.Do(ctx, func() error {
+			_, err := c.HighWaterMark.Allocate(0, 1)
 			return err
 		})
 	}
@@ -100,7 +100,7 @@ func (c healthCheck) checkFiles(ctx context.Context) error {
 	}
 	own := lockdir.OwnFiles()
 	for _, file := range files {
-		if !own.MatchString(file) && file != lockdir.LedgerName {
+		if !own.MatchString(file) && file != lockdir.HighWaterFile {
 			continue
 		}
 		f, err := c.Dir.OpenExisting(file)

@@ -67,7 +67,7 @@ func harness(dir string, open func(string, *Options) (*Provider, error)) locktes
 		Outage: func(t testing.TB) (end func()) {
 			t.Helper()
 			for _, p := range all {
-				p.store.Ledger.Timeout = time.Millisecond
+				p.store.HighWaterMark.Timeout = time.Millisecond
 			}
 			return outage(t, dir)
 		},
@@ -86,11 +86,11 @@ func harness(dir string, open func(string, *Options) (*Provider, error)) locktes
 	return h
 }
 
-// outage locks the ledger, like a process that is stopped while it has it, and makes every
-// lock of the directory need the ledger for its next token.
+// outage locks the high-water file, like a process that is stopped while it has it, and makes every
+// lock of the directory need the high-water file for its next token.
 func outage(t testing.TB, dir string) (end func()) {
 	t.Helper()
-	end = keepLedger(t, dir)
+	end = keepHighWaterMark(t, dir)
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		t.Fatal(err)

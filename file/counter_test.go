@@ -49,7 +49,7 @@ func TestTokensFollowEachOther(t *testing.T) {
 	}
 }
 
-// Whatever happens to the file, to the ledger, or to both one
+// Whatever happens to the file, to the high-water file, or to both one
 // after the other, tokens do not go back.
 func TestTokensNeverGoBack(t *testing.T) {
 	harms := map[string]func(path string) error{
@@ -66,18 +66,18 @@ func TestTokensNeverGoBack(t *testing.T) {
 		"removed":                      os.Remove,
 		"nothing":                      func(string) error { return nil },
 	}
-	ledgers := []string{"removed", "garbage", "nothing"}
+	highWaterHarms := []string{"removed", "garbage", "nothing"}
 	if runtime.GOOS == "windows" { // A file that is open cannot be removed there.
 		delete(harms, "removed")
-		ledgers = ledgers[1:]
+		highWaterHarms = highWaterHarms[1:]
 	}
 	if os.Getenv("DISTLOCK_TEST_QEMU") != "" && runtime.GOARCH != "386" { // qemu does not report the address of a fault.
 		delete(harms, "truncated")
 	}
 	for _, kind := range kinds {
 		for name, harm := range harms {
-			for _, ledger := range ledgers {
-				t.Run(fmt.Sprintf("%s/%s/ledger %s", kind, name, ledger), func(t *testing.T) {
+			for _, highWater := range highWaterHarms {
+				t.Run(fmt.Sprintf("%s/%s/high-water file %s", kind, name, highWater), func(t *testing.T) {
 					dir := t.TempDir()
 					p, q := provider(t, dir, nil), provider(t, dir, nil)
 					last := uint64(0)
@@ -86,7 +86,7 @@ func TestTokensNeverGoBack(t *testing.T) {
 						if err := harm(mainPath(dir, kind, "a")); err != nil {
 							t.Fatal(err)
 						}
-						if err := harms[ledger](filepath.Join(dir, lockdir.LedgerName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+						if err := harms[highWater](filepath.Join(dir, lockdir.HighWaterFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 							t.Fatal(err)
 						}
 						last = nextToken(t, of(q, kind), last)
@@ -146,7 +146,7 @@ func TestGarbageThatPassesForACounter(t *testing.T) {
 				}
 			}
 			if len(words) == 0 {
-				if err := overwrite(filepath.Join(dir, lockdir.LedgerName), 0, b); err != nil {
+				if err := overwrite(filepath.Join(dir, lockdir.HighWaterFile), 0, b); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -190,7 +190,7 @@ func TestTokensAfterAPowerFailure(t *testing.T) {
 	for range lockfile.Batch / 2 {
 		last = nextToken(t, p.NewLock("a"), last)
 	}
-	// The counter is an old one now. The ledger is lost, and the clock was set back.
+	// The counter is an old one now. The high-water file is lost, and the clock was set back.
 	if err := os.WriteFile(path, durable, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -200,13 +200,13 @@ func TestTokensAfterAPowerFailure(t *testing.T) {
 }
 
 // A new file is not flushed, so a power failure may lose it. Its tokens are covered by the clock
-// or, if many new names have taken the ledger ahead of the clock, by a flush of the ledger.
+// or, if many new names have taken the high-water mark ahead of the clock, by a flush of that mark.
 func TestTokensOfANewNameAfterAPowerFailure(t *testing.T) {
 	dir := t.TempDir()
-	ledger := filepath.Join(dir, lockdir.LedgerName)
+	highWater := filepath.Join(dir, lockdir.HighWaterFile)
 	p := provider(t, dir, nil)
 	var durable []byte
-	p.store.Ledger.Sync = func(f *flock.File) (err error) {
+	p.store.HighWaterMark.Sync = func(f *flock.File) (err error) {
 		durable, _, err = f.ReadStart(16)
 		return err
 	}
@@ -215,11 +215,11 @@ func TestTokensOfANewNameAfterAPowerFailure(t *testing.T) {
 		t.Error("a new name has cost a flush although the clock covers its tokens")
 	}
 	ahead := last + 3600*lockdir.TokensPerSecond
-	if err := overwrite(ledger, 0, binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(nil, ahead), ^ahead)); err != nil {
+	if err := overwrite(highWater, 0, binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(nil, ahead), ^ahead)); err != nil {
 		t.Fatal(err)
 	}
 	last = nextToken(t, p.NewLock("a"), ahead)
-	if err := errors.Join(p.Close(), os.Remove(mainPath(dir, core.KindLock, "a")), os.WriteFile(ledger, durable, 0o600)); err != nil {
+	if err := errors.Join(p.Close(), os.Remove(mainPath(dir, core.KindLock, "a")), os.WriteFile(highWater, durable, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	nextToken(t, provider(t, dir, nil).NewLock("a"), last)
@@ -246,14 +246,14 @@ func TestTokensWithoutABootID(t *testing.T) {
 	}
 }
 
-// The ledger allocates no token twice, and none below the clock.
-func TestLedger(t *testing.T) {
+// The high-water file allocates no token twice, and none below the clock.
+func TestHighWaterMark(t *testing.T) {
 	p := provider(t, t.TempDir(), nil)
 	var last uint64
 	for _, floor := range []uint64{0, 0, lockdir.Clock() + 1_000_000, 0} {
 		before := lockdir.Clock()
-		err := p.store.Ledger.Do(t.Context(), func() error {
-			base, err := p.store.Ledger.Allocate(floor, 10)
+		err := p.store.HighWaterMark.Do(t.Context(), func() error {
+			base, err := p.store.HighWaterMark.Allocate(floor, 10)
 			if base < last || base < floor || base < before {
 				t.Errorf("allocated from %d, after %d, for a floor of %d", base, last, floor)
 			}
@@ -264,8 +264,8 @@ func TestLedger(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	err := p.store.Ledger.Do(t.Context(), func() error {
-		_, err := p.store.Ledger.Allocate(lockdir.MaxToken-5, 10)
+	err := p.store.HighWaterMark.Do(t.Context(), func() error {
+		_, err := p.store.HighWaterMark.Allocate(lockdir.MaxToken-5, 10)
 		return err
 	})
 	if !errors.Is(err, core.ErrUnavailable) {

@@ -74,7 +74,7 @@ func TestIdleFilesAreBounded(t *testing.T) {
 		release(t, try(t, p.NewLock(string(rune('a'+i)))))
 		release(t, try(t, p.NewSemaphore(string(rune('a'+i)), 3)))
 	}
-	if n := descriptors(t) - before; n > 5+4 { // The ledger, inotify and the runtime's poller.
+	if n := descriptors(t) - before; n > 5+4 { // The high-water file, inotify and the runtime's poller.
 		t.Errorf("%d descriptors are open", n)
 	}
 	if err := p.Close(); err != nil {

@@ -183,14 +183,14 @@ func TestOldFilesDoNotKeepOthersOut(t *testing.T) {
 	}
 }
 
-// The ledger follows the path too: two ledgers would allocate a token twice.
-func TestLedgerOfADirectoryThatWasMoved(t *testing.T) {
+// The high-water file follows the path too: two high-water files would allocate a token twice.
+func TestHighWaterMarkOfADirectoryThatWasMoved(t *testing.T) {
 	for name, prepare := range moves {
 		t.Run(name, func(t *testing.T) {
 			dir, move := prepare(t)
 			p := provider(t, dir, &Options{CheckInterval: time.Hour})
 			use := func() {
-				if err := p.store.Ledger.Do(t.Context(), func() error { return nil }); err != nil {
+				if err := p.store.HighWaterMark.Do(t.Context(), func() error { return nil }); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -199,7 +199,7 @@ func TestLedgerOfADirectoryThatWasMoved(t *testing.T) {
 				t.Fatal(err)
 			}
 			use()
-			if _, err := os.Stat(filepath.Join(dir, lockdir.LedgerName)); err != nil {
+			if _, err := os.Stat(filepath.Join(dir, lockdir.HighWaterFile)); err != nil {
 				t.Error(err)
 			}
 		})

@@ -24,7 +24,7 @@ func files(t *testing.T, dir string) (names []string) {
 		t.Fatal(err)
 	}
 	for _, f := range all {
-		if f.Name() != lockdir.LedgerName {
+		if f.Name() != lockdir.HighWaterFile {
 			names = append(names, f.Name())
 		}
 	}
@@ -50,7 +50,7 @@ func TestGC(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	crashed := []string{lockdir.NewObject(core.KindLock, "x").Main + ".tmp-ABCDEFGH", lockdir.LedgerName + ".tmp-ABCDEFGH"}
+	crashed := []string{lockdir.NewObject(core.KindLock, "x").Main + ".tmp-ABCDEFGH", lockdir.HighWaterFile + ".tmp-ABCDEFGH"}
 	for _, name := range crashed {
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
 			t.Fatal(err)
@@ -254,10 +254,10 @@ func TestAcquireWaitsForABreak(t *testing.T) {
 	dir := t.TempDir()
 	p, q := provider(t, dir, nil), provider(t, dir, nil)
 	l := q.NewLock("a")
-	release(t, try(t, l)) // Its next token does not need the ledger.
+	release(t, try(t, l)) // Its next token does not need the high-water file.
 	got := make(chan core.Handle, 1)
 	main := lockdir.NewObject(core.KindLock, "a").Main
-	err := p.store.Ledger.Do(t.Context(), func() error {
+	err := p.store.HighWaterMark.Do(t.Context(), func() error {
 		lf, err := p.store.Files.Get(main, "a")
 		if err != nil {
 			return err
@@ -271,7 +271,7 @@ func TestAcquireWaitsForABreak(t *testing.T) {
 			}
 			got <- h
 		}()
-		eventually(t, "the newcomer has the lock, or waits for the ledger", func() bool { return len(got) > 0 || q.store.Ledger.InUse() })
+		eventually(t, "the newcomer has the lock, or waits for the high-water file", func() bool { return len(got) > 0 || q.store.HighWaterMark.InUse() })
 		return lf.OS.Remove()
 	})
 	if err != nil {

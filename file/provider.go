@@ -121,7 +121,7 @@ func (p *Provider) List(ctx context.Context, prefix string) ([]core.Status, erro
 // the file. The hold is then lost: Err reports that at once, and Done closes as soon as the
 // system reports the removal. The next holder locks a new file.
 //
-// Break and GC remove a file with the directory's ledger locked, so that no other file can
+// Break and GC remove a file with the directory's high-water file locked, so that no other file can
 // replace it between the check and the removal. On Windows an open file cannot be removed; the
 // error then matches errors.ErrUnsupported and core.ErrUnavailable.
 func (p *Provider) Break(ctx context.Context, kind core.Kind, name string) (n int, err error) {
@@ -153,7 +153,7 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 //
 // GC is safe at any time. It removes a file only while it holds the file's lock, so nobody else
 // does. A process that has the file open notices the removal before it trusts a lock on it.
-// Tokens continue from the ledger. GC skips a file that cannot be removed, because another user
+// Tokens continue from the high-water file. GC skips a file that cannot be removed, because another user
 // owns it or, on Windows, because a process has it open. The value of a lock is kept for at
 // least 400 days after it was written, whatever olderThan is, and as long as the lock's file.
 func (p *Provider) GC(ctx context.Context, olderThan time.Duration) (removed int, err error) {

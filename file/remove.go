@@ -21,11 +21,11 @@ import (
 type remover struct{ inspector }
 
 // removeEach calls remove for each file, and returns the sum of the results. It locks the
-// ledger for each call, so that no other file can replace one between its check and its removal.
+// high-water file for each call, so that no other file can replace one between its check and its removal.
 func (r remover) removeEach(ctx context.Context, files []string, remove func(file string) (int, error)) (sum int, err error) {
 	for _, file := range files {
 		if err = r.Engine.Usable(ctx); err == nil {
-			err = r.Ledger.Do(ctx, func() error {
+			err = r.HighWaterMark.Do(ctx, func() error {
 				n, err := remove(file)
 				sum += n
 				return err

@@ -16,11 +16,11 @@ import (
 	"github.com/distlock/distlock-go/file/internal/lockfile"
 )
 
-// keepLedger locks the ledger of a directory, like a process that is stopped while it has
+// keepHighWaterMark locks the high-water file of a directory, like a process that is stopped while it has
 // it.
-func keepLedger(t testing.TB, dir string) (free func()) {
+func keepHighWaterMark(t testing.TB, dir string) (free func()) {
 	t.Helper()
-	f, err := flock.Open(filepath.Join(dir, lockdir.LedgerName), 0o600)
+	f, err := flock.Open(filepath.Join(dir, lockdir.HighWaterFile), 0o600)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,9 +32,9 @@ func keepLedger(t testing.TB, dir string) (free func()) {
 	return free
 }
 
-// startLedgerWait starts an acquire that needs the ledger, and returns when it waits for
+// startHighWaterMarkWait starts an acquire that needs the high-water file, and returns when it waits for
 // it.
-func startLedgerWait(t *testing.T, p *Provider, l core.Lock) <-chan core.Handle {
+func startHighWaterMarkWait(t *testing.T, p *Provider, l core.Lock) <-chan core.Handle {
 	t.Helper()
 	got := make(chan core.Handle, 1)
 	go func() {
@@ -44,24 +44,24 @@ func startLedgerWait(t *testing.T, p *Provider, l core.Lock) <-chan core.Handle 
 		}
 		got <- h
 	}()
-	eventually(t, "somebody waits for the ledger", func() bool { return p.store.Ledger.InUse() })
+	eventually(t, "somebody waits for the high-water file", func() bool { return p.store.HighWaterMark.InUse() })
 	return got
 }
 
-// notBlocked checks that an operation does not wait until the ledger is free.
+// notBlocked checks that an operation does not wait until the high-water file is free.
 func notBlocked(t *testing.T, free func(), what string, do func()) {
 	t.Helper()
 	timer := time.AfterFunc(hang, func() {
-		t.Errorf("%s waits for the ledger", what)
+		t.Errorf("%s waits for the high-water file", what)
 		free()
 	})
 	defer timer.Stop()
 	do()
 }
 
-// While one acquire waits for the ledger, holders of the same object can check and release
+// While one acquire waits for the high-water file, holders of the same object can check and release
 // it, others can try it, and the loss of another lock is reported.
-func TestLockedLedgerBlocksNothingElse(t *testing.T) {
+func TestLockedHighWaterMarkBlocksNothingElse(t *testing.T) {
 	for kind, of := range map[core.Kind]func(*Provider) core.Lock{
 		core.KindRWLock:    func(p *Provider) core.Lock { return core.Reader(p.NewRWLock("a")) },
 		core.KindSemaphore: func(p *Provider) core.Lock { return p.NewSemaphore("a", 3) },
@@ -69,14 +69,14 @@ func TestLockedLedgerBlocksNothingElse(t *testing.T) {
 		t.Run(string(kind), func(t *testing.T) {
 			dir := t.TempDir()
 			p := provider(t, dir, &Options{CheckInterval: time.Hour})
-			p.store.Ledger.Timeout = time.Hour
+			p.store.HighWaterMark.Timeout = time.Hour
 			lock, held := try(t, p.NewLock("lock")), try(t, of(p))
 			path := mainPath(dir, kind, "a")
-			if err := overwrite(path, lockfile.AtBoot, garbage(8)); err != nil { // The next token needs the ledger.
+			if err := overwrite(path, lockfile.AtBoot, garbage(8)); err != nil { // The next token needs the high-water file.
 				t.Fatal(err)
 			}
-			free := keepLedger(t, dir)
-			got := startLedgerWait(t, p, of(p))
+			free := keepHighWaterMark(t, dir)
+			got := startHighWaterMarkWait(t, p, of(p))
 			notBlocked(t, free, "a change of the file", func() {
 				if err := os.Chmod(path, 0o600); err != nil {
 					t.Error(err)
@@ -116,14 +116,14 @@ func TestLockedLedgerBlocksNothingElse(t *testing.T) {
 	}
 }
 
-// A wait for the ledger ends with its context, both for the goroutine that polls the
-// ledger and for those queued behind it.
-func TestAWaitForTheLedgerIsCancelled(t *testing.T) {
+// A wait for the high-water file ends with its context, both for the goroutine that polls the
+// high-water file and for those queued behind it.
+func TestAWaitForTheHighWaterMarkIsCancelled(t *testing.T) {
 	dir := t.TempDir()
 	p := provider(t, dir, nil)
-	p.store.Ledger.Timeout = time.Hour
+	p.store.HighWaterMark.Timeout = time.Hour
 	release(t, try(t, p.NewLock("a")))
-	free := keepLedger(t, dir)
+	free := keepHighWaterMark(t, dir)
 	ctx, cancel := context.WithCancel(t.Context())
 	errs := make(chan error)
 	for _, l := range []core.Lock{p.NewLock("b"), p.NewLock("c")} {
@@ -139,7 +139,7 @@ func TestAWaitForTheLedgerIsCancelled(t *testing.T) {
 		}
 		return len(used) == 2
 	})
-	eventually(t, "somebody waits for the ledger", func() bool { return p.store.Ledger.InUse() })
+	eventually(t, "somebody waits for the high-water file", func() bool { return p.store.HighWaterMark.InUse() })
 	cancel()
 	notBlocked(t, free, "the cancelled acquires", func() {
 		for range 2 {
@@ -155,9 +155,9 @@ func TestAWaitForTheLedgerIsCancelled(t *testing.T) {
 	})
 }
 
-// If the file is removed while its new holder waits for the ledger, the hold is on the new
+// If the file is removed while its new holder waits for the high-water file, the hold is on the new
 // file.
-func TestRemovalDuringTheWaitForTheLedger(t *testing.T) {
+func TestRemovalDuringTheWaitForTheHighWaterMark(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("an open file cannot be removed on this system")
 	}
@@ -165,14 +165,14 @@ func TestRemovalDuringTheWaitForTheLedger(t *testing.T) {
 		t.Run(string(kind), func(t *testing.T) {
 			dir := t.TempDir()
 			p, q := provider(t, dir, nil), provider(t, dir, nil)
-			p.store.Ledger.Timeout = time.Hour
+			p.store.HighWaterMark.Timeout = time.Hour
 			path := mainPath(dir, kind, "a")
 			release(t, try(t, of(p, kind)))
 			if err := overwrite(path, lockfile.AtBoot, garbage(8)); err != nil {
 				t.Fatal(err)
 			}
-			free := keepLedger(t, dir)
-			got := startLedgerWait(t, p, of(p, kind))
+			free := keepHighWaterMark(t, dir)
+			got := startHighWaterMarkWait(t, p, of(p, kind))
 			busy(t, of(q, kind))
 			if kind == core.KindSemaphore {
 				path += ".0"

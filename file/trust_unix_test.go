@@ -187,19 +187,19 @@ func TestLeftoverOfALink(t *testing.T) {
 	}
 }
 
-// An exhausted ledger stops every new lock, so Check reports it.
+// An exhausted high-water file stops every new lock, so Check reports it.
 func TestCheckAllocatesAToken(t *testing.T) {
 	dir := t.TempDir()
 	p := provider(t, dir, nil)
-	if err := p.store.Ledger.Do(t.Context(), func() error {
-		_, err := p.store.Ledger.Allocate(lockdir.MaxToken-1, 1)
+	if err := p.store.HighWaterMark.Do(t.Context(), func() error {
+		_, err := p.store.HighWaterMark.Allocate(lockdir.MaxToken-1, 1)
 		return err
 	}); err != nil {
 		t.Fatal(err)
 	}
 	_, err := p.Check(t.Context())
-	errorSays(t, err, lockdir.LedgerName, "used up", "remove that file and the lock files")
-	if err := errors.Join(p.Close(), os.Remove(filepath.Join(dir, lockdir.LedgerName))); err != nil {
+	errorSays(t, err, lockdir.HighWaterFile, "used up", "remove that file and the lock files")
+	if err := errors.Join(p.Close(), os.Remove(filepath.Join(dir, lockdir.HighWaterFile))); err != nil {
 		t.Fatal(err)
 	}
 	release(t, try(t, provider(t, dir, nil).NewLock("a")))
@@ -235,7 +235,7 @@ func TestGroupsShare(t *testing.T) {
 		}
 		dir := filepath.Join(top, "a", "locks")
 		release(t, try(t, provider(t, dir, &Options{Mode: 0o660}).NewLock("a")))
-		for _, path := range []string{filepath.Dir(dir), dir, mainPath(dir, core.KindLock, "a"), filepath.Join(dir, lockdir.LedgerName)} {
+		for _, path := range []string{filepath.Dir(dir), dir, mainPath(dir, core.KindLock, "a"), filepath.Join(dir, lockdir.HighWaterFile)} {
 			info, err := os.Stat(path)
 			if err != nil {
 				t.Fatal(err)

@@ -110,9 +110,9 @@ func TestTooManyMaps(t *testing.T) {
 	release(t, h)
 }
 
-// The token of an unmapped page relies on the clock, or on a durable ledger: a token that
-// is ahead of the clock is not issued before the ledger is flushed.
-func TestLedgerAheadOfTheClock(t *testing.T) {
+// The token of an unmapped page relies on the clock, or on a durable high-water file: a token that
+// is ahead of the clock is not issued before the high-water file is flushed.
+func TestHighWaterMarkAheadOfTheClock(t *testing.T) {
 	if os.Getenv("DISTLOCK_FILE_REFUSED") == "" {
 		inSubprocess(t, "fdatasync")
 		return
@@ -138,7 +138,7 @@ func TestLedgerAheadOfTheClock(t *testing.T) {
 	ahead := lockdir.Clock() + 3600*lockdir.TokensPerSecond
 	b := binary.NativeEndian.AppendUint64(nil, ahead)
 	b = binary.NativeEndian.AppendUint64(b, ^ahead)
-	if err := overwrite(filepath.Join(dir, lockdir.LedgerName), 0, b); err != nil {
+	if err := overwrite(filepath.Join(dir, lockdir.HighWaterFile), 0, b); err != nil {
 		t.Fatal(err)
 	}
 	refuses(t, p.NewLock("a"), core.ErrUnavailable, unix.EIO)

@@ -24,11 +24,11 @@ func writeValue(t *testing.T, h core.Handle, text string) {
 
 func readValue(t *testing.T, l core.Lock) string {
 	t.Helper()
-	word, err := l.(core.WordReader).ReadWord(t.Context())
+	value, err := l.(core.WordReader).ReadWord(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return word.Text
+	return value.Text
 }
 
 // Wherever a write is interrupted, the value is the old one or the new one, and the next

@@ -141,8 +141,8 @@ func (c *connector) send(r *http.Request) (*http.Response, error) {
 	return reply, nil
 }
 
-// overloadPatience is how long a server may reject all reads or all writes. It usually asks for a retry after a second.
-const overloadPatience = 1500 * time.Millisecond
+// overloadTimeout is how long a server may reject all reads or all writes. It usually asks for a retry after a second.
+const overloadTimeout = 1500 * time.Millisecond
 
 // staysOverloaded records the status of a reply, and reports whether the server has only replied 429 to
 // such requests for a while. One such reply is no reason to leave: a handshake and new watches would add to the load.
@@ -160,7 +160,7 @@ func (c *connector) staysOverloaded(conn *connection, method string, status int)
 	if since.IsZero() {
 		*since = time.Now()
 	}
-	return time.Since(*since) >= min(c.slowAfter, overloadPatience)
+	return time.Since(*since) >= min(c.slowAfter, overloadTimeout)
 }
 
 // enter returns the connection for a request, which must end in exit.

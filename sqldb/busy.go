@@ -19,11 +19,11 @@ const (
 	busyPause        = 64 * time.Millisecond // the longest pause of other requests
 
 	// After this time a refusal counts as a conflict, which package record retries without an error.
-	busyPatience = 250 * time.Millisecond
+	busyTimeout = 250 * time.Millisecond
 
 	// A store that was opened by a URL waits for longer than a request usually may take, so a file that
 	// stays locked is reported as an outage.
-	busyPatienceOfURL = 10 * time.Second
+	busyTimeoutOfURL = 10 * time.Second
 )
 
 // whileBusy calls try, and again while SQLite refuses it because the file is locked. A refused statement has
@@ -32,15 +32,15 @@ func (s *Store) whileBusy(ctx context.Context, try func() error) error {
 	if s.dialect != SQLite {
 		return try()
 	}
-	patience := busyPatience
+	timeout := busyTimeout
 	if s.url != nil {
-		patience = busyPatienceOfURL
+		timeout = busyTimeoutOfURL
 	}
 	start := time.Now()
 	pause := busyRenewalPause
 	for {
 		err := try()
-		if classify(SQLite, err) != conflict || time.Since(start) >= patience {
+		if classify(SQLite, err) != conflict || time.Since(start) >= timeout {
 			return err
 		}
 		if driver.Sleep(ctx, rand.N(pause)) != nil {

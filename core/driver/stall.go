@@ -6,9 +6,9 @@ import (
 )
 
 const (
-	// stallPatience is how long a healthy backend may take. A younger request says nothing about the
+	// stallTimeout is how long a healthy backend may take. A younger request says nothing about the
 	// backend if it is still in flight, or if its caller has cancelled it.
-	stallPatience = 100 * time.Millisecond
+	stallTimeout = 100 * time.Millisecond
 
 	// stallMemory is how long a stall outlasts its last unanswered request. It spans the gap between
 	// callers that come once a minute, and between two collections of a gauge.

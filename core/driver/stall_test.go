@@ -193,15 +193,15 @@ func TestAStallOfAProcessThatOnlyHolds(t *testing.T) {
 func TestNoStallOnAHealthyBackend(t *testing.T) {
 	runStallTest(t, "one cancelled request", func(s *stallTest) {
 		s.set(neverReply)
-		s.cancelAfter(stallPatience)
+		s.cancelAfter(stallTimeout)
 		time.Sleep(time.Minute)
-		s.want(stallPatience, "a minute later")
+		s.want(stallTimeout, "a minute later")
 	})
 	runStallTest(t, "requests that are cancelled at once", func(s *stallTest) {
 		s.set(neverReply)
-		s.cancelAfter(stallPatience - 1)
+		s.cancelAfter(stallTimeout - 1)
 		time.Sleep(time.Minute)
-		s.cancelAfter(stallPatience - 1)
+		s.cancelAfter(stallTimeout - 1)
 		s.want(0, "after the second")
 	})
 	runStallTest(t, "a request in flight after an old failure", func(s *stallTest) {
@@ -209,10 +209,10 @@ func TestNoStallOnAHealthyBackend(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.set(neverReply)
 		go s.lock("a").Acquire(s.Context())
-		time.Sleep(stallPatience - 1)
+		time.Sleep(stallTimeout - 1)
 		s.want(0, "while a reply is not late")
 		time.Sleep(time.Nanosecond)
-		s.want(time.Minute+stallPatience, "once it is")
+		s.want(time.Minute+stallTimeout, "once it is")
 	})
 	runStallTest(t, "waiters", func(s *stallTest) {
 		s.holdElsewhere("taken")

@@ -16,18 +16,18 @@ type backend struct {
 	inspector
 	sweeper
 
-	store    Store
-	opts     Options
-	engine   *driver.Engine
-	requests requestGroup
-	clock    storeClock
-	cache    recordCache
-	queues   changeQueues
-	limiter  limiter
-	waiters  localWaiters
-	watches  watchSet
-	polls    pollSet
-	holdBack holdBack
+	store        Store
+	opts         Options
+	engine       *driver.Engine
+	requests     requestGroup
+	clock        storeClock
+	cache        recordCache
+	queues       changeQueues
+	limiter      limiter
+	waiters      localWaiters
+	watches      watchSet
+	polls        pollSet
+	restartGrace restartGrace
 
 	closeStore atomic.Pointer[func()] // see CloseWhenCollected
 
@@ -71,8 +71,8 @@ func newBackend(store Store, o Options) (p *backend, err error) {
 		p.clock.tokenLead = c.DefaultSkew()
 	}
 	p.limiter.pool, _ = store.(Pool)
-	p.inspector.p, p.sweeper.p, p.holdBack.p = p, p, p
-	p.holdBack.store, _ = store.(Forgetful)
+	p.inspector.p, p.sweeper.p, p.restartGrace.p = p, p, p
+	p.restartGrace.store, _ = store.(Forgetful)
 	return p, nil
 }
 
@@ -130,7 +130,7 @@ func (p *backend) loadState(key string, r Record) (*state, error) {
 	if p.clock.inexact {
 		s.importTimers(r.Timers)
 		p.cache.observe(key, s)
-	} else if s.heldByOther() { // Only a foreign holder needs a timer.
+	} else if s.heldByOther() { // Only an external holder needs a timer.
 		p.cache.observe(key, &state{entries: s.entries[:1]})
 	}
 	return s, nil

@@ -49,7 +49,7 @@ type batchWriter struct {
 	usedVersion    uint64        // the last version that this writer has swapped or found insufficient
 	refusedVersion uint64        // of the last swap that was not done
 	staleReads     int           // reads that returned an older version than was seen before
-	yielding       time.Duration // the pause for which the last attempt has held back its swap, or 0
+	postponedBy    time.Duration // the pause for which the last attempt has postponed its swap, or 0
 
 	// Guarded by changeQueues.mu.
 	began     time.Time // of the current attempt; during a pause, of the next one
@@ -210,7 +210,7 @@ func (w *batchWriter) start(ctx context.Context) {
 func (w *batchWriter) run(ctx context.Context) {
 	defer w.p.requests.end()
 	for w.collect() {
-		w.yielding = 0
+		w.postponedBy = 0
 		at, finished, err := w.attemptWhenAdmitted(ctx)
 		switch {
 		case errors.Is(err, errNoWork):
@@ -388,13 +388,13 @@ func (w *batchWriter) endSwap(version uint64, done bool, err error) {
 func (w *batchWriter) deliver(at time.Time, finished bool, err error) bool {
 	w.p.queues.mu.Lock()
 	defer w.p.queues.mu.Unlock()
-	if !finished && err == nil && w.yielding == 0 {
+	if !finished && err == nil && w.postponedBy == 0 {
 		w.conflicts++
 	}
 	w.batch = slices.DeleteFunc(w.batch, func(c *change) bool {
-		if w.yielding > 0 && w.latePause > 0 && !c.cancelled {
-			c.heldBack = w.state
-			c.heldBackAt = time.Now()
+		if w.postponedBy > 0 && w.latePause > 0 && !c.cancelled {
+			c.postponed = w.state
+			c.postponedAt = time.Now()
 		}
 		if waiter := c.slow != nil; err != nil && (waiter || !errors.Is(err, ErrLoggingIn)) { // A waiter reports it, and goes on.
 			c.failures++
@@ -419,8 +419,8 @@ func (w *batchWriter) backoff(finished bool, err error) time.Duration {
 	case err != nil:
 		least := slices.MinFunc(w.batch, func(a, b *change) int { return cmp.Compare(a.failures, b.failures) })
 		return 10 * time.Millisecond << least.failures
-	case w.yielding > 0:
-		return w.yielding
+	case w.postponedBy > 0:
+		return w.postponedBy
 	}
 	return w.afterConflict()
 }

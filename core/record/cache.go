@@ -44,7 +44,7 @@ func (c *recordCache) get(key string) cachedRecord {
 }
 
 // put caches the result of a request that was sent at that time, unless the cache has a later record.
-// A foreign write keeps the version. So an event that came within the same tick of the clock counts as later.
+// An external write keeps the version. So an event that came within the same tick of the clock counts as later.
 func (c *recordCache) put(key string, r Record, sent time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

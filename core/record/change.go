@@ -39,8 +39,8 @@ type change struct {
 	// maxBackoff is the longest pause of an acquire in a crowd, if that is above a few milliseconds.
 	maxBackoff time.Duration
 
-	hurryAt    time.Time // from when the change no longer yields or backs off; zero if the caller has no deadline
-	yieldUntil time.Time // from when an acquire no longer yields, whatever its deadline; otherwise zero
+	hurryAt       time.Time // from when the change no longer pauses for others or backs off; zero if the caller has no deadline
+	mayPauseUntil time.Time // from when an acquire no longer pauses for others, whatever its deadline; otherwise zero
 
 	// The result, which is valid once done is closed.
 	done      chan struct{}
@@ -59,8 +59,8 @@ type change struct {
 
 	// What would last have been stored but for a pause for a late holder, or nil, and when. Both are guarded
 	// by changeQueues.mu, and do not change once the caller has given up.
-	heldBack   *state
-	heldBackAt time.Time
+	postponed   *state
+	postponedAt time.Time
 }
 
 // readOnly is the apply of a change that only looks at the record.
@@ -87,7 +87,7 @@ var (
 )
 
 // attempt tries once to store the batch, and reports whether its changes are finished. If they are
-// not, there was a conflict or a transient error, or the writer yields.
+// not, there was a conflict or a transient error, or the writer pauses for others.
 //
 // Only a swap proves what a record is. A cached record may be outdated. A record that is older than
 // one seen before comes from a lagging replica, or the store has lost writes in a failover. So a
@@ -118,12 +118,12 @@ func (w *batchWriter) attempt(ctx context.Context) (at time.Time, finished bool,
 			return at, true, errStale
 		}
 	}
-	if w.yielding = w.yieldFor(); w.yielding > 0 {
+	if w.postponedBy = w.pauseForOthers(); w.postponedBy > 0 {
 		w.usedVersion = snap.Version
 		if snap.fresh { // Later looks can then tell a late lease from a wrong clock; see likelyAge.
 			w.p.cache.put(w.queue.key, snap.Record, snap.currentAt)
 		} else if w.latePause > 0 { // A cached record lacks the latest renewals.
-			w.yielding = 0
+			w.postponedBy = 0
 			return w.attempt(ctx)
 		}
 		return at, false, nil
@@ -298,8 +298,8 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 	}
 	w.noteLook(w.state, s, snap.currentAt)
 	w.late = s.lateLeases(snap.clock, w.p.clock.resolution)
-	w.latePause, w.strictPause = w.yieldToLateHolders(s, snap)
-	s.yielding = w.latePause > 0
+	w.latePause, w.strictPause = w.pauseForLateHolders(s, snap)
+	s.pausedForRenewal = w.latePause > 0
 	for _, c := range w.batch {
 		write = c.apply(s, snap.clock) || write
 	}

@@ -163,7 +163,7 @@ func (w *batchWriter) afterConflict() time.Duration {
 			return rand.N(quickRetry)
 		}
 		queued := w.swapTook - roundTrip // Distance alone is no reason to wait: a distant release has time for few attempts.
-		return w.untilOpening(rand.N(min(max(releaseBackoffFactor*queued, quickRetry), maxReleaseBackoff)))
+		return w.untilQuietWindow(rand.N(min(max(releaseBackoffFactor*queued, quickRetry), maxReleaseBackoff)))
 	}
 	limit := time.Millisecond << min(w.conflicts, 6)
 	if crowded {
@@ -171,7 +171,7 @@ func (w *batchWriter) afterConflict() time.Duration {
 	} else if !w.blocked && slices.ContainsFunc(w.batch, (*change).hurries) {
 		limit = min(limit, hurriedBackoff)
 	}
-	pause := w.untilOpening(rand.N(limit))
+	pause := w.untilQuietWindow(rand.N(limit))
 	w.backedOff += pause
 	return pause
 }

@@ -93,7 +93,7 @@ func TestACrowdLosesNoHold(t *testing.T) {
 	crowd{processes: 30, permits: 20, near: 100 * ms, far: 120 * ms, work: 200 * ms, lasts: 20 * time.Second}.check(t, "slow", 30, 4)
 }
 
-// A single process that never loses a swap yields too.
+// A single process that never loses a swap pauses for late holders too.
 func TestOneProcessStarvesNoHolder(t *testing.T) {
 	crowd{processes: 1, permits: 20, near: 5 * ms, far: 170 * ms, work: 120 * ms, lasts: 30 * time.Second}.check(t, "one", 50, 0)
 }
@@ -107,7 +107,7 @@ func TestNightlyLargeCrowdsLoseNoHold(t *testing.T) {
 }
 
 // A distant process, of which the record shows nothing, gets a permit in a crowd.
-func TestAStrangerGetsIntoACrowd(t *testing.T) {
+func TestAStarvedWriterGetsIntoACrowd(t *testing.T) {
 	onEachSite(t, "semaphore", func(t *testing.T, s *site) {
 		c := crowd{processes: 12, permits: 20, near: 15 * ms, far: 15 * ms, work: 50 * ms, lasts: 2 * time.Minute}
 		c.run(t, s, func(ctx context.Context) {
@@ -278,8 +278,8 @@ func (r aheadRoute) Swap(ctx context.Context, key string, old, next record.Recor
 	return found, done, err
 }
 
-// By a wrong clock some holders always seem late. A new process without a deadline does not yield to them for ever.
-func TestYieldingEnds(t *testing.T) {
+// By a wrong clock some holders always seem late. A new process without a deadline does not pause for them for ever.
+func TestRenewalPausesEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite("inexact")
 		idleHolders(t, 30, func(int) record.Store { return s.at(5 * ms) })
@@ -303,7 +303,7 @@ func TestYieldingEnds(t *testing.T) {
 
 // Waits follow each other beside a dead holder, so each finds a record that has just changed. A wait that is
 // cancelled leaves the queue without a pause, because its process may exit at once.
-func TestACancelledWaitDoesNotYield(t *testing.T) {
+func TestACancelledWaitDoesNotPauseForRenewals(t *testing.T) {
 	onEachSite(t, "semaphore", func(t *testing.T, s *site) {
 		const roundTrip = 2 * ms
 		deadHolder(t, &s.records, 1, 15*time.Second)
@@ -345,7 +345,7 @@ func TestShortLivedWaitersStarveNoHolder(t *testing.T) {
 }
 
 // The pauses for a dead holder do not change the order of the waiters, even if their leases are shorter than a pause.
-func TestYieldingKeepsTheOrderOfWaiters(t *testing.T) {
+func TestRenewalPausesKeepTheOrderOfWaiters(t *testing.T) {
 	for _, lease := range []time.Duration{time.Second, 15 * time.Second} {
 		onEachSite(t, lease.String(), func(t *testing.T, s *site) {
 			gap := 300 * ms
@@ -374,7 +374,7 @@ func TestYieldingKeepsTheOrderOfWaiters(t *testing.T) {
 }
 
 // In a cached record, healthy holders look late. That costs an acquire one read, and no pause.
-func TestNobodyYieldsToAnOutdatedRecord(t *testing.T) {
+func TestAnOutdatedRecordCausesNoRenewalPause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const roundTrip = 2 * ms
 		s := newSite("locking")
@@ -394,7 +394,7 @@ func TestNobodyYieldsToAnOutdatedRecord(t *testing.T) {
 }
 
 // A few processes that take turns at a lock let a distant process join their queue.
-func TestAStrangerGetsIntoAShortQueue(t *testing.T) {
+func TestAStarvedWriterGetsIntoAShortQueue(t *testing.T) {
 	onSites(t, "lock", func(t *testing.T, s *site) {
 		o := workload{permits: 1, processes: 5, work: 30 * ms, guest: 60 * ms, lasts: 30 * time.Second}.run(t, s)
 		if percentile(o.guestWaits, 100) > 18*time.Second {

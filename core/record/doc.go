@@ -68,27 +68,27 @@
 //
 // # Pauses
 //
-// A record takes about one swap in a round trip, and the nearest process wins. So processes sometimes hold back
+// A record takes about one swap in a round trip, and the nearest process wins. So processes sometimes delay
 // a request. No pause affects exclusion. A crowd is more than 8 holders and waiters, and the times are for a lease of 15 s.
 //
 //   - Backoff, after the second lost swap in a row, protects the server and the renewals. An acquire waits for up to
 //     64 ms, and a release or a renewal for 2 ms. In a crowd, an acquire waits for up to one swap for each holder and
 //     waiter, or two on a slow store, and at most half a lease; a release for up to 500 ms if the server is loaded.
-//   - Yielding protects a holder whose renewal is a second late, on a busy record. All changes pause, up to three
+//   - Renewal priority protects a holder whose renewal is a second late, on a busy record. All changes pause, up to three
 //     times for a second, or 2.5 s if round trips are long, and longer while late holders keep succeeding. On a [Locker] the holder
-//     locks the record instead. Others yield there only if the store is too slow for all holders to do that, or if
+//     locks the record instead. Others pause there only if the store is too slow for all holders to do that, or if
 //     there are more than 6 holders and several processes are late.
-//   - Openings let a distant process acquire or release, unless the store is a Locker. A crowd that keeps losing
+//   - Quiet windows let a starved, distant process acquire or release, unless the store is a Locker. A crowd that keeps losing
 //     swaps pauses for 300 ms every 4 s. On any other busy record, processes pause for 300 ms every 12 s, unless they have
 //     used a try or a timeout below 3 s in the last minute. Without a crowd only new waits do so, for 600 ms if they would queue.
-//   - A rest protects the others from the winner of a swap, if a round trip takes more than 60 ms. On a contended
+//   - A pause after a win protects the others from the winner of a swap, if a round trip takes more than 60 ms. On a contended
 //     object with several holders, a process waits for eight round trips between a swap and its next acquire.
-//   - Passing protects the waiters outside the record of a [Watcher]. A process that releases to a queue which has stood
+//   - A pause after a release protects the overflow waiters of a [Watcher]. A process that releases to a queue which has stood
 //     still, and waits again before that queue is empty, first sleeps for up to 20 times [Options].Poll or a third of the lease.
-//   - Naps protect the server from a moving queue of more than 8 waiters, with more than 20 holders and waiters in all.
+//   - Waiter backoff protects the server from a moving queue of more than 8 waiters, with more than 20 holders and waiters in all.
 //     A waiter far from the front sleeps without a watch for half of its expected wait, and at most 1.5 s.
 //
-// A call with a deadline spends at most a third of its time on yielding, openings, a rest or passing. The exception
+// A call with a deadline spends at most a third of its time on the pauses that protect other processes. The exception
 // is the last two pauses for a late holder, unless the store is a Locker: an acquire can fail there if its timeout is
 // below half of a pause.
 //
@@ -98,11 +98,11 @@
 // has been held, within bounds that [Options].Poll sets, and those behind it less often. So a
 // lock that changes hands quickly is handed over quickly, and idle waiters cost little.
 //
-// If the store is a [Watcher], waiters do not poll, except after a nap. A release writes the next grant, and the event
-// carries the record, so the waiter holds the object without another request.
+// If the store is a [Watcher], waiters do not poll, except after a waiter backoff. A release writes the next grant, and
+// the event carries the record, so the waiter holds the object without another request.
 //
 // Without [Options].FIFO, only the first waiters of a long queue are in the record, and so in Inspect: 128 if they
-// poll, 64 if they watch, and 4 of those once the queue of a lock or a semaphore stands still. The others follow
+// poll, 64 if they watch, and 4 of those once the queue of a lock or a semaphore stands still. The overflow waiters follow
 // in about their order of arrival.
 //
 // # Which callers rely on the clock

@@ -63,8 +63,8 @@ func (c *claimer) Gate() driver.Claimer { return newClaimer(c.p, kindGate, c.nam
 // Claim implements driver.Claimer.
 func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	h := c.newHold(ctx)
-	h.patience = patienceOf(ctx, false)
-	h.noteImpatience()
+	h.waitDeadline = waitDeadlineOf(ctx, false)
+	h.noteShortWait()
 	if _, _, err := h.acquire(ctx, false, 0, nil); err != nil {
 		h.abandon()
 		return nil, driver.MarkTransient(err)
@@ -75,9 +75,9 @@ func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
 // Wait implements driver.Queuer. The wait continues through transient errors.
 func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
 	h := c.newHold(ctx)
-	h.patience = patienceOf(ctx, true)
-	h.noteImpatience()
-	c.letStandbysPass(ctx)
+	h.waitDeadline = waitDeadlineOf(ctx, true)
+	h.noteShortWait()
+	c.pauseForOverflow(ctx)
 	wakeup := c.p.waiters.add(h.id)
 	defer c.p.waiters.remove(h.id)
 	var w *watch
@@ -110,7 +110,7 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 			return nil, driver.MarkTransient(err)
 		case held:
 			retry.Reset()
-			if pause = h.nap(s, t); pause > 0 {
+			if pause = h.waiterBackoff(s, t); pause > 0 {
 				c.p.watches.leave(w)
 				w = nil
 				reread = nil
@@ -158,12 +158,12 @@ func (h *hold) sleep(ctx context.Context, pause time.Duration, held bool, wakeup
 	if held && reread == nil {
 		poll = p.polls.add(h.c.key, pause)
 		defer p.polls.remove(poll)
-	} else if held && h.standsBy {
-		sb := &standby{place: h.place, wake: timer, wakeAt: time.Now().Add(pause), spread: p.standbySpread()}
-		p.waiters.addStandby(h.c.key, sb)
-		defer p.waiters.removeStandby(h.c.key, sb)
+	} else if held && h.overflows {
+		ow := &overflowWaiter{place: h.place, wake: timer, wakeAt: time.Now().Add(pause), spread: p.overflowSpread()}
+		p.waiters.addOverflow(h.c.key, ow)
+		defer p.waiters.removeOverflow(h.c.key, ow)
 		if s, err := decode(p.cache.get(h.c.key).Record); err == nil { // An event may have come since the last look.
-			p.waiters.callStandbys(h.c.key, s)
+			p.waiters.wakeOverflow(h.c.key, s)
 		}
 	}
 	select {
@@ -185,8 +185,8 @@ func (h *hold) sleep(ctx context.Context, pause time.Duration, held bool, wakeup
 // nextLook returns how long a waiter that has seen s may sleep.
 func (h *hold) nextLook(s *state, t clockBounds, watched bool) time.Duration {
 	switch {
-	case h.standsBy:
-		return h.standbyPause(s, t, watched)
+	case h.overflows:
+		return h.overflowPause(s, t, watched)
 	case !h.hasEntry: // see acquireStep.mayJoin
 		return h.c.p.opts.Poll
 	case watched:
@@ -212,7 +212,7 @@ func (h *hold) pollInterval(s *state, t clockBounds, ahead int) time.Duration {
 	n, poll := s.holders(), h.c.p.opts.Poll
 	held := time.Duration(t.latest-s.entries[n-1].since) * time.Microsecond
 	if held < -poll { // The clock was set back, so the age is unknown. This one gives a pause of poll at first.
-		held = max(8*poll, time.Since(h.patience.since))
+		held = max(8*poll, time.Since(h.waitDeadline.since))
 	}
 	roundTrip := h.c.p.clock.roundTrip()
 	if !t.inexact && held >= 0 && held < min(8*roundTrip, poll) {
@@ -247,10 +247,10 @@ func (h *hold) untilExpiry(s *state, t clockBounds) time.Duration {
 		if e.overdue(t) {
 			d = min(d, time.Until(h.saveTimersAt))
 		}
-		if from, ever := h.patience.trustsClockFrom(&e); t.inexact && ever && from.After(t.local) {
+		if from, ever := h.waitDeadline.trustsClockFrom(&e); t.inexact && ever && from.After(t.local) {
 			d = min(d, time.Until(from))
 		}
-		if left := e.expires - t.earliest; !e.foreign && left > 0 {
+		if left := e.expires - t.earliest; !e.external && left > 0 {
 			d = min(d, time.Duration(left+left/500)*time.Microsecond)
 		}
 	}
@@ -277,12 +277,12 @@ type hold struct {
 	hasEntry   bool // the attempt was in the record when that was last seen
 	pending    pendingSwap
 	quickReads int           // see maxQuickReads
-	progress   queueProgress // see nap
+	progress   queueProgress // see waiterBackoff
 
-	standsBy bool  // the attempt waits without an entry; see standby.go
-	place    place // from when it last did, or yielded
+	overflows bool  // the attempt waits without an entry; see overflow.go
+	place     place // from when the attempt last overflowed, or paused for a late holder
 
-	patience     patience
+	waitDeadline waitDeadline
 	saveTimersAt time.Time // see saveTimersAfter
 
 	reserved atomic.Bool // the store keeps a connection for the renewals
@@ -313,7 +313,7 @@ func (h *hold) unreserve() {
 // core.ErrNotAcquired it also returns the state and the time that a waiter has seen. The waiters of a
 // process share a read that is at most maxAge old. For slow, see change.
 func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, slow func()) (*state, clockBounds, error) {
-	if err := h.c.p.holdBack.pending(ctx, h.c.lease); err != nil {
+	if err := h.c.p.restartGrace.pending(ctx, h.c.lease); err != nil {
 		return nil, clockBounds{}, err
 	}
 	a := acquireStep{h: h, mayWait: mayWait, savesTimers: mayWait && !time.Now().Before(h.saveTimersAt), arrived: h.place.arrived}
@@ -323,12 +323,12 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	switch {
 	case h.hasEntry: // The entry may be granted at any time, and needs its renewal.
 		c.maxBackoff = h.c.lease / 30
-		c.yieldUntil = h.lease.confirmed.Add(h.c.lease * 2 / 3)
+		c.mayPauseUntil = h.lease.confirmed.Add(h.c.lease * 2 / 3)
 	case mayWait:
-		c.yieldUntil = time.Now().Add(h.c.lease)
-		c.stillWaits = func(s *state) bool { return s.yielding && s.holder(h.id) == nil }
+		c.mayPauseUntil = time.Now().Add(h.c.lease)
+		c.stillWaits = func(s *state) bool { return s.pausedForRenewal && s.holder(h.id) == nil }
 	default: // Among many holders, one or another may always be late.
-		c.yieldUntil = time.Now().Add(h.c.lease / 3)
+		c.mayPauseUntil = time.Now().Add(h.c.lease / 3)
 	}
 	err := h.c.p.queues.execute(ctx, &c, &h.pending)
 	switch {
@@ -340,20 +340,20 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	return nil, clockBounds{}, err
 }
 
-var errYielded = notReady(errors.New("another holder is late with its renewal, and acquires pause briefly to let that through"))
+var errPausedForRenewal = notReady(errors.New("another holder is late with its renewal, and acquires pause briefly to let that through"))
 
 // obstacle returns why the change of an acquire had no result when ctx ended, or nil if that is not known.
 func (h *hold) obstacle(ctx context.Context, c *change) error {
-	paused := c.heldBack != nil && time.Since(c.heldBackAt) < usualYield
+	paused := c.postponed != nil && time.Since(c.postponedAt) < renewalPause
 	switch {
-	case paused && c.heldBack.holder(h.id) == nil && c.heldBack.holders() > 0:
-		return &core.HeldError{Holder: holderOf(h.c.kind, c.heldBack.entries[0])}
-	case h.hasEntry || h.standsBy: // The attempt has waited for a holder.
+	case paused && c.postponed.holder(h.id) == nil && c.postponed.holders() > 0:
+		return &core.HeldError{Holder: holderOf(h.c.kind, c.postponed.entries[0])}
+	case h.hasEntry || h.overflows: // The attempt has waited for a holder.
 		return nil
 	case !errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return nil
 	case paused:
-		return errYielded
+		return errPausedForRenewal
 	}
 	return h.c.p.exhausted()
 }
@@ -366,31 +366,31 @@ type acquireStep struct {
 	arrived     int64 // see place.arrived
 
 	// The result of the last call of apply.
-	t        clockBounds
-	extended bool
-	refusal  error // why the attempt has no entry
-	standsBy bool
-	place    place // if it stands by
+	t         clockBounds
+	extended  bool
+	refusal   error // why the attempt has no entry
+	overflows bool
+	place     place // of an overflow waiter
 }
 
 func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 	var at int
-	t.patience = a.h.patience
+	t.waitDeadline = a.h.waitDeadline
 	a.t, a.refusal, s.name = t, nil, a.h.c.longName
-	a.standsBy = false
+	a.overflows = false
 	before := s.find(a.h.id)
 	added := before < 0 || s.entries[before].expired(t)
-	if a.arrived == 0 && before < 0 && s.yielding && s.fresh { // The waiter keeps this place through the pause.
+	if a.arrived == 0 && before < 0 && s.pausedForRenewal && s.fresh { // The waiter keeps this place through the pause.
 		a.arrived = s.nextArrival(t)
 	}
 	at, write, a.extended = a.h.lease.acquire(s, a.h.newEntry(), a.mayJoin(s), t)
 	if at >= 0 && write && s.entries[at].token == 0 {
 		a.settle(s, at, added)
 	}
-	if a.standsBy {
+	if a.overflows {
 		write = before >= 0
 	}
-	if at < 0 || a.standsBy {
+	if at < 0 || a.overflows {
 		a.refusal = &core.HeldError{Holder: holderOf(a.h.c.kind, s.entries[0])}
 		return write
 	}
@@ -401,9 +401,9 @@ func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 // mayJoin reports whether the attempt may join the queue now. A short wait stays outside during a pause for a
 // late holder, and so learns who holds the object before its deadline.
 func (a *acquireStep) mayJoin(s *state) bool {
-	until := a.h.patience.until
+	until := a.h.waitDeadline.until
 	short := !until.IsZero() && time.Until(until) < a.h.c.lease
-	staysOutside := s.yielding && short
+	staysOutside := s.pausedForRenewal && short
 	return a.mayWait && !staysOutside
 }
 
@@ -411,7 +411,7 @@ func (a *acquireStep) mayJoin(s *state) bool {
 func (a *acquireStep) finish(ctx context.Context, c *change) error {
 	h := a.h
 	h.place.arrived = a.arrived
-	if h.standsBy = a.standsBy; h.standsBy {
+	if h.overflows = a.overflows; h.overflows {
 		h.place = a.place
 	}
 	if h.hasEntry = a.refusal == nil; !h.hasEntry {
@@ -421,13 +421,13 @@ func (a *acquireStep) finish(ctx context.Context, c *change) error {
 		h.lease.confirmed = c.appliedAt
 	}
 	if a.savesTimers {
-		h.saveTimersAt = time.Now().Add(max(time.Since(h.patience.since), saveTimersAfter))
+		h.saveTimersAt = time.Now().Add(max(time.Since(h.waitDeadline.since), saveTimersAfter))
 	}
 	own := c.state.holder(h.id)
 	if own == nil {
 		return &core.HeldError{Holder: holderOf(h.c.kind, c.state.entries[0])}
 	}
-	if err := h.c.p.holdBack.confirm(ctx, h.c.lease, c.appliedAt); err != nil {
+	if err := h.c.p.restartGrace.confirm(ctx, h.c.lease, c.appliedAt); err != nil {
 		return err
 	}
 	h.token, h.leaseStart = own.token, h.lease.start(own, a.t, c.appliedAt)
@@ -474,7 +474,7 @@ func (h *hold) Release(ctx context.Context) error {
 // new attempt, which therefore shares the pending swaps, and is abandoned like any other.
 func (h *hold) ReleaseAndClaim(ctx context.Context, next driver.Claimer) (driver.Claim, error) {
 	a := acquireStep{h: next.(interface{ newHold(context.Context) *hold }).newHold(ctx)}
-	if h.c.p.holdBack.pending(ctx, a.h.c.lease) != nil {
+	if h.c.p.restartGrace.pending(ctx, a.h.c.lease) != nil {
 		a.h.abandon()
 		return nil, h.Release(ctx)
 	}
@@ -494,8 +494,8 @@ func (h *hold) release(ctx context.Context, c *change, then func(*state, clockBo
 	wasPending := h.pending.exists
 	var found bool
 	c.apply = func(s *state, t clockBounds) (write bool) {
-		if s.holder(h.id) != nil && h.c.mayHaveStandbys(s, t) {
-			h.c.p.cache.updateTraffic(h.c.key, func(tr *traffic) { tr.releasedToStandbys = time.Now() })
+		if s.holder(h.id) != nil && h.c.mayHaveOverflow(s, t) {
+			h.c.p.cache.updateTraffic(h.c.key, func(tr *traffic) { tr.releasedToOverflow = time.Now() })
 		}
 		found, write = s.release(h.id, c.pending, t)
 		return then != nil && then(s, t) || write

@@ -111,7 +111,7 @@ func TestTokensAfterTheSkewHasChanged(t *testing.T) {
 
 // Whatever another program writes, a waiter gets the lock only after the holder's handle has ended. A holder
 // that was only erased keeps the lock, and is shown again at once.
-func TestForeignWritesNeverAdmitASecondHolder(t *testing.T) {
+func TestExternalWritesNeverAdmitASecondHolder(t *testing.T) {
 	for name, writes := range map[string][]string{"erases": {""}, "takes and releases": {"other", ""}, "takes and dies": {"other"}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newLeaseServer()
@@ -126,7 +126,7 @@ func TestForeignWritesNeverAdmitASecondHolder(t *testing.T) {
 			}()
 			for _, identity := range writes {
 				synctest.Wait()
-				s.writeForeign(identity)
+				s.writeExternal(identity)
 			}
 			synctest.Wait()
 			if r, _ := s.get("la"); r.Holder.Identity == "" || tryOnce(t, &leaseClient{leaseServer: s}) {
@@ -142,32 +142,32 @@ func TestForeignWritesNeverAdmitASecondHolder(t *testing.T) {
 }
 
 // A waiter that learns of its grant after another program has taken the lock goes on waiting.
-func TestForeignHolderOvertakesAGrant(t *testing.T) {
+func TestExternalHolderOvertakesAGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer()
 		h, deaf := acquire(t, open(t, &leaseClient{leaseServer: s}, record.Options{}).NewLock("a")), &leaseClient{leaseServer: s}
 		deaf.dropEvents.Store(true)
 		hold := waitFor(t, open(t, deaf, record.Options{}))
 		release(t, h)
-		s.writeForeign("other")
+		s.writeExternal("other")
 		if _, after := hold(); after < 10*time.Second {
 			t.Errorf("the waiter holds the lock after %v, within the other program's lease", after)
 		}
 	})
 }
 
-// BreakHolds ends the foreign hold that Inspect has shown, and no later one.
-func TestBreakOfAForeignHolder(t *testing.T) {
+// BreakHolds ends the external hold that Inspect has shown, and no later one.
+func TestBreakOfAnExternalHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer()
 		p := open(t, &leaseClient{leaseServer: s}, record.Options{})
 		for next, want := range map[string]int{"first": 1, "second": 0} {
-			s.writeForeign("first")
+			s.writeExternal("first")
 			shown, err := p.Inspect(t.Context(), "a")
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.writeForeign(next)
+			s.writeExternal(next)
 			n, err := p.BreakHolds(t.Context(), core.KindLock, "a", shown[0].Holders...)
 			if free := tryOnce(t, &leaseClient{leaseServer: s}); n != want || err != nil || free != (want == 1) {
 				t.Errorf("with the holder %q, BreakHolds returned %d, %v; the lock is free: %v", next, n, err, free)

@@ -87,7 +87,7 @@ func (in *inspector) appendStatus(all []core.Status, kind core.Kind, key string,
 	t := clockBounds{earliest: r.Now.Add(-in.p.clock.skew).UnixMicro(), stableFor: math.MaxInt64, local: time.Now(), inexact: in.p.clock.inexact}
 	s.removeExpired(t)
 	if s.holders() == len(s.entries) {
-		t.patience.until = t.local // as for a single try
+		t.waitDeadline.until = t.local // as for a single try
 		s.removeExpired(t)
 	}
 	if len(s.entries) == 0 {
@@ -108,7 +108,7 @@ func (in *inspector) appendStatus(all []core.Status, kind core.Kind, key string,
 }
 
 func holderOf(kind core.Kind, e entry) core.Holder {
-	if e.foreign {
+	if e.external {
 		return core.Holder{Owner: e.owner, Since: time.UnixMicro(e.since), Until: time.UnixMicro(e.expires), ID: e.holdID()}
 	}
 	return core.Holder{
@@ -132,17 +132,17 @@ func (in *inspector) evict(ctx context.Context, kind core.Kind, name string, mat
 	}
 	key, _ := keyOf(kind, name)
 	var newest uint64
-	var foreign string // the ID of the foreign holder
+	var external string // the ID of the external holder
 	var n, most int
 	c := change{key: key, priority: priorityRelease}
 	c.apply = func(s *state, t clockBounds) bool {
 		if !c.lostReply {
 			if newest = s.maxIssued; s.heldByOther() {
-				foreign = s.entries[0].holdID()
+				external = s.entries[0].holdID()
 			}
 		}
 		n = s.evict(func(e entry) bool {
-			later := e.token > newest || e.foreign && e.holdID() != foreign
+			later := e.token > newest || e.external && e.holdID() != external
 			return !later && matches(e)
 		}, t)
 		most = max(most, n)

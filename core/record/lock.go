@@ -37,7 +37,7 @@ func (l lockClaimer) Import(ctx context.Context, text string) (driver.Claim, err
 	if err != nil {
 		return nil, fmt.Errorf("%w: the text was exported by another backend", core.ErrInvalid)
 	}
-	if err := l.p.holdBack.pending(ctx, l.lease); err != nil {
+	if err := l.p.restartGrace.pending(ctx, l.lease); err != nil {
 		return nil, err
 	}
 	h := l.newHold(ctx)
@@ -51,7 +51,7 @@ func (l lockClaimer) Import(ctx context.Context, text string) (driver.Claim, err
 		err = core.ErrLost
 	}
 	if h.hasEntry = err == nil; h.hasEntry {
-		err = l.p.holdBack.confirm(ctx, l.lease, c.appliedAt)
+		err = l.p.restartGrace.confirm(ctx, l.lease, c.appliedAt)
 	}
 	if err != nil {
 		h.abandon() // A swap that got no reply may still arrive.

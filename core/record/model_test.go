@@ -23,7 +23,7 @@ func TestModel(t *testing.T) {
 	inexact := scenario{limits: two, ticks: 2, lease: 2, spread: 1, skew: 2}
 	inexactFaulty := scenario{limits: two, faults: 1, ticks: 1, lease: 1, spread: 1, skew: 1}
 	swept := scenario{limits: two, ticks: 1, lease: 2, sweep: true}
-	shared := scenario{limits: two[:1], ticks: 3, lease: 2, spread: 1, skew: 1, foreign: true}
+	shared := scenario{limits: two[:1], ticks: 3, lease: 2, spread: 1, skew: 1, external: true}
 	erased := scenario{limits: two, ticks: 1, lease: 2, erases: true}
 	for _, c := range []struct {
 		name string
@@ -80,11 +80,11 @@ type scenario struct {
 	spread int64 // one of two clocks is so far ahead; the first process may see either, the others see that one
 	skew   int64 // see InexactClock
 
-	watch   bool // a waiter may act on an earlier record, which an event has carried
-	sweep   bool // the record is deleted once, when it is unused
-	foreign bool // another program uses Record.Holder
-	erases  bool // another program empties Record.Holder once, at any time
-	waits   bool // no process trusts an inexact clock; otherwise all do, like those that try once
+	watch    bool // a waiter may act on an earlier record, which an event has carried
+	sweep    bool // the record is deleted once, when it is unused
+	external bool // another program uses Record.Holder
+	erases   bool // another program empties Record.Holder once, at any time
+	waits    bool // no process trusts an inexact clock; otherwise all do, like those that try once
 
 	defect defect
 }
@@ -128,7 +128,7 @@ type stored struct {
 	value          string
 	identity       string
 	renewed, lease int64
-	foreign        bool
+	external       bool
 }
 
 // An actor is a process with its one attempt. Its times are local ones.
@@ -239,9 +239,9 @@ func (sc scenario) violation(w *world) string {
 		return fmt.Sprintf("%d hold it", len(holders))
 	case w.tokenFell:
 		return "a token is not greater than the one before"
-	case !w.record.foreign && n < len(s.entries) && s.fits(n, s.entries[n].limit):
+	case !w.record.external && n < len(s.entries) && s.fits(n, s.entries[n].limit):
 		return "the first waiter fits"
-	case allGone && slices.ContainsFunc(s.entries, func(e entry) bool { return !e.foreign }):
+	case allGone && slices.ContainsFunc(s.entries, func(e entry) bool { return !e.external }):
 		return "an entry is left behind"
 	}
 	return ""
@@ -252,7 +252,7 @@ func (st stored) state() *state {
 	if err != nil {
 		panic(err)
 	}
-	s.importHolder(PublicHolder{Identity: st.identity, Renewed: time.UnixMicro(st.renewed), Lease: time.Duration(st.lease) * time.Microsecond, Foreign: st.foreign}, 0)
+	s.importHolder(PublicHolder{Identity: st.identity, Renewed: time.UnixMicro(st.renewed), Lease: time.Duration(st.lease) * time.Microsecond, Foreign: st.external}, 0)
 	return s
 }
 
@@ -273,9 +273,9 @@ func (sc scenario) steps(w world, try func(func(*world))) {
 	if sc.sweep && !w.swept && w.record.value == "" && int64(w.record.version) < w.now {
 		try(func(w *world) { w.record, w.swept = stored{}, true })
 	}
-	if sc.foreign {
+	if sc.external {
 		try(func(w *world) { sc.otherAcquires(w) })
-		if w.now < w.other.until && w.record.foreign {
+		if w.now < w.other.until && w.record.external {
 			try(func(w *world) { w.record.identity, w.record.tag, w.other.until = "", w.record.tag+1, 1 })
 		}
 	}
@@ -285,7 +285,7 @@ func (sc scenario) steps(w world, try func(func(*world))) {
 				s.entries = s.entries[s.holders():]
 				w.record.value = string(s.encode(s.version).Value)
 			}
-			w.record.foreign, w.record.tag = true, 1
+			w.record.external, w.record.tag = true, 1
 		})
 	}
 	for i, m := range w.late {
@@ -299,7 +299,7 @@ func (sc scenario) steps(w world, try func(func(*world))) {
 			continue
 		}
 		sc.actorSteps(&w, i, sc.clock(&w, sc.spread), try)
-		if i == 0 && sc.spread > 0 && !sc.foreign && w.actors[i].phase != leaving {
+		if i == 0 && sc.spread > 0 && !sc.external && w.actors[i].phase != leaving {
 			sc.actorSteps(&w, i, sc.clock(&w, 0), try)
 		}
 	}
@@ -367,7 +367,7 @@ func (sc scenario) clock(w *world, ahead int64) clockBounds {
 	now := w.now + ahead*tick
 	t := clockBounds{earliest: now - sc.skew*tick, latest: now, stableFor: 1 << 62, local: time.UnixMicro(w.local()), inexact: sc.spread > 0}
 	if !sc.waits {
-		t.patience.until = t.local
+		t.waitDeadline.until = t.local
 	}
 	return t
 }
@@ -404,8 +404,8 @@ func (sc scenario) finish(w *world, i int, old stored, s *state, t clockBounds, 
 	}
 	r := s.toRecord(s.issue(t), resolution)
 	next := stored{version: r.Version, tag: old.tag, value: string(r.Value)}
-	if h := r.Holder; sc.foreign && h.Identity != "" {
-		next.identity, next.renewed, next.lease, next.foreign = h.Identity, h.Renewed.UnixMicro(), h.Lease.Microseconds(), h.Foreign
+	if h := r.Holder; sc.external && h.Identity != "" {
+		next.identity, next.renewed, next.lease, next.external = h.Identity, h.Renewed.UnixMicro(), h.Lease.Microseconds(), h.Foreign
 	}
 	w.actors[i].sent = message{stored{version: old.version, tag: old.tag}, next, then}
 }
@@ -462,8 +462,8 @@ func (sc scenario) otherAcquires(w *world) {
 	if renewed := r.renewed / otherResolution; r.identity != o.identity || renewed != o.renewed {
 		o.identity, o.renewed, o.seenAt = r.identity, renewed, w.now
 	}
-	if until := w.now + sc.lease*tick; o.until != 1 && o.until != until && (r.identity == "" || r.foreign || w.now >= o.seenAt+r.lease) {
+	if until := w.now + sc.lease*tick; o.until != 1 && o.until != until && (r.identity == "" || r.external || w.now >= o.seenAt+r.lease) {
 		o.until = until
-		*r = stored{version: max(r.version, 1), tag: r.tag + 1, value: r.value, identity: "other", renewed: w.now, lease: sc.lease * tick, foreign: true}
+		*r = stored{version: max(r.version, 1), tag: r.tag + 1, value: r.value, identity: "other", renewed: w.now, lease: sc.lease * tick, external: true}
 	}
 }

@@ -64,7 +64,7 @@ func ordinaryLimits(w workload, s *site) (refused int, p99 time.Duration) {
 	return 0, 280 * ms
 }
 
-// Waits without a deadline leave the rare openings, and pause for no longer than that.
+// Waits without a deadline leave the rare quiet windows, and pause for no longer than that.
 func TestOrdinaryWaits(t *testing.T) {
 	onEachBackend(t, "healthy", func(t *testing.T, s *site) {
 		if o := ordinary(3, "wait", false).run(t, s); o.lost+o.refused+o.failedReleases > 0 || percentile(o.waits, 99) > 500*ms {

@@ -182,10 +182,10 @@ func (inexactNetwork) ClockError() (resolution, skew time.Duration) {
 
 // busyProcess returns a function that takes and releases permits of the semaphore "a" for a while, near the
 // store, and returns how often that paused. Each acquire has the given timeout.
-func busyProcess(t *testing.T, store *recordtest.Memory) func(d, timeout, rest time.Duration) (pauses int) {
+func busyProcess(t *testing.T, store *recordtest.Memory) func(d, timeout, idle time.Duration) (pauses int) {
 	p := open(t, inexactNetwork{&network{Memory: store, roundTrip: 10 * time.Millisecond}}, record.Options{})
-	return func(d, timeout, rest time.Duration) (pauses int) {
-		for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(rest) {
+	return func(d, timeout, idle time.Duration) (pauses int) {
+		for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(idle) {
 			began := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			h, err := p.NewSemaphore("a", 10).TryAcquire(ctx)
@@ -211,7 +211,7 @@ func deadHolder(t *testing.T, store *recordtest.Memory, permits int, lease time.
 
 // A process that takes permits without a break lets a more distant holder renew, also beside a dead
 // holder with a longer lease.
-func TestABusyProcessYieldsToADistantHolder(t *testing.T) {
+func TestABusyProcessPausesForADistantHolder(t *testing.T) {
 	for _, far := range []time.Duration{15 * time.Millisecond, 150 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			store := new(recordtest.Memory)
@@ -226,20 +226,20 @@ func TestABusyProcessYieldsToADistantHolder(t *testing.T) {
 }
 
 // A dead holder costs a busy process three pauses and no acquire, and costs other processes nothing.
-func TestYieldingToADeadHolder(t *testing.T) {
+func TestRenewalPausesForADeadHolder(t *testing.T) {
 	for _, c := range []struct {
-		timeout, rest time.Duration
+		timeout, idle time.Duration
 		least, most   int // pauses
 	}{
 		{timeout: time.Minute, least: 3, most: 3},
-		{timeout: time.Minute, rest: 200 * time.Millisecond, least: 3, most: 3}, // That would starve a holder 200 ms away.
-		{timeout: time.Minute, rest: 600 * time.Millisecond},
+		{timeout: time.Minute, idle: 200 * time.Millisecond, least: 3, most: 3}, // That would starve a holder 200 ms away.
+		{timeout: time.Minute, idle: 600 * time.Millisecond},
 		{timeout: 250 * time.Millisecond, most: 3}, // A release may pause.
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			store := new(recordtest.Memory)
 			deadHolder(t, store, 10, 15*time.Second)
-			if pauses := busyProcess(t, store)(20*time.Second, c.timeout, c.rest); pauses < c.least || pauses > c.most {
+			if pauses := busyProcess(t, store)(20*time.Second, c.timeout, c.idle); pauses < c.least || pauses > c.most {
 				t.Errorf("%+v: the process paused %d times", c, pauses)
 			}
 		})

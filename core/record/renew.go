@@ -148,7 +148,7 @@ func (r renewer) renewBatch(ctx context.Context, b Batcher, todo map[string]*ren
 	snaps := r.loadAll(ctx, b, writers)
 	var swaps []Exchange
 	for _, key := range slices.Sorted(maps.Keys(snaps)) { // A fixed order avoids deadlocks.
-		if next, write, err := writers[key].applyBatch(snaps[key]); write && err == nil && writers[key].yieldFor() == 0 {
+		if next, write, err := writers[key].applyBatch(snaps[key]); write && err == nil && writers[key].pauseForOthers() == 0 {
 			swaps = append(swaps, Exchange{key, snaps[key].Record, next})
 		}
 	}

@@ -19,7 +19,7 @@ import (
 // waiters, in order of arrival. When a state is stored
 //
 //   - no entry has expired;
-//   - the holders are compatible, apart from a foreign one, and each waiter either does not fit beside them or is behind
+//   - the holders are compatible, apart from an external one, and each waiter either does not fit beside them or is behind
 //     a waiter that does not fit and must not be overtaken;
 //   - the version is greater than any before, and so are the tokens of new holders.
 type state struct {
@@ -32,8 +32,8 @@ type state struct {
 	published      PublicHolder // the record's Holder when it was read
 	publishedLease leaseID      // the lease that published describes
 
-	yielding bool // writers pause for a late holder, unless they are in a hurry; see yield.go
-	fresh    bool // the record was just read
+	pausedForRenewal bool // writers pause for a late holder, unless they are in a hurry; see renewal_priority.go
+	fresh            bool // the record was just read
 }
 
 // An entry is one attempt to take the object, from its arrival until it is released or expires.
@@ -47,7 +47,7 @@ type entry struct {
 	owner   core.Owner
 
 	uncommitted bool // it was granted since the record was read, and the grant is not stored yet
-	foreign     bool // it represents a foreign holder, whose times come from an unknown clock
+	external    bool // it represents an external holder, whose times come from an unknown clock
 
 	leaseTimer               // zero if the lease has none
 	storedAge  time.Duration // for how long other processes have watched the lease; see timers.go
@@ -75,7 +75,7 @@ type clockBounds struct {
 	sampled   time.Time // when the request was sent that has returned the time
 	unsettled bool      // the time may be that of another server, and so ends or shortens no lease
 
-	patience patience // of the operation; it matters only with an inexact clock
+	waitDeadline waitDeadline // of the operation; it matters only with an inexact clock
 }
 
 // duration returns the duration of the entry's lease.
@@ -91,12 +91,12 @@ func (e *entry) expired(t clockBounds) bool {
 
 // expiredInStore reports whether the lease has expired by the store's clock.
 func (e *entry) expiredInStore(t clockBounds) bool {
-	return !t.unsettled && !e.foreign && e.expires <= t.earliest && e.lease <= t.stableFor
+	return !t.unsettled && !e.external && e.expires <= t.earliest && e.lease <= t.stableFor
 }
 
 // tooLong reports whether the entry would outlast its lease, because an exact clock was set back.
 func (e *entry) tooLong(t clockBounds) bool {
-	return !t.unsettled && !t.inexact && !e.foreign && e.expires > t.latest+e.lease*3/2
+	return !t.unsettled && !t.inexact && !e.external && e.expires > t.latest+e.lease*3/2
 }
 
 // extend starts a new lease. An inexact clock may show the same time as before, or an earlier one, but the
@@ -169,7 +169,7 @@ func (s *state) find(id uint64) int {
 	return slices.IndexFunc(s.entries, func(e entry) bool { return e.id == id })
 }
 
-// holder returns the entry with that id if it holds the object, or nil. No entry does beside a foreign holder.
+// holder returns the entry with that id if it holds the object, or nil. No entry does beside an external holder.
 func (s *state) holder(id uint64) *entry {
 	if at := s.find(id); at >= 0 && s.entries[at].token != 0 && !s.heldByOther() {
 		return &s.entries[at]
@@ -302,8 +302,8 @@ func (s *state) evict(matches func(entry) bool, t clockBounds) int {
 }
 
 // abandoned reports whether the record has nothing worth keeping: every entry expired before the
-// given time, and the lock's value is empty, as it is after a leader has resigned. A foreign holder
+// given time, and the lock's value is empty, as it is after a leader has resigned. An external holder
 // is never assumed to be dead.
 func (s *state) abandoned(before int64) bool {
-	return s.value.Text == "" && !slices.ContainsFunc(s.entries, func(e entry) bool { return e.foreign || e.expires >= before })
+	return s.value.Text == "" && !slices.ContainsFunc(s.entries, func(e entry) bool { return e.external || e.expires >= before })
 }

@@ -25,7 +25,7 @@ func TestGrantWithinABatch(t *testing.T) {
 	}
 }
 
-// Standbys find their place by the times of arrival, so these must grow also after the clock was set back.
+// Overflow waiters find their place by the times of arrival, so these must grow also after the clock was set back.
 func TestArrivalsAfterTheClockWasSetBack(t *testing.T) {
 	var s state
 	for id, now := range []int64{900 * tick, 901 * tick, tick, 2 * tick} {

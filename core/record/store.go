@@ -99,7 +99,7 @@ type PublicHolder struct {
 	// Foreign says that another program wrote these fields last. Unless Identity is empty, the program
 	// holds the object exclusively, until this process has seen Identity and Renewed unchanged for Lease,
 	// and the holds in Value cannot be renewed. They still keep others out until they are released or
-	// expire. If next.Holder is foreign, a swap must leave these fields as they are.
+	// expire. If next.Holder.Foreign is set, a swap must leave these fields as they are.
 	Foreign bool
 }
 

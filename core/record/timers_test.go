@@ -69,10 +69,10 @@ func waitBriefly(t *testing.T, c *leaseClient, d time.Duration) bool {
 }
 
 // No clock ends another program's lease, but short waits add up to it.
-func TestShortWaitsFollowADeadForeignHolder(t *testing.T) {
+func TestShortWaitsFollowADeadExternalHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer()
-		s.writeForeign("other")
+		s.writeExternal("other")
 		for second := range 11 {
 			if got := waitBriefly(t, &leaseClient{leaseServer: s}, time.Second); got != (second == 10) {
 				t.Fatalf("after %d s of a lease of 10 s, the wait succeeds: %v", second, got)
@@ -87,12 +87,12 @@ func TestOutdatedTimersAreIgnored(t *testing.T) {
 	for _, damaged := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newLeaseServer()
-			s.writeForeign("other")
+			s.writeExternal("other")
 			waitBriefly(t, &leaseClient{leaseServer: s}, 9*time.Second)
 			if damaged {
 				s.update("la", func(r *record.Record) bool { r.Timers = append(r.Timers, 1); return true })
 			} else {
-				s.writeForeign("other")
+				s.writeExternal("other")
 			}
 			if r, _ := s.get("la"); len(r.Timers) < 10 || waitBriefly(t, &leaseClient{leaseServer: s}, 9*time.Second) {
 				t.Errorf("the timers %v are missing, or have ended the lease", r.Timers)

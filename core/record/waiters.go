@@ -13,7 +13,7 @@ type localWaiters struct {
 	wakeups sync.Map // entry id -> chan struct{}
 
 	mu       sync.Mutex
-	standbys map[string][]*standby // by key; those that were not called yet
+	overflow map[string][]*overflowWaiter // by key; those that were not woken yet
 }
 
 func (w *localWaiters) add(id uint64) (wakeup <-chan struct{}) {
@@ -43,31 +43,31 @@ func (w *localWaiters) wakeFirst(s *state) {
 	}
 }
 
-// addStandby lets callStandbys find a standby, until removeStandby.
-func (w *localWaiters) addStandby(key string, sb *standby) {
+// addOverflow lets wakeOverflow find an overflow waiter, until removeOverflow.
+func (w *localWaiters) addOverflow(key string, ow *overflowWaiter) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.standbys == nil {
-		w.standbys = make(map[string][]*standby)
+	if w.overflow == nil {
+		w.overflow = make(map[string][]*overflowWaiter)
 	}
-	w.standbys[key] = append(w.standbys[key], sb)
+	w.overflow[key] = append(w.overflow[key], ow)
 }
 
-func (w *localWaiters) removeStandby(key string, sb *standby) {
-	w.dropStandbys(key, func(other *standby) bool { return other == sb })
+func (w *localWaiters) removeOverflow(key string, ow *overflowWaiter) {
+	w.dropOverflow(key, func(other *overflowWaiter) bool { return other == ow })
 }
 
-// callStandbys shortens the sleep of the standbys that should soon take their place in s.
-func (w *localWaiters) callStandbys(key string, s *state) {
-	w.dropStandbys(key, func(sb *standby) bool { return sb.notice(s) })
+// wakeOverflow shortens the sleep of the overflow waiters that should soon take their place in s.
+func (w *localWaiters) wakeOverflow(key string, s *state) {
+	w.dropOverflow(key, func(ow *overflowWaiter) bool { return ow.notice(s) })
 }
 
-func (w *localWaiters) dropStandbys(key string, matches func(*standby) bool) {
+func (w *localWaiters) dropOverflow(key string, matches func(*overflowWaiter) bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if left := slices.DeleteFunc(w.standbys[key], matches); len(left) > 0 {
-		w.standbys[key] = left
+	if left := slices.DeleteFunc(w.overflow[key], matches); len(left) > 0 {
+		w.overflow[key] = left
 	} else {
-		delete(w.standbys, key)
+		delete(w.overflow, key)
 	}
 }

@@ -171,7 +171,7 @@ func (ws *watchSet) run(ctx context.Context, store Watcher, w *watch) {
 // deliver caches the record of an event and wakes waiters. It reports false if the event has no usable record.
 //
 // Besides the new holders it wakes the first local waiter, which needs no request to check whether a
-// foreign holder has left, and when the leases of the current holders expire.
+// external holder has left, and when the leases of the current holders expire.
 func (ws *watchSet) deliver(key string, r Record) bool {
 	if r.Version != 0 && r.Version < ws.p.cache.get(key).Version {
 		return true // The event is outdated.
@@ -183,7 +183,7 @@ func (ws *watchSet) deliver(key string, r Record) bool {
 	ws.p.cache.putEvent(key, r)
 	ws.p.waiters.wakeHolders(s)
 	ws.p.waiters.wakeFirst(s)
-	ws.p.waiters.callStandbys(key, s)
+	ws.p.waiters.wakeOverflow(key, s)
 	return true
 }
 

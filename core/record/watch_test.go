@@ -52,8 +52,8 @@ func (s *leaseServer) update(key string, f func(*record.Record) bool) (record.Re
 	return r, true
 }
 
-// writeForeign sets the holder of the lock "a" as another program would.
-func (s *leaseServer) writeForeign(identity string) {
+// writeExternal sets the holder of the lock "a" as another program would.
+func (s *leaseServer) writeExternal(identity string) {
 	s.update("la", func(r *record.Record) bool {
 		r.Version = max(r.Version, 1)
 		r.Holder = record.PublicHolder{Identity: identity, Renewed: time.Now().Add(-time.Hour), Lease: 10 * time.Second, Foreign: true}
@@ -361,14 +361,14 @@ func TestImportAndDeletionOnAnInexactClock(t *testing.T) {
 	})
 }
 
-// A foreign holder keeps the lock for as long as it renews, whatever time it writes. A waiter follows its
-// release at once, and its death after its lease. A foreign holder ends our own hold.
-func TestForeignHolder(t *testing.T) {
+// An external holder keeps the lock for as long as it renews, whatever time it writes. A waiter follows its
+// release at once, and its death after its lease. An external holder ends our own hold.
+func TestExternalHolder(t *testing.T) {
 	for _, releases := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newLeaseServer()
 			p := open(t, &leaseClient{leaseServer: s}, record.Options{})
-			s.writeForeign("other")
+			s.writeExternal("other")
 			hold := waitFor(t, p)
 			for range 10 {
 				time.Sleep(9 * time.Second)
@@ -376,20 +376,20 @@ func TestForeignHolder(t *testing.T) {
 				if r, _ := s.get("la"); err != nil || !r.Holder.Foreign || found[0].Holders[0].Owner.Program != "other" || len(found[0].Waiters) != 1 || tryOnce(t, &leaseClient{leaseServer: s}) {
 					t.Fatalf("the record shows %+v, and Inspect %+v, %v", r.Holder, found, err)
 				}
-				s.writeForeign("other")
+				s.writeExternal("other")
 			}
 			want := 10 * time.Second
 			if releases {
-				s.writeForeign("")
+				s.writeExternal("")
 				want = 0
 			}
 			h, after := hold()
 			if r, _ := s.get("la"); after < want || after > want+100*time.Millisecond || r.Holder.Foreign || r.Holder.Identity == "" {
 				t.Errorf("the waiter followed after %v, want %v; the record shows %+v", after, want, r.Holder)
 			}
-			s.writeForeign("other")
+			s.writeExternal("other")
 			if time.Sleep(6 * time.Second); !errors.Is(h.Err(), core.ErrLost) {
-				t.Errorf("after a foreign write the hold reports %v", h.Err())
+				t.Errorf("after an external write the hold reports %v", h.Err())
 			}
 		})
 	}
@@ -400,7 +400,7 @@ func TestTimersSurviveAFullCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newLeaseServer()
 		p := open(t, &leaseClient{leaseServer: s}, record.Options{})
-		s.writeForeign("other")
+		s.writeExternal("other")
 		record.SetLimits(p, 1, 8)
 		for i := range 200 {
 			_, _ = p.NewLock("a").TryAcquire(t.Context())

@@ -71,15 +71,15 @@ func (c *Conn) chooseCluster(h *History, replied *pb.ResponseHeader) error {
 	endpoints := c.endpoints()
 	p := poll{endpoints: 1, answers: map[string]answer{"": {cluster: replied.ClusterId, member: replied.MemberId}}}
 	if len(endpoints) > 1 {
-		// After a revision has gone back, the survey waits for all endpoints: a stray may have raised it.
+		// After a revision has gone back, the survey waits for all endpoints: a member outside the cluster may have raised it.
 		first := h.Cluster() == 0
 		p = c.ask(ctx, endpoints, func(p poll) bool {
 			return p.cluster() != 0 && (first && p.heard(replied) || !first && replied.ClusterId != h.Cluster())
 		})
 	}
-	chosen, strays := p.cluster(), p.strays()
-	for _, member := range strays {
-		h.strays.Store(member, nil)
+	chosen, outsiders := p.cluster(), p.outsiders()
+	for _, member := range outsiders {
+		h.outsiders.Store(member, nil)
 	}
 	switch known := h.Cluster(); {
 	case known == 0 && chosen == 0:
@@ -90,16 +90,16 @@ func (c *Conn) chooseCluster(h *History, replied *pb.ResponseHeader) error {
 	case known == 0:
 		h.cluster.Store(chosen)
 	case chosen != 0 && chosen != known:
-		c.endHistory(h, chosen, fmt.Errorf("the etcd cluster %x was replaced by %x, as after a restore", known, chosen), strays...)
+		c.endHistory(h, chosen, fmt.Errorf("the etcd cluster %x was replaced by %x, as after a restore", known, chosen), outsiders...)
 	default:
 		for _, a := range p.answers {
 			if !p.inMajority(a) {
 				continue
 			}
 			if reason, wentBack := h.wentBack.Load(a.member); wentBack {
-				c.endHistory(h, known, reason.(error), strays...)
+				c.endHistory(h, known, reason.(error), outsiders...)
 			}
-			h.strays.Delete(a.member)
+			h.outsiders.Delete(a.member)
 		}
 	}
 	return nil

@@ -26,12 +26,12 @@ var errHistoryEnded = errors.New("etcd has lost its data or was restored during 
 // Revisions that have gone back, and have passed the old ones before the next reply, go unnoticed. That
 // is safe, because each reply is then later than all that is known, and so replaces it.
 type History struct {
-	ctx      context.Context
-	end      context.CancelCauseFunc
-	cluster  atomic.Uint64 // 0 until the first reply has been accepted
-	revision atomic.Int64  // the greatest in a reply or an event
-	wentBack sync.Map      // member ID -> error; the members whose revision has gone back
-	strays   sync.Map      // member ID -> nil; the members that a survey has found outside the cluster
+	ctx       context.Context
+	end       context.CancelCauseFunc
+	cluster   atomic.Uint64 // 0 until the first reply has been accepted
+	revision  atomic.Int64  // the greatest in a reply or an event
+	wentBack  sync.Map      // member ID -> error; the members whose revision has gone back
+	outsiders sync.Map      // member ID -> nil; the members that a survey has found outside the cluster
 
 	// Began is why the previous history ended, or nil for the first.
 	Began error
@@ -55,8 +55,8 @@ func (h *History) Cluster() uint64 { return h.cluster.Load() }
 // some replies.
 func (h *History) owns(header *pb.ResponseHeader) bool {
 	_, wentBack := h.wentBack.Load(header.GetMemberId())
-	_, stray := h.strays.Load(header.GetMemberId())
-	return header.GetClusterId() == 0 || header.GetClusterId() == h.Cluster() && !wentBack && !stray
+	_, outsider := h.outsiders.Load(header.GetMemberId())
+	return header.GetClusterId() == 0 || header.GetClusterId() == h.Cluster() && !wentBack && !outsider
 }
 
 func (h *History) advance(revision int64) {
@@ -68,14 +68,14 @@ func (h *History) advance(revision int64) {
 // History returns the current history.
 func (c *Conn) History() *History { return c.history.Load() }
 
-// endHistory begins the next history, unless h has already ended. The next one ignores the members of strays.
-func (c *Conn) endHistory(h *History, cluster uint64, reason error, strays ...uint64) {
+// endHistory begins the next history, unless h has already ended. The next one ignores the members in outsiders.
+func (c *Conn) endHistory(h *History, cluster uint64, reason error, outsiders ...uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.History() == h {
 		next := newHistory(cluster, reason)
-		for _, member := range strays {
-			next.strays.Store(member, nil)
+		for _, member := range outsiders {
+			next.outsiders.Store(member, nil)
 		}
 		h.end(fmt.Errorf("%w: %w", core.ErrLost, reason))
 		c.history.Store(next)

@@ -51,8 +51,8 @@ func (p poll) cluster() uint64 {
 	return 0
 }
 
-// strays returns the members that have the ID of the majority's cluster, but do not belong to it.
-func (p poll) strays() (members []uint64) {
+// outsiders returns the members that have the ID of the majority's cluster, but do not belong to it.
+func (p poll) outsiders() (members []uint64) {
 	cluster := p.cluster()
 	for _, a := range p.answers {
 		if a.cluster == cluster && !p.inMajority(a) {
@@ -136,9 +136,9 @@ func anyHeader(ctx context.Context, channel *grpc.ClientConn) *pb.ResponseHeader
 // Foreign returns the endpoints that do not belong to the cluster in use, with the IDs of their clusters.
 func (c *Conn) Foreign(ctx context.Context) map[string]uint64 {
 	p, h := c.ask(ctx, c.endpoints(), func(poll) bool { return false }), c.History()
-	foreign, strays := make(map[string]uint64), p.strays()
+	foreign, outsiders := make(map[string]uint64), p.outsiders()
 	for endpoint, a := range p.answers {
-		if !h.owns(&pb.ResponseHeader{ClusterId: a.cluster, MemberId: a.member}) || slices.Contains(strays, a.member) {
+		if !h.owns(&pb.ResponseHeader{ClusterId: a.cluster, MemberId: a.member}) || slices.Contains(outsiders, a.member) {
 			foreign[endpoint] = a.cluster
 		}
 	}

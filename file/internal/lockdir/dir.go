@@ -1,6 +1,6 @@
 // Package lockdir is the directory of a provider: it creates the directory, checks that
 // other users cannot tamper with it, names and opens its files, and adds remedies to errors.
-// It also has the two files that are not lock files: the ledger and the value of a lock.
+// It also has the two files that are not lock files: the high-water file and the value of a lock.
 package lockdir
 
 import (

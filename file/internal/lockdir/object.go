@@ -64,7 +64,7 @@ func SemaphoreOf(file string) (main string, ok bool) {
 	return base + SemSuffix, ok
 }
 
-// OwnFiles matches the names of the files that the backend creates, except the ledger.
+// OwnFiles matches the names of the files that the backend creates, except the high-water file.
 func OwnFiles() *regexp.Regexp {
 	return regexp.MustCompile(`^[a-z0-9_-]{1,20}-[a-z2-7]{32}\.(lock|rw|sem)(\.gate|\.word|\.[0-9]+)?(\.tmp-[A-Z2-7]{8})?$|^distlock\.ledger\.tmp-[A-Z2-7]{8}$|^check-[A-Z2-7]{8}$`)
 }

@@ -31,11 +31,11 @@ var (
 //     recognized as stale because the lock is free.
 //   - The file is removed or replaced before the check: the attempt starts over with the new
 //     file. Whoever has locked that one created it after the removal, and so got its tokens
-//     from the ledger after ours.
+//     from the high-water file after ours.
 //   - It is removed after the check: the hold is lost. Check reports that at once, and Done
 //     as soon as the system reports the change.
 //
-// If the token must come from the ledger, the file's mutex is released meanwhile. The file
+// If the token must come from the high-water file, the file's mutex is released meanwhile. The file
 // stays locked in the same mode, and the check detects what has happened to it.
 type Claim struct {
 	store    *Store
@@ -74,14 +74,14 @@ func TryClaim(ctx context.Context, s *Store, lf, main *File, shared bool) (c *Cl
 	}
 	lf.unlockAndReport()
 	if errors.Is(err, errBreaking) {
-		// Wait for the break, and start over. Its process has the ledger locked, or has died.
-		err = s.Ledger.Do(ctx, func() error { return lf.update(func() { lf.Page.Store(AtBreak, 0) }) })
+		// Wait for the break, and start over. Its process has the high-water file locked, or has died.
+		err = s.HighWaterMark.Do(ctx, func() error { return lf.update(func() { lf.Page.Store(AtBreak, 0) }) })
 		return nil, cmp.Or(lockdir.Unavailable(err), ErrReplaced)
 	}
 	return c, err
 }
 
-// issueToken sets the token. The file's mutex must be held; it is released while the ledger
+// issueToken sets the token. The file's mutex must be held; it is released while the high-water file
 // is in use.
 func (c *Claim) issueToken(ctx context.Context) error {
 	err := c.tryIssueToken()
@@ -90,14 +90,14 @@ func (c *Claim) issueToken(ctx context.Context) error {
 			return errDamaged
 		}
 		c.file.mu.Unlock()
-		c.token, err = counter{c.main, c.store, c.issued}.nextFromLedger(ctx, c.shared)
+		c.token, err = counter{c.main, c.store, c.issued}.nextFromHighWaterMark(ctx, c.shared)
 		c.file.mu.Lock()
-		c.since = time.Now() // The directory may have been moved during the wait for the ledger.
+		c.since = time.Now() // The directory may have been moved during the wait for the high-water file.
 	}
 	return err
 }
 
-// tryIssueToken sets the token, to 0 if that needs the ledger. The file's mutex must be held.
+// tryIssueToken sets the token, to 0 if that needs the high-water file. The file's mutex must be held.
 func (c *Claim) tryIssueToken() (err error) {
 	if c.main != c.file {
 		c.main.mu.Lock()
@@ -203,7 +203,7 @@ func (c *Claim) Check() error {
 }
 
 // Succeed implements driver.Successive. The file stays locked, and the successor gets the
-// next token, provided that the counter has one without the ledger.
+// next token, provided that the counter has one without the high-water file.
 func (c *Claim) Succeed() (driver.Claim, bool) {
 	c.file.mu.Lock()
 	defer c.file.mu.Unlock()
@@ -231,7 +231,7 @@ func (c *Claim) WriteWord(ctx context.Context, text string) error {
 
 // writeEntry writes the holder into the page, for Inspect, errors and breaks, inside a page
 // access. It then checks whether that was too late for a break to see. Only shared memory shows
-// that in time; without it, entries are written with the ledger locked, as a break is done.
+// that in time; without it, entries are written with the high-water file locked, as a break is done.
 func (c *Claim) writeEntry() {
 	p := c.file.Page
 	if c.shared {

@@ -14,17 +14,17 @@ import (
 //     it was made durable. So a token costs no I/O, and after a power failure, when the
 //     counter may be stale, it continues from the mark. A reboot is detected by the boot id
 //     or, where there is none, assumed whenever a process opens the file.
-//   - The tokens below a mark come from the directory's ledger, which allocates each once,
+//   - The tokens below a mark come from the directory's high-water mark, which allocates each once,
 //     and never below the clock. So a counter that is missing, damaged or behind what this
 //     process has seen can be replaced, and a file that was removed and created again has
-//     greater tokens than its predecessor. See [lockdir.Ledger] for the loss of the ledger.
-//   - Where a page could be mapped and is not, each token comes from the ledger; see
+//     greater tokens than its predecessor. See [lockdir.HighWaterMark] for the loss of that mark.
+//   - Where a page could be mapped and is not, each token comes from the high-water file; see
 //     [counter.allocateOne].
 //   - Each word of the counter has a checksum, and is trusted only if a second word agrees.
 //     A damaged word counts as missing: it must neither take tokens back nor, which cannot
 //     be undone, run far ahead.
-//   - The first tokens of a new file rely on the ledger alone, because a name that is used
-//     once should not cost a disk flush; see [lockdir.Ledger.Allocate].
+//   - The first tokens of a new file rely on the high-water file alone, because a name that is used
+//     once should not cost a disk flush; see [lockdir.HighWaterMark.Allocate].
 type counter struct {
 	*File
 	store *Store
@@ -34,17 +34,17 @@ type counter struct {
 }
 
 // How many tokens are allocated at a time. Few at first, because unused tokens must not take
-// the ledger ahead of the clock, where it must be flushed: there is room for 7,800 new files a
+// the high-water mark ahead of the clock, where it must be flushed: there is room for 7,800 new files a
 // second. Many once a file has used up a batch, because each further batch costs a disk flush.
 const (
 	FirstBatch = 256
 	Batch      = 16384
 )
 
-// next issues a token, or returns 0 if that needs the ledger. The mutex must be held.
+// next issues a token, or returns 0 if that needs the high-water file. The mutex must be held.
 //
 // Unless the caller holds this file exclusively, others issue tokens at the same time. That
-// is safe on a mapped page; otherwise it is done with the ledger locked.
+// is safe on a mapped page; otherwise it is done with the high-water file locked.
 func (c counter) next(exclusive bool) (token uint64, err error) {
 	if !c.Page.Mapped() && (!exclusive || page.Maps) {
 		return 0, nil
@@ -76,10 +76,10 @@ func (c counter) current() bool {
 	return c.Page.Load(atMagic) == magic && c.Page.Load(AtBoot) == boot && (boot != 0 || c.counterWritten)
 }
 
-// nextFromLedger issues a token with the help of the ledger. It returns 0 if somebody damages
-// the file meanwhile. No mutex may be held: it waits for the ledger, and for the disk.
-func (c counter) nextFromLedger(ctx context.Context, shared bool) (token uint64, err error) {
-	err = c.store.Ledger.Do(ctx, func() (err error) {
+// nextFromHighWaterMark issues a token with the help of the high-water file. It returns 0 if somebody damages
+// the file meanwhile. No mutex may be held: it waits for the high-water file, and for the disk.
+func (c counter) nextFromHighWaterMark(ctx context.Context, shared bool) (token uint64, err error) {
+	err = c.store.HighWaterMark.Do(ctx, func() (err error) {
 		if page.Maps && !c.Page.Mapped() {
 			token, err = c.allocateOne(shared)
 		} else {
@@ -110,7 +110,7 @@ func (c counter) refill() (token uint64, err error) {
 	if err != nil || token != 0 {
 		return token, err
 	}
-	base, err := c.store.Ledger.Allocate(floor, n)
+	base, err := c.store.HighWaterMark.Allocate(floor, n)
 	if err == nil {
 		err = c.update(func() {
 			p.Store(AtCounter, EncodeWord(base))
@@ -135,15 +135,15 @@ func (c counter) refill() (token uint64, err error) {
 	return token, err
 }
 
-// allocateOne issues a single token straight from the ledger.
+// allocateOne issues a single token straight from the high-water file.
 //
 // A page that is not mapped, on a system that maps pages, is usually on a network file system.
 // There a machine is sure to see what others wrote to a file only right after locking that
-// file. So the number must be in the file whose lock orders the tokens, which is the ledger:
+// file. So the number must be in the file whose lock orders the tokens, which is the high-water file:
 // readers have locked their file long before, and holders of permits never lock the main
 // file. An exclusive holder does the same, so that its token is above those of earlier readers.
 //
-// The counter records the token as its last. So it is the floor for the next one if the ledger
+// The counter records the token as its last. So it is the floor for the next one if the high-water file
 // is lost, as far as it is visible; and a process that has mapped the page issues nothing lower.
 func (c counter) allocateOne(shared bool) (token uint64, err error) {
 	p := c.Page
@@ -152,7 +152,7 @@ func (c counter) allocateOne(shared bool) (token uint64, err error) {
 	if err := c.update(func() { floor, initialized = c.floor(), p.Load(atMagic) == magic }); err != nil {
 		return 0, err
 	}
-	if token, err = c.store.Ledger.Allocate(floor, 1); err != nil {
+	if token, err = c.store.HighWaterMark.Allocate(floor, 1); err != nil {
 		return 0, err
 	}
 	token++

@@ -19,9 +19,9 @@ import (
 // A file in the other order lacks the magic, and is treated as empty.
 //
 // Anybody may write the wake flags, the futex, the gated flag and the tickets. AtBreak is
-// written with the ledger locked, and an entry by its owner. The token counter is written by
+// written with the high-water file locked, and an entry by its owner. The token counter is written by
 // holders of the file's lock. Shared holders use compare-and-swap and, if the page is not
-// mapped, lock the ledger; on systems that can map pages, all holders then do.
+// mapped, lock the high-water file; on systems that can map pages, all holders then do.
 const (
 	atMagic      = 0
 	AtWakeFlags  = 8  // how waiters want to be woken by the next unlock
@@ -33,7 +33,7 @@ const (
 	AtPermits    = 56 // the most permits of the semaphore that were held at a time
 
 	AtCounter  = 64 // the last token that was issued, with a checksum
-	AtMark     = 72 // the high-water mark: tokens up to here may be issued; with a checksum
+	AtMark     = 72 // the high-water file: tokens up to here may be issued; with a checksum
 	AtReserved = 80 // the next value of AtMark, durable before that is set; with a checksum
 	AtBoot     = 88 // the boot of the machine in which these three were written
 

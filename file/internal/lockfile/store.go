@@ -22,14 +22,14 @@ type Config struct {
 
 // A Store is the lock files of one provider.
 type Store struct {
-	Engine  *driver.Engine
-	Dir     *lockdir.Dir
-	Ledger  *lockdir.Ledger
-	Files   *Cache
-	Monitor *Monitor
-	Owner   *Owner
-	Machine Machine
-	Boot    uint64 // host.Boot
+	Engine        *driver.Engine
+	Dir           *lockdir.Dir
+	HighWaterMark *lockdir.HighWaterMark
+	Files         *Cache
+	Monitor       *Monitor
+	Owner         *Owner
+	Machine       Machine
+	Boot          uint64 // host.Boot
 
 	watcher *watcher
 	tasks   driver.Tasks
@@ -45,13 +45,13 @@ type Store struct {
 func NewStore(engine *driver.Engine, dir *lockdir.Dir, cfg Config) *Store {
 	origin := host.Origin()
 	s := &Store{
-		Engine:  engine,
-		Dir:     dir,
-		Ledger:  lockdir.NewLedger(engine.Context(), dir),
-		Files:   newCache(dir, cfg.IdleFiles, max(cfg.CheckInterval/2, 1)),
-		Owner:   newOwner(cfg.Owner, origin),
-		Machine: Machine{core.ThisProcess().Host, origin},
-		Boot:    host.Boot(),
+		Engine:        engine,
+		Dir:           dir,
+		HighWaterMark: lockdir.NewHighWaterMark(engine.Context(), dir),
+		Files:         newCache(dir, cfg.IdleFiles, max(cfg.CheckInterval/2, 1)),
+		Owner:         newOwner(cfg.Owner, origin),
+		Machine:       Machine{core.ThisProcess().Host, origin},
+		Boot:          host.Boot(),
 	}
 	dir.CloseIdle = s.Files.CloseIdle
 	s.Monitor = &Monitor{WakeInterval: 10 * time.Second, files: s.Files, tasks: &s.tasks, stop: engine.Context().Done()}
@@ -76,6 +76,6 @@ func (s *Store) Close() error {
 	err := s.watcher.close()
 	s.tasks.Close()
 	s.Files.CloseIdle()
-	s.Ledger.Close()
+	s.HighWaterMark.Close()
 	return err
 }

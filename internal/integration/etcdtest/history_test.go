@@ -74,23 +74,23 @@ func TestNightlyAMemberThatComesBackAloneIsIgnored(t *testing.T) {
 	e := testenv.NewEtcd(t, testenv.EtcdConfig{Members: 3, ElectionTimeout: time.Second})
 	holder := open(t, "etcd://"+strings.Join(e.Addrs(), ","), nil)
 	h := acquire(t, holder.NewLock("a"))
-	stray := e.Members[0]
-	require.NoError(t, e.Secede(t.Context(), stray))
-	_, err := e.Leader(t.Context(), stray)
+	outsider := e.Members[0]
+	require.NoError(t, e.Secede(t.Context(), outsider))
+	_, err := e.Leader(t.Context(), outsider)
 	require.NoError(t, err)
 
-	// The stray member is the nearest, and replies first.
+	// The member that has left is the nearest, and replies first.
 	far := []*faultproxy.Proxy{faultproxy.New(t, e.Members[1].Addr()), faultproxy.New(t, e.Members[2].Addr())}
 	for _, proxy := range far {
 		proxy.SetRoundTrip(40 * time.Millisecond)
 	}
-	endpoints := []string{stray.Addr(), far[0].Addr(), far[1].Addr()}
+	endpoints := []string{outsider.Addr(), far[0].Addr(), far[1].Addr()}
 	url := "etcd://" + strings.Join(endpoints, ",")
 	for _, p := range []*etcd.Provider{open(t, url, nil), newClient(t, endpoints...).provider(t, etcd.Options{})} {
 		for range 6 {
 			requireHeldElsewhere(t, p.NewLock("a"))
 		}
-		require.Contains(t, warnings(t, p), stray.Addr()+" belongs to another cluster")
+		require.Contains(t, warnings(t, p), outsider.Addr()+" belongs to another cluster")
 		granted := startWait(t, holder, p.NewLock("a"))
 		for range 6 {
 			eventually(t, "the hold is renewed", func() bool { return renew(t, holder) == nil })

@@ -126,7 +126,7 @@ func TestKubectl(t *testing.T) {
 }
 
 // A sweep at any time in the future keeps the Lease of a value, and one that another program holds.
-func TestSweepKeepsValuesAndForeignHolders(t *testing.T) {
+func TestSweepKeepsValuesAndExternalHolders(t *testing.T) {
 	t.Parallel()
 	namespace := newNamespace(t)
 	p := open(t, adminConfig(t), namespace, kubernetes.Options{})

@@ -25,7 +25,7 @@ func (r valueRules) all() valueRules { return valueRules{true, true, true, true,
 type valueServer struct {
 	holder, fence      int
 	promised, accepted [2]int // ballots: epoch and number
-	word               int
+	value              int
 }
 
 func after(a, b [2]int) bool { return a[0] > b[0] || a[0] == b[0] && a[1] > b[1] }
@@ -73,12 +73,12 @@ func (m *valueModel) latestPromise(x *valueServer) [2]int {
 }
 
 // agree models proposer.propose: write is both the value and its holder, or 0 to read.
-func (m *valueModel) agree(write int, top [2]int, tries int, done func(word int)) {
+func (m *valueModel) agree(write int, top [2]int, tries int, done func(value int)) {
 	if tries == 6 {
 		return
 	}
 	b := [2]int{top[0], top[1] + 1}
-	var word, replies, did int
+	var value, replies, did int
 	var last [2]int
 	over, second := false, false
 	next := func(accepting bool, x *valueServer, ok bool) {
@@ -88,7 +88,7 @@ func (m *valueModel) agree(write int, top [2]int, tries int, done func(word int)
 		if replies++; ok {
 			did++
 			if !accepting && write == 0 && (after(x.accepted, last) || !m.last) {
-				last, word = x.accepted, x.word
+				last, value = x.accepted, x.value
 			}
 		}
 	}
@@ -101,7 +101,7 @@ func (m *valueModel) agree(write int, top [2]int, tries int, done func(word int)
 				x := &m.servers[i]
 				ok := may(x) && !after(m.latestPromise(x), b)
 				if ok {
-					x.promised, x.accepted, x.word = b, b, word
+					x.promised, x.accepted, x.value = b, b, value
 				}
 				then := *x
 				m.send(func() {
@@ -110,7 +110,7 @@ func (m *valueModel) agree(write int, top [2]int, tries int, done func(word int)
 					case over:
 					case did == quorum:
 						over = true
-						done(word)
+						done(value)
 					case replies == nodes:
 						again()
 					}
@@ -119,7 +119,7 @@ func (m *valueModel) agree(write int, top [2]int, tries int, done func(word int)
 		}
 	}
 	if write != 0 {
-		word = write
+		value = write
 	}
 	for i := range m.servers {
 		m.send(func() {
@@ -140,7 +140,7 @@ func (m *valueModel) agree(write int, top [2]int, tries int, done func(word int)
 				switch {
 				case did == quorum && write == 0 && !m.write:
 					over = true
-					done(word)
+					done(value)
 				case did == quorum:
 					accept()
 				case replies == nodes:
@@ -205,7 +205,7 @@ func (m *valueModel) vote(i, fence int) {
 // read models proposer.read, without the pauses: any poll may be the last before a ballot.
 func (m *valueModel) read() {
 	from, top := m.now, [2]int{}
-	done := func(word int) { m.events = append(m.events, read{from, m.now, word}) }
+	done := func(value int) { m.events = append(m.events, read{from, m.now, value}) }
 	var looks []valueServer
 	for _, i := range m.Perm(nodes)[:quorum] {
 		m.send(func() {
@@ -216,7 +216,7 @@ func (m *valueModel) read() {
 			switch {
 			case len(looks) < quorum:
 			case m.agreed(looks):
-				done(looks[0].word)
+				done(looks[0].value)
 			default:
 				m.agree(0, top, 0, done)
 			}
@@ -258,9 +258,9 @@ func (m *valueModel) run() string {
 			switch {
 			case a.to >= b.from:
 			case a.value > b.value:
-				return fmt.Sprintf("the word goes back from %d to %d", a.value, b.value)
+				return fmt.Sprintf("the value goes back from %d to %d", a.value, b.value)
 			case a.value == 0 && b.value == 1 && m.begun2 > 0 && a.from >= m.begun2:
-				return "the word of the former holder appears during the next hold"
+				return "the value of the former holder appears during the next hold"
 			}
 		}
 	}

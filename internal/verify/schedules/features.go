@@ -62,12 +62,12 @@ func (a *actor) read(action history.Action, read func(context.Context) (core.Val
 	ctx, cancel := a.timeout(defaultLease)
 	defer cancel()
 	n := a.log.begin(history.Op{Actor: a.id, Action: action})
-	word, err := read(ctx)
-	number, unknown := strconv.ParseUint(word.Text, 10, 64)
-	if unknown != nil && word.Text != "" {
-		a.failf("a read returns %q, which nobody has written", word.Text)
+	stored, err := read(ctx)
+	number, unknown := strconv.ParseUint(stored.Text, 10, 64)
+	if unknown != nil && stored.Text != "" {
+		a.failf("a read returns %q, which nobody has written", stored.Text)
 	}
-	a.log.end(n, func(op *history.Op) { op.Outcome, op.Token, op.Value = history.OutcomeOf(err), word.Token, number })
+	a.log.end(n, func(op *history.Op) { op.Outcome, op.Token, op.Value = history.OutcomeOf(err), stored.Token, number })
 	a.checkSupported(err, "a read")
 	a.checkPrompt(ctx, 0, "a read")
 }

@@ -127,15 +127,15 @@ func (c etcdCluster) faults() faults {
 // mixUpClusters lets one endpoint lead to an empty cluster for up to three leases, as if its member had lost its
 // disk and come back alone. A loss of all data is left out, because tokens then go back.
 func (c etcdCluster) mixUpClusters() error {
-	stray, err := testenv.StartEtcd(context.Background(), testenv.EtcdConfig{})
+	outsider, err := testenv.StartEtcd(context.Background(), testenv.EtcdConfig{})
 	if err != nil {
 		return err
 	}
 	i := rand.IntN(len(c.Members))
-	c.backend.networks[i].redirect(stray.Addrs()[0])
+	c.backend.networks[i].redirect(outsider.Addrs()[0])
 	time.Sleep(etcdLease + rand.N(2*etcdLease))
 	c.backend.networks[i].redirect(c.Members[i].Addr())
-	return stray.Close()
+	return outsider.Close()
 }
 
 func (c etcdCluster) compact() error {

@@ -104,7 +104,7 @@ func writeLeases(server *testenv.Kubernetes) error {
 	for end := time.Now().Add(kubernetesLease); time.Now().Before(end); time.Sleep(kubernetesLease / 100) {
 		held, _ := heldLeases(ctx, server) // A busy server may not reply in time.
 		for _, l := range held {
-			if l.holder != foreignHolder && server.Patch(ctx, leasesPath+"/"+l.name, foreignPatch()) == nil {
+			if l.holder != externalHolder && server.Patch(ctx, leasesPath+"/"+l.name, externalPatch()) == nil {
 				result = nil
 			}
 		}
@@ -112,16 +112,16 @@ func writeLeases(server *testenv.Kubernetes) error {
 	return result
 }
 
-const foreignHolder = "another-program"
+const externalHolder = "another-program"
 
-// foreignPatch returns a random write of another program.
-func foreignPatch() string {
+// externalPatch returns a random write of another program.
+func externalPatch() string {
 	now := time.Now().UTC().Format("2006-01-02T15:04:05.000000Z")
 	switch rand.IntN(10) {
 	case 0: // kubectl apply of a manifest without a holder
 		return `{"spec": null}`
 	case 1: // and of one with a holder
-		return fmt.Sprintf(`{"spec": {"holderIdentity": %q, "leaseDurationSeconds": 1, "renewTime": %q}}`, foreignHolder, now)
+		return fmt.Sprintf(`{"spec": {"holderIdentity": %q, "leaseDurationSeconds": 1, "renewTime": %q}}`, externalHolder, now)
 	case 2: // kubectl edit, by somebody who wants the lease to look expired
 		return `{"spec": {"leaseDurationSeconds": 1, "renewTime": "2001-01-01T00:00:00.000000Z"}}`
 	case 3: // kubectl label

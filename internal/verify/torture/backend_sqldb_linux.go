@@ -274,20 +274,20 @@ func (b *backend) table(d database, c *clockshift.Clock) error {
 	}
 	b.losesValues = true
 	b.ownLeases = b.ownLeases[:1] // A process that holds back grants does not know of a longer lease.
-	b.maxIdle += longestHoldBack
+	b.maxIdle += longestRestartGrace
 	b.waitHealthy = granting
 	return nil
 }
 
-// longestHoldBack is for how long a MariaDB that forgets commits may grant nothing after its start. Its uptime
+// longestRestartGrace is for how long a MariaDB that forgets commits may grant nothing after its start. Its uptime
 // has whole seconds, and may be wrong by one in each direction.
-const longestHoldBack = tableLease + 2*time.Second
+const longestRestartGrace = tableLease + 2*time.Second
 
 // checkUptime returns an error while processes may still hold back grants.
 func checkUptime(ctx context.Context, db *sql.DB) error {
 	var seconds int
 	err := db.QueryRowContext(ctx, "SHOW GLOBAL STATUS LIKE 'Uptime'").Scan(new(string), &seconds)
-	if err == nil && time.Duration(seconds-1)*time.Second < longestHoldBack {
+	if err == nil && time.Duration(seconds-1)*time.Second < longestRestartGrace {
 		err = fmt.Errorf("the server has been up for only %d s", seconds)
 	}
 	return err

@@ -66,7 +66,7 @@ func TestNightlyDefectsAreFound(t *testing.T) {
 			},
 			"file": {
 				{"a descriptor that is never closed", []mutants.Edit{
-					{File: "file/internal/lockfile/store.go", Old: "\ts.Ledger.Close()\n\treturn err\n", New: "\treturn err\n"},
+					{File: "file/internal/lockfile/store.go", Old: "\ts.HighWaterMark.Close()\n\treturn err\n", New: "\treturn err\n"},
 				}, func(r Report) bool { return r.Leaks > 0 }},
 				{"a lock that excludes nobody", []mutants.Edit{
 					{File: flock, Old: "how := unix.LOCK_EX\n", New: "how := unix.LOCK_SH\n"},
@@ -98,7 +98,7 @@ func TestNightlyDefectsAreFound(t *testing.T) {
 		"3": {
 			"file": {
 				{"tokens of a new file begin anew", []mutants.Edit{
-					{File: "file/internal/lockdir/ledger.go", Old: "base = max(floor, last, Clock())\n", New: "base = floor + 0*last\n"},
+					{File: "file/internal/lockdir/highwater.go", Old: "base = max(floor, last, Clock())\n", New: "base = floor + 0*last\n"},
 				}, func(r Report) bool { return r.TokenRegressions > 0 }},
 			},
 			"redis": {

@@ -33,15 +33,15 @@ func (w *worker) readValue(ctx context.Context, s *section) error {
 // read records a read of a value or of a leader. All texts of the torture are numbers.
 func (w *worker) read(ctx context.Context, s *section, action history.Action, read func(context.Context) (core.Value, error)) error {
 	ticket := w.begin(s, history.Op{Action: action})
-	word, err := read(ctx)
+	stored, err := read(ctx)
 	var value uint64
-	if err == nil && word.Text != "" {
-		value, err = strconv.ParseUint(word.Text, 10, 64)
+	if err == nil && stored.Text != "" {
+		value, err = strconv.ParseUint(stored.Text, 10, 64)
 	}
 	outcome := history.OutcomeOf(err)
-	if action == history.ReadLeader && word.Token == 0 && value != 0 {
+	if action == history.ReadLeader && stored.Token == 0 && value != 0 {
 		outcome = history.Unknown // A leader without a token has no place in the order; see worker.tokenless.
 	}
-	w.record.EndRead(ticket, outcome, word.Token, value)
+	w.record.EndRead(ticket, outcome, stored.Token, value)
 	return err
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
-// A ballot is one round of an election. All servers are asked at the same time, and the server at
+// A ballot is one round of a quorum acquire. All servers are asked at the same time, and the server at
 // which the caller waits is also asked to queue the caller.
 //
 // A caller that will probably have to queue asks that server first, and the others only if it does not
@@ -25,7 +25,7 @@ import (
 // later joins the hold, or is released.
 type ballot struct {
 	ballotReplies
-	election *election
+	acquire  *quorumAcquire
 	waiter   *server.Waiter   // the waiter whose attempt goes to the arbiter, or nil
 	requests *attemptRequests // for that attempt
 	fence    uint64
@@ -120,7 +120,7 @@ func (b *ballot) askAll(arbiterFirst bool) {
 		if b.isWaiterAttempt(i) {
 			v.attempt = b.waiter.Attempt
 		} else {
-			v.attempt = b.election.series.attempt(b.election.claimer.perServer[i])
+			v.attempt = b.acquire.series.attempt(b.acquire.claimer.perServer[i])
 		}
 	}
 	for i := range l.peers {
@@ -223,7 +223,7 @@ func (b *ballot) ask(i int) {
 // replyTimeout returns how long a server has to reply. Only the arbiter knows of a waiting writer, and the
 // other servers would let a reader pass. So a reader waits longer for the arbiter, if it has the time.
 func (b *ballot) replyTimeout(i int) time.Duration {
-	p, c := b.l.peers[i], b.election.claimer
+	p, c := b.l.peers[i], b.acquire.claimer
 	switch {
 	case i != b.arbiter || c.kind != core.KindRWLock || c.mode != 'r':
 		return p.replyTimeout()
@@ -239,7 +239,7 @@ func (b *ballot) replyTimeout(i int) time.Duration {
 // The slot of a ballot changes once at most, when the arbiter grants another one. Only requests
 // after that may move a vote, so a delayed earlier request cannot move it back.
 func (b *ballot) send(i int) *wire.Call {
-	e := b.election.claimer
+	e := b.acquire.claimer
 	b.mu.Lock()
 	a, slot := b.votes[i].attempt, b.slot
 	ticket, which := "", trySlot
@@ -288,8 +288,8 @@ func (b *ballot) handleReply(i int, call *wire.Call) {
 		b.handleGrant(i, call, reply)
 	case server.ReplyHeld:
 		b.handleRefusal(i, reply)
-	case server.ReplyHeldBack:
-		retry, err := p.provider.HeldBack(call, 0)
+	case server.ReplyInGrace:
+		retry, err := p.provider.GraceReason(call, 0)
 		if !retry || !b.askAgain(i) {
 			p.markNotVoting(script.EvictingFor)
 			b.handleFailure(i, call, err)
@@ -339,7 +339,7 @@ func (b *ballot) handleFailure(i int, call *wire.Call, err error) {
 }
 
 func (b *ballot) handleGrant(i int, call *wire.Call, reply server.AcquireReply) {
-	e := b.election.claimer
+	e := b.acquire.claimer
 	e.redlock.observeFence(reply.Fence)
 	e.limits.Compare(context.Background(), e.redlock.engine, e.name, 0, e.limit, int(reply.Limit))
 	b.mu.Lock()
@@ -362,7 +362,7 @@ func (b *ballot) handleGrant(i int, call *wire.Call, reply server.AcquireReply) 
 }
 
 func (b *ballot) handleRefusal(i int, reply server.AcquireReply) {
-	e := b.election.claimer
+	e := b.acquire.claimer
 	e.redlock.observeFence(reply.HolderFence)
 	e.limits.Compare(context.Background(), e.redlock.engine, e.name, 0, e.limit, int(reply.Limit))
 	_ = e.redlock.peers[i].identify(reply.Server)
@@ -393,7 +393,7 @@ func (b *ballot) heldError(ctx context.Context) error {
 		}
 	}
 	b.mu.Unlock()
-	return b.election.claimer.perServer[refuser].HeldError(ctx, reply)
+	return b.acquire.claimer.perServer[refuser].HeldError(ctx, reply)
 }
 
 // win makes the hold of a ballot that was won. The waiter's attempt is cancelled if it was not
@@ -401,8 +401,8 @@ func (b *ballot) heldError(ctx context.Context) error {
 // it, and its turn may have brought it the vote. That costs the hold nothing, because such a vote
 // never joins it. The caller holds b.mu.
 func (b *ballot) win() {
-	e := b.election.claimer
-	m := &majorityHold{claimer: e, series: b.election.series, slot: b.slot, unjoinedVotes: make([]cancelState, len(b.votes)), votes: make([]*vote, len(b.votes)), refills: make([]*cancelState, len(b.votes)), releaseProgress: make(chan struct{}, 1), releasing: make(chan struct{})}
+	e := b.acquire.claimer
+	m := &majorityHold{claimer: e, series: b.acquire.series, slot: b.slot, unjoinedVotes: make([]cancelState, len(b.votes)), votes: make([]*vote, len(b.votes)), refills: make([]*cancelState, len(b.votes)), releaseProgress: make(chan struct{}, 1), releasing: make(chan struct{})}
 	for i := range b.votes {
 		v := &b.votes[i]
 		if v.state == granted && (!b.slotted || v.slot == b.slot) {
@@ -441,7 +441,7 @@ func (b *ballot) claim(ctx context.Context) (driver.Claim, error) {
 	from, duration := m.Lease()
 	if left := time.Until(from.Add(duration)); left < m.claimer.redlock.opts.Lease/2 {
 		m.claimer.redlock.engine.GiveBack(m.Release)
-		return nil, m.claimer.redlock.explain(NoMajority, "", fmt.Errorf("%w: the votes took so long that only %v of a lease of %v is left", errRetryElection, left.Round(time.Millisecond), m.claimer.redlock.opts.Lease))
+		return nil, m.claimer.redlock.explain(NoMajority, "", fmt.Errorf("%w: the votes took so long that only %v of a lease of %v is left", errRetryQuorum, left.Round(time.Millisecond), m.claimer.redlock.opts.Lease))
 	}
 	return m, nil
 }
@@ -507,7 +507,7 @@ func (b *ballot) cancelUnlessWaiterAttempt(i int) {
 func (b *ballot) cancelAttempt(i int) {
 	v := &b.votes[i]
 	v.cancel.started = true
-	b.l.peers[i].cancelAttempt(b.election.claimer.perServer[i], v.attempt, v.call, v.maybeGranted, func(err error) {
+	b.l.peers[i].cancelAttempt(b.acquire.claimer.perServer[i], v.attempt, v.call, v.maybeGranted, func(err error) {
 		b.update(i, func(v *ballotVote) { v.cancel.record(err) })
 	})
 }

@@ -46,7 +46,7 @@ func (c *Claimer) Gate() driver.Claimer { return c.redlock.Claimer(script.KindGa
 func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	c.redlock.callers.Add(1)
 	defer c.redlock.callers.Add(-1)
-	e := c.newElection()
+	e := c.newQuorumAcquire()
 	hasTime := func() bool { return time.Since(e.begun) < c.redlock.opts.Timeout }
 	var lost []*ballot
 	for silentArbiters := 0; ; {
@@ -67,7 +67,7 @@ func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 			if err == nil && e.handToEarlierWaiter(e.series.base, claim) {
 				return nil, core.ErrNotAcquired // A waiter of this process arrived earlier.
 			}
-			if err == nil || wire.IsContextError(ctx, err) || !errors.Is(err, errRetryElection) || !hasTime() {
+			if err == nil || wire.IsContextError(ctx, err) || !errors.Is(err, errRetryQuorum) || !hasTime() {
 				return claim, err
 			}
 		case out == cancelled:
@@ -97,8 +97,8 @@ func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
 	c.redlock.callers.Add(1)
 	defer c.redlock.callers.Add(-1)
-	e := c.newElection()
-	w := &waitingAcquire{election: e, pause: driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}}
+	e := c.newQuorumAcquire()
+	w := &waitingAcquire{acquire: e, pause: driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}}
 	w.willQueue = c.redlock.queues.contended(c.queueKey())
 	arrival := e.series.base
 	ctx, local := c.redlock.queues.enter(ctx, c.queueKey(), arrival, e.isTurn)
@@ -162,8 +162,8 @@ func (c *Claimer) ballotCall(i int, a server.Attempt, ticket string, fence uint6
 	return call
 }
 
-func (c *Claimer) newElection() *election {
-	return &election{claimer: c, series: c.redlock.newSeries(), begun: time.Now(), queueServer: -1}
+func (c *Claimer) newQuorumAcquire() *quorumAcquire {
+	return &quorumAcquire{claimer: c, series: c.redlock.newSeries(), begun: time.Now(), queueServer: -1}
 }
 
 // newVote makes a vote of a grant. From now on, messages about the attempt are delivered to the

@@ -18,8 +18,8 @@ const (
 
 // errQuarantine is among the reasons if some of the servers would vote later.
 var (
-	errQuarantine    = errors.New("quarantined")
-	errRetryElection = errors.New("the election must be repeated")
+	errQuarantine  = errors.New("quarantined")
+	errRetryQuorum = errors.New("the acquire must be repeated")
 )
 
 // joinErrors joins errors in one line.

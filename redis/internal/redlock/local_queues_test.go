@@ -74,7 +74,7 @@ func TestLocalQueues(t *testing.T) {
 // which may be requesting votes at the same time.
 func TestAHoldIsHandedOverWithItsTokens(t *testing.T) {
 	e := &Claimer{redlock: new(RedLock), kind: core.KindLock, name: "a", mode: 'w'}
-	first, second := e.newElection(), e.newElection()
+	first, second := e.newQuorumAcquire(), e.newQuorumAcquire()
 	_, waiter := e.redlock.queues.enter(t.Context(), e.queueKey(), first.series.base, first.isTurn)
 	won := &majorityHold{claimer: e, series: second.series}
 	arrival := second.series.base
@@ -82,7 +82,7 @@ func TestAHoldIsHandedOverWithItsTokens(t *testing.T) {
 		t.Fatal("the first waiter was not handed the hold")
 	}
 	if second.series == won.series || second.series.base == won.series.base {
-		t.Error("the election continues with the tokens of the hold")
+		t.Error("the acquire continues with the tokens of the hold")
 	}
 	if second.handToEarlierWaiter(arrival, won) {
 		t.Error("a hold was handed over without a waiter")

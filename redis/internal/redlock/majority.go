@@ -27,7 +27,7 @@ type majorityHold struct {
 	requests *attemptRequests // for the vote of the server at which it waited, or nil
 
 	mu              sync.Mutex
-	series          *tokenSeries   // of the election; from now on the hold's
+	series          *tokenSeries   // of the acquire; from now on the hold's
 	votes           []*vote        // by server; nil: none
 	unjoinedVotes   []cancelState  // by server: a vote of the ballot that has not joined; see ballot.changed
 	refills         []*cancelState // by server: the last request for a vote that was missing; nil: none
@@ -247,7 +247,7 @@ const holderTicket = 1
 // for the reply.
 //
 // A waiter may have that vote, as when the server was replaced. Then the hold goes to the front of
-// the server's queue, and gets the vote when the waiter yields it; see election.yield. The queue
+// the server's queue, and gets the vote when the waiter yields it; see quorumAcquire.yield. The queue
 // entry is cancelled when the hold ends or a request fails; if the process dies, it expires like
 // that of any waiter.
 func (m *majorityHold) refill(i int) {
@@ -290,8 +290,8 @@ func (m *majorityHold) askForVote(i int, a server.Attempt) (call *wire.Call, joi
 	}
 	reply := server.ParseAcquireReply(call)
 	call.RecordTime(reply.Now)
-	if reply.Status == server.ReplyHeldBack {
-		_, _ = p.provider.HeldBack(call, 0) // The next renewal asks with a new count.
+	if reply.Status == server.ReplyInGrace {
+		_, _ = p.provider.GraceReason(call, 0) // The next renewal asks with a new count.
 	}
 	if reply.Status != server.ReplyGranted || p.identify(reply.Server) != nil {
 		return call, false

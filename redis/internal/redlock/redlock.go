@@ -1,6 +1,6 @@
 // Package redlock implements locks on a majority of several independent servers.
 //
-// An acquire is an election. In each of its rounds, a ballot asks all servers for their votes,
+// An acquire needs a quorum. In each of its rounds, a ballot asks all servers for their votes,
 // and counts its ballotReplies. A ballot that is won makes a majorityHold, which has a fencing
 // token that its servers agree on, and is renewed, refilled and released as long as enough of its
 // votes remain. A waitingAcquire queues at one server, the arbiter, which notifies it when its

@@ -8,7 +8,7 @@ import (
 	"github.com/distlock/distlock-go/redis/internal/server"
 )
 
-// An election that is repeated because servers were slow may find its own earlier votes,
+// An acquire that is repeated because servers were slow may find its own earlier votes,
 // whose releases are still in flight. They are not mistaken for a holder's votes.
 func TestOwnVoteIsNotMistakenForAHolder(t *testing.T) {
 	t.Parallel()

@@ -2,9 +2,9 @@ package redlock
 
 import "github.com/distlock/distlock-go/redis/internal/server"
 
-// A tokenSeries makes the tokens (attempt IDs, not fencing tokens) of one election, and then those
-// of the hold that the election wins. Their upper bits are the same, which shows that the votes
-// belong together. A series has one user at a time: the election until it has won, and then
+// A tokenSeries makes the tokens (attempt IDs, not fencing tokens) of one acquire, and then those
+// of the hold that the acquire wins. Their upper bits are the same, which shows that the votes
+// belong together. A series has one user at a time: the acquire until it has won, and then
 // the hold, which asks for votes that it lacks.
 type tokenSeries struct {
 	l     *RedLock

@@ -55,7 +55,7 @@ func agreeOnToken(ctx context.Context, m *majorityHold) error {
 			return err
 		}
 	}
-	return m.claimer.redlock.explain(NoMajority, "", fmt.Errorf("%w: no majority agreed on a fencing token", errRetryElection))
+	return m.claimer.redlock.explain(NoMajority, "", fmt.Errorf("%w: no majority agreed on a fencing token", errRetryQuorum))
 }
 
 // nextProposal returns the token to write back in a round, if top is the greatest one so
@@ -144,7 +144,7 @@ func (ta *tokenAgreement) raise(ctx context.Context, fence uint64) error {
 		}
 	}
 	if count(ta.stored, func(f uint64) bool { return f != 0 }) < l.quorum {
-		return l.explain(NoMajority, "", fmt.Errorf("%w: too few servers stored the fencing token", errRetryElection))
+		return l.explain(NoMajority, "", fmt.Errorf("%w: too few servers stored the fencing token", errRetryQuorum))
 	}
 	return nil
 }

@@ -178,7 +178,7 @@ func (p proposer) broadcast(ctx context.Context, step valueStep) (valueReplies, 
 	var errs []error
 	gone, permanent := 0, 0
 	late := time.After(timeout)
-	for patient := true; sent > 0 && (patient || len(all) < l.quorum); sent-- {
+	for awaitsAll := true; sent > 0 && (awaitsAll || len(all) < l.quorum); sent-- {
 		if len(all) >= l.quorum && (votes != nil || step.what == "accept" || step.what == "promise" && all.known() >= l.quorum) {
 			break
 		}
@@ -197,7 +197,7 @@ func (p proposer) broadcast(ctx context.Context, step valueStep) (valueReplies, 
 				all = append(all, a)
 			}
 		case <-late:
-			patient = false
+			awaitsAll = false
 			sent++
 		case <-ctx.Done():
 			return nil, ctx.Err()

@@ -13,7 +13,7 @@ import (
 
 // A waitingAcquire is an acquire that repeats ballots until it wins one.
 type waitingAcquire struct {
-	election       *election
+	acquire        *quorumAcquire
 	busy           func(error)    // the engine's callback
 	held           error          // who holds the object
 	unqueuedRounds int            // rounds in which others had votes, while this acquire was in no queue
@@ -22,10 +22,10 @@ type waitingAcquire struct {
 	reportedHeld   bool           // held was last reported to the engine
 	pause          driver.Backoff // between rounds that find too few servers
 	willQueue      bool           // the first round will probably find the object held
-	repeats        int            // of elections that were won too late
+	repeats        int            // of quorums that were reached too late
 }
 
-// maxRepeats is how often an election may be won too late: servers that are always
+// maxRepeats is how often a quorum may be reached too late: servers that are always
 // so slow make a hold too short to be of use.
 const maxRepeats = 5
 
@@ -38,7 +38,7 @@ const maxBallots = 128
 // hold if it was won, an error if the acquire has failed, and neither of them if
 // there is to be another round.
 func (w *waitingAcquire) round(ctx context.Context) (driver.Claim, error) {
-	e := w.election
+	e := w.acquire
 	select {
 	case e.claimer.redlock.ballots <- struct{}{}:
 	case <-ctx.Done():
@@ -57,7 +57,7 @@ func (w *waitingAcquire) round(ctx context.Context) (driver.Claim, error) {
 	switch outcome {
 	case won:
 		claim, err := b.claim(ctx)
-		if err != nil && !wire.IsContextError(ctx, err) && errors.Is(err, errRetryElection) && w.repeats < maxRepeats {
+		if err != nil && !wire.IsContextError(ctx, err) && errors.Is(err, errRetryQuorum) && w.repeats < maxRepeats {
 			w.repeats++
 			e.abandon()
 			return nil, nil
@@ -88,7 +88,7 @@ func (w *waitingAcquire) recordContention(ctx context.Context, b *ballot, outcom
 	if w.reportedHeld {
 		return
 	}
-	w.election.claimer.redlock.engine.Replied()
+	w.acquire.claimer.redlock.engine.Replied()
 	w.held = b.heldError(ctx)
 	if w.unqueuedRounds++; outcome == queued || w.unqueuedRounds > 2 {
 		w.busy(w.held)
@@ -100,7 +100,7 @@ func (w *waitingAcquire) recordContention(ctx context.Context, b *ballot, outcom
 // fail leaves the queue when the context has ended. It returns why the acquire has failed: the
 // error of the servers, or the holder if that was not reported to the engine yet, or else err.
 func (w *waitingAcquire) fail(err error) error {
-	w.election.abandon()
+	w.acquire.abandon()
 	switch {
 	case w.lastErr != nil:
 		return w.lastErr
@@ -113,7 +113,7 @@ func (w *waitingAcquire) fail(err error) error {
 // waitForServers waits for servers, unless so many have a permanent error that there can be no
 // majority.
 func (w *waitingAcquire) waitForServers(ctx context.Context, b *ballot) error {
-	e := w.election
+	e := w.acquire
 	w.lastErr = b.noMajority()
 	if driver.IsPermanent(w.lastErr) {
 		e.abandon()
@@ -137,7 +137,7 @@ func (w *waitingAcquire) waitForServers(ctx context.Context, b *ballot) error {
 // the votes for so long, they do not know of this acquire's queue entry, or did not when
 // they arrived, and it is better to wait at the server at which they wait.
 func (w *waitingAcquire) handleSplit(ctx context.Context, b *ballot) error {
-	e := w.election
+	e := w.acquire
 	if first := e.preferredServer(b); first >= 0 {
 		e.moveTo(first)
 		return nil

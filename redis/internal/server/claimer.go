@@ -85,7 +85,7 @@ type AcquireReply struct {
 const (
 	ReplyGranted     = 1
 	ReplyHeld        = 0
-	ReplyHeldBack    = -2 // see Provider.HeldBack
+	ReplyInGrace     = -2 // see Provider.GraceReason
 	ReplyQuarantined = -3 // the server of a RedLock gives no vote yet
 )
 
@@ -117,7 +117,7 @@ func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	if reply.Status == ReplyGranted {
 		return c.holdFromReply(&a, reply)
 	}
-	c.p.strays.attemptEnds(c, a.Token)
+	c.p.lateRequests.attemptEnds(c, a.Token)
 	return nil, c.HeldError(ctx, reply)
 }
 
@@ -161,8 +161,8 @@ func (c *Claimer) request(ctx context.Context, a *Attempt, ticket string) (Acqui
 		// Unless the server holds back grants, its clock has moved since its last reply, or this
 		// request took too long. The reply has the server's time, so try again.
 		retry, err := true, c.p.explain(Unreachable, "", fmt.Errorf("a request reached the server more than %v late, three times", c.p.opts.Timeout))
-		if reply.Status == ReplyHeldBack {
-			retry, err = c.p.HeldBack(call, reply.Left)
+		if reply.Status == ReplyInGrace {
+			retry, err = c.p.GraceReason(call, reply.Left)
 		}
 		if retry && tries < 2 {
 			continue
@@ -240,7 +240,7 @@ func (c *Claimer) cancelInBackground(a Attempt, call *wire.Call, queued bool) {
 
 // CancelAttempt cancels an attempt at the server.
 func (c *Claimer) CancelAttempt(ctx context.Context, a Attempt) error {
-	c.p.strays.attemptEnds(c, a.Token)
+	c.p.lateRequests.attemptEnds(c, a.Token)
 	return c.sendCancel(ctx, a)
 }
 

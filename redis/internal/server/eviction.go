@@ -83,15 +83,15 @@ func (p *Provider) watchEvictions(last evictions, info string) evictions {
 	return e
 }
 
-// holdsBack reports whether a hold with that lease may still last, although the server has evicted
+// inGrace reports whether a hold with that lease may still last, although the server has evicted
 // it before it had its count. The clocks of holders may be 1 % slower.
-func (e evictions) holdsBack(lease time.Duration) bool {
+func (e evictions) inGrace(lease time.Duration) bool {
 	return e.policy != "" && time.Since(e.since) < lease+lease/100
 }
 
-// holdBackTime returns for how long after an eviction a call grants nothing: the lease of its
+// gracePeriod returns for how long after an eviction a call grants nothing: the lease of its
 // object, and at least that of the provider.
-func (s *settingsCache) holdBackTime(c *wire.Call) time.Duration { return max(c.Lease, s.p.opts.Lease) }
+func (s *settingsCache) gracePeriod(c *wire.Call) time.Duration { return max(c.Lease, s.p.opts.Lease) }
 
 // evictionsOf returns what is known of the server of key. Of a server that has only just become
 // a master of the cluster, nothing is: it holds back grants if any other one might.
@@ -116,7 +116,7 @@ func (s *settingsCache) Variant(c *wire.Call) wire.Variant {
 		return wire.Variant{}
 	}
 	e := s.evictionsOf(c.Keys[script.StateKey])
-	if e.holdsBack(s.holdBackTime(c)) {
+	if e.inGrace(s.gracePeriod(c)) {
 		e.count = script.NoCount
 	}
 	return s.p.space.Guarded(c, e.count, s.tokenRetention())
@@ -143,36 +143,36 @@ func (s *settingsCache) tokenRetention() time.Duration {
 	return s.p.opts.TokenRetention
 }
 
-// holdBackEvent returns the event for the observer, if the first server has begun to hold back
+// graceEvent returns the event for the observer, if the first server has begun to hold back
 // grants or the last one has stopped. The caller holds s.mu.
-func (s *settingsCache) holdBackEvent() (ev core.Event, changed bool) {
+func (s *settingsCache) graceEvent() (ev core.Event, changed bool) {
 	ev.Type = core.EventRecovered
 	for _, e := range s.servers {
-		if !e.outdated() && e.evictions.holdsBack(s.p.opts.Lease) {
-			ev = core.Event{Type: core.EventDegraded, Err: s.holdBackError(e.evictions, s.p.opts.Lease)}
+		if !e.outdated() && e.evictions.inGrace(s.p.opts.Lease) {
+			ev = core.Event{Type: core.EventDegraded, Err: s.graceError(e.evictions, s.p.opts.Lease)}
 		}
 	}
 	changed, s.degraded = s.degraded != (ev.Err != nil), ev.Err != nil
 	return ev, changed
 }
 
-func (s *settingsCache) holdBackError(e evictions, lease time.Duration) error {
+func (s *settingsCache) graceError(e evictions, lease time.Duration) error {
 	return s.p.explain(Evicting, "set maxmemory-policy to volatile-lru or noeviction, or accept two holders by "+core.Option("AllowEviction").String(),
 		fmt.Errorf("maxmemory-policy is %s, so the server may have evicted a lock that is held; it grants nothing until it has evicted no key for %v",
 			e.policy, lease))
 }
 
-// HeldBack returns why a server has replied to a call that it grants nothing for so long. If that
+// GraceReason returns why a server has replied to a call that it grants nothing for so long. If that
 // may be because the provider's count of evictions is outdated, the next acquire waits for a new
 // one, and retry is true.
-func (p *Provider) HeldBack(c *wire.Call, left time.Duration) (retry bool, err error) {
+func (p *Provider) GraceReason(c *wire.Call, left time.Duration) (retry bool, err error) {
 	s := &p.settings
 	key := c.Keys[script.StateKey]
 	e := s.evictionsOf(key)
 	if e.policy == "" || left > script.EvictingFor {
 		return false, p.explain(Restarted, "", fmt.Errorf("the server has been up for less than a lease and may have forgotten holds; it grants nothing for another %v", left))
 	}
-	return s.expire(key, evictionsMaxAge), s.holdBackError(e, s.holdBackTime(c))
+	return s.expire(key, evictionsMaxAge), s.graceError(e, s.gracePeriod(c))
 }
 
 // refreshForWaiters reads the count of evictions again, if the server of key may hold back grants.

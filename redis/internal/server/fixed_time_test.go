@@ -13,7 +13,7 @@ import (
 	"github.com/distlock/distlock-go/core/locktest"
 )
 
-func TestFixedTimesDoNotShortenOtherHoldBacks(t *testing.T) {
+func TestFixedTimesDoNotShortenOtherGracePeriods(t *testing.T) {
 	client := goredis.NewClient(&goredis.Options{Addr: locktest.Refusing(t)})
 	defer client.Close()
 	p, err := newTestProvider(client, new(testOptions))
@@ -31,7 +31,7 @@ func TestFixedTimesDoNotShortenOtherHoldBacks(t *testing.T) {
 	}
 	for name, want := range map[string]time.Duration{"long": time.Hour, "0": time.Minute} {
 		if got := p.Claimer(core.KindLock, name, 'w', 1).longestLease(); got != want {
-			t.Errorf("the hold-back of %s is %v, want %v", name, got, want)
+			t.Errorf("the grace period of %s is %v, want %v", name, got, want)
 		}
 	}
 }

@@ -32,7 +32,7 @@ type Hold struct {
 	mu            sync.Mutex
 	onLost        func(error) // the engine's callback, once it watches
 	lostErr       error       // a loss that came before the engine watched
-	maybeReleased bool        // a release got no reply, or strayRequests cancels the attempt
+	maybeReleased bool        // a release got no reply, or lateRequests cancels the attempt
 	clientClosed  bool        // a release has found the client closed
 }
 
@@ -95,7 +95,7 @@ func (h *Hold) markLost(cause error) {
 // be released any more, so nobody should go on trying.
 func (h *Hold) Release(ctx context.Context) error {
 	p := h.c.p
-	cancelsAgain := p.strays.attemptEnds(h.c, h.Part.Token)
+	cancelsAgain := p.lateRequests.attemptEnds(h.c, h.Part.Token)
 	call := h.releaseCall()
 	err := p.Servers.Call(ctx, call)
 	p.holds.remove(h)

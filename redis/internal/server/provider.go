@@ -86,20 +86,20 @@ type Provider struct {
 	customLease  func() *customLeaseScripts
 	keepTokens   func() *wire.Script // see Provider.tokenCall
 
-	seq         atomic.Uint64
-	renewSingly atomic.Bool // each renewal needs a script of its own
-	holds       holdRegistry
-	strays      strayRequests
-	queues      waitQueues
-	subscriber  subscriber
-	owners      ownerDirectory
-	settings    settingsCache
-	exports     exportSweeper
-	longLeases  longLeases
-	fixedTimes  longLeases // those of core.HoldFor, whose many names would push the others out
+	seq          atomic.Uint64
+	renewSingly  atomic.Bool // each renewal needs a script of its own
+	holds        holdRegistry
+	lateRequests lateRequests
+	queues       waitQueues
+	subscriber   subscriber
+	owners       ownerDirectory
+	settings     settingsCache
+	exports      exportSweeper
+	longLeases   longLeases
+	fixedTimes   longLeases // those of core.HoldFor, whose many names would push the others out
 
 	// background counts the work that is neither a call nor a hold of the engine: polls, and
-	// cancellations of grants that nobody waits for and of stray requests.
+	// cancellations of grants that nobody waits for and of late requests.
 	background driver.Tasks
 }
 
@@ -135,12 +135,12 @@ func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
 	if p.Servers, err = wire.NewDeployment(client, wire.Config{
 		Timeout: cfg.Timeout, ReleaseTimeout: cfg.ReleaseTimeout,
 		Replicas: cfg.ReplicaAcks, ReplicaTimeout: cfg.ReplicaTimeout,
-		Merger: script.Merger{Script: p.lock.Merged}, Adapter: &p.settings, Stray: p.strays.add,
+		Merger: script.Merger{Script: p.lock.Merged}, Adapter: &p.settings, OnLateRequest: p.lateRequests.add,
 	}); err != nil {
 		return nil, err
 	}
 	p.holds.holds, p.holds.exported = make(map[uint64]*Hold), make(map[uint64]bool)
-	p.strays.p, p.strays.attempts = p, make(map[string]*strayAttempt)
+	p.lateRequests.p, p.lateRequests.attempts = p, make(map[string]*lateAttempt)
 	p.settings.p, p.settings.servers = p, make(map[any]*serverSettings)
 	p.queues = waitQueues{p: p, waiters: make(map[uint64]*Waiter), byState: make(map[string]*waitQueue)}
 	p.owners = ownerDirectory{p: p, cache: make(map[string]cachedOwner)}

@@ -149,7 +149,7 @@ func (s *settingsCache) learn(e *serverSettings, call *wire.Call) {
 		s.known.Store(true)
 		s.firstHistory = cmp.Or(s.firstHistory, strings.Clone(InfoField(info, "master_replid")))
 	}
-	change, changed := s.holdBackEvent()
+	change, changed := s.graceEvent()
 	s.sweepIfDue()
 	s.mu.Unlock()
 	if changed {

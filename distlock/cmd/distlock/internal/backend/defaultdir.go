@@ -111,9 +111,9 @@ func removeIfUnused(dir string) bool {
 	if cerr := p.Close(); err != nil || cerr != nil {
 		return false
 	}
-	const ledger = "distlock.ledger"
-	if left, err := os.ReadDir(dir); err == nil && len(left) == 1 && left[0].Name() == ledger {
-		_ = os.Remove(filepath.Join(dir, ledger)) // Tokens then come from the clock.
+	const highWater = "distlock.ledger"
+	if left, err := os.ReadDir(dir); err == nil && len(left) == 1 && left[0].Name() == highWater {
+		_ = os.Remove(filepath.Join(dir, highWater)) // Tokens then come from the clock.
 	}
 	return os.Remove(dir) == nil
 }

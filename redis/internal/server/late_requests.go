@@ -11,7 +11,7 @@ import (
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
-// strayRequests knows the attempts that have a stray request: one whose connection has failed, and which was
+// lateRequests knows the attempts that have a late request: one whose connection has failed, and which was
 // retried at once. A proxy may still deliver that request, and the server accepts it until its time limit. If the
 // attempt has ended by then, the request takes the object for nobody, and blocks others for a lease.
 //
@@ -20,15 +20,15 @@ import (
 // attempt that has ended never becomes a hold, so the second cancellation ends nobody's hold. If that cancellation
 // fails, or the process dies or closes the provider first, the lease expires as after a crash. So it does if the
 // limit was by the local clock, before the server's first reply, and the server's clock is behind.
-type strayRequests struct {
+type lateRequests struct {
 	p     *Provider
 	count atomic.Int64 // of requests, so that a release usually needs no mutex
 
 	mu       sync.Mutex
-	attempts map[string]*strayAttempt // by token
+	attempts map[string]*lateAttempt // by token
 }
 
-type strayAttempt struct {
+type lateAttempt struct {
 	requests int      // that the server may still accept
 	ended    *Claimer // of the attempt, once it has ended
 }
@@ -36,8 +36,8 @@ type strayAttempt struct {
 // limitMargin is added to the time limit of a request, for the error of the server's estimated time.
 const limitMargin = 50 * time.Millisecond
 
-// add records a stray request of an acquire. It is called before the retry is sent.
-func (s *strayRequests) add(call *wire.Call, limit time.Time) {
+// add records a late request of an acquire. It is called before the retry is sent.
+func (s *lateRequests) add(call *wire.Call, limit time.Time) {
 	args := call.Args
 	if call.Part != nil {
 		args = call.Part.Args(nil)
@@ -45,12 +45,12 @@ func (s *strayRequests) add(call *wire.Call, limit time.Time) {
 	a := Attempt{Part: script.Part{Token: args[0].(string), Record: args[3].(string)}}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stray := s.attempts[a.Token]
-	if stray == nil {
-		stray = new(strayAttempt)
-		s.attempts[a.Token] = stray
+	late := s.attempts[a.Token]
+	if late == nil {
+		late = new(lateAttempt)
+		s.attempts[a.Token] = late
 	}
-	stray.requests++
+	late.requests++
 	s.count.Add(1)
 	s.p.background.Go(func() {
 		open := s.p.engine.Context()
@@ -64,28 +64,28 @@ func (s *strayRequests) add(call *wire.Call, limit time.Time) {
 }
 
 // remove forgets one request of an attempt. It returns the attempt's claimer if the attempt has ended.
-func (s *strayRequests) remove(token string) *Claimer {
+func (s *lateRequests) remove(token string) *Claimer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.count.Add(-1)
-	stray := s.attempts[token]
-	if stray.requests--; stray.requests == 0 {
+	late := s.attempts[token]
+	if late.requests--; late.requests == 0 {
 		delete(s.attempts, token)
 	}
-	return stray.ended
+	return late.ended
 }
 
 // attemptEnds must be called before the release or cancellation of an attempt is sent, or after its final refusal.
 // It reports whether a second cancellation follows, which may overtake a slow release.
-func (s *strayRequests) attemptEnds(c *Claimer, token string) (cancelsAgain bool) {
+func (s *lateRequests) attemptEnds(c *Claimer, token string) (cancelsAgain bool) {
 	if s.count.Load() == 0 {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stray := s.attempts[token]
-	if stray != nil {
-		stray.ended = c
+	late := s.attempts[token]
+	if late != nil {
+		late.ended = c
 	}
-	return stray != nil
+	return late != nil
 }

@@ -7,15 +7,16 @@ import (
 )
 
 // If all waiters of a moving queue watched the record, or polled it by the round trip, each hold would cost the server
-// the square of the queue's length. So a waiter far from the front naps: it sleeps without a watch, for half of the
+// the square of the queue's length. So a waiter far from the front backs off: it sleeps without a watch, for half of the
 // time that it expects to wait.
 //
-// A nap only delays a read, so it cannot affect exclusion or the order. It ends by a local timer, in time for
-// the renewal of the waiter's entry. If the queue suddenly gets quicker, a grant stays unused for the rest of one nap.
+// This backoff only delays a read, so it cannot affect exclusion or the order. It ends by a local timer, in time for
+// the renewal of the waiter's entry. If the queue suddenly gets quicker, a grant stays unused for the rest of one backoff.
 
 const (
-	// napEntries is the number of holders and waiters up to which nobody naps, because a server can keep them all informed.
-	napEntries = 20
+	// waiterBackoffEntries is the number of holders and waiters up to which no waiter backs off, because a server can keep
+	// them all informed.
+	waiterBackoffEntries = 20
 
 	// A waiter expects a turn to take no longer than the greater of these, because brief holds may follow a long one.
 	longestTurn           = 50 * time.Millisecond
@@ -45,17 +46,17 @@ func (q *queueProgress) note(s *state) {
 	q.waiters = s.entries[holders:]
 }
 
-// nap returns how long a waiter that has seen s should sleep without a watch. It returns 0 if the waiter's turn is near,
-// if the queue is short or stands still, or if it may have readers, which are granted together.
-func (h *hold) nap(s *state, t clockBounds) time.Duration {
+// waiterBackoff returns how long a waiter that has seen s should sleep without a watch. It returns 0 if the waiter's
+// turn is near, if the queue is short or stands still, or if it may have readers, which are granted together.
+func (h *hold) waiterBackoff(s *state, t clockBounds) time.Duration {
 	q := &h.progress
 	holders := s.holders()
-	long := len(s.entries) > napEntries && len(s.entries)-holders > crowdSize
+	long := len(s.entries) > waiterBackoffEntries && len(s.entries)-holders > crowdSize
 	if q.stalled || !long || h.c.kind == core.KindRWLock {
 		return 0
 	}
 	ahead := s.find(h.id) - holders
-	if h.standsBy {
+	if h.overflows {
 		ahead = h.place.ahead(s, t)
 	}
 	ahead += holders / 8 // One of many permits may stay unused for a small part of a hold.
@@ -77,7 +78,7 @@ func (h *hold) nap(s *state, t clockBounds) time.Duration {
 	if h.hasEntry {
 		d = min(d, h.watchTimeout(s, t))
 	}
-	if until := h.patience.until; !until.IsZero() { // The waiter must not sleep through a grant until it gives up.
+	if until := h.waitDeadline.until; !until.IsZero() { // The waiter must not sleep through a grant until it gives up.
 		d = min(d, max(time.Until(until)/2, time.Millisecond))
 	}
 	return d

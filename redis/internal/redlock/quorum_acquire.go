@@ -12,11 +12,11 @@ import (
 	"github.com/distlock/distlock-go/redis/internal/server"
 )
 
-// An election is one acquire. Each of its rounds has its own tokens, because the cancellation of
-// one round may arrive late, and must not affect what the next round gets.
-type election struct {
+// A quorumAcquire is one acquire, which needs the votes of a majority. Each of its rounds has its own tokens, because
+// the cancellation of one round may arrive late, and must not affect what the next round gets.
+type quorumAcquire struct {
 	claimer *Claimer
-	series  *tokenSeries // numbers its attempts; passes to the hold when the election is won
+	series  *tokenSeries // numbers its attempts; passes to the hold when the acquire succeeds
 	begun   time.Time
 
 	waiter      *server.Waiter // in the queue of queueServer, or nil
@@ -59,26 +59,26 @@ const releaseWait = 20 * time.Millisecond
 // by waiting at a server that has refused it. One with a limit of 1 goes there too if the
 // holder has another slot, by a raised limit: its vote would keep a free slot from the acquires
 // that have that limit.
-func (e *election) keepsTurn(b *ballot) bool {
-	if e.waiter == nil || b.state(e.queueServer) != granted {
+func (qa *quorumAcquire) keepsTurn(b *ballot) bool {
+	if qa.waiter == nil || b.state(qa.queueServer) != granted {
 		return false
 	}
-	several := b.slotted && e.claimer.limit > 1
-	if rival := b.rival(); !several && rival != "" && (e.rival == "" || e.rival == rival) {
-		if e.rival == "" {
-			e.rival, e.rivalSince = rival, time.Now()
+	several := b.slotted && qa.claimer.limit > 1
+	if rival := b.rival(); !several && rival != "" && (qa.rival == "" || qa.rival == rival) {
+		if qa.rival == "" {
+			qa.rival, qa.rivalSince = rival, time.Now()
 		}
-		e.tries++
+		qa.tries++
 		return true
 	}
 	switch {
-	case e.turnEnd.IsZero() && e.grantValue > 0:
-		e.turnEnd = time.Now().Add(300*time.Millisecond + rand.N(300*time.Millisecond))
-	case e.turnEnd.IsZero():
-		e.turnEnd = time.Now().Add(100 * time.Millisecond)
+	case qa.turnEnd.IsZero() && qa.grantValue > 0:
+		qa.turnEnd = time.Now().Add(300*time.Millisecond + rand.N(300*time.Millisecond))
+	case qa.turnEnd.IsZero():
+		qa.turnEnd = time.Now().Add(100 * time.Millisecond)
 	}
-	e.tries++
-	return e.tries < minRounds || time.Now().Before(e.turnEnd)
+	qa.tries++
+	return qa.tries < minRounds || time.Now().Before(qa.turnEnd)
 }
 
 // yield offers the vote that this acquire keeps to its rival, after each eighth of a lease, and
@@ -88,20 +88,20 @@ func (e *election) keepsTurn(b *ballot) bool {
 // The next round queues a new attempt with the old ticket, and only then is the old attempt
 // cancelled. So the vote goes to the rival or back to this acquire, and no later waiter passes.
 // The old attempt is never counted again, so its cancellation may arrive at any time.
-func (e *election) yield() bool {
-	if e.rival == "" || time.Since(e.rivalSince) < e.claimer.redlock.opts.Lease/8 {
+func (qa *quorumAcquire) yield() bool {
+	if qa.rival == "" || time.Since(qa.rivalSince) < qa.claimer.redlock.opts.Lease/8 {
 		return false
 	}
-	e.yielded = e.requests
-	e.leave()
+	qa.yielded = qa.requests
+	qa.leave()
 	return true
 }
 
 // cancelYielded cancels the attempt whose vote was offered by yield, if there is one.
-func (e *election) cancelYielded() {
-	if e.yielded != nil {
-		e.yielded.cancel()
-		e.yielded = nil
+func (qa *quorumAcquire) cancelYielded() {
+	if qa.yielded != nil {
+		qa.yielded.cancel()
+		qa.yielded = nil
 	}
 }
 
@@ -110,11 +110,11 @@ const minRounds = 8
 
 // pause returns how long to wait before the next round of a turn. It is longer when a
 // holder has kept the object for many rounds.
-func (e *election) pause() time.Duration {
-	if e.rival != "" && e.tries > 4*minRounds {
+func (qa *quorumAcquire) pause() time.Duration {
+	if qa.rival != "" && qa.tries > 4*minRounds {
 		return 100*time.Millisecond + rand.N(100*time.Millisecond)
 	}
-	return rand.N(min(4*time.Millisecond<<min(e.tries, 5), 50*time.Millisecond))
+	return rand.N(min(4*time.Millisecond<<min(qa.tries, 5), 50*time.Millisecond))
 }
 
 // joinQueue queues this acquire: at the server that the last round has selected, or else at
@@ -122,100 +122,100 @@ func (e *election) pause() time.Duration {
 // queue of any server, and a waiter that had to leave one queue is not the last in the next. If a
 // server's clock is wrong, waiters are served out of order until those with tickets of another
 // server are served.
-func (e *election) joinQueue() {
-	if e.waiter != nil {
+func (qa *quorumAcquire) joinQueue() {
+	if qa.waiter != nil {
 		return
 	}
-	l := e.claimer.redlock
-	if e.queueServer < 0 || !l.peers[e.queueServer].up() {
-		e.queueServer = l.arbiter()
+	l := qa.claimer.redlock
+	if qa.queueServer < 0 || !l.peers[qa.queueServer].up() {
+		qa.queueServer = l.arbiter()
 	}
-	sc := e.claimer.perServer[e.queueServer]
-	e.grantValue = 0
-	if e.ticket == 0 && e.moves > 0 {
-		e.ticket = l.ticket(e.begun) // No server has generated one yet.
+	sc := qa.claimer.perServer[qa.queueServer]
+	qa.grantValue = 0
+	if qa.ticket == 0 && qa.moves > 0 {
+		qa.ticket = l.ticket(qa.begun) // No server has generated one yet.
 	}
-	p := l.peers[e.queueServer]
-	e.waiter = sc.NewWaiter(e.series.attempt(sc), e.ticket)
-	e.requests = &attemptRequests{peer: p, claimer: sc, attempt: e.waiter.Attempt}
+	p := l.peers[qa.queueServer]
+	qa.waiter = sc.NewWaiter(qa.series.attempt(sc), qa.ticket)
+	qa.requests = &attemptRequests{peer: p, claimer: sc, attempt: qa.waiter.Attempt}
 	p.addWaiter()
 }
 
 // leave forgets this acquire's entry in the server's queue, without cancelling its attempt.
-func (e *election) leave() {
-	if e.waiter != nil {
-		e.ticket, e.moves = e.waiter.Ticket(), e.moves+1
-		e.waiter.Leave()
-		e.claimer.redlock.peers[e.queueServer].removeWaiter()
-		e.waiter, e.requests, e.rival, e.turnEnd, e.tries = nil, nil, "", time.Time{}, 0
-		e.hasTurn.Store(false)
+func (qa *quorumAcquire) leave() {
+	if qa.waiter != nil {
+		qa.ticket, qa.moves = qa.waiter.Ticket(), qa.moves+1
+		qa.waiter.Leave()
+		qa.claimer.redlock.peers[qa.queueServer].removeWaiter()
+		qa.waiter, qa.requests, qa.rival, qa.turnEnd, qa.tries = nil, nil, "", time.Time{}, 0
+		qa.hasTurn.Store(false)
 	}
 }
 
 // abandon leaves the server's queue, and cancels its attempt whatever the outcome.
-func (e *election) abandon() {
-	if e.waiter == nil {
+func (qa *quorumAcquire) abandon() {
+	if qa.waiter == nil {
 		return
 	}
-	asked := e.requests
-	e.leave()
-	e.grantValue = 0
+	asked := qa.requests
+	qa.leave()
+	qa.grantValue = 0
 	asked.cancel()
 }
 
 // isTurn reports whether this acquire's turn has come, even if it has not noticed
 // yet.
-func (e *election) isTurn() bool {
-	w := e.awaited.Load()
-	return e.hasTurn.Load() || w != nil && len(w.Grants) > 0
+func (qa *quorumAcquire) isTurn() bool {
+	w := qa.awaited.Load()
+	return qa.hasTurn.Load() || w != nil && len(w.Grants) > 0
 }
 
 // awaitTurn waits until it is this acquire's turn, until the server at which it waits no
 // longer knows it or refuses its polls, or until that server is down. An acquire that waits at a later server returns to an
 // earlier one once that votes again, because new acquires ask only the first whose turn it is.
-func (e *election) awaitTurn(ctx context.Context) error {
-	p := e.claimer.redlock.peers[e.queueServer]
+func (qa *quorumAcquire) awaitTurn(ctx context.Context) error {
+	p := qa.claimer.redlock.peers[qa.queueServer]
 	p.provider.Listen()
-	e.rival, e.turnEnd, e.tries = "", time.Time{}, 0
-	e.hasTurn.Store(false)
-	e.awaited.Store(e.waiter)
-	defer e.awaited.Store(nil)
+	qa.rival, qa.turnEnd, qa.tries = "", time.Time{}, 0
+	qa.hasTurn.Store(false)
+	qa.awaited.Store(qa.waiter)
+	defer qa.awaited.Store(nil)
 	var look <-chan time.Time
-	if e.queueServer > 0 {
+	if qa.queueServer > 0 {
 		look = time.Tick(time.Second)
 	}
 	for {
 		select {
 		case <-look:
-			if !e.shouldMove() {
+			if !qa.shouldMove() {
 				continue
 			}
-			e.grantValue = 0
-			e.moveTo(e.claimer.redlock.arbiter())
-		case g := <-e.waiter.Grants:
-			e.hasTurn.Store(true)
-			if e.grantValue = max(g.Fence, 1); !g.Stale() && e.claimer.kind != script.KindGate {
-				e.claimer.redlock.engine.Observe(ctx, core.Event{
-					Type: core.EventHandedOver, Kind: e.claimer.kind, Name: e.claimer.name, Shared: e.claimer.kind == core.KindRWLock && e.claimer.mode == 'r',
+			qa.grantValue = 0
+			qa.moveTo(qa.claimer.redlock.arbiter())
+		case g := <-qa.waiter.Grants:
+			qa.hasTurn.Store(true)
+			if qa.grantValue = max(g.Fence, 1); !g.Stale() && qa.claimer.kind != script.KindGate {
+				qa.claimer.redlock.engine.Observe(ctx, core.Event{
+					Type: core.EventHandedOver, Kind: qa.claimer.kind, Name: qa.claimer.name, Shared: qa.claimer.kind == core.KindRWLock && qa.claimer.mode == 'r',
 					Duration: max(0, time.Since(g.Made)),
 				})
 			}
-		case <-e.waiter.Recheck:
-			e.grantValue = 0 // The same attempt takes its old queue position again.
-			if e.shouldMove() {
-				e.abandon()
-				e.queueServer = -1
+		case <-qa.waiter.Recheck:
+			qa.grantValue = 0 // The same attempt takes its old queue position again.
+			if qa.shouldMove() {
+				qa.abandon()
+				qa.queueServer = -1
 			}
-		case <-e.waiter.Outage:
-			if !core.IsMistake(e.waiter.PollError()) {
+		case <-qa.waiter.Outage:
+			if !core.IsMistake(qa.waiter.PollError()) {
 				continue // A server that does not reply goes down.
 			}
-			e.grantValue = 0 // The next round shows whether the other servers refuse too.
+			qa.grantValue = 0 // The next round shows whether the other servers refuse too.
 		case <-p.wentDown():
-			e.grantValue = 0
+			qa.grantValue = 0
 			if !p.canQueueWaiters() {
-				e.abandon()
-				e.queueServer = -1
+				qa.abandon()
+				qa.queueServer = -1
 			}
 		case <-ctx.Done():
 			return ctx.Err()
@@ -225,45 +225,45 @@ func (e *election) awaitTurn(ctx context.Context) error {
 }
 
 // newBallot begins a round.
-func (e *election) newBallot() *ballot {
-	l := e.claimer.redlock
+func (qa *quorumAcquire) newBallot() *ballot {
+	l := qa.claimer.redlock
 	b := &ballot{
-		ballotReplies: ballotReplies{l: l, arbiter: e.queueServer, votes: make([]ballotVote, len(l.peers)), slotted: e.claimer.kind == core.KindSemaphore},
-		election:      e, changes: make(chan struct{}, 1),
+		ballotReplies: ballotReplies{l: l, arbiter: qa.queueServer, votes: make([]ballotVote, len(l.peers)), slotted: qa.claimer.kind == core.KindSemaphore},
+		acquire:       qa, changes: make(chan struct{}, 1),
 	}
 	if b.arbiter < 0 {
 		b.arbiter = l.arbiter()
 	}
-	b.waiter, b.requests = e.waiter, e.requests
+	b.waiter, b.requests = qa.waiter, qa.requests
 	b.fence = max(l.maxFence.Load()+1, l.clock())
 	if b.slotted {
-		b.slot = rand.Int64N(int64(max(e.claimer.limit, 1)))
-		if e.grantValue > 0 {
-			b.slot = int64(e.grantValue) - 1
+		b.slot = rand.Int64N(int64(max(qa.claimer.limit, 1)))
+		if qa.grantValue > 0 {
+			b.slot = int64(qa.grantValue) - 1
 		}
-	} else if e.grantValue > 1 {
-		b.fence = e.grantValue // The server at which this acquire waited has stored it.
+	} else if qa.grantValue > 1 {
+		b.fence = qa.grantValue // The server at which this acquire waited has stored it.
 	}
 	return b
 }
 
-// handToEarlierWaiter hands the hold that an election has won to the first waiter in its local queue, if that
+// handToEarlierWaiter hands the hold that an acquire has won to the first waiter in its local queue, if that
 // one arrived earlier, and starts over.
-func (e *election) handToEarlierWaiter(arrival uint64, won driver.Claim) bool {
-	if !e.claimer.redlock.queues.handOver(e.claimer.queueKey(), arrival, won) {
+func (qa *quorumAcquire) handToEarlierWaiter(arrival uint64, won driver.Claim) bool {
+	if !qa.claimer.redlock.queues.handOver(qa.claimer.queueKey(), arrival, won) {
 		return false
 	}
-	e.startOver()
+	qa.startOver()
 	return true
 }
 
-// startOver continues an election that has given its hold away, with its old ticket and a new queue
+// startOver continues an acquire that has given its hold away, with its old ticket and a new queue
 // entry. It also needs a new series of tokens: the old one belongs to the hold, which may ask for more
-// votes while the election asks for its own.
-func (e *election) startOver() {
-	e.leave()
-	e.grantValue = 0
-	e.series = e.claimer.redlock.newSeries()
+// votes while the acquire asks for its own.
+func (qa *quorumAcquire) startOver() {
+	qa.leave()
+	qa.grantValue = 0
+	qa.series = qa.claimer.redlock.newSeries()
 }
 
 // Waiters of one object may be in the queues of two servers: some arrived while the first server
@@ -275,9 +275,9 @@ func (e *election) startOver() {
 // preferredServer returns the server at which this acquire should wait, rather than at the one
 // that gave it its turn, or -1. That is a server that comes first, votes, and has
 // refused, because there it is another waiter's turn.
-func (e *election) preferredServer(b *ballot) int {
-	first := e.claimer.redlock.arbiter()
-	if e.waiter == nil || first >= e.queueServer || !e.claimer.redlock.peers[first].votes() || b.state(first) != refused {
+func (qa *quorumAcquire) preferredServer(b *ballot) int {
+	first := qa.claimer.redlock.arbiter()
+	if qa.waiter == nil || first >= qa.queueServer || !qa.claimer.redlock.peers[first].votes() || b.state(first) != refused {
 		return -1
 	}
 	return first
@@ -285,14 +285,14 @@ func (e *election) preferredServer(b *ballot) int {
 
 // moveTo moves this acquire to the queue of another server, and makes the other local waiters check
 // whether they should move too.
-func (e *election) moveTo(to int) {
-	e.waiter.RecheckOthers()
-	e.abandon()
-	e.queueServer = to
+func (qa *quorumAcquire) moveTo(to int) {
+	qa.waiter.RecheckOthers()
+	qa.abandon()
+	qa.queueServer = to
 }
 
 // shouldMove reports whether a server votes again that precedes the one at which this acquire waits.
-func (e *election) shouldMove() bool {
-	first := e.claimer.redlock.arbiter()
-	return first < e.queueServer && e.claimer.redlock.peers[first].votes()
+func (qa *quorumAcquire) shouldMove() bool {
+	first := qa.claimer.redlock.arbiter()
+	return first < qa.queueServer && qa.claimer.redlock.peers[first].votes()
 }

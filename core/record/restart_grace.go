@@ -12,18 +12,18 @@ import (
 
 var errRestarted = notReady(errors.New("the server has just started, and may have forgotten who holds a lock"))
 
-// A holdBack keeps a provider from using the grants of a [Forgetful] store that has not been up for a lease.
-type holdBack struct {
+// A restartGrace keeps a provider from using the grants of a [Forgetful] store that has not been up for a lease.
+type restartGrace struct {
 	p     *backend
 	store Forgetful // nil if the store is not
 
 	mu      sync.Mutex
 	started time.Time // the store started then or earlier; set by the last grant that was too early
-	until   time.Time // when the longest hold-back ends; zero once the observer knows that it has
+	until   time.Time // when the longest grace period ends; zero once the observer knows that it has
 }
 
 // pending returns an error if a grant with that lease is already known to be too early. It does no I/O.
-func (b *holdBack) pending(ctx context.Context, lease time.Duration) error {
+func (b *restartGrace) pending(ctx context.Context, lease time.Duration) error {
 	if b.store == nil || !b.store.Forgets() {
 		return nil
 	}
@@ -37,7 +37,7 @@ func (b *holdBack) pending(ctx context.Context, lease time.Duration) error {
 }
 
 // confirm returns nil if a stored grant may be used. at is the appliedAt of its change.
-func (b *holdBack) confirm(ctx context.Context, lease time.Duration, at time.Time) error {
+func (b *restartGrace) confirm(ctx context.Context, lease time.Duration, at time.Time) error {
 	if b.store == nil || !b.store.Forgets() {
 		return nil
 	}
@@ -61,12 +61,12 @@ func (b *holdBack) confirm(ctx context.Context, lease time.Duration, at time.Tim
 	return nil
 }
 
-func (b *holdBack) end(started time.Time, lease time.Duration) time.Time {
+func (b *restartGrace) end(started time.Time, lease time.Duration) time.Time {
 	return started.Add(max(lease, b.p.opts.Lease))
 }
 
-// refuse remembers a hold-back, reports its beginning, and returns its error.
-func (b *holdBack) refuse(ctx context.Context, started, end time.Time) error {
+// refuse remembers a grace period, reports its beginning, and returns its error.
+func (b *restartGrace) refuse(ctx context.Context, started, end time.Time) error {
 	b.mu.Lock()
 	first := b.until.IsZero()
 	if started.After(b.started) {

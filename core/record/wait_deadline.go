@@ -9,20 +9,20 @@ import (
 
 // This file decides who may end a hold by an inexact clock: only an acquire that would otherwise give up.
 
-// patience says for how long the caller of an operation can watch a lease. Its times are local ones. The zero
+// A waitDeadline says for how long the caller of an operation can watch a lease. Its times are local ones. The zero
 // value means for as long as it takes, or that the caller does not need the lease to expire.
-type patience struct {
+type waitDeadline struct {
 	since time.Time // when the wait began; zero for a single try
 	until time.Time // when the caller gives up
 }
 
-// patienceOf returns the patience of an acquire that begins now.
-func patienceOf(ctx context.Context, mayWait bool) patience {
+// waitDeadlineOf returns the deadline of an acquire that begins now.
+func waitDeadlineOf(ctx context.Context, mayWait bool) waitDeadline {
 	if !mayWait && !driver.IsWait(ctx) {
-		return patience{until: time.Now()}
+		return waitDeadline{until: time.Now()}
 	}
 	deadline, _ := ctx.Deadline()
-	return patience{since: time.Now(), until: deadline}
+	return waitDeadline{since: time.Now(), until: deadline}
 }
 
 // trustsClockFrom returns the local time from which the caller lets an inexact clock end the lease of e, and
@@ -33,7 +33,7 @@ func patienceOf(ctx context.Context, mayWait bool) patience {
 //
 // A wait of a whole lease keeps only the last 1% of the timer. A holder has given up by then (core/internal/lease),
 // so a wrong clock does no harm. If the store is too slow for that, the next wait continues the timer.
-func (p patience) trustsClockFrom(e *entry) (time.Time, bool) {
+func (p waitDeadline) trustsClockFrom(e *entry) (time.Time, bool) {
 	if p.since.IsZero() || p.until.IsZero() {
 		return p.until, !p.until.IsZero()
 	}
@@ -61,7 +61,7 @@ func (t clockBounds) trustsClock(e *entry) bool {
 	case e.token == 0:
 		return true
 	}
-	from, ever := t.patience.trustsClockFrom(e)
+	from, ever := t.waitDeadline.trustsClockFrom(e)
 	return ever && !t.local.Before(from)
 }
 

@@ -8,8 +8,8 @@ import (
 )
 
 // Processes that swap a record without a break starve the renewals of a more distant process: between that
-// process's read and its swap, the record has always changed. So they yield: while a holder is late with its
-// renewal, they leave the record alone for a moment in each sixth of that holder's lease.
+// process's read and its swap, the record has always changed. So renewals have priority: while a holder is late with its
+// renewal, the others leave the record alone for a moment in each sixth of that holder's lease.
 //
 // These moments follow from the late lease itself, so all processes pause together, without a message. They lie on
 // a grid of the store's time, so many late holders cause the same pauses as one. A pause ends as soon as no holder
@@ -18,38 +18,38 @@ import (
 // become slow is a common reason for being late.
 //
 // A pause only delays a swap that was not sent yet. So neither a failure nor a wrong clock during a pause can affect
-// exclusion. A change yields for at most a third of its caller's time, a wait for at most a lease, and a try for
+// exclusion. A change pauses for at most a third of its caller's time, a wait for at most a lease, and a try for
 // a third of one. After that it is sent, unless its caller would only join the queue. If such a waiter must still wait
-// afterwards, it takes its place by the time of its first look, as a standby does. A free object goes to whoever swaps
-// first. A waiter that has seen its entry in the queue stops yielding before that entry expires.
+// afterwards, it takes its place by the time of its first look, as an overflow waiter does. A free object goes to whoever swaps
+// first. A waiter that has seen its entry in the queue stops pausing before that entry expires.
 //
 // Acquires with short timeouts would thus fill each pause. So once a lease is in danger, and unless its renewal can lock the
 // record, they leave the first half of a pause free even if that takes all their time. A hold counts for more than an acquire.
 
 const (
-	swapsBeforeYield = 8                      // that a process makes without a break before it counts as busy
-	minBreak         = 100 * time.Millisecond // between two swaps
-	recentSwap       = 500 * time.Millisecond // the age below which a record may change too often for a distant holder
-	crowdSize        = 8                      // entries, whose renewals alone may keep a record busy
-	usualYield       = time.Second            // the longest pause, unless the store is slow
-	distantRoundTrip = 100 * time.Millisecond // see lateHoldersCanLock
-	yieldRoundTrips  = 32                     // the length of a pause on a slow store; a quarter of that without a crowd
+	swapsUntilBusy         = 8                      // that a process makes without a break before it counts as busy
+	minBreak               = 100 * time.Millisecond // between two swaps
+	recentSwap             = 500 * time.Millisecond // the age below which a record may change too often for a distant holder
+	crowdSize              = 8                      // entries, whose renewals alone may keep a record busy
+	renewalPause           = time.Second            // the longest pause, unless the store is slow
+	distantRoundTrip       = 100 * time.Millisecond // see lateHoldersCanLock
+	renewalPauseRoundTrips = 32                     // the length of a pause on a slow store; a quarter of that without a crowd
 )
 
-// traffic is what a process knows of how busy a record is. Nobody yields on a quiet record.
+// traffic is what a process knows of how busy a record is. Nobody pauses on a quiet record.
 type traffic struct {
-	swaps       int       // of this process, since its last break
-	lastSwap    time.Time // when the reply to the last of them came
-	busyAt      time.Time // when the record was last found busy
-	busySince   time.Time // from when it had been found busy at least once in each usualYield
-	beatenAt    time.Time // when a swap was last lost on a record that changes often
-	outdoneAt   time.Time // when a batch had last lost crowdConflicts swaps
-	crowdedAt   time.Time // when that last happened on a record with a crowd
-	youngAt     time.Time // when an acquire last found a version that was younger than recentSwap
-	impatientAt time.Time // when an acquire last began that cannot afford an opening
+	swaps              int       // of this process, since its last break
+	lastSwap           time.Time // when the reply to the last of them came
+	busyAt             time.Time // when the record was last found busy
+	busySince          time.Time // from when it had been found busy at least once in each renewalPause
+	lastConflict       time.Time // when a swap was last lost on a record that changes often
+	lastConflictStreak time.Time // when a batch had last lost crowdConflicts swaps
+	crowdedAt          time.Time // when that last happened on a record with a crowd
+	lastRecentWrite    time.Time // when an acquire last found a version that was younger than recentSwap
+	lastShortWait      time.Time // when an acquire last began that cannot afford a quiet window
 
 	hungVersion        uint64    // that a swap expected which got no reply in time, or 0; see shouldLock
-	releasedToStandbys time.Time // see letStandbysPass
+	releasedToOverflow time.Time // see pauseForOverflow
 
 	late     []lateLease // at the last look that found any
 	lateAt   time.Time   // of that look
@@ -58,7 +58,7 @@ type traffic struct {
 
 func (tr *traffic) noteBusy() {
 	now := time.Now()
-	if now.Sub(tr.busyAt) > usualYield {
+	if now.Sub(tr.busyAt) > renewalPause {
 		tr.busySince = now
 	}
 	tr.busyAt = now
@@ -70,23 +70,23 @@ func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 		w.refusedVersion = snap.Version
 		w.swapTook = time.Since(snap.clock.local)
 	}
-	changesOften := time.Since(snap.currentAt) < usualYield || w.state.hasCrowd()
+	changesOften := time.Since(snap.currentAt) < renewalPause || w.state.hasCrowd()
 	contended := !done && changesOften
 	w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
-		takesTurns := w.batch[0].priority == priorityRelease && w.state.hasNewGrant() && time.Since(tr.lastSwap) < usualYield
+		takesTurns := w.batch[0].priority == priorityRelease && w.state.hasNewGrant() && time.Since(tr.lastSwap) < renewalPause
 		if snap.clock.local.Sub(tr.lastSwap) >= minBreak {
 			tr.swaps = 0
 		}
 		tr.swaps++
 		tr.lastSwap = time.Now()
-		if contended || takesTurns || tr.swaps >= swapsBeforeYield {
+		if contended || takesTurns || tr.swaps >= swapsUntilBusy {
 			tr.noteBusy()
 		}
 		if contended {
-			tr.beatenAt = tr.lastSwap
+			tr.lastConflict = tr.lastSwap
 		}
 		if w.conflicts >= crowdConflicts {
-			tr.outdoneAt = tr.lastSwap
+			tr.lastConflictStreak = tr.lastSwap
 			if w.state.hasCrowd() {
 				tr.crowdedAt = tr.lastSwap
 			}
@@ -122,13 +122,13 @@ type lateLease struct {
 // inDanger reports whether the first pause has not helped, so that at most two more are left.
 func (l lateLease) inDanger() bool { return l.age >= l.duration*3/5 }
 
-// lateLeases returns the leases to which others yield. A renewal is due after a third of the lease. A waiter keeps its
+// lateLeases returns the leases for which other writers pause. A renewal is due after a third of the lease. A waiter keeps its
 // lease when it is granted the object, so it first gets some time to learn of that.
 func (s *state) lateLeases(t clockBounds, resolution time.Duration) (late []lateLease) {
 	for i := range s.holders() {
 		e := &s.entries[i]
 		justGranted := (time.Duration(t.latest-e.since) * time.Microsecond).Abs() < e.duration()/30
-		if e.foreign || justGranted {
+		if e.external || justGranted {
 			continue
 		}
 		if age := e.likelyAge(t, resolution); age >= e.duration()*2/5 && age < e.duration()*9/10 {
@@ -142,7 +142,7 @@ func (s *state) lateLeases(t clockBounds, resolution time.Duration) (late []late
 // needed is the length that the store's speed asks for.
 func (l lateLease) pause(needed time.Duration) (length, left time.Duration) {
 	period := l.duration / 6
-	length = min(max(min(l.duration/15, usualYield), needed), period)
+	length = min(max(min(l.duration/15, renewalPause), needed), period)
 	now := time.Duration(l.id.expires)*time.Microsecond - l.duration + l.age
 	return length, length - now%period
 }
@@ -155,7 +155,7 @@ func (s *state) hasEndedOne(late []lateLease) bool {
 	})
 }
 
-// endsLateLease reports whether the batch renews or releases a late lease, and so is what the others yield to.
+// endsLateLease reports whether the batch renews or releases a late lease, and so is what the others pause for.
 func (w *batchWriter) endsLateLease() bool { return w.state.hasEndedOne(w.late) }
 
 // savesLease reports whether the batch renews or releases a lease that is in danger.
@@ -163,22 +163,22 @@ func (w *batchWriter) savesLease() bool {
 	return slices.ContainsFunc(w.late, func(l lateLease) bool { return l.inDanger() && w.state.hasEndedOne([]lateLease{l}) })
 }
 
-// yieldFor returns how long the writer should wait before it looks at the record again, or 0 if it may store the
+// pauseForOthers returns how long the writer should wait before it looks at the record again, or 0 if it may store the
 // batch that it has just applied.
-func (w *batchWriter) yieldFor() time.Duration {
+func (w *batchWriter) pauseForOthers() time.Duration {
 	if w.endsLateLease() {
 		return 0
 	}
-	return w.affordable(max(w.latePause, w.yieldToStrangers()))
+	return w.affordable(max(w.latePause, w.pauseForStarvedWriters()))
 }
 
-// yieldToLateHolders returns how long the late leases of s ask the writer to wait before its next look. strict
+// pauseForLateHolders returns how long the late leases of s ask the writer to wait before its next look. strict
 // says that acquires wait even if they are in a hurry.
 //
 // A process that wins every swap, or has just started, has not found the record busy. So an acquire also goes by the
 // version, which is about the time of the last swap. A release does so only in a crowd. Elsewhere few releases are
 // left once the acquires pause, and the process of an abandoned wait may exit before a pause ends.
-func (w *batchWriter) yieldToLateHolders(s *state, snap snapshot) (d time.Duration, strict bool) {
+func (w *batchWriter) pauseForLateHolders(s *state, snap snapshot) (d time.Duration, strict bool) {
 	if len(w.late) == 0 || len(w.batch) == 0 || w.lateHoldersCanLock(s) {
 		return 0, false
 	}
@@ -186,15 +186,15 @@ func (w *batchWriter) yieldToLateHolders(s *state, snap snapshot) (d time.Durati
 	acquires := w.batch[0].priority == priorityAcquire
 	quietFor := time.Since(tr.busyAt)
 	if acquires || s.hasCrowd() {
-		quietFor = min(quietFor, time.Since(tr.youngAt))
+		quietFor = min(quietFor, time.Since(tr.lastRecentWrite))
 	}
 	for _, l := range w.late {
-		needed := yieldRoundTrips * w.p.clock.roundTrip()
-		if !s.hasCrowd() && time.Since(tr.outdoneAt) > l.duration {
+		needed := renewalPauseRoundTrips * w.p.clock.roundTrip()
+		if !s.hasCrowd() && time.Since(tr.lastConflictStreak) > l.duration {
 			needed /= 4
 		}
 		length, left := l.pause(needed)
-		// Releases and renewals cannot afford the pauses of a slow store. They yield there only if it was not
+		// Releases and renewals cannot afford the pauses of a slow store. They pause there only if it was not
 		// enough that the acquires did.
 		concerned := acquires || length < l.duration/12 || l.inDanger()
 		if !concerned || quietFor >= l.duration {
@@ -213,7 +213,7 @@ func (w *batchWriter) yieldToLateHolders(s *state, snap snapshot) (d time.Durati
 func (w *batchWriter) noteLateHolders(s *state, snap snapshot) traffic {
 	return w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
 		if w.batch[0].priority == priorityAcquire && snap.clock.latest-int64(s.version) < recentSwap.Microseconds() {
-			tr.youngAt = time.Now()
+			tr.lastRecentWrite = time.Now()
 		}
 		if !s.fresh { // Its leases may only look late.
 			return
@@ -229,7 +229,7 @@ func (w *batchWriter) noteLateHolders(s *state, snap snapshot) traffic {
 // endangers reports whether acquires that hurry through a pause could cost the holder of l its lease.
 func (w *batchWriter) endangers(l lateLease, tr *traffic) bool {
 	_, canLock := w.p.store.(Locker)
-	alone := len(w.batch) == 1 && time.Since(tr.beatenAt) > l.duration // Such a caller's release then pauses.
+	alone := len(w.batch) == 1 && time.Since(tr.lastConflict) > l.duration // Such a caller's release then pauses.
 	return l.inDanger() && !canLock && !alone && time.Since(tr.busyAt) < l.duration
 }
 
@@ -244,7 +244,7 @@ func (w *batchWriter) lateHoldersCanLock(s *state) bool {
 	}
 	roundTrip := w.p.clock.roundTrip()
 	several := slices.ContainsFunc(w.late, func(l lateLease) bool { return l.owner != w.late[0].owner })
-	if helped := time.Since(w.p.cache.get(w.queue.key).traffic.helpedAt) < usualYield; several || helped {
+	if helped := time.Since(w.p.cache.get(w.queue.key).traffic.helpedAt) < renewalPause; several || helped {
 		roundTrip = max(roundTrip, distantRoundTrip)
 	}
 	var locked float64
@@ -260,8 +260,8 @@ func (w *batchWriter) affordable(pause time.Duration) time.Duration {
 		if c.stillWaits != nil && c.stillWaits(w.state) {
 			continue
 		}
-		if !c.yieldUntil.IsZero() {
-			pause = min(pause, time.Until(c.yieldUntil))
+		if !c.mayPauseUntil.IsZero() {
+			pause = min(pause, time.Until(c.mayPauseUntil))
 		}
 		switch {
 		case c.hurryAt.IsZero():

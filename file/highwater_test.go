@@ -13,14 +13,14 @@ import (
 	"github.com/distlock/distlock-go/file/internal/lockdir"
 )
 
-// blockOnLedger starts many acquires of new names while another process keeps the ledger
+// blockOnHighWaterMark starts many acquires of new names while another process keeps the high-water file
 // locked, and returns when one of them waits for it.
-func blockOnLedger(t *testing.T, dir string, timeout time.Duration) (*Provider, <-chan error) {
+func blockOnHighWaterMark(t *testing.T, dir string, timeout time.Duration) (*Provider, <-chan error) {
 	t.Helper()
 	p := provider(t, dir, &Options{Polling: true})
-	p.store.Ledger.Timeout = timeout
+	p.store.HighWaterMark.Timeout = timeout
 	release(t, try(t, p.NewLock("a")))
-	f, err := flock.Open(filepath.Join(dir, lockdir.LedgerName), 0o600)
+	f, err := flock.Open(filepath.Join(dir, lockdir.HighWaterFile), 0o600)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,19 +35,19 @@ func blockOnLedger(t *testing.T, dir string, timeout time.Duration) (*Provider, 
 			results <- err
 		}()
 	}
-	eventually(t, "somebody waits for the ledger", func() bool { return p.store.Ledger.InUse() })
+	eventually(t, "somebody waits for the high-water file", func() bool { return p.store.HighWaterMark.InUse() })
 	return p, results
 }
 
 const blockedAcquires = 20
 
-// Goroutines that wait for a ledger that a stopped process has locked share one timeout.
-func TestLedgerTimeoutIsShared(t *testing.T) {
+// Goroutines that wait for a high-water file that a stopped process has locked share one timeout.
+func TestHighWaterMarkTimeoutIsShared(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 5 * time.Second
 		start := time.Now()
-		_, errs := blockOnLedger(t, dir, timeout)
+		_, errs := blockOnHighWaterMark(t, dir, timeout)
 		for range blockedAcquires {
 			if err := <-errs; !errors.Is(err, core.ErrUnavailable) {
 				t.Errorf("%v, want ErrUnavailable", err)
@@ -59,9 +59,9 @@ func TestLedgerTimeoutIsShared(t *testing.T) {
 	})
 }
 
-// Close does not wait for the ledger.
-func TestCloseDoesNotWaitForTheLedger(t *testing.T) {
-	p, errs := blockOnLedger(t, t.TempDir(), time.Hour)
+// Close does not wait for the high-water file.
+func TestCloseDoesNotWaitForTheHighWaterMark(t *testing.T) {
+	p, errs := blockOnHighWaterMark(t, t.TempDir(), time.Hour)
 	if err := p.Close(); err != nil {
 		t.Error(err)
 	}

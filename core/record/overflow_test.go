@@ -64,25 +64,25 @@ func inCluster(t *testing.T, test func(*testing.T, *cluster)) {
 func TestAnIdleElection(t *testing.T)            { testIdleElection(t, 100) }
 func TestNightlyALargeIdleElection(t *testing.T) { testIdleElection(t, 1000) }
 
-// Each standby of an idle election costs the same, however many there are.
-func testIdleElection(t *testing.T, standbys int64) {
+// Each candidate of an idle election costs the same, however many there are.
+func testIdleElection(t *testing.T, candidates int64) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		leader := acquire(t, c.process().NewLock("a"))
-		for range standbys {
+		for range candidates {
 			go c.process().NewLock("a").Acquire(t.Context())
-			time.Sleep(30 * time.Second / time.Duration(standbys))
+			time.Sleep(30 * time.Second / time.Duration(candidates))
 		}
 		c.bytes.Store(0)
 		time.Sleep(15 * time.Second)
-		each := c.bytes.Load() / 15 / standbys
-		if t.Logf("%d bytes a second for each standby", each); each > 3000 || leader.Err() != nil {
+		each := c.bytes.Load() / 15 / candidates
+		if t.Logf("%d bytes a second for each candidate", each); each > 3000 || leader.Err() != nil {
 			t.Errorf("the traffic is too high, or the leader is lost: %v", leader.Err())
 		}
 	})
 }
 
-// Standbys are served in their order of arrival, although each holder queues again at once.
-func TestStandbysDoNotStarve(t *testing.T) {
+// Overflow waiters are served in their order of arrival, although each holder queues again at once.
+func TestOverflowWaitersDoNotStarve(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		const processes = 10
 		served := make(chan int, 2*processes)
@@ -111,8 +111,8 @@ func TestStandbysDoNotStarve(t *testing.T) {
 	})
 }
 
-// A standby follows promptly when all who are ahead of it have left, and within a lease when they have died.
-func TestAStandbyFollows(t *testing.T) {
+// An overflow waiter follows promptly when all who are ahead of it have left, and within a lease when they have died.
+func TestAnOverflowWaiterFollows(t *testing.T) {
 	for die, most := range map[bool]time.Duration{false: 500 * ms, true: 15100 * ms} {
 		inCluster(t, func(t *testing.T, c *cluster) {
 			h := acquire(t, c.process().NewLock("a"))
@@ -133,14 +133,14 @@ func TestAStandbyFollows(t *testing.T) {
 				release(t, h)
 			}
 			if _, after := hold(); after > most || h.Err() == nil {
-				t.Errorf("dead %v: the standby followed after %v, and the holder reports %v", die, after, h.Err())
+				t.Errorf("dead %v: the overflow waiter followed after %v, and the holder reports %v", die, after, h.Err())
 			}
 		})
 	}
 }
 
 // A writer always has an entry, so that later readers stay out when those ahead of it give up.
-func TestAWriterNeverStandsBy(t *testing.T) {
+func TestAWriterNeverOverflows(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		acquire(t, core.Reader(c.process().NewRWLock("a")))
 		for range 8 {
@@ -154,7 +154,7 @@ func TestAWriterNeverStandsBy(t *testing.T) {
 }
 
 // All who have waited through a long hold get a brief turn before that holder's next one.
-func TestALongHolderDoesNotOvertakeStandbys(t *testing.T) {
+func TestALongHolderDoesNotOvertakeOverflowWaiters(t *testing.T) {
 	for name, sides := range map[string]func(*record.Provider) (long, brief core.Lock){
 		"lock": func(p *record.Provider) (_, _ core.Lock) { return p.NewLock("a"), p.NewLock("a") },
 		"rwlock": func(p *record.Provider) (_, _ core.Lock) {
@@ -186,8 +186,8 @@ func TestALongHolderDoesNotOvertakeStandbys(t *testing.T) {
 	}
 }
 
-// How soon a standby follows dead processes depends on their lease, and not on its own.
-func TestAStandbyWithALongLeaseFollows(t *testing.T) {
+// How soon an overflow waiter follows dead processes depends on their lease, and not on its own.
+func TestAnOverflowWaiterWithALongLeaseFollows(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		h := acquire(t, c.process().NewLock("a"))
 		for range 4 {
@@ -200,12 +200,12 @@ func TestAStandbyWithALongLeaseFollows(t *testing.T) {
 			client.cut.Store(true)
 		}
 		if _, after := hold(); after > 15100*ms || h.Err() == nil {
-			t.Errorf("the standby followed after %v, and the holder reports %v", after, h.Err())
+			t.Errorf("the overflow waiter followed after %v, and the holder reports %v", after, h.Err())
 		}
 	})
 }
 
-// A former holder does not wait for standbys once the queue has run empty.
+// A former holder does not wait for overflow waiters once the queue has run empty.
 func TestAFreeLockComesAtOnceAfterALongQueue(t *testing.T) {
 	onEachBackend(t, "lock", func(t *testing.T, s *site) {
 		process := func() core.Lock { return open(t, s.at(2*ms), record.Options{Poll: s.poll}).NewLock("a") }

@@ -23,8 +23,8 @@ func TestALongQueueCostsFewEvents(t *testing.T) {
 	}, "mongodb")
 }
 
-// A napping waiter finds its grant before its deadline, although all who were ahead of it leave at once.
-func TestANapEndsBeforeTheDeadline(t *testing.T) {
+// A waiter that backs off finds its grant before its deadline, although all who were ahead of it leave at once.
+func TestWaiterBackoffEndsBeforeTheDeadline(t *testing.T) {
 	onSites(t, "lock", func(t *testing.T, s *site) {
 		lock := func() core.Lock { return open(t, s.at(ms), record.Options{Poll: s.poll, FIFO: true}).NewLock("a") }
 		h := acquire(t, lock())
@@ -48,7 +48,7 @@ func TestANapEndsBeforeTheDeadline(t *testing.T) {
 	}, "kubernetes")
 }
 
-// A hundred processes do not saturate the server. Without naps and the backoff by the duration of a swap,
+// A hundred processes do not saturate the server. Without the waiters' backoff and the backoff by the duration of a swap,
 // they get about 600 holds on Kubernetes and MongoDB.
 func TestNightlyAHundredProcessesKeepTheirPace(t *testing.T) {
 	onEachBackend(t, "semaphore", func(t *testing.T, s *site) {

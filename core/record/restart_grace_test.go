@@ -34,7 +34,7 @@ func (f *forgetful) Swap(ctx context.Context, key string, old, next record.Recor
 	return f.Memory.Swap(ctx, key, old, next)
 }
 
-func wantHeldBack(t *testing.T, err error) {
+func wantRestartGrace(t *testing.T, err error) {
 	t.Helper()
 	if !errors.Is(err, core.ErrUnavailable) || errors.Is(err, errors.ErrUnsupported) {
 		t.Fatalf("got %v, want a transient error", err)
@@ -42,7 +42,7 @@ func wantHeldBack(t *testing.T, err error) {
 }
 
 // After a restart nothing is granted for the longer of the two leases, and waiters do not write meanwhile.
-func TestHoldBack(t *testing.T) {
+func TestRestartGrace(t *testing.T) {
 	for own, want := range map[time.Duration]time.Duration{time.Second: time.Minute, time.Hour: time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			var mu sync.Mutex
@@ -59,7 +59,7 @@ func TestHoldBack(t *testing.T) {
 			store.restart()
 			restarted, lock := time.Now(), core.WithTerms(p.NewLock("a"), core.Terms{Lease: own})
 			_, err := lock.TryAcquire(t.Context())
-			wantHeldBack(t, err)
+			wantRestartGrace(t, err)
 			if report, err := p.Check(t.Context()); err != nil || len(report.Warnings) != 1 {
 				t.Errorf("Check: %+v, %v", report, err)
 			}
@@ -69,7 +69,7 @@ func TestHoldBack(t *testing.T) {
 			}
 			swaps := store.swaps.Load()
 			_, err = core.Within(lock, 10*time.Second).Acquire(t.Context())
-			wantHeldBack(t, err)
+			wantRestartGrace(t, err)
 			if n := store.swaps.Load() - swaps; n > 0 {
 				t.Errorf("a waiter wrote %d times", n)
 			}
@@ -90,7 +90,7 @@ func TestHoldBack(t *testing.T) {
 }
 
 // A release grants nothing either, to a waiter of the same provider or of another.
-func TestHoldBackOfAHandOver(t *testing.T) {
+func TestRestartGraceDelaysAHandOver(t *testing.T) {
 	for _, chained := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			store := new(forgetful)
@@ -112,7 +112,7 @@ func TestHoldBackOfAHandOver(t *testing.T) {
 }
 
 // A store that has forgotten an import does not let a second one succeed.
-func TestHoldBackOfAnImport(t *testing.T) {
+func TestRestartGraceDelaysAnImport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := new(forgetful)
 		lock := func() core.Lock { return open(t, store, record.Options{}).NewLock("a") }
@@ -129,6 +129,6 @@ func TestHoldBackOfAnImport(t *testing.T) {
 		forget()
 		store.restart()
 		_, err = core.Import(t.Context(), lock(), text)
-		wantHeldBack(t, err)
+		wantRestartGrace(t, err)
 	})
 }

@@ -13,16 +13,17 @@ import (
 
 // Each waiter renews its entry, and each renewal sends all entries to all watchers. So the traffic of an idle queue
 // would grow with the cube of its length. Without Options.FIFO, a waiter that has enough others ahead of it therefore
-// stands by: it has no entry, and only looks at the record.
+// becomes an overflow waiter, which has no entry and only reads the record.
 //
-// A standby remembers when it arrived. Once too few of those who arrived before are left, it takes its place before
+// An overflow waiter remembers when it arrived. Once too few of those who arrived before are left, it takes its place before
 // all who came later, and so it cannot starve. The waiters that it pushes back leave when their entry is due for
-// renewal. Only waiters of the same mode and limit count as ahead, and a writer never stands by, because it must
+// renewal. Only waiters of the same mode and limit count as ahead. A writer always has an entry, because it must
 // keep later readers out.
 //
-// To stand by is to end a wait, and to take a place is to begin one. Only entries without a token move. So exclusion
-// does not depend on any of this, and earlier releases see an ordinary queue. After a lost reply a standby may have
-// an entry, which its next look finds, or which is released with its pending swaps. A wrong clock changes only the order.
+// For the record, a wait ends when the waiter overflows, and a new wait begins when the waiter takes its place. Only
+// entries without a token move. So exclusion does not depend on any of this, and earlier releases see an ordinary queue.
+// After a lost reply an overflow waiter may have an entry, which its next look finds, or which is released with its
+// pending swaps. A wrong clock changes only the order.
 
 // The number of waiters that have an entry.
 const (
@@ -34,7 +35,7 @@ const (
 // A place is where a waiter belongs in the queue, whether it has an entry or not.
 type place struct {
 	id, limit uint64 // of its entry
-	arrived   int64  // by the store's clock; 0 until the waiter has stood by, or has yielded before it joined
+	arrived   int64  // by the store's clock; 0 until the waiter has overflowed, or has paused before it joined
 }
 
 // ahead returns the number of waiters in s that are served before this one, and that seem to be alive.
@@ -69,7 +70,7 @@ func (c *claimer) places(s *state, t clockBounds) int {
 		return len(s.entries)
 	case !watched:
 		return placesIfPolled
-	case c.kind == core.KindRWLock: // Readers are granted together, and one that stands by may miss that turn.
+	case c.kind == core.KindRWLock: // Readers are granted together, and one without an entry may miss that turn.
 		return placesIfWatched
 	case t.latest-s.entries[s.holders()].since < c.lease.Microseconds()/2:
 		return placesIfWatched
@@ -78,7 +79,7 @@ func (c *claimer) places(s *state, t clockBounds) int {
 }
 
 // settle decides about a waiter's entry, which the step has just added or renewed at that index. It puts the entry
-// in its place, or else removes it and sets a.standsBy.
+// in its place, or else removes it and sets a.overflows.
 func (a *acquireStep) settle(s *state, at int, added bool) {
 	own := s.entries[at]
 	pl := place{id: own.id, limit: own.limit, arrived: own.since}
@@ -87,16 +88,16 @@ func (a *acquireStep) settle(s *state, at int, added bool) {
 	}
 	if pl.ahead(s, a.t) >= a.h.c.places(s, a.t) {
 		s.entries = slices.Delete(s.entries, at, at+1)
-		a.standsBy = true
+		a.overflows = true
 		a.place = pl
 	} else if added && pl.arrived < own.since {
 		s.takePlace(pl.arrived, a.t)
 	}
 }
 
-// standbyPause returns how long a standby may sleep. With a watch, it is called when the queue runs out. No event
+// overflowPause returns how long an overflow waiter may sleep. With a watch, it is woken when the queue runs out. No event
 // tells it that all entries have died, so it also looks three times within their leases, and when the last one ends.
-func (h *hold) standbyPause(s *state, t clockBounds, watched bool) time.Duration {
+func (h *hold) overflowPause(s *state, t clockBounds, watched bool) time.Duration {
 	if !watched {
 		return h.pollInterval(s, t, h.place.ahead(s, t))
 	}
@@ -110,19 +111,19 @@ func (h *hold) standbyPause(s *state, t clockBounds, watched bool) time.Duration
 	return min(lease/3-rand.N(lease/12+1), cmp.Or(left, lease))
 }
 
-// standbySpread returns the time over which the standbys of all processes wake, so that they do not write at once.
-func (p *backend) standbySpread() time.Duration { return 10 * p.opts.Poll }
+// overflowSpread returns the time over which the overflow waiters of all processes wake, so that they do not write at once.
+func (p *backend) overflowSpread() time.Duration { return 10 * p.opts.Poll }
 
-// mayHaveStandbys reports whether the few places of an idle queue are all taken.
-func (c *claimer) mayHaveStandbys(s *state, t clockBounds) bool {
+// mayHaveOverflow reports whether the few places of an idle queue are all taken.
+func (c *claimer) mayHaveOverflow(s *state, t clockBounds) bool {
 	return !c.p.opts.FIFO && c.kind != core.KindRWLock && len(s.entries)-s.holders() >= placesIfIdle && c.places(s, t) == placesIfIdle
 }
 
-// letStandbysPass delays a wait that follows a release to such a queue, while that queue is still being served. If the
-// waiters in the record hold briefly, this process would otherwise have its next turn before the standbys have woken.
-func (c *claimer) letStandbysPass(ctx context.Context) {
-	released := c.p.cache.get(c.key).traffic.releasedToStandbys
-	pause := 2*c.p.standbySpread() - time.Since(released)
+// pauseForOverflow delays a wait that follows a release to such a queue, while that queue is still being served. If the
+// waiters in the record hold briefly, this process would otherwise have its next turn before the overflow waiters have woken.
+func (c *claimer) pauseForOverflow(ctx context.Context) {
+	released := c.p.cache.get(c.key).traffic.releasedToOverflow
+	pause := 2*c.p.overflowSpread() - time.Since(released)
 	if pause <= 0 {
 		return
 	}
@@ -139,19 +140,19 @@ func (c *claimer) letStandbysPass(ctx context.Context) {
 	_ = driver.Sleep(ctx, min(pause, c.lease/3)) // The wait notices the end of ctx.
 }
 
-// A standby is a sleeping waiter without an entry.
-type standby struct {
+// An overflowWaiter is a sleeping waiter without an entry.
+type overflowWaiter struct {
 	place
 	wake   *time.Timer   // ends the sleep
 	wakeAt time.Time     // when wake fires
-	spread time.Duration // see standbySpread
+	spread time.Duration // see overflowSpread
 }
 
 // notice shortens the sleep if few waiters are left ahead in s, and reports whether that is so.
-func (sb *standby) notice(s *state) bool {
-	called := sb.ahead(s, clockBounds{}) <= placesIfIdle/2
+func (ow *overflowWaiter) notice(s *state) bool {
+	called := ow.ahead(s, clockBounds{}) <= placesIfIdle/2
 	if called {
-		sb.wake.Reset(min(rand.N(sb.spread+1), time.Until(sb.wakeAt)))
+		ow.wake.Reset(min(rand.N(ow.spread+1), time.Until(ow.wakeAt)))
 	}
 	return called
 }
