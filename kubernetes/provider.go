@@ -1,18 +1,16 @@
 package kubernetes
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/url"
 	"runtime"
-	"strings"
 	"time"
 
 	"k8s.io/client-go/rest"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/core/record"
 )
@@ -46,14 +44,39 @@ type Options struct {
 	Observer core.Observer
 }
 
-const (
-	// pollInterval is record.Options.Poll, which applies while a watch is down. It is longer than the
-	// default because the whole cluster shares the API server.
-	pollInterval = 200 * time.Millisecond
-)
+// common returns the same options for package record. o may be nil.
+func (o *Options) common() *record.Options {
+	if o == nil {
+		return nil
+	}
+	return &record.Options{
+		Lease: o.Lease, MaxHold: o.MaxHold, ClockSkew: o.ClockSkew, FIFO: o.FIFO, Retention: o.Retention,
+		Owner: o.Owner, Observer: o.Observer,
+	}
+}
+
+// pollInterval is record.Options.Poll, which applies while a watch is down. It is longer than the
+// default, and no option, because the whole cluster shares the API server.
+const pollInterval = 200 * time.Millisecond
+
+func newDriver() record.Driver[*Provider] {
+	return record.Driver[*Provider]{
+		Name:   "kubernetes",
+		Syntax: lockurl.Scheme{Names: []string{"kubernetes", "k8s"}},
+		Parse:  parseURL,
+		Common: func(o *record.Options) option.Set {
+			o.Poll = pollInterval
+			return option.Set{option.Lease(&o.Lease), option.MaxHold(&o.MaxHold), option.ClockSkew(&o.ClockSkew), option.FIFO(&o.FIFO), option.Retention(&o.Retention)}
+		},
+		Wrap: func(p *record.Provider, store record.Store) *Provider { return &Provider{p, store.(*Store)} },
+	}
+}
 
 // A Provider makes locks, reader-writer locks and semaphores from Leases. It implements
 // [core.Provider], [core.Inspector], [core.Breaker] and [core.Checker].
+//
+// Its Location names the namespace and the API server. Its Close also closes the connections, and kills
+// a login plugin that still runs.
 type Provider struct {
 	*record.Provider
 	store *Store
@@ -62,32 +85,9 @@ type Provider struct {
 // New returns a provider for the Leases of a namespace; nil options are the defaults. It sends no request,
 // and does not modify config. The error matches [core.ErrInvalid] and says what is not valid.
 func New(config *rest.Config, namespace string, opts *Options) (*Provider, error) {
-	o := *cmp.Or(opts, new(Options))
-	store, err := NewStore(config, namespace, &o)
-	if err != nil {
-		return nil, driver.OpError("open", "", err)
-	}
-	p, err := record.New(store, &record.Options{
-		Lease:     o.Lease,
-		MaxHold:   o.MaxHold,
-		Poll:      pollInterval,
-		FIFO:      o.FIFO,
-		Retention: o.Retention,
-		Backend:   "kubernetes",
-		Owner:     o.Owner,
-		Observer:  o.Observer,
+	return newDriver().New(opts.common(), func(o record.Options) (record.Store, error) {
+		return NewStore(config, namespace, &Options{Lease: o.Lease, ClockSkew: o.ClockSkew})
 	})
-	if err != nil {
-		return nil, err
-	}
-	record.CloseWhenCollected(p, func() { store.Close() })
-	return &Provider{p, store}, nil
-}
-
-// Location names the namespace and the API server, for messages. It has no credentials.
-func (p *Provider) Location() string {
-	c := p.store.client
-	return "namespace " + c.namespace + " at " + c.server.Host + strings.TrimSuffix(c.server.Path, "/")
 }
 
 // NamespaceMissing reports whether the API server says that the namespace does not exist. Inspect and List
@@ -101,15 +101,4 @@ func (p *Provider) NamespaceMissing(ctx context.Context) bool {
 		_, err = c.call(ctx, request{verb: "create", path: p.store.leases, query: url.Values{"dryRun": {"All"}}, body: body}, new(struct{}))
 	}
 	return errors.Is(err, errNoNamespace)
-}
-
-// Close ends all holds and waits, as [core.Provider] says, closes the provider's connections, and kills
-// a login plugin that still runs.
-func (p *Provider) Close() error {
-	defer p.store.Close()
-	return p.Provider.Close()
-}
-
-func (o *Options) common() option.Set {
-	return option.Set{option.Lease(&o.Lease), option.MaxHold(&o.MaxHold), option.ClockSkew(&o.ClockSkew), option.FIFO(&o.FIFO), option.Retention(&o.Retention)}
 }

@@ -39,6 +39,7 @@ var (
 	_ record.AdjustableSkew = (*Store)(nil)
 	_ record.Watcher        = (*Store)(nil)
 	_ record.Lister         = (*Store)(nil)
+	_ record.Locator        = (*Store)(nil)
 	_ record.Scanner        = (*Store)(nil)
 	_ record.Examiner       = (*Store)(nil)
 )
@@ -68,6 +69,12 @@ func NewStore(config *rest.Config, namespace string, opts *Options) (*Store, err
 func (s *Store) Close() error {
 	s.client.close()
 	return nil
+}
+
+// Location implements [record.Locator].
+func (s *Store) Location() string {
+	c := s.client
+	return "namespace " + c.namespace + " at " + c.server.Host + strings.TrimSuffix(c.server.Path, "/")
 }
 
 // ClockError implements [record.InexactClock]. The Date header has whole seconds.

@@ -12,23 +12,15 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/credfile"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/record"
 )
 
 // Scheme returns the scheme of the URLs that [Open] accepts, for distlock.Options and lockurl.Open.
-func Scheme() lockurl.Scheme {
-	return lockurl.Scheme{
-		Names: []string{"kubernetes", "k8s"},
-		Parse: func(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
-			t, err := parseURL(u, Options{Owner: common.Owner, Observer: common.Observer})
-			return func(context.Context) (core.Provider, error) { return t.open() }, err
-		},
-	}
-}
+func Scheme() lockurl.Scheme { return newDriver().Scheme() }
 
 // Open returns a provider for the URL kubernetes:[?parameters], also spelled k8s:. It reads the
 // configuration, and sends no request. The error matches [core.ErrInvalid].
@@ -44,53 +36,43 @@ func Scheme() lockurl.Scheme {
 // Any other parameter is an error. Each new connection uses the certificates and the token that the kubeconfig
 // and its files have at that time.
 func Open(ctx context.Context, rawURL string, opts *Options) (*Provider, error) {
-	u, err := Scheme().ParseURL(rawURL)
-	if err != nil {
-		return nil, driver.OpError("open", "", err)
-	}
-	t, err := parseURL(u, *cmp.Or(opts, new(Options)))
-	if err := cmp.Or(u.Scrub(err), ctx.Err()); err != nil {
-		return nil, driver.OpError("open", "", err)
-	}
-	return t.open()
+	return newDriver().Open(ctx, rawURL, opts.common())
 }
 
 // A target is what a URL describes.
 type target struct {
 	namespace, kubeconfig, context string
-	opts                           Options
 }
 
-func parseURL(u *lockurl.URL, o Options) (t target, err error) {
+func parseURL(u *lockurl.URL, common []lockurl.Param) (record.Connector, error) {
 	if u.User != nil || len(u.Hosts) > 0 || strings.Trim(u.Path, "/") != "" {
-		return t, lockurl.Invalid("a Kubernetes URL has no user, host or path, because the pod or the kubeconfig names the cluster; " +
+		return nil, lockurl.Invalid("a Kubernetes URL has no user, host or path, because the pod or the kubeconfig names the cluster; " +
 			"write kubernetes: or kubernetes:?namespace=NAME&context=NAME")
 	}
-	err = u.Apply(o.common().Params(
-		lockurl.Text("namespace", &t.namespace), lockurl.Text("kubeconfig", &t.kubeconfig), lockurl.Text("context", &t.context))...)
-	t.opts = o
-	return t, err
+	t := new(target)
+	own := []lockurl.Param{lockurl.Text("namespace", &t.namespace), lockurl.Text("kubeconfig", &t.kubeconfig), lockurl.Text("context", &t.context)}
+	return t.connect, u.Apply(append(own, common...)...)
 }
 
-func (t *target) open() (*Provider, error) {
+func (t *target) connect(_ context.Context, o record.Options) (record.Store, error) {
 	config, namespace, err := t.loadConfig()
 	if err != nil {
-		return nil, driver.OpError("open", "", errclass.Invalid("%w", withoutProxyURL(err)))
+		return nil, errclass.Invalid("%w", withoutProxyURL(err))
 	}
-	p, err := New(config, namespace, &t.opts)
+	s, err := NewStore(config, namespace, &Options{Lease: o.Lease, ClockSkew: o.ClockSkew})
 	if err != nil {
 		return nil, err
 	}
 	if t.context == "" {
-		p.store.client.hints = podHints()
-		return p, nil
+		s.client.hints = podHints()
+		return s, nil
 	}
-	p.store.client.hints = kubeconfigHints()
+	s.client.hints = kubeconfigHints()
 	fromPipe := slices.ContainsFunc(filepath.SplitList(cmp.Or(t.kubeconfig, os.Getenv(clientcmd.RecommendedConfigPathEnvVar))), credfile.IsPipe)
 	if !fromPipe {
-		p.store.client.config = credfile.New(config, t.reloadConfig).Current
+		s.client.config = credfile.New(config, t.reloadConfig).Current
 	}
-	return p, nil
+	return s, nil
 }
 
 // withoutProxyURL replaces client-go's error for an invalid proxy-url, which quotes the URL with its password.

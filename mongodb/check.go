@@ -20,7 +20,7 @@ func (s *store) Examine(ctx context.Context) (*core.Report, error) {
 	if err != nil {
 		return nil, s.classify(err)
 	}
-	r := &core.Report{Facts: map[string]string{"collection": s.db.Name() + "." + s.opts.Collection, "waiters": "poll"}}
+	r := &core.Report{Facts: map[string]string{"collection": s.db.Name() + "." + s.collection.Name(), "waiters": "poll"}}
 	var build struct {
 		Version string `bson:"version"`
 	}
@@ -43,9 +43,9 @@ func (s *store) Examine(ctx context.Context) (*core.Report, error) {
 			"and then no lock is granted or renewed; replace the arbiter by a member with data")
 	}
 	if len(primary.Hosts) > 1 {
-		if timeout := s.electionTimeout(ctx); s.opts.Lease < 2*timeout {
+		if timeout := s.electionTimeout(ctx); s.lease < 2*timeout {
 			r.Warnf("the lease is %v, and the members wait for %v until they replace a primary: "+
-				"holds may be lost in a failover; set the lease to %v or more", s.opts.Lease, timeout, 3*timeout)
+				"holds may be lost in a failover; set the lease to %v or more", s.lease, timeout, 3*timeout)
 		}
 	}
 	return r, nil

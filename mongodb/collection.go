@@ -43,7 +43,7 @@ func (s *store) checkCollection(ctx context.Context) error {
 		return nil
 	}
 	return driver.WithKind(fmt.Errorf("the collection %q %s: the locks need an ordinary collection; name one that does not exist yet",
-		s.opts.Collection, problem), errors.ErrUnsupported)
+		s.collection.Name(), problem), errors.ErrUnsupported)
 }
 
 // A collectionInfo is an entry of the reply to listCollections. It is zero for a collection that does not exist.
@@ -65,7 +65,7 @@ func (s *store) describeCollection(ctx context.Context) (collectionInfo, error) 
 	if info, err = s.listCollection(ctx, true); err != nil || info.Type != "collection" {
 		return info, err
 	}
-	find := bson.E{Key: "find", Value: s.opts.Collection}
+	find := bson.E{Key: "find", Value: s.collection.Name()}
 	switch cursor, err := s.db.RunCommandCursor(ctx, bson.D{find, {Key: "tailable", Value: true}, {Key: "batchSize", Value: 1}}); {
 	case err == nil: // Only a capped collection has tailable cursors.
 		info.Options.Capped = true
@@ -81,7 +81,7 @@ func (s *store) describeCollection(ctx context.Context) (collectionInfo, error) 
 func (s *store) listCollection(ctx context.Context, nameOnly bool) (info collectionInfo, err error) {
 	reply, err := s.db.RunCommand(ctx, bson.D{
 		{Key: "listCollections", Value: 1},
-		{Key: "filter", Value: bson.M{"name": s.opts.Collection}},
+		{Key: "filter", Value: bson.M{"name": s.collection.Name()}},
 		{Key: "nameOnly", Value: nameOnly},
 		{Key: "authorizedCollections", Value: nameOnly},
 	}).Raw()

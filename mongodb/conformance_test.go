@@ -1,76 +1,33 @@
 package mongodb
 
 import (
-	"context"
 	"crypto/rand"
-	"os"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
 
 // TestMain also serves as the second process of the conformance suite.
-func TestMain(m *testing.M) {
-	locktest.Main(locktest.Tidy(m), func(url string, o core.Observer) (core.Provider, error) {
-		return Open(context.Background(), url, &Options{Observer: o})
-	})
-}
+func TestMain(m *testing.M) { recordtest.Main(locktest.Tidy(m), Scheme()) }
 
-// serverURL returns the URL of the shared replica set, with timeouts long enough for a busy machine.
-func serverURL(t testing.TB) string {
+// serverURL returns the URL of a collection on the shared replica set, with timeouts long enough for a busy machine.
+func serverURL(t testing.TB, collection string) string {
 	t.Helper()
-	url := os.Getenv("DISTLOCK_TEST_MONGODB")
-	if strings.Contains(os.Getenv("DISTLOCK_TEST_SKIP"), "mongodb") {
-		t.Skip("DISTLOCK_TEST_SKIP lists mongodb")
-	}
-	if url == "" && os.Getenv("DISTLOCK_REQUIRE_SERVERS") == "1" {
-		t.Fatal("DISTLOCK_TEST_MONGODB is not set")
-	}
-	if url == "" {
-		t.Skip("DISTLOCK_TEST_MONGODB is not set")
-	}
-	return url + "&serverSelectionTimeoutMS=30000"
+	return recordtest.ServerURL(t, "mongodb") + "&serverSelectionTimeoutMS=30000&collection=" + collection
 }
 
-// The suite runs on a URL with the default of every option.
-func TestConformanceMongoDB(t *testing.T) {
-	h := harness(serverURL(t))
-	h.Brief = true
-	locktest.Run(t, h)
-}
+// The suites run on a URL with the default of every option but the collection.
+func TestConformanceMongoDB(t *testing.T) { recordtest.RunURL(t, Scheme(), serverURL(t, "suites")) }
 
 func TestNightlyConformance(t *testing.T) {
-	t.Run("every-case", func(t *testing.T) { locktest.Run(t, harness(serverURL(t))) })
-	t.Run("fifo", func(t *testing.T) {
-		h := harness(serverURL(t) + "&fifo=true")
-		h.Fair, h.Brief = true, true
-		locktest.Run(t, h)
+	url := serverURL(t, "suites")
+	t.Run("every-case", func(t *testing.T) {
+		recordtest.RunURL(t, Scheme(), url, func(h *locktest.Harness) { h.Brief = false })
 	})
-}
-
-func harness(url string) locktest.Harness {
-	return locktest.Harness{
-		Open: func(t testing.TB, o core.Observer) core.Provider {
-			p, err := Open(context.Background(), url, &Options{Observer: o})
-			if err != nil {
-				t.Fatal(err)
-			}
-			return p
-		},
-		Lose: func(t testing.TB, p core.Provider, kind core.Kind, name string) {
-			if _, err := core.Break(t.Context(), p, kind, name); err != nil {
-				t.Fatal(err)
-			}
-		},
-		Process: url,
-		Tokens:  true, Words: true, Raised: true, Lease: 30 * time.Second, Renewed: true,
-		Parallel: 2, Waiting: 40, // With more, the requests of a case queue at the server for seconds.
-	}
+	t.Run("fifo", func(t *testing.T) { recordtest.RunURL(t, Scheme(), url+"&fifo=true") })
 }
 
 // The optional interfaces are found by type assertion, so a wrong signature would only turn a feature off.
@@ -79,6 +36,7 @@ var _ interface {
 	record.Examiner
 	record.InexactClock
 	record.Lister
+	record.Locator
 	record.Scanner
 	record.Watcher
 } = (*watchingStore)(nil)
@@ -86,17 +44,26 @@ var _ interface {
 // openStore returns a store with a client of its own.
 func openStore(t testing.TB, collection string) *watchingStore {
 	t.Helper()
-	p, err := Open(t.Context(), serverURL(t), nil)
+	p, err := Open(t.Context(), serverURL(t, collection), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { p.Close() })
-	return &watchingStore{store: newStore(p.ownClient.Database("test"), Options{Collection: collection})}
+	s, _, _ := record.StoreOf(p)
+	return s.(*watchingStore)
+}
+
+// oneClock is a store on a single server, so that the suite allows for no skew.
+type oneClock struct{ *watchingStore }
+
+func (s oneClock) ClockError() (resolution, skew time.Duration) {
+	resolution, _ = s.watchingStore.ClockError()
+	return resolution, 0
 }
 
 func TestStore(t *testing.T) {
 	collection := "store_" + rand.Text()
-	recordtest.Run(t, func(t testing.TB) record.Store { return openStore(t, collection) })
+	recordtest.Run(t, func(t testing.TB) record.Store { return oneClock{openStore(t, collection)} })
 }
 
 func TestBatchLargerThanOneCommand(t *testing.T) {

@@ -72,7 +72,7 @@ func (s *store) classify(err error) error {
 		class, fix = core.Denied, "create the user; with MONGODB-X509 its name is the subject of the client certificate, and its database is $external"
 	case isUnauthorized(err):
 		class, fix = core.Denied, fmt.Sprintf("log in as a user with the role readWrite on the database %q, "+
-			"or with the actions find, insert, update, remove and changeStream on its collection %q", s.db.Name(), s.opts.Collection)
+			"or with the actions find, insert, update, remove and changeStream on its collection %q", s.db.Name(), s.collection.Name())
 	case hasCode(err, codeNoChangeStreams):
 		class, fix = core.Unsupported, "use a replica set, or set "+core.Option("Polling").String()
 	case hasCode(err, codeCommandNotSupportedOnView, codeDocumentValidationFailure, codeInvalidNamespace, codeDatabaseDifferCase):

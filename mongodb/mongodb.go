@@ -63,7 +63,6 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/core/record"
@@ -120,8 +119,30 @@ type Options struct {
 	Observer core.Observer
 }
 
-// withDefaults returns the complete options, or an error that matches core.ErrInvalid.
-func (o Options) withDefaults(database string) (Options, error) {
+// common returns the options that package record has too.
+func (o *Options) common() *record.Options {
+	return &record.Options{
+		Lease: o.Lease, MaxHold: o.MaxHold, ClockSkew: o.ClockSkew, Poll: o.Poll, FIFO: o.FIFO, Retention: o.Retention,
+		Owner: o.Owner, Observer: o.Observer,
+	}
+}
+
+// newDriver returns the driver. It uses Collection and Polling of the options, unless a URL sets them.
+func newDriver(o Options) record.Driver[*Provider] {
+	return record.Driver[*Provider]{
+		Name:   "mongodb",
+		Syntax: lockurl.Scheme{Names: []string{"mongodb", srvScheme}, Escape: escape, PublicUser: true},
+		Parse: func(u *lockurl.URL, common []lockurl.Param) (record.Connector, error) {
+			t, err := parseURL(u, common, o)
+			return t.connect, err
+		},
+		Common: commonOptions,
+		Wrap:   func(p *record.Provider, _ record.Store) *Provider { return &Provider{p} },
+	}
+}
+
+// withCollection returns the options with the name of the collection, or an error that matches core.ErrInvalid.
+func (o Options) withCollection(database string) (Options, error) {
 	o.Collection = cmp.Or(o.Collection, DefaultCollection)
 	switch namespace := database + "." + o.Collection; {
 	case database == "" || len(database) > 63 || strings.ContainsAny(database, "/\\. \"$\x00"):
@@ -133,11 +154,10 @@ func (o Options) withDefaults(database string) (Options, error) {
 	case len(namespace) > 235 || !utf8.ValidString(namespace):
 		return o, lockurl.Invalid("the names of the database and the collection must be valid UTF-8, and together shorter than 235 bytes")
 	}
-	err := commonOptions(&o).Complete()
-	return o, err
+	return o, nil
 }
 
-func commonOptions(o *Options) option.Set {
+func commonOptions(o *record.Options) option.Set {
 	return option.Set{
 		option.Lease(&o.Lease).WithDefault(30 * time.Second), option.MaxHold(&o.MaxHold),
 		option.ClockSkew(&o.ClockSkew).WithDefault(defaultClockSkew).WithLimits(0, time.Hour),
@@ -151,10 +171,11 @@ func isServerDatabase(name string) bool {
 
 // A Provider makes locks, reader-writer locks and semaphores in a collection. It implements
 // [core.Provider], [core.Inspector], [core.Breaker] and [core.Checker].
+//
+// Its Location names the collection, and the servers of a URL. Its Close disconnects the client only if the
+// provider was opened by a URL.
 type Provider struct {
 	*record.Provider
-	store     *store
-	ownClient *mongo.Client // nil if the client is the program's
 }
 
 // New returns a provider that keeps its locks in db; nil options are the defaults. It does no I/O. The
@@ -164,55 +185,17 @@ type Provider struct {
 // them. The client must stay connected until the provider is closed, which does not disconnect it. Renewals
 // wait for a connection like any other command, so the program must not exhaust the pool for most of a lease.
 func New(db *mongo.Database, opts *Options) (*Provider, error) {
-	if db == nil {
-		return nil, driver.OpError("open", "", lockurl.Invalid("the database is nil"))
-	}
-	o, err := cmp.Or(opts, &Options{}).withDefaults(db.Name())
-	if err != nil {
-		return nil, driver.OpError("open", "", err)
-	}
-	return newProvider(newStore(db, o), o)
-}
-
-func newProvider(s *store, o Options) (*Provider, error) {
-	var records record.Store = s
-	if !o.Polling {
-		records = &watchingStore{store: s}
-	}
-	p, err := record.New(records, &record.Options{
-		Lease:     o.Lease,
-		MaxHold:   o.MaxHold,
-		Poll:      o.Poll,
-		FIFO:      o.FIFO,
-		Retention: o.Retention,
-		Backend:   "mongodb",
-		Owner:     o.Owner,
-		Observer:  o.Observer,
+	opts = cmp.Or(opts, new(Options))
+	return newDriver(*opts).New(opts.common(), func(common record.Options) (record.Store, error) {
+		if db == nil {
+			return nil, lockurl.Invalid("the database is nil")
+		}
+		o, err := opts.withCollection(db.Name())
+		if err != nil {
+			return nil, err
+		}
+		return newStore(db, o.Collection, common.Lease).watchingUnless(o.Polling), nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return &Provider{Provider: p, store: s}, nil
-}
-
-// Location names the collection, and the servers if the provider was opened by a URL. It is for messages, and has
-// no credentials.
-func (p *Provider) Location() string {
-	where := "collection " + p.store.db.Name() + "." + p.store.opts.Collection
-	if u := p.store.url; u != nil {
-		where += " at " + strings.Join(u.Hosts, ",")
-	}
-	return where
-}
-
-// Close ends all holds and waits, as [core.Provider] says. It disconnects the client only if the
-// provider was opened by a URL.
-func (p *Provider) Close() error {
-	err := p.Provider.Close()
-	if p.ownClient != nil {
-		disconnect(p.ownClient)
-	}
-	return err
 }
 
 // cleanupTimeout bounds the commands that free a cursor or the sessions. A server that does not get

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -19,12 +20,12 @@ import (
 )
 
 // A store keeps one document for each record. It implements record.Store, and Batcher, Lister, Scanner,
-// InexactClock and Examiner.
+// InexactClock, Locator and Examiner.
 type store struct {
 	db         *mongo.Database   // on the primary, with the default codecs
 	collection *mongo.Collection // with the read concern "majority"
-	opts       Options
-	url        *lockurl.URL // whose secrets errors must not show; may be nil
+	lease      time.Duration     // of the provider
+	url        *lockurl.URL      // whose secrets errors must not show; nil if the client is the program's
 
 	ignoredParams []string               // of the URL
 	clientOptions *options.ClientOptions // made from the URL; may be nil
@@ -33,10 +34,35 @@ type store struct {
 	checking chan struct{} // has a value while checkCollection sends commands
 }
 
-func newStore(db *mongo.Database, o Options) *store {
+func newStore(db *mongo.Database, collection string, lease time.Duration) *store {
 	db = db.Client().Database(db.Name(), options.Database().SetReadPreference(readpref.Primary()).SetReadConcern(readconcern.Majority()).
 		SetRegistry(bson.NewRegistry()).SetBSONOptions(&options.BSONOptions{}))
-	return &store{db: db, collection: db.Collection(o.Collection), opts: o, checking: make(chan struct{}, 1)}
+	return &store{db: db, collection: db.Collection(collection), lease: lease, checking: make(chan struct{}, 1)}
+}
+
+// watchingUnless returns the store with a change stream, unless waiters are to poll.
+func (s *store) watchingUnless(polling bool) record.Store {
+	if polling {
+		return s
+	}
+	return &watchingStore{store: s}
+}
+
+// Location implements record.Locator.
+func (s *store) Location() string {
+	where := "collection " + s.db.Name() + "." + s.collection.Name()
+	if s.url != nil {
+		where += " at " + strings.Join(s.url.Hosts, ",")
+	}
+	return where
+}
+
+// Close disconnects the client, unless it is the program's.
+func (s *store) Close() error {
+	if s.url != nil {
+		disconnect(s.db.Client())
+	}
+	return nil
 }
 
 // A document is a record as it is stored. One with version 0 stands for no record; see store.Read.
@@ -88,11 +114,8 @@ func withoutSession(ctx context.Context) context.Context { return mongo.NewSessi
 
 // ClockError implements record.InexactClock. Each member of a replica set, and each mongos, has its own clock.
 func (s *store) ClockError() (resolution, skew time.Duration) {
-	return time.Millisecond, s.opts.ClockSkew
+	return time.Millisecond, defaultClockSkew
 }
-
-// DefaultSkew implements record.AdjustableSkew.
-func (*store) DefaultSkew() time.Duration { return defaultClockSkew }
 
 // write runs a write command on the primary, and waits until a majority has the result in its journal. It
 // does not use the methods of mongo.Collection, because the driver retries those if the client says so, and the
@@ -101,7 +124,7 @@ func (s *store) write(ctx context.Context, name string, args bson.D) (bson.Raw, 
 	if err := s.checkCollection(ctx); err != nil {
 		return nil, err
 	}
-	return s.db.RunCommand(ctx, slices.Concat(bson.D{{Key: name, Value: s.opts.Collection}}, args,
+	return s.db.RunCommand(ctx, slices.Concat(bson.D{{Key: name, Value: s.collection.Name()}}, args,
 		bson.D{{Key: "writeConcern", Value: bson.M{"w": "majority", "j": true}}})).Raw()
 }
 

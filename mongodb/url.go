@@ -13,8 +13,6 @@ import (
 	"go.mongodb.org/mongo-driver/v2/mongo"
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
 
-	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/core/record"
 )
@@ -29,17 +27,7 @@ import (
 // preference, read concern, write concern and retries of writes do not affect the locks. Like the driver, the
 // provider ignores other parameters, and [Provider.Check] warns of them. But a misspelling of the
 // provider's own is an error. The files of certificates and keys are read again for each new connection.
-func Scheme() lockurl.Scheme {
-	return lockurl.Scheme{
-		Names:      []string{"mongodb", srvScheme},
-		Escape:     escape,
-		PublicUser: true,
-		Parse: func(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
-			t, err := parseURL(u, Options{Owner: common.Owner, Observer: common.Observer})
-			return func(ctx context.Context) (core.Provider, error) { return t.connect(ctx) }, err
-		},
-	}
-}
+func Scheme() lockurl.Scheme { return newDriver(Options{}).Scheme() }
 
 const srvScheme = "mongodb+srv"
 
@@ -47,27 +35,20 @@ const srvScheme = "mongodb+srv"
 // take precedence over opts, which may be nil. Open resolves the name of a mongodb+srv: URL, and does not wait
 // for a server: [Provider.Check] does. No error shows the password.
 func Open(ctx context.Context, url string, opts *Options) (*Provider, error) {
-	u, err := Scheme().ParseURL(url)
-	if err != nil {
-		return nil, driver.OpError("open", "", err)
-	}
-	t, err := parseURL(u, *cmp.Or(opts, &Options{}))
-	if err != nil {
-		return nil, driver.OpError("open", u.String(), u.Scrub(err))
-	}
-	return t.connect(ctx)
+	opts = cmp.Or(opts, new(Options))
+	return newDriver(*opts).Open(ctx, url, opts.common())
 }
 
 // A target is a URL that has been validated.
 type target struct {
 	url      *lockurl.URL // with only the driver's parameters
 	database string
-	opts     Options
+	opts     Options  // of which only Collection and Polling count
 	ignored  []string // the parameters that neither the provider nor the driver knows, if they may be shown
 }
 
 // parseURL validates a URL without contacting a server or a resolver.
-func parseURL(u *lockurl.URL, o Options) (t target, err error) {
+func parseURL(u *lockurl.URL, common []lockurl.Param, o Options) (t target, err error) {
 	if u.Relative() || len(u.Hosts) == 0 {
 		return t, lockurl.Invalid("the server is missing; write mongodb://host:27017/database")
 	}
@@ -79,7 +60,7 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 	if t.database == "" || t.database == "$external" || isServerDatabase(t.database) {
 		t.database = DefaultDatabase
 	}
-	params := commonOptions(&o).Params(lockurl.Text("database", &t.database), lockurl.Text("collection", &o.Collection), lockurl.Bool("polling", &o.Polling))
+	params := append([]lockurl.Param{lockurl.Text("database", &t.database), lockurl.Text("collection", &o.Collection), lockurl.Bool("polling", &o.Polling)}, common...)
 	if err := u.Take(params...); err != nil {
 		return t, err
 	}
@@ -105,7 +86,7 @@ func parseURL(u *lockurl.URL, o Options) (t target, err error) {
 	if size := client.MaxPoolSize; size != nil && *size == 1 {
 		o.Polling = true // A change stream would occupy the only connection.
 	}
-	t.opts, err = o.withDefaults(t.database)
+	t.opts, err = o.withCollection(t.database)
 	return t, err
 }
 
@@ -115,34 +96,27 @@ func selectionTimeout(lease time.Duration) time.Duration {
 	return min(max(lease/15, 2*time.Second), 30*time.Second)
 }
 
-// connect returns a provider with a new client.
-func (t target) connect(ctx context.Context) (*Provider, error) {
-	client, opts, err := t.newClient(ctx)
+// connect returns a store with a new client.
+func (t target) connect(ctx context.Context, o record.Options) (record.Store, error) {
+	client, opts, err := t.newClient(ctx, o.Lease)
 	if err != nil {
-		return nil, driver.OpError("open", t.url.String(), t.url.Scrub(err))
+		return nil, err
 	}
-	s := newStore(client.Database(t.database), t.opts)
+	s := newStore(client.Database(t.database), t.opts.Collection, o.Lease)
 	s.url = t.url
 	s.ignoredParams = t.ignored
 	s.clientOptions = opts
-	p, err := newProvider(s, t.opts)
-	if err != nil {
-		disconnect(client)
-		return nil, err
-	}
-	p.ownClient = client
-	record.CloseWhenCollected(p.Provider, func() { disconnect(client) })
-	return p, nil
+	return s.watchingUnless(t.opts.Polling), nil
 }
 
-func (t target) newClient(ctx context.Context) (*mongo.Client, *options.ClientOptions, error) {
+func (t target) newClient(ctx context.Context, lease time.Duration) (*mongo.Client, *options.ClientOptions, error) {
 	if ctx.Err() != nil {
 		return nil, nil, ctx.Err()
 	}
 	// The driver's DNS lookups take no context. If ctx ends first, they end with the resolver's timeout.
 	resolved := make(chan *options.ClientOptions, 1)
 	go func() {
-		resolved <- options.Client().SetAppName("distlock").SetServerSelectionTimeout(selectionTimeout(t.opts.Lease)).ApplyURI(t.url.Encode())
+		resolved <- options.Client().SetAppName("distlock").SetServerSelectionTimeout(selectionTimeout(lease)).ApplyURI(t.url.Encode())
 	}()
 	select {
 	case <-ctx.Done():

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/locktest"
+	"github.com/distlock/distlock-go/core/record"
 )
 
 // parse does what Open does before it contacts a resolver or a server.
@@ -21,7 +22,14 @@ func parse(url string) (target, error) {
 	if err != nil {
 		return target{}, err
 	}
-	t, err := parseURL(u, Options{})
+	var o record.Options
+	common := commonOptions(&o)
+	t, err := parseURL(u, common.Params(), Options{})
+	err = cmp.Or(err, common.Complete())
+	t.opts = Options{
+		Collection: t.opts.Collection, Polling: t.opts.Polling,
+		Lease: o.Lease, MaxHold: o.MaxHold, ClockSkew: o.ClockSkew, Poll: o.Poll, FIFO: o.FIFO, Retention: o.Retention,
+	}
 	return t, u.Scrub(err)
 }
 
@@ -120,7 +128,6 @@ func TestInvalidOptions(t *testing.T) {
 	if _, err := New(nil, nil); !errors.Is(err, core.ErrInvalid) {
 		t.Errorf("without a database: %v", err)
 	}
-	// Package record finds this one after the client was made. TestMain checks that the client is gone.
 	if _, err := Open(t.Context(), "mongodb://"+locktest.Refusing(t)+"/?lease=1ms", nil); !errors.Is(err, core.ErrInvalid) {
 		t.Errorf("with a short lease: %v", err)
 	}

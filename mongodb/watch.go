@@ -89,7 +89,7 @@ func (s *watchingStore) Watch(ctx context.Context, key string, _ record.Record, 
 
 // readFor reads a record, unless the stream ends first. A read waits for a majority, so its limit follows the lease.
 func (s *watchingStore) readFor(ctx context.Context, st *stream, key string) (record.Record, error) {
-	ctx, cancel := context.WithTimeout(ctx, max(s.opts.Lease/3, watchTimeout))
+	ctx, cancel := context.WithTimeout(ctx, max(s.lease/3, watchTimeout))
 	defer cancel()
 	defer context.AfterFunc(st.ctx, cancel)()
 	return s.Read(ctx, key)
@@ -140,7 +140,7 @@ func (s *watchingStore) stop(st *stream) {
 	ctx, cancel := context.WithTimeout(st.ctx, cleanupTimeout)
 	defer cancel()
 	id := st.cursor.Load()
-	if id != 0 && s.db.RunCommand(ctx, bson.D{{Key: "killCursors", Value: s.opts.Collection}, {Key: "cursors", Value: bson.A{id}}}).Err() == nil {
+	if id != 0 && s.db.RunCommand(ctx, bson.D{{Key: "killCursors", Value: s.collection.Name()}, {Key: "cursors", Value: bson.A{id}}}).Err() == nil {
 		<-ctx.Done() // The end of the stream ends ctx too.
 	}
 	st.cancel()

@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -66,6 +67,7 @@ func newBackend(store Store, o Options) (p *backend, err error) {
 		p.clock.inexact = true
 		p.clock.resolution, p.clock.skew = c.ClockError()
 		p.clock.tokenLead = p.clock.skew
+		p.clock.skew = cmp.Or(o.ClockSkew, p.clock.skew)
 	}
 	if c, ok := store.(AdjustableSkew); ok {
 		p.clock.tokenLead = c.DefaultSkew()

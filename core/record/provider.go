@@ -22,6 +22,11 @@ type Options struct {
 	// MaxHold limits how long a hold is renewed; see [core.Terms]. Default: 0, no limit.
 	MaxHold time.Duration
 
+	// ClockSkew is by how much the clocks of an [InexactClock] may differ. A process that tries only once gets
+	// the lock of a dead holder that much later. Other stores have one clock, and ignore it.
+	// Default: the skew that the store reports; at most 24 h.
+	ClockSkew time.Duration
+
 	// Poll sets how often waiters read the record of an object. The first one pauses for an eighth of
 	// the time for which the object has been held, but at least a tenth of Poll and at most
 	// ten times Poll. Those behind it pause for longer, up to a quarter of that time or a third of the lease.
@@ -53,17 +58,25 @@ type Options struct {
 func (o *Options) withDefaults() (Options, error) {
 	d := *cmp.Or(o, new(Options))
 	d.Backend, d.Owner = cmp.Or(d.Backend, "record"), cmp.Or(d.Owner, core.ThisProcess())
-	retention := option.Retention(&d.Retention)
-	retention.Min = max(retention.Min, d.Lease)
-	err := option.Set{option.Lease(&d.Lease), option.MaxHold(&d.MaxHold), option.Poll(&d.Poll), retention}.Complete()
+	err := d.fields().Complete()
 	return d, err
+}
+
+// fields binds the options that a URL can set.
+func (o *Options) fields() option.Set {
+	skew := option.ClockSkew(&o.ClockSkew).WithDefault(0)
+	skew.Min = 0
+	retention := option.Retention(&o.Retention)
+	retention.Min = max(retention.Min, o.Lease)
+	return option.Set{option.Lease(&o.Lease), option.MaxHold(&o.MaxHold), skew, option.Poll(&o.Poll), option.FIFO(&o.FIFO), retention}
 }
 
 // A Provider makes locks, reader-writer locks and semaphores over a [Store]. It implements
 // [core.Provider], [core.Inspector], [core.Breaker] and [core.Checker].
 type Provider struct {
 	*backend
-	ref *driver.Ref
+	ref           *driver.Ref
+	closeOwnStore *func() error // nil unless a [Driver] has made the store; a pointer keeps the struct comparable
 }
 
 // New returns a provider; nil options are the defaults. It does no I/O. The error matches
@@ -75,9 +88,15 @@ func New(store Store, opts *Options) (*Provider, error) {
 	if err != nil {
 		return nil, driver.OpError("open", "", err)
 	}
+	p, err := newProvider(store, o)
+	return p, driver.OpError("open", "", err)
+}
+
+// newProvider returns a provider with complete options.
+func newProvider(store Store, o Options) (*Provider, error) {
 	b, err := newBackend(store, o)
 	if err != nil {
-		return nil, driver.OpError("open", "", err)
+		return nil, err
 	}
 	p := &Provider{backend: b}
 	p.ref = b.engine.NewRef(p, b.closeDropped)
@@ -89,6 +108,26 @@ func New(store Store, opts *Options) (*Provider, error) {
 func CloseWhenCollected(p *Provider, closeStore func()) {
 	p.closeStore.Store(&closeStore)
 	runtime.KeepAlive(p)
+}
+
+// StoreOf returns the store and the complete options of a [Provider], or of a provider that embeds one. For any
+// other provider, ok is false. It is for tests of a store.
+func StoreOf(p core.Provider) (store Store, opts Options, ok bool) {
+	inner, ok := p.(interface{ parts() (Store, Options) })
+	if ok {
+		store, opts = inner.parts()
+	}
+	return store, opts, ok
+}
+
+func (p *Provider) parts() (Store, Options) { return p.store, p.opts }
+
+// Location says where the locks are, for messages. It has no credentials, and is empty unless the store is a [Locator].
+func (p *Provider) Location() string {
+	if l, ok := p.store.(Locator); ok {
+		return l.Location()
+	}
+	return ""
 }
 
 // NewLock returns the lock of that name.
@@ -106,10 +145,14 @@ func (p *Provider) NewSemaphore(name string, limit int) core.Semaphore {
 	return p.ref.NewSemaphore(name, limit, newClaimer(p.backend, core.KindSemaphore, name, uint64(max(limit, 0))))
 }
 
-// Close closes the provider; see [core.Provider].
+// Close closes the provider; see [core.Provider]. It closes the store only if a [Driver] has made it.
 func (p *Provider) Close() error {
 	defer runtime.KeepAlive(p)
-	return p.close()
+	err := p.close()
+	if p.closeOwnStore == nil {
+		return err
+	}
+	return cmp.Or(err, (*p.closeOwnStore)())
 }
 
 // Inspect implements [core.Inspector]. It leaves out the kinds that the store denies ([ErrDenied]), unless it

@@ -8,14 +8,14 @@
 // Run the suite against each kind of server that the store supports: compatible servers ignore some
 // conditions without an error. Only if the store is a [ReplyLoser] can the suite find that its client retries.
 //
-// Run the suite of core/locktest on the store's locks too: it finds what goes wrong under load. For
-// providers with the [record.Options] o, set these fields of its Harness besides Open:
+// [RunURL] also runs the suite of core/locktest on the store's locks, which finds what goes wrong under load. A backend
+// with a [record.Driver] needs only this:
 //
-//	Tokens: true, Words: true, Raised: true, Renewed: true,
-//	Lease:  o.Lease, // 15 s if that is 0
-//	Fair:   o.FIFO,  // otherwise the processes take turns
+//	func TestMain(m *testing.M) { recordtest.Main(locktest.Tidy(m), Scheme()) }
 //
-// Lose can call core.Break. Brief, Parallel and Waiting shorten the run.
+//	func TestConformanceExample(t *testing.T) {
+//		recordtest.RunURL(t, Scheme(), recordtest.ServerURL(t, "example"))
+//	}
 package recordtest
 
 import (

@@ -21,7 +21,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/locktest"
+	"github.com/distlock/distlock-go/core/record/recordtest"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/kubernetes"
 )
@@ -32,9 +32,7 @@ func TestMain(m *testing.M) {
 		runAsPod()
 		return
 	}
-	locktest.Main(withServer{m}, func(rawURL string, o core.Observer) (core.Provider, error) {
-		return kubernetes.Open(context.Background(), rawURL, &kubernetes.Options{Observer: o})
-	})
+	recordtest.Main(withServer{m}, kubernetes.Scheme())
 }
 
 // withServer runs the tests with one API server, which child processes share.

@@ -70,10 +70,10 @@ func showParams(given url.Values, names ...string) string {
 // resolve returns where the locks of a provider are, if a configuration file, the environment or the working
 // directory may decide that. Otherwise, and for a nil provider, it returns "".
 func resolve(target string, provider distlock.Provider) string {
-	switch p := provider.(type) {
-	case nil:
+	if provider == nil {
 		return ""
-	case interface{ Location() string }:
+	}
+	if p, ok := provider.(interface{ Location() string }); ok && p.Location() != "" {
 		return p.Location()
 	}
 	if u, err := postgres.Scheme().ParseURL(target); err == nil {
