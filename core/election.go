@@ -138,16 +138,16 @@ func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) 
 	if err := e.validate(ctx); err != nil {
 		return err
 	}
-	retrier, ctx := newRetrier(ctx, e.lock)
+	standby, ctx := newStandby(ctx, e.lock)
 	log := defaultLogOf(e.lock)
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		var again bool
-		h, err := e.lock.Acquire(retrier.Standby(ctx))
+		h, err := e.lock.Acquire(standby.Context(ctx))
 		if err == nil {
 			delay = minRetryDelay
-			again, err = e.serve(ctx, h, retrier, log, fn)
+			again, err = e.serve(ctx, h, standby, log, fn)
 		} else {
-			again = retriesAfter(ctx, retrier, err)
+			again = retriesAfter(ctx, standby, err)
 		}
 		if !again {
 			return err
@@ -165,7 +165,7 @@ func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) 
 }
 
 // serve leads under h, releases h, and reports whether Run campaigns again.
-func (e *Election) serve(ctx context.Context, h Handle, retrier *wait.Retrier, log *defaultlog.Log, fn func(ctx context.Context) error) (again bool, err error) {
+func (e *Election) serve(ctx context.Context, h Handle, standby *wait.Standby, log *defaultlog.Log, fn func(ctx context.Context) error) (again bool, err error) {
 	var unannounced error
 	var logged sync.Once
 	logLoss := func(cause error) {
@@ -179,31 +179,32 @@ func (e *Election) serve(ctx context.Context, h Handle, retrier *wait.Retrier, l
 		if unannounced = e.announce(ctx, h); unannounced != nil {
 			return unannounced
 		}
-		retrier.Running(ctx)
+		standby.Running(ctx)
 		defer context.AfterFunc(ctx, func() { logLoss(h.Err()) })() // fn may hang, so the line cannot wait for it.
 		return e.lead(ctx, h, fn)
 	})
 	logLoss(release)
 	if Retryable(unannounced) || lostOrTimedOut(unannounced) {
-		retrier.LogFailure(failure(unannounced))
+		standby.LogFailure(failure(unannounced))
 	}
 	lost := errors.Is(h.Err(), ErrLost) || errors.Is(release, ErrLost) // The release may be the first to notice.
 	if lost {
-		retrier.Granted()
+		standby.Granted()
 	}
 	if unannounced == nil {
 		release = afterWork(ctx, release)
 	}
-	return lost || retriesAfter(ctx, retrier, unannounced), errors.Join(work, release)
+	again = standby.Retry(ctx, wait.Election, wait.Result{Interrupted: lost}) || retriesAfter(ctx, standby, unannounced)
+	return again, errors.Join(work, release)
 }
 
 // retriesAfter reports whether Run goes on after a request that has returned err. It also does so once
 // ctx has ended, to report that.
-func retriesAfter(ctx context.Context, retrier *wait.Retrier, err error) bool {
+func retriesAfter(ctx context.Context, standby *wait.Standby, err error) bool {
 	if err == nil {
 		return false
 	}
-	return Retryable(err) || waitOut(ctx, retrier, err) || ctx.Err() != nil
+	return waitOut(ctx, standby, wait.Election, failure(err)) || ctx.Err() != nil
 }
 
 // validate returns the error that would make announce fail, so that a standby fails at

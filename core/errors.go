@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // The sentinels that the errors of every backend match, by [errors.Is].
@@ -176,8 +178,8 @@ func Explain(err error) BackendError {
 // for the errors that [Do] or a job adds after its function, because a retry would repeat that work. An error that the
 // function itself returns, such as that of a helper's acquire, can be retryable although a part of the work is done.
 func Retryable(err error) bool {
-	class := Explain(err).Class
-	return class == Unreachable || class == NotReady || class == Refused
+	class := failure(err).Class
+	return class == wait.Outage || class == wait.Refusal
 }
 
 // An Option is the name of a field in the options of a backend, such as "MaxHold".

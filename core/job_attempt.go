@@ -24,9 +24,9 @@ type jobAttempt struct {
 
 	failure Event // the event that has ended a failed attempt, until it is logged
 
-	unlisted  bool // the job is still to be added to the list
-	transient bool // the function was not called, for a reason that may pass
-	failed    bool // the function was called and has not done its work, but another attempt may
+	unlisted    bool // the job is still to be added to the list
+	interrupted bool // the function was not called, because the hold was lost or a step timed out
+	failed      bool // the function was called and has not done its work, but another attempt may
 }
 
 // recordStart is step 3: it decides whether the function runs, and writes the record "running". done is

@@ -23,7 +23,7 @@ type jobCall struct {
 	mayBeEarly bool          // the call may go on to the next period; see calendar.EarlyStart
 	mayBeLate  bool          // the call is never far from its due time by mistake; see ErrNotDue
 
-	retrier    *wait.Retrier // decides whether a mistake ends the call
+	standby    *wait.Standby // decides whether an error ends the call
 	last       *jobAttempt   // the last one that has called the function, or nil
 	waitPermit Handle        // held while the call waits; see JobOptions.Standbys
 	listing    *listing      // or nil
@@ -78,7 +78,7 @@ func (c *jobCall) begin(caller, held context.Context, a *jobAttempt) error {
 		err = cmp.Or(a.handle.Err(), err)
 	}
 	if err != nil {
-		a.transient = lostOrTimedOut(err)
+		a.interrupted = lostOrTimedOut(err)
 		return err
 	}
 	if c.last != nil {
@@ -86,7 +86,7 @@ func (c *jobCall) begin(caller, held context.Context, a *jobAttempt) error {
 	}
 	c.last = a
 	c.Pending = nil
-	c.retrier.Running(held)
+	c.standby.Running(held)
 	return nil
 }
 
@@ -110,7 +110,7 @@ func (c *jobCall) lookAgainAndRecord(caller, held context.Context, a *jobAttempt
 
 // run is the whole call.
 func (c *jobCall) run(ctx context.Context, fn func(ctx context.Context) error) error {
-	c.retrier, ctx = newRetrier(ctx, c.job.lock)
+	c.standby, ctx = newStandby(ctx, c.job.lock)
 	defer c.awaitListing(ctx)
 	err := c.awaitDueTime(ctx)
 	if err == nil {
@@ -128,7 +128,7 @@ func (c *jobCall) run(ctx context.Context, fn func(ctx context.Context) error) e
 	}
 	switch done, isDone := errors.AsType[*DoneError](err); {
 	case isDone:
-		c.retrier.LogRecovery()
+		c.standby.LogRecovery()
 		err = c.noteSkip(ctx, done)
 	case errors.Is(err, ErrFutureSlot), errors.Is(err, errOtherUse):
 		c.amendRecord(ctx, func(r runrecord.Record) runrecord.Record {
@@ -223,7 +223,7 @@ func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error
 		return j.failed(ErrOvertaken)
 	}
 	defer c.releaseWaitPermit(ctx)
-	waiting, cancel := limitWait(c.retrier.Standby(ctx), c.wait())
+	waiting, cancel := limitWait(c.standby.Context(ctx), c.wait())
 	defer cancel()
 	if !c.GiveUp.IsZero() {
 		limited, cancel := context.WithTimeoutCause(waiting, c.GiveUp.Sub(j.now()), ErrOvertaken)
@@ -243,14 +243,12 @@ func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error
 			c.Awaited = &a.previous
 			continue
 		}
-		if a.transient && c.wait() >= 0 && sleep(waiting, retryPause) == nil {
-			c.retrier.LogFailure(failure(err))
+		result := failure(err)
+		result.Interrupted = a.interrupted
+		if c.wait() >= 0 && waitOut(waiting, c.standby, wait.JobStart, result) {
 			continue
 		}
-		if c.wait() >= 0 && waitOut(waiting, c.retrier, err) {
-			continue
-		}
-		if timedOut := a.transient || errors.Is(err, context.DeadlineExceeded); timedOut &&
+		if timedOut := a.interrupted || errors.Is(err, context.DeadlineExceeded); timedOut &&
 			errors.Is(context.Cause(waiting), ErrOvertaken) && !errors.Is(err, ErrOvertaken) {
 			return j.failed(fmt.Errorf("%w: %w", ErrOvertaken, withoutName(err)))
 		}
@@ -264,7 +262,7 @@ func (c *jobCall) awaitDelay(waiting context.Context, delay *RetryDelayError) er
 	if deadline, ok := waiting.Deadline(); c.wait() < 0 || ok && time.Until(deadline) <= left {
 		return delay
 	}
-	c.retrier.Granted() // The call has had the lock, and is a standby now.
+	c.standby.Granted() // The call has had the lock, and is a standby now.
 	series := standbySeries
 	if c.last != nil {
 		series = retrySeries

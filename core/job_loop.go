@@ -22,7 +22,7 @@ const clockCheck = time.Minute
 type jobLoop struct {
 	job       *jobRef
 	fn        func(ctx context.Context) error
-	retrier   *wait.Retrier // spans the starts, each of which may end at the next due time
+	standby   *wait.Standby // spans the starts, each of which may end at the next due time
 	restarter Restarter
 	watch     scheduleWatch
 	lastRun   *runrecord.Run // the last attempt of this loop, or nil
@@ -43,16 +43,16 @@ func (l *jobLoop) run(ctx context.Context) error {
 		return err
 	}
 	l.job.loopBegan = cal.Now
-	l.retrier, ctx = newRetrier(ctx, l.job.lock)
+	l.standby, ctx = newStandby(ctx, l.job.lock)
 	// The calendar stays that of the beginning, so a slot that becomes due during an outage is started below.
 	start := l.job.start(cal.Current(), cal.Now)
-	due, err := l.join(l.retrier.LogOnly(ctx), cal, &start)
+	due, err := l.join(l.standby.LogOnly(ctx), cal, &start)
 	if err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
-	l.retrier.LogRecovery()
+	l.standby.LogRecovery()
 	l.restarter.MarkReached()
-	ctx = l.restarter.Context(l.retrier.Standby(ctx))
+	ctx = l.restarter.Context(l.standby.Context(ctx))
 	for {
 		if due {
 			if err := l.runSlot(ctx, start.Plan); err != nil {
@@ -82,14 +82,14 @@ func (l *jobLoop) run(ctx context.Context) error {
 func (l *jobLoop) join(ctx context.Context, cal calendar.Calendar, start *decide.Start) (due bool, err error) {
 	for tries := 0; ; tries++ {
 		due, err := l.tryJoin(ctx, cal, start)
-		if !Retryable(err) && !l.retrier.Retry(ctx, failure(err)) {
+		if !l.standby.Retry(ctx, wait.LoopStart, failure(err)) {
 			return due, err
 		}
 		if tries == 0 && ctx.Err() == nil {
 			l.job.observe(ctx, Event{Type: EventWaiting, Err: withoutName(err)})
 		}
 		if ctx.Err() == nil {
-			l.retrier.LogFailure(failure(err))
+			l.standby.LogFailure(failure(err))
 		}
 		if err := sleep(ctx, growingPause(tries, maxLoopPause)); err != nil {
 			return false, err
@@ -150,9 +150,9 @@ func (l *jobLoop) runSlot(ctx context.Context, p calendar.Plan) error {
 		case errors.Is(err, ErrClosed):
 			return err
 		case errors.Is(err, ErrUnavailable):
-			l.retrier.LogFailure(failure(err))
+			l.standby.LogFailure(failure(err))
 		case !errors.Is(err, ErrOvertaken):
-			l.retrier.LogRecovery()
+			l.standby.LogRecovery()
 		}
 		pause, again := l.restarter.Next(result)
 		if !again || c.Expired(j.now()) {

@@ -15,7 +15,8 @@ import (
 // [Job.RunSlot] has returned. Only the author of a scheduler or of its adapter needs one, for each job.
 //
 // A start is repeated only if the backend or another host has kept the slot from being done. A function that has
-// failed is never a reason: JobOptions.RetryDelay retries that within one start. The restarts end when the
+// failed is no reason, because JobOptions.RetryDelay retries that within one start. The exception is a scheduler whose
+// starts must not wait for that delay; see [StartResult].RetryPending. The restarts end when the
 // job is due again, because a start then fails with [ErrOvertaken]. The schedulers of distlock differ as follows:
 //
 //	                   Job.Loop   robfig/cron   gocron   distlock run
@@ -28,9 +29,9 @@ import (
 //	MaxPause           32 s                              30 s
 //
 // A loop has nobody to return an error to, so it never gives up. A start of robfig/cron waits out an outage
-// by itself, and reports any other error to OnError. gocron's
-// starts must not wait, so its adapter waits for the lock in between, instead of the pause. The tool reports errors by
-// its exit code, and restarts only to wait without a connection.
+// by itself, and reports any other error to OnError. gocron's starts must not wait, so its adapter waits for the
+// lock in between, instead of the pause. The tool reports errors by its exit code, and
+// restarts only to wait without a connection.
 //
 // The methods are safe for concurrent use. The fields must not change after the first call.
 type Restarter struct {
@@ -45,8 +46,7 @@ type Restarter struct {
 	AfterMistake bool
 
 	// MistakeRetries is how many restarts that still end with a mistake are repeated, after the one of AfterMistake.
-	// Those have been granted the
-	// lock, so the login probably lacks a permission. If it is negative, there is no limit.
+	// Those have been granted the lock, so the login probably lacks a permission. If it is negative, there is no limit.
 	MistakeRetries int
 
 	// AfterBusy restarts after [ErrNotAcquired]: the job runs elsewhere or is in its retry delay, and the start
@@ -65,7 +65,7 @@ type Restarter struct {
 	mu       sync.Mutex
 	slot     time.Time // the slot that the two counts belong to
 	restarts int
-	mistakes int // the restarts that have ended with a mistake, since the function was last called
+	mistakes int // the restarts that have ended with a mistake, since a run last ended without a pending retry
 }
 
 // A StartResult is how one start of a job has ended.
@@ -74,6 +74,10 @@ type StartResult struct {
 	Err     error // of the call
 	Ran     bool  // the function was called
 	HoldErr error // if so, [Handle.Err] of its hold, after the call
+
+	// RetryPending means that the function has failed, and that the scheduler has cancelled the call
+	// in order to wait for JobOptions.RetryDelay itself. AfterBusy decides about the restart.
+	RetryPending bool
 }
 
 // Next records the result of a start. It returns whether to start the job again, and the pause before that.
@@ -88,7 +92,7 @@ func (r *Restarter) Next(s StartResult) (pause time.Duration, again bool) {
 		r.slot = s.Slot
 		r.restarts = 0
 	}
-	if r.restarts == 0 || s.Ran {
+	if finished := s.Ran && !s.RetryPending; r.restarts == 0 || finished {
 		r.mistakes = 0
 	}
 	if !r.restartsAfter(s) {
@@ -107,6 +111,8 @@ func (r *Restarter) Next(s StartResult) (pause time.Duration, again bool) {
 func (r *Restarter) restartsAfter(s StartResult) bool {
 	_, standbyLimit := errors.AsType[*StandbyError](s.Err)
 	switch {
+	case s.RetryPending:
+		return r.AfterBusy
 	case s.Ran: // Err may be about other locks, which the function uses.
 		return r.AfterLoss && errors.Is(s.HoldErr, ErrLost) && !errors.Is(s.HoldErr, ErrClosed)
 	case errors.Is(s.Err, ErrClosed):

@@ -44,6 +44,7 @@ func TestRestarterDecides(t *testing.T) {
 		{name: "outage", result: core.StartResult{Err: core.ErrUnavailable}, want: [4]int{always, 0, always, 0}},
 		{name: "runs elsewhere", result: core.StartResult{Err: core.ErrNotAcquired}, want: [4]int{0, 0, always, 0}},
 		{name: "retry delay", result: core.StartResult{Err: new(core.RetryDelayError)}, want: [4]int{0, 0, always, 0}},
+		{name: "retry pending", result: core.StartResult{Ran: true, RetryPending: true}, want: [4]int{0, 0, always, 0}},
 		{name: "enough standbys", result: core.StartResult{Err: new(core.StandbyError)}, want: [4]int{0, 0, 0, always}},
 		{name: "mistake, never reached", earlier: core.ErrUnavailable, result: core.StartResult{Err: denied}},
 		{name: "mistake, done before", earlier: core.ErrDone, result: core.StartResult{Err: denied}, want: [4]int{always, 1, 4, 0}},

@@ -15,6 +15,7 @@ import (
 
 	"github.com/distlock/distlock-go/core/internal/calendar"
 	"github.com/distlock/distlock-go/core/internal/runrecord"
+	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // internalPrefix begins the names of the locks whose values are run records, histories, the list of jobs
@@ -141,10 +142,14 @@ func lostOrTimedOut(err error) bool {
 	return !errors.Is(err, ErrClosed) && (errors.Is(err, ErrLost) || errors.Is(err, context.DeadlineExceeded))
 }
 
-// persist repeats steps until ctx ends, as long as their error may pass.
+// persist repeats steps until ctx ends, as long as they lose their lock or time out.
 func persist(ctx context.Context, steps func() error) error {
+	var retrier wait.Retrier
 	for {
-		if err := steps(); !lostOrTimedOut(err) || sleep(ctx, retryPause) != nil {
+		err := steps()
+		result := failure(err)
+		result.Interrupted = lostOrTimedOut(err)
+		if !retrier.Retry(ctx, wait.Bookkeeping, result) || sleep(ctx, retryPause) != nil {
 			return err
 		}
 	}
@@ -390,7 +395,7 @@ func (t throttle) enter(ctx context.Context) error {
 
 func (t throttle) leave() { <-t }
 
-// persist repeats steps within the throttle until ctx ends, as long as their error may pass.
+// persist repeats steps within the throttle until ctx ends, as long as they lose their lock or time out.
 func (t throttle) persist(ctx context.Context, steps func() error) error {
 	if err := t.enter(ctx); err != nil {
 		return err

@@ -16,33 +16,39 @@ import (
 // out, because certificates are renewed and logins come back. That is an acquire, an election or a job that
 // has found its lock held, or has led or run. The call retries at least every 2 s. The observer gets one
 // [EventDegraded], and [EventRecovered] if the call sees the mistake pass. Without an [Observer], both are logged.
-func IsMistake(err error) bool {
-	return errors.Is(err, ErrUnavailable) && Explain(err).Class != "" && !Retryable(err)
-}
+func IsMistake(err error) bool { return failure(err).Class == wait.Mistake }
 
-// newRetrier returns what decides whether a mistake ends one call of an election or a job on lock. It reads from ctx
-// whether the backend has been reached, and returns a context that hides that from the program's function.
-func newRetrier(ctx context.Context, lock Lock) (*wait.Retrier, context.Context) {
-	return wait.NewStandbyRetrier(ctx, retrySubject{lock})
-}
-
-// waitOut reports whether err is a mistake after which the call waits for its lock again. It pauses first.
-func waitOut(ctx context.Context, r *wait.Retrier, err error) bool {
-	return r.RetryStart(ctx, failure(err)) && sleepJittered(ctx, time.Second) == nil
-}
-
-// failure classifies an error for a wait.Retrier.
+// failure describes an error for the table in internal/wait/rule.go.
 func failure(err error) wait.Result {
-	if IsMistake(err) {
-		return wait.Result{Class: wait.Mistake, Err: withoutName(err)}
+	return wait.Result{Class: wait.Classify(Explain(err).Class, errors.Is(err, ErrUnavailable)), Err: withoutName(err)}
+}
+
+// newStandby begins one call of an election or a job on lock. It reads from ctx whether the backend has been
+// reached, and returns a context that hides that from the program's function.
+func newStandby(ctx context.Context, lock Lock) (*wait.Standby, context.Context) {
+	return wait.NewStandby(ctx, retrySubject{lock})
+}
+
+// waitOut reports whether the call waits for its lock again after the result. If so, waitOut reports an interruption or
+// a mistake, and pauses. Any other error was reported by its request, and the pause is left to the caller.
+func waitOut(ctx context.Context, s *wait.Standby, call wait.Call, result wait.Result) bool {
+	switch {
+	case !s.Retry(ctx, call, result):
+		return false
+	case result.Interrupted:
+		if sleep(ctx, retryPause) != nil {
+			return false
+		}
+		s.LogFailure(result)
+	case result.Class == wait.Mistake:
+		s.ReportMistake(ctx, result)
+		return sleepJittered(ctx, time.Second) == nil
 	}
-	return wait.Result{Class: wait.Other, Err: withoutName(err)}
+	return true
 }
 
 // A retrySubject implements wait.Subject.
 type retrySubject struct{ lock Lock }
-
-func (retrySubject) Provider() any { return nil }
 
 func (s retrySubject) Log() (log *defaultlog.Log, name string) {
 	return defaultLogOf(s.lock), s.lock.Name()

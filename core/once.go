@@ -7,6 +7,8 @@ import (
 	"math"
 	"strings"
 	"time"
+
+	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // ErrDone means that a job was done already for its slot, or for a later one; see
@@ -64,7 +66,7 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 	if err := checkSlot(slot); err != nil {
 		return &Error{Op: "once", Name: lock.Name(), Err: err}
 	}
-	retrier, ctx := newRetrier(ctx, lock)
+	standby, ctx := newStandby(ctx, lock)
 	waiting := ctx // The first read and all waits share the limit of Within.
 	if w, ok := unwrapTo[waitLimitLock](lock); ok && w.limit > 0 {
 		limited, cancel := context.WithTimeout(ctx, w.limit)
@@ -77,7 +79,7 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 		return err
 	}
 	for start := time.Now(); ; {
-		h, err := lock.Acquire(retrier.Standby(waiting))
+		h, err := lock.Acquire(standby.Context(waiting))
 		if err != nil {
 			return err
 		}
@@ -96,7 +98,7 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 				return err
 			}
 			ran = true
-			retrier.Running(ctx)
+			standby.Running(ctx)
 			if SlotFromContext(ctx).IsZero() {
 				ctx = context.WithValue(ctx, slotKey{}, slot)
 			}
@@ -110,7 +112,7 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 			_ = sleep(waiting, pause) // Acquire reports a context that has ended.
 		case !ran && errors.Is(work, ErrDone):
 			return work // The result of the release does not matter.
-		case !ran && waitOut(waiting, retrier, work):
+		case !ran && waitOut(waiting, standby, wait.OnceStart, failure(work)):
 		case !ran:
 			return errors.Join(work, release)
 		default:
@@ -234,10 +236,10 @@ func afterRun(held context.Context) (context.Context, context.CancelFunc) {
 // outlastRefusal repeats a write that follows a run while the backend refuses it. A write outlasts an
 // outage by itself. A refusal may need an operator, so the caller learns of it after a minute.
 func outlastRefusal(ctx context.Context, write func() error) error {
-	for tries := 0; ; tries++ {
+	var retrier wait.Retrier
+	for {
 		err := write()
-		refused := Explain(err).Class == Refused || IsMistake(err)
-		if !refused || tries == 60 || errors.Is(err, ErrLost) || sleep(ctx, time.Second) != nil {
+		if errors.Is(err, ErrLost) || !retrier.Retry(ctx, wait.FinalWrite, failure(err)) || sleep(ctx, time.Second) != nil {
 			return err
 		}
 	}

@@ -317,17 +317,14 @@ func (j *job) run(ctx context.Context) error {
 		}
 		return result
 	})
-	ended := core.StartResult{Slot: t.slot, Err: err}
-	if retries && err != nil { // The start has left its RetryDelay to a standby.
-		ended.Err = &core.RetryDelayError{Until: time.Now().Add(o.RetryDelay)}
-	} else if ran {
-		ended.Ran = true
+	ended := core.StartResult{Slot: t.slot, Err: err, Ran: ran, RetryPending: retries && err != nil}
+	if ran {
 		ended.HoldErr = hold.Err()
 	}
 	_, again := j.restarter.Next(ended)
 	standsBy := again && opts.Wait < 0
 	if standsBy {
-		j.beginStandby(ctx, shared, t, ended.Err)
+		j.beginStandby(ctx, shared, t, ended)
 	} else {
 		j.endStandby(t)
 	}
@@ -353,19 +350,22 @@ func (j *job) logged(ctx context.Context, err error) error {
 
 // beginStandby starts a goroutine that has gocron run the job whenever the lock is free and the
 // slot is not done. The goroutine ends with ctx, at the next tick, or after a run on this host.
-// reason is why this start has not done the job.
-func (j *job) beginStandby(ctx context.Context, shared *core.Job, t tick, reason error) {
+// ended is the result of the start that has not done the job.
+func (j *job) beginStandby(ctx context.Context, shared *core.Job, t tick, ended core.StartResult) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	s := &standby{slot: t.slot, reason: reason}
-	if delay, ok := errors.AsType[*core.RetryDelayError](reason); ok {
+	s := &standby{slot: t.slot, reason: ended.Err}
+	if ended.RetryPending {
+		s.reason = nil // The function's error says nothing about the backend.
+		s.retryAt = time.Now().Add(j.opts.RetryDelay)
+	} else if delay, ok := errors.AsType[*core.RetryDelayError](ended.Err); ok {
 		s.retryAt = delay.Until
 	}
 	switch old := j.standby; {
 	case old == nil:
 	case old.slot.Equal(t.slot):
 		old.retryAt = s.retryAt
-		old.reason = reason
+		old.reason = s.reason
 		return
 	case old.slot.After(t.slot):
 		return

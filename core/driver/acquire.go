@@ -7,6 +7,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/internal/queue"
+	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // An attempt is one acquire. It takes a turn in the local queue and then a claim, which both
@@ -130,10 +131,11 @@ func (a *attempt) askBackend(ctx context.Context, try bool) (claim Claim, err er
 	var failure error // of the single request, if the attempt waits that out
 	if try || a.mode.queuer == nil || e.cfg.NeverBlocks {
 		claim, err = a.claimOnce(ctx)
-		failure = a.reasons.toWaitOut(ctx, err)
-		mustWait = failure != nil || errors.Is(err, core.ErrNotAcquired)
+		failure = a.reasons.toWaitOut(ctx, tryOr(wait.Acquire, try), err)
+		waitsForHolder := !try && errors.Is(err, core.ErrNotAcquired)
+		mustWait = failure != nil || waitsForHolder
 	}
-	if mustWait && !try {
+	if mustWait {
 		claim, err = a.waitForClaim(ctx, failure)
 	}
 	if err := a.reasons.result(ctx, err, try); err != nil {
@@ -157,7 +159,7 @@ func (a *attempt) claimOnce(ctx context.Context) (Claim, error) {
 	claim, err := a.mode.claimer.Claim(request)
 	if errors.Is(err, core.ErrNotAcquired) {
 		e.Replied()
-		a.reasons.retrier.Record(ctx, resultOf(err))
+		a.reasons.request.Record(ctx, resultOf(err))
 	}
 	return claim, err
 }
@@ -193,7 +195,7 @@ func (a *attempt) waitForClaim(ctx context.Context, failure error) (claim Claim,
 			waker, _ := m.claimer.(Waker)
 			claim, err = e.Retry(waiting, waker, busy, m.claimer.Claim)
 		}
-		if failure = a.reasons.toWaitOut(ctx, err); failure == nil {
+		if failure = a.reasons.toWaitOut(ctx, wait.Acquire, err); failure == nil {
 			return claim, err
 		}
 	}

@@ -11,11 +11,11 @@ import (
 )
 
 // waitReasons collects why an attempt waits: for a holder, or for the backend. Each step of the attempt tells it
-// what it has learned, and it passes that on to the Retrier, the observer, the gauges and the attempts behind in the
+// what it has learned, and it passes that on to the wait.Request, the observer, the gauges and the attempts behind in the
 // local queue. If the attempt fails, the last reason becomes a part of its error.
 type waitReasons struct {
 	hold      *hold        // of the attempt
-	retrier   wait.Retrier // decides whether a mistake ends the attempt
+	request   wait.Request // decides whether an error ends the attempt, and reports the others
 	backend   error        // the last reason that the backend has given, or nil
 	queued    *queueWait   // nil unless the attempt has waited in the local queue
 	announced bool         // the observer has got EventWaiting
@@ -31,7 +31,7 @@ type queueWait struct {
 
 // forEpoch records why the attempt waits for the option Failover.
 func (w *waitReasons) forEpoch(ctx context.Context, reason error) {
-	w.retrier.Waiting(ctx, resultOf(reason))
+	w.request.Waiting(ctx, resultOf(reason))
 	w.announce(ctx, reason)
 }
 
@@ -39,19 +39,19 @@ func (w *waitReasons) forEpoch(ctx context.Context, reason error) {
 func (w *waitReasons) enterQueue() {
 	w.queued = &queueWait{since: time.Now()}
 	w.hold.wait.asking(notAsking)
-	w.retrier.Finish(resultOf(nil))
+	w.request.Finish(resultOf(nil))
 }
 
 // endsAtOnce reports whether the attempts ahead wait out a mistake that would end this attempt.
 func (w *waitReasons) endsAtOnce(reason error) bool {
-	return core.IsMistake(reason) && !w.retrier.Reached()
+	return core.IsMistake(reason) && !w.request.Retry(context.Background(), wait.Acquire, wait.Result{Class: wait.Mistake})
 }
 
 // inQueue records why the attempts ahead wait, which is nil if they have had no reply yet. A holder that they have
 // found counts for this attempt too.
 func (w *waitReasons) inQueue(ctx context.Context, reason error, silent bool) {
 	if reason != nil {
-		w.retrier.Record(ctx, resultOf(queuedError(reason)))
+		w.request.Record(ctx, resultOf(queuedError(reason)))
 	}
 	if !silent {
 		w.announce(ctx, queuedError(reason))
@@ -63,7 +63,7 @@ func (w *waitReasons) admittedByQueue(ctx context.Context, turn *queue.Turn) {
 	until, reason := turn.Reason()
 	w.inQueue(ctx, reason, true)
 	if core.IsMistake(reason) { // It began while this attempt was queued, behind one that had reached the backend.
-		w.retrier.MarkReached()
+		w.request.MarkReached()
 	}
 	w.leaveQueue(ctx, reason, until)
 }
@@ -99,16 +99,15 @@ func (w *waitReasons) atBackend(ctx context.Context, reason error) {
 		w.hold.turn.Waiting(reason)
 	}
 	w.backend = reason
-	w.retrier.Waiting(ctx, resultOf(reason))
+	w.request.Waiting(ctx, resultOf(reason))
 	w.updateStall(ctx, reason)
 	w.announce(ctx, reason)
 }
 
-// toWaitOut returns err, without the mark of [MayPass], if a waiting attempt asks again after it. Otherwise it returns nil.
-func (w *waitReasons) toWaitOut(ctx context.Context, err error) error {
-	transient, cause := unwrapTransient(err)
-	retries := transient || w.retrier.Retry(ctx, resultOf(err))
-	if retries && w.hold.mode.engine.Usable(ctx) == nil {
+// toWaitOut returns err, without the mark of [MayPass], if the attempt asks again after it. Otherwise it returns nil.
+func (w *waitReasons) toWaitOut(ctx context.Context, call wait.Call, err error) error {
+	if err != nil && w.request.Retry(ctx, call, resultOf(err)) && w.hold.mode.engine.Usable(ctx) == nil {
+		_, cause := unwrapTransient(err)
 		return cause
 	}
 	return nil
@@ -131,7 +130,7 @@ func (w *waitReasons) result(ctx context.Context, err error, try bool) error {
 		err = w.hold.mode.engine.acquireError(ctx, cause, known)
 		w.updateStall(ctx, err)
 	}
-	w.retrier.Record(ctx, resultOf(err))
+	w.request.Record(ctx, resultOf(err))
 	return err
 }
 

@@ -23,7 +23,7 @@ func TestAnOutageBeforeTheQueueIsLoggedUntilItEnds(t *testing.T) {
 		a.reasons.forEpoch(t.Context(), core.ErrUnavailable)
 		time.Sleep(90 * time.Second)
 		a.reasons.enterQueue()
-		a.reasons.retrier.Finish(resultOf(context.Canceled))
+		a.reasons.request.Finish(resultOf(context.Canceled))
 	})
 	if text := logged.String(); !strings.Contains(text, "still trying") || !strings.Contains(text, "works again") {
 		t.Errorf("logged %q", text)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // An epoch is the time in which a provider has trusted one marker without a gap; see [Failover].
@@ -144,13 +145,11 @@ func (f *Failover) awaitEpoch(ctx context.Context, reasons *waitReasons, try boo
 			if !f.degraded.Swap(true) {
 				e.Observe(ctx, core.Event{Type: core.EventDegraded, Err: reason})
 			}
-			reasons.retrier.MarkReached()
+			reasons.request.MarkReached()
 			opened = time.After(time.Until(opens))
 		case checkErr == nil, first: // The error of an earlier check may be long over.
 			e.checks.hurry()
-		case try:
-			return nil, checkErr
-		case errclass.IsTransient(checkErr), reasons.retrier.Retry(ctx, resultOf(checkErr)):
+		case reasons.request.Retry(ctx, tryOr(wait.FailoverCheck, try), resultOf(checkErr)):
 			reason = checkErr
 			reasons.updateStall(ctx, reason)
 		default:

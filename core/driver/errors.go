@@ -34,7 +34,7 @@ func unwrapTransient(err error) (transient bool, cause error) {
 }
 
 // IsPermanent reports whether a retry cannot fix err, because somebody must first change a
-// setting or a permission; see core.ErrUnavailable.
+// setting or a permission. It is for a backend's own errors, which need not have a class yet; callers use [core.IsMistake].
 func IsPermanent(err error) bool {
 	return errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported)
 }

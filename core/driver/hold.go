@@ -361,7 +361,7 @@ func (h *hold) unansweredSince() (sent time.Duration, asking bool) {
 	return max(asked, h.entry.at), asked != notAsking
 }
 
-// write calls try as retryTransient does, once no other write of this hold is in flight.
+// write calls try as lockMode.retry does, once no other write of this hold is in flight.
 // Otherwise a retry could bring back a value that a concurrent write has replaced.
 func (h *hold) write(ctx context.Context, try func() error) error {
 	h.mu.Lock()
@@ -373,7 +373,7 @@ func (h *hold) write(ctx context.Context, try func() error) error {
 	select {
 	case writes <- struct{}{}:
 		defer func() { <-writes }()
-		return h.mode.retryTransient(ctx, func(*wait.Retrier) error { return try() }, func(error) {})
+		return h.mode.retry(ctx, wait.Write, try, func(error) {})
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -55,7 +55,7 @@ func (m *lockMode) setRef(r *Ref) {
 func (m *lockMode) newAttempt(ctx context.Context) *attempt {
 	a := &attempt{hold: hold{mode: cmp.Or(m.noRef, m)}}
 	a.reasons.hold = &a.hold
-	a.reasons.retrier = wait.NewRetrier(ctx, retrySubject{a.mode})
+	a.reasons.request = wait.NewRequest(ctx, m.engine, retrySubject{a.mode})
 	return a
 }
 
@@ -138,7 +138,7 @@ const maxTries = 3
 func (m *lockMode) runAttempts(ctx context.Context, try bool) (_ *handle, err error) {
 	backoff := m.engine.outageBackoff()
 	a := m.newAttempt(ctx)
-	defer func() { a.reasons.retrier.Finish(resultOf(err)) }()
+	defer func() { a.reasons.request.Finish(resultOf(err)) }()
 	for n := 1; ; n++ {
 		x, err := a.run(ctx, try)
 		err = a.reasons.endSelfWait(err)
@@ -159,11 +159,11 @@ func (m *lockMode) runAttempts(ctx context.Context, try bool) (_ *handle, err er
 		if m.engine.sleep(ctx, backoff.Next()) != nil {
 			return nil, m.engine.acquireError(ctx, err, nil)
 		}
-		retrier := a.reasons.retrier
-		retrier.MarkReached()
+		request := a.reasons.request
+		request.MarkReached()
 		a = m.newAttempt(ctx)
 		a.reasons.announced = announced
-		a.reasons.retrier = retrier
+		a.reasons.request = request
 	}
 }
 

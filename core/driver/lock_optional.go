@@ -42,16 +42,12 @@ func (m *lockMode) readValue(ctx context.Context) (value core.Value, err error) 
 	defer m.engine.work.Done()
 	reading, stop := m.engine.UntilClosed(ctx)
 	defer stop()
-	read := func(retrier *wait.Retrier) (err error) {
-		retrier.MarkRead()
+	read := func() (err error) {
 		value, err = claimer.ReadWord(reading)
-		if marked, _ := unwrapTransient(err); !marked && retrier.Retry(reading, resultOf(err)) {
-			return MayPass(err)
-		}
 		return err
 	}
 	announced := false
-	err = m.retryTransient(reading, read, func(cause error) {
+	err = m.retry(reading, wait.Read, read, func(cause error) {
 		if !announced && !expired(reading) {
 			announced = true // A job begins with a read, so its wait for the backend begins here.
 			ev := m.event(core.EventWaiting)
@@ -62,24 +58,27 @@ func (m *lockMode) readValue(ctx context.Context) (value core.Value, err error) 
 	return value, m.engine.acquireError(ctx, err, nil)
 }
 
-// retryTransient calls try until it succeeds, or fails with an error that [MayPass] does not mark, or until ctx
-// ends. It returns the last error, without the mark. try may ask the Retrier whether to mark an error.
+// retry calls try until it succeeds, or fails with an error that a call of that kind does not retry, or until ctx
+// ends. It returns the last error, without the mark of [MayPass].
 // waiting is called before each pause.
-func (m *lockMode) retryTransient(ctx context.Context, try func(*wait.Retrier) error, waiting func(cause error)) error {
+func (m *lockMode) retry(ctx context.Context, call wait.Call, try func() error, waiting func(cause error)) error {
 	e := m.engine
-	retrier := wait.NewRetrier(ctx, retrySubject{m})
+	request := wait.NewRequest(ctx, e, retrySubject{m})
+	request.OnlyReads = call == wait.Read
 	backoff := e.outageBackoff()
 	for {
 		sent := e.elapsed()
-		transient, err := unwrapTransient(try(&retrier))
+		err := try()
+		again := request.Retry(ctx, call, resultOf(err))
+		_, err = unwrapTransient(err)
 		e.recordReply(ctx, sent, err)
-		if transient {
-			retrier.Waiting(ctx, resultOf(err))
+		if again {
+			request.Waiting(ctx, resultOf(err))
 			waiting(err)
 		}
-		if !transient || Sleep(ctx, backoff.Next()) != nil {
-			retrier.Record(ctx, resultOf(err))
-			retrier.Finish(resultOf(err))
+		if !again || Sleep(ctx, backoff.Next()) != nil {
+			request.Record(ctx, resultOf(err))
+			request.Finish(resultOf(err))
 			return err
 		}
 	}

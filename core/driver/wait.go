@@ -6,7 +6,6 @@ import (
 	"log/slog"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/internal/defaultlog"
 	"github.com/distlock/distlock-go/core/internal/wait"
 )
@@ -50,28 +49,29 @@ func SameReason(a, b error) bool {
 	return x.Class == y.Class && x.Fix == y.Fix && errors.Is(a, core.ErrNotAcquired) == errors.Is(b, core.ErrNotAcquired)
 }
 
-// resultOf classifies the result of a request for a wait.Retrier.
+// resultOf describes the result of a request for the table in internal/wait/rule.go.
 func resultOf(err error) wait.Result {
-	class := wait.Other
-	switch {
-	case err == nil:
-		class = wait.Success
-	case errors.Is(err, core.ErrNotAcquired):
-		class = wait.Held
-	case core.IsMistake(err):
-		class = wait.Mistake
-	case errclass.IsTransient(err):
-		class = wait.Outage
-	case core.Retryable(err):
-		class = wait.Refusal
+	if err == nil {
+		return wait.Result{Class: wait.Success}
 	}
-	return wait.Result{Class: class, Err: err}
+	result := wait.Result{Class: wait.Held, Err: err}
+	result.Marked, _ = unwrapTransient(err)
+	if !errors.Is(err, core.ErrNotAcquired) {
+		result.Class = wait.Classify(core.Explain(err).Class, errors.Is(err, core.ErrUnavailable))
+	}
+	return result
+}
+
+// tryOr returns the row of that table for a step of an acquire: that of a try, or else waiting.
+func tryOr(waiting wait.Call, try bool) wait.Call {
+	if try {
+		return wait.Try
+	}
+	return waiting
 }
 
 // A retrySubject implements wait.Subject.
 type retrySubject struct{ mode *lockMode }
-
-func (s retrySubject) Provider() any { return s.mode.engine }
 
 func (s retrySubject) Log() (log *defaultlog.Log, name string) {
 	if !IsInternalName(s.mode.name) {

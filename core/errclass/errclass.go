@@ -2,10 +2,12 @@
 package errclass
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // New returns err as a [*core.BackendError]. Its fix, which may be empty, is formatted as by
@@ -50,6 +52,5 @@ func (e *kindError) Is(target error) bool { return slices.Contains(e.kinds, targ
 
 // IsTransient reports whether a wait should continue after err: the backend is unreachable or not ready.
 func IsTransient(err error) bool {
-	class := core.Explain(err).Class
-	return class == core.Unreachable || class == core.NotReady
+	return wait.Classify(core.Explain(err).Class, errors.Is(err, core.ErrUnavailable)) == wait.Outage
 }

@@ -1,5 +1,5 @@
 // Package wait has what packages core and driver must agree on about a call that waits: what kind of wait
-// a request belongs to, and which errors end that wait; see [Retrier].
+// a request belongs to, and which errors end that wait. The rule on errors is in rule.go and retrier.go.
 package wait
 
 import (
