@@ -10,7 +10,7 @@ PUBLISHED := $(filter-out ./examples ./internal,$(MODULES))
 LIBRARIES := $(filter-out distlock/cmd/distlock,$(PUBLISHED:./%=%))
 PORTABLE  := core file distlock/cmd/distlock
 # Build tags can leave the large drivers out.
-LARGE     := $(patsubst distlock/all/%_off.go,%,$(wildcard distlock/all/*_off.go))
+LARGE     := $(patsubst distlock/all/%_off_gen.go,%,$(wildcard distlock/all/*_off_gen.go))
 CACHE     := $(CURDIR)/.cache
 
 # The Docker client would be half of all code to compile, so it needs a daemon or a named image.
@@ -28,6 +28,9 @@ $(TESTING): export GOFLAGS = $(FLAGS) $(COMPILE) $(TAGS)
 
 help:
 	@sed -n 's/^\([a-z% -]*\):.*## /\1|/p' Makefile | awk -F '|' '{printf "  %-19s %s\n", $$1, $$2}'
+
+generate: ## Write the files that follow from the catalog of backends
+	@go run ./distlock/internal/catalog/generate
 
 # --- Tests. A test's name decides which target runs it, or else its package does.
 

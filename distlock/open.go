@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/core/memory"
+	"github.com/distlock/distlock-go/distlock/internal/catalog"
 	"github.com/distlock/distlock-go/file"
 	"github.com/distlock/distlock-go/postgres"
 	"github.com/distlock/distlock-go/redis"
@@ -86,17 +88,18 @@ func builtinSchemes() []lockurl.Scheme {
 // begins with a semicolon. A program that has added schemes needs no list of further ones.
 func importHint(scheme string, added *Schemes) string {
 	const root = "github.com/distlock/distlock-go/"
-	backend, ok := map[string]string{
-		"etcd": "etcd", "etcds": "etcd",
-		"kubernetes": "kubernetes", "k8s": "kubernetes",
-		"mongodb": "mongodb", "mongodb+srv": "mongodb",
-	}[scheme]
+	backend, ok := catalog.ByScheme(scheme)
 	if !ok && added != nil {
 		return ""
 	}
 	if !ok {
-		return "; package " + root + "distlock/all also has etcd:, kubernetes: and mongodb:"
+		var names []string
+		for _, b := range catalog.Backends() {
+			names = append(names, b.Schemes[0]+":")
+		}
+		last := len(names) - 1
+		return "; package " + root + "distlock/all also has " + strings.Join(names[:last], ", ") + " and " + names[last]
 	}
 	return fmt.Sprintf("; import %[1]s%[2]s and set Options.Schemes to distlock.NewSchemes(%[2]s.Scheme()) for distlock.OpenWith, "+
-		"or open the URL with %[1]sdistlock/all, which has every backend", root, backend)
+		"or open the URL with %[1]sdistlock/all, which has every backend", root, backend.Name)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/core/memory"
+	"github.com/distlock/distlock-go/distlock/internal/catalog"
 )
 
 func TestOpenMemory(t *testing.T) {
@@ -112,12 +113,24 @@ func namesAFile(u *lockurl.URL) bool {
 	return slices.ContainsFunc([]string{"ca", "sslrootcert", "sslcert", "sslkey", "sslcrl", "sslcrldir", "passfile", "servicefile"}, u.Query.Has)
 }
 
+func TestOpenNamesTheMissingImport(t *testing.T) {
+	for _, b := range catalog.Backends() {
+		hints := map[string]string{"unknown": " " + b.Schemes[0] + ":"}
+		for _, scheme := range b.Schemes {
+			hints[scheme] = "import github.com/distlock/distlock-go/" + b.Name + " "
+		}
+		for scheme, want := range hints {
+			if _, err := Open(t.Context(), scheme+":"); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: got %v, want %q", scheme, err, want)
+			}
+		}
+	}
+}
+
 func TestOpenRefusesBadURLs(t *testing.T) {
 	for _, test := range []struct{ url, want string }{
 		{"", `the URL is empty; a URL begins with one of file:, postgres:, postgresql:, mysql:`},
 		{"etcd://h", `import github.com/distlock/distlock-go/etcd and set Options.Schemes to distlock.NewSchemes(etcd.Scheme())`},
-		{"kubernetes:", `import github.com/distlock/distlock-go/kubernetes `},
-		{"mongodb+srv://h", `import github.com/distlock/distlock-go/mongodb `},
 		{"mongodb://h", `github.com/distlock/distlock-go/distlock/all`},
 		{"jdbc:mysql://h/app", `remove "jdbc:"`},
 		{"root:hunter2@tcp(h:3306)/app", `no driver for mysql`},

@@ -1,9 +1,9 @@
 // Package all opens the URL of every backend: those of package distlock, and those whose drivers are
-// too large to be part of it, etcd:, kubernetes: and mongodb:.
+// too large to be part of it, such as etcd:, kubernetes: and mongodb:.
 //
 //	locks, err := all.Open(ctx, os.Getenv("DISTLOCK_URL"))
 //
-// The build tags noetcd, nokubernetes and nomongodb each leave one driver out. A program that needs only one of
+// Each of those has a build tag that leaves its driver out: "no" and the name of its package, as in noetcd. A program that needs only one of
 // them can instead pass that backend's scheme in [distlock.Options], and so does not depend on the others.
 package all
 
@@ -23,11 +23,7 @@ func Open(ctx context.Context, url string) (distlock.Provider, error) {
 // OpenWith is [distlock.OpenWith] with every backend. The schemes of opts take precedence.
 func OpenWith(ctx context.Context, url string, opts *distlock.Options) (distlock.Provider, error) {
 	o := *cmp.Or(opts, new(distlock.Options))
-	o.Schemes = o.Schemes.With(
-		etcdScheme(),
-		kubernetesScheme(),
-		mongodbScheme(),
-	)
+	o.Schemes = o.Schemes.With(schemes()...)
 	return distlock.OpenWith(ctx, url, &o)
 }
 

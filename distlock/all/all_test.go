@@ -2,19 +2,30 @@ package all
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/internal/catalog"
 )
 
 // The backend itself refuses each of these URLs, without any I/O.
 func TestEverySchemeIsKnown(t *testing.T) {
-	for _, url := range []string{"etcd:", "etcds:", "kubernetes://host", "k8s://host", "mongodb:", "mongodb+srv:"} {
-		_, err := Open(t.Context(), url)
-		if !errors.Is(err, distlock.ErrInvalid) || strings.Contains(err.Error(), "unknown scheme") {
-			t.Errorf("%s: %v", url, err)
+	for i, b := range catalog.Backends() {
+		scheme := schemes()[i]
+		if !slices.Equal(scheme.Names, b.Schemes) {
+			t.Errorf("%s has the schemes %q, and the catalog says %q", b.Name, scheme.Names, b.Schemes)
+		}
+		if _, err := scheme.ParseURL(b.Example); err != nil {
+			t.Errorf("%s: %v", b.Example, err)
+		}
+		for _, name := range b.Schemes {
+			_, err := Open(t.Context(), name+"://:hunter2@?lease=never")
+			if !errors.Is(err, distlock.ErrInvalid) || strings.Contains(err.Error(), "unknown scheme") || strings.Contains(err.Error(), "hunter2") {
+				t.Errorf("%s: %v", name, err)
+			}
 		}
 	}
 	p, err := Open(t.Context(), "mem:")

@@ -1,8 +1,9 @@
 //go:build unix
 
 // Package backends describes each backend once, for the tests, the benchmarks and the torture: how to start
-// its servers, what its URL is, what it supports, and how it fails. Each backend has a file of its name, and
-// a line in [All].
+// its servers, what its URL is, what it supports, and how it fails. A backend of package distlock has a file here, and
+// is named in [All]. One of distlock/internal/catalog has testdata/server.go in its own folder, which make generate
+// copies here. The catalog supplies its Name, Title and Large, and [Services] gives it to the test environment.
 //
 // The package talks to servers through package testenv, and imports no large driver: [Open] has those only
 // with the build tag alldrivers.
@@ -17,18 +18,11 @@ import (
 
 // All returns the backends, in the order of the tables in the docs.
 func All() []Backend {
-	return []Backend{
-		redisBackend(),
-		postgresBackend(),
-		tableBackend(),
-		fileBackend(),
-		redlockBackend(),
-		etcdBackend(),
-		kubernetesBackend(),
-		mongodbBackend(),
-		mysqlBackend(),
-		clusterBackend(),
-	}
+	return slices.Concat(
+		[]Backend{redisBackend(), postgresBackend(), tableBackend(), fileBackend(), redlockBackend()},
+		catalogBackends(),
+		[]Backend{mysqlBackend(), clusterBackend()},
+	)
 }
 
 // Named returns the backend with that name. It panics if there is none.

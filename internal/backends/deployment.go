@@ -64,8 +64,9 @@ type Deployment struct {
 	// Wait returns when all servers serve. It is set together with Faults.
 	Wait func(context.Context) error
 
-	url     func(Access) (string, error)
-	closers []func() error
+	url      func(Access) (string, error)
+	closers  []func() error
+	variable string // the value of DISTLOCK_TEST_NAME for these servers; "" is the URL
 }
 
 // A Fault is a failure of a server.

@@ -18,7 +18,7 @@ func TestCockroachThatIsNamed(t *testing.T) {
 	require.NoError(t, os.Chmod(dir, 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "cockroach"), []byte("#!/bin/sh\necho \"asked to $*\"\n"), 0o755))
 	t.Setenv(CockroachBinVar, dir)
-	require.Contains(t, NeedsOf("./sqldb"), "cockroach")
+	require.Contains(t, BasicServices().NeedsOf("./sqldb"), "cockroach")
 	server, err := StartCockroach(t.Context())
 	if err == nil {
 		server.Close()

@@ -1,6 +1,6 @@
 //go:build unix
 
-// Package testenv starts the real servers that the tests need. Each kind has a file of its name.
+// Package testenv starts the real servers that the tests need. Each kind has a file of its name, or is a [Program].
 //
 // Two kinds of tests use it.
 //
@@ -44,6 +44,7 @@
 //	DISTLOCK_TEST_MONGODB                a replica set without passwords: mongodb://host:port/test?replicaSet=name
 //	DISTLOCK_TEST_COCKROACH              URL of a CockroachDB server; one is started only if
 //	                                     DISTLOCK_COCKROACH_IMAGE or DISTLOCK_COCKROACH_BIN is set
+//	DISTLOCK_TEST_NAME                   URL for any further backend of the catalog, by its name
 //	DISTLOCK_REQUIRE_SERVERS             1: a test fails instead of skipping if its variable is unset
 //
 // DISTLOCK_TEST_SKIP lists servers that are neither installed nor started, and whose tests are
@@ -52,7 +53,7 @@
 // # Where the programs come from
 //
 // The package takes the first of the following. NAME is PG, PGBOUNCER, REDIS, VALKEY, MARIADB, ETCD,
-// KUBERNETES or MONGODB; or HAPROXY or PATRONI, which never run in a container.
+// KUBERNETES, MONGODB or the name of a [Program]; or HAPROXY or PATRONI, which never run in a container.
 //
 //  1. The container image in DISTLOCK_NAME_IMAGE, as in DISTLOCK_REDIS_IMAGE=redis:6.0. With
 //     DISTLOCK_MARIADB_IMAGE=mysql:8.4, MySQL takes the place of MariaDB.

@@ -24,23 +24,35 @@ type service struct {
 // A starter starts servers, and adds them to the environment under the variable.
 type starter func(ctx context.Context, e *Environment, variable string) error
 
-// services is the list of all shared servers.
-func services() []service {
-	all := []service{
+// Services is a list of servers that tests can share.
+type Services []service
+
+// BasicServices returns the servers of the backends of package distlock. Package backends adds the others.
+func BasicServices() Services {
+	all := Services{
 		{"postgres", "postgres sqldb", PostgresVar, startSharedPostgres},
 		{"redis", "redis", RedisVar, share(StartRedis, RedisConfig{}, (*Redis).URL)},
 		{"redis", "redis", RedisClusterVar, share(StartRedisCluster, RedisClusterConfig{DownAfter: time.Minute}, joinAddrs)},
 		{"redis", "redis", RedisSentinelVar, share(StartRedisSentinel, RedisSentinelConfig{DownAfter: time.Minute}, func(s *RedisSentinel) string { return s.Name + "@" + joinAddrs(s) })},
 		{"redis", "redis", RedisNodesVar, share(func(ctx context.Context, n int) (RedisNodes, error) { return StartRedisNodes(ctx, n, RedisConfig{}) }, 5, joinAddrs)},
 		{"mariadb", "sqldb", MariaDBVar, share(StartMariaDB, MariaDBConfig{}, (*MariaDB).DSN)},
-		{"etcd", "etcd", EtcdVar, share(StartEtcd, EtcdConfig{}, joinAddrs)},
-		{"kubernetes", "", KubernetesVar, sharePlain(StartKubernetes, (*Kubernetes).Kubeconfig)}, // Its tests start their own server.
-		{"mongodb", "mongodb", MongoDBVar, share(StartMongoDB, MongoDBConfig{}, (*MongoDB).URL)},
 	}
 	if os.Getenv(CockroachBinVar)+os.Getenv(CockroachImageVar) != "" {
 		all = append(all, service{"cockroach", "sqldb", CockroachVar, sharePlain(StartCockroach, (*Cockroach).URL)})
 	}
 	return all
+}
+
+// With adds the servers that the tests of a module need, or those of no module if it is "". start returns
+// them, and the value of the variable.
+func (all Services) With(name, module, variable string, start func(context.Context) (io.Closer, string, error)) Services {
+	return append(all, service{name, module, variable, func(ctx context.Context, e *Environment, variable string) error {
+		servers, value, err := start(ctx)
+		if err == nil {
+			e.add(servers, variable, value)
+		}
+		return err
+	}})
 }
 
 func share[C any, S io.Closer](start func(context.Context, C) (S, error), cfg C, value func(S) string) starter {
@@ -61,9 +73,9 @@ func joinAddrs[S interface{ Addrs() []string }](servers S) string {
 	return strings.Join(servers.Addrs(), ",")
 }
 
-// Names returns the names of the servers that [StartEnvironment] can start.
-func Names() (names []string) {
-	for _, s := range services() {
+// Names returns the names of the servers that [Services.Start] can start.
+func (all Services) Names() (names []string) {
+	for _, s := range all {
 		names = append(names, s.name)
 	}
 	return slices.Compact(names)
@@ -71,8 +83,8 @@ func Names() (names []string) {
 
 // NeedsOf returns the names of the servers that the tests of the given modules need. A module is a
 // directory as go.work has it. Modules that are listed in [SkipVar] need nothing.
-func NeedsOf(modules ...string) (names []string) {
-	for _, s := range services() {
+func (all Services) NeedsOf(modules ...string) (names []string) {
+	for _, s := range all {
 		for _, module := range modules {
 			module = strings.TrimPrefix(module, "./")
 			if !skipped(module) && slices.Contains(strings.Fields(s.modules), module) {
@@ -90,11 +102,11 @@ type Environment struct {
 	closers []io.Closer
 }
 
-// StartEnvironment starts the servers with these names, unless a variable of this process already
+// Start starts the servers with these names, unless a variable of this process already
 // names them. The caller must Close it.
-func StartEnvironment(ctx context.Context, names ...string) (*Environment, error) {
+func (all Services) Start(ctx context.Context, names ...string) (*Environment, error) {
 	removeStaleDirs()
-	e, all := &Environment{vars: []string{RequireServers + "=1"}}, services()
+	e := &Environment{vars: []string{RequireServers + "=1"}}
 	errs := make([]error, len(all))
 	var starting sync.WaitGroup
 	for i, s := range all {

@@ -24,10 +24,9 @@ func TestNeedsFollowTheWorkspace(t *testing.T) {
 		"./core ./file ./internal":  "[]",
 		"./core ./postgres":         "[postgres]",
 		"./core ./redis ./postgres": "[postgres redis]",
-		"./core ./etcd":             "[etcd]",
 		"./core ./sqldb":            "[postgres mariadb]",
 	} {
-		if got := fmt.Sprint(NeedsOf(strings.Fields(modules)...)); got != want {
+		if got := fmt.Sprint(BasicServices().NeedsOf(strings.Fields(modules)...)); got != want {
 			t.Errorf("NeedsOf(%s) = %s, want %s", modules, got, want)
 		}
 	}
@@ -36,7 +35,7 @@ func TestNeedsFollowTheWorkspace(t *testing.T) {
 func TestSkippedServersAreNotStarted(t *testing.T) {
 	t.Setenv(SkipVar, "postgres,etcd")
 	t.Setenv(RequireServers, "1")
-	if got := NeedsOf("./etcd", "./redis"); fmt.Sprint(got) != "[redis]" {
+	if got := BasicServices().NeedsOf("./postgres", "./redis"); fmt.Sprint(got) != "[redis]" {
 		t.Errorf("NeedsOf = %+v, want only Redis", got)
 	}
 	if _, err := StartEtcd(t.Context(), EtcdConfig{}); !Unavailable(err) {
@@ -48,7 +47,7 @@ func TestEnvironmentUsesServersFromVariables(t *testing.T) {
 	for _, name := range []string{PostgresVar, RedisVar, RedisClusterVar, RedisSentinelVar, RedisNodesVar, MariaDBVar} {
 		t.Setenv(name, "somebody else's")
 	}
-	env, err := StartEnvironment(t.Context(), "postgres", "redis", "mariadb")
+	env, err := BasicServices().Start(t.Context(), "postgres", "redis", "mariadb")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -38,11 +38,7 @@ The main checks are:
               whether a restart would forget jobs
   RedLock     the same for each server; servers that are down or do not vote yet,
               that forget votes in a crash, or whose clocks differ
-  etcd        no compaction, a restore, members that are down or belong to
-              another cluster
-  Kubernetes  missing permissions, a wrong clock
-  MongoDB     an arbiter, a lease that is too short for an election, a wrong clock
-
+` + catalogHelp(doctorHelp) + `
 Like any first lock, doctor may create the lock directory, the table, or the
 token sequence on PostgreSQL. It never begins the pause of failover=. The line
 "failover" says whether a failover can give two holders, and under which

@@ -19,15 +19,13 @@ func newGC(flag *string) *cobra.Command {
 It is safe at any time. The values of locks, which record what jobs have done,
 are kept for at least 400 days whatever --older-than says.
 
-  files        one file for each name. Only gc removes them, so run it regularly if
-               you keep using new names, such as one per upload
-  a table, Kubernetes, MongoDB
-               one row, Lease or document for each name. Those of the last hour
-               always stay. The default of --older-than is the URL's retention
-  Redis        a key of each holder that died on a server that evicts, of any age
-  PostgreSQL, etcd
-               nothing is stored for an unused lock
-
+  files       one file for each name. Only gc removes them, so run it regularly if
+              you keep using new names, such as one per upload
+  PostgreSQL  nothing is stored for an unused lock
+  a table     one row for each name. Those of the last hour always stay. The
+              default of --older-than is the URL's retention
+  Redis       a key of each holder that died on a server that evicts, of any age
+` + catalogHelp(gcHelp) + `
 Except with files, the processes that use the locks do this too, from time to time.
 
 Exit codes:

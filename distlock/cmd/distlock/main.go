@@ -191,10 +191,7 @@ or machines, give all of them the same backend, by --backend or DISTLOCK_URL:
   postgres://user:password@host/database
   mysql://user:password@host/database
   redis://host:6379
-  etcd://host:2379
-  mongodb://host/database
-  kubernetes:
-
+` + catalogHelp(exampleHelp) + `
 Put a URL with a password into DISTLOCK_URL, because every user of a machine can
 see its command lines. distlock doctor checks a backend.`,
 		Version:       version(),

@@ -25,6 +25,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
@@ -214,7 +215,12 @@ func (d *dist) checkBinary(t *testing.T, binary []byte, goos, goarch, licences s
 			t.Errorf("the archive lacks the licence of %s", m.Path)
 		}
 	}
-	require.Subset(t, modules, []string{"modernc.org/sqlite", base + "etcd", base + "kubernetes", base + "mongodb"})
+	require.Contains(t, modules, "modernc.org/sqlite")
+	for _, b := range backends.All() {
+		if b.Large {
+			require.Contains(t, modules, base+b.Name)
+		}
+	}
 
 	if goos == "linux" {
 		f, err := elf.NewFile(bytes.NewReader(binary))

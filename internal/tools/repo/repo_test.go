@@ -142,6 +142,14 @@ func TestEveryModuleIsInTheWorkspace(t *testing.T) {
 	}
 }
 
+func TestGeneratedFilesAreCurrent(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), "go", "run", "./distlock/internal/catalog/generate", "-check")
+	cmd.Dir = root
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
 func TestNoPathOfAnybodysMachine(t *testing.T) {
 	home := regexp.MustCompile(`(^|[\s"'=(:\x60])/(home|Users|root|work)/[\w.-]+`)
 	for _, file := range files(t) {

@@ -26,7 +26,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/internal/backends"
 )
 
 func main() {
@@ -47,7 +47,7 @@ func run(need string, command []string) (code int, err error) {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	env, err := testenv.StartEnvironment(ctx, needs...)
+	env, err := backends.Services().Start(ctx, needs...)
 	if err != nil {
 		return 1, err
 	}
@@ -87,22 +87,22 @@ func exitCode(exit *exec.ExitError) int {
 }
 
 func choices() string {
-	return strings.Join(testenv.Names(), ", ") + ", a module for what its tests need, none, or auto for all modules of go.work"
+	return strings.Join(backends.Services().Names(), ", ") + ", a module for what its tests need, none, or auto for all modules of go.work"
 }
 
 func needsOf(need string) (needs []string, err error) {
 	modules, err := workspace()
 	for name := range strings.SplitSeq(need, ",") {
 		switch {
-		case slices.Contains(testenv.Names(), name):
+		case slices.Contains(backends.Services().Names(), name):
 			needs = append(needs, name)
 		case name == "none" || name == "":
 		case err != nil:
 			return nil, err
 		case name == "auto":
-			needs = append(needs, testenv.NeedsOf(modules...)...)
+			needs = append(needs, backends.Services().NeedsOf(modules...)...)
 		case slices.Contains(modules, "./"+name):
-			needs = append(needs, testenv.NeedsOf(name)...)
+			needs = append(needs, backends.Services().NeedsOf(name)...)
 		default:
 			return nil, fmt.Errorf("testenv: -need %s: there is no server %q; use %s", need, name, choices())
 		}

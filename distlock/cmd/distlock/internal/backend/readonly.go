@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/distlock/distlock-go/distlock"
+	"github.com/distlock/distlock-go/distlock/internal/catalog"
 )
 
 // ReadOnlyURL is [URL] for a command that must create nothing: no directory, table or sequence.
@@ -59,10 +60,9 @@ func Kind(target string) string {
 			return "redlock"
 		}
 		return "redis"
-	case "etcds":
-		return "etcd"
-	case "k8s":
-		return "kubernetes"
+	}
+	if b, ok := catalog.ByScheme(scheme); ok {
+		return b.Name
 	}
 	return scheme
 }

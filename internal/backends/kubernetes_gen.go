@@ -1,3 +1,5 @@
+// Copied by make generate from kubernetes/testdata/server.go. DO NOT EDIT.
+
 //go:build unix
 
 package backends
@@ -14,9 +16,10 @@ import (
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
+// kubernetesBackend describes the test servers. make generate copies this file from the backend's folder to internal/backends.
 func kubernetesBackend() Backend {
 	return Backend{
-		Name: "kubernetes", Title: "Kubernetes", Large: true, Exports: true, Lease: 15 * time.Second, Collected: "0 records were removed",
+		Exports: true, Lease: 15 * time.Second, Collected: "0 records were removed",
 		Hosts: 1, Default: Access{Password: testenv.KubernetesToken, Place: "default", TLS: true},
 		URL: kubernetesURL, start: startKubernetes,
 		Mistakes: Mistakes{
@@ -67,6 +70,7 @@ func startKubernetes(ctx context.Context, d *Deployment, c Config) error {
 	}
 	d.closers = append(d.closers, k.Close)
 	d.add(&k.Server)
+	d.variable = k.Kubeconfig()
 	etcd := &k.Etcd.Members[0].Server
 	d.Servers = append(d.Servers, etcd)
 	d.Interrupt = func(ctx context.Context) (func() error, error) {

@@ -1,3 +1,5 @@
+// Copied by make generate from etcd/testdata/server.go. DO NOT EDIT.
+
 //go:build unix
 
 package backends
@@ -7,14 +9,16 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
+// etcdBackend describes the test servers. make generate copies this file from the backend's folder to internal/backends.
 func etcdBackend() Backend {
 	return Backend{
-		Name: "etcd", Title: "etcd", Large: true, Exports: true, Lease: 15 * time.Second, Collected: "nothing to remove",
+		Exports: true, Lease: 15 * time.Second, Collected: "nothing to remove",
 		Hosts: 1,
 		URL:   func(a Access) (string, error) { return a.url(a.ifTLS("etcds", "etcd"), "", a.trust("ca")) },
 		start: startEtcd,
@@ -53,6 +57,7 @@ func startEtcd(ctx context.Context, d *Deployment, c Config) error {
 	for _, member := range cluster.Members {
 		d.add(&member.Server)
 	}
+	d.variable = strings.Join(cluster.Addrs(), ",")
 	d.Interrupt = func(ctx context.Context) (func() error, error) { // One member of three elects no leader.
 		a, b := cluster.Members[0], cluster.Members[1]
 		return func() error { return errors.Join(a.Start(ctx), b.Start(ctx)) }, errors.Join(a.Kill(), b.Kill(), cluster.WaitLeaderless(ctx, cluster.Members[2]))

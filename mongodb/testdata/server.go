@@ -16,9 +16,10 @@ import (
 // mongodbTortureLease outlasts most elections, which begin after a second.
 const mongodbTortureLease = 3 * time.Second
 
+// mongodbBackend describes the test servers. make generate copies this file from the backend's folder to internal/backends.
 func mongodbBackend() Backend {
 	return Backend{
-		Name: "mongodb", Title: "MongoDB", Large: true, Exports: true, Lease: 30 * time.Second, Collected: "0 records were removed",
+		Exports: true, Lease: 30 * time.Second, Collected: "0 records were removed",
 		Hosts: 1, Default: Access{Place: "distlock"},
 		URL: mongodbURL, start: startMongoDB,
 		shared: func(value func(string) string) string {
