@@ -47,52 +47,7 @@ linters:
     # The direction of imports, as in docs/architecture.md. Go's ban on cycles keeps the other layers apart.
     depguard:
       rules:
-        # A module imports core, itself and one driver or library.
-        core:
-          files: ["${config-path}/core/**"]
-          allow: [$gostd, &core github.com/distlock/distlock-go/core]
-        file:
-          files: ["${config-path}/file/**"]
-          allow: [$gostd, *core, &file github.com/distlock/distlock-go/file, golang.org/x/sys]
-        postgres:
-          files: ["${config-path}/postgres/**"]
-          allow: [$gostd, *core, &postgres github.com/distlock/distlock-go/postgres, github.com/jackc/pgx/v5]
-        redis:
-          files: ["${config-path}/redis/**"]
-          allow: [$gostd, *core, &redis github.com/distlock/distlock-go/redis, github.com/redis/go-redis/v9]
-        sqldb:
-          files: ["${config-path}/sqldb/**"]
-          allow: [$gostd, *core, &sqldb github.com/distlock/distlock-go/sqldb]
-        mongodb:
-          files: ["${config-path}/mongodb/**"]
-          allow: [$gostd, *core, github.com/distlock/distlock-go/mongodb, go.mongodb.org/mongo-driver/v2/bson, go.mongodb.org/mongo-driver/v2/mongo,
-            go.mongodb.org/mongo-driver/v2/x/mongo/driver/ocsp]
-        etcd:
-          files: ["${config-path}/etcd/**"]
-          allow: [$gostd, *core, github.com/distlock/distlock-go/etcd, go.etcd.io/etcd, go.uber.org/zap, google.golang.org/grpc]
-        kubernetes: # Not the clientset, which adds 16 MB.
-          files: ["${config-path}/kubernetes/**"]
-          allow: [$gostd, *core, github.com/distlock/distlock-go/kubernetes, golang.org/x/term, sigs.k8s.io/yaml, k8s.io/client-go/rest, k8s.io/client-go/transport,
-            k8s.io/client-go/tools/clientcmd, k8s.io/client-go/util/connrotation, k8s.io/client-go/pkg/apis/clientauthentication/v1,
-            k8s.io/client-go/plugin/pkg/client/auth/oidc]
-        cron:
-          files: ["${config-path}/adapters/cron/**"]
-          allow: [$gostd, *core, github.com/distlock/distlock-go/adapters/cron, github.com/robfig/cron/v3]
-        gocron:
-          files: ["${config-path}/adapters/gocron/**"]
-          allow: [$gostd, *core, github.com/distlock/distlock-go/adapters/gocron, github.com/go-co-op/gocron/v2, github.com/google/uuid, github.com/jonboulle/clockwork]
-        goose:
-          files: ["${config-path}/adapters/goose/**"]
-          allow: [$gostd, *core, github.com/distlock/distlock-go/adapters/goose, github.com/pressly/goose/v3]
-        migrate:
-          files: ["${config-path}/adapters/migrate/**"]
-          allow: [$gostd, *core, github.com/distlock/distlock-go/adapters/migrate, github.com/golang-migrate/migrate/v4]
-        otel:
-          files: ["${config-path}/adapters/otel/**"]
-          allow: [$gostd, *core, github.com/distlock/distlock-go/adapters/otel, go.opentelemetry.io/otel]
-        distlock:
-          files: ["${config-path}/distlock/*.go"]
-          allow: [$gostd, *core, *file, *postgres, *redis, *sqldb, github.com/distlock/distlock-go/distlock, github.com/jackc/pgx/v5]
+        # Which other modules a library may import is checked by a test in internal/tools/repo.
         no-development-code:
           files: ["${config-path}/{distlock,examples}/**"]
           deny: [pkg: github.com/distlock/distlock-go/internal, pkg: github.com/stretchr/testify]
@@ -122,7 +77,7 @@ linters:
           deny: [pkg: github.com/distlock/distlock-go/core/driver, pkg: github.com/distlock/distlock-go/postgres/internal/holds, pkg: github.com/distlock/distlock-go/postgres/internal/waiting]
         sentinel-knows-no-holds:
           files: ["${config-path}/redis/internal/sentinel/**"]
-          allow: [$gostd, *core, github.com/distlock/distlock-go/redis/internal/wire, github.com/distlock/distlock-go/redis/internal/testserver, github.com/redis]
+          allow: [$gostd, github.com/distlock/distlock-go/core, github.com/distlock/distlock-go/redis/internal/wire, github.com/distlock/distlock-go/redis/internal/testserver, github.com/redis]
         only-main-knows-the-command-line:
           files: ["**/cmd/distlock/internal/**"]
           deny: [pkg: github.com/spf13/cobra]
@@ -251,7 +206,8 @@ linters:
         linters: [gocritic]
         text: deferInLoop|exitAfterDefer
       # Examples that need a server are compiled and not run.
-      - path: ^(etcd|kubernetes|redis|postgres|sqldb|mongodb)/example_test\.go$
+      # A backend of the catalog says so in its own file.
+      - path: ^(redis|postgres|sqldb)/example_test\.go$
         linters: [testableexamples]
       # Redis 6.2, which is tested too, knows only the older commands.
       - path: ^internal/integration/redistest/

@@ -1,3 +1,4 @@
+//nolint:testableexamples // They need a server, so they are only compiled.
 package kubernetes_test
 
 import (
