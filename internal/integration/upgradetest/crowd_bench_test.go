@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/internal/backends"
+	"github.com/distlock/distlock-go/internal/tools/release"
 )
 
 // BenchmarkCrowds compares crowds of released processes, of today's and of both, on real servers. The processes share
@@ -18,10 +19,10 @@ import (
 //
 //	go test -tags alldrivers -run '^$' -bench Crowds -benchtime 1x -timeout 1h ./internal/integration/upgradetest
 func BenchmarkCrowds(b *testing.B) {
-	programs := buildBoth(b, releasedCrowds, "worker", "alldrivers")
+	programs := buildBoth(b, release.FirstWithCrowds, "worker", "alldrivers")
 	mixes := map[string][]version{"old": {before}, "new": {now}, "mixed": {before, now}}
 	for _, backend := range backends.All() {
-		if backend.Bench == nil || !backend.Bench.Crowds {
+		if backend.Bench == nil || !backend.Bench.Crowds || !hasBackend(b, release.FirstWithCrowds, backend) {
 			continue
 		}
 		for _, processes := range []int{30, 100} {

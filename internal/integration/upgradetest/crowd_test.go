@@ -11,17 +11,16 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-)
 
-// releasedCrowds is the first release in which the processes of a crowd pause together.
-const releasedCrowds = "7feca9d2"
+	"github.com/distlock/distlock-go/internal/tools/release"
+)
 
 // A crowd of released processes and today's loses no hold on a table, on Kubernetes or on MongoDB. Both versions of
 // core/record run in one program, on the simulated servers of its tests, so that the load of this machine does not count.
 func TestNightlyAMixedCrowdLosesNoHold(t *testing.T) {
 	top := repository(t)
 	folder := filepath.Join(top, "core/record")
-	old := filepath.Join(checkOut(t, releasedCrowds), "core/record")
+	old := filepath.Join(checkOut(t, release.FirstWithCrowds), "core/record")
 	useTodaysRecord(t, filepath.Join(old, "store.go"))
 
 	files := make(map[string]string) // the replacement of each path, or "" to remove it

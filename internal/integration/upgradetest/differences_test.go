@@ -12,10 +12,10 @@ type difference struct {
 // differences returns the expected differences, by the folder of the package. A new release empties the list.
 func differences() map[string][]difference {
 	return map[string][]difference{
-		"distlock": {{
-			test:   "TestServerURLsAreChecked",
-			output: "invalid: ca: the certificates to trust cannot be read",
-			reason: "The text of the error now names the parameter. The error still matches ErrInvalid.",
+		"core": {{
+			test:   "TestMistakeIsLoggedAtOnce",
+			output: "leadership was lost",
+			reason: "The default log now also reports a lost leadership. The line about the mistake still follows.",
 		}},
 	}
 }
@@ -29,10 +29,4 @@ type changedRow struct {
 
 // changedRows returns the rows that are removed before the tests run. An input that was refused and now works
 // would connect to a host that no test has set up. A new release empties the list.
-func changedRows() []changedRow {
-	return []changedRow{
-		{"distlock/open_test.go", `{"host=db password=hunter2",`, "Open now takes PostgreSQL's pairs."},
-		{"distlock/open_test.go", `{"root:hunter2@tcp(h:3306)/app",`, "Open now takes the connection strings of MySQL."},
-		{"distlock/servers_test.go", `keys=md5`, "The error lists two more key schemes."},
-	}
-}
+func changedRows() []changedRow { return nil }

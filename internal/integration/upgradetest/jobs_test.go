@@ -16,15 +16,13 @@ import (
 
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/internal/backends"
+	"github.com/distlock/distlock-go/internal/tools/release"
 )
-
-// releasedJobs is the commit that fixed the formats of the run record and of the list of jobs.
-const releasedJobs = "d5e88f1c"
 
 // The tool of that commit shares jobs with today's, and each reads the records of the other.
 func TestNightlyRollingUpgradeOfJobs(t *testing.T) {
 	t.Parallel()
-	tools := buildBoth(t, releasedJobs, toolFolder)
+	tools := buildBoth(t, release.FirstWithRunRecords, toolFolder)
 	for _, name := range []string{"file", "postgres", "table", "redis"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -35,12 +33,9 @@ func TestNightlyRollingUpgradeOfJobs(t *testing.T) {
 	}
 }
 
-// releasedBeforeSkip is the last release without Job.Skip.
-const releasedBeforeSkip = "ac76b2be"
-
 func TestNightlyReleasedToolObeysASkip(t *testing.T) {
 	t.Parallel()
-	tools := buildBoth(t, releasedBeforeSkip, toolFolder)
+	tools := buildBoth(t, release.LastWithoutSkip, toolFolder)
 	url := backends.Named("file").New(t, backends.Config{}).URL
 	schedule := fmt.Sprintf("--schedule=30 1 1 %d *", time.Now().AddDate(0, 0, -3).Month())
 	start := []string{"run", "--backend", url, schedule, "report", "--", "false"}

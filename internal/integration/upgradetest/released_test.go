@@ -19,6 +19,7 @@ import (
 
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/internal/tools/release"
 )
 
 // A releasedPackage says how the black-box tests of a package run: those in the package with the suffix _test.
@@ -50,7 +51,7 @@ const repetitions = `^TestNightly(Ten|RedLock)|^TestConformance(Cluster|Sentinel
 // The black-box tests and the conformance suite of the last release pass on today's packages, but for the
 // listed differences. Each of those must still occur. Today's tests cannot show this, because they change with the code.
 func TestNightlyReleasedTests(t *testing.T) {
-	old := checkOut(t, releasedLast)
+	old := checkOut(t, release.Last())
 	passSkipToChildren(t, old)
 	for _, row := range changedRows() {
 		row.remove(t, old)
@@ -90,7 +91,7 @@ func (p releasedPackage) check(t *testing.T, old string, expected []difference) 
 	out, err := test("-test.skip=" + strings.Join(skip, "|"))
 	if err != nil {
 		progress := regexp.MustCompile(`(?m)^ *(=== |--- PASS|--- SKIP).*\n`)
-		t.Fatalf("today's code differs from %s; restore the behavior, or list the difference: %v\n%s", releasedLast, err, progress.ReplaceAllString(out, ""))
+		t.Fatalf("today's code differs from %s; restore the behavior, or list the difference: %v\n%s", release.Last(), err, progress.ReplaceAllString(out, ""))
 	}
 	require.Contains(t, out, "--- PASS: "+p.suite)
 	t.Logf("%d tests passed, %d were skipped, and %d differ as expected", strings.Count(out, "--- PASS"), strings.Count(out, "--- SKIP"), len(expected))

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,13 +16,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/internal/backends"
+	"github.com/distlock/distlock-go/internal/tools/release"
 )
 
 // Three runners share a crontab, and the one that runs the job is killed in each slot. The tool of the
 // last release starts the same job beside them, and takes the slots that it is left alone with.
 func TestNightlyRunnersUnderKills(t *testing.T) {
 	t.Parallel()
-	tools := buildBoth(t, releasedLast, toolFolder)
+	tools := buildBoth(t, release.Last(), toolFolder)
 	var all sync.WaitGroup // The subtests mostly wait for the clock, so -parallel must not limit them.
 	defer all.Wait()
 	for _, name := range []string{"file", "postgres", "redis"} {
@@ -135,16 +137,17 @@ func (s *cronSite) run() {
 // in each slot, and replaced by one of its version.
 func TestNightlyRunnersOfTwoReleases(t *testing.T) {
 	t.Parallel()
-	for _, release := range []string{releasedCrowds, releasedBeforeSkip} {
-		t.Run(release, func(t *testing.T) {
+	commits := release.Commits()
+	for _, commit := range commits[:slices.Index(commits, release.FirstWithCrowds)+1] {
+		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
-			shareCrontabWith(t, release)
+			shareCrontabWith(t, commit)
 		})
 	}
 }
 
-func shareCrontabWith(t *testing.T, release string) {
-	tools := buildBoth(t, release, toolFolder)
+func shareCrontabWith(t *testing.T, commit string) {
+	tools := buildBoth(t, commit, toolFolder)
 	s := &cronSite{t: t, dir: t.TempDir(), url: backends.Named("postgres").New(t, backends.Config{}).URL, runners: map[string]*exec.Cmd{}}
 	versions := map[string]version{"old": before, "a": now, "b": now}
 	start := func(host string) { s.runners[host] = s.start(host, tools[versions[host]], "cron", "crontab") }

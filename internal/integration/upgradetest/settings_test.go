@@ -13,11 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/internal/tools/release"
 	"github.com/distlock/distlock-go/postgres"
 )
 
 // releasedStrict is the commit that refused several settings unless the URL allowed them.
-const releasedStrict = "d5e88f1c"
+const releasedStrict = release.FirstWithRunRecords
 
 // What ran with a released commit still runs, with the same URL, and shares its locks with that commit.
 func TestNightlyRollingUpgradeWithSettings(t *testing.T) {
@@ -25,9 +26,9 @@ func TestNightlyRollingUpgradeWithSettings(t *testing.T) {
 	current := filepath.Join(t.TempDir(), "worker")
 	run(t, ".", "go", "build", "-o", current, "./worker")
 	old := map[string]string{
-		releasedValues: buildReleased(t, releasedValues, "worker"),
-		releasedLast:   buildReleased(t, releasedLast, "worker"),
-		releasedStrict: buildReleased(t, releasedStrict, "worker"),
+		release.FirstWithValues: buildReleased(t, release.FirstWithValues, "worker"),
+		release.Last():          buildReleased(t, release.Last(), "worker"),
+		releasedStrict:          buildReleased(t, releasedStrict, "worker"),
 	}
 	for name, setting := range map[string]struct {
 		start func(t *testing.T) (url string)
@@ -42,7 +43,7 @@ func TestNightlyRollingUpgradeWithSettings(t *testing.T) {
 		"no flush at commit":     {mariadbWithoutFlush, ""},
 		"pool of two":            {func(t *testing.T) string { return "shared:" + testenv.NewMariaDB(t, testenv.MariaDBConfig{}).DSN() }, ""},
 	} {
-		for commit, params := range map[string]string{releasedValues: "", releasedStrict: setting.strict, releasedLast: ""} {
+		for commit, params := range map[string]string{release.FirstWithValues: "", releasedStrict: setting.strict, release.Last(): ""} {
 			if commit == releasedStrict && params == "" {
 				continue
 			}

@@ -16,13 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/internal/backends"
-)
-
-// What the processes of a released commit have stored stays valid, and they share locks with those of
-// every later commit.
-const (
-	releasedFirst = "95781c4"
-	releasedLast  = "64b592ca"
+	"github.com/distlock/distlock-go/internal/tools/release"
 )
 
 // A version is a program of one commit.
@@ -37,9 +31,15 @@ const (
 // long enough for a busy machine.
 const short = "lease=4s&claim=2s&wait_lease=4s"
 
-func TestRollingUpgrade(t *testing.T) { shareLocksWith(t, releasedLast) }
+// What the processes of a released commit have stored stays valid, and they share locks with those of
+// every later commit.
+func TestRollingUpgrade(t *testing.T) { shareLocksWith(t, release.Last()) }
 
-func TestNightlyRollingUpgradeFromTheFirstRelease(t *testing.T) { shareLocksWith(t, releasedFirst) }
+func TestNightlyRollingUpgradeFromEarlierReleases(t *testing.T) {
+	for _, commit := range release.Commits()[1:] {
+		t.Run(commit, func(t *testing.T) { shareLocksWith(t, commit) })
+	}
+}
 
 // shareLocksWith runs workers of a commit beside today's, on the backends that every release has.
 func shareLocksWith(t *testing.T, commit string) {
@@ -62,13 +62,14 @@ func shareLocksWith(t *testing.T, commit string) {
 // backend, and on the large backends also with the first release that had them. The backends take
 // turns, because the large servers need the processors.
 func TestNightlyRollingUpgradeOnEveryBackend(t *testing.T) {
-	for _, commit := range []string{releasedLast, releasedJobs} {
+	for _, commit := range []string{release.Last(), release.FirstWithRunRecords} {
 		t.Run(commit, func(t *testing.T) {
 			workers := buildBoth(t, commit, "worker", "alldrivers")
 			values := buildBoth(t, commit, "values", "alldrivers")
 			tools := buildBoth(t, commit, toolFolder)
 			for _, b := range backends.All() {
-				if commit != releasedLast && !b.Large {
+				wanted := commit == release.Last() || b.Large
+				if !wanted || !hasBackend(t, commit, b) {
 					continue
 				}
 				t.Run(b.Name, func(t *testing.T) {
@@ -81,6 +82,12 @@ func TestNightlyRollingUpgradeOnEveryBackend(t *testing.T) {
 			}
 		})
 	}
+}
+
+// hasBackend reports whether a commit has a backend. Only those of the catalog can be newer than run records.
+func hasBackend(t testing.TB, commit string, b backends.Backend) bool {
+	t.Helper()
+	return !b.Large || run(t, repository(t), "git", "ls-tree", commit, b.Name) != ""
 }
 
 // toolFolder is where the tool is, seen from the module distlock.
@@ -126,7 +133,7 @@ func buildReleased(t testing.TB, commit, folder string, tags ...string) string {
 	}
 	// In the first release each module replaced its siblings by their folders. Later go.work does that.
 	workspace := filepath.Join(dir, "go.work")
-	if commit == releasedFirst {
+	if commit == release.First {
 		workspace = "off"
 		tags = append(tags, "notables")
 	}

@@ -12,17 +12,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/internal/backends"
+	"github.com/distlock/distlock-go/internal/tools/release"
 )
-
-// releasedValues is the commit that fixed the formats of values, of records in tables and of exported holds.
-const releasedValues = "3de9e7b"
 
 // Processes of that commit and of today share a counter in the value of a lock, a job, and exported holds.
 // The tools of both commits share jobs too.
 func TestRollingUpgradeOfValues(t *testing.T) {
 	t.Parallel()
-	values := buildBoth(t, releasedValues, "values")
-	tools := buildBoth(t, releasedValues, toolFolder)
+	values := buildBoth(t, release.FirstWithValues, "values")
+	tools := buildBoth(t, release.FirstWithValues, toolFolder)
 	for _, name := range []string{"file", "postgres", "table", "redis", "redlock"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

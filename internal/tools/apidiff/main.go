@@ -23,15 +23,12 @@ import (
 	"github.com/distlock/distlock-go/internal/tools/release"
 )
 
-// released lists the commits that count as released, newest first.
-var released = []string{"ac76b2be", "7feca9d2", "64b592ca", "d5e88f1c", "3de9e7b", "95781c4"}
-
 func main() {
 	newest := flag.Bool("newest", false, "compare only with the last tags and the newest released commit")
 	flag.Parse()
-	commits := released
+	commits := release.Commits()
 	if *newest {
-		commits = released[:1]
+		commits = commits[:1]
 	}
 	if err := check(".", commits, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "apidiff:", err)
