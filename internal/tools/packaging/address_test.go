@@ -45,15 +45,15 @@ func TestByAddress(t *testing.T) {
 				return
 			}
 			c := newConsumer(t, env, "package main\n\nimport _ \""+m.Path+"\"\n\nfunc main() {}\n")
-			i := slices.IndexFunc(backends, func(b backend) bool { return b.module == m.Dir })
+			i := slices.IndexFunc(consumedBackends, func(b backend) bool { return b.module == m.Dir })
 			if i >= 0 {
-				c.write("main.go", backends[i].program())
+				c.write("main.go", consumedBackends[i].program())
 			}
 			c.run("go", "get", m.Path)
 			c.run("go", "mod", "tidy")
 			c.run("go", "build", "-o", os.DevNull, ".")
 			if i >= 0 {
-				backends[i].hold(c)
+				consumedBackends[i].hold(c)
 			}
 		})
 	}

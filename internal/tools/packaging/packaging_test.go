@@ -87,7 +87,7 @@ type backend struct {
 	not     []string // modules that it must not bring along
 }
 
-var backends = []backend{
+var consumedBackends = []backend{
 	{
 		module: "file",
 		open:   `file.New(os.TempDir()+"/distlock-packaging", nil)`,
@@ -141,7 +141,7 @@ func TestConsumers(t *testing.T) {
 		t.Skip("packing, serving and building take about a minute")
 	}
 	p := publish(t, "v0.98.0", "v0.99.0")
-	for _, b := range backends {
+	for _, b := range consumedBackends {
 		t.Run(b.module, func(t *testing.T) { b.consume(t, p) })
 	}
 	t.Run("go install", func(t *testing.T) {
