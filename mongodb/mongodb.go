@@ -120,7 +120,7 @@ type Options struct {
 }
 
 // common returns the options that package record has too.
-func (o *Options) common() *record.Options {
+func (o Options) common() *record.Options {
 	return &record.Options{
 		Lease: o.Lease, MaxHold: o.MaxHold, ClockSkew: o.ClockSkew, Poll: o.Poll, FIFO: o.FIFO, Retention: o.Retention,
 		Owner: o.Owner, Observer: o.Observer,
