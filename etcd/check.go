@@ -101,9 +101,9 @@ func (c *healthCheck) endpoints(ctx context.Context) {
 	defer cancel()
 	endpoints := c.conn.Client.Endpoints()
 	statuses, errs := make([]*pb.StatusResponse, len(endpoints)), make([]error, len(endpoints))
-	var foreign map[string]uint64
+	var outside map[string]uint64
 	var requests sync.WaitGroup
-	requests.Go(func() { foreign = c.conn.Foreign(ctx) })
+	requests.Go(func() { outside = c.conn.OutsideEndpoints(ctx) })
 	for i, endpoint := range endpoints {
 		requests.Go(func() { statuses[i], errs[i] = c.conn.Status(ctx, endpoint) })
 	}
@@ -111,7 +111,7 @@ func (c *healthCheck) endpoints(ctx context.Context) {
 	var versions []string
 	for i, status := range statuses {
 		shown := conn.WithoutLogin(endpoints[i])
-		if id, ok := foreign[endpoints[i]]; ok {
+		if id, ok := outside[endpoints[i]]; ok {
 			which := "with the same ID, but other members"
 			if own := c.conn.History().Cluster(); id != own {
 				which = fmt.Sprintf("%x, not %x", id, own)

@@ -29,10 +29,10 @@ const steadyCopies = 10
 // The error is ctx.Err(), or matches core.ErrUnavailable. Call returns at once if no member is
 // reachable, or the client is closed.
 func Call[T any](caller context.Context, c *Conn, request func(context.Context) (T, error)) (T, error) {
-	return send(caller, c, steadyCopies, func(ctx context.Context) (reply T, err error) {
+	return send(caller, c.transport, steadyCopies, func(ctx context.Context) (reply T, err error) {
 		h := c.History()
 		known := h.revision.Load()
-		err = c.withLogin(ctx, func() (err error) {
+		err = c.auth.withLogin(ctx, func() (err error) {
 			sent := time.Now()
 			if reply, err = request(ctx); err == nil {
 				c.addReplyTime(time.Since(sent))
@@ -40,7 +40,7 @@ func Call[T any](caller context.Context, c *Conn, request func(context.Context) 
 			return err
 		})
 		if err == nil {
-			err = c.accept(ctx, h, known, reply)
+			err = c.cluster.accept(ctx, h, known, reply)
 		}
 		return reply, err
 	})
@@ -48,19 +48,19 @@ func Call[T any](caller context.Context, c *Conn, request func(context.Context) 
 
 // send is [Call] without the login and the check of the reply. After steady copies of the request, their
 // interval doubles.
-func send[T any](caller context.Context, c *Conn, steady int, request func(context.Context) (T, error)) (T, error) {
-	if err := c.clientClosed(); err != nil {
+func send[T any](caller context.Context, t *transport, steady int, request func(context.Context) (T, error)) (T, error) {
+	if err := t.clientClosed(); err != nil {
 		return *new(T), err
 	}
-	timeout := c.timeout()
+	timeout := t.timeout()
 	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(caller), timeout)
 	defer cancel()
-	defer context.AfterFunc(c.Client.Ctx(), cancel)() // A closed client would retry, and log each attempt.
+	defer context.AfterFunc(t.Client.Ctx(), cancel)() // A closed client would retry, and log each attempt.
 
 	deadline, _ := ctx.Deadline()
 	k := call[T]{
-		conn: c, caller: caller, ctx: ctx, cancel: cancel, request: request, replies: make(chan reply[T], 1),
-		resendAfter: c.resendAfter(time.Until(deadline)), timeout: timeout, steady: steady,
+		transport: t, caller: caller, ctx: ctx, cancel: cancel, request: request, replies: make(chan reply[T], 1),
+		resendAfter: t.resendAfter(time.Until(deadline)), timeout: timeout, steady: steady,
 	}
 
 	// The first attempt needs no goroutine of its own, and usually is the only one.
@@ -80,7 +80,7 @@ func send[T any](caller context.Context, c *Conn, steady int, request func(conte
 
 // A call is the attempts of one [Call].
 type call[T any] struct {
-	conn        *Conn
+	transport   *transport
 	caller, ctx context.Context // ctx also ends with the timeout, and with the call
 	cancel      context.CancelFunc
 	request     func(context.Context) (T, error)
@@ -97,11 +97,11 @@ type reply[T any] struct {
 
 func (k *call[T]) attempt() (r reply[T]) {
 	sent := time.Now()
-	if r.err = k.conn.connect(k.ctx); r.err == nil {
+	if r.err = k.transport.connect(k.ctx); r.err == nil {
 		r.value, r.err = k.request(k.ctx)
 	}
 	if r.err == nil {
-		k.conn.Latency.Record(time.Since(sent), false)
+		k.transport.Latency.Record(time.Since(sent), false)
 	}
 	return r
 }
@@ -137,15 +137,15 @@ func (k *call[T]) retry(delay time.Duration) reply[T] {
 			if codeOf(r.err) == codes.DeadlineExceeded || k.ctx.Err() != nil {
 				continue // The server may notice the deadline a moment before ctx does.
 			}
-			if lastErr = k.conn.Classify(r.err); !errclass.IsTransient(lastErr) || errors.Is(lastErr, errUnreachable) {
+			if lastErr = k.transport.Classify(r.err); !errclass.IsTransient(lastErr) || errors.Is(lastErr, errUnreachable) {
 				return reply[T]{err: lastErr}
 			}
 			unanswered = 0
 			resend.Reset(backoff.Next())
 		case <-k.ctx.Done():
-			err := cmp.Or(k.conn.clientClosed(), lastErr, k.caller.Err())
+			err := cmp.Or(k.transport.clientClosed(), lastErr, k.caller.Err())
 			if err == nil {
-				k.conn.Latency.Record(k.timeout, true)
+				k.transport.Latency.Record(k.timeout, true)
 				err = noReply(k.timeout)
 			}
 			return reply[T]{err: err}

@@ -6,7 +6,6 @@ package conn
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,11 +13,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 
-	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // maxReads limits the reads that callers have in flight. Proxies allow about 128 streams on a connection,
@@ -41,105 +38,36 @@ type Config struct {
 
 // A Conn wraps a client, which it never changes.
 type Conn struct {
-	Config
-	Latency driver.Latency
-
-	ctx        context.Context // ends with Close
-	cancel     context.CancelFunc
-	background sync.WaitGroup // logins and surveys, which outlive the request that needs them
-	reads      chan struct{}  // has a value for each read in flight
-	replyTime  atomic.Int64   // moving average, in nanoseconds, over the attempts that have succeeded
-	history    atomic.Pointer[History]
-
-	mu     sync.Mutex
-	survey *survey       // the latest, or nil
-	login  *pendingLogin // in flight, or nil
+	*transport
+	background *background
+	auth       authenticator
+	cluster    clusterTracker
+	reads      chan struct{} // has a value for each read in flight
 }
 
 // New returns a Conn, which the caller must close. It sends no request.
 func New(cfg Config) *Conn {
-	c := &Conn{Config: cfg, reads: make(chan struct{}, maxReads)}
-	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.history.Store(newHistory(0, nil))
+	c := &Conn{transport: &transport{Config: cfg}, background: newBackground(), reads: make(chan struct{}, maxReads)}
+	c.auth = authenticator{transport: c.transport, background: c.background}
+	c.cluster = clusterTracker{transport: c.transport, background: c.background}
+	c.cluster.history.Store(newHistory(0, nil))
 	return c
 }
 
 // Close ends the background work, and closes the client if the Conn owns it.
 func (c *Conn) Close() {
-	c.mu.Lock()
-	c.cancel()
-	c.mu.Unlock()
-	c.background.Wait()
+	c.background.close()
 	if c.OwnsClient {
 		_ = c.Client.Close() // Close fails only if it was called before.
 	}
 }
 
-// spawn runs work in the background, unless the Conn is closed. The caller holds c.mu.
-func (c *Conn) spawn(work func()) {
-	if c.ctx.Err() == nil {
-		c.background.Go(work)
-	}
-}
+// History returns the current history.
+func (c *Conn) History() *History { return c.cluster.history.Load() }
 
-// await waits for work that was given to spawn.
-func (c *Conn) await(ctx context.Context, done <-chan struct{}) error {
-	select {
-	case <-done:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-c.ctx.Done():
-		return driver.WithKind(fmt.Errorf("%w: the provider is closed", core.ErrUnavailable), core.ErrClosed)
-	}
-}
-
-// AllowLease lets the timeout grow to a quarter of a lease while requests are slow, unless it is fixed.
-func (c *Conn) AllowLease(lease time.Duration) {
-	if !c.FixedTimeout {
-		c.Latency.AllowLease(lease)
-	}
-}
-
-// timeout returns how long a request may take now.
-func (c *Conn) timeout() time.Duration { return c.Latency.RequestTimeout(c.Timeout) }
-
-// resendAfter returns how long a request waits for a reply before it is sent again. A cluster that is
-// slow for all requests gets fewer copies: they would keep it overloaded.
-func (c *Conn) resendAfter(left time.Duration) time.Duration {
-	usual := time.Duration(c.replyTime.Load())
-	return max(min(c.Timeout/10, left/4), min(2*usual, c.timeout()/3), 50*time.Millisecond)
-}
-
-// addReplyTime updates replyTime. Of concurrent samples one may get lost.
-func (c *Conn) addReplyTime(d time.Duration) {
-	c.replyTime.Store((3*c.replyTime.Load() + int64(d)) / 4)
-}
-
-// connect returns an error if the client can connect to no member. The client's own methods would
-// wait for a connection until their deadline, and then drop the reason. A plain gRPC call fails
-// with the reason as soon as all dials have failed.
-func (c *Conn) connect(ctx context.Context) error {
-	channel := c.Client.ActiveConnection()
-	if channel.GetState() == connectivity.Ready {
-		return nil
-	}
-	_, err := pb.NewMaintenanceClient(channel).Status(ctx, new(pb.StatusRequest))
-	if codeOf(err) == codes.Unavailable && channel.GetState() == connectivity.TransientFailure {
-		return fmt.Errorf("%w: %w", errUnreachable, err)
-	}
-	return nil
-}
-
-// Status asks one endpoint for its status. Unlike the client's method, it fails as soon as the dial
-// has failed.
-func (c *Conn) Status(ctx context.Context, endpoint string) (*pb.StatusResponse, error) {
-	channel, err := c.Client.Dial(endpoint)
-	if err != nil {
-		return nil, err
-	}
-	defer channel.Close()
-	return pb.NewMaintenanceClient(channel).Status(ctx, new(pb.StatusRequest))
+// OutsideEndpoints returns the endpoints that do not belong to the cluster in use, with the IDs of their clusters.
+func (c *Conn) OutsideEndpoints(ctx context.Context) map[string]uint64 {
+	return c.cluster.outsideEndpoints(ctx)
 }
 
 // Get is a linearizable read, by [Call]. It waits for at most the timeout while too many others are in flight.
@@ -192,5 +120,69 @@ func (c *Conn) atAnyEndpoint(first clientv3.KV, commit func(clientv3.KV) (*clien
 func (c *Conn) TimeToLive(ctx context.Context, id clientv3.LeaseID, opts ...clientv3.LeaseOption) (*clientv3.LeaseTimeToLiveResponse, error) {
 	return Call(ctx, c, func(ctx context.Context) (*clientv3.LeaseTimeToLiveResponse, error) {
 		return c.Client.TimeToLive(ctx, id, opts...)
+	})
+}
+
+// maxParallel is how many transactions of one [Conn.Each] are in flight. Several are, because every
+// third one may wait for a member that hangs.
+const maxParallel = 16
+
+// An Outcome is the result of one operation of [Conn.Each].
+type Outcome struct {
+	Response *pb.ResponseOp
+	Revision int64
+	Err      error
+}
+
+// Each executes idempotent reads or transactions of different keys, in few requests and roughly in
+// their order. It does not wait for a [Batcher]. After a transient error it sends no more requests.
+// It calls done for each operation as soon as that has its outcome, from several goroutines.
+func (c *Conn) Each(ctx context.Context, ops []clientv3.Op, done func(i int, outcome Outcome)) {
+	var outage atomic.Pointer[error]
+	var send func(from, to int)
+	send = func(from, to int) {
+		var reply *clientv3.TxnResponse
+		var err error
+		if earlier := outage.Load(); earlier != nil {
+			err = *earlier
+		} else if reply, err = c.commit(ctx, ops[from:to]); err != nil && (errclass.IsTransient(err) || ctx.Err() != nil) {
+			outage.Store(&err)
+		}
+		for i := from; i < to; i++ {
+			switch {
+			case err == nil:
+				done(i, Outcome{Response: reply.Responses[i-from], Revision: reply.Header.Revision})
+			case to-from > 1: // One operation can fail all, as by its size or a missing permission.
+				send(i, i+1)
+			default:
+				done(i, Outcome{Err: err})
+			}
+		}
+	}
+	var taken atomic.Int64
+	var senders sync.WaitGroup
+	for range min(maxParallel, (len(ops)+maxBatch-1)/maxBatch) {
+		senders.Go(func() {
+			for from := int(taken.Add(maxBatch)) - maxBatch; from < len(ops); from = int(taken.Add(maxBatch)) - maxBatch {
+				send(from, min(from+maxBatch, len(ops)))
+			}
+		})
+	}
+	senders.Wait()
+}
+
+// commit executes operations in one request. A single read is no transaction, which a full database
+// may refuse.
+func (c *Conn) commit(ctx context.Context, ops []clientv3.Op) (*clientv3.TxnResponse, error) {
+	return Call(ctx, c, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+		if len(ops) > 1 || !ops[0].IsGet() {
+			return c.atAnyEndpoint(c.Client.KV, func(kv clientv3.KV) (*clientv3.TxnResponse, error) { return kv.Txn(ctx).Then(ops...).Commit() })
+		}
+		reply, err := c.Client.Do(ctx, ops[0])
+		if err != nil {
+			return nil, err
+		}
+		read := &pb.ResponseOp_ResponseRange{ResponseRange: (*pb.RangeResponse)(reply.Get())}
+		return &clientv3.TxnResponse{Header: reply.Get().Header, Responses: []*pb.ResponseOp{{Response: read}}}, nil
 	})
 }

@@ -3,14 +3,11 @@ package conn
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"github.com/distlock/distlock-go/core"
 )
 
 var errHistoryEnded = errors.New("etcd has lost its data or was restored during the request")
@@ -63,51 +60,6 @@ func (h *History) advance(revision int64) {
 	for known := h.revision.Load(); known < revision && !h.revision.CompareAndSwap(known, revision); {
 		known = h.revision.Load()
 	}
-}
-
-// History returns the current history.
-func (c *Conn) History() *History { return c.history.Load() }
-
-// endHistory begins the next history, unless h has already ended. The next one ignores the members in outsiders.
-func (c *Conn) endHistory(h *History, cluster uint64, reason error, outsiders ...uint64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.History() == h {
-		next := newHistory(cluster, reason)
-		for _, member := range outsiders {
-			next.outsiders.Store(member, nil)
-		}
-		h.end(fmt.Errorf("%w: %w", core.ErrLost, reason))
-		c.history.Store(next)
-	}
-}
-
-// accept returns an error if a reply does not belong to h, whose revision was known when the request was
-// sent. A read, a transaction or a grant is linearizable, so within one history its revision is never smaller.
-func (c *Conn) accept(ctx context.Context, h *History, known int64, reply any) error {
-	header, linearizable := headerOf(reply)
-	news := false
-	if linearizable && header.Revision < known && (header.ClusterId == 0 || header.ClusterId == h.Cluster()) {
-		reason := fmt.Errorf("the revision of etcd went back from %d to %d, as after a restore or a restart with an empty disk", known, header.Revision)
-		if header.ClusterId == 0 || len(c.endpoints()) < 2 {
-			c.endHistory(h, h.Cluster(), reason)
-		} else {
-			_, seen := h.wentBack.LoadOrStore(header.MemberId, reason)
-			news = !seen
-		}
-	}
-	if h.ctx.Err() == nil && !h.owns(header) {
-		if err := c.identify(ctx, h, header, news); err != nil {
-			return err
-		}
-	}
-	if h.ctx.Err() != nil {
-		return errHistoryEnded
-	}
-	if linearizable {
-		h.advance(header.Revision)
-	}
-	return nil
 }
 
 func headerOf(reply any) (header *pb.ResponseHeader, linearizable bool) {

@@ -3,6 +3,7 @@ package conn
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -36,24 +37,13 @@ func (l *Login) GetRequestMetadata(ctx context.Context, _ ...string) (map[string
 // RequireTransportSecurity allows passwords without TLS, as etcd does.
 func (*Login) RequireTransportSecurity() bool { return false }
 
-// withLogin calls request, after logging in if there is no token. If the server refuses the token, withLogin
-// drops it and returns a transient error. Without a Login it only calls request.
-func (c *Conn) withLogin(ctx context.Context, request func() error) (err error) {
-	if c.Login == nil {
-		return request()
-	}
-	token := c.Login.token.Load()
-	if token == nil {
-		if token, err = c.logIn(ctx); err != nil {
-			return err
-		}
-	}
-	err = request()
-	if known := rpctypes.Error(err); errors.Is(known, rpctypes.ErrInvalidAuthToken) || errors.Is(known, rpctypes.ErrUserEmpty) || errors.Is(known, rpctypes.ErrAuthOldRevision) {
-		c.Login.token.CompareAndSwap(token, nil)
-		return rpctypes.ErrInvalidAuthToken
-	}
-	return err
+// An authenticator gets the tokens of Config.Login.
+type authenticator struct {
+	*transport
+	background *background
+
+	mu      sync.Mutex
+	pending *pendingLogin // in flight, or nil
 }
 
 type pendingLogin struct {
@@ -62,36 +52,56 @@ type pendingLogin struct {
 	err   error
 }
 
+// withLogin calls request, after logging in if there is no token. If the server refuses the token, withLogin
+// drops it and returns a transient error. Without a Login it only calls request.
+func (a *authenticator) withLogin(ctx context.Context, request func() error) (err error) {
+	if a.Login == nil {
+		return request()
+	}
+	token := a.Login.token.Load()
+	if token == nil {
+		if token, err = a.logIn(ctx); err != nil {
+			return err
+		}
+	}
+	err = request()
+	if known := rpctypes.Error(err); errors.Is(known, rpctypes.ErrInvalidAuthToken) || errors.Is(known, rpctypes.ErrUserEmpty) || errors.Is(known, rpctypes.ErrAuthOldRevision) {
+		a.Login.token.CompareAndSwap(token, nil)
+		return rpctypes.ErrInvalidAuthToken
+	}
+	return err
+}
+
 // logIn returns a token. All requests wait for one login, because each costs the server a password hash. It
 // goes on when they give up, so that a slow login serves their retries.
-func (c *Conn) logIn(ctx context.Context) (*string, error) {
-	c.mu.Lock()
-	token, p := c.Login.token.Load(), c.login
+func (a *authenticator) logIn(ctx context.Context) (*string, error) {
+	a.mu.Lock()
+	token, p := a.Login.token.Load(), a.pending
 	if token == nil && p == nil {
 		p = &pendingLogin{done: make(chan struct{})}
-		c.login = p
-		c.spawn(func() {
-			p.token, p.err = send(c.ctx, c, 0, c.authenticate)
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.Login.token.Store(p.token)
-			c.login = nil
+		a.pending = p
+		a.background.spawn(func() {
+			p.token, p.err = send(a.background.ctx, a.transport, 0, a.authenticate)
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			a.Login.token.Store(p.token)
+			a.pending = nil
 			close(p.done)
 		})
 	}
-	c.mu.Unlock()
+	a.mu.Unlock()
 	if token != nil {
 		return token, nil
 	}
-	if err := c.await(ctx, p.done); err != nil {
+	if err := a.background.await(ctx, p.done); err != nil {
 		return nil, err
 	}
 	return p.token, p.err
 }
 
 // authenticate asks for a token, which is empty if the server has no passwords.
-func (c *Conn) authenticate(ctx context.Context) (*string, error) {
-	reply, err := c.Client.Authenticate(ctx, c.Login.User, c.Login.Password)
+func (a *authenticator) authenticate(ctx context.Context) (*string, error) {
+	reply, err := a.Client.Authenticate(ctx, a.Login.User, a.Login.Password)
 	if errors.Is(err, rpctypes.ErrAuthNotEnabled) {
 		return new(string), nil
 	} else if err != nil {

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 )
@@ -73,7 +74,7 @@ func (p poll) heard(sender *pb.ResponseHeader) bool {
 }
 
 // ask polls endpoints until all have replied or failed, the answers are enough, or ctx ends.
-func (c *Conn) ask(ctx context.Context, endpoints []string, enough func(poll) bool) poll {
+func ask(ctx context.Context, client *clientv3.Client, endpoints []string, enough func(poll) bool) poll {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var mu sync.Mutex
@@ -81,7 +82,7 @@ func (c *Conn) ask(ctx context.Context, endpoints []string, enough func(poll) bo
 	p := poll{endpoints: len(endpoints), answers: make(map[string]answer)}
 	for _, endpoint := range endpoints {
 		requests.Go(func() {
-			if a := c.askOne(ctx, endpoint); a.cluster != 0 {
+			if a := askOne(ctx, client, endpoint); a.cluster != 0 {
 				mu.Lock()
 				defer mu.Unlock()
 				if p.answers[endpoint] = a; enough(p) {
@@ -95,8 +96,8 @@ func (c *Conn) ask(ctx context.Context, endpoints []string, enough func(poll) bo
 }
 
 // askOne returns the answer of an endpoint, which is zero if the endpoint does not reply.
-func (c *Conn) askOne(ctx context.Context, endpoint string) answer {
-	channel, err := c.Client.Dial(endpoint)
+func askOne(ctx context.Context, client *clientv3.Client, endpoint string) answer {
+	channel, err := client.Dial(endpoint)
 	if err != nil {
 		return answer{}
 	}
@@ -131,16 +132,4 @@ func anyHeader(ctx context.Context, channel *grpc.ClientConn) *pb.ResponseHeader
 	_ = stream.Send(&pb.WatchRequest{RequestUnion: create}) // After a failure there is no reply.
 	reply, _ := stream.Recv()
 	return reply.GetHeader()
-}
-
-// Foreign returns the endpoints that do not belong to the cluster in use, with the IDs of their clusters.
-func (c *Conn) Foreign(ctx context.Context) map[string]uint64 {
-	p, h := c.ask(ctx, c.endpoints(), func(poll) bool { return false }), c.History()
-	foreign, outsiders := make(map[string]uint64), p.outsiders()
-	for endpoint, a := range p.answers {
-		if !h.owns(&pb.ResponseHeader{ClusterId: a.cluster, MemberId: a.member}) || slices.Contains(outsiders, a.member) {
-			foreign[endpoint] = a.cluster
-		}
-	}
-	return foreign
 }

@@ -20,7 +20,7 @@ type Stream struct {
 }
 
 // NewStream returns a stream for the events of one history, which the caller must close.
-func (c *Conn) NewStream(h *History) *Stream {
+func NewStream(c *Conn, h *History) *Stream {
 	s := &Stream{conn: c, history: h, watcher: c.Client.Watcher}
 	if c.OwnsClient { // The client keeps a stream open whose watch was cancelled before the server confirmed it.
 		s.watcher = clientv3.NewWatcher(c.Client)

@@ -130,7 +130,7 @@ func (l *lease) guard(ctx context.Context, g *grant) {
 		reply, err := put()
 		gone := errors.Is(err, rpctypes.ErrLeaseNotFound)
 		if err == nil {
-			stream := c.NewStream(l.history)
+			stream := conn.NewStream(c, l.history)
 			watching, stop := context.WithCancel(ctx)
 			stream.Deletions(watching, g.key, func(events []*clientv3.Event) {
 				if gone = gone || events != nil; gone {

@@ -77,7 +77,8 @@ func (all *watcher) currentStream() *conn.Stream {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.stream == nil {
-		all.stream, all.lastOpened = all.m.conn.NewStream(all.history), time.Now()
+		all.stream = conn.NewStream(all.m.conn, all.history)
+		all.lastOpened = time.Now()
 	}
 	return all.stream
 }
