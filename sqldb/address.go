@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -20,7 +21,7 @@ import (
 // An address asks, over new connections, which server the address of a store leads to. It implements
 // driver.Follower and driver.Primary.
 type address struct {
-	store    *Store
+	requests *executor // of the store
 	newDB    func() (*sql.DB, error)
 	failover *driver.Failover // or nil
 	conns    connRegistry     // of the store
@@ -33,28 +34,18 @@ type address struct {
 	inFlight     atomic.Int32              // checks from which the driver has not returned
 
 	mu     sync.Mutex
-	checks *Store // on a *sql.DB that keeps no connection; made by the first check
-}
-
-var _ record.Addressed = (*Store)(nil)
-
-// Address implements [record.Addressed].
-func (s *Store) Address() (driver.Follower, *driver.Failover) {
-	if s.address == nil {
-		return nil, nil
-	}
-	return s.address, s.address.failover
+	checks *executor // on a *sql.DB that keeps no connection; made by the first check
 }
 
 // newAddress returns nil if the options ask for no checks.
-func newAddress(s *Store, newDB func() (*sql.DB, error), o Options) (a *address, err error) {
+func newAddress(e *executor, newDB func() (*sql.DB, error), o Options) (a *address, err error) {
 	switch {
-	case s.dialect == SQLite && o.Failover != 0:
+	case e.dialect == SQLite && o.Failover != 0:
 		return nil, errclass.Invalid("SQLite has no server, and so no use for %v", failoverOption)
-	case s.dialect == SQLite, o.NoFollow && o.Failover == 0:
+	case e.dialect == SQLite, o.NoFollow && o.Failover == 0:
 		return nil, nil
 	}
-	a = &address{store: s, newDB: newDB}
+	a = &address{requests: e, newDB: newDB}
 	a.failover, err = driver.NewFailover(o.Failover, a)
 	return a, err
 }
@@ -75,7 +66,7 @@ func (a *address) verify(ctx context.Context) error {
 	if a == nil {
 		return nil
 	}
-	if err := a.failover.Verify(ctx); err != nil || a.store.dialect != MySQL || a.lastIdentity.Load() == nil {
+	if err := a.failover.Verify(ctx); err != nil || a.requests.dialect != MySQL || a.lastIdentity.Load() == nil {
 		return err
 	}
 	return a.failover.Verify(ctx)
@@ -88,36 +79,36 @@ func (a *address) close() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.checks != nil {
-		_ = a.checks.Close()
+		_ = a.checks.close()
 		_ = a.checks.pool.db.Close()
 	}
 }
 
-// checkStore returns a store each of whose requests has a new connection.
-func (a *address) checkStore() (*Store, error) {
+// checkExecutor returns an executor each of whose requests has a new connection.
+func (a *address) checkExecutor() (*executor, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.checks != nil {
 		return a.checks, nil
 	}
-	s := a.store
+	e := a.requests
 	db, err := a.newDB()
 	if err != nil {
 		return nil, err
 	}
-	if db == s.pool.db {
+	if db == e.pool.db {
 		return nil, refuseSharedDB()
 	}
 	db.SetMaxIdleConns(0)
-	if a.checks, err = NewStore(db, s.dialect, &Options{Table: s.name, NoCreate: !s.create, Args: s.args}); err == nil {
-		a.checks.url = s.url
+	if a.checks, err = newExecutor(db, e.dialect, &Options{Table: e.name, NoCreate: !e.create, Args: e.args}); err == nil {
+		a.checks.url = e.url
 	}
 	return a.checks, err
 }
 
 // ask calls f with a new connection. After an error f may still run, so the caller must not read what f writes.
 func (a *address) ask(ctx context.Context, f func(session) error) error {
-	return a.run(ctx, func(checks *Store) error { return checks.explain(checks.runOnce(ctx, locating, f)) })
+	return a.run(ctx, func(checks *executor) error { return checks.explain(checks.runOnce(ctx, locating, f)) })
 }
 
 const (
@@ -129,8 +120,8 @@ var errChecksHang = errclass.New(core.Unreachable, errors.New("the driver does n
 
 // run calls check, and returns soon after ctx has ended. lib/pq ignores the context while it logs in, so its
 // goroutine is left behind until that connection ends.
-func (a *address) run(ctx context.Context, check func(*Store) error) error {
-	checks, err := a.checkStore()
+func (a *address) run(ctx context.Context, check func(*executor) error) error {
+	checks, err := a.checkExecutor()
 	if err != nil {
 		return err
 	}
@@ -170,7 +161,7 @@ func withClass(err error) error {
 // Follow does nothing once it has found that refused logins lock the account. After a change of the password,
 // one check by each process could otherwise lock out every client of that account.
 func (a *address) Follow(ctx context.Context) (moved bool, err error) {
-	if a.store.dialect == MySQL && !a.askedPool {
+	if a.requests.dialect == MySQL && !a.askedPool {
 		a.askedPool = true
 		a.askPoolAboutAccount(ctx)
 	}
@@ -193,7 +184,7 @@ func (a *address) Follow(ctx context.Context) (moved bool, err error) {
 		return false, nil
 	}
 	a.lastHistory = h
-	if moved = h.mayHavePredecessor(a.store.dialect); moved {
+	if moved = h.mayHavePredecessor(a.requests.dialect); moved {
 		a.conns.suspectAll(h)
 	}
 	return moved, nil
@@ -204,8 +195,8 @@ func (a *address) Follow(ctx context.Context) (moved bool, err error) {
 func (a *address) askPoolAboutAccount(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_ = a.run(ctx, func(*Store) error {
-		return a.store.runOnce(ctx, locating, func(c session) error {
+	_ = a.run(ctx, func(*executor) error {
+		return a.requests.runOnce(ctx, locating, func(c session) error {
 			if c.locksAccount(ctx) {
 				a.locksAccount.Store(true)
 			}
@@ -305,14 +296,14 @@ func (a *address) identifyPrimary(ctx context.Context, c session, last identity,
 
 // Mark implements driver.Primary.
 func (a *address) Mark(ctx context.Context, seen driver.Sighting, marker string) error {
-	return a.run(ctx, func(checks *Store) error { return checks.swapMarker(ctx, seen, marker) })
+	return a.run(ctx, func(checks *executor) error { return swapMarker(ctx, checks, seen, marker) })
 }
 
-func (s *Store) swapMarker(ctx context.Context, seen driver.Sighting, marker string) error {
-	if err := s.requireKey(ctx, seen.Marker == ""); err != nil {
+func swapMarker(ctx context.Context, e *executor, seen driver.Sighting, marker string) error {
+	if err := e.requireKey(ctx, seen.Marker == ""); err != nil {
 		return err
 	}
-	_, err := s.do(ctx, writing, func(c session) error {
+	_, err := e.do(ctx, writing, func(c session) error {
 		id, err := c.identity(ctx)
 		if err != nil || id.server != seen.Server {
 			return err
@@ -335,6 +326,37 @@ func (a *address) LeaveOthers(server string) {
 }
 
 func (a *address) closeIdle() {
-	a.store.pool.db.SetMaxIdleConns(0)
-	a.store.pool.db.SetMaxIdleConns(ownConns)
+	a.requests.pool.db.SetMaxIdleConns(0)
+	a.requests.pool.db.SetMaxIdleConns(ownConns)
+}
+
+// admit reports whether a request may use a connection of the store. It asks the server once for each
+// connection with a Failover, and otherwise once after Follow has found another server.
+func (a *address) admit(ctx context.Context, conn *sql.Conn) (bool, error) {
+	var key any = conn // A connection that cannot be a key counts as new each time.
+	_ = conn.Raw(func(driverConn any) error {
+		if reflect.TypeOf(driverConn).Kind() == reflect.Pointer {
+			key = driverConn
+		}
+		return nil
+	})
+	c := session{database: a.requests.database, conn: conn}
+	switch known := a.conns.state(key); {
+	case known.left:
+		return false, nil
+	case known.successor != nil:
+		h, err := c.history(ctx)
+		if err != nil || known.successor.succeeds(c.dialect, h) {
+			return false, ctx.Err() // Another connection serves the request.
+		}
+		a.conns.update(key, func(s *connState) { s.successor = nil })
+	case known.server == "" && a.failover != nil:
+		id, err := c.identity(ctx)
+		if err != nil {
+			return false, err
+		}
+		a.conns.update(key, func(s *connState) { s.server = id.server })
+		a.failover.Connected(id.server)
+	}
+	return true, nil
 }

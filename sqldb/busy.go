@@ -28,12 +28,12 @@ const (
 
 // whileBusy calls try, and again while SQLite refuses it because the file is locked. A refused statement has
 // changed nothing, so a repeated swap is only a late one, and still compares the version.
-func (s *Store) whileBusy(ctx context.Context, try func() error) error {
-	if s.dialect != SQLite {
+func whileBusy(ctx context.Context, db *database, try func() error) error {
+	if db.dialect != SQLite {
 		return try()
 	}
 	timeout := busyTimeout
-	if s.url != nil {
+	if db.url != nil {
 		timeout = busyTimeoutOfURL
 	}
 	start := time.Now()

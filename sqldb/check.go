@@ -3,7 +3,6 @@ package sqldb
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -12,69 +11,11 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 )
 
-// Examine implements [record.Examiner]. The facts are the "database", its "version", the "table", and what a "failover" would do.
-// It warns of a replica, of two primaries among the "hosts" of a URL, of a server that may lose commits, of a second table of the
-// same name, of a shared pool of one connection, and of a driver that prepares statements behind a pooler. If the database has
-// the table of [Fence], the fact "fence" says whether its tokens are ahead. A table of locks without its unique key is an error.
-func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
-	if err := s.checkKey(ctx); err != nil {
-		return nil, err
-	}
-	var x healthCheck
-	err := s.read(ctx, func(c session) error {
-		x = healthCheck{session: c, Report: &core.Report{Facts: map[string]string{"database": s.dialect.String(), "table": c.sql.table}}}
-		if err := s.checkPoolSize(); err != nil {
-			x.Warnf("%v", err)
-		}
-		if err := x.fence(ctx); err != nil {
-			return err
-		}
-		switch s.dialect {
-		case PostgreSQL:
-			return x.postgres(ctx)
-		case MySQL:
-			return x.mysql(ctx)
-		}
-		return x.row(ctx, `SELECT sqlite_version()`, &x.version)
-	})
-	if err != nil {
-		return nil, err
-	}
-	x.Facts["version"] = x.version
-	s.describeHosts(ctx, x.Report)
-	return x.Report, nil
-}
-
-// Diagnose implements [record.Diagnoser]. It finds out whether other code of the program has all
-// connections, and whether the table is locked.
-func (s *Store) Diagnose(ctx context.Context) error {
-	if err := s.pool.exhausted(); err != nil {
-		return err
-	}
-	const remedy = "run mysqldump with --single-transaction, leave the table of locks out of what is locked, or keep the locks in another database"
-	text := postgresBlocked
-	switch {
-	case s.dialect == SQLite: // SQLite cannot be asked, and a file has no other reason to be slow.
-		return errors.New("the database file is locked or slow: keep other transactions and queries on it shorter than the lease, or keep the locks in another file")
-	case full(s.pool.db.Stats()):
-		return errors.New("no reply, and no free connection to ask the server why; if the table is locked by another session, " + remedy)
-	case s.dialect == MySQL:
-		text = mysqlBlocked
-	}
-	var state string
-	_ = s.retry(ctx, locating, func(c session) error { // After an error nothing is known.
-		return c.row(ctx, fmt.Sprintf(text, s.name[strings.IndexByte(s.name, '.')+1:]), &state)
-	})
-	if state == "" {
-		return nil
-	}
-	return fmt.Errorf("the table is locked by another session (%s), as by LOCK TABLES, a dump or a long transaction: %s", state, remedy)
-}
-
 // A healthCheck collects the facts and warnings of Examine. It has a method for each dialect.
 type healthCheck struct {
 	session
 	*core.Report
+	store             *Store // that is examined
 	version           string
 	poolsTransactions bool // a pooler of PostgreSQL gives each transaction another connection
 }
@@ -110,7 +51,7 @@ func (h *healthCheck) fence(ctx context.Context) error {
 }
 
 func (h *healthCheck) failover(ctx context.Context) error {
-	follower, failover := h.Address()
+	follower, failover := h.store.Address()
 	h.Facts["failover"] = failover.Describe(follower != nil)
 	if failover == nil {
 		if reason := h.obstacleToFollowing(ctx, follower != nil); reason != "" {
@@ -132,7 +73,7 @@ func (h *healthCheck) obstacleToFollowing(ctx context.Context, follows bool) str
 	switch {
 	case h.poolsTransactions, h.hasPooler(ctx):
 		return "a pooler keeps its connections there" + remedy
-	case len(h.hosts) > 1:
+	case len(h.store.hosts) > 1:
 		return "the driver takes the first of several hosts that accepts it" + remedy
 	case !follows:
 		return ""
@@ -245,10 +186,10 @@ func (h *healthCheck) pooled(ctx context.Context) (bool, error) {
 func (h *healthCheck) switchesConnection(ctx context.Context) (bool, error) {
 	const pid = `SELECT pg_backend_pid()`
 	var first, others, second int
-	if full(h.pool.db.Stats()) {
+	if full(h.store.pool.db.Stats()) {
 		return false, nil // There is no second client to try it with.
 	}
-	conn, err := h.pool.db.Conn(ctx)
+	conn, err := h.store.pool.db.Conn(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -261,7 +202,7 @@ func (h *healthCheck) switchesConnection(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	defer tx.Rollback() //nolint:errcheck // It has changed nothing.
-	if err := (session{Store: h.Store, conn: tx}).row(ctx, pid, &others); err != nil {
+	if err := (session{database: h.database, conn: tx}).row(ctx, pid, &others); err != nil {
 		return false, err
 	}
 	err = h.row(ctx, pid, &second)

@@ -1,10 +1,7 @@
 package sqldb
 
 import (
-	"context"
-	"database/sql"
 	"maps"
-	"reflect"
 	"sync"
 )
 
@@ -80,54 +77,4 @@ func (r *connRegistry) leaveOthers(server string) (found bool) {
 		}
 	}
 	return found
-}
-
-// primaryConn is pool.get for a connection that is not known to lead to a former primary.
-func (s *Store) primaryConn(ctx context.Context) (*sql.Conn, error) {
-	for {
-		conn, err := s.pool.get(ctx)
-		if err != nil || s.address == nil {
-			return conn, err
-		}
-		usable, err := s.address.admit(ctx, conn)
-		if usable {
-			return conn, nil
-		}
-		discardConn(conn)
-		s.pool.put(conn, false)
-		if err != nil {
-			return nil, err
-		}
-	}
-}
-
-// admit reports whether a request may use a connection of the store. It asks the server once for each
-// connection with a Failover, and otherwise once after Follow has found another server.
-func (a *address) admit(ctx context.Context, conn *sql.Conn) (bool, error) {
-	var key any = conn // A connection that cannot be a key counts as new each time.
-	_ = conn.Raw(func(driverConn any) error {
-		if reflect.TypeOf(driverConn).Kind() == reflect.Pointer {
-			key = driverConn
-		}
-		return nil
-	})
-	c := session{Store: a.store, conn: conn}
-	switch known := a.conns.state(key); {
-	case known.left:
-		return false, nil
-	case known.successor != nil:
-		h, err := c.history(ctx)
-		if err != nil || known.successor.succeeds(c.dialect, h) {
-			return false, ctx.Err() // Another connection serves the request.
-		}
-		a.conns.update(key, func(s *connState) { s.successor = nil })
-	case known.server == "" && a.failover != nil:
-		id, err := c.identity(ctx)
-		if err != nil {
-			return false, err
-		}
-		a.conns.update(key, func(s *connState) { s.server = id.server })
-		a.failover.Connected(id.server)
-	}
-	return true, nil
 }

@@ -2,16 +2,13 @@ package sqldb
 
 import (
 	"errors"
-	"io/fs"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
-	"github.com/distlock/distlock-go/core/lockurl"
 )
 
 // An errorClass is the meaning of a database error.
@@ -197,76 +194,3 @@ func loginRemedy(d Dialect, code string) string {
 	}
 	return ""
 }
-
-// noTableRemedy returns the fix for a table that is missing, and that the store has not created.
-func (s *Store) noTableRemedy() string {
-	remedy := "let somebody who may create tables run:\n" + s.named.create
-	if s.hasSchema() {
-		remedy = "see that the table's schema exists, and " + remedy
-	}
-	if !s.create {
-		remedy = "this process creates no table; take a lock in one that does, or " + remedy
-	}
-	return remedy
-}
-
-// scrub hides an error that shows a password.
-func (s *Store) scrub(err error) error { return lockurl.Hide(s.url.Scrub(err)) }
-
-// explain adds the class and the fix to the error of a statement, and hides the secrets of the URL.
-func (s *Store) explain(cause error) error {
-	d := s.dialect
-	err := s.scrub(cause)
-	if isFailoverRefused(cause) {
-		return err
-	}
-	switch classify(d, cause) {
-	case noTable:
-		return errclass.New(core.Misconfigured, err, "%s", s.noTableRemedy())
-	case noPermission:
-		if d == SQLite {
-			return errclass.New(core.Denied, err, "see that the directory exists, and that this user may write to it, to the file, "+
-				"and to the files beside it that end in -wal and -shm; a process that only reads needs the same")
-		}
-		if remedy := loginRemedy(d, codeOf(cause)); remedy != "" {
-			return errclass.New(core.Denied, err, "%s", remedy)
-		}
-		schema := map[Dialect]string{PostgreSQL: ", and has USAGE of its schema"}[d]
-		return errclass.New(core.Denied, err, "check the login, and see that it may SELECT, INSERT, UPDATE and DELETE in %s%s", s.named.table, schema)
-	case noDatabase:
-		return errclass.New(core.Misconfigured, err, "create the database, or name another one")
-	case readOnly:
-		return errclass.New(core.NotReady, err, "the server is a replica; connect to the primary")
-	case outOfCluster:
-		return errclass.New(core.NotReady, err, "this node is not a working member of its cluster; wait until it has joined, or connect to another node")
-	case badLogFormat:
-		return errclass.New(core.Misconfigured, err, "set the server's binlog_format to ROW or MIXED, or the isolation level to REPEATABLE READ")
-	case badSetting:
-		if s.url == nil {
-			return errclass.New(core.Misconfigured, err, "correct the parameters of the connection; the driver knows none of distlock's, so remove mode=table, and set the others in sqldb.Options")
-		}
-		err = driver.WithKind(err, core.ErrInvalid, core.ErrUnavailable, errors.ErrUnsupported) // Only the server can tell that the URL is invalid.
-		return errclass.New(core.Misconfigured, err, "correct the parameters of the connection")
-	case noTLS:
-		return errclass.New(core.Misconfigured, driver.WithKind(err, fs.ErrPermission), "the server does not accept this client without TLS: %s", tlsHints(d).On)
-	case notDatabase:
-		return errclass.New(core.Misconfigured, err, "name a file that is a SQLite database, or one that does not exist yet")
-	case dbClosed:
-		return errclass.New("", driver.WithKind(err, core.ErrClosed), "close the provider first")
-	case lostStatement:
-		return errclass.New(core.Unsupported, err, "a pooler gives each statement another connection, and the driver prepares statements: %s", noPrepareRemedy)
-	}
-	if code := codeOf(cause); code == "42703" || code == "1054" { // A column is missing.
-		return errclass.New(core.Misconfigured, err, "that is no table of locks; name another one by %v", core.Option("Table"))
-	}
-	if codeOf(cause) == "57P03" {
-		return errclass.New(core.NotReady, err, "the server is starting or stopping; try again")
-	}
-	if cause == nil || codeOf(cause) != "" { // The server has replied.
-		return err
-	}
-	return s.scrub(errclass.Network(cause, core.Unreachable, tlsHints(d)))
-}
-
-const noPrepareRemedy = "with pgx set default_query_exec_mode=exec in the connection string, " +
-	"or give sqldb.New or sqldb.Open the Options.Args []any{pgx.QueryExecModeExec}; with lib/pq add binary_parameters=yes"

@@ -54,8 +54,8 @@ func severalHosts(u *lockurl.URL, connect func(*lockurl.URL) (*sql.DB, error)) (
 }
 
 // describeHosts adds the role of each host to a report, and warns unless at most one is known to be a primary.
-func (s *Store) describeHosts(ctx context.Context, r *core.Report) {
-	if s.hosts == nil {
+func describeHosts(ctx context.Context, db *database, hosts []host, r *core.Report) {
+	if hosts == nil {
 		return
 	}
 	limit := backgroundConnectTimeout
@@ -64,24 +64,24 @@ func (s *Store) describeHosts(ctx context.Context, r *core.Report) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	ids := make([]identity, len(s.hosts))
-	errs := make([]error, len(s.hosts))
+	ids := make([]identity, len(hosts))
+	errs := make([]error, len(hosts))
 	var asking sync.WaitGroup
-	for i, h := range s.hosts {
-		asking.Go(func() { ids[i], errs[i] = s.identifyHost(ctx, h) })
+	for i, h := range hosts {
+		asking.Go(func() { ids[i], errs[i] = h.identify(ctx, db) })
 	}
 	asking.Wait()
 
 	var states []string
 	primaries := make(map[string]string) // an address of each server
-	for i, h := range s.hosts {
+	for i, h := range hosts {
 		state := "primary"
 		switch {
 		case isFailoverRefused(errs[i]): // as by CockroachDB, all of whose nodes may write
 			state = "hides its role"
 		case errs[i] != nil:
 			state = "does not answer"
-			r.Warnf("%s cannot be asked whether it is the primary: %v", h.address, s.scrub(errs[i]))
+			r.Warnf("%s cannot be asked whether it is the primary: %v", h.address, db.scrub(errs[i]))
 		case ids[i].readOnly:
 			state = "standby"
 		default:
@@ -96,7 +96,7 @@ func (s *Store) describeHosts(ctx context.Context, r *core.Report) {
 	}
 }
 
-func (s *Store) identifyHost(ctx context.Context, h host) (identity, error) {
+func (h host) identify(ctx context.Context, shared *database) (identity, error) {
 	db, err := h.open()
 	if err != nil {
 		return identity{}, err
@@ -105,5 +105,5 @@ func (s *Store) identifyHost(ctx context.Context, h host) (identity, error) {
 	if err := db.PingContext(ctx); err != nil { // identity would take a refused login for a refused question.
 		return identity{}, err
 	}
-	return session{Store: s, conn: db}.identity(ctx)
+	return session{database: shared, conn: db}.identity(ctx)
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core/driver"
@@ -29,37 +30,45 @@ type keyCheck struct {
 // keyCheckLife is how long inserts that cannot name the key rely on a check.
 const keyCheckLife = time.Minute
 
-// requireKey returns an error unless the table has its key. A renewal grants nothing, and must not wait for a check.
-func (s *Store) requireKey(ctx context.Context, inserts bool) error {
-	last := s.keyCheck.Load()
+// A keyGuard checks the key of one table, and remembers the result.
+type keyGuard struct {
+	last atomic.Pointer[keyCheck] // nil until the table is known to have its key
+}
+
+// forget makes the next swap check the key again.
+func (g *keyGuard) forget() { g.last.Store(nil) }
+
+// require returns an error unless the table has its key. A renewal grants nothing, and must not wait for a check.
+func (g *keyGuard) require(ctx context.Context, e *executor, inserts bool) error {
+	last := g.last.Load()
 	outdated := last != nil && inserts && !last.inInsert && time.Since(last.at) > keyCheckLife
 	due := last == nil || outdated
 	if !due || record.IsRenewal(ctx) {
 		return nil
 	}
-	return s.checkKey(ctx)
+	return g.check(ctx, e)
 }
 
-func (s *Store) checkKey(ctx context.Context) error {
+func (g *keyGuard) check(ctx context.Context, e *executor) error {
 	declared := false
-	err := s.read(ctx, func(c session) (err error) {
+	err := e.read(ctx, func(c session) (err error) {
 		declared, err = c.declares(ctx, c.sql.key())
 		if err == nil && !declared {
 			err = c.checkKeysLackTime(ctx)
 		}
-		if codeOf(err) != "" && classify(s.dialect, err) != noTable {
+		if codeOf(err) != "" && classify(e.dialect, err) != noTable {
 			return nil // The server refuses the question, so the trial decides.
 		}
 		return err
 	})
 	if err == nil && !declared {
 		var conflicted bool
-		if conflicted, err = s.do(ctx, transaction, func(c session) error { return c.tryDuplicate(ctx) }); conflicted {
+		if conflicted, err = e.do(ctx, transaction, func(c session) error { return c.tryDuplicate(ctx) }); conflicted {
 			return errConflict
 		}
 	}
 	if err == nil {
-		s.keyCheck.Store(&keyCheck{at: time.Now(), inInsert: declared && s.dialect != MySQL})
+		g.last.Store(&keyCheck{at: time.Now(), inInsert: declared && e.dialect != MySQL})
 	}
 	return err
 }
@@ -173,7 +182,7 @@ func (s session) tryDuplicate(ctx context.Context) error {
 
 // insertSQL returns the insert that names the key, if the table allows that.
 func (s session) insertSQL() string {
-	if last := s.keyCheck.Load(); last != nil && !last.inInsert {
+	if last := s.key.last.Load(); last != nil && !last.inInsert {
 		return s.sql.insert
 	}
 	return s.sql.insertByKey

@@ -111,7 +111,7 @@ func open(ctx context.Context, newDB func() (*sql.DB, error), d Dialect, o Optio
 	if err == nil {
 		store.url = u
 		store.pool.private = true
-		store.address, err = newAddress(store, newDB, o)
+		store.address, err = newAddress(store.executor, newDB, o)
 	}
 	if err != nil {
 		db.Close()

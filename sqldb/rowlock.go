@@ -3,15 +3,13 @@ package sqldb
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
-	"errors"
 	"slices"
 	"time"
 
 	"github.com/distlock/distlock-go/core/record"
 )
 
-// This file has the one transaction that locks a row, and what keeps a locked row from delaying other rows.
+// This file has the limits of a transaction that locks a row, and what keeps a locked row from delaying other rows.
 
 // transactionLimit returns how long a transaction may wait for its row, and how long its client may be silent.
 // The result is in whole seconds, as MySQL needs it.
@@ -20,44 +18,6 @@ import (
 // after another, however many they are. A transaction that the server ends has changed nothing.
 func transactionLimit(roundTrip time.Duration) time.Duration {
 	return min((4*roundTrip).Truncate(time.Second)+time.Second, 5*time.Second)
-}
-
-// Change implements [record.Locker], by a transaction that locks the row. It reports false if others keep
-// the row locked for about a second.
-func (s *Store) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (r record.Record, done bool, err error) {
-	if err := s.requireKey(ctx, false); err != nil {
-		return r, false, err
-	}
-	conflicted, err := s.do(ctx, transaction, func(c session) error {
-		r = record.Record{}
-		done = false
-		if err := c.begin(ctx); err != nil {
-			return err
-		}
-		var old record.Record
-		err := c.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &old) }, c.sql.lock, []byte(key))
-		if classify(s.dialect, err) == conflict {
-			return c.execAll(ctx, rollback) // An error would cost the connection.
-		} else if err != nil {
-			return err
-		}
-		if old.Version != 0 {
-			if next, write := f(old); write {
-				if r, done, err = c.swap(ctx, key, old, next); err != nil {
-					return err
-				}
-			}
-		}
-		err = c.execAll(ctx, commit)
-		if errors.Is(err, driver.ErrBadConn) {
-			return errNoReply // It may have been committed, so it must not be repeated.
-		}
-		return err
-	})
-	if conflicted || err != nil {
-		return record.Record{}, false, err
-	}
-	return r, done, nil
 }
 
 // begin begins a transaction within transactionLimit. On MySQL, adaptMySQL has set that limit.
@@ -122,31 +82,6 @@ func (s session) withoutLocked(ctx context.Context, hint string, swaps []record.
 		return swaps, s.unlessCannotSkip(err)
 	}
 	return slices.DeleteFunc(slices.Clone(swaps), func(x record.Exchange) bool { return !unlocked[x.Key] }), nil
-}
-
-// sweepByKeys is Sweep for MySQL. There, a DELETE that searches the table locks each row that it passes, and keeps
-// them all while it waits for a locked one. The DELETE of the keys tests each row again, so it deletes no new hold.
-func (s *Store) sweepByKeys(ctx context.Context, below uint64) (total int, _ error) {
-	for after := ""; ; {
-		var unused []record.Exchange
-		conflicted, err := s.do(ctx, writing, func(c session) error {
-			unused = nil
-			err := c.query(ctx, func(rows *sql.Rows) error {
-				unused = append(unused, record.Exchange{})
-				return rows.Scan(&unused[len(unused)-1].Key)
-			}, c.sql.unusedKeys(), []byte(after), int64(below))
-			if err != nil || len(unused) == 0 {
-				return err
-			}
-			n, err := c.deleteUnlocked(ctx, unused, below)
-			total += n
-			return err
-		})
-		if err != nil || conflicted || len(unused) == 0 {
-			return total, err
-		}
-		after = unused[len(unused)-1].Key
-	}
 }
 
 // deleteUnlocked deletes those of the rows that are still unused and not locked, and returns their number.

@@ -4,43 +4,29 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"database/sql/driver"
+	sqldriver "database/sql/driver"
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/record"
 )
 
 // A Store keeps records in a table. It is for package record, and implements all of its interfaces.
 type Store struct {
-	pool    pool
-	dialect Dialect
-	name    string      // of the table, as the options have it
-	named   *statements // for that name
-	create  bool
-	ownsDB  bool         // no other code uses the *sql.DB
-	args    []any        // before those of each statement
-	stmts   *stmtCache   // nil except for SQLite
-	url     *lockurl.URL // whose secrets no error may show, or nil
-	hosts   []host       // of a URL of PostgreSQL that names several; otherwise nil
-	address *address     // nil if the store does not check its address
-
-	resolved atomic.Pointer[statements] // with the table's schema; nil until the table has been located
-	keyCheck atomic.Pointer[keyCheck]   // nil until the table is known to have its key
-	adapt    atomic.Bool                // each request on MySQL checks the settings of its session
+	*executor
+	hosts []host // of a URL of PostgreSQL that names several; otherwise nil
 }
 
 var (
 	_ record.SharedPool = (*Store)(nil)
 	_ record.Forgetful  = (*Store)(nil)
+	_ record.Addressed  = (*Store)(nil)
 	_ record.Scanner    = (*Store)(nil)
 	_ record.Diagnoser  = (*Store)(nil)
 )
@@ -48,38 +34,15 @@ var (
 // NewStore returns a store that uses only these of the options: Table, NoCreate and Args. Most
 // programs call [New] instead. [Store.Close] frees it.
 func NewStore(db *sql.DB, d Dialect, opts *Options) (*Store, error) {
-	opts = cmp.Or(opts, new(Options))
-	name := cmp.Or(opts.Table, DefaultTable)
-	table, ok := d.quote(name)
-	switch {
-	case db == nil:
-		return nil, fmt.Errorf("%w: there is no database", core.ErrInvalid)
-	case d < PostgreSQL || d > SQLite:
-		return nil, fmt.Errorf("%w: there is no %v; use PostgreSQL, MySQL or SQLite", core.ErrInvalid, d)
-	case !ok:
-		return nil, fmt.Errorf("%w: Table is %q; it must be a name, or schema.name, of letters, digits, _, - and $", core.ErrInvalid, name)
+	e, err := newExecutor(db, d, cmp.Or(opts, new(Options)))
+	if err != nil {
+		return nil, err
 	}
-	s := &Store{pool: pool{db: db}, dialect: d, name: name, named: d.statements(table, ""), create: !opts.NoCreate, args: slices.Clone(opts.Args)}
-	s.pool.prober.db, s.pool.remote = db, d != SQLite
-	s.pool.prober.ctx, s.pool.prober.cancel = context.WithCancel(context.Background()) //nolint:fatcontext // It runs once.
-	if d == SQLite {
-		s.stmts = &stmtCache{db: db, byText: make(map[string]*sql.Stmt)}
-	}
-	if d == SQLite || d == PostgreSQL && s.hasSchema() {
-		s.resolved.Store(s.named)
-	}
-	return s, nil
+	return &Store{executor: e}, nil
 }
 
 // Close frees the store's prepared statements, and ends its pings. The database stays open.
-func (s *Store) Close() error {
-	s.pool.prober.close()
-	s.address.close()
-	if s.stmts != nil {
-		return s.stmts.Close()
-	}
-	return nil
-}
+func (s *Store) Close() error { return s.close() }
 
 // MaxConns implements [record.Pool].
 func (s *Store) MaxConns() int { return s.pool.maxConns() }
@@ -111,30 +74,6 @@ func (s *Store) Uptime(ctx context.Context) (time.Duration, error) {
 	return time.Duration(max(int64(seconds)-1, 0)) * time.Second, err
 }
 
-func (s *Store) checkPoolSize() error {
-	if !s.ownsDB && s.MaxConns() == 1 {
-		return errNoSpare
-	}
-	return nil
-}
-
-// time converts a clock value from the database. SQLite is part of the program, so it uses the local clock.
-func (s *Store) time(clock int64) time.Time {
-	if s.dialect == SQLite {
-		clock = time.Now().UnixMicro()
-	}
-	return time.UnixMicro(clock)
-}
-
-// scan reads a clock, a version and a value, after the given first columns.
-func (s *Store) scan(rows *sql.Rows, r *record.Record, first ...any) error {
-	var now int64
-	var version sql.NullInt64
-	err := rows.Scan(append(first, &now, &version, &r.Value)...)
-	r.Version, r.Now = uint64(version.Int64), s.time(now)
-	return err
-}
-
 // value returns the value as an argument, which must not be NULL.
 func value(r record.Record) []byte {
 	if r.Value == nil {
@@ -147,21 +86,6 @@ var (
 	errConflict = errors.New("other transactions keep the table locked")
 	errNoReply  = errors.New("the connection broke before the reply to a write arrived")
 )
-
-// read runs a query, whose rows f reads. After a conflict it retries until ctx ends: SQLite without a
-// busy_timeout reports one whenever another connection writes.
-func (s *Store) read(ctx context.Context, f func(session) error) error {
-	for pause := time.Millisecond; ; pause = min(2*pause, 50*time.Millisecond) {
-		if conflicted, err := s.do(ctx, reading, f); !conflicted {
-			return err
-		}
-		select {
-		case <-time.After(rand.N(pause)):
-		case <-ctx.Done():
-			return errConflict
-		}
-	}
-}
 
 // Read implements [record.Store].
 func (s *Store) Read(ctx context.Context, key string) (r record.Record, err error) {
@@ -183,7 +107,7 @@ func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (
 	resent := false
 	_, err = s.do(ctx, writing, func(c session) (err error) {
 		r, done, err = c.swap(ctx, key, old, next)
-		resent = resent || errors.Is(err, driver.ErrBadConn)
+		resent = resent || errors.Is(err, sqldriver.ErrBadConn)
 		return err
 	})
 	if !done && resent {
@@ -375,4 +299,134 @@ func (s *Store) Sweep(ctx context.Context, below uint64) (total int, err error) 
 			return total, err
 		}
 	}
+}
+
+// sweepByKeys is Sweep for MySQL. There, a DELETE that searches the table locks each row that it passes, and keeps
+// them all while it waits for a locked one. The DELETE of the keys tests each row again, so it deletes no new hold.
+func (s *Store) sweepByKeys(ctx context.Context, below uint64) (total int, _ error) {
+	for after := ""; ; {
+		var unused []record.Exchange
+		conflicted, err := s.do(ctx, writing, func(c session) error {
+			unused = nil
+			err := c.query(ctx, func(rows *sql.Rows) error {
+				unused = append(unused, record.Exchange{})
+				return rows.Scan(&unused[len(unused)-1].Key)
+			}, c.sql.unusedKeys(), []byte(after), int64(below))
+			if err != nil || len(unused) == 0 {
+				return err
+			}
+			n, err := c.deleteUnlocked(ctx, unused, below)
+			total += n
+			return err
+		})
+		if err != nil || conflicted || len(unused) == 0 {
+			return total, err
+		}
+		after = unused[len(unused)-1].Key
+	}
+}
+
+// Change implements [record.Locker], by a transaction that locks the row. It reports false if others keep
+// the row locked for about a second.
+func (s *Store) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (r record.Record, done bool, err error) {
+	if err := s.requireKey(ctx, false); err != nil {
+		return r, false, err
+	}
+	conflicted, err := s.do(ctx, transaction, func(c session) error {
+		r = record.Record{}
+		done = false
+		if err := c.begin(ctx); err != nil {
+			return err
+		}
+		var old record.Record
+		err := c.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &old) }, c.sql.lock, []byte(key))
+		if classify(s.dialect, err) == conflict {
+			return c.execAll(ctx, rollback) // An error would cost the connection.
+		} else if err != nil {
+			return err
+		}
+		if old.Version != 0 {
+			if next, write := f(old); write {
+				if r, done, err = c.swap(ctx, key, old, next); err != nil {
+					return err
+				}
+			}
+		}
+		err = c.execAll(ctx, commit)
+		if errors.Is(err, sqldriver.ErrBadConn) {
+			return errNoReply // It may have been committed, so it must not be repeated.
+		}
+		return err
+	})
+	if conflicted || err != nil {
+		return record.Record{}, false, err
+	}
+	return r, done, nil
+}
+
+// Address implements [record.Addressed].
+func (s *Store) Address() (driver.Follower, *driver.Failover) {
+	if s.address == nil {
+		return nil, nil
+	}
+	return s.address, s.address.failover
+}
+
+// Examine implements [record.Examiner]. The facts are the "database", its "version", the "table", and what a "failover" would do.
+// It warns of a replica, of two primaries among the "hosts" of a URL, of a server that may lose commits, of a second table of the
+// same name, of a shared pool of one connection, and of a driver that prepares statements behind a pooler. If the database has
+// the table of [Fence], the fact "fence" says whether its tokens are ahead. A table of locks without its unique key is an error.
+func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
+	if err := s.key.check(ctx, s.executor); err != nil {
+		return nil, err
+	}
+	var x healthCheck
+	err := s.read(ctx, func(c session) error {
+		x = healthCheck{session: c, store: s, Report: &core.Report{Facts: map[string]string{"database": s.dialect.String(), "table": c.sql.table}}}
+		if err := s.checkPoolSize(); err != nil {
+			x.Warnf("%v", err)
+		}
+		if err := x.fence(ctx); err != nil {
+			return err
+		}
+		switch s.dialect {
+		case PostgreSQL:
+			return x.postgres(ctx)
+		case MySQL:
+			return x.mysql(ctx)
+		}
+		return x.row(ctx, `SELECT sqlite_version()`, &x.version)
+	})
+	if err != nil {
+		return nil, err
+	}
+	x.Facts["version"] = x.version
+	describeHosts(ctx, s.database, s.hosts, x.Report)
+	return x.Report, nil
+}
+
+// Diagnose implements [record.Diagnoser]. It finds out whether other code of the program has all
+// connections, and whether the table is locked.
+func (s *Store) Diagnose(ctx context.Context) error {
+	if err := s.pool.exhausted(); err != nil {
+		return err
+	}
+	const remedy = "run mysqldump with --single-transaction, leave the table of locks out of what is locked, or keep the locks in another database"
+	text := postgresBlocked
+	switch {
+	case s.dialect == SQLite: // SQLite cannot be asked, and a file has no other reason to be slow.
+		return errors.New("the database file is locked or slow: keep other transactions and queries on it shorter than the lease, or keep the locks in another file")
+	case full(s.pool.db.Stats()):
+		return errors.New("no reply, and no free connection to ask the server why; if the table is locked by another session, " + remedy)
+	case s.dialect == MySQL:
+		text = mysqlBlocked
+	}
+	var state string
+	_ = s.retry(ctx, locating, func(c session) error { // After an error nothing is known.
+		return c.row(ctx, fmt.Sprintf(text, s.name[strings.IndexByte(s.name, '.')+1:]), &state)
+	})
+	if state == "" {
+		return nil
+	}
+	return fmt.Errorf("the table is locked by another session (%s), as by LOCK TABLES, a dump or a long transaction: %s", state, remedy)
 }

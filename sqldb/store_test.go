@@ -38,7 +38,7 @@ func TestARefusedLoginDoesNotHideALostReply(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	s.keyCheck.Store(&keyCheck{inInsert: true}) // The swap is not the first request.
+	s.key.last.Store(&keyCheck{inInsert: true}) // The swap is not the first request.
 	for _, want := range []error{errNoReply, fs.ErrPermission} {
 		_, _, err := s.Swap(t.Context(), "a", record.Record{}, record.Record{Version: 1})
 		if !errors.Is(err, want) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
@@ -14,8 +15,34 @@ import (
 
 var errNoTable = errors.New("the table of locks does not exist")
 
+// A table is what a store knows about its table of locks.
+type table struct {
+	dialect  Dialect
+	name     string                     // as the options have it
+	named    *statements                // for that name
+	create   bool                       // a missing table may be created
+	resolved atomic.Pointer[statements] // with the table's schema; nil until the table has been located
+	key      keyGuard
+}
+
 // hasSchema reports whether the options name the schema of the table.
-func (s *Store) hasSchema() bool { return strings.Contains(s.name, ".") }
+func (t *table) hasSchema() bool { return strings.Contains(t.name, ".") }
+
+func (t *table) inSchema(schema string) *statements {
+	return t.dialect.statements(PostgreSQL.identifier(schema)+"."+t.named.table, "")
+}
+
+// noTableRemedy returns the fix for a table that is missing, and that the store has not created.
+func (t *table) noTableRemedy() string {
+	remedy := "let somebody who may create tables run:\n" + t.named.create
+	if t.hasSchema() {
+		remedy = "see that the table's schema exists, and " + remedy
+	}
+	if !t.create {
+		remedy = "this process creates no table; take a lock in one that does, or " + remedy
+	}
+	return remedy
+}
 
 // resolve asks the database which table the name means, and returns the statements for it. These name
 // the schema, so a later SET search_path or USE on a shared connection cannot lead them to another table.
@@ -101,26 +128,6 @@ func (s session) findTables(ctx context.Context) (schemas []string, visible stri
 		return err
 	}, fmt.Sprintf(postgresTables, s.name))
 	return schemas, visible, err
-}
-
-func (s *Store) inSchema(schema string) *statements {
-	return s.dialect.statements(PostgreSQL.identifier(schema)+"."+s.named.table, "")
-}
-
-// restoreTable creates the missing table, if the options allow that. On PostgreSQL it first checks
-// whether the table has been moved to another schema.
-func (s *Store) restoreTable(ctx context.Context) error {
-	if s.dialect != PostgreSQL || s.hasSchema() {
-		if !s.create {
-			return nil
-		}
-		return s.retry(ctx, creating, func(c session) error { return c.execAll(ctx, c.sql.create) })
-	}
-	err := s.retry(ctx, creating, func(c session) error { return c.restorePostgres(ctx, postgresCreationLock) })
-	if code := codeOf(err); code == "42883" || code == "0A000" { // CockroachDB has no advisory locks.
-		err = s.retry(ctx, creating, func(c session) error { return c.restorePostgres(ctx) })
-	}
-	return err
 }
 
 // restorePostgres creates the table if resolvePostgres finds none. Two logins may do so at the same time, each
