@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The constructors of ops. sql.go says what each statement does.
+// The constructors of ops. The comments on the SQL say what each statement does.
 
 // newRequest returns an op with a statement of its own.
 func newRequest(stmt statement, args ...any) *Op {

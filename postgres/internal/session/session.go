@@ -4,7 +4,7 @@
 // [Handler].
 //
 // A [Dialer] finds the primary and opens a [Conn]. A [Session] takes over the connection, and
-// runs each [Op] that is added to it as part of a batch. sql.go and token_sql.go have the SQL.
+// runs each [Op] that is added to it as part of a batch. The files whose names end in sql.go have the SQL.
 package session
 
 import (
