@@ -176,16 +176,7 @@ func (j *jobRef) reset(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	h, err := j.acquire(waiting, j.opts.Wait)
-	if err != nil {
-		return err
-	}
-	return Hold(ctx, h, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, writeTimeout)
-		defer cancel()
-		if _, err := readDone(ctx, j.lock); err != nil { // The value may be that of an election.
-			return err
-		}
+	return j.changeUnderLock(ctx, waiting, func(ctx context.Context, h Handle, _ time.Time) error {
 		var unarchived error
 		err := j.store.update(ctx, func(old runrecord.Record) (runrecord.Record, error) {
 			var next uint64
@@ -195,10 +186,7 @@ func (j *jobRef) reset(ctx context.Context) error {
 		if unarchived != nil {
 			j.observe(ctx, Event{Type: EventJobNotRecorded, Err: notWritten("the history", unarchived)})
 		}
-		if err != nil {
-			return j.failed(err)
-		}
-		return nil
+		return err
 	})
 }
 
@@ -210,6 +198,19 @@ func (j *jobRef) skip(ctx context.Context) error {
 	if err != nil || !decide.NeedsSkip(decide.Stored{Record: record, Done: done}, now) {
 		return err
 	}
+	return j.changeUnderLock(ctx, waiting, func(ctx context.Context, h Handle, done time.Time) error {
+		return j.store.update(ctx, func(old runrecord.Record) (runrecord.Record, error) {
+			stored := decide.Stored{Record: old, Done: done}
+			if !decide.NeedsSkip(stored, now) { // The run that held the lock has succeeded.
+				return old, nil
+			}
+			return decide.Skip(stored, now), writeDone(ctx, h, now)
+		})
+	})
+}
+
+// changeUnderLock waits for the job's lock until waiting ends, and then calls change with the last slot that is done.
+func (j *jobRef) changeUnderLock(ctx, waiting context.Context, change func(ctx context.Context, h Handle, done time.Time) error) error {
 	h, err := j.acquire(waiting, j.opts.Wait)
 	if err != nil {
 		return err
@@ -217,18 +218,11 @@ func (j *jobRef) skip(ctx context.Context) error {
 	return Hold(ctx, h, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 		defer cancel()
-		done, err := readDone(ctx, j.lock)
+		done, err := readDone(ctx, j.lock) // It fails if the value is that of an election.
 		if err != nil {
 			return err
 		}
-		err = j.store.update(ctx, func(old runrecord.Record) (runrecord.Record, error) {
-			stored := decide.Stored{Record: old, Done: done}
-			if !decide.NeedsSkip(stored, now) { // The run that held the lock has succeeded.
-				return old, nil
-			}
-			return decide.Skip(stored, now), writeDone(ctx, h, now)
-		})
-		if err != nil {
+		if err := change(ctx, h, done); err != nil {
 			return j.failed(err)
 		}
 		return nil
