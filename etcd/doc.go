@@ -5,7 +5,8 @@
 //
 // Everything that decides who holds a lock is committed by a majority of the members. So a lock is
 // never granted twice and fencing tokens never go back, also across a failover, as long as the cluster
-// keeps its data. docs/backends/etcd.md in the repository lists the exceptions.
+// keeps its data. The manual has the exceptions, the URLs and the setup of the server:
+// https://github.com/distlock/distlock-go/blob/main/docs/backends/etcd.md
 //
 // # What a hold rests on
 //
@@ -20,12 +21,24 @@
 // In every version of etcd, a leader that was paused may revoke the leases that it knew when it resumes.
 // So after each election the provider moves its keys to a new lease, before it counts a renewal.
 //
-// The provider uses only the cluster that most of its endpoints belong to. If that cluster's revisions go
-// back or its ID changes, as after a restore, all holds are lost and all waits start again.
+// # Which cluster is used
 //
-// Without such a majority, a running process keeps its cluster: after a restore, it works again
-// once most of its endpoints are up. A new process without a majority refuses to work if the
-// endpoints disagree, or if a cluster of one replies and the others are silent.
+// A member that has lost its disk can come back as a cluster of its own, which would grant every lock again. A
+// provider therefore uses only the cluster that more than half of its endpoints belong to, and distlock doctor
+// names any other endpoint. If that cluster's revisions go back or its ID changes, as after a restore, all holds
+// are lost and all waits start again.
+//
+// Without such a majority, a running process keeps its cluster: after a restore, it works again once most of its
+// endpoints are up. A new process without a majority refuses to work if the endpoints disagree, or if a cluster of
+// one replies and the others are silent.
+//
+// The wrong cluster can still go unnoticed in these cases:
+//
+//   - The process has only one endpoint, such as a load balancer.
+//   - The process is new, and the other endpoints refuse connections.
+//   - The cluster has grown from one member, and that member comes back alone with its original flags, and so with
+//     the cluster's ID. A process detects that member by its smaller revision, and may miss it once the revision
+//     has caught up.
 //
 // # Keys and requests
 //
@@ -57,16 +70,4 @@
 // A cancelled acquire whose request arrives late can block the lock for up to 0.4 leases.
 //
 // An exported hold that nobody imports ends after one to two leases.
-//
-// A member that has lost its disk can come back as a cluster of its own, which would grant every lock again. A
-// process therefore uses only the cluster that more than half of its endpoints belong to, and distlock doctor
-// names any other endpoint. The wrong cluster can still go unnoticed in these cases:
-//
-// The process has only one endpoint, such as a load balancer.
-//
-// The process is new, and the other endpoints refuse connections.
-//
-// The cluster has grown from one member, and that member comes back alone with its original flags, and so with
-// the cluster's ID. A process detects that member by its smaller revision, and may miss it once the revision
-// has caught up.
 package etcd

@@ -14,19 +14,19 @@
 // (Options.Namespace), is two different locks. Programs that must exclude each other must connect
 // to the same database.
 //
+// The manual has the URLs, the timeouts, the number of connections, and all cases in which a lock can have two
+// holders: https://github.com/distlock/distlock-go/blob/main/docs/backends/postgres.md
+//
 // # Lifetime of a hold
 //
 // A hold is an advisory lock of a session, which is one connection and the server process behind
 // it. It lasts until it is released or the session ends: there is no lease that could expire
 // while the process is paused. The provider opens its own connections, and never takes one from
-// the application's pool. A connection has up to 512 holds, and the operations of concurrent
-// callers are batched into one statement, so an acquire and a release each cost at most one round
-// trip.
+// the application's pool.
 //
-// When a session ends, all of its holds are lost together, and their handles report that
-// immediately. If the network silently drops packets, the client times out after 5 s
-// (Options.PingInterval and PingTimeout). The server frees the locks later than that, after 15 s
-// (Options.ServerTimeout), or immediately if it saw the connection close.
+// When a session ends, all of its holds are lost together, and their handles report that immediately. If the
+// network silently drops packets, the client gives up (Options.PingInterval and PingTimeout) before the server
+// frees the locks (Options.ServerTimeout).
 //
 // A process that was paused for more than two thirds of Options.ServerTimeout checks its session
 // with the server when it resumes. Handle.Err blocks until the reply, at most for
@@ -42,6 +42,10 @@
 // no particular order. Each process has one entry in the server's queue for a name, so processes
 // take turns; callers within a process queue locally. A waiting writer blocks later readers.
 //
+// A WaitSlice above your longest wait gives strict order. But a waiting statement delays VACUUM, and a holder that
+// runs CREATE INDEX CONCURRENTLY then hangs. A process also loses its place when its last caller gives up, and once
+// at the deadline of the callers that it had when it joined.
+//
 // If the process that is the first waiter for a semaphore or a reader-writer lock is stopped, the
 // server ends its session Options.PingInterval + PingTimeout (3 s at least) after its last
 // statement, which may itself wait for another slice, and the next waiter is served. The stopped
@@ -52,19 +56,13 @@
 // 8 such hand-overs and 100 ms, the process leaves the lock free for 5 ms, so that TryAcquire
 // elsewhere can succeed. A release sends NOTIFY to processes that have waited 15 ms for a
 // semaphore, or that wait for more than Options.MaxWaiters names; a lock whose waiters all queue at
-// the server sends none.
+// the server sends none. The server commits notifying transactions one at a time, including your application's.
 //
 // # Costs
 //
-// Without contention, an acquire and a release are one round trip each, and concurrent callers
-// share statements and round trips. If the next waiter for a lock is of the same provider, the
-// release also makes its attempt, so the pair is one round trip. A hold uses one entry of the server's lock table, and shares
-// a connection with other holds, 512 at most (Options.HoldsPerSession). Waiting uses one
-// connection for each contended name, 8 at most (Options.MaxWaiters), and that connection then
-// holds the lock; a process that holds nothing waits on its existing connection.
-// Options.MaxWaiters also bounds the total. If very many
-// processes wait for one lock, Options.MaxQueue reduces their connections. A provider that holds
-// nothing and waits for nothing closes its connections after a minute (Options.IdleTimeout).
+// Without contention, an acquire and a release are one round trip each, and concurrent callers share statements and
+// round trips. A hold uses one entry of the server's lock table, and shares a connection with other holds
+// (Options.HoldsPerSession).
 //
 // # Dropped connections
 //
@@ -91,7 +89,7 @@
 // The provider contacts all hosts in parallel, so a host that hangs delays only the first
 // connection, by at most 1 s. Once a process has seen a new primary, it rejects the old one by its
 // timeline. Two addresses of the same server are accepted. RDS Proxy cannot cancel a statement, so
-// a cancelled wait stays in the queue there for up to 3 s, and its connection is closed.
+// the connection of a cancelled wait is closed there.
 //
 // # Permissions
 //
@@ -118,15 +116,7 @@
 //
 // # Rare cases
 //
-// Order. A process rejoins the end of the server's queue after each wait_slice, because its statement delays
-// VACUUM and CREATE INDEX CONCURRENTLY. A wait_slice above your longest wait gives strict order, but a holder
-// that builds such an index then hangs. A process also loses its place when its last caller gives up, and once
-// at the deadline of the callers that it had when it joined.
-//
-// NOTIFY. A release sends NOTIFY to processes that wait for a semaphore, or for more than max_waiters names.
-// The server commits notifying transactions one at a time, including your application's.
-//
-// Values. A failover may lose the last value, even with synchronous standbys.
+// A failover may lose the last value, even with synchronous standbys.
 //
 // If a context ends during the round trip that takes a free lock, and the process is then paused, it releases
 // that lock only when it runs again.
@@ -139,14 +129,17 @@
 // PgBouncer 1.18 in session mode can crash after a cancelled wait (bad client state). Pgpool-II 4.3 is tested
 // with one server; with standbys, turn load_balance_mode off.
 //
+// # The token sequence
+//
 // If roles have only USAGE on the token sequence, its migration must commit within 10 minutes, and a crash
 // while over 16 connections wait for the disk can set tokens back. So can a crash after SET UNLOGGED.
 //
-// Above 3,900 granting statements a second, or after the clock is set back, distlock doctor prints a line
-// sequence. A crash can then set tokens back by about a second, if over 128 connections were waiting for the
+// Above 3,900 granting statements a second, or after the clock is set back, distlock doctor prints the line
+// "sequence". A crash can then set tokens back by about a second, if over 128 connections were waiting for the
 // disk, or the clock has just caught up when the first connection arrives.
 //
-// Dropping or renaming the sequence then sets it back. Otherwise, this is safe while programs run:
+// While doctor prints that line, dropping or renaming the sequence sets tokens back. Otherwise, this is safe
+// while programs run:
 //
 //	BEGIN;
 //	SET LOCAL statement_timeout = '5s';

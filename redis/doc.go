@@ -9,6 +9,9 @@
 //	defer p.Close()
 //	err = core.Do(ctx, p.NewLock("nightly-report"), report)
 //
+// The manual has the URLs, the setup of the server, and all cases in which a lock can have two holders:
+// https://github.com/distlock/distlock-go/blob/main/docs/backends/redis.md
+//
 // # Costs
 //
 // An uncontended acquire costs one round trip, and so does its release. Waiters queue on the
@@ -67,40 +70,44 @@
 // locks this key with SET NX PX and the holders of the Lock exclude each other, but that
 // program does not queue. All keys of a lock have the same hash tag. The keys of an unused
 // lock expire: its fencing token and its list of imported holds after Options.TokenRetention,
-// when the other keys are already gone, and its value, if it has one, 400 days after it was written.
+// when the other keys are already gone, and its value, if it has one, 400 days after it was written, so that
+// a yearly job remembers its last run.
 //
 // With Options.RawNames the key of a Lock is its name, as in redsync and redislock.
-//
 // List then shows a Lock only if a process of this package holds it, waits for it, or has acquired it within
 // Options.TokenRetention. Without RawNames, "%", "{" and "}" in a name are escaped, and a long name
 // is hashed.
 //
 // # Eviction
 //
-// On a server with a maxmemory limit and a volatile maxmemory-policy, holds have a copy
-// without a TTL, and values have no TTL. These are keys that such a server never evicts. With an allkeys policy, the server grants
-// only while it has evicted nothing for a lease; see Options.AllowEviction. A replica that accepts
-// writes grants nothing. A provider reads these settings with INFO, before its first script and
-// then about once a minute. If INFO is denied or omits the policy, it assumes a master with a
-// volatile policy, and [Provider.Check] warns of that.
+// The manual says what each maxmemory-policy means for locks. A provider reads the policy and the server's role
+// with INFO, before its first script and then about once a minute. If INFO is denied or omits the policy, the
+// provider assumes a master with a volatile policy, and [Provider.Check] warns of that.
 //
-// With a volatile policy, a holder that dies leaves its copy until the name is used again, or until
-// a busy provider finds it; each scans 10,000 keys of each server once a minute. The copies of
-// core.HoldFor and core.Export are listed in namespace:sweep:{exports}, and removed when their time has
-// ended, by their provider or by a later one. That needs no SCAN. A queue may be
-// evicted: its waiters queue again within 5 s, and others may overtake them until then. A value
-// that was written before the policy was set keeps its TTL until it is next read or written.
+// With a memory limit and a volatile policy, values and a copy of each hold have no TTL, and so are never evicted.
+// A holder that dies leaves its copy until the name is used again, or until a busy provider finds it; each scans
+// 10,000 keys of each server once a minute. The copies of core.HoldFor and core.Export are listed in
+// namespace:sweep:{exports}, and removed when their time has ended, by their provider or by a later one. That needs
+// no SCAN, and can delay Close by a second. A queue may be evicted: its waiters queue again within 5 s, and others
+// may overtake them until then. A value that was written before the policy was set keeps its TTL until it is next
+// read or written.
 //
-// With an allkeys policy, each acquire costs the server an INFO stats. The wait is the provider's
-// lease, or the lock's if longer. It counts from when any process first saw the server's count of
-// evicted keys, which may be long after the eviction. The observer gets core.EventDegraded, and
-// later core.EventRecovered.
+// With an allkeys policy, each acquire costs the server an INFO stats. After an eviction Acquire waits, and
+// TryAcquire fails with the reason [Evicting]. That lasts for the provider's lease, or the longest with which the
+// provider has recently used the name, so give a lock the same lease in all processes. The time counts from when
+// any process first saw the server's count of evicted keys, which may be long after the eviction. The observer gets
+// core.EventDegraded, and later core.EventRecovered.
+//
+// A server that has nothing left to evict refuses acquires, but still renews and releases holds.
 //
 // # Permissions
 //
 // [ACL] returns the rules for a user that can do all of this and nothing else. Without the
-// permissions for channels, waiters poll, and the observer gets an event. Scripts that may not call
-// TIME read the clock by PEXPIRETIME, to the millisecond.
+// permissions for channels, waiters poll, and the observer gets an event.
+//
+// Where scripts may not call TIME, they read the clock from a key's expiry. That needs no option, but Redis 7
+// or Valkey, and +pexpiretime in addition to redis.ACL. This clock has only milliseconds: a fencing token can
+// repeat if the server evicts the last one within the millisecond of its grant.
 //
 // # Logs
 //
@@ -121,52 +128,22 @@
 // has closed the provider or exported the hold by then, it blocks the lock for a lease, and the exported text
 // may work although the hold was broken.
 //
-// Memory. Each name takes 140 to 250 bytes for token_retention after its last use, and up to 400 more after
-// imports. A value is kept for 400 days after it was written, so that a yearly job remembers its last run.
-//
-// If a name's last fencing token is evicted, its tokens grow only as the server's clock does.
-//
-// A server that has nothing left to evict refuses acquires, but still renews and releases holds.
-//
-// Running providers take up to two minutes to notice a change of the eviction policy. Under a volatile policy
-// values have no TTL, and Close can take a second while ended holds of HoldFor wait for removal.
-//
-// allkeys-* policies can evict holds and job records, so nothing is granted until the server has evicted no
-// key for one lease: the provider's, or the longest with which it has recently used that name. While the cache
-// is full, Acquire therefore waits, and TryAcquire fails with the error evicting. Give a lock the same lease
-// in all processes. A lock can still have two holders if an eviction is followed within a lease by a restart
-// without quarantine, a failover, a slot migration, CONFIG RESETSTAT or a change of the policy.
-//
-// Where scripts may not call TIME, they read the clock from a key's expiry. That needs no option, but Redis 7
-// or Valkey, and +pexpiretime in addition to redis.ACL. This clock has only milliseconds: a fencing token can
-// repeat if the server evicts the last one within the millisecond of its grant.
+// Memory. Each name takes 140 to 250 bytes for Options.TokenRetention after its last use, and up to 400 more after
+// imports.
 //
 // A waiter's new hold survives an outage of only about half of Options.Claim until its first renewal, which is
 // sent at once.
 //
-// An upgrade from Redis 6.0 to 7 can remove the users' channel permissions. Sentinels then cannot fail over
-// (NOGOODSLAVE), and waiters poll. After each restart, grant the channels to the sentinels' user and the
-// locks' user at the redis-cli prompt:
+// # Rare cases on RedLock
 //
-//	ACL SETUSER default &*
-//	ACL SETUSER locker &distlock:n:* +info
-//	CONFIG REWRITE
+// A restarted server gives no vote for one lease even if it has kept its data. If its clock is set back, that can
+// take ten leases.
 //
-// To move the locks of a Sentinel deployment to another server, stop the old server and wait for the longest
-// lease. Run SENTINEL REMOVE on all sentinels, and delete the master from the configuration of any that is
-// down. Then run SENTINEL MONITOR on all. If at least half of the URL's sentinels are down, restart the
-// programs. Values and the state of jobs stay on the old server.
+// If a server evicts a name's last token within a lease of its grant, the next token can be the same or smaller.
+// After a later eviction, tokens grow if the servers' clocks agree. Concurrent permits may have tokens out of
+// order.
 //
-// On RedLock: A new or restarted server gives no vote for one lease, even if it has kept its data. If its
-// clock is set back, that can take ten leases.
-//
-// On RedLock: A semaphore's permit is lost, without a second holder, if a majority evicts the key that names
-// its holder. If a server evicts a name's last token within a lease of its grant, the next token can be the
-// same or smaller. After a later eviction, tokens grow if the servers' clocks agree.
-//
-// On RedLock: Waiters queue at one server. If it does not reply for about 300 ms, they move to the next one
-// and may change places, and a reader of another process may pass a waiting writer. A reader with a deadline
-// waits for half of its time at most, but at least 100 ms.
-//
-// Concurrent permits on RedLock may have tokens out of order.
+// Waiters queue at one server. If that server does not reply for about 300 ms, they move to the next one and may
+// change places, and a reader of another process may pass a waiting writer. A reader with a deadline waits for half
+// of its time at most, but at least 100 ms.
 package redis

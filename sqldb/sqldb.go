@@ -10,6 +10,9 @@
 // Each statement commits by itself, so a lock needs no session and no transaction that stays open.
 // Package record has the protocol, and says what a hold depends on and what can break exclusion.
 //
+// The manual has the URLs, the permissions, Galera, and all cases in which a lock can have two holders:
+// https://github.com/distlock/distlock-go/blob/main/docs/backends/sqldb.md
+//
 // # Connections
 //
 // The program may use the *sql.DB too. If SetMaxOpenConns limits it to 2 or more, each provider keeps
@@ -46,13 +49,11 @@
 //
 // # The table
 //
-// It is created when a request finds it missing, if the login may do that. Otherwise the error says what
-// to run, which is also what [TableSQL] returns. The login needs SELECT, INSERT, UPDATE and DELETE.
-// All programs that share locks must use the same table.
+// The table is created when a request finds it missing, if the login may do that. Otherwise the error has the SQL
+// of [TableSQL].
 //
-// A table of your own must keep the names unique, by any key. One statement before a provider's first write checks that. Without such a
-// key nothing is granted, and the error has the SQL that adds one. On MySQL, and with a key of further columns, the first
-// lock of a new name repeats a check that is older than a minute.
+// One statement before a provider's first write checks that the table keeps names unique. On MySQL, and with a key
+// of further columns, the first lock of a new name repeats a check that is older than a minute.
 //
 // A name without a schema is looked up once, at the first request; a later SET search_path or USE
 // changes nothing. On PostgreSQL, a search_path that was set to other schemas gets a table, and so locks, of
@@ -66,7 +67,8 @@
 // not prepare statements: with pgx add default_query_exec_mode=exec to the connection string, or set
 // [Options].Args; with lib/pq add binary_parameters=yes.
 //
-// Every isolation level works. Writes are committed synchronously even if synchronous_commit is off.
+// Every isolation level and time zone works. Writes are committed synchronously even if synchronous_commit is off.
+// With fsync=off a power failure may lose grants, and Check warns of that.
 //
 // A provider that distlock.Open makes from a URL works behind a pooler without further settings. It
 // prepares statements only on a connection that has sent 16 queries and has no pooler in between,
@@ -75,37 +77,31 @@
 //
 // # MySQL and MariaDB
 //
-// Every isolation level works, and so does autocommit=0. With that, with READ UNCOMMITTED, with a
-// completion_type other than NO_CHAIN or with binlog_format=STATEMENT, each request first checks its
-// session, and changes it for the duration of the request if necessary. That costs up to four more statements.
-// The settings are read at the provider's first request. If autocommit is turned off later, the next write
-// notices; until then a free lock may be reported as held. The server itself refuses writes with both
+// Every isolation level, sql_mode and time zone works, and so does autocommit=0. With autocommit=0, with READ
+// UNCOMMITTED, with a completion_type other than NO_CHAIN or with binlog_format=STATEMENT, each request first
+// checks its session, and changes it for the duration of the request if necessary. That costs up to four more
+// statements. The settings are read at the provider's first request. If autocommit is turned off later, the next
+// write notices; until then a free lock may be reported as held. The server itself refuses writes with both
 // binlog_format=STATEMENT and READ COMMITTED.
 //
-// A read_only server grants nothing, not even to root. A server that has
-// innodb_flush_log_at_trx_commit=0 at the first request forgets grants when it crashes, so it grants nothing
-// until it has been up for a lease; see [record.Forgetful]. With 2 it forgets them in a power failure. Check
-// warns of both.
+// A read_only server grants nothing, not even to root. A server that has innodb_flush_log_at_trx_commit=0 at the
+// first request forgets the last grants and values when it crashes, also with Galera. So nothing is granted until
+// the server has been up for a lease; see [record.Forgetful]. With the value 2 the server forgets them in a power failure.
+// Check warns of both.
 //
 // With 0, each grant takes one more statement, which reads the server's uptime. For a lease and up
 // to three seconds after a start, Acquire waits, and TryAcquire and Import return
 // core.ErrUnavailable; a refused import may end the exported hold. Renewals and releases continue.
 // The wait is the provider's lease or the lock's own, whichever is longer, and setting the server's
-// clock back prolongs it.
-//
-// # Galera
-//
-// Any node may serve any request. Each read first waits until its node has applied the cluster's commits,
-// without a change to the session. Connections to a node that has left the cluster are closed and replaced.
+// clock back prolongs it. Give a lock the same lease in all processes. This protection fails behind a proxy
+// that sends SHOW GLOBAL STATUS to a replica; use the value 1 there.
 //
 // # SQLite
 //
-// The processes must run on one machine. Give the locks a *sql.DB of their own with one connection,
-// by db.SetMaxOpenConns(1) and CloseDB, because SQLite's connections wait for each other by polling and
-// in no order. Set its busy_timeout to 0: the provider then does the waiting, and lets renewals go first.
-// Otherwise busy processes can delay a renewal for seconds. A transaction that writes to the same
-// file stops all renewals while it lasts, and without journal_mode=WAL so does a query. Keep the locks in
-// another file if one may outlast a lease.
+// Give the locks a *sql.DB of their own with one connection, by db.SetMaxOpenConns(1) and CloseDB, because SQLite's
+// connections wait for each other by polling and in no order. Set its busy_timeout to 0, or busy processes can
+// delay a renewal for seconds. Keep the locks in another file if a transaction or a query of the program may
+// outlast a lease.
 //
 // # Replicas
 //
@@ -117,29 +113,17 @@
 // A provider of [Open] or of a URL also leaves a former primary that still accepts writes. A program's own *sql.DB
 // cannot be made to open a fresh connection, so there only SetConnMaxLifetime limits that time.
 //
-// # Rare cases
-//
-// Any isolation level, sql_mode, time zone, autocommit and synchronous_commit works. On MySQL, autocommit=0,
-// READ UNCOMMITTED or a completion_type makes each request take five round trips, and the server itself
-// refuses writes with both binlog_format=STATEMENT and READ COMMITTED. These settings make grants less
-// durable:
-//
-// With innodb_flush_log_at_trx_commit=2 or fsync=off, a power failure may lose grants. distlock doctor warns.
-//
-// With innodb_flush_log_at_trx_commit=0, any crash loses the last grants and values, also with Galera. The
-// provider therefore grants nothing until the server has been up for one lease, so give a lock the same lease
-// in all processes. This protection fails behind a proxy that sends SHOW GLOBAL STATUS to a replica; use the
-// value 1 there.
-//
-// Short leases. A dead machine can block a busy row for 2 s.
-//
-// MySQL proxies. If a proxy ignores SET SESSION wait_timeout, a process that is paused during a contended
-// change blocks that lock until the proxy ends the transaction.
-//
 // The check of the address follows only a promoted replica. On MySQL and MariaDB, it also follows a primary whose GTIDs name no other
 // server, unless it is a node of Galera, or the provider's server has replicated from it. The check stops if MySQL's
 // FAILED_LOGIN_ATTEMPTS or MariaDB's max_password_errors is set, because an outdated password could lock the
 // account.
+//
+// # Rare cases
+//
+// A dead machine can block a busy row for 2 s, which matters for short leases.
+//
+// If a proxy of MySQL ignores SET SESSION wait_timeout, a process that is paused during a contended
+// change blocks that lock until the proxy ends the transaction.
 package sqldb
 
 import (

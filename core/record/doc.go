@@ -40,21 +40,31 @@
 //
 // In both cases fencing tokens distinguish the holders.
 //
-// # Stores without an exact clock
+// # Which callers rely on the clock
 //
-// On a store with an [InexactClock], a hold expires once it has been seen unrenewed for its whole lease,
-// whatever any clock shows. Holders and waiters add up the times for which they have watched it in
-// [Record].Timers, so none of them has to live that long. A waiter follows a dead holder at most one lease after it
-// has first seen that holder's last renewal, even if the holder died long ago.
+// A store with several servers, such as Kubernetes or MongoDB, has an [InexactClock]. There a hold expires once it
+// has been seen unrenewed for its whole lease, whatever any clock shows. Holders and waiters add up the times for
+// which they have watched the hold in [Record].Timers, so none of them has to live that long. A waiter follows a
+// dead holder at most one lease after it has first seen that holder's last renewal, even if the holder died long
+// ago.
 //
-// Two kinds of callers would give up before, and also accept a lease that has been over by the store's time
-// for the allowed skew:
+// Two kinds of callers would give up before that. They also get a dead holder's lock once the store's clock shows
+// that the lease and the allowed skew (clock_skew) have passed since the last renewal:
 //
 //   - a TryAcquire, unless it is a part of a wait ([driver.AsWait]);
 //   - a wait of less than a lease, once it has only a third of the lease or a second left, and has seen no renewal.
 //
-// Against these callers, exclusion depends on the store's clocks being no further apart than the skew. So does a
-// waiter's place in the queue. A sweep depends on their being no further apart than [Options].Retention.
+// Inspect, Break and the status of a job use the rule of a TryAcquire, but show a dead holder while somebody waits
+// for its lock.
+//
+// If the servers' clocks differ or jump by more than the skew, these two callers can get a lock that is held. The
+// first holder notices at its next renewal. Waiters can then also lose their places in the queue. If the clocks
+// differ by more than [Options].Retention, the sweep of unused records can free a held lock.
+//
+// If you cannot trust the clocks, wait without a deadline, or for two leases. A wait of just one lease may end
+// before a slow server grants the lock; the next wait then gets it. What counts is the time that is left when the
+// call asks the server for that lock: after the earlier locks of AcquireAll, and after the waiters ahead of it in
+// the same process.
 //
 // The first token of a new record is ahead of the time by the resolution and the skew (see [AdjustableSkew]), and
 // so above the tokens of a deleted predecessor. Tokens may go back only if a record is deleted by hand and the
@@ -104,26 +114,4 @@
 // Without [Options].FIFO, only the first waiters of a long queue are in the record, and so in Inspect: 128 if they
 // poll, 64 if they watch, and 4 of those once the queue of a lock or a semaphore stands still. The overflow waiters follow
 // in about their order of arrival.
-//
-// # Which callers rely on the clock
-//
-// Kubernetes and MongoDB have several servers, whose clocks may differ. So a hold expires when others have
-// seen no renewal for a whole lease. Holders and waiters add up the times for which they have watched it, so
-// none of them has to live that long. Only a caller that would give up before relies on the server's clock.
-//
-// A single attempt gets a dead holder's lock at lease plus clock_skew after the last renewal. So does a wait
-// with a deadline of less than a lease, after it has watched until a third of the lease, or 1 s, is left. A
-// longer wait gets it after one lease of watching.
-//
-// If the servers' clocks differ or jump by more than clock_skew, the first two can get a lock that is held.
-// The first holder notices at its next renewal. Waiters can then also lose their places in the queue. If the
-// clocks differ by more than retention, the cleanup of unused records can free a held lock.
-//
-// If you cannot trust the clocks, wait without a deadline, or for two leases. A wait of just one lease may end
-// before a slow server grants the lock; the next wait then gets it. What counts is the time that is left when
-// the call asks the server for that lock: after the earlier locks of AcquireAll, and after the waiters ahead
-// of it in the same process.
-//
-// Inspect, break and the status of a job use the rule of a single attempt, but show a dead holder while
-// somebody waits for it.
 package record
