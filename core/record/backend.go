@@ -19,6 +19,7 @@ type backend struct {
 
 	store        Store
 	opts         Options
+	metering     metering
 	engine       *driver.Engine
 	requests     requestGroup
 	clock        storeClock
@@ -39,7 +40,7 @@ type backend struct {
 
 // newBackend returns the state of a provider with complete options.
 func newBackend(store Store, o Options) (p *backend, err error) {
-	p = &backend{store: store, opts: o}
+	p = &backend{store: store, opts: o, metering: meteringOf(store, o)}
 	follower, failover := addressOf(store)
 	p.engine, err = driver.New(driver.Config{
 		Backend:     o.Backend,

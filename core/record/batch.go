@@ -421,6 +421,8 @@ func (w *batchWriter) backoff(finished bool, err error) time.Duration {
 		return 10 * time.Millisecond << least.failures
 	case w.postponedBy > 0:
 		return w.postponedBy
+	case w.refusals.last:
+		return w.afterRefusal()
 	}
 	return w.afterConflict()
 }

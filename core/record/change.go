@@ -140,6 +140,7 @@ func (w *batchWriter) attempt(ctx context.Context) (at time.Time, finished bool,
 		r.Record, r.done, err = w.p.store.Swap(ctx, w.queue.key, snap.Record, next)
 		return r, err
 	})
+	err = w.noteRefusal(snap.Version, err)
 	if reply.done {
 		w.p.swapsReturnTime.Store(!reply.Now.IsZero())
 	}
@@ -280,7 +281,7 @@ func (w *batchWriter) loadCached() (snap snapshot, usable bool) {
 		s, err := decode(snap.Record)
 		usable = err == nil && !slices.ContainsFunc(s.entries, func(e entry) bool { return e.expiredInStore(snap.clock) || e.tooLong(snap.clock) })
 	}
-	return snap, usable
+	return snap, usable && !w.p.metering.prefersRead(snap)
 }
 
 // applyBatch returns the record that the batch makes of a snapshot, and whether it must be stored.

@@ -49,6 +49,7 @@ type contention struct {
 	backedOff  time.Duration    // the sum of the backoffs
 	blocked    bool             // a swap was refused although the record had not changed
 	lockFailed bool             // the conflicts count from an attempt to lock that got no record
+	refusals   refusals         // see ErrThrottled
 }
 
 // noteRead records a read. A version is about the time of its swap. If a clock is wrong, the gap looks long.

@@ -113,5 +113,5 @@
 //
 // Without [Options].FIFO, only the first waiters of a long queue are in the record, and so in Inspect: 128 if they
 // poll, 64 if they watch, and 4 of those once the queue of a lock or a semaphore stands still. The overflow waiters follow
-// in about their order of arrival.
+// in about their order of arrival. On a [Metered] store only the first waiter is in the record.
 package record

@@ -185,6 +185,8 @@ func (h *hold) sleep(ctx context.Context, pause time.Duration, held bool, wakeup
 // nextLook returns how long a waiter that has seen s may sleep.
 func (h *hold) nextLook(s *state, t clockBounds, watched bool) time.Duration {
 	switch {
+	case h.c.p.metering.shortQueue:
+		return h.shortQueuePause(s, t)
 	case h.overflows:
 		return h.overflowPause(s, t, watched)
 	case !h.hasEntry: // see acquireStep.mayJoin
@@ -384,6 +386,10 @@ func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 		a.arrived = s.nextArrival(t)
 	}
 	at, write, a.extended = a.h.lease.acquire(s, a.h.newEntry(), a.mayJoin(s), t)
+	if a.leaveBeforeDeadline(s, at) {
+		at = -1
+		write = true
+	}
 	if at >= 0 && write && s.entries[at].token == 0 {
 		a.settle(s, at, added)
 	}
@@ -392,7 +398,10 @@ func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 	}
 	if at < 0 || a.overflows {
 		a.refusal = &core.HeldError{Holder: holderOf(a.h.c.kind, s.entries[0])}
-		return write
+		// With a short queue, there may be no waiter in the record that would store its timers.
+		if !a.h.c.p.metering.shortQueue || a.overflows {
+			return write
+		}
 	}
 	unsaved := a.savesTimers && s.hasUnsavedTimers(t)
 	return write || unsaved
@@ -401,6 +410,9 @@ func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 // mayJoin reports whether the attempt may join the queue now. A short wait stays outside during a pause for a
 // late holder, and so learns who holds the object before its deadline.
 func (a *acquireStep) mayJoin(s *state) bool {
+	if a.h.mustLeaveWithin(time.Second + a.h.c.p.metering.interval) {
+		return false
+	}
 	until := a.h.waitDeadline.until
 	short := !until.IsZero() && time.Until(until) < a.h.c.lease
 	staysOutside := s.pausedForRenewal && short
@@ -414,14 +426,15 @@ func (a *acquireStep) finish(ctx context.Context, c *change) error {
 	if h.overflows = a.overflows; h.overflows {
 		h.place = a.place
 	}
-	if h.hasEntry = a.refusal == nil; !h.hasEntry {
+	h.hasEntry = a.refusal == nil
+	if mayHaveSaved := h.hasEntry || h.c.p.metering.shortQueue; a.savesTimers && mayHaveSaved {
+		h.saveTimersAt = time.Now().Add(max(time.Since(h.waitDeadline.since), saveTimersAfter))
+	}
+	if !h.hasEntry {
 		return a.refusal
 	}
 	if a.extended {
 		h.lease.confirmed = c.appliedAt
-	}
-	if a.savesTimers {
-		h.saveTimersAt = time.Now().Add(max(time.Since(h.waitDeadline.since), saveTimersAfter))
 	}
 	own := c.state.holder(h.id)
 	if own == nil {

@@ -18,7 +18,7 @@ import (
 // An overflow waiter remembers when it arrived. Once too few of those who arrived before are left, it takes its place before
 // all who came later, and so it cannot starve. The waiters that it pushes back leave when their entry is due for
 // renewal. Only waiters of the same mode and limit count as ahead. A writer always has an entry, because it must
-// keep later readers out.
+// keep later readers out. On a Metered store the first writer does that for the others.
 //
 // For the record, a wait ends when the waiter overflows, and a new wait begins when the waiter takes its place. Only
 // entries without a token move. So exclusion does not depend on any of this, and earlier releases see an ordinary queue.
@@ -66,6 +66,8 @@ func (c *claimer) places(s *state, t clockBounds) int {
 	_, watched := c.p.store.(Watcher)
 	writer := c.kind == core.KindRWLock && c.limit == exclusive
 	switch {
+	case c.p.metering.shortQueue:
+		return 1
 	case c.p.opts.FIFO || writer:
 		return len(s.entries)
 	case !watched:

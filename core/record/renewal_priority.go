@@ -34,12 +34,14 @@ const (
 	renewalPause           = time.Second            // the longest pause, unless the store is slow
 	distantRoundTrip       = 100 * time.Millisecond // see lateHoldersCanLock
 	renewalPauseRoundTrips = 32                     // the length of a pause on a slow store; a quarter of that without a crowd
+	renewalPauseWrites     = 4                      // the length of a pause, in the write intervals of a Metered store
 )
 
 // traffic is what a process knows of how busy a record is. Nobody pauses on a quiet record.
 type traffic struct {
 	swaps              int       // of this process, since its last break
 	lastSwap           time.Time // when the reply to the last of them came
+	lastWrite          time.Time // when the reply to the last successful one came
 	busyAt             time.Time // when the record was last found busy
 	busySince          time.Time // from when it had been found busy at least once in each renewalPause
 	lastConflict       time.Time // when a swap was last lost on a record that changes often
@@ -79,6 +81,9 @@ func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 		}
 		tr.swaps++
 		tr.lastSwap = time.Now()
+		if done {
+			tr.lastWrite = tr.lastSwap
+		}
 		if contended || takesTurns || tr.swaps >= swapsUntilBusy {
 			tr.noteBusy()
 		}
@@ -193,6 +198,7 @@ func (w *batchWriter) pauseForLateHolders(s *state, snap snapshot) (d time.Durat
 		if !s.hasCrowd() && time.Since(tr.lastConflictStreak) > l.duration {
 			needed /= 4
 		}
+		needed = max(needed, renewalPauseWrites*w.p.metering.interval)
 		length, left := l.pause(needed)
 		// Releases and renewals cannot afford the pauses of a slow store. They pause there only if it was not
 		// enough that the acquires did.

@@ -1,0 +1,154 @@
+package record
+
+import (
+	"cmp"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/distlock/distlock-go/core/option"
+)
+
+// A Metered store bills each request, or limits the writes of a record, as the stores of the clouds do. Its
+// processes may be frozen as soon as a call has returned. Unless [Options].FIFO is set, the queue is therefore short:
+//
+//   - Only the first waiter of each mode has an entry. The others only read, and follow in about their order of
+//     arrival. So waiters leave the writes to the holders' renewals.
+//   - A wait removes its entry a second and two write intervals before its deadline, and from then on only takes a
+//     free object. So nothing is granted to a process that is frozen after a timeout.
+//   - A wait of less than two seconds and three write intervals never has an entry. Like a try, it can miss
+//     every turn at an object that is always in demand.
+//
+// For the record, such a waiter ends its wait and goes on with tries, so exclusion does not depend on these rules.
+// If the reply to the removal is lost, the next look repeats it. If the waiter dies first, its entry expires.
+type Metered interface {
+	Store
+
+	// WriteInterval returns the least time between two writes of one record that the store sustains, or 0 if
+	// it has no such limit. It is constant.
+	WriteInterval() time.Duration
+}
+
+// ErrThrottled matches the error of a Swap that the store has refused because of the rate of writes, and that has
+// certainly changed nothing. Usually another swap has just won, so the provider pauses and reads the record again. If
+// the refusals go on although the record does not change, the error counts as a transient one.
+var ErrThrottled = errors.New("the store limits the rate of writes")
+
+// MeteredSkew is the default of [Options].ClockSkew in [MeteredOptions].
+const MeteredSkew = 10 * time.Second
+
+// MeteredOptions is [Driver].Common for a [Metered] store. Its defaults need fewer requests than those of
+// [Options]: the lease is 30 s, and Poll is 250 ms.
+func MeteredOptions(o *Options) option.Set {
+	return option.Set{
+		option.Lease(&o.Lease).WithDefault(30 * time.Second),
+		option.MaxHold(&o.MaxHold),
+		option.ClockSkew(&o.ClockSkew).WithDefault(MeteredSkew),
+		option.Poll(&o.Poll).WithDefault(250 * time.Millisecond),
+		option.FIFO(&o.FIFO),
+		option.Retention(&o.Retention),
+	}
+}
+
+// metering is what follows from a [Metered] store. It is zero for any other store.
+type metering struct {
+	enabled    bool          // the store is Metered
+	shortQueue bool          // and Options.FIFO is not set
+	interval   time.Duration // see Metered.WriteInterval
+}
+
+func meteringOf(store Store, o Options) metering {
+	m, ok := store.(Metered)
+	if !ok {
+		return metering{}
+	}
+	return metering{enabled: true, shortQueue: !o.FIFO, interval: max(m.WriteInterval(), 0)}
+}
+
+// refusalInterval returns for how long the store is expected to refuse writes after it has accepted one.
+func (m metering) refusalInterval() time.Duration { return cmp.Or(m.interval, time.Second) }
+
+// prefersRead reports whether a cached record has probably been changed by the owner of another entry. A refused
+// swap is billed as a write, which costs five to twelve reads.
+func (m metering) prefersRead(snap snapshot) bool {
+	if !m.enabled || snap.fresh || time.Since(snap.currentAt) < time.Second {
+		return false
+	}
+	s, err := decode(snap.Record)
+	return err == nil && len(s.entries) > 1
+}
+
+// leavesQueueAt returns from when the attempt must not wait in the record, and false if there is no such time.
+func (h *hold) leavesQueueAt() (time.Time, bool) {
+	m := h.c.p.metering
+	until := h.waitDeadline.until
+	return until.Add(-time.Second - 2*m.interval), m.shortQueue && !until.IsZero()
+}
+
+// mustLeaveWithin reports whether the time of leavesQueueAt is at most d away.
+func (h *hold) mustLeaveWithin(d time.Duration) bool {
+	at, ok := h.leavesQueueAt()
+	return ok && time.Until(at) <= d
+}
+
+// leaveBeforeDeadline removes the entry of a waiter whose deadline is near, and reports whether it has done so. If the
+// object is free for that waiter, the entry is granted instead.
+func (a *acquireStep) leaveBeforeDeadline(s *state, at int) bool {
+	if at < 0 || s.entries[at].token != 0 || !a.h.mustLeaveWithin(0) {
+		return false
+	}
+	s.release(a.h.id, pendingSwap{}, a.t)
+	return true
+}
+
+// shortQueuePause is nextLook for the short queue.
+func (h *hold) shortQueuePause(s *state, t clockBounds) time.Duration {
+	poll := h.c.p.opts.Poll
+	var pause time.Duration
+	if h.hasEntry {
+		pause = max(h.pollInterval(s, t, s.find(h.id)-s.holders()), poll/10)
+	} else {
+		pause = max(h.pollInterval(s, t, len(s.entries)-s.holders()), poll)
+	}
+	if at, limited := h.leavesQueueAt(); limited && h.hasEntry {
+		pause = min(pause, time.Until(at))
+	} else if limited { // The waiter must not sleep through a release until it gives up.
+		pause = min(pause, max(time.Until(h.waitDeadline.until)/2, poll/10))
+	}
+	return min(pause, h.untilExpiry(s, t))
+}
+
+// refusals is what a writer knows of the swaps that have ended in ErrThrottled.
+type refusals struct {
+	last    bool      // the last swap was one of them
+	version uint64    // that the latest one has expected
+	since   time.Time // of the first one that has expected this version
+}
+
+// noteRefusal returns the error of a swap, or nil if the swap counts as lost; see ErrThrottled.
+func (w *batchWriter) noteRefusal(version uint64, err error) error {
+	r := &w.refusals
+	if r.last = errors.Is(err, ErrThrottled); !r.last {
+		return err
+	}
+	if r.since.IsZero() || r.version != version {
+		r.version = version
+		r.since = time.Now()
+	}
+	if time.Since(r.since) > 3*w.p.metering.refusalInterval() {
+		return err
+	}
+	return nil
+}
+
+// afterRefusal returns the pause after ErrThrottled. The next write goes to whoever asks first, so holders ask most
+// often. A process that has made the last write itself knows when the next one is possible.
+func (w *batchWriter) afterRefusal() time.Duration {
+	interval := w.p.metering.refusalInterval()
+	if w.batch[0].priority == priorityAcquire {
+		return interval/4 + rand.N(interval/2+1)
+	}
+	lastWrite := w.p.cache.get(w.queue.key).traffic.lastWrite
+	known := time.Until(lastWrite.Add(w.p.metering.interval)) - 2*w.p.clock.roundTrip() // A read comes first.
+	return max(known, rand.N(interval/16+1))
+}
