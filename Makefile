@@ -107,6 +107,7 @@ NIGHTLY   = $(GOTEST) -race -timeout 1h -run ^TestNightly -skip '^TestNightlyDef
 FAILOVERS = $(INTEG)/failovertest/ $(INTEG)/haproxytest/
 THOUSAND  = TestNightlyRunnersOfAThousandLines
 
+test-nightly: NEED = auto,long
 test-nightly: testenv ## The suite in every setting, and other slow tests (PKG=)
 	bad=0; \
 	$(if $(PKG),,$(NIGHTLY) -p 1 $(FAILOVERS) || bad=1;) \

@@ -14,6 +14,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
 // All returns the backends, in the order of the tables in the docs.
@@ -61,6 +63,9 @@ type Backend struct {
 	// URL returns the URL for an access, and writes the files that the URL names.
 	URL func(Access) (string, error)
 
+	// Env returns the variables, as name=value, for the parts of an access that no URL has. It may be nil.
+	Env func(Access) []string
+
 	// start starts servers, adds them to the deployment, and changes its Access where that differs from Default.
 	start func(context.Context, *Deployment, Config) error
 
@@ -106,4 +111,8 @@ type Torture struct {
 
 	// Observe has the URL parameters of the client that looks for what is left at the end.
 	Observe string
+
+	// Throttles are the replies with which an HTTP service refuses a client that is too fast. If there are any, the servers are
+	// behind a proxy that sends them, delays requests, drops replies, and answers 500 after a write.
+	Throttles []faultproxy.Reply
 }

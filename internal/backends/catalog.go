@@ -42,6 +42,20 @@ func Services() testenv.Services {
 	return all
 }
 
+// LongServices returns the names of the clouds' servers that only the long tests need. When they are started before those
+// tests, their installation counts against no test's time limit.
+func LongServices() (names []string) {
+	for _, b := range catalogBackends() {
+		if b.IsCloud() && !b.IsShared() && !testenv.Skipped(b.Name) {
+			names = append(names, b.Name)
+		}
+	}
+	return names
+}
+
+// IsCloud reports whether the backend is an HTTP service that throttles its clients.
+func (b Backend) IsCloud() bool { return b.Torture != nil && len(b.Torture.Throttles) > 0 }
+
 // Run starts a server that is one program, and adds it to the deployment with its faults. It is paused for up to
 // outage. If it keeps every confirmed write through kill -9, it is also killed, and started after up to that time.
 func (d *Deployment) Run(ctx context.Context, p testenv.Program, outage time.Duration, survivesKill bool) error {

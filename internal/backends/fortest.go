@@ -37,6 +37,7 @@ func (b Backend) Shared(tb testing.TB) string {
 	if b.shared == nil {
 		return b.New(tb, Config{}).URL
 	}
+	testenv.IsolateFromClouds()
 	testenv.SkipIfListed(tb, b.Name)
 	return b.shared(func(variable string) string { return Variable(tb, variable) })
 }

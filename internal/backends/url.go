@@ -34,6 +34,9 @@ func (a Access) url(scheme, path string, parameters ...string) (string, error) {
 	return text, nil
 }
 
+// endpoint returns the parameter that sends a cloud's client to the first address.
+func (a Access) endpoint() string { return "endpoint=" + a.ifTLS("https://", "http://") + a.Addrs[0] }
+
 // ifTLS returns one text with TLS, and another without.
 func (a Access) ifTLS(with, without string) string {
 	if a.TLS {

@@ -50,6 +50,8 @@
 // DISTLOCK_TEST_SKIP lists servers that are neither installed nor started, and whose tests are
 // skipped, such as "kubernetes mongodb" on a machine without micromamba.
 //
+// No test reaches a cloud: cmd/testenv and package backends call [IsolateFromClouds].
+//
 // # Where the programs come from
 //
 // The package takes the first of the following. NAME is PG, PGBOUNCER, REDIS, VALKEY, MARIADB, ETCD,
@@ -62,9 +64,9 @@
 //  4. A container, if a Docker daemon answers and the program was built with -tags=containers, which
 //     make then sets. If Docker runs in a virtual machine, as on macOS, enable host networking there.
 //  5. Debian's packages, if this process is root and there is apt-get. Programs that Debian lacks
-//     come from conda-forge, if micromamba is in PATH. They are kept in DISTLOCK_TEST_CACHE, by
+//     come from conda-forge, if micromamba is in PATH, or from go install or npm. They are kept in DISTLOCK_TEST_CACHE, by
 //     default distlock-test in the user's cache directory, or in /var/cache for root.
-//     DISTLOCK_TEST_INSTALL=0 forbids both kinds of installation.
+//     DISTLOCK_TEST_INSTALL=0 forbids every installation.
 //
 // If none of these works, the error says what to install.
 package testenv

@@ -87,7 +87,7 @@ func (all Services) NeedsOf(modules ...string) (names []string) {
 	for _, s := range all {
 		for _, module := range modules {
 			module = strings.TrimPrefix(module, "./")
-			if !skipped(module) && slices.Contains(strings.Fields(s.modules), module) {
+			if !Skipped(module) && slices.Contains(strings.Fields(s.modules), module) {
 				names = append(names, s.name)
 			}
 		}

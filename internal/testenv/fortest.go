@@ -35,7 +35,7 @@ func startForTest[T interface{ Close() error }](tb testing.TB, start func(contex
 // SkipIfListed skips the test if [SkipVar] lists the server.
 func SkipIfListed(tb testing.TB, server string) {
 	tb.Helper()
-	if skipped(server) {
+	if Skipped(server) {
 		tb.Skipf("%s lists %s", SkipVar, server)
 	}
 }

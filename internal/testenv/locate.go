@@ -90,7 +90,7 @@ var locationCache = struct {
 }{of: make(map[string]location)}
 
 func locate(ctx context.Context, f product) (location, error) {
-	if skipped(f.name) {
+	if Skipped(f.name) {
 		return location{}, fmt.Errorf("%w: %s", errSkipped, f.name)
 	}
 	locationCache.Lock()
@@ -106,8 +106,8 @@ func locate(ctx context.Context, f product) (location, error) {
 	return o, err
 }
 
-// skipped reports whether [SkipVar] lists the server or module with this name.
-func skipped(name string) bool {
+// Skipped reports whether [SkipVar] lists the server or module with this name.
+func Skipped(name string) bool {
 	return slices.Contains(strings.FieldsFunc(os.Getenv(SkipVar), func(r rune) bool { return r == ',' || r == ' ' }), strings.ToLower(name))
 }
 
@@ -121,6 +121,8 @@ func canInstall(f product) error {
 			return fmt.Errorf("micromamba, which would install %s from conda-forge, is not in PATH", f.condaPackage)
 		}
 		return nil
+	case f.cachedPackage() != "":
+		return nil
 	case os.Geteuid() != 0:
 		return errors.New("not root")
 	}
@@ -129,8 +131,8 @@ func canInstall(f product) error {
 }
 
 func install(ctx context.Context, f product) error {
-	if f.condaPackage != "" {
-		return condaInstall(ctx, f)
+	if f.cachedPackage() != "" {
+		return installInCache(ctx, f)
 	}
 	return aptInstall(ctx, f)
 }

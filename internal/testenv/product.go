@@ -24,6 +24,9 @@ type product struct {
 	debianPackages []string
 	condaPackage   string   // on conda-forge, with its exact version: name=1.2.3
 	condaTools     []string // further packages to install beside it
+	goPackage      string   // for go install: path@v1.2.3
+	npmPackage     string   // name@1.2.3
+	nodePath       string   // with npmPackage: a PATH that has node and npm
 
 	// entrypoint replaces that of an image that would write a configuration of
 	// its own.

@@ -4,6 +4,8 @@ package testenv
 
 import (
 	"context"
+	"maps"
+	"os"
 	"strings"
 )
 
@@ -14,8 +16,10 @@ type Program struct {
 	Name string
 
 	Command string // the name of the executable
-	Debian  string // the Debian package that has it, unless there is Conda
+	Debian  string // the Debian package that has it, unless there is Conda, Go or NPM
 	Conda   string // its package on conda-forge, with the exact version: name=1.2.3
+	Go      string // its main package, with the exact version: path@v1.2.3
+	NPM     string // its package on npm, with the exact version: name@1.2.3
 	Image   string // a container image with an exact version; may be empty
 
 	// Args returns the arguments with which the server stays in the foreground, keeps its data in dir, and
@@ -29,9 +33,29 @@ type Program struct {
 	Ready func(ctx context.Context, addr string) error
 }
 
+var nodeProduct = product{
+	name:         "Node.js",
+	servers:      []string{"node"},
+	tools:        []string{"npm"},
+	binVar:       "DISTLOCK_NODE_BIN",
+	searchDirs:   []string{"/opt/homebrew/bin", "/usr/local/bin"},
+	condaPackage: "nodejs=22", // That of Debian 12 is too old.
+	installHint:  "put node 20 or later and npm into PATH, or set DISTLOCK_NODE_BIN",
+}
+
 // StartProgram finds or installs a server, starts it, and returns when it is ready. The caller must Close it.
 func StartProgram(ctx context.Context, p Program) (*Server, error) {
+	IsolateFromClouds()
+	env := make(map[string]string)
+	maps.Copy(env, p.Env)
 	prefix := "DISTLOCK_" + strings.ToUpper(p.Name)
+	if p.NPM != "" && !Skipped(p.Name) && os.Getenv(prefix+"_IMAGE") == "" {
+		node, err := locate(ctx, nodeProduct)
+		if err != nil {
+			return nil, err
+		}
+		env["PATH"] = node.dir + ":" + os.Getenv("PATH")
+	}
 	loc, err := locate(ctx, product{
 		name:           p.Name,
 		servers:        []string{p.Command},
@@ -40,6 +64,9 @@ func StartProgram(ctx context.Context, p Program) (*Server, error) {
 		image:          p.Image,
 		debianPackages: strings.Fields(p.Debian),
 		condaPackage:   p.Conda,
+		goPackage:      p.Go,
+		npmPackage:     p.NPM,
+		nodePath:       env["PATH"],
 		entrypoint:     []string{p.Command},
 		installHint:    "put " + p.Command + " into PATH, or set " + prefix + "_BIN",
 	})
@@ -54,6 +81,6 @@ func StartProgram(ctx context.Context, p Program) (*Server, error) {
 		return p.Ready(ctx, s.Addr())
 	}
 	return orNil(s, s.create(ctx, p.Command, ready, func() (launcher, error) {
-		return newLauncher(loc, program{env: p.Env, args: func(dir string) []string { return p.Args(dir, s.port) }})
+		return newLauncher(loc, program{env: env, args: func(dir string) []string { return p.Args(dir, s.port) }})
 	}))
 }

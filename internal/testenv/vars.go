@@ -77,10 +77,10 @@ const (
 	// nor started: kubernetes,etcd. Tests that would start one are skipped.
 	SkipVar = "DISTLOCK_TEST_SKIP"
 
-	// CacheVar is the directory for programs from conda-forge. The default is distlock-test
+	// CacheVar is the directory for programs from conda-forge, Go and npm. The default is distlock-test
 	// in the user's cache directory, or in /var/cache for root.
 	CacheVar = "DISTLOCK_TEST_CACHE"
 
-	// InstallVar, set to 0, forbids the installation of packages from Debian and conda-forge.
+	// InstallVar, set to 0, forbids the installation of packages.
 	InstallVar = "DISTLOCK_TEST_INSTALL"
 )

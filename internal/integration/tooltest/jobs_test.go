@@ -88,7 +88,7 @@ func shareJob(t *testing.T, all []backends.Backend) {
 			const script = `echo "$DISTLOCK_SLOT" >>"$0"; case $(($(wc -l <"$0"))) in 1) echo first run >&2; exec sleep 1000;; 2) exit 3;; esac`
 			host := func(env ...string) *exec.Cmd {
 				cmd := command(t, url, "run", yearly(), "--attempts=3", name, "--", "sh", "-c", script, log)
-				cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "DISTLOCK_URL=" + url}, env...)
+				cmd.Env = slices.Concat(testenv.CloudEnv(), []string{"PATH=" + os.Getenv("PATH"), "DISTLOCK_URL=" + url}, env)
 				return cmd
 			}
 			first := host("TZ=America/Santiago")

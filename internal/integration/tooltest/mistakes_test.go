@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -147,6 +148,10 @@ func (m mistake) arrange(t *testing.T, b backends.Backend) (a backends.Access, r
 		require.NoError(t, err)
 		a.Addrs, a.User = u.Hosts, u.User.Username()
 		a.Password, _ = u.User.Password()
+		if endpoint := regexp.MustCompile(`[?&]endpoint=http://([^/&]+)`).FindStringSubmatch(shared); endpoint != nil {
+			a = b.Default
+			a.Addrs = endpoint[1:]
+		}
 	default:
 		d := b.New(t, m.servers)
 		a = d.Access
@@ -253,6 +258,9 @@ func client(t *testing.T, b backends.Backend, a backends.Access, args ...string)
 	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, tool, args...)
 	cmd.Env = append(os.Environ(), "DISTLOCK_URL="+url)
+	if b.Env != nil {
+		cmd.Env = append(cmd.Env, b.Env(a)...)
+	}
 	if a.CA != "" && !strings.Contains(url, a.CA) && !b.Default.TLS { // The URL cannot name the authority.
 		cmd.Env = append(cmd.Env, "SSL_CERT_FILE="+a.CA)
 	}

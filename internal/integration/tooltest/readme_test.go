@@ -86,7 +86,7 @@ func shell(t *testing.T, home, line string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", line)
 	cmd.Dir = home
-	cmd.Env = []string{"HOME=" + home, "PATH=" + home + ":" + filepath.Dir(tool) + ":" + os.Getenv("PATH")}
+	cmd.Env = append(testenv.CloudEnv(), "HOME="+home, "PATH="+home+":"+filepath.Dir(tool)+":"+os.Getenv("PATH"))
 	cmd.WaitDelay = 10 * time.Second
 	return cmd
 }

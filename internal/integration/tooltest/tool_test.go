@@ -20,12 +20,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/internal/backends"
+	"github.com/distlock/distlock-go/internal/testenv"
 )
 
 // tool is the program under test.
 var tool string
 
 func TestMain(m *testing.M) {
+	testenv.IsolateFromClouds()
 	os.Exit(func() int {
 		dir, err := os.MkdirTemp("", "tooltest")
 		if err != nil {

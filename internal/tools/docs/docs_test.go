@@ -67,6 +67,7 @@ var goBlock = regexp.MustCompile("(?s)```go\n(.*?)```")
 // them, and one that ends with an "Output:" comment must print that. A service must start, and end at SIGTERM.
 // Any other snippet must compile.
 func TestGoSnippetsWork(t *testing.T) {
+	testenv.IsolateFromClouds()
 	env := append(os.Environ(), "DISTLOCK_URL=mem:", "REDIS_URL="+testenv.NewRedis(t, testenv.RedisConfig{}).URL())
 	n := 0
 	for page, text := range pages(t) {

@@ -18,10 +18,14 @@ func (b *backend) described(ctx context.Context, described backends.Backend) err
 		return err
 	}
 	b.closers = append(b.closers, d.Close)
+	lease := described.Torture.Lease
+	cloud := &httpFaults{throttles: described.Torture.Throttles, lease: lease}
 	for _, addr := range d.Addrs {
+		if described.IsCloud() {
+			addr = cloud.proxy(b, addr)
+		}
 		b.network(addr)
 	}
-	lease := described.Torture.Lease
 	b.client = func(p *picker, l route) Client {
 		at, _ := d.Via(l.addrs()) // If a file cannot be written, the worker fails to open its URL, and reports that.
 		url := described.WithLease(at.URL, lease)
@@ -57,6 +61,9 @@ func (b *backend) described(ctx context.Context, described backends.Backend) err
 		{faultKind{classImpaired, "of one losing replies"}, 2, func() error { return anyNetwork().lose(faultproxy.Down) }},
 		{faultKind{classImpaired, "of one losing requests"}, 1, func() error { return anyNetwork().lose(faultproxy.Up) }},
 		b.breakFault(),
+	}
+	if described.IsCloud() {
+		b.faults = append(b.faults, fault{faultKind{classImpaired, "of all late, throttled, unanswered, or answered 500 after a write"}, 15, cloud.burst})
 	}
 	for _, f := range d.Faults {
 		b.faults = append(b.faults, fault{faultKind{classFailover, f.Name}, 3, func() error {

@@ -27,11 +27,13 @@ import (
 	"syscall"
 
 	"github.com/distlock/distlock-go/internal/backends"
+	"github.com/distlock/distlock-go/internal/testenv"
 )
 
 func main() {
 	need := flag.String("need", "auto", "`servers`, separated by commas: "+choices())
 	flag.Parse()
+	testenv.IsolateFromClouds()
 	code, err := run(*need, flag.Args())
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -87,7 +89,7 @@ func exitCode(exit *exec.ExitError) int {
 }
 
 func choices() string {
-	return strings.Join(backends.Services().Names(), ", ") + ", a module for what its tests need, none, or auto for all modules of go.work"
+	return strings.Join(backends.Services().Names(), ", ") + ", a module for what its tests need, none, long for those that only long tests share, or auto for all modules of go.work"
 }
 
 func needsOf(need string) (needs []string, err error) {
@@ -99,6 +101,8 @@ func needsOf(need string) (needs []string, err error) {
 		case name == "none" || name == "":
 		case err != nil:
 			return nil, err
+		case name == "long":
+			needs = append(needs, backends.LongServices()...)
 		case name == "auto":
 			needs = append(needs, backends.Services().NeedsOf(modules...)...)
 		case slices.Contains(modules, "./"+name):
