@@ -9,5 +9,6 @@ func schemes() []lockurl.Scheme {
 		etcdScheme(),
 		kubernetesScheme(),
 		mongodbScheme(),
+		dynamodbScheme(),
 	}
 }

@@ -9,5 +9,6 @@ func catalogBackends() []Backend {
 		etcdBackend().inCatalog("etcd", "etcd"),
 		kubernetesBackend().inCatalog("kubernetes", "Kubernetes"),
 		mongodbBackend().inCatalog("mongodb", "MongoDB"),
+		dynamodbBackend().inCatalog("dynamodb", "DynamoDB"),
 	}
 }

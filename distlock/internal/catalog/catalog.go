@@ -14,6 +14,7 @@ func Backends() []Backend {
 		{"etcd", "etcd", []string{"etcd", "etcds"}, "etcd://host:2379", "", "no compaction, a restore, members that are down or belong to another cluster"},
 		{"kubernetes", "Kubernetes", []string{"kubernetes", "k8s"}, "kubernetes:", "Lease", "missing permissions, a wrong clock"},
 		{"mongodb", "MongoDB", []string{"mongodb", "mongodb+srv"}, "mongodb://host/database", "document", "an arbiter, a lease that is too short for an election, a wrong clock"},
+		{"dynamodb", "DynamoDB", []string{"dynamodb"}, "dynamodb://table", "item", "a global table without strong consistency, ignored conditions, a TTL"},
 	}
 }
 

@@ -1,0 +1,116 @@
+package dynamodb
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	"github.com/aws/smithy-go"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/record"
+)
+
+func conditionFailed(err error) bool {
+	_, failed := errors.AsType[*types.ConditionalCheckFailedException](err)
+	return failed
+}
+
+// statusOf returns the HTTP status of an error, or 0 if there was no reply.
+func statusOf(err error) int {
+	if e, ok := errors.AsType[*smithyhttp.ResponseError](err); ok && e.Response != nil && e.Response.Response != nil {
+		return e.Response.StatusCode
+	}
+	return 0
+}
+
+// classify gives an error of the SDK its class and its fix. Of most replies it keeps only the code: the
+// message about a wrong signature quotes the request, with its session token.
+func classify(err error, table string, l *login) error {
+	if ofLogin, ok := errors.AsType[*core.BackendError](err); ok {
+		return ofLogin
+	}
+	status := statusOf(err)
+	if status < http.StatusMultipleChoices {
+		return classifyNetwork(err)
+	}
+	code := http.StatusText(status)
+	var message string
+	if reply, ok := errors.AsType[smithy.APIError](err); ok && isPlain(reply.ErrorCode()) {
+		code = reply.ErrorCode()
+		message = reply.ErrorMessage()
+	}
+	err = fmt.Errorf("DynamoDB replied %d %s", status, l.scrub(code))
+	if status >= http.StatusInternalServerError || status == http.StatusRequestTimeout {
+		return errclass.New(core.NotReady, err, "the service is failing or overloaded; try again")
+	}
+	detailed := fmt.Errorf("%w: %q", err, l.scrub(message))
+	switch code {
+	case "ProvisionedThroughputExceededException", "ThrottlingException", "RequestLimitExceeded", "LimitExceededException":
+		return throttled(err)
+	case "ReplicatedWriteConflictException", "TransactionConflictException":
+		return errclass.New(core.NotReady, errclass.WithKind(err, record.ErrThrottled), "another region or a transaction is writing the item; try again")
+	case "ResourceNotFoundException":
+		return errclass.New(core.Misconfigured, err, "check the name of the table and the region, or create it:\n%s", createCommand(tableName(table)))
+	case "AccessDeniedException":
+		return errclass.New(core.Denied, detailed, "add this IAM policy:\n%s", leastPolicy("arn:aws:dynamodb:*:*:table/"+tableName(table)))
+	case "ValidationException":
+		return errclass.New(core.Misconfigured, detailed, "the table needs the keys pk (S) and sk (B), and an item has at most 400 KB")
+	case "ExpiredTokenException":
+		if l.refresh() {
+			return errclass.New(core.NotReady, err, "the credentials are being renewed; is this machine's clock right?")
+		}
+		return errclass.New(core.Denied, err, "renew the AWS credentials")
+	case "InvalidSignatureException", "UnrecognizedClientException", "IncompleteSignatureException", "MissingAuthenticationTokenException":
+		if strings.HasPrefix(message, "Signature expired") || strings.HasPrefix(message, "Signature not yet current") {
+			return errclass.New(core.NotReady, err, "the process was frozen during the request, or this machine's clock is wrong")
+		}
+		return wrongCredentials(err)
+	}
+	switch status {
+	case http.StatusTooManyRequests:
+		return throttled(err)
+	case http.StatusUnauthorized, http.StatusForbidden:
+		return wrongCredentials(err)
+	}
+	return errclass.New(core.Misconfigured, err, "is the endpoint that of DynamoDB, and does it need https?")
+}
+
+// classifyNetwork is classify for a request that has got no whole reply.
+func classifyNetwork(err error) error {
+	if send, ok := errors.AsType[*smithyhttp.RequestSendError](err); ok {
+		err = send.Err
+	}
+	if err != nil && strings.Contains(err.Error(), "endpoint rule error") { // The SDK has no type for it.
+		return errclass.New(core.Misconfigured, err, "check the client's region and endpoint")
+	}
+	return errclass.Network(err, core.Unreachable, errclass.TLSHints{CA: "AWS_CA_BUNDLE=FILE", On: "endpoint=https://HOST", Off: "endpoint=http://HOST"})
+}
+
+func throttled(err error) error {
+	return errclass.New(core.NotReady, errclass.WithKind(err, record.ErrThrottled), "raise the table's capacity, or use on-demand billing")
+}
+
+func wrongCredentials(err error) error {
+	return errclass.New(core.Denied, err, "check the AWS credentials and the region")
+}
+
+func eventualConsistencyError() error {
+	return errclass.New(core.Unsupported, errors.New("this global table has no strong consistency, so each region could grant the same lock"),
+		"use a table without replicas, or one whose MultiRegionConsistency is STRONG")
+}
+
+func createCommand(table string) string {
+	return "aws dynamodb create-table --table-name " + table + " --billing-mode PAY_PER_REQUEST" +
+		" --attribute-definitions AttributeName=pk,AttributeType=S AttributeName=sk,AttributeType=B" +
+		" --key-schema AttributeName=pk,KeyType=HASH AttributeName=sk,KeyType=RANGE"
+}
+
+func leastPolicy(arn string) string {
+	const actions = `"dynamodb:DescribeTable", "dynamodb:GetItem", "dynamodb:BatchGetItem", "dynamodb:Query", "dynamodb:PutItem", "dynamodb:DeleteItem"`
+	return fmt.Sprintf(`{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": [%s], "Resource": %q}]}`, actions, arn)
+}

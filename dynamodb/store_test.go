@@ -1,0 +1,180 @@
+package dynamodb
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/record"
+)
+
+func TestFirstLockTakesThreeRequests(t *testing.T) {
+	f := newFront(t, nil)
+	must(t, acquire(t, f.url+"&lease=1h"))
+	_, err := open(t, f.url).GC(t.Context(), 0) // It must keep the proof.
+	must(t, err)
+	f.set(nil)
+	must(t, acquire(t, f.url+"&lease=1h"))
+	if got := slices.Sorted(slices.Values(f.set(nil))); !slices.Equal(got, []string{"BatchGetItem", "DescribeTable", "PutItem"}) {
+		t.Errorf("the requests are %v", got)
+	}
+}
+
+// ignore removes the conditions of an operation that begin with a text.
+func ignore(operation, condition string) func(*exchange) {
+	return func(x *exchange) {
+		if x.operation == operation && strings.HasPrefix(fmt.Sprint(x.request["ConditionExpression"]), condition) {
+			maps.DeleteFunc(x.request, func(field string, _ any) bool { return strings.Contains(field, "Expression") })
+		}
+	}
+}
+
+// describeAs replaces fields of the table's description.
+func describeAs(fields object) func(*exchange) {
+	return func(x *exchange) {
+		if x.operation == "DescribeTable" {
+			x.forward()
+			maps.Copy(x.reply["Table"].(object), fields)
+		}
+	}
+}
+
+func TestServerThatIgnoresConditionsIsRefused(t *testing.T) {
+	for reason, edit := range map[string]func(*exchange){
+		"a change of a missing item":          ignore("PutItem", "#v"),
+		"the creation of an item that exists": ignore("PutItem", "attribute_not_exists"),
+		"a delete of an outdated version":     ignore("DeleteItem", ""),
+		"a change of an outdated version": func(x *exchange) {
+			if x.request["ConditionExpression"] == "#v = :v" {
+				x.request["ConditionExpression"] = "#v >= :v"
+			}
+		},
+	} {
+		f := newFront(t, edit)
+		wantError(t, acquire(t, f.url), core.Unsupported, "accepted "+reason)
+		_, err := open(t, f.url).GC(t.Context(), 0)
+		wantError(t, err, core.Unsupported, "accepted "+reason)
+	}
+}
+
+func TestProofCountsNeitherForCheckNorForACopy(t *testing.T) {
+	f := newFront(t, nil)
+	must(t, acquire(t, f.url))
+	f.set(ignore("DeleteItem", ""))
+	_, err := open(t, f.url).Check(t.Context())
+	wantError(t, err, core.Unsupported, "conditions")
+	f.set(func(x *exchange) {
+		ignore("DeleteItem", "")(x)
+		describeAs(object{"TableId": "copy"})(x)
+	})
+	wantError(t, acquire(t, f.url), core.Unsupported, "conditions")
+}
+
+func TestUnfitTablesAreRefused(t *testing.T) {
+	replicas := []object{{"RegionName": "eu-west-1"}}
+	f := newFront(t, describeAs(object{"Replicas": replicas, "MultiRegionConsistency": "STRONG"}))
+	must(t, acquire(t, f.url))
+	for _, fields := range []object{{"Replicas": replicas}, {"Replicas": replicas, "MultiRegionConsistency": "EVENTUAL"}, {"GlobalTableVersion": "2017.11.29"}} {
+		f.set(describeAs(fields))
+		wantError(t, acquire(t, f.url), core.Unsupported, "global table")
+	}
+	f.set(describeAs(object{"KeySchema": []object{{"AttributeName": "pk", "KeyType": "HASH"}}}))
+	wantError(t, acquire(t, f.url), core.Misconfigured, "create-table")
+}
+
+func TestDeniedRequestGrantsNothing(t *testing.T) {
+	for _, operation := range []string{"DescribeTable", "BatchGetItem", "GetItem", "PutItem", "DeleteItem"} {
+		f := newFront(t, func(x *exchange) {
+			if x.operation == operation {
+				x.answer(400, object{"__type": "AccessDeniedException"})
+			}
+		})
+		wantError(t, acquire(t, f.url), core.Denied, "dynamodb:"+operation)
+	}
+}
+
+func TestUnprocessedKeyIsNotFree(t *testing.T) {
+	f := newFront(t, func(x *exchange) {
+		if x.operation == "BatchGetItem" {
+			x.answer(200, object{"UnprocessedKeys": x.request["RequestItems"]})
+		}
+	})
+	_, _, err := openStore(t, f.url).Swap(t.Context(), "k", record.Record{}, record.Record{Version: 7})
+	must(t, err)
+	if r, err := openStore(t, f.url).Read(t.Context(), "k"); r.Version != 7 {
+		t.Errorf("Read returned %v, %v", r, err)
+	}
+}
+
+// The emulator is always consistent, and its pages are large.
+func TestReadsAreConsistentAndFollowPages(t *testing.T) {
+	s := openStore(t, newFront(t, func(x *exchange) {
+		isRead := x.operation == "Query" || strings.HasSuffix(x.operation, "GetItem")
+		if isRead && !strings.Contains(fmt.Sprint(x.request), "ConsistentRead:true") {
+			t.Errorf("%s is not consistent", x.operation)
+		}
+		if x.operation == "Query" {
+			x.request["Limit"] = 1
+		}
+	}).url)
+	const n = 2 * shards
+	for i := range n {
+		for key, value := range map[string]string{"lheld": "v", "lfree": "", record.InternalKeys + "held": "v", record.InternalKeys + "free": ""} {
+			_, _, err := s.Swap(t.Context(), fmt.Sprint(key, i), record.Record{}, record.Record{Version: 1, Value: []byte(value)})
+			must(t, err)
+		}
+	}
+	listed, err := s.List(t.Context(), "l")
+	must(t, err)
+	scanned, err := s.Scan(t.Context(), "", 2)
+	must(t, err)
+	swept, err := s.Sweep(t.Context(), 2)
+	must(t, err)
+	if len(listed) != n || len(scanned) != 2*n || swept != 2*n {
+		t.Errorf("%d records were listed, %d scanned and %d swept", len(listed), len(scanned), swept)
+	}
+}
+
+func TestCheckReportsTTLAndPolicy(t *testing.T) {
+	for attribute, warnings := range map[string]int{"version": 1, "expires": 0} {
+		f := newFront(t, func(x *exchange) {
+			if x.operation == "DescribeTimeToLive" {
+				x.answer(200, object{"TimeToLiveDescription": object{"TimeToLiveStatus": "ENABLED", "AttributeName": attribute}})
+			}
+		})
+		report, err := openStore(t, f.url).Examine(t.Context())
+		must(t, err)
+		if len(report.Warnings) != warnings || !strings.Contains(fmt.Sprint(report), "TTL") {
+			t.Errorf("with a TTL on %s: %+v", attribute, report)
+		}
+		for _, operation := range f.set(nil) {
+			if operation != "DescribeTimeToLive" && !strings.Contains(report.Advice[0], "dynamodb:"+operation) {
+				t.Errorf("the policy lacks %s", operation)
+			}
+		}
+	}
+}
+
+func TestStoredFormat(t *testing.T) {
+	got := namespace("n").encode("123456789", record.Record{Version: 7, Value: []byte("v"), Timers: []byte("t")})
+	want := item{
+		"pk": &types.AttributeValueMemberS{Value: "n#locks#2"}, "sk": binary([]byte("123456789")),
+		"version": number(7), "value": binary([]byte("v")), "timers": binary([]byte("t")),
+	}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("the item is %v", got)
+	}
+	for _, damage := range []item{{"version": nil}, {"version": number(1 << 63)}, {"value": number(1)}, {"aws:rep:updateregion": number(1)}} {
+		it := maps.Clone(want)
+		maps.Copy(it, damage)
+		if _, _, err := decode(it); err == nil {
+			t.Errorf("%v is accepted", damage)
+		}
+	}
+}
