@@ -10,5 +10,8 @@ func schemes() []lockurl.Scheme {
 		kubernetesScheme(),
 		mongodbScheme(),
 		dynamodbScheme(),
+		s3Scheme(),
+		gcsScheme(),
+		azblobScheme(),
 	}
 }

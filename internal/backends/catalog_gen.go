@@ -10,5 +10,8 @@ func catalogBackends() []Backend {
 		kubernetesBackend().inCatalog("kubernetes", "Kubernetes"),
 		mongodbBackend().inCatalog("mongodb", "MongoDB"),
 		dynamodbBackend().inCatalog("dynamodb", "DynamoDB"),
+		s3Backend().inCatalog("s3", "S3"),
+		gcsBackend().inCatalog("gcs", "Cloud Storage"),
+		azblobBackend().inCatalog("azblob", "Azure Blob"),
 	}
 }

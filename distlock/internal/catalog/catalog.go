@@ -15,6 +15,9 @@ func Backends() []Backend {
 		{"kubernetes", "Kubernetes", []string{"kubernetes", "k8s"}, "kubernetes:", "Lease", "missing permissions, a wrong clock"},
 		{"mongodb", "MongoDB", []string{"mongodb", "mongodb+srv"}, "mongodb://host/database", "document", "an arbiter, a lease that is too short for an election, a wrong clock"},
 		{"dynamodb", "DynamoDB", []string{"dynamodb"}, "dynamodb://table", "item", "a global table without strong consistency, ignored conditions, a TTL"},
+		{"s3", "S3", []string{"s3"}, "s3://bucket/prefix", "object", "ignored conditions, missing permissions, versioning, lifecycle rules"},
+		{"gcs", "Cloud Storage", []string{"gs", "gcs"}, "gs://bucket/prefix", "object", "missing permissions, versioning, lifecycle rules"},
+		{"azblob", "Azure Blob", []string{"azblob"}, "azblob://container/prefix", "blob", "missing permissions, versioning"},
 	}
 }
 

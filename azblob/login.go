@@ -1,0 +1,107 @@
+package azblob
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
+	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
+
+	"github.com/distlock/distlock-go/core/bucket"
+	"github.com/distlock/distlock-go/core/errclass"
+)
+
+// A login authorizes a request and sends it.
+type login interface {
+	Fetch(c *bucket.Client, req *http.Request) (bucket.Reply, error)
+}
+
+// newTokens returns a login with Microsoft Entra ID. A nil credential means the default chain.
+func newTokens(credential azcore.TokenCredential, client *bucket.Client) *bucket.Tokens {
+	const fix = `check the AZURE_ variables or the managed identity, or run "az login"; AZURE_SDK_GO_LOGGING=all shows the details`
+	return &bucket.Tokens{Login: func(ctx context.Context, workedBefore bool) (string, time.Time, error) {
+		if credential == nil { // Only one login runs at a time.
+			options := azcore.ClientOptions{Transport: &http.Client{Transport: client.Transport}}
+			chain, err := azidentity.NewDefaultAzureCredential(&azidentity.DefaultAzureCredentialOptions{ClientOptions: options})
+			if err != nil {
+				return "", time.Time{}, bucket.LoginError(err, 0, workedBefore, fix)
+			}
+			credential = chain
+		}
+		token, err := credential.GetToken(ctx, policy.TokenRequestOptions{Scopes: []string{"https://storage.azure.com/.default"}})
+		if err == nil {
+			return token.Token, token.ExpiresOn, nil
+		}
+		status := 0
+		if e, ok := errors.AsType[*azidentity.AuthenticationFailedError](err); ok && e.RawResponse != nil {
+			status = e.RawResponse.StatusCode
+		}
+		return "", time.Time{}, bucket.LoginError(err, status, workedBefore, fix)
+	}}
+}
+
+// An accessSignature is the query of a shared access signature (SAS).
+type accessSignature string
+
+func newAccessSignature(token string) (accessSignature, error) {
+	query, err := url.ParseQuery(strings.TrimPrefix(strings.TrimSpace(token), "?"))
+	if err != nil || !query.Has("sig") {
+		return "", errclass.Invalid("AZURE_STORAGE_SAS_TOKEN must be the query of a shared access signature, with sig=")
+	}
+	return accessSignature(encodeQuery(query)), nil
+}
+
+// Fetch implements login.
+func (s accessSignature) Fetch(c *bucket.Client, req *http.Request) (bucket.Reply, error) {
+	req.URL.RawQuery = strings.TrimPrefix(req.URL.RawQuery+"&"+string(s), "&")
+	return c.Fetch(req)
+}
+
+// A sharedKey signs requests with a key of the storage account.
+type sharedKey struct {
+	account string
+	key     []byte
+}
+
+func newSharedKey(account, encoded string) (sharedKey, error) {
+	key, err := base64.StdEncoding.DecodeString(encoded)
+	if err != nil {
+		return sharedKey{}, errclass.Invalid("the account's key must be in base64")
+	}
+	return sharedKey{account, key}, nil
+}
+
+// Fetch implements login. No header or parameter of this package has several values.
+func (k sharedKey) Fetch(c *bucket.Client, req *http.Request) (bucket.Reply, error) {
+	length := ""
+	if req.ContentLength > 0 {
+		length = strconv.FormatInt(req.ContentLength, 10)
+	}
+	// The empty lines stand for the standard headers that this package never sends.
+	lines := []string{req.Method, "", "", length, "", "", "", "", req.Header.Get("If-Match"), req.Header.Get("If-None-Match"), "", ""}
+	for _, name := range slices.Sorted(maps.Keys(req.Header)) {
+		if strings.HasPrefix(name, "X-Ms-") {
+			lines = append(lines, strings.ToLower(name)+":"+req.Header.Get(name))
+		}
+	}
+	lines = append(lines, "/"+k.account+req.URL.EscapedPath())
+	query := req.URL.Query()
+	for _, name := range slices.Sorted(maps.Keys(query)) {
+		lines = append(lines, name+":"+query.Get(name))
+	}
+	mac := hmac.New(sha256.New, k.key)
+	mac.Write([]byte(strings.Join(lines, "\n")))
+	req.Header.Set("Authorization", "SharedKey "+k.account+":"+base64.StdEncoding.EncodeToString(mac.Sum(nil)))
+	return c.Fetch(req)
+}

@@ -1,0 +1,167 @@
+package gcs
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/bucket"
+	"github.com/distlock/distlock-go/core/errclass"
+)
+
+// objects implements bucket.Bucket on the JSON API. A tag is a generation, because writes have no condition on ETags.
+type objects struct {
+	place  bucket.Place
+	client *bucket.Client
+	tokens *bucket.Tokens // nil for an emulator
+}
+
+const leastPolicy = "storage.objects.get, create, delete and list on the bucket, as in roles/storage.objectUser"
+
+// Close implements bucket.Bucket.
+func (b *objects) Close() {
+	if b.tokens != nil {
+		b.tokens.Close()
+	}
+	b.client.Close()
+}
+
+func (b *objects) bucketPath() string { return "/storage/v1/b/" + b.place.Bucket }
+
+func (b *objects) objectPath(path string) string {
+	return b.bucketPath() + "/o/" + url.PathEscape(path)
+}
+
+// send returns an error unless the status is 2xx, and the reply if it is complete.
+func (b *objects) send(ctx context.Context, method, target, contentType string, body []byte) (r bucket.Reply, err error) {
+	req, err := http.NewRequestWithContext(ctx, method, b.place.Endpoint+target, bytes.NewReader(body))
+	if err != nil {
+		return r, err
+	}
+	if contentType != "" {
+		req.Header.Set("Content-Type", contentType)
+	}
+	if b.tokens == nil {
+		r, err = b.client.Fetch(req)
+	} else {
+		r, err = b.tokens.Fetch(b.client, req)
+	}
+	if err != nil {
+		return bucket.Reply{}, err
+	}
+	if r.Status < http.StatusMultipleChoices {
+		return r, nil
+	}
+	var failure struct {
+		Error struct{ Errors []struct{ Reason string } }
+	}
+	reason := ""
+	if json.Unmarshal(r.Body, &failure) == nil && len(failure.Error.Errors) > 0 {
+		reason = failure.Error.Errors[0].Reason
+	}
+	if r.Status == http.StatusPreconditionFailed && reason != "orgPolicyConstraintFailed" {
+		return r, bucket.ErrCondition
+	}
+	return r, bucket.StatusError(r.Status, reason, "check the credentials, and that they have "+leastPolicy)
+}
+
+// isMissing reports whether an object does not exist. Only the text tells that from a missing bucket. If the text
+// changes, the first write reports the missing bucket.
+func isMissing(r bucket.Reply) bool {
+	return r.Status == http.StatusNotFound && !bytes.Contains(r.Body, []byte("specified bucket does not exist"))
+}
+
+// decode parses a reply. Its error is transient, because a write may have happened.
+func decode(r bucket.Reply, into any) error {
+	if json.Unmarshal(r.Body, into) != nil {
+		return errclass.New(core.NotReady, errors.New("the reply is not from Cloud Storage"), "check the endpoint")
+	}
+	return nil
+}
+
+// Get implements bucket.Bucket.
+func (b *objects) Get(ctx context.Context, path string) (bucket.Object, error) {
+	r, err := b.send(ctx, http.MethodGet, b.objectPath(path)+"?alt=media", "", nil)
+	o := bucket.ObjectOf(r.Header)
+	if isMissing(r) {
+		return o, nil
+	} else if err != nil {
+		return o, err
+	}
+	o.Tag = r.Header.Get("X-Goog-Generation")
+	o.Body = r.Body
+	return o, nil
+}
+
+// Put implements bucket.Bucket. Only a multipart upload can set Cache-Control, without which the reads of a public
+// bucket would be cached.
+func (b *objects) Put(ctx context.Context, path, tag string, body []byte) (bucket.Object, error) {
+	metadata, _ := json.Marshal(map[string]string{"name": path, "cacheControl": "no-store"}) // Strings cannot fail.
+	boundary := rand.Text()
+	parts := fmt.Appendf(nil, "--%[1]s\r\nContent-Type: application/json; charset=UTF-8\r\n\r\n%[2]s\r\n"+
+		"--%[1]s\r\nContent-Type: application/octet-stream\r\n\r\n%[3]s\r\n--%[1]s--\r\n", boundary, metadata, body)
+	query := url.Values{"uploadType": {"multipart"}, "name": {path}, "ifGenerationMatch": {cmp.Or(tag, "0")}}
+	r, err := b.send(ctx, http.MethodPost, "/upload"+b.bucketPath()+"/o?"+query.Encode(), "multipart/related; boundary="+boundary, parts)
+	if tag != "" && isMissing(r) {
+		return bucket.Object{}, bucket.ErrCondition
+	}
+	var written struct{ Generation string }
+	err = cmp.Or(err, decode(r, &written))
+	o := bucket.ObjectOf(r.Header)
+	o.Tag = written.Generation
+	return o, err
+}
+
+// Delete implements bucket.Bucket.
+func (b *objects) Delete(ctx context.Context, path, tag string) error {
+	r, err := b.send(ctx, http.MethodDelete, b.objectPath(path)+"?ifGenerationMatch="+url.QueryEscape(tag), "", nil)
+	if isMissing(r) {
+		return bucket.ErrCondition
+	}
+	return err
+}
+
+// List implements bucket.Bucket.
+func (b *objects) List(ctx context.Context, prefix, cursor string) (page []bucket.Entry, next string, err error) {
+	query := url.Values{"prefix": {prefix}, "fields": {"items(name,size,updated),nextPageToken"}}
+	if cursor != "" {
+		query.Set("pageToken", cursor)
+	}
+	var listing struct {
+		Items []struct {
+			Name    string
+			Size    int64 `json:",string"`
+			Updated time.Time
+		}
+		NextPageToken string
+	}
+	r, err := b.send(ctx, http.MethodGet, b.bucketPath()+"/o?"+query.Encode(), "", nil)
+	if err = cmp.Or(err, decode(r, &listing)); err != nil {
+		return nil, "", err
+	}
+	for _, o := range listing.Items {
+		page = append(page, bucket.Entry{Path: o.Name, Size: o.Size, Modified: o.Updated})
+	}
+	return page, listing.NextPageToken, nil
+}
+
+// Examine implements bucket.Bucket, with the facts "least_policy", "versioning", "lifecycle" and "soft_delete".
+func (b *objects) Examine(ctx context.Context, prefix string, report *core.Report) {
+	report.Facts["least_policy"] = leastPolicy
+	var s settings
+	r, err := b.send(ctx, http.MethodGet, b.bucketPath(), "", nil)
+	if err = cmp.Or(err, decode(r, &s)); err != nil {
+		report.Facts["versioning"] = "unknown"
+		report.Facts["lifecycle"] = fmt.Sprintf("unknown (%v); the check needs storage.buckets.get", core.Explain(err).Err)
+		return
+	}
+	s.examine(prefix, report)
+}
