@@ -35,7 +35,7 @@ func (a *jobAttempt) recordStart(held context.Context, done time.Time) error {
 	j := a.job
 	ctx, cancel := context.WithTimeout(held, writeTimeout)
 	defer cancel()
-	seen, err := j.store.read(ctx)
+	seen, err := ReadValue(ctx, j.store.recordLock())
 	if err != nil {
 		return j.failed(err)
 	}
@@ -43,12 +43,12 @@ func (a *jobAttempt) recordStart(held context.Context, done time.Time) error {
 	if err != nil {
 		return j.failed(err)
 	}
-	entry := j.list.tryAdd(held, j.lock.Name(), seen.Entry, j.now())
+	entry := j.list.tryAdd(held, j.lock.Name(), runrecord.Decode(seen.Text).Entry, j.now())
 
 	ctx, cancel = context.WithTimeout(held, writeTimeout)
 	defer cancel()
 	var refused, unarchived error
-	err = j.store.update(ctx, func(old runrecord.Record) (runrecord.Record, error) {
+	begin := func(old runrecord.Record) (runrecord.Record, error) {
 		d := a.start.Begin(j.calendar(), decide.Stored{Record: old, Done: done, Pause: pause})
 		d.Record.Entry = cmp.Or(entry, old.Entry) // Otherwise each refused start would add another entry.
 		if refused = a.refusal(d); refused != nil {
@@ -73,9 +73,14 @@ func (a *jobAttempt) recordStart(held context.Context, done time.Time) error {
 		if j.opts.MaxTime > 0 {
 			a.record.Deadline = a.record.Start.Add(j.opts.MaxTime)
 		}
-		a.start.Pending = &a.record
+		a.start.Pending = new(a.record)
 		return a.record, nil
-	})
+	}
+	if a.start.Pending == nil {
+		err = j.store.swapOrUpdate(ctx, &seen, begin)
+	} else { // The write of an earlier attempt may still arrive, and only one can be recognized.
+		err = j.store.update(ctx, begin)
+	}
 	decided := err == nil || refused != nil
 	a.unlisted = entry == 0 && decided
 	if unarchived != nil {
@@ -296,7 +301,7 @@ func (a *jobAttempt) finish(held context.Context, outcome runrecord.Outcome, cau
 	defer cancel()
 	a.storeOutput(ctx, cause)
 	write := func() error {
-		return j.store.update(ctx, func(r runrecord.Record) (runrecord.Record, error) {
+		return j.store.swapOrUpdate(ctx, nil, func(r runrecord.Record) (runrecord.Record, error) {
 			if !r.SameRun(a.record) {
 				return r, errReplaced
 			}

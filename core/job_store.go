@@ -74,13 +74,18 @@ func (s jobStore) update(ctx context.Context, change func(old runrecord.Record) 
 var errReplaced = errors.New("the record was replaced")
 
 func updateRecordIn(ctx context.Context, lock Lock, change func(old runrecord.Record) (runrecord.Record, error)) error {
-	return updateValue(ctx, lock, acquireBriefly, func(text string) (string, error) {
+	return updateValue(ctx, lock, acquireBriefly, onText(change))
+}
+
+// onText returns a change of a record as one of its text.
+func onText(change func(old runrecord.Record) (runrecord.Record, error)) func(string) (string, error) {
+	return func(text string) (string, error) {
 		record, err := change(runrecord.Decode(text))
 		if err != nil {
 			return "", err
 		}
 		return record.Encode()
-	})
+	}
 }
 
 // An acquireFunc is tryBriefly or acquireBriefly.
@@ -122,6 +127,9 @@ func updateValue(ctx context.Context, lock Lock, acquire acquireFunc, update fun
 
 // setValue replaces the value of lock, whatever it is.
 func setValue(ctx context.Context, lock Lock, text string) error {
+	if done, err := swapValue(ctx, lock, nil, func(string) (string, error) { return text, nil }); done {
+		return err
+	}
 	h, err := acquireBriefly(ctx, lock)
 	if err != nil {
 		return err
@@ -333,13 +341,17 @@ func (l jobList) newEntry(ctx context.Context) (int, error) {
 	}).take(ctx, l)
 }
 
-// reserve raises the count by size, which is called under the lock, and returns the first new number.
+// reserve raises the count by size, which is called just before each write, and returns the first new number.
 func (l jobList) reserve(ctx context.Context, acquire acquireFunc, size func() int) (first int, err error) {
-	err = updateValue(ctx, l.countLock(), acquire, func(text string) (string, error) {
+	raise := func(text string) (string, error) {
 		count := parseCount(text)
 		first = count + 1
 		return listPrefix + strconv.Itoa(count+size()), nil
-	})
+	}
+	done, err := swapValue(ctx, l.countLock(), nil, raise) // After a lost reply, some entries stay empty.
+	if !done {
+		err = updateValue(ctx, l.countLock(), acquire, raise)
+	}
 	return first, err
 }
 

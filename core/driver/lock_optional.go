@@ -9,9 +9,11 @@ import (
 	"runtime"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/internal/valueswap"
 	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
@@ -56,6 +58,24 @@ func (m *lockMode) readValue(ctx context.Context) (value core.Value, err error) 
 		}
 	})
 	return value, m.engine.acquireError(ctx, err, nil)
+}
+
+// SwapsValues implements valueswap.Offer. The option Failover checks each grant, so it needs holds.
+func (m *lockMode) SwapsValues() bool {
+	offer, ok := m.claimer.(valueswap.Offer)
+	return ok && m.invalid == nil && m.engine.cfg.Failover == nil && offer.SwapsValues()
+}
+
+// SwapValue implements valueswap.Offer. The hold that follows a failure reports its cause.
+func (m *lockMode) SwapValue(ctx context.Context, oldText string, oldToken uint64, text string) bool {
+	if len(text) > core.MaxValue || !utf8.ValidString(text) || m.engine.beginCall() != nil {
+		return false
+	}
+	defer runtime.KeepAlive(m) // see Ref
+	defer m.engine.work.Done()
+	writing, stop := m.engine.UntilClosed(ctx)
+	defer stop()
+	return m.claimer.(valueswap.Offer).SwapValue(writing, oldText, oldToken, text)
 }
 
 // retry calls try until it succeeds, or fails with an error that a call of that kind does not retry, or until ctx

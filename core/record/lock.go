@@ -27,6 +27,20 @@ func (l lockClaimer) ReadWord(ctx context.Context) (core.Value, error) {
 	return value, nil
 }
 
+// SwapsValues implements valueswap.Offer.
+func (l lockClaimer) SwapsValues() bool { return l.p.metering.enabled && l.p.restartGrace.store == nil }
+
+// SwapValue implements valueswap.Offer.
+func (l lockClaimer) SwapValue(ctx context.Context, oldText string, oldToken uint64, text string) bool {
+	swapped := false // After an error, apply may still write to it.
+	c := change{key: l.key, priority: priorityRelease, apply: func(s *state, t clockBounds) bool {
+		s.name = l.longName
+		swapped = s.swapValue(core.Value{Text: oldText, Token: oldToken}, text, t)
+		return swapped
+	}}
+	return l.p.queues.execute(ctx, &c, nil) == nil && swapped
+}
+
 // ForFixedTime implements driver.FixedTimed. The timeouts and the tolerance for the clock stay those of the other
 // locks, because no handle relies on this lease.
 func (l lockClaimer) ForFixedTime(d time.Duration) (driver.Claimer, error) { return l.withLease(d) }

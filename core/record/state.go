@@ -291,6 +291,16 @@ func (s *state) setValue(id uint64, text string, t clockBounds) bool {
 	return e != nil
 }
 
+// swapValue is an acquire, setValue and a release in one, if the lock is unused and has the old value. A retry does not
+// recognize its own write, because another process may have made the same text and token from the same record.
+func (s *state) swapValue(old core.Value, text string, t clockBounds) bool {
+	if len(s.entries) > 0 || s.value != old {
+		return false
+	}
+	s.value = core.Value{Text: text, Token: s.issue(t)}
+	return true
+}
+
 // evict removes the holders that match, and returns their number.
 func (s *state) evict(matches func(entry) bool, t clockBounds) int {
 	s.removeExpired(t)

@@ -20,6 +20,14 @@ func TestNightlyLongQueues(t *testing.T) {
 	runCrowds(t, Schedule{LongQueue: true}, []Backend{Record, Inexact, SQL}, []string{"lock", "rwlock", "semaphore"}, 1+*count/100)
 }
 
+func TestMetered(t *testing.T) {
+	runCrowds(t, Schedule{Metered: true}, []Backend{Inexact}, []string{"lock", "rwlock", "semaphore"}, 1+*count/len(backends))
+}
+
+func TestNightlyMeteredLongQueues(t *testing.T) {
+	runCrowds(t, Schedule{Metered: true, LongQueue: true}, []Backend{Inexact}, []string{"lock", "rwlock", "semaphore"}, 1+*count/100)
+}
+
 // runCrowds runs n schedules like the given one, for each backend and kind.
 func runCrowds(t *testing.T, like Schedule, backends []Backend, kindNames []string, n int) {
 	for _, name := range kindNames {

@@ -45,6 +45,9 @@
 //
 // A long queue is a schedule of core/record with faults and a dozen nodes, which reaches its rules for crowds.
 //
+// A metered schedule is one of Inexact whose store refuses writes that come too quickly. Its queues are short, and its
+// jobs swap their records without a hold.
+//
 // A seed fixes the faults and the times; which of two goroutines runs first at one
 // instant is left to the Go scheduler, so a seed that fails may need several runs to
 // fail again.

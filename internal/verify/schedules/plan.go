@@ -39,6 +39,7 @@ type Schedule struct {
 	Defect    Defect
 	Crowd     bool // many nodes and no faults; see runCrowd
 	LongQueue bool // faults, and so many nodes that the waiters of core/record nap or stand by, and its writers back off
+	Metered   bool // the store of Inexact is a record.Metered, and limits the writes of each record
 }
 
 // defaultLease is the lease duration. All other times are derived from it.
@@ -125,6 +126,9 @@ func (s Schedule) plan() plan {
 	}
 	if s.Kind == history.Lock {
 		p.workload = []workload{holding, holding, holding, jobs, election}[features.IntN(5)]
+	}
+	if s.Metered && s.Kind == history.Lock && s.rng(8, 0).IntN(3) == 0 {
+		p.workload = jobs // They write their records in another way.
 	}
 	if s.Defect.biasesPlan() {
 		if s.Defect != NeverRaised {

@@ -26,7 +26,8 @@ type table struct {
 	jumped   time.Time       // when it was last set ahead
 	row      chan struct{}
 	watchers watchers
-	cores    chan struct{} // has a value for each busy core; see work
+	cores    chan struct{}        // has a value for each busy core; see work
+	written  map[string]time.Time // when each record was last written; guarded by row
 }
 
 // minJump is the smallest forward jump of the clock. A jump shorter than two requests is
@@ -41,6 +42,7 @@ func newTable(s Schedule) *table {
 	r := s.rng(800, 0)
 	t := &table{Schedule: s, began: time.Now(), rate: 0.9991 + 0.0018*r.Float64(), row: make(chan struct{}, 1)}
 	t.cores = make(chan struct{}, 2)
+	t.written = make(map[string]time.Time)
 	t.records.Terse = r.IntN(2) == 0
 	return t
 }
@@ -100,7 +102,7 @@ func (t *table) read(key string) record.Record {
 // swap carries out a swap of a node.
 func (t *table) swap(n *node, key string, old, next record.Record) swapped {
 	if t.Defect == ImportKeepsLease && n.repeatsImport(t.read(key), next) {
-		return swapped{record.Record{Now: t.now()}, true}
+		return swapped{Record: record.Record{Now: t.now()}, done: true}
 	}
 	if t.Defect == TimersDropped {
 		next.Timers = nil
@@ -112,12 +114,13 @@ func (t *table) swap(n *node, key string, old, next record.Record) swapped {
 	if done {
 		t.watchers.notify(key, next)
 	}
-	return swapped{t.dated(r), done}
+	return swapped{Record: t.dated(r), done: done}
 }
 
 type swapped struct {
 	record.Record
-	done bool
+	done      bool
+	throttled bool // the swap has come too soon after the last write
 }
 
 // A client is a node's record.Store for the table.
@@ -144,8 +147,11 @@ func (c client) Swap(ctx context.Context, key string, old, next record.Record) (
 		}
 		c.row <- struct{}{}
 		defer func() { <-c.row }()
-		return c.swap(c.n, key, old, next)
+		return c.swapWithinLimit(key, old, next)
 	})
+	if r.throttled {
+		err = record.ErrThrottled
+	}
 	return r.Record, r.done, err
 }
 

@@ -13,6 +13,8 @@ import (
 func (c client) store() record.Store {
 	watches := c.n.rng(803, uint64(c.n.id)).IntN(3) > 0
 	switch inexact := (inexactClient{c}); {
+	case c.Metered:
+		return meteredClient{inexact}
 	case c.Backend == Inexact && watches:
 		return struct {
 			record.InexactClock

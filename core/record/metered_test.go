@@ -1,0 +1,215 @@
+package record_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/record"
+)
+
+// holdWithin waits for a lock for at most wait, and keeps it for d.
+func holdWithin(ctx context.Context, l core.Lock, wait, d time.Duration) error {
+	waiting, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	h, err := l.Acquire(waiting)
+	if err != nil {
+		return err
+	}
+	time.Sleep(d)
+	return h.Release(ctx)
+}
+
+func TestMeteredHolderOutlastsWaiters(t *testing.T) {
+	for name, lockOf := range map[string]func(bucketProcess) core.Lock{
+		"lock":      func(p bucketProcess) core.Lock { return p.NewLock("a") },
+		"writers":   func(p bucketProcess) core.Lock { return core.Writer(p.NewRWLock("a")) },
+		"semaphore": func(p bucketProcess) core.Lock { return p.NewSemaphore("a", 1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEachBucket(t, func(t *testing.T, b *bucket) {
+				h := acquire(t, lockOf(b.start(t)))
+				var waiters sync.WaitGroup
+				for range 20 {
+					l := lockOf(b.start(t))
+					waiters.Go(func() {
+						if err := holdWithin(t.Context(), l, 6*time.Minute, 200*ms); err != nil {
+							t.Error(err)
+						}
+					})
+				}
+				time.Sleep(2 * time.Minute)
+				began := time.Now()
+				if err := h.Release(t.Context()); err != nil {
+					t.Error(err)
+				}
+				waiters.Wait()
+				t.Logf("20 turns took %v", time.Since(began))
+			})
+		})
+	}
+}
+
+func TestMeteredRenewalsComeBeforeBusyPermits(t *testing.T) {
+	onEachBucket(t, func(t *testing.T, b *bucket) {
+		h := acquire(t, b.start(t).NewSemaphore("a", 4))
+		end := time.Now().Add(2 * time.Minute)
+		var others sync.WaitGroup
+		for range 20 {
+			l := b.start(t).NewSemaphore("a", 4)
+			others.Go(func() {
+				for time.Now().Before(end) {
+					_ = holdWithin(t.Context(), l, 10*time.Second, time.Second) // They want more writes than there are.
+				}
+			})
+		}
+		others.Wait()
+		release(t, h)
+	})
+}
+
+func TestMeteredQuickReleases(t *testing.T) {
+	onEachBucket(t, func(t *testing.T, b *bucket) {
+		for range 10 {
+			h := acquire(t, b.start(t).NewLock("a"))
+			began := time.Now()
+			release(t, h)
+			if took := time.Since(began); took > b.interval+300*ms {
+				t.Errorf("a release took %v", took)
+			}
+		}
+	})
+}
+
+func TestMeteredTryAfterFrozenWaiters(t *testing.T) {
+	onEachBucket(t, func(t *testing.T, b *bucket) {
+		for _, wait := range []time.Duration{time.Second, 3 * time.Second, 10 * time.Second, time.Minute} {
+			h := acquire(t, b.start(t).NewLock("a"))
+			var waiters sync.WaitGroup
+			for range 3 {
+				p := b.start(t)
+				waiters.Go(func() {
+					if err := holdWithin(t.Context(), p.NewLock("a"), wait, 0); !errors.Is(err, core.ErrNotAcquired) {
+						t.Errorf("a wait of %v: %v", wait, err)
+					}
+					p.frozen.Store(true)
+				})
+			}
+			waiters.Wait()
+			release(t, h)
+			began := time.Now()
+			h, err := b.start(t).NewLock("a").TryAcquire(t.Context())
+			took := time.Since(began)
+			if t.Logf("after waits of %v, a try took %v", wait, took); err != nil || took >= 2*time.Second {
+				t.Fatalf("want a hold within 2 s; error: %v", err)
+			}
+			release(t, h)
+		}
+	})
+}
+
+// Waits that are shorter than a lease get their turn beside a process that acquires again at once.
+func TestMeteredShortWaitsDoNotStarve(t *testing.T) {
+	onEachBucket(t, func(t *testing.T, b *bucket) {
+		ctx, stop := context.WithCancel(t.Context())
+		var greedy sync.WaitGroup
+		defer greedy.Wait()
+		defer stop()
+		l := b.start(t).NewLock("a")
+		greedy.Go(func() {
+			for ctx.Err() == nil {
+				_ = holdWithin(ctx, l, time.Minute, 2*time.Second)
+			}
+		})
+		for range 10 {
+			time.Sleep(5 * time.Second)
+			if err := holdWithin(ctx, b.start(t).NewLock("a"), 4*time.Second+6*b.interval, 0); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+func TestMeteredWaitersKeepTheirOrderOverLongHolds(t *testing.T) {
+	onEachBucket(t, func(t *testing.T, b *bucket) {
+		served := make(chan int)
+		const n = 6
+		for i := range n {
+			l := b.start(t).NewLock("a")
+			go func() {
+				time.Sleep(time.Duration(i) * 3 * time.Second)
+				if err := holdWithin(t.Context(), l, time.Hour, 20*time.Second); err != nil {
+					t.Error(err)
+				}
+				served <- i
+			}()
+		}
+		for want := range n {
+			if got := <-served; got != want {
+				t.Errorf("turn %d went to waiter %d", want, got)
+			}
+		}
+	})
+}
+
+func TestMeteredDeadHolder(t *testing.T) {
+	onEachBucket(t, func(t *testing.T, b *bucket) {
+		for wait, most := range map[time.Duration]time.Duration{0: 44 * time.Second, 3 * time.Second: 44 * time.Second, time.Hour: 33 * time.Second} {
+			dead := b.start(t)
+			h := acquire(t, dead.NewLock(wait.String()))
+			dead.frozen.Store(true)
+			began := time.Now()
+			for {
+				if next, err := core.Within(b.start(t).NewLock(wait.String()), wait).Acquire(t.Context()); err == nil {
+					defer release(t, next)
+					break
+				} else if time.Since(began) > most {
+					t.Fatalf("waits of %v: %v", wait, err)
+				}
+				time.Sleep(500 * ms)
+			}
+			took := time.Since(began)
+			if t.Logf("waits of %v took %v", wait, took); h.Err() == nil || took > most {
+				t.Errorf("want at most %v, and a hold that is lost: %v", most, h.Err())
+			}
+		}
+	})
+}
+
+func TestMeteredLastingRefusalsAreReported(t *testing.T) {
+	onEachBucket(t, func(t *testing.T, b *bucket) {
+		l := b.start(t).NewLock("a")
+		b.overloaded.Store(true)
+		if _, err := l.TryAcquire(t.Context()); !errors.Is(err, record.ErrThrottled) || !errors.Is(err, core.ErrUnavailable) {
+			t.Errorf("TryAcquire: %v", err)
+		}
+		time.AfterFunc(time.Minute, func() { b.overloaded.Store(false) })
+		release(t, acquire(t, l))
+	})
+}
+
+// The costs in docs/serverless.md follow from these numbers.
+func TestMeteredCostOfAnHour(t *testing.T) {
+	onEachBucket(t, func(t *testing.T, b *bucket) {
+		h := acquire(t, b.start(t).NewLock("a"))
+		b.expectRequests(t, "the first lock", 1, 1)
+		time.Sleep(time.Hour)
+		b.expectRequests(t, "a leader", 0, 400)
+		var standbys sync.WaitGroup
+		for i, what := range []string{"with a standby", "with two standbys"} {
+			l := b.start(t).NewLock("a")
+			standbys.Go(func() {
+				if err := holdWithin(t.Context(), l, 3*time.Hour, 0); err != nil {
+					t.Error(err)
+				}
+			})
+			time.Sleep(time.Hour)
+			b.expectRequests(t, what, int64(2400+900*i), 650+int64(300*b.interval.Seconds()))
+		}
+		release(t, h)
+		standbys.Wait()
+	})
+}
