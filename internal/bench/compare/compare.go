@@ -166,7 +166,8 @@ func (m Method) Measure(ctx context.Context, d *backends.Deployment, w Work, lib
 	for round := range 1 + m.Rounds {
 		for turn := range libraries {
 			i := (turn + round) % len(libraries) // No library always runs first.
-			f, err := m.round(ctx, d, w, clients[i], libraries[i].Name+"-"+w.Name)
+			open := func(ctx context.Context) (client, error) { return libraries[i].open(ctx, at, w.retry) }
+			f, err := m.round(ctx, d, w, clients[i], open, libraries[i].Name+"-"+w.Name)
 			if err != nil {
 				return row, fmt.Errorf("%s: %w", libraries[i].Name, err)
 			}
@@ -188,13 +189,13 @@ func (m Method) Measure(ctx context.Context, d *backends.Deployment, w Work, lib
 	return row, nil
 }
 
-func (m Method) round(ctx context.Context, d *backends.Deployment, w Work, clients []client, name string) (Figure, error) {
+func (m Method) round(ctx context.Context, d *backends.Deployment, w Work, clients []client, open func(context.Context) (client, error), name string) (Figure, error) {
 	runtime.GC() // No library pays for the garbage of another.
 	// The context has no deadline, because some libraries would shorten their lease to it.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer time.AfterFunc(m.Round+stuckAfter, func() { cancel(errors.New("the round is stuck")) }).Stop()
-	r := &round{Work: w, all: clients, name: name, length: m.Round, fail: cancel}
+	r := &round{Work: w, all: clients, open: open, name: name, length: m.Round, fail: cancel}
 	var before, after runtime.MemStats
 	servers := d.CPU().Sum()
 	runtime.ReadMemStats(&before)

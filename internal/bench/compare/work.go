@@ -55,6 +55,7 @@ func Works() []Work {
 		{Name: "distant", Title: "one goroutine, server 2 ms away", RoundTrip: network, clients: 1, goroutines: 1, retry: slowRetry, measure: pair},
 		{Name: "handover", Title: "hand-over to another provider", clients: 2, retry: fastRetry, measure: (*round).handOver},
 		{Name: "fairness", Title: "longest wait of 16 goroutines", clients: 4, goroutines: 4, retry: fastRetry, measure: (*round).longestWait},
+		{Name: "first", Title: "open and first lock, server 50 ms away", RoundTrip: 50 * time.Millisecond, retry: slowRetry, measure: (*round).firstLock},
 	}
 }
 
@@ -65,7 +66,8 @@ func (w Work) hasLimit() bool { return w.Hold > 0 && w.clients*w.goroutines > 1 
 type round struct {
 	Work
 	all    []client
-	name   string // of the lock
+	open   func(context.Context) (client, error) // makes a further client
+	name   string                                // of the lock
 	length time.Duration
 	fail   func(error) // cancels the round
 
@@ -192,4 +194,20 @@ func (r *round) handOver(ctx context.Context) time.Duration {
 		times = append(times, granted.Sub(released))
 	}
 	return median(times)
+}
+
+// firstLock returns the time from the start of a new client until it holds a lock, as in a short-lived process.
+func (r *round) firstLock(ctx context.Context) time.Duration {
+	start := time.Now()
+	c, err := r.open(ctx)
+	if !r.ok(err) {
+		return 0
+	}
+	release, err := c.acquire(ctx, r.name)
+	took := time.Since(start)
+	if r.ok(err) {
+		r.ok(release())
+	}
+	r.ok(c.close())
+	return took
 }

@@ -26,6 +26,8 @@ type Conn struct {
 	config    *Config
 	address   string        // of its host, as the configuration has it
 	roundTrip time.Duration // how long the first statement took
+
+	sequenceRow [][]byte // see readSequence; or nil
 }
 
 // Facts are what a connection has learned about its server.
@@ -116,7 +118,7 @@ func (c *Conn) setUp(ctx context.Context, proxied bool) error {
 	for _, s := range sessionSettings(c.config) {
 		rows = append(rows, "("+quoteLiteral(s.name)+", "+quoteLiteral(s.value)+")")
 	}
-	row, err := c.row(ctx, fmt.Sprintf(setUpSQL, strings.Join(rows, ", "), where), len(factSQL)+1)
+	row, err := c.setUpAtOnce(ctx, fmt.Sprintf(setUpSQL, strings.Join(rows, ", "), where))
 	if permanent(err) && !c.pg.IsClosed() {
 		row, err = c.setUpStepwise(ctx, where)
 	}
@@ -146,6 +148,29 @@ func (c *Conn) setUp(ctx context.Context, proxied bool) error {
 		return c.checkExclusion(ctx, string(row[5]))
 	}
 	return nil
+}
+
+// setUpAtOnce returns the row of the setup's statements, and looks for the token sequence in the same round trip.
+// If the server refuses that, it has changed nothing, and setUpStepwise and readSequence ask for each part.
+func (c *Conn) setUpAtOnce(ctx context.Context, sql string) ([][]byte, error) {
+	results, err := c.exec(ctx, sql+";\n"+c.fillTokenSQL(visibleSequenceSQL))
+	if err != nil || len(results) < 2 {
+		return nil, cmp.Or(err, errReply)
+	}
+	facts := onlyRow(results[len(results)-2], len(factSQL)+1)
+	if facts == nil {
+		return nil, errReply
+	}
+	c.sequenceRow = onlyRow(results[len(results)-1], sequenceColumns)
+	return facts, nil
+}
+
+// onlyRow returns the row of a result that has one row with that many columns, and otherwise nil.
+func onlyRow(r *pgconn.Result, columns int) [][]byte {
+	if len(r.Rows) != 1 || len(r.Rows[0]) != columns {
+		return nil
+	}
+	return r.Rows[0]
 }
 
 // setUpStepwise reads the facts and changes the settings one by one.

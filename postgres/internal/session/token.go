@@ -173,11 +173,21 @@ var (
 	errBadSequence = errors.New("the sequence cannot give fencing tokens")
 )
 
+// readSequence returns the rows of sequenceSQL. Its first call uses the row that the setup has found. The sequence may
+// have changed since, as it may after any read; see prepareTokens.
+func (c *Conn) readSequence(ctx context.Context) ([][][]byte, error) {
+	if row := c.sequenceRow; row != nil {
+		c.sequenceRow = nil
+		return [][][]byte{row}, nil
+	}
+	return c.rows(ctx, c.fillTokenSQL(sequenceSQL), sequenceColumns)
+}
+
 // checkSequence checks that the role can use the sequence, and returns its start value. It records
 // the OID of the sequence, and whether the role can set it.
 func checkSequence(ctx context.Context, c *Conn) (start int64, err error) {
 	sequence := c.config.TokenSequence
-	all, err := c.rows(ctx, c.fillTokenSQL(sequenceSQL), 9)
+	all, err := c.readSequence(ctx)
 	if SQLState(err) == CodeNoPrivilege {
 		if denied, _ := c.row(ctx, c.fillTokenSQL("select "+deniedSQL), 1); len(denied) == 1 && string(denied[0]) == "t" {
 			return 0, errDenied

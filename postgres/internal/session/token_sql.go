@@ -71,11 +71,19 @@ const (
 // increment, cache and cycle; whether this role may use the sequence; the role, if it may not set
 // it; whether its maximum is large enough for the time; whether this role can and should let all
 // roles read it; its OID; and its start value.
-const sequenceSQL = `select s.seqincrement, s.seqcache, s.seqcycle, has_sequence_privilege(s.seqrelid, 'USAGE'),
+const sequenceSQL = sequenceByOIDSQL + `to_regclass({name})`
+
+// visibleSequenceSQL is sequenceSQL, but returns no row instead of an error if the role has no right to the schema.
+const visibleSequenceSQL = sequenceByOIDSQL +
+	`(select case when has_schema_privilege(to_regnamespace({schema})::oid, 'USAGE') then to_regclass({name}) end)`
+
+const sequenceColumns = 9
+
+const sequenceByOIDSQL = `select s.seqincrement, s.seqcache, s.seqcycle, has_sequence_privilege(s.seqrelid, 'USAGE'),
 	case when not has_sequence_privilege(s.seqrelid, 'UPDATE') then quote_ident(current_user) end, s.seqmax > 1::int8 << 62,
 	has_sequence_privilege('public', s.seqrelid, 'USAGE') and not has_sequence_privilege('public', s.seqrelid, 'SELECT')
 		and pg_has_role(c.relowner, 'USAGE'), c.oid, s.seqstart
-from pg_catalog.pg_class c left join pg_catalog.pg_sequence s on s.seqrelid = c.oid where c.oid = to_regclass({name})`
+from pg_catalog.pg_class c left join pg_catalog.pg_sequence s on s.seqrelid = c.oid where c.oid = `
 
 // advanceSQL advances the sequence to the server's time, and returns its last value and how far
 // that is ahead of the time. The first nextval waits for a transaction that creates the sequence,

@@ -224,7 +224,12 @@ func (p *Provider) CheckConnection(ctx context.Context) error {
 		key := p.opts.Namespace + ":i:" + script.NewProviderID()
 		calls = append(calls, p.Servers.Plain(key, "get", key))
 	}
-	p.Servers.Send(calls...)
+	var info *wire.Call
+	if p.Servers.Clustered() {
+		p.Servers.Send(calls...)
+	} else {
+		info = p.settings.refreshBehind(calls)
+	}
 	for _, c := range calls {
 		err := c.Wait(ctx)
 		switch {
@@ -235,10 +240,8 @@ func (p *Provider) CheckConnection(ctx context.Context) error {
 			return p.explain.Diagnose(err)
 		}
 	}
-	if !p.Servers.Clustered() {
-		if info := p.settings.refresh("", settingsInterval); info != nil {
-			_ = info.Wait(ctx) // The first acquire need not wait for it, and asks again after an error.
-		}
+	if info != nil {
+		_ = info.Wait(ctx) // The first acquire need not wait for it, and asks again after an error.
 	}
 	return nil
 }

@@ -79,6 +79,12 @@ func (s *settingsCache) refresh(key string, maxAge time.Duration) *wire.Call {
 	return info
 }
 
+// refreshBehind sends calls, and then does the work of refresh in the same round trip. It is not for a cluster.
+func (s *settingsCache) refreshBehind(calls []*wire.Call) *wire.Call {
+	_, info := s.read("", settingsInterval, nil, calls...)
+	return info
+}
+
 // expire makes the next acquire of key wait for new settings, and reports whether it has, if they are
 // older than maxAge.
 func (s *settingsCache) expire(key string, maxAge time.Duration) bool {
@@ -93,8 +99,8 @@ func (s *settingsCache) expire(key string, maxAge time.Duration) bool {
 	return e.expired
 }
 
-// read does the work of refresh and, for a call c, that of deferUnknown.
-func (s *settingsCache) read(key string, maxAge time.Duration, c *wire.Call) (deferred bool, info *wire.Call) {
+// read does the work of refresh and, for a call c, that of deferUnknown. It sends the calls ahead in any case.
+func (s *settingsCache) read(key string, maxAge time.Duration, c *wire.Call, ahead ...*wire.Call) (deferred bool, info *wire.Call) {
 	master := s.p.Servers.Master(key)
 	s.mu.Lock()
 	e := s.servers[master]
@@ -110,6 +116,9 @@ func (s *settingsCache) read(key string, maxAge time.Duration, c *wire.Call) (de
 	}
 	if info = e.reading; info != nil || !deferred && age < maxAge {
 		s.mu.Unlock()
+		if len(ahead) > 0 {
+			s.p.Servers.Send(ahead...)
+		}
 		return deferred, info
 	}
 	info = s.p.Servers.Plain(key, "info")
@@ -117,7 +126,7 @@ func (s *settingsCache) read(key string, maxAge time.Duration, c *wire.Call) (de
 		info.Deadline = c.Deadline
 	}
 	s.mu.Unlock()
-	s.p.Servers.Send(info)
+	s.p.Servers.Send(append(slices.Clip(ahead), info)...)
 	s.p.Servers.After(info, func() { s.learn(e, info) })
 	return deferred, info
 }

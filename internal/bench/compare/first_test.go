@@ -1,0 +1,46 @@
+//go:build linux
+
+package compare
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/internal/backends"
+	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
+)
+
+func TestNightlyFirstLockTakesOneMoreRoundTrip(t *testing.T) {
+	for name, peer := range map[string]Library{"redis": {"redsync", openRedsync}, "postgres": {"pgx", openAdvisory}} {
+		t.Run(name, func(t *testing.T) {
+			d := backends.Named(name).New(t, backends.Config{})
+			ours := roundTripsToFirstLock(t, d, Library{Ours, openDistlock})
+			theirs := roundTripsToFirstLock(t, d, peer)
+			t.Logf("%d round trips, and %d with %s", ours, theirs, peer.Name)
+			assert.LessOrEqual(t, ours, theirs+1)
+		})
+	}
+}
+
+// roundTripsToFirstLock returns the least count of a few new clients. The first one also prepares the server.
+func roundTripsToFirstLock(t *testing.T, d *backends.Deployment, l Library) int {
+	var counts []int
+	for range 4 {
+		proxy := faultproxy.New(t, d.Addrs[0])
+		proxy.SetRoundTrip(20 * time.Millisecond)
+		at, err := d.Via([]string{proxy.Addr()})
+		require.NoError(t, err)
+		c, err := l.open(t.Context(), at, slowRetry)
+		require.NoError(t, err)
+		release, err := c.acquire(t.Context(), l.Name)
+		require.NoError(t, err)
+		counts = append(counts, proxy.Turns())
+		require.NoError(t, release())
+		require.NoError(t, c.close())
+	}
+	return slices.Min(counts)
+}
