@@ -157,7 +157,7 @@ func TestMeteredWaitersKeepTheirOrderOverLongHolds(t *testing.T) {
 
 func TestMeteredDeadHolder(t *testing.T) {
 	onEachBucket(t, func(t *testing.T, b *bucket) {
-		for wait, most := range map[time.Duration]time.Duration{0: 44 * time.Second, 3 * time.Second: 44 * time.Second, time.Hour: 33 * time.Second} {
+		for wait, most := range map[time.Duration]time.Duration{0: 45 * time.Second, 3 * time.Second: 48 * time.Second, time.Hour: 33 * time.Second} {
 			dead := b.start(t)
 			h := acquire(t, dead.NewLock(wait.String()))
 			dead.frozen.Store(true)

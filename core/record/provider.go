@@ -111,7 +111,7 @@ func CloseWhenCollected(p *Provider, closeStore func()) {
 }
 
 // StoreOf returns the store and the complete options of a [Provider], or of a provider that embeds one. For any
-// other provider, ok is false. It is for tests of a store.
+// other provider, ok is false. It is for tools, and for tests of a store.
 func StoreOf(p core.Provider) (store Store, opts Options, ok bool) {
 	inner, ok := p.(interface{ parts() (Store, Options) })
 	if ok {

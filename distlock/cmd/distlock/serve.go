@@ -24,7 +24,7 @@ type serveCommand struct {
 }
 
 func newServeCommand() *serveCommand {
-	return &serveCommand{Options: web.Options{Interval: 3 * time.Second, Timeout: 5 * time.Second}}
+	return &serveCommand{Options: web.Options{Interval: 3 * time.Second, BilledInterval: time.Minute, Timeout: 5 * time.Second}}
 }
 
 func newServe(flag *string) *cobra.Command {
@@ -43,6 +43,8 @@ listens on loopback by default, and there answers only requests for localhost. T
 share the page, put a proxy with logins in front of it. If the proxy passes on the
 name that the browser has asked for, give that name to --allow-host.
 
+On a bucket or DynamoDB, which bill each request, --interval is 1m by default.
+
 Exit codes:
   0    a signal has ended the server
   64   the command line or the URL is invalid
@@ -52,6 +54,9 @@ Exit codes:
   distlock serve --listen :9790`,
 		Args: cobra.MatchAll(cobra.NoArgs, func(cmd *cobra.Command, _ []string) error { return c.check(cmd) }),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("interval") {
+				c.BilledInterval = c.Interval
+			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			context.AfterFunc(ctx, stop) // A second signal ends the program at once.

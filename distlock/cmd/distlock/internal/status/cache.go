@@ -9,13 +9,16 @@ import (
 // A Cache shares the reads of a source among any number of viewers. It reads only for a viewer, and one
 // read at a time. After a read the backend has a rest: the interval, or as long as the read took, up to maxRest.
 type Cache struct {
-	source   *Source
-	interval time.Duration
-	ctx      context.Context // ends at Close
-	cancel   context.CancelFunc
-	reads    sync.WaitGroup
+	// BilledInterval is the least interval if the backend bills its requests. It must be set before the first view.
+	BilledInterval time.Duration
+
+	source *Source
+	ctx    context.Context // ends at Close
+	cancel context.CancelFunc
+	reads  sync.WaitGroup
 
 	mu        sync.Mutex
+	interval  time.Duration // grows to BilledInterval once the backend is open
 	last      *Snapshot     // nil before the first result
 	lastReply time.Time     // when the last read that succeeded began
 	reading   chan struct{} // is closed when the read in progress ends; nil: there is none
@@ -129,6 +132,9 @@ func (c *Cache) read() {
 	defer c.mu.Unlock()
 	if snap.Err == nil {
 		c.lastReply = snap.Time
+	}
+	if c.source.isBilled() {
+		c.interval = max(c.interval, c.BilledInterval)
 	}
 	c.last, c.reading, c.silence, c.histories.budget = snap, nil, nil, historyBudget
 	close(this)

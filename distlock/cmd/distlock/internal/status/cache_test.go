@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distlock/distlock-go/core/record"
+	"github.com/distlock/distlock-go/core/record/recordtest"
 	"github.com/distlock/distlock-go/distlock"
 )
 
@@ -246,6 +248,30 @@ func TestLocksThatCannotBeListedHaveNoTotals(t *testing.T) {
 		if got := text.String(); err != nil || v.LocksErr == nil || strings.Contains(got, "distlock_holders") ||
 			!strings.Contains(got, `distlock_backend_up{distlock_backend="mem"} 1`) || !strings.Contains(got, "distlock_job_ok") {
 			t.Errorf("the metrics are %v:\n%s", err, got)
+		}
+	})
+}
+
+type billedStore struct{ recordtest.Memory }
+
+func (*billedStore) WriteInterval() time.Duration { return 0 }
+
+func TestABilledBackendIsReadLessOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for want, store := range map[int]record.Store{12: new(recordtest.Memory), 2: new(billedStore)} {
+			source := &Source{target: "mem:", timeout: timeout}
+			source.open = func(context.Context, string) (distlock.Provider, error) { return record.New(store, nil) }
+			cache := NewCache(source, interval)
+			cache.BilledInterval = time.Minute
+			reads := make(map[*Snapshot]bool)
+			for range 12 {
+				reads[cache.View(t.Context()).Snapshot] = true
+				time.Sleep(10 * time.Second)
+			}
+			cache.Close()
+			if err := source.Close(); err != nil || len(reads) != want {
+				t.Errorf("a %T was read %d times, want %d; Close: %v", store, len(reads), want, err)
+			}
 		}
 	})
 }

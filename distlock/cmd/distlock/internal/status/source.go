@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
@@ -87,6 +88,17 @@ func (s *Source) Open(ctx context.Context) error {
 		s.provider.Store(&p)
 	}
 	return err
+}
+
+// isBilled reports whether the backend is open, and bills its requests.
+func (s *Source) isBilled() bool {
+	p := s.provider.Load()
+	if p == nil {
+		return false
+	}
+	store, _, _ := record.StoreOf(*p)
+	_, metered := store.(record.Metered)
+	return metered
 }
 
 // Read reads the named jobs, or all if there are no names, and the locks. It warns on standard error

@@ -24,8 +24,9 @@ type Options struct {
 	// Hosts are the names that requests may have in their Host header, beside those of loopback.
 	Hosts []string
 
-	Interval time.Duration // see status.NewCache
-	Timeout  time.Duration // that of the source
+	Interval       time.Duration // see status.NewCache
+	BilledInterval time.Duration // see status.Cache
+	Timeout        time.Duration // that of the source
 
 	Lines func() status.Lines // of the runner that serves the page, or nil
 }
@@ -50,6 +51,7 @@ func CheckHosts(hosts []string) error {
 // Serve answers the requests of a listener until ctx ends, and closes the listener.
 func Serve(ctx context.Context, listener net.Listener, source *status.Source, opts Options) error {
 	cache := status.NewCache(source, opts.Interval)
+	cache.BilledInterval = opts.BilledInterval
 	defer cache.Close()
 	addr, _ := netip.ParseAddrPort(listener.Addr().String())
 	server := &http.Server{
