@@ -65,9 +65,6 @@ func meteringOf(store Store, o Options) metering {
 	return metering{enabled: true, shortQueue: !o.FIFO, interval: max(m.WriteInterval(), 0)}
 }
 
-// refusalInterval returns for how long the store is expected to refuse writes after it has accepted one.
-func (m metering) refusalInterval() time.Duration { return cmp.Or(m.interval, time.Second) }
-
 // prefersRead reports whether a cached record has probably been changed by the owner of another entry. A refused
 // swap is billed as a write, which costs five to twelve reads.
 func (m metering) prefersRead(snap snapshot) bool {
@@ -135,7 +132,7 @@ func (w *batchWriter) noteRefusal(version uint64, err error) error {
 		r.version = version
 		r.since = time.Now()
 	}
-	if time.Since(r.since) > 3*w.p.metering.refusalInterval() {
+	if time.Since(r.since) > 3*cmp.Or(w.p.metering.interval, time.Second) {
 		return err
 	}
 	return nil
@@ -144,11 +141,11 @@ func (w *batchWriter) noteRefusal(version uint64, err error) error {
 // afterRefusal returns the pause after ErrThrottled. The next write goes to whoever asks first, so holders ask most
 // often. A process that has made the last write itself knows when the next one is possible.
 func (w *batchWriter) afterRefusal() time.Duration {
-	interval := w.p.metering.refusalInterval()
+	interval := cmp.Or(w.p.metering.interval, min(time.Second, w.p.opts.Lease/30))
 	if w.batch[0].priority == priorityAcquire {
 		return interval/4 + rand.N(interval/2+1)
 	}
 	lastWrite := w.p.cache.get(w.queue.key).traffic.lastWrite
-	known := time.Until(lastWrite.Add(w.p.metering.interval)) - 2*w.p.clock.roundTrip() // A read comes first.
+	known := time.Until(lastWrite.Add(w.p.metering.interval - 2*w.p.clock.roundTrip())) // A read comes first.
 	return max(known, rand.N(interval/16+1))
 }

@@ -3,6 +3,7 @@ package record_test
 import (
 	"context"
 	"errors"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -175,6 +176,17 @@ func TestMeteredDeadHolder(t *testing.T) {
 			if t.Logf("waits of %v took %v", wait, took); h.Err() == nil || took > most {
 				t.Errorf("want at most %v, and a hold that is lost: %v", most, h.Err())
 			}
+		}
+	})
+}
+
+func TestMeteredFirstWriteOfAProcessIsRefused(t *testing.T) {
+	onEachBucket(t, func(t *testing.T, b *bucket) {
+		defer runtime.KeepAlive(acquire(t, b.start(t).NewLock("a")))
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		if n, err := b.start(t).Break(ctx, core.KindLock, "a"); n != 1 || err != nil {
+			t.Errorf("Break returned %d, %v", n, err)
 		}
 	})
 }

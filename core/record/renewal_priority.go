@@ -198,7 +198,9 @@ func (w *batchWriter) pauseForLateHolders(s *state, snap snapshot) (d time.Durat
 		if !s.hasCrowd() && time.Since(tr.lastConflictStreak) > l.duration {
 			needed /= 4
 		}
-		needed = max(needed, renewalPauseWrites*w.p.metering.interval)
+		if w.batch[0].begins || time.Since(tr.busyAt) < l.duration { // A lone waiter must get to store its timers.
+			needed = max(needed, renewalPauseWrites*w.p.metering.interval)
+		}
 		length, left := l.pause(needed)
 		// Releases and renewals cannot afford the pauses of a slow store. They pause there only if it was not
 		// enough that the acquires did.
