@@ -1,11 +1,13 @@
 package dynamodb
 
 import (
+	"encoding/base64"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
@@ -23,6 +25,25 @@ func TestFirstLockTakesThreeRequests(t *testing.T) {
 	must(t, acquire(t, f.url+"&lease=1h"))
 	if got := slices.Sorted(slices.Values(f.set(nil))); !slices.Equal(got, []string{"BatchGetItem", "DescribeTable", "PutItem"}) {
 		t.Errorf("the requests are %v", got)
+	}
+}
+
+func TestPairTakesTwoRequests(t *testing.T) {
+	f := newFront(t, nil)
+	lock := open(t, f.url+"&lease=1h").NewLock("pair")
+	var requests atomic.Int32
+	f.set(func(x *exchange) {
+		if strings.Contains(fmt.Sprint(x.request), base64.StdEncoding.EncodeToString([]byte("lpair"))) { // A sweep may run meanwhile.
+			requests.Add(1)
+		}
+	})
+	for _, want := range []int32{3, 2} {
+		h, err := lock.Acquire(t.Context())
+		must(t, err)
+		must(t, h.Release(t.Context()))
+		if got := requests.Swap(0); got != want {
+			t.Errorf("a pair took %d requests, want %d", got, want)
+		}
 	}
 }
 

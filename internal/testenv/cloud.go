@@ -75,10 +75,23 @@ func VersityGW() Program {
 	}
 }
 
+// dynalitePreload corrects two differences from DynamoDB. Dynalite exits if a client gives up in the middle of a request. And it closes
+// an idle connection after 5 s, just when a client may be sending a renewal.
+const dynalitePreload = `const http = require('http')
+const createServer = http.createServer
+http.createServer = handler => {
+  const server = createServer(handler)
+  server.keepAliveTimeout = 0
+  return server.on('request', request => request.removeAllListeners('error'))
+}
+`
+
 // Dynalite is an emulator of DynamoDB. It keeps its data in memory, and checks no signature.
 func Dynalite() Program {
 	return Program{
 		Name: "dynamodb", Command: "dynalite", NPM: "dynalite@4.0.0",
+		Env:   map[string]string{"NODE_OPTIONS": "--require ./preload.cjs"},
+		Files: map[string]string{"preload.cjs": dynalitePreload},
 		Args: func(_ string, port int) []string {
 			return []string{"--host", "127.0.0.1", "--port", strconv.Itoa(port), "--createTableMs", "0"}
 		},

@@ -29,6 +29,9 @@ type Program struct {
 	// Env has further environment variables.
 	Env map[string]string
 
+	// Files are written to the server's directory, by name.
+	Files map[string]string
+
 	// Ready returns nil once the server at addr serves. If it is nil, an open port is enough.
 	Ready func(ctx context.Context, addr string) error
 }
@@ -39,7 +42,7 @@ var nodeProduct = product{
 	tools:        []string{"npm"},
 	binVar:       "DISTLOCK_NODE_BIN",
 	searchDirs:   []string{"/opt/homebrew/bin", "/usr/local/bin"},
-	condaPackage: "nodejs=22", // That of Debian 12 is too old.
+	condaPackage: "nodejs=22.22.3", // That of Debian 12 is too old.
 	installHint:  "put node 20 or later and npm into PATH, or set DISTLOCK_NODE_BIN",
 }
 
@@ -81,6 +84,6 @@ func StartProgram(ctx context.Context, p Program) (*Server, error) {
 		return p.Ready(ctx, s.Addr())
 	}
 	return orNil(s, s.create(ctx, p.Command, ready, func() (launcher, error) {
-		return newLauncher(loc, program{env: env, args: func(dir string) []string { return p.Args(dir, s.port) }})
+		return newLauncher(loc, program{env: env, files: p.Files, args: func(dir string) []string { return p.Args(dir, s.port) }})
 	}))
 }
