@@ -61,7 +61,7 @@ func behind(t *testing.T, proxy func(w http.ResponseWriter, r *http.Request, ser
 	endpoint, err := url.Parse(query.Get("endpoint"))
 	must(t, err)
 	client := bucket.NewClient()
-	t.Cleanup(client.Close)
+	client.Transport.DisableKeepAlives = true // The suite would take the idle connections for leaks.
 	server := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: endpoint.Scheme, Host: endpoint.Host})
 	server.Transport = client.Transport
 	query.Set("endpoint", serve(t, func(w http.ResponseWriter, r *http.Request) {

@@ -23,7 +23,8 @@ func gcsBackend() Backend {
 		},
 		start: startGCS,
 		Mistakes: Mistakes{
-			Hints: map[Mistake]string{WrongPlace: "bucket", TLSOnlyInClient: "endpoint=http:"},
+			Hints:     map[Mistake]string{WrongPlace: "bucket"},
+			Disguised: map[Mistake]Mistake{TLSOnlyInClient: WrongPassword}, // With https: the client logs in first, and it has no credentials.
 			Impossible: map[Mistake]string{
 				WrongPassword: "the emulator has no logins", MissingRight: "the emulator has no logins", NotReady: "there are no elections",
 				TLSOnlyInServer: noTLS, Untrusted: noTLS, NoCertificate: noTLS,
