@@ -10,6 +10,7 @@
 //   - Let several holders in: [RWLock], [Semaphore]
 //   - Run a job once on many hosts: [NewJob]
 //   - Choose a leader: [Elect]
+//   - Share partitions among replicas: [NewPartitionGroup]
 //   - Decide whether to try again: [Retryable]
 //
 // A program asks a [Provider] for a [Lock], an [RWLock] or a [Semaphore] by name, acquires it,

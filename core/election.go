@@ -46,8 +46,8 @@ func Elect(ctx context.Context, lock Lock, fn func(ctx context.Context) error) e
 
 type leadingKey struct{}
 
-// Leading returns the leader's handle from the context that [Elect] passed to its function, or
-// nil. Inside several elections, that is the handle of the innermost; [HandleOf] finds each.
+// Leading returns the leader's handle from the context that [Elect] passed to its function, or the
+// partition's from that of [PartitionGroup.Run], or nil. Inside several of those, that is the handle of the innermost; [HandleOf] finds each.
 func Leading(ctx context.Context) Handle {
 	h, _ := ctx.Value(leadingKey{}).(Handle)
 	return h

@@ -18,8 +18,8 @@ import (
 	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
-// internalPrefix begins the names of the locks whose values are run records, histories, the list of jobs
-// and former leaders. These locks are held only for a write. driver.IsInternalName has the same prefix.
+// internalPrefix begins the names of the locks whose values are run records, histories, the list of jobs,
+// former leaders and the state of partition groups. driver.IsInternalName has the same prefix.
 const internalPrefix = "\x00distlock\x00"
 
 // A jobStore names the internal locks of one job, and stores its record.

@@ -28,6 +28,7 @@ import (
 //     a call waiting for a minute, unless that is an acquire with a deadline within five minutes;
 //   - the recovery from those;
 //   - the loss of a leadership, or of a hold after [Keep], and the release of a hold by the garbage collector;
+//   - a partition that has failed or was lost, and a [PartitionGroup] whose requests have failed for 5 s;
 //   - a release after finished work that the backend has not confirmed; see [Do];
 //   - an acquire that has waited for a second for a hold of its own context.
 //
@@ -135,10 +136,12 @@ const (
 
 	// EventDegraded: the provider fell back to a slower mode, such as polling, because of Err. Or a
 	// call waits for the mistake Err to pass; see [IsMistake]. Or an acquire has waited for a second for a hold of its
-	// own context, and Err matches [ErrNotAcquired].
+	// own context, and Err matches [ErrNotAcquired]. Or the requests of a [PartitionGroup] keep failing. Or the function
+	// of a partition has failed with Err; no EventRecovered follows that.
 	EventDegraded EventType = "degraded"
 
-	// EventRecovered: the provider left the slower mode, the mistake has passed, or that acquire has succeeded.
+	// EventRecovered: the provider left the slower mode, the mistake has passed, or that acquire or those requests
+	// have succeeded.
 	EventRecovered EventType = "recovered"
 
 	// EventProbeFailed: the health check of a connection or a subscription failed with Err,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 )
 
 // unwrapTo returns v, or the first value that v wraps, that implements T. See "Wrappers"
@@ -74,6 +75,7 @@ type engine interface {
 	Observer
 	Owner() Owner
 	Locks() LockProvider
+	Expiry() (lease time.Duration, watched bool)
 	Shared(key any, create func() any) any
 }
 

@@ -24,6 +24,10 @@ type Config struct {
 	Lease   time.Duration
 	Renewer Renewer
 
+	// WatchedLeases means that the server ends no lease by itself. The claim of a dead process ends when
+	// another process has seen it without a renewal for a whole lease.
+	WatchedLeases bool
+
 	// MaxHold is the longest time that a hold may last: its lease is not renewed
 	// beyond it, and the hold is lost. 0: no limit. It needs a Lease.
 	MaxHold time.Duration

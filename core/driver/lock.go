@@ -169,6 +169,9 @@ func (m *lockMode) runAttempts(ctx context.Context, try bool) (_ *handle, err er
 
 // observeAcquire reports the outcome of an acquire to the observer.
 func (m *lockMode) observeAcquire(ctx context.Context, x *handle, err error, took time.Duration) {
+	if errors.Is(err, core.ErrNotAcquired) && wait.Of(ctx).Probe {
+		return
+	}
 	ev := m.event(core.EventAcquired)
 	ev.Duration = took
 	if err != nil {

@@ -42,6 +42,7 @@ type backend struct {
 func newBackend(store Store, o Options) (p *backend, err error) {
 	p = &backend{store: store, opts: o, metering: meteringOf(store, o)}
 	follower, failover := addressOf(store)
+	_, inexact := store.(InexactClock)
 	p.engine, err = driver.New(driver.Config{
 		Backend:     o.Backend,
 		Observer:    o.Observer,
@@ -53,6 +54,8 @@ func newBackend(store Store, o Options) (p *backend, err error) {
 		Latency:     &p.requests.latency,
 		Follower:    follower,
 		Failover:    failover,
+
+		WatchedLeases: inexact,
 	})
 	if err != nil {
 		return nil, err

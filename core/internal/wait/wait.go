@@ -21,6 +21,9 @@ type Settings struct {
 	// try must not end a hold by a server's clock.
 	WaitFollows bool
 
+	// Probe means that a TryAcquire expects to find the object held, so the observer does not hear of that.
+	Probe bool
+
 	// History is shared by all requests of one wait. It is nil if the wait is a single request.
 	History *History
 

@@ -1,0 +1,112 @@
+package roster
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+)
+
+func TestSharesAreEvenAndAJoinRaisesNone(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 50 {
+		var r Roster
+		n := random.IntN(200)
+		former := make(map[int]int)
+		for _, joining := range random.Perm(MaxMembers)[:20] {
+			r.Active.Add(joining)
+			sum := 0
+			for id := range r.Active.All() {
+				share, before := r.Share(id, n)
+				extra := share - n/r.Active.Len()
+				raised := id != joining && share > former[id]
+				if before != sum || extra < 0 || extra > 1 || raised {
+					t.Fatalf("member %d of %d has %d of %d partitions after %d, and had %d", id, r.Active.Len(), share, n, before, former[id])
+				}
+				former[id] = share
+				sum += share
+			}
+			if sum != n {
+				t.Fatalf("the shares add up to %d, want %d", sum, n)
+			}
+		}
+	}
+}
+
+func TestIDsFormARing(t *testing.T) {
+	var s IDs
+	for _, id := range []int{0, 7, 9, MaxMembers - 1} {
+		s.Add(id)
+	}
+	if got := slices.Collect(s.After(7)); !slices.Equal(got, []int{9, MaxMembers - 1, 0}) {
+		t.Errorf("After(7) yields %v", got)
+	}
+}
+
+func TestAReaderGetsEachOfferOrKnowsThatItHasMissedOne(t *testing.T) {
+	const first = math.MaxUint32 - 20 // The numbers wrap around.
+	r := Roster{Current: Offers{Last: first}, Previous: Offers{Last: first}, Dropped: first}
+	for last := range uint32(40) {
+		var offer Filter
+		offer.Add(Hash(last))
+		r.Offer(offer, last%5 == 0)
+		for seen := range last + 2 {
+			got, complete := r.OffersSince(first + seen)
+			hasAll := true
+			for unseen := seen; unseen <= last; unseen++ {
+				hasAll = hasAll && got.Has(Hash(unseen))
+			}
+			if complete != hasAll || got.IsEmpty() != (seen > last) {
+				t.Fatalf("after %d of %d offers: complete is %v, want %v; empty: %v", seen, last+1, complete, hasAll, got.IsEmpty())
+			}
+		}
+		if _, complete := r.OffersSince(r.Current.Last + 1); complete {
+			t.Fatal("a restored roster is complete")
+		}
+	}
+}
+
+func TestThePauseGrowsAndIsForgotten(t *testing.T) {
+	var f Failures
+	now := time.Unix(1e9, 0)
+	for i := range 100 {
+		f.Add(now)
+		if want := min(time.Second<<min(i, 6), time.Minute); f.Pause() != want {
+			t.Fatalf("pause %d is %v, want %v", i, f.Pause(), want)
+		}
+	}
+	if f.Add(now.Add(time.Hour)); f.Pause() != time.Second {
+		t.Errorf("the pause after an hour is %v", f.Pause())
+	}
+}
+
+func TestFormatOneIsFrozen(t *testing.T) {
+	r := Roster{Wanted: 1, ListChanges: 2, Checked: HashOf("a"), Current: Offers{Last: 5}, Previous: Offers{Last: 4}, Dropped: 3}
+	r.Active.Add(9)
+	r.Listed.Add(10)
+	r.Current.Partitions.Add(HashOf("b"))
+	if n := len(Encode(r)); n > 1024 {
+		t.Errorf("a roster has %d bytes, which is too long for a value", n)
+	}
+	all := Encode(r) + Encode(Report{6, r.Current.Partitions}) + Encode(Failures{7, 8})
+	if got := fmt.Sprintf("%.8x", sha256.Sum256([]byte(all))); got != "979998a9dd50abd5" {
+		t.Errorf("the hash of the values is %s", got)
+	}
+}
+
+func FuzzDecode(f *testing.F) {
+	f.Add(Encode(Roster{Wanted: 3}))
+	f.Add("g2 AAAA")
+	f.Fuzz(func(t *testing.T, text string) {
+		r, err := Decode[Roster](text)
+		if err != nil && r != (Roster{}) {
+			t.Fatal("an error comes with a roster")
+		}
+		if again, err := Decode[Roster](Encode(r)); err != nil || again != r {
+			t.Fatalf("the roster has changed: %v", err)
+		}
+	})
+}

@@ -1,0 +1,75 @@
+package roster
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"iter"
+	"math/bits"
+)
+
+// MaxMembers is the number of member IDs. They begin at 0.
+const MaxMembers = 512
+
+// IDs is a set of member IDs.
+type IDs [MaxMembers / 8]byte
+
+// Has reports whether id is in the set. A negative ID never is.
+func (s *IDs) Has(id int) bool { return id >= 0 && s[id/8]&(1<<(id%8)) != 0 }
+
+// Add adds id to the set.
+func (s *IDs) Add(id int) { s[id/8] |= 1 << (id % 8) }
+
+// Remove removes id from the set.
+func (s *IDs) Remove(id int) { s[id/8] &^= 1 << (id % 8) }
+
+// Len returns the size of the set.
+func (s *IDs) Len() (n int) {
+	for _, b := range s {
+		n += bits.OnesCount8(b)
+	}
+	return n
+}
+
+// All yields the IDs in ascending order.
+func (s *IDs) All() iter.Seq[int] { return s.After(-1) }
+
+// After yields the IDs other than id, as a ring: first the greater ones, and then the smaller ones.
+func (s *IDs) After(id int) iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for step := 1; step <= MaxMembers; step++ {
+			next := (id + step) % MaxMembers
+			if next != id && s.Has(next) && !yield(next) {
+				return
+			}
+		}
+	}
+}
+
+// A Filter is a set of partitions as a Bloom filter with one hash function. It has a fixed size, and means the
+// same to members with different lists. It may seem to contain partitions that were never added.
+type Filter [256]byte
+
+// A Hash stands for the name of a partition.
+type Hash uint64
+
+// HashOf returns the hash of a partition's name. The sum of such hashes identifies a list, in any order.
+func HashOf(name string) Hash {
+	sum := sha256.Sum256([]byte(name))
+	return Hash(binary.BigEndian.Uint64(sum[:]))
+}
+
+// Has reports whether the partition may be in the set.
+func (f *Filter) Has(h Hash) bool { return f[h/8%Hash(len(f))]&(1<<(h%8)) != 0 }
+
+// Add adds a partition to the set.
+func (f *Filter) Add(h Hash) { f[h/8%Hash(len(f))] |= 1 << (h % 8) }
+
+// Merge adds the partitions of other to the set.
+func (f *Filter) Merge(other Filter) {
+	for i, b := range other {
+		f[i] |= b
+	}
+}
+
+// IsEmpty reports whether nothing was added.
+func (f *Filter) IsEmpty() bool { return *f == Filter{} }

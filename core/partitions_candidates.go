@@ -1,0 +1,114 @@
+package core
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// A candidate is a partition that may be free. A member that lacks partitions tries its candidates at once.
+// A member that has its share only checks, a little later, that somebody has taken them.
+type candidate struct {
+	partition
+
+	checkAt    time.Time // when that check is due; zero for the candidate of a search, which needs none
+	notBefore  time.Time // before this time there is no try at all
+	triedAt    time.Time // zero before the first try
+	offeredAt  time.Time // when the roster last named the partition, or zero
+	doubtUntil time.Time // before this time the holder may be a lost hold or a failed request of this member
+
+	wasFree bool // the member has released the partition, and takes it beyond its share if the check finds it free
+	own     bool // other members may not know that the partition is free
+	sample  bool // the partition was chosen at random, without a reason to think that it is free
+}
+
+func (c *candidate) checkIsDue(now time.Time) bool {
+	return !c.checkAt.IsZero() && !now.Before(c.checkAt)
+}
+
+// candidates are those of one member.
+type candidates map[partition]*candidate
+
+// add returns the candidate for p. It keeps the time of a check that is planned already.
+func (all candidates) add(p partition, checkAt time.Time) *candidate {
+	c := all[p]
+	if c == nil {
+		c = &candidate{partition: p}
+		all[p] = c
+	}
+	if c.checkAt.IsZero() {
+		c.checkAt = checkAt
+	}
+	return c
+}
+
+// due returns the candidates to try now. Those that have waited longest come first, so that failing ones block
+// no others. Then come the likely ones, and then the order is that of position, which differs among the members.
+func (all candidates) due(now time.Time, lacking bool, position func(partition) int) (due []*candidate) {
+	retryAfter := 400*time.Millisecond + time.Duration(len(all))*time.Millisecond
+	for p, c := range all {
+		wanted := lacking && now.Sub(c.triedAt) >= retryAfter
+		switch {
+		case !lacking && c.checkAt.IsZero():
+			delete(all, p)
+		case now.Before(c.notBefore):
+		case wanted || c.checkIsDue(now):
+			due = append(due, c)
+		}
+	}
+	slices.SortFunc(due, func(a, b *candidate) int {
+		if order := cmp.Or(a.triedAt.Compare(b.triedAt), b.offeredAt.Compare(a.offeredAt)); order != 0 {
+			return order
+		}
+		return cmp.Compare(position(a.partition), position(b.partition))
+	})
+	return due
+}
+
+// A shortage paces a member that stays below its share. The member asks the others for partitions and searches its
+// whole list, in turn. The pauses grow, because members with different lists may never get their shares.
+type shortage struct {
+	nextAt time.Time // of the next step; zero if the member has had its share since the last one
+	steps  int       // so far
+
+	failurePause time.Duration // the last pause after a failed function
+	pausedUntil  time.Time     // the end of that pause
+}
+
+const (
+	firstShortagePause = 3 * time.Second
+	firstFailurePause  = 15 * time.Second
+	maxShortagePause   = 5 * time.Minute
+)
+
+// reset makes the next pause short again.
+func (s *shortage) reset() {
+	s.nextAt = time.Time{}
+	s.steps = 0
+}
+
+// step returns the number of the step that is due, from 1, or else 0.
+func (s *shortage) step(now time.Time) int {
+	if s.nextAt.IsZero() {
+		s.nextAt = now.Add(firstShortagePause)
+	}
+	if now.Before(s.nextAt) || now.Before(s.pausedUntil) {
+		return 0
+	}
+	s.steps++
+	s.nextAt = now.Add(min(firstShortagePause<<min(s.steps/2, 10), maxShortagePause))
+	return s.steps
+}
+
+// recordFailure delays the next step after a function has failed. The replica may be broken, and should not keep
+// taking partitions away from healthy ones.
+func (s *shortage) recordFailure(now time.Time) {
+	if now.Before(s.pausedUntil) {
+		return
+	}
+	if now.Sub(s.pausedUntil) > maxShortagePause {
+		s.failurePause = 0
+	}
+	s.failurePause = min(max(2*s.failurePause, firstFailurePause), maxShortagePause)
+	s.pausedUntil = now.Add(s.failurePause)
+}

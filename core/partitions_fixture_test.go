@@ -1,0 +1,241 @@
+package core_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/memory"
+	"github.com/distlock/distlock-go/core/record"
+	"github.com/distlock/distlock-go/core/record/recordtest"
+)
+
+// The ways in which the holds of a dead process end.
+const (
+	withSessions      = "sessions"
+	withLeases        = "leases"
+	withWatchedLeases = "watched leases"
+)
+
+// A service is the replicas of one PartitionGroup, in virtual time.
+type service struct {
+	t       *testing.T
+	backend string
+	lease   time.Duration
+	server  *memory.Server
+	records recordtest.Memory
+
+	mu       sync.Mutex
+	replicas []*replica // that have neither left nor crashed
+	running  map[string]*replica
+	starts   int
+}
+
+// A replica is one member, with a provider of its own.
+type replica struct {
+	*core.PartitionGroup
+
+	s        *service
+	provider core.Provider
+	cancel   context.CancelFunc
+	result   chan error
+	requests atomic.Int64                           // other than renewals, on core/memory
+	fails    atomic.Pointer[func(name string) bool] // selects the locks whose requests fail
+}
+
+type partitionWork = func(ctx context.Context, partition string) error
+
+// forEachService runs test for each way in which holds end.
+func forEachService(t *testing.T, test func(*testing.T, *service)) {
+	for _, backend := range []string{withSessions, withLeases, withWatchedLeases} {
+		t.Run(backend, func(t *testing.T) { inService(t, backend, test) })
+	}
+}
+
+func inService(t *testing.T, backend string, test func(*testing.T, *service)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &service{t: t, backend: backend, server: memory.NewServer(), running: make(map[string]*replica)}
+		if backend != withSessions {
+			s.lease = 15 * time.Second
+		}
+		test(t, s)
+	})
+}
+
+func partitionNames(n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprint("p", i))
+	}
+	return names
+}
+
+func workUntilStopped(ctx context.Context, _ string) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// start starts replicas within a second, and waits until they are at rest.
+func (s *service) start(replicas int, partitions []string, work partitionWork) {
+	for range replicas {
+		s.join(partitions, work)
+		time.Sleep(rand.N(time.Second / time.Duration(replicas)))
+	}
+	time.Sleep(15*time.Second + rand.N(5*time.Second))
+}
+
+func (s *service) join(partitions []string, work partitionWork) *replica {
+	r := &replica{s: s, result: make(chan error, 1)}
+	owner := core.Owner{PID: len(s.replicas) + 1}
+	var err error
+	if s.backend == withWatchedLeases {
+		r.provider, err = record.New(roundedStore{r}, &record.Options{Lease: s.lease, Owner: owner, Observer: core.MultiObserver()})
+	} else {
+		r.provider, err = memory.New(&memory.Options{Server: s.server, Lease: s.lease, Owner: owner, Observer: core.MultiObserver(), Fault: r.fault})
+	}
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	r.PartitionGroup = core.NewPartitionGroup(r.provider, "outbox", partitions)
+	ctx, cancel := context.WithCancel(s.t.Context())
+	r.cancel = cancel
+	s.replicas = append(s.replicas, r)
+	go func() {
+		r.result <- r.Run(ctx, func(ctx context.Context, partition string) error { return r.run(ctx, partition, work) })
+		close(r.result)
+	}()
+	s.t.Cleanup(func() {
+		<-r.result
+		_ = r.provider.Close()
+	})
+	return r
+}
+
+func (r *replica) run(ctx context.Context, partition string, work partitionWork) error {
+	s := r.s
+	s.mu.Lock()
+	if s.running[partition] != nil {
+		s.t.Errorf("%s runs twice", partition)
+	}
+	s.running[partition] = r
+	s.starts++
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.running, partition)
+	}()
+	return work(ctx, partition)
+}
+
+func (r *replica) fault(_ context.Context, m memory.Message) error {
+	if m.Reply {
+		return nil
+	}
+	if m.Op != memory.OpRenew {
+		r.requests.Add(1)
+		time.Sleep(time.Millisecond)
+	}
+	if fails := r.fails.Load(); fails != nil && (*fails)(m.Name) {
+		return errors.New("connection refused")
+	}
+	return nil
+}
+
+func (r *replica) failFor(selected func(name string) bool) { r.fails.Store(&selected) }
+
+func (r *replica) cutOff() { r.failFor(func(string) bool { return true }) }
+
+// leave begins an orderly exit.
+func (r *replica) leave() {
+	r.s.replicas = slices.DeleteFunc(r.s.replicas, func(other *replica) bool { return other == r })
+	r.cancel()
+}
+
+func (r *replica) crash() {
+	if r.s.backend == withSessions {
+		_ = r.provider.Close()
+	}
+	r.cutOff()
+	r.leave()
+}
+
+// shares returns how many partitions each replica runs, and their sum.
+func (s *service) shares() (shares []int, sum int) {
+	synctest.Wait()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	shares = make([]int, len(s.replicas))
+	for _, r := range s.running {
+		if i := slices.Index(s.replicas, r); i >= 0 {
+			shares[i]++
+			sum++
+		}
+	}
+	return shares, sum
+}
+
+// expectCovered waits, and then requires that n partitions run.
+func (s *service) expectCovered(after time.Duration, n int) (shares []int) {
+	s.t.Helper()
+	time.Sleep(after)
+	shares, sum := s.shares()
+	if sum != n {
+		s.t.Fatalf("after %v, %d of %d partitions run: %v", after, sum, n, shares)
+	}
+	return shares
+}
+
+// expectBalanced is expectCovered, with shares that differ by at most one.
+func (s *service) expectBalanced(after time.Duration, n int) {
+	s.t.Helper()
+	if shares := s.expectCovered(after, n); slices.Max(shares)-slices.Min(shares) > 1 {
+		s.t.Fatalf("after %v, the shares are %v", after, shares)
+	}
+}
+
+// takeStarts returns how many functions have started since its last call.
+func (s *service) takeStarts() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := s.starts
+	s.starts = 0
+	return n
+}
+
+// expectStarts waits for late moves, and then checks takeStarts.
+func (s *service) expectStarts(want int) {
+	s.t.Helper()
+	time.Sleep(30*time.Second + rand.N(5*time.Second))
+	if got := s.takeStarts(); got != want {
+		s.t.Errorf("%d functions have started, want %d", got, want)
+	}
+}
+
+// A roundedStore is a replica's view of a store with the clock of Kubernetes.
+type roundedStore struct{ r *replica }
+
+func (roundedStore) ClockError() (resolution, skew time.Duration) {
+	return time.Second, 30 * time.Second
+}
+
+func (s roundedStore) Read(ctx context.Context, key string) (record.Record, error) {
+	if err := s.r.fault(ctx, memory.Message{Name: key}); err != nil {
+		return record.Record{}, err
+	}
+	return s.r.s.records.Read(ctx, key)
+}
+
+func (s roundedStore) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
+	if err := s.r.fault(ctx, memory.Message{Name: key}); err != nil {
+		return record.Record{}, false, err
+	}
+	return s.r.s.records.Swap(ctx, key, old, next)
+}
