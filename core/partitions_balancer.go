@@ -43,6 +43,7 @@ type balancer struct {
 	candidates candidates
 	shortage   shortage
 	tryProblem lastingProblem
+	allFailed  bool // each try of the last batch has failed
 
 	joinedAt   time.Time
 	idleUntil  time.Time // the member tries nothing before this time
@@ -98,7 +99,7 @@ func (b *balancer) run(ctx context.Context) (confirmed bool) {
 	b.finished.Wait()
 	b.collectRuns()
 	for _, c := range b.candidates {
-		if time.Now().Before(c.doubtUntil) {
+		if c.own && time.Now().Before(c.doubtUntil) {
 			return false
 		}
 	}
@@ -296,8 +297,7 @@ func (b *balancer) addSample() {
 	}
 }
 
-// tryCandidates tries the candidates that are due, in batches. A batch has no more tries than the member lacks
-// partitions, unless the tries before it have found nothing.
+// tryCandidates tries the candidates that are due, in batches.
 func (b *balancer) tryCandidates(ctx context.Context) {
 	now := time.Now()
 	joining := !b.view.joined && !b.view.outdated
@@ -311,11 +311,7 @@ func (b *balancer) tryCandidates(ctx context.Context) {
 
 	began := time.Now()
 	for misses := 0; len(due) > 0; {
-		n := maxBatch
-		if lacking {
-			n = min(max(b.share-b.holding, misses/2), maxBatch)
-		}
-		batch := due[:min(n, len(due))]
+		batch := due[:min(b.batchSize(misses), len(due))]
 		due = due[len(batch):]
 		before := b.holding
 		b.tryBatch(ctx, batch, now)
@@ -328,6 +324,18 @@ func (b *balancer) tryCandidates(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// batchSize returns how many tries to make at once, after so many in a row that have found nothing. A member
+// should seldom get more than it lacks, and in an outage each failed try leaves a release to retry.
+func (b *balancer) batchSize(misses int) int {
+	switch {
+	case b.allFailed:
+		return 1
+	case b.holding < b.share:
+		return min(max(b.share-b.holding, misses/2), maxBatch)
+	}
+	return maxBatch
 }
 
 // report stores what the member holds or may take next, before it does: a function may crash its process at once.
@@ -370,7 +378,7 @@ func (b *balancer) tryBatch(ctx context.Context, batch []*candidate, now time.Ti
 		stayedFree := c.wasFree && c.checkIsDue(now)
 		switch {
 		case errors.Is(errs[i], ErrNotAcquired):
-			b.foundHeld(c, now)
+			b.foundHeld(c, errs[i], now)
 		case errs[i] != nil:
 			failures = append(failures, errs[i])
 			b.tryFailed(c, errs[i])
@@ -388,13 +396,18 @@ func (b *balancer) tryBatch(ctx context.Context, batch []*candidate, now time.Ti
 	if ctx.Err() == nil {
 		b.tryProblem.record(ctx, now, cmp.Or(failures...))
 	}
-	if len(failures) == len(batch) {
+	if b.allFailed = len(failures) == len(batch); b.allFailed {
 		b.idleUntil = time.Now().Add(jittered(rosterInterval / 2))
 	}
 }
 
 // foundHeld drops the candidate, unless its check is still to come: on RedLock, two tries can refuse each other.
-func (b *balancer) foundHeld(c *candidate, now time.Time) {
+// A watched lease that looks expired may have had no watcher yet, so its candidate stays for a lease.
+func (b *balancer) foundHeld(c *candidate, refusal error, now time.Time) {
+	held, known := errors.AsType[*HeldError](refusal)
+	if b.store.watchedLeases && known && held.Holder.Until.Before(now) && c.doubtUntil.IsZero() {
+		c.doubtUntil = now.Add(b.store.lease + b.store.expirySpread())
+	}
 	switch {
 	case now.Before(c.checkAt):
 	case now.Before(c.doubtUntil):

@@ -15,7 +15,7 @@ type candidate struct {
 	notBefore  time.Time // before this time there is no try at all
 	triedAt    time.Time // zero before the first try
 	offeredAt  time.Time // when the roster last named the partition, or zero
-	doubtUntil time.Time // before this time the holder may be a lost hold or a failed request of this member
+	doubtUntil time.Time // before this time a refusal may be due to a hold that nobody uses, such as a lost one
 
 	wasFree bool // the member has released the partition, and takes it beyond its share if the check finds it free
 	own     bool // other members may not know that the partition is free

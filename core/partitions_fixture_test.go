@@ -160,7 +160,8 @@ func (r *replica) leave() {
 }
 
 func (r *replica) crash() {
-	if r.s.backend == withSessions {
+	if r.s.backend == withSessions { // The server ends the session.
+		r.fails.Store(nil)
 		_ = r.provider.Close()
 	}
 	r.cutOff()

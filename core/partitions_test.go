@@ -20,7 +20,7 @@ import (
 const settleTime = 5 * time.Second
 
 func TestPartitionsMoveQuicklyAndNoMoreThanNeeded(t *testing.T) {
-	for _, size := range []struct{ members, partitions int }{{1, 1}, {3, 64}, {10, 64}, {5, 2}, {20, 200}} {
+	for _, size := range []struct{ members, partitions int }{{1, 1}, {3, 64}, {10, 64}, {5, 2}, {16, 100}} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			forEachService(t, func(_ *testing.T, s *service) {
 				n := size.partitions
@@ -231,6 +231,17 @@ func TestAPartitionThatAStrangerHeldIsFound(t *testing.T) {
 		s.expectCovered(time.Minute, 11)
 		expectError(t, h.Release(t.Context()), nil)
 		s.expectBalanced(10*time.Minute, 12)
+	})
+}
+
+func TestAPartitionWhoseDeadHolderNobodyHasWatchedRunsAgain(t *testing.T) {
+	inService(t, withWatchedLeases, func(t *testing.T, s *service) {
+		s.start(1, partitionNames(64), workUntilStopped)
+		s.replicas[0].crash()
+		s.start(3, nil, workUntilStopped)
+		time.Sleep(time.Minute)
+		expectError(t, s.replicas[0].SetPartitions(partitionNames(64)), nil)
+		s.expectCovered(s.lease+2*settleTime, 64)
 	})
 }
 

@@ -181,6 +181,15 @@ type (
 	//
 	// In a terminal: go doc -all distlock-go/core Election
 	Election = core.Election
+
+	// A PartitionGroup shares partitions of work evenly among replicas; see [core.PartitionGroup].
+	//
+	//	Run(ctx context.Context, fn func(ctx context.Context, partition string) error) error
+	//	SetPartitions(partitions []string) error
+	//	Holder(ctx context.Context, partition string) (holder Holder, held bool, err error)
+	//
+	// In a terminal: go doc -all distlock-go/core PartitionGroup
+	PartitionGroup = core.PartitionGroup
 )
 
 // MaxValue is the longest text of a [Value], in bytes.

@@ -147,8 +147,14 @@ func Elect(ctx context.Context, lock Lock, fn func(ctx context.Context) error) e
 // [core.NewElection].
 func NewElection(lock Lock, as string) *Election { return core.NewElection(lock, as) }
 
-// Leading returns the leader's handle from the context that [Elect] passed to its function,
-// or nil.
+// NewPartitionGroup returns a group whose members share these partitions evenly. Each replica calls
+// its Run. See [core.NewPartitionGroup].
+func NewPartitionGroup(locks LockProvider, name string, partitions []string) *PartitionGroup {
+	return core.NewPartitionGroup(locks, name, partitions)
+}
+
+// Leading returns the handle of the leader or the partition, from the context that [Elect] or a
+// [PartitionGroup] passed to its function, or nil.
 func Leading(ctx context.Context) Handle { return core.Leading(ctx) }
 
 // ActivityOf returns what p holds and waits for now; see [core.ActivityOf].

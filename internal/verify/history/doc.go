@@ -13,6 +13,8 @@
 // core.Once and core.Job, and the leaders of an election. Its fencing tokens put all of these in one
 // order, so their rules need no search. Each [Action] says what to record for it.
 //
+// A core.PartitionGroup acquires its locks itself, so its history is the calls of its function: see [CheckGroup].
+//
 // # Recording
 //
 // A [Recorder] is a file of fixed-size records that is mapped into memory, so

@@ -48,6 +48,10 @@
 // A metered schedule is one of Inexact whose store refuses writes that come too quickly. Its queues are short, and its
 // jobs swap their records without a hold.
 //
+// In a schedule of a group, each node is a member of one core.PartitionGroup. Beside the faults above, members
+// join, leave, change their lists and have functions that fail or return late. The faults come in phases, and after
+// each the group must come to rest with all partitions, in even shares if the lists are the same.
+//
 // A seed fixes the faults and the times; which of two goroutines runs first at one
 // instant is left to the Go scheduler, so a seed that fails may need several runs to
 // fail again.

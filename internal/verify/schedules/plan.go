@@ -38,6 +38,7 @@ type Schedule struct {
 	Seed      uint64
 	Defect    Defect
 	Crowd     bool // many nodes and no faults; see runCrowd
+	Group     bool // the nodes share partitions; see runGroup
 	LongQueue bool // faults, and so many nodes that the waiters of core/record nap or stand by, and its writers back off
 	Metered   bool // the store of Inexact is a record.Metered, and limits the writes of each record
 }

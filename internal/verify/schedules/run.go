@@ -54,13 +54,16 @@ func (s Schedule) Run() error {
 		w.store = newStore(s)
 	}
 	for range w.plan.nodes {
-		if err := w.open(true); err != nil {
+		if err := w.open(!s.Group); err != nil {
 			return err
 		}
 	}
-	if s.Crowd {
+	switch {
+	case s.Crowd:
 		w.runCrowd()
-	} else {
+	case s.Group:
+		w.runGroup()
+	default:
 		w.injectFaults()
 		w.actors.Wait()
 		w.finish()
@@ -123,6 +126,11 @@ func (sim *simulation) injectFaults() {
 		sim.injectFault(r)
 	}
 	time.Sleep(between(r, 0, sim.eventGap+5*defaultLease))
+	sim.heal()
+}
+
+// heal ends all faults.
+func (sim *simulation) heal() {
 	sim.healedAt = time.Now()
 	sim.healed.Store(true)
 	sim.down.Store(false)
@@ -139,7 +147,7 @@ func (sim *simulation) injectFault(r *rand.Rand) {
 	switch what := r.IntN(6); {
 	case what == 0:
 		sim.crash(n)
-		if err := sim.open(true); err != nil {
+		if err := sim.open(!sim.Group); err != nil {
 			sim.failf("a new node: %v", err)
 		}
 	case what == 1, what == 2 && sim.redisServers != nil:

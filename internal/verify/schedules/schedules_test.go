@@ -33,6 +33,7 @@ func replay(t *testing.T, s Schedule) string {
 
 func TestSchedules(t *testing.T) {
 	t.Run("failover", testFailovers)
+	t.Run("group", testGroups)
 	for name, kind := range kinds {
 		for _, backend := range backends {
 			t.Run(name+"/"+string(backend), func(t *testing.T) {
