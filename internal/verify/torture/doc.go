@@ -17,6 +17,8 @@
 //
 // [DefaultConfig] has the load and the fault rates of each backend, which depend on its lease.
 //
+// Partitions need processes that live for longer, so they have a run of their own: see [Group].
+//
 // # Settings
 //
 // Each process picks its settings from those that the documentation allows: a URL or a

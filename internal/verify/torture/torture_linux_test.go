@@ -81,6 +81,13 @@ func killHolders(t *testing.T, backends ...string) {
 	}
 }
 
+func TestPartitionsThroughKills(t *testing.T) {
+	t.Parallel()
+	rep, err := Group(t.Context(), "file", Config{Worker: build(t)}, 1)
+	t.Log(rep)
+	require.NoError(t, err)
+}
+
 // skipIfUnavailable skips a test whose servers are missing, or are in containers, where their
 // clocks cannot be set: see [testenv.Unavailable].
 func skipIfUnavailable(t *testing.T, err error) {

@@ -75,6 +75,7 @@ type WorkerConfig struct {
 	Patience   time.Duration // the timeout of an acquire in the recovery phase
 	Rest       time.Duration // see Config.Rest
 	Fence      *FenceClient  // see Config.Fence; or nil
+	Member     int           // unless it is 0, the process is that member of a partition group, and uses only Client
 }
 
 func (c WorkerConfig) environ() string {
@@ -93,7 +94,9 @@ func RunIfWorker(schemes ...lockurl.Scheme) {
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // Providers would log each job that a fault interrupts.
 	var j WorkerConfig
 	err := json.Unmarshal([]byte(text), &j)
-	if err == nil {
+	if err == nil && j.Member != 0 {
+		err = j.runMember(schemes)
+	} else if err == nil {
 		err = j.run(schemes)
 	}
 	if err != nil {

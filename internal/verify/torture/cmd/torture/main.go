@@ -56,6 +56,7 @@ func main() {
 	flag.IntVar(&cfg.Until.Stops, "stops", 0, "and so many stops past the lease, where there is one")
 	flag.IntVar(&cfg.Until.Sessions, "sessions", 0, "and so many sessions killed, where there are any")
 	long := flag.Bool("long", false, "run the long fault test, whose times and rates follow from the backend and -kills alone")
+	phases := flag.Int("partitions", 0, "test a partition group instead, through so many `phases` of faults; -long includes two")
 	page := flag.String("write", "", "put the result into the table of this `page`, such as docs/guarantees.md")
 	settings := make(map[string]string)
 	flag.Func("set", "give a setting this `name=value`, as the report has them, instead of picking one; may be repeated", func(s string) error {
@@ -78,14 +79,10 @@ func main() {
 		cfg = torture.DefaultConfig(backend)
 		flag.Parse() // Again, so that the flags override the defaults of the backend.
 		cfg.For = *lasts
-		runs := []torture.Config{cfg}
-		if *long {
-			runs = torture.LongRuns(backend, cfg.Until.Kills)
-		}
-		for _, one := range runs {
-			one.Settings = settings
-			one.Schemes = schemes
-			switch err := run(backend, one, *page); {
+		cfg.Settings = settings
+		cfg.Schemes = schemes
+		for _, one := range planRuns(backend, cfg, *long, *phases, *page) {
+			switch err := one(); {
 			case testenv.Unavailable(err):
 				fmt.Fprintf(os.Stderr, "torture: skipped %s: %v\n", backend, err)
 				skipped = append(skipped, backend)
@@ -96,6 +93,31 @@ func main() {
 		}
 	}
 	exit(failed, skipped)
+}
+
+// planRuns returns the runs of one backend that the flags ask for.
+func planRuns(backend string, cfg torture.Config, long bool, phases int, page string) (runs []func() error) {
+	if long {
+		for _, one := range torture.LongRuns(backend, cfg.Until.Kills) {
+			one.Settings = cfg.Settings
+			one.Schemes = cfg.Schemes
+			runs = append(runs, func() error { return run(backend, one, page) })
+		}
+		phases = max(phases, 2)
+	}
+	if phases > 0 {
+		return append(runs, func() error { return runGroup(backend, cfg, phases) })
+	}
+	return append(runs, func() error { return run(backend, cfg, page) })
+}
+
+func runGroup(backend string, cfg torture.Config, phases int) (err error) {
+	if cfg.Worker, err = os.Executable(); err != nil {
+		return err
+	}
+	rep, err := torture.Group(context.Background(), backend, cfg, phases)
+	fmt.Println(rep)
+	return err
 }
 
 // exit names the backends that have not passed, and ends the program if there are any.
