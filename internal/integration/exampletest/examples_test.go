@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -139,6 +140,13 @@ func TestExamples(t *testing.T) {
 				check(t, "redis", redisRun(t, url))
 			}
 		})
+	}
+}
+
+func TestPartitionsExample(t *testing.T) {
+	want := regexp.MustCompile(`^(replica [123] holds( \d\d){4}\n){3}replica 3 is killed\n(replica [12] holds( \d\d){6}\n){2}$`)
+	if got := (run{}).output(t, build(t)("partitions")); !want.MatchString(got) {
+		t.Errorf("the example printed\n%s", got)
 	}
 }
 
