@@ -43,12 +43,14 @@ type balancer struct {
 	candidates candidates
 	shortage   shortage
 	tryProblem lastingProblem
-	allFailed  bool // each try of the last batch has failed
+	fastest    time.Duration // the shortest time of a batch so far
+	allFailed  bool          // each try of the last batch has failed
 
-	joinedAt   time.Time
-	idleUntil  time.Time // the member tries nothing before this time
-	sampleAt   time.Time // of the next random sample
-	checkAllAt time.Time // the earliest time for the next check of the whole list
+	joinedAt    time.Time
+	gatherUntil time.Time // until then a new member waits for others; zero once it has begun to try
+	idleUntil   time.Time // the member tries nothing before this time
+	sampleAt    time.Time // of the next random sample
+	checkAllAt  time.Time // the earliest time for the next check of the whole list
 }
 
 const (
@@ -66,7 +68,8 @@ const (
 	sampleInterval = 5 * time.Second        // between two random samples
 	busyInterval   = 100 * time.Millisecond // between two steps while there are candidates
 	maxStepTime    = 500 * time.Millisecond // after which a step starts no more tries, to look at the roster again
-	maxBatch       = 32                     // tries at the same time
+	maxBatch       = 32                     // tries of a member at the same time
+	maxGroupBatch  = 128                    // and of all members together
 )
 
 func newBalancer(m *groupMember, fn partitionFunc) *balancer {
@@ -90,7 +93,7 @@ func (b *balancer) run(ctx context.Context) (confirmed bool) {
 		b.endShortage()
 		b.addSample()
 		b.tryCandidates(ctx)
-		if pause = 2 * rosterInterval; len(b.candidates) > 0 {
+		if pause = 2 * rosterInterval; len(b.candidates) > 0 || !b.gatherUntil.IsZero() {
 			pause = busyInterval
 		}
 	}
@@ -144,6 +147,7 @@ func (b *balancer) collectRuns() {
 func (b *balancer) markReleased(c *candidate, delay time.Duration, confirmed bool) {
 	c.checkAt = time.Now().Add(delay + time.Duration(min(len(b.candidates), 2000))*checkSpacing)
 	c.wasFree = confirmed
+	c.mayBeFree = true
 	c.own = true
 	if !confirmed {
 		b.markDoubtful(c)
@@ -157,17 +161,38 @@ func (b *balancer) markDoubtful(c *candidate) {
 	c.doubtUntil = time.Now().Add(cmp.Or(b.store.lease, 15*time.Second) + b.store.expirySpread())
 }
 
-// consider makes candidates of the partitions that this member does not hold, and returns them. checkers is the
-// number of members that do the same.
-func (b *balancer) consider(partitions []partition, checkers int) (added []*candidate) {
-	earliest := time.Now().Add(max(time.Until(b.idleUntil), 0) + checkDelay)
-	spread := time.Duration(len(partitions)*max(checkers, 1)) * checkSpacing
+// planChecks makes candidates of the partitions that this member does not hold, with checks. total is the number
+// of such checks in the whole group.
+func (b *balancer) planChecks(partitions []partition, total int) {
+	earliest := time.Now().Add(max(time.Until(b.gatherUntil), 0) + checkDelay)
 	for _, p := range partitions {
 		if b.runs[p] == nil {
-			added = append(added, b.candidates.add(p, earliest.Add(rand.N(spread))))
+			b.candidates.add(p, earliest.Add(rand.N(time.Duration(1+total)*checkSpacing)))
 		}
 	}
-	return added
+}
+
+// addOffers makes candidates of partitions that all members hear of, and plans this member's part of the checks.
+// Those in known were offered before, and most of them have been taken since.
+func (b *balancer) addOffers(partitions []partition, known roster.Filter) {
+	now := time.Now()
+	checks, checkers := b.view.Checks(b.view.id)
+	var own []partition
+	for _, p := range partitions {
+		if b.runs[p] != nil {
+			continue
+		}
+		c := b.candidates.add(p, time.Time{})
+		if !known.Has(p.hash) {
+			c.offeredAt = now
+		} else if c.offeredAt.IsZero() {
+			c.offeredAt = now.Add(-rosterInterval)
+		}
+		if checks(p.hash) {
+			own = append(own, p)
+		}
+	}
+	b.planChecks(own, len(partitions)*checkers)
 }
 
 // followList applies a call of SetPartitions.
@@ -185,8 +210,10 @@ func (b *balancer) followList() {
 	b.offerOwn(removed)
 	maps.DeleteFunc(b.candidates, func(p partition, _ *candidate) bool { return removed(p) })
 	b.collectRuns()
-	b.consider(slices.DeleteFunc(slices.Clone(b.list.sorted), old.has), 1)
-	b.member.request(rosterChange{listChanged: true})
+	added := slices.DeleteFunc(slices.Clone(b.list.sorted), old.has)
+	b.planChecks(added, len(added))
+	b.shortage.reset()
+	b.member.wake.signal()
 }
 
 // followRoster applies what has changed in the roster.
@@ -206,38 +233,50 @@ func (b *balancer) followRoster() {
 	case !old.joined:
 		b.begin()
 		old = b.view
-	case b.view.Active != old.Active && time.Since(b.joinedAt) < maxJoinDelay && b.started == 0:
-		b.idleUntil = b.joinedAt.Add(min(time.Since(b.joinedAt)+joinDelay, maxJoinDelay))
+	case b.view.Current.Last != old.Current.Last: // Other members run already, and what they release should not wait.
+		b.stopGathering()
+	case b.view.Active != old.Active && time.Now().Before(b.gatherUntil):
+		b.gatherUntil = b.joinedAt.Add(min(time.Since(b.joinedAt)+joinDelay, maxJoinDelay))
 	}
-	if b.view.Active != old.Active || b.view.ListChanges != old.ListChanges || b.view.outdated != old.outdated {
+	if b.view.Active != old.Active || b.view.WithList != old.WithList || b.view.outdated != old.outdated {
 		b.shortage.reset()
 	}
 	b.stopSurplus(int(min(b.view.Wanted-old.Wanted, maxPartitions)))
 
 	offered, complete := b.view.OffersSince(old.Current.Last)
 	offered.Merge(b.view.departed)
-	now := time.Now()
-	for _, c := range b.consider(b.list.matching(offered), b.view.Active.Len()) {
-		c.offeredAt = now
-	}
-	if !complete {
-		b.consider(b.list.sorted, b.view.Active.Len())
+	known, _ := old.OffersSince(old.Dropped)
+	known.Merge(old.departed)
+	if complete {
+		b.addOffers(b.list.matching(offered), known)
+	} else {
+		b.addOffers(b.list.sorted, known)
 	}
 }
 
 // begin plans the first tries of a member that has joined.
 func (b *balancer) begin() {
 	b.joinedAt = time.Now()
-	b.idleUntil = b.joinedAt.Add(joinDelay)
-	b.search()
+	b.gatherUntil = b.joinedAt.Add(joinDelay)
+	recent, _ := b.view.OffersSince(b.view.Dropped)
+	b.search(b.list.matching(recent))
 	if b.view.checksList {
-		b.consider(b.list.sorted, 1)
+		b.planChecks(b.list.sorted, len(b.list.sorted))
 	}
 }
 
-// search makes a candidate of every partition, for one try while the member is below its share.
-func (b *balancer) search() {
-	for _, p := range b.list.sorted {
+// stopGathering lets a new member try its own part of the list, which is free if the members have started
+// together. Otherwise the others offer its share, and a search of the whole list would be wasted.
+func (b *balancer) stopGathering() {
+	if !b.gatherUntil.IsZero() {
+		b.gatherUntil = time.Time{}
+		b.search(b.list.sorted[b.first:][:b.share])
+	}
+}
+
+// search makes candidates of the partitions, for one try while the member is below its share.
+func (b *balancer) search(partitions []partition) {
+	for _, p := range partitions {
 		if b.runs[p] == nil {
 			b.candidates.add(p, time.Time{})
 		}
@@ -248,7 +287,7 @@ func (b *balancer) search() {
 func (b *balancer) checkAll(checkers int) {
 	if time.Now().After(b.checkAllAt) {
 		b.checkAllAt = time.Now().Add(sampleInterval)
-		b.consider(b.list.sorted, checkers)
+		b.planChecks(b.list.sorted, len(b.list.sorted)*checkers)
 	}
 }
 
@@ -270,18 +309,18 @@ func (b *balancer) stopSurplus(wanted int) {
 
 // endShortage follows the second half of rule 1.
 func (b *balancer) endShortage() {
-	if b.holding >= b.share {
+	if b.holding >= b.share || !b.gatherUntil.IsZero() {
 		b.shortage.reset()
 		return
 	}
 	step := b.shortage.step(time.Now())
-	// A departed member probably has what is lacking. Ten steps take over two minutes.
+	// A departed member probably has what is lacking. Ten steps take two minutes.
 	explained := !b.view.departed.IsEmpty() && step < 10
 	switch {
 	case step%2 == 1:
 		b.member.request(rosterChange{wanted: b.share - b.holding})
 	case step > 0 && !explained:
-		b.search()
+		b.search(b.list.sorted)
 	}
 }
 
@@ -301,9 +340,10 @@ func (b *balancer) addSample() {
 func (b *balancer) tryCandidates(ctx context.Context) {
 	now := time.Now()
 	joining := !b.view.joined && !b.view.outdated
-	if joining || now.Before(b.idleUntil) {
+	if joining || now.Before(b.gatherUntil) || now.Before(b.idleUntil) {
 		return
 	}
+	b.stopGathering()
 	lacking := b.holding < b.share
 	size := len(b.list.sorted)
 	due := b.candidates.due(now, lacking, func(p partition) int { return (b.list.index[p] - b.first + size) % size })
@@ -314,7 +354,9 @@ func (b *balancer) tryCandidates(ctx context.Context) {
 		batch := due[:min(b.batchSize(misses), len(due))]
 		due = due[len(batch):]
 		before := b.holding
+		sent := time.Now()
 		b.tryBatch(ctx, batch, now)
+		b.pace(ctx, time.Since(sent), len(batch), b.holding-before)
 		if misses += len(batch); b.holding > before {
 			misses = 0
 		}
@@ -329,13 +371,22 @@ func (b *balancer) tryCandidates(ctx context.Context) {
 // batchSize returns how many tries to make at once, after so many in a row that have found nothing. A member
 // should seldom get more than it lacks, and in an outage each failed try leaves a release to retry.
 func (b *balancer) batchSize(misses int) int {
+	limit := min(max(maxGroupBatch/max(b.view.Active.Len(), 1), 2), maxBatch)
 	switch {
 	case b.allFailed:
 		return 1
 	case b.holding < b.share:
-		return min(max(b.share-b.holding, misses/2), maxBatch)
+		return min(max(b.share-b.holding, misses/2), limit)
 	}
-	return maxBatch
+	return limit
+}
+
+// pace pauses after tries that have found nothing, for longer the more the backend's replies are delayed. Otherwise
+// a large group can keep a server so busy that the roster changes too slowly, which causes ever more tries.
+func (b *balancer) pace(ctx context.Context, took time.Duration, tries, found int) {
+	b.fastest = min(cmp.Or(b.fastest, took), took)
+	wasted := (took - b.fastest) * time.Duration(tries-found) / time.Duration(tries)
+	_ = sleep(ctx, min(wasted*time.Duration(b.view.Active.Len())/8, maxStepTime))
 }
 
 // report stores what the member holds or may take next, before it does: a function may crash its process at once.
@@ -408,11 +459,15 @@ func (b *balancer) foundHeld(c *candidate, refusal error, now time.Time) {
 	if b.store.watchedLeases && known && held.Holder.Until.Before(now) && c.doubtUntil.IsZero() {
 		c.doubtUntil = now.Add(b.store.lease + b.store.expirySpread())
 	}
+	departed := b.view.departed.Has(c.hash)
+	c.mayBeFree = departed || now.Before(c.doubtUntil)
 	switch {
 	case now.Before(c.checkAt):
 	case now.Before(c.doubtUntil):
 		c.checkAt = now.Add(recheckDelay)
 		c.wasFree = false
+	case departed: // The next read of the roster would add it again.
+		*c = candidate{partition: c.partition, triedAt: now, offeredAt: c.offeredAt, mayBeFree: true}
 	default:
 		delete(b.candidates, c.partition)
 	}
@@ -453,7 +508,10 @@ func (b *balancer) start(ctx context.Context, c *candidate, h Handle) {
 	ctx, run.cancel = context.WithCancelCause(ctx)
 	b.runs[c.partition] = run
 	b.finished.Go(func() { run.serve(ctx, h, b.fn) })
-	if c.sample && c.offeredAt.IsZero() { // Nobody knew that this one was free, so there may be more.
+	switch unexpected := c.offeredAt.IsZero(); { // If nobody knew that this partition was free, there may be more.
+	case unexpected && c.sample:
 		b.checkAll(1)
+	case unexpected && b.started == 1:
+		b.search(b.list.sorted)
 	}
 }

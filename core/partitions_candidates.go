@@ -11,15 +11,16 @@ import (
 type candidate struct {
 	partition
 
-	checkAt    time.Time // when that check is due; zero for the candidate of a search, which needs none
+	checkAt    time.Time // when that check is due; zero if this member makes none
 	notBefore  time.Time // before this time there is no try at all
 	triedAt    time.Time // zero before the first try
 	offeredAt  time.Time // when the roster last named the partition, or zero
 	doubtUntil time.Time // before this time a refusal may be due to a hold that nobody uses, such as a lost one
 
-	wasFree bool // the member has released the partition, and takes it beyond its share if the check finds it free
-	own     bool // other members may not know that the partition is free
-	sample  bool // the partition was chosen at random, without a reason to think that it is free
+	mayBeFree bool // there is a reason to think so that is newer than the last try
+	wasFree   bool // the member has released the partition, and takes it beyond its share if the check finds it free
+	own       bool // other members may not know that the partition is free
+	sample    bool // the partition was chosen at random, without a reason to think that it is free
 }
 
 func (c *candidate) checkIsDue(now time.Time) bool {
@@ -36,6 +37,7 @@ func (all candidates) add(p partition, checkAt time.Time) *candidate {
 		c = &candidate{partition: p}
 		all[p] = c
 	}
+	c.mayBeFree = true
 	if c.checkAt.IsZero() {
 		c.checkAt = checkAt
 	}
@@ -47,9 +49,9 @@ func (all candidates) add(p partition, checkAt time.Time) *candidate {
 func (all candidates) due(now time.Time, lacking bool, position func(partition) int) (due []*candidate) {
 	retryAfter := 400*time.Millisecond + time.Duration(len(all))*time.Millisecond
 	for p, c := range all {
-		wanted := lacking && now.Sub(c.triedAt) >= retryAfter
+		wanted := lacking && c.mayBeFree && now.Sub(c.triedAt) >= retryAfter
 		switch {
-		case !lacking && c.checkAt.IsZero():
+		case !lacking && c.checkAt.IsZero() && now.Sub(c.offeredAt) > offerLifetime:
 			delete(all, p)
 		case now.Before(c.notBefore):
 		case wanted || c.checkIsDue(now):
@@ -76,7 +78,7 @@ type shortage struct {
 }
 
 const (
-	firstShortagePause = 3 * time.Second
+	firstShortagePause = 2 * time.Second
 	firstFailurePause  = 15 * time.Second
 	maxShortagePause   = 5 * time.Minute
 )

@@ -33,10 +33,15 @@ type service struct {
 	server  *memory.Server
 	records recordtest.Memory
 
-	mu       sync.Mutex
-	replicas []*replica // that have neither left nor crashed
-	running  map[string]*replica
-	starts   int
+	mu         sync.Mutex
+	replicas   []*replica // that have neither left nor crashed
+	running    map[string]*replica
+	starts     int
+	stoppedAt  map[string]time.Time // when the function of each partition last returned
+	longestGap time.Duration        // between two calls for one partition
+
+	requestCost time.Duration // for how long a request occupies the server
+	busyUntil   time.Time
 }
 
 // A replica is one member, with a provider of its own.
@@ -63,6 +68,7 @@ func forEachService(t *testing.T, test func(*testing.T, *service)) {
 func inService(t *testing.T, backend string, test func(*testing.T, *service)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &service{t: t, backend: backend, server: memory.NewServer(), running: make(map[string]*replica)}
+		s.stoppedAt = make(map[string]time.Time)
 		if backend != withSessions {
 			s.lease = 15 * time.Second
 		}
@@ -126,11 +132,15 @@ func (r *replica) run(ctx context.Context, partition string, work partitionWork)
 	}
 	s.running[partition] = r
 	s.starts++
+	if at, ran := s.stoppedAt[partition]; ran {
+		s.longestGap = max(s.longestGap, time.Since(at))
+	}
 	s.mu.Unlock()
 	defer func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		delete(s.running, partition)
+		s.stoppedAt[partition] = time.Now()
 	}()
 	return work(ctx, partition)
 }
@@ -141,12 +151,21 @@ func (r *replica) fault(_ context.Context, m memory.Message) error {
 	}
 	if m.Op != memory.OpRenew {
 		r.requests.Add(1)
-		time.Sleep(time.Millisecond)
+		time.Sleep(time.Millisecond + r.s.queueRequest())
 	}
 	if fails := r.fails.Load(); fails != nil && (*fails)(m.Name) {
 		return errors.New("connection refused")
 	}
 	return nil
+}
+
+// queueRequest returns how long it takes until the server has served a new request.
+func (s *service) queueRequest() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	wait := max(time.Until(s.busyUntil), 0) + s.requestCost
+	s.busyUntil = time.Now().Add(wait)
+	return wait
 }
 
 func (r *replica) failFor(selected func(name string) bool) { r.fails.Store(&selected) }

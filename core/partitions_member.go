@@ -39,6 +39,7 @@ type groupMember struct {
 	// Only the goroutine of run uses the rest, and leave after that has ended.
 	next       groupView             // what the next round publishes
 	handle     Handle                // of the member lock, or nil
+	listHash   roster.Hash           // of the list that the member had at its last write
 	rotatedAt  time.Time             // when the current offers of the roster were first seen
 	departures map[int]roster.Filter // the reports of departed members
 }
@@ -49,24 +50,22 @@ type groupView struct {
 
 	id         int           // of this member, or -1 before it has one
 	joined     bool          // the member has been in the roster
-	checksList bool          // the member was the first to join with its list; see roster.Roster.Checked
+	checksList bool          // no other member was known to have its list when the member joined
 	departed   roster.Filter // what departed members may still hold
 	outdated   bool          // the roster could not be read or written for groupTimeout
 }
 
 // A rosterChange is what a member wants to write. The zero value changes nothing.
 type rosterChange struct {
-	offer       roster.Filter
-	wanted      int        // how many partitions the member lacks
-	listChanged bool       // the member has replaced its list
-	depart      roster.IDs // members that seem to have died
-	unlist      roster.IDs // departed members that hold nothing any more
+	offer  roster.Filter
+	wanted int        // how many partitions the member lacks
+	depart roster.IDs // members that seem to have died
+	unlist roster.IDs // departed members that hold nothing any more
 }
 
 func (c *rosterChange) merge(other rosterChange) {
 	c.offer.Merge(other.offer)
 	c.wanted = max(c.wanted, other.wanted)
-	c.listChanged = c.listChanged || other.listChanged
 	for id := range other.depart.All() {
 		c.depart.Add(id)
 	}
@@ -193,9 +192,10 @@ func (m *groupMember) round(ctx context.Context) error {
 		noID = m.takeID(ctx)
 	}
 	change := m.takePending()
-	wronglyListed := m.hasID() && m.next.Active.Has(m.next.id) == m.leaving.Load()
+	corrected := current
+	m.setOwnEntry(&corrected, m.store.group.list.Load())
 	joins := m.hasID() && !m.next.joined // The reply to an earlier write may have been lost.
-	if joins || wronglyListed || change != (rosterChange{}) {
+	if joins || corrected != current || change != (rosterChange{}) {
 		err = m.write(ctx, change)
 	}
 	return cmp.Or(noID, err, m.readDepartures(ctx))
@@ -253,24 +253,20 @@ func (m *groupMember) setID(ctx context.Context, id int, h Handle) {
 
 // write stores the change and this member's own entry. After an error the change is pending again.
 func (m *groupMember) write(ctx context.Context, change rosterChange) error {
-	var added bool
+	list := m.store.group.list.Load()
+	var active bool
 	current, err := updateStored(ctx, m.store.rosterLock, func(r *roster.Roster) {
 		m.apply(r, change)
-		switch {
-		case !m.hasID():
-		case m.leaving.Load():
-			r.Active.Remove(m.next.id)
-		default:
-			m.addSelf(r)
-			added = true
-		}
+		active = m.setOwnEntry(r, list)
 	})
 	if err != nil {
 		m.enqueue(change)
 		return err
 	}
 	m.setRoster(current)
-	if added && !m.next.joined {
+	m.listHash = list.hash
+	if active && !m.next.joined {
+		m.next.checksList = current.WithList.Len() == 1
 		m.next.joined = true
 		m.publish()
 		m.watch.wake.signal() // The roster may be full of members that died long ago.
@@ -280,38 +276,35 @@ func (m *groupMember) write(ctx context.Context, change rosterChange) error {
 
 func (m *groupMember) apply(r *roster.Roster, change rosterChange) {
 	for id := range change.depart.All() {
-		r.Active.Remove(id)
+		r.Deactivate(id)
 	}
 	for id := range change.unlist.All() {
 		if !r.Active.Has(id) {
 			r.Listed.Remove(id)
-			r.Checked = 0
 		}
 	}
 	if !change.offer.IsEmpty() {
 		r.Offer(change.offer, r.Previous.Last == m.next.Previous.Last && time.Since(m.rotatedAt) >= offerLifetime)
 	}
-	if change.listChanged {
-		r.ListChanges++
-		r.Checked = 0
-	}
 	r.Wanted += uint32(change.wanted)
 }
 
-// addSelf makes this member active. A new member also asks for its share.
-func (m *groupMember) addSelf(r *roster.Roster) {
-	r.Active.Add(m.next.id)
-	r.Listed.Add(m.next.id)
-	if m.next.joined {
-		return
+// setOwnEntry makes the roster right about this member, and reports whether that is active. A new member also
+// asks for its share.
+func (m *groupMember) setOwnEntry(r *roster.Roster, list *partitionList) (active bool) {
+	if !m.hasID() {
+		return false
 	}
-	list := m.store.group.list.Load()
-	share, _ := r.Share(m.next.id, len(list.sorted))
-	r.Wanted += uint32(share)
-	if r.Checked != list.hash {
-		r.Checked = list.hash
-		m.next.checksList = true
+	if m.leaving.Load() {
+		r.Deactivate(m.next.id)
+		return false
 	}
+	r.Activate(m.next.id, list.hash, !m.next.joined || list.hash != m.listHash)
+	if !m.next.joined {
+		share, _ := r.Share(m.next.id, len(list.sorted))
+		r.Wanted += uint32(share)
+	}
+	return true
 }
 
 // readDepartures reads the report of each departed member once.

@@ -20,9 +20,10 @@ type Roster struct {
 	Active IDs // the members among which the partitions are shared
 	Listed IDs // those, and the departed members that may still hold partitions
 
-	Wanted      uint32 // the sum of the partitions that members have asked for
-	ListChanges uint32 // counts how often a member has replaced its list
-	Checked     Hash   // a list whose partitions a member has undertaken to try since the last offer, or 0
+	Wanted uint32 // the sum of the partitions that members have asked for
+
+	List     Hash // of the newest list of partitions
+	WithList IDs  // the active members that are known to have that list
 
 	Current, Previous Offers
 	Dropped           uint32 // the number of the last offer that is in neither of them
@@ -34,6 +35,38 @@ type Offers struct {
 	Partitions Filter
 }
 
+// Activate adds a member with that list, or updates its entry. The list becomes the newest if it is new to the
+// member, or if nobody has the newest any more. Otherwise members with different lists would keep writing.
+func (r *Roster) Activate(id int, list Hash, isNew bool) {
+	r.Active.Add(id)
+	r.Listed.Add(id)
+	r.WithList.Remove(id)
+	if replaces := isNew || r.WithList.Len() == 0; replaces && list != r.List {
+		r.List = list
+		r.WithList = IDs{}
+	}
+	if list == r.List {
+		r.WithList.Add(id)
+	}
+}
+
+// Deactivate marks a member as departed.
+func (r *Roster) Deactivate(id int) {
+	r.Active.Remove(id)
+	r.WithList.Remove(id)
+}
+
+// Checks returns which offered partitions the member has to check, and about how many members check each. Members
+// with the same list divide that work, so that each partition has at least three of them, if there are so many.
+func (r *Roster) Checks(id int) (checks func(Hash) bool, checkers int) {
+	if !r.WithList.Has(id) {
+		return func(Hash) bool { return true }, r.Active.Len()
+	}
+	parts := Hash(max(r.WithList.Len()/3, 1))
+	own := Hash(r.WithList.rank(id)) % parts
+	return func(h Hash) bool { return h%parts == own }, r.WithList.Len() / int(parts)
+}
+
 // Offer announces released partitions. With rotate it first drops the previous offers.
 func (r *Roster) Offer(partitions Filter, rotate bool) {
 	if rotate {
@@ -43,7 +76,6 @@ func (r *Roster) Offer(partitions Filter, rotate bool) {
 	}
 	r.Current.Last++
 	r.Current.Partitions.Merge(partitions)
-	r.Checked = 0
 }
 
 // OffersSince returns at least the partitions of the offers after the one with the number seen. complete is
@@ -72,14 +104,10 @@ func (r *Roster) Departed() IDs {
 // member counts as active. The shares add up to n and differ by at most one. A join raises nobody's share, and a
 // departure lowers nobody's, so no partition moves between two members that both stay.
 func (r *Roster) Share(id, n int) (share, before int) {
-	members := 1
-	rank := 0
-	for other := range r.Active.After(id) {
-		members++
-		if other < id {
-			rank++
-		}
-	}
+	active := r.Active
+	active.Add(id)
+	members := active.Len()
+	rank := active.rank(id)
 	share = n / members
 	before = rank*share + min(rank, n%members)
 	if rank < n%members {

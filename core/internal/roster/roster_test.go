@@ -36,6 +36,24 @@ func TestSharesAreEvenAndAJoinRaisesNone(t *testing.T) {
 	}
 }
 
+func TestEachPartitionHasAFewCheckers(t *testing.T) {
+	var r Roster
+	for members := 1; members <= 40; members++ {
+		r.Activate(3*members, 1, true)
+		for h := range Hash(20) {
+			n := 0
+			for id := range r.Active.All() {
+				if checks, _ := r.Checks(id); checks(h) {
+					n++
+				}
+			}
+			if n < min(members, 3) || n > 5 {
+				t.Fatalf("%d of %d members check a partition", n, members)
+			}
+		}
+	}
+}
+
 func TestIDsFormARing(t *testing.T) {
 	var s IDs
 	for _, id := range []int{0, 7, 9, MaxMembers - 1} {
@@ -84,15 +102,16 @@ func TestThePauseGrowsAndIsForgotten(t *testing.T) {
 }
 
 func TestFormatOneIsFrozen(t *testing.T) {
-	r := Roster{Wanted: 1, ListChanges: 2, Checked: HashOf("a"), Current: Offers{Last: 5}, Previous: Offers{Last: 4}, Dropped: 3}
-	r.Active.Add(9)
+	r := Roster{Wanted: 1, Current: Offers{Last: 5}, Previous: Offers{Last: 4}, Dropped: 3}
+	r.Activate(9, HashOf("a"), true)
+	r.Active.Add(2)
 	r.Listed.Add(10)
 	r.Current.Partitions.Add(HashOf("b"))
 	if n := len(Encode(r)); n > 1024 {
 		t.Errorf("a roster has %d bytes, which is too long for a value", n)
 	}
 	all := Encode(r) + Encode(Report{6, r.Current.Partitions}) + Encode(Failures{7, 8})
-	if got := fmt.Sprintf("%.8x", sha256.Sum256([]byte(all))); got != "979998a9dd50abd5" {
+	if got := fmt.Sprintf("%.8x", sha256.Sum256([]byte(all))); got != "73154deceabc1bf7" {
 		t.Errorf("the hash of the values is %s", got)
 	}
 }

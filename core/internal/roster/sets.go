@@ -30,6 +30,16 @@ func (s *IDs) Len() (n int) {
 	return n
 }
 
+// rank returns how many IDs of the set are smaller than id.
+func (s *IDs) rank(id int) (n int) {
+	for smaller := range id {
+		if s.Has(smaller) {
+			n++
+		}
+	}
+	return n
+}
+
 // All yields the IDs in ascending order.
 func (s *IDs) All() iter.Seq[int] { return s.After(-1) }
 
