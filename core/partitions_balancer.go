@@ -69,7 +69,7 @@ const (
 	busyInterval   = 100 * time.Millisecond // between two steps while there are candidates
 	maxStepTime    = 500 * time.Millisecond // after which a step starts no more tries, to look at the roster again
 	maxBatch       = 32                     // tries of a member at the same time
-	maxGroupBatch  = 128                    // and of all members together
+	maxGroupBatch  = 128                    // such tries of the whole group, beyond what the members lack
 )
 
 func newBalancer(m *groupMember, fn partitionFunc) *balancer {
@@ -356,12 +356,12 @@ func (b *balancer) tryCandidates(ctx context.Context) {
 		before := b.holding
 		sent := time.Now()
 		b.tryBatch(ctx, batch, now)
-		b.pace(ctx, time.Since(sent), len(batch), b.holding-before)
+		b.pace(time.Since(sent), len(batch), b.holding-before)
 		if misses += len(batch); b.holding > before {
 			misses = 0
 		}
 		satisfied := lacking && b.holding >= b.share
-		if satisfied || ctx.Err() != nil || time.Since(began) >= maxStepTime || time.Now().Before(b.idleUntil) {
+		if satisfied || b.idleUntil.Sub(began) >= maxStepTime || sleep(ctx, time.Until(b.idleUntil)) != nil {
 			b.store.group.changed.signal()
 			return
 		}
@@ -376,17 +376,25 @@ func (b *balancer) batchSize(misses int) int {
 	case b.allFailed:
 		return 1
 	case b.holding < b.share:
-		return min(max(b.share-b.holding, misses/2), limit)
+		return min(max(b.share-b.holding, min(misses/2, limit)), maxBatch)
 	}
 	return limit
 }
 
-// pace pauses after tries that have found nothing, for longer the more the backend's replies are delayed. Otherwise
+// pace pauses after tries that were of no use, for longer the more the backend's replies are delayed. Otherwise
 // a large group can keep a server so busy that the roster changes too slowly, which causes ever more tries.
-func (b *balancer) pace(ctx context.Context, took time.Duration, tries, found int) {
+// The members that lack the most pause least.
+func (b *balancer) pace(took time.Duration, tries, started int) {
 	b.fastest = min(cmp.Or(b.fastest, took), took)
-	wasted := (took - b.fastest) * time.Duration(tries-found) / time.Duration(tries)
-	_ = sleep(ctx, min(wasted*time.Duration(b.view.Active.Len())/8, maxStepTime))
+	wasted := (took - b.fastest) * time.Duration(tries-started) / time.Duration(tries)
+	pause := wasted * time.Duration(b.view.Active.Len())
+	if lacks := b.share - b.holding; lacks > 0 {
+		pause /= time.Duration(4 * lacks)
+	}
+	if b.allFailed {
+		pause = jittered(rosterInterval / 2)
+	}
+	b.idleUntil = time.Now().Add(min(pause, rosterInterval))
 }
 
 // report stores what the member holds or may take next, before it does: a function may crash its process at once.
@@ -447,9 +455,7 @@ func (b *balancer) tryBatch(ctx context.Context, batch []*candidate, now time.Ti
 	if ctx.Err() == nil {
 		b.tryProblem.record(ctx, now, cmp.Or(failures...))
 	}
-	if b.allFailed = len(failures) == len(batch); b.allFailed {
-		b.idleUntil = time.Now().Add(jittered(rosterInterval / 2))
-	}
+	b.allFailed = len(failures) == len(batch)
 }
 
 // foundHeld drops the candidate, unless its check is still to come: on RedLock, two tries can refuse each other.
@@ -467,7 +473,7 @@ func (b *balancer) foundHeld(c *candidate, refusal error, now time.Time) {
 		c.checkAt = now.Add(recheckDelay)
 		c.wasFree = false
 	case departed: // The next read of the roster would add it again.
-		*c = candidate{partition: c.partition, triedAt: now, offeredAt: c.offeredAt, mayBeFree: true}
+		*c = candidate{partition: c.partition, shuffle: c.shuffle, triedAt: now, offeredAt: c.offeredAt, mayBeFree: true}
 	default:
 		delete(b.candidates, c.partition)
 	}
@@ -495,6 +501,7 @@ func (b *balancer) tryFailed(c *candidate, err error) {
 	}
 	c.notBefore = time.Now().Add(rosterInterval)
 	c.checkAt = c.notBefore
+	c.wasFree = false
 	b.markDoubtful(c)
 }
 

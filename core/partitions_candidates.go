@@ -2,6 +2,7 @@ package core
 
 import (
 	"cmp"
+	"math/rand/v2"
 	"slices"
 	"time"
 )
@@ -10,6 +11,8 @@ import (
 // A member that has its share only checks, a little later, that somebody has taken them.
 type candidate struct {
 	partition
+
+	shuffle uint64 // random
 
 	checkAt    time.Time // when that check is due; zero if this member makes none
 	notBefore  time.Time // before this time there is no try at all
@@ -34,7 +37,7 @@ type candidates map[partition]*candidate
 func (all candidates) add(p partition, checkAt time.Time) *candidate {
 	c := all[p]
 	if c == nil {
-		c = &candidate{partition: p}
+		c = &candidate{partition: p, shuffle: rand.Uint64()}
 		all[p] = c
 	}
 	c.mayBeFree = true
@@ -44,8 +47,9 @@ func (all candidates) add(p partition, checkAt time.Time) *candidate {
 	return c
 }
 
-// due returns the candidates to try now. Those that have waited longest come first, so that failing ones block
-// no others. Then come the likely ones, and then the order is that of position, which differs among the members.
+// due returns the candidates to try now. Those that were free come first, and then those that have waited
+// longest, so that failing ones block no others. The newest offer decides next, and then position, which differs
+// among the members.
 func (all candidates) due(now time.Time, lacking bool, position func(partition) int) (due []*candidate) {
 	retryAfter := 400*time.Millisecond + time.Duration(len(all))*time.Millisecond
 	for p, c := range all {
@@ -59,8 +63,17 @@ func (all candidates) due(now time.Time, lacking bool, position func(partition) 
 		}
 	}
 	slices.SortFunc(due, func(a, b *candidate) int {
+		switch {
+		case a.wasFree && !b.wasFree:
+			return -1
+		case b.wasFree && !a.wasFree:
+			return 1
+		}
 		if order := cmp.Or(a.triedAt.Compare(b.triedAt), b.offeredAt.Compare(a.offeredAt)); order != 0 {
 			return order
+		}
+		if !a.offeredAt.IsZero() { // Offers are often neighbours in the list, so all members would try the same first.
+			return cmp.Compare(a.shuffle, b.shuffle)
 		}
 		return cmp.Compare(position(a.partition), position(b.partition))
 	})
