@@ -16,7 +16,8 @@ import (
 // A balancer decides which partitions one member of a PartitionGroup runs. No assignment is stored. One goroutine
 // follows these rules:
 //
-//  1. A member below its share takes any free partition. If it finds none, it asks the others.
+//  1. A member below its share takes any free partition. If it finds none, it asks the others, once all
+//     have the same list. A new member asks at once.
 //  2. A member above its share stops partitions only when it is asked, and no more than were asked for. So members
 //     with different lists come to rest.
 //  3. A member that has its share takes a partition that it has found free twice, a few seconds apart.
@@ -317,9 +318,9 @@ func (b *balancer) endShortage() {
 	// A departed member probably has what is lacking. Ten steps take two minutes.
 	explained := !b.view.departed.IsEmpty() && step < 10
 	switch {
-	case step%2 == 1:
+	case step%2 == 1 && b.view.HasOneList(): // Otherwise the others may stop partitions that this member lacks in its list.
 		b.member.request(rosterChange{wanted: b.share - b.holding})
-	case step > 0 && !explained:
+	case step > 0 && step%2 == 0 && !explained:
 		b.search(b.list.sorted)
 	}
 }

@@ -50,7 +50,7 @@ type groupView struct {
 
 	id         int           // of this member, or -1 before it has one
 	joined     bool          // the member has been in the roster
-	checksList bool          // no other member was known to have its list when the member joined
+	checksList bool          // when the member joined, it was alone or the lists differed
 	departed   roster.Filter // what departed members may still hold
 	outdated   bool          // the roster could not be read or written for groupTimeout
 }
@@ -266,7 +266,7 @@ func (m *groupMember) write(ctx context.Context, change rosterChange) error {
 	m.setRoster(current)
 	m.listHash = list.hash
 	if active && !m.next.joined {
-		m.next.checksList = current.WithList.Len() == 1
+		m.next.checksList = current.Active.Len() == 1 || !current.HasOneList()
 		m.next.joined = true
 		m.publish()
 		m.watch.wake.signal() // The roster may be full of members that died long ago.

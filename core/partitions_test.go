@@ -51,6 +51,40 @@ func TestPartitionsMoveQuicklyAndNoMoreThanNeeded(t *testing.T) {
 	}
 }
 
+// rollOut replaces a quarter of the replicas every two seconds.
+func (s *service) rollOut(partitions []string) {
+	step := len(s.replicas) / 4
+	for range 4 {
+		for range step {
+			s.join(partitions, workUntilStopped)
+		}
+		time.Sleep(2 * time.Second)
+		for range step {
+			s.replicas[0].leave()
+		}
+	}
+}
+
+func TestARolloutStopsNoPartitionForLong(t *testing.T) {
+	forEachService(t, func(t *testing.T, s *service) {
+		s.start(8, partitionNames(64), workUntilStopped)
+		s.rollOut(partitionNames(64))
+		s.expectBalanced(3*settleTime, 64)
+		if s.longestGap > settleTime {
+			t.Errorf("a partition has not run for %v", s.longestGap)
+		}
+	})
+}
+
+func TestPartitionsComeToRestOnAnOverloadedServer(t *testing.T) {
+	inService(t, withLeases, func(_ *testing.T, s *service) {
+		s.requestCost = 2 * time.Millisecond
+		s.start(24, partitionNames(400), workUntilStopped)
+		s.rollOut(partitionNames(400))
+		s.expectBalanced(90*time.Second, 400)
+	})
+}
+
 func TestPartitionsOfSeveralCrashedMembersRunAgain(t *testing.T) {
 	forEachService(t, func(_ *testing.T, s *service) {
 		s.start(6, partitionNames(64), workUntilStopped)

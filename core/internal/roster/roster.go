@@ -56,6 +56,9 @@ func (r *Roster) Deactivate(id int) {
 	r.WithList.Remove(id)
 }
 
+// HasOneList reports whether all active members are known to have the same list.
+func (r *Roster) HasOneList() bool { return r.WithList == r.Active }
+
 // Checks returns which offered partitions the member has to check, and about how many members check each. Members
 // with the same list divide that work, so that each partition has at least three of them, if there are so many.
 func (r *Roster) Checks(id int) (checks func(Hash) bool, checkers int) {

@@ -17,6 +17,13 @@ func (p *Proxy) Stats() Stats {
 	return p.stats
 }
 
+// OpenConnections returns how many connections are open now.
+func (p *Proxy) OpenConnections() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.conns)
+}
+
 // Turns returns how many times a client sent data first, or after the server had last sent
 // some. For a client that waits for its reply this is the number of round trips; requests
 // sent together, before the proxy has seen any reply, are one turn. A turn is counted when

@@ -98,9 +98,8 @@ func CheckGroup(terms []Term, rests []Rest) error {
 // Check returns an error unless the group was at rest:
 //
 //   - Coverage: each partition of any list runs, and only on members that have it in their list.
-//   - If all lists are the same, nothing starts or stops, and the shares differ by at most one.
-//
-// With different lists a member may keep asking for its share, so a partition need not run all of the time.
+//   - Nothing starts or stops.
+//   - Balance: if all lists are the same, the shares differ by at most one.
 func (r Rest) Check(terms []Term) error {
 	listedBy := make(map[string]int)
 	shares := make(map[int]int)
@@ -119,7 +118,7 @@ func (r Rest) Check(terms []Term) error {
 			continue
 		case !slices.Contains(r.Lists[term.Member], term.Partition):
 			return fmt.Errorf("a member runs a partition that its list lacks: %+v", term)
-		case sameLists && !throughout:
+		case !throughout:
 			return fmt.Errorf("a partition moves between %d and %d: %+v", r.From, r.To, term)
 		}
 		delete(uncovered, term.Partition)

@@ -5,7 +5,7 @@ import (
 )
 
 // groupCost is about how many other schedules take as long as one of a group.
-const groupCost = 20
+const groupCost = 40
 
 func testGroups(t *testing.T) {
 	for _, backend := range []Backend{Memory, Redis, Cluster, RedLock, Record, Inexact, SQL} {

@@ -175,8 +175,22 @@ func (f *fleet) follow(ctx context.Context, event func() error) (string, error) 
 	}
 }
 
+// longestGap returns the longest time for which a partition has not run, if it has stopped after since.
+func (f *fleet) longestGap(since int64) (longest time.Duration) {
+	terms := f.terms.Terms()
+	slices.SortFunc(terms, func(a, b history.Term) int { return cmp.Compare(a.Begin, b.Begin) })
+	stopped := make(map[string]int64)
+	for _, term := range terms {
+		if at := stopped[term.Partition]; at > since {
+			longest = max(longest, time.Duration(term.Begin-at))
+		}
+		stopped[term.Partition] = term.End
+	}
+	return longest
+}
+
 // costAtRest returns a member's mean round trips a second to one server, with its renewals, and the most
-// connections that a member has opened to that server so far.
+// connections that a member keeps to that server.
 func (f *fleet) costAtRest() []string {
 	if len(f.servers.Addrs) == 0 {
 		return []string{"–", "–"}
@@ -188,7 +202,7 @@ func (f *fleet) costAtRest() []string {
 	time.Sleep(costTime)
 	for _, m := range f.members {
 		turns += m.proxies[0].Turns()
-		connections = max(connections, m.proxies[0].Stats().Connections)
+		connections = max(connections, m.proxies[0].OpenConnections())
 	}
 	return []string{fmt.Sprintf("%.1f", float64(turns)/float64(len(f.members))/costTime.Seconds()), strconv.Itoa(connections)}
 }

@@ -21,21 +21,27 @@ import (
 	"strings"
 	"time"
 
+	"github.com/redis/go-redis/v9/logging"
+
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/verify/history"
 )
 
-const header = `| backend | partitions / members | start | join | exit | crash | rollout | round trips a second | connections |
-|---|---|---|---|---|---|---|---|---|`
+const header = `| backend | partitions / members | start | join | exit | crash | rollout | its longest gap | round trips a second | connections |
+|---|---|---|---|---|---|---|---|---|---|`
 
 // rolloutSteps is the most steps of a rolling deployment. Each starts a quarter of the new members, as Kubernetes
-// does by default, and stops as many old ones two seconds later.
+// does by default, and then stops as many old ones.
 const rolloutSteps = 4
+
+// rolloutPause is the time that a new replica needs to start, and then to become ready.
+const rolloutPause = 3 * time.Second
 
 func main() {
 	list := flag.String("backend", "", "a list of "+backends.Names(measured(), backendName)+" (default all)")
 	sizes := flag.String("size", "", "a list of `partitions/members` (default 64/3 and 64/10, and 1000/50 on redis, postgres and etcd)")
 	flag.Parse()
+	logging.Disable() // go-redis would log the crash.
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	err := run(ctx, *list, strings.Fields(*sizes))
 	stop()
@@ -93,6 +99,7 @@ func measure(ctx context.Context, b backends.Backend, size string) (err error) {
 	}
 	row := []string{b.Title, size}
 	var cost []string
+	var began int64 // of the last event
 	for _, event := range []func() error{
 		func() error { return f.join(ctx, members) },
 		func() error { return f.join(ctx, 1) },
@@ -103,6 +110,7 @@ func measure(ctx context.Context, b backends.Backend, size string) (err error) {
 		f.crash,
 		func() error { return rollOut(ctx, f, members) },
 	} {
+		began = f.now()
 		cell, err := f.follow(ctx, event)
 		if err != nil {
 			return fmt.Errorf("after %q: %w", row, err)
@@ -111,6 +119,7 @@ func measure(ctx context.Context, b backends.Backend, size string) (err error) {
 			cost = f.costAtRest()
 		}
 	}
+	row = append(row, fmt.Sprintf("%.1f s", f.longestGap(began).Seconds()))
 	fmt.Println("|", strings.Join(append(row, cost...), " | "), "|")
 	return nil
 }
@@ -120,10 +129,11 @@ func rollOut(ctx context.Context, f *fleet, members int) error {
 	old := len(f.members)
 	step := (members + rolloutSteps - 1) / rolloutSteps
 	for ; members > 0; members -= step {
+		time.Sleep(rolloutPause)
 		if err := f.join(ctx, min(step, members)); err != nil {
 			return err
 		}
-		time.Sleep(2 * time.Second)
+		time.Sleep(rolloutPause)
 		stay := max(members-step, 0)
 		f.leave(old - stay)
 		old = stay
