@@ -59,9 +59,9 @@ linters:
           files: ["${config-path}/core/*.go", "!$test"]
           allow: [$gostd, github.com/distlock/distlock-go/core/internal/onend, github.com/distlock/distlock-go/core/internal/pin, github.com/distlock/distlock-go/core/internal/wait,
             &calendar github.com/distlock/distlock-go/core/internal/calendar, &runrecord github.com/distlock/distlock-go/core/internal/runrecord,
-            github.com/distlock/distlock-go/core/internal/decide, github.com/distlock/distlock-go/core/internal/defaultlog]
+            github.com/distlock/distlock-go/core/internal/decide, github.com/distlock/distlock-go/core/internal/defaultlog, github.com/distlock/distlock-go/core/internal/roster]
         decisions-do-no-io:
-          files: ["${config-path}/core/internal/{calendar,runrecord,decide}/**", "!$test"]
+          files: ["${config-path}/core/internal/{calendar,runrecord,decide,roster}/**", "!$test"]
           allow: [cmp, crypto/sha256, encoding, errors, fmt, iter, math, slices, sort, strconv, strings, time, unicode, *calendar, *runrecord]
         suite-and-engine-are-apart:
           files: ["${config-path}/core/{driver,locktest}/**", "!$test"]

@@ -205,7 +205,7 @@ func (b *balancer) followList() {
 	removed := func(p partition) bool { return !b.list.has(p) }
 	for p, run := range b.runs {
 		if removed(p) {
-			run.stop(partitionRemoved)
+			run.stop(errPartitionRemoved)
 		}
 	}
 	b.offerOwn(removed)
@@ -303,7 +303,7 @@ func (b *balancer) stopSurplus(wanted int) {
 	})
 	slices.SortFunc(healthy, func(x, y *partitionRun) int { return cmp.Compare(x.number, y.number) })
 	for _, run := range healthy[:min(max(len(healthy)-b.share, 0), wanted)] {
-		run.stop(partitionMoves)
+		run.stop(errPartitionMoves)
 		b.holding--
 	}
 }

@@ -26,22 +26,22 @@ type partitionRun struct {
 	released bool        // the backend has confirmed the release of a hold that was not lost
 }
 
-// A stopCause is the cause of the context of a partition that the group has stopped. It matches
+// A stopError is the cause of the context of a partition that the group has stopped. It matches
 // context.Canceled, because packages such as net/http return the cause instead of that error.
-type stopCause string
+type stopError string
 
-func (c stopCause) Error() string { return string(c) }
-func (stopCause) Unwrap() error   { return context.Canceled }
+func (c stopError) Error() string { return string(c) }
+func (stopError) Unwrap() error   { return context.Canceled }
 
 const (
-	partitionMoves   stopCause = "distlock: the partition moves to another member"
-	partitionRemoved stopCause = "distlock: the partition was removed from the list"
+	errPartitionMoves   stopError = "distlock: the partition moves to another member"
+	errPartitionRemoved stopError = "distlock: the partition was removed from the list"
 )
 
 var errReturnedEarly = errors.New("the function has returned nil before its context had ended")
 
 // stop tells the function to return.
-func (r *partitionRun) stop(cause stopCause) {
+func (r *partitionRun) stop(cause stopError) {
 	r.stopping.Store(true)
 	r.cancel(cause)
 }
