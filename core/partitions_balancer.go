@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/distlock/distlock-go/core/internal/roster"
@@ -16,8 +17,7 @@ import (
 // A balancer decides which partitions one member of a PartitionGroup runs. No assignment is stored. One goroutine
 // follows these rules:
 //
-//  1. A member below its share takes any free partition. If it finds none, it asks the others, once all
-//     have the same list. A new member asks at once.
+//  1. A member below its share takes any free partition. If it finds none, it asks the others.
 //  2. A member above its share stops partitions only when it is asked, and no more than were asked for. So members
 //     with different lists come to rest.
 //  3. A member that has its share takes a partition that it has found free twice, a few seconds apart.
@@ -41,11 +41,14 @@ type balancer struct {
 	started  int // counts the runs
 	finished sync.WaitGroup
 
-	candidates candidates
-	shortage   shortage
-	tryProblem lastingProblem
-	fastest    time.Duration // the shortest time of a batch so far
-	allFailed  bool          // each try of the last batch has failed
+	candidates    candidates
+	shortage      shortage
+	probation     probation
+	capacity      int       // how many partitions the provider seems able to hold; see makeRoom
+	capacityUntil time.Time // when the member tests that again
+	tryProblem    lastingProblem
+	fastest       time.Duration // the shortest time of a batch so far
+	allFailed     bool          // each try of the last batch has failed
 
 	joinedAt    time.Time
 	gatherUntil time.Time // until then a new member waits for others; zero once it has begun to try
@@ -80,6 +83,7 @@ func newBalancer(m *groupMember, fn partitionFunc) *balancer {
 		view:       &groupView{id: -1},
 		runs:       make(map[partition]*partitionRun),
 		candidates: make(candidates),
+		probation:  probation{failedAt: make(map[partition]time.Time)},
 		tryProblem: lastingProblem{store: m.store, problem: "a partition group cannot acquire partitions", solved: "the partition group can acquire partitions again"},
 		sampleAt:   time.Now().Add(sampleInterval),
 	}
@@ -91,6 +95,7 @@ func (b *balancer) run(ctx context.Context) (confirmed bool) {
 		b.collectRuns()
 		b.followList()
 		b.followRoster()
+		b.makeRoom(ctx, b.view.err)
 		b.endShortage()
 		b.addSample()
 		b.tryCandidates(ctx)
@@ -123,6 +128,7 @@ func (b *balancer) offerOwn(selected func(partition) bool) {
 func (b *balancer) collectRuns() {
 	b.holding = 0
 	now := time.Now()
+	var failed []partition
 	for p, run := range b.runs {
 		if !run.done.Load() {
 			if !run.stopping.Load() {
@@ -137,11 +143,55 @@ func (b *balancer) collectRuns() {
 		c := b.candidates.add(p, time.Time{})
 		b.markReleased(c, takeBackDelay, run.released)
 		c.triedAt = now // A hold that is lost at once must not cause a busy loop.
-		if run.failed.Load() && b.view.Active.Len() > 1 {
+		if run.failed.Load() && b.view.Alive.Len() > 1 {
 			c.notBefore = now.Add(failedDelay)
-			b.shortage.recordFailure(now)
+			failed = append(failed, p)
 		}
 	}
+	if len(failed) > 0 {
+		b.probation.record(failed, len(b.healthyRuns()))
+	}
+	b.member.broken.Store(b.probation.active())
+}
+
+// healthyRuns returns the runs whose functions are meant to go on, the oldest first.
+func (b *balancer) healthyRuns() []*partitionRun {
+	healthy := slices.DeleteFunc(slices.Collect(maps.Values(b.runs)), func(r *partitionRun) bool {
+		return r.stopping.Load() || r.failed.Load()
+	})
+	slices.SortFunc(healthy, func(x, y *partitionRun) int { return x.startedAt.Compare(y.startedAt) })
+	return healthy
+}
+
+// makeRoom is for a request that was refused just after the member has taken partitions. The provider has probably
+// reached a limit, such as that of open files or PostgreSQL's MaxHolds, and could never use the roster again. So the
+// member stops a few of the new partitions, and takes no others for a minute. It stops no older ones, because the
+// server may refuse everybody.
+func (b *balancer) makeRoom(ctx context.Context, refusal error) {
+	atLimit := Explain(refusal).Class == Refused || errors.Is(refusal, syscall.EMFILE)
+	if !atLimit || time.Now().Before(b.capacityUntil) {
+		return
+	}
+	fresh := slices.DeleteFunc(b.healthyRuns(), func(r *partitionRun) bool { return time.Since(r.startedAt) > groupTimeout })
+	if len(fresh) == 0 {
+		return
+	}
+	room := min(3+b.holding/64, len(fresh))
+	for _, run := range fresh[len(fresh)-room:] {
+		run.stop(errPartitionMoves)
+	}
+	b.holding -= room
+	b.capacity = b.holding
+	b.capacityUntil = time.Now().Add(time.Minute)
+	b.store.reportProblem(ctx, b.tryProblem.problem, b.store.group.name, withoutName(refusal))
+}
+
+// spareCapacity returns how many more locks the member may take; see makeRoom.
+func (b *balancer) spareCapacity() int {
+	if time.Now().Before(b.capacityUntil) {
+		return max(b.capacity-len(b.runs), 0)
+	}
+	return maxPartitions
 }
 
 // markReleased plans the check of a partition that this member has released. The takers of many need longer.
@@ -213,7 +263,7 @@ func (b *balancer) followList() {
 	b.collectRuns()
 	added := slices.DeleteFunc(slices.Clone(b.list.sorted), old.has)
 	b.planChecks(added, len(added))
-	b.shortage.reset()
+	b.shortage.hurry()
 	b.member.wake.signal()
 }
 
@@ -227,7 +277,10 @@ func (b *balancer) followRoster() {
 	if !b.view.joined {
 		return
 	}
-	b.share, b.first = b.view.Share(b.view.id, len(b.list.sorted))
+	b.share, b.first = b.view.Share(b.view.id, len(b.list.sorted), b.store.hash)
+	if standsBy := b.view.Alive.Has(b.view.id) && !b.view.Active.Has(b.view.id); standsBy {
+		b.share = 0
+	}
 	switch {
 	case b.view == old:
 		return
@@ -240,7 +293,7 @@ func (b *balancer) followRoster() {
 		b.gatherUntil = b.joinedAt.Add(min(time.Since(b.joinedAt)+joinDelay, maxJoinDelay))
 	}
 	if b.view.Active != old.Active || b.view.WithList != old.WithList || b.view.outdated != old.outdated {
-		b.shortage.reset()
+		b.shortage.hurry()
 	}
 	b.stopSurplus(int(min(b.view.Wanted-old.Wanted, maxPartitions)))
 
@@ -298,10 +351,7 @@ func (b *balancer) stopSurplus(wanted int) {
 	if wanted == 0 {
 		return
 	}
-	healthy := slices.DeleteFunc(slices.Collect(maps.Values(b.runs)), func(r *partitionRun) bool {
-		return r.stopping.Load() || r.failed.Load()
-	})
-	slices.SortFunc(healthy, func(x, y *partitionRun) int { return cmp.Compare(x.number, y.number) })
+	healthy := b.healthyRuns()
 	for _, run := range healthy[:min(max(len(healthy)-b.share, 0), wanted)] {
 		run.stop(errPartitionMoves)
 		b.holding--
@@ -310,16 +360,21 @@ func (b *balancer) stopSurplus(wanted int) {
 
 // endShortage follows the second half of rule 1.
 func (b *balancer) endShortage() {
-	if b.holding >= b.share || !b.gatherUntil.IsZero() {
+	lacks := min(max(b.share-b.holding, 0), b.spareCapacity())
+	b.shortage.unmet = min(b.shortage.unmet, lacks)
+	if lacks == 0 || !b.gatherUntil.IsZero() || b.probation.active() {
 		b.shortage.reset()
 		return
 	}
 	step := b.shortage.step(time.Now())
-	// A departed member probably has what is lacking. Ten steps take two minutes.
-	explained := !b.view.departed.IsEmpty() && step < 10
+	// With different lists, the others may stop partitions that this member cannot take. So it asks only once.
+	mayAsk := b.view.HasOneList() || lacks > b.shortage.unmet
+	// A member without a share probably has what is lacking. Ten steps take two minutes.
+	explained := b.view.Listed != b.view.Active && step < 10
 	switch {
-	case step%2 == 1 && b.view.HasOneList(): // Otherwise the others may stop partitions that this member lacks in its list.
-		b.member.request(rosterChange{wanted: b.share - b.holding})
+	case step%2 == 1 && mayAsk:
+		b.shortage.unmet = lacks
+		b.member.request(rosterChange{wanted: lacks})
 	case step > 0 && step%2 == 0 && !explained:
 		b.search(b.list.sorted)
 	}
@@ -334,192 +389,5 @@ func (b *balancer) addSample() {
 	b.sampleAt = now.Add(sampleInterval)
 	if p := b.list.sorted[rand.N(len(b.list.sorted))]; b.runs[p] == nil && b.candidates[p] == nil {
 		b.candidates.add(p, now).sample = true
-	}
-}
-
-// tryCandidates tries the candidates that are due, in batches.
-func (b *balancer) tryCandidates(ctx context.Context) {
-	now := time.Now()
-	joining := !b.view.joined && !b.view.outdated
-	if joining || now.Before(b.gatherUntil) || now.Before(b.idleUntil) {
-		return
-	}
-	b.stopGathering()
-	lacking := b.holding < b.share
-	size := len(b.list.sorted)
-	due := b.candidates.due(now, lacking, func(p partition) int { return (b.list.index[p] - b.first + size) % size })
-	b.report(ctx, due, lacking)
-
-	began := time.Now()
-	for misses := 0; len(due) > 0; {
-		batch := due[:min(b.batchSize(misses), len(due))]
-		due = due[len(batch):]
-		before := b.holding
-		sent := time.Now()
-		b.tryBatch(ctx, batch, now)
-		b.pace(time.Since(sent), len(batch), b.holding-before)
-		if misses += len(batch); b.holding > before {
-			misses = 0
-		}
-		satisfied := lacking && b.holding >= b.share
-		if satisfied || b.idleUntil.Sub(began) >= maxStepTime || sleep(ctx, time.Until(b.idleUntil)) != nil {
-			b.store.group.changed.signal()
-			return
-		}
-	}
-}
-
-// batchSize returns how many tries to make at once, after so many in a row that have found nothing. A member
-// should seldom get more than it lacks, and in an outage each failed try leaves a release to retry.
-func (b *balancer) batchSize(misses int) int {
-	limit := min(max(maxGroupBatch/max(b.view.Active.Len(), 1), 2), maxBatch)
-	switch {
-	case b.allFailed:
-		return 1
-	case b.holding < b.share:
-		return min(max(b.share-b.holding, min(misses/2, limit)), maxBatch)
-	}
-	return limit
-}
-
-// pace pauses after tries that were of no use, for longer the more the backend's replies are delayed. Otherwise
-// a large group can keep a server so busy that the roster changes too slowly, which causes ever more tries.
-// The members that lack the most pause least.
-func (b *balancer) pace(took time.Duration, tries, started int) {
-	b.fastest = min(cmp.Or(b.fastest, took), took)
-	wasted := (took - b.fastest) * time.Duration(tries-started) / time.Duration(tries)
-	pause := wasted * time.Duration(b.view.Active.Len())
-	if lacks := b.share - b.holding; lacks > 0 {
-		pause /= time.Duration(4 * lacks)
-	}
-	if b.allFailed {
-		pause = jittered(rosterInterval / 2)
-	}
-	b.idleUntil = time.Now().Add(min(pause, rosterInterval))
-}
-
-// report stores what the member holds or may take next, before it does: a function may crash its process at once.
-func (b *balancer) report(ctx context.Context, due []*candidate, lacking bool) {
-	var partitions roster.Filter
-	for p := range b.runs {
-		partitions.Add(p.hash)
-	}
-	settled := true // Otherwise each step would write a shorter report.
-	for p, c := range b.candidates {
-		if c.own {
-			partitions.Add(p.hash)
-		}
-		if c.own || lacking {
-			settled = false
-		}
-	}
-	if lacking {
-		for _, c := range due {
-			partitions.Add(c.hash)
-		}
-	}
-	b.member.reporter.include(ctx, partitions, settled)
-}
-
-// tryBatch tries the candidates at the same time. now is when they were found to be due.
-func (b *balancer) tryBatch(ctx context.Context, batch []*candidate, now time.Time) {
-	handles := make([]Handle, len(batch))
-	errs := make([]error, len(batch))
-	var requests sync.WaitGroup
-	for i, c := range batch {
-		requests.Go(func() { handles[i], errs[i] = b.store.tryPartition(ctx, c.partition) })
-	}
-	requests.Wait()
-
-	var failures []error
-	var unwanted []int
-	for i, c := range batch {
-		c.triedAt = now
-		stayedFree := c.wasFree && c.checkIsDue(now)
-		switch {
-		case errors.Is(errs[i], ErrNotAcquired):
-			b.foundHeld(c, errs[i], now)
-		case errs[i] != nil:
-			failures = append(failures, errs[i])
-			b.tryFailed(c, errs[i])
-		case b.holding < b.share || stayedFree:
-			b.start(ctx, c, handles[i])
-		default:
-			unwanted = append(unwanted, i)
-			requests.Go(func() { errs[i] = handles[i].Release(context.WithoutCancel(ctx)) })
-		}
-	}
-	requests.Wait()
-	for _, i := range unwanted {
-		b.foundFree(batch[i], errs[i] == nil)
-	}
-	if ctx.Err() == nil {
-		b.tryProblem.record(ctx, now, cmp.Or(failures...))
-	}
-	b.allFailed = len(failures) == len(batch)
-}
-
-// foundHeld drops the candidate, unless its check is still to come: on RedLock, two tries can refuse each other.
-// A watched lease that looks expired may have had no watcher yet, so its candidate stays for a lease.
-func (b *balancer) foundHeld(c *candidate, refusal error, now time.Time) {
-	held, known := errors.AsType[*HeldError](refusal)
-	if b.store.watchedLeases && known && held.Holder.Until.Before(now) && c.doubtUntil.IsZero() {
-		c.doubtUntil = now.Add(b.store.lease + b.store.expirySpread())
-	}
-	departed := b.view.departed.Has(c.hash)
-	c.mayBeFree = departed || now.Before(c.doubtUntil)
-	switch {
-	case now.Before(c.checkAt):
-	case now.Before(c.doubtUntil):
-		c.checkAt = now.Add(recheckDelay)
-		c.wasFree = false
-	case departed: // The next read of the roster would add it again.
-		*c = candidate{partition: c.partition, shuffle: c.shuffle, triedAt: now, offeredAt: c.offeredAt, mayBeFree: true}
-	default:
-		delete(b.candidates, c.partition)
-	}
-}
-
-// foundFree plans the second check of rule 3. The member has held the lock for a moment, and others may have
-// dropped their candidates because of that. So it offers the partition.
-//
-// A free sample usually belongs to a dead member whose own lock expires a little later. The second check waits
-// for that, so that the partitions go straight to the members whose shares grow.
-func (b *balancer) foundFree(c *candidate, released bool) {
-	if c.sample {
-		b.markReleased(c, b.store.expirySpread(), released)
-		b.member.watch.checkEverybody()
-		return
-	}
-	b.markReleased(c, recheckDelay, released)
-	b.member.offer(c.partition)
-}
-
-// tryFailed keeps the candidate. The request may have been granted, in which case the provider releases the lock.
-func (b *balancer) tryFailed(c *candidate, err error) {
-	if errors.Is(err, ErrInvalid) || errors.Is(err, ErrClosed) {
-		b.member.fail(err)
-	}
-	c.notBefore = time.Now().Add(rosterInterval)
-	c.checkAt = c.notBefore
-	c.wasFree = false
-	b.markDoubtful(c)
-}
-
-// start runs the function under h.
-func (b *balancer) start(ctx context.Context, c *candidate, h Handle) {
-	delete(b.candidates, c.partition)
-	b.started++
-	b.holding++
-	b.shortage.reset()
-	run := &partitionRun{partition: c.partition, member: b.member, number: b.started}
-	ctx, run.cancel = context.WithCancelCause(ctx)
-	b.runs[c.partition] = run
-	b.finished.Go(func() { run.serve(ctx, h, b.fn) })
-	switch unexpected := c.offeredAt.IsZero(); { // If nobody knew that this partition was free, there may be more.
-	case unexpected && c.sample:
-		b.checkAll(1)
-	case unexpected && b.started == 1:
-		b.search(b.list.sorted)
 	}
 }

@@ -32,6 +32,7 @@ type groupMember struct {
 	wake     wakeup
 	view     atomic.Pointer[groupView]
 	leaving  atomic.Bool // the functions of all partitions were told to return
+	broken   atomic.Bool // see probation
 
 	mu      sync.Mutex
 	pending rosterChange // not written yet
@@ -39,6 +40,7 @@ type groupMember struct {
 	// Only the goroutine of run uses the rest, and leave after that has ended.
 	next       groupView             // what the next round publishes
 	handle     Handle                // of the member lock, or nil
+	left       bool                  // the member is making its last write
 	listHash   roster.Hash           // of the list that the member had at its last write
 	rotatedAt  time.Time             // when the current offers of the roster were first seen
 	departures map[int]roster.Filter // the reports of departed members
@@ -52,6 +54,7 @@ type groupView struct {
 	joined     bool          // the member has been in the roster
 	checksList bool          // when the member joined, it was alone or the lists differed
 	departed   roster.Filter // what departed members may still hold
+	err        error         // of the last round
 	outdated   bool          // the roster could not be read or written for groupTimeout
 }
 
@@ -158,6 +161,7 @@ func (m *groupMember) run(ctx context.Context) {
 		if busy && m.next.Roster != before { // Others write, so the lock is not stuck.
 			err = nil
 		}
+		m.next.err = err
 		m.next.outdated = problem.record(ctx, began, err)
 		m.publish()
 		if !m.wake.sleep(ctx, rosterInterval-writeDelay-time.Since(began)) || sleepJittered(ctx, writeDelay) != nil {
@@ -276,10 +280,10 @@ func (m *groupMember) write(ctx context.Context, change rosterChange) error {
 
 func (m *groupMember) apply(r *roster.Roster, change rosterChange) {
 	for id := range change.depart.All() {
-		r.Deactivate(id)
+		r.Depart(id)
 	}
 	for id := range change.unlist.All() {
-		if !r.Active.Has(id) {
+		if !r.Alive.Has(id) {
 			r.Listed.Remove(id)
 		}
 	}
@@ -292,16 +296,17 @@ func (m *groupMember) apply(r *roster.Roster, change rosterChange) {
 // setOwnEntry makes the roster right about this member, and reports whether that is active. A new member also
 // asks for its share.
 func (m *groupMember) setOwnEntry(r *roster.Roster, list *partitionList) (active bool) {
-	if !m.hasID() {
+	if !m.hasID() || m.left {
 		return false
 	}
-	if m.leaving.Load() {
-		r.Deactivate(m.next.id)
+	spared := m.broken.Load() && r.CanSpare(m.next.id) // If most functions fail, the cause is not the replicas.
+	if spared || m.leaving.Load() {
+		r.StandBy(m.next.id)
 		return false
 	}
 	r.Activate(m.next.id, list.hash, !m.next.joined || list.hash != m.listHash)
 	if !m.next.joined {
-		share, _ := r.Share(m.next.id, len(list.sorted))
+		share, _ := r.Share(m.next.id, len(list.sorted), m.store.hash)
 		r.Wanted += uint32(share)
 	}
 	return true
@@ -337,6 +342,7 @@ func (m *groupMember) leave(ctx context.Context, confirmed bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
+	m.left = true
 	var last rosterChange
 	last.depart.Add(m.next.id)
 	if confirmed {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // A partitionFunc is the argument of PartitionGroup.Run.
@@ -16,9 +17,9 @@ type partitionFunc = func(ctx context.Context, partition string) error
 type partitionRun struct {
 	partition
 
-	member *groupMember
-	number int // grows with each run of the member
-	cancel context.CancelCauseFunc
+	member    *groupMember
+	startedAt time.Time
+	cancel    context.CancelCauseFunc
 
 	stopping atomic.Bool // the function was told to return, so the partition no longer counts for the share
 	failed   atomic.Bool // the function has returned by itself

@@ -24,7 +24,8 @@ import (
 //   - failures:KEY2 is held only for a write. Its value is the roster.Failures of one partition.
 type groupStore struct {
 	group      *PartitionGroup
-	key        string // see internalKey
+	key        string      // see internalKey
+	hash       roster.Hash // of the name
 	rosterLock Lock
 
 	lease         time.Duration // of the provider, or 0
@@ -35,7 +36,7 @@ type groupStore struct {
 const groupTimeout = 5 * time.Second
 
 func newGroupStore(g *PartitionGroup) *groupStore {
-	s := &groupStore{group: g, key: internalKey(g.name)}
+	s := &groupStore{group: g, key: internalKey(g.name), hash: roster.HashOf(g.name)}
 	s.rosterLock = g.locks.NewLock(internalPrefix + "group:" + s.key)
 	if e, ok := engineOf(s.rosterLock); ok {
 		s.lease, s.watchedLeases = e.Expiry()

@@ -222,10 +222,12 @@ func TestAFailedPartitionRunsElsewhereAfterAGrowingPause(t *testing.T) {
 	})
 }
 
-func TestABrokenReplicaGetsPartitionsRarely(t *testing.T) {
+func TestPartitionsLeaveBrokenReplicas(t *testing.T) {
 	inService(t, withLeases, func(t *testing.T, s *service) {
 		s.start(2, partitionNames(12), workUntilStopped)
-		s.join(partitionNames(12), func(context.Context, string) error { return errors.New("disk full") })
+		for range 2 {
+			s.join(partitionNames(12), func(context.Context, string) error { return errors.New("disk full") })
+		}
 		covered := 0
 		for range 1800 {
 			time.Sleep(time.Second)
@@ -233,13 +235,13 @@ func TestABrokenReplicaGetsPartitionsRarely(t *testing.T) {
 				covered++
 			}
 		}
-		if covered < 1600 {
+		if covered < 1200 {
 			t.Errorf("all partitions have run in %d of 1800 seconds", covered)
 		}
 	})
 }
 
-func TestRequestsAtRestDoNotGrowWithPartitions(t *testing.T) {
+func TestPartitionsCostNoRequestsAtRest(t *testing.T) {
 	for _, size := range []struct{ members, partitions int }{{3, 6}, {3, 10_000}, {50, 1000}} {
 		inService(t, withSessions, func(t *testing.T, s *service) {
 			s.start(size.members, partitionNames(size.partitions), workUntilStopped)
@@ -255,6 +257,40 @@ func TestRequestsAtRestDoNotGrowWithPartitions(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPartitionsReturnToAMemberWhileListsDiffer(t *testing.T) {
+	inService(t, withLeases, func(t *testing.T, s *service) {
+		s.start(3, partitionNames(64), workUntilStopped)
+		s.start(1, partitionNames(63), workUntilStopped)
+		s.replicas[0].cutOff()
+		time.Sleep(40 * time.Second)
+		s.replicas[0].fails.Store(nil)
+		if shares := s.expectCovered(30*time.Second, 64); shares[0] < 15 {
+			t.Errorf("the shares are %v", shares)
+		}
+	})
+}
+
+func TestPartitionsOfAStoppingMemberAreNotPolledUntilItIsKilled(t *testing.T) {
+	forEachService(t, func(t *testing.T, s *service) {
+		killed := make(chan struct{})
+		s.start(3, partitionNames(64), workUntilStopped)
+		s.start(1, partitionNames(64), func(context.Context, string) error {
+			<-killed
+			return nil
+		})
+		stopping := s.replicas[3]
+		stopping.leave()
+		s.replicas[0].requests.Store(0)
+		time.Sleep(30 * time.Second)
+		if n := s.replicas[0].requests.Load(); n > 300 {
+			t.Errorf("a member has sent %d requests in 30 s", n)
+		}
+		stopping.crash()
+		close(killed)
+		s.expectBalanced(s.lease+settleTime, 64)
+	})
 }
 
 func TestAPartitionThatAStrangerHeldIsFound(t *testing.T) {

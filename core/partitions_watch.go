@@ -66,18 +66,18 @@ func (w *memberWatch) round(ctx context.Context) {
 		if w.peers[id] == nil {
 			w.peers[id] = new(peerState)
 		}
-		if !view.Active.Has(id) {
+		if !view.Alive.Has(id) {
 			w.checkDeparted(ctx, id, view.Listed.Len())
-		} else if w.checkActive(ctx, id) && !all {
+		} else if w.checkAlive(ctx, id) && !all {
 			break
 		}
 	}
 	maps.DeleteFunc(w.peers, func(id int, _ *peerState) bool { return !checked.Has(id) })
 }
 
-// checkActive marks the member as departed if it seems dead. It reports whether the round can stop there,
+// checkAlive marks the member as departed if it seems dead. It reports whether the round can stop there,
 // because the member watches the next ones or the backend fails.
-func (w *memberWatch) checkActive(ctx context.Context, id int) (stop bool) {
+func (w *memberWatch) checkAlive(ctx context.Context, id int) (stop bool) {
 	peer := w.peers[id]
 	peer.freeSince = time.Time{}
 	if w.member.store.watchedLeases {

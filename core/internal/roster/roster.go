@@ -18,6 +18,7 @@ import (
 // A Roster is the one value that all members of a group read and change. Its counters may wrap around.
 type Roster struct {
 	Active IDs // the members among which the partitions are shared
+	Alive  IDs // those, and the members that stand by because they are stopping or seem broken
 	Listed IDs // those, and the departed members that may still hold partitions
 
 	Wanted uint32 // the sum of the partitions that members have asked for
@@ -39,6 +40,7 @@ type Offers struct {
 // member, or if nobody has the newest any more. Otherwise members with different lists would keep writing.
 func (r *Roster) Activate(id int, list Hash, isNew bool) {
 	r.Active.Add(id)
+	r.Alive.Add(id)
 	r.Listed.Add(id)
 	r.WithList.Remove(id)
 	if replaces := isNew || r.WithList.Len() == 0; replaces && list != r.List {
@@ -50,9 +52,24 @@ func (r *Roster) Activate(id int, list Hash, isNew bool) {
 	}
 }
 
-// Deactivate marks a member as departed.
-func (r *Roster) Deactivate(id int) {
+// StandBy lists a live member without a share.
+func (r *Roster) StandBy(id int) {
+	r.Depart(id)
+	r.Alive.Add(id)
+	r.Listed.Add(id)
+}
+
+// CanSpare reports whether at least half of the live members are active without this one.
+func (r *Roster) CanSpare(id int) bool {
+	without := *r
+	without.StandBy(id)
+	return 2*without.Active.Len() >= without.Alive.Len()
+}
+
+// Depart marks a member as departed.
+func (r *Roster) Depart(id int) {
 	r.Active.Remove(id)
+	r.Alive.Remove(id)
 	r.WithList.Remove(id)
 }
 
@@ -66,7 +83,7 @@ func (r *Roster) Checks(id int) (checks func(Hash) bool, checkers int) {
 		return func(Hash) bool { return true }, r.Active.Len()
 	}
 	parts := Hash(max(r.WithList.Len()/3, 1))
-	own := Hash(r.WithList.rank(id)) % parts
+	own := Hash(r.WithList.rank(id, 0)) % parts
 	return func(h Hash) bool { return h%parts == own }, r.WithList.Len() / int(parts)
 }
 
@@ -94,23 +111,25 @@ func (r *Roster) OffersSince(seen uint32) (partitions Filter, complete bool) {
 	return partitions, unseen <= r.Current.Last-r.Dropped
 }
 
-// Departed returns the listed members that are not active.
+// Departed returns the listed members that are not alive.
 func (r *Roster) Departed() IDs {
 	departed := r.Listed
-	for id := range r.Active.All() {
+	for id := range r.Alive.All() {
 		departed.Remove(id)
 	}
 	return departed
 }
 
-// Share returns how many of n partitions the member should hold, and the sum of the shares of smaller IDs. The
+// Share returns how many of n partitions the member should hold, and the sum of the shares before it. The
 // member counts as active. The shares add up to n and differ by at most one. A join raises nobody's share, and a
 // departure lowers nobody's, so no partition moves between two members that both stay.
-func (r *Roster) Share(id, n int) (share, before int) {
+//
+// The hash of the group's name orders the members, so that the same replicas do not get the larger shares of all groups.
+func (r *Roster) Share(id, n int, group Hash) (share, before int) {
 	active := r.Active
 	active.Add(id)
 	members := active.Len()
-	rank := active.rank(id)
+	rank := active.rank(id, group)
 	share = n / members
 	before = rank*share + min(rank, n%members)
 	if rank < n%members {

@@ -20,7 +20,7 @@ func TestSharesAreEvenAndAJoinRaisesNone(t *testing.T) {
 			r.Active.Add(joining)
 			sum := 0
 			for id := range r.Active.All() {
-				share, before := r.Share(id, n)
+				share, before := r.Share(id, n, 0)
 				extra := share - n/r.Active.Len()
 				raised := id != joining && share > former[id]
 				if before != sum || extra < 0 || extra > 1 || raised {
@@ -32,6 +32,18 @@ func TestSharesAreEvenAndAJoinRaisesNone(t *testing.T) {
 			if sum != n {
 				t.Fatalf("the shares add up to %d, want %d", sum, n)
 			}
+		}
+	}
+}
+
+func TestEachMemberGetsTheSinglePartitionOfSomeGroup(t *testing.T) {
+	var r Roster
+	for id := range 4 {
+		r.Active.Add(id)
+	}
+	for id := range 4 {
+		if share, _ := r.Share(id, 1, Hash(id)); share != 1 {
+			t.Errorf("member %d has a share of %d", id, share)
 		}
 	}
 }
@@ -111,7 +123,7 @@ func TestFormatOneIsFrozen(t *testing.T) {
 		t.Errorf("a roster has %d bytes, which is too long for a value", n)
 	}
 	all := Encode(r) + Encode(Report{6, r.Current.Partitions}) + Encode(Failures{7, 8})
-	if got := fmt.Sprintf("%.8x", sha256.Sum256([]byte(all))); got != "73154deceabc1bf7" {
+	if got := fmt.Sprintf("%.8x", sha256.Sum256([]byte(all))); got != "118f498d2b5cbe66" {
 		t.Errorf("the hash of the values is %s", got)
 	}
 }

@@ -30,10 +30,11 @@ func (s *IDs) Len() (n int) {
 	return n
 }
 
-// rank returns how many IDs of the set are smaller than id.
-func (s *IDs) rank(id int) (n int) {
-	for smaller := range id {
-		if s.Has(smaller) {
+// rank returns how many IDs of the set come before id, in an order that the hash selects.
+func (s *IDs) rank(id int, order Hash) (n int) {
+	mask := int(order % MaxMembers)
+	for other := range s.All() {
+		if other^mask < id^mask {
 			n++
 		}
 	}
@@ -57,7 +58,7 @@ func (s *IDs) After(id int) iter.Seq[int] {
 
 // A Filter is a set of partitions as a Bloom filter with one hash function. It has a fixed size, and means the
 // same to members with different lists. It may seem to contain partitions that were never added.
-type Filter [256]byte
+type Filter [240]byte
 
 // A Hash stands for the name of a partition.
 type Hash uint64
