@@ -8,15 +8,14 @@ import (
 // A shortage paces a member that stays below its share. The member asks the others for partitions and searches its
 // whole list, in turn. The pauses grow, because members with different lists may never get their shares.
 type shortage struct {
+	firstPause time.Duration
+
 	nextAt time.Time // of the next step; zero if the member has made progress since the last one
 	steps  int       // since then
 	unmet  int       // the least that the member has lacked since it last asked
 }
 
-const (
-	firstShortagePause = 2 * time.Second
-	maxShortagePause   = 5 * time.Minute
-)
+const maxShortagePause = 5 * time.Minute
 
 // reset is for a member that has got a partition, or lacks none.
 func (s *shortage) reset() {
@@ -26,7 +25,7 @@ func (s *shortage) reset() {
 
 // hurry is reset for a change of the group. Frequent changes do not put the next step off.
 func (s *shortage) hurry() {
-	if s.steps = 0; time.Until(s.nextAt) > firstShortagePause {
+	if s.steps = 0; time.Until(s.nextAt) > s.firstPause {
 		s.nextAt = time.Time{}
 	}
 }
@@ -34,13 +33,13 @@ func (s *shortage) hurry() {
 // step returns the number of the step that is due, from 1, or else 0.
 func (s *shortage) step(now time.Time) int {
 	if s.nextAt.IsZero() {
-		s.nextAt = now.Add(firstShortagePause)
+		s.nextAt = now.Add(s.firstPause)
 	}
 	if now.Before(s.nextAt) {
 		return 0
 	}
 	s.steps++
-	s.nextAt = now.Add(min(firstShortagePause<<min(s.steps/2, 10), maxShortagePause))
+	s.nextAt = now.Add(min(s.firstPause<<min(s.steps/2, 10), maxShortagePause))
 	return s.steps
 }
 

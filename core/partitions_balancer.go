@@ -58,22 +58,11 @@ type balancer struct {
 }
 
 const (
-	// A new member waits for others that start with it: for joinDelay after the last of them, up to maxJoinDelay.
-	joinDelay    = 1500 * time.Millisecond
-	maxJoinDelay = 2500 * time.Millisecond
-
-	// These delays leave a free partition to the members that lack one, which read the roster every second.
-	checkDelay    = 1500 * time.Millisecond // from an offer to the first check
-	recheckDelay  = 2 * time.Second         // from a check to the next
-	takeBackDelay = 3500 * time.Millisecond // from the member's own release to its check
-	failedDelay   = 6 * time.Second         // from the release of a failed partition to any try; others need two checks
-
-	checkSpacing   = 2 * time.Millisecond   // spreads checks, to about 500 a second in the whole group
-	sampleInterval = 5 * time.Second        // between two random samples
-	busyInterval   = 100 * time.Millisecond // between two steps while there are candidates
-	maxStepTime    = 500 * time.Millisecond // after which a step starts no more tries, to look at the roster again
-	maxBatch       = 32                     // tries of a member at the same time
-	maxGroupBatch  = 128                    // such tries of the whole group, beyond what the members lack
+	checkSpacing  = 2 * time.Millisecond   // spreads checks, to about 500 a second in the whole group
+	busyInterval  = 100 * time.Millisecond // between two steps while there are candidates
+	maxStepTime   = 500 * time.Millisecond // after which a step starts no more tries, to look at the roster again
+	maxBatch      = 32                     // tries of a member at the same time
+	maxGroupBatch = 128                    // such tries of the whole group, beyond what the members lack
 )
 
 func newBalancer(m *groupMember, fn partitionFunc) *balancer {
@@ -83,9 +72,10 @@ func newBalancer(m *groupMember, fn partitionFunc) *balancer {
 		view:       &groupView{id: -1},
 		runs:       make(map[partition]*partitionRun),
 		candidates: make(candidates),
+		shortage:   shortage{firstPause: 2 * m.store.rosterInterval},
 		probation:  probation{failedAt: make(map[partition]time.Time)},
 		tryProblem: lastingProblem{store: m.store, problem: "a partition group cannot acquire partitions", solved: "the partition group can acquire partitions again"},
-		sampleAt:   time.Now().Add(sampleInterval),
+		sampleAt:   time.Now().Add(m.store.sampleInterval),
 	}
 }
 
@@ -99,7 +89,7 @@ func (b *balancer) run(ctx context.Context) (confirmed bool) {
 		b.endShortage()
 		b.addSample()
 		b.tryCandidates(ctx)
-		if pause = 2 * rosterInterval; len(b.candidates) > 0 || !b.gatherUntil.IsZero() {
+		if pause = 2 * b.store.rosterInterval; len(b.candidates) > 0 || !b.gatherUntil.IsZero() {
 			pause = busyInterval
 		}
 	}
@@ -141,10 +131,10 @@ func (b *balancer) collectRuns() {
 			continue
 		}
 		c := b.candidates.add(p, time.Time{})
-		b.markReleased(c, takeBackDelay, run.released)
+		b.markReleased(c, b.store.takeBackDelay, run.released)
 		c.triedAt = now // A hold that is lost at once must not cause a busy loop.
 		if run.failed.Load() && b.view.Alive.Len() > 1 {
-			c.notBefore = now.Add(failedDelay)
+			c.notBefore = now.Add(b.store.failedDelay)
 			failed = append(failed, p)
 		}
 	}
@@ -172,7 +162,7 @@ func (b *balancer) makeRoom(ctx context.Context, refusal error) {
 	if !atLimit || time.Now().Before(b.capacityUntil) {
 		return
 	}
-	fresh := slices.DeleteFunc(b.healthyRuns(), func(r *partitionRun) bool { return time.Since(r.startedAt) > groupTimeout })
+	fresh := slices.DeleteFunc(b.healthyRuns(), func(r *partitionRun) bool { return time.Since(r.startedAt) > b.store.requestTimeout })
 	if len(fresh) == 0 {
 		return
 	}
@@ -215,7 +205,7 @@ func (b *balancer) markDoubtful(c *candidate) {
 // planChecks makes candidates of the partitions that this member does not hold, with checks. total is the number
 // of such checks in the whole group.
 func (b *balancer) planChecks(partitions []partition, total int) {
-	earliest := time.Now().Add(max(time.Until(b.gatherUntil), 0) + checkDelay)
+	earliest := time.Now().Add(max(time.Until(b.gatherUntil), 0) + b.store.checkDelay)
 	for _, p := range partitions {
 		if b.runs[p] == nil {
 			b.candidates.add(p, earliest.Add(rand.N(time.Duration(1+total)*checkSpacing)))
@@ -237,7 +227,7 @@ func (b *balancer) addOffers(partitions []partition, known roster.Filter) {
 		if !known.Has(p.hash) {
 			c.offeredAt = now
 		} else if c.offeredAt.IsZero() {
-			c.offeredAt = now.Add(-rosterInterval)
+			c.offeredAt = now.Add(-b.store.rosterInterval)
 		}
 		if checks(p.hash) {
 			own = append(own, p)
@@ -290,7 +280,7 @@ func (b *balancer) followRoster() {
 	case b.view.Current.Last != old.Current.Last: // Other members run already, and what they release should not wait.
 		b.stopGathering()
 	case b.view.Active != old.Active && time.Now().Before(b.gatherUntil):
-		b.gatherUntil = b.joinedAt.Add(min(time.Since(b.joinedAt)+joinDelay, maxJoinDelay))
+		b.gatherUntil = b.joinedAt.Add(min(time.Since(b.joinedAt)+b.store.joinDelay, b.store.maxJoinDelay))
 	}
 	if b.view.Active != old.Active || b.view.WithList != old.WithList || b.view.outdated != old.outdated {
 		b.shortage.hurry()
@@ -311,7 +301,7 @@ func (b *balancer) followRoster() {
 // begin plans the first tries of a member that has joined.
 func (b *balancer) begin() {
 	b.joinedAt = time.Now()
-	b.gatherUntil = b.joinedAt.Add(joinDelay)
+	b.gatherUntil = b.joinedAt.Add(b.store.joinDelay)
 	recent, _ := b.view.OffersSince(b.view.Dropped)
 	b.search(b.list.matching(recent))
 	if b.view.checksList {
@@ -340,7 +330,7 @@ func (b *balancer) search(partitions []partition) {
 // checkAll makes a candidate of every partition, unless it has just done so.
 func (b *balancer) checkAll(checkers int) {
 	if time.Now().After(b.checkAllAt) {
-		b.checkAllAt = time.Now().Add(sampleInterval)
+		b.checkAllAt = time.Now().Add(b.store.sampleInterval)
 		b.planChecks(b.list.sorted, len(b.list.sorted)*checkers)
 	}
 }
@@ -386,7 +376,7 @@ func (b *balancer) addSample() {
 	if now.Before(b.sampleAt) || len(b.list.sorted) == 0 {
 		return
 	}
-	b.sampleAt = now.Add(sampleInterval)
+	b.sampleAt = now.Add(b.store.sampleInterval)
 	if p := b.list.sorted[rand.N(len(b.list.sorted))]; b.runs[p] == nil && b.candidates[p] == nil {
 		b.candidates.add(p, now).sample = true
 	}

@@ -50,12 +50,12 @@ func (all candidates) add(p partition, checkAt time.Time) *candidate {
 // due returns the candidates to try now. Those that were free come first, and then those that have waited
 // longest, so that failing ones block no others. The newest offer decides next, and then position, which differs
 // among the members.
-func (all candidates) due(now time.Time, lacking bool, position func(partition) int) (due []*candidate) {
-	retryAfter := 400*time.Millisecond + time.Duration(len(all))*time.Millisecond
+func (all candidates) due(now time.Time, times groupTimes, lacking bool, position func(partition) int) (due []*candidate) {
+	retryAfter := times.rosterInterval*2/5 + time.Duration(len(all))*time.Millisecond
 	for p, c := range all {
 		wanted := lacking && c.mayBeFree && now.Sub(c.triedAt) >= retryAfter
 		switch {
-		case !lacking && c.checkAt.IsZero() && now.Sub(c.offeredAt) > offerLifetime:
+		case !lacking && c.checkAt.IsZero() && now.Sub(c.offeredAt) > times.offerLifetime:
 			delete(all, p)
 		case now.Before(c.notBefore):
 		case wanted || c.checkIsDue(now):

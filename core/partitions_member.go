@@ -55,7 +55,7 @@ type groupView struct {
 	checksList bool          // when the member joined, it was alone or the lists differed
 	departed   roster.Filter // what departed members may still hold
 	err        error         // of the last round
-	outdated   bool          // the roster could not be read or written for groupTimeout
+	outdated   bool          // the roster could not be read or written for requestTimeout
 }
 
 // A rosterChange is what a member wants to write. The zero value changes nothing.
@@ -77,15 +77,12 @@ func (c *rosterChange) merge(other rosterChange) {
 	}
 }
 
-const (
-	rosterInterval = time.Second           // between two reads of the roster
-	writeDelay     = 50 * time.Millisecond // before a round, so that releases which come together share a write
-	offerLifetime  = 3 * rosterInterval    // for how long an offer stays in the roster at least
-	leaveTimeout   = 3 * time.Second       // for the last write of a member
-)
+// writeDelay comes before each round, so that releases which come together share a write.
+const writeDelay = 50 * time.Millisecond
 
 func newGroupMember(g *PartitionGroup, fail func(error)) *groupMember {
-	m := &groupMember{store: newGroupStore(g), fail: fail, reporter: newMemberReporter(), wake: newWakeup()}
+	m := &groupMember{store: newGroupStore(g), fail: fail, wake: newWakeup()}
+	m.reporter = newMemberReporter(m.store)
 	m.watch = newMemberWatch(m)
 	m.departures = make(map[int]roster.Filter)
 	m.next.id = -1
@@ -164,7 +161,7 @@ func (m *groupMember) run(ctx context.Context) {
 		m.next.err = err
 		m.next.outdated = problem.record(ctx, began, err)
 		m.publish()
-		if !m.wake.sleep(ctx, rosterInterval-writeDelay-time.Since(began)) || sleepJittered(ctx, writeDelay) != nil {
+		if !m.wake.sleep(ctx, m.store.rosterInterval-writeDelay-time.Since(began)) || sleepJittered(ctx, writeDelay) != nil {
 			return
 		}
 	}
@@ -185,7 +182,7 @@ func (m *groupMember) publish() {
 
 // round reads the roster, and writes what it lacks.
 func (m *groupMember) round(ctx context.Context) error {
-	current, err := readStored[roster.Roster](ctx, m.store.rosterLock)
+	current, err := readStored[roster.Roster](ctx, m.store, m.store.rosterLock)
 	if err != nil {
 		return err
 	}
@@ -259,7 +256,7 @@ func (m *groupMember) setID(ctx context.Context, id int, h Handle) {
 func (m *groupMember) write(ctx context.Context, change rosterChange) error {
 	list := m.store.group.list.Load()
 	var active bool
-	current, err := updateStored(ctx, m.store.rosterLock, func(r *roster.Roster) {
+	current, err := updateStored(ctx, m.store, m.store.rosterLock, func(r *roster.Roster) {
 		m.apply(r, change)
 		active = m.setOwnEntry(r, list)
 	})
@@ -288,7 +285,7 @@ func (m *groupMember) apply(r *roster.Roster, change rosterChange) {
 		}
 	}
 	if !change.offer.IsEmpty() {
-		r.Offer(change.offer, r.Previous.Last == m.next.Previous.Last && time.Since(m.rotatedAt) >= offerLifetime)
+		r.Offer(change.offer, r.Previous.Last == m.next.Previous.Last && time.Since(m.rotatedAt) >= m.store.offerLifetime)
 	}
 	r.Wanted += uint32(change.wanted)
 }
@@ -319,7 +316,7 @@ func (m *groupMember) readDepartures(ctx context.Context) error {
 	var all roster.Filter
 	for id := range departed.After(m.next.id) {
 		if _, known := m.departures[id]; !known {
-			report, err := readStored[roster.Report](ctx, m.store.memberLock(id))
+			report, err := readStored[roster.Report](ctx, m.store, m.store.memberLock(id))
 			if err != nil {
 				return err
 			}
@@ -340,7 +337,7 @@ func (m *groupMember) leave(ctx context.Context, confirmed bool) {
 	if !m.hasID() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
+	ctx, cancel := context.WithTimeout(ctx, m.store.leaveTimeout)
 	defer cancel()
 	m.left = true
 	var last rosterChange

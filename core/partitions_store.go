@@ -23,6 +23,8 @@ import (
 //   - member:KEY:ID is held for as long as that member lives. Its value is the member's roster.Report.
 //   - failures:KEY2 is held only for a write. Its value is the roster.Failures of one partition.
 type groupStore struct {
+	groupTimes
+
 	group      *PartitionGroup
 	key        string      // see internalKey
 	hash       roster.Hash // of the name
@@ -32,28 +34,27 @@ type groupStore struct {
 	watchedLeases bool          // see driver.Config.WatchedLeases
 }
 
-// groupTimeout limits each request of a group.
-const groupTimeout = 5 * time.Second
-
 func newGroupStore(g *PartitionGroup) *groupStore {
 	s := &groupStore{group: g, key: internalKey(g.name), hash: roster.HashOf(g.name)}
 	s.rosterLock = g.locks.NewLock(internalPrefix + "group:" + s.key)
+	s.groupTimes = newGroupTimes(0)
 	if e, ok := engineOf(s.rosterLock); ok {
 		s.lease, s.watchedLeases = e.Expiry()
+		s.groupTimes = newGroupTimes(e.WriteInterval())
 	}
 	return s
 }
 
 // expirySpread is how much later than its member's lock a partition of a dead process may become free. Each hold
 // is renewed at its own time, and the timers of watched leases start a few seconds apart.
-func (s *groupStore) expirySpread() time.Duration { return s.lease/3 + 4*time.Second }
+func (s *groupStore) expirySpread() time.Duration { return s.lease/3 + 4*s.rosterInterval }
 
 func (s *groupStore) memberLock(id int) Lock {
 	return s.group.locks.NewLock(internalPrefix + "member:" + s.key + ":" + strconv.Itoa(id))
 }
 
 func (s *groupStore) tryMemberLock(ctx context.Context, id int) (Handle, error) {
-	ctx, cancel := context.WithTimeout(ctx, groupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.requestTimeout)
 	defer cancel()
 	return tryBriefly(ctx, s.memberLock(id))
 }
@@ -63,17 +64,17 @@ func (s *groupStore) tryMemberLock(ctx context.Context, id int) (Handle, error) 
 func (s *groupStore) tryPartition(ctx context.Context, p partition) (Handle, error) {
 	ctx, cancel := context.WithCancel(wait.With(ctx, wait.Settings{WaitFollows: true, Probe: true}))
 	defer cancel()
-	limit := time.AfterFunc(groupTimeout, cancel)
+	limit := time.AfterFunc(s.requestTimeout, cancel)
 	h, err := s.group.locks.NewLock(s.group.lockName(p.name)).TryAcquire(ctx)
 	if !limit.Stop() && errors.Is(err, context.Canceled) {
-		err = fmt.Errorf("%w: no reply within %v", ErrUnavailable, groupTimeout)
+		err = fmt.Errorf("%w: no reply within %v", ErrUnavailable, s.requestTimeout)
 	}
 	return h, err
 }
 
 // readStored returns the value of an internal lock of a group.
-func readStored[T roster.Stored](ctx context.Context, lock Lock) (v T, err error) {
-	value, err := ReadValue(ctx, Within(lock, groupTimeout))
+func readStored[T roster.Stored](ctx context.Context, s *groupStore, lock Lock) (v T, err error) {
+	value, err := ReadValue(ctx, Within(lock, s.requestTimeout))
 	if err != nil {
 		return v, err
 	}
@@ -89,11 +90,11 @@ func decodeStored[T roster.Stored](text string) (T, error) {
 }
 
 // updateStored changes the value of an internal lock of a group, and returns the result. After an error the change
-// may have been stored, so it must do no harm twice. The error matches ErrNotAcquired if the lock was busy for a second.
-func updateStored[T roster.Stored](ctx context.Context, lock Lock, change func(*T)) (v T, err error) {
-	ctx, cancel := context.WithTimeout(ctx, groupTimeout)
+// may have been stored, so it must do no harm twice. The error matches ErrNotAcquired if the lock was busy for rosterInterval.
+func updateStored[T roster.Stored](ctx context.Context, s *groupStore, lock Lock, change func(*T)) (v T, err error) {
+	ctx, cancel := context.WithTimeout(ctx, s.requestTimeout)
 	defer cancel()
-	err = updateValue(ctx, lock, pollBriefly, func(text string) (_ string, err error) {
+	err = updateValue(ctx, lock, s.pollBriefly, func(text string) (_ string, err error) {
 		if v, err = decodeStored[T](text); err != nil {
 			return "", err
 		}
@@ -103,13 +104,13 @@ func updateStored[T roster.Stored](ctx context.Context, lock Lock, change func(*
 	return v, err
 }
 
-// pollBriefly is an acquireFunc that repeats its try for a second. A wait would cost each member another
+// pollBriefly is an acquireFunc that repeats its try for rosterInterval. A wait would cost each member another
 // connection to PostgreSQL, and a waiter that has died may be granted the lock.
-func pollBriefly(ctx context.Context, lock Lock) (Handle, error) {
+func (s *groupStore) pollBriefly(ctx context.Context, lock Lock) (Handle, error) {
 	began := time.Now()
-	for pause := 20 * time.Millisecond; ; pause = min(2*pause, 320*time.Millisecond) {
+	for pause := s.rosterInterval / 50; ; pause = min(2*pause, s.rosterInterval/3) {
 		h, err := tryBriefly(ctx, lock)
-		if !errors.Is(err, ErrNotAcquired) || time.Since(began) >= time.Second || sleep(ctx, rand.N(pause)) != nil {
+		if !errors.Is(err, ErrNotAcquired) || time.Since(began) >= s.rosterInterval || sleep(ctx, rand.N(pause)) != nil {
 			return h, err
 		}
 	}
@@ -119,7 +120,7 @@ func pollBriefly(ctx context.Context, lock Lock) (Handle, error) {
 // on another member. If the backend fails too, the pause is that of a first failure.
 func (s *groupStore) countFailure(ctx context.Context, p partition) time.Duration {
 	lock := s.group.locks.NewLock(internalPrefix + "failures:" + internalKey(s.group.lockName(p.name)))
-	failures, _ := updateStored(ctx, lock, func(f *roster.Failures) { f.Add(time.Now()) })
+	failures, _ := updateStored(ctx, s, lock, func(f *roster.Failures) { f.Add(time.Now()) })
 	return failures.Pause()
 }
 
@@ -135,7 +136,7 @@ func (s *groupStore) observe(ctx context.Context, ev Event) {
 	}
 }
 
-// A lastingProblem reports the errors of a step that a member repeats: when they have lasted for groupTimeout,
+// A lastingProblem reports the errors of a step that a member repeats: when they have lasted for requestTimeout,
 // once a minute from then on, and their end. One goroutine uses it.
 type lastingProblem struct {
 	store           *groupStore
@@ -160,7 +161,7 @@ func (p *lastingProblem) record(ctx context.Context, began time.Time, err error)
 	if p.since.IsZero() {
 		p.since = began
 	}
-	lasted = time.Since(p.since) >= groupTimeout
+	lasted = time.Since(p.since) >= p.store.requestTimeout
 	if lasted && time.Since(p.reportedAt) >= time.Minute {
 		p.reportedAt = time.Now()
 		p.store.reportProblem(ctx, p.problem, name, withoutName(err))

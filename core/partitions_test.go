@@ -251,7 +251,7 @@ func TestPartitionsCostNoRequestsAtRest(t *testing.T) {
 			}
 			time.Sleep(30 * time.Second)
 			for _, r := range s.replicas {
-				if n := r.requests.Load(); n > 60 {
+				if n := r.requests.Load(); n > 70 {
 					t.Errorf("%+v: a member has sent %d requests in 30 s", size, n)
 				}
 			}

@@ -22,7 +22,7 @@ func (b *balancer) tryCandidates(ctx context.Context) {
 	b.stopGathering()
 	lacking := b.holding < b.share
 	size := len(b.list.sorted)
-	due := b.candidates.due(now, lacking, func(p partition) int { return (b.list.index[p] - b.first + size) % size })
+	due := b.candidates.due(now, b.store.groupTimes, lacking, func(p partition) int { return (b.list.index[p] - b.first + size) % size })
 	b.report(ctx, due, lacking)
 
 	began := time.Now()
@@ -68,9 +68,9 @@ func (b *balancer) pace(took time.Duration, tries, started int) {
 		pause /= time.Duration(4 * lacks)
 	}
 	if b.allFailed {
-		pause = jittered(rosterInterval / 2)
+		pause = jittered(b.store.rosterInterval / 2)
 	}
-	b.idleUntil = time.Now().Add(min(pause, rosterInterval))
+	b.idleUntil = time.Now().Add(min(pause, b.store.rosterInterval))
 }
 
 // report stores what the member holds or may take next, before it does: a function may crash its process at once.
@@ -147,7 +147,7 @@ func (b *balancer) foundHeld(c *candidate, refusal error, now time.Time) {
 	switch {
 	case now.Before(c.checkAt):
 	case now.Before(c.doubtUntil):
-		c.checkAt = now.Add(recheckDelay)
+		c.checkAt = now.Add(b.store.recheckDelay)
 		c.wasFree = false
 	case departed: // The next read of the roster would add it again.
 		*c = candidate{partition: c.partition, shuffle: c.shuffle, triedAt: now, offeredAt: c.offeredAt, mayBeFree: true}
@@ -167,7 +167,7 @@ func (b *balancer) foundFree(c *candidate, released bool) {
 		b.member.watch.checkEverybody()
 		return
 	}
-	b.markReleased(c, recheckDelay, released)
+	b.markReleased(c, b.store.recheckDelay, released)
 	b.member.offer(c.partition)
 }
 
@@ -176,7 +176,7 @@ func (b *balancer) tryFailed(c *candidate, err error) {
 	if errors.Is(err, ErrInvalid) || errors.Is(err, ErrClosed) {
 		b.member.fail(err)
 	}
-	c.notBefore = time.Now().Add(rosterInterval)
+	c.notBefore = time.Now().Add(b.store.rosterInterval)
 	c.checkAt = c.notBefore
 	c.wasFree = false
 	b.markDoubtful(c)

@@ -30,20 +30,14 @@ type peerState struct {
 	freeSince  time.Time // when the lock of the departed member was first found free, or zero
 }
 
-const (
-	watchInterval     = 2 * time.Second         // between two checks without heartbeats
-	heartbeatInterval = time.Second             // between two heartbeats, and two reads of them
-	maxSilence        = 1900 * time.Millisecond // two such reads
-)
-
 func newMemberWatch(m *groupMember) *memberWatch {
 	return &memberWatch{member: m, wake: newWakeup(), peers: make(map[int]*peerState)}
 }
 
 func (w *memberWatch) run(ctx context.Context) {
-	interval := watchInterval
+	interval := w.member.store.watchInterval
 	if w.member.store.watchedLeases {
-		interval = heartbeatInterval
+		interval = w.member.store.heartbeatInterval
 	}
 	for began := time.Now(); w.wake.sleep(ctx, max(interval-time.Since(began), writeDelay)); {
 		began = time.Now()
@@ -59,7 +53,12 @@ func (w *memberWatch) checkEverybody() {
 
 func (w *memberWatch) round(ctx context.Context) {
 	view := w.member.view.Load()
-	all := w.checkAll.Swap(false)
+	live := 1 // how many live members the round still has to find
+	if w.checkAll.Swap(false) {
+		live = roster.MaxMembers
+	} else if w.member.store.lease == 0 {
+		live = 2 // A paused member keeps its lock, and watches nobody.
+	}
 	var checked roster.IDs
 	for id := range view.Listed.After(view.id) {
 		checked.Add(id)
@@ -68,7 +67,10 @@ func (w *memberWatch) round(ctx context.Context) {
 		}
 		if !view.Alive.Has(id) {
 			w.checkDeparted(ctx, id, view.Listed.Len())
-		} else if w.checkAlive(ctx, id) && !all {
+		} else if w.checkAlive(ctx, id) {
+			live--
+		}
+		if live == 0 {
 			break
 		}
 	}
@@ -82,7 +84,7 @@ func (w *memberWatch) checkAlive(ctx context.Context, id int) (stop bool) {
 	peer.freeSince = time.Time{}
 	if w.member.store.watchedLeases {
 		asked := time.Now()
-		report, err := readStored[roster.Report](ctx, w.member.store.memberLock(id))
+		report, err := readStored[roster.Report](ctx, w.member.store, w.member.store.memberLock(id))
 		if err != nil {
 			return true
 		}
@@ -91,7 +93,7 @@ func (w *memberWatch) checkAlive(ctx context.Context, id int) (stop bool) {
 			peer.heartbeat = report.Heartbeat
 			peer.changedAt = asked
 		}
-		if silence := asked.Sub(peer.changedAt); silence < maxSilence {
+		if silence := asked.Sub(peer.changedAt); silence < w.member.store.maxSilence {
 			return peer.hasChanged && silence == 0
 		}
 	} else if !w.isFree(ctx, id) {
@@ -117,7 +119,7 @@ func (w *memberWatch) checkDeparted(ctx context.Context, id, listed int) {
 	if time.Since(peer.freeSince) < store.expirySpread() && listed < roster.MaxMembers {
 		return
 	}
-	if report, err := readStored[roster.Report](ctx, store.memberLock(id)); err == nil {
+	if report, err := readStored[roster.Report](ctx, store, store.memberLock(id)); err == nil {
 		change := rosterChange{offer: report.Partitions}
 		change.unlist.Add(id)
 		w.member.request(change)
@@ -137,16 +139,16 @@ func (w *memberWatch) isFree(ctx context.Context, id int) bool {
 // A memberReporter writes the roster.Report of this member. A report that is lost only makes the others search
 // for the partitions after a crash, so no error stops the member. It is safe for concurrent use.
 type memberReporter struct {
+	store   *groupStore
 	writing chan struct{} // has an element while a goroutine uses the fields below
 	handle  Handle        // of the member lock, or nil
 	report  roster.Report
 	stored  bool // the backend has confirmed the last write
 }
 
-// reportTimeout limits a write of the report, which delays the start of partitions.
-const reportTimeout = 2 * time.Second
-
-func newMemberReporter() *memberReporter { return &memberReporter{writing: make(chan struct{}, 1)} }
+func newMemberReporter(s *groupStore) *memberReporter {
+	return &memberReporter{store: s, writing: make(chan struct{}, 1)}
+}
 
 // setHandle stores the report under a new member lock.
 func (r *memberReporter) setHandle(ctx context.Context, h Handle) {
@@ -169,7 +171,7 @@ func (r *memberReporter) include(ctx context.Context, partitions roster.Filter, 
 
 // sendHeartbeats writes a little more often than the watcher reads, so that each read finds a new heartbeat.
 func (r *memberReporter) sendHeartbeats(ctx context.Context) {
-	for began := time.Now(); sleep(ctx, max(heartbeatInterval*9/10-time.Since(began), writeDelay)) == nil; {
+	for began := time.Now(); sleep(ctx, max(r.store.heartbeatInterval*9/10-time.Since(began), writeDelay)) == nil; {
 		began = time.Now()
 		r.update(ctx, func() { r.stored = false })
 	}
@@ -186,7 +188,7 @@ func (r *memberReporter) update(ctx context.Context, change func()) {
 	if change(); r.stored || r.handle == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.store.reportTimeout)
 	defer cancel()
 	r.report.Heartbeat++
 	r.stored = WriteValue(ctx, r.handle, roster.Encode(r.report)) == nil

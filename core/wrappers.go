@@ -75,6 +75,7 @@ type engine interface {
 	Observer
 	Owner() Owner
 	Locks() LockProvider
+	WriteInterval() time.Duration
 	Expiry() (lease time.Duration, watched bool)
 	Shared(key any, create func() any) any
 }

@@ -28,6 +28,9 @@ type Config struct {
 	// another process has seen it without a renewal for a whole lease.
 	WatchedLeases bool
 
+	// WriteInterval is the least time between two writes of one object that the server sustains. 0: no limit.
+	WriteInterval time.Duration
+
 	// MaxHold is the longest time that a hold may last: its lease is not renewed
 	// beyond it, and the hold is lost. 0: no limit. It needs a Lease.
 	MaxHold time.Duration
