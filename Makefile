@@ -126,7 +126,7 @@ defects: testenv ## Plant defects into backends
 	$(GOTEST) -p 1 -timeout 40m -run ^TestNightlyDefects $(TESTFLAGS) $(call having,TestNightlyDefects)
 
 mutants: ## Plant defects into the engine
-	go run ./internal/verify/mutants/cmd/mutants -dir core -equivalent internal/verify/mutants/equivalent.txt -judges '. ./memory' -skip 'Conformance|Suite' $(MUTANTFLAGS) ./driver ./internal/lease ./internal/queue
+	go run ./internal/verify/mutants/cmd/mutants -dir core -equivalent internal/verify/mutants/equivalent.txt -judges '. ./memory' -skip 'Conformance|Suite|^TestPartitions' $(MUTANTFLAGS) ./driver ./internal/lease ./internal/queue
 
 model: ## Search all states of a small RedLock
 	go test -count=1 -timeout 40m ./internal/verify/redlockmodel

@@ -40,7 +40,8 @@ type service struct {
 	stoppedAt  map[string]time.Time // when the function of each partition last returned
 	longestGap time.Duration        // between two calls for one partition
 
-	requestCost time.Duration // for how long a request occupies the server
+	requestCost time.Duration        // for how long a request occupies the server
+	writtenAt   map[string]time.Time // of each record of a limitedStore; nil for another store
 	busyUntil   time.Time
 }
 
@@ -102,7 +103,11 @@ func (s *service) join(partitions []string, work partitionWork) *replica {
 	owner := core.Owner{PID: len(s.replicas) + 1}
 	var err error
 	if s.backend == withWatchedLeases {
-		r.provider, err = record.New(roundedStore{r}, &record.Options{Lease: s.lease, Owner: owner, Observer: core.MultiObserver()})
+		var store record.Store = roundedStore{r}
+		if s.writtenAt != nil {
+			store = limitedStore{roundedStore{r}}
+		}
+		r.provider, err = record.New(store, &record.Options{Lease: s.lease, Owner: owner, Observer: core.MultiObserver()})
 	} else {
 		r.provider, err = memory.New(&memory.Options{Server: s.server, Lease: s.lease, Owner: owner, Observer: core.MultiObserver(), Fault: r.fault})
 	}
@@ -258,4 +263,26 @@ func (s roundedStore) Swap(ctx context.Context, key string, old, next record.Rec
 		return record.Record{}, false, err
 	}
 	return s.r.s.records.Swap(ctx, key, old, next)
+}
+
+// A limitedStore is a roundedStore that takes one write a second to each record.
+type limitedStore struct{ roundedStore }
+
+func (limitedStore) WriteInterval() time.Duration { return time.Second }
+
+func (l limitedStore) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
+	if err := l.r.fault(ctx, memory.Message{Name: key}); err != nil {
+		return record.Record{}, false, err
+	}
+	s := l.r.s
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.writtenAt[key]) < time.Second {
+		return record.Record{}, false, record.ErrThrottled
+	}
+	stored, swapped, err := s.records.Swap(ctx, key, old, next)
+	if swapped {
+		s.writtenAt[key] = time.Now()
+	}
+	return stored, swapped, err
 }

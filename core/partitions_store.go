@@ -94,13 +94,17 @@ func decodeStored[T roster.Stored](text string) (T, error) {
 func updateStored[T roster.Stored](ctx context.Context, s *groupStore, lock Lock, change func(*T)) (v T, err error) {
 	ctx, cancel := context.WithTimeout(ctx, s.requestTimeout)
 	defer cancel()
-	err = updateValue(ctx, lock, s.pollBriefly, func(text string) (_ string, err error) {
+	update := func(text string) (_ string, err error) {
 		if v, err = decodeStored[T](text); err != nil {
 			return "", err
 		}
 		change(&v)
 		return roster.Encode(v), nil
-	})
+	}
+	done, err := swapValue(ctx, lock, nil, update)
+	if !done {
+		err = updateValue(ctx, lock, s.pollBriefly, update)
+	}
 	return v, err
 }
 

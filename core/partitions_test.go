@@ -85,6 +85,23 @@ func TestPartitionsComeToRestOnAnOverloadedServer(t *testing.T) {
 	})
 }
 
+func TestPartitionsUnderALimitOnWrites(t *testing.T) {
+	inService(t, withWatchedLeases, func(_ *testing.T, s *service) {
+		s.writtenAt = make(map[string]time.Time)
+		s.lease = 30 * time.Second
+		for range 3 {
+			s.join(partitionNames(24), workUntilStopped)
+		}
+		s.expectBalanced(6*settleTime, 24)
+		s.join(partitionNames(24), workUntilStopped)
+		s.expectBalanced(6*settleTime, 24)
+		s.replicas[0].leave()
+		s.expectBalanced(6*settleTime, 24)
+		s.replicas[0].crash()
+		s.expectBalanced(s.lease+6*settleTime, 24)
+	})
+}
+
 func TestPartitionsOfSeveralCrashedMembersRunAgain(t *testing.T) {
 	forEachService(t, func(_ *testing.T, s *service) {
 		s.start(6, partitionNames(64), workUntilStopped)

@@ -56,6 +56,7 @@ func newBackend(store Store, o Options) (p *backend, err error) {
 		Failover:    failover,
 
 		WatchedLeases: inexact,
+		WriteInterval: meteringOf(store, o).interval,
 	})
 	if err != nil {
 		return nil, err

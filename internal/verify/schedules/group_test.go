@@ -14,6 +14,7 @@ func testGroups(t *testing.T) {
 			n := 1 + *count/len(backends)/groupCost
 			for i := range n {
 				s := Schedule{Backend: backend, Group: true, Seed: *seed + uint64(i)}
+				s.Metered = backend == Inexact && s.Seed%2 == 0
 				if err := run(t, s); err != nil {
 					t.Errorf("seed %d: %v\n%s", s.Seed, err, replay(t, s))
 				}
