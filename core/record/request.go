@@ -1,7 +1,6 @@
 package record
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -156,7 +155,10 @@ func unavailable(err error) error {
 		if errors.Is(err, ErrLoggingIn) {
 			e.Err = errclass.WithKind(e.Err, ErrLoggingIn)
 		}
-		e.Class = cmp.Or(e.Class, core.Unreachable)
+		if e.Class == "" {
+			e.Class = core.Unreachable
+			e.Fix = "check the host, the port and any firewall, and whether the server is overloaded"
+		}
 		return &e
 	}
 	if _, classified := errors.AsType[*core.BackendError](err); classified {

@@ -20,7 +20,7 @@ import (
 // again after a lost reply conflicts with itself, and looks as if it had changed nothing.
 //
 // A store whose time is rounded, or comes from several servers, must be an [InexactClock]. A new backend
-// needs no options or provider of its own: [New] takes any Store.
+// needs no options or provider of its own: [Driver] supplies them.
 type Store interface {
 	// Read returns the record of key and the store's clock, in one round trip. The
 	// zero Version means that there is no record. Read must see every Swap that has
@@ -108,7 +108,7 @@ type PublicHolder struct {
 //
 // On such a store a lease expires when processes have seen it unrenewed for its whole duration,
 // which depends on no clock's time. Only a caller that cannot watch for that long relies on Now; see
-// "Stores without an exact clock" in the package comment.
+// "Which callers rely on the clock" in the package comment.
 type InexactClock interface {
 	Store
 

@@ -12,7 +12,8 @@ import (
 //
 // A [Request] and a [Standby] each contain a Retrier, and report the errors that it retries. For a mistake, the observer
 // gets one EventDegraded, and EventRecovered when the mistake has passed. Without an observer a mistake is logged at
-// once, and an outage after a minute.
+// once, and any other retried error after a minute, except by an ordinary request whose deadline is less than five
+// minutes away. Of an outage, an observer gets only EventWaiting.
 type Retrier struct {
 	history  *History // or nil
 	provider any      // of the call's lock; nil if the lock may consist of several

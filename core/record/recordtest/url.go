@@ -61,7 +61,7 @@ func RunURL(t *testing.T, scheme lockurl.Scheme, url string, adjust ...func(*loc
 		Raised:   true,
 		Renewed:  true,
 		Lease:    opts.Lease,
-		Fair:     opts.FIFO,
+		Fair:     opts.FIFO || strings.Contains(url, "fifo=true"), // An ignored parameter must fail.
 		Brief:    true,
 		Parallel: 2, // With more, the requests of a case can queue at a small server for seconds.
 		Waiting:  40,

@@ -15,7 +15,9 @@ import (
 
 // The suites run on a URL with the default of every option but the namespace.
 func TestConformanceKubernetes(t *testing.T) {
-	recordtest.RunURL(t, kubernetes.Scheme(), "kubernetes:?namespace="+newNamespace(t), fourAtATime)
+	recordtest.RunURL(t, kubernetes.Scheme(), "kubernetes:?namespace="+newNamespace(t), fourAtATime, func(h *locktest.Harness) {
+		require.Equal(t, "15s", h.Lease.String(), "the default lease")
+	})
 }
 
 func fourAtATime(h *locktest.Harness) { h.Parallel = 4 }

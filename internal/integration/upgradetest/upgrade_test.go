@@ -58,17 +58,18 @@ func shareLocksWith(t *testing.T, commit string) {
 	}
 }
 
-// Locks, values, exported holds, jobs and run records are shared with the last release on every
-// backend, and on the large backends also with the first release that had them. The backends take
+// Locks, values, exported holds, jobs and run records are shared on every backend with each release
+// since the first that had run records, and with that one on the large backends. The backends take
 // turns, because the large servers need the processors.
 func TestNightlyRollingUpgradeOnEveryBackend(t *testing.T) {
-	for _, commit := range []string{release.Last(), release.FirstWithRunRecords} {
+	commits := release.Commits()
+	for _, commit := range commits[:slices.Index(commits, release.FirstWithRunRecords)+1] {
 		t.Run(commit, func(t *testing.T) {
 			workers := buildBoth(t, commit, "worker", "alldrivers")
 			values := buildBoth(t, commit, "values", "alldrivers")
 			tools := buildBoth(t, commit, toolFolder)
 			for _, b := range backends.All() {
-				wanted := commit == release.Last() || b.Large
+				wanted := commit != release.FirstWithRunRecords || b.Large
 				if !wanted || !hasBackend(t, commit, b) {
 					continue
 				}
