@@ -18,7 +18,7 @@ func leastPolicy(region string, place bucket.Place) string {
 	partition := "aws"
 	for _, area := range []string{"cn", "us-gov"} {
 		if strings.HasPrefix(region, area+"-") {
-			partition += "-" + area
+			partition = "aws-" + area
 		}
 	}
 	arn := "arn:" + partition + ":s3:::" + place.Bucket

@@ -19,9 +19,6 @@ type Place struct {
 	Endpoint string // identifies the server, without secrets
 }
 
-// String describes the place for a message.
-func (p Place) String() string { return p.Bucket + "/" + p.Prefix + " at " + p.Endpoint }
-
 // maxPrefix leaves room for the longest key in the 1,024 bytes that all clouds allow. It is below maxSegment, so
 // that the records of a nested prefix cannot look like those of long keys.
 const maxPrefix = 190

@@ -43,7 +43,9 @@ func (s *Store) Close() error {
 }
 
 // Location implements [record.Locator].
-func (s *Store) Location() string { return s.place.String() }
+func (s *Store) Location() string {
+	return s.place.Bucket + "/" + s.place.Prefix + " at " + s.place.Endpoint
+}
 
 // WriteInterval implements [record.Metered].
 func (s *Store) WriteInterval() time.Duration { return s.interval }
