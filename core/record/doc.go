@@ -88,7 +88,7 @@
 //     times for a second, or 2.5 s if round trips are long, and longer while late holders keep succeeding. On a [Locker] the holder
 //     locks the record instead. Others pause there only if the store is too slow for all holders to do that, or if
 //     there are more than 6 holders and several processes are late.
-//     Where a [Metered] store limits writes, a pause lasts for four of them, and at most a sixth of the lease.
+//     Where a [Metered] store limits writes, a pause lasts for four of them, and at most a sixth of the lease. Releases there never pause.
 //   - Quiet windows let a starved, distant process acquire or release, unless the store is a Locker. A crowd that keeps losing
 //     swaps pauses for 300 ms every 4 s. On any other busy record, processes pause for 300 ms every 12 s, unless they have
 //     used a try or a timeout below 3 s in the last minute. Without a crowd only new waits do so, for 600 ms if they would queue.

@@ -195,6 +195,9 @@ func (h *hold) nextLook(s *state, t clockBounds, watched bool) time.Duration {
 		return h.watchTimeout(s, t)
 	}
 	pause := h.pollInterval(s, t, s.find(h.id)-s.holders())
+	if h.c.p.metering.enabled {
+		pause = max(pause, h.c.p.opts.Poll/10)
+	}
 	if t.inexact {
 		return min(pause, h.untilExpiry(s, t))
 	}

@@ -187,6 +187,9 @@ func (w *batchWriter) pauseForLateHolders(s *state, snap snapshot) (d time.Durat
 	if len(w.late) == 0 || len(w.batch) == 0 || w.lateHoldersCanLock(s) {
 		return 0, false
 	}
+	if w.p.metering.enabled && !w.batch[0].startsLease { // A release needs its time for the store's refusals.
+		return 0, false
+	}
 	tr := w.noteLateHolders(s, snap)
 	acquires := w.batch[0].priority == priorityAcquire
 	quietFor := time.Since(tr.busyAt)

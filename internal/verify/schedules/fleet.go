@@ -156,6 +156,9 @@ func (sim *simulation) runShortProcess() bool {
 	}
 	<-ctx.Done()
 	time.Sleep(lifetime / 10) // for the release of an abandoned wait
+	if sim.Metered {
+		time.Sleep(writeInterval) // which the store may refuse for that long
+	}
 	sim.crash(a.n)
 	if sim.fleet == killedWaits {
 		time.Sleep(pauseAfterKill)

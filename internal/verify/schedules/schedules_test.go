@@ -34,6 +34,7 @@ func replay(t *testing.T, s Schedule) string {
 func TestSchedules(t *testing.T) {
 	t.Run("failover", testFailovers)
 	t.Run("group", testGroups)
+	t.Run("metered", testMetered)
 	for name, kind := range kinds {
 		for _, backend := range backends {
 			t.Run(name+"/"+string(backend), func(t *testing.T) {
