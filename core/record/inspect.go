@@ -196,6 +196,9 @@ func (in *inspector) check(ctx context.Context, locks core.LockProvider) (*core.
 	}
 	if store, ok := in.p.store.(Examiner); ok {
 		more, err := request(ctx, &in.p.requests, store.Examine)
+		for in.p.metering.enabled && errors.Is(err, ErrLoggingIn) { // Under a write limit, a test of the store takes long.
+			more, err = request(ctx, &in.p.requests, store.Examine)
+		}
 		if err != nil {
 			return nil, err
 		}

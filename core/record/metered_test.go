@@ -225,3 +225,29 @@ func TestMeteredCostOfAnHour(t *testing.T) {
 		standbys.Wait()
 	})
 }
+
+// A slowExaminer has its report only when ready is closed.
+type slowExaminer struct {
+	*bucketClient
+	ready <-chan struct{}
+}
+
+func (e slowExaminer) Examine(ctx context.Context) (*core.Report, error) {
+	select {
+	case <-e.ready:
+		return &core.Report{Facts: map[string]string{"examined": "yes"}}, nil
+	case <-ctx.Done():
+		return nil, errors.Join(ctx.Err(), record.ErrLoggingIn)
+	}
+}
+
+func TestMeteredCheckWaitsForASlowExamination(t *testing.T) {
+	onEachBucket(t, func(t *testing.T, b *bucket) {
+		ready := make(chan struct{})
+		time.AfterFunc(20*time.Second, func() { close(ready) })
+		report, err := open(t, slowExaminer{&bucketClient{bucket: b}, ready}, record.Options{}).Check(t.Context())
+		if err != nil || report.Facts["examined"] != "yes" {
+			t.Errorf("Check returned %v, %v", report, err)
+		}
+	})
+}
