@@ -78,7 +78,7 @@ func VersityGW() Program {
 // dynalitePreload corrects two differences from DynamoDB. Dynalite exits if a client gives up in the middle of a request. And it closes
 // an idle connection after 5 s, just when a client may be sending a renewal.
 const dynalitePreload = `const http = require('http')
-const createServer = http.createServer
+const { createServer } = http
 http.createServer = handler => {
   const server = createServer(handler)
   server.keepAliveTimeout = 0
