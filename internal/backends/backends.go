@@ -63,9 +63,6 @@ type Backend struct {
 	// URL returns the URL for an access, and writes the files that the URL names.
 	URL func(Access) (string, error)
 
-	// Env returns the variables, as name=value, for the parts of an access that no URL has. It may be nil.
-	Env func(Access) []string
-
 	// start starts servers, adds them to the deployment, and changes its Access where that differs from Default.
 	start func(context.Context, *Deployment, Config) error
 

@@ -258,9 +258,6 @@ func client(t *testing.T, b backends.Backend, a backends.Access, args ...string)
 	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, tool, args...)
 	cmd.Env = append(os.Environ(), "DISTLOCK_URL="+url)
-	if b.Env != nil {
-		cmd.Env = append(cmd.Env, b.Env(a)...)
-	}
 	if a.CA != "" && !strings.Contains(url, a.CA) && !b.Default.TLS { // The URL cannot name the authority.
 		cmd.Env = append(cmd.Env, "SSL_CERT_FILE="+a.CA)
 	}
