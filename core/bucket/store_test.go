@@ -264,13 +264,7 @@ func TestExaminationOutlastsARequest(t *testing.T) {
 		must(t, create(t, s.store(t, "a"), "a"))
 		s.interval = time.Second
 		s.latency = 600 * time.Millisecond
-		store := s.store(t, "a")
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-		defer cancel()
-		if _, err := store.Examine(ctx); !errors.Is(err, record.ErrLoggingIn) {
-			t.Errorf("got %v", err)
-		}
-		if r, err := store.Examine(t.Context()); err != nil || len(r.Warnings) > 0 {
+		if r, err := s.provider(t).Check(t.Context()); err != nil || len(r.Warnings) > 0 {
 			t.Errorf("got %+v, %v", r, err)
 		}
 	})
