@@ -4,6 +4,8 @@ package compare
 
 import (
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,19 +30,34 @@ func TestNightlyFirstLockTakesOneMoreRoundTrip(t *testing.T) {
 
 // roundTripsToFirstLock returns the least count of a few new clients. The first one also prepares the server.
 func roundTripsToFirstLock(t *testing.T, d *backends.Deployment, l Library) int {
+	proxy := faultproxy.New(t, d.Addrs[0])
+	proxy.SetRoundTrip(20 * time.Millisecond)
+	at, err := d.Via([]string{proxy.Addr()})
+	require.NoError(t, err)
 	var counts []int
 	for range 4 {
-		proxy := faultproxy.New(t, d.Addrs[0])
-		proxy.SetRoundTrip(20 * time.Millisecond)
-		at, err := d.Via([]string{proxy.Addr()})
-		require.NoError(t, err)
+		turns := countNewTurns(proxy)
 		c, err := l.open(t.Context(), at, slowRetry)
 		require.NoError(t, err)
 		release, err := c.acquire(t.Context(), l.Name)
 		require.NoError(t, err)
-		counts = append(counts, proxy.Turns())
+		counts = append(counts, int(turns.Load()))
 		require.NoError(t, release())
 		require.NoError(t, c.close())
 	}
 	return slices.Min(counts)
+}
+
+// countNewTurns counts the round trips of new connections. The last message of a closed client may still be under way.
+func countNewTurns(proxy *faultproxy.Proxy) *atomic.Int64 {
+	old := proxy.Stats().Connections
+	var turns atomic.Int64
+	var last sync.Map // connection -> direction
+	proxy.SetHook(func(e faultproxy.Event) faultproxy.Action {
+		if before, _ := last.Swap(e.Conn, e.Direction); e.Conn > old && e.Direction == faultproxy.Up && before != e.Direction {
+			turns.Add(1)
+		}
+		return faultproxy.Forward
+	})
+	return &turns
 }
