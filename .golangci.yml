@@ -59,6 +59,7 @@ linters:
           files: ["${config-path}/core/*.go", "!$test"]
           allow: [$gostd, github.com/distlock/distlock-go/core/internal/onend, github.com/distlock/distlock-go/core/internal/pin, github.com/distlock/distlock-go/core/internal/wait,
             &calendar github.com/distlock/distlock-go/core/internal/calendar, &runrecord github.com/distlock/distlock-go/core/internal/runrecord,
+            github.com/distlock/distlock-go/core/internal/valueswap,
             github.com/distlock/distlock-go/core/internal/decide, github.com/distlock/distlock-go/core/internal/defaultlog, github.com/distlock/distlock-go/core/internal/roster]
         decisions-do-no-io:
           files: ["${config-path}/core/internal/{calendar,runrecord,decide,roster}/**", "!$test"]
