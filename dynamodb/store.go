@@ -35,7 +35,7 @@ var _ interface {
 } = (*store)(nil)
 
 func newStore(client *sdk.Client, name, space string) *store {
-	t := &table{client, name, namespace(cmp.Or(space, DefaultNamespace)), &login{source: client.Options().Credentials}}
+	t := &table{operationsOf(client), name, namespace(cmp.Or(space, DefaultNamespace)), &login{source: client.Options().Credentials}}
 	return &store{table: t, guard: &guard{table: t, probing: make(chan struct{}, 1)}}
 }
 

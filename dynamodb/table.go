@@ -20,10 +20,10 @@ import (
 
 // A table sends the requests for one namespace. Its errors have a class, and no credentials.
 type table struct {
-	client    *sdk.Client // may be the user's
-	name      string      // or ARN
-	namespace namespace   // of all keys
-	login     *login      // the client's credentials
+	client    operations // of a client that may be the user's
+	name      string     // or ARN
+	namespace namespace  // of all keys
+	login     *login     // the client's credentials
 }
 
 // once is the option for a request that the SDK must not repeat. A second write would conflict with the first,
@@ -223,4 +223,23 @@ func keyOf(d *types.TableDescription, role types.KeyType) string {
 		}
 	}
 	return ""
+}
+
+// operations has the methods of a client that locks use. With a field of the client's own type, a program that uses
+// templates would link all of its methods.
+type operations struct {
+	Options            func() sdk.Options
+	GetItem            operation[sdk.GetItemInput, sdk.GetItemOutput]
+	BatchGetItem       operation[sdk.BatchGetItemInput, sdk.BatchGetItemOutput]
+	PutItem            operation[sdk.PutItemInput, sdk.PutItemOutput]
+	DeleteItem         operation[sdk.DeleteItemInput, sdk.DeleteItemOutput]
+	Query              operation[sdk.QueryInput, sdk.QueryOutput]
+	DescribeTable      operation[sdk.DescribeTableInput, sdk.DescribeTableOutput]
+	DescribeTimeToLive operation[sdk.DescribeTimeToLiveInput, sdk.DescribeTimeToLiveOutput]
+}
+
+type operation[In, Out any] func(context.Context, *In, ...func(*sdk.Options)) (*Out, error)
+
+func operationsOf(c *sdk.Client) operations {
+	return operations{c.Options, c.GetItem, c.BatchGetItem, c.PutItem, c.DeleteItem, c.Query, c.DescribeTable, c.DescribeTimeToLive}
 }
