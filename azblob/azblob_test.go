@@ -107,6 +107,8 @@ func TestReplies(t *testing.T) {
 		{403, "AuthorizationPermissionMismatch", "denied", "denied"},
 		{409, "BlobAlreadyExists", "condition", "condition"},
 		{412, "ConditionNotMet", "condition", "condition"},
+		{412, "TargetConditionNotMet", "condition", "condition"},
+		{409, "BlobModifiedWhileReading", "not ready", "not ready"},
 		{412, "LeaseIdMissing", "refused", "refused"},
 		{503, "ServerBusy", "not ready", "not ready"},
 		{429, "", "throttled", "throttled"},
@@ -133,6 +135,7 @@ func TestReplies(t *testing.T) {
 
 func TestListPassesTheCursor(t *testing.T) {
 	b := mock(t, func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, "\ufeff"+`<?xml version="1.0" encoding="utf-8"?>`) // Azure sends a byte order mark.
 		fmt.Fprintf(w, `<EnumerationResults><Blobs><Blob><Name>%s</Name><Properties><Content-Length>13</Content-Length>`+
 			`<Last-Modified>Tue, 01 Jan 2030 00:00:00 GMT</Last-Modified></Properties></Blob></Blobs><NextMarker>%s2</NextMarker></EnumerationResults>`, r.FormValue("prefix"), r.FormValue("marker"))
 	})
@@ -193,4 +196,44 @@ func TestOwnCredentialComesFirst(t *testing.T) {
 	t.Setenv("AZURE_STORAGE_KEY", "a2V5")
 	_, err := secure(t, fixedToken("own"), func(token string) bool { return token == "own" }).Get(t.Context(), "a")
 	must(t, err)
+}
+
+func TestIncompleteReplyIsNoMissingBlob(t *testing.T) {
+	for want, reply := range map[string]http.HandlerFunc{
+		"misconfigured": func(http.ResponseWriter, *http.Request) {},
+		"unreachable": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Length", "100")
+			w.WriteHeader(http.StatusNotFound)
+		},
+	} {
+		if _, err := mock(t, reply).Get(t.Context(), "a"); outcome(t, err) != want {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
+// failWith replies with a status. With 0 it closes the connection, and with 200 it cuts off the body.
+func failWith(status int) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		if status == 0 {
+			panic(http.ErrAbortHandler)
+		}
+		if status == http.StatusOK {
+			w.Header().Set("Content-Length", "100")
+		}
+		w.WriteHeader(status)
+		io.WriteString(w, "hunter2")
+	}
+}
+
+func TestOutageOfTheFirstLogin(t *testing.T) {
+	for status, want := range map[int]string{0: "unreachable", 200: "unreachable", 400: "denied", 429: "not ready", 503: "not ready"} {
+		t.Setenv("IDENTITY_HEADER", "hunter2")
+		t.Setenv("IDENTITY_ENDPOINT", serve(t, failWith(status))) // It replaces the metadata address.
+		t.Setenv("AZURE_TOKEN_CREDENTIALS", "ManagedIdentityCredential")
+		ctx := policy.WithRetryOptions(t.Context(), policy.RetryOptions{MaxRetries: -1})
+		if _, err := secure(t, nil, nil).Get(ctx, "a"); outcome(t, err) != want {
+			t.Errorf("%d: got %v, want %s", status, err, want)
+		}
+	}
 }

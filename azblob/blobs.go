@@ -58,6 +58,8 @@ func (b *blobs) send(ctx context.Context, method, target string, header http.Hea
 		r.Status == http.StatusConflict && code == "BlobAlreadyExists",
 		r.Status == http.StatusPreconditionFailed && !strings.HasPrefix(code, "Lease"): // A blob lease of another program does not go away.
 		return r, bucket.ErrCondition
+	case r.Status == http.StatusConflict && code == "BlobModifiedWhileReading":
+		return r, errclass.New(core.NotReady, errors.New("the server replied 409 "+code), "")
 	default:
 		return r, bucket.StatusError(r.Status, code, "check the credentials, the account's firewall and this machine's clock; locks need "+leastPolicy)
 	}
@@ -73,6 +75,9 @@ func (b *blobs) Get(ctx context.Context, path string) (bucket.Object, error) {
 		return o, err
 	}
 	o.Tag = r.Header.Get("ETag")
+	if o.Tag == "" {
+		return o, errNotAzure
+	}
 	o.Body = r.Body
 	o.Versioned = r.Header.Get("X-Ms-Version-Id") != ""
 	return o, nil

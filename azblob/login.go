@@ -1,23 +1,28 @@
 package azblob
 
 import (
+	"bytes"
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
 	"errors"
+	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/bucket"
 	"github.com/distlock/distlock-go/core/errclass"
 )
@@ -30,25 +35,56 @@ type login interface {
 // newTokens returns a login with Microsoft Entra ID. A nil credential means the default chain.
 func newTokens(credential azcore.TokenCredential, client *bucket.Client) *bucket.Tokens {
 	const fix = `check the AZURE_ variables or the managed identity, or run "az login"; AZURE_SDK_GO_LOGGING=all shows the details`
+	transport := &loginTransport{client: client}
 	return &bucket.Tokens{Login: func(ctx context.Context, workedBefore bool) (string, time.Time, error) {
 		if credential == nil { // Only one login runs at a time.
-			options := azcore.ClientOptions{Transport: &http.Client{Transport: client.Transport}}
+			options := azcore.ClientOptions{Transport: &http.Client{Transport: transport}}
 			chain, err := azidentity.NewDefaultAzureCredential(&azidentity.DefaultAzureCredentialOptions{ClientOptions: options})
 			if err != nil {
 				return "", time.Time{}, bucket.LoginError(err, 0, workedBefore, fix)
 			}
 			credential = chain
 		}
+		transport.failure.Store(nil)
 		token, err := credential.GetToken(ctx, policy.TokenRequestOptions{Scopes: []string{"https://storage.azure.com/.default"}})
 		if err == nil {
 			return token.Token, token.ExpiresOn, nil
 		}
 		status := 0
-		if e, ok := errors.AsType[*azidentity.AuthenticationFailedError](err); ok && e.RawResponse != nil {
-			status = e.RawResponse.StatusCode
+		// With an error of another type the chain has found no credentials, and a failed request was only its search.
+		if e, ok := errors.AsType[*azidentity.AuthenticationFailedError](err); ok {
+			if failure := transport.failure.Load(); failure != nil {
+				return "", time.Time{}, noReply(*failure)
+			}
+			if e.RawResponse != nil {
+				status = e.RawResponse.StatusCode
+			}
 		}
 		return "", time.Time{}, bucket.LoginError(err, status, workedBefore, fix)
 	}}
+}
+
+// noReply says that an error of the network is the login's, and keeps its class.
+func noReply(err error) error {
+	e := core.Explain(err)
+	return errclass.New(e.Class, fmt.Errorf("the login failed: %w", e.Err), "%s", e.Fix)
+}
+
+// A loginTransport sends the requests of package azidentity, which reports errors of the network only as text.
+type loginTransport struct {
+	client  *bucket.Client
+	failure atomic.Pointer[error] // why the last request had no complete reply, or nil
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t *loginTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	r, err := t.client.Fetch(req)
+	if err != nil {
+		t.failure.Store(&err)
+		return nil, err
+	}
+	t.failure.Store(nil)
+	return &http.Response{Request: req, StatusCode: r.Status, Header: r.Header, Body: io.NopCloser(bytes.NewReader(r.Body))}, nil
 }
 
 // An accessSignature is the query of a shared access signature (SAS).

@@ -10,14 +10,11 @@ package gcs
 import (
 	"cmp"
 	"context"
-	"errors"
-	"net/http"
 	"os"
 	"strings"
 	"time"
 
 	"golang.org/x/oauth2"
-	"golang.org/x/oauth2/google"
 
 	"github.com/distlock/distlock-go/core/bucket"
 	"github.com/distlock/distlock-go/core/errclass"
@@ -75,39 +72,8 @@ func newObjects(place bucket.Place, source oauth2.TokenSource) (*objects, error)
 	}
 	place.Endpoint = cmp.Or(strings.TrimSuffix(place.Endpoint, "/storage/v1"), "https://storage.googleapis.com")
 	b := &objects{place: place, client: bucket.NewClient()}
-	if emulated {
-		return b, nil
+	if !emulated {
+		b.tokens = newTokens(source, b.client)
 	}
-	b.tokens = &bucket.Tokens{Login: func(ctx context.Context, workedBefore bool) (string, time.Time, error) {
-		token, err := logIn(ctx, source, b.client)
-		if err == nil {
-			return token.AccessToken, token.Expiry, nil
-		}
-		status := 0
-		if e, ok := errors.AsType[*oauth2.RetrieveError](err); ok && e.Response != nil {
-			status = e.Response.StatusCode
-		}
-		return "", time.Time{}, bucket.LoginError(err, status, workedBefore,
-			`check GOOGLE_APPLICATION_CREDENTIALS or the attached service account; "gcloud auth application-default print-access-token" shows the details`)
-	}}
 	return b, nil
 }
-
-// logIn returns a token of source. If that is nil it looks for the default credentials, each time, because their
-// file may have been replaced.
-func logIn(ctx context.Context, source oauth2.TokenSource, client *bucket.Client) (_ *oauth2.Token, err error) {
-	if source == nil {
-		bound := &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) { return client.Do(r.WithContext(ctx)) })}
-		// Impersonation and workload identity federation need this scope.
-		source, err = google.DefaultTokenSource(context.WithValue(ctx, oauth2.HTTPClient, bound), "https://www.googleapis.com/auth/cloud-platform")
-		if err != nil {
-			return nil, err
-		}
-	}
-	return source.Token()
-}
-
-type roundTripper func(*http.Request) (*http.Response, error)
-
-// RoundTrip implements http.RoundTripper.
-func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -12,6 +14,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"cloud.google.com/go/compute/metadata"
 	"golang.org/x/oauth2"
 
 	"github.com/distlock/distlock-go/core"
@@ -96,11 +99,15 @@ func TestReplies(t *testing.T) {
 		status            int // 0: the connection is closed
 		code, read, write string
 	}{
-		{404, "notFound", "ok", "condition"},
+		{404, "No such object: locks/a", "ok", "condition"},
 		{404, "The specified bucket does not exist.", "misconfigured", "misconfigured"},
 		{403, "forbidden", "denied", "denied"},
 		{408, "", "not ready", "not ready"},
 		{412, "conditionNotMet", "condition", "condition"},
+		{412, "orgPolicyConstraintFailed", "refused", "refused"},
+		{412, "Request violates constraint 'constraints/gcp.restrictNonCmekServices'", "refused", "refused"},
+		{409, "conflict", "not ready", "not ready"},
+		{410, "backendError", "not ready", "not ready"},
 		{429, "", "throttled", "throttled"},
 		{500, "", "not ready", "not ready"},
 		{0, "", "unreachable", "unreachable"},
@@ -140,7 +147,7 @@ func secure(t *testing.T, own oauth2.TokenSource, accepts func(token string) boo
 			http.Error(w, "hunter2", http.StatusUnauthorized)
 			return
 		}
-		w.WriteHeader(http.StatusNotFound)
+		http.Error(w, "No such object: locks/a", http.StatusNotFound)
 	}))
 	t.Cleanup(s.Close)
 	b, err := newObjects(bucket.Place{Bucket: "locks", Endpoint: s.URL}, own)
@@ -198,6 +205,76 @@ func TestWarningsOfAVersionedBucket(t *testing.T) {
 		}).Examine(t.Context(), "p/", r)
 		if !strings.HasPrefix(fmt.Sprint(r.Warnings), want) {
 			t.Errorf("%s: %q", condition, r.Warnings)
+		}
+	}
+}
+
+func TestOnlyCloudStorageReportsAMissingObject(t *testing.T) {
+	fromGoogle := http.Header{"X-Guploader-Uploadid": {"1"}}
+	for _, c := range []struct {
+		status     int
+		header     http.Header
+		body, want string
+	}{
+		{404, nil, "No such object: locks/a", "ok"},
+		{404, fromGoogle, "another text", "ok"},
+		{404, nil, `{"error": {"code": 404}}`, "ok"},
+		{404, nil, "Not Found\n", "ok"},
+		{404, fromGoogle, "The specified bucket does not exist.", "misconfigured"},
+		{404, nil, "<html><h1>404 Not Found</h1></html>", "misconfigured"},
+		{404, nil, "", "misconfigured"},
+		{200, nil, "", "misconfigured"},
+		{404, http.Header{"Content-Length": {"100"}}, "No such", "unreachable"},
+	} {
+		_, err := mock(t, func(w http.ResponseWriter, _ *http.Request) {
+			maps.Copy(w.Header(), c.header)
+			w.WriteHeader(c.status)
+			io.WriteString(w, c.body)
+		}).Get(t.Context(), "a")
+		if outcome(t, err) != c.want {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+// failWith replies with a status. With 0 it closes the connection, and with 200 it cuts off the body.
+func failWith(status int) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		if status == 0 {
+			panic(http.ErrAbortHandler)
+		}
+		if status == http.StatusOK {
+			w.Header().Set("Content-Length", "100")
+		}
+		w.WriteHeader(status)
+		io.WriteString(w, "hunter2")
+	}
+}
+
+func TestOutageOfTheFirstLogin(t *testing.T) {
+	for status, want := range map[int]string{0: "unreachable", 200: "unreachable", 400: "denied", 429: "not ready", 503: "not ready"} {
+		file := filepath.Join(t.TempDir(), "login.json") // It serves as the subject's token too.
+		must(t, os.WriteFile(file, fmt.Appendf(nil, `{"type": "external_account", "audience": "a", "subject_token_type": "jwt",
+			"token_url": "%s/?hunter2", "credential_source": {"file": %q}}`, serve(t, failWith(status)), file), 0o600))
+		t.Setenv("GOOGLE_APPLICATION_CREDENTIALS", file)
+		if _, err := secure(t, nil, nil).Get(t.Context(), "a"); outcome(t, err) != want {
+			t.Errorf("%d: got %v, want %s", status, err, want)
+		}
+	}
+}
+
+type failingSource struct{ err error }
+
+func (f failingSource) Token() (*oauth2.Token, error) { return nil, f.err }
+
+func TestErrorsOfATokenSource(t *testing.T) {
+	for want, cause := range map[string]error{
+		"not ready":   &metadata.Error{Code: 503, Message: "hunter2"},
+		"unreachable": fmt.Errorf("hunter2: %w", &net.OpError{Op: "read", Err: io.EOF}),
+		"denied":      errors.New("hunter2"),
+	} {
+		if _, err := secure(t, failingSource{cause}, nil).Get(t.Context(), "a"); outcome(t, err) != want {
+			t.Errorf("got %v, want %s", err, want)
 		}
 	}
 }

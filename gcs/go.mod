@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/gcs
 go 1.26.0
 
 require (
-	cloud.google.com/go/compute/metadata v0.3.0 // indirect
+	cloud.google.com/go/compute/metadata v0.3.0
 	golang.org/x/oauth2 v0.27.0
 )

@@ -60,23 +60,49 @@ func (b *objects) send(ctx context.Context, method, target, contentType string, 
 	if r.Status < http.StatusMultipleChoices {
 		return r, nil
 	}
-	var failure struct {
-		Error struct{ Errors []struct{ Reason string } }
-	}
-	reason := ""
-	if json.Unmarshal(r.Body, &failure) == nil && len(failure.Error.Errors) > 0 {
-		reason = failure.Error.Errors[0].Reason
-	}
-	if r.Status == http.StatusPreconditionFailed && reason != "orgPolicyConstraintFailed" {
+	_, reason := parseError(r.Body)
+	// A policy of the organization may have the reason conditionNotMet too.
+	byPolicy := reason == "orgPolicyConstraintFailed" || bytes.Contains(r.Body, []byte("constraints/"))
+	switch {
+	case r.Status == http.StatusPreconditionFailed && byPolicy:
+		return r, errclass.New(core.Refused, errors.New("the server replied 412: a policy of the organization forbids the request"),
+			"does it require a default encryption key for the bucket?")
+	case r.Status == http.StatusPreconditionFailed:
 		return r, bucket.ErrCondition
+	case r.Status == http.StatusConflict, r.Status == http.StatusGone: // A concurrent change, or an upload that broke off inside the service.
+		return r, errclass.New(core.NotReady, fmt.Errorf("the server replied %d %s", r.Status, http.StatusText(r.Status)), "")
 	}
 	return r, bucket.StatusError(r.Status, reason, "check the credentials, and that they have "+leastPolicy)
 }
 
-// isMissing reports whether an object does not exist. Only the text tells that from a missing bucket. If the text
-// changes, the first write reports the missing bucket.
-func isMissing(r bucket.Reply) bool {
-	return r.Status == http.StatusNotFound && !bytes.Contains(r.Body, []byte("specified bucket does not exist"))
+// parseError returns zero values unless body is an error of the JSON API. The errors of downloads are plain text.
+func parseError(body []byte) (code int, reason string) {
+	var failure struct {
+		Error struct {
+			Code   int
+			Errors []struct{ Reason string }
+		}
+	}
+	if json.Unmarshal(body, &failure) == nil && len(failure.Error.Errors) > 0 {
+		reason = failure.Error.Errors[0].Reason
+	}
+	return failure.Error.Code, reason
+}
+
+// isMissing reports whether Cloud Storage, and not just any web server, says that an object does not exist. Only the
+// text tells that from a missing bucket. If the text changes, the first write reports the missing bucket.
+func (b *objects) isMissing(r bucket.Reply) bool {
+	switch {
+	case r.Status != http.StatusNotFound:
+		return false
+	case bytes.Contains(r.Body, []byte("No such object")):
+		return true
+	case bytes.Contains(r.Body, []byte("specified bucket does not exist")):
+		return false
+	}
+	code, _ := parseError(r.Body)
+	fromEmulator := b.tokens == nil && string(r.Body) == "Not Found\n"
+	return fromEmulator || code == http.StatusNotFound || r.Header.Get("X-Guploader-Uploadid") != ""
 }
 
 // decode parses a reply. Its error is transient, because a write may have happened.
@@ -91,12 +117,15 @@ func decode(r bucket.Reply, into any) error {
 func (b *objects) Get(ctx context.Context, path string) (bucket.Object, error) {
 	r, err := b.send(ctx, http.MethodGet, b.objectPath(path)+"?alt=media", "", nil)
 	o := bucket.ObjectOf(r.Header)
-	if isMissing(r) {
+	if b.isMissing(r) {
 		return o, nil
 	} else if err != nil {
 		return o, err
 	}
 	o.Tag = r.Header.Get("X-Goog-Generation")
+	if o.Tag == "" {
+		return o, errclass.New(core.Misconfigured, errors.New("the reply has no generation"), "check the endpoint, and any proxy in front of it")
+	}
 	o.Body = r.Body
 	return o, nil
 }
@@ -110,7 +139,7 @@ func (b *objects) Put(ctx context.Context, path, tag string, body []byte) (bucke
 		"--%[1]s\r\nContent-Type: application/octet-stream\r\n\r\n%[3]s\r\n--%[1]s--\r\n", boundary, metadata, body)
 	query := url.Values{"uploadType": {"multipart"}, "name": {path}, "ifGenerationMatch": {cmp.Or(tag, "0")}}
 	r, err := b.send(ctx, http.MethodPost, "/upload"+b.bucketPath()+"/o?"+query.Encode(), "multipart/related; boundary="+boundary, parts)
-	if tag != "" && isMissing(r) {
+	if tag != "" && b.isMissing(r) {
 		return bucket.Object{}, bucket.ErrCondition
 	}
 	var written struct{ Generation string }
@@ -123,7 +152,7 @@ func (b *objects) Put(ctx context.Context, path, tag string, body []byte) (bucke
 // Delete implements bucket.Bucket.
 func (b *objects) Delete(ctx context.Context, path, tag string) error {
 	r, err := b.send(ctx, http.MethodDelete, b.objectPath(path)+"?ifGenerationMatch="+url.QueryEscape(tag), "", nil)
-	if isMissing(r) {
+	if b.isMissing(r) {
 		return bucket.ErrCondition
 	}
 	return err
