@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -147,4 +148,56 @@ func FuzzURL(f *testing.F) {
 			t.Errorf("%+v is accepted", got)
 		}
 	})
+}
+
+func TestCutOffReplyIsTransient(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", "100")
+		w.WriteHeader(http.StatusBadRequest)
+	}))
+	defer server.Close()
+	if err := readerOn(t, server.URL)(); core.Explain(err).Class != core.Unreachable {
+		t.Errorf("got %v", err)
+	}
+}
+
+// readerOn returns a function that sends one read through a client with the SDK's defaults.
+func readerOn(t *testing.T, endpoint string) func() error {
+	p, err := New(sdk.New(sdk.Options{Region: "us-east-1", BaseEndpoint: &endpoint}), "locks", "", nil)
+	must(t, err)
+	t.Cleanup(func() { _ = p.Close() })
+	s, _, _ := record.StoreOf(p)
+	return func() error {
+		_, err := s.(*store).table.get(t.Context(), "k")
+		return err
+	}
+}
+
+func TestFailureDropsIdleConnections(t *testing.T) {
+	const idle = 4
+	var peers sync.Map
+	var requests atomic.Int32
+	allOpen := make(chan struct{})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, reused := peers.LoadOrStore(r.RemoteAddr, true); reused { // Package net/http repeats no request after a part of a reply.
+			conn, _, _ := http.NewResponseController(w).Hijack()
+			fmt.Fprint(conn, "broken\r\n")
+			_ = conn.Close()
+			return
+		}
+		if requests.Add(1) == idle {
+			close(allOpen)
+		}
+		<-allOpen
+		fmt.Fprint(w, "{}")
+	}))
+	defer server.Close()
+	read := readerOn(t, server.URL)
+	var all sync.WaitGroup
+	for range idle {
+		all.Go(func() { _ = read() })
+	}
+	all.Wait()
+	_ = read()
+	must(t, read())
 }

@@ -10,16 +10,18 @@
 // creates it: a process with the wrong region would get a table, and locks, of its own. Before its first write, a
 // provider refuses a global table without strong consistency, and a server that ignores conditions.
 //
-// Check reports the facts "version", "table" and "ttl", and the least IAM policy as advice.
+// Check reports the facts "version", "table", "ttl" and "least_policy".
 package dynamodb
 
 import (
 	"strings"
+	"time"
 
 	sdk "github.com/aws/aws-sdk-go-v2/service/dynamodb"
 
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/option"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -27,7 +29,7 @@ import (
 const DefaultNamespace = "distlock"
 
 // New returns a provider for a table, given by its name or its ARN. It does no I/O, and its errors match
-// [core.ErrInvalid]. opts may be nil; the defaults are those of [record.MeteredOptions].
+// [core.ErrInvalid]. opts may be nil; the defaults are those of [record.MeteredOptions], but Poll is 50 ms.
 //
 // The namespace separates applications that share the table. It has up to 255 letters, digits and characters of "_-.", and may be empty.
 //
@@ -48,12 +50,23 @@ func newDriver() record.Driver[*record.Provider] {
 	return record.Driver[*record.Provider]{
 		Name:   "dynamodb",
 		Syntax: lockurl.Scheme{Names: []string{"dynamodb"}},
-		Common: record.MeteredOptions,
+		Common: commonOptions,
 		Parse: func(u *lockurl.URL, common []lockurl.Param) (record.Connector, error) {
 			t := new(target)
 			return t.connect, t.parse(u, common)
 		},
 	}
+}
+
+// commonOptions lets waiters poll more often than in a bucket, because reads are cheap.
+func commonOptions(o *record.Options) option.Set {
+	set := record.MeteredOptions(o)
+	for i, field := range set {
+		if field.Name == "Poll" {
+			set[i] = field.WithDefault(50 * time.Millisecond)
+		}
+	}
+	return set
 }
 
 func checkNames(table, namespace string) error {

@@ -11,6 +11,7 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/bucket"
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/record"
 )
@@ -35,7 +36,7 @@ func classify(err error, table string, l *login) error {
 		return ofLogin
 	}
 	status := statusOf(err)
-	if status < http.StatusMultipleChoices {
+	if status < http.StatusMultipleChoices || bucket.IsCutOff(err) {
 		return classifyNetwork(err)
 	}
 	code := http.StatusText(status)
@@ -57,7 +58,7 @@ func classify(err error, table string, l *login) error {
 	case "ResourceNotFoundException":
 		return errclass.New(core.Misconfigured, err, "check the name of the table and the region, or create it:\n%s", createCommand(tableName(table)))
 	case "AccessDeniedException":
-		return errclass.New(core.Denied, detailed, "add this IAM policy:\n%s", leastPolicy("arn:aws:dynamodb:*:*:table/"+tableName(table)))
+		return errclass.New(core.Denied, detailed, "allow kms:Decrypt if the table has a key of yours, and add this IAM policy:\n%s", leastPolicy("arn:aws:dynamodb:*:*:table/"+tableName(table)))
 	case "ValidationException":
 		return errclass.New(core.Misconfigured, detailed, "the table needs the keys pk (S) and sk (B), and an item has at most 400 KB")
 	case "ExpiredTokenException":

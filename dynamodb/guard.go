@@ -4,9 +4,13 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
@@ -18,9 +22,34 @@ import (
 
 // No lock has a key that begins with a dot.
 const (
-	proofKey    = ".proof"  // Its value is the identity of the table that has passed the probe.
+	proofPrefix = ".proof-" // A hash of the region and the endpoint follows.
 	probePrefix = ".probe-" // A random text follows.
 )
+
+const proofLifetime = 30 * 24 * time.Hour
+
+// A proof is the stored result of a probe. It is zero if it was withdrawn.
+type proof struct {
+	Table   string    `json:"table"`             // see identityOf
+	Tested  time.Time `json:"tested"`            // by the server's clock
+	Refused bool      `json:"refused,omitempty"` // A race has had two winners.
+}
+
+func proofOf(r record.Record) (p proof) {
+	if json.Unmarshal(r.Value, &p) != nil {
+		return proof{}
+	}
+	return p
+}
+
+func isValidProof(r record.Record, identity string) bool {
+	p := proofOf(r)
+	return p.Table == identity && r.Now.Sub(p.Tested).Abs() < proofLifetime
+}
+
+func identityOf(d *types.TableDescription) string {
+	return fmt.Sprintf("%s %s %d", aws.ToString(d.TableArn), aws.ToString(d.TableId), aws.ToTime(d.CreationDateTime).Unix())
+}
 
 // A guard allows writes once the table is known to exclude.
 //
@@ -30,11 +59,21 @@ const (
 // The probe of conditions is remembered in the table. It has a key of its own, so neither another probe nor a late
 // request can disturb it. The proof is written last: after a death or any error there is none, and the next write probes
 // again. The item that is then left has no value, so a sweep removes it.
+//
+// A failed probe withdraws the proof. A server that is not atomic can pass by luck, so two confirmed writes in one race
+// store a refusal, which only examine clears. No delay, error or lost reply can cause two confirmations.
 type guard struct {
-	table   *table                 // what it guards
-	seen    atomic.Pointer[survey] // nil until a survey has succeeded
-	passed  atomic.Bool            // Writes are allowed.
-	probing chan struct{}          // has an element while a caller probes
+	table    *table                 // what it guards
+	seen     atomic.Pointer[survey] // nil until a survey has succeeded
+	passed   atomic.Bool            // Writes are allowed.
+	probing  chan struct{}          // has an element while a caller probes
+	refusal  error                  // of this provider's last probe; guarded by probing
+	proofKey string                 // for this address
+}
+
+func newGuard(t *table, address string) *guard {
+	hash := sha256.Sum256([]byte(address))
+	return &guard{table: t, probing: make(chan struct{}, 1), proofKey: fmt.Sprintf("%s%x", proofPrefix, hash[:8])}
 }
 
 // A survey is what a provider learns with its first read.
@@ -60,13 +99,12 @@ func (g *guard) survey(ctx context.Context, keys ...string) (map[string]record.R
 		describing sync.WaitGroup
 	)
 	describing.Go(func() { d, refusal = g.table.describe(ctx) })
-	found, err := g.table.getAll(ctx, append(keys, proofKey)...)
+	found, err := g.table.getAll(ctx, append(keys, g.proofKey)...)
 	describing.Wait()
 	if err := cmp.Or(refusal, err); err != nil {
 		return nil, err
 	}
-	identity := fmt.Sprintf("%s %s %d", aws.ToString(d.TableArn), aws.ToString(d.TableId), aws.ToTime(d.CreationDateTime).Unix())
-	g.seen.Store(&survey{identity, found[proofKey]})
+	g.seen.Store(&survey{identityOf(d), found[g.proofKey]})
 	return found, nil
 }
 
@@ -86,27 +124,162 @@ func (g *guard) allowWrites(ctx context.Context) error {
 			return err
 		}
 	}
-	if s := g.seen.Load(); !g.passed.Load() && string(s.proof.Value) != s.identity {
-		if err := g.probe(ctx); err != nil {
-			return err
-		}
-		// If the condition fails, another process has just written its proof.
-		if _, _, err := g.table.put(ctx, proofKey, s.proof.Version, record.Record{Version: s.proof.Version + 1, Value: []byte(s.identity)}); err != nil {
-			return err
-		}
+	s := g.seen.Load()
+	if proven := g.refusal == nil && isValidProof(s.proof, s.identity); proven || g.passed.Load() {
+		g.passed.Store(true)
+		return nil
 	}
-	g.passed.Store(true)
-	return nil
+	return g.prove(ctx, s.identity, false)
 }
 
-// probe tries each condition that the store uses, both where it holds and where it does not.
-func (g *guard) probe(ctx context.Context) error {
-	key := probePrefix + rand.Text()
-	r, err := g.table.get(ctx, key)
+// examine probes whatever result is stored, and corrects that.
+func (g *guard) examine(ctx context.Context, d *types.TableDescription) error {
+	select {
+	case g.probing <- struct{}{}:
+		defer func() { <-g.probing }()
+		return g.prove(ctx, identityOf(d), true)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// prove probes the server and stores the result.
+func (g *guard) prove(ctx context.Context, identity string, examining bool) error {
+	stored, err := g.table.get(ctx, g.proofKey)
 	if err != nil {
 		return err
 	}
-	v := uint64(r.Now.UnixMicro()) // too young for a sweep
+	refused := proofOf(stored).Refused
+	if refused && !examining {
+		return storedRefusal()
+	}
+	v := uint64(stored.Now.UnixMicro()) // too young for a sweep
+	if err = g.probe(ctx, v); err == nil {
+		err = g.races(ctx, v, examining, refused || errors.Is(g.refusal, errTwoWinners))
+	}
+	if err == nil {
+		err = g.accept(ctx, stored, identity)
+	}
+	if err == nil {
+		g.refusal = nil
+		g.passed.Store(true)
+	} else if core.Explain(err).Class == core.Unsupported {
+		g.refusal = err
+		g.passed.Store(false)
+		g.withdraw(ctx, errors.Is(err, errTwoWinners))
+	}
+	return err
+}
+
+// accept stores a proof, unless another process has stored its result since before was read.
+func (g *guard) accept(ctx context.Context, before record.Record, identity string) error {
+	if done, err := g.save(ctx, before, proof{Table: identity, Tested: before.Now}); done || err != nil {
+		return err
+	}
+	current, err := g.table.get(ctx, g.proofKey)
+	if proofOf(current).Refused {
+		return storedRefusal()
+	}
+	return err
+}
+
+// withdraw makes the proof invalid, and stores a refusal if it is lasting. The refusal says more than an error here.
+func (g *guard) withdraw(ctx context.Context, lasting bool) {
+	for range 3 { // Another process may be storing its proof.
+		current, err := g.table.get(ctx, g.proofKey)
+		if err != nil {
+			continue
+		}
+		if !lasting && proofOf(current).Table == "" {
+			return
+		}
+		if done, _ := g.save(ctx, current, proof{Refused: lasting}); done {
+			return
+		}
+	}
+}
+
+func (g *guard) save(ctx context.Context, old record.Record, p proof) (bool, error) {
+	value, _ := json.Marshal(p) // An HTTP date is in range.
+	_, done, err := g.table.put(ctx, g.proofKey, old.Version, record.Record{Version: old.Version + 1, Value: value})
+	return done, err
+}
+
+var errTwoWinners = errors.New("a race has had two winners")
+
+func refuse(what string) error {
+	return errclass.New(core.Unsupported, errors.New("the server does not honour conditions: it has "+what),
+		`a lock could have two holders there; repair or replace the server, and then run "distlock doctor"`)
+}
+
+func storedRefusal() error { return refuse("accepted two conflicting writes in an earlier test") }
+
+// races looks for a server that tests a condition and writes in two steps. The first round also opens the connections.
+// A suspect server, which has had two winners before, must complete all rounds. Others get a second.
+func (g *guard) races(ctx context.Context, v uint64, examining, suspect bool) error {
+	rounds := 4
+	items := 1 // of each round
+	if examining || suspect {
+		items = 5
+	}
+	if deadline, ok := ctx.Deadline(); ok && !suspect { // A lost reply must leave time to store the result.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	start := time.Now()
+	for range rounds {
+		errs := make([]error, items)
+		var all sync.WaitGroup
+		for i := range errs {
+			all.Go(func() { errs[i] = g.race(ctx, v) })
+		}
+		all.Wait()
+		if errors.Is(errors.Join(errs...), errTwoWinners) {
+			return errclass.WithKind(refuse("accepted two conflicting writes"), errTwoWinners)
+		}
+		if err := cmp.Or(errs...); suspect && err != nil {
+			return err
+		}
+		if !suspect && time.Since(start) > time.Second {
+			break
+		}
+	}
+	return nil
+}
+
+// race lets several writers create a new item at once, and then change it.
+func (g *guard) race(ctx context.Context, v uint64) error {
+	key := probePrefix + rand.Text()
+	var version uint64
+	defer func() { _, _ = g.table.remove(ctx, key, version) }() // Otherwise a sweep does it.
+	for _, next := range []uint64{v, v + 1} {
+		var winners atomic.Int32
+		var writers sync.WaitGroup
+		errs := make([]error, 4)
+		for i := range errs {
+			writers.Go(func() {
+				var done bool
+				if _, done, errs[i] = g.table.put(ctx, key, version, record.Record{Version: next}); done {
+					winners.Add(1)
+				}
+			})
+		}
+		writers.Wait()
+		version = next
+		if winners.Load() > 1 {
+			return errTwoWinners
+		}
+		if winners.Load() == 0 {
+			return cmp.Or(errs...)
+		}
+	}
+	return nil
+}
+
+// probe tries each condition that the store uses, both where it holds and where it does not. v is its first version.
+func (g *guard) probe(ctx context.Context, v uint64) (err error) {
+	key := probePrefix + rand.Text()
 	for _, step := range []struct {
 		name      string
 		old, next uint64 // Without next, the step is a delete.
@@ -135,8 +308,7 @@ func (g *guard) probe(ctx context.Context) error {
 				outcome = "accepted"
 				_, _ = g.table.remove(ctx, key, step.next) // No sweep will run on this server. The refusal says more than an error here.
 			}
-			return errclass.New(core.Unsupported, fmt.Errorf("the server does not honour conditions: it has %s %s", outcome, step.name),
-				"a lock could have two holders there; use a server with conditional writes")
+			return refuse(outcome + " " + step.name)
 		}
 	}
 	return nil

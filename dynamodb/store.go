@@ -4,25 +4,26 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"net/url"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	sdk "github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/bucket"
 	"github.com/distlock/distlock-go/core/record"
 )
 
 // A store is a [record.Store] on a table.
 type store struct {
-	table     *table          // sends the requests
-	guard     *guard          // comes before each write
-	transport *http.Transport // nil if the client is the user's
+	table     *table           // sends the requests
+	guard     *guard           // comes before each write
+	conflicts bucket.Conflicts // of swaps
 }
 
 var _ interface {
@@ -35,8 +36,12 @@ var _ interface {
 } = (*store)(nil)
 
 func newStore(client *sdk.Client, name, space string) *store {
-	t := &table{operationsOf(client), name, namespace(cmp.Or(space, DefaultNamespace)), &login{source: client.Options().Credentials}}
-	return &store{table: t, guard: &guard{table: t, probing: make(chan struct{}, 1)}}
+	o := client.Options()
+	t := &table{client: operationsOf(client), name: name, namespace: namespace(cmp.Or(space, DefaultNamespace)), login: &login{source: o.Credentials}}
+	if c, ok := o.HTTPClient.(*awshttp.BuildableClient); ok { // It cannot drop its dead connections.
+		t.own = bucket.NewClientLike(c.GetTransport())
+	}
+	return &store{table: t, guard: newGuard(t, o.Region+" "+aws.ToString(o.BaseEndpoint))}
 }
 
 // ClockError implements [record.InexactClock]: the time is the Date header of any of the service's servers.
@@ -58,7 +63,11 @@ func (s *store) Swap(ctx context.Context, key string, old, next record.Record) (
 	if err := s.guard.allowWrites(ctx); err != nil {
 		return record.Record{}, false, err
 	}
-	return s.table.put(ctx, key, old.Version, next)
+	r, done, err := s.table.put(ctx, key, old.Version, next)
+	if !done && err == nil {
+		err = s.conflicts.Note(key, old.Version)
+	}
+	return r, done, err
 }
 
 // List implements [record.Lister].
@@ -112,15 +121,14 @@ func (s *store) Examine(ctx context.Context) (*core.Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.guard.probe(ctx); err != nil {
+	if err := s.guard.examine(ctx, d); err != nil {
 		return nil, err
 	}
 	arn := aws.ToString(d.TableArn)
 	report := &core.Report{
-		Facts:  map[string]string{"version": "API " + sdk.ServiceAPIVersion, "table": arn, "ttl": "off"},
-		Advice: []string{"the least IAM policy that works is " + leastPolicy(arn)},
+		Facts: map[string]string{"version": "API " + sdk.ServiceAPIVersion, "table": arn, "ttl": "off", "least_policy": leastPolicy(arn)},
 	}
-	if _, err := s.List(ctx, proofKey); err != nil {
+	if _, err := s.List(ctx, proofPrefix); err != nil {
 		report.Warnf("locks cannot be listed, and unused items will pile up: %v", err)
 	}
 	out, err := t.client.DescribeTimeToLive(ctx, &sdk.DescribeTimeToLiveInput{TableName: &t.name}, t.once)
@@ -156,10 +164,10 @@ func (s *store) Location() string {
 	return fmt.Sprintf("namespace %s of table %s %s", s.table.namespace, s.table.name, place)
 }
 
-// Close closes the connections that Open has made.
+// Close closes the connections that the store has made.
 func (s *store) Close() error {
-	if s.transport != nil {
-		s.transport.CloseIdleConnections()
+	if s.table.own != nil {
+		s.table.own.Close()
 	}
 	return nil
 }

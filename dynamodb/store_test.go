@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
@@ -90,11 +91,74 @@ func TestProofCountsNeitherForCheckNorForACopy(t *testing.T) {
 	f.set(ignore("DeleteItem", ""))
 	_, err := open(t, f.url).Check(t.Context())
 	wantError(t, err, core.Unsupported, "conditions")
+	wantError(t, acquire(t, f.url), core.Unsupported, "conditions") // The proof is withdrawn.
+	f.set(nil)
+	must(t, acquire(t, f.url))
 	f.set(func(x *exchange) {
 		ignore("DeleteItem", "")(x)
 		describeAs(object{"TableId": "copy"})(x)
 	})
 	wantError(t, acquire(t, f.url), core.Unsupported, "conditions")
+}
+
+func TestProofHasAnAddressAndALifetime(t *testing.T) {
+	f := newFront(t, nil)
+	g := openStore(t, f.url).guard
+	must(t, g.allowWrites(t.Context()))
+	r, err := g.table.get(t.Context(), g.proofKey)
+	must(t, err)
+	for _, want := range []bool{true, false} {
+		if isValidProof(r, g.seen.Load().identity) != want {
+			t.Errorf("%s at %v: want %v", r.Value, r.Now, want)
+		}
+		r.Now = r.Now.Add(31 * 24 * time.Hour)
+	}
+	other := openStore(t, newFront(t, ignore("PutItem", "")).url)
+	other.table.namespace = g.table.namespace
+	wantError(t, other.guard.allowWrites(t.Context()), core.Unsupported, "conditions")
+}
+
+// inRaces applies an edit to the writes of races, which follow the five writes of the probe.
+func inRaces(edit func(*exchange)) func(*exchange) {
+	writes := 0
+	return func(x *exchange) {
+		if x.operation == "PutItem" {
+			if writes++; writes > 5 {
+				edit(x)
+			}
+		}
+	}
+}
+
+func TestTwoWinnersAreRememberedUntilACheckPasses(t *testing.T) {
+	f := newFront(t, inRaces(ignore("PutItem", "")))
+	wantError(t, acquire(t, f.url), core.Unsupported, "two conflicting")
+	f.set(nil)
+	wantError(t, acquire(t, f.url), core.Unsupported, "earlier test")
+	_, err := openStore(t, f.url).Examine(t.Context())
+	must(t, err)
+	must(t, acquire(t, f.url))
+}
+
+func TestFaultsStoreNoRefusal(t *testing.T) {
+	for _, status := range []int{429, 500} {
+		f := newFront(t, inRaces(func(x *exchange) {
+			if x.forward(); x.status == 200 {
+				x.answer(status, nil)
+			}
+		}))
+		wantError(t, openStore(t, f.url).guard.allowWrites(t.Context()), core.NotReady, "")
+		f.set(nil)
+		must(t, acquire(t, f.url))
+	}
+}
+
+func TestDefaultPoll(t *testing.T) {
+	var o record.Options
+	must(t, newDriver().Common(&o).Complete())
+	if o.Poll != 50*time.Millisecond {
+		t.Errorf("Poll is %v", o.Poll)
+	}
 }
 
 func TestUnfitTablesAreRefused(t *testing.T) {
@@ -175,7 +239,7 @@ func TestCheckReportsTTLAndPolicy(t *testing.T) {
 			t.Errorf("with a TTL on %s: %+v", attribute, report)
 		}
 		for _, operation := range f.set(nil) {
-			if operation != "DescribeTimeToLive" && !strings.Contains(report.Advice[0], "dynamodb:"+operation) {
+			if operation != "DescribeTimeToLive" && !strings.Contains(report.Facts["least_policy"], "dynamodb:"+operation) {
 				t.Errorf("the policy lacks %s", operation)
 			}
 		}

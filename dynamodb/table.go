@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"time"
 
@@ -14,22 +15,32 @@ import (
 	"github.com/aws/smithy-go/middleware"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/bucket"
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/record"
 )
 
 // A table sends the requests for one namespace. Its errors have a class, and no credentials.
 type table struct {
-	client    operations // of a client that may be the user's
-	name      string     // or ARN
-	namespace namespace  // of all keys
-	login     *login     // the client's credentials
+	client    operations     // of a client that may be the user's
+	name      string         // or ARN
+	namespace namespace      // of all keys
+	login     *login         // the client's credentials
+	own       *bucket.Client // nil if the HTTP client is the user's
+}
+
+// adjust is the option for every request.
+func (t *table) adjust(o *sdk.Options) {
+	t.login.apply(o)
+	if t.own != nil {
+		o.HTTPClient = t.own
+	}
 }
 
 // once is the option for a request that the SDK must not repeat. A second write would conflict with the first,
 // and look as if nothing had changed. The provider repeats reads and writes itself.
 func (t *table) once(o *sdk.Options) {
-	t.login.apply(o)
+	t.adjust(o)
 	o.Retryer = aws.NopRetryer{}
 }
 
@@ -166,7 +177,7 @@ func (t *table) queryShard(ctx context.Context, partition types.AttributeValue, 
 	}
 	in := &sdk.QueryInput{TableName: &t.name, ConsistentRead: new(true), KeyConditionExpression: &condition, ExpressionAttributeValues: values}
 	for {
-		out, err := t.client.Query(ctx, in, t.login.apply)
+		out, err := t.client.Query(ctx, in, t.adjust)
 		if err != nil {
 			return t.classify(err)
 		}
@@ -180,7 +191,7 @@ func (t *table) queryShard(ctx context.Context, partition types.AttributeValue, 
 				return err
 			}
 			r.Now = now
-			if key == proofKey {
+			if strings.HasPrefix(key, proofPrefix) {
 				continue
 			}
 			if err := visit(key, r); err != nil {

@@ -2,6 +2,7 @@ package dynamodb
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 
@@ -82,8 +83,10 @@ func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, e
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, errclass.New(core.Misconfigured, err, "check the AWS_ variables and the profile")
+	if e, ok := errors.AsType[config.SharedConfigProfileNotExistError](err); ok {
+		return nil, errclass.Invalid("the AWS configuration has no profile %q", e.Profile)
+	} else if err != nil { // Its text may quote a secret.
+		return nil, errclass.New(core.Misconfigured, errors.New("the AWS configuration cannot be loaded"), `"aws configure list" shows why`)
 	}
 	if cfg.Region == "" {
 		return nil, lockurl.Invalid("there is no region; add region=NAME to the URL, or set AWS_REGION")
@@ -91,16 +94,11 @@ func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, e
 	if withAuthorities, ok := cfg.HTTPClient.(*awshttp.BuildableClient); ok {
 		base = withAuthorities
 	}
-	transport := base.GetTransport()
-	transport.DisableKeepAlives = false
-	transport.MaxIdleConnsPerHost = transport.MaxIdleConns
 	client := sdk.NewFromConfig(cfg, func(o *sdk.Options) {
-		o.HTTPClient = &http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+		o.HTTPClient = base.WithTransportOptions(func(t *http.Transport) { t.DisableKeepAlives = false })
 		if t.endpoint != "" {
 			o.BaseEndpoint = &t.endpoint
 		}
 	})
-	s := newStore(client, t.table, t.namespace)
-	s.transport = transport
-	return s, nil
+	return newStore(client, t.table, t.namespace), nil
 }

@@ -17,8 +17,9 @@ const loginFix = `check the AWS credentials; "aws sts get-caller-identity" shows
 
 // A login passes on the client's credentials, and replaces their errors by ones with a class and without secrets.
 type login struct {
-	source aws.CredentialsProvider // nil for an anonymous client
-	worked atomic.Bool
+	source    aws.CredentialsProvider // nil for an anonymous client
+	worked    atomic.Bool
+	renewable atomic.Bool // The last credentials had an expiry, so the source can supply newer ones.
 }
 
 // Retrieve implements aws.CredentialsProvider. The SDK's cache continues a login after ctx has ended.
@@ -27,6 +28,7 @@ func (l *login) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	switch {
 	case err == nil:
 		l.worked.Store(true)
+		l.renewable.Store(keys.CanExpire)
 		return keys, nil
 	case ctx.Err() != nil:
 		err = fmt.Errorf("the login is still running: %w", ctx.Err())

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go"
 	"github.com/aws/smithy-go/middleware"
@@ -24,7 +26,7 @@ type objects struct {
 	client *awss3.Client
 	name   string         // of the bucket
 	policy string         // see leastPolicy
-	own    *bucket.Client // nil if the client is the program's
+	own    *bucket.Client // nil if the HTTP client is the program's
 	login  login
 }
 
@@ -34,6 +36,9 @@ func (b *objects) adjust(o *awss3.Options) {
 	o.Retryer = aws.NopRetryer{}
 	o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 	o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+	if b.own != nil {
+		o.HTTPClient = b.own
+	}
 	if o.Credentials != nil {
 		o.Credentials = &b.login
 	}
@@ -56,6 +61,9 @@ func (b *objects) Get(ctx context.Context, path string) (bucket.Object, error) {
 	}
 	defer out.Body.Close()
 	o := objectOf(out.ResultMetadata, out.ETag)
+	if o.Tag == "" { // It would look like a missing object.
+		return o, errclass.New(core.Misconfigured, errors.New("the reply has no ETag"), "check the endpoint, and any proxy in front of it")
+	}
 	o.Versioned = aws.ToString(out.VersionId) != "" && *out.VersionId != "null"
 	o.Body, err = bucket.ReadBody(out.Body)
 	return o, err
@@ -132,7 +140,7 @@ func (b *objects) classify(err error) error {
 		return bucket.NetworkError(e.Err)
 	}
 	f := failureOf(err)
-	if f.status < http.StatusMultipleChoices {
+	if f.status < http.StatusMultipleChoices || bucket.IsCutOff(err) {
 		return bucket.NetworkError(err)
 	}
 	conflict := f.status == http.StatusConflict && f.code == "ConditionalRequestConflict"
@@ -141,12 +149,20 @@ func (b *objects) classify(err error) error {
 	}
 	err = bucket.StatusError(f.status, f.code, "check the credentials, and that their policy allows at least:\n"+b.policy)
 	cause := core.Explain(err).Err
+	if _, busy := retry.DefaultThrottleErrorCodes[strings.TrimPrefix(f.code, "KMS.")]; busy && f.status != http.StatusTooManyRequests {
+		return errclass.New(core.NotReady, cause, "")
+	}
 	switch f.code {
-	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAccessKeyId", "SignatureDoesNotMatch":
+	case "ExpiredToken", "TokenRefreshRequired":
+		if b.login.renewable.Load() {
+			return errclass.New(core.NotReady, cause, "the credentials are being renewed; is this machine's clock right?")
+		}
+		return errclass.New(core.Denied, cause, loginFix)
+	case "InvalidToken", "InvalidAccessKeyId", "SignatureDoesNotMatch":
 		return errclass.New(core.Denied, cause, loginFix)
 	case "RequestTimeTooSkewed":
-		return errclass.New(core.Misconfigured, cause, "set the clock of this machine")
-	case "RequestTimeout", "IncompleteBody", "OperationAborted", "TemporaryRedirect":
+		return errclass.New(core.NotReady, cause, "the process was frozen during the request, or this machine's clock is wrong")
+	case "RequestTimeout", "IncompleteBody", "ClientDisconnect", "OperationAborted", "TemporaryRedirect":
 		return errclass.New(core.NotReady, cause, "")
 	case "PermanentRedirect", "AuthorizationHeaderMalformed", "IllegalLocationConstraintException":
 		if region := f.header.Get("X-Amz-Bucket-Region"); region != "" {

@@ -41,7 +41,11 @@ func New(client *awss3.Client, bucketName, prefix string, opts *record.Options) 
 		if err != nil {
 			return nil, err
 		}
-		return newStore(client, place, nil)
+		var own *bucket.Client
+		if c, ok := client.Options().HTTPClient.(*awshttp.BuildableClient); ok { // It cannot drop its dead connections.
+			own = bucket.NewClientLike(c.GetTransport())
+		}
+		return newStore(client, place, own)
 	})
 }
 
@@ -87,8 +91,7 @@ func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, e
 	logins := awshttp.NewBuildableClient().WithTimeout(10 * time.Second).WithTransportOptions(func(t *http.Transport) { t.DisableKeepAlives = true })
 	cfg, err := config.LoadDefaultConfig(ctx, config.WithRegion(t.region), config.WithSharedConfigProfile(t.profile),
 		config.WithCredentialsProvider(t.keys), config.WithHTTPClient(logins), config.WithLogger(logging.Nop{}),
-		config.WithDefaultsMode(aws.DefaultsModeStandard), // The mode "auto" would ask the metadata service.
-		config.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = time.Minute }))
+		config.WithDefaultsMode(aws.DefaultsModeStandard)) // The mode "auto" would ask the metadata service.
 	if e, ok := errors.AsType[config.SharedConfigProfileNotExistError](err); ok {
 		return nil, errclass.Invalid("the AWS configuration has no profile %q", e.Profile)
 	} else if err != nil { // Its text may quote a secret.
@@ -100,7 +103,6 @@ func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, e
 		own.Transport.TLSClientConfig.NextProtos = nil
 	}
 	return newStore(awss3.NewFromConfig(cfg, func(o *awss3.Options) {
-		o.HTTPClient = own
 		if t.place.Endpoint != "" {
 			o.BaseEndpoint = &t.place.Endpoint
 		}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -119,6 +120,10 @@ func TestReplies(t *testing.T) {
 		{404, "", "misconfigured", "misconfigured"},
 		{403, "AccessDenied", "denied", "denied"},
 		{400, "ExpiredToken", "denied", "denied"},
+		{403, "RequestTimeTooSkewed", "not ready", "not ready"},
+		{400, "ClientDisconnect", "not ready", "not ready"},
+		{400, "KMS.ThrottlingException", "not ready", "not ready"},
+		{200, "", "misconfigured", "not ready"},
 		{301, "PermanentRedirect", "misconfigured", "misconfigured"},
 		{409, "ConditionalRequestConflict", "condition", "condition"},
 		{412, "PreconditionFailed", "condition", "condition"},
@@ -186,7 +191,7 @@ func TestCredentialChain(t *testing.T) {
 		}
 		lifetime := time.Hour
 		if n == 1 {
-			lifetime = 50 * time.Second // It is due for a refresh.
+			lifetime = 4 * time.Minute // It is due for a refresh, early enough for a second attempt.
 		}
 		fmt.Fprintf(w, `{"AccessKeyId": "key%d", "SecretAccessKey": "hunter2", "Token": "hunter2", "Expiration": %q}`, n, time.Now().Add(lifetime).UTC().Format(time.RFC3339))
 	}))
@@ -207,7 +212,7 @@ func TestCredentialChain(t *testing.T) {
 	must(t, os.WriteFile(authority, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600))
 	t.Setenv("AWS_CA_BUNDLE", authority)
 	store, _, _ := record.StoreOf(open(t, "s3://locks?region=eu-west-1&endpoint="+server.URL))
-	for i, want := range []string{"ok", "denied", "ok", "ok"} {
+	for i, want := range []string{"ok", "not ready", "ok", "ok"} {
 		if _, err := store.Read(t.Context(), "a"); outcome(t, err) != want {
 			t.Errorf("read %d: %v", i, err)
 		}
@@ -241,4 +246,56 @@ func TestLeastPolicy(t *testing.T) {
 	if got := leastPolicy("cn-north-1", bucket.Place{Bucket: "b", Prefix: `a"*/`}); !strings.Contains(got, `"arn:aws-cn:s3:::b/a\"${*}/*"`) {
 		t.Errorf("got %s", got)
 	}
+}
+
+func TestCutOffReplyIsTransient(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", "100")
+		w.WriteHeader(http.StatusBadRequest)
+	}))
+	defer server.Close()
+	if err := readerOn(t, server.URL)(); core.Explain(err).Class != core.Unreachable {
+		t.Errorf("got %v", err)
+	}
+}
+
+// readerOn returns a function that sends one read through a client with the SDK's defaults.
+func readerOn(t *testing.T, endpoint string) func() error {
+	p, err := New(awss3.New(awss3.Options{Region: "us-east-1", BaseEndpoint: &endpoint, UsePathStyle: true}), "locks", "", nil)
+	must(t, err)
+	t.Cleanup(func() { _ = p.Close() })
+	s, _, _ := record.StoreOf(p)
+	return func() error {
+		_, err := s.Read(t.Context(), "k")
+		return err
+	}
+}
+
+func TestFailureDropsIdleConnections(t *testing.T) {
+	const idle = 4
+	var peers sync.Map
+	var requests atomic.Int32
+	allOpen := make(chan struct{})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, reused := peers.LoadOrStore(r.RemoteAddr, true); reused { // Package net/http repeats no request after a part of a reply.
+			conn, _, _ := http.NewResponseController(w).Hijack()
+			fmt.Fprint(conn, "broken\r\n")
+			_ = conn.Close()
+			return
+		}
+		if requests.Add(1) == idle {
+			close(allOpen)
+		}
+		<-allOpen
+		fail(w, 404, "NoSuchKey")
+	}))
+	defer server.Close()
+	read := readerOn(t, server.URL)
+	var all sync.WaitGroup
+	for range idle {
+		all.Go(func() { _ = read() })
+	}
+	all.Wait()
+	_ = read()
+	must(t, read())
 }

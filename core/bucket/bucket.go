@@ -20,7 +20,9 @@
 //   - The result is stored last. A process that dies leaves at most two small objects, which a sweep deletes.
 //   - A proof is valid for 30 days, for one address and one Server header, and only if the object's modification time is
 //     the one in its text. So a copy on another server, a restored backup or a jump of the clock leads to a new test.
-//   - A refusal is not stored, so a repaired server is accepted.
+//   - A server that is not atomic can pass by luck. So if it confirms two writes of one race, a refusal is stored in
+//     place of the proof, and only [Store.Examine] clears it. No delay, error or lost reply can cause two confirmations.
+//   - Any other refusal only withdraws the proof, so a repaired server is accepted.
 //
 // A running process does not notice that its server was replaced. The condition of a delete is no part of the proof:
 // each sweep tests it before its first deletion.

@@ -1,9 +1,11 @@
 package bucket
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -23,14 +25,19 @@ type Client struct {
 // NewClient returns a client with connections of its own. It uses HTTP/1.1, so that a dead connection delays only one
 // request. Package net/http repeats a write only if none of it was sent.
 func NewClient() *Client {
-	t := &http.Transport{
-		Proxy:               http.ProxyFromEnvironment,
-		Protocols:           new(http.Protocols),
-		TLSHandshakeTimeout: 10 * time.Second,
-		IdleConnTimeout:     time.Minute,
-		MaxIdleConnsPerHost: 64,
-		DisableCompression:  true, // Proxies change the ETag of what they compress.
+	return NewClientLike(&http.Transport{Proxy: http.ProxyFromEnvironment, TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: time.Minute})
+}
+
+// NewClientLike is [NewClient] with the dialer, the proxy, the timeouts and the TLS settings of a transport.
+func NewClientLike(model *http.Transport) *Client {
+	t := model.Clone()
+	t.MaxIdleConnsPerHost = 64
+	t.DisableCompression = true // Proxies change the ETag of what they compress.
+	t.TLSNextProto = nil
+	if t.TLSClientConfig != nil {
+		t.TLSClientConfig.NextProtos = nil
 	}
+	t.Protocols = new(http.Protocols)
 	t.Protocols.SetHTTP1(true)
 	return &Client{Transport: t}
 }
@@ -74,6 +81,14 @@ func ReadBody(r io.Reader) ([]byte, error) {
 		return nil, errclass.New(core.Misconfigured, fmt.Errorf("the reply is too long: %w", errForeign), "choose a prefix that nothing else uses")
 	}
 	return body, NetworkError(err)
+}
+
+// IsCutOff reports whether an SDK has failed to read a reply to its end. The status alone then decides nothing.
+func IsCutOff(err error) bool {
+	if _, ok := errors.AsType[*net.OpError](err); ok || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+		return true
+	}
+	return errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // NetworkError gives a class to the error of a request that got no complete reply. It returns nil for nil.

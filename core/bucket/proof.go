@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -25,18 +26,33 @@ const (
 	throttlePause  = 250 * time.Millisecond
 	racers         = 4
 
+	firstRounds    = 3               // further rounds of races in an ordinary test
+	thoroughRounds = 20              // in an examination
+	limitedRounds  = 5               // to clear a refusal under a write limit, where each takes seconds
+	roundsTime     = 2 * time.Second // No further round begins later, except to clear a refusal.
+
 	deleteTestName = testPrefix + "delete-test"
 )
 
 // A proof is the stored result of a test; see the package comment.
 type proof struct {
-	Server string    `json:"server"`
-	Tested time.Time `json:"tested"` // by the server's clock
+	Server   string    `json:"server"`
+	Tested   time.Time `json:"tested"`             // by the server's clock; zero in a refusal
+	Unquoted bool      `json:"unquoted,omitempty"` // The server has passed only with tags without quotes.
+	Refused  bool      `json:"refused,omitempty"`  // A race has had two winners.
+}
+
+// proofOf returns the proof in an object, or zero.
+func proofOf(o Object) (p proof) {
+	if json.Unmarshal(o.Body, &p) != nil {
+		return proof{}
+	}
+	return p
 }
 
 func isValidProof(o Object) bool {
-	var p proof
-	if json.Unmarshal(o.Body, &p) != nil || p.Tested.IsZero() {
+	p := proofOf(o)
+	if p.Tested.IsZero() {
 		return false
 	}
 	copied := !o.Modified.IsZero() && o.Modified.Sub(p.Tested).Abs() > proofTolerance
@@ -48,20 +64,22 @@ type prover struct {
 	bucket  Bucket
 	prefix  string // of the store
 	path    string // of the proof for this address
+	limited bool   // The server limits the writes of an object.
 	task    task
 	verdict atomic.Pointer[verdict] // nil at first
 }
 
 // A verdict is what this process knows of its server.
 type verdict struct {
-	refusal error     // nil if the server honours conditions
-	sample  Object    // from this process's own test; zero if it has read a proof
-	at      time.Time // local
+	refusal  error     // nil if the server honours conditions
+	sample   Object    // from this process's own test; zero if it has read a proof
+	at       time.Time // local
+	unquoted bool      // see proof
 }
 
-func newProver(b Bucket, place Place) *prover {
+func newProver(b Bucket, place Place, limited bool) *prover {
 	address := sha256.Sum256([]byte(place.Endpoint + " " + place.Bucket))
-	return &prover{bucket: b, prefix: place.Prefix, path: fmt.Sprintf("%s%sproof-%x", place.Prefix, testPrefix, address[:8])}
+	return &prover{bucket: b, limited: limited, prefix: place.Prefix, path: fmt.Sprintf("%s%sproof-%x", place.Prefix, testPrefix, address[:8])}
 }
 
 // require returns nil if the server is known to honour conditions.
@@ -71,7 +89,7 @@ func (p *prover) require(ctx context.Context) error {
 			return v.refusal
 		}
 	}
-	return p.run(ctx, p.verdict.Load() != nil)
+	return p.run(ctx, false)
 }
 
 // retest returns an object of a recent test by this process.
@@ -86,55 +104,192 @@ func (p *prover) retest(ctx context.Context) (Object, error) {
 	}
 }
 
-func (p *prover) run(ctx context.Context, ignoreProof bool) error {
+func (p *prover) run(ctx context.Context, examining bool) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return p.task.start(ctx, func(ctx context.Context) error { return p.prove(ctx, ignoreProof) }).wait(ctx, "the test of the bucket's conditions")
+	return p.task.start(ctx, func(ctx context.Context) error { return p.prove(ctx, examining) }).wait(ctx, "the test of the bucket's conditions")
 }
 
-// prove reads the proof, or else tests the server and stores the result.
-func (p *prover) prove(ctx context.Context, ignoreProof bool) error {
+// prove reads the stored result, or else tests the server and stores the result.
+func (p *prover) prove(ctx context.Context, examining bool) error {
 	stored, err := p.get(ctx, p.path)
 	if err != nil {
 		return err
 	}
-	if !ignoreProof && isValidProof(stored) {
-		p.verdict.Store(&verdict{at: time.Now()})
+	var earlier error
+	if v := p.verdict.Load(); v != nil {
+		earlier = v.refusal
+	}
+	refused := proofOf(stored).Refused
+	switch {
+	case examining:
+	case refused:
+		return p.adoptRefusal()
+	case earlier == nil && isValidProof(stored):
+		p.verdict.Store(&verdict{unquoted: proofOf(stored).Unquoted, at: time.Now()})
 		return nil
 	}
-	sample, err := p.testWrites(ctx)
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
-	switch {
-	case err == nil:
-		body, _ := json.Marshal(proof{Server: sample.Server, Tested: sample.Now}) // An HTTP date is in range.
-		_, _ = p.bucket.Put(ctx, p.path, stored.Tag, body)                        // Another process was first, or the next one tests again.
-		p.verdict.Store(&verdict{sample: sample, at: time.Now()})
-	case core.Explain(err).Class == core.Unsupported:
+	v, err := p.test(ctx, examining, refused || errors.Is(earlier, errTwoWinners))
+	if err == nil {
+		return p.accept(ctx, stored, v)
+	}
+	if core.Explain(err).Class == core.Unsupported {
 		p.verdict.Store(&verdict{refusal: err, at: time.Now()})
-		if isValidProof(stored) {
-			_, _ = p.put(ctx, p.path, stored.Tag) // This withdraws the proof. The refusal says more than an error here.
-		}
+		p.withdraw(ctx, errors.Is(err, errTwoWinners))
 	}
 	return err
 }
 
+func (p *prover) adoptRefusal() error {
+	err := refuse(fmt.Sprintf("has accepted two conflicting writes in an earlier test, as the object %q records", p.path))
+	p.verdict.Store(&verdict{refusal: err, at: time.Now()})
+	return err
+}
+
+// accept stores a proof, unless another process has stored a refusal since before was read.
+func (p *prover) accept(ctx context.Context, before Object, v verdict) error {
+	current, err := p.get(ctx, p.path)
+	if err != nil {
+		return err
+	}
+	refused := proofOf(current).Refused
+	if refused && current.Tag != before.Tag {
+		return p.adoptRefusal()
+	}
+	if current.Tag == before.Tag {
+		err = p.save(ctx, current.Tag, proof{Server: v.sample.Server, Tested: v.sample.Now, Unquoted: v.unquoted})
+	}
+	if refused && err != nil { // Without a refusal, another process was first, or the next one tests again.
+		return fmt.Errorf("the server has passed the test, but its refusal is still stored: %w", err)
+	}
+	v.at = time.Now()
+	p.verdict.Store(&v)
+	return nil
+}
+
+// withdraw makes the proof invalid, and stores a refusal if it is lasting. The refusal says more than an error here.
+func (p *prover) withdraw(ctx context.Context, lasting bool) {
+	for range 3 { // Another process may be storing its proof.
+		current, err := p.get(ctx, p.path)
+		if err != nil {
+			continue
+		}
+		needed := lasting || isValidProof(current)
+		if !needed || p.save(ctx, current.Tag, proof{Refused: lasting}) == nil {
+			return
+		}
+	}
+}
+
+// save replaces the stored result. It tries both forms of the tag, since a failed test may not have found the right one.
+func (p *prover) save(ctx context.Context, tag string, result proof) error {
+	body, _ := json.Marshal(result) // An HTTP date is in range.
+	return patiently(ctx, func(ctx context.Context) error {
+		_, err := p.bucket.Put(ctx, p.path, tag, body)
+		if errors.Is(err, ErrCondition) && tag != unquote(tag) {
+			_, err = p.bucket.Put(ctx, p.path, unquote(tag), body)
+		}
+		return err
+	})
+}
+
+// unquotedTags is a bucket for servers that reject a condition with a quoted ETag, as some releases of Ceph do.
+type unquotedTags struct{ Bucket }
+
+func unquote(tag string) string { return cmp.Or(strings.Trim(tag, `"`), tag) }
+
+// Put implements Bucket.
+func (b unquotedTags) Put(ctx context.Context, path, tag string, body []byte) (Object, error) {
+	return b.Bucket.Put(ctx, path, unquote(tag), body)
+}
+
+// Delete implements Bucket.
+func (b unquotedTags) Delete(ctx context.Context, path, tag string) error {
+	return b.Bucket.Delete(ctx, path, unquote(tag))
+}
+
+// proven returns the bucket with the form of tags that has passed the test.
+func (p *prover) proven() Bucket {
+	if v := p.verdict.Load(); v != nil && v.unquoted {
+		return unquotedTags{p.bucket}
+	}
+	return p.bucket
+}
+
+// The kinds of refusals that have consequences.
+var (
+	errTwoWinners = errors.New("a race has had two winners")
+	errNoWinner   = errors.New("a race has had no winner")
+)
+
+// test runs all tests of writes. A server is suspect if a race has had two winners before.
+func (p *prover) test(ctx context.Context, examining, suspect bool) (v verdict, err error) {
+	tester := p
+	v.sample, err = tester.testWrites(ctx)
+	if errors.Is(err, errNoWinner) {
+		tester = &prover{bucket: unquotedTags{p.bucket}, prefix: p.prefix}
+		v.unquoted = true
+		v.sample, err = tester.testWrites(ctx)
+	}
+	if err != nil {
+		return v, err
+	}
+	rounds := firstRounds
+	switch {
+	case p.limited && suspect:
+		rounds = limitedRounds
+	case examining, suspect:
+		rounds = thoroughRounds
+	case p.limited:
+		rounds = 0
+	}
+	start := time.Now()
+	for range rounds {
+		err := tester.raceAgain(ctx)
+		if decisive := suspect || errors.Is(err, errTwoWinners); decisive && err != nil {
+			return v, err
+		}
+		if !suspect && time.Since(start) > roundsTime {
+			break
+		}
+	}
+	return v, nil
+}
+
+// raceAgain repeats both races on a new object, over the connections that the earlier ones have opened.
+func (p *prover) raceAgain(ctx context.Context) error {
+	path := p.prefix + testPrefix + "test-" + rand.Text()
+	defer p.remove(ctx, path)
+	tag, err := p.race(ctx, path, "", overwrites)
+	if err == nil {
+		_, err = p.race(ctx, path, tag, replaces)
+	}
+	return err
+}
+
+const (
+	overwrites = "overwrites an object with a write that may only create it"
+	replaces   = "replaces an object that has changed since it was read"
+)
+
 func refuse(reason string) error {
 	return errclass.New(core.Unsupported, errors.New("locks would not be safe in this bucket: the server "+reason),
-		"upgrade the server, remove any proxy that drops or caches headers, or choose another backend")
+		`upgrade the server or remove any proxy that drops or caches headers, and then run "distlock doctor"; or choose another backend`)
 }
 
 // testWrites tries each condition that locks need, and returns the last state of the object that it has used.
 func (p *prover) testWrites(ctx context.Context) (Object, error) {
 	path := p.prefix + testPrefix + "test-" + rand.Text()
 	defer p.remove(ctx, path)
-	const overwrites = "overwrites an object with a write that may only create it"
+	_ = inParallel(make([]struct{}, racers), func(struct{}) error { // This only opens connections, so that no handshake decides the race.
+		_, err := p.get(ctx, path)
+		return err
+	})
 	first, err := p.race(ctx, path, "", overwrites)
 	if err != nil {
 		return Object{}, err
 	}
-	const replaces = "replaces an object that has changed since it was read"
 	second, err := p.race(ctx, path, first, replaces)
 	if err != nil {
 		return Object{}, err
@@ -177,7 +332,7 @@ func (p *prover) race(ctx context.Context, path, tag, reason string) (string, er
 		})
 		switch {
 		case len(winners) > 1:
-			return "", refuse(reason)
+			return "", errclass.WithKind(refuse(reason), errTwoWinners)
 		case len(winners) == 1: // If a write without a reply has won too, a later step may still notice.
 			if next := <-winners; next != "" {
 				return next, nil
@@ -187,7 +342,7 @@ func (p *prover) race(ctx context.Context, path, tag, reason string) (string, er
 			return "", err
 		}
 	}
-	return "", refuse("rejects a write whose condition holds")
+	return "", errclass.WithKind(refuse("rejects a write whose condition holds"), errNoWinner)
 }
 
 // testDelete returns nil if the server refuses a delete with the tag of another object. All processes share
@@ -201,15 +356,19 @@ func (p *prover) testDelete(ctx context.Context, otherTag string) error {
 	if err != nil {
 		return err
 	}
-	if err := patiently(ctx, func(ctx context.Context) error { return p.bucket.Delete(ctx, path, otherTag) }); err != nil && !errors.Is(err, ErrCondition) {
+	const fix = "locks are safe, but each name keeps a small object; upgrade the server"
+	err = patiently(ctx, func(ctx context.Context) error { return p.proven().Delete(ctx, path, otherTag) })
+	if err != nil && !errors.Is(err, ErrCondition) {
+		if e := core.Explain(err); e.Class == core.Unsupported {
+			return errclass.New(core.Unsupported, e.Err, fix)
+		}
 		return err
 	}
 	after, err := p.get(ctx, path)
 	if survived := before.Tag != "" && after.Tag == before.Tag; survived || err != nil {
 		return err
 	}
-	return errclass.New(core.Unsupported, errors.New("the server ignores the condition of a delete, so a sweep could free a held lock"),
-		"locks are safe, but each name keeps a small object; upgrade the server")
+	return errclass.New(core.Unsupported, errors.New("the server ignores the condition of a delete, so a sweep could free a held lock"), fix)
 }
 
 func (p *prover) get(ctx context.Context, path string) (o Object, err error) {

@@ -19,10 +19,11 @@ import (
 
 // A Store keeps records in a bucket. It implements [record.Store], and the optional interfaces that its methods name.
 type Store struct {
-	bucket   Bucket
-	place    Place
-	interval time.Duration // see WriteInterval
-	prover   *prover
+	bucket    Bucket
+	place     Place
+	interval  time.Duration // see WriteInterval
+	prover    *prover
+	conflicts Conflicts
 
 	examination task
 	report      atomic.Pointer[core.Report] // of the last examination
@@ -31,7 +32,7 @@ type Store struct {
 // NewStore returns a store, which owns the bucket. It does no I/O. writeInterval is the least time that the server
 // wants between two writes of an object, or 0.
 func NewStore(b Bucket, place Place, writeInterval time.Duration) *Store {
-	return &Store{bucket: b, place: place, interval: writeInterval, prover: newProver(b, place)}
+	return &Store{bucket: b, place: place, interval: writeInterval, prover: newProver(b, place, writeInterval > 0)}
 }
 
 // Close ends a test of the server that is still running, and closes the bucket.
@@ -83,15 +84,15 @@ func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (
 	if err := s.prover.require(ctx); err != nil {
 		return record.Record{}, false, err
 	}
-	o, err := s.bucket.Put(ctx, s.pathOf(key), old.Tag, encode(next))
+	o, err := s.prover.proven().Put(ctx, s.pathOf(key), old.Tag, encode(next))
 	if errors.Is(err, ErrCondition) {
-		return record.Record{}, false, nil
+		return record.Record{}, false, s.conflicts.Note(key, old.Version)
 	}
 	return record.Record{Tag: o.Tag, Now: o.Now}, err == nil, err
 }
 
-// Examine implements [record.Examiner]. It tests the server whatever proof is stored, and withdraws a proof that is
-// wrong. The facts are the server's "version", the "location", the "conditions", and those of the bucket.
+// Examine implements [record.Examiner]. It tests the server whatever proof or refusal is stored, and corrects
+// that. The facts are the server's "version", the "location", the "conditions", and those of the bucket.
 func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
 	if err := s.examination.start(ctx, s.examine).wait(ctx, "the check of the bucket"); err != nil {
 		return nil, err
@@ -114,6 +115,9 @@ func (s *Store) examine(ctx context.Context) error {
 	if err := s.prover.testDelete(ctx, sample.Tag); err != nil {
 		r.Facts["conditions"] = "honoured by writes"
 		r.Warnf("unused records cannot be removed: %v", err)
+	}
+	if _, _, err := s.bucket.List(ctx, s.place.Prefix+testPrefix, ""); err != nil {
+		r.Warnf("locks cannot be listed, and unused records will pile up: %v", err)
 	}
 	if sample.Versioned {
 		r.Facts["versioning"] = "on"
@@ -164,10 +168,15 @@ func (s *Store) Sweep(ctx context.Context, below uint64) (int, error) {
 			if err != nil || tag == "" {
 				return err
 			}
-			if tested.Do(func() { refusal = s.prover.testDelete(ctx, tag) }); refusal != nil {
+			tested.Do(func() {
+				if refusal = s.prover.require(ctx); refusal == nil {
+					refusal = s.prover.testDelete(ctx, tag)
+				}
+			})
+			if refusal != nil {
 				return refusal
 			}
-			err = s.bucket.Delete(ctx, e.Path, tag)
+			err = s.prover.proven().Delete(ctx, e.Path, tag)
 			if errors.Is(err, ErrCondition) || errors.Is(err, record.ErrThrottled) { // It is in use again.
 				return nil
 			}
@@ -185,6 +194,9 @@ func (s *Store) obsoleteTag(ctx context.Context, e Entry, below uint64) (tag str
 	name := strings.TrimPrefix(e.Path, s.place.Prefix)
 	if strings.HasPrefix(name, testPrefix) && name != deleteTestName && e.Modified.Add(proofLifetime).UnixMicro() < int64(below) {
 		o, err := s.bucket.Get(ctx, e.Path)
+		if proofOf(o).Refused || isValidProof(o) {
+			return "", false, err
+		}
 		return o.Tag, false, err
 	}
 	key, ok := keyOf(name)

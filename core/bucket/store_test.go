@@ -169,11 +169,16 @@ func TestServerThatIgnoresConditionsIsRefused(t *testing.T) {
 				}
 				time.Sleep(refusalMemory / 2)
 				synctest.Wait()
-				if n := s.count(""); n != 0 {
+				lasting := proofOf(s.objects[s.store(t, "a").prover.path]).Refused
+				if n := s.count("") - s.count("proof"); n != 0 {
 					t.Errorf("%s: %d objects are left", defect, n)
 				}
 				s.defect = ""
 				time.Sleep(refusalMemory)
+				if lasting {
+					_, err := s.provider(t).Check(t.Context())
+					must(t, err)
+				}
 				_, err := lock.Acquire(t.Context())
 				must(t, err)
 			})
@@ -209,7 +214,7 @@ func TestConcurrentProversAndLaterProcesses(t *testing.T) {
 
 func TestProverDiesAtEachRequest(t *testing.T) {
 	for _, defect := range []string{"", "create", "replace", "missing"} {
-		for at := range 20 {
+		for at := range 55 {
 			synctest.Test(t, func(t *testing.T) {
 				s := newServer()
 				s.defect = defect

@@ -163,6 +163,11 @@ func (in *inspector) check(ctx context.Context, locks core.LockProvider) (*core.
 		return nil, err
 	}
 	report := &core.Report{Facts: make(map[string]string)}
+	if in.p.metering.enabled { // Such a store may refuse locks until it has passed an examination.
+		if err := in.examine(ctx, report); err != nil {
+			return nil, err
+		}
+	}
 	_, failover := addressOf(in.p.store)
 	paused, refusal := failover.Check(ctx, report)
 	if paused {
@@ -194,19 +199,28 @@ func (in *inspector) check(ctx context.Context, locks core.LockProvider) (*core.
 	if took > in.p.opts.Lease/10 {
 		report.Warnf("a request took %v, and the lease is %v: a longer lease is safer", took.Round(time.Millisecond), in.p.opts.Lease)
 	}
-	if store, ok := in.p.store.(Examiner); ok {
-		more, err := request(ctx, &in.p.requests, store.Examine)
-		for in.p.metering.enabled && errors.Is(err, ErrLoggingIn) { // Under a write limit, a test of the store takes long.
-			more, err = request(ctx, &in.p.requests, store.Examine)
-		}
-		if err != nil {
+	if !in.p.metering.enabled {
+		if err := in.examine(ctx, report); err != nil {
 			return nil, err
-		}
-		if more != nil {
-			maps.Copy(report.Facts, more.Facts)
-			report.Warnings = append(report.Warnings, more.Warnings...)
-			report.Advice = append(report.Advice, more.Advice...)
 		}
 	}
 	return report, nil
+}
+
+// examine adds the findings of a store that is an [Examiner] to the report.
+func (in *inspector) examine(ctx context.Context, report *core.Report) error {
+	store, ok := in.p.store.(Examiner)
+	if !ok {
+		return nil
+	}
+	more, err := request(ctx, &in.p.requests, store.Examine)
+	for in.p.metering.enabled && errors.Is(err, ErrLoggingIn) { // Under a write limit, a test of the store takes long.
+		more, err = request(ctx, &in.p.requests, store.Examine)
+	}
+	if err == nil && more != nil {
+		maps.Copy(report.Facts, more.Facts)
+		report.Warnings = append(report.Warnings, more.Warnings...)
+		report.Advice = append(report.Advice, more.Advice...)
+	}
+	return err
 }
