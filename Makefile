@@ -112,6 +112,7 @@ test-nightly: testenv ## The suite in every setting, and other slow tests (PKG=)
 	bad=0; \
 	$(if $(PKG),,$(NIGHTLY) -p 1 $(FAILOVERS) || bad=1;) \
 	$(if $(PKG),,$(GOTEST) -race -run ^$(THOUSAND) $(TESTFLAGS) $(INTEG)/tooltest/ || bad=1;) \
+	$(if $(PKG),,$(GOTEST) -tags=alldrivers -run FirstLock $(TESTFLAGS) ./internal/bench/compare || bad=1;) \
 	$(NIGHTLY) $(or $(PKG),$(filter-out $(FAILOVERS),$(call having,TestNightly,TestNightlyDefects))) || bad=1; \
 	exit $$bad
 

@@ -38,7 +38,7 @@ const rolloutSteps = 4
 const rolloutPause = 3 * time.Second
 
 func main() {
-	list := flag.String("backend", "", "a list of "+backends.Names(measured(), backendName)+" (default all)")
+	list := flag.String("backend", "", "a list of "+backends.Names(backends.All(), backendName)+" (default all)")
 	sizes := flag.String("size", "", "a list of `partitions/members` (default 64/3 and 64/10, and 1000/50 on redis, postgres and etcd)")
 	flag.Parse()
 	logging.Disable() // go-redis would log the crash.
@@ -51,16 +51,11 @@ func main() {
 	}
 }
 
-// measured returns the backends of the other benchmarks.
-func measured() []backends.Backend {
-	return slices.DeleteFunc(backends.All(), func(b backends.Backend) bool { return b.Bench == nil })
-}
-
 func backendName(b backends.Backend) string { return b.Name }
 
 // run goes on after a backend has failed.
 func run(ctx context.Context, list string, chosen []string) error {
-	selected, err := backends.Select(measured(), backendName, list)
+	selected, err := backends.Select(backends.All(), backendName, list)
 	if err != nil {
 		return err
 	}
