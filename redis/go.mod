@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/redis
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231021317-79888b32a2db
+	github.com/distlock/distlock-go/core v0.0.0-20261231040050-496d45423eaa
 	github.com/redis/go-redis/v9 v9.20.1
 )
 

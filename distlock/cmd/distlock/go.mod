@@ -3,14 +3,14 @@ module github.com/distlock/distlock-go/distlock/cmd/distlock
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/adapters/cron v0.0.0-20261231021317-79888b32a2db
-	github.com/distlock/distlock-go/core v0.0.0-20261231021317-79888b32a2db
-	github.com/distlock/distlock-go/distlock v0.0.0-20261231021317-79888b32a2db
-	github.com/distlock/distlock-go/distlock/all v0.0.0-20261231021317-79888b32a2db
-	github.com/distlock/distlock-go/file v0.0.0-20261231021317-79888b32a2db
-	github.com/distlock/distlock-go/postgres v0.0.0-20261231021317-79888b32a2db
-	github.com/distlock/distlock-go/redis v0.0.0-20261231021317-79888b32a2db
-	github.com/distlock/distlock-go/sqldb v0.0.0-20261231021317-79888b32a2db
+	github.com/distlock/distlock-go/adapters/cron v0.0.0-20261231040050-496d45423eaa
+	github.com/distlock/distlock-go/core v0.0.0-20261231040050-496d45423eaa
+	github.com/distlock/distlock-go/distlock v0.0.0-20261231040050-496d45423eaa
+	github.com/distlock/distlock-go/distlock/all v0.0.0-20261231040050-496d45423eaa
+	github.com/distlock/distlock-go/file v0.0.0-20261231040050-496d45423eaa
+	github.com/distlock/distlock-go/postgres v0.0.0-20261231040050-496d45423eaa
+	github.com/distlock/distlock-go/redis v0.0.0-20261231040050-496d45423eaa
+	github.com/distlock/distlock-go/sqldb v0.0.0-20261231040050-496d45423eaa
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/prometheus/client_golang v1.23.2
 	github.com/prometheus/common v0.67.5
@@ -22,18 +22,48 @@ require (
 )
 
 require (
+	cloud.google.com/go/compute/metadata v0.9.0 // indirect
 	filippo.io/edwards25519 v1.2.0 // indirect
+	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.3 // indirect
+	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.15.0 // indirect
+	github.com/Azure/azure-sdk-for-go/sdk/internal v1.13.0 // indirect
+	github.com/AzureAD/microsoft-authentication-library-for-go v1.10.1 // indirect
+	github.com/aws/aws-sdk-go-v2 v1.51.2 // indirect
+	github.com/aws/aws-sdk-go-v2/aws/protocol/eventstream v1.8.2 // indirect
+	github.com/aws/aws-sdk-go-v2/config v1.34.3 // indirect
+	github.com/aws/aws-sdk-go-v2/credentials v1.22.3 // indirect
+	github.com/aws/aws-sdk-go-v2/feature/ec2/imds v1.20.17 // indirect
+	github.com/aws/aws-sdk-go-v2/internal/configsources v1.5.20 // indirect
+	github.com/aws/aws-sdk-go-v2/internal/endpoints/v2 v2.8.20 // indirect
+	github.com/aws/aws-sdk-go-v2/internal/v4a v1.5.20 // indirect
+	github.com/aws/aws-sdk-go-v2/service/dynamodb v1.76.3 // indirect
+	github.com/aws/aws-sdk-go-v2/service/internal/accept-encoding v1.13.32 // indirect
+	github.com/aws/aws-sdk-go-v2/service/internal/checksum v1.11.21 // indirect
+	github.com/aws/aws-sdk-go-v2/service/internal/endpoint-discovery v1.13.20 // indirect
+	github.com/aws/aws-sdk-go-v2/service/internal/presigned-url v1.14.20 // indirect
+	github.com/aws/aws-sdk-go-v2/service/internal/s3shared v1.21.2 // indirect
+	github.com/aws/aws-sdk-go-v2/service/s3 v1.119.3 // indirect
+	github.com/aws/aws-sdk-go-v2/service/signin v1.16.3 // indirect
+	github.com/aws/aws-sdk-go-v2/service/sso v1.41.3 // indirect
+	github.com/aws/aws-sdk-go-v2/service/ssooidc v1.46.3 // indirect
+	github.com/aws/aws-sdk-go-v2/service/sts v1.57.3 // indirect
+	github.com/aws/smithy-go v1.32.0 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/coreos/go-semver v0.3.1 // indirect
 	github.com/coreos/go-systemd/v22 v22.7.0 // indirect
 	github.com/davecgh/go-spew v1.1.2-0.20180830191138-d8f796af33cc // indirect
-	github.com/distlock/distlock-go/etcd v0.0.0-20261231021317-79888b32a2db // indirect
-	github.com/distlock/distlock-go/kubernetes v0.0.0-20261231021317-79888b32a2db // indirect
-	github.com/distlock/distlock-go/mongodb v0.0.0-20261231021317-79888b32a2db // indirect
+	github.com/distlock/distlock-go/azblob v0.0.0-20261231040050-496d45423eaa // indirect
+	github.com/distlock/distlock-go/dynamodb v0.0.0-20261231040050-496d45423eaa // indirect
+	github.com/distlock/distlock-go/etcd v0.0.0-20261231040050-496d45423eaa // indirect
+	github.com/distlock/distlock-go/gcs v0.0.0-20261231040050-496d45423eaa // indirect
+	github.com/distlock/distlock-go/kubernetes v0.0.0-20261231040050-496d45423eaa // indirect
+	github.com/distlock/distlock-go/mongodb v0.0.0-20261231040050-496d45423eaa // indirect
+	github.com/distlock/distlock-go/s3 v0.0.0-20261231040050-496d45423eaa // indirect
 	github.com/dustin/go-humanize v1.1.0 // indirect
 	github.com/fxamacker/cbor/v2 v2.9.1 // indirect
 	github.com/go-logr/logr v1.4.3 // indirect
+	github.com/golang-jwt/jwt/v5 v5.3.1 // indirect
 	github.com/golang/protobuf v1.5.4 // indirect
 	github.com/google/uuid v1.6.0 // indirect
 	github.com/grpc-ecosystem/grpc-gateway/v2 v2.29.0 // indirect
@@ -44,11 +74,13 @@ require (
 	github.com/jackc/puddle/v2 v2.2.3 // indirect
 	github.com/json-iterator/go v1.1.12 // indirect
 	github.com/klauspost/compress v1.20.3 // indirect
+	github.com/kylelemons/godebug v1.1.0 // indirect
 	github.com/mattn/go-isatty v0.0.24 // indirect
 	github.com/modern-go/concurrent v0.0.0-20180306012644-bacd9c7ef1dd // indirect
 	github.com/modern-go/reflect2 v1.0.3-0.20250322232337-35a7c28c31ee // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/ncruces/go-strftime v1.1.0 // indirect
+	github.com/pkg/browser v0.0.0-20240102092130-5ac0b6a4141c // indirect
 	github.com/prometheus/client_model v0.6.2 // indirect
 	github.com/prometheus/procfs v0.16.1 // indirect
 	github.com/remyoudompheng/bigfft v0.0.0-20230129092748-24d4a6f8daec // indirect
