@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231040050-496d45423eaa
+	github.com/distlock/distlock-go/core v0.0.0-20261231040057-958b8aecc798
 	golang.org/x/sys v0.30.0
 )

@@ -4,6 +4,6 @@ go 1.26.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20261231040050-496d45423eaa
+	github.com/distlock/distlock-go/core v0.0.0-20261231040057-958b8aecc798
 	golang.org/x/oauth2 v0.27.0
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/postgres
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231040050-496d45423eaa
+	github.com/distlock/distlock-go/core v0.0.0-20261231040057-958b8aecc798
 	github.com/jackc/pgx/v5 v5.7.4
 )
 

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/redis
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231040050-496d45423eaa
+	github.com/distlock/distlock-go/core v0.0.0-20261231040057-958b8aecc798
 	github.com/redis/go-redis/v9 v9.20.1
 )
 

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261231040050-496d45423eaa
+require github.com/distlock/distlock-go/core v0.0.0-20261231040057-958b8aecc798

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/goose
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231040050-496d45423eaa
+	github.com/distlock/distlock-go/core v0.0.0-20261231040057-958b8aecc798
 	github.com/pressly/goose/v3 v3.24.2
 )
 
