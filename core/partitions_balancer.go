@@ -163,10 +163,10 @@ func (b *balancer) makeRoom(ctx context.Context, refusal error) {
 		return
 	}
 	fresh := slices.DeleteFunc(b.healthyRuns(), func(r *partitionRun) bool { return time.Since(r.startedAt) > b.store.requestTimeout })
-	if len(fresh) == 0 {
+	room := min(3+b.holding/64, b.holding/4, len(fresh))
+	if room == 0 {
 		return
 	}
-	room := min(3+b.holding/64, len(fresh))
 	for _, run := range fresh[len(fresh)-room:] {
 		run.stop(errPartitionMoves)
 	}
