@@ -153,12 +153,18 @@ func (b *balancer) healthyRuns() []*partitionRun {
 	return healthy
 }
 
-// makeRoom is for a request that was refused just after the member has taken partitions. The provider has probably
-// reached a limit, such as that of open files or PostgreSQL's MaxHolds, and could never use the roster again. So the
-// member stops a few of the new partitions, and takes no others for a minute. It stops no older ones, because the
-// server may refuse everybody.
+// A holdLimitError says that a provider has as many holds as its options allow. Package postgres makes such errors.
+type holdLimitError interface {
+	error
+	HoldLimit() int
+}
+
+// makeRoom is for a request that has met the limit of holds or of open files, just after the member has taken
+// partitions. At that limit it could never use the roster again. So the member stops a few of the new partitions, and
+// takes no others for a minute.
 func (b *balancer) makeRoom(ctx context.Context, refusal error) {
-	atLimit := Explain(refusal).Class == Refused || errors.Is(refusal, syscall.EMFILE)
+	_, atMaxHolds := errors.AsType[holdLimitError](refusal)
+	atLimit := atMaxHolds || errors.Is(refusal, syscall.EMFILE)
 	if !atLimit || time.Now().Before(b.capacityUntil) {
 		return
 	}

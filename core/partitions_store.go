@@ -67,7 +67,7 @@ func (s *groupStore) tryPartition(ctx context.Context, p partition) (Handle, err
 	limit := time.AfterFunc(s.requestTimeout, cancel)
 	h, err := s.group.locks.NewLock(s.group.lockName(p.name)).TryAcquire(ctx)
 	if !limit.Stop() && errors.Is(err, context.Canceled) {
-		err = fmt.Errorf("%w: no reply within %v", ErrUnavailable, s.requestTimeout)
+		err = &BackendError{Class: Unreachable, Err: fmt.Errorf("no reply within %v", s.requestTimeout)}
 	}
 	return h, err
 }

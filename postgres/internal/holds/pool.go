@@ -120,13 +120,25 @@ func (p *Pool) Await(ctx context.Context, done, interrupt <-chan struct{}) error
 	}
 }
 
+// A limitError is the refusal at that value of MaxHolds.
+type limitError int
+
+func (e limitError) Error() string {
+	return fmt.Sprintf("%v: this provider may hold %d", session.ErrTooManyHolds, e.HoldLimit())
+}
+
+func (limitError) Unwrap() error { return session.ErrTooManyHolds }
+
+// HoldLimit lets a core.PartitionGroup tell this refusal from those of the server.
+func (e limitError) HoldLimit() int { return int(e) }
+
 // admit returns an error if there may be no further hold. mu is held.
 func (p *Pool) admit() error {
 	switch {
 	case p.ctx.Err() != nil:
 		return core.ErrClosed
 	case p.load.Load() >= int64(p.MaxHolds):
-		return errclass.New(core.Refused, fmt.Errorf("%w: this provider may hold %d", session.ErrTooManyHolds, p.MaxHolds), "raise %v", core.Option("MaxHolds"))
+		return errclass.New(core.Refused, limitError(p.MaxHolds), "raise %v", core.Option("MaxHolds"))
 	}
 	return nil
 }
