@@ -9,6 +9,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core/record"
@@ -74,6 +75,8 @@ type connection struct {
 
 // A transaction locks the table's row, and keeps its writes until it commits.
 type transaction struct {
+	abandoned atomic.Bool // the client has given up on a statement
+
 	mu     sync.Mutex
 	locked bool
 	ended  bool
@@ -142,6 +145,9 @@ func (c *connection) send(ctx context.Context, query string, named []driver.Name
 		c.work(requestCost)
 		return c.execute(tx, fault, query, args)
 	})
+	if err != nil && tx != nil {
+		tx.abandoned.Store(true)
+	}
 	c.broken = err != nil || r.err != nil && !errors.Is(r.err, errSerialization)
 	if errors.Is(err, errReset) && c.resends {
 		err = driver.ErrBadConn
@@ -234,8 +240,9 @@ func (d *database) lock(tx *transaction) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	tx.locked = true
+	limit := client{d.table, d.n}.transactionLimit(tx.abandoned.Load())
 	d.n.inFlight.Go(func() {
-		time.Sleep(defaultLease / 2)
+		time.Sleep(limit)
 		tx.end(d.table, func([]record.Exchange) {})
 	})
 }

@@ -161,14 +161,25 @@ func (c client) isDeadlockVictim() bool {
 	return !l.healed.Load() && l.rng(2000+l.node, l.calls.Load()).Float64() < l.faultRate/8
 }
 
+// transactionLimit returns after how long the table ends a transaction that has just locked the row. abandoned says
+// that its client has closed the connection meanwhile, which a real server notices once the network works. Only groups
+// need that: all their records share the one simulated row, where abandoned transactions would queue for ever.
+func (c client) transactionLimit(abandoned bool) time.Duration {
+	if abandoned && c.Group && c.n.healed.Load() {
+		return 0
+	}
+	return defaultLease / 2
+}
+
 // Change implements record.Locker, by a transaction that the table ends if it stays idle.
 func (c client) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (record.Record, bool, error) {
 	var released atomic.Bool
 	end := func() bool { return released.CompareAndSwap(false, true) }
 	old, err := exchange(ctx, c.n.link, false, func() record.Record {
 		c.row <- struct{}{}
+		limit := c.transactionLimit(ctx.Err() != nil)
 		c.n.inFlight.Go(func() {
-			time.Sleep(defaultLease / 2)
+			time.Sleep(limit)
 			if end() {
 				<-c.row
 			}
