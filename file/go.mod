@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231040057-958b8aecc798
+	github.com/distlock/distlock-go/core v0.0.0-20261231044322-4e8929c0e91c
 	golang.org/x/sys v0.30.0
 )
