@@ -44,7 +44,8 @@ type batchWriter struct {
 	late      []lateLease   // of the record to which the batch was applied
 	latePause time.Duration // that these leases ask for
 
-	strictPause bool // latePause applies also to acquires that are in a hurry
+	strictPause  bool          // latePause applies also to acquires that are in a hurry
+	entriesPause time.Duration // see pauseForEntries
 
 	usedVersion    uint64        // the last version that this writer has swapped or found insufficient
 	refusedVersion uint64        // of the last swap that was not done

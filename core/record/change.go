@@ -301,6 +301,7 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 	w.late = s.lateLeases(snap.clock, w.p.clock.resolution)
 	w.latePause, w.strictPause = w.pauseForLateHolders(s, snap)
 	s.pausedForRenewal = w.latePause > 0
+	w.entriesPause = w.pauseForEntries(s, snap.clock)
 	for _, c := range w.batch {
 		write = c.apply(s, snap.clock) || write
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/distlock/distlock-go/core/option"
@@ -128,6 +129,7 @@ func (w *batchWriter) noteRefusal(version uint64, err error) error {
 	if r.last = errors.Is(err, ErrThrottled); !r.last {
 		return err
 	}
+	w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) { tr.throttled = true })
 	if r.since.IsZero() || r.version != version {
 		r.version = version
 		r.since = time.Now()
@@ -148,4 +150,41 @@ func (w *batchWriter) afterRefusal() time.Duration {
 	lastWrite := w.p.cache.get(w.queue.key).traffic.lastWrite
 	known := time.Until(lastWrite.Add(w.p.metering.interval - 2*w.p.clock.roundTrip())) // A read comes first.
 	return max(known, rand.N(interval/16+1))
+}
+
+// pauseForEntries returns how long a batch of new acquires should wait before its next look at s, or 0 if it may write.
+//
+// Under a write limit, a release has time for four writes and a renewal for twenty, and a crowd could win them all. So
+// once the store has enforced its limit, a new acquire writes only if the record has stayed unchanged for an interval
+// and a head start. The head start is longer than a holder's cycle of read, swap and pause. Thus the owners of
+// entries compete only with each other, and with the first swap of a new process.
+//
+// The pause only delays a swap that was not sent yet, so neither a failure nor a wrong clock can affect exclusion.
+func (w *batchWriter) pauseForEntries(s *state, t clockBounds) time.Duration {
+	interval := w.p.metering.interval
+	if interval == 0 || len(s.entries) == 0 || slices.ContainsFunc(w.batch, (*change).mustWrite) {
+		return 0
+	}
+	tr := w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
+		if tr.seenVersion != s.version {
+			tr.seenVersion = s.version
+			tr.seenAt = time.Now()
+		}
+	})
+	if !tr.throttled {
+		return 0
+	}
+	roundTrip := w.p.clock.roundTrip()
+	// A version is about the time at which its swap was sent.
+	ageByClock := time.Duration(t.latest-int64(s.version))*time.Microsecond - w.p.clock.resolution - 2*roundTrip
+	headStart := max(interval/4, 4*roundTrip)
+	left := interval + headStart - max(time.Since(tr.seenAt), ageByClock)
+	return min(max(left, 0), interval/4+rand.N(interval/4+1))
+}
+
+// mustWrite reports whether pauseForEntries must not delay the change: it is no new acquire, or a try that has paused
+// for long enough.
+func (c *change) mustWrite() bool {
+	overdueTry := c.stillWaits == nil && time.Now().After(c.mayPauseUntil)
+	return !c.begins || overdueTry
 }

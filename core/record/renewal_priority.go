@@ -53,6 +53,11 @@ type traffic struct {
 	hungVersion        uint64    // that a swap expected which got no reply in time, or 0; see shouldLock
 	releasedToOverflow time.Time // see pauseForOverflow
 
+	// See pauseForEntries.
+	throttled   bool      // a swap has ended in ErrThrottled
+	seenVersion uint64    // the last version that a new acquire has found
+	seenAt      time.Time // when that version was first found
+
 	late     []lateLease // at the last look that found any
 	lateAt   time.Time   // of that look
 	helpedAt time.Time   // when one of the late leases was last found renewed or released
@@ -174,7 +179,7 @@ func (w *batchWriter) pauseForOthers() time.Duration {
 	if w.endsLateLease() {
 		return 0
 	}
-	return w.affordable(max(w.latePause, w.pauseForStarvedWriters()))
+	return max(w.entriesPause, w.affordable(max(w.latePause, w.pauseForStarvedWriters())))
 }
 
 // pauseForLateHolders returns how long the late leases of s ask the writer to wait before its next look. strict
