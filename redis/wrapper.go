@@ -20,8 +20,6 @@ func unwrapClient(client goredis.UniversalClient) goredis.UniversalClient {
 			return (*goredis.Client)(v.UnsafePointer())
 		case reflect.TypeFor[*goredis.ClusterClient]():
 			return (*goredis.ClusterClient)(v.UnsafePointer())
-		case reflect.TypeFor[*goredis.Ring]():
-			return (*goredis.Ring)(v.UnsafePointer())
 		}
 		v = inside(v)
 	}
