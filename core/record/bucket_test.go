@@ -25,11 +25,15 @@ type bucket struct {
 	written map[string]time.Time // by key
 }
 
+func newBucket(interval time.Duration) *bucket {
+	return &bucket{interval: interval, written: make(map[string]time.Time)}
+}
+
 // onEachBucket runs a test in virtual time, without and with a limit of one write a second.
 func onEachBucket(t *testing.T, test func(*testing.T, *bucket)) {
 	for name, interval := range map[string]time.Duration{"billed": 0, "limited": time.Second} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { test(t, &bucket{interval: interval, written: make(map[string]time.Time)}) })
+			synctest.Test(t, func(t *testing.T) { test(t, newBucket(interval)) })
 		})
 	}
 }

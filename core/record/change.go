@@ -126,6 +126,9 @@ func (w *batchWriter) attempt(ctx context.Context) (at time.Time, finished bool,
 			w.postponedBy = 0
 			return w.attempt(ctx)
 		}
+		if w.entriesPause > 0 && slices.ContainsFunc(w.batch, (*change).isOverdueTry) {
+			return at, false, errNoSpareWrite
+		}
 		return at, false, nil
 	}
 	if locker, ok := w.p.store.(Locker); ok && w.shouldLock(w.p.clock.roundTrip()) {

@@ -3,6 +3,7 @@ package record
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -162,7 +163,7 @@ func (w *batchWriter) afterRefusal() time.Duration {
 // The pause only delays a swap that was not sent yet, so neither a failure nor a wrong clock can affect exclusion.
 func (w *batchWriter) pauseForEntries(s *state, t clockBounds) time.Duration {
 	interval := w.p.metering.interval
-	if interval == 0 || len(s.entries) == 0 || slices.ContainsFunc(w.batch, (*change).mustWrite) {
+	if interval == 0 || len(s.entries) == 0 || slices.ContainsFunc(w.batch, func(c *change) bool { return !c.begins }) {
 		return 0
 	}
 	tr := w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
@@ -182,9 +183,10 @@ func (w *batchWriter) pauseForEntries(s *state, t clockBounds) time.Duration {
 	return min(max(left, 0), interval/4+rand.N(interval/4+1))
 }
 
-// mustWrite reports whether pauseForEntries must not delay the change: it is no new acquire, or a try that has paused
-// for long enough.
-func (c *change) mustWrite() bool {
-	overdueTry := c.stillWaits == nil && time.Now().After(c.mayPauseUntil)
-	return !c.begins || overdueTry
+// errNoSpareWrite ends a try that pauseForEntries has delayed for as long as a try may pause.
+var errNoSpareWrite = notReady(fmt.Errorf("%w, and other processes use all writes of this lock; spread the load over more names", ErrThrottled))
+
+// isOverdueTry reports whether a new acquire is a try that may pause no longer.
+func (c *change) isOverdueTry() bool {
+	return c.stillWaits == nil && time.Now().After(c.mayPauseUntil)
 }

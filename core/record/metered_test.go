@@ -5,7 +5,9 @@ import (
 	"errors"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -69,6 +71,38 @@ func TestMeteredRenewalsComeBeforeBusyPermits(t *testing.T) {
 		}
 		others.Wait()
 		release(t, h)
+	})
+}
+
+// Of the tries and waits that want more writes than there are, some fail. The holds that they get end in time.
+func TestMeteredReleasesComeBeforeNewAcquires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBucket(time.Second)
+		h := acquire(t, b.start(t).NewSemaphore("a", 4))
+		end := time.Now().Add(2 * time.Minute)
+		var others sync.WaitGroup
+		var holds, throttled atomic.Int64
+		for i := range 20 {
+			wait := time.Duration(i%2) * time.Minute
+			l := core.Within(b.start(t).NewSemaphore("a", 4), wait)
+			others.Go(func() {
+				for time.Now().Before(end) {
+					if brief, err := l.Acquire(t.Context()); err == nil {
+						holds.Add(1)
+						if err := brief.Release(t.Context()); err != nil {
+							t.Error(err)
+						}
+					} else if errors.Is(err, record.ErrThrottled) && errors.Is(err, core.ErrUnavailable) {
+						throttled.Add(1)
+					}
+				}
+			})
+		}
+		others.Wait()
+		release(t, h)
+		if holds.Load() < 30 || throttled.Load() == 0 {
+			t.Errorf("%d holds, and %d errors that name the limit; want at least 30 and 1", holds.Load(), throttled.Load())
+		}
 	})
 }
 
