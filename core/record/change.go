@@ -304,10 +304,11 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 	w.late = s.lateLeases(snap.clock, w.p.clock.resolution)
 	w.latePause, w.strictPause = w.pauseForLateHolders(s, snap)
 	s.pausedForRenewal = w.latePause > 0
-	w.entriesPause = w.pauseForEntries(s, snap.clock)
+	entriesBefore := len(s.entries)
 	for _, c := range w.batch {
 		write = c.apply(s, snap.clock) || write
 	}
+	w.entriesPause = w.pauseForEntries(entriesBefore, s, snap.clock)
 	w.state = s
 	next = s.toRecord(s.issue(snap.clock), w.p.clock.resolution)
 	next.Timers = s.encodeTimers(snap.clock)

@@ -153,17 +153,19 @@ func (w *batchWriter) afterRefusal() time.Duration {
 	return max(known, rand.N(interval/16+1))
 }
 
-// pauseForEntries returns how long a batch of new acquires should wait before its next look at s, or 0 if it may write.
+// pauseForEntries returns how long a batch of new acquires should wait before its next look, or 0 if it may write
+// s, which is the batch's result. The record had entriesBefore entries.
 //
 // Under a write limit, a release has time for four writes and a renewal for twenty, and a crowd could win them all. So
 // once the store has enforced its limit, a new acquire writes only if the record has stayed unchanged for an interval
 // and a head start. The head start is longer than a holder's cycle of read, swap and pause. Thus the owners of
-// entries compete only with each other, and with the first swap of a new process.
+// entries compete only with each other, and with the first swap of a new process. The first waiter behind a
+// single holder does not pause: it costs that holder one write, and would otherwise never queue behind brief holds.
 //
 // The pause only delays a swap that was not sent yet, so neither a failure nor a wrong clock can affect exclusion.
-func (w *batchWriter) pauseForEntries(s *state, t clockBounds) time.Duration {
+func (w *batchWriter) pauseForEntries(entriesBefore int, s *state, t clockBounds) time.Duration {
 	interval := w.p.metering.interval
-	if interval == 0 || len(s.entries) == 0 || slices.ContainsFunc(w.batch, func(c *change) bool { return !c.begins }) {
+	if interval == 0 || entriesBefore == 0 || slices.ContainsFunc(w.batch, func(c *change) bool { return !c.begins }) {
 		return 0
 	}
 	tr := w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
@@ -172,7 +174,8 @@ func (w *batchWriter) pauseForEntries(s *state, t clockBounds) time.Duration {
 			tr.seenAt = time.Now()
 		}
 	})
-	if !tr.throttled {
+	firstWaiter := entriesBefore == 1 && len(s.entries) == 2 && s.holders() == 1
+	if !tr.throttled || firstWaiter {
 		return 0
 	}
 	roundTrip := w.p.clock.roundTrip()
