@@ -17,7 +17,7 @@
 //
 //   - Each test uses objects with random names. So concurrent tests do not disturb each other, and after a lost
 //     reply the next test starts afresh.
-//   - The result is stored last. A process that dies leaves at most two small objects, which a sweep deletes.
+//   - The result is stored last. A process that dies leaves a few small objects, which a sweep deletes.
 //   - A proof is valid for 30 days, for one address and one Server header, and only if the object's modification time is
 //     the one in its text. So a copy on another server, a restored backup or a jump of the clock leads to a new test.
 //   - A server that is not atomic can pass by luck. So if it confirms two writes of one race, a refusal is stored in

@@ -37,7 +37,7 @@ type Tokens struct {
 	// Login returns a token and its expiry, which is zero if there is none. Its errors come from [LoginError].
 	Login func(ctx context.Context, workedBefore bool) (string, time.Time, error)
 
-	task task
+	task Task
 
 	mu       sync.Mutex
 	token    string    // the latest; "" before the first login
@@ -61,7 +61,7 @@ func (t *Tokens) Get(ctx context.Context) (string, error) {
 		}
 		return token, nil
 	}
-	if err := t.task.start(ctx, t.refresh).wait(ctx, "the login"); err != nil {
+	if err := t.task.Do(ctx, "the login", t.refresh); err != nil {
 		return "", err
 	}
 	token, _, _ = t.cached()
@@ -123,4 +123,4 @@ func (t *Tokens) Fetch(c *Client, req *http.Request) (reply Reply, err error) {
 }
 
 // Close ends a login that is still running.
-func (t *Tokens) Close() { t.task.close() }
+func (t *Tokens) Close() { t.task.Close() }

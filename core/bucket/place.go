@@ -55,7 +55,14 @@ func ParseURL(u *lockurl.URL, params ...lockurl.Param) (Place, error) {
 	if err != nil {
 		return p, err
 	}
-	err = u.Apply(append(params, lockurl.Param{Name: "endpoint", Set: p.SetEndpoint})...)
+	var invalid error // Apply would quote the value, which may have a password or a signature.
+	err = u.Apply(append(params, lockurl.Param{Name: "endpoint", Set: func(text string) error {
+		invalid = p.SetEndpoint(text)
+		return nil
+	}})...)
+	if invalid != nil {
+		return p, lockurl.Invalid("parameter endpoint must be %v", invalid)
+	}
 	return p, err
 }
 

@@ -28,7 +28,7 @@ const (
 
 	firstRounds    = 3               // further rounds of races in an ordinary test
 	thoroughRounds = 20              // in an examination
-	limitedRounds  = 5               // to clear a refusal under a write limit, where each takes seconds
+	parallelRounds = 5               // of those that clear a refusal
 	roundsTime     = 2 * time.Second // No further round begins later, except to clear a refusal.
 
 	deleteTestName = testPrefix + "delete-test"
@@ -40,6 +40,7 @@ type proof struct {
 	Tested   time.Time `json:"tested"`             // by the server's clock; zero in a refusal
 	Unquoted bool      `json:"unquoted,omitempty"` // The server has passed only with tags without quotes.
 	Refused  bool      `json:"refused,omitempty"`  // A race has had two winners.
+	Nonce    string    `json:"nonce,omitempty"`    // gives each refusal a tag of its own
 }
 
 // proofOf returns the proof in an object, or zero.
@@ -65,7 +66,7 @@ type prover struct {
 	prefix  string // of the store
 	path    string // of the proof for this address
 	limited bool   // The server limits the writes of an object.
-	task    task
+	task    Task
 	verdict atomic.Pointer[verdict] // nil at first
 }
 
@@ -108,7 +109,7 @@ func (p *prover) run(ctx context.Context, examining bool) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return p.task.start(ctx, func(ctx context.Context) error { return p.prove(ctx, examining) }).wait(ctx, "the test of the bucket's conditions")
+	return p.task.Do(ctx, "the test of the bucket's conditions", func(ctx context.Context) error { return p.prove(ctx, examining) })
 }
 
 // prove reads the stored result, or else tests the server and stores the result.
@@ -176,7 +177,7 @@ func (p *prover) withdraw(ctx context.Context, lasting bool) {
 			continue
 		}
 		needed := lasting || isValidProof(current)
-		if !needed || p.save(ctx, current.Tag, proof{Refused: lasting}) == nil {
+		if !needed || p.save(ctx, current.Tag, proof{Refused: lasting, Nonce: rand.Text()}) == nil {
 			return
 		}
 	}
@@ -235,31 +236,55 @@ func (p *prover) test(ctx context.Context, examining, suspect bool) (v verdict, 
 	if err != nil {
 		return v, err
 	}
+	if suspect {
+		return v, tester.raceToClear(ctx)
+	}
 	rounds := firstRounds
 	switch {
-	case p.limited && suspect:
-		rounds = limitedRounds
-	case examining, suspect:
+	case examining:
 		rounds = thoroughRounds
 	case p.limited:
 		rounds = 0
 	}
 	start := time.Now()
 	for range rounds {
-		err := tester.raceAgain(ctx)
-		if decisive := suspect || errors.Is(err, errTwoWinners); decisive && err != nil {
+		if err := tester.raceAgain(ctx); errors.Is(err, errTwoWinners) {
 			return v, err
 		}
-		if !suspect && time.Since(start) > roundsTime {
+		if time.Since(start) > roundsTime {
 			break
 		}
 	}
 	return v, nil
 }
 
+// raceToClear returns nil if all rounds that clear a refusal pass. They overlap, because on some servers each takes seconds.
+func (p *prover) raceToClear(ctx context.Context) error {
+	for range thoroughRounds / parallelRounds {
+		err := inParallel(make([]struct{}, parallelRounds), func(struct{}) error {
+			return untilDecided(func() error { return p.raceAgain(ctx) })
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// untilDecided repeats a part of a test a few times while that ends without a verdict. MinIO, for example, closes the
+// connection after a refused write, which can break the next request.
+func untilDecided(part func() error) (err error) {
+	for range 3 {
+		if err = part(); err == nil || core.Explain(err).Class == core.Unsupported {
+			break
+		}
+	}
+	return err
+}
+
 // raceAgain repeats both races on a new object, over the connections that the earlier ones have opened.
 func (p *prover) raceAgain(ctx context.Context) error {
-	path := p.prefix + testPrefix + "test-" + rand.Text()
+	path := p.newTestPath()
 	defer p.remove(ctx, path)
 	tag, err := p.race(ctx, path, "", overwrites)
 	if err == nil {
@@ -280,7 +305,7 @@ func refuse(reason string) error {
 
 // testWrites tries each condition that locks need, and returns the last state of the object that it has used.
 func (p *prover) testWrites(ctx context.Context) (Object, error) {
-	path := p.prefix + testPrefix + "test-" + rand.Text()
+	path := p.newTestPath()
 	defer p.remove(ctx, path)
 	_ = inParallel(make([]struct{}, racers), func(struct{}) error { // This only opens connections, so that no handshake decides the race.
 		_, err := p.get(ctx, path)
@@ -294,18 +319,12 @@ func (p *prover) testWrites(ctx context.Context) (Object, error) {
 	if err != nil {
 		return Object{}, err
 	}
-	type write struct{ path, tag, reason string }
-	forbidden := []write{{path, "", overwrites}, {path, first, replaces}, {path + "-missing", second, "creates a missing object with a write that may only replace it"}}
-	err = inParallel(forbidden, func(w write) error {
-		_, err := p.put(ctx, w.path, w.tag)
-		if errors.Is(err, ErrCondition) {
-			return nil
-		}
-		if w.path != path {
-			p.remove(ctx, w.path)
-		}
-		return cmp.Or(err, refuse(w.reason))
-	})
+	// If a forbidden write succeeds and its reply is lost, the repetition succeeds too, or the last read notices.
+	err = inParallel([]func() error{
+		func() error { return p.putForbidden(ctx, path, "", overwrites) },
+		func() error { return p.putForbidden(ctx, path, first, replaces) },
+		func() error { return p.putMissing(ctx, second) },
+	}, untilDecided)
 	if err != nil {
 		return Object{}, err
 	}
@@ -314,6 +333,25 @@ func (p *prover) testWrites(ctx context.Context) (Object, error) {
 		err = refuse("does not return the latest write to a reader")
 	}
 	return o, err
+}
+
+// putForbidden returns nil if the server refuses a write whose condition does not hold.
+func (p *prover) putForbidden(ctx context.Context, path, tag, reason string) error {
+	_, err := p.put(ctx, path, tag)
+	if errors.Is(err, ErrCondition) {
+		return nil
+	}
+	return cmp.Or(err, refuse(reason))
+}
+
+// putMissing is putForbidden for an object that does not exist.
+func (p *prover) putMissing(ctx context.Context, tag string) error {
+	path := p.newTestPath()
+	err := p.putForbidden(ctx, path, tag, "creates a missing object with a write that may only replace it")
+	if err != nil {
+		p.remove(ctx, path)
+	}
+	return err
 }
 
 // race sends several writes with a condition that holds, and returns the new tag. A server that tests the
@@ -370,6 +408,21 @@ func (p *prover) testDelete(ctx context.Context, otherTag string) error {
 	}
 	return errclass.New(core.Unsupported, errors.New("the server ignores the condition of a delete, so a sweep could free a held lock"), fix)
 }
+
+// testAllowedDelete returns nil if the server accepts a delete whose condition holds.
+func (p *prover) testAllowedDelete(ctx context.Context) error {
+	path := p.newTestPath()
+	o, err := p.put(ctx, path, "")
+	if err == nil {
+		err = patiently(ctx, func(ctx context.Context) error { return p.proven().Delete(ctx, path, o.Tag) })
+	}
+	if errors.Is(err, ErrCondition) {
+		return errors.New("the server rejects a delete whose condition holds; locks are safe, but each name keeps a small object")
+	}
+	return err
+}
+
+func (p *prover) newTestPath() string { return p.prefix + testPrefix + "test-" + rand.Text() }
 
 func (p *prover) get(ctx context.Context, path string) (o Object, err error) {
 	err = patiently(ctx, func(ctx context.Context) error {

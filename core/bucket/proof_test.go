@@ -135,3 +135,65 @@ func TestEndlessConflictsEndATry(t *testing.T) {
 		}
 	})
 }
+
+// refusedServer returns a sound server with a stored refusal.
+func refusedServer(t *testing.T) *server {
+	s := newServer()
+	s.store(t, "a").prover.withdraw(t.Context(), true)
+	wantRefusal(t, create(t, s.store(t, "a"), "a"))
+	return s
+}
+
+func TestCheckClearsTheRefusalOfAServerWithSlowConflicts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := refusedServer(t)
+		_, err := storeOn(t, proxy{s, func(ctx context.Context, path, tag string, body []byte) (Object, error) {
+			o, err := s.Put(ctx, path, tag, body)
+			if err != nil {
+				time.Sleep(4 * time.Second)
+			}
+			return o, err
+		}}).Examine(t.Context())
+		must(t, err)
+		must(t, create(t, s.store(t, "a"), "a"))
+	})
+}
+
+func TestCheckKeepsARefusalThatIsStoredMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := refusedServer(t)
+		s.latency = time.Second
+		other := s.store(t, "a")
+		time.AfterFunc(2*time.Second, func() { other.prover.withdraw(t.Context(), true) })
+		_, err := s.store(t, "a").Examine(t.Context())
+		wantRefusal(t, err)
+	})
+}
+
+func TestLostRepliesToForbiddenWritesDoNotChangeTheVerdict(t *testing.T) {
+	for defect, check := range map[string]func(*testing.T, error){"": must, "missing": wantRefusal} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newServer()
+			s.defect = defect
+			s.latency = time.Millisecond
+			var writes atomic.Int64
+			check(t, create(t, storeOn(t, proxy{s, func(ctx context.Context, path, tag string, body []byte) (Object, error) {
+				afterRaces := writes.Add(1) - 2*racers
+				if o, err := s.Put(ctx, path, tag, body); afterRaces < 1 || afterRaces > 3 {
+					return o, err
+				}
+				return Object{}, errors.New("connection reset")
+			}}), "a"))
+		})
+	}
+}
+
+func TestCheckWarnsOfAServerThatRejectsAllDeletes(t *testing.T) {
+	s := newServer()
+	s.defect = "never deletes"
+	report, err := s.store(t, "a").Examine(t.Context())
+	must(t, err)
+	if !strings.Contains(fmt.Sprint(report.Warnings), "rejects a delete") {
+		t.Errorf("the report is %+v", report)
+	}
+}

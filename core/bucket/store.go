@@ -25,7 +25,7 @@ type Store struct {
 	prover    *prover
 	conflicts Conflicts
 
-	examination task
+	examination Task
 	report      atomic.Pointer[core.Report] // of the last examination
 }
 
@@ -37,8 +37,8 @@ func NewStore(b Bucket, place Place, writeInterval time.Duration) *Store {
 
 // Close ends a test of the server that is still running, and closes the bucket.
 func (s *Store) Close() error {
-	s.examination.close()
-	s.prover.task.close()
+	s.examination.Close()
+	s.prover.task.Close()
 	s.bucket.Close()
 	return nil
 }
@@ -94,7 +94,7 @@ func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (
 // Examine implements [record.Examiner]. It tests the server whatever proof or refusal is stored, and corrects
 // that. The facts are the server's "version", the "location", the "conditions", and those of the bucket.
 func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
-	if err := s.examination.start(ctx, s.examine).wait(ctx, "the check of the bucket"); err != nil {
+	if err := s.examination.Do(ctx, "the check of the bucket", s.examine); err != nil {
 		return nil, err
 	}
 	return s.report.Load(), nil
@@ -112,7 +112,10 @@ func (s *Store) examine(ctx context.Context) error {
 		"location":   s.Location(),
 		"conditions": "honoured by writes and deletes",
 	}}
-	if err := s.prover.testDelete(ctx, sample.Tag); err != nil {
+	if err = s.prover.testDelete(ctx, sample.Tag); err == nil {
+		err = s.prover.testAllowedDelete(ctx)
+	}
+	if err != nil {
 		r.Facts["conditions"] = "honoured by writes"
 		r.Warnf("unused records cannot be removed: %v", err)
 	}

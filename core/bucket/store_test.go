@@ -92,7 +92,8 @@ func (s *server) Put(ctx context.Context, path, tag string, body []byte) (o Obje
 
 func (s *server) Delete(ctx context.Context, path, tag string) error {
 	return s.serve(ctx, func() error {
-		if s.objects[path].Tag != strings.TrimPrefix(tag, "W/") && s.defect != "delete" {
+		mismatch := s.objects[path].Tag != strings.TrimPrefix(tag, "W/") && s.defect != "delete"
+		if mismatch || s.defect == "never deletes" {
 			return ErrCondition
 		}
 		delete(s.objects, path)

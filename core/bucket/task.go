@@ -11,8 +11,9 @@ import (
 	"github.com/distlock/distlock-go/core/record"
 )
 
-// A task is work that requests share, and that may take longer than one of them can wait. It has one run at a time.
-type task struct {
+// A Task is work that requests share, and that may take longer than one of them can wait. It has one run at a time,
+// of at most a minute. The zero value is ready for use.
+type Task struct {
 	mu      sync.Mutex
 	current *taskRun // or nil
 	closed  bool
@@ -29,8 +30,20 @@ const (
 	closeGrace  = 2 * time.Second // Some login packages ignore their context.
 )
 
+// Do waits for the current run, or else for a new run of f. If ctx ends first, the run goes on, and the error, which
+// names the work by what, matches [record.ErrLoggingIn]. That makes the provider repeat its request.
+func (t *Task) Do(ctx context.Context, what string, f func(context.Context) error) error {
+	r := t.start(ctx, f)
+	select {
+	case <-r.done:
+		return r.err
+	case <-ctx.Done():
+		return errclass.WithKind(fmt.Errorf("%s is still running: %w", what, ctx.Err()), record.ErrLoggingIn)
+	}
+}
+
 // start returns the current run, or else starts f with the values of ctx.
-func (t *task) start(ctx context.Context, f func(context.Context) error) *taskRun {
+func (t *Task) start(ctx context.Context, f func(context.Context) error) *taskRun {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.current != nil {
@@ -55,8 +68,8 @@ func (t *task) start(ctx context.Context, f func(context.Context) error) *taskRu
 	return r
 }
 
-// close cancels the current run and waits for it.
-func (t *task) close() {
+// Close cancels the current run and waits for it.
+func (t *Task) Close() {
 	t.mu.Lock()
 	t.closed = true
 	r := t.current
@@ -68,15 +81,5 @@ func (t *task) close() {
 	select {
 	case <-r.done:
 	case <-time.After(closeGrace):
-	}
-}
-
-// wait returns the result of the run. If ctx ends first, the error makes the provider repeat its request.
-func (r *taskRun) wait(ctx context.Context, what string) error {
-	select {
-	case <-r.done:
-		return r.err
-	case <-ctx.Done():
-		return errclass.WithKind(fmt.Errorf("%s is still running: %w", what, ctx.Err()), record.ErrLoggingIn)
 	}
 }

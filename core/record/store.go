@@ -40,7 +40,7 @@ type Store interface {
 	Swap(ctx context.Context, key string, old, next Record) (Record, bool, error)
 }
 
-// ErrLoggingIn matches the error of a request that has timed out while the store waits for its credentials.
+// ErrLoggingIn matches the error of a request that has timed out while the store waits for its credentials, or tests its server.
 // A call that does not wait for a lock repeats such a request until its context ends.
 var ErrLoggingIn = errors.New("the store is logging in")
 
