@@ -16,6 +16,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	sdk "github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/smithy-go"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/record"
@@ -200,4 +201,30 @@ func TestFailureDropsIdleConnections(t *testing.T) {
 	all.Wait()
 	_ = read()
 	must(t, read())
+}
+
+func TestThrottledFirstLoginIsTransient(t *testing.T) {
+	for code, class := range map[string]core.ErrorClass{"Throttling": core.NotReady, "IDPCommunicationError": core.NotReady, "AccessDenied": core.Denied} {
+		l := login{source: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+			return aws.Credentials{}, &smithy.GenericAPIError{Code: code, Message: "hunter2"}
+		})}
+		_, err := l.Retrieve(t.Context())
+		wantError(t, err, class, code)
+	}
+}
+
+func TestNightlyUnansweredLoginIsRepeated(t *testing.T) {
+	var logins atomic.Int32
+	token := filepath.Join(t.TempDir(), "token")
+	must(t, os.WriteFile(token, []byte("hunter2"), 0o600))
+	t.Setenv("AWS_ACCESS_KEY_ID", "")
+	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", token)
+	t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::000000000000:role/locks")
+	t.Setenv("AWS_ENDPOINT_URL_STS", mock(t, func(r *http.Request) (int, string) {
+		if logins.Add(1) == 1 {
+			<-r.Context().Done()
+		}
+		return 403, "<ErrorResponse><Error><Code>SecondLogin</Code></Error></ErrorResponse>"
+	}))
+	wantError(t, acquire(t, "dynamodb://locks"), core.Denied, "SecondLogin")
 }

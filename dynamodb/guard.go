@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/bucket"
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/record"
 )
@@ -26,7 +28,10 @@ const (
 	probePrefix = ".probe-" // A random text follows.
 )
 
-const proofLifetime = 30 * 24 * time.Hour
+const (
+	proofLifetime = 30 * 24 * time.Hour
+	stepTimeout   = 4 * time.Second // of one request of a task; below the provider's timeout, so that the caller sees the error
+)
 
 // A proof is the stored result of a probe. It is zero if it was withdrawn.
 type proof struct {
@@ -69,6 +74,7 @@ type guard struct {
 	probing  chan struct{}          // has an element while a caller probes
 	refusal  error                  // of this provider's last probe; guarded by probing
 	proofKey string                 // for this address
+	task     bucket.Task            // runs decide, which can take longer than a request of the provider
 }
 
 func newGuard(t *table, address string) *guard {
@@ -113,16 +119,21 @@ func (g *guard) allowWrites(ctx context.Context) error {
 	if g.passed.Load() {
 		return nil
 	}
+	if g.seen.Load() == nil {
+		if _, err := g.survey(ctx); err != nil {
+			return err
+		}
+	}
+	return g.task.Do(ctx, "the test of the table's conditions", g.decide)
+}
+
+// decide is allowWrites after the survey.
+func (g *guard) decide(ctx context.Context) error {
 	select {
 	case g.probing <- struct{}{}:
 		defer func() { <-g.probing }()
 	case <-ctx.Done():
 		return ctx.Err()
-	}
-	if g.seen.Load() == nil {
-		if _, err := g.survey(ctx); err != nil {
-			return err
-		}
 	}
 	s := g.seen.Load()
 	if proven := g.refusal == nil && isValidProof(s.proof, s.identity); proven || g.passed.Load() {
@@ -145,7 +156,7 @@ func (g *guard) examine(ctx context.Context, d *types.TableDescription) error {
 
 // prove probes the server and stores the result.
 func (g *guard) prove(ctx context.Context, identity string, examining bool) error {
-	stored, err := g.table.get(ctx, g.proofKey)
+	stored, err := g.get(ctx, g.proofKey)
 	if err != nil {
 		return err
 	}
@@ -176,7 +187,7 @@ func (g *guard) accept(ctx context.Context, before record.Record, identity strin
 	if done, err := g.save(ctx, before, proof{Table: identity, Tested: before.Now}); done || err != nil {
 		return err
 	}
-	current, err := g.table.get(ctx, g.proofKey)
+	current, err := g.get(ctx, g.proofKey)
 	if proofOf(current).Refused {
 		return storedRefusal()
 	}
@@ -186,7 +197,7 @@ func (g *guard) accept(ctx context.Context, before record.Record, identity strin
 // withdraw makes the proof invalid, and stores a refusal if it is lasting. The refusal says more than an error here.
 func (g *guard) withdraw(ctx context.Context, lasting bool) {
 	for range 3 { // Another process may be storing its proof.
-		current, err := g.table.get(ctx, g.proofKey)
+		current, err := g.get(ctx, g.proofKey)
 		if err != nil {
 			continue
 		}
@@ -201,8 +212,7 @@ func (g *guard) withdraw(ctx context.Context, lasting bool) {
 
 func (g *guard) save(ctx context.Context, old record.Record, p proof) (bool, error) {
 	value, _ := json.Marshal(p) // An HTTP date is in range.
-	_, done, err := g.table.put(ctx, g.proofKey, old.Version, record.Record{Version: old.Version + 1, Value: value})
-	return done, err
+	return g.put(ctx, g.proofKey, old.Version, record.Record{Version: old.Version + 1, Value: value})
 }
 
 var errTwoWinners = errors.New("a race has had two winners")
@@ -215,18 +225,15 @@ func refuse(what string) error {
 func storedRefusal() error { return refuse("accepted two conflicting writes in an earlier test") }
 
 // races looks for a server that tests a condition and writes in two steps. The first round also opens the connections.
-// A suspect server, which has had two winners before, must complete all rounds. Others get a second.
+// A suspect server, which has had two winners before, must complete all rounds. Others must complete one race, and get a second.
 func (g *guard) races(ctx context.Context, v uint64, examining, suspect bool) error {
 	rounds := 4
 	items := 1 // of each round
 	if examining || suspect {
 		items = 5
 	}
-	if deadline, ok := ctx.Deadline(); ok && !suspect { // A lost reply must leave time to store the result.
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
-		defer cancel()
-	}
+	var completed bool
+	var lastErr error
 	start := time.Now()
 	for range rounds {
 		errs := make([]error, items)
@@ -238,12 +245,16 @@ func (g *guard) races(ctx context.Context, v uint64, examining, suspect bool) er
 		if errors.Is(errors.Join(errs...), errTwoWinners) {
 			return errclass.WithKind(refuse("accepted two conflicting writes"), errTwoWinners)
 		}
-		if err := cmp.Or(errs...); suspect && err != nil {
-			return err
+		if lastErr = cmp.Or(errs...); suspect && lastErr != nil {
+			return lastErr
 		}
-		if !suspect && time.Since(start) > time.Second {
+		completed = completed || slices.Contains(errs, nil)
+		if completed && !suspect && time.Since(start) > time.Second {
 			break
 		}
+	}
+	if !completed {
+		return lastErr
 	}
 	return nil
 }
@@ -252,7 +263,7 @@ func (g *guard) races(ctx context.Context, v uint64, examining, suspect bool) er
 func (g *guard) race(ctx context.Context, v uint64) error {
 	key := probePrefix + rand.Text()
 	var version uint64
-	defer func() { _, _ = g.table.remove(ctx, key, version) }() // Otherwise a sweep does it.
+	defer func() { _, _ = g.remove(ctx, key, version) }() // Otherwise a sweep does it.
 	for _, next := range []uint64{v, v + 1} {
 		var winners atomic.Int32
 		var writers sync.WaitGroup
@@ -260,7 +271,7 @@ func (g *guard) race(ctx context.Context, v uint64) error {
 		for i := range errs {
 			writers.Go(func() {
 				var done bool
-				if _, done, errs[i] = g.table.put(ctx, key, version, record.Record{Version: next}); done {
+				if done, errs[i] = g.put(ctx, key, version, record.Record{Version: next}); done {
 					winners.Add(1)
 				}
 			})
@@ -295,9 +306,9 @@ func (g *guard) probe(ctx context.Context, v uint64) (err error) {
 	} {
 		var done bool
 		if step.next == 0 {
-			done, err = g.table.remove(ctx, key, step.old)
+			done, err = g.remove(ctx, key, step.old)
 		} else {
-			_, done, err = g.table.put(ctx, key, step.old, record.Record{Version: step.next})
+			done, err = g.put(ctx, key, step.old, record.Record{Version: step.next})
 		}
 		if err != nil {
 			return err
@@ -306,10 +317,32 @@ func (g *guard) probe(ctx context.Context, v uint64) (err error) {
 			outcome := "refused"
 			if done {
 				outcome = "accepted"
-				_, _ = g.table.remove(ctx, key, step.next) // No sweep will run on this server. The refusal says more than an error here.
+				_, _ = g.remove(ctx, key, step.next) // No sweep will run on this server. The refusal says more than an error here.
 			}
 			return refuse(outcome + " " + step.name)
 		}
 	}
 	return nil
+}
+
+// withTimeout limits a request to stepTimeout, so that a lost reply does not use up the time of a whole task.
+func withTimeout[T any](ctx context.Context, request func(context.Context) (T, error)) (T, error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	return request(ctx)
+}
+
+func (g *guard) get(ctx context.Context, key string) (record.Record, error) {
+	return withTimeout(ctx, func(ctx context.Context) (record.Record, error) { return g.table.get(ctx, key) })
+}
+
+func (g *guard) put(ctx context.Context, key string, old uint64, next record.Record) (bool, error) {
+	return withTimeout(ctx, func(ctx context.Context) (bool, error) {
+		_, done, err := g.table.put(ctx, key, old, next)
+		return done, err
+	})
+}
+
+func (g *guard) remove(ctx context.Context, key string, version uint64) (bool, error) {
+	return withTimeout(ctx, func(ctx context.Context) (bool, error) { return g.table.remove(ctx, key, version) })
 }

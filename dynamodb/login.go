@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	sdk "github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/smithy-go"
 
@@ -46,7 +47,7 @@ func (l *login) Retrieve(ctx context.Context) (aws.Credentials, error) {
 		text += ": " + reply.ErrorCode()
 	}
 	class := core.Denied
-	if l.last.Load() != nil || statusOf(err) >= 500 {
+	if l.last.Load() != nil || statusOf(err) >= 500 || statusOf(err) == 429 || isBusy(err) {
 		class = core.NotReady
 	}
 	return c, errclass.New(class, errors.New(text), fix)
@@ -71,4 +72,14 @@ func (l *login) scrub(text string) string {
 		}
 	}
 	return text
+}
+
+// isBusy reports whether the login service has asked to try again later, which STS does with the status 400.
+func isBusy(err error) bool {
+	reply, ok := errors.AsType[smithy.APIError](err)
+	if !ok {
+		return false
+	}
+	_, throttled := retry.DefaultThrottleErrorCodes[reply.ErrorCode()]
+	return throttled || reply.ErrorCode() == "IDPCommunicationError"
 }

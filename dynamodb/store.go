@@ -24,6 +24,9 @@ type store struct {
 	table     *table           // sends the requests
 	guard     *guard           // comes before each write
 	conflicts bucket.Conflicts // of swaps
+
+	examination bucket.Task                 // runs examine
+	report      atomic.Pointer[core.Report] // of the last examination
 }
 
 var _ interface {
@@ -116,14 +119,23 @@ func (s *store) Sweep(ctx context.Context, below uint64) (int, error) {
 
 // Examine implements [record.Examiner]. It probes again, because the server may have changed since the proof.
 func (s *store) Examine(ctx context.Context) (*core.Report, error) {
-	t := s.table
-	d, err := t.describe(ctx)
-	if err != nil {
+	if err := s.examination.Do(ctx, "the check of the table", s.examine); err != nil {
 		return nil, err
+	}
+	return s.report.Load(), nil
+}
+
+func (s *store) examine(ctx context.Context) error {
+	t := s.table
+	d, err := withTimeout(ctx, t.describe)
+	if err != nil {
+		return err
 	}
 	if err := s.guard.examine(ctx, d); err != nil {
-		return nil, err
+		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
+	defer cancel()
 	arn := aws.ToString(d.TableArn)
 	report := &core.Report{
 		Facts: map[string]string{"version": "API " + sdk.ServiceAPIVersion, "table": arn, "ttl": "off", "least_policy": leastPolicy(arn)},
@@ -137,7 +149,8 @@ func (s *store) Examine(ctx context.Context) (*core.Report, error) {
 	} else if out.TimeToLiveDescription != nil {
 		reportTTL(report, out.TimeToLiveDescription)
 	}
-	return report, nil
+	s.report.Store(report)
+	return nil
 }
 
 // reportTTL warns of a TTL that applies to locks. DynamoDB looks only at numbers, and the version is their only one.
@@ -164,8 +177,10 @@ func (s *store) Location() string {
 	return fmt.Sprintf("namespace %s of table %s %s", s.table.namespace, s.table.name, place)
 }
 
-// Close closes the connections that the store has made.
+// Close ends a probe that is still running, and closes the connections that the store has made.
 func (s *store) Close() error {
+	s.examination.Close()
+	s.guard.task.Close()
 	if s.table.own != nil {
 		s.table.own.Close()
 	}

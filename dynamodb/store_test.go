@@ -1,6 +1,7 @@
 package dynamodb
 
 import (
+	"context"
 	"encoding/base64"
 	"fmt"
 	"maps"
@@ -151,6 +152,34 @@ func TestFaultsStoreNoRefusal(t *testing.T) {
 		f.set(nil)
 		must(t, acquire(t, f.url))
 	}
+}
+
+func TestProofNeedsACompleteRace(t *testing.T) {
+	f := newFront(t, inRaces(func(x *exchange) {
+		if isProof := x.request["Item"].(object)["value"] != nil; !isProof {
+			x.answer(429, nil)
+		}
+	}))
+	_, err := openStore(t, f.url).Examine(t.Context())
+	wantError(t, err, core.NotReady, "429")
+}
+
+// Each call ends with the first write that it causes, so only a probe that outlasts its callers can pass.
+func TestProbeOutlastsItsCallers(t *testing.T) {
+	f := newFront(t, nil)
+	g := openStore(t, f.url).guard
+	var err error
+	for range 100 {
+		ctx, cancel := context.WithCancel(t.Context())
+		f.set(func(x *exchange) {
+			if x.operation == "PutItem" {
+				cancel()
+			}
+		})
+		err = g.allowWrites(ctx)
+		cancel()
+	}
+	must(t, err)
 }
 
 func TestDefaultPoll(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
@@ -71,12 +72,13 @@ func isEndpoint(text string) bool {
 }
 
 func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, error) {
-	// Logins are rare, and Close could not reach their connections.
-	base := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) { t.DisableKeepAlives = true })
+	// Logins are rare, and Close could not reach their connections. The SDK gives a login no deadline.
+	base := awshttp.NewBuildableClient().WithTimeout(10 * time.Second).WithTransportOptions(func(t *http.Transport) { t.DisableKeepAlives = true })
 	cfg, err := config.LoadDefaultConfig(ctx, func(o *config.LoadOptions) error {
 		o.SharedConfigProfile = t.profile
 		o.Region = t.region
 		o.HTTPClient = base
+		o.DefaultsModeOptions.Mode = aws.DefaultsModeStandard // The mode "auto" would ask the metadata service.
 		o.Logger = logging.Nop{}
 		if t.keys.HasKeys() {
 			o.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) { return t.keys, nil })

@@ -2,10 +2,13 @@ package s3
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
+	"github.com/aws/smithy-go"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/bucket"
@@ -33,6 +36,8 @@ func (l *login) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	case ctx.Err() != nil:
 		err = fmt.Errorf("the login is still running: %w", ctx.Err())
 		return keys, errclass.New(core.NotReady, errclass.WithKind(err, record.ErrLoggingIn), "")
+	case isBusy(err):
+		return keys, errclass.New(core.NotReady, errors.New("the login service is overloaded"), "try again")
 	}
 	return keys, bucket.LoginError(err, failureOf(err).status, l.worked.Load(), loginFix)
 }
@@ -42,4 +47,14 @@ func (l *login) InvalidateCredentials(rejected aws.Credentials) {
 	if cache, ok := l.source.(interface{ InvalidateCredentials(aws.Credentials) }); ok {
 		cache.InvalidateCredentials(rejected)
 	}
+}
+
+// isBusy reports whether the login service has asked to try again later, which STS does with the status 400.
+func isBusy(err error) bool {
+	reply, ok := errors.AsType[smithy.APIError](err)
+	if !ok {
+		return false
+	}
+	_, throttled := retry.DefaultThrottleErrorCodes[reply.ErrorCode()]
+	return throttled || reply.ErrorCode() == "IDPCommunicationError"
 }

@@ -160,7 +160,7 @@ func (b *objects) classify(err error) error {
 		return errclass.New(core.Denied, cause, loginFix)
 	case "InvalidToken", "InvalidAccessKeyId", "SignatureDoesNotMatch":
 		return errclass.New(core.Denied, cause, loginFix)
-	case "RequestTimeTooSkewed":
+	case "RequestTimeTooSkewed", "ExpiredRequest":
 		return errclass.New(core.NotReady, cause, "the process was frozen during the request, or this machine's clock is wrong")
 	case "RequestTimeout", "IncompleteBody", "ClientDisconnect", "OperationAborted", "TemporaryRedirect":
 		return errclass.New(core.NotReady, cause, "")

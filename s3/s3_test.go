@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"context"
 	"crypto/rand"
 	"encoding/pem"
 	"errors"
@@ -16,8 +17,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/credentials"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/bucket"
@@ -82,6 +85,7 @@ func outcome(t *testing.T, err error) string {
 func TestInvalidURLs(t *testing.T) {
 	for _, address := range []string{
 		"s3:", "s3://a,b", "s3://host:9000/b", "s3://:hunter2@b", "s3://b/a/../c", "s3://b/a//c", "s3://b?regoin=x", "s3://b?region=a/b", "s3://b?profile=none", "s3://b?endpoint=host", "s3://b?endpoint=http://a:hunter2@host",
+		"s3://b?endpoint=http://a:hunter2%40localhost:0", "s3://b?endpoint=http://localhost:0%3Fsig%3Dhunter2",
 	} {
 		if _, err := Open(t.Context(), address, nil); !errors.Is(err, core.ErrInvalid) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %v", address, err)
@@ -121,6 +125,7 @@ func TestReplies(t *testing.T) {
 		{403, "AccessDenied", "denied", "denied"},
 		{400, "ExpiredToken", "denied", "denied"},
 		{403, "RequestTimeTooSkewed", "not ready", "not ready"},
+		{400, "ExpiredRequest", "not ready", "not ready"},
 		{400, "ClientDisconnect", "not ready", "not ready"},
 		{400, "KMS.ThrottlingException", "not ready", "not ready"},
 		{200, "", "misconfigured", "not ready"},
@@ -298,4 +303,15 @@ func TestFailureDropsIdleConnections(t *testing.T) {
 	all.Wait()
 	_ = read()
 	must(t, read())
+}
+
+func TestThrottledFirstLoginIsTransient(t *testing.T) {
+	for code, class := range map[string]core.ErrorClass{"Throttling": core.NotReady, "IDPCommunicationError": core.NotReady, "AccessDenied": core.Denied} {
+		l := login{source: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
+			return aws.Credentials{}, &smithy.GenericAPIError{Code: code}
+		})}
+		if _, err := l.Retrieve(t.Context()); core.Explain(err).Class != class {
+			t.Errorf("%s: got %v, want %v", code, err, class)
+		}
+	}
 }
