@@ -177,7 +177,9 @@ func (g *guard) prove(ctx context.Context, identity string, examining bool) erro
 	} else if core.Explain(err).Class == core.Unsupported {
 		g.refusal = err
 		g.passed.Store(false)
-		g.withdraw(ctx, errors.Is(err, errTwoWinners))
+		if !g.withdraw(ctx, errors.Is(err, errTwoWinners)) {
+			return errclass.New(core.Unsupported, core.Explain(err).Err, `this result could not be stored, so other processes may still trust the server; run "distlock doctor" again`)
+		}
 	}
 	return err
 }
@@ -194,20 +196,21 @@ func (g *guard) accept(ctx context.Context, before record.Record, identity strin
 	return err
 }
 
-// withdraw makes the proof invalid, and stores a refusal if it is lasting. The refusal says more than an error here.
-func (g *guard) withdraw(ctx context.Context, lasting bool) {
+// withdraw makes the proof invalid, and stores a refusal if it is lasting. It reports whether that has succeeded.
+func (g *guard) withdraw(ctx context.Context, lasting bool) bool {
 	for range 3 { // Another process may be storing its proof.
 		current, err := g.get(ctx, g.proofKey)
 		if err != nil {
 			continue
 		}
 		if !lasting && proofOf(current).Table == "" {
-			return
+			return true
 		}
 		if done, _ := g.save(ctx, current, proof{Refused: lasting}); done {
-			return
+			return true
 		}
 	}
+	return false
 }
 
 func (g *guard) save(ctx context.Context, old record.Record, p proof) (bool, error) {

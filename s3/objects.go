@@ -162,7 +162,7 @@ func (b *objects) classify(err error) error {
 		return errclass.New(core.Denied, cause, loginFix)
 	case "RequestTimeTooSkewed", "ExpiredRequest":
 		return errclass.New(core.NotReady, cause, "the process was frozen during the request, or this machine's clock is wrong")
-	case "RequestTimeout", "IncompleteBody", "ClientDisconnect", "OperationAborted", "TemporaryRedirect":
+	case "RequestTimeout", "IncompleteBody", "ClientDisconnect", "OperationAborted", "ConcurrentModification", "TemporaryRedirect":
 		return errclass.New(core.NotReady, cause, "")
 	case "PermanentRedirect", "AuthorizationHeaderMalformed", "IllegalLocationConstraintException":
 		if region := f.header.Get("X-Amz-Bucket-Region"); region != "" {

@@ -125,6 +125,7 @@ func TestReplies(t *testing.T) {
 		{403, "AccessDenied", "denied", "denied"},
 		{400, "ExpiredToken", "denied", "denied"},
 		{403, "RequestTimeTooSkewed", "not ready", "not ready"},
+		{409, "ConcurrentModification", "not ready", "not ready"},
 		{400, "ExpiredRequest", "not ready", "not ready"},
 		{400, "ClientDisconnect", "not ready", "not ready"},
 		{400, "KMS.ThrottlingException", "not ready", "not ready"},

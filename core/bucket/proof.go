@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -137,7 +138,9 @@ func (p *prover) prove(ctx context.Context, examining bool) error {
 	}
 	if core.Explain(err).Class == core.Unsupported {
 		p.verdict.Store(&verdict{refusal: err, at: time.Now()})
-		p.withdraw(ctx, errors.Is(err, errTwoWinners))
+		if !p.withdraw(ctx, errors.Is(err, errTwoWinners)) {
+			return errclass.New(core.Unsupported, core.Explain(err).Err, "this result could not be stored, so other processes may still trust the server; delete the object %q, and repair the server", p.path)
+		}
 	}
 	return err
 }
@@ -169,18 +172,20 @@ func (p *prover) accept(ctx context.Context, before Object, v verdict) error {
 	return nil
 }
 
-// withdraw makes the proof invalid, and stores a refusal if it is lasting. The refusal says more than an error here.
-func (p *prover) withdraw(ctx context.Context, lasting bool) {
-	for range 3 { // Another process may be storing its proof.
+// withdraw makes the proof invalid, and stores a refusal if it is lasting. It reports whether that has succeeded.
+func (p *prover) withdraw(ctx context.Context, lasting bool) bool {
+	for try := range 3 { // Another process may be storing its proof.
+		_ = driver.Sleep(ctx, time.Duration(try)*throttlePause) // The request notices the end of ctx.
 		current, err := p.get(ctx, p.path)
 		if err != nil {
 			continue
 		}
 		needed := lasting || isValidProof(current)
 		if !needed || p.save(ctx, current.Tag, proof{Refused: lasting, Nonce: rand.Text()}) == nil {
-			return
+			return true
 		}
 	}
+	return false
 }
 
 // save replaces the stored result. It tries both forms of the tag, since a failed test may not have found the right one.
@@ -261,10 +266,18 @@ func (p *prover) test(ctx context.Context, examining, suspect bool) (v verdict, 
 // raceToClear returns nil if all rounds that clear a refusal pass. They overlap, because on some servers each takes seconds.
 func (p *prover) raceToClear(ctx context.Context) error {
 	for range thoroughRounds / parallelRounds {
-		err := inParallel(make([]struct{}, parallelRounds), func(struct{}) error {
-			return untilDecided(func() error { return p.raceAgain(ctx) })
-		})
-		if err != nil {
+		errs := make([]error, parallelRounds)
+		var rounds sync.WaitGroup
+		for i := range errs {
+			rounds.Go(func() { errs[i] = untilDecided(func() error { return p.raceAgain(ctx) }) })
+		}
+		rounds.Wait()
+		for _, err := range errs {
+			if errors.Is(err, errTwoWinners) {
+				return err
+			}
+		}
+		if err := cmp.Or(errs...); err != nil {
 			return err
 		}
 	}

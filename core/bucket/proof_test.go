@@ -197,3 +197,19 @@ func TestCheckWarnsOfAServerThatRejectsAllDeletes(t *testing.T) {
 		t.Errorf("the report is %+v", report)
 	}
 }
+
+func TestRefusalSaysThatItWasNotStored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer()
+		s.defect = "two steps"
+		_, err := storeOn(t, proxy{s, func(ctx context.Context, path, tag string, body []byte) (Object, error) {
+			if strings.Contains(path, "proof") {
+				return Object{}, StatusError(503, "", "")
+			}
+			return s.Put(ctx, path, tag, body)
+		}}).Examine(t.Context())
+		if wantRefusal(t, err); !strings.Contains(fmt.Sprint(err), "could not be stored") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
