@@ -89,8 +89,9 @@
 // holds. On Redis and RedLock it is ReleaseTimeout, by default 5 s, or up to twice the option timeout behind
 // requests that hang.
 //
-// On etcd, SQL tables, Kubernetes and MongoDB it is 5 s by default, and grows to at most half the lease while
-// the server replies slowly.
+// On etcd, SQL tables, Kubernetes, MongoDB, DynamoDB and buckets it is 5 s by default, and grows to at most half the lease while
+// the server replies slowly. On Cloud Storage and R2, which take one write a second, it is half the lease, from 5 s
+// up to 30 s. Close waits as long.
 //
 // The provider retries an unconfirmed release in the background, and Close waits for those retries. If a Redis
 // server does not reply, Close takes about 10 s.

@@ -55,8 +55,9 @@ func newBackend(store Store, o Options) (p *backend, err error) {
 		Follower:    follower,
 		Failover:    failover,
 
-		WatchedLeases: inexact,
-		WriteInterval: meteringOf(store, o).interval,
+		WatchedLeases:  inexact,
+		WriteInterval:  meteringOf(store, o).interval,
+		ReleaseTimeout: meteringOf(store, o).releaseTimeout(o.Lease),
 	})
 	if err != nil {
 		return nil, err

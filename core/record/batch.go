@@ -392,10 +392,20 @@ func (w *batchWriter) deliver(at time.Time, finished bool, err error) bool {
 	if !finished && err == nil && w.postponedBy == 0 {
 		w.conflicts++
 	}
+	pausedForEntries := w.postponedBy > 0 && w.entriesPause > 0
+	refused := err == nil && w.refusals.last && w.p.metering.interval > 0
 	w.batch = slices.DeleteFunc(w.batch, func(c *change) bool {
 		if w.postponedBy > 0 && w.latePause > 0 && !c.cancelled {
 			c.postponed = w.state
 			c.postponedAt = time.Now()
+		}
+		if !c.cancelled {
+			c.rateLimited = pausedForEntries || refused
+			if pausedForEntries && c.isOverdueTry() {
+				c.err = errNoSpareWrite
+				close(c.done)
+				return true
+			}
 		}
 		if waiter := c.slow != nil; err != nil && (waiter || !errors.Is(err, ErrLoggingIn)) { // A waiter reports it, and goes on.
 			c.failures++

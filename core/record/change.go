@@ -61,6 +61,9 @@ type change struct {
 	// by changeQueues.mu, and do not change once the caller has given up.
 	postponed   *state
 	postponedAt time.Time
+
+	// rateLimited says that a write limit has stopped the last attempt. It is guarded like postponed.
+	rateLimited bool
 }
 
 // readOnly is the apply of a change that only looks at the record.
@@ -125,9 +128,6 @@ func (w *batchWriter) attempt(ctx context.Context) (at time.Time, finished bool,
 		} else if w.latePause > 0 { // A cached record lacks the latest renewals.
 			w.postponedBy = 0
 			return w.attempt(ctx)
-		}
-		if w.entriesPause > 0 && slices.ContainsFunc(w.batch, (*change).isOverdueTry) {
-			return at, false, errNoSpareWrite
 		}
 		return at, false, nil
 	}

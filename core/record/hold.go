@@ -280,6 +280,7 @@ type hold struct {
 	leaseStart time.Time // from when the lease may be counted
 	lease      ownLease
 	hasEntry   bool // the attempt was in the record when that was last seen
+	sawHolder  bool // the attempt was refused before, because the object was held
 	pending    pendingSwap
 	quickReads int           // see maxQuickReads
 	progress   queueProgress // see waiterBackoff
@@ -359,6 +360,8 @@ func (h *hold) obstacle(ctx context.Context, c *change) error {
 		return nil
 	case paused:
 		return errPausedForRenewal
+	case c.rateLimited && !h.sawHolder:
+		return errNoSpareWrite
 	}
 	return h.c.p.exhausted()
 }
@@ -434,6 +437,7 @@ func (a *acquireStep) finish(ctx context.Context, c *change) error {
 		h.saveTimersAt = time.Now().Add(max(time.Since(h.waitDeadline.since), saveTimersAfter))
 	}
 	if !h.hasEntry {
+		h.sawHolder = true
 		return a.refusal
 	}
 	if a.extended {

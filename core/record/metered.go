@@ -67,6 +67,15 @@ func meteringOf(store Store, o Options) metering {
 	return metering{enabled: true, shortQueue: !o.FIFO, interval: max(m.WriteInterval(), 0)}
 }
 
+// releaseTimeout returns the time limit of a release, or 0 for the usual one. Under a write limit, holders that end
+// together need a write each, and a longer lease allows more of them.
+func (m metering) releaseTimeout(lease time.Duration) time.Duration {
+	if m.interval == 0 {
+		return 0
+	}
+	return max(min(lease/2, 30*m.interval), usualTimeout)
+}
+
 // prefersRead reports whether a cached record has probably been changed by the owner of another entry. A refused
 // swap is billed as a write, which costs five to twelve reads.
 func (m metering) prefersRead(snap snapshot) bool {
@@ -156,7 +165,7 @@ func (w *batchWriter) afterRefusal() time.Duration {
 // pauseForEntries returns how long a batch of new acquires should wait before its next look, or 0 if it may write
 // s, which is the batch's result. The record had entriesBefore entries.
 //
-// Under a write limit, a release has time for four writes and a renewal for twenty, and a crowd could win them all. So
+// Under a write limit, a release or a renewal has time for about twenty writes at most, and a crowd could win them all. So
 // once the store has enforced its limit, a new acquire writes only if the record has stayed unchanged for an interval
 // and a head start. The head start is longer than a holder's cycle of read, swap and pause. Thus the owners of
 // entries compete only with each other, and with the first swap of a new process. The first waiter behind a
@@ -186,8 +195,8 @@ func (w *batchWriter) pauseForEntries(entriesBefore int, s *state, t clockBounds
 	return min(max(left, 0), interval/4+rand.N(interval/4+1))
 }
 
-// errNoSpareWrite ends a try that pauseForEntries has delayed for as long as a try may pause.
-var errNoSpareWrite = notReady(fmt.Errorf("%w, and other processes use all writes of this lock; spread the load over more names", ErrThrottled))
+// errNoSpareWrite ends an acquire that the write limit has delayed until its deadline, or for as long as a try may pause.
+var errNoSpareWrite = notReady(fmt.Errorf("%w, and this lock has none to spare; wait longer, or spread the load over more names", ErrThrottled))
 
 // isOverdueTry reports whether a new acquire is a try that may pause no longer.
 func (c *change) isOverdueTry() bool {

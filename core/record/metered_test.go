@@ -89,8 +89,9 @@ func TestMeteredReleasesComeBeforeNewAcquires(t *testing.T) {
 				for time.Now().Before(end) {
 					if brief, err := l.Acquire(t.Context()); err == nil {
 						holds.Add(1)
-						if err := brief.Release(t.Context()); err != nil {
-							t.Error(err)
+						began := time.Now()
+						if err := brief.Release(t.Context()); err != nil || time.Since(began) > 5*time.Second {
+							t.Errorf("a release took %v: %v", time.Since(began), err)
 						}
 					} else if errors.Is(err, record.ErrThrottled) && errors.Is(err, core.ErrUnavailable) {
 						throttled.Add(1)
@@ -102,6 +103,33 @@ func TestMeteredReleasesComeBeforeNewAcquires(t *testing.T) {
 		release(t, h)
 		if holds.Load() < 30 || throttled.Load() == 0 {
 			t.Errorf("%d holds, and %d errors that name the limit; want at least 30 and 1", holds.Load(), throttled.Load())
+		}
+	})
+}
+
+func TestMeteredHoldersReleaseTogether(t *testing.T) {
+	onEachBucket(t, func(t *testing.T, b *bucket) {
+		end := time.Now().Add(time.Minute)
+		var holders sync.WaitGroup
+		for range 6 {
+			h := acquire(t, b.start(t).NewSemaphore("a", 6))
+			holders.Go(func() {
+				time.Sleep(time.Until(end))
+				if err := h.Release(t.Context()); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		holders.Wait()
+	})
+}
+
+func TestMeteredTimeoutNamesTheWriteLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBucket(time.Second)
+		defer release(t, acquire(t, b.start(t).NewSemaphore("a", 2)))
+		if err := holdWithin(t.Context(), b.start(t).NewSemaphore("a", 2), 900*ms, 0); !errors.Is(err, record.ErrThrottled) {
+			t.Errorf("got %v", err)
 		}
 	})
 }

@@ -51,7 +51,8 @@ func nextQuietWindow(period time.Duration) time.Time {
 // pauseForStarvedWriters returns what is left of a quiet window that the writer should respect, if that is positive.
 func (w *batchWriter) pauseForStarvedWriters() time.Duration {
 	tr := w.p.cache.get(w.queue.key).traffic
-	if w.batch[0].priority == priorityRenewal {
+	// Under a write limit, a window is shorter than the time between two writes, and would cost a release its head start.
+	if w.batch[0].priority == priorityRenewal || w.p.metering.interval > 0 {
 		return 0
 	}
 	if roundTrip := w.p.clock.roundTrip(); roundTrip > slowRoundTrip {
