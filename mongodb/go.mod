@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/mongodb
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231044322-4e8929c0e91c
+	github.com/distlock/distlock-go/core v0.0.0-20261231064638-c8b4faabf730
 	go.mongodb.org/mongo-driver/v2 v2.10.1
 )
 
