@@ -155,7 +155,7 @@ func (p *pruner) timeLeft(job distlock.JobStatus) (left time.Duration, unwanted 
 	isOnlyCrontab := p.all && p.complete
 	cannotHaveMoved := isOnlyCrontab || hasLine // to another crontab
 	// An old runner must not hide the failure of a line that the next deployment, or a rollback, has added.
-	isFormer := job.Since.Before(p.changed) && job.LastRun != nil && job.LastRun.Start.Before(p.changed.Add(rollout))
+	isFormer := !job.Since.After(p.changed) && job.LastRun != nil && job.LastRun.Start.Before(p.changed.Add(rollout))
 	switch {
 	case inactive, on, !dropped && !isOnlyCrontab:
 		return 0, false

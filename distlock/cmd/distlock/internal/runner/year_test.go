@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/crontab"
 )
 
@@ -235,4 +236,26 @@ func (y *year) pass(minutes int) {
 
 func (y *year) fail(what string, job any) {
 	y.t.Fatalf("seed %d, %v: %s: %+v\nafter:\n%s", *yearSeed, time.Now().UTC(), what, job, strings.Join(y.diary[max(len(y.diary)-3, 0):], "\n"))
+}
+
+// The record has the start of a runner in whole seconds.
+func TestRollbackWithinASecondRetiresAFailedLine(t *testing.T) {
+	simulate(t, func(t *testing.T, s *site) {
+		s.prune = true
+		const broken = "# distlock: broken\n0 2 * * * false\n"
+		first := s.start(broken)
+		s.after(3 * time.Hour)
+		first.stop()
+		if err := distlock.NewJob(s.monitor, "broken", nil, nil).Retire(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		last := s.start(broken)
+		s.after(0)
+		last.stop()
+		s.start("0 2 * * * true\n")
+		s.after(2 * time.Minute)
+		if job := s.jobs()["broken"]; !job.Retired {
+			t.Errorf("the job is not retired: %+v", job)
+		}
+	})
 }
