@@ -186,3 +186,17 @@ func TestAFailedFenceNamesTheEndOfItsHold(t *testing.T) {
 	db.onRaise = func() error { return errors.Join(h.Release(t.Context()), errDown) }
 	db.expect(t, h, "ledger", core.ErrReleased)
 }
+
+func TestCompareFence(t *testing.T) {
+	for token, ahead := range map[string]bool{"": false, "00000000000000000007": false, "00000000000000000008": true} {
+		r := core.Report{Facts: map[string]string{}}
+		CompareFence(&r, FenceRow{Resource: "a", Token: token}, 7)
+		fact := "no token"
+		if ahead {
+			fact = "distlock_fence is ahead"
+		}
+		if warned := len(r.Warnings) > 0; warned != ahead || !strings.HasPrefix(r.Facts["fence"], fact) {
+			t.Errorf("with the token %q, the report is %+v", token, r)
+		}
+	}
+}

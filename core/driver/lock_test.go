@@ -36,6 +36,14 @@ func TestIdentity(t *testing.T) {
 	}
 }
 
+func TestStandaloneIdentityHasNoProvider(t *testing.T) {
+	f := &fakeBackend{}
+	e := f.engine(t, func(c *Config) { c.Standalone = true })
+	if id := f.lock(e, "a").(core.Identified).Identity(); id.Provider != nil {
+		t.Errorf("the identity is %+v", id)
+	}
+}
+
 // The claimer of the following tests grants every claim, so only the local queue excludes.
 
 func TestLocalQueueAdmitsReadersTogether(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/internal/valueswap"
 )
 
 // A valueClaimer implements Worded by the functions of a test.
@@ -168,6 +169,40 @@ func TestConcurrentWritesTakeTurns(t *testing.T) {
 		}
 		if got := <-applied + <-applied + <-applied; got != "aab" {
 			t.Errorf("the writes were applied in the order %q, want aab", got)
+		}
+	})
+}
+
+// A swappingClaimer accepts every swap of its value.
+type swappingClaimer struct {
+	valueClaimer
+	contexts []context.Context // of the swaps
+}
+
+func (*swappingClaimer) SwapsValues() bool { return true }
+
+func (c *swappingClaimer) SwapValue(ctx context.Context, _ string, _ uint64, _ string) bool {
+	c.contexts = append(c.contexts, ctx)
+	return true
+}
+
+func TestSwapValueTakesOnlyValidText(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := new(fakeBackend).engine(t, nil)
+		c := new(swappingClaimer)
+		offer := e.NewLock("a", c).(valueswap.Offer)
+		longest := strings.Repeat("x", core.MaxValue)
+		for text, want := range map[string]bool{longest: true, longest + "x": false, "\xff": false} {
+			if got := offer.SwapValue(t.Context(), "", 0, text); got != want {
+				t.Errorf("a swap of %d bytes returned %v", len(text), got)
+			}
+		}
+		if len(c.contexts) != 1 || c.contexts[0].Err() == nil {
+			t.Errorf("want one swap whose context has ended, got %v", c.contexts)
+		}
+		e.Close()
+		if offer.SwapValue(t.Context(), "", 0, "x") {
+			t.Error("a swap has succeeded after Close")
 		}
 	})
 }
