@@ -220,7 +220,7 @@ func (c *Cron) runOne(ctx context.Context, s *scheduler) error {
 // runAll runs the jobs until a signal arrives, and then waits for the runs in progress.
 func (c *Cron) runAll(ctx context.Context, s *scheduler) (err error) {
 	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(50) // The runner mostly sleeps, and the limit of a container is for its peak.
+		debug.SetGCPercent(25) // The runner mostly sleeps, and the limit of a container is for its peak.
 	}
 	stops := make(chan os.Signal, 4)
 	signal.Notify(stops, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
