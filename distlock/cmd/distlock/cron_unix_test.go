@@ -12,10 +12,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
@@ -36,8 +34,6 @@ func writeCrontab(t *testing.T, path, text string) string {
 func dueNow(comment, command string) string {
 	return fmt.Sprintf("CRON_TZ=%s\n# distlock: %s\n@every 24h %s\n", zoneAtNoon(), comment, command)
 }
-
-var zoneAtNoon = sync.OnceValue(func() string { return fmt.Sprintf("Etc/GMT%+d", time.Now().UTC().Hour()-12) })
 
 // logged skips the log up to a line that has text, and returns the rest of that line.
 func (tl *tool) logged(text string) string {

@@ -14,9 +14,6 @@ import (
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/runner"
 )
 
-// yearly returns an expression whose slot does not change during a test.
-func yearly() string { return fmt.Sprintf("0 0 1 %d *", time.Now().AddDate(0, 0, -3).Month()) }
-
 // A job through its life: it fails, runs out of attempts, is forced, checked and reset.
 func TestJobCommands(t *testing.T) {
 	t.Parallel()

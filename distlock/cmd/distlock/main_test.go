@@ -130,7 +130,7 @@ func prepare(t *testing.T, url string, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command(self(t), append([]string{asTool}, args...)...)
 	// The race detector makes a program pause for a second before it ends.
-	cmd.Env = append(os.Environ(), "DISTLOCK_URL="+url, "GORACE=atexit_sleep_ms=0")
+	cmd.Env = append(os.Environ(), "DISTLOCK_URL="+url, "TZ="+zoneAtNoon(), "GORACE=atexit_sleep_ms=0")
 	if url == "" {
 		cmd.Env = slices.DeleteFunc(cmd.Env, func(v string) bool { return strings.HasPrefix(v, "DISTLOCK_URL=") })
 	}

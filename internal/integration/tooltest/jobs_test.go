@@ -6,7 +6,6 @@ import (
 	"bufio"
 	"crypto/rand"
 	"encoding/json"
-	"fmt"
 	"io"
 	"os"
 	"os/exec"
@@ -25,11 +24,6 @@ import (
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
-
-// yearly returns a schedule whose slot does not change during a test.
-func yearly() string {
-	return fmt.Sprintf("--schedule=30 1 1 %d *", time.Now().AddDate(0, 0, -3).Month())
-}
 
 // awaitLine reads up to a line that contains text.
 func awaitLine(t *testing.T, r io.Reader, text string) {

@@ -24,7 +24,7 @@ func startRunner(t *testing.T, cmd *exec.Cmd, crontab string) (await func(text s
 	t.Helper()
 	cmd.Dir = t.TempDir()
 	// In this zone it is about noon, so "@every 24h" is due at once and not again.
-	crontab = fmt.Sprintf("CRON_TZ=Etc/GMT%+d\n%s", time.Now().UTC().Hour()-12, crontab)
+	crontab = fmt.Sprintf("CRON_TZ=%s\n%s", zoneAtNoon(), crontab)
 	require.NoError(t, os.WriteFile(filepath.Join(cmd.Dir, "crontab"), []byte(crontab), 0o600))
 	log, err := os.Create(filepath.Join(cmd.Dir, "log"))
 	require.NoError(t, err)

@@ -52,7 +52,7 @@ func TestMain(m *testing.M) {
 func command(t *testing.T, url string, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), tool, args...)
-	cmd.Env = append(os.Environ(), "DISTLOCK_URL="+url)
+	cmd.Env = append(os.Environ(), "DISTLOCK_URL="+url, "TZ="+zoneAtNoon())
 	cmd.WaitDelay = 10 * time.Second
 	return cmd
 }
