@@ -48,6 +48,9 @@ type Backend struct {
 	Exports  bool // Its holds can be exported.
 	Unlisted bool // Its server knows the keys of locks, and not their names.
 
+	// BypassesProxies says that a client learns the addresses from the servers, and then connects to them directly.
+	BypassesProxies bool
+
 	// Lease is a hold's lease by default, or 0 if a hold lasts as long as its process or session.
 	Lease time.Duration
 

@@ -48,6 +48,7 @@ func redlockBackend() Backend {
 func clusterBackend() Backend {
 	b := redisBackend()
 	b.Name, b.Title, b.Provider, b.Quick, b.URL = "cluster", "Redis Cluster", "redis", false, redisURL("mode=cluster")
+	b.BypassesProxies = true
 	b.start = startRedisCluster
 	b.shared = func(value func(string) string) string {
 		return "redis://" + value(testenv.RedisClusterVar) + "/?mode=cluster"

@@ -30,6 +30,9 @@ import (
 const header = `| backend | partitions / members | start | join | exit | crash | rollout | its longest gap | round trips a second | connections |
 |---|---|---|---|---|---|---|---|---|---|`
 
+// crashColumn is the position of "crash" in the header.
+const crashColumn = 5
+
 // rolloutSteps is the most steps of a rolling deployment. Each starts a quarter of the new members, as Kubernetes
 // does by default, and then stops as many old ones.
 const rolloutSteps = 4
@@ -113,6 +116,10 @@ func measure(ctx context.Context, b backends.Backend, size string) (err error) {
 		if row = append(row, cell); cost == nil {
 			cost = f.costAtRest()
 		}
+	}
+	if b.BypassesProxies { // The proxies have counted nothing, and the crash was an orderly Close.
+		row[crashColumn] = "–"
+		cost = []string{"–", "–"}
 	}
 	row = append(row, fmt.Sprintf("%.1f s", f.longestGap(began).Seconds()))
 	fmt.Println("|", strings.Join(append(row, cost...), " | "), "|")
