@@ -20,7 +20,8 @@ import (
 //  1. A member below its share takes any free partition. If it finds none, it asks the others.
 //  2. A member above its share stops partitions only when it is asked, and no more than were asked for. So members
 //     with different lists come to rest.
-//  3. A member that has its share takes a partition that it has found free twice, a few seconds apart.
+//  3. A member that has its share takes a partition that it has found free twice, a few seconds apart. If the
+//     partition was offered that long ago, once is enough.
 //
 // To try every partition all the time would cost too much, so a member tries only its candidates. Each way in which
 // a partition becomes free makes it one: a member offers what it releases or loses, it reports what it is about to

@@ -30,6 +30,18 @@ func (c *candidate) checkIsDue(now time.Time) bool {
 	return !c.checkAt.IsZero() && !now.Before(c.checkAt)
 }
 
+// priority is higher for a candidate that is tried sooner. A check comes before the search of a member that lacks
+// partitions: the search can take many seconds on a busy server, and the group relies on the check for coverage.
+func (c *candidate) priority(now time.Time) int {
+	switch {
+	case c.wasFree:
+		return 2
+	case c.checkIsDue(now):
+		return 1
+	}
+	return 0
+}
+
 // candidates are those of one member.
 type candidates map[partition]*candidate
 
@@ -47,8 +59,8 @@ func (all candidates) add(p partition, checkAt time.Time) *candidate {
 	return c
 }
 
-// due returns the candidates to try now. Those that were free come first, and then those that have waited
-// longest, so that failing ones block no others. The newest offer decides next, and then position, which differs
+// due returns the candidates to try now. They are sorted by priority, and then those that have waited longest come
+// first, so that failing ones block no others. The newest offer decides next, and then position, which differs
 // among the members.
 func (all candidates) due(now time.Time, times groupTimes, lacking bool, position func(partition) int) (due []*candidate) {
 	retryAfter := times.rosterInterval*2/5 + time.Duration(len(all))*time.Millisecond
@@ -63,13 +75,8 @@ func (all candidates) due(now time.Time, times groupTimes, lacking bool, positio
 		}
 	}
 	slices.SortFunc(due, func(a, b *candidate) int {
-		switch {
-		case a.wasFree && !b.wasFree:
-			return -1
-		case b.wasFree && !a.wasFree:
-			return 1
-		}
-		if order := cmp.Or(a.triedAt.Compare(b.triedAt), b.offeredAt.Compare(a.offeredAt)); order != 0 {
+		byPriority := cmp.Compare(b.priority(now), a.priority(now))
+		if order := cmp.Or(byPriority, a.triedAt.Compare(b.triedAt), b.offeredAt.Compare(a.offeredAt)); order != 0 {
 			return order
 		}
 		if !a.offeredAt.IsZero() { // Offers are often neighbours in the list, so all members would try the same first.

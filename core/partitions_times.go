@@ -21,7 +21,7 @@ type groupTimes struct {
 	// These leave a free partition to the members that lack one, which must first read the roster.
 	checkDelay    time.Duration // from an offer to the first check
 	recheckDelay  time.Duration // from a check to the next
-	takeBackDelay time.Duration // from the member's own release to its check
+	takeBackDelay time.Duration // from the member's own release to its check, and from an offer to the last check
 	failedDelay   time.Duration // from the release of a failed partition to any try; others need two checks
 }
 

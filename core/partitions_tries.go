@@ -63,10 +63,8 @@ func (b *balancer) batchSize(misses int) int {
 func (b *balancer) pace(took time.Duration, tries, started int) {
 	b.fastest = min(cmp.Or(b.fastest, took), took)
 	wasted := (took - b.fastest) * time.Duration(tries-started) / time.Duration(tries)
-	pause := wasted * time.Duration(b.view.Active.Len())
-	if lacks := b.share - b.holding; lacks > 0 {
-		pause /= time.Duration(4 * lacks)
-	}
+	lacks := max(b.share-b.holding, 1)
+	pause := wasted * time.Duration(b.view.Active.Len()) / time.Duration(4*lacks)
 	if b.allFailed {
 		pause = jittered(b.store.rosterInterval / 2)
 	}
@@ -110,14 +108,13 @@ func (b *balancer) tryBatch(ctx context.Context, batch []*candidate, now time.Ti
 	var unwanted []int
 	for i, c := range batch {
 		c.triedAt = now
-		stayedFree := c.wasFree && c.checkIsDue(now)
 		switch {
 		case errors.Is(errs[i], ErrNotAcquired):
 			b.foundHeld(c, errs[i], now)
 		case errs[i] != nil:
 			failures = append(failures, errs[i])
 			b.tryFailed(c, errs[i])
-		case b.holding < b.share || stayedFree:
+		case b.holding < b.share || b.hasStayedFree(c, now):
 			b.start(ctx, c, handles[i])
 		default:
 			unwanted = append(unwanted, i)
@@ -133,6 +130,23 @@ func (b *balancer) tryBatch(ctx context.Context, batch []*candidate, now time.Ti
 		b.makeRoom(ctx, cmp.Or(failures...))
 	}
 	b.allFailed = len(failures) == len(batch)
+}
+
+// hasStayedFree reports whether the member keeps a partition that it has just acquired beyond its share; see rule 3.
+func (b *balancer) hasStayedFree(c *candidate, now time.Time) bool {
+	if !c.checkIsDue(now) {
+		return false
+	}
+	deadline, known := b.offerDeadline(c)
+	tooLateToOffer := known && time.Until(deadline) < b.store.rosterInterval
+	return c.wasFree || tooLateToOffer
+}
+
+// offerDeadline returns until when an offered partition is left to the members that lack one. A partition of a
+// departed member has no such time, because it is offered long before its lease ends.
+func (b *balancer) offerDeadline(c *candidate) (deadline time.Time, known bool) {
+	known = !c.offeredAt.IsZero() && !b.view.departed.Has(c.hash)
+	return c.offeredAt.Add(b.store.takeBackDelay), known
 }
 
 // foundHeld drops the candidate, unless its check is still to come: on RedLock, two tries can refuse each other.
@@ -168,6 +182,9 @@ func (b *balancer) foundFree(c *candidate, released bool) {
 		return
 	}
 	b.markReleased(c, b.store.recheckDelay, released)
+	if deadline, known := b.offerDeadline(c); known && deadline.Before(c.checkAt) {
+		c.checkAt = deadline
+	}
 	b.member.offer(c.partition)
 }
 
