@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20261231064638-c8b4faabf730
+	github.com/distlock/distlock-go/core v0.0.0-20261231112330-993abf9d29df
 	golang.org/x/sys v0.30.0
 )
