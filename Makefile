@@ -40,7 +40,7 @@ NAMED    := $(QUICK)|$(SUITES)|TestNightly
 INTEG    := ./internal/integration
 # These test other processes, which the race detector would not see.
 PROGRAMS := ./internal/bench/% ./internal/tools/% ./internal/verify/mutants/% ./internal/verify/torture/% $(foreach p,example flock switch tool upgrade,$(INTEG)/$ptest/%)
-PACKAGES  = $(filter-out %/redlockmodel/ %/packaging/,$(call having,(Test|Fuzz|Example),$(NAMED)|TestMain\b))
+PACKAGES  = $(call having,(Test|Fuzz|Example),$(NAMED)|TestMain\b)
 
 # having lists the packages with a test that matches $1 and not $2, so that no others are linked.
 having = $(sort $(dir $(shell grep -rE --include='*_test.go' --exclude-dir=testdata '^func $1' $(MODULES) $(if $2,| grep -vE ':func ($2)') | cut -d: -f1)))
@@ -61,11 +61,11 @@ test: TAGS = -tags=$(subst $() ,$(comma),$(strip $(LARGE:%=no%) nosqlite $(if $(
 test: NEED = postgres,redis
 test: testenv ## The README's promises, on real servers; or all tests of PKG= (NEED=, TESTFLAGS=)
 	@echo "testing files, PostgreSQL, a table in it, Redis and RedLock; the first result takes about a minute"
-	@$(GOTEST) -p 6 -parallel 4 -timeout 10m -run '^$(QUICK)' -skip ^TestNightly $(TESTFLAGS) ./redis ./distlock $(call having,$(QUICK),TestNightly)
+	@$(GOTEST) -p 6 -parallel 4 -timeout 10m -run '^$(QUICK)' $(TESTFLAGS) ./redis ./distlock $(call having,$(QUICK),TestNightly)
 	@echo "left to .ci/run and make test-long: the other backends, and unit, integration and long tests"
 else
 test: testenv
-	$(GOTEST) -race -skip ^TestNightly $(TESTFLAGS) $(PKG)
+	$(GOTEST) -race $(TESTFLAGS) $(PKG)
 endif
 
 # MongoDB and Kubernetes need a CPU each, so one runs first and the other last.
@@ -86,7 +86,7 @@ test-compile:
 	@go list -race -deps -test -export work >/dev/null
 
 test-local: ## Tests that need no server
-	go test -race -timeout 30m -skip ^TestNightly $(TESTFLAGS) $(PORTABLE:%=./%/...) ./distlock/...
+	go test -race -timeout 30m $(TESTFLAGS) $(PORTABLE:%=./%/...) ./distlock/...
 
 # --- Long tests. packaging needs the Wine and qemu of earlier parts. Each day has new seeds.
 
@@ -94,6 +94,7 @@ LONG ?= test-nightly oldest defects model schedules year mutants fuzz torture-lo
 
 test-long: export SCHEDULES ?= 5000
 test-long: export SEED ?= $(shell date -u +%y%j000)
+test-nightly defects model packaging test-windows matrix-postgres matrix-redis matrix-mongodb: export DISTLOCK_TEST_NIGHTLY = $(or $(SEED),1)
 test-long: ## All that .ci/run leaves out, or the parts in LONG=
 	@for part in $(LONG); do \
 		echo "== make $$part"; SECONDS=0 result=passed; \
@@ -113,14 +114,14 @@ test-nightly: testenv ## The suite in every setting, and other slow tests (PKG=)
 	$(if $(PKG),,$(NIGHTLY) -p 1 $(FAILOVERS) || bad=1;) \
 	$(if $(PKG),,$(GOTEST) -race -run ^$(THOUSAND) $(TESTFLAGS) $(INTEG)/tooltest/ || bad=1;) \
 	$(if $(PKG),,$(GOTEST) -tags=alldrivers -run FirstLock $(TESTFLAGS) ./internal/bench/compare || bad=1;) \
-	$(NIGHTLY) $(or $(PKG),$(filter-out $(FAILOVERS),$(call having,TestNightly,TestNightlyDefects))) || bad=1; \
+	$(NIGHTLY) $(or $(PKG),$(filter-out $(FAILOVERS) %/redlockmodel/ %/packaging/,$(call having,TestNightly,TestNightlyDefects))) || bad=1; \
 	exit $$bad
 
 # core and sqldb have no dependencies. The suite of Kubernetes needs a server from internal.
 OLDEST ?= $(filter-out core sqldb,$(LIBRARIES)) kubernetes:internal/integration/kubernetestest
 
 oldest: testenv ## Test the libraries on the versions in their own go.mod (OLDEST=)
-	@$(SERVERS) bash internal/platforms/oldest.sh '$(OLDEST)' $(NICETEST) -skip ^TestNightly $(TESTFLAGS)
+	@$(SERVERS) bash internal/platforms/oldest.sh '$(OLDEST)' $(NICETEST) $(TESTFLAGS)
 
 defects: NEED = postgres
 defects: testenv ## Plant defects into backends

@@ -9,10 +9,12 @@ import (
 	"testing"
 
 	"github.com/distlock/distlock-go/core/bucket"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
 
 func TestNightlyConformanceAzure(t *testing.T) {
+	locktest.Nightly(t)
 	recordtest.RunURL(t, Scheme(), serverURL(t).String()+"&lease=15s&poll=50ms")
 }
 
@@ -43,6 +45,7 @@ func behind(t *testing.T, proxy func(w http.ResponseWriter, r *http.Request, ser
 }
 
 func TestNightlyFirstLockTakesThreeRequests(t *testing.T) {
+	locktest.Nightly(t)
 	var requests atomic.Int32
 	address := behind(t, func(w http.ResponseWriter, r *http.Request, server http.Handler) {
 		requests.Add(1)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/memory"
 )
 
@@ -19,7 +20,10 @@ const listCount = "\x00distlock\x00jobs"
 
 func TestManyNewJobsAreListed(t *testing.T) { listNewJobs(t, 500) }
 
-func TestNightlyTenThousandNewJobsAreListed(t *testing.T) { listNewJobs(t, 10_000) }
+func TestNightlyTenThousandNewJobsAreListed(t *testing.T) {
+	locktest.Nightly(t)
+	listNewJobs(t, 10_000)
+}
 
 // listNewJobs starts n jobs together, on hosts that are 5 ms away from the server.
 func listNewJobs(t *testing.T, n int) {

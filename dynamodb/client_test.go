@@ -19,6 +19,7 @@ import (
 	"github.com/aws/smithy-go"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -214,6 +215,7 @@ func TestThrottledFirstLoginIsTransient(t *testing.T) {
 }
 
 func TestNightlyUnansweredLoginIsRepeated(t *testing.T) {
+	locktest.Nightly(t)
 	var logins atomic.Int32
 	token := filepath.Join(t.TempDir(), "token")
 	must(t, os.WriteFile(token, []byte("hunter2"), 0o600))

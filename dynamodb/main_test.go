@@ -43,6 +43,7 @@ func serverURL(t *testing.T) string {
 func TestConformanceDynamoDB(t *testing.T) { recordtest.RunURL(t, Scheme(), serverURL(t)+"&lease=15s") }
 
 func TestNightlyConformanceWithFIFO(t *testing.T) {
+	locktest.Nightly(t)
 	recordtest.RunURL(t, Scheme(), serverURL(t)+"&fifo=true")
 }
 

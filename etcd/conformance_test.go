@@ -35,8 +35,11 @@ func endpoints(t *testing.T) string {
 	return members
 }
 
-func TestConformanceEtcd(t *testing.T)    { runConformance(t, true) }
-func TestNightlyConformance(t *testing.T) { runConformance(t, false) }
+func TestConformanceEtcd(t *testing.T) { runConformance(t, true) }
+func TestNightlyConformance(t *testing.T) {
+	locktest.Nightly(t)
+	runConformance(t, false)
+}
 
 // runConformance runs the suite on a URL with the default of every option.
 func runConformance(t *testing.T, brief bool) {

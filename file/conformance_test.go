@@ -34,6 +34,7 @@ func TestConformance(t *testing.T) {
 // On a network file system nothing is mapped and there are no events: waiters poll, and
 // the monitor detects losses.
 func TestNightlyConformanceOnNetworkFileSystem(t *testing.T) {
+	locktest.Nightly(t)
 	dir := t.TempDir()
 	h := harness(dir, newRemote)
 	h.Process = "remote:" + dir

@@ -11,12 +11,14 @@ import (
 	"testing"
 
 	"github.com/distlock/distlock-go/core/bucket"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
 
 // fake-gcs-server ignores the condition of a delete, so a proxy tests it.
 func TestNightlyConformanceGCS(t *testing.T) {
+	locktest.Nightly(t)
 	var mu sync.RWMutex
 	recordtest.RunURL(t, Scheme(), behind(t, func(w http.ResponseWriter, r *http.Request, server http.Handler) {
 		if r.Method != http.MethodDelete {
@@ -38,6 +40,7 @@ func TestNightlyConformanceGCS(t *testing.T) {
 }
 
 func TestNightlyEmulatorIsNotSwept(t *testing.T) {
+	locktest.Nightly(t)
 	store, _, _ := record.StoreOf(open(t, serverURL(t).String()))
 	_, _, err := store.Swap(t.Context(), "a", record.Record{}, record.Record{Version: 1})
 	must(t, err)
@@ -73,6 +76,7 @@ func behind(t *testing.T, proxy func(w http.ResponseWriter, r *http.Request, ser
 }
 
 func TestNightlyFirstLockTakesThreeRequests(t *testing.T) {
+	locktest.Nightly(t)
 	var requests atomic.Int32
 	address := behind(t, func(w http.ResponseWriter, r *http.Request, server http.Handler) {
 		requests.Add(1)

@@ -23,6 +23,7 @@ func serverURL(t testing.TB, collection string) string {
 func TestConformanceMongoDB(t *testing.T) { recordtest.RunURL(t, Scheme(), serverURL(t, "suites")) }
 
 func TestNightlyConformance(t *testing.T) {
+	locktest.Nightly(t)
 	url := serverURL(t, "suites")
 	t.Run("every-case", func(t *testing.T) {
 		recordtest.RunURL(t, Scheme(), url, func(h *locktest.Harness) { h.Brief = false })

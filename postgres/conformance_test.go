@@ -27,6 +27,7 @@ func TestConformance(t *testing.T) {
 }
 
 func TestNightlyConformance(t *testing.T) {
+	locktest.Nightly(t)
 	t.Run("every-case", func(t *testing.T) { locktest.Run(t, byURL(database(t))) })
 	// The cases with a second process are left out, because that process would not use the pool.
 	t.Run("pool-with-hooks", func(t *testing.T) {

@@ -49,6 +49,7 @@ func TestConformanceCluster(t *testing.T)  { runInParallel(t); runByURL(t, clust
 func TestConformanceSentinel(t *testing.T) { runInParallel(t); runByURL(t, sentinelVar, true) }
 
 func TestNightlyConformance(t *testing.T) {
+	locktest.Nightly(t)
 	t.Run("every-case", func(t *testing.T) { runByURL(t, serverVar, false) })
 	t.Run("client", func(t *testing.T) { runOnClient(t, serverVar) })
 	t.Run("cluster-client", func(t *testing.T) { runOnClient(t, clusterVar) })

@@ -28,6 +28,7 @@ func TestRedLockConformance(t *testing.T) {
 }
 
 func TestNightlyRedLockConformance(t *testing.T) {
+	locktest.Nightly(t)
 	for _, servers := range []struct {
 		up, down int
 		brief    bool

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/internal/lease"
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 func TestDeadlineCountsFromBeforeTheRequest(t *testing.T) {
@@ -221,6 +222,7 @@ func TestAJumpOfTheWallClockBackChangesNothing(t *testing.T) {
 }
 
 func TestNightlyTenThousandLeasesShareOneBatch(t *testing.T) {
+	locktest.Nightly(t)
 	synctest.Test(t, func(t *testing.T) {
 		const n = 10_000
 		f := &fakeBackend{}

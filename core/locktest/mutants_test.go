@@ -40,6 +40,7 @@ var mutants = slices.Concat(holdMutants, endMutants, kindMutants, valueMutants, 
 // TestNightlyDefectsFailTheirCases shows that each defect fails the cases that are meant to find it. A
 // suite that cannot fail proves nothing.
 func TestNightlyDefectsFailTheirCases(t *testing.T) {
+	locktest.Nightly(t)
 	var all []string
 	for _, m := range mutants {
 		all = append(all, m.caughtBy...)

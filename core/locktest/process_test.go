@@ -42,6 +42,7 @@ var socketMutants = []struct {
 
 // TestNightlyDefectsFailProcessCases is TestNightlyDefectsFailTheirCases for the cases that need child processes.
 func TestNightlyDefectsFailProcessCases(t *testing.T) {
+	locktest.Nightly(t)
 	for _, m := range socketMutants {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()

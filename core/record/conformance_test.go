@@ -11,8 +11,11 @@ import (
 )
 
 // The suite runs with both ways to queue, and with swaps that return the time and that do not.
-func TestConformanceTurns(t *testing.T)       { runConformance(t, false, &recordtest.Memory{Terse: true}) }
-func TestNightlyConformanceFIFO(t *testing.T) { runConformance(t, true, &recordtest.Memory{}) }
+func TestConformanceTurns(t *testing.T) { runConformance(t, false, &recordtest.Memory{Terse: true}) }
+func TestNightlyConformanceFIFO(t *testing.T) {
+	locktest.Nightly(t)
+	runConformance(t, true, &recordtest.Memory{})
+}
 
 func runConformance(t *testing.T, fifo bool, memory *recordtest.Memory) {
 	const lease = 10 * time.Second

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
@@ -176,6 +177,7 @@ func lostOnASlowStore(t *testing.T, trip time.Duration) (lost int) {
 // Holds are renewed together on a store that is too slow to renew them one by one. If it is so slow that some
 // renewals are late, abandoned requests rarely clog it.
 func TestNightlyManyHoldsOnASlowStore(t *testing.T) {
+	locktest.Nightly(t)
 	if lost := lostOnASlowStore(t, 100*time.Millisecond); lost > 0 {
 		t.Errorf("%d of 60 holds were lost", lost)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -20,6 +21,7 @@ type crowd struct {
 	work               time.Duration // how long a near process holds, on average
 	dead               int           // further holders, which die one after the other
 	lasts              time.Duration
+	seed               uint64
 }
 
 // A tally is what has happened to a crowd.
@@ -42,6 +44,7 @@ func (c crowd) semaphore(t *testing.T, store record.Store) core.Lock {
 
 // run runs the crowd, but only until beside returns, unless that is nil.
 func (c crowd) run(t *testing.T, s *site, beside func(context.Context)) *tally {
+	s.seed = c.seed
 	var long []core.Handle
 	for range 4 {
 		long = append(long, acquire(t, c.semaphore(t, s.at(c.far))))
@@ -56,7 +59,7 @@ func (c crowd) run(t *testing.T, s *site, beside func(context.Context)) *tally {
 	var all sync.WaitGroup
 	for i := range c.processes {
 		lock := c.semaphore(t, s.at(c.near))
-		random := rand.New(rand.NewPCG(2, uint64(i)))
+		random := rand.New(rand.NewPCG(c.seed+2, uint64(i)))
 		all.Go(func() {
 			time.Sleep(time.Duration(random.Int64N(int64(time.Second))))
 			for h, err := lock.Acquire(ctx); err == nil; h, err = lock.Acquire(ctx) {
@@ -99,11 +102,12 @@ func TestOneProcessStarvesNoHolder(t *testing.T) {
 }
 
 func TestNightlyLargeCrowdsLoseNoHold(t *testing.T) {
+	seed := locktest.Nightly(t)
 	const lasts = 20 * time.Second
-	crowd{processes: 30, permits: 20, near: 5 * ms, far: 100 * ms, work: 200 * ms, lasts: lasts}.check(t, "quick", 300, 0)
-	crowd{processes: 30, permits: 100, near: 10 * ms, far: 100 * ms, work: 100 * ms, dead: 15, lasts: lasts}.check(t, "dead", 300, 0)
-	crowd{processes: 100, permits: 200, near: 5 * ms, far: 20 * ms, work: 100 * ms, lasts: lasts}.check(t, "busy", 500, 0)
-	crowd{processes: 150, permits: 200, near: 5 * ms, far: 100 * ms, work: 30 * time.Second, lasts: lasts}.check(t, "idle", 150, 0)
+	crowd{processes: 30, permits: 20, near: 5 * ms, far: 100 * ms, work: 200 * ms, lasts: lasts, seed: seed}.check(t, "quick", 300, 0)
+	crowd{processes: 30, permits: 100, near: 10 * ms, far: 100 * ms, work: 100 * ms, dead: 15, lasts: lasts, seed: seed}.check(t, "dead", 300, 0)
+	crowd{processes: 100, permits: 200, near: 5 * ms, far: 20 * ms, work: 100 * ms, lasts: lasts, seed: seed}.check(t, "busy", 500, 0)
+	crowd{processes: 150, permits: 200, near: 5 * ms, far: 100 * ms, work: 30 * time.Second, lasts: lasts, seed: seed}.check(t, "idle", 150, 0)
 }
 
 // A distant process, of which the record shows nothing, gets a permit in a crowd.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -61,8 +62,11 @@ func inCluster(t *testing.T, test func(*testing.T, *cluster)) {
 	synctest.Test(t, func(t *testing.T) { test(t, &cluster{t: t, server: newLeaseServer()}) })
 }
 
-func TestAnIdleElection(t *testing.T)            { testIdleElection(t, 100) }
-func TestNightlyALargeIdleElection(t *testing.T) { testIdleElection(t, 1000) }
+func TestAnIdleElection(t *testing.T) { testIdleElection(t, 100) }
+func TestNightlyALargeIdleElection(t *testing.T) {
+	locktest.Nightly(t)
+	testIdleElection(t, 1000)
+}
 
 // Each candidate of an idle election costs the same, however many there are.
 func testIdleElection(t *testing.T, candidates int64) {

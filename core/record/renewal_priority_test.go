@@ -40,7 +40,7 @@ func serveRequests(t *testing.T, s *site, timeout, lasts time.Duration) (request
 				failures = append(failures, err)
 			}
 		}
-		random := rand.New(rand.NewPCG(3, uint64(i)))
+		random := rand.New(rand.NewPCG(s.seed+3, uint64(i)))
 		all.Go(func() {
 			for time.Since(began) < lasts {
 				time.Sleep(100*ms + time.Duration(random.Int64N(int64(200*ms))))

@@ -69,6 +69,7 @@ func onSites(t *testing.T, name string, test func(*testing.T, *site), kinds ...s
 type site struct {
 	model
 	kind     string // see modelOf
+	seed     uint64 // varies the delays of the routes
 	records  recordtest.Memory
 	row      chan struct{} // has a value while a transaction is open
 	routes   atomic.Uint64
@@ -88,7 +89,7 @@ func newSite(kind string) *site {
 func (s *site) at(roundTrip time.Duration) record.Store { return s.newRoute(roundTrip).store() }
 
 func (s *site) newRoute(roundTrip time.Duration) *route {
-	return &route{site: s, roundTrip: roundTrip, random: rand.New(rand.NewPCG(1, s.routes.Add(1)))}
+	return &route{site: s, roundTrip: roundTrip, random: rand.New(rand.NewPCG(s.seed+1, s.routes.Add(1)))}
 }
 
 // A route leads from one process to a site.

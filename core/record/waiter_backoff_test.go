@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -51,7 +52,9 @@ func TestWaiterBackoffEndsBeforeTheDeadline(t *testing.T) {
 // A hundred processes do not saturate the server. Without the waiters' backoff and the backoff by the duration of a swap,
 // they get about 600 holds on Kubernetes and MongoDB.
 func TestNightlyAHundredProcessesKeepTheirPace(t *testing.T) {
+	seed := locktest.Nightly(t)
 	onEachBackend(t, "semaphore", func(t *testing.T, s *site) {
+		s.seed = seed
 		o := workload{permits: 20, processes: 100, work: 200 * ms, long: 100 * ms, lasts: 30 * time.Second}.run(t, s)
 		t.Log(o)
 		if o.lost+o.refused+o.failedReleases > 0 || o.holds < 900 {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 func clientOf(t *testing.T, r *Redis) *redis.Client {
@@ -208,6 +210,7 @@ func TestRedisSentinel(t *testing.T) {
 }
 
 func TestNightlyValkey(t *testing.T) {
+	locktest.Nightly(t)
 	r := NewRedis(t, RedisConfig{Valkey: true})
 	info, err := clientOf(t, r).Info(t.Context(), "server").Result()
 	if err != nil || !strings.Contains(info, "server_name:valkey") {

@@ -12,11 +12,13 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
 func TestNightlyFirstLockTakesOneMoreRoundTrip(t *testing.T) {
+	locktest.Nightly(t)
 	for name, peer := range map[string]Library{"redis": {"redsync", openRedsync}, "postgres": {"pgx", openAdvisory}} {
 		t.Run(name, func(t *testing.T) {
 			d := backends.Named(name).New(t, backends.Config{})

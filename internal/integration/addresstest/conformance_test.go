@@ -37,6 +37,7 @@ func ageMarker(t *testing.T, b backends.Backend, d *backends.Deployment) {
 }
 
 func TestNightlyConformance(t *testing.T) {
+	locktest.Nightly(t)
 	urls := strings.Fields(os.Getenv(urlsVar))
 	if len(urls) == 0 {
 		for _, name := range setups() {

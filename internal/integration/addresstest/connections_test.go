@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -23,6 +24,7 @@ import (
 )
 
 func TestNightlyWaitersLeaveRoomForTheChecksOfAHolder(t *testing.T) {
+	locktest.Nightly(t)
 	for name, mode := range map[string]string{"advisory": "", "table": "&mode=table"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -58,6 +60,7 @@ func TestNightlyWaitersLeaveRoomForTheChecksOfAHolder(t *testing.T) {
 
 // Holders work on their open connections after the password has changed. Their checks must not lock the account.
 func TestNightlyAChangedPasswordLocksNoAccount(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	const untilChecked = 35 * time.Second // the longest interval, and the time limit of a check
 	b := backends.Named("mysql")

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
@@ -96,6 +97,7 @@ func TestCheckFindsSentinelBehindAnAddress(t *testing.T) {
 }
 
 func TestNightlyCheckOfATableFindsTwoPrimaries(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	first := testenv.NewPostgres(t, testenv.PostgresConfig{})
 	second := testenv.NewPostgres(t, testenv.PostgresConfig{StandbyOf: first})

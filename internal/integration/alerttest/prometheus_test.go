@@ -25,6 +25,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -33,6 +34,7 @@ import (
 // A Prometheus with the rules as they are scrapes a program that uses adapters/otel, and another one
 // scrapes distlock serve. All is well at first, then jobs fail, and then Redis is killed.
 func TestNightlyPrometheusFiresTheRules(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	d := backends.Named("redis").New(t, backends.Config{})
 	tool := filepath.Join(t.TempDir(), "distlock")

@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/memory"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
@@ -80,6 +81,7 @@ func promtool(t *testing.T, input string, args ...string) string {
 // The day has standbys of an election and of a long job, callers that give up on a holder, and a
 // deployment every six hours, in which one process is closed while it holds a lock.
 func TestNightlyNoAlertOnAHealthyDay(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	const day = 24 * 60
 	judge(t, runFleet(t, day, func(f *fleet) {
@@ -295,6 +297,7 @@ func withFailingReads(in incident) incident {
 
 // Each incident fires its own alerts and no others. They last until the repair, and end after it.
 func TestNightlyEachAlertFiresInItsIncident(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	const begin, repair, end = 106, 121, 140
 	proven := map[string]bool{}

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock/all"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
@@ -113,6 +114,7 @@ func uses(b backends.Backend) map[string]use {
 // In an outage the stall passes the threshold of the alert, however the program uses its locks. The first
 // reply ends it.
 func TestNightlyAnOutageIsAStall(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	faults := map[string]func(*faultproxy.Proxy){
 		"closed port": func(p *faultproxy.Proxy) { p.Refuse(true); p.Cut() },
@@ -173,6 +175,7 @@ func awaitEndOfStall(t *testing.T, p core.Provider) {
 
 // The clients of a Redis Cluster learn its addresses and would bypass proxies, so the servers are paused.
 func TestNightlyAPausedClusterIsAStall(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	b := backends.Named("cluster")
 	d := b.New(t, backends.Config{})
@@ -209,6 +212,7 @@ func noStall(t *testing.T, url string) {
 }
 
 func TestNightlyAnUnusableDirectoryIsAStall(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "locks")
 	noStall(t, "file://"+dir+"-healthy")

@@ -14,12 +14,14 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/etcd"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
 // The test is not parallel, because it reads the default log.
 func TestNightlyGrantsReportAHistoryThatKeepsGrowing(t *testing.T) {
+	locktest.Nightly(t)
 	var logged bytes.Buffer
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(&logged)

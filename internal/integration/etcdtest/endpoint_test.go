@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/etcd"
 )
 
@@ -35,12 +36,14 @@ func useLocksOverRenewals(t *testing.T, url string) {
 }
 
 func TestNightlyBehindTheGRPCProxy(t *testing.T) {
+	locktest.Nightly(t)
 	proxy, err := newServer(t).StartProxy(t.Context())
 	require.NoError(t, err)
 	useLocksOverRenewals(t, "etcd://"+proxy)
 }
 
 func TestNightlyALearnerAmongTheEndpoints(t *testing.T) {
+	locktest.Nightly(t)
 	e := newServer(t)
 	_, err := e.AddLearner(t.Context())
 	require.NoError(t, err)

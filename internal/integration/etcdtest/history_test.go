@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/etcd"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
@@ -70,6 +71,7 @@ func TestEndpointsOfTwoClustersAreRefused(t *testing.T) {
 }
 
 func TestNightlyAMemberThatComesBackAloneIsIgnored(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	e := testenv.NewEtcd(t, testenv.EtcdConfig{Members: 3, ElectionTimeout: time.Second})
 	holder := open(t, "etcd://"+strings.Join(e.Addrs(), ","), nil)
@@ -111,6 +113,7 @@ func TestNightlyAMemberThatComesBackAloneIsIgnored(t *testing.T) {
 }
 
 func TestNightlyAFounderThatComesBackAloneIsIgnored(t *testing.T) {
+	locktest.Nightly(t)
 	e := newServer(t)
 	require.NoError(t, e.Grow(t.Context()))
 	require.NoError(t, e.Grow(t.Context()))
@@ -166,6 +169,7 @@ func TestNightlyAFounderThatComesBackAloneIsIgnored(t *testing.T) {
 }
 
 func TestNightlyAllMembersLoseTheirData(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	e := testenv.NewEtcd(t, testenv.EtcdConfig{Members: 3, ElectionTimeout: time.Second})
 	p := open(t, "etcd://"+strings.Join(e.Addrs(), ","), nil)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/etcd"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
@@ -112,6 +113,7 @@ func TestRequestsShareALogin(t *testing.T) {
 }
 
 func TestNightlyASlowRequestSucceedsWithALongLease(t *testing.T) {
+	locktest.Nightly(t)
 	c := newClient(t, newServer(t).Addrs()...)
 	slow := func(ctx context.Context, message any) error {
 		if _, ok := message.(*pb.TxnResponse); ok {

@@ -11,19 +11,21 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
 // The former primary goes on serving two holders. One finds the new primary, and the other can only miss its deadline.
 func TestOneHolderBesideADeposedPrimary(t *testing.T) {
 	forEachSetup(t, func(t *testing.T, s setup) {
-		a := newAddressScene(t, s, newRandom(t, 0), minPause)
+		a := newAddressScene(t, s, newRandom(1, 0), minPause)
 		a.hangNewConnections()
 		a.reset() // Close would wait for the releases that hang.
 	})
 }
 
 func TestNightlyOneHolderAcrossFailovers(t *testing.T) {
+	seed := locktest.Nightly(t)
 	const pairs, failoversEach = 4, 13
 	forEachSetup(t, func(t *testing.T, s setup) {
 		sum := newTally(t)
@@ -31,7 +33,7 @@ func TestNightlyOneHolderAcrossFailovers(t *testing.T) {
 			pause := minPause + time.Duration(i)*time.Second
 			t.Run(pause.String(), func(t *testing.T) {
 				t.Parallel()
-				a := newAddressScene(t, s, newRandom(t, i), pause)
+				a := newAddressScene(t, s, newRandom(seed, i), pause)
 				defer sum.add(a.scene)
 				a.startLoad()
 				faults := []func(){a.crash, a.restart, a.switchOver, a.depose, a.replaceByEmpty, a.moveSlowly, a.hangNewConnections, a.failBack}

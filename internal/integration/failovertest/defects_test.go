@@ -10,11 +10,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/verify/mutants"
 )
 
 // Each part of the rule of driver.Failover is needed on each setup, and the tests notice if it is missing.
 func TestNightlyDefectsGiveTwoHolders(t *testing.T) {
+	locktest.Nightly(t)
 	const failoverFile, test = "core/driver/failover.go", "TestOneHolderBesideADeposedPrimary"
 	for name, edits := range map[string][]mutants.Edit{
 		"no pause": {

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 	"github.com/distlock/distlock-go/redis"
 )
@@ -29,6 +30,7 @@ func watchLikeSentinel(t *testing.T, s server) {
 // Sentinel gets the time of one check to move all providers together. If the former master lives on, the
 // provider moves by itself. The rules of redis.ACL are enough for that.
 func TestNightlyTheFirstCheckLeavesTheMoveToSentinel(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	s := setups()[0]
 	s.urlFormat = strings.Replace(s.urlFormat, "//", "//locker:unchecked@", 1)
@@ -55,6 +57,7 @@ func TestNightlyTheFirstCheckLeavesTheMoveToSentinel(t *testing.T) {
 
 // New connections might reach a former master that has come back, so those to its successor must stay.
 func TestNightlyAProviderOnTheSuccessorKeepsItsConnections(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	s := setups()[0]
 	servers := newPair(t, s)

@@ -93,6 +93,7 @@ func TestTheFirstCheckEndsTheOverlap(t *testing.T) {
 
 // mariadb-operator empties gtid_slave_pos when it promotes a replica.
 func TestNightlyPromotionThatErasesItsGTIDsIsFollowed(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	s := setups()[slices.IndexFunc(setups(), func(s setup) bool { return s.name == "mariadb-table" })]
 	servers := newPair(t, s)
@@ -124,6 +125,7 @@ func requireNoCostForAShortRun(t *testing.T, s setup, primary server) {
 }
 
 func TestNightlyOnlyASuccessorIsFollowed(t *testing.T) {
+	locktest.Nightly(t)
 	forEachSetup(t, func(t *testing.T, s setup) {
 		unrelated := newUnrelatedSuccessor(t, s)
 		servers := newPair(t, s)
@@ -175,6 +177,7 @@ func newUnrelatedSuccessor(t *testing.T, s setup) server {
 
 // During a failover, an address may accept connections that are never served. They must not use up a pool.
 func TestNightlyGrantsResumeAfterConnectionsHaveHung(t *testing.T) {
+	locktest.Nightly(t)
 	forEachSetup(t, func(t *testing.T, s setup) {
 		f := newFollower(t, s, s.newServer(t), "before", "")
 		f.route.HangNew(true)

@@ -3,14 +3,12 @@
 package failovertest
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"strconv"
 	"testing"
 	"time"
 
@@ -113,10 +111,7 @@ func upTo(random *rand.Rand, d time.Duration) time.Duration {
 	return time.Duration(random.Int64N(int64(d)))
 }
 
-// newRandom returns one of several sequences of the run's seed.
-func newRandom(t *testing.T, sequence int) *rand.Rand {
-	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("SEED"), "1"), 10, 64)
-	require.NoError(t, err)
-	t.Logf("SEED=%d", seed)
+// newRandom returns one of several sequences of a seed.
+func newRandom(seed uint64, sequence int) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, uint64(sequence)))
 }

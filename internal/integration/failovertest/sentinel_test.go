@@ -11,16 +11,18 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
 func TestNightlyOneHolderWithSentinel(t *testing.T) {
+	seed := locktest.Nightly(t)
 	t.Parallel()
 	sum := newTally(t)
 	for i := range 2 {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
-			s := newSentinelScene(t, newRandom(t, i))
+			s := newSentinelScene(t, newRandom(seed, i))
 			defer sum.add(s.scene)
 			s.startLoad()
 			faults := []func(){s.crash, s.switchOver, s.cutOffMinority}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/postgres"
@@ -41,6 +42,7 @@ func refusesAFormerHolder(t *testing.T, d *database) {
 }
 
 func TestNightlyFenceBehindAPooler(t *testing.T) {
+	locktest.Nightly(t)
 	upstream := testenv.NewPostgres(t, testenv.PostgresConfig{})
 	pooler := testenv.NewPgBouncer(t, testenv.PgBouncerConfig{Upstream: upstream, Mode: "transaction"})
 	client{Driver: "pgx", Source: upstream.URL(), Dialect: sqldb.PostgreSQL}.openFor(t).createTables(t)
@@ -167,6 +169,7 @@ func TestFenceReportsTheEndOfItsContext(t *testing.T) {
 
 // A session that is sending a result is not idle, so docs/fencing.md recommends a second setting.
 func TestNightlyFencePassesAHolderThatStopsReading(t *testing.T) {
+	locktest.Nightly(t)
 	d := newClient(t, "pgx").openFor(t)
 	d.createTables(t)
 	lock := memoryLocks(t).NewLock("a")

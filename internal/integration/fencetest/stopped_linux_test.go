@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/sqldb"
@@ -198,6 +199,7 @@ func TestFenceRefusesAStoppedHolder(t *testing.T) {
 }
 
 func TestNightlyFenceWithAStoppedHolderAtEachLevel(t *testing.T) {
+	locktest.Nightly(t)
 	for name, b := range map[string]backend{
 		"redis":    {url: server(t, testenv.RedisVar), expires: true},
 		"advisory": {url: server(t, testenv.PostgresVar)},
@@ -210,6 +212,7 @@ func TestNightlyFenceWithAStoppedHolderAtEachLevel(t *testing.T) {
 
 // The settings that docs/fencing.md recommends let the next holder pass while the process stays stopped.
 func TestNightlyFenceAfterAnIdleTimeout(t *testing.T) {
+	locktest.Nightly(t)
 	b := backend{url: server(t, testenv.PostgresVar)}
 	for _, kind := range []string{"pgx", "pgx-stdlib", "mariadb"} {
 		t.Run(kind, func(t *testing.T) {

@@ -9,11 +9,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
 // The events follow the steps for MySQL in docs/failover.md.
 func TestNightlyBehindHAProxyAndMariaDB(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	env := make(map[string]string)
 	first := newMariaDB(t, 1, env)

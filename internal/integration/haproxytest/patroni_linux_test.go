@@ -11,10 +11,12 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
 func TestNightlyBehindHAProxyAndPatroni(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	ctx := t.Context()
 	cluster := testenv.NewPatroni(t)

@@ -10,10 +10,12 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
 func TestNightlyBehindHAProxyAndSentinel(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	d := &sentinels{t: t, RedisSentinel: testenv.NewRedisSentinel(t, testenv.RedisSentinelConfig{Replicas: 2, DownAfter: 5 * time.Second})}
 	env := map[string]string{"MASTER": d.Name}

@@ -15,31 +15,33 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/memory"
 )
 
 // Two replicas run a loop, and both are replaced each day: before, over or during the run, or hours later. A
 // replica is shut down, drained or killed, and some deployments stop all before they start any.
 func TestPromiseOfAYearOfDeployments(t *testing.T) {
-	deployForAYear(t, "Europe/Berlin", "at 2:15", false)
+	deployForAYear(t, *seed, "Europe/Berlin", "at 2:15", false)
 }
 
 // The same for a line of a crontab, which fails on some days, and is removed before a due time and restored after it on others.
-func TestYearOfACrontabLine(t *testing.T) { deployForAYear(t, "Europe/Berlin", "at 2:15", true) }
+func TestYearOfACrontabLine(t *testing.T) { deployForAYear(t, *seed, "Europe/Berlin", "at 2:15", true) }
 
 func TestNightlyYearOfDeployments(t *testing.T) {
+	daySeed := locktest.Nightly(t)
 	for zone, name := range map[string]string{"America/Santiago": "per day", "Australia/Lord_Howe": "at 2:15"} {
-		t.Run(zone, func(t *testing.T) { deployForAYear(t, zone, name, false) })
+		t.Run(zone, func(t *testing.T) { deployForAYear(t, daySeed, zone, name, false) })
 	}
 }
 
-func deployForAYear(t *testing.T, zoneName, lineName string, inCrontab bool) {
+func deployForAYear(t *testing.T, seed uint64, zoneName, lineName string, inCrontab bool) {
 	t.Parallel()
 	zone, err := time.LoadLocation(zoneName)
 	require.NoError(t, err)
 	l := lines[slices.IndexFunc(lines, func(l line) bool { return l.name == lineName })]
 	synctest.Test(t, func(t *testing.T) {
-		s := &service{t: t, server: memory.NewServer(), schedule: l.schedule(zone), rand: rand.New(rand.NewPCG(*seed, uint64(slices.Index(zones, zoneName))))}
+		s := &service{t: t, server: memory.NewServer(), schedule: l.schedule(zone), rand: rand.New(rand.NewPCG(seed, uint64(slices.Index(zones, zoneName))))}
 		s.inCrontab = inCrontab
 		s.runYear(l.starts(zone))
 	})

@@ -23,6 +23,7 @@ func TestConformanceKubernetes(t *testing.T) {
 func fourAtATime(h *locktest.Harness) { h.Parallel = 4 }
 
 func TestNightlyConformance(t *testing.T) {
+	locktest.Nightly(t)
 	t.Run("every-case", func(t *testing.T) {
 		recordtest.RunURL(t, kubernetes.Scheme(), "kubernetes:?namespace="+newNamespace(t), fourAtATime, func(h *locktest.Harness) { h.Brief = false })
 	})

@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/core/record/recordtest"
 	"github.com/distlock/distlock-go/kubernetes"
@@ -85,6 +86,7 @@ func TestRoleWithoutPatch(t *testing.T) {
 }
 
 func TestNightlyStoreWithoutPatch(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	namespace := newNamespace(t)
 	config := setRole(t, namespace, rule("get, create, update, watch, list, delete"))

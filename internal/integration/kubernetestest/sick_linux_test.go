@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 	"github.com/distlock/distlock-go/kubernetes"
@@ -16,6 +17,7 @@ import (
 // The API server of a holder and a waiter loses its etcd, and still answers pings. The balancer gives only new
 // connections to the other server.
 func TestNightlySickAPIServer(t *testing.T) {
+	locktest.Nightly(t)
 	const lease = 24 * time.Second // A quarter of it outlasts a stall of the machine.
 	cluster, err := testenv.StartKubernetes(t.Context())
 	if testenv.Unavailable(err) {

@@ -14,6 +14,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/mongodb"
 )
@@ -78,6 +79,7 @@ func TestPasswordsAndRoles(t *testing.T) {
 
 // The user is the subject of a client certificate, and the URL is as a client program prints it.
 func TestNightlyCertificateLogin(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	certificates, err := testenv.NewCertificates()
 	require.NoError(t, err)

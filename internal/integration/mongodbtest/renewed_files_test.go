@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/testenv/tlsfront"
 	"github.com/distlock/distlock-go/mongodb"
@@ -30,6 +31,7 @@ func TestCertificatesAreRenewed(t *testing.T) {
 }
 
 func TestNightlyRefusedCertificateEndsTheFirstContact(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	ours, err := testenv.NewCertificates()
 	require.NoError(t, err)

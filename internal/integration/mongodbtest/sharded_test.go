@@ -15,12 +15,14 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/mongodb"
 )
 
 // TestNightlyShardedCluster uses one cluster for all its cases, because four servers are slow to start.
 func TestNightlyShardedCluster(t *testing.T) {
+	locktest.Nightly(t)
 	cluster := testenv.NewShardedMongoDB(t, 2)
 	open := func(t *testing.T) *process {
 		return newProcess(t, byURL(cluster.URL()), mongodb.Options{Lease: longLease})

@@ -12,12 +12,14 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/postgres"
 )
 
 // Pgpool-II keeps its own record of a session's statements, and ends the session if that disagrees with a request.
 func TestNightlyBehindPgpool(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	url := testenv.NewPgpool(t, server(t, testenv.PostgresConfig{})).URL()
 	pooled := func() *postgres.Provider { return open(t, url, &postgres.Options{AllowPooler: true}) }

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 	"github.com/distlock/distlock-go/postgres"
@@ -102,6 +103,7 @@ func TestServerEndsSilentSessions(t *testing.T) {
 
 // Pings keep a holder's session, also through a pooler, and so does a statement that waits for longer than the limit.
 func TestNightlyRunningClientsAreNotSilent(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	pg := server(t, testenv.PostgresConfig{})
 	if !hasIdleTimeout(t, connect(t, pg.URL())) {

@@ -185,6 +185,7 @@ func TestAdviceOnTLS(t *testing.T) {
 
 // A server without TLS does not reply to a handshake, so each case takes a timeout.
 func TestNightlyAdviceOnAServerWithoutTLS(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	addr := start(t, testenv.RedisConfig{}).Addr()
 	eachConstructor(t, func(t *testing.T, c constructor) {

@@ -11,12 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
 // Names that were used once use no memory afterwards: neither in the process nor, after
 // TokenRetention, on the server.
 func TestNightlyManyNamesLeaveNothing(t *testing.T) {
+	locktest.Nightly(t)
 	server := start(t, testenv.RedisConfig{})
 	o := longTimeout()
 	o.Lease, o.TokenRetention = 10*time.Second, time.Minute

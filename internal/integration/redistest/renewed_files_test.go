@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -38,6 +39,7 @@ func TestCertificatesAreRenewed(t *testing.T) {
 }
 
 func TestNightlyCertificatesAreRenewed(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	t.Run("redlock", func(t *testing.T) {
 		t.Parallel()

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 // The server on which waiters queue offers only one slot, which a holder has on the other
@@ -85,6 +86,7 @@ func TestVoteForAPermitOfASmallerLimit(t *testing.T) {
 // the other servers refuse. That vote must not keep a free slot from callers with the raised
 // limit.
 func TestNightlyFormerLimitKeepsNoFreeSlot(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	for limit := 2; limit <= 4; limit++ {
 		for free := range limit {

@@ -65,6 +65,7 @@ func runBrief(t *testing.T, database string) {
 // Every case runs on each database by its URL, and the brief suite with FIFO on a *sql.DB. Behind
 // the pooler the database is the same, so the brief suite is enough.
 func TestNightlyConformance(t *testing.T) {
+	locktest.Nightly(t)
 	for name, url := range urls(t) {
 		t.Run(name, func(t *testing.T) {
 			h := harness(url)

@@ -80,6 +80,7 @@ func tryAcquire(t *testing.T, l core.Lock) core.Handle {
 
 // What has returned on one node is seen on the other, however late that node applies it.
 func TestNightlyGaleraNodeThatLags(t *testing.T) {
+	locktest.Nightly(t)
 	first, second := startGalera(t)
 	ctx := t.Context()
 	here := open(t, mysqlURL(first.addr)+"?lease=1h")
@@ -178,6 +179,7 @@ func TestNightlyGaleraNodeThatLags(t *testing.T) {
 
 // The conformance suite passes if the providers of each case take turns in writing to the two nodes.
 func TestNightlyGaleraWithTwoWriters(t *testing.T) {
+	locktest.Nightly(t)
 	const variable = "DISTLOCK_TEST_GALERA_NODES" // The suite runs this test again in many processes, which share the cluster.
 	if os.Getenv(variable) == "" {
 		majority, minority := startGalera(t)
@@ -194,6 +196,7 @@ func TestNightlyGaleraWithTwoWriters(t *testing.T) {
 
 // A node that has lost its cluster keeps its connections open, and a balancer only routes new ones.
 func TestNightlyGaleraNodeThatLeaves(t *testing.T) {
+	locktest.Nightly(t)
 	majority, minority := startGalera(t)
 	ctx := t.Context()
 	balancer := faultproxy.New(t, minority.addr)

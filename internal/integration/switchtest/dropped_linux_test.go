@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/all"
 	"github.com/distlock/distlock-go/internal/backends"
@@ -33,6 +34,7 @@ func TestDroppedProviders(t *testing.T) {
 }
 
 func TestNightlyDroppedProviders(t *testing.T) {
+	locktest.Nightly(t)
 	for _, b := range backends.All() {
 		t.Run(b.Name, func(t *testing.T) { checkDropped(t, b, b.New(t, backends.Config{}).URL) })
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
@@ -19,6 +20,7 @@ import (
 // Three machines with Debian's cron start a job by distlock run.
 // The report fails once, another machine repeats it, and the third skips it.
 func TestNightlyCrontabLineUnderCron(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	url := "redis://" + testenv.NewRedis(t, testenv.RedisConfig{}).Addr() + "/"
 	line := "30 1 * * *  DISTLOCK_URL=" + url + " distlock run --schedule '30 1 * * *' nightly-report -- ./report.sh"

@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -68,6 +69,7 @@ func TestJobsOnOtherBackends(t *testing.T) {
 }
 
 func TestNightlyJobsOnOtherBackends(t *testing.T) {
+	locktest.Nightly(t)
 	shareJob(t, backendsWith(func(b backends.Backend) bool { return !b.IsShared() }))
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
@@ -65,6 +66,7 @@ func TestMistakesThatBeginLater(t *testing.T) {
 
 // The whole table of TestMistakesThatBeginLater.
 func TestNightlyMistakesThatBeginLater(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	for _, b := range backends.All() {
 		t.Run(b.Name, func(t *testing.T) {

@@ -100,6 +100,7 @@ func TestMistakes(t *testing.T) {
 
 // The remaining cells of TestMistakes, which wait for a timeout or start servers.
 func TestNightlyMistakes(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	for _, b := range backends.All() {
 		t.Run(b.Name, func(t *testing.T) {

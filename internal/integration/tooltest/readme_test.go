@@ -108,7 +108,7 @@ func combinedOutput(t *testing.T, cmd *exec.Cmd) string {
 	return string(out)
 }
 
-// TestByAddress in internal/tools/packaging runs this command for the tool's module, against a
+// TestNightlyByAddress in internal/tools/packaging runs this command for the tool's module, against a
 // module proxy that serves the work tree.
 func checkInstallLine(t *testing.T, line string) {
 	command, _, _ := strings.Cut(line, "#")
@@ -250,7 +250,7 @@ func TestReadmeURLs(t *testing.T) {
 	}
 }
 
-// Every module that the README says to get exists. TestByAddress gets each module.
+// Every module that the README says to get exists. TestNightlyByAddress gets each module.
 func TestReadmeModules(t *testing.T) {
 	t.Parallel()
 	named := regexp.MustCompile("(?m)go get "+regexp.QuoteMeta(modulePath)+"([a-z/]+)`|\\| `([a-z/]+)` \\|$").FindAllStringSubmatch(repositoryFile(t, "README.md"), -1)

@@ -14,12 +14,14 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/sqldb"
 )
 
 // An application with an election, two jobs and Fence goes through the steps of docs/restore.md.
 func TestNightlyRestoreByTheManual(t *testing.T) {
+	locktest.Nightly(t)
 	for name, c := range map[string]struct {
 		start        func(*testing.T) restorable
 		params       string

@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/backends"
 )
 
@@ -93,6 +94,7 @@ func TestRunnerAsProcessOne(t *testing.T) {
 
 // Two runners have 1,000 lines, which are all due together.
 func TestNightlyRunnersOfAThousandLines(t *testing.T) {
+	locktest.Nightly(t)
 	const lines = 1000
 	errorLines := regexp.MustCompile(`.*level=ERROR.*`)
 	var crontab strings.Builder

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -117,6 +118,7 @@ func playEveryState(t *testing.T, url string) {
 }
 
 func TestNightlyPageInChromium(t *testing.T) {
+	locktest.Nightly(t)
 	d := backends.Named("redis").New(t, backends.Config{Login: true})
 	playEveryState(t, d.URL)
 	proxy := faultproxy.New(t, d.Addrs[0])

@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -76,6 +77,7 @@ func TestServeOnSharedServers(t *testing.T) {
 }
 
 func TestNightlyServeOnOtherBackends(t *testing.T) {
+	locktest.Nightly(t)
 	serveOn(t, backendsWith(func(b backends.Backend) bool { return !b.Quick || !b.IsShared() }))
 }
 
@@ -115,6 +117,7 @@ func serveOn(t *testing.T, all []backends.Backend) {
 
 // The server starts during an outage, and later its backend falls silent.
 func TestNightlyServeThroughOutages(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	for _, b := range backendsWith(func(b backends.Backend) bool { return b.Hosts == 1 && b.Name != "cluster" }) { // Its client bypasses a proxy.
 		t.Run(b.Name, func(t *testing.T) {
@@ -151,6 +154,7 @@ func TestNightlyServeThroughOutages(t *testing.T) {
 }
 
 func TestNightlyServeCreatesNothing(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	read := func(t *testing.T, url, text string) {
 		t.Helper()
@@ -218,6 +222,7 @@ func addJobs(t *testing.T, url string, n int) {
 // A list of the locks in a table has to pass the histories of all jobs. Making those
 // takes 200,000 runs, so copies of the run records take their place.
 func TestNightlyServeTenThousandJobs(t *testing.T) {
+	locktest.Nightly(t)
 	url := testenv.NewPostgres(t, testenv.PostgresConfig{}).URL()
 	table := with(url, "mode=table&table=locks")
 	addJobs(t, table, 10_000)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
@@ -143,6 +144,7 @@ func TestToolOnLargeBackends(t *testing.T) {
 }
 
 func TestNightlyToolOnOtherBackends(t *testing.T) {
+	locktest.Nightly(t)
 	useTool(t, backendsWith(func(b backends.Backend) bool { return !b.Large || !b.IsShared() }))
 }
 

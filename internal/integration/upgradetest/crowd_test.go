@@ -12,12 +12,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/tools/release"
 )
 
 // A crowd of released processes and today's loses no hold on a table, on Kubernetes or on MongoDB. Both versions of
 // core/record run in one program, on the simulated servers of its tests, so that the load of this machine does not count.
 func TestNightlyAMixedCrowdLosesNoHold(t *testing.T) {
+	locktest.Nightly(t)
 	top := repository(t)
 	folder := filepath.Join(top, "core/record")
 	old := filepath.Join(checkOut(t, release.FirstWithCrowds), "core/record")

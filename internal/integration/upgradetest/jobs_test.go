@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/tools/release"
@@ -21,6 +22,7 @@ import (
 
 // The tool of that commit shares jobs with today's, and each reads the records of the other.
 func TestNightlyRollingUpgradeOfJobs(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	tools := buildBoth(t, release.FirstWithRunRecords, toolFolder)
 	for _, name := range []string{"file", "postgres", "table", "redis"} {
@@ -34,6 +36,7 @@ func TestNightlyRollingUpgradeOfJobs(t *testing.T) {
 }
 
 func TestNightlyReleasedToolObeysASkip(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	tools := buildBoth(t, release.LastWithoutSkip, toolFolder)
 	url := backends.Named("file").New(t, backends.Config{}).URL

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/tools/release"
@@ -51,6 +52,7 @@ const repetitions = `^TestNightly(Ten|RedLock)|^TestConformance(Cluster|Sentinel
 // The black-box tests and the conformance suite of the last release pass on today's packages, but for the
 // listed differences. Each of those must still occur. Today's tests cannot show this, because they change with the code.
 func TestNightlyReleasedTests(t *testing.T) {
+	locktest.Nightly(t)
 	old := checkOut(t, release.Last())
 	passSkipToChildren(t, old)
 	for _, row := range changedRows() {

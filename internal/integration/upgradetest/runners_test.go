@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/tools/release"
 )
@@ -22,6 +23,7 @@ import (
 // Three runners share a crontab, and the one that runs the job is killed in each slot. The tool of the
 // last release starts the same job beside them, and takes the slots that it is left alone with.
 func TestNightlyRunnersUnderKills(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	tools := buildBoth(t, release.Last(), toolFolder)
 	var all sync.WaitGroup // The subtests mostly wait for the clock, so -parallel must not limit them.
@@ -136,6 +138,7 @@ func (s *cronSite) run() {
 // A runner of a release with a crontab and two of today share a file. The one that runs the job is killed
 // in each slot, and replaced by one of its version.
 func TestNightlyRunnersOfTwoReleases(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	commits := release.Commits()
 	for _, commit := range commits[:slices.Index(commits, release.FirstWithCrowds)+1] {

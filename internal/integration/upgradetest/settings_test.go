@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/tools/release"
 	"github.com/distlock/distlock-go/postgres"
@@ -22,6 +23,7 @@ const releasedStrict = release.FirstWithRunRecords
 
 // What ran with a released commit still runs, with the same URL, and shares its locks with that commit.
 func TestNightlyRollingUpgradeWithSettings(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	current := filepath.Join(t.TempDir(), "worker")
 	run(t, ".", "go", "build", "-o", current, "./worker")

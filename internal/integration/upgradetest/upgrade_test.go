@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/tools/release"
 )
@@ -36,6 +37,7 @@ const short = "lease=4s&claim=2s&wait_lease=4s"
 func TestRollingUpgrade(t *testing.T) { shareLocksWith(t, release.Last()) }
 
 func TestNightlyRollingUpgradeFromEarlierReleases(t *testing.T) {
+	locktest.Nightly(t)
 	for _, commit := range release.Commits()[1:] {
 		t.Run(commit, func(t *testing.T) { shareLocksWith(t, commit) })
 	}
@@ -62,6 +64,7 @@ func shareLocksWith(t *testing.T, commit string) {
 // since the first that had run records, and with that one on the large backends. The backends take
 // turns, because the large servers need the processors.
 func TestNightlyRollingUpgradeOnEveryBackend(t *testing.T) {
+	locktest.Nightly(t)
 	commits := release.Commits()
 	for _, commit := range commits[:slices.Index(commits, release.FirstWithRunRecords)+1] {
 		t.Run(commit, func(t *testing.T) {

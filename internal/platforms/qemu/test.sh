@@ -60,6 +60,6 @@ for arch in $1; do
 	[ -z "${names[$arch]:-}" ] || prepare "${names[$arch]}"
 	echo "== ${*:2} on $arch"
 	# shellcheck disable=SC2086 # TESTFLAGS are several words.
-	CGO_ENABLED=0 GOOS=linux GOARCH=$arch DISTLOCK_TEST_QEMU=1 go test -timeout 30m -skip '^TestNightly' ${TESTFLAGS:-} "${@:2}" || status=1
+	CGO_ENABLED=0 GOOS=linux GOARCH=$arch DISTLOCK_TEST_QEMU=1 go test -timeout 30m ${TESTFLAGS:-} "${@:2}" || status=1
 done
 exit $status

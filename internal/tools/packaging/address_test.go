@@ -9,15 +9,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/tools/release"
 )
 
 // A user gets each module, and the tool, by its import path alone, as README.md says: from
 // a local repository without a tag, whose last commit is the work tree after make pin.
-func TestByAddress(t *testing.T) {
-	if testing.Short() {
-		t.Skip("getting and building take about a minute")
-	}
+func TestNightlyByAddress(t *testing.T) {
+	locktest.Nightly(t)
 	root := clone(t)
 	if run(t, root, nil, "git", "rev-parse", "--is-shallow-repository") == "true\n" {
 		t.Skip("this clone is shallow, and the modules require each other at earlier commits")

@@ -25,6 +25,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
 )
@@ -51,10 +52,8 @@ func (d *dist) file(suffix string) string {
 }
 
 // A snapshot can be built at any commit, and is all that a user needs.
-func TestSnapshot(t *testing.T) {
-	if testing.Short() {
-		t.Skip("six builds take half an hour of a processor, unless they are cached")
-	}
+func TestNightlySnapshot(t *testing.T) {
+	locktest.Nightly(t)
 	root := clone(t)
 	d := newDist(t, root, "v0.0.0-snapshot-"+strings.TrimSpace(run(t, root, nil, "git", "show", "-s", "--format=%h")))
 	// By itself, GoReleaser copes with neither of these.
@@ -90,10 +89,8 @@ func TestSnapshot(t *testing.T) {
 }
 
 // The commands of the workflow "release" build the tagged commit and no other.
-func TestRelease(t *testing.T) {
-	if testing.Short() {
-		t.Skip("six builds take half an hour of a processor, unless they are cached")
-	}
+func TestNightlyRelease(t *testing.T) {
+	locktest.Nightly(t)
 	d := newDist(t, publish(t, "v0.99.0").root, "v0.99.0")
 	refused := func(version, reason string) {
 		t.Helper()

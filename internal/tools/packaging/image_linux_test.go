@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 const (
@@ -122,10 +124,8 @@ func (d *dist) checkContents(t *testing.T, image, goarch string) {
 
 // The guide's Dockerfile builds the tool from source. No base image is pulled: its RUN line runs on
 // this machine, and an empty image gets the result where the image of Go would have it.
-func TestDockerfileFromSource(t *testing.T) {
-	if testing.Short() {
-		t.Skip("building takes minutes, unless it is cached")
-	}
+func TestNightlyDockerfileFromSource(t *testing.T) {
+	locktest.Nightly(t)
 	p := publish(t, "v0.99.0")
 	dockerfile, dir := dockerfiles(t, p.root)[0], t.TempDir()
 	line := regexp.MustCompile(`(?m)^RUN (.*)$`).FindStringSubmatch(dockerfile)

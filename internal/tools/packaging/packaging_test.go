@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 const base = "github.com/distlock/distlock-go/"
@@ -136,10 +138,8 @@ func (b backend) hold(c *consumer) {
 	}
 }
 
-func TestConsumers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("packing, serving and building take about a minute")
-	}
+func TestNightlyConsumers(t *testing.T) {
+	locktest.Nightly(t)
 	p := publish(t, "v0.98.0", "v0.99.0")
 	for _, b := range consumedBackends {
 		t.Run(b.module, func(t *testing.T) { b.consume(t, p) })

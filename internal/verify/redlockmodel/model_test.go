@@ -3,6 +3,8 @@ package redlockmodel
 import (
 	"strings"
 	"testing"
+
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 // models are the instances that are searched. Each stresses a part; together
@@ -17,7 +19,8 @@ var models = map[string]Model{
 	"tokens":  {Acquires: [2]int{1, 1}, Lease: 1, Tokens: true},
 }
 
-func TestProtocol(t *testing.T) {
+func TestNightlyProtocol(t *testing.T) {
+	locktest.Nightly(t)
 	for name, m := range models {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -34,9 +37,10 @@ func TestProtocol(t *testing.T) {
 	}
 }
 
-// TestEveryRuleIsNeeded removes one rule at a time and expects the search to find the
+// TestNightlyEveryRuleIsNeeded removes one rule at a time and expects the search to find the
 // violation that the rule prevents.
-func TestEveryRuleIsNeeded(t *testing.T) {
+func TestNightlyEveryRuleIsNeeded(t *testing.T) {
+	locktest.Nightly(t)
 	const (
 		two       = "two clients hold the lock"
 		kept      = "nobody holds the lock and no message is under way, but a server keeps it"

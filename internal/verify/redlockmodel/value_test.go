@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 // valueRules are the rules by which redis/internal/redlock/value.go and redlock_value.lua
@@ -267,9 +269,10 @@ func (m *valueModel) run() string {
 	return ""
 }
 
-// TestValue runs random orders of events, and expects a violation whenever a rule is left
+// TestNightlyValue runs random orders of events, and expects a violation whenever a rule is left
 // out.
-func TestValue(t *testing.T) {
+func TestNightlyValue(t *testing.T) {
+	daySeed := locktest.Nightly(t)
 	t.Parallel()
 	try := func(rules valueRules, from, to int) (int, string) {
 		for seed := from; seed < to; seed++ {
@@ -281,7 +284,7 @@ func TestValue(t *testing.T) {
 		return to, ""
 	}
 	const histories = 5000
-	for _, first := range []int{0, 45_000} { // Some faults are rare, and these histories have each.
+	for _, first := range []int{0, 45_000, int(daySeed)} { // Some faults are rare, and the fixed histories have each.
 		if seed, wrong := try(valueRules{}.all(), first, first+histories); wrong != "" {
 			t.Fatalf("history %d: %s", seed, wrong)
 		}

@@ -5,12 +5,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/verify/history"
 )
 
 // TestNightlyDefects plants a mistake in the backend and checks that it is noticed, for the
 // right reason: a checker that has never failed proves nothing.
 func TestNightlyDefects(t *testing.T) {
+	locktest.Nightly(t)
 	const rules = "breaks its rules"
 	all := []history.Kind{history.Lock, history.RWLock, history.Semaphore}
 	for _, c := range []struct {

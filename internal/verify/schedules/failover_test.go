@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/distlock/distlock-go/core/locktest"
 )
 
 // failoverShare is how many schedules each primitive has for one with failovers.
@@ -30,6 +32,7 @@ func testFailovers(t *testing.T) {
 
 // TestNightlyDefectsOfFailovers checks that each defect is noticed in the ordinary schedules, for the right reason.
 func TestNightlyDefectsOfFailovers(t *testing.T) {
+	locktest.Nightly(t)
 	const overlap = "none of these can be next"
 	records := []bool{false}
 	both := []bool{false, true}

@@ -28,7 +28,7 @@ func run(t *testing.T, s Schedule) (err error) {
 
 // replay says how to run one schedule again.
 func replay(t *testing.T, s Schedule) string {
-	return fmt.Sprintf("go test ./internal/verify/schedules -run '%s$' -seed %d -schedules 1 -count 20", t.Name(), s.Seed)
+	return fmt.Sprintf("DISTLOCK_TEST_NIGHTLY=%[2]d go test ./internal/verify/schedules -run '%[1]s$' -seed %[2]d -schedules 1 -count 20", t.Name(), s.Seed)
 }
 
 func TestSchedules(t *testing.T) {

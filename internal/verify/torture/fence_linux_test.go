@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/verify/mutants"
 )
 
@@ -23,6 +24,7 @@ func fenceConfig(database string, d time.Duration) Config {
 }
 
 func TestNightlyFencedTransactions(t *testing.T) {
+	locktest.Nightly(t)
 	worker := build(t)
 	for backend, database := range map[string]string{"redis": "postgres", "file": "postgres", "postgres": "mariadb"} {
 		t.Run(backend+" locks, data in "+database, func(t *testing.T) {
@@ -51,6 +53,7 @@ func pruneConfig(database string, d time.Duration) Config {
 }
 
 func TestNightlyFencedTransactionsWhileRowsArePruned(t *testing.T) {
+	locktest.Nightly(t)
 	worker := build(t)
 	for _, database := range []string{"postgres", "mariadb"} {
 		t.Run(database, func(t *testing.T) {
@@ -74,6 +77,7 @@ func hasLateWrite(r Report) bool {
 }
 
 func TestNightlyDefectsOfFenceWithoutARowAreFound(t *testing.T) {
+	locktest.Nightly(t)
 	cfg := pruneConfig("postgres", 5*time.Second)
 	cfg.FaultEvery = 0
 	program{"file": {{"no check of the handle once the row is locked", []mutants.Edit{
@@ -82,6 +86,7 @@ func TestNightlyDefectsOfFenceWithoutARowAreFound(t *testing.T) {
 }
 
 func TestNightlyDefectsOfFenceAreFound(t *testing.T) {
+	locktest.Nightly(t)
 	const shared = "core/driver/fence.go"
 	for _, c := range []struct {
 		database string

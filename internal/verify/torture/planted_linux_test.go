@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/verify/mutants"
 )
 
@@ -36,6 +37,7 @@ func overlap(k core.Kind) func(Report) bool {
 // The torture must find defects that are planted on purpose. The defects of one program do not
 // disturb each other: they differ in the backend, or in how they show.
 func TestNightlyDefectsAreFound(t *testing.T) {
+	locktest.Nightly(t)
 	const flock = "file/internal/flock/flock_unix.go"
 	guarded := func(r Report) bool { return violatesRule(r, "what is guarded by") }
 	for name, program := range map[string]program{
@@ -157,6 +159,7 @@ func TestNightlyDefectsAreFound(t *testing.T) {
 // Leftovers and lost wake-ups are found in the recovery phase alone. So are the defects of values,
 // jobs, elections, permits and imports that need no fault to show.
 func TestNightlyDefectsAreFoundInRecovery(t *testing.T) {
+	locktest.Nightly(t)
 	t.Parallel()
 	program{
 		"redis": {
@@ -193,6 +196,7 @@ func TestNightlyDefectsAreFoundInRecovery(t *testing.T) {
 
 // A hold that is lost without a fault violates no rule of exclusion, and still fails the command.
 func TestNightlyDefectsFailTheCommandByALossInRecovery(t *testing.T) {
+	locktest.Nightly(t)
 	command := build(t, mutants.Edit{ // No lease is renewed.
 		File: "core/internal/lease/scheduler.go", Old: "errs = s.cfg.Renew(ctx, holders)", New: "_ = ctx",
 	})
@@ -209,6 +213,7 @@ func TestNightlyDefectsFailTheCommandByALossInRecovery(t *testing.T) {
 
 // Some defects show under one kind of fault only. Each needs its own server and run.
 func TestNightlyDefectsAreFoundByOneFault(t *testing.T) {
+	locktest.Nightly(t)
 	for class, program := range map[string]program{
 		classCommit: {"sqldb-postgres": {
 			{"a commit that has failed counts", []mutants.Edit{
@@ -274,6 +279,7 @@ func find(t *testing.T, backend string, cfg Config, defects []plantedDefect) {
 
 // On a server that is kept full, locks need their guards.
 func TestNightlyDefectsAreFoundOnAFullServer(t *testing.T) {
+	locktest.Nightly(t)
 	program{"redis": {
 		{"an evicted object is not restored", []mutants.Edit{
 			{File: "redis/internal/script/guarded.lua", Old: "if redis.call('EXISTS', objects[i]) == 0 then", New: "if false then"},
@@ -283,6 +289,7 @@ func TestNightlyDefectsAreFoundOnAFullServer(t *testing.T) {
 
 // With end_silent_sessions, a hold that was granted after a wait must end too.
 func TestNightlyDefectsAreFoundInSilentSessions(t *testing.T) {
+	locktest.Nightly(t)
 	program{"postgres": {
 		{"a wait turns the limit off", []mutants.Edit{
 			{File: "postgres/internal/session/sql.go", Old: "f.SilenceLimit.Milliseconds()", New: "0"},
@@ -295,6 +302,7 @@ func TestNightlyDefectsAreFoundInSilentSessions(t *testing.T) {
 
 // This defect needs a partition without other faults: a reset of the connection would tell the holder of its loss.
 func TestNightlyDefectsAreFoundInAPartition(t *testing.T) {
+	locktest.Nightly(t)
 	program{"postgres": {
 		{"an unresponsive server never times out", []mutants.Edit{
 			{File: "postgres/internal/session/monitor.go", Old: "\tcase due > 0:\n\t\treturn min(due, m.interval), nil\n", New: "\tcase due > 0 || m.interval > 0:\n\t\treturn m.interval, nil\n"},

@@ -9,11 +9,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/verify/mutants"
 )
 
 func TestNightlyTorture(t *testing.T) {
+	locktest.Nightly(t)
 	worker := build(t)
 	for _, backend := range []string{"file", "postgres", "redis", "redlock"} {
 		t.Run(backend, func(t *testing.T) {

@@ -18,8 +18,11 @@ import (
 
 // Many holds cost a bounded number of goroutines, at most 2 KiB each, and none
 // is lost while they are renewed again and again.
-func TestManyHolds(t *testing.T)        { holdMany(t, 2000) }
-func TestNightlyManyHolds(t *testing.T) { holdMany(t, 20_000) }
+func TestManyHolds(t *testing.T) { holdMany(t, 2000) }
+func TestNightlyManyHolds(t *testing.T) {
+	locktest.Nightly(t)
+	holdMany(t, 20_000)
+}
 
 func holdMany(t *testing.T, n int) {
 	c := testserver.Client(t)
