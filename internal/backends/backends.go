@@ -1,9 +1,9 @@
 //go:build unix
 
 // Package backends describes each backend once, for the tests, the benchmarks and the torture: how to start
-// its servers, what its URL is, what it supports, and how it fails. A backend of package distlock has a file here, and
-// is named in [All]. One of distlock/internal/catalog has testdata/server.go in its own folder, which make generate
-// copies here. The catalog supplies its Name, Title and Large, and [Services] gives it to the test environment.
+// its servers, what its URL is, what it supports, and how it fails. Each backend has a file here. One of package distlock
+// is named in [All]. For one of distlock/internal/catalog, make generate writes the call of NAMEBackend.
+// The catalog supplies its Name, Title and Large, and [Services] gives it to the test environment.
 //
 // The package talks to servers through package testenv, and imports no large driver: [Open] has those only
 // with the build tag alldrivers.

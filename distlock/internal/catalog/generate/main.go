@@ -54,35 +54,22 @@ func catalogBackends() []Backend {
 %s	}
 }
 `
-	// The description of a test server uses the module internal, which no published module may require. So it is
-	// compiled there, as a copy. This header differs from the standard one, so that the linter reads the copy.
-	serverCopy = "// Copied by make generate from %s. DO NOT EDIT.\n\n%s"
 )
 
 func main() {
 	check := flag.Bool("check", false, "only report outdated files")
 	flag.Parse()
-	files, err := generate(catalog.Backends())
-	if err == nil {
-		err = update(files, *check)
-	}
-	if err != nil {
+	if err := update(generate(catalog.Backends()), *check); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
 // generate returns the text of each file, by its path.
-func generate(backends []catalog.Backend) (map[string]string, error) {
+func generate(backends []catalog.Backend) map[string]string {
 	files := make(map[string]string)
 	var schemes, servers strings.Builder
 	for _, b := range backends {
-		source := b.Name + "/testdata/server.go"
-		server, err := os.ReadFile(source)
-		if err != nil {
-			return nil, fmt.Errorf("%s does not describe its test server: %w", b.Name, err)
-		}
-		files["internal/backends/"+b.Name+"_gen.go"] = fmt.Sprintf(serverCopy, source, server)
 		files["distlock/all/"+b.Name+"_gen.go"] = fmt.Sprintf(withDriver, b.Name, imports("core/lockurl", b.Name))
 		files["distlock/all/"+b.Name+"_off_gen.go"] = fmt.Sprintf(withoutDriver, b.Name, strings.Join(b.Schemes, `", "`))
 		fmt.Fprintf(&schemes, "\t\t%sScheme(),\n", b.Name)
@@ -90,7 +77,7 @@ func generate(backends []catalog.Backend) (map[string]string, error) {
 	}
 	files["distlock/all/catalog_gen.go"] = fmt.Sprintf(schemeList, &schemes)
 	files["internal/backends/catalog_gen.go"] = fmt.Sprintf(serverList, &servers)
-	return files, nil
+	return files
 }
 
 // imports returns the lines that import two packages of the repository, in the order of gofmt.
