@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	count = flag.Int("schedules", perKind, "schedules for each primitive")
+	count = flag.Int("schedules", 80, "schedules for each primitive; make schedules runs many more")
 	seed  = flag.Uint64("seed", 1, "the first seed")
 )
 
