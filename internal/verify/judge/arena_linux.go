@@ -72,18 +72,34 @@ type Arena struct {
 
 	Exported Mailbox
 
-	cases [maxCases]Case
+	firstCase [Actors]atomic.Uint32 // the first case that an actor answers in its latest critical section
+	cases     [maxCases]Case
 }
 
 // A Case is a possible violation: the conflicting actors that an actor found inside when it
 // entered. The case gets its number before the actors are read. So an actor that enters after
 // that read starts at a later case, and never answers for an earlier hold.
 type Case struct {
-	Ready    atomic.Uint32 // 1: Actors is valid
+	State    atomic.Uint32 // changes once, from caseDraft
 	Actors   atomic.Uint64 // the actors that were inside; 0: no conflict
 	Answered atomic.Uint64 // actors that have reported whether they hold
 	Lost     atomic.Uint64 // actors that have reported that they do not hold
-	Killed   atomic.Uint64 // actors that were killed before they could report
+}
+
+const (
+	caseDraft     = iota // The entering actor is still reading who is inside.
+	caseOpened           // Actors is final.
+	caseCancelled        // The entering actor must read again, for a new case.
+)
+
+// settle returns the final actors of the case. It cancels a draft, whose author may be paused or dead. So no
+// case can name an actor that has already passed over it.
+func (c *Case) settle() uint64 {
+	c.State.CompareAndSwap(caseDraft, caseCancelled)
+	if c.State.Load() == caseCancelled {
+		return 0
+	}
+	return c.Actors.Load()
 }
 
 // OpenArena maps the arena in a file, which must have room for it.
@@ -111,25 +127,45 @@ func (a *Arena) Close() error {
 
 // Enter records that an actor has entered the critical section, and opens a case if that
 // conflicts with other actors. limit is the number of permits, of which the actor has one or
-// two. Readers do not conflict with each other.
-func (a *Arena) Enter(actor int, shared bool, permits, limit int) {
+// two. Readers do not conflict with each other. Enter returns the first case for [Arena.Answer].
+func (a *Arena) Enter(actor int, shared bool, permits, limit int) (first uint32) {
 	me := uint64(1) << actor
+	first = a.Cases.Load()
+	a.firstCase[actor].Store(first)
 	mark(&a.Shared, me, shared)
 	mark(&a.Double, me, permits == 2)
 	a.Inside.Or(me)
-	i := a.Cases.Add(1) - 1
+	for {
+		i := a.Cases.Add(1) - 1
+		if i >= maxCases || a.open(i, a.conflict(me, shared, limit)) {
+			return first
+		}
+	}
+}
+
+// conflict returns the actors inside, if they conflict with the actor me, and otherwise 0.
+func (a *Arena) conflict(me uint64, shared bool, limit int) uint64 {
 	inside, readers := a.snapshot()
 	if shared {
 		inside &^= readers
 		limit = 0
 	}
-	if i >= maxCases {
-		return
-	}
 	if bits.OnesCount64(inside)+bits.OnesCount64(inside&a.Double.Load()) > limit {
-		a.cases[i].Actors.Store(inside | me)
+		return inside | me
 	}
-	a.cases[i].Ready.Store(1)
+	return 0
+}
+
+// open publishes the draft numbered i. It reports false if one of the actors might never answer that case.
+func (a *Arena) open(i uint32, actors uint64) bool {
+	c := &a.cases[i]
+	for actor := range Actors {
+		if actors&(1<<actor) != 0 && a.firstCase[actor].Load() > i {
+			c.State.Store(caseCancelled)
+		}
+	}
+	c.Actors.Store(actors)
+	return c.State.CompareAndSwap(caseDraft, caseOpened)
 }
 
 func mark(actors *atomic.Uint64, actor uint64, on bool) {
@@ -159,6 +195,18 @@ func (a *Arena) BeginKill() (done func()) {
 	return func() { a.Epoch.Add(1) }
 }
 
+// Awaits reports whether a verdict depends on an answer of one of the actors. After BeginKill, a result of
+// false stays valid until done is called: earlier drafts are cancelled here, and later ones wait in snapshot.
+func (a *Arena) Awaits(actors uint64) bool {
+	for i := range min(a.Cases.Load(), maxCases) {
+		c := &a.cases[i]
+		if actors&c.settle()&^c.Answered.Load() != 0 && c.Lost.Load() == 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // Answer reports the state of an actor's hold to each case that involves the actor, starting
 // at the case numbered from, and returns the number of the next case. held is called after
 // the case was opened, because an earlier result would prove nothing.
@@ -167,10 +215,10 @@ func (a *Arena) Answer(actor int, from uint32, held func() bool) (next uint32) {
 	n := min(a.Cases.Load(), maxCases)
 	for i := from; i < n; i++ {
 		c := &a.cases[i]
-		for wait := 0; c.Ready.Load() == 0 && wait < 1000; wait++ {
-			runtime.Gosched() // The actor that opened the case may have been killed.
+		for wait := 0; c.State.Load() == caseDraft && wait < 1000; wait++ {
+			runtime.Gosched()
 		}
-		if c.Actors.Load()&me == 0 {
+		if c.settle()&me == 0 {
 			continue
 		}
 		if !held() {
@@ -184,14 +232,8 @@ func (a *Arena) Answer(actor int, from uint32, held func() bool) (next uint32) {
 // Leave records that an actor has left the critical section.
 func (a *Arena) Leave(actor int) { a.Inside.And(^(uint64(1) << actor)) }
 
-// Kill records that actors were killed: they are outside, and cannot answer cases.
+// Kill records that actors were killed, and so are outside.
 func (a *Arena) Kill(actors uint64) {
-	for i := range min(a.Cases.Load(), maxCases) {
-		c := &a.cases[i]
-		if dead := actors & c.Actors.Load() &^ c.Answered.Load(); dead != 0 {
-			c.Killed.Or(dead)
-		}
-	}
 	a.Inside.And(^actors)
 	a.Waiting.And(^actors)
 }
@@ -252,7 +294,7 @@ func (a *Arena) Verdict() (violations, explained, open int) {
 	for i := range min(a.Cases.Load(), maxCases) {
 		c := &a.cases[i]
 		switch {
-		case c.Actors.Load() == 0:
+		case c.State.Load() != caseOpened, c.Actors.Load() == 0:
 		case c.Lost.Load() != 0:
 			explained++
 		case c.Answered.Load() == c.Actors.Load():

@@ -10,7 +10,8 @@
 //
 // An actor that finds a conflict on entering opens a [Case] for all actors inside. Each of
 // them, when it next polls, answers whether its handle claims to hold. If all do, the case
-// is a violation. If one is killed first, the case stays open.
+// is a violation. Every case gets a verdict, provided that no actor is killed while
+// [Arena.Awaits] reports that its answer is needed.
 //
 // The memory is a mapped file that outlives the processes, so what a process wrote before
 // it was killed is kept.

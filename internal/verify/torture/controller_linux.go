@@ -109,7 +109,7 @@ func (c *controller) injectFaults(ctx context.Context) error {
 	defer func(start time.Time) { c.report.Duration = time.Since(start) }(time.Now())
 	var all sync.WaitGroup
 	errs := make([]error, 6)
-	all.Go(func() { errs[0] = every(ctx, c.KillEvery, 1, c.kill) })
+	all.Go(func() { errs[0] = every(ctx, c.KillEvery, 1, func() error { return c.kill(ctx) }) })
 	all.Go(func() { errs[1] = every(ctx, c.StopEvery, 4, c.pauseWorker) })
 	all.Go(func() {
 		errs[2] = every(ctx, c.FaultEvery, 1, func() error {

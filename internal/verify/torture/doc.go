@@ -33,7 +33,8 @@
 // # What is checked
 //
 // The judge (package judge) is in memory that all processes share, and not in the lock server.
-// Half of the killed and paused processes are in a critical section. The checks are:
+// Half of the killed and paused processes are in a critical section. A process that has yet to
+// answer the judge about an overlap is not killed, so every overlap gets a verdict. The checks are:
 //
 //   - No two critical sections overlap while both handles claim to hold. If the server ends a
 //     session, the notification takes time, and the handle has [WorkerConfig].Bound for it. If a

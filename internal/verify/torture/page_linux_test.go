@@ -24,17 +24,18 @@ func TestThePageKeepsOtherRunsAndShowsFailures(t *testing.T) {
 		return string(page)
 	}
 	good := Report{
-		Backend: "redis", Rounds: 2, Duration: time.Minute, Holds: 12345, Kills: 1000, KillsInside: 500, Undecided: 3,
+		Backend: "redis", Rounds: 2, Duration: time.Minute, Holds: 12345, Kills: 1000, KillsInside: 500,
 		Timing: Timing{Rounds: 1, Recoveries: 1, Duration: 40 * time.Second},
 	}
 	const row = "| `redis` | 60 (40) | 12,345 | 1,000 (500) | 0 | 0 | 2 (1) "
 	bad := good
+	bad.Undecided = 3
 	bad.Violations = map[core.Kind]int{core.KindLock: 2}
 	bad.Timing.Findings = Findings{{checkRecoveryLosses, 10, "raw output"}, {checkRecoveryLosses, 11, "raw output"}}
 
 	write(bad, "2026-01-01", "small", errors.New("raw output"))
 	page := write(Report{Backend: "redis", Stops: 7}, "2026-02-02", "large", nil)
-	require.Contains(t, page, row+"| 2 | 3 | 0 | 24 | 2026-01-01, A |\n")
+	require.Contains(t, page, row+"| 2 | 3 | 0 | 27 | 2026-01-01, A |\n")
 	require.Contains(t, page, "| 2026-02-02, B |\n\nMachine A: small.\nMachine B: large.\n")
 	for _, failure := range []string{"runs that could not be completed: 1", "overlaps in which both handles claimed to hold: 2", checkRecoveryLosses + ": 21"} {
 		require.Contains(t, page, "* `redis`: "+failure+"\n")
@@ -42,7 +43,7 @@ func TestThePageKeepsOtherRunsAndShowsFailures(t *testing.T) {
 	require.NotContains(t, page, "raw output")
 
 	page = write(good, "2026-03-03", "large", nil)
-	require.Contains(t, page, row+"| 0 | 3 | 0 | 0 | 2026-03-03, B |\n| `redis`, pauses only | 0 (0) | 0 | 0 (0) | 7 |")
+	require.Contains(t, page, row+"| 0 | 0 | 0 | 0 | 2026-03-03, B |\n| `redis`, pauses only | 0 (0) | 0 | 0 (0) | 7 |")
 	require.Contains(t, page, "| 2026-02-02, B |\n\nMachine B: large.\n")
 	require.NotContains(t, page, "failed")
 	require.Regexp(t, `(?s)^before\n.*\nafter\n$`, page)

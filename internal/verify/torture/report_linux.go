@@ -52,7 +52,7 @@ type Report struct {
 	LateWrites, RefusedWrites uint64 // writes after a loss; writes that the resource refused
 
 	Violations           map[core.Kind]int // overlaps in which both handles claimed to hold
-	Explained, Undecided int               // overlaps with a hold that reported its loss; overlaps with a holder that was killed before it could answer
+	Explained, Undecided int               // overlaps with a hold that reported its loss; overlaps that lack the answer of a holder
 	TokenRegressions     uint64
 	PausesUnnoticed      uint64 // paused holders whose handle still claimed to hold
 	PartitionsUnnoticed  uint64 // partitioned holders whose handle still claimed to hold
@@ -208,7 +208,7 @@ func (r Report) violations() (f Findings) {
 	f.add(int(r.PausesUnnoticed), "holders that claimed to hold after a pause past their lease", fmt.Sprint("of ", r.PausedHolders))
 	f.add(int(r.PartitionsUnnoticed), "partitioned holders that claimed to hold after their hold had ended", fmt.Sprint("of ", r.PartitionedHolders))
 	f.add(int(r.Failures), "unexpected errors", r.FirstFailure)
-	f.add(r.Undecided-r.Kills, "undecided overlaps beyond the number of kills", "")
+	f.add(r.Undecided, "overlaps without a verdict", "")
 	f.add(int(r.Leaks), "processes that leaked", r.FirstLeak)
 	f.add(len(r.Leftovers), "things left on the servers", strings.Join(r.Leftovers, ", "))
 	f.add(len(r.HistoryErrors), "impossible histories", strings.Join(r.HistoryErrors, "; "))

@@ -88,11 +88,10 @@ func (w *worker) runSection(s *section) {
 	}
 	done := s.h.Done()
 	last := history.Now()
-	next := a.Cases.Load()
 	w.conn.used.Store(true)
 	judge.Raise(&a.Entered, s.began.at)
 	a.EnteredBy[s.actor].Store(s.calledAt)
-	a.Enter(s.actor, s.shared, s.permits, max(s.Limit, 1))
+	next := a.Enter(s.actor, s.shared, s.permits, max(s.Limit, 1))
 	w.checkToken(s, held)
 	for end := last + int64(w.sectionLength(s, took)); ; {
 		next = a.Answer(s.actor, next, held)

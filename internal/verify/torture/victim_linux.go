@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -27,33 +28,54 @@ func (c *controller) pick(holder bool) *workerSlot {
 	}
 }
 
-// kill kills a process and replaces it. The judge gives no verdict on an overlap while it is
-// unknown whether the victim is still alive. Whether the victim was in a critical section is known
-// once it is dead.
-func (c *controller) kill() error {
+// kill kills a process and replaces it. A process is spared while the judge needs its answer about an overlap.
+func (c *controller) kill(ctx context.Context) error {
 	c.awaitProgress()
 	c.mu.Lock()
 	aimed := 2*c.report.KillsInside <= c.report.Kills
 	c.mu.Unlock()
-	a := c.pick(aimed)
-	defer a.mu.Unlock()
-	var over []func()
+	for {
+		a := c.pick(aimed)
+		err := c.killAndReplace(a)
+		a.mu.Unlock()
+		if !errors.Is(err, errAnswerNeeded) {
+			return err
+		}
+		if !sleep(ctx, time.Millisecond) {
+			return nil
+		}
+	}
+}
+
+var errAnswerNeeded = errors.New("the process has yet to answer the judge")
+
+// killSlot kills a process, and reports whether it was in a critical section, which is known once it is
+// dead. The judge opens no case while it is unknown whether the victim is still alive.
+func (c *controller) killSlot(a *workerSlot) (inside bool, err error) {
 	for _, arena := range c.arenas {
-		over = append(over, arena.BeginKill())
+		done := arena.BeginKill()
+		defer done()
+		if arena.Awaits(a.mask()) {
+			return false, errAnswerNeeded
+		}
 	}
 	at := history.Now()
-	err := a.cmd.Process.Kill()
+	err = a.cmd.Process.Kill()
 	_ = a.cmd.Wait()
-	inside := c.inside()&a.mask() != 0
+	inside = c.inside()&a.mask() != 0
 	err = errors.Join(err, c.noteKill(a, at))
-	for i, arena := range c.arenas {
+	for _, arena := range c.arenas {
 		arena.Kill(a.mask())
-		over[i]()
 	}
-	a.route.close()
+	return inside, err
+}
+
+func (c *controller) killAndReplace(a *workerSlot) error {
+	inside, err := c.killSlot(a)
 	if err != nil {
 		return fmt.Errorf("kill a worker: %w", err)
 	}
+	a.route.close()
 	c.mu.Lock()
 	c.report.Kills++
 	if inside {
