@@ -33,8 +33,12 @@ func run(ctx context.Context) error {
 	}
 	defer p.Close()
 
+	zone, err := time.LoadLocation(os.Getenv("JOB_ZONE")) // such as Europe/Berlin; by default UTC
+	if err != nil {
+		return err
+	}
 	// Other replicas make the further attempts. For a replica to retry by itself, also set RetryDelay.
-	job := distlock.NewJob(p, "example-report", distlock.Daily(time.UTC), &distlock.JobOptions{Attempts: 3, MaxTime: time.Hour, Drain: true})
+	job := distlock.NewJob(p, "example-report", distlock.Daily(zone), &distlock.JobOptions{Attempts: 3, MaxTime: time.Hour, Drain: true})
 	if err := job.Reset(ctx); err != nil { // Otherwise this example could run only once a day.
 		return err
 	}

@@ -72,8 +72,12 @@ func run(ctx context.Context) error {
 		return err
 	}
 
+	zone, err := time.LoadLocation(os.Getenv("JOB_ZONE")) // such as Europe/Berlin; by default UTC
+	if err != nil {
+		return err
+	}
 	const name = "example-invoices"
-	job := distlock.NewJob(locks, name, distlock.Monthly(time.UTC), nil)
+	job := distlock.NewJob(locks, name, distlock.Monthly(zone), nil)
 	if err := job.Reset(ctx); err != nil { // so that this example can be run again
 		return err
 	}

@@ -184,7 +184,9 @@ func build(t *testing.T) func(name string) string {
 func (r run) output(t *testing.T, program string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, r.args...)
-	cmd.Env = append(os.Environ(), "DISTLOCK_URL="+r.url)
+	// A job would begin a new slot at midnight, so the programs get a zone in which it is about noon. Etc/GMT+1 is behind UTC.
+	zone := fmt.Sprintf("Etc/GMT%+d", time.Now().UTC().Hour()-12)
+	cmd.Env = append(os.Environ(), "DISTLOCK_URL="+r.url, "JOB_ZONE="+zone)
 	var diagnosis strings.Builder
 	cmd.Stderr = &diagnosis
 	out, err := cmd.Output()
