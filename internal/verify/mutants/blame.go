@@ -1,3 +1,5 @@
+//go:build unix
+
 package mutants
 
 import (
@@ -10,7 +12,7 @@ import (
 
 var (
 	compileError = regexp.MustCompile(`(?m)^(?:.*[/\\])?(\d+\.go):(\d+):\d+: (.*)$`)
-	anySwitch    = regexp.MustCompile(`\bmutant\((\d+)\)`)
+	anySwitch    = regexp.MustCompile(`\bmutant\w*\((\d+)`)
 	noPanic      = regexp.MustCompile(`if !mutant\((\d+)\) { panic\(`)
 )
 

@@ -1,3 +1,5 @@
+//go:build unix
+
 package mutants
 
 import (
@@ -19,7 +21,7 @@ func (s *Search) build(ctx context.Context, tmp string, packages []*pkg) (uncomp
 		if overlay, err = writeOverlay(tmp, mutated(packages, uncompilable)); err != nil {
 			return nil, err
 		}
-		out, err := s.goCommand(ctx, append([]string{"build", "-overlay", overlay}, s.Packages...)...).CombinedOutput()
+		out, err := s.goCommand(ctx, "build", "-overlay", overlay, "./...").CombinedOutput()
 		if err == nil {
 			break
 		}
@@ -33,12 +35,12 @@ func (s *Search) build(ctx context.Context, tmp string, packages []*pkg) (uncomp
 	}
 	for i, p := range packages {
 		program := filepath.Join(tmp, fmt.Sprint(i)+".test")
-		out, err := s.goCommand(ctx, "test", "-c", "-vet=off", "-overlay", overlay, "-o", program, p.name).CombinedOutput()
+		out, err := s.goCommand(ctx, "test", "-c", "-vet=off", "-ldflags=-s -w", "-overlay", overlay, "-o", program, p.ImportPath).CombinedOutput()
 		if err != nil {
-			return nil, errors.Join(ctx.Err(), fmt.Errorf("the tests of %s do not build: %w\n%s", p.name, err, out))
+			return nil, errors.Join(ctx.Err(), fmt.Errorf("the tests of %s do not build: %w\n%s", p.ImportPath, err, out))
 		}
 		if _, err := os.Stat(program); err == nil { // Else it has no tests.
-			p.tests = program
+			p.program = program
 		}
 	}
 	return uncompilable, nil
@@ -52,7 +54,7 @@ func mutated(packages []*pkg, without map[int]bool) map[string][]byte {
 		if len(p.files) == 0 {
 			continue
 		}
-		sources[filepath.Join(p.dir, "mutant_switches.go")] = fmt.Appendf(nil, switchSource, p.goName)
+		sources[filepath.Join(p.Dir, "mutant_switches.go")] = fmt.Appendf(nil, switchSource, p.Name)
 		for _, f := range p.files {
 			var with []Mutant
 			for _, m := range f.mutants {

@@ -1,3 +1,5 @@
+//go:build unix
+
 package mutants
 
 import (
@@ -8,12 +10,9 @@ import (
 )
 
 // ReadEquivalent reads a list for [Search.Equivalent]: a mutant and its reason on each
-// line, with " # " between the two. Without a file the list is empty.
+// line, with " # " between the two.
 func ReadEquivalent(file string) (map[string]string, error) {
 	known := make(map[string]string)
-	if file == "" {
-		return known, nil
-	}
 	f, err := os.Open(file)
 	if err != nil {
 		return nil, err

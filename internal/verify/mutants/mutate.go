@@ -1,3 +1,5 @@
+//go:build unix
+
 package mutants
 
 import (
@@ -24,6 +26,7 @@ func mutate(file string, src []byte, first int) ([]Mutant, error) {
 	for _, d := range f.Decls {
 		if fn, ok := d.(*ast.FuncDecl); ok && fn.Body != nil {
 			p.in = name(fn)
+			p.function = p.oneLine(fn)
 			p.statements(fn.Body.List)
 		}
 	}
@@ -46,13 +49,14 @@ func name(fn *ast.FuncDecl) string {
 
 // A planter walks a file and plants a mutant wherever one is possible.
 type planter struct {
-	fset    *token.FileSet
-	src     []byte
-	file    string
-	first   int
-	in      string         // the function
-	seen    map[string]int // how often each description has occurred, to number duplicates
-	planted []Mutant
+	fset     *token.FileSet
+	src      []byte
+	file     string
+	first    int
+	in       string         // the function's name
+	function string         // see Mutant.function
+	seen     map[string]int // how often each description has occurred, to number duplicates
+	planted  []Mutant
 }
 
 // on is the switch of the next mutant.
@@ -67,16 +71,21 @@ func (p *planter) plant(n ast.Node, what, before, after string) {
 	}
 	at := p.fset.Position(n.Pos())
 	p.planted = append(p.planted, Mutant{
-		File: p.file, Line: at.Line, What: text, number: p.first + len(p.planted),
+		File: p.file, Line: at.Line, What: text, function: p.function, number: p.first + len(p.planted),
 		from: at.Offset, to: p.fset.Position(n.End()).Offset, before: before, after: after,
 	})
 }
 
-// text is the source of a node on one line, shortened.
-func (p *planter) text(n ast.Node) string {
+// oneLine is the source of a node on one line, without comments.
+func (p *planter) oneLine(n ast.Node) string {
 	var out bytes.Buffer
 	_ = format.Node(&out, p.fset, n)
-	s := strings.Join(strings.Fields(out.String()), " ")
+	return strings.Join(strings.Fields(out.String()), " ")
+}
+
+// text is the source of a node on one line, shortened.
+func (p *planter) text(n ast.Node) string {
+	s := p.oneLine(n)
 	if len(s) > 70 {
 		s = s[:70] + "..."
 	}
@@ -176,16 +185,24 @@ var mutatedOperator = map[token.Token]token.Token{
 	token.LAND: token.LOR, token.LOR: token.LAND,
 }
 
-// compare moves the comparisons in e by one, and swaps && and ||. The mutated expression
+// comparisons names the functions of switchSource.
+var comparisons = map[token.Token]string{token.LSS: "mutantLSS", token.LEQ: "mutantLEQ", token.GTR: "mutantGTR", token.GEQ: "mutantGEQ"}
+
+// compare moves the comparisons in e by one, and swaps && and ||. The swapped expression
 // is inserted beside the original, and only one of them is evaluated.
 func (p *planter) compare(e ast.Expr) {
 	b, ok := e.(*ast.BinaryExpr)
 	if !ok {
 		return
 	}
-	if op, ok := mutatedOperator[b.Op]; ok {
+	op, mutable := mutatedOperator[b.Op]
+	what := b.Op.String() + " became " + op.String()
+	if call := comparisons[b.Op]; call != "" {
+		p.plant(b, what, fmt.Sprintf("%s(%d, ", call, p.first+len(p.planted)), ")")
+		p.planted[len(p.planted)-1].comparison = p.fset.Position(b.OpPos).Offset
+	} else if mutable {
 		other := fmt.Sprintf("(%s) %s (%s)", p.source(b.X), op, p.source(b.Y))
-		p.plant(b, b.Op.String()+" became "+op.String(), "("+p.on()+" && ("+other+") || !"+p.on()+" && (", "))")
+		p.plant(b, what, "("+p.on()+" && ("+other+") || !"+p.on()+" && (", "))")
 	}
 	p.compare(b.X)
 	p.compare(b.Y)

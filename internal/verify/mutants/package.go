@@ -1,27 +1,27 @@
+//go:build unix
+
 package mutants
 
 import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"maps"
 	"os"
-	"path"
 	"path/filepath"
+	"slices"
 	"strings"
-	"time"
 )
 
-// A pkg is a package that is searched.
+// A pkg is a package that has mutants, or tests that judge them. Its exported fields come from go list.
 type pkg struct {
-	name     string // as the go command names it in the module's directory
-	goName   string // its name in Go
-	dir      string
-	files    []file        // empty if the package only contributes tests
-	skip     string        // tests that are not run, as for go test -skip
-	tests    string        // the test program with all mutants; empty: it has no tests
-	duration time.Duration // how long the tests take without a mutant
-	surveyed []surveyedTest
+	ImportPath, Name, Dir string
+	GoFiles               []string
+
+	files   []file // empty if the package only contributes tests
+	program string // the test program with all mutants; empty: the package has no tests
 }
 
 // A file is a source file and its mutants.
@@ -33,71 +33,49 @@ type file struct {
 
 // load reads the packages and finds their mutants, whose numbers begin with 1. It
 // fails if one of [Search.Equivalent] is not among them.
-func (s *Search) load(ctx context.Context) ([]*pkg, []Mutant, error) {
-	out, err := s.goCommand(ctx, append([]string{"list", "-json=Dir,Name,GoFiles"}, s.Packages...)...).Output()
-	if err != nil {
-		return nil, nil, fmt.Errorf("go list: %w", err)
-	}
+func (s *Search) load(ctx context.Context) (packages []*pkg, all []Mutant, err error) {
 	root, err := filepath.Abs(s.Dir)
 	if err != nil {
 		return nil, nil, err
 	}
-	var packages []*pkg
-	var all []Mutant
+	out, err := s.goCommand(ctx, append([]string{"list", "-json=ImportPath,Name,Dir,GoFiles", "./..."}, s.Judges...)...).Output()
+	if err != nil {
+		return nil, nil, fmt.Errorf("go list: %w", err)
+	}
 	for decoder := json.NewDecoder(bytes.NewReader(out)); decoder.More(); {
-		var listed struct {
-			Dir, Name string
-			GoFiles   []string
-		}
-		if err := decoder.Decode(&listed); err != nil {
+		p := new(pkg)
+		if err := decoder.Decode(p); err != nil {
 			return nil, nil, err
 		}
-		inside, err := filepath.Rel(root, listed.Dir)
-		if err != nil {
-			return nil, nil, err
+		packages = append(packages, p)
+		inside, err := filepath.Rel(root, p.Dir)
+		if err != nil || !filepath.IsLocal(inside) || strings.HasSuffix(p.Name, "test") {
+			continue
 		}
-		p := &pkg{name: "./" + filepath.ToSlash(inside), goName: listed.Name, dir: listed.Dir}
-		for _, name := range listed.GoFiles {
-			f := file{path: filepath.Join(listed.Dir, name)}
+		for _, name := range p.GoFiles {
+			f := file{path: filepath.Join(p.Dir, name)}
 			if f.src, err = os.ReadFile(f.path); err != nil {
 				return nil, nil, err
 			}
 			if f.mutants, err = mutate(filepath.Join(s.Dir, inside, name), f.src, len(all)+1); err != nil {
 				return nil, nil, err
 			}
-			for i := range f.mutants {
-				f.mutants[i].Package = p.name
-			}
 			all = append(all, f.mutants...)
 			p.files = append(p.files, f)
 		}
-		packages = append(packages, p)
 	}
-	if err := s.checkEquivalent(packages, all); err != nil {
-		return nil, nil, err
-	}
-	for _, name := range s.Judges {
-		packages = append(packages, &pkg{name: name, dir: filepath.Join(root, name), skip: s.Skip})
-	}
-	return packages, all, nil
+	return packages, all, s.checkEquivalent(all)
 }
 
-// checkEquivalent returns an error if an entry of Equivalent matches no mutant, unless its
-// file belongs to another package.
-func (s *Search) checkEquivalent(packages []*pkg, all []Mutant) error {
-	keys, folders := make(map[string]bool), make(map[string]bool)
+// checkEquivalent returns an error for each entry of Equivalent that matches no mutant.
+func (s *Search) checkEquivalent(all []Mutant) error {
+	stale := maps.Clone(s.Equivalent)
 	for _, m := range all {
-		keys[m.Key()] = true
+		delete(stale, m.Key())
 	}
-	for _, p := range packages {
-		folders[path.Join(filepath.ToSlash(s.Dir), p.name)] = true
+	var errs []error
+	for _, key := range slices.Sorted(maps.Keys(stale)) {
+		errs = append(errs, fmt.Errorf("%q is listed as equivalent, but there is no such mutant", key))
 	}
-	for key := range s.Equivalent {
-		file, _, _ := strings.Cut(key, ": ")
-		_, err := os.Stat(file)
-		if (folders[path.Dir(file)] || err != nil) && !keys[key] {
-			return fmt.Errorf("%q is listed as equivalent, but there is no such mutant", key)
-		}
-	}
-	return nil
+	return errors.Join(errs...)
 }

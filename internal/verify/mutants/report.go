@@ -1,47 +1,70 @@
+//go:build unix
+
 package mutants
 
 import (
+	"errors"
 	"fmt"
-	"io"
-	"maps"
 	"slices"
-	"text/tabwriter"
+	"strings"
 )
 
-// A Tally counts the outcomes of the mutants of a package.
-type Tally struct {
-	Outcomes   map[Outcome]int
-	Equivalent int
+// An Outcome is the result of testing a mutant.
+type Outcome string
+
+// The outcomes. Survived and Unreached are the survivors.
+const (
+	Killed       Outcome = "killed"       // a test failed
+	TimedOut     Outcome = "timed out"    // a test did not end
+	Uncompilable Outcome = "uncompilable" // the mutant does not compile
+	Equivalent   Outcome = "equivalent"   // it is listed in Search.Equivalent
+	Survived     Outcome = "survived"     // tests reach it, and pass
+	Unreached    Outcome = "unreached"    // no test runs its code or, for a comparison, has equal operands
+	Untried      Outcome = "untried"      // the search ended first
+)
+
+// A Tally has mutants by their outcome.
+type Tally map[Outcome][]Mutant
+
+// A Report is the result of a search.
+type Report struct {
+	All             int // the mutants of the module, chosen or not
+	Changed, Sample Tally
+	Problems        error // tests that could not judge, as when they fail without a mutant
 }
 
-// A Report is the result of a search, by package.
-type Report map[string]*Tally
-
-// Survived returns how many mutants no test has noticed.
-func (r Report) Survived() (n int) {
-	for _, t := range r {
-		n += t.Outcomes[Survived]
-	}
-	return n
+// Survivors returns the mutants that no test has noticed, in the order of the sources.
+func (r *Report) Survivors() []Mutant {
+	all := slices.Concat(r.Changed[Survived], r.Changed[Unreached], r.Sample[Survived], r.Sample[Unreached])
+	slices.SortFunc(all, func(a, b Mutant) int { return a.number - b.number })
+	return all
 }
 
-// Write writes the report as a table, which is the same for the same sources.
-func (r Report) Write(w io.Writer) error {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprint(table, "mutants\ta test fails\tthe tests do not end\tdo not compile\tchange nothing\tsurvive\t  package\n")
-	row := func(name string, t *Tally) {
-		o := t.Outcomes
-		all := o[Killed] + o[TimedOut] + o[Uncompilable] + t.Equivalent + o[Survived]
-		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%d\t%d\t  %s\n", all, o[Killed], o[TimedOut], o[Uncompilable], t.Equivalent, o[Survived], name)
+// Err returns nil if every chosen mutant was judged, and none has survived. So a slow machine cannot pass what a quick one fails.
+func (r *Report) Err() error {
+	err := r.Problems
+	if n := len(r.Survivors()); n > 0 {
+		err = errors.Join(err, fmt.Errorf("%d mutants have survived: add a test for each, list it as equivalent, or delete its code", n))
 	}
-	sum := &Tally{Outcomes: map[Outcome]int{}}
-	for _, name := range slices.Sorted(maps.Keys(r)) {
-		row(name, r[name])
-		sum.Equivalent += r[name].Equivalent
-		for o, n := range r[name].Outcomes {
-			sum.Outcomes[o] += n
-		}
+	if n := len(r.Changed[Untried]) + len(r.Sample[Untried]); n > 0 {
+		err = errors.Join(err, fmt.Errorf("%d chosen mutants were not tried in time; the next search is quicker, because it knows the killers", n))
 	}
-	row("all", sum)
-	return table.Flush()
+	return err
+}
+
+// String returns the keys of the survivors, and a table of the outcomes.
+func (r *Report) String() string {
+	var text strings.Builder
+	for _, m := range r.Survivors() {
+		fmt.Fprintln(&text, m.Key())
+	}
+	const row = "%-12v %8v %8v\n"
+	fmt.Fprintf(&text, "\n"+row, "", "changed", "sample")
+	leftOut := r.All
+	for _, o := range []Outcome{Killed, TimedOut, Uncompilable, Equivalent, Survived, Unreached, Untried} {
+		fmt.Fprintf(&text, row, o, len(r.Changed[o]), len(r.Sample[o]))
+		leftOut -= len(r.Changed[o]) + len(r.Sample[o])
+	}
+	fmt.Fprintf(&text, "%d of %d mutants were left out\n", leftOut, r.All)
+	return text.String()
 }

@@ -1,45 +1,59 @@
+//go:build unix
+
 package mutants
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"regexp"
+	"slices"
 	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
-// A Search plants every mutant of some packages and has their tests judge them.
+// A Search plants mutants into a module, and has tests judge them.
 type Search struct {
-	Dir      string        // of the module
-	Packages []string      // as the go command names them in Dir, such as ./driver
-	Timeout  time.Duration // of the tests of one package; 0: 5 s and five times what they take without a mutant
-	Jobs     int           // how many mutants are tried at a time; 0: one
+	Choice
 
-	// Judges are more packages, such as ./memory, which get no mutants but whose tests
-	// judge them too. Those of their tests that match Skip are left out.
-	Judges []string
-	Skip   string
+	// Dir is the module. Packages whose names end in "test" are test suites, and get no mutants.
+	Dir string
+
+	Judges []string       // packages outside Dir whose tests judge too, as the go command names them in Dir
+	Skip   *regexp.Regexp // tests that do not judge, as "import/path.TestName"; may be nil
+	Jobs   int            // how many tests run at a time; 0: one
+	Log    io.Writer      // gets a line for each mutant, as soon as it is judged
 
 	// Equivalent maps the keys of mutants that no test could detect to the reasons. An
-	// entry that matches no mutant fails the search, because the source has changed,
-	// unless its file belongs to another package.
+	// entry that matches no mutant fails the search, because the source has changed.
 	Equivalent map[string]string
 
-	// Only, if not nil, leaves all mutants out whose key does not match it.
-	Only *regexp.Regexp
+	// Cache is a folder for what makes the next search quicker: which mutants each test reaches, and
+	// which test has killed each mutant.
+	Cache string
 
-	// Survivor, if not nil, is called for each mutant that no test has noticed as soon as
-	// that is known, by one goroutine at a time.
-	Survivor func(Mutant)
+	// Again leaves out the mutants that a test has killed in an earlier search.
+	Again bool
 }
 
-// Run runs the search. It returns an error, and no report, if the packages do not pass
-// their tests without any mutant, before the search or after it, or if an entry of
-// Equivalent matches no mutant.
-func (s *Search) Run(ctx context.Context) (Report, error) {
+// Run runs the search, first on the changed functions and then on the sample. If ctx ends meanwhile, the report has
+// the remaining mutants as [Untried].
+func (s *Search) Run(ctx context.Context) (*Report, error) {
 	packages, all, err := s.load(ctx)
 	if err != nil {
+		return nil, err
+	}
+	changed, sample, err := s.choose(ctx, s.Dir, all)
+	if err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(s.Log, "of %d mutants, %d are in changed functions and %d in the sample of seed %d\n", len(all), len(changed), len(sample), s.Seed)
+	if err := os.MkdirAll(s.Cache, 0o700); err != nil {
 		return nil, err
 	}
 	tmp, err := os.MkdirTemp("", "mutants")
@@ -47,79 +61,121 @@ func (s *Search) Run(ctx context.Context) (Report, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(tmp)
-	uncompilable, err := s.build(ctx, tmp, packages)
-	if err != nil {
+	t := &trial{
+		Search:  s,
+		report:  Report{All: len(all), Changed: Tally{}, Sample: Tally{}},
+		killers: make(map[string]string),
+		kills:   make(map[killSite]int),
+	}
+	s.readCache("killers", &t.killers)
+	if t.uncompilable, err = s.build(ctx, tmp, packages); err != nil {
 		return nil, err
 	}
-	if err := s.baseline(ctx, packages); err != nil {
+	if t.tests, err = s.survey(ctx, tmp, packages, t.noteProblem); err != nil {
 		return nil, err
 	}
-	for _, p := range packages {
-		if err := s.survey(ctx, tmp, p); err != nil {
-			return nil, err
-		}
-	}
-	report, err := s.testAll(ctx, packages, all, uncompilable)
-	if err != nil {
-		return nil, err
-	}
-	// Flaky tests would have killed mutants that they do not detect.
-	if err := s.baseline(ctx, packages); err != nil {
-		return nil, fmt.Errorf("after the search: %w", err)
-	}
-	return report, nil
+	t.running.SetLimit(max(s.Jobs, 1))
+	t.start(ctx, changed, t.report.Changed)
+	t.start(ctx, sample, t.report.Sample)
+	t.noteProblem(t.running.Wait())
+	return &t.report, nil
 }
 
-// testAll tests the mutants, several at a time, except those whose outcome is known.
-func (s *Search) testAll(ctx context.Context, packages []*pkg, all []Mutant, uncompilable map[int]bool) (Report, error) {
-	report := make(Report)
-	for _, m := range all {
-		report[m.Package] = &Tally{Outcomes: make(map[Outcome]int)}
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var mu sync.Mutex // guards report
-	var wg sync.WaitGroup
-	work := make(chan Mutant)
-	for range max(s.Jobs, 1) {
-		wg.Go(func() {
-			for m := range work {
-				outcome, err := s.try(ctx, packages, m)
-				if err != nil {
-					cancel(err)
-					continue
-				}
-				mu.Lock()
-				report[m.Package].Outcomes[outcome]++
-				if outcome == Survived && s.Survivor != nil {
-					s.Survivor(m)
-				}
-				mu.Unlock()
-			}
-		})
-	}
-	for _, m := range all {
-		if s.Only != nil && !s.Only.MatchString(m.Key()) {
+// A trial is the state of one run of a search.
+type trial struct {
+	*Search
+	tests        []*test
+	uncompilable map[int]bool // by the mutant's number
+	running      errgroup.Group
+
+	mu      sync.Mutex
+	report  Report
+	killers map[string]string // the test that has last killed a mutant, by the mutant's key
+	kills   map[killSite]int
+}
+
+// A killSite counts the mutants of a function that a test has killed.
+type killSite struct {
+	function string
+	test     *test
+}
+
+func (t *trial) noteProblem(err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.report.Problems = errors.Join(t.report.Problems, err)
+}
+
+// start starts to try the mutants, whose outcomes go into tally.
+func (t *trial) start(ctx context.Context, mutants []Mutant, tally Tally) {
+	for _, m := range mutants {
+		if t.Again && t.lastKiller(m) != "" {
 			continue
 		}
-		mu.Lock()
-		tally := report[m.Package]
-		equivalent := s.Equivalent[m.Key()] != ""
-		switch {
-		case equivalent:
-			tally.Equivalent++
-		case uncompilable[m.number]:
-			tally.Outcomes[Uncompilable]++
-		}
-		mu.Unlock()
-		if !equivalent && !uncompilable[m.number] {
-			work <- m
+		t.running.Go(func() error {
+			began := time.Now()
+			outcome, killer := t.try(ctx, m)
+			t.mu.Lock()
+			defer t.mu.Unlock()
+			tally[outcome] = append(tally[outcome], m)
+			switch {
+			case killer != nil:
+				t.killers[m.Key()] = killer.String()
+				t.kills[killSite{m.function, killer}]++
+				fmt.Fprintf(t.Log, "%s after %.1f s, by %s: %v\n", outcome, time.Since(began).Seconds(), killer.Name, m)
+			case outcome == Survived || outcome == Unreached:
+				delete(t.killers, m.Key())
+				fmt.Fprintf(t.Log, "%s after %.1f s: %v\n", outcome, time.Since(began).Seconds(), m)
+			}
+			return t.writeCache("killers", t.killers)
+		})
+	}
+}
+
+func (t *trial) lastKiller(m Mutant) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.killers[m.Key()]
+}
+
+// try runs tests with a mutant, until one notices it.
+func (t *trial) try(ctx context.Context, m Mutant) (_ Outcome, killer *test) {
+	tests := t.testsFor(m)
+	switch {
+	case t.Equivalent[m.Key()] != "":
+		return Equivalent, nil
+	case t.uncompilable[m.number]:
+		return Uncompilable, nil
+	case len(tests) == 0:
+		return Unreached, nil
+	}
+	for _, test := range tests {
+		switch outcome, err := test.judge(ctx, m.number); {
+		case ctx.Err() != nil:
+			return Untried, nil
+		case err != nil:
+			t.noteProblem(err)
+		case outcome != Survived:
+			return outcome, test
 		}
 	}
-	close(work)
-	wg.Wait()
-	if ctx.Err() != nil {
-		return nil, context.Cause(ctx)
+	return Survived, nil
+}
+
+// testsFor returns the tests that reach a mutant, in the order that is likely to kill it soonest. Its last killer comes
+// first. The others go by their duration, which counts less if they have killed mutants of the same function.
+func (t *trial) testsFor(m Mutant) (tests []*test) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	cost := make(map[*test]time.Duration)
+	for _, test := range t.tests {
+		if test.String() == t.killers[m.Key()] {
+			tests = append(tests, test)
+		} else if _, reaches := slices.BinarySearch(test.Reaches, m.number); reaches {
+			tests = append(tests, test)
+			cost[test] = test.Duration / time.Duration(1+5*t.kills[killSite{m.function, test}])
+		}
 	}
-	return report, nil
+	slices.SortStableFunc(tests, func(a, b *test) int { return cmp.Compare(cost[a], cost[b]) })
+	return tests
 }

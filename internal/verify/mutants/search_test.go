@@ -1,10 +1,13 @@
+//go:build unix
+
 package mutants
 
 import (
-	"errors"
+	"context"
 	"os"
+	"os/exec"
 	"path/filepath"
-	"slices"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -59,61 +62,112 @@ const checksMax = `func Test(t *testing.T) {
 }
 `
 
-func TestSearch(t *testing.T) {
-	dir := module(t, source, checksMax)
-	moved := filepath.ToSlash(filepath.Join(dir, "m/m.go")) + ": Max: > became >=: a > b"
-	var survivors []string
-	s := &Search{
-		Dir: dir, Packages: []string{"./..."}, Equivalent: map[string]string{moved: "the two are the same then"},
-		Survivor: func(m Mutant) { survivors = append(survivors, m.What) },
-	}
+// newSearch returns a search of all mutants.
+func newSearch(t *testing.T, dir string) *Search {
+	return &Search{Dir: dir, Choice: Choice{OneIn: 1}, Cache: t.TempDir(), Log: t.Output()}
+}
+
+func run(t *testing.T, s *Search) *Report {
+	t.Helper()
 	report, err := s.Run(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	// The negation and the removed += are killed. No test checks Twice.
-	tally := report["./m"]
-	if tally == nil || tally.Equivalent != 1 || tally.Outcomes[Killed] != 2 || report.Survived() != 2 {
-		t.Errorf("the report is %+v", tally)
-	}
-	if !slices.Equal(survivors, []string{"Twice: removed: m = 2 * n", "Twice: removed: f()"}) {
-		t.Errorf("the survivors are %q", survivors)
-	}
-	var table strings.Builder
-	if err := report.Write(&table); err != nil {
-		t.Fatal(err)
-	}
-	if lines := strings.Split(table.String(), "\n"); len(lines) != 4 || strings.Join(strings.Fields(lines[1]), " ") != "5 2 0 0 1 2 ./m" {
-		t.Errorf("the table is\n%s", table.String())
-	}
-}
-
-func TestJudgesNoticeWhatThePackageDoesNot(t *testing.T) {
-	dir := module(t, source, checksMax)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "judge_test.go"), []byte(`package judge
-
-import (
-	"testing"
-
-	"example.com/m/m"
-)
-
-func TestTwice(t *testing.T) {
-	if m.Twice(2) != 4 {
-		t.Fatal()
-	}
-}
-
-func TestLeftOut(t *testing.T) { t.Fatal() }
-`), 0o600))
-	var survivors []string
-	s := &Search{
-		Dir: dir, Packages: []string{"./m"}, Judges: []string{"."}, Skip: "LeftOut",
-		Survivor: func(m Mutant) { survivors = append(survivors, m.What) },
-	}
-	_, err := s.Run(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, []string{"Max: > became >=: a > b"}, survivors)
+	return report
+}
+
+func descriptions(mutants []Mutant) (all []string) {
+	for _, m := range mutants {
+		all = append(all, m.What)
+	}
+	return all
+}
+
+func TestSurvivorsFailTheSearchUntilATestIsAdded(t *testing.T) {
+	s := newSearch(t, module(t, source, checksMax))
+	s.Equivalent = map[string]string{s.Dir + "/m/m.go: Max: > became >=: a > b": "the two are the same then"}
+	report := run(t, s)
+	require.Len(t, report.Sample[Killed], 2)
+	require.Len(t, report.Sample[Equivalent], 1)
+	require.Equal(t, []string{"Twice: removed: m = 2 * n", "Twice: removed: f()"}, descriptions(report.Survivors()))
+	require.ErrorContains(t, report.Err(), "2 mutants have survived")
+
+	const added = `package m; import "testing"; func TestTwice(t *testing.T) { if Twice(2) != 4 { t.Fatal() } }`
+	require.NoError(t, os.WriteFile(filepath.Join(s.Dir, "m/twice_test.go"), []byte(added), 0o600))
+	s.Again = true
+	again := run(t, s)
+	require.NoError(t, again.Err())
+	require.Equal(t, report.Survivors(), again.Sample[Killed])
+	require.Contains(t, again.String(), "2 of 5 mutants were left out")
+}
+
+func TestChangedFunctionsAreChosen(t *testing.T) {
+	dir := module(t, source, checksMax)
+	for _, args := range []string{"init", "add .", "-c user.name=test -c user.email=test@example.com commit -m first"} {
+		require.NoError(t, exec.CommandContext(t.Context(), "git", append([]string{"-C", dir}, strings.Fields(args)...)...).Run())
+	}
+	edit := strings.NewReplacer("n += 2", "n += 3", "return b", "// A comment.\n\nreturn b")
+	all, err := mutate("moved.go", []byte("package m"+edit.Replace(source)), 1)
+	require.NoError(t, err)
+	changed, sample, err := Choice{Since: "HEAD", OneIn: 1, Only: regexp.MustCompile("Max|Grow")}.choose(t.Context(), filepath.Join(dir, "m"), all)
+	require.NoError(t, err)
+	require.Equal(t, []string{"Grow: removed: n += 3"}, descriptions(changed))
+	require.Len(t, sample, 2)
+}
+
+func TestTheSampleDependsOnTheSeedAndNotOnOtherCode(t *testing.T) {
+	sample := func(seed uint64, otherCode string) []string {
+		all, err := mutate("m.go", []byte("package m"+otherCode+"\nfunc f() {"+strings.Repeat("f();", 1000)+"}"), 1)
+		require.NoError(t, err)
+		_, chosen, err := Choice{Seed: seed, OneIn: 10, Only: regexp.MustCompile(": f: ")}.choose(t.Context(), ".", all)
+		require.NoError(t, err)
+		require.InDelta(t, 100, len(chosen), 30)
+		return descriptions(chosen)
+	}
+	require.Equal(t, sample(1, ""), sample(1, source))
+	require.NotEqual(t, sample(1, ""), sample(2, ""))
+}
+
+// Run 1 of the test is the survey, and run 2 the first with the mutant, which the test cannot notice.
+func TestABusyMachineKillsNoMutant(t *testing.T) {
+	dir := module(t, "func Grow(n int) { n++ }", `import ("os"; "time")
+func Test(t *testing.T) {
+	Grow(1)
+	runs, _ := os.ReadFile(os.Getenv("RUNS"))
+	os.WriteFile(os.Getenv("RUNS"), append(runs, 0), 0o600)
+	switch (os.Getenv("SCRIPT") + ".........")[len(runs)] {
+	case 'F':
+		t.Fatal()
+	case 'H':
+		time.Sleep(time.Hour)
+	}
+}`)
+	for script, problem := range map[string]error{".F": nil, ".H": nil, ".FFF": errBaselineFails, "FFFF": errBaselineFails} {
+		t.Setenv("RUNS", filepath.Join(t.TempDir(), "runs"))
+		t.Setenv("SCRIPT", script)
+		report := run(t, newSearch(t, dir))
+		require.Len(t, report.Survivors(), 1, script)
+		require.ErrorIs(t, report.Problems, problem, script)
+	}
+}
+
+// A cancelOnKill is a log that ends the search at its first kill.
+type cancelOnKill context.CancelFunc
+
+func (cancel cancelOnKill) Write(line []byte) (int, error) {
+	if strings.HasPrefix(string(line), string(Killed)) {
+		cancel()
+	}
+	return len(line), nil
+}
+
+func TestASearchThatEndsEarlyReportsAndFails(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	s := newSearch(t, module(t, source, checksMax))
+	s.Log = cancelOnKill(cancel)
+	report, err := s.Run(ctx)
+	require.NoError(t, err)
+	require.Len(t, report.Sample[Killed], 1)
+	require.ErrorContains(t, report.Err(), "1 chosen mutants were not tried")
 }
 
 // The switches leave a program as it was: operands are evaluated once and only if they
@@ -149,15 +203,10 @@ func Loop(see func(int) int) {
 	}
 }
 `)
-	s := &Search{Dir: dir, Packages: []string{"./m"}}
-	report, err := s.Run(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	// Without its break the loop does not end.
-	if o := report["./m"].Outcomes; o[TimedOut] != 1 || o[Killed] < 10 || o[Survived]+o[Uncompilable] != 0 {
-		t.Errorf("the outcomes are %v", o)
-	}
+	report := run(t, newSearch(t, dir))
+	require.NoError(t, report.Err())
+	require.Equal(t, []string{"Loop: removed: break"}, descriptions(report.Sample[TimedOut]))
+	require.Len(t, report.Sample[Killed], report.All-1)
 }
 
 func TestWhatDoesNotCompileIsLeftOut(t *testing.T) {
@@ -180,59 +229,31 @@ func Must(n int) int {
 	}
 }
 `)
-	s := &Search{Dir: dir, Packages: []string{"./m"}}
-	report, err := s.Run(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
 	// Less cannot return a plain bool, and Must lacks a final return.
-	if o := report["./m"].Outcomes; o[Uncompilable] != 2 || o[Killed] != 1 || len(o) != 2 {
-		t.Errorf("the outcomes are %v", o)
-	}
-}
-
-// With failing tests, every mutant would seem to be detected.
-func TestFailingBaselineIsAnError(t *testing.T) {
-	s := &Search{Dir: module(t, source, "func Test(t *testing.T) { t.Fatal() }"), Packages: []string{"./m"}}
-	if report, err := s.Run(t.Context()); !errors.Is(err, errBaselineFails) || report != nil {
-		t.Errorf("Run: %v, %v", report, err)
-	}
-	s.Dir = module(t, source, "func Test(t *testing.T) { nonsense }")
-	if report, err := s.Run(t.Context()); err == nil || report != nil {
-		t.Errorf("tests that do not compile: %v, %v", report, err)
-	}
+	report := run(t, newSearch(t, dir))
+	require.Len(t, report.Sample[Uncompilable], 2)
+	require.Len(t, report.Sample[Killed], 1)
 }
 
 func TestStaleEquivalentIsReported(t *testing.T) {
-	dir := module(t, source, checksMax)
-	stale := filepath.ToSlash(filepath.Join(dir, "m/m.go")) + ": Min: > became >=: a > b"
-	s := &Search{Dir: dir, Packages: []string{"./m"}, Equivalent: map[string]string{stale: "it was once"}}
-	if _, err := s.Run(t.Context()); err == nil || !strings.Contains(err.Error(), stale) {
-		t.Errorf("Run: %v", err)
-	}
+	s := newSearch(t, module(t, source, checksMax))
+	stale := s.Dir + "/m/m.go: Min: > became >=: a > b"
+	s.Equivalent = map[string]string{stale: "it was once"}
+	_, err := s.Run(t.Context())
+	require.ErrorContains(t, err, stale)
 }
 
-func TestMissingPackage(t *testing.T) {
-	s := &Search{Dir: module(t, source, checksMax), Packages: []string{"./n"}}
-	if _, err := s.Run(t.Context()); err == nil {
-		t.Error("a missing package is not reported")
-	}
+func TestTestsThatDoNotCompileAreAnError(t *testing.T) {
+	_, err := newSearch(t, module(t, source, "func Test(t *testing.T) { nonsense }")).Run(t.Context())
+	require.ErrorContains(t, err, "do not build")
 }
 
 // TestEquivalent checks that the list of make mutants matches the sources.
 func TestEquivalent(t *testing.T) {
 	t.Chdir("../../..")
 	list, err := ReadEquivalent("internal/verify/mutants/equivalent.txt")
-	if err != nil || len(list) < 20 {
-		t.Fatalf("%d mutants are equivalent: %v", len(list), err)
-	}
-	s := &Search{Dir: "core", Packages: []string{"./driver", "./internal/..."}, Equivalent: list}
-	if _, _, err := s.load(t.Context()); err != nil {
-		t.Error(err)
-	}
-	for key := range list {
-		if !strings.HasPrefix(key, "core/driver/") && !strings.HasPrefix(key, "core/internal/") {
-			t.Errorf("%s is of a package that make mutants does not search", key)
-		}
-	}
+	require.NoError(t, err)
+	require.NotEmpty(t, list)
+	_, _, err = (&Search{Dir: "core", Equivalent: list}).load(t.Context())
+	require.NoError(t, err)
 }

@@ -1,3 +1,5 @@
+//go:build unix
+
 package mutants
 
 import (
@@ -16,6 +18,7 @@ const reachedEnv = "DISTLOCK_MUTANTS_REACHED"
 const switchSource = `package %s
 
 import (
+	"cmp"
 	"os"
 	"strconv"
 	"sync/atomic"
@@ -25,14 +28,27 @@ var planted, _ = strconv.Atoi(os.Getenv("` + mutantEnv + `"))
 
 var mutantLog, _ = os.OpenFile(os.Getenv("` + reachedEnv + `"), os.O_WRONLY|os.O_APPEND, 0)
 
-var mutantLogged [1 << 14]atomic.Bool
+var mutantLogged [1 << 16]atomic.Bool
 
 func mutant(n int) bool {
-	if mutantLog != nil && n < len(mutantLogged) && !mutantLogged[n].Swap(true) {
-		mutantLog.WriteString(strconv.Itoa(n) + "\n")
+	if mutantLog != nil {
+		logMutant(n)
 	}
 	return n == planted
 }
+
+//go:noinline
+func logMutant(n int) {
+	if !mutantLogged[n].Load() && !mutantLogged[n].Swap(true) {
+		mutantLog.WriteString(strconv.Itoa(n) + "\n")
+	}
+}
+
+// A comparison that is moved by one differs only for equal operands, so no other test reaches its mutant.
+func mutantLSS[T cmp.Ordered](n int, a, b T) bool { return a < b || a == b && mutant(n) }
+func mutantGTR[T cmp.Ordered](n int, a, b T) bool { return a > b || a == b && mutant(n) }
+func mutantLEQ[T cmp.Ordered](n int, a, b T) bool { return a < b || a == b && !mutant(n) }
+func mutantGEQ[T cmp.Ordered](n int, a, b T) bool { return a > b || a == b && !mutant(n) }
 `
 
 // on returns the expression that is true when the mutant is active.
@@ -42,7 +58,14 @@ func on(number int) string { return fmt.Sprintf("mutant(%d)", number) }
 // before those nested in it.
 func switched(src []byte, mutants []Mutant) []byte {
 	before, after := make(map[int]string), make(map[int]string)
+	src = bytes.Clone(src)
 	for _, m := range mutants {
+		if at := m.comparison; at != 0 { // The operands become arguments.
+			src[at] = ','
+			if src[at+1] == '=' {
+				src[at+1] = ' '
+			}
+		}
 		before[m.from] += m.before
 		after[m.to] = m.after + after[m.to]
 	}

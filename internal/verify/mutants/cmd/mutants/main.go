@@ -1,11 +1,8 @@
-// Mutants plants defects into the source files of packages, one at a time, and
-// reports those that no test notices, unless they are listed as equivalent: each
-// as it is found to standard error, and a table to standard output.
-//
-//	go run ./internal/verify/mutants/cmd/mutants -dir core -equivalent list.txt ./driver ./internal/lease
-//
-// It fails, and prints no table, if the tests fail without any defect, or if the list has
-// lines that match no mutant. It works from the root of the repository.
+//go:build unix
+
+// Mutants plants defects into the module core, one at a time: all that it can into the functions that have changed
+// since the last release, and a seeded sample into the rest. It fails if no test notices one that is not listed in
+// equivalent.txt. It runs in the root of the repository; see make mutants.
 package main
 
 import (
@@ -15,48 +12,49 @@ import (
 	"os"
 	"os/signal"
 	"regexp"
-	"strings"
+	"runtime"
+	"syscall"
+	"time"
 
+	"github.com/distlock/distlock-go/internal/tools/release"
 	"github.com/distlock/distlock-go/internal/verify/mutants"
 )
 
 func main() {
-	dir := flag.String("dir", ".", "the module")
-	list := flag.String("equivalent", "", "a file of mutants that change nothing, a line each: the mutant, # and the reason")
-	only := flag.String("only", "", "try only mutants whose text matches this expression")
-	judges := flag.String("judges", "", "more packages whose tests judge, with spaces between them")
-	skip := flag.String("skip", "", "leave out the tests of those packages that match this expression")
-	jobs := flag.Int("jobs", 4, "how many to try at a time; those that hang use no CPU")
-	timeout := flag.Duration("timeout", 0, "of the tests of one package; 0: a few times what they take without a defect")
+	s := &mutants.Search{
+		Dir:    "core",
+		Judges: []string{"../internal/integration/jobtest"},
+		Skip:   regexp.MustCompile(`/locktest\.`), // These test the suite, on backends of their own.
+		Cache:  ".cache/mutants",
+		Log:    os.Stderr,
+	}
+	s.Only = regexp.MustCompile("")
+	flag.StringVar(&s.Since, "since", release.Last(), "try all mutants of the functions that have changed since this `commit`")
+	flag.Uint64Var(&s.OneIn, "one-in", 25, "of the other mutants, try one in so many; 1: all, 0: none")
+	flag.Uint64Var(&s.Seed, "seed", 1, "the seed of that sample")
+	flag.TextVar(s.Only, "only", s.Only, "leave out the mutants whose \"file: function: defect\" does not match this `expression`")
+	flag.BoolVar(&s.Again, "again", false, "leave out the mutants that an earlier search has killed")
+	flag.IntVar(&s.Jobs, "jobs", runtime.NumCPU()+1, "how many tests run at a time")
+	limit := flag.Duration("for", 42*time.Minute, "the time after which the remaining mutants are reported as untried")
 	flag.Parse()
-	some, err := regexp.Compile(*only)
-	if err != nil {
+	if err := run(s, *limit); err != nil {
 		fmt.Fprintln(os.Stderr, "mutants:", err)
-		os.Exit(2)
-	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	survivors, err := run(ctx, *list, &mutants.Search{
-		Dir: *dir, Packages: flag.Args(), Timeout: *timeout, Jobs: *jobs, Only: some,
-		Judges: strings.Fields(*judges), Skip: *skip,
-		Survivor: func(m mutants.Mutant) { fmt.Fprintln(os.Stderr, "survived:", m) },
-	})
-	stop()
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "mutants:", err)
-		os.Exit(2)
-	}
-	if survivors > 0 {
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, list string, s *mutants.Search) (survivors int, err error) {
-	if s.Equivalent, err = mutants.ReadEquivalent(list); err != nil {
-		return 0, err
+func run(s *mutants.Search, limit time.Duration) (err error) {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if s.Equivalent, err = mutants.ReadEquivalent("internal/verify/mutants/equivalent.txt"); err != nil {
+		return err
 	}
 	report, err := s.Run(ctx)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	return report.Survived(), report.Write(os.Stdout)
+	fmt.Print("\n", report)
+	return report.Err()
 }
