@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/internal/bench/compare"
+	"github.com/distlock/distlock-go/internal/bench/report"
 )
 
 // row has the times, in microseconds, of distlock and of up to two other libraries.
@@ -35,13 +36,14 @@ func TestUpdate(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(root, "docs/benchmarks.md"), []byte(read("../../../docs/benchmarks.md")), 0o600))
 
 	redis := []compare.Row{row("lone", 150, 200, 100), row("fleet", 50, 100, 200), row("hot", 105, 100, 200)}
-	require.NoError(t, Update(root, "redis", compare.Result{Rows: redis}))
+	require.NoError(t, Update(root, "redis", compare.Result{Run: report.Run{Commit: "0123abcd"}, Rows: redis}))
 	require.NoError(t, Update(root, "kubernetes", compare.Result{Rows: []compare.Row{row("lone", 1000), row("hot", 2500)}}))
 	busy := row("network-hot", 5500)
 	busy.Figures = append(busy.Figures, compare.Figure{Library: compare.Limit, Time: 5 * time.Millisecond})
 	require.NoError(t, Update(root, "mongodb", compare.Result{Rows: []compare.Row{busy, row("lone", 1100)}}))
 
 	page := read(root, "docs/benchmarks.md")
+	assert.Contains(t, page, "Measured at commit 0123abcd on ")
 	assert.Contains(t, page, "faster in 1 measurements, within 5 % in 1, and slower in 1.\n")
 	assert.Contains(t, page, "| MongoDB | 5.5 ms | 5 ms | – | – | – |\n")
 	assert.Contains(t, page, "| Redis | 50 µs | `a` | 100 µs | 0.50 |\n")

@@ -17,6 +17,7 @@ import (
 
 // A Run says when and where a backend was measured.
 type Run struct {
+	Commit  string `json:",omitempty"` // of the measured code, if the result is published
 	Date    string
 	Machine string
 	Server  string // its version, if the backend has a server
@@ -32,11 +33,15 @@ func NewRun() Run {
 	return Run{Date: time.Now().Format(time.DateOnly), Machine: machine + ", " + runtime.GOOS + ", " + runtime.Version()}
 }
 
-// Where returns a sentence with the dates and machines of the runs.
+// Where returns a sentence with the commits, dates and machines of the runs.
 func Where(runs []Run) string {
 	var all []string
 	for _, r := range runs {
-		if text := "on " + r.Date + " with " + r.Machine; !slices.Contains(all, text) {
+		text := "on " + r.Date + " with " + r.Machine
+		if r.Commit != "" {
+			text = "at commit " + r.Commit + " " + text
+		}
+		if !slices.Contains(all, text) {
 			all = append(all, text)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 const pageSection = "faults"
 
 // WriteRow replaces the row of this run in the table of a page, and the list of its failed checks below
-// the table. The rows of other runs stay, with their dates and machines, so the page is the only record.
+// the table. The rows of other runs stay, with their commits and machines, so the page is the only record.
 // runErr is the error of [Torture].
 func (r Report) WriteRow(path string, run report.Run, runErr error) error {
 	text, err := os.ReadFile(path)
@@ -48,7 +48,7 @@ func (r Report) WriteRow(path string, run report.Run, runErr error) error {
 	for check, n := range failed {
 		failures = append(failures, fmt.Sprintf("* %s: %s: %s\n", name, check, count(n)))
 	}
-	head, row := r.row(name, run.Date+", "+addMachine(machines, run.Machine), failed)
+	head, row := r.row(name, run.Commit+", "+run.Date+", "+addMachine(machines, run.Machine), failed)
 	rows = append(rows, row)
 	slices.Sort(rows)
 	slices.Sort(failures)
@@ -93,7 +93,7 @@ func (r Report) row(name, measured string, failed map[string]int) (head, row str
 	column("undecided", count(r.Undecided))
 	column("tokens back", count(int(r.TokenRegressions)))
 	column("failures", count(sumWhere(failed, func(string) bool { return true })))
-	column("date, machine", measured)
+	column("commit, date, machine", measured) // release.CheckEvidence reads the last two columns.
 	lines := slices.Collect(strings.Lines(table.String()))
 	return lines[0] + lines[1], lines[2]
 }

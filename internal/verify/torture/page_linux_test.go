@@ -18,7 +18,7 @@ func TestThePageKeepsOtherRunsAndShowsFailures(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "page.md")
 	require.NoError(t, os.WriteFile(path, []byte("before\n<!-- generated: faults -->\n<!-- end -->\nafter\n"), 0o600))
 	write := func(r Report, date, machine string, runErr error) string {
-		require.NoError(t, r.WriteRow(path, report.Run{Date: date, Machine: machine}, runErr))
+		require.NoError(t, r.WriteRow(path, report.Run{Commit: "0123abcd", Date: date, Machine: machine}, runErr))
 		page, err := os.ReadFile(path)
 		require.NoError(t, err)
 		return string(page)
@@ -35,16 +35,16 @@ func TestThePageKeepsOtherRunsAndShowsFailures(t *testing.T) {
 
 	write(bad, "2026-01-01", "small", errors.New("raw output"))
 	page := write(Report{Backend: "redis", Stops: 7}, "2026-02-02", "large", nil)
-	require.Contains(t, page, row+"| 2 | 3 | 0 | 27 | 2026-01-01, A |\n")
-	require.Contains(t, page, "| 2026-02-02, B |\n\nMachine A: small.\nMachine B: large.\n")
+	require.Contains(t, page, row+"| 2 | 3 | 0 | 27 | 0123abcd, 2026-01-01, A |\n")
+	require.Contains(t, page, "| 0123abcd, 2026-02-02, B |\n\nMachine A: small.\nMachine B: large.\n")
 	for _, failure := range []string{"runs that could not be completed: 1", "overlaps in which both handles claimed to hold: 2", checkRecoveryLosses + ": 21"} {
 		require.Contains(t, page, "* `redis`: "+failure+"\n")
 	}
 	require.NotContains(t, page, "raw output")
 
 	page = write(good, "2026-03-03", "large", nil)
-	require.Contains(t, page, row+"| 0 | 0 | 0 | 0 | 2026-03-03, B |\n| `redis`, pauses only | 0 (0) | 0 | 0 (0) | 7 |")
-	require.Contains(t, page, "| 2026-02-02, B |\n\nMachine B: large.\n")
+	require.Contains(t, page, row+"| 0 | 0 | 0 | 0 | 0123abcd, 2026-03-03, B |\n| `redis`, pauses only | 0 (0) | 0 | 0 (0) | 7 |")
+	require.Contains(t, page, "| 0123abcd, 2026-02-02, B |\n\nMachine B: large.\n")
 	require.NotContains(t, page, "failed")
 	require.Regexp(t, `(?s)^before\n.*\nafter\n$`, page)
 }

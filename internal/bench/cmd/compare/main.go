@@ -21,6 +21,7 @@ import (
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/bench/chart"
 	"github.com/distlock/distlock-go/internal/bench/compare"
+	"github.com/distlock/distlock-go/internal/tools/release"
 )
 
 type options struct {
@@ -72,6 +73,12 @@ func (o *options) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	var commit string
+	if o.root != "" {
+		if commit, err = release.MeasuredCommit(o.root); err != nil {
+			return err
+		}
+	}
 	for i, b := range selected {
 		if o.with != "" {
 			b.Libraries = compare.WithAndWithout(o.with)
@@ -98,6 +105,7 @@ func (o *options) run(ctx context.Context) error {
 		}
 		errs = append(errs, err)
 		if o.root != "" && len(result.Rows) > 0 {
+			result.Commit = commit
 			errs = append(errs, chart.Update(o.root, b.Name, result))
 		}
 	}

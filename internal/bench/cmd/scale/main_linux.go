@@ -14,6 +14,7 @@ import (
 
 	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/bench/scale"
+	"github.com/distlock/distlock-go/internal/tools/release"
 )
 
 func backendName(b scale.Backend) string { return b.Name }
@@ -51,6 +52,12 @@ func run(ctx context.Context, list string, size scale.Size, root string) error {
 	if err != nil {
 		return err
 	}
+	var commit string
+	if root != "" {
+		if commit, err = release.MeasuredCommit(root); err != nil {
+			return err
+		}
+	}
 	var errs []error
 	for _, b := range selected {
 		start := time.Now()
@@ -64,6 +71,7 @@ func run(ctx context.Context, list string, size scale.Size, root string) error {
 		}
 		errs = append(errs, err)
 		if root != "" && !result.IsEmpty() {
+			result.Commit = commit
 			errs = append(errs, scale.Update(root, b.Name, result))
 		}
 	}

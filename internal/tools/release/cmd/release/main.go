@@ -1,5 +1,6 @@
 // Release prepares a release of all modules. Without -yes it only says what it
-// would do. It never pushes: it prints the commands that do.
+// would do. It never pushes: it prints the commands that do. It refuses if the published code
+// has changed since the fault tests in docs/guarantees.md.
 //
 //	go run ./internal/tools/release/cmd/release -version v0.2.0 [-yes | -verify | -notes]
 package main
@@ -39,6 +40,9 @@ func main() {
 func run(root, version string, yes bool) error {
 	if err := release.CheckVersion(version); err != nil {
 		return err
+	}
+	if err := release.CheckEvidence(root); err != nil {
+		return fmt.Errorf("%w\nrun make evidence, and commit its table", err)
 	}
 	modules, err := release.Modules(root)
 	if err != nil {

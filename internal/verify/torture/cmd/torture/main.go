@@ -20,6 +20,7 @@ import (
 	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/internal/bench/report"
 	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/internal/tools/release"
 	"github.com/distlock/distlock-go/internal/verify/torture"
 )
 
@@ -30,6 +31,18 @@ var schemes []lockurl.Scheme
 func addScheme(s ...lockurl.Scheme) struct{} { //nolint:unused,unparam // Only files with build tags call it.
 	schemes = append(schemes, s...)
 	return struct{}{}
+}
+
+// An evidencePage is where the results are published. The zero value publishes nothing.
+type evidencePage struct{ path, commit string }
+
+// set keeps the commit of its first call, from which this program was built.
+func (p *evidencePage) set(path string) (err error) {
+	if path != p.path {
+		p.path = path
+		p.commit, err = release.MeasuredCommit(".")
+	}
+	return err
 }
 
 const byBackend = " (the default depends on the backend)"
@@ -57,7 +70,8 @@ func main() {
 	flag.IntVar(&cfg.Until.Sessions, "sessions", 0, "and so many sessions killed, where there are any")
 	long := flag.Bool("long", false, "run the long fault test, whose times and rates follow from the backend and -kills alone")
 	phases := flag.Int("partitions", 0, "test a partition group instead, through so many `phases` of faults; -long includes two")
-	page := flag.String("write", "", "put the result into the table of this `page`, such as docs/guarantees.md")
+	var page evidencePage
+	flag.Func("write", "put the result into the table of this `page`, such as docs/guarantees.md", page.set)
 	settings := make(map[string]string)
 	flag.Func("set", "give a setting this `name=value`, as the report has them, instead of picking one; may be repeated", func(s string) error {
 		name, value, ok := strings.Cut(s, "=")
@@ -81,7 +95,7 @@ func main() {
 		cfg.For = *lasts
 		cfg.Settings = settings
 		cfg.Schemes = schemes
-		for _, one := range planRuns(backend, cfg, *long, *phases, *page) {
+		for _, one := range planRuns(backend, cfg, *long, *phases, page) {
 			switch err := one(); {
 			case testenv.Unavailable(err):
 				fmt.Fprintf(os.Stderr, "torture: skipped %s: %v\n", backend, err)
@@ -96,7 +110,7 @@ func main() {
 }
 
 // planRuns returns the runs of one backend that the flags ask for.
-func planRuns(backend string, cfg torture.Config, long bool, phases int, page string) (runs []func() error) {
+func planRuns(backend string, cfg torture.Config, long bool, phases int, page evidencePage) (runs []func() error) {
 	if long {
 		for _, one := range torture.LongRuns(backend, cfg.Until.Kills) {
 			one.Settings = cfg.Settings
@@ -132,7 +146,7 @@ func exit(failed, skipped []string) {
 	os.Exit(3)
 }
 
-func run(backend string, cfg torture.Config, page string) error {
+func run(backend string, cfg torture.Config, page evidencePage) error {
 	var err error
 	if cfg.Worker, err = os.Executable(); err != nil {
 		return err
@@ -149,8 +163,10 @@ func run(backend string, cfg torture.Config, page string) error {
 	if err != nil || rep.Err() != nil {
 		fmt.Println("  the histories are in", rep.Dir)
 	}
-	if page != "" {
-		err = errors.Join(err, rep.WriteRow(page, report.NewRun(), err))
+	if page.path != "" {
+		measured := report.NewRun()
+		measured.Commit = page.commit
+		err = errors.Join(err, rep.WriteRow(page.path, measured, err))
 	}
 	return errors.Join(err, rep.Verdict().Err(), rep.CheckSettingsUsed(cfg.Settings))
 }

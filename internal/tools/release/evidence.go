@@ -1,0 +1,54 @@
+package release
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+)
+
+// MeasuredCommit returns the commit that a published measurement of the work tree at root must name. It fails
+// if published code is not committed.
+func MeasuredCommit(root string) (string, error) {
+	if err := checkUnchanged(root, "HEAD"); err != nil {
+		return "", fmt.Errorf("a published table names its commit, so commit first: %w", err)
+	}
+	return git(root, "rev-parse", "--short=8", "HEAD")
+}
+
+const evidencePage = "docs/guarantees.md"
+
+// passedRow matches the last two cells of a row that package torture writes: no failures, and the commit.
+var passedRow = regexp.MustCompile(`\| 0 \| ([0-9a-f]{8,}), [^|]*\|\s*$`)
+
+// CheckEvidence returns an error unless each fault test in docs/guarantees.md has passed, on an ancestor of HEAD
+// with the published code of the work tree at root. Tests, docs, comments and pins may have changed since.
+func CheckEvidence(root string) error {
+	page, err := os.ReadFile(filepath.Join(root, evidencePage))
+	if err != nil {
+		return err
+	}
+	_, table, _ := strings.Cut(string(page), "<!-- generated: faults -->")
+	table, _, _ = strings.Cut(table, "<!-- end -->")
+	commits := make(map[string]bool)
+	for row := range strings.Lines(table) {
+		if match := passedRow.FindStringSubmatch(row); match != nil {
+			commits[match[1]] = true
+		} else if strings.HasPrefix(row, "| `") {
+			return fmt.Errorf("this row of %s has failures, or no commit: %s", evidencePage, strings.TrimSpace(row))
+		}
+	}
+	if len(commits) == 0 {
+		return fmt.Errorf("%s has no table of fault tests", evidencePage)
+	}
+	for commit := range commits {
+		if _, err := git(root, "merge-base", "--is-ancestor", commit, "HEAD"); err != nil {
+			return fmt.Errorf("%s names the commit %s, which is not in the history of HEAD", evidencePage, commit)
+		}
+		if err := checkUnchanged(root, commit); err != nil {
+			return fmt.Errorf("%s describes other code: %w", evidencePage, err)
+		}
+	}
+	return nil
+}

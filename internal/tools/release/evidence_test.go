@@ -1,0 +1,84 @@
+package release
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func putEvidence(t *testing.T, root string, lastCells ...string) {
+	page := "<!-- generated: faults -->\n| backend | failures | commit, date, machine |\n|---|---|---|\n"
+	for _, cells := range lastCells {
+		page += "| `file` | " + cells + "2026-01-01, A |\n"
+	}
+	put(t, root, evidencePage, page+"<!-- end -->\n")
+}
+
+func TestWhichChangesOutdateResults(t *testing.T) {
+	const fileMod = "module " + address + "/file\n\ngo 1.26\n\nreplace " + address + "/core => ../core\n"
+	for name, c := range map[string]struct {
+		file, text          string // Without a text, the file is removed.
+		longTests, evidence bool   // what the change outdates
+	}{
+		"code":               {"core/core.go", "package core\nvar A int\n", true, true},
+		"a build tag":        {"core/core.go", "//go:build unix\n\npackage core\n", true, true},
+		"a removed file":     {"core/core.go", "", true, true},
+		"a new script":       {"core/take.lua", "return 1\n", true, true},
+		"a dependency":       {"file/go.mod", fileMod + "require example.com/driver v1.0.0\n", true, true},
+		"a test":             {"core/core_test.go", "package core\n", true, false},
+		"test data":          {"core/testdata/a", "a", true, false},
+		"unpublished code":   {"examples/main.go", "package main\n", true, false},
+		"a tested command":   {"docs/restore.md", "```sh\ntrue\n```\n", true, false},
+		"a pin":              {"file/go.mod", fileMod + "require " + address + "/core v0.0.1\n", false, false},
+		"a checksum":         {"file/go.sum", "sum\n", false, false},
+		"a comment":          {"core/core.go", "// Package core locks.\npackage core // Really.\n", false, false},
+		"a page":             {"core/README.md", "text\n", false, false},
+		"the chart's figure": {"internal/bench/chart/results.json", "{}\n", false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			root := repository(t)
+			before, err := State(root)
+			require.NoError(t, err)
+			commit, err := MeasuredCommit(root)
+			require.NoError(t, err)
+			putEvidence(t, root, "0 | "+commit+", ")
+
+			put(t, root, c.file, c.text)
+			if c.text == "" {
+				require.NoError(t, os.Remove(filepath.Join(root, c.file)))
+			}
+			uncommitted, err := State(root)
+			require.NoError(t, err)
+			require.Equal(t, c.longTests, uncommitted != before)
+			_, err = MeasuredCommit(root)
+			require.Equal(t, c.evidence, err != nil, err)
+
+			must(t, root, "add", "--all")
+			must(t, root, "commit", "-m", "change")
+			committed, err := State(root)
+			require.NoError(t, err)
+			require.Equal(t, uncommitted, committed)
+			err = CheckEvidence(root)
+			require.Equal(t, c.evidence, err != nil, err)
+		})
+	}
+}
+
+func TestEachRowOfEvidenceMustCount(t *testing.T) {
+	root := repository(t)
+	replaced := must(t, root, "rev-parse", "HEAD")
+	must(t, root, "commit", "--amend", "-m", "amended")
+	head := must(t, root, "rev-parse", "HEAD")
+	good := "0 | " + head + ", "
+	for want, rows := range map[string][]string{
+		"no table":           nil,
+		"has failures":       {good, "10 | " + head + ", "},
+		"no commit":          {good, "0 | "},
+		"not in the history": {good, "0 | " + replaced + ", "},
+	} {
+		putEvidence(t, root, rows...)
+		require.ErrorContains(t, CheckEvidence(root), want)
+	}
+}
