@@ -21,7 +21,8 @@ export GOFLAGS := $(FLAGS)
 export GORACE := atexit_sleep_ms=50 $(GORACE)
 
 # Tests and checks share one quick build: no debug information, and no inlining in modules of others.
-TESTING := test test-suites test-programs test-otherunix test-race test-nightly test-compile test-long check lint apidiff pin-check fuzz schedules defects model year oldest packaging
+TESTING := test test-suites test-programs test-otherunix test-race test-nightly test-compile check lint cross apidiff pin-check \
+	fuzz schedules defects mutants model year oldest packaging packaging-binaries torture-small torture-clusters torture-clouds
 COMPILE := -trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/distlock/distlock-go/...=-dwarf=false
 $(TESTING): export GOGC ?= 300
 $(TESTING): export GOFLAGS = $(FLAGS) $(COMPILE) $(TAGS)
@@ -88,34 +89,53 @@ test-compile:
 test-local: ## Tests that need no server
 	go test -race -timeout 30m $(TESTFLAGS) $(PORTABLE:%=./%/...) ./distlock/...
 
-# --- Long tests. packaging needs the Wine and qemu of earlier parts. Each day has new seeds.
+# --- Long tests. Each part must take well under 45 minutes on two cores. mutants is first, because its findings change tests.
 
-LONG ?= test-nightly oldest defects model schedules year mutants fuzz torture-long apidiff cross test-windows test-qemu packaging
+NIGHTLY := nightly-libraries nightly-integration nightly-tool nightly-upgrades nightly-failovers
+LONG    ?= mutants apidiff cross model schedules year fuzz defects $(NIGHTLY) oldest torture-small torture-clusters torture-clouds \
+	test-windows test-qemu packaging packaging-binaries
 
-test-long: export SCHEDULES ?= 5000
-test-long: export SEED ?= $(shell date -u +%y%j000)
-test-nightly defects model packaging test-windows matrix-postgres matrix-redis matrix-mongodb: export DISTLOCK_TEST_NIGHTLY = $(or $(SEED),1)
-test-long: ## All that .ci/run leaves out, or the parts in LONG=
-	@for part in $(LONG); do \
-		echo "== make $$part"; SECONDS=0 result=passed; \
-		$(MAKE) $$part || result=FAILED; table+=("$$result $$part, $$SECONDS s"); \
-	done; \
-	printf '%s\n' "$${table[@]}"; [[ $${table[*]} != *FAILED* ]]
+# These variables would make a part test less than its kept result claims.
+NARROWED = $(foreach v,PKG NEED TESTFLAGS BACKEND OLDEST PLATFORMS RELEASES SCHEDULES FOR FUZZ BUT ONLY AGAIN SAMPLE MUTANTFLAGS DISTLOCK_TEST_SKIP \
+	$(if $(filter-out 1000,$(KILLS)),KILLS),$(if $(filter command environment,$(origin $v)),$v))
 
-# The failovers have dozens of servers, each of which must accept a login within 4 s. So no other package runs beside them.
-# The same holds for a thousand commands at once: each has a session, to which Linux gives as much CPU as to all other tests together.
-NIGHTLY   = $(GOTEST) -race -timeout 1h -run ^TestNightly -skip '^TestNightlyDefects$(if $(PKG),,|^$(THOUSAND))' $(TESTFLAGS)
-FAILOVERS = $(INTEG)/failovertest/ $(INTEG)/haproxytest/
-THOUSAND  = TestNightlyRunnersOfAThousandLines
+test-long: ## All that .ci/run leaves out, or the parts in LONG=; goes on where it was interrupted
+	$(if $(strip $(NARROWED)),$(error test-long runs whole parts: leave out $(strip $(NARROWED)), or run make PART))
+	@go build -o $(CACHE)/test-long ./internal/tools/long
+	@$(CACHE)/test-long $(LONG)
+
+long-parts: ## List the parts of test-long
+	@echo $(LONG)
+
+test-nightly defects model packaging packaging-binaries test-windows matrix-postgres matrix-redis matrix-mongodb: export DISTLOCK_TEST_NIGHTLY = $(or $(SEED),1)
 
 test-nightly: NEED = auto,long
-test-nightly: testenv ## The suite in every setting, and other slow tests (PKG=)
-	bad=0; \
-	$(if $(PKG),,$(NIGHTLY) -p 1 $(FAILOVERS) || bad=1;) \
-	$(if $(PKG),,$(GOTEST) -race -run ^$(THOUSAND) $(TESTFLAGS) $(INTEG)/tooltest/ || bad=1;) \
-	$(if $(PKG),,$(GOTEST) -tags=alldrivers -run FirstLock $(TESTFLAGS) ./internal/bench/compare || bad=1;) \
-	$(NIGHTLY) $(or $(PKG),$(filter-out $(FAILOVERS) %/redlockmodel/ %/packaging/,$(call having,TestNightly,TestNightlyDefects))) || bad=1; \
-	exit $$bad
+test-nightly: testenv ## The TestNightly… of PKG= (NEED=, SEED=, TESTFLAGS=)
+	$(if $(PKG),,$(error name packages in PKG=, or run make -k $(NIGHTLY)))
+	$(GOTEST) -race -timeout 40m -run ^TestNightly -skip ^TestNightlyDefects $(PARTFLAGS) $(TESTFLAGS) $(PKG)
+
+WITH_NIGHTLY = $(filter-out %/redlockmodel/ %/packaging/,$(call having,TestNightly,TestNightlyDefects))
+FAILOVERS   := $(INTEG)/failovertest/ $(INTEG)/haproxytest/
+THOUSAND    := TestNightlyRunnersOfAThousandLines
+
+nightly-libraries:
+	@$(MAKE) test-nightly PKG='$(filter-out ./internal/%,$(WITH_NIGHTLY))'
+
+nightly-integration:
+	@$(MAKE) test-nightly PKG='$(filter-out $(FAILOVERS) %/tooltest/ %/upgradetest/,$(filter ./internal/%,$(WITH_NIGHTLY)))'
+	@$(MAKE) test-nightly PKG=./internal/bench/compare PARTFLAGS='-race=false -tags=alldrivers'
+
+# A thousand commands run alone: each has a session, to which Linux gives as much CPU as to all other tests together.
+nightly-tool:
+	@$(MAKE) test-nightly PKG=$(INTEG)/tooltest PARTFLAGS='-skip ^$(THOUSAND)'
+	@$(MAKE) test-nightly PKG=$(INTEG)/tooltest PARTFLAGS='-run ^$(THOUSAND)'
+
+nightly-upgrades:
+	@$(MAKE) test-nightly PKG=$(INTEG)/upgradetest
+
+# The failovers have dozens of servers, each of which must accept a login within 4 s. So one package runs at a time.
+nightly-failovers:
+	@$(MAKE) test-nightly PKG='$(FAILOVERS)' PARTFLAGS='-p 1'
 
 # core and sqldb have no dependencies. The suite of Kubernetes needs a server from internal.
 OLDEST ?= $(filter-out core sqldb,$(LIBRARIES)) kubernetes:internal/integration/kubernetestest
@@ -127,14 +147,17 @@ defects: NEED = postgres
 defects: testenv ## Plant defects into backends
 	$(GOTEST) -p 1 -timeout 40m -run ^TestNightlyDefects $(TESTFLAGS) $(call having,TestNightlyDefects)
 
-mutants: ## Plant defects into the engine
-	go run ./internal/verify/mutants/cmd/mutants -dir core -equivalent internal/verify/mutants/equivalent.txt -judges '. ./memory' -skip 'Conformance|Suite|^TestPartitions' $(MUTANTFLAGS) ./driver ./internal/lease ./internal/queue
+# The seed of the sample changes with each release and not each day, so that work on its survivors comes to an end.
+SAMPLE ?= 26365000
+
+mutants: ## Mutate what has changed in core, and a sample (ONLY=, AGAIN=1, SAMPLE=, MUTANTFLAGS=)
+	go run ./internal/verify/mutants/cmd/mutants -seed $(SAMPLE) -only '$(ONLY)' $(if $(AGAIN),-again) $(MUTANTFLAGS)
 
 model: ## Search all states of a small RedLock
 	go test -count=1 -timeout 40m ./internal/verify/redlockmodel
 
 schedules: ## Seeded faults in virtual time (SCHEDULES=, SEED=)
-	go test -count=1 -timeout 1h -run '^TestSchedules$$' ./internal/verify/schedules -args $(SCHEDULES:%=-schedules %) $(SEED:%=-seed %)
+	go test -count=1 -timeout 1h -run '^TestSchedules$$' ./internal/verify/schedules -args -schedules $(or $(SCHEDULES),5000) $(SEED:%=-seed %)
 
 year: ## Frequent jobs, and deployments of a crontab, through a simulated year
 	go test -count=1 -timeout 40m -run 'TestPromiseOfAYearOfJobs/././(15m|hourly)' $(INTEG)/jobtest -args -year
@@ -143,9 +166,17 @@ year: ## Frequent jobs, and deployments of a crontab, through a simulated year
 fuzz: testenv ## Fuzz targets (FOR=1m, FUZZ=, BUT=)
 	$(CACHE)/testenv -need redis -- bash internal/verify/fuzz/run.sh '$(or $(FOR),10s)' '$(FUZZ)' '$(BUT)'
 
-packaging: NEED = postgres,redis
-packaging: testenv ## Make a release in a clone, and use it
-	$(GOTEST) -timeout 2h $(TESTFLAGS) ./internal/tools/packaging
+BINARIES := '^TestNightly(Snapshot|Release)$$'
+
+packaging packaging-binaries: NEED = postgres,redis
+packaging: testenv ## Make a release in a clone, and use its modules
+	$(GOTEST) -timeout 1h -skip $(BINARIES) $(TESTFLAGS) ./internal/tools/packaging
+
+# The first two commands set up Wine and qemu, which run two of the binaries.
+packaging-binaries: testenv ## The same for its binaries and its image
+	bash internal/platforms/wine/test.sh
+	command -v qemu-aarch64-static || bash internal/platforms/qemu/test.sh arm64 ./core/errclass
+	$(GOTEST) -timeout 2h -run $(BINARIES) $(TESTFLAGS) ./internal/tools/packaging
 
 test-windows: ## Tests under Wine
 	bash internal/platforms/wine/test.sh $(PORTABLE) internal/integration/flocktest
@@ -160,13 +191,18 @@ matrix-%: testenv ## Other versions of postgres, redis or mongodb (VERSIONS=)
 # --- Fault tests
 
 SMALL  := file postgres redis redis-sentinel redis-cluster redlock sqldb sqldb-postgres sqldb-sqlite
+CLOUDS := azblob dynamodb gcs s3
 TORTURE = go build -tags='sqlite alldrivers $(foreach b,$(LARGE),$(or $(filter $b,$(BACKEND)),no$b))' -o $(CACHE)/ ./internal/verify/torture/cmd/torture && $(CACHE)/torture
 
 torture: ## Kill and pause processes and servers under load (BACKEND=, FOR=1m)
 	$(TORTURE) -backend '$(or $(BACKEND),$(SMALL))' -for $(or $(FOR),1m)
 
 torture-long: BACKEND ?= $(SMALL) $(LARGE)
+torture-small: BACKEND = $(SMALL)
+torture-clusters: BACKEND = $(filter-out $(CLOUDS),$(LARGE))
+torture-clouds: BACKEND = $(CLOUDS)
 torture-long: ## The same until KILLS= processes were killed (BACKEND=)
+torture-long torture-small torture-clusters torture-clouds:
 	$(TORTURE) -backend '$(BACKEND)' -long -kills $(or $(KILLS),200) -write '$(PAGE)'
 
 # --- Generated docs. They need an idle machine.

@@ -55,9 +55,10 @@ jobs:
       go: "1.26" # the oldest that is supported; the nightly jobs have the newest
       minutes: 60
 
-  # What needs no server runs on the systems that have locks of their own.
+  # What needs no server runs on the systems that have locks of their own. These jobs have never
+  # run, so a failure is only a warning. Once they have passed, remove the mark and continue-on-error.
   systems:
-    name: ${{ matrix.os }}
+    name: ${{ matrix.os }}, unproven
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     strategy:
@@ -75,4 +76,9 @@ jobs:
         with:
           go-version: stable
           cache-dependency-path: "**/go.sum"
-      - run: make test-local
+      - id: test
+        run: make test-local
+        timeout-minutes: 25
+        continue-on-error: true
+      - if: steps.test.outcome == 'failure'
+        run: echo "::warning::make test-local has failed on $RUNNER_OS, where it has not passed before"

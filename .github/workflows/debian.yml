@@ -14,6 +14,12 @@ on:
       ref: # by default, the commit that started the workflow
         type: string
         default: ""
+      artifact: # the name under which logs and fuzz findings are uploaded; by default they are not
+        type: string
+        default: ""
+      optional: # A failure is shown, but does not fail the workflow.
+        type: boolean
+        default: false
       minutes:
         type: number
         required: true
@@ -25,6 +31,7 @@ jobs:
   run:
     runs-on: ubuntu-latest
     timeout-minutes: ${{ inputs.minutes }}
+    continue-on-error: ${{ inputs.optional }}
     container:
       image: mambaorg/micromamba:2-debian12
       # Tests leave orphans for init to collect, mount small file systems, and make private networks.
@@ -47,3 +54,13 @@ jobs:
       - run: bash -c "$COMMAND"
         env:
           COMMAND: ${{ inputs.command }}
+      - if: ${{ always() && inputs.artifact != '' }}
+        uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
+        with:
+          name: ${{ inputs.artifact }}
+          include-hidden-files: true
+          if-no-files-found: ignore
+          path: |
+            .cache/long
+            .cache/*/*.log
+            **/testdata/fuzz

@@ -10,24 +10,60 @@ permissions:
   contents: read
 
 jobs:
+  parts:
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    outputs:
+      list: ${{ steps.parts.outputs.list }}
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version: stable
+          cache: false
+      - id: parts
+        run: echo "list=$(make long-parts | jq -cR 'split(" ")')" >> "$GITHUB_OUTPUT"
+
   long:
-    name: ${{ matrix.command }}
+    name: ${{ matrix.part }}
+    needs: parts
     strategy:
       fail-fast: false
       matrix:
-        command:
-          - make test-long KILLS=1000
-          - make matrix-postgres
-          - make matrix-redis
-          - make vulncheck
+        part: ${{ fromJSON(needs.parts.outputs.list) }}
     uses: ./.github/workflows/debian.yml
     with:
-      command: ${{ matrix.command }}
+      command: make test-long LONG=${{ matrix.part }} KILLS=1000 || { tail -n 300 .cache/long/*/*.log; false; }
+      artifact: ${{ matrix.part }}
+      minutes: 60
+
+  # The part "mutants" has the sample of the next release. The day's sample shows which other tests are missing.
+  more-mutants:
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: make mutants SAMPLE="$(date -u +%y%j000)" MUTANTFLAGS=-since=
+      optional: true
+      minutes: 60
+
+  other:
+    name: ${{ matrix.target }}
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [matrix-postgres, matrix-redis, vulncheck]
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: make ${{ matrix.target }} SEED="$(date -u +%y%j000)"
+      artifact: ${{ matrix.target }}
       minutes: 300
 
   # Locks in a table, on databases that Debian lacks. Their servers run in containers.
+  # CockroachDB has never been tested. Once its job has passed, remove the mark and continue-on-error.
   table:
-    name: table (${{ matrix.mysql || matrix.cockroach }})
+    name: table (${{ matrix.mysql || matrix.cockroach }})${{ matrix.cockroach && ', unproven' || '' }}
+    continue-on-error: ${{ matrix.cockroach != '' }}
     runs-on: ubuntu-latest
     timeout-minutes: 60
     strategy:

@@ -1,0 +1,134 @@
+//go:build unix
+
+// Long runs the targets of make that are its arguments, each with a time limit and a log; see make test-long.
+//
+// It keeps the results in .cache/long, in a folder for each [release.State] of the code. A part runs once for a
+// state, whether it passes or fails, unless it is interrupted. All parts of a state get the same SEED, by default the first day's.
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/distlock/distlock-go/internal/tools/release"
+)
+
+func main() {
+	g := gate{out: os.Stdout, seed: os.Getenv("SEED"), today: time.Now()}
+	flag.DurationVar(&g.limit, "limit", 45*time.Minute, "the time after which a part has failed")
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	err := g.run(ctx, flag.Args())
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "test-long:", err)
+		os.Exit(1)
+	}
+}
+
+// A gate runs parts for one state of the code.
+type gate struct {
+	out   io.Writer
+	limit time.Duration
+	today time.Time
+	seed  string // may be empty before run
+	state string
+}
+
+const passed = "passed"
+
+func (g *gate) path(name string) string { return filepath.Join(".cache", "long", g.state, name) }
+
+func (g *gate) run(ctx context.Context, parts []string) (err error) {
+	if g.state, err = release.State("."); err != nil {
+		return err
+	}
+	if err := g.keepSeed(); err != nil {
+		return err
+	}
+	fmt.Fprintf(g.out, "the seed is %s, and the logs are in %s\n", g.seed, g.path(""))
+	var failed []string
+	for _, part := range parts {
+		fmt.Fprintf(g.out, "%-22s", part)
+		result, err := g.resultOf(ctx, part)
+		fmt.Fprintln(g.out, result)
+		if err != nil {
+			return err
+		}
+		if !strings.HasPrefix(result, passed) {
+			failed = append(failed, g.path(part+".log"))
+		}
+	}
+	if len(failed) > 0 {
+		return fmt.Errorf("%d of %d parts have failed; see %s", len(failed), len(parts), strings.Join(failed, " "))
+	}
+	return nil
+}
+
+func (g *gate) keepSeed() error {
+	if err := os.MkdirAll(g.path(""), 0o755); err != nil {
+		return err
+	}
+	kept, err := os.ReadFile(g.path("seed"))
+	// Tests count up from the seed, so each day has a thousand of its own.
+	g.seed = cmp.Or(g.seed, string(kept), g.today.UTC().Format("06002")+"000")
+	if err == nil && g.seed != string(kept) {
+		return fmt.Errorf("this code is being tested with SEED=%s; for another seed, run make PART SEED=%s", kept, g.seed)
+	}
+	return os.WriteFile(g.path("seed"), []byte(g.seed), 0o644)
+}
+
+// resultOf returns the kept result of a part. If there is none, it runs the part first.
+func (g *gate) resultOf(ctx context.Context, part string) (string, error) {
+	file := g.path(part + ".result")
+	if kept, err := os.ReadFile(file); err == nil {
+		return string(kept), nil
+	}
+	start := time.Now()
+	outcome, err := g.runPart(ctx, part)
+	if err != nil {
+		return "interrupted", err
+	}
+	result := fmt.Sprintf("%s after %v", outcome, time.Since(start).Round(time.Second))
+	if state, err := release.State("."); state != g.state {
+		return result, errors.Join(err, errors.New("the code has changed meanwhile, so this result is not kept; see git status"))
+	}
+	return result, os.WriteFile(file, []byte(result), 0o644)
+}
+
+func (g *gate) runPart(ctx context.Context, part string) (outcome string, err error) {
+	log, err := os.Create(g.path(part + ".log"))
+	if err != nil {
+		return "", err
+	}
+	defer log.Close()
+	limited, cancel := context.WithTimeout(ctx, g.limit)
+	defer cancel()
+	cmd := exec.CommandContext(limited, "make", part, "SEED="+g.seed)
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+	cmd.WaitDelay = time.Minute // for the servers to stop
+	if err := cmd.Start(); err != nil {
+		return "", err
+	}
+	switch err := cmd.Wait(); {
+	case err == nil:
+		return passed, nil
+	case limited.Err() != nil:
+		return "TIMED OUT", ctx.Err()
+	}
+	return "FAILED", nil
+}

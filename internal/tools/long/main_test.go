@@ -1,0 +1,68 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+const makefile = `
+good other: ; @echo $@ $(SEED) >>.cache/ran
+bad: ; @echo $@ $(SEED) >>.cache/ran; echo the cause; false
+slow: ; @sleep 1000
+edit: ; @echo edit >>code
+`
+
+func enterRepository(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("MAKEFLAGS", "")
+	require.NoError(t, exec.CommandContext(t.Context(), "git", "init").Run())
+	require.NoError(t, os.WriteFile("Makefile", []byte(makefile), 0o600))
+	require.NoError(t, os.WriteFile(".gitignore", []byte(".cache"), 0o600))
+}
+
+func onDay(t *testing.T, day int) *gate {
+	return &gate{out: t.Output(), limit: time.Hour, today: time.Date(2027, 1, day, 0, 0, 0, 0, time.UTC)}
+}
+
+func read(t *testing.T, path string) string {
+	text, err := os.ReadFile(path)
+	require.NoError(t, err)
+	return string(text)
+}
+
+func TestResultsAndTheSeedLastUntilTheCodeChanges(t *testing.T) {
+	enterRepository(t)
+	first := onDay(t, 1)
+	require.ErrorContains(t, first.run(t.Context(), []string{"bad", "good"}), "1 of 2 parts")
+	require.Contains(t, read(t, first.path("bad.log")), "the cause")
+	require.ErrorContains(t, onDay(t, 2).run(t.Context(), []string{"bad", "good", "other"}), "1 of 3 parts")
+
+	reseeded := onDay(t, 2)
+	reseeded.seed = "7"
+	require.ErrorContains(t, reseeded.run(t.Context(), []string{"bad"}), "SEED=27001000")
+
+	require.ErrorContains(t, onDay(t, 2).run(t.Context(), []string{"edit"}), "has changed")
+	require.NoFileExists(t, first.path("edit.result"))
+	require.NoError(t, onDay(t, 3).run(t.Context(), []string{"good"}))
+	require.Equal(t, "bad 27001000\ngood 27001000\nother 27001000\ngood 27003000\n", read(t, ".cache/ran"))
+}
+
+func TestATimeoutIsAFailureAndAnInterruptIsNone(t *testing.T) {
+	enterRepository(t)
+	g := onDay(t, 1)
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	require.ErrorIs(t, g.run(ctx, []string{"slow"}), context.DeadlineExceeded)
+	require.NoFileExists(t, g.path("slow.result"))
+
+	g.limit = time.Second
+	require.Error(t, g.run(t.Context(), []string{"slow"}))
+	require.Contains(t, read(t, g.path("slow.result")), "TIMED OUT")
+}
