@@ -16,6 +16,11 @@ type program struct {
 	// inMemory is for a server that has no setting to turn fsync off. On a disk that compilers are
 	// using, one write can take longer than a lease.
 	inMemory bool
+
+	// ownSession is for a server whose threads wait by calling sched_yield in a loop. Each call gives every busy process
+	// of the session a turn, whatever its nice value, so one request can take seconds. Linux schedules sessions as
+	// groups (autogroup), unless a cgroup controls the CPU.
+	ownSession bool
 }
 
 // launcher starts a program, as often as needed, in the same directory: as a process

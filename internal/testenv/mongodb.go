@@ -170,6 +170,7 @@ func (d *MongoDB) start(ctx context.Context, loc location, cfg MongoDBConfig) (e
 // mongodProgram returns the command line and the files of member i.
 func mongodProgram(cfg MongoDBConfig, i, port int) program {
 	p := program{files: map[string]string{"keyfile": "sharedByTheMembers"}, inMemory: true}
+	p.ownSession = cfg.Members <= 1 // Several sessions would leave the clients too little of the CPU.
 	if i < len(cfg.Env) {
 		p.env = cfg.Env[i]
 	}

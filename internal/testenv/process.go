@@ -66,7 +66,8 @@ func (l *processLauncher) command(ctx context.Context, path string, args ...stri
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Credential: l.user,
-		Setpgid:    true, // Ctrl-C goes only to the test, which then stops its servers.
+		Setsid:     l.program.ownSession,  // A session has a process group of its own too.
+		Setpgid:    !l.program.ownSession, // Ctrl-C goes only to the test, which then stops its servers.
 	}
 	dieWithParent(cmd.SysProcAttr)
 	return cmd
