@@ -11,14 +11,18 @@ import (
 	"path/filepath"
 )
 
-// build builds the packages with their mutants, and then the test program of each
+// build builds the packages with the chosen mutants, and then the test program of each
 // package, in tmp. It returns the numbers of the mutants that do not compile, which
 // the programs do not have.
-func (s *Search) build(ctx context.Context, tmp string, packages []*pkg) (uncompilable map[int]bool, err error) {
+func (s *Search) build(ctx context.Context, tmp string, packages []*pkg, chosen []Mutant) (uncompilable map[int]bool, err error) {
 	uncompilable = make(map[int]bool)
+	planted := make(map[int]bool)
+	for _, m := range chosen {
+		planted[m.number] = true
+	}
 	var overlay string
 	for {
-		if overlay, err = writeOverlay(tmp, mutated(packages, uncompilable)); err != nil {
+		if overlay, err = writeOverlay(tmp, mutated(packages, planted)); err != nil {
 			return nil, err
 		}
 		out, err := s.goCommand(ctx, "build", "-overlay", overlay, "./...").CombinedOutput()
@@ -31,6 +35,7 @@ func (s *Search) build(ctx context.Context, tmp string, packages []*pkg) (uncomp
 		}
 		for _, number := range blamed {
 			uncompilable[number] = true
+			delete(planted, number)
 		}
 	}
 	for i, p := range packages {
@@ -46,9 +51,8 @@ func (s *Search) build(ctx context.Context, tmp string, packages []*pkg) (uncomp
 	return uncompilable, nil
 }
 
-// mutated returns the sources of the packages, by path, with all mutants except those in
-// without.
-func mutated(packages []*pkg, without map[int]bool) map[string][]byte {
+// mutated returns the sources of the packages, by path, with the mutants whose numbers are in planted.
+func mutated(packages []*pkg, planted map[int]bool) map[string][]byte {
 	sources := make(map[string][]byte)
 	for _, p := range packages {
 		if len(p.files) == 0 {
@@ -58,7 +62,7 @@ func mutated(packages []*pkg, without map[int]bool) map[string][]byte {
 		for _, f := range p.files {
 			var with []Mutant
 			for _, m := range f.mutants {
-				if !without[m.number] {
+				if planted[m.number] {
 					with = append(with, m)
 				}
 			}

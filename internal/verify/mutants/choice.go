@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os/exec"
-	"regexp"
 	"strings"
 )
 
@@ -24,9 +23,6 @@ type Choice struct {
 
 	// Of the other mutants, about one in OneIn is chosen, by a hash of Seed and the mutant. 0 chooses none.
 	OneIn, Seed uint64
-
-	// Only, if not nil, leaves out every mutant whose key does not match.
-	Only *regexp.Regexp
 }
 
 // choose returns the chosen mutants, in the order of the sources. dir is the folder with all their files.
@@ -39,7 +35,6 @@ func (c Choice) choose(ctx context.Context, dir string, all []Mutant) (changed, 
 	}
 	for _, m := range all {
 		switch {
-		case c.Only != nil && !c.Only.MatchString(m.Key()):
 		case c.Since != "" && !old[m.function]:
 			changed = append(changed, m)
 		case c.samples(m):

@@ -4,7 +4,7 @@
 // notice. A mutant that no test notices is a missing test, or a line that does
 // nothing.
 //
-// A [Search] compiles all mutants at once, each behind a switch. It runs each test once without a mutant, to
+// A [Search] compiles its mutants at once, each behind a switch. It runs each test once without a mutant, to
 // learn which mutants the test reaches. Then it tries each mutant of its [Choice] on those tests only.
 package mutants
 

@@ -94,10 +94,23 @@ func (p *planter) text(n ast.Node) string {
 
 func (p *planter) statements(list []ast.Stmt) {
 	for _, s := range list {
-		if removable(s) {
+		if removable(s) && !p.isHousekeeping(s) {
 			p.plant(s, "removed", "if !"+p.on()+" { ", " }")
 		}
 		p.statement(s)
+	}
+}
+
+// isHousekeeping reports whether no test could notice that s is switched off: s only frees a timer before it expires,
+// or keeps a variable alive, as a call behind a switch does too.
+func (p *planter) isHousekeeping(s ast.Stmt) bool {
+	switch text := p.oneLine(s); text {
+	case "defer cancel()":
+		return strings.Contains(p.function, "context.WithTimeout") && !strings.Contains(p.function, "context.WithCancel")
+	case "defer timer.Stop()", "defer ticker.Stop()":
+		return !strings.Contains(p.function, "time.AfterFunc")
+	default:
+		return strings.HasPrefix(strings.TrimPrefix(text, "defer "), "runtime.KeepAlive(")
 	}
 }
 

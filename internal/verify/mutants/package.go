@@ -21,7 +21,7 @@ type pkg struct {
 	GoFiles               []string
 
 	files   []file // empty if the package only contributes tests
-	program string // the test program with all mutants; empty: the package has no tests
+	program string // the test program with the chosen mutants; empty: the package has no tests
 }
 
 // A file is a source file and its mutants.

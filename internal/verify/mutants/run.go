@@ -61,6 +61,7 @@ func (t *test) run(ctx context.Context, number int, limit time.Duration, env ...
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.Dir = t.pkg.Dir
 	cmd.Env = slices.Concat(os.Environ(), env, []string{fmt.Sprint(mutantEnv, "=", number), "TMPDIR=" + tmp, "DISTLOCK_TEST_NIGHTLY="})
+	cmd.Env = append(cmd.Env, "GOMAXPROCS=1") // That takes less CPU, and the order of goroutines varies less.
 	if number == 0 {
 		out, err = cmd.CombinedOutput()
 	} else {

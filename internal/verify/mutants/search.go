@@ -29,6 +29,9 @@ type Search struct {
 	Jobs   int            // how many tests run at a time; 0: one
 	Log    io.Writer      // gets a line for each mutant, as soon as it is judged
 
+	// Scopes restrict slow tests, which each survivor would have to pass.
+	Scopes []Scope
+
 	// Equivalent maps the keys of mutants that no test could detect to the reasons. An
 	// entry that matches no mutant fails the search, because the source has changed.
 	Equivalent map[string]string
@@ -37,8 +40,23 @@ type Search struct {
 	// which test has killed each mutant.
 	Cache string
 
+	// Only, if not nil, leaves out every mutant whose key does not match.
+	Only *regexp.Regexp
+
 	// Again leaves out the mutants that a test has killed in an earlier search.
 	Again bool
+}
+
+// A Scope lets some tests judge only the mutants in some files.
+type Scope struct {
+	Tests *regexp.Regexp // as Search.Skip
+	Files *regexp.Regexp
+}
+
+func (s *Search) inScope(t *test, m Mutant) bool {
+	return !slices.ContainsFunc(s.Scopes, func(scope Scope) bool {
+		return scope.Tests.MatchString(t.String()) && !scope.Files.MatchString(m.File)
+	})
 }
 
 // Run runs the search, first on the changed functions and then on the sample. If ctx ends meanwhile, the report has
@@ -68,7 +86,7 @@ func (s *Search) Run(ctx context.Context) (*Report, error) {
 		kills:   make(map[killSite]int),
 	}
 	s.readCache("killers", &t.killers)
-	if t.uncompilable, err = s.build(ctx, tmp, packages); err != nil {
+	if t.uncompilable, err = s.build(ctx, tmp, packages, slices.Concat(changed, sample)); err != nil {
 		return nil, err
 	}
 	if t.tests, err = s.survey(ctx, tmp, packages, t.noteProblem); err != nil {
@@ -109,7 +127,9 @@ func (t *trial) noteProblem(err error) {
 // start starts to try the mutants, whose outcomes go into tally.
 func (t *trial) start(ctx context.Context, mutants []Mutant, tally Tally) {
 	for _, m := range mutants {
-		if t.Again && t.lastKiller(m) != "" {
+		wanted := t.Only == nil || t.Only.MatchString(m.Key())
+		killedBefore := t.Again && t.lastKiller(m) != ""
+		if !wanted || killedBefore {
 			continue
 		}
 		t.running.Go(func() error {
@@ -171,7 +191,7 @@ func (t *trial) testsFor(m Mutant) (tests []*test) {
 	for _, test := range t.tests {
 		if test.String() == t.killers[m.Key()] {
 			tests = append(tests, test)
-		} else if _, reaches := slices.BinarySearch(test.Reaches, m.number); reaches {
+		} else if _, reaches := slices.BinarySearch(test.Reaches, m.number); reaches && t.inScope(test, m) {
 			tests = append(tests, test)
 			cost[test] = test.Duration / time.Duration(1+5*t.kills[killSite{m.function, test}])
 		}

@@ -99,6 +99,13 @@ func TestSurvivorsFailTheSearchUntilATestIsAdded(t *testing.T) {
 	require.Contains(t, again.String(), "2 of 5 mutants were left out")
 }
 
+func TestOnlyAndScopesNarrowASearch(t *testing.T) {
+	s := newSearch(t, module(t, source, checksMax))
+	s.Only = regexp.MustCompile("Grow")
+	s.Scopes = []Scope{{Tests: regexp.MustCompile(`/m\.Test$`), Files: regexp.MustCompile("other.go")}}
+	require.Equal(t, []string{"Grow: removed: n += 2"}, descriptions(run(t, s).Survivors()))
+}
+
 func TestChangedFunctionsAreChosen(t *testing.T) {
 	dir := module(t, source, checksMax)
 	for _, args := range []string{"init", "add .", "-c user.name=test -c user.email=test@example.com commit -m first"} {
@@ -107,17 +114,17 @@ func TestChangedFunctionsAreChosen(t *testing.T) {
 	edit := strings.NewReplacer("n += 2", "n += 3", "return b", "// A comment.\n\nreturn b")
 	all, err := mutate("moved.go", []byte("package m"+edit.Replace(source)), 1)
 	require.NoError(t, err)
-	changed, sample, err := Choice{Since: "HEAD", OneIn: 1, Only: regexp.MustCompile("Max|Grow")}.choose(t.Context(), filepath.Join(dir, "m"), all)
+	changed, sample, err := Choice{Since: "HEAD", OneIn: 1}.choose(t.Context(), filepath.Join(dir, "m"), all)
 	require.NoError(t, err)
 	require.Equal(t, []string{"Grow: removed: n += 3"}, descriptions(changed))
-	require.Len(t, sample, 2)
+	require.Len(t, sample, 4)
 }
 
 func TestTheSampleDependsOnTheSeedAndNotOnOtherCode(t *testing.T) {
 	sample := func(seed uint64, otherCode string) []string {
 		all, err := mutate("m.go", []byte("package m"+otherCode+"\nfunc f() {"+strings.Repeat("f();", 1000)+"}"), 1)
 		require.NoError(t, err)
-		_, chosen, err := Choice{Seed: seed, OneIn: 10, Only: regexp.MustCompile(": f: ")}.choose(t.Context(), ".", all)
+		_, chosen, err := Choice{Seed: seed, OneIn: 10}.choose(t.Context(), ".", all[len(all)-1000:])
 		require.NoError(t, err)
 		require.InDelta(t, 100, len(chosen), 30)
 		return descriptions(chosen)

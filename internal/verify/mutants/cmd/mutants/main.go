@@ -25,8 +25,12 @@ func main() {
 		Dir:    "core",
 		Judges: []string{"../internal/integration/jobtest"},
 		Skip:   regexp.MustCompile(`/locktest\.`), // These test the suite, on backends of their own.
-		Cache:  ".cache/mutants",
-		Log:    os.Stderr,
+		Scopes: []mutants.Scope{
+			{Tests: regexp.MustCompile(`/core\.Test.*Partition`), Files: regexp.MustCompile(`partition|roster|balance`)},
+			{Tests: regexp.MustCompile(`/jobtest\.`), Files: regexp.MustCompile(`calendar|decide`)},
+		},
+		Cache: ".cache/mutants",
+		Log:   os.Stderr,
 	}
 	s.Only = regexp.MustCompile("")
 	flag.StringVar(&s.Since, "since", release.Last(), "try all mutants of the functions that have changed since this `commit`")
@@ -34,7 +38,7 @@ func main() {
 	flag.Uint64Var(&s.Seed, "seed", 1, "the seed of that sample")
 	flag.TextVar(s.Only, "only", s.Only, "leave out the mutants whose \"file: function: defect\" does not match this `expression`")
 	flag.BoolVar(&s.Again, "again", false, "leave out the mutants that an earlier search has killed")
-	flag.IntVar(&s.Jobs, "jobs", runtime.NumCPU()+1, "how many tests run at a time")
+	flag.IntVar(&s.Jobs, "jobs", 3*runtime.NumCPU(), "how many tests run at a time; some only wait")
 	limit := flag.Duration("for", 42*time.Minute, "the time after which the remaining mutants are reported as untried")
 	flag.Parse()
 	if err := run(s, *limit); err != nil {
