@@ -1,0 +1,42 @@
+package core_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+)
+
+type printedError string
+
+func (printedError) Error() string       { return "exit status 1" }
+func (e printedError) JobOutput() string { return string(e) }
+
+func TestStatusHasTheOutputAndTheFirstTime(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		const failure = printedError("no such file")
+		since := time.Now().Add(-time.Hour)
+		job := f.daily("a", core.JobOptions{Since: since})
+		expectError(t, job.Run(t.Context(), func(context.Context) error { return failure }), failure)
+		if s := expectState(t, job, core.JobFailed); s.Output != string(failure) || !s.Since.Equal(since) {
+			t.Errorf("the status is %+v", s)
+		}
+	})
+}
+
+func TestProblemNamesTheStateOnce(t *testing.T) {
+	ended := func(state core.JobState, cause string) core.JobStatus {
+		return core.JobStatus{State: state, LastRun: &core.JobRun{Outcome: state, Error: cause}}
+	}
+	for want, status := range map[string]core.JobStatus{
+		"stopped by a signal":      ended(core.JobStopped, "stopped by a signal"),
+		"stopped: shutdown":        ended(core.JobStopped, "shutdown"),
+		"failed: stopped at row 3": ended(core.JobFailed, "stopped at row 3"),
+		"failed to start: no user": {State: core.JobFailed, StartError: "no user"},
+	} {
+		if got := status.Problem(); got != want {
+			t.Errorf("the problem is %q, want %q", got, want)
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package core_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	"github.com/distlock/distlock-go/core"
+)
+
+// A contextSpy keeps the context of its last acquire.
+type contextSpy struct {
+	core.Lock
+	ctx context.Context
+}
+
+func (l *contextSpy) Acquire(ctx context.Context) (core.Handle, error) {
+	l.ctx = ctx
+	return l.Lock.Acquire(ctx)
+}
+
+func TestAcquireAllFreesTheContextOfItsWait(t *testing.T) {
+	p := open(t, nil)
+	spy := &contextSpy{Lock: p.NewLock("a")}
+	h, err := core.AcquireAll(t.Context(), spy, p.NewLock("b"))
+	expectError(t, err, nil)
+	expectError(t, spy.ctx.Err(), context.Canceled)
+	expectError(t, h.Release(t.Context()), nil)
+}
+
+// A lazyHandle calls check in Err, as the handle of a file checks there that the file still exists.
+type lazyHandle struct {
+	core.Handle
+	check func()
+}
+
+func (h *lazyHandle) Err() error {
+	h.check()
+	return h.Handle.Err()
+}
+
+func TestHoldReportsALossThatOnlyErrDetects(t *testing.T) {
+	p := open(t, nil)
+	h, err := p.NewLock("a").Acquire(t.Context())
+	expectError(t, err, nil)
+	var removed atomic.Bool
+	lazy := &lazyHandle{h, func() {
+		if removed.Swap(false) {
+			lose(t, p, "a")
+		}
+	}}
+	expectError(t, core.Hold(t.Context(), lazy, func(context.Context) error {
+		removed.Store(true)
+		return nil
+	}), core.ErrLost)
+}
