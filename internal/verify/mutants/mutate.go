@@ -9,6 +9,7 @@ import (
 	"go/format"
 	"go/parser"
 	"go/token"
+	"regexp"
 	"strings"
 )
 
@@ -201,11 +202,17 @@ var mutatedOperator = map[token.Token]token.Token{
 // comparisons names the functions of switchSource.
 var comparisons = map[token.Token]string{token.LSS: "mutantLSS", token.LEQ: "mutantLEQ", token.GTR: "mutantGTR", token.GEQ: "mutantGEQ"}
 
+// readsClock matches a comparison whose mutant would only move a moment by one nanosecond.
+var readsClock = regexp.MustCompile(`\btime\.(Since|Until)\(`)
+
 // compare moves the comparisons in e by one, and swaps && and ||. The swapped expression
 // is inserted beside the original, and only one of them is evaluated.
 func (p *planter) compare(e ast.Expr) {
 	b, ok := e.(*ast.BinaryExpr)
 	if !ok {
+		return
+	}
+	if comparisons[b.Op] != "" && readsClock.Match(p.source(b)) {
 		return
 	}
 	op, mutable := mutatedOperator[b.Op]
