@@ -42,7 +42,7 @@ func TestNightlyDefectsOfPartitionGroupsAreFound(t *testing.T) {
 	locktest.Nightly(t)
 	const run = "func (g *PartitionGroup) Run(ctx context.Context, fn func(ctx context.Context, partition string) error) error {\n"
 	const releaseWhenToldToStop = `
-		original := fn
+		original := fn // of the program
 		fn = func(ctx context.Context, partition string) error {
 			context.AfterFunc(ctx, func() { Leading(ctx).Release(context.Background()) })
 			return original(ctx, partition)

@@ -54,7 +54,7 @@ var errAnswerNeeded = errors.New("the process has yet to answer the judge")
 func (c *controller) killSlot(a *workerSlot) (inside bool, err error) {
 	for _, arena := range c.arenas {
 		done := arena.BeginKill()
-		defer done()
+		defer done() //nolint:gocritic // Every arena waits until the kill is over.
 		if arena.Awaits(a.mask()) {
 			return false, errAnswerNeeded
 		}
