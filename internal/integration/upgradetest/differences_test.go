@@ -10,15 +10,7 @@ type difference struct {
 }
 
 // differences returns the expected differences, by the folder of the package. A new release empties the list.
-func differences() map[string][]difference {
-	return map[string][]difference{
-		"core": {{
-			test:   "TestMistakeIsLoggedAtOnce",
-			output: "leadership was lost",
-			reason: "The default log now also reports a lost leadership. The line about the mistake still follows.",
-		}},
-	}
-}
+func differences() map[string][]difference { return nil }
 
 // A changedRow is one row of a released table test that no longer holds. The other rows must still pass.
 type changedRow struct {
