@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -236,7 +237,6 @@ func newComposite() *composite {
 func (c *composite) add(h Handle) {
 	c.mu.Lock()
 	c.handles = append(c.handles, h)
-	i := len(c.handles) - 1
 	c.mu.Unlock()
 	ref := weak.Make(c)
 	if n, ok := h.(endNotifier); ok {
@@ -252,7 +252,7 @@ func (c *composite) add(h Handle) {
 		select {
 		case <-memberDone:
 			if c := ref.Value(); c != nil {
-				_ = c.end(c.members()[i].Err())
+				_ = c.Err() // Err finds the member, and ends c.
 			}
 		case <-compositeDone:
 		}
@@ -268,7 +268,16 @@ func (c *composite) addResult(h Handle, err error) error {
 	return err
 }
 
-// members returns the handles. The slice is only ever appended to.
+// sortByToken puts the members from that index on, which are permits of one semaphore, into the order of their grants.
+func (c *composite) sortByToken(from int) {
+	sorted := c.Handles()
+	slices.SortStableFunc(sorted[from:], func(a, b Handle) int { return cmp.Compare(a.Token(), b.Token()) })
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.handles = sorted
+}
+
+// members returns the handles. The elements of that slice never change.
 func (c *composite) members() []Handle {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -13,11 +15,11 @@ import (
 //	err := core.Do(ctx, core.Permits(p.NewSemaphore("gpu", 4), 2), train)
 //
 // Callers that want several permits collect them one caller at a time, so they cannot
-// deadlock. The collecting caller queues for each permit with the callers that want one, so
-// nobody starves. While the caller waits for its last permit, the permits that it already has
-// are idle, and that time counts towards their [Terms.MaxHold]. A process that is stopped
-// while it collects keeps only the permits that it has: waiters take the others within a few
-// seconds. After an outage in which its permits have expired, the caller collects them again.
+// deadlock. The collecting caller joins the queue of the callers that want one, with up to 256
+// permits at once, so nobody starves. While the caller waits for its last permit, the permits
+// that it already has are idle, and that time counts towards their [Terms.MaxHold]. A process
+// that is stopped while it collects delays others as that many stopped holders and waiters
+// would. After an outage in which its permits have expired, the caller collects them again.
 //
 // TryAcquire succeeds if n permits are free, however many callers try for n at the same time.
 // Permits are acquired one by one, so a try for more than are free holds the free permits for
@@ -82,18 +84,38 @@ func (s acquireStep) acquirePermits(ctx context.Context, c *composite) error {
 		return err
 	}
 	c.waits.granted()
-	err, _ = runAndRelease(ctx, gate, func(ctx context.Context) error {
-		for range s.count {
-			if err := c.addResult(s.lock.Acquire(ctx)); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	err, _ = runAndRelease(ctx, gate, func(ctx context.Context) error { return s.collect(ctx, c) })
 	if err != nil && errors.Is(gate.Err(), ErrLost) {
 		return gate.Err()
 	}
 	return err // With all permits held, a loss of the gate does not matter.
+}
+
+// maxQueuedPermits is the number of permits for which one caller waits at a time.
+const maxQueuedPermits = 256
+
+// collect waits for the permits side by side, because one after the other each would pass the whole queue. It adds
+// every granted permit to c, also after a failure, and returns the first error.
+func (s acquireStep) collect(ctx context.Context, c *composite) (first error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer c.sortByToken(len(c.members()))
+	var begun atomic.Int64
+	var failed sync.Once
+	var waits sync.WaitGroup
+	for range min(s.count, maxQueuedPermits) {
+		waits.Go(func() {
+			for begun.Add(1) <= int64(s.count) {
+				if err := c.addResult(s.lock.Acquire(ctx)); err != nil {
+					failed.Do(func() { first = err })
+					cancel()
+					return
+				}
+			}
+		})
+	}
+	waits.Wait()
+	return first
 }
 
 // bypassInterval is how often a waiter for the gate checks whether the permits are free.
