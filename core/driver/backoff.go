@@ -40,3 +40,17 @@ func Sleep(ctx context.Context, d time.Duration) error {
 		return ctx.Err()
 	}
 }
+
+// LimitPause shortens the pause of a waiter that polls, so that the waiter does not sleep through a release until it
+// gives up. The waiter sleeps for at most half of its remaining time, and has its last look two round trips and 10 ms
+// before the deadline. A later request would probably be cancelled in flight, so the pause then stays as it is.
+//
+// A zero deadline means none. roundTrip is 0 if it is unknown.
+func LimitPause(pause time.Duration, deadline time.Time, roundTrip time.Duration) time.Duration {
+	left := time.Until(deadline)
+	lastLook := 2*roundTrip + 10*time.Millisecond
+	if deadline.IsZero() || left <= lastLook {
+		return pause
+	}
+	return min(pause, left/2, left-lastLook)
+}

@@ -78,3 +78,38 @@ func TestSleepOfZeroInManyGoroutines(t *testing.T) {
 		}
 	})
 }
+
+func TestLimitPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const ms = time.Millisecond
+		for _, c := range []struct{ left, roundTrip, want time.Duration }{
+			{time.Hour, 0, time.Second},
+			{400 * ms, 0, 200 * ms},
+			{12 * ms, 0, 2 * ms},
+			{150 * ms, 50 * ms, 40 * ms},
+			{110 * ms, 50 * ms, time.Second},
+			{-ms, 0, time.Second},
+		} {
+			if got := LimitPause(time.Second, time.Now().Add(c.left), c.roundTrip); got != c.want {
+				t.Errorf("%+v: got %v", c, got)
+			}
+		}
+		if got := LimitPause(time.Second, time.Time{}, 0); got != time.Second {
+			t.Errorf("without a deadline: got %v", got)
+		}
+	})
+}
+
+func TestPollingWaitLooksBeforeItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := new(fakeBackend)
+		h := acquire(t, f.lock(f.engine(t, nil), "a"))
+		slow := f.engine(t, func(c *Config) { c.Backstop = Backstop{Min: time.Hour} })
+		time.AfterFunc(980*time.Millisecond, func() { _ = h.Release(t.Context()) })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := f.lock(slow, "a").Acquire(ctx); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -140,7 +140,7 @@ func (e *Engine) LastQueued(kind core.Kind, name string, gate bool) (deadline ti
 // error that neither matches core.ErrNotAcquired nor is marked by [MayPass]. Between two calls
 // Retry sleeps until w signals a change, but no longer than Config.Backstop, so that a missed
 // event delays the wake-up and never loses it. If w is nil, Retry polls. After a transient
-// error it retries within a second.
+// error it retries within a second. In both cases the pauses follow [LimitPause].
 //
 // Retry is exported for a [Queuer] that waits in stages, such as first for a turnstile and
 // then for the object behind it. busy, which may be nil, is called with the first error that
@@ -189,8 +189,13 @@ func (e *Engine) Retry(ctx context.Context, w Waker, busy func(error), try func(
 		} else {
 			outage.Reset()
 		}
+		pause := backoff.Next()
+		if wake == nil || transient {
+			deadline, _ := ctx.Deadline()
+			pause = LimitPause(pause, deadline, time.Since(sent))
+		}
 		if sleeps && wake != nil {
-			if sleeper.Sleep(ctx, backoff.Next()) {
+			if sleeper.Sleep(ctx, pause) {
 				backoff.Reset()
 			}
 			if ctx.Err() != nil {
@@ -201,7 +206,7 @@ func (e *Engine) Retry(ctx context.Context, w Waker, busy func(error), try func(
 		select {
 		case <-wake:
 			backoff.Reset()
-		case <-time.After(backoff.Next()):
+		case <-time.After(pause):
 		case <-ctx.Done():
 			return nil, err
 		}

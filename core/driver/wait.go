@@ -4,11 +4,16 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"time"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/internal/defaultlog"
 	"github.com/distlock/distlock-go/core/internal/wait"
 )
+
+// MaxWaitLease is the longest lease of a waiter, on a backend that cannot tell a dead waiter from a live one. So a
+// process that dies while it waits blocks the others for at most that time, however long its hold's lease would have been.
+const MaxWaitLease = 30 * time.Second
 
 // AsWait returns a context for a TryAcquire whose caller goes on to wait if the object is held.
 // A backend does not give such an attempt the shortcuts of a caller that tries only once, such as

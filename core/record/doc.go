@@ -10,7 +10,7 @@
 // state.go has all these functions. A hold is a lease, which the provider renews after each
 // third of its duration. The failures, and what follows from each:
 //
-//   - The process dies: its holds, and its places in the queue, expire after their lease.
+//   - The process dies: its holds expire after their lease. So do its places in the queue, whose lease is at most 30 s.
 //   - The process is paused, or loses the network: the handle is lost before the lease expires
 //     in the store, because the process counts the lease on its own clock, from before the
 //     request that started it.
@@ -107,7 +107,8 @@
 //
 // Waiters poll the record: the first one after an eighth of the time for which the object
 // has been held, within bounds that [Options].Poll sets, and those behind it less often. So a
-// lock that changes hands quickly is handed over quickly, and idle waiters cost little.
+// lock that changes hands quickly is handed over quickly, and idle waiters cost little. Near its deadline a
+// waiter polls more often; see [driver.LimitPause].
 //
 // If the store is a [Watcher], waiters do not poll, except after a waiter backoff. A release writes the next grant, and
 // the event carries the record, so the waiter holds the object without another request.

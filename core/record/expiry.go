@@ -52,6 +52,9 @@ func (timers leaseTimers) observe(s *state, lastLook, now time.Time) leaseTimers
 
 // An ownLease is what an attempt knows of the lease of its entry, while it waits and when it is granted.
 type ownLease struct {
+	// whileWaiting is the duration of the lease until the grant, in microseconds; see driver.MaxWaitLease.
+	whileWaiting int64
+
 	// confirmed is the local time before the last write that extended the lease and was confirmed.
 	// The stored lease began then or later.
 	confirmed time.Time
@@ -61,20 +64,35 @@ type ownLease struct {
 	maxExpires int64
 }
 
-// refreshAt returns the local time at which half of the lease has passed.
-func (l *ownLease) refreshAt(lease int64) time.Time {
-	return l.confirmed.Add(time.Duration(lease/2) * time.Microsecond)
+// refreshAt returns the local time at which half of a waiter's lease has passed.
+func (l *ownLease) refreshAt() time.Time {
+	return l.confirmed.Add(time.Duration(l.whileWaiting/2) * time.Microsecond)
 }
 
 // acquire calls s.acquire, and also reports whether that has extended the lease of e. If so, and once the
 // state is stored, the caller must set l.confirmed.
+//
+// If e.lease is longer than l.whileWaiting, the entry waits with the shorter lease, and gets the longer one when its
+// own attempt finds it granted. For a free object that is the same swap. The attempt holds only once it has seen the
+// longer lease stored, so exclusion never rests on the shorter one. For all other processes the change is a renewal.
+// If its reply is lost, l.confirmed stays earlier than the start of the stored lease, which is safe.
 func (l *ownLease) acquire(s *state, e entry, mayWait bool, t clockBounds) (at int, write, extended bool) {
-	e.expires = l.maxExpires
-	if at, write = s.acquire(e, mayWait, !t.local.Before(l.refreshAt(e.lease)), t); at < 0 {
+	whole := e.lease
+	if e.lease = l.whileWaiting; e.lease == whole { // A shorter lease must not inherit the expiry of a longer one.
+		e.expires = l.maxExpires
+	}
+	if at, write = s.acquire(e, mayWait, !t.local.Before(l.refreshAt()), t); at < 0 {
 		return at, write, false
 	}
-	l.maxExpires = max(l.maxExpires, s.entries[at].expires)
-	return at, write, write && s.entries[at].expires >= t.latest+e.lease
+	own := &s.entries[at]
+	if own.token != 0 && own.lease != whole {
+		own.lease = whole
+		own.expires = max(own.expires, l.maxExpires)
+		own.extend(t)
+		write = true
+	}
+	l.maxExpires = max(l.maxExpires, own.expires)
+	return at, write, write && own.expires >= t.latest+own.lease
 }
 
 // start returns the local time from which the holder of e may count its lease, which may have begun

@@ -54,6 +54,9 @@ func (c *claimer) withLease(lease time.Duration) (driver.Claimer, error) {
 	return other, nil
 }
 
+// waitLease returns the lease of an entry while it waits.
+func (c *claimer) waitLease() time.Duration { return min(c.lease, driver.MaxWaitLease) }
+
 // kindGate is the kind of the gates of semaphores, which Inspect and List do not show.
 const kindGate core.Kind = "gate"
 
@@ -70,196 +73,6 @@ func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
 		return nil, driver.MarkTransient(err)
 	}
 	return h, nil
-}
-
-// Wait implements driver.Queuer. The wait continues through transient errors.
-func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
-	h := c.newHold(ctx)
-	h.waitDeadline = waitDeadlineOf(ctx, true)
-	h.noteShortWait()
-	c.pauseForOverflow(ctx)
-	wakeup := c.p.waiters.add(h.id)
-	defer c.p.waiters.remove(h.id)
-	var w *watch
-	defer func() { c.p.watches.leave(w) }()
-	var lastErr error
-	var pause, maxAge time.Duration
-	retry := driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
-	slow := func() {
-		if err := c.p.exhausted(); err != nil {
-			lastErr = err
-			busy(err)
-		}
-	}
-	for {
-		reread := c.p.watches.rereadSignal(w)
-		s, t, err := h.acquire(ctx, true, maxAge, slow)
-		held := errors.Is(err, core.ErrNotAcquired)
-		switch {
-		case err == nil:
-			if errors.Is(lastErr, core.ErrNotAcquired) && reread == nil {
-				// The last holder often queues again, just after the read that has found this grant.
-				c.p.queues.refresh(ctx, c.key)
-			}
-			return h, nil
-		case ctx.Err() != nil || isPermanent(err):
-			h.abandon()
-			return nil, err
-		case errors.Is(err, errRestarted): // The engine begins another attempt later.
-			h.abandon()
-			return nil, driver.MarkTransient(err)
-		case held:
-			retry.Reset()
-			if pause = h.waiterBackoff(s, t); pause > 0 {
-				c.p.watches.leave(w)
-				w = nil
-				reread = nil
-				break
-			}
-			if w == nil {
-				w = c.p.watches.join(c.key)
-				reread = c.p.watches.rereadSignal(w)
-			}
-			pause = h.nextLook(s, t, reread != nil)
-		default:
-			pause = retry.Next()
-		}
-		if !driver.SameReason(lastErr, err) {
-			busy(err)
-		}
-		lastErr = err
-		maxAge = h.sleep(ctx, pause, held, wakeup, reread)
-		if ctx.Err() != nil {
-			h.abandon()
-			if held {
-				err = ctx.Err()
-			}
-			return nil, err
-		}
-	}
-}
-
-// sleep waits for the end of a pause, or for news. held says that the last look has succeeded, and reread is nil
-// without a watch. sleep returns the age up to which the next look may use a cached record.
-func (h *hold) sleep(ctx context.Context, pause time.Duration, held bool, wakeup, reread <-chan struct{}) (maxAge time.Duration) {
-	p := h.c.p
-	ifWoken := h.c.lease / 10 // Whoever woke this waiter has just cached the record.
-	if pause <= 0 {           // No timer, as in driver.Sleep.
-		select {
-		case <-wakeup:
-			return ifWoken
-		default:
-			return 0
-		}
-	}
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
-	var poll *plannedPoll
-	if held && reread == nil {
-		poll = p.polls.add(h.c.key, pause)
-		defer p.polls.remove(poll)
-	} else if held && h.overflows {
-		ow := &overflowWaiter{place: h.place, wake: timer, wakeAt: time.Now().Add(pause), spread: p.overflowSpread()}
-		p.waiters.addOverflow(h.c.key, ow)
-		defer p.waiters.removeOverflow(h.c.key, ow)
-		if s, err := decode(p.cache.get(h.c.key).Record); err == nil { // An event may have come since the last look.
-			p.waiters.wakeOverflow(h.c.key, s)
-		}
-	}
-	select {
-	case <-wakeup:
-		return ifWoken
-	case maxAge = <-poll.result():
-		return maxAge
-	case <-timer.C:
-		if poll != nil {
-			return p.polls.read(ctx, poll)
-		}
-		return pause / 2
-	case <-reread:
-	case <-ctx.Done():
-	}
-	return 0
-}
-
-// nextLook returns how long a waiter that has seen s may sleep.
-func (h *hold) nextLook(s *state, t clockBounds, watched bool) time.Duration {
-	switch {
-	case h.c.p.metering.shortQueue:
-		return h.shortQueuePause(s, t)
-	case h.overflows:
-		return h.overflowPause(s, t, watched)
-	case !h.hasEntry: // see acquireStep.mayJoin
-		return h.c.p.opts.Poll
-	case watched:
-		return h.watchTimeout(s, t)
-	}
-	pause := h.pollInterval(s, t, s.find(h.id)-s.holders())
-	if h.c.p.metering.enabled {
-		pause = max(pause, h.c.p.opts.Poll/10)
-	}
-	if t.inexact {
-		return min(pause, h.untilExpiry(s, t))
-	}
-	return pause
-}
-
-// maxQuickReads is how often, in one wait, the first waiter reads again without a pause, while the hold
-// is young. The shortest sleep of an idle process takes a millisecond, which is several reads.
-const maxQuickReads = 4
-
-// pollInterval returns how long a waiter without a watch should sleep; see Options.Poll.
-//
-// A granted object stays unused until its new holder reads the record. So while holds are short, the
-// pause is short too. Each read that finds the same hold lengthens it by half, which costs six reads
-// more than a pause of poll/10 from the start.
-func (h *hold) pollInterval(s *state, t clockBounds, ahead int) time.Duration {
-	n, poll := s.holders(), h.c.p.opts.Poll
-	held := time.Duration(t.latest-s.entries[n-1].since) * time.Microsecond
-	if held < -poll { // The clock was set back, so the age is unknown. This one gives a pause of poll at first.
-		held = max(8*poll, time.Since(h.waitDeadline.since))
-	}
-	roundTrip := h.c.p.clock.roundTrip()
-	if !t.inexact && held >= 0 && held < min(8*roundTrip, poll) {
-		return min(time.Duration(2*ahead)*roundTrip, h.c.lease/3) // A hand-over takes a read and a swap, so this pause hardly overshoots.
-	}
-	if held < poll/5 && ahead == 0 && h.quickReads < maxQuickReads {
-		h.quickReads++
-		return 0
-	}
-	shortest := min(max(held/2, poll/100), poll/10)
-	d := min(max(held/8, shortest), 10*poll)
-	// held includes the time for which the holder has slept through its grant. A pause above that would grow with each hand-over.
-	d = min(d*time.Duration(ahead+1), max(d, held/4, time.Duration(ahead)*roundTrip), h.c.lease/3)
-	return d - rand.N(d/8+1)
-}
-
-// watchTimeout returns how long a waiter with a watch may sleep. No event announces that its own entry
-// needs a renewal, or that a holder's lease has expired. And in case events get lost, the waiter reads the
-// record after a third of its lease.
-func (h *hold) watchTimeout(s *state, t clockBounds) time.Duration {
-	d := min(h.c.lease/3, time.Until(h.lease.refreshAt(h.newEntry().lease)))
-	return max(min(d, h.untilExpiry(s, t)), time.Millisecond)
-}
-
-// untilExpiry returns how long a waiter may sleep before it can remove a holder, or should store a holder's timer.
-func (h *hold) untilExpiry(s *state, t clockBounds) time.Duration {
-	d := h.c.lease
-	for _, e := range s.entries[:s.holders()] {
-		if !e.deadline.IsZero() {
-			d = min(d, time.Until(e.deadline))
-		}
-		if e.overdue(t) {
-			d = min(d, time.Until(h.saveTimersAt))
-		}
-		if from, ever := h.waitDeadline.trustsClockFrom(&e); t.inexact && ever && from.After(t.local) {
-			d = min(d, time.Until(from))
-		}
-		if left := e.expires - t.earliest; !e.external && left > 0 {
-			d = min(d, time.Duration(left+left/500)*time.Microsecond)
-		}
-	}
-	return max(d, time.Millisecond)
 }
 
 // otherLimit returns a different limit that somebody uses for the semaphore, or 0.
@@ -297,7 +110,7 @@ type hold struct {
 // newHold begins an attempt, which must end in abandon, Release or Export. The store reserves a connection
 // from the first request on, because the program may use all connections as soon as it has the handle.
 func (c *claimer) newHold(ctx context.Context) *hold {
-	h := &hold{c: c, id: rand.Uint64()}
+	h := &hold{c: c, id: rand.Uint64(), lease: ownLease{whileWaiting: c.waitLease().Milliseconds() * 1000}}
 	if pool, ok := c.p.store.(Pool); ok {
 		h.reserved.Store(true)
 		if err := pool.Reserve(); err != nil && !c.p.reserveReported.Swap(true) {
@@ -328,8 +141,8 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	c.begins = !h.hasEntry
 	switch {
 	case h.hasEntry: // The entry may be granted at any time, and needs its renewal.
-		c.maxBackoff = h.c.lease / 30
-		c.mayPauseUntil = h.lease.confirmed.Add(h.c.lease * 2 / 3)
+		c.maxBackoff = h.c.waitLease() / 30
+		c.mayPauseUntil = h.lease.confirmed.Add(h.c.waitLease() * 2 / 3)
 	case mayWait:
 		c.mayPauseUntil = time.Now().Add(h.c.lease)
 		c.stillWaits = func(s *state) bool { return s.pausedForRenewal && s.holder(h.id) == nil }
@@ -339,12 +152,18 @@ func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, 
 	err := h.c.p.queues.execute(ctx, &c, &h.pending)
 	switch {
 	case err == nil:
-		return c.state, a.t, a.finish(ctx, &c)
+		if err = a.finish(ctx, &c); errors.Is(err, errWaitLease) {
+			return h.acquire(ctx, mayWait, 0, slow)
+		}
+		return c.state, a.t, err
 	case errors.Is(err, ctx.Err()):
 		err = cmp.Or(h.obstacle(ctx, &c), err)
 	}
 	return nil, clockBounds{}, err
 }
+
+// errWaitLease means that an entry was granted after its own step, by the same swap, and so still has a waiter's lease.
+var errWaitLease = errors.New("the grant does not have its whole lease yet")
 
 var errPausedForRenewal = notReady(errors.New("another holder is late with its renewal, and acquires pause briefly to let that through"))
 
@@ -446,6 +265,9 @@ func (a *acquireStep) finish(ctx context.Context, c *change) error {
 	own := c.state.holder(h.id)
 	if own == nil {
 		return &core.HeldError{Holder: holderOf(h.c.kind, c.state.entries[0])}
+	}
+	if own.lease != h.newEntry().lease {
+		return errWaitLease
 	}
 	if err := h.c.p.restartGrace.confirm(ctx, h.c.lease, c.appliedAt); err != nil {
 		return err

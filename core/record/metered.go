@@ -120,8 +120,6 @@ func (h *hold) shortQueuePause(s *state, t clockBounds) time.Duration {
 	}
 	if at, limited := h.leavesQueueAt(); limited && h.hasEntry {
 		pause = min(pause, time.Until(at))
-	} else if limited { // The waiter must not sleep through a release until it gives up.
-		pause = min(pause, max(time.Until(h.waitDeadline.until)/2, poll/10))
 	}
 	return min(pause, h.untilExpiry(s, t))
 }

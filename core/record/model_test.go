@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"fmt"
 	"hash/maphash"
 	"slices"
@@ -22,6 +23,7 @@ func TestModel(t *testing.T) {
 	faulty := scenario{limits: two, faults: 1, ticks: 2, lease: 1}
 	inexact := scenario{limits: two, ticks: 2, lease: 2, spread: 1, skew: 2}
 	inexactFaulty := scenario{limits: two, faults: 1, ticks: 1, lease: 1, spread: 1, skew: 1}
+	shortWaits := scenario{limits: two, ticks: 2, lease: 2, waitLease: 1}
 	swept := scenario{limits: two, ticks: 1, lease: 2, sweep: true}
 	shared := scenario{limits: two[:1], ticks: 3, lease: 2, spread: 1, skew: 1, external: true}
 	erased := scenario{limits: two, ticks: 1, lease: 2, erases: true}
@@ -45,7 +47,11 @@ func TestModel(t *testing.T) {
 		{"another program takes the lock", shared, ""},
 		{"another program erases the holder", erased, ""},
 		{"waiters with clocks that differ by more than the allowance", scenario{limits: two, ticks: 2, lease: 2, spread: 3, waits: true}, ""},
+		{"waiters have a shorter lease", shortWaits, ""},
+		{"waiters have a shorter lease and a fault", scenario{limits: two, faults: 1, ticks: 1, lease: 2, waitLease: 1}, ""},
+		{"waiters have a shorter lease and clocks disagree", scenario{limits: two, ticks: 2, lease: 3, waitLease: 2, spread: 1, skew: 2}, ""},
 
+		{"a holder keeps the lease of a waiter", shortWaits.with(keepWaitLease), "hold it"},
 		{"a late swap is forgotten", faulty.with(ignorePendingSwap), "left behind"},
 		{"a lease counts from its reply", faulty.with(leaseFromReply), "hold it"},
 		{"a renewal restores a hold", renewing.with(renewalRestores), "hold it"},
@@ -77,6 +83,8 @@ type scenario struct {
 	ticks  int      // how far time advances
 	lease  int64
 
+	waitLease int64 // of a waiter; 0 is the lease
+
 	spread int64 // one of two clocks is so far ahead; the first process may see either, the others see that one
 	skew   int64 // see InexactClock
 
@@ -102,6 +110,7 @@ const (
 	swapRecreates
 	tinyRenewal
 	eraseEndsHolds
+	keepWaitLease
 )
 
 func (sc scenario) with(d defect) scenario {
@@ -412,11 +421,15 @@ func (sc scenario) finish(w *world, i int, old stored, s *state, t clockBounds, 
 
 func (sc scenario) acquire(w *world, i int, r stored, t clockBounds) {
 	s, a := w.load(i, r, t), &w.actors[i]
-	own := ownLease{confirmed: time.UnixMicro(a.confirmed), maxExpires: a.maxExpires}
+	own := ownLease{whileWaiting: cmp.Or(sc.waitLease, sc.lease) * tick, confirmed: time.UnixMicro(a.confirmed), maxExpires: a.maxExpires}
 	if sc.defect == leaseFromStoreClock {
 		own.confirmed = t.local
 	}
-	at, write, extended := own.acquire(s, entry{id: uint64(i + 1), limit: sc.limits[i], lease: sc.lease * tick}, true, t)
+	wanted := entry{id: uint64(i + 1), limit: sc.limits[i], lease: sc.lease * tick}
+	if sc.defect == keepWaitLease {
+		wanted.lease = own.whileWaiting
+	}
+	at, write, extended := own.acquire(s, wanted, true, t)
 	if t.inexact && sc.defect != forgetMaxExpires {
 		a.maxExpires = own.maxExpires
 	}

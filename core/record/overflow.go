@@ -74,7 +74,7 @@ func (c *claimer) places(s *state, t clockBounds) int {
 		return placesIfPolled
 	case c.kind == core.KindRWLock: // Readers are granted together, and one without an entry may miss that turn.
 		return placesIfWatched
-	case t.latest-s.entries[s.holders()].since < c.lease.Microseconds()/2:
+	case t.latest-s.entries[s.holders()].since < c.waitLease().Microseconds()/2:
 		return placesIfWatched
 	}
 	return placesIfIdle
@@ -109,7 +109,7 @@ func (h *hold) overflowPause(s *state, t clockBounds, watched bool) time.Duratio
 		longest = max(longest, e.duration())
 		left = max(left, time.Until(e.deadline))
 	}
-	lease := min(h.c.lease, longest)
+	lease := min(h.c.waitLease(), longest)
 	return min(lease/3-rand.N(lease/12+1), cmp.Or(left, lease))
 }
 

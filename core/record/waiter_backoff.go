@@ -74,12 +74,9 @@ func (h *hold) waiterBackoff(s *state, t clockBounds) time.Duration {
 	perTurn = min(perTurn, max(longestTurn, longestTurnRoundTrips*roundTrip))
 	shortest := min(time.Duration(ahead)*roundTrip, h.c.p.opts.Poll) // No turn takes less than a round trip.
 	estimate := min(perTurn*time.Duration(ahead)/2, 2*waited)
-	d := min(max(shortest, estimate), h.c.lease/10)
+	d := min(max(shortest, estimate), h.c.waitLease()/10)
 	if h.hasEntry {
 		d = min(d, h.watchTimeout(s, t))
-	}
-	if until := h.waitDeadline.until; !until.IsZero() { // The waiter must not sleep through a grant until it gives up.
-		d = min(d, max(time.Until(until)/2, time.Millisecond))
 	}
 	return d
 }

@@ -181,7 +181,7 @@ func (c *claim) Watch(lost func(cause error)) {
 
 // Release implements driver.Claim. A late or repeated deletion does no harm: either it names the
 // key's create revision, or no later attempt has this key. The import of an exported hold has the same key,
-// but an exported hold is never released.
+// but an exported hold is released only after its one import has failed.
 func (c *claim) Release(ctx context.Context) error {
 	if stop := c.stopWatch.Load(); stop != nil {
 		(*stop)()

@@ -72,6 +72,9 @@ func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 // Wait implements driver.Queuer. The attempt keeps its place through an outage that is shorter
 // than its lease.
 func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
+	if c.duration > driver.MaxWaitLease {
+		return c.waitOnShortLease(ctx, busy)
+	}
 	return c.attempt(ctx, c.m.ids.get, func(cl *claim) error {
 		q, err := cl.enqueue(ctx, false)
 		if err != nil || cl.token != 0 {
@@ -82,6 +85,35 @@ func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 		}
 		return err
 	})
+}
+
+// waitOnShortLease is Wait for a lease above driver.MaxWaitLease. The attempt waits on a lease of that length, and after the
+// grant it exports its key and imports it onto the long lease. So the proof is that of [Claimer.Import]: the key keeps
+// its place, and no late write of the waiter can move it back. If the import fails, the key is deleted from either lease.
+func (c *Claimer) waitOnShortLease(ctx context.Context, busy func(error)) (driver.Claim, error) {
+	free, held := c.Claim(ctx)
+	if !errors.Is(held, core.ErrNotAcquired) {
+		return free, held
+	}
+	c.m.Engine.Replied()
+	short := *c
+	short.duration = driver.MaxWaitLease
+	short.ownLease = false
+	granted, err := short.Wait(ctx, busy)
+	if err != nil {
+		return nil, err
+	}
+	waiter := granted.(*claim)
+	holder, err := c.Import(ctx, waiter.Export())
+	if err == nil {
+		waiter.detach(core.ErrReleased)
+		return holder, nil
+	}
+	c.m.Engine.GiveBack(waiter.Release)
+	if errors.Is(err, core.ErrLost) {
+		return nil, conn.Transient(errRetry)
+	}
+	return nil, err
 }
 
 // attempt calls take with a new claim, whose key ends in nextID(). take must either set the token, or

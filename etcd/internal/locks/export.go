@@ -108,7 +108,8 @@ func (c *Claimer) Import(ctx context.Context, text string) (driver.Claim, error)
 			stored = kvs[0]
 		}
 		cl.setStored(stored, result)
-		cl.token, cl.deleteOnlyIf = uint64(stored.ModRevision), []clientv3.Cmp{createdAt(cl.key, cl.created)}
+		cl.token = cl.entry().token(c.kind, stored.ModRevision)
+		cl.deleteOnlyIf = []clientv3.Cmp{createdAt(cl.key, cl.created)}
 		return nil
 	})
 }

@@ -155,6 +155,13 @@ func (s *sleeper) startPolling() {
 	})
 }
 
+// polls reports whether startPolling was called.
+func (s *sleeper) polls() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.timer != nil
+}
+
 // prepareFutex makes the next sleep wait on the file's futex, and reports whether it will. It
 // must be called before the attempt, so that any later increment ends that sleep at once.
 //
@@ -181,6 +188,9 @@ func (s *sleeper) prepareFutex(lf *lockfile.File) bool {
 
 // Sleep implements driver.Sleeper.
 func (s *sleeper) Sleep(ctx context.Context, d time.Duration) bool {
+	if deadline, ok := ctx.Deadline(); ok && s.polls() {
+		d = driver.LimitPause(d, deadline, 0)
+	}
 	if lf := s.nextFutex; lf != nil {
 		s.nextFutex = nil
 		return s.sleepOnFutex(ctx, lf, d)

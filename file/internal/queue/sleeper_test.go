@@ -1,8 +1,11 @@
 package queue
 
 import (
+	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/distlock/distlock-go/file/internal/fswatch"
 )
@@ -36,4 +39,17 @@ func TestReleaseWakes(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOnlyAPollingSleeperWakesBeforeItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, timer := range []*time.Timer{nil, time.NewTimer(time.Hour)} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			(&sleeper{timer: timer}).Sleep(ctx, time.Hour)
+			if polls := timer != nil; polls != (ctx.Err() == nil) {
+				t.Errorf("polls: %v; after the sleep the context has the error %v", polls, ctx.Err())
+			}
+			cancel()
+		}
+	})
 }

@@ -26,7 +26,7 @@ func (c *client) leases(t *testing.T) []clientv3.LeaseStatus {
 
 func TestARevokedLeaseEndsHoldsButNotWaits(t *testing.T) {
 	e := newServer(t)
-	p, c := newProvider(t, e)
+	p, c := newProviderWithOneLease(t, e)
 	h, second := acquire(t, p.NewLock("a")), acquire(t, p.NewLock("b"))
 	granted := startWait(t, p, p.NewLock("a"))
 	leases := c.leases(t)
@@ -175,7 +175,7 @@ func TestAWaitOutlastsASilentWatch(t *testing.T) {
 func TestAHandOverNeedsNoRead(t *testing.T) {
 	e := newServer(t)
 	holder, _ := newProvider(t, e)
-	p, c := newProvider(t, e)
+	p, c := newProviderWithOneLease(t, e)
 	for range 20 { // On a busy machine a poll may come in between.
 		h := acquire(t, holder.NewLock("a"))
 		granted := startWait(t, holder, p.NewLock("a"))

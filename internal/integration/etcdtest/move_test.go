@@ -55,7 +55,7 @@ func (c *client) keysOn(t *testing.T, id clientv3.LeaseID) (keys []string) {
 // A leader that resumes after a pause revokes the leases that it knew. The test does so in its place.
 func TestAFormerLeaderCannotRevokeARenewedHold(t *testing.T) {
 	e := newServer(t)
-	p, c := newProvider(t, e)
+	p, c := newProviderWithOneLease(t, e)
 	text, err := core.Export(t.Context(), acquire(t, p.NewLock("imported")))
 	require.NoError(t, err)
 	imported, err := core.Import(t.Context(), p.NewLock("imported"), text)

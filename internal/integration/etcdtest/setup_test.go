@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/etcd"
 	"github.com/distlock/distlock-go/internal/testenv"
@@ -144,6 +145,13 @@ func newProvider(t *testing.T, e *testenv.Etcd) (*etcd.Provider, *client) {
 	t.Helper()
 	c := newClient(t, e.Addrs()...)
 	return c.provider(t, etcd.Options{}), c
+}
+
+// newProviderWithOneLease is newProvider with the longest lease that holders and waiters share.
+func newProviderWithOneLease(t *testing.T, e *testenv.Etcd) (*etcd.Provider, *client) {
+	t.Helper()
+	c := newClient(t, e.Addrs()...)
+	return c.provider(t, etcd.Options{Lease: driver.MaxWaitLease}), c
 }
 
 // longTimeoutOptions are options for a URL that no stall of the machine trips.

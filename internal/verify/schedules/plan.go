@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/internal/verify/history"
 )
 
@@ -46,8 +47,19 @@ type Schedule struct {
 // defaultLease is the lease duration. All other times are derived from it.
 const defaultLease = 2 * time.Second
 
+// longLease is a lease that a waiter of core/record gets only with its grant.
+const longLease = driver.MaxWaitLease * 4 / 3
+
+// hasLongLease reports whether some acquires use longLease.
+func (s Schedule) hasLongLease() bool {
+	return s.Backend.usesRecords() && s.Defect == None && s.rng(11, 0).IntN(8) == 0
+}
+
 // releaseTimeout is the longest release.
 func (s Schedule) releaseTimeout() time.Duration {
+	if s.hasLongLease() {
+		return longLease / 2 // The limit after slow replies; see driver.Latency.
+	}
 	if s.Backend == Memory || s.Backend.usesRecords() {
 		return 5 * time.Second // these have no option for it
 	}
@@ -124,6 +136,9 @@ func (s Schedule) plan() plan {
 	p.valueBurst = []int{1, 4}[features.IntN(2)]
 	if s.Backend != RedLock { // All its holds have one lease.
 		p.ownLease = []time.Duration{0, defaultLease / 2, 2 * defaultLease}[features.IntN(3)]
+	}
+	if s.hasLongLease() {
+		p.ownLease = longLease
 	}
 	if s.Kind == history.Lock {
 		p.workload = []workload{holding, holding, holding, jobs, election}[features.IntN(5)]

@@ -176,6 +176,7 @@ func (qa *quorumAcquire) isTurn() bool {
 func (qa *quorumAcquire) awaitTurn(ctx context.Context) error {
 	p := qa.claimer.redlock.peers[qa.queueServer]
 	p.provider.Listen()
+	qa.waiter.PollUntil(ctx)
 	qa.rival, qa.turnEnd, qa.tries = "", time.Time{}, 0
 	qa.hasTurn.Store(false)
 	qa.awaited.Store(qa.waiter)

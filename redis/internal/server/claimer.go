@@ -391,6 +391,7 @@ requests:
 			}
 			continue
 		}
+		w.PollUntil(ctx)
 		for !gotGrant {
 			select {
 			case g, gotGrant = <-w.Grants:

@@ -343,7 +343,13 @@ func (wq *waitQueues) poll(q *waitQueue, asked []*Waiter) (time.Duration, error)
 	wq.mu.Lock()
 	defer wq.mu.Unlock()
 	q.failedPolls, q.clock = 0, calls[0].Clock
-	return wq.nextPoll(q, head, left, foreignHolder), nil
+	next := wq.nextPoll(q, head, left, foreignHolder)
+	if q.fastPolls > 0 {
+		for _, w := range q.waiters {
+			next = driver.LimitPause(next, w.deadline, time.Since(calls[0].Sent))
+		}
+	}
+	return next, nil
 }
 
 // retryDelay returns when to ask again after no reply.

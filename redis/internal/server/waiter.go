@@ -30,6 +30,7 @@ type Waiter struct {
 	resent      bool        // more than once
 	refusedAt   int64       // the server's time, ms, at which it last said that there is no grant; 0: never
 	ticket      int64       // its place, 0 for none yet
+	deadline    time.Time   // of the caller, or zero; see PollUntil
 	queued      bool        // the server has said that it queues
 	lastErr     error       // of the last poll
 	master      any         // in a cluster: the master of the object at the last reply
@@ -193,6 +194,18 @@ func (w *Waiter) Queued(reply AcquireReply) {
 	l.schedule(w.queue, l.nextPoll(w.queue, reply.rank == 0, reply.Left, reply.Holder != "" && !ours))
 	if reply.call.Sent.Before(l.resynced) {
 		l.schedule(w.queue, minPause) // The poll for missed messages has not covered this waiter.
+	}
+}
+
+// PollUntil makes the polls of a queued waiter follow driver.LimitPause for the deadline of ctx, while no message would
+// announce the release.
+func (w *Waiter) PollUntil(ctx context.Context) {
+	l := &w.c.p.queues
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	w.deadline, _ = ctx.Deadline()
+	if q := w.queue; q != nil && q.fastPolls > 0 && time.Now().Before(q.due) {
+		l.schedule(q, driver.LimitPause(time.Until(q.due), w.deadline, 0))
 	}
 }
 
