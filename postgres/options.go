@@ -49,8 +49,9 @@ type Options struct {
 	// replaces the wait that has lasted longest. The observer gets core.EventDegraded when polling
 	// begins, and core.EventRecovered a WaitSlice after it has ended.
 	//
-	// A lock that was granted after a wait may keep its connection. The provider keeps at most
-	// 2*MaxWaiters + 4 connections besides those that HoldsPerSession calls for. Default: 8.
+	// A lock that was granted after a wait may keep its connection. Plan for 2*MaxWaiters + 4
+	// connections besides those that HoldsPerSession calls for. The provider keeps more only
+	// while it holds many locks for which other processes have queued, and logs that. Default: 8.
 	MaxWaiters int
 
 	// MaxQueue limits how many processes wait in the server's queue for a lock while its holder does

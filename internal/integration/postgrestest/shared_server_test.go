@@ -310,12 +310,13 @@ func TestTakeoverOfManyLocksNeedsFewConnections(t *testing.T) {
 	require.LessOrEqual(t, query[int](t, c, "select count(distinct pid)"+locksHere), 3, "one for the wait, one for the polls, and one if a reply was late")
 }
 
-// A burst of waits opens a spare connection, which is closed long before IdleTimeout.
+// Holds of busy locks keep further connections, which are closed long before IdleTimeout.
 func TestConnectionsOfABurstOfWaitsAreClosed(t *testing.T) {
 	t.Parallel()
 	db, c := database(t)
 	user, userURL := role(t, db, c, "")
 	rival := open(t, db, nil)
+	second := open(t, db, &postgres.Options{WaitSlice: time.Hour})
 	p := open(t, userURL, &postgres.Options{
 		MaxWaiters: 1, IdleTimeout: time.Hour, WaitSlice: time.Hour,
 		PingInterval: 100 * time.Millisecond, PingTimeout: 30 * time.Second, ServerTimeout: time.Minute,
@@ -328,6 +329,14 @@ func TestConnectionsOfABurstOfWaitsAreClosed(t *testing.T) {
 		go func() { got <- acquire(t, p.NewLock(fmt.Sprint(i))) }()
 		require.Eventually(t, func() bool { return countAdvisoryLocks(t, c, false) == 1 }, hangs, tick, "the acquire waits at the server")
 		waitedOn[query[int](t, c, "select pid from pg_locks join pg_stat_activity using (pid) where not granted and usename = $1", user)] = true
+		if i >= 2 { // The provider tries to move these holds, and loses a turn.
+			next := make(chan core.Handle, 1)
+			go func() { next <- acquire(t, second.NewLock(fmt.Sprint(i))) }()
+			require.Eventually(t, func() bool { return countAdvisoryLocks(t, c, false) == 2 }, hangs, tick, "a rival waits behind it")
+			release(t, theirs)
+			theirs = <-next
+			require.Eventually(t, func() bool { return countAdvisoryLocks(t, c, false) == 1 }, hangs, tick, "the acquire waits again")
+		}
 		release(t, theirs)
 		held = append(held, <-got)
 	}

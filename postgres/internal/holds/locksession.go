@@ -15,6 +15,8 @@ type LockSession struct {
 	owner  sessionOwner
 	opened time.Time
 
+	keptFor *session.Key // of the last claim that could not be moved from here, or nil; guarded by the pool's lock
+
 	// load counts the holds and attempts of this session, and poolLoad those of all. They grow
 	// only under the pool's lock, or while the pool does not offer the session.
 	load     atomic.Int64

@@ -154,32 +154,15 @@ func (o *Object) tryPermit(ctx context.Context, s *LockSession, lazy *Listener, 
 	if lazy != nil {
 		r.notified = &lazy.notified
 	}
-	var ops []*session.Op
-	var others *session.Op
-	s.Lock()
-	slots := s.slots(o.Keys)
-	if slots.advertise(o.Limit) {
-		ops = append(ops, session.Simple(session.OpShare, o.Keys.LimitKey(o.Limit)).DropOnUndo())
-		if o.Pool.Observed {
-			others = session.Limits(o.Keys.Limits, min(o.Limit, maxAdvertisedLimit))
-			ops = append(ops, others)
-		}
-	}
-	slots.requests = append(slots.requests, r)
-	s.AddAndUnlock(append(ops, slots.nextOp()...)...)
+	slots, others := o.requestPermit(s, r)
 	lazy.flushIfNotified(s)
 
 	result := func() (*Claim, error) {
-		if err := attemptError(r.op, r.index < len(r.op.Numbers)); err != nil {
+		if err := r.err(); err != nil {
 			s.Unreserve()
 			return nil, err
 		}
-		c := o.newClaim(s)
-		c.slots, c.op.Key = slots, o.Keys.Slot(r.op.Numbers[r.index])
-		if r.op.Token != 0 {
-			c.token = r.op.Token + uint64(r.index)
-		}
-		return c, nil
+		return o.permitClaim(s, slots, r), nil
 	}
 	if err := o.Pool.Await(ctx, r.done, interrupt); err != nil {
 		if slots.withdraw(r) {
@@ -193,6 +176,34 @@ func (o *Object) tryPermit(ctx context.Context, s *LockSession, lazy *Listener, 
 		o.limits.Compare(ctx, o.Pool.Engine, o.Name, 0, o.Limit, int(slices.Max(others.Numbers)))
 	}
 	return result()
+}
+
+// requestPermit sends r. others is the op that looks for other limits, or nil.
+func (o *Object) requestPermit(s *LockSession, r *permitRequest) (slots *semaphoreSlots, others *session.Op) {
+	var ops []*session.Op
+	s.Lock()
+	slots = s.slots(o.Keys)
+	if slots.advertise(o.Limit) {
+		ops = append(ops, session.Simple(session.OpShare, o.Keys.LimitKey(o.Limit)).DropOnUndo())
+		if o.Pool.Observed {
+			others = session.Limits(o.Keys.Limits, min(o.Limit, maxAdvertisedLimit))
+			ops = append(ops, others)
+		}
+	}
+	slots.requests = append(slots.requests, r)
+	s.AddAndUnlock(append(ops, slots.nextOp()...)...)
+	return slots, others
+}
+
+// permitClaim returns the claim of a request that was granted.
+func (o *Object) permitClaim(s *LockSession, slots *semaphoreSlots, r *permitRequest) *Claim {
+	c := o.newClaim(s)
+	c.slots = slots
+	c.op.Key = o.Keys.Slot(r.op.Numbers[r.index])
+	if r.op.Token != 0 {
+		c.token = r.op.Token + uint64(r.index)
+	}
+	return c
 }
 
 // attemptError returns the error of an attempt whose op has finished, or nil.

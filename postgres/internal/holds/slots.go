@@ -11,14 +11,18 @@ import (
 
 // A permitRequest is one attempt at a permit.
 type permitRequest struct {
-	ctx      context.Context // the caller's, for the tracer
-	limit    int
-	notified *atomic.Bool  // of a lazy attempt, which becomes urgent when it is set; else nil
-	done     chan struct{} // closed when the following fields are valid
+	ctx        context.Context // the caller's, for the tracer
+	limit      int
+	behindGate bool          // another session of this process has the gate for the request
+	notified   *atomic.Bool  // of a lazy attempt, which becomes urgent when it is set; else nil
+	done       chan struct{} // closed when the following fields are valid
 
 	op    *session.Op // the statement that has served the request
 	index int         // of the request among those of the statement
 }
+
+// err returns the error of a request that is done, or nil if it was granted.
+func (r *permitRequest) err() error { return attemptError(r.op, r.index < len(r.op.Numbers)) }
 
 // semaphoreSlots are the slots of one semaphore on one session. The server would grant the
 // session a slot that it already holds, so each statement skips those. They must be known when the
@@ -61,13 +65,14 @@ func (s *semaphoreSlots) nextOp() []*session.Op {
 		return nil
 	}
 	limit, n := s.requests[0].limit, 1
-	for n < min(len(s.requests), session.MaxBatchOps) && s.requests[n].limit == limit {
+	behindGate := s.requests[0].behindGate
+	for n < min(len(s.requests), session.MaxBatchOps) && s.requests[n].limit == limit && s.requests[n].behindGate == behindGate {
 		n++
 	}
 	served, held := slices.Clone(s.requests[:n]), slices.Clone(s.held)
 	s.requests, s.inFlight = slices.Delete(s.requests, 0, n), true
 
-	o := session.TakePermits(s.keys.Data, limit, rand.N(limit), held, s.keys.Gate, n)
+	o := session.TakePermits(s.keys.Data, limit, rand.N(limit), held, s.keys.Gate, n, behindGate)
 	o.Ctx = served[0].ctx
 	o.Lazy = !slices.ContainsFunc(served, func(r *permitRequest) bool { return r.notified == nil || r.notified.Load() })
 	o.OnUndo(func() ([]*session.Op, bool) { return undoPermits(s.keys, limit, held) }).Then(func() {

@@ -232,9 +232,9 @@ const (
 // that it does not return. It skips the slots that this session holds ($4), because the server
 // would grant them again.
 //
-// $1 base, $2 limit, $3 first, $4 held slots, $5 gate, $6 number wanted.
+// $1 base, $2 limit, $3 first, $4 held slots, $5 gate, $6 number wanted, $7 skip the gates.
 const permitsSQL = `with recursive r(i, slot, got) as (
-	select 0::int8, -1::int8, 0 where case when pg_try_advisory_lock_shared($5::int8)
+	select 0::int8, -1::int8, 0 where case when $7::bool then true when pg_try_advisory_lock_shared($5::int8)
 		then case when pg_try_advisory_lock_shared($5::int8 # $2::int8) then true else not pg_advisory_unlock_shared($5::int8) end end
 	union all
 	select i + 1, s, got + (s >= 0)::int
@@ -244,7 +244,7 @@ const permitsSQL = `with recursive r(i, slot, got) as (
 			else -1 end as s
 		from r where got < $6::int4 and i < $2::int8 offset 0) y)
 select x.slots, case when x.slots is not null then {token} else 0 end, pg_backend_pid(),
-	case when x.n > 0 then case when pg_advisory_unlock_shared($5::int8 # $2::int8) then pg_advisory_unlock_shared($5::int8) end end
+	case when x.n > 0 and not $7::bool then case when pg_advisory_unlock_shared($5::int8 # $2::int8) then pg_advisory_unlock_shared($5::int8) end end
 from (select array_agg(slot) filter (where slot >= 0) as slots, count(*) as n from r offset 0) x`
 
 // valueTableSQL creates the table of values. Every role may use it, as every role that can connect

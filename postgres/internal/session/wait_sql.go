@@ -50,7 +50,7 @@ const heldSQL = `exists (select from pg_catalog.pg_locks where pid = pg_backend_
 		and classid::int8 << 32 | objid::int8 = {value} and objsubid = {space})`
 
 // undoAllSQL is for a session that holds nothing that it should keep. undoDataSQL is for one that
-// holds a turnstile or other locks, which it keeps.
+// holds a turnstile, which it keeps.
 const (
 	undoAllSQL  = "perform pg_advisory_unlock_all();"
 	undoDataSQL = `if ` + heldSQL + ` then

@@ -36,6 +36,10 @@ func (sw *serverWaiter) run() {
 // useNextSession gets a session and waits there.
 func (sw *serverWaiter) useNextSession(ctx context.Context) error {
 	s, err := sw.pool.BeginWait()
+	if errors.Is(err, holds.ErrNoFurtherSession) {
+		sw.pool.Warn(ctx, "other processes may pass a wait that has no connection", err)
+		err = nil
+	}
 	switch {
 	case err != nil && session.Transient(err):
 		sw.wait.setError(err)
@@ -59,7 +63,7 @@ func (sw *serverWaiter) useNextSession(ctx context.Context) error {
 		// lock becomes free, nobody takes it until the next process comes back.
 		sw.pool.CloseIfUnused(s)
 		sw.wait.markQueued() // Callers that join are waiting too.
-		_ = driver.Sleep(ctx, 3*sw.pool.WaitSlice+rand.N(3*sw.pool.WaitSlice))
+		_ = driver.Sleep(ctx, sw.wait.limitPause(3*sw.pool.WaitSlice+rand.N(3*sw.pool.WaitSlice)))
 	case state == granted && sw.wait.endIfEmpty():
 	case state == sessionLost, !s.Alive():
 		return sw.lossError(s)
@@ -81,10 +85,16 @@ func (sw *serverWaiter) lossError(s *holds.LockSession) error {
 // waitOn waits on one session, gives it back to the pool, and serves the callers. It returns the final state, and
 // the claims whose callers have left.
 func (sw *serverWaiter) waitOn(ctx context.Context, s *holds.LockSession) (_ waitState, spare []*holds.Claim) {
-	state, key, tokens := sw.runOn(ctx, s)
+	w := &sessionWait{Object: sw.wait.object, wait: sw.wait, session: s, maxQueue: sw.maxQueue, holder: sw.holder}
+	state, tokens := sw.runOn(ctx, w)
+	if w.permit != nil { // A withdrawal does not reach the session of the permit.
+		sw.wait.sender.detach(func() {})
+		sw.pool.EndWait(s)
+		return granted, sw.deliver(w.permit)
+	}
 	withdrawn := sw.wait.sender.detach(func() {
 		if state == granted {
-			spare = sw.serve(s, key, tokens)
+			spare = sw.serve(s, w.key, tokens)
 		}
 	})
 	if withdrawn {
@@ -108,29 +118,34 @@ func (sw *serverWaiter) serve(s *holds.LockSession, key session.Key, tokens []ui
 		claims = append(claims, sw.wait.object.Granted(s, key, token))
 	}
 	sw.pool.EndWait(s)
+	return sw.deliver(claims...)
+}
+
+// deliver gives claims to the callers, and returns those that are left.
+func (sw *serverWaiter) deliver(claims ...*holds.Claim) []*holds.Claim {
 	for len(claims) > 0 && sw.wait.deliver(claims[0]) {
 		claims = claims[1:]
 	}
 	return claims
 }
 
-// runOn runs a sessionWait, and returns its final state. After a grant it returns the key, and a token for each hold.
-func (sw *serverWaiter) runOn(ctx context.Context, s *holds.LockSession) (waitState, session.Key, []uint64) {
+// runOn runs a sessionWait, and returns its final state. After a grant it returns a token for each hold.
+func (sw *serverWaiter) runOn(ctx context.Context, w *sessionWait) (waitState, []uint64) {
 	if sw.wait.endIfEmpty() { // The callers have left while the session was being opened.
-		return stopped, session.Key{}, nil
+		return stopped, nil
 	}
 	ctx, yield := context.WithCancel(ctx)
 	defer yield()
 	sw.wait.setSession(yield)
 	defer sw.wait.setSession(nil)
-	w := &sessionWait{Object: sw.wait.object, wait: sw.wait, session: s, ctx: ctx, maxQueue: sw.maxQueue, holder: sw.holder}
+	w.ctx = ctx
 	state := w.firstState()
 	if w.holder != 0 { // The wait has checked the queue before.
 		state = checkingQueue
 	}
 	state = w.run(state)
 	if sw.holder = w.holder; state != granted {
-		return state, session.Key{}, nil
+		return state, nil
 	}
-	return granted, w.key, w.tokens()
+	return granted, w.tokens()
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/distlock/distlock-go/postgres/internal/holds"
@@ -27,7 +28,7 @@ const (
 	behindTurnstile                  // holds the turnstile, and waits for the reader-writer lock
 	behindGate                       // holds the gate, and polls for a slot
 
-	granted     // the session holds the lock
+	granted     // the session holds the lock, or sessionWait.permit is set
 	queueFull   // enough other processes wait; the session holds nothing
 	stopped     // the wait has ended, and any callers have an error; the session holds nothing
 	sessionLost // the session has ended or is stale, and the wait needs another
@@ -55,6 +56,7 @@ type sessionWait struct {
 	gateLimit int         // whose gate the wait uses; 0 is the main gate
 	key       session.Key // that was granted
 	token     uint64
+	permit    *holds.Claim // that was granted on another session, in place of key and token; or nil
 }
 
 // firstState returns the state of a session that holds nothing.
@@ -251,32 +253,25 @@ func (w *sessionWait) pollForSlot() waitState {
 	var released <-chan struct{}
 	quick, interval, countLimits := time.Millisecond, minPoll, false
 	for {
-		var limits *int32
-		if countLimits && w.gateLimit == 0 {
-			limits = &k.Limits
+		state, largerLimit := w.trySlot(flags, countLimits && w.gateLimit == 0)
+		if state != behindGate {
+			return state
 		}
-		o := w.do(session.TakeSlot(k.Data, w.Limit, rand.N(w.Limit), k.LimitGate(w.gateLimit), flags, limits).OnUndo(undoEverything))
-		switch {
-		case o.Err != nil:
-			return w.afterError(o.Err)
-		case len(o.Numbers) == 1 && o.Numbers[0] >= 0:
-			w.key, w.token = k.Slot(o.Numbers[0]), o.Token
-			return granted
-		case o.Reply > 0: // Somebody uses a larger limit.
-			state := w.unlockAll(atGate)
+		if largerLimit {
+			state = w.unlockAll(atGate)
 			w.gateLimit = w.Limit
 			return state
 		}
 		w.wait.markQueued()
-		delay := interval/2 + rand.N(interval)
+		delay := w.wait.limitPause(interval/2 + rand.N(interval))
 		if flags == nil {
 			if delay, quick = quick, 2*quick; delay > maxQuickPoll {
 				l := w.Pool.Listen(w.session, k.Flag)
 				defer l.Close() //nolint:gocritic // This runs only once.
 				flags, released, countLimits = []int64{w.Pool.Dialer.CommonFlag, k.Flag}, l.C, true
-				for _, f := range flags {
-					w.send(session.Simple(session.OpSetFlag, session.Int64Key(f)).DropOnUndo())
-				}
+				setFlag := func(f int64) *session.Op { return session.Simple(session.OpSetFlag, session.Int64Key(f)).DropOnUndo() }
+				w.send(setFlag(flags[0]))
+				w.do(setFlag(flags[1])) // The next attempt may use another session, and must come after this.
 				continue
 			}
 		}
@@ -293,6 +288,39 @@ func (w *sessionWait) pollForSlot() waitState {
 			}
 		}
 	}
+}
+
+// trySlot makes one attempt behind the gate. A grant also unlocks the gate and the notify flags. With countLimits, a
+// refused attempt reports whether somebody uses a larger limit.
+func (w *sessionWait) trySlot(flags []int64, countLimits bool) (_ waitState, largerLimit bool) {
+	var tried bool
+	if w.permit, tried = w.TryBehindGate(w.session); w.permit != nil {
+		w.unlockAll(granted) // If that fails the session has ended, which frees the gate too.
+		return granted, false
+	} else if tried {
+		return behindGate, countLimits && w.largerLimitInUse()
+	}
+	k := w.Keys
+	var limits *int32
+	if countLimits {
+		limits = &k.Limits
+	}
+	o := w.do(session.TakeSlot(k.Data, w.Limit, rand.N(w.Limit), k.LimitGate(w.gateLimit), flags, limits).OnUndo(undoEverything))
+	if o.Err != nil {
+		return w.afterError(o.Err), false
+	}
+	if len(o.Numbers) != 1 || o.Numbers[0] < 0 {
+		return behindGate, o.Reply > 0
+	}
+	w.key = k.Slot(o.Numbers[0])
+	w.token = o.Token
+	return granted, false
+}
+
+// largerLimitInUse reports whether a session advertises a larger limit for the semaphore.
+func (w *sessionWait) largerLimitInUse() bool {
+	o := w.do(session.Limits(w.Keys.Limits, w.Limit))
+	return o.Err == nil && slices.ContainsFunc(o.Numbers, func(limit int64) bool { return limit > int64(w.Limit) })
 }
 
 // tokens returns a token for each hold after a grant. Waiting readers are admitted together, in one

@@ -213,3 +213,19 @@ func isClosed(c <-chan struct{}) bool {
 		return false
 	}
 }
+
+func TestPollsWakeBeforeTheDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		w := newSharedWait(nil)
+		w.join(newCaller(t.Context()))
+		w.join(newCaller(ctx))
+		if pause := w.limitPause(time.Hour); pause >= time.Second {
+			t.Errorf("a shared wait pauses for %v", pause)
+		}
+		if new(pollingWait).Sleep(ctx, time.Hour); ctx.Err() != nil {
+			t.Error("a wait without a session has slept until its deadline")
+		}
+	})
+}

@@ -142,6 +142,16 @@ func (w *sharedWait) neededFor(limit time.Duration) (needed time.Duration) {
 	return needed
 }
 
+// limitPause is driver.LimitPause for all callers.
+func (w *sharedWait) limitPause(pause time.Duration) time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, c := range w.callers {
+		pause = driver.LimitPause(pause, c.deadline, 0)
+	}
+	return pause
+}
+
 func (w *sharedWait) callerCount() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()

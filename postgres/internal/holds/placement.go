@@ -1,0 +1,77 @@
+package holds
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/distlock/distlock-go/core/driver"
+)
+
+// This file keeps the holds that are granted after waits on few sessions. Progress comes first: a wait always gets a
+// session without holds, and a hold that cannot be moved keeps that session.
+
+// ShouldMove reports whether a claim that a wait has just got occupies one session too many. A lock that is known to be
+// busy stays, so a process that keeps using that lock loses a turn only once.
+func (o *Object) ShouldMove() bool {
+	p := o.Pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if o.Take == 0 || len(p.ready) <= p.sessionsForHolds() { // For permits, see TryBehindGate.
+		return false
+	}
+	busy := slices.ContainsFunc(p.ready, func(s *LockSession) bool { return s.keptFor != nil && *s.keptFor == o.Keys.Data })
+	return !busy && len(p.holding()) > p.sessionsForHolds()
+}
+
+// Keep records that a claim stays on the session of its wait, because its lock is too busy to be moved. It logs if
+// such claims and MaxWaiters waits need more connections than the manual tells users to plan for.
+func (o *Object) Keep(ctx context.Context, c driver.Claim) {
+	const planned = 4 // sessions for busy locks
+	p := o.Pool
+	p.mu.Lock()
+	c.(*Claim).session.keptFor = new(o.Keys.Data)
+	holding := len(p.holding())
+	p.mu.Unlock()
+	if holding > p.sessionsForHolds()+planned {
+		p.Warn(ctx, "more connections than usual are open", fmt.Errorf("%d have holds, because each hold of a busy lock keeps one; allow for that in max_connections, or use mode=table", holding))
+	}
+}
+
+// Warn writes a problem of the whole pool to the default log.
+func (p *Pool) Warn(ctx context.Context, message string, err error) {
+	driver.LogError(ctx, p.Engine.NewLock("", nil), message, err)
+}
+
+// permitSessions is the number of sessions with holds from which a waiter takes its permit on one of them. That keeps
+// the gate for one more round trip, which would halve the speed of a small semaphore with brief holds.
+const permitSessions = 4
+
+// TryBehindGate tries for a permit on a session that has other holds, for the waiter whose session has the semaphore's gate.
+// A claim takes over the reservation of that waiter. If tried is false, the waiter should try on its own session.
+//
+// The gate only orders waiters, so the attempt is an ordinary one that skips the gate. It is never abandoned: if
+// the statement fails it is undone, and if the reply is lost the session ends.
+func (o *Object) TryBehindGate(waiter *LockSession) (c *Claim, tried bool) {
+	p := o.Pool
+	p.mu.Lock()
+	holding := p.holding()
+	i := slices.IndexFunc(holding, p.hasRoom)
+	if len(holding) < min(permitSessions, p.sessionsForHolds()) || i < 0 {
+		p.mu.Unlock()
+		return nil, false
+	}
+	s := holding[i]
+	s.load.Add(1) // The load of the pool has this attempt already.
+	p.mu.Unlock()
+
+	r := &permitRequest{ctx: p.ctx, limit: o.Limit, behindGate: true, done: make(chan struct{})}
+	slots, _ := o.requestPermit(s, r)
+	<-r.done
+	if r.err() != nil {
+		s.load.Add(-1)
+		return nil, r.op.Err == nil
+	}
+	waiter.load.Add(-1)
+	return o.permitClaim(s, slots, r), true
+}
