@@ -5,6 +5,7 @@ package redistest
 import (
 	"context"
 	"fmt"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +18,11 @@ import (
 	"github.com/distlock/distlock-go/redis"
 )
 
+// pollingNetwork is a network that refuses the connection of a subscriber, which is the only one that simredis dials.
+type pollingNetwork struct{ faultyNetwork }
+
+func (*pollingNetwork) Dial() error { return syscall.ECONNREFUSED }
+
 // Without a subscription waiters poll, and must not sleep through a release until their deadline.
 func TestPollingWaitLooksBeforeItsDeadline(t *testing.T) {
 	for _, count := range []int{1, 3} {
@@ -24,8 +30,7 @@ func TestPollingWaitLooksBeforeItsDeadline(t *testing.T) {
 			var clients []goredis.UniversalClient
 			for i := range count {
 				server := simredis.New(time.Now)
-				server.Denied = []string{"SUBSCRIBE"}
-				client := server.Client(fmt.Sprint("simulated:", i+1), new(faultyNetwork))
+				client := server.Client(fmt.Sprint("simulated:", i+1), new(pollingNetwork))
 				t.Cleanup(func() { _ = client.Close() })
 				clients = append(clients, client)
 			}
