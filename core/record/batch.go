@@ -375,7 +375,7 @@ func (w *batchWriter) endSwap(version uint64, done bool, err error) {
 	w.p.queues.mu.Lock()
 	defer w.p.queues.mu.Unlock()
 	for _, c := range w.batch {
-		c.inFlight = false
+		c.inFlight = done && err == nil // A caller that gives up before deliver must still undo what was stored.
 		if err != nil {
 			c.lostReply = true
 			c.pending = c.pending.add(version, err)

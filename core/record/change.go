@@ -54,7 +54,7 @@ type change struct {
 	failures    int
 	inBatch     bool   // a writer has taken the change from the queue
 	cancelled   bool   // the caller has given up
-	inFlight    bool   // the change is part of a swap in flight
+	inFlight    bool   // the change is part of a swap in flight, or of a stored one whose result was not delivered
 	sentVersion uint64 // the version that this swap expects
 
 	// What would last have been stored but for a pause for a late holder, or nil, and when. Both are guarded

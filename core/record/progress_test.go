@@ -11,6 +11,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/record"
+	"github.com/distlock/distlock-go/core/record/recordtest"
 )
 
 // checkShortWaits releases an old hold at several moments of a wait of that length, and at the latest margin before its end.
@@ -149,4 +150,36 @@ func TestOnlyALongLeaseCostsAWriteAfterTheGrant(t *testing.T) {
 			release(t, h)
 		}
 	}, "plain")
+}
+
+// A lateCanceller ends a call when the writer frees its slot, which is between a stored swap and the delivery of its result.
+type lateCanceller struct {
+	recordtest.Memory
+	cancel context.CancelFunc
+}
+
+func (*lateCanceller) Reserve() error { return nil }
+func (*lateCanceller) Unreserve()     {}
+
+func (l *lateCanceller) MaxConns() int {
+	if r, _ := l.Read(context.Background(), "la"); len(r.Value) > 0 {
+		l.cancel()
+		time.Sleep(ms)
+	}
+	return 0
+}
+
+func TestAcquireThatIsCancelledJustAfterItsSwapLeavesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		store := &lateCanceller{cancel: cancel}
+		if _, err := open(t, store, record.Options{}).NewLock("a").Acquire(ctx); !errors.Is(err, context.Canceled) {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		if r, _ := store.Read(t.Context(), "la"); len(r.Value) > 0 {
+			t.Error("the lock is still held")
+		}
+	})
 }
