@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -15,10 +13,10 @@ import (
 //	err := core.Do(ctx, core.Permits(p.NewSemaphore("gpu", 4), 2), train)
 //
 // Callers that want several permits collect them one caller at a time, so they cannot
-// deadlock. The collecting caller joins the queue of the callers that want one, with up to 256
+// deadlock. The collecting caller joins the queue of the callers that want one, with up to 32
 // permits at once, so nobody starves. While the caller waits for its last permit, the permits
 // that it already has are idle, and that time counts towards their [Terms.MaxHold]. A process
-// that is stopped while it collects delays others as that many stopped holders and waiters
+// that dies or is stopped while it collects can keep all n permits, as a holder
 // would. After an outage in which its permits have expired, the caller collects them again.
 //
 // TryAcquire succeeds if n permits are free, however many callers try for n at the same time.
@@ -92,29 +90,53 @@ func (s acquireStep) acquirePermits(ctx context.Context, c *composite) error {
 }
 
 // maxQueuedPermits is the number of permits for which one caller waits at a time.
-const maxQueuedPermits = 256
+const maxQueuedPermits = 32
 
 // collect waits for the permits side by side, because one after the other each would pass the whole queue. It adds
-// every granted permit to c, also after a failure, and returns the first error.
+// every granted permit to c, also after a failure. It returns the first error, and passes a panic on to its caller.
 func (s acquireStep) collect(ctx context.Context, c *composite) (first error) {
-	ctx, cancel := context.WithCancel(ctx)
+	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer c.sortByToken(len(c.members()))
-	var begun atomic.Int64
-	var failed sync.Once
-	var waits sync.WaitGroup
-	for range min(s.count, maxQueuedPermits) {
-		waits.Go(func() {
-			for begun.Add(1) <= int64(s.count) {
-				if err := c.addResult(s.lock.Acquire(ctx)); err != nil {
-					failed.Do(func() { first = err })
-					cancel()
-					return
-				}
-			}
-		})
+	type result struct {
+		err      error
+		panicked any
 	}
-	waits.Wait()
+	results := make(chan result)
+	acquireOne := func() {
+		r := result{err: context.Canceled} // This stays if Acquire does not return.
+		defer func() {
+			r.panicked = recover()
+			results <- r
+		}()
+		r.err = c.addResult(s.lock.Acquire(waiting))
+	}
+	var panicked any
+	begun := 0
+	for ended := 0; ; ended++ {
+		for ; first == nil && begun < min(s.count, ended+maxQueuedPermits); begun++ {
+			go acquireOne()
+		}
+		if ended == begun {
+			break
+		}
+		r := <-results
+		if r.err == nil {
+			continue
+		}
+		// When ctx ends, some requests may have had no reply yet. That is no outage if another one has found a holder.
+		foundHolder := ctx.Err() != nil && errors.Is(r.err, ErrNotAcquired)
+		if first == nil || foundHolder {
+			first = r.err
+		}
+		if r.panicked != nil {
+			panicked = r.panicked
+		}
+		cancel()
+	}
+	if panicked != nil {
+		panic(panicked)
+	}
 	return first
 }
 
