@@ -43,7 +43,7 @@ func TestHandedOverHoldsKeepFewConnections(t *testing.T) {
 	}
 	wait := func(p core.Provider, name string) <-chan core.Handle {
 		got := make(chan core.Handle, 1)
-		go func() { got <- acquire(t, p.NewLock(name)) }()
+		go func() { got <- acquireWithoutDeadline(t, p.NewLock(name)) }()
 		return got
 	}
 	for i := range 12 {
@@ -104,6 +104,36 @@ func TestHandedOverHoldsKeepFewConnections(t *testing.T) {
 		competeUntilServed(t, kind, p, append(rivals, open(t, db, opts), open(t, db, opts)))
 	}
 	require.Eventually(t, func() bool { return holding() == usual+busyLocks }, hangs, tick)
+}
+
+func acquireWithoutDeadline(t *testing.T, l core.Lock) core.Handle {
+	h, err := l.Acquire(t.Context())
+	assert.NoError(t, err)
+	return h
+}
+
+// A hold is moved to a shared connection only if no rival would get the lock meanwhile.
+func TestWaitWithADeadlineLosesNoTurn(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	user, userURL := role(t, db, c, "")
+	opts := &postgres.Options{MaxWaiters: 1, WaitSlice: time.Hour}
+	holder := open(t, db, opts)
+	rival := open(t, db, opts)
+	p := open(t, userURL, opts)
+	for i, connections := range []int{1, 2, 2, 3} {
+		theirs := acquire(t, holder.NewLock(fmt.Sprint(i)))
+		mine := make(chan core.Handle)
+		go func() { mine <- acquireWithoutDeadline(t, core.Within(p.NewLock(fmt.Sprint(i)), hangs)) }()
+		require.Eventually(t, func() bool { return countAdvisoryLocks(t, c, false) == 1 }, hangs, tick)
+		if i == 3 {
+			go core.Do(t.Context(), rival.NewLock("3"), func(ctx context.Context) error { <-ctx.Done(); return nil })
+			require.Eventually(t, func() bool { return countAdvisoryLocks(t, c, false) == 2 }, hangs, tick)
+		}
+		release(t, theirs)
+		core.Keep(<-mine)
+		require.Equal(t, connections, query[int](t, c, "select count(distinct pid) from pg_locks join pg_stat_activity using (pid) where locktype = 'advisory' and usename = $1", user))
+	}
 }
 
 func TestWaitGoesOnIfItsConnectionIsRefused(t *testing.T) {

@@ -326,7 +326,7 @@ func TestConnectionsOfABurstOfWaitsAreClosed(t *testing.T) {
 	for i := range 6 {
 		theirs := acquire(t, rival.NewLock(fmt.Sprint(i)))
 		got := make(chan core.Handle, 1)
-		go func() { got <- acquire(t, p.NewLock(fmt.Sprint(i))) }()
+		go func() { got <- acquireWithoutDeadline(t, p.NewLock(fmt.Sprint(i))) }()
 		require.Eventually(t, func() bool { return countAdvisoryLocks(t, c, false) == 1 }, hangs, tick, "the acquire waits at the server")
 		waitedOn[query[int](t, c, "select pid from pg_locks join pg_stat_activity using (pid) where not granted and usename = $1", user)] = true
 		if i >= 2 { // The provider tries to move these holds, and loses a turn.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/postgres/internal/session"
 )
 
 // This file keeps the holds that are granted after waits on few sessions. Progress comes first: a wait always gets a
@@ -22,6 +23,19 @@ func (o *Object) ShouldMove() bool {
 	}
 	busy := slices.ContainsFunc(p.ready, func(s *LockSession) bool { return s.keptFor != nil && *s.keptFor == o.Keys.Data })
 	return !busy && len(p.holding()) > p.sessionsForHolds()
+}
+
+// IsAwaited reports whether another process waits for the object of a claim, or true if that is not known.
+func (o *Object) IsAwaited(ctx context.Context, c driver.Claim) bool {
+	atLock := session.QueueLength(o.Keys.Data)
+	atTurnstile := session.QueueLength(session.Int64Key(o.Keys.Gate))
+	c.(*Claim).session.Add(atLock, atTurnstile)
+	for _, op := range []*session.Op{atLock, atTurnstile} {
+		if o.Pool.Await(ctx, op.Done, nil) != nil || len(op.Numbers) != 2 {
+			return true
+		}
+	}
+	return atLock.Numbers[1] > 0 || atTurnstile.Numbers[0] != 0
 }
 
 // Keep records that a claim stays on the session of its wait, because its lock is too busy to be moved. It logs if
