@@ -11,6 +11,7 @@ LIBRARIES := $(filter-out distlock/cmd/distlock,$(PUBLISHED:./%=%))
 PORTABLE  := core file distlock/cmd/distlock
 # Build tags can leave the large drivers out.
 LARGE     := $(patsubst distlock/all/%_off_gen.go,%,$(wildcard distlock/all/*_off_gen.go))
+CLOUDS    := azblob dynamodb gcs s3
 CACHE     := $(CURDIR)/.cache
 
 # The Docker client would be half of all code to compile, so it needs a daemon or a named image.
@@ -91,7 +92,7 @@ test-local: ## Tests that need no server
 
 # --- Long tests. Each part must take well under 45 minutes on two cores. mutants is first, because its findings change tests.
 
-NIGHTLY := nightly-libraries nightly-integration nightly-tool nightly-upgrades nightly-failovers
+NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-integration nightly-tool nightly-upgrades nightly-failovers
 LONG    ?= mutants apidiff cross model schedules year fuzz defects $(NIGHTLY) oldest torture-small torture-clusters torture-clouds \
 	test-windows test-qemu packaging packaging-binaries
 
@@ -116,13 +117,22 @@ test-nightly: testenv ## The TestNightly… of PKG= (NEED=, SEED=, TESTFLAGS=)
 
 WITH_NIGHTLY = $(filter-out %/redlockmodel/ %/packaging/,$(call having,TestNightly,TestNightlyDefects))
 FAILOVERS   := $(INTEG)/failovertest/ $(INTEG)/haproxytest/
+SIMULATIONS := ./core/% %/jobtest/ %/schedules/
 THOUSAND    := TestNightlyRunnersOfAThousandLines
 
+# Tests in virtual time use all the CPU that they get, so no server runs beside them.
+nightly-simulations:
+	@$(MAKE) test-nightly PKG='$(filter $(SIMULATIONS),$(WITH_NIGHTLY))' NEED=none
+
 nightly-libraries:
-	@$(MAKE) test-nightly PKG='$(filter-out ./internal/%,$(WITH_NIGHTLY))'
+	@$(MAKE) test-nightly PKG='$(filter-out ./internal/% $(SIMULATIONS) $(CLOUDS:%=./%/),$(WITH_NIGHTLY))' NEED=auto
+
+# Azurite stays busy long after its tests.
+nightly-clouds:
+	@$(MAKE) test-nightly PKG='$(filter $(CLOUDS:%=./%/),$(WITH_NIGHTLY))'
 
 nightly-integration:
-	@$(MAKE) test-nightly PKG='$(filter-out $(FAILOVERS) %/tooltest/ %/upgradetest/,$(filter ./internal/%,$(WITH_NIGHTLY)))'
+	@$(MAKE) test-nightly PKG='$(filter-out $(SIMULATIONS) $(FAILOVERS) %/tooltest/ %/upgradetest/,$(filter ./internal/%,$(WITH_NIGHTLY)))'
 	@$(MAKE) test-nightly PKG=./internal/bench/compare PARTFLAGS='-race=false -tags=alldrivers'
 
 # A thousand commands run alone: each has a session, to which Linux gives as much CPU as to all other tests together.
@@ -191,7 +201,6 @@ matrix-%: testenv ## Other versions of postgres, redis or mongodb (VERSIONS=)
 # --- Fault tests
 
 SMALL  := file postgres redis redis-sentinel redis-cluster redlock sqldb sqldb-postgres sqldb-sqlite
-CLOUDS := azblob dynamodb gcs s3
 TORTURE = go build -tags='sqlite alldrivers $(foreach b,$(LARGE),$(or $(filter $b,$(BACKEND)),no$b))' -o $(CACHE)/ ./internal/verify/torture/cmd/torture && $(CACHE)/torture
 
 torture: ## Kill and pause processes and servers under load (BACKEND=, FOR=1m)

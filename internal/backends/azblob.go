@@ -16,7 +16,7 @@ import (
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
-// azblobBackend describes the test server. make generate copies this file from the backend's folder to internal/backends.
+// azblobBackend describes the test server.
 func azblobBackend() Backend {
 	const noTLS = "the test server has no TLS"
 	return Backend{

@@ -15,7 +15,7 @@ import (
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
-// dynamodbBackend describes the test server. make generate copies this file from the backend's folder to internal/backends.
+// dynamodbBackend describes the test server.
 func dynamodbBackend() Backend {
 	const (
 		noLogins = "dynalite checks no login; the module's tests have the replies of AWS"

@@ -13,7 +13,7 @@ import (
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
-// etcdBackend describes the test servers. make generate copies this file from the backend's folder to internal/backends.
+// etcdBackend describes the test servers.
 func etcdBackend() Backend {
 	return Backend{
 		Exports: true, Lease: 15 * time.Second, Collected: "nothing to remove",

@@ -12,7 +12,7 @@ import (
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
-// gcsBackend describes the test server. make generate copies this file from the backend's folder to internal/backends.
+// gcsBackend describes the test server.
 func gcsBackend() Backend {
 	const noTLS = "the test server has no TLS"
 	return Backend{

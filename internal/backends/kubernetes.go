@@ -14,7 +14,7 @@ import (
 	"github.com/distlock/distlock-go/internal/testenv"
 )
 
-// kubernetesBackend describes the test servers. make generate copies this file from the backend's folder to internal/backends.
+// kubernetesBackend describes the test servers.
 func kubernetesBackend() Backend {
 	return Backend{
 		Exports: true, Lease: 15 * time.Second, Collected: "0 records were removed",

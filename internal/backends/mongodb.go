@@ -16,7 +16,7 @@ import (
 // mongodbTortureLease outlasts most elections, which begin after a second.
 const mongodbTortureLease = 3 * time.Second
 
-// mongodbBackend describes the test servers. make generate copies this file from the backend's folder to internal/backends.
+// mongodbBackend describes the test servers.
 func mongodbBackend() Backend {
 	return Backend{
 		Exports: true, Lease: 30 * time.Second, Collected: "0 records were removed",

@@ -16,7 +16,7 @@ import (
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
-// s3Backend describes the test server. make generate copies this file from the backend's folder to internal/backends.
+// s3Backend describes the test server.
 func s3Backend() Backend {
 	const noTLS = "the test server has no TLS"
 	return Backend{
