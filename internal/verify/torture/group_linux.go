@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -61,7 +62,10 @@ const (
 func Group(ctx context.Context, backend string, cfg Config, phases int) (_ GroupReport, err error) {
 	disableDriverLogs()
 	c := &groupController{worker: cfg.Worker, report: GroupReport{Backend: backend, Events: make(map[string]int)}}
-	if c.backend, err = startBackend(ctx, backend, &settingsPool{fixed: cfg.Settings}); err != nil {
+	// On a new PostgreSQL server, a member that may not create the table of values rightly fails if it starts first.
+	settings := map[string]string{"role": "creates"}
+	maps.Copy(settings, cfg.Settings)
+	if c.backend, err = startBackend(ctx, backend, &settingsPool{fixed: settings}); err != nil {
 		return c.report, err
 	}
 	c.backend.schemes = cfg.Schemes
