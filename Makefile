@@ -23,7 +23,7 @@ export GORACE := atexit_sleep_ms=50 $(GORACE)
 
 # Tests and checks share one quick build: no debug information, and no inlining in modules of others.
 TESTING := test test-suites test-programs test-otherunix test-race test-nightly test-compile check lint cross apidiff pin-check \
-	fuzz schedules defects mutants model year oldest packaging packaging-binaries torture-small torture-clusters torture-clouds
+	fuzz schedules defects defects-torture mutants model year oldest packaging packaging-binaries torture-small torture-clusters torture-clouds
 COMPILE := -trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/distlock/distlock-go/...=-dwarf=false
 $(TESTING): export GOGC ?= 300
 $(TESTING): export GOFLAGS = $(FLAGS) $(COMPILE) $(TAGS)
@@ -93,7 +93,7 @@ test-local: ## Tests that need no server
 # --- Long tests. Each part must take well under 45 minutes on two cores. mutants is first, because its findings change tests.
 
 NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-integration nightly-tool nightly-upgrades nightly-failovers
-LONG    ?= mutants apidiff cross model schedules year fuzz defects $(NIGHTLY) oldest torture-small torture-clusters torture-clouds \
+LONG    ?= mutants apidiff cross model schedules year fuzz defects defects-torture $(NIGHTLY) oldest torture-small torture-clusters torture-clouds \
 	test-windows test-qemu packaging packaging-binaries
 
 # These variables would make a part test less than its kept result claims.
@@ -108,7 +108,7 @@ test-long: ## All that .ci/run leaves out, or the parts in LONG=; goes on where 
 long-parts: ## List the parts of test-long
 	@echo $(LONG)
 
-test-nightly defects model packaging packaging-binaries test-windows matrix-postgres matrix-redis matrix-mongodb: export DISTLOCK_TEST_NIGHTLY = $(or $(SEED),1)
+test-nightly defects defects-torture model packaging packaging-binaries test-windows matrix-postgres matrix-redis matrix-mongodb: export DISTLOCK_TEST_NIGHTLY = $(or $(SEED),1)
 
 test-nightly: NEED = auto,long
 test-nightly: testenv ## The TestNightly… of PKG= (NEED=, SEED=, TESTFLAGS=)
@@ -153,9 +153,12 @@ OLDEST ?= $(filter-out core sqldb,$(LIBRARIES)) kubernetes:internal/integration/
 oldest: testenv ## Test the libraries on the versions in their own go.mod (OLDEST=)
 	@$(SERVERS) bash internal/platforms/oldest.sh '$(OLDEST)' $(NICETEST) $(TESTFLAGS)
 
-defects: NEED = postgres
-defects: testenv ## Plant defects into backends
-	$(GOTEST) -p 1 -timeout 40m -run ^TestNightlyDefects $(TESTFLAGS) $(call having,TestNightlyDefects)
+defects defects-torture: NEED = postgres
+defects: testenv ## Plant defects that the suite, the schedules and the failovers must find
+	$(GOTEST) -p 1 -timeout 40m -run ^TestNightlyDefects $(TESTFLAGS) $(filter-out %/torture/,$(call having,TestNightlyDefects))
+
+defects-torture: testenv ## Plant defects that the fault tests must find
+	$(GOTEST) -v -timeout 40m -run ^TestNightlyDefects $(TESTFLAGS) ./internal/verify/torture
 
 # The seed of the sample changes with each release and not each day, so that work on its survivors comes to an end.
 SAMPLE ?= 26365000
