@@ -34,7 +34,10 @@ func addScheme(s ...lockurl.Scheme) struct{} { //nolint:unused,unparam // Only f
 }
 
 // An evidencePage is where the results are published. The zero value publishes nothing.
-type evidencePage struct{ path, commit string }
+type evidencePage struct {
+	path, commit string
+	groupErr     error // of the backend's test of partitions
+}
 
 // set keeps the commit of its first call, from which this program was built.
 func (p *evidencePage) set(path string) (err error) {
@@ -111,13 +114,17 @@ func main() {
 
 // planRuns returns the runs of one backend that the flags ask for.
 func planRuns(backend string, cfg torture.Config, long bool, phases int, page evidencePage) (runs []func() error) {
-	if long {
+	if long { // The partitions have no row of their own. They run first, so that their failure shows in the backend's row.
+		runs = append(runs, func() error {
+			page.groupErr = runGroup(backend, cfg, max(phases, 2))
+			return page.groupErr
+		})
 		for _, one := range torture.LongRuns(backend, cfg.Until.Kills) {
 			one.Settings = cfg.Settings
 			one.Schemes = cfg.Schemes
 			runs = append(runs, func() error { return run(backend, one, page) })
 		}
-		phases = max(phases, 2)
+		return runs
 	}
 	if phases > 0 {
 		return append(runs, func() error { return runGroup(backend, cfg, phases) })
@@ -166,7 +173,7 @@ func run(backend string, cfg torture.Config, page evidencePage) error {
 	if page.path != "" {
 		measured := report.NewRun()
 		measured.Commit = page.commit
-		err = errors.Join(err, rep.WriteRow(page.path, measured, err))
+		err = errors.Join(err, rep.WriteRow(page.path, measured, errors.Join(err, page.groupErr)))
 	}
 	return errors.Join(err, rep.Verdict().Err(), rep.CheckSettingsUsed(cfg.Settings))
 }
