@@ -92,7 +92,8 @@ test-local: ## Tests that need no server
 
 # --- Long tests. Each part must take well under 45 minutes on two cores. mutants is first, because its findings change tests.
 
-NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-integration nightly-tool nightly-upgrades nightly-failovers
+NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly-alerts nightly-integration \
+	nightly-tool nightly-upgrades nightly-failovers
 LONG    ?= mutants apidiff cross model schedules year fuzz defects defects-torture $(NIGHTLY) oldest torture-small torture-clusters torture-clouds \
 	test-windows test-qemu packaging packaging-binaries
 
@@ -113,11 +114,14 @@ test-nightly defects defects-torture model packaging packaging-binaries test-win
 test-nightly: NEED = auto,long
 test-nightly: testenv ## The TestNightly… of PKG= (NEED=, SEED=, TESTFLAGS=)
 	$(if $(PKG),,$(error name packages in PKG=, or run make -k $(NIGHTLY)))
-	$(GOTEST) -race -timeout 40m -run ^TestNightly -skip ^TestNightlyDefects $(PARTFLAGS) $(TESTFLAGS) $(PKG)
+	$(GOTEST) -race -run ^TestNightly -skip ^TestNightlyDefects $(PARTFLAGS) $(TESTFLAGS) $(PKG)
 
 WITH_NIGHTLY = $(filter-out %/redlockmodel/ %/packaging/,$(call having,TestNightly,TestNightlyDefects))
 FAILOVERS   := $(INTEG)/failovertest/ $(INTEG)/haproxytest/
 SIMULATIONS := ./core/% %/jobtest/ %/schedules/
+SQL_TESTS   := %/addresstest/ %/fencetest/ %/postgrestest/ %/sqldbtest/
+CLUSTERS    := %/etcdtest/ %/kubernetestest/ %/mongodbtest/
+ALERT_DAYS  := "^TestNightly(NoAlertOnAHealthyDay|EachAlertFires)"
 THOUSAND    := TestNightlyRunnersOfAThousandLines
 
 # Tests in virtual time use all the CPU that they get, so no server runs beside them.
@@ -131,8 +135,20 @@ nightly-libraries:
 nightly-clouds:
 	@$(MAKE) test-nightly PKG='$(filter $(CLOUDS:%=./%/),$(WITH_NIGHTLY))'
 
+nightly-sql:
+	@$(MAKE) test-nightly PKG='$(filter $(SQL_TESTS),$(WITH_NIGHTLY))' NEED=auto
+
+nightly-clusters:
+	@$(MAKE) test-nightly PKG='$(filter $(CLUSTERS),$(WITH_NIGHTLY))' NEED=auto
+
+# The simulated days judge the alert rules, and take minutes even without the race detector.
+nightly-alerts:
+	@$(MAKE) test-nightly PKG=$(INTEG)/alerttest PARTFLAGS='-skip $(ALERT_DAYS)'
+	@$(MAKE) test-nightly PKG=$(INTEG)/alerttest PARTFLAGS='-race=false -run $(ALERT_DAYS)' NEED=none
+
+# This part has every package that no other part names.
 nightly-integration:
-	@$(MAKE) test-nightly PKG='$(filter-out $(SIMULATIONS) $(FAILOVERS) %/tooltest/ %/upgradetest/,$(filter ./internal/%,$(WITH_NIGHTLY)))'
+	@$(MAKE) test-nightly PKG='$(filter-out $(SIMULATIONS) $(SQL_TESTS) $(CLUSTERS) $(FAILOVERS) %/alerttest/ %/tooltest/ %/upgradetest/,$(filter ./internal/%,$(WITH_NIGHTLY)))'
 	@$(MAKE) test-nightly PKG=./internal/bench/compare PARTFLAGS='-race=false -tags=alldrivers'
 
 # A thousand commands run alone: each has a session, to which Linux gives as much CPU as to all other tests together.
