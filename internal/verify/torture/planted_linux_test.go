@@ -187,8 +187,9 @@ func TestNightlyDefectsAreFoundInRecovery(t *testing.T) {
 				{File: "core/election.go", Old: "WriteValue(ctx, h, electionPrefix+e.identity)", New: `WriteValue(ctx, h, "")`},
 			}, breaks("names nobody")},
 			{"one permit that is counted twice", []mutants.Edit{
-				{File: "core/permits.go", Old: "if err := c.addResult(s.lock.Acquire(ctx)); err != nil {\n\t\t\t\treturn err\n\t\t\t}",
-					New: "h, err := s.lock.Acquire(ctx)\n\t\t\tif c.addResult(h, err) == nil {\n\t\t\t\tc.add(h)\n\t\t\t}\n\t\t\treturn err"},
+				{File: "core/permits.go", Old: "min(s.count, ended+maxQueuedPermits)", New: "1"},
+				{File: "core/permits.go", Old: "r.err = c.addResult(s.lock.Acquire(waiting))",
+					New: "h, err := s.lock.Acquire(waiting)\n\t\tif r.err = c.addResult(h, err); err == nil {\n\t\t\tc.add(h)\n\t\t}"},
 			}, func(r Report) bool { return r.Violations[core.KindSemaphore] > 0 && violatesRule(r, `"semaphore`) }},
 		},
 	}.find(t, Config{For: time.Second, Recovery: time.Second, Patience: 2 * time.Second, Settings: map[string]string{"data": "kept", "eviction": noEviction, "names": "namespace"}})
