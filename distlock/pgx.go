@@ -59,7 +59,7 @@ type preparingConn struct {
 
 const (
 	prepareAfter    = 16 // queries; a short-lived process saves the round trips of preparing
-	maxPreparedArgs = 4  // a query about many records has another text for each number of them
+	maxPreparedArgs = 5  // a query about many records has another text for each number of them
 
 	// The server keeps the plan of a prepared statement until the table is next analyzed. So a plan
 	// for a small table must use the index too. A query that has no such plan would count as expensive,

@@ -87,8 +87,11 @@ func openLimited(name, dsn string) (*sql.DB, error) {
 	return sql.OpenDB(limitedConnector{connector}), nil
 }
 
-// ownConns is the highest limit of a *sql.DB that a provider has made.
-const ownConns = 16
+// The connections of a *sql.DB that a provider has made: under a light load, and at most.
+const (
+	usualConns = 4
+	ownConns   = 16
+)
 
 // open returns a provider that owns the databases of newDB. u has the secrets that no error may show, or is nil.
 func open(ctx context.Context, newDB func() (*sql.DB, error), d Dialect, o Options, u *lockurl.URL) (*Provider, error) {

@@ -50,6 +50,8 @@ type statements struct {
 	lock   string   // clock, version and value, of a key
 
 	insertByKey string // insert, but an error if the names have no unique key of their own; on MySQL just insert
+	updateFree  string // update, of a row without a value and with at most the old version
+	upsertFree  string // of PostgreSQL: a key, and the arguments of updateFree; also inserts; returns whether it wrote, and what read does
 
 	// For the statements about many records.
 	table, clock string
@@ -124,7 +126,7 @@ const (
 func (d Dialect) statements(table, guard string) *statements {
 	s := &statements{table: table, guard: guard}
 	fill := func(text string) string {
-		return strings.NewReplacer("TABLE_NAME", table, "CLOCK", s.clock).Replace(text)
+		return strings.NewReplacer("TABLE_NAME", table, "CLOCK", s.clock, "RETURNED", s.returned).Replace(text)
 	}
 	const (
 		read   = `SELECT CLOCK, r.version, r.value FROM (SELECT 1 AS x) one LEFT JOIN TABLE_NAME r ON r.name = ?`
@@ -133,6 +135,14 @@ func (d Dialect) statements(table, guard string) *statements {
 		lock   = `SELECT CLOCK, version, value FROM TABLE_NAME WHERE name = ?`
 		list   = `SELECT name, CLOCK, version, value FROM TABLE_NAME WHERE name >= ? AND name < ? AND length(value) > 0`
 		scan   = `SELECT name, CLOCK, version, value FROM TABLE_NAME WHERE name >= ? AND version < ? AND length(value) > 0 ORDER BY name LIMIT 256`
+
+		// ON CONFLICT decides. It locks even a row that it leaves alone, which costs a commit, so a held row is not offered to it.
+		upsertFree = `WITH found AS (SELECT version, value FROM TABLE_NAME WHERE name = ?), ` +
+			`written AS (INSERT INTO TABLE_NAME AS r (version, value, name) SELECT ?, ?, ? ` +
+			`WHERE NOT EXISTS (SELECT 1 FROM found WHERE length(value) > 0) ` +
+			`ON CONFLICT (name) DO UPDATE SET version = excluded.version, value = excluded.value ` +
+			`WHERE r.version <= ? AND length(r.value) = 0 RETURNING RETURNED) ` +
+			`SELECT EXISTS (SELECT 1 FROM written), CLOCK, (SELECT version FROM found), (SELECT value FROM found)`
 
 		// The condition appears twice, because the rows may change between the two.
 		sweep = `DELETE FROM TABLE_NAME WHERE length(value) = 0 AND version < ? AND name IN (` +
@@ -165,12 +175,14 @@ func (d Dialect) statements(table, guard string) *statements {
 	case PostgreSQL:
 		s.insert += ` RETURNING ` + s.returned
 		s.update += ` RETURNING ` + s.returned
+		s.upsertFree = fill(upsertFree)
 	case MySQL:
 		// ON DUPLICATE KEY UPDATE would report a row that was there as one that was inserted, if
 		// the client asks for found rows.
 		s.insert = fill(`INSERT IGNORE INTO TABLE_NAME (version, value, name) SELECT ?, ?, ? FROM DUAL WHERE 1 = 1`) + guard
 	}
 	s.insertByKey = strings.Replace(s.insert, `?) ON CONFLICT`, `?) ON CONFLICT (name)`, 1)
+	s.updateFree = strings.Replace(s.update, `AND version = ?`, `AND version <= ? AND length(value) = 0`, 1)
 	if d != SQLite {
 		s.lock += ` FOR UPDATE`
 	}

@@ -184,6 +184,7 @@ type Options struct {
 	NoFollow bool
 
 	// MaxConns limits the connections of a provider from [Open] or a URL, apart from the brief one that checks the address.
+	// The provider uses four, and more only while its requests keep waiting. Idle ones close after a minute.
 	// It must be from 2 to 16. SQLite has one connection, and your own *sql.DB keeps its limit. Default: 16.
 	MaxConns int
 
@@ -233,7 +234,7 @@ func New(db *sql.DB, d Dialect, opts *Options) (*Provider, error) {
 
 func newProvider(store *Store, opts *Options) (*Provider, error) {
 	store.ownsDB = opts.CloseDB
-	p, err := record.New(store, &record.Options{
+	p, err := record.New(&providerStore{Store: store}, &record.Options{
 		Lease:     opts.Lease,
 		MaxHold:   opts.MaxHold,
 		Poll:      opts.Poll,

@@ -96,17 +96,25 @@ func (s *Store) Read(ctx context.Context, key string) (r record.Record, err erro
 }
 
 // Swap implements [record.Store].
+func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (r record.Record, done bool, err error) {
+	return s.writeOne(ctx, old.Version == 0, func(c session) (record.Record, bool, error) { return c.swap(ctx, key, old, next) })
+}
+
+// writeOne runs a swap of one row. Its result counts only if the statement has completed.
 //
 // A driver reports a bad connection to say that nothing was sent, and the swap is then sent again.
 // But lib/pq also reports one if the reply was lost. So if the second swap fails, the first one may be
 // the reason, and the outcome is not known. That also holds if the second one ends in a refused login.
-func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (r record.Record, done bool, err error) {
-	if err := s.requireKey(ctx, old.Version == 0); err != nil {
+func (s *Store) writeOne(ctx context.Context, inserts bool, swap func(session) (record.Record, bool, error)) (r record.Record, done bool, err error) {
+	if err := s.requireKey(ctx, inserts); err != nil {
 		return r, false, err
 	}
 	resent := false
 	_, err = s.do(ctx, writing, func(c session) (err error) {
-		r, done, err = c.swap(ctx, key, old, next)
+		if r, done, err = swap(c); err != nil {
+			r = record.Record{}
+			done = false
+		}
 		resent = resent || errors.Is(err, sqldriver.ErrBadConn)
 		return err
 	})
@@ -116,13 +124,17 @@ func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (
 	return r, done, err
 }
 
-// swap reports true only if the statement has completed. PostgreSQL sends the returned row before it
-// commits, and under SERIALIZABLE the commit may fail.
-func (s session) swap(ctx context.Context, key string, old, next record.Record) (r record.Record, done bool, err error) {
-	text, args := s.insertSQL(), []any{int64(next.Version), value(next), []byte(key)}
-	if old.Version != 0 {
-		text, args = s.sql.update, append(args, int64(old.Version))
+// swap inserts or updates a row.
+func (s session) swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
+	if old.Version == 0 {
+		return s.write(ctx, s.insertSQL(), int64(next.Version), value(next), []byte(key))
 	}
+	return s.write(ctx, s.sql.update, int64(next.Version), value(next), []byte(key), int64(old.Version))
+}
+
+// write reports true only if the statement has changed a row, and has completed. PostgreSQL sends the returned row before it
+// commits, and under SERIALIZABLE the commit may fail.
+func (s session) write(ctx context.Context, text string, args ...any) (r record.Record, done bool, err error) {
 	if s.dialect != PostgreSQL {
 		n, err := s.exec(ctx, text, args...)
 		if s.dialect == SQLite {

@@ -49,6 +49,7 @@ type batchWriter struct {
 
 	usedVersion    uint64        // the last version that this writer has swapped or found insufficient
 	refusedVersion uint64        // of the last swap that was not done
+	triedFree      bool          // the writer has used FreeSwapper.SwapFree
 	staleReads     int           // reads that returned an older version than was seen before
 	postponedBy    time.Duration // the pause for which the last attempt has postponed its swap, or 0
 
@@ -283,6 +284,8 @@ func (w *batchWriter) awaitSlot(req *slotRequest) error {
 	defer w.setThrottled(false)
 	timeout := time.NewTicker(usualTimeout)
 	defer timeout.Stop()
+	stuck := time.NewTicker(w.p.queues.stuckAfter / 2)
+	defer stuck.Stop()
 	for granted := false; !granted; {
 		select {
 		case <-req.granted:
@@ -290,6 +293,8 @@ func (w *batchWriter) awaitSlot(req *slotRequest) error {
 		case <-urgent:
 		case <-w.p.requests.ctx.Done():
 			return core.ErrClosed
+		case <-stuck.C:
+			w.p.limiter.passStuck(w.p.queues.stuckAfter / 2)
 		case <-timeout.C:
 			if w.p.limiter.stalled(w.p.requests.timeout()) {
 				return cmp.Or(w.p.exhausted(), errStalled)
@@ -371,14 +376,14 @@ func (w *batchWriter) beginSwap(version uint64) bool {
 }
 
 // endSwap records the outcome of the swap in the changes of the batch.
-func (w *batchWriter) endSwap(version uint64, done bool, err error) {
+func (w *batchWriter) endSwap(done bool, err error) {
 	w.p.queues.mu.Lock()
 	defer w.p.queues.mu.Unlock()
 	for _, c := range w.batch {
 		c.inFlight = done && err == nil // A caller that gives up before deliver must still undo what was stored.
 		if err != nil {
 			c.lostReply = true
-			c.pending = c.pending.add(version, err)
+			c.pending = c.pending.add(c.sentVersion, err)
 		} else if done {
 			c.pending = pendingSwap{} // No earlier swap can succeed any more.
 		}

@@ -103,6 +103,11 @@ func (w *batchWriter) attempt(ctx context.Context) (at time.Time, finished bool,
 	if err != nil {
 		return at, false, err
 	}
+	return w.attemptOn(ctx, snap)
+}
+
+// attemptOn is attempt for a record that has been loaded.
+func (w *batchWriter) attemptOn(ctx context.Context, snap snapshot) (at time.Time, finished bool, err error) {
 	next, write, err := w.applyBatch(snap)
 	switch {
 	case err != nil:
@@ -135,6 +140,9 @@ func (w *batchWriter) attempt(ctx context.Context) (at time.Time, finished bool,
 		w.usedVersion = snap.Version // If the lock fails, only a read shows that the record is gone.
 		return w.attemptLocked(ctx, locker)
 	}
+	if store := w.freeSwapper(snap); store != nil {
+		return w.swapFree(ctx, store, snap, next)
+	}
 	if !w.beginSwap(snap.Version) {
 		return w.attempt(ctx)
 	}
@@ -158,7 +166,7 @@ type swapReply struct {
 
 // finishSwap records the outcome of a swap, and returns what attempt returns.
 func (w *batchWriter) finishSwap(snap snapshot, next Record, reply swapReply, err error) (at time.Time, finished bool, _ error) {
-	w.endSwap(snap.Version, reply.done, err)
+	w.endSwap(reply.done, err)
 	if err == nil {
 		w.noteSwap(snap, reply.done)
 	} else if time.Since(snap.clock.local) >= w.p.queues.stuckAfter {
@@ -264,7 +272,7 @@ func (w *batchWriter) load(ctx context.Context) (snapshot, error) {
 }
 
 // loadCached returns the cached record. It is usable if this writer has not used that version yet
-// and the store's time is known.
+// and the store's time is known. For a [FreeSwapper], an unknown record may count as absent.
 //
 // A watch event has no time, so a cached record may be newer than the last sample of the clock, which may
 // have been set in between. Such a record must be read before any entry is expired or corrected.
@@ -279,7 +287,12 @@ func (w *batchWriter) loadCached() (snap snapshot, usable bool) {
 	cached := w.p.cache.get(w.queue.key)
 	snap = snapshot{Record: cached.Record, maxSeen: cached.Version, fresh: time.Since(cached.at) < recordAge, currentAt: cached.at}
 	snap.clock, usable = w.p.clock.bounds(sampleAge)
-	usable = usable && snap.Version > w.usedVersion && w.p.isSettled(&snap)
+	unused := snap.Version > w.usedVersion
+	if store := w.freeSwapper(snap); store != nil && snap.Version == 0 && store.GuessFree() {
+		unused = true
+		snap.currentAt = snap.clock.sampled // Of a guess, only the time can come from a former primary.
+	}
+	usable = usable && unused && w.p.isSettled(&snap)
 	if _, watched := w.p.store.(Watcher); watched && usable {
 		s, err := decode(snap.Record)
 		usable = err == nil && !slices.ContainsFunc(s.entries, func(e entry) bool { return e.expiredInStore(snap.clock) || e.tooLong(snap.clock) })
@@ -306,6 +319,7 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 	s.pausedForRenewal = w.latePause > 0
 	entriesBefore := len(s.entries)
 	for _, c := range w.batch {
+		s.outdate(c.pending)
 		write = c.apply(s, snap.clock) || write
 	}
 	w.entriesPause = w.pauseForEntries(entriesBefore, s, snap.clock)

@@ -74,7 +74,7 @@
 //
 // A provider keeps a bounded number of acquires and releases in flight; the others wait inside
 // the process, for as long as the store replies. Renewals do not wait there. See [Pool] for stores
-// whose connections are shared.
+// whose connections are shared, and [ElasticPool] for those that should keep few.
 //
 // # Pauses
 //

@@ -24,6 +24,7 @@ type limiter struct {
 
 	mu       sync.Mutex
 	inFlight int
+	elastic  elasticLimit
 	queues   [2]list.List // of *slotRequest: acquires, and the others
 	turn     int          // the queue that is served next
 	replied  time.Time    // when a request last got a reply
@@ -51,8 +52,10 @@ func (l *limiter) acquire(p priority) *slotRequest {
 	limit := l.limit()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.grant(limit)
-	if l.inFlight < limit {
+	if l.elastic.least == 0 || !l.queued() { // New requests must not make the limit grow while none gets a reply.
+		limit = l.grant(limit)
+	}
+	if l.inFlight < limit && !l.queued() {
 		l.inFlight++
 		return nil
 	}
@@ -89,9 +92,23 @@ func (l *limiter) release(replied bool) {
 	l.grant(limit)
 }
 
-// grant gives the free slots to the queued requests. The caller holds l.mu.
-func (l *limiter) grant(limit int) {
-	for l.inFlight < limit && l.queues[0].Len()+l.queues[1].Len() > 0 {
+// passStuck lets an elastic limit grow if no request has ended for that long, as when all of them wait for locked records.
+func (l *limiter) passStuck(after time.Duration) {
+	limit := l.limit()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Since(l.elastic.updated) >= after {
+		l.grant(limit)
+	}
+}
+
+// queued reports whether a request waits for a slot. The caller holds l.mu.
+func (l *limiter) queued() bool { return l.queues[0].Len()+l.queues[1].Len() > 0 }
+
+// grant gives the free slots to the queued requests, and returns the number of slots. The caller holds l.mu.
+func (l *limiter) grant(most int) (limit int) {
+	limit = l.elastic.update(time.Now(), l.queued(), most)
+	for l.inFlight < limit && l.queued() {
 		queue := &l.queues[l.turn]
 		l.turn = 1 - l.turn
 		if queue.Len() > 0 {
@@ -101,6 +118,7 @@ func (l *limiter) grant(limit int) {
 			close(req.granted)
 		}
 	}
+	return limit
 }
 
 // stalled reports whether no request has got a reply for as long as a request may take.

@@ -24,6 +24,8 @@ func TestModel(t *testing.T) {
 	inexact := scenario{limits: two, ticks: 2, lease: 2, spread: 1, skew: 2}
 	inexactFaulty := scenario{limits: two, faults: 1, ticks: 1, lease: 1, spread: 1, skew: 1}
 	shortWaits := scenario{limits: two, ticks: 2, lease: 2, waitLease: 1}
+	free := scenario{limits: two, faults: 1, ticks: 1, lease: 2, free: true}
+	freeSetBack := scenario{limits: two[:1], faults: 2, ticks: 1, lease: 2, free: true, setBack: true}
 	swept := scenario{limits: two, ticks: 1, lease: 2, sweep: true}
 	shared := scenario{limits: two[:1], ticks: 3, lease: 2, spread: 1, skew: 1, external: true}
 	erased := scenario{limits: two, ticks: 1, lease: 2, erases: true}
@@ -47,11 +49,18 @@ func TestModel(t *testing.T) {
 		{"another program takes the lock", shared, ""},
 		{"another program erases the holder", erased, ""},
 		{"waiters with clocks that differ by more than the allowance", scenario{limits: two, ticks: 2, lease: 2, spread: 3, waits: true}, ""},
+		{"free records are swapped unseen", free, ""},
+		{"free records, and the clock is set back", freeSetBack, ""},
+		{"free records of two, and the clock is set back", scenario{limits: two, lease: 2, free: true, setBack: true}, ""},
+		{"free records are swept", scenario{limits: two, ticks: 2, lease: 1, free: true, sweep: true}, ""},
 		{"waiters have a shorter lease", shortWaits, ""},
 		{"waiters have a shorter lease and a fault", scenario{limits: two, faults: 1, ticks: 1, lease: 2, waitLease: 1}, ""},
 		{"waiters have a shorter lease and clocks disagree", scenario{limits: two, ticks: 2, lease: 3, waitLease: 2, spread: 1, skew: 2}, ""},
 
 		{"a holder keeps the lease of a waiter", shortWaits.with(keepWaitLease), "hold it"},
+		{"a held record counts as free", free.with(freeIgnoresValue), "hold it"},
+		{"a newer record counts as free", free.with(freeIgnoresVersion), "token"},
+		{"a release stays below a late swap of a free record", freeSetBack.with(pendingNotOutdated), "left behind"},
 		{"a late swap is forgotten", faulty.with(ignorePendingSwap), "left behind"},
 		{"a lease counts from its reply", faulty.with(leaseFromReply), "hold it"},
 		{"a renewal restores a hold", renewing.with(renewalRestores), "hold it"},
@@ -92,6 +101,8 @@ type scenario struct {
 	sweep    bool // the record is deleted once, when it is unused
 	external bool // another program uses Record.Holder
 	erases   bool // another program empties Record.Holder once, at any time
+	setBack  bool // the store's clock is set back by a tick, once
+	free     bool // a process without an entry may take the record for free, unseen; see FreeSwapper
 	waits    bool // no process trusts an inexact clock; otherwise all do, like those that try once
 
 	defect defect
@@ -111,6 +122,9 @@ const (
 	tinyRenewal
 	eraseEndsHolds
 	keepWaitLease
+	freeIgnoresValue
+	freeIgnoresVersion
+	pendingNotOutdated
 )
 
 func (sc scenario) with(d defect) scenario {
@@ -167,6 +181,7 @@ type timer struct {
 type message struct {
 	old, next stored // next.version 0: there is none
 	then      progress
+	upTo      uint64 // of a SwapFree; otherwise 0
 }
 
 // A world is one state of the model. It is comparable.
@@ -177,7 +192,8 @@ type world struct {
 	late      [2]message // swaps whose senders have given up
 	faults    int
 	swept     bool
-	lastToken uint64 // of an exclusive hold, if the record can be swept
+	behind    int64  // by how much the store's clock was set back
+	lastToken uint64 // of an exclusive hold, if the record can be swept or swapped unseen
 	tokenFell bool
 	other     otherProgram
 }
@@ -267,6 +283,11 @@ func (st stored) state() *state {
 
 // deliver executes a swap, and reports whether it was done.
 func (sc scenario) deliver(w *world, m message) bool {
+	empty := w.record.value == "" || sc.defect == freeIgnoresValue
+	older := w.record.version <= m.upTo || sc.defect == freeIgnoresVersion
+	if m.upTo != 0 && empty && older {
+		m.old.version = w.record.version
+	}
 	if m.old != (stored{version: w.record.version, tag: w.record.tag}) && (sc.defect != swapRecreates || w.record.version != 0) {
 		return false
 	}
@@ -281,6 +302,9 @@ func (sc scenario) steps(w world, try func(func(*world))) {
 	}
 	if sc.sweep && !w.swept && w.record.value == "" && int64(w.record.version) < w.now {
 		try(func(w *world) { w.record, w.swept = stored{}, true })
+	}
+	if sc.setBack && w.behind == 0 {
+		try(func(w *world) { w.behind = tick })
 	}
 	if sc.external {
 		try(func(w *world) { sc.otherAcquires(w) })
@@ -328,11 +352,11 @@ func (sc scenario) swapSteps(w *world, i int, try func(func(*world))) {
 	}
 	timeOut := func(w *world) {
 		a := &w.actors[i]
-		w.faults, a.sent, a.pending = w.faults+1, message{}, a.pending.add(m.old.version, nil)
+		w.faults, a.sent, a.pending = w.faults+1, message{}, a.pending.add(max(m.old.version, m.upTo), nil)
 	}
 	try(func(w *world) { sc.deliver(w, m); timeOut(w) }) // The reply is lost.
 	if free := slices.Index(w.late[:], message{}); free >= 0 && sc.spread == 0 {
-		try(func(w *world) { w.late[free] = message{old: m.old, next: m.next}; timeOut(w) }) // The request comes late, or never.
+		try(func(w *world) { w.late[free] = message{old: m.old, next: m.next, upTo: m.upTo}; timeOut(w) }) // The request comes late, or never.
 	}
 }
 
@@ -350,6 +374,12 @@ func (sc scenario) actorSteps(w *world, i int, t clockBounds, try func(func(*wor
 	case a.phase < holding:
 		try(func(w *world) { sc.acquire(w, i, w.record, t) })
 	}
+	if sc.free && a.phase == outside {
+		try(func(w *world) {
+			sc.acquire(w, i, stored{}, t)
+			w.actors[i].sent.upTo = freeUpTo(0, t)
+		})
+	}
 	if sc.watch && a.phase == waiting {
 		try(func(w *world) { w.actors[i].event = w.record })
 		if a.event.version != 0 {
@@ -361,7 +391,7 @@ func (sc scenario) actorSteps(w *world, i int, t clockBounds, try func(func(*wor
 // reach records an actor's progress, and forgets what it no longer needs.
 func (sc scenario) reach(w *world, i int, p progress) {
 	a := &w.actors[i]
-	if sc.sweep && a.phase != holding && sc.believes(w, p) {
+	if checksTokens := sc.sweep || sc.free; checksTokens && a.phase != holding && sc.believes(w, p) {
 		w.lastToken, w.tokenFell = p.token, p.token <= w.lastToken
 	}
 	if p.token = 0; p.phase >= holding {
@@ -373,7 +403,7 @@ func (sc scenario) reach(w *world, i int, p progress) {
 }
 
 func (sc scenario) clock(w *world, ahead int64) clockBounds {
-	now := w.now + ahead*tick
+	now := w.now + ahead*tick - w.behind
 	t := clockBounds{earliest: now - sc.skew*tick, latest: now, stableFor: 1 << 62, local: time.UnixMicro(w.local()), inexact: sc.spread > 0}
 	if !sc.waits {
 		t.waitDeadline.until = t.local
@@ -416,11 +446,12 @@ func (sc scenario) finish(w *world, i int, old stored, s *state, t clockBounds, 
 	if h := r.Holder; sc.external && h.Identity != "" {
 		next.identity, next.renewed, next.lease, next.external = h.Identity, h.Renewed.UnixMicro(), h.Lease.Microseconds(), h.Foreign
 	}
-	w.actors[i].sent = message{stored{version: old.version, tag: old.tag}, next, then}
+	w.actors[i].sent = message{stored{version: old.version, tag: old.tag}, next, then, 0}
 }
 
 func (sc scenario) acquire(w *world, i int, r stored, t clockBounds) {
 	s, a := w.load(i, r, t), &w.actors[i]
+	s.outdate(a.pending)
 	own := ownLease{whileWaiting: cmp.Or(sc.waitLease, sc.lease) * tick, confirmed: time.UnixMicro(a.confirmed), maxExpires: a.maxExpires}
 	if sc.defect == leaseFromStoreClock {
 		own.confirmed = t.local
@@ -463,6 +494,9 @@ func (sc scenario) release(w *world, i int, t clockBounds) {
 	s, pending := w.load(i, w.record, t), w.actors[i].pending
 	if sc.defect == ignorePendingSwap {
 		pending = pendingSwap{}
+	}
+	if sc.defect != pendingNotOutdated {
+		s.outdate(pending)
 	}
 	_, write := s.release(uint64(i+1), pending, t)
 	sc.finish(w, i, w.record, s, t, write, progress{phase: gone})

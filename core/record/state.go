@@ -239,6 +239,10 @@ func (p pendingSwap) add(version uint64, err error) pendingSwap {
 	return pendingSwap{exists: true, maxVersion: max(p.maxVersion, version), likely: p.likely || !isPermanent(err)}
 }
 
+// outdate makes the next version of s one that no pending swap accepts. A swap of a [FreeSwapper] also accepts
+// versions that the record has not reached yet.
+func (s *state) outdate(pending pendingSwap) { s.maxIssued = max(s.maxIssued, pending.maxVersion) }
+
 // release removes an entry, whether it waits or holds, and reports whether it was there. It
 // also reports whether the state must be stored. That is also the case if a pending swap could
 // still add the entry, because a new version makes that swap fail.

@@ -102,6 +102,12 @@ func TestNightlyGaleraNodeThatLags(t *testing.T) {
 		_, err := there.NewLock(t.Name()).TryAcquire(ctx)
 		require.ErrorIs(t, err, core.ErrNotAcquired)
 	})
+	t.Run("a lock that the node still shows as free is not granted", func(t *testing.T) {
+		require.NoError(t, tryAcquire(t, there.NewLock(t.Name())).Release(ctx))
+		second.lag(t, func() { tryAcquire(t, here.NewLock(t.Name())) })
+		_, err := there.NewLock(t.Name()).TryAcquire(ctx)
+		require.ErrorIs(t, err, core.ErrNotAcquired)
+	})
 	t.Run("a value is read", func(t *testing.T) {
 		second.lag(t, func() { require.NoError(t, core.WriteValue(ctx, tryAcquire(t, here.NewLock(t.Name())), "new")) })
 		value, err := core.ReadValue(ctx, there.NewLock(t.Name()))

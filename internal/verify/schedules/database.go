@@ -141,8 +141,12 @@ func (c *connection) send(ctx context.Context, query string, named []driver.Name
 	if query == "COMMIT" {
 		c.tx = nil
 	}
+	free := new(freeSwap)
 	r, err := exchange(ctx, c.n.link, tx == nil, func() result {
 		c.work(requestCost)
+		if strings.Contains(query, "version <= ") {
+			return c.swapFree(free, fault, strings.HasPrefix(query, "WITH"), args[len(args)-4:])
+		}
 		return c.execute(tx, fault, query, args)
 	})
 	if err != nil && tx != nil {
@@ -222,6 +226,28 @@ func (d *database) execute(tx *transaction, fault commitFault, query string, arg
 	case verb == "SELECT", verb == "DELETE": // Sweeps and diagnoses find nothing.
 	default:
 		panic(fmt.Sprintf("schedules: the simulated database does not know the statement %q", query))
+	}
+	return r
+}
+
+// swapFree executes the update or the upsert of a free row. args are the version, the value, the key and the greatest old version.
+func (d *database) swapFree(free *freeSwap, fault commitFault, upserts bool, args []any) result {
+	key := string(args[2].([]byte))
+	before := d.columns(key) // The statement's snapshot is older than its lock on the row.
+	d.row <- struct{}{}
+	defer func() { <-d.row }()
+	found := d.read(key)
+	free.upTo = uint64(args[3].(int64))
+	matches := upserts || found.Version != 0
+	done := matches && free.accepts(d.n, found)
+	if done {
+		d.commit([]record.Exchange{{Key: key, Old: found, Next: record.Record{Version: uint64(args[0].(int64)), Value: args[1].([]byte)}}}, fault)
+	}
+	r := result{err: fault.err}
+	if upserts {
+		r.rows = append(r.rows, []driver.Value{done, d.now().UnixMicro(), before[1], before[2]})
+	} else if done {
+		r.rows = append(r.rows, []driver.Value{d.now().UnixMicro(), nil})
 	}
 	return r
 }

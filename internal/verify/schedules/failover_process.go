@@ -287,8 +287,18 @@ func (a addressedStore) Read(ctx context.Context, key string) (record.Record, er
 
 // Swap implements record.Store.
 func (a addressedStore) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
+	return a.SwapFree(ctx, key, old, next, 0)
+}
+
+// GuessFree implements record.FreeSwapper.
+func (a addressedStore) GuessFree() bool { return !a.p.terse }
+
+// SwapFree implements record.FreeSwapper.
+func (a addressedStore) SwapFree(ctx context.Context, key string, old, next record.Record, upTo uint64) (record.Record, bool, error) {
 	reply, err := a.p.request(ctx, func(s *failoverServer) any {
-		if s.rows[key].Version != old.Version {
+		row := s.rows[key]
+		free := upTo != 0 && len(row.Value) == 0 && row.Version <= upTo
+		if row.Version != old.Version && !free {
 			return nil
 		}
 		s.write(key, next.Version, next.Value)

@@ -27,6 +27,8 @@ func (c client) store() record.Store {
 			record.Locker
 			watcher
 		}{c, watcher{c}}
+	case c.n.id%3 != 0: // The other nodes are like earlier releases.
+		return freeClient{c}
 	}
 	return c
 }

@@ -1,0 +1,58 @@
+package record
+
+import "time"
+
+// An ElasticPool is a Pool that opens a connection for each concurrent request, and closes those that stay idle. The
+// provider keeps few requests in flight, so that a brief burst opens no connections, and allows more only while
+// requests keep waiting. Renewals never wait for that.
+type ElasticPool interface {
+	Pool
+
+	// UsualConns returns how many connections a light load may use, including one for renewals. It is constant, and
+	// at least 2. 0 means that the pool is not elastic.
+	UsualConns() int
+}
+
+const (
+	// The limit grows by one when requests have waited for growAfter, beyond 1/toleratedShare of the time.
+	growAfter      = 100 * time.Millisecond
+	toleratedShare = 5
+
+	// shrinkAfter is the time without growth after which the limit shrinks by one.
+	shrinkAfter = 2 * time.Second
+)
+
+// An elasticLimit is the number of changes that may be in flight on an [ElasticPool].
+//
+// It grows by at most one for each update. So a server that stalls for a moment does not get all connections
+// of all its clients, which would not help it.
+type elasticLimit struct {
+	least   int           // 0 if the pool is not elastic
+	current int           // at least least
+	waited  time.Duration // since the last growth, less the tolerated share of that time
+	updated time.Time     // when waited was computed
+	changed time.Time     // when current last grew or shrank, or would have grown but for its maximum
+}
+
+// update returns the limit, which is at most most. queued says whether requests have waited since the last update.
+func (e *elasticLimit) update(now time.Time, queued bool, most int) int {
+	if e.least == 0 {
+		return most
+	}
+	elapsed := now.Sub(e.updated)
+	e.updated = now
+	if queued {
+		e.waited += elapsed
+	}
+	e.waited = max(e.waited-elapsed/toleratedShare, 0)
+	if e.waited >= growAfter {
+		e.current++
+		e.waited = 0
+		e.changed = now
+	} else if steps := now.Sub(e.changed) / shrinkAfter; steps > 0 {
+		e.current -= int(min(steps, time.Duration(most)))
+		e.changed = now
+	}
+	e.current = min(max(e.current, e.least), most)
+	return e.current
+}
