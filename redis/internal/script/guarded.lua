@@ -20,6 +20,7 @@ local retention = tonumber(ARGV[#ARGV - 2])
 local quietCount = ARGV[#ARGV]
 local KEYS, ARGV = {unpack(KEYS, 1, #KEYS - #objects)}, {unpack(ARGV, 1, #ARGV - 3)}
 local guardOf, guardedTokens = {}, {}
+local existed = {} -- by state: how many of the state and its guard existed before the script
 for _, arg in ipairs(ARGV) do
   if string.find(arg, '|', 1, true) then guardedTokens[arg] = true end
 end
@@ -57,7 +58,6 @@ local function restoreLock(state, guard)
   redis.call('SET', state, token, 'PX', left)
 end
 local function restoreSet(state, guard)
-  if redis.call('EXISTS', guard) == 0 then return end
   local now = millis()
   local live = redis.call('ZRANGEBYSCORE', guard, string.format('(%.0f', now), '+inf', 'WITHSCORES')
   if not live[1] then return end
@@ -70,6 +70,8 @@ local function updateLockGuard(state, guard)
   if guardedTokens[holder] then
     local left = redis.call('PTTL', state)
     redis.call('SET', guard, string.format('%s %.0f', holder, left + millis()))
+  elseif not holder and existed[state] == 2 then
+    redis.pcall('DEL', guard)
   else
     local token = string.match(redis.call('GET', guard) or '', '^%S+')
     if token and token ~= holder then redis.pcall('DEL', guard) end
@@ -82,8 +84,10 @@ end
 local restore, updateGuard = restoreSet, updateSetGuard
 if @FOR_LOCKS@ then restore, updateGuard = restoreLock, updateLockGuard end
 for i = 1, #objects, 2 do
-  guardOf[objects[i]] = objects[i + 1]
-  if redis.call('EXISTS', objects[i]) == 0 then restore(objects[i], objects[i + 1]) end
+  local state, guard = objects[i], objects[i + 1]
+  guardOf[state] = guard
+  existed[state] = redis.call('EXISTS', state, guard)
+  if existed[state] == 1 and redis.call('EXISTS', state) == 0 then restore(state, guard) end
 end
 local reply = (function()
 --@script
