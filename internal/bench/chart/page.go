@@ -74,7 +74,7 @@ func title(work string) string {
 // with their name, and all others share one table.
 func sections(panels []panel) map[string]string {
 	all := map[string]string{"summary": summary(panels), "run": run(panels)}
-	leading := []string{"network-providers", "network-hot", "fleet"}
+	leading := []string{"network-providers", "network-hot", "network-new", "fleet"}
 	others := report.Table{{"work"}}
 	for _, p := range panels {
 		others[0] = append(others[0], p.Title)

@@ -53,7 +53,7 @@ func (c *canvas) rect(class string, x, y, width, height int) {
 func draw(panels []panel) string {
 	var c canvas
 	c.text("note", 8, 16, "start", "distlock's time, and its ratio to the fastest other library's. A bar to the left: distlock is faster. A bar to the right: distlock is slower.")
-	c.text("note", 8, 32, "start", "Network: 2 ms for a round trip, and 2 ms for a hold; the limit is one of each for an acquire and release. Other rows: loopback, and empty holds.")
+	c.text("note", 8, 32, "start", "Network: 2 ms for a round trip, and 2 ms for a hold; the limit is a hold and the fewest round trips. Other rows: loopback, and empty holds.")
 	y, height := 46, 0
 	for i, p := range panels {
 		if i%2 == 0 {

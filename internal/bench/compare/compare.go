@@ -22,8 +22,8 @@ import (
 // Ours is the name of distlock among the libraries.
 const Ours = "distlock"
 
-// Limit is the name of a figure that no library can beat on a busy name: one hold and one round trip for
-// each pair. It is measured like a library, because sleeps and proxies take longer than they are told to.
+// Limit is the name of a figure that no library can beat: one hold and two round trips for each pair, or one on a
+// busy name. It is measured like a library, because sleeps and proxies take longer than they are told to.
 const Limit = "limit"
 
 // A client is what one process would have of a library: a provider, or a pool of connections.
@@ -38,6 +38,7 @@ type Library struct {
 	Name string
 
 	// open returns a new client. A library that waits by polling pauses for retry between two attempts.
+	// With a retry of 0 the library has its defaults, as far as they allow a hold and a wait of half a minute.
 	open func(ctx context.Context, at backends.Endpoint, retry time.Duration) (client, error)
 }
 
@@ -47,6 +48,7 @@ type Backend struct {
 	Libraries []Library
 
 	settle time.Duration // how much longer than usual a waiter needs until it is idle
+	evicts bool          // the Redis server has the policy volatile-lru
 }
 
 // Backends returns the backends that are measured. Distlock is the first library of each.
@@ -63,7 +65,14 @@ func Backends() (all []Backend) {
 	for _, b := range backends.All() {
 		if b.Bench != nil {
 			b.Title = cmp.Or(b.Bench.Heading, b.Title)
-			all = append(all, Backend{b, append([]Library{{Ours, openDistlock}}, peers[b.Name].Libraries...), peers[b.Name].settle})
+			all = append(all, Backend{b, append([]Library{{Ours, openDistlock}}, peers[b.Name].Libraries...), peers[b.Name].settle, false})
+		}
+		if b.Name == "redis" {
+			evicting := all[len(all)-1]
+			evicting.Name = "redis-lru"
+			evicting.Title = "Redis, volatile-lru"
+			evicting.evicts = true
+			all = append(all, evicting)
 		}
 	}
 	return all
@@ -133,13 +142,16 @@ const stuckAfter = 30 * time.Second
 // Measure runs one kind of work with each library.
 func (m Method) Measure(ctx context.Context, d *backends.Deployment, w Work, libraries []Library) (row Row, err error) {
 	at := d.Endpoint
+	if w.measure == nil {
+		return m.longHandOver(ctx, at, w, libraries)
+	}
 	if w.RoundTrip > 0 {
 		if at, err = d.Distant(w.RoundTrip); err != nil {
 			return row, err
 		}
 	}
-	if w.RoundTrip > 0 && w.hasLimit() {
-		limit, stop, err := startLimit(w.RoundTrip)
+	if trips := w.leastRoundTrips(); trips > 0 {
+		limit, stop, err := startLimit(w.RoundTrip, trips)
 		if err != nil {
 			return row, err
 		}
@@ -164,6 +176,10 @@ func (m Method) Measure(ctx context.Context, d *backends.Deployment, w Work, lib
 
 	rounds := make([][]Figure, len(libraries))
 	for round := range 1 + m.Rounds {
+		m := m
+		if round == 0 {
+			m.Round *= time.Duration(1 + w.warmUp)
+		}
 		for turn := range libraries {
 			i := (turn + round) % len(libraries) // No library always runs first.
 			open := func(ctx context.Context) (client, error) { return libraries[i].open(ctx, at, w.retry) }

@@ -31,7 +31,11 @@ func TestEachWorkMeasuresItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const takes = 3 * time.Millisecond
 		for _, w := range Works() {
-			want := takes + w.Hold
+			hold := w.Hold
+			if w.measure == nil { // A hand-over leaves the hold out.
+				hold = 0
+			}
+			want := takes + hold
 			if w.Name == "fairness" {
 				want += 15 * (takes + time.Millisecond)
 			}
@@ -41,14 +45,14 @@ func TestEachWorkMeasuresItsTime(t *testing.T) {
 			assert.Equal(t, want, row.Time(Ours), w.Name)
 			best, ratio := row.BestPeer()
 			assert.Equal(t, "fast", best.Library)
-			assert.InDelta(t, float64(takes+w.Hold)/float64(2*takes+w.Hold), ratio, 0.1, w.Name)
+			assert.InDelta(t, float64(takes+hold)/float64(2*takes+hold), ratio, 0.1, w.Name)
 		}
 	})
 }
 
 // Timers never fire early, so the limit has a lower bound on any machine.
 func TestABusyNameAcrossANetworkHasALimit(t *testing.T) {
-	limit, stop, err := startLimit(5 * time.Millisecond)
+	limit, stop, err := startLimit(5*time.Millisecond, 1)
 	require.NoError(t, err)
 	defer stop()
 	w := withoutProxy(Works()[0])

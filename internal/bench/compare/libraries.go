@@ -3,6 +3,7 @@
 package compare
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -26,8 +27,11 @@ import (
 	"github.com/distlock/distlock-go/internal/backends"
 )
 
-// lease is the lease duration of the peers, and distlock's default.
-const lease = 15 * time.Second
+const (
+	lease      = time.Minute            // of the peers, most of which do not renew it
+	usualRetry = 100 * time.Millisecond // of a library that polls and has no default
+
+)
 
 // openDistlock uses the default options.
 func openDistlock(ctx context.Context, at backends.Endpoint, _ time.Duration) (client, error) {
@@ -57,7 +61,7 @@ func newGoRedis(addr string) *goredis.Client {
 
 func openRedislock(_ context.Context, at backends.Endpoint, retry time.Duration) (client, error) {
 	c := newGoRedis(at.Addrs[0])
-	locks, opts := redislock.New(c), &redislock.Options{RetryStrategy: redislock.LinearBackoff(retry)}
+	locks, opts := redislock.New(c), &redislock.Options{RetryStrategy: redislock.LinearBackoff(cmp.Or(retry, usualRetry))}
 	return client{func(ctx context.Context, name string) (func() error, error) {
 		l, err := locks.Obtain(ctx, name, lease, opts)
 		return func() error { return l.Release(ctx) }, err
@@ -65,11 +69,13 @@ func openRedislock(_ context.Context, at backends.Endpoint, retry time.Duration)
 }
 
 // openRueidislock uses one key for a lock instead of three, and no notifications of the client's own writes.
-func openRueidislock(_ context.Context, at backends.Endpoint, _ time.Duration) (client, error) {
-	locks, err := rueidislock.NewLocker(rueidislock.LockerOption{
-		ClientOption: rueidis.ClientOption{InitAddress: at.Addrs},
-		KeyMajority:  1, KeyValidity: lease, TryNextAfter: lease, NoLoopTracking: true,
-	})
+func openRueidislock(_ context.Context, at backends.Endpoint, retry time.Duration) (client, error) {
+	opts := rueidislock.LockerOption{KeyMajority: 1, KeyValidity: lease, TryNextAfter: lease, NoLoopTracking: true}
+	if retry == 0 {
+		opts = rueidislock.LockerOption{}
+	}
+	opts.ClientOption = rueidis.ClientOption{InitAddress: at.Addrs}
+	locks, err := rueidislock.NewLocker(opts)
 	return client{func(ctx context.Context, name string) (func() error, error) {
 		for { // With several goroutines on one name, a wait sometimes does not end. It is started again after a second.
 			attempt, cancel := context.WithCancel(ctx)
@@ -96,7 +102,10 @@ func openRedsync(_ context.Context, at backends.Endpoint, retry time.Duration) (
 		clients, pools = append(clients, c), append(pools, redsyncgoredis.NewPool(c))
 	}
 	locks := redsync.New(pools...)
-	opts := []redsync.Option{redsync.WithExpiry(lease), redsync.WithTries(math.MaxInt32), redsync.WithRetryDelay(retry), redsync.WithTimeoutFactor(0.5)}
+	opts := []redsync.Option{redsync.WithExpiry(lease), redsync.WithTries(math.MaxInt32)}
+	if retry > 0 {
+		opts = append(opts, redsync.WithRetryDelay(retry), redsync.WithTimeoutFactor(0.5))
+	}
 	acquire := func(ctx context.Context, name string) (func() error, error) {
 		m := locks.NewMutex(name, opts...)
 		return func() error {
@@ -147,7 +156,13 @@ func openPglock(_ context.Context, at backends.Endpoint, retry time.Duration) (c
 	}
 	db.SetMaxOpenConns(16)
 	db.SetMaxIdleConns(16)
-	locks, err := pglock.UnsafeNew(db, pglock.WithLeaseDuration(lease), pglock.WithHeartbeatFrequency(0))
+	var settings []pglock.ClientOption
+	var terms []pglock.LockOption
+	if retry > 0 {
+		settings = append(settings, pglock.WithLeaseDuration(lease), pglock.WithHeartbeatFrequency(0))
+		terms = append(terms, pglock.FailIfLocked(), pglock.KeepOnRelease())
+	}
+	locks, err := pglock.UnsafeNew(db, settings...)
 	if err == nil {
 		err = locks.TryCreateTable()
 	}
@@ -156,7 +171,7 @@ func openPglock(_ context.Context, at backends.Endpoint, retry time.Duration) (c
 	}
 	return client{func(ctx context.Context, name string) (func() error, error) {
 		for {
-			l, err := locks.AcquireContext(ctx, name, pglock.FailIfLocked(), pglock.KeepOnRelease())
+			l, err := locks.AcquireContext(ctx, name, terms...)
 			if !errors.Is(err, pglock.ErrNotAcquired) {
 				return func() error { return locks.ReleaseContext(ctx, l) }, err
 			}
@@ -180,7 +195,7 @@ func openFlock(_ context.Context, at backends.Endpoint, _ time.Duration) (client
 func openPollingFlock(_ context.Context, at backends.Endpoint, retry time.Duration) (client, error) {
 	return client{func(ctx context.Context, name string) (func() error, error) {
 		l := flock.New(filepath.Join(at.Dir, name))
-		_, err := l.TryLockContext(ctx, retry)
+		_, err := l.TryLockContext(ctx, cmp.Or(retry, usualRetry))
 		return l.Unlock, err
 	}, func() error { return nil }}, nil
 }

@@ -14,8 +14,8 @@ import (
 )
 
 // startLimit returns the library [Limit]: a lock in memory, whose release sends one byte through a proxy
-// like that of the other libraries, and waits until the byte is back.
-func startLimit(roundTrip time.Duration) (limit Library, stop func(), err error) {
+// like that of the other libraries, and waits until the byte is back, as often as trips says.
+func startLimit(roundTrip time.Duration, trips int) (limit Library, stop func(), err error) {
 	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		return limit, nil, err
@@ -51,11 +51,15 @@ func startLimit(roundTrip time.Duration) (limit Library, stop func(), err error)
 	release := func() error {
 		defer func() { <-held }()
 		message := []byte{0}
-		if _, err := near.Write(message); err != nil {
-			return err
+		for range trips {
+			if _, err := near.Write(message); err != nil {
+				return err
+			}
+			if _, err := near.Read(message); err != nil {
+				return err
+			}
 		}
-		_, err := near.Read(message)
-		return err
+		return nil
 	}
 	c := client{close: func() error { return nil }, acquire: func(context.Context, string) (func() error, error) {
 		held <- struct{}{}

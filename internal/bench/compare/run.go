@@ -28,6 +28,13 @@ func (m Method) Run(ctx context.Context, b Backend, works []Work, out io.Writer)
 	if err != nil {
 		return result, err
 	}
+	if b.evicts {
+		admin := newGoRedis(d.Addrs[0])
+		err = errors.Join(admin.ConfigSet(ctx, "maxmemory", "1gb").Err(), admin.ConfigSet(ctx, "maxmemory-policy", "volatile-lru").Err(), admin.Close())
+		if err != nil {
+			return result, errors.Join(err, d.Close())
+		}
+	}
 	result.Server = d.Version(ctx)
 	var errs []error
 	var lone time.Duration

@@ -21,11 +21,14 @@ type Work struct {
 	Hold      time.Duration // how long each hold lasts
 
 	clients    int
-	goroutines int  // of each client
-	ownNames   bool // each goroutine has a name of its own
-	retry      time.Duration
-	settle     time.Duration // of the backend
-	measure    func(*round, context.Context) time.Duration
+	goroutines int                                         // of each client
+	ownNames   bool                                        // each goroutine has a name of its own
+	newNames   bool                                        // each acquire has a new name
+	inTurn     bool                                        // one goroutine uses the clients in turn
+	warmUp     int                                         // by how many rounds the first round is longer, so that pools can grow
+	retry      time.Duration                               // see Library.open
+	settle     time.Duration                               // of the backend
+	measure    func(*round, context.Context) time.Duration // nil: see longHandOver
 }
 
 // A library that polls is fastest on a contended lock if its waiters sleep, while one goroutine takes the
@@ -43,24 +46,39 @@ const Lone = "lone"
 func Works() []Work {
 	pair := (*round).timePerPair
 	const network = 2 * time.Millisecond
+	const warmUp = 14
 	return []Work{
 		{Name: "network-providers", Title: "network: 8 providers, one name", RoundTrip: network, Hold: network, clients: 8, goroutines: 1, retry: fastRetry, measure: pair},
 		{Name: "network-hot", Title: "network: 8 goroutines, one name", RoundTrip: network, Hold: network, clients: 1, goroutines: 8, retry: fastRetry, measure: pair},
 		{Name: "network-lone", Title: "network: one goroutine", RoundTrip: network, Hold: network, clients: 1, goroutines: 1, retry: fastRetry, measure: pair},
+		{Name: "network-new", Title: "network: a new name each time", RoundTrip: network, Hold: network, clients: 1, goroutines: 1, newNames: true, retry: fastRetry, measure: pair},
+		{Name: "network-turns", Title: "network: 3 providers in turn", RoundTrip: network, Hold: network, clients: 3, inTurn: true, retry: fastRetry, measure: pair},
+		{Name: "network-names", Title: "network: 64 goroutines, a name each", RoundTrip: network, Hold: network, clients: 1, goroutines: 64, ownNames: true, warmUp: warmUp, retry: fastRetry, measure: pair},
 		{Name: "fleet", Title: "16 providers, a name each", clients: 16, goroutines: 1, ownNames: true, retry: slowRetry, measure: pair},
 		{Name: Lone, Title: "one goroutine", clients: 1, goroutines: 1, retry: slowRetry, measure: pair},
-		{Name: "names", Title: "64 goroutines, a name each", clients: 1, goroutines: 64, ownNames: true, retry: slowRetry, measure: pair},
+		{Name: "names", Title: "64 goroutines, a name each", clients: 1, goroutines: 64, ownNames: true, warmUp: warmUp, retry: slowRetry, measure: pair},
 		{Name: "hot", Title: "8 goroutines of one provider, one name", clients: 1, goroutines: 8, retry: slowRetry, measure: pair},
 		{Name: "providers", Title: "4 providers of 4 goroutines, one name", clients: 4, goroutines: 4, retry: slowRetry, measure: pair},
 		{Name: "distant", Title: "one goroutine, server 2 ms away", RoundTrip: network, clients: 1, goroutines: 1, retry: slowRetry, measure: pair},
 		{Name: "handover", Title: "hand-over to another provider", clients: 2, retry: fastRetry, measure: (*round).handOver},
+		{Name: "handover-1s", Title: "hand-over after 1 s, with defaults", Hold: time.Second},
+		{Name: "handover-30s", Title: "hand-over after 30 s, with defaults", Hold: 30 * time.Second},
 		{Name: "fairness", Title: "longest wait of 16 goroutines", clients: 4, goroutines: 4, retry: fastRetry, measure: (*round).longestWait},
 		{Name: "first", Title: "open and first lock, server 50 ms away", RoundTrip: 50 * time.Millisecond, retry: slowRetry, measure: (*round).firstLock},
 	}
 }
 
-// hasLimit reports whether the work keeps one name busy across a network; see [Limit].
-func (w Work) hasLimit() bool { return w.Hold > 0 && w.clients*w.goroutines > 1 }
+// leastRoundTrips returns the round trips of a pair for [Limit], or 0 if the work has no limit. On a busy name, the
+// acquire is sent while another client still holds.
+func (w Work) leastRoundTrips() int {
+	switch {
+	case w.RoundTrip == 0 || w.Hold == 0 || w.ownNames:
+		return 0
+	case w.clients*w.goroutines > 1:
+		return 1
+	}
+	return 2
+}
 
 // A round is one library's turn.
 type round struct {
@@ -80,7 +98,7 @@ type round struct {
 func (r *round) run(ctx context.Context, f func(ctx context.Context, i int, c client, name string)) {
 	defer time.AfterFunc(r.length, func() { r.over.Store(true) }).Stop()
 	var wg sync.WaitGroup
-	for i := range r.clients * r.goroutines {
+	for i := range max(r.clients*r.goroutines, 1) {
 		name := r.name
 		if r.ownNames {
 			name = fmt.Sprint(name, "-", i)
@@ -119,7 +137,13 @@ func (r *round) timePerPair(ctx context.Context) time.Duration {
 		result = time.Since(start) / time.Duration(max(pairs, 1))
 	}
 	r.run(ctx, func(ctx context.Context, _ int, c client, name string) {
-		for {
+		for turn := 0; ; turn++ {
+			if r.newNames {
+				name = fmt.Sprint(r.name, "-", rand.Uint64())
+			}
+			if r.inTurn {
+				c = r.all[turn%r.clients]
+			}
 			release, err := c.acquire(ctx, name)
 			if !r.ok(err) {
 				return
@@ -174,24 +198,12 @@ var errTwoHolders = errors.New("two goroutines held the lock at the same time")
 func (r *round) handOver(ctx context.Context) time.Duration {
 	var times []time.Duration
 	for start := time.Now(); len(times) == 0 || time.Since(start) < r.length; {
-		release, err := r.all[0].acquire(ctx, r.name)
+		// The waiter is queued by then. The random part avoids a fixed phase with a waiter that polls.
+		took, err := handOver(ctx, r.all[0], r.all[1], r.name, r.settle+20*time.Millisecond+rand.N(10*time.Millisecond))
 		if !r.ok(err) {
 			return 0
 		}
-		var granted time.Time
-		var waiter sync.WaitGroup
-		waiter.Go(func() {
-			release, err := r.all[1].acquire(ctx, r.name)
-			if granted = time.Now(); r.ok(err) {
-				r.ok(release())
-			}
-		})
-		// The waiter is queued by then. The random part avoids a fixed phase with a waiter that polls.
-		<-time.After(r.settle + 20*time.Millisecond + rand.N(10*time.Millisecond))
-		released := time.Now()
-		r.ok(release())
-		waiter.Wait()
-		times = append(times, granted.Sub(released))
+		times = append(times, took)
 	}
 	return median(times)
 }
