@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"encoding/hex"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -77,6 +78,12 @@ func (c *preparingConn) QueryContext(ctx context.Context, query string, args []d
 	}
 	if c.prepares && len(args) > 0 && len(args) <= maxPreparedArgs {
 		args = append([]driver.NamedValue{{Value: pgx.QueryExecModeCacheStatement}}, args...)
+		// Bytes are sent as before the query was prepared. In a text column a name would otherwise get a second row, and a second holder.
+		for i, arg := range args {
+			if b, ok := arg.Value.([]byte); ok {
+				args[i].Value = `\x` + hex.EncodeToString(b)
+			}
+		}
 	}
 	return c.Conn.QueryContext(ctx, query, args)
 }
