@@ -3,17 +3,13 @@ package sqldb
 import (
 	"context"
 	"database/sql"
-	"sync/atomic"
 
 	"github.com/distlock/distlock-go/core/record"
 )
 
 // A providerStore is the Store of a [Provider]. Store itself lacks these methods, because they would bypass the Swap
 // of a program's type that embeds it.
-type providerStore struct {
-	*Store
-	namesAreNew atomic.Bool // the last read has found no row
-}
+type providerStore struct{ *Store }
 
 var (
 	_ record.FreeSwapper = (*providerStore)(nil)
@@ -28,25 +24,13 @@ func (s *providerStore) UsualConns() int {
 	return 0
 }
 
-// Read implements [record.Store].
-func (s *providerStore) Read(ctx context.Context, key string) (record.Record, error) {
-	r, err := s.Store.Read(ctx, key)
-	s.namesAreNew.Store(err == nil && r.Version == 0)
-	return r, err
-}
-
-// upserts reports whether one statement can insert a row, replace a free one or return any other. On MySQL a
-// client that asks for found rows could not tell a refused upsert from an insert.
-func (s *providerStore) upserts() bool {
+// GuessFree implements [record.FreeSwapper]. It reports whether one statement can insert a row, replace a free one or return any other.
+//
+// On MySQL a client that asks for found rows could not tell a refused upsert from an insert. An insert cannot name the
+// unique key there either, so without a read it would grant a held lock after that key was dropped.
+func (s *providerStore) GuessFree() bool {
 	last := s.key.last.Load()
 	return s.dialect == PostgreSQL && last != nil && last.inInsert
-}
-
-// GuessFree implements [record.FreeSwapper]. Without an upsert the guess is an insert, which wastes a round
-// trip if the row exists. So the store then guesses only while names turn out to be new.
-func (s *providerStore) GuessFree() bool {
-	insertPays := s.pool.remote && s.namesAreNew.Load()
-	return s.upserts() || insertPays
 }
 
 // SwapFree implements [record.FreeSwapper].
@@ -56,7 +40,7 @@ func (s *providerStore) SwapFree(ctx context.Context, key string, old, next reco
 		switch {
 		case old.Version != 0: // An update costs the server less than an upsert.
 			return c.write(ctx, c.sql.updateFree, args...)
-		case s.upserts():
+		case s.GuessFree():
 			return c.upsertFree(ctx, append([]any{[]byte(key)}, args...)...)
 		}
 		return c.swap(ctx, key, old, next)

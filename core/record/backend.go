@@ -79,8 +79,8 @@ func newBackend(store Store, o Options) (p *backend, err error) {
 		p.clock.tokenLead = c.DefaultSkew()
 	}
 	p.limiter.pool, _ = store.(Pool)
-	if pool, ok := store.(ElasticPool); ok {
-		p.limiter.elastic.least = max(pool.UsualConns()-1, 0)
+	if pool, ok := store.(ElasticPool); ok && pool.UsualConns() > 0 {
+		p.limiter.elastic.least = func() int { return p.leastInFlight(pool.UsualConns()) }
 	}
 	p.inspector.p, p.sweeper.p, p.restartGrace.p = p, p, p
 	p.restartGrace.store, _ = store.(Forgetful)

@@ -282,10 +282,8 @@ var (
 func (w *batchWriter) awaitSlot(req *slotRequest) error {
 	queuedWith, urgent := w.batch[0].priority, w.setThrottled(true)
 	defer w.setThrottled(false)
-	timeout := time.NewTicker(usualTimeout)
-	defer timeout.Stop()
-	stuck := time.NewTicker(w.p.queues.stuckAfter / 2)
-	defer stuck.Stop()
+	timeout := time.Tick(usualTimeout)
+	stuck := time.Tick(w.p.queues.stuckAfter / 2)
 	for granted := false; !granted; {
 		select {
 		case <-req.granted:
@@ -293,9 +291,9 @@ func (w *batchWriter) awaitSlot(req *slotRequest) error {
 		case <-urgent:
 		case <-w.p.requests.ctx.Done():
 			return core.ErrClosed
-		case <-stuck.C:
+		case <-stuck:
 			w.p.limiter.passStuck(w.p.queues.stuckAfter / 2)
-		case <-timeout.C:
+		case <-timeout:
 			if w.p.limiter.stalled(w.p.requests.timeout()) {
 				return cmp.Or(w.p.exhausted(), errStalled)
 			}

@@ -288,7 +288,7 @@ func (w *batchWriter) loadCached() (snap snapshot, usable bool) {
 	snap = snapshot{Record: cached.Record, maxSeen: cached.Version, fresh: time.Since(cached.at) < recordAge, currentAt: cached.at}
 	snap.clock, usable = w.p.clock.bounds(sampleAge)
 	unused := snap.Version > w.usedVersion
-	if store := w.freeSwapper(snap); store != nil && snap.Version == 0 && store.GuessFree() {
+	if w.guessesFree(snap) {
 		unused = true
 		snap.currentAt = snap.clock.sampled // Of a guess, only the time can come from a former primary.
 	}

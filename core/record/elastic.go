@@ -1,6 +1,9 @@
 package record
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 // An ElasticPool is a Pool that opens a connection for each concurrent request, and closes those that stay idle. The
 // provider keeps few requests in flight, so that a brief burst opens no connections, and allows more only while
@@ -22,13 +25,22 @@ const (
 	shrinkAfter = 2 * time.Second
 )
 
+// leastInFlight returns the limit of a light load. A burst to a distant store may have one request in flight
+// for each 5 ms of a round trip, and Close has no time to wait for growth.
+func (p *backend) leastInFlight(usualConns int) int {
+	if p.engine.Context().Err() != nil {
+		return math.MaxInt
+	}
+	return max(usualConns-1, int(p.clock.roundTrip()/(5*time.Millisecond)))
+}
+
 // An elasticLimit is the number of changes that may be in flight on an [ElasticPool].
 //
 // It grows by at most one for each update. So a server that stalls for a moment does not get all connections
 // of all its clients, which would not help it.
 type elasticLimit struct {
-	least   int           // 0 if the pool is not elastic
-	current int           // at least least
+	least   func() int    // returns the limit of a light load; nil if the pool is not elastic
+	current int           // the limit, if that has grown beyond least
 	waited  time.Duration // since the last growth, less the tolerated share of that time
 	updated time.Time     // when waited was computed
 	changed time.Time     // when current last grew or shrank, or would have grown but for its maximum
@@ -36,9 +48,10 @@ type elasticLimit struct {
 
 // update returns the limit, which is at most most. queued says whether requests have waited since the last update.
 func (e *elasticLimit) update(now time.Time, queued bool, most int) int {
-	if e.least == 0 {
+	if e.least == nil {
 		return most
 	}
+	least := min(e.least(), most)
 	elapsed := now.Sub(e.updated)
 	e.updated = now
 	if queued {
@@ -46,13 +59,13 @@ func (e *elasticLimit) update(now time.Time, queued bool, most int) int {
 	}
 	e.waited = max(e.waited-elapsed/toleratedShare, 0)
 	if e.waited >= growAfter {
-		e.current++
+		e.current = max(e.current, least) + 1
 		e.waited = 0
 		e.changed = now
 	} else if steps := now.Sub(e.changed) / shrinkAfter; steps > 0 {
 		e.current -= int(min(steps, time.Duration(most)))
 		e.changed = now
 	}
-	e.current = min(max(e.current, e.least), most)
-	return e.current
+	e.current = min(max(e.current, 0), most)
+	return max(e.current, least)
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
 
-// An elastic store is 2 ms away, and notes how many swaps it has had at once. A swap of a key that contains "slow" takes 1.2 s.
+// An elastic store is 8 ms away, and notes how many swaps it has had at once. A swap of a key that contains "slow" takes 1.2 s.
 type elastic struct {
 	record.Store
 	mu             sync.Mutex
@@ -42,7 +42,7 @@ func (e *elastic) takePeak() int {
 func (e *elastic) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
 	e.add(1)
 	defer e.add(-1)
-	time.Sleep(2 * ms)
+	time.Sleep(8 * ms)
 	if strings.Contains(key, "slow") {
 		time.Sleep(1200 * ms)
 	}
@@ -80,7 +80,7 @@ func TestElasticPoolGrowsOnlyWhileRequestsKeepWaiting(t *testing.T) {
 		}
 		bursts := func() {
 			for range 30 {
-				work("a", 32, 0)
+				work("a", 12, 0)
 				time.Sleep(time.Second)
 			}
 		}

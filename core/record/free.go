@@ -43,6 +43,19 @@ func (w *batchWriter) freeSwapper(snap snapshot) FreeSwapper {
 	return store
 }
 
+// guessesFree reports whether the batch should take an unknown record for absent.
+//
+// A token is ahead of the time by the uncertainty of the clock, and can go back if its record is deleted within that lead.
+// So the guess needs a time that is nearly as exact as the one that a read would bring.
+func (w *batchWriter) guessesFree(snap snapshot) bool {
+	store := w.freeSwapper(snap)
+	if store == nil || snap.Version != 0 {
+		return false
+	}
+	uncertainty := time.Duration(snap.clock.latest-snap.clock.earliest) * time.Microsecond
+	return uncertainty < 2*w.p.clock.roundTrip()+10*time.Millisecond && store.GuessFree()
+}
+
 // freeUpTo returns the greatest version that a record may have, if a swap from the known version replaces it at that time.
 // state.issue returns only greater numbers.
 func freeUpTo(known uint64, t clockBounds) uint64 { return max(known, uint64(max(t.latest-1, 0))) }

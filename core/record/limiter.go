@@ -52,7 +52,7 @@ func (l *limiter) acquire(p priority) *slotRequest {
 	limit := l.limit()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.elastic.least == 0 || !l.queued() { // New requests must not make the limit grow while none gets a reply.
+	if l.elastic.least == nil || !l.queued() { // New requests must not make the limit grow while none gets a reply.
 		limit = l.grant(limit)
 	}
 	if l.inFlight < limit && !l.queued() {

@@ -85,9 +85,9 @@ func TestAWriterIsStuckOnlyIfItsCurrentAttemptIsOld(t *testing.T) {
 func TestASuccessfulSwapSettlesEarlierOnes(t *testing.T) {
 	withClaimer(t, func(t *testing.T, c *claimer, _ *singleRecord) {
 		w := idleWriter(c, new(change))
-		w.endSwap(1, false, errors.New("no reply"))
+		w.endSwap(false, errors.New("no reply"))
 		for _, done := range []bool{false, true} {
-			w.endSwap(1, done, nil)
+			w.endSwap(done, nil)
 			if pending := w.batch[0].pending; pending.exists == done {
 				t.Errorf("after a swap with the result %v: %+v", done, pending)
 			}

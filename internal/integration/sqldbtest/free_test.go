@@ -15,6 +15,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/internal/backends"
+	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
@@ -75,7 +76,7 @@ func TestOnlyAFreeRowIsReplacedUnseen(t *testing.T) {
 // A read of the clock or the preparation of a statement can come in between, so the fewest requests of 20 pairs count.
 func TestFreeLockTakesTwoRoundTrips(t *testing.T) {
 	t.Parallel()
-	for _, backend := range []string{"table", "mysql"} {
+	for backend, forNewName := range map[string]int{"table": 2, "mysql": 3} {
 		t.Run(backend, func(t *testing.T) {
 			direct := backends.Named(backend).Shared(t)
 			_, rest, _ := strings.Cut(direct, "@")
@@ -105,7 +106,7 @@ func TestFreeLockTakesTwoRoundTrips(t *testing.T) {
 				}
 				return least
 			}
-			require.EqualValues(t, 2, fewest(uniqueName), "a new name")
+			require.EqualValues(t, forNewName, fewest(uniqueName), "a new name")
 			shared := uniqueName()
 			require.EqualValues(t, 2, fewest(func() string {
 				require.NoError(t, core.Do(t.Context(), other.NewLock(shared), func(context.Context) error { return nil }))
@@ -114,4 +115,22 @@ func TestFreeLockTakesTwoRoundTrips(t *testing.T) {
 			require.EqualValues(t, 1, fewest(func() string { return tryAcquire(t, other.NewLock(uniqueName())).Name() }), "a refused first try")
 		})
 	}
+}
+
+// A busy provider prepares its statements, and must still store a name as a new provider does.
+func TestTextColumnHasOneRowForEachName(t *testing.T) {
+	t.Parallel()
+	table := uniqueName()
+	db, _, err := Open(sourceOf(t, "postgres"))
+	require.NoError(t, err)
+	defer db.Close()
+	execute(t, db, "CREATE TABLE "+table+" (name text PRIMARY KEY, version bigint NOT NULL, value bytea NOT NULL)")
+	url := backends.With(backends.Variable(t, testenv.PostgresVar), "mode=table&table="+table)
+	busy := open(t, url)
+	for range 50 {
+		require.NoError(t, tryAcquire(t, busy.NewLock("other")).Release(t.Context()))
+	}
+	tryAcquire(t, busy.NewLock("a"))
+	_, err = open(t, url).NewLock("a").TryAcquire(t.Context())
+	require.ErrorIs(t, err, core.ErrNotAcquired)
 }
