@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -159,17 +160,18 @@ func TestPermitsStopWaitingWhenAPermitIsLost(t *testing.T) {
 	})
 }
 
-// A contestedSemaphore calls rival before its second Acquire.
+// A contestedSemaphore calls rival between its first and its second Acquire.
 type contestedSemaphore struct {
 	core.Semaphore
 	rival func()
-	asked int
+	asked atomic.Int32
 }
 
 func (s *contestedSemaphore) Gate() core.Lock { return s.Semaphore.(core.Gated).Gate() }
 
 func (s *contestedSemaphore) Acquire(ctx context.Context) (core.Handle, error) {
-	if s.asked++; s.asked == 2 {
+	if s.asked.Add(1) == 2 {
+		synctest.Wait()
 		s.rival()
 	}
 	return s.Semaphore.Acquire(ctx)

@@ -95,10 +95,11 @@ func TestPermitsBlameAHolderOnlyAtTheDeadline(t *testing.T) {
 func TestPanicUnderPermitsReachesTheCaller(t *testing.T) {
 	withScriptedSemaphore(t, func(t *testing.T, s *scriptedSemaphore) {
 		s.acquire = func(ctx context.Context, n int64) (core.Handle, error) {
-			if n == 1 {
+			switch n {
+			case 1:
 				time.Sleep(time.Second)
 				panic("in the wrapper")
-			} else if n == 2 {
+			case 2:
 				<-ctx.Done()
 			}
 			return s.Semaphore.Acquire(ctx)

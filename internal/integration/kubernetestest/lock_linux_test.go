@@ -15,6 +15,7 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 	"github.com/distlock/distlock-go/kubernetes"
 )
@@ -34,6 +35,7 @@ func TestRequests(t *testing.T) {
 	require.EqualValues(t, 2, a.requests.Load()-before)
 
 	h := acquire(t, l)
+	o.Lease = driver.MaxWaitLease // A longer lease costs a request after the grant.
 	next := startAcquire(t, open(t, b.config(t), namespace, o).NewLock("a"))
 	// The waiter opens its watch when it has the reply to its last request.
 	require.Eventually(t, func() bool { return b.watches.Load() > 0 }, hangLimit, 10*time.Millisecond)

@@ -12,6 +12,7 @@ import (
 	"go.mongodb.org/mongo-driver/v2/bson"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 	"github.com/distlock/distlock-go/mongodb"
@@ -19,7 +20,8 @@ import (
 
 func TestOneChangeStreamWakesAllWaiters(t *testing.T) {
 	t.Parallel()
-	opts := mongodb.Options{Collection: newCollection(), Lease: longLease, Poll: longLease}
+	// A longer lease costs each waiter a request after its grant.
+	opts := mongodb.Options{Collection: newCollection(), Lease: driver.MaxWaitLease, Poll: longLease}
 	a, b := newProcess(t, byURL(sharedURL(t)), opts), newProcess(t, byURL(sharedURL(t)), opts)
 	names := []string{"x", "ü\x00", "$z"}
 	var holds []core.Handle
