@@ -28,7 +28,8 @@ import (
 //     a call waiting for a minute, unless that is an acquire with a deadline within five minutes;
 //   - the recovery from those;
 //   - the loss of a leadership, or of a hold after [Keep], and the release of a hold by the garbage collector;
-//   - a partition that has failed or was lost, and a [PartitionGroup] whose requests have failed for 5 s;
+//   - a partition that has failed, was lost or does not stop, and a member of a [PartitionGroup] that gives up its
+//     share or whose requests have failed for 5 s;
 //   - a release after finished work that the backend has not confirmed; see [Do];
 //   - an acquire that has waited for a second for a hold of its own context.
 //
@@ -61,7 +62,7 @@ func MultiObserver(observers ...Observer) Observer {
 	})
 }
 
-// An Event is something that happened to a lock, or to the [Job] of its name.
+// An Event is something that happened to a lock, or to the [Job] or [PartitionGroup] of its name.
 type Event struct {
 	Type    EventType
 	Backend string // such as "postgres", "redis", "redlock", "sqldb", "file" or "memory"
@@ -79,6 +80,23 @@ type Event struct {
 	// The events of a job have its slot. Those that concern one attempt have its number, from 1.
 	Slot    time.Time
 	Attempt int
+
+	// Partitions is set for [EventGroupChanged].
+	Partitions PartitionCounts
+}
+
+// PartitionCounts describe one member of a [PartitionGroup]. In a healthy group at rest, the members' counts
+// of running partitions add up to the length of their list.
+type PartitionCounts struct {
+	// Listed is the length of the member's list.
+	Listed int
+
+	// Running counts the calls of the function on this member, without those of failing partitions.
+	Running int
+
+	// Failing counts the member's partitions that have failed three times in a row or panicked, until they have
+	// worked for 45 s. It also counts the functions that have not returned a minute after they were told to stop.
+	Failing int
 }
 
 // An EventType says what happened. More types may be added; an observer should ignore types
@@ -136,12 +154,12 @@ const (
 
 	// EventDegraded: the provider fell back to a slower mode, such as polling, because of Err. Or a
 	// call waits for the mistake Err to pass; see [IsMistake]. Or an acquire has waited for a second for a hold of its
-	// own context, and Err matches [ErrNotAcquired]. Or the requests of a [PartitionGroup] keep failing. Or the function
-	// of a partition has failed with Err; no EventRecovered follows that.
+	// own context, and Err matches [ErrNotAcquired]. Or the requests of a [PartitionGroup] keep failing, or its
+	// member gives up its share. Or the function of a partition has failed or does not stop; no EventRecovered follows that.
 	EventDegraded EventType = "degraded"
 
-	// EventRecovered: the provider left the slower mode, the mistake has passed, or that acquire or those requests
-	// have succeeded.
+	// EventRecovered: the provider left the slower mode, the mistake has passed, that acquire or those requests
+	// have succeeded, or that member takes its share again.
 	EventRecovered EventType = "recovered"
 
 	// EventProbeFailed: the health check of a connection or a subscription failed with Err,
@@ -188,9 +206,18 @@ const (
 	EventJobNotRecorded EventType = "job_not_recorded"
 )
 
+// The events of a member of a [PartitionGroup]. Name is that of the group.
+const (
+	// EventGroupChanged: Run has begun, or the counts in Partitions have changed. Quick changes may share an event.
+	EventGroupChanged EventType = "group_changed"
+
+	// EventGroupLeft: Run is about to return, so the last counts no longer apply.
+	EventGroupLeft EventType = "group_left"
+)
+
 // LogObserver returns an observer that writes each event to logger, or to [slog.Default] if
 // logger is nil. The message is "distlock: " and the event's type. The attributes are backend,
-// kind, name, shared, token, slot, attempt, duration and err, where the event has them.
+// kind, name, shared, token, slot, attempt, listed, running, failing, duration and err, where the event has them.
 //
 // Events that need attention have the level Error: lost, abandoned, give_back_failed,
 // limit_mismatch, job_failed and job_timed_out. Warn is for degraded, recovered, renew_failed,
@@ -219,6 +246,9 @@ func LogObserver(logger *slog.Logger) Observer {
 		}
 		if e.Attempt != 0 {
 			attrs = append(attrs, slog.Int("attempt", e.Attempt))
+		}
+		if n := e.Partitions; e.Type == EventGroupChanged {
+			attrs = append(attrs, slog.Int("listed", n.Listed), slog.Int("running", n.Running), slog.Int("failing", n.Failing))
 		}
 		if e.Duration != 0 {
 			attrs = append(attrs, slog.Duration("duration", e.Duration))

@@ -2,12 +2,18 @@ package core
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
+	"strconv"
 	"sync/atomic"
+	"time"
 	"unicode/utf8"
 
+	"github.com/distlock/distlock-go/core/internal/balance"
 	"github.com/distlock/distlock-go/core/internal/roster"
+	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // A PartitionGroup shares partitions of work evenly among the replicas of a program, such as the shards of an
@@ -23,7 +29,7 @@ type PartitionGroup struct {
 	name    string
 	list    atomic.Pointer[partitionList]
 	running atomic.Bool // Run has been called, and has not returned
-	changed wakeup      // wakes the balancer
+	changed wakeup      // wakes the partitionRunner
 }
 
 // NewPartitionGroup returns a group with these partitions, in any order. It does no I/O. Run reports names that
@@ -42,10 +48,11 @@ func NewPartitionGroup(locks LockProvider, name string, partitions []string) *Pa
 // The lock is released only after fn has returned, and two calls for one partition never overlap in one member.
 // [Leading] gives fn the hold, for its fencing token and for [WriteValue].
 //
-// If fn returns earlier, with or without an error, only its partition stops. The member keeps the lock during a
-// pause, which doubles from a second to a minute while the failures go on. Then it offers the partition to the
-// others, and runs it again itself if nobody takes it. The [Observer] gets [EventDegraded]; without one, the
-// failure is logged. A panic in fn ends the process, as in any goroutine.
+// If fn returns earlier, with or without an error, only its partition stops. It runs again under a new hold after a
+// pause, which doubles from a second to a minute, and begins anew after 45 s without a failure. From its third failure
+// in a row, the partition goes to another member if there is one. The [Observer] gets [EventDegraded]; without one, the
+// failure is logged. A panic in fn ends the process, as in any goroutine. Unless fn was stopping, the partition first
+// gets the longest pause. If a partition has no more work, fn should wait for its context.
 //
 // When ctx ends, Run waits for all calls of fn, leaves the group and returns ctx.Err(). Run also returns for a name
 // that is not valid, a closed provider, locks that have no values, a second Run at the same time, and a mistake such
@@ -64,10 +71,7 @@ func (g *PartitionGroup) Run(ctx context.Context, fn func(ctx context.Context, p
 	defer g.running.Store(false)
 
 	working, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	member := newGroupMember(g, func(err error) { stop(g.wrapError(withoutName(err))) })
-	leave := member.start(ctx)
-	leave(newBalancer(member, fn).run(working))
+	newGroupMember(g, stop).run(working, fn) // It returns only after working has ended.
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -97,13 +101,43 @@ func (g *PartitionGroup) Holder(ctx context.Context, partition string) (holder H
 	if invalid := newPartitionList(g.name, []string{partition}).invalid; invalid != nil {
 		return Holder{}, false, g.wrapError(invalid)
 	}
-	objects, err := Inspect(ctx, g.locks, g.lockName(partition))
+	return holderOfLock(ctx, g.locks, g.lockName(partition))
+}
+
+func holderOfLock(ctx context.Context, locks LockProvider, name string) (holder Holder, held bool, err error) {
+	objects, err := Inspect(ctx, locks, name)
 	for _, object := range objects {
 		if object.Kind == KindLock && len(object.Holders) > 0 {
 			return object.Holders[0], true, nil
 		}
 	}
 	return Holder{}, false, err
+}
+
+// A GroupMember is a member of a [PartitionGroup], as the backend has it. Like a [Status], it is for people.
+type GroupMember struct {
+	Owner Owner `json:"owner"` // the zero value once the backend has freed the locks of a dead member
+
+	// State is "active" for a member with a share, "standby" for one that is stopping or leaves its share to the others
+	// for a while, and "gone" for one that has crashed or is cut off.
+	State string `json:"state"`
+
+	// Partitions estimates how many partitions the member holds, or held when it was last heard of. Only a summary is
+	// stored, so the number can be off by one or by a few percent, and is too high while partitions move or fail.
+	Partitions int `json:"partitions"`
+}
+
+// Members asks the backend for the members of the group. The caller need not be one, and its list does not matter.
+// Each member costs an [Inspect] and a [ReadValue], whose errors Members returns.
+func (g *PartitionGroup) Members(ctx context.Context) ([]GroupMember, error) {
+	if invalid := checkPartitionNames(g.name, nil); invalid != nil {
+		return nil, g.wrapError(invalid)
+	}
+	members, err := newGroupStore(g).readMembers(ctx)
+	if err != nil {
+		return nil, &Error{Op: "inspect", Name: g.name, Err: withoutName(err)}
+	}
+	return members, nil
 }
 
 func (g *PartitionGroup) lockName(partition string) string { return g.name + "/" + partition }
@@ -113,22 +147,14 @@ func (g *PartitionGroup) wrapError(err error) error {
 }
 
 const (
-	maxPartitions = 20_000
+	maxPartitions = balance.MaxPartitions
 	maxLockName   = 64 << 10 // in bytes; see LockProvider
 )
 
-// A partition is one name of a list.
-type partition struct {
-	name string
-	hash roster.Hash
-}
-
-// A partitionList is the partitions that one member knows. It never changes.
+// A partitionList is a list of partitions, or the reason why it is refused.
 type partitionList struct {
-	sorted  []partition
-	index   map[partition]int // the position in sorted
-	hash    roster.Hash       // of the whole list
-	invalid error             // why the list is refused; the other fields are then empty
+	*balance.List
+	invalid error
 }
 
 func newPartitionList(group string, names []string) *partitionList {
@@ -136,14 +162,7 @@ func newPartitionList(group string, names []string) *partitionList {
 	if err := checkPartitionNames(group, sorted); err != nil {
 		return &partitionList{invalid: err}
 	}
-	list := &partitionList{index: make(map[partition]int, len(sorted))}
-	for i, name := range sorted {
-		p := partition{name, roster.HashOf(name)}
-		list.sorted = append(list.sorted, p)
-		list.index[p] = i
-		list.hash += p.hash
-	}
-	return list
+	return &partitionList{List: balance.NewList(sorted)}
 }
 
 func checkPartitionNames(group string, sorted []string) error {
@@ -168,20 +187,134 @@ func checkPartitionNames(group string, sorted []string) error {
 	return nil
 }
 
-func (l *partitionList) has(p partition) bool {
-	_, ok := l.index[p]
-	return ok
+// A groupStore makes the requests of a PartitionGroup. A member needs only TryAcquire and values, so
+// groups work on every backend, and need no connection to wait on. Inspect would not do: files show only 14
+// readers, and PostgreSQL opens a connection for each call.
+//
+// Beside the lock of each partition, a group has these internal locks:
+//
+//   - group:KEY is held only for a write. Its value is the roster.Roster.
+//   - member:KEY:ID is held for as long as that member lives. Its value is the member's roster.Report.
+//   - failures:KEY2 is held only for a write. Its value is the roster.Failures of one partition.
+type groupStore struct {
+	group      *PartitionGroup
+	key        string // see internalKey
+	rosterLock Lock
+	times      balance.Times
 }
 
-// matching returns the partitions that may be in the filter.
-func (l *partitionList) matching(filter roster.Filter) (found []partition) {
-	if filter.IsEmpty() {
-		return nil
+func newGroupStore(g *PartitionGroup) *groupStore {
+	s := &groupStore{group: g, key: internalKey(g.name), times: balance.NewTimes(0, false, 0)}
+	s.rosterLock = g.locks.NewLock(internalPrefix + "group:" + s.key)
+	if e, ok := engineOf(s.rosterLock); ok {
+		lease, watched := e.Expiry()
+		s.times = balance.NewTimes(lease, watched, e.WriteInterval())
 	}
-	for _, p := range l.sorted {
-		if filter.Has(p.hash) {
-			found = append(found, p)
+	return s
+}
+
+func (s *groupStore) failuresLock(partition string) Lock {
+	return s.group.locks.NewLock(internalPrefix + "failures:" + internalKey(s.group.lockName(partition)))
+}
+
+func (s *groupStore) memberName(id int) string {
+	return internalPrefix + "member:" + s.key + ":" + strconv.Itoa(id)
+}
+
+func (s *groupStore) memberLock(id int) Lock { return s.group.locks.NewLock(s.memberName(id)) }
+
+func (s *groupStore) tryMemberLock(ctx context.Context, id int) (Handle, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.times.Timeout)
+	defer cancel()
+	return tryBriefly(ctx, s.memberLock(id))
+}
+
+// tryPartition tries the lock of a partition. The try counts as a part of a wait, and its context gets no
+// deadline. So it never ends a hold by a server's clock, just like the wait of Elect. The try outlasts ctx: after an
+// unknown outcome, a member that leaves in order would have to stay listed like one that has crashed.
+func (s *groupStore) tryPartition(ctx context.Context, partition string) (Handle, error) {
+	ctx, cancel := context.WithCancel(wait.With(context.WithoutCancel(ctx), wait.Settings{WaitFollows: true, Probe: true}))
+	defer time.AfterFunc(s.times.Timeout, cancel).Stop()
+	h, err := s.group.locks.NewLock(s.group.lockName(partition)).TryAcquire(ctx)
+	if errors.Is(err, context.Canceled) {
+		err = &BackendError{Class: Unreachable, Err: fmt.Errorf("no reply within %v", s.times.Timeout)}
+	}
+	return h, err
+}
+
+func (s *groupStore) readReport(ctx context.Context, id int) (roster.Report, error) {
+	return readStored[roster.Report](ctx, s.memberLock(id), s.times.Timeout)
+}
+
+func (s *groupStore) readMembers(ctx context.Context) (members []GroupMember, err error) {
+	current, err := readStored[roster.Roster](ctx, s.rosterLock, s.times.Timeout)
+	if err != nil {
+		return nil, err
+	}
+	for id := range current.Listed.All() {
+		report, err := s.readReport(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		holder, held, err := holderOfLock(ctx, s.group.locks, s.memberName(id))
+		if err != nil {
+			return nil, err
+		}
+		member := GroupMember{Owner: holder.Owner, State: "active", Partitions: report.Partitions.EstimateLen()}
+		if !held || !current.Alive.Has(id) { // After the crash of the last member, nobody corrects the roster.
+			member.State = "gone"
+		} else if !current.Active.Has(id) {
+			member.State = "standby"
+		}
+		members = append(members, member)
+	}
+	return members, nil
+}
+
+// readStored returns the value of an internal lock of a group.
+func readStored[T roster.Stored](ctx context.Context, lock Lock, limit time.Duration) (v T, err error) {
+	value, err := ReadValue(ctx, Within(lock, limit))
+	if err != nil {
+		return v, err
+	}
+	return decodeStored[T](value.Text)
+}
+
+func decodeStored[T roster.Stored](text string) (T, error) {
+	v, err := roster.Decode[T](text)
+	if err != nil {
+		return v, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	return v, nil
+}
+
+// updateStored changes the value of an internal lock of a group, and returns the result. After an error the change
+// may have been stored, so it must do no harm twice. The error matches ErrNotAcquired if the lock was busy for a tick.
+func updateStored[T roster.Stored](ctx context.Context, s *groupStore, lock Lock, change func(*T)) (v T, err error) {
+	ctx, cancel := context.WithTimeout(ctx, s.times.Timeout)
+	defer cancel()
+	update := func(text string) (_ string, err error) {
+		if v, err = decodeStored[T](text); err != nil {
+			return "", err
+		}
+		change(&v)
+		return roster.Encode(v), nil
+	}
+	done, err := swapValue(ctx, lock, nil, update)
+	if !done {
+		err = updateValue(ctx, lock, s.pollBriefly, update)
+	}
+	return v, err
+}
+
+// pollBriefly is an acquireFunc that repeats its try for a tick. A wait would cost each member another
+// connection to PostgreSQL, and a waiter that has died may be granted the lock.
+func (s *groupStore) pollBriefly(ctx context.Context, lock Lock) (Handle, error) {
+	began := time.Now()
+	for pause := s.times.Tick / 50; ; pause = min(2*pause, s.times.Tick/3) {
+		h, err := tryBriefly(ctx, lock)
+		if !errors.Is(err, ErrNotAcquired) || time.Since(began) >= s.times.Tick || sleep(ctx, rand.N(pause)) != nil {
+			return h, err
 		}
 	}
-	return found
 }

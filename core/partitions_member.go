@@ -5,348 +5,372 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"log/slog"
 	"math/rand/v2"
-	"slices"
 	"sync"
-	"sync/atomic"
+	"syscall"
 	"time"
 
+	"github.com/distlock/distlock-go/core/internal/balance"
 	"github.com/distlock/distlock-go/core/internal/roster"
 	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
-// A groupMember keeps one call of PartitionGroup.Run in the roster. It reads the roster every second, and writes
-// the changes that its balancer and its memberWatch ask for. The roster is only advice:
-//
-//   - The process dies: its member lock becomes free, and a memberWatch marks it as departed.
-//   - The member is marked by mistake, or the roster is lost or restored: the member adds itself again.
-//   - The reply to a write is lost: the change is repeated. That costs others a few tries.
-//   - The roster cannot be read or written, for example because a paused process has its lock: the member
-//     keeps its last share, and its balancer tries every partition.
+// A groupMember is one call of PartitionGroup.Run. It makes the requests that package balance decides on. One goroutine
+// keeps the member in the roster, one watches the other members, and a partitionRunner takes and runs partitions.
 type groupMember struct {
-	store    *groupStore
-	fail     func(error) // ends Run with that error
-	reporter *memberReporter
-	watch    *memberWatch
-	wake     wakeup
-	view     atomic.Pointer[groupView]
-	leaving  atomic.Bool // the functions of all partitions were told to return
-	broken   atomic.Bool // see probation
+	*groupStore
 
-	mu      sync.Mutex
-	pending rosterChange // not written yet
+	fail   context.CancelCauseFunc // ends Run
+	news   wakeup                  // wakes keepRoster
+	joined wakeup                  // wakes watchPeers
+	report memberReport
+	handle Handle // of the member lock, or nil; only keepRoster uses it, and leave after that
 
-	// Only the goroutine of run uses the rest, and leave after that has ended.
-	next       groupView             // what the next round publishes
-	handle     Handle                // of the member lock, or nil
-	left       bool                  // the member is making its last write
-	listHash   roster.Hash           // of the list that the member had at its last write
-	rotatedAt  time.Time             // when the current offers of the roster were first seen
-	departures map[int]roster.Filter // the reports of departed members
-}
-
-// A groupView is what a member knows of its group at one moment.
-type groupView struct {
-	roster.Roster
-
-	id         int           // of this member, or -1 before it has one
-	joined     bool          // the member has been in the roster
-	checksList bool          // when the member joined, it was alone or the lists differed
-	departed   roster.Filter // what departed members may still hold
-	err        error         // of the last round
-	outdated   bool          // the roster could not be read or written for requestTimeout
-}
-
-// A rosterChange is what a member wants to write. The zero value changes nothing.
-type rosterChange struct {
-	offer  roster.Filter
-	wanted int        // how many partitions the member lacks
-	depart roster.IDs // members that seem to have died
-	unlist roster.IDs // departed members that hold nothing any more
-}
-
-func (c *rosterChange) merge(other rosterChange) {
-	c.offer.Merge(other.offer)
-	c.wanted = max(c.wanted, other.wanted)
-	for id := range other.depart.All() {
-		c.depart.Add(id)
-	}
-	for id := range other.unlist.All() {
-		c.unlist.Add(id)
-	}
+	mu         sync.Mutex // guards the rest; see decide
+	membership *balance.Membership
+	watch      *balance.Watch
+	balancer   *balance.Balancer
 }
 
 // writeDelay comes before each round, so that releases which come together share a write.
 const writeDelay = 50 * time.Millisecond
 
-func newGroupMember(g *PartitionGroup, fail func(error)) *groupMember {
-	m := &groupMember{store: newGroupStore(g), fail: fail, wake: newWakeup()}
-	m.reporter = newMemberReporter(m.store)
-	m.watch = newMemberWatch(m)
-	m.departures = make(map[int]roster.Filter)
-	m.next.id = -1
-	m.publish()
-	return m
+func newGroupMember(g *PartitionGroup, fail context.CancelCauseFunc) *groupMember {
+	store := newGroupStore(g)
+	membership := balance.NewMembership(g.name, store.times, rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
+	return &groupMember{
+		groupStore: store,
+		fail:       fail,
+		news:       newWakeup(),
+		joined:     newWakeup(),
+		report:     memberReport{timeout: store.times.Recheck, writing: make(chan struct{}, 1)},
+		membership: membership,
+		watch:      balance.NewWatch(membership),
+		balancer:   balance.NewBalancer(time.Now(), membership, g.list.Load().List),
+	}
 }
 
-// start starts the member's goroutines. They outlast ctx, because a member that is stopping still offers what it
-// releases. leave ends them; its argument says whether the backend has confirmed all releases.
-func (m *groupMember) start(ctx context.Context) (leave func(confirmed bool)) {
+// decide calls f, which uses package balance and must not block. What f has for the roster is written soon.
+func (m *groupMember) decide(f func(now time.Time)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f(time.Now())
+	if m.membership.TakeNews() {
+		m.news.signal()
+	}
+}
+
+// run works until ctx ends and all functions have returned. The other goroutines outlast ctx, because a member that is
+// stopping still offers what it releases.
+func (m *groupMember) run(ctx context.Context, fn partitionFunc) {
 	detached := wait.With(context.WithoutCancel(ctx), wait.Settings{})
 	alive, stop := context.WithCancel(detached)
 	var tasks sync.WaitGroup
-	tasks.Go(func() { m.run(alive) })
-	tasks.Go(func() { m.watch.run(alive) })
-	if m.store.watchedLeases {
-		tasks.Go(func() { m.reporter.sendHeartbeats(alive) })
+	tasks.Go(func() { m.keepRoster(alive) })
+	tasks.Go(func() { m.watchPeers(alive) })
+	if m.times.Watched { // Each read of the watcher should find a new heartbeat.
+		tasks.Go(func() { m.report.sendHeartbeats(alive, m.times.Tick*9/10) })
 	}
-	return func(confirmed bool) {
-		stop()
-		tasks.Wait()
-		m.leave(detached, confirmed)
+	newPartitionRunner(m, fn).run(ctx)
+	stop()
+	tasks.Wait()
+	m.leave(detached)
+	m.observe(detached, Event{Type: EventGroupLeft, Name: m.group.name})
+}
+
+// A holdLimitError says that a provider has as many holds as its options allow. Package postgres makes such errors.
+type holdLimitError interface {
+	error
+	HoldLimit() int
+}
+
+// requestFailed ends Run, unless the row wait.Member retries the error.
+func (m *groupMember) requestFailed(ctx context.Context, err error) {
+	result := failure(err)
+	switch {
+	case errors.Is(err, ErrClosed): // That is in no column of the row.
+	case errors.Is(err, ErrInvalid), errors.Is(err, errors.ErrUnsupported): // such as a damaged roster
+		result.Class = wait.Mistake
+	case result.Class == wait.Other: // such as a roster that is busy or full
+		result.Class = wait.Refusal
+	}
+	var retrier wait.Retrier
+	m.decide(func(time.Time) {
+		if m.membership.Joined() {
+			retrier.MarkReached()
+		}
+		if _, atMaxHolds := errors.AsType[holdLimitError](err); atMaxHolds || errors.Is(err, syscall.EMFILE) {
+			m.balancer.HitLimit(result.Err)
+		}
+	})
+	if !retrier.Retry(ctx, wait.Member, result) {
+		m.fail(m.group.wrapError(result.Err))
 	}
 }
 
-// request has the change written soon.
-func (m *groupMember) request(change rosterChange) {
-	m.enqueue(change)
-	m.wake.signal()
-}
-
-func (m *groupMember) enqueue(change rosterChange) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.pending.merge(change)
-}
-
-func (m *groupMember) takePending() rosterChange {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	change := m.pending
-	m.pending = rosterChange{}
-	return change
-}
-
-// offer tells the other members that a partition may be free.
-func (m *groupMember) offer(p partition) {
-	var change rosterChange
-	change.offer.Add(p.hash)
-	m.request(change)
-}
-
-// beginLeaving raises the shares of the others, while the functions of this member return.
-func (m *groupMember) beginLeaving() {
-	m.leaving.Store(true)
-	m.wake.signal()
-}
-
-func (m *groupMember) run(ctx context.Context) {
-	problem := lastingProblem{store: m.store, problem: "a partition group cannot update its members", solved: "the partition group can update its members again"}
+// keepRoster makes a round in each tick, and when there is news.
+func (m *groupMember) keepRoster(ctx context.Context) {
+	problem := groupProblem{begins: "a partition group cannot update its members", ends: "the partition group can update its members again"}
 	for {
 		began := time.Now()
-		before := m.next.Roster
 		err := m.round(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if m.isFatal(err) {
-			m.fail(err)
-			return
+		if err != nil {
+			m.requestFailed(ctx, err)
 		}
-		busy := errors.Is(err, ErrNotAcquired)
-		if busy && m.next.Roster != before { // Others write, so the lock is not stuck.
-			err = nil
-		}
-		m.next.err = err
-		m.next.outdated = problem.record(ctx, began, err)
-		m.publish()
-		if !m.wake.sleep(ctx, m.store.rosterInterval-writeDelay-time.Since(began)) || sleepJittered(ctx, writeDelay) != nil {
+		var lasting error
+		m.decide(func(now time.Time) { lasting = m.membership.EndRound(began, now, err, errors.Is(err, ErrNotAcquired)) })
+		m.group.changed.signal()
+		m.setProblem(ctx, &problem, lasting)
+		m.news.sleep(ctx, m.times.Tick-writeDelay-time.Since(began))
+		if sleepJittered(ctx, writeDelay) != nil {
 			return
 		}
 	}
-}
-
-// isFatal reports whether the error of a round ends Run.
-func (m *groupMember) isFatal(err error) bool {
-	lasting := IsMistake(err) || errors.Is(err, ErrInvalid) || errors.Is(err, errors.ErrUnsupported)
-	atFirstContact := lasting && !m.next.joined
-	return atFirstContact || errors.Is(err, ErrClosed)
-}
-
-func (m *groupMember) publish() {
-	view := m.next
-	m.view.Store(&view)
-	m.store.group.changed.signal()
 }
 
 // round reads the roster, and writes what it lacks.
 func (m *groupMember) round(ctx context.Context) error {
-	current, err := readStored[roster.Roster](ctx, m.store, m.store.rosterLock)
+	current, err := readStored[roster.Roster](ctx, m.rosterLock, m.times.Timeout)
 	if err != nil {
 		return err
 	}
-	m.setRoster(current)
-	m.publish() // The write may take a while.
-	var noID error
-	if !m.hasID() && !m.leaving.Load() {
-		noID = m.takeID(ctx)
-	}
-	change := m.takePending()
-	corrected := current
-	m.setOwnEntry(&corrected, m.store.group.list.Load())
-	joins := m.hasID() && !m.next.joined // The reply to an earlier write may have been lost.
-	if joins || corrected != current || change != (rosterChange{}) {
-		err = m.write(ctx, change)
-	}
-	return cmp.Or(noID, err, m.readDepartures(ctx))
+	m.decide(func(now time.Time) { m.membership.SetRoster(now, current) })
+	m.group.changed.signal() // The write may take a while.
+	return cmp.Or(m.takeID(ctx), m.updateRoster(ctx), m.readReports(ctx))
 }
 
 func (m *groupMember) hasID() bool { return m.handle != nil && m.handle.Err() == nil }
 
-func (m *groupMember) setRoster(current roster.Roster) {
-	if m.rotatedAt.IsZero() || current.Previous.Last != m.next.Previous.Last {
-		m.rotatedAt = time.Now()
-	}
-	m.next.Roster = current
-}
-
-// takeID acquires a member lock: the one that the member has lost, or else one that is not listed. It prefers
-// small IDs, because each ID that was ever used leaves a value behind.
-func (m *groupMember) takeID(ctx context.Context) error {
+func (m *groupMember) releaseID(ctx context.Context) {
 	if m.handle != nil {
 		release(ctx, m.handle)
-		m.handle = nil
 	}
+}
+
+// takeID acquires a member lock, unless the member has one.
+func (m *groupMember) takeID(ctx context.Context) error {
+	if m.hasID() {
+		return nil
+	}
+	m.releaseID(ctx)
 	var ids []int
-	if m.next.id >= 0 {
-		ids = append(ids, m.next.id)
-	}
-	for id := range roster.MaxMembers {
-		if !m.next.Listed.Has(id) && id != m.next.id {
-			ids = append(ids, id)
-		}
-	}
-	for among := 1; len(ids) > 0; among = min(2*among, len(ids)) { // Members that start together spread out.
-		i := rand.N(among)
-		h, err := m.store.tryMemberLock(ctx, ids[i])
+	m.decide(func(time.Time) { ids = m.membership.IDsToTry() })
+	for _, id := range ids {
+		h, err := m.tryMemberLock(ctx, id)
 		if err == nil {
-			m.setID(ctx, ids[i], h)
+			m.handle = h
+			m.decide(func(time.Time) { m.membership.SetID(id) })
+			m.report.setHandle(ctx, h)
 		}
 		if !errors.Is(err, ErrNotAcquired) {
 			return err
 		}
-		ids = slices.Delete(ids, i, i+1)
 	}
 	return fmt.Errorf("the group has %d members already, so this one takes only partitions that stay free", roster.MaxMembers)
 }
 
-func (m *groupMember) setID(ctx context.Context, id int, h Handle) {
-	if former := m.next.id; former >= 0 && former != id {
-		var change rosterChange
-		change.depart.Add(former)
-		m.enqueue(change)
+func (m *groupMember) updateRoster(ctx context.Context) error {
+	var w *balance.Write
+	hasID := m.hasID()
+	m.decide(func(now time.Time) { w = m.membership.NextWrite(now, m.group.list.Load().List, hasID) })
+	if w == nil {
+		return nil
 	}
-	m.handle = h
-	m.next.id = id
-	m.reporter.setHandle(ctx, h)
-}
-
-// write stores the change and this member's own entry. After an error the change is pending again.
-func (m *groupMember) write(ctx context.Context, change rosterChange) error {
-	list := m.store.group.list.Load()
-	var active bool
-	current, err := updateStored(ctx, m.store, m.store.rosterLock, func(r *roster.Roster) {
-		m.apply(r, change)
-		active = m.setOwnEntry(r, list)
+	stored, err := m.write(ctx, w)
+	m.decide(func(now time.Time) {
+		if err != nil {
+			m.membership.WriteFailed(w)
+		} else if joins := m.membership.Wrote(now, w, stored); joins {
+			m.joined.signal() // The roster may be full of members that died long ago.
+		}
 	})
-	if err != nil {
-		m.enqueue(change)
-		return err
-	}
-	m.setRoster(current)
-	m.listHash = list.hash
-	if active && !m.next.joined {
-		m.next.checksList = current.Active.Len() == 1 || !current.HasOneList()
-		m.next.joined = true
-		m.publish()
-		m.watch.wake.signal() // The roster may be full of members that died long ago.
+	return err
+}
+
+func (m *groupMember) write(ctx context.Context, w *balance.Write) (roster.Roster, error) {
+	return updateStored(ctx, m.groupStore, m.rosterLock, func(r *roster.Roster) {
+		m.decide(func(now time.Time) { m.membership.Apply(now, w, r) })
+	})
+}
+
+func (m *groupMember) readReports(ctx context.Context) error {
+	var ids []int
+	m.decide(func(time.Time) { ids = m.membership.MissingReports() })
+	for _, id := range ids {
+		report, err := m.readReport(ctx, id)
+		if err != nil {
+			return err
+		}
+		m.decide(func(time.Time) { m.membership.SetReport(id, report) })
 	}
 	return nil
 }
 
-func (m *groupMember) apply(r *roster.Roster, change rosterChange) {
-	for id := range change.depart.All() {
-		r.Depart(id)
-	}
-	for id := range change.unlist.All() {
-		if !r.Alive.Has(id) {
-			r.Listed.Remove(id)
-		}
-	}
-	if !change.offer.IsEmpty() {
-		r.Offer(change.offer, r.Previous.Last == m.next.Previous.Last && time.Since(m.rotatedAt) >= m.store.offerLifetime)
-	}
-	r.Wanted += uint32(change.wanted)
-}
-
-// setOwnEntry makes the roster right about this member, and reports whether that is active. A new member also
-// asks for its share.
-func (m *groupMember) setOwnEntry(r *roster.Roster, list *partitionList) (active bool) {
-	if !m.hasID() || m.left {
-		return false
-	}
-	spared := m.broken.Load() && r.CanSpare(m.next.id) // If most functions fail, the cause is not the replicas.
-	if spared || m.leaving.Load() {
-		r.StandBy(m.next.id)
-		return false
-	}
-	r.Activate(m.next.id, list.hash, !m.next.joined || list.hash != m.listHash)
-	if !m.next.joined {
-		share, _ := r.Share(m.next.id, len(list.sorted), m.store.hash)
-		r.Wanted += uint32(share)
-	}
-	return true
-}
-
-// readDepartures reads the report of each departed member once.
-func (m *groupMember) readDepartures(ctx context.Context) error {
-	departed := m.next.Departed()
-	maps.DeleteFunc(m.departures, func(id int, _ roster.Filter) bool { return !departed.Has(id) })
-	var all roster.Filter
-	for id := range departed.After(m.next.id) {
-		if _, known := m.departures[id]; !known {
-			report, err := readStored[roster.Report](ctx, m.store, m.store.memberLock(id))
-			if err != nil {
-				return err
-			}
-			m.departures[id] = report.Partitions
-		}
-		all.Merge(m.departures[id])
-	}
-	m.next.departed = all
-	return nil
-}
-
-// leave takes the member out of the roster, and releases its lock. If a release of a partition was not confirmed,
-// or this write fails, the member stays listed, and the others treat it as one that has crashed.
-func (m *groupMember) leave(ctx context.Context, confirmed bool) {
-	if m.handle != nil {
-		defer release(ctx, m.handle)
-	}
+// leave takes the member out of the roster, and releases its lock. If the write fails, the others treat the member
+// as one that has crashed.
+func (m *groupMember) leave(ctx context.Context) {
+	defer m.releaseID(ctx)
 	if !m.hasID() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, m.store.leaveTimeout)
+	var last *balance.Write
+	m.decide(func(now time.Time) { last = m.membership.LastWrite(m.balancer.HoldsNothing(now)) })
+	m.writeLast(ctx, last)
+}
+
+// writeLast makes a write that no later round will repeat. It waits for a busy roster for a few ticks.
+func (m *groupMember) writeLast(ctx context.Context, last *balance.Write) {
+	ctx, cancel := context.WithTimeout(ctx, 3*m.times.Tick)
 	defer cancel()
-	m.left = true
-	var last rosterChange
-	last.depart.Add(m.next.id)
-	if confirmed {
-		last.unlist.Add(m.next.id)
+	for ctx.Err() == nil {
+		if _, err := m.write(ctx, last); !errors.Is(err, ErrNotAcquired) {
+			return
+		}
 	}
-	m.enqueue(last)
-	for busy := true; busy && ctx.Err() == nil; {
-		busy = errors.Is(m.write(ctx, m.takePending()), ErrNotAcquired)
+}
+
+// watchPeers makes the rounds of the balance.Watch.
+func (m *groupMember) watchPeers(ctx context.Context) {
+	for ctx.Err() == nil {
+		var next time.Time
+		m.decide(func(now time.Time) { next = now.Add(m.watch.BeginRound()) })
+		for more := true; more; {
+			more = m.probe(ctx)
+		}
+		m.joined.sleep(ctx, max(time.Until(next), writeDelay))
+	}
+}
+
+// probe checks the next member, and reports whether the round goes on.
+func (m *groupMember) probe(ctx context.Context) (more bool) {
+	var probe balance.Probe
+	m.decide(func(now time.Time) { probe, more = m.watch.Next(now) })
+	if !more {
+		return false
+	}
+	if probe.Heartbeat {
+		sent := time.Now()
+		report, err := m.readReport(ctx, probe.ID)
+		if err != nil {
+			return false
+		}
+		m.decide(func(time.Time) { m.watch.SawHeartbeat(sent, probe.ID, report.Heartbeat) })
+		return true
+	}
+	h, err := m.tryMemberLock(ctx, probe.ID)
+	if err == nil {
+		release(ctx, h)
+	} else if !errors.Is(err, ErrNotAcquired) {
+		return false
+	}
+	m.decide(func(now time.Time) { m.watch.SawLock(now, probe.ID, err == nil) })
+	return true
+}
+
+// A groupProblem is a state of a member that is reported when it begins, once a minute, and when it ends.
+type groupProblem struct {
+	begins, ends string    // the messages
+	reportedAt   time.Time // zero while there is no problem
+}
+
+// setProblem takes the current cause of a problem, or nil.
+func (m *groupMember) setProblem(ctx context.Context, p *groupProblem, cause error) {
+	switch {
+	case cause != nil && time.Since(p.reportedAt) >= time.Minute:
+		p.reportedAt = time.Now()
+		m.warn(ctx, p.begins, m.group.name, withoutName(cause))
+	case cause == nil && !p.reportedAt.IsZero():
+		p.reportedAt = time.Time{}
+		defaultLogOf(m.rosterLock).Resolved(ctx, p.begins, p.ends, m.group.name)
+		m.observe(ctx, Event{Type: EventRecovered, Name: m.group.name})
+	}
+}
+
+// warn tells the observer or the default log of a problem of the group or the partition with that name.
+func (m *groupMember) warn(ctx context.Context, message, name string, err error) {
+	defaultLogOf(m.rosterLock).Problem(ctx, slog.LevelWarn, message, name, "err", err)
+	m.observe(ctx, Event{Type: EventDegraded, Name: name, Err: fmt.Errorf("%s: %w", message, err)})
+}
+
+func (m *groupMember) observe(ctx context.Context, ev Event) {
+	if e, ok := engineOf(m.rosterLock); ok {
+		ev.Kind = KindLock
+		e.Observe(ctx, ev)
+	}
+}
+
+// A memberReport writes the roster.Report of this member. A report that is lost only makes the others search
+// for the partitions after a crash, so no error stops the member. It is safe for concurrent use.
+type memberReport struct {
+	timeout time.Duration // limits a write, which delays the start of partitions
+	writing chan struct{} // has an element while a goroutine uses the fields below
+	handle  Handle        // of the member lock, or nil
+	value   roster.Report
+	stored  bool // the backend has confirmed the last write
+}
+
+// setHandle stores the report under a new member lock.
+func (r *memberReport) setHandle(ctx context.Context, h Handle) {
+	r.update(ctx, func() {
+		r.handle = h
+		r.stored = false
+	})
+}
+
+func (r *memberReport) setPartitions(ctx context.Context, partitions roster.Filter) {
+	r.update(ctx, func() {
+		r.stored = r.stored && partitions == r.value.Partitions
+		r.value.Partitions = partitions
+	})
+}
+
+func (r *memberReport) sendHeartbeats(ctx context.Context, interval time.Duration) {
+	for began := time.Now(); sleep(ctx, max(interval-time.Since(began), writeDelay)) == nil; {
+		began = time.Now()
+		r.update(ctx, func() { r.stored = false })
+	}
+}
+
+// update calls change, and then writes the report unless it is stored.
+func (r *memberReport) update(ctx context.Context, change func()) {
+	select {
+	case r.writing <- struct{}{}:
+		defer func() { <-r.writing }()
+	case <-ctx.Done():
+		return
+	}
+	if change(); r.stored || r.handle == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	r.value.Heartbeat++
+	r.stored = WriteValue(ctx, r.handle, roster.Encode(r.value)) == nil
+}
+
+// A wakeup ends the sleep of one goroutine early. A signal is kept until that goroutine sleeps.
+type wakeup chan struct{}
+
+func newWakeup() wakeup { return make(wakeup, 1) }
+
+func (w wakeup) signal() {
+	select {
+	case w <- struct{}{}:
+	default:
+	}
+}
+
+// sleep waits for a signal, for d, or until ctx ends.
+func (w wakeup) sleep(ctx context.Context, d time.Duration) {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-w:
+	case <-timer.C:
+	case <-ctx.Done():
 	}
 }

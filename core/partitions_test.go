@@ -206,58 +206,6 @@ func TestPartitionsOutlastAnOutage(t *testing.T) {
 	})
 }
 
-func TestAFailedPartitionRunsElsewhereAfterAGrowingPause(t *testing.T) {
-	forEachService(t, func(t *testing.T, s *service) {
-		var times []time.Time
-		var places []*replica
-		s.start(3, partitionNames(12), func(ctx context.Context, partition string) error {
-			s.mu.Lock()
-			fails := partition == "p0" && len(times) < 8
-			if fails {
-				times = append(times, time.Now())
-				places = append(places, s.running[partition])
-			}
-			s.mu.Unlock()
-			if fails {
-				return errors.New("bad row")
-			}
-			return workUntilStopped(ctx, partition)
-		})
-		time.Sleep(2 * time.Minute)
-		s.mu.Lock()
-		if healthy := s.starts - len(times); healthy != 11 {
-			t.Errorf("the 11 healthy partitions have started %d times", healthy)
-		}
-		s.mu.Unlock()
-		s.expectBalanced(10*time.Minute, 12)
-		for i := 1; i < len(times); i++ {
-			pause := min(time.Second<<(i-1), time.Minute)
-			if took := times[i].Sub(times[i-1]); took < pause || took > pause+6*time.Second || places[i] == places[i-1] {
-				t.Errorf("run %d follows after %v, want %v; on the same member: %v", i, took, pause, places[i] == places[i-1])
-			}
-		}
-	})
-}
-
-func TestPartitionsLeaveBrokenReplicas(t *testing.T) {
-	inService(t, withLeases, func(t *testing.T, s *service) {
-		s.start(2, partitionNames(12), workUntilStopped)
-		for range 2 {
-			s.join(partitionNames(12), func(context.Context, string) error { return errors.New("disk full") })
-		}
-		covered := 0
-		for range 1800 {
-			time.Sleep(time.Second)
-			if _, sum := s.shares(); sum == 12 {
-				covered++
-			}
-		}
-		if covered < 1200 {
-			t.Errorf("all partitions have run in %d of 1800 seconds", covered)
-		}
-	})
-}
-
 func TestPartitionsCostNoRequestsAtRest(t *testing.T) {
 	for _, size := range []struct{ members, partitions int }{{3, 6}, {3, 10_000}, {50, 1000}} {
 		inService(t, withSessions, func(t *testing.T, s *service) {
@@ -351,15 +299,19 @@ func TestPartitionGroupRefusesBadInput(t *testing.T) {
 		t.Error("a request was sent")
 		return nil
 	}})
-	for _, names := range [][]string{{"a", ""}, {"a", "b", "a"}, {"\xff"}, {strings.Repeat("a", 64<<10)}, partitionNames(20_001)} {
+	for _, names := range [][]string{{"a", ""}, {"a", "b", "a"}, {"\xff"}, {strings.Repeat("a", 64<<10-1)}, partitionNames(20_001)} {
 		expectError(t, core.NewPartitionGroup(p, "g", names).Run(t.Context(), workUntilStopped), core.ErrInvalid)
 		expectError(t, core.NewPartitionGroup(p, "g", nil).SetPartitions(names), core.ErrInvalid)
 	}
 	expectError(t, core.NewPartitionGroup(p, "", nil).Run(t.Context(), workUntilStopped), core.ErrInvalid)
 	group := core.NewPartitionGroup(p, "g", nil)
 	expectError(t, group.SetPartitions(partitionNames(20_000)), nil)
+	expectError(t, group.SetPartitions([]string{strings.Repeat("a", 64<<10-2)}), nil)
+	expectError(t, core.NewPartitionGroup(p, strings.Repeat("a", 64<<10), nil).SetPartitions(nil), core.ErrInvalid)
 	expectError(t, group.Run(t.Context(), nil), core.ErrInvalid)
-	_, _, err := group.Holder(t.Context(), "")
+	_, err := core.NewPartitionGroup(p, "", nil).Members(t.Context())
+	expectError(t, err, core.ErrInvalid)
+	_, _, err = group.Holder(t.Context(), "")
 	expectError(t, err, core.ErrInvalid)
 }
 

@@ -187,9 +187,24 @@ type (
 	//	Run(ctx context.Context, fn func(ctx context.Context, partition string) error) error
 	//	SetPartitions(partitions []string) error
 	//	Holder(ctx context.Context, partition string) (holder Holder, held bool, err error)
+	//	Members(ctx context.Context) ([]GroupMember, error)
 	//
 	// In a terminal: go doc -all distlock-go/core PartitionGroup
 	PartitionGroup = core.PartitionGroup
+
+	// A GroupMember is a member of a partition group, as the backend has it; see [core.GroupMember].
+	//
+	//	Owner Owner
+	//	State string
+	//	Partitions int
+	GroupMember = core.GroupMember
+
+	// PartitionCounts describe one member in an event; see [core.PartitionCounts].
+	//
+	//	Listed int
+	//	Running int
+	//	Failing int
+	PartitionCounts = core.PartitionCounts
 )
 
 // MaxValue is the longest text of a [Value], in bytes.
@@ -337,6 +352,7 @@ type (
 	//	Err error
 	//	Slot time.Time
 	//	Attempt int
+	//	Partitions PartitionCounts
 	Event = core.Event
 
 	// An EventType says what happened; see [core.EventType].
@@ -445,4 +461,6 @@ const (
 	EventDegraded       = core.EventDegraded
 	EventRecovered      = core.EventRecovered
 	EventProbeFailed    = core.EventProbeFailed
+	EventGroupChanged   = core.EventGroupChanged
+	EventGroupLeft      = core.EventGroupLeft
 )

@@ -10,6 +10,7 @@
 //   - Let several holders in: [RWLock], [Semaphore]
 //   - Run a job once on many hosts: [NewJob]
 //   - Choose a leader: [Elect]
+//   - Share partitions among replicas: [NewPartitionGroup]
 //   - Decide whether to try again: [Retryable]
 //
 // For example:

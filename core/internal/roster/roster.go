@@ -18,7 +18,7 @@ import (
 // A Roster is the one value that all members of a group read and change. Its counters may wrap around.
 type Roster struct {
 	Active IDs // the members among which the partitions are shared
-	Alive  IDs // those, and the members that stand by because they are stopping or seem broken
+	Alive  IDs // those, and the members that stand by because they are stopping, seem broken or may be in a crash loop
 	Listed IDs // those, and the departed members that may still hold partitions
 
 	Wanted uint32 // the sum of the partitions that members have asked for
@@ -28,7 +28,14 @@ type Roster struct {
 
 	Current, Previous Offers
 	Dropped           uint32 // the number of the last offer that is in neither of them
+
+	// FailingAt is when a partition was last found to keep failing, as Unix time in seconds. It saves the members of a
+	// healthy group the reads of [Failures]. It is left out if it is 0, and members of f154effc ignore and drop it.
+	FailingAt uint32
 }
+
+// optionalBytes is the size of Roster.FailingAt.
+const optionalBytes = 4
 
 // Offers are the partitions that members have released during a few seconds. Offers are numbered from 1.
 type Offers struct {
@@ -57,13 +64,6 @@ func (r *Roster) StandBy(id int) {
 	r.Depart(id)
 	r.Alive.Add(id)
 	r.Listed.Add(id)
-}
-
-// CanSpare reports whether at least half of the live members are active without this one.
-func (r *Roster) CanSpare(id int) bool {
-	without := *r
-	without.StandBy(id)
-	return 2*without.Active.Len() >= without.Alive.Len()
 }
 
 // Depart marks a member as departed.
@@ -154,17 +154,45 @@ const (
 	firstPause = time.Second
 	maxPause   = time.Minute
 
-	// forgetAfter is the time without a failure after which the count begins again.
-	forgetAfter = 5 * time.Minute
+	panicCount = 7 // the first with maxPause
 )
+
+// FailingCount is the number of failures in a row from which a partition keeps failing.
+const FailingCount = 3
+
+// GoodWork is for how long a partition must not fail after its pause, for the count to begin again. A function that
+// only waits for the usual timeout of 30 s does not reach it.
+const GoodWork = 45 * time.Second
+
+// inARow returns the count, or 0 after good work. A time far ahead comes from a wrong clock.
+func (f *Failures) inARow(now time.Time) uint32 {
+	if now.Sub(time.Unix(f.Last, 0)).Abs() > f.Pause()+GoodWork {
+		return 0
+	}
+	return f.Count
+}
 
 // Add counts a failure.
 func (f *Failures) Add(now time.Time) {
-	if now.Sub(time.Unix(f.Last, 0)).Abs() > forgetAfter {
-		f.Count = 0
-	}
-	f.Count++
+	f.Count = f.inARow(now) + 1
 	f.Last = now.Unix()
+}
+
+// AddPanic counts a failure that ends a process, and so gets the longest pause.
+func (f *Failures) AddPanic(now time.Time) {
+	f.Add(now)
+	f.Count = max(f.Count, panicCount)
+}
+
+// KeepsFailing reports whether the partition has failed several times in a row, and has done no good work since.
+func (f *Failures) KeepsFailing(now time.Time) bool {
+	return f.Count >= FailingCount && f.inARow(now) != 0
+}
+
+// RestOfPause returns how much of the pause is left. Whatever the clocks say, that is at most the whole pause.
+func (f *Failures) RestOfPause(now time.Time) time.Duration {
+	end := time.Unix(f.Last+1, 0).Add(f.Pause()) // Last is rounded down.
+	return min(max(end.Sub(now), 0), f.Pause())
 }
 
 // Pause returns for how long the partition does not run after its last failure.
@@ -184,6 +212,9 @@ var ErrFormat = errors.New("the stored state of the group is damaged, or has a n
 // Encode returns v as the text of a value.
 func Encode[T Stored](v T) string {
 	b, _ := binary.Append(nil, binary.BigEndian, v) // Types of a fixed size always encode.
+	if r, ok := any(v).(Roster); ok && r.FailingAt == 0 {
+		b = b[:len(b)-optionalBytes]
+	}
 	return formatPrefix + base64.RawStdEncoding.EncodeToString(b)
 }
 
@@ -194,6 +225,9 @@ func Decode[T Stored](text string) (v T, err error) {
 	}
 	encoded, known := strings.CutPrefix(text, formatPrefix)
 	b, err := base64.RawStdEncoding.DecodeString(encoded)
+	if _, ok := any(v).(Roster); ok {
+		b = append(b, make([]byte, optionalBytes)...)
+	}
 	if !known || err != nil || len(b) < binary.Size(v) {
 		return v, ErrFormat
 	}

@@ -2,6 +2,7 @@ package roster
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -128,6 +129,20 @@ func TestFormatOneIsFrozen(t *testing.T) {
 	}
 }
 
+func TestFailingAtIsAnOptionalLastField(t *testing.T) {
+	for _, r := range []Roster{{Dropped: 3}, {Dropped: 3, FailingAt: 1e9}} {
+		text := Encode(r)
+		if got, err := Decode[Roster](text); got != r || err != nil || len(text) > 1024 {
+			t.Errorf("a roster of %d bytes has FailingAt %d, want %d: %v", len(text), got.FailingAt, r.FailingAt, err)
+		}
+		for _, damaged := range []string{text[len(formatPrefix):], text[:1003], text + "AAAA!"} {
+			if _, err := Decode[Roster](damaged); !errors.Is(err, ErrFormat) {
+				t.Errorf("a damaged roster gives %v", err)
+			}
+		}
+	}
+}
+
 func FuzzDecode(f *testing.F) {
 	f.Add(Encode(Roster{Wanted: 3}))
 	f.Add("g2 AAAA")
@@ -140,4 +155,50 @@ func FuzzDecode(f *testing.F) {
 			t.Fatalf("the roster has changed: %v", err)
 		}
 	})
+}
+
+func TestGoodWorkAfterThePauseEndsTheFailures(t *testing.T) {
+	last := time.Unix(1e9, 0)
+	for _, c := range []struct {
+		count   uint32
+		after   time.Duration
+		failing bool
+		rest    time.Duration
+		next    uint32
+	}{
+		{2, 0, false, 2 * time.Second, 3},
+		{3, 2 * time.Second, true, 3 * time.Second, 4},
+		{7, time.Minute + GoodWork, true, 0, 8},
+		{7, time.Minute + GoodWork + 1, false, 0, 1},
+		{7, -time.Hour, false, time.Minute, 1},
+	} {
+		f := Failures{c.count, last.Unix()}
+		now := last.Add(c.after)
+		if f.KeepsFailing(now) != c.failing || f.RestOfPause(now) != c.rest {
+			t.Errorf("%+v: KeepsFailing is %v, and RestOfPause %v", c, f.KeepsFailing(now), f.RestOfPause(now))
+		}
+		if f.Add(now); f.Count != c.next {
+			t.Errorf("%+v: the next count is %d", c, f.Count)
+		}
+	}
+}
+
+func TestAPanicHasTheLongestPause(t *testing.T) {
+	var f Failures
+	now := time.Unix(1e9, 0)
+	if f.AddPanic(now); !f.KeepsFailing(now) || f.RestOfPause(now) != time.Minute {
+		t.Errorf("the failures are %+v", f)
+	}
+}
+
+func TestAFilterEstimatesItsSize(t *testing.T) {
+	for _, n := range []int{0, 1, 20, 500, 5000} {
+		var f Filter
+		for i := range n {
+			f.Add(HashOf(fmt.Sprint(i)))
+		}
+		if got := f.EstimateLen(); got < n-n/20 || got > n+n/20 {
+			t.Errorf("the estimate of %d is %d", n, got)
+		}
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"iter"
+	"math"
 	"math/bits"
 )
 
@@ -84,3 +85,14 @@ func (f *Filter) Merge(other Filter) {
 
 // IsEmpty reports whether nothing was added.
 func (f *Filter) IsEmpty() bool { return *f == Filter{} }
+
+// EstimateLen returns about how many partitions were added. Two can share a bit, so the result is often off by one or
+// by a few percent. It is at most about 14,500.
+func (f *Filter) EstimateLen() int {
+	const size = 8 * float64(len(f))
+	unset := 0
+	for _, b := range f {
+		unset += bits.OnesCount8(^b)
+	}
+	return int(math.Round(size * math.Log(size/float64(max(unset, 1)))))
+}

@@ -24,6 +24,7 @@ func (c Call) policies() row {
 		LoopStart:   {outage: always, refusal: always, mistake: ifReached},
 		FinalWrite:  {refusal: forAMinute, mistake: forAMinute},
 		Bookkeeping: {interrupted: always},
+		Member:      {outage: always, refusal: always, mistake: ifReached},
 	}[c]
 }
 
@@ -76,6 +77,7 @@ const (
 	LoopStart   // the first read of Job.Loop, and its entry in the list of jobs
 	FinalWrite  // a write that records a finished run, for as long as the lock is held
 	Bookkeeping // an update under one of a job's internal locks
+	Member      // the requests of a member of a partition group, which has reached its backend once it has joined
 )
 
 // A Result is the error of a request, or nil, with what the table needs to know about it.

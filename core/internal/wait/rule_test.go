@@ -20,6 +20,7 @@ func TestRetrierFollowsTheTable(t *testing.T) {
 		LoopStart:     {{0, all, all}, {0, all, all, all}, {0, all, all, all}},
 		FinalWrite:    {{0, 0, 60, 60}, {0, 0, 60, 60}, {0, 0, 60, 60}},
 		Bookkeeping:   {{0, 0, 0, 0, all}, {0, 0, 0, 0, all}, {0, 0, 0, 0, all}},
+		Member:        {{0, all, all}, {0, all, all, all}, {0, all, all, all}},
 	} {
 		for state := range states {
 			var got retries

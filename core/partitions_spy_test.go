@@ -1,0 +1,200 @@
+package core_test
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/internal/roster"
+	"github.com/distlock/distlock-go/core/memory"
+)
+
+// A spiedGroup is the group "g" on one provider, in virtual time.
+type spiedGroup struct {
+	t        *testing.T
+	provider *memory.Provider // of the members
+	other    *memory.Provider // of the test
+
+	mu        sync.Mutex
+	lines     []string // the requests and events
+	intercept func(ctx context.Context, line string) error
+}
+
+func spyOnGroup(t *testing.T, test func(t *testing.T, g *spiedGroup)) {
+	synctest.Test(t, func(t *testing.T) {
+		server := memory.NewServer()
+		g := &spiedGroup{t: t, other: open(t, &memory.Options{Server: server})}
+		g.provider = open(t, &memory.Options{Server: server, Observer: g, Fault: func(ctx context.Context, m memory.Message) error {
+			if m.Reply {
+				return nil
+			}
+			verb := map[memory.Op]string{memory.OpClaim: "try", memory.OpRelease: "release", memory.OpReadWord: "read", memory.OpWriteWord: "write"}[m.Op]
+			return g.note(ctx, verb+" "+strings.NewReplacer(internalPrefix, "", groupKey(), "").Replace(m.Name))
+		}})
+		test(t, g)
+	})
+}
+
+const internalPrefix = "\x00distlock\x00"
+
+func groupKey() string { return fmt.Sprintf(":%.16x", sha256.Sum256([]byte("g"))) }
+
+func (g *spiedGroup) Observe(ctx context.Context, e core.Event) {
+	var detail any = e.Err
+	if e.Type == core.EventGroupChanged {
+		detail = e.Partitions
+	}
+	_ = g.note(ctx, fmt.Sprintf("%s %s %s: %v", e.Type, e.Kind, e.Name, detail))
+}
+
+func (g *spiedGroup) note(ctx context.Context, line string) error {
+	g.mu.Lock()
+	g.lines = append(g.lines, line)
+	intercept := g.intercept
+	g.mu.Unlock()
+	if intercept == nil {
+		return nil
+	}
+	return intercept(ctx, line)
+}
+
+// on calls f for the requests and events with that prefix, instead of any former function.
+func (g *spiedGroup) on(prefix string, f func(ctx context.Context) error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.intercept = func(ctx context.Context, line string) error {
+		if strings.HasPrefix(line, prefix) {
+			return f(ctx)
+		}
+		return nil
+	}
+}
+
+func (g *spiedGroup) fail(prefix string, err error) {
+	g.on(prefix, func(context.Context) error { return err })
+}
+
+func (g *spiedGroup) slowDown(prefix string, d time.Duration) {
+	g.on(prefix, func(context.Context) error {
+		time.Sleep(d)
+		return nil
+	})
+}
+
+// pass forgets the lines so far, and waits.
+func (g *spiedGroup) pass(d time.Duration) {
+	g.mu.Lock()
+	g.lines = nil
+	g.mu.Unlock()
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// after forgets the lines so far, calls f, and waits.
+func (g *spiedGroup) after(f func(), d time.Duration) {
+	g.pass(0)
+	f()
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// expect requires so many lines with that text.
+func (g *spiedGroup) expect(want int, text string) {
+	g.t.Helper()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if got := strings.Count(strings.Join(g.lines, "\n"), text); got != want {
+		g.t.Errorf("%q occurs %d times, want %d: %q", text, got, want, g.lines)
+	}
+}
+
+// A spiedMember is one call of Run.
+type spiedMember struct {
+	*core.PartitionGroup
+	leave  context.CancelFunc
+	result chan error
+}
+
+// join starts a member, and waits for 2.5 s. A member that is alone has called its functions by then.
+func (g *spiedGroup) join(partitions int, work partitionWork) spiedMember {
+	ctx, leave := context.WithCancel(g.t.Context())
+	m := spiedMember{core.NewPartitionGroup(g.provider, "g", partitionNames(partitions)), leave, make(chan error, 1)}
+	g.t.Cleanup(func() { <-m.result })
+	g.after(func() {
+		go func() {
+			defer close(m.result)
+			m.result <- m.Run(ctx, work)
+		}()
+	}, 2500*time.Millisecond)
+	return m
+}
+
+// mustStartWithin returns a healthy function that fails the test if it is called later than d from now.
+func (g *spiedGroup) mustStartWithin(d time.Duration) partitionWork {
+	began := time.Now()
+	return func(ctx context.Context, partition string) error {
+		if took := time.Since(began); took > d {
+			g.t.Errorf("%s starts after %v", partition, took)
+		}
+		return workUntilStopped(ctx, partition)
+	}
+}
+
+func (g *spiedGroup) hold(name string) core.Handle {
+	h, err := g.other.NewLock(name).Acquire(g.t.Context())
+	expectError(g.t, err, nil)
+	g.t.Cleanup(func() { h.Release(context.Background()) })
+	return h
+}
+
+func (g *spiedGroup) holdRoster() core.Handle { return g.hold(internalPrefix + "group" + groupKey()) }
+
+func memberLockName(id int) string { return fmt.Sprint(internalPrefix, "member", groupKey(), ":", id) }
+
+func (g *spiedGroup) setRoster(text string) {
+	h := g.holdRoster()
+	expectError(g.t, errors.Join(core.WriteValue(g.t.Context(), h, text), h.Release(g.t.Context())), nil)
+}
+
+func (g *spiedGroup) roster() roster.Roster {
+	value, err := core.ReadValue(g.t.Context(), g.other.NewLock(internalPrefix+"group"+groupKey()))
+	expectError(g.t, err, nil)
+	r, err := roster.Decode[roster.Roster](value.Text)
+	expectError(g.t, err, nil)
+	return r
+}
+
+// expectMembers requires these states and numbers of partitions, in sorted order.
+func (g *spiedGroup) expectMembers(want ...string) {
+	g.t.Helper()
+	members, err := core.NewPartitionGroup(g.other, "g", nil).Members(g.t.Context())
+	var got []string
+	for _, m := range members {
+		got = append(got, fmt.Sprint(m.State, " ", m.Partitions))
+		if m.State != "gone" && m.Owner != core.ThisProcess() {
+			g.t.Errorf("the owner is %v", m.Owner)
+		}
+	}
+	if slices.Sort(got); err != nil || !slices.Equal(got, want) {
+		g.t.Errorf("the members are %q, %v; want %q", got, err, want)
+	}
+}
+
+// addPeers lists live members that hold nothing, and do nothing.
+func (g *spiedGroup) addPeers(wanted uint32, ids ...int) {
+	r := g.roster()
+	for _, id := range ids {
+		g.hold(memberLockName(id))
+		r.Activate(id, 0, true)
+	}
+	r.Wanted += wanted
+	g.setRoster(roster.Encode(r))
+}
