@@ -41,6 +41,21 @@ groups:
         annotations:
           summary: "No process holds {{ $labels.distlock_name }}."
 
+      # The ranges of 3m let a partition that moves count for its former member. So a deployment stays quiet, and a failing
+      # partition stays visible until all run again. If all members are gone, the alert lasts for a day.
+      - alert: PartitionsNotRunning
+        expr: |
+          sum by (distlock_backend, distlock_name) (max_over_time(distlock_partitions_running[3m]))
+            < max by (distlock_backend, distlock_name) (distlock_partitions_listed)
+          or max by (distlock_backend, distlock_name) (max_over_time(distlock_partitions_failing[3m])) > 0
+            unless sum by (distlock_backend, distlock_name) (distlock_partitions_running)
+              == max by (distlock_backend, distlock_name) (distlock_partitions_listed)
+          or max by (distlock_backend, distlock_name) (max_over_time(distlock_partitions_listed[1d]))
+            unless on (distlock_backend, distlock_name) distlock_partitions_listed
+        for: 5m
+        annotations:
+          summary: "Partitions of {{ $labels.distlock_name }} keep failing, or run nowhere. Read the members' logs."
+
   # A failed read or scrape removes the series of all jobs. The last `or` of a rule keeps its alert
   # until the next successful read, or until the backend has had no source for a day.
   - name: distlock-jobs

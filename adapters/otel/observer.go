@@ -5,7 +5,7 @@
 // in distlock's repository lists the instruments, their attributes, and alerts on them.
 //
 // Lock names appear in spans only, because in a metric each name would be a time series.
-// The exceptions are the names that are passed to Watch, and those of jobs.
+// The exceptions are the names that are passed to Watch, and those of jobs and partition groups.
 package otellock
 
 import (
@@ -47,7 +47,7 @@ type Options struct {
 }
 
 // An Observer is a [core.Observer] that records metrics and spans. Several providers may
-// share one.
+// share one. It tells partition groups apart by backend and name only, so give it one member of each group.
 type Observer struct {
 	tracer trace.Tracer
 	meter  metric.Meter
@@ -57,6 +57,7 @@ type Observer struct {
 	renewalLateness metric.Float64Histogram
 	held            metric.Int64UpDownCounter
 	otherEvents     metric.Int64Counter
+	groups          *groupGauges
 
 	// lastLoss is for alerts. A count of losses first appears at 1, also after a restart, so it shows no increase.
 	lastLoss metric.Float64Gauge
@@ -67,13 +68,14 @@ func NewObserver(opts *Options) (*Observer, error) {
 	opts = cmp.Or(opts, new(Options))
 	tracers, meters := cmp.Or(opts.TracerProvider, otel.GetTracerProvider()), cmp.Or(opts.MeterProvider, otel.GetMeterProvider())
 	o := &Observer{tracer: tracers.Tracer(scope), meter: meters.Meter(scope)}
-	var errs [6]error
+	var errs [7]error
 	o.acquireDuration, errs[0] = o.histogram("distlock.acquire.duration", "Time from the call of an acquire to its outcome.")
 	o.holdDuration, errs[1] = o.histogram("distlock.hold.duration", "Time from the grant to the end of the hold.")
 	o.renewalLateness, errs[2] = o.histogram("distlock.renewal.lateness", "Time from when a renewal was due to when it was sent.")
 	o.held, errs[3] = o.meter.Int64UpDownCounter("distlock.held", metric.WithUnit("{hold}"), metric.WithDescription("Current holds of this process."))
 	o.otherEvents, errs[4] = o.meter.Int64Counter("distlock.events", metric.WithUnit("{event}"), metric.WithDescription("All other events, by type."))
 	o.lastLoss, errs[5] = o.meter.Float64Gauge("distlock.hold.last_loss.timestamp", metric.WithUnit("s"), metric.WithDescription("Unix time of the last loss of a hold, other than by Close."))
+	o.groups, errs[6] = newGroupGauges(o.meter)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, fmt.Errorf("otellock: creating the instruments: %w", err)
 	}
@@ -108,6 +110,8 @@ func (o *Observer) Observe(ctx context.Context, e core.Event) {
 		o.recordSpan(ctx, "distlock.hold", e)
 	case core.EventRenewed:
 		o.renewalLateness.Record(ctx, e.Duration.Seconds(), attrs())
+	case core.EventGroupChanged, core.EventGroupLeft:
+		o.groups.update(e)
 	default:
 		o.otherEvents.Add(ctx, 1, attrs(eventKey.String(string(e.Type))))
 	}

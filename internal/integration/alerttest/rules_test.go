@@ -328,6 +328,7 @@ func TestNightlyEachAlertFiresInItsIncident(t *testing.T) {
 		})
 	}
 	proven["CronLineFailed"] = t.Run("lines that are not recorded fail", failUnrecordedLines)
+	proven["PartitionsNotRunning"] = t.Run("partitions do not run", stopPartitions)
 	promtool(t, "", "check", "rules", "--lint-fatal", rulesFile)
 	rules, err := os.ReadFile(rulesFile)
 	require.NoError(t, err)
