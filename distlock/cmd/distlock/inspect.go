@@ -20,6 +20,9 @@ as distlock ls prints it, such as "key 42".
 If NAME is a job, its last run is shown too. Scripts get that from
 distlock jobs --json NAME.
 
+If NAME is a partition group, its members are shown, and about how many partitions
+each holds. With --json, that is an object of the kind "group", with "members".
+
 Exit codes:
   0    success, also if the lock is free
 ` + exit.CommonHelp,

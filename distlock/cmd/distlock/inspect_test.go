@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/distlock/distlock-go/distlock"
@@ -152,4 +154,37 @@ func TestNameInLiteralQuotes(t *testing.T) {
 		}
 	}
 	holder.release()
+}
+
+func TestInspectShowsAPartitionGroup(t *testing.T) {
+	url := newLockDir(t)
+	p, err := distlock.Open(t.Context(), url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	started := make(chan struct{}, 2)
+	var member sync.WaitGroup
+	t.Cleanup(member.Wait)
+	member.Go(func() {
+		defer p.Close()
+		defer close(started)
+		_ = distlock.NewPartitionGroup(p, "outbox", []string{"a", "b"}).Run(t.Context(), func(ctx context.Context, _ string) error {
+			started <- struct{}{}
+			<-ctx.Done()
+			return nil
+		})
+	})
+	<-started
+	<-started
+
+	want := fmt.Sprintf("outbox (group): 1 active member\n  active  %s  about 2 partitions", distlock.ThisProcess())
+	if out, _ := runTool(t, url, 0, "inspect", "outbox"); out != want {
+		t.Errorf("inspect prints %q, want %q", out, want)
+	}
+	out, _ := runTool(t, url, 0, "inspect", "--json", "outbox")
+	for _, want := range []string{`"kind":"group"`, `"holders":[]`, `"members":[{"owner":{`, `"state":"active","partitions":2}]`} {
+		if !strings.Contains(strings.Join(strings.Fields(out), ""), want) {
+			t.Errorf("inspect --json prints %s; want %s", out, want)
+		}
+	}
 }

@@ -25,18 +25,30 @@ func Inspect(ctx context.Context, flag, nameOrKey string, asJSON, asFile bool) e
 		if asFile {
 			return printFile(p, name)
 		}
+		members := groupMembers(ctx, p, name)
+		foundNothing := len(all) == 0 && len(members) == 0
 		where := backend.Locate(flag, p)
-		where.Announce(ctx, len(all) == 0, asJSON)
+		where.Announce(ctx, foundNothing, asJSON)
 		switch {
 		case asJSON:
-			return where.PrintJSON(all)
-		case len(all) == 0:
+			return where.PrintJSONWithGroup(all, name, members)
+		case foundNothing:
 			fmt.Println(where.NotHeld(name))
 		}
-		err = output.PrintDetails(os.Stdout, all, time.Now())
+		err = errors.Join(output.PrintDetails(os.Stdout, all, time.Now()), output.PrintGroup(os.Stdout, name, members))
 		output.PrintLastRun(ctx, os.Stdout, p, name)
 		return err
 	})
+}
+
+// groupMembers returns the members of the partition group with that name, if there is one. A login that is only for
+// locks may not read values, so an error does not fail the command.
+func groupMembers(ctx context.Context, p distlock.Provider, name string) []distlock.GroupMember {
+	members, err := distlock.NewPartitionGroup(p, name, nil).Members(ctx)
+	if distlock.Retryable(err) {
+		fmt.Fprintln(os.Stderr, "distlock: cannot tell whether this is a partition group:", output.Printable(err.Error()))
+	}
+	return members
 }
 
 // printFile prints the path of the file of a lock, whether the file exists or not.

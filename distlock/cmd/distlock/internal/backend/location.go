@@ -170,15 +170,24 @@ func (l *Location) NotHeld(name string) string {
 }
 
 // PrintJSON prints an array in which each object names its backend.
-func (l *Location) PrintJSON(all []distlock.Status) error {
+func (l *Location) PrintJSON(all []distlock.Status) error { return l.PrintJSONWithGroup(all, "", nil) }
+
+// PrintJSONWithGroup is PrintJSON with one more object for a partition group, unless that has no members. The object has
+// empty lists of holders and waiters, for the scripts that expect those.
+func (l *Location) PrintJSONWithGroup(all []distlock.Status, group string, members []distlock.GroupMember) error {
 	type located struct {
 		distlock.Status
-		Backend  string `json:"backend"`
-		Location string `json:"location,omitempty"`
+		Members  []distlock.GroupMember `json:"members,omitempty"`
+		Backend  string                 `json:"backend"`
+		Location string                 `json:"location,omitempty"`
 	}
-	list := make([]located, len(all))
-	for i, s := range output.WithEmptyLists(all) {
-		list[i] = located{s, l.URL, l.Details}
+	list := make([]located, 0, len(all)+1)
+	for _, s := range output.WithEmptyLists(all) {
+		list = append(list, located{s, nil, l.URL, l.Details})
+	}
+	if len(members) > 0 {
+		s := distlock.Status{Name: group, Kind: "group", Holders: []distlock.Holder{}, Waiters: []distlock.Waiter{}}
+		list = append(list, located{s, members, l.URL, l.Details})
 	}
 	return output.PrintJSON(list)
 }

@@ -90,6 +90,25 @@ func PrintDetails(w io.Writer, all []distlock.Status, now time.Time) error {
 	return t.Flush()
 }
 
+// PrintGroup prints a line for each member of a partition group, and nothing if there is none.
+func PrintGroup(w io.Writer, name string, members []distlock.GroupMember) error {
+	if len(members) == 0 {
+		return nil
+	}
+	active := 0
+	for _, m := range members {
+		if m.State == "active" {
+			active++
+		}
+	}
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(t, "%s (group): %s\n", QuoteName(name), Plural(active, "active member", "active members"))
+	for _, m := range members {
+		fmt.Fprintf(t, "  %s\t%s\tabout %s\n", m.State, m.Owner, Plural(m.Partitions, "partition", "partitions"))
+	}
+	return t.Flush()
+}
+
 // NameAndKind returns "name (kind)", or only the name if the backend does not know the kind.
 func NameAndKind(name string, kind distlock.Kind) string {
 	if kind == "" {
