@@ -133,6 +133,22 @@ func (r Rest) Check(terms []Term) error {
 	return nil
 }
 
+// Uptime returns for which part of the time between from and to the partitions have run, on average. A function
+// that has returned counts only until its handle last claimed the lock.
+func Uptime(terms []Term, partitions []string, from, to int64) float64 {
+	var sum int64
+	for _, term := range terms {
+		end := min(term.HeldAt, term.End, to)
+		if term.End == Never {
+			end = to
+		}
+		if slices.Contains(partitions, term.Partition) {
+			sum += max(end-max(term.Begin, from), 0)
+		}
+	}
+	return float64(sum) / float64((to-from)*int64(len(partitions)))
+}
+
 // A TermLog collects terms. The zero value is empty, and it is safe for concurrent use.
 type TermLog struct {
 	mu     sync.Mutex

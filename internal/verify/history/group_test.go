@@ -44,3 +44,13 @@ func TestCheckGroup(t *testing.T) {
 		})
 	}
 }
+
+func TestUptime(t *testing.T) {
+	terms := []Term{
+		{Partition: "a", Begin: 1, HeldAt: 5, End: 5},
+		{Partition: "a", Begin: 6, HeldAt: 12, End: 19}, // was lost
+		{Partition: "a", Begin: 17, HeldAt: 18, End: Never},
+		{Partition: "other", Begin: 1, HeldAt: 18, End: Never},
+	}
+	require.Equal(t, 0.25, Uptime(terms, []string{"a", "b"}, 10, 20))
+}

@@ -50,7 +50,8 @@
 //
 // In a schedule of a group, each node is a member of one core.PartitionGroup. Beside the faults above, members
 // join, leave, change their lists and have functions that fail or return late. The faults come in phases, and after
-// each the group must come to rest with all partitions, in even shares if the lists are the same.
+// each the group must come to rest with all partitions, in even shares if the lists are the same. Then comes
+// an incident of the work, such as a panic or a crash loop, in which a stated part of the healthy work must keep running.
 //
 // A seed fixes the faults and the times; which of two goroutines runs first at one
 // instant is left to the Go scheduler, so a seed that fails may need several runs to

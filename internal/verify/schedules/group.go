@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -18,6 +19,10 @@ type groupRun struct {
 	terms   history.TermLog
 	members map[*node]*groupNode
 	list    []string // the newest list, which new members get
+	rests   []history.Rest
+
+	trouble  atomic.Pointer[trouble] // of the current incident, or nil
+	panicked chan *node              // gets each node whose process a panic has ended
 }
 
 // A groupNode is the member of one node.
@@ -26,23 +31,26 @@ type groupNode struct {
 	list  []string
 	leave context.CancelFunc
 	left  bool
+
+	panicking atomic.Bool // the function of badPartition has panicked
 }
 
 const (
-	groupPhases   = 2
-	groupRecovery = 40 * time.Second // from the last fault to the rest
-	groupRest     = 8 * time.Second
+	groupName       = "group"
+	troubleInterval = 250 * time.Millisecond
+	groupPhases     = 2
+	groupRecovery   = 40 * time.Second // from the last fault to the rest
+	groupRest       = 8 * time.Second
 
 	// failureRecovery is added if functions have failed. It covers the pauses of the partitions, and that
 	// of a member before it asks for its share again.
 	failureRecovery = 2 * time.Minute
 )
 
-// runGroup runs phases of faults, each followed by a recovery and a rest, and judges the terms.
+// runGroup runs phases of faults, each followed by a recovery and a rest, and then an incident. It judges the terms.
 func (sim *simulation) runGroup() {
-	g := &groupRun{simulation: sim, r: sim.rng(900, 0), members: make(map[*node]*groupNode)}
+	g := &groupRun{simulation: sim, r: sim.rng(900, 0), members: make(map[*node]*groupNode), panicked: make(chan *node, 1)}
 	g.drawList()
-	var rests []history.Rest
 	for range groupPhases {
 		sim.healed.Store(false)
 		g.startMembers()
@@ -52,8 +60,16 @@ func (sim *simulation) runGroup() {
 			g.startMembers()
 		}
 		sim.heal()
-		rests = append(rests, g.awaitRest())
+		if g.r.IntN(3) > 0 {
+			g.completeRollout()
+		}
+		if g.functionsFail() {
+			time.Sleep(failureRecovery)
+		}
+		g.expectRestAfter(groupRecovery)
 	}
+	g.prepareIncident()
+	g.runIncident()
 	for _, m := range g.members {
 		m.leave()
 	}
@@ -61,7 +77,7 @@ func (sim *simulation) runGroup() {
 	for _, n := range sim.alive() {
 		sim.close(n, "in the end")
 	}
-	if err := history.CheckGroup(g.terms.Terms(), rests); err != nil {
+	if err := history.CheckGroup(g.terms.Terms(), g.rests); err != nil {
 		sim.failf("%v", err)
 	}
 }
@@ -99,9 +115,7 @@ func (g *groupRun) disturb() {
 	m := g.members[active[g.r.IntN(len(active))]]
 	switch what := g.r.IntN(7); {
 	case what == 0 && len(active) < 5:
-		if err := g.open(false); err != nil {
-			g.failf("a new node: %v", err)
-		}
+		g.addMember()
 	case what == 1 && len(active) > 1:
 		m.left = true
 		m.leave()
@@ -129,18 +143,24 @@ func (g *groupRun) startMembers() {
 			continue
 		}
 		ctx, leave := context.WithCancel(n.ctx)
-		m := &groupNode{group: core.NewPartitionGroup(n.provider, "group", g.list), list: g.list, leave: leave}
+		m := &groupNode{list: g.list, leave: leave}
+		m.group = core.NewPartitionGroup(g.locksOf(n, m), groupName, g.list)
 		g.members[n] = m
-		g.actors.Go(func() { g.runMember(ctx, n, m.group) })
+		g.actors.Go(func() { g.runMember(ctx, n, m) })
 	}
 }
 
 // runMember calls Run until ctx ends. Only a refused login before the first partition may end it earlier.
-func (g *groupRun) runMember(ctx context.Context, n *node, group *core.PartitionGroup) {
+func (g *groupRun) runMember(ctx context.Context, n *node, m *groupNode) {
 	for {
-		err := group.Run(ctx, func(ctx context.Context, partition string) error {
+		err := m.group.Run(ctx, func(ctx context.Context, partition string) error {
 			term := history.Term{Member: n.id, Partition: partition}
-			return history.RecordTerm(ctx, term, g.now, defaultLease/8, g.terms.Record, func() error { return g.work(ctx, n) })
+			err := history.RecordTerm(ctx, term, g.now, defaultLease/8, g.terms.Record, func() error { return g.work(ctx, n, partition) })
+			if errors.Is(err, errPanic) {
+				m.panicking.Store(true)
+				panic(err)
+			}
+			return err
 		})
 		if ctx.Err() != nil {
 			return
@@ -153,36 +173,45 @@ func (g *groupRun) runMember(ctx context.Context, n *node, group *core.Partition
 	}
 }
 
-// work is the function of a partition. It may fail during the faults, and may return late.
-func (g *groupRun) work(ctx context.Context, n *node) error {
+// work is the function of a partition. It may fail during the faults and in an incident, and may return late.
+func (g *groupRun) work(ctx context.Context, n *node, partition string) error {
 	r := g.rng(910+uint64(n.id), n.actorCount.Add(1))
 	if g.functionsFail() && !g.healed.Load() && r.IntN(4) == 0 {
 		time.Sleep(between(r, 0, defaultLease))
-		return errors.New("a planned failure")
+		return errPlanned
 	}
-	<-ctx.Done()
+	for ctx.Err() == nil {
+		if t := g.trouble.Load(); t != nil {
+			if err := (*t)(n, partition); err != nil {
+				return err
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(troubleInterval):
+		}
+	}
 	if r.IntN(3) == 0 {
 		time.Sleep(between(r, 0, 2*defaultLease))
 	}
 	return nil
 }
 
-// awaitRest completes the rollout of the newest list, two times in three, and lets the group recover.
-func (g *groupRun) awaitRest() history.Rest {
-	rest := history.Rest{Lists: make(map[int][]string)}
-	completes := g.r.IntN(3) > 0
+// completeRollout gives all members the newest list.
+func (g *groupRun) completeRollout() {
 	for _, n := range g.active() {
-		if completes {
-			g.setList(g.members[n])
-		}
+		g.setList(g.members[n])
+	}
+}
+
+func (g *groupRun) expectRestAfter(recovery time.Duration) {
+	rest := history.Rest{Lists: make(map[int][]string)}
+	for _, n := range g.active() {
 		rest.Lists[n.id] = g.members[n].list
 	}
-	time.Sleep(groupRecovery)
-	if g.functionsFail() {
-		time.Sleep(failureRecovery)
-	}
+	time.Sleep(recovery)
 	rest.From = g.now()
 	time.Sleep(groupRest)
 	rest.To = g.now()
-	return rest
+	g.rests = append(g.rests, rest)
 }

@@ -8,7 +8,7 @@ import (
 const groupCost = 40
 
 func testGroups(t *testing.T) {
-	for _, backend := range []Backend{Memory, Redis, Cluster, RedLock, Record, Inexact, SQL} {
+	for _, backend := range groupBackends() {
 		t.Run(string(backend), func(t *testing.T) {
 			t.Parallel()
 			n := 1 + *count/len(backends)/groupCost
