@@ -190,7 +190,7 @@ schedules: ## Seeded faults in virtual time (SCHEDULES=, SEED=)
 
 year: ## Frequent jobs, and deployments of a crontab, through a simulated year
 	go test -count=1 -timeout 40m -run 'TestPromiseOfAYearOfJobs/././(15m|hourly)' $(INTEG)/jobtest -args -year
-	go test -count=1 -timeout 1h -run TestAlertsAreTrueThroughDeployments ./distlock/cmd/distlock/internal/runner -args -days 365 $(SEED:%=-seed %)
+	go test -count=1 -timeout 1h -run 'Test(Alerts|Reports)AreTrue' ./distlock/cmd/distlock/internal/runner -args -days 365 $(SEED:%=-seed %)
 
 fuzz: testenv ## Fuzz targets (FOR=1m, FUZZ=, BUT=)
 	$(CACHE)/testenv -need redis -- bash internal/verify/fuzz/run.sh '$(or $(FOR),10s)' '$(FUZZ)' '$(BUT)'

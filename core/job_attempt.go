@@ -27,6 +27,7 @@ type jobAttempt struct {
 	unlisted    bool // the job is still to be added to the list
 	interrupted bool // the function was not called, because the hold was lost or a step timed out
 	failed      bool // the function was called and has not done its work, but another attempt may
+	cutShort    bool // the function has failed because the lock was lost, or because it was told to stop
 }
 
 // recordStart is step 3: it decides whether the function runs, and writes the record "running". done is
@@ -48,9 +49,13 @@ func (a *jobAttempt) recordStart(held context.Context, done time.Time) error {
 	ctx, cancel = context.WithTimeout(held, writeTimeout)
 	defer cancel()
 	var refused, unarchived error
+	var givenUp *runrecord.Run
 	begin := func(old runrecord.Record) (runrecord.Record, error) {
 		d := a.start.Begin(j.calendar(), decide.Stored{Record: old, Done: done, Pause: pause})
 		d.Record.Entry = cmp.Or(entry, old.Entry) // Otherwise each refused start would add another entry.
+		if d.GivesUp {
+			givenUp = &old.Run
+		}
 		if refused = a.refusal(d); refused != nil {
 			a.previous = d.Record
 			if d.Record == old {
@@ -80,6 +85,11 @@ func (a *jobAttempt) recordStart(held context.Context, done time.Time) error {
 		err = j.store.swapOrUpdate(ctx, &seen, begin)
 	} else { // The write of an earlier attempt may still arrive, and only one can be recognized.
 		err = j.store.update(ctx, begin)
+	}
+	// After a lost reply no other start would give the slot up. So the event is sent even if the write has failed, and may
+	// then come twice. It is lost only if the process dies between the write and the event.
+	if r := givenUp; r != nil {
+		j.observe(held, Event{Type: EventJobGivenUp, Slot: r.Slot, Attempt: r.Attempt, Token: r.Token, Err: errors.New(describeRun(*r))})
 	}
 	decided := err == nil || refused != nil
 	a.unlisted = entry == 0 && decided
@@ -233,10 +243,12 @@ func (a *jobAttempt) recordEnd(caller, held context.Context, timedOut bool, err 
 		cause = fmt.Errorf("the lock was %w", withoutName(lost))
 		a.failed = !stopped && !errors.Is(lost, ErrClosed)
 	}
+	wasToldToStop := cancelled && !a.job.opts.Drain
+	interrupted := wasToldToStop || errors.Is(err, ErrInterrupted)
+	a.cutShort = interrupted || outcome == runrecord.Lost
 	a.record.Cancelled = cancelled
-	if opts := &a.job.opts; opts.NoRetry {
-		wasToldToStop := cancelled && !opts.Drain
-		a.record.Cancelled = wasToldToStop || errors.Is(err, ErrInterrupted)
+	if a.job.opts.NoRetry {
+		a.record.Cancelled = interrupted
 	}
 	a.finish(held, outcome, cause)
 	a.report(held, EventJobFailed, cause)
@@ -307,6 +319,7 @@ func (a *jobAttempt) finish(held context.Context, outcome runrecord.Outcome, cau
 			}
 			r.Run = a.record.Run
 			r.Done = a.record.Done
+			r.Open = r.Done.Before(r.Slot) && a.start.ExpectsAttempt(r.Run, a.cutShort)
 			if outcome == runrecord.Succeeded {
 				r.LastSuccess = r.End
 			}

@@ -394,3 +394,28 @@ func FuzzRunRecord(f *testing.F) {
 		}
 	})
 }
+
+func TestDeathOfTheLastAttemptIsObservedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		givenUp := make(chan core.Event, 10)
+		p := open(t, &memory.Options{Observer: core.ObserverFunc(func(_ context.Context, e core.Event) {
+			if e.Type == core.EventJobGivenUp {
+				givenUp <- e
+			}
+		})})
+		job := core.NewJob(p, "payouts", dueEvery(time.Hour), &core.JobOptions{Attempts: 1})
+		slot := time.Now()
+		crash(t, job)
+		for range 2 {
+			expectError(t, job.Run(t.Context(), succeed), core.ErrNoAttemptsLeft)
+		}
+		if len(givenUp) != 1 {
+			t.Fatalf("%d events", len(givenUp))
+		}
+		time.Sleep(time.Hour)
+		expectError(t, job.Run(t.Context(), succeed), nil)
+		if e := <-givenUp; !e.Slot.Equal(slot) || e.Attempt != 1 || len(givenUp) > 0 {
+			t.Errorf("the event is %+v, and %d follow", e, len(givenUp))
+		}
+	})
+}

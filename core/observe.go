@@ -194,6 +194,11 @@ const (
 	// are those of that attempt, and Err names its host.
 	EventJobInterrupted EventType = "job_interrupted"
 
+	// EventJobGivenUp: a slot stays undone, and the host of its last attempt could not know that. That attempt has
+	// recorded no end, or has expected a retry or a takeover that never came. The first call that finds no attempts
+	// left, or that begins a later slot, sends the event. Slot, Attempt, Token and Err describe the last attempt.
+	EventJobGivenUp EventType = "job_given_up"
+
 	// EventJobScheduleDiffers: the previous start had another schedule or time zone. Err matches
 	// [ErrOtherSchedule] and gives the due times of both. The call goes on by its own schedule.
 	EventJobScheduleDiffers EventType = "job_schedule_differs"
@@ -262,7 +267,7 @@ func LogObserver(logger *slog.Logger) Observer {
 
 func logLevel(e Event) slog.Level {
 	switch e.Type {
-	case EventLost, EventAbandoned, EventGiveBackFailed, EventLimitMismatch, EventJobFailed, EventJobTimedOut:
+	case EventLost, EventAbandoned, EventGiveBackFailed, EventLimitMismatch, EventJobFailed, EventJobTimedOut, EventJobGivenUp:
 		return slog.LevelError
 	case EventDegraded, EventRecovered, EventRenewFailed, EventProbeFailed,
 		EventJobStopped, EventJobInterrupted, EventJobScheduleDiffers, EventJobMissed, EventJobNotRecorded:

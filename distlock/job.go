@@ -155,6 +155,7 @@ const (
 	EventJobSkipped         = core.EventJobSkipped
 	EventJobInterrupted     = core.EventJobInterrupted
 	EventJobScheduleDiffers = core.EventJobScheduleDiffers
+	EventJobGivenUp         = core.EventJobGivenUp
 	EventJobMissed          = core.EventJobMissed
 	EventJobNotRecorded     = core.EventJobNotRecorded
 )

@@ -207,3 +207,58 @@ func TestStatusOf(t *testing.T) {
 		}
 	}
 }
+
+func TestOneStartGivesUpASlot(t *testing.T) {
+	open := func(s *Stored) { s.Record.Open = true }
+	retired := func(s *Stored) { s.Record = Retire(s.Record) }
+	once := Start{Attempts: 1}
+	for name, test := range map[string]struct {
+		start  Start
+		stored Stored
+		want   bool
+	}{
+		"the last attempt has died":          {once, ran(10*hour, runrecord.Running, open), true},
+		"the last attempt has failed":        {once, ran(10*hour, runrecord.Failed), false},
+		"a deployment allows fewer attempts": {once, ran(10*hour, runrecord.Failed, open), true},
+		"a takeover":                         {Start{}, ran(10*hour, runrecord.Running, open), false},
+		"nobody has taken over":              {Start{}, ran(9*hour, runrecord.Running, open), true},
+		"done just before the crash":         {Start{}, ran(9*hour, runrecord.Running, open, doneFor(9*hour)), false},
+		"given up in its own slot":           {once, ran(9*hour, runrecord.Running), false},
+		"retired":                            {Start{}, ran(9*hour, runrecord.Running, open, retired), false},
+	} {
+		s := test.start
+		s.Plan = halfPastTen.Current()
+		d := s.Begin(halfPastTen, test.stored)
+		if d.GivesUp != test.want {
+			t.Errorf("%s: GivesUp is %v", name, d.GivesUp)
+		}
+		if d.Verdict != NoAttemptsLeft {
+			continue
+		}
+		if action := s.Join(halfPastTen, test.stored); (action == StartNow) != test.want {
+			t.Errorf("%s: a loop that begins decides to %s", name, action)
+		}
+		if s.Begin(halfPastTen, Stored{Record: d.Record}).GivesUp {
+			t.Errorf("%s: the next start gives up too", name)
+		}
+	}
+}
+
+func TestExpectsAttempt(t *testing.T) {
+	for name, test := range map[string]struct {
+		start          Start
+		cutShort, want bool
+	}{
+		"a plain failure":     {Start{}, false, false},
+		"a takeover":          {Start{}, true, true},
+		"a retry":             {Start{RetryDelay: time.Minute}, false, true},
+		"no time for a retry": {Start{RetryDelay: 59 * time.Minute}, true, false},
+		"the last attempt":    {Start{Attempts: 1}, true, false},
+		"a manual run":        {Start{Force: true}, true, false},
+	} {
+		test.start.Plan = halfPastTen.Current()
+		if got := test.start.ExpectsAttempt(ran(10*hour, runrecord.Failed).Record.Run, test.cutShort); got != test.want {
+			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}

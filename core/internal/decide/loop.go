@@ -54,8 +54,10 @@ func (s *Start) Join(cal calendar.Calendar, stored Stored) Action {
 // takesOver reports whether a loop that begins goes on with the slot of the run, which is not done.
 func (s *Start) takesOver(r runrecord.Record, now time.Time) bool {
 	switch {
-	case r.Abandoned, s.exhausted(r.Run):
+	case r.Abandoned:
 		return false
+	case s.exhausted(r.Run): // The start runs nothing, but notices if the host of the last attempt dies.
+		return r.Open
 	case !r.Next.IsZero() && !now.Before(r.Next): // The slot is over by the schedule that has started it.
 		return false
 	case r.Outcome == runrecord.Running, r.Outcome == runrecord.Interrupted, r.Outcome == runrecord.Lost, r.Cancelled:

@@ -34,6 +34,7 @@ func (s *Start) successor(cal calendar.Calendar, stored Stored, attempt int) run
 		r.FailedTotal++
 	}
 	r.MissedTotal += missed
+	r.Open = true
 	r.Called = s.Called
 	r.Next = s.Next
 	r.Done = done
@@ -133,6 +134,7 @@ func (s *Start) Pass(cal calendar.Calendar, seen Stored, r runrecord.Record) run
 // Retire returns the record of a retired job. Releases that do not know Retired see a job that is never overdue.
 func Retire(r runrecord.Record) runrecord.Record {
 	r.Retired = true
+	r.Open = false
 	r.Overdue = time.Time{}
 	return r
 }

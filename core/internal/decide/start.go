@@ -111,6 +111,9 @@ type Decision struct {
 	Verdict Verdict
 	Until   time.Time // the end of the pause or the delay
 
+	// GivesUp means that this start is the first to know that no attempt follows the stored run.
+	GivesUp bool
+
 	// Record is the record to store. That of a new run still lacks who runs it, when, and its number.
 	Record runrecord.Record
 }
@@ -133,13 +136,16 @@ func (s *Start) Begin(cal calendar.Calendar, stored Stored) Decision {
 		}
 		return Decision{Verdict: Overlapped, Record: old}
 	case !old.Slot.Equal(s.Slot):
-		return run(1)
+		d := run(1)
+		d.GivesUp = old.Open && stored.Done.Before(old.Slot)
+		return d
 	case s.Repeats(&old): // The write is repeated; the function has not run.
 		return run(old.Attempt)
 	case s.Force:
 		return run(old.Attempt + 1)
 	case s.exhausted(old.Run):
-		return Decision{Verdict: NoAttemptsLeft, Record: old}
+		old.Open = false
+		return Decision{Verdict: NoAttemptsLeft, GivesUp: stored.Record.Open, Record: old}
 	}
 	// The delay is by the other host's clock, but never longer than by this one's. An end that is not
 	// recorded may have been just now; the record gets that time, so that the delay starts only once.
@@ -171,6 +177,14 @@ func (s *Start) exhausted(r runrecord.Run) bool {
 	failedByItself := r.Outcome == runrecord.Failed && !r.Cancelled
 	isFinal := s.NoRetry && (failedByItself || r.Outcome == runrecord.TimedOut)
 	return atLimit || isFinal || r.Outcome == runrecord.Panicked
+}
+
+// ExpectsAttempt reports whether a retry or a takeover should follow the start's run, which has not done its slot.
+func (s *Start) ExpectsAttempt(r runrecord.Run, cutShort bool) bool {
+	if s.Force || s.exhausted(r) || s.Expired(r.End.Add(s.RetryDelay)) {
+		return false
+	}
+	return cutShort || s.RetryDelay > 0
 }
 
 // MayRetry reports whether the start tries again after its attempt of that number has failed.

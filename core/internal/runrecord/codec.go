@@ -35,6 +35,7 @@ func (r *Record) Encode() (string, error) {
 			short.Skipped = 0
 			short.Deployed = 0
 			short.Since = 0
+			short.Open = false
 		}
 		b, err := json.Marshal(short)
 		if text := recordPrefix + string(b); err != nil || len(text) <= maxValue || limit == 0 {

@@ -103,6 +103,10 @@ type Record struct {
 	Since   int64  `json:"since,omitempty"`   // the JobOptions.Since of the last start, in Unix seconds, or 0
 	Retired bool   `json:"retired,omitempty"` // since the last start
 
+	// Open means that no host has taken the run for the last attempt at its slot: the run has not ended, or has ended
+	// with a retry or a takeover to come.
+	Open bool `json:"open,omitempty"`
+
 	Abandoned bool  `json:"left,omitempty"` // a retirement has ended since the run, so no loop takes the run over
 	Skipped   int64 `json:"skip,omitempty"` // what a skip since the run has stored as done, in Unix seconds
 }

@@ -43,10 +43,11 @@ The whole line runs under the lock, by SHELL -c, as under distlock run. SHELL is
 environment, and NAME=value applies to the lines after it. FILE may set
 DISTLOCK_URL if nothing else does.
 
-FILE may be a directory, such as /etc/cron.d. Its files count if their names have
-only letters, digits, - and _. A faulty file leaves the others running.
+FILE may be a directory. Its files count if their names have only letters,
+digits, - and _. A faulty file leaves the others running. In /etc/crontabs and in
+cron's spool, root runs each file as the user after whom it is named.
 
---ping-url and --on-failure report results from the host that ran the line. FILE
+--ping-url and --on-failure report each due time that has failed for good. FILE
 may set them for later lines by DISTLOCK_PING_URL and DISTLOCK_ON_FAILURE. The
 COMMAND gets DISTLOCK_NAME, DISTLOCK_SLOT, DISTLOCK_EXIT_CODE and DISTLOCK_ERROR.
 

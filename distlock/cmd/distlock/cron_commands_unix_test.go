@@ -36,6 +36,10 @@ func TestCronReportsResults(t *testing.T) {
 	runSteps(t, url, []toolStep{
 		{3, "bad,3,slot,$(id)", []string{"cron", "--passthrough-logs", "--run=bad", file}},
 		{0, "", []string{"cron", "--run=quiet", file}},
+		{1, "<語語", []string{"cron", "--run=a", writeCrontab(t, "", dueNow(`a --on-failure 'echo "<$(cat)"'`, "echo "+strings.Repeat("語", 400)+"x; false"))}},
+		{1, "<a?b", []string{"cron", "--run=a", writeCrontab(t, "", dueNow(`a --on-failure 'echo "<$(cat)"'`, `printf 'a\377b'; false`))}},
+		{0, "reported only in the last 5m", []string{"cron", "--check", "--retry-delay=5m", file}},
+		{0, "the same ping URL", []string{"cron", "--check", "--ping-url=" + receiver.URL, writeCrontab(t, "", dueNow("a", "true")+dueNow("b", "true"))}},
 		{64, "the closing quote", []string{"cron", "--check", writeCrontab(t, "", dueNow("--on-failure 'mail", "true"))}},
 		{64, "write --ping-url URL", []string{"cron", "--check", writeCrontab(t, "", dueNow("--ping-url= http://host/Zq7key", "true"))}},
 		{64, "write --ping-url URL", []string{"cron", "--check", writeCrontab(t, "", dueNow("--grace --ping-url=http://host/Zq7key", "true"))}},
@@ -125,4 +129,17 @@ func TestCronKnowsUsersOfADirectoryServer(t *testing.T) {
 			t.Errorf("the log lacks %q: %s", want, out)
 		}
 	}
+}
+
+func TestCronIsNotReadyWithOnlyAFaultyFile(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	file := writeCrontab(t, filepath.Join(dir, "app"), "nonsense\n")
+	x := start(t, newLockDir(t), "cron", "--listen=127.0.0.1:0", dir)
+	probe := x.logged("url=") + "healthz"
+	request(t, "GET", probe, "", http.StatusServiceUnavailable)
+	writeCrontab(t, file, dueNow("a", "true"))
+	x.logged("msg=succeeded job=a")
+	request(t, "GET", probe, "", http.StatusOK)
+	stopRunner(x)
 }

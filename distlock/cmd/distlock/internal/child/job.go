@@ -13,6 +13,7 @@ import (
 	"sync"
 	"syscall"
 	"time"
+	"unicode/utf8"
 
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
@@ -79,6 +80,8 @@ func Identity(argv []string) string {
 	return varying.ReplaceAllString(strings.ReplaceAll(strings.Join(words, " "), "_", "-"), "#")
 }
 
+const tailSize = 1024 // bytes
+
 // A tail is a writer that keeps the last kilobyte. It is safe for concurrent use.
 type tail struct {
 	mu   sync.Mutex
@@ -86,18 +89,22 @@ type tail struct {
 }
 
 func (t *tail) Write(p []byte) (int, error) {
-	const size = 1024
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.kept = append(t.kept, p[max(len(p)-size, 0):]...)
-	t.kept = slices.Delete(t.kept, 0, max(len(t.kept)-size, 0))
+	t.kept = append(t.kept, p[max(len(p)-tailSize, 0):]...)
+	t.kept = slices.Delete(t.kept, 0, max(len(t.kept)-tailSize, 0))
 	return len(p), nil
 }
 
+// String leaves out the rest of a character whose beginning was dropped.
 func (t *tail) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return string(t.kept)
+	start := 0
+	for len(t.kept) == tailSize && start < utf8.UTFMax-1 && !utf8.RuneStart(t.kept[start]) {
+		start++
+	}
+	return string(t.kept[start:])
 }
 
 // TeeStderr returns a pipe to standard error. Call finish when the command has ended; it returns the last

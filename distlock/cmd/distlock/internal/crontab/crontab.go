@@ -45,6 +45,7 @@ type Options struct {
 	Dialect  Dialect
 	Zone     *time.Location // until the crontab sets CRON_TZ
 	System   bool           // each job has a user before its command; Parse also detects that
+	User     string         // of all jobs, if the file is one user's own; no line can then name another
 	Defaults Settings
 	Host     Host
 }
@@ -102,9 +103,11 @@ func Parse(text string, opts Options) (*File, error) {
 		return nil, fmt.Errorf("the file is larger than %d MiB", MaxSize>>20)
 	case strings.HasPrefix(text, "\xff\xfe"), strings.HasPrefix(text, "\xfe\xff"):
 		return nil, errors.New("the file is in UTF-16; save it as UTF-8")
+	case opts.System && opts.User != "":
+		return nil, errors.New("a user's own crontab has no column of users; leave out --system")
 	}
 	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")
-	if opts.System { // Only cron(8) has such files.
+	if opts.System || opts.User != "" { // Only cron(8) has such files.
 		opts.Dialect = cmp.Or(opts.Dialect, Cron)
 	}
 	p := &parser{Options: opts, patterns: newPatterns(), zone: opts.Zone, values: map[string]string{}, names: map[string]int{}, copies: map[string]int{}, users: map[string]bool{}}
@@ -310,6 +313,8 @@ func (p *parser) readJob(line string) (err error) {
 		if job.User, command, err = p.cutUser(command); err != nil {
 			return err
 		}
+	} else if p.User != "" {
+		job.User = p.User
 	} else if p.hasUserColumn(command) {
 		p.userLine = p.line
 	}

@@ -48,7 +48,7 @@ func (s *Settings) Flags() *flag.FlagSet {
 	length(&s.KillAfter, "kill-after", "send SIGKILL `DURATION` after SIGTERM, at --max-time or after a job has failed")
 	length(&s.RetryDelay, "retry-delay", "wait `DURATION` after a failed attempt, then try again on this host or another")
 	length(&s.Grace, "grace", "a job is overdue `DURATION` after a due time without a run (default: 5m)")
-	f.Func("catch-up", "start a due time at most `DURATION` late; 0 also skips it while the last run goes on; an interrupted run is taken over regardless (default: until the next one)", func(text string) error {
+	f.Func("catch-up", "start a due time at most `DURATION` late; 0 also skips it while the last run goes on; takeovers and waits for the backend have no limit (default: until the next one)", func(text string) error {
 		d, err := duration.Parse(text)
 		if d < 0 {
 			return errors.New("the duration must not be negative")
@@ -70,6 +70,9 @@ func (s *Settings) NoteRetryFlags(given func(flag string) bool) {
 		s.NoRetry = false
 	}
 }
+
+// Reports reports whether anybody is told of a failure.
+func (s *Settings) Reports() bool { return s.PingURL != "" || s.OnFailure != "" }
 
 // Check returns an error for a value that is not valid.
 func (s *Settings) Check() error {

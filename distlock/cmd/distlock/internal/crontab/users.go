@@ -44,7 +44,7 @@ func (p *parser) checkProgram(command string) {
 	if !p.bareWord.MatchString(word) || isBuiltin(word) {
 		return
 	}
-	mayBeUser := !p.System && rest != "" && rest[0] != '-'
+	mayBeUser := !p.System && p.User == "" && rest != "" && rest[0] != '-'
 	switch isProgram := p.Host.HasProgram(word, p.values["PATH"]); {
 	case mayBeUser && p.hasUser(word):
 		p.warn("%s is taken for the program; if the user is meant, give --system", output.QuoteName(word))

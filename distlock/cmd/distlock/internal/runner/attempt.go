@@ -15,32 +15,17 @@ import (
 
 // A lineAttempt is one run of the command of a line on this host, with the reports of its start and result.
 type lineAttempt struct {
-	scheduler *scheduler
-	line      *crontab.Job
-	job       *distlock.Job // nil if the run is not recorded
-	slot      time.Time     // zero if the run is not recorded
-	number    int           // among the attempts at the slot, from 1
-	began     time.Time     // when the command was started
-	manual    bool          // by --run, which exits after this attempt
-}
-
-// attemptKey is the context key of an *int. The observer stores the number of each attempt there, just before the job's function is called.
-type attemptKey struct{}
-
-// callJob calls a method of the job of a line, such as Loop, with the function that runs the line.
-func (s *scheduler) callJob(ctx context.Context, next lineAttempt, method func(context.Context, func(context.Context) error) error) error {
-	next.scheduler = s
-	return method(context.WithValue(ctx, attemptKey{}, &next.number), func(ctx context.Context) error {
-		a := next
-		a.slot = distlock.SlotFromContext(ctx)
-		return a.run(ctx)
-	})
+	*lineCall
+	wanted context.Context // ends when the line is changed or removed, or the runner stops
+	slot   time.Time       // zero if the run is not recorded
+	number int             // among the attempts at the slot, from 1
+	began  time.Time       // when the command was started
 }
 
 // runUnrecorded runs a line once under its lock, without a slot. The command gets SIGTERM when the scheduler
 // stops, because a line with @reboot often starts a server.
 func (s *scheduler) runUnrecorded(ctx context.Context, locks distlock.LockProvider, line *crontab.Job) error {
-	a := &lineAttempt{scheduler: s, line: line}
+	a := &lineAttempt{lineCall: s.newCall(line)}
 	return distlock.Do(ctx, locks.NewLock(line.Name), func(ctx context.Context) error {
 		began := time.Now()
 		s.log.logJob(distlock.Event{Type: distlock.EventJobStarted, Name: line.Name})
@@ -130,9 +115,6 @@ func (a *lineAttempt) warnAtDueTimes(ctx context.Context) {
 // reportIfLast reports the result, unless another attempt follows. Whether one follows depends on the other
 // hosts, so a failure that is not final is reported only after they have had time for that.
 func (a *lineAttempt) reportIfLast(held context.Context, err error, end commandEnd) {
-	if a.line.PingURL == "" && a.line.OnFailure == "" {
-		return
-	}
 	isDone := err == nil || errors.Is(err, distlock.ErrStopped)
 	lost := distlock.HandleFromContext(held).Err() != nil
 	if lost && !isDone {
@@ -145,11 +127,20 @@ func (a *lineAttempt) reportIfLast(held context.Context, err error, end commandE
 		a.report(err, end)
 		return
 	}
+	if a.line.RetryDelay == 0 && !lost { // Otherwise the loop stands by.
+		a.scheduler.all.Go(a.followLaterAttempts)
+	}
+	if !a.line.Reports() {
+		return
+	}
+	retriedElsewhere := a.line.RetryDelay > 0 && !a.line.EveryHost
+	expectsAttempt := takenOver || retriedElsewhere
 	a.scheduler.all.Go(func() {
-		later := a.awaitLaterRuns(lost)
+		later := a.awaitLaterRuns(lost, expectsAttempt)
 		switch {
 		case slices.ContainsFunc(later, func(run distlock.JobRun) bool { return run.Slot.Equal(a.slot) }):
-		case takenOver && a.scheduler.running.Err() != nil: // The runner's successor repeats the run.
+		case expectsAttempt && a.scheduler.running.Err() != nil: // Another runner makes that attempt, or gives the slot up.
+		case expectsAttempt && len(later) > 0: // The start of the later slot has given this one up.
 		case slices.ContainsFunc(later, func(run distlock.JobRun) bool { return run.Outcome == distlock.JobSucceeded }):
 			// The receiver would take the failure for the latest result.
 			a.runOnFailure(err, end)
@@ -162,12 +153,40 @@ func (a *lineAttempt) reportIfLast(held context.Context, err error, end commandE
 const (
 	takeoverTime = 10 * time.Second // within which a standby begins the next attempt
 	recoveryTime = 40 * time.Second // the same after an outage, in which loops make longer pauses
+	handOverTime = 2 * time.Second  // how long a runner that is stopping waits for a standby
 )
 
+// followLaterAttempts starts the slot again if the host of a later attempt dies. Without --retry-delay a loop leaves the
+// slot after its own failure, so there may be no standby. The start repeats the command, or gives the slot up.
+func (a *lineAttempt) followLaterAttempts() {
+	for driver.Sleep(a.wanted, takeoverTime) == nil && !a.noTimeLeft() {
+		reading, cancel := context.WithTimeout(a.wanted, takeoverTime)
+		status, err := a.job.Status(reading)
+		cancel()
+		if err != nil || status.State == distlock.JobRunning {
+			continue
+		}
+		if status.State == distlock.JobInterrupted && !status.Retired && status.LastRun.Slot.Equal(a.slot) {
+			_ = a.invoke(a.wanted, func(ctx context.Context, fn func(context.Context) error) error { // The result is logged.
+				return a.job.RunSlot(ctx, a.slot, fn)
+			})
+		}
+		return
+	}
+}
+
 // awaitLaterRuns waits until the next attempt must have begun, or the runner stops. It returns the runs since this one.
-func (a *lineAttempt) awaitLaterRuns(afterOutage bool) []distlock.JobRun {
+func (a *lineAttempt) awaitLaterRuns(afterOutage, expectsAttempt bool) []distlock.JobRun {
+	ended := time.Now()
 	for pause := a.line.RetryDelay + takeoverTime; ; {
 		stopping := driver.Sleep(a.scheduler.running, pause) != nil
+		if stopping && expectsAttempt {
+			return nil
+		}
+		if stopping && !a.line.EveryHost {
+			_ = driver.Sleep(a.scheduler.commands.killing, handOverTime)
+		}
+		began := time.Now()
 		reading, cancel := context.WithTimeout(context.Background(), retireGrace)
 		runs, err := a.job.History(reading)
 		cancel()
@@ -179,6 +198,9 @@ func (a *lineAttempt) awaitLaterRuns(afterOutage bool) []distlock.JobRun {
 				return !laterAttempt && !startedLater
 			})
 		}
+		if err != nil && afterOutage && time.Since(ended) > a.line.RetryDelay+overdueAfter {
+			a.reportOutage(a.slot, began, err)
+		}
 		pause = recoveryTime
 		if afterOutage = err != nil; !afterOutage {
 			pause += a.line.RetryDelay // That of a lost run may begin only now.
@@ -188,6 +210,7 @@ func (a *lineAttempt) awaitLaterRuns(afterOutage bool) []distlock.JobRun {
 
 // report sends the result to the line's URL, and runs its --on-failure. It waits for neither.
 func (a *lineAttempt) report(err error, end commandEnd) {
+	a.noteReport(a.slot)
 	result := ping{line: a.line, slot: a.slot, kind: pingSuccess}
 	if err != nil {
 		result.kind = pingFail

@@ -162,12 +162,3 @@ func TestRestartOfAnOldRunnerHidesNoFailure(t *testing.T) {
 		}
 	})
 }
-
-func TestStoppingRunnerReportsItsFailure(t *testing.T) {
-	simulate(t, func(_ *testing.T, s *site) {
-		r := s.start("# distlock: a --retry-delay 20m --on-failure notify\n@hourly false\n")
-		s.expectRuns(70*time.Minute, "01:00 false")
-		r.stop()
-		s.expectRuns(time.Minute, "01:10 notify")
-	})
-}

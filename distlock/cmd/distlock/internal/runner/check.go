@@ -23,6 +23,16 @@ func (c *Cron) check(valid bool) error {
 			output.Warnf("%s: %w", path, warning)
 		}
 	}
+	for _, warning := range pingWarnings(c.lines) {
+		output.Warnf("%s", warning)
+	}
+	for _, line := range c.lines {
+		retriesWithoutLimit := line.RetryDelay > 0 && line.Attempts == 0 && line.Schedule != nil && !line.Overlap
+		if retriesWithoutLimit && line.Reports() {
+			output.Warnf("%s: line %d: without --attempts, a failed command is repeated until its next due time, and is reported only in the last %v before that",
+				line.File, line.Line, line.RetryDelay)
+		}
+	}
 	if len(c.lines) == 0 {
 		output.Warnf("%s: there are no jobs", c.Path)
 	}

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -43,7 +44,10 @@ type Cron struct {
 	log      *cronLog
 	source   source
 	crontabs *crontabSet
-	lines    []crontab.Job // those of all crontabs that are in force
+	lines    []crontab.Job   // those of all crontabs that are in force
+	ignored  map[string]bool // the paths that were logged as ignored
+	warnings map[string]bool // what was logged about the ping URLs of lines
+	ready    atomic.Bool     // see web.Options.Ready
 }
 
 // Execute reads the crontab, and checks or runs it.
@@ -51,6 +55,7 @@ func (c *Cron) Execute(ctx context.Context) error {
 	if os.Getpid() == 1 {
 		return child.RunAsInit()
 	}
+	c.source = newSource(c.Path)
 	valid, err := c.load()
 	if err != nil {
 		return err
@@ -89,18 +94,16 @@ func (c *Cron) Execute(ctx context.Context) error {
 // load reads the crontabs for the first time, prints their errors, and reports whether there were none. The
 // runner of a directory goes on without a faulty file, unless that file may be the one that names the backend.
 func (c *Cron) load() (valid bool, _ error) {
-	c.source = newSource(c.Path)
 	c.crontabs = newCrontabSet(c.parse)
 	var first versions
 	if c.source.isDir {
-		_, ignored, err := c.source.list()
-		if err != nil {
+		if _, _, err := c.source.list(); err != nil {
 			return false, &exit.Error{Code: exit.Usage, Err: err}
 		}
-		for _, path := range ignored {
-			output.Warnf("%s is ignored, as by cron: a name may have only letters, digits, - and _", output.Printable(path))
-		}
 		first = c.source.read(nil)
+		for _, path := range c.takeIgnored(first) {
+			output.Warnf("%s is ignored, as by cron: %s", output.Printable(path), nameRule)
+		}
 	} else {
 		first = versions{c.Path: readVersion(c.Path)}
 	}
@@ -123,14 +126,48 @@ func (c *Cron) load() (valid bool, _ error) {
 	for _, conflict := range conflicts {
 		output.Warn(conflict)
 	}
+	c.updateReady()
 	return valid && len(conflicts) == 0, nil
+}
+
+const nameRule = "a name may have only letters, digits, - and _"
+
+// takeIgnored removes the files whose names do not count from changed, and returns those that are new.
+func (c *Cron) takeIgnored(changed versions) (added []string) {
+	if c.ignored == nil {
+		c.ignored = make(map[string]bool)
+	}
+	for _, path := range slices.Sorted(maps.Keys(changed)) {
+		if !changed[path].ignored {
+			delete(c.ignored, path)
+			continue
+		}
+		if !c.ignored[path] {
+			added = append(added, path)
+		}
+		c.ignored[path] = true
+		delete(changed, path)
+	}
+	return added
+}
+
+// updateReady stops a rollout of runners that have no jobs by mistake. A runner with any job is ready,
+// because a liveness probe would end that job too.
+func (c *Cron) updateReady() {
+	lacksFiles := c.crontabs.hasFaults() || len(c.ignored) > 0
+	c.ready.Store(len(c.lines) > 0 || !lacksFiles)
 }
 
 // parse returns the jobs of a text. A user whose commands cannot run here is only a
 // warning for --check, which may run on another machine.
-func (c *Cron) parse(text string) (*crontab.File, error) {
-	file, err := crontab.Parse(text, c.Options)
+func (c *Cron) parse(path, text string) (*crontab.File, error) {
+	opts := c.Options
+	opts.User = c.userOf(path)
+	file, err := crontab.Parse(text, opts)
 	if err != nil {
+		return nil, err
+	}
+	if err := c.checkUserFile(path, opts.User, file); err != nil {
 		return nil, err
 	}
 	checked := map[string]bool{"": true}
@@ -306,8 +343,12 @@ func (c *Cron) watch(ctx context.Context) (_ <-chan versions, stop func()) {
 
 // reload puts the versions in force, or logs why not. forced says that a signal has asked for that.
 func (c *Cron) reload(s *scheduler, changed versions, forced bool) {
+	for _, path := range c.takeIgnored(changed) {
+		c.log.Warn("ignored, as by cron", "file", path, "cause", nameRule)
+	}
 	maps.DeleteFunc(changed, func(path string, v version) bool { return !forced && c.crontabs.has(path, v) })
 	if len(changed) == 0 {
+		c.updateReady()
 		return
 	}
 	for _, path := range slices.Sorted(maps.Keys(changed)) {
@@ -324,6 +365,7 @@ func (c *Cron) reload(s *scheduler, changed versions, forced bool) {
 	for _, conflict := range conflicts {
 		c.log.Error(conflict.Error())
 	}
+	c.updateReady()
 	c.apply(s)
 }
 
@@ -331,6 +373,14 @@ func (c *Cron) reload(s *scheduler, changed versions, forced bool) {
 func (c *Cron) apply(s *scheduler) {
 	if !slices.ContainsFunc(c.lines, func(line crontab.Job) bool { return !line.Suspended }) {
 		c.log.Warn("there are no jobs", "file", c.Path)
+	}
+	logged := c.warnings
+	c.warnings = make(map[string]bool)
+	for _, warning := range pingWarnings(c.lines) {
+		if !logged[warning] {
+			c.log.Warn(warning)
+		}
+		c.warnings[warning] = true
 	}
 	complete := c.crontabs.complete()
 	if c.Prune && !complete {
@@ -363,6 +413,7 @@ func (c *Cron) startServer(ctx context.Context) (stop func(), err error) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	c.Page.Lines = c.log.statusLines
+	c.Page.Ready = c.ready.Load
 	started := make(chan error, 1)
 	var server sync.WaitGroup
 	server.Go(func() {

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -107,4 +109,64 @@ func TestAReloadDuringAnOutageKeepsTheFirstDueTime(t *testing.T) {
 			t.Errorf("due times count from %v, want %v", since, began)
 		}
 	})
+}
+
+func writeFile(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestRunnerWithoutAGoodFileSaysSo(t *testing.T) {
+	simulate(t, func(t *testing.T, s *site) {
+		dir := t.TempDir()
+		r := s.start("")
+		var files versions
+		for _, step := range []struct {
+			file, text string // without a text, the file is removed
+			ready      bool
+			ignored    int // new lines in the log
+		}{
+			{"billing.cron", "@daily a\n", false, 1},
+			{"billing.cron", "@daily b\n", false, 0},
+			{"billing.cron", "", true, 0},
+			{"app", "nonsense\n", false, 0},
+			{"app", "@daily a\n", true, 0},
+			{"billing.cron", "@daily a\n", true, 1},
+			{"app", "nonsense\n", true, 0},
+		} {
+			if path := filepath.Join(dir, step.file); step.text != "" {
+				writeFile(t, path, step.text)
+			} else if err := os.Remove(path); err != nil {
+				t.Fatal(err)
+			}
+			files = newSource(dir).read(files)
+			r.reload(r.scheduler, maps.Clone(files), false)
+			if _, _, log := s.after(0); r.ready.Load() != step.ready || strings.Count(log, "ignored, as by cron") != step.ignored {
+				t.Errorf("%+v: ready is %v, and the log\n%s", step, r.ready.Load(), log)
+			}
+		}
+	})
+}
+
+func TestPingURLThatHidesFailuresIsLoggedOnce(t *testing.T) {
+	for _, c := range []struct{ url, first, second, want string }{
+		{"/{name}?create=1", "請求", "billing", ""},
+		{"/{name}", "請求", "集計", "same ping URL"},
+		{"/{name}", "a.b", "A-b", "same ping URL"},
+		{"/uuid", "a", "b", "same ping URL"},
+		{"/api/push/token", "a", "b --ping-url=", "Uptime Kuma"},
+		{"/api/7/cron/a/key/", "a", "b --ping-url=", "Sentry"},
+		{"/p/a?state=complete", "a", "b --ping-url=", "URL/fail"},
+	} {
+		simulate(t, func(t *testing.T, s *site) {
+			text := fmt.Sprintf("DISTLOCK_PING_URL=http://secret%s\n# distlock: %s\n@daily a\n# distlock: %s\n@daily b\n", c.url, c.first, c.second)
+			s.start(text).write(text, true)
+			_, _, log := s.after(0)
+			if strings.Count(log, "WARN") != min(len(c.want), 1) || !strings.Contains(log, c.want) || strings.Contains(log, "secret") {
+				t.Errorf("%+v: the log is\n%s", c, log)
+			}
+		})
+	}
 }

@@ -15,7 +15,7 @@ import (
 
 // A crontabSet has what is in force of each file of a runner. A fault of one file changes no other.
 type crontabSet struct {
-	parse  func(text string) (*crontab.File, error)
+	parse  func(path, text string) (*crontab.File, error)
 	files  map[string]*crontabFile // by path
 	owners map[string]string       // the path of each job that is in force, by name
 	lines  []crontab.Job           // the last result of merge
@@ -29,7 +29,7 @@ type crontabFile struct {
 	refused version // that version
 }
 
-func newCrontabSet(parse func(text string) (*crontab.File, error)) *crontabSet {
+func newCrontabSet(parse func(path, text string) (*crontab.File, error)) *crontabSet {
 	return &crontabSet{parse: parse, files: make(map[string]*crontabFile)}
 }
 
@@ -57,7 +57,7 @@ func (c *crontabSet) has(path string, v version) bool {
 	if v != f.refused {
 		return false
 	}
-	_, err := c.parse(v.text) // A directory server may know the user by now.
+	_, err := c.parse(path, v.text) // A directory server may know the user by now.
 	return err != nil || v.problem != "" || seemsCutOff(v.text, f.text)
 }
 
@@ -90,7 +90,7 @@ func (c *crontabSet) load(path string, v version, forced bool) (_ *crontab.File,
 	if !forced && seemsCutOff(v.text, f.text) {
 		return nil, errors.New("the file is empty or has lost its final line break, so it may be cut off; add the line break or a comment, or send SIGHUP")
 	}
-	parsed, err := c.parse(v.text)
+	parsed, err := c.parse(path, v.text)
 	if err != nil {
 		return nil, err
 	}
@@ -115,6 +115,11 @@ func (c *crontabSet) complete() bool {
 		jobs += len(f.Jobs)
 	}
 	return jobs > 0
+}
+
+// hasFaults reports whether the latest version of any file was refused.
+func (c *crontabSet) hasFaults() bool {
+	return slices.ContainsFunc(c.paths(), func(path string) bool { return c.files[path].fault != nil })
 }
 
 // backend returns the DISTLOCK_URL of the first file that has one, or "".

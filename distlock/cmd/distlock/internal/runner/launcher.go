@@ -95,7 +95,7 @@ func (l *launcher) start(ctx context.Context, line *crontab.Job, final bool) (st
 func (l *launcher) runOnFailure(line *crontab.Job, slot time.Time, cause error, printed string) error {
 	hook := *line
 	hook.Command = line.OnFailure
-	hook.Input = printed
+	hook.Input = strings.ToValidUTF8(printed, "?") // A strict decoder would lose the report.
 	hook.MaxTime = onFailureTime
 	hook.KillAfter = time.Second
 	task, err := l.task(&hook)

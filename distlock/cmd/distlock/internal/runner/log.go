@@ -80,8 +80,8 @@ func (l *cronLog) overlaps(name string) bool {
 
 // Observe implements distlock.Observer.
 func (l *cronLog) Observe(ctx context.Context, e distlock.Event) {
-	if number, ok := ctx.Value(attemptKey{}).(*int); ok && e.Type == distlock.EventJobStarted {
-		*number = e.Attempt
+	if call, ok := ctx.Value(lineCallKey{}).(*lineCall); ok {
+		call.observe(e)
 	}
 	switch {
 	case strings.HasPrefix(string(e.Type), "job_"):
@@ -173,7 +173,7 @@ func (l *cronLog) levelOf(e distlock.Event) slog.Level {
 		return slog.LevelInfo
 	case e.Type == distlock.EventJobStopped && e.Slot.IsZero(): // A line with @reboot ends with its runner.
 		return slog.LevelInfo
-	case e.Type == distlock.EventJobFailed, e.Type == distlock.EventJobTimedOut:
+	case e.Type == distlock.EventJobFailed, e.Type == distlock.EventJobTimedOut, e.Type == distlock.EventJobGivenUp:
 		return slog.LevelError
 	case e.Type != distlock.EventJobSkipped, errors.Is(e.Err, distlock.ErrOtherCommand):
 	case errors.Is(e.Err, context.Canceled), ranElsewhere && !l.verbose:

@@ -2,5 +2,7 @@
 
 package runner
 
-// othersMayWrite is false on a system on which no command runs as another user.
-func othersMayWrite(_, _ string) bool { return false }
+// checkWriters finds no problem on a system on which no command runs as another user.
+func (source) checkWriters(string) string { return "" }
+
+func othersMayWrite(string) bool { return false }

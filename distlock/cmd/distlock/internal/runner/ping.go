@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/crontab"
+	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/output"
 )
 
 const (
@@ -45,7 +47,7 @@ type ping struct {
 // url returns the address of the ping. Its parameter rid is the same for all attempts at a slot, so the receiver
 // can match an end with its start, also if runs overlap or change hosts.
 func (p ping) url() (string, error) {
-	u, err := url.Parse(strings.ReplaceAll(p.line.PingURL, "{name}", slugOf(p.line.Name)))
+	u, err := url.Parse(pingURLOf(p.line))
 	if err != nil {
 		return "", err
 	}
@@ -58,6 +60,37 @@ func (p ping) url() (string, error) {
 	query := fmt.Sprintf("%s&rid=%x-%x-%x-%x-%x", u.RawQuery, id[:4], id[4:6], id[6:8], id[8:10], id[10:16])
 	u.RawQuery = strings.TrimPrefix(query, "&")
 	return u.String(), nil
+}
+
+func pingURLOf(line *crontab.Job) string {
+	return strings.ReplaceAll(line.PingURL, "{name}", slugOf(line.Name))
+}
+
+// pingWarnings names the lines whose failures their receiver would not show. No warning has a part of a URL.
+//
+// Lines that share a URL keep it: a receiver has no check for a URL that the runner makes up.
+func pingWarnings(lines []crontab.Job) (warnings []string) {
+	otherService := regexp.MustCompile(`/api/push/|/api/\d+/cron/|[?&](status|state)=`) // Uptime Kuma, Sentry, and the like
+	owners := make(map[string]string)                                                   // the first job with each URL
+	for _, line := range lines {
+		turnedOff := line.Schedule == nil && !line.AtReboot()
+		if line.PingURL == "" || line.Suspended || turnedOff {
+			continue
+		}
+		place := fmt.Sprintf("%s: line %d: ", line.File, line.Line)
+		if otherService.MatchString(line.PingURL) {
+			warnings = append(warnings, place+`a failure goes to URL/fail, which Uptime Kuma, Sentry and other services with the result in the query do not know; `+
+				`instead of a ping URL, write COMMAND && { curl -fsS -m 10 'URL?status=up' || true; } with --on-failure "curl -fsS -m 10 'URL?status=down'"; for Sentry, use ok and error`)
+		}
+		address := pingURLOf(&line)
+		if other, taken := owners[address]; taken {
+			warnings = append(warnings, place+fmt.Sprintf("%s and %s have the same ping URL, so one's success hides the other's failure; "+
+				"give each its own --ping-url, or use {name} with names that differ in a-z, 0-9 or _", output.QuoteName(other), output.QuoteName(line.Name)))
+		} else {
+			owners[address] = line.Name
+		}
+	}
+	return warnings
 }
 
 // slugOf returns a name in lower case, with a hyphen for each character that healthchecks.io refuses.

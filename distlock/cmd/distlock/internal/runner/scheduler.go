@@ -32,6 +32,7 @@ type scheduler struct {
 	commands *launcher
 	pings    *pinger
 	pruner   *pruner
+	outage   outageReports
 
 	local     distlock.Provider     // in memory, for the lines that run on every host
 	shared    distlock.LockProvider // the backend; set before connected is closed
@@ -168,13 +169,18 @@ func (s *scheduler) start(line *crontab.Job, previous *loop, reloaded bool) *loo
 			}
 			return
 		}
+		call := s.newCall(line)
+		if line.OnFailure != "" && !line.EveryHost {
+			watching := ctx
+			s.all.Go(func() { call.watchDueTimes(watching) })
+		}
 		locks, err := s.locksOf(ctx, line)
 		if reloaded {
 			ctx = driver.AsReturningStandby(ctx)
 		}
 		if err == nil {
-			job := newLineJob(locks, line, since)
-			err = s.callJob(ctx, lineAttempt{line: line, job: job}, job.Loop)
+			call.job = newLineJob(locks, line, since)
+			err = call.invoke(ctx, call.job.Loop)
 		}
 		switch {
 		case err == nil || ctx.Err() != nil:
@@ -220,8 +226,9 @@ func (s *scheduler) revive(line *crontab.Job, since time.Time) {
 	s.all.Go(func() {
 		ctx, cancel := context.WithTimeout(s.running, retireGrace)
 		defer cancel()
-		job := newLineJob(s.shared, line, since)
-		_ = s.callJob(ctx, lineAttempt{line: line, job: job}, job.Loop)
+		call := s.newCall(line)
+		call.job = newLineJob(s.shared, line, since)
+		_ = call.invoke(ctx, call.job.Loop)
 	})
 }
 
@@ -248,8 +255,10 @@ func (s *scheduler) force(ctx context.Context, line *crontab.Job) error {
 	case line.Schedule == nil || line.Schedule.Next(time.Now().AddDate(-8, 0, 0)).After(time.Now()) || distlock.SlotAt(line.Schedule, time.Now()).IsZero(): // No slot has begun.
 		return s.runUnrecorded(ctx, locks, line)
 	default:
-		job := newLineJob(locks, line, time.Time{})
-		return s.callJob(ctx, lineAttempt{line: line, job: job, manual: true}, job.Force)
+		call := s.newCall(line)
+		call.job = newLineJob(locks, line, time.Time{})
+		call.manual = true
+		return call.invoke(ctx, call.job.Force)
 	}
 }
 

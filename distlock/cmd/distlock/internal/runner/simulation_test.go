@@ -1,17 +1,21 @@
 package runner
 
 import (
+	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/memory"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child"
@@ -19,15 +23,20 @@ import (
 )
 
 // A site has runners in virtual time. Only their files, their processes and the network are simulated. The command
-// "false" fails, "sleep DURATION" takes that long, and any other succeeds at once.
+// "false" fails, and any other succeeds. A command that ends with a duration, such as "sleep 1h", takes that long.
 type site struct {
-	t       *testing.T
-	server  *memory.Server
-	monitor *memory.Provider
-	prune   bool // of the runners that start
+	t        *testing.T
+	server   *memory.Server
+	monitor  *memory.Provider
+	prune    bool                    // of the runners that start
+	lease    time.Duration           // of the runners that start; without one, a dead host keeps its locks
+	script   func(run *simulatedRun) // may change the result and the duration of each command, or nil
+	refuses  atomic.Bool             // the backend refuses the login of all runners
+	readOnly atomic.Bool             // the backend refuses only their writes of values
+	stopping sync.WaitGroup          // the runners that end in the background
 
 	mu    sync.Mutex
-	runs  []simulatedRun
+	runs  []*simulatedRun
 	pings []string // the path of each request
 	log   strings.Builder
 }
@@ -35,10 +44,16 @@ type site struct {
 // A simulatedRun is a command that a runner has started.
 type simulatedRun struct {
 	child.Task
-	at time.Time
+	at    time.Time
+	host  *simulatedRunner
+	code  int             // with which the command exits by itself
+	takes time.Duration   // until then
+	alive context.Context // ends at a signal, or with the host
+	kill  context.CancelFunc
+	end   atomic.Pointer[simulatedEnd] // nil while the command runs
 }
 
-func (r simulatedRun) variable(name string) (value string) {
+func (r *simulatedRun) variable(name string) (value string) {
 	for _, assignment := range r.Env {
 		if text, ok := strings.CutPrefix(assignment, name+"="); ok {
 			value = text
@@ -47,18 +62,24 @@ func (r simulatedRun) variable(name string) (value string) {
 	return value
 }
 
-func (r simulatedRun) fails() bool { return strings.HasPrefix(r.Argv[2], "false") }
-func (simulatedRun) Terminate()    {}
-func (simulatedRun) Kill()         {}
+func (r *simulatedRun) fails() bool { return r.code != 0 }
+func (r *simulatedRun) Terminate()  { r.kill() }
+func (r *simulatedRun) Kill()       { r.kill() }
 
-func (r simulatedRun) Wait() child.Result {
-	if d, err := time.ParseDuration(strings.TrimPrefix(r.Argv[2], "sleep ")); err == nil {
-		time.Sleep(d)
+func (r *simulatedRun) Wait() child.Result {
+	defer r.kill()
+	result := child.Result{Code: r.code}
+	if driver.Sleep(r.alive, r.takes) != nil {
+		result = child.Result{Code: 143, StoppedBy: "SIGTERM"}
 	}
-	if r.fails() {
-		return child.Result{Code: 1}
-	}
-	return child.Result{}
+	r.end.Store(&simulatedEnd{result, time.Now()})
+	return result
+}
+
+// A simulatedEnd is how and when a command has ended.
+type simulatedEnd struct {
+	child.Result
+	at time.Time
 }
 
 // simulate runs a test, which begins 30 s after midnight.
@@ -66,14 +87,15 @@ func simulate(t *testing.T, test func(t *testing.T, s *site)) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		s := &site{t: t, server: memory.NewServer()}
-		s.monitor = s.open(nil)
+		s.monitor = s.open(nil, nil)
 		defer s.monitor.Close()
+		defer s.stopping.Wait()
 		test(t, s)
 	})
 }
 
-func (s *site) open(observer distlock.Observer) *memory.Provider {
-	p, err := memory.New(&memory.Options{Server: s.server, Observer: observer})
+func (s *site) open(observer distlock.Observer, fault memory.Fault) *memory.Provider {
+	p, err := memory.New(&memory.Options{Server: s.server, Observer: observer, Lease: s.lease, Fault: fault})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -102,7 +124,7 @@ func (s *site) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // after waits for d, and returns what has happened since its last call.
-func (s *site) after(d time.Duration) (runs []simulatedRun, pings []string, log string) {
+func (s *site) after(d time.Duration) (runs []*simulatedRun, pings []string, log string) {
 	time.Sleep(d)
 	synctest.Wait()
 	s.mu.Lock()
@@ -147,6 +169,62 @@ type simulatedRunner struct {
 	*Cron
 	scheduler *scheduler
 	stop      func()
+	site      *site
+	since     time.Time       // when the runner has started
+	alive     context.Context // ends when the host dies
+	powerOff  context.CancelFunc
+}
+
+// die cuts the runner off from the backend, the receiver and its commands. The runner ends in the background.
+func (r *simulatedRunner) die() {
+	r.powerOff()
+	r.stopInBackground()
+}
+
+func (r *simulatedRunner) stopInBackground() {
+	r.scheduler.cancel()
+	r.site.stopping.Go(r.stop)
+}
+
+// fault fails slowly, because a year of quick retries would take most of a test's time.
+func (r *simulatedRunner) fault(ctx context.Context, m memory.Message) (err error) {
+	switch {
+	case r.alive.Err() != nil:
+		err = errors.New("the host is dead")
+	case r.site.refuses.Load(), r.site.readOnly.Load() && m.Op == memory.OpWriteWord:
+		err = fs.ErrPermission
+	default:
+		return nil
+	}
+	_ = driver.Sleep(ctx, 7*time.Second)
+	return err
+}
+
+func (r *simulatedRunner) RoundTrip(request *http.Request) (*http.Response, error) {
+	if err := r.alive.Err(); err != nil {
+		return nil, err
+	}
+	return r.site.RoundTrip(request)
+}
+
+func (r *simulatedRunner) spawn(task child.Task, _ func(_, _ string)) (command, error) {
+	if err := r.alive.Err(); err != nil {
+		return nil, err
+	}
+	run := &simulatedRun{Task: task, at: time.Now(), host: r}
+	run.alive, run.kill = context.WithCancel(r.alive)
+	words := strings.Fields(task.Argv[2])
+	run.takes, _ = time.ParseDuration(words[len(words)-1])
+	if words[0] == "false" {
+		run.code = 1
+	}
+	r.site.mu.Lock()
+	defer r.site.mu.Unlock()
+	if r.site.script != nil {
+		r.site.script(run)
+	}
+	r.site.runs = append(r.site.runs, run)
+	return run, nil
 }
 
 type anyHost struct{}
@@ -163,25 +241,22 @@ func (s *site) start(text string) *simulatedRunner {
 	c := &Cron{Options: defaultOptions(), Prune: s.prune, log: &cronLog{Logger: slog.New(slog.NewTextHandler(s, nil))}}
 	c.crontabs = newCrontabSet(c.parse)
 	commands := newLauncher(c.log, "", false)
-	commands.spawn = func(task child.Task, _ func(_, _ string)) (command, error) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		run := simulatedRun{task, time.Now()}
-		s.runs = append(s.runs, run)
-		return run, nil
-	}
+	r := &simulatedRunner{Cron: c, site: s, since: time.Now()}
+	r.alive, r.powerOff = context.WithCancel(context.Background())
+	commands.spawn = r.spawn
 	scheduler, err := newScheduler(c.log, commands)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	scheduler.pings.client.Transport = s
+	scheduler.pings.client.Transport = r
 	scheduler.pruner.all = s.prune
-	backend := s.open(c.log)
-	r := &simulatedRunner{c, scheduler, sync.OnceFunc(func() {
+	backend := s.open(c.log, r.fault)
+	r.scheduler = scheduler
+	r.stop = sync.OnceFunc(func() {
 		<-scheduler.stop()
 		scheduler.local.Close()
 		backend.Close()
-	})}
+	})
 	s.t.Cleanup(r.stop)
 	r.write(text, true)
 	scheduler.connect(backend)

@@ -29,6 +29,7 @@ type version struct {
 	text    string
 	problem string // why the file cannot be read, or ""
 	removed bool   // the file has left its directory
+	ignored bool   // the file's name does not count; see source.list
 }
 
 // versions has a version for each path.
@@ -36,13 +37,14 @@ type versions map[string]version
 
 // A source is the FILE of distlock cron: one crontab, or a directory of them.
 type source struct {
-	path  string
-	isDir bool
+	path     string
+	isDir    bool
+	userDirs []string // see userDirectories
 }
 
 func newSource(path string) source {
 	info, err := os.Stat(path)
-	return source{path: path, isDir: err == nil && info.IsDir()}
+	return source{path: path, isDir: err == nil && info.IsDir(), userDirs: userDirectories()}
 }
 
 // list returns the paths of the crontabs in the directory, and of the visible files that do not count. As for Debian's
@@ -69,7 +71,7 @@ func (s source) read(before versions) versions {
 	if !s.isDir {
 		return versions{s.path: readAgain(s.path)}
 	}
-	paths, _, err := s.list()
+	paths, ignored, err := s.list()
 	missing := version{removed: len(paths) > 0} // A directory without any crontab may be a missing volume, so it counts as blank files.
 	if err != nil {
 		missing = version{problem: err.Error()}
@@ -77,14 +79,17 @@ func (s source) read(before versions) versions {
 	now := make(versions)
 	for path, v := range before {
 		now[path] = missing
-		if v.removed {
-			now[path] = v
+		if v.removed || v.ignored {
+			now[path] = version{removed: true}
 		}
+	}
+	for _, path := range ignored {
+		now[path] = version{ignored: true}
 	}
 	for _, path := range paths {
 		now[path] = readAgain(path)
-		if othersMayWrite(path, s.path) {
-			now[path] = version{problem: "another user may write this file, and so run commands as root; give it the owner root and the mode 644"}
+		if problem := s.checkWriters(path); problem != "" {
+			now[path] = version{problem: problem}
 		}
 	}
 	return now

@@ -14,8 +14,8 @@ import (
 )
 
 var (
-	simulatedDays = flag.Int("days", 4, "the length of TestAlertsAreTrueThroughDeployments")
-	yearSeed      = flag.Uint64("seed", 1, "its seed")
+	simulatedDays = flag.Int("days", 4, "the length of TestAlertsAreTrue… and TestReportsAreTrue…")
+	yearSeed      = flag.Uint64("seed", 1, "their seed")
 )
 
 const (

@@ -29,6 +29,7 @@ type Options struct {
 	Timeout        time.Duration // that of the source
 
 	Lines func() status.Lines // of the runner that serves the page, or nil
+	Ready func() bool         // whether that runner has loaded a crontab; nil counts as true
 }
 
 func (o Options) lines() status.Lines {
@@ -86,7 +87,13 @@ func newHandler(cache *status.Cache, opts Options, onLoopback bool) http.Handler
 	mux := http.NewServeMux()
 	mux.Handle("GET /{$}", newPage(cache, opts))
 	mux.Handle("GET /metrics", &metrics{cache: cache, lines: opts.lines})
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
+		if opts.Ready != nil && !opts.Ready() {
+			http.Error(w, "no job could be loaded; the log says why", http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprintln(w, "ok")
+	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "no-store")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
