@@ -59,11 +59,11 @@ linters:
           files: ["${config-path}/core/*.go", "!$test"]
           allow: [$gostd, github.com/distlock/distlock-go/core/internal/onend, github.com/distlock/distlock-go/core/internal/pin, github.com/distlock/distlock-go/core/internal/wait,
             &calendar github.com/distlock/distlock-go/core/internal/calendar, &runrecord github.com/distlock/distlock-go/core/internal/runrecord,
-            github.com/distlock/distlock-go/core/internal/valueswap,
-            github.com/distlock/distlock-go/core/internal/decide, github.com/distlock/distlock-go/core/internal/defaultlog, github.com/distlock/distlock-go/core/internal/roster]
+            github.com/distlock/distlock-go/core/internal/valueswap, github.com/distlock/distlock-go/core/internal/balance,
+            github.com/distlock/distlock-go/core/internal/decide, github.com/distlock/distlock-go/core/internal/defaultlog, &roster github.com/distlock/distlock-go/core/internal/roster]
         decisions-do-no-io:
-          files: ["${config-path}/core/internal/{calendar,runrecord,decide,roster}/**", "!$test"]
-          allow: [cmp, crypto/sha256, encoding, errors, fmt, iter, math, slices, sort, strconv, strings, time, unicode, *calendar, *runrecord]
+          files: ["${config-path}/core/internal/{calendar,runrecord,decide,roster,balance}/**", "!$test"]
+          allow: [cmp, crypto/sha256, encoding, errors, fmt, iter, maps, math, slices, sort, strconv, strings, time, unicode, *calendar, *runrecord, *roster]
         suite-and-engine-are-apart:
           files: ["${config-path}/core/{driver,locktest}/**", "!$test"]
           deny: [pkg: github.com/distlock/distlock-go/core/driver, pkg: github.com/distlock/distlock-go/core/memory, pkg: github.com/distlock/distlock-go/core/locktest]
