@@ -283,7 +283,7 @@ func TestNightlyDefectsAreFoundOnAFullServer(t *testing.T) {
 	locktest.Nightly(t)
 	program{"redis": {
 		{"an evicted object is not restored", []mutants.Edit{
-			{File: "redis/internal/script/guarded.lua", Old: "if redis.call('EXISTS', objects[i]) == 0 then", New: "if false then"},
+			{File: "redis/internal/script/guarded.lua", Old: "if existed[state] == 1 and redis.call('EXISTS', state) == 0 then", New: "if false then"},
 		}, func(r Report) bool { return r.overlaps() > 0 || len(r.HistoryErrors) > 0 }},
 	}}.find(t, Config{For: 5 * time.Second, Settings: map[string]string{"data": "kept", "eviction": "volatile-ttl"}})
 }
