@@ -29,9 +29,12 @@ func TestMain(m *testing.M) {
 	for name, value := range map[string]string{
 		"AWS_ACCESS_KEY_ID": "hunter2id", "AWS_SECRET_ACCESS_KEY": "hunter2key", "AWS_SESSION_TOKEN": "hunter2token",
 		"AWS_CONFIG_FILE": os.DevNull, "AWS_SHARED_CREDENTIALS_FILE": os.DevNull, "AWS_REGION": "us-east-1",
-		"AWS_EC2_METADATA_DISABLED": "true", "AWS_ENDPOINT_URL": "http://127.0.0.1:0",
+		"AWS_EC2_METADATA_DISABLED": "true", "AWS_EC2_METADATA_SERVICE_ENDPOINT": "http://127.0.0.1:0",
 	} {
 		_ = os.Setenv(name, value)
+	}
+	for _, service := range []string{"", "_STS", "_SSO", "_SSO_OIDC", "_SIGNIN"} { // Logins ignore the general variable.
+		_ = os.Setenv("AWS_ENDPOINT_URL"+service, "http://127.0.0.1:0")
 	}
 	recordtest.Main(locktest.Tidy(m), Scheme())
 }

@@ -41,7 +41,9 @@ func TestMain(m *testing.M) {
 	os.Setenv("AWS_SHARED_CREDENTIALS_FILE", os.DevNull)
 	os.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	os.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://127.0.0.1:0")
-	os.Setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:0")
+	for _, service := range []string{"", "_STS", "_SSO", "_SSO_OIDC", "_SIGNIN"} { // Logins ignore the general variable.
+		os.Setenv("AWS_ENDPOINT_URL"+service, "http://127.0.0.1:0")
+	}
 	recordtest.Main(locktest.Tidy(m), Scheme())
 }
 

@@ -34,6 +34,11 @@ func CloudEnv() []string {
 		"AWS_EC2_METADATA_DISABLED=true",
 		"AWS_EC2_METADATA_SERVICE_ENDPOINT=http://" + nowhere,
 		"AWS_ENDPOINT_URL=http://" + nowhere,
+		// The SDK's logins ignore AWS_ENDPOINT_URL.
+		"AWS_ENDPOINT_URL_STS=http://" + nowhere,
+		"AWS_ENDPOINT_URL_SSO=http://" + nowhere,
+		"AWS_ENDPOINT_URL_SSO_OIDC=http://" + nowhere,
+		"AWS_ENDPOINT_URL_SIGNIN=http://" + nowhere,
 
 		"GOOGLE_APPLICATION_CREDENTIALS=" + os.DevNull,
 		"GCE_METADATA_HOST=" + nowhere,
