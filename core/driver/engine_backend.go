@@ -3,6 +3,7 @@ package driver
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"runtime"
 	"time"
 	"weak"
@@ -78,6 +79,12 @@ func (e *Engine) Observe(ctx context.Context, ev core.Event) {
 	ev.Backend = e.cfg.Backend
 	defer func() { _ = recover() }()
 	e.cfg.Observer.Observe(ctx, ev)
+}
+
+// Warn reports a setting that is unsafe, although locks work: as a [core.EventDegraded], or without an observer in the log.
+func (e *Engine) Warn(ctx context.Context, err error) {
+	e.Observe(ctx, core.Event{Type: core.EventDegraded, Err: err})
+	e.log.Problem(ctx, slog.LevelWarn, "a setting is unsafe", "", "err", err)
 }
 
 // UntilClosed returns a copy of ctx that also ends when Close begins. It is for a

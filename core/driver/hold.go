@@ -158,7 +158,10 @@ func (h *hold) Lost(cause error) { h.lose(cause) }
 
 // Renewed implements lease.Holder.
 func (h *hold) Renewed(late time.Duration, err error) {
-	if h.mode.engine.cfg.Observer == nil {
+	if e := h.mode.engine; e.cfg.Observer == nil {
+		if core.IsMistake(err) { // An outage usually passes before the lease ends.
+			e.log.Problem(context.Background(), slog.LevelWarn, "the backend refuses renewals, so locks will be lost", "", "err", err)
+		}
 		return
 	}
 	ev := h.event(core.EventRenewed)

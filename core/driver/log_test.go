@@ -102,3 +102,28 @@ func TestLogErrorUsesTheLogOfTheProvider(t *testing.T) {
 	wantSame(t, "lines without an observer", logged.count("name=plain"), 3)
 	wantSame(t, "lines with an observer", logged.count("name=observed"), 0)
 }
+
+// A failingRenewer fails each renewal.
+type failingRenewer struct{ err error }
+
+func (r failingRenewer) Renew(context.Context, []Claim) []error { return []error{r.err} }
+
+func TestRefusedRenewalIsLoggedBeforeTheLoss(t *testing.T) {
+	for class, want := range map[core.ErrorClass]bool{core.Denied: true, core.NotReady: false} {
+		synctest.Test(t, func(t *testing.T) {
+			logged := captureLog(t)
+			f := new(fakeBackend)
+			e := f.engine(t, func(c *Config) { c.Renewer = failingRenewer{errclass.New(class, errDown, "")} })
+			h := acquire(t, f.lock(e, "a"))
+			time.Sleep(leaseDuration / 2)
+			wantSame(t, "held", h.Err() == nil, true)
+			wantSame(t, "logged", logged.count("refuses renewals") > 0, want)
+		})
+	}
+}
+
+func TestWarningIsLoggedWithoutAnObserver(t *testing.T) {
+	logged := captureLog(t)
+	new(fakeBackend).engine(t, nil).Warn(t.Context(), errDown)
+	wantSame(t, "lines", logged.count(errDown.Error()), 1)
+}

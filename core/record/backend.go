@@ -35,6 +35,7 @@ type backend struct {
 
 	swapsReturnTime atomic.Bool           // the reply to the last swap had the store's time
 	reserveReported atomic.Bool           // the observer knows that the store cannot reserve a connection
+	warned          atomic.Bool           // the warning of a Warner has been reported
 	slowCause       atomic.Pointer[error] // why renewals have timed out since the last one that succeeded, if known
 }
 
@@ -71,6 +72,7 @@ func newBackend(store Store, o Options) (p *backend, err error) {
 	p.watches = watchSet{p: p, limit: maxWatches, byKey: make(map[string]*watch)}
 	if c, ok := store.(InexactClock); ok {
 		p.clock.inexact = true
+		p.clock.metered = p.metering.enabled
 		p.clock.resolution, p.clock.skew = c.ClockError()
 		p.clock.tokenLead = p.clock.skew
 		p.clock.skew = cmp.Or(o.ClockSkew, p.clock.skew)
@@ -126,9 +128,19 @@ func (p *backend) read(ctx context.Context, key string) (Record, error) {
 		}
 		if err == nil {
 			p.clock.addSample(r.Now, sent, time.Now())
+			p.reportWarning(ctx)
 		}
 		return r, err
 	})
+}
+
+// reportWarning reports the warning of a [Warner], once.
+func (p *backend) reportWarning(ctx context.Context) {
+	if store, ok := p.store.(Warner); ok {
+		if err := store.Warning(); err != nil && !p.warned.Swap(true) {
+			p.engine.Warn(ctx, err)
+		}
+	}
 }
 
 // loadState decodes a record that the store has returned, and starts the local timers that it needs.

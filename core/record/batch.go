@@ -413,7 +413,7 @@ func (w *batchWriter) deliver(at time.Time, finished bool, err error) bool {
 		if waiter := c.slow != nil; err != nil && (waiter || !errors.Is(err, ErrLoggingIn)) { // A waiter reports it, and goes on.
 			c.failures++
 		}
-		if !finished && (err == nil || c.failures < maxFailures && !isPermanent(err)) {
+		if !finished && (err == nil || c.retriesAfter(err)) {
 			return false
 		}
 		if !c.cancelled {
@@ -432,7 +432,7 @@ func (w *batchWriter) backoff(finished bool, err error) time.Duration {
 		return 0
 	case err != nil:
 		least := slices.MinFunc(w.batch, func(a, b *change) int { return cmp.Compare(a.failures, b.failures) })
-		return 10 * time.Millisecond << least.failures
+		return 10 * time.Millisecond << min(least.failures, 6)
 	case w.postponedBy > 0:
 		return w.postponedBy
 	case w.refusals.last:

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // A change is one operation of state.go on one record.
@@ -25,6 +27,9 @@ type change struct {
 
 	// begins says that the change is an acquire whose attempt has no entry yet.
 	begins bool
+
+	// persists says that only the caller's context limits the retries after transient errors; see Metered.
+	persists bool
 
 	// maxAge is the age up to which a cached record counts as just read.
 	maxAge time.Duration
@@ -52,6 +57,7 @@ type change struct {
 	// Guarded by changeQueues.mu.
 	pending     pendingSwap // the swaps of the attempt whose outcome is unknown
 	failures    int
+	lastFailure error  // of a change that persists; it does not change once the caller has given up
 	inBatch     bool   // a writer has taken the change from the queue
 	cancelled   bool   // the caller has given up
 	inFlight    bool   // the change is part of a swap in flight, or of a stored one whose result was not delivered
@@ -64,6 +70,15 @@ type change struct {
 
 	// rateLimited says that a write limit has stopped the last attempt. It is guarded like postponed.
 	rateLimited bool
+}
+
+// retriesAfter reports whether the change gets another attempt after an error. The caller holds changeQueues.mu.
+func (c *change) retriesAfter(err error) bool {
+	if c.persists && !c.cancelled && errclass.IsTransient(err) {
+		c.lastFailure = err
+		return true
+	}
+	return c.failures < maxFailures && !isPermanent(err)
 }
 
 // readOnly is the apply of a change that only looks at the record.

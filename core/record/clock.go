@@ -11,6 +11,7 @@ import (
 // clock and the local one are assumed to run at the same speed, to within 0.1%.
 type storeClock struct {
 	inexact          bool
+	metered          bool          // see longDead; constant
 	resolution, skew time.Duration // see InexactClock; constant
 	tokenLead        time.Duration // see AdjustableSkew; constant
 
@@ -74,6 +75,9 @@ func (c *storeClock) bounds(maxAge time.Duration) (clockBounds, bool) {
 		local:     now,
 		sampled:   c.sent,
 		inexact:   c.inexact,
+	}
+	if c.metered {
+		t.longAgo = min(t.earliest, now.Add(-c.skew).UnixMicro()) - longDead.Microseconds()
 	}
 	if !c.jumped.IsZero() {
 		t.stableFor = (now.Sub(c.jumped) - maxSampleAge).Microseconds()

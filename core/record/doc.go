@@ -45,8 +45,7 @@
 // A store with several servers, such as Kubernetes or MongoDB, has an [InexactClock]. There a hold expires once it
 // has been seen unrenewed for its whole lease, whatever any clock shows. Holders and waiters add up the times for
 // which they have watched the hold in [Record].Timers, so none of them has to live that long. A waiter follows a
-// dead holder at most one lease after it has first seen that holder's last renewal, even if the holder died long
-// ago.
+// dead holder at most one lease after it has first seen that holder's last renewal.
 //
 // Two kinds of callers would give up before that. They also get a dead holder's lock once the store's clock shows
 // that the lease and the allowed skew (clock_skew) have passed since the last renewal:
@@ -60,6 +59,10 @@
 // If the servers' clocks differ or jump by more than the skew, these two callers can get a lock that is held. The
 // first holder notices at its next renewal. Waiters can then also lose their places in the queue. If the clocks
 // differ by more than [Options].Retention, the sweep of unused records can free a held lock.
+//
+// On a [Metered] store, every caller takes a lock at once if both the store's clock and its own put the end of the lease
+// more than five minutes and the skew back. That can end a live hold only if the holder's server is so far behind both. With a
+// skew of 24 hours, long waits watch every holder of the last day.
 //
 // If you cannot trust the clocks, wait without a deadline, or for two leases. A wait of just one lease may end
 // before a slow server grants the lock; the next wait then gets it. What counts is the time that is left when the

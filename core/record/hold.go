@@ -333,6 +333,7 @@ func (h *hold) ReleaseAndClaim(ctx context.Context, next driver.Claimer) (driver
 // release executes c as the release of the attempt, followed by then, unless that is nil.
 func (h *hold) release(ctx context.Context, c *change, then func(*state, clockBounds) bool) error {
 	defer h.unreserve()
+	c.persists = h.c.p.metering.enabled
 	wasPending := h.pending.exists
 	var found bool
 	c.apply = func(s *state, t clockBounds) (write bool) {
@@ -343,6 +344,9 @@ func (h *hold) release(ctx context.Context, c *change, then func(*state, clockBo
 		return then != nil && then(s, t) || write
 	}
 	if err := h.c.p.queues.execute(ctx, c, &h.pending); err != nil {
+		if c.lastFailure != nil && errors.Is(err, ctx.Err()) {
+			return fmt.Errorf("%w, after: %w", err, c.lastFailure)
+		}
 		return err
 	}
 	h.c.p.maybeSweep()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
 // An inspector shows and ends the holds of all processes, and checks the store.
@@ -29,7 +30,7 @@ func (in *inspector) inspectName(ctx context.Context, name string) (all []core.S
 	allowed := false
 	for i, todo := 0, slices.Clone(kinds); i < len(todo); i++ {
 		key, _ := keyOf(todo[i], name)
-		r, err := in.p.read(ctx, key)
+		r, err := in.p.readWithRetries(ctx, key)
 		if errors.Is(err, ErrDenied) {
 			// A server that is starting denies everything. So a denial counts only after another read was allowed.
 			if firstDenial = cmp.Or(firstDenial, err); !allowed && i < len(kinds)-1 {
@@ -55,11 +56,14 @@ func (in *inspector) listPrefix(ctx context.Context, prefix string) (all []core.
 	if err := in.p.engine.Usable(ctx); err != nil || !ok {
 		return nil, driver.OpError("inspect", "", cmp.Or(err, unavailable(errors.ErrUnsupported)))
 	}
+	if in.p.metering.enabled { // A read notices a silent server much sooner than a listing does.
+		if _, err := in.p.readWithRetries(ctx, sweepKey); errclass.IsTransient(err) {
+			return nil, driver.OpError("inspect", "", err)
+		}
+	}
 	for _, kind := range kinds {
 		for _, letter := range []string{string(kind[:1]), strings.ToUpper(string(kind[:1]))} {
-			found, err := request(ctx, &in.p.requests, func(ctx context.Context) (map[string]Record, error) {
-				return l.List(ctx, letter+prefix[:min(len(prefix), keyPrefix)])
-			})
+			found, err := in.list(ctx, l, letter+prefix[:min(len(prefix), keyPrefix)])
 			for key, r := range found {
 				if err == nil {
 					all, err = in.appendStatus(all, kind, key, r)
@@ -75,6 +79,18 @@ func (in *inspector) listPrefix(ctx context.Context, prefix string) (all []core.
 	})
 	slices.SortFunc(all, driver.CompareStatus)
 	return all, nil
+}
+
+// list calls the store's List. On a metered store that takes many requests, which the store repeats itself.
+func (in *inspector) list(ctx context.Context, store Lister, prefix string) (map[string]Record, error) {
+	if !in.p.metering.enabled {
+		return request(ctx, &in.p.requests, func(ctx context.Context) (map[string]Record, error) { return store.List(ctx, prefix) })
+	}
+	return longRequest(ctx, &in.p.requests, func(ctx context.Context) (map[string]Record, error) {
+		ctx, cancel := context.WithTimeout(ctx, sweepTimeout)
+		defer cancel()
+		return store.List(ctx, prefix)
+	})
 }
 
 // appendStatus appends the status of an object, if the object is in use.
@@ -157,7 +173,16 @@ func (in *inspector) evict(ctx context.Context, kind core.Kind, name string, mat
 	return n, nil
 }
 
-// check implements [Provider.Check].
+// checkWithRetries implements [Provider.Check].
+func (in *inspector) checkWithRetries(ctx context.Context, locks core.LockProvider) (report *core.Report, err error) {
+	err = in.p.metering.retry(ctx, func() error {
+		report, err = in.check(ctx, locks)
+		return err
+	})
+	return report, err
+}
+
+// check is one attempt at a check.
 func (in *inspector) check(ctx context.Context, locks core.LockProvider) (*core.Report, error) {
 	if err := in.p.engine.Usable(ctx); err != nil {
 		return nil, err

@@ -23,6 +23,9 @@ import (
 //
 // For the record, such a waiter ends its wait and goes on with tries, so exclusion does not depend on these rules.
 // If the reply to the removal is lost, the next look repeats it. If the waiter dies first, its entry expires.
+//
+// A freeze would also stop a release in the background, so a release repeats its requests until its time limit. And a
+// wait does not watch a holder that is long dead; see "Which callers rely on the clock" in the package comment.
 type Metered interface {
 	Store
 

@@ -188,7 +188,7 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 // "clock" says how far the store's clock is ahead or behind.
 func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
 	defer runtime.KeepAlive(p)
-	report, err := p.check(ctx, p)
+	report, err := p.checkWithRetries(ctx, p)
 	return report, driver.OpError("check", "", err)
 }
 

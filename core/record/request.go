@@ -1,6 +1,7 @@
 package record
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -120,6 +121,22 @@ func request[T any](ctx context.Context, g *requestGroup, send func(context.Cont
 	case <-ctx.Done():
 		return zero, ctx.Err()
 	}
+}
+
+// longRequest runs work that takes many requests. Its context ends with ctx, or when the provider is closed.
+func longRequest[T any](ctx context.Context, g *requestGroup, work func(context.Context) (T, error)) (result T, err error) {
+	if err := g.begin(); err != nil {
+		return result, err
+	}
+	defer g.end()
+	open, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(g.ctx, cancel)()
+	result, err = work(open)
+	if err != nil && open.Err() != nil {
+		return result, cmp.Or(ctx.Err(), core.ErrClosed)
+	}
+	return result, unavailable(err)
 }
 
 // requestWithDeadline is like request, but lets only one request at a time continue after the deadline of its ctx.

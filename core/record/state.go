@@ -69,6 +69,9 @@ type clockBounds struct {
 	// appear expired, so no entry expires until the clock has been stable for its lease.
 	stableFor int64
 
+	// longAgo is the time before which the lease of a long-dead holder has ended, or 0; see longDead.
+	longAgo int64
+
 	local   time.Time // the local time of these bounds, or a little earlier
 	inexact bool      // the store has an InexactClock
 

@@ -297,3 +297,12 @@ type Examiner interface {
 	// Examine returns facts and warnings, as [core.Checker] describes them.
 	Examine(ctx context.Context) (*core.Report, error)
 }
+
+// A Warner is a Store that can find out that a setting is unsafe, although locks work. The provider asks after each read, and
+// reports the first warning as a [core.EventDegraded], or else in the default log.
+type Warner interface {
+	Store
+
+	// Warning returns the problem and its fix, or nil. It does no I/O.
+	Warning() error
+}

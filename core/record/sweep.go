@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/option"
@@ -23,7 +22,7 @@ const (
 	// sweepGrace is how long Close lets a sweep continue. Some stores have only short-lived processes.
 	sweepGrace = 2 * time.Second
 
-	// sweepTimeout bounds one call of the store in a sweep, which may look at every record.
+	// sweepTimeout bounds one call of the store in a sweep or a metered listing, which may look at every record.
 	sweepTimeout = time.Minute
 )
 
@@ -94,37 +93,36 @@ func (sw *sweeper) sweepNow(ctx context.Context, retention time.Duration) (int, 
 	if err := sw.p.engine.Usable(ctx); err != nil || !ok {
 		return 0, cmp.Or(err, unavailable(errors.ErrUnsupported))
 	}
-	r, err := sw.p.read(ctx, sweepKey)
-	if err != nil {
-		return 0, err
-	}
-	return sw.sweep(ctx, r.Now, retention)
+	total := 0
+	err := sw.p.metering.retry(ctx, func() error {
+		r, err := sw.p.read(ctx, sweepKey)
+		if err != nil {
+			return err
+		}
+		deleted, err := sw.sweep(ctx, r.Now, retention)
+		total += deleted
+		return err
+	})
+	return total, err
 }
 
 // sweep deletes the records that were last used more than retention before now, which is the store's time.
 // It begins with the empty ones, so that a sweep makes progress even if it has no time for a scan.
-func (sw *sweeper) sweep(ctx context.Context, now time.Time, retention time.Duration) (deleted int, err error) {
-	if err := sw.p.requests.begin(); err != nil {
-		return 0, err
-	}
-	defer sw.p.requests.end()
-	open, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(sw.p.requests.ctx, cancel)()
-	store, below := sw.p.store.(Sweeper), uint64(max(now.Add(-retention).Add(-sw.p.clock.skew).UnixMicro(), 0))
-	deleted, err = deleteEmpty(open, store, below)
-	if scanner, ok := store.(Scanner); ok && err == nil {
-		var emptied bool
-		if emptied, err = sw.emptyAbandoned(open, scanner, below); emptied && err == nil {
-			var more int
-			more, err = deleteEmpty(open, store, below)
-			deleted += more
+func (sw *sweeper) sweep(ctx context.Context, now time.Time, retention time.Duration) (int, error) {
+	store := sw.p.store.(Sweeper)
+	below := uint64(max(now.Add(-retention).Add(-sw.p.clock.skew).UnixMicro(), 0))
+	return longRequest(ctx, &sw.p.requests, func(ctx context.Context) (int, error) {
+		deleted, err := deleteEmpty(ctx, store, below)
+		scanner, ok := store.(Scanner)
+		if !ok || err != nil {
+			return deleted, err
 		}
-	}
-	if err != nil && open.Err() != nil {
-		return deleted, cmp.Or(ctx.Err(), core.ErrClosed)
-	}
-	return deleted, unavailable(err)
+		if emptied, err := sw.emptyAbandoned(ctx, scanner, below); !emptied || err != nil {
+			return deleted, err
+		}
+		more, err := deleteEmpty(ctx, store, below)
+		return deleted + more, err
+	})
 }
 
 // deleteEmpty calls the store's Sweep, and again after each timeout for as long as that deletes records.

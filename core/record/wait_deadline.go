@@ -7,7 +7,8 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 )
 
-// This file decides who may end a hold by an inexact clock: only an acquire that would otherwise give up.
+// This file decides who may end a hold by an inexact clock: an acquire that would otherwise give up, and on a
+// metered store anybody who finds a holder that is long dead.
 
 // A waitDeadline says for how long the caller of an operation can watch a lease. Its times are local ones. The zero
 // value means for as long as it takes, or that the caller does not need the lease to expire.
@@ -50,6 +51,21 @@ func (p waitDeadline) trustsClockFrom(e *entry) (time.Time, bool) {
 	return p.until.Add(-max(lease/3, time.Second)), true
 }
 
+// longDead is how long after the end of a lease, beyond the skew, nobody watches that lease on a [Metered] store. A function
+// that spent a lease on watching could reach its platform's time limit as the holder, and so could each later run.
+//
+// Proof of exclusion. A holder stores T + lease as its expiry, where T is at least what some server's clock showed when the
+// holder began to count that lease. So its handle has ended when that clock reaches the expiry. The entry is removed only
+// if the reader's server and the reader's own wall clock are both past the expiry by more than longDead and the skew.
+// A live holder is therefore removed only if both clocks are that far ahead of the clock of the holder's server. One clock that is
+// ahead, by however much, is not enough; one server that is so far behind is. Even then, a process that has seen the
+// lease begin or the store's clock jump keeps watching.
+//
+// The removal is part of an ordinary swap. That fails if the holder has renewed since the read, also if it arrives late
+// or twice. If the process dies, its context ends or the reply is lost, the record is as after any other expiry. Nothing new is
+// stored, so earlier releases, which watch, can share the record.
+const longDead = 5 * time.Minute
+
 // trustsClock reports whether the operation lets the store's clock end the lease of e. Any operation may drop
 // a waiter by an inexact clock: a live one loses only its place, and a dead one would become a holder.
 func (t clockBounds) trustsClock(e *entry) bool {
@@ -58,7 +74,7 @@ func (t clockBounds) trustsClock(e *entry) bool {
 		return true
 	case t.expiryOf(e).Before(e.notBefore.Add(e.duration())):
 		return false // This process knows that the lease began later than the clock says.
-	case e.token == 0:
+	case e.token == 0, e.expires < t.longAgo:
 		return true
 	}
 	from, ever := t.waitDeadline.trustsClockFrom(e)

@@ -24,6 +24,7 @@ const (
 	SwapUnchecked       Defect = "a swap does not check whether the record has changed"
 	ClockUnseen         Defect = "a process begins just when the clock was set ahead"
 	SkewExceeded        Defect = "the clocks differ by more than the store says"
+	RouterFarBehind     Defect = "a clock of a metered store is more than five minutes behind"
 	WaiterTrustsClock   Defect = "the try before a wait trusts the store's clock"
 	TimersDropped       Defect = "only a process that watches a whole lease sees it expire"
 	UncheckedResource   Defect = "the resource accepts every token"

@@ -37,6 +37,7 @@ func TestNightlyDefects(t *testing.T) {
 		{ClockUnseen, []Backend{Record}, all[:1], []string{rules}},
 		{SkewExceeded, []Backend{Inexact}, all[:1], []string{rules}},
 		{WaiterTrustsClock, []Backend{Inexact}, all, []string{rules}},
+		{RouterFarBehind, []Backend{Inexact}, all, []string{rules}},
 		{TimersDropped, []Backend{Inexact}, all, []string{"short-lived processes"}},
 		{NoBackstop, []Backend{Events, Queue}, all[:1], []string{"is not served", "not free", "after the release"}},
 		{UncheckedResource, []Backend{Events, Memory, RedLock}, all[:1], []string{`"resource" ` + rules}},
@@ -56,7 +57,7 @@ func TestNightlyDefects(t *testing.T) {
 			t.Parallel()
 			for _, backend := range c.backends {
 				for _, kind := range c.kinds {
-					caught(t, Schedule{Backend: backend, Kind: kind, Defect: c.defect}, c.wantTexts)
+					caught(t, Schedule{Backend: backend, Kind: kind, Defect: c.defect, Metered: c.defect == RouterFarBehind}, c.wantTexts)
 				}
 			}
 		})

@@ -46,7 +46,7 @@
 // A long queue is a schedule of core/record with faults and a dozen nodes, which reaches its rules for crowds.
 //
 // A metered schedule is one of Inexact whose store refuses writes that come too quickly. Its queues are short, and its
-// jobs swap their records without a hold.
+// jobs swap their records without a hold. In some, all nodes crash, and their successors come when the holders are long dead.
 //
 // In a schedule of a group, each node is a member of one core.PartitionGroup. Beside the faults above, members
 // join, leave, change their lists and have functions that fail or return late. The faults come in phases, and after

@@ -18,6 +18,7 @@ const (
 	shortWaits     fleetStyle = "wait until a deadline"
 	cancelledWaits fleetStyle = "wait until they are cancelled"
 	killedWaits    fleetStyle = "wait until they are killed"
+	lateWaits      fleetStyle = "wait when the holders are long dead"
 )
 
 // lifetime is how long a process of a fleet waits.
@@ -41,6 +42,8 @@ func (s Schedule) fleetStyle(p plan) fleetStyle {
 		return noFleet
 	case p.wrongClocks:
 		return cancelledWaits
+	case s.Metered && r.IntN(2) == 0:
+		return lateWaits
 	}
 	return []fleetStyle{singleTries, shortWaits, cancelledWaits, killedWaits}[r.IntN(4)]
 }
@@ -77,6 +80,11 @@ func (sim *simulation) runFleet() {
 	}
 	crashed := time.Now()
 	limit := sim.timeToFree(len(doomed))
+	if sim.fleet == lateWaits {
+		time.Sleep(limit + longDead + longDead/100) // The table's clock drifts.
+		sim.takeOverFromLongDead()
+		return
+	}
 	if sim.fleet == singleTries || sim.fleet == shortWaits {
 		time.Sleep(between(r, 0, 2*limit)) // These need nobody to have watched the dead.
 	}

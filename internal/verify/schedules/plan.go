@@ -170,7 +170,8 @@ func (s Schedule) plan() plan {
 	}
 	if s.Backend == Inexact {
 		p.steadyClock = true // Its clocks differ all the time, but only within the allowance.
-		if p.wrongClocks = s.Defect == WaiterTrustsClock || s.Defect == None && s.rng(5, 0).IntN(3) == 0; p.wrongClocks {
+		byChance := s.Defect == None && s.rng(5, 0).IntN(3) == 0
+		if p.wrongClocks = byChance || s.Defect == WaiterTrustsClock || s.Defect == RouterFarBehind; p.wrongClocks {
 			p.workload, p.exports = holding, 0
 		}
 	}

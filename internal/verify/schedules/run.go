@@ -120,6 +120,9 @@ func (sim *simulation) failf(format string, args ...any) {
 
 // injectFaults injects faults for a while, and then heals the network.
 func (sim *simulation) injectFaults() {
+	if sim.hasBlackout() {
+		sim.blackout()
+	}
 	r := sim.rng(500, 0)
 	for range sim.events {
 		time.Sleep(between(r, 0, sim.eventGap))

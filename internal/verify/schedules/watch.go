@@ -77,7 +77,7 @@ func (i inexactClient) skewed(r record.Record) record.Record {
 	default:
 		ahead := clockSkew / 2 * time.Duration(n.rng(1000+n.node, n.calls.Load()).IntN(3))
 		if n.wrongClocks { // Each node has a router of its own.
-			ahead += time.Duration(n.id%3) * time.Minute
+			ahead += n.routerOffset()
 		}
 		r.Now = r.Now.Add(ahead).Truncate(clockResolution)
 	}
