@@ -71,7 +71,7 @@ func newBlobs(place bucket.Place, account, key string, credential azcore.TokenCr
 		return nil, lockurl.Invalid("set storage_account in the URL, or AZURE_STORAGE_ACCOUNT, to a name of lower-case letters and digits")
 	}
 	place.Endpoint = cmp.Or(place.Endpoint, "https://"+account+".blob.core.windows.net")
-	b := &blobs{place: place, client: bucket.NewClient()}
+	b := &blobs{place: place, account: account, client: bucket.NewClient()}
 	switch {
 	case key != "" && credential != nil:
 		err = lockurl.Invalid("give either a key in the URL or a credential")

@@ -237,3 +237,36 @@ func TestOutageOfTheFirstLogin(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusedLoginReadsItsSettingsAgain(t *testing.T) {
+	t.Setenv("IDENTITY_HEADER", "hunter2")
+	t.Setenv("IDENTITY_ENDPOINT", serve(t, failWith(400))) // It replaces the metadata address.
+	t.Setenv("AZURE_TOKEN_CREDENTIALS", "ManagedIdentityCredential")
+	b := secure(t, nil, nil)
+	for _, want := range []string{"replied 400", "no usable credentials"} {
+		if _, err := b.Get(t.Context(), "a"); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+		t.Setenv("AZURE_TOKEN_CREDENTIALS", "EnvironmentCredential")
+	}
+}
+
+// No request is sent.
+func TestEndpointThatNamesTheContainer(t *testing.T) {
+	for _, c := range []struct {
+		account, endpoint string
+		want              bool
+	}{
+		{"locks", "https://locks.blob.invalid", false},
+		{"locks", "https://locks.blob.invalid/locks", true},
+		{"locks", "http://127.0.0.1:0/locks", false},
+		{"", "http://127.0.0.1:0/locks", false},
+		{"locks", "http://127.0.0.1:0/locks/locks", true},
+		{"other", "http://127.0.0.1:0/locks", true},
+	} {
+		b := &blobs{account: c.account, place: bucket.Place{Bucket: "locks", Endpoint: c.endpoint}}
+		if got, err := b.EndpointNamesBucket(t.Context()); got != c.want || err != nil {
+			t.Errorf("%+v: %v, %v", c, got, err)
+		}
+	}
+}

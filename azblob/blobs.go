@@ -2,6 +2,7 @@ package azblob
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/xml"
 	"errors"
@@ -18,9 +19,10 @@ import (
 
 // blobs implements bucket.Bucket on the REST API.
 type blobs struct {
-	place  bucket.Place
-	client *bucket.Client
-	login  login
+	place   bucket.Place
+	account string // or ""
+	client  *bucket.Client
+	login   login
 }
 
 const (
@@ -61,8 +63,41 @@ func (b *blobs) send(ctx context.Context, method, target string, header http.Hea
 	case r.Status == http.StatusConflict && code == "BlobModifiedWhileReading":
 		return r, errclass.New(core.NotReady, errors.New("the server replied 409 "+code), "")
 	default:
-		return r, bucket.StatusError(r.Status, code, "check the credentials, the account's firewall and this machine's clock; locks need "+leastPolicy)
+		return r, refusal(r, code)
 	}
+}
+
+// refusal returns the error for a reply, with the server's message.
+func refusal(r bucket.Reply, code string) error {
+	var body struct{ Message, AuthenticationErrorDetail string }
+	_ = xml.Unmarshal(r.Body, &body) // Any other body has no message.
+	message, _, _ := strings.Cut(body.Message, "\nRequestId:")
+	detail, _, _ := strings.Cut(body.AuthenticationErrorDetail, "\n") // A copy of the request may follow.
+	err := bucket.StatusError(r.Status, code, "check the credentials, the account's firewall and this machine's clock; locks need "+leastPolicy)
+	otherDenial := r.Status == http.StatusForbidden && !strings.HasPrefix(code, "Auth")
+	switch {
+	case code == "KeyBasedAuthenticationNotPermitted":
+		err = bucket.WithFix(err, "leave out the key and the SAS, and log in with Microsoft Entra ID")
+	case message == "", code == "InvalidUri", code == "InvalidResourceName", code == "OutOfRangeInput":
+	case otherDenial, r.Status == http.StatusBadRequest: // Neither the role nor the address is to blame.
+		err = bucket.WithFix(err, "")
+	}
+	return bucket.WithMessage(err, message+" "+detail, r.Request)
+}
+
+// EndpointNamesBucket implements bucket.EndpointChecker. An emulator has the account at the start of the
+// path, and the account may be named like the container.
+func (b *blobs) EndpointNamesBucket(context.Context) (bool, error) {
+	u, err := url.Parse(b.place.Endpoint)
+	if err != nil {
+		return false, err
+	}
+	path := u.Path
+	account := cmp.Or(b.account, b.place.Bucket) // A SAS or a token needs no account, so it may be any.
+	if inHost := strings.Contains(u.Host, ".blob."); !inHost && path == "/"+account {
+		return false, nil
+	}
+	return strings.HasSuffix(path, "/"+b.place.Bucket), nil
 }
 
 // Get implements bucket.Bucket.

@@ -34,7 +34,9 @@ type login interface {
 
 // newTokens returns a login with Microsoft Entra ID. A nil credential means the default chain.
 func newTokens(credential azcore.TokenCredential, client *bucket.Client) *bucket.Tokens {
-	const fix = `check the AZURE_ variables or the managed identity, or run "az login"; AZURE_SDK_GO_LOGGING=all shows the details`
+	const fix = `check the AZURE_ variables or the managed identity, or run "az login"; ` +
+		`"az account get-access-token --resource https://storage.azure.com" or AZURE_SDK_GO_LOGGING=all shows the details`
+	given := credential
 	transport := &loginTransport{client: client}
 	return &bucket.Tokens{Login: func(ctx context.Context, workedBefore bool) (string, time.Time, error) {
 		if credential == nil { // Only one login runs at a time.
@@ -59,6 +61,9 @@ func newTokens(credential azcore.TokenCredential, client *bucket.Client) *bucket
 			if e.RawResponse != nil {
 				status = e.RawResponse.StatusCode
 			}
+		}
+		if status == http.StatusBadRequest || status == http.StatusUnauthorized {
+			credential = given // Only a new chain reads a renewed certificate file.
 		}
 		return "", time.Time{}, bucket.LoginError(err, status, workedBefore, fix)
 	}}

@@ -33,7 +33,7 @@ const DefaultNamespace = "distlock"
 //
 // The namespace separates applications that share the table. It has up to 255 letters, digits and characters of "_-.", and may be empty.
 //
-// The client is not changed, but its retries do not apply to the provider's writes. Its HTTP client must not repeat requests.
+// The client is not changed, but its retries do not apply to the provider's requests. Its HTTP client must not repeat requests.
 func New(client *sdk.Client, table, namespace string, opts *record.Options) (*record.Provider, error) {
 	return newDriver().New(opts, func(record.Options) (record.Store, error) {
 		if client == nil {

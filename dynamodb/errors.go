@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
@@ -29,8 +30,7 @@ func statusOf(err error) int {
 	return 0
 }
 
-// classify gives an error of the SDK its class and its fix. Of most replies it keeps only the code: the
-// message about a wrong signature quotes the request, with its session token.
+// classify gives an error of the SDK its class and its fix, and keeps the server's message without credentials.
 func classify(err error, table string, l *login) error {
 	if ofLogin, ok := errors.AsType[*core.BackendError](err); ok {
 		return ofLogin
@@ -41,15 +41,21 @@ func classify(err error, table string, l *login) error {
 	}
 	code := http.StatusText(status)
 	var message string
-	if reply, ok := errors.AsType[smithy.APIError](err); ok && isPlain(reply.ErrorCode()) {
+	if reply, ok := errors.AsType[smithy.APIError](err); ok && isPlain(reply.ErrorCode()) && !slices.Contains(l.secrets(), reply.ErrorCode()) {
 		code = reply.ErrorCode()
 		message = reply.ErrorMessage()
 	}
-	err = fmt.Errorf("DynamoDB replied %d %s", status, l.scrub(code))
+	reply, _ := errors.AsType[*smithyhttp.ResponseError](err)    // It has supplied the status.
+	message, _, _ = strings.Cut(message, "The Canonical String") // A copy of the request follows.
+	return bucket.WithMessage(classifyReply(status, code, message, table, l), message, reply.Response.Request, l.secrets()...)
+}
+
+// classifyReply returns the error for a reply, without its message.
+func classifyReply(status int, code, message, table string, l *login) error {
+	err := fmt.Errorf("DynamoDB replied %d %s", status, code)
 	if status >= http.StatusInternalServerError || status == http.StatusRequestTimeout {
 		return errclass.New(core.NotReady, err, "the service is failing or overloaded; try again")
 	}
-	detailed := fmt.Errorf("%w: %q", err, l.scrub(message))
 	switch code {
 	case "ProvisionedThroughputExceededException", "ThrottlingException", "RequestLimitExceeded", "LimitExceededException":
 		return throttled(err)
@@ -58,9 +64,12 @@ func classify(err error, table string, l *login) error {
 	case "ResourceNotFoundException":
 		return errclass.New(core.Misconfigured, err, "check the name of the table and the region, or create it:\n%s", createCommand(tableName(table)))
 	case "AccessDeniedException":
-		return errclass.New(core.Denied, detailed, "allow kms:Decrypt if the table has a key of yours, and add this IAM policy:\n%s", leastPolicy("arn:aws:dynamodb:*:*:table/"+tableName(table)))
+		if strings.Contains(message, "explicit deny") {
+			return errclass.New(core.Denied, err, "change the policy that denies the request; no further permission overrides it")
+		}
+		return errclass.New(core.Denied, err, "allow kms:Decrypt if the table has a key of yours, and add this IAM policy:\n%s", leastPolicy("arn:aws:dynamodb:*:*:table/"+tableName(table)))
 	case "ValidationException":
-		return errclass.New(core.Misconfigured, detailed, "the table needs the keys pk (S) and sk (B), and an item has at most 400 KB")
+		return errclass.New(core.Misconfigured, err, "the table needs the keys pk (S) and sk (B), and an item has at most 400 KB")
 	case "ExpiredTokenException":
 		if l.refresh() {
 			return errclass.New(core.NotReady, err, "the credentials are being renewed; is this machine's clock right?")
@@ -70,13 +79,13 @@ func classify(err error, table string, l *login) error {
 		if strings.HasPrefix(message, "Signature expired") || strings.HasPrefix(message, "Signature not yet current") {
 			return errclass.New(core.NotReady, err, "the process was frozen during the request, or this machine's clock is wrong")
 		}
-		return wrongCredentials(err)
+		return wrongCredentials(err, l)
 	}
 	switch status {
 	case http.StatusTooManyRequests:
 		return throttled(err)
 	case http.StatusUnauthorized, http.StatusForbidden:
-		return wrongCredentials(err)
+		return wrongCredentials(err, l)
 	}
 	return errclass.New(core.Misconfigured, err, "is the endpoint that of DynamoDB, and does it need https?")
 }
@@ -96,7 +105,10 @@ func throttled(err error) error {
 	return errclass.New(core.NotReady, errclass.WithKind(err, record.ErrThrottled), "raise the table's capacity, or use on-demand billing")
 }
 
-func wrongCredentials(err error) error {
+func wrongCredentials(err error, l *login) error {
+	if l.file.Reload() {
+		return errclass.New(core.NotReady, err, "the credentials file has new keys; try again")
+	}
 	return errclass.New(core.Denied, err, "check the AWS credentials and the region")
 }
 

@@ -127,14 +127,17 @@ func (s *store) Examine(ctx context.Context) (*core.Report, error) {
 
 func (s *store) examine(ctx context.Context) error {
 	t := s.table
-	d, err := withTimeout(ctx, t.describe)
+	const stepTimeout = 4 * time.Second // below the provider's timeout, so that the caller sees the error
+	surveying, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	d, _, err := s.guard.survey(surveying)
 	if err != nil {
 		return err
 	}
-	if err := s.guard.examine(ctx, d); err != nil {
+	if err := s.guard.prover.Retest(ctx); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
+	ctx, cancel = context.WithTimeout(ctx, 2*stepTimeout)
 	defer cancel()
 	arn := aws.ToString(d.TableArn)
 	report := &core.Report{
@@ -180,7 +183,7 @@ func (s *store) Location() string {
 // Close ends a probe that is still running, and closes the connections that the store has made.
 func (s *store) Close() error {
 	s.examination.Close()
-	s.guard.task.Close()
+	s.guard.prover.Close()
 	if s.table.own != nil {
 		s.table.own.Close()
 	}

@@ -70,19 +70,24 @@ func describeAs(fields object) func(*exchange) {
 
 func TestServerThatIgnoresConditionsIsRefused(t *testing.T) {
 	for reason, edit := range map[string]func(*exchange){
-		"a change of a missing item":          ignore("PutItem", "#v"),
-		"the creation of an item that exists": ignore("PutItem", "attribute_not_exists"),
-		"a delete of an outdated version":     ignore("DeleteItem", ""),
-		"a change of an outdated version": func(x *exchange) {
+		"replaces an object that has changed": ignore("PutItem", "#v"),
+		"overwrites an object":                ignore("PutItem", "attribute_not_exists"),
+		"deletes an object that has changed":  ignore("DeleteItem", ""),
+		"creates a missing object": func(x *exchange) {
+			if x.request["ConditionExpression"] == "#v = :v" {
+				x.request["ConditionExpression"] = "#v = :v OR attribute_not_exists(pk)"
+			}
+		},
+		"replaces an object": func(x *exchange) {
 			if x.request["ConditionExpression"] == "#v = :v" {
 				x.request["ConditionExpression"] = "#v >= :v"
 			}
 		},
 	} {
 		f := newFront(t, edit)
-		wantError(t, acquire(t, f.url), core.Unsupported, "accepted "+reason)
+		wantError(t, acquire(t, f.url), core.Unsupported, reason)
 		_, err := open(t, f.url).GC(t.Context(), 0)
-		wantError(t, err, core.Unsupported, "accepted "+reason)
+		wantError(t, err, core.Unsupported, "conditions")
 	}
 }
 
@@ -102,38 +107,37 @@ func TestProofCountsNeitherForCheckNorForACopy(t *testing.T) {
 	wantError(t, acquire(t, f.url), core.Unsupported, "conditions")
 }
 
-func TestProofHasAnAddressAndALifetime(t *testing.T) {
+func TestProofHasAnAddressAndNoLifetime(t *testing.T) {
 	f := newFront(t, nil)
 	g := openStore(t, f.url).guard
 	must(t, g.allowWrites(t.Context()))
 	r, err := g.table.get(t.Context(), g.proofKey)
 	must(t, err)
-	for _, want := range []bool{true, false} {
-		if isValidProof(r, g.seen.Load().identity) != want {
-			t.Errorf("%s at %v: want %v", r.Value, r.Now, want)
-		}
-		r.Now = r.Now.Add(31 * 24 * time.Hour)
+	old := fmt.Appendf(nil, `{"table":%q,"tested":"2001-01-01T00:00:00Z"}`, *g.identity.Load())
+	_, _, err = g.table.put(t.Context(), g.proofKey, r.Version, record.Record{Version: 1, Value: old})
+	must(t, err)
+	f.set(nil)
+	must(t, openStore(t, f.url).guard.allowWrites(t.Context()))
+	if got := f.set(nil); len(got) != 2 {
+		t.Errorf("with an old proof, the requests are %v", got)
 	}
 	other := openStore(t, newFront(t, ignore("PutItem", "")).url)
 	other.table.namespace = g.table.namespace
 	wantError(t, other.guard.allowWrites(t.Context()), core.Unsupported, "conditions")
 }
 
-// inRaces applies an edit to the writes of races, which follow the five writes of the probe.
+// inRaces applies an edit to the writes, of which those of the races come first.
 func inRaces(edit func(*exchange)) func(*exchange) {
-	writes := 0
 	return func(x *exchange) {
 		if x.operation == "PutItem" {
-			if writes++; writes > 5 {
-				edit(x)
-			}
+			edit(x)
 		}
 	}
 }
 
 func TestTwoWinnersAreRememberedUntilACheckPasses(t *testing.T) {
 	f := newFront(t, inRaces(ignore("PutItem", "")))
-	wantError(t, acquire(t, f.url), core.Unsupported, "two conflicting")
+	wantError(t, acquire(t, f.url), core.Unsupported, "overwrites")
 	f.set(nil)
 	wantError(t, acquire(t, f.url), core.Unsupported, "earlier test")
 	_, err := openStore(t, f.url).Examine(t.Context())
@@ -142,7 +146,7 @@ func TestTwoWinnersAreRememberedUntilACheckPasses(t *testing.T) {
 }
 
 func TestFaultsStoreNoRefusal(t *testing.T) {
-	for _, status := range []int{429, 500} {
+	for _, status := range []int{500, 503} {
 		f := newFront(t, inRaces(func(x *exchange) {
 			if x.forward(); x.status == 200 {
 				x.answer(status, nil)
@@ -157,11 +161,11 @@ func TestFaultsStoreNoRefusal(t *testing.T) {
 func TestProofNeedsACompleteRace(t *testing.T) {
 	f := newFront(t, inRaces(func(x *exchange) {
 		if isProof := x.request["Item"].(object)["value"] != nil; !isProof {
-			x.answer(429, nil)
+			x.answer(503, nil)
 		}
 	}))
 	_, err := openStore(t, f.url).Examine(t.Context())
-	wantError(t, err, core.NotReady, "429")
+	wantError(t, err, core.NotReady, "503")
 }
 
 // Each call ends with the first write that it causes, so only a probe that outlasts its callers can pass.

@@ -29,18 +29,13 @@ type table struct {
 	own       *bucket.Client // nil if the HTTP client is the user's
 }
 
-// adjust is the option for every request.
-func (t *table) adjust(o *sdk.Options) {
+// once is the option for every request, which the SDK must not repeat. A second write would conflict with the first,
+// and look as if nothing had changed. The provider repeats reads and writes itself.
+func (t *table) once(o *sdk.Options) {
 	t.login.apply(o)
 	if t.own != nil {
 		o.HTTPClient = t.own
 	}
-}
-
-// once is the option for a request that the SDK must not repeat. A second write would conflict with the first,
-// and look as if nothing had changed. The provider repeats reads and writes itself.
-func (t *table) once(o *sdk.Options) {
-	t.adjust(o)
 	o.Retryer = aws.NopRetryer{}
 }
 
@@ -167,7 +162,7 @@ func (t *table) query(ctx context.Context, keys keyRange, visit visitor) error {
 	return cmp.Or(errs...)
 }
 
-// queryShard keeps the client's retries, because the provider does not repeat a listing.
+// queryShard repeats the request for a page, because the provider does not repeat a listing.
 func (t *table) queryShard(ctx context.Context, partition types.AttributeValue, keys keyRange, visit visitor) error {
 	condition := partitionKey + " = :p"
 	values := item{":p": partition}
@@ -177,9 +172,13 @@ func (t *table) queryShard(ctx context.Context, partition types.AttributeValue, 
 	}
 	in := &sdk.QueryInput{TableName: &t.name, ConsistentRead: new(true), KeyConditionExpression: &condition, ExpressionAttributeValues: values}
 	for {
-		out, err := t.client.Query(ctx, in, t.adjust)
-		if err != nil {
+		var out *sdk.QueryOutput
+		err := record.Retry(ctx, func() (err error) {
+			out, err = t.client.Query(ctx, in, t.once)
 			return t.classify(err)
+		})
+		if err != nil {
+			return err
 		}
 		now, err := serverTime(out.ResultMetadata)
 		if err != nil {

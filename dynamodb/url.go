@@ -71,10 +71,11 @@ func isEndpoint(text string) bool {
 	return u.Scheme == "http" || u.Scheme == "https"
 }
 
-func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, error) {
+// loadConfig reads the variables and files of the SDK.
+func (t *target) loadConfig(ctx context.Context) (aws.Config, error) {
 	// Logins are rare, and Close could not reach their connections. The SDK gives a login no deadline.
 	base := awshttp.NewBuildableClient().WithTimeout(10 * time.Second).WithTransportOptions(func(t *http.Transport) { t.DisableKeepAlives = true })
-	cfg, err := config.LoadDefaultConfig(ctx, func(o *config.LoadOptions) error {
+	return config.LoadDefaultConfig(ctx, func(o *config.LoadOptions) error {
 		o.SharedConfigProfile = t.profile
 		o.Region = t.region
 		o.HTTPClient = base
@@ -85,6 +86,10 @@ func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, e
 		}
 		return nil
 	})
+}
+
+func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, error) {
+	cfg, err := t.loadConfig(ctx)
 	if e, ok := errors.AsType[config.SharedConfigProfileNotExistError](err); ok {
 		return nil, errclass.Invalid("the AWS configuration has no profile %q", e.Profile)
 	} else if err != nil { // Its text may quote a secret.
@@ -93,14 +98,15 @@ func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, e
 	if cfg.Region == "" {
 		return nil, lockurl.Invalid("there is no region; add region=NAME to the URL, or set AWS_REGION")
 	}
-	if withAuthorities, ok := cfg.HTTPClient.(*awshttp.BuildableClient); ok {
-		base = withAuthorities
-	}
 	client := sdk.NewFromConfig(cfg, func(o *sdk.Options) {
-		o.HTTPClient = base.WithTransportOptions(func(t *http.Transport) { t.DisableKeepAlives = false })
+		if c, ok := cfg.HTTPClient.(*awshttp.BuildableClient); ok { // It has the authorities of AWS_CA_BUNDLE.
+			o.HTTPClient = c.WithTransportOptions(func(t *http.Transport) { t.DisableKeepAlives = false })
+		}
 		if t.endpoint != "" {
 			o.BaseEndpoint = &t.endpoint
 		}
 	})
-	return newStore(client, t.table, t.namespace), nil
+	s := newStore(client, t.table, t.namespace)
+	s.table.login.file = keyFileOf(cfg, t.loadConfig)
+	return s, nil
 }

@@ -120,7 +120,7 @@ func TestReplies(t *testing.T) {
 				panic(http.ErrAbortHandler)
 			}
 			w.WriteHeader(c.status)
-			fmt.Fprintf(w, `{"error": {"message": "hunter2", "errors": [{"reason": %q}]}}`, c.code)
+			fmt.Fprintf(w, `{"error": {"message": "access_token=hunter2", "errors": [{"reason": %q}]}}`, c.code)
 		})
 		o, readErr := b.Get(t.Context(), "a")
 		_, writeErr := b.Put(t.Context(), "a", "1", []byte("v"))
@@ -276,5 +276,15 @@ func TestErrorsOfATokenSource(t *testing.T) {
 		if _, err := secure(t, failingSource{cause}, nil).Get(t.Context(), "a"); outcome(t, err) != want {
 			t.Errorf("got %v, want %s", err, want)
 		}
+	}
+}
+
+func TestRuleForACustomTimeSparesRecords(t *testing.T) {
+	r := &core.Report{Facts: map[string]string{}}
+	mock(t, func(w http.ResponseWriter, _ *http.Request) {
+		io.WriteString(w, `{"lifecycle": {"rule": [{"action": {"type": "Delete"}, "condition": {"daysSinceCustomTime": 0}}]}}`)
+	}).Examine(t.Context(), "p/", r)
+	if r.Facts["lifecycle"] != "checked" || len(r.Warnings) > 0 {
+		t.Errorf("got %+v", r)
 	}
 }

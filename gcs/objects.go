@@ -8,8 +8,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"html"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -60,33 +62,63 @@ func (b *objects) send(ctx context.Context, method, target, contentType string, 
 	if r.Status < http.StatusMultipleChoices {
 		return r, nil
 	}
-	_, reason := parseError(r.Body)
-	// A policy of the organization may have the reason conditionNotMet too.
-	byPolicy := reason == "orgPolicyConstraintFailed" || bytes.Contains(r.Body, []byte("constraints/"))
-	switch {
-	case r.Status == http.StatusPreconditionFailed && byPolicy:
-		return r, errclass.New(core.Refused, errors.New("the server replied 412: a policy of the organization forbids the request"),
-			"does it require a default encryption key for the bucket?")
-	case r.Status == http.StatusPreconditionFailed:
-		return r, bucket.ErrCondition
-	case r.Status == http.StatusConflict, r.Status == http.StatusGone: // A concurrent change, or an upload that broke off inside the service.
-		return r, errclass.New(core.NotReady, fmt.Errorf("the server replied %d %s", r.Status, http.StatusText(r.Status)), "")
+	f := parseError(r)
+	if err = f.classify(r); errors.Is(err, bucket.ErrCondition) {
+		return r, err
 	}
-	return r, bucket.StatusError(r.Status, reason, "check the credentials, and that they have "+leastPolicy)
+	return r, bucket.WithMessage(err, f.message, r.Request)
 }
 
-// parseError returns zero values unless body is an error of the JSON API. The errors of downloads are plain text.
-func parseError(body []byte) (code int, reason string) {
-	var failure struct {
+// A failure is what Cloud Storage says of an error. It is zero for the reply of any other web server.
+type failure struct {
+	code    int    // the status, in an error of the JSON API
+	reason  string // the service's name for the error
+	message string // may quote credentials
+}
+
+func parseError(r bucket.Reply) failure {
+	var body struct {
 		Error struct {
-			Code   int
-			Errors []struct{ Reason string }
+			Code    int
+			Message string
+			Errors  []struct{ Reason string }
 		}
 	}
-	if json.Unmarshal(body, &failure) == nil && len(failure.Error.Errors) > 0 {
-		reason = failure.Error.Errors[0].Reason
+	if json.Unmarshal(r.Body, &body) != nil && r.Header.Get("X-Guploader-Uploadid") != "" {
+		return failure{message: html.UnescapeString(string(r.Body))} // The errors of downloads are text.
 	}
-	return failure.Error.Code, reason
+	f := failure{code: body.Error.Code, message: body.Error.Message}
+	if len(body.Error.Errors) > 0 {
+		f.reason = body.Error.Errors[0].Reason
+	}
+	return f
+}
+
+// classify returns the error for a reply, without its message.
+func (f failure) classify(r bucket.Reply) error {
+	// A policy of the organization may have the reason conditionNotMet too.
+	byPolicy := f.reason == "orgPolicyConstraintFailed" || bytes.Contains(r.Body, []byte("constraints/"))
+	err := bucket.StatusError(r.Status, f.reason, "check the credentials, and that they have "+leastPolicy)
+	// The message about a missing role names a permission.
+	otherDenial := r.Status == http.StatusForbidden && !strings.Contains(f.message, "storage.objects.")
+	switch {
+	case r.Status == http.StatusPreconditionFailed && byPolicy:
+		return errclass.New(core.Refused, errors.New("the server replied 412: a policy of the organization forbids the request"),
+			"does it require a default encryption key for the bucket?")
+	case r.Status == http.StatusPreconditionFailed:
+		return bucket.ErrCondition
+	case r.Status == http.StatusConflict, r.Status == http.StatusGone: // A concurrent change, or an upload that broke off inside the service.
+		return errclass.New(core.NotReady, fmt.Errorf("the server replied %d %s", r.Status, http.StatusText(r.Status)), "")
+	case f.message == "":
+		return err
+	case otherDenial && strings.Contains(f.message, "scope"):
+		return bucket.WithFix(err, "give the VM or the token the access scope devstorage.read_write, or cloud-platform")
+	case strings.Contains(strings.ToLower(f.message), "requester pays"):
+		return bucket.WithFix(err, "use a bucket without Requester Pays")
+	case otherDenial, r.Status == http.StatusBadRequest: // Neither the role nor the endpoint is to blame.
+		return bucket.WithFix(err, "")
+	}
+	return err
 }
 
 // isMissing reports whether Cloud Storage, and not just any web server, says that an object does not exist. Only the
@@ -100,9 +132,8 @@ func (b *objects) isMissing(r bucket.Reply) bool {
 	case bytes.Contains(r.Body, []byte("specified bucket does not exist")):
 		return false
 	}
-	code, _ := parseError(r.Body)
 	fromEmulator := b.tokens == nil && string(r.Body) == "Not Found\n"
-	return fromEmulator || code == http.StatusNotFound || r.Header.Get("X-Guploader-Uploadid") != ""
+	return fromEmulator || parseError(r).code == http.StatusNotFound || r.Header.Get("X-Guploader-Uploadid") != ""
 }
 
 // decode parses a reply. Its error is transient, because a write may have happened.

@@ -21,6 +21,8 @@ type rule struct {
 		NumNewerVersions             int
 		DaysSinceNoncurrentTime      *int
 		NoncurrentTimeBefore         string
+		DaysSinceCustomTime          *int
+		CustomTimeBefore             string
 		MatchesPrefix, MatchesSuffix []string
 	}
 }
@@ -31,6 +33,7 @@ func (s settings) examine(prefix string, r *core.Report) {
 	for i, rule := range s.Lifecycle.Rule {
 		switch {
 		case rule.Action.Type != "Delete" || !rule.matches(prefix):
+		case rule.Condition.DaysSinceCustomTime != nil, rule.Condition.CustomTimeBefore != "": // Records have no custom time.
 		case rule.sparesLiveObjects():
 			expiresVersions = true
 		default:

@@ -3,16 +3,20 @@ package s3
 import (
 	"bytes"
 	"context"
+	"crypto/fips140"
+	"crypto/md5"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
-	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
-	"github.com/aws/smithy-go"
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
@@ -28,6 +32,9 @@ type objects struct {
 	policy string         // see leastPolicy
 	own    *bucket.Client // nil if the HTTP client is the program's
 	login  login
+
+	encryption encryption                // of each write
+	redirected atomic.Pointer[time.Time] // since when all reads have got a 307, or nil
 }
 
 // adjust changes the options of one request. A repeated write would conflict with itself, and compatible servers
@@ -54,7 +61,11 @@ func (b *objects) Close() {
 // Get implements bucket.Bucket.
 func (b *objects) Get(ctx context.Context, path string) (bucket.Object, error) {
 	out, err := b.client.GetObject(ctx, &awss3.GetObjectInput{Bucket: &b.name, Key: &path}, b.adjust)
-	if f := failureOf(err); f.isMissing() {
+	f := failureOf(err)
+	if f.status != http.StatusTemporaryRedirect {
+		b.redirected.Store(nil)
+	}
+	if f.isMissing() {
 		return bucket.ObjectOf(f.header), nil
 	} else if err != nil {
 		return bucket.Object{}, b.classify(err)
@@ -72,6 +83,10 @@ func (b *objects) Get(ctx context.Context, path string) (bucket.Object, error) {
 // Put implements bucket.Bucket.
 func (b *objects) Put(ctx context.Context, path, tag string, body []byte) (bucket.Object, error) {
 	in := &awss3.PutObjectInput{Bucket: &b.name, Key: &path, Body: bytes.NewReader(body), CacheControl: new("no-store")}
+	b.encryption.apply(in)
+	if !strings.HasSuffix(b.name, "--x-s3") { // A directory bucket takes no MD5, and has no Object Lock.
+		in.ContentMD5 = new(checksum(body))
+	}
 	if tag == "" {
 		in.IfNoneMatch = new("*")
 	} else {
@@ -82,6 +97,31 @@ func (b *objects) Put(ctx context.Context, path, tag string, body []byte) (bucke
 		return bucket.Object{}, b.classify(err)
 	}
 	return objectOf(out.ResultMetadata, out.ETag), nil
+}
+
+// checksum returns the header Content-MD5. Object Lock demands a checksum, and this is the one that compatible servers know.
+func checksum(body []byte) string {
+	var sum [md5.Size]byte
+	fips140.WithoutEnforcement(func() { sum = md5.Sum(body) }) // No security depends on it.
+	return base64.StdEncoding.EncodeToString(sum[:])
+}
+
+// EndpointNamesBucket implements bucket.EndpointChecker. A host that begins with the bucket's name may be the bucket's
+// own, or just a server with that name. Only the former takes a listing for the read of a missing object.
+func (b *objects) EndpointNamesBucket(ctx context.Context) (bool, error) {
+	o := b.client.Options()
+	u, err := url.Parse(strings.TrimRight(aws.ToString(o.BaseEndpoint), "/"))
+	if err != nil || strings.HasSuffix(u.Path, "/"+b.name) {
+		return true, err
+	}
+	if !o.UsePathStyle || !strings.HasPrefix(u.Host, b.name+".") {
+		return false, nil
+	}
+	_, _, err = b.List(ctx, ".distlock-", "")
+	if errclass.IsTransient(err) {
+		return false, err
+	}
+	return errors.Is(err, bucket.ErrCondition), nil
 }
 
 // Delete implements bucket.Bucket.
@@ -120,57 +160,19 @@ func (b *objects) Examine(ctx context.Context, prefix string, r *core.Report) {
 	switch {
 	case err == nil:
 		r.Facts["lifecycle"] = "checked"
-		expiresVersions = examineRules(out.Rules, prefix, r)
+		expiresVersions = examineRules(out, prefix, r)
 	case failureOf(err).code == "NoSuchLifecycleConfiguration":
 		r.Facts["lifecycle"] = "no rules"
 	default:
 		r.Facts["lifecycle"] = fmt.Sprintf("unknown (%v); the check needs s3:GetLifecycleConfiguration", core.Explain(b.classify(err)).Err)
+		if r.Facts["versioning"] == "on" {
+			r.Advice = append(r.Advice, fmt.Sprintf("versioning keeps every renewal of a lock; make sure that a lifecycle rule has NoncurrentVersionExpiration for %q", prefix))
+		}
+		return
 	}
 	if r.Facts["versioning"] == "on" && !expiresVersions {
 		r.Warnf("versioning keeps every renewal of a lock, and no rule was found that removes them; add a lifecycle rule with NoncurrentVersionExpiration for %q", prefix)
 	}
-}
-
-// classify returns an error of the SDK with a class, and without the server's message.
-func (b *objects) classify(err error) error {
-	if e, ok := errors.AsType[*core.BackendError](err); ok {
-		return e
-	}
-	if e, ok := errors.AsType[*smithyhttp.RequestSendError](err); ok {
-		return bucket.NetworkError(e.Err)
-	}
-	f := failureOf(err)
-	if f.status < http.StatusMultipleChoices || bucket.IsCutOff(err) {
-		return bucket.NetworkError(err)
-	}
-	conflict := f.status == http.StatusConflict && f.code == "ConditionalRequestConflict"
-	if conflict || f.isMissing() || f.status == http.StatusPreconditionFailed {
-		return bucket.ErrCondition
-	}
-	err = bucket.StatusError(f.status, f.code, "check the credentials, and that their policy allows at least:\n"+b.policy)
-	cause := core.Explain(err).Err
-	if _, busy := retry.DefaultThrottleErrorCodes[strings.TrimPrefix(f.code, "KMS.")]; busy && f.status != http.StatusTooManyRequests {
-		return errclass.New(core.NotReady, cause, "")
-	}
-	switch f.code {
-	case "ExpiredToken", "TokenRefreshRequired":
-		if b.login.renewable.Load() {
-			return errclass.New(core.NotReady, cause, "the credentials are being renewed; is this machine's clock right?")
-		}
-		return errclass.New(core.Denied, cause, loginFix)
-	case "InvalidToken", "InvalidAccessKeyId", "SignatureDoesNotMatch":
-		return errclass.New(core.Denied, cause, loginFix)
-	case "RequestTimeTooSkewed", "ExpiredRequest":
-		return errclass.New(core.NotReady, cause, "the process was frozen during the request, or this machine's clock is wrong")
-	case "RequestTimeout", "IncompleteBody", "ClientDisconnect", "OperationAborted", "ConcurrentModification", "TemporaryRedirect":
-		return errclass.New(core.NotReady, cause, "")
-	case "PermanentRedirect", "AuthorizationHeaderMalformed", "IllegalLocationConstraintException":
-		if region := f.header.Get("X-Amz-Bucket-Region"); region != "" {
-			return errclass.New(core.Misconfigured, cause, "set the region to %.40q", region)
-		}
-		return errclass.New(core.Misconfigured, cause, "set the region to that of the bucket")
-	}
-	return err
 }
 
 func objectOf(m middleware.Metadata, tag *string) (o bucket.Object) {
@@ -180,23 +182,3 @@ func objectOf(m middleware.Metadata, tag *string) (o bucket.Object) {
 	o.Tag = aws.ToString(tag)
 	return o
 }
-
-// A failure is the reply behind an error of the SDK. It is zero if there was none.
-type failure struct {
-	status int
-	code   string // the service's name for the error
-	header http.Header
-}
-
-func failureOf(err error) (f failure) {
-	if e, ok := errors.AsType[*smithyhttp.ResponseError](err); ok && e.Response != nil && e.Response.Response != nil {
-		f.status = e.Response.StatusCode
-		f.header = e.Response.Header
-	}
-	if e, ok := errors.AsType[smithy.APIError](err); ok {
-		f.code = e.ErrorCode()
-	}
-	return f
-}
-
-func (f failure) isMissing() bool { return f.status == http.StatusNotFound && f.code == "NoSuchKey" }

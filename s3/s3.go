@@ -33,7 +33,7 @@ import (
 // checksums are off for the provider's requests only. The bucket must exist. An empty prefix means "distlock", and nil
 // options the defaults of [record.MeteredOptions]. New does no I/O, and its error matches [core.ErrInvalid].
 func New(client *awss3.Client, bucketName, prefix string, opts *record.Options) (*record.Provider, error) {
-	return newDriver().New(opts, func(record.Options) (record.Store, error) {
+	return newDriver(nil).New(opts, func(record.Options) (record.Store, error) {
 		if client == nil {
 			return nil, errclass.Invalid("the client is nil")
 		}
@@ -41,11 +41,8 @@ func New(client *awss3.Client, bucketName, prefix string, opts *record.Options) 
 		if err != nil {
 			return nil, err
 		}
-		var own *bucket.Client
-		if c, ok := client.Options().HTTPClient.(*awshttp.BuildableClient); ok { // It cannot drop its dead connections.
-			own = bucket.NewClientLike(c.GetTransport())
-		}
-		return newStore(client, place, own)
+		t := target{place: place}
+		return t.storeOn(client)
 	})
 }
 
@@ -53,16 +50,33 @@ func New(client *awss3.Client, bucketName, prefix string, opts *record.Options) 
 //
 //	s3://[key:secret@]bucket/prefix?region=eu-west-1&endpoint=https://host&profile=name&use_path_style=true
 //
+// For a bucket that demands an encryption header, add ssetype=AES256, or ssetype=aws:kms and perhaps kmskeyid=KEY.
 // What the URL leaves out comes from the usual configuration of the AWS SDK. The first request logs in.
 func Open(ctx context.Context, url string, opts *record.Options) (*record.Provider, error) {
-	return newDriver().Open(ctx, url, opts)
+	return newDriver(nil).Open(ctx, url, opts)
+}
+
+// OpenWith is [Open] on the program's own client, as [New] uses it. The URL then has no login, region, endpoint, profile
+// or use_path_style. If client is nil, it is the same as Open.
+func OpenWith(ctx context.Context, url string, client *awss3.Client, opts *record.Options) (*record.Provider, error) {
+	return newDriver(client).Open(ctx, url, opts)
 }
 
 // Scheme returns the scheme of the URLs that [Open] accepts.
-func Scheme() lockurl.Scheme { return newDriver().Scheme() }
+func Scheme() lockurl.Scheme { return newDriver(nil).Scheme() }
 
-func newDriver() record.Driver[*record.Provider] {
-	return record.Driver[*record.Provider]{Name: "s3", Syntax: lockurl.Scheme{Names: []string{"s3"}}, Parse: parseURL, Common: record.MeteredOptions}
+func newDriver(client *awss3.Client) record.Driver[*record.Provider] {
+	parse := func(u *lockurl.URL, common []lockurl.Param) (record.Connector, error) {
+		t, err := parseURL(u, common)
+		if err != nil || client == nil {
+			return t.connect, err
+		}
+		if t.keys != nil || t.pathStyle != nil || t.region+t.profile+t.place.Endpoint != "" {
+			return nil, lockurl.Invalid("the client decides the login, region, endpoint, profile and use_path_style; leave them out of the URL")
+		}
+		return func(context.Context, record.Options) (record.Store, error) { return t.storeOn(client) }, nil
+	}
+	return record.Driver[*record.Provider]{Name: "s3", Syntax: lockurl.Scheme{Names: []string{"s3"}}, Parse: parse, Common: record.MeteredOptions}
 }
 
 // A target is what a URL says.
@@ -71,27 +85,33 @@ type target struct {
 	region, profile string                  // or ""
 	pathStyle       *bool                   // nil: only with an endpoint
 	keys            aws.CredentialsProvider // nil: the SDK's chain
+	encryption      encryption
 }
 
-func parseURL(u *lockurl.URL, common []lockurl.Param) (_ record.Connector, err error) {
-	var t target
+func parseURL(u *lockurl.URL, common []lockurl.Param) (t target, err error) {
 	if u.User != nil {
 		secret, _ := u.User.Password()
 		if u.User.Username() == "" || secret == "" {
-			return nil, lockurl.Invalid("write s3://KEY:SECRET@bucket, or leave both out")
+			return t, lockurl.Invalid("write s3://KEY:SECRET@bucket, or leave both out")
 		}
 		t.keys = credentials.NewStaticCredentialsProvider(u.User.Username(), secret, "")
 	}
 	t.place, err = bucket.ParseURL(u, append(common, lockurl.Text("region", &t.region), lockurl.Text("profile", &t.profile),
+		lockurl.Param{Name: "ssetype", Set: t.encryption.setKind}, lockurl.Text("kmskeyid", &t.encryption.key),
 		lockurl.Choice("use_path_style", &t.pathStyle, map[string]*bool{"true": new(true), "false": new(false)}))...)
-	return t.connect, err
+	return t, cmp.Or(err, t.encryption.validate())
+}
+
+// loadConfig reads the variables and files of the SDK.
+func (t *target) loadConfig(ctx context.Context) (aws.Config, error) {
+	logins := awshttp.NewBuildableClient().WithTimeout(10 * time.Second).WithTransportOptions(func(t *http.Transport) { t.DisableKeepAlives = true })
+	return config.LoadDefaultConfig(ctx, config.WithRegion(t.region), config.WithSharedConfigProfile(t.profile),
+		config.WithCredentialsProvider(t.keys), config.WithHTTPClient(logins), config.WithLogger(logging.Nop{}),
+		config.WithDefaultsMode(aws.DefaultsModeStandard)) // The mode "auto" would ask the metadata service.
 }
 
 func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, error) {
-	logins := awshttp.NewBuildableClient().WithTimeout(10 * time.Second).WithTransportOptions(func(t *http.Transport) { t.DisableKeepAlives = true })
-	cfg, err := config.LoadDefaultConfig(ctx, config.WithRegion(t.region), config.WithSharedConfigProfile(t.profile),
-		config.WithCredentialsProvider(t.keys), config.WithHTTPClient(logins), config.WithLogger(logging.Nop{}),
-		config.WithDefaultsMode(aws.DefaultsModeStandard)) // The mode "auto" would ask the metadata service.
+	cfg, err := t.loadConfig(ctx)
 	if e, ok := errors.AsType[config.SharedConfigProfileNotExistError](err); ok {
 		return nil, errclass.Invalid("the AWS configuration has no profile %q", e.Profile)
 	} else if err != nil { // Its text may quote a secret.
@@ -102,7 +122,7 @@ func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, e
 		own.Transport.TLSClientConfig = c.GetTransport().TLSClientConfig
 		own.Transport.TLSClientConfig.NextProtos = nil
 	}
-	return newStore(awss3.NewFromConfig(cfg, func(o *awss3.Options) {
+	return t.newStore(awss3.NewFromConfig(cfg, func(o *awss3.Options) {
 		if t.place.Endpoint != "" {
 			o.BaseEndpoint = &t.place.Endpoint
 		}
@@ -110,10 +130,20 @@ func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, e
 			o.Region = cmp.Or(o.Region, "us-east-1")
 		}
 		o.UsePathStyle = *cmp.Or(t.pathStyle, new(o.BaseEndpoint != nil))
-	}), t.place, own)
+	}), own, keyFileOf(cfg, t.loadConfig))
 }
 
-func newStore(client *awss3.Client, place bucket.Place, own *bucket.Client) (record.Store, error) {
+// storeOn returns a store on the program's client.
+func (t *target) storeOn(client *awss3.Client) (record.Store, error) {
+	var own *bucket.Client
+	if c, ok := client.Options().HTTPClient.(*awshttp.BuildableClient); ok { // It cannot drop its dead connections.
+		own = bucket.NewClientLike(c.GetTransport())
+	}
+	return t.newStore(client, own, nil)
+}
+
+func (t *target) newStore(client *awss3.Client, own *bucket.Client, file *bucket.KeyFile[aws.CredentialsProvider]) (record.Store, error) {
+	place := t.place
 	o := client.Options()
 	if o.Region == "" || strings.Trim(strings.ToLower(o.Region), "abcdefghijklmnopqrstuvwxyz0123456789-") != "" {
 		return nil, errclass.Invalid("the bucket's region is missing or not valid; set region in the URL, or AWS_REGION, to a name such as eu-west-1")
@@ -128,6 +158,9 @@ func newStore(client *awss3.Client, place bucket.Place, own *bucket.Client) (rec
 	if strings.Contains(place.Endpoint, ".r2.cloudflarestorage.com") {
 		writeInterval = time.Second
 	}
-	b := &objects{client: client, name: place.Bucket, policy: leastPolicy(o.Region, place), own: own, login: login{source: o.Credentials}}
+	b := &objects{
+		client: client, name: place.Bucket, policy: leastPolicy(o.Region, place), own: own,
+		login: login{source: o.Credentials, file: file}, encryption: t.encryption,
+	}
 	return bucket.NewStore(b, place, writeInterval), nil
 }

@@ -1,5 +1,5 @@
 // Package bucket keeps the records of package record in object storage. It is for authors of backends: the modules
-// s3, gcs and azblob each supply a [Bucket], and share the [Store].
+// s3, gcs and azblob each supply a [Bucket], and share the [Store]. The module dynamodb shares the [Prover].
 //
 // # What a hold depends on
 //
@@ -18,8 +18,8 @@
 //   - Each test uses objects with random names. So concurrent tests do not disturb each other, and after a lost
 //     reply the next test starts afresh.
 //   - The result is stored last. A process that dies leaves a few small objects, which a sweep deletes.
-//   - A proof is valid for 30 days, for one address and one Server header, and only if the object's modification time is
-//     the one in its text. So a copy on another server, a restored backup or a jump of the clock leads to a new test.
+//   - A proof does not expire. It is valid for one address and one Server header, and only if the object's modification time is
+//     the one in its text. So a copy on another server or a restored backup leads to a new test.
 //   - A server that is not atomic can pass by luck. So if it confirms two writes of one race, a refusal is stored in
 //     place of the proof, and only [Store.Examine] clears it. No delay, error or lost reply can cause two confirmations.
 //   - Any other refusal only withdraws the proof, so a repaired server is accepted.
@@ -43,9 +43,9 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// A Bucket sends the requests of a [Store]. No method may repeat a write. Errors have a class, as from
+// Objects sends requests for single objects. No method may repeat a write. Errors have a class, as from
 // [StatusError], and no secrets. Paths may have any printable characters.
-type Bucket interface {
+type Objects interface {
 	// Get returns the latest state of an object. If there is none, Tag is empty, and Now is still set.
 	Get(ctx context.Context, path string) (Object, error)
 
@@ -55,6 +55,11 @@ type Bucket interface {
 
 	// Delete deletes the object if it has the tag, which is not empty. Otherwise it returns [ErrCondition].
 	Delete(ctx context.Context, path, tag string) error
+}
+
+// A Bucket sends the requests of a [Store].
+type Bucket interface {
+	Objects
 
 	// List returns a page of the objects whose path has a prefix, and the cursor of the next page. The cursor is
 	// empty before the first page, and after the last.

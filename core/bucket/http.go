@@ -60,6 +60,8 @@ type Reply struct {
 	Status int
 	Header http.Header
 	Body   []byte
+
+	Request *http.Request // as it was sent, for [WithMessage]
 }
 
 // Fetch is Do, and reads the body. Any status is a success.
@@ -70,7 +72,7 @@ func (c *Client) Fetch(req *http.Request) (Reply, error) {
 	}
 	defer resp.Body.Close()
 	body, err := ReadBody(resp.Body)
-	return Reply{Status: resp.StatusCode, Header: resp.Header, Body: body}, err
+	return Reply{Status: resp.StatusCode, Header: resp.Header, Body: body, Request: req}, err
 }
 
 // ReadBody reads a reply of up to 16 MiB, which is more than any record or page of a listing.
@@ -107,7 +109,7 @@ func NetworkError(err error) error {
 }
 
 // StatusError returns the error for a reply that the backend does not handle itself. code is the service's name for
-// the error, and may be empty. The server's message is left out, because some quote the credentials. deniedFix says
+// the error, and may be empty. [WithMessage] adds the server's message. deniedFix says
 // which permissions are needed.
 func StatusError(status int, code, deniedFix string) error {
 	if !isName(code, 64) {
@@ -119,7 +121,7 @@ func StatusError(status int, code, deniedFix string) error {
 		return errclass.New(core.Denied, err, "%s", deniedFix)
 	case status == http.StatusTooManyRequests:
 		return errclass.New(core.NotReady, errclass.WithKind(err, record.ErrThrottled), "")
-	case status == http.StatusNotImplemented:
+	case status == http.StatusNotImplemented, code == "NotImplemented":
 		return errclass.New(core.Unsupported, err, "locks need a server with conditional writes")
 	case status == http.StatusRequestTimeout, status >= 499: // 499 is a request that was cancelled.
 		return errclass.New(core.NotReady, err, "")

@@ -1,11 +1,13 @@
 package bucket
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"regexp"
 	"sync"
 	"time"
 
@@ -25,11 +27,24 @@ func LoginError(err error, status int, workedBefore bool, fix string) error {
 	} else if e, ok := errors.AsType[*net.OpError](err); ok {
 		reason = e.Error()
 	}
+	if code := loginCode(err); code != "" {
+		reason += " (" + code + ")"
+	}
 	class := core.Denied
 	if transient {
 		class = core.NotReady
 	}
 	return errclass.New(class, errors.New("the login failed: "+reason), "%s", fix)
+}
+
+// loginCode returns the name that AWS, Microsoft Entra ID or OAuth has for the error of a login, or "".
+func loginCode(err error) string {
+	var coded interface{ ErrorCode() string }
+	if errors.As(err, &coded) && isName(coded.ErrorCode(), 64) {
+		return coded.ErrorCode()
+	}
+	find := func(pattern string) string { return regexp.MustCompile(pattern).FindString(fmt.Sprint(err)) }
+	return cmp.Or(find(`AADSTS\d{5,7}`), find(`invalid_(client|grant|request|scope|target)|unauthorized_client|access_denied`))
 }
 
 // Tokens caches an access token. It gets the next one in the background, so that renewals do not wait for a login.

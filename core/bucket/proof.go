@@ -20,7 +20,6 @@ import (
 )
 
 const (
-	proofLifetime  = 30 * 24 * time.Hour
 	proofTolerance = time.Minute      // between the time in a proof and that of its object
 	refusalMemory  = 30 * time.Second // A program that retries must not pay for a test each time.
 	stepTimeout    = 8 * time.Second  // of one request of a test, with its repetitions after a 429
@@ -33,11 +32,13 @@ const (
 	roundsTime     = 2 * time.Second // No further round begins later, except to clear a refusal.
 
 	deleteTestName = testPrefix + "delete-test"
+	scratchPrefix  = testPrefix + "test-" // A random text follows.
 )
 
 // A proof is the stored result of a test; see the package comment.
 type proof struct {
-	Server   string    `json:"server"`
+	Server   string    `json:"server"`             // see Object.Server
+	Table    string    `json:"table,omitempty"`    // in place of Server, in the proof of a table
 	Tested   time.Time `json:"tested"`             // by the server's clock; zero in a refusal
 	Unquoted bool      `json:"unquoted,omitempty"` // The server has passed only with tags without quotes.
 	Refused  bool      `json:"refused,omitempty"`  // A race has had two winners.
@@ -58,15 +59,17 @@ func isValidProof(o Object) bool {
 		return false
 	}
 	copied := !o.Modified.IsZero() && o.Modified.Sub(p.Tested).Abs() > proofTolerance
-	return !copied && p.Server == o.Server && o.Now.Sub(p.Tested).Abs() < proofLifetime
+	return !copied && cmp.Or(p.Table, p.Server) == o.Server
 }
 
-// A prover finds out whether a server honours conditions.
+// A prover runs the tests of a [Prover] or a [Store], and stores their result.
 type prover struct {
-	bucket  Bucket
+	bucket  Objects
 	prefix  string // of the store
+	scratch string // begins the path of each object of a test
 	path    string // of the proof for this address
 	limited bool   // The server limits the writes of an object.
+	table   bool   // see NewTableProver
 	task    Task
 	verdict atomic.Pointer[verdict] // nil at first
 }
@@ -81,7 +84,8 @@ type verdict struct {
 
 func newProver(b Bucket, place Place, limited bool) *prover {
 	address := sha256.Sum256([]byte(place.Endpoint + " " + place.Bucket))
-	return &prover{bucket: b, limited: limited, prefix: place.Prefix, path: fmt.Sprintf("%s%sproof-%x", place.Prefix, testPrefix, address[:8])}
+	path := fmt.Sprintf("%s%sproof-%x", place.Prefix, testPrefix, address[:8])
+	return &prover{bucket: b, limited: limited, prefix: place.Prefix, scratch: place.Prefix + scratchPrefix, path: path}
 }
 
 // require returns nil if the server is known to honour conditions.
@@ -110,7 +114,7 @@ func (p *prover) run(ctx context.Context, examining bool) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return p.task.Do(ctx, "the test of the bucket's conditions", func(ctx context.Context) error { return p.prove(ctx, examining) })
+	return p.task.Do(ctx, "the test of the server's conditions", func(ctx context.Context) error { return p.prove(ctx, examining) })
 }
 
 // prove reads the stored result, or else tests the server and stores the result.
@@ -190,6 +194,10 @@ func (p *prover) withdraw(ctx context.Context, lasting bool) bool {
 
 // save replaces the stored result. It tries both forms of the tag, since a failed test may not have found the right one.
 func (p *prover) save(ctx context.Context, tag string, result proof) error {
+	if p.table {
+		result.Table = result.Server
+		result.Server = ""
+	}
 	body, _ := json.Marshal(result) // An HTTP date is in range.
 	return patiently(ctx, func(ctx context.Context) error {
 		_, err := p.bucket.Put(ctx, p.path, tag, body)
@@ -201,22 +209,22 @@ func (p *prover) save(ctx context.Context, tag string, result proof) error {
 }
 
 // unquotedTags is a bucket for servers that reject a condition with a quoted ETag, as some releases of Ceph do.
-type unquotedTags struct{ Bucket }
+type unquotedTags struct{ Objects }
 
 func unquote(tag string) string { return cmp.Or(strings.Trim(tag, `"`), tag) }
 
-// Put implements Bucket.
+// Put implements Objects.
 func (b unquotedTags) Put(ctx context.Context, path, tag string, body []byte) (Object, error) {
-	return b.Bucket.Put(ctx, path, unquote(tag), body)
+	return b.Objects.Put(ctx, path, unquote(tag), body)
 }
 
-// Delete implements Bucket.
+// Delete implements Objects.
 func (b unquotedTags) Delete(ctx context.Context, path, tag string) error {
-	return b.Bucket.Delete(ctx, path, unquote(tag))
+	return b.Objects.Delete(ctx, path, unquote(tag))
 }
 
 // proven returns the bucket with the form of tags that has passed the test.
-func (p *prover) proven() Bucket {
+func (p *prover) proven() Objects {
 	if v := p.verdict.Load(); v != nil && v.unquoted {
 		return unquotedTags{p.bucket}
 	}
@@ -234,7 +242,7 @@ func (p *prover) test(ctx context.Context, examining, suspect bool) (v verdict, 
 	tester := p
 	v.sample, err = tester.testWrites(ctx)
 	if errors.Is(err, errNoWinner) {
-		tester = &prover{bucket: unquotedTags{p.bucket}, prefix: p.prefix}
+		tester = &prover{bucket: unquotedTags{p.bucket}, scratch: p.scratch, table: p.table}
 		v.unquoted = true
 		v.sample, err = tester.testWrites(ctx)
 	}
@@ -312,7 +320,7 @@ const (
 )
 
 func refuse(reason string) error {
-	return errclass.New(core.Unsupported, errors.New("locks would not be safe in this bucket: the server "+reason),
+	return errclass.New(core.Unsupported, errors.New("locks would not be safe, because conditions do not work: the server "+reason),
 		`upgrade the server or remove any proxy that drops or caches headers, and then run "distlock doctor"; or choose another backend`)
 }
 
@@ -345,7 +353,24 @@ func (p *prover) testWrites(ctx context.Context) (Object, error) {
 	if err == nil && o.Tag != second {
 		err = refuse("does not return the latest write to a reader")
 	}
+	if err == nil && p.table {
+		err = p.testDeletes(ctx, path, first, second)
+	}
 	return o, err
+}
+
+// testDeletes returns nil if the server deletes an object only with its current tag.
+func (p *prover) testDeletes(ctx context.Context, path, outdated, current string) error {
+	remove := func(tag string) error {
+		return patiently(ctx, func(ctx context.Context) error { return p.bucket.Delete(ctx, path, tag) })
+	}
+	if err := remove(outdated); !errors.Is(err, ErrCondition) {
+		return cmp.Or(err, refuse("deletes an object that has changed since it was read"))
+	}
+	if err := remove(current); !errors.Is(err, ErrCondition) {
+		return err
+	}
+	return refuse("rejects a delete whose condition holds")
 }
 
 // putForbidden returns nil if the server refuses a write whose condition does not hold.
@@ -435,7 +460,7 @@ func (p *prover) testAllowedDelete(ctx context.Context) error {
 	return err
 }
 
-func (p *prover) newTestPath() string { return p.prefix + testPrefix + "test-" + rand.Text() }
+func (p *prover) newTestPath() string { return p.scratch + rand.Text() }
 
 func (p *prover) get(ctx context.Context, path string) (o Object, err error) {
 	err = patiently(ctx, func(ctx context.Context) error {

@@ -43,7 +43,7 @@ func TestTwoWinnersAreRememberedUntilACheckPasses(t *testing.T) {
 		s.defect = "two steps"
 		wantRefusal(t, create(t, s.store(t, "a"), "a"))
 		s.defect = ""
-		time.Sleep(2 * proofLifetime)
+		time.Sleep(2 * scratchLifetime)
 		_, err := s.store(t, "b").Sweep(t.Context(), math.MaxInt64)
 		must(t, err)
 		wantRefusal(t, create(t, s.store(t, "a"), "a"))

@@ -23,6 +23,7 @@ type Store struct {
 	place     Place
 	interval  time.Duration // see WriteInterval
 	prover    *prover
+	endpoint  *endpointGuard
 	conflicts Conflicts
 
 	examination Task
@@ -32,7 +33,8 @@ type Store struct {
 // NewStore returns a store, which owns the bucket. It does no I/O. writeInterval is the least time that the server
 // wants between two writes of an object, or 0.
 func NewStore(b Bucket, place Place, writeInterval time.Duration) *Store {
-	return &Store{bucket: b, place: place, interval: writeInterval, prover: newProver(b, place, writeInterval > 0)}
+	p := newProver(b, place, writeInterval > 0)
+	return &Store{bucket: b, place: place, interval: writeInterval, prover: p, endpoint: &endpointGuard{bucket: b, proofPath: p.path}}
 }
 
 // Close ends a test of the server that is still running, and closes the bucket.
@@ -58,6 +60,9 @@ func (s *Store) pathOf(key string) string { return s.place.Prefix + nameOf(key) 
 
 // Read implements [record.Store]. It needs no proof, and so no permission to write.
 func (s *Store) Read(ctx context.Context, key string) (record.Record, error) {
+	if err := s.endpoint.check(ctx); err != nil {
+		return record.Record{}, err
+	}
 	o, err := s.bucket.Get(ctx, s.pathOf(key))
 	if missing := o.Tag == "" && len(o.Body) == 0; missing || err != nil {
 		return record.Record{Now: o.Now}, err
@@ -81,6 +86,9 @@ func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (
 	if old.Version != 0 && old.Tag == "" {
 		return record.Record{}, false, nil
 	}
+	if err := s.endpoint.check(ctx); err != nil {
+		return record.Record{}, false, err
+	}
 	if err := s.prover.require(ctx); err != nil {
 		return record.Record{}, false, err
 	}
@@ -94,6 +102,9 @@ func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (
 // Examine implements [record.Examiner]. It tests the server whatever proof or refusal is stored, and corrects
 // that. The facts are the server's "version", the "location", the "conditions", and those of the bucket.
 func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
+	if err := s.endpoint.check(ctx); err != nil {
+		return nil, err
+	}
 	if err := s.examination.Do(ctx, "the check of the bucket", s.examine); err != nil {
 		return nil, err
 	}
@@ -102,7 +113,7 @@ func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
 
 func (s *Store) examine(ctx context.Context) error {
 	sample, err := s.prover.retest(ctx)
-	if errors.Is(err, record.ErrLoggingIn) { // The task's own time is over, so the provider must not go on waiting.
+	if errors.Is(err, record.ErrLoggingIn) && ctx.Err() != nil { // The task's own time is over, so the provider must not go on waiting.
 		return errclass.New(core.NotReady, errors.New(err.Error()), "")
 	} else if err != nil {
 		return err
@@ -112,14 +123,20 @@ func (s *Store) examine(ctx context.Context) error {
 		"location":   s.Location(),
 		"conditions": "honoured by writes and deletes",
 	}}
-	if err = s.prover.testDelete(ctx, sample.Tag); err == nil {
-		err = s.prover.testAllowedDelete(ctx)
+	if err := s.Warning(); err != nil {
+		r.Warnf("%v", err)
 	}
+	err = record.Retry(ctx, func() error {
+		if err := s.prover.testDelete(ctx, sample.Tag); err != nil {
+			return err
+		}
+		return s.prover.testAllowedDelete(ctx)
+	})
 	if err != nil {
 		r.Facts["conditions"] = "honoured by writes"
 		r.Warnf("unused records cannot be removed: %v", err)
 	}
-	if _, _, err := s.bucket.List(ctx, s.place.Prefix+testPrefix, ""); err != nil {
+	if _, _, err := s.listPage(ctx, s.place.Prefix+testPrefix, ""); err != nil {
 		r.Warnf("locks cannot be listed, and unused records will pile up: %v", err)
 	}
 	if sample.Versioned {
@@ -133,6 +150,8 @@ func (s *Store) examine(ctx context.Context) error {
 const (
 	parallelRequests = 16  // of one listing or sweep
 	scanPage         = 256 // records
+
+	scratchLifetime = 30 * 24 * time.Hour // A frozen process may continue its test much later.
 )
 
 // List implements [record.Lister]. The size of an object shows whether it has a value, so it reads only those.
@@ -159,7 +178,7 @@ func (s *Store) Scan(ctx context.Context, after string, below uint64) (map[strin
 	return map[string]record.Record{}, nil
 }
 
-// Sweep implements [record.Sweeper]. It also deletes what tests have left for longer than a proof is valid. If there
+// Sweep implements [record.Sweeper]. It also deletes the old objects of tests, but no proof. If there
 // is something to delete and the server ignores the condition of a delete, the error matches [errors.ErrUnsupported].
 func (s *Store) Sweep(ctx context.Context, below uint64) (int, error) {
 	var deleted atomic.Int64
@@ -195,11 +214,8 @@ func (s *Store) Sweep(ctx context.Context, below uint64) (int, error) {
 // obsoleteTag returns the tag of an object if a sweep should delete it, and otherwise "".
 func (s *Store) obsoleteTag(ctx context.Context, e Entry, below uint64) (tag string, isRecord bool, err error) {
 	name := strings.TrimPrefix(e.Path, s.place.Prefix)
-	if strings.HasPrefix(name, testPrefix) && name != deleteTestName && e.Modified.Add(proofLifetime).UnixMicro() < int64(below) {
+	if strings.HasPrefix(name, scratchPrefix) && e.Modified.Add(scratchLifetime).UnixMicro() < int64(below) {
 		o, err := s.bucket.Get(ctx, e.Path)
-		if proofOf(o).Refused || isValidProof(o) {
-			return "", false, err
-		}
 		return o.Tag, false, err
 	}
 	key, ok := keyOf(name)
@@ -220,9 +236,23 @@ func mayBeBelow(e Entry, limit uint64) bool {
 	return limit < earliestTime || uint64(max(e.Modified.UnixMicro(), 0)) <= limit
 }
 
+// listPage is the bucket's List, with retries.
+func (s *Store) listPage(ctx context.Context, prefix, cursor string) (page []Entry, next string, err error) {
+	err = record.Retry(ctx, func() error {
+		if err = s.endpoint.check(ctx); err == nil {
+			page, next, err = s.bucket.List(ctx, prefix, cursor)
+		}
+		return err
+	})
+	if errors.Is(err, ErrCondition) { // The server has taken the bucket's name for that of a missing object.
+		err = cmp.Or(s.Warning(), errNewEndpoint)
+	}
+	return page, next, err
+}
+
 func (s *Store) eachPage(ctx context.Context, keyPrefix string, f func([]Entry) error) error {
 	for cursor := ""; ; {
-		page, next, err := s.bucket.List(ctx, s.place.Prefix+escape(keyPrefix), cursor)
+		page, next, err := s.listPage(ctx, s.place.Prefix+escape(keyPrefix), cursor)
 		if err == nil {
 			err = f(page)
 		}
@@ -261,9 +291,12 @@ func (s *Store) readUsed(ctx context.Context, keys []string, below uint64) (map[
 	})
 }
 
-// readListed is Read, but takes another program's object for no record.
-func (s *Store) readListed(ctx context.Context, key string) (record.Record, error) {
-	r, err := s.Read(ctx, key)
+// readListed is Read with retries, but takes another program's object for no record.
+func (s *Store) readListed(ctx context.Context, key string) (r record.Record, err error) {
+	err = record.Retry(ctx, func() error {
+		r, err = s.Read(ctx, key)
+		return err
+	})
 	if errors.Is(err, errForeign) {
 		return record.Record{}, nil
 	}

@@ -29,6 +29,7 @@ type server struct {
 	defect   string
 	latency  time.Duration
 	interval time.Duration // between two writes of an object
+	busyAt   int           // This request gets a 503; 0: none.
 	diesAt   int           // This request gets no reply, and later ones do not arrive; 0: none.
 
 	mu       sync.Mutex
@@ -48,6 +49,8 @@ func (s *server) serve(ctx context.Context, f func() error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
+	case s.requests == s.busyAt:
+		return StatusError(503, "", "")
 	case s.diesAt == 0 || s.requests < s.diesAt:
 		return f()
 	case s.requests == s.diesAt:
@@ -233,7 +236,7 @@ func TestProverDiesAtEachRequest(t *testing.T) {
 }
 
 func TestProofDoesNotCoverAnotherServer(t *testing.T) {
-	for _, change := range []string{"address", "software", "copy", "age", "doctor"} {
+	for _, change := range []string{"address", "software", "copy", "doctor"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newServer()
 			endpoint := "a"
@@ -250,8 +253,6 @@ func TestProofDoesNotCoverAnotherServer(t *testing.T) {
 					o.Modified = time.Now()
 					s.objects[path] = o
 				}
-			case "age":
-				time.Sleep(proofLifetime)
 			case "doctor":
 				if _, err := s.store(t, endpoint).Examine(t.Context()); !errors.Is(err, errors.ErrUnsupported) {
 					t.Errorf("Examine: %v", err)
@@ -285,7 +286,7 @@ func TestSweepNeedsConditionalDeletes(t *testing.T) {
 		s.Put(t.Context(), "p/foreign.lock", "", make([]byte, headerSize))
 		s.Put(t.Context(), "p/nested/foreign.lock", "", encode(record.Record{Version: 1}))
 		s.Put(t.Context(), "p/"+testPrefix+"test-left", "", nil)
-		time.Sleep(2 * proofLifetime)
+		time.Sleep(2 * scratchLifetime)
 		must(t, create(t, store, "new"))
 
 		s.defect = "delete"
