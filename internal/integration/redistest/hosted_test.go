@@ -52,6 +52,17 @@ func TestCheckWithoutInfo(t *testing.T) {
 	require.Contains(t, strings.Join(report.Warnings, "\n"), "INFO is not permitted or not supported")
 }
 
+func TestCheckWithoutMessages(t *testing.T) {
+	t.Parallel()
+	for _, command := range []string{"SUBSCRIBE", "PUBLISH"} {
+		p := open(t, start(t, testenv.RedisConfig{Settings: map[string]string{"rename-command " + command: ""}}).URL(), longTimeout())
+		release(t, acquire(t, p.NewLock("a")))
+		report, err := p.Check(testContext(t))
+		require.NoError(t, err)
+		require.Contains(t, strings.Join(report.Warnings, "\n"), command+", so waiters poll")
+	}
+}
+
 // A replica may have an older value of a lock, so a read that reaches a replica fails. A master
 // that refuses writes serves the read.
 func TestAValueIsNeverReadFromAReplica(t *testing.T) {

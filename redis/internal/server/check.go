@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"strconv"
 	"strings"
@@ -299,6 +300,11 @@ func (h *HealthCheck) checkMessages(ctx context.Context, p *Provider) error {
 	refused := func(what string, err error) error {
 		if goredis.IsPermissionError(err) {
 			h.Warnf("%s is not permitted, so waiters poll; grant the channels %s*", what, p.channel(""))
+			return nil
+		}
+		// Locks have just worked, and proxies have their own texts for a command that they lack.
+		if _, replied := errors.AsType[goredis.Error](err); replied || errors.Is(err, io.EOF) {
+			h.Warnf("the server or its proxy refuses %s, so waiters poll; allow that command for quicker hand-overs", what)
 			return nil
 		}
 		return err
