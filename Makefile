@@ -41,7 +41,7 @@ SUITES   := TestConformance[A-Z]
 NAMED    := $(QUICK)|$(SUITES)|TestNightly
 INTEG    := ./internal/integration
 # These test other processes, which the race detector would not see.
-PROGRAMS := ./internal/bench/% ./internal/tools/% ./internal/verify/mutants/% ./internal/verify/torture/% $(foreach p,example flock switch tool upgrade,$(INTEG)/$ptest/%)
+PROGRAMS := ./internal/bench/% ./internal/tools/% ./internal/verify/conformance/% ./internal/verify/mutants/% ./internal/verify/torture/% $(foreach p,example flock switch tool upgrade,$(INTEG)/$ptest/%)
 PACKAGES  = $(call having,(Test|Fuzz|Example),$(NAMED)|TestMain\b)
 
 # having lists the packages with a test that matches $1 and not $2, so that no others are linked.
@@ -89,6 +89,11 @@ test-compile:
 
 test-local: ## Tests that need no server
 	go test -race -timeout 30m $(TESTFLAGS) $(PORTABLE:%=./%/...) ./distlock/...
+
+# This is the only target that uses the caller's login, and a server that it has not started.
+conformance: ## The conformance suite on your own backend, in DISTLOCK_URL (CASES=)
+	@go build -tags="$$([[ $${DISTLOCK_URL:-} != sqlite* ]] || echo sqlite)" -o $(CACHE)/ ./internal/verify/conformance
+	@$(CACHE)/conformance -run '$(CASES)'
 
 # --- Long tests. Each part must take well under 45 minutes on two cores. mutants is first, because its findings change tests.
 

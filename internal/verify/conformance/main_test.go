@@ -1,0 +1,123 @@
+//go:build unix
+
+package main
+
+import (
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/core/locktest"
+	"github.com/distlock/distlock-go/internal/backends"
+	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
+)
+
+const asProgram = "DISTLOCK_TEST_AS_PROGRAM"
+
+func TestMain(m *testing.M) {
+	testenv.IsolateFromClouds()
+	if os.Getenv(asProgram) != "" {
+		main()
+		return
+	}
+	os.Exit(m.Run())
+}
+
+// conformance runs the program, which must exit with that code, and returns its report.
+func conformance(t *testing.T, url string, code int, args ...string) string {
+	t.Helper()
+	logs := t.TempDir()
+	cmd := exec.CommandContext(t.Context(), os.Args[0], args...)
+	cmd.Env = append(os.Environ(), asProgram+"=1", "DISTLOCK_URL="+url, "TMPDIR="+logs)
+	var messages strings.Builder
+	cmd.Stderr = &messages
+	out, _ := cmd.Output()
+	t.Logf("%s%s", &messages, out)
+	if cmd.ProcessState.ExitCode() != code {
+		failures, _ := exec.Command("grep", "-rhE", "-B4", "The rule:|suite.go", logs).Output()
+		t.Fatalf("%v, want %d\n%s", cmd.ProcessState, code, failures)
+	}
+	require.NotContains(t, messages.String()+string(out), backends.Password)
+	require.NotContains(t, string(out), "127.0.0.1")
+	return string(out)
+}
+
+func TestScopes(t *testing.T) {
+	for url, want := range map[string]string{
+		"s3://k:s%2F@b":                           "s3://k:s%2F@b/distlock/test-x",
+		"gs://b/a/":                               "gs://b/a/test-x",
+		"file:///locks":                           "file:///locks/test-x",
+		"dynamodb://locks?namespace=a":            "dynamodb://locks?namespace=a-test-x",
+		"redis://h/?raw_names=true":               "redis://h/?namespace=distlock-test-x",
+		"mongodb+srv://h/db?collection=c":         "mongodb+srv://h/db?collection=distlock_test_x",
+		"u:p@tcp(h:1)/db":                         "mysql://u:p@h:1/db?table=distlock_test_x",
+		"postgres://h/db?mode=table&table=s.t":    "postgres://h/db?mode=table&table=s.distlock_test_x",
+		"postgres://h/db?keys=raw":                "postgres://h/db?namespace=distlock-test-x&no_create=true&token_sequence=distlock_test_x.missing",
+		"kubernetes:?namespace=distlock-test-one": "kubernetes://?namespace=distlock-test-one",
+	} {
+		s, err := newScope(url, "x")
+		require.NoError(t, err, url)
+		assert.Equal(t, want, s.url)
+	}
+	for _, url := range []string{"kubernetes:", "kubernetes:?namespace=billing", "mem:", "hunter2", "a:hunter2@h", "s3:bucket"} {
+		_, err := newScope(url, "x")
+		require.Error(t, err, url)
+		require.NotContains(t, err.Error(), "hunter2")
+	}
+}
+
+func TestRunStaysBelowItsPrefix(t *testing.T) {
+	d := backends.Named("s3").New(t, backends.Config{})
+	var denied atomic.Bool
+	proxy := faultproxy.StartHTTP(d.Addrs[0], func(r *http.Request) (f faultproxy.HTTPFault) {
+		if !r.URL.Query().Has("lifecycle") {
+			assert.Contains(t, r.URL.Path+r.URL.Query().Get("prefix"), "distlock/test-")
+		}
+		if denied.Load() && strings.Contains(r.URL.Path, "locktest") {
+			f.Refuse = &faultproxy.Reply{Status: http.StatusForbidden}
+		}
+		return f
+	})
+	defer proxy.Close()
+	url := strings.Replace(d.URL, d.Addrs[0], proxy.Addr(), 1)
+	require.Contains(t, conformance(t, url, 0, "-run=Names/kinds"), "1 passed, 0 failed")
+	require.Contains(t, conformance(t, url, 1, "-run=misspelled"), "FAILED")
+	require.Contains(t, conformance(t, strings.Replace(url, "@", "x@", 1), 2), "check    denied")
+	denied.Store(true)
+	require.Contains(t, conformance(t, url, 1, "-run=Names/kinds"), "failed   Names/kinds-are-different")
+}
+
+// One case shows that the fresh place of each backend works. Each backend's own tests run all cases.
+func TestNightlyEveryBackend(t *testing.T) {
+	locktest.Nightly(t)
+	for _, b := range backends.All() {
+		if b.Name == "kubernetes" || strings.Contains(b.Name, "sqlite") { // They need a namespace of the user, and a build tag.
+			continue
+		}
+		t.Run(b.Name, func(t *testing.T) { conformance(t, b.New(t, backends.Config{}).URL, 0, "-run=Names/kinds") })
+	}
+}
+
+func TestNightlyWholeSuiteSendsWhatItAnnounces(t *testing.T) {
+	locktest.Nightly(t)
+	d := backends.Named("s3").New(t, backends.Config{})
+	var sent atomic.Int64
+	proxy := faultproxy.StartHTTP(d.Addrs[0], func(r *http.Request) faultproxy.HTTPFault {
+		sent.Add(1)
+		if !r.URL.Query().Has("lifecycle") {
+			assert.Contains(t, r.URL.Path+r.URL.Query().Get("prefix"), "distlock/test-")
+		}
+		return faultproxy.HTTPFault{}
+	})
+	defer proxy.Close()
+	conformance(t, strings.Replace(d.URL, d.Addrs[0], proxy.Addr(), 1), 0)
+	t.Logf("%d requests", sent.Load())
+	require.InEpsilon(t, requests, sent.Load(), 0.6)
+}

@@ -1,0 +1,83 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"regexp"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+)
+
+// A report is the result of a run. It has no text of an error and no value from the URL, so users can publish it.
+type report struct {
+	backend   string          // "" if the URL could not be opened
+	server    string          // the fact "version" of the check
+	options   []string        // see scope
+	selection string          // the flag -run
+	began     time.Time       // of the run
+	refusal   core.ErrorClass // of the check, if that has failed
+
+	succeeded bool                // the suite has exited with 0
+	cases     map[string][]string // the names, by PASS, FAIL or SKIP
+}
+
+// count reads the output of the suite. A group counts as a case only if it has failed without one, as after a crash.
+func (r *report) count(output string) {
+	r.cases = make(map[string][]string)
+	var failedGroups []string
+	for _, m := range regexp.MustCompile(`(?m)^\s*--- (PASS|FAIL|SKIP): `+suiteName+`/(\w+)(/[\w-]+)? \(`).FindAllStringSubmatch(output, -1) {
+		if result := m[1]; m[3] != "" {
+			r.cases[result] = append(r.cases[result], m[2]+m[3])
+		} else if result == "FAIL" {
+			failedGroups = append(failedGroups, m[2]+"/")
+		}
+	}
+	for _, group := range failedGroups {
+		if !slices.ContainsFunc(r.cases["FAIL"], func(name string) bool { return strings.HasPrefix(name, group) }) {
+			r.cases["FAIL"] = append(r.cases["FAIL"], group)
+		}
+	}
+}
+
+func (r *report) passed() bool { return r.succeeded && len(r.cases["PASS"]) > 0 }
+
+func (r *report) print(w io.Writer) {
+	const maxNames = 20
+	verdict := "FAILED"
+	if r.passed() {
+		verdict = "passed"
+	}
+	fmt.Fprintf(w, "distlock conformance: %s after %v\n", verdict, time.Since(r.began).Round(time.Second))
+	fmt.Fprintf(w, "commit   %.12s, %s %s/%s\n", commit(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	fmt.Fprintf(w, "backend  %s, server %.60q\n", cmp.Or(r.backend, "unknown"), r.server)
+	if r.cases == nil { // The parameters of a wrong URL may be parts of a password.
+		fmt.Fprintf(w, "check    %s\n", cmp.Or(r.refusal, "failed"))
+		return
+	}
+	fmt.Fprintf(w, "options  %s\n", cmp.Or(strings.Join(r.options, " "), "none"))
+	if r.selection != "" {
+		fmt.Fprintf(w, "only     %s\n", r.selection)
+	}
+	failed := r.cases["FAIL"]
+	fmt.Fprintf(w, "cases    %d passed, %d failed, %d skipped as repetitions or not applicable\n", len(r.cases["PASS"]), len(failed), len(r.cases["SKIP"]))
+	for _, name := range failed[:min(len(failed), maxNames)] {
+		fmt.Fprintf(w, "failed   %s\n", name)
+	}
+}
+
+func commit() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, setting := range info.Settings {
+			if setting.Key == "vcs.revision" {
+				return setting.Value
+			}
+		}
+	}
+	return "unknown"
+}
