@@ -173,7 +173,7 @@ func TestMessageLosesOnlySecrets(t *testing.T) {
 		"a\r\n\x1b[2J\u202e\xffb":               ": a [2J b",
 		"t0ken sess10n s+g s%2Bg k3y":           ":" + strings.Repeat(" xxxxx", 5),
 		"Credential=a/b, Signature=c&d":         ": xxxxx, xxxxx&d",
-		"ya29.a-b eyJa.b.c":                     ": xxxxx xxxxx",
+		"ya29.a-b or eyJa.b.c":                  ": xxxxx or xxxxx",
 		"ASIA" + strings.Repeat("A", 16):        ": xxxxx",
 		strings.Repeat("0f", 32):                ": xxxxx",
 		"'" + strings.Repeat("z", 43) + "=' is": ": 'xxxxx' is",

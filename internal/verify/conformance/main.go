@@ -23,7 +23,7 @@ import (
 )
 
 // requests is about how many a run sends with default options. A long test counts them on S3.
-const requests = 30_000
+const requests = 20_000
 
 func main() {
 	if url := os.Getenv(suiteVariable); url != "" {
@@ -50,7 +50,7 @@ func run(ctx context.Context, url, cases string) (passed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	fmt.Fprintf(os.Stderr, "Testing in %s. The whole suite sends about %d requests, and takes 5 to 20 minutes.\n", s.place, requests)
+	fmt.Fprintf(os.Stderr, "Testing in %s. The whole suite sends about %d requests, and takes 3 to 20 minutes.\n", s.place, requests)
 	r := &report{options: s.options, selection: cases, began: time.Now()}
 	if err := check(ctx, s.url, r); err != nil {
 		r.refusal = core.Explain(err).Class

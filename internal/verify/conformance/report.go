@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os/exec"
 	"regexp"
 	"runtime"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
@@ -71,13 +71,8 @@ func (r *report) print(w io.Writer) {
 	}
 }
 
+// commit returns that of the clone in which the program runs.
 func commit() string {
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, setting := range info.Settings {
-			if setting.Key == "vcs.revision" {
-				return setting.Value
-			}
-		}
-	}
-	return "unknown"
+	out, _ := exec.Command("git", "rev-parse", "HEAD").Output() //nolint:noctx // It reads one file.
+	return cmp.Or(strings.TrimSpace(string(out)), "unknown")
 }

@@ -13,14 +13,18 @@ const longDead = 5 * time.Minute
 // routerOffset returns by how much the clock that a node reads is ahead of the node's own, in a schedule with wrong
 // clocks. In a metered one, a live holder looks long dead to one of the two clocks, or nearly so to both.
 func (n *node) routerOffset() time.Duration {
-	step := time.Duration(n.id % 3)
+	routers := [3]time.Duration{0, time.Minute, 2 * time.Minute}
 	switch {
 	case n.Defect == RouterFarBehind:
-		return -step * 2 * longDead
-	case !n.Metered:
-		return step * time.Minute
+		routers = [3]time.Duration{0, -2 * longDead, -4 * longDead}
+	case n.Metered:
+		routers = [][3]time.Duration{
+			{0, 2 * longDead, 4 * longDead},
+			{-2 * longDead, -2*longDead - time.Minute, -2*longDead + time.Minute},
+			{0, -longDead / 2, -longDead * 9 / 10},
+		}[n.rng(805, 0).IntN(3)]
 	}
-	return []time.Duration{step * 2 * longDead, step*time.Minute - 2*longDead, -step * longDead / 2 * 9 / 10}[n.rng(805, 0).IntN(3)]
+	return routers[n.id%3]
 }
 
 // hasBlackout reports whether the schedule begins with a blackout.
