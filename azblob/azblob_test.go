@@ -260,13 +260,13 @@ func TestEndpointThatNamesTheContainer(t *testing.T) {
 		{"locks", "https://locks.blob.invalid", false},
 		{"locks", "https://locks.blob.invalid/locks", true},
 		{"locks", "http://127.0.0.1:0/locks", false},
-		{"", "http://127.0.0.1:0/locks", false},
+		{"", "http://127.0.0.1:0/locks/folder", true},
 		{"locks", "http://127.0.0.1:0/locks/locks", true},
 		{"other", "http://127.0.0.1:0/locks", true},
 	} {
 		b := &blobs{account: c.account, place: bucket.Place{Bucket: "locks", Endpoint: c.endpoint}}
-		if got, err := b.EndpointNamesBucket(t.Context()); got != c.want || err != nil {
-			t.Errorf("%+v: %v, %v", c, got, err)
+		if got := b.MayNameBucket(); got != c.want {
+			t.Errorf("%+v: %v", c, got)
 		}
 	}
 }

@@ -2,7 +2,6 @@ package azblob
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/xml"
 	"errors"
@@ -85,19 +84,15 @@ func refusal(r bucket.Reply, code string) error {
 	return bucket.WithMessage(err, message+" "+detail, r.Request)
 }
 
-// EndpointNamesBucket implements bucket.EndpointChecker. An emulator has the account at the start of the
+// MayNameBucket implements bucket.EndpointChecker. An emulator has the account at the start of the
 // path, and the account may be named like the container.
-func (b *blobs) EndpointNamesBucket(context.Context) (bool, error) {
+func (b *blobs) MayNameBucket() bool {
 	u, err := url.Parse(b.place.Endpoint)
 	if err != nil {
-		return false, err
+		return false
 	}
-	path := u.Path
-	account := cmp.Or(b.account, b.place.Bucket) // A SAS or a token needs no account, so it may be any.
-	if inHost := strings.Contains(u.Host, ".blob."); !inHost && path == "/"+account {
-		return false, nil
-	}
-	return strings.HasSuffix(path, "/"+b.place.Bucket), nil
+	onlyAccount := u.Path == "/"+b.account && !strings.Contains(u.Host, ".blob.")
+	return !onlyAccount && strings.Contains(u.Path+"/", "/"+b.place.Bucket+"/")
 }
 
 // Get implements bucket.Bucket.

@@ -230,3 +230,22 @@ func TestNightlyUnansweredLoginIsRepeated(t *testing.T) {
 	}))
 	wantError(t, acquire(t, "dynamodb://locks"), core.Denied, "SecondLogin")
 }
+
+func TestNewKeysMustReachTheSameTable(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "credentials")
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", file)
+	must(t, os.WriteFile(file, []byte("[app]\naws_access_key_id=first\naws_secret_access_key=hunter2\n"), 0o600))
+	f := newFront(t, nil)
+	s := openStore(t, f.url+"&profile=app")
+	_, err := s.Read(t.Context(), "k")
+	must(t, err)
+	must(t, os.WriteFile(file, []byte("[app]\naws_access_key_id=second\naws_secret_access_key=hunter2\n"), 0o600))
+	f.set(describeAs(object{"TableArn": "arn:aws:dynamodb:us-east-1:111122223333:table/locks"}))
+	if s.table.login.refresh() {
+		t.Error("the keys of another account are used")
+	}
+	f.set(nil)
+	if !s.table.login.refresh() {
+		t.Error("the keys of the same account are not used")
+	}
+}

@@ -43,7 +43,7 @@ func classify(err error, table string, l *login) error {
 	var message string
 	if reply, ok := errors.AsType[smithy.APIError](err); ok && isPlain(reply.ErrorCode()) && !slices.Contains(l.secrets(), reply.ErrorCode()) {
 		code = reply.ErrorCode()
-		message = reply.ErrorMessage()
+		message = strings.TrimPrefix(reply.ErrorMessage(), "UnknownError") // The SDK fills that in.
 	}
 	reply, _ := errors.AsType[*smithyhttp.ResponseError](err)    // It has supplied the status.
 	message, _, _ = strings.Cut(message, "The Canonical String") // A copy of the request follows.
@@ -74,7 +74,7 @@ func classifyReply(status int, code, message, table string, l *login) error {
 		if l.refresh() {
 			return errclass.New(core.NotReady, err, "the credentials are being renewed; is this machine's clock right?")
 		}
-		return errclass.New(core.Denied, err, "renew the AWS credentials")
+		return errclass.New(core.Denied, err, "renew the AWS credentials, for the same account")
 	case "InvalidSignatureException", "UnrecognizedClientException", "IncompleteSignatureException", "MissingAuthenticationTokenException":
 		if strings.HasPrefix(message, "Signature expired") || strings.HasPrefix(message, "Signature not yet current") {
 			return errclass.New(core.NotReady, err, "the process was frozen during the request, or this machine's clock is wrong")

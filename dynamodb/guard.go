@@ -6,8 +6,10 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
@@ -21,6 +23,9 @@ const (
 	proofPrefix = ".proof-" // A hash of the region and the endpoint follows.
 	probePrefix = ".probe-" // A random text follows.
 )
+
+// stepTimeout limits a request that the provider does not limit. It is below the provider's timeout, so that the caller sees the error.
+const stepTimeout = 4 * time.Second
 
 // A guard allows writes once the table is known to exclude. It presents the table's items to a [bucket.Prover] as
 // objects, whose tags are versions.
@@ -78,6 +83,20 @@ func (g *guard) allowWrites(ctx context.Context) error {
 		}
 	}
 	return g.prover.Require(ctx)
+}
+
+// reachesSameTable reports whether new credentials may replace the provider's. In another account, the same name is another table.
+func (g *guard) reachesSameTable(keys aws.CredentialsProvider) bool {
+	known := g.identity.Load()
+	if known == nil {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
+	defer cancel()
+	other := *g.table
+	other.login = &login{source: keys}
+	d, err := other.describe(ctx)
+	return err == nil && strings.HasPrefix(*known, aws.ToString(d.TableArn)+" ")
 }
 
 func (g *guard) objectOf(r record.Record) bucket.Object {

@@ -127,7 +127,6 @@ func (s *store) Examine(ctx context.Context) (*core.Report, error) {
 
 func (s *store) examine(ctx context.Context) error {
 	t := s.table
-	const stepTimeout = 4 * time.Second // below the provider's timeout, so that the caller sees the error
 	surveying, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	d, _, err := s.guard.survey(surveying)

@@ -107,6 +107,9 @@ func (t *target) connect(ctx context.Context, _ record.Options) (record.Store, e
 		}
 	})
 	s := newStore(client, t.table, t.namespace)
-	s.table.login.file = keyFileOf(cfg, t.loadConfig)
+	if file := keyFileOf(cfg, t.loadConfig); file != nil {
+		file.Accept = s.guard.reachesSameTable
+		s.table.login.file = file
+	}
 	return s, nil
 }

@@ -1,10 +1,8 @@
 package s3
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -13,7 +11,6 @@ import (
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/bucket"
 )
 
 func TestWritesHaveEncryptionAndAChecksum(t *testing.T) {
@@ -27,12 +24,12 @@ func TestWritesHaveEncryptionAndAChecksum(t *testing.T) {
 			if got := r.Header.Get(header) + " " + r.Header.Get(header+"-Aws-Kms-Key-Id"); got != want || r.Header.Get("Content-Md5") == "" {
 				t.Errorf("%s: %v", query, r.Header)
 			}
-			fail(w, 403, "Written")
+			fail(w, 403, "AccessDenied")
 		})
 		for address, client := range map[string]*awss3.Client{"s3://locks?": clientOf(t, endpoint), "s3://id:hunter2@locks?endpoint=" + endpoint + "&": nil} {
 			p, err := OpenWith(t.Context(), address+query, client, nil)
 			must(t, err)
-			if _, err := p.NewLock("a").TryAcquire(t.Context()); !strings.Contains(fmt.Sprint(err), "Written") {
+			if _, err := p.NewLock("a").TryAcquire(t.Context()); !strings.Contains(fmt.Sprint(err), "set ssetype") {
 				t.Errorf("%s: %v", query, err)
 			}
 			must(t, p.Close())
@@ -45,25 +42,14 @@ func TestWritesHaveEncryptionAndAChecksum(t *testing.T) {
 	}
 }
 
-func TestEndpointThatNamesTheBucket(t *testing.T) {
-	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.Host == "locks.server.invalid" {
-			fmt.Fprint(w, "<ListBucketResult/>")
-		} else {
-			fail(w, 404, "NoSuchKey")
-		}
-	})
-	own := bucket.NewClientLike(&http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
-		return net.Dial("tcp", strings.TrimPrefix(server, "http://")) // No name is looked up.
-	}})
-	defer own.Close()
+// No request is sent.
+func TestEndpointThatMayNameTheBucket(t *testing.T) {
 	for endpoint, want := range map[string]bool{
-		"a.invalid/locks/": true, "a.invalid/s3/locks": true, "locks.bucket.invalid": true,
-		"a.invalid/mylocks": false, "locks": false, "locks.server.invalid": false,
+		"a.invalid/locks/": true, "a.invalid/s3/locks": true, "a.invalid/locks/folder": true, "locks.invalid": true,
+		"a.invalid/mylocks": false, "locks": false,
 	} {
-		client := awss3.New(awss3.Options{Region: "auto", BaseEndpoint: new("http://" + endpoint), UsePathStyle: true, HTTPClient: own})
-		if got, err := (&objects{client: client, name: "locks"}).EndpointNamesBucket(t.Context()); got != want || err != nil {
-			t.Errorf("%s: %v, %v", endpoint, got, err)
+		if got := (&objects{client: clientOf(t, "http://"+endpoint), name: "locks"}).MayNameBucket(); got != want {
+			t.Errorf("%s: %v", endpoint, got)
 		}
 	}
 }
@@ -77,6 +63,8 @@ func TestLastingRedirectIsAMistake(t *testing.T) {
 			return
 		case "/locks/elsewhere":
 			w.Header().Set("X-Amz-Bucket-Region", "eu-west-1")
+			w.WriteHeader(http.StatusMovedPermanently)
+			return
 		}
 		fail(w, 307, "TemporaryRedirect")
 	})

@@ -90,6 +90,9 @@ func (b *objects) classifyReply(f failure) error {
 		}
 		return err
 	}
+	if f.status < http.StatusBadRequest && f.header.Get("X-Amz-Bucket-Region") != "" { // a redirect without a body
+		return b.wrongRegion(f, cause)
+	}
 	if f.status == http.StatusBadRequest && f.message != "" { // An S3 server has replied, so the endpoint is not to blame.
 		return bucket.WithFix(err, "")
 	}
@@ -98,14 +101,17 @@ func (b *objects) classifyReply(f failure) error {
 
 // deniedFix returns the fix for a 403. Only the message tells the causes apart.
 func (b *objects) deniedFix(f failure) string {
-	const encryption = "if the bucket demands an encryption header, set ssetype or kmskeyid"
+	encryption := ""
+	if f.request != nil && f.request.Method == http.MethodPut {
+		encryption = "if the bucket demands an encryption header, set ssetype or kmskeyid; otherwise "
+	}
 	switch {
 	case f.mentions("kms:"):
 		return "allow kms:GenerateDataKey and kms:Decrypt on the bucket's key"
 	case f.mentions("explicit deny"):
-		return encryption + "; otherwise change the policy that denies the request"
+		return encryption + "change the policy that denies the request"
 	}
-	return encryption + "; otherwise check the credentials, and that their policy allows at least:\n" + b.policy
+	return encryption + "check the credentials, and that their policy allows at least:\n" + b.policy
 }
 
 // briefRedirect is for how long a temporary redirect counts as an outage. That of a new bucket can last for a day.

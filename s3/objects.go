@@ -106,22 +106,15 @@ func checksum(body []byte) string {
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// EndpointNamesBucket implements bucket.EndpointChecker. A host that begins with the bucket's name may be the bucket's
-// own, or just a server with that name. Only the former takes a listing for the read of a missing object.
-func (b *objects) EndpointNamesBucket(ctx context.Context) (bool, error) {
+// MayNameBucket implements bucket.EndpointChecker.
+func (b *objects) MayNameBucket() bool {
 	o := b.client.Options()
-	u, err := url.Parse(strings.TrimRight(aws.ToString(o.BaseEndpoint), "/"))
-	if err != nil || strings.HasSuffix(u.Path, "/"+b.name) {
-		return true, err
+	u, err := url.Parse(aws.ToString(o.BaseEndpoint))
+	if err != nil {
+		return false
 	}
-	if !o.UsePathStyle || !strings.HasPrefix(u.Host, b.name+".") {
-		return false, nil
-	}
-	_, _, err = b.List(ctx, ".distlock-", "")
-	if errclass.IsTransient(err) {
-		return false, err
-	}
-	return errors.Is(err, bucket.ErrCondition), nil
+	inHost := o.UsePathStyle && strings.HasPrefix(u.Host, b.name+".")
+	return inHost || strings.Contains(u.Path+"/", "/"+b.name+"/")
 }
 
 // Delete implements bucket.Bucket.

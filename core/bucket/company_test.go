@@ -110,18 +110,56 @@ type namedTwice struct {
 	twice bool
 }
 
-func (n namedTwice) EndpointNamesBucket(ctx context.Context) (bool, error) {
-	return n.twice, n.serve(ctx, func() error { return nil })
+func (namedTwice) MayNameBucket() bool { return true }
+
+func (n namedTwice) List(ctx context.Context, prefix, cursor string) ([]Entry, string, error) {
+	page, _, err := n.server.List(ctx, prefix, cursor)
+	switch {
+	case n.defect == "no listing":
+		return nil, "", StatusError(403, "", "")
+	case n.defect == "empty page":
+		return nil, "more", nil
+	case n.twice && err == nil:
+		return nil, "", ErrCondition
+	}
+	return page, "", err
 }
 
-func (namedTwice) List(context.Context, string, string) ([]Entry, string, error) {
-	return nil, "", ErrCondition
+func TestSuspectEndpoints(t *testing.T) {
+	for _, c := range []struct{ endpoint, defect, want string }{
+		{"http://h/b", "no listing", `"b/p/"`},
+		{"http://b.h", "no listing", "<nil>"},
+		{"http://h/b", "empty page", "<nil>"},
+		{"http://h/b/b", "", `"b/p/"`},
+		{"http://h/b/folder", "", `"folder/b/p/"`},
+	} {
+		s := newServer()
+		s.defect = c.defect
+		store := NewStore(namedTwice{s, true}, Place{Bucket: "b", Prefix: "p/", Endpoint: c.endpoint}, 0)
+		if _, err := store.Read(t.Context(), "a"); !strings.HasSuffix(fmt.Sprint(err), c.want) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+func TestEchoedRequestLosesItsSecrets(t *testing.T) {
+	echo := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		defer conn.Close()
+		r.Write(conn)
+	}))
+	defer echo.Close()
+	req, err := http.NewRequest(http.MethodGet, echo.URL+"?sig=hunter2", nil)
+	must(t, err)
+	if _, err := NewClient().Fetch(req); !strings.Contains(fmt.Sprint(err), "xxxxx") || strings.Contains(err.Error(), "hunter2") {
+		t.Errorf("got %v", err)
+	}
 }
 
 func TestNewEndpointThatNamesTheBucketIsRefused(t *testing.T) {
 	s := newServer()
 	store := storeOn(t, namedTwice{s, true})
-	for step := range 2 { // An outage decides nothing.
+	for step := range 3 { // An outage decides nothing.
 		s.busyAt = s.requests + 1 + step
 		if err := create(t, store, "a"); !core.Retryable(err) {
 			t.Errorf("step %d: %v", step, err)
@@ -156,7 +194,7 @@ func TestUsedEndpointThatNamesTheBucketWarns(t *testing.T) {
 		must(t, p.Close())
 		r, err := store.Examine(t.Context())
 		must(t, err)
-		if len(r.Warnings) != 1+want || strings.Count(fmt.Sprint(r.Warnings), `the prefix "b/p/"`) != 2*want {
+		if len(r.Warnings) != 2*want || strings.Count(fmt.Sprint(r.Warnings), `the prefix "b/p/"`) != 2*want {
 			t.Errorf("the warnings are %q", r.Warnings)
 		}
 	}
@@ -166,12 +204,13 @@ func TestMessageLosesOnlySecrets(t *testing.T) {
 	req := httptest.NewRequest(http.MethodGet, "/?sig=s%2Bg", nil)
 	req.Header.Set("Authorization", "Bearer t0ken")
 	req.Header.Set("X-Amz-Security-Token", "sess10n")
-	const reason = "arn:aws:sts::111122223333:assumed-role/ci/run may not use key/1234abcd-12ab-34cd-56ef-1234567890ab. Signature expired: now"
+	const reason = "arn:aws:sts::111122223333:assumed-role/AWSReservedSSO_PlatformDeveloperAccess_0123456789abcdef/aws-go-sdk-1767200000000000000000" +
+		" may not use key/1234abcd-12ab-34cd-56ef-1234567890ab. Signature expired: now"
 	for message, want := range map[string]string{
 		reason:                                  ": " + reason,
 		" \n":                                   "",
 		"a\r\n\x1b[2J\u202e\xffb":               ": a [2J b",
-		"t0ken sess10n s+g s%2Bg k3y":           ":" + strings.Repeat(" xxxxx", 5),
+		"t0ken sess10n s+g s%2Bg s%252Bg k3y.":  ":" + strings.Repeat(" xxxxx", 6),
 		"Credential=a/b, Signature=c&d":         ": xxxxx, xxxxx&d",
 		"ya29.a-b or eyJa.b.c":                  ": xxxxx or xxxxx",
 		"ASIA" + strings.Repeat("A", 16):        ": xxxxx",
@@ -240,10 +279,11 @@ func TestKeyFileTakesOnlyNewKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var inFile string
 		f := NewKeyFile("first", "first", func() (string, string) { return inFile, inFile })
+		f.Accept = func(login string) bool { return login != "foreign" }
 		for i, step := range []struct {
 			inFile, want string
 			retry        bool
-		}{{"first", "first", false}, {"", "first", false}, {"second", "second", true}, {"second", "second", true}, {"second", "second", false}} {
+		}{{"first", "first", false}, {"", "first", false}, {"foreign", "first", false}, {"second", "second", true}, {"second", "second", true}, {"second", "second", false}} {
 			inFile = step.inFile
 			if retry := f.Reload(); retry != step.retry || f.Login() != step.want {
 				t.Errorf("step %d: %v, %q", i, retry, f.Login())

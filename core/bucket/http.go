@@ -48,6 +48,9 @@ func (c *Client) Do(req *http.Request) (*http.Response, error) {
 	resp, err := c.Transport.RoundTrip(req)
 	if err != nil {
 		c.Close()
+		if strings.Contains(err.Error(), "malformed ") { // Package net/http quotes the reply, which may quote the request.
+			err = errors.New(scrub(err.Error(), secretsOf(req)))
+		}
 	}
 	return resp, err
 }

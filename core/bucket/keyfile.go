@@ -7,6 +7,9 @@ import (
 
 // A KeyFile has a login of type T that an SDK has read from a file, once. Agents write the next temporary key into that file.
 type KeyFile[T any] struct {
+	// Accept, unless it is nil, reports whether a new login reaches the same locks. Set it before the first use.
+	Accept func(login T) bool
+
 	load func() (login T, keys string) // see NewKeyFile
 
 	mu       sync.Mutex
@@ -39,7 +42,12 @@ func (f *KeyFile[T]) Reload() bool {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if login, keys := f.load(); keys != "" && keys != f.keys {
+	login, keys := f.load()
+	isNew := keys != "" && keys != f.keys
+	if isNew && f.Accept != nil {
+		isNew = f.Accept(login)
+	}
+	if isNew {
 		f.login = login
 		f.keys = keys
 		f.replaced = time.Now()

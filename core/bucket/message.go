@@ -13,7 +13,7 @@ import (
 
 // secretPattern matches credentials and signatures by their label, or else by their form.
 const secretPattern = `(?i:\b(signature|sig|credential|access_token)=|security-token[=:] ?)[^\s&,'"]+` +
-	`|[\w+/%=-]{100,}` + // a session token
+	`|[A-Za-z0-9+/%=]{100,}` + // a session token
 	`|\b(eyJ|ya29\.)[\w.-]+` + // a JSON web token, or an access token of Google
 	`|\bA[KS]IA[A-Z0-9]{16}` + // an access key of AWS
 	`|[0-9a-f]{64}|[\w+/]{43,}=` // an HMAC-SHA256
@@ -22,20 +22,26 @@ const secretPattern = `(?i:\b(signature|sig|credential|access_token)=|security-t
 // request. So the message loses the credentials of req, which may be nil, the further secrets, and whatever
 // looks like a credential or a signature. It becomes one printable line of at most 600 characters.
 func WithMessage(err error, message string, req *http.Request, secrets ...string) error {
-	const hidden = "xxxxx"
-	for _, secret := range append(secretsOf(req), secrets...) {
-		if secret != "" {
-			message = strings.NewReplacer(secret, hidden, url.QueryEscape(secret), hidden).Replace(message)
-		}
-	}
-	message = regexp.MustCompile(secretPattern).ReplaceAllString(message, hidden)
-	words := strings.FieldsFunc(strings.ToValidUTF8(message, " "), func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) })
-	if len(words) == 0 {
+	message = scrub(message, append(secretsOf(req), secrets...))
+	if message == "" {
 		return err
 	}
 	e := core.Explain(err)
-	e.Err = fmt.Errorf("%w: %.600s", e.Err, strings.Join(words, " "))
+	e.Err = fmt.Errorf("%w: %.600s", e.Err, message)
 	return &e
+}
+
+// scrub returns a server's text as one line without secrets, and without a final period.
+func scrub(text string, secrets []string) string {
+	const hidden = "xxxxx"
+	for _, secret := range secrets {
+		if escaped := url.QueryEscape(secret); secret != "" {
+			text = strings.NewReplacer(secret, hidden, escaped, hidden, url.QueryEscape(escaped), hidden).Replace(text)
+		}
+	}
+	text = regexp.MustCompile(secretPattern).ReplaceAllString(text, hidden)
+	words := strings.FieldsFunc(strings.ToValidUTF8(text, " "), func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) })
+	return strings.TrimSuffix(strings.Join(words, " "), ".")
 }
 
 // secretsOf returns the credentials in a request. Some may be empty.

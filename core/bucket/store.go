@@ -34,7 +34,7 @@ type Store struct {
 // wants between two writes of an object, or 0.
 func NewStore(b Bucket, place Place, writeInterval time.Duration) *Store {
 	p := newProver(b, place, writeInterval > 0)
-	return &Store{bucket: b, place: place, interval: writeInterval, prover: p, endpoint: &endpointGuard{bucket: b, proofPath: p.path}}
+	return &Store{bucket: b, place: place, interval: writeInterval, prover: p, endpoint: &endpointGuard{bucket: b, place: place, prover: p}}
 }
 
 // Close ends a test of the server that is still running, and closes the bucket.
@@ -245,7 +245,7 @@ func (s *Store) listPage(ctx context.Context, prefix, cursor string) (page []Ent
 		return err
 	})
 	if errors.Is(err, ErrCondition) { // The server has taken the bucket's name for that of a missing object.
-		err = cmp.Or(s.Warning(), errNewEndpoint)
+		err = s.endpoint.problem()
 	}
 	return page, next, err
 }

@@ -44,8 +44,9 @@ token sequence on PostgreSQL. It never begins the pause of failover=. The line
 "failover" says whether a failover can give two holders, and under which
 conditions that doctor cannot check. doctor never shows a password.
 
-Two warnings do not change the exit code, because the setup may be sound: a proxy
-before PostgreSQL, and Sentinel behind a plain address. --json has them as advice.
+A warning does not change the exit code if the setup may be sound: a proxy before
+PostgreSQL, Sentinel behind a plain address, or a versioned bucket whose rules
+doctor cannot read. --json has such warnings as advice.
 
 Exit codes:
   0    healthy

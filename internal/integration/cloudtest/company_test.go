@@ -62,7 +62,7 @@ func TestRefusalHasItsReasonAndNoWrongFix(t *testing.T) {
 		code, message, fix string
 	}{
 		{"s3", 403, "AccessDenied", "not authorized to perform: kms:Decrypt", "^allow kms"},
-		{"s3", 403, "AccessDenied", "with an explicit deny", "ssetype.*denies the request$"},
+		{"s3", 403, "AccessDenied", "with an explicit deny", "^change the policy"},
 		{"s3", 403, "AccessDenied", "Access Denied", "s3:ListBucket"},
 		{"s3", 400, "KMS.DisabledException", "the key is disabled", "^$"},
 		{"s3", 501, "NotImplemented", "Encryption is not configured", "leave out ssetype"},

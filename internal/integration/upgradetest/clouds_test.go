@@ -27,26 +27,30 @@ func TestNightlyCloudsShareProofs(t *testing.T) {
 			d := backends.Named(name).New(t, backends.Config{})
 			shareProof(t, d, tools[before], tools[now])
 			shareProof(t, d, tools[now], tools[before])
+			if name == "s3" || name == "azblob" {
+				shareMisspelledEndpoint(t, d.URL, tools)
+			}
 		})
 	}
-	t.Run("endpoint-names-the-bucket", func(t *testing.T) {
-		sound := backends.Named("s3").New(t, backends.Config{}).URL
-		twice := sound + "/test-locks"
-		expect := func(code int, text string, v version, args ...string) {
-			t.Helper()
-			cmd := exec.CommandContext(t.Context(), tools[v], args...)
-			out, _ := cmd.CombinedOutput()
-			require.Equal(t, code, cmd.ProcessState.ExitCode(), "%s", out)
-			require.Contains(t, string(out), text)
-		}
-		expect(69, "remove the name", now, "run", "--backend", twice, "a", "--", "true")
-		advised := strings.Replace(sound, "/?", "/test-locks/distlock?", 1)
-		for _, url := range []string{twice, advised} {
-			expect(1, "held", before, "run", "--backend", twice, "a", "--", tools[now], "run", "--try", "--backend", url, "a", "--", "true")
-			expect(0, "", now, "run", "--backend", url, "a", "--", "true")
-		}
-		expect(1, `the prefix "test-locks/distlock/"`, now, "doctor", "--backend", twice)
-	})
+}
+
+// shareMisspelledEndpoint adds the bucket's name to the endpoint, with which the URL sound ends.
+func shareMisspelledEndpoint(t *testing.T, sound string, tools map[version]string) {
+	twice := sound + "/test-locks"
+	expect := func(code int, text string, v version, args ...string) {
+		t.Helper()
+		cmd := exec.CommandContext(t.Context(), tools[v], args...)
+		out, _ := cmd.CombinedOutput()
+		require.Equal(t, code, cmd.ProcessState.ExitCode(), "%s", out)
+		require.Contains(t, string(out), text)
+	}
+	expect(69, "remove the name", now, "run", "--backend", twice, "a", "--", "true")
+	advised := strings.Replace(sound, "/?", "/test-locks/distlock?", 1)
+	for _, url := range []string{twice, advised} {
+		expect(1, "held", before, "run", "--backend", twice, "a", "--", tools[now], "run", "--try", "--backend", url, "a", "--", "true")
+		expect(0, "", now, "run", "--backend", url, "a", "--", "true")
+	}
+	expect(1, `the prefix "test-locks/distlock/"`, now, "doctor", "--backend", twice)
 }
 
 // shareProof lets one tool test a new endpoint. The other must then get a lock in three requests.

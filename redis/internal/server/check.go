@@ -299,7 +299,7 @@ func (h *HealthCheck) checkMessages(ctx context.Context, p *Provider) error {
 	defer sub.Close()
 	refused := func(what string, err error) error {
 		if goredis.IsPermissionError(err) {
-			h.Warnf("%s is not permitted, so waiters poll; grant the channels %s*", what, p.channel(""))
+			h.Warnf("%s is not permitted, so waiters poll; grant the channels %s* and that command", what, p.channel(""))
 			return nil
 		}
 		// Locks have just worked, and proxies have their own texts for a command that they lack.
