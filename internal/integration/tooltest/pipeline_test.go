@@ -4,8 +4,10 @@ package tooltest
 
 import (
 	"os"
+	"os/exec"
 	"regexp"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -21,11 +23,14 @@ func TestRecipeForAPipeline(t *testing.T) {
 	require.Len(t, blocks, 3)
 	const acquire, check, release = 0, 1, 2
 	url := backends.Named("s3").Shared(t)
+	script := func(dir string, block int) *exec.Cmd {
+		cmd := shell(t, dir, "set -e\n"+blocks[block][1])
+		cmd.Env = append(cmd.Env, "DISTLOCK_URL="+url, "LOCK="+dir+"/lock")
+		return cmd
+	}
 	step := func(dir string, block int, succeeds bool) {
 		t.Helper()
-		cmd := shell(t, dir, "set -e\n"+blocks[block][1])
-		cmd.Env = append(cmd.Env, "DISTLOCK_URL="+url)
-		out, err := cmd.CombinedOutput()
+		out, err := script(dir, block).CombinedOutput()
 		require.Equal(t, succeeds, err == nil, "%v: %s", err, out)
 	}
 	first := t.TempDir()
@@ -38,12 +43,29 @@ func TestRecipeForAPipeline(t *testing.T) {
 	step(second, acquire, true)
 	step(first, check, false)
 	step(first, release, false)
+	step(second, acquire, false) // A repeated step starts no second holder.
 	step(second, check, true)
+
+	cancelled := t.TempDir()
+	await := func(file string) {
+		t.Helper()
+		require.Eventually(t, func() bool {
+			_, err := os.Stat(cancelled + "/lock/" + file)
+			return err == nil
+		}, 2*time.Minute, 20*time.Millisecond)
+	}
+	waiting := script(cancelled, acquire)
+	require.NoError(t, waiting.Start())
+	await("log")
+	require.NoError(t, waiting.Process.Kill())
+	require.Error(t, waiting.Wait())
+	step(cancelled, release, false)
+
 	step(second, release, true)
 	step(second, check, false)
+	await("exit")
 	run(t, url, 0, "run", "--try", "deploy", "--", "true")
 
 	url += "&misspelled=1"
-	step(second, acquire, false)
-	step(second, release, false)
+	step(t.TempDir(), acquire, false)
 }

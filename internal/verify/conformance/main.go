@@ -1,5 +1,7 @@
+//go:build unix
+
 // Conformance runs the suite of core/locktest against the backend in DISTLOCK_URL, below a fresh prefix, and prints a
-// report without secrets. It exits with 1 if a case fails, and with 2 if the suite cannot start.
+// report without secrets. It exits with 1 if a case fails, and with 2 if the suite cannot start or is stopped.
 //
 // It uses the caller's own login and network. That is why it is a program: no "go test" starts it by accident.
 package main
@@ -12,7 +14,9 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"strings"
+	"syscall"
 	"time"
 
 	_ "github.com/go-sql-driver/mysql" // for mysql: URLs
@@ -31,7 +35,9 @@ func main() {
 	}
 	cases := flag.String("run", "", "only the cases that match GROUP/CASE, as for go test")
 	flag.Parse()
-	passed, err := run(context.Background(), os.Getenv("DISTLOCK_URL"), *cases)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	passed, err := run(ctx, os.Getenv("DISTLOCK_URL"), *cases)
+	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "conformance:", err)
 		os.Exit(2)
@@ -50,7 +56,11 @@ func run(ctx context.Context, url, cases string) (passed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	fmt.Fprintf(os.Stderr, "Testing in %s. The whole suite sends about %d requests, and takes 3 to 20 minutes.\n", s.place, requests)
+	fmt.Fprintf(os.Stderr, "Testing in %s. The whole suite sends about %d requests in a few minutes.\n"+
+		"Under the write limit of Cloud Storage or R2, it sends more and can take an hour.\n", s.place, requests)
+	if s.readOnly {
+		fmt.Fprintln(os.Stderr, "To test values and jobs too, create the schema distlock_test, and add token_sequence=distlock_test.token to the URL.")
+	}
 	r := &report{options: s.options, selection: cases, began: time.Now()}
 	if err := check(ctx, s.url, r); err != nil {
 		r.refusal = core.Explain(err).Class
@@ -70,18 +80,24 @@ func run(ctx context.Context, url, cases string) (passed bool, err error) {
 	suite.Env = append(os.Environ(), suiteVariable+"="+s.url)
 	suite.Stdout = log
 	suite.Stderr = log
+	suite.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Its children would go on sending billed requests.
+	suite.Cancel = func() error { return syscall.Kill(-suite.Process.Pid, syscall.SIGKILL) }
+	fmt.Fprintf(os.Stderr, "The log is %s. Unlike the report, it may name your hosts.\n", log.Name())
 	r.succeeded = suite.Run() == nil
 	output, err := os.ReadFile(log.Name())
 	if err != nil {
 		return false, err
 	}
 	r.count(string(output))
-	fmt.Fprintf(os.Stderr, "You can now delete what is left in %s.\nThe log %s may name your hosts. This report does not:\n\n", s.place, log.Name())
+	fmt.Fprintf(os.Stderr, "You can now delete what is left in %s.\n\n", s.place)
 	r.print(os.Stdout)
-	return r.passed(), nil
+	if r.succeeded && len(r.cases) == 0 {
+		return false, errors.New("no case matches; try a group such as Lock, Names or Jobs")
+	}
+	return r.passed(), context.Cause(ctx)
 }
 
-// check does what distlock doctor does, so that a wrong login fails once and not in every case.
+// check connects once, so that a wrong login fails once and not in every case.
 func check(ctx context.Context, url string, r *report) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
@@ -101,9 +117,6 @@ func check(ctx context.Context, url string, r *report) error {
 	if err != nil {
 		return err
 	}
-	r.server = found.Facts["version"]
-	for _, warning := range found.Warnings {
-		fmt.Fprintf(os.Stderr, "warning: %q\n", warning)
-	}
+	r.server, _, _ = strings.Cut(found.Facts["version"], " (") // A comment may name a host.
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -88,10 +89,32 @@ func TestRunStaysBelowItsPrefix(t *testing.T) {
 	defer proxy.Close()
 	url := strings.Replace(d.URL, d.Addrs[0], proxy.Addr(), 1)
 	require.Contains(t, conformance(t, url, 0, "-run=Names/kinds"), "1 passed, 0 failed")
-	require.Contains(t, conformance(t, url, 1, "-run=misspelled"), "FAILED")
+	require.Contains(t, conformance(t, url, 2, "-run=misspelled"), "FAILED")
 	require.Contains(t, conformance(t, strings.Replace(url, "@", "x@", 1), 2), "check    denied")
 	denied.Store(true)
 	require.Contains(t, conformance(t, url, 1, "-run=Names/kinds"), "failed   Names/kinds-are-different")
+}
+
+// Each process of the suite gets a request that is never answered, and that ends with the process.
+func TestStoppedRunEndsItsProcesses(t *testing.T) {
+	d := backends.Named("s3").New(t, backends.Config{})
+	var pending atomic.Int64
+	proxy := faultproxy.StartHTTP(d.Addrs[0], func(r *http.Request) faultproxy.HTTPFault {
+		if strings.Contains(r.URL.Path, "locktest") {
+			pending.Add(1)
+			defer pending.Add(-1)
+			<-r.Context().Done()
+		}
+		return faultproxy.HTTPFault{}
+	})
+	defer proxy.Close()
+	cmd := exec.Command(os.Args[0])
+	cmd.Env = append(os.Environ(), asProgram+"=1", "DISTLOCK_URL="+strings.Replace(d.URL, d.Addrs[0], proxy.Addr(), 1), "TMPDIR="+t.TempDir())
+	require.NoError(t, cmd.Start())
+	assert.Eventually(t, func() bool { return pending.Load() > 3 }, 2*time.Minute, 10*time.Millisecond)
+	require.NoError(t, cmd.Process.Signal(os.Interrupt))
+	require.ErrorContains(t, cmd.Wait(), "exit status 2")
+	require.Eventually(t, func() bool { return pending.Load() == 0 }, time.Minute, 100*time.Millisecond)
 }
 
 // One case shows that the fresh place of each backend works. Each backend's own tests run all cases.

@@ -1,3 +1,5 @@
+//go:build unix
+
 package main
 
 import (
@@ -17,9 +19,10 @@ import (
 
 // A scope is a part of the user's backend that nothing else uses.
 type scope struct {
-	url     string   // with secrets
-	place   string   // where the suite writes, for the user
-	options []string // the names of the user's parameters
+	url      string   // with secrets
+	place    string   // where the suite writes, for the user
+	options  []string // the names of the user's parameters
+	readOnly bool     // PostgreSQL has no schema in which the suite may store values
 }
 
 // parse splits a URL or a connection string of any backend.
@@ -60,6 +63,7 @@ func newScope(url, id string) (s scope, err error) {
 		}
 	}
 	s.place, err = move(u, id)
+	s.readOnly = u.Query.Has("no_create")
 	s.url = u.Encode()
 	return s, err
 }
@@ -98,7 +102,7 @@ func move(u *lockurl.URL, id string) (place string, err error) {
 		}
 		set("token_sequence", table+".missing")
 		set("no_create", "true")
-		return set("namespace", namespace) + " (to test values and jobs too, create a schema distlock_test and add token_sequence=distlock_test.token)", nil
+		return set("namespace", namespace), nil
 	case "kubernetes", "k8s":
 		if own := u.Query.Get("namespace"); strings.HasPrefix(own, "distlock-test") {
 			return set("namespace", own), nil
