@@ -20,6 +20,7 @@ type cloudStore struct {
 	ahead    time.Duration         // its clock, of the local one
 	failure  atomic.Pointer[error] // of each request, or nil
 	requests atomic.Int64
+	reading  time.Duration // how long Read takes
 	listing  time.Duration // how long List takes
 }
 
@@ -52,6 +53,9 @@ func (c *cloudStore) failFor(d time.Duration, err error) {
 }
 
 func (c *cloudStore) Read(ctx context.Context, key string) (record.Record, error) {
+	if c.reading > 0 {
+		time.Sleep(c.reading)
+	}
 	r, _ := c.records.Read(ctx, key)
 	r.Now = r.Now.Add(c.ahead)
 	return r, c.send()
@@ -194,6 +198,19 @@ func TestMeteredListingEnds(t *testing.T) {
 			began := time.Now()
 			if _, err := p.List(ctx, ""); !errors.Is(err, c.want) || time.Since(began) != c.after {
 				t.Errorf("%s: %v after %v", name, err, time.Since(began))
+			}
+		})
+	}
+}
+
+func TestOnlyASlowRefusalPreventsAListing(t *testing.T) {
+	denied := errclass.New(core.Denied, errors.New("403"), "")
+	for reading, want := range map[time.Duration]error{time.Second: nil, 5 * time.Second: denied} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &cloudStore{records: new(recordtest.Memory), reading: reading}
+			s.failure.Store(&denied)
+			if _, err := open(t, meteredCloud{s}, record.Options{}).List(t.Context(), ""); !errors.Is(err, want) {
+				t.Errorf("after %v: %v", reading, err)
 			}
 		})
 	}

@@ -56,10 +56,8 @@ func (in *inspector) listPrefix(ctx context.Context, prefix string) (all []core.
 	if err := in.p.engine.Usable(ctx); err != nil || !ok {
 		return nil, driver.OpError("inspect", "", cmp.Or(err, unavailable(errors.ErrUnsupported)))
 	}
-	if in.p.metering.enabled { // A read notices a silent server much sooner than a listing does.
-		if _, err := in.p.readWithRetries(ctx, sweepKey); errclass.IsTransient(err) {
-			return nil, driver.OpError("inspect", "", err)
-		}
+	if err := in.reach(ctx); err != nil {
+		return nil, driver.OpError("inspect", "", err)
 	}
 	for _, kind := range kinds {
 		for _, letter := range []string{string(kind[:1]), strings.ToUpper(string(kind[:1]))} {
@@ -79,6 +77,20 @@ func (in *inspector) listPrefix(ctx context.Context, prefix string) (all []core.
 	})
 	slices.SortFunc(all, driver.CompareStatus)
 	return all, nil
+}
+
+// reach reads from a metered store, which waits for the login, and notices a silent server much sooner than a listing does.
+// It ignores a quick refusal, because a login may be allowed to list and no more.
+func (in *inspector) reach(ctx context.Context) error {
+	if !in.p.metering.enabled {
+		return nil
+	}
+	began := time.Now()
+	_, err := in.p.readWithRetries(ctx, sweepKey)
+	if errclass.IsTransient(err) || time.Since(began) >= usualTimeout {
+		return err
+	}
+	return nil
 }
 
 // list calls the store's List. On a metered store that takes many requests, which the store repeats itself.

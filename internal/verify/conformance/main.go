@@ -57,7 +57,7 @@ func run(ctx context.Context, url, cases string) (passed bool, err error) {
 		return false, err
 	}
 	fmt.Fprintf(os.Stderr, "Testing in %s. The whole suite sends about %d requests in a few minutes.\n"+
-		"Under the write limit of Cloud Storage or R2, it sends more and can take an hour.\n", s.place, requests)
+		"Under the write limit of Cloud Storage or R2, it sends twice as many and can take an hour.\n", s.place, requests)
 	if s.readOnly {
 		fmt.Fprintln(os.Stderr, "To test values and jobs too, create the schema distlock_test, and add token_sequence=distlock_test.token to the URL.")
 	}

@@ -96,7 +96,8 @@ func TestRunStaysBelowItsPrefix(t *testing.T) {
 }
 
 // Each process of the suite gets a request that is never answered, and that ends with the process.
-func TestStoppedRunEndsItsProcesses(t *testing.T) {
+func TestNightlyStoppedRunEndsItsProcesses(t *testing.T) {
+	locktest.Nightly(t)
 	d := backends.Named("s3").New(t, backends.Config{})
 	var pending atomic.Int64
 	proxy := faultproxy.StartHTTP(d.Addrs[0], func(r *http.Request) faultproxy.HTTPFault {
