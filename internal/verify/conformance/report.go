@@ -75,6 +75,6 @@ func (r *report) print(w io.Writer) {
 
 // commit returns that of the clone in which the program runs.
 func commit() string {
-	out, _ := exec.Command("git", "rev-parse", "HEAD").Output() //nolint:noctx // It reads one file.
+	out, _ := exec.Command("git", "rev-parse", "HEAD").Output()
 	return cmp.Or(strings.TrimSpace(string(out)), "unknown")
 }
