@@ -52,6 +52,9 @@ func (s Schedule) fleetStyle(p plan) fleetStyle {
 // processes come one after the other, and each wants the whole object. The history shows that none gets it
 // before the crash. Afterwards one must get it in time.
 func (sim *simulation) runFleet() {
+	if sim.Backend == Inexact && sim.Kind == history.Semaphore {
+		sim.clearGate()
+	}
 	r := sim.rng(7, 0)
 	var doomed []*node
 	for i := range 1 + r.IntN(4) {
@@ -95,6 +98,17 @@ func (sim *simulation) runFleet() {
 		}
 	}
 	sim.failf("short-lived processes that %s have not got the object %v after a crash", sim.fleet, time.Since(crashed))
+}
+
+// clearGate outwaits a node that has crashed with the semaphore's gate. Its lease may be longer than those of the fleet,
+// and with inexact clocks it lasts until somebody has watched it.
+func (sim *simulation) clearGate() {
+	ctx, cancel := context.WithTimeout(context.Background(), 3*longLease)
+	defer cancel()
+	gate := sim.alive()[0].lock(false).(core.Gated).Gate()
+	if err := core.Do(ctx, gate, func(context.Context) error { return nil }); err != nil {
+		sim.failf("in the end the gate is not free: %v", err)
+	}
 }
 
 // timeToFree returns how long after the crash of that many nodes a process of the fleet may still fail.
