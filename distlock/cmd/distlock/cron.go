@@ -98,7 +98,7 @@ Exit codes (with --run, those of distlock run):
 	f.BoolVar(&c.Options.System, "system", false, "FILE has a user before each command, as /etc/crontab has")
 	f.BoolVar(&c.Prune, "prune", false, "FILE is the only crontab of the namespace: retire the jobs of lines that it lacks")
 	f.BoolVar(&c.Verbose, "verbose", false, "also log the due times that other hosts run")
-	f.BoolVar(&c.Passthrough, "passthrough-logs", false, "pass the output of commands on unchanged, instead of logging each line")
+	f.BoolVar(&c.Passthrough, "passthrough-logs", false, "print the output of commands without a prefix, instead of logging each line")
 	f.AddGoFlagSet(c.Options.Defaults.Flags())
 	return cmd
 }

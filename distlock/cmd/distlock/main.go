@@ -6,11 +6,9 @@
 // Run it without arguments for its commands, and each with --help. It excludes
 // every program that uses the library with the same name and backend.
 //
-// The help of each command lists its flags and exit codes. [The manual] has examples, and
-// [a second page] covers rarer cases.
+// The help of each command lists its flags and exit codes. [The manual] has examples.
 //
 // [The manual]: https://github.com/distlock/distlock-go/blob/main/docs/cli.md
-// [a second page]: https://github.com/distlock/distlock-go/blob/main/docs/cli-details.md
 package main
 
 import (

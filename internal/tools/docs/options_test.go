@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/option"
 )
 
@@ -25,6 +27,9 @@ func TestCommonOptions(t *testing.T) {
 			value, limits = short(f.Default), short(f.Min)+" to "+short(f.Max)+" "
 		case f.Min > 0:
 			value, limits = short(f.Default), "at least "+short(f.Min)+" "
+		}
+		if slices.Contains([]core.Option{"Lease", "Poll", "ClockSkew"}, f.Name) {
+			value = "see above" // TestTableOfDefaults checks these for each backend.
 		}
 		table += fmt.Sprintf("| `%s` | `%s` | %s | %s| %s |\n", f.Name.Param(), string(f.Name), value, limits, f.Description)
 	}
