@@ -47,7 +47,7 @@ func (s *Settings) Flags() *flag.FlagSet {
 	length(&s.MaxTime, "max-time", "end a command when it has run for `DURATION` (default: no limit)")
 	length(&s.KillAfter, "kill-after", "send SIGKILL `DURATION` after SIGTERM, at --max-time or after a job has failed")
 	length(&s.RetryDelay, "retry-delay", "wait `DURATION` after a failed attempt, then try again on this host or another")
-	length(&s.Grace, "grace", "a job is overdue `DURATION` after a due time without a run (default: 5m, or the whole period of @every)")
+	length(&s.Grace, "grace", "a job is overdue `DURATION` after a due time without a run (default: 5m, or the whole period of an @every that divides a minute, an hour or a day)")
 	f.Func("catch-up", "start a due time at most `DURATION` late; 0 also skips it while the last run goes on; takeovers and waits for the backend have no limit (default: until the next one)", func(text string) error {
 		d, err := duration.Parse(text)
 		if d < 0 {
