@@ -84,7 +84,7 @@ func (s unsupportedTermsSemaphore) Limit() int { return s.limit }
 //
 // The hold ends like that of a dead process with the lease d, which can be later:
 //   - On etcd, each election or restart begins the time anew.
-//   - On Kubernetes and MongoDB, another provider's attempt may be refused for the option ClockSkew longer. Its
+//   - On a backend with the option ClockSkew, another provider's attempt may be refused for that much longer. Its
 //     Acquire may wait for all of d, even long after the end.
 //   - A server that grants nothing for a lease after a restart or an eviction refuses HoldFor for d.
 //
