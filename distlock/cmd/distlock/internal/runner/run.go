@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/bucket"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
@@ -51,6 +52,7 @@ type Run struct {
 	running   time.Time      // the slot for which the command runs, in Zone
 	attempt   int            // the number of that run among the attempts at its slot
 	reached   bool           // the backend has replied, so a failure to connect is an outage
+	renewals  renewalNotice  // warns before the lock is lost
 	restarter core.Restarter // also knows whether the run has found its lock held, and so waits out a mistake
 }
 
@@ -221,6 +223,12 @@ func (r *Run) observe(ctx context.Context, e distlock.Event) {
 	}
 	if errors.Is(e.Err, file.ErrLocalLocks) {
 		output.Warn(e.Err)
+	}
+	if e.Type == distlock.EventDegraded && errors.Is(e.Err, bucket.ErrEndpointNamesBucket) {
+		output.Warn(e.Err)
+	}
+	if r.renewals.isDue(e) {
+		output.Warnf("the lease of %s cannot be renewed, so the lock may soon be lost: %w", output.QuoteName(r.Name), e.Err)
 	}
 	if report, ok := ctx.Value(outageKey{}).(func(error)); ok && e.Type == distlock.EventWaiting {
 		report(e.Err)
