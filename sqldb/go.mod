@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20261231112330-993abf9d29df
+require github.com/distlock/distlock-go/core v0.0.0-20261231203431-6125ad5b8463
