@@ -170,3 +170,22 @@ func TestPingURLThatHidesFailuresIsLoggedOnce(t *testing.T) {
 		})
 	}
 }
+
+// A status reads the record and then what is done. If a whole run comes in between, it sees what Once leaves.
+func TestPruneSparesAJobThatHasJustRun(t *testing.T) {
+	simulate(t, func(t *testing.T, s *site) {
+		s.start("# distlock: a\n@every 1h true\n").stop()
+		s.after(time.Hour)
+		if err := distlock.Once(t.Context(), s.monitor.NewLock("a"), time.Now().Truncate(time.Hour), func(context.Context) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+		s.prune = true
+		s.start("@daily other\n")
+		if s.after(time.Hour); s.jobs()["a"].Retired {
+			t.Error("the job was retired before it missed a due time")
+		}
+		if s.after(59 * time.Minute); !s.jobs()["a"].Retired {
+			t.Error("the job is about to be overdue")
+		}
+	})
+}

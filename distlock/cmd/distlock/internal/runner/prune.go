@@ -161,6 +161,8 @@ func (p *pruner) timeLeft(job distlock.JobStatus) (left time.Duration, unwanted 
 		return 0, false
 	case isFormer && cannotHaveMoved && !job.Healthy(): // No run will cure the failure of a line that is gone.
 		return 0, true
+	case job.NextDue.IsZero() && !job.OverdueAt.IsZero(): // A slot was done after the record was read.
+		return time.Until(job.OverdueAt) - pruneInterval, true
 	}
 	halfGrace := job.OverdueAt.Sub(job.NextDue) / 2
 	return time.Until(job.NextDue.Add(halfGrace)), true
