@@ -70,6 +70,7 @@ func (sim *simulation) runGroup() {
 	}
 	g.prepareIncident()
 	g.runIncident()
+	time.Sleep(10 * time.Second) // The incident may end with a crash, whose requests hang until their timeout.
 	for _, m := range g.members {
 		m.leave()
 	}
