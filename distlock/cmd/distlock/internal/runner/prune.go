@@ -156,6 +156,10 @@ func (p *pruner) timeLeft(job distlock.JobStatus) (left time.Duration, unwanted 
 	cannotHaveMoved := isOnlyCrontab || hasLine // to another crontab
 	// An old runner must not hide the failure of a line that the next deployment, or a rollback, has added.
 	isFormer := !job.Since.After(p.changed) && job.LastRun != nil && job.LastRun.Start.Before(p.changed.Add(rollout))
+	// The record has whole seconds. Without --prune nobody would undo a wrong retirement, so a tie keeps the alert.
+	if !p.all && job.Since.Unix() == p.changed.Unix() {
+		isFormer = false
+	}
 	switch {
 	case inactive, on, !dropped && !isOnlyCrontab:
 		return 0, false

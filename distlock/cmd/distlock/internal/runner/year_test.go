@@ -259,3 +259,19 @@ func TestRollbackWithinASecondRetiresAFailedLine(t *testing.T) {
 		}
 	})
 }
+
+func TestRollbackWithinASecondKeepsTheAlertOfARestoredLine(t *testing.T) {
+	simulate(t, func(t *testing.T, s *site) {
+		const broken = "# distlock: broken\n0 2 * * * false\n"
+		first := s.start(broken)
+		s.after(3 * time.Hour)
+		first.stop()
+		turnedOff := s.start("# distlock: broken\n" + impossible + " false\n")
+		s.start(broken)
+		s.after(2 * time.Minute)
+		turnedOff.stop()
+		if job := s.jobs()["broken"]; job.Healthy() {
+			t.Errorf("the job raises no alert: %+v", job)
+		}
+	})
+}
