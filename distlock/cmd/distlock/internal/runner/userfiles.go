@@ -43,14 +43,15 @@ func (s source) accountOf(path string) string {
 // userOf returns the user as whom all lines of a file run, or "" for an ordinary file. A runner that is not root
 // cannot change users, so it runs every file itself.
 //
-// In a directory the name counts even if the host lacks that account, so that the file of a deleted user is refused
-// and does not run as root. A single file, such as /etc/crontabs/app, was chosen by the operator.
+// A file that is named after no account, such as /etc/crontabs/app, is an ordinary one, with a warning. In a directory
+// it must be root's for that, so that a user's own file never runs as root when the lookup of that user fails.
 func (c *Cron) userOf(path string) string {
 	name := c.source.accountOf(path)
 	if name == "" || os.Geteuid() != 0 || name == "root" {
 		return ""
 	}
-	if c.source.isDir || c.Options.Host.HasUser(name) {
+	belongsToAUser := c.source.isDir && othersMayWrite(path)
+	if belongsToAUser || c.Options.Host.HasUser(name) {
 		return name
 	}
 	return ""
