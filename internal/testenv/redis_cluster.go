@@ -65,10 +65,16 @@ func StartRedisCluster(ctx context.Context, cfg RedisClusterConfig) (*RedisClust
 }
 
 // form joins independent nodes into one cluster.
+//
+// Each node gets its own epoch before it meets another. Nodes with equal epochs keep changing them for seconds. If a master
+// dies meanwhile, its replica may know an older epoch than the voters do, and then never wins an election.
 func (c *RedisCluster) form(ctx context.Context, replicas int) error {
 	const slots = 16384
 	for i, node := range c.Nodes {
 		err := node.withClient(func(client *redis.Client) error {
+			if err := client.Do(ctx, "cluster", "set-config-epoch", i+1).Err(); err != nil {
+				return err
+			}
 			if err := client.ClusterMeet(ctx, "127.0.0.1", fmt.Sprint(c.Nodes[0].Port())).Err(); err != nil {
 				return err
 			}
