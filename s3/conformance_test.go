@@ -1,10 +1,13 @@
 package s3
 
 import (
+	"bytes"
 	"crypto/rand"
+	"io"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -12,8 +15,24 @@ import (
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
 
+// Unlike S3, versitygw 1.8.0 lets a write pass between the condition of a delete and the deletion. So a proxy sends
+// each delete alone. The server still tests the condition.
 func TestConformanceS3(t *testing.T) {
-	recordtest.RunURL(t, Scheme(), serverURL(t).String()+"&lease=15s&poll=50ms")
+	var mu sync.RWMutex
+	recordtest.RunURL(t, Scheme(), behind(t, func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+		body, err := io.ReadAll(r.Body) // A client that the suite has paused must not keep the mutex.
+		if err != nil {
+			panic(http.ErrAbortHandler)
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		turn := mu.RLocker()
+		if r.Method == http.MethodDelete {
+			turn = &mu
+		}
+		turn.Lock()
+		defer turn.Unlock()
+		server.ServeHTTP(w, r)
+	})+"&lease=15s&poll=50ms")
 }
 
 // serverURL returns the URL of a new prefix on the test server, with characters that need escaping.
