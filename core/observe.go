@@ -225,7 +225,7 @@ const (
 // kind, name, shared, token, slot, attempt, listed, running, failing, duration and err, where the event has them.
 //
 // Events that need attention have the level Error: lost, abandoned, give_back_failed,
-// limit_mismatch, job_failed and job_timed_out. Warn is for degraded, recovered, renew_failed,
+// limit_mismatch, job_failed, job_timed_out and job_given_up. Warn is for degraded, recovered, renew_failed,
 // probe_failed, an unconfirmed release, an acquire that waits or fails because the backend is
 // unavailable, and the other events of jobs but for these: job_started and job_succeeded have the
 // level Info, and job_skipped has Debug if a punctual start finds the job done or running. All others

@@ -59,7 +59,7 @@
 //
 // The plugin's credentials are kept until they expire or are rejected. Close kills a plugin that
 // still runs. A plugin that cannot prompt on a terminal is also killed after 5 minutes, or after
-// the lease if that is longer. The certificate authority is read once.
+// the lease if that is longer.
 //
 // # Errors
 //

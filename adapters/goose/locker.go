@@ -47,7 +47,7 @@
 // for the locks.
 //
 // Unlike the lockers of goose, a Locker works for every database, also behind a pooler in
-// transaction mode. Its waiters are woken when the lock is free, and it reports a lost lock.
+// transaction mode. It also reports a lost lock.
 //
 // # When the lock is lost
 //

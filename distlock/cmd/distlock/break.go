@@ -24,7 +24,8 @@ all other locks of that session too. It lists them before it asks, and in the
 result. There NAME may be a key as distlock ls prints it, such as "key 42".
 
 break shows the holders and asks for confirmation, and spares any holder that
-came after the question. Without a terminal it needs --yes.
+came after the question. Without a terminal it needs --yes, which ends any
+current hold.
 
 Exit codes:
   0    the holds were ended, or there were none

@@ -59,7 +59,8 @@ Seven time fields begin with the second and end with the year. The days take L,
 LW, 15W, 5L and 5#2. A date that does not exist turns a line off. @reboot runs on
 each host when its runner starts. "@every 10s" is a period on the clock, and the
 current one is due; a time that divides no minute, hour or day counts from 1970.
-Six time fields, a bare % and days such as "*/2 * mon" need --dialect.
+Six time fields, a bare % and days such as "*/2 * mon" need --dialect, unless
+FILE has users.
 RANDOM_DELAY and ~ are errors. FILE may have 1 MiB and 10,000 jobs.
 
 A new job first runs at its next due time. A known job whose last due time is not

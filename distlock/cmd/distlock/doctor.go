@@ -39,8 +39,8 @@ The main checks are:
   RedLock     the same for each server; servers that are down or do not vote yet,
               that forget votes in a crash, or whose clocks differ
 ` + catalogHelp(doctorHelp) + `
-Like any first lock, doctor may create the lock directory, the table, or the
-token sequence on PostgreSQL. It never begins the pause of failover=. The line
+doctor may create the lock directory, the table, or the token sequence
+on PostgreSQL. It never begins the pause of failover=. The line
 "failover" says whether a failover can give two holders, and under which
 conditions that doctor cannot check. doctor never shows a password.
 
