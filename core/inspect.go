@@ -12,8 +12,8 @@ import (
 	"github.com/distlock/distlock-go/core/internal/runrecord"
 )
 
-// A Kind is one of the three primitives. Objects of different kinds never
-// exclude each other, whatever their names.
+// A Kind is one of the three primitives. Objects of different kinds do not
+// exclude each other, unless PostgreSQL is set to use the keys of another library.
 type Kind string
 
 // The kinds.

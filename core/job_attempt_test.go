@@ -488,3 +488,65 @@ func TestJobDoesNotStartUnderALostLock(t *testing.T) {
 		}
 	})
 }
+
+func writesRunRecord(m memory.Message) bool {
+	return m.Op == memory.OpWriteWord && strings.HasPrefix(m.Name, "\x00distlock\x00run:")
+}
+
+func TestStartWhoseReplyIsLostIsRecordedOnce(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		expectError(t, f.daily("a", core.JobOptions{}).Run(t.Context(), succeed), nil)
+		time.Sleep(3 * 24 * time.Hour)
+		repaired := time.Now().Add(time.Minute)
+		f.fault = func(_ context.Context, m memory.Message) error {
+			if writesRunRecord(m) && m.Reply && time.Now().Before(repaired) {
+				return errors.New("down")
+			}
+			return nil
+		}
+		job := f.daily("b", core.JobOptions{})
+		var token uint64
+		expectError(t, job.Run(t.Context(), func(ctx context.Context) error {
+			token = core.HandleFromContext(ctx).Token()
+			return nil
+		}), nil)
+		run := expectHistory(t, job, "b succeeded", "a succeeded")[0]
+		if run.Attempt != 1 || run.Missed != 2 || run.Token != token || !run.Deadline.IsZero() {
+			t.Errorf("the run with the token %d is recorded as %+v", token, run)
+		}
+	})
+}
+
+func TestEndThatCannotBeRecordedIsReported(t *testing.T) {
+	inFleet(t, func(t *testing.T, f *fleet) {
+		var ran atomic.Bool
+		f.fault = func(_ context.Context, m memory.Message) error {
+			if writesRunRecord(m) && ran.Load() {
+				return fs.ErrPermission
+			}
+			return nil
+		}
+		expectError(t, f.daily("a", core.JobOptions{}).Run(t.Context(), func(context.Context) error {
+			ran.Store(true)
+			return nil
+		}), nil)
+		expectError(t, f.expectEvents("started not_recorded succeeded")[1].Err, fs.ErrPermission)
+	})
+}
+
+func TestRunThatAShutdownEndsIsTakenOverOrGivenUp(t *testing.T) {
+	for gap, want := range map[time.Duration]string{time.Minute: "started succeeded started succeeded", time.Hour + time.Minute: "given_up missed started succeeded"} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			noCatchUp := core.JobOptions{CatchUp: -1}
+			time.Sleep(30 * time.Minute)
+			stop := startLoop(t, f.hourly("a", noCatchUp), workTenMinutes)
+			time.Sleep(35 * time.Minute)
+			stop()
+			f.expectEvents("started failed")
+			time.Sleep(gap)
+			defer startLoop(t, f.hourly("b", noCatchUp), succeed)()
+			time.Sleep(time.Hour)
+			f.expectEvents(want)
+		})
+	}
+}

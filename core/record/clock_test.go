@@ -192,3 +192,17 @@ func TestTryOutlastsALogin(t *testing.T) {
 		}
 	})
 }
+
+// A timelessStore leaves out Record.Now.
+type timelessStore struct{ record.Store }
+
+func (timelessStore) Read(context.Context, string) (record.Record, error) {
+	return record.Record{}, nil
+}
+
+func TestStoreWithoutAClockIsRefused(t *testing.T) {
+	p := open(t, timelessStore{new(recordtest.Memory)}, record.Options{})
+	if _, err := p.Inspect(t.Context(), "a"); !errors.Is(err, core.ErrUnavailable) {
+		t.Errorf("got %v", err)
+	}
+}

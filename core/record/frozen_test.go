@@ -215,3 +215,16 @@ func TestOnlyASlowRefusalPreventsAListing(t *testing.T) {
 		})
 	}
 }
+
+func TestReleaseNamesNoFailureThatALaterOneHasReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		denied := errclass.New(core.Denied, errReset, "")
+		s := &cloudStore{records: new(recordtest.Memory)}
+		h := acquire(t, open(t, meteredCloud{s}, record.Options{}).NewLock("a"))
+		s.failFor(2*time.Second, errSlowDown)
+		time.AfterFunc(ms, func() { s.failure.Store(&denied) })
+		if err := h.Release(t.Context()); !errors.Is(err, denied) || errors.Is(err, errSlowDown) {
+			t.Errorf("got %v", err)
+		}
+	})
+}

@@ -198,3 +198,24 @@ func TestATimeoutOfTheStoreSaysWhatToCheck(t *testing.T) {
 		t.Errorf("the class is %q, and the fix %q", e.Class, e.Fix)
 	}
 }
+
+func TestClockSampleCountsUpToItsMaximumAge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c storeClock
+		c.addSample(time.Now(), time.Now(), time.Now())
+		time.Sleep(time.Second)
+		for maxAge, want := range map[time.Duration]bool{time.Second: true, time.Second - 1: false} {
+			if _, ok := c.bounds(maxAge); ok != want {
+				t.Errorf("with a maximum of %v: got %v", maxAge, ok)
+			}
+		}
+	})
+}
+
+func TestLongRequestLeavesNoContextBehind(t *testing.T) {
+	g := requestGroup{ctx: t.Context()}
+	ctxErr, _ := longRequest(t.Context(), &g, func(ctx context.Context) (func() error, error) { return ctx.Err, nil })
+	if ctxErr() == nil {
+		t.Error("the context of the work has not ended, so the caller's context still refers to it")
+	}
+}

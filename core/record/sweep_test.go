@@ -130,3 +130,21 @@ func TestGC(t *testing.T) {
 		}
 	})
 }
+
+// A sweepCounter counts the calls of Sweep.
+type sweepCounter struct {
+	*recordtest.Memory
+	sweeps int
+}
+
+func (s *sweepCounter) Sweep(ctx context.Context, below uint64) (int, error) {
+	s.sweeps++
+	return s.Memory.Sweep(ctx, below)
+}
+
+func TestSweepWithoutAbandonedRecordsDeletesOnce(t *testing.T) {
+	store := &sweepCounter{Memory: new(recordtest.Memory)}
+	if _, err := open(t, store, record.Options{}).Sweep(t.Context()); err != nil || store.sweeps != 1 {
+		t.Errorf("the store was swept %d times: %v", store.sweeps, err)
+	}
+}

@@ -66,3 +66,26 @@ func TestPauseFormat(t *testing.T) {
 		}
 	}
 }
+
+func TestEncodeDropsOnlyWhatDoesNotFit(t *testing.T) {
+	full := Record{
+		Run:      Run{Owner: Owner{Host: "h"}, Command: "c", Environment: "e"},
+		Schedule: "@daily", Group: "g", FailedTotal: 1, MissedTotal: 1, MissedSince: 1, Skipped: 1, Deployed: 1, Since: 1, Open: true,
+	}
+	text, _ := full.Encode()
+	room := maxValue - len(text)
+	withoutSchedule := full
+	withoutSchedule.Schedule = ""
+	for excess, want := range map[int]Record{0: full, 1: withoutSchedule, 50: {}} {
+		r := full
+		r.Owner.Host += strings.Repeat("h", room+excess)
+		want.Owner = r.Owner
+		if text, err := r.Encode(); err != nil || Decode(text) != want {
+			t.Errorf("%d bytes too many: %s, %v", excess, text, err)
+		}
+	}
+	full.Schedule = strings.Repeat("1,", maxSchedule)
+	if text, _ := full.Encode(); len(Decode(text).Schedule) > maxSchedule {
+		t.Errorf("the schedule is not shortened: %s", text)
+	}
+}
