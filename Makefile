@@ -103,7 +103,7 @@ LONG    ?= mutants apidiff cross model schedules year fuzz defects defects-tortu
 	test-windows test-qemu packaging packaging-binaries
 
 # These variables would make a part test less than its kept result claims.
-NARROWED = $(foreach v,PKG NEED TESTFLAGS BACKEND OLDEST PLATFORMS RELEASES SCHEDULES FOR FUZZ BUT ONLY AGAIN SAMPLE MUTANTFLAGS DISTLOCK_TEST_SKIP \
+NARROWED = $(foreach v,PKG NEED TESTFLAGS PARTFLAGS BACKEND OLDEST PLATFORMS RELEASES SCHEDULES FOR FUZZ BUT ONLY AGAIN SAMPLE MUTANTFLAGS DISTLOCK_TEST_SKIP \
 	$(if $(filter-out 1000,$(KILLS)),KILLS),$(if $(filter command environment,$(origin $v)),$v))
 
 test-long: ## All that .ci/run leaves out, or the parts in LONG=; goes on where it was interrupted
@@ -225,7 +225,7 @@ matrix-%: testenv ## Other versions of postgres, redis or mongodb (VERSIONS=)
 # --- Fault tests
 
 SMALL  := file postgres redis redis-sentinel redis-cluster redlock sqldb sqldb-postgres sqldb-sqlite
-TORTURE = go build -tags='sqlite alldrivers $(foreach b,$(LARGE),$(or $(filter $b,$(BACKEND)),no$b))' -o $(CACHE)/ ./internal/verify/torture/cmd/torture && $(CACHE)/torture
+TORTURE = go build -tags='sqlite alldrivers $(foreach b,$(LARGE),$(or $(filter $b,$(BACKEND)),no$b))' -o $(CACHE)/$@ ./internal/verify/torture/cmd/torture && $(CACHE)/$@
 
 torture: ## Kill and pause processes and servers under load (BACKEND=, FOR=1m)
 	$(TORTURE) -backend '$(or $(BACKEND),$(SMALL))' -for $(or $(FOR),1m)
@@ -292,7 +292,7 @@ pin-check: ## Check the pins, and each module without the workspace
 	@for m in postgres redis distlock; do echo "types $$m"; (cd $$m && $(CACHE)/pin $(CACHE)/typecheck ./...); done
 
 release: ## Print the plan for VERSION=; YES=1 commits and tags
-	@go run ./internal/tools/release/cmd/release -version '$(VERSION)' $(if $(YES),-yes)
+	@go run ./internal/tools/release/cmd/release -version '$(VERSION)' $(if $(filter 1,$(YES)),-yes)
 
 release-%: ## verify the tags of VERSION=, or print its notes
 	@go run ./internal/tools/release/cmd/release -version '$(VERSION)' -$*

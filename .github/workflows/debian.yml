@@ -64,3 +64,4 @@ jobs:
             .cache/long
             .cache/*/*.log
             **/testdata/fuzz
+            /dev/shm/torture*

@@ -3,7 +3,8 @@
 // Long runs the targets of make that are its arguments, each with a time limit and a log; see make test-long.
 //
 // It keeps the results in .cache/long, in a folder for each [release.State] of the code. A part runs once for a
-// state, whether it passes or fails, unless it is interrupted. All parts of a state get the same SEED, by default the first day's.
+// state, whether it passes or fails, unless it is interrupted. All parts of a state get the same SEED, by default the first day's,
+// and the same KILLS and PAGE.
 package main
 
 import (
@@ -25,7 +26,7 @@ import (
 )
 
 func main() {
-	g := gate{out: os.Stdout, seed: os.Getenv("SEED"), today: time.Now()}
+	g := gate{out: os.Stdout, grace: time.Minute, seed: os.Getenv("SEED"), today: time.Now()}
 	flag.DurationVar(&g.limit, "limit", 45*time.Minute, "the time after which a part has failed")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
@@ -41,6 +42,7 @@ func main() {
 type gate struct {
 	out   io.Writer
 	limit time.Duration
+	grace time.Duration // how long the servers of a part get to stop
 	today time.Time
 	seed  string // may be empty before run
 	state string
@@ -55,6 +57,9 @@ func (g *gate) run(ctx context.Context, parts []string) (err error) {
 		return err
 	}
 	if err := g.keepSeed(); err != nil {
+		return err
+	}
+	if err := g.keepFaultSettings(); err != nil {
 		return err
 	}
 	fmt.Fprintf(g.out, "the seed is %s, and the logs are in %s\n", g.seed, g.path(""))
@@ -89,6 +94,15 @@ func (g *gate) keepSeed() error {
 	return os.WriteFile(g.path("seed"), []byte(g.seed), 0o644)
 }
 
+// keepFaultSettings refuses other settings of the fault tests than those of the kept results.
+func (g *gate) keepFaultSettings() error {
+	settings := "KILLS=" + os.Getenv("KILLS") + " PAGE=" + os.Getenv("PAGE")
+	if kept, err := os.ReadFile(g.path("faults")); err == nil && settings != string(kept) {
+		return fmt.Errorf("this code is being tested with %s; repeat those settings, or run make evidence", kept)
+	}
+	return os.WriteFile(g.path("faults"), []byte(settings), 0o644)
+}
+
 // resultOf returns the kept result of a part. If there is none, it runs the part first.
 func (g *gate) resultOf(ctx context.Context, part string) (string, error) {
 	file := g.path(part + ".result")
@@ -116,11 +130,12 @@ func (g *gate) runPart(ctx context.Context, part string) (outcome string, err er
 	limited, cancel := context.WithTimeout(ctx, g.limit)
 	defer cancel()
 	cmd := exec.CommandContext(limited, "make", part, "SEED="+g.seed)
+	cmd.Env = append(os.Environ(), "MAKEFLAGS=") // With the caller's -i, every part would pass.
 	cmd.Stdout = log
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
-	cmd.WaitDelay = time.Minute // for the servers to stop
+	cmd.WaitDelay = g.grace
 	if err := cmd.Start(); err != nil {
 		return "", err
 	}
@@ -128,7 +143,18 @@ func (g *gate) runPart(ctx context.Context, part string) (outcome string, err er
 	case err == nil:
 		return passed, nil
 	case limited.Err() != nil:
+		g.killRest(cmd.Process.Pid)
 		return "TIMED OUT", ctx.Err()
 	}
 	return "FAILED", nil
+}
+
+// killRest kills what is left of a process group after the grace period, because it would slow the next part down.
+func (g *gate) killRest(group int) {
+	for start := time.Now(); syscall.Kill(-group, 0) == nil; time.Sleep(100 * time.Millisecond) {
+		if time.Since(start) >= g.grace {
+			_ = syscall.Kill(-group, syscall.SIGKILL)
+			return
+		}
+	}
 }

@@ -4,8 +4,10 @@ package main
 
 import (
 	"context"
+	"io"
 	"os"
 	"os/exec"
+	"syscall"
 	"testing"
 	"time"
 
@@ -16,12 +18,13 @@ const makefile = `
 good other: ; @echo $@ $(SEED) >>.cache/ran
 bad: ; @echo $@ $(SEED) >>.cache/ran; echo the cause; false
 slow: ; @sleep 1000
+stubborn: ; @(trap '' TERM; exec sleep 1000 >.cache/pipe) & wait
 edit: ; @echo edit >>code
 `
 
 func enterRepository(t *testing.T) {
 	t.Chdir(t.TempDir())
-	t.Setenv("MAKEFLAGS", "")
+	t.Setenv("MAKEFLAGS", "i") // The parts must not inherit this flag, which ignores failures.
 	require.NoError(t, exec.CommandContext(t.Context(), "git", "init").Run())
 	require.NoError(t, os.WriteFile("Makefile", []byte(makefile), 0o600))
 	require.NoError(t, os.WriteFile(".gitignore", []byte(".cache"), 0o600))
@@ -65,4 +68,36 @@ func TestATimeoutIsAFailureAndAnInterruptIsNone(t *testing.T) {
 	g.limit = time.Second
 	require.Error(t, g.run(t.Context(), []string{"slow"}))
 	require.Contains(t, read(t, g.path("slow.result")), "TIMED OUT")
+}
+
+func TestKeptResultsDoNotStandForMoreKills(t *testing.T) {
+	enterRepository(t)
+	t.Setenv("KILLS", "")
+	require.NoError(t, onDay(t, 1).run(t.Context(), []string{"good"}))
+	t.Setenv("KILLS", "1000")
+	require.ErrorContains(t, onDay(t, 1).run(t.Context(), []string{"good"}), "make evidence")
+}
+
+func TestNoProcessOutlivesAStoppedPart(t *testing.T) {
+	enterRepository(t)
+	require.NoError(t, os.Mkdir(".cache", 0o700))
+	require.NoError(t, syscall.Mkfifo(".cache/pipe", 0o600))
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() {
+		pipe, err := os.Open(".cache/pipe") // The process ignores SIGTERM by the time that it opens the pipe.
+		cancel()
+		if err == nil {
+			defer pipe.Close()
+			_, err = io.ReadAll(pipe)
+		}
+		ended <- err
+	}()
+	require.ErrorIs(t, onDay(t, 1).run(ctx, []string{"stubborn"}), context.Canceled)
+	select {
+	case err := <-ended:
+		require.NoError(t, err)
+	case <-time.After(time.Minute):
+		t.Error("the process still runs")
+	}
 }

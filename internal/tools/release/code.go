@@ -22,6 +22,8 @@ var (
 	testFile  = regexp.MustCompile(`_test\.go$|/testdata/`)
 	pinLine   = regexp.MustCompile(`(?m)^.*` + regexp.QuoteMeta(address) + `/\S+ v.*$`)
 	codeBlock = regexp.MustCompile("(?s)```.*?```")
+
+	turnsTable = regexp.MustCompile(`(?s)\| backend \| turns \|.*?\n\n`)
 )
 
 // codeOf returns the part of a file that can change the result of a long test. name is relative to the repository.
@@ -29,6 +31,8 @@ func codeOf(name, text string) string {
 	switch {
 	case name == "docs/restore.md", name == "docs/cli.md": // Long tests run their commands.
 		return strings.Join(codeBlock.FindAllString(text, -1), "")
+	case name == evidencePage: // A long test judges the bounds in this table.
+		return turnsTable.FindString(text)
 	case notCode.MatchString(name):
 		return ""
 	case name == "go.work", path.Base(name) == "go.mod":

@@ -22,7 +22,10 @@ const evidencePage = "docs/guarantees.md"
 // passedRow matches the last two cells of a row that package torture writes: no failures, and the commit.
 var passedRow = regexp.MustCompile(`\| 0 \| ([0-9a-f]{8,}), [^|]*\|\s*$`)
 
-// CheckEvidence returns an error unless each fault test in docs/guarantees.md has passed, on an ancestor of HEAD
+// briefRow matches a row with fewer than 1,000 kills, unless it is a test of pauses only.
+var briefRow = regexp.MustCompile("^\\| `[^`]+` " + `\|[^|]*\|[^|]*\| \d{1,3} \(`)
+
+// CheckEvidence returns an error unless each fault test in docs/guarantees.md has passed at its full length, on an ancestor of HEAD
 // with the published code of the work tree at root. Tests, docs, comments and pins may have changed since.
 func CheckEvidence(root string) error {
 	page, err := os.ReadFile(filepath.Join(root, evidencePage))
@@ -33,6 +36,9 @@ func CheckEvidence(root string) error {
 	table, _, _ = strings.Cut(table, "<!-- end -->")
 	commits := make(map[string]bool)
 	for row := range strings.Lines(table) {
+		if briefRow.MatchString(row) {
+			return fmt.Errorf("this row of %s has fewer than 1,000 kills: %s", evidencePage, strings.TrimSpace(row))
+		}
 		if match := passedRow.FindStringSubmatch(row); match != nil {
 			commits[match[1]] = true
 		} else if strings.HasPrefix(row, "| `") {

@@ -43,7 +43,7 @@ func TestWhichChangesOutdateResults(t *testing.T) {
 			require.NoError(t, err)
 			commit, err := MeasuredCommit(root)
 			require.NoError(t, err)
-			putEvidence(t, root, "0 | "+commit+", ")
+			putEvidence(t, root, "9 (9) | 999 | 1,000 (500) | 0 | "+commit+", ")
 
 			put(t, root, c.file, c.text)
 			if c.text == "" {
@@ -75,10 +75,19 @@ func TestEachRowOfEvidenceMustCount(t *testing.T) {
 	for want, rows := range map[string][]string{
 		"no table":           nil,
 		"has failures":       {good, "10 | " + head + ", "},
+		"fewer than":         {good, "9 (9) | 1,200 | 200 (100) | " + good},
 		"no commit":          {good, "0 | "},
 		"not in the history": {good, "0 | " + replaced + ", "},
 	} {
 		putEvidence(t, root, rows...)
 		require.ErrorContains(t, CheckEvidence(root), want)
 	}
+}
+
+func TestBoundsOfWaitersCountAsCode(t *testing.T) {
+	page, err := os.ReadFile("../../../" + evidencePage)
+	require.NoError(t, err)
+	code := codeOf(evidencePage, string(page))
+	require.Contains(t, code, "| PostgreSQL |")
+	require.NotContains(t, code, "generated")
 }

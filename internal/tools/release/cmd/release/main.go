@@ -44,6 +44,9 @@ func run(root, version string, yes bool) error {
 	if err := release.CheckEvidence(root); err != nil {
 		return fmt.Errorf("%w\nrun make evidence, and commit its table", err)
 	}
+	if _, err := release.Notes(root, version); err != nil { // The workflow would fail only after the tags are pushed.
+		return err
+	}
 	modules, err := release.Modules(root)
 	if err != nil {
 		return err
