@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -329,5 +330,26 @@ func TestZoneFileInCronTZ(t *testing.T) {
 		if zone, err := scheduleZone(); err == nil {
 			t.Errorf("%s is read as %v", path, zone)
 		}
+	}
+}
+
+func TestResetUnlistsAJobWhoseValueWasOverwritten(t *testing.T) {
+	t.Parallel()
+	url := backend.FileURL(t.TempDir())
+	start := []string{"run", "--schedule", yearly(), "report", "--", self(t), asPrinter, "ran"}
+	runTool(t, url, 0, start...)
+	err := backend.With(t.Context(), url, func(p distlock.Provider) error {
+		return distlock.Do(t.Context(), p.NewLock("report"), func(ctx context.Context) error {
+			return distlock.WriteValue(ctx, distlock.HandleFromContext(ctx), "other")
+		})
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	runTool(t, url, 64, start...)
+	before, _ := runTool(t, url, 0, "jobs")
+	runTool(t, url, 64, "jobs", "--reset", "report")
+	if after, _ := runTool(t, url, 0, "jobs"); !strings.Contains(before, "blocked") || after != "" {
+		t.Errorf("the list was %q, and is %q", before, after)
 	}
 }

@@ -66,7 +66,7 @@ func (c *Jobs) resetJobs(ctx context.Context, p distlock.Provider, names []strin
 	for _, name := range names {
 		job := distlock.NewJob(p, name, nil, nil)
 		s, err := job.Status(ctx)
-		if err != nil {
+		if err != nil && !errors.Is(err, distlock.ErrInvalid) { // Reset unlists a job whose lock has another program's value.
 			return err
 		}
 		if s.State == distlock.JobNeverRun {
