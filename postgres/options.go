@@ -19,8 +19,8 @@ import (
 // Options configures a [Provider]. A zero field takes its default; nil Options means all
 // defaults.
 type Options struct {
-	// Namespace keeps applications that share a database apart: it is part of
-	// every key. Default: "distlock". It must not contain a zero byte.
+	// Namespace keeps applications that share a database apart, but only with the
+	// default key encoding. Default: "distlock". It must not contain a zero byte.
 	Namespace string
 
 	// Keys determines how names are mapped to advisory lock keys. Default: [Hashed].
