@@ -340,6 +340,8 @@ func TestAWaiterYieldsToOthersOnlyWithinItsLease(t *testing.T) {
 			}
 			if backoff := w.batch[0].maxBackoff; hasEntry && backoff > c.lease/30 {
 				t.Errorf("with an entry it backs off for %v", backoff)
+			} else if !hasEntry && backoff < c.lease/2 {
+				t.Errorf("a crowd without entries backs off for only %v", backoff)
 			}
 			c.p.queues.mu.Unlock()
 			time.Sleep(time.Second)
@@ -348,10 +350,26 @@ func TestAWaiterYieldsToOthersOnlyWithinItsLease(t *testing.T) {
 }
 
 // Others may have started a timer for each expiry time that the attempt has stored before.
-func TestALongLeaseNeverRepeatsAnExpiryTime(t *testing.T) {
-	s := new(state)
-	own := ownLease{whileWaiting: 1, maxExpires: 100}
-	if own.acquire(s, entry{id: 1, lease: 100}, true, clockBounds{inexact: true}); s.entries[0].expires <= 100 {
-		t.Errorf("the entry is %+v", s.entries[0])
+func TestALeaseNeverRepeatsAnExpiryTime(t *testing.T) {
+	for _, lease := range []int64{1, 100} {
+		s := new(state)
+		own := ownLease{whileWaiting: 1, maxExpires: 100}
+		if own.acquire(s, entry{id: 1, lease: lease}, true, clockBounds{inexact: true}); s.entries[0].expires <= 100 {
+			t.Errorf("the entry is %+v", s.entries[0])
+		}
 	}
+}
+
+func TestAShortWaitIsRemembered(t *testing.T) {
+	withHeldLock(t, func(t *testing.T, c *claimer, store *scripted) {
+		c.p.cache.put(c.key, *store.stored.Load(), time.Now())
+		ctx, cancel := context.WithTimeout(t.Context(), shortTimeout/2)
+		defer cancel()
+		_, _ = c.Wait(ctx, func(error) {})
+		var remembered time.Time
+		c.p.cache.updateTraffic(c.key, func(tr *traffic) { remembered = tr.lastShortWait })
+		if remembered.IsZero() {
+			t.Error("the process may pause its next acquires")
+		}
+	})
 }

@@ -262,3 +262,43 @@ func TestOnlyWhatPrecedesAFailoverIsUnsettled(t *testing.T) {
 		}
 	})
 }
+
+func TestAnUnfinishedAttemptIsAConflictOrAPauseOrAFailure(t *testing.T) {
+	withClaimer(t, func(t *testing.T, c *claimer, _ *singleRecord) {
+		for _, x := range []struct {
+			pause     time.Duration
+			err       error
+			conflicts int
+		}{{conflicts: 1}, {pause: time.Second}, {err: errDown}} {
+			acquire := newAcquire()
+			w := idleWriter(c, acquire)
+			w.latePause = time.Second
+			w.postponedBy = x.pause
+			w.deliver(time.Now(), false, x.err)
+			if postponed := acquire.postponed != nil; w.conflicts != x.conflicts || postponed != (x.pause > 0) {
+				t.Errorf("%+v: %d conflicts; postponed: %v", x, w.conflicts, postponed)
+			}
+		}
+	})
+}
+
+func TestChangesSeeWhatTheWriterKnowsOfTheRecord(t *testing.T) {
+	withClaimer(t, func(t *testing.T, c *claimer, _ *singleRecord) {
+		s := queueOf(2, 0)
+		s.entries[0].expires = time.Now().Add(c.lease * 3 / 5).UnixMicro() // This holder is late.
+		s.entries[1].expires = time.Now().Add(c.lease).UnixMicro()
+		snap := snapshotOf(c, 1<<60, true)
+		snap.Record = s.encode(5)
+		c.p.cache.put(c.key, snap.Record, time.Now())
+		c.p.cache.updateTraffic(c.key, func(tr *traffic) {
+			*tr = traffic{busyAt: time.Now(), lastSwap: time.Now(), lastConflictStreak: time.Now()}
+		})
+		w := idleWriter(c, newAcquire())
+		if next, _, _ := w.applyBatch(snap); next.Version <= snap.maxSeen {
+			t.Errorf("the version goes back to %d", next.Version)
+		}
+		if !w.state.fresh || !w.state.pausedForRenewal || !w.lookedAt.Equal(snap.currentAt) {
+			t.Errorf("after a look at %v, the state is %+v", w.lookedAt, w.state)
+		}
+	})
+}
