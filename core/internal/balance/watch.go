@@ -18,6 +18,7 @@ type Watch struct {
 
 	ring        []int        // the members that this round has not reached
 	missing     int          // how many live members this round has yet to find
+	foundSilent bool         // this round has found a member whose heartbeat is overdue
 	peers, last map[int]peer // what this round and the one before it have seen, by ID
 }
 
@@ -43,6 +44,7 @@ func (w *Watch) BeginRound() time.Duration {
 	w.ring = slices.Collect(m.view.Listed.After(m.view.id))
 	w.last = w.peers
 	w.peers = make(map[int]peer)
+	w.foundSilent = false
 	w.missing = 1
 	if m.times.Lease == 0 {
 		w.missing = 2 // A paused member keeps its lock, and watches nobody.
@@ -88,6 +90,9 @@ func (w *Watch) SawLock(now time.Time, id int, free bool) {
 }
 
 // SawHeartbeat takes the heartbeat of a read that was sent at that time.
+//
+// The members behind a silent one are first read a tick later than that member. One missed heartbeat is enough for them,
+// so that members which die together, as on one host, are found as soon as a single one.
 func (w *Watch) SawHeartbeat(sent time.Time, id int, heartbeat uint32) {
 	current := peer{heartbeat: heartbeat, silentAt: sent.Add(w.member.times.Notice)}
 	switch before := w.peers[id]; {
@@ -96,7 +101,8 @@ func (w *Watch) SawHeartbeat(sent time.Time, id int, heartbeat uint32) {
 	case heartbeat != before.heartbeat:
 		w.peers[id] = current
 		w.foundLive(id)
-	case due(sent, before.silentAt):
+	case due(sent, before.silentAt), w.foundSilent:
+		w.foundSilent = true
 		w.member.pending.depart.Add(id)
 	}
 }

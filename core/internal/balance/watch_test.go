@@ -77,3 +77,18 @@ func TestAMemberDepartsAfterTwoMissedHeartbeats(t *testing.T) {
 	equal(t, w.watch(watch, 1), "[1 2]")
 	equal(t, w.roster.Departed(), idsOf(1))
 }
+
+func TestMembersThatDieTogetherDepartTogether(t *testing.T) {
+	w := atRest(t, "a", 4)
+	w.member.times.Watched = true
+	watch := NewWatch(w.member)
+	w.watch(watch)
+	for range 3 {
+		w.watch(watch, 1, 2)
+	}
+	equal(t, w.roster.Departed(), idsOf(1, 2))
+
+	w.watch(watch, 1, 2, 3) // This is the last heartbeat of 3.
+	w.watch(watch, 1, 2, 3) // In a later round, one missed heartbeat is not enough.
+	equal(t, w.roster.Departed(), idsOf(1, 2))
+}
