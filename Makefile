@@ -98,7 +98,7 @@ conformance: ## The conformance suite on your own backend, in DISTLOCK_URL (CASE
 # --- Long tests. Each part must take well under 45 minutes on two cores. mutants is first, because its findings change tests.
 
 NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly-alerts nightly-integration \
-	nightly-tool nightly-upgrades nightly-failovers
+	nightly-tool nightly-released nightly-upgrades nightly-upgrades-backends nightly-failovers
 LONG    ?= mutants apidiff cross model schedules year fuzz defects defects-torture $(NIGHTLY) oldest torture-small torture-clusters torture-clouds \
 	test-windows test-qemu packaging packaging-binaries
 
@@ -119,7 +119,7 @@ test-nightly defects defects-torture model packaging packaging-binaries test-win
 test-nightly: NEED = auto,long
 test-nightly: testenv ## The TestNightly… of PKG= (NEED=, SEED=, TESTFLAGS=)
 	$(if $(PKG),,$(error name packages in PKG=, or run make -k $(NIGHTLY)))
-	$(GOTEST) -race -run ^TestNightly -skip ^TestNightlyDefects $(PARTFLAGS) $(TESTFLAGS) $(PKG)
+	$(GOTEST) -race -timeout 40m -run ^TestNightly -skip ^TestNightlyDefects $(PARTFLAGS) $(TESTFLAGS) $(PKG)
 
 WITH_NIGHTLY = $(filter-out %/redlockmodel/ %/packaging/,$(call having,TestNightly,TestNightlyDefects))
 FAILOVERS   := $(INTEG)/failovertest/ $(INTEG)/haproxytest/
@@ -128,6 +128,8 @@ SQL_TESTS   := %/addresstest/ %/fencetest/ %/postgrestest/ %/sqldbtest/
 CLUSTERS    := %/etcdtest/ %/kubernetestest/ %/mongodbtest/
 ALERT_DAYS  := "^TestNightly(NoAlertOnAHealthyDay|EachAlertFires)"
 THOUSAND    := TestNightlyRunnersOfAThousandLines
+RELEASED    := TestNightlyReleasedTests
+EVERYWHERE  := TestNightlyRollingUpgradeOnEveryBackend
 
 # Tests in virtual time use all the CPU that they get, so no server runs beside them.
 nightly-simulations:
@@ -161,8 +163,15 @@ nightly-tool:
 	@$(MAKE) test-nightly PKG=$(INTEG)/tooltest PARTFLAGS='-skip ^$(THOUSAND)'
 	@$(MAKE) test-nightly PKG=$(INTEG)/tooltest PARTFLAGS='-run ^$(THOUSAND)'
 
+nightly-released:
+	@$(MAKE) test-nightly PKG=$(INTEG)/upgradetest PARTFLAGS='-run ^$(RELEASED)'
+
 nightly-upgrades:
-	@$(MAKE) test-nightly PKG=$(INTEG)/upgradetest
+	@$(MAKE) test-nightly PKG=$(INTEG)/upgradetest PARTFLAGS='-skip "^($(RELEASED)|$(EVERYWHERE))"'
+
+# Each release adds about five minutes.
+nightly-upgrades-backends:
+	@$(MAKE) test-nightly PKG=$(INTEG)/upgradetest PARTFLAGS='-run ^$(EVERYWHERE)'
 
 # The failovers have dozens of servers, each of which must accept a login within 4 s. So one package runs at a time.
 nightly-failovers:

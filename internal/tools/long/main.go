@@ -65,7 +65,7 @@ func (g *gate) run(ctx context.Context, parts []string) (err error) {
 	fmt.Fprintf(g.out, "the seed is %s, and the logs are in %s\n", g.seed, g.path(""))
 	var failed []string
 	for _, part := range parts {
-		fmt.Fprintf(g.out, "%-22s", part)
+		fmt.Fprintf(g.out, "%-27s", part)
 		result, err := g.resultOf(ctx, part)
 		fmt.Fprintln(g.out, result)
 		if err != nil {
