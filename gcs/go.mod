@@ -4,6 +4,6 @@ go 1.26.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20261231203431-6125ad5b8463
+	github.com/distlock/distlock-go/core v0.0.0-20261231231456-4e3841039f73
 	golang.org/x/oauth2 v0.27.0
 )
