@@ -138,7 +138,6 @@ nightly-simulations:
 nightly-libraries:
 	@$(MAKE) test-nightly PKG='$(filter-out ./internal/% $(SIMULATIONS) $(CLOUDS:%=./%/),$(WITH_NIGHTLY))' NEED=auto
 
-# Azurite stays busy long after its tests.
 nightly-clouds:
 	@$(MAKE) test-nightly PKG='$(filter $(CLOUDS:%=./%/),$(WITH_NIGHTLY))'
 

@@ -103,11 +103,18 @@ func Dynalite() Program {
 	}
 }
 
+// azuritePreload puts off Azurite's garbage collection, which would begin after ten minutes. It searches all former
+// contents of blobs for each one that it deletes, so after a test's many writes the server replies to nothing for minutes.
+const azuritePreload = `const main = require('fs').realpathSync(process.argv[1])
+require('module').createRequire(main)('./utils/constants').DEFAULT_GC_INTERVAL_MS = 2 ** 31 - 1
+`
+
 // Azurite is Microsoft's emulator of Azure Blob Storage. It keeps its data in memory.
 func Azurite() Program {
 	return Program{
 		Name: "azblob", Command: "azurite-blob", NPM: "azurite@3.37.0",
-		Env: map[string]string{"AZURITE_ACCOUNTS": CloudUser + ":" + azureKey()},
+		Env:   map[string]string{"AZURITE_ACCOUNTS": CloudUser + ":" + azureKey(), "NODE_OPTIONS": "--require ./preload.cjs"},
+		Files: map[string]string{"preload.cjs": azuritePreload},
 		Args: func(_ string, port int) []string {
 			return []string{
 				"--blobHost", "127.0.0.1", "--blobPort", strconv.Itoa(port),
