@@ -49,7 +49,7 @@ func (b *backend) sentinel(ctx context.Context) error {
 		{faultKind{classSentinel, "one away"}, 1, func() error {
 			return s.whileDown(s.Sentinels[rand.IntN(len(s.Sentinels)):][:1], func() error { return nil })
 		}},
-		{faultKind{classSentinel, "one stopped"}, 1, func() error { // Too short to put the sentinel into TILT mode.
+		{faultKind{classSentinel, "one stopped"}, 1, func() error { // Only on a busy machine does that cause TILT mode.
 			return pause(&s.Sentinels[rand.IntN(len(s.Sentinels))].Server, time.Second)()
 		}},
 		{faultKind{classSentinel, "all told to remove the master and to monitor it again"}, 2, func() error { return s.monitor(s.master) }},
@@ -106,7 +106,16 @@ func (s *sentinelGroup) sync() error {
 	if err := awaitReply(&s.replica.Server, "master_link_status:up", "INFO", "replication"); err != nil {
 		return err
 	}
-	return awaitReply(&s.Sentinels[0].Server, "master-link-status ok", "SENTINEL", "REPLICAS", sentinelMaster)
+	first := &s.Sentinels[0].Server
+	// For 30 s after a stall, a sentinel accepts the command to fail over, but puts the work off.
+	if err := awaitReply(first, "sentinel_tilt:0", "INFO", "sentinel"); err != nil {
+		return err
+	}
+	// With testenv's short timeout, a busy sentinel would abort the failover.
+	if _, err := redisQuery(first, "SENTINEL", "SET", sentinelMaster, "failover-timeout", time.Minute.Milliseconds()); err != nil {
+		return err
+	}
+	return awaitReply(first, "master-link-status ok", "SENTINEL", "REPLICAS", sentinelMaster)
 }
 
 // follow makes the replica replicate the master. A killed server restarts as an empty master, so

@@ -293,10 +293,10 @@ func checkUptime(ctx context.Context, db *sql.DB) error {
 	return err
 }
 
-// retry repeats an operation for up to 30 s. The server may be busy, or a paused process may have
+// retry repeats an operation for up to 45 s. The server may be busy, or a paused process may have
 // locked the table.
 func retry(do func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 45*time.Second) // That outlasts a sentinel's TILT mode.
 	defer cancel()
 	for start := time.Now(); ; {
 		if err := do(ctx); err == nil || !sleep(ctx, 10*time.Millisecond+time.Since(start)/20) {
