@@ -2,6 +2,7 @@ package s3
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"io"
 	"net/http"
@@ -11,16 +12,20 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/bucket"
+	"github.com/distlock/distlock-go/core/locktest"
+	"github.com/distlock/distlock-go/core/lockurl"
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
 
 // Unlike S3, versitygw 1.8.0 lets a write pass between the condition of a delete and the deletion. So a proxy sends
 // each delete alone. The server still tests the condition.
 func TestConformanceS3(t *testing.T) {
+	const settings = "&lease=15s&poll=50ms"
 	var mu sync.RWMutex
 	recordtest.RunURL(t, Scheme(), behind(t, func(w http.ResponseWriter, r *http.Request, server http.Handler) {
-		body, err := io.ReadAll(r.Body) // A client that the suite has paused must not keep the mutex.
+		body, err := io.ReadAll(r.Body) // A slow client must not keep the mutex.
 		if err != nil {
 			panic(http.ErrAbortHandler)
 		}
@@ -32,7 +37,17 @@ func TestConformanceS3(t *testing.T) {
 		turn.Lock()
 		defer turn.Unlock()
 		server.ServeHTTP(w, r)
-	})+"&lease=15s&poll=50ms")
+	})+settings, func(h *locktest.Harness) { // Only the tests of the store need the proxy.
+		direct := serverURL(t).String() + settings
+		h.Process = direct
+		h.Open = func(t testing.TB, o core.Observer) core.Provider {
+			p, err := lockurl.Open(context.Background(), direct, lockurl.Options{Observer: o}, Scheme())
+			if err != nil {
+				t.Fatal(err)
+			}
+			return p
+		}
+	})
 }
 
 // serverURL returns the URL of a new prefix on the test server, with characters that need escaping.
