@@ -298,7 +298,9 @@ func TestANewMemberOfAPartitionGroupFindsTheDeadAtOnce(t *testing.T) {
 		g.setRoster(roster.Encode(r))
 		g.expectMembers("gone 0", "gone 0")
 		g.slowDown("read group", 100*time.Millisecond)
-		g.join(3, g.mustStartWithin(2*time.Second))
+		// The two deaths wake the member for one round or for two, so the start is up to 50 ms before or after 2 s.
+		// If they were only found by the next regular watch, at 2 s, two more reads would follow.
+		g.join(3, g.mustStartWithin(2150*time.Millisecond))
 		g.expect(3, "acquired lock g/")
 		g.expect(1, "release member:100")
 		g.expect(1, "read member:100")
