@@ -85,6 +85,27 @@ func TestALateVoteForAPermitIsKept(t *testing.T) {
 	})
 }
 
+// A waiter's first request gets no reply, and its next one gets the vote. The release also cancels that first request.
+// If the cancellation came first, it would end the vote, and the release would report a loss.
+func TestAReleaseComesBeforeTheCancellationOfAnEarlierRequest(t *testing.T) {
+	t.Parallel()
+	for stall := time.Second; stall < 8*time.Second; stall += 250 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			s := simulateServers(t, 3)
+			s.lease = 2 * time.Second // A round then ends before its requests time out.
+			permit := s.open(t, 0, 1, 2).NewSemaphore("a", 2)
+			require.NoError(t, tryAndRelease(t, permit)) // The servers load the scripts.
+			s.servers[2].down.Store(true)
+			s.servers[0].stall(stall)
+			s.servers[1].stall(stall)
+			h, err := permit.Acquire(t.Context())
+			require.NoError(t, err)
+			time.Sleep(3 * time.Second)
+			require.NoError(t, h.Release(t.Context()), "after a stall of %v", stall)
+		})
+	}
+}
+
 // tryAndRelease returns the error of a TryAcquire or of its release, when their requests in the background have ended.
 func tryAndRelease(t *testing.T, l core.Lock) error {
 	h, err := l.TryAcquire(t.Context())

@@ -78,6 +78,7 @@ type simulation struct {
 	providers []*redis.RedLock
 	clients   []*goredis.Client // of all providers
 	waiting   chan struct{}     // receives when an acquire has begun to wait
+	lease     time.Duration     // of the providers that open returns; 0 for the default
 }
 
 func simulate(t *testing.T) *simulation {
@@ -109,7 +110,7 @@ func (s *simulation) open(t *testing.T, servers ...int) *redis.RedLock {
 		t.Cleanup(func() { _ = c.Close() })
 		clients, s.clients = append(clients, c), append(s.clients, c)
 	}
-	p, err := redis.NewRedLock(clients, &redis.Options{Observer: s})
+	p, err := redis.NewRedLock(clients, &redis.Options{Observer: s, Lease: s.lease})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = p.Close() })
 	require.NoError(t, p.Bootstrap(t.Context()))

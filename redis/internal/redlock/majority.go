@@ -448,9 +448,6 @@ func (m *majorityHold) startRelease() {
 			m.claimer.redlock.background.Go(func() { m.releaseVote(i, v) })
 		}
 	}
-	if m.requests != nil {
-		m.requests.cancelOthers(nil)
-	}
 }
 
 // maxReleaseTries is the number of requests without a reply after which a release no longer waits
@@ -482,6 +479,10 @@ func (m *majorityHold) releaseVote(i int, v *vote) {
 	ctx, cancel := context.WithTimeout(context.Background(), min(4*p.replyTimeout(), l.opts.ReleaseTimeout))
 	err := try(ctx)
 	cancel()
+	// The cancellation of an earlier request ends the same vote. Before the release, that would look like a loss.
+	if m.requests != nil && m.requests.peer == p {
+		m.requests.cancelOthers(nil)
+	}
 	if err != nil {
 		if !wire.IsServerError(err) {
 			p.recordError(err)
