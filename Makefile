@@ -102,9 +102,9 @@ NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-sql nigh
 LONG    ?= mutants apidiff cross model schedules year fuzz defects defects-torture $(NIGHTLY) oldest torture-small torture-clusters torture-clouds \
 	test-windows test-qemu packaging packaging-binaries
 
-# These variables would make a part test less than its kept result claims.
+# These variables and GOFLAGS would make a part test less than its kept result claims.
 NARROWED = $(foreach v,PKG NEED TESTFLAGS PARTFLAGS BACKEND OLDEST PLATFORMS RELEASES SCHEDULES FOR FUZZ BUT ONLY AGAIN SAMPLE MUTANTFLAGS DISTLOCK_TEST_SKIP \
-	$(if $(filter-out 1000,$(KILLS)),KILLS),$(if $(filter command environment,$(origin $v)),$v))
+	$(if $(filter-out 1000,$(KILLS)),KILLS),$(if $(filter command environment,$(origin $v)),$v)) $(filter -run% -skip% -short% -list%,$(FLAGS))
 
 test-long: ## All that .ci/run leaves out, or the parts in LONG=; goes on where it was interrupted
 	$(if $(strip $(NARROWED)),$(error test-long runs whole parts: leave out $(strip $(NARROWED)), or run make PART))
