@@ -219,6 +219,7 @@ func TestNightlyDefectsAreFoundByOneFault(t *testing.T) {
 		classCommit: {"sqldb-postgres": {
 			{"a commit that has failed counts", []mutants.Edit{
 				{File: "sqldb/store.go", Old: "true\n\t\treturn err\n\t}, text, args...)\n\treturn r, done && err == nil, err", New: "true\n\t\treturn err\n\t}, text, args...)\n\treturn r, done, err"},
+				{File: "sqldb/store.go", Old: "\t\t\tr = record.Record{}\n\t\t\tdone = false\n", New: ""},
 			}, func(r Report) bool { return r.overlaps() > 0 || len(r.HistoryErrors) > 0 }},
 		}},
 		classDuplicated: {"redis": {
