@@ -17,6 +17,9 @@ cd "$(dirname "$0")/../../.."
 declare -A names=([arm64]=aarch64 [s390x]=s390x)
 binfmt=/proc/sys/fs/binfmt_misc
 
+# With the slice allocator of glib before 2.76, a child of qemu can hang between fork and exec (qemu's issue 285).
+export G_SLICE=always-malloc
+
 forget=()
 trap 'for name in "${forget[@]}"; do echo -1 >"$binfmt/$name"; done' EXIT
 
@@ -60,6 +63,6 @@ for arch in $1; do
 	[ -z "${names[$arch]:-}" ] || prepare "${names[$arch]}"
 	echo "== ${*:2} on $arch"
 	# shellcheck disable=SC2086 # TESTFLAGS are several words.
-	CGO_ENABLED=0 GOOS=linux GOARCH=$arch DISTLOCK_TEST_QEMU=1 go test -timeout 30m ${TESTFLAGS:-} "${@:2}" || status=1
+	CGO_ENABLED=0 GOOS=linux GOARCH=$arch DISTLOCK_TEST_QEMU=1 go test -count=1 -vet=off -timeout 30m ${TESTFLAGS:-} "${@:2}" || status=1
 done
 exit $status

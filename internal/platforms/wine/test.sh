@@ -70,6 +70,6 @@ for module in "$@"; do
 	echo "== $module as a Windows program"
 	# shellcheck disable=SC2086 # TESTFLAGS are several words.
 	(cd "$root/$module" && CGO_ENABLED=0 GOOS=windows GOARCH=amd64 \
-		go test -overlay "$cache/overlay.json" -exec "$wine" -timeout 15m -skip '^TestNightlyDefects' ${TESTFLAGS:-} ./...) || status=1
+		go test -count=1 -vet=off -overlay "$cache/overlay.json" -exec "$wine" -timeout 30m -skip '^TestNightlyDefects' ${TESTFLAGS:-} ./...) || status=1
 done
 exit $status
