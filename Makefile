@@ -99,8 +99,9 @@ conformance: ## The conformance suite on your own backend, in DISTLOCK_URL (CASE
 
 NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly-alerts nightly-integration \
 	nightly-tool nightly-released nightly-upgrades nightly-upgrades-backends nightly-failovers
+PROCESSORS := test-arm64 test-386 test-s390x
 LONG    ?= mutants apidiff cross model schedules year fuzz defects defects-torture $(NIGHTLY) oldest torture-small torture-clusters torture-clouds \
-	test-windows test-qemu packaging packaging-binaries
+	test-windows $(PROCESSORS) packaging packaging-binaries
 
 # These variables and GOFLAGS would make a part test less than its kept result claims.
 NARROWED = $(foreach v,PKG NEED TESTFLAGS PARTFLAGS BACKEND OLDEST PLATFORMS RELEASES SCHEDULES FOR FUZZ BUT ONLY AGAIN SAMPLE MUTANTFLAGS DISTLOCK_TEST_SKIP \
@@ -138,8 +139,9 @@ nightly-simulations:
 nightly-libraries:
 	@$(MAKE) test-nightly PKG='$(filter-out ./internal/% $(SIMULATIONS) $(CLOUDS:%=./%/),$(WITH_NIGHTLY))' NEED=auto
 
+# Each suite has forty processes that poll its emulator. Beside the others, an emulator can take longer than a request may.
 nightly-clouds:
-	@$(MAKE) test-nightly PKG='$(filter $(CLOUDS:%=./%/),$(WITH_NIGHTLY))'
+	@$(MAKE) test-nightly PKG='$(filter $(CLOUDS:%=./%/),$(WITH_NIGHTLY))' PARTFLAGS='-p 1'
 
 nightly-sql:
 	@$(MAKE) test-nightly PKG='$(filter $(SQL_TESTS),$(WITH_NIGHTLY))' NEED=auto
@@ -223,9 +225,11 @@ packaging-binaries: testenv ## The same for its binaries and its image
 test-windows: ## Tests under Wine
 	bash internal/platforms/wine/test.sh $(PORTABLE) internal/integration/flocktest
 
-test-qemu: ## Tests on emulated processors
-	bash internal/platforms/qemu/test.sh 'arm64 386 s390x' ./core/... ./file/...
-	TESTFLAGS='-run Key $(TESTFLAGS)' bash internal/platforms/qemu/test.sh 'arm64 386 s390x' ./redis/internal/script ./postgres
+test-qemu: $(PROCESSORS) ## Tests on emulated processors
+
+$(PROCESSORS):
+	bash internal/platforms/qemu/test.sh $(@:test-%=%) ./core/... ./file/...
+	TESTFLAGS='-run Key $(TESTFLAGS)' bash internal/platforms/qemu/test.sh $(@:test-%=%) ./redis/internal/script ./postgres
 
 matrix-%: testenv ## Other versions of postgres, redis or mongodb (VERSIONS=)
 	bash internal/platforms/matrix/$*.sh
