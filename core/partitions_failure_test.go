@@ -5,6 +5,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/distlock/distlock-go/core/internal/roster"
 )
 
 func TestAFailedPartitionRunsElsewhereAfterAGrowingPause(t *testing.T) {
@@ -69,7 +71,9 @@ func TestPartitionsAreEvenSoonAfterAnOutageOfTheirWork(t *testing.T) {
 			}
 			return workUntilStopped(ctx, partition)
 		})
-		s.expectBalanced(time.Until(repaired)+time.Minute+3*settleTime, 12)
+		s.expectCovered(time.Until(repaired)+time.Minute+3*settleTime, 12)
+		// A partition that recovers later than the others may stay where it is until it has done good work.
+		s.expectBalanced(roster.GoodWork, 12)
 	})
 }
 
