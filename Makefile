@@ -23,7 +23,7 @@ export GORACE := atexit_sleep_ms=50 $(GORACE)
 
 # Tests and checks share one quick build: no debug information, and no inlining in modules of others.
 TESTING := test test-suites test-programs test-otherunix test-race test-nightly test-compile check lint cross apidiff pin-check \
-	fuzz schedules defects defects-torture mutants model year oldest packaging packaging-binaries torture-small torture-clusters torture-clouds
+	fuzz schedules defects defects-torture mutants model year year-alerts oldest packaging packaging-binaries torture-small torture-clusters torture-clouds
 COMPILE := -trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/distlock/distlock-go/...=-dwarf=false
 $(TESTING): export GOGC ?= 300
 $(TESTING): export GOFLAGS = $(FLAGS) $(COMPILE) $(TAGS)
@@ -100,7 +100,7 @@ conformance: ## The conformance suite on your own backend, in DISTLOCK_URL (CASE
 NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly-alerts nightly-integration \
 	nightly-tool nightly-released nightly-upgrades nightly-upgrades-backends nightly-failovers
 PROCESSORS := test-arm64 test-386 test-s390x
-LONG    ?= mutants apidiff cross model schedules year fuzz defects defects-torture $(NIGHTLY) oldest torture-small torture-clusters torture-clouds \
+LONG    ?= mutants apidiff cross model schedules year year-alerts fuzz defects defects-torture $(NIGHTLY) oldest torture-small torture-clusters torture-clouds \
 	test-windows $(PROCESSORS) packaging packaging-binaries
 
 # These variables and GOFLAGS would make a part test less than its kept result claims.
@@ -203,9 +203,14 @@ model: ## Search all states of a small RedLock
 schedules: ## Seeded faults in virtual time (SCHEDULES=, SEED=)
 	go test -count=1 -timeout 1h -run '^TestSchedules$$' ./internal/verify/schedules -args -schedules $(or $(SCHEDULES),5000) $(SEED:%=-seed %)
 
-year: ## Frequent jobs, and deployments of a crontab, through a simulated year
+CRON_YEAR = ./distlock/cmd/distlock/internal/runner -args -days 365 $(SEED:%=-seed %)
+
+year: ## Frequent jobs, and the reports of crashes, through a simulated year
 	go test -count=1 -timeout 40m -run 'TestPromiseOfAYearOfJobs/././(15m|hourly)' $(INTEG)/jobtest -args -year
-	go test -count=1 -timeout 1h -run 'Test(Alerts|Reports)AreTrue' ./distlock/cmd/distlock/internal/runner -args -days 365 $(SEED:%=-seed %)
+	go test -count=1 -timeout 40m -run TestReportsAreTrue $(CRON_YEAR)
+
+year-alerts: ## The alerts of a crontab, through a year of deployments
+	go test -count=1 -timeout 40m -run TestAlertsAreTrue $(CRON_YEAR)
 
 fuzz: testenv ## Fuzz targets (FOR=1m, FUZZ=, BUT=)
 	$(CACHE)/testenv -need redis -- bash internal/verify/fuzz/run.sh '$(or $(FOR),10s)' '$(FUZZ)' '$(BUT)'
