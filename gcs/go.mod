@@ -4,6 +4,6 @@ go 1.26.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20261231231456-4e3841039f73
+	github.com/distlock/distlock-go/core v0.0.0-20270101032858-7011452e1723
 	golang.org/x/oauth2 v0.27.0
 )
