@@ -4,6 +4,9 @@ package redlocktest
 
 import (
 	"io"
+	"net"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -90,20 +93,35 @@ func TestALateVoteForAPermitIsKept(t *testing.T) {
 func TestAReleaseComesBeforeTheCancellationOfAnEarlierRequest(t *testing.T) {
 	t.Parallel()
 	for stall := time.Second; stall < 8*time.Second; stall += 250 * time.Millisecond {
-		synctest.Test(t, func(t *testing.T) {
-			s := simulateServers(t, 3)
-			s.lease = 2 * time.Second // A round then ends before its requests time out.
-			permit := s.open(t, 0, 1, 2).NewSemaphore("a", 2)
-			require.NoError(t, tryAndRelease(t, permit)) // The servers load the scripts.
-			s.servers[2].down.Store(true)
-			s.servers[0].stall(stall)
-			s.servers[1].stall(stall)
-			h, err := permit.Acquire(t.Context())
-			require.NoError(t, err)
-			time.Sleep(3 * time.Second)
-			require.NoError(t, h.Release(t.Context()), "after a stall of %v", stall)
-		})
+		for refusals := range int32(4) {
+			synctest.Test(t, func(t *testing.T) { releaseAfterStall(t, stall, refusals) })
+		}
 	}
+}
+
+// releaseAfterStall gets a permit from a bare majority that stalls. At the release, one server refuses a number of connections.
+func releaseAfterStall(t *testing.T, stall time.Duration, refusals int32) {
+	s := simulateServers(t, 3)
+	s.lease = 2 * time.Second // A round then ends before its requests time out.
+	permit := s.open(t, 0, 1, 2).NewSemaphore("a", 2)
+	require.NoError(t, tryAndRelease(t, permit)) // The servers load the scripts.
+	s.servers[2].down.Store(true)
+	s.servers[0].stall(stall)
+	s.servers[1].stall(stall)
+	h, err := permit.Acquire(t.Context())
+	require.NoError(t, err)
+	time.Sleep(3 * time.Second)
+
+	var requests atomic.Int32
+	refuse := func(func()) error {
+		if requests.Add(1) <= refusals {
+			return &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+		}
+		return nil
+	}
+	s.servers[0].intercept.Store(&refuse)
+	s.servers[1].stall(100 * time.Millisecond) // The release is decided after the other server's retries.
+	require.NoError(t, h.Release(t.Context()), "after a stall of %v and %d refusals", stall, refusals)
 }
 
 // tryAndRelease returns the error of a TryAcquire or of its release, when their requests in the background have ended.

@@ -479,15 +479,15 @@ func (m *majorityHold) releaseVote(i int, v *vote) {
 	ctx, cancel := context.WithTimeout(context.Background(), min(4*p.replyTimeout(), l.opts.ReleaseTimeout))
 	err := try(ctx)
 	cancel()
-	// The cancellation of an earlier request ends the same vote. Before the release, that would look like a loss.
-	if m.requests != nil && m.requests.peer == p {
-		m.requests.cancelOthers(nil)
-	}
 	if err != nil {
 		if !wire.IsServerError(err) {
 			p.recordError(err)
 		}
 		p.retryCancel(try)
+	}
+	// The cancellation of an earlier request ends the same vote. Before the last try of the release, that would look like a loss.
+	if m.requests != nil && m.requests.peer == p {
+		m.requests.cancelOthers(nil)
 	}
 	v.hold.Unregister() // This includes a server that has died permanently.
 }
