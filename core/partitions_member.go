@@ -69,8 +69,8 @@ func (m *groupMember) run(ctx context.Context, fn partitionFunc) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { m.keepRoster(alive) })
 	tasks.Go(func() { m.watchPeers(alive) })
-	if m.times.Watched { // Each read of the watcher should find a new heartbeat.
-		tasks.Go(func() { m.report.sendHeartbeats(alive, m.times.Tick*9/10) })
+	if m.times.Watched {
+		tasks.Go(func() { m.report.sendHeartbeats(alive, m.times.Heartbeat()) })
 	}
 	newPartitionRunner(m, fn).run(ctx)
 	stop()

@@ -31,6 +31,9 @@ func NewTimes(lease time.Duration, watched bool, writeInterval time.Duration) Ti
 	return Times{Lease: lease, Watched: watched, Tick: tick, Notice: tick * 3 / 2, Recheck: tick * 2, Timeout: tick * 5}
 }
 
+// Heartbeat is the time between two heartbeats. It is below a tick, so that each read of the watcher finds a new one.
+func (t Times) Heartbeat() time.Duration { return t.Tick * 9 / 10 }
+
 // offerLifetime is for how long an offer stays in the roster at least.
 func (t Times) offerLifetime() time.Duration { return 2 * t.Notice }
 

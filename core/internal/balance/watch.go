@@ -12,7 +12,8 @@ import (
 //
 // A member is dead when its lock is free. With watched leases that would be too late: the others must begin to
 // try its partitions right after the crash, because each lease ends only when they have watched it. So there the
-// members send heartbeats. A false alarm moves nothing, because the partitions of a live member stay held.
+// members send heartbeats. A false alarm takes no partition from a live member, whose locks stay held. The others may
+// rebalance until that member has added itself again.
 type Watch struct {
 	member *Membership
 
@@ -25,7 +26,7 @@ type Watch struct {
 // A peer is what a Watch has seen of another member.
 type peer struct {
 	heartbeat uint32    // of the last report that was read
-	silentAt  time.Time // when that heartbeat is overdue; zero before the first read
+	seenAt    time.Time // when that heartbeat was first read; zero before the first read
 	expiredAt time.Time // when all holds of the departed member have ended; zero until its lock was found free
 }
 
@@ -94,14 +95,18 @@ func (w *Watch) SawLock(now time.Time, id int, free bool) {
 // The members behind a silent one are first read a tick later than that member. One missed heartbeat is enough for them,
 // so that members which die together, as on one host, are found as soon as a single one.
 func (w *Watch) SawHeartbeat(sent time.Time, id int, heartbeat uint32) {
-	current := peer{heartbeat: heartbeat, silentAt: sent.Add(w.member.times.Notice)}
+	limit := w.member.times.Notice
+	if w.foundSilent {
+		limit = w.member.times.Heartbeat()
+	}
+	current := peer{heartbeat: heartbeat, seenAt: sent}
 	switch before := w.peers[id]; {
-	case before.silentAt.IsZero():
+	case before.seenAt.IsZero():
 		w.peers[id] = current
 	case heartbeat != before.heartbeat:
 		w.peers[id] = current
 		w.foundLive(id)
-	case due(sent, before.silentAt), w.foundSilent:
+	case due(sent, before.seenAt.Add(limit)):
 		w.foundSilent = true
 		w.member.pending.depart.Add(id)
 	}

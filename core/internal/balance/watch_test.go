@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/distlock/distlock-go/core/internal/roster"
 )
@@ -91,4 +92,18 @@ func TestMembersThatDieTogetherDepartTogether(t *testing.T) {
 	w.watch(watch, 1, 2, 3) // This is the last heartbeat of 3.
 	w.watch(watch, 1, 2, 3) // In a later round, one missed heartbeat is not enough.
 	equal(t, w.roster.Departed(), idsOf(1, 2))
+}
+
+// A slow round brings two reads closer together than two heartbeats.
+func TestAMemberBehindASilentOneMustMissAHeartbeat(t *testing.T) {
+	for between, departed := range map[time.Duration][]int{899 * time.Millisecond: {1}, 900 * time.Millisecond: {1, 2}} {
+		w := atRest(t, "a", 4)
+		w.member.times.Watched = true
+		watch := NewWatch(w.member)
+		w.watch(watch, 1)
+		w.watch(watch, 1, 2) // This is the last heartbeat of 2.
+		w.now = w.now.Add(between - time.Second)
+		w.watch(watch, 1, 2)
+		equal(t, w.roster.Departed(), idsOf(departed...))
+	}
 }
