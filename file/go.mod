@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270101032858-7011452e1723
+	github.com/distlock/distlock-go/core v0.0.0-20270101052439-cfcf334ec47f
 	golang.org/x/sys v0.30.0
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/mongodb
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270101032858-7011452e1723
+	github.com/distlock/distlock-go/core v0.0.0-20270101052439-cfcf334ec47f
 	go.mongodb.org/mongo-driver/v2 v2.10.1
 )
 

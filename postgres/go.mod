@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/postgres
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270101032858-7011452e1723
+	github.com/distlock/distlock-go/core v0.0.0-20270101052439-cfcf334ec47f
 	github.com/jackc/pgx/v5 v5.7.4
 )
 

@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270101032858-7011452e1723
+	github.com/distlock/distlock-go/core v0.0.0-20270101052439-cfcf334ec47f
 	github.com/robfig/cron/v3 v3.0.1
 )

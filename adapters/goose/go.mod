@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/goose
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270101032858-7011452e1723
+	github.com/distlock/distlock-go/core v0.0.0-20270101052439-cfcf334ec47f
 	github.com/pressly/goose/v3 v3.24.2
 )
 
