@@ -357,6 +357,9 @@ func TestALeaseNeverRepeatsAnExpiryTime(t *testing.T) {
 		if own.acquire(s, entry{id: 1, lease: lease}, true, clockBounds{inexact: true}); s.entries[0].expires <= 100 {
 			t.Errorf("the entry is %+v", s.entries[0])
 		}
+		if own.maxExpires != s.entries[0].expires {
+			t.Errorf("the attempt remembers the expiry time %d", own.maxExpires)
+		}
 	}
 }
 
@@ -370,6 +373,19 @@ func TestAShortWaitIsRemembered(t *testing.T) {
 		c.p.cache.updateTraffic(c.key, func(tr *traffic) { remembered = tr.lastShortWait })
 		if remembered.IsZero() {
 			t.Error("the process may pause its next acquires")
+		}
+	})
+}
+
+func TestAnOverflowWaiterKeepsItsTimeOfArrival(t *testing.T) {
+	withClaimer(t, func(t *testing.T, c *claimer, _ *singleRecord) {
+		for arrived, want := range map[int64]int64{0: 50, 20: 20} {
+			s := queueOf(1, 1)
+			s.entries[1].since = 50
+			step := acquireStep{h: c.newHold(t.Context()), arrived: arrived}
+			if step.settle(s, 1, true); s.entries[1].since != want {
+				t.Errorf("after an arrival at %d, the entry is %+v", arrived, s.entries[1])
+			}
 		}
 	})
 }

@@ -284,15 +284,8 @@ func TestAnUnfinishedAttemptIsAConflictOrAPauseOrAFailure(t *testing.T) {
 
 func TestChangesSeeWhatTheWriterKnowsOfTheRecord(t *testing.T) {
 	withClaimer(t, func(t *testing.T, c *claimer, _ *singleRecord) {
-		s := queueOf(2, 0)
-		s.entries[0].expires = time.Now().Add(c.lease * 3 / 5).UnixMicro() // This holder is late.
-		s.entries[1].expires = time.Now().Add(c.lease).UnixMicro()
-		snap := snapshotOf(c, 1<<60, true)
-		snap.Record = s.encode(5)
+		snap := busyRecordWithLateHolder(c)
 		c.p.cache.put(c.key, snap.Record, time.Now())
-		c.p.cache.updateTraffic(c.key, func(tr *traffic) {
-			*tr = traffic{busyAt: time.Now(), lastSwap: time.Now(), lastConflictStreak: time.Now()}
-		})
 		w := idleWriter(c, newAcquire())
 		if next, _, _ := w.applyBatch(snap); next.Version <= snap.maxSeen {
 			t.Errorf("the version goes back to %d", next.Version)
@@ -301,4 +294,42 @@ func TestChangesSeeWhatTheWriterKnowsOfTheRecord(t *testing.T) {
 			t.Errorf("after a look at %v, the state is %+v", w.lookedAt, w.state)
 		}
 	})
+}
+
+func TestAWriterThatPausesCachesItsRead(t *testing.T) {
+	withClaimer(t, func(t *testing.T, c *claimer, _ *singleRecord) {
+		snap := busyRecordWithLateHolder(c)
+		c.p.cache.put(c.key, Record{Version: snap.Version - 1}, time.Now())
+		w := idleWriter(c, newAcquire())
+		if _, finished, err := w.attemptOn(t.Context(), snap); finished || err != nil || w.postponedBy == 0 {
+			t.Fatalf("finished: %v, with the error %v and a pause of %v", finished, err, w.postponedBy)
+		}
+		if cached := c.p.cache.get(c.key); cached.Version != snap.Version {
+			t.Errorf("the cache has version %d", cached.Version)
+		}
+	})
+}
+
+// busyRecordWithLateHolder returns a fresh read after which an acquire pauses.
+func busyRecordWithLateHolder(c *claimer) snapshot {
+	s := queueOf(2, 0)
+	s.entries[0].expires = time.Now().Add(c.lease * 3 / 5).UnixMicro() // This holder is late.
+	s.entries[1].expires = time.Now().Add(c.lease).UnixMicro()
+	snap := snapshotOf(c, 1<<60, true)
+	snap.Record = s.encode(5)
+	c.p.cache.updateTraffic(c.key, func(tr *traffic) {
+		*tr = traffic{busyAt: time.Now(), lastSwap: time.Now(), lastConflictStreak: time.Now()}
+	})
+	return snap
+}
+
+func TestTheClockToleranceFollowsFromTheLeaseOfTheProvider(t *testing.T) {
+	p, err := New(new(singleRecord), &Options{Lease: 10 * time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	if p.clock.tolerance != 40*time.Millisecond {
+		t.Errorf("the tolerance is %v", p.clock.tolerance)
+	}
 }
