@@ -5,6 +5,8 @@ import (
 	"errors"
 	"math/rand/v2"
 	"time"
+
+	"github.com/distlock/distlock-go/core/internal/wait"
 )
 
 // Permits returns a [Lock] that acquires n permits of s at once, all or none, for a task that
@@ -92,12 +94,24 @@ func (s acquireStep) acquirePermits(ctx context.Context, c *composite) error {
 // maxQueuedPermits is the number of permits for which one caller waits at a time.
 const maxQueuedPermits = 32
 
-// collect waits for the permits side by side, because one after the other each would pass the whole queue. It adds
+// collect adds the permits to c. One request may end with a mistake just before another one reports a holder. The
+// wait has then reached its backend, so collect asks again for the missing permits, and those requests outlast the mistake.
+func (s acquireStep) collect(ctx context.Context, c *composite) error {
+	before := len(c.members())
+	defer c.sortByToken(before)
+	err := s.awaitPermits(ctx, c, s.count)
+	if IsMistake(err) && wait.Of(ctx).History.Reached(s.id.Provider) && ctx.Err() == nil {
+		granted := len(c.members()) - before
+		return s.awaitPermits(ctx, c, s.count-granted)
+	}
+	return err
+}
+
+// awaitPermits waits for n permits side by side, because one after the other each would pass the whole queue. It adds
 // every granted permit to c, also after a failure. It returns the first error, and passes a panic on to its caller.
-func (s acquireStep) collect(ctx context.Context, c *composite) (first error) {
+func (s acquireStep) awaitPermits(ctx context.Context, c *composite, n int) (first error) {
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer c.sortByToken(len(c.members()))
 	type result struct {
 		err      error
 		panicked any
@@ -114,7 +128,7 @@ func (s acquireStep) collect(ctx context.Context, c *composite) (first error) {
 	var panicked any
 	begun := 0
 	for ended := 0; ; ended++ {
-		for ; first == nil && begun < min(s.count, ended+maxQueuedPermits); begun++ {
+		for ; first == nil && begun < min(n, ended+maxQueuedPermits); begun++ {
 			go acquireOne()
 		}
 		if ended == begun {

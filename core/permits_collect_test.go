@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/memory"
 )
 
@@ -110,5 +111,62 @@ func TestPanicUnderPermitsReachesTheCaller(t *testing.T) {
 			}
 		}()
 		_, _ = core.Permits(s, 5).Acquire(t.Context())
+	})
+}
+
+// The requests for permits run side by side, so one can fail before it learns that another has found a holder.
+func TestPermitsOutlastAMistakeIfAnyRequestHasFoundAHolder(t *testing.T) {
+	mistake := errors.Join(core.ErrUnavailable, &core.BackendError{Class: core.Denied})
+	for name, x := range map[string]struct {
+		held          int
+		failure, want error
+	}{
+		"a holder":      {39, mistake, nil},
+		"no holder":     {1, mistake, mistake},
+		"another error": {39, core.ErrInvalid, core.ErrInvalid},
+	} {
+		withScriptedSemaphore(t, func(t *testing.T, s *scriptedSemaphore) {
+			other, err := core.Permits(s.Semaphore, x.held).Acquire(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer other.Release(t.Context())
+			time.AfterFunc(2*time.Second, func() { _ = other.Release(t.Context()) })
+			s.acquire = func(ctx context.Context, n int64) (core.Handle, error) {
+				if n == 1 {
+					time.Sleep(time.Second)
+					return nil, x.failure
+				}
+				return s.Semaphore.Acquire(ctx)
+			}
+			h, err := core.Permits(s, 3).Acquire(t.Context())
+			if !errors.Is(err, x.want) {
+				t.Fatalf("%s: %v; want %v", name, err, x.want)
+			}
+			if err != nil {
+				return
+			}
+			defer h.Release(t.Context())
+			if n := len(h.(core.Composite).Handles()); n != 3 {
+				t.Errorf("%s: %d permits", name, n)
+			}
+		})
+	}
+}
+
+func TestPermitsReturnAMistakeThatLastsUntilTheDeadline(t *testing.T) {
+	withScriptedSemaphore(t, func(t *testing.T, s *scriptedSemaphore) {
+		s.acquire = func(ctx context.Context, _ int64) (core.Handle, error) {
+			if ctx.Err() != nil {
+				return nil, ctx.Err()
+			}
+			<-ctx.Done()
+			return nil, errors.Join(core.ErrUnavailable, &core.BackendError{Class: core.Denied})
+		}
+		ctx, cancel := context.WithTimeout(driver.AsReturningStandby(t.Context()), time.Second)
+		defer cancel()
+		if _, err := core.Permits(s, 2).Acquire(ctx); !core.IsMistake(err) {
+			t.Error(err)
+		}
 	})
 }

@@ -187,7 +187,7 @@ func TestNightlyDefectsAreFoundInRecovery(t *testing.T) {
 				{File: "core/election.go", Old: "WriteValue(ctx, h, electionPrefix+e.identity)", New: `WriteValue(ctx, h, "")`},
 			}, breaks("names nobody")},
 			{"one permit that is counted twice", []mutants.Edit{
-				{File: "core/permits.go", Old: "min(s.count, ended+maxQueuedPermits)", New: "1"},
+				{File: "core/permits.go", Old: "min(n, ended+maxQueuedPermits)", New: "1"},
 				{File: "core/permits.go", Old: "r.err = c.addResult(s.lock.Acquire(waiting))",
 					New: "h, err := s.lock.Acquire(waiting)\n\t\tif r.err = c.addResult(h, err); err == nil {\n\t\t\tc.add(h)\n\t\t}"},
 			}, func(r Report) bool { return r.Violations[core.KindSemaphore] > 0 && violatesRule(r, `"semaphore`) }},
