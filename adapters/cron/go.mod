@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270101052439-cfcf334ec47f
+	github.com/distlock/distlock-go/core v0.0.0-20270101061159-8bda7ee70233
 	github.com/robfig/cron/v3 v3.0.1
 )

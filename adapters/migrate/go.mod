@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/migrate
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270101052439-cfcf334ec47f
+	github.com/distlock/distlock-go/core v0.0.0-20270101061159-8bda7ee70233
 	github.com/golang-migrate/migrate/v4 v4.18.1
 )
 
