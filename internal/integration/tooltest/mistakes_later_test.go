@@ -191,8 +191,8 @@ func (m mistake) checkLater(t *testing.T, c *column) {
 	waiter.succeeds()
 }
 
-// checkLaterOnFiles replaces the directory. A waiter that has its files open may not notice that
-// before the holder has left.
+// checkLaterOnFiles replaces the directory. For check_interval after that, a waiter may still be granted the old
+// file. The holder is stopped for so long, because it would release the file as soon as it noticed the change.
 func (m mistake) checkLaterOnFiles(t *testing.T, b backends.Backend) {
 	a := b.New(t, backends.Config{}).Access
 	a.User = backends.Guest
@@ -202,12 +202,16 @@ func (m mistake) checkLaterOnFiles(t *testing.T, b backends.Backend) {
 	waiter := follow(t, client(t, b, a, "run", "report", "--", "true"))
 	waiter.await("waiting for report")
 
+	require.NoError(t, holder.cmd.Process.Signal(syscall.SIGSTOP))
 	require.NoError(t, os.Rename(parent, parent+".old"))
 	if m.name == backends.MissingRight {
 		require.NoError(t, os.Mkdir(parent, 0o555))
 	} else {
 		require.NoError(t, os.WriteFile(parent, nil, 0o644))
 	}
+	const checkInterval = 2 * time.Second
+	time.Sleep(checkInterval)
+	require.NoError(t, holder.cmd.Process.Signal(syscall.SIGCONT))
 	require.NoError(t, holder.stdin.Close())
 	waiter.await("waiting for the backend", b.Mistakes.Hints[m.name])
 	require.NoError(t, os.Remove(parent))
