@@ -42,7 +42,7 @@ func run(root, version string, yes bool) error {
 		return err
 	}
 	if err := release.CheckEvidence(root); err != nil {
-		return fmt.Errorf("%w\nrun make evidence, and commit its table", err)
+		return fmt.Errorf("%w\nfix the cause of any failure, run make evidence, and commit its table", err)
 	}
 	if _, err := release.Notes(root, version); err != nil { // The workflow would fail only after the tags are pushed.
 		return err
