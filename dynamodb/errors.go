@@ -98,7 +98,7 @@ func classifyNetwork(err error) error {
 	if err != nil && strings.Contains(err.Error(), "endpoint rule error") { // The SDK has no type for it.
 		return errclass.New(core.Misconfigured, err, "check the client's region and endpoint")
 	}
-	return errclass.Network(err, core.Unreachable, errclass.TLSHints{CA: "AWS_CA_BUNDLE=FILE", On: "endpoint=https://HOST", Off: "endpoint=http://HOST"})
+	return errclass.HTTP(err, errclass.TLSHints{CA: "AWS_CA_BUNDLE=FILE", On: "endpoint=https://HOST", Off: "endpoint=http://HOST"})
 }
 
 func throttled(err error) error {

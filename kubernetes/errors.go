@@ -129,7 +129,7 @@ func (c *client) transportError(req request, err error) error {
 	case errors.Is(err, errLogin):
 		return err
 	}
-	return errclass.Network(err, core.Unreachable, c.hints.tls)
+	return errclass.HTTP(err, c.hints.tls)
 }
 
 // hints complete the fixes of errors with the place from which a client has its settings.

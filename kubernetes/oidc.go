@@ -111,7 +111,7 @@ func oidcError(err error, config *rest.Config) error {
 	if isIssuerUnreachable(err) {
 		const address = "check idp-issuer-url of the auth provider"
 		hints := errclass.TLSHints{CA: "idp-certificate-authority of the auth provider", On: address, Off: address}
-		return errclass.Network(fmt.Errorf("the token of oidc cannot be refreshed: %w", lockurl.Hide(err, secrets...)), core.Unreachable, hints)
+		return errclass.HTTP(fmt.Errorf("the token of oidc cannot be refreshed: %w", lockurl.Hide(err, secrets...)), hints)
 	}
 	outage := reportsOutage(err.Error())
 	err = lockurl.Hide(err, secrets...)

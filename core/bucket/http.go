@@ -98,17 +98,10 @@ func IsCutOff(err error) bool {
 
 // NetworkError gives a class to the error of a request that got no complete reply. It returns nil for nil.
 func NetworkError(err error) error {
-	if err == nil {
-		return nil
-	}
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		err = e.Err
 	}
-	// Package net/http has these errors too for a connection that the server closes at once.
-	if text := err.Error(); strings.Contains(text, "server closed idle connection") || strings.Contains(text, "closed network connection") {
-		err = fmt.Errorf("%w: %w", err, io.EOF)
-	}
-	return errclass.Network(err, core.Unreachable, errclass.TLSHints{CA: "SSL_CERT_FILE=FILE", On: "endpoint=https://…", Off: "endpoint=http://…"})
+	return errclass.HTTP(err, errclass.TLSHints{CA: "SSL_CERT_FILE=FILE", On: "endpoint=https://…", Off: "endpoint=http://…"})
 }
 
 // StatusError returns the error for a reply that the backend does not handle itself. code is the service's name for

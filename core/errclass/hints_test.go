@@ -17,3 +17,23 @@ func TestEmptyTLSHints(t *testing.T) {
 		}
 	}
 }
+
+// A race in net/http decides which of these errors a connection gets that the server closes at once.
+func TestHTTPNamesAClosedConnection(t *testing.T) {
+	hints := errclass.TLSHints{On: "on"}
+	for text, closed := range map[string]bool{
+		"EOF":                                 true,
+		"http: server closed idle connection": true,
+		"write: use of closed network connection": true,
+		"something else": false,
+	} {
+		cause := errors.New(text)
+		err := errclass.HTTP(cause, hints)
+		if e := core.Explain(err); e.Class != core.Unreachable || strings.Contains(e.Fix, "TLS (on)") != closed || !errors.Is(err, cause) {
+			t.Errorf("%s has the class %q and the fix %q", text, e.Class, e.Fix)
+		}
+	}
+	if err := errclass.HTTP(nil, hints); err != nil {
+		t.Errorf("nil became %v", err)
+	}
+}

@@ -3,6 +3,8 @@ package errclass
 import (
 	"cmp"
 	"errors"
+	"fmt"
+	"io"
 	"io/fs"
 	"slices"
 	"strings"
@@ -58,6 +60,15 @@ func Network(err error, otherwise core.ErrorClass, hints TLSHints) error {
 		return New(core.Unreachable, err, "is the server running, and is the address right?")
 	}
 	return New(otherwise, err, "")
+}
+
+// HTTP is [Network] for an error of package net/http, which has further texts for a connection that the server
+// closes at once. An unknown error gets the class [core.Unreachable].
+func HTTP(err error, hints TLSHints) error {
+	if err != nil && containsAny(err.Error(), []string{"server closed idle connection", "closed network connection"}) {
+		err = fmt.Errorf("%w: %w", err, io.EOF)
+	}
+	return Network(err, core.Unreachable, hints)
 }
 
 // everyAttemptHas reports whether the text of err has one of the parts, in each of the errors that it joins. One
