@@ -45,8 +45,11 @@ func openURL(url string, o core.Observer) (core.Provider, error) {
 }
 
 func TestConformance(t *testing.T)         { runInParallel(t); runByURL(t, serverVar, true) }
-func TestConformanceCluster(t *testing.T)  { runInParallel(t); runByURL(t, clusterVar, true) }
 func TestConformanceSentinel(t *testing.T) { runInParallel(t); runByURL(t, sentinelVar, true) }
+
+// TestConformanceCluster runs alone. A suite starts over 40 processes at once, and each must discover the cluster
+// within the default timeout. On a busy machine, another suite's processes leave too little CPU for that.
+func TestConformanceCluster(t *testing.T) { runByURL(t, clusterVar, true) }
 
 func TestNightlyConformance(t *testing.T) {
 	locktest.Nightly(t)
