@@ -29,6 +29,11 @@ func TestOneChangeStreamWakesAllWaiters(t *testing.T) {
 	for _, name := range names {
 		holds, waiters = append(holds, acquire(t, a, name)), append(waiters, queue(t, b, name))
 	}
+	// One more waiter keeps the stream open while the commands are counted. At the end of a stream, killCursors
+	// can overtake a getMore. The driver then opens another cursor, which the provider closes at once.
+	acquire(t, a, "last")
+	queue(t, b, "last")
+	waiting := len(names) + 1
 	b.awaitIdleStream(t)
 	reads, streams := len(b.sent("findAndModify")), len(b.sent("aggregate"))
 	for i, h := range holds {
@@ -36,13 +41,14 @@ func TestOneChangeStreamWakesAllWaiters(t *testing.T) {
 		require.Greater(t, waiters[i]().Token(), h.Token())
 	}
 	reads = len(b.sent("findAndModify")) - reads
+	streams = len(b.sent("aggregate")) - streams
 	require.NoError(t, b.Close())
 
 	// The events carry the grants. Only a stream that times out, as in a stall of the machine, is opened
 	// again. The provider reports that, and each waiter reads after the failure and after the new start.
 	failures := len(b.observed(core.EventDegraded))
-	require.LessOrEqual(t, len(b.sent("aggregate"))-streams, failures*len(names), "new streams")
-	require.LessOrEqual(t, reads, 3*failures*len(names), "reads")
+	require.LessOrEqual(t, streams, failures*waiting, "new streams")
+	require.LessOrEqual(t, reads, 3*failures*waiting, "reads")
 }
 
 // A stream ends soon after its last waiter, and with its provider.
