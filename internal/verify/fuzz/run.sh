@@ -6,7 +6,7 @@
 #	internal/verify/fuzz/run.sh 1000000x             each for a number of executions
 #	internal/verify/fuzz/run.sh 1m 'Keys|Names'      those whose names match
 #	internal/verify/fuzz/run.sh 1m '' Scripts        those whose names do not match
-#	internal/verify/fuzz/run.sh '1m Scripts=4000x'   each, those whose names match for another time
+#	internal/verify/fuzz/run.sh '1m Scripts=4000x'   each, and another limit where PACKAGE/NAME matches
 #
 # One that finds something does not keep the others from being run; its input is
 # in the package's testdata/fuzz, where go test tries it from then on. One that was
@@ -66,7 +66,7 @@ status=0
 table=()
 for each in "${targets[@]}"; do
 	read -r package target <<<"$each"
-	time=$(time_of "$target") asked=1
+	time=$(time_of "$package/$target") asked=1
 	[[ $time =~ ^([0-9]+)x$ ]] && asked=${BASH_REMATCH[1]}
 	echo "fuzz ./$package $target"
 	result=clean
