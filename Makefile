@@ -23,7 +23,7 @@ export GORACE := atexit_sleep_ms=50 $(GORACE)
 
 # Tests and checks share one quick build: no debug information, and no inlining in modules of others.
 TESTING := test test-suites test-programs test-otherunix test-race test-nightly test-compile check lint cross apidiff pin-check \
-	fuzz schedules defects defects-torture mutants model year year-alerts oldest packaging packaging-binaries torture-small torture-clusters torture-clouds
+	fuzz schedules defects defects-torture mutants model year year-alerts oldest packaging packaging-binaries torture-small torture-tables torture-clusters torture-clouds
 COMPILE := -trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/distlock/distlock-go/...=-dwarf=false
 $(TESTING): export GOGC ?= 300
 $(TESTING): export GOFLAGS = $(FLAGS) $(COMPILE) $(TAGS)
@@ -100,7 +100,7 @@ conformance: ## The conformance suite on your own backend, in DISTLOCK_URL (CASE
 NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly-alerts nightly-integration \
 	nightly-tool nightly-released nightly-upgrades nightly-upgrades-backends nightly-failovers
 PROCESSORS := test-arm64 test-386 test-s390x
-LONG    ?= mutants apidiff cross model schedules year year-alerts fuzz defects defects-torture $(NIGHTLY) oldest torture-small torture-clusters torture-clouds \
+LONG    ?= mutants apidiff cross model schedules year year-alerts fuzz defects defects-torture $(NIGHTLY) oldest torture-small torture-tables torture-clusters torture-clouds \
 	test-windows $(PROCESSORS) packaging packaging-binaries
 
 # These variables and GOFLAGS would make a part test less than its kept result claims.
@@ -245,18 +245,20 @@ matrix-%: testenv ## Other versions of postgres, redis or mongodb (VERSIONS=)
 
 # --- Fault tests
 
-SMALL  := file postgres redis redis-sentinel redis-cluster redlock sqldb sqldb-postgres sqldb-sqlite
+TABLES := sqldb sqldb-postgres sqldb-sqlite
+SMALL  := file postgres redis redis-sentinel redis-cluster redlock $(TABLES)
 TORTURE = go build -tags='sqlite alldrivers $(foreach b,$(LARGE),$(or $(filter $b,$(BACKEND)),no$b))' -o $(CACHE)/$@ ./internal/verify/torture/cmd/torture && $(CACHE)/$@
 
 torture: ## Kill and pause processes and servers under load (BACKEND=, FOR=1m)
 	$(TORTURE) -backend '$(or $(BACKEND),$(SMALL))' -for $(or $(FOR),1m)
 
 torture-long: BACKEND ?= $(SMALL) $(LARGE)
-torture-small: BACKEND = $(SMALL)
+torture-small: BACKEND = $(filter-out $(TABLES),$(SMALL))
+torture-tables: BACKEND = $(TABLES)
 torture-clusters: BACKEND = $(filter-out $(CLOUDS),$(LARGE))
 torture-clouds: BACKEND = $(CLOUDS)
 torture-long: ## The same until KILLS= processes were killed (BACKEND=)
-torture-long torture-small torture-clusters torture-clouds:
+torture-long torture-small torture-tables torture-clusters torture-clouds:
 	$(TORTURE) -backend '$(BACKEND)' -long -kills $(or $(KILLS),200) -write '$(PAGE)'
 
 # --- Generated docs. They need an idle machine.
