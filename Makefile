@@ -213,8 +213,8 @@ year-alerts: ## The alerts of a crontab, through a year of deployments
 	go test -count=1 -timeout 40m -run TestAlertsAreTrue $(CRON_YEAR)
 
 # A search first repeats the inputs that earlier searches have kept, which can use up a short time. So the
-# default is a number of executions. Three targets of Redis are much slower than the others.
-EXECUTIONS := 50000x redis/.*FuzzKeys=5000x FuzzScripts=1000x redis/FuzzURL=1000x
+# default is a number of executions. Two targets of Redis are much slower than the others.
+EXECUTIONS := 50000x FuzzScripts=1000x redis/FuzzURL=1000x
 
 fuzz: testenv ## Fuzz targets (FOR=1m, FUZZ=, BUT=)
 	$(CACHE)/testenv -need redis -- bash internal/verify/fuzz/run.sh '$(or $(FOR),$(EXECUTIONS))' '$(FUZZ)' '$(BUT)'
