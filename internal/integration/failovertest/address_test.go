@@ -27,12 +27,17 @@ func TestOneHolderBesideADeposedPrimary(t *testing.T) {
 func TestNightlyOneHolderAcrossFailovers(t *testing.T) {
 	seed := locktest.Nightly(t)
 	const pairs, failoversEach = 4, 13
+	// The pairs of all setups together would fill two cores, and a provider stops granting when a login takes 4 s.
+	const pairsAtOnce = 2
 	forEachSetup(t, func(t *testing.T, s setup) {
 		sum := newTally(t)
+		running := make(chan struct{}, pairsAtOnce)
 		for i := range pairs {
 			pause := minPause + time.Duration(i)*time.Second
 			t.Run(pause.String(), func(t *testing.T) {
 				t.Parallel()
+				running <- struct{}{}
+				t.Cleanup(func() { <-running }) // after the servers have stopped
 				a := newAddressScene(t, s, newRandom(seed, i), pause)
 				defer sum.add(a.scene)
 				a.startLoad()
