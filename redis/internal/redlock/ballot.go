@@ -208,9 +208,7 @@ func (b *ballot) ask(i int) {
 	}
 	p := b.l.peers[i]
 	b.l.background.Go(func() {
-		select {
-		case <-call.Done:
-		case <-time.After(b.replyTimeout(i)):
+		if !endsWithin(call.Done, b.replyTimeout(i), time.After) {
 			err := fmt.Errorf("no reply within %v", time.Since(b.begun).Round(time.Millisecond))
 			p.recordMiss(err, true)
 			b.update(i, func(v *ballotVote) { v.state, v.err, v.slow = failed, err, true })
@@ -220,12 +218,29 @@ func (b *ballot) ask(i int) {
 	})
 }
 
-// replyTimeout returns how long a server has to reply. Only the arbiter knows of a waiting writer, and the
-// other servers would let a reader pass. So a reader waits longer for the arbiter, if it has the time.
+// endsWithin reports whether done is closed within d. It waits in two halves, because a pause of this
+// process, however long, uses up only one of them. The other half remains for reading the reply.
+func endsWithin(done <-chan struct{}, d time.Duration, after func(time.Duration) <-chan time.Time) bool {
+	for range 2 {
+		select {
+		case <-done:
+			return true
+		case <-after(d / 2):
+		}
+	}
+	return false
+}
+
+// replyTimeout returns how long a server has to reply. Only the arbiter knows who waits. The other
+// servers would let a reader pass a writer, and any acquire pass the waiter whose turn it is. So readers
+// and waiting acquires give the arbiter longer, if they have the time. Exclusion depends on no such timeout.
 func (b *ballot) replyTimeout(i int) time.Duration {
-	p, c := b.l.peers[i], b.acquire.claimer
+	p := b.l.peers[i]
+	c := b.acquire.claimer
+	reads := c.kind == core.KindRWLock && c.mode == 'r'
+	keepsOrder := reads || b.waiter != nil
 	switch {
-	case i != b.arbiter || c.kind != core.KindRWLock || c.mode != 'r':
+	case i != b.arbiter || !keepsOrder:
 		return p.replyTimeout()
 	case b.deadline.IsZero():
 		return p.arbiterTimeout()
