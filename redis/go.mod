@@ -3,11 +3,14 @@ module github.com/distlock/distlock-go/redis
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270101094910-75f0e4ffbe94
+	github.com/distlock/distlock-go/core v0.0.0-20270102004151-f681469189a8
 	github.com/redis/go-redis/v9 v9.20.1
+	github.com/stretchr/testify v1.3.0
 )
 
 require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
+	github.com/davecgh/go-spew v1.1.1 // indirect
+	github.com/pmezard/go-difflib v1.0.0 // indirect
 	go.uber.org/atomic v1.11.0 // indirect
 )

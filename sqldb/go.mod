@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270101094910-75f0e4ffbe94
+require github.com/distlock/distlock-go/core v0.0.0-20270102004151-f681469189a8

@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270101094910-75f0e4ffbe94
+	github.com/distlock/distlock-go/core v0.0.0-20270102004151-f681469189a8
 	github.com/robfig/cron/v3 v3.0.1
 )
