@@ -113,9 +113,10 @@ import (
 // requests the votes that a hold lacks. A waiter that has such a vote yields it to the hold
 // within an eighth of a lease, and keeps its place.
 //
-// A server has 100 ms to reply, or more if it is far away. An Acquire gives the server with the queue
-// 300 ms, if that is at most a quarter of the lease and half of the time until its deadline. After that it goes
-// on with the other servers, and can pass waiters. A pause of the process uses up at most half of that time.
+// A server has 100 ms to reply, or more if it is far away, but at most a quarter of the lease. After that
+// a call goes on with the other servers, and can pass waiters. An Acquire gives the server with the queue
+// 300 ms, unless its deadline is within 600 ms or the lease is under 1.2 s. A pause of the process uses
+// up at most half of these times.
 //
 // A failed TryAcquire takes as long as a successful one: it waits for the replies of a majority, so
 // that its requests do not block the next caller. An Acquire that follows a wait for the same lock

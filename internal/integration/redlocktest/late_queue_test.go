@@ -5,10 +5,12 @@ package redlocktest
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
@@ -73,7 +75,35 @@ func TestAFrozenQueueServerDelaysFewAcquires(t *testing.T) {
 					require.NoError(t, h.Release(t.Context()))
 				}
 				t.Logf("20 acquires took %v", total)
-				require.Less(t, total, 700*time.Millisecond)
+				require.Less(t, total, 350*time.Millisecond)
+			})
+		})
+	}
+}
+
+// An acquire that loses its first round must not wait at the frozen server for as long again.
+func TestAWaiterMeetsItsDeadlineBesideAFrozenQueueServer(t *testing.T) {
+	t.Parallel()
+	for _, ms := range []int{380, 450, 550, 610} {
+		timeout := time.Duration(ms) * time.Millisecond
+		t.Run(fmt.Sprint(timeout), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := simulate(t)
+				s.useOnce(t)
+				h, err := s.providers[0].NewLock("a").Acquire(t.Context())
+				require.NoError(t, err)
+				s.servers[0].stall(time.Minute)
+				var holder sync.WaitGroup
+				defer holder.Wait()
+				holder.Go(func() {
+					time.Sleep(timeout - 20*time.Millisecond)
+					assert.NoError(t, h.Release(t.Context()))
+				})
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				defer cancel()
+				next, err := s.providers[1].NewLock("a").Acquire(ctx)
+				require.NoError(t, err)
+				require.NoError(t, next.Release(t.Context()))
 			})
 		})
 	}

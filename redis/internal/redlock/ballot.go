@@ -208,9 +208,14 @@ func (b *ballot) ask(i int) {
 	}
 	p := b.l.peers[i]
 	b.l.background.Go(func() {
-		if !endsWithin(call.Done, b.replyTimeout(i), time.After) {
+		timeout := b.replyTimeout(i)
+		misses := 1
+		if timeout >= p.replyTimeout()+minReplyTimeout {
+			misses = 2 // The longer wait must not delay the breaker.
+		}
+		if !endsWithin(call.Done, timeout, time.After) {
 			err := fmt.Errorf("no reply within %v", time.Since(b.begun).Round(time.Millisecond))
-			p.recordMiss(err, true)
+			p.recordMisses(misses, err, true)
 			b.update(i, func(v *ballotVote) { v.state, v.err, v.slow = failed, err, true })
 			<-call.Done
 		}
@@ -238,14 +243,17 @@ func (b *ballot) replyTimeout(i int) time.Duration {
 	p := b.l.peers[i]
 	c := b.acquire.claimer
 	reads := c.kind == core.KindRWLock && c.mode == 'r'
-	keepsOrder := reads || b.waiter != nil
-	switch {
-	case i != b.arbiter || !keepsOrder:
-		return p.replyTimeout()
-	case b.deadline.IsZero():
-		return p.arbiterTimeout()
+	spare := p.arbiterTimeout()
+	if !b.deadline.IsZero() {
+		spare = min(spare, time.Until(b.deadline)/2)
 	}
-	return max(p.replyTimeout(), min(p.arbiterTimeout(), time.Until(b.deadline)/2))
+	// A waiter gives all of that time or none: a part would not open the breaker, and its next round would wait again.
+	patient := b.waiter != nil && spare >= minArbiterTimeout
+	keepsOrder := reads || patient
+	if i == b.arbiter && keepsOrder {
+		return max(p.replyTimeout(), spare)
+	}
+	return p.replyTimeout()
 }
 
 // send sends the request to one server. The request of the waiter's own attempt carries its

@@ -194,6 +194,7 @@ func (p *peer) markNotVoting(d time.Duration) {
 // must be dialled first.
 const (
 	minReplyTimeout   = 100 * time.Millisecond
+	minArbiterTimeout = 3 * minReplyTimeout
 	firstReplyTimeout = 500 * time.Millisecond
 	probePause        = 300 * time.Millisecond
 	maxProbePause     = time.Second
@@ -214,7 +215,7 @@ func (p *peer) replyTimeout() time.Duration {
 // arbiterTimeout is replyTimeout for a reply of the arbiter that no other server can replace. The arbiter gets
 // about as long as its waiters give it before they move to another server.
 func (p *peer) arbiterTimeout() time.Duration {
-	return max(p.replyTimeout(), min(3*minReplyTimeout, p.redlock.opts.Lease/4, p.redlock.opts.Timeout))
+	return max(p.replyTimeout(), min(minArbiterTimeout, p.redlock.opts.Lease/4, p.redlock.opts.Timeout))
 }
 
 // roundTrip returns how long a reply usually takes at most.
@@ -241,16 +242,17 @@ func (p *peer) recordReply(took time.Duration) {
 	}
 }
 
-// recordMiss records that the server has not replied, in time or at all. A server that is
+// recordMisses records that the server has not replied, within n timeouts or at all. A server that is
 // late once may be busy; one that is late twice, or refuses, is down. Requests that are late
 // together count once, and not at all while the server replies to others. Otherwise one pause or
 // one backlog of this process would move all waiters.
-func (p *peer) recordMiss(err error, late bool) {
+func (p *peer) recordMisses(n int, err error, late bool) {
 	silence := time.Since(p.provider.Servers.LastReply())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if min(silence, time.Since(p.lastMiss)) >= minReplyTimeout {
-		p.misses, p.lastMiss = p.misses+1, time.Now()
+		p.misses += n
+		p.lastMiss = time.Now()
 	}
 	p.lastErr, p.late = err, late
 	if !p.down && (!late || p.misses > 1) {
@@ -261,8 +263,10 @@ func (p *peer) recordMiss(err error, late bool) {
 	}
 }
 
-// recordError is recordMiss for the error of a request.
-func (p *peer) recordError(err error) { p.recordMiss(err, errors.Is(err, context.DeadlineExceeded)) }
+// recordError is recordMisses for the error of a request.
+func (p *peer) recordError(err error) {
+	p.recordMisses(1, err, errors.Is(err, context.DeadlineExceeded))
+}
 
 // recordResult records what a finished call shows about the server.
 func (p *peer) recordResult(call *wire.Call) {

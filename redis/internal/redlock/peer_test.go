@@ -88,7 +88,7 @@ func TestBreakerOpensAndCloses(t *testing.T) {
 			falls := x.wentDown()
 			for _, late := range c.late {
 				x.lastMiss = time.Now().Add(-c.apart)
-				x.recordMiss(errors.New("trouble"), late)
+				x.recordMisses(1, errors.New("trouble"), late)
 			}
 			if x.up() == c.down {
 				t.Fatalf("up is %v", x.up())
@@ -120,7 +120,7 @@ func TestOccasionalLateRepliesKeepTheBreakerClosed(t *testing.T) {
 	m := testserver.New(t)
 	x := peers(t, m)[0]
 	for range 10 {
-		x.recordMiss(errors.New("late"), true)
+		x.recordMisses(1, errors.New("late"), true)
 		x.recordReply(time.Millisecond)
 	}
 	if !x.up() {
@@ -134,7 +134,7 @@ func TestOnlyProbesReachAServerThatIsDown(t *testing.T) {
 	servers := []*testserver.Server{testserver.New(t), testserver.New(t), testserver.New(t)}
 	x := peers(t, servers...)[0]
 	servers[0].Mute.Store(true)
-	x.recordMiss(errors.New("refused"), false)
+	x.recordMisses(1, errors.New("refused"), false)
 	lock := x.redlock.NewLock("a")
 	before := servers[0].Others.Load()
 	for range 5 {
@@ -187,7 +187,7 @@ func TestAllServersAreAskedIfTooFewAreUp(t *testing.T) {
 	servers := []*testserver.Server{testserver.New(t), testserver.New(t), testserver.New(t)}
 	ps := peers(t, servers...)
 	for _, x := range ps[:2] {
-		x.recordMiss(errors.New("refused"), false)
+		x.recordMisses(1, errors.New("refused"), false)
 	}
 	_, _ = ps[0].redlock.NewLock("a").TryAcquire(context.Background())
 	for i, s := range servers {
@@ -206,7 +206,7 @@ func TestReplyTimeout(t *testing.T) {
 	if got := x.replyTimeout(); got != minReplyTimeout {
 		t.Errorf("with a server that is near: %v, want %v", got, minReplyTimeout)
 	}
-	x.recordMiss(errors.New("late"), true)
+	x.recordMisses(1, errors.New("late"), true)
 	if got := x.replyTimeout(); got != 2*minReplyTimeout {
 		t.Errorf("after it was late: %v, want %v", got, 2*minReplyTimeout)
 	}
