@@ -113,7 +113,7 @@ import (
 // requests the votes that a hold lacks. A waiter that has such a vote yields it to the hold
 // within an eighth of a lease, and keeps its place.
 //
-// A server has 100 ms to reply, or more if it is far away, but at most a quarter of the lease. After that
+// A server has 100 ms to reply, or more if it is far away or has not replied yet, up to a quarter of the lease. After that
 // a call goes on with the other servers, and can pass waiters. An Acquire gives the server with the queue
 // 300 ms, unless its deadline is within 600 ms or the lease is under 1.2 s. A pause of the process uses
 // up at most half of these times.

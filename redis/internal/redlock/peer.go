@@ -251,8 +251,11 @@ func (p *peer) recordMisses(n int, err error, late bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if min(silence, time.Since(p.lastMiss)) >= minReplyTimeout {
-		p.misses += n
+		p.misses++
 		p.lastMiss = time.Now()
+	}
+	if silence >= minReplyTimeout {
+		p.misses = max(p.misses, n) // The heartbeat may have just counted one of them.
 	}
 	p.lastErr, p.late = err, late
 	if !p.down && (!late || p.misses > 1) {

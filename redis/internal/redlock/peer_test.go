@@ -116,6 +116,18 @@ func TestBreakerOpensAndCloses(t *testing.T) {
 	}
 }
 
+// The heartbeat misses its reply at about the time when an acquire's longer wait ends.
+func TestALongWaitOpensTheBreakerRightAfterAnotherMiss(t *testing.T) {
+	m := testserver.New(t)
+	m.Mute.Store(true)
+	x := peers(t, m)[0]
+	x.recordMisses(1, errors.New("late"), true)
+	x.recordMisses(2, errors.New("late"), true)
+	if x.up() {
+		t.Error("the server is up after two timeouts without a reply")
+	}
+}
+
 func TestOccasionalLateRepliesKeepTheBreakerClosed(t *testing.T) {
 	m := testserver.New(t)
 	x := peers(t, m)[0]
