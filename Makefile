@@ -136,8 +136,9 @@ EVERYWHERE  := TestNightlyRollingUpgradeOnEveryBackend
 nightly-simulations:
 	@$(MAKE) test-nightly PKG='$(filter $(SIMULATIONS),$(WITH_NIGHTLY))' NEED=none
 
+# Each suite has dozens of processes. Beside other suites, a process gets too little CPU to finish a request in time.
 nightly-libraries:
-	@$(MAKE) test-nightly PKG='$(filter-out ./internal/% $(SIMULATIONS) $(CLOUDS:%=./%/),$(WITH_NIGHTLY))' NEED=auto
+	@$(MAKE) test-nightly PKG='$(filter-out ./internal/% $(SIMULATIONS) $(CLOUDS:%=./%/),$(WITH_NIGHTLY))' NEED=auto PARTFLAGS='-p 1'
 
 # Each suite has forty processes that poll its emulator. Beside the others, an emulator can take longer than a request may.
 nightly-clouds:
