@@ -12,14 +12,18 @@ cache=$root/.cache/wine
 
 wine=$(command -v wine || command -v wine64 || ls /usr/lib/wine/wine64 2>/dev/null || true)
 gcc=$(command -v x86_64-w64-mingw32-gcc || true)
-if [ -z "$wine" ] || [ -z "$gcc" ]; then
+packages=(wine64 wine64-preloader gcc-mingw-w64-x86-64-win32)
+# The preloader reserves the addresses that Windows needs, and Debian packages it separately. Without the preloader,
+# Linux puts the heap there in one of some thousand processes, which then fails to start with "Internal error".
+lacks_preloader() { dpkg -s wine64 &>/dev/null && ! dpkg -s wine64-preloader &>/dev/null; }
+if [ -z "$wine" ] || [ -z "$gcc" ] || lacks_preloader; then
 	if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
-		echo "Wine or MinGW is missing: apt-get install wine64 gcc-mingw-w64-x86-64-win32" >&2
+		echo "Wine, its preloader or MinGW is missing: apt-get install ${packages[*]}" >&2
 		exit 1
 	fi
 	echo "installing Wine and MinGW"
 	apt-get update -q
-	DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends wine64 gcc-mingw-w64-x86-64-win32
+	DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${packages[@]}"
 	wine=$(command -v wine || command -v wine64 || echo /usr/lib/wine/wine64)
 	gcc=x86_64-w64-mingw32-gcc
 fi
