@@ -55,7 +55,8 @@ func TestAShortStallLetsNoAcquirePassAWaiter(t *testing.T) {
 	}
 }
 
-// A frozen queue server delays only the first acquires of a process, and none of them until its deadline.
+// Without contention, a frozen queue server delays only the first acquires of a process, and none
+// of them until its deadline.
 func TestAFrozenQueueServerDelaysFewAcquires(t *testing.T) {
 	t.Parallel()
 	for _, timeout := range []time.Duration{250 * time.Millisecond, time.Minute} {

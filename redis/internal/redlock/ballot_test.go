@@ -4,8 +4,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/stretchr/testify/require"
 )
 
 func TestAPauseOfTheProcessMakesNoReplyLate(t *testing.T) {
@@ -16,10 +14,16 @@ func TestAPauseOfTheProcessMakesNoReplyLate(t *testing.T) {
 		after := func(d time.Duration) <-chan time.Time { return time.After(max(d, time.Until(resumes))) }
 		reply := make(chan struct{})
 		time.AfterFunc(time.Until(resumes)+timeout/4, func() { close(reply) })
-		require.True(t, endsWithin(reply, timeout, after))
+		if !endsWithin(reply, timeout, after) {
+			t.Error("a reply soon after the pause counts as late")
+		}
 
 		begun := time.Now()
-		require.False(t, endsWithin(make(chan struct{}), timeout, after))
-		require.Equal(t, timeout, time.Since(begun), "a silent server gets no more time")
+		if endsWithin(make(chan struct{}), timeout, after) {
+			t.Error("a silent server counts as having replied")
+		}
+		if waited := time.Since(begun); waited != timeout {
+			t.Errorf("waited %v for a silent server, want %v", waited, timeout)
+		}
 	})
 }
