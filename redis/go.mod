@@ -5,12 +5,9 @@ go 1.26.0
 require (
 	github.com/distlock/distlock-go/core v0.0.0-20270102005818-16a7628f5693
 	github.com/redis/go-redis/v9 v9.20.1
-	github.com/stretchr/testify v1.3.0
 )
 
 require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
-	github.com/davecgh/go-spew v1.1.1 // indirect
-	github.com/pmezard/go-difflib v1.0.0 // indirect
 	go.uber.org/atomic v1.11.0 // indirect
 )
