@@ -4,6 +4,6 @@ go 1.26.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20270102005818-16a7628f5693
+	github.com/distlock/distlock-go/core v0.0.0-20270102035947-16ba656e52b4
 	golang.org/x/oauth2 v0.27.0
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/postgres
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270102005818-16a7628f5693
+	github.com/distlock/distlock-go/core v0.0.0-20270102035947-16ba656e52b4
 	github.com/jackc/pgx/v5 v5.7.4
 )
 

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270102005818-16a7628f5693
+require github.com/distlock/distlock-go/core v0.0.0-20270102035947-16ba656e52b4
