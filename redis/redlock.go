@@ -103,7 +103,7 @@ import (
 // # Order and costs
 //
 // An uncontended acquire costs one round trip, to all servers in parallel, and its release
-// costs another. Waiters queue on one server, the first that is up. That server notifies the
+// costs another. Waiters queue on one server, the first by sorted address that is up. That server notifies the
 // next waiter when its turn has come, and the waiter then collects the other votes. If
 // processes disagree about which server has the queue, they lose time and order, but nothing
 // else. They lose order only between processes: within one process, a lock that any waiter
@@ -116,7 +116,9 @@ import (
 // A server has 100 ms to reply, or more if it is far away or has not replied yet, up to a quarter of the lease. After that
 // a call goes on with the other servers, and can pass waiters. An Acquire gives the server with the queue
 // 300 ms, unless its deadline is within 600 ms or the lease is under 1.2 s. A pause of the process uses
-// up at most half of these times.
+// up at most half of these times. A reader gives the server with the queue half of its remaining time,
+// from 100 to 300 ms. A server that was late once can delay the next request too, before it is skipped.
+// A waiter needs up to about a second to leave a silent server, so a shorter deadline can end although the lock is free.
 //
 // A failed TryAcquire takes as long as a successful one: it waits for the replies of a majority, so
 // that its requests do not block the next caller. An Acquire that follows a wait for the same lock

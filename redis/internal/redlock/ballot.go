@@ -247,7 +247,7 @@ func (b *ballot) replyTimeout(i int) time.Duration {
 	if !b.deadline.IsZero() {
 		spare = min(spare, time.Until(b.deadline)/2)
 	}
-	// A waiter gives all of that time or none: a part would not open the breaker, and its next round would wait again.
+	// A waiter that is no reader gives all of that time or none: a part would not open the breaker, and its next round would wait again.
 	patient := b.waiter != nil && spare >= minArbiterTimeout
 	keepsOrder := reads || patient
 	if i == b.arbiter && keepsOrder {
