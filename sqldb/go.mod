@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270102035947-16ba656e52b4
+require github.com/distlock/distlock-go/core v0.0.0-20270102094623-8ae654b93bc5

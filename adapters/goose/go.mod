@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/goose
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270102035947-16ba656e52b4
+	github.com/distlock/distlock-go/core v0.0.0-20270102094623-8ae654b93bc5
 	github.com/pressly/goose/v3 v3.24.2
 )
 
