@@ -87,7 +87,7 @@
 //
 // On PostgreSQL's advisory locks the limit is about ping_timeout, and the connection then ends with all its
 // holds. On Redis and RedLock it is ReleaseTimeout, by default 5 s, or up to twice the option timeout behind
-// requests that hang.
+// requests that hang. If neither is set, they grow as on the following backends.
 //
 // On etcd, SQL tables, Kubernetes, MongoDB, DynamoDB and buckets it is 5 s by default, and grows to at most half the lease while
 // the server replies slowly. On Cloud Storage and R2, which take one write a second, it is half the lease, from 5 s

@@ -134,7 +134,8 @@ const (
 	// the renewal was sent.
 	EventRenewed EventType = "renewed"
 
-	// EventRenewFailed: a renewal failed with Err. The hold lasts until its lease expires, and
+	// EventRenewFailed: a renewal failed with Err, or has had no reply for a quarter of the lease.
+	// The hold lasts until its lease expires, and
 	// the renewal is retried.
 	EventRenewFailed EventType = "renew_failed"
 

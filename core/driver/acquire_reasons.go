@@ -95,6 +95,9 @@ func (w *waitReasons) atBackend(ctx context.Context, reason error) {
 	if errors.Is(reason, core.ErrUnavailable) && expired(ctx) {
 		return // The caller's deadline interrupted the request, which tells the other waiters nothing.
 	}
+	if errors.Is(reason, core.ErrUnavailable) {
+		reason = blameStarvation(reason)
+	}
 	if w.hold.turn != nil {
 		w.hold.turn.Waiting(reason)
 	}

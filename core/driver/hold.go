@@ -158,7 +158,11 @@ func (h *hold) Lost(cause error) { h.lose(cause) }
 
 // Renewed implements lease.Holder.
 func (h *hold) Renewed(late time.Duration, err error) {
-	if e := h.mode.engine; e.cfg.Observer == nil {
+	e := h.mode.engine
+	if overdue, ok := errors.AsType[lease.OverdueError](err); ok {
+		e.recordReply(context.Background(), e.elapsed()-overdue.Waited, err)
+	}
+	if e.cfg.Observer == nil {
 		if core.IsMistake(err) { // An outage usually passes before the lease ends.
 			e.log.Problem(context.Background(), slog.LevelWarn, "the backend refuses renewals, so locks will be lost", "", "err", err)
 		}
@@ -167,7 +171,7 @@ func (h *hold) Renewed(late time.Duration, err error) {
 	ev := h.event(core.EventRenewed)
 	ev.Duration = late
 	if err != nil {
-		ev.Type, ev.Err = core.EventRenewFailed, err
+		ev.Type, ev.Err = core.EventRenewFailed, blameStarvation(err)
 	}
 	h.mode.observe(context.Background(), ev)
 }
@@ -176,7 +180,7 @@ func (h *hold) Renewed(late time.Duration, err error) {
 // only if the acquire had succeeded.
 func (h *hold) lose(cause error) {
 	if !errors.Is(cause, core.ErrLost) {
-		cause = fmt.Errorf("%w: %w", core.ErrLost, cause)
+		cause = fmt.Errorf("%w: %w", core.ErrLost, blameStarvation(cause))
 	}
 	e := h.mode.engine
 	entry, first := h.end(&core.Error{Op: "hold", Name: h.mode.name, Err: cause}, false)
@@ -284,6 +288,7 @@ func (h *hold) releaseClaim(ctx context.Context, entry *lease.Entry) error {
 		if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
 			err = fmt.Errorf("%w: no reply within %v: %w", core.ErrUnavailable, e.releaseTimeout().Round(time.Millisecond), err)
 		}
+		err = blameStarvation(err)
 		if entry != nil {
 			err = leasedReleaseError{cause: err, mode: h.mode}
 		}

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A Latency lets timeouts follow a backend that is slow but works, up to a quarter of the lease, which
-// is also what a renewal gets. A timeout that was always so long would let a dead connection stall its
+// A Latency lets timeouts follow a backend that is slow but works, up to half of the lease, beyond which no
+// hold would last. A timeout that was always so long would let a dead connection stall its
 // caller for minutes. So timeouts grow only after slow requests, and return to their usual length when no
 // request has been slow for a lease. The zero value is ready to use.
 type Latency struct {
@@ -64,11 +64,11 @@ func (l *Latency) Record(took time.Duration, timedOut bool) {
 }
 
 // RequestTimeout returns how long a request may take: usual, or twice as long as a recent request. So
-// the timeout doubles each time that it has run out.
+// the timeout doubles each time that it has run out, but without a reply only up to a quarter of the lease.
 func (l *Latency) RequestTimeout(usual time.Duration) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return max(usual, min(2*max(l.timeout.get(), l.reply.get()), l.lease/4))
+	return max(usual, min(2*l.timeout.get(), l.lease/4), min(2*l.reply.get(), l.lease/2))
 }
 
 // releaseTimeout returns how long a release may take: usual, or three times as long as a recent reply,

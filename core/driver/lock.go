@@ -121,6 +121,9 @@ func (m *lockMode) acquire(ctx context.Context, try bool) (core.Handle, error) {
 	}
 	defer runtime.KeepAlive(m) // see Ref
 	x, err := m.runAttempts(ctx, try)
+	if errors.Is(err, core.ErrUnavailable) {
+		err = blameStarvation(err)
+	}
 	if m.engine.cfg.Observer != nil {
 		m.observeAcquire(ctx, x, err, m.engine.clock.Now().Sub(start))
 	}

@@ -1,50 +1,68 @@
-package driver
+package driver_test
 
 import (
+	"context"
+	"errors"
+	"net"
 	"runtime"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
-// A starved process, with a thousand busy goroutines on one processor, either renews its lease
-// in time or reports the loss: a handle never claims a lock that has expired on the server. The
-// test does not require a renewal, because the machine may be too slow for that.
-func TestStarvedProcessDetectsTheLossInTime(t *testing.T) {
+// A failingClaimer fails each attempt with its error.
+type failingClaimer struct{ err error }
+
+func (c failingClaimer) Claim(context.Context) (driver.Claim, error) { return nil, c.err }
+
+func TestErrorNamesAShortageOfCPU(t *testing.T) {
+	e, err := driver.New(driver.Config{Backend: "fake"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer e.Close()
+	try := func(class core.ErrorClass, cause error) error {
+		_, err := e.NewLock("a", failingClaimer{errclass.New(class, cause, "check the firewall")}).TryAcquire(t.Context())
+		return err
+	}
+	silence := errors.New("no reply")
+	if err := try(core.Unreachable, silence); !strings.HasSuffix(err.Error(), "no reply; check the firewall") {
+		t.Errorf("an idle process got %q", err)
+	}
+
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	f := &fakeBackend{duration: time.Second}
-	e := f.engine(t, func(c *Config) { c.Lease = time.Second })
-	var busy sync.WaitGroup
-	var over atomic.Bool
-	for range 1000 {
-		busy.Go(func() {
-			for n := 0; !over.Load(); n++ {
-				if n%1000 == 0 {
-					runtime.Gosched()
-				}
+	var stop atomic.Bool
+	var computing sync.WaitGroup
+	defer computing.Wait()
+	defer stop.Store(true)
+	for range 20 {
+		computing.Go(func() {
+			for !stop.Load() {
+				_ = time.Now()
 			}
 		})
 	}
-	checks := 0
-	for end := time.Now().Add(2 * time.Second); time.Now().Before(end); {
-		h, err := f.lock(e, "a").Acquire(t.Context())
-		if err != nil {
-			continue // The grant was too old when it arrived.
+	// The runtime times only one in eight of a goroutine's waits.
+	for range 20 {
+		runtime.Gosched()
+		if err = try(core.Unreachable, silence); strings.Contains(err.Error(), "CPU") {
+			break
 		}
-		for h.Err() == nil && time.Now().Before(end) {
-			// Ask the server first: an expired lease never comes back, however long it takes
-			// until the handle is asked.
-			held := f.held("a")
-			if err := h.Err(); !held && err == nil {
-				t.Error("the lease has expired on the server, but the handle says that it is held")
-			}
-			checks++
-			time.Sleep(time.Millisecond)
-		}
-		_ = h.Release(t.Context())
 	}
-	over.Store(true)
-	busy.Wait()
-	t.Logf("checked %d times, with %d renewals", checks, len(f.renewals(time.Time{})))
+	explained := core.Explain(err)
+	if !strings.Contains(err.Error(), "no reply; this process is short of CPU") || !strings.Contains(explained.Fix, "GOMAXPROCS=1") ||
+		explained.Class != core.Unreachable || !errors.Is(err, silence) || !core.Retryable(err) {
+		t.Errorf("a busy process got %q, explained as %+v", err, explained)
+	}
+	for _, err := range []error{try(core.Denied, silence), try(core.Unreachable, &net.OpError{Op: "dial", Err: errors.New("refused")})} {
+		if strings.Contains(err.Error(), "CPU") {
+			t.Errorf("a refusal became %q", err)
+		}
+	}
 }

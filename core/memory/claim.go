@@ -3,6 +3,7 @@ package memory
 import (
 	"cmp"
 	"context"
+	"sync"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -158,4 +159,17 @@ func (rn renewer) Renew(ctx context.Context, claims []driver.Claim) []error {
 		errs[i] = cmp.Or(err, reply)
 	}
 	return errs
+}
+
+// RenewEach implements driver.StreamingRenewer. The messages travel together, as on one connection.
+func (rn renewer) RenewEach(ctx context.Context, claims []driver.Claim, report func(...driver.RenewResult)) {
+	if rn.p.fault == nil {
+		report(driver.RenewResults(rn.Renew(ctx, claims))...)
+		return
+	}
+	var all sync.WaitGroup
+	for i := range claims {
+		all.Go(func() { report(driver.RenewResult{Index: i, Err: rn.Renew(ctx, claims[i:i+1])[0]}) })
+	}
+	all.Wait()
 }

@@ -20,22 +20,61 @@ type Entry struct {
 	end       Deadline  // by maxHold; the deadline never exceeds it
 	final     bool      // the deadline is the end: no renewal can move it
 	throttled bool      // it is due, but its group has too many batches in flight
-	attempted bool      // a renewal was sent since the deadline last moved
+	scheduled bool      // it has been in the heap
 	lost      bool      // the server replied that the lease has ended
 	due       time.Time // when to send the next attempt
 	lastErr   error     // why the last attempt failed
 	index     int       // in the heap; -1: not there
+
+	// A round is a renewal and the further attempts that follow it until one of them succeeds.
+	attempted  bool          // a round is in progress
+	roundBegan time.Time     // of the latest round
+	replyTime  time.Duration // how long the last successful attempt took
 }
 
-// extend records a successful renewal that was sent at the given instant. Replies may arrive
-// out of order, so the deadline only grows.
-func (e *Entry) extend(sent Instant) {
-	if d := sent.After(e.duration); d.mono.After(e.deadline.mono) {
-		e.deadline, e.granted, e.attempted = d, e.duration, false
-		e.due = sent.mono.Add(e.duration / 3)
+// recordAttempt records that an attempt is about to be sent, and plans the next one in case it gets no reply.
+func (e *Entry) recordAttempt(now time.Time) {
+	if !e.attempted {
+		e.attempted = true
+		e.roundBegan = now
 	}
+	e.due = now.Add(e.resendDelay())
+}
+
+// gainsFrom reports whether a renewal that counts from that instant would move the deadline.
+func (e *Entry) gainsFrom(from Instant) bool {
+	return from.After(e.duration).mono.After(e.deadline.mono)
+}
+
+// recordSuccess records that an attempt has renewed the lease from the given instant. Replies may arrive
+// out of order, so the deadline only grows.
+//
+// The reply to an earlier round plans no renewal. Otherwise each attempt to a slow server would have a successor of its own.
+func (e *Entry) recordSuccess(sent time.Time, from Instant, now time.Time) {
 	e.lastErr = nil
+	if !e.gainsFrom(from) {
+		return
+	}
+	e.deadline = from.After(e.duration)
+	e.granted = e.duration
 	e.applyMaxHold()
+	if sent.Before(e.roundBegan) {
+		return
+	}
+	e.attempted = false
+	e.replyTime = max(now.Sub(sent), now.Sub(from.mono))
+	e.due = from.mono.Add(e.duration / 3)
+}
+
+// recordFailure records the error of an attempt and plans a retry, unless a later attempt has succeeded.
+func (e *Entry) recordFailure(sent Instant, err error, now time.Time) {
+	if sent.After(e.duration).mono.Before(e.deadline.mono) {
+		return
+	}
+	e.lastErr = err
+	if retry := now.Add(e.retryDelay()); retry.Before(e.due) {
+		e.due = retry
+	}
 }
 
 // applyMaxHold keeps the deadline within maxHold.
@@ -60,12 +99,15 @@ func (e *Entry) groupKey() groupKey {
 }
 
 // cause says why the lease ended.
-func (e *Entry) cause() error {
+func (e *Entry) cause(now time.Time) error {
+	late := now.Sub(e.nextCheck())
 	switch {
 	case e.lost:
 		return e.lastErr
 	case e.final:
 		return fmt.Errorf("it was held for the longest time allowed, %v", e.maxHold)
+	case e.scheduled && late > e.duration/3 && e.lastErr == nil:
+		return expiryError{fmt.Errorf("the lease expired before it was renewed: this process was paused or short of CPU, and ran %v late", late.Round(time.Millisecond))}
 	case e.lastErr != nil:
 		return expiryError{fmt.Errorf("the lease expired; the last attempt to renew it failed: %w", e.lastErr)}
 	default:
@@ -81,11 +123,18 @@ func (e expiryError) Unwrap() error { return errors.Unwrap(e.error) }
 // LeaseExpired lets package core, which cannot import this one, recognize the error.
 func (expiryError) LeaseExpired() {}
 
-// renewTimeout returns how long the renewal of a lease may take; a batch gets the shortest
-// timeout of its leases. The renewal of a short grant must leave time for a retry: without a
-// reply, it times out while half of the grant is left. This holds if all short grants of a
-// server have the same duration, as those of a hand-over do.
-func (e *Entry) renewTimeout() time.Duration { return min(e.duration/4, e.granted/2) }
+// overdueAfter returns after how long a renewal is overdue; a batch gets the shortest time of its
+// leases. The renewal of a short grant is overdue while half of the grant is left, so that there is room for a
+// retry. This holds if all short grants of a server have the same duration, as those of a hand-over do.
+func (e *Entry) overdueAfter() time.Duration { return min(e.duration/4, e.granted/2) }
+
+// resendDelay is how long an attempt may go without a reply before another is sent beside it: an eighth of the
+// duration, or a quarter of a shorter grant. After a slow reply the delay grows, up to the usual interval of renewals,
+// so that a server which stays slow gets no further attempts.
+func (e *Entry) resendDelay() time.Duration {
+	expected := min(e.replyTime*3/2, e.duration/3)
+	return max(e.overdueAfter()/2, expected, e.retryDelay())
+}
 
 // batchWindow is how early a renewal may be sent so that it can share a batch with
 // others. It is shorter than any delay between two attempts, so that a lease

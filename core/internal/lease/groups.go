@@ -2,14 +2,12 @@ package lease
 
 import "time"
 
-// maxBatches limits the renewals in flight in one group.
+// maxBatches limits the calls of one group that are in flight and not yet overdue.
 //
-// If a lease is due while that many are in flight, it waits until one batch ends, and is then
-// sent together with all other waiting leases: a batch may have any size. A batch ends within
-// a quarter of the lease duration, whatever the server does. So a renewal is sent, at the
-// latest, when a third and a quarter of the duration have passed, and gets its reply or times
-// out another quarter later, which is before the deadline. A server that replies within that
-// time loses no lease, even if the lease's batch contains leases that get no reply.
+// If a lease is due while there are that many, it waits until one of them ends or is overdue, and is then
+// sent together with all other waiting leases: a batch may have any size. A call is overdue after
+// a quarter of the lease duration. So a renewal is sent, at the latest, when a third and a quarter of
+// the duration have passed, and a server that does not reply gets maxBatches calls in each quarter.
 const maxBatches = 4
 
 // smallBatch is the size up to which a batch takes leases early. Beyond it, the renewals of many
@@ -27,27 +25,10 @@ type groupKey struct {
 	short    bool
 }
 
-// A group has the batches of one key, and exists while one of them is in flight. So there are
-// at most two groups for each server and lease duration in use, and at most maxBatches
-// goroutines for each group.
+// A group has the batches of one key, and exists while one of them counts towards maxBatches.
 type group struct {
 	key     groupKey
-	batches int      // in flight
+	batches int      // in flight, and not overdue
 	next    *batch   // the batch that collect is filling
 	waiting []*Entry // are due, and wait until one of the batches ends
-}
-
-// A batch is the leases that one call renews.
-type batch struct {
-	group    *group
-	renewals []renewal
-	timeout  time.Duration
-	retry    bool // an earlier attempt for its first lease has failed or hangs, so this one may too
-}
-
-// A renewal is one attempt to renew one lease; late is how long after its due time it was
-// sent.
-type renewal struct {
-	*Entry
-	late time.Duration
 }

@@ -5,11 +5,8 @@ package lease
 import (
 	"container/heap"
 	"context"
-	"errors"
 	"sync"
 	"time"
-
-	"github.com/distlock/distlock-go/core"
 )
 
 // A Holder is the hold that a lease keeps alive.
@@ -32,8 +29,12 @@ type Config struct {
 	Terms // the default
 	Clock Clock
 
-	// Renew extends the leases of the holders by their duration, and returns an error for
-	// each. All have the same server and the same duration. Renew must return when ctx ends.
+	// RenewEach extends the leases of the holders by their duration, and reports each result as soon as it is
+	// known. All holders have the same server and the same duration. RenewEach must return when ctx ends.
+	RenewEach func(ctx context.Context, holders []Holder, report func(...Result))
+
+	// Renew is used if RenewEach is nil, and returns an error for each holder. One lease without a reply would
+	// hold back the results of the others, so ctx ends when the call is overdue.
 	Renew func(ctx context.Context, holders []Holder) []error
 }
 
@@ -47,9 +48,10 @@ type Terms struct {
 // others, and ends those whose deadline passes. It drops a lease only when Remove is called, when the
 // server replies that the lease is lost, or at the deadline; no other error makes it drop one.
 //
-// The scheduler does not wait for a renewal that gets no reply. After an eighth of the
-// duration, or a quarter of a shorter grant, it sends another, and so on until the deadline.
-// The first reply extends the lease, counted from the time before that attempt was sent.
+// Slow is not dead. If a reply is late, the scheduler sends another attempt, because the connection may be dead; see
+// [Entry.resendDelay]. But the earlier attempts go on, for as long as their replies can extend the lease. Each reply
+// counts from before its own request, so neither its delay nor the order of the replies can make a lease outlast
+// that of the server. A lease thus survives any number of renewals that each take almost half of its duration.
 type Scheduler struct {
 	cfg Config
 
@@ -105,7 +107,7 @@ func (s *Scheduler) Inherit(holder Holder, from *Entry) *Entry {
 	s.removeLocked(from)
 	s.mu.Unlock()
 	if over {
-		holder.Lost(e.cause())
+		holder.Lost(s.Cause(e))
 		return e
 	}
 	s.push(e)
@@ -117,9 +119,10 @@ func (s *Scheduler) push(e *Entry) {
 	s.mu.Lock()
 	if s.ctx.Err() != nil || e.deadline.Passed(now) {
 		s.mu.Unlock()
-		e.holder.Lost(e.cause())
+		e.holder.Lost(s.Cause(e))
 		return
 	}
+	e.scheduled = true
 	heap.Push(&s.heap, e)
 	first := e.index == 0
 	if !s.running {
@@ -160,7 +163,7 @@ func (s *Scheduler) Passed(e *Entry) bool {
 func (s *Scheduler) Cause(e *Entry) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return e.cause()
+	return e.cause(s.cfg.Clock.Now())
 }
 
 // Close stops everything and waits for it. The leases are left to expire: their
@@ -205,11 +208,9 @@ func (s *Scheduler) run(sleep time.Duration) {
 		s.wakeAt = s.cfg.Clock.Now().Add(sleep)
 		s.mu.Unlock()
 
-		for _, e := range lost {
-			e.holder.Lost(e.cause())
-		}
+		s.reportLosses(lost)
 		for _, b := range due {
-			go s.renew(b)
+			go b.send()
 		}
 		timer.Reset(sleep)
 	}
@@ -292,13 +293,12 @@ func (s *Scheduler) addToBatch(e *Entry, now Instant) *batch {
 	}
 	var fresh *batch
 	if g.next == nil {
-		fresh = &batch{group: g, timeout: e.duration / 4, retry: e.attempted}
+		fresh = &batch{scheduler: s, group: g, timeout: e.duration / 4, retry: e.attempted}
 		g.next = fresh
 	}
-	limit := e.renewTimeout()
-	g.next.timeout = min(g.next.timeout, limit)
-	g.next.renewals = append(g.next.renewals, renewal{e, max(0, now.mono.Sub(e.due))})
-	e.due, e.attempted = now.mono.Add(max(limit/2, e.retryDelay())), true
+	g.next.timeout = min(g.next.timeout, e.overdueAfter())
+	g.next.renewals = append(g.next.renewals, renewal{Entry: e, late: max(0, now.mono.Sub(e.due))})
+	e.recordAttempt(now.mono)
 	return fresh
 }
 
@@ -311,7 +311,7 @@ func (s *Scheduler) startBatches(batches []*batch) {
 	s.wg.Add(len(batches))
 }
 
-// finishBatch records that a batch of the group has ended. The leases that waited for that are
+// finishBatch records that a batch of the group has ended or is overdue. The leases that waited for that are
 // due, so the scheduler checks them next.
 func (s *Scheduler) finishBatch(g *group) {
 	for _, e := range g.waiting {
@@ -326,97 +326,9 @@ func (s *Scheduler) finishBatch(g *group) {
 	}
 }
 
-// renew sends a batch and records the replies.
-func (s *Scheduler) renew(b *batch) {
-	defer s.wg.Done()
-	batch, sent := s.stillDue(b.renewals)
-	holders := make([]Holder, len(batch))
-	for i, a := range batch {
-		holders[i] = a.holder
-	}
-	var errs []error
-	if len(batch) > 0 {
-		ctx, cancel := context.WithTimeout(s.ctx, b.timeout)
-		errs = s.cfg.Renew(ctx, holders)
-		cancel()
-	}
-
-	s.mu.Lock()
-	for len(errs) < len(batch) {
-		errs = append(errs, errNoReply)
-	}
-	var lost []*Entry
-	replied := batch[:0]
-	for i, a := range batch {
-		if a.index < 0 {
-			continue // It was removed, or lost, while the request was in flight.
-		}
-		if s.recordReply(a.Entry, sent, errs[i]); a.lost {
-			lost = append(lost, a.Entry)
-			continue
-		}
-		errs[len(replied)] = errs[i]
-		replied = append(replied, a)
-	}
-	s.finishBatch(b.group)
-	s.signal()
-	s.mu.Unlock()
-
+// reportLosses tells the holders of entries that have left the heap. The caller does not hold s.mu.
+func (s *Scheduler) reportLosses(lost []*Entry) {
 	for _, e := range lost {
-		e.holder.Lost(e.cause())
+		e.holder.Lost(s.Cause(e))
 	}
-	for i, a := range replied {
-		a.holder.Renewed(a.late, errs[i])
-	}
-}
-
-// stillDue returns the attempts of a batch that must still be sent, and the instant
-// from which their renewal counts. That is before the request, so that a delay
-// shortens the lease and never lengthens it.
-//
-// The process may have been paused since the batch was picked. A lease that has ended
-// or was removed in the meantime is not renewed: a slow server may have kept it for
-// longer than its duration, and the renewal would revive a lease that its holder must
-// consider lost, and perhaps already does.
-func (s *Scheduler) stillDue(batch []renewal) ([]renewal, Instant) {
-	s.mu.Lock()
-	now := s.cfg.Clock.Read()
-	var lost []*Entry
-	kept := batch[:0]
-	for _, a := range batch {
-		switch {
-		case a.index < 0:
-		case a.deadline.Passed(now):
-			heap.Remove(&s.heap, a.index)
-			lost = append(lost, a.Entry)
-		default:
-			kept = append(kept, a)
-		}
-	}
-	s.mu.Unlock()
-	for _, e := range lost {
-		e.holder.Lost(e.cause())
-	}
-	return kept, now
-}
-
-// recordReply records the result of an attempt that was sent at the given instant.
-func (s *Scheduler) recordReply(e *Entry, sent Instant, err error) {
-	switch {
-	case err == nil:
-		e.extend(sent)
-	case errors.Is(err, core.ErrLost):
-		e.lastErr, e.lost = err, true
-		heap.Remove(&s.heap, e.index)
-		return
-	case sent.After(e.duration).mono.Before(e.deadline.mono):
-		// A later attempt has already succeeded, and the deadline counts from
-		// it.
-	default:
-		e.lastErr = err
-		if again := s.cfg.Clock.Now().Add(e.retryDelay()); again.Before(e.due) {
-			e.due = again
-		}
-	}
-	heap.Fix(&s.heap, e.index)
 }
