@@ -54,13 +54,18 @@ func (c preparingConnector) Connect(ctx context.Context) (driver.Conn, error) {
 // the server. The server needs longer to parse and plan the update of a record than to execute it.
 type preparingConn struct {
 	*stdlib.Conn
-	queries  int // outside of transactions
-	prepares bool
+	queries   int       // outside of transactions, and soon after the one before
+	lastQuery time.Time // when it began
+	prepares  bool
 }
 
 const (
 	prepareAfter    = 16 // queries; a short-lived process saves the round trips of preparing
 	maxPreparedArgs = 5  // a query about many records has another text for each number of them
+
+	// Only a query that begins so soon after the one before counts. A renewal on a slow connection has no
+	// time for the three round trips of the switch.
+	busyInterval = 250 * time.Millisecond
 
 	// The server keeps the plan of a prepared statement until the table is next analyzed. So a plan
 	// for a small table must use the index too. A query that has no such plan would count as expensive,
@@ -70,7 +75,9 @@ const (
 
 // QueryContext implements driver.QueryerContext.
 func (c *preparingConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	if conn := c.Conn.Conn(); c.queries < prepareAfter && conn.PgConn().TxStatus() == 'I' {
+	busy := time.Since(c.lastQuery) < busyInterval
+	c.lastQuery = time.Now()
+	if conn := c.Conn.Conn(); busy && c.queries < prepareAfter && conn.PgConn().TxStatus() == 'I' {
 		if c.queries++; c.queries == prepareAfter && isDirect(ctx, conn) {
 			_, err := conn.Exec(ctx, preparedSettings)
 			c.prepares = err == nil

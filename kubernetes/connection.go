@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"k8s.io/client-go/transport"
@@ -24,6 +25,8 @@ import (
 // and the watches end, so that they are opened there too. Requests in flight continue, because a slow one may
 // still succeed. Leaving a healthy server costs only a handshake.
 type connector struct {
+	replyTime atomic.Int64 // how long the last request with a reply took, in nanoseconds
+
 	custom    http.RoundTripper    // the program's own transport, whose connections we cannot choose; or nil
 	template  *http.Transport      // of each connection
 	all       *connrotation.Dialer // also knows the connections that were left
@@ -71,7 +74,7 @@ func newConnector(settings *transport.Config, identities *credfile.Source[*ident
 		ForceAttemptHTTP2: len(settings.TLS.NextProtos) == 0 || settings.TLS.NextProtos[0] == "h2",
 		HTTP2: &http.HTTP2Config{
 			SendPingTimeout: min(max(lease/8, time.Second), 10*time.Second),
-			PingTimeout:     min(max(lease/5, 2*time.Second), 10*time.Second),
+			PingTimeout:     max(lease/2, 2*time.Second), // It closes the connection, on which a renewal may only be late.
 		},
 	}
 	if t.Proxy == nil {
@@ -121,7 +124,8 @@ func (c *connector) send(r *http.Request) (*http.Response, error) {
 	// The handshake does not count. Otherwise, on a slow network, each request would leave the connection that it has opened.
 	slow := time.AfterFunc(c.slowAfter, func() { c.leave(conn) })
 	slow.Stop()
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { slow.Reset(c.slowAfter) }}
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { slow.Reset(c.silenceLimit()) }}
+	sent := time.Now()
 	reply, err := conn.transport.RoundTrip(r.WithContext(httptrace.WithClientTrace(ctx, trace)))
 	slow.Stop()
 	if err != nil {
@@ -132,6 +136,7 @@ func (c *connector) send(r *http.Request) (*http.Response, error) {
 		finish()
 		return nil, err
 	}
+	c.replyTime.Store(int64(time.Since(sent)))
 	reply.Body = &replyBody{ReadCloser: reply.Body, ctx: ctx, finish: finish}
 	// After 401, only a new connection presents a renewed client certificate or token.
 	if code := reply.StatusCode; c.staysOverloaded(conn, r.Method, code) || code >= http.StatusInternalServerError || code == http.StatusUnauthorized {
@@ -139,6 +144,12 @@ func (c *connector) send(r *http.Request) (*http.Response, error) {
 		c.leave(conn)
 	}
 	return reply, nil
+}
+
+// silenceLimit returns after how long without a reply a request leaves its connection. A server that is slow
+// gets longer, so that it is spared a handshake for each request.
+func (c *connector) silenceLimit() time.Duration {
+	return min(max(c.slowAfter, 2*time.Duration(c.replyTime.Load())), 2*c.slowAfter)
 }
 
 // overloadTimeout is how long a server may reject all reads or all writes. It usually asks for a retry after a second.

@@ -102,6 +102,10 @@ func (e *executor) read(ctx context.Context, f func(session) error) error {
 // remedy to an error, and reports a conflict with another transaction, after which nothing was done.
 func (e *executor) do(ctx context.Context, kind requestKind, f func(session) error) (conflicted bool, err error) {
 	err = e.retry(ctx, kind, f)
+	if codeOf(err) == "1176" { // The primary key that an index hint names has been dropped.
+		e.resolved.Load().indexHint.Store(nil)
+		err = e.retry(ctx, kind, f)
+	}
 	if classify(e.dialect, err) == noTable {
 		e.key.forget()
 		// Another process may create it at the same time, which some databases report as an
@@ -184,7 +188,11 @@ func (e *executor) runOnce(ctx context.Context, kind requestKind, f func(session
 			discardConn(conn)
 		}
 		replied := err == nil || codeOf(err) != ""
-		e.pool.put(conn, !discard && replied)
+		reusable := !discard && replied
+		spare := reusable && !record.IsRenewal(ctx) // A renewal may need its connection for a second request.
+		if !spare || !e.pool.offerToRenewal(conn) {
+			e.pool.put(conn, reusable)
+		}
 	}()
 	if c.sql == nil && kind < locating {
 		if c.sql, err = c.resolve(ctx); err != nil {

@@ -95,6 +95,10 @@ func (s session) keysWith(ctx context.Context, key driver.UniqueKey) ([][]string
 		if row["Non_unique"] == "0" {
 			byIndex[row["Key_name"]] = append(byIndex[row["Key_name"]], row["Column_name"])
 		}
+		leadsPrimary := row["Key_name"] == "PRIMARY" && row["Seq_in_index"] == "1" && row["Column_name"] == key.Column
+		if leadsPrimary && s.dialect == MySQL && s.sql != nil && key.Table == s.sql.table {
+			s.sql.indexHint.Store(new(forcePrimary)) // That saves the first renewal of several holds a round trip.
+		}
 		return err
 	}, query, args...)
 	if err != nil {

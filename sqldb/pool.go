@@ -36,11 +36,12 @@ type pool struct {
 
 // A connRequest is a call of get that asks the *sql.DB for a connection.
 type connRequest struct {
-	renewal bool
-	blocked bool               // the *sql.DB was full, so put may hand over a connection; otherwise the request connects or pings
-	began   time.Time          // when it found the *sql.DB full or not
-	conn    *sql.Conn          // the connection that put has handed over
-	cancel  context.CancelFunc // ends the wait for the *sql.DB
+	renewal   bool
+	blocked   bool               // the *sql.DB was full, so put may hand over a connection; otherwise the request connects or pings
+	impatient bool               // it is a renewal that connects in the background; see offerToRenewal
+	began     time.Time          // when it found the *sql.DB full or not
+	conn      *sql.Conn          // the connection that put has handed over
+	cancel    context.CancelFunc // ends the wait for the *sql.DB
 }
 
 const ownDBRemedy = "give the locks a *sql.DB of their own and set Options.CloseDB, or raise SetMaxOpenConns above what the program uses at a time"
@@ -100,6 +101,7 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	req := &connRequest{renewal: record.IsRenewal(ctx), blocked: full(stats), began: time.Now(), cancel: cancel}
+	req.impatient = req.renewal && p.remote && !req.blocked && p.borrowed > 0
 	p.requests = append(p.requests, req)
 	probe := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle
 	p.mu.Unlock()
@@ -107,6 +109,10 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 		if conn := p.prober.liveConn(waiting); conn != nil {
 			return p.finish(ctx, req, conn, nil)
 		}
+	}
+	if req.impatient {
+		conn, err := p.prober.connect(ctx, waiting)
+		return p.finish(ctx, req, conn, err)
 	}
 	conn, err := p.db.Conn(waiting)
 	return p.finish(ctx, req, conn, err)
@@ -196,11 +202,28 @@ func (p *pool) keep(conn *sql.Conn, limit int) bool {
 	default:
 		next = oldest
 	}
-	req := p.requests[next]
-	p.requests = slices.Delete(p.requests, next, next+1)
+	p.handOver(conn, next)
+	return true
+}
+
+// offerToRenewal hands a working connection to a renewal that is still logging in, which takes a slow server or a busy
+// process several round trips. It reports whether there was such a renewal; otherwise the caller must call put.
+func (p *pool) offerToRenewal(conn *sql.Conn) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	next := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.impatient })
+	if next >= 0 {
+		p.handOver(conn, next)
+	}
+	return next >= 0
+}
+
+// handOver ends the request with that index. The caller holds p.mu.
+func (p *pool) handOver(conn *sql.Conn, index int) {
+	req := p.requests[index]
+	p.requests = slices.Delete(p.requests, index, index+1)
 	req.conn = conn
 	req.cancel()
-	return true
 }
 
 // passingTime is how long a connection may take from one request of the pool, through the *sql.DB, to the next one.

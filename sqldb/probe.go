@@ -13,7 +13,7 @@ const (
 	probeAfterIdle = 6 * time.Second
 
 	probeSlowAfter = 200 * time.Millisecond // after which further connections are tried
-	probeTimeout   = 5 * time.Second        // after which a connection counts as dead
+	probeTimeout   = 5 * time.Second        // after which a connection counts as dead, unless its request has longer
 )
 
 // A prober finds a live connection of a *sql.DB whose idle connections a balancer may have dropped silently.
@@ -39,7 +39,8 @@ func (p *prober) close() {
 func (p *prober) liveConn(ctx context.Context) *sql.Conn {
 	results, done := make(chan *sql.Conn), make(chan struct{})
 	defer close(done)
-	cancelFirst := p.ping(results, done)
+	deadline, _ := ctx.Deadline()
+	cancelFirst := p.ping(max(probeTimeout, time.Until(deadline)), results, done)
 	slow := time.NewTicker(probeSlowAfter)
 	defer slow.Stop()
 	for pings, ticks := 1, 0; pings > 0; {
@@ -52,7 +53,7 @@ func (p *prober) liveConn(ctx context.Context) *sql.Conn {
 			if ticks++; ticks == 1 {
 				for range p.db.Stats().Idle + 1 {
 					pings++
-					p.ping(results, done)
+					p.ping(probeTimeout, results, done)
 				}
 			} else if full(p.db.Stats()) {
 				cancelFirst()
@@ -66,8 +67,8 @@ func (p *prober) liveConn(ctx context.Context) *sql.Conn {
 
 // ping takes a connection and pings it, in the background. It sends the connection to results, or nil after
 // an error. Once done is closed, it returns the connection to the *sql.DB instead.
-func (p *prober) ping(results chan<- *sql.Conn, done <-chan struct{}) context.CancelFunc {
-	ctx, cancel := context.WithTimeout(p.ctx, probeTimeout)
+func (p *prober) ping(timeout time.Duration, results chan<- *sql.Conn, done <-chan struct{}) context.CancelFunc {
+	ctx, cancel := context.WithTimeout(p.ctx, timeout)
 	p.running.Go(func() {
 		defer cancel()
 		conn, err := p.db.Conn(ctx)
@@ -86,10 +87,43 @@ func (p *prober) ping(results chan<- *sql.Conn, done <-chan struct{}) context.Ca
 	return cancel
 }
 
+// connect is db.Conn with the values and the deadline of request. If waiting ends first, the login goes on, and its
+// connection stays in the *sql.DB. MySQL blocks a host after too many aborted logins.
+func (p *prober) connect(request, waiting context.Context) (*sql.Conn, error) {
+	type result struct {
+		conn *sql.Conn
+		err  error
+	}
+	if waiting.Err() != nil {
+		return nil, waiting.Err()
+	}
+	deadline, _ := request.Deadline() // Each renewal has one.
+	results := make(chan result)
+	p.running.Go(func() {
+		ctx, cancel := context.WithDeadline(context.WithoutCancel(request), deadline)
+		defer cancel()
+		defer context.AfterFunc(p.ctx, cancel)()
+		conn, err := p.db.Conn(ctx)
+		select {
+		case results <- result{conn, err}:
+		case <-waiting.Done():
+			if conn != nil {
+				conn.Close()
+			}
+		}
+	})
+	select {
+	case r := <-results:
+		return r.conn, r.err
+	case <-waiting.Done():
+		return nil, waiting.Err()
+	}
+}
+
 // addConn takes a connection and returns it, in the background. After a limit was raised, that serves a
 // query that has been waiting since before.
 func (p *prober) addConn() {
 	done := make(chan struct{})
 	close(done)
-	p.ping(nil, done)
+	p.ping(probeTimeout, nil, done)
 }

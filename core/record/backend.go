@@ -33,10 +33,9 @@ type backend struct {
 
 	closeStore atomic.Pointer[func()] // see CloseWhenCollected
 
-	swapsReturnTime atomic.Bool           // the reply to the last swap had the store's time
-	reserveReported atomic.Bool           // the observer knows that the store cannot reserve a connection
-	warned          atomic.Bool           // the warning of a Warner has been reported
-	slowCause       atomic.Pointer[error] // why renewals have timed out since the last one that succeeded, if known
+	swapsReturnTime atomic.Bool // the reply to the last swap had the store's time
+	reserveReported atomic.Bool // the observer knows that the store cannot reserve a connection
+	warned          atomic.Bool // the warning of a Warner has been reported
 }
 
 // newBackend returns the state of a provider with complete options.
@@ -81,6 +80,7 @@ func newBackend(store Store, o Options) (p *backend, err error) {
 		p.clock.tokenLead = c.DefaultSkew()
 	}
 	p.limiter.pool, _ = store.(Pool)
+	p.requests.pool = p.limiter.pool
 	if pool, ok := store.(ElasticPool); ok && pool.UsualConns() > 0 {
 		p.limiter.elastic.least = func() int { return p.leastInFlight(pool.UsualConns()) }
 	}
@@ -108,6 +108,11 @@ func (p *backend) closeDropped() error {
 		(*closeStore)()
 	}
 	return err
+}
+
+// isSlow reports whether replies take so long that a renewal has time for only a few of them.
+func (p *backend) isSlow() bool {
+	return time.Duration(p.requests.replyTime.Load()) > p.opts.Lease/15
 }
 
 // exhausted returns an error if other code of the program has all connections to the store.

@@ -18,7 +18,7 @@ import (
 // long as one, and a renewal never waits behind acquires, however slow the store is.
 type changeQueues struct {
 	p          *backend
-	stuckAfter time.Duration // how long a request may take before another one is sent beside it
+	stuckAfter time.Duration // the least value of stuckLimit
 
 	mu    sync.Mutex
 	byKey map[string]*changeQueue // the queues that have a writer
@@ -26,11 +26,10 @@ type changeQueues struct {
 
 // A changeQueue has the changes of one record that are in no batch yet. It is guarded by changeQueues.mu.
 type changeQueue struct {
-	key      string
-	waiting  []*change
-	writer   *batchWriter
-	urgent   chan struct{} // has a value if a change has arrived for which the writer should not pause
-	returned chan struct{} // closed when the renewal of many records that borrowed the queue ends; or nil
+	key     string
+	waiting []*change
+	writer  *batchWriter
+	urgent  chan struct{} // has a value if a change has arrived for which the writer should not pause
 }
 
 // A batchWriter stores the changes of one queue. Only one goroutine uses a batchWriter.
@@ -54,8 +53,17 @@ type batchWriter struct {
 	postponedBy    time.Duration // the pause for which the last attempt has postponed its swap, or 0
 
 	// Guarded by changeQueues.mu.
-	began     time.Time // of the current attempt; during a pause, of the next one
-	throttled bool      // the writer waits for a slot of the limiter, and not for a reply
+	began     time.Time     // of the current request; during a pause, of the next one
+	replied   bool          // the store has replied to an attempt of this writer
+	returned  chan struct{} // closed when the renewal of many records that has borrowed this writer ends; or nil
+	throttled bool          // the writer waits for a slot of the limiter, and not for a reply
+}
+
+// stuckLimit returns how long a request may take before another one is sent beside it. A store that replies slowly gets
+// longer, because two writers of one record would only defeat each other's swaps.
+func (qs *changeQueues) stuckLimit() time.Duration {
+	expected := min(2*time.Duration(qs.p.requests.replyTime.Load()), qs.p.requests.latency.RequestTimeout(qs.p.opts.Lease/2))
+	return max(qs.stuckAfter, expected)
 }
 
 // execute queues a change and waits for its result. pending, unless it is nil, has the pending swaps
@@ -72,7 +80,7 @@ func (qs *changeQueues) execute(ctx context.Context, c *change, pending *pending
 		pending = new(pendingSwap)
 	}
 	c.pending, c.done = *pending, make(chan struct{})
-	if deadline, ok := ctx.Deadline(); ok {
+	if deadline, ok := ctx.Deadline(); ok && c.hurryAt.IsZero() {
 		c.hurryAt = time.Now().Add(time.Until(deadline) / 3)
 	}
 	if err := qs.add(ctx, c); err != nil {
@@ -127,29 +135,54 @@ func (qs *changeQueues) add(ctx context.Context, c *change) error {
 
 // create adds a queue, and returns its writer, which does not run yet. The caller holds qs.mu.
 func (qs *changeQueues) create(key string) (*batchWriter, error) {
+	q := &changeQueue{key: key, urgent: make(chan struct{}, 1)}
+	w, err := qs.newWriter(q)
+	if err == nil {
+		qs.byKey[key] = q
+	}
+	return w, err
+}
+
+// newWriter gives a queue a writer that does not run yet, in place of any other. The caller holds qs.mu.
+func (qs *changeQueues) newWriter(q *changeQueue) (*batchWriter, error) {
 	if err := qs.p.requests.begin(); err != nil {
 		return nil, err
 	}
-	q := &changeQueue{key: key, urgent: make(chan struct{}, 1)}
 	q.writer = &batchWriter{p: qs.p, queue: q, began: time.Now()}
-	qs.byKey[key] = q
 	return q.writer, nil
 }
 
 // borrow returns a writer whose batch is c, unless the queue already has a writer. The caller runs
 // the attempts itself, and then calls returnAll. If another caller has borrowed the queue, borrow
-// returns a channel that is closed when that caller is done.
-func (qs *changeQueues) borrow(c *change) (w *batchWriter, returned <-chan struct{}) {
+// returns a channel that is closed when that caller is done, or replaces its writer if that is older than maxAge.
+func (qs *changeQueues) borrow(c *change, maxAge time.Duration) (w *batchWriter, returned <-chan struct{}) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
-	if q := qs.byKey[c.key]; q != nil {
-		return nil, q.returned
+	var err error
+	switch q := qs.byKey[c.key]; {
+	case q == nil:
+		w, err = qs.create(c.key)
+	case q.writer.returned != nil && time.Since(q.writer.began) >= maxAge:
+		w, err = qs.newWriter(q)
+	default:
+		return nil, q.writer.returned
 	}
-	w, err := qs.create(c.key)
-	if err == nil {
-		w.batch, w.queue.returned = []*change{c}, make(chan struct{})
+	if err != nil {
+		return nil, nil
 	}
+	w.batch = []*change{c}
+	w.returned = make(chan struct{})
 	return w, nil
+}
+
+// noteRequest records that borrowed writers begin another request, and so are not stuck.
+func (qs *changeQueues) noteRequest(writers map[string]*batchWriter) {
+	qs.mu.Lock()
+	defer qs.mu.Unlock()
+	now := time.Now()
+	for _, w := range writers {
+		w.began = now
+	}
 }
 
 // returnAll ends the use of borrowed queues. A writer keeps running if changes have arrived meanwhile.
@@ -157,13 +190,26 @@ func (qs *changeQueues) returnAll(ctx context.Context, writers map[string]*batch
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	for _, w := range writers {
-		close(w.queue.returned)
-		w.batch, w.queue.returned = nil, nil
+		if stored := !w.batch[0].appliedAt.IsZero(); stored {
+			w.noteReply()
+		}
+		close(w.returned)
+		w.returned = nil
+		w.batch = nil
 		if w.hasWork() {
 			w.start(ctx)
 		} else {
 			qs.p.requests.end()
 		}
+	}
+}
+
+// noteReply records that the writer's connection works. If the writer was replaced although it was only slow, it
+// takes its queue back from a successor that may still be logging in. The caller holds changeQueues.mu.
+func (w *batchWriter) noteReply() {
+	w.replied = true
+	if q := w.queue; !q.writer.replied && w.p.queues.byKey[q.key] == q {
+		q.writer = w
 	}
 }
 
@@ -177,9 +223,11 @@ func (qs *changeQueues) replaceStuckWriter(ctx context.Context, c *change) {
 	if q == nil || c.inBatch || q.writer.throttled && c.priority != priorityRenewal {
 		return
 	}
-	if time.Since(q.writer.began) >= qs.stuckAfter && qs.p.requests.begin() == nil {
-		q.writer = &batchWriter{p: qs.p, queue: q, began: time.Now()}
-		q.writer.start(ctx)
+	if time.Since(q.writer.began) < qs.stuckLimit() {
+		return
+	}
+	if w, err := qs.newWriter(q); err == nil {
+		w.start(ctx)
 	}
 }
 
@@ -256,7 +304,7 @@ func (w *batchWriter) sleep(pause time.Duration) {
 // admitted at once.
 func (w *batchWriter) attemptWhenAdmitted(ctx context.Context) (at time.Time, finished bool, err error) {
 	if w.batch[0].priority == priorityRenewal {
-		return w.attempt(asRenewal(ctx))
+		return w.attempt(asRenewal(ctx, w.usefulUntil()))
 	}
 	if req := w.p.limiter.acquire(w.batch[0].priority); req != nil {
 		if err := w.awaitSlot(req); err != nil {
@@ -267,6 +315,22 @@ func (w *batchWriter) attemptWhenAdmitted(ctx context.Context) (at time.Time, fi
 	at, finished, err = w.attempt(ctx)
 	w.p.limiter.release(err == nil)
 	return at, finished, err
+}
+
+// sharedTimeout limits a request for renewals and other changes. No second attempt gets those past a dead connection.
+const sharedTimeout = 3 * usualTimeout
+
+// usefulUntil returns until when to wait for the reply to a batch with renewals.
+func (w *batchWriter) usefulUntil() (latest time.Time) {
+	for _, c := range w.batch { // The renewals come first.
+		if c.renewal == nil {
+			return time.Now().Add(min(time.Until(latest), sharedTimeout))
+		}
+		if c.renewal.usefulUntil.After(latest) {
+			latest = c.renewal.usefulUntil
+		}
+	}
+	return latest
 }
 
 var (
@@ -337,7 +401,7 @@ func (w *batchWriter) collect() bool {
 // hasWork prepares the batch for the next attempt, and reports whether the writer has anything left
 // to do. If not, the writer must stop, and its queue is removed. The caller holds changeQueues.mu.
 func (w *batchWriter) hasWork() bool {
-	w.dropCancelled()
+	w.dropUnneeded()
 	for _, c := range w.batch {
 		c.inBatch = true
 	}
@@ -353,9 +417,17 @@ func (w *batchWriter) hasWork() bool {
 	return true
 }
 
-func (w *batchWriter) dropCancelled() (dropped bool) {
+// dropUnneeded removes the changes whose callers have given up, and finishes the renewals whose work an earlier
+// attempt has done meanwhile. The caller holds changeQueues.mu.
+func (w *batchWriter) dropUnneeded() (dropped bool) {
 	n := len(w.batch)
-	w.batch = slices.DeleteFunc(w.batch, func(c *change) bool { return c.cancelled })
+	w.batch = slices.DeleteFunc(w.batch, func(c *change) bool {
+		if !c.cancelled && c.renewal != nil && c.renewal.isSuperseded() {
+			close(c.done)
+			return true
+		}
+		return c.cancelled
+	})
 	return len(w.batch) < n
 }
 
@@ -364,9 +436,10 @@ func (w *batchWriter) dropCancelled() (dropped bool) {
 func (w *batchWriter) beginSwap(version uint64) bool {
 	w.p.queues.mu.Lock()
 	defer w.p.queues.mu.Unlock()
-	if w.dropCancelled() {
+	if w.dropUnneeded() {
 		return false
 	}
+	w.began = time.Now()
 	for _, c := range w.batch {
 		c.inFlight, c.sentVersion = true, version
 	}
@@ -392,6 +465,9 @@ func (w *batchWriter) endSwap(done bool, err error) {
 func (w *batchWriter) deliver(at time.Time, finished bool, err error) bool {
 	w.p.queues.mu.Lock()
 	defer w.p.queues.mu.Unlock()
+	if err == nil && len(w.batch) > 0 {
+		w.noteReply()
+	}
 	if !finished && err == nil && w.postponedBy == 0 {
 		w.conflicts++
 	}
@@ -418,6 +494,9 @@ func (w *batchWriter) deliver(at time.Time, finished bool, err error) bool {
 		}
 		if !c.cancelled {
 			c.state, c.appliedAt, c.err = w.state, at, err
+			if c.renewal != nil && err == nil {
+				c.renewal.markStored()
+			}
 			close(c.done)
 		}
 		return true

@@ -25,6 +25,9 @@ type change struct {
 	// counts. Other changes of the same batch may modify the state before and afterwards.
 	apply func(s *state, t clockBounds) (write bool)
 
+	// renewal is the renewal whose change this is, or nil.
+	renewal *renewal
+
 	// begins says that the change is an acquire whose attempt has no entry yet.
 	begins bool
 
@@ -312,7 +315,7 @@ func (w *batchWriter) loadCached() (snap snapshot, usable bool) {
 		s, err := decode(snap.Record)
 		usable = err == nil && !slices.ContainsFunc(s.entries, func(e entry) bool { return e.expiredInStore(snap.clock) || e.tooLong(snap.clock) })
 	}
-	return snap, usable && !w.p.metering.prefersRead(snap)
+	return snap, usable && !w.p.prefersRead(snap)
 }
 
 // applyBatch returns the record that the batch makes of a snapshot, and whether it must be stored.
@@ -332,6 +335,7 @@ func (w *batchWriter) applyBatch(snap snapshot) (next Record, write bool, err er
 	w.late = s.lateLeases(snap.clock, w.p.clock.resolution)
 	w.latePause, w.strictPause = w.pauseForLateHolders(s, snap)
 	s.pausedForRenewal = w.latePause > 0
+	s.renewalDue = !w.p.isSlow() && !s.hasCrowd() && s.hasDueHolder(snap.clock, w.p.clock.resolution)
 	entriesBefore := len(s.entries)
 	for _, c := range w.batch {
 		s.outdate(c.pending)

@@ -104,6 +104,9 @@ func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
 	if hung == w.state.version && !renews {
 		return true
 	}
+	if w.p.isSlow() && !w.blocked && w.conflicts < conflictsWithoutChance {
+		return false // A transaction takes five round trips or more.
+	}
 	spent := w.backedOff + time.Duration(2*w.conflicts)*roundTrip
 	most := maxConflictsInCrowd
 	switch {

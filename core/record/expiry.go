@@ -64,9 +64,9 @@ type ownLease struct {
 	maxExpires int64
 }
 
-// refreshAt returns the local time at which half of a waiter's lease has passed.
-func (l *ownLease) refreshAt() time.Time {
-	return l.confirmed.Add(time.Duration(l.whileWaiting/2) * time.Microsecond)
+// refreshAt returns the local time at which the attempt with that id should refresh its entry in s.
+func (l *ownLease) refreshAt(s *state, id uint64) time.Time {
+	return l.confirmed.Add(time.Duration(l.whileWaiting-s.refreshMargin(id, l.whileWaiting)) * time.Microsecond)
 }
 
 // acquire calls s.acquire, and also reports whether that has extended the lease of e. If so, and once the
@@ -81,7 +81,7 @@ func (l *ownLease) acquire(s *state, e entry, mayWait bool, t clockBounds) (at i
 	if e.lease = l.whileWaiting; e.lease == whole { // A shorter lease must not inherit the expiry of a longer one.
 		e.expires = l.maxExpires
 	}
-	if at, write = s.acquire(e, mayWait, !t.local.Before(l.refreshAt()), t); at < 0 {
+	if at, write = s.acquire(e, mayWait, !t.local.Before(l.refreshAt(s, e.id)), t); at < 0 {
 		return at, write, false
 	}
 	own := &s.entries[at]

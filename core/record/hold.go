@@ -104,7 +104,8 @@ type hold struct {
 	waitDeadline waitDeadline
 	saveTimersAt time.Time // see saveTimersAfter
 
-	reserved atomic.Bool // the store keeps a connection for the renewals
+	reserved    atomic.Bool               // the store keeps a connection for the renewals
+	renewedFrom atomic.Pointer[time.Time] // from when the last stored renewal counts, or nil
 }
 
 // newHold begins an attempt, which must end in abandon, Release or Export. The store reserves a connection

@@ -80,9 +80,10 @@ func (m metering) releaseTimeout(lease time.Duration) time.Duration {
 }
 
 // prefersRead reports whether a cached record has probably been changed by the owner of another entry. A refused
-// swap is billed as a write, which costs five to twelve reads.
-func (m metering) prefersRead(snap snapshot) bool {
-	if !m.enabled || snap.fresh || time.Since(snap.currentAt) < time.Second {
+// swap is billed as a write, which costs five to twelve reads. And a slow store has no round trip to spare.
+func (p *backend) prefersRead(snap snapshot) bool {
+	costly := p.metering.enabled || p.isSlow()
+	if !costly || snap.fresh || time.Since(snap.currentAt) < time.Second {
 		return false
 	}
 	s, err := decode(snap.Record)

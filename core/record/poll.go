@@ -101,7 +101,7 @@ func (ps *pollSet) read(ctx context.Context, x *plannedPoll) time.Duration {
 }
 
 func (ps *pollSet) fillCache(ctx context.Context, keys []string) {
-	ctx, cancel := context.WithTimeout(ctx, ps.p.queues.stuckAfter)
+	ctx, cancel := context.WithTimeout(ctx, ps.p.queues.stuckLimit())
 	defer cancel()
 	sent := time.Now()
 	found, err := request(ctx, &ps.p.requests, func(ctx context.Context) ([]Record, error) {

@@ -15,8 +15,8 @@ import (
 // that share locks may use different options.
 type Options struct {
 	// Lease is how long a hold, or a place in the queue, outlives its process. Holds are
-	// renewed after each third of it. A request may take 5 s, and on a store that needs longer
-	// up to a quarter of the lease. Default: 15 s, at least 100 ms.
+	// renewed after each third of it. A renewal may take as long as the lease lasts. Any other
+	// request may take 5 s, and on a store that needs longer up to half of the lease. Default: 15 s, at least 100 ms.
 	Lease time.Duration
 
 	// MaxHold limits how long a hold is renewed; see [core.Terms]. Default: 0, no limit.

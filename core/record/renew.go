@@ -20,143 +20,247 @@ var errClockJumped = notReady(errors.New("the store's clock was set forward"))
 // maxRenewals is how many objects are renewed concurrently, if each needs a request of its own.
 const maxRenewals = 8
 
-// Renew implements driver.Renewer, by one change for each object. If the store is a Batcher, these
-// changes are first tried together.
+// Renew implements driver.Renewer.
 func (r renewer) Renew(ctx context.Context, claims []driver.Claim) []error {
-	p, sent := r.p, time.Now()
-	diagnosis := r.diagnoseIfSlow(ctx)
-	renewals := make(map[string]*renewal)
-	for _, c := range claims {
-		h := c.(*hold)
-		if renewals[h.c.key] == nil {
-			renewals[h.c.key] = newRenewal(h.c.key)
+	errs := make([]error, len(claims))
+	newRenewCall(r.p, claims, false, func(results ...driver.RenewResult) {
+		for _, result := range results {
+			errs[result.Index] = result.Err
 		}
-		renewals[h.c.key].lost[h.id] = nil
+	}).run(ctx)
+	return errs
+}
+
+// RenewEach implements driver.StreamingRenewer.
+func (r renewer) RenewEach(ctx context.Context, claims []driver.Claim, report func(...driver.RenewResult)) {
+	call := newRenewCall(r.p, claims, true, report)
+	defer call.diagnoseIfSlow(ctx, len(claims))()
+	call.run(ctx)
+}
+
+// A renewCall renews holds with the same lease, by one change for each object.
+type renewCall struct {
+	p      *backend
+	began  time.Time
+	lease  time.Duration
+	todo   map[string]*renewal // by key; those that a Batcher has not finished
+	report func(...driver.RenewResult)
+}
+
+// newRenewCall prepares a call. For sharesEarlier, see renewal.
+func newRenewCall(p *backend, claims []driver.Claim, sharesEarlier bool, report func(...driver.RenewResult)) *renewCall {
+	r := &renewCall{p: p, began: time.Now(), todo: make(map[string]*renewal), report: report}
+	for i, c := range claims {
+		h := c.(*hold)
+		r.lease = h.c.lease
+		x := r.todo[h.c.key]
+		if x == nil {
+			x = newRenewal(h.c.key, r.began, r.lease)
+			x.sharesEarlier = sharesEarlier
+			r.todo[h.c.key] = x
+		}
+		x.holds = append(x.holds, renewedHold{hold: h, index: i, before: h.renewedFrom.Load()})
 	}
-	todo := maps.Clone(renewals)
-	if b, ok := p.store.(Batcher); ok && len(todo) > 1 {
+	return r
+}
+
+// run reports a result for each hold. If the store is a Batcher, the changes are first tried together.
+func (r *renewCall) run(ctx context.Context) {
+	if b, ok := r.p.store.(Batcher); ok && len(r.todo) > 1 {
 		// Objects that another call is renewing wait for that call. One by one, they would keep a slow
 		// store so busy that it replied to none of them in time.
-		for busy := r.renewTogether(ctx, b, todo); busy != nil && ctx.Err() == nil; busy = r.renewTogether(ctx, b, todo) {
+		for busy := r.renewTogether(ctx, b); busy != nil && ctx.Err() == nil; busy = r.renewTogether(ctx, b) {
 			select {
 			case <-busy:
+			case <-time.After(r.lease / 16):
 			case <-ctx.Done():
 			}
 		}
 	}
 	var all sync.WaitGroup
 	slots := make(chan struct{}, maxRenewals)
-	for _, x := range todo {
+	for _, x := range r.todo {
 		slots <- struct{}{}
 		all.Go(func() {
-			x.result = p.queues.execute(ctx, &x.change, nil)
+			err := r.p.queues.execute(ctx, &x.change, nil)
 			<-slots
+			r.report(x.results(err)...)
 		})
 	}
 	all.Wait()
-	if cause := diagnosis(); cause != nil {
-		p.slowCause.Store(&cause)
-	}
-	errs := make([]error, len(claims))
-	for i, c := range claims {
-		h := c.(*hold)
-		x := renewals[h.c.key]
-		switch cause := p.slowCause.Load(); {
-		case cause != nil && errors.Is(x.result, context.DeadlineExceeded):
-			errs[i] = *cause
-		case x.result != nil:
-			errs[i] = x.result
-		case x.appliedAt.Before(sent):
-			errs[i] = errClockJumped
-		default:
-			errs[i] = x.lost[h.id]
-			p.slowCause.Store(nil)
-		}
-	}
-	return errs
 }
 
-// diagnoseIfSlow asks the store for a diagnosis once half of a renewal's time has passed. The returned
-// function cancels that, and returns the diagnosis, or nil if there is none yet.
-func (r renewer) diagnoseIfSlow(ctx context.Context) (diagnosis func() error) {
+// diagnoseIfSlow asks the store for a diagnosis once the call has taken so long that its holds are probably lost, and
+// reports that as their error. An earlier one would compete with the renewals for a slow store. stop ends the diagnosis.
+func (r *renewCall) diagnoseIfSlow(ctx context.Context, claims int) (stop func()) {
 	store, ok := r.p.store.(Diagnoser)
-	end, limited := ctx.Deadline()
-	if !ok || !limited {
-		return func() error { return nil }
+	if !ok {
+		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	found := make(chan error, 1)
-	timer := time.AfterFunc(time.Until(end)/2, func() {
-		cause, _ := requestWithDeadline(asRenewal(ctx), &r.p.requests, func(ctx context.Context) (cause, _ error) {
-			return store.Diagnose(ctx), nil
-		})
-		found <- unavailable(cause)
-	})
-	return func() error {
-		cancel()
-		if timer.Stop() {
-			return nil
+	done := make(chan struct{})
+	timer := time.AfterFunc(r.lease*2/5, func() {
+		defer close(done)
+		if r.p.isSlow() { // That is the cause.
+			return
 		}
-		return <-found
+		cause, _ := longRequest(ctx, &r.p.requests, func(ctx context.Context) (cause, _ error) { return store.Diagnose(ctx), nil })
+		if cause != nil && ctx.Err() == nil {
+			r.report(driver.RenewResults(slices.Repeat([]error{unavailable(cause)}, claims))...)
+		}
+	})
+	return func() {
+		cancel()
+		if !timer.Stop() {
+			<-done
+		}
 	}
 }
 
 // A renewal renews the holds of this process on one object.
 type renewal struct {
 	change
-	lost   map[uint64]error // by the id of each hold: why it has ended, or nil
-	result error
+	holds       []renewedHold
+	began       time.Time // of the call
+	usefulUntil time.Time // after which no reply can extend a lease
+
+	// sharesEarlier says that the success of an attempt which began earlier ends this one too. The
+	// results then count from that attempt's request.
+	sharesEarlier bool
 }
 
-func newRenewal(key string) *renewal {
-	x := &renewal{lost: make(map[uint64]error)}
-	x.change = change{key: key, priority: priorityRenewal, startsLease: true, apply: func(s *state, t clockBounds) (write bool) {
-		for id := range x.lost {
-			if s.renew(id, t) {
-				x.lost[id], write = nil, true
-			} else {
-				x.lost[id] = lostError(s)
-			}
-		}
-		return write
-	}}
+// A renewedHold is one hold of a renewal.
+type renewedHold struct {
+	*hold
+	index  int        // among the claims of the call
+	before *time.Time // hold.renewedFrom when the call began
+	lost   error      // why the last apply has found the hold ended, or nil
+}
+
+func newRenewal(key string, began time.Time, lease time.Duration) *renewal {
+	x := &renewal{began: began, usefulUntil: began.Add(lease)}
+	x.change = change{key: key, priority: priorityRenewal, startsLease: true, renewal: x, apply: x.renewIn, hurryAt: began.Add(lease / 12)}
 	return x
 }
 
+// renewIn is the apply of the change.
+func (x *renewal) renewIn(s *state, t clockBounds) (write bool) {
+	for i := range x.holds {
+		h := &x.holds[i]
+		h.lost = nil
+		if s.renew(h.id, t) {
+			write = true
+		} else {
+			h.lost = lostError(s)
+		}
+	}
+	return write
+}
+
+// markStored tells other attempts for the same holds that the change has succeeded.
+func (x *renewal) markStored() {
+	from := x.appliedAt
+	if from.Before(x.began) { // see errClockJumped
+		return
+	}
+	for i := range x.holds {
+		if h := &x.holds[i]; h.lost == nil {
+			h.renewedFrom.Store(&from)
+		}
+	}
+}
+
+// isSuperseded reports whether the renewal need not be sent, because all its holds were renewed since the call began.
+func (x *renewal) isSuperseded() bool {
+	for i := range x.holds {
+		if h := &x.holds[i]; h.renewedFrom.Load() == h.before {
+			return false
+		}
+	}
+	return x.sharesEarlier
+}
+
+// results returns the results of a change that was stored, was superseded, or has ended with err.
+func (x *renewal) results(err error) []driver.RenewResult {
+	results := make([]driver.RenewResult, len(x.holds))
+	for i := range x.holds {
+		h := &x.holds[i]
+		result := &results[i]
+		result.Index = h.index
+		switch {
+		case err != nil:
+			result.Err = err
+		case x.appliedAt.IsZero():
+			result.From = *h.renewedFrom.Load()
+		case x.appliedAt.Before(x.began):
+			result.Err = errClockJumped
+		default:
+			result.From = x.appliedAt
+			result.Err = h.lost
+		}
+	}
+	return results
+}
+
 // renewTogether tries the renewals in one request, or in two if the records or the time must be read
-// first, and removes from todo those that succeed. Records that have changed are read and tried once
+// first, and finishes those that succeed. Records that have changed are read and tried once
 // more, because waiters change a record from time to time. Renewals whose queue has a writer are
 // skipped. If another call has borrowed such a queue, renewTogether returns a channel that is closed
 // when that call is done.
-func (r renewer) renewTogether(ctx context.Context, b Batcher, todo map[string]*renewal) (busy <-chan struct{}) {
+func (r *renewCall) renewTogether(ctx context.Context, b Batcher) (busy <-chan struct{}) {
+	r.reportFinished()
 	writers := make(map[string]*batchWriter)
-	for key, x := range todo {
-		if w, returned := r.p.queues.borrow(&x.change); w != nil {
+	stuckAfter := max(r.lease/4, r.p.queues.stuckLimit())
+	for key, x := range r.todo {
+		if w, returned := r.p.queues.borrow(&x.change, stuckAfter); w != nil {
 			writers[key] = w
 		} else if returned != nil {
 			busy = returned
 		}
 	}
-	defer r.p.queues.returnAll(ctx, writers)
-	conflicts := r.renewBatch(asRenewal(ctx), b, todo, writers)
-	r.renewBatch(asRenewal(ctx), b, todo, conflicts)
+	renewing := asRenewal(ctx, r.began.Add(r.lease))
+	if conflicts := r.renewBatch(renewing, b, writers); len(conflicts) > 0 {
+		r.reportFinished()
+		r.renewBatch(renewing, b, conflicts)
+	}
+	r.p.queues.returnAll(ctx, writers)
+	r.reportFinished()
 	return busy
 }
 
+// reportFinished reports the renewals that were stored or superseded, and removes them from r.todo.
+func (r *renewCall) reportFinished() {
+	var results []driver.RenewResult
+	for key, x := range r.todo {
+		if !x.appliedAt.IsZero() || x.isSuperseded() {
+			results = append(results, x.results(nil)...)
+			delete(r.todo, key)
+		}
+	}
+	if len(results) > 0 {
+		r.report(results...)
+	}
+}
+
 // renewBatch makes one attempt for each writer, and returns the writers whose record had changed.
-func (r renewer) renewBatch(ctx context.Context, b Batcher, todo map[string]*renewal, writers map[string]*batchWriter) (conflicts map[string]*batchWriter) {
+func (r *renewCall) renewBatch(ctx context.Context, b Batcher, writers map[string]*batchWriter) (conflicts map[string]*batchWriter) {
 	snaps := r.loadAll(ctx, b, writers)
 	var swaps []Exchange
 	for _, key := range slices.Sorted(maps.Keys(snaps)) { // A fixed order avoids deadlocks.
-		if next, write, err := writers[key].applyBatch(snaps[key]); write && err == nil && writers[key].pauseForOthers() == 0 {
+		w := writers[key]
+		if w.batch[0].renewal.isSuperseded() {
+			continue
+		}
+		if next, write, err := w.applyBatch(snaps[key]); write && err == nil && w.pauseForOthers() == 0 {
 			swaps = append(swaps, Exchange{key, snaps[key].Record, next})
 		}
 	}
 	if len(swaps) == 0 {
 		return nil
 	}
+	r.p.queues.noteRequest(writers)
 	var now time.Time // After an error, the request may still write to it.
-	done, err := requestWithDeadline(ctx, &r.p.requests, func(ctx context.Context) (done []bool, err error) {
+	done, err := request(ctx, &r.p.requests, func(ctx context.Context) (done []bool, err error) {
 		done, now, err = b.SwapAll(ctx, swaps)
 		return done, err
 	})
@@ -165,19 +269,22 @@ func (r renewer) renewBatch(ctx context.Context, b Batcher, todo map[string]*ren
 	}
 	conflicts = make(map[string]*batchWriter)
 	for i, swap := range swaps {
-		if w := writers[swap.Key]; done[i] {
-			todo[swap.Key].appliedAt, _, _ = w.finishSwap(snaps[swap.Key], swap.Next, swapReply{Record{Now: now}, true}, nil)
-			delete(todo, swap.Key)
-		} else {
+		w := writers[swap.Key]
+		x := w.batch[0].renewal
+		if done[i] {
+			x.appliedAt, _, _ = w.finishSwap(snaps[swap.Key], swap.Next, swapReply{Record{Now: now}, true}, nil)
+			x.markStored()
+		} else if !x.isSuperseded() {
 			w.noteSwap(snaps[swap.Key], false)
-			w.usedVersion, conflicts[swap.Key] = swap.Old.Version, w
+			w.usedVersion = swap.Old.Version
+			conflicts[swap.Key] = w
 		}
 	}
 	return conflicts
 }
 
 // loadAll returns the writers' records, from the cache or else by one read. It returns nil if the read fails.
-func (r renewer) loadAll(ctx context.Context, b Batcher, writers map[string]*batchWriter) map[string]snapshot {
+func (r *renewCall) loadAll(ctx context.Context, b Batcher, writers map[string]*batchWriter) map[string]snapshot {
 	snaps := make(map[string]snapshot)
 	var missing []string
 	var maxSeen []uint64
@@ -192,7 +299,7 @@ func (r renewer) loadAll(ctx context.Context, b Batcher, writers map[string]*bat
 		return snaps
 	}
 	sent := time.Now()
-	found, err := requestWithDeadline(ctx, &r.p.requests, func(ctx context.Context) ([]Record, error) { return b.ReadAll(ctx, missing) })
+	found, err := request(ctx, &r.p.requests, func(ctx context.Context) ([]Record, error) { return b.ReadAll(ctx, missing) })
 	if err != nil {
 		return nil
 	}

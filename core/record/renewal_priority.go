@@ -122,6 +122,24 @@ func (e *entry) likelyAge(t clockBounds, resolution time.Duration) time.Duration
 	return max(e.age(t), byClock)
 }
 
+// hasDueHolder reports whether a holder should be renewing its lease now, or is just about to.
+func (s *state) hasDueHolder(t clockBounds, resolution time.Duration) bool {
+	return slices.ContainsFunc(s.entries[:s.holders()], func(e entry) bool {
+		return !e.external && e.likelyAge(t, resolution) >= e.duration()/3-e.duration()/100
+	})
+}
+
+// refreshMargin returns how much of its lease an attempt has left when it refreshes its entry: half, or a fifth if it waits
+// while a holder's renewal is due. A busy holder takes seconds from its read to its swap, and the refreshes of a few
+// standbys would defeat every such swap. A later refresh can cost a waiter its place, but cannot affect exclusion.
+// Slow waiters, and those in a crowd, need the whole margin.
+func (s *state) refreshMargin(id uint64, lease int64) int64 {
+	if s.renewalDue && s.holder(id) == nil {
+		return lease / 5
+	}
+	return lease / 2
+}
+
 // A lateLease belongs to a holder that should have renewed it by now, and still can.
 type lateLease struct {
 	id            leaseID

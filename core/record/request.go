@@ -25,7 +25,10 @@ type requestGroup struct {
 	cancel   context.CancelFunc
 	inFlight sync.WaitGroup
 	latency  driver.Latency
-	overtime atomic.Bool // a request has outlived its deadline; see requestWithDeadline
+	pool     Pool // nil if the store is not a Pool
+
+	replyTime    atomic.Int64 // how long the last successful request took, in nanoseconds
+	longRenewals atomic.Int64 // requests in flight that may take a whole lease; see timeoutFor
 
 	work    chan func() // to idle workers
 	idle    atomic.Int32
@@ -85,8 +88,28 @@ func (g *requestGroup) end() { g.inFlight.Done() }
 // timeout returns how long a request may take now.
 func (g *requestGroup) timeout() time.Duration { return g.latency.RequestTimeout(usualTimeout) }
 
+// timeoutFor returns how long the request of ctx may take, and a function to call when that request has ended.
+//
+// A timeout closes the connection, so a renewal gets as long as its reply can count. But a dead connection is then
+// occupied for as long. So only half of the store's connections are used in that way, and none if there is just one.
+func (g *requestGroup) timeoutFor(ctx context.Context) (timeout time.Duration, done func()) {
+	usefulUntil, renews := ctx.Value(renewalKey{}).(time.Time)
+	if !renews {
+		return g.timeout(), func() {}
+	}
+	conns := defaultInFlight
+	if g.pool != nil {
+		conns = cmp.Or(g.pool.MaxConns(), conns)
+	}
+	if g.longRenewals.Add(1) > int64(conns/2) {
+		g.longRenewals.Add(-1)
+		return g.timeout(), func() {}
+	}
+	return max(g.timeout(), time.Until(usefulUntil)), func() { g.longRenewals.Add(-1) }
+}
+
 // request sends one request to the store, with a context that has the values of ctx and ends after
-// g.timeout or when the provider is closed.
+// g.timeoutFor or when the provider is closed.
 func request[T any](ctx context.Context, g *requestGroup, send func(context.Context) (T, error)) (zero T, err error) {
 	if ctx.Err() != nil {
 		return zero, ctx.Err()
@@ -100,14 +123,19 @@ func request[T any](ctx context.Context, g *requestGroup, send func(context.Cont
 	run := func() {
 		defer g.end()
 		defer close(done)
-		sent, timeout := time.Now(), g.timeout()
+		sent := time.Now()
+		timeout, ended := g.timeoutFor(ctx)
+		defer ended()
 		limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 		defer cancel()
 		defer context.AfterFunc(g.ctx, cancel)()
 		reply, sendErr = send(limited)
-		// A store may pass the deadline to its server, which then gives up a little earlier.
-		if took := time.Since(sent); sendErr == nil || took > timeout-timeout/10 {
-			g.latency.Record(took, sendErr != nil)
+		took := time.Since(sent)
+		if sendErr == nil {
+			g.replyTime.Store(int64(took))
+			g.latency.Record(took, false)
+		} else if took > timeout-timeout/10 && timeout <= g.timeout() { // A store may pass the deadline to its server, which then gives up a little earlier.
+			g.latency.Record(took, true)
 		}
 	}
 	if ctx.Done() == nil {
@@ -137,27 +165,6 @@ func longRequest[T any](ctx context.Context, g *requestGroup, work func(context.
 		return result, cmp.Or(ctx.Err(), core.ErrClosed)
 	}
 	return result, unavailable(err)
-}
-
-// requestWithDeadline is like request, but lets only one request at a time continue after the deadline of its ctx.
-// Many abandoned requests would keep a slow store from serving the next ones. But to cancel the first one could
-// cost the connection that is reserved for renewals.
-func requestWithDeadline[T any](ctx context.Context, g *requestGroup, send func(context.Context) (T, error)) (T, error) {
-	return request(ctx, g, func(limited context.Context) (T, error) {
-		limited, cancel := context.WithCancel(limited)
-		defer cancel()
-		if at, ok := ctx.Deadline(); ok {
-			defer time.AfterFunc(time.Until(at), func() {
-				<-ctx.Done() // The caller gets the error of its own context.
-				if g.overtime.CompareAndSwap(false, true) {
-					<-limited.Done()
-					g.overtime.Store(false)
-				}
-				cancel()
-			}).Stop()
-		}
-		return send(limited)
-	})
 }
 
 // unavailable returns an error of the store with a class. One that has none is transient; see Store.

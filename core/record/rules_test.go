@@ -165,7 +165,7 @@ func TestThePauseForOverflowWaitersLeavesTimeForTheWait(t *testing.T) {
 func TestRenewalsDoNotReadCachedRecords(t *testing.T) {
 	withClaimer(t, func(t *testing.T, c *claimer, store *singleRecord) {
 		addEntry(t, c)
-		loaded := renewer{p: c.p}.loadAll(t.Context(), store, map[string]*batchWriter{c.key: idleWriter(c)})
+		loaded := (&renewCall{p: c.p}).loadAll(t.Context(), store, map[string]*batchWriter{c.key: idleWriter(c)})
 		if len(loaded) != 1 || store.batches != 0 {
 			t.Errorf("%d records after %d reads", len(loaded), store.batches)
 		}

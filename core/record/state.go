@@ -32,6 +32,7 @@ type state struct {
 	published      PublicHolder // the record's Holder when it was read
 	publishedLease leaseID      // the lease that published describes
 
+	renewalDue       bool // waiters put off the refresh of their entries; see refreshMargin
 	pausedForRenewal bool // writers pause for a late holder, unless they are in a hurry; see renewal_priority.go
 	fresh            bool // the record was just read
 }
@@ -193,7 +194,7 @@ func (s *state) holders() int {
 // operation idempotent.
 //
 // acquire also reports whether the state must be stored. A waiter for which nothing has changed
-// writes only when half of its lease has passed by the store's clock, or if refresh is set. Each write
+// writes only when its refreshMargin is reached by the store's clock, or if refresh is set. Each write
 // extends the lease of e, because the caller counts that lease from its last write.
 func (s *state) acquire(e entry, mayWait, refresh bool, t clockBounds) (at int, write bool) {
 	held := s.holder(e.id)
@@ -214,7 +215,7 @@ func (s *state) acquire(e entry, mayWait, refresh bool, t clockBounds) (at int, 
 		return s.find(e.id), true
 	}
 	own := &s.entries[at]
-	if !refresh && !corrected && committed == (own.token != 0) && own.expires-t.latest > e.lease/2 {
+	if !refresh && !corrected && committed == (own.token != 0) && own.expires-t.latest > s.refreshMargin(e.id, e.lease) {
 		return at, false
 	}
 	own.extend(t)

@@ -272,7 +272,7 @@ type Forgetful interface {
 }
 
 // A Diagnoser is a Store that can find out why its requests get no reply. The provider calls
-// it when a renewal is slow, and the result becomes part of the error if the hold is lost.
+// it when a renewal has taken two fifths of the lease, and the result becomes part of the error if the hold is lost.
 type Diagnoser interface {
 	Store
 
@@ -283,9 +283,9 @@ type Diagnoser interface {
 // IsRenewal reports whether ctx belongs to a request that renews leases.
 func IsRenewal(ctx context.Context) bool { return ctx.Value(renewalKey{}) != nil }
 
-// asRenewal returns a context for which IsRenewal reports true.
-func asRenewal(ctx context.Context) context.Context {
-	return context.WithValue(ctx, renewalKey{}, true)
+// asRenewal returns a context for which IsRenewal reports true. A reply is of no use after the given time.
+func asRenewal(ctx context.Context, usefulUntil time.Time) context.Context {
+	return context.WithValue(ctx, renewalKey{}, usefulUntil)
 }
 
 type renewalKey struct{}

@@ -3,6 +3,7 @@ package record
 import (
 	"context"
 	"errors"
+	"math"
 	"math/rand/v2"
 	"time"
 
@@ -60,7 +61,7 @@ func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 				w = c.p.watches.join(c.key)
 				reread = c.p.watches.rereadSignal(w)
 			}
-			pause = h.nextLook(s, t, reread != nil)
+			pause = min(h.nextLook(s, t, reread != nil), h.untilRefresh(s))
 		default:
 			pause = retry.Next()
 		}
@@ -126,6 +127,15 @@ func (h *hold) sleep(ctx context.Context, pause time.Duration, held bool, wakeup
 	return 0
 }
 
+// untilRefresh returns how long a waiter may sleep before it must refresh its entry. A punctual refresh leaves time
+// to put off the next one; see refreshMargin. A crowd saves those requests.
+func (h *hold) untilRefresh(s *state) time.Duration {
+	if !h.hasEntry || s.hasCrowd() {
+		return math.MaxInt64
+	}
+	return max(time.Until(h.lease.refreshAt(s, h.id)), time.Millisecond)
+}
+
 // nextLook returns how long a waiter that has seen s may sleep.
 func (h *hold) nextLook(s *state, t clockBounds, watched bool) time.Duration {
 	switch {
@@ -182,7 +192,7 @@ func (h *hold) pollInterval(s *state, t clockBounds, ahead int) time.Duration {
 // needs a renewal, or that a holder's lease has expired. And in case events get lost, the waiter reads the
 // record after a third of its lease.
 func (h *hold) watchTimeout(s *state, t clockBounds) time.Duration {
-	d := min(h.c.waitLease()/3, time.Until(h.lease.refreshAt()))
+	d := min(h.c.waitLease()/3, time.Until(h.lease.refreshAt(s, h.id)))
 	return max(min(d, h.untilExpiry(s, t)), time.Millisecond)
 }
 
