@@ -22,7 +22,8 @@ func (t *target) clientOptions() *goredis.Options {
 	return wire.WithPipelinePool(&goredis.Options{
 		Network: t.network, Addr: t.addrs[0], Username: t.user, Password: t.password, OnConnect: t.onConnect(), DB: t.db, TLSConfig: t.tls, Protocol: t.protocol,
 		MaxRetries: -1, ContextTimeoutEnabled: true, PoolSize: t.pool,
-		Dialer: t.driverDialer(dial), DialTimeout: dial, ReadTimeout: timeout, WriteTimeout: timeout, PoolTimeout: timeout,
+		DisableIdentity: true, // That round trip of each login can cost a slow process its lease.
+		Dialer:          t.driverDialer(dial), DialTimeout: dial, ReadTimeout: timeout, WriteTimeout: timeout, PoolTimeout: timeout,
 		ClientName: t.driver.clientName, ConnMaxIdleTime: t.driver.connMaxIdleTime, ConnMaxLifetime: t.driver.connMaxLifetime,
 	}, wire.NoPipelinePool)
 }
@@ -34,7 +35,7 @@ func (t *target) client(o *goredis.Options) goredis.UniversalClient {
 	}
 	return goredis.NewClusterClient(wire.WithPipelinePool(&goredis.ClusterOptions{
 		Addrs: slices.Clone(t.addrs), Username: o.Username, Password: o.Password, OnConnect: o.OnConnect, TLSConfig: o.TLSConfig, Protocol: o.Protocol,
-		MaxRetries: o.MaxRetries, ContextTimeoutEnabled: o.ContextTimeoutEnabled, PoolSize: o.PoolSize,
+		MaxRetries: o.MaxRetries, ContextTimeoutEnabled: o.ContextTimeoutEnabled, PoolSize: o.PoolSize, DisableIdentity: o.DisableIdentity,
 		Dialer: o.Dialer, DialTimeout: o.DialTimeout, ReadTimeout: o.ReadTimeout, WriteTimeout: o.WriteTimeout, PoolTimeout: o.PoolTimeout,
 		ClientName: o.ClientName, ConnMaxIdleTime: o.ConnMaxIdleTime, ConnMaxLifetime: o.ConnMaxLifetime,
 	}, wire.NoPipelinePool))
@@ -81,7 +82,7 @@ func (t *target) driverDialer(timeout time.Duration) sentinel.DialFunc {
 // timeouts returns the timeouts for a call and for dialing.
 func (t *target) timeouts() (call, dial time.Duration) {
 	call = cmp.Or(t.opts.Timeout, 5*time.Second)
-	return call, min(call, cmp.Or(t.driver.dialTimeout, 3*time.Second))
+	return call, min(call, cmp.Or(t.driver.dialTimeout, driverDialTimeout))
 }
 
 // onConnect returns a callback that authenticates a user without a password, or nil. The

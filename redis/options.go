@@ -31,7 +31,8 @@ type Options struct {
 	MaxHold time.Duration
 
 	// Claim is how long the server reserves a lock that it has granted to a waiter. The waiter's
-	// first renewal must arrive within this time. If less than two thirds of it are left, Acquire
+	// first renewal must arrive within this time. If less than two thirds of it are left, or the
+	// holds ahead have lasted for more than half a second each, Acquire
 	// tries that renewal before it returns. Default: 3 s, or Lease if that is shorter.
 	Claim time.Duration
 
@@ -93,7 +94,9 @@ type Options struct {
 	RawNames bool
 
 	// Timeout bounds one call to the server. After the timeout the client gives up, and the
-	// server grants no lock to a request that it starts to execute that late. Default: 5 s.
+	// server grants no lock to a request that it starts to execute that late. A renewal instead waits
+	// for as long as its lease lasts. Default: 5 s. Unless Timeout or ReleaseTimeout is set, both grow
+	// while replies are slow, up to half of the longest lease in use.
 	Timeout time.Duration
 
 	// HashTag returns the hash tag of a lock's keys, and so chooses their slot in a
@@ -156,6 +159,17 @@ func (o *Options) check() error {
 	return nil
 }
 
+// newLatency returns what lets the timeouts follow slow replies, or nil if the user has set one. o, which may be nil,
+// has no defaults yet.
+func (o *Options) newLatency(lease time.Duration) *driver.Latency {
+	if o != nil && cmp.Or(o.Timeout, o.ReleaseTimeout) != 0 {
+		return nil
+	}
+	latency := new(driver.Latency)
+	latency.AllowLease(lease)
+	return latency
+}
+
 // config converts the options to the configuration of the internal packages.
 func (o *Options) config() server.Config {
 	return server.Config{
@@ -170,10 +184,10 @@ func (o *Options) config() server.Config {
 }
 
 // engineConfig returns what the engines of a Provider and of a RedLock have in common.
-func (o *Options) engineConfig(backend string, renewer driver.Renewer) driver.Config {
+func (o *Options) engineConfig(backend string, renewer driver.Renewer, latency *driver.Latency) driver.Config {
 	return driver.Config{
 		Backend: backend, Observer: o.Observer, Owner: o.Owner, ReleaseTimeout: o.ReleaseTimeout,
-		Lease: o.Lease, Renewer: renewer, MaxHold: o.MaxHold, ServerQueue: true,
+		Lease: o.Lease, Renewer: renewer, MaxHold: o.MaxHold, ServerQueue: true, Latency: latency,
 	}
 }
 

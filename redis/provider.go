@@ -78,8 +78,8 @@ var (
 //     NewFailoverClient with a StreamingCredentialsProvider is rejected, because go-redis 9.23
 //     panics with it.
 //   - ReadTimeout, WriteTimeout and ContextTimeoutEnabled apply, and a call also ends after
-//     Options.Timeout. Without ContextTimeoutEnabled, an unresponsive connection stays in use until
-//     ReadTimeout, or without one until the system closes it. Such connections can exhaust the
+//     Options.Timeout. So no hold survives replies that take longer than ReadTimeout. An unresponsive connection
+//     stays in use until ReadTimeout, or without that and ContextTimeoutEnabled until the system closes it. Such connections can exhaust the
 //     pool.
 //   - The options for a cluster's slots and redirects apply. The provider also reloads the slots
 //     while a master does not reply. With Options.ReplicaAcks, an acquire waits while its slot is
@@ -103,6 +103,7 @@ func newProvider(client goredis.UniversalClient, opts *Options, addr *address.Ad
 		return nil, err
 	}
 	serverConfig := o.config()
+	serverConfig.Latency = opts.newLatency(o.Lease)
 	if addr != nil {
 		serverConfig.Failover = addr.Failover
 		serverConfig.Follows = true
@@ -113,7 +114,7 @@ func newProvider(client goredis.UniversalClient, opts *Options, addr *address.Ad
 	if p.server, err = server.New(unwrapClient(client), serverConfig); err != nil {
 		return nil, err
 	}
-	config := o.engineConfig("redis", p.server)
+	config := o.engineConfig("redis", p.server, serverConfig.Latency)
 	if addr != nil {
 		addr.Provider = p.server
 		config.Follower = addr

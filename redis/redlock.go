@@ -212,11 +212,12 @@ func newRedLock(clients []goredis.UniversalClient, opts *Options) (*RedLock, err
 		}
 	}
 	config := o.config()
+	config.Latency = opts.newLatency(o.Lease)
 	config.Explain = explainForRedLock(*l.secretAddrs)
 	if l.votes, err = redlock.New(inner, config); err != nil {
 		return nil, hide(err, *l.secretAddrs...)
 	}
-	if l.engine, err = driver.New(o.engineConfig("redlock", l.votes)); err != nil {
+	if l.engine, err = driver.New(o.engineConfig("redlock", l.votes, config.Latency)); err != nil {
 		return nil, err
 	}
 	l.votes.Start(l.engine)

@@ -47,7 +47,7 @@ func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	c.redlock.callers.Add(1)
 	defer c.redlock.callers.Add(-1)
 	e := c.newQuorumAcquire()
-	hasTime := func() bool { return time.Since(e.begun) < c.redlock.opts.Timeout }
+	hasTime := func() bool { return time.Since(e.begun) < c.redlock.callTimeout() }
 	var lost []*ballot
 	for silentArbiters := 0; ; {
 		b := e.newBallot()
@@ -86,7 +86,7 @@ func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 		default:
 			err := b.heldError(ctx)
 			for _, b := range lost {
-				b.waitUntilFree(ctx, c.redlock.opts.Timeout-time.Since(e.begun))
+				b.waitUntilFree(ctx, c.redlock.callTimeout()-time.Since(e.begun))
 			}
 			return nil, err
 		}

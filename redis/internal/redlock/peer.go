@@ -209,7 +209,7 @@ func (p *peer) replyTimeout() time.Duration {
 	if p.rtt > 0 {
 		d = max(minReplyTimeout, 4*(p.rtt+2*p.rttDeviation))
 	}
-	return min(d<<min(p.misses, 3), p.redlock.opts.Lease/4, p.redlock.opts.Timeout)
+	return min(d<<min(p.misses, 3), p.redlock.maxBallotTime(), p.redlock.callTimeout())
 }
 
 // arbiterTimeout is replyTimeout for a reply of the arbiter that no other server can replace. The arbiter gets
@@ -336,7 +336,7 @@ func (p *peer) awaitPing(ping *wire.Call) error {
 
 // addWaiter counts a waiter in the server's queue. A frozen server sends nothing. So while this
 // process has waiters there, it pings the server periodically, once for all of them, unless the
-// server has replied to something else meanwhile.
+// server has replied to something else meanwhile, or is so slow that such a reply may be on its way.
 func (p *peer) addWaiter() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -362,7 +362,7 @@ func (p *peer) heartbeat() {
 			p.mu.Unlock()
 			return
 		}
-		quiet := !p.down && time.Since(p.lastReply) >= heartbeatInterval
+		quiet := !p.down && time.Since(p.lastReply) >= max(heartbeatInterval, 2*(p.rtt+2*p.rttDeviation))
 		p.mu.Unlock()
 		if !quiet {
 			continue
@@ -397,7 +397,7 @@ func (p *peer) cancelAttempt(sc *server.Claimer, a server.Attempt, call *wire.Ca
 		case wire.MaybeExecuted(call.Err):
 			onResult(call.Err)
 			expired := p.retryCancel(undo)
-			if driver.Sleep(p.redlock.engine.Context(), time.Until(call.Sent.Add(p.redlock.opts.Timeout+50*time.Millisecond))) == nil || p.up() {
+			if driver.Sleep(p.redlock.engine.Context(), time.Until(call.Expires.Add(50*time.Millisecond))) == nil || p.up() {
 				expired = p.retryCancel(undo)
 			}
 			if expired {
@@ -420,7 +420,7 @@ func mayHaveVote(call *wire.Call) bool {
 // reports whether it has expired. An error that the server replies does not mean that it is down:
 // the cause may be a single key.
 func (p *peer) retryCancel(undo func(context.Context) error) (expired bool) {
-	until := time.Now().Add(p.redlock.opts.Timeout + 2*p.redlock.opts.Lease)
+	until := time.Now().Add(p.redlock.callTimeout() + 2*p.redlock.opts.Lease)
 	pause, timeout := 20*time.Millisecond, 4*p.replyTimeout()
 	for {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)

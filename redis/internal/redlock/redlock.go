@@ -104,25 +104,44 @@ func (l *RedLock) NewLock(name string) core.Lock {
 	return l.engine.NewLock(name, l.Claimer(core.KindLock, name, 'w', 1))
 }
 
-// Renew implements driver.Renewer. It sends one pipeline to each server. A hold is renewed
-// when a majority of all servers has renewed its vote, and Renew waits for no reply after
+// Renew implements driver.Renewer.
+func (l *RedLock) Renew(ctx context.Context, claims []driver.Claim) []error {
+	errs := make([]error, len(claims))
+	l.RenewEach(ctx, claims, func(results ...driver.RenewResult) {
+		for _, result := range results {
+			errs[result.Index] = result.Err
+		}
+	})
+	return errs
+}
+
+// RenewEach implements driver.StreamingRenewer. It sends one pipeline to each server. A hold is renewed
+// when a majority of all servers has renewed its vote, and RenewEach waits for no reply after
 // that. It also asks again for votes that are missing.
 //
 // Replies that come later are handled all the same. The vote of a server that is
 // always the last to reply is renewed like the others, and the hold depends on it
 // when another vote ends. If that server has forgotten its vote, it must be asked for
 // a new one.
-func (l *RedLock) Renew(ctx context.Context, claims []driver.Claim) []error {
-	r := &renewal{redlock: l, begun: time.Now(), claims: claims, tallies: make([]tally, len(claims)), undecided: len(claims), done: make(chan struct{})}
+func (l *RedLock) RenewEach(ctx context.Context, claims []driver.Claim, report func(...driver.RenewResult)) {
+	r := &renewal{redlock: l, begun: time.Now(), claims: claims, tallies: make([]tally, len(claims)), counted: make(chan struct{}, 1)}
 	for i := range l.peers {
 		r.send(i)
 	}
-	select {
-	case <-r.done:
-	case <-ctx.Done():
+	for left := len(claims); left > 0; {
+		select {
+		case <-r.counted:
+		case <-ctx.Done():
+		}
+		if results := r.takeResults(ctx.Err()); len(results) > 0 {
+			left -= len(results)
+			report(results...)
+		}
 	}
-	return r.results(ctx)
 }
+
+// callTimeout returns how long a call may take now, which is the same for all servers.
+func (l *RedLock) callTimeout() time.Duration { return l.peers[0].provider.Servers.CallTimeout() }
 
 // Close stops the RedLock's background work. The engine must have been closed before.
 func (l *RedLock) Close() {
@@ -165,7 +184,7 @@ func (l *RedLock) Inspector() Inspector { return Inspector{l} }
 func (l *RedLock) onMajority(ctx context.Context, f func(context.Context, *peer) error) error {
 	l.callers.Add(1)
 	defer l.callers.Add(-1)
-	within, cancel := context.WithTimeout(ctx, l.opts.Timeout)
+	within, cancel := context.WithTimeout(ctx, l.callTimeout())
 	defer cancel()
 	errs := make([]error, len(l.peers))
 	var calls sync.WaitGroup

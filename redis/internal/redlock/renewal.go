@@ -1,7 +1,6 @@
 package redlock
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -11,16 +10,15 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 )
 
-// A renewal is one call of Renew.
+// A renewal is one call of RenewEach.
 type renewal struct {
 	redlock *RedLock
 	begun   time.Time
 	claims  []driver.Claim
-	done    chan struct{}
+	counted chan struct{} // of capacity 1: the reply of a server has been counted
 
-	mu        sync.Mutex
-	tallies   []tally
-	undecided int
+	mu      sync.Mutex
+	tallies []tally
 }
 
 // A tally counts the servers' replies to the renewal of one claim.
@@ -28,11 +26,12 @@ type tally struct {
 	yes     int // of those whose votes count
 	replies int
 	err     error
+	taken   bool // the result has been reported
 }
 
 // send asks one server to renew the votes that it has given. It waits for the reply
-// until the request is over, which Timeout bounds, or until Close begins. It does not
-// wait by the context of Renew, which ends when Renew returns, before the slower
+// until the request is over, which the lease bounds, or until Close begins. It does not
+// wait by the context of RenewEach, which ends when that returns, before the slower
 // servers have replied.
 func (r *renewal) send(i int) {
 	x := r.redlock.peers[i]
@@ -58,6 +57,7 @@ func (r *renewal) send(i int) {
 		counts = append(counts, counting)
 	}
 	if len(held) == 0 {
+		driver.Signal(r.counted)
 		return
 	}
 	r.redlock.background.Go(func() {
@@ -73,6 +73,7 @@ func (r *renewal) send(i int) {
 			}
 			r.count(places[k], err == nil && counts[k], err)
 		}
+		driver.Signal(r.counted)
 	})
 }
 
@@ -81,7 +82,6 @@ func (r *renewal) count(at int, yes bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := &r.tallies[at]
-	before := r.decided(t)
 	t.replies++
 	if yes {
 		t.yes++
@@ -92,40 +92,41 @@ func (r *renewal) count(at int, yes bool, err error) {
 	if yes && t.yes == r.redlock.quorum {
 		r.claims[at].(*majorityHold).confirm(r.begun)
 	}
-	if !before && r.decided(t) {
-		if r.undecided--; r.undecided == 0 {
-			close(r.done)
-		}
-	}
 }
 
-func (r *renewal) decided(t *tally) bool {
-	return t.yes >= r.redlock.quorum || t.replies == len(r.redlock.peers)
-}
-
-func (r *renewal) results(ctx context.Context) []error {
+// takeResults returns the results that have become known since its last call. If the caller gives up
+// for the reason ended, these are all that are left.
+func (r *renewal) takeResults(ended error) (results []driver.RenewResult) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	errs := make([]error, len(r.claims))
 	for at := range r.tallies {
 		t := &r.tallies[at]
-		if t.yes >= r.redlock.quorum {
-			continue
-		}
-		m := r.claims[at].(*majorityHold)
-		m.mu.Lock()
-		end := m.lostErr
-		m.mu.Unlock()
-		switch {
-		case end != nil:
-			errs[at] = end
-		case t.err != nil && !errors.Is(t.err, core.ErrLost):
-			errs[at] = fmt.Errorf("renewal: %d of the %d votes that are needed: %w", t.yes, r.redlock.quorum, t.err)
-		case ctx.Err() != nil:
-			errs[at] = ctx.Err()
-		default:
-			errs[at] = r.redlock.explain(NoMajority, "", fmt.Errorf("renewal: %d of the %d votes that are needed", t.yes, r.redlock.quorum))
+		known := t.yes >= r.redlock.quorum || t.replies == len(r.redlock.peers) || ended != nil
+		if known && !t.taken {
+			t.taken = true
+			results = append(results, driver.RenewResult{Index: at, Err: r.errorOf(at, ended)})
 		}
 	}
-	return errs
+	return results
+}
+
+// errorOf returns why a claim was not renewed, or nil. The caller holds r.mu.
+func (r *renewal) errorOf(at int, ended error) error {
+	t := &r.tallies[at]
+	if t.yes >= r.redlock.quorum {
+		return nil
+	}
+	m := r.claims[at].(*majorityHold)
+	m.mu.Lock()
+	lost := m.lostErr
+	m.mu.Unlock()
+	switch {
+	case lost != nil:
+		return lost
+	case t.err != nil && !errors.Is(t.err, core.ErrLost):
+		return fmt.Errorf("renewal: %d of the %d votes that are needed: %w", t.yes, r.redlock.quorum, t.err)
+	case ended != nil:
+		return ended
+	}
+	return r.redlock.explain(NoMajority, "", fmt.Errorf("renewal: %d of the %d votes that are needed", t.yes, r.redlock.quorum))
 }

@@ -230,7 +230,7 @@ func (c *Claimer) cancelInBackground(a Attempt, call *wire.Call, queued bool) {
 		if err := c.CancelAttempt(ctx, a); err != nil || refused || call.Err == nil {
 			return err
 		}
-		left := time.Until(call.Sent.Add(c.p.opts.Timeout + limitMargin))
+		left := time.Until(call.Expires.Add(limitMargin))
 		if err := driver.Sleep(ctx, left); err != nil {
 			return err
 		}
@@ -333,6 +333,9 @@ func (c *Claimer) withLease(lease time.Duration, fixedTime bool) (driver.Claimer
 	scripts := c.p.customLease()
 	other.leaseScripts = leaseScripts{ScriptSet: c.ScriptSet, lease: lease.Truncate(time.Millisecond), custom: true, Acquire: scripts.acquire[c.ScriptSet], Extend: scripts.extend[c.ScriptSet]}
 	other.fixedTime = fixedTime
+	if c.p.opts.Latency != nil && !fixedTime {
+		c.p.opts.Latency.AllowLease(lease)
+	}
 	other.noteLease()
 	return other, nil
 }
@@ -411,7 +414,7 @@ requests:
 			}
 		}
 		// Any other grant that is still ours goes to the same attempt again.
-		if !g.Stale() && c.trustsHandOver() && w.renewIfLate(ctx, &g) {
+		if !g.Stale() && c.trustsHandOver() && w.renewIfAtRisk(ctx, &g, reply) {
 			return w.confirm(ctx, reply.call, g)
 		}
 	}

@@ -56,7 +56,7 @@ func (s *lateRequests) add(call *wire.Call, limit time.Time) {
 		open := s.p.engine.Context()
 		err := driver.Sleep(open, time.Until(limit)+limitMargin)
 		if c := s.remove(a.Token); c != nil && err == nil {
-			ctx, cancel := context.WithTimeout(open, s.p.opts.Timeout)
+			ctx, cancel := context.WithTimeout(open, s.p.Servers.CallTimeout())
 			defer cancel()
 			_ = c.sendCancel(ctx, a)
 		}

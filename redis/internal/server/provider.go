@@ -51,6 +51,7 @@ type Config struct {
 	AllowEviction  bool
 	Timeout        time.Duration
 	ReleaseTimeout time.Duration
+	Latency        *driver.Latency // lengthens both timeouts while replies are slow; nil if the user has set one
 	Owner          core.Owner
 
 	ProviderID string    // identifies the provider to all others; see script.NewProviderID
@@ -133,7 +134,7 @@ func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
 	p.keepTokens = sync.OnceValue(func() *wire.Script { return d.Unguarded("lock_keep_tokens") })
 	var err error
 	if p.Servers, err = wire.NewDeployment(client, wire.Config{
-		Timeout: cfg.Timeout, ReleaseTimeout: cfg.ReleaseTimeout,
+		Timeout: cfg.Timeout, ReleaseTimeout: cfg.ReleaseTimeout, Latency: cfg.Latency,
 		Replicas: cfg.ReplicaAcks, ReplicaTimeout: cfg.ReplicaTimeout,
 		Merger: script.Merger{Script: p.lock.Merged}, Adapter: &p.settings, OnLateRequest: p.lateRequests.add,
 	}); err != nil {
@@ -287,7 +288,7 @@ func (p *Provider) verifyHolds() {
 	if len(claims) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(p.engine.Context(), p.opts.Timeout)
+	ctx, cancel := context.WithTimeout(p.engine.Context(), p.Servers.CallTimeout())
 	defer cancel()
 	for i, err := range p.Renew(ctx, claims) {
 		if errors.Is(err, core.ErrLost) {
@@ -319,11 +320,14 @@ func (p *Provider) Close() {
 	if !p.Servers.Unresponsive() {
 		p.owners.withdraw()
 	}
-	WaitFor(p.Servers.Close, p.Servers.DriverTimesOut(), p.opts.ReleaseTimeout)
+	closeClient := sync.OnceFunc(func() {
+		if p.own != nil {
+			_ = p.own.Close()
+		}
+	})
+	WaitFor(func() { p.Servers.Close(closeClient) }, p.Servers.DriverTimesOut(), p.opts.ReleaseTimeout)
 	listening.Wait()
-	if p.own != nil {
-		_ = p.own.Close()
-	}
+	closeClient()
 }
 
 // SkipCleanup makes Close send nothing, because the server is down.

@@ -10,6 +10,11 @@ import (
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
+// RenewEach implements driver.StreamingRenewer. The claims have one server, which replies for all of them at once.
+func (p *Provider) RenewEach(ctx context.Context, claims []driver.Claim, report func(...driver.RenewResult)) {
+	report(driver.RenewResults(p.Renew(ctx, claims))...)
+}
+
 // Renew implements driver.Renewer. It runs one script for many holds of a server, and one
 // pipeline for each server.
 func (p *Provider) Renew(ctx context.Context, claims []driver.Claim) []error {
@@ -17,7 +22,6 @@ func (p *Provider) Renew(ctx context.Context, claims []driver.Claim) []error {
 	calls := make([]*wire.Call, 0, len(batches))
 	for _, b := range batches {
 		calls = append(calls, b.call)
-		p.settings.refresh(b.call.Keys[script.StateKey], settingsInterval)
 	}
 	var tokens []tokenCall
 	for _, b := range batches {
@@ -26,8 +30,21 @@ func (p *Provider) Renew(ctx context.Context, claims []driver.Claim) []error {
 			calls = append(calls, t.call)
 		}
 	}
-	p.owners.refresh()
+	// The upkeep shares the pipeline. By itself it would take the idle connection, and the renewal would need a login.
+	var reads []settingsRead
+	for _, b := range batches {
+		if read := p.settings.plan(b.call.Keys[script.StateKey], settingsInterval, nil); read.isNew {
+			reads = append(reads, read)
+			calls = append(calls, read.info)
+		}
+	}
+	if entry := p.owners.publishCall(); entry != nil {
+		calls = append(calls, entry)
+	}
 	p.Servers.SendSeparately(calls...)
+	for _, read := range reads {
+		p.settings.await(read)
+	}
 	for _, t := range tokens {
 		p.Servers.After(t.call, t.record)
 	}
@@ -108,6 +125,7 @@ func (p *Provider) renewCalls(claims []driver.Claim) []*renewCall {
 		b := current[h.c.leaseScripts]
 		if b == nil || len(b.indexes) == renewBatch || p.Servers.Clustered() || p.renewSingly.Load() {
 			b = &renewCall{call: p.Servers.Script(h.c.Extend, nil)}
+			b.call.AwaitUntil = time.Now().Add(h.c.lease)
 			b.call.MoveTimeout = min(h.c.lease/20, renewMoveTimeout)
 			current[h.c.leaseScripts] = b
 			batches = append(batches, b)

@@ -101,8 +101,34 @@ func (s *settingsCache) expire(key string, maxAge time.Duration) bool {
 
 // read does the work of refresh and, for a call c, that of deferUnknown. It sends the calls ahead in any case.
 func (s *settingsCache) read(key string, maxAge time.Duration, c *wire.Call, ahead ...*wire.Call) (deferred bool, info *wire.Call) {
+	read := s.plan(key, maxAge, c)
+	if read.isNew {
+		s.p.Servers.Send(append(slices.Clip(ahead), read.info)...)
+		s.await(read)
+	} else if len(ahead) > 0 {
+		s.p.Servers.Send(ahead...)
+	}
+	return read.deferred, read.info
+}
+
+// A settingsRead says whether the settings of a server are being read.
+type settingsRead struct {
+	server   *serverSettings
+	info     *wire.Call // nil if the settings are recent enough
+	isNew    bool       // the caller must send info, and then call await
+	deferred bool       // the caller's call waits for the reply
+}
+
+// await makes the cache learn from a read that was sent.
+func (s *settingsCache) await(read settingsRead) {
+	s.p.Servers.After(read.info, func() { s.learn(read.server, read.info) })
+}
+
+// plan is the part of read that sends nothing.
+func (s *settingsCache) plan(key string, maxAge time.Duration, c *wire.Call) settingsRead {
 	master := s.p.Servers.Master(key)
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	e := s.servers[master]
 	if e == nil {
 		// A cluster may change its masters for ever.
@@ -111,24 +137,22 @@ func (s *settingsCache) read(key string, maxAge time.Duration, c *wire.Call, ahe
 		s.servers[master] = e
 	}
 	age := time.Since(e.read)
-	if deferred = c != nil && (age > settingsMaxAge || e.expired || e.replica); deferred {
+	unusable := age > settingsMaxAge || e.expired || e.replica
+	read := settingsRead{server: e, info: e.reading, deferred: c != nil && unusable}
+	if read.deferred {
 		e.deferred = append(e.deferred, c)
 	}
-	if info = e.reading; info != nil || !deferred && age < maxAge {
-		s.mu.Unlock()
-		if len(ahead) > 0 {
-			s.p.Servers.Send(ahead...)
-		}
-		return deferred, info
+	due := read.deferred || age >= maxAge
+	if !due || e.reading != nil {
+		return read
 	}
-	info = s.p.Servers.Plain(key, "info")
-	if e.reading = info; deferred {
-		info.Deadline = c.Deadline
+	e.reading = s.p.Servers.Plain(key, "info")
+	if read.deferred {
+		e.reading.Deadline = c.Deadline
 	}
-	s.mu.Unlock()
-	s.p.Servers.Send(append(slices.Clip(ahead), info)...)
-	s.p.Servers.After(info, func() { s.learn(e, info) })
-	return deferred, info
+	read.info = e.reading
+	read.isNew = true
+	return read
 }
 
 // learn records a reply to INFO, and sends or refuses the calls that have waited for it.

@@ -238,7 +238,7 @@ func (s *subscriber) subscribe() (*goredis.PubSub, error) {
 // read lets it try once. After an error that the server replied, the driver does
 // neither, and would wait for messages for ever.
 func (s *subscriber) read(sub *goredis.PubSub) (confirmed bool, err error) {
-	limit := time.AfterFunc(s.p.opts.Timeout, func() { s.confirmTimeout(sub) })
+	limit := time.AfterFunc(s.p.Servers.CallTimeout(), func() { s.confirmTimeout(sub) })
 	defer limit.Stop()
 	for mayReconnect := false; ; {
 		// Receive has no timeout and no context here: only Close ends it.
@@ -264,7 +264,7 @@ func (s *subscriber) read(sub *goredis.PubSub) (confirmed bool, err error) {
 			return confirmed, err
 		}
 		mayReconnect = false
-		limit.Reset(s.p.opts.Timeout)
+		limit.Reset(s.p.Servers.CallTimeout())
 		if driver.Sleep(s.ctx, minPause) != nil {
 			return confirmed, err
 		}

@@ -187,7 +187,7 @@ func (wq *waitQueues) cancelOrphanGrant(seq uint64, state string) {
 		c.Keys = wq.p.space.KeysOf(state)
 		a := c.attemptOf(seq, true)
 		wq.p.background.Go(func() {
-			ctx, cancel := context.WithTimeout(wq.p.engine.Context(), wq.p.opts.Timeout)
+			ctx, cancel := context.WithTimeout(wq.p.engine.Context(), wq.p.Servers.CallTimeout())
 			defer cancel()
 			_ = c.sendCancel(ctx, a)
 		})
@@ -306,7 +306,7 @@ func (wq *waitQueues) poll(q *waitQueue, asked []*Waiter) (time.Duration, error)
 	if len(asked) == 0 {
 		return wq.p.opts.WaitLease / 3, nil // Their requests are in flight.
 	}
-	ctx, cancel := context.WithTimeout(wq.p.engine.Context(), wq.p.opts.Timeout)
+	ctx, cancel := context.WithTimeout(wq.p.engine.Context(), wq.p.Servers.CallTimeout())
 	defer cancel()
 	probe, listening := wq.p.subscriber.nextProbe(), "0"
 	if wq.p.subscriber.live() {

@@ -76,18 +76,23 @@ func (w *Waiter) sendRequest(ctx context.Context) (AcquireReply, error) {
 	return reply, err
 }
 
-// renewIfLate renews a grant of which less than two thirds of the claim time are left, and reports
-// whether the waiter may use the grant. A process that gets a grant so late is probably overloaded, and
-// could lose the hold before its first renewal, when the caller has already begun to work.
+// renewIfAtRisk renews a grant before the caller begins to work, if the hold could otherwise be lost before its first
+// renewal, and reports whether the waiter may use the grant. queued is the reply that gave the waiter its place.
+//
+// A process that gets a grant with less than two thirds of the claim time left is probably overloaded. And if the holds
+// ahead were long, the work may be about to overload this process, while one more round trip costs the queue next to nothing.
 //
 // Exclusion holds as for any renewal: the script creates nothing, the lease is counted from before the
 // request, and a reply counts only while the grant is valid. Without a reply the waiter asks for the
 // object again. After a quick error, or when ctx ends, the waiter keeps its turn and uses the rest of the
 // grant, which is at least half of what was left before.
-func (w *Waiter) renewIfLate(ctx context.Context, g *Grant) (usable bool) {
+func (w *Waiter) renewIfAtRisk(ctx context.Context, g *Grant, queued AcquireReply) (usable bool) {
 	c := w.c
 	asksAnyway := c.p.opts.ReplicaAcks > 0
-	if asksAnyway || g.left() >= min(c.p.opts.Claim, c.lease)*2/3 {
+	late := g.left() < min(c.p.opts.Claim, c.lease)*2/3
+	longHolds := time.Since(queued.call.Received) > longHold*time.Duration(queued.rank+1)
+	atRisk := late || longHolds
+	if asksAnyway || !atRisk {
 		return true
 	}
 	sent := time.Now()
@@ -105,6 +110,9 @@ func (w *Waiter) renewIfLate(ctx context.Context, g *Grant) (usable bool) {
 	g.duration = c.lease
 	return true
 }
+
+// longHold is the mean length of the holds ahead from which a waiter renews its grant first.
+const longHold = 500 * time.Millisecond
 
 // confirm turns a grant into a hold. The renewal that follows at once confirms
 // it to the server; with ReplicaAcks the hold must wait for replicas first.

@@ -86,7 +86,8 @@ func (n *node) sendDirect(c *Call) bool {
 	defer n.wg.Done()
 	limited, stop := driver.WithTimeout(context.Background(), directTimeout)
 	defer stop()
-	n.markSent(time.Now(), c)
+	sent := time.Now()
+	n.markSent(sent, sent.Add(n.Timeout), c)
 	n.setGuards(c.Sent.Add(directTimeout/2), c)
 	r := newRequest(limited, conn, n.Config, false, c)
 	r.exec(limited)
@@ -131,6 +132,7 @@ func (n *node) putDirectConn(conn *goredis.Conn, took time.Duration, err error) 
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.inFlight--
+	n.drained.Broadcast()
 	if len(n.pending) > 0 && !n.collecting && !n.windowFull() {
 		n.startWorker()
 	}

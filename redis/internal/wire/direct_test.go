@@ -36,7 +36,7 @@ func TestWhichCallsAreDirect(t *testing.T) {
 		"no spare connections":      {10, func(n *node) { near(n); n.spareConns = false }, false},
 	} {
 		client := goredis.NewClient(&goredis.Options{Addr: "127.0.0.1:1", PoolSize: c.pool})
-		n := newNode(client, &Config{Timeout: time.Second, OwnsClient: true}, new(sync.WaitGroup))
+		n := newNode(t.Context(), client, &Config{Timeout: time.Second, OwnsClient: true}, new(sync.WaitGroup))
 		c.change(n)
 		if got := n.getDirectConn() != nil; got != c.direct {
 			t.Errorf("%s: direct %v", name, got)
@@ -49,7 +49,7 @@ func TestWhichCallsAreDirect(t *testing.T) {
 func TestWhichCallsAreNeverDirect(t *testing.T) {
 	client := goredis.NewClient(&goredis.Options{Addr: "127.0.0.1:1"})
 	defer client.Close()
-	n := newNode(client, &Config{Timeout: time.Second, OwnsClient: true}, new(sync.WaitGroup))
+	n := newNode(t.Context(), client, &Config{Timeout: time.Second, OwnsClient: true}, new(sync.WaitGroup))
 	n.direct.fastReplies = minFastReplies
 	for name, c := range map[string]*Call{
 		"with replicas":   {Script: new(Script), Direct: true, WaitReplicas: true},
@@ -103,7 +103,7 @@ func TestConnectionsOfDirectCallsReturnToThePool(t *testing.T) {
 		t.Errorf("%d of %d connections are kept later", kept(), lent())
 	}
 	work()
-	if s.Close(); lent() != 0 {
+	if s.Close(nil); lent() != 0 {
 		t.Errorf("%d connections are kept by a closed deployment", lent())
 	}
 }

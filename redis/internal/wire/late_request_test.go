@@ -48,7 +48,7 @@ func TestAFirstRequestIsNotExecutedAfterItsRetry(t *testing.T) {
 	client := goredis.NewClient(&o)
 	defer client.Close()
 	d := newTestDeployment(t, client, time.Second)
-	defer d.Close()
+	defer d.Close(nil)
 	source := `local at = redis.call('TIME')
 local now = at[1] * 1000 + math.floor(at[2] / 1000)
 if now > tonumber(ARGV[1]) then return {-1, now} end

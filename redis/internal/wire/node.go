@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"context"
 	"errors"
 	"runtime"
 	"sync"
@@ -10,6 +11,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // A node sends calls to one server. Calls that are made while others are in flight share one
@@ -21,16 +23,22 @@ type node struct {
 	*Config
 	wg              *sync.WaitGroup // of the deployment
 	client          *goredis.Client
-	cluster         *Deployment   // of which the server is a master; nil for a single server
-	interruptible   bool          // the client returns at the deadline of a context
-	maxFirstTimeout time.Duration // the longest timeout of a first request
+	cluster         *Deployment            // of which the server is a master; nil for a single server
+	open            context.Context        // ends when the deployment no longer waits for replies
+	untimed         func() *goredis.Client // client without its timeouts for reads and writes
+	maxFirstTimeout time.Duration          // the longest timeout of a first request
 	clock           Clock
-	roundTrip       atomic.Int64 // how long the last request with a reply took, in ns; 0: there was none
-	unresponsive    atomic.Bool  // the server has not replied lately, not on new connections either
-	spareConns      bool         // the client's pool is large enough for direct calls
+	roundTrip       atomic.Int64              // how long the last request with a reply took, in ns; 0: there was none
+	slowUntil       atomic.Pointer[time.Time] // see isSlow
+	replies         atomic.Int64              // how many requests have had a reply
+	lingering       atomic.Int64              // requests in flight that may outlast their timeout
+	unresponsive    atomic.Bool               // the server has not replied lately, not on new connections either
+	failedExchanges atomic.Int64              // that have ended without any reply
+	spareConns      bool                      // the client's pool is large enough for direct calls
 
 	mu          sync.Mutex
-	inFlight    int // pipelines
+	inFlight    int       // pipelines
+	drained     sync.Cond // of mu; signalled when a worker has nothing left to do
 	window      window
 	direct      directConns
 	collecting  bool // a worker has started and has not taken the pending calls yet
@@ -44,29 +52,74 @@ type node struct {
 	idleWorkers int
 }
 
-func newNode(client *goredis.Client, cfg *Config, wg *sync.WaitGroup) *node {
-	o := client.Options()
-	return &node{
-		Config: cfg, wg: wg, client: client, maxFirstTimeout: defaultFirstTimeout(client, cfg),
-		interruptible: o.ContextTimeoutEnabled && o.ReadTimeout >= 0 && o.WriteTimeout >= 0,
-		spareConns:    hasSpareConns(client) && cfg.Timeout > 2*directTimeout,
-		wakeWorker:    make(chan struct{}), window: window{size: targetPipelines},
+func newNode(open context.Context, client *goredis.Client, cfg *Config, wg *sync.WaitGroup) *node {
+	n := &node{
+		Config: cfg, wg: wg, open: open, client: client, maxFirstTimeout: defaultFirstTimeout(client, cfg),
+		untimed:    sync.OnceValue(func() *goredis.Client { return client.WithTimeout(0) }),
+		spareConns: hasSpareConns(client) && cfg.Timeout > 2*directTimeout,
+		wakeWorker: make(chan struct{}), window: window{size: targetPipelines},
 	}
+	n.drained.L = &n.mu
+	return n
 }
 
 // sender returns the client through which to send a call. The hooks of the user's cluster client
 // see only what is sent through that client itself.
 func (n *node) sender(c *Call) sender {
+	// The first login finds out what the server supports, which the copy of the client then knows too.
+	if n.OwnsClient && n.replies.Load() > 0 {
+		return n.untimed() // The context of the request limits it.
+	}
 	if n.cluster != nil && !n.OwnsClient && c.routingKey() != "" {
 		return n.cluster.cluster
 	}
 	return n.client
 }
 
-// markSent records the node of the calls, and a time before they are sent.
-func (n *node) markSent(sent time.Time, calls ...*Call) {
+// exec sends a request, and reports whether the server has replied. The reply may count until end.
+func (n *node) exec(ctx context.Context, r *request, end time.Time) (replied bool) {
+	if n.cluster != nil {
+		replies := n.replies.Load()
+		defer time.AfterFunc(n.silenceLimit(), func() { n.reloadWhileSilent(ctx, end, replies) }).Stop()
+	}
+	sent := time.Now()
+	r.exec(ctx)
+	if r.err != nil && !IsServerError(r.err) {
+		return false
+	}
+	n.recordRoundTrip(time.Since(sent))
+	return true
+}
+
+// reloadWhileSilent keeps the slots up to date until end, unless the request of ctx ends or the node has more replies than given.
+func (n *node) reloadWhileSilent(ctx context.Context, end time.Time, replies int64) {
+	for silent := true; silent && time.Now().Before(end); {
+		n.cluster.slots.start()
+		silent = driver.Sleep(ctx, n.Timeout/2) == nil && n.replies.Load() == replies
+	}
+}
+
+// recordRoundTrip lets the timeouts follow a reply.
+func (n *node) recordRoundTrip(took time.Duration) {
+	n.replies.Add(1)
+	n.roundTrip.Store(int64(took))
+	if n.Latency != nil {
+		n.Latency.Record(took, false)
+	}
+	if took > n.maxFirstTimeout/2 {
+		n.slowUntil.Store(new(time.Now().Add(2 * n.CallTimeout())))
+	} else {
+		n.slowUntil.Store(nil)
+	}
+}
+
+// markSent records the node of the calls, a time before they are sent, and when they time out.
+func (n *node) markSent(sent, expires time.Time, calls ...*Call) {
 	for _, c := range calls {
-		c.client, c.Clock, c.Sent = n.client, &n.clock, sent
+		c.client = n.client
+		c.Clock = &n.clock
+		c.Sent = sent
+		c.Expires = expires
 	}
 }
 
@@ -108,7 +161,7 @@ func (n *node) deliver(c *Call, back time.Time) {
 	if c.Err != nil {
 		c.Err = explainRefusal(c.sentScript(), c.Err)
 		if n.cluster != nil {
-			n.setGuards(c.Sent.Add(n.Timeout), c) // A redirection gets the rest of the time.
+			n.setGuards(c.Expires, c) // A redirection gets the rest of the time.
 			if n.cluster.redirect(c) {
 				return
 			}
@@ -198,7 +251,7 @@ func (n *node) flush() {
 		now := time.Now()
 		for len(n.pending) > 0 {
 			c := n.pending[0]
-			if left := n.Timeout - now.Sub(c.queuedAt); left > 0 {
+			if left := n.CallTimeout() - now.Sub(c.queuedAt); left > 0 {
 				n.scheduleFlush(left)
 				return
 			}
@@ -265,6 +318,7 @@ func (n *node) work() {
 			n.scheduleFlush(maxBatchDelay)
 		}
 		n.inFlight--
+		n.drained.Broadcast()
 		over := n.retired || n.idleWorkers == targetPipelines
 		if !over {
 			n.idleWorkers++
@@ -300,5 +354,14 @@ func (n *node) stop(refuse bool) {
 	n.direct.close()
 	if n.flushTimer != nil && len(n.pending) == 0 {
 		n.flushTimer.Stop()
+	}
+}
+
+// drain waits until the pipelines in flight have their results.
+func (n *node) drain() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for n.inFlight > 0 {
+		n.drained.Wait()
 	}
 }

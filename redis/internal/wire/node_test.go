@@ -73,7 +73,7 @@ func TestNodesOfFormerMasters(t *testing.T) {
 	master, _ := testserver.Down(t)
 	former, _ := testserver.Down(t)
 	d := newTestDeployment(t, master, time.Second)
-	defer d.Close()
+	defer d.Close(nil)
 	n, _ := d.node(former)
 	if _, fresh := d.node(former); fresh {
 		t.Error("a node is new twice")

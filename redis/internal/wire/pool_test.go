@@ -64,7 +64,7 @@ func withFullPools(t *testing.T, f func(*testing.T, *Deployment, *balancer)) {
 				}, c.pipelinePool))
 				defer client.Close()
 				d := newTestDeployment(t, client, 5*time.Second)
-				defer d.Close()
+				defer d.Close(nil)
 				d.OwnsClient = c.own
 				var all sync.WaitGroup
 				for range 20 {

@@ -93,7 +93,7 @@ func clientWithFailingConns(t *testing.T, pipelinePool int) (*goredis.Client, fu
 func TestDeadConnectionsOfPipelines(t *testing.T) {
 	client, end := clientWithFailingConns(t, 0)
 	d := newTestDeployment(t, client, 10*time.Second)
-	defer d.Close()
+	defer d.Close(nil)
 	var all sync.WaitGroup
 	for range 6 { // Together, so that each has a connection of its own.
 		all.Go(func() {
@@ -129,7 +129,7 @@ func TestADeadConnectionCostsAReconnect(t *testing.T) {
 				t.Parallel()
 				client, end := clientWithFailingConns(t, -1)
 				d := newTestDeployment(t, client, 5*time.Second)
-				defer d.Close()
+				defer d.Close(nil)
 				d.OwnsClient, d.AlwaysDirect = mode.own, mode.near
 				var kept []*goredis.Conn
 				for range 6 { // They are idle in the end.
@@ -178,7 +178,7 @@ func TestAConnectionToAFormerMasterIsReplaced(t *testing.T) {
 			client := goredis.NewClient(&o)
 			defer client.Close()
 			d := newTestDeployment(t, client, 5*time.Second)
-			defer d.Close()
+			defer d.Close(nil)
 			d.OwnsClient = true
 			for range 2 {
 				if err := d.Call(t.Context(), d.Plain("", "ping")); err != nil {
@@ -201,7 +201,7 @@ func TestAnEmptyBatchSendsNothing(t *testing.T) {
 	client, accepted := testserver.Silent(t, time.Second, true)
 	d := newTestDeployment(t, client, time.Second)
 	d.SendSeparately()
-	d.Close()
+	d.Close(nil)
 	if len(accepted) != 0 {
 		t.Error("a connection was made for nothing")
 	}
@@ -221,7 +221,7 @@ func TestACallToASilentServerEndsWithTheTimeout(t *testing.T) {
 			})
 			defer client.Close()
 			d := newTestDeployment(t, client, timeout)
-			defer d.Close()
+			defer d.Close(nil)
 			c, began := d.Plain("", "ping"), time.Now()
 			c.AtMostOnce = once
 			if err := d.Call(t.Context(), c); err == nil || time.Since(began) != timeout {

@@ -31,7 +31,7 @@ func (d *Deployment) redirect(c *Call) bool {
 // handles a call that waits for replicas. That would bypass the hooks of the user's client; there
 // such a call is retried until its slot has stopped moving.
 func (d *Deployment) followRedirects(c *Call) {
-	ctx, cancel := context.WithTimeout(context.Background(), d.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), d.CallTimeout())
 	defer cancel()
 	if _, moved := goredis.IsMovedError(c.Err); moved {
 		d.cluster.ReloadState(ctx)

@@ -3,6 +3,7 @@ package wire
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
@@ -29,6 +30,7 @@ type reloader struct {
 	ctx      context.Context // ends with close
 	stop     context.CancelFunc
 	inFlight chan struct{}
+	took     atomic.Int64 // the duration of the last reload that no other has overtaken, in nanoseconds
 	wg       sync.WaitGroup
 
 	mu    sync.Mutex
@@ -46,6 +48,7 @@ func (r *reloader) start() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.until.IsZero() && r.ctx.Err() == nil {
+		r.took.Store(0)
 		r.wg.Go(r.run)
 	}
 	r.until = time.Now().Add(r.duration)
@@ -58,7 +61,9 @@ func (r *reloader) run() {
 			r.wg.Go(r.reload)
 		default:
 		}
-		if driver.Sleep(r.ctx, reloadInterval) != nil || r.expire() {
+		// If all nodes are slow, overlapping reloads would take the connections that the renewals need.
+		pause := max(reloadInterval, min(time.Duration(r.took.Load()), r.duration))
+		if driver.Sleep(r.ctx, pause) != nil || r.expire() {
 			return
 		}
 	}
@@ -67,7 +72,11 @@ func (r *reloader) run() {
 // reload uses ForEachMaster, which reloads the slots before it calls anything. The context has no
 // deadline: if one passed on the silent node, the driver would take all nodes for unreachable.
 func (r *reloader) reload() {
-	_ = r.cluster.ForEachMaster(r.ctx, func(context.Context, *goredis.Client) error { return nil })
+	began := time.Now()
+	before := r.took.Load()
+	if r.cluster.ForEachMaster(r.ctx, func(context.Context, *goredis.Client) error { return nil }) == nil {
+		r.took.CompareAndSwap(before, int64(time.Since(began)))
+	}
 	<-r.inFlight
 }
 

@@ -40,7 +40,7 @@ func newCluster(t *testing.T, serve func(net.Conn), replaced func() bool) *Deplo
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(d.Close)
+	t.Cleanup(func() { d.Close(nil) })
 	return d
 }
 

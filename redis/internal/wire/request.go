@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	goredis "github.com/redis/go-redis/v9"
 )
@@ -13,8 +14,9 @@ import (
 // retry. The driver's client-side cache does not serve such commands either.
 type command struct {
 	*goredis.Cmd
-	pinned     bool // the last argument only selects the node of a cluster, and is not sent
-	redirected bool // a node of a cluster has replied MOVED or ASK
+	pinned     bool        // the last argument only selects the node of a cluster, and is not sent
+	redirected bool        // a node of a cluster has replied MOVED or ASK
+	withdrawn  atomic.Bool // a PING takes its place, unless the driver has written it
 }
 
 func newCommand(ctx context.Context, args ...any) *command {
@@ -37,6 +39,9 @@ func (*command) NoRetry() bool { return true }
 
 // Args implements goredis.Cmder.
 func (c *command) Args() []any {
+	if c.withdrawn.Load() {
+		return []any{"ping"}
+	}
 	args := c.Cmd.Args()
 	if c.pinned {
 		return args[:len(args)-1]

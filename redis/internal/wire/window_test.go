@@ -60,7 +60,7 @@ func TestFewConnectionsWhileTheServerIsSilent(t *testing.T) {
 		if n := connections.Load(); n < 2 || n > targetPipelines+2*rounds {
 			t.Errorf("%d connections in the time of %d requests", n, rounds)
 		}
-		s.Close()
+		s.Close(nil)
 		_ = client.Close()
 	})
 }
@@ -117,7 +117,7 @@ func TestHungConnectionsAreAbandoned(t *testing.T) {
 		}
 	}
 	_ = client.Close() // This ends the connections that hang.
-	s.Close()
+	s.Close(nil)
 	if n.inFlight != 0 {
 		t.Errorf("%d pipelines are in flight after all have returned", n.inFlight)
 	}
