@@ -41,7 +41,7 @@ func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(n
 		return err
 	}
 	if d.SeveralHosts() {
-		soon, cancel := context.WithTimeout(ctx, h.opts.PingTimeout) // A host that hangs is reported as such.
+		soon, cancel := context.WithTimeout(ctx, d.BriefTimeout) // A host that hangs is reported as such.
 		defer cancel()
 		hosts, err := d.ProbeHosts(soon)
 		if err != nil {

@@ -47,7 +47,7 @@
 // at the deadline of the callers that it had when it joined.
 //
 // If the process that is the first waiter for a semaphore or a reader-writer lock is stopped, the
-// server ends its session Options.PingInterval + PingTimeout (3 s at least) after its last
+// server ends its session Options.PingInterval + 3 s (or + a PingTimeout that is set; 3 s at least) after its last
 // statement, which may itself wait for another slice, and the next waiter is served. The stopped
 // process queues again when it resumes. If the server grants it the lock before that timeout, it
 // is treated like any paused holder.
@@ -67,8 +67,8 @@
 // # Dropped connections
 //
 // A load balancer may drop connections without a reset. Acquires move to a new connection when a
-// reply is late (see Options.PingTimeout), so a deadline of 1 s is enough; a call whose context can
-// never be cancelled moves after PingTimeout. Holds on the old connection are lost. An acquire that
+// reply is late (see Options.PingTimeout), so a deadline of 1 s is enough.
+// Holds on the old connection are lost. An acquire that
 // was waiting at the server reconnects after WaitSlice + PingTimeout. If only the reply was lost,
 // the server keeps that lock for up to ServerTimeout, and until then TryAcquire reports the lost
 // connection instead of a holder.

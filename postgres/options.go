@@ -70,9 +70,9 @@ type Options struct {
 
 	// PingInterval is how long a connection may be idle before it is pinged, and PingTimeout is how
 	// long any reply may take. When both have passed, the holds of the connection are lost. The sum
-	// must stay well below ServerTimeout. Defaults: 2 s and 3 s.
+	// may be two thirds of ServerTimeout. Defaults: 2 s, and the rest of those two thirds, which is 8 s.
 	//
-	// After a fifteenth of PingTimeout without a reply, a new connection is opened. If the old one is
+	// After 200 ms without a reply, or a fifteenth of a PingTimeout that is set, a new connection is opened. If the old one is
 	// still silent by then, attempts move to the new one.
 	PingInterval time.Duration
 	PingTimeout  time.Duration
@@ -139,6 +139,7 @@ type Options struct {
 const (
 	defaultWaitSlice     = 5 * time.Second
 	defaultServerTimeout = 15 * time.Second
+	briefTimeout         = 3 * time.Second // see session.Config.BriefTimeout
 )
 
 // longestWaitSlice is within the longest lock_timeout of a server, 2^31-1 ms, even with the eighth by
@@ -156,8 +157,8 @@ func (o *Options) withDefaults(connectTimeout time.Duration) (*Options, error) {
 	c.MaxWaiters = cmp.Or(c.MaxWaiters, 8)
 	c.WaitSlice = cmp.Or(c.WaitSlice, defaultWaitSlice)
 	c.PingInterval = cmp.Or(c.PingInterval, 2*time.Second)
-	c.PingTimeout = cmp.Or(c.PingTimeout, 3*time.Second)
 	c.ServerTimeout = cmp.Or(c.ServerTimeout, defaultServerTimeout)
+	c.PingTimeout = cmp.Or(c.PingTimeout, max(briefTimeout, c.ServerTimeout*2/3-c.PingInterval))
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, connectTimeout, 10*time.Second)
 	c.IdleTimeout = cmp.Or(c.IdleTimeout, time.Minute)
 	c.TokenSequence = cmp.Or(c.TokenSequence, session.DefaultTokenSequence)
@@ -203,8 +204,8 @@ func (o *Options) validate() error {
 // sequence runs these statements itself, unless Options.NoCreate is set.
 func TokenSQL(sequence string) string { return session.TokenSQL(sequence) }
 
-// sessionConfig returns the configuration of a provider's connections.
-func (o *Options) sessionConfig(pool *pgxpool.Config) session.Config {
+// sessionConfig returns the configuration of a provider's connections. ownTimeout is the PingTimeout that the user has set, or 0.
+func (o *Options) sessionConfig(pool *pgxpool.Config, ownTimeout time.Duration) session.Config {
 	var params []string
 	for _, p := range urlParams(o) {
 		params = append(params, p.Name)
@@ -224,6 +225,7 @@ func (o *Options) sessionConfig(pool *pgxpool.Config) session.Config {
 		Owner:               o.Owner,
 		PingInterval:        o.PingInterval,
 		PingTimeout:         o.PingTimeout,
+		BriefTimeout:        cmp.Or(ownTimeout, briefTimeout),
 		ServerTimeout:       o.ServerTimeout,
 		ConnectTimeout:      o.ConnectTimeout,
 		TokenSequence:       o.TokenSequence,

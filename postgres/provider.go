@@ -142,7 +142,7 @@ func newProvider(config *pgxpool.Config, o *Options) (*Provider, error) {
 		return nil, openError(err)
 	}
 	pool := holds.NewPool(holds.Config{
-		Engine: engine, Dialer: &session.Dialer{Config: opts.sessionConfig(config)}, Observed: opts.Observer != nil,
+		Engine: engine, Dialer: &session.Dialer{Config: opts.sessionConfig(config, cmp.Or(o, new(Options)).PingTimeout)}, Observed: opts.Observer != nil,
 		MaxHolds: opts.MaxHolds, HoldsPerSession: opts.HoldsPerSession, MaxWaiters: opts.MaxWaiters,
 		WaitSlice: opts.WaitSlice, IdleTimeout: opts.IdleTimeout, Failover: failover, NoFollow: opts.NoFollow,
 	})

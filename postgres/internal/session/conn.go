@@ -59,7 +59,7 @@ func (f Facts) Older(than Facts) bool { return f.system == than.system && f.Time
 func NewConn(pg *pgconn.PgConn, f Facts, config *Config) *Conn {
 	f.sequenceName, f.valueTable = config.TokenSequence, valueTable(config.TokenSequence)
 	// A waiter that is running polls for a permit at least every 1.5 s.
-	f.gateTimeout = max(3*time.Second, config.PingInterval+config.PingTimeout)
+	f.gateTimeout = max(3*time.Second, config.PingInterval+config.BriefTimeout)
 	return &Conn{Facts: f, pg: pg, config: config}
 }
 
@@ -275,7 +275,7 @@ func sessionSettings(c *Config) []setting {
 		// lock_timeout. Otherwise only a token can block, if a transaction has altered the
 		// sequence, and that must fail before the session times out.
 		{"statement_timeout", "0"},
-		{"lock_timeout", strconv.FormatInt(max(10, (c.PingTimeout/3).Milliseconds()), 10)},
+		{"lock_timeout", strconv.FormatInt(max(10, (c.BriefTimeout/3).Milliseconds()), 10)},
 		{"idle_in_transaction_session_timeout", "0"},
 		{"transaction_timeout", "0"},
 		// When the server gives up on a client.

@@ -32,6 +32,7 @@ type Config struct {
 	Owner          core.Owner
 	PingInterval   time.Duration
 	PingTimeout    time.Duration
+	BriefTimeout   time.Duration // takes the place of PingTimeout in the limits that end no hold
 	ServerTimeout  time.Duration
 	ConnectTimeout time.Duration
 	TokenSequence  string

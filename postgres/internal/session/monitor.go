@@ -11,9 +11,9 @@ import (
 // ends the session before the server may have freed the locks. Guarded by the session's lock.
 type monitor struct {
 	session    *Session
-	interval   time.Duration // how long the server may be silent before it is pinged
+	interval   time.Duration // the longest time between two requests
 	timeout    time.Duration // how long a reply may take
-	overdue    time.Time     // silentSince, once the reply was found to be overdue
+	overdue    time.Time     // replyDue, once the reply was found to be overdue
 	stallAfter time.Duration // how late a reply is when Events.Stalled is called
 	stallTimer *time.Timer   // runs checkStall, or nil
 }
@@ -22,8 +22,9 @@ type monitor struct {
 // the reader sees at once; a network partition produces no error.
 //
 // A holder must stop before the server frees its locks. The server does so at the earliest
-// Options.ServerTimeout after it last received anything from the client. The client gives up after
-// interval + timeout, which is at most two thirds of that.
+// Options.ServerTimeout after it last received anything from the client. The client sends a request in
+// each interval, whether or not the earlier ones have their replies, and gives up if one is overdue. So however late
+// the replies are, it gives up two thirds of that time, and a tenth of the timeout, after the last confirmed request was sent.
 //
 // A process that was paused for longer does not know whether it still has its locks: it does if
 // the kernel kept the connection alive, and not if the whole machine was suspended or the session has a
@@ -42,8 +43,7 @@ func (m *monitor) run() (err error) {
 	return err
 }
 
-// check returns when to check again, or an error if a reply is overdue. If nothing is in flight
-// and the server has been silent for the interval, check pings it.
+// check sends the ping that is due, and returns when to check again, or an error if a reply is overdue.
 func (m *monitor) check() (time.Duration, error) {
 	s := m.session
 	s.Lock()
@@ -51,23 +51,59 @@ func (m *monitor) check() (time.Duration, error) {
 	if s.cause != nil {
 		return 0, s.cause
 	}
+	nextPing := m.pingIfDue()
 	if len(s.inFlight) == 0 {
-		if quiet := s.unconfirmedFor(); quiet < m.interval || s.writing {
-			return max(m.interval-quiet, m.interval/10), nil
-		}
-		s.send(&batch{sent: time.Now()}) // A Sync alone is the cheapest request that has a reply.
-		s.flush()                        // Ops may have been added during the write, and the reply may be there already.
-		return min(m.interval, m.timeout), nil
+		return nextPing, nil
 	}
-	allowed, since := m.timeout+s.inFlight[0].extraTime, m.silentSince()
-	switch due := time.Until(since.Add(allowed)); {
-	case due > 0:
-		return min(due, m.interval), nil
-	case !m.overdue.Equal(since):
-		m.overdue = since // On a very busy machine the reply may be there, and the reader has not run yet.
+	due := m.replyDue()
+	if left := time.Until(due); left > 0 {
+		return min(left, nextPing), nil
+	}
+	if !m.overdue.Equal(due) {
+		m.overdue = due // On a very busy machine the reply may be there, and the reader has not run yet.
 		return m.timeout / 10, nil
 	}
-	return 0, fmt.Errorf("no reply from the server for %v", allowed.Round(time.Millisecond))
+	return 0, fmt.Errorf("no reply from the server for %v", due.Sub(s.inFlight[0].sent).Round(time.Millisecond))
+}
+
+// pingIfDue pings the server if no request was sent for the interval, and returns when the next ping may be due. A session that
+// waits at the server holds nothing, and needs none. The session's lock is held, except during the write.
+func (m *monitor) pingIfDue() time.Duration {
+	s := m.session
+	quiet := s.unconfirmedFor()
+	for _, b := range s.inFlight {
+		if b.extraTime > 0 {
+			return m.interval
+		}
+		quiet = time.Since(b.sent)
+	}
+	if quiet < m.interval || s.writing {
+		return max(m.interval-quiet, m.interval/10)
+	}
+	s.pings++
+	s.send(&batch{sent: time.Now()}) // A Sync alone is the cheapest request that has a reply.
+	s.flush()                        // Ops may have been added during the write, and the reply may be there already.
+	return m.interval
+}
+
+// replyDue returns when the oldest batch in flight must have its reply. The session's lock is held.
+func (m *monitor) replyDue() time.Time {
+	s := m.session
+	oldest := s.inFlight[0]
+	config := s.conn.config
+	if oldest.extraTime > 0 { // No hold is at stake, so a long ServerTimeout must not keep a waiter on a dead connection.
+		return m.silentSince().Add(oldest.extraTime + min(m.timeout, 3*config.BriefTimeout))
+	}
+	began := oldest.sent
+	if s.waitEnded.After(began) {
+		began = s.waitEnded
+	}
+	bySilence := m.silentSince().Add(m.timeout)
+	byServer := began.Add(config.ServerTimeout*2/3 - m.interval)
+	if byServer.Before(bySilence) {
+		return byServer
+	}
+	return bySilence
 }
 
 // expectReply starts the stall timer unless it runs, so a busy session sets one timer in each

@@ -14,7 +14,10 @@ import (
 func TestAPauseEndsNoSession(t *testing.T) {
 	t.Parallel()
 	server, conn := scripted.New(t)
-	s := startWith(t, &Config{PingInterval: 5 * time.Millisecond, PingTimeout: time.Hour, ServerTimeout: time.Millisecond}, server, conn)
+	s := startWith(t, &Config{PingInterval: 5 * time.Millisecond, PingTimeout: time.Hour, BriefTimeout: time.Hour, ServerTimeout: 3 * time.Hour}, server, conn)
+	s.session.Lock()
+	s.session.confirmed = time.Now().Add(-4 * time.Hour)
+	s.session.Unlock()
 	for range 2 {
 		s.Expect()
 		s.Ready()

@@ -2,7 +2,6 @@ package session
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,10 +27,8 @@ type Op struct {
 	Retried bool // it was undone and sent again
 	NoRetry bool // if it fails it must not be sent again; set by Handler.Undo
 
-	// When the op has its result, finished is set, and then Done is closed. If Done is nil, wg is
-	// used instead, which needs no allocation but cannot be part of a select.
+	// When the op has its result, finished is set, and then Done is closed.
 	finished atomic.Bool
-	wg       sync.WaitGroup
 	Done     chan struct{}
 
 	Token uint64 // part of the result
@@ -99,13 +96,9 @@ func Simple(code Opcode, key Key) *Op {
 func (o *Op) Init(ctx context.Context, code Opcode, key Key, gate int64, h Handler) {
 	o.set(code, key, gate)
 	o.alone, o.Lazy, o.Relock, o.Sent, o.Retried, o.NoRetry = false, false, false, false, false, false
-	o.Handler, o.Ctx, o.Done, o.Reply, o.Token, o.Err = h, ctx, nil, 0, 0, nil
+	o.Handler, o.Ctx, o.Reply, o.Token, o.Err = h, ctx, 0, 0, nil
 	o.finished.Store(false)
-	if ctx.Done() == nil {
-		o.wg.Add(1)
-	} else {
-		o.Done = make(chan struct{})
-	}
+	o.Done = make(chan struct{})
 }
 
 func (o *Op) set(code Opcode, key Key, gate int64) {
@@ -185,13 +178,8 @@ func (o *Op) Finished() bool { return o.finished.Load() }
 // Granted reports whether o, which has its result, has taken its lock.
 func (o *Op) Granted() bool { return o.Err == nil && o.Reply == ReplyTaken }
 
-// Wait waits until o has finished, or returns ctx.Err() or ErrInterrupted. If Init was given a
-// context that cannot end, Wait only waits: the result is known within the ping timeout.
+// Wait waits until o has finished, or returns ctx.Err() or ErrInterrupted.
 func (o *Op) Wait(ctx context.Context, interrupt <-chan struct{}) error {
-	if o.Done == nil {
-		o.wg.Wait()
-		return nil
-	}
 	select {
 	case <-o.Done:
 		return nil
@@ -220,10 +208,6 @@ func deliver(ops []*Op) {
 		}
 		done := o.Done // Once finished is set, a caller may see it and reuse o.
 		o.finished.Store(true)
-		if done != nil {
-			close(done)
-		} else {
-			o.wg.Done() // o is not reused yet: a caller without a channel waits for this.
-		}
+		close(done)
 	}
 }

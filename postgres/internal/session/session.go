@@ -73,8 +73,10 @@ type Session struct {
 	lastReceived time.Time
 	lastUsed     time.Time // when an op was last sent
 	confirmed    time.Time // when the last batch that has a reply was sent
+	waitEnded    time.Time // when the last batch that may wait at the server had its reply
 	pending      []*Op
-	inFlight     []*batch    // sent and without a reply, at most maxInFlight
+	inFlight     []*batch    // sent and without a reply, at most maxInFlight besides the monitor's pings
+	pings        int         // of the monitor, in inFlight
 	lazyTimer    *time.Timer // sends the lazy ops, or nil
 	corked       bool        // pending ops are held back; see gather and undoBatch
 	writing      bool        // a batch is being written, without the lock
@@ -96,7 +98,7 @@ func New(c *Conn, events Events) *Session {
 		decoder: decoder{facts: &c.Facts, lastBase: c.tokenBase},
 	}
 	s.monitor = monitor{session: s, interval: c.config.PingInterval, timeout: c.config.PingTimeout,
-		stallAfter: max(c.config.PingTimeout/15, 2*c.roundTrip)}
+		stallAfter: max(c.config.BriefTimeout/15, 2*c.roundTrip)}
 	return s
 }
 
@@ -229,7 +231,7 @@ func (s *Session) Flush() {
 func (s *Session) flush() { s.flushUpTo(maxInFlight) }
 
 func (s *Session) flushUpTo(batches int) {
-	for len(s.pending) > 0 && len(s.inFlight) < batches && !s.corked && !s.writing {
+	for len(s.pending) > 0 && len(s.inFlight)-s.pings < batches && !s.corked && !s.writing {
 		var b *batch
 		b, s.pending = takeBatch(s.pending)
 		b.sent = time.Now()
@@ -332,6 +334,30 @@ func (s *Session) Confirm() error {
 	ping := s.Ping()
 	<-ping.Done
 	return ping.Err
+}
+
+// ConfirmGrant must be called after a wait has got its lock, and before there is a handle. It returns why the
+// session has ended, or nil.
+//
+// The grant may have come at any time of the wait, and may have been read late. The server's timeout may have run
+// since then. So ConfirmGrant sends the ping that is due, and waits for the reply if the monitor could otherwise end
+// the session too late. With the defaults, that is if the statement was sent more than 5 s ago.
+func (s *Session) ConfirmGrant() error {
+	s.Lock()
+	age := s.unconfirmedFor()
+	s.Unlock()
+	config := s.conn.config
+	if age < config.PingInterval {
+		return nil
+	}
+	ping := s.Ping()
+	if age+config.PingTimeout*5/4 < config.ServerTimeout {
+		return nil
+	}
+	<-ping.Done
+	s.Lock()
+	defer s.Unlock()
+	return s.cause
 }
 
 // unconfirmedFor returns the age of the last request that has a reply. It also uses the wall
@@ -481,6 +507,12 @@ func (s *Session) completeBatch() error {
 	s.inFlight = slices.Delete(s.inFlight, 0, 1)
 	s.lastReceived = time.Now()
 	s.confirmed = b.sent
+	if len(b.ops) == 0 {
+		s.pings--
+	}
+	if b.extraTime > 0 {
+		s.waitEnded = s.lastReceived
+	}
 	const worthGathering = 8 // ops in a batch
 	gathers := len(b.ops) >= worthGathering
 	s.corked = gathers || b.err != nil

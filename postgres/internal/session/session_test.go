@@ -41,7 +41,7 @@ func start(t *testing.T) *testSession {
 
 func startOn(t *testing.T, ping time.Duration, s *scripted.Server, conn *pgconn.PgConn) *testSession {
 	t.Helper()
-	return startWith(t, &Config{PingInterval: ping, PingTimeout: time.Hour, ServerTimeout: 3 * time.Hour, LazyDelay: time.Hour}, s, conn)
+	return startWith(t, &Config{PingInterval: ping, PingTimeout: time.Hour, BriefTimeout: time.Hour, ServerTimeout: 3 * time.Hour, LazyDelay: time.Hour}, s, conn)
 }
 
 func startWith(t *testing.T, config *Config, s *scripted.Server, conn *pgconn.PgConn) *testSession {

@@ -25,7 +25,7 @@ func realSession(t *testing.T, common int64) (*Session, *pgx.ConnConfig) {
 	}
 	d := &Dialer{Config: Config{
 		ConnConfig:   func(context.Context) (*pgx.ConnConfig, error) { return config.Copy(), nil },
-		PingInterval: time.Minute, PingTimeout: time.Minute, ServerTimeout: time.Hour, ConnectTimeout: time.Minute,
+		PingInterval: time.Minute, PingTimeout: time.Minute, BriefTimeout: time.Minute, ServerTimeout: time.Hour, ConnectTimeout: time.Minute,
 		TokenSequence: "public.distlock_never_created", NoCreate: true, CommonFlag: common, // Other tests may create the default one.
 	}}
 	c, err := d.Connect(t.Context())

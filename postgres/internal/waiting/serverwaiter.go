@@ -144,6 +144,11 @@ func (sw *serverWaiter) runOn(ctx context.Context, w *sessionWait) (waitState, [
 		state = checkingQueue
 	}
 	state = w.run(state)
+	if state == granted && w.permit == nil {
+		if err := w.session.ConfirmGrant(); err != nil {
+			state = w.afterError(err)
+		}
+	}
 	if sw.holder = w.holder; state != granted {
 		return state, nil
 	}
