@@ -49,9 +49,11 @@
 // of one at its next renewal. A value is the key NAMESPACE/value/NAME/, which never expires.
 //
 // An acquire and a release are one request each, and concurrent requests of one process share a
-// transaction. A renewal is three requests for all holds of a process, and writes nothing. A
+// transaction. A renewal is three requests in two round trips
+// for all holds of a process, and writes nothing. A
 // provider from a URL with several members opens one more connection, to the leader, for its
-// writes. A client passed to [New] asks the members in turn, which is slower.
+// writes. A client passed to [New] asks the members in turn, which is slower. If a firewall drops all of its
+// connections silently, such a client reconnects only by its own DialKeepAliveTime, which can be too late for a hold.
 //
 // # Tokens and waiting
 //

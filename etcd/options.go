@@ -35,7 +35,8 @@ type Options struct {
 
 	// Timeout limits one request, with its retries. A request without a reply is also sent to
 	// another member after each tenth of it. Default: 5 s, or the lease if that is shorter. While
-	// requests are slow, the default limit grows to a quarter of the longest lease in use.
+	// requests are slow, the default limit grows to half of the longest lease in use. The
+	// renewal of a hold waits for as long as its lease lasts.
 	Timeout time.Duration
 
 	// Owner is how this process appears to others. Default: [core.ThisProcess].

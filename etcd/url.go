@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/credfile"
@@ -122,7 +123,8 @@ func (t target) open(ctx context.Context) (p *Provider, err error) {
 	cfg.Logger = zap.NewNop()
 	cfg.MaxUnaryRetries = 1 // Package conn retries.
 	// Pings close the connection to a member that hangs. gRPC allows no shorter interval.
-	cfg.DialKeepAliveTime, cfg.DialKeepAliveTimeout = 10*time.Second, t.opts.Timeout
+	cfg.DialKeepAliveTime = 10 * time.Second
+	cfg.DialKeepAliveTimeout = max(t.opts.Timeout, t.opts.Lease/3) // A renewal can use replies that are so late.
 	// By default gRPC waits for up to two minutes before it reconnects, which no lease outlasts.
 	cfg.DialOptions = []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: min(time.Second, t.opts.Lease/10)},
@@ -131,11 +133,13 @@ func (t target) open(ctx context.Context) (p *Provider, err error) {
 	// Without fixed windows, gRPC measures the bandwidth by a ping after nearly every reply.
 	const window = 4 << 20
 	cfg.DialOptions = append(cfg.DialOptions, grpc.WithInitialWindowSize(window), grpc.WithInitialConnWindowSize(window))
+	security := insecure.NewCredentials()
 	if cfg.TLS != nil { // gRPC checks the certificate against the authority, and ignores ServerName.
-		cfg.DialOptions = append(cfg.DialOptions, grpc.WithAuthority(cfg.TLS.ServerName),
-			grpc.WithTransportCredentials(renewedTLS{credentials.NewTLS(cfg.TLS), t.files}))
+		cfg.DialOptions = append(cfg.DialOptions, grpc.WithAuthority(cfg.TLS.ServerName))
+		security = renewedTLS{credentials.NewTLS(cfg.TLS), t.files}
 	}
-	own := conn.Config{Timeout: t.opts.Timeout, FixedTimeout: t.fixedTimeout, Scrub: t.url.Scrub, OwnsClient: true}
+	own := conn.Config{Timeout: t.opts.Timeout, FixedTimeout: t.fixedTimeout, Scrub: t.url.Scrub, OwnsClient: true, Sockets: new(conn.Sockets)}
+	cfg.DialOptions = append(cfg.DialOptions, grpc.WithTransportCredentials(own.Sockets.Track(security)))
 	if password, _ := t.url.User.Password(); password != "" {
 		own.Login = &conn.Login{User: t.url.User.Username(), Password: password}
 		cfg.DialOptions = append(cfg.DialOptions, grpc.WithPerRPCCredentials(own.Login))

@@ -46,6 +46,15 @@ func Call[T any](caller context.Context, c *Conn, request func(context.Context) 
 	})
 }
 
+// AwaitLateReplies returns a context for the requests of a renewal. [Call] sends copies of such a request only for
+// resendFor, and then waits for those in flight until ctx ends, whatever the timeout. The caller must send another
+// request meanwhile, because all of these copies may be lost.
+func AwaitLateReplies(ctx context.Context, resendFor time.Duration) context.Context {
+	return context.WithValue(ctx, resendForKey{}, resendFor)
+}
+
+type resendForKey struct{}
+
 // send is [Call] without the login and the check of the reply. After steady copies of the request, their
 // interval doubles.
 func send[T any](caller context.Context, t *transport, steady int, request func(context.Context) (T, error)) (T, error) {
@@ -53,6 +62,13 @@ func send[T any](caller context.Context, t *transport, steady int, request func(
 		return *new(T), err
 	}
 	timeout := t.timeout()
+	resendFor := timeout
+	if limit, awaits := caller.Value(resendForKey{}).(time.Duration); awaits {
+		resendFor = min(resendFor, limit)
+		if deadline, ok := caller.Deadline(); ok {
+			timeout = max(timeout, time.Until(deadline))
+		}
+	}
 	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(caller), timeout)
 	defer cancel()
 	defer context.AfterFunc(t.Client.Ctx(), cancel)() // A closed client would retry, and log each attempt.
@@ -60,7 +76,7 @@ func send[T any](caller context.Context, t *transport, steady int, request func(
 	deadline, _ := ctx.Deadline()
 	k := call[T]{
 		transport: t, caller: caller, ctx: ctx, cancel: cancel, request: request, replies: make(chan reply[T], 1),
-		resendAfter: t.resendAfter(time.Until(deadline)), timeout: timeout, steady: steady,
+		resendAfter: t.resendAfter(min(resendFor, time.Until(deadline))), resendUntil: time.Now().Add(resendFor), timeout: timeout, steady: steady,
 	}
 
 	// The first attempt needs no goroutine of its own, and usually is the only one.
@@ -86,6 +102,7 @@ type call[T any] struct {
 	request     func(context.Context) (T, error)
 	replies     chan reply[T]
 	resendAfter time.Duration
+	resendUntil time.Time // after which the call only waits for the attempts in flight
 	timeout     time.Duration
 	steady      int
 }
@@ -123,14 +140,26 @@ func (k *call[T]) retry(delay time.Duration) reply[T] {
 	resend := time.NewTimer(delay)
 	defer resend.Stop()
 	var lastErr error
-	unanswered := 0
+	unanswered := 0 // copies since the last reply
+	inFlight := 1
 	for {
 		select {
 		case <-resend.C:
+			if time.Now().After(k.resendUntil) {
+				if inFlight == 0 && lastErr != nil {
+					return reply[T]{err: lastErr}
+				}
+				continue
+			}
+			if unanswered > 0 {
+				k.transport.reconnector.suspect()
+			}
 			attempts.Go(func() { k.deliver(k.attempt()) })
+			inFlight++
 			unanswered++
 			resend.Reset(k.resendAfter << max(0, unanswered-k.steady))
 		case r := <-k.replies:
+			inFlight--
 			if r.err == nil {
 				return r
 			}

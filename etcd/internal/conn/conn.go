@@ -29,6 +29,9 @@ type Config struct {
 	Login   *Login            // nil: the client logs in by itself, if at all
 	Scrub   func(error) error // removes passwords from the client's errors; may be nil
 
+	// Sockets has the connections of our own client, and is nil for that of a user.
+	Sockets *Sockets
+
 	// FixedTimeout keeps Timeout from growing while requests are slow; see [Conn.AllowLease].
 	FixedTimeout bool
 
@@ -51,6 +54,9 @@ func New(cfg Config) *Conn {
 	c.auth = authenticator{transport: c.transport, background: c.background}
 	c.cluster = clusterTracker{transport: c.transport, background: c.background}
 	c.cluster.history.Store(newHistory(0, nil))
+	if cfg.Sockets != nil {
+		c.reconnector = &reconnector{transport: c.transport, background: c.background}
+	}
 	return c
 }
 

@@ -23,11 +23,12 @@ import (
 // A transport is the client, with the timeouts and the error classes of its requests. It knows no login and no cluster.
 type transport struct {
 	Config
-	Latency   driver.Latency // of recent requests, from which the timeout follows
-	replyTime atomic.Int64   // moving average, in nanoseconds, over the attempts that have succeeded
+	reconnector *reconnector   // nil without Config.Sockets
+	Latency     driver.Latency // of recent requests, from which the timeout follows
+	replyTime   atomic.Int64   // moving average, in nanoseconds, over the attempts that have succeeded
 }
 
-// AllowLease lets the timeout grow to a quarter of a lease while requests are slow, unless it is fixed.
+// AllowLease lets the timeout grow to half of a lease while requests are slow, unless it is fixed.
 func (t *transport) AllowLease(lease time.Duration) {
 	if !t.FixedTimeout {
 		t.Latency.AllowLease(lease)
@@ -41,7 +42,7 @@ func (t *transport) timeout() time.Duration { return t.Latency.RequestTimeout(t.
 // slow for all requests gets fewer copies: they would keep it overloaded.
 func (t *transport) resendAfter(left time.Duration) time.Duration {
 	usual := time.Duration(t.replyTime.Load())
-	return max(min(t.Timeout/10, left/4), min(2*usual, t.timeout()/3), 50*time.Millisecond)
+	return max(min(t.Timeout/10, left/4), min(2*usual, t.timeout()*2/3), 50*time.Millisecond)
 }
 
 // addReplyTime updates replyTime. Of concurrent samples one may get lost.

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -42,6 +44,7 @@ type lease struct {
 	untidy   chan struct{} // has a value if tidy has work
 
 	catchingUp, replacing, moving gate
+	renewing                      atomic.Int64 // calls of renew in progress
 
 	// Guarded by Manager.mu.
 	current  *grant
@@ -144,10 +147,8 @@ func (l *lease) maintain() {
 	renewAfter := l.duration / 5 * 2
 	for driver.Sleep(l.ctx, max(renewAfter-age(l.renewedAt()), l.duration/50)) == nil {
 		l.endIfIdle()
-		if age(l.renewedAt()) >= renewAfter {
-			ctx, cancel := context.WithTimeout(l.ctx, l.duration/4)
-			_ = l.renew(ctx) // After a failure the loop retries.
-			cancel()
+		if age(l.renewedAt()) >= renewAfter && l.renewing.Load() == 0 {
+			_ = l.renew(l.ctx, false) // After a failure the loop retries.
 		}
 	}
 }
@@ -209,19 +210,22 @@ func (l *lease) renewUnlessSince(ctx context.Context, t time.Time) error {
 		if at := l.renewedAt(); at.After(t) && at.Round(0).After(t.Round(0)) {
 			return nil
 		}
-		return l.renew(ctx)
+		return l.renew(ctx, false)
 	})
 }
 
 // renew renews the current grant, or replaces it. After a replacement a claim is renewed only once it has moved.
-func (l *lease) renew(ctx context.Context) error {
+// awaitLate is for the engine, which sends further renewals beside a late one; see conn.AwaitLateReplies.
+func (l *lease) renew(ctx context.Context, awaitLate bool) error {
+	l.renewing.Add(1)
+	defer l.renewing.Add(-1)
 	for began := time.Now(); ; {
 		if l.ctx.Err() != nil {
 			return context.Cause(l.ctx)
 		}
 		// Another call may have replaced the grant by one that is older than this call.
 		g := l.currentGrant()
-		if err := l.renewGrant(ctx, g); l.currentGrant() == g || !l.renewedAt().Before(began) {
+		if err := l.renewGrant(ctx, g, awaitLate); l.currentGrant() == g || !l.renewedAt().Before(began) {
 			return err
 		}
 	}
@@ -232,9 +236,23 @@ func (l *lease) renew(ctx context.Context) error {
 // Renewals do not go through Raft, so a leader that has been replaced without knowing it may reply. So a
 // linearizable read follows, and the renewal counts only if the Raft term is still that of the grant. Then
 // the leader that confirmed it was the real one, and any later leader starts all leases anew.
-func (l *lease) renewGrant(ctx context.Context, g *grant) error {
+//
+// The list of keys needs no such order, and costs no round trip of its own. A key that it lacks is read before its
+// claim ends, and a key that is deleted just afterwards could as well be deleted after the renewal.
+func (l *lease) renewGrant(ctx context.Context, g *grant, awaitLate bool) error {
 	sent, stored := time.Now(), l.storedClaims(func(c *claim) bool { return c.grant == g })
-	confirmedIn, found, err := g.keepAlive.Renew(ctx)
+	var lister sync.WaitGroup
+	defer lister.Wait()
+	requests, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(l.ctx, cancel)() // The keep-alive of a lease that has ended would be retried in vain.
+	if awaitLate {
+		requests = conn.AwaitLateReplies(requests, l.duration/4)
+	}
+	var listing *clientv3.LeaseTimeToLiveResponse
+	var listErr error
+	lister.Go(func() { listing, listErr = l.m.conn.TimeToLive(requests, g.id, clientv3.WithAttachedKeys()) })
+	confirmedIn, found, err := g.keepAlive.Renew(requests)
 	switch {
 	case err != nil:
 		return err
@@ -243,11 +261,7 @@ func (l *lease) renewGrant(ctx context.Context, g *grant) error {
 	case confirmedIn > g.term:
 		return l.replace(ctx, g, confirmedIn)
 	}
-	listing, err := l.m.conn.TimeToLive(ctx, g.id, clientv3.WithAttachedKeys())
-	if err != nil {
-		return err
-	}
-	term, revision, err := l.m.conn.Now(ctx, l.m.cfg.Keys.root())
+	term, revision, err := l.m.conn.Now(requests, l.m.cfg.Keys.root())
 	switch {
 	case err != nil:
 		return err
@@ -256,6 +270,10 @@ func (l *lease) renewGrant(ctx context.Context, g *grant) error {
 	case confirmedIn != term:
 		g.keepAlive.Reset()
 		return conn.Transient(errors.New("a member of an earlier Raft term confirmed the renewal"))
+	}
+	lister.Wait()
+	if listErr != nil {
+		return listErr
 	}
 	l.verify(ctx, l.finishRenewal(g, sent, stored, listing.Keys, revision))
 	return nil
@@ -317,7 +335,8 @@ func (l *lease) finishRenewal(g *grant, sent time.Time, stored []*claim, listed 
 		g.renewed = sent
 	}
 	for _, c := range stored {
-		if c.missing = !keys[c.key]; c.missing {
+		c.missing = !keys[c.key]
+		if c.missing && c.ctx.Err() == nil { // A claim that was released meanwhile must not cost the others a round trip.
 			missing = append(missing, c)
 		}
 	}

@@ -86,6 +86,11 @@ func (m *Manager) within(h *conn.History) (context.Context, context.CancelCauseF
 	}
 }
 
+// RenewEach implements driver.StreamingRenewer. The claims of one duration nearly always share one lease, and so one result.
+func (m *Manager) RenewEach(ctx context.Context, claims []driver.Claim, report func(...driver.RenewResult)) {
+	report(driver.RenewResults(m.Renew(ctx, claims))...)
+}
+
 // Renew implements driver.Renewer. Each lease is renewed once, however many claims it has.
 func (m *Manager) Renew(ctx context.Context, claims []driver.Claim) []error {
 	began := time.Now()
@@ -93,7 +98,7 @@ func (m *Manager) Renew(ctx context.Context, claims []driver.Claim) []error {
 	for _, c := range claims {
 		l := c.(*claim).lease
 		if _, done := failures[l]; !done {
-			err := l.renew(ctx)
+			err := l.renew(ctx, true)
 			failures[l] = cmp.Or(err, l.move(ctx, (*claim).isHeld))
 		}
 	}

@@ -148,7 +148,8 @@ func TestRawNamesExcludeEtcdctl(t *testing.T) {
 
 func TestListHidesTheLocksOfJobs(t *testing.T) {
 	p, c := newProvider(t, newServer(t))
-	acquire(t, c.provider(t, etcd.Options{Namespace: "distlock/lock"}).NewLock("of another namespace"))
+	// Without RawNames, the key distlock/lock/lease/ID would appear after 100 ms, and look like a hold.
+	acquire(t, c.provider(t, etcd.Options{Namespace: "distlock/lock", RawNames: true}).NewSemaphore("of another namespace", 1))
 	acquire(t, p.NewLock("\x00distlock\x00record"))
 	acquire(t, p.NewSemaphore("a/~1", 2).(core.Gated).Gate())
 	acquire(t, p.NewSemaphore("a/~1", 2))
