@@ -271,6 +271,9 @@ chart scale: ## Write docs/benchmarks.md or docs/scale.md (BACKEND=)
 	go build -tags=alldrivers -o $(CACHE)/$@ ./internal/bench/cmd/$(@:chart=compare)
 	$(CACHE)/$@ -backend '$(BACKEND)' -write .
 
+busy: ## Write the table of busy processes in docs/benchmarks.md
+	go run -tags=alldrivers ./internal/bench/cmd/busy -write .
+
 picture screenshot: testenv ## Record the README's pictures
 	go build -o $(CACHE)/ ./distlock/cmd/distlock
 	$(CACHE)/testenv -need redis -- go run ./internal/tools/docs/cmd/$@ $(CACHE)/distlock docs/$(if $(@:picture=),status-page.png,three-hosts.svg)

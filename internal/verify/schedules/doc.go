@@ -43,6 +43,9 @@
 // ones hold it for long. There no hold may be lost, and no call may fail. On core/record, a second crowd
 // follows, whose nodes each acquire only once, and a third, whose acquires have short timeouts.
 //
+// A slow schedule has no faults either, and the default timeouts. From some moment on, every reply is as late as the manual
+// allows. No hold may be lost, and every acquire must succeed.
+//
 // A long queue is a schedule of core/record with faults and a dozen nodes, which reaches its rules for crowds.
 //
 // A metered schedule is one of Inexact whose store refuses writes that come too quickly. Its queues are short, and its

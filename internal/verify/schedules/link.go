@@ -28,7 +28,11 @@ type link struct {
 type faultState struct {
 	faults  atomic.Int64 // how many calls had a fault
 	focused atomic.Int64 // how many of the next calls have the fault rate of plan.focus
+
+	replyDelay atomic.Int64 // of every reply and message, in nanoseconds
 }
+
+func (l *link) replyDelay() time.Duration { return time.Duration(l.faultState.replyDelay.Load()) }
 
 // focusNextCalls marks the start of an operation. Most calls are renewals and polls. With
 // one fault rate for all calls, few operations would get far enough to go wrong.
@@ -66,6 +70,7 @@ func (l *link) nextDelivery() delivery {
 		f.outbound = between(r, l.distance*2/5, l.distance*3/5)
 		f.back = between(r, l.distance*2/5, l.distance*3/5)
 	}
+	f.back += l.replyDelay()
 	faultRate := l.faultRate
 	if l.faultState.focused.Add(-1) >= 0 && faultRate > 0 {
 		faultRate = max(faultRate, l.focus)

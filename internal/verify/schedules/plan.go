@@ -39,6 +39,7 @@ type Schedule struct {
 	Seed      uint64
 	Defect    Defect
 	Crowd     bool // many nodes and no faults; see runCrowd
+	Slow      bool // no faults, but every reply is late; see runSlow
 	Group     bool // the nodes share partitions; see runGroup
 	LongQueue bool // faults, and so many nodes that the waiters of core/record nap or stand by, and its writers back off
 	Metered   bool // the store of Inexact is a record.Metered, and limits the writes of each record
@@ -57,6 +58,9 @@ func (s Schedule) hasLongLease() bool {
 
 // releaseTimeout is the longest release.
 func (s Schedule) releaseTimeout() time.Duration {
+	if s.Slow {
+		return s.lease() / 2
+	}
 	if s.hasLongLease() {
 		return longLease / 2 // The limit after slow replies; see driver.Latency.
 	}
@@ -184,6 +188,9 @@ func (s Schedule) plan() plan {
 		p.actors = 1
 		p.rounds = 2
 		p.faultRate /= 4 // The queue must move.
+	}
+	if s.Slow {
+		return s.slowPlan(p)
 	}
 	if s.Crowd {
 		return s.crowdPlan(p)

@@ -245,7 +245,7 @@ func (r *redisLink) Pass() (time.Duration, bool) {
 		return 0, false
 	}
 	if r.healed.Load() {
-		return between(d, 0, 3*time.Millisecond), true
+		return r.replyDelay() + between(d, 0, 3*time.Millisecond), true
 	}
 	if r.Defect == NoBackstop || d.Float64() < r.faultRate/3 {
 		return 0, false
@@ -270,6 +270,9 @@ func (n *node) openRedis(f *redisServers) error {
 	}
 	if f.evicts && n.rng(603, 0).IntN(2) == 0 { // No clock is set back there. Tokens expire, and each renewal extends them.
 		opts.TokenRetention = n.longestLease()
+	}
+	if n.Slow {
+		opts = &redis.Options{Namespace: opts.Namespace, Lease: n.lease(), Owner: opts.Owner, Observer: opts.Observer}
 	}
 	var clients []goredis.UniversalClient
 	var ways []simredis.Network

@@ -54,13 +54,15 @@ func (s Schedule) Run() error {
 		w.store = newStore(s)
 	}
 	for range w.plan.nodes {
-		if err := w.open(!s.Group); err != nil {
+		if err := w.open(!s.Group && !s.Slow); err != nil {
 			return err
 		}
 	}
 	switch {
 	case s.Crowd:
 		w.runCrowd()
+	case s.Slow:
+		w.runSlow()
 	case s.Group:
 		w.runGroup()
 	default:

@@ -34,6 +34,7 @@ func replay(t *testing.T, s Schedule) string {
 func TestSchedules(t *testing.T) {
 	t.Run("failover", testFailovers)
 	t.Run("group", testGroups)
+	t.Run("slow", testSlowness)
 	t.Run("metered", testMetered)
 	for name, kind := range kinds {
 		for _, backend := range backends {

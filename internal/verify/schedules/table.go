@@ -168,7 +168,7 @@ func (c client) transactionLimit(abandoned bool) time.Duration {
 	if abandoned && c.Group && c.n.healed.Load() {
 		return 0
 	}
-	return defaultLease / 2
+	return max(defaultLease/2, 4*c.n.replyDelay()) // The limit of package sqldb follows the round trip too.
 }
 
 // Change implements record.Locker, by a transaction that the table ends if it stays idle.
@@ -219,7 +219,7 @@ func (n *node) queuesAtServer() bool { return n.rng(801, uint64(n.id)).IntN(2) =
 // openRecord opens the provider of a node, which has seen the table's clock.
 func (n *node) openRecord(t *table) error {
 	opts := &record.Options{
-		Lease: defaultLease, FIFO: n.queuesAtServer(),
+		Lease: n.lease(), FIFO: n.queuesAtServer(),
 		Owner: core.Owner{Host: "node", PID: n.id},
 		Observer: core.ObserverFunc(func(ctx context.Context, ev core.Event) {
 			noteToken(ctx, ev)

@@ -26,6 +26,9 @@ type backend struct {
 	exports     bool            // Holds can be exported.
 	losesValues bool            // A fault may remove the value of a lock.
 
+	// replyDelay is that of every reply in the recovery phase; see Config.Slow.
+	replyDelay time.Duration
+
 	// recoveryLease is the lease of every hold in the recovery phase; 0: as in the fault phase.
 	recoveryLease time.Duration
 
@@ -112,9 +115,9 @@ func starters() map[string]func(*backend, context.Context) error {
 // Backends returns the names of the backends.
 func Backends() []string { return slices.Sorted(maps.Keys(starters())) }
 
-// startBackend starts the servers of a backend.
-func startBackend(ctx context.Context, name string, settings *settingsPool) (*backend, error) {
-	p := &backend{
+// newBackend returns a backend without servers.
+func newBackend(name string, settings *settingsPool) *backend {
+	return &backend{
 		name:          name,
 		roundSettings: picker{pool: settings},
 		usesDisk:      true,
@@ -122,6 +125,11 @@ func startBackend(ctx context.Context, name string, settings *settingsPool) (*ba
 		waitHealthy:   func(context.Context) error { return nil },
 		leftovers:     func(context.Context) ([]string, error) { return nil, nil },
 	}
+}
+
+// startBackend starts the servers of a backend.
+func startBackend(ctx context.Context, name string, settings *settingsPool) (*backend, error) {
+	p := newBackend(name, settings)
 	start, ok := starters()[name]
 	if !ok {
 		return nil, fmt.Errorf("there is no backend %q; there are %v", name, Backends())

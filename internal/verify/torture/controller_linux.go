@@ -133,7 +133,7 @@ func (c *controller) injectFaults(ctx context.Context) error {
 
 // settle lets the servers and the processes recover from the last faults.
 func (c *controller) settle(ctx context.Context) error {
-	if c.Recovery == 0 {
+	if c.Recovery == 0 || c.Slow {
 		return nil
 	}
 	if err := c.backend.waitHealthy(ctx); err != nil {
@@ -149,8 +149,13 @@ func (c *controller) runRecovery(ctx context.Context) {
 	if c.Recovery == 0 {
 		return
 	}
-	before := c.holds()
 	c.arenas[0].FaultsOver.Store(1)
+	if c.Slow {
+		sleep(ctx, time.Second) // Some long holds begin before the slowness does.
+		c.backend.delayReplies(c.backend.replyDelay)
+		defer c.backend.delayReplies(0)
+	}
+	before := c.holds()
 	sleep(ctx, max(c.Recovery, 3*c.backend.recoveryLease))
 	c.report.RecoveryHolds = c.holds() - before
 }

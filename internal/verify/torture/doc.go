@@ -17,6 +17,8 @@
 //
 // [DefaultConfig] has the load and the fault rates of each backend, which depend on its lease.
 //
+// Lasting slowness has a run of its own, with the default leases and timeouts: see [SlowRun].
+//
 // Partitions need processes that live for longer, so they have a run of their own: see [Group].
 //
 // # Settings

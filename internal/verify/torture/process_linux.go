@@ -100,7 +100,7 @@ func (c *controller) spawn() (*process, error) {
 	job := WorkerConfig{
 		Settings: settings.picked, Client: client, Dir: c.Dir, History: record, Objects: c.Objects, Actors: c.Actors,
 		Lease: c.backend.lease, OwnLeases: c.backend.ownLeases, Exports: c.backend.exports,
-		RecoveryLease: c.backend.recoveryLease, RecoveryRest: c.backend.recoveryRest,
+		RecoveryLease: c.backend.recoveryLease, RecoveryRest: c.backend.recoveryRest, Slow: c.Slow,
 		Bound: c.backend.bound, MaxSilence: c.backend.maxSilence, Patience: c.Patience, Rest: c.Rest, Fence: fence,
 	}
 	if c.Rest > 0 && rand.IntN(3) > 0 {

@@ -47,6 +47,8 @@ func (w *worker) sectionLength(s *section, took time.Duration) time.Duration {
 	switch n := rand.IntN(100); {
 	case s.recovery && w.control().RenewalTested.Swap(1) == 0: // A short recovery might otherwise have no renewal.
 		return lease + 20*time.Millisecond
+	case w.Slow && s.recovery && n < 15:
+		return lease + rand.N(lease/4)
 	case n == 0, n < 10 && s.recovery && w.RecoveryRest > 0: // Of few holds, more must need a renewal.
 		return lease + rand.N(20*time.Millisecond)
 	case s.values > 1 && w.Lease > 0 && n <= 60:

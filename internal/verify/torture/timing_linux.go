@@ -60,7 +60,9 @@ func (c *controller) checkTiming(r *Report) {
 		t.Recoveries = 1
 		t.Holds = r.RecoveryHolds
 		t.Findings.add(int(r.RecoveryLosses), checkRecoveryLosses, r.FirstRecoveryLoss)
-		t.Findings.add(int(r.RecoveryErrors), "operations refused after the faults had ended", r.FirstRecoveryError)
+		if !c.Slow {
+			t.Findings.add(int(r.RecoveryErrors), "operations refused after the faults had ended", r.FirstRecoveryError)
+		}
 		t.Findings.expect(r.RecoveryHolds >= minRecoveryHolds, "rounds with too few holds after the faults had ended", "%d holds", r.RecoveryHolds)
 	}
 	atMost(r.PartitionOverdue, r.Lag+notifyWithin, "rounds in which a partitioned holder was notified late")

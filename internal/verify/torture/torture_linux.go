@@ -45,6 +45,10 @@ type Config struct {
 	// jumping ahead. Only Handle.Err then stops a former holder, so select Faults that end no hold unnoticed.
 	FenceClockJumps bool
 
+	// Slow gives the clients their default settings, and delays every reply in the recovery phase by as much as
+	// the manual allows. A single request may time out there. See [SlowRun].
+	Slow bool
+
 	// Faults selects the faults whose line in the report contains this text; "": all.
 	Faults string
 
@@ -214,7 +218,11 @@ func runRound(ctx context.Context, backend string, cfg Config, settings *setting
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return rep, err
 	}
-	p, err := startBackend(ctx, backend, settings)
+	start := startBackend
+	if cfg.Slow {
+		start = startSlowBackend
+	}
+	p, err := start(ctx, backend, settings)
 	if err != nil {
 		return rep, err
 	}

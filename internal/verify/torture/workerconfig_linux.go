@@ -60,6 +60,7 @@ const workerVar = "DISTLOCK_TORTURE_JOB"
 type WorkerConfig struct {
 	Settings      []string      // name=value of each setting that was picked, for messages
 	RecoveryLease time.Duration // see backend.recoveryLease
+	Slow          bool          // see Config.Slow
 	RecoveryRest  time.Duration // see backend.recoveryRest
 
 	Client     Client

@@ -36,7 +36,7 @@ func addScheme(s ...lockurl.Scheme) struct{} { //nolint:unused,unparam // Only f
 // An evidencePage is where the results are published. The zero value publishes nothing.
 type evidencePage struct {
 	path, commit string
-	groupErr     error // of the backend's test of partitions
+	groupErr     error // of the backend's tests of partitions and of slowness
 }
 
 // set keeps the commit of its first call, from which this program was built.
@@ -72,6 +72,7 @@ func main() {
 	flag.IntVar(&cfg.Until.Stops, "stops", 0, "and so many stops past the lease, where there is one")
 	flag.IntVar(&cfg.Until.Sessions, "sessions", 0, "and so many sessions killed, where there are any")
 	long := flag.Bool("long", false, "run the long fault test, whose times and rates follow from the backend and -kills alone")
+	flag.BoolVar(&cfg.Slow, "slow", false, "delay every reply instead, with the default settings; -long includes that")
 	phases := flag.Int("partitions", 0, "test a partition group instead, through so many `phases` of faults; -long includes two")
 	var page evidencePage
 	flag.Func("write", "put the result into the table of this `page`, such as docs/guarantees.md", page.set)
@@ -114,9 +115,15 @@ func main() {
 
 // planRuns returns the runs of one backend that the flags ask for.
 func planRuns(backend string, cfg torture.Config, long bool, phases int, page evidencePage) (runs []func() error) {
-	if long { // The partitions have no row of their own. They run first, so that their failure shows in the backend's row.
+	slow, hasSlow := torture.SlowRun(backend)
+	slow.Schemes = cfg.Schemes
+	runSlow := func() error { return run(backend, slow, evidencePage{}) }
+	if long { // The partitions and the slow run have no row of their own. They run first, so that their failure shows in the backend's row.
 		runs = append(runs, func() error {
 			page.groupErr = runGroup(backend, cfg, max(phases, 2))
+			if hasSlow {
+				page.groupErr = errors.Join(page.groupErr, runSlow())
+			}
 			return page.groupErr
 		})
 		for _, one := range torture.LongRuns(backend, cfg.Until.Kills) {
@@ -125,6 +132,9 @@ func planRuns(backend string, cfg torture.Config, long bool, phases int, page ev
 			runs = append(runs, func() error { return run(backend, one, page) })
 		}
 		return runs
+	}
+	if cfg.Slow {
+		return append(runs, runSlow)
 	}
 	if phases > 0 {
 		return append(runs, func() error { return runGroup(backend, cfg, phases) })
