@@ -10,15 +10,7 @@ type difference struct {
 }
 
 // differences returns the expected differences, by the folder of the package. A new release empties the list.
-func differences() map[string][]difference {
-	return map[string][]difference{
-		"core": {{
-			test:   "TestAFailedPartitionRunsElsewhereAfterAGrowingPause",
-			output: "on the same member: true",
-			reason: "a partition moves only from its third failure in a row, because each move also stops a healthy partition; each call still has a new hold",
-		}},
-	}
-}
+func differences() map[string][]difference { return nil }
 
 // A changedRow is one row of a released table test that no longer holds. The other rows must still pass.
 type changedRow struct {

@@ -3,7 +3,7 @@ package release
 // Commits returns the commits that count as released, newest first. Today's code must have their API, which
 // apidiff checks, and share locks with their processes, which upgradetest checks.
 func Commits() []string {
-	return []string{FirstWithClouds, LastWithoutSkip, FirstWithCrowds, FirstWithHistories, FirstWithRunRecords, FirstWithValues, First}
+	return []string{FirstWithGroupAlert, FirstWithClouds, LastWithoutSkip, FirstWithCrowds, FirstWithHistories, FirstWithRunRecords, FirstWithValues, First}
 }
 
 // Last returns the newest of [Commits].
@@ -11,6 +11,7 @@ func Last() string { return Commits()[0] }
 
 // The released commits, named for the tests that need a particular one.
 const (
+	FirstWithGroupAlert = "205c77fe" // Members of a partition group count their running and failing partitions.
 	FirstWithClouds     = "f154effc" // It fixed the formats of partition groups, buckets and DynamoDB.
 	LastWithoutSkip     = "ac76b2be" // It lacks Job.Skip.
 	FirstWithCrowds     = "7feca9d2" // Processes that compete for one record pause together.
