@@ -125,6 +125,9 @@ func (h *healthCheck) postgres(ctx context.Context) error {
 	if fsync == "off" {
 		h.Warnf("fsync is off: after a power failure the server may forget who holds a lock, and let a second holder in; turn it on")
 	}
+	if err := h.nameColumn(ctx); err != nil {
+		return err
+	}
 	if !h.hasSchema() {
 		schemas, _, err := h.findTables(ctx)
 		if err != nil {
@@ -155,6 +158,28 @@ func (h *healthCheck) postgres(ctx context.Context) error {
 		h.Warnf("a pooler gives each statement another connection, and the driver prepares statements, which will fail now and then: " + noPrepareRemedy)
 	}
 	return h.failover(ctx)
+}
+
+// nameColumn warns of a table of PostgreSQL whose names are not bytes. A driver that knows of a text column stores a name
+// as it is, and any other stores \x and its hexadecimal digits. MySQL and SQLite store the bytes in either case.
+func (h *healthCheck) nameColumn(ctx context.Context) error {
+	var kind string
+	// coalesce turns a domain into its base type.
+	err := h.row(ctx, `SELECT pg_typeof(coalesce((SELECT name FROM `+h.sql.table+` LIMIT 0), NULL))::text`, &kind)
+	if err != nil || kind == "bytea" {
+		return err
+	}
+	h.Warnf("the column name of the table %[1]s has the type %[2]s instead of bytea, so processes with different versions or drivers can both hold a lock: "+
+		"stop all of them, and run:\n"+
+		"DELETE FROM %[1]s a USING %[1]s b WHERE %[3]s = %[4]s AND (a.version, a.name) < (b.version, b.name);\n"+
+		"ALTER TABLE %[1]s ALTER name TYPE bytea USING %[5]s;",
+		h.sql.table, kind, bytesOfName("a.name"), bytesOfName("b.name"), bytesOfName("name"))
+	return nil
+}
+
+// bytesOfName returns the SQL that reads both forms of a name in a text column. No key begins with a backslash.
+func bytesOfName(column string) string {
+	return fmt.Sprintf(`CASE ascii(%[1]s) WHEN 92 THEN decode(substr(%[1]s, 3), 'hex') ELSE convert_to(%[1]s, 'UTF8') END`, column)
 }
 
 // parsesSeparately reports whether the driver has a statement with arguments parsed in one request

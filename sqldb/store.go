@@ -386,8 +386,9 @@ func (s *Store) Address() (driver.Follower, *driver.Failover) {
 
 // Examine implements [record.Examiner]. The facts are the "database", its "version", the "table", and what a "failover" would do.
 // It warns of a replica, of two primaries among the "hosts" of a URL, of a server that may lose commits, of a second table of the
-// same name, of a shared pool of one connection, and of a driver that prepares statements behind a pooler. If the database has
-// the table of [Fence], the fact "fence" says whether its tokens are ahead. A table of locks without its unique key is an error.
+// same name, of a column of names that is not bytea on PostgreSQL, of a shared pool of one connection, and of a driver that prepares
+// statements behind a pooler. If the database has the table of [Fence], the fact "fence" says whether its tokens are ahead.
+// A table of locks without its unique key is an error.
 func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
 	if err := s.key.check(ctx, s.executor); err != nil {
 		return nil, err

@@ -2,12 +2,15 @@ package sqldbtest
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/internal/backends"
+	"github.com/distlock/distlock-go/internal/testenv"
 )
 
 // Check reports a transaction pooler, and warns if the driver prepares statements behind it.
@@ -30,4 +33,46 @@ func TestCheckFindsPooler(t *testing.T) {
 	r, err = core.Checker(direct).Check(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, "no", r.Facts["pooler"])
+}
+
+func TestCheckNamesAColumnOfNamesThatIsNotBytea(t *testing.T) {
+	t.Parallel()
+	db, dialect, err := Open(sourceOf(t, "postgres"))
+	require.NoError(t, err)
+	defer db.Close()
+	for _, kind := range []string{"text", "character varying"} {
+		table := ownTable{t, db, dialect, uniqueName()}
+		execute(t, db, "CREATE TABLE "+table.name+" (name "+kind+" PRIMARY KEY, version bigint NOT NULL, value bytea NOT NULL)")
+		url := backends.With(backends.Variable(t, testenv.PostgresVar), "mode=table&table="+table.name)
+		warnings := func() []string {
+			p := open(t, url)
+			defer p.Close()
+			r, err := core.Check(t.Context(), p)
+			require.NoError(t, err)
+			return slices.DeleteFunc(r.Warnings, func(w string) bool { return !strings.Contains(w, "bytea") })
+		}
+		const name = `a\ü`
+		write := func(p core.Provider, text string) {
+			h := tryAcquire(t, p.NewLock(name))
+			require.NoError(t, core.WriteValue(t.Context(), h, text))
+			require.NoError(t, h.Release(t.Context()))
+			require.NoError(t, p.Close())
+		}
+		write(open(t, url), "older")
+		write(table.open(), "newer")
+		require.Equal(t, 2, table.count("position('older' IN value) + position('newer' IN value) > 0"), "each driver has its own row")
+
+		found := warnings()
+		require.Len(t, found, 1)
+		require.Contains(t, found[0], "has the type "+kind)
+		execute(t, db, strings.Split(found[0], "\n")[1:]...)
+		require.Empty(t, warnings())
+		value, err := core.ReadValue(t.Context(), open(t, url).NewLock(name))
+		require.NoError(t, err)
+		require.Equal(t, "newer", value.Text)
+
+		domain := uniqueName()
+		execute(t, db, "CREATE DOMAIN "+domain+" AS bytea", "ALTER TABLE "+table.name+" ALTER name TYPE "+domain)
+		require.Empty(t, warnings())
+	}
 }
