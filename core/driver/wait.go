@@ -105,3 +105,9 @@ func LogError(ctx context.Context, lock core.Lock, message string, err error) {
 	}
 	log.Problem(ctx, slog.LevelError, message, lock.Name(), "err", err)
 }
+
+// WithoutReadRetries returns a context under which [core.ReadValue] returns its first error, as [core.Inspect] does.
+// It is for tools, whose optional reads must not delay an answer.
+func WithoutReadRetries(ctx context.Context) context.Context {
+	return context.WithValue(ctx, wait.NoReadRetriesKey{}, true)
+}

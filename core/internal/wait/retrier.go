@@ -23,6 +23,9 @@ type Retrier struct {
 
 // Retry reports whether a call of that kind retries after the result. The caller then pauses, and gives up if ctx ends.
 func (r *Retrier) Retry(ctx context.Context, call Call, result Result) bool {
+	if call == Read && ctx.Value(NoReadRetriesKey{}) != nil {
+		return false
+	}
 	switch call.policies().policyFor(result) {
 	case always:
 		return true

@@ -67,7 +67,7 @@ type Call int
 const (
 	Try           Call = iota // TryAcquire
 	Acquire                   // an acquire that waits
-	Read                      // core.ReadValue
+	Read                      // core.ReadValue; under [NoReadRetriesKey] it never retries
 	Write                     // core.WriteValue
 	FailoverCheck             // the check of the server's address that a waiting acquire needs, with the option Failover
 

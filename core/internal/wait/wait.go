@@ -35,6 +35,9 @@ type Settings struct {
 // HoldsKey is the context key under which package core stores the holds that a call runs under.
 type HoldsKey struct{}
 
+// NoReadRetriesKey is the context key of driver.WithoutReadRetries.
+type NoReadRetriesKey struct{}
+
 type key struct{}
 
 // With returns a copy of ctx with the settings, which replace those of ctx.

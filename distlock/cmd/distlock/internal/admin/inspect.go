@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/exit"
@@ -25,18 +28,21 @@ func Inspect(ctx context.Context, flag, nameOrKey string, asJSON, asFile bool) e
 		if asFile {
 			return printFile(p, name)
 		}
-		members := groupMembers(ctx, p, name)
-		foundNothing := len(all) == 0 && len(members) == 0
+		// A group and a job only add to the answer. So their reads are not retried, as even a denial is on
+		// Kubernetes, and the holders of a lock are printed first.
+		extras := driver.WithoutReadRetries(ctx)
+		members := sync.OnceValue(func() []distlock.GroupMember { return groupMembers(extras, p, name) })
+		foundNothing := len(all) == 0 && len(members()) == 0
 		where := backend.Locate(flag, p)
 		where.Announce(ctx, foundNothing, asJSON)
 		switch {
 		case asJSON:
-			return where.PrintJSONWithGroup(all, name, members)
+			return where.PrintJSONWithGroup(all, name, members())
 		case foundNothing:
 			fmt.Println(where.NotHeld(name))
 		}
-		err = errors.Join(output.PrintDetails(os.Stdout, all, time.Now()), output.PrintGroup(os.Stdout, name, members))
-		output.PrintLastRun(ctx, os.Stdout, p, name)
+		err = errors.Join(output.PrintDetails(os.Stdout, all, time.Now()), output.PrintGroup(os.Stdout, name, members()))
+		output.PrintLastRun(extras, os.Stdout, p, name)
 		return err
 	})
 }
@@ -45,7 +51,7 @@ func Inspect(ctx context.Context, flag, nameOrKey string, asJSON, asFile bool) e
 // locks may not read values, so an error does not fail the command.
 func groupMembers(ctx context.Context, p distlock.Provider, name string) []distlock.GroupMember {
 	members, err := distlock.NewPartitionGroup(p, name, nil).Members(ctx)
-	if distlock.Retryable(err) {
+	if distlock.Retryable(err) && !errors.Is(err, record.ErrDenied) {
 		fmt.Fprintln(os.Stderr, "distlock: cannot tell whether this is a partition group:", output.Printable(err.Error()))
 	}
 	return members
@@ -106,7 +112,7 @@ func recentJobs(p distlock.Provider) func(context.Context) []distlock.JobStatus 
 		if time.Since(read) > 30*time.Second {
 			ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 			defer cancel()
-			jobs, _ = distlock.ListJobs(ctx, p)
+			jobs, _ = distlock.ListJobs(driver.WithoutReadRetries(ctx), p)
 			read = time.Now()
 		}
 		return jobs
