@@ -103,8 +103,6 @@ func Parse(text string, opts Options) (*File, error) {
 		return nil, fmt.Errorf("the file is larger than %d MiB", MaxSize>>20)
 	case strings.HasPrefix(text, "\xff\xfe"), strings.HasPrefix(text, "\xfe\xff"):
 		return nil, errors.New("the file is in UTF-16; save it as UTF-8")
-	case opts.System && opts.User != "":
-		return nil, errors.New("a user's own crontab has no column of users; leave out --system")
 	}
 	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")
 	if opts.System || opts.User != "" { // Only cron(8) has such files.
@@ -118,7 +116,7 @@ func Parse(text string, opts Options) (*File, error) {
 	} else {
 		p.read(lines, func(string) bool { return true })
 	}
-	if p.userLine != 0 {
+	if p.foundUserColumn() {
 		return parseWithUsers(text, opts, p.userLine)
 	}
 	if p.next.Line != 0 && len(p.errs) == 0 {
@@ -138,9 +136,10 @@ func atLine(n int, err error) error { return fmt.Errorf("line %d: %w", n, err) }
 type parser struct {
 	Options
 	patterns
-	file     File
-	errs     []error
-	userLine int // a line that shows a column of users, or 0
+	file      File
+	errs      []error
+	userLine  int // a line that shows a column of users, or 0
+	plainLine int // a line that shows none, or 0
 
 	line      int    // the number of the present line
 	next      Job    // what a comment has said about the next job; Line is that of the comment, or 0
@@ -309,14 +308,15 @@ func (p *parser) readJob(line string) (err error) {
 		return errors.New("options before the command, such as -n, are not supported")
 	}
 	withUser := command
+	job.User = p.User
 	if p.System {
 		if job.User, command, err = p.cutUser(command); err != nil {
 			return err
 		}
-	} else if p.User != "" {
-		job.User = p.User
 	} else if p.hasUserColumn(command) {
 		p.userLine = p.line
+	} else {
+		p.plainLine = p.line
 	}
 	if job.Schedule, err = p.schedule(fields, p.Dialect); err != nil {
 		return err

@@ -26,7 +26,17 @@ func (p *parser) hasUserColumn(command string) bool {
 		return false
 	}
 	isOnlyAUser := rest != "" && rest[0] != '-' && p.hasUser(word) && !p.Host.HasProgram(word, p.values["PATH"])
-	return word == "root" || isOnlyAUser
+	isRootOfASystemFile := word == "root" && p.User == ""
+	return isRootOfASystemFile || isOnlyAUser
+}
+
+// foundUserColumn reports whether the lines that were read show a column of users. A user's own file normally has none,
+// so there all lines must show it. One stray line then does not stop the others.
+func (p *parser) foundUserColumn() bool {
+	if p.User != "" && p.plainLine != 0 {
+		return false
+	}
+	return p.userLine != 0
 }
 
 // cutUser returns the user of a line of a system crontab, and its command.
@@ -34,6 +44,10 @@ func (p *parser) cutUser(text string) (user, command string, err error) {
 	user, command = cutWord(text)
 	if !p.bareWord.MatchString(user) || isBuiltin(user) || command == "" || strings.ContainsAny(command[:1], "#%-") {
 		return "", "", errors.New("this file has a column of users, so a job needs a user and then a command")
+	}
+	if p.User != "" && user != p.User {
+		return "", "", fmt.Errorf("this is the crontab of %s, so a line cannot run as %s; move the line to that user's file, "+
+			"or, if a program is meant, write its path and leave out --system", output.QuoteName(p.User), output.QuoteName(user))
 	}
 	return user, command, nil
 }
@@ -44,8 +58,11 @@ func (p *parser) checkProgram(command string) {
 	if !p.bareWord.MatchString(word) || isBuiltin(word) {
 		return
 	}
-	mayBeUser := !p.System && p.User == "" && rest != "" && rest[0] != '-'
+	isAllowedUser := p.User == "" || p.User == word
+	mayBeUser := !p.System && isAllowedUser && rest != "" && rest[0] != '-'
 	switch isProgram := p.Host.HasProgram(word, p.values["PATH"]); {
+	case !p.System && p.User != "" && p.hasUserColumn(command):
+		p.warn("%s is a user and is not in PATH, so this line will fail; remove that word to run the line as %s", output.QuoteName(word), output.QuoteName(p.User))
 	case mayBeUser && p.hasUser(word):
 		p.warn("%s is taken for the program; if the user is meant, give --system", output.QuoteName(word))
 	case mayBeUser && !isProgram:

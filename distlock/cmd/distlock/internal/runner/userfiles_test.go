@@ -33,7 +33,7 @@ func TestFileOfAUserNeverRunsAsRootInSilence(t *testing.T) {
 		"one file with an owner":   {file: "no-such-user", single: true, elsewhere: true, owner: nobody, want: "its lines run as root"},
 		"root's":                   {file: "root", want: "[] [] <nil>"},
 		"a line that names root":   {file: "nobody", text: "@daily root id\n", want: "[nobody nobody]"},
-		"--system":                 {file: "nobody", system: true, want: "leave out --system"},
+		"--system":                 {file: "nobody", text: "@daily root id\n", system: true, want: "cannot run as root"},
 		"a backend":                {file: "nobody", text: "DISTLOCK_URL=file:///etc\n", want: "may not choose"},
 		"a deleted user":           {file: "no-such-user", owner: nobody, want: "not named after its owner"},
 		"root's file of no user":   {file: "no-such-user", want: "its lines run as root"},
