@@ -94,8 +94,9 @@ type PartitionCounts struct {
 	// Running counts the calls of the function on this member, without those of failing partitions.
 	Running int
 
-	// Failing counts the member's partitions that have failed three times in a row or panicked, until they have
-	// worked for 45 s. It also counts the functions that have not returned a minute after they were told to stop.
+	// Failing counts the member's partitions that have failed three times in a row or panicked, until that count
+	// begins anew; see [PartitionGroup.Run]. It also counts the functions that have not returned a minute after they
+	// were told to stop.
 	Failing int
 }
 

@@ -49,9 +49,10 @@ func NewPartitionGroup(locks LockProvider, name string, partitions []string) *Pa
 // [Leading] gives fn the hold, for its fencing token and for [WriteValue].
 //
 // If fn returns earlier, with or without an error, only its partition stops. It runs again under a new hold after a
-// pause, which doubles from a second to a minute, and begins anew after 45 s without a failure. From its third failure
-// in a row, the partition goes to another member if there is one. The [Observer] gets [EventDegraded]; without one, the
-// failure is logged. A panic in fn ends the process, as in any goroutine. Unless fn was stopping, the partition first
+// pause, which doubles from a second to a minute, and is shorter after a slow call. From its third failure in a row, the
+// partition goes to another member if there is one. The count begins anew when a call outlasts the failed one by 45 s,
+// or lasts 195 s, so give the requests of fn a timeout well below that. The [Observer] gets [EventDegraded]; without one,
+// the failure is logged. A panic in fn ends the process, as in any goroutine. Unless fn was stopping, the partition first
 // gets the longest pause. If a partition has no more work, fn should wait for its context.
 //
 // When ctx ends, Run waits for all calls of fn, leaves the group and returns ctx.Err(). Run also returns for a name

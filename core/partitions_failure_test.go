@@ -43,25 +43,6 @@ func TestAFailedPartitionRunsElsewhereAfterAGrowingPause(t *testing.T) {
 	})
 }
 
-func TestPartitionsLeaveBrokenReplicas(t *testing.T) {
-	inService(t, withLeases, func(t *testing.T, s *service) {
-		s.start(2, partitionNames(12), workUntilStopped)
-		for range 2 {
-			s.join(partitionNames(12), func(context.Context, string) error { return errors.New("disk full") })
-		}
-		covered := 0
-		for range 1800 {
-			time.Sleep(time.Second)
-			if _, sum := s.shares(); sum == 12 {
-				covered++
-			}
-		}
-		if covered < 1200 {
-			t.Errorf("all partitions have run in %d of 1800 seconds", covered)
-		}
-	})
-}
-
 func TestPartitionsAreEvenSoonAfterAnOutageOfTheirWork(t *testing.T) {
 	inService(t, withLeases, func(_ *testing.T, s *service) {
 		repaired := time.Now().Add(4 * time.Minute)

@@ -207,7 +207,9 @@ func (r *partitionRunner) serve(ctx context.Context, run *balance.Run, h Handle,
 	_, release := runAndRelease(context.WithValue(ctx, leadingKey{}, h), h, func(ctx context.Context) error {
 		defer context.AfterFunc(ctx, func() { reportLoss(h.Err()) })()
 		if pauseUnlessDone(ctx, pause) {
-			r.finish(ctx, run, h, r.call(ctx, run.Name))
+			began := time.Now()
+			err := r.call(ctx, run.Name)
+			r.finish(ctx, run, h, time.Since(began), err)
 		}
 		return nil
 	})
@@ -241,12 +243,12 @@ func (r *partitionRunner) recordPanic(ctx context.Context, partition string, v a
 	r.writeLast(ctx, balance.PanicWrite())
 }
 
-// finish handles the result of the function, while the lock is still held.
-func (r *partitionRunner) finish(ctx context.Context, run *balance.Run, h Handle, err error) {
+// finish handles the result of a call of that length, while the lock is still held.
+func (r *partitionRunner) finish(ctx context.Context, run *balance.Run, h Handle, length time.Duration, err error) {
 	switch {
 	case h.Err() != nil: // The loss may be why the function has returned.
 	case ctx.Err() == nil:
-		failures := r.recordFailure(ctx, run.Name, cmp.Or(err, errReturnedEarly), (*roster.Failures).Add)
+		failures := r.recordFailure(ctx, run.Name, cmp.Or(err, errReturnedEarly), func(f *roster.Failures, now time.Time) { f.Add(now, length) })
 		var pause time.Duration
 		r.decide(func(now time.Time) { pause = r.balancer.Failed(now, run, failures) })
 		pauseUnlessDone(ctx, pause)

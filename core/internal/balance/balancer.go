@@ -39,6 +39,7 @@ type Balancer struct {
 	shortage   shortage
 	capacity   capacity
 	asideFor   time.Duration // for how long the member has last stood aside as a broken one; 0 after good work
+	lastHang   time.Duration // for how long the last failed call on this member may have hung
 
 	gatherUntil time.Time // until then a new member waits for others that start with it; zero afterwards
 	gatherLimit time.Time // the latest value of gatherUntil

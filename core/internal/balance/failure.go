@@ -15,6 +15,7 @@ import (
 //  3. A member that passes a partition on while none of its functions works stands aside: it gives up its share for a
 //     while. Otherwise it would keep taking partitions from healthy members. Until it has done good work again, it passes
 //     a partition on after the first failure.
+//  4. A call that fails may have hung until a timeout. So only a longer call counts as work, of a partition or a member.
 
 const (
 	firstAside = 15 * time.Second
@@ -47,6 +48,7 @@ func (r *Run) Begin(now time.Time, stored roster.Failures) time.Duration {
 func (b *Balancer) Failed(now time.Time, run *Run, failures roster.Failures) time.Duration {
 	run.failed = true
 	run.failures = failures
+	b.lastHang = failures.Hang()
 	run.retriesHere = !failures.KeepsFailing(now) && b.asideFor == 0
 	if !run.retriesHere && !now.Before(b.member.asideUntil) && !b.anythingWorks(now, run) {
 		b.standAside(now, failures.Count <= roster.FailingCount)
@@ -58,12 +60,10 @@ func (b *Balancer) Failed(now time.Time, run *Run, failures roster.Failures) tim
 	return 0
 }
 
-// anythingWorks reports whether a function is at work. A member that has stood aside quickly replaces what it passes on.
-// So there only a call counts that has outlasted the failed one.
+// anythingWorks reports whether a function is at work. A call that began after the failed one may yet fail like it.
 func (b *Balancer) anythingWorks(now time.Time, failed *Run) bool {
 	for _, run := range b.runs {
-		unproven := b.asideFor != 0 && run.callAt.After(failed.callAt)
-		if run.calling(now) && !unproven {
+		if run.calling(now) && !run.callAt.After(failed.callAt) {
 			return true
 		}
 	}
@@ -71,9 +71,11 @@ func (b *Balancer) anythingWorks(now time.Time, failed *Run) bool {
 }
 
 // standAside follows rule 3. The time doubles only if the failures began on this member. A partition that has failed
-// elsewhere too, as in an outage of something that all members need, says nothing about the member.
+// elsewhere too, as in an outage of something that all members need, says nothing about the member. The
+// member then stands aside for a little longer than the call took. Otherwise two members that hang could pass their
+// partitions to each other for ever.
 func (b *Balancer) standAside(now time.Time, beganHere bool) {
-	length := firstAside
+	length := firstAside + b.lastHang
 	if beganHere {
 		b.asideFor = min(max(2*b.asideFor, firstAside), maxAside)
 		length = b.asideFor
@@ -83,7 +85,7 @@ func (b *Balancer) standAside(now time.Time, beganHere bool) {
 
 // noteWork ends all doubt about the member if the run has worked for long enough.
 func (b *Balancer) noteWork(now time.Time, run *Run) {
-	if due(now, run.callAt.Add(roster.GoodWork)) {
+	if due(now, run.callAt.Add(b.lastHang+roster.GoodWork)) {
 		b.asideFor = 0
 		b.member.asideUntil = time.Time{}
 	}

@@ -99,8 +99,8 @@ func TestAMemberThatHasStoodAsidePassesOnAfterTheFirstFailure(t *testing.T) {
 	w.expect(s, "0 offer a")
 }
 
-func TestYoungerCallsDoNotSpeakForAMemberThatHasStoodAside(t *testing.T) {
-	for before, after := range map[time.Duration]time.Duration{0: 0, firstAside: 2 * firstAside} {
+func TestYoungerCallsDoNotSpeakForAMember(t *testing.T) {
+	for before, after := range map[time.Duration]time.Duration{0: firstAside, firstAside: 2 * firstAside} {
 		w := atRest(t, "abcdef", 1)
 		w.asideFor = before
 		w.run("c").callAt = w.now
@@ -166,6 +166,29 @@ func TestTheTimeAsideGrowsOnlyForFailuresThatBeginOnTheMember(t *testing.T) {
 	w.pass(2 * s)
 	equal(t, w.share, 1)
 	expect(2, 15*s)
+}
+
+func TestTheTimeAsideOutlastsACallThatHasAlsoFailedElsewhere(t *testing.T) {
+	w := atRest(t, "ab", 1)
+	failures := w.failures(3)
+	failures.Add(w.now, time.Minute)
+	w.Failed(w.now, w.run("a"), failures)
+	w.pass(74 * s)
+	equal(t, w.plan.StandsAside, errNothingWorks)
+	w.pass(2 * s)
+	equal(t, w.plan.StandsAside, nil)
+}
+
+func TestAMemberIsInDoubtUntilACallOutlastsTheFailedOne(t *testing.T) {
+	w := atRest(t, "abcd", 1)
+	w.run("b").callAt = w.now
+	failures := w.failures(2)
+	failures.Add(w.now, time.Minute)
+	w.Failed(w.now, w.run("a"), failures)
+	w.pass(time.Minute + roster.GoodWork - s)
+	equal(t, w.asideFor, firstAside)
+	w.pass(2 * s)
+	equal(t, w.asideFor, 0)
 }
 
 func TestFailuresAreReadOnlyWhileSomePartitionKeepsFailing(t *testing.T) {

@@ -34,7 +34,7 @@ type Roster struct {
 	FailingAt uint32
 }
 
-// optionalBytes is the size of Roster.FailingAt.
+// optionalBytes is the size of Roster.FailingAt, and of Failures.CallSeconds.
 const optionalBytes = 4
 
 // Offers are the partitions that members have released during a few seconds. Offers are numbered from 1.
@@ -148,6 +148,10 @@ type Report struct {
 type Failures struct {
 	Count uint32 // in a row
 	Last  int64  // Unix time in seconds, by the clock of the member
+
+	// CallSeconds is the length of the last failed call, up to maxHang. It is left out if it is 0, and members up to
+	// 205c77fe ignore and drop it.
+	CallSeconds uint32
 }
 
 const (
@@ -155,32 +159,41 @@ const (
 	maxPause   = time.Minute
 
 	panicCount = 7 // the first with maxPause
+
+	// maxHang covers the 127 s after which Linux gives up connecting. Without a limit, a call that has failed after
+	// a day of work would put the next day in doubt.
+	maxHang = 150 * time.Second
 )
 
 // FailingCount is the number of failures in a row from which a partition keeps failing.
 const FailingCount = 3
 
-// GoodWork is for how long a partition must not fail after its pause, for the count to begin again. A function that
-// only waits for the usual timeout of 30 s does not reach it.
+// GoodWork is by how much a call must outlast [Failures.Hang], for the count to begin again. A function that has
+// failed at once, and now waits for the usual timeout of 30 s, does not reach it.
 const GoodWork = 45 * time.Second
+
+// Hang returns for how long the last failed call may have hung. Nothing tells a call that hangs from one that works,
+// so that much of the next call proves nothing.
+func (f *Failures) Hang() time.Duration { return time.Duration(f.CallSeconds) * time.Second }
 
 // inARow returns the count, or 0 after good work. A time far ahead comes from a wrong clock.
 func (f *Failures) inARow(now time.Time) uint32 {
-	if now.Sub(time.Unix(f.Last, 0)).Abs() > f.Pause()+GoodWork {
+	if now.Sub(time.Unix(f.Last, 0)).Abs() > f.Pause()+f.Hang()+GoodWork {
 		return 0
 	}
 	return f.Count
 }
 
-// Add counts a failure.
-func (f *Failures) Add(now time.Time) {
+// Add counts the failure of a call of that length.
+func (f *Failures) Add(now time.Time, length time.Duration) {
 	f.Count = f.inARow(now) + 1
 	f.Last = now.Unix()
+	f.CallSeconds = uint32(min(length, maxHang) / time.Second)
 }
 
 // AddPanic counts a failure that ends a process, and so gets the longest pause.
 func (f *Failures) AddPanic(now time.Time) {
-	f.Add(now)
+	f.Add(now, 0)
 	f.Count = max(f.Count, panicCount)
 }
 
@@ -195,10 +208,11 @@ func (f *Failures) RestOfPause(now time.Time) time.Duration {
 	return min(max(end.Sub(now), 0), f.Pause())
 }
 
-// Pause returns for how long the partition does not run after its last failure.
+// Pause returns for how long the partition does not run after its last failure. The pause prevents a busy loop, so the
+// time of the failed call counts toward it.
 func (f *Failures) Pause() time.Duration {
 	doublings := min(max(f.Count, 1)-1, 10)
-	return min(firstPause<<doublings, maxPause)
+	return max(min(firstPause<<doublings, maxPause)-f.Hang(), firstPause)
 }
 
 // Stored is one of the values of a group.
@@ -209,10 +223,21 @@ const formatPrefix = "g1 "
 // ErrFormat is the error of [Decode].
 var ErrFormat = errors.New("the stored state of the group is damaged, or has a newer format; upgrade this program, or use another name for the group")
 
+// omitsLastField reports whether v ends with an optional field that is 0.
+func omitsLastField(v any) bool {
+	switch v := v.(type) {
+	case Roster:
+		return v.FailingAt == 0
+	case Failures:
+		return v.CallSeconds == 0
+	}
+	return false
+}
+
 // Encode returns v as the text of a value.
 func Encode[T Stored](v T) string {
 	b, _ := binary.Append(nil, binary.BigEndian, v) // Types of a fixed size always encode.
-	if r, ok := any(v).(Roster); ok && r.FailingAt == 0 {
+	if omitsLastField(v) {
 		b = b[:len(b)-optionalBytes]
 	}
 	return formatPrefix + base64.RawStdEncoding.EncodeToString(b)
@@ -225,7 +250,7 @@ func Decode[T Stored](text string) (v T, err error) {
 	}
 	encoded, known := strings.CutPrefix(text, formatPrefix)
 	b, err := base64.RawStdEncoding.DecodeString(encoded)
-	if _, ok := any(v).(Roster); ok {
+	if omitsLastField(v) { // v is still zero, so this asks whether its type has an optional field.
 		b = append(b, make([]byte, optionalBytes)...)
 	}
 	if !known || err != nil || len(b) < binary.Size(v) {

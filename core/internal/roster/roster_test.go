@@ -104,12 +104,12 @@ func TestThePauseGrowsAndIsForgotten(t *testing.T) {
 	var f Failures
 	now := time.Unix(1e9, 0)
 	for i := range 100 {
-		f.Add(now)
+		f.Add(now, 0)
 		if want := min(time.Second<<min(i, 6), time.Minute); f.Pause() != want {
 			t.Fatalf("pause %d is %v, want %v", i, f.Pause(), want)
 		}
 	}
-	if f.Add(now.Add(time.Hour)); f.Pause() != time.Second {
+	if f.Add(now.Add(time.Hour), 0); f.Pause() != time.Second {
 		t.Errorf("the pause after an hour is %v", f.Pause())
 	}
 }
@@ -123,7 +123,7 @@ func TestFormatOneIsFrozen(t *testing.T) {
 	if n := len(Encode(r)); n > 1024 {
 		t.Errorf("a roster has %d bytes, which is too long for a value", n)
 	}
-	all := Encode(r) + Encode(Report{6, r.Current.Partitions}) + Encode(Failures{7, 8})
+	all := Encode(r) + Encode(Report{6, r.Current.Partitions}) + Encode(Failures{Count: 7, Last: 8})
 	if got := fmt.Sprintf("%.8x", sha256.Sum256([]byte(all))); got != "118f498d2b5cbe66" {
 		t.Errorf("the hash of the values is %s", got)
 	}
@@ -140,6 +140,18 @@ func TestFailingAtIsAnOptionalLastField(t *testing.T) {
 				t.Errorf("a damaged roster gives %v", err)
 			}
 		}
+	}
+}
+
+func TestCallSecondsIsAnOptionalLastField(t *testing.T) {
+	const released = "g1 AAAABwAAAAAAAAAI"
+	for text, f := range map[string]Failures{released: {7, 8, 0}, released + "AAAAPA": {7, 8, 60}} {
+		if got, err := Decode[Failures](text); got != f || err != nil || Encode(f) != text {
+			t.Errorf("%+v is stored as %q, and %q is read as %+v: %v", f, Encode(f), text, got, err)
+		}
+	}
+	if _, err := Decode[Failures](released[:len(released)-1]); !errors.Is(err, ErrFormat) {
+		t.Errorf("a truncated value gives %v", err)
 	}
 }
 
@@ -172,19 +184,37 @@ func TestGoodWorkAfterThePauseEndsTheFailures(t *testing.T) {
 		{7, time.Minute + GoodWork + 1, false, 0, 1},
 		{7, -time.Hour, false, time.Minute, 1},
 	} {
-		f := Failures{c.count, last.Unix()}
+		f := Failures{Count: c.count, Last: last.Unix()}
 		now := last.Add(c.after)
 		if f.KeepsFailing(now) != c.failing || f.RestOfPause(now) != c.rest {
 			t.Errorf("%+v: KeepsFailing is %v, and RestOfPause %v", c, f.KeepsFailing(now), f.RestOfPause(now))
 		}
-		if f.Add(now); f.Count != c.next {
+		if f.Add(now, 0); f.Count != c.next {
 			t.Errorf("%+v: the next count is %d", c, f.Count)
 		}
 	}
 }
 
+func TestGoodWorkOutlastsTheFailedCall(t *testing.T) {
+	const s = time.Second
+	now := time.Unix(1e9, 0)
+	for _, c := range []struct{ call, pause, goodWork time.Duration }{
+		{s / 2, 60 * s, 45 * s},
+		{20 * s, 40 * s, 65 * s},
+		{60 * s, s, 105 * s},
+		{time.Hour, s, 195 * s},
+	} {
+		f := Failures{Count: 7, Last: now.Unix()}
+		f.Add(now, c.call)
+		end := now.Add(c.pause + c.goodWork)
+		if f.Pause() != c.pause || !f.KeepsFailing(end) || f.KeepsFailing(end.Add(1)) {
+			t.Errorf("%v: the failures are %+v, with a pause of %v", c.call, f, f.Pause())
+		}
+	}
+}
+
 func TestAPanicHasTheLongestPause(t *testing.T) {
-	var f Failures
+	f := Failures{CallSeconds: 30}
 	now := time.Unix(1e9, 0)
 	if f.AddPanic(now); !f.KeepsFailing(now) || f.RestOfPause(now) != time.Minute {
 		t.Errorf("the failures are %+v", f)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -46,13 +47,13 @@ func drainSlowly(ctx context.Context, _ string) error {
 func stopPartitions(t *testing.T) {
 	const begin = 2 * time.Minute
 	const repair = 15*time.Minute + 30*time.Second // after the scrape of that minute
-	failAfter := func(d time.Duration) func(*fleet) {
+	failAfter := func(d time.Duration, failing ...string) func(*fleet) {
 		return func(f *fleet) {
 			var repaired atomic.Bool
 			f.sleepUntil(begin)
 			for _, name := range []string{"a", "b"} {
 				f.startMember(name, func(ctx context.Context, partition string) error {
-					if partition == "3" && !repaired.Load() {
+					if slices.Contains(failing, partition) && !repaired.Load() {
 						return errors.Join(pause(ctx, d), errors.New("bad row"))
 					}
 					return drainSlowly(ctx, partition)
@@ -63,8 +64,10 @@ func stopPartitions(t *testing.T) {
 		}
 	}
 	for name, script := range map[string]func(*fleet){
-		"one fails at once":         failAfter(time.Millisecond),
-		"one fails after a timeout": failAfter(30 * time.Second),
+		"one fails at once":         failAfter(time.Millisecond, "3"),
+		"one fails after a timeout": failAfter(30*time.Second, "3"),
+		"one hangs for a minute":    failAfter(time.Minute, "3"),
+		"all hang for a minute":     failAfter(time.Minute, "0", "1", "2", "3", "4", "5"),
 		"a stranger holds one": func(f *fleet) {
 			h, err := f.connect(nil).NewLock("outbox/3").Acquire(f.t.Context())
 			require.NoError(f.t, err)

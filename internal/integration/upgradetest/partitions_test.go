@@ -3,7 +3,12 @@
 package upgradetest
 
 import (
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -20,7 +25,18 @@ const groupSize = 24
 // Members of both versions share a group evenly while each version joins, leaves, crashes and fails.
 func TestNightlyRollingUpgradeOfAPartitionGroup(t *testing.T) {
 	locktest.Nightly(t)
-	programs := buildBoth(t, release.FirstWithClouds, "member")
+	commits := release.Commits()
+	for _, commit := range commits[:slices.Index(commits, release.FirstWithClouds)+1] {
+		t.Run(commit, func(t *testing.T) { shareGroupWith(t, commit) })
+	}
+}
+
+func shareGroupWith(t *testing.T, commit string) {
+	programs := buildBoth(t, commit, "member")
+	t.Run("slow failures", func(t *testing.T) {
+		t.Parallel()
+		newWorkerGroup(t, programs, backends.Named("file").New(t, backends.Config{}).URL).shareSlowFailures()
+	})
 	for _, name := range []string{"file", "postgres", "table", "redis"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -47,6 +63,37 @@ func TestNightlyRollingUpgradeOfAPartitionGroup(t *testing.T) {
 			}
 		})
 	}
+}
+
+// shareSlowFailures has the versions take turns at counting the failures of a partition. Today's code appends the length
+// of a slow call to the count, and a member never replaces a value that it cannot read.
+func (g *workerGroup) shareSlowFailures() {
+	locks, err := distlock.Open(g.t.Context(), g.url)
+	require.NoError(g.t, err)
+	defer locks.Close()
+	failures := locks.NewLock(fmt.Sprintf("\x00distlock\x00failures:%.16x", sha256.Sum256([]byte("outbox/0"))))
+	read := func() (count uint32, size int) {
+		value, err := distlock.ReadValue(g.t.Context(), failures)
+		require.NoError(g.t, err)
+		stored, err := base64.RawStdEncoding.DecodeString(strings.TrimPrefix(value.Text, "g1 "))
+		require.NoError(g.t, err)
+		if len(stored) == 0 {
+			return 0, 0
+		}
+		return binary.BigEndian.Uint32(stored), len(stored)
+	}
+	for _, v := range []version{now, before, now} {
+		earlier, _ := read()
+		slow := g.start(v, "slow")
+		g.await(string(v)+" counts a further failure", func(int) bool {
+			count, _ := read()
+			return count > earlier
+		})
+		g.leave(slow)
+	}
+	_, size := read()
+	require.Equal(g.t, 16, size, "the value has the length of the call")
+	g.awaitEvenShares(g.start(before, "healthy"), g.start(now, "healthy"))
 }
 
 func (g *workerGroup) leave(p *process) {
