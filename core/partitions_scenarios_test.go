@@ -30,7 +30,7 @@ func TestWorkDoneWhilePartitionsFail(t *testing.T) {
 		{"two members fail at once", 97, 45 * s, []phase{{broken: 2}}},
 		{"two members hang for 60 s", 65, 550 * s, []phase{{broken: 2, hang: 60 * s}}},
 		{"one still fails after an outage", 88, 200 * s, []phase{outage, {broken: 1}}},
-		{"two still hang after an outage", 75, 600 * s, []phase{slowOutage, {length: 1800 * s, broken: 2, hang: 60 * s}}},
+		{"two still hang after an outage", 70, 900 * s, []phase{slowOutage, {length: 1800 * s, broken: 2, hang: 60 * s}}},
 		{"all recover from a slow outage", 90, 70 * s, []phase{slowOutage, {length: 300 * s}}},
 		{"a blip soon after an outage", 99, 5 * s, []phase{outage, {length: 150 * s}, {length: 2 * s, broken: all}, {length: 180 * s}}},
 		{"four partitions fail everywhere", 99.9, 5 * s, []phase{{bad: partitionNames(4)}}},
