@@ -33,7 +33,6 @@ type node struct {
 	replies         atomic.Int64              // how many requests have had a reply
 	lingering       atomic.Int64              // requests in flight that may outlast their timeout
 	unresponsive    atomic.Bool               // the server has not replied lately, not on new connections either
-	failedExchanges atomic.Int64              // that have ended without any reply
 	spareConns      bool                      // the client's pool is large enough for direct calls
 
 	mu          sync.Mutex
