@@ -18,7 +18,8 @@ import (
 // clientOptions returns the options of a client for one server that does not retry by itself, observes deadlines,
 // and soon gives up on a dead network.
 func (t *target) clientOptions() *goredis.Options {
-	timeout, dial := t.timeouts()
+	timeout, _ := t.timeouts()
+	dial := t.poolDialTimeout()
 	return wire.WithPipelinePool(&goredis.Options{
 		Network: t.network, Addr: t.addrs[0], Username: t.user, Password: t.password, OnConnect: t.onConnect(), DB: t.db, TLSConfig: t.tls, Protocol: t.protocol,
 		MaxRetries: -1, ContextTimeoutEnabled: true, PoolSize: t.pool,
@@ -45,7 +46,7 @@ func (t *target) client(o *goredis.Options) goredis.UniversalClient {
 // calls, and the pool has the driver's default size unless the URL says otherwise.
 func (t *target) server() *goredis.Client {
 	o := t.clientOptions()
-	o.DialTimeout = cmp.Or(t.driver.dialTimeout, driverDialTimeout)
+	o.DialTimeout = cmp.Or(t.driver.dialTimeout, slowDialTimeout)
 	o.Dialer = t.driverDialer(o.DialTimeout)
 	o.DialerRetries = 1
 	o.ReadTimeout = 0
@@ -56,8 +57,18 @@ func (t *target) server() *goredis.Client {
 	return goredis.NewClient(o)
 }
 
-// driverDialTimeout is the default of goredis.Options.DialTimeout.
-const driverDialTimeout = 5 * time.Second
+// slowDialTimeout lets a busy process connect with TLS, for which it waits twice. No caller waits so long: the
+// driver dials in the background, and keeps the connection for the next call.
+const slowDialTimeout = 10 * time.Second
+
+// poolDialTimeout returns the timeout for dialing a connection for calls.
+func (t *target) poolDialTimeout() time.Duration {
+	if t.opts.Timeout == 0 && t.driver.dialTimeout == 0 {
+		return slowDialTimeout
+	}
+	_, dial := t.timeouts()
+	return dial
+}
 
 // dialer returns a dialer that reads the files of the URL again for each connection.
 func (t *target) dialer(timeout time.Duration) sentinel.DialFunc {
@@ -82,7 +93,7 @@ func (t *target) driverDialer(timeout time.Duration) sentinel.DialFunc {
 // timeouts returns the timeouts for a call and for dialing.
 func (t *target) timeouts() (call, dial time.Duration) {
 	call = cmp.Or(t.opts.Timeout, 5*time.Second)
-	return call, min(call, cmp.Or(t.driver.dialTimeout, driverDialTimeout))
+	return call, min(call, cmp.Or(t.driver.dialTimeout, 3*time.Second))
 }
 
 // onConnect returns a callback that authenticates a user without a password, or nil. The

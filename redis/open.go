@@ -157,7 +157,7 @@ func openWatched(t *target) (*Provider, error) {
 			Username: t.sentinelUser, Password: t.sentinelPassword, Dialer: dialSentinel, MaxRetries: -1, ContextTimeoutEnabled: true,
 			DialTimeout: dial, DialerRetries: 1, ReadTimeout: timeout, WriteTimeout: timeout, PoolTimeout: timeout, MaintNotificationsConfig: quiet,
 		},
-		Dial:  t.dialer(dial),
+		Dial:  t.dialer(t.poolDialTimeout()),
 		Moved: func() { backend.server.MasterChanged() },
 		Refused: func(err error) {
 			ev := core.Event{Type: core.EventDegraded, Err: err}

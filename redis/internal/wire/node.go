@@ -33,11 +33,15 @@ type node struct {
 	replies         atomic.Int64              // how many requests have had a reply
 	lingering       atomic.Int64              // requests in flight that may outlast their timeout
 	unresponsive    atomic.Bool               // the server has not replied lately, not on new connections either
+	sentSources     sync.Map                  // its keys are of type *Script; see addSources
+	lastSlowReply   atomic.Int64              // its number among the replies
 	spareConns      bool                      // the client's pool is large enough for direct calls
 
 	mu          sync.Mutex
 	inFlight    int       // pipelines
 	drained     sync.Cond // of mu; signalled when a worker has nothing left to do
+	executing   int       // the pipelines that workers have sent
+	parked      []*Call   // renewals that wait for the connection of one of these
 	window      window
 	direct      directConns
 	collecting  bool // a worker has started and has not taken the pending calls yet
@@ -98,17 +102,34 @@ func (n *node) reloadWhileSilent(ctx context.Context, end time.Time, replies int
 	}
 }
 
+// quickAgain is how many quick replies in a row end a slow time. A busy process reads some replies promptly by chance.
+const quickAgain = 4
+
 // recordRoundTrip lets the timeouts follow a reply.
 func (n *node) recordRoundTrip(took time.Duration) {
-	n.replies.Add(1)
+	number := n.replies.Add(1)
 	n.roundTrip.Store(int64(took))
 	if n.Latency != nil {
 		n.Latency.Record(took, false)
 	}
 	if took > n.maxFirstTimeout/2 {
 		n.slowUntil.Store(new(time.Now().Add(2 * n.CallTimeout())))
-	} else {
+		n.lastSlowReply.Store(number)
+	} else if number-n.lastSlowReply.Load() == quickAgain {
 		n.slowUntil.Store(nil)
+	}
+}
+
+// addSources makes the first call of each script to a slow server carry the source. If the server does not have the
+// script, the call has no time for a second round trip.
+func (n *node) addSources(calls []*Call) {
+	for _, c := range calls {
+		if c.Script == nil {
+			continue
+		}
+		if _, sent := n.sentSources.LoadOrStore(c.Script, nil); !sent {
+			c.withSource = true
+		}
 	}
 }
 
@@ -195,7 +216,16 @@ func (n *node) pipelineDelay() time.Duration {
 }
 
 // windowFull reports whether no more pipelines may be in flight. The caller holds n.mu.
-func (n *node) windowFull() bool { return n.inFlight >= n.window.size || n.blocked() }
+func (n *node) windowFull() bool { return n.inFlight >= n.maxInFlight() || n.blocked() }
+
+// maxInFlight returns how many pipelines may be in flight. To a slow server they are few, so that renewals find
+// room in the pool. The caller holds n.mu.
+func (n *node) maxInFlight() int {
+	if n.isSlow() {
+		return min(n.window.size, targetPipelines)
+	}
+	return n.window.size
+}
 
 // blocked reports whether a test blocks the sending of calls.
 func (n *node) blocked() bool { return n.Blocked != nil && n.Blocked() }
@@ -298,17 +328,18 @@ func (n *node) work() {
 	for more := true; more; {
 		n.mu.Lock()
 		n.collecting = true
-		if n.lastBatch > 1 {
+		if n.lastBatch > 1 && !n.isSlow() { // In a busy process, to yield takes as long as a round trip.
 			n.mu.Unlock()
 			runtime.Gosched() // Callers whose calls have returned are likely to make the next ones.
 			n.mu.Lock()
 		}
 		n.collecting = false
 		// If too many pipelines are in flight, this worker leaves the pending calls to another.
-		if len(n.pending) > 0 && n.inFlight <= n.window.size && !n.blocked() {
+		if len(n.pending) > 0 && n.inFlight <= n.maxInFlight() && !n.blocked() {
 			batch := n.nextBatch()
+			n.executing++
 			n.mu.Unlock()
-			if !n.execute(batch, n.work) {
+			if !n.execute(batch, n.resumeWork) || n.sendParked() {
 				return
 			}
 			continue
@@ -330,13 +361,20 @@ func (n *node) work() {
 	}
 }
 
+// resumeWork is work for a goroutine that has finished the pipeline of another.
+func (n *node) resumeWork() {
+	if !n.sendParked() {
+		n.work()
+	}
+}
+
 // sendSeparately sends a batch that must neither wait for others nor make them wait.
 func (n *node) sendSeparately(batch ...*Call) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.closed {
 		fail(core.ErrClosed, batch...)
-	} else if len(batch) > 0 {
+	} else if len(batch) > 0 && !n.park(batch) {
 		n.wg.Go(func() { n.execute(batch, func() {}) })
 	}
 }

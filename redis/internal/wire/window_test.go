@@ -32,7 +32,8 @@ func TestFewConnectionsWhileTheServerIsSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout, rounds = 100 * time.Millisecond, 20
 		var connections atomic.Int64
-		client := goredis.NewClient(&goredis.Options{
+		// With a pool for pipelines, chance would decide whether the driver repeats a login that times out.
+		client := goredis.NewClient(WithPipelinePool(&goredis.Options{
 			Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, MaxRetries: -1, ReadTimeout: timeout, WriteTimeout: timeout,
 			MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 			Dialer: func(context.Context, string, string) (net.Conn, error) {
@@ -42,7 +43,7 @@ func TestFewConnectionsWhileTheServerIsSilent(t *testing.T) {
 				go func() { _, _ = io.Copy(io.Discard, theirs) }()
 				return ours, nil
 			},
-		})
+		}, NoPipelinePool))
 		s := newTestDeployment(t, client, timeout)
 		ctx, cancel := context.WithTimeout(t.Context(), rounds*timeout)
 		defer cancel()
@@ -57,7 +58,7 @@ func TestFewConnectionsWhileTheServerIsSilent(t *testing.T) {
 			})
 		}
 		callers.Wait()
-		if n := connections.Load(); n < 2 || n > targetPipelines+2*rounds {
+		if n := connections.Load(); n < 2 || n > 2*targetPipelines+rounds*3/2 {
 			t.Errorf("%d connections in the time of %d requests", n, rounds)
 		}
 		s.Close(nil)
