@@ -101,7 +101,8 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	req := &connRequest{renewal: record.IsRenewal(ctx), blocked: full(stats), began: time.Now(), cancel: cancel}
-	req.impatient = req.renewal && p.remote && !req.blocked && p.borrowed > 0
+	others := p.borrowed > 0
+	req.impatient = req.renewal && p.remote && !req.blocked && others
 	p.requests = append(p.requests, req)
 	probe := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle
 	p.mu.Unlock()
@@ -110,7 +111,10 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 			return p.finish(ctx, req, conn, nil)
 		}
 	}
-	if req.impatient {
+	// A login to a slow server may take longer than any request. One at a time goes on, or the pool would never grow.
+	roomToSpare := stats.MaxOpenConnections == 0 || stats.InUse < stats.MaxOpenConnections/2
+	firstLogin := p.remote && stats.Idle == 0 && roomToSpare && others && p.prober.logins.Load() == 0
+	if req.impatient || firstLogin {
 		conn, err := p.prober.connect(ctx, waiting)
 		return p.finish(ctx, req, conn, err)
 	}

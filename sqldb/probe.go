@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -12,6 +13,7 @@ const (
 	// default lease, holders and waiters send a request every 5 s, and so never probe.
 	probeAfterIdle = 6 * time.Second
 
+	loginTimeout   = 15 * time.Second       // see connect
 	probeSlowAfter = 200 * time.Millisecond // after which further connections are tried
 	probeTimeout   = 5 * time.Second        // after which a connection counts as dead, unless its request has longer
 )
@@ -22,6 +24,7 @@ type prober struct {
 	ctx     context.Context // ends when the store is closed
 	cancel  context.CancelFunc
 	running sync.WaitGroup
+	logins  atomic.Int64 // of connect, in progress
 }
 
 // close cancels the pings that are still in flight, and waits for them.
@@ -87,7 +90,7 @@ func (p *prober) ping(timeout time.Duration, results chan<- *sql.Conn, done <-ch
 	return cancel
 }
 
-// connect is db.Conn with the values and the deadline of request. If waiting ends first, the login goes on, and its
+// connect is db.Conn with the values of request. If waiting ends first, the login goes on for loginTimeout, and its
 // connection stays in the *sql.DB. MySQL blocks a host after too many aborted logins.
 func (p *prober) connect(request, waiting context.Context) (*sql.Conn, error) {
 	type result struct {
@@ -97,10 +100,12 @@ func (p *prober) connect(request, waiting context.Context) (*sql.Conn, error) {
 	if waiting.Err() != nil {
 		return nil, waiting.Err()
 	}
-	deadline, _ := request.Deadline() // Each renewal has one.
+	deadline, _ := request.Deadline()
+	p.logins.Add(1)
 	results := make(chan result)
 	p.running.Go(func() {
-		ctx, cancel := context.WithDeadline(context.WithoutCancel(request), deadline)
+		defer p.logins.Add(-1)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(request), max(time.Until(deadline), loginTimeout))
 		defer cancel()
 		defer context.AfterFunc(p.ctx, cancel)()
 		conn, err := p.db.Conn(ctx)

@@ -43,13 +43,16 @@ type renewCall struct {
 	p      *backend
 	began  time.Time
 	lease  time.Duration
-	todo   map[string]*renewal // by key; those that a Batcher has not finished
+	todo   map[string]*renewal // by key; those that are neither finished nor passed to renewAlone
 	report func(...driver.RenewResult)
+
+	alone sync.WaitGroup // the goroutines of renewAlone
+	slots chan struct{}  // has a value for each of their renewals in progress
 }
 
 // newRenewCall prepares a call. For sharesEarlier, see renewal.
 func newRenewCall(p *backend, claims []driver.Claim, sharesEarlier bool, report func(...driver.RenewResult)) *renewCall {
-	r := &renewCall{p: p, began: time.Now(), todo: make(map[string]*renewal), report: report}
+	r := &renewCall{p: p, began: time.Now(), todo: make(map[string]*renewal), report: report, slots: make(chan struct{}, maxRenewals)}
 	for i, c := range claims {
 		h := c.(*hold)
 		r.lease = h.c.lease
@@ -66,6 +69,7 @@ func newRenewCall(p *backend, claims []driver.Claim, sharesEarlier bool, report 
 
 // run reports a result for each hold. If the store is a Batcher, the changes are first tried together.
 func (r *renewCall) run(ctx context.Context) {
+	r.renewAlone(ctx, r.contended())
 	if b, ok := r.p.store.(Batcher); ok && len(r.todo) > 1 {
 		// Objects that another call is renewing wait for that call. One by one, they would keep a slow
 		// store so busy that it replied to none of them in time.
@@ -77,17 +81,45 @@ func (r *renewCall) run(ctx context.Context) {
 			}
 		}
 	}
-	var all sync.WaitGroup
-	slots := make(chan struct{}, maxRenewals)
-	for _, x := range r.todo {
-		slots <- struct{}{}
-		all.Go(func() {
-			err := r.p.queues.execute(ctx, &x.change, nil)
-			<-slots
-			r.report(x.results(err)...)
-		})
+	r.renewAlone(ctx, slices.Collect(maps.Values(r.todo)))
+	r.alone.Wait()
+}
+
+// renewAlone removes renewals from r.todo, and gives each a change of its own, in the background.
+func (r *renewCall) renewAlone(ctx context.Context, renewals []*renewal) {
+	for _, x := range renewals {
+		delete(r.todo, x.key)
 	}
-	all.Wait()
+	if len(renewals) == 0 {
+		return
+	}
+	r.alone.Go(func() {
+		for _, x := range renewals {
+			r.slots <- struct{}{}
+			r.alone.Go(func() {
+				err := r.p.queues.execute(ctx, &x.change, nil)
+				<-r.slots
+				r.report(x.results(err)...)
+			})
+		}
+	})
+}
+
+// contended returns the renewals whose records other attempts use too, if the store is slow and these are few. A batch
+// takes longer from its read to its swap, so they would lose it, and have no time left.
+func (r *renewCall) contended() (contended []*renewal) {
+	if !r.p.isSlow() {
+		return nil
+	}
+	for key, x := range r.todo {
+		if s, err := decode(r.p.cache.get(key).Record); err == nil && len(s.entries) > len(x.holds) {
+			contended = append(contended, x)
+		}
+	}
+	if len(contended) > maxRenewals {
+		return nil
+	}
+	return contended
 }
 
 // diagnoseIfSlow asks the store for a diagnosis once the call has taken so long that its holds are probably lost, and
@@ -204,27 +236,40 @@ func (x *renewal) results(err error) []driver.RenewResult {
 
 // renewTogether tries the renewals in one request, or in two if the records or the time must be read
 // first, and finishes those that succeed. Records that have changed are read and tried once
-// more, because waiters change a record from time to time. Renewals whose queue has a writer are
-// skipped. If another call has borrowed such a queue, renewTogether returns a channel that is closed
+// more, because waiters change a record from time to time. Renewals whose queue has a writer join
+// that writer at once. If another call has borrowed such a queue, renewTogether returns a channel that is closed
 // when that call is done.
 func (r *renewCall) renewTogether(ctx context.Context, b Batcher) (busy <-chan struct{}) {
 	r.reportFinished()
 	writers := make(map[string]*batchWriter)
 	stuckAfter := max(r.lease/4, r.p.queues.stuckLimit())
+	var queued []*renewal
 	for key, x := range r.todo {
 		if w, returned := r.p.queues.borrow(&x.change, stuckAfter); w != nil {
 			writers[key] = w
 		} else if returned != nil {
 			busy = returned
+		} else {
+			queued = append(queued, x)
 		}
 	}
+	r.renewAlone(ctx, queued)
 	renewing := asRenewal(ctx, r.began.Add(r.lease))
-	if conflicts := r.renewBatch(renewing, b, writers); len(conflicts) > 0 {
+	conflicts := r.renewBatch(renewing, b, writers)
+	quickerAlone := r.p.isSlow() && len(conflicts) <= maxRenewals
+	if len(conflicts) > 0 && !quickerAlone {
 		r.reportFinished()
 		r.renewBatch(renewing, b, conflicts)
 	}
 	r.p.queues.returnAll(ctx, writers)
 	r.reportFinished()
+	var failed []*renewal
+	for key := range writers {
+		if x := r.todo[key]; x != nil {
+			failed = append(failed, x)
+		}
+	}
+	r.renewAlone(ctx, failed)
 	return busy
 }
 
