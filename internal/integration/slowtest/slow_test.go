@@ -187,3 +187,18 @@ func TestRedisWaiterThatBecomesBusyKeepsItsLock(t *testing.T) {
 		requireKept(t, 4*time.Second, h)
 	})
 }
+
+// A long server_timeout keeps a silent session for long, and no call waits for its end.
+func TestPostgresCallsLeaveADroppedConnection(t *testing.T) {
+	onEach(t, []string{"postgres"}, func(t *testing.T, _ string, d *backends.Deployment) {
+		c := connect(t, d, "server_timeout=5m")
+		released := c.hold(t, "a")
+		kept := c.hold(t, "b")
+		c.proxies[0].Silence()
+		defer c.proxies[0].Close()
+		_, err := c.NewLock("c").TryAcquire(context.Background())
+		require.NoError(t, err)
+		require.ErrorIs(t, released.Release(context.Background()), core.ErrLost)
+		require.NoError(t, kept.Err())
+	})
+}

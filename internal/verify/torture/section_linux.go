@@ -289,7 +289,7 @@ func (w *worker) release(s *section) {
 func (w *worker) countLoss(s *section, err error, released bool) {
 	s.arena.Losses.Add(1)
 	w.measureLossDelay(s, released)
-	if s.recovery {
+	if s.recovery || w.Slow {
 		s.arena.LostAfterFaults.Add(w.withSettings(err))
 	}
 }

@@ -62,7 +62,7 @@ func (c *Claim) Watch(lost func(error)) {
 func (c *Claim) Release(ctx context.Context) error {
 	c.sendUnlock(ctx, false)
 	o := &c.op
-	if err := o.Wait(ctx, nil); err != nil && !o.Finished() {
+	if err := c.awaitUnlock(ctx); err != nil && !o.Finished() {
 		return err
 	}
 	switch {
@@ -74,6 +74,22 @@ func (c *Claim) Release(ctx context.Context) error {
 		return nil // The unlock has failed and was undone, which also frees the key.
 	}
 	return fmt.Errorf("%w: %w", core.ErrLost, o.Err)
+}
+
+// awaitUnlock waits for the reply to the unlock. Once a new connection has overtaken this one, it waits only a
+// little longer: the session lasts until the ping timeout for the sake of its holds, and that may be minutes.
+func (c *Claim) awaitUnlock(ctx context.Context) error {
+	if err := c.op.Wait(ctx, c.session.Replaced()); !errors.Is(err, session.ErrInterrupted) {
+		return err
+	}
+	select {
+	case <-c.op.Done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(c.pool.Dialer.BriefTimeout * 11 / 10):
+		return fmt.Errorf("%w: %w", core.ErrLost, session.Unavailable(errors.New("no reply to the release, although a new connection works")))
+	}
 }
 
 // unlocked reports whether a release that has a reply has found its key held.
@@ -110,7 +126,7 @@ func (c *Claim) ReleaseAndClaim(ctx context.Context, next driver.Claimer) (drive
 		n.op.Key, n.token, n.entry = c.op.Key, c.op.Token, c.entry
 		return n, nil
 	}
-	if err := c.op.Wait(ctx, nil); err != nil {
+	if err := c.op.Wait(ctx, c.session.Replaced()); err != nil {
 		o.abandon(c.op.Done, successor)
 		return nil, c.Release(ctx)
 	}
