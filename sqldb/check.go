@@ -169,9 +169,10 @@ func (h *healthCheck) nameColumn(ctx context.Context) error {
 	if err != nil || kind == "bytea" {
 		return err
 	}
+	// Of the two rows of a name the newer stays, unless it is empty: the other may have a value, or the state of a job.
 	h.Warnf("the column name of the table %[1]s has the type %[2]s instead of bytea, so processes with different versions or drivers can both hold a lock: "+
 		"stop all of them, and run:\n"+
-		"DELETE FROM %[1]s a USING %[1]s b WHERE %[3]s = %[4]s AND (a.version, a.name) < (b.version, b.name);\n"+
+		"DELETE FROM %[1]s a USING %[1]s b WHERE %[3]s = %[4]s AND (length(a.value) > 0, a.version, a.name) < (length(b.value) > 0, b.version, b.name);\n"+
 		"ALTER TABLE %[1]s ALTER name TYPE bytea USING %[5]s;",
 		h.sql.table, kind, bytesOfName("a.name"), bytesOfName("b.name"), bytesOfName("name"))
 	return nil

@@ -52,15 +52,17 @@ func TestCheckNamesAColumnOfNamesThatIsNotBytea(t *testing.T) {
 			return slices.DeleteFunc(r.Warnings, func(w string) bool { return !strings.Contains(w, "bytea") })
 		}
 		const name = `a\ü`
-		write := func(p core.Provider, text string) {
+		write := func(p core.Provider, name, text string) {
 			h := tryAcquire(t, p.NewLock(name))
 			require.NoError(t, core.WriteValue(t.Context(), h, text))
 			require.NoError(t, h.Release(t.Context()))
 			require.NoError(t, p.Close())
 		}
-		write(open(t, url), "older")
-		write(table.open(), "newer")
+		write(open(t, url), name, "older")
+		write(table.open(), name, "newer")
 		require.Equal(t, 2, table.count("position('older' IN value) + position('newer' IN value) > 0"), "each driver has its own row")
+		write(open(t, url), "checkpoint", "kept")
+		require.NoError(t, tryAcquire(t, table.open().NewLock("checkpoint")).Release(t.Context()))
 
 		found := warnings()
 		require.Len(t, found, 1)
@@ -70,6 +72,9 @@ func TestCheckNamesAColumnOfNamesThatIsNotBytea(t *testing.T) {
 		value, err := core.ReadValue(t.Context(), open(t, url).NewLock(name))
 		require.NoError(t, err)
 		require.Equal(t, "newer", value.Text)
+		value, err = core.ReadValue(t.Context(), open(t, url).NewLock("checkpoint"))
+		require.NoError(t, err)
+		require.Equal(t, "kept", value.Text, "an empty row has replaced a value")
 
 		domain := uniqueName()
 		execute(t, db, "CREATE DOMAIN "+domain+" AS bytea", "ALTER TABLE "+table.name+" ALTER name TYPE "+domain)
