@@ -43,10 +43,13 @@ func (p *parser) foundUserColumn() bool {
 func (p *parser) cutUser(text string) (user, command string, err error) {
 	user, command = cutWord(text)
 	if !p.bareWord.MatchString(user) || isBuiltin(user) || command == "" || strings.ContainsAny(command[:1], "#%-") {
+		if p.User != "" {
+			return "", "", errors.New("a job needs a user and then a command; if this file has no column of users, leave out --system")
+		}
 		return "", "", errors.New("this file has a column of users, so a job needs a user and then a command")
 	}
 	if p.User != "" && user != p.User {
-		return "", "", fmt.Errorf("this is the crontab of %s, so a line cannot run as %s; move the line to that user's file, "+
+		return "", "", fmt.Errorf("this is the crontab of %s, so a line cannot run as %s; move the line, without that word, to that user's file, "+
 			"or, if a program is meant, write its path and leave out --system", output.QuoteName(p.User), output.QuoteName(user))
 	}
 	return user, command, nil
@@ -58,11 +61,13 @@ func (p *parser) checkProgram(command string) {
 	if !p.bareWord.MatchString(word) || isBuiltin(word) {
 		return
 	}
-	isAllowedUser := p.User == "" || p.User == word
-	mayBeUser := !p.System && isAllowedUser && rest != "" && rest[0] != '-'
+	mayBeColumn := !p.System && rest != "" && rest[0] != '-'
+	mayBeUser := mayBeColumn && p.User == ""
 	switch isProgram := p.Host.HasProgram(word, p.values["PATH"]); {
 	case !p.System && p.User != "" && p.hasUserColumn(command):
 		p.warn("%s is a user and is not in PATH, so this line will fail; remove that word to run the line as %s", output.QuoteName(word), output.QuoteName(p.User))
+	case mayBeColumn && word == p.User && isProgram:
+		p.warn("%s is taken for the program; if the user is meant, remove that word", output.QuoteName(word))
 	case mayBeUser && p.hasUser(word):
 		p.warn("%s is taken for the program; if the user is meant, give --system", output.QuoteName(word))
 	case mayBeUser && !isProgram:
@@ -81,7 +86,11 @@ func parseWithUsers(text string, opts Options, userLine int) (*File, error) {
 	}
 	if !slices.ContainsFunc(file.Jobs, func(job Job) bool { return job.User == "root" }) {
 		first := file.Jobs[0]
-		file.Warnings = append(file.Warnings, atLine(first.Line, fmt.Errorf("%s is taken for a user; give --system to confirm that, or write the path of a program", output.QuoteName(first.User))))
+		advice := "give --system to confirm that"
+		if opts.User != "" { // The flag would also apply to the files of other users.
+			advice = "remove that word from each line"
+		}
+		file.Warnings = append(file.Warnings, atLine(first.Line, fmt.Errorf("%s is taken for a user; %s, or write the path of a program", output.QuoteName(first.User), advice)))
 	}
 	return file, nil
 }

@@ -21,14 +21,15 @@ func TestColumnOfUsersInAUsersOwnFile(t *testing.T) {
 		message    string // a part of the warnings or the error
 	}{
 		"no column":            {"app", "@daily id -un", false, "app: id -un;", "[]"},
-		"its user":             {"app", "@daily app id", false, "app: id;", "app is taken for a user"},
+		"its user":             {"app", "@daily app id", false, "app: id;", "app is taken for a user; remove that word from each line"},
 		"its user, --system":   {"app", "@daily app id", true, "app: id;", "[]"},
 		"root":                 {"app", "@daily app id\n@daily root id", false, "", "line 2: this is the crontab of app"},
-		"root, --system":       {"app", "@daily root id", true, "", "cannot run as root"},
+		"root, --system":       {"app", "@daily root id", true, "", "cannot run as root; move the line, without that word,"},
 		"no column, --system":  {"app", "@daily id app", true, "", "leave out --system"},
+		"a path, --system":     {"app", "@daily /bin/id -un", true, "", "leave out --system"},
 		"one stray line":       {"app", "@daily root id\n@daily id", false, "app: root id;app: id;", "line 1: root is a user"},
 		"a program named root": {"app", "@daily root -b", false, "app: root -b;", "root is not in PATH"},
-		"a program":            {"node", "@daily node id", false, "node: node id;", "give --system"},
+		"a program":            {"node", "@daily node id", false, "node: node id;", "if the user is meant, remove that word"},
 		"a program, --system":  {"node", "@daily node id", true, "node: id;", "[]"},
 		"another's program":    {"app", "@daily node id", false, "app: node id;", "[]"},
 	} {
@@ -43,6 +44,9 @@ func TestColumnOfUsersInAUsersOwnFile(t *testing.T) {
 		}
 		if jobs.String() != c.jobs || !strings.Contains(message, c.message) {
 			t.Errorf("%s: %q, %s; want %q, %s", name, &jobs, message, c.jobs, c.message)
+		}
+		if strings.Contains(message, "give --system") {
+			t.Errorf("%s: the advice would break the other files of the directory: %s", name, message)
 		}
 	}
 }
