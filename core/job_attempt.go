@@ -31,10 +31,10 @@ type jobAttempt struct {
 }
 
 // recordStart is step 3: it decides whether the function runs, and writes the record "running". done is
-// the last slot that was done.
-func (a *jobAttempt) recordStart(held context.Context, done time.Time) error {
+// the last slot that was done. The reads may take limit, and so may the writes.
+func (a *jobAttempt) recordStart(held context.Context, done time.Time, limit time.Duration) error {
 	j := a.job
-	ctx, cancel := context.WithTimeout(held, writeTimeout)
+	ctx, cancel := context.WithTimeout(held, limit)
 	defer cancel()
 	seen, err := ReadValue(ctx, j.store.recordLock())
 	if err != nil {
@@ -46,7 +46,7 @@ func (a *jobAttempt) recordStart(held context.Context, done time.Time) error {
 	}
 	entry := j.list.tryAdd(held, j.lock.Name(), runrecord.Decode(seen.Text).Entry, j.now())
 
-	ctx, cancel = context.WithTimeout(held, writeTimeout)
+	ctx, cancel = context.WithTimeout(held, limit)
 	defer cancel()
 	var refused, unarchived error
 	var givenUp *runrecord.Run
@@ -66,7 +66,7 @@ func (a *jobAttempt) recordStart(held context.Context, done time.Time) error {
 		a.record = d.Record
 		if !a.start.Repeats(&old) {
 			a.start.Replaced = &old
-			a.record.Number, unarchived = j.history().add(ctx, old)
+			a.record.Number, unarchived = j.history().add(ctx, old, limit)
 		}
 		// This is the testWrite of Once, and the proof that jobStore.update needs.
 		if err := writeDone(ctx, a.handle, done); err != nil {

@@ -98,6 +98,7 @@ func (c *jobCall) lookAgainAndRecord(caller, held context.Context, a *jobAttempt
 	defer j.throttles.starts.leave()
 	ctx, cancel := context.WithTimeout(held, writeTimeout)
 	defer cancel()
+	began := time.Now()
 	done, err := c.readDone(ctx)
 	if err != nil {
 		return err
@@ -105,7 +106,8 @@ func (c *jobCall) lookAgainAndRecord(caller, held context.Context, a *jobAttempt
 	if err := caller.Err(); err != nil { // With JobOptions.Drain, held does not end with it.
 		return j.failed(err)
 	}
-	return a.recordStart(held, done)
+	const roundTrips = 20 // that the writes may need; the read has shown how slow one is
+	return a.recordStart(held, done, max(writeTimeout, roundTrips*time.Since(began)))
 }
 
 // run is the whole call.

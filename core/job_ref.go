@@ -180,7 +180,7 @@ func (j *jobRef) reset(ctx context.Context) error {
 		var unarchived error
 		err := j.store.update(ctx, func(old runrecord.Record) (runrecord.Record, error) {
 			var next uint64
-			next, unarchived = j.history().add(ctx, old)
+			next, unarchived = j.history().add(ctx, old, writeTimeout)
 			return runrecord.Record{Entry: old.Entry, Number: next}, writeDone(ctx, h, time.Time{})
 		})
 		if unarchived != nil {

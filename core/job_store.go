@@ -179,9 +179,9 @@ func (h jobHistory) lock(number uint64) Lock {
 }
 
 // add copies the run of a record, if it has one, and returns the number for the next run. After an
-// error the number may be 0, which makes the next attempt look for one.
-func (h jobHistory) add(ctx context.Context, r runrecord.Record) (next uint64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout/3) // The record needs the rest.
+// error the number may be 0, which makes the next attempt look for one. limit is the caller's time for all its writes.
+func (h jobHistory) add(ctx context.Context, r runrecord.Record, limit time.Duration) (next uint64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, limit/3) // The record needs the rest.
 	defer cancel()
 	if r.IsNew() {
 		return 1, nil
