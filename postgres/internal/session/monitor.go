@@ -13,7 +13,8 @@ type monitor struct {
 	session    *Session
 	interval   time.Duration // the longest time between two requests
 	timeout    time.Duration // how long a reply may take
-	overdue    time.Time     // replyDue, once the reply was found to be overdue
+	late       *batch        // the last batch whose reply was found to be late
+	graceEnd   time.Time     // before which the session does not end for lack of that reply
 	stallAfter time.Duration // how late a reply is when Events.Stalled is called
 	stallTimer *time.Timer   // runs checkStall, or nil
 }
@@ -24,7 +25,8 @@ type monitor struct {
 // A holder must stop before the server frees its locks. The server does so at the earliest
 // Options.ServerTimeout after it last received anything from the client. The client sends a request in
 // each interval, whether or not the earlier ones have their replies, and gives up if one is overdue. So however late
-// the replies are, it gives up two thirds of that time, and a tenth of the timeout, after the last confirmed request was sent.
+// the replies are, it gives up two thirds of that time after the last confirmed request was sent. The last third is
+// for a busy process, whose timers are late. A ping that is sent late gets only Config.BriefTimeout, so these delays do not add up.
 //
 // A process that was paused for longer does not know whether it still has its locks: it does if
 // the kernel kept the connection alive, and not if the whole machine was suspended or the session has a
@@ -56,12 +58,16 @@ func (m *monitor) check() (time.Duration, error) {
 		return nextPing, nil
 	}
 	due := m.replyDue()
-	if left := time.Until(due); left > 0 {
-		return min(left, nextPing), nil
+	if oldest := s.inFlight[0]; m.late != oldest {
+		brief := s.conn.config.BriefTimeout
+		if left := min(time.Until(due), brief+oldest.extraTime-time.Since(oldest.sent)); left > 0 {
+			return min(left, nextPing), nil
+		}
+		m.late = oldest
+		m.graceEnd = time.Now().Add(brief / 10) // After a pause the reply may be there, and the reader has not run yet.
 	}
-	if !m.overdue.Equal(due) {
-		m.overdue = due // On a very busy machine the reply may be there, and the reader has not run yet.
-		return m.timeout / 10, nil
+	if left := max(time.Until(due), time.Until(m.graceEnd)); left > 0 {
+		return min(left, nextPing), nil
 	}
 	return 0, fmt.Errorf("no reply from the server for %v", due.Sub(s.inFlight[0].sent).Round(time.Millisecond))
 }
@@ -94,16 +100,20 @@ func (m *monitor) replyDue() time.Time {
 	if oldest.extraTime > 0 { // No hold is at stake, so a long ServerTimeout must not keep a waiter on a dead connection.
 		return m.silentSince().Add(oldest.extraTime + min(m.timeout, 3*config.BriefTimeout))
 	}
-	began := oldest.sent
-	if s.waitEnded.After(began) {
-		began = s.waitEnded
-	}
+	confirmed := latest(s.confirmed, s.waitEnded.Add(-m.interval)) // see Session.ConfirmGrant
+	byServer := latest(confirmed.Add(config.ServerTimeout*2/3), oldest.sent.Add(config.BriefTimeout))
 	bySilence := m.silentSince().Add(m.timeout)
-	byServer := began.Add(config.ServerTimeout*2/3 - m.interval)
 	if byServer.Before(bySilence) {
 		return byServer
 	}
 	return bySilence
+}
+
+func latest(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
 }
 
 // expectReply starts the stall timer unless it runs, so a busy session sets one timer in each
@@ -136,8 +146,5 @@ func (m *monitor) checkStall() {
 // silentSince returns since when the oldest batch in flight has waited without any message from
 // the server. The session's lock is held.
 func (m *monitor) silentSince() time.Time {
-	if sent := m.session.inFlight[0].sent; sent.After(m.session.lastReceived) {
-		return sent
-	}
-	return m.session.lastReceived
+	return latest(m.session.inFlight[0].sent, m.session.lastReceived)
 }

@@ -318,55 +318,6 @@ func (s *Session) Ping() *Op {
 	return ping
 }
 
-// Confirm returns nil if the session still has its locks, or else why it has ended. That is
-// known at once, unless the process was paused: then Confirm waits for a ping, at most for the
-// ping timeout.
-//
-// A reply proves something only about the time at which its request was sent, because the reply
-// may have waited in a buffer during the whole pause.
-func (s *Session) Confirm() error {
-	s.Lock()
-	age := s.unconfirmedFor()
-	s.Unlock()
-	if age <= s.conn.config.ServerTimeout*2/3 {
-		return nil
-	}
-	ping := s.Ping()
-	<-ping.Done
-	return ping.Err
-}
-
-// ConfirmGrant must be called after a wait has got its lock, and before there is a handle. It returns why the
-// session has ended, or nil.
-//
-// The grant may have come at any time of the wait, and may have been read late. The server's timeout may have run
-// since then. So ConfirmGrant sends the ping that is due, and waits for the reply if the monitor could otherwise end
-// the session too late. With the defaults, that is if the statement was sent more than 5 s ago.
-func (s *Session) ConfirmGrant() error {
-	s.Lock()
-	age := s.unconfirmedFor()
-	s.Unlock()
-	config := s.conn.config
-	if age < config.PingInterval {
-		return nil
-	}
-	ping := s.Ping()
-	if age+config.PingTimeout*5/4 < config.ServerTimeout {
-		return nil
-	}
-	<-ping.Done
-	s.Lock()
-	defer s.Unlock()
-	return s.cause
-}
-
-// unconfirmedFor returns the age of the last request that has a reply. It also uses the wall
-// clock, because the monotonic clock stops while a machine is suspended. The lock is held.
-func (s *Session) unconfirmedFor() time.Duration {
-	now := time.Now()
-	return max(now.Sub(s.confirmed), now.Round(0).Sub(s.confirmed))
-}
-
 // End ends the session, and with it all its locks. Only the first call has an effect: it calls
 // Events.Ended, closes the connection and fails the ops, in this order.
 func (s *Session) End(cause error) {

@@ -50,7 +50,7 @@ func TestSlowSessionLastsAndEndsBeforeTheServerFreesItsLocks(t *testing.T) {
 				s, lastRequest := startLate(t, delay, cutAfter)
 				<-s.Done()
 				lasted := time.Since(began)
-				if silence := time.Since(lastRequest()); lasted < cutAfter || silence > 11*time.Second {
+				if silence := time.Since(lastRequest()); lasted < cutAfter || silence > 10*time.Second {
 					t.Errorf("replies after %v, cut after %v: the session ended after %v, and %v after its last request", delay, cutAfter, lasted, silence)
 				}
 			})
@@ -69,7 +69,7 @@ func TestGrantIsNotUsedBeyondTheServersTimeout(t *testing.T) {
 			s.Unlock()
 			used := s.ConfirmGrant() == nil
 			<-s.Done()
-			if used != (age < 5*time.Second) {
+			if used != (age < 3*time.Second) {
 				t.Errorf("a grant after %v was used without a reply: %v", age, used)
 			}
 			if used && time.Since(sent) >= serverTimeout {
@@ -77,4 +77,32 @@ func TestGrantIsNotUsedBeyondTheServersTimeout(t *testing.T) {
 			}
 		})
 	}
+}
+
+// In a busy process the monitor wakes late each time, by up to 128 time slices of 20 ms.
+func TestLateMonitorEndsTheSessionBeforeTheServerFreesItsLocks(t *testing.T) {
+	for late := time.Duration(0); late <= 2600*time.Millisecond; late += 100 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			s, _ := startLate(t, 0, 0)
+			began := time.Now()
+			synctest.Wait()
+			s.events = lateEvents{s.events, late}
+			synctest.Wait()
+			<-s.Done()
+			if lasted := time.Since(began); lasted >= serverTimeout {
+				t.Errorf("timers late by %v: the session lasted for %v", late, lasted)
+			}
+		})
+	}
+}
+
+// lateEvents delays each check of the monitor.
+type lateEvents struct {
+	Events
+	late time.Duration
+}
+
+func (e lateEvents) ShouldClose() bool {
+	time.Sleep(e.late)
+	return false
 }
