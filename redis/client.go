@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net"
+	"runtime"
 	"slices"
 	"time"
 
@@ -43,12 +44,14 @@ func (t *target) client(o *goredis.Options) goredis.UniversalClient {
 }
 
 // server returns the client for one server of a RedLock. The client uses the timeouts of the
-// calls, and the pool has the driver's default size unless the URL says otherwise.
+// calls, and the pool has the driver's default size for at least two processors, unless the URL says otherwise. When a
+// server becomes slow, the retries of ballots would fill a smaller pool, and leave no connection for a renewal.
 func (t *target) server() *goredis.Client {
 	o := t.clientOptions()
 	o.DialTimeout = cmp.Or(t.driver.dialTimeout, slowDialTimeout)
 	o.Dialer = t.driverDialer(o.DialTimeout)
 	o.DialerRetries = 1
+	o.PoolSize = cmp.Or(o.PoolSize, 10*max(2, runtime.GOMAXPROCS(0)))
 	o.ReadTimeout = 0
 	o.WriteTimeout = 0
 	o.PoolTimeout = 0

@@ -202,3 +202,21 @@ func TestPostgresCallsLeaveADroppedConnection(t *testing.T) {
 		require.NoError(t, kept.Err())
 	})
 }
+
+// Slow replies make a provider patient, and leave it many idle connections. These are then dropped.
+func TestRedisHoldOutlastsDroppedConnectionsOfASlowServer(t *testing.T) {
+	onEach(t, []string{"redis"}, func(t *testing.T, _ string, d *backends.Deployment) {
+		c := connect(t, d)
+		c.delay(1100 * time.Millisecond)
+		var callers sync.WaitGroup
+		for i := range 8 {
+			callers.Go(func() { _, _ = c.NewLock(fmt.Sprint(i)).TryAcquire(t.Context()) })
+			time.Sleep(100 * time.Millisecond)
+		}
+		callers.Wait()
+		h := c.hold(t, "a")
+		c.proxies[0].Silence()
+		c.delay(0)
+		requireKept(t, lease, h)
+	})
+}

@@ -35,6 +35,7 @@ type node struct {
 	unresponsive    atomic.Bool               // the server has not replied lately, not on new connections either
 	sentSources     sync.Map                  // its keys are of type *Script; see addSources
 	lastSlowReply   atomic.Int64              // its number among the replies
+	slowRoundTrip   atomic.Int64              // how long that reply took, in ns
 	spareConns      bool                      // the client's pool is large enough for direct calls
 
 	mu          sync.Mutex
@@ -115,6 +116,7 @@ func (n *node) recordRoundTrip(took time.Duration) {
 	if took > n.maxFirstTimeout/2 {
 		n.slowUntil.Store(new(time.Now().Add(2 * n.CallTimeout())))
 		n.lastSlowReply.Store(number)
+		n.slowRoundTrip.Store(int64(took))
 	} else if number-n.lastSlowReply.Load() == quickAgain {
 		n.slowUntil.Store(nil)
 	}
