@@ -3,9 +3,11 @@
 package slowtest
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -218,5 +220,42 @@ func TestRedisHoldOutlastsDroppedConnectionsOfASlowServer(t *testing.T) {
 		c.proxies[0].Silence()
 		c.delay(0)
 		requireKept(t, lease, h)
+	})
+}
+
+// The first reply comes while the retry is on its way. If the provider used that reply, the retry could take the
+// lock again after the release, when the process has ended.
+func TestRedisLeavesNoRetryBehind(t *testing.T) {
+	onEach(t, []string{"redis"}, func(t *testing.T, _ string, d *backends.Deployment) {
+		c := connect(t, d, "timeout=20s")
+		require.NoError(t, c.hold(t, "retried").Release(t.Context()))
+		written := make(chan struct{})
+		arrived := make(chan struct{})
+		var acquires atomic.Int64
+		var firstConn atomic.Int64
+		c.proxies[0].SetHook(func(e faultproxy.Event) faultproxy.Action {
+			if e.Direction == faultproxy.Down && int64(e.Conn) == firstConn.Load() {
+				select {
+				case <-written:
+				case <-e.Closed:
+				}
+			}
+			if e.Direction == faultproxy.Up && bytes.Contains(e.Data, []byte("retried")) {
+				switch acquires.Add(1) {
+				case 1:
+					firstConn.Store(int64(e.Conn))
+				case 2:
+					close(written)
+					time.Sleep(time.Second)
+					time.AfterFunc(time.Second, func() { close(arrived) })
+				}
+			}
+			return faultproxy.Forward
+		})
+		require.NoError(t, c.hold(t, "retried").Release(t.Context()))
+		require.NoError(t, c.Close())
+		<-arrived
+		_, err := connect(t, d).NewLock("retried").TryAcquire(t.Context())
+		require.NoError(t, err)
 	})
 }

@@ -14,10 +14,19 @@ import (
 // retry. The driver's client-side cache does not serve such commands either.
 type command struct {
 	*goredis.Cmd
-	pinned     bool        // the last argument only selects the node of a cluster, and is not sent
-	redirected bool        // a node of a cluster has replied MOVED or ASK
-	withdrawn  atomic.Bool // a PING takes its place, unless the driver has written it
+	pinned     bool // the last argument only selects the node of a cluster, and is not sent
+	redirected bool // a node of a cluster has replied MOVED or ASK
+
+	first *command     // of the request, whose state applies to the commands of all its calls; nil for other commands
+	state atomic.Int32 // unwritten, written or withdrawn
 }
+
+// The states of a request. A request leaves the first state only once.
+const (
+	unwritten = iota
+	written   // the driver has read the arguments, and may have sent them
+	withdrawn // PINGs take the place of the calls
+)
 
 func newCommand(ctx context.Context, args ...any) *command {
 	return &command{Cmd: goredis.NewCmd(ctx, args...)}
@@ -39,8 +48,11 @@ func (*command) NoRetry() bool { return true }
 
 // Args implements goredis.Cmder.
 func (c *command) Args() []any {
-	if c.withdrawn.Load() {
-		return []any{"ping"}
+	if c.first != nil {
+		c.first.state.CompareAndSwap(unwritten, written)
+		if c.first.state.Load() == withdrawn {
+			return []any{"ping"}
+		}
 	}
 	args := c.Cmd.Args()
 	if c.pinned {
@@ -99,6 +111,7 @@ func newRequest(ctx context.Context, via sender, cfg *Config, asking bool, calls
 			cmd = newPinned(ctx, c.key, c.Args...)
 		}
 		r.cmds[i] = cmd
+		cmd.first = r.cmds[0]
 		if c.withSource && !clustered && !slices.Contains(load, c.sentScript()) {
 			load = append(load, c.sentScript())
 		}
