@@ -87,7 +87,7 @@ func TestNightlyDefectsAreFound(t *testing.T) {
 					{File: "core/driver/hold.go", Old: "if !leases.Passed(entry) {", New: "if leases != nil || !leases.Passed(entry) {"},
 				}, func(r Report) bool { return r.PausesUnnoticed > 0 }},
 				{"a renewal that is not answered prolongs the lease", []mutants.Edit{
-					{File: "core/internal/lease/scheduler.go", Old: "\tdefault:\n\t\te.lastErr = err\n", New: "\tdefault:\n\t\te.extend(sent)\n\t\te.lastErr = err\n"},
+					{File: "core/internal/lease/batch.go", Old: "b.reportOverdue()\n", New: "for i := range holders {\nb.record(Result{Index: i})\n}\n"},
 				}, func(r Report) bool { return r.PartitionsUnnoticed > 0 && r.PartitionOverlaps > 0 }},
 			},
 			"postgres": {
@@ -199,7 +199,7 @@ func TestNightlyDefectsAreFoundInRecovery(t *testing.T) {
 func TestNightlyDefectsFailTheCommandByALossInRecovery(t *testing.T) {
 	locktest.Nightly(t)
 	command := build(t, mutants.Edit{ // No lease is renewed.
-		File: "core/internal/lease/scheduler.go", Old: "errs = s.cfg.Renew(ctx, holders)", New: "_ = ctx",
+		File: "core/internal/lease/batch.go", Old: "s.cfg.RenewEach(ctx, holders, b.record)", New: "_ = ctx",
 	})
 	// One hold in a hundred outlasts its lease. The load is light and the rounds are many, so that some are judged.
 	cmd := exec.CommandContext(t.Context(), command, strings.Fields(
@@ -307,7 +307,7 @@ func TestNightlyDefectsAreFoundInAPartition(t *testing.T) {
 	locktest.Nightly(t)
 	program{"postgres": {
 		{"an unresponsive server never times out", []mutants.Edit{
-			{File: "postgres/internal/session/monitor.go", Old: "\tcase due > 0:\n\t\treturn min(due, m.interval), nil\n", New: "\tcase due > 0 || m.interval > 0:\n\t\treturn m.interval, nil\n"},
+			{File: "postgres/internal/session/monitor.go", Old: "due := m.replyDue()", New: "due := m.replyDue().Add(time.Hour)"},
 			{File: "postgres/internal/holds/claim.go", Old: "return c.session.Confirm()", New: "return nil"},
 		}, func(r Report) bool { return r.PartitionsUnnoticed > 0 }},
 	}}.find(t, Config{For: 3 * time.Second, CutOffEvery: 100 * time.Millisecond})
