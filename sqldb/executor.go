@@ -182,12 +182,16 @@ func (e *executor) runOnce(ctx context.Context, kind requestKind, f func(session
 		return f(c)
 	}
 	discard := false
+	began := time.Now()
 	defer func() {
 		needsRollback := err != nil && (kind == transaction || kind == creating)
 		if discard = discard || e.address.needsRoom() || e.needsNewConn(err) || needsRollback; discard {
 			discardConn(conn)
 		}
 		replied := err == nil || codeOf(err) != ""
+		if replied {
+			e.pool.noteReply(time.Since(began))
+		}
 		reusable := !discard && replied
 		spare := reusable && !record.IsRenewal(ctx) // A renewal may need its connection for a second request.
 		if !spare || !e.pool.offerToRenewal(conn) {

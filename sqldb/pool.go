@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core/record"
@@ -25,6 +26,7 @@ type pool struct {
 	remote  bool // the connections go over a network
 	private bool // the program has no access to db, so its limit stays
 	prober  prober
+	slow    atomic.Bool // the last reply of a remote server took slowReply or more
 
 	mu       sync.Mutex
 	holds    int            // calls of reserve that were not undone
@@ -167,6 +169,12 @@ func (p *pool) finish(ctx context.Context, req *connRequest, conn *sql.Conn, err
 	return nil, cmp.Or(p.exhausted(), err)
 }
 
+// slowReply is the round trip from which the pool reserves a connection even of a *sql.DB without a limit.
+const slowReply = 500 * time.Millisecond
+
+// noteReply records how long a request has taken on its connection.
+func (p *pool) noteReply(took time.Duration) { p.slow.Store(p.remote && took >= slowReply) }
+
 // put takes back a connection that get returned. A connection that may be broken is not reusable,
 // and goes back to the *sql.DB, which checks it.
 func (p *pool) put(conn *sql.Conn, reusable bool) {
@@ -194,9 +202,10 @@ func (p *pool) put(conn *sql.Conn, reusable bool) {
 func (p *pool) keep(conn *sql.Conn, limit int) bool {
 	oldest := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.blocked })
 	next := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.blocked && req.renewal })
+	alwaysAtHand := limit == 0 && !p.slow.Load() // A slow server leaves a renewal no time for a ping or a login.
 	switch {
 	case next >= 0:
-	case p.holds == 0 || limit <= 1 || p.reserved != nil: // Without a limit there is always a connection.
+	case p.holds == 0 || limit == 1 || alwaysAtHand || p.reserved != nil:
 		return false
 	case oldest < 0:
 		p.reserved = conn

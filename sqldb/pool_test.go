@@ -139,3 +139,23 @@ func TestABurstAbortsNoLogin(t *testing.T) {
 		}
 	})
 }
+
+func TestPoolWithoutALimitReservesOnlyWhileTheServerIsSlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := sql.OpenDB(slowConnector{})
+		defer db.Close()
+		p := &pool{db: db, remote: true}
+		p.reserve()
+		for _, took := range []time.Duration{time.Millisecond, time.Second, time.Millisecond} {
+			conn, err := p.get(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			p.noteReply(took)
+			p.put(conn, true)
+			if reserved := db.Stats().InUse == 1; reserved != (took == time.Second) {
+				t.Errorf("after a reply in %v, a connection is reserved: %v", took, reserved)
+			}
+		}
+	})
+}

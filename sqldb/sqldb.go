@@ -18,7 +18,7 @@
 // The program may use the *sql.DB too. If SetMaxOpenConns limits it to 2 or more, each provider keeps
 // one connection for renewals while it holds or waits for anything, and raises the limit by one for that
 // time. A limit that the program sets meanwhile counts as its new share from the provider's next request, unless it
-// equals the raised one.
+// equals the raised one. Without a limit, a provider keeps a connection only while the server is slow.
 // SetConnMaxLifetime applies to the reserved connection once the provider has returned it.
 //
 // The provider asks the *sql.DB for that connection like a query of the program: at first, and again if it
