@@ -252,6 +252,8 @@ func markDone(held context.Context, h Handle, slot time.Time) error {
 	if err := outlastRefusal(ctx, func() error { return writeDone(ctx, h, slot) }); err != nil {
 		if errors.Is(err, ErrLost) {
 			err = &afterWorkError{withoutName(err)}
+		} else if errors.Is(err, context.Canceled) && !errors.Is(err, ErrUnavailable) { // by the time limit of afterRun
+			err = fmt.Errorf("%w: %w", ErrUnavailable, withoutName(err))
 		}
 		unrecorded := &afterWorkError{errors.New("the job was done, but that could not be recorded, so it may run again")}
 		return &Error{Op: "once", Name: h.Name(), Err: fmt.Errorf("%w: %w", unrecorded, withoutName(err))}
