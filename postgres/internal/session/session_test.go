@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,7 +18,8 @@ import (
 type testSession struct {
 	*scripted.Server
 	session *Session
-	ended   func() // or nil
+	ended   func()       // or nil
+	late    atomic.Int64 // delays each check of the monitor, in ns
 }
 
 func (s *testSession) Ended(error) {
@@ -30,7 +32,10 @@ func (*testSession) Stalled() {}
 
 func (*testSession) Notified(int64) {}
 
-func (*testSession) ShouldClose() bool { return false }
+func (s *testSession) ShouldClose() bool {
+	time.Sleep(time.Duration(s.late.Load()))
+	return false
+}
 
 // start returns a session whose server may delay its replies indefinitely.
 func start(t *testing.T) *testSession {

@@ -85,24 +85,11 @@ func TestLateMonitorEndsTheSessionBeforeTheServerFreesItsLocks(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s, _ := startLate(t, 0, 0)
 			began := time.Now()
-			synctest.Wait()
-			s.events = lateEvents{s.events, late}
-			synctest.Wait()
+			s.events.(*testSession).late.Store(int64(late))
 			<-s.Done()
 			if lasted := time.Since(began); lasted >= serverTimeout {
 				t.Errorf("timers late by %v: the session lasted for %v", late, lasted)
 			}
 		})
 	}
-}
-
-// lateEvents delays each check of the monitor.
-type lateEvents struct {
-	Events
-	late time.Duration
-}
-
-func (e lateEvents) ShouldClose() bool {
-	time.Sleep(e.late)
-	return false
 }
