@@ -134,7 +134,7 @@ func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
 	p.keepTokens = sync.OnceValue(func() *wire.Script { return d.Unguarded("lock_keep_tokens") })
 	var err error
 	if p.Servers, err = wire.NewDeployment(client, wire.Config{
-		Timeout: cfg.Timeout, ReleaseTimeout: cfg.ReleaseTimeout, Latency: cfg.Latency,
+		Timeout: cfg.Timeout, ReleaseTimeout: cfg.ReleaseTimeout, Latency: cfg.Latency, Lease: cfg.Lease,
 		Replicas: cfg.ReplicaAcks, ReplicaTimeout: cfg.ReplicaTimeout,
 		Merger: script.Merger{Script: p.lock.Merged}, Adapter: &p.settings, OnLateRequest: p.lateRequests.add,
 	}); err != nil {
