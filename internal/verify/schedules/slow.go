@@ -32,6 +32,9 @@ func (sim *simulation) maxReplyDelay() time.Duration {
 	if sim.Backend.usesRecords() {
 		return sim.lease() / 7 / time.Duration(sim.plan.nodes)
 	}
+	if sim.Backend == RedLock { // A hand-over takes three round trips, which must fit into half of the lease.
+		return sim.lease() / 7
+	}
 	return sim.lease() / 5
 }
 

@@ -26,7 +26,7 @@ func slownessOf(backend string) (slowness, bool) {
 	const onRecords = lease / 7 / slowProcesses
 	s, ok := map[string]slowness{
 		"redis":          {"redis", lease / 5},
-		"redlock":        {"redlock", lease / 5},
+		"redlock":        {"redlock", lease / 7},
 		"etcd":           {"etcd", lease / 5},
 		"postgres":       {"postgres", lease / 5},
 		"sqldb":          {"mysql", onRecords},
