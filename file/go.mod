@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270102094623-8ae654b93bc5
+	github.com/distlock/distlock-go/core v0.0.0-20270102162028-4dfab9d3fd5a
 	golang.org/x/sys v0.30.0
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/mongodb
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270102094623-8ae654b93bc5
+	github.com/distlock/distlock-go/core v0.0.0-20270102162028-4dfab9d3fd5a
 	go.mongodb.org/mongo-driver/v2 v2.10.1
 )
 

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270102094623-8ae654b93bc5
+require github.com/distlock/distlock-go/core v0.0.0-20270102162028-4dfab9d3fd5a
