@@ -171,7 +171,6 @@ nightly-released:
 nightly-upgrades:
 	@$(MAKE) test-nightly PKG=$(INTEG)/upgradetest PARTFLAGS='-skip "^($(RELEASED)|$(EVERYWHERE))"'
 
-# Each release adds about five minutes.
 nightly-upgrades-backends:
 	@$(MAKE) test-nightly PKG=$(INTEG)/upgradetest PARTFLAGS='-run ^$(EVERYWHERE)'
 

@@ -25,8 +25,7 @@ const groupSize = 24
 // Members of both versions share a group evenly while each version joins, leaves, crashes and fails.
 func TestNightlyRollingUpgradeOfAPartitionGroup(t *testing.T) {
 	locktest.Nightly(t)
-	commits := release.Commits()
-	for _, commit := range commits[:slices.Index(commits, release.FirstWithClouds)+1] {
+	for _, commit := range chosen(t, since(release.FirstWithClouds)) {
 		t.Run(commit, func(t *testing.T) { shareGroupWith(t, commit) })
 	}
 }

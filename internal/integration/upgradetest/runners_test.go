@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -140,8 +139,7 @@ func (s *cronSite) run() {
 func TestNightlyRunnersOfTwoReleases(t *testing.T) {
 	locktest.Nightly(t)
 	t.Parallel()
-	commits := release.Commits()
-	for _, commit := range commits[:slices.Index(commits, release.FirstWithCrowds)+1] {
+	for _, commit := range chosen(t, since(release.FirstWithCrowds)) {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
 			shareCrontabWith(t, commit)

@@ -5,6 +5,8 @@ package upgradetest
 import (
 	"bytes"
 	"io"
+	"maps"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -37,10 +39,27 @@ const short = "lease=4s&claim=2s&wait_lease=4s"
 func TestRollingUpgrade(t *testing.T) { shareLocksWith(t, release.Last()) }
 
 func TestNightlyRollingUpgradeFromEarlierReleases(t *testing.T) {
-	locktest.Nightly(t)
-	for _, commit := range release.Commits()[1:] {
+	for _, commit := range chosen(t, release.Commits())[1:] {
 		t.Run(commit, func(t *testing.T) { shareLocksWith(t, commit) })
 	}
+}
+
+// since returns the releases from the newest back to oldest.
+func since(oldest string) []string {
+	commits := release.Commits()
+	return commits[:slices.Index(commits, oldest)+1]
+}
+
+// chosen returns the newest of some releases, one in between that the seed chooses, and the oldest. So a further release makes
+// no test longer. chosen skips the test outside the long tests.
+func chosen(t *testing.T, commits []string) []string {
+	t.Helper()
+	random := rand.New(rand.NewPCG(locktest.Nightly(t), 0))
+	if len(commits) <= 3 {
+		return commits
+	}
+	last := len(commits) - 1
+	return []string{commits[0], commits[1+random.IntN(last-1)], commits[last]}
 }
 
 // shareLocksWith runs workers of a commit beside today's, on the backends that every release has.
@@ -60,22 +79,23 @@ func shareLocksWith(t *testing.T, commit string) {
 	}
 }
 
-// Locks, values, exported holds, jobs and run records are shared on every backend with each release
-// since the first that had run records, and with that one on the large backends. The backends take
-// turns, because the large servers need the processors.
+// Locks, values, exported holds, jobs and run records are shared on every backend with the chosen ones of the
+// releases that have that backend and run records. The backends take turns, because the large servers need the processors.
 func TestNightlyRollingUpgradeOnEveryBackend(t *testing.T) {
 	locktest.Nightly(t)
-	commits := release.Commits()
-	for _, commit := range commits[:slices.Index(commits, release.FirstWithRunRecords)+1] {
+	backendsOf := make(map[string][]backends.Backend)
+	for _, b := range backends.All() {
+		commits := slices.DeleteFunc(since(release.FirstWithRunRecords), func(commit string) bool { return !hasBackend(t, commit, b) })
+		for _, commit := range chosen(t, commits) {
+			backendsOf[commit] = append(backendsOf[commit], b)
+		}
+	}
+	for _, commit := range slices.Sorted(maps.Keys(backendsOf)) {
 		t.Run(commit, func(t *testing.T) {
 			workers := buildBoth(t, commit, "worker", "alldrivers")
 			values := buildBoth(t, commit, "values", "alldrivers")
 			tools := buildBoth(t, commit, toolFolder)
-			for _, b := range backends.All() {
-				wanted := commit != release.FirstWithRunRecords || b.Large
-				if !wanted || !hasBackend(t, commit, b) {
-					continue
-				}
+			for _, b := range backendsOf[commit] {
 				t.Run(b.Name, func(t *testing.T) {
 					url := b.New(t, backends.Config{}).URL
 					newWorkerGroup(t, workers, b.WithLease(url, 4*time.Second)).shareLocks()

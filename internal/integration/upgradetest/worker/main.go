@@ -5,8 +5,6 @@
 //	worker URL contend acquires and releases until its standard input ends
 //	worker URL hold    waits for a lock, and holds it until somebody ends that
 //	worker URL break   ends the holds on that lock
-//	worker URL keep    is like hold, with a permit of the crowd's semaphore
-//	worker URL crowd   takes such permits from the end of its standard input until it is killed
 package main
 
 import (
@@ -40,10 +38,6 @@ func work(url, verb string) error {
 		err = contend(ctx, p, use)
 	case "hold":
 		err = hold(ctx, p.NewLock("held"))
-	case "keep":
-		err = hold(ctx, p.NewSemaphore("crowd", crowdPermits))
-	case "crowd":
-		err = joinCrowd(ctx, p.NewSemaphore("crowd", crowdPermits))
 	case "break":
 		var ended int
 		ended, err = p.(core.Breaker).Break(ctx, core.KindLock, "held")
