@@ -30,7 +30,10 @@ func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	if c.invalid != nil {
 		return nil, c.invalid
 	}
-	return c.queue.Try(ctx, &c.object)
+	ctx, cancel := c.object.Pool.LimitCall(ctx)
+	defer cancel()
+	claim, err := c.queue.Try(ctx, &c.object)
+	return claim, holds.CallError(ctx, err)
 }
 
 // Wait implements driver.Queuer.

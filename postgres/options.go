@@ -70,7 +70,8 @@ type Options struct {
 
 	// PingInterval is how long a connection may be idle before it is pinged, and PingTimeout is how
 	// long any reply may take. When both have passed, the holds of the connection are lost. The sum
-	// may be two thirds of ServerTimeout. Defaults: 2 s, and the rest of those two thirds, which is 8 s.
+	// may be two thirds of ServerTimeout. Defaults: 2 s, and the rest of those two thirds, which is 8 s, and at least 3 s.
+	// However long that default is, a try or a release without a deadline ends after 3 s + ConnectTimeout.
 	//
 	// After 200 ms without a reply, or a fifteenth of a PingTimeout that is set, a new connection is opened. If the old one is
 	// still silent by then, attempts move to the new one.

@@ -205,6 +205,22 @@ func TestPostgresCallsLeaveADroppedConnection(t *testing.T) {
 	})
 }
 
+// No new connection works either. The session outlasts the calls.
+func TestPostgresCallsEndInAnOutage(t *testing.T) {
+	onEach(t, []string{"postgres"}, func(t *testing.T, _ string, d *backends.Deployment) {
+		c := connect(t, d, "server_timeout=5m", "connect_timeout=5")
+		released := c.hold(t, "a")
+		kept := c.hold(t, "b")
+		c.proxies[0].BlackHole()
+		defer c.proxies[0].Close()
+		_, err := c.NewLock("c").TryAcquire(context.Background())
+		require.ErrorIs(t, err, core.ErrUnavailable)
+		require.NotErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorIs(t, released.Release(context.Background()), core.ErrUnavailable)
+		require.NoError(t, kept.Err())
+	})
+}
+
 // Slow replies make a provider patient, and leave it many idle connections. These are then dropped.
 func TestRedisHoldOutlastsDroppedConnectionsOfASlowServer(t *testing.T) {
 	onEach(t, []string{"redis"}, func(t *testing.T, _ string, d *backends.Deployment) {

@@ -61,9 +61,11 @@ func (c *Claim) Watch(lost func(error)) {
 // costs the other holds of the session, but leaves no lock behind.
 func (c *Claim) Release(ctx context.Context) error {
 	c.sendUnlock(ctx, false)
+	ctx, cancel := c.pool.LimitCall(ctx)
+	defer cancel()
 	o := &c.op
 	if err := c.awaitUnlock(ctx); err != nil && !o.Finished() {
-		return err
+		return CallError(ctx, err)
 	}
 	switch {
 	case o.Err == nil && unlocked(o):
@@ -118,6 +120,8 @@ func (c *Claim) ReleaseAndClaim(ctx context.Context, next driver.Claimer) (drive
 		return nil, c.Release(ctx)
 	}
 	c.sendUnlock(ctx, true)
+	ctx, cancel := c.pool.LimitCall(ctx)
+	defer cancel()
 	successor := func() (*Claim, error) {
 		if !c.op.Granted() {
 			return nil, core.ErrNotAcquired
