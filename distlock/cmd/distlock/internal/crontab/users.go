@@ -3,6 +3,7 @@ package crontab
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -25,9 +26,17 @@ func (p *parser) hasUserColumn(command string) bool {
 	if !p.bareWord.MatchString(word) || isBuiltin(word) {
 		return false
 	}
+	if p.User != "" && p.hasRelativePath() { // The program may be below that user's home.
+		return false
+	}
 	isOnlyAUser := rest != "" && rest[0] != '-' && p.hasUser(word) && !p.Host.HasProgram(word, p.values["PATH"])
 	isRootOfASystemFile := word == "root" && p.User == ""
 	return isRootOfASystemFile || isOnlyAUser
+}
+
+// hasRelativePath reports whether the file's PATH has a directory that depends on where a job runs.
+func (p *parser) hasRelativePath() bool {
+	return slices.ContainsFunc(filepath.SplitList(p.values["PATH"]), func(dir string) bool { return !filepath.IsAbs(dir) })
 }
 
 // foundUserColumn reports whether the lines that were read show a column of users. A user's own file normally has none,

@@ -29,6 +29,7 @@ func TestColumnOfUsersInAUsersOwnFile(t *testing.T) {
 		"a path, --system":     {"app", "@daily /bin/id -un", true, "", "leave out --system"},
 		"one stray line":       {"app", "@daily root id\n@daily id", false, "app: root id;app: id;", "line 1: root is a user"},
 		"a program named root": {"app", "@daily root -b", false, "app: root -b;", "root is not in PATH"},
+		"a relative PATH":      {"app", "PATH=bin\n@daily app id", false, "app: app id;", "app is not in PATH"},
 		"a program":            {"node", "@daily node id", false, "node: node id;", "if the user is meant, remove that word"},
 		"a program, --system":  {"node", "@daily node id", true, "node: id;", "[]"},
 		"another's program":    {"app", "@daily node id", false, "app: node id;", "[]"},
