@@ -151,8 +151,23 @@ func (s session) write(ctx context.Context, text string, args ...any) (r record.
 	return r, done && err == nil, err
 }
 
-// batchSize is the maximum number of records in one statement.
-const batchSize = 64
+// batchSize is the maximum number of records in one statement. Each further statement of a renewal costs a slow
+// server a round trip, but MySQL's time for one grows with the square of its size.
+const batchSize = 256
+
+// batches splits swaps into statements. Large records get shorter ones, which stay far below MySQL's max_allowed_packet.
+func batches(swaps []record.Exchange) (all [][]record.Exchange) {
+	const maxBytes = 512 << 10
+	for len(swaps) > 0 {
+		n := 0
+		for size := 0; n < min(len(swaps), batchSize) && size < maxBytes; n++ {
+			size += len(swaps[n].Next.Value)
+		}
+		all = append(all, swaps[:n])
+		swaps = swaps[n:]
+	}
+	return all
+}
 
 // ReadAll implements [record.Batcher].
 func (s *Store) ReadAll(ctx context.Context, keys []string) (all []record.Record, err error) {
@@ -175,7 +190,7 @@ func (s *Store) ReadAll(ctx context.Context, keys []string) (all []record.Record
 // SwapAll implements [record.Batcher]. It reports false for a locked row, and does not wait for it.
 func (s *Store) SwapAll(ctx context.Context, swaps []record.Exchange) (done []bool, now time.Time, err error) {
 	swapped := make(map[string]bool, len(swaps))
-	for some := range slices.Chunk(swaps, batchSize) {
+	for _, some := range batches(swaps) {
 		if s.dialect != MySQL {
 			now, err = s.swapReturning(ctx, some, swapped)
 		} else {
