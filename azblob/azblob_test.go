@@ -270,3 +270,12 @@ func TestEndpointThatNamesTheContainer(t *testing.T) {
 		}
 	}
 }
+
+func TestReadPassesCaches(t *testing.T) {
+	_, err := mock(t, func(w http.ResponseWriter, r *http.Request) {
+		if strings.Contains(r.Header.Get("Cache-Control"), "no-cache") {
+			w.Header().Set("ETag", `"1"`)
+		}
+	}).Get(t.Context(), "a")
+	must(t, err)
+}

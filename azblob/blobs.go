@@ -97,7 +97,9 @@ func (b *blobs) MayNameBucket() bool {
 
 // Get implements bucket.Bucket.
 func (b *blobs) Get(ctx context.Context, path string) (bucket.Object, error) {
-	r, err := b.send(ctx, http.MethodGet, blobPath(path), nil, nil)
+	// With a SAS there is no header Authorization, so a proxy could otherwise remember that the blob is missing.
+	uncached := http.Header{"Cache-Control": {"no-cache, no-store"}}
+	r, err := b.send(ctx, http.MethodGet, blobPath(path), uncached, nil)
 	o := bucket.ObjectOf(r.Header)
 	if r.Status == http.StatusNotFound && errors.Is(err, bucket.ErrCondition) {
 		return o, nil

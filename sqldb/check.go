@@ -231,8 +231,11 @@ func (h *healthCheck) switchesConnection(ctx context.Context) (bool, error) {
 	if err := (session{database: h.database, conn: tx}).row(ctx, pid, &others); err != nil {
 		return false, err
 	}
+	if first == others { // If the pooler has no other connection, a further query would wait for this transaction.
+		return true, nil
+	}
 	err = h.row(ctx, pid, &second)
-	return first == others || first != second, err
+	return first != second, err
 }
 
 func (h *healthCheck) mysql(ctx context.Context) error {

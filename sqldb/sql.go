@@ -347,10 +347,17 @@ func (s *statements) updateCases(hint string, swaps []record.Exchange) (text str
 // commaList returns n copies of item, separated by commas.
 func commaList(item string, n int) string { return item + strings.Repeat(", "+item, n-1) }
 
+// unsharedSelect begins each query on MySQL. Without its comment, Vitess replies with the result of an equal query
+// that has begun earlier. An old row refuses a free lock, and an old clock starts a lease that is shorter than its holder believes.
+const unsharedSelect = `SELECT /*vt+ CONSOLIDATOR=disabled */ `
+
 // prepare returns a statement and its arguments in the form that the database needs. For MySQL the
 // arguments are written into the text, because its drivers would send two more requests for a statement
 // that has arguments. They are numbers and hexadecimal digits, so there is nothing to escape.
 func (d Dialect) prepare(text string, args []any) (string, []any) {
+	if rest, reads := strings.CutPrefix(text, "SELECT "); reads && d == MySQL {
+		text = unsharedSelect + rest
+	}
 	if d == SQLite || len(args) == 0 {
 		return text, args
 	}

@@ -35,6 +35,19 @@ func TestCheckFindsPooler(t *testing.T) {
 	require.Equal(t, "no", r.Facts["pooler"])
 }
 
+func TestCheckFindsAPoolerWithOneConnection(t *testing.T) {
+	t.Parallel()
+	pooler := testenv.NewPgBouncer(t, testenv.PgBouncerConfig{
+		Upstream: testenv.NewPostgres(t, testenv.PostgresConfig{}), Mode: "transaction", Settings: map[string]string{"default_pool_size": "1"},
+	})
+	p, err := openProvider("postgres "+pooler.URL()+"&default_query_exec_mode=exec", nil)
+	require.NoError(t, err)
+	defer p.Close()
+	r, err := core.Checker(p).Check(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, "yes, of transactions", r.Facts["pooler"])
+}
+
 func TestCheckNamesAColumnOfNamesThatIsNotBytea(t *testing.T) {
 	t.Parallel()
 	db, dialect, err := Open(sourceOf(t, "postgres"))

@@ -1,0 +1,41 @@
+package sqldbtest
+
+import (
+	"bytes"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/internal/testenv"
+	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
+)
+
+// Vitess gives a query the result of an equal one in flight, unless a comment after SELECT forbids that.
+func TestVitessMayShareNoRead(t *testing.T) {
+	t.Parallel()
+	server := testenv.NewMariaDB(t, testenv.MariaDBConfig{})
+	proxy := faultproxy.New(t, server.Addr())
+	var reads atomic.Int64
+	proxy.SetHook(func(e faultproxy.Event) faultproxy.Action {
+		if _, query, ok := bytes.Cut(e.Data, []byte("\x00\x03SELECT ")); ok && e.Direction == faultproxy.Up {
+			reads.Add(1)
+			assert.Regexp(t, `^/\*vt\+ CONSOLIDATOR=disabled \*/`, string(query))
+		}
+		return faultproxy.Forward
+	})
+	p, err := openProvider("mysql "+strings.Replace(server.DSN(), server.Addr(), proxy.Addr(), 1), nil)
+	require.NoError(t, err)
+	defer p.Close()
+	h, err := p.NewLock("a").Acquire(t.Context())
+	require.NoError(t, err)
+	_, err = core.ReadValue(t.Context(), p.NewLock("a"))
+	require.NoError(t, err)
+	_, err = core.List(t.Context(), p, "")
+	require.NoError(t, err)
+	require.NoError(t, h.Release(t.Context()))
+	require.Greater(t, reads.Load(), int64(2))
+}
