@@ -31,7 +31,9 @@ const (
 	codeDocumentValidationFailure = 121
 	codeMajorityReadsNotEnabled   = 148
 	codeCommandNotSupportedOnView = 166
+	codeNotImplemented            = 238
 	codeNoQueryExecutionPlans     = 291
+	codeDocumentDBLacksFeature    = 303 // MongoDB has this number for another error
 	codeAPIStrictError            = 323
 	codeMechanismUnavailable      = 334
 	codeAtlasError                = 8000 // the proxy of the shared tiers has one code for all errors
@@ -54,6 +56,14 @@ func isAtlasError(err error, text string) bool {
 
 func isUnauthorized(err error) bool {
 	return hasCode(err, codeUnauthorized) || isAtlasError(err, "not allowed")
+}
+
+// lacksFeature reports whether a server that imitates MongoDB has refused a part of a command.
+func lacksFeature(err error) bool {
+	if hasCode(err, codeDocumentDBLacksFeature) {
+		return strings.Contains(err.Error(), "not supported")
+	}
+	return hasCode(err, codeNotImplemented)
 }
 
 // classify adds the class and the fix to an error of the driver, and hides the secrets of the URL. err may be nil.
@@ -79,6 +89,9 @@ func (s *store) classify(err error) error {
 		fix = "check the names of the database and the collection; the locks need an ordinary collection without a validator"
 	case hasCode(err, codeCommandNotFound, codeCommandNotSupported, codeInvalidOptions, codeMajorityReadsNotEnabled):
 		class, fix = core.Unsupported, "the locks need an ordinary collection on MongoDB 4.4.2 or later, with majority reads"
+	case lacksFeature(err):
+		class = core.Unsupported
+		fix = "use MongoDB 4.4.2 or later, or another backend; this server lacks a feature that the locks need"
 	case hasCode(err, codeNotWritablePrimary):
 		class, fix = core.NotReady, "unless an election is running, connect to the whole replica set, without directConnection"
 	case replied && !mongo.IsNetworkError(err), errors.Is(err, context.Canceled), driver.IsPermanent(err):

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"go.mongodb.org/mongo-driver/v2/mongo"
+
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 )
@@ -38,5 +40,18 @@ func TestOneUntrustedMemberIsTransient(t *testing.T) {
 		"{ Addr: a:27017, Type: Unknown, Last error: x509: certificate has expired }, { Addr: b:27017, Type: RSSecondary }, ] }")
 	if err = new(store).classify(err); driver.IsPermanent(err) {
 		t.Errorf("%v is permanent", err)
+	}
+}
+
+func TestLackingFeatureIsUnsupported(t *testing.T) {
+	for reply, lacking := range map[*mongo.CommandError]bool{
+		{Code: 303, Message: "Feature not supported: $$NOW"}: true,
+		{Code: 238, Message: "fields is not implemented"}:    true,
+		{Code: 303, Message: "another error of MongoDB"}:     false,
+	} {
+		e := core.Explain(new(store).classify(*reply))
+		if refused := e.Class == core.Unsupported && e.Fix != ""; refused != lacking {
+			t.Errorf("%v has the class %q and the fix %q", reply, e.Class, e.Fix)
+		}
 	}
 }

@@ -85,3 +85,17 @@ func TestParametersOfAURL(t *testing.T) {
 	_, err := distlock.Open(t.Context(), db+"&no_such_parameter=1")
 	require.ErrorIs(t, err, core.ErrInvalid)
 }
+
+func TestPGliteIsRefused(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	user, url := role(t, db, c, "")
+	exec(t, c, `create schema other; grant usage on schema other to public;
+		create function other.version() returns text language sql as $$select 'PostgreSQL 17.5 on wasm32-unknown-emscripten'$$`)
+	exec(t, c, "alter role "+user+" set search_path = other, pg_catalog")
+	for _, parameters := range []string{"", "&allow_pooler=true"} {
+		_, err := distlock.Open(t.Context(), url+parameters)
+		require.ErrorIs(t, err, errors.ErrUnsupported)
+		require.Contains(t, core.Explain(err).Fix, "mode=table")
+	}
+}

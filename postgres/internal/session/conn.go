@@ -131,6 +131,8 @@ func (c *Conn) setUp(ctx context.Context, proxied bool) error {
 	}
 	c.PID = uint32(pid)
 	switch {
+	case isPGlite(string(row[5])):
+		return errOneSession
 	case c.PID != c.pg.PID() && !proxied:
 		return ErrPooler
 	case string(row[1]) == "t":
@@ -148,6 +150,11 @@ func (c *Conn) setUp(ctx context.Context, proxied bool) error {
 		return c.checkExclusion(ctx, string(row[5]))
 	}
 	return nil
+}
+
+// isPGlite reports whether the result of version() is that of a server in WebAssembly, which has only one process.
+func isPGlite(version string) bool {
+	return strings.Contains(version, "PGlite") || strings.Contains(strings.ToLower(version), "emscripten")
 }
 
 // setUpAtOnce returns the row of the setup's statements, and looks for the token sequence in the same round trip.
