@@ -16,7 +16,7 @@ for i = 1, #ARGV do
   local state, register, token = KEYS[2 * i - 1], KEYS[2 * i], string.sub(ARGV[i], 3)
   local slot = read('HGET', register, token)
   local deadline = type(slot) == 'string' and read('ZSCORE', state, slot)
-  if type(deadline) == 'string' and tonumber(deadline) > now and redis.call('HGET', register, 's' .. slot) == token then
+  if (tonumber(deadline) or 0) > now and redis.call('HGET', register, 's' .. slot) == token then
     redis.call('PEXPIRE', state, math.max(redis.call('PTTL', state), @LEASE@ + 1000))
     redis.call('ZADD', state, 'XX', now + @LEASE@, slot)
     if @GUARDED@ then mirror(state, slot, now + @LEASE@) end

@@ -18,7 +18,7 @@ for i = 1, #KEYS / 2 do
   if type(deadline) == 'table' and string.sub(deadline.err, 1, 9) ~= 'WRONGTYPE' then
     redis.call('ZSCORE', state, ARGV[i])
   end
-  if type(deadline) == 'string' and tonumber(deadline) > now then
+  if (tonumber(deadline) or 0) > now then
     local left = redis.call('PTTL', state)
     if left < @LEASE@ * 2 or not written then
       redis.call('PEXPIRE', state, math.max(left, @LEASE@ * 4))

@@ -178,14 +178,12 @@ func (h *HealthCheck) CheckServer(ctx context.Context, p *Provider, c *goredis.C
 		return err
 	}
 	info, _ := call.Result.(string)
-	if h.Version = InfoField(info, "redis_version"); InfoField(info, "valkey_version") != "" {
-		h.Version = "valkey " + InfoField(info, "valkey_version")
-	}
+	h.Version = versionOf(info)
 	h.aof, h.replicas = InfoField(info, "aof_enabled"), InfoField(info, "slave0") != ""
 	h.Forgets = h.Forgets || h.aof != "1"
 	h.hasHistory = InfoField(info, "master_replid2") != ""
 	h.standalone = InfoField(info, "cluster_enabled") == "0"
-	if tooOld(InfoField(info, "redis_version")) {
+	if tooOld(h.Version) {
 		h.Warnf("the version %s is older than 6.0, with which this is tested", h.Version)
 	}
 	if role := InfoField(info, "role"); role != "" && role != "master" {
@@ -285,7 +283,18 @@ func ConfigGet(ctx context.Context, all *wire.Deployment, c *goredis.Client, nam
 	return call.Reply().Text(1), err
 }
 
-// tooOld reports whether a version is below 6.0, which is the first with ACLs.
+// versionOf returns the version in a reply to INFO. Any other program than Redis has its name in front; the version
+// of Redis that it claims says little.
+func versionOf(info string) string {
+	for _, program := range []string{"valkey", "kvrocks", "dragonfly"} {
+		if version := InfoField(info, program+"_version"); version != "" {
+			return program + " " + version
+		}
+	}
+	return InfoField(info, "redis_version")
+}
+
+// tooOld reports whether a version of Redis is below 6.0, which is the first with ACLs.
 func tooOld(version string) bool {
 	major, _, _ := strings.Cut(version, ".")
 	n, err := strconv.Atoi(major)
