@@ -7,11 +7,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"flag"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -58,13 +60,15 @@ func run(ctx context.Context, url, cases string) (passed bool, err error) {
 	}
 	fmt.Fprintf(os.Stderr, "Testing in %s. The whole suite sends about %d requests in a few minutes.\n"+
 		"Under the write limit of Cloud Storage or R2, it sends twice as many and can take an hour.\n", s.place, requests)
+	r := &report{options: s.options, untested: s.ignored, selection: cases, began: time.Now()}
 	if s.readOnly {
+		r.untested = append(r.untested, "values", "jobs")
 		fmt.Fprintln(os.Stderr, "To test values and jobs too, create the schema distlock_test, and add token_sequence=distlock_test.token to the URL.")
 	}
-	r := &report{options: s.options, selection: cases, began: time.Now()}
+	r.server = serverAt(ctx, s.endpoint)
 	if err := check(ctx, s.url, r); err != nil {
-		r.refusal = core.Explain(err).Class
-		r.print(os.Stdout)
+		r.stopped = ctx.Err() != nil
+		reportRefusal(s, r, core.Explain(err))
 		return false, err
 	}
 	log, err := os.CreateTemp("", "distlock-conformance-*.log")
@@ -84,17 +88,56 @@ func run(ctx context.Context, url, cases string) (passed bool, err error) {
 	suite.Cancel = func() error { return syscall.Kill(-suite.Process.Pid, syscall.SIGKILL) }
 	fmt.Fprintf(os.Stderr, "The log is %s. Unlike the report, it may name your hosts.\n", log.Name())
 	r.succeeded = suite.Run() == nil
+	r.stopped = ctx.Err() != nil
 	output, err := os.ReadFile(log.Name())
 	if err != nil {
 		return false, err
 	}
 	r.count(string(output))
-	fmt.Fprintf(os.Stderr, "You can now delete what is left in %s.\n\n", s.place)
+	printCleanup(s)
+	for _, warning := range r.warnings {
+		fmt.Fprintf(os.Stderr, "warning: %s\n\n", warning)
+	}
 	r.print(os.Stdout)
 	if r.succeeded && len(r.cases) == 0 {
 		return false, errors.New("no case matches; try a group such as Lock, Names or Jobs")
 	}
 	return r.passed(), context.Cause(ctx)
+}
+
+func printCleanup(s scope) {
+	if s.cleanup != "" {
+		fmt.Fprintf(os.Stderr, "To remove what is left in %s, run this with your login:\n\n    %s\n\n", s.place, s.cleanup)
+	}
+}
+
+// reportRefusal prints the report of a check that has failed.
+func reportRefusal(s scope, r *report, why core.BackendError) {
+	r.refusal = why.Class
+	switch {
+	case why.Class == core.Unsupported:
+		r.reason = s.publishable(why.Err.Error())
+		printCleanup(s)
+	case core.IsMistake(&why) && s.table != "":
+		fmt.Fprintf(os.Stderr, "If an administrator prepares %s for this login, put %s into the URL of the next run.\n\n", s.place, s.table)
+	}
+	r.print(os.Stdout)
+}
+
+// serverAt returns what the HTTP server at an endpoint calls itself, or "". The check of a bucket has no version.
+func serverAt(ctx context.Context, endpoint string) string {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodHead, endpoint, nil)
+	if err != nil || endpoint == "" {
+		return ""
+	}
+	reply, err := http.DefaultTransport.RoundTrip(request) // It follows no redirect.
+	if err != nil {
+		return ""
+	}
+	defer reply.Body.Close()
+	return reply.Header.Get("Server")
 }
 
 // check connects once, so that a wrong login fails once and not in every case.
@@ -117,6 +160,8 @@ func check(ctx context.Context, url string, r *report) error {
 	if err != nil {
 		return err
 	}
-	r.server, _, _ = strings.Cut(found.Facts["version"], " (") // A comment may name a host.
+	version, _, _ := strings.Cut(found.Facts["version"], " (") // A comment may name a host.
+	r.server = cmp.Or(version, r.server)
+	r.warnings = found.Warnings
 	return nil
 }

@@ -4,13 +4,16 @@ package main
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	goredis "github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -34,6 +37,13 @@ func TestMain(m *testing.M) {
 // conformance runs the program, which must exit with that code, and returns its report.
 func conformance(t *testing.T, url string, code int, args ...string) string {
 	t.Helper()
+	report, _ := conformanceWithNotes(t, url, code, args...)
+	return report
+}
+
+// conformanceWithNotes also returns the standard error.
+func conformanceWithNotes(t *testing.T, url string, code int, args ...string) (report, notes string) {
+	t.Helper()
 	logs := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], args...)
 	cmd.Env = append(os.Environ(), asProgram+"=1", "DISTLOCK_URL="+url, "TMPDIR="+logs)
@@ -47,7 +57,7 @@ func conformance(t *testing.T, url string, code int, args ...string) string {
 	}
 	require.NotContains(t, messages.String()+string(out), backends.Password)
 	require.NotContains(t, string(out), "127.0.0.1")
-	return string(out)
+	return string(out), messages.String()
 }
 
 func TestScopes(t *testing.T) {
@@ -60,6 +70,7 @@ func TestScopes(t *testing.T) {
 		"mongodb+srv://h/db?collection=c":         "mongodb+srv://h/db?collection=distlock_test_x",
 		"u:p@tcp(h:1)/db":                         "mysql://u:p@h:1/db?table=distlock_test_x",
 		"postgres://h/db?mode=table&table=s.t":    "postgres://h/db?mode=table&table=s.distlock_test_x",
+		"mysql://h/db?table=s.distlock_test_old":  "mysql://h/db?table=s.distlock_test_old",
 		"postgres://h/db?keys=raw":                "postgres://h/db?namespace=distlock-test-x&no_create=true&token_sequence=distlock_test_x.missing",
 		"kubernetes:?namespace=distlock-test-one": "kubernetes://?namespace=distlock-test-one",
 	} {
@@ -78,7 +89,7 @@ func TestRunStaysBelowItsPrefix(t *testing.T) {
 	d := backends.Named("s3").New(t, backends.Config{})
 	var denied atomic.Bool
 	proxy := faultproxy.StartHTTP(d.Addrs[0], func(r *http.Request) (f faultproxy.HTTPFault) {
-		if !r.URL.Query().Has("lifecycle") {
+		if asksForName := r.Method == http.MethodHead && r.URL.Path == "/"; !asksForName && !r.URL.Query().Has("lifecycle") {
 			assert.Contains(t, r.URL.Path+r.URL.Query().Get("prefix"), "distlock/test-")
 		}
 		if denied.Load() && strings.Contains(r.URL.Path, "locktest") {
@@ -93,6 +104,41 @@ func TestRunStaysBelowItsPrefix(t *testing.T) {
 	require.Contains(t, conformance(t, strings.Replace(url, "@", "x@", 1), 2), "check    denied")
 	denied.Store(true)
 	require.Contains(t, conformance(t, url, 1, "-run=Names/kinds"), "failed   Names/kinds-are-different")
+}
+
+func TestReportClaimsOnlyWhatWasTested(t *testing.T) {
+	server := testenv.NewRedis(t, testenv.RedisConfig{})
+	client := goredis.NewClient(&goredis.Options{Addr: server.Addr(), DB: 2})
+	defer client.Close()
+	require.NoError(t, client.ConfigSet(t.Context(), "maxmemory", "100mb").Err())
+	require.NoError(t, client.ConfigSet(t.Context(), "maxmemory-policy", "allkeys-lru").Err())
+	require.NoError(t, client.Set(t.Context(), "distlock:mine", 1, 0).Err())
+
+	report, notes := conformanceWithNotes(t, "redis://"+server.Addr()+"/2?max_hold=1h", 0, "-run=Names")
+	require.Contains(t, report, "passed in part WITH WARNINGS")
+	require.Contains(t, report, "untested max_hold")
+	require.Contains(t, notes, "allkeys-lru")
+
+	require.Greater(t, client.DBSize(t.Context()).Val(), int64(1))
+	require.NoError(t, server.Shell(t.Context(), regexp.MustCompile(`redis-cli .*`).FindString(notes)))
+	require.Equal(t, []string{"distlock:mine"}, client.Keys(t.Context(), "*").Val())
+}
+
+func TestRefusalNamesTheServerAndTheReason(t *testing.T) {
+	d := backends.Named("s3").New(t, backends.Config{})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Server", "Careless/1")
+		w.WriteHeader(http.StatusNotImplemented)
+	}))
+	defer proxy.Close()
+	report := conformance(t, strings.Replace(d.URL, d.Addrs[0], proxy.Listener.Addr().String(), 1), 2)
+	require.Regexp(t, `(?s)REFUSED.*Careless/1.*reason .*501`, report)
+}
+
+func TestReasonHasNothingPrivate(t *testing.T) {
+	s, err := newScope("mongodb://alice:hunter2@vault/billing", "x")
+	require.NoError(t, err)
+	require.Equal(t, "… on … (…) lacks $$NOW in … at … or …", s.publishable(`alice on vault (billing) lacks $$NOW in "a b" at db.internal:1 or [::1]:2`))
 }
 
 // Each process of the suite gets a request that is never answered, and that ends with the process.
@@ -111,10 +157,13 @@ func TestNightlyStoppedRunEndsItsProcesses(t *testing.T) {
 	defer proxy.Close()
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), asProgram+"=1", "DISTLOCK_URL="+strings.Replace(d.URL, d.Addrs[0], proxy.Addr(), 1), "TMPDIR="+t.TempDir())
+	var report strings.Builder
+	cmd.Stdout = &report
 	require.NoError(t, cmd.Start())
 	assert.Eventually(t, func() bool { return pending.Load() > 3 }, 2*time.Minute, 10*time.Millisecond)
 	require.NoError(t, cmd.Process.Signal(os.Interrupt))
 	require.ErrorContains(t, cmd.Wait(), "exit status 2")
+	require.Contains(t, report.String(), "conformance: stopped")
 	require.Eventually(t, func() bool { return pending.Load() == 0 }, time.Minute, 100*time.Millisecond)
 }
 
@@ -135,7 +184,7 @@ func TestNightlyWholeSuiteSendsWhatItAnnounces(t *testing.T) {
 	var sent atomic.Int64
 	proxy := faultproxy.StartHTTP(d.Addrs[0], func(r *http.Request) faultproxy.HTTPFault {
 		sent.Add(1)
-		if !r.URL.Query().Has("lifecycle") {
+		if asksForName := r.Method == http.MethodHead && r.URL.Path == "/"; !asksForName && !r.URL.Query().Has("lifecycle") {
 			assert.Contains(t, r.URL.Path+r.URL.Query().Get("prefix"), "distlock/test-")
 		}
 		return faultproxy.HTTPFault{}

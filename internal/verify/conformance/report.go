@@ -16,15 +16,19 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// A report is the result of a run. It has no text of an error and no value from the URL, so users can publish it.
+// A report is the result of a run. It prints no host and no value from the URL, so users can publish it.
 type report struct {
 	backend   string          // "" if the URL could not be opened
 	server    string          // the fact "version" of the check
 	options   []string        // see scope
+	untested  []string        // options and features that the suite leaves out
+	warnings  []string        // of the check; they may name hosts, so the report only counts them
 	selection string          // the flag -run
 	began     time.Time       // of the run
 	refusal   core.ErrorClass // of the check, if that has failed
+	reason    string          // of a refusal as unsupported; see scope.publishable
 
+	stopped   bool                // by a signal
 	succeeded bool                // the suite has exited with 0
 	cases     map[string][]string // the names, by PASS, FAIL or SKIP
 }
@@ -49,20 +53,45 @@ func (r *report) count(output string) {
 
 func (r *report) passed() bool { return r.succeeded && len(r.cases["PASS"]) > 0 }
 
+// verdict returns the result in a few words, which claim no more than was tested.
+func (r *report) verdict() string {
+	switch {
+	case r.stopped:
+		return "stopped"
+	case r.refusal == core.Unsupported:
+		return "REFUSED"
+	case !r.passed():
+		return "FAILED"
+	}
+	verdict := "passed"
+	if len(r.untested) > 0 || r.selection != "" {
+		verdict += " in part"
+	}
+	if len(r.warnings) > 0 {
+		verdict += " WITH WARNINGS"
+	}
+	return verdict
+}
+
 func (r *report) print(w io.Writer) {
 	const maxNames = 20
-	verdict := "FAILED"
-	if r.passed() {
-		verdict = "passed"
-	}
-	fmt.Fprintf(w, "distlock conformance: %s after %v\n", verdict, time.Since(r.began).Round(time.Second))
+	fmt.Fprintf(w, "distlock conformance: %s after %v\n", r.verdict(), time.Since(r.began).Round(time.Second))
 	fmt.Fprintf(w, "commit   %.12s, %s %s/%s\n", commit(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
-	fmt.Fprintf(w, "backend  %s, server %.60q\n", cmp.Or(r.backend, "unknown"), r.server)
+	fmt.Fprintf(w, "backend  %s, server %.60q\n", cmp.Or(r.backend, "unknown"), cmp.Or(r.server, "unknown; please add its name and version"))
 	if r.cases == nil { // The parameters of a wrong URL may be parts of a password.
-		fmt.Fprintf(w, "check    %s\n", cmp.Or(r.refusal, "failed"))
+		fmt.Fprintf(w, "check    %s\n", cmp.Or(r.refusal, "did not finish"))
+		if r.reason != "" {
+			fmt.Fprintf(w, "reason   %.300q\n", r.reason)
+		}
 		return
 	}
 	fmt.Fprintf(w, "options  %s\n", cmp.Or(strings.Join(r.options, " "), "none"))
+	if len(r.untested) > 0 {
+		fmt.Fprintf(w, "untested %s\n", strings.Join(r.untested, " "))
+	}
+	if len(r.warnings) > 0 {
+		fmt.Fprintf(w, "warnings %d of \"distlock doctor\", printed above; no case tests their risks\n", len(r.warnings))
+	}
 	if r.selection != "" {
 		fmt.Fprintf(w, "only     %s\n", r.selection)
 	}

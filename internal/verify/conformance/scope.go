@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -22,6 +23,11 @@ type scope struct {
 	url      string   // with secrets
 	place    string   // where the suite writes, for the user
 	options  []string // the names of the user's parameters
+	ignored  []string // the names of those that the suite leaves out
+	cleanup  string   // see cleanupCommand
+	table    string   // the parameter that names the test's table or collection, or ""
+	endpoint string   // of a bucket's server, if the URL names one
+	private  []string // the parts of the URL, which no report may have
 	readOnly bool     // PostgreSQL has no schema in which the suite may store values
 }
 
@@ -48,6 +54,9 @@ func newScope(url, id string) (s scope, err error) {
 	}
 	// The first two would leave the namespace. The others make cases fail on a sound server.
 	for _, name := range []string{"raw_names", "keys", "no_create", "require_token", "failover", "quarantine", "max_hold"} {
+		if u.Query.Has(name) {
+			s.ignored = append(s.ignored, name)
+		}
 		u.Query.Del(name)
 	}
 	s.options = slices.DeleteFunc(slices.Sorted(maps.Keys(u.Query)), u.Sensitive)
@@ -63,9 +72,60 @@ func newScope(url, id string) (s scope, err error) {
 		}
 	}
 	s.place, err = move(u, id)
+	if err != nil {
+		return s, err
+	}
+	s.cleanup = cleanupCommand(u)
+	s.endpoint = u.Query.Get("endpoint")
+	s.private = partsOf(u)
+	for _, name := range []string{"table", "collection"} {
+		if u.Query.Has(name) {
+			s.table = name + "=" + u.Query.Get(name)
+		}
+	}
 	s.readOnly = u.Query.Has("no_create")
 	s.url = u.Encode()
-	return s, err
+	return s, nil
+}
+
+// partsOf returns the names and values in a URL.
+func partsOf(u *lockurl.URL) []string {
+	password, _ := u.User.Password()
+	parts := append([]string{u.User.Username(), password, u.Path}, u.Hosts...)
+	for _, values := range u.Query {
+		parts = append(parts, values...)
+	}
+	return parts
+}
+
+// publishable returns the first line of an error without the words of the URL, and without what looks like an address, a path or a quoted name.
+func (s scope) publishable(text string) string {
+	text, _, _ = strings.Cut(text, "\n")
+	text = regexp.MustCompile(`"[^"]*"|'[^' ]*'|\S*[/@=]\S*|\S*[\w:][.:]\w\S*`).ReplaceAllString(text, "…")
+	word := regexp.MustCompile(`[\pL\d_]+`)
+	private := word.FindAllString(strings.Join(s.private, " "), -1)
+	return word.ReplaceAllStringFunc(text, func(w string) string {
+		if slices.Contains(private, w) {
+			return "…"
+		}
+		return w
+	})
+}
+
+// family returns the scheme of a URL without a variant such as +srv.
+func family(u *lockurl.URL) string {
+	name, _, _ := strings.Cut(u.Scheme, "+")
+	return name
+}
+
+// testTable returns a fresh table in the schema of the user's. A table that is named as one for tests stays, because
+// the login may be unable to create another.
+func testTable(own, id string) string {
+	nameAt := strings.LastIndexByte(own, '.') + 1
+	if strings.HasPrefix(own[nameAt:], "distlock_test") {
+		return own
+	}
+	return own[:nameAt] + "distlock_test_" + id
 }
 
 // move changes u, and describes the new place.
@@ -75,11 +135,8 @@ func move(u *lockurl.URL, id string) (place string, err error) {
 		return fmt.Sprintf("the %s %q", parameter, value)
 	}
 	namespace := cmp.Or(u.Query.Get("namespace"), "distlock") + "-test-" + id
-	table := "distlock_test_" + id
-	if schema, _, ok := strings.Cut(u.Query.Get("table"), "."); ok {
-		table = schema + "." + table
-	}
-	switch family, _, _ := strings.Cut(u.Scheme, "+"); family {
+	table := testTable(u.Query.Get("table"), id)
+	switch family(u) {
 	case "s3", "gs", "gcs", "azblob": // A policy for the user's prefix covers this one.
 		u.Path = "/" + cmp.Or(strings.Trim(u.Path, "/"), "distlock") + "/test-" + id
 		return fmt.Sprintf("the prefix %q", u.Path[1:]), nil
@@ -89,7 +146,7 @@ func move(u *lockurl.URL, id string) (place string, err error) {
 	case "dynamodb", "etcd", "etcds", "redis", "rediss", "valkey", "valkeys", "unix":
 		return set("namespace", namespace), nil
 	case "mongodb":
-		return set("collection", table), nil
+		return set("collection", testTable(u.Query.Get("collection"), id)), nil
 	case "mysql", "mariadb", "sqlite", "sqlite3":
 		return set("table", table), nil
 	case "postgres", "postgresql":
