@@ -3,6 +3,7 @@ package sqldb
 import (
 	"encoding/hex"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -347,16 +348,29 @@ func (s *statements) updateCases(hint string, swaps []record.Exchange) (text str
 // commaList returns n copies of item, separated by commas.
 func commaList(item string, n int) string { return item + strings.Repeat(", "+item, n-1) }
 
-// unsharedSelect begins each query on MySQL. Without its comment, Vitess replies with the result of an equal query
-// that has begun earlier. An old row refuses a free lock, and an old clock starts a lease that is shorter than its holder believes.
-const unsharedSelect = `SELECT /*vt+ CONSOLIDATOR=disabled */ `
+// unshared returns a statement of MySQL in a form that no proxy answers with the result of an earlier one. An old row
+// refuses a free lock, and an old clock starts a lease that is shorter than its holder believes.
+//
+// Vitess shares the results of queries in flight, unless a comment after SELECT forbids that. The caches of ProxySQL and MaxScale look for
+// the same text, so a random comment ends each read. Locking reads get none: outside a transaction no lease rests on them, and rules route them by their last words.
+func unshared(text string) string {
+	rest, isSelect := strings.CutPrefix(text, "SELECT ")
+	if isSelect {
+		text = `SELECT /*vt+ CONSOLIDATOR=disabled */ ` + rest
+	}
+	reads := isSelect || strings.HasPrefix(text, galeraSelect)
+	if !reads || strings.Contains(text, " FOR UPDATE") {
+		return text
+	}
+	return text + ` /* ` + strconv.FormatUint(rand.Uint64(), 16) + ` */`
+}
 
 // prepare returns a statement and its arguments in the form that the database needs. For MySQL the
 // arguments are written into the text, because its drivers would send two more requests for a statement
 // that has arguments. They are numbers and hexadecimal digits, so there is nothing to escape.
 func (d Dialect) prepare(text string, args []any) (string, []any) {
-	if rest, reads := strings.CutPrefix(text, "SELECT "); reads && d == MySQL {
-		text = unsharedSelect + rest
+	if d == MySQL {
+		text = unshared(text)
 	}
 	if d == SQLite || len(args) == 0 {
 		return text, args

@@ -3,6 +3,7 @@ package sqldbtest
 import (
 	"bytes"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -14,15 +15,18 @@ import (
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 )
 
-// Vitess gives a query the result of an equal one in flight, unless a comment after SELECT forbids that.
-func TestVitessMayShareNoRead(t *testing.T) {
+// Vitess gives a query the result of an equal one in flight, unless a comment after SELECT forbids that. A cache needs an equal text.
+func TestNoProxyMayShareARead(t *testing.T) {
 	t.Parallel()
 	server := testenv.NewMariaDB(t, testenv.MariaDBConfig{})
 	proxy := faultproxy.New(t, server.Addr())
 	var reads atomic.Int64
+	var texts sync.Map
 	proxy.SetHook(func(e faultproxy.Event) faultproxy.Action {
 		if _, query, ok := bytes.Cut(e.Data, []byte("\x00\x03SELECT ")); ok && e.Direction == faultproxy.Up {
 			reads.Add(1)
+			_, repeated := texts.LoadOrStore(string(query), nil)
+			assert.False(t, repeated && !bytes.Contains(query, []byte("FOR UPDATE")), "%s", query)
 			assert.Regexp(t, `^/\*vt\+ CONSOLIDATOR=disabled \*/`, string(query))
 		}
 		return faultproxy.Forward
