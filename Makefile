@@ -98,7 +98,7 @@ conformance: ## The conformance suite on your own backend, in DISTLOCK_URL (CASE
 # --- Long tests. Each part must take well under 45 minutes on two cores. mutants is first, because its findings change tests.
 
 NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly-alerts nightly-integration \
-	nightly-tool nightly-released nightly-upgrades nightly-upgrades-backends nightly-failovers
+	nightly-tool nightly-released nightly-upgrades nightly-upgrades-backends nightly-failovers nightly-servers
 PROCESSORS := test-arm64 test-386 test-s390x
 LONG    ?= mutants apidiff cross model schedules year year-alerts fuzz defects defects-torture $(NIGHTLY) oldest torture-small torture-tables torture-clusters torture-clouds \
 	test-windows $(PROCESSORS) packaging packaging-binaries
@@ -129,6 +129,7 @@ SQL_TESTS   := %/addresstest/ %/fencetest/ %/postgrestest/ %/sqldbtest/
 CLUSTERS    := %/etcdtest/ %/kubernetestest/ %/mongodbtest/
 ALERT_DAYS  := "^TestNightly(NoAlertOnAHealthyDay|EachAlertFires)"
 THOUSAND    := TestNightlyRunnersOfAThousandLines
+COMPATIBLE  := TestNightlyCompatibleServers
 RELEASED    := TestNightlyReleasedTests
 EVERYWHERE  := TestNightlyRollingUpgradeOnEveryBackend
 
@@ -157,7 +158,7 @@ nightly-alerts:
 
 # This part has every package that no other part names.
 nightly-integration:
-	@$(MAKE) test-nightly PKG='$(filter-out $(SIMULATIONS) $(SQL_TESTS) $(CLUSTERS) $(FAILOVERS) %/alerttest/ %/tooltest/ %/upgradetest/,$(filter ./internal/%,$(WITH_NIGHTLY)))'
+	@$(MAKE) test-nightly PKG='$(filter-out $(SIMULATIONS) $(SQL_TESTS) $(CLUSTERS) $(FAILOVERS) %/alerttest/ %/tooltest/ %/upgradetest/,$(filter ./internal/%,$(WITH_NIGHTLY)))' PARTFLAGS='-skip "^(TestNightlyDefects|$(COMPATIBLE))"'
 	@$(MAKE) test-nightly PKG=./internal/bench/compare PARTFLAGS='-race=false -tags=alldrivers'
 
 # A thousand commands run alone: each has a session, to which Linux gives as much CPU as to all other tests together.
@@ -177,6 +178,9 @@ nightly-upgrades-backends:
 # The failovers have dozens of servers, each of which must accept a login within 4 s. So one package runs at a time.
 nightly-failovers:
 	@$(MAKE) test-nightly PKG='$(FAILOVERS)' PARTFLAGS='-p 1'
+
+nightly-servers:
+	@$(MAKE) test-nightly PKG=./internal/verify/conformance NEED=none PARTFLAGS='-v -race=false -run ^$(COMPATIBLE)'
 
 # core and sqldb have no dependencies. The suite of Kubernetes needs a server from internal.
 OLDEST ?= $(filter-out core sqldb,$(LIBRARIES)) kubernetes:internal/integration/kubernetestest

@@ -54,7 +54,7 @@
 //
 // # Where the programs come from
 //
-// The package takes the first of the following. NAME is PG, PGBOUNCER, REDIS, VALKEY, MARIADB, ETCD,
+// The package takes the first of the following. NAME is PG, PGBOUNCER, REDIS, VALKEY, MARIADB, MYSQL, ETCD,
 // KUBERNETES, MONGODB or the name of a [Program]; or HAPROXY or PATRONI, which never run in a container.
 //
 //  1. The container image in DISTLOCK_NAME_IMAGE, as in DISTLOCK_REDIS_IMAGE=redis:6.0. With

@@ -23,6 +23,9 @@ type MariaDBConfig struct {
 	// {"max_connections": "20"}.
 	Settings map[string]string
 
+	// MySQL asks for MySQL, also where there is a MariaDB.
+	MySQL bool
+
 	// InMemory is as in [PostgresConfig].
 	InMemory bool
 
@@ -43,7 +46,11 @@ func NewMariaDB(tb testing.TB, cfg MariaDBConfig) *MariaDB {
 // StartMariaDB makes a data directory and starts a server on it. The caller must
 // Close it.
 func StartMariaDB(ctx context.Context, cfg MariaDBConfig) (*MariaDB, error) {
-	loc, err := locate(ctx, mariadbProduct)
+	wanted := mariadbProduct
+	if cfg.MySQL {
+		wanted = mysqlProduct
+	}
+	loc, err := locate(ctx, wanted)
 	if err != nil {
 		return nil, err
 	}

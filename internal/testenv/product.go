@@ -83,6 +83,14 @@ var (
 		entrypoint:     []string{"pgbouncer"},
 		installHint:    "apt-get install pgbouncer, brew install pgbouncer, or set " + PgBouncerBinVar,
 	}
+	mysqlProduct = product{
+		name:         "MySQL",
+		servers:      []string{"mysqld"},
+		tools:        []string{"ibd2sdi"}, // MariaDB also has a mysqld.
+		binVar:       "DISTLOCK_MYSQL_BIN",
+		condaPackage: "mysql-server=9.6.0",
+		installHint:  "brew install mysql, or set DISTLOCK_MYSQL_BIN",
+	}
 	mariadbProduct = product{
 		name:           "MariaDB",
 		servers:        []string{"mariadbd", "mysqld"}, // MySQL has the same protocol.

@@ -194,3 +194,26 @@ func TestNightlyWholeSuiteSendsWhatItAnnounces(t *testing.T) {
 	t.Logf("%d requests", sent.Load())
 	require.InEpsilon(t, requests, sent.Load(), 0.6)
 }
+
+// These are the rows of docs/servers.md that no other test runs.
+func TestNightlyCompatibleServers(t *testing.T) {
+	locktest.Nightly(t)
+	for name, start := range map[string]func(*testing.T) (url string){
+		"MySQL":   func(t *testing.T) string { return testenv.NewMariaDB(t, testenv.MariaDBConfig{MySQL: true}).DSN() },
+		"valkey":  func(t *testing.T) string { return testenv.NewRedis(t, testenv.RedisConfig{Valkey: true}).URL() },
+		"kvrocks": func(t *testing.T) string { return "redis://" + testenv.NewKvrocks(t).Addr() },
+		"SeaweedFS": func(t *testing.T) string {
+			return "s3://" + testenv.CloudUser + ":" + testenv.CloudSecret + "@locks/?region=" + testenv.CloudRegion + "&endpoint=http://" + testenv.NewSeaweedFS(t, "locks").Addr()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			report := conformance(t, start(t), 0)
+			require.NotContains(t, report, "in part")
+			if name == "MySQL" { // Its version has no name.
+				require.NotContains(t, report, "MariaDB")
+			} else {
+				require.Contains(t, report, `server "`+name)
+			}
+		})
+	}
+}
