@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the MongoDB tests, also the nightly ones, against other versions of the server. They come
 # from conda-forge, by micromamba, and are kept in .cache/mongodb. VERSIONS="6.0 7.0" chooses
-# them, TESTFLAGS is passed on. Its versions belong in docs/backends/mongodb.md.
+# them, TESTFLAGS is passed on. Its versions belong in docs/servers.md.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 

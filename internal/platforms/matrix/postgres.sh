@@ -2,7 +2,7 @@
 # Runs the PostgreSQL tests against several versions of the server, and prints a table. A
 # version that is not installed as Debian has it comes from conda-forge, by micromamba,
 # and is kept in .cache/postgres. VERSIONS="13 18" restricts it, TESTFLAGS is passed on.
-# Its versions belong in docs/backends/postgres.md.
+# Its versions belong in docs/servers.md.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 

@@ -9,7 +9,7 @@
 #
 # It fails if a test fails or did not run, and if a server is not available, unless
 # ALLOW_MISSING=1 allows that. "In part" marks a test that was skipped, because the
-# version lacks what it is about. Its versions belong in docs/backends/redis.md.
+# version lacks what it is about. Its versions belong in docs/servers.md.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 
