@@ -7,6 +7,7 @@ import (
 	sqldriver "database/sql/driver"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"reflect"
 
 	"github.com/distlock/distlock-go/core"
@@ -32,8 +33,9 @@ func (d Dialect) fenceStatements() fenceStatements {
 			create: `CREATE TABLE IF NOT EXISTS distlock_fence (id varchar(64) PRIMARY KEY, resource varchar(255) NOT NULL, ` +
 				`lock_name varchar(255) NOT NULL, token varchar(20) NOT NULL, commits bigint NOT NULL) ENGINE=InnoDB CHARSET=ascii COLLATE=ascii_bin`,
 			raise: insert + `ON DUPLICATE KEY UPDATE token = GREATEST(token, VALUES(token)), commits = commits + 1`,
-			// A plain read would take the transaction's snapshot, before the wait for the next row.
-			read: `SELECT token FROM distlock_fence WHERE id = ? FOR UPDATE`,
+			// A plain read would take the transaction's snapshot, before the wait for the next row. The second argument is
+			// random, so that no proxy has the result in its cache; a comment would make GORM keep a prepared statement for each call.
+			read: `SELECT token FROM distlock_fence WHERE id = ? AND ? >= 0 FOR UPDATE`,
 			page: `SELECT id, commits, UNIX_TIMESTAMP() FROM distlock_fence WHERE id > ? ORDER BY id LIMIT 500`,
 		}
 	case SQLite:
@@ -135,7 +137,7 @@ func raiseFence(ctx context.Context, tx Querier, d Dialect, row driver.FenceRow)
 	if _, err := tx.ExecContext(ctx, s.raise, args...); err != nil {
 		return "", err
 	}
-	return queryToken(ctx, tx, s.read, row.ID)
+	return queryToken(ctx, tx, s.read, row.ID, rand.Int64())
 }
 
 // queryToken returns the single value of a query. It avoids QueryRowContext: if GORM cannot prepare a

@@ -352,18 +352,22 @@ func commaList(item string, n int) string { return item + strings.Repeat(", "+it
 // refuses a free lock, and an old clock starts a lease that is shorter than its holder believes.
 //
 // Vitess shares the results of queries in flight, unless a comment after SELECT forbids that. The caches of ProxySQL and MaxScale look for
-// the same text, so a random comment ends each read. Locking reads get none: outside a transaction no lease rests on them, and rules route them by their last words.
+// the same text, so each read has a random comment. At the end of the text, that comment does not defeat Vitess's cache of plans.
 func unshared(text string) string {
+	const begin = `SELECT /*vt+ CONSOLIDATOR=disabled */ `
 	rest, isSelect := strings.CutPrefix(text, "SELECT ")
-	if isSelect {
-		text = `SELECT /*vt+ CONSOLIDATOR=disabled */ ` + rest
-	}
-	reads := isSelect || strings.HasPrefix(text, galeraSelect)
-	if !reads || strings.Contains(text, " FOR UPDATE") {
+	switch {
+	case strings.HasPrefix(text, galeraSelect):
+		return text + " " + randomComment()
+	case !isSelect:
 		return text
+	case strings.Contains(rest, " FOR UPDATE"): // Proxies route such a read by its last words.
+		return begin + randomComment() + " " + rest
 	}
-	return text + ` /* ` + strconv.FormatUint(rand.Uint64(), 16) + ` */`
+	return begin + rest + " " + randomComment()
 }
+
+func randomComment() string { return `/* ` + strconv.FormatUint(rand.Uint64(), 16) + ` */` }
 
 // prepare returns a statement and its arguments in the form that the database needs. For MySQL the
 // arguments are written into the text, because its drivers would send two more requests for a statement

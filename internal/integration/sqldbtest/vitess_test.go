@@ -13,6 +13,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
+	"github.com/distlock/distlock-go/sqldb"
 )
 
 // Vitess gives a query the result of an equal one in flight, unless a comment after SELECT forbids that. A cache needs an equal text.
@@ -26,20 +27,33 @@ func TestNoProxyMayShareARead(t *testing.T) {
 		if _, query, ok := bytes.Cut(e.Data, []byte("\x00\x03SELECT ")); ok && e.Direction == faultproxy.Up {
 			reads.Add(1)
 			_, repeated := texts.LoadOrStore(string(query), nil)
-			assert.False(t, repeated && !bytes.Contains(query, []byte("FOR UPDATE")), "%s", query)
-			assert.Regexp(t, `^/\*vt\+ CONSOLIDATOR=disabled \*/`, string(query))
+			assert.False(t, repeated, "%s", query)
+			if inTransaction := bytes.Contains(query, []byte("distlock_fence")); !inTransaction {
+				assert.Regexp(t, `^/\*vt\+ CONSOLIDATOR=disabled \*/`, string(query))
+			}
 		}
 		return faultproxy.Forward
 	})
-	p, err := openProvider("mysql "+strings.Replace(server.DSN(), server.Addr(), proxy.Addr(), 1), nil)
+	db, dialect, err := Open("mysql " + strings.Replace(server.DSN(), server.Addr(), proxy.Addr(), 1) + "?interpolateParams=true")
+	require.NoError(t, err)
+	defer db.Close()
+	p, err := sqldb.New(db, dialect, nil)
 	require.NoError(t, err)
 	defer p.Close()
 	h, err := p.NewLock("a").Acquire(t.Context())
 	require.NoError(t, err)
-	_, err = core.ReadValue(t.Context(), p.NewLock("a"))
+	_, err = db.ExecContext(t.Context(), sqldb.FenceSQL(dialect))
 	require.NoError(t, err)
-	_, err = core.List(t.Context(), p, "")
-	require.NoError(t, err)
+	for range 2 {
+		_, err = core.ReadValue(t.Context(), p.NewLock("a"))
+		require.NoError(t, err)
+		_, err = core.List(t.Context(), p, "")
+		require.NoError(t, err)
+		tx, err := db.BeginTx(t.Context(), nil)
+		require.NoError(t, err)
+		require.NoError(t, sqldb.Fence(t.Context(), tx, dialect, h, "accounts"))
+		require.NoError(t, tx.Commit())
+	}
 	require.NoError(t, h.Release(t.Context()))
 	require.Greater(t, reads.Load(), int64(2))
 }
