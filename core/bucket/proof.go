@@ -321,7 +321,7 @@ const (
 
 func refuse(reason string) error {
 	return errclass.New(core.Unsupported, errors.New("locks would not be safe, because conditions do not work: the server "+reason),
-		`upgrade the server (MinIO to 2025-09-07 or later) or remove any proxy that drops or caches headers, and then run "distlock doctor"; or choose another backend`)
+		`upgrade the server or remove any proxy that drops or caches headers, and then run "distlock doctor"; or choose another backend`)
 }
 
 // testWrites tries each condition that locks need, and returns the last state of the object that it has used.

@@ -17,20 +17,24 @@ import (
 func cleanupCommand(u *lockurl.URL) string {
 	host := strings.Join(u.Hosts, ",")
 	namespace := u.Query.Get("namespace")
-	aws := "aws" + option("--endpoint-url", u.Query.Get("endpoint")) + option("--region", u.Query.Get("region"))
+	aws := "aws" + option("--endpoint-url", u.Query.Get("endpoint")) + option("--region", u.Query.Get("region")) + option("--profile", u.Query.Get("profile"))
 	switch family(u) {
 	case "s3":
 		return aws + " s3 rm --recursive " + quote("s3://"+host+u.Path+"/")
 	case "gs", "gcs":
 		return "gcloud storage rm --recursive " + quote("gs://"+host+u.Path+"/")
 	case "azblob":
-		return "az storage blob delete-batch" + option("--account-name", u.Query.Get("storage_account")) + option("--source", host) + option("--pattern", literal(u.Path[1:])+"/*")
+		return "az storage blob delete-batch" + option("--account-name", cmp.Or(u.Query.Get("storage_account"), u.User.Username())) +
+			option("--blob-endpoint", u.Query.Get("endpoint")) + option("--source", host) + option("--pattern", literal(u.Path[1:])+"/*")
 	case "file":
 		return "rm -r " + quote(u.Path)
 	case "dynamodb":
 		return fmt.Sprintf(`%[1]s dynamodb scan%[2]s --output json | jq -c --arg p %[3]s '.Items[] | select(.pk.S | startswith($p)) | {pk, sk}' | `+
 			`while read -r key; do %[1]s dynamodb delete-item%[2]s --key "$key"; done`, aws, option("--table-name", host), quote(namespace+"#"))
 	case "etcd", "etcds":
+		if family(u) == "etcds" {
+			host = "https://" + strings.Join(u.Hosts, ",https://")
+		}
 		return "etcdctl" + option("--endpoints", host) + " del --prefix " + quote(namespace+"/")
 	case "kubernetes", "k8s":
 		return "kubectl" + option("--kubeconfig", u.Query.Get("kubeconfig")) + option("--context", u.Query.Get("context")) + " delete leases --all --namespace " + quote(namespace)
@@ -45,8 +49,9 @@ func cleanupCommand(u *lockurl.URL) string {
 		if u.Query.Has("no_create") {
 			return ""
 		}
-		schema, _, _ := strings.Cut(u.Query.Get("token_sequence"), ".")
-		return "DROP SCHEMA " + identifier(schema, `"`) + " CASCADE;"
+		sequence := u.Query.Get("token_sequence")
+		schema, _, _ := strings.Cut(sequence, ".")
+		return fmt.Sprintf("DROP TABLE IF EXISTS %s.distlock_word; DROP SEQUENCE %s;", identifier(schema, `"`), identifier(sequence, `"`))
 	}
 	return redisCleanup(u)
 }
@@ -55,7 +60,7 @@ func cleanupCommand(u *lockurl.URL) string {
 func redisCleanup(u *lockurl.URL) string {
 	client := "redis-cli"
 	database := u.Query.Get("db")
-	note := ""
+	note := "  # export any password as REDISCLI_AUTH"
 	switch {
 	case family(u) == "unix":
 		client += option("-s", u.Path)
@@ -64,7 +69,7 @@ func redisCleanup(u *lockurl.URL) string {
 		client += option("-h", cmp.Or(host, u.Hosts[0])) + option("-p", port)
 	default:
 		client += " -h HOST -p PORT"
-		note = "  # on each master"
+		note += "; repeat on each master"
 	}
 	if family(u) != "unix" {
 		database = cmp.Or(database, strings.Trim(u.Path, "/"))

@@ -107,7 +107,7 @@ func run(ctx context.Context, url, cases string) (passed bool, err error) {
 
 func printCleanup(s scope) {
 	if s.cleanup != "" {
-		fmt.Fprintf(os.Stderr, "To remove what is left in %s, run this with your login:\n\n    %s\n\n", s.place, s.cleanup)
+		fmt.Fprintf(os.Stderr, "To remove what is left in %s, run this on the same server and database, with a login that may:\n\n    %s\n\n", s.place, s.cleanup)
 	}
 }
 
@@ -119,7 +119,7 @@ func reportRefusal(s scope, r *report, why core.BackendError) {
 		r.reason = s.publishable(why.Err.Error())
 		printCleanup(s)
 	case core.IsMistake(&why) && s.table != "":
-		fmt.Fprintf(os.Stderr, "If an administrator prepares %s for this login, put %s into the URL of the next run.\n\n", s.place, s.table)
+		fmt.Fprintf(os.Stderr, "If this login may not create %s, have that done, and put %s into the URL of the next run.\n\n", s.place, s.table)
 	}
 	r.print(os.Stdout)
 }

@@ -60,6 +60,8 @@ func (r *report) verdict() string {
 		return "stopped"
 	case r.refusal == core.Unsupported:
 		return "REFUSED"
+	case r.cases == nil:
+		return "NOT STARTED"
 	case !r.passed():
 		return "FAILED"
 	}
@@ -97,6 +99,9 @@ func (r *report) print(w io.Writer) {
 	}
 	failed := r.cases["FAIL"]
 	fmt.Fprintf(w, "cases    %d passed, %d failed, %d skipped as repetitions or not applicable\n", len(r.cases["PASS"]), len(failed), len(r.cases["SKIP"]))
+	if r.stopped {
+		fmt.Fprintln(w, "         these numbers are incomplete, and the log may show failures")
+	}
 	for _, name := range failed[:min(len(failed), maxNames)] {
 		fmt.Fprintf(w, "failed   %s\n", name)
 	}

@@ -37,7 +37,7 @@ var (
 	ErrNoPrivilege = sentinel(core.Denied, "the role lacks a privilege", "")
 	errNoLocks     = sentinel(core.Unsupported, "the server accepts advisory locks, but they exclude nobody", "")
 	errOneSession  = sentinel(core.Unsupported, "PGlite has one session for all clients, so its advisory locks exclude nobody",
-		"keep the locks in a table: add mode=table&default_query_exec_mode=exec to the URL of distlock.Open or the tool, and start pglite-server with -m 100")
+		"keep the locks in a table: add mode=table&default_query_exec_mode=simple_protocol to the URL of distlock.Open or the tool, and start pglite-server with -m 100")
 )
 
 func sentinel(class core.ErrorClass, text, fix string, args ...any) error {

@@ -86,6 +86,11 @@ func (m *monitor) pingIfDue() time.Duration {
 	if quiet < m.interval || s.writing {
 		return max(m.interval-quiet, m.interval/10)
 	}
+	// Behind requests that a dead network has not taken, the write can block the monitor itself.
+	config := s.conn.config
+	limit := max(config.BriefTimeout, config.ServerTimeout*2/3-s.unconfirmedFor())
+	blocked := time.AfterFunc(limit, func() { s.End(fmt.Errorf("no request could be sent for %v", limit.Round(time.Millisecond))) })
+	defer blocked.Stop()
 	s.pings++
 	s.send(&batch{sent: time.Now()}) // A Sync alone is the cheapest request that has a reply.
 	s.flush()                        // Ops may have been added during the write, and the reply may be there already.

@@ -93,3 +93,16 @@ func TestLateMonitorEndsTheSessionBeforeTheServerFreesItsLocks(t *testing.T) {
 		})
 	}
 }
+
+func TestSessionWhosePingCannotBeWrittenEndsInTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, end := net.Pipe() // It has no buffer, and nobody reads.
+		server, conn := scripted.Between(t, client, end)
+		began := time.Now()
+		config := &Config{PingInterval: 2 * time.Second, PingTimeout: 8 * time.Second, BriefTimeout: 3 * time.Second, ServerTimeout: serverTimeout}
+		<-startWith(t, config, server, conn).session.Done()
+		if lasted := time.Since(began); lasted >= serverTimeout {
+			t.Errorf("the session lasted for %v", lasted)
+		}
+	})
+}
