@@ -11,6 +11,7 @@ import (
 	"runtime/metrics"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/file/internal/flock"
 	"github.com/distlock/distlock-go/file/internal/lockdir"
+	"github.com/distlock/distlock-go/file/internal/remote"
 )
 
 // At returns the reader-writer lock on exactly that file or directory. It excludes flock(1), flock(2) and
@@ -39,6 +41,9 @@ import (
 // If the file is removed, renamed or replaced, the next process would lock another file. So the hold is lost,
 // even if the holder did that: Err and Release report it at once, and Done within two seconds. On Windows an open
 // file cannot be removed, a directory cannot be locked, and the lock keeps other opens from the file's first byte.
+//
+// On NFSv4 the hold is a lease; see the package documentation. The lock of a directory there excludes no other machine. While the
+// server is away, each result of At that is used can block one thread, so keep one for each path.
 func At(path string) core.RWLock { return AtWithMode(path, 0o600) }
 
 // AtWithMode is like [At], but creates a missing file with the permissions mode, less the umask. flock(1) uses
@@ -56,7 +61,8 @@ func AtWithMode(path string, mode fs.FileMode) core.RWLock {
 	if mode != mode.Perm() || mode&0o400 == 0 {
 		invalid = errclass.Invalid("the mode is %v; it must be permissions that let the owner read, such as 0o666", mode)
 	}
-	write := pathClaimer{engine: engine, request: flock.Exact{Path: path, Mode: mode}, invalid: invalid}
+	local := new(atomic.Bool)
+	write := pathClaimer{mount: &remote.Mount{IsLocal: local.Load, Engine: engine}, local: local, request: flock.Exact{Path: path, Mode: mode}, invalid: invalid}
 	read := write
 	read.request.Shared = true
 	return engine.NewRWLock(strings.ToValidUTF8(path, "\uFFFD"), read, write)
@@ -82,7 +88,8 @@ func absolutePath(path string) (string, error) {
 
 // A pathClaimer locks one path in one mode.
 type pathClaimer struct {
-	engine  *driver.Engine
+	mount   *remote.Mount
+	local   *atomic.Bool // the last file that was locked was on a local disk
 	request flock.Exact
 	invalid error // what every attempt returns
 }
@@ -91,20 +98,24 @@ type pathClaimer struct {
 func (c pathClaimer) Key() (string, bool) { return filepath.Clean(c.request.Path), true }
 
 // Claim implements driver.Claimer.
-func (c pathClaimer) Claim(context.Context) (driver.Claim, error) {
-	return c.claim(func() bool { return false })
+func (c pathClaimer) Claim(ctx context.Context) (driver.Claim, error) {
+	never := func() bool { return false }
+	if c.local.Load() || driver.Uninterrupted(ctx) {
+		return c.mount.Adopt(c.claim(never))
+	}
+	return c.mount.Claim(ctx, func(context.Context) (driver.Claim, error) { return c.claim(never) })
 }
 
 // Wait implements driver.Queuer. Nothing closes the engine of a path, so only the caller's context could end a wait.
 func (c pathClaimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
 	if !driver.Uninterrupted(ctx) {
-		return c.engine.Retry(ctx, nil, busy, c.Claim)
+		return c.mount.Engine.Retry(ctx, nil, busy, c.Claim)
 	}
 	mayWait := func() bool {
 		busy(core.ErrNotAcquired)
 		return hasSpareThread()
 	}
-	return c.engine.Retry(ctx, nil, busy, func(context.Context) (driver.Claim, error) { return c.claim(mayWait) })
+	return c.mount.Engine.Retry(ctx, nil, busy, func(context.Context) (driver.Claim, error) { return c.mount.Adopt(c.claim(mayWait)) })
 }
 
 // hasSpareThread reports whether another goroutine may block in a system call. The runtime ends a program that
@@ -128,6 +139,7 @@ func (c pathClaimer) claim(mayWait func() bool) (driver.Claim, error) {
 			return nil, cmp.Or(pathError(err), core.ErrNotAcquired)
 		}
 		if err = f.VerifyPath(); err == nil {
+			c.local.Store(f.Remote() == "")
 			return &pathClaim{file: f}, nil
 		}
 		unlockAndClose(f)
@@ -169,6 +181,9 @@ type pathClaim struct {
 
 // Token implements driver.Claim.
 func (*pathClaim) Token() uint64 { return 0 }
+
+// File implements remote.Locked.
+func (c *pathClaim) File() remote.File { return c.file }
 
 // Check implements driver.Checked. Another error, as after the process has dropped its rights, is no loss.
 func (c *pathClaim) Check() error {

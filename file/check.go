@@ -52,6 +52,11 @@ func (c healthCheck) run(ctx context.Context) error {
 		return err
 	}
 	c.checkLocation()
+	if lease := f.Lease(); lease > 0 {
+		c.report.Facts["lease"] = lease.String()
+	} else if f.OnNFS() && !c.Dir.SingleHost && c.Dir.LocalLocks() == nil {
+		c.report.Advice = append(c.report.Advice, "NFSv3 can forget a lock when its server restarts, which gives two holders; prefer NFSv4")
+	}
 	if why := c.checkEvents(f, mapped); why != "" {
 		c.report.Facts["waiters"] = "poll"
 		c.report.Warnf("waiters poll: %s", why)
@@ -106,7 +111,7 @@ func (c healthCheck) checkFiles(ctx context.Context) error {
 		f, err := c.Dir.OpenExisting(file)
 		if err == nil {
 			if lockdir.KindOf(file) != "" {
-				err = lockfile.CheckFormat(f)
+				err = lockfile.CheckFormat(c.Dir, f)
 			}
 			err = errors.Join(err, f.Close(), c.Engine.Usable(ctx))
 		}
@@ -122,6 +127,9 @@ func (c healthCheck) checkLocation() {
 	dir := c.Dir.Path
 	if risk := c.Dir.ParentRisk(); risk != "" {
 		c.report.Warnf("others could end the holds in %s: %s", dir, risk)
+	}
+	if c.Dir.MandatoryLocks() {
+		c.report.Warnf(lockdir.SMBWarning)
 	}
 	kind, _ := c.Dir.Mount(dir)
 	switch local := c.Dir.LocalLocks(); {
@@ -146,11 +154,13 @@ func (c healthCheck) checkLocation() {
 // checkEvents tries to watch f. It returns why waiters poll if that is worth a warning, and
 // otherwise reports how they are woken.
 func (c healthCheck) checkEvents(f *flock.File, mapped bool) (why string) {
+	if remote := c.Dir.Remote(); remote != "" {
+		c.report.Facts["file system"] = remote
+		c.report.Facts["waiters"] = "poll"
+		return ""
+	}
 	if c.polling {
 		return core.Option("Polling").String() + " is set"
-	}
-	if remote := c.Dir.Remote(); remote != "" {
-		return "the directory is on a file system of type " + remote + ", which does not report what other machines do (use a local disk if all processes run on one)"
 	}
 	w, err := fswatch.New()
 	if errors.Is(err, errors.ErrUnsupported) {

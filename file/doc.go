@@ -11,7 +11,7 @@
 // # What a hold guarantees
 //
 // A lock is the kernel's lock, flock(2) or LockFileEx, on an open file. It ends at once
-// when its holder exits or is killed. There is no lease: a holder that is stopped for an
+// when its holder exits or is killed. On a local disk there is no lease: a holder that is stopped for an
 // hour still holds the lock when it resumes.
 //
 // A hold is lost if its file is removed, renamed or replaced, because the next process
@@ -27,6 +27,17 @@
 // On a network file system under Linux, macOS and the BSDs, every token comes from one
 // file of the directory, which each acquire locks for a moment; the clocks of the machines
 // should agree.
+//
+// # Network file systems
+//
+// An NFSv4 server frees the locks of a machine from which it hears nothing for its lease, usually 90 s. So on Linux a hold is
+// lost when the server has not confirmed it for two thirds of that lease, also if the process was paused for so long.
+// NFSv3 keeps the lock. On NFSv3 and SMB, a restart of the server can give a lock two holders, unnoticed. On NFS, Err
+// can report the removal of a file as late as Done does.
+//
+// While a file server is away, a call returns about a second after its context has ended, and Release after 5 s, with
+// [core.ErrUnavailable]. The release is completed when the server is back. Linux delays a signal while
+// the main thread waits for the server, which [runtime.LockOSThread] at the start of main prevents.
 //
 // # Waiting
 //

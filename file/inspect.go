@@ -22,6 +22,7 @@ type inspector struct{ *lockfile.Store }
 
 // inspect returns the objects of that name that are in use. It does not list the directory.
 func (i inspector) inspect(ctx context.Context, name string) (all []core.Status, err error) {
+	i.Dir.Refresh()
 	for _, kind := range []core.Kind{core.KindLock, core.KindRWLock, core.KindSemaphore} {
 		if err := i.Engine.Usable(ctx); err != nil {
 			return nil, err
@@ -48,14 +49,16 @@ func (i inspector) list(ctx context.Context, prefix string) (all []core.Status, 
 		if err := i.Engine.Usable(ctx); err != nil {
 			return nil, err
 		}
-		kind := lockdir.KindOf(file)
-		if kind == "" {
+		if lockdir.KindOf(file) == "" {
 			continue
 		}
 		main, err := i.read(file)
-		o := lockdir.NewObject(kind, main.name)
-		if err != nil || o.Main != file || !strings.HasPrefix(o.Name, prefix) || driver.IsInternalName(o.Name) {
-			continue // An error: it belongs to another user. No name: it has no tokens yet.
+		if err != nil {
+			continue // It belongs to another user.
+		}
+		o, listed := listedObject(file, main, prefix)
+		if !listed {
+			continue
 		}
 		if _, found := slices.BinarySearch(files, o.Gate); !found {
 			o.Gate = o.Main // Nobody has ever waited.
@@ -68,9 +71,20 @@ func (i inspector) list(ctx context.Context, prefix string) (all []core.Status, 
 	return all, nil
 }
 
+// listedObject returns the object of a main file, and whether a list for prefix has it. A file without tokens has no name yet.
+func listedObject(file string, main fileState, prefix string) (_ lockdir.Object, listed bool) {
+	if main.anonymous && main.name == "" {
+		o, ok := lockdir.Guess(file)
+		return o, ok && lockdir.MayHavePrefix(file, prefix)
+	}
+	o := lockdir.NewObject(lockdir.KindOf(file), main.name)
+	return o, o.Main == file && strings.HasPrefix(o.Name, prefix) && !driver.IsInternalName(o.Name)
+}
+
 // readDir returns the sorted names of all files, and those of the permits by their main file.
 // A missing directory is empty.
 func (i inspector) readDir(ctx context.Context) (files []string, permits map[string][]string, err error) {
+	i.Dir.Refresh()
 	dir, err := os.Open(i.Dir.Path)
 	if err == nil {
 		files, err = dir.Readdirnames(0) // os.ReadDir takes twice the memory, and each job has over 40 files.
@@ -104,8 +118,10 @@ func (i inspector) appendStatus(all []core.Status, o lockdir.Object, main fileSt
 		}
 		slices.SortFunc(st.Holders, func(a, b core.Holder) int { return cmp.Compare(a.Token, b.Token) })
 	}
-	gate := main
-	if o.Gate != o.Main {
+	var gate fileState
+	if o.Kind == core.KindSemaphore {
+		gate = main
+	} else if o.Gate != o.Main {
 		if gate, err = i.read(o.Gate); err != nil {
 			return nil, err
 		}
@@ -141,6 +157,8 @@ type fileState struct {
 	holders []core.Holder
 	limit   int
 	permits int // how many were ever held at a time
+
+	anonymous bool // the file is held on SMB, where nobody can read a writer's entry, and a reader cannot write one
 }
 
 // maxPermits bounds how many permits a damaged file can make an inspector search for.
@@ -161,7 +179,7 @@ func (i inspector) read(file string) (s fileState, err error) {
 		b, n, err = f.ReadStart(page.Size + int(nameLen))
 	}
 	if i.Dir.IsConflict(err) {
-		return fileState{holders: make([]core.Holder, 1)}, nil // The holder is unknown.
+		return fileState{holders: make([]core.Holder, 1), anonymous: true}, nil
 	}
 	if err != nil {
 		return s, err
@@ -174,6 +192,10 @@ func (i inspector) read(file string) (s fileState, err error) {
 		if h, ok := lockfile.ReadEntry(b, e); ok && !i.Machine.Dead(b, e) {
 			s.holders = append(s.holders, h)
 		}
+	}
+	if len(s.holders) == 0 && f.Remote() == "SMB" && lockdir.KindOf(file) == core.KindRWLock {
+		s.holders = []core.Holder{{Shared: true}}
+		s.anonymous = true
 	}
 	if len(s.holders) == 0 {
 		return s, nil

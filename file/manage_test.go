@@ -473,7 +473,9 @@ func TestCheck(t *testing.T) {
 	warnsOfPolling(t, provider(t, dir, &Options{Polling: true}), "Options.Polling (polling in a URL) is set")
 	remote := provider(t, dir, nil)
 	remote.store.Dir.FSType = func(string) string { return "NFS" }
-	warnsOfPolling(t, remote, "of type NFS")
+	if r, err := remote.Check(t.Context()); err != nil || r.Facts["waiters"] != "poll" || len(r.Warnings) > 0 {
+		t.Errorf("Check of a sound mount says %+v, %v", r, err)
+	}
 	if err := os.Mkdir(mainPath(dir, core.KindLock, "a"), 0o700); err != nil {
 		t.Fatal(err)
 	}

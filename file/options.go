@@ -29,7 +29,7 @@ type Options struct {
 	// SingleHost says that all processes that use the directory run on one machine.
 	// Without it, [Provider.Check] warns on Linux of a network file system that is mounted
 	// to keep locks on each machine (nolock, local_lock, nobrl, localflock), and of FUSE:
-	// two machines could hold one lock there.
+	// two machines could hold one lock there. With it, a hold on NFSv4 does not end only because the server is silent.
 	SingleHost bool
 
 	// Polling makes waiters poll even if the system could notify them. Set it for a

@@ -14,6 +14,7 @@ import (
 	"github.com/distlock/distlock-go/file/internal/lockdir"
 	"github.com/distlock/distlock-go/file/internal/lockfile"
 	"github.com/distlock/distlock-go/file/internal/queue"
+	"github.com/distlock/distlock-go/file/internal/remote"
 )
 
 // A Provider makes locks out of the files of one directory. It is safe for concurrent use.
@@ -49,7 +50,7 @@ func New(dir string, opts *Options) (*Provider, error) {
 		Backend:      "file",
 		Observer:     o.Observer,
 		Owner:        o.Owner,
-		NeverBlocks:  true,
+		NeverBlocks:  true,                                            // On a network file system, package remote bounds the calls.
 		Backstop:     driver.Backstop{Min: time.Hour, Max: time.Hour}, // Sleepers have their own, and the monitor wakes all.
 		LocalHandoff: driver.Handoff{Count: o.HandoffCount, For: o.HandoffFor},
 	})
@@ -106,14 +107,18 @@ func (p *Provider) Inspect(ctx context.Context, name string) ([]core.Status, err
 	if err := driver.CheckName(name); err != nil {
 		return nil, &core.Error{Op: "inspect", Name: name, Err: err}
 	}
-	all, err := inspector{p.store}.inspect(ctx, name)
+	all, err := remote.Do(ctx, p.store.Mount, func(ctx context.Context) ([]core.Status, error) {
+		return inspector{p.store}.inspect(ctx, name)
+	})
 	return all, driver.OpError("inspect", name, lockdir.Unavailable(err))
 }
 
 // List implements core.Inspector. It reads every file of the directory.
 func (p *Provider) List(ctx context.Context, prefix string) ([]core.Status, error) {
 	defer runtime.KeepAlive(p)
-	all, err := inspector{p.store}.list(ctx, prefix)
+	all, err := remote.Do(ctx, p.store.Mount, func(ctx context.Context) ([]core.Status, error) {
+		return inspector{p.store}.list(ctx, prefix)
+	})
 	return all, driver.OpError("list", "", lockdir.Unavailable(err))
 }
 
@@ -122,14 +127,16 @@ func (p *Provider) List(ctx context.Context, prefix string) ([]core.Status, erro
 // system reports the removal. The next holder locks a new file.
 //
 // Break and GC remove a file with the directory's high-water file locked, so that no other file can
-// replace it between the check and the removal. On Windows an open file cannot be removed; the
+// replace it between the check and the removal. On Windows and SMB an open file cannot be removed; the
 // error then matches errors.ErrUnsupported and core.ErrUnavailable.
 func (p *Provider) Break(ctx context.Context, kind core.Kind, name string) (n int, err error) {
 	defer runtime.KeepAlive(p)
 	if err := driver.CheckObject(kind, name); err != nil {
 		return 0, &core.Error{Op: "break", Name: name, Err: err}
 	}
-	n, err = remover{inspector{p.store}}.breakAll(ctx, lockdir.NewObject(kind, name))
+	n, err = remote.Do(ctx, p.store.Mount, func(ctx context.Context) (int, error) {
+		return remover{inspector{p.store}}.breakAll(ctx, lockdir.NewObject(kind, name))
+	})
 	return n, driver.OpError("break", name, lockdir.Unavailable(err))
 }
 
@@ -142,7 +149,9 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 		return 0, &core.Error{Op: "break", Name: name, Err: err}
 	}
 	r := remover{inspector{p.store}}
-	n, err := r.breakEach(ctx, lockdir.NewObject(kind, name), func(file string) (int, error) { return r.breakShown(file, shown) })
+	n, err := remote.Do(ctx, p.store.Mount, func(ctx context.Context) (int, error) {
+		return r.breakEach(ctx, lockdir.NewObject(kind, name), func(file string) (int, error) { return r.breakShown(file, shown) })
+	})
 	return n, driver.OpError("break", name, lockdir.Unavailable(err))
 }
 
@@ -161,27 +170,30 @@ func (p *Provider) GC(ctx context.Context, olderThan time.Duration) (removed int
 	if olderThan < 0 {
 		return 0, &core.Error{Op: "gc", Err: errclass.Invalid("the age is %v; it must not be negative", olderThan)}
 	}
-	removed, err = remover{inspector{p.store}}.collect(ctx, time.Now().Add(-olderThan))
+	removed, err = remote.Do(ctx, p.store.Mount, func(ctx context.Context) (int, error) {
+		return remover{inspector{p.store}}.collect(ctx, time.Now().Add(-olderThan))
+	})
 	return removed, driver.OpError("gc", "", lockdir.Unavailable(err))
 }
 
 // Check implements core.Checker. It creates the directory and a file in it, locks the file
 // twice, allocates a token, and removes the file. The fact "waiters" says how waiters learn of an
 // unlock. If they must poll although this system could notify them, a warning says why. Another
-// warning says if locks may exclude nobody on other machines, as on FUSE. A process on an NFS
+// warning says if locks may exclude nobody on other machines, as on FUSE, and one that SMB is unsafe. A process on an NFS
 // server and the clients of that server do not exclude each other, which Check cannot detect.
 func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
 	defer runtime.KeepAlive(p)
 	c := healthCheck{p.store, p.opts.Polling, &core.Report{Facts: make(map[string]string)}}
-	if err := c.run(ctx); err != nil {
+	report, err := remote.Do(ctx, p.store.Mount, func(ctx context.Context) (*core.Report, error) { return c.report, c.run(ctx) })
+	if err != nil {
 		return nil, driver.OpError("check", "", lockdir.Unavailable(err))
 	}
-	return c.report, nil
+	return report, nil
 }
 
 // Close implements io.Closer. Holds are lost, and their files unlocked. The files are not
-// removed; see [Provider.GC].
+// removed; see [Provider.GC]. While a file server is away, Close returns within about 10 s, and the files are unlocked once the server is back.
 func (p *Provider) Close() error {
 	err := p.store.Engine.Close()
-	return errors.Join(err, p.store.Close())
+	return errors.Join(err, p.store.Mount.Close(p.store.Close))
 }

@@ -1,7 +1,6 @@
 package file
 
 import (
-	"errors"
 	"io/fs"
 	"os"
 	"testing"
@@ -10,8 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/file/internal/flock"
-	"github.com/distlock/distlock-go/file/internal/lockdir"
 )
 
 // onFileSystem returns a provider that treats its directory as on a file system of that
@@ -21,43 +18,6 @@ func onFileSystem(t *testing.T, kind, dir string) *Provider {
 	p := provider(t, dir, &Options{CheckInterval: 5 * time.Millisecond})
 	p.store.Dir.FSType = func(string) string { return kind }
 	return p
-}
-
-// SMB returns EACCES for a lock that is held elsewhere. On other file systems that is an
-// error.
-func TestHeldOnSMB(t *testing.T) {
-	if os.Getenv("DISTLOCK_FILE_REFUSED") == "" {
-		inSubprocess(t, "EACCES")
-		return
-	}
-	dir := t.TempDir()
-	p, q := onFileSystem(t, "SMB", dir), onFileSystem(t, "NFS", dir)
-	if err := refuseFlock(unix.EACCES); err != nil {
-		t.Skipf("system calls cannot be filtered here: %v", err)
-	}
-	busy(t, p.NewLock("a"))
-	busy(t, core.Reader(p.NewRWLock("a")))
-	if _, err := q.NewLock("a").TryAcquire(t.Context()); !errors.Is(err, core.ErrUnavailable) || !errors.Is(err, fs.ErrPermission) {
-		t.Errorf("the error is %v", err)
-	}
-}
-
-// A readOnly file is one that is locked for reading on SMB: nobody can write to it.
-type readOnly struct{ *flock.File }
-
-func (r readOnly) WriteAt([]byte, int64) (int, error) {
-	return 0, &fs.PathError{Op: "write", Path: r.Path(), Err: unix.EACCES}
-}
-
-func TestReadersOnSMB(t *testing.T) {
-	p := onFileSystem(t, "SMB", t.TempDir())
-	unmap(t, p, lockdir.NewObject(core.KindRWLock, "a"), func(f *flock.File) pageFile { return readOnly{f} })
-	a, b := try(t, core.Reader(p.NewRWLock("a"))), try(t, core.Reader(p.NewRWLock("a")))
-	if a.Token() == 0 || b.Token() <= a.Token() {
-		t.Errorf("the tokens are %d and %d", a.Token(), b.Token())
-	}
-	release(t, a)
-	release(t, b)
 }
 
 // An NFS client that has lost a lock fails its reads, and so the hold ends.

@@ -55,6 +55,7 @@ func (r remover) breakEach(ctx context.Context, o lockdir.Object, remove func(fi
 	if o.Kind != core.KindSemaphore {
 		return r.removeEach(ctx, []string{o.Main}, remove)
 	}
+	r.Dir.Refresh()
 	main, err := r.read(o.Main)
 	if err != nil {
 		return 0, err
@@ -107,7 +108,11 @@ func (r remover) breakFile(file string) (int, error) {
 	if locked, err := r.Dir.IsLocked(f); !locked {
 		return 0, err
 	}
-	switch err := f.Remove(); {
+	err = flock.ErrInUse // An SMB server would confirm the removal, and keep the file until its holder closes it.
+	if !r.Dir.MandatoryLocks() {
+		err = f.Remove()
+	}
+	switch {
 	case errors.Is(err, flock.ErrInUse):
 		return 0, fmt.Errorf("%w: %w: %w (an open file cannot be removed on this system; end the process that holds the lock)",
 			core.ErrUnavailable, errors.ErrUnsupported, err)

@@ -13,7 +13,10 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"time"
+
+	"github.com/distlock/distlock-go/file/internal/host"
 )
 
 // Errors that say why a path cannot be opened as a lock file.
@@ -34,6 +37,9 @@ var (
 
 	// ErrRemoved: the path no longer names the file that was opened.
 	ErrRemoved = errors.New("the lock file was removed or replaced")
+
+	// ErrLockLost: a file server has dropped the lock, as after a network partition.
+	ErrLockLost = errors.New("the file server has lost the lock")
 )
 
 // TemporarySuffix is in the name of a file that is not yet complete.
@@ -43,10 +49,12 @@ const TemporarySuffix = ".tmp-"
 const ScratchOffset = 4095
 
 // A File is an open file that can be locked. Its methods must not be called concurrently,
-// except for ReadAt, WriteAt, Size, Notify and Sync.
+// except for ReadAt, WriteAt, Size, Notify, Sync, Lease and Renew.
 type File struct {
 	sysFile
-	path string
+	path   string
+	remote string // see Remote
+	onNFS  bool   // see OnNFS
 }
 
 // Open opens a file for locking, and creates it if it is missing.
@@ -75,6 +83,7 @@ func open(path string, create func() (*File, error)) (*File, error) {
 		if create != nil && errors.Is(err, fs.ErrNotExist) {
 			f, err = create()
 			if errors.Is(err, fs.ErrExist) {
+				host.Refresh(filepath.Dir(path))
 				continue
 			}
 		}
@@ -107,6 +116,12 @@ func explain(path string, err error) error {
 
 // Path returns the path that the file was opened by.
 func (f *File) Path() string { return f.path }
+
+// Remote returns the type of network file system that the file is on, as host.Remote does. It is "" outside Linux.
+func (f *File) Remote() string { return f.remote }
+
+// OnNFS reports whether this is a regular file on NFS. The lock of any other kind stays on this machine.
+func (f *File) OnNFS() bool { return f.onNFS }
 
 // TryLock locks the file, shared or exclusively, unless another open of it has a
 // conflicting lock. An error that matches errors.ErrUnsupported means that the file system

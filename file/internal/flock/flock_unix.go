@@ -64,16 +64,24 @@ func (f *File) otherNames() bool {
 			_ = unix.Unlink(tmp)
 		}
 	}
+	host.Refresh(f.path) // Another machine may have removed that name.
 	return f.linked()
 }
 
 // create creates the file. A file that other users may use gets its mode under a temporary
 // name first: under its real name, they would be refused until the mode is set.
 func create(path string, mode fs.FileMode) (*File, error) {
-	if mode.Perm()&0o077 == 0 {
+	private := mode.Perm()&0o077 == 0
+	if host.Remote(filepath.Dir(path)) == "NFS" {
+		if err := createOnNFS(path, mode, private); err != nil {
+			return nil, err
+		}
+		return openAsIs(path)
+	}
+	if private {
 		return createAs(path, mode)
 	}
-	tmp := path + TemporarySuffix + rand.Text()[:8]
+	tmp := temporaryName(path)
 	f, err := createAs(tmp, mode)
 	if err != nil {
 		return nil, err
@@ -89,6 +97,33 @@ func create(path string, mode fs.FileMode) (*File, error) {
 		return nil, err
 	}
 	return createAs(path, mode) // This file system has no hard links.
+}
+
+// createOnNFS is create without keeping the file open. Before NFS 4.1, a file that O_EXCL creates has the mode 0 for a moment, in
+// which others would be refused. And NFS only renames a temporary name that is open, so others would refuse the file for its second link.
+func createOnNFS(path string, mode fs.FileMode, private bool) error {
+	if private {
+		return closeNew(opened(path, unix.O_RDWR|unix.O_CREAT))
+	}
+	tmp := temporaryName(path)
+	if err := closeNew(createAs(tmp, mode)); err != nil {
+		return err
+	}
+	err := retry(func() error { return unix.Link(tmp, path) })
+	_ = unix.Unlink(tmp)
+	if err == nil || errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return closeNew(createAs(path, mode)) // This server has no hard links.
+}
+
+func temporaryName(path string) string { return path + TemporarySuffix + rand.Text()[:8] }
+
+func closeNew(f *File, err error) error {
+	if err != nil {
+		return err
+	}
+	return f.Close()
 }
 
 func createAs(path string, mode fs.FileMode) (*File, error) {
@@ -138,6 +173,7 @@ func opened(path string, flags int) (*File, error) {
 	}
 	f.dev, f.ino = uint64(st.Dev), uint64(st.Ino) //nolint:unconvert // The types differ by platform.
 	f.uid = st.Uid
+	f.adaptToFileSystem(&st)
 	return f, nil
 }
 
@@ -164,6 +200,7 @@ func openExact(path string, mode fs.FileMode, writable bool) (*File, error) {
 	}
 	f.dev = uint64(st.Dev) //nolint:unconvert,nolintlint // The types differ by platform.
 	f.ino = uint64(st.Ino) //nolint:unconvert // The types differ by platform.
+	f.adaptToFileSystem(&st)
 	return f, nil
 }
 
@@ -230,6 +267,9 @@ func (f *File) Verify() error {
 
 // VerifyPath is like Verify, but always compares the inode at the path.
 func (f *File) VerifyPath() error {
+	if f.OnNFS() {
+		f.refreshPath()
+	}
 	var st unix.Stat_t
 	stat := unix.Lstat
 	if f.viaLink {
@@ -245,6 +285,18 @@ func (f *File) VerifyPath() error {
 		return ErrRemoved
 	}
 	return nil
+}
+
+// refreshPath makes the next lookup of the path see what other machines have done to its last name.
+func (f *File) refreshPath() {
+	dir, _ := filepath.Split(f.path) // filepath.Dir would resolve ".." by the text.
+	host.Refresh(dir)
+	if !f.viaLink {
+		return
+	}
+	if target, err := filepath.EvalSymlinks(f.path); err == nil && target != f.path {
+		host.Refresh(filepath.Dir(target))
+	}
 }
 
 // Touch updates the file's times if it was last modified longer ago than age. Cleaners of

@@ -14,8 +14,13 @@ func (f *File) sync() error { return retry(func() error { return unix.Fsync(f.fd
 // kqueue reports a write.
 func (f *File) Notify() { _, _ = unix.Pwrite(f.fd, []byte{0}, ScratchOffset) }
 
-// LockLost returns false: these systems do not report it.
-func (f *File) LockLost() bool { return false }
+func (f *File) adaptToFileSystem(*unix.Stat_t) {}
+
+// Lease returns 0: these systems do not show the lease of a file server.
+func (f *File) Lease() time.Duration { return 0 }
+
+// Renew does nothing here.
+func (f *File) Renew() error { return nil }
 
 // tick is longer than the coarsest clock by which a kernel timestamps changes (10 ms, at
 // 100 Hz), except for those that count in seconds.

@@ -2,8 +2,11 @@ package flock
 
 import (
 	"errors"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/distlock/distlock-go/file/internal/host"
 )
 
 func (f *File) sync() error { return retry(func() error { return unix.Fdatasync(f.fd) }) }
@@ -13,6 +16,9 @@ func (f *File) sync() error { return retry(func() error { return unix.Fdatasync(
 // ctime. A truncated file has nothing to read, and so causes no event; a write restores
 // its length.
 func (f *File) Notify() {
+	if f.OnNFS() { // Waiters poll there.
+		return
+	}
 	var b [1]byte
 	if n, _ := unix.Pread(f.fd, b[:], 0); n == 0 {
 		_, _ = unix.Pwrite(f.fd, b[:], ScratchOffset)
@@ -20,15 +26,38 @@ func (f *File) Notify() {
 	}
 }
 
-// LockLost reports whether a file server has lost the lock of this file, which must be
-// locked. After a partition in which the lease expired, an NFSv4 client does not take the
-// lock again, and fails each read that reaches the server with EIO ("recover_lost_locks"
-// in the kernel's parameters). The client's cache of the file is dropped first, so that
-// the read does reach the server.
-func (f *File) LockLost() bool {
-	_ = unix.Fadvise(f.fd, 0, 0, unix.FADV_DONTNEED)
+// adaptToFileSystem finds out where the file is, and on NFS makes each read and write go to the server. Otherwise a client that has the file open would
+// keep its old page until it gets the lock, and would write all of that page back over the holder's entry.
+func (f *File) adaptToFileSystem(st *unix.Stat_t) {
+	if onBlockDevice := unix.Major(f.dev) != 0; onBlockDevice {
+		return
+	}
+	f.remote = host.RemoteFile(f.fd)
+	f.onNFS = f.remote == "NFS" && st.Mode&unix.S_IFMT == unix.S_IFREG
+	if f.OnNFS() {
+		_, _ = unix.FcntlInt(uintptr(f.fd), unix.F_SETFL, unix.O_DIRECT|unix.O_NONBLOCK) // NFS refuses that only with O_APPEND.
+	}
+}
+
+// Lease returns for how long the file's server keeps the lock after a call of Renew, or 0 if there is no limit. It does not block.
+func (f *File) Lease() time.Duration {
+	if !f.OnNFS() {
+		return 0
+	}
+	return host.NFSLease(f.fd)
+}
+
+// Renew reads from the server of a locked file, which extends the lease. The error is ErrLockLost if the lease has expired: an
+// NFSv4 client then does not take the lock again, and fails each read with EIO ("recover_lost_locks" in the kernel's parameters).
+func (f *File) Renew() error {
+	if !f.OnNFS() { // This file has a cache.
+		_ = unix.Fadvise(f.fd, 0, 0, unix.FADV_DONTNEED)
+	}
 	_, err := f.pread(make([]byte, 1), 0)
-	return errors.Is(err, unix.EIO)
+	if errors.Is(err, unix.EIO) {
+		return ErrLockLost
+	}
+	return f.pathError("read", err)
 }
 
 // olderThanTick reports whether all future changes of a file get a later ctime than t. Linux

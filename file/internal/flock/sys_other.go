@@ -16,8 +16,11 @@ func (f *File) VerifyPath() error { return nil }
 // Foreign is always false here.
 func (f *File) Foreign() bool { return false }
 
-// LockLost is always false here.
-func (f *File) LockLost() bool { return false }
+// Lease returns 0: these systems do not show the lease of a file server.
+func (f *File) Lease() time.Duration { return 0 }
+
+// Renew does nothing here.
+func (f *File) Renew() error { return nil }
 
 // Touch does nothing here.
 func (f *File) Touch(time.Duration) {}

@@ -14,26 +14,37 @@ func Mount(path string) (kind, options string) {
 		return "", ""
 	}
 	defer f.Close()
-	info, _ := os.ReadFile(fmt.Sprintf("/proc/self/fdinfo/%d", f.Fd())) // On error, nothing is found.
+	m := mountOf(int(f.Fd()))
+	return m.kind, m.options
+}
+
+// A mount is a line of /proc/self/mountinfo; see proc_pid_mountinfo(5). The zero value is an unknown mount.
+type mount struct {
+	point   string // the directory, with the kernel's escapes
+	kind    string // of the file system
+	options string // of the file system, separated by commas
+}
+
+func mountOf(fd int) mount {
+	info, _ := os.ReadFile(fmt.Sprintf("/proc/self/fdinfo/%d", fd)) // On error, nothing is found.
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
 	for line := range strings.Lines(string(info)) {
 		if id, ok := strings.CutPrefix(line, "mnt_id:"); ok {
 			return parseMount(string(mounts), strings.TrimSpace(id))
 		}
 	}
-	return "", ""
+	return mount{}
 }
 
-// parseMount finds a mount by its id in /proc/self/mountinfo; see proc_pid_mountinfo(5).
-func parseMount(mounts, id string) (kind, options string) {
+// parseMount finds a mount by its id.
+func parseMount(mounts, id string) mount {
 	for line := range strings.Lines(mounts) {
-		if first, _, _ := strings.Cut(line, " "); first != id {
-			continue
-		}
-		_, of, _ := strings.Cut(line, " - ")
-		if f := strings.Fields(of); len(f) == 3 {
-			return f[0], f[2]
+		before, after, _ := strings.Cut(line, " - ")
+		place := strings.Fields(before)
+		system := strings.Fields(after)
+		if len(place) > 4 && place[0] == id && len(system) == 3 {
+			return mount{point: place[4], kind: system[0], options: system[2]}
 		}
 	}
-	return "", ""
+	return mount{}
 }

@@ -7,23 +7,48 @@ func remote(path string) string {
 	if unix.Statfs(path, &st) != nil {
 		return ""
 	}
-	return map[uint32]string{
-		unix.NFS_SUPER_MAGIC:   "NFS",
-		unix.SMB_SUPER_MAGIC:   "SMB",
-		0xff534d42:             "SMB",
-		0xfe534d42:             "SMB",
-		unix.FUSE_SUPER_MAGIC:  "FUSE",
-		unix.V9FS_MAGIC:        "9P",
-		unix.AFS_SUPER_MAGIC:   "AFS",
-		unix.AFS_FS_MAGIC:      "AFS",
-		unix.CODA_SUPER_MAGIC:  "Coda",
-		unix.OCFS2_SUPER_MAGIC: "OCFS2",
-		0x01161970:             "GFS2",
-		0x00c36400:             "Ceph",
-		0x0bd00bd0:             "Lustre",
-		0x47504653:             "GPFS",
-		0xaad7aaea:             "PanFS",
-		0x786f4256:             "vboxsf",
-		0xbacbacbc:             "vmhgfs",
-	}[uint32(st.Type)] //nolint:gosec // The type is int32 or int64 by platform; the numbers are 32 bits.
+	return remoteType(&st)
+}
+
+// RemoteFile is [Remote] for an open file.
+func RemoteFile(fd int) string {
+	var st unix.Statfs_t
+	if unix.Fstatfs(fd, &st) != nil {
+		return ""
+	}
+	return remoteType(&st)
+}
+
+func remoteType(st *unix.Statfs_t) string {
+	switch uint32(st.Type) { //nolint:gosec // The type is int32 or int64 by platform; the numbers are 32 bits.
+	case unix.NFS_SUPER_MAGIC:
+		return "NFS"
+	case unix.SMB_SUPER_MAGIC, 0xff534d42, 0xfe534d42:
+		return "SMB"
+	case unix.FUSE_SUPER_MAGIC:
+		return "FUSE"
+	case unix.V9FS_MAGIC:
+		return "9P"
+	case unix.AFS_SUPER_MAGIC, unix.AFS_FS_MAGIC:
+		return "AFS"
+	case unix.CODA_SUPER_MAGIC:
+		return "Coda"
+	case unix.OCFS2_SUPER_MAGIC:
+		return "OCFS2"
+	case 0x01161970:
+		return "GFS2"
+	case 0x00c36400:
+		return "Ceph"
+	case 0x0bd00bd0:
+		return "Lustre"
+	case 0x47504653:
+		return "GPFS"
+	case 0xaad7aaea:
+		return "PanFS"
+	case 0x786f4256:
+		return "vboxsf"
+	case 0xbacbacbc:
+		return "vmhgfs"
+	}
+	return ""
 }

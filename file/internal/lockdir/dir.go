@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/distlock/distlock-go/file/internal/flock"
 	"github.com/distlock/distlock-go/file/internal/host"
@@ -28,6 +29,8 @@ type Dir struct {
 	FSType     func(path string) string                 // host.Remote, except in tests
 	Mount      func(path string) (kind, options string) // host.Mount, except in tests
 	CloseIdle  func() bool                              // closes idle files, and reports whether there were any
+
+	local atomic.Bool // see IsLocal
 
 	mu     sync.Mutex
 	ready  bool
@@ -49,12 +52,25 @@ func (d *Dir) Prepare() (remote string, err error) {
 		if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
+		d.Refresh()
 	}
 	if err != nil {
 		return "", err
 	}
-	d.remote, d.ready = d.FSType(d.Path), true
+	d.remote = d.FSType(d.Path)
+	d.ready = true
+	d.local.Store(d.remote == "")
 	return d.remote, nil
+}
+
+// IsLocal reports whether Prepare has found the directory on a local disk. It never blocks.
+func (d *Dir) IsLocal() bool { return d.local.Load() }
+
+// Refresh must precede a look at which files exist; see host.Refresh.
+func (d *Dir) Refresh() {
+	if !d.IsLocal() {
+		host.Refresh(d.Path)
+	}
 }
 
 // ErrLocalLocks is file.ErrLocalLocks.
@@ -227,15 +243,27 @@ func (d *Dir) check() error {
 		return err
 	}
 	if m := info.Mode(); worldRemovable(m) {
+		if d.FSType(d.Path) == "SMB" {
+			return unsafeError(d.Path, "anybody can remove files from it (mode %v, by the mount option dir_mode), and %s", m, SMBWarning)
+		}
 		return unsafeError(d.Path, "anybody can remove files from it (mode %v); take that right away with chmod o-w, or protect the files with chmod +t", m)
 	}
 	if !d.private() {
 		return nil
 	}
 	if user, foreign := host.Foreign(info); foreign {
-		return unsafeError(d.Path, "it belongs to %s, who could remove a lock that is held; %s", user, ownDirRemedy)
+		return unsafeError(d.Path, "it belongs to %s, who could remove a lock that is held; %s", user, d.ownerRemedy())
 	}
 	return d.checkParents()
+}
+
+// ownerRemedy says what to do about a directory or a file of another user.
+func (d *Dir) ownerRemedy() string {
+	if d.FSType(d.Path) == "NFS" {
+		return "set Options.Mode to 0660 (mode=0660 in a URL) if the server stores your files under that user, " +
+			"as with root_squash, all_squash or an EFS access point; otherwise " + ownDirRemedy
+	}
+	return ownDirRemedy
 }
 
 // worldRemovable reports whether anybody can remove files from a directory with that mode.
@@ -255,7 +283,7 @@ func (d *Dir) checkOwner(f *flock.File, err error) (*flock.File, error) {
 	if info, err := os.Lstat(f.Path()); err == nil {
 		user, _ = host.Owners(info)
 	}
-	return nil, unsafeError(f.Path(), "it belongs to %s; remove it, or %s", user, ownDirRemedy)
+	return nil, unsafeError(f.Path(), "it belongs to %s; remove it, or %s", user, d.ownerRemedy())
 }
 
 // sync makes the creation of a file durable, as far as the file system can.

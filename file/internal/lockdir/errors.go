@@ -33,6 +33,7 @@ var (
 // Remedies that several errors share.
 const (
 	SingleHostRemedy = "if only one machine uses it, set Options.SingleHost, which is single_host=true in a URL"
+	SMBWarning       = "SMB is unsafe for locks: a restart of its server can give a lock two holders, unnoticed; use a server such as PostgreSQL or Redis, or Azure Blob (azblob://)"
 	stoppedRemedy    = "a process was stopped while it had the file locked; resume it, or end it"
 	noSpaceRemedy    = "there is no space left; free some, or use another directory"
 	readOnlyRemedy   = "the file system is mounted read-only; use another directory"

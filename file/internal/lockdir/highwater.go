@@ -99,6 +99,9 @@ func (m *HighWaterMark) tryLock() (ok bool, err error) {
 		}
 	}
 	if ok, err = m.dir.TryLock(m.file, false); !ok {
+		if err != nil { // A file server may have forgotten the file.
+			m.closeFile()
+		}
 		return false, err
 	}
 	// Verify would miss the rename of a parent directory.

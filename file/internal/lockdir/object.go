@@ -58,6 +58,21 @@ func KindOf(file string) core.Kind {
 	return map[string]core.Kind{LockSuffix: core.KindLock, RWSuffix: core.KindRWLock, SemSuffix: core.KindSemaphore}[filepath.Ext(file)]
 }
 
+// Guess returns the object of a main file that cannot be read. Unless the file's name shows the object's whole name, it stands in for that.
+// ok is false for a file that seems to be one of distlock's internal locks, or no lock file.
+func Guess(file string) (o Object, ok bool) {
+	readable := file[:max(0, strings.LastIndexByte(file, '-'))]
+	if o = NewObject(KindOf(file), readable); o.Main != file {
+		o = Object{Kind: o.Kind, Name: file, Main: file, Gate: file}
+	}
+	return o, OwnFiles().MatchString(file) && !strings.HasPrefix(file, "_distlock_")
+}
+
+// MayHavePrefix reports whether the name of a file's object may begin with prefix.
+func MayHavePrefix(file, prefix string) bool {
+	return strings.HasPrefix(file, string(appendReadable(nil, prefix)))
+}
+
 // SemaphoreOf returns the main file of the semaphore if file is one of its permits.
 func SemaphoreOf(file string) (main string, ok bool) {
 	base, _, ok := strings.Cut(file, SemSuffix+".")

@@ -54,6 +54,7 @@ type valueRecord struct {
 
 // ReadValue returns the value of the lock with that main file. It does not create the directory.
 func ReadValue(ctx context.Context, d *Dir, main string) (core.Value, error) {
+	d.Refresh()
 	if _, err := os.Stat(d.Path); errors.Is(err, fs.ErrNotExist) {
 		return core.Value{}, nil
 	}

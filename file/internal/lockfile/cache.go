@@ -71,7 +71,7 @@ func (c *Cache) open(name, objectName string) (*File, error) {
 	if lf.OS, err = c.dir.Open(name); err != nil {
 		return nil, err
 	}
-	if err = CheckFormat(lf.OS); err == nil {
+	if err = CheckFormat(c.dir, lf.OS); err == nil {
 		lf.Page, err = MapPage(c.dir, lf.OS)
 	}
 	if err != nil {

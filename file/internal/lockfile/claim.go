@@ -13,6 +13,7 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/file/internal/lockdir"
 	"github.com/distlock/distlock-go/file/internal/page"
+	"github.com/distlock/distlock-go/file/internal/remote"
 )
 
 var (
@@ -139,11 +140,14 @@ func (c *Claim) confirm() (err error) {
 // Token implements driver.Claim.
 func (c *Claim) Token() uint64 { return c.token }
 
+// File implements remote.Locked.
+func (c *Claim) File() remote.File { return c.file.OS }
+
 // ShortHold is the duration up to which the check at a grant also counts for the release,
 // unless the system has reported a loss. A check costs half as much as locking and unlocking.
 const ShortHold = 100 * time.Microsecond
 
-// Release implements driver.Claim. It needs one or two system calls that do not block, so it
+// Release implements driver.Claim. It needs one or two system calls that do not block on a local disk, so it
 // ignores its context. If one fails, closing the file releases the lock.
 func (c *Claim) Release(context.Context) error {
 	lf := c.file
@@ -153,7 +157,9 @@ func (c *Claim) Release(context.Context) error {
 		return nil
 	}
 	c.end()
-	if time.Since(c.since) > ShortHold {
+	if lf.OS.OnNFS() {
+		lf.checkPath(time.Now())
+	} else if time.Since(c.since) > ShortHold {
 		lf.checkInode()
 	}
 	c.cause = lf.gone

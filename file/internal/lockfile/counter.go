@@ -2,6 +2,7 @@ package lockfile
 
 import (
 	"context"
+	"errors"
 
 	"github.com/distlock/distlock-go/file/internal/lockdir"
 	"github.com/distlock/distlock-go/file/internal/page"
@@ -87,6 +88,9 @@ func (c counter) nextFromHighWaterMark(ctx context.Context, shared bool) (token 
 		}
 		return err
 	})
+	if errors.Is(err, ErrReplaced) {
+		return 0, err
+	}
 	return token, lockdir.Unavailable(err)
 }
 

@@ -23,8 +23,6 @@ var (
 
 	// ErrQueued is the result of an attempt that yields to a waiter.
 	ErrQueued = fmt.Errorf("%w: another waiter is next", core.ErrNotAcquired)
-
-	errServerLostLock = errors.New("the file server has lost the lock")
 )
 
 // A File is a lock file that this provider has open. The kernel's lock belongs to the open
@@ -130,7 +128,7 @@ func (lf *File) lock(shared bool) error {
 	}
 	switch ok, err := lf.dir.TryLock(lf.OS, shared); {
 	case err != nil:
-		return lockdir.Unavailable(err)
+		return lf.replacedOr(lockdir.Unavailable(err))
 	case !ok:
 		return lf.heldError()
 	case shared:
@@ -139,6 +137,16 @@ func (lf *File) lock(shared bool) error {
 		lf.mode = exclusive
 	}
 	return nil
+}
+
+// replacedOr returns ErrReplaced if the path names another file, and otherwise err. A file server fails each request for a
+// file that another machine has removed. The mutex must be held.
+func (lf *File) replacedOr(err error) error {
+	lf.checkPath(time.Now())
+	if lf.gone != nil {
+		return ErrReplaced
+	}
+	return err
 }
 
 // unlock undoes one lock. Waiters are woken after the unlock. One that found the file locked
@@ -272,10 +280,10 @@ func (lf *File) updateLocked(use func()) error {
 		return ErrQueued
 	}
 	if err := page.Repair(lf.OS); err != nil {
-		return lockdir.Unavailable(err)
+		return lf.replacedOr(lockdir.Unavailable(err))
 	}
 	if err := lf.Page.Do(use); err != nil {
-		return lockdir.Unavailable(&fs.PathError{Op: "access", Path: lf.OS.Path(), Err: err})
+		return lf.replacedOr(lockdir.Unavailable(&fs.PathError{Op: "access", Path: lf.OS.Path(), Err: err}))
 	}
 	return nil
 }
@@ -297,8 +305,8 @@ func (lf *File) checkPath(now time.Time) {
 		return
 	}
 	switch err := lf.OS.VerifyPath(); {
-	case err == nil && lf.mode != 0 && !lf.Page.Mapped() && lf.OS.LockLost():
-		lf.gone = errServerLostLock
+	case err == nil && lf.mode != 0 && !lf.Page.Mapped() && errors.Is(lf.OS.Renew(), flock.ErrLockLost):
+		lf.gone = flock.ErrLockLost
 	case err == nil:
 		lf.pathVerified = now
 	case errors.Is(err, flock.ErrRemoved):
@@ -309,9 +317,13 @@ func (lf *File) checkPath(now time.Time) {
 
 // checkAt returns ErrReplaced if the file is gone, for a grant at the given time. An open
 // file does not show that a parent directory was renamed, or a symbolic link to one switched,
-// so the path is checked too unless that was done within pathMaxAge. The mutex must be held.
+// so the path is checked too unless that was done within pathMaxAge. On NFS it may not even show its own removal.
+// The mutex must be held.
 func (lf *File) checkAt(now time.Time) error {
-	if lf.checkInode(); now.Sub(lf.pathVerified) >= lf.pathMaxAge {
+	if !lf.OS.OnNFS() {
+		lf.checkInode()
+	}
+	if lf.OS.OnNFS() || now.Sub(lf.pathVerified) >= lf.pathMaxAge {
 		lf.checkPath(now)
 	}
 	if lf.gone != nil {

@@ -167,9 +167,12 @@ func (m Machine) Dead(b []byte, i int) bool {
 // CheckFormat refuses a file that is not a lock file, because it would be overwritten.
 //
 // A lock file begins with the magic, in the byte order of its writer, or with zeros until it
-// has tokens. One whose beginning is damaged is recognized by its entries.
-func CheckFormat(f *flock.File) error {
+// has tokens. One whose beginning is damaged is recognized by its entries. On SMB a held file cannot be read, but its holder has checked it.
+func CheckFormat(dir *lockdir.Dir, f *flock.File) error {
 	b, n, err := f.ReadStart(page.Size)
+	if dir.IsConflict(err) {
+		return nil
+	}
 	word := page.Words(b)
 	if first := word(atMagic); err != nil || first == 0 || first == magic || first == bits.ReverseBytes64(magic) {
 		return err

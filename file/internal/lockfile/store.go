@@ -10,6 +10,7 @@ import (
 	"github.com/distlock/distlock-go/file/internal/fswatch"
 	"github.com/distlock/distlock-go/file/internal/host"
 	"github.com/distlock/distlock-go/file/internal/lockdir"
+	"github.com/distlock/distlock-go/file/internal/remote"
 )
 
 // Config has those of the provider's options that a Store needs.
@@ -24,6 +25,7 @@ type Config struct {
 type Store struct {
 	Engine        *driver.Engine
 	Dir           *lockdir.Dir
+	Mount         *remote.Mount
 	HighWaterMark *lockdir.HighWaterMark
 	Files         *Cache
 	Monitor       *Monitor
@@ -47,6 +49,7 @@ func NewStore(engine *driver.Engine, dir *lockdir.Dir, cfg Config) *Store {
 	s := &Store{
 		Engine:        engine,
 		Dir:           dir,
+		Mount:         &remote.Mount{IsLocal: dir.IsLocal, Engine: engine, SingleHost: dir.SingleHost},
 		HighWaterMark: lockdir.NewHighWaterMark(engine.Context(), dir),
 		Files:         newCache(dir, cfg.IdleFiles, max(cfg.CheckInterval/2, 1)),
 		Owner:         newOwner(cfg.Owner, origin),

@@ -9,6 +9,7 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/file/internal/lockdir"
 	"github.com/distlock/distlock-go/file/internal/lockfile"
+	"github.com/distlock/distlock-go/file/internal/remote"
 )
 
 // A lockClaimer acquires a lock, or one side of a reader-writer lock: one file, locked
@@ -22,17 +23,17 @@ func Lock(env *Env, o lockdir.Object, shared bool) driver.Claimer {
 
 // Claim implements driver.Claimer.
 func (c *lockClaimer) Claim(ctx context.Context) (driver.Claim, error) {
-	return c.try(ctx, arriving, nil)
+	return c.claimOnMount(ctx, c)
 }
 
 // Wait implements driver.Queuer.
 func (c *lockClaimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
-	return c.wait(ctx, c, busy)
+	return c.waitOnMount(ctx, c, busy)
 }
 
 // ReadWord implements driver.Worded.
 func (c *lockClaimer) ReadWord(ctx context.Context) (core.Value, error) {
-	return lockdir.ReadValue(ctx, c.env.Dir, c.Main)
+	return remote.Do(ctx, c.env.Mount, func(ctx context.Context) (core.Value, error) { return lockdir.ReadValue(ctx, c.env.Dir, c.Main) })
 }
 
 // try implements attempter. After a failure, a sleeper requests a wake-up and tries again, so
@@ -45,6 +46,9 @@ func (c *lockClaimer) try(ctx context.Context, pos position, s *sleeper) (driver
 		}
 		setGated(main, true)
 		s.follow(main, true)
+		if main.OS.OnNFS() { // The sleeper polls, and so misses nothing.
+			return nil, err
+		}
 		return lockfile.TryClaim(ctx, c.env.Store, main, main, c.shared)
 	})
 }
@@ -69,12 +73,12 @@ func Semaphore(env *Env, o lockdir.Object, limit int) driver.Claimer {
 
 // Claim implements driver.Claimer.
 func (c *permitClaimer) Claim(ctx context.Context) (driver.Claim, error) {
-	return c.try(ctx, arriving, nil)
+	return c.claimOnMount(ctx, c)
 }
 
 // Wait implements driver.Queuer.
 func (c *permitClaimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
-	return c.wait(ctx, c, busy)
+	return c.waitOnMount(ctx, c, busy)
 }
 
 // Gate implements driver.Gated.

@@ -66,6 +66,22 @@ const (
 	atGate                     // has the gate, or may ignore it
 )
 
+// claimOnMount makes the attempt of a new arrival. Unless the directory is known to be local, that may block.
+func (q *queue) claimOnMount(ctx context.Context, a attempter) (driver.Claim, error) {
+	if q.env.Dir.IsLocal() {
+		return a.try(ctx, arriving, nil)
+	}
+	return q.env.Mount.Claim(ctx, func(ctx context.Context) (driver.Claim, error) { return a.try(ctx, arriving, nil) })
+}
+
+// waitOnMount is the same for a wait.
+func (q *queue) waitOnMount(ctx context.Context, a attempter, busy func(error)) (driver.Claim, error) {
+	if q.env.Dir.IsLocal() {
+		return q.wait(ctx, a, busy)
+	}
+	return q.env.Mount.Wait(ctx, busy, func(ctx context.Context, busy func(error)) (driver.Claim, error) { return q.wait(ctx, a, busy) })
+}
+
 // attempt calls try with the object's main file, unless another waiter is next. It starts over
 // if a file was removed meanwhile.
 func (q *queue) attempt(ctx context.Context, pos position, try func(main *lockfile.File) (*lockfile.Claim, error)) (driver.Claim, error) {
