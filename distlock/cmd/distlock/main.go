@@ -15,7 +15,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
+	"sync"
 	"syscall"
 
 	"github.com/redis/go-redis/v9/logging"
@@ -29,6 +31,15 @@ import (
 )
 
 func main() {
+	// Linux gives a signal to the main thread even while that waits for a file server, and cannot handle it. So that thread does no work.
+	runtime.LockOSThread()
+	var work sync.WaitGroup
+	work.Go(executeArgs)
+	work.Wait()
+}
+
+// executeArgs does what the command line says, and returns only after a success.
+func executeArgs() {
 	if child.RunAsGuard(os.Args) || child.RunAsSupervisor(os.Args) {
 		return
 	}
@@ -36,6 +47,7 @@ func main() {
 	root := newRoot()
 	cmd, err := root.ExecuteC()
 	if err == nil {
+		exit.LeaveNFSFiles()
 		return
 	}
 	text := output.Message(err)

@@ -59,6 +59,7 @@ func (e *Error) Unwrap() error { return e.Err }
 
 // With ends the program with the code or the signal of err.
 func With(err error) {
+	LeaveNFSFiles()
 	if e, ok := errors.AsType[*Error](err); ok {
 		raise(e.Signal)
 	}
