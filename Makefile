@@ -98,7 +98,7 @@ conformance: ## The conformance suite on your own backend, in DISTLOCK_URL (CASE
 # --- Long tests. Each part must take well under 45 minutes on two cores. mutants is first, because its findings change tests.
 
 NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly-alerts nightly-integration \
-	nightly-tool nightly-released nightly-upgrades nightly-upgrades-backends nightly-failovers nightly-servers
+	nightly-tool nightly-released nightly-upgrades nightly-upgrades-backends nightly-failovers nightly-servers nightly-hosts
 PROCESSORS := test-arm64 test-386 test-s390x
 LONG    ?= mutants apidiff cross model schedules year year-alerts fuzz defects defects-torture $(NIGHTLY) oldest torture-small torture-tables torture-clusters torture-clouds \
 	test-windows $(PROCESSORS) packaging packaging-binaries
@@ -158,7 +158,7 @@ nightly-alerts:
 
 # This part has every package that no other part names.
 nightly-integration:
-	@$(MAKE) test-nightly PKG='$(filter-out $(SIMULATIONS) $(SQL_TESTS) $(CLUSTERS) $(FAILOVERS) %/alerttest/ %/tooltest/ %/upgradetest/,$(filter ./internal/%,$(WITH_NIGHTLY)))' PARTFLAGS='-skip "^(TestNightlyDefects|$(COMPATIBLE))"'
+	@$(MAKE) test-nightly PKG='$(filter-out $(SIMULATIONS) $(SQL_TESTS) $(CLUSTERS) $(FAILOVERS) %/alerttest/ %/hosttest/ %/tooltest/ %/upgradetest/,$(filter ./internal/%,$(WITH_NIGHTLY)))' PARTFLAGS='-skip "^(TestNightlyDefects|$(COMPATIBLE))"'
 	@$(MAKE) test-nightly PKG=./internal/bench/compare PARTFLAGS='-race=false -tags=alldrivers'
 
 # A thousand commands run alone: each has a session, to which Linux gives as much CPU as to all other tests together.
@@ -181,6 +181,9 @@ nightly-failovers:
 
 nightly-servers:
 	@$(MAKE) test-nightly PKG=./internal/verify/conformance NEED=none PARTFLAGS='-v -race=false -run ^$(COMPATIBLE)'
+
+nightly-hosts:
+	@$(MAKE) test-nightly PKG=$(INTEG)/hosttest NEED=none PARTFLAGS='-v -race=false'
 
 # core and sqldb have no dependencies. The suite of Kubernetes needs a server from internal.
 OLDEST ?= $(filter-out core sqldb,$(LIBRARIES)) kubernetes:internal/integration/kubernetestest

@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -30,6 +32,19 @@ func startForTest[T interface{ Close() error }](tb testing.TB, start func(contex
 		}
 	})
 	return started
+}
+
+// Command returns the path of a program that is no server. If that is missing, Command installs the Debian packages.
+func Command(tb testing.TB, name string, packages ...string) string {
+	tb.Helper()
+	loc, err := locate(tb.Context(), product{name: name, servers: []string{name}, debianPackages: packages, installHint: "apt-get install " + strings.Join(packages, " ")})
+	if Unavailable(err) {
+		tb.Skip(err)
+	}
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return filepath.Join(loc.dir, name)
 }
 
 // SkipIfListed skips the test if [SkipVar] lists the server.
