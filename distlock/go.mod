@@ -3,11 +3,11 @@ module github.com/distlock/distlock-go/distlock
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270102162028-4dfab9d3fd5a
-	github.com/distlock/distlock-go/file v0.0.0-20270102162028-4dfab9d3fd5a
-	github.com/distlock/distlock-go/postgres v0.0.0-20270102162028-4dfab9d3fd5a
-	github.com/distlock/distlock-go/redis v0.0.0-20270102162028-4dfab9d3fd5a
-	github.com/distlock/distlock-go/sqldb v0.0.0-20270102162028-4dfab9d3fd5a
+	github.com/distlock/distlock-go/core v0.0.0-20270102191154-556ceb47124d
+	github.com/distlock/distlock-go/file v0.0.0-20270102191154-556ceb47124d
+	github.com/distlock/distlock-go/postgres v0.0.0-20270102191154-556ceb47124d
+	github.com/distlock/distlock-go/redis v0.0.0-20270102191154-556ceb47124d
+	github.com/distlock/distlock-go/sqldb v0.0.0-20270102191154-556ceb47124d
 	github.com/jackc/pgx/v5 v5.7.4
 )
 

@@ -4,6 +4,6 @@ go 1.26.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20270102162028-4dfab9d3fd5a
+	github.com/distlock/distlock-go/core v0.0.0-20270102191154-556ceb47124d
 	golang.org/x/oauth2 v0.27.0
 )

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270102162028-4dfab9d3fd5a
+require github.com/distlock/distlock-go/core v0.0.0-20270102191154-556ceb47124d
