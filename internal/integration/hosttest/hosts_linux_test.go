@@ -73,7 +73,7 @@ func newPlace(mount string) place { return place("/mnt/" + mount + "/" + rand.Te
 
 // app returns a script that becomes the command, as an ordinary user whose locks are in the place.
 func (p place) app(command string) string {
-	return fmt.Sprintf("HOME=/home/app DISTLOCK_URL='file://%s' exec setpriv --reuid app --regid app --init-groups %s", p, command)
+	return fmt.Sprintf("HOME=~app DISTLOCK_URL='file://%s' exec setpriv --reuid app --regid app --init-groups %s", p, command)
 }
 
 // hold ends the arguments of a "distlock run" that keeps its lock.
@@ -280,7 +280,7 @@ cp /share/deploy/distlock-cron.service .
 printf '[Unit]\nDefaultDependencies=no\nAfter=network-online.target\nBefore=data.mount\n[Service]\nType=oneshot\nExecStart=sleep 30\n[Install]\nWantedBy=remote-fs.target\n' >slow.service
 systemctl enable distlock-cron slow
 echo '@every 24h sh /data/line.sh >>/share/booted 2>&1' >/etc/distlock/crontab
-echo DISTLOCK_URL=file:///home/app/locks >/etc/distlock/env
+echo DISTLOCK_URL=file:///var/tmp/locks >/etc/distlock/env
 echo 's:/srv/nfs /data nfs defaults 0 0' >/etc/fstab
 sync`)
 	fmt.Fprintln(h.a.monitor, "system_reset")

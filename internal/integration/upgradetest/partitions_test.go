@@ -24,8 +24,8 @@ const groupSize = 24
 
 // Members of both versions share a group evenly while each version joins, leaves, crashes and fails.
 func TestNightlyRollingUpgradeOfAPartitionGroup(t *testing.T) {
-	locktest.Nightly(t)
-	for _, commit := range chosen(t, since(release.FirstWithClouds)) {
+	seed := locktest.Nightly(t)
+	for _, commit := range chosen(seed, since(release.FirstWithClouds)) {
 		t.Run(commit, func(t *testing.T) { shareGroupWith(t, commit) })
 	}
 }

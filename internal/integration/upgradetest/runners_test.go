@@ -137,9 +137,9 @@ func (s *cronSite) run() {
 // A runner of a release with a crontab and two of today share a file. The one that runs the job is killed
 // in each slot, and replaced by one of its version.
 func TestNightlyRunnersOfTwoReleases(t *testing.T) {
-	locktest.Nightly(t)
+	seed := locktest.Nightly(t)
 	t.Parallel()
-	for _, commit := range chosen(t, since(release.FirstWithCrowds)) {
+	for _, commit := range chosen(seed, since(release.FirstWithCrowds)) {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
 			shareCrontabWith(t, commit)

@@ -39,7 +39,8 @@ const short = "lease=4s&claim=2s&wait_lease=4s"
 func TestRollingUpgrade(t *testing.T) { shareLocksWith(t, release.Last()) }
 
 func TestNightlyRollingUpgradeFromEarlierReleases(t *testing.T) {
-	for _, commit := range chosen(t, release.Commits())[1:] {
+	seed := locktest.Nightly(t)
+	for _, commit := range chosen(seed, release.Commits())[1:] {
 		t.Run(commit, func(t *testing.T) { shareLocksWith(t, commit) })
 	}
 }
@@ -51,10 +52,9 @@ func since(oldest string) []string {
 }
 
 // chosen returns the newest of some releases, one in between that the seed chooses, and the oldest. So a further release makes
-// no test longer. chosen skips the test outside the long tests.
-func chosen(t *testing.T, commits []string) []string {
-	t.Helper()
-	random := rand.New(rand.NewPCG(locktest.Nightly(t), 0))
+// no test longer.
+func chosen(seed uint64, commits []string) []string {
+	random := rand.New(rand.NewPCG(seed, 0))
 	if len(commits) <= 3 {
 		return commits
 	}
@@ -82,11 +82,11 @@ func shareLocksWith(t *testing.T, commit string) {
 // Locks, values, exported holds, jobs and run records are shared on every backend with the chosen ones of the
 // releases that have that backend and run records. The backends take turns, because the large servers need the processors.
 func TestNightlyRollingUpgradeOnEveryBackend(t *testing.T) {
-	locktest.Nightly(t)
+	seed := locktest.Nightly(t)
 	backendsOf := make(map[string][]backends.Backend)
 	for _, b := range backends.All() {
 		commits := slices.DeleteFunc(since(release.FirstWithRunRecords), func(commit string) bool { return !hasBackend(t, commit, b) })
-		for _, commit := range chosen(t, commits) {
+		for _, commit := range chosen(seed, commits) {
 			backendsOf[commit] = append(backendsOf[commit], b)
 		}
 	}
