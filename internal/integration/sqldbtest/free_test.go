@@ -3,7 +3,6 @@
 package sqldbtest
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -109,7 +108,10 @@ func TestFreeLockTakesTwoRoundTrips(t *testing.T) {
 			require.EqualValues(t, forNewName, fewest(uniqueName), "a new name")
 			shared := uniqueName()
 			require.EqualValues(t, 2, fewest(func() string {
-				require.NoError(t, core.Do(t.Context(), other.NewLock(shared), func(context.Context) error { return nil }))
+				began := time.Now()
+				h := tryAcquire(t, other.NewLock(shared))
+				require.NoError(t, h.Release(t.Context()))
+				time.Sleep(time.UnixMicro(int64(h.Token())).Sub(began)) // After a slow read of the clock, the other's versions are that far ahead.
 				return shared
 			}), "a name that another process has had last")
 			require.EqualValues(t, 1, fewest(func() string { return tryAcquire(t, other.NewLock(uniqueName())).Name() }), "a refused first try")
