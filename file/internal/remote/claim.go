@@ -262,16 +262,33 @@ func (c *claim) Release(ctx context.Context) error {
 	cause := c.lossCause()
 	c.beginRelease()
 	err := errNoReply
-	select {
-	case <-c.released:
+	if c.awaitRelease(ctx) {
 		err = c.releaseErr
-	case <-ctx.Done():
-	case <-time.After(releaseTimeout):
 	}
 	if cause != nil && !errors.Is(err, core.ErrLost) {
 		return fmt.Errorf("%w: %w", core.ErrLost, cause)
 	}
 	return err
+}
+
+// awaitRelease reports whether the release ends in time. Like any call it gets cancelTimeout after the end of ctx, so
+// that a healthy server is not blamed.
+func (c *claim) awaitRelease(ctx context.Context) bool {
+	limit := time.After(releaseTimeout)
+	select {
+	case <-c.released:
+		return true
+	case <-limit:
+		return false
+	case <-ctx.Done():
+	}
+	select {
+	case <-c.released:
+		return true
+	case <-limit:
+	case <-time.After(cancelTimeout):
+	}
+	return false
 }
 
 func (c *claim) beginRelease() {

@@ -44,7 +44,7 @@ func withServer(t *testing.T, lease time.Duration, test func(*testing.T, *server
 			closed.Store(s.held.Load() == 0)
 			return nil
 		})
-		if took := time.Since(began); took > 10*time.Second {
+		if took := time.Since(began); took > 2*releaseTimeout {
 			t.Errorf("Close took %v", took)
 		}
 		time.Sleep(24 * time.Hour)
@@ -174,6 +174,18 @@ func TestCallsReturnInAnOutageAndBlockFewThreads(t *testing.T) {
 		synctest.Wait()
 		if n := s.held.Load(); n != 1 || h.Err() != nil {
 			t.Errorf("%d locks are held after the outage; %v", n, h.Err())
+		}
+	})
+}
+
+func TestReleaseOnAHealthyServerOutlastsItsContext(t *testing.T) {
+	withServer(t, lease, func(t *testing.T, s *server) {
+		s.delay.Store(int64(10 * time.Millisecond))
+		h := s.acquire(t)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if err := h.Release(ctx); err != nil {
+			t.Error(err)
 		}
 	})
 }
