@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/mongodb
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270102191154-556ceb47124d
+	github.com/distlock/distlock-go/core v0.0.0-20270102195018-de9961f5a576
 	go.mongodb.org/mongo-driver/v2 v2.10.1
 )
 
