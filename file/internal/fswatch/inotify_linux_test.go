@@ -170,12 +170,14 @@ func TestCloseIsRepeated(t *testing.T) {
 	if err := unix.Close(fd); err != nil {
 		t.Fatal(err)
 	}
-	events := l.wait(t, Freed)
-	for pending := 1; pending > 0; {
-		events = append(events, l.wait(t, Freed)...)
+	pending := func() bool {
 		f.mu.Lock()
-		pending = len(f.repeats)
-		f.mu.Unlock()
+		defer f.mu.Unlock()
+		return len(f.repeats) > 0
+	}
+	events := l.wait(t, Freed) // On a busy machine, these are already all.
+	for len(events) < 2 || pending() {
+		events = append(events, l.wait(t, Freed)...)
 	}
 	if events = append(events, l.take()...); len(events) > 1+len(repeatDelays) {
 		t.Errorf("one close was reported %d times", len(events))
