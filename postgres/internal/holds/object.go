@@ -280,8 +280,6 @@ func (o *Object) Granted(s *LockSession, key session.Key, token uint64) *Claim {
 
 // ReadValue returns the value of a lock, or the zero Value.
 func (o *Object) ReadValue(ctx context.Context) (core.Value, error) {
-	ctx, cancel := o.Pool.LimitCall(ctx)
-	defer cancel()
 	s, err := o.Pool.Reserve(ctx)
 	if err == nil {
 		op := session.ReadValue(o.Keys.Data).Then(s.Unreserve)
@@ -295,5 +293,5 @@ func (o *Object) ReadValue(ctx context.Context) (core.Value, error) {
 	if isMissingTable(err) {
 		return core.Value{}, nil // Nobody has written a value yet.
 	}
-	return core.Value{}, CallError(ctx, valueError(ctx, o.Pool.Dialer, err))
+	return core.Value{}, valueError(ctx, o.Pool.Dialer, err)
 }
