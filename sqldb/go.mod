@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270102195018-de9961f5a576
+require github.com/distlock/distlock-go/core v0.0.0-20270102195729-7f3dde75c1a7

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/goose
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270102195018-de9961f5a576
+	github.com/distlock/distlock-go/core v0.0.0-20270102195729-7f3dde75c1a7
 	github.com/pressly/goose/v3 v3.24.2
 )
 
