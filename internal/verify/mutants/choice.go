@@ -11,13 +11,22 @@ import (
 	"fmt"
 	"io/fs"
 	"os/exec"
+	"regexp"
 	"strings"
 )
 
 // A Choice says which mutants are tried. Whether a mutant is chosen depends only on its own function, and
 // neither on other code nor on the speed of the machine.
 type Choice struct {
-	// Since, unless it is empty, is a commit. All mutants of the functions that it lacks are chosen.
+	// Critical matches the keys of the mutants that must not survive. Other survivors are only reported.
+	// If it is nil, all mutants are critical.
+	Critical *regexp.Regexp
+
+	// Equivalent maps the keys of mutants that no test could detect to the reasons. These mutants are always
+	// chosen. An entry fails the search if a test kills its mutant, or if the source has no such mutant.
+	Equivalent map[string]string
+
+	// Since, unless it is empty, is a commit. All critical mutants of the functions that it lacks are chosen.
 	// A function that was only moved, or has only new comments, is not among them.
 	Since string
 
@@ -35,14 +44,20 @@ func (c Choice) choose(ctx context.Context, dir string, all []Mutant) (changed, 
 	}
 	for _, m := range all {
 		switch {
-		case c.Since != "" && !old[m.function]:
+		case c.Since != "" && !old[m.function] && c.isCritical(m):
 			changed = append(changed, m)
-		case c.samples(m):
+		case c.samples(m) || c.isListed(m):
 			sample = append(sample, m)
 		}
 	}
 	return changed, sample, nil
 }
+
+func (c Choice) isCritical(m Mutant) bool {
+	return c.Critical == nil || c.Critical.MatchString(m.Key())
+}
+
+func (c Choice) isListed(m Mutant) bool { return c.Equivalent[m.Key()] != "" }
 
 func (c Choice) samples(m Mutant) bool {
 	sum := sha256.Sum256(fmt.Append(nil, c.Seed, " ", m.What))

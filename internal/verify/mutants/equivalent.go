@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// ReadEquivalent reads a list for [Search.Equivalent]: a mutant and its reason on each
+// ReadEquivalent reads a list for [Choice.Equivalent]: a mutant and its reason on each
 // line, with " # " between the two.
 func ReadEquivalent(file string) (map[string]string, error) {
 	known := make(map[string]string)

@@ -32,7 +32,7 @@ type file struct {
 }
 
 // load reads the packages and finds their mutants, whose numbers begin with 1. It
-// fails if one of [Search.Equivalent] is not among them.
+// fails if one of [Choice.Equivalent] is not among them.
 func (s *Search) load(ctx context.Context) (packages []*pkg, all []Mutant, err error) {
 	root, err := filepath.Abs(s.Dir)
 	if err != nil {

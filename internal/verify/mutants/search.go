@@ -32,10 +32,6 @@ type Search struct {
 	// Scopes restrict slow tests, which each survivor would have to pass.
 	Scopes []Scope
 
-	// Equivalent maps the keys of mutants that no test could detect to the reasons. An
-	// entry that matches no mutant fails the search, because the source has changed.
-	Equivalent map[string]string
-
 	// Cache is a folder for what makes the next search quicker: which mutants each test reaches, and
 	// which test has killed each mutant.
 	Cache string
@@ -135,6 +131,16 @@ func (t *trial) start(ctx context.Context, mutants []Mutant, tally Tally) {
 		t.running.Go(func() error {
 			began := time.Now()
 			outcome, killer := t.try(ctx, m)
+			if killer != nil && t.isListed(m) {
+				t.noteProblem(fmt.Errorf("%q is listed as equivalent, but %v kills it; remove it from the list", m.Key(), killer))
+			}
+			unnoticed := outcome == Survived || outcome == Unreached
+			switch {
+			case unnoticed && t.isListed(m):
+				outcome = Equivalent
+			case unnoticed && !t.isCritical(m):
+				outcome = Tolerated
+			}
 			t.mu.Lock()
 			defer t.mu.Unlock()
 			tally[outcome] = append(tally[outcome], m)
@@ -143,7 +149,7 @@ func (t *trial) start(ctx context.Context, mutants []Mutant, tally Tally) {
 				t.killers[m.Key()] = killer.String()
 				t.kills[killSite{m.function, killer}]++
 				fmt.Fprintf(t.Log, "%s after %.1f s, by %s: %v\n", outcome, time.Since(began).Seconds(), killer.Name, m)
-			case outcome == Survived || outcome == Unreached:
+			case unnoticed:
 				delete(t.killers, m.Key())
 				fmt.Fprintf(t.Log, "%s after %.1f s: %v\n", outcome, time.Since(began).Seconds(), m)
 			}
@@ -162,8 +168,6 @@ func (t *trial) lastKiller(m Mutant) string {
 func (t *trial) try(ctx context.Context, m Mutant) (_ Outcome, killer *test) {
 	tests := t.testsFor(m)
 	switch {
-	case t.Equivalent[m.Key()] != "":
-		return Equivalent, nil
 	case t.uncompilable[m.number]:
 		return Uncompilable, nil
 	case len(tests) == 0:

@@ -99,6 +99,25 @@ func TestSurvivorsFailTheSearchUntilATestIsAdded(t *testing.T) {
 	require.Contains(t, again.String(), "2 of 5 mutants were left out")
 }
 
+func TestOnlyCriticalSurvivorsFailTheSearch(t *testing.T) {
+	s := newSearch(t, module(t, source, checksMax))
+	s.Critical = regexp.MustCompile(": Grow: ")
+	report := run(t, s)
+	require.NoError(t, report.Err())
+	require.Len(t, report.Sample[Tolerated], 3)
+	require.Contains(t, report.String(), "Twice: removed: f()")
+
+	s.Critical = regexp.MustCompile(": Twice: ")
+	require.ErrorContains(t, run(t, s).Err(), "2 mutants have survived")
+}
+
+func TestAListedMutantThatDiesFailsTheSearch(t *testing.T) {
+	s := newSearch(t, module(t, source, checksMax))
+	s.OneIn = 0
+	s.Equivalent = map[string]string{s.Dir + "/m/m.go: Grow: removed: n += 2": "a wrong reason"}
+	require.ErrorContains(t, run(t, s).Err(), "is listed as equivalent, but example.com/m/m.Test kills it")
+}
+
 func TestOnlyAndScopesNarrowASearch(t *testing.T) {
 	s := newSearch(t, module(t, source, checksMax))
 	s.Only = regexp.MustCompile("Grow")
@@ -261,6 +280,6 @@ func TestEquivalent(t *testing.T) {
 	list, err := ReadEquivalent("internal/verify/mutants/equivalent.txt")
 	require.NoError(t, err)
 	require.NotEmpty(t, list)
-	_, _, err = (&Search{Dir: "core", Equivalent: list}).load(t.Context())
+	_, _, err = (&Search{Dir: "core", Choice: Choice{Equivalent: list}}).load(t.Context())
 	require.NoError(t, err)
 }
