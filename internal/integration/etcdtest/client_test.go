@@ -19,6 +19,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/etcd"
+	"github.com/distlock/distlock-go/internal/testenv"
 )
 
 func TestTheClientIsUsedAsConfigured(t *testing.T) {
@@ -122,13 +123,11 @@ func TestRawNamesExcludeMutex(t *testing.T) {
 }
 
 func TestRawNamesExcludeEtcdctl(t *testing.T) {
-	if _, err := exec.LookPath("etcdctl"); err != nil {
-		t.Skip(err)
-	}
+	etcdctl := testenv.Command(t, "etcdctl", "etcd-client")
 	e := newServer(t)
 	p := open(t, "etcd://"+e.Addrs()[0]+"?raw_names=true", nil)
 	h := acquire(t, p.NewLock("deploy"))
-	cmd := exec.CommandContext(testContext(t), "etcdctl", "--endpoints", e.Addrs()[0],
+	cmd := exec.CommandContext(testContext(t), etcdctl, "--endpoints", e.Addrs()[0],
 		"--dial-timeout=1m", "--keepalive-timeout=1m", "lock", "--ttl=3600", "deploy")
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)

@@ -150,17 +150,16 @@ func TestPartitionsExample(t *testing.T) {
 	}
 }
 
-// redisRun returns the run of the example for Redis, with RedLock if there are servers for it.
+// redisRun returns the run of the example for Redis and RedLock.
 func redisRun(t *testing.T, url string) run {
 	t.Helper()
 	r := run{
 		args: []string{url},
 		want: "held by SET NX keeps us out: true\nheld by us keeps SET NX out: true\nthe holder was told of the break: true\nthe late write was refused: true\n",
 	}
-	if nodes := strings.Split(os.Getenv(testenv.RedisNodesVar), ","); len(nodes) > 2 {
-		r.args = append(r.args, nodes[0], nodes[1], locktest.Refusing(t)) // One is down.
-		r.want += "held on a majority of the servers, while 2 of 3 are up\n"
-	}
+	nodes := strings.Split(backends.Variable(t, testenv.RedisNodesVar), ",")
+	r.args = append(r.args, nodes[0], nodes[1], locktest.Refusing(t)) // One is down.
+	r.want += "held on a majority of the servers, while 2 of 3 are up\n"
 	return r
 }
 

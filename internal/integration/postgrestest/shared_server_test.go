@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/testenv/faultproxy"
 	"github.com/distlock/distlock-go/postgres"
@@ -26,10 +27,7 @@ import (
 // its URL, and an ordinary connection to it.
 func database(t *testing.T) (string, *pgx.Conn) {
 	t.Helper()
-	shared := os.Getenv("DISTLOCK_TEST_POSTGRES")
-	if shared == "" {
-		t.Skip("DISTLOCK_TEST_POSTGRES is not set: it is the URL of a PostgreSQL server")
-	}
+	shared := backends.Variable(t, "DISTLOCK_TEST_POSTGRES")
 	u, err := url.Parse(shared)
 	require.NoError(t, err)
 	name := fmt.Sprintf("test_%d", time.Now().UnixNano())

@@ -15,10 +15,7 @@ import (
 
 // Check reports a transaction pooler, and warns if the driver prepares statements behind it.
 func TestCheckFindsPooler(t *testing.T) {
-	dsn := os.Getenv("DISTLOCK_TEST_PGBOUNCER_TRANSACTION")
-	if dsn == "" {
-		t.Skip("DISTLOCK_TEST_PGBOUNCER_TRANSACTION is not set")
-	}
+	dsn := backends.Variable(t, "DISTLOCK_TEST_PGBOUNCER_TRANSACTION")
 	p, err := openProvider("postgres "+dsn+"&default_query_exec_mode=exec", nil)
 	require.NoError(t, err)
 	defer p.Close()

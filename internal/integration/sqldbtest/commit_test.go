@@ -19,7 +19,7 @@ import (
 // sourceOf returns one of the [Sources], or skips the test.
 func sourceOf(t *testing.T, name string) string {
 	t.Helper()
-	source := Sources(t.TempDir())[name]
+	source := Sources(t)[name]
 	if source == "" {
 		t.Skipf("there is no server for %s", name)
 	}

@@ -73,7 +73,7 @@ func TestNightlyConformance(t *testing.T) {
 			locktest.Run(t, h)
 		})
 	}
-	for name, source := range Sources(t.TempDir()) {
+	for name, source := range Sources(t) {
 		t.Run(name+"-fifo", func(t *testing.T) {
 			h := harness(source)
 			h.Fair, h.Brief = true, true

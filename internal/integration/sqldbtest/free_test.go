@@ -21,7 +21,7 @@ import (
 // A provider writes a row that it takes for free without reading it. That must replace no hold, value or newer version.
 func TestOnlyAFreeRowIsReplacedUnseen(t *testing.T) {
 	t.Parallel()
-	for name, source := range Sources(t.TempDir()) {
+	for name, source := range Sources(t) {
 		t.Run(name, func(t *testing.T) {
 			ctx := t.Context()
 			table := uniqueName()

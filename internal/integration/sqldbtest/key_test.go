@@ -21,7 +21,7 @@ type ownTable struct {
 }
 
 func eachOwnTable(t *testing.T, test func(*testing.T, ownTable)) {
-	for name, source := range Sources(t.TempDir()) {
+	for name, source := range Sources(t) {
 		if name == "cockroach" { // Its tables always have a primary key.
 			continue
 		}

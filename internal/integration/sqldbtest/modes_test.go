@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"database/sql"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/core/record/recordtest"
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/sqldb"
 )
 
@@ -21,10 +21,7 @@ import (
 // and whether it has an Oracle mode.
 func mariadb(t *testing.T) (source, isolation string, oracle bool) {
 	t.Helper()
-	source = os.Getenv("DISTLOCK_TEST_MARIADB")
-	if source == "" {
-		t.Skip("DISTLOCK_TEST_MARIADB is not set")
-	}
+	source = backends.Variable(t, "DISTLOCK_TEST_MARIADB")
 	db, err := sql.Open("mysql", source)
 	require.NoError(t, err)
 	defer db.Close()
@@ -59,10 +56,7 @@ func TestModes(t *testing.T) {
 
 // The same goes for the settings of PostgreSQL.
 func TestModesOfPostgres(t *testing.T) {
-	source := os.Getenv("DISTLOCK_TEST_POSTGRES")
-	if source == "" {
-		t.Skip("DISTLOCK_TEST_POSTGRES is not set")
-	}
+	source := backends.Variable(t, "DISTLOCK_TEST_POSTGRES")
 	for name, mode := range map[string]string{
 		"serializable":    "&default_transaction_isolation=serializable&standard_conforming_strings=off&bytea_output=escape&TimeZone=Asia/Kolkata",
 		"simple protocol": "&default_query_exec_mode=simple_protocol",

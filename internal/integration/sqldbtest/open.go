@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"testing"
 
 	_ "github.com/go-sql-driver/mysql" // The tests use these three drivers.
 	_ "github.com/jackc/pgx/v5/stdlib"
@@ -43,25 +44,46 @@ func limited(db *sql.DB, n int) *sql.DB {
 	return db
 }
 
-// Sources returns the databases to test, by name: SQLite in a directory, and the servers that
-// the environment names.
-func Sources(dir string) map[string]string {
-	all := map[string]string{"sqlite": "sqlite " + dir + "/locks.db"}
-	for name, source := range map[string]string{
-		"postgres":  "postgres DISTLOCK_TEST_POSTGRES",
-		"pgbouncer": "postgres DISTLOCK_TEST_PGBOUNCER_TRANSACTION",
-		"mariadb":   "mysql DISTLOCK_TEST_MARIADB", // or MySQL
-		"cockroach": "postgres DISTLOCK_TEST_COCKROACH",
+// servers returns the addresses of the database servers, by name. A missing server is left out, and shows as a
+// skipped subtest, or fails the test if servers are required. CockroachDB is never required.
+func servers(t *testing.T) map[string]string {
+	t.Helper()
+	found := make(map[string]string)
+	for name, variable := range map[string]string{
+		"postgres":  "DISTLOCK_TEST_POSTGRES",
+		"pgbouncer": "DISTLOCK_TEST_PGBOUNCER_TRANSACTION",
+		"mariadb":   "DISTLOCK_TEST_MARIADB", // or MySQL
+		"cockroach": "DISTLOCK_TEST_COCKROACH",
 	} {
-		kind, variable, _ := strings.Cut(source, " ")
-		dsn := os.Getenv(variable)
-		if dsn == "" {
+		if address := os.Getenv(variable); address != "" {
+			found[name] = address
 			continue
 		}
-		if name == "pgbouncer" {
-			dsn += "&default_query_exec_mode=exec"
+		t.Run(name, func(t *testing.T) {
+			required := os.Getenv("DISTLOCK_REQUIRE_SERVERS") == "1" && name != "cockroach"
+			if required {
+				t.Fatalf("%s is not set", variable)
+			}
+			t.Skipf("%s is not set", variable)
+		})
+	}
+	return found
+}
+
+// Sources returns the databases to test, by name: SQLite in a new directory, and the servers that
+// the environment names.
+func Sources(t *testing.T) map[string]string {
+	t.Helper()
+	all := map[string]string{"sqlite": "sqlite " + t.TempDir() + "/locks.db"}
+	for name, address := range servers(t) {
+		switch name {
+		case "mariadb":
+			all[name] = "mysql " + address
+		case "pgbouncer":
+			all[name] = "postgres " + address + "&default_query_exec_mode=exec"
+		default:
+			all[name] = "postgres " + address
 		}
-		all[name] = kind + " " + dsn
 	}
 	return all
 }

@@ -54,7 +54,7 @@ func onSharedDB(t *testing.T, source string, n int, want core.EventType, o sqldb
 // locks are taken. The program keeps its whole share meanwhile, and gets no more afterwards.
 func TestBusyPool(t *testing.T) {
 	t.Parallel()
-	for name, source := range Sources(t.TempDir()) {
+	for name, source := range Sources(t) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			db, p, renewed := onSharedDB(t, source, 3, core.EventRenewed, sqldb.Options{Lease: 2 * lease})

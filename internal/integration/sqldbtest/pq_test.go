@@ -9,16 +9,14 @@ import (
 	_ "github.com/lib/pq" // the driver "postgres"
 	"github.com/stretchr/testify/require"
 
+	"github.com/distlock/distlock-go/internal/backends"
 	"github.com/distlock/distlock-go/sqldb"
 )
 
 // Without binary_parameters, lib/pq parses a statement in one request and runs it in the next,
 // and a pooler may switch the connection in between.
 func TestCheckWarnsOfLibPQBehindAPooler(t *testing.T) {
-	pooler := os.Getenv("DISTLOCK_TEST_PGBOUNCER_TRANSACTION")
-	if pooler == "" {
-		t.Skip("DISTLOCK_TEST_PGBOUNCER_TRANSACTION is not set")
-	}
+	pooler := backends.Variable(t, "DISTLOCK_TEST_PGBOUNCER_TRANSACTION")
 	for dsn, warns := range map[string]bool{pooler: true, pooler + "&binary_parameters=yes": false, os.Getenv("DISTLOCK_TEST_POSTGRES"): false} {
 		db, err := sql.Open("postgres", dsn)
 		require.NoError(t, err)

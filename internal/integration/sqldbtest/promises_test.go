@@ -14,7 +14,7 @@ import (
 // TestEveryDatabase proves on every database what locks in a table promise. TestNightlyConformance
 // covers more, but takes a minute for each database.
 func TestEveryDatabase(t *testing.T) {
-	for name, source := range Sources(t.TempDir()) {
+	for name, source := range Sources(t) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			_, a := newProcess(t, source, time.Minute)
@@ -68,7 +68,7 @@ func TestEveryDatabase(t *testing.T) {
 
 // A program that closes its database too early gets an error at once, and is not kept waiting.
 func TestClosedDatabase(t *testing.T) {
-	for name, source := range Sources(t.TempDir()) {
+	for name, source := range Sources(t) {
 		t.Run(name, func(t *testing.T) {
 			db, p := newProcess(t, source, lease)
 			require.NoError(t, db.Close())

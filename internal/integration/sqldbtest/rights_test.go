@@ -38,7 +38,7 @@ func providerWithTable(t *testing.T, source, table string) (*sql.DB, *sqldb.Prov
 // The table may be in a schema, which MySQL calls a database. A login that lacks privileges on it gets an
 // error that lists them, and those are enough.
 func TestSchemaAndRights(t *testing.T) {
-	for name, source := range Sources(t.TempDir()) {
+	for name, source := range Sources(t) {
 		t.Run(name, func(t *testing.T) {
 			schema := "distlock_" + strings.ToLower(rand.Text()[:16]) // A login of MySQL has 32 characters at most.
 			login, table := schema, schema+".locks"

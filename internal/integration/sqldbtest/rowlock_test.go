@@ -18,7 +18,7 @@ import (
 
 // onEachServer runs a test on each database that locks rows, in a new table with the records "a", "b" and "c".
 func onEachServer(t *testing.T, test func(ctx context.Context, t *testing.T, db *sql.DB, table string, s *sqldb.Store)) {
-	sources := Sources(t.TempDir())
+	sources := Sources(t)
 	delete(sources, "sqlite")
 	for name, source := range sources {
 		t.Run(name, func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 )
 
 func TestStore(t *testing.T) {
-	for name, source := range Sources(t.TempDir()) {
+	for name, source := range Sources(t) {
 		t.Run(name, func(t *testing.T) {
 			recordtest.Run(t, func(t testing.TB) record.Store {
 				db, dialect, err := Open(source)

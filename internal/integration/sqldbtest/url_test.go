@@ -20,15 +20,12 @@ import (
 func urls(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{"sqlite": "sqlite://" + t.TempDir() + "/a%20b.db"}
-	for name, variable := range map[string]string{
-		"postgres": "DISTLOCK_TEST_POSTGRES", "pgbouncer": "DISTLOCK_TEST_PGBOUNCER_TRANSACTION", "cockroach": "DISTLOCK_TEST_COCKROACH",
-	} {
-		if url := os.Getenv(variable); url != "" {
-			all[name] = url + "&mode=table"
+	for name, address := range servers(t) {
+		if name == "mariadb" { // root@tcp(127.0.0.1:3306)/test
+			all[name] = "mysql://" + strings.NewReplacer("tcp(", "", ")", "").Replace(address)
+		} else {
+			all[name] = address + "&mode=table"
 		}
-	}
-	if source := os.Getenv("DISTLOCK_TEST_MARIADB"); source != "" { // root@tcp(127.0.0.1:3306)/test
-		all["mariadb"] = "mysql://" + strings.NewReplacer("tcp(", "", ")", "").Replace(source)
 	}
 	return all
 }
