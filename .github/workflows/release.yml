@@ -34,9 +34,11 @@ jobs:
           persist-credentials: false
           fetch-depth: 0 # all tags
       - run: git config --system --add safe.directory '*' # The clone belongs to the runner's user.
+      - id: go
+        run: bash internal/tools/release/dist.sh tested_go | sed 's/^/version=/' >> "$GITHUB_OUTPUT"
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with:
-          go-version: stable
+          go-version: ${{ steps.go.outputs.version }}
           cache: false # what is released must not come out of a cache
       - name: Check the tags, and build
         run: |

@@ -5,6 +5,7 @@
 #	dist.sh image                the image of those binaries, as an OCI archive; needs Linux
 #	dist.sh push DESTINATION     copies that image to docker://REGISTRY/NAME, with its version as the tag
 #	dist.sh buildah ARGS...      runs the buildah that the image is built with, as for a login
+#	dist.sh tested_go            prints the version of Go that the fault tests in docs/guarantees.md had
 #
 # The programs come from conda-forge, by micromamba, and are kept in .cache or DISTLOCK_TEST_CACHE.
 # buildah builds the image, because GoReleaser would need a Docker daemon.
@@ -54,6 +55,10 @@ temporary_storage() {
 built() {
 	[ -e dist/metadata.json ] || fail "dist has no binaries: run make dist first"
 	sed -E 's/.*"'"$1"'":"([^"]*)".*/\1/' dist/metadata.json
+}
+
+tested_go() {
+	sed -nE 's/^Machine .*, go([0-9.]+)\.$/\1/p' docs/guarantees.md | grep -m1 . || fail "docs/guarantees.md names no version of Go"
 }
 
 binaries() {
@@ -125,7 +130,7 @@ push() {
 }
 
 case ${1:-}/$# in
-binaries/[12] | files/1 | image/1 | push/2) "$@" ;;
+binaries/[12] | files/1 | image/1 | push/2 | tested_go/1) "$@" ;;
 buildah/*) storage=$PWD/.cache/images "$@" ;;
-*) fail "usage: dist.sh binaries [VERSION] | image | push DESTINATION | buildah ARGS..." ;;
+*) fail "usage: dist.sh binaries [VERSION] | image | push DESTINATION | buildah ARGS... | tested_go" ;;
 esac

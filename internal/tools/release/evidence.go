@@ -2,6 +2,7 @@ package release
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -25,8 +26,27 @@ var passedRow = regexp.MustCompile(`\| 0 \| ([0-9a-f]{8,}), [^|]*\|\s*$`)
 // briefRow matches a row with fewer than 1,000 kills, unless it is a test of pauses only.
 var briefRow = regexp.MustCompile("^\\| `[^`]+` " + `\|[^|]*\|[^|]*\| \d{1,3} \(`)
 
-// CheckEvidence returns an error unless each fault test in docs/guarantees.md has passed at its full length, on an ancestor of HEAD
-// with the published code of the work tree at root. Tests, docs, comments and pins may have changed since.
+// goVersion matches the version of Go in the description of a machine. dist.sh reads the same lines.
+var goVersion = regexp.MustCompile(`(?m)^Machine .*, go([0-9.]+)\.$`)
+
+// FaultTests returns the first cell of each row that the table of fault tests must have.
+func FaultTests(root string) []string {
+	backends := []string{"file", "postgres", "redis", "redis-cluster", "redis-sentinel", "redlock", "sqldb", "sqldb-postgres", "sqldb-sqlite"}
+	// Each further backend has a generated file for the build tag that leaves it out.
+	generated, _ := fs.Glob(os.DirFS(root), "distlock/all/*_off_gen.go") // The pattern is valid.
+	for _, file := range generated {
+		backends = append(backends, strings.TrimSuffix(filepath.Base(file), "_off_gen.go"))
+	}
+	rows := []string{"`redis`, pauses only", "`redlock`, pauses only"}
+	for _, backend := range backends {
+		rows = append(rows, "`"+backend+"`")
+	}
+	return rows
+}
+
+// CheckEvidence returns an error unless docs/guarantees.md shows that each of the [FaultTests] has passed at its full length,
+// with one version of Go, on an ancestor of HEAD with the published code of the work tree at root. Tests, docs, comments
+// and pins may have changed since.
 func CheckEvidence(root string) error {
 	page, err := os.ReadFile(filepath.Join(root, evidencePage))
 	if err != nil {
@@ -55,6 +75,23 @@ func CheckEvidence(root string) error {
 		if err := checkUnchanged(root, commit); err != nil {
 			return fmt.Errorf("%s describes other code: %w", evidencePage, err)
 		}
+	}
+	for _, name := range FaultTests(root) {
+		if !strings.Contains(table, "\n| "+name+" |") {
+			return fmt.Errorf("%s has no row for %s", evidencePage, name)
+		}
+	}
+	return checkOneGoVersion(table)
+}
+
+// checkOneGoVersion returns an error unless the table says with which version of Go to build the released binaries.
+func checkOneGoVersion(table string) error {
+	versions := make(map[string]bool)
+	for _, match := range goVersion.FindAllStringSubmatch(table, -1) {
+		versions[match[1]] = true
+	}
+	if len(versions) != 1 {
+		return fmt.Errorf("the fault tests in %s must name one version of Go, and name %d", evidencePage, len(versions))
 	}
 	return nil
 }

@@ -2,18 +2,24 @@ package release
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-func putEvidence(t *testing.T, root string, lastCells ...string) {
+func putEvidence(t *testing.T, root string, lastCells ...string) string {
 	page := "<!-- generated: faults -->\n| backend | failures | commit, date, machine |\n|---|---|---|\n"
 	for _, cells := range lastCells {
-		page += "| `file` | " + cells + "2026-01-01, A |\n"
+		for _, name := range FaultTests(root) {
+			page += "| " + name + " | " + cells + "2026-01-01, A |\n"
+		}
 	}
-	put(t, root, evidencePage, page+"<!-- end -->\n")
+	page += "\nMachine A: 2 cores, linux, go1.26.8.\n<!-- end -->\n"
+	put(t, root, evidencePage, page)
+	return page
 }
 
 func TestWhichChangesOutdateResults(t *testing.T) {
@@ -82,6 +88,28 @@ func TestEachRowOfEvidenceMustCount(t *testing.T) {
 		putEvidence(t, root, rows...)
 		require.ErrorContains(t, CheckEvidence(root), want)
 	}
+}
+
+func TestEvidenceNeedsEveryRowAndOneVersionOfGo(t *testing.T) {
+	root := repository(t)
+	page := putEvidence(t, root, "0 | "+must(t, root, "rev-parse", "HEAD")+", ")
+	require.NoError(t, CheckEvidence(root))
+	for line := range strings.Lines(page) {
+		if strings.HasPrefix(line, "| `") {
+			put(t, root, evidencePage, strings.Replace(page, line, "", 1))
+			require.ErrorContains(t, CheckEvidence(root), "has no row for", line)
+		}
+	}
+	put(t, root, evidencePage, strings.Replace(page, "Machine A", "Machine B: 4 cores, linux, go1.27.3.\nMachine A", 1))
+	require.ErrorContains(t, CheckEvidence(root), "one version of Go")
+}
+
+func TestTheReleaseWorkflowGetsTheTestedVersionOfGo(t *testing.T) {
+	page, err := os.ReadFile("../../../" + evidencePage)
+	require.NoError(t, err)
+	printed, err := exec.CommandContext(t.Context(), "bash", "dist.sh", "tested_go").Output()
+	require.NoError(t, err)
+	require.Equal(t, goVersion.FindStringSubmatch(string(page))[1]+"\n", string(printed))
 }
 
 func TestBoundsOfWaitersCountAsCode(t *testing.T) {

@@ -25,10 +25,7 @@ func (r Report) WriteRow(path string, run report.Run, runErr error) error {
 	_, old, _ := strings.Cut(string(text), "<!-- generated: "+pageSection+" -->")
 	old, _, _ = strings.Cut(old, "<!-- end -->")
 
-	name := "`" + r.Backend + "`"
-	if r.Kills == 0 && r.Stops > 0 {
-		name += ", pauses only"
-	}
+	name := r.rowName()
 	var rows, failures []string
 	machines := make(map[string]string) // by their labels
 	for line := range strings.Lines(old) {
@@ -61,6 +58,14 @@ func (r Report) WriteRow(path string, run report.Run, runErr error) error {
 		lines = append(lines, "\nThese checks failed:\n\n")
 	}
 	return report.UpdatePage(path, map[string]string{pageSection: strings.Join(append(lines, failures...), "")})
+}
+
+// rowName returns the first cell of the run's row.
+func (r Report) rowName() string {
+	if r.Kills == 0 && r.Stops > 0 {
+		return "`" + r.Backend + "`, pauses only"
+	}
+	return "`" + r.Backend + "`"
 }
 
 // failedChecks returns how often each check has failed, in all rounds.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/bench/report"
+	"github.com/distlock/distlock-go/internal/tools/release"
 )
 
 func TestThePageKeepsOtherRunsAndShowsFailures(t *testing.T) {
@@ -47,4 +48,14 @@ func TestThePageKeepsOtherRunsAndShowsFailures(t *testing.T) {
 	require.Contains(t, page, "| 0123abcd, 2026-02-02, B |\n\nMachine B: large.\n")
 	require.NotContains(t, page, "failed")
 	require.Regexp(t, `(?s)^before\n.*\nafter\n$`, page)
+}
+
+func TestAReleaseNeedsTheRowOfEveryLongRun(t *testing.T) {
+	var rows []string
+	for _, backend := range Backends() {
+		for _, run := range LongRuns(backend, 1000) {
+			rows = append(rows, Report{Backend: backend, Kills: run.Until.Kills, Stops: run.Until.Stops}.rowName())
+		}
+	}
+	require.ElementsMatch(t, rows, release.FaultTests("../../.."))
 }
