@@ -23,7 +23,7 @@ export GORACE := atexit_sleep_ms=50 $(GORACE)
 
 # Tests and checks share one quick build: no debug information, and no inlining in modules of others.
 TESTING := test test-suites test-programs test-otherunix test-race test-nightly test-compile check lint cross apidiff pin-check \
-	fuzz schedules defects defects-torture mutants model year year-alerts oldest packaging packaging-binaries torture-small torture-tables torture-clusters torture-clouds
+	fuzz schedules defects defects-torture mutants model year year-alerts oldest matrix-postgres matrix-redis packaging packaging-binaries torture-small torture-tables torture-clusters torture-clouds
 COMPILE := -trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/distlock/distlock-go/...=-dwarf=false
 $(TESTING): export GOGC ?= 300
 $(TESTING): export GOFLAGS = $(FLAGS) $(COMPILE) $(TAGS)
@@ -100,11 +100,11 @@ conformance: ## The conformance suite on your own backend, in DISTLOCK_URL (CASE
 NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly-alerts nightly-integration \
 	nightly-tool nightly-released nightly-upgrades nightly-upgrades-backends nightly-failovers nightly-servers nightly-hosts
 PROCESSORS := test-arm64 test-386 test-s390x
-LONG    ?= mutants apidiff cross model schedules year year-alerts fuzz defects defects-torture $(NIGHTLY) oldest torture-small torture-tables torture-clusters torture-clouds \
-	test-windows $(PROCESSORS) packaging packaging-binaries
+LONG    ?= mutants apidiff cross model schedules year year-alerts fuzz defects defects-torture $(NIGHTLY) oldest versions-postgres versions-redis \
+	torture-small torture-tables torture-clusters torture-clouds test-windows $(PROCESSORS) packaging packaging-binaries
 
 # These variables and GOFLAGS would make a part test less than its kept result claims.
-NARROWED = $(foreach v,PKG NEED TESTFLAGS PARTFLAGS BACKEND OLDEST PLATFORMS RELEASES SCHEDULES FOR FUZZ BUT ONLY AGAIN SAMPLE MUTANTFLAGS DISTLOCK_TEST_SKIP \
+NARROWED = $(foreach v,PKG NEED TESTFLAGS PARTFLAGS BACKEND OLDEST PLATFORMS RELEASES SCHEDULES FOR FUZZ BUT ONLY AGAIN SAMPLE MUTANTFLAGS PARTS RUN ALLOW_MISSING DISTLOCK_TEST_SKIP \
 	$(if $(filter-out 1000,$(KILLS)),KILLS),$(if $(filter command environment,$(origin $v)),$v)) $(filter -run% -skip% -short% -list%,$(FLAGS))
 
 test-long: ## All that .ci/run leaves out, or the parts in LONG=; goes on where it was interrupted
@@ -188,8 +188,12 @@ nightly-hosts:
 # core and sqldb have no dependencies. The suite of Kubernetes needs a server from internal.
 OLDEST ?= $(filter-out core sqldb,$(LIBRARIES)) kubernetes:internal/integration/kubernetestest
 
+# The suites of these two modules are long tests.
+OLDEST_LONG = $(filter azblob gcs,$(OLDEST))
+
 oldest: testenv ## Test the libraries on the versions in their own go.mod (OLDEST=)
-	@$(SERVERS) bash internal/platforms/oldest.sh '$(OLDEST)' $(NICETEST) $(TESTFLAGS)
+	@$(SERVERS) bash internal/platforms/oldest.sh '$(filter-out $(OLDEST_LONG),$(OLDEST))' $(NICETEST) $(TESTFLAGS)
+	@for m in $(OLDEST_LONG); do DISTLOCK_TEST_NIGHTLY=$(or $(SEED),1) $(CACHE)/testenv -need $$m -- bash internal/platforms/oldest.sh $$m $(NICETEST) $(TESTFLAGS); done
 
 defects defects-torture: NEED = postgres
 defects: testenv ## Plant defects that the suite, the schedules and the failovers must find
@@ -205,15 +209,15 @@ mutants: ## Mutate what has changed in core, and a sample (ONLY=, AGAIN=1, SAMPL
 	go run ./internal/verify/mutants/cmd/mutants -seed $(SAMPLE) -only '$(ONLY)' $(if $(AGAIN),-again) $(MUTANTFLAGS)
 
 model: ## Search all states of a small RedLock
-	go test -count=1 -timeout 40m ./internal/verify/redlockmodel
+	go test -count=1 -timeout 40m $(TESTFLAGS) ./internal/verify/redlockmodel
 
 schedules: ## Seeded faults in virtual time (SCHEDULES=, SEED=)
-	go test -count=1 -timeout 1h -run '^TestSchedules$$' ./internal/verify/schedules -args -schedules $(or $(SCHEDULES),5000) $(SEED:%=-seed %)
+	go test -count=1 -timeout 1h -run '^TestSchedules$$' $(TESTFLAGS) ./internal/verify/schedules -args -schedules $(or $(SCHEDULES),5000) $(SEED:%=-seed %)
 
-CRON_YEAR = ./distlock/cmd/distlock/internal/runner -args -days 365 $(SEED:%=-seed %)
+CRON_YEAR = $(TESTFLAGS) ./distlock/cmd/distlock/internal/runner -args -days 365 $(SEED:%=-seed %)
 
 year: ## Frequent jobs, and the reports of crashes, through a simulated year
-	go test -count=1 -timeout 40m -run 'TestPromiseOfAYearOfJobs/././(15m|hourly)' $(INTEG)/jobtest -args -year
+	go test -count=1 -timeout 40m -run 'TestPromiseOfAYearOfJobs/././(15m|hourly)' $(TESTFLAGS) $(INTEG)/jobtest -args -year
 	go test -count=1 -timeout 40m -run TestReportsAreTrue $(CRON_YEAR)
 
 year-alerts: ## The alerts of a crontab, through a year of deployments
@@ -249,6 +253,9 @@ $(PROCESSORS):
 
 matrix-%: testenv ## Other versions of postgres, redis or mongodb (VERSIONS=)
 	bash internal/platforms/matrix/$*.sh
+
+versions-postgres versions-redis: ## The oldest and the newest version of such a matrix
+	@$(MAKE) $(@:versions-%=matrix-%) VERSIONS=ends
 
 # --- Fault tests
 

@@ -35,7 +35,7 @@ jobs:
         part: ${{ fromJSON(needs.parts.outputs.list) }}
     uses: ./.github/workflows/debian.yml
     with:
-      command: make test-long LONG=${{ matrix.part }} KILLS=1000 || { tail -n 300 .cache/long/*/*.log; false; }
+      command: make test-long LONG=${{ matrix.part }} KILLS=1000 || { grep -vE '^ *(===|--- PASS)' .cache/long/*/*.log | tail -n 300; false; }
       artifact: ${{ matrix.part }}
       minutes: 60
 
@@ -60,9 +60,9 @@ jobs:
       minutes: 300
 
   # Locks in a table, on databases that Debian lacks. Their servers run in containers.
-  # CockroachDB has never been tested. Once its job has passed, remove the mark and continue-on-error.
+  # These jobs have never run, and CockroachDB has never been tested. Once they have passed, remove the mark and continue-on-error.
   table:
-    name: table (${{ matrix.mysql || matrix.cockroach }})${{ matrix.cockroach && ', unproven' || '' }}
+    name: table (${{ matrix.mysql || matrix.cockroach }}), unproven
     continue-on-error: ${{ matrix.cockroach != '' }}
     runs-on: ubuntu-latest
     timeout-minutes: 60

@@ -4,7 +4,7 @@
 //
 // It keeps the results in .cache/long, in a folder for each [release.State] of the code. A part runs once for a
 // state, whether it passes or fails, unless it is interrupted. All parts of a state get the same SEED, by default the first day's,
-// and the same KILLS and PAGE.
+// and the same KILLS and PAGE. A result counts the tests that the part has skipped, by their reasons.
 package main
 
 import (
@@ -114,7 +114,11 @@ func (g *gate) resultOf(ctx context.Context, part string) (string, error) {
 	if err != nil {
 		return "interrupted", err
 	}
-	result := fmt.Sprintf("%s after %v", outcome, time.Since(start).Round(time.Second))
+	log, err := os.ReadFile(g.path(part + ".log"))
+	if err != nil {
+		return outcome, err
+	}
+	result := fmt.Sprintf("%s after %v, %v", outcome, time.Since(start).Round(time.Second), findSkips(string(log)))
 	if state, err := release.State("."); state != g.state {
 		return result, errors.Join(err, errors.New("the code has changed meanwhile, so this result is not kept; see git status"))
 	}
@@ -129,8 +133,8 @@ func (g *gate) runPart(ctx context.Context, part string) (outcome string, err er
 	defer log.Close()
 	limited, cancel := context.WithTimeout(ctx, g.limit)
 	defer cancel()
-	cmd := exec.CommandContext(limited, "make", part, "SEED="+g.seed)
-	cmd.Env = append(os.Environ(), "MAKEFLAGS=") // With the caller's -i, every part would pass.
+	cmd := exec.CommandContext(limited, "make", part, "SEED="+g.seed, "TESTFLAGS=-v") // Only a verbose log shows skipped tests.
+	cmd.Env = append(os.Environ(), "MAKEFLAGS=")                                      // With the caller's -i, every part would pass.
 	cmd.Stdout = log
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

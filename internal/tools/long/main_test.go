@@ -19,6 +19,7 @@ good other: ; @echo $@ $(SEED) >>.cache/ran
 bad: ; @echo $@ $(SEED) >>.cache/ran; echo the cause; false
 slow: ; @sleep 1000
 stubborn: ; @(trap '' TERM; exec sleep 1000 >.cache/pipe) & wait
+skipping: ; @go test $(TESTFLAGS) skipping_test.go
 edit: ; @echo edit >>code
 `
 
@@ -55,6 +56,28 @@ func TestResultsAndTheSeedLastUntilTheCodeChanges(t *testing.T) {
 	require.NoFileExists(t, first.path("edit.result"))
 	require.NoError(t, onDay(t, 3).run(t.Context(), []string{"good"}))
 	require.Equal(t, "bad 27001000\ngood 27001000\nother 27001000\ngood 27003000\n", read(t, ".cache/ran"))
+}
+
+const skippingTests = `package skipping
+import "testing"
+func TestParallel(t *testing.T) {
+	for _, name := range []string{"a", "b"} {
+		t.Run(name, func(t *testing.T) { t.Log("started"); t.Parallel(); t.Skipf("no server for %q", name) })
+	}
+}
+func TestSilent(t *testing.T) { t.SkipNow() }
+func TestChild(t *testing.T) { t.Log("a child says:\n=== RUN   TestInner\n    a.go:1: needs root\n--- SKIP: TestInner (0.00s)") }
+`
+
+func TestAResultCountsSkipsByTheirReasons(t *testing.T) {
+	enterRepository(t)
+	require.NoError(t, os.WriteFile("skipping_test.go", []byte(skippingTests), 0o600))
+	g := onDay(t, 1)
+	require.NoError(t, g.run(t.Context(), []string{"skipping"}))
+	require.Contains(t, read(t, g.path("skipping.result")), `, 4 skipped
+       1  TestSilent gives no reason
+       1  needs root
+       2  no server for "…"`)
 }
 
 func TestATimeoutIsAFailureAndAnInterruptIsNone(t *testing.T) {
