@@ -97,7 +97,9 @@ func (s *scheduler) locksOf(ctx context.Context, line *crontab.Job) (distlock.Lo
 
 // apply makes lines the jobs of the scheduler. The loop of a line that has not changed goes on. The run of a
 // line that has changed or is gone may finish, and its lock keeps the new loop from repeating it.
-// complete is that of crontabSet.
+//
+// complete is false if jobs may be missing by accident: a file is blank or has never been loaded, or no file has a job.
+// --prune then has no effect.
 func (s *scheduler) apply(lines []crontab.Job, complete bool) {
 	s.pruner.setLines(lines, complete)
 	s.log.setLines(lines)
