@@ -42,8 +42,9 @@ import (
 // even if the holder did that: Err and Release report it at once, and Done within two seconds. On Windows an open
 // file cannot be removed, a directory cannot be locked, and the lock keeps other opens from the file's first byte.
 //
-// On NFSv4 the hold is a lease; see the package documentation. The lock of a directory there excludes no other machine. While the
-// server is away, each result of At that is used can block one thread, so keep one for each path.
+// On NFSv4 the hold is a lease; see the package documentation. The lock of a directory there excludes no other
+// machine. While the server is away, each result of At that is used can block one thread, so keep one for each
+// path.
 func At(path string) core.RWLock { return AtWithMode(path, 0o600) }
 
 // AtWithMode is like [At], but creates a missing file with the permissions mode, less the umask. flock(1) uses
@@ -62,7 +63,12 @@ func AtWithMode(path string, mode fs.FileMode) core.RWLock {
 		invalid = errclass.Invalid("the mode is %v; it must be permissions that let the owner read, such as 0o666", mode)
 	}
 	local := new(atomic.Bool)
-	write := pathClaimer{mount: &remote.Mount{IsLocal: local.Load, Engine: engine}, local: local, request: flock.Exact{Path: path, Mode: mode}, invalid: invalid}
+	write := pathClaimer{
+		mount:   &remote.Mount{IsLocal: local.Load, Engine: engine},
+		local:   local,
+		request: flock.Exact{Path: path, Mode: mode},
+		invalid: invalid,
+	}
 	read := write
 	read.request.Shared = true
 	return engine.NewRWLock(strings.ToValidUTF8(path, "\uFFFD"), read, write)
@@ -75,7 +81,7 @@ func absolutePath(path string) (string, error) {
 		return path, errclass.Invalid("the path is empty, or has a zero byte")
 	case filepath.IsAbs(path):
 		return path, nil
-	case runtime.GOOS == "windows": // It resolves ".." by the text too.
+	case runtime.GOOS == "windows": // Windows itself resolves ".." lexically.
 		absolute, err := filepath.Abs(path)
 		return cmp.Or(absolute, path), pathError(err)
 	}
@@ -97,7 +103,8 @@ type pathClaimer struct {
 // Key implements driver.Keyed, so that core.AcquireAll orders paths alike however they are spelled.
 func (c pathClaimer) Key() (string, bool) { return filepath.Clean(c.request.Path), true }
 
-// Claim implements driver.Claimer.
+// Claim implements driver.Claimer. A file server can block any system call, so the attempt runs in a goroutine
+// unless the file is known to be local or the caller cannot cancel.
 func (c pathClaimer) Claim(ctx context.Context) (driver.Claim, error) {
 	never := func() bool { return false }
 	if c.local.Load() || driver.Uninterrupted(ctx) {
@@ -127,18 +134,24 @@ func hasSpareThread() bool {
 	return blocked[0].Value.Kind() == metrics.KindUint64 && blocked[0].Value.Uint64() < maxBlocked
 }
 
-// claim locks the file; see flock.Exact.Lock for mayWait. Some programs remove the file before they unlock it. A lock
-// on such a file would not exclude the next process, so it counts only if the path still names the file.
+// claim opens and locks the file. If another holder has it, mayWait decides whether to wait in the kernel.
+//
+// Some programs remove the file before they unlock it. A lock on such a file would not exclude the next process,
+// so claim starts over unless the path still names the file.
 func (c pathClaimer) claim(mayWait func() bool) (driver.Claim, error) {
 	if c.invalid != nil {
 		return nil, c.invalid
 	}
 	for range lockdir.MaxRetries {
 		f, err := c.request.Lock(mayWait)
-		if f == nil {
-			return nil, cmp.Or(pathError(err), core.ErrNotAcquired)
+		if err != nil {
+			return nil, pathError(err)
 		}
-		if err = f.VerifyPath(); err == nil {
+		if f == nil {
+			return nil, core.ErrNotAcquired
+		}
+		err = f.VerifyPath()
+		if err == nil {
 			c.local.Store(f.Remote() == "")
 			return &pathClaim{file: f}, nil
 		}
@@ -195,7 +208,7 @@ func (c *pathClaim) Check() error {
 	return nil
 }
 
-// Watch implements driver.Watched.
+// Watch implements driver.Watched. It checks the path periodically, until the hold is lost or released.
 func (c *pathClaim) Watch(lost func(cause error)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

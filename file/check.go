@@ -27,6 +27,7 @@ type healthCheck struct {
 	report  *core.Report
 }
 
+// run tries out the directory with a temporary lock file, and fills in the report.
 func (c healthCheck) run(ctx context.Context) error {
 	if err := c.Engine.Usable(ctx); err != nil {
 		return err
@@ -39,29 +40,39 @@ func (c healthCheck) run(ctx context.Context) error {
 	defer os.Remove(f.Path())
 	defer f.Close()
 	mapped, err := c.checkLock(f)
-	if err == nil { // An exhausted high-water file would stop every new lock.
-		err = c.HighWaterMark.Do(ctx, func() error {
-			_, err := c.HighWaterMark.Allocate(0, 1)
-			return err
-		})
-	}
-	if err == nil {
-		err = c.checkFiles(ctx)
-	}
 	if err != nil {
 		return err
 	}
-	c.checkLocation()
-	if lease := f.Lease(); lease > 0 {
-		c.report.Facts["lease"] = lease.String()
-	} else if f.OnNFS() && !c.Dir.SingleHost && c.Dir.LocalLocks() == nil {
-		c.report.Advice = append(c.report.Advice, "NFSv3 can forget a lock when its server restarts, which gives two holders; prefer NFSv4")
+	if err := c.checkTokens(ctx); err != nil {
+		return err
 	}
+	if err := c.checkFiles(ctx); err != nil {
+		return err
+	}
+	c.checkLocation()
+	c.checkLease(f)
 	if why := c.checkEvents(f, mapped); why != "" {
 		c.report.Facts["waiters"] = "poll"
 		c.report.Warnf("waiters poll: %s", why)
 	}
 	return nil
+}
+
+// checkTokens allocates a token, because an exhausted high-water file would stop every new lock.
+func (c healthCheck) checkTokens(ctx context.Context) error {
+	return c.HighWaterMark.Do(ctx, func() error {
+		_, err := c.HighWaterMark.Allocate(0, 1)
+		return err
+	})
+}
+
+// checkLease reports the lease of an NFSv4 server, and advises against NFSv3 for locks between machines.
+func (c healthCheck) checkLease(f *flock.File) {
+	if lease := f.Lease(); lease > 0 {
+		c.report.Facts["lease"] = lease.String()
+	} else if f.OnNFS() && !c.Dir.SingleHost && c.Dir.LocalLocks() == nil {
+		c.report.Advice = append(c.report.Advice, "NFSv3 can forget a lock when its server restarts, which gives two holders; prefer NFSv4")
+	}
 }
 
 // checkLock checks that two opens of f exclude each other, and reports whether f can be mapped.
@@ -71,10 +82,16 @@ func (c healthCheck) checkLock(f *flock.File) (mapped bool, err error) {
 		return false, err
 	}
 	defer other.Close()
-	for _, step := range []struct {
-		file         *flock.File
-		shared, want bool
-	}{{f, false, true}, {other, false, false}, {other, true, false}} {
+	steps := []struct {
+		file   *flock.File
+		shared bool
+		want   bool
+	}{
+		{file: f, shared: false, want: true},
+		{file: other, shared: false, want: false},
+		{file: other, shared: true, want: false},
+	}
+	for _, step := range steps {
 		got, err := c.Dir.TryLock(step.file, step.shared)
 		if err != nil {
 			return false, err
@@ -88,7 +105,8 @@ func (c healthCheck) checkLock(f *flock.File) (mapped bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	return p.Mapped(), errors.Join(p.Do(func() { p.Store(lockfile.AtCounter, 1) }), p.Close(), f.Unlock())
+	writeErr := p.Do(func() { p.Store(lockfile.AtCounter, 1) })
+	return p.Mapped(), errors.Join(writeErr, p.Close(), f.Unlock())
 }
 
 // checkFiles searches for files of other users that this process cannot use. The first thousand
@@ -108,18 +126,23 @@ func (c healthCheck) checkFiles(ctx context.Context) error {
 		if !own.MatchString(file) && file != lockdir.HighWaterFile {
 			continue
 		}
-		f, err := c.Dir.OpenExisting(file)
-		if err == nil {
-			if lockdir.KindOf(file) != "" {
-				err = lockfile.CheckFormat(c.Dir, f)
-			}
-			err = errors.Join(err, f.Close(), c.Engine.Usable(ctx))
-		}
-		if ignoreMissing(err) != nil {
+		if err := c.checkFile(ctx, file); ignoreMissing(err) != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// checkFile checks that a file can be opened and, if it is an object's main file, that it is a lock file.
+func (c healthCheck) checkFile(ctx context.Context, file string) error {
+	f, err := c.Dir.OpenExisting(file)
+	if err != nil {
+		return err
+	}
+	if lockdir.KindOf(file) != "" {
+		err = lockfile.CheckFormat(c.Dir, f)
+	}
+	return errors.Join(err, f.Close(), c.Engine.Usable(ctx))
 }
 
 // checkLocation reports the risks of the place where the directory is.
@@ -131,9 +154,19 @@ func (c healthCheck) checkLocation() {
 	if c.Dir.MandatoryLocks() {
 		c.report.Warnf(lockdir.SMBWarning)
 	}
+	c.checkMount()
+	c.checkCleaner()
+}
+
+// checkMount warns of a file system whose locks may not reach other machines.
+func (c healthCheck) checkMount() {
+	if c.Dir.SingleHost {
+		return
+	}
+	dir := c.Dir.Path
 	kind, _ := c.Dir.Mount(dir)
-	switch local := c.Dir.LocalLocks(); {
-	case c.Dir.SingleHost:
+	local := c.Dir.LocalLocks()
+	switch {
 	case local != nil:
 		c.report.Warnf("%v", local)
 	case host.IsFUSE(kind):
@@ -141,6 +174,11 @@ func (c healthCheck) checkLocation() {
 			"locks in %s may exclude nobody on other machines: whether a file system of type %s passes locks on is up to its program, "+
 				"and most do not (%s)", dir, kind, lockdir.SingleHostRemedy)
 	}
+}
+
+// checkCleaner reports if the directory is in a place from which the system removes old files.
+func (c healthCheck) checkCleaner() {
+	dir := c.Dir.Path
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = resolved
 	}

@@ -29,9 +29,10 @@ func (i inspector) inspect(ctx context.Context, name string) (all []core.Status,
 		}
 		o := lockdir.NewObject(kind, name)
 		main, err := i.read(o.Main)
-		if err == nil {
-			all, err = i.appendStatus(all, o, main, i.permitFiles(o, main))
+		if err != nil {
+			return nil, err
 		}
+		all, err = i.appendStatus(all, o, main, i.permitFiles(o, main))
 		if err != nil {
 			return nil, err
 		}
@@ -50,7 +51,7 @@ func (i inspector) list(ctx context.Context, prefix string) (all []core.Status, 
 			return nil, err
 		}
 		if lockdir.KindOf(file) == "" {
-			continue
+			continue // Not the main file of an object.
 		}
 		main, err := i.read(file)
 		if err != nil {
@@ -61,9 +62,10 @@ func (i inspector) list(ctx context.Context, prefix string) (all []core.Status, 
 			continue
 		}
 		if _, found := slices.BinarySearch(files, o.Gate); !found {
-			o.Gate = o.Main // Nobody has ever waited.
+			o.Gate = o.Main // Without a gate file nobody waits. This saves the attempt to read it.
 		}
-		if all, err = i.appendStatus(all, o, main, permits[file]); err != nil {
+		all, err = i.appendStatus(all, o, main, permits[file])
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -71,7 +73,8 @@ func (i inspector) list(ctx context.Context, prefix string) (all []core.Status, 
 	return all, nil
 }
 
-// listedObject returns the object of a main file, and whether a list for prefix has it. A file without tokens has no name yet.
+// listedObject returns the object of a main file, and whether a list for prefix has it. A file without tokens
+// has no name yet.
 func listedObject(file string, main fileState, prefix string) (_ lockdir.Object, listed bool) {
 	if main.anonymous && main.name == "" {
 		o, ok := lockdir.Guess(file)
@@ -108,28 +111,15 @@ func (i inspector) readDir(ctx context.Context) (files []string, permits map[str
 func (i inspector) appendStatus(all []core.Status, o lockdir.Object, main fileState, permits []string) (_ []core.Status, err error) {
 	st := core.Status{Name: o.Name, Kind: o.Kind, Holders: main.holders}
 	if o.Kind == core.KindSemaphore {
-		st.Holders, st.Limit = nil, main.limit
-		for _, file := range permits {
-			permit, err := i.read(file)
-			if err != nil {
-				return nil, err
-			}
-			st.Holders = append(st.Holders, permit.holders...)
-		}
-		slices.SortFunc(st.Holders, func(a, b core.Holder) int { return cmp.Compare(a.Token, b.Token) })
-	}
-	var gate fileState
-	if o.Kind == core.KindSemaphore {
-		gate = main
-	} else if o.Gate != o.Main {
-		if gate, err = i.read(o.Gate); err != nil {
+		st.Limit = main.limit
+		st.Holders, err = i.permitHolders(permits)
+		if err != nil {
 			return nil, err
 		}
 	}
-	for _, w := range gate.holders {
-		if w.Token == 0 {
-			st.Waiters = append(st.Waiters, core.Waiter{Owner: w.Owner, Shared: w.Shared, Since: w.Since})
-		}
+	st.Waiters, err = i.waiters(o, main)
+	if err != nil {
+		return nil, err
 	}
 	if len(st.Holders)+len(st.Waiters) > 0 {
 		all = append(all, st)
@@ -137,16 +127,56 @@ func (i inspector) appendStatus(all []core.Status, o lockdir.Object, main fileSt
 	return all, nil
 }
 
+// permitHolders returns the holders of a semaphore's permit files, ordered by token.
+func (i inspector) permitHolders(files []string) (holders []core.Holder, err error) {
+	for _, file := range files {
+		permit, err := i.read(file)
+		if err != nil {
+			return nil, err
+		}
+		holders = append(holders, permit.holders...)
+	}
+	slices.SortFunc(holders, func(a, b core.Holder) int { return cmp.Compare(a.Token, b.Token) })
+	return holders, nil
+}
+
+// waiters returns the next waiter of an object, if it has one. That waiter holds the lock of the object's gate
+// file, without a token.
+func (i inspector) waiters(o lockdir.Object, main fileState) (waiters []core.Waiter, err error) {
+	var gate fileState
+	if o.Kind == core.KindSemaphore { // Its main file is also its gate.
+		gate = main
+	} else if o.Gate != o.Main { // Otherwise no gate file is known.
+		gate, err = i.read(o.Gate)
+		if err != nil {
+			return nil, err
+		}
+	}
+	for _, w := range gate.holders {
+		if w.Token == 0 {
+			waiters = append(waiters, core.Waiter{Owner: w.Owner, Shared: w.Shared, Since: w.Since})
+		}
+	}
+	return waiters, nil
+}
+
 // permitFiles returns the files of a semaphore's permits. They are numbered from 0 and created
 // in that order, on first use; GC may have removed some since. Their number is unknown if the
 // main file was replaced, or for processes of the first release. So the search continues until
 // maxGap files in a row are missing.
 func (i inspector) permitFiles(o lockdir.Object, main fileState) (files []string) {
+	if o.Kind != core.KindSemaphore {
+		return nil
+	}
 	const maxGap = 256
-	for n, gap := 0, 0; o.Kind == core.KindSemaphore && (n < main.permits || gap < maxGap); n++ {
-		if gap++; !i.Dir.Missing(o.Permit(n)) {
-			files, gap = append(files, o.Permit(n)), 0
+	gap := 0
+	for n := 0; n < main.permits || gap < maxGap; n++ {
+		if i.Dir.Missing(o.Permit(n)) {
+			gap++
+			continue
 		}
+		files = append(files, o.Permit(n))
+		gap = 0
 	}
 	return files
 }
@@ -155,7 +185,7 @@ func (i inspector) permitFiles(o lockdir.Object, main fileState) (files []string
 type fileState struct {
 	name    string // of the object, if this is its main file
 	holders []core.Holder
-	limit   int
+	limit   int // of the semaphore's last user
 	permits int // how many were ever held at a time
 
 	anonymous bool // the file is held on SMB, where nobody can read a writer's entry, and a reader cannot write one
@@ -164,35 +194,22 @@ type fileState struct {
 // maxPermits bounds how many permits a damaged file can make an inspector search for.
 const maxPermits = 1 << 20
 
-// read reads one file. It opens the file again, because only a lock through another open shows
-// whether this process has the file locked.
-func (i inspector) read(file string) (s fileState, err error) {
+// read returns the name and the current holders of a lock file. A missing file has none. The file is opened
+// anew, because only a lock through another open shows whether this process has the file locked.
+func (i inspector) read(file string) (fileState, error) {
 	f, err := flock.OpenExisting(i.Dir.Join(file))
 	if err != nil {
-		return s, ignoreMissing(err)
+		return fileState{}, ignoreMissing(err)
 	}
 	defer f.Close()
-	b, n, err := f.ReadStart(page.Size + 128) // Most names are short.
-	word := page.Words(b)
-	nameLen := word(lockfile.AtNameLen)
-	if err == nil && n == len(b) && nameLen > 128 && nameLen <= driver.MaxName {
-		b, n, err = f.ReadStart(page.Size + int(nameLen))
-	}
-	if i.Dir.IsConflict(err) {
+	s, err := i.readContents(f)
+	if i.Dir.IsConflict(err) { // On SMB, an exclusive holder keeps others from reading who it is.
 		return fileState{holders: make([]core.Holder, 1), anonymous: true}, nil
 	}
 	if err != nil {
-		return s, err
+		return fileState{}, err
 	}
-	if n >= page.Size && nameLen <= uint64(n-page.Size) {
-		s.name = string(b[page.Size:][:nameLen])
-	}
-	s.limit, s.permits = int(word(lockfile.AtLimit)), int(min(word(lockfile.AtPermits), maxPermits))
-	for e := range lockfile.MaxEntries {
-		if h, ok := lockfile.ReadEntry(b, e); ok && !i.Machine.Dead(b, e) {
-			s.holders = append(s.holders, h)
-		}
-	}
+	// On SMB, a reader cannot record itself in the file. Assume one, and let the test of the lock decide.
 	if len(s.holders) == 0 && f.Remote() == "SMB" && lockdir.KindOf(file) == core.KindRWLock {
 		s.holders = []core.Holder{{Shared: true}}
 		s.anonymous = true
@@ -201,10 +218,40 @@ func (i inspector) read(file string) (s fileState, err error) {
 		return s, nil
 	}
 	locked, err := i.Dir.IsLocked(f)
-	if !locked {
+	if !locked { // A holder that crashes leaves its entry behind.
 		s.holders = nil
 	}
 	return s, err
+}
+
+// readContents decodes a lock file: its first page, and the object's name that follows. It omits holders that
+// are known to be dead.
+func (i inspector) readContents(f *flock.File) (s fileState, err error) {
+	const shortName = 128 // Most names are no longer, and need no second read.
+	b, n, err := f.ReadStart(page.Size + shortName)
+	if err != nil {
+		return s, err
+	}
+	word := page.Words(b)
+	nameLen := word(lockfile.AtNameLen)
+	if n == len(b) && nameLen > shortName && nameLen <= driver.MaxName {
+		b, n, err = f.ReadStart(page.Size + int(nameLen))
+		if err != nil {
+			return s, err
+		}
+	}
+	hasWholeName := n >= page.Size && nameLen <= uint64(n-page.Size)
+	if hasWholeName {
+		s.name = string(b[page.Size:][:nameLen])
+	}
+	s.limit = int(word(lockfile.AtLimit))
+	s.permits = int(min(word(lockfile.AtPermits), maxPermits))
+	for entry := range lockfile.MaxEntries {
+		if h, ok := lockfile.ReadEntry(b, entry); ok && !i.Machine.Dead(b, entry) {
+			s.holders = append(s.holders, h)
+		}
+	}
+	return s, nil
 }
 
 func ignoreMissing(err error) error {

@@ -64,8 +64,10 @@ type Options struct {
 // core.ErrInvalid.
 func (o *Options) withDefaults() (Options, error) {
 	c := *cmp.Or(o, new(Options))
-	c.Mode, c.Owner = cmp.Or(c.Mode, 0o600), cmp.Or(c.Owner, core.ThisProcess())
-	c.CheckInterval, c.IdleFiles = cmp.Or(c.CheckInterval, 2*time.Second), cmp.Or(c.IdleFiles, 256)
+	c.Mode = cmp.Or(c.Mode, 0o600)
+	c.Owner = cmp.Or(c.Owner, core.ThisProcess())
+	c.CheckInterval = cmp.Or(c.CheckInterval, 2*time.Second)
+	c.IdleFiles = cmp.Or(c.IdleFiles, 256)
 	switch {
 	case c.Mode&^fs.ModePerm != 0:
 		return c, errclass.Invalid("%v is %v; it may only have permission bits", core.Option("Mode"), c.Mode)
@@ -88,7 +90,9 @@ func (o *Options) withDefaults() (Options, error) {
 // readWriteMismatch reports whether some users may read but not write, or the reverse. A lock file
 // is useless to them, because locking needs both.
 func readWriteMismatch(mode fs.FileMode) bool {
-	read, write, execute := mode&0o444>>2, mode&0o222>>1, mode&0o111
+	read := (mode & 0o444) >> 2
+	write := (mode & 0o222) >> 1
+	execute := mode & 0o111
 	return read != write || execute != 0
 }
 

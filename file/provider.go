@@ -1,7 +1,6 @@
 package file
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"runtime"
@@ -41,9 +40,12 @@ var (
 // [Provider.Check] reports it earlier. If an option is not valid, the error of New matches
 // core.ErrInvalid.
 func New(dir string, opts *Options) (*Provider, error) {
-	dir, dirErr := checkDir(dir)
+	dir, err := checkDir(dir)
+	if err != nil {
+		return nil, &core.Error{Op: "open", Err: err}
+	}
 	o, err := opts.withDefaults()
-	if err := cmp.Or(dirErr, err); err != nil {
+	if err != nil {
 		return nil, &core.Error{Op: "open", Err: err}
 	}
 	engine, err := driver.New(driver.Config{
@@ -51,7 +53,7 @@ func New(dir string, opts *Options) (*Provider, error) {
 		Observer:     o.Observer,
 		Owner:        o.Owner,
 		NeverBlocks:  true,                                            // On a network file system, package remote bounds the calls.
-		Backstop:     driver.Backstop{Min: time.Hour, Max: time.Hour}, // Sleepers have their own, and the monitor wakes all.
+		Backstop:     driver.Backstop{Min: time.Hour, Max: time.Hour}, // This backend wakes its waiters itself.
 		LocalHandoff: driver.Handoff{Count: o.HandoffCount, For: o.HandoffFor},
 	})
 	if err != nil {
@@ -61,7 +63,9 @@ func New(dir string, opts *Options) (*Provider, error) {
 		&lockdir.Dir{Path: dir, Mode: o.Mode, SingleHost: o.SingleHost, FSType: host.Remote, Mount: host.Mount},
 		lockfile.Config{Owner: o.Owner, IdleFiles: o.IdleFiles, CheckInterval: o.CheckInterval, Polling: o.Polling})
 	p := &Provider{opts: o, store: store, waiters: queue.NewEnv(store, o.PollInterval)}
-	backend := *p // without the Ref
+	// The engine closes a provider that has become unreachable. Its function for that must not keep p or the Ref
+	// alive, so it is bound to a copy.
+	backend := *p
 	p.ref = engine.NewRef(p, backend.Close)
 	return p, nil
 }
@@ -191,8 +195,9 @@ func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
 	return report, nil
 }
 
-// Close implements io.Closer. Holds are lost, and their files unlocked. The files are not
-// removed; see [Provider.GC]. While a file server is away, Close returns within about 10 s, and the files are unlocked once the server is back.
+// Close implements io.Closer. Holds are lost, and their files unlocked. The files are not removed; see
+// [Provider.GC]. While a file server is away, Close returns within about 10 s, and the files are unlocked once
+// the server is back.
 func (p *Provider) Close() error {
 	err := p.store.Engine.Close()
 	return errors.Join(err, p.store.Mount.Close(p.store.Close))

@@ -24,18 +24,19 @@ type remover struct{ inspector }
 // high-water file for each call, so that no other file can replace one between its check and its removal.
 func (r remover) removeEach(ctx context.Context, files []string, remove func(file string) (int, error)) (sum int, err error) {
 	for _, file := range files {
-		if err = r.Engine.Usable(ctx); err == nil {
-			err = r.HighWaterMark.Do(ctx, func() error {
-				n, err := remove(file)
-				sum += n
-				return err
-			})
+		if err := r.Engine.Usable(ctx); err != nil {
+			return sum, err
 		}
+		err := r.HighWaterMark.Do(ctx, func() error {
+			n, err := remove(file)
+			sum += n
+			return err
+		})
 		if err != nil {
-			break
+			return sum, err
 		}
 	}
-	return sum, err
+	return sum, nil
 }
 
 // breakAll removes the held files of an object, and returns the number of their holders. The
@@ -63,7 +64,7 @@ func (r remover) breakEach(ctx context.Context, o lockdir.Object, remove func(fi
 	return r.removeEach(ctx, r.permitFiles(o, main), remove)
 }
 
-// breakShown is breakFile, provided that all holders of the file were shown.
+// breakShown removes a locked file if all its holders are among those shown, and returns their number.
 //
 // The break flag is set from before the holders are read until the file is removed or spared. A
 // new holder writes its entry first, and then reads the flag. So either it is seen here, and
@@ -86,12 +87,22 @@ func (r remover) breakShown(file string, shown []core.Holder) (int, error) {
 		defer func() { _ = p.Do(func() { p.Store(lockfile.AtBreak, 0) }) }()
 	}
 	state, err := r.read(file)
-	notShown := func(h core.Holder) bool { return !driver.Shown(shown, h.ID) }
-	full := len(state.holders) == lockfile.MaxEntries-1 // There may be more readers.
-	if err != nil || len(state.holders) == 0 || full || slices.ContainsFunc(state.holders, notShown) {
+	if err != nil {
 		return 0, err
 	}
+	if !allShown(state.holders, shown) {
+		return 0, nil
+	}
 	return r.breakFile(file)
+}
+
+// allShown reports whether a file has holders, and it is certain that all of them are among those shown.
+func allShown(holders, shown []core.Holder) bool {
+	mayHaveMore := len(holders) == lockfile.MaxEntries-1 // Further readers would have found no free entry.
+	if len(holders) == 0 || mayHaveMore {
+		return false
+	}
+	return !slices.ContainsFunc(holders, func(h core.Holder) bool { return !driver.Shown(shown, h.ID) })
 }
 
 // breakFile removes a file if it is locked, and returns the number of its holders.
@@ -108,8 +119,9 @@ func (r remover) breakFile(file string) (int, error) {
 	if locked, err := r.Dir.IsLocked(f); !locked {
 		return 0, err
 	}
-	err = flock.ErrInUse // An SMB server would confirm the removal, and keep the file until its holder closes it.
-	if !r.Dir.MandatoryLocks() {
+	if r.Dir.MandatoryLocks() {
+		err = flock.ErrInUse // An SMB server would confirm the removal, and keep the file until its holder closes it.
+	} else {
 		err = f.Remove()
 	}
 	switch {
@@ -119,7 +131,7 @@ func (r remover) breakFile(file string) (int, error) {
 	case err != nil:
 		return 0, err
 	}
-	return max(len(state.holders), 1), nil
+	return max(len(state.holders), 1), nil // A holder such as flock(1) writes no entry.
 }
 
 // collect removes the files that nobody uses or has used since, and returns how many.
@@ -129,16 +141,19 @@ func (r remover) breakFile(file string) (int, error) {
 func (r remover) collect(ctx context.Context, since time.Time) (removed int, err error) {
 	r.Files.CloseIdle() // On Windows, open files cannot be removed.
 	own := lockdir.OwnFiles()
-	for _, semaphores := range []bool{false, true} {
+	for _, semaphorePass := range []bool{false, true} {
 		files, permits, err := r.readDir(ctx)
 		if err != nil {
 			return removed, err
 		}
 		files = slices.DeleteFunc(files, func(file string) bool {
-			return strings.HasSuffix(file, lockdir.SemSuffix) != semaphores || permits[file] != nil || !own.MatchString(file)
+			inThisPass := strings.HasSuffix(file, lockdir.SemSuffix) == semaphorePass
+			hasPermits := permits[file] != nil
+			return !inThisPass || hasPermits || !own.MatchString(file)
 		})
 		n, err := r.removeEach(ctx, files, func(file string) (int, error) { return r.collectFile(file, since), nil })
-		if removed += n; err != nil {
+		removed += n
+		if err != nil {
 			return removed, err
 		}
 	}
@@ -155,18 +170,30 @@ func (r remover) collectFile(file string, since time.Time) int {
 	if !lastUse(f).Before(since) {
 		return 0 // An attempt on a file in use must not find it locked by GC.
 	}
-	if free, _ := r.Dir.TryLock(f, false); !free {
+	const shared = false
+	if free, _ := r.Dir.TryLock(f, shared); !free {
 		return 0
 	}
 	defer f.Notify() // A waiter may have found the file locked by GC.
-	// A value is removed only after its lock's file. A new holder of that lock can read the
-	// value only once this file is unlocked.
-	main, isValue := strings.CutSuffix(file, lockdir.ValueSuffix)
-	if lastUse(f).Before(since) && (!isValue || r.Dir.Missing(main)) && f.VerifyPath() == nil && f.Remove() == nil {
+	if r.isGarbage(f, file, since) && f.Remove() == nil {
 		return 1
 	}
 	_ = f.Unlock()
 	return 0
+}
+
+// isGarbage reports whether GC may remove a file that it has locked.
+func (r remover) isGarbage(f *flock.File, file string, since time.Time) bool {
+	if !lastUse(f).Before(since) { // The file was used just before GC locked it.
+		return false
+	}
+	// A value is removed only after its lock's file. A new holder of that lock can read the
+	// value only once this file is unlocked.
+	main, isValue := strings.CutSuffix(file, lockdir.ValueSuffix)
+	if isValue && !r.Dir.Missing(main) {
+		return false
+	}
+	return f.VerifyPath() == nil
 }
 
 // valueRetention is how long GC keeps a value after it was written. A value may say that a
@@ -174,7 +201,7 @@ func (r remover) collectFile(file string, since time.Time) int {
 const valueRetention = 400 * 24 * time.Hour
 
 // lastUse returns when the file was last locked by a holder, or written to. A value counts as
-// in use during its retention.
+// in use during its retention, and so does a file that cannot be read.
 func lastUse(f *flock.File) time.Time {
 	now := time.Now()
 	info, err := os.Lstat(f.Path())
@@ -192,8 +219,11 @@ func lastUse(f *flock.File) time.Time {
 	if err != nil {
 		return now
 	}
+	// A write through a mapping need not update the modification time, so the times in the entries count too.
+	word := page.Words(b)
 	for i := range lockfile.MaxEntries {
-		if since := time.Unix(0, int64(page.Words(b)(lockfile.EntryAt(i)+lockfile.EntrySince))); since.After(last) && since.Before(now) {
+		since := time.Unix(0, int64(word(lockfile.EntryAt(i)+lockfile.EntrySince)))
+		if since.After(last) && since.Before(now) {
 			last = since
 		}
 	}

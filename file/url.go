@@ -18,12 +18,16 @@ import (
 // poll_interval, check_interval, idle_files, handoff_count, handoff_for and single_host.
 func Scheme() lockurl.Scheme { return lockurl.Scheme{Names: []string{"file"}, Parse: parseURL} }
 
+// parseURL reads the directory and the options from a file: URL.
 func parseURL(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
 	const usage = "write file:///directory, or file:directory for a relative one"
-	if u.User != nil || len(u.Hosts) > 1 || len(u.Hosts) == 1 && u.Hosts[0] != "localhost" {
+	localhost := len(u.Hosts) == 1 && u.Hosts[0] == "localhost"
+	otherHost := len(u.Hosts) > 0 && !localhost
+	if u.User != nil || otherHost {
 		return nil, lockurl.Invalid("file: URLs have no host; " + usage)
 	}
-	if u.Path == "" || len(u.Hosts) == 1 && u.Path == "/" {
+	onlyHost := localhost && u.Path == "/"
+	if u.Path == "" || onlyHost {
 		return nil, lockurl.Invalid("the directory is missing; " + usage)
 	}
 	dir := filepath.FromSlash(u.Path)
@@ -37,6 +41,7 @@ func parseURL(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
 	return func(context.Context) (core.Provider, error) { return New(dir, &o) }, nil
 }
 
+// urlParams returns the URL's query parameters, each of which sets a field of o.
 func urlParams(o *Options) []lockurl.Param {
 	return []lockurl.Param{
 		{Name: "mode", Set: func(value string) error {

@@ -27,6 +27,8 @@ func (e Exact) Lock(mayWait func() bool) (*File, error) {
 	return f, err
 }
 
+// lock opens the file, read-only unless writable is set, and locks it. After a conflict it waits in the kernel
+// if mayWait agrees. The result is nil, nil if there was a conflict and no successful wait.
 func (e Exact) lock(writable bool, mayWait func() bool) (*File, error) {
 	f, err := openExact(e.Path, e.Mode, writable)
 	if err != nil {

@@ -83,7 +83,7 @@ func open(path string, create func() (*File, error)) (*File, error) {
 		if create != nil && errors.Is(err, fs.ErrNotExist) {
 			f, err = create()
 			if errors.Is(err, fs.ErrExist) {
-				host.Refresh(filepath.Dir(path))
+				host.Refresh(filepath.Dir(path)) // An NFS client may have cached that the file is missing.
 				continue
 			}
 		}
@@ -98,20 +98,28 @@ func open(path string, create func() (*File, error)) (*File, error) {
 	return f, nil
 }
 
-// explain names what is at the path, if that is why it could not be opened.
+// explain returns the error of a failed open as a *fs.PathError, with the most specific cause.
 func explain(path string, err error) error {
-	info, lerr := os.Lstat(path)
-	switch {
-	case lerr != nil || errors.Is(err, ErrSymlink) || errors.Is(err, ErrNotFile) || errors.Is(err, ErrLinked):
-	case info.Mode()&fs.ModeSymlink != 0:
-		err = ErrSymlink
-	case !info.Mode().IsRegular():
-		err = ErrNotFile
-	}
+	err = causeAt(path, err)
 	if _, ok := errors.AsType[*fs.PathError](err); ok {
 		return err
 	}
 	return &fs.PathError{Op: "open", Path: path, Err: err}
+}
+
+// causeAt returns ErrSymlink or ErrNotFile if what is at the path explains a failed open, and otherwise err.
+func causeAt(path string, err error) error {
+	info, statErr := os.Lstat(path)
+	explained := errors.Is(err, ErrSymlink) || errors.Is(err, ErrNotFile) || errors.Is(err, ErrLinked)
+	switch {
+	case statErr != nil || explained:
+		return err
+	case info.Mode()&fs.ModeSymlink != 0:
+		return ErrSymlink
+	case !info.Mode().IsRegular():
+		return ErrNotFile
+	}
+	return err
 }
 
 // Path returns the path that the file was opened by.
@@ -163,7 +171,8 @@ func (f *File) ReadAt(b []byte, off int64) (n int, err error) {
 	for n < len(b) && err == nil {
 		var m int
 		m, err = f.pread(b[n:], off+int64(n))
-		if n += max(m, 0); m == 0 && err == nil {
+		n += max(m, 0)
+		if m == 0 && err == nil {
 			return n, io.EOF
 		}
 	}
@@ -174,7 +183,8 @@ func (f *File) ReadAt(b []byte, off int64) (n int, err error) {
 // of b is zero.
 func (f *File) ReadStart(size int) (b []byte, n int, err error) {
 	b = make([]byte, size)
-	if n, err = f.ReadAt(b, 0); errors.Is(err, io.EOF) {
+	n, err = f.ReadAt(b, 0)
+	if errors.Is(err, io.EOF) {
 		err = nil
 	}
 	return b, n, err

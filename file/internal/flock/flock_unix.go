@@ -32,27 +32,39 @@ type sysFile struct {
 func openAsIs(path string) (*File, error) {
 	// O_RDWR because on NFS an exclusive lock needs a file that is open for
 	// writing, and a shared one a file that is open for reading.
-	f, err := opened(path, unix.O_RDWR)
-	if err == nil && f.linked() && f.otherNames() {
+	f, err := openRegular(path, unix.O_RDWR)
+	if err == nil && f.hasSeveralNames() && f.hasForeignLinks() {
 		_ = f.Close()
 		return nil, ErrLinked
 	}
 	return f, err
 }
 
-// linked reports whether the file has several names.
-func (f *File) linked() bool {
+// setInode records the identity of the open file.
+func (f *File) setInode(st *unix.Stat_t) {
+	f.dev = uint64(st.Dev) //nolint:unconvert,nolintlint // The types differ by platform.
+	f.ino = uint64(st.Ino) //nolint:unconvert // The types differ by platform.
+}
+
+// sameInode reports whether st describes the open file.
+func (f *File) sameInode(st *unix.Stat_t) bool {
+	return uint64(st.Dev) == f.dev && uint64(st.Ino) == f.ino //nolint:unconvert // The types differ by platform.
+}
+
+// hasSeveralNames reports whether the file has several names.
+func (f *File) hasSeveralNames() bool {
 	var st unix.Stat_t
 	return f.stat(&st) == nil && st.Nlink > 1
 }
 
-// otherNames reports whether the file has names besides its own and the temporary one from
-// create. It removes the temporary name, because its creator may have died.
-func (f *File) otherNames() bool {
+// hasForeignLinks reports whether the file has hard links that this package has not made. A shared file is created
+// under a temporary name and then linked, and its creator may have died before removing that name. So such names
+// are removed first.
+func (f *File) hasForeignLinks() bool {
 	dir, base := filepath.Split(f.path)
 	files, err := os.ReadDir(dir)
 	if err != nil {
-		return f.linked()
+		return f.hasSeveralNames()
 	}
 	for _, file := range files {
 		if !strings.HasPrefix(file.Name(), base+TemporarySuffix) {
@@ -60,12 +72,12 @@ func (f *File) otherNames() bool {
 		}
 		var st unix.Stat_t
 		tmp := dir + file.Name()
-		if unix.Lstat(tmp, &st) == nil && uint64(st.Dev) == f.dev && uint64(st.Ino) == f.ino { //nolint:unconvert // The types differ by platform.
+		if unix.Lstat(tmp, &st) == nil && f.sameInode(&st) {
 			_ = unix.Unlink(tmp)
 		}
 	}
 	host.Refresh(f.path) // Another machine may have removed that name.
-	return f.linked()
+	return f.hasSeveralNames()
 }
 
 // create creates the file. A file that other users may use gets its mode under a temporary
@@ -99,11 +111,15 @@ func create(path string, mode fs.FileMode) (*File, error) {
 	return createAs(path, mode) // This file system has no hard links.
 }
 
-// createOnNFS is create without keeping the file open. Before NFS 4.1, a file that O_EXCL creates has the mode 0 for a moment, in
-// which others would be refused. And NFS only renames a temporary name that is open, so others would refuse the file for its second link.
+// createOnNFS creates a file on NFS, and leaves it closed.
+//
+// A private file is created without O_EXCL: before NFS 4.1, that flag gives the file the mode 0 for a moment, in
+// which others would be refused. A shared file gets its mode under a temporary name, and is then linked. It is
+// closed first, because NFS only renames a name that is removed while open, and others would refuse the file for
+// its second link.
 func createOnNFS(path string, mode fs.FileMode, private bool) error {
 	if private {
-		return closeNew(opened(path, unix.O_RDWR|unix.O_CREAT))
+		return closeNew(openRegular(path, unix.O_RDWR|unix.O_CREAT))
 	}
 	tmp := temporaryName(path)
 	if err := closeNew(createAs(tmp, mode)); err != nil {
@@ -126,8 +142,9 @@ func closeNew(f *File, err error) error {
 	return f.Close()
 }
 
+// createAs creates a file that must not exist, and gives it mode whatever the umask.
 func createAs(path string, mode fs.FileMode) (*File, error) {
-	f, err := opened(path, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL)
+	f, err := openRegular(path, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +155,8 @@ func createAs(path string, mode fs.FileMode) (*File, error) {
 			_ = unix.Fchown(f.fd, -1, gid)
 		}
 	}
-	if err := retry(func() error { return unix.Fchmod(f.fd, uint32(mode.Perm())) }); err != nil && !lacksPermissionBits(err) {
+	err = retry(func() error { return unix.Fchmod(f.fd, uint32(mode.Perm())) })
+	if err != nil && !lacksPermissionBits(err) {
 		_ = f.Close()
 		return nil, err
 	}
@@ -149,10 +167,14 @@ func createAs(path string, mode fs.FileMode) (*File, error) {
 // this process has just created because it has no permissions, like a Windows disk under
 // WSL 2. There all files have the mode that the mount options give.
 func lacksPermissionBits(err error) bool {
-	return errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, errors.ErrUnsupported) || errors.Is(err, unix.EINVAL)
+	denied := errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES)
+	unsupported := errors.Is(err, errors.ErrUnsupported) || errors.Is(err, unix.EINVAL)
+	return denied || unsupported
 }
 
-func opened(path string, flags int) (*File, error) {
+// openRegular opens a regular file, and refuses any other kind. It follows no symbolic link at the end of the
+// path, and does not block on a pipe.
+func openRegular(path string, flags int) (*File, error) {
 	var fd int
 	err := retry(func() (err error) {
 		fd, err = unix.Open(path, flags|unix.O_NOFOLLOW|unix.O_CLOEXEC|unix.O_NONBLOCK|unix.O_NOCTTY, 0o600)
@@ -171,13 +193,14 @@ func opened(path string, flags int) (*File, error) {
 		_ = f.Close()
 		return nil, err
 	}
-	f.dev, f.ino = uint64(st.Dev), uint64(st.Ino) //nolint:unconvert // The types differ by platform.
+	f.setInode(&st)
 	f.uid = st.Uid
 	f.adaptToFileSystem(&st)
 	return f, nil
 }
 
-// openExact opens a file for Exact.Lock. O_CREAT comes second, for the reason that Open gives, and for directories.
+// openExact opens any kind of file, follows symbolic links, and creates a missing file. It tries without O_CREAT
+// first, because Linux refuses that flag for a directory, and for another user's file in a sticky directory.
 func openExact(path string, mode fs.FileMode, writable bool) (*File, error) {
 	flags := unix.O_RDONLY | unix.O_CLOEXEC | unix.O_NONBLOCK | unix.O_NOCTTY
 	if writable {
@@ -185,7 +208,8 @@ func openExact(path string, mode fs.FileMode, writable bool) (*File, error) {
 	}
 	f := &File{sysFile: sysFile{viaLink: true}, path: path}
 	err := retry(func() (err error) {
-		if f.fd, err = unix.Open(path, flags, 0); errors.Is(err, unix.ENOENT) {
+		f.fd, err = unix.Open(path, flags, 0)
+		if errors.Is(err, unix.ENOENT) {
 			f.fd, err = unix.Open(path, flags|unix.O_CREAT, uint32(mode.Perm()))
 		}
 		return err
@@ -198,8 +222,7 @@ func openExact(path string, mode fs.FileMode, writable bool) (*File, error) {
 		_ = f.Close()
 		return nil, err
 	}
-	f.dev = uint64(st.Dev) //nolint:unconvert,nolintlint // The types differ by platform.
-	f.ino = uint64(st.Ino) //nolint:unconvert // The types differ by platform.
+	f.setInode(&st)
 	f.adaptToFileSystem(&st)
 	return f, nil
 }
@@ -251,21 +274,24 @@ func (f *File) Verify() error {
 	if err := f.stat(&st); err != nil {
 		return fmt.Errorf("%w: %w", ErrRemoved, err) // The file server has forgotten it.
 	}
+	wholeSeconds := st.Ctim.Nsec == 0
 	switch {
 	case st.Nlink == 0:
 		return ErrRemoved
-	case f.verified && st.Ctim == f.ctime && st.Ctim.Nsec != 0:
+	case f.verified && st.Ctim == f.ctime && !wholeSeconds:
 		return nil
 	}
-	settled := olderThanTick(st.Ctim)
+	settled := olderThanTick(st.Ctim) // Any further change will get a later ctime.
 	if err := f.VerifyPath(); err != nil {
 		return err
 	}
-	f.verified, f.ctime = settled, st.Ctim
+	f.verified = settled
+	f.ctime = st.Ctim
 	return nil
 }
 
-// VerifyPath is like Verify, but always compares the inode at the path.
+// VerifyPath looks up the path, and returns ErrRemoved unless it leads to this file. Any other error means that
+// the result is unknown.
 func (f *File) VerifyPath() error {
 	if f.OnNFS() {
 		f.refreshPath()
@@ -281,7 +307,7 @@ func (f *File) VerifyPath() error {
 		return ErrRemoved
 	case err != nil:
 		return f.pathError("stat", err)
-	case uint64(st.Dev) != f.dev || uint64(st.Ino) != f.ino: //nolint:unconvert // The types differ by platform.
+	case !f.sameInode(&st):
 		return ErrRemoved
 	}
 	return nil
@@ -340,7 +366,12 @@ func (f *File) pwrite(b []byte, off int64) (n int, err error) {
 // internal number for that, 512 (ERESTARTSYS).
 func retry(f func() error) error {
 	for {
-		if err := f(); err == nil || !errors.Is(err, unix.EINTR) && !errors.Is(err, unix.Errno(512)) {
+		err := f()
+		if err == nil {
+			return nil
+		}
+		interrupted := errors.Is(err, unix.EINTR) || errors.Is(err, unix.Errno(512))
+		if !interrupted {
 			return err
 		}
 	}

@@ -20,20 +20,22 @@ type sysFile struct {
 const share = windows.FILE_SHARE_READ | windows.FILE_SHARE_WRITE
 
 func openAsIs(path string) (*File, error) {
-	return opened(path, windows.GENERIC_READ|windows.GENERIC_WRITE, share, windows.OPEN_EXISTING, 0)
+	return openRegular(path, windows.GENERIC_READ|windows.GENERIC_WRITE, share, windows.OPEN_EXISTING, 0)
 }
 
 // create makes the file with the access rights that it inherits; mode has no
 // meaning here.
 func create(path string, _ fs.FileMode) (*File, error) {
-	return opened(path, windows.GENERIC_READ|windows.GENERIC_WRITE, share, windows.CREATE_NEW, 0)
+	return openRegular(path, windows.GENERIC_READ|windows.GENERIC_WRITE, share, windows.CREATE_NEW, 0)
 }
 
 // maxAccessDenied is how often access must be denied before that is reported: CreateFile returns
 // the same error, briefly, for a file that is being deleted.
 const maxAccessDenied = 10
 
-func opened(path string, access, share, disposition, flags uint32) (*File, error) {
+// openRegular opens a regular file by CreateFile, and refuses any other kind. It retries if access is denied,
+// which also happens briefly while a file is being deleted.
+func openRegular(path string, access, share, disposition, flags uint32) (*File, error) {
 	name, err := windows.UTF16PtrFromString(path)
 	if err != nil {
 		return nil, err
@@ -54,31 +56,39 @@ func opened(path string, access, share, disposition, flags uint32) (*File, error
 		return nil, err
 	}
 	f := &File{sysFile: sysFile{h, lockOffset}, path: path}
-	var info windows.ByHandleFileInformation
-	kind, err := windows.GetFileType(h)
-	if err == nil && kind != windows.FILE_TYPE_DISK {
-		err = ErrNotFile
-	}
-	if err == nil {
-		err = windows.GetFileInformationByHandle(h, &info)
-	}
-	switch {
-	case err != nil:
-	case info.FileAttributes&windows.FILE_ATTRIBUTE_REPARSE_POINT != 0:
-		err = ErrSymlink
-	case info.FileAttributes&windows.FILE_ATTRIBUTE_DIRECTORY != 0:
-		err = ErrNotFile
-	case info.NumberOfLinks > 1:
-		err = ErrLinked
-	}
-	if err != nil {
+	if err := checkRegular(h); err != nil {
 		_ = f.Close()
 		return nil, err
 	}
 	return f, nil
 }
 
-// openExact opens a file for Exact.Lock. Other programs lock its first byte.
+// checkRegular returns an error unless h is a regular file with a single name.
+func checkRegular(h windows.Handle) error {
+	kind, err := windows.GetFileType(h)
+	if err != nil {
+		return err
+	}
+	if kind != windows.FILE_TYPE_DISK {
+		return ErrNotFile
+	}
+	var info windows.ByHandleFileInformation
+	if err := windows.GetFileInformationByHandle(h, &info); err != nil {
+		return err
+	}
+	switch {
+	case info.FileAttributes&windows.FILE_ATTRIBUTE_REPARSE_POINT != 0:
+		return ErrSymlink
+	case info.FileAttributes&windows.FILE_ATTRIBUTE_DIRECTORY != 0:
+		return ErrNotFile
+	case info.NumberOfLinks > 1:
+		return ErrLinked
+	}
+	return nil
+}
+
+// openExact opens a file for Exact.Lock. The lock will be on its first byte, as that of other programs is.
+// It retries for a while, because the file may be being deleted, or a virus scanner may have it open.
 func openExact(path string, _ fs.FileMode, _ bool) (*File, error) {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		return nil, fmt.Errorf("%w: Windows cannot lock a directory", errors.ErrUnsupported)
@@ -89,11 +99,11 @@ func openExact(path string, _ fs.FileMode, _ bool) (*File, error) {
 	}
 	for try := 1; ; try++ {
 		h, err := windows.CreateFile(name, windows.GENERIC_READ, share, nil, windows.OPEN_ALWAYS, windows.FILE_ATTRIBUTE_NORMAL, 0)
-		mayPass := transient(err) || errors.Is(err, windows.ERROR_ACCESS_DENIED)
+		retryable := transient(err) || errors.Is(err, windows.ERROR_ACCESS_DENIED)
 		switch {
 		case err == nil:
 			return &File{sysFile: sysFile{handle: h}, path: path}, nil
-		case !mayPass || try == maxAccessDenied:
+		case !retryable || try == maxAccessDenied:
 			return nil, err
 		}
 		time.Sleep(10 * time.Millisecond)
@@ -148,7 +158,7 @@ func (f *File) remove() error {
 	if err := f.close(); err != nil {
 		return err
 	}
-	x, err := opened(f.path, windows.DELETE|windows.GENERIC_READ, 0, windows.OPEN_EXISTING, windows.FILE_FLAG_DELETE_ON_CLOSE)
+	x, err := openRegular(f.path, windows.DELETE|windows.GENERIC_READ, 0, windows.OPEN_EXISTING, windows.FILE_FLAG_DELETE_ON_CLOSE)
 	if errors.Is(err, windows.ERROR_SHARING_VIOLATION) {
 		return ErrInUse
 	}

@@ -26,8 +26,9 @@ func (f *File) Notify() {
 	}
 }
 
-// adaptToFileSystem finds out where the file is, and on NFS makes each read and write go to the server. Otherwise a client that has the file open would
-// keep its old page until it gets the lock, and would write all of that page back over the holder's entry.
+// adaptToFileSystem finds out where the file is, and on NFS makes each read and write go to the server.
+// Otherwise a client that has the file open would keep its old page until it gets the lock, and would write all
+// of that page back over the holder's entry.
 func (f *File) adaptToFileSystem(st *unix.Stat_t) {
 	if onBlockDevice := unix.Major(f.dev) != 0; onBlockDevice {
 		return
@@ -39,7 +40,8 @@ func (f *File) adaptToFileSystem(st *unix.Stat_t) {
 	}
 }
 
-// Lease returns for how long the file's server keeps the lock after a call of Renew, or 0 if there is no limit. It does not block.
+// Lease returns for how long the file's server keeps the lock after a call of Renew, or 0 if there is no limit.
+// It does not block.
 func (f *File) Lease() time.Duration {
 	if !f.OnNFS() {
 		return 0
@@ -47,8 +49,9 @@ func (f *File) Lease() time.Duration {
 	return host.NFSLease(f.fd)
 }
 
-// Renew reads from the server of a locked file, which extends the lease. The error is ErrLockLost if the lease has expired: an
-// NFSv4 client then does not take the lock again, and fails each read with EIO ("recover_lost_locks" in the kernel's parameters).
+// Renew reads from the server of a locked file, which extends the lease. The error is ErrLockLost if the lease
+// has expired: an NFSv4 client then does not take the lock again, and fails each read with EIO
+// ("recover_lost_locks" in the kernel's parameters).
 func (f *File) Renew() error {
 	if !f.OnNFS() { // This file has a cache.
 		_ = unix.Fadvise(f.fd, 0, 0, unix.FADV_DONTNEED)

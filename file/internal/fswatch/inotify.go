@@ -62,24 +62,24 @@ func (w *Watcher) Add(fd int, path string, notify func(Event)) (*Watch, error) {
 	if w.shut {
 		return nil, os.ErrClosed
 	}
-	x := &Watch{watcher: w, fd: fd, path: path, notify: notify}
-	id, err := w.watch(x, changed|unix.IN_MASK_ADD)
+	watch := &Watch{watcher: w, fd: fd, path: path, notify: notify}
+	id, err := w.watch(watch, changed|unix.IN_MASK_ADD)
 	if err != nil {
 		return nil, err
 	}
-	x.id = id
-	w.watches[id] = append(w.watches[id], x)
-	return x, nil
+	watch.id = id
+	w.watches[id] = append(w.watches[id], watch)
+	return watch, nil
 }
 
 // watch sets the events that the kernel reports for a file. The descriptor is certain to
 // name the right inode. The path, which is the fallback for a system without /proc, may
 // name another one by now; the caller notices that when it verifies the file after adding
 // the watch.
-func (w *Watcher) watch(x *Watch, mask uint32) (int, error) {
-	id, err := unix.InotifyAddWatch(w.fd, "/proc/self/fd/"+strconv.Itoa(x.fd), mask)
+func (w *Watcher) watch(watch *Watch, mask uint32) (int, error) {
+	id, err := unix.InotifyAddWatch(w.fd, "/proc/self/fd/"+strconv.Itoa(watch.fd), mask)
 	if errors.Is(err, unix.ENOENT) {
-		id, err = unix.InotifyAddWatch(w.fd, x.path, mask)
+		id, err = unix.InotifyAddWatch(w.fd, watch.path, mask)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("inotify: watch: %w", err)
@@ -95,6 +95,7 @@ func (wt *Watch) Listen(on bool) error {
 	if w.shut {
 		return os.ErrClosed
 	}
+	// All watches of one inode share the kernel's mask, which must cover what any of them needs.
 	was := w.mask(wt.id)
 	wt.listen = on
 	if mask := w.mask(wt.id); mask != was {
@@ -106,7 +107,7 @@ func (wt *Watch) Listen(on bool) error {
 
 // mask returns the events that the watches of an inode need.
 func (w *Watcher) mask(id int) uint32 {
-	if slices.ContainsFunc(w.watches[id], func(x *Watch) bool { return x.listen }) {
+	if slices.ContainsFunc(w.watches[id], func(watch *Watch) bool { return watch.listen }) {
 		return changed | freed
 	}
 	return changed
@@ -119,7 +120,7 @@ func (wt *Watch) Remove() {
 	defer w.mu.Unlock()
 	delete(w.repeats, wt)
 	rest := slices.DeleteFunc(w.watches[wt.id], func(other *Watch) bool { return other == wt })
-	if len(rest) > 0 {
+	if len(rest) > 0 { // Another open of the same inode still needs the kernel's watch.
 		w.watches[wt.id] = rest
 		return
 	}
@@ -140,6 +141,8 @@ func (w *Watcher) Close() error {
 	return err
 }
 
+// run delivers the kernel's events until the watcher is closed. The read deadline serves as the timer for the
+// events that are repeated after a close of a file.
 func (w *Watcher) run() {
 	defer close(w.done)
 	buf := make([]byte, 4<<10) // 256 events; the kernel keeps the others.
@@ -161,10 +164,11 @@ func (w *Watcher) run() {
 // early, and no read succeeds until it is set.
 func (w *Watcher) repeat(expired bool) {
 	w.mu.Lock()
-	watches, due := w.repeats.take(time.Now()), w.repeats.next()
+	watches := w.repeats.take(time.Now())
+	due := w.repeats.next()
 	w.mu.Unlock()
-	for _, x := range watches {
-		x.notify(Freed)
+	for _, watch := range watches {
+		watch.notify(Freed)
 	}
 	if expired || !due.Equal(w.due) {
 		w.due = due
@@ -179,25 +183,35 @@ func (w *Watcher) dispatch(buf []byte) {
 		mask := binary.NativeEndian.Uint32(buf[4:])
 		length := int(binary.NativeEndian.Uint32(buf[12:]))
 		buf = buf[unix.SizeofInotifyEvent+length:]
-		if mask&(unix.IN_UNMOUNT|unix.IN_IGNORED) != 0 {
-			mask |= changed
-		}
-		w.mu.Lock()
-		watches := slices.Clone(w.watches[id])
-		if mask&unix.IN_Q_OVERFLOW != 0 { // The lost events may have been anything.
-			watches, mask = slices.Concat(slices.Collect(maps.Values(w.watches))...), changed|unix.IN_ACCESS
-		}
-		if mask&closed != 0 {
-			w.repeats.add(watches...)
-		}
-		what := eventOf(mask)
-		watches = slices.DeleteFunc(watches, func(x *Watch) bool { return what&Changed == 0 && !x.listen })
-		w.mu.Unlock()
-		for _, x := range watches {
-			x.notify(what)
+		watches, what := w.route(id, mask)
+		for _, watch := range watches {
+			watch.notify(what)
 		}
 		if len(watches) > 0 {
 			runtime.Gosched() // Let the woken waiters run before the next event is read.
 		}
 	}
+}
+
+// route translates the kernel's event for a watch descriptor, and returns the watches that want it. A close is
+// reported just before it releases the lock, so route also schedules repeats of that event.
+func (w *Watcher) route(id int, mask uint32) ([]*Watch, Event) {
+	if mask&(unix.IN_UNMOUNT|unix.IN_IGNORED) != 0 { // The watch has ended, so the file may be gone.
+		mask |= changed
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	watches := slices.Clone(w.watches[id])
+	if mask&unix.IN_Q_OVERFLOW != 0 { // The lost events may have been anything, for any file.
+		watches = slices.Concat(slices.Collect(maps.Values(w.watches))...)
+		mask = changed | unix.IN_ACCESS
+	}
+	if mask&closed != 0 {
+		w.repeats.add(watches...)
+	}
+	what := eventOf(mask)
+	if what&Changed == 0 { // Freed alone is only for those who have asked for it.
+		watches = slices.DeleteFunc(watches, func(watch *Watch) bool { return !watch.listen })
+	}
+	return watches, what
 }

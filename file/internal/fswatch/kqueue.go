@@ -44,7 +44,8 @@ func New() (*Watcher, error) {
 func (w *Watcher) open() (err error) {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
-	if w.kq, err = unix.Kqueue(); err != nil {
+	w.kq, err = unix.Kqueue()
+	if err != nil {
 		return fmt.Errorf("kqueue: %w", err)
 	}
 	unix.CloseOnExec(w.kq)
@@ -65,6 +66,7 @@ func (w *Watcher) closeAll() {
 	}
 }
 
+// control adds, changes or deletes one filter of the kqueue; see kevent(2).
 func (w *Watcher) control(fd, filter, flags int, notes uint32) error {
 	var ev unix.Kevent_t
 	unix.SetKevent(&ev, fd, filter, flags)
@@ -83,7 +85,7 @@ func (w *Watcher) control(fd, filter, flags int, notes uint32) error {
 // Add watches an open file for Changed. notify must not block. It is called by one
 // goroutine, and never after Close has returned.
 func (w *Watcher) Add(fd int, path string, notify func(Event)) (*Watch, error) {
-	x := &Watch{watcher: w, id: fd, fd: fd, path: path, notify: notify}
+	watch := &Watch{watcher: w, id: fd, fd: fd, path: path, notify: notify}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.shut {
@@ -92,8 +94,8 @@ func (w *Watcher) Add(fd int, path string, notify func(Event)) (*Watch, error) {
 	if err := w.control(fd, unix.EVFILT_VNODE, unix.EV_ADD|unix.EV_CLEAR, changed); err != nil {
 		return nil, err
 	}
-	w.watches[fd] = x
-	return x, nil
+	w.watches[fd] = watch
+	return watch, nil
 }
 
 const changed = unix.NOTE_DELETE | unix.NOTE_RENAME | unix.NOTE_LINK | unix.NOTE_REVOKE
@@ -142,6 +144,7 @@ func (w *Watcher) Close() error {
 	return nil
 }
 
+// run delivers the kernel's events, and the delayed repeats of close events, until Close writes to the pipe.
 func (w *Watcher) run() {
 	defer close(w.done)
 	events := make([]unix.Kevent_t, 64)
@@ -160,8 +163,8 @@ func (w *Watcher) run() {
 		w.mu.Lock()
 		due := w.repeats.take(time.Now())
 		w.mu.Unlock()
-		for _, x := range due {
-			x.notify(Freed)
+		for _, watch := range due {
+			watch.notify(Freed)
 		}
 	}
 }
@@ -180,12 +183,12 @@ func (w *Watcher) timeout() *unix.Timespec {
 
 func (w *Watcher) dispatch(fd int, notes uint32) {
 	w.mu.Lock()
-	x := w.watches[fd]
-	if x != nil && x.listen && notes&closed != 0 {
-		w.repeats.add(x)
+	watch := w.watches[fd]
+	if watch != nil && watch.listen && notes&closed != 0 {
+		w.repeats.add(watch)
 	}
 	w.mu.Unlock()
-	if x != nil {
-		x.notify(eventOf(notes))
+	if watch != nil {
+		watch.notify(eventOf(notes))
 	}
 }

@@ -14,8 +14,8 @@ type Watch struct {
 	listen  bool   // Freed is wanted
 	notify  func(Event)
 
-	repeated int // how many repeats of a close were sent
-	due      time.Time
+	repeated int       // how many repeats of a close were sent
+	due      time.Time // of the next repeat
 }
 
 // ReportsClose says that a close is reported too, and therefore the death of a process.
@@ -43,34 +43,36 @@ type repeatSet map[*Watch]struct{}
 
 // add schedules the repeats of a close.
 func (r repeatSet) add(watches ...*Watch) {
-	for _, x := range watches {
-		x.repeated, x.due = 0, time.Now().Add(repeatDelays[0])
-		r[x] = struct{}{}
+	for _, watch := range watches {
+		watch.repeated = 0
+		watch.due = time.Now().Add(repeatDelays[0])
+		r[watch] = struct{}{}
 	}
 }
 
 // next returns when the next repeat is due, or the zero time.
 func (r repeatSet) next() (due time.Time) {
-	for x := range r {
-		if due.IsZero() || x.due.Before(due) {
-			due = x.due
+	for watch := range r {
+		if due.IsZero() || watch.due.Before(due) {
+			due = watch.due
 		}
 	}
 	return due
 }
 
-// take returns the watches whose repeat is due.
+// take returns the watches whose repeat is due, and schedules the next repeat of each, if it has one.
 func (r repeatSet) take(now time.Time) (due []*Watch) {
-	for x := range r {
-		if x.due.After(now) {
+	for watch := range r {
+		if watch.due.After(now) {
 			continue
 		}
-		due = append(due, x)
-		if x.repeated++; x.repeated == len(repeatDelays) {
-			delete(r, x)
+		due = append(due, watch)
+		watch.repeated++
+		if watch.repeated == len(repeatDelays) {
+			delete(r, watch)
 			continue
 		}
-		x.due = now.Add(repeatDelays[x.repeated])
+		watch.due = now.Add(repeatDelays[watch.repeated])
 	}
 	return due
 }

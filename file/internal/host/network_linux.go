@@ -19,6 +19,7 @@ func RemoteFile(fd int) string {
 	return remoteType(&st)
 }
 
+// remoteType names a network or user-space file system by its magic number (see statfs(2)), or returns "".
 func remoteType(st *unix.Statfs_t) string {
 	switch uint32(st.Type) { //nolint:gosec // The type is int32 or int64 by platform; the numbers are 32 bits.
 	case unix.NFS_SUPER_MAGIC:

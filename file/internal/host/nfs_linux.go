@@ -26,8 +26,9 @@ func NFSLease(fd int) time.Duration {
 func leaseOf(m mount, stats string) time.Duration {
 	beforeV4 := m.kind == "nfs" && !strings.Contains(m.options, ",vers=4")
 	if beforeV4 || LocalLockOption(m.options) != "" {
-		return 0
+		return 0 // These locks do not expire.
 	}
+	// A section reads "device ... mounted on DIR with fstype nfs4 ...,lease_time=90,...".
 	var leases []time.Duration
 	for device := range strings.SplitSeq(stats, "\ndevice ") {
 		_, rest, _ := strings.Cut(device, " mounted on "+m.point+" with fstype ")

@@ -37,15 +37,18 @@ func Own(info fs.FileInfo) bool {
 // set the umask 002, so that group may write to every directory of the user.
 func ForeignGroup(info fs.FileInfo) (name string, foreign bool) {
 	st, ok := info.Sys().(*syscall.Stat_t)
-	if !ok || st.Gid == 0 || st.Gid == overflowID && hasUnmappedUsers() {
+	if !ok || st.Gid == 0 || isUnmapped(st.Gid) {
 		return "", false
 	}
 	_, name = Owners(info)
-	me, primary := strconv.Itoa(os.Geteuid()), strconv.Itoa(os.Getegid())
-	if u, err := user.LookupId(me); err == nil {
-		me, primary = u.Username, u.Gid
+	userName := strconv.Itoa(os.Geteuid())
+	primaryGID := strconv.Itoa(os.Getegid())
+	if u, err := user.LookupId(userName); err == nil {
+		userName = u.Username
+		primaryGID = u.Gid
 	}
-	return name, name != me || strconv.FormatUint(uint64(st.Gid), 10) != primary
+	isPrivateGroup := name == userName && strconv.FormatUint(uint64(st.Gid), 10) == primaryGID
+	return name, !isPrivateGroup
 }
 
 // Owners returns the names of the user and the group to whom a file belongs.
@@ -54,7 +57,8 @@ func Owners(info fs.FileInfo) (usr, group string) {
 	if !ok {
 		return "?", "?"
 	}
-	usr, group = strconv.FormatUint(uint64(st.Uid), 10), strconv.FormatUint(uint64(st.Gid), 10)
+	usr = strconv.FormatUint(uint64(st.Uid), 10)
+	group = strconv.FormatUint(uint64(st.Gid), 10)
 	if u, err := user.LookupId(usr); err == nil {
 		usr = u.Username
 	}
@@ -79,17 +83,24 @@ func GroupOf(dir string) (gid int, ok bool) {
 // Inside a user namespace, root and all other users outside it share one id. Files with
 // that id are treated as root's: in most rootless containers, /tmp is one of them.
 func ForeignID(uid uint32) bool {
-	return uid != 0 && int(uid) != os.Geteuid() && (int(uid) != overflowID || !hasUnmappedUsers())
+	return uid != 0 && int(uid) != os.Geteuid() && !isUnmapped(uid)
 }
 
 // overflowID stands for all users who have no id in a user namespace; see
 // user_namespaces(7).
 const overflowID = 65534
 
+// isUnmapped reports whether a user or group id stands for somebody outside this process's user namespace.
+func isUnmapped(id uint32) bool { return id == overflowID && hasUnmappedUsers() }
+
 // hasUnmappedUsers reports whether this process is in a user namespace that does not map all
 // users.
 func hasUnmappedUsers() bool {
 	ids, err := os.ReadFile("/proc/self/uid_map")
-	f := strings.Fields(string(ids))
-	return err == nil && len(f) > 0 && (len(f) != 3 || f[2] != "4294967295")
+	fields := strings.Fields(string(ids))
+	if err != nil || len(fields) == 0 {
+		return false
+	}
+	mapsAll := len(fields) == 3 && fields[2] == "4294967295" // a single range, of all 32-bit ids
+	return !mapsAll
 }

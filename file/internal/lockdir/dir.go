@@ -33,7 +33,7 @@ type Dir struct {
 	local atomic.Bool // see IsLocal
 
 	mu     sync.Mutex
-	ready  bool
+	ready  bool   // Prepare has succeeded, and Invalidate was not called since
 	remote string // the type of network file system that it is on, or ""
 }
 
@@ -46,7 +46,8 @@ func (d *Dir) Prepare() (remote string, err error) {
 		return d.remote, nil
 	}
 	for range MaxRetries { // Others may create or remove it at the same time.
-		if err = d.mkdirAll(d.Path); err == nil {
+		err = d.mkdirAll(d.Path)
+		if err == nil {
 			err = d.check()
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
@@ -115,15 +116,19 @@ func (d *Dir) Missing(name string) bool {
 // remove both at the same time.
 func (d *Dir) Open(name string) (f *flock.File, err error) {
 	for range MaxRetries {
-		if _, err = d.Prepare(); err != nil {
+		_, err = d.Prepare()
+		if err != nil {
 			return nil, err
 		}
 		f, err = flock.Open(d.Join(name), d.Mode)
-		if errors.Is(err, fs.ErrNotExist) {
+		if errors.Is(err, fs.ErrNotExist) { // The directory was removed.
 			d.Invalidate()
-		} else if !Exhausted(err) || !d.CloseIdle() {
-			break
+			continue
 		}
+		if Exhausted(err) && d.CloseIdle() { // Closing idle files has freed descriptors.
+			continue
+		}
+		break
 	}
 	return d.checkOwner(f, err)
 }
@@ -169,7 +174,8 @@ func (d *Dir) mkdirAll(path string) error {
 	err := os.Mkdir(path, 0o700)
 	parent := filepath.Dir(path)
 	if errors.Is(err, fs.ErrNotExist) && parent != path {
-		if err = d.mkdirAll(parent); err == nil {
+		err = d.mkdirAll(parent)
+		if err == nil {
 			err = os.Mkdir(path, 0o700)
 		}
 	}
@@ -180,7 +186,8 @@ func (d *Dir) mkdirAll(path string) error {
 	if err != nil {
 		return err
 	}
-	if err = d.checkParentOwner(parent); err == nil {
+	err = d.checkParentOwner(parent)
+	if err == nil {
 		err = d.setPermissions(path)
 	}
 	if err != nil {
@@ -189,12 +196,16 @@ func (d *Dir) mkdirAll(path string) error {
 	return err
 }
 
-// checkParentOwner keeps root from creating a private directory inside another user's if root
-// seems to act for that user, who could never use it: after sudo, or in a HOME that was kept.
+// checkParentOwner keeps root from creating a private directory inside that of another user, who could never use
+// it. That applies only if root seems to act for the user: it runs by sudo, or the parent is in $HOME.
 func (d *Dir) checkParentOwner(parent string) error {
 	home, err := os.UserHomeDir()
 	inHome := err == nil && strings.HasPrefix(parent+"/", filepath.Clean(home)+"/")
-	if !d.private() || os.Geteuid() != 0 || !inHome && os.Getenv("SUDO_UID") == "" {
+	if !d.private() || os.Geteuid() != 0 {
+		return nil
+	}
+	actsForUser := inHome || os.Getenv("SUDO_UID") != ""
+	if !actsForUser {
 		return nil
 	}
 	info, err := os.Stat(parent)
@@ -210,13 +221,15 @@ func (d *Dir) checkParentOwner(parent string) error {
 // setPermissions gives a new directory the permissions that match those of the files,
 // whatever the umask. It keeps the setgid bit.
 func (d *Dir) setPermissions(path string) error {
-	perm := d.Mode | d.Mode&0o444>>2
+	search := (d.Mode & 0o444) >> 2 // Whoever may read the files may enter the directory.
+	perm := d.Mode | search
 	if perm == 0o700 {
-		return nil
+		return nil // The directory was created with these.
 	}
-	if perm&0o002 != 0 {
+	if perm&worldWritable != 0 { // All users may write, but must not remove each other's files.
 		perm |= fs.ModeSticky
 	}
+	// If the parent is restricted to a group, the new directory is for that group too.
 	if gid, ok := host.GroupOf(filepath.Dir(path)); ok {
 		_ = os.Chown(path, -1, gid) // A user who is not in the group may not do this, and need not.
 	}
@@ -267,7 +280,7 @@ func (d *Dir) ownerRemedy() string {
 }
 
 // worldRemovable reports whether anybody can remove files from a directory with that mode.
-func worldRemovable(m fs.FileMode) bool { return m&0o002 != 0 && m&fs.ModeSticky == 0 }
+func worldRemovable(m fs.FileMode) bool { return m&worldWritable != 0 && m&fs.ModeSticky == 0 }
 
 // private reports whether the files are for this user alone.
 func (d *Dir) private() bool { return d.Mode&0o077 == 0 }

@@ -58,7 +58,7 @@ type knownError struct {
 
 // classify returns the first knownError that err matches, or the zero value.
 func classify(err error) knownError {
-	for _, known := range append([]knownError{
+	portable := []knownError{
 		{err: errors.ErrUnsupported, class: core.Unsupported, remedy: "this file system has no locks; use a directory on a local disk"},
 		{err: flock.ErrSymlink, class: core.Denied, remedy: "it was not followed; remove it, and ask who planted it"},
 		{err: flock.ErrLinked, class: core.Denied, remedy: "it was not written to; remove it, and ask who linked it"},
@@ -67,7 +67,8 @@ func classify(err error) knownError {
 		{err: errNotDir, class: core.Misconfigured, remedy: "remove it, or use another directory"},
 		{err: flock.ErrNotFile, class: core.Misconfigured, remedy: "remove it, or use another directory"},
 		{err: syscall.ENOTDIR, class: core.Misconfigured, remedy: "a file is where the directory should be; remove it, or use another directory"},
-	}, systemErrors()...) {
+	}
+	for _, known := range append(portable, systemErrors()...) {
 		if errors.Is(err, known.err) {
 			return known
 		}
@@ -89,7 +90,8 @@ func Unavailable(err error) error {
 	}
 	known := classify(err)
 	if known.err == nil && errors.Is(err, fs.ErrPermission) {
-		known.class, known.remedy = core.Denied, permissionRemedy(err)
+		known.class = core.Denied
+		known.remedy = permissionRemedy(err)
 	}
 	return driver.MarkTransient(errclass.New(cmp.Or(known.class, core.Refused), err, "%s", known.remedy))
 }
@@ -105,25 +107,36 @@ func permissionRemedy(err error) string {
 	if p.Op == "map" {
 		return "a security policy forbids mapping it into memory; have that allowed (SELinux calls it map)"
 	}
-	for path := p.Path; ; path = filepath.Dir(path) {
-		info, err := os.Lstat(path)
-		if err != nil && path != filepath.Dir(path) {
-			continue // It is missing, or in a directory that cannot be entered.
+	path, info, ok := nearestVisible(p.Path)
+	if !ok {
+		return general
+	}
+	user, group := host.Owners(info)
+	obstacle := fmt.Sprintf("%s belongs to %s and the group %s, and has mode %v; ", path, user, group, info.Mode())
+	_, statErr := os.Lstat(p.Path)
+	switch {
+	case host.Own(info):
+		return obstacle + "let its owner use it by chmod u+rwX, or use another directory"
+	case p.Op == "mkdir" && errors.Is(statErr, fs.ErrNotExist):
+		return obstacle + "create the lock directory as root, and give it to this user by chown; or use another directory"
+	case info.Mode()&groupWritable != 0:
+		return obstacle + "add this user to that group, and log in again; or " + ownDirRemedy
+	}
+	return obstacle + "run as that user; or, if that user has created the lock directory by mistake, " +
+		"give it and the parents that were created with it to this user by chown -R; or " + ownDirRemedy
+}
+
+// nearestVisible returns path or, if that is missing or in a directory that cannot be entered, the nearest parent
+// that this process can see.
+func nearestVisible(path string) (_ string, _ fs.FileInfo, ok bool) {
+	for {
+		if info, err := os.Lstat(path); err == nil {
+			return path, info, true
 		}
-		if err != nil {
-			return general
+		parent := filepath.Dir(path)
+		if parent == path {
+			return "", nil, false
 		}
-		user, group := host.Owners(info)
-		obstacle := fmt.Sprintf("%s belongs to %s and the group %s, and has mode %v; ", path, user, group, info.Mode())
-		switch _, err := os.Lstat(p.Path); {
-		case host.Own(info):
-			return obstacle + "let its owner use it by chmod u+rwX, or use another directory"
-		case p.Op == "mkdir" && errors.Is(err, fs.ErrNotExist):
-			return obstacle + "create the lock directory as root, and give it to this user by chown; or use another directory"
-		case info.Mode()&0o020 != 0:
-			return obstacle + "add this user to that group, and log in again; or " + ownDirRemedy
-		}
-		return obstacle + "run as that user; or, if that user has created the lock directory by mistake, " +
-			"give it and the parents that were created with it to this user by chown -R; or " + ownDirRemedy
+		path = parent
 	}
 }

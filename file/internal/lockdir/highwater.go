@@ -44,8 +44,8 @@ type HighWaterMark struct {
 	life context.Context // ends when the provider is closed
 	sem  chan struct{}   // a mutex for the fields below, whose wait can be cancelled
 
-	file        *flock.File // nil: not open
-	lockedSince time.Time   // since when other processes have been found to hold it, or zero
+	file      *flock.File // nil: not open
+	busySince time.Time   // since when other processes have been found to hold it, or zero
 }
 
 // NewHighWaterMark returns the high-water mark of a directory. It can be used until life ends.
@@ -69,48 +69,68 @@ func (m *HighWaterMark) Do(ctx context.Context, use func() error) error {
 		return ctx.Err()
 	}
 	defer func() { <-m.sem }()
-	for pause := 20 * time.Microsecond; m.life.Err() == nil; pause = min(2*pause, 5*time.Millisecond) {
-		switch ok, err := m.tryLock(); {
-		case err != nil:
+	if err := m.lock(ctx, start); err != nil {
+		return err
+	}
+	err := use()
+	if unlockErr := m.file.Unlock(); unlockErr != nil {
+		m.closeFile() // Closing releases the lock too.
+	}
+	return err
+}
+
+// lock polls, with exponential backoff, until it has locked the file. It times out when both the caller's wait,
+// which began at start, and this provider's run of failed attempts have lasted longer than m.Timeout.
+func (m *HighWaterMark) lock(ctx context.Context, start time.Time) error {
+	pause := 20 * time.Microsecond
+	for m.life.Err() == nil {
+		locked, err := m.tryLock()
+		if err != nil {
 			return err
-		case ok:
-			m.lockedSince = time.Time{}
-			if err = use(); m.file.Unlock() != nil {
-				m.closeFile()
-			}
-			return err
-		case m.lockedSince.IsZero():
-			m.lockedSince = time.Now()
-		case min(time.Since(start), time.Since(m.lockedSince)) > m.Timeout:
-			return driver.MayPass(errclass.New(core.NotReady, fmt.Errorf("%s was locked for %v", m.dir.Join(HighWaterFile), m.Timeout), stoppedRemedy))
+		}
+		if locked {
+			m.busySince = time.Time{}
+			return nil
+		}
+		if m.busySince.IsZero() {
+			m.busySince = time.Now()
+		} else if min(time.Since(start), time.Since(m.busySince)) > m.Timeout {
+			err := fmt.Errorf("%s was locked for %v", m.dir.Join(HighWaterFile), m.Timeout)
+			return driver.MayPass(errclass.New(core.NotReady, err, stoppedRemedy))
 		}
 		if err := driver.Sleep(ctx, pause); err != nil {
 			return ctx.Err()
 		}
+		pause = min(2*pause, 5*time.Millisecond)
 	}
 	return core.ErrClosed
 }
 
-// tryLock makes one attempt. A high-water file that was removed is created again.
-func (m *HighWaterMark) tryLock() (ok bool, err error) {
+// tryLock makes one attempt to lock the high-water file, which it opens or creates if needed.
+func (m *HighWaterMark) tryLock() (locked bool, err error) {
 	if m.file == nil {
-		if m.file, err = m.dir.Open(HighWaterFile); err != nil {
+		m.file, err = m.dir.Open(HighWaterFile)
+		if err != nil {
 			return false, err
 		}
 	}
-	if ok, err = m.dir.TryLock(m.file, false); !ok {
-		if err != nil { // A file server may have forgotten the file.
-			m.closeFile()
-		}
+	const shared = false
+	locked, err = m.dir.TryLock(m.file, shared)
+	if err != nil {
+		m.closeFile() // A file server may have forgotten the file.
 		return false, err
 	}
-	// Verify would miss the rename of a parent directory.
-	if err = m.file.VerifyPath(); err == nil {
+	if !locked {
+		return false, nil
+	}
+	// The lock counts only if the path still names the file. Verify would miss the rename of a parent directory.
+	err = m.file.VerifyPath()
+	if err == nil {
 		return true, nil
 	}
-	m.closeFile() // It must not stay locked.
+	m.closeFile() // The file must not stay locked.
 	if errors.Is(err, flock.ErrRemoved) {
-		err = nil
+		return false, nil // The next attempt opens the new file.
 	}
 	return false, err
 }
@@ -136,6 +156,7 @@ func (m *HighWaterMark) Close() {
 // that are at most a second ahead of it, because a reboot takes longer; otherwise the high-water file
 // is flushed.
 func (m *HighWaterMark) Allocate(floor, n uint64) (base uint64, err error) {
+	// The file has two 64-bit words: the last allocated token and, as a checksum, its complement.
 	b, _, err := m.file.ReadStart(16)
 	if err != nil {
 		return 0, err
@@ -152,10 +173,13 @@ func (m *HighWaterMark) Allocate(floor, n uint64) (base uint64, err error) {
 	}
 	order.PutUint64(b, base+n)
 	order.PutUint64(b[8:], ^(base + n))
-	if _, err = m.file.WriteAt(b, 0); err == nil && base+n > Clock()+TokensPerSecond {
-		err = m.Sync(m.file)
+	if _, err := m.file.WriteAt(b, 0); err != nil {
+		return base, err
 	}
-	return base, err
+	if base+n > Clock()+TokensPerSecond {
+		return base, m.Sync(m.file)
+	}
+	return base, nil
 }
 
 // TokensPerSecond is the rate of Clock.

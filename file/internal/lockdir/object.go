@@ -58,11 +58,13 @@ func KindOf(file string) core.Kind {
 	return map[string]core.Kind{LockSuffix: core.KindLock, RWSuffix: core.KindRWLock, SemSuffix: core.KindSemaphore}[filepath.Ext(file)]
 }
 
-// Guess returns the object of a main file that cannot be read. Unless the file's name shows the object's whole name, it stands in for that.
-// ok is false for a file that seems to be one of distlock's internal locks, or no lock file.
+// Guess returns the object of a main file that cannot be read. Unless the file's name shows the object's whole
+// name, it stands in for that. ok is false for a file that seems to be one of distlock's internal locks, or no
+// lock file.
 func Guess(file string) (o Object, ok bool) {
 	readable := file[:max(0, strings.LastIndexByte(file, '-'))]
-	if o = NewObject(KindOf(file), readable); o.Main != file {
+	o = NewObject(KindOf(file), readable)
+	if o.Main != file {
 		o = Object{Kind: o.Kind, Name: file, Main: file, Gate: file}
 	}
 	return o, OwnFiles().MatchString(file) && !strings.HasPrefix(file, "_distlock_")
@@ -105,16 +107,19 @@ func appendReadable(b []byte, name string) []byte {
 	const maxLen = 20
 	start := len(b)
 	for _, r := range name {
-		switch {
-		case len(b)-start == maxLen:
-			return b
-		case 'a' <= r && r <= 'z', '0' <= r && r <= '9', r == '-' && len(b) > start:
-		case 'A' <= r && r <= 'Z':
-			r += 'a' - 'A'
-		default:
-			r = '_'
+		if len(b)-start == maxLen {
+			break
 		}
-		b = append(b, byte(r))
+		switch {
+		case 'a' <= r && r <= 'z', '0' <= r && r <= '9':
+			b = append(b, byte(r))
+		case 'A' <= r && r <= 'Z':
+			b = append(b, byte(r-'A'+'a'))
+		case r == '-' && len(b) > start: // Commands would take a leading dash for an option.
+			b = append(b, '-')
+		default:
+			b = append(b, '_')
+		}
 	}
 	return b
 }

@@ -10,6 +10,12 @@ import (
 	"github.com/distlock/distlock-go/file/internal/host"
 )
 
+// Permission bits.
+const (
+	groupWritable = 0o020
+	worldWritable = 0o002
+)
+
 // checkParents refuses a private directory that any user could have prepared or could replace.
 // Whoever first creates a directory in /tmp owns it, and the sticky bit does not keep an owner
 // from renaming it.
@@ -18,13 +24,15 @@ func (d *Dir) checkParents() error {
 	if err != nil {
 		return err
 	}
+	// The mode of a symbolic link means nothing, so modes are checked on the resolved path.
 	for _, s := range steps(resolved, 0) {
 		if worldRemovable(s.info.Mode()) {
 			return unsafeError(d.Path, "%s", s.risk())
 		}
 	}
 	for _, s := range steps(d.Path, maxLinks) {
-		if user, foreign := host.Foreign(s.info); foreign && s.parentMode()&0o002 != 0 {
+		user, foreign := host.Foreign(s.info)
+		if foreign && s.parentMode()&worldWritable != 0 {
 			return unsafeError(d.Path, "%s belongs to %s, who could put another directory in its place, and anybody could have created it; %s", s.path, user, ownDirRemedy)
 		}
 	}
@@ -54,8 +62,9 @@ type step struct {
 // maxLinks bounds how many symbolic links in a row are followed, as in the kernel.
 const maxLinks = 40
 
-// steps returns path, its parents, and the steps of what the links among them point to. It leaves
-// out what it cannot read, because a sandbox may hide the parents.
+// steps returns path and all its parents. For each symbolic link among them it adds the target and its parents,
+// following at most that many links in a row. It leaves out what it cannot read, because a sandbox may hide the
+// parents.
 func steps(path string, links int) (all []step) {
 	for ; ; path = filepath.Dir(path) {
 		if info, err := os.Lstat(path); err == nil {
@@ -82,17 +91,23 @@ func (s step) risk() string {
 		return fmt.Sprintf("anybody "+replace+", because %s has mode %v; "+
 			"take that right away with chmod o-w, or protect what is in it with chmod +t", s.path, m)
 	}
-	// The owner of a link can change it only by writing to its directory.
-	if user, foreign := host.Foreign(s.info); foreign && (m.IsDir() || s.parentMode()&0o022 != 0) {
+	if user, foreign := host.Foreign(s.info); foreign && s.ownerCanChange() {
 		return fmt.Sprintf("%s belongs to %s, who "+replace+"; %s", s.path, user, ownDirRemedy)
 	}
-	if m.IsDir() && m&0o020 != 0 && m&fs.ModeSticky == 0 {
+	groupCanRemove := m.IsDir() && m&groupWritable != 0 && m&fs.ModeSticky == 0
+	if groupCanRemove {
 		if group, foreign := host.ForeignGroup(s.info); foreign && !BelowPrivateDir(s.path) {
 			return fmt.Sprintf("the group %s could remove or replace it, because %s has mode %v; "+
 				"take that right away with chmod g-w, protect what is in it with chmod +t, or %s", group, s.path, m, ownDirRemedy)
 		}
 	}
 	return ""
+}
+
+// ownerCanChange reports whether the owner of s can change where the path leads. The owner of a symbolic link
+// can do that only by writing to the directory that contains the link.
+func (s step) ownerCanChange() bool {
+	return s.info.Mode().IsDir() || s.parentMode()&(groupWritable|worldWritable) != 0
 }
 
 // parentMode returns the mode of the directory that contains s, or 0 if that is hidden.

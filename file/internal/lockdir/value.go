@@ -58,7 +58,8 @@ func ReadValue(ctx context.Context, d *Dir, main string) (core.Value, error) {
 	if _, err := os.Stat(d.Path); errors.Is(err, fs.ErrNotExist) {
 		return core.Value{}, nil
 	}
-	f, err := lockValue(ctx, d, main, true)
+	const reader = true
+	f, err := lockValue(ctx, d, main, reader)
 	if errors.Is(err, fs.ErrNotExist) {
 		return core.Value{}, nil
 	}
@@ -73,7 +74,8 @@ func ReadValue(ctx context.Context, d *Dir, main string) (core.Value, error) {
 // WriteValue writes the value of the lock with that main file, unless verify, which it calls
 // with the value file locked, reports that the hold has ended.
 func WriteValue(ctx context.Context, d *Dir, main string, value core.Value, verify func() error) error {
-	f, err := lockValue(ctx, d, main, false)
+	const reader = false
+	f, err := lockValue(ctx, d, main, reader)
 	if err != nil {
 		return Unavailable(err)
 	}
@@ -88,24 +90,33 @@ func WriteValue(ctx context.Context, d *Dir, main string, value core.Value, veri
 	if last.value.Token > value.Token {
 		return fmt.Errorf("%w: a later holder has written the value", core.ErrLost)
 	}
-	if err = f.Sync(); err == nil {
-		_, err = f.WriteAt(encodeRecord(value, last.seq+1), int64(last.next*recordSize))
+	return Unavailable(writeRecord(d, f, value, last))
+}
+
+// writeRecord durably replaces the older of the two records of a locked value file. last is the newer one.
+func writeRecord(d *Dir, f *flock.File, value core.Value, last valueRecord) error {
+	// The previous writer may have died before its flush. Then the older record is the only durable one.
+	if err := f.Sync(); err != nil {
+		return err
 	}
-	if err == nil {
-		err = f.Sync()
+	if _, err := f.WriteAt(encodeRecord(value, last.seq+1), int64(last.next*recordSize)); err != nil {
+		return err
 	}
-	if err == nil && last.seq == 0 {
+	if err := f.Sync(); err != nil {
+		return err
+	}
+	if last.seq == 0 { // The file is new, so its name must become durable too.
 		d.sync()
 	}
-	return Unavailable(err)
+	return nil
 }
 
 // lockValue opens and locks a value file; closing it unlocks it. A reader gets fs.ErrNotExist
-// if there is none.
+// if there is none. If the file was removed before it was locked, lockValue starts over.
 func lockValue(ctx context.Context, d *Dir, main string, reader bool) (*flock.File, error) {
 	open := d.Open
-	// The client of a file server may have cached that the file does not exist. It asks the
-	// server only when it is to create the file.
+	// On a network file system, even a reader creates the file. The client may have cached that the file does
+	// not exist, and asks the server only when it is to create the file.
 	if reader && d.Remote() == "" {
 		open = d.OpenExisting
 	}
@@ -114,7 +125,8 @@ func lockValue(ctx context.Context, d *Dir, main string, reader bool) (*flock.Fi
 		if err != nil {
 			return nil, err
 		}
-		if err = waitForLock(ctx, d, f, reader); err == nil {
+		err = waitForLock(ctx, d, f, reader)
+		if err == nil {
 			err = f.VerifyPath()
 		}
 		if err == nil {
@@ -145,23 +157,33 @@ func waitForLock(ctx context.Context, d *Dir, f *flock.File, shared bool) error 
 	}
 }
 
+// readRecord returns the newer of the intact records of a value file, or the zero record if none was written.
 func readRecord(f *flock.File) (last valueRecord, err error) {
 	file, _, err := f.ReadStart(2 * recordSize)
 	if err != nil {
 		return last, err
 	}
 	for i := range 2 {
-		b, number := file[i*recordSize:], binary.LittleEndian.Uint64
-		size, seq := number(b[recordLen:]), number(b[recordSeq:])
-		if seq > last.seq && size <= core.MaxValue && bytes.Equal(b[recordSum:recordText], recordChecksum(b, int(size))) {
-			last = valueRecord{core.Value{Text: string(b[recordText:][:size]), Token: number(b[recordToken:])}, seq, 1 - i}
+		record := file[i*recordSize:]
+		size := binary.LittleEndian.Uint64(record[recordLen:])
+		seq := binary.LittleEndian.Uint64(record[recordSeq:])
+		if seq > last.seq && isIntact(record, size) {
+			last.value.Text = string(record[recordText:][:size])
+			last.value.Token = binary.LittleEndian.Uint64(record[recordToken:])
+			last.seq = seq
+			last.next = 1 - i // the other record
 		}
 	}
-	// An interrupted first write leaves the file empty, or with its own beginning.
+	// An interrupted first write leaves only zeros, or the beginning of a record. Anything else is damage.
 	if last.seq == 0 && !bytes.HasPrefix(file, []byte(valueMagic)) && len(bytes.Trim(file, "\x00")) > 0 {
 		return last, &fs.PathError{Op: "read", Path: f.Path(), Err: errBadValue}
 	}
 	return last, nil
+}
+
+// isIntact reports whether a record, whose text has size bytes, matches its checksum.
+func isIntact(record []byte, size uint64) bool {
+	return size <= core.MaxValue && bytes.Equal(record[recordSum:recordText], recordChecksum(record, int(size)))
 }
 
 func encodeRecord(value core.Value, seq uint64) []byte {

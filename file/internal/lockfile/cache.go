@@ -27,7 +27,8 @@ type Cache struct {
 
 func newCache(dir *lockdir.Dir, maxIdle int, pathMaxAge time.Duration) *Cache {
 	c := &Cache{dir: dir, maxIdle: maxIdle, pathMaxAge: pathMaxAge, opening: make(chan struct{}, maxOpening), files: make(map[string]*File)}
-	c.idle.newer, c.idle.older = &c.idle, &c.idle
+	c.idle.newer = &c.idle
+	c.idle.older = &c.idle
 	return c
 }
 
@@ -63,15 +64,19 @@ func (c *Cache) lookup(name string, opened *File) *File {
 	return opened
 }
 
+// open opens or creates a lock file, checks its format and maps its page. The result has one reference, and is
+// not yet in the cache.
 func (c *Cache) open(name, objectName string) (*File, error) {
 	c.opening <- struct{}{}
 	defer func() { <-c.opening }()
 	lf := &File{Name: name, objectName: objectName, dir: c.dir, pathMaxAge: c.pathMaxAge, pathVerified: time.Now(), refs: 1}
 	var err error
-	if lf.OS, err = c.dir.Open(name); err != nil {
+	lf.OS, err = c.dir.Open(name)
+	if err != nil {
 		return nil, err
 	}
-	if err = CheckFormat(c.dir, lf.OS); err == nil {
+	err = CheckFormat(c.dir, lf.OS)
+	if err == nil {
 		lf.Page, err = MapPage(c.dir, lf.OS)
 	}
 	if err != nil {
@@ -84,9 +89,7 @@ func (c *Cache) open(name, objectName string) (*File, error) {
 // ref adds a reference. The mutex must be held.
 func (c *Cache) ref(lf *File) {
 	if lf.refs == 0 {
-		lf.newer.older, lf.older.newer = lf.older, lf.newer
-		lf.newer, lf.older = nil, nil
-		c.numIdle--
+		c.removeIdle(lf)
 	}
 	lf.refs++
 }
@@ -101,17 +104,18 @@ func (c *Cache) Retain(lf *File) bool {
 	return !lf.closed
 }
 
-// Put drops a reference. A file without references becomes idle, or is closed if it is retired.
+// Put drops a reference. A file without references becomes idle, or is closed if its path no longer names it.
+// If too many files are idle then, the least recently used one is closed.
 func (c *Cache) Put(lf *File) {
 	var victim *File
 	c.mu.Lock()
-	if lf.refs--; lf.refs == 0 {
-		lf.newer, lf.older = &c.idle, c.idle.older
-		lf.newer.older, lf.older.newer = lf, lf
-		if c.numIdle++; lf.retired.Load() {
+	lf.refs--
+	if lf.refs == 0 {
+		c.pushIdle(lf)
+		if lf.retired.Load() {
 			victim = c.evict(lf)
 		} else if c.numIdle > c.maxIdle {
-			victim = c.evict(c.idle.newer)
+			victim = c.evict(c.oldestIdle())
 		}
 	}
 	c.mu.Unlock()
@@ -120,10 +124,31 @@ func (c *Cache) Put(lf *File) {
 	}
 }
 
+// pushIdle adds a file to the ring of idle files, as the newest. The mutex must be held.
+func (c *Cache) pushIdle(lf *File) {
+	lf.newer = &c.idle
+	lf.older = c.idle.older
+	lf.newer.older = lf
+	lf.older.newer = lf
+	c.numIdle++
+}
+
+// removeIdle takes a file out of the ring of idle files. The mutex must be held.
+func (c *Cache) removeIdle(lf *File) {
+	lf.newer.older = lf.older
+	lf.older.newer = lf.newer
+	lf.newer = nil
+	lf.older = nil
+	c.numIdle--
+}
+
+// oldestIdle returns the least recently used idle file, of which there must be one. The mutex must be held.
+func (c *Cache) oldestIdle() *File { return c.idle.newer }
+
 // evict removes and returns an idle file, which the caller must close. The mutex must be held.
 func (c *Cache) evict(lf *File) *File {
-	c.ref(lf)
-	lf.refs, lf.closed = 0, true
+	c.removeIdle(lf)
+	lf.closed = true
 	if c.files[lf.Name] == lf {
 		delete(c.files, lf.Name)
 	}
@@ -148,7 +173,7 @@ func (c *Cache) CloseIdle() bool {
 	var victims []*File
 	c.mu.Lock()
 	for c.numIdle > 0 {
-		victims = append(victims, c.evict(c.idle.newer))
+		victims = append(victims, c.evict(c.oldestIdle()))
 	}
 	c.mu.Unlock()
 	for _, lf := range victims {

@@ -1,7 +1,6 @@
 package lockfile
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,41 +44,59 @@ type Claim struct {
 	shared   bool
 	token    uint64
 	since    time.Time
-	entry    int
+	entry    int  // the index of the holder's entry in the page, or noEntry
 	breaking bool // a break was in progress when the entry was written
 
 	// Guarded by file.mu.
 	hold
-	ended bool
+	ended bool  // released, or handed to a successor
 	cause error // why it was lost before its release
 }
 
 // noEntry is the entry of a claim that has none, as when all are taken.
 const noEntry = -1
 
-// TryClaim makes one attempt to lock a file, with a token from main. On success the claim
-// takes over the caller's references to both. An error is ErrReplaced, matches
-// core.ErrNotAcquired or core.ErrUnavailable, or is that of the context.
-func TryClaim(ctx context.Context, s *Store, lf, main *File, shared bool) (c *Claim, err error) {
+// TryClaim makes one attempt to lock lf. The token comes from main, which is the same file unless lf is a permit
+// of a semaphore. On success the claim takes over the caller's references to both. An error is ErrReplaced,
+// matches core.ErrNotAcquired or core.ErrUnavailable, or is that of the context.
+func TryClaim(ctx context.Context, s *Store, lf, main *File, shared bool) (*Claim, error) {
 	lf.mu.Lock()
-	if err = lf.lock(shared); err == nil {
-		c = &Claim{store: s, file: lf, main: main, shared: shared, entry: noEntry, since: time.Now()}
-		if err = c.issueToken(ctx); err == nil {
-			err = c.confirm()
-		}
-		if err != nil {
-			c.clearEntry()
-			lf.unlock()
-			c = nil
-		}
-	}
+	c, err := grant(ctx, s, lf, main, shared)
 	lf.unlockAndReport()
-	if errors.Is(err, errBreaking) {
-		// Wait for the break, and start over. Its process has the high-water file locked, or has died.
-		err = s.HighWaterMark.Do(ctx, func() error { return lf.update(func() { lf.Page.Store(AtBreak, 0) }) })
-		return nil, cmp.Or(lockdir.Unavailable(err), ErrReplaced)
+	if !errors.Is(err, errBreaking) {
+		return c, err
 	}
-	return c, err
+	if err := awaitBreak(ctx, s, lf); err != nil {
+		return nil, lockdir.Unavailable(err)
+	}
+	return nil, ErrReplaced // The break may have removed the file, so the caller must start over.
+}
+
+// grant locks lf, issues a token from main, and confirms the hold. If a step fails, the earlier ones are undone.
+// The mutex of lf must be held.
+func grant(ctx context.Context, s *Store, lf, main *File, shared bool) (*Claim, error) {
+	if err := lf.lock(shared); err != nil {
+		return nil, err
+	}
+	c := &Claim{store: s, file: lf, main: main, shared: shared, entry: noEntry, since: time.Now()}
+	err := c.issueToken(ctx)
+	if err == nil {
+		err = c.confirm()
+	}
+	if err != nil {
+		c.clearEntry()
+		lf.unlock()
+		return nil, err
+	}
+	return c, nil
+}
+
+// awaitBreak waits until a break of lf is over, by locking the high-water file, which the breaking process
+// holds. That process may have died, so awaitBreak also clears the break flag.
+func awaitBreak(ctx context.Context, s *Store, lf *File) error {
+	return s.HighWaterMark.Do(ctx, func() error {
+		return lf.update(func() { lf.Page.Store(AtBreak, 0) })
+	})
 }
 
 // issueToken sets the token. The file's mutex must be held; it is released while the high-water file
@@ -91,7 +108,7 @@ func (c *Claim) issueToken(ctx context.Context) error {
 			return errDamaged
 		}
 		c.file.mu.Unlock()
-		c.token, err = counter{c.main, c.store, c.issued}.nextFromHighWaterMark(ctx, c.shared)
+		c.token, err = c.counter().nextFromHighWaterMark(ctx, c.shared)
 		c.file.mu.Lock()
 		c.since = time.Now() // The directory may have been moved during the wait for the high-water file.
 	}
@@ -104,37 +121,50 @@ func (c *Claim) tryIssueToken() (err error) {
 		c.main.mu.Lock()
 		defer c.main.mu.Unlock()
 	}
-	c.token, err = counter{c.main, c.store, c.issued}.next(c.main == c.file && !c.shared)
+	exclusive := c.main == c.file && !c.shared
+	c.token, err = c.counter().next(exclusive)
 	return err
 }
 
+// counter returns the token counter of the claim's object.
+func (c *Claim) counter() counter { return counter{File: c.main, store: c.store, issued: c.issued} }
+
 // issued writes the entry in the page access that issues the token, if both are in one file.
 func (c *Claim) issued(token uint64) {
-	if c.token = token; c.main == c.file {
+	c.token = token
+	if c.main == c.file {
 		c.writeEntry()
 	}
 }
 
-// confirm completes a grant that has its token. The file's mutex must be held.
-func (c *Claim) confirm() (err error) {
+// confirm completes a grant that has its token: it checks that the file was not replaced and is not about to be
+// removed by a break, and registers the holder. The file's mutex must be held.
+func (c *Claim) confirm() error {
 	if c.main != c.file {
-		c.main.mu.Lock()
-		err = c.main.checkAt(c.since)
-		c.main.mu.Unlock()
-		if err == nil {
-			err = c.file.updateLocked(c.writeEntry)
+		if err := c.confirmPermit(); err != nil {
+			return err
 		}
 	}
-	if err == nil {
-		err = c.file.checkAt(c.since)
+	if err := c.file.checkAt(c.since); err != nil {
+		return err
 	}
-	if err == nil && c.breaking {
-		err = errBreaking
+	if c.breaking {
+		return errBreaking
 	}
-	if err == nil {
-		c.file.holds = append(c.file.holds, &c.hold)
+	c.file.holds = append(c.file.holds, &c.hold)
+	return nil
+}
+
+// confirmPermit checks that the semaphore's main file, which has issued the token, was not replaced. It then
+// records the holder in the permit's file, whose mutex must be held.
+func (c *Claim) confirmPermit() error {
+	c.main.mu.Lock()
+	err := c.main.checkAt(c.since)
+	c.main.mu.Unlock()
+	if err != nil {
+		return err
 	}
-	return err
+	return c.file.updateLocked(c.writeEntry)
 }
 
 // Token implements driver.Claim.
@@ -157,12 +187,7 @@ func (c *Claim) Release(context.Context) error {
 		return nil
 	}
 	c.end()
-	if lf.OS.OnNFS() {
-		lf.checkPath(time.Now())
-	} else if time.Since(c.since) > ShortHold {
-		lf.checkInode()
-	}
-	c.cause = lf.gone
+	c.cause = c.checkBeforeRelease()
 	c.clearEntry()
 	lf.unlock()
 	lf.unlockAndReport()
@@ -174,6 +199,17 @@ func (c *Claim) Release(context.Context) error {
 		return fmt.Errorf("%w: %w", core.ErrLost, c.cause)
 	}
 	return nil
+}
+
+// checkBeforeRelease returns why the hold was lost, or nil. The file's mutex must be held.
+func (c *Claim) checkBeforeRelease() error {
+	lf := c.file
+	if lf.OS.OnNFS() { // There an open file may not show its own removal.
+		lf.checkPath(time.Now())
+	} else if time.Since(c.since) > ShortHold {
+		lf.checkInode()
+	}
+	return lf.gone
 }
 
 // end removes the claim from the file's holders. The file's mutex must be held.
@@ -188,7 +224,8 @@ func (c *Claim) Watch(lost func(cause error)) {
 	lf := c.file
 	lf.mu.Lock()
 	c.onLost = lost
-	if c.store.watcher.watch(lf); lf.gone != nil {
+	c.store.watcher.watch(lf)
+	if lf.gone != nil {
 		c.store.tasks.Go(lf.Verify)
 	}
 	lf.mu.Unlock()
@@ -214,7 +251,11 @@ func (c *Claim) Succeed() (driver.Claim, bool) {
 	c.file.mu.Lock()
 	defer c.file.mu.Unlock()
 	next := &Claim{store: c.store, file: c.file, main: c.main, shared: c.shared, entry: noEntry, since: time.Now()}
-	if c.ended || !c.file.Page.Mapped() || next.tryIssueToken() != nil || next.token == 0 || next.confirm() != nil {
+	if c.ended || !c.file.Page.Mapped() {
+		return nil, false
+	}
+	hasToken := next.tryIssueToken() == nil && next.token != 0
+	if !hasToken || next.confirm() != nil {
 		next.clearEntry()
 		return nil, false
 	}
@@ -228,23 +269,29 @@ func (c *Claim) WriteWord(ctx context.Context, text string) error {
 		c.file.mu.Lock()
 		defer c.file.mu.Unlock()
 		if c.ended {
-			return cmp.Or(c.cause, errEnded)
+			if c.cause != nil {
+				return c.cause
+			}
+			return errEnded
 		}
 		c.file.checkPath(time.Now())
 		return c.file.gone
 	})
 }
 
-// writeEntry writes the holder into the page, for Inspect, errors and breaks, inside a page
-// access. It then checks whether that was too late for a break to see. Only shared memory shows
-// that in time; without it, entries are written with the high-water file locked, as a break is done.
+// writeEntry records the holder in the lock file, for Inspect, error messages and breaks. It must be called
+// inside Page.Do.
+//
+// A concurrent break may have read the holders already, so the break flag is read after the entry is written.
+// Only a mapped page shows that flag in time. Without one, entries are written with the high-water file locked,
+// which a break locks too.
 func (c *Claim) writeEntry() {
 	p := c.file.Page
 	if c.shared {
-		c.clearStale(0, 1) // An exclusive holder that is still listed has crashed.
+		c.clearStale(0, 1) // Entry 0 is for the exclusive holder. One that is still listed has crashed.
 		c.entry = c.reserveSharedEntry()
 	} else {
-		if p.Load(atSharedUsed) != 0 { // So have shared holders that are still listed.
+		if p.Load(atSharedUsed) != 0 { // Shared holders that are still listed have crashed.
 			c.clearStale(1, MaxEntries)
 			p.Store(atSharedUsed, 0)
 		}
@@ -259,25 +306,26 @@ func (c *Claim) writeEntry() {
 // clearStale frees the entries from lo to before hi.
 func (c *Claim) clearStale(lo, hi int) {
 	for i := lo; i < hi; i++ {
-		if c.file.Page.Load(EntryAt(i)+EntryLive) != 0 { // On an unmapped page each store is a write.
-			c.file.Page.Store(EntryAt(i)+EntryLive, 0)
+		if c.file.Page.Load(EntryAt(i)+EntryLive) != entryFree { // On an unmapped page each store is a write.
+			c.file.Page.Store(EntryAt(i)+EntryLive, entryFree)
 		}
 	}
 }
 
-// reserveSharedEntry takes a free entry or else one of a dead process of this machine.
+// reserveSharedEntry reserves an entry of the page for a reader, and returns its index or noEntry. It prefers a
+// free entry to one of a dead process of this machine. Other readers may be doing the same concurrently.
 func (c *Claim) reserveSharedEntry() int {
 	p := c.file.Page
 	if p.Load(atSharedUsed) == 0 {
-		p.Store(atSharedUsed, 1)
+		p.Store(atSharedUsed, 1) // The next exclusive holder must look for entries of crashed readers.
 	}
 	for i := 1; i < MaxEntries; i++ {
-		if p.CompareAndSwap(EntryAt(i)+EntryLive, 0, entryFilling) {
+		if p.CompareAndSwap(EntryAt(i)+EntryLive, entryFree, entryFilling) {
 			return i
 		}
 	}
 	for i := 1; i < MaxEntries; i++ {
-		if c.ownerDied(i) && p.CompareAndSwap(EntryAt(i)+EntryLive, 1, entryFilling) {
+		if c.ownerDied(i) && p.CompareAndSwap(EntryAt(i)+EntryLive, entryInUse, entryFilling) {
 			return i
 		}
 	}
@@ -293,7 +341,7 @@ func (c *Claim) ownerDied(i int) bool {
 // clearEntry frees the claim's entry, which nobody else changes.
 func (c *Claim) clearEntry() {
 	if c.entry != noEntry {
-		_ = c.file.Page.Do(func() { c.file.Page.Store(EntryAt(c.entry)+EntryLive, 0) })
+		_ = c.file.Page.Do(func() { c.file.Page.Store(EntryAt(c.entry)+EntryLive, entryFree) })
 		c.entry = noEntry
 	}
 }

@@ -47,25 +47,33 @@ const (
 // Unless the caller holds this file exclusively, others issue tokens at the same time. That
 // is safe on a mapped page; otherwise it is done with the high-water file locked.
 func (c counter) next(exclusive bool) (token uint64, err error) {
-	if !c.Page.Mapped() && (!exclusive || page.Maps) {
+	// A system that can map pages never trusts the counter of an unmapped one; see allocateOne.
+	safeWithoutMapping := exclusive && !page.Maps
+	if !c.Page.Mapped() && !safeWithoutMapping {
 		return 0, nil
 	}
 	err = c.updateLocked(func() { token = c.increment() })
 	return token, err
 }
 
-// increment is next inside a page access. 0 means that the counter is used up or untrusted.
+// increment issues the next token of the current batch, or returns 0 if the batch is used up or the counter
+// cannot be trusted. Other processes may increment concurrently. It must be called inside Page.Do.
 func (c counter) increment() uint64 {
 	for c.current() {
 		word := c.Page.Load(AtCounter)
-		n, mark := decodeWord(word), decodeWord(c.Page.Load(AtMark))
-		if n >= mark || mark-n > Batch || n < c.lastToken {
-			break
+		last := decodeWord(word)
+		mark := decodeWord(c.Page.Load(AtMark))
+		if last >= mark {
+			return 0 // The batch is used up.
 		}
-		if c.Page.CompareAndSwap(AtCounter, word, EncodeWord(n+1)) {
-			c.lastToken = n + 1
-			c.issued(n + 1)
-			return n + 1
+		if mark-last > Batch || last < c.lastToken {
+			return 0 // The counter is damaged, or has gone backwards.
+		}
+		token := last + 1
+		if c.Page.CompareAndSwap(AtCounter, word, EncodeWord(token)) {
+			c.lastToken = token
+			c.issued(token)
+			return token
 		}
 	}
 	return 0
@@ -74,8 +82,14 @@ func (c counter) increment() uint64 {
 // current reports whether the counter was written since the machine was booted.
 func (c counter) current() bool {
 	boot := c.store.Boot
-	return c.Page.Load(atMagic) == magic && c.Page.Load(AtBoot) == boot && (boot != 0 || c.counterWritten)
+	if !c.initialized() || c.Page.Load(AtBoot) != boot {
+		return false
+	}
+	return boot != 0 || c.counterWritten // Without a boot id, only a write by this provider is proof.
 }
+
+// initialized reports whether a counter was ever written to the file. It must be called inside Page.Do.
+func (c counter) initialized() bool { return c.Page.Load(atMagic) == magic }
 
 // nextFromHighWaterMark issues a token with the help of the high-water file. It returns 0 if somebody damages
 // the file meanwhile. No mutex may be held: it waits for the high-water file, and for the disk.
@@ -94,46 +108,64 @@ func (c counter) nextFromHighWaterMark(ctx context.Context, shared bool) (token 
 	return token, lockdir.Unavailable(err)
 }
 
-// refill allocates a new batch, and issues its first token. It sets the counter to the start
-// of the batch, where others see it as used up; makes the new mark durable; and only then
-// sets the mark. A crash in between only skips some tokens.
+// refill allocates a new batch of tokens, and issues the first. The batch is reserved durably before anybody can
+// use it, so a crash in between only skips some tokens. The high-water file must be locked.
 func (c counter) refill() (token uint64, err error) {
 	if err := page.Fit(c.OS); err != nil {
 		return 0, err
 	}
-	p, n := c.Page, uint64(FirstBatch)
+	size := uint64(FirstBatch)
 	var floor uint64
 	var initialized bool
 	err = c.update(func() {
-		token = c.increment() // Another process may have refilled it.
-		floor, initialized = c.floor(), p.Load(atMagic) == magic
-		if c.current() && p.Load(AtCounter) == p.Load(AtMark) {
-			n = Batch
+		token = c.increment() // Another process may have refilled the counter meanwhile.
+		floor = c.floor()
+		initialized = c.initialized()
+		if c.batchUsedUp() {
+			size = Batch // A busy file gets larger batches.
 		}
 	})
 	if err != nil || token != 0 {
 		return token, err
 	}
-	base, err := c.store.HighWaterMark.Allocate(floor, n)
-	if err == nil {
-		err = c.update(func() {
-			p.Store(AtCounter, EncodeWord(base))
-			p.Store(AtReserved, EncodeWord(base+n))
-		})
-	}
-	if err == nil && initialized {
-		err = c.OS.Sync()
-	} else if err == nil {
-		err = c.writeName()
-	}
+	base, err := c.store.HighWaterMark.Allocate(floor, size)
 	if err != nil {
 		return 0, err
 	}
+	if err := c.reserveBatch(base, base+size, initialized); err != nil {
+		return 0, err
+	}
+	return c.publishBatch(base + size)
+}
+
+// batchUsedUp reports whether a counter of this boot has reached its mark. It must be called inside Page.Do.
+func (c counter) batchUsedUp() bool {
+	return c.current() && c.Page.Load(AtCounter) == c.Page.Load(AtMark)
+}
+
+// reserveBatch sets the counter to the start of a batch, where others see it as used up, and makes the end of
+// the batch durable. A new file is not flushed, because its first batch relies on the high-water file alone.
+func (c counter) reserveBatch(base, end uint64, initialized bool) error {
+	err := c.update(func() {
+		c.Page.Store(AtCounter, EncodeWord(base))
+		c.Page.Store(AtReserved, EncodeWord(end))
+	})
+	if err != nil {
+		return err
+	}
+	if !initialized {
+		return c.writeName()
+	}
+	return c.OS.Sync()
+}
+
+// publishBatch raises the mark to the end of a reserved batch, so that all can use it, and issues a token.
+func (c counter) publishBatch(end uint64) (token uint64, err error) {
 	err = c.update(func() {
 		c.counterWritten = true
-		p.Store(AtMark, EncodeWord(base+n))
-		p.Store(AtBoot, c.store.Boot)
-		p.Store(atMagic, magic)
+		c.Page.Store(AtMark, EncodeWord(end))
+		c.Page.Store(AtBoot, c.store.Boot)
+		c.Page.Store(atMagic, magic)
 		token = c.increment()
 	})
 	return token, err
@@ -141,26 +173,31 @@ func (c counter) refill() (token uint64, err error) {
 
 // allocateOne issues a single token straight from the high-water file.
 //
-// A page that is not mapped, on a system that maps pages, is usually on a network file system.
-// There a machine is sure to see what others wrote to a file only right after locking that
-// file. So the number must be in the file whose lock orders the tokens, which is the high-water file:
-// readers have locked their file long before, and holders of permits never lock the main
-// file. An exclusive holder does the same, so that its token is above those of earlier readers.
+// It is used where a page could be mapped and is not, which usually means a network file system. There a machine
+// is sure to see what others wrote to a file only right after locking that file. So the lock file's own counter
+// may be stale: readers have locked the file long before, and holders of permits never lock it. The high-water
+// file, which the caller has just locked, is current. An exclusive holder uses it too, so that its token is
+// above those of earlier readers.
 //
-// The counter records the token as its last. So it is the floor for the next one if the high-water file
-// is lost, as far as it is visible; and a process that has mapped the page issues nothing lower.
+// The token is also written to the lock file's counter. As far as others see it there, it is the floor for the
+// next token if the high-water file is lost; and a process that has mapped the page issues nothing lower.
 func (c counter) allocateOne(shared bool) (token uint64, err error) {
 	p := c.Page
 	var floor uint64
 	var initialized bool
-	if err := c.update(func() { floor, initialized = c.floor(), p.Load(atMagic) == magic }); err != nil {
+	err = c.update(func() {
+		floor = c.floor()
+		initialized = c.initialized()
+	})
+	if err != nil {
 		return 0, err
 	}
-	if token, err = c.store.HighWaterMark.Allocate(floor, 1); err != nil {
+	base, err := c.store.HighWaterMark.Allocate(floor, 1)
+	if err != nil {
 		return 0, err
 	}
-	token++
-	if shared && c.dir.MandatoryLocks() { // Nobody can write to the file then.
+	token = base + 1
+	if shared && c.dir.MandatoryLocks() { // On SMB, nobody can write to a file that has a shared lock.
 		return token, c.update(func() { c.lastToken = token })
 	}
 	if !initialized {
@@ -185,7 +222,9 @@ func (c counter) allocateOne(shared bool) (token uint64, err error) {
 // the tokens of the third were not issued. Garbage passes the checksum once in 2048 times,
 // but not as two words that agree.
 func (c counter) floor() uint64 {
-	last, mark, reserved := decodeWord(c.Page.Load(AtCounter)), decodeWord(c.Page.Load(AtMark)), decodeWord(c.Page.Load(AtReserved))
+	last := decodeWord(c.Page.Load(AtCounter))
+	mark := decodeWord(c.Page.Load(AtMark))
+	reserved := decodeWord(c.Page.Load(AtReserved))
 	agreed := func(a, b uint64) uint64 {
 		if min(a, b) == 0 || max(a, b)-min(a, b) > Batch {
 			return 0

@@ -49,12 +49,13 @@ type File struct {
 	events     atomic.Uint32 // the fswatch.Event bits that a started goroutine has yet to handle
 
 	// Guarded by the cache's mutex.
-	refs         int
-	closed       bool
-	newer, older *File
+	refs   int // 0: the file is idle or closed
+	closed bool
+	newer  *File // the neighbors in the ring of idle files
+	older  *File
 
 	mu             sync.Mutex
-	mode           int   // 0: unlocked; exclusive; or the number of shared holders in this provider
+	mode           int   // unlocked, exclusive, or the number of shared holders in this provider
 	gone           error // why the path no longer names this file
 	holds          []*hold
 	waiters        []Waiter
@@ -64,7 +65,11 @@ type File struct {
 	counterWritten bool           // by this provider, and therefore since the last boot
 }
 
-const exclusive = -1
+// Values of File.mode.
+const (
+	unlocked  = 0
+	exclusive = -1
+)
 
 // A hold is a holder of a File in this provider.
 type hold struct{ onLost func(cause error) }
@@ -99,13 +104,15 @@ func (lf *File) close() {
 func (lf *File) TryLock() error {
 	lf.mu.Lock()
 	defer lf.unlockAndReport()
-	err := lf.lock(false)
-	if err == nil {
-		if err = lf.checkAt(time.Now()); err != nil {
-			lf.unlock()
-		}
+	const shared = false
+	if err := lf.lock(shared); err != nil {
+		return err
 	}
-	return err
+	if err := lf.checkAt(time.Now()); err != nil {
+		lf.unlock()
+		return err
+	}
+	return nil
 }
 
 // Unlock undoes TryLock.
@@ -120,13 +127,14 @@ func (lf *File) lock(shared bool) error {
 	switch {
 	case lf.gone != nil:
 		return ErrReplaced
-	case lf.mode == exclusive, lf.mode > 0 && !shared:
-		return lf.heldError()
-	case lf.mode > 0:
+	case lf.mode > 0 && shared: // A positive mode counts this provider's readers.
 		lf.mode++
 		return nil
+	case lf.mode != unlocked: // The kernel would not refuse a second lock through the same descriptor.
+		return lf.heldError()
 	}
-	switch ok, err := lf.dir.TryLock(lf.OS, shared); {
+	ok, err := lf.dir.TryLock(lf.OS, shared)
+	switch {
 	case err != nil:
 		return lf.replacedOr(lockdir.Unavailable(err))
 	case !ok:
@@ -159,7 +167,7 @@ func (lf *File) unlock() {
 		lf.mode--
 		return
 	}
-	lf.mode = 0
+	lf.mode = unlocked
 	if err := lf.OS.Unlock(); err != nil && lf.gone == nil {
 		lf.gone = err
 	}
@@ -207,17 +215,21 @@ func (lf *File) WakeAll() {
 	}
 }
 
-// takeWakeFlags returns the requested ways to wake, and increments the futex if that is one.
-// Waiters renew their request before each attempt, so the flags are cleared before they are
-// woken. Reading and clearing are one atomic step: a request for another way that came in
-// between would be lost.
+// takeWakeFlags reads and clears the flags by which waiters have asked to be woken, and increments the futex if
+// one of them sleeps on it. If the flags cannot be read from shared memory, the result is WakeByEvent.
+//
+// Waiters renew their request before each attempt, so the flags are cleared before they are woken. Reading and
+// clearing are one atomic step, because a flag that was set in between would be lost.
 func (lf *File) takeWakeFlags() (how uint64) {
 	if !lf.Page.Mapped() {
 		return WakeByEvent
 	}
 	err := lf.Page.Do(func() {
-		for how = lf.Page.Load(AtWakeFlags); how != 0 && !lf.Page.CompareAndSwap(AtWakeFlags, how, 0); {
+		for {
 			how = lf.Page.Load(AtWakeFlags)
+			if how == 0 || lf.Page.CompareAndSwap(AtWakeFlags, how, 0) {
+				break
+			}
 		}
 		if how&WakeByFutex != 0 {
 			lf.Page.FutexIncrement(AtFutex)
@@ -270,13 +282,14 @@ func (lf *File) update(use func()) error {
 	return lf.updateLocked(use)
 }
 
-// updateLocked is update for a caller that holds the mutex.
+// updateLocked calls use with the page accessible. If the access faults, as after a truncation of the file, it
+// restores the file's length and calls use once more. The mutex must be held.
 func (lf *File) updateLocked(use func()) error {
 	err := lf.Page.Do(use)
 	if !errors.Is(err, page.ErrFault) {
 		return err
 	}
-	if lf.dir.IsConflict(err) {
+	if lf.dir.IsConflict(err) { // On SMB, the lock of another holder also denies reads and writes.
 		return ErrQueued
 	}
 	if err := page.Repair(lf.OS); err != nil {
@@ -298,21 +311,35 @@ func (lf *File) checkInode() {
 	}
 }
 
-// checkPath sets gone if the path names another file, and then has the directory checked
-// again, because that may be another one too. The mutex must be held.
+// checkPath marks the file as gone if its path names another file, or if a file server has dropped its lock.
+// The mutex must be held.
 func (lf *File) checkPath(now time.Time) {
 	if lf.gone != nil {
 		return
 	}
-	switch err := lf.OS.VerifyPath(); {
-	case err == nil && lf.mode != 0 && !lf.Page.Mapped() && errors.Is(lf.OS.Renew(), flock.ErrLockLost):
-		lf.gone = flock.ErrLockLost
-	case err == nil:
-		lf.pathVerified = now
-	case errors.Is(err, flock.ErrRemoved):
+	err := lf.OS.VerifyPath()
+	if errors.Is(err, flock.ErrRemoved) {
 		lf.gone = err
-		lf.dir.Invalidate()
+		lf.dir.Invalidate() // The directory may have been replaced too.
+		return
 	}
+	if err != nil {
+		return // The result is unknown, which is no loss.
+	}
+	if lf.serverDroppedLock() {
+		lf.gone = flock.ErrLockLost
+		return
+	}
+	lf.pathVerified = now
+}
+
+// serverDroppedLock reports whether a file server has dropped the lock that this provider has on the file. A
+// file with a mapped page is local. The mutex must be held.
+func (lf *File) serverDroppedLock() bool {
+	if lf.mode == unlocked || lf.Page.Mapped() {
+		return false
+	}
+	return errors.Is(lf.OS.Renew(), flock.ErrLockLost)
 }
 
 // checkAt returns ErrReplaced if the file is gone, for a grant at the given time. An open

@@ -33,7 +33,7 @@ const (
 	AtPermits    = 56 // the most permits of the semaphore that were held at a time
 
 	AtCounter  = 64 // the last token that was issued, with a checksum
-	AtMark     = 72 // the high-water file: tokens up to here may be issued; with a checksum
+	AtMark     = 72 // tokens up to here may be issued; with a checksum
 	AtReserved = 80 // the next value of AtMark, durable before that is set; with a checksum
 	AtBoot     = 88 // the boot of the machine in which these three were written
 
@@ -52,7 +52,7 @@ const (
 // The offsets in an entry. Older releases do not write the later fields, so each of those
 // has a stamp: a copy of EntrySince, which shows that it belongs to this use of the entry.
 const (
-	EntryLive           = 0 // 1: in use; entryFilling: being written
+	EntryLive           = 0 // entryFree, entryInUse or entryFilling
 	entryToken          = 8
 	EntrySince          = 16 // Unix time in ns
 	entryPID            = 24
@@ -66,8 +66,14 @@ const (
 	EntryHeartbeat      = 240 // of the waiter at a gate: Unix time in ns
 	EntryHeartbeatStamp = 248
 
-	ownerSize    = 80
-	entryFilling = 2
+	ownerSize = 80
+)
+
+// The values of EntryLive.
+const (
+	entryFree    = 0
+	entryInUse   = 1
+	entryFilling = 2 // reserved, and being written
 )
 
 // The bits of AtWakeFlags.
@@ -118,13 +124,14 @@ func (o *Owner) WriteEntry(p *page.Page, i int, token uint64, since time.Time, s
 	p.Write(at+entryProgram, o.text[:])
 	p.Store(at+entryOrigin, o.Origin)
 	p.Store(at+entryOriginStamp, uint64(since.UnixNano()))
-	p.Store(at+EntryLive, 1)
+	p.Store(at+EntryLive, entryInUse)
 }
 
 // ReadEntry returns the holder in entry i of a copy of a page, and whether the entry is live.
 func ReadEntry(b []byte, i int) (core.Holder, bool) {
-	at, word := EntryAt(i), page.Words(b)
-	if word(at+EntryLive) != 1 {
+	at := EntryAt(i)
+	word := page.Words(b)
+	if word(at+EntryLive) != entryInUse {
 		return core.Holder{}, false
 	}
 	return core.Holder{
@@ -156,7 +163,8 @@ type Machine struct {
 // Dead reports whether the holder in entry i of a copy of a page is certainly dead. The first
 // release did not write an origin; for its entries the host name decides.
 func (m Machine) Dead(b []byte, i int) bool {
-	at, word := EntryAt(i), page.Words(b)
+	at := EntryAt(i)
+	word := page.Words(b)
 	here := ownerText(b[at+entryHost:]) == m.Host
 	if word(at+entryOriginStamp) == word(at+EntrySince) && word(at+entryOrigin) != 0 && m.Origin != 0 {
 		here = word(at+entryOrigin) == m.Origin
@@ -167,22 +175,32 @@ func (m Machine) Dead(b []byte, i int) bool {
 // CheckFormat refuses a file that is not a lock file, because it would be overwritten.
 //
 // A lock file begins with the magic, in the byte order of its writer, or with zeros until it
-// has tokens. One whose beginning is damaged is recognized by its entries. On SMB a held file cannot be read, but its holder has checked it.
+// has tokens. One whose beginning is damaged is recognized by its entries.
 func CheckFormat(dir *lockdir.Dir, f *flock.File) error {
 	b, n, err := f.ReadStart(page.Size)
 	if dir.IsConflict(err) {
-		return nil
+		return nil // On SMB a held file cannot be read, but its holder has checked it.
 	}
-	word := page.Words(b)
-	if first := word(atMagic); err != nil || first == 0 || first == magic || first == bits.ReverseBytes64(magic) {
+	if err != nil {
 		return err
 	}
-	known := n == len(b)
+	first := page.Words(b)(atMagic)
+	if first == 0 || first == magic || first == bits.ReverseBytes64(magic) {
+		return nil
+	}
+	if n == page.Size && hasValidEntries(b) {
+		return nil
+	}
+	return &fs.PathError{Op: "open", Path: f.Path(), Err: lockdir.ErrNotLockFile}
+}
+
+// hasValidEntries reports whether each entry for a shared holder in a copy of a page is in a known state.
+func hasValidEntries(b []byte) bool {
+	word := page.Words(b)
 	for i := 1; i < MaxEntries; i++ {
-		known = known && word(EntryAt(i)+EntryLive) <= entryFilling
+		if word(EntryAt(i)+EntryLive) > entryFilling {
+			return false
+		}
 	}
-	if !known {
-		return &fs.PathError{Op: "open", Path: f.Path(), Err: lockdir.ErrNotLockFile}
-	}
-	return nil
+	return true
 }

@@ -33,24 +33,30 @@ func (m *Monitor) start() {
 	}
 }
 
+// run scans the files periodically, until none is held or waited for, or the provider is closed.
 func (m *Monitor) run() {
 	ticker := time.NewTicker(m.files.pathMaxAge)
 	defer ticker.Stop()
-	for woken, busy := time.Now(), true; busy; {
+	lastWake := time.Now()
+	for {
 		select {
 		case <-m.stop:
 			return
 		case <-ticker.C:
 		}
-		wake := time.Since(woken) >= m.WakeInterval
+		wake := time.Since(lastWake) >= m.WakeInterval
 		if wake {
-			woken = time.Now()
+			lastWake = time.Now()
 		}
-		busy = m.Scan(wake)
+		if busy := m.Scan(wake); !busy {
+			break
+		}
 	}
-	// A new hold or wait either finds the monitor stopped and starts it, or is seen by this scan.
+	// A hold or wait may be beginning right now. Either it finds the monitor stopped and starts it, or this
+	// last scan sees it.
 	m.Running.Store(false)
-	if m.Scan(false) {
+	const wake = false
+	if busy := m.Scan(wake); busy {
 		m.start()
 	}
 }
@@ -60,7 +66,8 @@ func (m *Monitor) run() {
 func (m *Monitor) Scan(wake bool) (busy bool) {
 	for _, lf := range m.files.InUse() {
 		lf.mu.Lock()
-		held, awaited := len(lf.holds) > 0, len(lf.waiters) > 0
+		held := len(lf.holds) > 0
+		awaited := len(lf.waiters) > 0
 		if wake && awaited {
 			lf.wakeLocal()
 		}
@@ -68,7 +75,7 @@ func (m *Monitor) Scan(wake bool) (busy bool) {
 		if held || awaited {
 			busy = true
 			lf.Verify()
-			lf.OS.Touch(touchAge)
+			lf.OS.Touch(touchAge) // Cleaners of /tmp remove old files.
 		}
 		m.files.Put(lf)
 	}

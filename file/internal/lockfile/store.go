@@ -71,7 +71,10 @@ func (s *Store) AddWaiter(lf *File, w Waiter) bool {
 	defer lf.mu.Unlock()
 	s.watcher.watch(lf)
 	lf.waiters = append(lf.waiters, w)
-	return lf.Page.Mapped() && lf.watch != nil && lf.watch.Listen(true) == nil && fswatch.ReportsClose
+	if !lf.Page.Mapped() || lf.watch == nil {
+		return false
+	}
+	return lf.watch.Listen(true) == nil && fswatch.ReportsClose
 }
 
 // Close stops the goroutines and closes the files. The engine must be closed first.

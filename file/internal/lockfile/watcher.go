@@ -23,8 +23,8 @@ type watcher struct {
 	mu       sync.Mutex
 	system   *fswatch.Watcher
 	retryAt  time.Time // after a failure: when to ask the system again
-	degraded bool
-	disabled bool // by Options.Polling, or by close
+	degraded bool      // the observer was told that waiters poll
+	disabled bool      // by Options.Polling, or by close
 }
 
 // watchRetryDelay is how long to do without events after the system has refused a watch.
@@ -33,13 +33,16 @@ const watchRetryDelay = 5 * time.Second
 // watch subscribes to the events of a file, if possible. Earlier changes are not reported,
 // so it checks the file afterwards. The file's mutex must be held.
 func (w *watcher) watch(lf *File) {
-	if lf.watch == nil && lf.gone == nil {
-		if lf.watch = w.tryAdd(lf); lf.watch != nil {
-			lf.checkInode()
-		}
+	if lf.watch != nil || lf.gone != nil {
+		return
+	}
+	lf.watch = w.tryAdd(lf)
+	if lf.watch != nil {
+		lf.checkInode()
 	}
 }
 
+// tryAdd returns a new watch of the file, or nil if events are disabled or the system refuses.
 func (w *watcher) tryAdd(lf *File) *fswatch.Watch {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -50,16 +53,25 @@ func (w *watcher) tryAdd(lf *File) *fswatch.Watch {
 	if err != nil {
 		w.retryAt = time.Now().Add(watchRetryDelay)
 	}
-	// On a platform without events, polling is normal.
-	if failed := err != nil; failed != w.degraded && !errors.Is(err, errors.ErrUnsupported) {
-		w.degraded = failed
-		ev := core.Event{Type: core.EventRecovered}
-		if failed {
-			ev = core.Event{Type: core.EventDegraded, Err: fmt.Errorf("waiting by polling: %w", err)}
-		}
-		w.tasks.Go(func() { w.observer.Observe(context.Background(), ev) }) // Not with a mutex held.
+	if !errors.Is(err, errors.ErrUnsupported) { // On a platform without events, polling is normal.
+		w.reportHealth(err)
 	}
 	return watch
+}
+
+// reportHealth tells the observer when watches begin to fail, and when they work again. err is the result of the
+// latest attempt to add one. The watcher's mutex must be held.
+func (w *watcher) reportHealth(err error) {
+	failed := err != nil
+	if failed == w.degraded {
+		return
+	}
+	w.degraded = failed
+	ev := core.Event{Type: core.EventRecovered}
+	if failed {
+		ev = core.Event{Type: core.EventDegraded, Err: fmt.Errorf("waiting by polling: %w", err)}
+	}
+	w.tasks.Go(func() { w.observer.Observe(context.Background(), ev) }) // Not with a mutex held.
 }
 
 func (w *watcher) add(lf *File) (_ *fswatch.Watch, err error) {
@@ -67,7 +79,8 @@ func (w *watcher) add(lf *File) (_ *fswatch.Watch, err error) {
 		return nil, fmt.Errorf("a file system of type %s does not report what other machines do", remote)
 	}
 	if w.system == nil {
-		if w.system, err = fswatch.New(); err != nil {
+		w.system, err = fswatch.New()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -78,16 +91,20 @@ func (w *watcher) add(lf *File) (_ *fswatch.Watch, err error) {
 // wait for the mutex of one, whose holder may be blocked by the disk.
 func (w *watcher) deliver(lf *File, what fswatch.Event) {
 	if !w.files.Retain(lf) {
-		return
+		return // The file is closed.
 	}
-	if what == fswatch.Freed && lf.mu.TryLock() {
+	if what == fswatch.Freed && lf.mu.TryLock() { // Waking the waiters does not block.
 		lf.wakeLocal()
 		lf.mu.Unlock()
-	} else if lf.events.Or(uint32(what)) == 0 { // Otherwise a started goroutine will see the event.
-		w.tasks.Go(func() { w.handle(lf) })
+		w.files.Put(lf)
 		return
 	}
-	w.files.Put(lf)
+	pending := lf.events.Or(uint32(what))
+	if pending != 0 { // The goroutine that was started for the pending events will see this one too.
+		w.files.Put(lf)
+		return
+	}
+	w.tasks.Go(func() { w.handle(lf) }) // It takes over the reference.
 }
 
 // handle handles the pending events of a file, and drops a reference to it.
@@ -108,7 +125,8 @@ func (w *watcher) handle(lf *File) {
 func (w *watcher) close() error {
 	w.mu.Lock()
 	system := w.system
-	w.system, w.disabled = nil, true
+	w.system = nil
+	w.disabled = true
 	w.mu.Unlock()
 	if system == nil {
 		return nil

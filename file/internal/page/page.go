@@ -130,6 +130,7 @@ func (p *Page) Write(off int, b []byte) { p.wrote(off, copy(p.mem[off:], b)) }
 // Read copies what is at off to b. It may see what is half written.
 func (p *Page) Read(off int, b []byte) { copy(b, p.mem[off:]) }
 
+// wrote records that n bytes at off must be written back to the file, unless the page is mapped.
 func (p *Page) wrote(off, n int) {
 	if p.file == nil {
 		return
@@ -139,7 +140,8 @@ func (p *Page) wrote(off, n int) {
 	from, _ := slices.BinarySearchFunc(p.written, x.lo, func(w extent, lo int) int { return cmp.Compare(w.hi, lo) })
 	to := from
 	for ; to < len(p.written) && p.written[to].lo <= x.hi; to++ {
-		x.lo, x.hi = min(x.lo, p.written[to].lo), max(x.hi, p.written[to].hi)
+		x.lo = min(x.lo, p.written[to].lo)
+		x.hi = max(x.hi, p.written[to].hi)
 	}
 	p.written = slices.Replace(p.written, from, to, x)
 }

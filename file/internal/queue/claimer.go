@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"cmp"
 	"context"
 	"errors"
 
@@ -44,8 +43,8 @@ func (c *lockClaimer) try(ctx context.Context, pos position, s *sleeper) (driver
 		if s == nil || !errors.Is(err, core.ErrNotAcquired) {
 			return claim, err
 		}
-		setGated(main, true)
-		s.follow(main, true)
+		setGated(main)
+		s.followAsNext(main)
 		if main.OS.OnNFS() { // The sleeper polls, and so misses nothing.
 			return nil, err
 		}
@@ -86,14 +85,15 @@ func (c *permitClaimer) Gate() driver.Claimer {
 	return Lock(c.env, lockdir.NewObject(lockdir.KindGate, c.Name), false)
 }
 
-// try implements attempter, like lockClaimer.try.
+// try implements attempter. If all permits are held, a waiter scans them again and requests a wake-up from each,
+// so that no unlock is missed.
 func (c *permitClaimer) try(ctx context.Context, pos position, s *sleeper) (driver.Claim, error) {
 	claim, err := c.attempt(ctx, pos, func(main *lockfile.File) (*lockfile.Claim, error) {
 		claim, err := c.scan(ctx, main, 0, nil)
 		if s == nil || !errors.Is(err, core.ErrNotAcquired) {
 			return claim, err
 		}
-		setGated(main, true)
+		setGated(main)
 		return c.scan(ctx, main, 0, s)
 	})
 	if pos == arriving && errors.Is(err, lockfile.ErrQueued) {
@@ -122,8 +122,9 @@ func (c *permitClaimer) tryBypass(ctx context.Context, s *sleeper) (driver.Claim
 	})
 }
 
-// scan tries the permits from one on. It starts with the one that this provider had last,
-// which is likely to be free.
+// scan tries the permits from the given index up to the limit, and returns the first that is free. It starts with
+// the one that this provider had last, which is likely to be free. If s is not nil, an unlock of any permit that
+// was tried wakes s.
 func (c *permitClaimer) scan(ctx context.Context, main *lockfile.File, from int, s *sleeper) (*lockfile.Claim, error) {
 	last := int(main.LastPermit.Load())
 	if from <= last && last < c.limit {
@@ -131,8 +132,11 @@ func (c *permitClaimer) scan(ctx context.Context, main *lockfile.File, from int,
 			return claim, err
 		}
 	}
-	var busy error
-	for i := from; i < c.limit && (busy == nil || ctx.Err() == nil); i++ { // Many permits take a while.
+	var firstBusy error
+	for i := from; i < c.limit; i++ {
+		if firstBusy != nil && ctx.Err() != nil { // Many permits take a while.
+			break
+		}
 		if i == last {
 			continue
 		}
@@ -140,35 +144,49 @@ func (c *permitClaimer) scan(ctx context.Context, main *lockfile.File, from int,
 		if !errors.Is(err, core.ErrNotAcquired) {
 			return claim, err
 		}
-		busy = cmp.Or(busy, err)
+		if firstBusy == nil {
+			firstBusy = err
+		}
 	}
-	return nil, cmp.Or(busy, core.ErrNotAcquired)
+	if firstBusy == nil {
+		return nil, core.ErrNotAcquired
+	}
+	return nil, firstBusy
 }
 
+// tryPermit tries to lock the file of permit i. If s is not nil, the next unlock of that file wakes s.
 func (c *permitClaimer) tryPermit(ctx context.Context, main *lockfile.File, i int, s *sleeper) (*lockfile.Claim, error) {
 	lf, err := c.env.Files.Get(c.Permit(i), "")
 	if err != nil {
 		return nil, err
 	}
 	if s != nil {
-		s.follow(lf, false)
+		s.follow(lf)
 	}
-	claim, err := lockfile.TryClaim(ctx, c.env.Store, lf, main, false)
+	const shared = false
+	claim, err := lockfile.TryClaim(ctx, c.env.Store, lf, main, shared)
 	if err != nil {
 		c.env.Files.Put(lf)
 		return nil, err
 	}
 	main.LastPermit.Store(int64(i))
-	// Record the permit and the limit, and report another limit to the observer, once.
-	var otherLimit uint64
+	previousLimit := c.recordUse(main, i)
+	c.limits.Compare(ctx, c.env.Engine, c.Name, claim.Token(), c.limit, previousLimit) // Reports a mismatch, once.
+	return claim, nil
+}
+
+// recordUse writes into the semaphore's main file, for Inspect, this process's limit and that the permit has
+// been used. It returns the limit of the previous user, or 0.
+func (c *permitClaimer) recordUse(main *lockfile.File, permit int) int {
+	var previousLimit uint64
 	main.Access(func() {
-		if otherLimit = main.Page.Load(lockfile.AtLimit); otherLimit != uint64(c.limit) {
+		previousLimit = main.Page.Load(lockfile.AtLimit)
+		if previousLimit != uint64(c.limit) {
 			main.Page.Store(lockfile.AtLimit, uint64(c.limit))
 		}
-		if n := uint64(i) + 1; main.Page.Load(lockfile.AtPermits) < n {
+		if n := uint64(permit) + 1; main.Page.Load(lockfile.AtPermits) < n {
 			main.Page.Store(lockfile.AtPermits, n)
 		}
 	})
-	c.limits.Compare(ctx, c.env.Engine, c.Name, claim.Token(), c.limit, int(otherLimit))
-	return claim, nil
+	return int(previousLimit)
 }

@@ -30,8 +30,11 @@ type gate struct {
 func (g *gate) announce(shared bool, limit int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	p, now := g.file.Page, time.Now()
+	p := g.file.Page
+	now := time.Now()
 	g.file.Access(func() {
+		// Older releases write neither limit nor heartbeat, and may reuse the entry. So each of these fields has
+		// a stamp, and is valid only while that equals the entry's time.
 		stamp := uint64(now.UnixNano())
 		if limit > 0 {
 			p.Store(lockfile.AtEntries+lockfile.EntryLimit, uint64(limit))
@@ -39,7 +42,9 @@ func (g *gate) announce(shared bool, limit int) {
 		}
 		p.Store(lockfile.AtEntries+lockfile.EntryHeartbeat, stamp)
 		p.Store(lockfile.AtEntries+lockfile.EntryHeartbeatStamp, stamp)
-		g.env.Owner.WriteEntry(p, 0, 0, now, shared)
+		const entry = 0 // that of the exclusive holder
+		const token = 0 // a waiter has none
+		g.env.Owner.WriteEntry(p, entry, token, now, shared)
 	})
 	g.timer = time.AfterFunc(heartbeatInterval, g.heartbeat)
 }
@@ -86,10 +91,17 @@ func gateField(lf *lockfile.File, field, stamp int) (value uint64) {
 	return value
 }
 
-// setGated sets the gated flag of a main file. The flag is a hint, so a failure is no error.
-func setGated(main *lockfile.File, on bool) {
+// setGated makes new arrivals check the gate before they try the object.
+func setGated(main *lockfile.File) { storeGated(main, true) }
+
+// clearGated lets new arrivals try the object at once.
+func clearGated(main *lockfile.File) { storeGated(main, false) }
+
+// storeGated writes the gated flag of a main file. The flag is a hint, so a failure is no error.
+func storeGated(main *lockfile.File, on bool) {
 	main.Access(func() {
-		if was := main.Page.Load(lockfile.AtGated) == 1; was != on {
+		was := main.Page.Load(lockfile.AtGated) == 1
+		if was != on {
 			main.Page.Store(lockfile.AtGated, lockfile.Bit(on))
 		}
 	})

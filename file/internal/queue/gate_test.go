@@ -26,7 +26,7 @@ func holdGate(t *testing.T, p *Env, kind core.Kind) *gate {
 		t.Fatal(err)
 	}
 	defer p.Files.Put(main)
-	setGated(main, true)
+	setGated(main)
 	return g
 }
 

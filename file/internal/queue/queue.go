@@ -74,7 +74,7 @@ func (q *queue) claimOnMount(ctx context.Context, a attempter) (driver.Claim, er
 	return q.env.Mount.Claim(ctx, func(ctx context.Context) (driver.Claim, error) { return a.try(ctx, arriving, nil) })
 }
 
-// waitOnMount is the same for a wait.
+// waitOnMount waits for the object. Unless the directory is known to be local, any system call may block.
 func (q *queue) waitOnMount(ctx context.Context, a attempter, busy func(error)) (driver.Claim, error) {
 	if q.env.Dir.IsLocal() {
 		return q.wait(ctx, a, busy)
@@ -90,40 +90,48 @@ func (q *queue) attempt(ctx context.Context, pos position, try func(main *lockfi
 		if err != nil {
 			return nil, err
 		}
-		q.env.checkMount(ctx)
-		if err = q.checkGate(main, pos); err == nil {
-			var claim *lockfile.Claim
-			if claim, err = try(main); err == nil {
-				return claim, nil
-			}
+		q.env.warnOfLocalLocks(ctx)
+		var claim *lockfile.Claim
+		err = q.checkGate(main, pos)
+		if err == nil {
+			claim, err = try(main)
 		}
-		if errors.Is(err, lockfile.ErrReplaced) {
-			main.Verify() // The replaced file may be the main file, and not that of a permit.
+		if err == nil {
+			return claim, nil // The claim has taken over the reference to main.
+		}
+		replaced := errors.Is(err, lockfile.ErrReplaced)
+		if replaced {
+			main.Verify() // If the main file is the replaced one, the cache must not return it again.
 		}
 		q.env.Files.Put(main)
-		if !errors.Is(err, lockfile.ErrReplaced) || ctx.Err() != nil {
+		if !replaced || ctx.Err() != nil {
 			return nil, err
 		}
 	}
 	return nil, lockdir.ErrChurn
 }
 
-// checkGate returns lockfile.ErrQueued if an attempt would overtake the gate's holder.
+// checkGate returns lockfile.ErrQueued if an attempt would overtake the next waiter, which holds the gate and
+// has set the gated flag in the main file.
 func (q *queue) checkGate(main *lockfile.File, pos position) error {
 	if pos == atGate || !isGated(main) {
 		return nil
 	}
-	if pos == arriving {
-		switch g, err := q.takeGate(nil); {
-		case err == nil:
-			setGated(main, false)
-			g.unlock()
-			return nil
-		case !errors.Is(err, core.ErrNotAcquired):
-			return err
-		case q.untilStalled() <= 0:
-			return nil
-		}
+	if pos == beforeGate {
+		return lockfile.ErrQueued
+	}
+	// A new arrival probes the gate, because the waiter that has set the flag may be dead or stopped.
+	g, err := q.takeGate(nil)
+	if err == nil { // Nobody had the gate, so the flag is stale.
+		clearGated(main)
+		g.unlock()
+		return nil
+	}
+	if !errors.Is(err, core.ErrNotAcquired) {
+		return err
+	}
+	if q.untilStalled() <= 0 { // A waiter whose heartbeat has stopped may be overtaken.
+		return nil
 	}
 	return lockfile.ErrQueued
 }
@@ -134,41 +142,67 @@ const quickRetries = 4
 
 // worthRetrying reports whether an attempt has failed only because of a holder, and another one is cheap.
 func (q *queue) worthRetrying(err error) bool {
-	return errors.Is(err, core.ErrNotAcquired) && !errors.Is(err, lockfile.ErrQueued) && q.limit == 0 && q.env.Dir.Remote() == ""
+	if !errors.Is(err, core.ErrNotAcquired) || errors.Is(err, lockfile.ErrQueued) {
+		return false
+	}
+	isSemaphore := q.limit != 0
+	return !isSemaphore && q.env.Dir.Remote() == ""
 }
 
-// wait waits for the gate, and then for the object. It calls busy once the waiter is queued:
-// it has a ticket, or it has the gate and has set the flag. In the second case nobody who
-// arrives after that call overtakes it; for the first, see [queue].
-func (q *queue) wait(ctx context.Context, a attempter, busy func(error)) (driver.Claim, error) {
+// tryBeforeQueueing makes the attempt of a new arrival, and repeats it a few times while that is cheap.
+func (q *queue) tryBeforeQueueing(ctx context.Context, a attempter) (driver.Claim, error) {
 	claim, err := a.try(ctx, arriving, nil)
 	for i := 0; i < quickRetries && q.worthRetrying(err); i++ {
 		claim, err = a.try(ctx, arriving, nil)
 	}
+	return claim, err
+}
+
+// wait acquires the object in two stages: it waits for the gate, a second lock whose holder is the next waiter
+// of all processes, and then for the object itself.
+//
+// It calls busy once the waiter is queued: it has a ticket for the gate, or it has the gate and has set the
+// gated flag. In the second case nobody who arrives after that call overtakes it; for the first, see [queue].
+func (q *queue) wait(ctx context.Context, a attempter, busy func(error)) (driver.Claim, error) {
+	claim, err := q.tryBeforeQueueing(ctx, a)
 	if !errors.Is(err, core.ErrNotAcquired) {
 		return claim, err
 	}
 	reported := false
-	queued := func(err error) {
+	busyOnce := func(err error) {
 		if !reported {
 			reported = true
 			busy(err)
 		}
 	}
 	t := newTicket(newSleeper(q.env, a), time.Now(), q.shared)
-	claim, err = q.env.Engine.Retry(ctx, t, queued, func(ctx context.Context) (driver.Claim, error) { return q.advance(ctx, a, t) })
-	if err == nil {
-		t.clearOvertaken()
-	}
-	g, ok := claim.(*gate)
-	if !ok {
-		t.leave(true)
+	claim, err = q.waitForGate(ctx, a, t, busyOnce)
+	g, hasGate := claim.(*gate)
+	if !hasGate { // The wait has failed, or has got the object without the gate.
+		t.leaveAndWake()
 		return claim, err
 	}
 	defer q.leaveGate(g)
+	return q.waitForObject(ctx, a, t, busyOnce)
+}
+
+// waitForGate returns the locked *gate or, if the waiter could do without the gate, a claim of the object.
+func (q *queue) waitForGate(ctx context.Context, a attempter, t *ticket, busy func(error)) (driver.Claim, error) {
+	claim, err := q.env.Engine.Retry(ctx, t, busy, func(ctx context.Context) (driver.Claim, error) {
+		return q.advance(ctx, a, t)
+	})
+	if err == nil {
+		t.clearOvertaken()
+	}
+	return claim, err
+}
+
+// waitForObject is the wait of the gate's holder. The ticket is removed only after the first attempt: until that
+// has set the gated flag, the ticket is what later waiters yield to.
+func (q *queue) waitForObject(ctx context.Context, a attempter, t *ticket, busy func(error)) (driver.Claim, error) {
 	s := newSleeper(q.env, a)
-	return q.env.Engine.Retry(ctx, s, queued, func(ctx context.Context) (driver.Claim, error) {
-		defer t.leave(false) // Not earlier: until the flag is set, those behind yield to the ticket.
+	return q.env.Engine.Retry(ctx, s, busy, func(ctx context.Context) (driver.Claim, error) {
+		defer t.leave()
 		return a.try(ctx, atGate, s)
 	})
 }
@@ -187,24 +221,34 @@ func (q *queue) advance(ctx context.Context, a attempter, t *ticket) (driver.Cla
 	return q.tryGate(ctx, a, t)
 }
 
-// tryGate is the rest of advance, for a waiter that need not yield.
+// tryGate tries to lock the gate, which makes the caller the next waiter. It returns the *gate or, if the waiter
+// can do without the gate, a claim of the object itself.
 func (q *queue) tryGate(ctx context.Context, a attempter, t *ticket) (driver.Claim, error) {
 	if q.shared { // Readers that have waited for one writer are admitted together.
 		if claim, err := a.try(ctx, beforeGate, nil); !errors.Is(err, core.ErrNotAcquired) {
 			return claim, err
 		}
 	}
-	switch g, err := q.takeGate(t.sleeper); {
-	case err == nil && t.mustYieldAgain():
-		g.unlock() // That wakes those who have found the gate locked meanwhile.
-		return q.advance(ctx, a, t)
-	case err == nil:
-		g.announce(q.shared, q.limit)
-		return g, nil
-	case !errors.Is(err, core.ErrNotAcquired): // Which names the gate's holder, not the object's.
+	g, err := q.takeGate(t.sleeper)
+	if errors.Is(err, core.ErrNotAcquired) { // Not for the caller: it names the gate's holder, not the object's.
+		return q.tryWithoutGate(ctx, a, t)
+	}
+	if err != nil {
 		return nil, err
 	}
-	if t.recheck = q.untilStalled(); t.recheck <= 0 {
+	if t.mustYieldAgain() { // The gate has only just become free, so earlier waiters have had no chance.
+		g.unlock() // That wakes those who have found the gate locked meanwhile.
+		return q.advance(ctx, a, t)
+	}
+	g.announce(q.shared, q.limit)
+	return g, nil
+}
+
+// tryWithoutGate is the attempt of a waiter that has found the gate locked. It overtakes a holder of the gate
+// whose heartbeat has stopped. Otherwise it may take only what that holder does not wait for.
+func (q *queue) tryWithoutGate(ctx context.Context, a attempter, t *ticket) (driver.Claim, error) {
+	t.recheck = q.untilStalled()
+	if t.recheck <= 0 {
 		return a.try(ctx, atGate, t.sleeper)
 	}
 	return a.tryBypass(ctx, t.sleeper)
@@ -233,15 +277,16 @@ func (q *queue) untilStalled() time.Duration {
 }
 
 // takeGate tries to lock the gate. A waiter passes its sleeper, to be woken when the gate
-// becomes free; nil only probes the gate.
+// becomes free; nil only probes the gate. It starts over if the gate's file was replaced.
 func (q *queue) takeGate(s *sleeper) (*gate, error) {
 	for range lockdir.MaxRetries {
 		lf, err := q.gateFile()
 		if err != nil {
 			return nil, err
 		}
-		if err = lf.TryLock(); s != nil && errors.Is(err, core.ErrNotAcquired) {
-			s.follow(lf, false)
+		err = lf.TryLock()
+		if s != nil && errors.Is(err, core.ErrNotAcquired) {
+			s.follow(lf)
 			err = lf.TryLock() // An unlock before follow must not be missed.
 		}
 		if err == nil {
@@ -259,7 +304,7 @@ func (q *queue) takeGate(s *sleeper) (*gate, error) {
 // flag of the next holder.
 func (q *queue) leaveGate(g *gate) {
 	if main, err := q.env.Files.Get(q.Main, q.Name); err == nil {
-		setGated(main, false)
+		clearGated(main)
 		q.env.Files.Put(main)
 	}
 	g.unlock()

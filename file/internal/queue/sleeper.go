@@ -39,8 +39,8 @@ func NewEnv(s *lockfile.Store, pollInterval time.Duration) *Env {
 	}
 }
 
-// checkMount tells the observer, once, if locks exclude nobody on other machines.
-func (e *Env) checkMount(ctx context.Context) {
+// warnOfLocalLocks tells the observer, once, if locks exclude nobody on other machines.
+func (e *Env) warnOfLocalLocks(ctx context.Context) {
 	if e.mountChecked.Load() || e.mountChecked.Swap(true) {
 		return
 	}
@@ -82,30 +82,44 @@ func (s *sleeper) Notify() {
 	s.interruptFutex()
 }
 
-// follow makes the next unlock of the file wake the sleeper: it subscribes to the file first,
-// and then requests a wake-up. Each attempt must call it again, because an unlock clears the
-// request. next says that this is the object's next waiter, which may use the futex. A removed
-// file of the same name is no longer followed.
-func (s *sleeper) follow(lf *lockfile.File, next bool) {
-	if old := s.files[lf.Name]; old != lf {
-		if old != nil {
-			s.unfollow(old)
-		}
-		if !s.env.Files.Retain(lf) {
-			return
-		}
-		s.files[lf.Name] = lf
-		if !s.env.AddWaiter(lf, s) {
-			s.startPolling()
-		}
-	}
-	switch {
-	case !lf.Page.Mapped():
-	case next && s.prepareFutex(lf):
-		lf.RequestWake(lockfile.WakeByFutex)
-	default:
+// follow makes the next unlock of the file wake the sleeper: it subscribes to the file first, and then requests
+// a wake-up, if the page is mapped. Each attempt must call it again, because an unlock clears the request.
+func (s *sleeper) follow(lf *lockfile.File) {
+	if s.subscribe(lf) && lf.Page.Mapped() {
 		lf.RequestWake(lockfile.WakeByEvent)
 	}
+}
+
+// followAsNext is like follow, for the object's next waiter, which may sleep on the faster futex.
+func (s *sleeper) followAsNext(lf *lockfile.File) {
+	if !s.subscribe(lf) || !lf.Page.Mapped() {
+		return
+	}
+	if s.prepareFutex(lf) {
+		lf.RequestWake(lockfile.WakeByFutex)
+	} else {
+		lf.RequestWake(lockfile.WakeByEvent)
+	}
+}
+
+// subscribe has the sleeper woken by the events of a file or, where those are not enough, by a timer. It reports
+// false if the file is closed.
+func (s *sleeper) subscribe(lf *lockfile.File) bool {
+	old := s.files[lf.Name]
+	if old == lf {
+		return true
+	}
+	if old != nil { // A removed file of the same name.
+		s.unfollow(old)
+	}
+	if !s.env.Files.Retain(lf) {
+		return false
+	}
+	s.files[lf.Name] = lf
+	if hasEvents := s.env.AddWaiter(lf, s); !hasEvents {
+		s.startPolling()
+	}
+	return true
 }
 
 func (s *sleeper) unfollow(lf *lockfile.File) {
@@ -117,6 +131,7 @@ func (s *sleeper) unfollow(lf *lockfile.File) {
 	s.env.Files.Put(lf)
 }
 
+// stop ends the polling and the subscriptions, and lets another sleeper use a futex.
 func (s *sleeper) stop() {
 	s.mu.Lock()
 	s.stopped = true
@@ -139,9 +154,11 @@ func (s *sleeper) startPolling() {
 	if s.timer != nil || s.stopped {
 		return
 	}
-	least, most := time.Millisecond, 25*time.Millisecond
+	least := time.Millisecond
+	most := 25 * time.Millisecond
 	if s.env.Dir.Remote() != "" {
-		least, most = 5*time.Millisecond, 250*time.Millisecond
+		least = 5 * time.Millisecond
+		most = 250 * time.Millisecond
 	}
 	most = cmp.Or(s.env.pollInterval, most)
 	s.pauses = driver.Backoff{Min: min(least, most), Max: most}
@@ -176,7 +193,7 @@ func (s *sleeper) prepareFutex(lf *lockfile.File) bool {
 		case s.env.futexWaiters <- struct{}{}:
 			s.mayUseFutex = true
 		default:
-			return false
+			return false // Enough threads of this provider are blocked on futexes.
 		}
 	}
 	if lf.Page.Do(func() { s.futexSeen = lf.Page.FutexLoad(lockfile.AtFutex) }) != nil {
@@ -186,12 +203,12 @@ func (s *sleeper) prepareFutex(lf *lockfile.File) bool {
 	return true
 }
 
-// Sleep implements driver.Sleeper.
+// Sleep implements driver.Sleeper. It reports whether the sleeper was woken before d had passed or ctx had ended.
 func (s *sleeper) Sleep(ctx context.Context, d time.Duration) bool {
 	if deadline, ok := ctx.Deadline(); ok && s.polls() {
-		d = driver.LimitPause(d, deadline, 0)
+		d = driver.LimitPause(d, deadline, 0) // No event reports an unlock, so try again before the deadline.
 	}
-	if lf := s.nextFutex; lf != nil {
+	if lf := s.nextFutex; lf != nil { // The last attempt has asked to be woken by this futex.
 		s.nextFutex = nil
 		return s.sleepOnFutex(ctx, lf, d)
 	}
@@ -204,26 +221,33 @@ func (s *sleeper) Sleep(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
+// sleepOnFutex blocks the thread on the futex in the file's page, for at most d or until ctx ends. It reports
+// whether the sleeper was woken before that. A failure counts as a wake-up, so that the waiter tries again.
 func (s *sleeper) sleepOnFutex(ctx context.Context, lf *lockfile.File, d time.Duration) bool {
-	defer context.AfterFunc(ctx, s.interruptFutex)()
+	stop := context.AfterFunc(ctx, s.interruptFutex)
+	defer stop()
 	s.setOnFutex(lf)
 	defer s.setOnFutex(nil)
-	for end := time.Now().Add(d); ctx.Err() == nil; {
-		var now uint32
-		err := lf.Page.Do(func() { now = lf.Page.FutexLoad(lockfile.AtFutex) })
+	end := time.Now().Add(d)
+	for ctx.Err() == nil {
+		var futex uint32
+		err := lf.Page.Do(func() { futex = lf.Page.FutexLoad(lockfile.AtFutex) })
 		select {
 		case <-s.woken:
 			return true
 		default:
 		}
-		switch left := time.Until(end); {
-		case err != nil, now != s.futexSeen:
+		left := time.Until(end)
+		if err != nil || futex != s.futexSeen { // Whoever wakes the futex increments it first.
 			return true
-		case left <= 0:
+		}
+		if left <= 0 {
 			return false
-		case !lf.Page.FutexWait(lockfile.AtFutex, s.futexSeen, min(left, s.env.futexTimeout)):
-			lf.FutexBroken.Store(true)
-			return true // The next attempt requests an event.
+		}
+		worked := lf.Page.FutexWait(lockfile.AtFutex, s.futexSeen, min(left, s.env.futexTimeout))
+		if !worked {
+			lf.FutexBroken.Store(true) // The next attempt requests an event instead.
+			return true
 		}
 	}
 	return false

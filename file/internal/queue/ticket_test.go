@@ -25,7 +25,7 @@ func TestTickets(t *testing.T) {
 	now := time.Now()
 	arrive := func(after time.Duration, shared bool) *ticket {
 		w := newTicket(newSleeper(p, nil), now.Add(after), shared)
-		t.Cleanup(func() { w.leave(false); w.stop() })
+		t.Cleanup(func() { w.leave(); w.stop() })
 		return w
 	}
 	mayTry := func(what string, w *ticket, want bool) {
@@ -37,14 +37,14 @@ func TestTickets(t *testing.T) {
 	writer, reader, other := arrive(-3*time.Hour, false), arrive(-2*time.Hour, true), arrive(-time.Hour, true)
 	mayTry("the first one", writer, true)
 	mayTry("a reader behind a writer", reader, false)
-	writer.leave(true)
+	writer.leaveAndWake()
 	if !reader.sleeper.Sleep(t.Context(), hang) {
 		t.Error("the reader is not woken when the writer leaves")
 	}
 	mayTry("a reader behind nobody", reader, true)
 	mayTry("a reader behind a reader", other, true)
 	mayTry("a writer behind readers", writer, true) // It arrived before them.
-	writer.leave(false)
+	writer.leave()
 
 	late := arrive(-time.Minute, false)
 	mayTry("a writer behind readers", late, false)
@@ -54,7 +54,7 @@ func TestTickets(t *testing.T) {
 	mayTry("a reader that was overtaken", reader, true)
 	mayTry("a writer behind a reader that was slow", late, false)
 	for _, w := range []*ticket{reader, other, late} {
-		w.leave(false)
+		w.leave()
 	}
 
 	// The earliest arrivals have the tickets, in whatever order they join.
@@ -72,7 +72,7 @@ func TestTickets(t *testing.T) {
 		t.Errorf("%d waiters are ahead of the earliest ticket", n)
 	}
 	for _, w := range all {
-		w.leave(false)
+		w.leave()
 	}
 
 	future := arrive(time.Hour, false)
@@ -91,7 +91,7 @@ func TestYieldingToAHeldGateDoesNotCount(t *testing.T) {
 	arrive := func(ago time.Duration) (*queue, attempter, *ticket) {
 		q := &queue{env: provider(t, dir), Object: lockdir.NewObject(core.KindLock, "a")}
 		w := newTicket(newSleeper(q.env, nil), time.Now().Add(-ago), false)
-		t.Cleanup(func() { w.leave(false); w.stop() })
+		t.Cleanup(func() { w.leave(); w.stop() })
 		return q, Lock(q.env, q.Object, false).(attempter), w
 	}
 	first, firstLock, firstTicket := arrive(3 * time.Hour)
@@ -99,7 +99,7 @@ func TestYieldingToAHeldGateDoesNotCount(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	firstTicket.leave(false)
+	firstTicket.leave()
 	second, secondLock, secondTicket := arrive(2 * time.Hour)
 	if _, err := second.advance(t.Context(), secondLock, secondTicket); !errors.Is(err, core.ErrNotAcquired) {
 		t.Fatalf("the second waiter, at a held gate: %v", err)

@@ -7,15 +7,19 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 )
 
-// Claim is [Do] for an attempt, whose claims must implement [Locked]. A grant that comes after its caller has left is released.
+// Claim is [Do] for an attempt, whose claims must implement [Locked]. A grant that comes after its caller has
+// left is released.
 func (m *Mount) Claim(ctx context.Context, attempt func(context.Context) (driver.Claim, error)) (driver.Claim, error) {
 	return doOrUndo(ctx, m,
 		func(ctx context.Context) (driver.Claim, error) { return m.Adopt(attempt(ctx)) },
 		func(late driver.Claim) { _ = late.Release(context.Background()) })
 }
 
-// Wait is Claim for driver.Queuer.Wait. It does not call busy after it has returned.
-func (m *Mount) Wait(ctx context.Context, busy func(error), wait func(context.Context, func(error)) (driver.Claim, error)) (driver.Claim, error) {
+// Wait runs a driver.Queuer's wait in the way that [Mount.Claim] runs an attempt. An abandoned wait goes on in the
+// background, so its calls of busy are dropped once Wait has returned.
+func (m *Mount) Wait(
+	ctx context.Context, busy func(error), wait func(context.Context, func(error)) (driver.Claim, error),
+) (driver.Claim, error) {
 	var mu sync.Mutex
 	returned := false
 	defer func() {

@@ -63,25 +63,31 @@ type claim struct {
 // renewalsPerLease gives a read every 3 s with the usual lease.
 const renewalsPerLease = 30
 
-// Adopt passes on the result of an attempt, with a claim that suits its file system. Adopt can block.
+// Adopt wraps the claim of a successful attempt, so that its methods return in time and its lease is renewed.
+// Errors, and claims on a local disk, are passed on unchanged. Adopt can block.
 func (m *Mount) Adopt(granted driver.Claim, err error) (driver.Claim, error) {
 	if err != nil || m.IsLocal() {
 		return granted, err
 	}
 	locked := granted.(Locked)
 	c := &claim{mount: m, locked: locked, file: locked.File(), released: make(chan struct{})}
-	m.mu.Lock()
-	if m.releasing == nil {
-		m.releasing = make(chan struct{}, maxReleases)
-		m.renewing = make(chan struct{}, 1)
-	}
-	m.mu.Unlock()
+	m.initSlots()
 	locked.Watch(c.lose)
 	if err := c.beginLease(); err != nil {
 		_ = locked.Release(context.Background())
 		return nil, driver.MayPass(errclass.New(core.NotReady, err, ""))
 	}
 	return c, nil
+}
+
+// initSlots makes the semaphores on first use, because a local disk never needs them.
+func (m *Mount) initSlots() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.releaseSlots == nil {
+		m.releaseSlots = make(chan struct{}, maxReleases)
+		m.renewalSlot = make(chan struct{}, 1)
+	}
 }
 
 // leaseOf returns the lease of the mount's server, which can change when that restarts.
@@ -96,13 +102,15 @@ func (m *Mount) leaseOf(f File) time.Duration {
 	return m.lease
 }
 
-// beginLease makes the first read, because the grant may be of any age. It repeats a read that an outage has delayed.
+// beginLease starts the renewals, if the server's locks expire. The reply that granted the lock may have been
+// delayed for any time, so the lease counts from the start of a first renewal, which is made here.
 func (c *claim) beginLease() error {
 	lease := c.mount.leaseOf(c.file)
 	if lease == 0 {
 		return nil
 	}
-	var began time.Time
+	// If an outage delays that renewal, too little of the lease is left, and it is repeated.
+	var began time.Time // The zero time is long ago.
 	for time.Since(began) > lease/3 {
 		began = time.Now()
 		if err := c.file.Renew(); err != nil {
@@ -120,11 +128,12 @@ func (c *claim) beginLease() error {
 // timeLeft returns how long a claim with a lease lasts without another read. The mutex must be held.
 func (c *claim) timeLeft() time.Duration {
 	now := time.Now()
-	silence := max(now.Sub(c.renewed), now.Round(0).Sub(c.renewed))
+	silence := max(now.Sub(c.renewed), now.Round(0).Sub(c.renewed)) // by the monotonic and the wall clock
 	return c.lease*2/3 - silence
 }
 
-// tick ends an expired claim, and renews any other unless the last renewal is still blocked.
+// tick is called by the timer. It ends an expired claim, and renews any other unless the last renewal is still
+// blocked. The timer is set first, so that the claim expires in time even if this renewal blocks.
 func (c *claim) tick() {
 	if c.lossCause() != nil {
 		return
@@ -143,16 +152,17 @@ func (c *claim) tick() {
 	}
 }
 
-// renew reads the file. The claims of a mount take turns, so that an outage blocks one thread.
+// renew extends the lease by a read from the server. After a failure the old lease runs on, and the next tick
+// tries again. The claims of a mount take turns, so that an outage blocks only one thread.
 func (c *claim) renew() {
 	select {
-	case c.mount.renewing <- struct{}{}:
+	case c.mount.renewalSlot <- struct{}{}:
 	case <-c.released:
 		return
 	}
-	defer func() { <-c.mount.renewing }()
+	defer func() { <-c.mount.renewalSlot }()
 	if !c.beginRead() {
-		return
+		return // The release has begun, and may close the file.
 	}
 	defer c.reading.Done()
 	began := time.Now()
@@ -160,7 +170,7 @@ func (c *claim) renew() {
 	if errors.Is(err, flock.ErrLockLost) {
 		c.lose(err)
 	}
-	lease := c.mount.leaseOf(c.file)
+	lease := c.mount.leaseOf(c.file) // A restart of the server can change it.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.renewing = false
@@ -185,15 +195,18 @@ func (c *claim) lossCause() error {
 	c.mu.Lock()
 	cause := c.cause
 	lease := c.lease
-	expired := cause == nil && lease > 0 && !c.releasing && c.timeLeft() <= 0
+	held := cause == nil && !c.releasing
+	expired := held && lease > 0 && c.timeLeft() <= 0
 	c.mu.Unlock()
 	if expired {
-		cause = fmt.Errorf("the file server has not confirmed the lock for %v, and may give it to another machine after %v", (lease * 2 / 3).Round(time.Second), lease)
+		cause = fmt.Errorf("the file server has not confirmed the lock for %v, and may give it to another machine after %v",
+			(lease * 2 / 3).Round(time.Second), lease)
 		c.lose(cause)
 	}
 	return cause
 }
 
+// lose reports a loss to the engine, and keeps the first cause.
 func (c *claim) lose(cause error) {
 	c.mu.Lock()
 	if c.cause == nil {
@@ -227,15 +240,23 @@ func (c *claim) Check() error {
 	if !c.beginCheck() {
 		return nil
 	}
-	ended, cancel := context.WithCancel(context.Background())
-	cancel()
-	if cause, _ := Do(ended, c.mount, func(context.Context) (cause, _ error) { return c.locked.Check(), nil }); cause != nil {
+	if cause := c.checkFile(); cause != nil {
 		return cause
 	}
-	return c.lossCause()
+	return c.lossCause() // The lease may have run out meanwhile.
 }
 
-// beginCheck reports whether Check should ask the file system. On NFS that takes round trips, and programs call Handle.Err in loops.
+// checkFile asks the file system whether the hold is lost, and returns nil if there is no reply in time. With a
+// context that has ended, Do waits for cancelTimeout, or not at all while an abandoned call is blocked.
+func (c *claim) checkFile() error {
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	cause, _ := Do(ended, c.mount, func(context.Context) (cause, _ error) { return c.locked.Check(), nil })
+	return cause
+}
+
+// beginCheck reports whether Check should ask the file system. On NFS that takes round trips, and programs call
+// Handle.Err in loops.
 func (c *claim) beginCheck() bool {
 	const maxAge = 100 * time.Millisecond
 	c.mu.Lock()
@@ -286,11 +307,13 @@ func (c *claim) awaitRelease(ctx context.Context) bool {
 	case <-c.released:
 		return true
 	case <-limit:
+		return false
 	case <-time.After(cancelTimeout):
+		return false
 	}
-	return false
 }
 
+// beginRelease stops the renewals and releases the lock in the background. Later calls do nothing.
 func (c *claim) beginRelease() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -302,10 +325,10 @@ func (c *claim) beginRelease() {
 		c.timer.Stop()
 	}
 	c.mount.releases.Go(func() {
-		c.reading.Wait()
-		c.mount.releasing <- struct{}{}
+		c.reading.Wait() // The file must stay open while a renewal reads it.
+		c.mount.releaseSlots <- struct{}{}
 		c.releaseErr = c.locked.Release(context.Background())
-		<-c.mount.releasing
+		<-c.mount.releaseSlots
 		close(c.released)
 	})
 }

@@ -40,13 +40,13 @@ type Mount struct {
 
 	releases sync.WaitGroup // in progress
 
-	mu        sync.Mutex
-	abandoned int           // calls that have outlasted their callers
-	recovered chan struct{} // closed when the last of those returns; nil while there is none
-	releasing chan struct{} // a semaphore of maxReleases, made with the first claim
-	renewing  chan struct{} // a semaphore of 1, likewise
-	lease     time.Duration // of the server, or 0
-	leaseRead time.Time     // when that was looked up
+	mu           sync.Mutex
+	abandoned    int           // calls that have outlasted their callers
+	recovered    chan struct{} // closed when the last of those returns; nil while there is none
+	releaseSlots chan struct{} // a semaphore of maxReleases, made with the first claim
+	renewalSlot  chan struct{} // a semaphore of 1, likewise
+	lease        time.Duration // of the server, or 0
+	leaseRead    time.Time     // when that was looked up
 }
 
 // Do returns the result of call, or an error that matches core.ErrUnavailable if call is still blocked soon after
@@ -61,7 +61,9 @@ func Do[T any](ctx context.Context, m *Mount, call func(context.Context) (T, err
 	return doOrUndo(ctx, m, call, func(T) {})
 }
 
-// doOrUndo is Do. undo gets the result of an abandoned call that has succeeded.
+// doOrUndo runs call in a goroutine, and waits for its result until cancelTimeout after ctx has ended or the
+// engine was closed. Then it abandons the call, and if that succeeds later, undo gets the result. While an
+// abandoned call is blocked, no new one begins.
 func doOrUndo[T any](ctx context.Context, m *Mount, call func(context.Context) (T, error), undo func(T)) (T, error) {
 	open, stop := m.Engine.UntilClosed(ctx)
 	defer stop()
@@ -73,7 +75,7 @@ func doOrUndo[T any](ctx context.Context, m *Mount, call func(context.Context) (
 		value T
 		err   error
 	}
-	results := make(chan result)
+	results := make(chan result) // Unbuffered, so that a result goes either to the caller or to undo.
 	callerLeft := make(chan struct{})
 	go func() {
 		value, err := call(ctx)
@@ -136,7 +138,8 @@ func (m *Mount) endAbandoned() {
 	}
 }
 
-// Close calls closeFiles once no abandoned call and no release uses the files. While the server is away, Close leaves that to the background.
+// Close calls closeFiles once no abandoned call and no release uses the files. While the server is away, Close
+// leaves that to the background.
 func (m *Mount) Close(closeFiles func() error) error {
 	if m.IsLocal() {
 		return closeFiles()
