@@ -91,7 +91,8 @@ func doOrUndo[T any](ctx context.Context, m *Mount, call func(context.Context) (
 	select {
 	case r := <-results:
 		return r.value, r.err
-	case <-open.Done():
+	case <-ctx.Done(): // These two are open.Done(), without the cost of deriving a context.
+	case <-m.Engine.Context().Done():
 	}
 	select {
 	case r := <-results:
