@@ -63,7 +63,7 @@ func (w *Watcher) Add(fd int, path string, notify func(Event)) (*Watch, error) {
 		return nil, os.ErrClosed
 	}
 	watch := &Watch{watcher: w, fd: fd, path: path, notify: notify}
-	id, err := w.watch(watch, changed|unix.IN_MASK_ADD)
+	id, err := w.setMask(watch, changed|unix.IN_MASK_ADD)
 	if err != nil {
 		return nil, err
 	}
@@ -72,11 +72,11 @@ func (w *Watcher) Add(fd int, path string, notify func(Event)) (*Watch, error) {
 	return watch, nil
 }
 
-// watch sets the events that the kernel reports for a file. The descriptor is certain to
+// setMask sets the events that the kernel reports for a file. The descriptor is certain to
 // name the right inode. The path, which is the fallback for a system without /proc, may
 // name another one by now; the caller notices that when it verifies the file after adding
 // the watch.
-func (w *Watcher) watch(watch *Watch, mask uint32) (int, error) {
+func (w *Watcher) setMask(watch *Watch, mask uint32) (int, error) {
 	id, err := unix.InotifyAddWatch(w.fd, "/proc/self/fd/"+strconv.Itoa(watch.fd), mask)
 	if errors.Is(err, unix.ENOENT) {
 		id, err = unix.InotifyAddWatch(w.fd, watch.path, mask)
@@ -99,7 +99,7 @@ func (wt *Watch) Listen(on bool) error {
 	was := w.mask(wt.id)
 	wt.listen = on
 	if mask := w.mask(wt.id); mask != was {
-		_, err := w.watch(wt, mask)
+		_, err := w.setMask(wt, mask)
 		return err
 	}
 	return nil
