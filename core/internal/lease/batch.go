@@ -46,6 +46,9 @@ type renewal struct {
 	renewed bool          // the attempt has succeeded
 }
 
+// isPending reports whether the lease is still being kept alive, and this attempt has not succeeded yet.
+func (r *renewal) isPending() bool { return r.inHeap() && !r.renewed }
+
 // send makes the call, and records its results.
 func (b *batch) send() {
 	defer b.scheduler.wg.Done()
@@ -61,7 +64,8 @@ func (b *batch) send() {
 	}
 }
 
-// begin sets b.sent, and returns the holders whose leases must still be renewed.
+// begin records the time of the call, and returns the holders whose leases must still be renewed. It drops the
+// other leases from the batch, and reports those that have expired as lost.
 //
 // The process may have been paused since the batch was picked. A lease that has ended
 // or was removed in the meantime is not renewed: a slow server may have kept it for
@@ -75,7 +79,7 @@ func (b *batch) begin() []Holder {
 	s.mu.Lock()
 	b.sent = s.cfg.Clock.Read()
 	for _, r := range b.renewals {
-		if r.index < 0 {
+		if !r.inHeap() { // It was released or lost meanwhile.
 			continue
 		}
 		if r.deadline.Passed(b.sent) {
@@ -92,7 +96,7 @@ func (b *batch) begin() []Holder {
 	return holders
 }
 
-// renewWithinTimeout calls Config.Renew.
+// renewWithinTimeout calls Config.Renew, and records its results. A missing result counts as a failure.
 func (b *batch) renewWithinTimeout(holders []Holder) {
 	ctx, cancel := context.WithTimeout(b.scheduler.ctx, b.timeout)
 	errs := b.scheduler.cfg.Renew(ctx, holders)
@@ -107,34 +111,40 @@ func (b *batch) renewWithinTimeout(holders []Holder) {
 	b.record(results...)
 }
 
-// renewEach calls Config.RenewEach, and lets the call run for as long as its reply can extend a lease.
+// renewEach calls Config.RenewEach. A call that exceeds b.timeout is reported as overdue, but goes on for as long
+// as its reply could still extend a lease, which is one lease duration at most.
 func (b *batch) renewEach(holders []Holder) {
 	s := b.scheduler
 	ctx, cancel := context.WithTimeout(s.ctx, b.group.key.duration)
-	s.wg.Add(1)
+	s.wg.Add(1) // Close waits for the function of the timer.
 	overdue := time.AfterFunc(b.timeout, func() {
 		defer s.wg.Done()
 		defer cancel()
-		b.leaveGroup()
+		b.leaveGroup() // A call that hangs must not hold up further batches.
 		b.reportOverdue()
-		for ctx.Err() == nil && !b.abandonIfUseless() {
-			select {
-			case <-ctx.Done():
-			case <-time.After(b.timeout / 4):
-			}
-		}
+		b.waitWhileUseful(ctx)
 	})
 	s.cfg.RenewEach(ctx, holders, b.record)
 	cancel()
-	if overdue.Stop() {
+	if overdue.Stop() { // Its function will never run.
 		s.wg.Done()
+	}
+}
+
+// waitWhileUseful returns when ctx ends, or when no reply to the batch could extend a lease any more.
+func (b *batch) waitWhileUseful(ctx context.Context) {
+	for ctx.Err() == nil && !b.abandonIfUseless() {
+		select {
+		case <-ctx.Done():
+		case <-time.After(b.timeout / 4):
+		}
 	}
 }
 
 // awaited returns the renewals whose reply would extend a lease. The caller holds the mutex.
 func (b *batch) awaited() (awaited []renewal) {
 	for _, r := range b.renewals {
-		if r.index >= 0 && !r.renewed && !r.final && r.gainsFrom(b.sent) {
+		if r.isPending() && !r.atMaxHold && r.gainsFrom(b.sent) {
 			awaited = append(awaited, r)
 		}
 	}
@@ -156,7 +166,9 @@ func (b *batch) reportOverdue() {
 	now := b.scheduler.cfg.Clock.Read()
 	awaited := b.awaited()
 	for _, r := range awaited {
-		if r.lastErr == nil && !r.deadline.Passed(now) { // An error of the backend says more, and so does a pause.
+		// lastErr explains the loss if the lease expires. An error of the backend explains it better. So does a
+		// pause of this process, which is the likely cause if the deadline has passed unnoticed.
+		if r.lastErr == nil && !r.deadline.Passed(now) {
 			r.lastErr = err
 		}
 	}
@@ -178,42 +190,46 @@ func (b *batch) leaveGroup() {
 	}
 }
 
-// record applies results to their leases, and tells the holders.
+// record applies results to their leases, and then tells the holders, without the mutex.
 func (b *batch) record(results ...Result) {
 	s := b.scheduler
 	var lost []*Entry
-	kept := make([]Result, 0, len(results))
+	toReport := make([]Result, 0, len(results))
 	s.mu.Lock()
 	now := s.cfg.Clock.Now()
 	for _, result := range results {
 		r := &b.renewals[result.Index]
-		if r.index < 0 || r.renewed || b.abandoned {
-			continue
+		if !r.isPending() || b.abandoned {
+			continue // Nobody waits for this result any more.
 		}
 		if errors.Is(result.Err, core.ErrLost) {
-			r.lastErr = result.Err
-			r.lost = true
+			r.recordLoss(result.Err)
 			heap.Remove(&s.heap, r.index)
 			lost = append(lost, r.Entry)
 			continue
 		}
-		if result.Err == nil {
-			r.renewed = true
-			r.recordSuccess(b.sent.mono, b.leaseStart(result), now)
-		} else {
-			r.recordFailure(b.sent, result.Err, now)
-		}
-		heap.Fix(&s.heap, r.index)
-		kept = append(kept, result)
+		b.reschedule(r, result, now)
+		toReport = append(toReport, result)
 	}
-	s.signal()
+	s.signal() // Another lease may be the first that is due.
 	s.mu.Unlock()
 
 	s.reportLosses(lost)
-	for _, result := range kept {
+	for _, result := range toReport {
 		r := &b.renewals[result.Index]
 		r.holder.Renewed(r.late, result.Err)
 	}
+}
+
+// reschedule plans the next renewal after a success, or a retry after a failure. The caller holds the mutex.
+func (b *batch) reschedule(r *renewal, result Result, now time.Time) {
+	if result.Err == nil {
+		r.renewed = true
+		r.recordSuccess(b.sent.mono, b.leaseStart(result), now)
+	} else {
+		r.recordFailure(b.sent, result.Err, now)
+	}
+	heap.Fix(&b.scheduler.heap, r.index)
 }
 
 // leaseStart returns from when a successful renewal counts.

@@ -13,29 +13,34 @@ var errNoReply = errors.New("the backend did not reply")
 // An Entry is one lease of a [Scheduler], whose mutex guards it.
 type Entry struct {
 	holder    Holder
-	deadline  Deadline
+	deadline  Deadline      // the lease counts as lost from then on
 	granted   time.Duration // the duration from which the deadline was computed
-	duration  time.Duration // of a renewal
-	maxHold   time.Duration
-	end       Deadline  // by maxHold; the deadline never exceeds it
-	final     bool      // the deadline is the end: no renewal can move it
-	throttled bool      // it is due, but its group has too many batches in flight
-	scheduled bool      // it has been in the heap
-	lost      bool      // the server replied that the lease has ended
-	due       time.Time // when to send the next attempt
-	lastErr   error     // why the last attempt failed
-	index     int       // in the heap; -1: not there
+	duration  time.Duration // by which a renewal extends the lease
+	maxHold   time.Duration // Terms.MaxHold
+	holdEnd   Deadline      // when maxHold is over; the deadline never exceeds it
+	atMaxHold bool          // the deadline has reached holdEnd, so no renewal can move it
+	throttled bool          // it is due, but its group has too many batches in flight
+	scheduled bool          // it has been in the heap
+	lost      bool          // the server replied that the lease has ended
+	due       time.Time     // when to send the next attempt
+	lastErr   error         // why the last attempt failed
+	index     int           // in the heap, or notInHeap
 
 	// A round is a renewal and the further attempts that follow it until one of them succeeds.
-	attempted  bool          // a round is in progress
+	inRound    bool          // a round is in progress
 	roundBegan time.Time     // of the latest round
 	replyTime  time.Duration // how long the last successful attempt took
 }
 
+// notInHeap is the index of an entry that the scheduler does not keep alive, or not yet.
+const notInHeap = -1
+
+func (e *Entry) inHeap() bool { return e.index != notInHeap }
+
 // recordAttempt records that an attempt is about to be sent, and plans the next one in case it gets no reply.
 func (e *Entry) recordAttempt(now time.Time) {
-	if !e.attempted {
-		e.attempted = true
+	if !e.inRound {
+		e.inRound = true
 		e.roundBegan = now
 	}
 	e.due = now.Add(e.resendDelay())
@@ -46,22 +51,22 @@ func (e *Entry) gainsFrom(from Instant) bool {
 	return from.After(e.duration).mono.After(e.deadline.mono)
 }
 
-// recordSuccess records that an attempt has renewed the lease from the given instant. Replies may arrive
-// out of order, so the deadline only grows.
-//
-// The reply to an earlier round plans no renewal. Otherwise each attempt to a slow server would have a successor of its own.
+// recordSuccess extends the lease after a successful attempt, and plans the next renewal. sent is when the attempt
+// began, and from is the instant from which the new lease counts.
 func (e *Entry) recordSuccess(sent time.Time, from Instant, now time.Time) {
 	e.lastErr = nil
 	if !e.gainsFrom(from) {
-		return
+		return // Replies may arrive out of order, and the deadline must only grow.
 	}
 	e.deadline = from.After(e.duration)
 	e.granted = e.duration
 	e.applyMaxHold()
 	if sent.Before(e.roundBegan) {
+		// This is a late reply to an earlier renewal, and a newer one has begun. If such replies planned renewals
+		// too, each repeated attempt to a slow server would have a successor of its own.
 		return
 	}
-	e.attempted = false
+	e.inRound = false
 	e.replyTime = max(now.Sub(sent), now.Sub(from.mono))
 	e.due = from.mono.Add(e.duration / 3)
 }
@@ -77,17 +82,23 @@ func (e *Entry) recordFailure(sent Instant, err error, now time.Time) {
 	}
 }
 
+// recordLoss records the server's reply that the lease has ended.
+func (e *Entry) recordLoss(err error) {
+	e.lastErr = err
+	e.lost = true
+}
+
 // applyMaxHold keeps the deadline within maxHold.
 func (e *Entry) applyMaxHold() {
 	if e.maxHold > 0 {
-		e.deadline = e.deadline.earlier(e.end)
-		e.final = !e.deadline.mono.Before(e.end.mono)
+		e.deadline = e.deadline.earlier(e.holdEnd)
+		e.atMaxHold = !e.deadline.mono.Before(e.holdEnd.mono)
 	}
 }
 
 // nextCheck returns when the scheduler must check the entry.
 func (e *Entry) nextCheck() time.Time {
-	if e.final || e.throttled || e.deadline.mono.Before(e.due) {
+	if e.atMaxHold || e.throttled || e.deadline.mono.Before(e.due) {
 		return e.deadline.mono
 	}
 	return e.due
@@ -95,18 +106,19 @@ func (e *Entry) nextCheck() time.Time {
 
 // groupKey returns the key of the entry's group. The lease may have moved to another server since the last call.
 func (e *Entry) groupKey() groupKey {
-	return groupKey{e.holder.Server(), e.duration, e.granted <= e.duration/2}
+	return groupKey{server: e.holder.Server(), duration: e.duration, short: e.granted <= e.duration/2}
 }
 
 // cause says why the lease ended.
 func (e *Entry) cause(now time.Time) error {
 	late := now.Sub(e.nextCheck())
 	switch {
-	case e.lost:
+	case e.lost: // The server has said so.
 		return e.lastErr
-	case e.final:
+	case e.atMaxHold:
 		return fmt.Errorf("it was held for the longest time allowed, %v", e.maxHold)
 	case e.scheduled && late > e.duration/3 && e.lastErr == nil:
+		// No renewal has failed, but the scheduler is behind by more than a whole interval between renewals.
 		return expiryError{fmt.Errorf("the lease expired before it was renewed: this process was paused or short of CPU, and ran %v late", late.Round(time.Millisecond))}
 	case e.lastErr != nil:
 		return expiryError{fmt.Errorf("the lease expired; the last attempt to renew it failed: %w", e.lastErr)}
@@ -164,7 +176,8 @@ func (h *entryHeap) Less(i, j int) bool { return (*h)[i].nextCheck().Before((*h)
 func (h *entryHeap) Swap(i, j int) {
 	s := *h
 	s[i], s[j] = s[j], s[i]
-	s[i].index, s[j].index = i, j
+	s[i].index = i
+	s[j].index = j
 }
 
 // Push implements [heap.Interface].
@@ -180,7 +193,7 @@ func (h *entryHeap) Pop() any {
 	e := (*h)[last]
 	(*h)[last] = nil
 	*h = (*h)[:last]
-	e.index = -1
+	e.index = notInHeap
 	return e
 }
 
@@ -189,7 +202,7 @@ func (h *entryHeap) removeExpired(now Instant) (passed []*Entry) {
 	kept := (*h)[:0]
 	for _, e := range *h {
 		if e.deadline.Passed(now) {
-			e.index = -1
+			e.index = notInHeap
 			passed = append(passed, e)
 			continue
 		}

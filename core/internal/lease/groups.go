@@ -29,6 +29,6 @@ type groupKey struct {
 type group struct {
 	key     groupKey
 	batches int      // in flight, and not overdue
-	next    *batch   // the batch that collect is filling
+	filling *batch   // the batch that collect is filling
 	waiting []*Entry // are due, and wait until one of the batches ends
 }

@@ -76,20 +76,20 @@ func NewScheduler(cfg Config) *Scheduler {
 	return s
 }
 
-// AddWith starts to renew a lease that the server counts for granted, beginning at from, which
-// must have a monotonic reading. If the lease has already ended, AddWith calls Lost before it
-// returns.
+// AddWith starts to renew a lease that began at from, and that the server has granted for the given duration. from
+// must have a monotonic reading. If the lease has already ended, AddWith calls Lost before it returns.
 func (s *Scheduler) AddWith(terms Terms, holder Holder, from time.Time, granted time.Duration) *Entry {
 	start := s.cfg.Clock.At(from)
-	e := &Entry{holder: holder, deadline: start.After(granted), granted: granted, duration: terms.Duration, index: -1}
+	e := &Entry{holder: holder, deadline: start.After(granted), granted: granted, duration: terms.Duration, index: notInHeap}
 	e.due = from.Add(granted / 3)
-	if granted < e.duration {
+	if granted < e.duration { // A short grant, as from a hand-over, is extended to a whole lease almost at once.
 		e.due = s.cfg.Clock.Now().Add(e.confirmDelay())
 	}
 	if terms.MaxHold > 0 {
 		e.maxHold = terms.MaxHold
-		now := s.cfg.Clock.Read() // A lease that several holds share began long before this hold.
-		e.end = Deadline{mono: now.mono.Add(e.maxHold), wall: now.wall.Add(e.maxHold)}
+		// MaxHold counts from the present, because a lease that several holds share began long before this hold.
+		now := s.cfg.Clock.Read()
+		e.holdEnd = Deadline{mono: now.mono.Add(e.maxHold), wall: now.wall.Add(e.maxHold)}
 		e.applyMaxHold()
 	}
 	s.push(e)
@@ -102,11 +102,13 @@ func (s *Scheduler) Inherit(holder Holder, from *Entry) *Entry {
 	s.mu.Lock()
 	e := new(Entry)
 	*e = *from
-	e.holder, e.index, e.throttled = holder, -1, false
-	over := from.index < 0
+	e.holder = holder
+	e.index = notInHeap
+	e.throttled = false // Only the old entry is on the list of leases that wait for a batch.
+	alreadyLost := !from.inHeap()
 	s.removeLocked(from)
 	s.mu.Unlock()
-	if over {
+	if alreadyLost {
 		holder.Lost(s.Cause(e))
 		return e
 	}
@@ -114,6 +116,8 @@ func (s *Scheduler) Inherit(holder Holder, from *Entry) *Entry {
 	return e
 }
 
+// push adds e to the heap, and makes sure that the scheduler's goroutine wakes in time for it. If the lease has
+// expired or the scheduler is closed, push tells the holder of the loss instead.
 func (s *Scheduler) push(e *Entry) {
 	now := s.cfg.Clock.Read()
 	s.mu.Lock()
@@ -127,11 +131,12 @@ func (s *Scheduler) push(e *Entry) {
 	first := e.index == 0
 	if !s.running {
 		s.running = true
-		s.lastCheck, s.wakeAt = now, e.nextCheck()
+		s.lastCheck = now
+		s.wakeAt = e.nextCheck()
 		s.wg.Add(1)
 		go s.run(s.wakeAt.Sub(now.mono))
 	} else if first && e.nextCheck().Before(s.wakeAt) {
-		s.signal()
+		s.signal() // The goroutine would sleep for too long.
 	}
 	s.mu.Unlock()
 }
@@ -146,7 +151,7 @@ func (s *Scheduler) Remove(e *Entry) {
 }
 
 func (s *Scheduler) removeLocked(e *Entry) {
-	if e.index >= 0 {
+	if e.inHeap() {
 		heap.Remove(&s.heap, e.index)
 	}
 }
@@ -191,7 +196,8 @@ func (s *Scheduler) run(sleep time.Duration) {
 	timer := time.NewTimer(sleep)
 	defer timer.Stop()
 	for {
-		if sleep > 0 { // driver.Sleep says why a timer that is already due is not read.
+		// Reading a timer that is already due can crash the race detector in tests; see driver.Sleep.
+		if sleep > 0 {
 			select {
 			case <-timer.C:
 			case <-s.wake:
@@ -216,34 +222,39 @@ func (s *Scheduler) run(sleep time.Duration) {
 	}
 }
 
-// collect removes the leases that have ended, and picks those to be renewed
-// now. Each of these gets a time for its next attempt, in case this one gets no
-// reply.
+// collect removes and returns the leases that have expired, and puts those that are due for renewal into batches,
+// which the caller must send. The caller holds s.mu.
 func (s *Scheduler) collect() (lost []*Entry, due []*batch) {
 	now := s.cfg.Clock.Read()
-	if s.wallClockJumped(now) {
+	if s.wallClockJumped(now) { // As after a suspend: any lease may have expired, not only the first of the heap.
 		lost = s.heap.removeExpired(now)
 	}
 	for len(s.heap) > 0 {
 		e := s.heap[0]
-		switch {
-		case e.deadline.Passed(now):
+		if e.deadline.Passed(now) {
 			heap.Pop(&s.heap)
 			lost = append(lost, e)
 			continue
-		case e.final || e.throttled || e.due.After(now.mono.Add(e.batchWindow())) && !s.joinsEarly(e, now):
-			// The first entry of the heap is not due, so no other entry is.
-		default:
-			if b := s.addToBatch(e, now); b != nil {
-				due = append(due, b)
-			}
-			heap.Fix(&s.heap, 0)
-			continue
 		}
-		break
+		if !s.shouldRenew(e, now) {
+			break // The first entry of the heap is not due, so no other entry is.
+		}
+		if newBatch := s.addToBatch(e, now); newBatch != nil {
+			due = append(due, newBatch)
+		}
+		heap.Fix(&s.heap, 0) // addToBatch has put off the next check of e.
 	}
 	s.startBatches(due)
 	return lost, due
+}
+
+// shouldRenew reports whether a renewal of e is to be sent with the batches that are being collected.
+func (s *Scheduler) shouldRenew(e *Entry, now Instant) bool {
+	if e.atMaxHold || e.throttled {
+		return false
+	}
+	isDue := !e.due.After(now.mono.Add(e.batchWindow()))
+	return isDue || s.joinsEarly(e, now)
 }
 
 // joinsEarly reports whether a lease that is not yet due joins a small batch that is about to be sent, which it
@@ -253,11 +264,14 @@ func (s *Scheduler) collect() (lost []*Entry, due []*batch) {
 // Otherwise leases that began at different times would keep a slow server busy with one small batch after
 // the other. On a store with compare-and-swap, other processes could then never renew their holds on that record.
 func (s *Scheduler) joinsEarly(e *Entry, now Instant) bool {
-	if e.attempted || e.due.After(now.mono.Add(e.duration/10)) {
+	if e.inRound || e.due.After(now.mono.Add(e.duration/10)) {
 		return false
 	}
 	g := s.groups[e.groupKey()]
-	return g != nil && g.next != nil && !g.next.retry && len(g.next.renewals) < smallBatch
+	if g == nil || g.filling == nil {
+		return false
+	}
+	return !g.filling.retry && len(g.filling.renewals) < smallBatch
 }
 
 // wallClockJumped reports whether the wall clock went ahead of the monotonic one since
@@ -277,36 +291,43 @@ func (s *Scheduler) nextDelay() time.Duration {
 	return s.heap[0].nextCheck().Sub(s.cfg.Clock.Now())
 }
 
-// addToBatch adds a lease that is due to the next batch of its group, and returns that
-// batch if it is a new one. If too many batches are in flight, the lease waits.
-func (s *Scheduler) addToBatch(e *Entry, now Instant) *batch {
-	at := e.groupKey()
-	g := s.groups[at]
-	if g == nil {
-		g = &group{key: at}
-		s.groups[at] = g
-	}
+// addToBatch adds a lease that is due to the batch that is being filled for its group, and plans another attempt in
+// case this one gets no reply. It returns the batch if it has had to create one, and otherwise nil. If the group
+// has too many batches in flight, the lease waits for one of them to end instead.
+func (s *Scheduler) addToBatch(e *Entry, now Instant) (created *batch) {
+	g := s.groupOf(e)
 	if g.batches >= maxBatches {
 		e.throttled = true
 		g.waiting = append(g.waiting, e)
 		return nil
 	}
-	var fresh *batch
-	if g.next == nil {
-		fresh = &batch{scheduler: s, group: g, timeout: e.duration / 4, retry: e.attempted}
-		g.next = fresh
+	if g.filling == nil {
+		created = &batch{scheduler: s, group: g, timeout: e.duration / 4, retry: e.inRound}
+		g.filling = created
 	}
-	g.next.timeout = min(g.next.timeout, e.overdueAfter())
-	g.next.renewals = append(g.next.renewals, renewal{Entry: e, late: max(0, now.mono.Sub(e.due))})
+	b := g.filling
+	b.timeout = min(b.timeout, e.overdueAfter()) // The most urgent lease decides.
+	b.renewals = append(b.renewals, renewal{Entry: e, late: max(0, now.mono.Sub(e.due))})
 	e.recordAttempt(now.mono)
-	return fresh
+	return created
+}
+
+// groupOf returns the group of the leases that may share a batch with e, and creates it if there is none.
+func (s *Scheduler) groupOf(e *Entry) *group {
+	key := e.groupKey()
+	g := s.groups[key]
+	if g == nil {
+		g = &group{key: key}
+		s.groups[key] = g
+	}
+	return g
 }
 
 // startBatches counts batches that are about to be sent.
 func (s *Scheduler) startBatches(batches []*batch) {
 	for _, b := range batches {
 		b.group.batches++
-		b.group.next = nil
+		b.group.filling = nil
 	}
 	s.wg.Add(len(batches))
 }
@@ -316,12 +337,13 @@ func (s *Scheduler) startBatches(batches []*batch) {
 func (s *Scheduler) finishBatch(g *group) {
 	for _, e := range g.waiting {
 		e.throttled = false
-		if e.index >= 0 {
+		if e.inHeap() {
 			heap.Fix(&s.heap, e.index)
 		}
 	}
 	g.waiting = nil
-	if g.batches--; g.batches == 0 {
+	g.batches--
+	if g.batches == 0 {
 		delete(s.groups, g.key)
 	}
 }

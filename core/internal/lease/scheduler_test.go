@@ -283,3 +283,68 @@ func TestCloseStopsRenewals(t *testing.T) {
 		}
 	})
 }
+
+// A wall clock that was once set back must not hide a later suspend of the machine.
+func TestSuspendIsNoticedAfterTheClockWasSetBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var ahead atomic.Int64
+		sched := newScheduler(t, new(server), func(c *lease.Config) {
+			c.Clock.Wall = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+		})
+		// These two survive the suspend. The first is due after 20 and 40 s, and the second after 41 s.
+		for _, duration := range []time.Duration{60 * time.Second, 123 * time.Second} {
+			sched.AddWith(lease.Terms{Duration: duration}, newHolder(), time.Now(), duration)
+		}
+		ahead.Store(int64(-time.Hour))
+		time.Sleep(39 * time.Second)
+
+		h := newHolder()
+		sched.Add(h, time.Now(), leaseDuration)
+		ahead.Add(int64(leaseDuration))
+		<-h.lost
+		if h.after != time.Second {
+			t.Errorf("lost after %v, want at the scheduler's next check, after 1s", h.after)
+		}
+	})
+}
+
+// A wake-up for each short hold would cost more than the rest of its acquire.
+func TestALeaseThatIsDueLaterDoesNotWakeTheScheduler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reads atomic.Int64
+		sched := newScheduler(t, new(server), func(c *lease.Config) {
+			c.Clock.Now = func() time.Time {
+				reads.Add(1)
+				return time.Now()
+			}
+		})
+		const holds = 10
+		for range holds {
+			e := sched.Add(newHolder(), time.Now(), leaseDuration)
+			time.Sleep(time.Millisecond)
+			sched.Remove(e)
+		}
+		if n := reads.Load(); n > holds {
+			t.Errorf("the clock was read %d times, want at most once for each of %d holds", n, holds)
+		}
+	})
+}
+
+// Whatever a renewal has left in flight is cancelled when the call returns.
+func TestTheContextOfARenewalEndsWithTheCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		contexts := make(chan context.Context, 1)
+		sched := newScheduler(t, new(server), func(c *lease.Config) {
+			c.Renew = func(ctx context.Context, holders []lease.Holder) []error {
+				contexts <- ctx
+				return make([]error, len(holders))
+			}
+		})
+		sched.Add(newHolder(), time.Now(), leaseDuration)
+		ctx := <-contexts
+		synctest.Wait()
+		if ctx.Err() == nil {
+			t.Error("the context has not ended")
+		}
+	})
+}

@@ -9,8 +9,9 @@ const (
 // idleQueues lists the empty queues that stay in the table, so that the next acquire of the
 // same name is fast. The oldest is evicted first.
 type idleQueues struct {
-	n              int
-	oldest, newest *waitQueue
+	n      int // the length of the list
+	oldest *waitQueue
+	newest *waitQueue
 }
 
 // makeIdle keeps an empty queue for reuse. All of its counts are 0, and key and shared are set
@@ -37,7 +38,8 @@ func (t *Table) evictOldest() *waitQueue {
 
 func (iq *idleQueues) add(q *waitQueue) {
 	iq.n++
-	q.idle, q.prev = true, iq.newest
+	q.idle = true
+	q.prev = iq.newest
 	if iq.newest == nil {
 		iq.oldest = q
 	} else {
@@ -46,6 +48,7 @@ func (iq *idleQueues) add(q *waitQueue) {
 	iq.newest = q
 }
 
+// remove unlinks q from the list.
 func (iq *idleQueues) remove(q *waitQueue) {
 	iq.n--
 	if q.prev == nil {
@@ -58,5 +61,7 @@ func (iq *idleQueues) remove(q *waitQueue) {
 	} else {
 		q.next.prev = q.prev
 	}
-	q.idle, q.next, q.prev = false, nil, nil
+	q.idle = false
+	q.next = nil
+	q.prev = nil
 }

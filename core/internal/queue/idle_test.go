@@ -76,3 +76,23 @@ func (t *Table) checkIdleList(tb testing.TB) {
 		tb.Fatalf("%d idle queues in the list, %d counted", n, t.idle.n)
 	}
 }
+
+// A program that locks ever new names needs no new queues once the table is full.
+func TestANewNameReusesAnIdleQueue(t *testing.T) {
+	var table Table
+	names := make([]string, 2*maxIdleQueues)
+	for i := range names {
+		names[i] = fmt.Sprint(i)
+	}
+	turn := new(Turn)
+	allocs := testing.AllocsPerRun(5, func() {
+		for _, name := range names {
+			*turn = Turn{}
+			table.TryEnterAs(turn, Key{"lock", name}, Request{Limit: 1})
+			turn.Leave()
+		}
+	})
+	if allocs > maxIdleQueues/2 { // The map may be rebuilt now and then.
+		t.Errorf("%v allocations for %d names", allocs, len(names))
+	}
+}

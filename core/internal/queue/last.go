@@ -3,7 +3,7 @@ package queue
 import "time"
 
 // LastWaiter returns the deadline of the last queued entry that has not given up, which is zero if the entry
-// has none. ok is false if there is no such entry.
+// has none. A Try does not count, because it waits for no holder. ok is false if there is no such entry.
 func (t *Table) LastWaiter(key Key) (deadline time.Time, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -13,7 +13,7 @@ func (t *Table) LastWaiter(key Key) (deadline time.Time, ok bool) {
 	}
 	for turn := q.tail; turn != nil; turn = turn.prev {
 		deadline, limited := turn.ctx.Deadline()
-		hasTime := !limited || time.Now().Before(deadline)
+		hasTime := !limited || time.Now().Before(deadline) // A context ends a moment after its deadline.
 		if hasTime && turn.ctx.Err() == nil && !turn.req.Try {
 			return deadline, true
 		}

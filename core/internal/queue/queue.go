@@ -107,24 +107,31 @@ func (t *Table) Enter(ctx context.Context, key Key, req Request, onQueued func(r
 	q.push(turn)
 	t.dispatch(q)
 	switch turn.state {
-	case claiming:
+	case claiming: // It was admitted at once.
 		t.mu.Unlock()
 		return turn, nil
 	case refused:
 		t.mu.Unlock()
 		return nil, &RefusedError{Err: ErrBusy, Reason: turn.reason}
 	}
+
+	// The entry must wait.
 	turn.ready = make(chan struct{})
 	reason := q.waitReason()
-	turn.reason, turn.repliesAtEntry = reason, q.replies
+	turn.reason = reason
+	turn.repliesAtEntry = q.replies
 	t.mu.Unlock()
-	if req.EndedBy != nil && req.EndedBy(reason) {
+	if req.EndedBy != nil && req.EndedBy(reason) { // The caller does not wait for such a reason.
 		return turn.cancel(ErrBusy)
 	}
 	if onQueued != nil {
 		onQueued(reason)
 	}
+	return turn.await(ctx)
+}
 
+// await blocks until the queued turn is admitted or refused, ctx ends, or the table is closed.
+func (turn *Turn) await(ctx context.Context) (*Turn, error) {
 	select {
 	case <-turn.ready:
 		if turn.state == refused {
@@ -133,7 +140,7 @@ func (t *Table) Enter(ctx context.Context, key Key, req Request, onQueued func(r
 		return turn, nil
 	case <-ctx.Done():
 		return turn.cancel(ctx.Err())
-	case <-t.Closed:
+	case <-turn.table.Closed:
 		return turn.cancel(context.Canceled)
 	}
 }
@@ -148,7 +155,9 @@ func (t *Table) TryEnterAs(turn *Turn, key Key, req Request) bool {
 	if q.head != nil || !q.admits(req) {
 		return false
 	}
-	turn.table, turn.req, turn.queue = t, req, q
+	turn.table = t
+	turn.req = req
+	turn.queue = q
 	t.admit(q, turn, claiming)
 	return true
 }
@@ -230,10 +239,14 @@ func (turn *Turn) Leave() {
 func (turn *Turn) Successor() *Turn {
 	turn.table.mu.Lock()
 	defer turn.table.mu.Unlock()
-	if next := turn.queue.head; next != nil && !next.req.Try && next.req.alone() && turn.req.alone() && turn.queue.admitted() == 1 {
-		return next
+	next := turn.queue.head
+	if next == nil || next.req.Try || !next.req.alone() {
+		return nil
 	}
-	return nil
+	if !turn.req.alone() || turn.queue.admitted() != 1 {
+		return nil
+	}
+	return next
 }
 
 // Waiter returns the Waiter of the entry's request.
@@ -255,7 +268,8 @@ func (turn *Turn) HandOffTo(next *Turn, value any) bool {
 	return true
 }
 
-// queueOf returns the queue of key, and creates it if there is none.
+// queueOf returns the queue of key, and creates it if there is none. Empty queues stay in the table for a while, as
+// idle ones. The caller holds t.mu.
 func (t *Table) queueOf(key Key) *waitQueue {
 	q := t.queues[key]
 	if q != nil {
@@ -270,53 +284,46 @@ func (t *Table) queueOf(key Key) *waitQueue {
 	if t.idle.n < maxIdleQueues {
 		q = new(waitQueue)
 	} else {
-		q = t.evictOldest()
+		q = t.evictOldest() // Its memory is reused, which saves an allocation.
 	}
 	q.key = key
 	t.queues[key] = q
 	return q
 }
 
-// dispatch admits or refuses queued entries in order of arrival, as far as the state of the
-// queue allows, and makes an unused queue idle.
+// dispatch goes through the queued entries in order of arrival, after any change of q. It admits entries until one
+// must stay, and refuses each Try that would have to wait for a holder or a waiter. A queue that is left without
+// entries becomes idle. The caller holds t.mu.
 func (t *Table) dispatch(q *waitQueue) {
-	blocked := false // no later entry may be admitted
-	behind := false  // an earlier entry must wait, so a Try is refused
-	var next *Turn
-	for turn := q.head; turn != nil; turn = next {
-		next = turn.next
-		switch {
-		case !blocked && q.admits(turn.req) && (q.shared || q.claiming == 0 || turn.ready == nil):
-			// Queued entries are admitted one by one, unless they are readers:
-			// attempts that are in flight together may succeed, or begin to
-			// wait at the server, in any order.
-			if turn.ready != nil {
-				turn.updateReason()
-			}
-			q.remove(turn)
-			t.admit(q, turn, claiming)
-		case turn.req.Try && (behind || q.refuses(turn.req)):
-			q.remove(turn)
-			turn.state, turn.reason = refused, ErrBusy
-			if q.holding < turn.req.Limit && q.waiting > 0 {
-				turn.reason = q.lastReply // Only the entry that waits at the server is known to block this one.
-			}
-			turn.signal()
-			// A later entry may still be admitted.
-		case turn.req.Try:
-			blocked = true
-		default:
-			blocked, behind = true, true
+	for q.head != nil {
+		turn := q.head
+		if q.admitsNow(turn) {
+			t.admitQueued(q, turn)
+			continue
 		}
-		if blocked && q.tries == 0 {
-			break // The remaining entries stay as they are.
+		if turn.req.Try && q.refuses(turn.req) {
+			q.refuse(turn)
+			continue
 		}
+		// This entry stays, and no later one may overtake it.
+		q.refuseTriesBehind(turn)
+		break
 	}
 	if q.head == nil && q.admitted() == 0 && !q.idle {
 		t.makeIdle(q)
 	}
 }
 
+// admitQueued takes an entry out of the queue, and lets it make its request.
+func (t *Table) admitQueued(q *waitQueue, turn *Turn) {
+	if turn.hasWaited() {
+		turn.updateReason()
+	}
+	q.remove(turn)
+	t.admit(q, turn, claiming)
+}
+
+// admit counts an entry that is not in the queue as admitted, with the state s, and wakes its caller.
 func (t *Table) admit(q *waitQueue, turn *Turn, s state) {
 	if q.admitted() == 0 {
 		q.shared = turn.req.Shared
@@ -325,6 +332,9 @@ func (t *Table) admit(q *waitQueue, turn *Turn, s state) {
 	q.count(s, +1)
 	turn.signal()
 }
+
+// hasWaited reports whether the entry was neither admitted nor refused when it entered.
+func (turn *Turn) hasWaited() bool { return turn.ready != nil }
 
 func (turn *Turn) signal() {
 	if turn.ready != nil {

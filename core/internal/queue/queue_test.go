@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/distlock/distlock-go/core/internal/queue"
 )
@@ -403,5 +404,40 @@ func TestHolderIsKnownUntilItLeaves(t *testing.T) {
 		if until, _ := second.turn.Reason(); !until.Equal(left) {
 			t.Errorf("the holder is known until %v, want %v", until, left)
 		}
+	})
+}
+
+func TestEveryTryBehindAQueuedEntryIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var table queue.Table
+		enter(t, &table, lock).turn.Holding()
+		enter(t, &table, lock)
+		for range 5 {
+			enter(t, &table, try).assertState(t, "a Try behind a queued entry", true, queue.ErrBusy)
+		}
+	})
+}
+
+// A program may keep a released handle, and so its turn. Under constant contention, a link from each turn to the
+// next would then be a leak without a limit.
+func TestAnEndedTurnKeepsNoLaterOneInMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var table queue.Table
+		first := enter(t, &table, lock)
+		kept := enter(t, &table, lock)
+		later := enter(t, &table, lock)
+		for _, call := range []*enterCall{first, kept, later} {
+			call.assertState(t, "the next entry", true, nil)
+			call.turn.Leave()
+		}
+		laterTurn := weak.Make(later.turn)
+		later.turn = nil
+		for try := 0; laterTurn.Value() != nil; try++ {
+			if try == 10 {
+				t.Fatal("the later turn is still in memory")
+			}
+			runtime.GC()
+		}
+		runtime.KeepAlive(kept)
 	})
 }

@@ -5,22 +5,23 @@ import "time"
 // A waitQueue has the admitted entries of one key, and the queued entries behind them.
 type waitQueue struct {
 	key       Key
-	shared    bool // the admitted entries are readers
-	claiming  int
-	waiting   int
-	holding   int
+	shared    bool   // the admitted entries are readers
+	claiming  int    // admitted entries whose first request is in flight
+	waiting   int    // admitted entries that wait at the server
+	holding   int    // admitted entries that hold the object
 	lastReply error  // the server's last reply to one of them
 	replies   uint64 // how many replies there were
-	head      *Turn
-	tail      *Turn
-	tries     int // queued entries that are a Try
+	head      *Turn  // the first queued entry
+	tail      *Turn  // the last one
+	tries     int    // queued entries that are a Try
 
 	// unknownSince is when an entry that held or waited last left while others were
 	// queued. If none holds or waits now, nothing is known of the object since then.
 	unknownSince time.Time
 
-	idle       bool // the queue is empty, and in Table.idle
-	next, prev *waitQueue
+	idle bool       // the queue is empty, and in Table.idle
+	next *waitQueue // the next newer idle queue
+	prev *waitQueue // the next older one
 }
 
 func (q *waitQueue) admitted() int { return q.claiming + q.waiting + q.holding }
@@ -34,6 +35,43 @@ func (q *waitQueue) admits(req Request) bool {
 		return req.Shared
 	default: // A reader's limit is 1, so a reader is not admitted here.
 		return n < req.Limit && q.waiting == 0
+	}
+}
+
+// admitsNow is admits with one more rule. Attempts that are in flight together may succeed, or begin to wait at the
+// server, in any order. So entries that have had to queue are admitted one by one, unless they are readers.
+func (q *waitQueue) admitsNow(turn *Turn) bool {
+	if !q.admits(turn.req) {
+		return false
+	}
+	return q.shared || q.claiming == 0 || !turn.hasWaited()
+}
+
+// refuse removes a queued Try, and wakes its caller.
+func (q *waitQueue) refuse(turn *Turn) {
+	q.remove(turn)
+	turn.state = refused
+	turn.reason = ErrBusy
+	if q.holding < turn.req.Limit && q.waiting > 0 {
+		turn.reason = q.lastReply // Only the entry that waits at the server is known to block this one.
+	}
+	turn.signal()
+}
+
+// refuseTriesBehind refuses the hopeless Try entries behind head, which stays queued. A Try is hopeless if an entry
+// ahead of it is willing to wait, or if the admitted entries rule it out. Any other Try stays until the requests
+// in flight have their replies.
+func (q *waitQueue) refuseTriesBehind(head *Turn) {
+	waiterAhead := !head.req.Try
+	turn := head.next
+	for turn != nil && q.tries > 0 {
+		next := turn.next // refuse clears the link.
+		if !turn.req.Try {
+			waiterAhead = true
+		} else if waiterAhead || q.refuses(turn.req) {
+			q.refuse(turn)
+		}
+		turn = next
 	}
 }
 
@@ -87,6 +125,7 @@ func (q *waitQueue) push(turn *Turn) {
 	}
 }
 
+// remove unlinks a queued entry.
 func (q *waitQueue) remove(turn *Turn) {
 	if turn.prev == nil {
 		q.head = turn.next
@@ -98,7 +137,8 @@ func (q *waitQueue) remove(turn *Turn) {
 	} else {
 		turn.next.prev = turn.prev
 	}
-	turn.next, turn.prev = nil, nil
+	turn.next = nil // Otherwise a turn that somebody keeps would keep all later ones in memory.
+	turn.prev = nil
 	if turn.req.Try {
 		q.tries--
 	}
