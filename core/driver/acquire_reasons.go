@@ -38,30 +38,30 @@ func (w *waitReasons) forEpoch(ctx context.Context, reason error) {
 // enterQueue records that the attempt waits behind others of its provider, which ask the backend and log for all.
 func (w *waitReasons) enterQueue() {
 	w.queued = &queueWait{since: time.Now()}
-	w.hold.wait.asking(notAsking)
+	w.hold.wait.setAsked(notAsking)
 	w.request.Finish(resultOf(nil))
 }
+
+// wasQueued reports whether the attempt has waited in the local queue.
+func (w *waitReasons) wasQueued() bool { return w.queued != nil }
 
 // endsAtOnce reports whether the attempts ahead wait out a mistake that would end this attempt.
 func (w *waitReasons) endsAtOnce(reason error) bool {
 	return core.IsMistake(reason) && !w.request.Retry(context.Background(), wait.Acquire, wait.Result{Class: wait.Mistake})
 }
 
-// inQueue records why the attempts ahead wait, which is nil if they have had no reply yet. A holder that they have
-// found counts for this attempt too.
-func (w *waitReasons) inQueue(ctx context.Context, reason error, silent bool) {
+// recordReasonAhead records why the attempts ahead in the local queue wait, which is nil if they have had no
+// reply yet. A holder that they have found counts for this attempt too.
+func (w *waitReasons) recordReasonAhead(ctx context.Context, reason error) {
 	if reason != nil {
 		w.request.Record(ctx, resultOf(queuedError(reason)))
-	}
-	if !silent {
-		w.announce(ctx, queuedError(reason))
 	}
 }
 
 // admittedByQueue records what the attempt has waited for, when it gets its turn.
 func (w *waitReasons) admittedByQueue(ctx context.Context, turn *queue.Turn) {
 	until, reason := turn.Reason()
-	w.inQueue(ctx, reason, true)
+	w.recordReasonAhead(ctx, reason)
 	if core.IsMistake(reason) { // It began while this attempt was queued, behind one that had reached the backend.
 		w.request.MarkReached()
 	}
@@ -72,7 +72,7 @@ func (w *waitReasons) admittedByQueue(ctx context.Context, turn *queue.Turn) {
 func (w *waitReasons) refusedByQueue(ctx context.Context, refusal *queue.RefusedError) error {
 	if errors.Is(refusal, queue.ErrBusy) { // The attempt may not wait, so it has had no place to give up.
 		w.queued = nil
-		w.inQueue(ctx, refusal.Reason, true)
+		w.recordReasonAhead(ctx, refusal.Reason)
 		return queuedError(refusal.Reason)
 	}
 	w.leaveQueue(ctx, refusal.Reason, refusal.Until)
@@ -87,28 +87,29 @@ func (w *waitReasons) leaveQueue(ctx context.Context, reason error, until time.T
 	}
 }
 
-// atBackend records why the attempt waits at the backend. It is the callback busy of a [Queuer], so nil means a holder.
+// atBackend records why the attempt waits at the backend, and passes the reason on to everybody who shows it.
+// A [Queuer] calls it as busy, where nil means that the object is held elsewhere.
 func (w *waitReasons) atBackend(ctx context.Context, reason error) {
 	if reason == nil {
 		reason = core.ErrNotAcquired
 	}
-	if errors.Is(reason, core.ErrUnavailable) && expired(ctx) {
-		return // The caller's deadline interrupted the request, which tells the other waiters nothing.
-	}
 	if errors.Is(reason, core.ErrUnavailable) {
+		if expired(ctx) {
+			return // The caller's own deadline interrupted the request, which says nothing about the backend.
+		}
 		reason = blameStarvation(reason)
 	}
 	if w.hold.turn != nil {
-		w.hold.turn.Waiting(reason)
+		w.hold.turn.Waiting(reason) // for the attempts behind this one in the local queue
 	}
-	w.backend = reason
-	w.request.Waiting(ctx, resultOf(reason))
+	w.backend = reason                       // for the error, if the attempt gives up
+	w.request.Waiting(ctx, resultOf(reason)) // for the log of outages
 	w.updateStall(ctx, reason)
 	w.announce(ctx, reason)
 }
 
-// toWaitOut returns err, without the mark of [MayPass], if the attempt asks again after it. Otherwise it returns nil.
-func (w *waitReasons) toWaitOut(ctx context.Context, call wait.Call, err error) error {
+// retryableFailure returns err, without the mark of [MayPass], if the attempt asks again after it. Otherwise it returns nil.
+func (w *waitReasons) retryableFailure(ctx context.Context, call wait.Call, err error) error {
 	if err != nil && w.request.Retry(ctx, call, resultOf(err)) && w.hold.mode.engine.Usable(ctx) == nil {
 		_, cause := unwrapTransient(err)
 		return cause
@@ -116,25 +117,32 @@ func (w *waitReasons) toWaitOut(ctx context.Context, call wait.Call, err error) 
 	return nil
 }
 
-// result records the backend's last reply, and returns the error of the attempt, or nil.
-//
-// A first request that the end of ctx has interrupted may look like an outage, as an aborted dial does. A holder
-// that is known from the local queue is then the better reason, except for a try that has met a transient error.
-func (w *waitReasons) result(ctx context.Context, err error, try bool) error {
+// recordResult records the backend's last reply, and returns the error of the attempt, or nil.
+func (w *waitReasons) recordResult(ctx context.Context, err error, try bool) error {
 	if err != nil {
-		transient, cause := unwrapTransient(err)
-		known := w.current()
-		if try && transient {
-			known = nil
-		}
-		if w.backend == nil && ctx.Err() != nil && errors.Is(known, core.ErrNotAcquired) && errors.Is(cause, core.ErrUnavailable) {
-			cause = ctx.Err()
-		}
-		err = w.hold.mode.engine.acquireError(ctx, cause, known)
+		err = w.finalError(ctx, err, try)
 		w.updateStall(ctx, err)
 	}
 	w.request.Record(ctx, resultOf(err))
 	return err
+}
+
+// finalError combines the error of the last request with the reason for which the attempt had to wait.
+func (w *waitReasons) finalError(ctx context.Context, err error, try bool) error {
+	e := w.hold.mode.engine
+	transient, cause := unwrapTransient(err)
+	reason := w.current()
+	if try && transient {
+		return e.callError(ctx, cause) // A try reports its own outage, whatever the attempts ahead have found.
+	}
+
+	// A first request that the end of ctx has interrupted may look like an outage, as an aborted dial does. A
+	// holder that is known from the local queue is then the better explanation.
+	firstRequestInterrupted := w.backend == nil && ctx.Err() != nil
+	if firstRequestInterrupted && errors.Is(reason, core.ErrNotAcquired) && errors.Is(cause, core.ErrUnavailable) {
+		cause = ctx.Err()
+	}
+	return e.acquireError(ctx, cause, reason)
 }
 
 // current returns why the attempt has had to wait, or nil.
@@ -164,12 +172,13 @@ func (w *waitReasons) updateStall(ctx context.Context, reply error) {
 	h.wait.asked.CompareAndSwap(notAsking, int64(e.elapsed()))
 	sent, _ := h.unansweredSince()
 	if errors.Is(reply, core.ErrNotAcquired) {
-		h.wait.asking(notAsking)
+		h.wait.setAsked(notAsking)
 	}
 	e.recordReply(ctx, sent, reply)
 }
 
-// announce shows the reason to the caller and in core.Activity, and sends EventWaiting once.
+// announce shows why the attempt waits: to the caller's callback, in core.Activity, and the first time also to
+// the observer, as EventWaiting.
 func (w *waitReasons) announce(ctx context.Context, reason error) {
 	reportWait(ctx, reason)
 	m := w.hold.mode
@@ -178,9 +187,12 @@ func (w *waitReasons) announce(ctx context.Context, reason error) {
 	w.hold.wait.cause = reason
 	w.hold.wait.standby = standby
 	m.engine.mu.Unlock()
+
+	// The holder may be the caller itself, which would be a deadlock and gets a warning of its own.
 	if w.self == nil && errors.Is(reason, core.ErrNotAcquired) {
 		w.self = m.watchSelfWait(ctx)
 	}
+
 	if w.announced {
 		return
 	}
@@ -208,7 +220,10 @@ func stillHeld(since, until time.Time) bool {
 // deadline may time out a moment before ctx does.
 func expired(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
-	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
+	if ctx.Err() != nil {
+		return true
+	}
+	return ok && !time.Now().Before(deadline)
 }
 
 // queuedError returns the error of an attempt that is behind others in the local queue. reason

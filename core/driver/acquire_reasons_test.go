@@ -40,7 +40,7 @@ func TestATryPrefersItsOwnOutageToAKnownHolder(t *testing.T) {
 		for try, want := range map[bool]error{true: core.ErrUnavailable, false: core.ErrNotAcquired} {
 			a := mode.newAttempt(ctx)
 			a.reasons.queued = &queueWait{reason: core.ErrNotAcquired}
-			wantError(t, "the result", a.reasons.result(ctx, MayPass(core.ErrUnavailable), try), want)
+			wantError(t, "the result", a.reasons.recordResult(ctx, MayPass(core.ErrUnavailable), try), want)
 		}
 	})
 }

@@ -43,7 +43,8 @@ func (t *checkTimer) run() {
 	t.timer.Reset(time.Until(t.due))
 }
 
-// begin reports whether a check that is due is still needed.
+// begin records the start of a check that is due. If the provider is idle or closed, it turns the timer off
+// instead, and returns false.
 func (t *checkTimer) begin() bool {
 	e := t.engine
 	e.mu.Lock()

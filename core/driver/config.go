@@ -93,19 +93,24 @@ type Handoff struct {
 	For   time.Duration
 }
 
+func (h Handoff) enabled() bool { return h.Count > 0 }
+
+// withDefaults returns a copy of c with the defaults filled in, and an error if a setting is invalid.
 func (c Config) withDefaults() (Config, error) {
 	c.Backstop.Min = cmp.Or(c.Backstop.Min, 50*time.Millisecond)
 	c.Backstop.Max = cmp.Or(c.Backstop.Max, max(time.Second, c.Backstop.Min))
 	c.ReleaseTimeout = cmp.Or(c.ReleaseTimeout, 5*time.Second)
 	c.GiveBackTimeout = cmp.Or(c.GiveBackTimeout, max(10*time.Second, c.Lease))
+
+	maxHoldLacksLease := c.MaxHold > 0 && c.Lease == 0
 	switch {
 	case c.Backend == "":
 		return c, errclass.Invalid("a backend must have a name")
-	case c.Lease < 0 || c.Lease > 0 && c.Lease < MinLease:
+	case c.Lease != 0 && c.Lease < MinLease:
 		return c, errclass.Invalid("the lease is %v; it must be at least %v", c.Lease, MinLease)
 	case c.Lease > 0 && c.Renewer == nil:
 		return c, errclass.Invalid("a backend with leases must renew them")
-	case c.MaxHold < 0 || c.MaxHold > 0 && c.Lease == 0:
+	case c.MaxHold < 0 || maxHoldLacksLease:
 		return c, errclass.Invalid("the longest hold is %v; it must not be negative, and needs a lease", c.MaxHold)
 	case c.Backstop.Min < 0 || c.Backstop.Max < c.Backstop.Min:
 		return c, errclass.Invalid("the backstop grows from %v to %v; it must be above 0 and not shrink", c.Backstop.Min, c.Backstop.Max)

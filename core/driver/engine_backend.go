@@ -132,7 +132,7 @@ func (e *Engine) NewSemaphore(name string, limit int, c Claimer) core.Semaphore 
 func (e *Engine) Replied() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.stall.reply(e.elapsed())
+	e.stall.recordReply(e.elapsed())
 }
 
 // LastQueued returns the deadline of the last acquire that waits in the local queue of an object, or of the
@@ -154,67 +154,47 @@ func (e *Engine) LastQueued(kind core.Kind, name string, gate bool) (deadline ti
 // makes Retry wait, and again whenever the reason changes; see [SameReason].
 // If ctx ends, Retry returns the last such error, without the mark of MayPass.
 func (e *Engine) Retry(ctx context.Context, w Waker, busy func(error), try func(context.Context) (Claim, error)) (Claim, error) {
-	var wake <-chan struct{}
+	pauses := retryPauses{
+		backstop: Backoff{Min: e.cfg.Backstop.Min, Max: e.cfg.Backstop.Max},
+		outage:   e.outageBackoff(),
+	}
 	if w != nil {
-		// Listening begins before the first attempt, so that a change between a
-		// failed attempt and the sleep is not missed.
-		events, stop, err := w.Wake()
+		// Listening begins before the first attempt, so that a change between a failed attempt and the sleep is
+		// not missed. If listening fails, the loop polls.
+		wake, stop, err := w.Wake()
 		if err == nil {
-			wake = events
 			defer stop()
+			pauses.wake = wake
+			pauses.sleeper, _ = w.(Sleeper)
 		}
 	}
-	sleeper, sleeps := w.(Sleeper)
-	backstop, outage := Backoff{Min: e.cfg.Backstop.Min, Max: e.cfg.Backstop.Max}, e.outageBackoff()
-	var reported error      // the last reason that busy got
-	var held error          // the error of the last attempt, if it found a holder
-	var heldSince time.Time // since when the attempts have found a holder
+
+	var holder knownHolder
+	var reported error // the last reason that busy got
 	for {
 		sent := time.Now()
-		c, err := try(ctx)
+		claim, err := try(ctx)
 		transient, err := unwrapTransient(err)
-		if err == nil || !transient && !errors.Is(err, core.ErrNotAcquired) {
-			return c, err
-		}
 		switch {
-		case !transient && held == nil:
-			held, heldSince = err, sent
-		case !transient:
-			held = err
-		case held != nil && expired(ctx) && stillHeld(heldSince, sent):
-			transient, err = false, held // The deadline interrupted this attempt.
+		case err == nil:
+			return claim, nil
+		case transient && holder.explainsTimeout(ctx, sent):
+			// This is no outage: the caller's deadline has interrupted the last request of a wait for a holder.
+			transient = false
+			err = holder.err
+		case transient:
+			holder.forget()
+		case errors.Is(err, core.ErrNotAcquired):
+			holder.record(err, sent)
 		default:
-			held = nil
+			return claim, err
 		}
+
 		if busy != nil && !SameReason(reported, err) {
 			reported = err
 			busy(err)
 		}
-		backoff := &backstop
-		if transient {
-			backoff = &outage
-		} else {
-			outage.Reset()
-		}
-		pause := backoff.Next()
-		if wake == nil || transient {
-			deadline, _ := ctx.Deadline()
-			pause = LimitPause(pause, deadline, time.Since(sent))
-		}
-		if sleeps && wake != nil {
-			if sleeper.Sleep(ctx, pause) {
-				backoff.Reset()
-			}
-			if ctx.Err() != nil {
-				return nil, err
-			}
-			continue
-		}
-		select {
-		case <-wake:
-			backoff.Reset()
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !pauses.sleep(ctx, sent, transient) {
 			return nil, err
 		}
 	}

@@ -1,7 +1,6 @@
 package driver
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,14 +20,24 @@ type epoch struct {
 	opens    time.Time   // when the pause ends
 	expiry   *time.Timer // ends the epoch with its trust; guarded by Failover.mu
 
-	soleSince time.Time   // from when all requests have gone to this server; valid once ready is set
-	mixed     atomic.Bool // a connection has reached another server since
+	soleSince      time.Time   // from when all requests have gone to this server; valid once ready is set
+	sawOtherServer atomic.Bool // a connection has reached another server since
 
 	trust atomic.Pointer[trust] // of the last successful check
 	ready atomic.Bool           // the provider has left all other servers
 	cause atomic.Pointer[error] // why the epoch has ended, or nil
 
 	leaving atomic.Pointer[chan struct{}] // set if a check has found another server; closed after Primary.LeaveOthers
+}
+
+// markReady records that the provider has left all other servers. previous is the epoch before ep, or nil.
+func (ep *epoch) markReady(previous *epoch) {
+	ep.soleSince = time.Now()
+	sameServerThroughout := previous != nil && previous.marker == ep.marker && !previous.sawOtherServer.Load()
+	if sameServerThroughout {
+		ep.soleSince = previous.soleSince
+	}
+	ep.ready.Store(true)
 }
 
 // awaitLeaving delays the release of a lost hold until it would reach the new primary. The replicated hold
@@ -90,10 +99,11 @@ func pauseError(until time.Time) error {
 
 var errUnconfirmed = errclass.New(core.NotReady, errors.New("the server is not confirmed as the primary"), "")
 
-// openEpoch returns the current epoch if an acquire of m may begin in it. Otherwise it returns the end of the pause,
-// or zero if a check is needed first.
+// openEpoch says whether an acquire of m may begin. There are three results:
 //
-// A hold for a fixed time has no handle that could end, so its pause is longer by that time.
+//   - It may: ep is the current epoch.
+//   - Grants are paused after a failover: ep is nil, and opens is the end of the pause.
+//   - The server must first be confirmed as the primary: ep is nil, and opens is zero.
 func (f *Failover) openEpoch(m *lockMode) (ep *epoch, opens time.Time) {
 	ep = f.current.Load()
 	if !ep.isFresh() || f.recentRefusal() != nil {
@@ -101,6 +111,7 @@ func (f *Failover) openEpoch(m *lockMode) (ep *epoch, opens time.Time) {
 	}
 	opens = ep.opens
 	if m.fixedTime {
+		// A hold of core.HoldFor has no handle that a failover could end, so the pause must outlast the hold.
 		opens = opens.Add(m.terms.Lease)
 	}
 	if time.Until(opens) > 0 {
@@ -114,58 +125,97 @@ func (f *Failover) openEpoch(m *lockMode) (ep *epoch, opens time.Time) {
 // A try waits too: otherwise the first process after a failover, which only begins the pause, would skip its
 // work. But a try fails with a check, and if it would have to wait for more than two pauses.
 func (f *Failover) enterEpoch(ctx context.Context, reasons *waitReasons, try bool) (ep *epoch, err error) {
-	if ep, _ = f.openEpoch(reasons.hold.mode); ep == nil {
-		if ep, err = f.awaitEpoch(ctx, reasons, try); err != nil {
+	ep, _ = f.openEpoch(reasons.hold.mode)
+	if ep == nil {
+		ep, err = f.awaitEpoch(ctx, reasons, try)
+		if err != nil {
 			return nil, err
 		}
 	}
-	if f.degraded.Load() && f.degraded.Swap(false) {
-		f.engine.Observe(ctx, core.Event{Type: core.EventRecovered})
-	}
+	f.reportPauseEnded(ctx)
 	return ep, nil
 }
 
+// reportPause tells the observer that grants are paused, unless another acquire has done so.
+func (f *Failover) reportPause(ctx context.Context, reason error) {
+	if !f.degraded.Swap(true) {
+		f.engine.Observe(ctx, core.Event{Type: core.EventDegraded, Err: reason})
+	}
+}
+
+// reportPauseEnded tells the observer, once, that a pause which it knows of is over.
+func (f *Failover) reportPauseEnded(ctx context.Context) {
+	if f.degraded.Load() && f.degraded.Swap(false) { // The Load saves most acquires a write.
+		f.engine.Observe(ctx, core.Event{Type: core.EventRecovered})
+	}
+}
+
+// awaitEpoch waits until a background check has confirmed the server as the primary, and the pause of grants
+// that follows a failover is over. It returns the epoch in which the attempt may then begin.
 func (f *Failover) awaitEpoch(ctx context.Context, reasons *waitReasons, try bool) (*epoch, error) {
-	e := f.engine
-	giveUp := time.Now().Add(2 * f.pause)
-	var reason error
-	for first := true; ; first = false {
-		changed, checkErr := f.lastCheck()
-		checkErr = cmp.Or(checkErr, f.recentRefusal())
-		ep, opens := f.openEpoch(reasons.hold.mode)
-		var opened <-chan time.Time
-		switch {
-		case ep != nil:
+	tryLimit := time.Now().Add(2 * f.pause)
+	var reason error // why the attempt waits, once that is known
+	for firstLook := true; ; firstLook = false {
+		changed, checkErr := f.lastCheckOrRefusal()
+		ep, pausedUntil := f.openEpoch(reasons.hold.mode)
+		if ep != nil {
 			return ep, nil
-		case !opens.IsZero():
-			reason = pauseError(opens)
-			if try && opens.After(giveUp) {
+		}
+
+		var pauseOver <-chan time.Time
+		switch {
+		case !pausedUntil.IsZero(): // The server is confirmed, but grants are paused.
+			reason = pauseError(pausedUntil)
+			if try && pausedUntil.After(tryLimit) {
 				return nil, reason
 			}
-			if !f.degraded.Swap(true) {
-				e.Observe(ctx, core.Event{Type: core.EventDegraded, Err: reason})
-			}
+			f.reportPause(ctx, reason)
 			reasons.request.MarkReached()
-			opened = time.After(time.Until(opens))
-		case checkErr == nil, first: // The error of an earlier check may be long over.
-			e.checks.hurry()
-		case reasons.request.Retry(ctx, tryOr(wait.FailoverCheck, try), resultOf(checkErr)):
+			pauseOver = time.After(time.Until(pausedUntil))
+		case checkErr == nil || firstLook: // A new check is needed. An error from before this call may be long over.
+			f.engine.checks.hurry()
+		default: // The check has failed, and is repeated in the background.
+			if !reasons.request.Retry(ctx, tryOr(wait.FailoverCheck, try), resultOf(checkErr)) {
+				return nil, checkErr
+			}
 			reason = checkErr
 			reasons.updateStall(ctx, reason)
-		default:
-			return nil, checkErr
 		}
+
 		if reason != nil && !try {
 			reasons.forEpoch(ctx, reason)
 		}
-		select {
-		case <-changed:
-		case <-opened:
-		case <-e.ctx.Done():
-			return nil, core.ErrClosed
-		case <-ctx.Done():
-			return nil, cmp.Or(reason, ctx.Err())
+		if err := f.awaitChange(ctx, changed, pauseOver, reason); err != nil {
+			return nil, err
 		}
+	}
+}
+
+// lastCheckOrRefusal is lastCheck, except that a recent refusal of the setup outweighs a successful check.
+func (f *Failover) lastCheckOrRefusal() (changed <-chan struct{}, err error) {
+	changed, err = f.lastCheck()
+	refused := f.recentRefusal()
+	if err != nil {
+		return changed, err
+	}
+	return changed, refused
+}
+
+// awaitChange waits for one of the two channels. If ctx ends first, the error is the reason for the wait, if
+// one is known.
+func (f *Failover) awaitChange(ctx context.Context, changed <-chan struct{}, pauseOver <-chan time.Time, reason error) error {
+	select {
+	case <-changed:
+		return nil
+	case <-pauseOver:
+		return nil
+	case <-f.engine.ctx.Done():
+		return core.ErrClosed
+	case <-ctx.Done():
+		if reason != nil {
+			return reason
+		}
+		return ctx.Err()
 	}
 }
 
@@ -176,7 +226,10 @@ func (ep *epoch) orCurrent(m *lockMode) (_ *epoch, open bool) {
 		return ep, true
 	}
 	current, _ := ep.failover.openEpoch(m)
-	return cmp.Or(current, ep), current != nil
+	if current == nil {
+		return ep, false
+	}
+	return current, true
 }
 
 // errorAfterEnd returns the error of an attempt that has failed with err, after ep has ended. A holder
@@ -187,7 +240,7 @@ func (ep *epoch) errorAfterEnd(ctx context.Context, m *lockMode, err error) erro
 	case current != nil, !errors.Is(err, core.ErrNotAcquired):
 		return err
 	case opens.IsZero():
-		return m.engine.acquireError(ctx, errUnconfirmed, nil)
+		return m.engine.callError(ctx, errUnconfirmed)
 	}
-	return m.engine.acquireError(ctx, pauseError(opens), nil)
+	return m.engine.callError(ctx, pauseError(opens))
 }

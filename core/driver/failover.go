@@ -144,11 +144,13 @@ func (f *Failover) Connected(server string) {
 	if f == nil {
 		return
 	}
+	// Even if the latest epoch has ended, Settled must learn that requests may go to two servers.
 	f.mu.Lock()
 	if ep := f.latest.Load(); ep != nil && ep.marker.server != server {
-		ep.mixed.Store(true)
+		ep.sawOtherServer.Store(true)
 	}
 	f.mu.Unlock()
+
 	if ep := f.current.Load(); ep != nil && ep.marker.server != server {
 		f.end(ep, errOtherServer)
 		f.engine.checks.hurry()
@@ -166,7 +168,8 @@ func (f *Failover) Settled(since time.Time) bool {
 	if ep == nil {
 		return true
 	}
-	return ep.ready.Load() && !ep.mixed.Load() && !since.Before(ep.soleSince) && time.Until(ep.opens) <= 0
+	oneServer := ep.ready.Load() && !ep.sawOtherServer.Load() && !since.Before(ep.soleSince)
+	return oneServer && time.Until(ep.opens) <= 0
 }
 
 // Holding reports whether the provider holds anything. One that only waits should give up its connections when a
@@ -183,24 +186,26 @@ func (f *Failover) Verify(ctx context.Context) error {
 	if f == nil {
 		return nil
 	}
-	if err := f.check(ctx, false); !core.Retryable(err) {
+	if err := f.check(ctx, readOnly); !core.Retryable(err) {
 		return err
 	}
 	return nil
 }
 
-// checkRegularly is the check of the checkTimer.
+// checkRegularly is the background check that the server is still the primary. It returns the interval until
+// the next call.
 func (f *Failover) checkRegularly(ctx context.Context) time.Duration {
 	const jitter = checkInterval / 10
 	if ep := f.current.Load(); ep.isFresh() {
-		// Verify or Check may have done the work.
-		if age := time.Since(ep.trust.Load().began); age < checkInterval-2*jitter {
-			return checkInterval - age
+		// Verify and Check make the same check. If one of them has just done so, wait out the rest of the interval.
+		sinceLastCheck := time.Since(ep.trust.Load().began)
+		if sinceLastCheck < checkInterval-2*jitter {
+			return checkInterval - sinceLastCheck
 		}
 	}
-	if f.check(ctx, true) != nil {
+	if err := f.check(ctx, mayMark); err != nil {
 		if f.current.Load() != nil {
-			f.retry.Reset() // Holds may depend on the next one.
+			f.retry.Reset() // The holds of this epoch end unless a check succeeds soon, so do not back off.
 		}
 		return f.retry.Next()
 	}
@@ -208,8 +213,17 @@ func (f *Failover) checkRegularly(ctx context.Context) time.Duration {
 	return checkInterval - rand.N(jitter)
 }
 
-// check reads the marker, and continues or begins its epoch. write allows it to replace the marker.
-func (f *Failover) check(ctx context.Context, write bool) error {
+// A markerAccess says whether a check may write the server's marker.
+type markerAccess int
+
+const (
+	readOnly markerAccess = iota
+	mayMark
+)
+
+// check finds out, by the marker on the server, whether a failover has happened, and passes the result to the
+// acquires that wait for it. Only one check runs at a time.
+func (f *Failover) check(ctx context.Context, access markerAccess) error {
 	if err := f.engine.Usable(ctx); err != nil {
 		return err
 	}
@@ -217,38 +231,50 @@ func (f *Failover) check(ctx context.Context, write bool) error {
 	case f.checking <- struct{}{}:
 		defer func() { <-f.checking }()
 	case <-ctx.Done():
-		return f.engine.acquireError(ctx, ctx.Err(), nil)
+		return f.engine.callError(ctx, ctx.Err())
 	}
-	err := f.readOrMark(ctx, write)
-	if ctx.Err() != nil { // That says nothing to the acquires that wait.
-		return f.engine.acquireError(ctx, err, nil)
+	err := f.readOrMark(ctx, access)
+	if ctx.Err() != nil { // An interrupted check says nothing about the server, so only its caller gets the result.
+		return f.engine.callError(ctx, err)
 	}
-	if e := core.Explain(err); e.Class == core.Unsupported && e.Option == failoverOption {
+	f.publishResult(err)
+	return err
+}
+
+// publishResult stores the result of a check, and wakes the acquires that wait for one.
+func (f *Failover) publishResult(err error) {
+	explained := core.Explain(err)
+	setupRefused := explained.Class == core.Unsupported && explained.Option == failoverOption
+	if setupRefused {
 		f.refused.Store(&refusal{err, time.Now().Add(refusalMemory)})
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.lastErr = err
 	f.wakeAcquires()
-	return err
 }
 
-func (f *Failover) readOrMark(ctx context.Context, write bool) error {
-	for range 3 {
-		r := f.read(ctx)
-		if r.err != nil {
-			return r.err
+// readOrMark reads the server's marker, and ends, continues or begins an epoch accordingly. If the server has no
+// valid marker, readOrMark writes one, if access allows that, and reads again: the write of another process
+// may have won, so only what was read counts.
+func (f *Failover) readOrMark(ctx context.Context, access markerAccess) error {
+	const maxReads = 3
+	for range maxReads {
+		result := f.read(ctx)
+		if result.err != nil {
+			return result.err
 		}
-		seen := r.seen
-		m, stored := markerFor(seen)
-		f.endOtherEpoch(m)
+		wanted, stored := markerFor(result.seen)
+		f.endOtherEpoch(wanted)
 		if stored {
-			f.confirm(m, m.age(seen.Now), r.trust)
-		}
-		if stored || !write {
+			f.confirm(wanted, wanted.age(result.seen.Now), result.trust)
 			return nil
 		}
-		if err := withCheckTimeout(ctx, func(ctx context.Context) error { return f.primary.Mark(ctx, seen, m.String()) }); err != nil {
+		if access == readOnly {
+			return nil
+		}
+		mark := func(ctx context.Context) error { return f.primary.Mark(ctx, result.seen, wanted.String()) }
+		if err := withCheckTimeout(ctx, mark); err != nil {
 			return err
 		}
 	}
@@ -266,16 +292,16 @@ func withCheckTimeout(ctx context.Context, request func(context.Context) error) 
 	return err
 }
 
-// endOtherEpoch ends the current epoch, unless m continues it in time.
+// endOtherEpoch ends the current epoch, and so its holds, if the marker m that a check has found shows another
+// server or another epoch, or if the check has come too late.
 func (f *Failover) endOtherEpoch(m marker) {
-	switch ep := f.current.Load(); {
-	case ep == nil:
+	ep := f.current.Load()
+	if ep == nil {
+		return
+	}
+	switch {
 	case ep.marker.server != m.server:
-		left := make(chan struct{})
-		ep.leaving.Store(&left)
-		f.end(ep, errOtherServer)
-		f.primary.LeaveOthers(m.server)
-		close(left)
+		f.moveToServer(ep, m.server)
 	case ep.marker.epoch != m.epoch:
 		f.end(ep, errOtherMarker)
 	default:
@@ -283,31 +309,44 @@ func (f *Failover) endOtherEpoch(m marker) {
 	}
 }
 
-// confirm records a successful check. The current epoch is that of m, or there is none.
-//
-// A new epoch becomes the current one before LeaveOthers, and admits acquires only afterwards. So a connection to
-// another server is either left, or ends the epoch.
+// moveToServer ends ep, and gives up the connections to all servers but the given one. The releases of the lost
+// holds wait until then, so that they reach the new primary.
+func (f *Failover) moveToServer(ep *epoch, server string) {
+	left := make(chan struct{})
+	ep.leaving.Store(&left)
+	f.end(ep, errOtherServer)
+	f.primary.LeaveOthers(server)
+	close(left)
+}
+
+// confirm records that a check has found the valid marker m, which has the given age. It extends the current
+// epoch to the deadlines in t, or begins an epoch if there is none. The caller has ended any epoch of another marker.
 func (f *Failover) confirm(m marker, age time.Duration, t *trust) {
 	f.mu.Lock()
-	ep := f.current.Load()
-	if ep != nil {
+	if ep := f.current.Load(); ep != nil {
 		ep.trust.Store(t)
 		ep.expiry.Reset(time.Until(t.expires.Time()))
 		f.mu.Unlock()
 		return
 	}
-	ep = &epoch{failover: f, marker: m, opens: time.Now().Add(f.pause - age)}
+	ep := f.newEpoch(m, age, t)
+	f.current.Store(ep)
+	previous := f.latest.Swap(ep)
+	f.mu.Unlock()
+
+	// The new epoch is the current one before LeaveOthers, and admits acquires only afterwards. So a connection to
+	// another server is either left here, or ends the epoch in Connected.
+	f.primary.LeaveOthers(m.server)
+	ep.markReady(previous)
+}
+
+// newEpoch returns an epoch whose grants begin when its marker is as old as the pause, and which ends by itself
+// unless a later check extends it. The caller holds f.mu.
+func (f *Failover) newEpoch(m marker, age time.Duration, t *trust) *epoch {
+	ep := &epoch{failover: f, marker: m, opens: time.Now().Add(f.pause - age)}
 	ep.trust.Store(t)
 	ep.expiry = time.AfterFunc(time.Until(t.expires.Time()), func() { f.endIfExpired(ep) })
-	f.current.Store(ep)
-	before := f.latest.Swap(ep)
-	f.mu.Unlock()
-	f.primary.LeaveOthers(m.server)
-	ep.soleSince = time.Now()
-	if before != nil && before.marker == m && !before.mixed.Load() {
-		ep.soleSince = before.soleSince
-	}
-	ep.ready.Store(true)
+	return ep
 }
 
 func (f *Failover) endIfExpired(ep *epoch) {
@@ -316,7 +355,8 @@ func (f *Failover) endIfExpired(ep *epoch) {
 	}
 }
 
-// end ends an epoch and its holds. A hold that begins at the same time finds the cause; see hold.start.
+// end ends an epoch, unless it has ended already, and makes all of its holds lost. A hold that begins at the same
+// time may be missed here, but then finds ep.cause by itself in hold.start.
 func (f *Failover) end(ep *epoch, cause error) {
 	f.mu.Lock()
 	if ep.cause.CompareAndSwap(nil, &cause) {
@@ -332,7 +372,7 @@ func (f *Failover) end(ep *epoch, cause error) {
 	}
 }
 
-// wakeAcquires needs f.mu.
+// wakeAcquires wakes the acquires that wait for a check. The caller holds f.mu.
 func (f *Failover) wakeAcquires() {
 	close(f.checked)
 	f.checked = make(chan struct{})

@@ -42,7 +42,7 @@ func (p *fakePrimary) moveTo(server string, e *Engine) {
 func (p *fakePrimary) failReads(err error) { p.with(func() { p.err = err }) }
 
 func checkNow(t *testing.T, e *Engine) error {
-	return e.cfg.Failover.check(t.Context(), true)
+	return e.cfg.Failover.check(t.Context(), mayMark)
 }
 
 func wantError(t *testing.T, what string, got, want error) {

@@ -22,8 +22,9 @@ type reading struct {
 	err   error
 }
 
-// read returns the first result of up to two connections. The second begins after half of the timeout, so that
-// one connection that hangs does not use up the trust.
+// read reads the server's identity and marker over a new connection. All holds end if no read succeeds in time,
+// so one connection that hangs must not decide: after half of the timeout a second read begins beside the first
+// (a hedged request).
 func (f *Failover) read(ctx context.Context) reading {
 	var reads sync.WaitGroup
 	defer reads.Wait()
@@ -36,7 +37,8 @@ func (f *Failover) read(ctx context.Context) reading {
 		return r
 	case <-time.After(checkTimeout / 2):
 		reads.Go(func() {
-			if r := f.readOnce(ctx); r.err == nil { // The first may only be slow.
+			// An error of the second read is dropped, because the first may only be slow and still succeed.
+			if r := f.readOnce(ctx); r.err == nil {
 				results <- r
 			}
 		})

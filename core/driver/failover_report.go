@@ -19,18 +19,19 @@ func (f *Failover) Check(ctx context.Context, r *core.Report) (paused bool, err 
 	if f == nil {
 		return false, nil
 	}
-	if err := f.check(ctx, false); err != nil {
+	if err := f.check(ctx, readOnly); err != nil {
 		return false, err
 	}
 	ep := f.current.Load()
-	if ep == nil {
+	if ep == nil { // The server has no valid marker yet. The first acquire writes one, which begins the pause.
 		if r.Facts == nil {
 			r.Facts = make(map[string]string)
 		}
 		r.Facts["grants"] = fmt.Sprintf("begin %v after the first acquire on this server", f.pause)
 		return true, nil
 	}
-	if paused = time.Now().Before(ep.opens); paused {
+	paused = time.Now().Before(ep.opens)
+	if paused {
 		r.Warnf("%v", pauseError(ep.opens))
 	}
 	return paused, nil

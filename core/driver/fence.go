@@ -71,6 +71,8 @@ func Fence(tx FenceTx, h core.Handle, resource string) error {
 	return OpError("fence", h.Name(), err)
 }
 
+// raiseFences stores the token of each lock of h in that lock's row. It fails if a row has a greater token, or
+// if the hold has ended.
 func raiseFences(tx FenceTx, h core.Handle, resource string) error {
 	rows, err := sortedFenceRows(h, resource)
 	if err != nil {
@@ -91,6 +93,7 @@ func raiseFences(tx FenceTx, h core.Handle, resource string) error {
 			return refusedByFence(row, stored)
 		}
 	}
+	// The greater token of a later holder may have been pruned, so ask the handle again while the rows are locked.
 	if ended := h.Err(); ended != nil {
 		return withoutOp(ended)
 	}
@@ -137,7 +140,8 @@ func sortedFenceRows(h core.Handle, resource string) ([]FenceRow, error) {
 // fenceRows returns a row for each lock of h. The token is that of the outermost wrapper, which
 // may add an offset after a change of backend.
 func fenceRows(h core.Handle, resource string) ([]FenceRow, error) {
-	for inner := h; ; {
+	inner := h
+	for {
 		switch found := inner.(type) {
 		case *handle:
 			token := h.Token()
@@ -170,6 +174,7 @@ func memberFenceRows(members []core.Handle, resource string) (all []FenceRow, er
 	return all, nil
 }
 
+// newFenceRow returns the row for a hold of m with that token, or an error if such a hold cannot be fenced.
 func newFenceRow(m *lockMode, token uint64, resource string) (FenceRow, error) {
 	switch {
 	case m.kind == core.KindSemaphore, m.shared:
@@ -177,7 +182,8 @@ func newFenceRow(m *lockMode, token uint64, resource string) (FenceRow, error) {
 	case token == 0:
 		return FenceRow{}, errclass.Invalid("the hold has no fencing token; on PostgreSQL let the role use the token sequence, and on files lock a name instead of a path")
 	}
-	// A lock and a writer share the row, because some key schemes of PostgreSQL make them one object.
+	// The ID says "lock" for the writer of a reader-writer lock too. The two share the row, because some key
+	// schemes of PostgreSQL make them one object.
 	id := sha256.Sum256(fmt.Appendf(nil, "lock %d %s%s", len(m.name), m.name, resource))
 	return FenceRow{
 		ID:       hex.EncodeToString(id[:]),

@@ -35,6 +35,12 @@ type FenceUse struct {
 	Now     int64 // the database's Unix time, in seconds
 }
 
+// markTime returns the Unix time of the row's mark. marked is false if the row has none, or was fenced since.
+func (u FenceUse) markTime() (seconds int64, marked bool) {
+	marked = u.Commits >= minFenceMark && u.Commits%fenceMarkUnit == 0
+	return u.Commits / fenceMarkUnit, marked
+}
+
 // A FenceTable is the table of [Fence], as [PruneFences] needs it.
 type FenceTable struct {
 	// Page returns some hundreds of the rows after an ID, in order. It locks none.
@@ -58,7 +64,8 @@ func PruneFences(table FenceTable, olderThan time.Duration) (removed int, err er
 	if olderThan < minFenceAge {
 		return 0, OpError("prune fences", "", errclass.Invalid("the age is %v; it must be at least %v", olderThan, minFenceAge))
 	}
-	for after := ""; ; {
+	after := ""
+	for {
 		page, err := table.Page(after)
 		if err != nil || len(page) == 0 {
 			return removed, OpError("prune fences", "", err)
@@ -72,20 +79,23 @@ func PruneFences(table FenceTable, olderThan time.Duration) (removed int, err er
 	}
 }
 
-// pruneFencePage sends one statement for each row. A statement for several rows would keep them locked while it
-// waits for one open transaction, and so block the fences of unrelated locks.
+// pruneFencePage marks the rows that have been used since their last mark with the present time, and deletes those
+// whose mark is older than olderThan. The mark is stored in the column commits; see [PruneFences].
+//
+// It sends one statement for each row. A statement for several rows would keep them locked while it waits for one
+// open transaction, and so block the fences of unrelated locks.
 func pruneFencePage(table FenceTable, page []FenceUse, olderThan time.Duration) (removed int, _ error) {
 	for _, row := range page {
 		if _, err := hex.DecodeString(row.ID); err != nil { // The row is not ours, and its ID must not become SQL.
 			continue
 		}
-		marked := row.Commits >= minFenceMark && row.Commits%fenceMarkUnit == 0
+		markedAt, marked := row.markTime()
 		var deleted int64
 		var err error
 		switch {
 		case !marked:
 			_, err = table.Exec(fmt.Sprintf(fenceMarkSQL, row.Now*fenceMarkUnit, row.Commits, row.ID))
-		case row.Now-row.Commits/fenceMarkUnit > int64(olderThan/time.Second):
+		case row.Now-markedAt > int64(olderThan/time.Second):
 			deleted, err = table.Exec(fmt.Sprintf(fenceDeleteSQL, row.Commits, row.ID))
 		}
 		if err != nil {

@@ -45,7 +45,7 @@ func (f *following) check(ctx context.Context) time.Duration {
 	defer cancel()
 	moved, err := f.engine.cfg.Follower.Follow(ctx)
 	if core.Explain(err).Class == core.Denied {
-		return withJitter(deniedInterval)
+		return withJitter(deniedInterval) // More refused logins could lock the account.
 	}
 	if err != nil {
 		f.backoff = min(max(2*f.backoff, followInterval), maxFollowInterval)
@@ -53,7 +53,7 @@ func (f *following) check(ctx context.Context) time.Duration {
 	}
 	f.backoff = 0
 	if moved && f.engine.leases != nil {
-		f.engine.leases.RenewNow()
+		f.engine.leases.RenewNow() // So holders soon learn whether the new server knows their leases.
 	}
 	return withJitter(followInterval)
 }

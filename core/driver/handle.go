@@ -21,7 +21,7 @@ func (hd *handle) Err() error    { return hd.hold.Err() }
 
 func (hd *handle) Done() <-chan struct{} {
 	done := hd.hold.Done()
-	runtime.KeepAlive(hd) // until its cleanup would find the channel; see hold.isKept
+	runtime.KeepAlive(hd) // until its cleanup would find the channel; see hold.outlastsHandle
 	return done
 }
 
@@ -65,11 +65,12 @@ func (hd *handle) WriteWord(ctx context.Context, text string) error {
 	return OpError("write value", hd.Name(), err)
 }
 
+// writeValue stores text as the value of the lock. It retries transient errors until ctx or the hold ends.
 func (hd *handle) writeValue(ctx context.Context, text string) error {
-	claim, ok := hd.hold.claim.(WordedClaim)
+	claim, storesValues := hd.hold.claim.(WordedClaim)
 	e := hd.hold.mode.engine
 	switch {
-	case hd.hold.mode.kind != core.KindLock || !ok:
+	case hd.hold.mode.kind != core.KindLock || !storesValues:
 		return errNoValue
 	case len(text) > core.MaxValue:
 		return errclass.Invalid("the value has %d bytes; at most %d are allowed", len(text), core.MaxValue)
@@ -84,16 +85,17 @@ func (hd *handle) writeValue(ctx context.Context, text string) error {
 		return err
 	}
 	defer e.work.Done()
-	writing, stop := core.WithHandle(ctx, hd)
+
+	writing, stop := core.WithHandle(ctx, hd) // It ends with the hold.
 	defer stop()
 	err := hd.hold.write(writing, func() error { return claim.WriteWord(writing, text) })
 	if errors.Is(err, core.ErrLost) {
-		hd.hold.lose(err) // Unless it was released meanwhile.
+		hd.hold.lose(err) // This does nothing if the hold was released meanwhile.
 	}
 	if err != nil && hd.Err() != nil {
-		return hd.endCause()
+		return hd.endCause() // The end of the hold says more than the cancellation that it has caused.
 	}
-	return e.acquireError(ctx, err, nil)
+	return e.callError(ctx, err)
 }
 
 // Export implements core.Exporter.
@@ -103,8 +105,8 @@ func (hd *handle) Export(ctx context.Context) (string, error) {
 	return text, OpError("export", hd.Name(), err)
 }
 
-// export renews the claim once more, so that the transfer has a whole lease, and then ends the
-// hold. A failure before that leaves the hold as it was.
+// export ends the hold in this process, and returns the text by which another process can take it over. It first
+// renews the claim, so that the transfer has a whole lease. If the renewal fails, the hold goes on unless it is lost.
 func (hd *handle) export(ctx context.Context) (string, error) {
 	h := hd.hold
 	e := h.mode.engine
@@ -121,7 +123,9 @@ func (hd *handle) export(ctx context.Context) (string, error) {
 		return "", err
 	}
 	defer e.work.Done()
-	err := e.renewOnce(ctx, claim, h.mode.leaseTerms().Duration/2)
+
+	timeout := h.mode.leaseTerms().Duration / 2
+	err := e.renewOnce(ctx, claim, timeout)
 	if errors.Is(err, core.ErrLost) {
 		h.lose(err)
 	}
@@ -129,26 +133,27 @@ func (hd *handle) export(ctx context.Context) (string, error) {
 		return "", hd.endCause()
 	}
 	if err != nil {
-		return "", e.acquireError(ctx, err, nil)
+		return "", e.callError(ctx, err)
 	}
 	return hd.leaveToExpire(ctx, claim)
 }
 
-// leaveToExpire ends the hold in this process without a release, and returns the text for an import.
+// leaveToExpire ends the hold in this process, but sends no release: the backend keeps the claim until its lease
+// expires or another process imports it. leaveToExpire returns the text for that import.
 func (hd *handle) leaveToExpire(ctx context.Context, claim PortableClaim) (string, error) {
-	defer runtime.KeepAlive(hd)
+	defer runtime.KeepAlive(hd) // Otherwise its cleanup could release the claim during the call.
 	h := hd.hold
 	e := h.mode.engine
-	entry, first := h.end(errExported, true)
+	leaseEntry, first := h.markReleased(errExported)
 	if !first {
 		return "", hd.endCause()
 	}
 	h.gc.cleanup.Stop()
-	e.leases.Remove(entry)
+	e.leases.Remove(leaseEntry)
 	text := h.mode.encodeExport(claim.Export(), h.epoch)
 	h.leaveQueue()
 	e.unregister(h)
-	_ = h.finishRelease(nil)
+	_ = h.finishRelease(nil) // A later Release returns nil.
 	if e.cfg.Observer != nil {
 		h.mode.observe(ctx, h.event(core.EventReleased))
 	}

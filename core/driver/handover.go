@@ -52,6 +52,14 @@ type chain struct {
 	count int
 }
 
+// extended returns the chain with one more hand-over.
+func (c chain) extended() chain { return chain{began: c.began, count: c.count + 1} }
+
+// mustEnd reports whether the chain is so long that other processes must get a chance; see [Chained].
+func (c chain) mustEnd(now time.Time) bool {
+	return c.count >= chainCount && now.Sub(c.began) >= chainTime
+}
+
 // A chainLink is what a release passes to the next waiter.
 type chainLink struct {
 	chain
@@ -60,36 +68,45 @@ type chainLink struct {
 	epoch *epoch       // in which the claim was requested
 }
 
-// releaseOrHandOver is the first release of the claim, whose lease is entry, and returns its result.
-// If the backend can claim the object for the next waiter in the same step, that waiter gets the new
-// claim. If the waiter has left by then, the new claim is released.
-func (h *hold) releaseOrHandOver(ctx context.Context, entry *lease.Entry) error {
-	e := h.mode.engine
-	turn, next := h.nextWaiter()
-	if next == nil {
-		e.stopRenewal(entry)
+// releaseOrHandOver makes the first attempt to release the claim, and returns its result. If a goroutine of this
+// provider waits for the object, and the backend can claim the object in the same step, that waiter gets the
+// new claim. leaseEntry is the hold's lease, or nil.
+func (h *hold) releaseOrHandOver(ctx context.Context, leaseEntry *lease.Entry) error {
+	turn, waiter := h.nextWaiter()
+	if waiter == nil {
+		h.mode.engine.stopRenewal(leaseEntry)
 		return h.claim.Release(ctx)
 	}
-	link, err := h.releaseFor(ctx, entry, next.Waiter().(Claimer))
-	switch {
-	case link == nil:
-	case turn.HandOffTo(next, link):
-		h.mu.Lock()
-		h.turn = nil
-		h.mu.Unlock()
-	case link.claim != nil:
-		e.stopRenewal(link.lease)
-		if !claimEnded(link.claim.Release(ctx)) {
-			failed := h.mode.event(core.EventGiveBackFailed)
-			e.work.Go(func() { e.retryRelease(link.claim.Release, failed) })
-		}
+	link, err := h.releaseFor(ctx, leaseEntry, waiter.Waiter().(Claimer))
+	if link == nil { // There is nothing to hand over, so the waiter will make its own request.
+		return err
 	}
+	if !turn.HandOffTo(waiter, link) { // The waiter has given up meanwhile.
+		h.releaseUnwanted(ctx, link)
+		return err
+	}
+	h.mu.Lock()
+	h.turn = nil // HandOffTo has ended this turn in the local queue.
+	h.mu.Unlock()
 	return err
+}
+
+// releaseUnwanted releases the claim, if any, that was made for a waiter who has left.
+func (h *hold) releaseUnwanted(ctx context.Context, link *chainLink) {
+	if link.claim == nil {
+		return
+	}
+	e := h.mode.engine
+	e.stopRenewal(link.lease)
+	if err := link.claim.Release(ctx); !claimEnded(err) {
+		failed := h.mode.event(core.EventGiveBackFailed)
+		e.work.Go(func() { e.retryRelease(link.claim.Release, failed) })
+	}
 }
 
 // nextWaiter returns the turn of the hold and the waiter to which it may be handed over, or nil.
 func (h *hold) nextWaiter() (turn, next *queue.Turn) {
-	if _, chained := h.claim.(Chained); !chained && h.mode.engine.cfg.LocalHandoff.Count == 0 {
+	if _, chained := h.claim.(Chained); !chained && !h.mode.engine.cfg.LocalHandoff.enabled() {
 		return nil, nil
 	}
 	h.mu.Lock()
@@ -101,39 +118,62 @@ func (h *hold) nextWaiter() (turn, next *queue.Turn) {
 	return turn, turn.Successor()
 }
 
-// releaseFor releases the claim, and returns what to pass to the waiter with the claimer next, or nil.
-func (h *hold) releaseFor(ctx context.Context, entry *lease.Entry, next Claimer) (*chainLink, error) {
+// releaseFor gives up the claim in favor of a waiter of this provider, whose claimer is next. It returns what to
+// pass to that waiter, or nil, and the error of the release. Both may be set.
+func (h *hold) releaseFor(ctx context.Context, leaseEntry *lease.Entry, next Claimer) (*chainLink, error) {
 	e := h.mode.engine
-	now, local := e.clock.Now(), e.cfg.LocalHandoff
-	link := &chainLink{chain: chain{began: now}, epoch: h.epoch}
-	if h.link != nil {
-		link.chain = h.link.chain
-	} else if local.Count > 0 {
-		link.began = *h.began
-	}
-	count, age := link.count, now.Sub(link.began)
-	link.count++
+	now := e.clock.Now()
+	soFar := h.chainSoFar(now)
+	link := &chainLink{chain: soFar.extended(), epoch: h.epoch}
 
-	if successive, ok := h.claim.(Successive); ok && count < local.Count && age < local.For {
-		if link.claim, ok = successive.Succeed(); ok {
-			link.lease = entry
-			return link, nil
-		}
+	// The cheapest way needs no request, and the lease goes on.
+	if claim, ok := h.succeedLocally(soFar, now); ok {
+		link.claim = claim
+		link.lease = leaseEntry
+		return link, nil
 	}
-	e.stopRenewal(entry)
+
+	e.stopRenewal(leaseEntry)
 	chained, ok := h.claim.(Chained)
-	if !ok {
+	if !ok { // The backend cannot release and claim in one request.
 		return nil, h.claim.Release(ctx)
 	}
-	if count >= chainCount && age >= chainTime {
-		if err := h.claim.Release(ctx); err != nil {
-			return nil, err
-		}
-		return new(chainLink), nil
+	if soFar.mustEnd(now) {
+		return h.endChain(ctx)
 	}
-	var err error
-	if link.claim, err = chained.ReleaseAndClaim(ctx, next); link.claim == nil {
+	claim, err := chained.ReleaseAndClaim(ctx, next)
+	if claim == nil {
 		return nil, err
 	}
+	link.claim = claim
 	return link, err
+}
+
+// chainSoFar returns the hand-overs that have led to this hold. If there were none, it returns a new chain.
+func (h *hold) chainSoFar(now time.Time) chain {
+	switch {
+	case h.link != nil:
+		return h.link.chain
+	case h.mode.engine.cfg.LocalHandoff.enabled():
+		return chain{began: *h.began} // Handoff.For counts from the server's grant.
+	}
+	return chain{began: now}
+}
+
+// succeedLocally replaces a [Successive] claim by its successor, if Config.LocalHandoff allows one more.
+func (h *hold) succeedLocally(soFar chain, now time.Time) (_ Claim, ok bool) {
+	limit := h.mode.engine.cfg.LocalHandoff
+	successive, ok := h.claim.(Successive)
+	if !ok || soFar.count >= limit.Count || now.Sub(soFar.began) >= limit.For {
+		return nil, false
+	}
+	return successive.Succeed()
+}
+
+// endChain makes a plain release, and returns the link without a claim that tells the next waiter to pause.
+func (h *hold) endChain(ctx context.Context) (*chainLink, error) {
+	if err := h.claim.Release(ctx); err != nil {
+		return nil, err
+	}
+	return new(chainLink), nil
 }

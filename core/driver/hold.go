@@ -43,46 +43,77 @@ type hold struct {
 	writes chan struct{} // made by the first WriteWord; full while one is in flight
 }
 
-// start begins the hold of a claim, or releases the claim if it cannot.
+// start begins the hold of h.claim. If the engine is closed or the claim has ended already, start returns an
+// error, and the claim is released in the background.
 func (h *hold) start() error {
-	e, claim := h.mode.engine, h.claim
-	at := h.entry.at
-	if observed := e.cfg.Observer != nil || e.cfg.LocalHandoff.Count > 0; observed || h.wait.cause != nil {
-		now := e.clock.Now()
-		at = now.Sub(e.start)
-		if observed {
-			h.began = new(now)
-		}
-	}
-	if !e.register(h, at) {
-		e.work.Go(func() { e.retryRelease(claim.Release, h.event(core.EventGiveBackFailed)) })
+	began := h.recordStartTime()
+	if !h.mode.engine.register(h, began) {
+		h.releaseInBackground()
 		h.leaveQueue()
 		return core.ErrClosed
 	}
-	if h.link != nil && h.link.lease != nil {
-		h.setLease(e.leases.Inherit(h, h.link.lease))
-		h.link.lease = nil // It would keep all earlier holds of the chain in memory.
-	} else if leased, ok := claim.(Leased); ok && e.leases != nil {
-		from, term := leased.Lease()
-		h.setLease(e.leases.AddWith(h.mode.leaseTerms(), h, from, term))
-	}
-	if watched, ok := claim.(Watched); ok {
+	h.startRenewal()
+	if watched, ok := h.claim.(Watched); ok {
 		watched.Watch(h.lose)
 	}
+	// A failover ends the holds that are registered. One that came during the acquire has missed this hold.
 	if cause := h.epoch.err(); cause != nil {
 		h.lose(cause)
 	}
-	h.mu.Lock()
-	err := h.state.err // The scheduler has just checked the deadline.
-	h.state.started = err == nil
-	h.mu.Unlock()
-	if errors.Is(err, core.ErrClosed) {
-		return core.ErrClosed
-	} else if err != nil {
-		// The lease or the epoch had ended when the grant arrived. lose releases the claim.
-		return fmt.Errorf("%w: %w: %s", core.ErrUnavailable, errTooLate, errors.Unwrap(err).Error())
+	return h.confirmStart()
+}
+
+// recordStartTime returns when the hold began, since Engine.start, and sets h.began if somebody needs it.
+func (h *hold) recordStartTime() time.Duration {
+	e := h.mode.engine
+	needsExactTime := e.cfg.Observer != nil || e.cfg.LocalHandoff.enabled()
+	if !needsExactTime && h.wait.cause == nil {
+		return h.entry.at // The acquire has not had to wait, so its start is close enough, and saves a read of the clock.
 	}
-	return nil
+	now := e.clock.Now()
+	if needsExactTime {
+		h.began = new(now)
+	}
+	return now.Sub(e.start)
+}
+
+// startRenewal gives the lease of the claim, if it has one, to the scheduler. If the lease has expired already,
+// the hold is lost before startRenewal returns.
+func (h *hold) startRenewal() {
+	leases := h.mode.engine.leases
+	if h.link != nil && h.link.lease != nil { // A local hand-off continues the lease of the previous holder.
+		h.setLease(leases.Inherit(h, h.link.lease))
+		h.link.lease = nil // It would keep all earlier holds of the chain in memory.
+		return
+	}
+	if leased, ok := h.claim.(Leased); ok && leases != nil {
+		from, term := leased.Lease()
+		h.setLease(leases.AddWith(h.mode.leaseTerms(), h, from, term))
+	}
+}
+
+// confirmStart marks the acquire as successful, or returns its error if the hold was lost while it was being set
+// up. The loss has then begun the release of the claim.
+func (h *hold) confirmStart() error {
+	h.mu.Lock()
+	loss := h.state.err // The scheduler has just checked the deadline, so the clock need not be read.
+	h.state.started = loss == nil
+	h.mu.Unlock()
+	switch {
+	case loss == nil:
+		return nil
+	case errors.Is(loss, core.ErrClosed):
+		return core.ErrClosed
+	}
+	// The lease or the epoch had ended when the grant arrived. Only the text of the loss is kept, so that the
+	// error does not match core.ErrLost.
+	return fmt.Errorf("%w: %w: %s", core.ErrUnavailable, errTooLate, errors.Unwrap(loss).Error())
+}
+
+// releaseInBackground releases the claim, with retries, in a goroutine for which Close waits.
+func (h *hold) releaseInBackground() {
+	e := h.mode.engine
+	e.work.Go(func() { e.retryRelease(h.claim.Release, h.event(core.EventGiveBackFailed)) })
 }
 
 // errTooLate means that a claim had expired by the time its grant arrived.
@@ -115,15 +146,16 @@ func (h *hold) Err() error {
 	return nil
 }
 
-// localErr returns why the hold has ended, or nil, as far as the process knows
-// without asking the claim. It checks the clock and does not rely on the timer
-// of the deadline, so it is right at once after a pause of the process.
+// localErr returns why the hold has ended, or nil, without asking the backend. If a failover has ended the hold's
+// epoch, or its lease has run out, localErr first marks the hold as lost. It reads the clock and relies on no
+// timer, so it is right at once after a pause of the process.
 func (h *hold) localErr() error {
 	if cause := h.epoch.err(); cause != nil {
 		h.lose(cause)
 	}
 	h.mu.Lock()
-	err, entry := h.state.err, h.lease
+	err := h.state.err
+	entry := h.lease
 	h.mu.Unlock()
 	if err != nil || entry == nil {
 		return err
@@ -135,7 +167,7 @@ func (h *hold) localErr() error {
 	h.lose(leases.Cause(entry))
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.state.err
+	return h.state.err // This loss, unless another goroutine has ended the hold first.
 }
 
 // Done implements part of core.Handle.
@@ -145,25 +177,38 @@ func (h *hold) Done() <-chan struct{} {
 	return h.state.doneChannel()
 }
 
-// end ends the hold, once. It reports whether this call did so, and returns the
-// lease to remove.
-func (h *hold) end(err error, releasing bool) (*lease.Entry, bool) {
+// markReleased ends the hold on behalf of its owner, unless it has ended. first reports whether this call ended
+// it. The caller must then stop the renewal of leaseEntry, which may be nil.
+func (h *hold) markReleased(err error) (leaseEntry *lease.Entry, first bool) {
+	const released = true
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.lease, h.state.end(err, releasing)
+	return h.lease, h.state.end(err, released)
+}
+
+// markLost is like markReleased, for a hold that ends against its owner's will.
+func (h *hold) markLost(cause error) (leaseEntry *lease.Entry, first bool) {
+	const released = false
+	err := &core.Error{Op: "hold", Name: h.mode.name, Err: cause}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.lease, h.state.end(err, released)
 }
 
 // Lost implements lease.Holder.
 func (h *hold) Lost(cause error) { h.lose(cause) }
 
-// Renewed implements lease.Holder.
+// Renewed implements lease.Holder. It reports an attempt to renew the lease to the observer. Without an observer it
+// logs only errors that somebody must fix, because an outage usually passes before the lease ends.
 func (h *hold) Renewed(late time.Duration, err error) {
 	e := h.mode.engine
 	if overdue, ok := errors.AsType[lease.OverdueError](err); ok {
-		e.recordReply(context.Background(), e.elapsed()-overdue.Waited, err)
+		// The request is still in flight, so nothing else has counted it as unanswered yet.
+		sent := e.elapsed() - overdue.Waited
+		e.recordReply(context.Background(), sent, err)
 	}
 	if e.cfg.Observer == nil {
-		if core.IsMistake(err) { // An outage usually passes before the lease ends.
+		if core.IsMistake(err) {
 			e.log.Problem(context.Background(), slog.LevelWarn, "the backend refuses renewals, so locks will be lost", "", "err", err)
 		}
 		return
@@ -171,41 +216,54 @@ func (h *hold) Renewed(late time.Duration, err error) {
 	ev := h.event(core.EventRenewed)
 	ev.Duration = late
 	if err != nil {
-		ev.Type, ev.Err = core.EventRenewFailed, blameStarvation(err)
+		ev.Type = core.EventRenewFailed
+		ev.Err = blameStarvation(err)
 	}
 	h.mode.observe(context.Background(), ev)
 }
 
-// lose ends the hold because the backend no longer guarantees it. The observer gets an event
-// only if the acquire had succeeded.
+// lose ends the hold because the backend no longer guarantees it, unless it has ended already. The report of the
+// loss follows in the background, and so does a release, because the server may still have the claim.
 func (h *hold) lose(cause error) {
 	if !errors.Is(cause, core.ErrLost) {
 		cause = fmt.Errorf("%w: %w", core.ErrLost, blameStarvation(cause))
 	}
 	e := h.mode.engine
-	entry, first := h.end(&core.Error{Op: "hold", Name: h.mode.name, Err: cause}, false)
+	leaseEntry, first := h.markLost(cause)
 	if !first {
 		return
 	}
-	e.stopRenewal(entry)
+	e.stopRenewal(leaseEntry)
+
 	h.mu.Lock()
-	started := h.state.started // This cannot change any more.
-	unseen := h.state.unwatched && !errors.Is(cause, core.ErrClosed)
+	acquired := h.state.started // If not, the acquire fails, and reports the loss itself.
+	unwatched := h.state.unwatched
 	h.mu.Unlock()
 	e.work.Go(func() {
-		if started {
-			ev := h.event(core.EventLost)
-			ev.Err = cause
-			h.mode.observe(context.Background(), ev)
+		if acquired {
+			h.observeLoss(cause)
 		}
-		if unseen {
-			e.log.Problem(context.Background(), slog.LevelError, "a lock that the program keeps was lost", h.mode.name, "err", cause)
+		if unwatched {
+			h.logLoss(cause)
 		}
-		h.epoch.awaitLeaving()
+		h.epoch.awaitLeaving() // After a failover, the release must go to the new primary.
 		e.retryRelease(h.claim.Release, h.event(core.EventGiveBackFailed))
 	})
 	h.leaveQueue()
 	e.unregister(h)
+}
+
+func (h *hold) observeLoss(cause error) {
+	ev := h.event(core.EventLost)
+	ev.Err = cause
+	h.mode.observe(context.Background(), ev)
+}
+
+// logLoss logs a loss of which the program may never learn otherwise, unless the program has caused it by Close.
+func (h *hold) logLoss(cause error) {
+	if !errors.Is(cause, core.ErrClosed) {
+		h.mode.engine.log.Problem(context.Background(), slog.LevelError, "a lock that the program keeps was lost", h.mode.name, "err", cause)
+	}
 }
 
 // leaveQueue ends the turn in the local queue. It is called once, by whoever has ended the hold.
@@ -251,50 +309,61 @@ func (h *hold) Server() any {
 // release ends the hold and releases the claim. The first call does the work; later calls wait
 // for its result, or for the end of their own context.
 func (h *hold) release(ctx context.Context) error {
-	_ = h.localErr() // A deadline that has passed is a loss, even if nobody has noticed it yet.
-	entry, first := h.end(core.ErrReleased, true)
+	_ = h.localErr() // This marks the hold as lost if its lease has run out unnoticed.
+	leaseEntry, first := h.markReleased(core.ErrReleased)
 	if !first {
 		return h.awaitRelease(ctx)
 	}
-	h.gc.cleanup.Stop() // None is added to a hold that has ended.
-	err := h.finishRelease(h.releaseClaim(ctx, entry))
+	h.gc.cleanup.Stop() // This needs no mutex, because a hold that has ended gets no new cleanup.
+	err := h.finishRelease(h.releaseClaim(ctx, leaseEntry))
 	if h.mode.engine.cfg.Observer != nil {
-		ev := h.event(core.EventReleased)
-		if errors.Is(err, core.ErrLost) {
-			ev.Type = core.EventLost // Only the release detected the loss.
-		}
-		ev.Err = err
-		h.mode.observe(ctx, ev)
+		h.observeRelease(ctx, err)
 	}
 	return err
 }
 
-// releaseClaim releases the claim. Renewals stop first, so that none is sent for a hold that
-// has ended. If the backend does not confirm, the release is retried in the background: a
-// claim is never simply forgotten.
-func (h *hold) releaseClaim(ctx context.Context, entry *lease.Entry) error {
+// observeRelease reports the result of a release to the observer.
+func (h *hold) observeRelease(ctx context.Context, err error) {
+	ev := h.event(core.EventReleased)
+	if errors.Is(err, core.ErrLost) {
+		ev.Type = core.EventLost // Only the release detected the loss.
+	}
+	ev.Err = err
+	h.mode.observe(ctx, ev)
+}
+
+// releaseClaim releases the claim of a hold that has just ended, and admits the next local waiter. The renewals of
+// leaseEntry, which may be nil, stop first, so that none is sent for a hold that has ended. If the backend does not
+// confirm, the release is retried in the background: a claim is never simply forgotten.
+func (h *hold) releaseClaim(ctx context.Context, leaseEntry *lease.Entry) error {
 	e := h.mode.engine
 	if ctx.Err() != nil {
 		ctx = context.WithoutCancel(ctx) // A deferred release must still happen.
 	}
 	limited, stop := e.releaseContext(ctx)
-	err := h.releaseOrHandOver(limited, entry)
+	err := h.releaseOrHandOver(limited, leaseEntry)
 	stop()
-	if err == nil && e.stall.active.Load() { // The retries below record a failure.
-		e.recordReply(ctx, 0, nil)
-	}
-	if !claimEnded(err) {
-		e.work.Go(func() { e.retryRelease(h.claim.Release, h.event(core.EventGiveBackFailed)) })
-		if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-			err = fmt.Errorf("%w: no reply within %v: %w", core.ErrUnavailable, e.releaseTimeout().Round(time.Millisecond), err)
-		}
-		err = blameStarvation(err)
-		if entry != nil {
-			err = leasedReleaseError{cause: err, mode: h.mode}
-		}
+	if err == nil {
+		e.endStall()
+	} else if !claimEnded(err) {
+		h.releaseInBackground()
+		err = h.unconfirmedReleaseError(ctx, err, leaseEntry)
 	}
 	h.leaveQueue()
 	e.unregister(h)
+	return err
+}
+
+// unconfirmedReleaseError returns the error for the caller of a release whose outcome is unknown.
+func (h *hold) unconfirmedReleaseError(ctx context.Context, err error, leaseEntry *lease.Entry) error {
+	if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) { // The deadline was not the caller's.
+		timeout := h.mode.engine.releaseTimeout().Round(time.Millisecond)
+		err = fmt.Errorf("%w: no reply within %v: %w", core.ErrUnavailable, timeout, err)
+	}
+	err = blameStarvation(err)
+	if leaseEntry != nil {
+		return leasedReleaseError{cause: err, mode: h.mode}
+	}
 	return err
 }
 
@@ -318,32 +387,35 @@ func (h *hold) awaitRelease(ctx context.Context) error {
 	return OpError("release", h.mode.name, contextError(ctx))
 }
 
-// isKept reports whether the hold outlasts its handle. A goroutine that waits on the channel of Done believes
+// outlastsHandle reports whether the hold outlasts its handle. A goroutine that waits on the channel of Done believes
 // that it holds the lock, but does not refer to the handle. A hold with MaxHold ends by itself.
-func (h *hold) isKept() bool {
+func (h *hold) outlastsHandle() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.state.done != nil || h.mode.leaseTerms().MaxHold > 0
 }
 
-// abandon releases a hold whose handle was garbage-collected, unless the hold is kept.
+// abandon is called when the handle of the hold has been garbage-collected. It releases the hold in the
+// background, unless the program may still rely on the hold without its handle.
 func (h *hold) abandon() {
 	if h.mode.engine.ctx.Err() != nil { // The program has left the release to Close, which will reach this hold.
 		return
 	}
-	if h.isKept() {
-		unpin := pin.Value(h) // The program may have dropped the provider too, whose files must stay open.
+	if h.outlastsHandle() {
+		// The program may have dropped the provider too, and the garbage collector would then close its lock
+		// files. So keep the hold reachable until it ends.
+		unpin := pin.Value(h)
 		h.state.onEnd.Add(&h.mu, &h.state.err, func(error) { unpin() })
 		return
 	}
-	entry, first := h.end(core.ErrReleased, true)
+	leaseEntry, first := h.markReleased(core.ErrReleased)
 	if !first {
 		return
 	}
 	e := h.mode.engine
 	e.work.Go(func() {
 		h.reportAbandoned()
-		_ = h.finishRelease(h.releaseClaim(context.Background(), entry)) // There is no caller to report to.
+		_ = h.finishRelease(h.releaseClaim(context.Background(), leaseEntry)) // There is no caller to report to.
 	})
 }
 
@@ -369,8 +441,8 @@ func (h *hold) unansweredSince() (sent time.Duration, asking bool) {
 	return max(asked, h.entry.at), asked != notAsking
 }
 
-// write calls try as lockMode.retry does, once no other write of this hold is in flight.
-// Otherwise a retry could bring back a value that a concurrent write has replaced.
+// write calls try, which writes the lock's value, and retries it after transient errors. The writes of one hold run
+// one at a time. Otherwise a retry could bring back a value that a concurrent write has replaced.
 func (h *hold) write(ctx context.Context, try func() error) error {
 	h.mu.Lock()
 	if h.writes == nil {

@@ -65,7 +65,7 @@ func (r *releaseResult) set(err error) error {
 	return err
 }
 
-// await returns the result. known is false if ctx has ended first.
+// await waits for the result of the first Release, and returns it. known is false if ctx has ended first.
 func (r *releaseResult) await(ctx context.Context) (known bool, err error) {
 	r.mu.Lock()
 	if r.known {
@@ -109,5 +109,5 @@ type waitStatus struct {
 // notAsking is the value of waitStatus.asked while the acquire waits for a holder, or in the local queue.
 const notAsking = -1
 
-// asking records since when the acquire waits for a reply, as a time since Engine.start, or notAsking.
-func (s *waitStatus) asking(since time.Duration) { s.asked.Store(int64(since)) }
+// setAsked records since when the acquire waits for a reply, as a time since Engine.start, or notAsking.
+func (s *waitStatus) setAsked(since time.Duration) { s.asked.Store(int64(since)) }

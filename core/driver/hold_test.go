@@ -480,3 +480,21 @@ func TestReleaseMayBeRepeatedManyTimes(t *testing.T) {
 	}
 	wantSame(t, "releases at the backend", f.releases, 1)
 }
+
+// Whatever a failed release has left in flight is cancelled before the next one is sent.
+func TestEachBackgroundReleaseEndsItsContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := new(fakeBackend).engine(t, nil)
+		var contexts []context.Context
+		firstErr := make(chan error)
+		e.GiveBack(func(ctx context.Context) error {
+			contexts = append(contexts, ctx)
+			if len(contexts) == 1 {
+				return errDown
+			}
+			firstErr <- contexts[0].Err()
+			return nil
+		})
+		wantError(t, "the first context during the second release", <-firstErr, context.Canceled)
+	})
+}

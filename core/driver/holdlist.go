@@ -13,9 +13,10 @@ type holdList struct{ first *hold }
 
 // A listEntry is the place of a hold in Engine.holds, or of its acquire in Engine.waits. It is guarded by Engine.mu.
 type listEntry struct {
-	next, prev *hold
-	at         time.Duration // when the hold or the acquire began, since Engine.start
-	waiting    bool          // the list is Engine.waits; only the acquire changes that
+	next    *hold         // the next older one
+	prev    *hold         // the next newer one
+	at      time.Duration // when the hold or the acquire began, since Engine.start
+	waiting bool          // the list is Engine.waits; only the acquire changes that
 }
 
 func (l *holdList) add(h *hold) {
@@ -35,22 +36,42 @@ func (l *holdList) remove(h *hold) {
 	if h.entry.next != nil {
 		h.entry.next.entry.prev = h.entry.prev
 	}
-	h.entry.next, h.entry.prev = nil, nil
+	h.entry.next = nil
+	h.entry.prev = nil // add relies on this when an acquire moves to the list of holds.
 }
 
-// uses describes a list, the oldest first. start is Engine.start.
-func (l *holdList) uses(start time.Time, held bool) []core.Use {
+// describeHolds describes a list of holds, the oldest first. start is Engine.start.
+func (l *holdList) describeHolds(start time.Time) []core.Use {
 	var all []core.Use
 	for h := l.first; h != nil; h = h.entry.next {
-		if h.mode.isGate && held || IsInternalName(h.mode.name) {
-			continue // A gate is not a permit, and an internal lock is not the user's.
+		if h.mode.isGate || IsInternalName(h.mode.name) {
+			continue // The gate of a semaphore is not a permit, and an internal lock is not the user's.
 		}
-		u := core.Use{Kind: h.mode.kind, Name: h.mode.name, Shared: h.mode.shared, Since: start.Add(h.entry.at), Err: h.wait.cause, Standby: h.wait.standby}
-		if held {
-			u.Token, u.Err, u.Standby = h.claim.Token(), nil, false
-		}
-		all = append(all, u)
+		use := useOf(h, start)
+		use.Token = h.claim.Token()
+		all = append(all, use)
 	}
 	slices.Reverse(all)
 	return all
+}
+
+// describeWaits describes a list of acquires in progress, the oldest first. start is Engine.start.
+func (l *holdList) describeWaits(start time.Time) []core.Use {
+	var all []core.Use
+	for h := l.first; h != nil; h = h.entry.next {
+		if IsInternalName(h.mode.name) {
+			continue // An internal lock is not the user's.
+		}
+		use := useOf(h, start)
+		use.Err = h.wait.cause
+		use.Standby = h.wait.standby
+		all = append(all, use)
+	}
+	slices.Reverse(all)
+	return all
+}
+
+// useOf returns the fields that the descriptions of holds and of acquires have in common.
+func useOf(h *hold, start time.Time) core.Use {
+	return core.Use{Kind: h.mode.kind, Name: h.mode.name, Shared: h.mode.shared, Since: start.Add(h.entry.at)}
 }

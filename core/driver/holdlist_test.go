@@ -130,3 +130,26 @@ func TestAHoldThatIsLostAsItBeginsIsNotRenewed(t *testing.T) {
 		}
 	})
 }
+
+// An acquire that succeeds while a later one still waits must leave no trace of either list in the other.
+func TestActivityAfterTheReleaseOfAHoldThatHadWaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBackend{}
+		e := f.engine(t, nil)
+		l := f.lock(e, "a")
+		first := acquire(t, l)
+		granted := make(chan core.Handle)
+		for range 2 {
+			go func() { granted <- acquire(t, l) }()
+			synctest.Wait()
+		}
+		first.Release(t.Context())
+		for waiters := 1; waiters >= 0; waiters-- {
+			h := <-granted
+			if got := e.Activity(); len(got.Holds) != 1 || len(got.Waits) != waiters {
+				t.Errorf("%d holds and %d waits, want 1 and %d", len(got.Holds), len(got.Waits), waiters)
+			}
+			h.Release(t.Context())
+		}
+	})
+}

@@ -61,33 +61,43 @@ func (d *leakDetector) arm() {
 	}
 }
 
-// onTimer adds a cleanup to the handle of each hold that already existed at the previous call.
-// In Engine.holds the newest holds come first, and those with a cleanup come last.
+// onTimer adds a cleanup to the handle of each hold that has lasted for a whole period of the timer. It sets the
+// timer again if younger holds remain.
 func (d *leakDetector) onTimer() {
 	e := d.engine
-	var old []*hold
 	e.mu.Lock()
-	h := e.holds.first
-	for ; h != nil && h.gc.round == d.round; h = h.entry.next {
-	}
-	pending := e.holds.first != h
-	for ; h != nil && !h.gc.hasCleanup; h = h.entry.next {
-		h.gc.hasCleanup = true
-		old = append(old, h)
-	}
+	due, youngerRemain := d.takeDueHolds()
 	d.round++
-	d.armed = pending && !e.closed
-	if d.armed {
+	again := youngerRemain && !e.closed
+	d.armed = again
+	if again {
 		d.arm()
 	}
-	again := d.armed
 	e.mu.Unlock()
-	for _, h := range old {
+
+	for _, h := range due {
 		h.addCleanup()
 	}
 	if !again {
-		e.work.Done()
+		e.work.Done() // Close waits for as long as the timer is armed.
 	}
+}
+
+// takeDueHolds marks and returns the holds that began before the timer's current round and have no cleanup yet.
+// The caller holds Engine.mu.
+func (d *leakDetector) takeDueHolds() (due []*hold, youngerRemain bool) {
+	// The list is in order of age: first the holds of this round, then those that are due, then those with a cleanup.
+	h := d.engine.holds.first
+	for h != nil && h.gc.round == d.round {
+		youngerRemain = true
+		h = h.entry.next
+	}
+	for h != nil && !h.gc.hasCleanup {
+		h.gc.hasCleanup = true
+		due = append(due, h)
+		h = h.entry.next
+	}
+	return due, youngerRemain
 }
 
 // stop stops the timer when the engine closes.

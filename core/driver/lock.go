@@ -30,11 +30,11 @@ type lockMode struct {
 	queuer  Queuer // claimer, if it is one, or nil
 	kind    core.Kind
 	name    string
-	shared  bool
-	limit   int
-	isGate  bool // the gate of a semaphore; see Gated
-	terms   core.Terms
-	invalid error // what every acquire reports
+	shared  bool       // the reader of a reader-writer lock
+	limit   int        // the permits of a semaphore; otherwise 1
+	isGate  bool       // the gate of a semaphore; see Gated
+	terms   core.Terms // the fields that are set replace those of the provider
+	invalid error      // what every acquire reports
 
 	fixedTime bool // for core.HoldFor: the hold lasts for terms.Lease
 }
@@ -62,11 +62,11 @@ func (m *lockMode) newAttempt(ctx context.Context) *attempt {
 func (m *lockMode) Name() string { return m.name }
 
 func (m *lockMode) Acquire(ctx context.Context) (core.Handle, error) {
-	return m.acquire(ctx, false)
+	return m.acquire(ctx, mayWait)
 }
 
 func (m *lockMode) TryAcquire(ctx context.Context) (core.Handle, error) {
-	return m.acquire(ctx, true)
+	return m.acquire(ctx, tryOnly)
 }
 
 // Identity implements core.Identified. For a [Keyed] claimer the key takes the
@@ -78,7 +78,8 @@ func (m *lockMode) Identity() core.Identity {
 	}
 	if c, ok := m.claimer.(Keyed); ok {
 		if key, ok := c.Key(); ok {
-			id.Kind, id.Name = "", key
+			id.Kind = ""
+			id.Name = key
 		}
 	}
 	return id
@@ -113,74 +114,87 @@ func (m *lockMode) observe(ctx context.Context, ev core.Event) {
 	}
 }
 
-// acquire implements every way to acquire every primitive.
+// acquire implements Acquire and, if try is set, TryAcquire for all kinds of locks. It reports the outcome to the
+// observer.
 func (m *lockMode) acquire(ctx context.Context, try bool) (core.Handle, error) {
 	var start time.Time
 	if m.engine.cfg.Observer != nil {
 		start = m.engine.clock.Now()
 	}
-	defer runtime.KeepAlive(m) // see Ref
-	x, err := m.runAttempts(ctx, try)
+	defer runtime.KeepAlive(m) // Otherwise the garbage collector could close the provider; see Ref.
+	hd, err := m.runAttempts(ctx, try)
 	if errors.Is(err, core.ErrUnavailable) {
-		err = blameStarvation(err)
+		err = blameStarvation(err) // The real cause may be that this process is short of CPU.
 	}
 	if m.engine.cfg.Observer != nil {
-		m.observeAcquire(ctx, x, err, m.engine.clock.Now().Sub(start))
+		m.observeAcquire(ctx, hd, err, m.engine.clock.Now().Sub(start))
 	}
 	if err != nil {
 		return nil, &core.Error{Op: "acquire", Name: m.name, Err: err}
 	}
-	return x, nil
+	return hd, nil
 }
 
 // maxTries is how many epochs may end during one try before it fails.
 const maxTries = 3
 
-// runAttempts makes one attempt. It makes another if the epoch has ended meanwhile, whatever the result was, or
-// if the grant of a wait came too late.
+// runAttempts acquires the object, which nearly always takes one attempt. It starts over in two cases: a failover
+// has interrupted the attempt, whatever its error was; or a waiting caller got a grant that had already expired.
 func (m *lockMode) runAttempts(ctx context.Context, try bool) (_ *handle, err error) {
 	backoff := m.engine.outageBackoff()
 	a := m.newAttempt(ctx)
 	defer func() { a.reasons.request.Finish(resultOf(err)) }()
-	for n := 1; ; n++ {
-		x, err := a.run(ctx, try)
+	for attempts := 1; ; attempts++ {
+		hd, err := a.run(ctx, try)
 		err = a.reasons.endSelfWait(err)
 		if err == nil {
-			return x, nil
+			return hd, nil
 		}
-		again := !try && errors.Is(err, errTooLate)
-		announced := true
-		if a.epoch.err() != nil {
+
+		announced := a.reasons.announced
+		switch {
+		case a.epoch.err() != nil: // There was a failover, or the primary could not be confirmed in time.
 			err = a.epoch.errorAfterEnd(ctx, m, err)
-			exhausted := try && n == maxTries
-			again = ctx.Err() == nil && !exhausted
-			announced = a.reasons.announced
-		}
-		if !again {
+			outOfTries := try && attempts == maxTries
+			if ctx.Err() != nil || outOfTries {
+				return nil, err
+			}
+		case !try && errors.Is(err, errTooLate):
+			announced = true // The next attempt sends no EventWaiting.
+		default:
 			return nil, err
 		}
+
 		if m.engine.sleep(ctx, backoff.Next()) != nil {
-			return nil, m.engine.acquireError(ctx, err, nil)
+			return nil, m.engine.callError(ctx, err)
 		}
-		request := a.reasons.request
-		request.MarkReached()
-		a = m.newAttempt(ctx)
-		a.reasons.announced = announced
-		a.reasons.request = request
+		a = m.nextAttempt(ctx, a, announced)
 	}
 }
 
+// nextAttempt returns an attempt that continues the acquire of a failed one, which has reached the backend.
+// announced keeps the new attempt from sending EventWaiting.
+func (m *lockMode) nextAttempt(ctx context.Context, failed *attempt, announced bool) *attempt {
+	request := failed.reasons.request
+	request.MarkReached()
+	next := m.newAttempt(ctx)
+	next.reasons.announced = announced
+	next.reasons.request = request
+	return next
+}
+
 // observeAcquire reports the outcome of an acquire to the observer.
-func (m *lockMode) observeAcquire(ctx context.Context, x *handle, err error, took time.Duration) {
+func (m *lockMode) observeAcquire(ctx context.Context, hd *handle, err error, took time.Duration) {
 	if errors.Is(err, core.ErrNotAcquired) && wait.Of(ctx).Probe {
-		return
+		return // The caller has expected to find the object held.
 	}
 	ev := m.event(core.EventAcquired)
 	ev.Duration = took
 	if err != nil {
-		ev.Type, ev.Err = core.EventNotAcquired, err
+		ev.Type = core.EventNotAcquired
+		ev.Err = err
 	} else {
-		ev.Token = x.Token()
+		ev.Token = hd.Token()
 	}
 	m.observe(ctx, ev)
 }
@@ -206,6 +220,7 @@ func (m *lockMode) withTerms(t core.Terms) lockMode {
 	return mode
 }
 
+// setLease replaces the claimer by one with the lease d, or sets m.invalid if the backend cannot do that.
 func (m *lockMode) setLease(d time.Duration) {
 	c, ok := m.claimer.(Termed)
 	if !ok {
@@ -242,7 +257,8 @@ func (s *semaphore) Gate() core.Lock {
 		return nil
 	}
 	gate := s.engine.newLockMode(core.KindSemaphore, s.name, c.Gate())
-	gate.isGate, gate.invalid = true, s.invalid
+	gate.isGate = true
+	gate.invalid = s.invalid
 	if _, ok := gate.claimer.(Termed); ok {
 		gate = gate.withTerms(core.Terms{Lease: s.terms.Lease})
 	}
@@ -259,19 +275,19 @@ func (l *rwlock) Name() string            { return l.read.name }
 func (l *rwlock) Identity() core.Identity { return l.read.Identity() }
 
 func (l *rwlock) AcquireRead(ctx context.Context) (core.Handle, error) {
-	return l.read.acquire(ctx, false)
+	return l.read.acquire(ctx, mayWait)
 }
 
 func (l *rwlock) TryAcquireRead(ctx context.Context) (core.Handle, error) {
-	return l.read.acquire(ctx, true)
+	return l.read.acquire(ctx, tryOnly)
 }
 
 func (l *rwlock) AcquireWrite(ctx context.Context) (core.Handle, error) {
-	return l.write.acquire(ctx, false)
+	return l.write.acquire(ctx, mayWait)
 }
 
 func (l *rwlock) TryAcquireWrite(ctx context.Context) (core.Handle, error) {
-	return l.write.acquire(ctx, true)
+	return l.write.acquire(ctx, tryOnly)
 }
 
 // WithTerms implements core.Termed.

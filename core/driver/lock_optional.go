@@ -28,12 +28,13 @@ func (m *lockMode) ReadWord(ctx context.Context) (core.Value, error) {
 	return value, nil
 }
 
+// readValue reads the value of the lock. It outlasts an outage, until ctx ends or Close begins.
 func (m *lockMode) readValue(ctx context.Context) (value core.Value, err error) {
-	claimer, ok := m.claimer.(Worded)
+	claimer, storesValues := m.claimer.(Worded)
 	switch {
 	case m.invalid != nil:
 		return value, m.invalid
-	case m.kind != core.KindLock || !ok:
+	case m.kind != core.KindLock || !storesValues:
 		return value, errNoValue
 	case ctx.Err() != nil:
 		return value, contextError(ctx)
@@ -44,26 +45,33 @@ func (m *lockMode) readValue(ctx context.Context) (value core.Value, err error) 
 	defer m.engine.work.Done()
 	reading, stop := m.engine.UntilClosed(ctx)
 	defer stop()
+
 	read := func() (err error) {
 		value, err = claimer.ReadWord(reading)
 		return err
 	}
+	// A job begins with a read, so its wait for the backend begins here. The observer is told of that once.
 	announced := false
-	err = m.retry(reading, wait.Read, read, func(cause error) {
-		if !announced && !expired(reading) {
-			announced = true // A job begins with a read, so its wait for the backend begins here.
-			ev := m.event(core.EventWaiting)
-			ev.Err = cause
-			m.observe(ctx, ev)
+	announceWait := func(cause error) {
+		if announced || expired(reading) {
+			return
 		}
-	})
-	return value, m.engine.acquireError(ctx, err, nil)
+		announced = true
+		ev := m.event(core.EventWaiting)
+		ev.Err = cause
+		m.observe(ctx, ev)
+	}
+	err = m.retry(reading, wait.Read, read, announceWait)
+	return value, m.engine.callError(ctx, err)
 }
 
 // SwapsValues implements valueswap.Offer. The option Failover checks each grant, so it needs holds.
 func (m *lockMode) SwapsValues() bool {
 	offer, ok := m.claimer.(valueswap.Offer)
-	return ok && m.invalid == nil && m.engine.cfg.Failover == nil && offer.SwapsValues()
+	if !ok || m.invalid != nil || m.engine.cfg.Failover != nil {
+		return false
+	}
+	return offer.SwapsValues()
 }
 
 // SwapValue implements valueswap.Offer. The hold that follows a failure reports its cause.
@@ -71,37 +79,40 @@ func (m *lockMode) SwapValue(ctx context.Context, oldText string, oldToken uint6
 	if len(text) > core.MaxValue || !utf8.ValidString(text) || m.engine.beginCall() != nil {
 		return false
 	}
-	defer runtime.KeepAlive(m) // see Ref
+	defer runtime.KeepAlive(m) // Otherwise the garbage collector could close the provider; see Ref.
 	defer m.engine.work.Done()
 	writing, stop := m.engine.UntilClosed(ctx)
 	defer stop()
 	return m.claimer.(valueswap.Offer).SwapValue(writing, oldText, oldToken, text)
 }
 
-// retry calls try until it succeeds, or fails with an error that a call of that kind does not retry, or until ctx
-// ends. It returns the last error, without the mark of [MayPass].
-// waiting is called before each pause.
-func (m *lockMode) retry(ctx context.Context, call wait.Call, try func() error, waiting func(cause error)) error {
+// retry calls try, which reads or writes the lock's value, until it succeeds, fails with an error that this kind of
+// call does not retry, or ctx ends. It returns the last error, without the mark of [MayPass]. beforePause gets
+// each error that is retried.
+func (m *lockMode) retry(ctx context.Context, call wait.Call, try func() error, beforePause func(cause error)) error {
 	e := m.engine
-	request := wait.NewRequest(ctx, e, retrySubject{m})
+	request := wait.NewRequest(ctx, e, retrySubject{m}) // It decides what is retried, and logs long outages.
 	request.OnlyReads = call == wait.Read
 	backoff := e.outageBackoff()
+	var err error
 	for {
 		sent := e.elapsed()
-		err := try()
-		again := request.Retry(ctx, call, resultOf(err))
-		_, err = unwrapTransient(err)
+		markedErr := try()
+		retryable := request.Retry(ctx, call, resultOf(markedErr))
+		_, err = unwrapTransient(markedErr)
 		e.recordReply(ctx, sent, err)
-		if again {
-			request.Waiting(ctx, resultOf(err))
-			waiting(err)
+		if !retryable {
+			break
 		}
-		if !again || Sleep(ctx, backoff.Next()) != nil {
-			request.Record(ctx, resultOf(err))
-			request.Finish(resultOf(err))
-			return err
+		request.Waiting(ctx, resultOf(err))
+		beforePause(err)
+		if Sleep(ctx, backoff.Next()) != nil {
+			break
 		}
 	}
+	request.Record(ctx, resultOf(err))
+	request.Finish(resultOf(err))
+	return err
 }
 
 // portable returns the claimer of m if its holds can be transferred, or nil.
@@ -116,15 +127,15 @@ func (m *lockMode) portable() Portable {
 // Import implements core.Importer.
 func (m *lockMode) Import(ctx context.Context, text string) (core.Handle, error) {
 	start := m.engine.clock.Now()
-	x, err := m.importHold(ctx, text)
-	runtime.KeepAlive(m) // see Ref
+	hd, err := m.importHold(ctx, text)
+	runtime.KeepAlive(m) // Otherwise the garbage collector could close the provider; see Ref.
 	if m.engine.cfg.Observer != nil {
-		m.observeAcquire(ctx, x, err, m.engine.clock.Now().Sub(start))
+		m.observeAcquire(ctx, hd, err, m.engine.clock.Now().Sub(start))
 	}
 	if err != nil {
 		return nil, &core.Error{Op: "import", Name: m.name, Err: err}
 	}
-	return x, nil
+	return hd, nil
 }
 
 func (m *lockMode) encodeExport(secret string, ep *epoch) string {
@@ -140,63 +151,73 @@ func (m *lockMode) nameDigest() string {
 	return base64.RawURLEncoding.EncodeToString(sum[:6])
 }
 
-// decodeExport reverses encodeExport. Its errors do not quote the text, which is a secret.
+// decodeExport parses the text of an exported hold. After exportPrefix it has this form, with the secret in base64:
+//
+//	DIGEST-OF-NAME[~EPOCH].SECRET
+//
+// The errors do not quote the text, because it is a secret.
 func (m *lockMode) decodeExport(text string) (secret, epoch string, err error) {
-	rest, ok := strings.CutPrefix(strings.TrimSpace(text), exportPrefix)
-	scope, code, cut := strings.Cut(rest, ".")
+	rest, hasPrefix := strings.CutPrefix(strings.TrimSpace(text), exportPrefix)
+	scope, encoded, hasDot := strings.Cut(rest, ".")
 	digest, epoch, _ := strings.Cut(scope, epochSeparator)
-	b, err := base64.RawURLEncoding.DecodeString(code)
+	decoded, err := base64.RawURLEncoding.DecodeString(encoded)
+	hasSecret := hasDot && err == nil && len(decoded) > 0
 	switch {
-	case !ok || !cut || err != nil || len(b) == 0:
+	case !hasPrefix || !hasSecret:
 		return "", "", errclass.Invalid("the text did not come from Export")
 	case digest != m.nameDigest():
 		return "", "", errclass.Invalid("the text belongs to a lock with another name")
 	}
-	return string(b), epoch, nil
+	return string(decoded), epoch, nil
 }
 
-// importHold is like attempt.run, for a claim that another process exported. It skips the local queue,
-// because no waiter ahead can have the lock.
+// importHold takes over the hold that another process has exported as text. Unlike an acquire it skips the local
+// queue, because no waiter ahead can have the lock.
 func (m *lockMode) importHold(ctx context.Context, text string) (*handle, error) {
 	a := m.newAttempt(ctx)
-	s := a.mode
-	claimer := s.portable()
+	e := m.engine
+	claimer := m.portable()
 	switch {
-	case s.invalid != nil:
-		return nil, s.invalid
+	case m.invalid != nil:
+		return nil, m.invalid
 	case claimer == nil:
 		return nil, fmt.Errorf("%w: this lock cannot take over the hold of another process", errors.ErrUnsupported)
 	case ctx.Err() != nil:
 		return nil, contextError(ctx)
 	}
-	secret, epoch, err := s.decodeExport(text)
+	secret, exportEpoch, err := m.decodeExport(text)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.engine.beginAcquire(&a.hold); err != nil {
+
+	if err := e.beginAcquire(&a.hold); err != nil {
 		return nil, err
 	}
-	defer s.engine.endAcquire(&a.hold)
-	if err := a.enterEpoch(ctx, true); err != nil {
+	defer e.endAcquire(&a.hold)
+	if err := a.enterEpoch(ctx, tryOnly); err != nil {
 		return nil, err
 	}
-	if epoch != "" && a.epoch != nil && a.epoch.marker.epoch != epoch {
+	// If both processes have the option Failover, another epoch means that a failover has ended the hold.
+	bothHaveEpochs := exportEpoch != "" && a.epoch != nil
+	if bothHaveEpochs && a.epoch.marker.epoch != exportEpoch {
 		return nil, errImportEpoch
 	}
-	importing, stop := s.engine.UntilClosed(ctx)
+
+	importing, stop := e.UntilClosed(ctx)
 	defer stop()
-	c, err := claimer.Import(importing, secret)
+	claim, err := claimer.Import(importing, secret)
 	if errors.Is(err, core.ErrLost) {
 		return nil, errImportLost
 	}
 	if err != nil {
 		_, cause := unwrapTransient(err)
-		return nil, s.engine.acquireError(ctx, cause, nil)
+		return nil, e.callError(ctx, cause)
 	}
-	return a.startHold(c)
+	return a.startHold(claim)
 }
 
-// HoldFor implements core.FixedHolder, by an attempt with the lease d whose hold is exported.
+// HoldFor implements core.FixedHolder. It tries to take the lock with the lease d, and then leaves the lease to
+// expire on the backend, without renewals or a release.
 //
 // If the process dies after the grant, the lease runs out as intended. A lost reply or the end of ctx fails the
 // attempt, which is released like any other. A duplicate of the request can only keep the lock for longer.
@@ -206,13 +227,15 @@ func (m *lockMode) HoldFor(ctx context.Context, d time.Duration) error {
 		return OpError("acquire", m.name, err)
 	}
 	end := m.engine.clock.Now().Add(d)
-	h, err := fixed.acquire(ctx, true)
+	h, err := fixed.acquire(ctx, tryOnly)
 	if err != nil {
 		return err
 	}
 	hd := h.(*handle)
 	claim := hd.hold.claim.(PortableClaim)
-	if from, term := claim.Lease(); from.Add(term).Before(end) { // The lease may have begun before the call.
+	from, term := claim.Lease()
+	if from.Add(term).Before(end) {
+		// The lease began before this call, and would end too early. export renews it once before leaving it.
 		_, err = hd.export(ctx)
 	} else {
 		_, err = hd.leaveToExpire(ctx, claim)
@@ -223,7 +246,7 @@ func (m *lockMode) HoldFor(ctx context.Context, d time.Duration) error {
 	return OpError("acquire", m.name, err)
 }
 
-// forFixedTime returns a copy of m with a lease of at least d.
+// forFixedTime returns a copy of m for HoldFor, with a lease of at least d, or an error if m cannot be held so.
 func (m *lockMode) forFixedTime(d time.Duration) (*lockMode, error) {
 	switch {
 	case m.invalid != nil:
@@ -238,7 +261,7 @@ func (m *lockMode) forFixedTime(d time.Duration) (*lockMode, error) {
 	fixed := *m
 	fixed.fixedTime = true
 	roundedUp := (d + time.Millisecond - 1).Truncate(time.Millisecond)
-	fixed.terms = core.Terms{Lease: max(d, roundedUp, MinLease)}
+	fixed.terms = core.Terms{Lease: max(d, roundedUp, MinLease)} // d counts if the rounding has overflowed.
 	if c, ok := m.claimer.(FixedTimed); ok {
 		fixed.claimer, fixed.invalid = c.ForFixedTime(fixed.terms.Lease)
 	} else {
@@ -247,6 +270,6 @@ func (m *lockMode) forFixedTime(d time.Duration) (*lockMode, error) {
 	if fixed.invalid != nil {
 		return nil, fmt.Errorf("%w; %s", fixed.invalid, useOnce)
 	}
-	fixed.setRef(m.ref)
+	fixed.setRef(m.ref) // The copy keeps the provider open, as m does.
 	return &fixed, nil
 }

@@ -88,19 +88,19 @@ func (e *Engine) recordRenewals(ctx context.Context, sent time.Duration, results
 	}
 }
 
-// renewOnce renews one claim, with the timeout limit.
-func (e *Engine) renewOnce(ctx context.Context, c Claim, limit time.Duration) error {
-	open, stop := e.UntilClosed(ctx)
+// renewOnce renews one claim at once, without the scheduler and without retries.
+func (e *Engine) renewOnce(ctx context.Context, c Claim, timeout time.Duration) error {
+	untilClosed, stop := e.UntilClosed(ctx)
 	defer stop()
-	renewing, cancel := context.WithTimeout(open, limit)
+	limited, cancel := context.WithTimeout(untilClosed, timeout)
 	defer cancel()
-	errs := e.cfg.Renewer.Renew(renewing, []Claim{c})
+	errs := e.cfg.Renewer.Renew(limited, []Claim{c})
 	switch {
 	case len(errs) > 0 && errs[0] == nil:
 		return nil
-	case renewing.Err() != nil && open.Err() == nil:
-		return fmt.Errorf("%w: no reply within %v", core.ErrUnavailable, limit)
-	case len(errs) == 0:
+	case limited.Err() != nil && untilClosed.Err() == nil: // The timeout, and neither the caller nor Close.
+		return fmt.Errorf("%w: no reply within %v", core.ErrUnavailable, timeout)
+	case len(errs) == 0: // The backend has returned no result for the claim.
 		return fmt.Errorf("%w: no reply", core.ErrUnavailable)
 	}
 	return errs[0]

@@ -54,7 +54,10 @@ func watchSelfWait(ctx context.Context, blocks func(held *lockMode) bool) *selfW
 func (w *selfWait) blocker() *lockMode {
 	for h := range w.holds.AllHandles {
 		held := holdOf(h)
-		if held != nil && !held.mode.isGate && w.blocks(held.mode) && held.localErr() == nil {
+		if held == nil || held.mode.isGate {
+			continue
+		}
+		if w.blocks(held.mode) && held.localErr() == nil {
 			return held.mode
 		}
 	}
@@ -72,16 +75,23 @@ func (w *selfWait) report() {
 	w.reported <- m
 }
 
-// finish ends the watch, and returns the error of the wait.
+// finish ends the watch with err, the result of the wait, and returns the error for the caller.
 func (w *selfWait) finish(err error) error {
 	if w == nil {
 		return err
 	}
 	if !w.timer.Stop() {
-		if m := <-w.reported; m != nil && err == nil {
-			m.observe(w.ctx, m.event(core.EventRecovered))
+		// The timer has fired. If it has warned of a deadlock, and the wait has succeeded after all, say so.
+		warnedOf := <-w.reported
+		if warnedOf != nil && err == nil {
+			warnedOf.observe(w.ctx, warnedOf.event(core.EventRecovered))
 		}
 	}
+	return w.blameOwnHold(err)
+}
+
+// blameOwnHold rewords the error of a wait that gave up on a holder, if that holder is the caller itself.
+func (w *selfWait) blameOwnHold(err error) error {
 	if !errors.Is(err, core.ErrNotAcquired) {
 		return err
 	}

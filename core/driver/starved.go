@@ -19,7 +19,7 @@ const (
 	starvedWait  = 100 * time.Millisecond
 )
 
-// blameStarvation returns err with another fix if the backend seemed not to reply while this process is short of CPU.
+// blameStarvation replaces the advice in a timeout error (its Fix) if this process is short of CPU.
 // Such a process reads each reply late, so advice about firewalls would mislead. Any other error is returned unchanged.
 func blameStarvation(err error) error {
 	if !isTimeout(err) {
@@ -52,18 +52,21 @@ func isTimeout(err error) bool {
 	return class == core.Unreachable || errors.Is(err, errTooLate)
 }
 
-// runQueue returns how many goroutines wait to run, and whether the process is short of CPU.
+// runQueue returns how many goroutines wait to run, and whether the process is short of CPU: many goroutines wait
+// for each processor, and the runtime's histogram shows that at least one has ever had to wait for long.
 func runQueue() (waiting uint64, starved bool) {
 	samples := []metrics.Sample{{Name: "/sched/goroutines/runnable:goroutines"}, {Name: "/sched/latencies:seconds"}}
 	metrics.Read(samples)
-	if samples[0].Value.Kind() != metrics.KindUint64 || samples[1].Value.Kind() != metrics.KindFloat64Histogram {
-		return 0, false
+	runnable := samples[0].Value
+	latencies := samples[1].Value
+	if runnable.Kind() != metrics.KindUint64 || latencies.Kind() != metrics.KindFloat64Histogram {
+		return 0, false // This runtime lacks the metrics.
 	}
-	waiting = samples[0].Value.Uint64()
+	waiting = runnable.Uint64()
 	if waiting < starvedQueue*uint64(runtime.GOMAXPROCS(0)) {
 		return waiting, false
 	}
-	waits := samples[1].Value.Float64Histogram()
+	waits := latencies.Float64Histogram()
 	for i, count := range waits.Counts {
 		if count > 0 && waits.Buckets[i] >= starvedWait.Seconds() {
 			return waiting, true

@@ -21,7 +21,8 @@ func (t *Tasks) Go(f func()) {
 // Close prevents new goroutines and waits for the others. It reports whether this was the first call.
 func (t *Tasks) Close() (first bool) {
 	t.mu.Lock()
-	first, t.closed = !t.closed, true
+	first = !t.closed
+	t.closed = true
 	t.mu.Unlock()
 	t.running.Wait()
 	return first
