@@ -99,11 +99,14 @@ func (a *address) checkExecutor() (*executor, error) {
 	if db == e.pool.db {
 		return nil, refuseSharedDB()
 	}
-	db.SetMaxIdleConns(0)
-	if a.checks, err = newExecutor(db, e.dialect, &Options{Table: e.name, NoCreate: !e.create, Args: e.args}); err == nil {
-		a.checks.url = e.url
+	db.SetMaxIdleConns(0) // No connection is used twice.
+	checks, err := newExecutor(db, e.dialect, &Options{Table: e.name, NoCreate: !e.create, Args: e.args})
+	if err != nil {
+		return nil, err
 	}
-	return a.checks, err
+	checks.url = e.url
+	a.checks = checks
+	return checks, nil
 }
 
 // ask calls f with a new connection. After an error f may still run, so the caller must not read what f writes.
@@ -161,7 +164,7 @@ func withClass(err error) error {
 // Follow does nothing once it has found that refused logins lock the account. After a change of the password,
 // one check by each process could otherwise lock out every client of that account.
 func (a *address) Follow(ctx context.Context) (moved bool, err error) {
-	if a.requests.dialect == MySQL && !a.askedPool {
+	if a.requests.dialect == MySQL && !a.askedPool { // Find that out before the first login of a check.
 		a.askedPool = true
 		a.askPoolAboutAccount(ctx)
 	}
@@ -184,10 +187,11 @@ func (a *address) Follow(ctx context.Context) (moved bool, err error) {
 		return false, nil
 	}
 	a.lastHistory = h
-	if moved = h.mayHavePredecessor(a.requests.dialect); moved {
-		a.conns.suspectAll(h)
+	if !h.mayHavePredecessor(a.requests.dialect) { // This server cannot have replaced another primary.
+		return false, nil
 	}
-	return moved, nil
+	a.conns.suspectAll(h)
+	return true, nil
 }
 
 // askPoolAboutAccount sets locksAccount without a new login, whose password may be outdated already. The pool
@@ -218,7 +222,8 @@ func (s session) readMarker(ctx context.Context) (r record.Record, err error) {
 	return r, err
 }
 
-// Read implements driver.Primary.
+// Read implements driver.Primary. Over a new connection, it asks which server the address leads to, and reads
+// the failover marker there.
 func (a *address) Read(ctx context.Context) (driver.Sighting, error) {
 	var seen driver.Sighting
 	last := *cmp.Or(a.lastIdentity.Load(), new(identity))
@@ -228,24 +233,12 @@ func (a *address) Read(ctx context.Context) (driver.Sighting, error) {
 		if err != nil {
 			return err
 		}
-		seen.Server = id.server
-		if c.sql == nil {
-			c.sql, err = c.resolve(ctx)
-		}
-		var marker record.Record
-		if err == nil {
-			marker, err = c.readMarker(ctx)
-		}
-		if classify(c.dialect, err) == noTable { // Mark creates it.
-			var now int64
-			err = c.row(ctx, "SELECT "+c.named.clock, &now)
-			marker.Now = c.time(now)
-		}
-		seen.Marker = string(marker.Value)
-		seen.Now = marker.Now
+		marker, err := c.readMarkerOrClock(ctx)
+		seen = driver.Sighting{Server: id.server, Marker: string(marker.Value), Now: marker.Now}
 		return err
 	})
-	if slices.Contains([]string{"53300", "1040", "1203", "1226"}, codeOf(err)) { // too many connections
+	tooManyConnections := slices.Contains([]string{"53300", "1040", "1203", "1226"}, codeOf(err))
+	if tooManyConnections { // Make room for the next check.
 		a.lastFull.Store(new(time.Now()))
 		a.closeIdle()
 	}
@@ -253,6 +246,23 @@ func (a *address) Read(ctx context.Context) (driver.Sighting, error) {
 		return driver.Sighting{}, err
 	}
 	return seen, nil
+}
+
+// readMarkerOrClock locates the table if necessary, and reads the failover marker. A missing table is no error,
+// because the first write of a marker creates it. The record then has only the server's time.
+func (s session) readMarkerOrClock(ctx context.Context) (marker record.Record, err error) {
+	if s.sql == nil {
+		s.sql, err = s.resolve(ctx)
+	}
+	if err == nil {
+		marker, err = s.readMarker(ctx)
+	}
+	if classify(s.dialect, err) == noTable {
+		var now int64
+		err = s.row(ctx, "SELECT "+s.named.clock, &now)
+		marker.Now = s.time(now)
+	}
+	return marker, err
 }
 
 // needsRoom reports whether a request should close its connection, because a check has just found the server full.
@@ -265,8 +275,8 @@ func (a *address) needsRoom() bool {
 	return full != nil && time.Since(*full) < 5*time.Second && !a.failover.Holding()
 }
 
-// identifyPrimary returns an error unless a connection that began after dialed is a new session of a primary.
-// last is from before dialed.
+// identifyPrimary returns the identity of the server behind c, a connection that was opened after dialed. It fails
+// if the server is read-only, or if a pooler is in between. last is the result of a check before dialed, or zero.
 func (a *address) identifyPrimary(ctx context.Context, c session, last identity, dialed time.Time) (identity, error) {
 	if c.dialect == MySQL && last.server == "" {
 		var product string
@@ -282,11 +292,13 @@ func (a *address) identifyPrimary(ctx context.Context, c session, last identity,
 		return id, err
 	}
 	a.lastIdentity.Store(&id)
+	// A pooler makes up the process ID that it announces at the login, and reuses old sessions of the server.
 	announced := uint64(announcedPID(c.conn.(*sql.Conn)))
+	madeUpPID := announced != 0 && announced != id.session
+	olderThanConn := id.sessionAge > time.Since(dialed).Seconds()+1
+	oldSessionID := c.dialect == MySQL && id.server == last.server && id.session <= last.session // MySQL's IDs grow.
 	switch {
-	case announced != 0 && announced != id.session,
-		id.sessionAge > time.Since(dialed).Seconds()+1,
-		c.dialect == MySQL && id.server == last.server && id.session <= last.session:
+	case madeUpPID, olderThanConn, oldSessionID:
 		return id, refusePooler()
 	case id.readOnly:
 		return id, errReadOnly
@@ -299,8 +311,11 @@ func (a *address) Mark(ctx context.Context, seen driver.Sighting, marker string)
 	return a.run(ctx, func(checks *executor) error { return swapMarker(ctx, checks, seen, marker) })
 }
 
+// swapMarker replaces the failover marker that a check has seen. It does nothing, and returns nil, if the address
+// leads to another server by now, or if another process has changed the marker.
 func swapMarker(ctx context.Context, e *executor, seen driver.Sighting, marker string) error {
-	if err := e.requireKey(ctx, seen.Marker == ""); err != nil {
+	inserts := seen.Marker == ""
+	if err := e.requireKey(ctx, inserts); err != nil {
 		return err
 	}
 	_, err := e.do(ctx, writing, func(c session) error {
@@ -330,27 +345,34 @@ func (a *address) closeIdle() {
 	a.requests.pool.db.SetMaxIdleConns(ownConns)
 }
 
-// admit reports whether a request may use a connection of the store. It asks the server once for each
-// connection with a Failover, and otherwise once after Follow has found another server.
-func (a *address) admit(ctx context.Context, conn *sql.Conn) (bool, error) {
-	var key any = conn // A connection that cannot be a key counts as new each time.
+// connKey identifies the driver's connection behind conn across its uses. One that is no pointer may not be
+// valid as the key of a map, and counts as new each time.
+func connKey(conn *sql.Conn) any {
+	var key any = conn
 	_ = conn.Raw(func(driverConn any) error {
 		if reflect.TypeOf(driverConn).Kind() == reflect.Pointer {
 			key = driverConn
 		}
 		return nil
 	})
+	return key
+}
+
+// admit reports whether a request may use a connection of the store, which must not lead to a former primary. It
+// asks the server once for each connection with a Failover, and otherwise once after Follow has found another server.
+func (a *address) admit(ctx context.Context, conn *sql.Conn) (bool, error) {
+	key := connKey(conn)
 	c := session{database: a.requests.database, conn: conn}
 	switch known := a.conns.state(key); {
-	case known.left:
+	case known.left: // Its server is known not to be the primary.
 		return false, nil
-	case known.successor != nil:
+	case known.successor != nil: // A new primary has appeared, which may have replaced this connection's server.
 		h, err := c.history(ctx)
 		if err != nil || known.successor.succeeds(c.dialect, h) {
 			return false, ctx.Err() // Another connection serves the request.
 		}
 		a.conns.update(key, func(s *connState) { s.successor = nil })
-	case known.server == "" && a.failover != nil:
+	case known.server == "" && a.failover != nil: // The Failover must learn the server of each new connection.
 		id, err := c.identity(ctx)
 		if err != nil {
 			return false, err

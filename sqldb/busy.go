@@ -46,7 +46,7 @@ func whileBusy(ctx context.Context, db *database, try func() error) error {
 		if driver.Sleep(ctx, rand.N(pause)) != nil {
 			return fmt.Errorf("%w: %w", errConflict, ctx.Err())
 		}
-		if !record.IsRenewal(ctx) {
+		if !record.IsRenewal(ctx) { // Only the others back off, so that renewals get the file first.
 			pause = min(2*pause, busyPause)
 		}
 	}

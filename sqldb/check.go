@@ -20,16 +20,35 @@ type healthCheck struct {
 	poolsTransactions bool // a pooler of PostgreSQL gives each transaction another connection
 }
 
-// tokenLead is more than tokens are ahead of the server's clock, which is as long as a request takes.
+// run makes all checks that apply to the dialect.
+func (h *healthCheck) run(ctx context.Context) error {
+	if err := h.store.checkPoolSize(); err != nil {
+		h.Warnf("%v", err)
+	}
+	if err := h.fence(ctx); err != nil {
+		return err
+	}
+	switch h.dialect {
+	case PostgreSQL:
+		return h.postgres(ctx)
+	case MySQL:
+		return h.mysql(ctx)
+	}
+	return h.row(ctx, `SELECT sqlite_version()`, &h.version)
+}
+
+// tokenLead bounds how far a fencing token can be ahead of the server's clock. The real lead is as long as a
+// request takes.
 const tokenLead = time.Minute
 
-// fence checks the table of Fence, if this database has one.
+// fence checks the table of [Fence], if this database has one: whether its greatest token is ahead of those that
+// this store grants, which follow the server's clock, and whether it has its unique key.
 func (h *healthCheck) fence(ctx context.Context) error {
 	var greatest driver.FenceRow
 	switch err := h.row(ctx, driver.GreatestFenceSQL, &greatest.Resource, &greatest.Token); {
 	case classify(h.dialect, err) == noTable:
 		return nil
-	case codeOf(err) != "":
+	case isServerError(err):
 		h.Facts["fence"] = "not checked: " + h.scrub(err).Error()
 		return nil
 	case err != nil:
@@ -40,23 +59,35 @@ func (h *healthCheck) fence(ctx context.Context) error {
 		return err
 	}
 	driver.CompareFence(h.Report, greatest, uint64(h.time(clock).Add(tokenLead).UnixMicro()))
-	if declared, err := h.declares(ctx, driver.FenceKey()); err != nil {
-		h.Facts["fence"] += "; its key was not checked: " + h.scrub(err).Error()
-	} else if !declared && h.mayHaveOtherFenceKey(ctx) {
-		h.Facts["fence"] += "; its key was not checked, because it is a view or the key has further columns"
-	} else if !declared {
-		h.Warnf("%v", h.dialect.missingKey(driver.FenceKey()))
-	}
+	h.fenceKey(ctx)
 	return nil
 }
 
+// fenceKey warns if the table of [Fence] lacks its unique key.
+func (h *healthCheck) fenceKey(ctx context.Context) {
+	declared, err := h.declares(ctx, driver.FenceKey())
+	switch {
+	case err != nil:
+		h.Facts["fence"] += "; its key was not checked: " + h.scrub(err).Error()
+	case declared:
+		return
+	case h.mayHaveOtherFenceKey(ctx):
+		h.Facts["fence"] += "; its key was not checked, because it is a view or the key has further columns"
+	default:
+		h.Warnf("%v", h.dialect.missingKey(driver.FenceKey()))
+	}
+}
+
+// failover reports for how long a lock could have two holders after a failover. It also warns if this process
+// lacks the option Failover, although a marker in the table shows that others have used it.
 func (h *healthCheck) failover(ctx context.Context) error {
 	follower, failover := h.store.Address()
-	h.Facts["failover"] = failover.Describe(follower != nil)
-	if failover == nil {
-		if reason := h.obstacleToFollowing(ctx, follower != nil); reason != "" {
+	checksAddress := follower != nil
+	h.Facts["failover"] = failover.Describe(checksAddress)
+	if failover == nil { // Only the periodic check of the address can limit that time.
+		if reason := h.obstacleToFollowing(ctx, checksAddress); reason != "" {
 			h.Facts["failover"] = driver.DescribeUnlimitedOverlap(reason)
-		} else if follower != nil && h.dialect == MySQL {
+		} else if checksAddress && h.dialect == MySQL {
 			h.Facts["failover"] += "; there is no limit if the address returns to a former primary that lacks this server's GTIDs"
 		}
 	}
@@ -75,7 +106,7 @@ func (h *healthCheck) obstacleToFollowing(ctx context.Context, follows bool) str
 		return "a pooler keeps its connections there" + remedy
 	case len(h.store.hosts) > 1:
 		return "the driver takes the first of several hosts that accepts it" + remedy
-	case !follows:
+	case !follows: // The store makes no checks, so the remaining reasons do not apply.
 		return ""
 	case h.sql.galera, h.inGroup(ctx):
 		return "the check cannot tell that a server outside this cluster has replaced it; a change of node within the cluster keeps one holder"
@@ -109,6 +140,7 @@ func (h *healthCheck) hasPooler(ctx context.Context) bool {
 	return err == nil && announced != 0 && announced != id.session
 }
 
+// postgres checks the role and the durability of a PostgreSQL server, the table, any pooler, and failovers.
 func (h *healthCheck) postgres(ctx context.Context) error {
 	var standby, prepares bool
 	var fsync string
@@ -128,36 +160,57 @@ func (h *healthCheck) postgres(ctx context.Context) error {
 	if err := h.nameColumn(ctx); err != nil {
 		return err
 	}
-	if !h.hasSchema() {
-		schemas, _, err := h.findTables(ctx)
-		if err != nil {
-			return err
-		}
-		if len(schemas) > 1 {
-			h.Warnf("the schemas %s each have a table %s, and locks in one do not exclude those in another: "+
-				"give all programs that share locks the same table as schema.name", strings.Join(schemas, ", "), h.name)
-		}
+	if err := h.duplicateTables(ctx); err != nil {
+		return err
 	}
-	pooled, err := h.pooled(ctx)
+	if err := h.pooler(ctx, prepares); err != nil {
+		return err
+	}
+	return h.failover(ctx)
+}
+
+// duplicateTables warns if the options name no schema, and several schemas of PostgreSQL have the table.
+func (h *healthCheck) duplicateTables(ctx context.Context) error {
+	if h.hasSchema() {
+		return nil
+	}
+	schemas, _, err := h.findTables(ctx)
 	if err != nil {
 		return err
 	}
-	h.Facts["pooler"] = "no"
-	if pooled {
-		h.poolsTransactions = true
-		h.Facts["pooler"] = "yes, of transactions"
-	} else if h.hasPooler(ctx) {
-		h.Facts["pooler"] = "yes"
+	if len(schemas) > 1 {
+		h.Warnf("the schemas %s each have a table %s, and locks in one do not exclude those in another: "+
+			"give all programs that share locks the same table as schema.name", strings.Join(schemas, ", "), h.name)
 	}
-	if pooled && !prepares {
-		if prepares, err = h.parsesSeparately(ctx); err != nil {
+	return nil
+}
+
+// pooler reports whether a pooler is in front of PostgreSQL, and warns of prepared statements behind one in
+// transaction mode. prepares says that the driver is known to use named prepared statements.
+func (h *healthCheck) pooler(ctx context.Context, prepares bool) error {
+	poolsTransactions, err := h.pooled(ctx)
+	if err != nil {
+		return err
+	}
+	if !poolsTransactions {
+		h.Facts["pooler"] = "no"
+		if h.hasPooler(ctx) {
+			h.Facts["pooler"] = "yes"
+		}
+		return nil
+	}
+	h.poolsTransactions = true
+	h.Facts["pooler"] = "yes, of transactions"
+	if !prepares { // The driver may still use unnamed ones.
+		prepares, err = h.parsesSeparately(ctx)
+		if err != nil {
 			return err
 		}
 	}
-	if pooled && prepares {
+	if prepares {
 		h.Warnf("a pooler gives each statement another connection, and the driver prepares statements, which will fail now and then: " + noPrepareRemedy)
 	}
-	return h.failover(ctx)
+	return nil
 }
 
 // nameColumn warns of a table of PostgreSQL whose names are not bytes. A driver that knows of a text column stores a name
@@ -207,8 +260,9 @@ func (h *healthCheck) pooled(ctx context.Context) (bool, error) {
 	return false, nil
 }
 
-// switchesConnection is one trial of pooled. A second client begins a transaction, for which a pooler
-// usually takes the connection that the first client has just used.
+// switchesConnection tests once for a pooler in transaction mode, by comparing the IDs of server processes. This
+// client asks for its ID. Then a second client begins a transaction, for which a pooler usually takes the process
+// that has just been used. There is a pooler if both clients get the same ID, or if this client then gets another.
 func (h *healthCheck) switchesConnection(ctx context.Context) (bool, error) {
 	const pid = `SELECT pg_backend_pid()`
 	var first, others, second int
@@ -238,6 +292,7 @@ func (h *healthCheck) switchesConnection(ctx context.Context) (bool, error) {
 	return first != second, err
 }
 
+// mysql checks the role and the durability of a MySQL or MariaDB server, and failovers.
 func (h *healthCheck) mysql(ctx context.Context) error {
 	if err := h.row(ctx, `SELECT VERSION()`, &h.version); err != nil {
 		return err
@@ -249,12 +304,11 @@ func (h *healthCheck) mysql(ctx context.Context) error {
 	if settings.readOnly() {
 		h.Warnf("the server is read-only, as a replica is: connect to the primary")
 	}
-	switch settings[flushLog] {
-	case "1":
-	case "0":
+	switch flush := settings[flushLog]; {
+	case flush == "0":
 		h.Warnf(flushLog + " is 0: a crash loses the last grants and values, so nothing is granted for a lease after each start of the server, " +
 			"and each grant takes one more statement; set it to 1")
-	default:
+	case flush != "1":
 		h.Warnf(flushLog + " is not 1: after a power failure the server may forget who holds a lock, and let a second holder in; set it to 1")
 	}
 	return h.failover(ctx)

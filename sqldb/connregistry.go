@@ -36,7 +36,7 @@ func (r *connRegistry) state(conn any) connState {
 	s := r.byConn[conn]
 	s.lastUse = r.uses
 	r.byConn[conn] = s
-	if len(r.byConn) > maxKnownConns {
+	if len(r.byConn) > maxKnownConns { // Evict the least recently used.
 		oldest := r.uses
 		for _, s := range r.byConn {
 			oldest = min(oldest, s.lastUse)

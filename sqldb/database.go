@@ -17,9 +17,9 @@ import (
 // A database has what all sessions of a store share, and interprets their rows and errors. It has no connection.
 type database struct {
 	table
-	args  []any        // before those of each statement
-	url   *lockurl.URL // whose secrets no error may show, or nil
-	adapt atomic.Bool  // each request on MySQL checks the settings of its session
+	args        []any        // before those of each statement
+	url         *lockurl.URL // whose secrets no error may show, or nil
+	adaptAlways atomic.Bool  // each request on MySQL checks the settings of its session
 }
 
 // time converts a clock value from the database. SQLite is part of the program, so it uses the local clock.
@@ -35,7 +35,8 @@ func (db *database) scan(rows *sql.Rows, r *record.Record, first ...any) error {
 	var now int64
 	var version sql.NullInt64
 	err := rows.Scan(append(first, &now, &version, &r.Value)...)
-	r.Version, r.Now = uint64(version.Int64), db.time(now)
+	r.Version = uint64(version.Int64)
+	r.Now = db.time(now)
 	return err
 }
 
@@ -46,22 +47,14 @@ func (db *database) scrub(err error) error { return lockurl.Hide(db.url.Scrub(er
 func (db *database) explain(cause error) error {
 	d := db.dialect
 	err := db.scrub(cause)
-	if isFailoverRefused(cause) {
+	if isFailoverRefused(cause) { // That error has its class and fix already.
 		return err
 	}
 	switch classify(d, cause) {
 	case noTable:
 		return errclass.New(core.Misconfigured, err, "%s", db.noTableRemedy())
 	case noPermission:
-		if d == SQLite {
-			return errclass.New(core.Denied, err, "see that the directory exists, and that this user may write to it, to the file, "+
-				"and to the files beside it that end in -wal and -shm; a process that only reads needs the same")
-		}
-		if remedy := loginRemedy(d, codeOf(cause)); remedy != "" {
-			return errclass.New(core.Denied, err, "%s", remedy)
-		}
-		schema := map[Dialect]string{PostgreSQL: ", and has USAGE of its schema"}[d]
-		return errclass.New(core.Denied, err, "check the login, and see that it may SELECT, INSERT, UPDATE and DELETE in %s%s", db.named.table, schema)
+		return errclass.New(core.Denied, err, "%s", db.permissionRemedy(cause))
 	case noDatabase:
 		return errclass.New(core.Misconfigured, err, "create the database, or name another one")
 	case readOnly:
@@ -74,7 +67,8 @@ func (db *database) explain(cause error) error {
 		if db.url == nil {
 			return errclass.New(core.Misconfigured, err, "correct the parameters of the connection; the driver knows none of distlock's, so remove mode=table, and set the others in sqldb.Options")
 		}
-		err = driver.WithKind(err, core.ErrInvalid, core.ErrUnavailable, errors.ErrUnsupported) // Only the server can tell that the URL is invalid.
+		// The URL is invalid, although only the server could tell.
+		err = driver.WithKind(err, core.ErrInvalid, core.ErrUnavailable, errors.ErrUnsupported)
 		return errclass.New(core.Misconfigured, err, "correct the parameters of the connection")
 	case noTLS:
 		return errclass.New(core.Misconfigured, driver.WithKind(err, fs.ErrPermission), "the server does not accept this client without TLS: %s", tlsHints(d).On)
@@ -91,10 +85,26 @@ func (db *database) explain(cause error) error {
 	if codeOf(cause) == "57P03" {
 		return errclass.New(core.NotReady, err, "the server is starting or stopping; try again")
 	}
-	if cause == nil || codeOf(cause) != "" { // The server has replied.
+	if cause == nil || isServerError(cause) {
 		return err
 	}
 	return db.scrub(errclass.Network(cause, core.Unreachable, tlsHints(d)))
+}
+
+// permissionRemedy returns the fix for a refused login or a missing privilege.
+func (db *database) permissionRemedy(cause error) string {
+	if db.dialect == SQLite {
+		return "see that the directory exists, and that this user may write to it, to the file, " +
+			"and to the files beside it that end in -wal and -shm; a process that only reads needs the same"
+	}
+	if remedy := loginRemedy(db.dialect, codeOf(cause)); remedy != "" {
+		return remedy
+	}
+	remedy := "check the login, and see that it may SELECT, INSERT, UPDATE and DELETE in " + db.named.table
+	if db.dialect == PostgreSQL {
+		remedy += ", and has USAGE of its schema"
+	}
+	return remedy
 }
 
 const noPrepareRemedy = "with pgx set default_query_exec_mode=exec in the connection string, " +

@@ -49,86 +49,105 @@ func classify(d Dialect, err error) errorClass {
 	case errors.Is(err, errBehind):
 		return outOfCluster
 	}
-	code := codeOf(err)
 	switch d {
 	case PostgreSQL:
-		switch code {
-		case "40001", "40P01", "55P03": // CockroachDB's 40003 says that the outcome is not known.
-			return conflict
-		case "42P01", "3F000":
-			return noTable
-		case driver.PostgresNoKey:
-			return noKey
-		case "42501", "28000", "28P01":
-			if text := err.Error(); containsAny(text, ", no encryption", ", SSL off") && !containsAny(text, ", SSL encryption", ", SSL on") {
-				return noTLS // pg_hba.conf has no line for the client without TLS, and it has not tried with TLS.
-			}
-			return noPermission
-		case "3D000":
-			return noDatabase
-		case "25006":
-			return readOnly
-		case "42704", "22023", "42601", "42602", "55P02":
-			return badSetting
-		case "08P01": // PgBouncer has this one code for its own errors, also for the transient ones.
-			switch text := err.Error(); {
-			case containsAny(text, "unsupported startup parameter", "unsupported options startup parameter"):
-				return badSetting
-			case containsAny(text, "authentication failed", "no such user", "login rejected"):
-				return noPermission
-			case containsAny(text, "no such database"):
-				return noDatabase
-			case containsAny(text, "SSL required"):
-				return noTLS
-			}
-		case "26000", "42P05":
-			return lostStatement
-		}
+		return classifyPostgres(err)
 	case MySQL:
-		switch code {
-		case "1213", "1205", "1020", "3101": // The last one is that of MySQL's group replication.
-			return conflict
-		case "1146":
-			return noTable
-		// MySQL 8.4 sometimes replies 1524 to an unknown user.
-		case "1044", "1045", "1130", "1142", "1143", "1227", "1251", "1524", "1698":
-			return noPermission
-		case "1820", "1862", "3118", "3955", "4150", "4151": // See loginRemedy.
-			return noPermission
-		case "1047":
-			return outOfCluster
-		case "1665":
-			return badLogFormat
-		case "1046", "1049", "1102":
-			return noDatabase
-		case "1290", "1792", "1836":
-			return readOnly
-		case "1064", "1115", "1193", "1229", "1231", "1232", "1238", "1253", "1273", "1298", "1621": // The driver sends a parameter as a SET statement.
-			return badSetting
-		case "3159":
-			return noTLS
-		case "": // The driver's own errors, if it cannot log in as the server demands.
-			if containsAny(err.Error(), "this user requires", "authentication plugin is not supported") {
-				return noPermission
-			}
-		}
+		return classifyMySQL(err)
 	case SQLite:
-		n, _ := strconv.Atoi(code)
-		switch n & 0xff { // The higher bits are an extended code.
-		case 5, 6: // SQLITE_BUSY, SQLITE_LOCKED
-			return conflict
-		case 1: // SQLITE_ERROR
-			if strings.Contains(err.Error(), "no such table") {
-				return noTable
-			}
-			if strings.Contains(err.Error(), "ON CONFLICT clause does not match") {
-				return noKey
-			}
-		case 3, 8, 14, 23: // SQLITE_PERM, SQLITE_READONLY, SQLITE_CANTOPEN, SQLITE_AUTH
-			return noPermission
-		case 26: // SQLITE_NOTADB
-			return notDatabase
+		return classifySQLite(err)
+	}
+	return transient
+}
+
+// classifyPostgres returns the class of an error by its SQLSTATE.
+func classifyPostgres(err error) errorClass {
+	switch codeOf(err) {
+	case "40001", "40P01", "55P03": // Not CockroachDB's 40003, which says that the outcome is not known.
+		return conflict
+	case "42P01", "3F000":
+		return noTable
+	case driver.PostgresNoKey:
+		return noKey
+	case "42501", "28000", "28P01":
+		refusedWithoutTLS := containsAny(err.Error(), ", no encryption", ", SSL off")
+		triedTLS := containsAny(err.Error(), ", SSL encryption", ", SSL on")
+		if refusedWithoutTLS && !triedTLS {
+			return noTLS // pg_hba.conf has no line for the client without TLS, and it has not tried with TLS.
 		}
+		return noPermission
+	case "3D000":
+		return noDatabase
+	case "25006":
+		return readOnly
+	case "42704", "22023", "42601", "42602", "55P02":
+		return badSetting
+	case "08P01": // PgBouncer has this one code for its own errors, also for the transient ones.
+		switch text := err.Error(); {
+		case containsAny(text, "unsupported startup parameter", "unsupported options startup parameter"):
+			return badSetting
+		case containsAny(text, "authentication failed", "no such user", "login rejected"):
+			return noPermission
+		case containsAny(text, "no such database"):
+			return noDatabase
+		case containsAny(text, "SSL required"):
+			return noTLS
+		}
+	case "26000", "42P05":
+		return lostStatement
+	}
+	return transient
+}
+
+// classifyMySQL returns the class of an error by its number in MySQL or MariaDB.
+func classifyMySQL(err error) errorClass {
+	switch codeOf(err) {
+	case "1213", "1205", "1020", "3101": // The last one is that of MySQL's group replication.
+		return conflict
+	case "1146":
+		return noTable
+	// MySQL 8.4 sometimes replies 1524 to an unknown user.
+	case "1044", "1045", "1130", "1142", "1143", "1227", "1251", "1524", "1698":
+		return noPermission
+	case "1820", "1862", "3118", "3955", "4150", "4151": // The password has expired, or the account is locked.
+		return noPermission
+	case "1047":
+		return outOfCluster
+	case "1665":
+		return badLogFormat
+	case "1046", "1049", "1102":
+		return noDatabase
+	case "1290", "1792", "1836":
+		return readOnly
+	case "1064", "1115", "1193", "1229", "1231", "1232", "1238", "1253", "1273", "1298", "1621": // The driver sends a parameter as a SET statement.
+		return badSetting
+	case "3159":
+		return noTLS
+	case "": // The driver's own errors, if it cannot log in as the server demands.
+		if containsAny(err.Error(), "this user requires", "authentication plugin is not supported") {
+			return noPermission
+		}
+	}
+	return transient
+}
+
+// classifySQLite returns the class of an error by its result code.
+func classifySQLite(err error) errorClass {
+	n, _ := strconv.Atoi(codeOf(err))
+	switch n & 0xff { // The higher bits are an extended code.
+	case 5, 6: // SQLITE_BUSY, SQLITE_LOCKED
+		return conflict
+	case 1: // SQLITE_ERROR
+		if strings.Contains(err.Error(), "no such table") {
+			return noTable
+		}
+		if strings.Contains(err.Error(), "ON CONFLICT clause does not match") {
+			return noKey
+		}
+	case 3, 8, 14, 23: // SQLITE_PERM, SQLITE_READONLY, SQLITE_CANTOPEN, SQLITE_AUTH
+		return noPermission
+	case 26: // SQLITE_NOTADB
+		return notDatabase
 	}
 	return transient
 }
@@ -151,23 +170,41 @@ func codeOf(err error) string {
 		if x, ok := err.(interface{ SQLState() string }); ok {
 			return x.SQLState()
 		}
-		var candidates []reflect.Value
-		if m := reflect.ValueOf(err).MethodByName("Code"); m.IsValid() && m.Type().NumIn() == 0 && m.Type().NumOut() == 1 {
-			candidates = m.Call(nil)
-		}
-		if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct {
-			candidates = append(candidates, v.FieldByName("Number"), v.FieldByName("Code"))
-		}
-		for _, v := range candidates {
-			if v.CanInt() {
-				return strconv.FormatInt(v.Int(), 10)
-			} else if v.CanUint() {
-				return strconv.FormatUint(v.Uint(), 10)
-			}
+		if code := numericCode(err); code != "" {
+			return code
 		}
 	}
 	return ""
 }
+
+// numericCode returns the integer in an error's method Code, or in its field Number or Code, or "" if there is
+// none. It uses reflection, because this package must not import the drivers of MySQL and SQLite.
+func numericCode(err error) string {
+	var candidates []reflect.Value
+	if method := reflect.ValueOf(err).MethodByName("Code"); isGetter(method) {
+		candidates = method.Call(nil)
+	}
+	if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct {
+		candidates = append(candidates, v.FieldByName("Number"), v.FieldByName("Code"))
+	}
+	for _, v := range candidates {
+		switch {
+		case v.CanInt():
+			return strconv.FormatInt(v.Int(), 10)
+		case v.CanUint():
+			return strconv.FormatUint(v.Uint(), 10)
+		}
+	}
+	return ""
+}
+
+// isGetter reports whether a method exists, takes no argument, and has one result.
+func isGetter(method reflect.Value) bool {
+	return method.IsValid() && method.Type().NumIn() == 0 && method.Type().NumOut() == 1
+}
+
+// isServerError reports whether err is a reply of the database, unlike an error of the network or the driver.
+func isServerError(err error) bool { return codeOf(err) != "" }
 
 // tlsHints returns how a URL of the dialect sets up TLS.
 func tlsHints(d Dialect) errclass.TLSHints {

@@ -35,6 +35,16 @@ const (
 	creating                // the table, perhaps in a transaction
 )
 
+// isAutocommit reports whether the request reads or writes the table outside a transaction.
+func (k requestKind) isAutocommit() bool { return k == reading || k == writing }
+
+// needsTable reports whether the table must have been located before the request runs.
+func (k requestKind) needsTable() bool { return k != locating && k != creating }
+
+// mayBeginTransaction reports whether a failed request may leave a transaction open.
+func (k requestKind) mayBeginTransaction() bool { return k == transaction || k == creating }
+
+// newExecutor checks the dialect and the name of the table, and returns an executor for db. It does no I/O.
 func newExecutor(db *sql.DB, d Dialect, opts *Options) (*executor, error) {
 	name := cmp.Or(opts.Table, DefaultTable)
 	quoted, ok := d.quote(name)
@@ -55,7 +65,7 @@ func newExecutor(db *sql.DB, d Dialect, opts *Options) (*executor, error) {
 	if d == SQLite {
 		e.stmts = &stmtCache{db: db, byText: make(map[string]*sql.Stmt)}
 	}
-	if located := d == SQLite || d == PostgreSQL && e.hasSchema(); located {
+	if !e.needsLookup() {
 		e.resolved.Store(e.named)
 	}
 	return e, nil
@@ -98,31 +108,25 @@ func (e *executor) read(ctx context.Context, f func(session) error) error {
 	}
 }
 
-// do runs a request. If the table is missing, do creates it and runs the request again. It adds the
-// remedy to an error, and reports a conflict with another transaction, after which nothing was done.
+// do runs a request. If the table is missing, do creates it and runs the request again. It adds the remedy to an
+// error. conflicted means that another transaction was in the way, and that nothing was done.
 func (e *executor) do(ctx context.Context, kind requestKind, f func(session) error) (conflicted bool, err error) {
 	err = e.retry(ctx, kind, f)
-	if codeOf(err) == "1176" { // The primary key that an index hint names has been dropped.
+	if codeOf(err) == "1176" { // MySQL: the primary key that an index hint names has been dropped.
 		e.resolved.Load().indexHint.Store(nil)
 		err = e.retry(ctx, kind, f)
 	}
 	if classify(e.dialect, err) == noTable {
 		e.key.forget()
-		// Another process may create it at the same time, which some databases report as an
-		// error. So what counts is whether the table exists afterwards.
-		failed := e.restoreTable(ctx)
-		if errors.Is(failed, core.ErrUnavailable) { // The store has refused, and the error has its remedy.
-			return false, failed
+		createErr := e.restoreTable(ctx)
+		if errors.Is(createErr, core.ErrUnavailable) { // The store itself has refused, and has added the remedy.
+			return false, createErr
 		}
+		// Another process may create the table at the same time, which some databases report as an error. So what
+		// counts is whether the table exists afterwards.
 		err = e.retry(ctx, kind, f)
-		if failed != nil && classify(e.dialect, err) == noTable {
-			class := classify(e.dialect, failed)
-			noReply := class == transient && codeOf(failed) == ""
-			if noReply || class == readOnly || class == outOfCluster || class == conflict {
-				err = failed // That is transient, unlike a missing privilege.
-			} else {
-				err = fmt.Errorf("%w; it could not be created: %w", err, failed)
-			}
+		if createErr != nil && classify(e.dialect, err) == noTable {
+			err = e.notCreatedError(err, createErr)
 		}
 	}
 	switch classify(e.dialect, err) {
@@ -135,13 +139,27 @@ func (e *executor) do(ctx context.Context, kind requestKind, f func(session) err
 	return false, e.explain(err)
 }
 
+// notCreatedError returns the error of a request whose table is missing and could not be created. A missing table
+// counts as a misconfiguration, so if the creation has failed for a transient reason, only that one is returned.
+func (e *executor) notCreatedError(missing, createErr error) error {
+	switch classify(e.dialect, createErr) {
+	case readOnly, outOfCluster, conflict:
+		return createErr
+	case transient:
+		if !isServerError(createErr) {
+			return createErr
+		}
+	}
+	return fmt.Errorf("%w; it could not be created: %w", missing, createErr)
+}
+
 // retry runs a request, and again on another connection for as long as it meets dead or read-only ones.
 // After a restart of the server all idle connections are dead; after a failover behind one address they
 // lead to the former primary. Each of them is closed, so the last attempt has a new connection.
 func (e *executor) retry(ctx context.Context, kind requestKind, f func(session) error) error {
 	run := func() error { return e.runOnce(ctx, kind, f) }
 	var err error
-	if kind <= writing {
+	if kind.isAutocommit() {
 		err = whileBusy(ctx, e.database, run) // The connection is free for a renewal during each pause.
 	} else {
 		err = run()
@@ -149,6 +167,7 @@ func (e *executor) retry(ctx context.Context, kind requestKind, f func(session) 
 	if !e.needsNewConn(err) {
 		return err
 	}
+	// That is one try for each idle connection, one for the reserved one, and one for a new one.
 	for tries := e.pool.db.Stats().Idle + 2; tries > 0 && e.needsNewConn(err); tries-- {
 		err = run()
 	}
@@ -167,7 +186,7 @@ func (e *executor) needsNewConn(err error) bool {
 	return errors.Is(err, driver.ErrBadConn)
 }
 
-// runOnce runs a request once.
+// runOnce borrows a connection, runs a request on it, and gives it back.
 func (e *executor) runOnce(ctx context.Context, kind requestKind, f func(session) error) (err error) {
 	conn, err := e.primaryConn(ctx)
 	if err != nil {
@@ -175,51 +194,83 @@ func (e *executor) runOnce(ctx context.Context, kind requestKind, f func(session
 	}
 	c := session{database: e.database, conn: conn, sql: e.resolved.Load()}
 	if e.usesCache(ctx, kind) {
-		// A prepared statement finds a connection by itself, and there is none to reserve.
+		// A prepared statement of SQLite finds a connection by itself, so this one is not needed.
 		conn.Close()
-		defer e.pool.put(conn, false)
+		defer e.pool.drop(conn)
 		c.conn = e.stmts
 		return f(c)
 	}
-	discard := false
-	began := time.Now()
-	defer func() {
-		needsRollback := err != nil && (kind == transaction || kind == creating)
-		if discard = discard || e.address.needsRoom() || e.needsNewConn(err) || needsRollback; discard {
-			discardConn(conn)
-		}
-		replied := err == nil || codeOf(err) != ""
-		if replied {
-			e.pool.noteReply(time.Since(began))
-		}
-		reusable := !discard && replied
-		spare := reusable && !record.IsRenewal(ctx) // A renewal may need its connection for a second request.
-		if !spare || !e.pool.offerToRenewal(conn) {
-			e.pool.put(conn, reusable)
-		}
-	}()
-	if c.sql == nil && kind < locating {
-		if c.sql, err = c.resolve(ctx); err != nil {
+	use := connUse{conn: conn, kind: kind, began: time.Now()}
+	defer func() { e.giveBack(ctx, use, err) }()
+
+	if c.sql == nil && kind.needsTable() { // No request has located the table yet.
+		c.sql, err = c.resolve(ctx)
+		if err != nil {
 			return err
 		}
 	}
-	if ready := e.dialect != MySQL || kind == locating || kind <= writing && !e.adapt.Load(); ready {
+	if !e.adaptsSession(kind) {
 		return f(c)
 	}
 	restore, err := c.adaptMySQL(ctx, kind)
 	if err == nil {
 		err = f(c)
 	}
-	// The program must not get its connection back with other settings.
-	discard = restore != "" && c.execAll(ctx, restore) != nil
+	if restore != "" {
+		use.settingsChanged = c.execAll(ctx, restore) != nil
+	}
 	return err
+}
+
+// adaptsSession reports whether a request must first check the session variables of MySQL, and perhaps change them.
+func (e *executor) adaptsSession(kind requestKind) bool {
+	if e.dialect != MySQL || kind == locating {
+		return false
+	}
+	return kind.mayBeginTransaction() || e.adaptAlways.Load()
+}
+
+// A connUse describes how one request has used its connection.
+type connUse struct {
+	conn            *sql.Conn
+	kind            requestKind
+	began           time.Time
+	settingsChanged bool // the session variables could not be restored
+}
+
+// giveBack closes the connection of a request that has ended with err, hands it to a renewal, or returns it to
+// the pool.
+func (e *executor) giveBack(ctx context.Context, use connUse, err error) {
+	discard := e.mustDiscard(use, err)
+	if discard {
+		discardConn(use.conn)
+	}
+	replied := err == nil || isServerError(err)
+	if replied {
+		e.pool.noteReply(time.Since(use.began))
+	}
+	reusable := replied && !discard
+	spare := reusable && !record.IsRenewal(ctx) // A renewal may need its connection for a second request.
+	if spare && e.pool.offerToRenewal(use.conn) {
+		return
+	}
+	e.pool.put(use.conn, reusable)
+}
+
+// mustDiscard reports whether the connection of a request that has ended with err must be closed.
+func (e *executor) mustDiscard(use connUse, err error) bool {
+	if use.settingsChanged { // The program must not get its connection back with other settings.
+		return true
+	}
+	needsRollback := err != nil && use.kind.mayBeginTransaction()
+	return e.address.needsRoom() || e.needsNewConn(err) || needsRollback
 }
 
 // usesCache reports whether a request should give its connection back, and use prepared statements. Those queue for
 // the connection again, among the program's queries and in random order. A renewal has no time for that, and other
 // requests do so only if no other code uses the *sql.DB.
 func (e *executor) usesCache(ctx context.Context, kind requestKind) bool {
-	if e.stmts == nil || kind > writing {
+	if e.stmts == nil || !kind.isAutocommit() {
 		return false
 	}
 	limit := e.pool.maxConns()
@@ -227,7 +278,8 @@ func (e *executor) usesCache(ctx context.Context, kind requestKind) bool {
 	return limit == 0 || mayQueueAgain
 }
 
-// primaryConn is pool.get for a connection that is not known to lead to a former primary.
+// primaryConn borrows a connection from the pool. It closes and skips those that are known to lead to a former
+// primary.
 func (e *executor) primaryConn(ctx context.Context) (*sql.Conn, error) {
 	for {
 		conn, err := e.pool.get(ctx)
@@ -239,7 +291,7 @@ func (e *executor) primaryConn(ctx context.Context) (*sql.Conn, error) {
 			return conn, nil
 		}
 		discardConn(conn)
-		e.pool.put(conn, false)
+		e.pool.drop(conn)
 		if err != nil {
 			return nil, err
 		}

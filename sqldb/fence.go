@@ -1,7 +1,6 @@
 package sqldb
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	sqldriver "database/sql/driver"
@@ -23,6 +22,7 @@ type fenceStatements struct {
 	page   string // implements driver.FenceTable.Page
 }
 
+// fenceStatements returns the SQL for the table of [Fence], or the zero value if d is not valid.
 func (d Dialect) fenceStatements() fenceStatements {
 	const insert = `INSERT INTO distlock_fence (id, resource, lock_name, token, commits) VALUES (?, ?, ?, ?, 1) `
 	switch d {
@@ -125,6 +125,7 @@ func FenceOn(ctx context.Context, tx Querier, d Dialect, h core.Handle, resource
 	return driver.Fence(driver.FenceTx{Raise: raise, Rollback: rollback}, h, resource)
 }
 
+// raiseFence stores the token of row unless the table has a greater one, and returns the token that is stored then.
 func raiseFence(ctx context.Context, tx Querier, d Dialect, row driver.FenceRow) (stored string, err error) {
 	s := d.fenceStatements()
 	if s.raise == "" {
@@ -149,7 +150,10 @@ func queryToken(ctx context.Context, tx Querier, query string, args ...any) (tok
 	}
 	defer rows.Close()
 	if !rows.Next() {
-		return "", cmp.Or(rows.Err(), sql.ErrNoRows)
+		if err := rows.Err(); err != nil {
+			return "", err
+		}
+		return "", sql.ErrNoRows
 	}
 	if err := rows.Scan(&token); err != nil {
 		return "", err

@@ -33,7 +33,8 @@ func PruneFences(ctx context.Context, db *sql.DB, d Dialect, olderThan time.Dura
 	}
 	exec := func(statement string) (int64, error) {
 		n, err := execAndCommit(ctx, db, statement)
-		if d != SQLite && classify(d, err) == conflict { // A busy SQLite says nothing about the rows.
+		// A conflict means that the row is in use, so it stays. But a busy SQLite says nothing about the row.
+		if d != SQLite && classify(d, err) == conflict {
 			return 0, nil
 		}
 		return n, explainFence(ctx, d, err)
@@ -41,6 +42,7 @@ func PruneFences(ctx context.Context, db *sql.DB, d Dialect, olderThan time.Dura
 	return driver.PruneFences(driver.FenceTable{Page: page, Exec: exec}, olderThan)
 }
 
+// readFenceUses returns the page of distlock_fence that follows the ID after.
 func readFenceUses(ctx context.Context, db *sql.DB, query, after string) (uses []driver.FenceUse, _ error) {
 	rows, err := db.QueryContext(ctx, query, after)
 	if err != nil {

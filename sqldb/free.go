@@ -36,7 +36,7 @@ func (s *providerStore) GuessFree() bool {
 // SwapFree implements [record.FreeSwapper].
 func (s *providerStore) SwapFree(ctx context.Context, key string, old, next record.Record, upTo uint64) (record.Record, bool, error) {
 	args := []any{int64(next.Version), value(next), []byte(key), int64(upTo)}
-	return s.writeOne(ctx, old.Version == 0, func(c session) (record.Record, bool, error) {
+	return s.writeOne(ctx, old, func(c session) (record.Record, bool, error) {
 		switch {
 		case old.Version != 0: // An update costs the server less than an upsert.
 			return c.write(ctx, c.sql.updateFree, args...)

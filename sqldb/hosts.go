@@ -22,42 +22,52 @@ type host struct {
 	open    func() (*sql.DB, error) // for this host alone, whatever its role
 }
 
-// severalHosts returns the hosts of a URL, or nil unless the driver gets a list.
+// severalHosts returns the hosts of a URL of PostgreSQL, or nil if it has fewer than two.
 func severalHosts(u *lockurl.URL, connect func(*lockurl.URL) (*sql.DB, error)) (hosts []host) {
-	var names, ports []string
+	names, ports := hostsAndPorts(u)
+	if len(names) < 2 {
+		return nil
+	}
+	for i, name := range names {
+		port := cmp.Or(ports[min(i, len(ports)-1)], "5432") // The last port applies to all further hosts.
+		hosts = append(hosts, host{
+			address: net.JoinHostPort(name, port),
+			open:    func() (*sql.DB, error) { return connect(withOneHost(u, name, port)) },
+		})
+	}
+	return hosts
+}
+
+// hostsAndPorts returns the two lists that the driver gets. The parameters host and port override the addresses in
+// the URL, which override the environment. Each list has at least one element, which may be "".
+func hostsAndPorts(u *lockurl.URL) (names, ports []string) {
 	for _, address := range u.Hosts {
 		name, port := lockurl.SplitHost(address)
 		names = append(names, name)
 		ports = append(ports, port)
 	}
-	names = strings.Split(cmp.Or(u.Query.Get("host"), strings.Join(names, ","), os.Getenv("PGHOST"), u.Query.Get("hostaddr")), ",")
-	if len(names) < 2 {
-		return nil
-	}
-	if u.Query.Has("port") || cmp.Or(ports...) == "" {
+	nameList := cmp.Or(u.Query.Get("host"), strings.Join(names, ","), os.Getenv("PGHOST"), u.Query.Get("hostaddr"))
+	noAddressHasPort := cmp.Or(ports...) == ""
+	if u.Query.Has("port") || noAddressHasPort {
 		ports = strings.Split(cmp.Or(u.Query.Get("port"), os.Getenv("PGPORT")), ",")
 	}
-	for i, name := range names {
-		port := cmp.Or(ports[min(i, len(ports)-1)], "5432")
-		hosts = append(hosts, host{address: net.JoinHostPort(name, port), open: func() (*sql.DB, error) {
-			one := *u
-			one.Hosts = u.Hosts[:min(len(u.Hosts), 1)] // The parameters override it.
-			one.Query = maps.Clone(u.Query)
-			one.Query.Del("hostaddr")
-			one.Query.Set("host", name)
-			one.Query.Set("port", port)
-			one.Query.Set("target_session_attrs", "any")
-			return connect(&one)
-		}})
-	}
-	return hosts
+	return strings.Split(nameList, ","), ports
 }
 
-// describeHosts adds the role of each host to a report, and warns unless at most one is known to be a primary.
-func describeHosts(ctx context.Context, db *database, hosts []host, r *core.Report) {
-	if hosts == nil {
-		return
-	}
+// withOneHost returns a copy of u that connects only to that host, whether it is a primary or a standby.
+func withOneHost(u *lockurl.URL, name, port string) *lockurl.URL {
+	one := *u
+	one.Hosts = u.Hosts[:min(len(u.Hosts), 1)] // The parameters override it.
+	one.Query = maps.Clone(u.Query)
+	one.Query.Del("hostaddr")
+	one.Query.Set("host", name)
+	one.Query.Set("port", port)
+	one.Query.Set("target_session_attrs", "any")
+	return &one
+}
+
+// identifyHosts asks all hosts concurrently who they are. It returns an identity and an error for each.
+func identifyHosts(ctx context.Context, db *database, hosts []host) ([]identity, []error) {
 	limit := backgroundConnectTimeout
 	if deadline, ok := ctx.Deadline(); ok { // A host that hangs must not fail the whole report.
 		limit = time.Until(deadline) * 3 / 4
@@ -71,7 +81,16 @@ func describeHosts(ctx context.Context, db *database, hosts []host, r *core.Repo
 		asking.Go(func() { ids[i], errs[i] = h.identify(ctx, db) })
 	}
 	asking.Wait()
+	return ids, errs
+}
 
+// describeHosts adds the role of each host to a report. It warns of a host that does not answer, and of several
+// primaries.
+func describeHosts(ctx context.Context, db *database, hosts []host, r *core.Report) {
+	if hosts == nil {
+		return
+	}
+	ids, errs := identifyHosts(ctx, db, hosts)
 	var states []string
 	primaries := make(map[string]string) // an address of each server
 	for i, h := range hosts {

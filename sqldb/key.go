@@ -40,37 +40,57 @@ func (g *keyGuard) forget() { g.last.Store(nil) }
 
 // require returns an error unless the table has its key. A renewal grants nothing, and must not wait for a check.
 func (g *keyGuard) require(ctx context.Context, e *executor, inserts bool) error {
-	last := g.last.Load()
-	outdated := last != nil && inserts && !last.inInsert && time.Since(last.at) > keyCheckLife
-	due := last == nil || outdated
-	if !due || record.IsRenewal(ctx) {
+	if !g.checkIsDue(inserts) || record.IsRenewal(ctx) {
 		return nil
 	}
 	return g.check(ctx, e)
 }
 
+// checkIsDue reports whether the key must be checked before a write.
+func (g *keyGuard) checkIsDue(inserts bool) bool {
+	last := g.last.Load()
+	if last == nil {
+		return true
+	}
+	reliesOnCheck := inserts && !last.inInsert
+	return reliesOnCheck && time.Since(last.at) > keyCheckLife
+}
+
+// check returns an error unless the table keeps names unique, and remembers a success. If the schema does not show
+// a unique key of just the names, check tries to insert one name twice.
 func (g *keyGuard) check(ctx context.Context, e *executor) error {
-	declared := false
-	err := e.read(ctx, func(c session) (err error) {
+	declared, err := e.findDeclaredKey(ctx)
+	if err != nil {
+		return err
+	}
+	if !declared {
+		conflicted, err := e.do(ctx, transaction, func(c session) error { return c.tryDuplicate(ctx) })
+		if conflicted {
+			return errConflict
+		}
+		if err != nil {
+			return err
+		}
+	}
+	insertCanNameKey := declared && e.dialect != MySQL // MySQL has no ON CONFLICT (name).
+	g.last.Store(&keyCheck{at: time.Now(), inInsert: insertCanNameKey})
+	return nil
+}
+
+// findDeclaredKey reports whether the schema shows a unique key of just the names. It fails if the schema shows
+// that names are unique only together with a time.
+func (e *executor) findDeclaredKey(ctx context.Context) (declared bool, err error) {
+	err = e.read(ctx, func(c session) (err error) {
 		declared, err = c.declares(ctx, c.sql.key())
 		if err == nil && !declared {
 			err = c.checkKeysLackTime(ctx)
 		}
-		if codeOf(err) != "" && classify(e.dialect, err) != noTable {
-			return nil // The server refuses the question, so the trial decides.
+		if isServerError(err) && classify(e.dialect, err) != noTable {
+			return nil // The server does not show its schema, so the caller must find out by a trial.
 		}
 		return err
 	})
-	if err == nil && !declared {
-		var conflicted bool
-		if conflicted, err = e.do(ctx, transaction, func(c session) error { return c.tryDuplicate(ctx) }); conflicted {
-			return errConflict
-		}
-	}
-	if err == nil {
-		g.last.Store(&keyCheck{at: time.Now(), inInsert: declared && e.dialect != MySQL})
-	}
-	return err
+	return declared, err
 }
 
 // declares reports whether a table has a unique key of exactly that column.
@@ -95,10 +115,7 @@ func (s session) keysWith(ctx context.Context, key driver.UniqueKey) ([][]string
 		if row["Non_unique"] == "0" {
 			byIndex[row["Key_name"]] = append(byIndex[row["Key_name"]], row["Column_name"])
 		}
-		leadsPrimary := row["Key_name"] == "PRIMARY" && row["Seq_in_index"] == "1" && row["Column_name"] == key.Column
-		if leadsPrimary && s.dialect == MySQL && s.sql != nil && key.Table == s.sql.table {
-			s.sql.indexHint.Store(new(forcePrimary)) // That saves the first renewal of several holds a round trip.
-		}
+		s.learnIndexHint(key, row)
 		return err
 	}, query, args...)
 	if err != nil {
@@ -106,6 +123,16 @@ func (s session) keysWith(ctx context.Context, key driver.UniqueKey) ([][]string
 	}
 	maps.DeleteFunc(byIndex, func(_ string, columns []string) bool { return !slices.Contains(columns, key.Column) })
 	return slices.Collect(maps.Values(byIndex)), nil
+}
+
+// learnIndexHint caches the FORCE INDEX clause if a row of MySQL's SHOW INDEX says that the primary key of the
+// table of locks begins with the name. That saves the first renewal of several holds a round trip.
+func (s session) learnIndexHint(key driver.UniqueKey, row map[string]string) {
+	isTableOfLocks := s.sql != nil && key.Table == s.sql.table
+	leadsPrimary := row["Key_name"] == "PRIMARY" && row["Seq_in_index"] == "1" && row["Column_name"] == key.Column
+	if s.dialect == MySQL && isTableOfLocks && leadsPrimary {
+		s.sql.indexHint.Store(new(forcePrimary))
+	}
 }
 
 // checkKeysLackTime returns errNoKey if each key on the names also has a date or a time, as in a table that is partitioned
@@ -118,7 +145,9 @@ func (s session) checkKeysLackTime(ctx context.Context) error {
 	query, args := s.dialect.columnsSQL(s.sql.table)
 	err = s.query(ctx, func(rows *sql.Rows) error {
 		row, err := scanByName(rows)
-		if kind := strings.ToLower(row["Type"]); strings.HasPrefix(kind, "date") || strings.HasPrefix(kind, "time") {
+		columnType := strings.ToLower(row["Type"])
+		if strings.HasPrefix(columnType, "date") || strings.HasPrefix(columnType, "time") {
+			// A key with this column does not keep names unique.
 			keys = slices.DeleteFunc(keys, func(columns []string) bool { return slices.Contains(columns, row["Field"]) })
 		}
 		return err
@@ -135,12 +164,17 @@ func (s session) mayHaveOtherFenceKey(ctx context.Context) bool {
 	if s.dialect != MySQL {
 		return false
 	}
-	var views int
 	keys, err := s.keysWith(ctx, driver.FenceKey())
-	return err != nil || len(keys) > 0 || s.row(ctx, mysqlFenceViews, &views) != nil || views > 0
+	if err != nil || len(keys) > 0 {
+		return true
+	}
+	var views int
+	err = s.row(ctx, mysqlFenceViews, &views)
+	return err != nil || views > 0
 }
 
-// scanByName returns a row whose columns differ among the versions of a server.
+// scanByName returns the current row as text by column name, for a result whose columns differ among the versions
+// of a server.
 func scanByName(rows *sql.Rows) (map[string]string, error) {
 	names, err := rows.Columns()
 	if err != nil {
@@ -176,7 +210,7 @@ func (s session) tryDuplicate(ctx context.Context) error {
 	}
 	err := s.execAll(ctx, rollback)
 	switch inserted {
-	case 0: // mysqlGuard has blocked both.
+	case 0: // On MySQL, each write has a condition that blocks it on a read-only server.
 		return errReadOnly
 	case 1:
 		return err

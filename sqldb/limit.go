@@ -17,8 +17,9 @@ type limitRegistry struct {
 	byDB map[*sql.DB]raisedLimit
 }
 
+// A raisedLimit has the two parts of the connection limit of one *sql.DB.
 type raisedLimit struct {
-	pools int
+	pools int // that reserve a connection
 	own   int // the program's limit
 }
 
@@ -31,21 +32,25 @@ func (l raisedLimit) total() int {
 	return l.own + l.pools
 }
 
-// add changes the number of pools by n, which may be 0, and reports whether that has changed the limit.
-// A limit other than the last one that add has set is the program's new one.
+// add changes the number of pools that reserve a connection of db by n, which may be 0. It sets the connection
+// limit of db accordingly, and reports whether that has changed.
 func (r *limitRegistry) add(db *sql.DB, n int) (changed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	l, current := r.byDB[db], db.Stats().MaxOpenConnections
-	if current != l.total() {
-		l.own = current
+	limit := r.byDB[db]
+	current := db.Stats().MaxOpenConnections
+	if current != limit.total() { // The registry has not set this limit, so the program has.
+		limit.own = current
 	}
-	l.pools += n
-	if changed = l.total() != current; changed {
-		db.SetMaxOpenConns(l.total())
+	limit.pools += n
+	changed = limit.total() != current
+	if changed {
+		db.SetMaxOpenConns(limit.total())
 	}
-	if r.byDB[db] = l; l.pools == 0 {
+	if limit.pools == 0 {
 		delete(r.byDB, db)
+	} else {
+		r.byDB[db] = limit
 	}
 	return changed
 }

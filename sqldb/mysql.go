@@ -40,23 +40,33 @@ func (m mysqlSession) changeable() []string {
 	})
 }
 
-// rereadMySQL reads the changeable settings. Once their names are known, that costs the server far less
-// than mysqlSession does.
+// rereadMySQL reads the session variables that can change. It selects them by name, which costs the server far less
+// than the SHOW VARIABLES of the first request.
 func (s session) rereadMySQL(ctx context.Context) (mysqlSession, error) {
 	names := s.sql.settings
-	values, into := make([]string, len(names)), make([]any, len(names))
+	values := make([]string, len(names))
+	into := make([]any, len(names))
 	for i := range into {
 		into[i] = &values[i]
 	}
 	err := s.row(ctx, mysqlVariables(names), into...)
 	m := make(mysqlSession)
 	for i, name := range names {
-		m[name] = strings.ToUpper(values[i])
-		if value := map[string]string{"0": "OFF", "1": "ON"}[m[name]]; value != "" && !strings.HasSuffix(name, "_timeout") {
-			m[name] = value
-		}
+		m[name] = asShown(name, values[i])
 	}
 	return m, err
+}
+
+// asShown converts the value of SELECT @@name to that of SHOW VARIABLES, in upper case. They differ for booleans.
+func asShown(name, value string) string {
+	isNumber := strings.HasSuffix(name, "_timeout")
+	switch {
+	case value == "0" && !isNumber:
+		return "OFF"
+	case value == "1" && !isNumber:
+		return "ON"
+	}
+	return strings.ToUpper(value)
 }
 
 func (m mysqlSession) readOnly() bool { return m["read_only"] != "" && m["read_only"] != "OFF" }
@@ -72,77 +82,99 @@ func (m mysqlSession) overrides() (set, restore []string) {
 		{"tx_isolation", "READ-UNCOMMITTED", "REPEATABLE-READ"},
 	} {
 		if m[x.name] == x.unsafe {
-			set, restore = append(set, x.name+" = '"+x.safe+"'"), append(restore, x.name+" = '"+x.unsafe+"'")
+			set = append(set, x.name+" = '"+x.safe+"'")
+			restore = append(restore, x.name+" = '"+x.unsafe+"'")
 		}
 	}
 	return set, restore
 }
 
-// resolveMySQL returns the statements for the table in the connection's current database, and decides
-// whether each request must adapt its session.
+// resolveMySQL reads the server's settings, and returns the statements that suit them. It also decides whether
+// every request must check the variables of its session.
 func (s session) resolveMySQL(ctx context.Context) (*statements, error) {
-	m, err := s.mysqlSession(ctx)
+	settings, err := s.mysqlSession(ctx)
 	if err != nil {
 		return nil, err
 	}
-	table, guard := s.named.table, mysqlGuard
-	if !s.hasSchema() {
-		var schema sql.NullString
-		if err := s.row(ctx, mysqlSchema, &schema); err != nil {
-			return nil, err
-		}
-		// For Vitess, a name such as @primary chooses a server, and cannot stand before a table.
-		if schema.String != "" && !strings.HasSuffix(schema.String, "@primary") {
-			table = MySQL.identifier(schema.String) + "." + table
-		}
+	table, err := s.qualifiedMySQLTable(ctx)
+	if err != nil {
+		return nil, err
 	}
-	if m["binlog_format"] == "STATEMENT" {
+	guard := mysqlGuard // the condition that blocks a write without autocommit, or on a read-only server
+	if settings["binlog_format"] == "STATEMENT" {
 		guard = "" // A replica would evaluate it, and skip every write.
 	}
-	if set, _ := m.overrides(); len(set) > 0 || guard == "" {
-		s.adapt.Store(true)
+	overrides, _ := settings.overrides()
+	if len(overrides) > 0 || guard == "" {
+		s.adaptAlways.Store(true)
 	}
 	found := MySQL.statements(table, guard)
-	found.settings = m.changeable()
-	found.forgets = m[flushLog] == "0" // also with Galera, all of whose nodes may crash
-	if m["wsrep_on"] == "ON" {
+	found.settings = settings.changeable()
+	found.forgets = settings[flushLog] == "0" // A crash loses commits, also with Galera, all of whose nodes may crash.
+	if settings["wsrep_on"] == "ON" {
 		found.adaptToGalera()
 	}
 	return found, nil
 }
 
-// adaptMySQL prepares the session for a request, and returns the statement that restores it, or "". The
-// caller must run that also after an error.
+// qualifiedMySQLTable returns the quoted name of the table. If the options name no database, it adds the
+// connection's current one.
+func (s session) qualifiedMySQLTable(ctx context.Context) (string, error) {
+	if s.hasSchema() {
+		return s.named.table, nil
+	}
+	var schema sql.NullString
+	if err := s.row(ctx, mysqlSchema, &schema); err != nil {
+		return "", err
+	}
+	// For Vitess, a name such as @primary chooses a server, and cannot stand before a table.
+	if schema.String == "" || strings.HasSuffix(schema.String, "@primary") {
+		return s.named.table, nil
+	}
+	return MySQL.identifier(schema.String) + "." + s.named.table, nil
+}
+
+// adaptMySQL overrides the session variables that are unsafe for a request, and gives a transaction its timeouts.
+// It returns the statement that restores the variables, or "". The caller must run that also after an error.
 //
-// Every transaction calls it. So a write that mysqlGuard has blocked soon leads here too: it looks
-// like a conflict, and package record uses a transaction when it finds the row unchanged.
+// Every transaction calls adaptMySQL. So a later change of autocommit or read_only is soon noticed: it blocks a
+// write, which looks like a conflict, and package record uses a transaction when it finds the row unchanged.
 func (s session) adaptMySQL(ctx context.Context, kind requestKind) (restore string, err error) {
 	sent := time.Now()
-	m, err := s.rereadMySQL(ctx)
+	settings, err := s.rereadMySQL(ctx)
 	if err != nil {
 		return "", err
 	}
-	if kind != reading && m.readOnly() {
+	if kind != reading && settings.readOnly() {
 		return "", errReadOnly
 	}
-	set, undo := m.overrides()
-	var finish []string
-	if len(set) > 0 {
-		s.adapt.Store(true)
-		finish = []string{commit} // With these settings the connection may be in a transaction.
+	set, undo := settings.overrides()
+	wasUnsafe := len(set) > 0
+	if wasUnsafe {
+		s.adaptAlways.Store(true)
 	}
-	// The server has no time limit for a transaction, but has one for a silent client.
-	limit := strconv.Itoa(int(transactionLimit(time.Since(sent)) / time.Second))
-	for _, name := range []string{"wait_timeout", "innodb_lock_wait_timeout"} {
-		if seconds, err := strconv.Atoi(m[name]); err == nil && kind == transaction {
-			set = append(set, name+" = "+limit)
-			undo = append(undo, name+" = "+strconv.Itoa(seconds))
-		}
+	if kind == transaction {
+		set, undo = settings.appendTimeouts(set, undo, transactionLimit(time.Since(sent)))
 	}
 	if len(set) == 0 {
 		return "", nil
 	}
-	return setSession(undo), s.execAll(ctx, append([]string{setSession(set)}, finish...)...)
+	if wasUnsafe { // With those settings the connection may be in a transaction.
+		return setSession(undo), s.execAll(ctx, setSession(set), commit)
+	}
+	return setSession(undo), s.execAll(ctx, setSession(set))
+}
+
+// appendTimeouts appends the assignments that limit a transaction to set, and their reversals to undo. The server
+// has no time limit for a transaction, but has one for a silent client, and one for the wait for a row.
+func (m mysqlSession) appendTimeouts(set, undo []string, limit time.Duration) (newSet, newUndo []string) {
+	for _, name := range []string{"wait_timeout", "innodb_lock_wait_timeout"} {
+		if seconds, err := strconv.Atoi(m[name]); err == nil { // Not every server has each variable.
+			set = append(set, name+" = "+strconv.Itoa(int(limit/time.Second)))
+			undo = append(undo, name+" = "+strconv.Itoa(seconds))
+		}
+	}
+	return set, undo
 }
 
 func setSession(assignments []string) string {

@@ -93,22 +93,13 @@ const (
 	ownConns   = 16
 )
 
-// open returns a provider that owns the databases of newDB. u has the secrets that no error may show, or is nil.
+// open returns a provider that makes its own connections, and closes them with itself. It calls newDB for its
+// requests, and may call it again for the checks of its address. u has the secrets that no error may show, or is nil.
 func open(ctx context.Context, newDB func() (*sql.DB, error), d Dialect, o Options, u *lockurl.URL) (*Provider, error) {
-	conns := cmp.Or(o.MaxConns, ownConns)
-	if conns < 2 || conns > ownConns {
-		return nil, errclass.Invalid("%v is %d; it must be from 2 to %d", core.Option("MaxConns"), conns, ownConns)
-	}
-	db, err := newDB()
+	db, err := openOwnDB(newDB, d, o.MaxConns)
 	if err != nil {
 		return nil, err
 	}
-	if d == SQLite {
-		conns = 1 // Several connections would wait for each other by polling.
-	}
-	db.SetMaxOpenConns(conns)
-	db.SetMaxIdleConns(conns)
-	db.SetConnMaxIdleTime(time.Minute)
 	o.CloseDB = true
 	store, err := NewStore(db, d, &o)
 	if err == nil {
@@ -134,4 +125,23 @@ func open(ctx context.Context, newDB func() (*sql.DB, error), d Dialect, o Optio
 		return nil, &core.Error{Op: "open", Err: err}
 	}
 	return p, nil
+}
+
+// openOwnDB calls newDB, and sets the limits of the connection pool. maxConns is Options.MaxConns.
+func openOwnDB(newDB func() (*sql.DB, error), d Dialect, maxConns int) (*sql.DB, error) {
+	conns := cmp.Or(maxConns, ownConns)
+	if conns < 2 || conns > ownConns {
+		return nil, errclass.Invalid("%v is %d; it must be from 2 to %d", core.Option("MaxConns"), conns, ownConns)
+	}
+	db, err := newDB()
+	if err != nil {
+		return nil, err
+	}
+	if d == SQLite {
+		conns = 1 // Several connections would wait for each other by polling.
+	}
+	db.SetMaxOpenConns(conns)
+	db.SetMaxIdleConns(conns)
+	db.SetConnMaxIdleTime(time.Minute)
+	return db, nil
 }

@@ -1,7 +1,6 @@
 package sqldb
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -39,10 +38,10 @@ type pool struct {
 // A connRequest is a call of get that asks the *sql.DB for a connection.
 type connRequest struct {
 	renewal   bool
-	blocked   bool               // the *sql.DB was full, so put may hand over a connection; otherwise the request connects or pings
-	impatient bool               // it is a renewal that connects in the background; see offerToRenewal
-	began     time.Time          // when it found the *sql.DB full or not
-	conn      *sql.Conn          // the connection that put has handed over
+	blocked   bool               // the *sql.DB was full, so the request waits; otherwise it connects or pings
+	impatient bool               // a renewal that logs in, but takes any connection that becomes free first
+	began     time.Time          // when the request has checked whether the *sql.DB is full
+	conn      *sql.Conn          // the connection that another request has handed over, or nil
 	cancel    context.CancelFunc // ends the wait for the *sql.DB
 }
 
@@ -60,18 +59,23 @@ func (p *pool) maxConns() int { return p.db.Stats().MaxOpenConnections }
 func (p *pool) reserve() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.holds++; p.holds == 1 {
+	p.holds++
+	if p.holds == 1 {
 		p.adjustLimit(1)
 	}
 }
 
-// unreserve undoes one call of reserve.
+// unreserve undoes one call of reserve. The last call restores the limit of the *sql.DB, and gives the reserved
+// connection back.
 func (p *pool) unreserve() {
 	p.mu.Lock()
 	var conn *sql.Conn
-	if p.holds--; p.holds == 0 {
+	p.holds--
+	if p.holds == 0 {
 		p.adjustLimit(-1)
-		if conn, p.reserved = p.reserved, nil; conn != nil {
+		conn = p.reserved
+		p.reserved = nil
+		if conn != nil {
 			p.borrowed--
 		}
 	}
@@ -81,10 +85,12 @@ func (p *pool) unreserve() {
 	}
 }
 
-// adjustLimit calls limitRegistry.add, unless the *sql.DB is private. The caller holds p.mu.
+// adjustLimit changes the connection limit of a shared *sql.DB by n. With 0, it only raises the limit again if
+// the program has overwritten it. The caller holds p.mu.
 func (p *pool) adjustLimit(n int) (changed bool) { return !p.private && raisedLimits.add(p.db, n) }
 
-// get returns a connection, which the caller must give to put.
+// get returns the reserved connection if that is idle, and otherwise one from the *sql.DB or from a request that
+// ends meanwhile. The caller must give the connection to put.
 func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -95,42 +101,52 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 		p.reserved = nil
 		p.mu.Unlock()
 		if err := p.closed(ctx); err != nil {
-			p.put(conn, false)
+			p.drop(conn)
 			return nil, err
 		}
 		return conn, nil
 	}
+
+	// Join the queue. A request that hands its connection over cancels waiting.
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	req := &connRequest{renewal: record.IsRenewal(ctx), blocked: full(stats), began: time.Now(), cancel: cancel}
-	others := p.borrowed > 0
-	req.impatient = req.renewal && p.remote && !req.blocked && others
+	mayBeatLogin := p.remote && p.borrowed > 0 // A borrowed connection may come back before a new one is open.
+	req.impatient = req.renewal && !req.blocked && mayBeatLogin
 	p.requests = append(p.requests, req)
-	probe := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle
+	idleMayBeDead := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle
 	p.mu.Unlock()
-	if probe {
+
+	if idleMayBeDead {
 		if conn := p.prober.liveConn(waiting); conn != nil {
 			return p.finish(ctx, req, conn, nil)
 		}
 	}
-	// A login to a slow server may take longer than any request. One at a time goes on, or the pool would never grow.
-	roomToSpare := stats.MaxOpenConnections == 0 || stats.InUse < stats.MaxOpenConnections/2
-	firstLogin := p.remote && stats.Idle == 0 && roomToSpare && others && p.prober.logins.Load() == 0
-	if req.impatient || firstLogin {
-		conn, err := p.prober.connect(ctx, waiting)
+	growsPool := mayBeatLogin && p.shouldGrow(stats)
+	if req.impatient || growsPool {
+		conn, err := p.prober.connectInBackground(ctx, waiting)
 		return p.finish(ctx, req, conn, err)
 	}
 	conn, err := p.db.Conn(waiting)
 	return p.finish(ctx, req, conn, err)
 }
 
+// shouldGrow reports whether the next login should go on even if its request gives up. A login to a slow server
+// may take longer than any request. One at a time goes on, or the pool would never grow.
+func (p *pool) shouldGrow(stats sql.DBStats) bool {
+	roomToSpare := stats.MaxOpenConnections == 0 || stats.InUse < stats.MaxOpenConnections/2
+	return stats.Idle == 0 && roomToSpare && p.prober.logins.Load() == 0
+}
+
 // settlingTime is how long the statistics of the *sql.DB may lack a request that has found room in it.
 const settlingTime = 5 * time.Millisecond
 
-// awaitSettledRoom returns the statistics of the *sql.DB, once no earlier request may be about to take the last room
-// that they show. Otherwise one of the two requests would wait inside the *sql.DB without being blocked, even beside
-// an idle reserved connection. To hand a connection to any request is no remedy, because that would abort logins.
-// The caller holds p.mu, which is released meanwhile.
+// awaitSettledRoom returns the statistics of the *sql.DB, once they reliably say whether it is full. The caller
+// holds p.mu, which is released meanwhile.
+//
+// A request that has just begun may not be counted yet. If it takes the last connection, the caller would wait
+// inside the *sql.DB without being marked as blocked, and would not even be handed an idle reserved connection.
+// Handing connections to unmarked requests too is no remedy, because that would abort their logins.
 func (p *pool) awaitSettledRoom() sql.DBStats {
 	for {
 		stats := p.db.Stats()
@@ -149,7 +165,8 @@ func (p *pool) awaitSettledRoom() sql.DBStats {
 	}
 }
 
-// finish ends a request with what the *sql.DB has returned, and returns the result of get.
+// finish removes a request from the queue, and returns its connection. conn and err are what the *sql.DB has
+// returned; a connection that another request has handed over meanwhile takes precedence.
 func (p *pool) finish(ctx context.Context, req *connRequest, conn *sql.Conn, err error) (*sql.Conn, error) {
 	p.mu.Lock()
 	p.requests = slices.DeleteFunc(p.requests, func(other *connRequest) bool { return other == req })
@@ -157,16 +174,21 @@ func (p *pool) finish(ctx context.Context, req *connRequest, conn *sql.Conn, err
 		p.borrowed++
 	}
 	p.mu.Unlock()
-	switch {
-	case req.conn != nil:
-		if conn != nil {
-			p.put(conn, true)
+	if req.conn != nil {
+		if conn != nil { // The request has got two.
+			const reusable = true
+			p.put(conn, reusable)
 		}
 		return req.conn, nil
-	case err == nil || ctx.Err() == nil || !req.blocked:
+	}
+	gaveUpOnFullDB := err != nil && ctx.Err() != nil && req.blocked
+	if !gaveUpOnFullDB {
 		return conn, err
 	}
-	return nil, cmp.Or(p.exhausted(), err)
+	if reason := p.exhausted(); reason != nil { // That says more than the error of ctx.
+		return nil, reason
+	}
+	return nil, err
 }
 
 // slowReply is the round trip from which the pool reserves a connection even of a *sql.DB without a limit.
@@ -183,8 +205,11 @@ func (p *pool) put(conn *sql.Conn, reusable bool) {
 	if reusable {
 		p.lastUsed = time.Now()
 	}
-	if p.holds > 0 && p.adjustLimit(0) { // The program has set its limit anew, and may already wait for a connection.
-		p.prober.addConn()
+	if p.holds > 0 {
+		// If the program has overwritten the raised limit, one of its queries may already wait for a connection.
+		if raisedAgain := p.adjustLimit(0); raisedAgain {
+			p.prober.addConn()
+		}
 	}
 	kept := reusable && p.keep(conn, limit)
 	if !kept {
@@ -196,27 +221,43 @@ func (p *pool) put(conn *sql.Conn, reusable bool) {
 	}
 }
 
+// drop is put for a connection that is not reusable.
+func (p *pool) drop(conn *sql.Conn) { p.put(conn, false) }
+
 // keep hands a connection to a waiting request, or reserves it, and reports whether it did. Only renewals
 // go before the program's own queries; other requests get a connection in this way only if it is the last
 // one that the pool has. The caller holds p.mu.
 func (p *pool) keep(conn *sql.Conn, limit int) bool {
-	oldest := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.blocked })
-	next := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.blocked && req.renewal })
-	alwaysAtHand := limit == 0 && !p.slow.Load() // A slow server leaves a renewal no time for a ping or a login.
-	switch {
-	case next >= 0:
-	case p.holds == 0 || limit == 1 || alwaysAtHand || p.reserved != nil:
+	renewal := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.blocked && req.renewal })
+	if renewal >= 0 {
+		p.handOver(conn, renewal)
+		return true
+	}
+	if !p.needsReserved(limit) {
 		return false
-	case oldest < 0:
+	}
+	oldestWaiter := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.blocked })
+	if oldestWaiter < 0 {
 		p.reserved = conn
 		return true
-	case p.borrowed > 1:
-		return false
-	default:
-		next = oldest
 	}
-	p.handOver(conn, next)
+	if p.borrowed > 1 { // This is not the pool's last connection.
+		return false
+	}
+	p.handOver(conn, oldestWaiter)
 	return true
+}
+
+// needsReserved reports whether the pool should have a connection for renewals, and has none that is idle. limit
+// is that of the *sql.DB. The caller holds p.mu.
+func (p *pool) needsReserved(limit int) bool {
+	if p.holds == 0 || p.reserved != nil {
+		return false
+	}
+	if limit == 0 { // A renewal can always connect, but a slow server leaves it no time for a ping or a login.
+		return p.slow.Load()
+	}
+	return limit > 1 // A single connection cannot be spared.
 }
 
 // offerToRenewal hands a working connection to a renewal that is still logging in, which takes a slow server or a busy
@@ -253,7 +294,7 @@ func (p *pool) exhausted() error {
 	if mayBeOurs || !full(stats) {
 		return nil
 	}
-	if p.private {
+	if p.private { // There is no other code to blame.
 		return errStillConnecting
 	}
 	return &exhaustedError{p.db, stats.InUse}

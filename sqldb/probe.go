@@ -13,7 +13,7 @@ const (
 	// default lease, holders and waiters send a request every 5 s, and so never probe.
 	probeAfterIdle = 6 * time.Second
 
-	loginTimeout   = 15 * time.Second       // see connect
+	loginTimeout   = 15 * time.Second       // for a login that outlasts its request
 	probeSlowAfter = 200 * time.Millisecond // after which further connections are tried
 	probeTimeout   = 5 * time.Second        // after which a connection counts as dead, unless its request has longer
 )
@@ -24,7 +24,7 @@ type prober struct {
 	ctx     context.Context // ends when the store is closed
 	cancel  context.CancelFunc
 	running sync.WaitGroup
-	logins  atomic.Int64 // of connect, in progress
+	logins  atomic.Int64 // in progress in the background
 }
 
 // close cancels the pings that are still in flight, and waits for them.
@@ -40,22 +40,27 @@ func (p *prober) close() {
 // connection that is only slow returns to the *sql.DB unharmed. Only if the *sql.DB has no room for a new
 // connection is the first one closed early.
 func (p *prober) liveConn(ctx context.Context) *sql.Conn {
-	results, done := make(chan *sql.Conn), make(chan struct{})
+	results := make(chan *sql.Conn)
+	done := make(chan struct{})
 	defer close(done)
 	deadline, _ := ctx.Deadline()
 	cancelFirst := p.ping(max(probeTimeout, time.Until(deadline)), results, done)
 	slow := time.NewTicker(probeSlowAfter)
 	defer slow.Stop()
-	for pings, ticks := 1, 0; pings > 0; {
+	inFlight := 1
+	pingedOthers := false
+	for inFlight > 0 {
 		select {
 		case conn := <-results:
-			if pings--; conn != nil {
+			if conn != nil {
 				return conn
 			}
+			inFlight--
 		case <-slow.C:
-			if ticks++; ticks == 1 {
+			if !pingedOthers {
+				pingedOthers = true
 				for range p.db.Stats().Idle + 1 {
-					pings++
+					inFlight++
 					p.ping(probeTimeout, results, done)
 				}
 			} else if full(p.db.Stats()) {
@@ -90,9 +95,10 @@ func (p *prober) ping(timeout time.Duration, results chan<- *sql.Conn, done <-ch
 	return cancel
 }
 
-// connect is db.Conn with the values of request. If waiting ends first, the login goes on for loginTimeout, and its
-// connection stays in the *sql.DB. MySQL blocks a host after too many aborted logins.
-func (p *prober) connect(request, waiting context.Context) (*sql.Conn, error) {
+// connectInBackground gets a connection of the *sql.DB, and waits for it until waiting ends. The login goes on
+// after that, because MySQL blocks a host after too many aborted logins, and its connection stays in the *sql.DB.
+// The login has the context values of request, and may take until its deadline, but at least loginTimeout.
+func (p *prober) connectInBackground(request, waiting context.Context) (*sql.Conn, error) {
 	type result struct {
 		conn *sql.Conn
 		err  error
@@ -107,7 +113,8 @@ func (p *prober) connect(request, waiting context.Context) (*sql.Conn, error) {
 		defer p.logins.Add(-1)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(request), max(time.Until(deadline), loginTimeout))
 		defer cancel()
-		defer context.AfterFunc(p.ctx, cancel)()
+		stop := context.AfterFunc(p.ctx, cancel) // Closing the store does abort the login.
+		defer stop()
 		conn, err := p.db.Conn(ctx)
 		select {
 		case results <- result{conn, err}:

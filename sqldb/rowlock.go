@@ -35,15 +35,18 @@ func (s session) skipsLocked() bool { return s.dialect != SQLite && !s.sql.canno
 // unlessCannotSkip returns the error of a statement that may have SKIP LOCKED. If the server does not know that
 // clause, as MySQL before 8.0 and MariaDB before 10.6, it returns nil, and later statements do without.
 func (s session) unlessCannotSkip(err error) error {
-	if s.skipsLocked() && slices.Contains([]string{"1064", "1105", "1235", "0A000", "42601"}, codeOf(err)) {
+	unknownSyntax := []string{"1064", "1105", "1235", "0A000", "42601"}
+	if s.skipsLocked() && slices.Contains(unknownSyntax, codeOf(err)) {
 		s.sql.cannotSkip.Store(true)
 		return nil
 	}
 	return err
 }
 
-// indexHint returns what keeps MySQL from scanning, and so locking, the whole table when a statement names most of its
-// rows. A table that a user has created with another primary key gets no hint, nor does a server that refuses the question.
+// indexHint returns the FORCE INDEX clause for a statement about many rows on MySQL, and caches it. Without the
+// hint, a statement that names most rows scans, and so locks, the whole table.
+//
+// The hint is "" if a user has created the table with another primary key, or if the server refuses SHOW INDEX.
 func (s session) indexHint(ctx context.Context) (string, error) {
 	if known := s.sql.indexHint.Load(); known != nil {
 		return *known, nil
@@ -53,10 +56,11 @@ func (s session) indexHint(ctx context.Context) (string, error) {
 		hint = forcePrimary
 		return nil
 	}, s.sql.keyedByName())
+	if err != nil && !isServerError(err) {
+		return "", err
+	}
 	if err == nil {
 		s.sql.indexHint.Store(&hint)
-	} else if codeOf(err) == "" {
-		return "", err
 	}
 	return hint, nil
 }
@@ -90,7 +94,8 @@ func (s session) deleteUnlocked(ctx context.Context, rows []record.Exchange, bel
 	if err != nil {
 		return 0, err
 	}
-	if rows, err = s.withoutLocked(ctx, hint, rows); err != nil || len(rows) == 0 {
+	rows, err = s.withoutLocked(ctx, hint, rows)
+	if err != nil || len(rows) == 0 {
 		return 0, err
 	}
 	var args []any

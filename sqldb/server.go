@@ -20,7 +20,8 @@ type identity struct {
 	sessionAge float64 // in seconds, or 0 if it is unknown
 }
 
-// identity asks the server.
+// identity asks the server who it is. If the server does not tell, the error says that the option Failover cannot
+// work there.
 func (s session) identity(ctx context.Context) (id identity, err error) {
 	if s.dialect == PostgreSQL {
 		err = s.row(ctx, postgresIdentity, &id.server, &id.readOnly, &id.session, &id.sessionAge)
@@ -68,17 +69,13 @@ func refusePooler() error {
 // announcedPID returns the process ID that PostgreSQL has announced at the login, which a pooler makes up. It
 // returns 0 if the driver is not pgx, which this package must not import.
 func announcedPID(conn *sql.Conn) (pid uint32) {
-	call := func(method reflect.Value) reflect.Value {
-		if !method.IsValid() || method.Type().NumIn() != 0 || method.Type().NumOut() != 1 || method.Type().Out(0).Kind() != reflect.Pointer {
-			return reflect.ValueOf(0) // which has no methods
-		}
-		return method.Call(nil)[0]
-	}
+	type hasPID interface{ PID() uint32 }
 	_ = conn.Raw(func(driverConn any) error {
-		c, ok := driverConn.(interface{ PID() uint32 })
-		if !ok {
-			pgxConn := call(reflect.ValueOf(driverConn).MethodByName("Conn"))
-			c, ok = reflect.TypeAssert[interface{ PID() uint32 }](call(pgxConn.MethodByName("PgConn")))
+		c, ok := driverConn.(hasPID)
+		if !ok { // Try driverConn.Conn().PgConn().
+			pgxConn := callPointerGetter(reflect.ValueOf(driverConn).MethodByName("Conn"))
+			pgConn := callPointerGetter(pgxConn.MethodByName("PgConn"))
+			c, ok = reflect.TypeAssert[hasPID](pgConn)
 		}
 		if ok {
 			pid = c.PID()
@@ -86,6 +83,15 @@ func announcedPID(conn *sql.Conn) (pid uint32) {
 		return nil
 	})
 	return pid
+}
+
+// callPointerGetter calls a method that takes no argument and returns a pointer. If the method is missing or has
+// another signature, the result is a value without methods.
+func callPointerGetter(method reflect.Value) reflect.Value {
+	if !isGetter(method) || method.Type().Out(0).Kind() != reflect.Pointer {
+		return reflect.ValueOf(0)
+	}
+	return method.Call(nil)[0]
 }
 
 // locksAccount reports whether the server is known to lock the session's account after some refused logins.

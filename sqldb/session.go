@@ -25,7 +25,9 @@ type querier interface {
 func (s session) query(ctx context.Context, scan func(*sql.Rows) error, text string, args ...any) error {
 	text, args = s.dialect.prepare(text, args)
 	rows, err := s.conn.QueryContext(ctx, text, slices.Concat(s.args, args)...)
-	if codeOf(err) == "1205" && strings.HasPrefix(text, galeraSelect) { // No conflict: such a read locks no row.
+	// MySQL's "lock wait timeout" usually means a conflict. But a read on Galera locks no row: it has waited for its
+	// node to catch up with the cluster.
+	if codeOf(err) == "1205" && strings.HasPrefix(text, galeraSelect) {
 		return fmt.Errorf("%w: %w", errBehind, err)
 	}
 	if err != nil {

@@ -41,23 +41,28 @@ func (d Dialect) String() string {
 type statements struct {
 	create string
 
-	read   string   // the clock, the version and the value, of a key; one row in any case
-	insert string   // version, value, key: unless there is a row; returns the clock on PostgreSQL, if it did
-	update string   // version, value, key, old version; likewise
-	list   string   // key, clock, version and value, between two keys
-	scan   string   // the same, from a key on and below a version; one page at a time
-	sweep  string   // below a version, given as often as there are arguments; one page at a time; not for MySQL
-	begin  []string // a transaction
-	lock   string   // clock, version and value, of a key
+	// Each comment has the arguments in parentheses. On PostgreSQL, insert and update return a row if they write.
+	read   string   // (key) returns clock, version and value; one row even if the key has none
+	insert string   // (version, value, key) inserts unless the key has a row
+	update string   // (version, value, key, old version) updates if the row has the old version
+	list   string   // (first key, end key) returns key, clock, version and value of the rows that have a value
+	scan   string   // (first key, version) is like list, for one page of the rows below the version
+	sweep  string   // (version, version) deletes one page of the empty rows below the version; not for MySQL
+	begin  []string // begins a transaction
+	lock   string   // (key) locks the row, and returns clock, version and value
 
-	insertByKey string // insert, but an error if the names have no unique key of their own; on MySQL just insert
-	updateFree  string // update, of a row without a value and with at most the old version
-	upsertFree  string // of PostgreSQL: a key, and the arguments of updateFree; also inserts; returns whether it wrote, and what read does
+	insertByKey string // like insert, but fails if the names have no unique key of their own; on MySQL just insert
+	updateFree  string // like update, for a row without a value and with at most the old version
 
-	// For the statements about many records.
-	table, clock string
-	returned     string // the two columns that a write returns: the clock, and one to ignore
-	guard        string // a further condition of each write, or ""
+	// upsertFree, only for PostgreSQL, is like updateFree but also inserts. It takes the key as a further first
+	// argument, and returns whether it has written, followed by the columns of read.
+	upsertFree string
+
+	// These are parts of the statements about many records.
+	table    string // the quoted name
+	clock    string // the expression for the server's time
+	returned string // the two columns that a write returns: the clock, and one to ignore
+	guard    string // a further condition of each write, or ""
 
 	otherSchemas []string // of PostgreSQL, which had a table of the same name when this one was chosen
 	settings     []string // of MySQL, which the server has and which can change
@@ -125,10 +130,9 @@ const (
 
 // statements returns the SQL for a table, whose name is quoted. guard is mysqlGuard, or "".
 func (d Dialect) statements(table, guard string) *statements {
-	s := &statements{table: table, guard: guard}
-	fill := func(text string) string {
-		return strings.NewReplacer("TABLE_NAME", table, "CLOCK", s.clock, "RETURNED", s.returned).Replace(text)
-	}
+	s := d.baseStatements(table)
+	s.guard = guard
+	fill := strings.NewReplacer("TABLE_NAME", table, "CLOCK", s.clock, "RETURNED", s.returned).Replace
 	const (
 		read   = `SELECT CLOCK, r.version, r.value FROM (SELECT 1 AS x) one LEFT JOIN TABLE_NAME r ON r.name = ?`
 		insert = `INSERT INTO TABLE_NAME (version, value, name) VALUES (?, ?, ?) ON CONFLICT DO NOTHING`
@@ -149,29 +153,13 @@ func (d Dialect) statements(table, guard string) *statements {
 		sweep = `DELETE FROM TABLE_NAME WHERE length(value) = 0 AND version < ? AND name IN (` +
 			`SELECT name FROM TABLE_NAME WHERE length(value) = 0 AND version < ? LIMIT 1000)`
 	)
-	switch d {
-	case PostgreSQL:
-		// Behind a pooler each statement is parsed and planned anew. That takes far longer for an operator
-		// whose operands differ in type. CockroachDB has no date_part before 22.1.
-		s.clock = `(extract(epoch FROM clock_timestamp())::float8 * '1e6'::float8)::bigint`
-		// With synchronous_commit off, a crash of the server forgets grants that it has confirmed. So
-		// each write turns that on for its own commit.
-		s.returned = s.clock + `, CASE WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'on', true) END`
-		s.create = fill(`CREATE TABLE IF NOT EXISTS TABLE_NAME (name bytea PRIMARY KEY, version bigint NOT NULL, value bytea NOT NULL)`)
-		s.begin = []string{`BEGIN ISOLATION LEVEL READ COMMITTED`}
-	case MySQL:
-		// UNIX_TIMESTAMP would convert from the time zone of the session, which repeats one
-		// hour a year.
-		s.clock = `TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))`
-		s.create = fill(`CREATE TABLE IF NOT EXISTS TABLE_NAME (name varbinary(255) PRIMARY KEY, version bigint NOT NULL, value mediumblob NOT NULL) ENGINE=InnoDB`)
-		s.begin = []string{`START TRANSACTION`} // BEGIN is something else in MariaDB's Oracle mode.
-	case SQLite:
-		s.clock, s.returned = `0`, `0, 0` // Store.time uses the local clock.
-		s.create = fill(`CREATE TABLE IF NOT EXISTS TABLE_NAME (name BLOB PRIMARY KEY, version INTEGER NOT NULL, value BLOB NOT NULL) WITHOUT ROWID`)
-		s.begin = []string{`BEGIN IMMEDIATE`}
-	}
-	s.read, s.insert, s.update = fill(read), fill(insert), fill(update)+guard
-	s.list, s.scan, s.sweep, s.lock = fill(list), fill(scan), fill(sweep), fill(lock)
+	s.read = fill(read)
+	s.insert = fill(insert)
+	s.update = fill(update) + guard
+	s.list = fill(list)
+	s.scan = fill(scan)
+	s.sweep = fill(sweep)
+	s.lock = fill(lock)
 	switch d {
 	case PostgreSQL:
 		s.insert += ` RETURNING ` + s.returned
@@ -186,6 +174,36 @@ func (d Dialect) statements(table, guard string) *statements {
 	s.updateFree = strings.Replace(s.update, `AND version = ?`, `AND version <= ? AND length(value) = 0`, 1)
 	if d != SQLite {
 		s.lock += ` FOR UPDATE`
+	}
+	return s
+}
+
+// baseStatements returns the SQL in which all dialects differ: how to read the clock in microseconds, what a
+// write returns, how to create the table, and how to begin a transaction.
+func (d Dialect) baseStatements(table string) *statements {
+	s := &statements{table: table}
+	create := `CREATE TABLE IF NOT EXISTS ` + table
+	switch d {
+	case PostgreSQL:
+		// Behind a pooler each statement is parsed and planned anew. That takes far longer for an operator
+		// whose operands differ in type. CockroachDB has no date_part before 22.1.
+		s.clock = `(extract(epoch FROM clock_timestamp())::float8 * '1e6'::float8)::bigint`
+		// With synchronous_commit off, a crash of the server forgets grants that it has confirmed. So
+		// each write turns that on for its own commit.
+		s.returned = s.clock + `, CASE WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'on', true) END`
+		s.create = create + ` (name bytea PRIMARY KEY, version bigint NOT NULL, value bytea NOT NULL)`
+		s.begin = []string{`BEGIN ISOLATION LEVEL READ COMMITTED`}
+	case MySQL:
+		// UNIX_TIMESTAMP would convert from the time zone of the session, which repeats one
+		// hour a year.
+		s.clock = `TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))`
+		s.create = create + ` (name varbinary(255) PRIMARY KEY, version bigint NOT NULL, value mediumblob NOT NULL) ENGINE=InnoDB`
+		s.begin = []string{`START TRANSACTION`} // BEGIN is something else in MariaDB's Oracle mode.
+	case SQLite:
+		s.clock = `0` // The store uses the local clock.
+		s.returned = `0, 0`
+		s.create = create + ` (name BLOB PRIMARY KEY, version INTEGER NOT NULL, value BLOB NOT NULL) WITHOUT ROWID`
+		s.begin = []string{`BEGIN IMMEDIATE`}
 	}
 	return s
 }
@@ -286,8 +304,8 @@ func (s *statements) updateMany(d Dialect, swaps []record.Exchange, skipLocked b
 	for _, x := range swaps {
 		args = append(args, []byte(x.Key), int64(x.Old.Version), int64(x.Next.Version), value(x.Next))
 	}
-	row := `(?, ?, ?, ?)`
-	if d == PostgreSQL { // The database cannot infer the types.
+	row := `(?, ?, ?, ?)` // column1 to column4: key, old version, new version, new value
+	if d == PostgreSQL {  // The database cannot infer the types.
 		row = `(?::bytea, ?::bigint, ?::bigint, ?::bytea)`
 	}
 	rows := `VALUES ` + commaList(row, len(swaps))
@@ -326,9 +344,11 @@ func (s *statements) keyedByName() string {
 // forcePrimary follows the name of such a table.
 const forcePrimary = ` FORCE INDEX (PRIMARY)`
 
-// updateCases is updateMany for MySQL, whose updates return no rows. With sql_safe_updates, MySQL refuses
-// an update which joins a table that has no key.
+// updateCases returns the statement that swaps several records on MySQL, and its arguments. The statement returns
+// no rows. It picks each row's values by CASE expressions, because with sql_safe_updates MySQL refuses an update
+// which joins a table that has no key.
 func (s *statements) updateCases(hint string, swaps []record.Exchange) (text string, args []any) {
+	// Each call appends to args, so the calls are in the order of their expressions in the statement.
 	cases := func(what func(record.Exchange) any) string {
 		for _, x := range swaps {
 			args = append(args, []byte(x.Key), what(x))
@@ -397,17 +417,22 @@ func (d Dialect) prepare(text string, args []any) (string, []any) {
 
 // splitAtPlaceholders splits a statement at each "?" that is not part of a quoted name.
 func splitAtPlaceholders(text string) (parts []string) {
-	var quote byte
+	var quote byte // that has opened the current name, or 0 outside a name
 	start := 0
 	for i := range len(text) {
-		switch c := text[i]; {
-		case c == quote:
-			quote = 0
-		case quote != 0:
-		case c == '"' || c == '`':
+		c := text[i]
+		if quote != 0 {
+			if c == quote {
+				quote = 0
+			}
+			continue
+		}
+		switch c {
+		case '"', '`':
 			quote = c
-		case c == '?':
-			parts, start = append(parts, text[start:i]), i+1
+		case '?':
+			parts = append(parts, text[start:i])
+			start = i + 1
 		}
 	}
 	return append(parts, text[start:])
@@ -426,10 +451,14 @@ func (d Dialect) identifier(name string) string {
 // name is not valid.
 func (d Dialect) quote(name string) (string, bool) {
 	parts := strings.Split(name, ".")
+	if len(parts) > 2 {
+		return "", false
+	}
+	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-$"
+	const maxLength = 63 // that of PostgreSQL
 	for i, part := range parts {
-		if part == "" || len(part) > 63 || len(parts) > 2 || strings.ContainsFunc(part, func(r rune) bool {
-			return r != '_' && r != '-' && r != '$' && (r < '0' || r > '9') && (r|0x20 < 'a' || r|0x20 > 'z')
-		}) {
+		hasOtherChars := strings.Trim(part, allowed) != ""
+		if part == "" || len(part) > maxLength || hasOtherChars {
 			return "", false
 		}
 		parts[i] = d.identifier(part)

@@ -232,6 +232,8 @@ func New(db *sql.DB, d Dialect, opts *Options) (*Provider, error) {
 	return newProvider(store, opts)
 }
 
+// newProvider builds the locks of package record on a store. The store is also closed if the provider is garbage
+// collected.
 func newProvider(store *Store, opts *Options) (*Provider, error) {
 	store.ownsDB = opts.CloseDB
 	p, err := record.New(&providerStore{Store: store}, &record.Options{

@@ -34,6 +34,7 @@ func (c *stmtCache) ExecContext(ctx context.Context, text string, args ...any) (
 	return stmt.ExecContext(ctx, args...)
 }
 
+// prepare returns the cached statement for text, and prepares it at its first use.
 func (c *stmtCache) prepare(ctx context.Context, text string) (*sql.Stmt, error) {
 	c.mu.Lock()
 	stmt := c.byText[text]
@@ -47,7 +48,7 @@ func (c *stmtCache) prepare(ctx context.Context, text string) (*sql.Stmt, error)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if other := c.byText[text]; other != nil {
+	if other := c.byText[text]; other != nil { // Another request was faster.
 		stmt.Close()
 		return other, nil
 	}

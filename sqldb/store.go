@@ -97,29 +97,36 @@ func (s *Store) Read(ctx context.Context, key string) (r record.Record, err erro
 
 // Swap implements [record.Store].
 func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (r record.Record, done bool, err error) {
-	return s.writeOne(ctx, old.Version == 0, func(c session) (record.Record, bool, error) { return c.swap(ctx, key, old, next) })
+	return s.writeOne(ctx, old, func(c session) (record.Record, bool, error) { return c.swap(ctx, key, old, next) })
 }
 
-// writeOne runs a swap of one row. Its result counts only if the statement has completed.
+// A swapFunc sends the compare-and-swap of one row, and reports whether it has written the row.
+type swapFunc func(session) (r record.Record, done bool, err error)
+
+// writeOne runs swap, which replaces the record old. Its result counts only if the statement has completed.
 //
-// A driver reports a bad connection to say that nothing was sent, and the swap is then sent again.
-// But lib/pq also reports one if the reply was lost. So if the second swap fails, the first one may be
-// the reason, and the outcome is not known. That also holds if the second one ends in a refused login.
-func (s *Store) writeOne(ctx context.Context, inserts bool, swap func(session) (record.Record, bool, error)) (r record.Record, done bool, err error) {
+// A driver returns ErrBadConn to say that nothing was sent, and the swap is then sent again. But lib/pq also
+// returns that error if the reply was lost. So if the second swap fails, the first one may be the reason, and
+// the outcome is not known. That also holds if the second one ends in a refused login.
+func (s *Store) writeOne(ctx context.Context, old record.Record, swap swapFunc) (r record.Record, done bool, err error) {
+	inserts := old.Version == 0
 	if err := s.requireKey(ctx, inserts); err != nil {
 		return r, false, err
 	}
 	resent := false
 	_, err = s.do(ctx, writing, func(c session) (err error) {
-		if r, done, err = swap(c); err != nil {
+		r, done, err = swap(c)
+		if err != nil {
 			r = record.Record{}
 			done = false
 		}
-		resent = resent || errors.Is(err, sqldriver.ErrBadConn)
+		if errors.Is(err, sqldriver.ErrBadConn) {
+			resent = true
+		}
 		return err
 	})
-	if !done && resent {
-		err = errNoReply
+	if resent && !done {
+		return r, false, errNoReply
 	}
 	return r, done, err
 }
@@ -132,20 +139,23 @@ func (s session) swap(ctx context.Context, key string, old, next record.Record) 
 	return s.write(ctx, s.sql.update, int64(next.Version), value(next), []byte(key), int64(old.Version))
 }
 
-// write reports true only if the statement has changed a row, and has completed. PostgreSQL sends the returned row before it
-// commits, and under SERIALIZABLE the commit may fail.
+// write runs an INSERT or UPDATE of one row. r has only the time of the write, which MySQL does not tell.
+//
+// done is true only if the statement has changed a row, and has completed. PostgreSQL sends the returned row
+// before it commits, and under SERIALIZABLE the commit may fail.
 func (s session) write(ctx context.Context, text string, args ...any) (r record.Record, done bool, err error) {
 	if s.dialect != PostgreSQL {
 		n, err := s.exec(ctx, text, args...)
 		if s.dialect == SQLite {
-			r.Now = s.time(0)
+			r.Now = s.time(0) // the local clock
 		}
 		return r, n == 1 && err == nil, err
 	}
 	err = s.query(ctx, func(rows *sql.Rows) error {
 		var now int64
 		err := rows.Scan(&now, new(any))
-		r.Now, done = s.time(now), true
+		r.Now = s.time(now)
+		done = true
 		return err
 	}, text, args...)
 	return r, done && err == nil, err
@@ -206,7 +216,8 @@ func (s *Store) SwapAll(ctx context.Context, swaps []record.Exchange) (done []bo
 	return done, now, nil
 }
 
-// swapReturning executes swaps by one statement, which returns the keys that it has swapped.
+// swapReturning executes swaps by one UPDATE ... RETURNING, on PostgreSQL or SQLite. It adds the keys of the
+// updated rows to swapped, and returns the database's time.
 func (s *Store) swapReturning(ctx context.Context, swaps []record.Exchange, swapped map[string]bool) (now time.Time, err error) {
 	_, err = s.do(ctx, writing, func(c session) error {
 		keys := make(map[string]bool)
@@ -215,7 +226,8 @@ func (s *Store) swapReturning(ctx context.Context, swaps []record.Exchange, swap
 			var key []byte
 			var clock int64
 			err := rows.Scan(&key, &clock, new(any))
-			keys[string(key)], now = true, s.time(clock)
+			keys[string(key)] = true
+			now = s.time(clock)
 			return err
 		}, text, args...)
 		if err == nil { // The commit can fail after the rows were sent.
@@ -226,37 +238,48 @@ func (s *Store) swapReturning(ctx context.Context, swaps []record.Exchange, swap
 	return now, err
 }
 
-// swapCounting executes swaps by one statement, which returns only their number. If some have failed, it
-// reads the records. A record must then be exactly what was sent: another process could have chosen the
-// same version.
+// swapCounting executes swaps by one UPDATE on MySQL, and records in swapped which of them have succeeded.
+//
+// MySQL returns only the number of updated rows. So if just some swaps have succeeded, the rows are read back.
+// A row must then be exactly what was sent: another process could have chosen the same version.
 func (s *Store) swapCounting(ctx context.Context, swaps []record.Exchange, swapped map[string]bool) error {
-	n := 0
-	if _, err := s.do(ctx, writing, func(c session) error {
+	sent, updated, err := s.updateUnlocked(ctx, swaps)
+	if err != nil || updated == 0 {
+		return err
+	}
+	keys := make([]string, len(sent))
+	for i, swap := range sent {
+		keys[i] = swap.Key
+		swapped[swap.Key] = true
+	}
+	if updated == len(sent) {
+		return nil
+	}
+	found, err := s.ReadAll(ctx, keys)
+	for i, row := range found {
+		want := sent[i].Next
+		swapped[keys[i]] = row.Version == want.Version && string(row.Value) == string(want.Value)
+	}
+	return err
+}
+
+// updateUnlocked sends MySQL one UPDATE for those swaps whose rows no other transaction has locked. It returns
+// these swaps, and the number of updated rows.
+func (s *Store) updateUnlocked(ctx context.Context, swaps []record.Exchange) (sent []record.Exchange, updated int, err error) {
+	_, err = s.do(ctx, writing, func(c session) error {
 		hint, err := c.indexHint(ctx)
 		if err != nil {
 			return err
 		}
-		if swaps, err = c.withoutLocked(ctx, hint, swaps); err != nil || len(swaps) == 0 {
+		swaps, err = c.withoutLocked(ctx, hint, swaps)
+		if err != nil || len(swaps) == 0 {
 			return err
 		}
 		text, args := c.sql.updateCases(hint, swaps)
-		n, err = c.exec(ctx, text, args...)
+		updated, err = c.exec(ctx, text, args...)
 		return err
-	}); err != nil || n == 0 {
-		return err
-	}
-	keys := make([]string, len(swaps))
-	for i, x := range swaps {
-		keys[i], swapped[x.Key] = x.Key, true
-	}
-	if n == len(swaps) {
-		return nil
-	}
-	found, err := s.ReadAll(ctx, keys)
-	for i, r := range found {
-		swapped[keys[i]] = r.Version == swaps[i].Next.Version && string(r.Value) == string(swaps[i].Next.Value)
-	}
-	return err
+	})
+	return swaps, updated, err
 }
 
 // List implements [record.Lister].
@@ -268,6 +291,7 @@ func (s *Store) List(ctx context.Context, prefix string) (map[string]record.Reco
 	if !strings.HasPrefix(record.InternalKeys, prefix) { //nolint:gocritic // The question is whether prefix covers those keys.
 		return between([]byte(prefix), prefixEnd(prefix))
 	}
+	// The internal keys have the prefix too, and must be left out. So read the ranges before and after them.
 	before, err := between([]byte(prefix), []byte(record.InternalKeys))
 	if err != nil {
 		return nil, err
@@ -285,15 +309,19 @@ func (s *Store) Scan(ctx context.Context, after string, below uint64) (map[strin
 	return page, err
 }
 
+// A queryFunc returns the text of a query. The statements are known only once a request has located the table.
+type queryFunc func(*statements) string
+
 // records returns the rows of a query by their keys, and the clock of the last row.
-func (s *Store) records(ctx context.Context, text func(*statements) string, args ...any) (all map[string]record.Record, now time.Time, err error) {
+func (s *Store) records(ctx context.Context, text queryFunc, args ...any) (all map[string]record.Record, now time.Time, err error) {
 	err = s.read(ctx, func(c session) error {
 		all = make(map[string]record.Record)
 		return c.query(ctx, func(rows *sql.Rows) error {
 			var key []byte
 			var r record.Record
 			err := s.scan(rows, &r, &key)
-			all[string(key)], now = r, r.Now
+			all[string(key)] = r
+			now = r.Now
 			return err
 		}, text(c.sql), args...)
 	})
@@ -310,7 +338,8 @@ func prefixEnd(prefix string) []byte {
 	return b
 }
 
-// Sweep implements [record.Sweeper].
+// Sweep implements [record.Sweeper]. It deletes the empty rows whose version is less than below, a page at a
+// time, until none is left or another transaction is in the way.
 func (s *Store) Sweep(ctx context.Context, below uint64) (total int, err error) {
 	if s.dialect == MySQL {
 		return s.sweepByKeys(ctx, below)
@@ -318,7 +347,8 @@ func (s *Store) Sweep(ctx context.Context, below uint64) (total int, err error) 
 	for {
 		n := 0
 		conflicted, err := s.do(ctx, writing, func(c session) (err error) {
-			n, err = c.exec(ctx, c.sql.sweep, slices.Repeat([]any{int64(below)}, len(splitAtPlaceholders(c.sql.sweep))-1)...)
+			placeholders := len(splitAtPlaceholders(c.sql.sweep)) - 1 // Each stands for below.
+			n, err = c.exec(ctx, c.sql.sweep, slices.Repeat([]any{int64(below)}, placeholders)...)
 			return err
 		})
 		total += n
@@ -331,14 +361,11 @@ func (s *Store) Sweep(ctx context.Context, below uint64) (total int, err error) 
 // sweepByKeys is Sweep for MySQL. There, a DELETE that searches the table locks each row that it passes, and keeps
 // them all while it waits for a locked one. The DELETE of the keys tests each row again, so it deletes no new hold.
 func (s *Store) sweepByKeys(ctx context.Context, below uint64) (total int, _ error) {
-	for after := ""; ; {
+	after := "" // the last key of the previous page
+	for {
 		var unused []record.Exchange
-		conflicted, err := s.do(ctx, writing, func(c session) error {
-			unused = nil
-			err := c.query(ctx, func(rows *sql.Rows) error {
-				unused = append(unused, record.Exchange{})
-				return rows.Scan(&unused[len(unused)-1].Key)
-			}, c.sql.unusedKeys(), []byte(after), int64(below))
+		conflicted, err := s.do(ctx, writing, func(c session) (err error) {
+			unused, err = c.findUnused(ctx, after, below)
 			if err != nil || len(unused) == 0 {
 				return err
 			}
@@ -353,42 +380,63 @@ func (s *Store) sweepByKeys(ctx context.Context, below uint64) (total int, _ err
 	}
 }
 
+// findUnused returns the next page of rows that a sweep may delete. Only their keys are set.
+func (s session) findUnused(ctx context.Context, after string, below uint64) (unused []record.Exchange, err error) {
+	err = s.query(ctx, func(rows *sql.Rows) error {
+		unused = append(unused, record.Exchange{})
+		return rows.Scan(&unused[len(unused)-1].Key)
+	}, s.sql.unusedKeys(), []byte(after), int64(below))
+	return unused, err
+}
+
 // Change implements [record.Locker], by a transaction that locks the row. It reports false if others keep
 // the row locked for about a second.
-func (s *Store) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (r record.Record, done bool, err error) {
-	if err := s.requireKey(ctx, false); err != nil {
+func (s *Store) Change(
+	ctx context.Context, key string, f func(record.Record) (record.Record, bool),
+) (r record.Record, done bool, err error) {
+	const inserts = false // A missing row stays missing.
+	if err := s.requireKey(ctx, inserts); err != nil {
 		return r, false, err
 	}
-	conflicted, err := s.do(ctx, transaction, func(c session) error {
-		r = record.Record{}
-		done = false
-		if err := c.begin(ctx); err != nil {
-			return err
-		}
-		var old record.Record
-		err := c.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &old) }, c.sql.lock, []byte(key))
-		if classify(s.dialect, err) == conflict {
-			return c.execAll(ctx, rollback) // An error would cost the connection.
-		} else if err != nil {
-			return err
-		}
-		if old.Version != 0 {
-			if next, write := f(old); write {
-				if r, done, err = c.swap(ctx, key, old, next); err != nil {
-					return err
-				}
-			}
-		}
-		err = c.execAll(ctx, commit)
-		if errors.Is(err, sqldriver.ErrBadConn) {
-			return errNoReply // It may have been committed, so it must not be repeated.
-		}
+	conflicted, err := s.do(ctx, transaction, func(c session) (err error) {
+		r, done, err = c.changeRow(ctx, key, f)
 		return err
 	})
 	if conflicted || err != nil {
 		return record.Record{}, false, err
 	}
 	return r, done, nil
+}
+
+// changeRow runs the transaction of [Store.Change]: it locks and reads the row, writes what change returns, and
+// commits. After an error the caller must close the connection, which rolls the transaction back.
+func (s session) changeRow(
+	ctx context.Context, key string, change func(record.Record) (record.Record, bool),
+) (r record.Record, done bool, err error) {
+	if err := s.begin(ctx); err != nil {
+		return r, false, err
+	}
+	var old record.Record
+	err = s.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &old) }, s.sql.lock, []byte(key))
+	if classify(s.dialect, err) == conflict {
+		return r, false, s.execAll(ctx, rollback) // Returning the error would cost the connection.
+	}
+	if err != nil {
+		return r, false, err
+	}
+	if exists := old.Version != 0; exists {
+		if next, write := change(old); write {
+			r, done, err = s.swap(ctx, key, old, next)
+			if err != nil {
+				return r, false, err
+			}
+		}
+	}
+	err = s.execAll(ctx, commit)
+	if errors.Is(err, sqldriver.ErrBadConn) {
+		return r, false, errNoReply // The commit may have succeeded, so the transaction must not be repeated.
+	}
+	return r, done, err
 }
 
 // Address implements [record.Addressed].
@@ -408,29 +456,18 @@ func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
 	if err := s.key.check(ctx, s.executor); err != nil {
 		return nil, err
 	}
-	var x healthCheck
+	var check healthCheck
 	err := s.read(ctx, func(c session) error {
-		x = healthCheck{session: c, store: s, Report: &core.Report{Facts: map[string]string{"database": s.dialect.String(), "table": c.sql.table}}}
-		if err := s.checkPoolSize(); err != nil {
-			x.Warnf("%v", err)
-		}
-		if err := x.fence(ctx); err != nil {
-			return err
-		}
-		switch s.dialect {
-		case PostgreSQL:
-			return x.postgres(ctx)
-		case MySQL:
-			return x.mysql(ctx)
-		}
-		return x.row(ctx, `SELECT sqlite_version()`, &x.version)
+		facts := map[string]string{"database": s.dialect.String(), "table": c.sql.table}
+		check = healthCheck{session: c, store: s, Report: &core.Report{Facts: facts}} // A retry starts afresh.
+		return check.run(ctx)
 	})
 	if err != nil {
 		return nil, err
 	}
-	x.Facts["version"] = x.version
-	describeHosts(ctx, s.database, s.hosts, x.Report)
-	return x.Report, nil
+	check.Facts["version"] = check.version
+	describeHosts(ctx, s.database, s.hosts, check.Report)
+	return check.Report, nil
 }
 
 // Diagnose implements [record.Diagnoser]. It finds out whether other code of the program has all
@@ -440,21 +477,29 @@ func (s *Store) Diagnose(ctx context.Context) error {
 		return err
 	}
 	const remedy = "run mysqldump with --single-transaction, leave the table of locks out of what is locked, or keep the locks in another database"
-	text := postgresBlocked
 	switch {
 	case s.dialect == SQLite: // SQLite cannot be asked, and a file has no other reason to be slow.
 		return errors.New("the database file is locked or slow: keep other transactions and queries on it shorter than the lease, or keep the locks in another file")
 	case full(s.pool.db.Stats()):
 		return errors.New("no reply, and no free connection to ask the server why; if the table is locked by another session, " + remedy)
-	case s.dialect == MySQL:
-		text = mysqlBlocked
 	}
-	var state string
-	_ = s.retry(ctx, locating, func(c session) error { // After an error nothing is known.
-		return c.row(ctx, fmt.Sprintf(text, s.name[strings.IndexByte(s.name, '.')+1:]), &state)
-	})
+	state := s.tableLockWait(ctx)
 	if state == "" {
 		return nil
 	}
 	return fmt.Errorf("the table is locked by another session (%s), as by LOCK TABLES, a dump or a long transaction: %s", state, remedy)
+}
+
+// tableLockWait returns how the server describes a statement that waits for a database lock on the table. It
+// returns "" if no statement waits, or if the server cannot be asked.
+func (s *Store) tableLockWait(ctx context.Context) (state string) {
+	query := postgresBlocked
+	if s.dialect == MySQL {
+		query = mysqlBlocked
+	}
+	withoutSchema := s.name[strings.IndexByte(s.name, '.')+1:]
+	_ = s.retry(ctx, locating, func(c session) error {
+		return c.row(ctx, fmt.Sprintf(query, withoutSchema), &state)
+	})
+	return state
 }

@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"io/fs"
+	"slices"
 	"testing"
 
 	"github.com/distlock/distlock-go/core/record"
@@ -43,6 +44,27 @@ func TestARefusedLoginDoesNotHideALostReply(t *testing.T) {
 		_, _, err := s.Swap(t.Context(), "a", record.Record{}, record.Record{Version: 1})
 		if !errors.Is(err, want) {
 			t.Errorf("the swap returns %v, want %v", err, want)
+		}
+	}
+}
+
+// MySQL refuses a statement that exceeds max_allowed_packet, which would fail every renewal in it.
+func TestLargeRecordsGetShorterStatements(t *testing.T) {
+	for name, c := range map[string]struct {
+		records, bytesEach int
+		want               []int // the records of each statement
+	}{
+		"small":             {300, 100, []int{256, 44}},
+		"large":             {20, 64 << 10, []int{8, 8, 4}},
+		"each over a limit": {2, 1 << 20, []int{1, 1}},
+	} {
+		swap := record.Exchange{Next: record.Record{Value: make([]byte, c.bytesEach)}}
+		var got []int
+		for _, batch := range batches(slices.Repeat([]record.Exchange{swap}, c.records)) {
+			got = append(got, len(batch))
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: the statements have %v records, want %v", name, got, c.want)
 		}
 	}
 }

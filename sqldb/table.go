@@ -28,6 +28,15 @@ type table struct {
 // hasSchema reports whether the options name the schema of the table.
 func (t *table) hasSchema() bool { return strings.Contains(t.name, ".") }
 
+// needsLookup reports whether the first request must ask the server before the statements can be built: for the
+// schema of the table, or for the settings of MySQL.
+func (t *table) needsLookup() bool {
+	if t.dialect == PostgreSQL {
+		return !t.hasSchema()
+	}
+	return t.dialect == MySQL
+}
+
 func (t *table) inSchema(schema string) *statements {
 	return t.dialect.statements(PostgreSQL.identifier(schema)+"."+t.named.table, "")
 }
@@ -60,42 +69,50 @@ func (s session) resolve(ctx context.Context) (*statements, error) {
 	return s.resolved.Load(), nil
 }
 
-// resolvePostgres finds the table that search_path leads to. If there is none, but another schema has one,
-// the error names that: a second table would let a second holder in. The exception is a search_path that asks
-// for separate tables.
+// resolvePostgres returns the statements for the table that search_path leads to. errNoTable means that there is
+// none, and that creating one is safe.
 //
-// If the table that was chosen before is gone, the other tables that existed then do not count. One that
-// has appeared since does: it is the same table, moved or recreated by another process.
+// It is called again if the table that was chosen before is gone. The other tables that existed at that choice do
+// not count then. One that has appeared since does: it is the same table, moved or recreated by another process.
 func (s session) resolvePostgres(ctx context.Context) (*statements, error) {
 	schemas, visible, err := s.findTables(ctx)
-	var others []string
-	if s.sql != nil {
-		others = s.sql.otherSchemas
-		schemas = slices.DeleteFunc(schemas, func(schema string) bool { return slices.Contains(others, schema) })
+	if err != nil {
+		return nil, err
 	}
-	for _, schema := range schemas {
-		if s.sql != nil && s.inSchema(schema).table == s.sql.table {
-			return s.sql, err // Another request has recreated it.
+	var ignored []string
+	if chosen := s.sql; chosen != nil {
+		ignored = chosen.otherSchemas
+		schemas = slices.DeleteFunc(schemas, func(schema string) bool { return slices.Contains(ignored, schema) })
+		for _, schema := range schemas {
+			if s.inSchema(schema).table == chosen.table {
+				return chosen, nil // Another request has recreated it.
+			}
 		}
 	}
-	switch i := slices.Index(schemas, visible); {
-	case err != nil:
-		return nil, err
-	case i >= 0:
-		found := s.inSchema(visible)
-		found.otherSchemas = slices.Concat(others, schemas[:i], schemas[i+1:])
-		return found, nil
-	case len(schemas) == 0:
+	if len(schemas) == 0 {
 		return nil, errNoTable
 	}
+	i := slices.Index(schemas, visible)
+	if i < 0 {
+		return nil, s.hiddenTableError(ctx, schemas)
+	}
+	found := s.inSchema(visible)
+	found.otherSchemas = slices.Concat(ignored, schemas[:i], schemas[i+1:])
+	return found, nil
+}
+
+// hiddenTableError returns the error for a table that exists only in schemas to which search_path does not lead.
+// The error names that table, because creating a second one would let a second holder in. The exception is a new
+// store whose search_path asks for separate tables: it gets errNoTable, and so creates its own.
+func (s session) hiddenTableError(ctx context.Context, schemas []string) error {
 	var path string
 	if err := s.row(ctx, postgresPath, &path); err != nil {
-		return nil, err
+		return err
 	}
 	if s.sql == nil && s.create && separates(path, schemas) {
-		return nil, errNoTable
+		return errNoTable
 	}
-	return nil, errclass.New(core.Misconfigured,
+	return errclass.New(core.Misconfigured,
 		fmt.Errorf("the table %s.%s exists, but this login does not see it: its search_path leads elsewhere, or it lacks USAGE of the schema", schemas[0], s.name),
 		"to share its locks, set %v to %s.%s, and grant the login access; for separate locks, name another schema there", core.Option("Table"), schemas[0], s.name)
 }
@@ -105,7 +122,9 @@ func (s session) resolvePostgres(ctx context.Context) (*statements, error) {
 func separates(path string, schemas []string) bool {
 	for i, name := range strings.Split(path, ",") {
 		name = strings.Trim(name, `" `)
-		if i == 0 && name == "$user" || slices.ContainsFunc(schemas, func(schema string) bool { return strings.EqualFold(schema, name) }) {
+		isDefault := i == 0 && name == "$user"
+		hasTable := slices.ContainsFunc(schemas, func(schema string) bool { return strings.EqualFold(schema, name) })
+		if isDefault || hasTable {
 			return false
 		}
 	}
@@ -130,9 +149,9 @@ func (s session) findTables(ctx context.Context) (schemas []string, visible stri
 	return schemas, visible, err
 }
 
-// restorePostgres creates the table if resolvePostgres finds none. Two logins may do so at the same time, each
-// in its own schema; the lock makes the second login see the table of the first. A table that was dropped is
-// recreated in the same schema.
+// restorePostgres looks for the table again in a transaction, and creates it if it is missing and the options allow
+// that. Two logins may do so at the same time, each in its own schema. lock is an optional statement that takes an
+// advisory lock, so that the second login sees the table of the first.
 func (s session) restorePostgres(ctx context.Context, lock ...string) error {
 	if err := s.execAll(ctx, slices.Concat(s.named.begin, lock)...); err != nil {
 		return err
@@ -144,15 +163,18 @@ func (s session) restorePostgres(ctx context.Context, lock ...string) error {
 		}
 		found, err = s.createPostgres(ctx)
 	}
-	if err == nil {
-		err = s.execAll(ctx, commit)
+	if err != nil {
+		return err
 	}
-	if err == nil {
-		s.resolved.Store(found)
+	if err := s.execAll(ctx, commit); err != nil {
+		return err
 	}
-	return err
+	s.resolved.Store(found)
+	return nil
 }
 
+// createPostgres creates the table, and returns its statements. A table that was dropped is recreated in the same
+// schema; a new one goes into the current schema.
 func (s session) createPostgres(ctx context.Context) (*statements, error) {
 	table := s.sql
 	if table == nil {
@@ -160,7 +182,8 @@ func (s session) createPostgres(ctx context.Context) (*statements, error) {
 		if err := s.row(ctx, postgresSchema, &schema); err != nil {
 			return nil, err
 		}
-		if table = s.named; schema.Valid { // Without a schema, the server's error says so.
+		table = s.named
+		if schema.Valid { // Without a schema, the server's error says so.
 			table = s.inSchema(schema.String)
 		}
 	}

@@ -20,8 +20,8 @@ import (
 // MySQLScheme returns the scheme of the URLs mysql://user:password@host/database, also spelled
 // mariadb: and mysql+driver:. The program must import github.com/go-sql-driver/mysql.
 //
-// The driver's own connection string works too, and so the host may be written tcp(host:port). A Unix socket is unix(/path) in the place of the
-// host, or the parameter socket or unix_socket.
+// The driver's own connection string works too, and so the host may be written tcp(host:port). A Unix socket is
+// unix(/path) in the place of the host, or the parameter socket or unix_socket.
 //
 // These parameters set the fields of [Options]: table, no_create, lease, max_hold, poll, fifo,
 // retention, max_conns, failover and no_follow. The parameters ssl-mode, sslaccept, ssl and useSSL of other clients are
@@ -36,11 +36,13 @@ func MySQLScheme() lockurl.Scheme {
 	return lockurl.Scheme{Names: []string{"mysql", "mariadb", "mysql+*", "mariadb+*"}, Parse: parseMySQLURL, FromDSN: mysqlDSNToURL, PublicUser: true}
 }
 
-// mysqlDSNToURL implements lockurl.Scheme.FromDSN for the driver's user:password@tcp(host:port)/database?parameters,
-// in which the password has no escapes. Without an address the server is the local one.
+// mysqlDSNToURL converts the driver's connection string user:password@tcp(host:port)/database?parameters to a URL,
+// or reports false if dsn is something else, such as a URL or a file path. In a connection string the password has
+// no escapes, and without an address the server is the local one.
 func mysqlDSNToURL(dsn string) (string, bool) {
 	_, afterColon, _ := strings.Cut(dsn, ":")
-	if strings.HasPrefix(afterColon, "//") || !strings.ContainsAny(dsn, "@(") {
+	isURL := strings.HasPrefix(afterColon, "//")
+	if isURL || !strings.ContainsAny(dsn, "@(") {
 		return "", false
 	}
 	pattern := `^(?:(?P<login>.*)@)?(?P<network>tcp[46]?|unix)?(?:\((?P<address>[^)@]*)\))?/(?P<rest>[^/]*)$`
@@ -51,19 +53,21 @@ func mysqlDSNToURL(dsn string) (string, bool) {
 	login := match[1]
 	network := match[2]
 	address := match[3]
-	marked := network != "" && address != ""
-	mayBePath := login == "" || strings.Contains(login, "/")
-	if mayBePath && !marked {
+	databaseAndParams := match[4]
+	namesServer := network != "" && address != ""
+	mayBeFilePath := login == "" || strings.Contains(login, "/")
+	if mayBeFilePath && !namesServer {
 		return "", false
 	}
 	server := "tcp(" + cmp.Or(address, "127.0.0.1") + ")"
 	if network == "unix" {
 		server = "unix(" + cmp.Or(address, "/tmp/mysql.sock") + ")"
 	}
-	if user, password, _ := strings.Cut(login, ":"); login != "" {
+	if login != "" {
+		user, password, _ := strings.Cut(login, ":")
 		login = url.UserPassword(user, password).String() + "@"
 	}
-	return "mysql://" + login + server + "/" + strings.ReplaceAll(match[4], "@", "%40"), true
+	return "mysql://" + login + server + "/" + strings.ReplaceAll(databaseAndParams, "@", "%40"), true
 }
 
 // SQLiteScheme returns the scheme of the URLs sqlite:///directory/locks.db, also spelled
@@ -83,10 +87,8 @@ func PostgresScheme(advisory lockurl.Scheme, connect func(*lockurl.URL) (*sql.DB
 	s := advisory
 	s.Parse = func(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
 		if !u.Query.Has("mode") {
-			for _, p := range new(Options).common().Params(lockurl.Text("table", nil)) {
-				if u.Query.Has(p.Name) && !u.Sensitive(p.Name) {
-					return nil, lockurl.Invalid("parameter %s is for locks in a table; remove it, or add mode=table for all processes that share the locks", p.Name)
-				}
+			if err := refuseTableParams(u); err != nil {
+				return nil, err
 			}
 			return advisory.Parse(u, common)
 		}
@@ -96,24 +98,45 @@ func PostgresScheme(advisory lockurl.Scheme, connect func(*lockurl.URL) (*sql.DB
 	return s
 }
 
-func (o *Options) common() option.Set {
-	return option.Set{option.Lease(&o.Lease), option.MaxHold(&o.MaxHold), option.Poll(&o.Poll), option.FIFO(&o.FIFO), option.Retention(&o.Retention)}
+// refuseTableParams returns an error if a URL for advisory locks has a parameter that needs mode=table.
+func refuseTableParams(u *lockurl.URL) error {
+	for _, p := range new(Options).common().Params(lockurl.Text("table", nil)) {
+		if u.Query.Has(p.Name) && !u.Sensitive(p.Name) {
+			return lockurl.Invalid("parameter %s is for locks in a table; remove it, or add mode=table for all processes that share the locks", p.Name)
+		}
+	}
+	return nil
 }
 
-// parseTableURL takes the parameters that all dialects have. The opener calls connect with the rest.
-func parseTableURL(u *lockurl.URL, common lockurl.Options, d Dialect, connect func(*lockurl.URL) (*sql.DB, error)) (lockurl.Opener, error) {
+func (o *Options) common() option.Set {
+	return option.Set{
+		option.Lease(&o.Lease), option.MaxHold(&o.MaxHold), option.Poll(&o.Poll), option.FIFO(&o.FIFO), option.Retention(&o.Retention),
+	}
+}
+
+// takeParams sets the options from the parameters of u, and removes those from the URL. The others are left
+// for the driver, except on SQLite, where they are errors.
+func (o *Options) takeParams(u *lockurl.URL, d Dialect) error {
 	if u.Query.Has("mode") && !slices.Equal(u.Query["mode"], []string{"table"}) {
-		return nil, lockurl.Invalid("parameter mode can only be table, which keeps the locks in a table")
+		return lockurl.Invalid("parameter mode can only be table, which keeps the locks in a table")
 	}
 	u.Query.Del("mode")
-	o := Options{Owner: common.Owner, Observer: common.Observer}
 	params := o.common().Params(lockurl.Text("table", &o.Table), lockurl.Bool("no_create", &o.NoCreate))
-	take := u.Apply
-	if d != SQLite {
-		take = u.Take
-		params = append(params, lockurl.Duration("failover", &o.Failover), lockurl.Bool("no_follow", &o.NoFollow), lockurl.Int("max_conns", &o.MaxConns, 2, ownConns))
+	if d == SQLite {
+		return u.Apply(params...)
 	}
-	if err := take(params...); err != nil {
+	params = append(params,
+		lockurl.Duration("failover", &o.Failover),
+		lockurl.Bool("no_follow", &o.NoFollow),
+		lockurl.Int("max_conns", &o.MaxConns, 2, ownConns))
+	return u.Take(params...)
+}
+
+// parseTableURL reads the options from a URL of any dialect, and returns the function that opens its provider.
+// That function calls connect with the rest of the URL.
+func parseTableURL(u *lockurl.URL, common lockurl.Options, d Dialect, connect func(*lockurl.URL) (*sql.DB, error)) (lockurl.Opener, error) {
+	o := Options{Owner: common.Owner, Observer: common.Observer}
+	if err := o.takeParams(u, d); err != nil {
 		return nil, err
 	}
 	newDB := func() (*sql.DB, error) {
@@ -139,7 +162,9 @@ func parseTableURL(u *lockurl.URL, common lockurl.Options, d Dialect, connect fu
 }
 
 func parseSQLiteURL(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
-	if u.User != nil || len(u.Hosts) > 0 || !strings.HasPrefix(u.Path, "/") || strings.HasSuffix(u.Path, "/") {
+	namesServer := u.User != nil || len(u.Hosts) > 0
+	namesFile := strings.HasPrefix(u.Path, "/") && !strings.HasSuffix(u.Path, "/")
+	if namesServer || !namesFile {
 		return nil, lockurl.Invalid("a sqlite: URL names a file by its whole path: sqlite:///directory/locks.db")
 	}
 	// The drivers have different names for the same settings, and ignore each other's. The store itself
@@ -169,19 +194,14 @@ func mysqlDSN(u *lockurl.URL) (string, error) {
 		return "", err
 	}
 	database := strings.TrimPrefix(u.Path, "/")
-	if len(u.Hosts) > 1 || len(u.Hosts) == 0 && socket == "" || database == "" || u.Relative() {
+	noServer := len(u.Hosts) == 0 && socket == ""
+	incomplete := noServer || database == ""
+	if incomplete || len(u.Hosts) > 1 || u.Relative() {
 		return "", lockurl.Invalid("a mysql: URL names one host and a database: mysql://user:password@host/database")
 	}
-	host, port := lockurl.SplitHost(strings.Join(u.Hosts, ""))
-	address := "tcp(" + net.JoinHostPort(host, cmp.Or(port, "3306")) + ")"
-	switch {
-	case socket != "" && host != "" && host != "localhost":
-		return "", lockurl.Invalid("the URL names both a host and a socket")
-	case socket != "" || strings.HasPrefix(host, "/"):
-		address = "unix(" + cmp.Or(socket, host) + ")"
-	}
-	if strings.Contains(address, "@") {
-		return "", lockurl.Invalid(`the path of the socket has an "@", which the driver takes for the end of the password`)
+	address, err := mysqlAddress(strings.Join(u.Hosts, ""), socket)
+	if err != nil {
+		return "", err
 	}
 	if u.User != nil {
 		if strings.Contains(u.User.Username(), ":") {
@@ -197,12 +217,31 @@ func mysqlDSN(u *lockurl.URL) (string, error) {
 	return address + "/" + url.PathEscape(database) + "?" + strings.ReplaceAll(u.Query.Encode(), "%2C", ","), nil
 }
 
+// mysqlAddress returns the server in the driver's form: tcp(host:port), or unix(path) if there is a socket or
+// the host is a path.
+func mysqlAddress(hostAndPort, socket string) (string, error) {
+	host, port := lockurl.SplitHost(hostAndPort)
+	if socket != "" && host != "" && host != "localhost" {
+		return "", lockurl.Invalid("the URL names both a host and a socket")
+	}
+	address := "tcp(" + net.JoinHostPort(host, cmp.Or(port, "3306")) + ")"
+	if socket != "" || strings.HasPrefix(host, "/") {
+		address = "unix(" + cmp.Or(socket, host) + ")"
+	}
+	if strings.Contains(address, "@") {
+		return "", lockurl.Invalid(`the path of the socket has an "@", which the driver takes for the end of the password`)
+	}
+	return address, nil
+}
+
 // translateMySQLParams turns the TLS parameters of other clients into the driver's, and refuses
 // what the driver cannot take. The driver sends each parameter that it does not know to the
 // server, as SET name = value, and the server's errors quote that statement.
 func translateMySQLParams(u *lockurl.URL) error {
 	for _, name := range slices.Sorted(maps.Keys(u.Query)) {
-		switch key := strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(name)); {
+		key := strings.NewReplacer("-", "", "_", "").Replace(strings.ToLower(name)) // Clients differ in spelling.
+		hasInvalidChars := strings.Trim(key, "abcdefghijklmnopqrstuvwxyz0123456789.") != "" || strings.Contains(name, "-")
+		switch {
 		case strings.HasPrefix(key, "ssl") || key == "usessl" || key == "requiressl":
 			if err := translateMySQLTLS(u, name, key); err != nil {
 				return err
@@ -211,19 +250,19 @@ func translateMySQLParams(u *lockurl.URL) error {
 			return lockurl.Invalid("the user and the password are no parameters here; write mysql://user:password@host/database")
 		case name == "strict": // The driver panics.
 			return lockurl.Invalid("the driver no longer has the parameter strict; remove it")
-		case strings.Trim(key, "abcdefghijklmnopqrstuvwxyz0123456789.") != "" || strings.Contains(name, "-"):
+		case hasInvalidChars:
 			return lockurl.Invalid("parameter %q is neither one of the driver nor a variable of the server", name)
 		}
 	}
 	return nil
 }
 
-// translateMySQLTLS replaces one parameter by tls. Its key is its name in lower case, without
-// "-" and "_". The result is never less strict than the parameter: the driver cannot verify
-// a certificate without its name, so VERIFY_CA verifies both.
-func translateMySQLTLS(u *lockurl.URL, name, key string) error {
+// mysqlTLSModes maps the values of another client's TLS parameter to those of the driver's parameter tls. It
+// returns nil if the parameter cannot be translated. No translation is less strict than its original: the driver
+// cannot verify a certificate without its name, so VERIFY_CA verifies both.
+func mysqlTLSModes(key string) map[string]string {
 	onOff := map[string]string{"true": "true", "1": "true", "false": "false", "0": "false"}
-	modes := map[string]map[string]string{
+	return map[string]map[string]string{
 		"sslmode": {
 			"disabled": "false", "preferred": "preferred", "required": "skip-verify", "verify_ca": "true", "verify_identity": "true",
 			"disable": "false", "prefer": "preferred", "require": "skip-verify", "verify-ca": "true", "verify-full": "true",
@@ -233,8 +272,14 @@ func translateMySQLTLS(u *lockurl.URL, name, key string) error {
 		"usessl":     onOff,
 		"requiressl": {"true": "true"},
 	}[key]
+}
+
+// translateMySQLTLS replaces another client's TLS parameter in u by the driver's parameter tls. key is the
+// parameter's name in lower case, without "-" and "_".
+func translateMySQLTLS(u *lockurl.URL, name, key string) error {
+	modes := mysqlTLSModes(key)
 	if modes == nil {
-		if u.Sensitive(name) {
+		if u.Sensitive(name) { // The error must not show the name.
 			name = "for TLS"
 		}
 		return lockurl.Invalid("the driver cannot take the parameter %s. To trust a certificate file, name it in the environment variable SSL_CERT_FILE "+
@@ -242,16 +287,19 @@ func translateMySQLTLS(u *lockurl.URL, name, key string) error {
 	}
 	var tls string
 	choice := lockurl.Choice(name, &tls, modes)
-	if err := u.Take(lockurl.Param{Name: name, Set: func(value string) error { return choice.Set(strings.ToLower(value)) }}); err != nil {
+	setIgnoringCase := func(value string) error { return choice.Set(strings.ToLower(value)) }
+	if err := u.Take(lockurl.Param{Name: name, Set: setIgnoringCase}); err != nil {
 		return err
 	}
-	switch other := cmp.Or(u.Query.Get("tls"), tls); {
-	case other == tls, other == "skip-verify" && tls == "true":
+	// The URL may have a mode already. Of two that require TLS, the one that verifies the certificate counts.
+	switch existing := u.Query.Get("tls"); {
+	case existing == "true" && tls == "skip-verify":
+		return nil
+	case existing == "", existing == tls, existing == "skip-verify" && tls == "true":
 		u.Query.Set("tls", tls)
-	case other != "true" || tls != "skip-verify": // Of two that require TLS, the stricter one counts.
-		return lockurl.Invalid("parameter %s contradicts another TLS parameter of the URL", name)
+		return nil
 	}
-	return nil
+	return lockurl.Invalid("parameter %s contradicts another TLS parameter of the URL", name)
 }
 
 // openDriver opens a database with the first of the named drivers that the program has.
