@@ -5,8 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"os/exec"
 	"runtime"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -88,12 +89,29 @@ func TestALostPartitionIsOfferedWhileItsFunctionHangs(t *testing.T) {
 	})
 }
 
-func TestAPanicInAPartitionIsRecordedAndGoesOn(t *testing.T) {
+func TestAPanicInAPartitionEndsTheProcess(t *testing.T) {
+	const inChild = "DISTLOCK_TEST_PANICKING_MEMBER"
+	if os.Getenv(inChild) != "" {
+		spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
+			g.join(1, func(context.Context, string) error { panic("bad row") })
+		})
+		return
+	}
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	child := exec.CommandContext(t.Context(), self, "-test.run=^"+t.Name()+"$", "-test.timeout=1m")
+	child.Env = append(os.Environ(), inChild+"=1")
+	output, err := child.CombinedOutput()
+	if err == nil || !strings.Contains(string(output), "panic: bad row") {
+		t.Errorf("the process ends with %v, want the panic; it has printed:\n%s", err, output)
+	}
+}
+
+func TestAPanicInAPartitionIsRecordedBeforeTheProcessEnds(t *testing.T) {
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
 		g.on("released lock g/p0", func(context.Context) error {
-			if !strings.Contains(string(debug.Stack()), "\npanic(") {
-				t.Error("the panic has ended")
-			}
 			g.fail("", errNetwork)
 			runtime.Goexit() // This ends the panic, in place of the process.
 			return nil
