@@ -117,36 +117,48 @@ func (p *prover) run(ctx context.Context, examining bool) error {
 	return p.task.Do(ctx, "the test of the server's conditions", func(ctx context.Context) error { return p.prove(ctx, examining) })
 }
 
-// prove reads the stored result, or else tests the server and stores the result.
+// prove finds out whether the server honours conditional writes. It trusts the result that is stored in the bucket,
+// if there is one, and otherwise tests the server and stores the result. examining forces a thorough test.
 func (p *prover) prove(ctx context.Context, examining bool) error {
 	stored, err := p.get(ctx, p.path)
 	if err != nil {
 		return err
 	}
-	var earlier error
+	var ownRefusal error // why this process has refused the server before
 	if v := p.verdict.Load(); v != nil {
-		earlier = v.refusal
+		ownRefusal = v.refusal
 	}
-	refused := proofOf(stored).Refused
-	switch {
-	case examining:
-	case refused:
-		return p.adoptRefusal()
-	case earlier == nil && isValidProof(stored):
-		p.verdict.Store(&verdict{unquoted: proofOf(stored).Unquoted, at: time.Now()})
-		return nil
-	}
-	v, err := p.test(ctx, examining, refused || errors.Is(earlier, errTwoWinners))
-	if err == nil {
-		return p.accept(ctx, stored, v)
-	}
-	if core.Explain(err).Class == core.Unsupported {
-		p.verdict.Store(&verdict{refusal: err, at: time.Now()})
-		if !p.withdraw(ctx, errors.Is(err, errTwoWinners)) {
-			return errclass.New(core.Unsupported, core.Explain(err).Err, "this result could not be stored, so other processes may still trust the server; delete the object %q, and repair the server", p.path)
+	result := proofOf(stored)
+	if !examining {
+		if result.Refused {
+			return p.adoptRefusal()
+		}
+		if ownRefusal == nil && isValidProof(stored) { // Only a new test overrules this process's own refusal.
+			p.verdict.Store(&verdict{unquoted: result.Unquoted, at: time.Now()})
+			return nil
 		}
 	}
-	return err
+	suspect := result.Refused || errors.Is(ownRefusal, errTwoWinners) // It has accepted two conflicting writes before.
+	v, err := p.test(ctx, examining, suspect)
+	switch {
+	case err == nil:
+		return p.accept(ctx, stored, v)
+	case core.Explain(err).Class == core.Unsupported:
+		return p.reject(ctx, err)
+	}
+	return err // The test has no result, as during an outage.
+}
+
+// reject remembers that the server has failed the test, and withdraws the stored proof, so that other processes
+// stop trusting it. It returns the error for the caller.
+func (p *prover) reject(ctx context.Context, refusal error) error {
+	p.verdict.Store(&verdict{refusal: refusal, at: time.Now()})
+	lasting := errors.Is(refusal, errTwoWinners) // The next test could miss such a race.
+	if p.withdraw(ctx, lasting) {
+		return refusal
+	}
+	return errclass.New(core.Unsupported, core.Explain(refusal).Err,
+		"this result could not be stored, so other processes may still trust the server; delete the object %q, and repair the server", p.path)
 }
 
 func (p *prover) adoptRefusal() error {
