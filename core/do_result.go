@@ -28,8 +28,9 @@ type leasedRelease interface {
 	LogUnconfirmed(ctx context.Context)
 }
 
-// excuseRelease logs each leasedRelease in err, and reports whether err has no other cause. The error of
-// a composite has a cause for each member that has failed.
+// excuseRelease reports whether the error of a release is harmless, because each of its causes is an unconfirmed
+// release whose lease was still valid. It logs those causes. The error of a [Composite] has a cause for each member
+// that has failed.
 func excuseRelease(ctx context.Context, err error) bool {
 	switch e := err.(type) { //nolint:errorlint // errors.As would stop at the first cause.
 	case leasedRelease:
@@ -40,7 +41,9 @@ func excuseRelease(ctx context.Context, err error) bool {
 	case interface{ Unwrap() []error }:
 		all := true
 		for _, cause := range e.Unwrap() {
-			all = excuseRelease(ctx, cause) && all
+			if !excuseRelease(ctx, cause) {
+				all = false // The remaining causes must still be logged.
+			}
 		}
 		return all
 	}

@@ -86,7 +86,8 @@
 // # How long a release may take
 //
 // On PostgreSQL's advisory locks the limit is about ping_timeout, and the connection then ends with all its
-// holds. If a long server_timeout has raised that limit, a release without a deadline returns after 13 s. On Redis and RedLock it is ReleaseTimeout, by default 5 s, or up to twice the option timeout behind
+// holds. If a long server_timeout has raised that limit, a release without a deadline returns after 13 s.
+// On Redis and RedLock it is ReleaseTimeout, by default 5 s, or up to twice the option timeout behind
 // requests that hang. If neither is set, they grow as on the following backends.
 //
 // On etcd, SQL tables, Kubernetes, MongoDB, DynamoDB and buckets it is 5 s by default, and grows to at most half the lease while

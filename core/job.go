@@ -29,8 +29,8 @@ type Job struct{ ref jobRef }
 
 // NewJob returns the job of that name. All hosts must give it the same schedule; see
 // [ErrOtherSchedule]. The schedule may be nil for a caller of only [Job.Status], [Job.History], [Job.Pause],
-// [Job.Resume], [Job.Skip], [Job.Retire] and [Job.Reset]. If the name, the schedule or an option is not valid, the methods fail with an error
-// that matches [ErrInvalid].
+// [Job.Resume], [Job.Skip], [Job.Retire] and [Job.Reset]. If the name, the schedule or an option is not valid,
+// the methods fail with an error that matches [ErrInvalid].
 func NewJob(locks LockProvider, name string, schedule Schedule, opts *JobOptions) *Job {
 	return &Job{*newJobRef(locks, name, schedule, opts)}
 }
@@ -78,7 +78,8 @@ func (j *Job) Pending(ctx context.Context) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
-	if start := j.ref.start(cal.Current(), cal.Now); stored.Known() && !stored.Record.Retired && start.Join(cal, stored) == decide.StartNow {
+	start := j.ref.start(cal.Current(), cal.Now)
+	if stored.Known() && !stored.Record.Retired && start.Join(cal, stored) == decide.StartNow {
 		return start.Slot, nil
 	}
 	return time.Time{}, nil
@@ -245,33 +246,46 @@ func (j *Job) History(ctx context.Context) ([]JobRun, error) {
 //
 // ListJobs inspects the lock of each job that is running, at most four at a time.
 func ListJobs(ctx context.Context, locks LockProvider) ([]JobStatus, error) {
-	l := jobList{locks}
+	all, err := listedStatuses(ctx, jobList{locks})
+	if err != nil {
+		return nil, &Error{Op: "list jobs", Err: withoutName(err)}
+	}
+	slices.SortFunc(all, func(a, b JobStatus) int { return strings.Compare(a.Name, b.Name) })
+	// After a crash a job may have two entries.
+	return slices.CompactFunc(all, func(a, b JobStatus) bool { return a.Name == b.Name }), nil
+}
+
+// listedStatuses returns a status for each entry of the list, except for those in the state JobNeverRun.
+func listedStatuses(ctx context.Context, l jobList) (all []JobStatus, err error) {
 	count, err := ReadValue(ctx, l.countLock())
-	var all []JobStatus
+	if err != nil {
+		return nil, err
+	}
 	// A batch is read concurrently, so that backends can combine the requests.
 	const batch = 64
 	inspects := make(throttle, maxInspects)
-	for first, last := 1, parseCount(count.Text); first <= last && err == nil; first += batch {
+	last := parseCount(count.Text)
+	for first := 1; first <= last; first += batch {
 		size := min(batch, last-first+1)
-		found, errs := make([]JobStatus, size), make([]error, size)
+		found := make([]JobStatus, size)
+		errs := make([]error, size)
 		var reads sync.WaitGroup
 		for i := range size {
 			reads.Go(func() { found[i], errs[i] = listedStatus(ctx, l, first+i, inspects) })
 		}
 		reads.Wait()
-		all = append(all, slices.DeleteFunc(found, func(s JobStatus) bool { return s.State == JobNeverRun })...)
-		if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
-			err = fmt.Errorf("entry %d: %w", first+i, withoutName(errs[i]))
+		for i, err := range errs {
+			if err != nil {
+				return nil, fmt.Errorf("entry %d: %w", first+i, withoutName(err))
+			}
 		}
+		all = append(all, slices.DeleteFunc(found, func(s JobStatus) bool { return s.State == JobNeverRun })...)
 	}
-	if err != nil {
-		return nil, &Error{Op: "list jobs", Err: withoutName(err)}
-	}
-	slices.SortFunc(all, func(a, b JobStatus) int { return strings.Compare(a.Name, b.Name) })
-	return slices.CompactFunc(all, func(a, b JobStatus) bool { return a.Name == b.Name }), nil
+	return all, nil
 }
 
-// listedStatus returns the status of the job in entry n, which has never run if there is no such job.
+// listedStatus returns the status of the job in entry n of the list. The state is JobNeverRun if the entry names no
+// job. inspects limits the concurrent calls of Inspect.
 func listedStatus(ctx context.Context, l jobList, n int, inspects throttle) (JobStatus, error) {
 	none := JobStatus{State: JobNeverRun}
 	name, _, err := l.entry(ctx, n)
@@ -279,9 +293,10 @@ func listedStatus(ctx context.Context, l jobList, n int, inspects throttle) (Job
 		return none, err
 	}
 	job := newJobRef(l.locks, name, nil, nil)
-	job.throttles.inspects = inspects // A wrapper may hide those of the provider.
+	job.throttles.inspects = inspects // A wrapper of the provider may hide the provider's own throttle.
 	status, err := job.status(ctx)
-	if errors.Is(err, errOtherUse) { // That matters only if somebody still starts the job.
+	if errors.Is(err, errOtherUse) {
+		// The lock's value is not a job's. That matters only if somebody still starts the job, and was refused.
 		r, err := job.store.read(ctx)
 		if err != nil || r.RefusedAt.IsZero() {
 			return none, err
@@ -342,12 +357,15 @@ type JobOptions struct {
 	// to them, and returns the error of its attempt, or [ErrDone].
 	Standbys int
 
-	// CatchUp limits how late [Job.Loop] starts a slot: from its due time, or from its last failure.
-	// A run that a crash, a shutdown or a lost lock has cut short is taken over regardless. If CatchUp is
-	// negative, a loop that begins starts only such a run, or one that awaits its RetryDelay.
-	// A loop that was there at the due time may always be five minutes late, and waits out an outage.
-	// With a negative CatchUp, a slot that becomes due during the previous run is left out, and does not count as missed.
-	// Default: 0, until the next slot is due.
+	// CatchUp says how late [Job.Loop] may still start a slot, as when no host was up at the due time.
+	//
+	//   - 0, the default: until the next slot is due.
+	//   - Positive: for this long after the due time, or after the slot's last failure.
+	//   - Negative: the loop does not catch up. It also leaves out a slot that becomes due during the
+	//     previous run, which then does not count as missed. A retry that RetryDelay asks for is still made.
+	//
+	// Whatever the value, a loop takes over a run that a crash, a shutdown or a lost lock has cut short.
+	// And a loop that was running at the due time may be five minutes late, and waits out an outage.
 	CatchUp time.Duration
 
 	// Drain lets a function that is running finish when the context of the call ends: its own context

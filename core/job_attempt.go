@@ -18,91 +18,129 @@ type jobAttempt struct {
 	start  *decide.Start
 	handle Handle
 
-	previous runrecord.Record // what step 3 has found, and when it has noticed a missing end
-	record   runrecord.Record // what step 3 has written
+	previous runrecord.Record // the record of the previous run, if this attempt was refused
+	record   runrecord.Record // the record of this attempt
 	began    time.Time        // when the function was called, by the monotonic clock
 
 	failure Event // the event that has ended a failed attempt, until it is logged
 
 	unlisted    bool // the job is still to be added to the list
 	interrupted bool // the function was not called, because the hold was lost or a step timed out
-	failed      bool // the function was called and has not done its work, but another attempt may
+	retryable   bool // the function was called and has not done its work, but another attempt may
 	cutShort    bool // the function has failed because the lock was lost, or because it was told to stop
 }
 
-// recordStart is step 3: it decides whether the function runs, and writes the record "running". done is
-// the last slot that was done. The reads may take limit, and so may the writes.
+// recordStart decides, under the job's lock, whether the function runs. If so, it writes the record "running" and
+// returns nil. done is the last slot that was done. The reads may take limit, and so may the writes.
 func (a *jobAttempt) recordStart(held context.Context, done time.Time, limit time.Duration) error {
 	j := a.job
-	ctx, cancel := context.WithTimeout(held, limit)
+	reading, cancel := context.WithTimeout(held, limit)
 	defer cancel()
-	seen, err := ReadValue(ctx, j.store.recordLock())
+	seen, err := ReadValue(reading, j.store.recordLock())
 	if err != nil {
 		return j.failed(err)
 	}
-	pause, err := j.store.readPause(ctx)
+	pause, err := j.store.readPause(reading)
 	if err != nil {
 		return j.failed(err)
 	}
 	entry := j.list.tryAdd(held, j.lock.Name(), runrecord.Decode(seen.Text).Entry, j.now())
 
-	ctx, cancel = context.WithTimeout(held, limit)
+	writing, cancel := context.WithTimeout(held, limit)
 	defer cancel()
-	var refused, unarchived error
-	var givenUp *runrecord.Run
-	begin := func(old runrecord.Record) (runrecord.Record, error) {
-		d := a.start.Begin(j.calendar(), decide.Stored{Record: old, Done: done, Pause: pause})
-		d.Record.Entry = cmp.Or(entry, old.Entry) // Otherwise each refused start would add another entry.
-		if d.GivesUp {
-			givenUp = &old.Run
-		}
-		if refused = a.refusal(d); refused != nil {
-			a.previous = d.Record
-			if d.Record == old {
-				return old, refused
-			}
-			return d.Record, nil
-		}
-		a.record = d.Record
-		if !a.start.Repeats(&old) {
-			a.start.Replaced = &old
-			a.record.Number, unarchived = j.history().add(ctx, old, limit)
-		}
-		// This is the testWrite of Once, and the proof that jobStore.update needs.
-		if err := writeDone(ctx, a.handle, done); err != nil {
-			return old, err
-		}
-		a.record.Owner = j.owner()
-		a.record.Token = a.handle.Token()
-		a.record.Start = j.now()
-		if j.opts.MaxTime > 0 {
-			a.record.Deadline = a.record.Start.Add(j.opts.MaxTime)
-		}
-		a.start.Pending = new(a.record)
-		return a.record, nil
-	}
+	update := startUpdate{done: done, pause: pause, entry: entry, limit: limit}
+	change := func(old runrecord.Record) (runrecord.Record, error) { return a.decideStart(writing, &update, &old) }
 	if a.start.Pending == nil {
-		err = j.store.swapOrUpdate(ctx, &seen, begin)
-	} else { // The write of an earlier attempt may still arrive, and only one can be recognized.
-		err = j.store.update(ctx, begin)
+		err = j.store.swapOrUpdate(writing, &seen, change)
+	} else {
+		// An unconfirmed write of an earlier attempt may still arrive, and the call can recognize only one such write.
+		// Taking the record's lock shuts the earlier one out.
+		err = j.store.update(writing, change)
 	}
-	// After a lost reply no other start would give the slot up. So the event is sent even if the write has failed, and may
-	// then come twice. It is lost only if the process dies between the write and the event.
-	if r := givenUp; r != nil {
-		j.observe(held, Event{Type: EventJobGivenUp, Slot: r.Slot, Attempt: r.Attempt, Token: r.Token, Err: errors.New(describeRun(*r))})
+	return a.concludeStart(held, &update, err)
+}
+
+// A startUpdate has the inputs and the findings of the update of the run record that precedes a run.
+type startUpdate struct {
+	done  time.Time // the last slot that was done
+	pause runrecord.Pause
+	entry int           // the job's number in the list of jobs, or 0 if it could not be listed yet
+	limit time.Duration // for all writes together
+
+	refusal    error          // why the function must not run, or nil
+	historyErr error          // why the previous run could not be copied to the history, or nil
+	givenUp    *runrecord.Run // the previous run, if this start is the first to know that no attempt follows it
+}
+
+// decideStart decides whether the function runs, and returns the run record that replaces old. After an error
+// nothing is to be written. One update may call decideStart twice.
+func (a *jobAttempt) decideStart(ctx context.Context, u *startUpdate, old *runrecord.Record) (runrecord.Record, error) {
+	decision := a.start.Begin(a.job.calendar(), decide.Stored{Record: *old, Done: u.done, Pause: u.pause})
+	decision.Record.Entry = cmp.Or(u.entry, old.Entry) // Otherwise each refused start would list the job again.
+	if decision.GivesUp {
+		u.givenUp = &old.Run
 	}
-	decided := err == nil || refused != nil
-	a.unlisted = entry == 0 && decided
-	if unarchived != nil {
-		a.notRecorded(held, "the history", unarchived)
+	u.refusal = a.refusal(decision)
+	if u.refusal == nil {
+		a.record = decision.Record
+		return a.prepareRun(ctx, u, old)
+	}
+	a.previous = decision.Record
+	if decision.Record == *old {
+		return *old, u.refusal
+	}
+	return decision.Record, nil // Even a refused start may have news for the record, such as the next due time.
+}
+
+// prepareRun copies the previous run, old, to the history, and completes the record of this attempt, which the
+// caller then writes.
+func (a *jobAttempt) prepareRun(ctx context.Context, u *startUpdate, old *runrecord.Record) (runrecord.Record, error) {
+	j := a.job
+	if !a.start.Repeats(old) { // Otherwise old is this call's own write, for which the function was not called.
+		a.start.Replaced = old
+		a.record.Number, u.historyErr = j.history().add(ctx, *old, u.limit)
+	}
+	// Write the value that the job's lock has already. That proves that this process can record a success. It also
+	// proves that the lock is still held, so that the record of a later run cannot be overwritten.
+	if err := writeDone(ctx, a.handle, u.done); err != nil {
+		return *old, err
+	}
+	a.record.Owner = j.owner()
+	a.record.Token = a.handle.Token()
+	a.record.Start = j.now()
+	if j.opts.MaxTime > 0 {
+		a.record.Deadline = a.record.Start.Add(j.opts.MaxTime)
+	}
+	a.start.Pending = new(a.record) // If the reply is lost, the call recognizes its write by this copy.
+	return a.record, nil
+}
+
+// concludeStart tells the observer what the update of the run record has found, and returns nil if the function
+// may run. updateErr is the result of that update.
+func (a *jobAttempt) concludeStart(held context.Context, u *startUpdate, updateErr error) error {
+	j := a.job
+	// A failed write may have been stored, and then no other start would report that the slot was given up. So the event
+	// is sent in any case, and may come twice. It is lost only if the process dies between the write and the event.
+	if u.givenUp != nil {
+		a.reportEarlierRun(held, EventJobGivenUp, u.givenUp)
+	}
+	decided := updateErr == nil || u.refusal != nil
+	a.unlisted = decided && u.entry == 0
+	if u.historyErr != nil {
+		a.notRecorded(held, "the history", u.historyErr)
 	}
 	switch {
-	case refused != nil:
-		return j.failed(refused)
-	case err != nil:
-		return j.failed(notStarted(err))
+	case u.refusal != nil:
+		return j.failed(u.refusal)
+	case updateErr != nil:
+		return j.failed(notStarted(updateErr))
 	}
 	return nil
+}
+
+// reportEarlierRun sends an event about a run that has not succeeded.
+func (a *jobAttempt) reportEarlierRun(held context.Context, t EventType, r *runrecord.Run) {
+	a.job.observe(held, Event{Type: t, Slot: r.Slot, Attempt: r.Attempt, Token: r.Token, Err: errors.New(describeRun(*r))})
 }
 
 // refusal returns the error for a decision not to run, or nil.
@@ -128,12 +166,14 @@ func (a *jobAttempt) refusal(d decide.Decision) error {
 
 // announce sends the events that come before a run.
 func (a *jobAttempt) announce(held context.Context) {
-	j, p, r := a.job, a.start.Replaced, a.record
-	if j.calendar().Differs(p.Span(), a.start.Plan) {
-		j.observe(held, Event{Type: EventJobScheduleDiffers, Slot: r.Slot, Err: otherSchedule(p.Span(), a.start.Plan)})
+	j := a.job
+	r := &a.record
+	previous := a.start.Replaced
+	if j.calendar().Differs(previous.Span(), a.start.Plan) {
+		j.observe(held, Event{Type: EventJobScheduleDiffers, Slot: r.Slot, Err: otherSchedule(previous.Span(), a.start.Plan)})
 	}
-	if p.Outcome == runrecord.Running {
-		j.observe(held, Event{Type: EventJobInterrupted, Slot: p.Slot, Attempt: p.Attempt, Token: p.Token, Err: errors.New(describeRun(p.Run))})
+	if previous.Outcome == runrecord.Running { // That run has recorded no end, and no longer holds the lock.
+		a.reportEarlierRun(held, EventJobInterrupted, &previous.Run)
 	}
 	if r.Missed > 0 {
 		j.observe(held, Event{Type: EventJobMissed, Slot: r.Slot, Err: fmt.Errorf("missed %d of its slots before %s", r.Missed, r.Slot.Format(time.RFC3339))})
@@ -165,12 +205,14 @@ func (a *jobAttempt) notRecorded(held context.Context, what string, err error) {
 	a.job.observe(held, Event{Type: EventJobNotRecorded, Slot: a.start.Slot, Err: notWritten(what, err)})
 }
 
-// run is step 4: it calls the function. A panic is recorded, and goes on.
+// run calls the job's function. If that reaches JobOptions.MaxTime, timedOut is true and the error matches
+// ErrTimedOut, whatever the function returns. A panic is recorded, and goes on.
 func (a *jobAttempt) run(held context.Context, fn func(ctx context.Context) error) (timedOut bool, err error) {
 	a.announce(held)
-	if after, ok := a.hangsAfter(); ok {
+	if delay, ok := a.hangWarningDelay(); ok {
 		slot := a.start.Slot
-		defer time.AfterFunc(after, func() { a.job.log.hangs(held, slot) }).Stop()
+		warning := time.AfterFunc(delay, func() { a.job.log.hangs(held, slot) })
+		defer warning.Stop()
 	}
 	ctx, stop := limitTime(held, a.job.opts.MaxTime, func(cause error) { a.report(held, EventJobTimedOut, cause) })
 	defer func() {
@@ -184,79 +226,116 @@ func (a *jobAttempt) run(held context.Context, fn func(ctx context.Context) erro
 	}()
 	err = fn(context.WithValue(ctx, slotKey{}, a.start.Slot))
 	a.record.End = a.job.now()
-	switch limit := stop(); {
-	case limit == nil:
+	timeoutErr := stop()
+	switch {
+	case timeoutErr == nil:
 		return false, err
 	case err == nil:
-		return true, limit
-	case !errors.Is(err, limit):
-		return true, fmt.Errorf("%w: %w", limit, err)
+		return true, timeoutErr
+	case !errors.Is(err, timeoutErr):
+		return true, fmt.Errorf("%w: %w", timeoutErr, err)
 	}
 	return true, err
 }
 
-// hangsAfter returns the time after which a function that has not returned is logged: when it has ignored its
-// time limit for a minute, or has blocked a whole slot. A loop logs the time limit itself.
-func (a *jobAttempt) hangsAfter() (_ time.Duration, ok bool) {
+// hangWarningDelay returns how long the function may run before the default log warns that it hangs. ok is false if
+// there is to be no warning.
+func (a *jobAttempt) hangWarningDelay() (delay time.Duration, ok bool) {
 	j := a.job
-	switch {
-	case j.log.log == nil:
-	case j.opts.MaxTime > 0:
-		return j.opts.MaxTime + time.Minute, !j.log.loop
-	case j.log.loop && !a.start.Next.IsZero():
-		missedAt := j.calendar().Schedule.Next(a.start.Next)
-		return missedAt.Sub(j.now()), !missedAt.IsZero()
+	if j.log.log == nil { // The provider has an observer instead.
+		return 0, false
 	}
-	return 0, false
+	inLoop := j.log.loop
+	if j.opts.MaxTime > 0 {
+		if inLoop { // A loop logs the timeout as soon as it happens.
+			return 0, false
+		}
+		return j.opts.MaxTime + time.Minute, true
+	}
+	// Without a time limit only a loop warns, when the run has blocked the whole next slot.
+	if !inLoop || a.start.Next.IsZero() {
+		return 0, false
+	}
+	endOfNextSlot := j.calendar().Schedule.Next(a.start.Next)
+	return endOfNextSlot.Sub(j.now()), !endOfNextSlot.IsZero()
 }
 
-// recordEnd is step 5: it stores the result of run, and returns that of the attempt. caller is the
-// context of the call.
+// recordEnd stores how the job's function has ended, and returns the result of the attempt. err is the function's
+// error. caller is the context of the call, and held that of the hold.
 func (a *jobAttempt) recordEnd(caller, held context.Context, timedOut bool, err error) error {
 	if timedOut {
-		a.failed = true
+		a.retryable = true
 		a.finish(held, runrecord.TimedOut, err)
 		return a.job.failed(err)
 	}
 	cancelled := errors.Is(caller.Err(), context.Canceled)
-	if err == nil && cancelled && !a.job.opts.Drain {
+	toldToStop := cancelled && !a.job.opts.Drain
+	if err == nil && toldToStop { // The function may have left out some of its work.
 		err = fmt.Errorf("%w: its context was cancelled", ErrStopped)
 	}
 	stopped := errors.Is(err, ErrStopped)
-	if a.failed = err != nil && !stopped; !a.failed {
-		switch unrecorded := a.markDone(held); {
-		case unrecorded != nil:
-			err = unrecorded
-		case err != nil:
-			a.finish(held, runrecord.Stopped, err)
-			a.report(held, EventJobStopped, err)
-			return nil
-		default:
-			a.finish(held, runrecord.Succeeded, nil)
-			a.report(held, EventJobSucceeded, nil)
+	slotIsDone := err == nil || stopped
+	if slotIsDone {
+		err = a.recordDone(held, err)
+		if err == nil {
 			return nil
 		}
 	}
-	outcome, cause := runrecord.Failed, err
+	// Either the function has failed, or its result could not be stored.
+	a.retryable = !slotIsDone
+	a.recordFailure(caller, held, runFailure{err: err, cancelled: cancelled, toldToStop: toldToStop, stopped: stopped})
+	return err
+}
+
+// recordDone marks the slot as done, and records the run as succeeded, or as stopped if stopErr is not nil.
+func (a *jobAttempt) recordDone(held context.Context, stopErr error) error {
+	if err := a.markDone(held); err != nil {
+		return err
+	}
+	if stopErr != nil {
+		a.finish(held, runrecord.Stopped, stopErr)
+		a.report(held, EventJobStopped, stopErr)
+	} else {
+		a.finish(held, runrecord.Succeeded, nil)
+		a.report(held, EventJobSucceeded, nil)
+	}
+	return nil
+}
+
+// A runFailure describes a run that has not done its slot.
+type runFailure struct {
+	err        error // of the function, or of the write that marks the slot as done
+	cancelled  bool  // the context of the call was cancelled when the function returned
+	toldToStop bool  // so was that of the function, because JobOptions.Drain is off
+	stopped    bool  // the function has ended with ErrStopped, and only the write has failed
+}
+
+// recordFailure records and reports a run that has failed or has lost its lock.
+func (a *jobAttempt) recordFailure(caller, held context.Context, f runFailure) {
+	outcome := runrecord.Failed
+	cause := f.err
 	if lost := a.handle.Err(); lost != nil { // The function's error is only a consequence.
 		outcome = runrecord.Lost
 		cause = fmt.Errorf("the lock was %w", withoutName(lost))
-		a.failed = !stopped && !errors.Is(lost, ErrClosed)
+		a.retryable = !f.stopped && !errors.Is(lost, ErrClosed)
 	}
-	wasToldToStop := cancelled && !a.job.opts.Drain
-	interrupted := wasToldToStop || errors.Is(err, ErrInterrupted)
+	interrupted := f.toldToStop || errors.Is(f.err, ErrInterrupted)
 	a.cutShort = interrupted || outcome == runrecord.Lost
-	a.record.Cancelled = cancelled
+
+	// Other hosts take over a run that is recorded as cancelled. With NoRetry they must not do so if the function has
+	// failed by itself, even during a shutdown.
+	a.record.Cancelled = f.cancelled
 	if a.job.opts.NoRetry {
 		a.record.Cancelled = interrupted
 	}
 	a.finish(held, outcome, cause)
 	a.report(held, EventJobFailed, cause)
-	endsTheLoop := caller.Err() != nil && errors.Is(cause, caller.Err()) // Job.Loop returns that error.
-	if a.job.log.loop && !endsTheLoop {
+
+	// Job.Loop does not return the error of a run, unless that is the error of its own context.
+	loopReturnsIt := caller.Err() != nil && errors.Is(cause, caller.Err())
+	if a.job.log.loop && !loopReturnsIt {
 		a.logFailure(held)
 	}
-	return err
 }
 
 type slotKey struct{}
@@ -276,6 +355,7 @@ func limitTime(parent context.Context, limit time.Duration, expired func(cause e
 	}
 	cause := fmt.Errorf("%w after %v", ErrTimedOut, limit)
 	ctx, cancel := context.WithTimeoutCause(parent, limit, cause)
+	// This runs when ctx ends or stop is called, whichever comes first. So expired has returned when stop does.
 	result := sync.OnceValue(func() error {
 		if !errors.Is(context.Cause(ctx), cause) {
 			return nil
@@ -301,8 +381,8 @@ func (a *jobAttempt) markDone(held context.Context) error {
 	return err
 }
 
-// finish writes the final record, for as long as markDone would try. A write that fails does not
-// change the result: the value alone says what is done.
+// finish writes the outcome of the run to its record, and retries during an outage. A failure only goes to the
+// observer, because the value of the job's lock alone says what is done.
 //
 // The lock may be lost, so the record is written only if no other run has replaced it. Otherwise
 // that run has copied this one to the history, and the copy gets the outcome.
@@ -312,20 +392,7 @@ func (a *jobAttempt) finish(held context.Context, outcome runrecord.Outcome, cau
 	ctx, cancel := afterRun(held)
 	defer cancel()
 	a.storeOutput(ctx, cause)
-	write := func() error {
-		return j.store.swapOrUpdate(ctx, nil, func(r runrecord.Record) (runrecord.Record, error) {
-			if !r.SameRun(a.record) {
-				return r, errReplaced
-			}
-			r.Run = a.record.Run
-			r.Done = a.record.Done
-			r.Open = r.Done.Before(r.Slot) && a.start.ExpectsAttempt(r.Run, a.cutShort)
-			if outcome == runrecord.Succeeded {
-				r.LastSuccess = r.End
-			}
-			return r, nil
-		})
-	}
+	write := func() error { return j.store.swapOrUpdate(ctx, nil, a.withOutcome) }
 	err := outlastRefusal(ctx, func() error { return j.throttles.others.persist(ctx, write) })
 	if errors.Is(err, errReplaced) {
 		err = j.history().complete(ctx, a.record)
@@ -333,6 +400,20 @@ func (a *jobAttempt) finish(held context.Context, outcome runrecord.Outcome, cau
 	if err != nil {
 		a.notRecorded(held, "the end of the run", err)
 	}
+}
+
+// withOutcome returns the stored record r with the end of this run, or errReplaced if r describes another run.
+func (a *jobAttempt) withOutcome(r runrecord.Record) (runrecord.Record, error) {
+	if !r.SameRun(a.record) {
+		return r, errReplaced
+	}
+	r.Run = a.record.Run
+	r.Done = a.record.Done
+	r.Open = r.Done.Before(r.Slot) && a.start.ExpectsAttempt(r.Run, a.cutShort) // A retry or a takeover is to come.
+	if r.Outcome == runrecord.Succeeded {
+		r.LastSuccess = r.End
+	}
+	return r, nil
 }
 
 // storeOutput stores what a failed run has printed, if its error has that; see JobStatus.Output. The
@@ -348,7 +429,8 @@ func (a *jobAttempt) storeOutput(ctx context.Context, cause error) {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout/3) // The record needs the rest.
 	defer cancel()
 	err := setValue(ctx, a.job.store.outputLock(), runrecord.EncodeOutput(a.record.Run, printed.JobOutput()))
-	if a.record.HasOutput = err == nil; err != nil {
+	a.record.HasOutput = err == nil
+	if err != nil {
 		a.notRecorded(ctx, "the output of the run", err)
 	}
 }

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,18 +19,21 @@ type jobCall struct {
 	job        *jobRef
 	maxWait    time.Duration // what is left of JobOptions.Wait
 	standbys   int           // JobOptions.Standbys
-	mayBeEarly bool          // the call may go on to the next period; see calendar.EarlyStart
-	mayBeLate  bool          // the call is never far from its due time by mistake; see ErrNotDue
+	mayBeEarly bool          // a call at the very end of a period that is done may count for the next period
+	mayBeLate  bool          // a loop makes the call, so it is no sign of a wrong schedule if the call is late
 
 	standby    *wait.Standby // decides whether an error ends the call
-	last       *jobAttempt   // the last one that has called the function, or nil
+	lastRun    *jobAttempt   // the last attempt that has called the function, or nil
 	waitPermit Handle        // held while the call waits; see JobOptions.Standbys
-	listing    *listing      // or nil
+	listing    *listing      // nil unless the call adds the job to the list of jobs in the background
 }
 
 func newJobCall(j *jobRef, p calendar.Plan, called time.Time) *jobCall {
 	return &jobCall{Start: j.start(p, called), job: j, maxWait: j.opts.Wait, standbys: j.opts.Standbys}
 }
+
+// hasRun reports whether this call has called the job's function.
+func (c *jobCall) hasRun() bool { return c.lastRun != nil }
 
 // attempt goes through the five steps of a run. waiting limits the first two.
 func (c *jobCall) attempt(ctx, waiting context.Context, a *jobAttempt, fn func(ctx context.Context) error) (err error) {
@@ -40,14 +42,15 @@ func (c *jobCall) attempt(ctx, waiting context.Context, a *jobAttempt, fn func(c
 		return err
 	}
 	// 2. Acquire the lock. A crash up to here has changed nothing.
-	if a.handle, err = c.acquire(waiting); err != nil {
+	a.handle, err = c.acquire(waiting)
+	if err != nil {
 		return err
 	}
 	running := ctx
-	if c.job.opts.Drain {
+	if c.job.opts.Drain { // The function may finish after the caller has cancelled.
 		running = context.WithoutCancel(ctx)
 	}
-	work, release := runAndRelease(running, a.handle, func(held context.Context) error {
+	workErr, releaseErr := runAndRelease(running, a.handle, func(held context.Context) error {
 		// 3. Look again, and write the record "running". From here on a crash counts as an attempt.
 		if err := c.begin(ctx, held, a); err != nil {
 			return err
@@ -58,13 +61,14 @@ func (c *jobCall) attempt(ctx, waiting context.Context, a *jobAttempt, fn func(c
 		// writes the slot is done, and the status sees that the record is behind.
 		return a.recordEnd(ctx, held, timedOut, err)
 	})
-	if c.last != a {
-		return work // The result of the release does not matter.
+	if c.lastRun != a { // The function was not called, so the result of the release does not matter.
+		return workErr
 	}
-	return afterJob(ctx, work, release)
+	return afterJob(ctx, workErr, releaseErr)
 }
 
-// begin makes a the last attempt of the call, or returns the reason not to call the function.
+// begin prepares an attempt that has got the lock. It returns nil if the job's function is to be called now, and
+// otherwise the reason not to. caller is the context of the call, and held that of the hold.
 func (c *jobCall) begin(caller, held context.Context, a *jobAttempt) error {
 	err := c.lookAgainAndRecord(caller, held, a)
 	if a.unlisted {
@@ -73,23 +77,27 @@ func (c *jobCall) begin(caller, held context.Context, a *jobAttempt) error {
 	if err == nil {
 		c.releaseWaitPermit(held)
 	}
-	// This comes after all requests, because the hold may end during any of them.
+	// The lock may have been lost during any of those requests. That is then also the cause of a cancellation.
 	if err == nil || errors.Is(err, context.Canceled) {
-		err = cmp.Or(a.handle.Err(), err)
+		if lost := a.handle.Err(); lost != nil {
+			err = lost
+		}
 	}
 	if err != nil {
 		a.interrupted = lostOrTimedOut(err)
 		return err
 	}
-	if c.last != nil {
-		c.last.logFailure(held)
+	if c.hasRun() { // This is a retry, so the caller will never see the error of the previous run.
+		c.lastRun.logFailure(held)
 	}
-	c.last = a
-	c.Pending = nil
+	c.lastRun = a
+	c.Pending = nil // The stored record counts as an attempt from here on.
 	c.standby.Running(held)
 	return nil
 }
 
+// lookAgainAndRecord checks under the lock that no other host has done the slot meanwhile, and then records the
+// attempt as running. caller is the context of the call, and held that of the hold.
 func (c *jobCall) lookAgainAndRecord(caller, held context.Context, a *jobAttempt) error {
 	j := c.job
 	if err := j.throttles.starts.enter(held); err != nil {
@@ -110,7 +118,8 @@ func (c *jobCall) lookAgainAndRecord(caller, held context.Context, a *jobAttempt
 	return a.recordStart(held, done, max(writeTimeout, roundTrips*time.Since(began)))
 }
 
-// run is the whole call.
+// run is the whole call: it waits for the due time, and makes its attempts. If fn is never called, run tells
+// the observer why.
 func (c *jobCall) run(ctx context.Context, fn func(ctx context.Context) error) error {
 	c.standby, ctx = newStandby(ctx, c.job.lock)
 	defer c.awaitListing(ctx)
@@ -118,21 +127,37 @@ func (c *jobCall) run(ctx context.Context, fn func(ctx context.Context) error) e
 	if err == nil {
 		err = c.runAttempts(ctx, fn)
 	}
-	if done, ok := errors.AsType[*DoneError](err); ok && c.last == nil && c.mayBeEarly && done.Slot.Equal(c.Slot) {
-		if early, earlyErr := c.awaitNextPeriod(ctx); earlyErr != nil {
-			err = c.job.failed(earlyErr)
-		} else if early {
+	if c.mayBeEarly && c.foundOwnSlotDone(err) { // The call may be meant for the period that is about to begin.
+		moved, waitErr := c.awaitNextPeriod(ctx)
+		if waitErr != nil {
+			err = c.job.failed(waitErr)
+		} else if moved {
 			err = c.runAttempts(ctx, fn)
 		}
 	}
-	if _, again := errors.AsType[*StandbyError](err); c.last != nil || again {
+	if c.hasRun() {
+		return err
+	}
+	return c.reportSkip(ctx, err)
+}
+
+// foundOwnSlotDone reports whether the call has not run the function, because exactly its slot was the last one done.
+func (c *jobCall) foundOwnSlotDone(err error) bool {
+	done, ok := errors.AsType[*DoneError](err)
+	return ok && !c.hasRun() && done.Slot.Equal(c.Slot)
+}
+
+// reportSkip tells the run record and the observer that the function was not called because of err. It returns
+// the error for the caller.
+func (c *jobCall) reportSkip(ctx context.Context, err error) error {
+	if _, ok := errors.AsType[*StandbyError](err); ok { // The caller may come back for this slot.
 		return err
 	}
 	switch done, isDone := errors.AsType[*DoneError](err); {
 	case isDone:
 		c.standby.LogRecovery()
-		err = c.noteSkip(ctx, done)
-	case errors.Is(err, ErrFutureSlot), errors.Is(err, errOtherUse):
+		err = c.noteDone(ctx, done)
+	case errors.Is(err, ErrFutureSlot), errors.Is(err, errOtherUse): // The status must show the job as blocked.
 		c.amendRecord(ctx, func(r runrecord.Record) runrecord.Record {
 			r.RefusedAt = c.Called.Truncate(time.Second)
 			return r
@@ -159,28 +184,32 @@ func (c *jobCall) awaitDueTime(ctx context.Context) error {
 	return nil
 }
 
-// awaitNextPeriod waits for the next period and makes it that of the call, if the call has come early.
-func (c *jobCall) awaitNextPeriod(ctx context.Context) (early bool, err error) {
+// awaitNextPeriod is for a call that has found its period done. If the call seems to be an early start of the next
+// period, as from a host whose clock is behind its scheduler's, it moves to that period and waits for its beginning.
+func (c *jobCall) awaitNextPeriod(ctx context.Context) (moved bool, err error) {
 	j := c.job
 	if !j.calendar().MayBeEarly(c.Plan, c.Called) {
 		return false, nil
 	}
+	// Whether this call is early depends on when the last run was started.
 	reading, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	record, err := j.store.read(reading)
 	if err != nil {
 		return false, err
 	}
-	begin, err := calendar.EarlyStart(c.Plan, c.Called, record.Slot, record.Called, c.maxWait)
-	if err != nil || begin.IsZero() {
+	nextPeriod, err := calendar.EarlyStart(c.Plan, c.Called, record.Slot, record.Called, c.maxWait)
+	if err != nil || nextPeriod.IsZero() {
 		return false, err
 	}
-	if c.Next.Sub(c.Called) > calendar.EarlyJitter && c.takeWaitPermit(reading, earlySeries) != nil {
+	// JobOptions.Standbys limits how many calls make a long wait. A further call leaves the next period to those.
+	longWait := c.Next.Sub(c.Called) > calendar.EarlyJitter
+	if longWait && c.takeWaitPermit(reading, earlySeries) != nil {
 		return false, nil
 	}
 	defer c.releaseWaitPermit(ctx)
-	c.Plan = j.calendar().Plan(begin)
-	return true, sleep(ctx, begin.Sub(j.now()))
+	c.Plan = j.calendar().Plan(nextPeriod)
+	return true, sleep(ctx, nextPeriod.Sub(j.now()))
 }
 
 // runAttempts makes one attempt, or as many as JobOptions.RetryDelay asks for.
@@ -189,98 +218,136 @@ func (c *jobCall) runAttempts(ctx context.Context, fn func(ctx context.Context) 
 		return c.job.failed(fmt.Errorf("%w: the schedule has no due time for this run", ErrInvalid))
 	}
 	err := c.runOne(ctx, fn)
-	if c.last == nil && outlastedPause(ctx, c.job.lock, err) {
+	// After a failover the backend grants nothing for a while. If that has used up the wait, the call gets another.
+	if !c.hasRun() && outlastedPause(ctx, c.job.lock, err) {
 		if c.maxWait > 0 {
 			c.maxWait = max(c.maxWait, minWaitAfterPause)
 		}
 		err = c.runOne(ctx, fn)
 	}
-	for a := c.last; a != nil && a.failed && c.MayRetry(a.record.Attempt, c.job.now()) && sleep(ctx, c.job.opts.RetryDelay) == nil; a = c.last {
-		c.Awaited = &a.record
-		again := c.runOne(ctx, fn)
-		if c.last == a && !errors.Is(again, ErrDone) {
-			break // Why the function has failed says more than why it was not called again.
+	return c.retryFailedRuns(ctx, fn, err)
+}
+
+// retryFailedRuns repeats a failed run after JobOptions.RetryDelay, as often as the options allow. err is the result
+// of the call so far; the final one is returned.
+func (c *jobCall) retryFailedRuns(ctx context.Context, fn func(ctx context.Context) error, err error) error {
+	for c.shouldRetry() {
+		if sleep(ctx, c.job.opts.RetryDelay) != nil {
+			return err
 		}
-		if err = again; c.last == a {
-			a.logFailure(ctx)
-			break
+		failedRun := c.lastRun
+		c.Awaited = &failedRun.record // The next attempt must not wait for this delay again.
+		retryErr := c.runOne(ctx, fn)
+		switch ranAgain := c.lastRun != failedRun; {
+		case ranAgain:
+			err = retryErr
+		case errors.Is(retryErr, ErrDone): // Another host has succeeded meanwhile.
+			failedRun.logFailure(ctx)
+			return retryErr
+		default: // Why the function has failed says more than why it was not called again.
+			return err
 		}
 	}
 	return err
 }
 
-// wait is JobOptions.Wait, which applies only until the call has made an attempt.
-func (c *jobCall) wait() time.Duration {
-	if c.last != nil {
+// shouldRetry reports whether the call's last run has failed, and the options allow another.
+func (c *jobCall) shouldRetry() bool {
+	return c.hasRun() && c.lastRun.retryable && c.MayRetry(c.lastRun.record.Attempt, c.job.now())
+}
+
+// waitLimit is JobOptions.Wait, which applies only until the call has run the function. 0 means no limit.
+func (c *jobCall) waitLimit() time.Duration {
+	if c.hasRun() {
 		return 0
 	}
 	return c.maxWait
 }
 
-// runOne waits until it has called the function once, or has a reason not to. It tries again as long
-// as that reason is transient and the call may wait.
+// mayWait reports whether the call may wait for the lock at all, instead of trying it once.
+func (c *jobCall) mayWait() bool { return c.waitLimit() >= 0 }
+
+// runOne calls the function once, or returns the reason not to. It waits for its turn within JobOptions.Wait, and
+// until a later slot is due.
 func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error) error {
 	j := c.job
 	if c.Expired(j.now()) {
 		return j.failed(ErrOvertaken)
 	}
 	defer c.releaseWaitPermit(ctx)
-	waiting, cancel := limitWait(c.standby.Context(ctx), c.wait())
+	waiting, cancel := limitWait(c.standby.Context(ctx), c.waitLimit())
 	defer cancel()
 	if !c.GiveUp.IsZero() {
 		limited, cancel := context.WithTimeoutCause(waiting, c.GiveUp.Sub(j.now()), ErrOvertaken)
 		defer cancel()
 		waiting = limited
 	}
+	return c.attemptUntilRun(ctx, waiting, fn)
+}
+
+// attemptUntilRun makes attempts until one has called the function. It gives up when waiting ends, or when an
+// attempt fails for a reason that is not transient.
+func (c *jobCall) attemptUntilRun(ctx, waiting context.Context, fn func(ctx context.Context) error) error {
 	for {
-		a := &jobAttempt{job: j, start: &c.Start}
+		a := &jobAttempt{job: c.job, start: &c.Start}
 		err := c.attempt(ctx, waiting, a, fn)
-		if a == c.last {
+		if ran := c.lastRun == a; ran {
 			return err
 		}
-		if delay, ok := errors.AsType[*RetryDelayError](err); ok {
-			if err = c.awaitDelay(waiting, delay); err != nil {
-				return j.failed(err)
+		if delay, ok := errors.AsType[*RetryDelayError](err); ok { // Another call's run has failed recently.
+			if err := c.awaitDelay(waiting, delay); err != nil {
+				return c.job.failed(err)
 			}
-			c.Awaited = &a.previous
+			c.Awaited = &a.previous // The next attempt must not wait for this delay again.
 			continue
 		}
 		result := failure(err)
 		result.Interrupted = a.interrupted
-		if c.wait() >= 0 && waitOut(waiting, c.standby, wait.JobStart, result) {
-			continue
+		tryAgain := c.mayWait() && waitOut(waiting, c.standby, wait.JobStart, result)
+		if !tryAgain {
+			return c.markOvertaken(waiting, a, err)
 		}
-		if timedOut := a.interrupted || errors.Is(err, context.DeadlineExceeded); timedOut &&
-			errors.Is(context.Cause(waiting), ErrOvertaken) && !errors.Is(err, ErrOvertaken) {
-			return j.failed(fmt.Errorf("%w: %w", ErrOvertaken, withoutName(err)))
-		}
-		return err
 	}
 }
 
-// awaitDelay waits for the end of a retry delay, if the call may wait that long.
+// markOvertaken adds ErrOvertaken to the error of an attempt whose time has run out because a later slot is due.
+func (c *jobCall) markOvertaken(waiting context.Context, a *jobAttempt, err error) error {
+	timedOut := a.interrupted || errors.Is(err, context.DeadlineExceeded)
+	if timedOut && errors.Is(context.Cause(waiting), ErrOvertaken) && !errors.Is(err, ErrOvertaken) {
+		return c.job.failed(fmt.Errorf("%w: %w", ErrOvertaken, withoutName(err)))
+	}
+	return err
+}
+
+// awaitDelay waits for the end of the retry delay that follows another call's failed run. It returns delay itself if
+// this call may not wait that long, and a StandbyError if enough other calls are waiting.
 func (c *jobCall) awaitDelay(waiting context.Context, delay *RetryDelayError) error {
 	left := delay.Until.Sub(c.job.now())
-	if deadline, ok := waiting.Deadline(); c.wait() < 0 || ok && time.Until(deadline) <= left {
+	if !c.mayWait() {
 		return delay
 	}
-	c.standby.Granted() // The call has had the lock, and is a standby now.
-	series := standbySeries
-	if c.last != nil {
-		series = retrySeries
+	if deadline, ok := waiting.Deadline(); ok && time.Until(deadline) <= left {
+		return delay
 	}
-	if err := c.takeWaitPermit(waiting, series); err != nil {
+	c.standby.Granted() // The call has had the lock, so its configuration works, and later errors may pass.
+	permits := standbySeries
+	if c.hasRun() {
+		permits = retrySeries
+	}
+	if err := c.takeWaitPermit(waiting, permits); err != nil {
 		return err
 	}
 	return sleep(waiting, left)
 }
 
-// acquire takes the job's lock, and a wait permit if it has to wait for the lock.
+// acquire takes the job's lock. If JobOptions.Standbys limits the number of waiting calls, it tries the lock first,
+// and waits for a busy one only with a permit.
 func (c *jobCall) acquire(waiting context.Context) (Handle, error) {
 	j := c.job
-	if c.last == nil && c.wait() >= 0 && c.needsWaitPermit() {
+	if !c.hasRun() && c.mayWait() && c.needsWaitPermit() {
 		h, err := j.lock.TryAcquire(wait.AsWait(waiting))
-		timedOut := waiting.Err() != nil && errors.Is(err, waiting.Err()) // An Acquire would not know the reason.
+		// If the try has used up the wait, its error says why. That of a further Acquire would not.
+		timedOut := waiting.Err() != nil && errors.Is(err, waiting.Err())
 		if err == nil || timedOut {
 			return h, err
 		}
@@ -290,7 +357,7 @@ func (c *jobCall) acquire(waiting context.Context) (Handle, error) {
 			}
 		}
 	}
-	return j.acquire(waiting, c.wait())
+	return j.acquire(waiting, c.waitLimit())
 }
 
 // Each reason to wait has a series of wait permits. A call that gets none for a retry or for the next
@@ -298,7 +365,11 @@ func (c *jobCall) acquire(waiting context.Context) (Handle, error) {
 //
 // A call needs a permit for a retry only when it finds that another call's attempt for its slot has followed
 // its own. So the call with the last attempt always retries, even if calls for an earlier slot have all permits.
-const standbySeries, retrySeries, earlySeries = "seat", "retry", "early"
+const (
+	standbySeries = "seat"
+	retrySeries   = "retry"
+	earlySeries   = "early"
+)
 
 func (c *jobCall) needsWaitPermit() bool {
 	return c.standbys > 0 && c.waitPermit == nil && !c.Force
@@ -311,7 +382,9 @@ func (c *jobCall) takeWaitPermit(ctx context.Context, series string) (err error)
 		return nil
 	}
 	for i := range c.standbys {
-		if c.waitPermit, err = c.job.store.numbered(series, i).TryAcquire(singleTry(ctx)); !errors.Is(err, ErrNotAcquired) || ctx.Err() != nil {
+		c.waitPermit, err = c.job.store.numbered(series, i).TryAcquire(singleTry(ctx))
+		takenByOther := errors.Is(err, ErrNotAcquired)
+		if !takenByOther || ctx.Err() != nil {
 			return nil //nolint:nilerr // The call meets a failure itself; see above.
 		}
 	}
@@ -333,12 +406,13 @@ func (c *jobCall) readDone(ctx context.Context) (time.Time, error) {
 		return done, err
 	}
 	verdict := c.Look(j.calendar(), done)
-	if verdict == decide.Future {
+	if verdict == decide.Future { // A slot is done that has not begun. The run record may explain that.
 		r, err := j.store.read(ctx)
 		if err != nil {
 			return done, j.failed(err)
 		}
-		if verdict = c.LookAhead(j.calendar(), done, r); verdict == decide.Run {
+		verdict = c.LookAhead(j.calendar(), done, r)
+		if verdict == decide.Run { // That slot belongs to another schedule, and does not count.
 			done = time.Time{}
 		}
 	}
@@ -351,16 +425,19 @@ func (c *jobCall) readDone(ctx context.Context) (time.Time, error) {
 	return done, nil
 }
 
-// noteSkip returns the error of a call that has found its slot done, and brings the record up to date.
-func (c *jobCall) noteSkip(ctx context.Context, done *DoneError) error {
-	j, cal := c.job, c.job.calendar()
+// noteDone returns the error of a call that has found its slot done. It adds any sign that the job is misconfigured:
+// an unusual time, or another schedule, command or environment than the last run had. It also updates the run
+// record, if the status would otherwise expect the wrong due time.
+func (c *jobCall) noteDone(ctx context.Context, done *DoneError) error {
+	j := c.job
+	cal := j.calendar()
 	err := error(done)
 	if !c.mayBeLate && cal.NotDue(c.Plan, c.Called) {
 		err = fmt.Errorf("%w; %w", err, ErrNotDue)
 	}
 	reading, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	seen, readErr := j.store.read(reading)
+	seen, readErr := j.store.read(reading) // The slot is done even if this fails.
 	if cal.Differs(seen.Span(), c.Plan) {
 		differs := otherSchedule(seen.Span(), c.Plan)
 		c.observe(ctx, EventJobScheduleDiffers, differs)
@@ -371,13 +448,15 @@ func (c *jobCall) noteSkip(ctx context.Context, done *DoneError) error {
 	} else if c.OtherEnvironment(seen) {
 		err = fmt.Errorf("%w, but in %w; unless a deployment is in progress, give each application its own namespace", err, ErrOtherEnvironment)
 	}
-	if stored := (decide.Stored{Record: seen, Done: done.Slot}); readErr == nil && c.Outdates(cal, stored) {
+	stored := decide.Stored{Record: seen, Done: done.Slot}
+	if readErr == nil && c.Outdates(cal, stored) {
 		c.amendRecord(ctx, func(r runrecord.Record) runrecord.Record { return c.Pass(cal, stored, r) })
 	}
 	return j.failed(err)
 }
 
-// amendRecord is jobRef.amend, and lists the job. A failure does not change the result of the call.
+// amendRecord changes the run record without the job's lock, and lists the job if necessary. A failure goes to the
+// observer, and does not change the result of the call.
 func (c *jobCall) amendRecord(ctx context.Context, change func(runrecord.Record) runrecord.Record) {
 	if listed, err := c.job.amend(ctx, change); err != nil {
 		c.observe(ctx, EventJobNotRecorded, notWritten("the run record", err))
@@ -395,13 +474,15 @@ type listing struct {
 // listTimeout is how long a call that has nothing else to do waits for its listing.
 const listTimeout = 2 * time.Minute
 
+// startListing adds the job to the list of jobs in the background, at most once for each call.
 func (c *jobCall) startListing(ctx context.Context) {
 	j := c.job
 	if c.listing != nil || !listable(j.lock.Name()) {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	l, slot := &listing{cancel, make(chan struct{})}, c.Slot
+	slot := c.Slot // The call may move on to the next period meanwhile.
+	l := &listing{cancel: cancel, done: make(chan struct{})}
 	c.listing = l
 	go func() {
 		defer close(l.done)
@@ -411,7 +492,8 @@ func (c *jobCall) startListing(ctx context.Context) {
 	}()
 }
 
-// awaitListing ends the listing, if there is one. The job's lock has been released by then.
+// awaitListing waits for the goroutine that adds the job to the list of jobs, if there is one. When ctx ends or
+// listTimeout has passed, the goroutine gets readTimeout more, and is then cancelled. The job's lock is free by now.
 func (c *jobCall) awaitListing(ctx context.Context) {
 	if c.listing == nil {
 		return
@@ -439,7 +521,8 @@ const minWaitAfterPause = 2 * time.Second
 // outlastedPause reports whether a job should wait for its lock once more, because its limited wait has ended with
 // err while the option Failover may have paused grants. It first waits for the end of that pause.
 func outlastedPause(ctx context.Context, lock Lock, err error) bool {
-	if !errors.Is(err, ErrUnavailable) || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrOvertaken) || ctx.Err() != nil {
+	timedOutInOutage := errors.Is(err, ErrUnavailable) && errors.Is(err, context.DeadlineExceeded)
+	if !timedOutInOutage || errors.Is(err, ErrOvertaken) || ctx.Err() != nil {
 		return false
 	}
 	e, _ := engineOf(lock)

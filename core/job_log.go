@@ -21,10 +21,10 @@ type jobLog struct {
 	loop      bool // the results of attempts are returned to nobody
 }
 
-// event logs e, if it is such a problem. A failed attempt and a skipped start are left to failed and skipped,
-// because only their caller knows what becomes of the error.
+// event logs e if it is a problem that no call returns, or a success that ends such a problem. Failed attempts and
+// skipped starts are not logged here, because only the code that gets their error knows whether it is returned.
 func (l jobLog) event(ctx context.Context, e Event) {
-	// A standby may be shut down while it takes over. The next start then makes the same writes.
+	// A write that a shutdown has cancelled is no problem, because the next start makes the same write.
 	shutDown := errors.Is(e.Err, context.Canceled) && !errors.Is(e.Err, context.DeadlineExceeded) && !errors.Is(e.Err, ErrUnavailable)
 	switch {
 	case e.Type == EventJobSucceeded:

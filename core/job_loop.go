@@ -37,6 +37,7 @@ func newJobLoop(job *jobRef, fn func(ctx context.Context) error) *jobLoop {
 	}}
 }
 
+// run starts the current slot if that is due, and then each later one, until ctx ends or the schedule does.
 func (l *jobLoop) run(ctx context.Context) error {
 	cal, err := l.job.checkedCalendar()
 	if err != nil {
@@ -44,15 +45,18 @@ func (l *jobLoop) run(ctx context.Context) error {
 	}
 	l.job.loopBegan = cal.Now
 	l.standby, ctx = newStandby(ctx, l.job.lock)
-	// The calendar stays that of the beginning, so a slot that becomes due during an outage is started below.
+
+	// Joining may wait out an outage. cal keeps the time from before, so a slot that becomes due meanwhile is
+	// started below.
 	start := l.job.start(cal.Current(), cal.Now)
 	due, err := l.join(l.standby.LogOnly(ctx), cal, &start)
 	if err != nil {
-		return cmp.Or(ctx.Err(), err)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		return err
 	}
-	l.standby.LogRecovery()
-	l.restarter.MarkReached()
-	ctx = l.restarter.Context(l.standby.Context(ctx))
+	ctx = l.markReached(ctx)
 	for {
 		if due {
 			if err := l.runSlot(ctx, start.Plan); err != nil {
@@ -60,25 +64,45 @@ func (l *jobLoop) run(ctx context.Context) error {
 			}
 			l.watch.afterStart(start.Plan)
 		}
-		if start.Next.IsZero() {
+		if start.Next.IsZero() { // The job is never due again.
 			return nil
 		}
-		if cal, err = l.sleepUntil(ctx, start.Called, start.Next); err != nil {
+		cal, err = l.sleepUntil(ctx, start.Called, start.Next)
+		if err != nil {
 			return err
 		}
 		start = l.job.start(cal.Current(), cal.Now)
-		// The start of a slot that the last run has overlapped only records that, so that the job is not overdue.
-		overlapped := l.lastRun != nil && start.Overlaps(cal, *l.lastRun, start.Slot)
-		if due = overlapped || !start.Overslept(cal); !due {
-			late := fmt.Errorf("%w, but %v after it", ErrNotDue, cal.Now.Sub(start.Slot).Round(time.Second))
-			l.job.observe(ctx, Event{Type: EventJobSkipped, Slot: start.Slot, Err: late})
-			l.job.log.skipped(ctx, start.Slot, late)
+		due = !l.tooLate(cal, &start)
+		if !due {
+			l.reportTooLate(ctx, start.Slot, cal.Now)
 		}
 	}
 }
 
-// join lists the job, and reports whether the current slot is to be started. It outlasts an outage, and
-// also a mistake if the caller has reached the backend before.
+// markReached records that the backend has answered. It returns the context for the starts, which from now on
+// wait out even an error such as a refused login.
+func (l *jobLoop) markReached(ctx context.Context) context.Context {
+	l.standby.LogRecovery()
+	l.restarter.MarkReached()
+	return l.restarter.Context(l.standby.Context(ctx))
+}
+
+// tooLate reports whether the loop has woken up too late for a slot; see JobOptions.CatchUp.
+func (l *jobLoop) tooLate(cal calendar.Calendar, start *decide.Start) bool {
+	// A slot that is left out because the last run has overlapped it still gets a start. That start runs nothing, but
+	// updates the record, so that the job is not overdue.
+	overlapped := l.lastRun != nil && start.Overlaps(cal, *l.lastRun, start.Slot)
+	return !overlapped && start.Overslept(cal)
+}
+
+func (l *jobLoop) reportTooLate(ctx context.Context, slot, now time.Time) {
+	late := fmt.Errorf("%w, but %v after it", ErrNotDue, now.Sub(slot).Round(time.Second))
+	l.job.observe(ctx, Event{Type: EventJobSkipped, Slot: slot, Err: late})
+	l.job.log.skipped(ctx, slot, late)
+}
+
+// join makes the first requests of a loop: it lists the job, and reports whether the current slot is to be started.
+// It retries during an outage. It also retries a mistake ([IsMistake]) if the caller has reached the backend before.
 func (l *jobLoop) join(ctx context.Context, cal calendar.Calendar, start *decide.Start) (due bool, err error) {
 	for tries := 0; ; tries++ {
 		due, err := l.tryJoin(ctx, cal, start)
@@ -97,8 +121,8 @@ func (l *jobLoop) join(ctx context.Context, cal calendar.Calendar, start *decide
 	}
 }
 
-// tryJoin may be repeated: if an earlier try or a loop that has died has written the record but not
-// the list, the record has no entry.
+// tryJoin reads the state of the job, and reports whether the current slot is to be started. If not, it makes sure
+// that the job is listed with its next due time, as a start would. tryJoin may be repeated after a failure or a crash.
 func (l *jobLoop) tryJoin(ctx context.Context, cal calendar.Calendar, start *decide.Start) (due bool, err error) {
 	j := l.job
 	if err := j.throttles.others.enter(ctx); err != nil {
@@ -106,21 +130,23 @@ func (l *jobLoop) tryJoin(ctx context.Context, cal calendar.Calendar, start *dec
 	}
 	stored, err := j.readStored(ctx, j.readRecord)
 	j.throttles.others.leave()
-	if errors.Is(err, errOtherUse) { // The start is refused too, and reports that, as at any later due time.
+	if errors.Is(err, errOtherUse) {
+		// The lock's value is not a job's. Make a start, which is refused and reports that, as at any later due time.
 		return true, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return false, err
 	}
 	l.watch.begin(cal, start, stored.Record)
 	switch action := start.Join(cal, stored); {
 	case action == decide.StartNow:
 		return true, nil
-	case action == decide.Announce:
+	case action == decide.Announce: // The record lacks this loop's schedule or next due time.
 		if last := stored.Record.Span(); cal.Differs(last, start.Plan) {
 			j.observe(ctx, Event{Type: EventJobScheduleDiffers, Slot: start.Slot, Err: otherSchedule(last, start.Plan)})
 		}
 		return false, j.amendAndList(ctx, func(r runrecord.Record) runrecord.Record { return start.Announce(cal, stored, r) })
-	case stored.Record.Entry == 0:
+	case stored.Record.Entry == 0: // An earlier try, or a loop that has died, has written the record but not the list.
 		return false, j.amendAndList(ctx, func(r runrecord.Record) runrecord.Record { return r })
 	}
 	return false, nil
@@ -134,25 +160,25 @@ func (l *jobLoop) runSlot(ctx context.Context, p calendar.Plan) error {
 	for {
 		before := c
 		c = &jobCall{Start: j.start(p, j.now()), job: j, mayBeLate: true}
-		c.Pending = before.Pending // A write whose reply was lost uses no attempt.
+		// If the previous start has written its record without running, as after a lost reply, this one reuses that
+		// record, and so uses no further attempt.
+		c.Pending = before.Pending
 		c.Replaced = before.Replaced
 		err := c.run(ctx, l.fn)
-		result := StartResult{Slot: p.Slot, Err: err, Ran: c.last != nil}
-		if result.Ran {
-			l.lastRun = new(c.last.record.Run)
-		}
-		switch {
-		case ctx.Err() != nil:
+		if ctx.Err() != nil {
 			return ctx.Err()
-		case result.Ran && c.last.record.Outcome == runrecord.Lost:
-			result.HoldErr = ErrLost // If the provider is closed, the restart ends the loop.
+		}
+		result := StartResult{Slot: p.Slot, Err: err, Ran: c.hasRun()}
+		switch {
 		case result.Ran:
+			l.lastRun = new(c.lastRun.record.Run)
+			if l.lastRun.Outcome == runrecord.Lost {
+				result.HoldErr = ErrLost // If the provider is closed, the restart ends the loop.
+			}
 		case errors.Is(err, ErrClosed):
 			return err
-		case errors.Is(err, ErrUnavailable):
-			l.standby.LogFailure(failure(err))
-		case !errors.Is(err, ErrOvertaken):
-			l.standby.LogRecovery()
+		default:
+			l.logOutage(err)
 		}
 		pause, again := l.restarter.Next(result)
 		if !again || c.Expired(j.now()) {
@@ -167,6 +193,16 @@ func (l *jobLoop) runSlot(ctx context.Context, p calendar.Plan) error {
 	}
 }
 
+// logOutage continues or ends an outage in the default log, by the error of a start that has not run the function.
+func (l *jobLoop) logOutage(err error) {
+	switch {
+	case errors.Is(err, ErrUnavailable):
+		l.standby.LogFailure(failure(err))
+	case !errors.Is(err, ErrOvertaken): // An overtaken start may have sent no request.
+		l.standby.LogRecovery()
+	}
+}
+
 // sleepUntil returns the calendar when the wall clock has reached next, which is the first due time
 // after from. If the clock is set back before from, an earlier due time comes first.
 func (l *jobLoop) sleepUntil(ctx context.Context, from, next time.Time) (calendar.Calendar, error) {
@@ -174,15 +210,18 @@ func (l *jobLoop) sleepUntil(ctx context.Context, from, next time.Time) (calenda
 	defer timer.Stop()
 	for {
 		cal := l.job.calendar()
-		if cal.Now.Before(from.Add(-calendar.Tolerance)) { // After a small step, those slots have just run.
+		// A small step back is ignored, because the slots that it repeats have just run.
+		if clockSetBack := cal.Now.Before(from.Add(-calendar.Tolerance)); clockSetBack {
 			from = cal.Now
 			next = cmp.Or(cal.Schedule.Next(from), next)
 		}
 		if !cal.Now.Before(next) {
 			return cal, ctx.Err()
 		}
-		longest := l.watch.checkIfDue(ctx, cal, next)
-		timer.Reset(max(min(next.Sub(l.job.now()), longest), time.Nanosecond))
+		// The loop wakes up in between, to read the clock, and to see whether a deployment has changed the schedule.
+		untilCheck := l.watch.checkIfDue(ctx, cal, next)
+		untilDue := next.Sub(l.job.now())
+		timer.Reset(max(min(untilDue, untilCheck), time.Nanosecond))
 		select {
 		case <-timer.C:
 		case <-ctx.Done():

@@ -26,13 +26,16 @@ type jobRef struct {
 	loopBegan time.Time // zero unless this is the copy of a Job.Loop
 }
 
+// newJobRef applies the defaults to opts, which may be nil. The job gets the observer, the owner and the log of its
+// provider. It does no I/O.
 func newJobRef(locks LockProvider, name string, schedule Schedule, opts *JobOptions) *jobRef {
 	j := &jobRef{lock: locks.NewLock(name), schedule: schedule, store: newJobStore(locks, name), list: jobList{locks}}
 	if opts != nil {
 		j.opts = *opts
 	}
 	if engine, ok := engineOf(j.lock); ok {
-		j.observer, j.opts.Owner = engine, cmp.Or(j.opts.Owner, engine.Owner())
+		j.observer = engine
+		j.opts.Owner = cmp.Or(j.opts.Owner, engine.Owner())
 	}
 	j.log = jobLog{log: defaultLogOf(j.lock), name: name}
 	j.throttles = throttlesOf(j.lock)
@@ -86,6 +89,7 @@ func (j *jobRef) owner() runrecord.Owner {
 
 func (j *jobRef) history() jobHistory { return jobHistory{j.store} }
 
+// status implements [Job.Status].
 func (j *jobRef) status(ctx context.Context) (JobStatus, error) {
 	stored, err := j.readStored(ctx, j.observeRecord)
 	if err != nil {
@@ -107,10 +111,12 @@ type recordReader func(context.Context) (record runrecord.Record, done time.Time
 
 // readStored adds the pause to what read returns.
 func (j *jobRef) readStored(ctx context.Context, read recordReader) (stored decide.Stored, err error) {
-	if stored.Record, stored.Done, err = read(ctx); err != nil {
+	stored.Record, stored.Done, err = read(ctx)
+	if err != nil {
 		return stored, err
 	}
-	if stored.Pause, err = j.store.readPause(ctx); err != nil {
+	stored.Pause, err = j.store.readPause(ctx)
+	if err != nil {
 		return stored, j.failed(err)
 	}
 	return stored, nil
@@ -119,24 +125,27 @@ func (j *jobRef) readStored(ctx context.Context, read recordReader) (stored deci
 // readRecord returns the record and the last slot that was done, without holding the lock.
 func (j *jobRef) readRecord(ctx context.Context) (record runrecord.Record, done time.Time, err error) {
 	// A run writes the value before the record, so in this order the value is never behind.
-	if record, err = j.store.read(ctx); err != nil {
+	record, err = j.store.read(ctx)
+	if err != nil {
 		return record, done, j.failed(err)
 	}
 	done, err = readDone(ctx, j.lock)
 	return record, done, err
 }
 
-// observeRecord is readRecord, but the outcome of a run that has not ended is JobInterrupted if nobody holds the lock.
-// Only reports need that: a loop that begins starts the slot in both cases.
+// observeRecord returns the run record and the last slot that was done, and detects a crash: if the record says
+// "running" but nobody holds the lock, the outcome is Interrupted. Only reports need that; a loop that begins starts
+// the slot in both cases.
 func (j *jobRef) observeRecord(ctx context.Context) (record runrecord.Record, done time.Time, err error) {
 	for {
-		if record, done, err = j.readRecord(ctx); err != nil || record.Outcome != runrecord.Running {
+		record, done, err = j.readRecord(ctx)
+		if err != nil || record.Outcome != runrecord.Running {
 			return record, done, err
 		}
 		if held, err := j.mayBeHeld(ctx); held || err != nil {
 			return record, done, err
 		}
-		// The run may have ended normally since the record was read.
+		// The lock is free. If the record has changed since it was read, as by a normal end of the run, start over.
 		again, err := j.store.read(ctx)
 		if err != nil {
 			return record, done, j.failed(err)
@@ -165,31 +174,43 @@ func (j *jobRef) mayBeHeld(ctx context.Context) (bool, error) {
 	return slices.ContainsFunc(objects, func(o Status) bool { return o.Kind == KindLock && len(o.Holders) > 0 }), err
 }
 
+// reset implements [Job.Reset].
 func (j *jobRef) reset(ctx context.Context) error {
 	waiting, cancel := limitWait(ctx, j.opts.Wait)
 	defer cancel()
-	if _, err := readDone(waiting, j.lock); errors.Is(err, errOtherUse) { // Its holder may never release the lock.
-		return errors.Join(err, j.store.update(waiting, func(r runrecord.Record) (runrecord.Record, error) {
+	_, err := readDone(waiting, j.lock)
+	if errors.Is(err, errOtherUse) {
+		// The lock is used for something else, and may never be released. So only forget the refused start, for which
+		// ListJobs shows the job as blocked.
+		updateErr := j.store.update(waiting, func(r runrecord.Record) (runrecord.Record, error) {
 			r.RefusedAt = time.Time{}
 			return r, nil
-		}))
-	} else if err != nil {
+		})
+		return errors.Join(err, updateErr)
+	}
+	if err != nil {
 		return err
 	}
-	return j.changeUnderLock(ctx, waiting, func(ctx context.Context, h Handle, _ time.Time) error {
-		var unarchived error
-		err := j.store.update(ctx, func(old runrecord.Record) (runrecord.Record, error) {
-			var next uint64
-			next, unarchived = j.history().add(ctx, old, writeTimeout)
-			return runrecord.Record{Entry: old.Entry, Number: next}, writeDone(ctx, h, time.Time{})
-		})
-		if unarchived != nil {
-			j.observe(ctx, Event{Type: EventJobNotRecorded, Err: notWritten("the history", unarchived)})
-		}
-		return err
-	})
+	return j.changeUnderLock(ctx, waiting, func(ctx context.Context, h Handle, _ time.Time) error { return j.forgetRuns(ctx, h) })
 }
 
+// forgetRuns moves the last run to the history, and clears the value of the job's lock and then the run record. The
+// record keeps only its places in the list and in the history. h holds the job's lock.
+func (j *jobRef) forgetRuns(ctx context.Context, h Handle) error {
+	var historyErr error
+	err := j.store.update(ctx, func(old runrecord.Record) (runrecord.Record, error) {
+		cleared := runrecord.Record{Entry: old.Entry}
+		cleared.Number, historyErr = j.history().add(ctx, old, writeTimeout)
+		return cleared, writeDone(ctx, h, time.Time{})
+	})
+	if historyErr != nil {
+		j.observe(ctx, Event{Type: EventJobNotRecorded, Err: notWritten("the history", historyErr)})
+	}
+	return err
+}
+
+// skip implements [Job.Skip]: it stores the present time as the last slot that was done. It takes the job's lock
+// only if the current slot may not be done, and then checks that again.
 func (j *jobRef) skip(ctx context.Context) error {
 	now := j.now()
 	waiting, cancel := limitWait(ctx, j.opts.Wait)
@@ -266,7 +287,8 @@ func (j *jobRef) amend(ctx context.Context, change func(runrecord.Record) runrec
 	return listed, err
 }
 
-// amendAndList is amend for a caller that can wait until the job is listed.
+// amendAndList changes the run record without the job's lock, and adds the job to the list of jobs if it is not
+// there. It waits out an outage or a busy list until ctx ends.
 func (j *jobRef) amendAndList(ctx context.Context, change func(runrecord.Record) runrecord.Record) error {
 	listed := false
 	err := j.throttles.others.persist(ctx, func() (err error) {
@@ -311,7 +333,8 @@ func (j *jobRef) acquire(ctx context.Context, wait time.Duration) (Handle, error
 func (j *jobRef) observe(ctx context.Context, e Event) {
 	j.log.event(ctx, e)
 	if j.observer != nil {
-		e.Kind, e.Name = KindLock, j.lock.Name()
+		e.Kind = KindLock
+		e.Name = j.lock.Name()
 		j.observer.Observe(ctx, e)
 	}
 }

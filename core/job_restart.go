@@ -80,9 +80,15 @@ type StartResult struct {
 	RetryPending bool
 }
 
+// reachedBackend reports whether the result proves that the backend has answered the start.
+func (s StartResult) reachedBackend() bool {
+	hadLock := s.Ran || errors.Is(s.Err, ErrLost)
+	return hadLock || errors.Is(s.Err, ErrDone) || errors.Is(s.Err, ErrNotAcquired)
+}
+
 // Next records the result of a start. It returns whether to start the job again, and the pause before that.
 func (r *Restarter) Next(s StartResult) (pause time.Duration, again bool) {
-	if s.Ran || errors.Is(s.Err, ErrDone) || errors.Is(s.Err, ErrNotAcquired) || errors.Is(s.Err, ErrLost) {
+	if s.reachedBackend() {
 		r.MarkReached()
 		r.outage.End()
 	}
@@ -92,7 +98,9 @@ func (r *Restarter) Next(s StartResult) (pause time.Duration, again bool) {
 		r.slot = s.Slot
 		r.restarts = 0
 	}
-	if finished := s.Ran && !s.RetryPending; r.restarts == 0 || finished {
+	firstStart := r.restarts == 0
+	runHasEnded := s.Ran && !s.RetryPending
+	if firstStart || runHasEnded { // MistakeRetries counts afresh.
 		r.mistakes = 0
 	}
 	if !r.restartsAfter(s) {
@@ -107,7 +115,8 @@ func (r *Restarter) Next(s StartResult) (pause time.Duration, again bool) {
 	return pause, true
 }
 
-// restartsAfter is the decision of Next. The caller holds r.mu.
+// restartsAfter reports whether the Restarter's fields ask for a restart after that result. It also counts the
+// restarts that have ended with a mistake ([IsMistake]). The caller holds r.mu.
 func (r *Restarter) restartsAfter(s StartResult) bool {
 	_, standbyLimit := errors.AsType[*StandbyError](s.Err)
 	switch {

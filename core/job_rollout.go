@@ -56,6 +56,8 @@ func (w *scheduleWatch) checkIfDue(ctx context.Context, cal calendar.Calendar, n
 	return min(w.due.Sub(w.job.now()), clockCheck)
 }
 
+// check reads the run record, and plans the next check. If a process with another schedule has written the record,
+// and the status would therefore be wrong, check stores this loop's schedule again.
 func (w *scheduleWatch) check(ctx context.Context, cal calendar.Calendar) error {
 	j := w.job
 	if err := j.throttles.others.enter(ctx); err != nil {

@@ -138,41 +138,65 @@ func (s JobStatus) Problem() string {
 	if s.Retired {
 		return ""
 	}
-	local := func(t time.Time) string { return t.Local().Format(time.DateTime) }
 	run := cmp.Or(s.LastRun, &JobRun{})
 	var problems []string
-	add := func(applies bool, text string) {
-		if applies {
-			problems = append(problems, text)
-		}
+	if problem := s.stateProblem(run); problem != "" {
+		problems = append(problems, problem)
 	}
-	switch {
-	case s.State == JobRunning && s.Failures > 1:
-		add(true, "running after "+strconv.Itoa(s.Failures)+" attempts without a success")
-	case s.State == JobRunning && s.Failures == 1 && run.Attempt == 1:
-		add(true, "running after an attempt without a success")
-	case s.State == JobSucceeded, s.State == JobRunning, s.State == JobScheduled, s.State == JobSkipped:
-	case s.State == JobFailed && s.StartError != "":
-	case s.State == JobBlocked && s.Done.IsZero():
-		add(true, "blocked: its lock is used for something else; give the job another name, then reset this one")
-	case s.State == JobBlocked:
-		add(true, "blocked: done for "+local(s.Done)+", which is in the future; check the clocks, then reset the job")
-	case s.State == JobInterrupted:
-		add(true, "interrupted: "+run.Owner.String()+" has not recorded an end")
-	case run.Error == "":
-		add(true, cmp.Or(string(s.State), "unknown"))
-	case run.Outcome == JobTimedOut, run.Outcome == JobStopped && strings.HasPrefix(run.Error, string(JobStopped)):
-		add(true, run.Error)
-	default:
-		add(true, string(s.State)+": "+run.Error)
+	if s.StartError != "" {
+		problems = append(problems, "failed to start: "+s.StartError)
 	}
-	add(s.StartError != "", "failed to start: "+s.StartError)
-	add(s.OverTime, "still running after its time limit, which ended at "+local(run.Deadline))
-	add(s.Overdue, "overdue since "+local(s.OverdueAt))
-	add(s.ScheduleUnknown, "no record says when it is due again")
-	add(s.TwoSchedules, "started with two schedules or time zones")
+	if s.OverTime {
+		problems = append(problems, "still running after its time limit, which ended at "+formatLocal(run.Deadline))
+	}
+	if s.Overdue {
+		problems = append(problems, "overdue since "+formatLocal(s.OverdueAt))
+	}
+	if s.ScheduleUnknown {
+		problems = append(problems, "no record says when it is due again")
+	}
+	if s.TwoSchedules {
+		problems = append(problems, "started with two schedules or time zones")
+	}
 	return strings.Join(problems, ", ")
 }
+
+// stateProblem describes what is wrong with the state of the job, or returns "". run is the last run, or empty.
+func (s JobStatus) stateProblem(run *JobRun) string {
+	switch s.State {
+	case JobSucceeded, JobScheduled, JobSkipped:
+		return ""
+	case JobRunning:
+		if s.Failures > 1 {
+			return "running after " + strconv.Itoa(s.Failures) + " attempts without a success"
+		}
+		if s.Failures == 1 && run.Attempt == 1 { // An earlier slot has failed. One takeover within a slot is normal.
+			return "running after an attempt without a success"
+		}
+		return ""
+	case JobBlocked:
+		if s.Done.IsZero() {
+			return "blocked: its lock is used for something else; give the job another name, then reset this one"
+		}
+		return "blocked: done for " + formatLocal(s.Done) + ", which is in the future; check the clocks, then reset the job"
+	case JobInterrupted:
+		return "interrupted: " + run.Owner.String() + " has not recorded an end"
+	case JobFailed:
+		if s.StartError != "" { // The caller reports the failed start, which is newer than the run.
+			return ""
+		}
+	}
+	if run.Error == "" {
+		return cmp.Or(string(s.State), "unknown")
+	}
+	saysStopped := run.Outcome == JobStopped && strings.HasPrefix(run.Error, string(JobStopped))
+	if saysStopped || run.Outcome == JobTimedOut { // The error names the outcome already.
+		return run.Error
+	}
+	return string(s.State) + ": " + run.Error
+}
+
+func formatLocal(t time.Time) string { return t.Local().Format(time.DateTime) }
 
 func publicRun(r runrecord.Run) JobRun {
 	return JobRun{
@@ -181,8 +205,10 @@ func publicRun(r runrecord.Run) JobRun {
 	}
 }
 
+// publicStatus builds a JobStatus from what the backend has stored, and from what follows from that at the time now.
 func publicStatus(name string, stored decide.Stored, now time.Time) JobStatus {
-	s, r := decide.StatusOf(stored, now), stored.Record
+	s := decide.StatusOf(stored, now)
+	r := stored.Record
 	if s.State == decide.NeverRun {
 		return JobStatus{Name: name, State: JobNeverRun, PausedUntil: s.PausedUntil}
 	}

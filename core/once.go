@@ -78,47 +78,74 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 	if err != nil {
 		return err
 	}
-	for start := time.Now(); ; {
-		h, err := lock.Acquire(standby.Context(waiting))
+	call := onceCall{standby: standby, began: time.Now(), lastDone: before}
+	return call.run(ctx, waiting, lock, slot, fn)
+}
+
+// A onceCall is the state of one call of Once, which may hold the lock several times before it calls the function.
+type onceCall struct {
+	standby  *wait.Standby // decides whether an error ends the call
+	began    time.Time     // when the call began to wait for the lock
+	lastDone time.Time     // the latest slot that the call has seen done
+	yieldFor time.Duration // how long to leave the lock to others after this hold, or 0
+	ran      bool          // the function has been called
+}
+
+// run acquires the lock until the function has been called, the slot is done, or an error lasts. waiting limits the waits.
+func (c *onceCall) run(ctx, waiting context.Context, lock Lock, slot time.Time, fn func(context.Context) error) error {
+	for {
+		h, err := lock.Acquire(c.standby.Context(waiting))
 		if err != nil {
 			return err
 		}
-		ran, pause := false, time.Duration(0)
-		work, release := runAndRelease(ctx, h, func(ctx context.Context) error {
-			done, err := readUnlessDone(ctx, lock, slot)
-			if err != nil {
-				return err
-			}
-			if done.After(before) {
-				if before, pause = done, yieldTime(waiting, time.Since(start)); pause > 0 {
-					return nil
-				}
-			}
-			if err := testWrite(ctx, h, done); err != nil {
-				return err
-			}
-			ran = true
-			standby.Running(ctx)
-			if SlotFromContext(ctx).IsZero() {
-				ctx = context.WithValue(ctx, slotKey{}, slot)
-			}
-			if err := fn(ctx); err != nil {
-				return err
-			}
-			return markDone(ctx, h, slot)
+		c.yieldFor = 0
+		workErr, releaseErr := runAndRelease(ctx, h, func(held context.Context) error {
+			return c.runLocked(held, waiting, lock, h, slot, fn)
 		})
-		switch {
-		case pause > 0:
-			_ = sleep(waiting, pause) // Acquire reports a context that has ended.
-		case !ran && errors.Is(work, ErrDone):
-			return work // The result of the release does not matter.
-		case !ran && waitOut(waiting, standby, wait.OnceStart, failure(work)):
-		case !ran:
-			return errors.Join(work, release)
-		default:
-			return afterJob(ctx, work, release)
+		if c.ran {
+			return afterJob(ctx, workErr, releaseErr)
+		}
+		if c.yieldFor > 0 { // A call for a later slot may be waiting, and should go first.
+			_ = sleep(waiting, c.yieldFor) // Acquire reports a context that has ended.
+			continue
+		}
+		if errors.Is(workErr, ErrDone) {
+			return workErr // The result of the release does not matter.
+		}
+		if tryAgain := waitOut(waiting, c.standby, wait.OnceStart, failure(workErr)); !tryAgain {
+			return errors.Join(workErr, releaseErr)
 		}
 	}
+}
+
+// runLocked calls the function under the hold h, and marks the slot as done. It does neither if the slot is done
+// already, or if the call yields the lock first.
+func (c *onceCall) runLocked(ctx, waiting context.Context, lock Lock, h Handle, slot time.Time, fn func(context.Context) error) error {
+	done, err := readUnlessDone(ctx, lock, slot)
+	if err != nil {
+		return err
+	}
+	// If the call has waited for the run of an earlier slot, calls for later slots may have queued up too. The latest
+	// should run, because that makes the others done.
+	if done.After(c.lastDone) {
+		c.lastDone = done
+		c.yieldFor = yieldTime(waiting, time.Since(c.began))
+		if c.yieldFor > 0 {
+			return nil
+		}
+	}
+	if err := testWrite(ctx, h, done); err != nil { // A process that cannot record the result must not start.
+		return err
+	}
+	c.ran = true
+	c.standby.Running(ctx)
+	if SlotFromContext(ctx).IsZero() { // The slot of an enclosing job stays.
+		ctx = context.WithValue(ctx, slotKey{}, slot)
+	}
+	if err := fn(ctx); err != nil {
+		return err
+	}
+	return markDone(ctx, h, slot)
 }
 
 // yieldTime returns how long a call of Once leaves the lock to others after it has waited for
@@ -239,26 +266,32 @@ func outlastRefusal(ctx context.Context, write func() error) error {
 	var retrier wait.Retrier
 	for {
 		err := write()
-		if errors.Is(err, ErrLost) || !retrier.Retry(ctx, wait.FinalWrite, failure(err)) || sleep(ctx, time.Second) != nil {
+		if errors.Is(err, ErrLost) || !retrier.Retry(ctx, wait.FinalWrite, failure(err)) {
+			return err
+		}
+		if sleep(ctx, time.Second) != nil {
 			return err
 		}
 	}
 }
 
-// markDone is the final write of a successful run.
+// markDone is the final write of a successful run: it stores slot as the value of the lock. Its error is never
+// Retryable, because another call would repeat the work.
 func markDone(held context.Context, h Handle, slot time.Time) error {
 	ctx, cancel := afterRun(held)
 	defer cancel()
-	if err := outlastRefusal(ctx, func() error { return writeDone(ctx, h, slot) }); err != nil {
-		if errors.Is(err, ErrLost) {
-			err = &afterWorkError{withoutName(err)}
-		} else if errors.Is(err, context.Canceled) && !errors.Is(err, ErrUnavailable) { // by the time limit of afterRun
-			err = fmt.Errorf("%w: %w", ErrUnavailable, withoutName(err))
-		}
-		unrecorded := &afterWorkError{errors.New("the job was done, but that could not be recorded, so it may run again")}
-		return &Error{Op: "once", Name: h.Name(), Err: fmt.Errorf("%w: %w", unrecorded, withoutName(err))}
+	err := outlastRefusal(ctx, func() error { return writeDone(ctx, h, slot) })
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, ErrLost): // The cause of the loss must not look like a failed acquire.
+		err = &afterWorkError{withoutName(err)}
+	case errors.Is(err, context.Canceled) && !errors.Is(err, ErrUnavailable):
+		// Only its own time limit cancels the write, so the backend has not replied in time.
+		err = fmt.Errorf("%w: %w", ErrUnavailable, withoutName(err))
 	}
-	return nil
+	unrecorded := &afterWorkError{errors.New("the job was done, but that could not be recorded, so it may run again")}
+	return &Error{Op: "once", Name: h.Name(), Err: fmt.Errorf("%w: %w", unrecorded, withoutName(err))}
 }
 
 // withoutName returns the cause of an *Error, for a caller that adds its own operation and name.

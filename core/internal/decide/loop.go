@@ -17,52 +17,83 @@ const (
 	StartNow Action = "start now"
 )
 
-// Join decides for a loop that begins. s is the start for the current slot.
+// Join decides what a loop that begins does about the current slot. s is the start for that slot.
 func (s *Start) Join(cal calendar.Calendar, stored Stored) Action {
 	r := stored.Record
 	due := cal.DueTime(s.Slot)
-	wasThere := !s.Since.IsZero() && s.Since.Before(due)
-	needsNoRun := Sleep
-	if s.Outdates(cal, stored) {
-		needsNoRun = Announce
+	slotIsDone := !stored.Done.Before(s.Slot)
+	slotWasStarted := r.Slot.Equal(s.Slot)
+	noRun := Sleep
+	if s.Outdates(cal, stored) { // Even without a run, the record must say when the job is due next.
+		noRun = Announce
 	}
 	switch {
-	case !stored.Done.Before(s.Slot), stored.Pause.Active(cal.Now), s.Overlaps(cal, r.Run, s.Slot):
-		return needsNoRun
-	case wasThere && r.Slot.Before(s.Slot) && !stored.Pause.Covers(due) && !s.Overslept(cal):
+	case slotIsDone, stored.Pause.Active(cal.Now), s.Overlaps(cal, r.Run, s.Slot):
+		return noRun
+	case s.becameDueDuringStartup(cal, stored, due):
 		return StartNow
 	case r.Retired:
-		return needsNoRun
-	case r.Slot.Equal(s.Slot) && s.takesOver(r, cal.Now):
+		return noRun
+	case slotWasStarted && s.takesOver(r, cal.Now):
 		return StartNow
-	case r.Slot.Equal(s.Slot), stored.Pause.Covers(due), cal.Differs(r.Span(), s.Plan):
-		return needsNoRun
-	case !stored.Known() && cal.IsPeriod() && s.inTime(due, cal.Now):
-		return StartNow
-	case r.Span().IsZero(): // The job is new, or Once has run it, which stores no schedule.
-		if stored.Known() && calendar.SlotAt(cal.Schedule, stored.Done).Equal(stored.Done) && s.inTime(due, cal.Now) {
+	case slotWasStarted:
+		return noRun
+	case stored.Pause.Covers(due), cal.Differs(r.Span(), s.Plan):
+		return noRun // Neither the end of a pause nor a changed schedule is a reason to catch up.
+	}
+	return s.catchUp(cal, stored, due)
+}
+
+// becameDueDuringStartup reports whether the program was running at the due time, though its loop was not yet, and
+// the slot can still be started for the first time; see JobOptions.Since.
+func (s *Start) becameDueDuringStartup(cal calendar.Calendar, stored Stored, due time.Time) bool {
+	programWasRunning := !s.Since.IsZero() && s.Since.Before(due)
+	if !programWasRunning {
+		return false
+	}
+	notStarted := stored.Record.Slot.Before(s.Slot)
+	return notStarted && !stored.Pause.Covers(due) && !s.Overslept(cal)
+}
+
+// catchUp decides whether a loop that begins starts the current slot, which no host has run since its due time.
+func (s *Start) catchUp(cal calendar.Calendar, stored Stored, due time.Time) Action {
+	inTime := s.inTime(due, cal.Now)
+	if !stored.Known() { // A new job runs in the current period, but waits for its first due time.
+		if cal.IsPeriod() && inTime {
 			return StartNow
 		}
 		return Announce
-	case r.Span().Before(s.Span()) && s.inTime(due, cal.Now):
+	}
+	lastStart := stored.Record.Span()
+	if lastStart.IsZero() { // Only Once has run the job, which stores no schedule.
+		doneFitsSchedule := calendar.SlotAt(cal.Schedule, stored.Done).Equal(stored.Done)
+		if doneFitsSchedule && inTime {
+			return StartNow
+		}
+		return Announce
+	}
+	if lastStart.Before(s.Span()) && inTime {
 		return StartNow
 	}
 	// A slot that is too late stays in the record as due, so that the job is overdue.
 	return Sleep
 }
 
-// takesOver reports whether a loop that begins goes on with the slot of the run, which is not done.
+// takesOver reports whether a loop that begins makes a start for the slot of the recorded run, which is not done.
 func (s *Start) takesOver(r runrecord.Record, now time.Time) bool {
 	switch {
-	case r.Abandoned:
+	case r.Abandoned: // The job was retired after the run.
 		return false
-	case s.exhausted(r.Run): // The start runs nothing, but notices if the host of the last attempt dies.
+	case s.exhausted(r.Run):
+		// No attempt is left. While the last one is open, a start runs nothing, but notices if its host dies.
 		return r.Open
 	case !r.Next.IsZero() && !now.Before(r.Next): // The slot is over by the schedule that has started it.
 		return false
 	case r.Outcome == runrecord.Running, r.Outcome == runrecord.Interrupted, r.Outcome == runrecord.Lost, r.Cancelled:
-		return true
-	case s.CatchUp < 0:
+		return true // The run was cut short, or still may be.
+	}
+	// The run has failed by itself.
+	if s.CatchUp < 0 { // The loop does not catch up, but makes the retries that the options ask for.
 		return s.RetryDelay > 0
 	}
 	return s.inTime(r.End.Add(s.RetryDelay), now)
@@ -80,9 +111,12 @@ func (s *Start) Overslept(cal calendar.Calendar) bool {
 // Overlaps reports whether a loop with a negative CatchUp leaves a slot out, because it was due during the previous run. All hosts
 // decide by the recorded end, so they agree. A run that was cut short has not done its work, and replaces no other.
 func (s *Start) Overlaps(cal calendar.Calendar, previous runrecord.Run, slot time.Time) bool {
+	if !s.inLoop() || s.CatchUp >= 0 {
+		return false
+	}
 	cutShort := previous.Outcome == runrecord.Lost || previous.Cancelled
 	wrongClock := previous.End.After(cal.Now.Add(calendar.Tolerance))
-	if s.LoopBegan.IsZero() || s.CatchUp >= 0 || cutShort || wrongClock || !previous.Slot.Before(slot) {
+	if cutShort || wrongClock || !previous.Slot.Before(slot) {
 		return false
 	}
 	return previous.End.After(cal.DueTime(slot))

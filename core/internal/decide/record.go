@@ -8,43 +8,66 @@ import (
 	"github.com/distlock/distlock-go/core/internal/runrecord"
 )
 
-// successor returns the record of a new attempt.
+// successor returns the record of a new attempt with that number, which replaces the stored record.
 func (s *Start) successor(cal calendar.Calendar, stored Stored, attempt int) runrecord.Record {
-	old, done := stored.Record, stored.Done
-	r := old
-	if !s.Force && cal.Differs(old.Span(), s.Plan) {
-		s.replaceSchedule(&r, cal)
-	} else if s.Force || !old.ExpectsFormer(cal.Now) {
+	old := &stored.Record
+	r := stored.Record
+	s.trackScheduleChange(&r, cal)
+
+	missed := s.missed(cal, stored)
+	r.MissedTotal += missed
+	r.Run = runrecord.Run{Slot: s.Slot, Attempt: attempt, Command: s.Command, Environment: s.Environment, Missed: old.MissedSince + missed}
+	switch {
+	case s.Repeats(old): // The stored record is this call's own, and has counted the previous run already.
+		r.Missed = old.Missed
+	case countsAsFailure(old, stored.Done):
+		r.Failures = old.FailuresBefore() + 1
+		r.FailedTotal++
+	default:
+		r.Failures = 0
+	}
+	r.Open = true
+	r.Called = s.Called
+	r.Next = s.Next
+	r.Done = stored.Done
+	s.storeSchedule(&r, cal, s.DoneAfter(cal, stored.Done))
+	clearSinceLastRun(&r)
+	return r
+}
+
+// countsAsFailure reports whether the recorded run has not done its slot, and no success, skip or reset has
+// followed it. done is the last slot that was done.
+func countsAsFailure(r *runrecord.Record, done time.Time) bool {
+	didItsSlot := r.Outcome == runrecord.Succeeded || r.Outcome == runrecord.Stopped
+	return !didItsSlot && !r.Behind(done) && !r.WasReset(done)
+}
+
+// trackScheduleChange updates what the record of a new run says about a former schedule. That schedule is forgotten
+// when it has missed a start, or by a forced run.
+func (s *Start) trackScheduleChange(r *runrecord.Record, cal calendar.Calendar) {
+	if !s.Force && cal.Differs(r.Span(), s.Plan) {
+		s.replaceSchedule(r, cal)
+	} else if s.Force || !r.ExpectsFormer(cal.Now) {
 		r.Former = calendar.Span{}
 		r.FormerAgain = 0
 		r.TwoSchedules = false
 	}
-	if r.Former.IsZero() && !startedInRollout(&r) {
+	if r.Former.IsZero() && !startedInRollout(r) { // The deployment is over.
 		r.Deployed = 0
 	}
-	missed := s.missed(cal, stored)
-	r.Run = runrecord.Run{Slot: s.Slot, Attempt: attempt, Command: s.Command, Environment: s.Environment, Missed: old.MissedSince + missed}
-	switch {
-	case s.Repeats(&old):
-		r.Missed = old.Missed
-	case old.Outcome == runrecord.Succeeded, old.Outcome == runrecord.Stopped, old.Behind(done), old.WasReset(done):
-		r.Failures = 0
-	default:
-		r.Failures = old.FailuresBefore() + 1
-		r.FailedTotal++
-	}
-	r.MissedTotal += missed
-	r.Open = true
-	r.Called = s.Called
-	r.Next = s.Next
-	r.Done = done
-	r.Overdue = cal.Overdue(s.Plan, s.DoneAfter(cal, done))
+}
+
+// storeSchedule records who schedules the job, and when its next start is expected if the slots up to done are done.
+func (s *Start) storeSchedule(r *runrecord.Record, cal calendar.Calendar, done time.Time) {
+	r.Overdue = cal.Overdue(s.Plan, done)
 	r.Again = cal.Again(s.Plan, s.Called)
 	r.Schedule = cal.Describe()
 	r.Group = s.Group
 	r.Since = max(s.Since.Unix(), 0)
+}
 
-	// These describe the time since the last run.
+// clearSinceLastRun clears the fields that describe the time since the last run.
+func clearSinceLastRun(r *runrecord.Record) {
 	r.Due = calendar.Span{}
 	r.RefusedAt = time.Time{}
 	r.Noticed = time.Time{}
@@ -54,13 +77,13 @@ func (s *Start) successor(cal calendar.Calendar, stored Stored, attempt int) run
 	r.Skipped = 0
 	r.Abandoned = false
 	r.Retired = false
-	return r
 }
 
 // maxMissed limits the slots that one start looks at, because it holds the lock meanwhile.
 const maxMissed = 10_000
 
-// missed returns how many slots nobody has begun between the last start and this one.
+// missed returns how many slots nobody has begun between the last start and this one. Slots that are done, were paused,
+// or were left out because the previous run overlapped them do not count. Nor does any slot of a retired job.
 func (s *Start) missed(cal calendar.Calendar, stored Stored) (n int) {
 	if stored.Record.Retired {
 		return 0
@@ -68,13 +91,14 @@ func (s *Start) missed(cal calendar.Calendar, stored Stored) (n int) {
 	last := stored.Record.Span()
 	seen := 0
 	for slot := range cal.Between(last, s.Plan) {
-		if seen == 0 && cal.Differs(last, s.Plan) {
+		if seen == 0 && cal.Differs(last, s.Plan) { // The schedule has changed, so these slots may never have been due.
 			break
 		}
 		if slot.After(stored.Done) && !stored.Pause.Covers(cal.DueTime(slot)) && !s.Overlaps(cal, stored.Record.Run, slot) {
 			n++
 		}
-		if seen++; seen == maxMissed {
+		seen++
+		if seen == maxMissed {
 			break
 		}
 	}
@@ -87,7 +111,7 @@ func (s *Start) missed(cal calendar.Calendar, stored Stored) (n int) {
 func (s *Start) replaceSchedule(r *runrecord.Record, cal calendar.Calendar) {
 	stillTwo := r.TwoSchedules && r.ExpectsFormer(cal.Now) && !s.mistakenForTwo(r)
 	r.Deployed = max(r.Deployed, s.LoopBegan.Unix())
-	deploying := !s.LoopBegan.IsZero() && startedInRollout(r)
+	deploying := s.inLoop() && startedInRollout(r)
 	isBack := !r.Former.IsZero() && cal.Has(r.Former) && !deploying
 	r.TwoSchedules = stillTwo || isBack
 	r.Former = r.Span()
@@ -104,12 +128,16 @@ func (s *Start) Outdates(cal calendar.Calendar, stored Stored) bool {
 	behind := last.Before(s.Span()) && !laterIsDone
 	isLatest := !s.Span().Before(last)
 	lacksGroup := s.Group != "" && stored.Record.Group == ""
-	needsMark := isLatest && (lacksGroup || stored.Record.Retired)
-	return behind || needsMark || last.IsZero() || cal.Differs(last, s.Plan)
+	needsMark := lacksGroup || stored.Record.Retired
+	if isLatest && needsMark {
+		return true
+	}
+	return behind || last.IsZero() || cal.Differs(last, s.Plan)
 }
 
-// Pass returns the record r with the slot of a start that needs no run. seen is what the start had read
-// before it locked the record. If another start has been there since, r stays as it is.
+// Pass updates the record r for a start that runs nothing, as when its slot is done or paused, so that the status
+// expects the right next start. seen is what the start had read before it locked the record. If another start has
+// been there since, r stays as it is.
 func (s *Start) Pass(cal calendar.Calendar, seen Stored, r runrecord.Record) runrecord.Record {
 	if r.Span() != seen.Record.Span() {
 		return r
@@ -121,13 +149,11 @@ func (s *Start) Pass(cal calendar.Calendar, seen Stored, r runrecord.Record) run
 	r.MissedSince += missed
 	r.MissedTotal += missed
 	r.Due = s.Span()
-	r.Overdue = cal.Overdue(s.Plan, seen.Done)
-	r.Again = cal.Again(s.Plan, s.Called)
-	r.Schedule = cal.Describe()
-	r.Group = s.Group
-	r.Since = max(s.Since.Unix(), 0)
-	r.Abandoned = r.Abandoned || r.Retired
-	r.Retired = false
+	s.storeSchedule(&r, cal, seen.Done)
+	if r.Retired { // Any start ends a retirement, but no loop takes over a run from before it.
+		r.Retired = false
+		r.Abandoned = true
+	}
 	return r
 }
 

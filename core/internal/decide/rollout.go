@@ -50,22 +50,27 @@ func (s *Start) Restore(cal calendar.Calendar, seen Stored, r runrecord.Record) 
 	return r
 }
 
-// NextCheck returns when a sleeping loop reads the record again, or the zero time if no start by another schedule is
-// expected. conflict is when the loop has last found another schedule in the record, or zero.
+// NextCheck returns when a sleeping loop reads the record again, or the zero time if it need not. During a deployment,
+// a start by an old process may overwrite the loop's schedule there. conflict is when the loop has last found another
+// schedule in the record, or zero.
 func (s *Start) NextCheck(cal calendar.Calendar, r runrecord.Record, conflict time.Time) time.Time {
-	mayComeBack := r.ExpectsFormer(cal.Now) || cal.Now.Sub(conflict) < Rollout // A long run can delay the next start.
-	switch due := r.Former.Next(); {
+	switch {
 	case r.Retired:
 		return time.Time{}
-	case s.Restores(cal, r):
+	case s.Restores(cal, r): // The loop must store its schedule again. Check soon that the record has it.
 		return cal.Now.Add(time.Second)
-	case cal.Differs(r.Span(), s.Plan):
+	case cal.Differs(r.Span(), s.Plan): // The other schedule may stay until its hosts have missed a due time.
 		return missedAt(r)
-	case r.Former.IsZero(), !mayComeBack:
-		return time.Time{}
-	case cal.Now.Before(due):
-		return due.Add(time.Second)
-	default:
-		return cal.Now.Add(min(time.Second+cal.Now.Sub(due), time.Minute))
 	}
+	// The record has this loop's schedule, but a process with the former one may still start the job.
+	mayComeBack := r.ExpectsFormer(cal.Now) || cal.Now.Sub(conflict) < Rollout // A long run can delay that start.
+	if r.Former.IsZero() || !mayComeBack {
+		return time.Time{}
+	}
+	// Check just after the former schedule's due time, and then back off to once a minute.
+	formerDue := r.Former.Next()
+	if cal.Now.Before(formerDue) {
+		return formerDue.Add(time.Second)
+	}
+	return cal.Now.Add(min(time.Second+cal.Now.Sub(formerDue), time.Minute))
 }

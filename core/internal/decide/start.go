@@ -48,6 +48,9 @@ func sameRun(r, other *runrecord.Record) bool { return other != nil && r.SameRun
 // Repeats reports whether r is what the call has written before, without calling the function.
 func (s *Start) Repeats(r *runrecord.Record) bool { return sameRun(r, s.Pending) }
 
+// inLoop reports whether a Job.Loop makes the start.
+func (s *Start) inLoop() bool { return !s.LoopBegan.IsZero() }
+
 // A Verdict says whether a start runs the function, or why not.
 type Verdict string
 
@@ -97,7 +100,8 @@ func (s *Start) Look(cal calendar.Calendar, done time.Time) Verdict {
 // it is the nearest by this schedule, and as none if that host had another schedule.
 func (s *Start) LookAhead(cal calendar.Calendar, done time.Time, r runrecord.Record) Verdict {
 	switch {
-	case r.Start.After(cal.Now.Add(calendar.Tolerance)): // A clock is wrong.
+	case r.Start.After(cal.Now.Add(calendar.Tolerance)): // The run began in the future, so a clock is wrong.
+		return Future
 	case !cal.InFuture(done):
 		return Done
 	case r.Slot.Equal(done) && cal.Differs(r.Span(), s.Plan):
@@ -118,47 +122,76 @@ type Decision struct {
 	Record runrecord.Record
 }
 
-// Begin decides for a start that holds the lock, and whose slot is not done.
+// Begin decides whether a start runs the function, and which record it stores. The start holds the job's lock, and
+// its slot is not done.
 func (s *Start) Begin(cal calendar.Calendar, stored Stored) Decision {
+	old := stored.Record
+	switch {
+	case s.overtaken(cal, old.Slot):
+		return Decision{Verdict: Overtaken, Record: old}
+	case s.paused(cal, stored.Pause):
+		return Decision{Verdict: Paused, Until: stored.Pause.Until, Record: s.recordWithoutRun(cal, stored)}
+	case s.Overlaps(cal, old.Run, s.Slot):
+		return Decision{Verdict: Overlapped, Record: s.recordWithoutRun(cal, stored)}
+	case old.Slot.Equal(s.Slot):
+		return s.beginAgain(cal, stored)
+	}
+	// This is the slot's first attempt. If the previous slot still waits for a retry or a takeover, none will come.
+	givesUp := old.Open && stored.Done.Before(old.Slot)
+	return Decision{Verdict: Run, GivesUp: givesUp, Record: s.successor(cal, stored, 1)}
+}
+
+// beginAgain is [Start.Begin] for a slot that has had an attempt, which the stored record describes.
+func (s *Start) beginAgain(cal calendar.Calendar, stored Stored) Decision {
 	old := stored.Record
 	run := func(attempt int) Decision { return Decision{Verdict: Run, Record: s.successor(cal, stored, attempt)} }
 	switch {
-	case s.Expired(cal.Now), !s.Force && cal.Overtakes(old.Slot, s.Plan):
-		return Decision{Verdict: Overtaken, Record: old}
-	case s.paused(cal, stored.Pause):
-		if s.Outdates(cal, stored) {
-			old = s.Pass(cal, stored, old)
-		}
-		return Decision{Verdict: Paused, Until: stored.Pause.Until, Record: old}
-	case s.Overlaps(cal, old.Run, s.Slot):
-		if s.Outdates(cal, stored) {
-			old = s.Pass(cal, stored, old)
-		}
-		return Decision{Verdict: Overlapped, Record: old}
-	case !old.Slot.Equal(s.Slot):
-		d := run(1)
-		d.GivesUp = old.Open && stored.Done.Before(old.Slot)
-		return d
-	case s.Repeats(&old): // The write is repeated; the function has not run.
+	case s.Repeats(&old): // This call has written that record without calling the function, which uses no attempt.
 		return run(old.Attempt)
 	case s.Force:
 		return run(old.Attempt + 1)
 	case s.exhausted(old.Run):
+		firstToNotice := old.Open
 		old.Open = false
-		return Decision{Verdict: NoAttemptsLeft, GivesUp: stored.Record.Open, Record: old}
+		return Decision{Verdict: NoAttemptsLeft, GivesUp: firstToNotice, Record: old}
 	}
-	// The delay is by the other host's clock, but never longer than by this one's. An end that is not
-	// recorded may have been just now; the record gets that time, so that the delay starts only once.
+	// A run without a recorded end may have crashed just now. The record gets that time, so that the retry delay
+	// starts only once.
 	if old.End.IsZero() && old.Noticed.IsZero() {
 		old.Noticed = cal.Now
 	}
-	ahead := cmp.Or(old.End, old.Noticed).Sub(cal.Now)
-	left := min(ahead, 0) + s.RetryDelay
-	awaited := sameRun(&old, s.Awaited) && !old.End.After(s.Awaited.End)
-	if left > 0 && !awaited && ahead < calendar.Tolerance {
+	if left := s.retryDelayLeft(&old, cal.Now); left > 0 {
 		return Decision{Verdict: Delayed, Until: cal.Now.Add(left), Record: old}
 	}
 	return run(old.Attempt + 1)
+}
+
+// retryDelayLeft returns how long the start must still wait after the failed run, or 0.
+func (s *Start) retryDelayLeft(failed *runrecord.Record, now time.Time) time.Duration {
+	waitedAlready := sameRun(failed, s.Awaited) && !failed.End.After(s.Awaited.End)
+	// The end is by another host's clock. If it is a little in the future, it counts as now.
+	elapsed := now.Sub(cmp.Or(failed.End, failed.Noticed))
+	wrongClock := elapsed <= -calendar.Tolerance
+	if waitedAlready || wrongClock {
+		return 0
+	}
+	return max(s.RetryDelay-max(elapsed, 0), 0)
+}
+
+// overtaken reports whether a later slot is due, or has been started. lastSlot is that of the last run.
+func (s *Start) overtaken(cal calendar.Calendar, lastSlot time.Time) bool {
+	if s.Expired(cal.Now) {
+		return true
+	}
+	return !s.Force && cal.Overtakes(lastSlot, s.Plan)
+}
+
+// recordWithoutRun returns the record that a start stores if it leaves its slot out.
+func (s *Start) recordWithoutRun(cal calendar.Calendar, stored Stored) runrecord.Record {
+	if s.Outdates(cal, stored) {
+		return s.Pass(cal, stored, stored.Record)
+	}
+	return stored.Record
 }
 
 // paused reports whether the pause forbids the start. A period may be started at any time, so a
@@ -175,7 +208,8 @@ func (s *Start) paused(cal calendar.Calendar, p runrecord.Pause) bool {
 func (s *Start) exhausted(r runrecord.Run) bool {
 	atLimit := s.Attempts > 0 && r.Attempt >= s.Attempts
 	failedByItself := r.Outcome == runrecord.Failed && !r.Cancelled
-	isFinal := s.NoRetry && (failedByItself || r.Outcome == runrecord.TimedOut)
+	ownFault := failedByItself || r.Outcome == runrecord.TimedOut
+	isFinal := s.NoRetry && ownFault
 	return atLimit || isFinal || r.Outcome == runrecord.Panicked
 }
 
@@ -189,7 +223,8 @@ func (s *Start) ExpectsAttempt(r runrecord.Run, cutShort bool) bool {
 
 // MayRetry reports whether the start tries again after its attempt of that number has failed.
 func (s *Start) MayRetry(attempt int, now time.Time) bool {
-	return s.RetryDelay > 0 && !s.Force && !s.exhausted(runrecord.Run{Attempt: attempt}) && !s.Expired(now.Add(s.RetryDelay))
+	retries := s.RetryDelay > 0 && !s.Force
+	return retries && !s.exhausted(runrecord.Run{Attempt: attempt}) && !s.Expired(now.Add(s.RetryDelay))
 }
 
 // DoneAfter returns the last slot that is done if the run succeeds. Force undoes only a slot that
@@ -203,10 +238,13 @@ func (s *Start) DoneAfter(cal calendar.Calendar, done time.Time) time.Time {
 
 // OtherCommand reports whether another command has run for the slot of the start.
 func (s *Start) OtherCommand(r runrecord.Record) bool {
-	return r.Slot.Equal(s.Slot) && r.Command != "" && s.Command != "" && r.Command != s.Command
+	return r.Slot.Equal(s.Slot) && fingerprintsDiffer(r.Command, s.Command)
 }
 
 // OtherEnvironment reports whether the slot of the start has run in another environment.
 func (s *Start) OtherEnvironment(r runrecord.Record) bool {
-	return r.Slot.Equal(s.Slot) && r.Environment != "" && s.Environment != "" && r.Environment != s.Environment
+	return r.Slot.Equal(s.Slot) && fingerprintsDiffer(r.Environment, s.Environment)
 }
+
+// fingerprintsDiffer reports whether both fingerprints are set, and differ.
+func fingerprintsDiffer(a, b string) bool { return a != "" && b != "" && a != b }

@@ -20,31 +20,39 @@ type Status struct {
 	State  runrecord.Outcome
 	HasRun bool // the record describes the last run
 
-	NextDue, OverdueAt, PausedUntil time.Time
-	Overdue, OverTime               bool
-	ScheduleUnknown, TwoSchedules   bool
-	Failures, FailedRuns            int
-	StartError                      string
+	// core.JobStatus describes these.
+	NextDue         time.Time
+	OverdueAt       time.Time
+	PausedUntil     time.Time
+	Overdue         bool
+	OverTime        bool
+	ScheduleUnknown bool
+	TwoSchedules    bool
+	Failures        int
+	FailedRuns      int
+	StartError      string
 }
 
 // StatusOf returns the status of a job. The outcome in its record is Interrupted if the run has not
 // ended and nobody holds the lock.
 func StatusOf(stored Stored, now time.Time) Status {
-	r, done := stored.Record, stored.Done
+	r := stored.Record
+	done := stored.Done
 	s := Status{State: r.Outcome, OverdueAt: r.Overdue, FailedRuns: r.FailedTotal, TwoSchedules: r.TwoSchedules && r.ExpectsFormer(now)}
 	if stored.Pause.Active(now) {
 		s.PausedUntil = stored.Pause.Until
 	}
-	if done.Unix() < r.StartSlot {
+	if done.Unix() < r.StartSlot { // A host has failed to start a slot, and no other host has done it since.
 		s.StartError = r.StartError
 	}
-	announced := r.Slot.IsZero() && !r.Due.IsZero()
+	noRunYet := r.WasReset(done) // or none since a reset
+	announcedByLoop := r.Slot.IsZero() && !r.Due.IsZero()
 	switch {
-	case r.WasReset(done) && !announced && s.StartError == "":
+	case noRunYet && !announcedByLoop && s.StartError == "":
 		return Status{State: NeverRun, PausedUntil: s.PausedUntil}
-	case r.WasReset(done):
+	case noRunYet:
 		s.State = Scheduled
-	case r.Behind(done):
+	case r.Behind(done): // A slot was done after the record was written.
 		s.addDoneWithoutRun(r, done)
 	default:
 		s.addRun(r, now)
@@ -61,40 +69,47 @@ func StatusOf(stored Stored, now time.Time) Status {
 	return s
 }
 
-// addDoneWithoutRun is for a record that is behind done. If the record has an earlier slot, the next due time
-// is unknown, and is taken to be one gap after done.
+// addDoneWithoutRun sets the status of a job whose slot done was finished without an update of the record: by Once,
+// by a skip, or by a run that has crashed between its last two writes.
 func (s *Status) addDoneWithoutRun(r runrecord.Record, done time.Time) {
 	s.State = runrecord.Succeeded
 	if r.WasSkipped(done) {
 		s.State = Skipped
-		if done.Before(r.Span().Next()) {
+		if done.Before(r.Span().Next()) { // The recorded next due time still holds.
 			return
 		}
 	}
-	if behind := max(done.Sub(r.Span().Slot()), 0); r.Overdue.IsZero() {
-		s.ScheduleUnknown = r.Span().IsZero() || behind >= time.Millisecond
+	// If the record has an earlier slot, the next due time is unknown. Assume that slots are evenly spaced.
+	recordLag := max(done.Sub(r.Span().Slot()), 0)
+	if r.Overdue.IsZero() {
+		s.ScheduleUnknown = r.Span().IsZero() || recordLag >= time.Millisecond
 	} else {
-		s.OverdueAt = r.Overdue.Add(behind)
+		s.OverdueAt = r.Overdue.Add(recordLag)
 	}
 }
 
+// addRun sets the status of a job whose record describes its last run. The stored count of failed runs does not
+// include that run yet.
 func (s *Status) addRun(r runrecord.Record, now time.Time) {
 	s.HasRun = true
 	switch r.Outcome {
 	case runrecord.Succeeded, runrecord.Stopped:
+		return
 	case runrecord.Running:
 		s.Failures = r.FailuresBefore()
 		s.OverTime = !r.Deadline.IsZero() && now.After(r.Deadline)
 	case runrecord.Interrupted:
 		s.FailedRuns++
-	default:
+	default: // failed, timed out, lost or panicked
 		s.State = runrecord.Failed
 		s.FailedRuns++
 	}
 }
 
+// addDueTimes sets when the job is due next, and whether it is overdue.
 func (s *Status) addDueTimes(stored Stored, now time.Time) {
-	span, pause := stored.Record.Span(), stored.Pause
+	span := stored.Record.Span()
+	pause := stored.Pause
 	if !span.IsZero() && span.Next().After(stored.Done) {
 		s.NextDue = span.Next().In(stored.Record.Overdue.Location())
 	}

@@ -30,16 +30,16 @@ func NewRequest(ctx context.Context, provider any, subject Subject) Request {
 	return Request{Retrier: Retrier{history: settings.History, provider: provider}, reporter: reporter{subject, settings}}
 }
 
-// Record records a reply. A success or a holder ends a mistake.
+// Record takes note of a reply. A success, or a lock that is held elsewhere, shows that the backend works. That ends
+// the outage in the log, and the observer gets EventRecovered if it has got EventDegraded.
 func (r *Request) Record(ctx context.Context, result Result) {
-	switch result.Class {
-	case Held:
+	if result.Class != Success && result.Class != Held {
+		return
+	}
+	if result.Class == Held { // The configuration is right, so the wait may outlast later errors.
 		r.settings.History.reach(r.provider)
 		r.MarkReached()
 		r.LogRecovery()
-	case Success:
-	default:
-		return
 	}
 	r.endOutage()
 	if r.degraded {
@@ -48,23 +48,35 @@ func (r *Request) Record(ctx context.Context, result Result) {
 	}
 }
 
-// Waiting is Record for a reply after which the request goes on waiting, and reports the reason. Finish must follow.
+// Waiting takes note of a reply after which the request goes on waiting, and reports the reason if it is a failure.
+// Finish must follow.
 func (r *Request) Waiting(ctx context.Context, reason Result) {
-	if r.Record(ctx, reason); reason.Class == Held {
+	r.Record(ctx, reason)
+	if reason.Class == Held {
 		return
 	}
+	r.observeMistake(ctx, reason)
+	r.logOutage(ctx, reason)
+}
+
+// observeMistake sends EventDegraded for a mistake, unless the request, or its election or job, has sent one already.
+func (r *Request) observeMistake(ctx context.Context, reason Result) {
 	history := r.settings.History
 	reportedByCaller := history != nil && history.degraded.Load()
 	if reason.Class == Mistake && !r.degraded && !reportedByCaller {
 		r.degraded = true
 		r.subject.Observe(ctx, reason.Err)
 	}
+}
+
+// logOutage adds a failure to an outage in the default log: that of the request's election or job, or else its own.
+func (r *Request) logOutage(ctx context.Context, reason Result) {
 	if r.outage == nil {
 		r.outage = r.settings.Outage
 	}
 	if r.outage == nil {
 		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < shortWait {
-			return
+			return // The caller will soon get the result.
 		}
 		r.outage = new(defaultlog.Outage)
 	}
@@ -81,7 +93,6 @@ func (r *Request) Finish(result Result) {
 		r.endOutage()
 	case Outage, Refusal:
 		r.LogFailure(result)
-	default:
 	}
 }
 

@@ -29,15 +29,16 @@ func (r *Retrier) Retry(ctx context.Context, call Call, result Result) bool {
 	switch call.policies().policyFor(result) {
 	case always:
 		return true
-	case ifReached:
+	case ifReached: // A call that has never reached its backend is probably misconfigured.
 		return ctx.Err() == nil && r.reached()
 	case ifReachedFewTimes:
 		if ctx.Err() != nil || !r.reached() {
 			return false
 		}
 		r.retries++
+		// Unless the program's function has run once, the login may lack a permission for good.
 		return r.hasRun || r.retries <= firstStartRetries
-	case forAMinute:
+	case forAMinute: // The caller pauses for a second each time.
 		r.retries++
 		return r.retries <= finalWriteRetries
 	default:

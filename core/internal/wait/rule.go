@@ -7,9 +7,10 @@ package wait
 // and renewals are not in the table either, because the provider repeats them in the background. Whether a scheduler
 // makes a new call after a job's call has returned is that scheduler's choice; see core.Restarter.
 
-// policies returns the call's row of the table. An error is in the column of its [Class], and may also be
-// marked or interrupted; see [Result]. The call retries if any of these columns says so, until its context ends.
-// An error that is in no column is returned.
+// policies returns when this kind of call retries each kind of error. The table has a row for each [Call], and a
+// column for each [Class] of failure. Two further columns are for errors that the backend has marked as transient,
+// and for calls that were interrupted; see [Result]. The call retries if any column of its error says so, until its
+// context ends. Any other error is returned.
 func (c Call) policies() row {
 	return [...]row{
 		Try:           {},
