@@ -43,7 +43,8 @@ import (
 // file cannot be removed, a directory cannot be locked, and the lock keeps other opens from the file's first byte.
 //
 // On NFSv4 the hold is a lease; see the package documentation. The lock of a directory there excludes no other
-// machine. While the server is away, each result of At that is used can block one thread, so keep one for each
+// machine, and an exclusive lock needs the right to write the file.
+// While the server is away, each result of At that is used can block one thread, so keep one for each
 // path.
 func At(path string) core.RWLock { return AtWithMode(path, 0o600) }
 

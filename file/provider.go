@@ -169,6 +169,9 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 // Tokens continue from the high-water file. GC skips a file that cannot be removed, because another user
 // owns it or, on Windows, because a process has it open. The value of a lock is kept for at
 // least 400 days after it was written, whatever olderThan is, and as long as the lock's file.
+//
+// NFS has one exception. If this machine is cut off for more than a lease at the moment of a removal, the late
+// request can remove a file that another machine has locked since. That holder loses its lock as by a break.
 func (p *Provider) GC(ctx context.Context, olderThan time.Duration) (removed int, err error) {
 	defer runtime.KeepAlive(p)
 	if olderThan < 0 {

@@ -9,6 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/file/internal/lockdir"
+	"github.com/distlock/distlock-go/file/internal/queue"
+	"github.com/distlock/distlock-go/file/internal/remote"
 )
 
 // onFileSystem returns a provider that treats its directory as on a file system of that
@@ -63,4 +67,36 @@ func TestHeldFilesAreTouched(t *testing.T) {
 		return err == nil && time.Since(info.ModTime()) < time.Hour
 	})
 	release(t, h)
+}
+
+// A volume can be mounted after the provider has begun to use a local directory. The grant that discovers the
+// network file system needs the same protection as later ones.
+func TestFirstGrantAfterALateMountIsProtected(t *testing.T) {
+	for _, waits := range []bool{false, true} {
+		dir := t.TempDir() + "/locks"
+		p := provider(t, dir, nil)
+		release(t, try(t, p.NewLock("before")))
+		if err := os.Rename(dir, dir+".hidden"); err != nil {
+			t.Fatal(err)
+		}
+		p.store.Dir.FSType = func(string) string { return "NFS" }
+
+		var claimer driver.Claimer = queue.Lock(p.waiters, lockdir.NewObject(core.KindLock, "after"), false)
+		var claim driver.Claim
+		var err error
+		if waits {
+			claim, err = claimer.(driver.Queuer).Wait(t.Context(), func(error) {})
+		} else {
+			claim, err = claimer.Claim(t.Context())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, bare := claim.(remote.Locked); bare {
+			t.Errorf("waits=%v: the claim has no lease, and its calls can block", waits)
+		}
+		if err := claim.Release(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
 }

@@ -5,7 +5,8 @@ import "golang.org/x/sys/unix"
 func remote(path string) string {
 	var st unix.Statfs_t
 	if unix.Statfs(path, &st) != nil {
-		return ""
+		kind, _ := Mount(path)
+		return remoteKind(kind)
 	}
 	return remoteType(&st)
 }
@@ -14,9 +15,21 @@ func remote(path string) string {
 func RemoteFile(fd int) string {
 	var st unix.Statfs_t
 	if unix.Fstatfs(fd, &st) != nil {
-		return ""
+		return remoteKind(mountOf(fd).kind)
 	}
 	return remoteType(&st)
+}
+
+// remoteKind names a network file system by its type in the table of mounts, or returns "". statfs(2) asks the
+// server, and so can fail on a soft mount. That must not make a file count as local, whose lock would get no lease.
+func remoteKind(kind string) string {
+	switch kind {
+	case "nfs", "nfs4":
+		return "NFS"
+	case "cifs", "smb3":
+		return "SMB"
+	}
+	return ""
 }
 
 // remoteType names a network or user-space file system by its magic number (see statfs(2)), or returns "".

@@ -69,7 +69,7 @@ const (
 // claimOnMount makes the attempt of a new arrival. Unless the directory is known to be local, that may block.
 func (q *queue) claimOnMount(ctx context.Context, a attempter) (driver.Claim, error) {
 	if q.env.Dir.IsLocal() {
-		return a.try(ctx, arriving, nil)
+		return q.env.Mount.Adopt(a.try(ctx, arriving, nil)) // The attempt may find that a volume was mounted since.
 	}
 	return q.env.Mount.Claim(ctx, func(ctx context.Context) (driver.Claim, error) { return a.try(ctx, arriving, nil) })
 }
@@ -77,7 +77,7 @@ func (q *queue) claimOnMount(ctx context.Context, a attempter) (driver.Claim, er
 // waitOnMount waits for the object. Unless the directory is known to be local, any system call may block.
 func (q *queue) waitOnMount(ctx context.Context, a attempter, busy func(error)) (driver.Claim, error) {
 	if q.env.Dir.IsLocal() {
-		return q.wait(ctx, a, busy)
+		return q.env.Mount.Adopt(q.wait(ctx, a, busy)) // The wait may find that a volume was mounted since.
 	}
 	return q.env.Mount.Wait(ctx, busy, func(ctx context.Context, busy func(error)) (driver.Claim, error) { return q.wait(ctx, a, busy) })
 }
