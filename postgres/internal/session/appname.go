@@ -19,7 +19,8 @@ func applicationName(o core.Owner) string {
 	if o.PID != 0 {
 		pid = strconv.Itoa(o.PID)
 	}
-	program, room := printable(o.Program), longest-len(applicationPrefix)-len(pid)-2
+	program := printable(o.Program)
+	room := longest - len(applicationPrefix) - len(pid) - len("::")
 	name := applicationPrefix + program[:min(len(program), room)] + ":" + pid + ":" + printable(o.Host)
 	return name[:min(len(name), longest)]
 }

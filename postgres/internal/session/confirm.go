@@ -14,7 +14,7 @@ func (s *Session) Confirm() error {
 	s.Lock()
 	age := s.unconfirmedFor()
 	s.Unlock()
-	if age <= s.conn.config.ServerTimeout*2/3 {
+	if age <= s.conn.config.safeSilence() {
 		return nil
 	}
 	ping := s.Ping()
@@ -34,10 +34,12 @@ func (s *Session) ConfirmGrant() error {
 	s.Unlock()
 	config := s.conn.config
 	if age < config.PingInterval {
-		return nil
+		return nil // No ping is due.
 	}
 	ping := s.Ping()
-	if age+config.PingTimeout*3/2 < config.ServerTimeout {
+	// If the ping gets no reply, the session must end before the server frees its locks, with half a timeout to spare.
+	wouldEndInTime := age+config.PingTimeout*3/2 < config.ServerTimeout
+	if wouldEndInTime {
 		return nil
 	}
 	<-ping.Done

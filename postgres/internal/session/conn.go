@@ -27,7 +27,7 @@ type Conn struct {
 	address   string        // of its host, as the configuration has it
 	roundTrip time.Duration // how long the first statement took
 
-	sequenceRow [][]byte // see readSequence; or nil
+	sequenceRow [][]byte // what the setup has read about the token sequence, until it is used; or nil
 }
 
 // Facts are what a connection has learned about its server.
@@ -46,7 +46,7 @@ type Facts struct {
 	system       string        // identifies the cluster, or "" if it is unknown
 	tokenBase    int64         // the value of the sequence before the session is used
 	valueTable   string        // quoted
-	gateTimeout  time.Duration // see idleTimeoutSQL
+	gateTimeout  time.Duration // how long a session that holds a gate may be silent; see idleTimeoutSQL
 	sequenceName string        // as in the options, whether or not the sequence exists
 	sequenceOID  uint64
 	maySleep     bool // the role may call pg_sleep; see nextTokenSQL
@@ -57,7 +57,8 @@ func (f Facts) Older(than Facts) bool { return f.system == than.system && f.Time
 
 // NewConn returns a connection with the facts that are already known.
 func NewConn(pg *pgconn.PgConn, f Facts, config *Config) *Conn {
-	f.sequenceName, f.valueTable = config.TokenSequence, valueTable(config.TokenSequence)
+	f.sequenceName = config.TokenSequence
+	f.valueTable = valueTable(config.TokenSequence)
 	// A waiter that is running polls for a permit at least every 1.5 s.
 	f.gateTimeout = max(3*time.Second, config.PingInterval+config.BriefTimeout)
 	return &Conn{Facts: f, pg: pg, config: config}
@@ -86,8 +87,11 @@ func (c *Conn) exec(ctx context.Context, sql string) (results []*pgconn.Result, 
 // the server may not be PostgreSQL, and may reply anything.
 func (c *Conn) rows(ctx context.Context, sql string, columns int) ([][][]byte, error) {
 	results, err := c.exec(ctx, sql)
-	if err != nil || len(results) == 0 {
-		return nil, cmp.Or(err, errReply)
+	if err != nil {
+		return nil, err
+	}
+	if len(results) == 0 {
+		return nil, errReply
 	}
 	all := results[len(results)-1].Rows
 	if slices.ContainsFunc(all, func(row [][]byte) bool { return len(row) != columns }) {
@@ -99,72 +103,98 @@ func (c *Conn) rows(ctx context.Context, sql string, columns int) ([][][]byte, e
 // row is rows for a statement that returns one row.
 func (c *Conn) row(ctx context.Context, sql string, columns int) ([][]byte, error) {
 	all, err := c.rows(ctx, sql, columns)
-	if err != nil || len(all) != 1 {
-		return nil, cmp.Or(err, errReply)
+	if err != nil {
+		return nil, err
+	}
+	if len(all) != 1 {
+		return nil, errReply
 	}
 	return all[0], nil
 }
 
-// setUp reads the facts and changes the settings. If the server refuses one fact or setting, the
-// whole statement fails; each is then tried by itself, and skipped if it is refused. A transient
-// error is no refusal: the session would have a wrong timeline, or lack a setting, for its life.
+// setUp reads the facts, changes the settings, and refuses a server whose locks would not exclude others. proxied
+// says that a proxy which gives each client its own session may be in between.
+//
+// If the server refuses one fact or setting, the whole statement fails; each is then tried by itself, and skipped
+// if it is refused. A transient error is no refusal: the session would have a wrong timeline, or lack a setting,
+// for its life.
 func (c *Conn) setUp(ctx context.Context, proxied bool) error {
-	where := "true"
+	// Behind an unexpected pooler the settings would end up in another client's session, so they have an SQL condition.
+	condition := "true"
 	if !proxied {
-		where = "pg_backend_pid() = " + strconv.FormatUint(uint64(c.pg.PID()), 10)
+		condition = "pg_backend_pid() = " + strconv.FormatUint(uint64(c.pg.PID()), 10)
 	}
 	c.SilenceLimit = c.config.SilenceLimit
-	var rows []string
-	for _, s := range sessionSettings(c.config) {
-		rows = append(rows, "("+quoteLiteral(s.name)+", "+quoteLiteral(s.value)+")")
-	}
-	row, err := c.setUpAtOnce(ctx, fmt.Sprintf(setUpSQL, strings.Join(rows, ", "), where))
+	facts, err := c.setUpAtOnce(ctx, condition)
 	if permanent(err) && !c.pg.IsClosed() {
-		row, err = c.setUpStepwise(ctx, where)
+		facts, err = c.setUpStepwise(ctx, condition)
 	}
 	if err != nil {
 		return Unavailable(err)
 	}
-	pid, err := strconv.ParseUint(string(row[0]), 10, 32)
+	if err := c.acceptFacts(facts, proxied); err != nil {
+		return err
+	}
+	if err := c.checkSilenceLimit(); err != nil {
+		return err
+	}
+	if version := string(facts[factVersionText]); !strings.HasPrefix(version, "PostgreSQL ") {
+		return c.checkExclusion(ctx, version)
+	}
+	return nil
+}
+
+// acceptFacts stores the facts that the setup has read. It refuses PGlite, a standby, and a pooler unless proxied is set.
+func (c *Conn) acceptFacts(row [][]byte, proxied bool) error {
+	pid, err := strconv.ParseUint(string(row[factPID]), 10, 32)
 	if err != nil {
 		return Unavailable(err)
 	}
 	c.PID = uint32(pid)
+	behindPooler := c.PID != c.pg.PID() // A pooler answers the login with a process ID of its own.
 	switch {
-	case isPGlite(string(row[5])):
+	case isPGlite(string(row[factVersionText])):
 		return errOneSession
-	case c.PID != c.pg.PID() && !proxied:
+	case behindPooler && !proxied:
 		return ErrPooler
-	case string(row[1]) == "t":
+	case isTrue(row[factIsStandby]):
 		return ErrStandby
 	}
-	c.Version, _ = strconv.Atoi(string(row[2]))
-	if c.Timeline, err = strconv.ParseUint(cmp.Or(string(row[3]), "1"), 10, 32); err != nil {
+	// A fact that the server has refused to tell is empty.
+	c.Version, _ = strconv.Atoi(string(row[factVersionNumber]))
+	c.Timeline, err = strconv.ParseUint(cmp.Or(string(row[factTimeline]), "1"), 10, 32)
+	if err != nil {
 		return Unavailable(err)
 	}
-	c.system, c.maySleep = string(row[4]), string(row[6]) == "t"
-	if err := c.checkSilenceLimit(); err != nil {
-		return err
-	}
-	if !strings.HasPrefix(string(row[5]), "PostgreSQL ") {
-		return c.checkExclusion(ctx, string(row[5]))
-	}
+	c.system = string(row[factSystemID])
+	c.maySleep = isTrue(row[factMaySleep])
 	return nil
 }
+
+// isTrue reads a boolean column in text format. Null is false.
+func isTrue(column []byte) bool { return string(column) == "t" }
 
 // isPGlite reports whether the result of version() is that of a server in WebAssembly, which has only one process.
 func isPGlite(version string) bool {
 	return strings.Contains(version, "PGlite") || strings.Contains(strings.ToLower(version), "emscripten")
 }
 
-// setUpAtOnce returns the row of the setup's statements, and looks for the token sequence in the same round trip.
-// If the server refuses that, it has changed nothing, and setUpStepwise and readSequence ask for each part.
-func (c *Conn) setUpAtOnce(ctx context.Context, sql string) ([][]byte, error) {
-	results, err := c.exec(ctx, sql+";\n"+c.fillTokenSQL(visibleSequenceSQL))
-	if err != nil || len(results) < 2 {
-		return nil, cmp.Or(err, errReply)
+// setUpAtOnce returns the facts, changes the settings if the SQL condition holds, and looks for the token sequence,
+// all in one round trip. If the server refuses that, it has changed nothing.
+func (c *Conn) setUpAtOnce(ctx context.Context, condition string) ([][]byte, error) {
+	var settings []string
+	for _, s := range sessionSettings(c.config) {
+		settings = append(settings, "("+quoteLiteral(s.name)+", "+quoteLiteral(s.value)+")")
 	}
-	facts := onlyRow(results[len(results)-2], len(factSQL)+1)
+	sql := fmt.Sprintf(setUpSQL, strings.Join(settings, ", "), condition)
+	results, err := c.exec(ctx, sql+";\n"+c.fillTokenSQL(visibleSequenceSQL))
+	if err != nil {
+		return nil, err
+	}
+	if len(results) < 2 {
+		return nil, errReply
+	}
+	facts := onlyRow(results[len(results)-2], len(factSQL)+1) // The further column counts the settings.
 	if facts == nil {
 		return nil, errReply
 	}
@@ -180,39 +210,48 @@ func onlyRow(r *pgconn.Result, columns int) [][]byte {
 	return r.Rows[0]
 }
 
-// setUpStepwise reads the facts and changes the settings one by one.
-func (c *Conn) setUpStepwise(ctx context.Context, where string) (row [][]byte, err error) {
-	query := func(sql string) []byte {
-		if err != nil {
-			return nil
-		}
-		one, refused := c.row(ctx, sql, 1)
-		if c.pg.IsClosed() || SQLState(refused) != "" && !permanent(refused) {
-			err = refused
-		}
-		if refused != nil {
-			return nil
-		}
-		return one[0]
-	}
-	row = make([][]byte, len(factSQL))
+// setUpStepwise reads the facts and, if the SQL condition holds, changes the settings, each by its own statement.
+// It skips those that the server refuses. Only the process ID is required.
+func (c *Conn) setUpStepwise(ctx context.Context, condition string) (facts [][]byte, err error) {
+	facts = make([][]byte, len(factSQL))
 	for i, alternatives := range factSQL {
-		for _, sql := range alternatives {
-			if row[i] == nil {
-				row[i] = query(sql)
-			}
+		facts[i], err = c.optionalValue(ctx, alternatives...)
+		if err != nil {
+			return nil, err
 		}
 	}
 	for _, s := range sessionSettings(c.config) {
-		set := query(fmt.Sprintf(settingSQL, quoteLiteral(s.name), quoteLiteral(s.value), where))
-		if set == nil && s.name == idleSetting {
-			c.SilenceLimit = 0
+		applied, err := c.optionalValue(ctx, fmt.Sprintf(settingSQL, quoteLiteral(s.name), quoteLiteral(s.value), condition))
+		if err != nil {
+			return nil, err
+		}
+		if applied == nil && s.name == idleSetting {
+			c.SilenceLimit = 0 // The server will not end this session for being silent.
 		}
 	}
-	if err == nil && row[0] == nil {
-		err = errReply
+	if facts[factPID] == nil {
+		return nil, errReply
 	}
-	return row, err
+	return facts, nil
+}
+
+// optionalValue runs queries until one returns a value. The result is nil if each is refused or returns none. Only
+// a lost connection or a transient error of the server is an error.
+func (c *Conn) optionalValue(ctx context.Context, queries ...string) ([]byte, error) {
+	for _, sql := range queries {
+		row, err := c.row(ctx, sql, 1)
+		if err != nil {
+			transient := SQLState(err) != "" && !permanent(err)
+			if c.pg.IsClosed() || transient {
+				return nil, err
+			}
+			continue
+		}
+		if row[0] != nil {
+			return row[0], nil
+		}
+	}
+	return nil, nil
 }
 
 // checkExclusion checks that the locks of a server that is not PostgreSQL exclude anybody. Some
@@ -240,7 +279,10 @@ func (c *Conn) checkDedicated(ctx context.Context) error {
 	for _, sql := range []string{markSessionSQL, checkMarkSQL} {
 		row, err := c.row(ctx, sql, 1)
 		state := SQLState(err)
-		if state == codeDuplicateStatement || state == codeNoStatement || err == nil && string(row[0]) != strconv.FormatUint(uint64(c.PID), 10) {
+		usedByOther := state == codeDuplicateStatement // The mark is a prepared statement.
+		wasReset := state == codeNoStatement
+		otherProcess := err == nil && string(row[0]) != strconv.FormatUint(uint64(c.PID), 10)
+		if usedByOther || wasReset || otherProcess {
 			return detailed(ErrPooler, "the pooler shares a session among its clients")
 		}
 		if err != nil {
@@ -261,7 +303,8 @@ func (c *Conn) checkSharedLocks(ctx context.Context, other *Conn) error {
 	if err != nil {
 		return Unavailable(err)
 	}
-	if string(row[0]) == "t" {
+	bothHaveLock := isTrue(row[0])
+	if bothHaveLock {
 		return detailed(ErrTwoPrimaries, "%s and %s", c.address, other.address)
 	}
 	_, err = c.row(ctx, fmt.Sprintf(probeUnlockSQL, key), 1)
@@ -271,6 +314,7 @@ func (c *Conn) checkSharedLocks(ctx context.Context, other *Conn) error {
 // A setting is a parameter of the server that each session sets.
 type setting struct{ name, value string }
 
+// sessionSettings returns the server parameters that each session sets.
 func sessionSettings(c *Config) []setting {
 	// The server notices a vanished client by keepalive while nothing is in flight, and otherwise
 	// by tcp_user_timeout. Probes begin at a third of the time, so that one late reply does not
@@ -308,10 +352,10 @@ func sessionSettings(c *Config) []setting {
 // Grants reads the advisory locks of the database.
 func (c *Conn) Grants(ctx context.Context) (all []Grant, err error) {
 	waitstart := "null"
-	if c.Version >= 140000 {
+	if c.Version >= 140000 { // Earlier versions of pg_locks lack that column.
 		waitstart = "extract(epoch from l.waitstart)"
 	}
-	table, err := c.rows(ctx, fmt.Sprintf(grantsSQL, waitstart, c.config.ServerTimeout.Milliseconds()), 14)
+	table, err := c.rows(ctx, fmt.Sprintf(grantsSQL, waitstart, c.config.ServerTimeout.Milliseconds()), grantColumns)
 	if err != nil {
 		return nil, Classify(ctx, err)
 	}
@@ -327,35 +371,55 @@ func (c *Conn) Grants(ctx context.Context) (all []Grant, err error) {
 
 // Terminate ends the sessions that still hold these locks, and returns how many of the locks that
 // has freed. If the role may not end one of the sessions, none is ended.
-func (c *Conn) Terminate(ctx context.Context, holders []Grant) (n int, err error) {
-	var pids, locks []string
+func (c *Conn) Terminate(ctx context.Context, holders []Grant) (freed int, err error) {
+	if err := c.checkMayTerminate(ctx, holders); err != nil {
+		return 0, err
+	}
+	var locks []string
 	for _, g := range holders {
-		pids = append(pids, strconv.Itoa(g.PID))
 		locks = append(locks, fmt.Sprintf("(%d, '%d'::int8, %t)", g.PID, g.Key.Value, g.Key.Pair))
 	}
-	const remedy = "grant it pg_signal_backend; only a superuser may end the session of a superuser"
-	protected, err := c.rows(ctx, fmt.Sprintf(protectedSQL, strings.Join(pids, ",")), 2)
-	if len(protected) > 0 {
-		return 0, fmt.Errorf("%w: role %q may not end the holder's session, which logged in as %q; %s", core.ErrUnavailable, protected[0][0], protected[0][1], remedy)
-	}
-	var ended [][][]byte
-	if err == nil {
-		ended, err = c.rows(ctx, fmt.Sprintf(breakSQL, strings.Join(locks, ",")), 2)
-	}
-	if SQLState(err) == CodeNoPrivilege {
-		return 0, fmt.Errorf("%w: this role may not end the holder's session; %s: %w", core.ErrUnavailable, remedy, err)
-	}
+	ended, err := c.rows(ctx, fmt.Sprintf(breakSQL, strings.Join(locks, ",")), 2)
 	if err != nil {
-		return 0, Classify(ctx, err)
+		return 0, terminateError(ctx, err)
 	}
 	for _, row := range ended {
-		held, err := strconv.Atoi(string(row[1]))
+		locksOfSession, err := strconv.Atoi(string(row[1]))
 		if err != nil {
 			return 0, Unavailable(err)
 		}
-		n += held
+		freed += locksOfSession
 	}
-	return n, nil
+	return freed, nil
+}
+
+const terminateRemedy = "grant it pg_signal_backend; only a superuser may end the session of a superuser"
+
+// checkMayTerminate returns an error unless the current role may end the sessions of all holders.
+func (c *Conn) checkMayTerminate(ctx context.Context, holders []Grant) error {
+	var pids []string
+	for _, g := range holders {
+		pids = append(pids, strconv.Itoa(g.PID))
+	}
+	protected, err := c.rows(ctx, fmt.Sprintf(protectedSQL, strings.Join(pids, ",")), 2)
+	if err != nil {
+		return terminateError(ctx, err)
+	}
+	if len(protected) == 0 {
+		return nil
+	}
+	ownRole := protected[0][0]
+	holderRole := protected[0][1]
+	return fmt.Errorf("%w: role %q may not end the holder's session, which logged in as %q; %s",
+		core.ErrUnavailable, ownRole, holderRole, terminateRemedy)
+}
+
+// terminateError classifies an error of Terminate's statements, and adds the remedy for a missing privilege.
+func terminateError(ctx context.Context, err error) error {
+	if SQLState(err) == CodeNoPrivilege {
+		return fmt.Errorf("%w: this role may not end the holder's session; %s: %w", core.ErrUnavailable, terminateRemedy, err)
+	}
+	return Classify(ctx, err)
 }
 
 // Usage is the state of the server's lock table, and the settings that Check reports.
@@ -368,15 +432,17 @@ type Usage struct {
 }
 
 // Usage reads the usage of the server.
-func (c *Conn) Usage(ctx context.Context) (x Usage, err error) {
+func (c *Conn) Usage(ctx context.Context) (usage Usage, err error) {
 	schema, _, _ := strings.Cut(c.config.TokenSequence, ".")
 	row, err := c.row(ctx, fmt.Sprintf(usageSQL, schema), 5)
 	if err != nil {
-		return x, Classify(ctx, err)
+		return usage, Classify(ctx, err)
 	}
-	x.Fsync, x.Role, x.Values = string(row[2]) != "off", string(row[3]), string(row[4]) == "t"
-	_, err = fmt.Sscan(string(row[0])+" "+string(row[1]), &x.Capacity, &x.InUse)
-	return x, Unavailable(err)
+	usage.Fsync = string(row[2]) != "off"
+	usage.Role = string(row[3])
+	usage.Values = string(row[4]) == "t"
+	_, err = fmt.Sscan(string(row[0])+" "+string(row[1]), &usage.Capacity, &usage.InUse)
+	return usage, Unavailable(err)
 }
 
 // CreateValueTable creates the table of values, and gives it to the owner of the schema or of the

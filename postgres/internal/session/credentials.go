@@ -25,41 +25,54 @@ var errOtherLogin = errors.New("the connection string now means another login")
 // name another server, database or user, or less protection, the last credentials stay in use. So they do if the
 // program has changed the variables that name them, as it may do to open another database.
 func rereadCredentials(dsn string, first *pgconn.Config) func(context.Context, *pgx.ConnConfig) error {
-	password := os.Getenv("PGPASSWORD")
-	paths := pathsInEnvironment()
-	fromPipe := slices.ContainsFunc(slices.Concat(paths, pathsIn(dsn)), credfile.IsPipe)
+	firstEnvPassword := os.Getenv("PGPASSWORD")
+	firstEnvPaths := pathsInEnvironment()
+	fromPipe := slices.ContainsFunc(slices.Concat(firstEnvPaths, pathsIn(dsn)), credfile.IsPipe) // It can be read only once.
 	files := credfile.New(first, func(last *pgconn.Config) (*pgconn.Config, error) {
-		if fromPipe || !slices.Equal(paths, pathsInEnvironment()) {
+		if fromPipe || !slices.Equal(firstEnvPaths, pathsInEnvironment()) {
 			return last, nil
 		}
-		next, err := pgconn.ParseConfig(dsn)
-		if err != nil {
-			return nil, err
-		}
-		if next.User != last.User || next.Database != last.Database || !slices.EqualFunc(routes(next), routes(last), mayReplace) {
-			return nil, errOtherLogin
-		}
-		if next.Password == "" || os.Getenv("PGPASSWORD") != password { // For the driver, a missing password file is no error.
-			next.Password = last.Password
-		}
-		return next, limitTLSVersions(next)
+		return parseAgain(dsn, last, firstEnvPassword)
 	})
 	return func(_ context.Context, c *pgx.ConnConfig) error {
-		now := files.Current().Copy()
-		for i, r := range routes(now) {
-			if r.TLSConfig == nil || len(r.TLSConfig.Certificates) == 0 {
-				continue
-			}
-			// A request to cancel a wait is a new connection with the TLS settings of its session, which may be months old.
-			r.TLSConfig.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-				return credfile.ClientCertificate(routes(files.Current())[i].TLSConfig, request)
-			}
-		}
-		c.Password = now.Password
-		c.TLSConfig = now.TLSConfig
-		c.Fallbacks = now.Fallbacks
+		applyCredentials(c, files.Current)
 		return nil
 	}
+}
+
+// parseAgain parses a connection string, which reads its files again. It fails unless the result is the same login
+// as last. The last password stays if there is no new one, or if PGPASSWORD has changed since the start.
+func parseAgain(dsn string, last *pgconn.Config, firstEnvPassword string) (*pgconn.Config, error) {
+	next, err := pgconn.ParseConfig(dsn)
+	if err != nil {
+		return nil, err
+	}
+	if next.User != last.User || next.Database != last.Database || !slices.EqualFunc(routes(next), routes(last), mayReplace) {
+		return nil, errOtherLogin
+	}
+	// For the driver, a missing password file is no error.
+	if next.Password == "" || os.Getenv("PGPASSWORD") != firstEnvPassword {
+		next.Password = last.Password
+	}
+	return next, limitTLSVersions(next)
+}
+
+// applyCredentials gives c the password and the TLS settings of the current configuration.
+func applyCredentials(c *pgx.ConnConfig, current func() *pgconn.Config) {
+	fresh := current().Copy()
+	for i, route := range routes(fresh) {
+		if route.TLSConfig == nil || len(route.TLSConfig.Certificates) == 0 {
+			continue
+		}
+		// A request to cancel a wait is a new connection with the TLS settings of its session, which may be months
+		// old. So the client certificate is looked up at each handshake.
+		route.TLSConfig.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return credfile.ClientCertificate(routes(current())[i].TLSConfig, request)
+		}
+	}
+	c.Password = fresh.Password
+	c.TLSConfig = fresh.TLSConfig
+	c.Fallbacks = fresh.Fallbacks
 }
 
 // pathsInEnvironment returns the values of the variables that name files of credentials.
@@ -91,11 +104,13 @@ func mayReplace(next, last *pgconn.FallbackConfig) bool {
 	if next.Host != last.Host || next.Port != last.Port {
 		return false
 	}
-	n, l := next.TLSConfig, last.TLSConfig
-	if n == nil || l == nil {
-		return n == l
+	nextTLS := next.TLSConfig
+	lastTLS := last.TLSConfig
+	if nextTLS == nil || lastTLS == nil {
+		return nextTLS == lastTLS
 	}
-	sameMode := n.InsecureSkipVerify == l.InsecureSkipVerify && (n.VerifyPeerCertificate == nil) == (l.VerifyPeerCertificate == nil)
-	hasAuthority := n.RootCAs != nil || l.RootCAs == nil
-	return sameMode && hasAuthority && len(n.Certificates) >= len(l.Certificates)
+	sameMode := nextTLS.InsecureSkipVerify == lastTLS.InsecureSkipVerify &&
+		(nextTLS.VerifyPeerCertificate == nil) == (lastTLS.VerifyPeerCertificate == nil)
+	hasAuthority := nextTLS.RootCAs != nil || lastTLS.RootCAs == nil
+	return sameMode && hasAuthority && len(nextTLS.Certificates) >= len(lastTLS.Certificates)
 }

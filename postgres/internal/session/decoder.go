@@ -15,65 +15,112 @@ type decoder struct {
 	used     int   // how many tokens were made from it
 }
 
-// row reads the one row that each statement returns, and gives each op of the step its result.
-// The second column is the base of the tokens, and the third the process id of the server.
+// The columns that the statements of a session return.
+const (
+	resultColumn = iota // depends on the statement
+	tokenColumn         // the number from which the statement's fencing tokens count
+	pidColumn           // the process ID of the server
+	extraColumn         // a second result, of some statements
+)
+
+// row reads the one row that each statement returns, and gives each op of the statement its result. st is nil if
+// no statement expects a row.
 func (d *decoder) row(st *step, row [][]byte) error {
 	r := columnReader{row: row}
-	base, pid := r.int(1), r.int(2)
+	tokenBase := r.int(tokenColumn)
+	pid := r.int(pidColumn)
 	if st == nil || r.err != nil {
 		return errReply
 	}
 	if uint32(pid) != d.facts.PID {
 		return detailed(ErrPooler, "the server process changed from %d to %d", d.facts.PID, pid)
 	}
-	if st.stmt == stmtRelock && base == replyNotHeld {
+	if st.stmt == stmtRelock && tokenBase == replyNotHeld { // That statement reports a failed unlock in place of a token.
 		st.ops[0].Reply = replyNotHeld
 		return nil
 	}
-	base, err := d.checkBase(base, st.tokens())
+	tokenBase, err := d.checkBase(tokenBase, st.tokens())
 	if err != nil {
 		return err
 	}
-	switch first := st.ops[0]; st.stmt {
+	switch st.stmt {
 	case stmtBatch, stmtUndo:
-		replies := r.array(0)
-		if len(replies) != len(st.ops) || slices.Contains(replies, replyUnknownOp) {
-			return errReply
-		}
-		for i, o := range st.ops {
-			o.Reply = int32(replies[i])
+		if err := readReplyArray(&r, st.ops); err != nil {
+			return err
 		}
 	case stmtLocks:
-		refused, notHeld := r.array(0), r.array(3)
-		for _, o := range st.ops {
-			o.Reply = lockReply(o, o.Code == OpLock && slices.Contains(refused, o.Key.Value) || o.Code == OpUnlock && slices.Contains(notHeld, o.Key.Value))
+		readFailedKeys(&r, st.ops)
+	default:
+		readSingleResult(&r, st.stmt, st.ops[0])
+	}
+	d.assignTokens(st.ops, tokenBase)
+	return r.err
+}
+
+// readReplyArray reads a row that has one reply for each op.
+func readReplyArray(r *columnReader, ops []*Op) error {
+	replies := r.array(resultColumn)
+	if len(replies) != len(ops) || slices.Contains(replies, replyUnknownOp) {
+		return errReply
+	}
+	for i, o := range ops {
+		o.Reply = int32(replies[i])
+	}
+	return nil
+}
+
+// readFailedKeys reads a row that lists only the keys that could not be locked or unlocked.
+func readFailedKeys(r *columnReader, ops []*Op) {
+	refused := r.array(resultColumn)
+	notHeld := r.array(extraColumn)
+	for _, o := range ops {
+		failedKeys := notHeld
+		if o.Code == OpLock {
+			failedKeys = refused
 		}
+		o.Reply = lockReply(o, slices.Contains(failedKeys, o.Key.Value))
+	}
+}
+
+// readSingleResult reads the row of a statement that serves only the op o. Some statements have no result.
+func readSingleResult(r *columnReader, stmt statement, o *Op) {
+	switch stmt {
 	case stmtLock:
-		first.Reply = lockReply(first, row[1] == nil)
+		refused := r.row[tokenColumn] == nil
+		o.Reply = lockReply(o, refused)
 	case stmtUnlock:
-		first.Reply = lockReply(first, row[0] == nil)
+		notHeld := r.row[resultColumn] == nil
+		o.Reply = lockReply(o, notHeld)
 	case stmtRelock:
-		if first.Reply = ReplyReleased; row[1] != nil {
-			first.Reply = ReplyTaken
+		o.Reply = ReplyReleased
+		if r.row[tokenColumn] != nil { // The lock was taken again.
+			o.Reply = ReplyTaken
 		}
 	case stmtWaitLock, stmtWaitGate, stmtWaitRead, stmtWaitWrite:
-		first.Reply = int32(r.int(0))
+		o.Reply = int32(r.int(resultColumn))
 	case stmtTakeSlot:
-		if len(row) > 3 {
-			first.Reply = int32(r.int(3))
+		if len(r.row) > extraColumn {
+			o.Reply = int32(r.int(extraColumn)) // how many sessions use the semaphore with a larger limit
 		}
-		fallthrough
+		o.Numbers = r.array(resultColumn)
 	case stmtPermits, stmtLimits, stmtQueueLength:
-		first.Numbers = r.array(0)
+		o.Numbers = r.array(resultColumn)
 	case stmtReadValue:
-		first.Value = core.Value{Text: string(row[0]), Token: uint64(r.int(3))}
+		o.Value = core.Value{Text: string(r.row[resultColumn]), Token: uint64(r.int(extraColumn))}
 	}
-	for i, o := range st.ops {
-		if d.facts.Sequence != "" && base > 0 && (o.Reply == ReplyTaken || !o.isSimple()) {
+}
+
+// assignTokens gives consecutive fencing tokens to the ops of a statement, if that has generated any. An op with its
+// own statement always gets the token, because such a statement generates one only for a grant.
+func (d *decoder) assignTokens(ops []*Op, base int64) {
+	if d.facts.Sequence == "" || base <= 0 {
+		return
+	}
+	for i, o := range ops {
+		if o.Reply == ReplyTaken || !o.isSimple() {
 			o.Token = d.facts.Timeline<<timelineShift + uint64(base) + uint64(i)
 		}
 	}
-	return r.err
 }
 
 // lockReply returns the reply to an OpLock or an OpUnlock.
@@ -92,7 +139,8 @@ func lockReply(o *Op, failed bool) int32 {
 // errTokenSource is the error of a batch whose tokens must not be used.
 var errTokenSource = errors.New("the source of fencing tokens has changed")
 
-// checkBase returns the first of the n tokens of a statement, which has returned base.
+// checkBase checks and records base, the number that a statement has taken from the sequence or the clock. It
+// returns the number from which the n fencing tokens of that statement count.
 //
 // It refuses tokens that come from what is no longer the database's source of tokens, and
 // a base that is not greater than the last token, which means that somebody has set the sequence
@@ -103,18 +151,21 @@ var errTokenSource = errors.New("the source of fencing tokens has changed")
 // A clock may be set back a little at any time. That ends nothing, and the tokens of this
 // session keep growing.
 func (d *decoder) checkBase(base int64, n int) (int64, error) {
-	switch {
-	case base == sourceChanged:
+	if base == sourceChanged {
 		return 0, errTokenSource
-	case base < tokensPerStep || d.facts.Sequence == "":
-		return base, nil // The statement has generated no tokens.
-	case base > d.lastBase && base >= d.lastBase+int64(d.used):
-	case d.facts.Clock:
-		base = d.lastBase + tokensPerStep
-	default:
-		return 0, fmt.Errorf("%w: %s has gone back from %d to %d", errTokenSource, d.facts.Sequence, d.lastBase, base)
 	}
-	d.lastBase, d.used = base, n
+	if base < tokensPerStep || d.facts.Sequence == "" {
+		return base, nil // The statement has generated no tokens: no source has such small values.
+	}
+	aboveLastToken := base > d.lastBase && base >= d.lastBase+int64(d.used)
+	if !aboveLastToken {
+		if !d.facts.Clock {
+			return 0, fmt.Errorf("%w: %s has gone back from %d to %d", errTokenSource, d.facts.Sequence, d.lastBase, base)
+		}
+		base = d.lastBase + tokensPerStep // No statement uses more tokens than that.
+	}
+	d.lastBase = base
+	d.used = n
 	return base, nil
 }
 
@@ -126,7 +177,9 @@ func (d *decoder) lostTokenSource(b *batch) bool {
 	}
 	switch SQLState(b.err) {
 	case CodeNoSuchTable, CodeNoSuchSchema, codeNoSuchObject, CodeNoPrivilege, codeWrongObject, codeInternal:
-		return d.facts.Sequence != "" && len(b.steps) > 0 && b.steps[0].stmt != stmtReadValue && b.steps[0].stmt != stmtWriteValue
+		// In a statement on the table of values, these errors concern that table.
+		isAboutLocks := len(b.steps) > 0 && b.steps[0].stmt != stmtReadValue && b.steps[0].stmt != stmtWriteValue
+		return d.facts.Sequence != "" && isAboutLocks
 	}
 	return errors.Is(b.err, errTokenSource)
 }

@@ -51,6 +51,10 @@ type Config struct {
 	LazyDelay  time.Duration // how long a lazy op waits for others to share its round trip
 }
 
+// safeSilence returns for how long a session trusts its locks, from the last request that the server has confirmed.
+// The rest of ServerTimeout is a margin for a busy process; see monitor.run.
+func (c *Config) safeSilence() time.Duration { return c.ServerTimeout * 2 / 3 }
+
 // A Dialer opens connections to the primary.
 type Dialer struct {
 	Config
@@ -70,17 +74,22 @@ func (d *Dialer) Connect(ctx context.Context) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err = c.checkDedicated(ctx); err == nil {
-		err = prepareTokens(ctx, c)
-	}
-	if err == nil {
-		err = c.pg.SyncConn(ctx)
-	}
-	if err != nil {
+	if err := prepareForSession(ctx, c); err != nil {
 		c.Close()
 		return nil, Unavailable(err)
 	}
 	return c, nil
+}
+
+// prepareForSession makes an open connection ready to be taken over by a Session.
+func prepareForSession(ctx context.Context, c *Conn) error {
+	if err := c.checkDedicated(ctx); err != nil {
+		return err
+	}
+	if err := prepareTokens(ctx, c); err != nil {
+		return err
+	}
+	return c.pg.SyncConn(ctx) // pgx requires this before the socket is used directly.
 }
 
 // Open opens a connection to the primary. If the configuration names several hosts it dials all at
@@ -106,8 +115,8 @@ func (d *Dialer) Primary(ctx context.Context) (Facts, error) {
 	return c.Facts, nil
 }
 
-// open is Open. After the first primary the other hosts have the grace time to reply, and after the
-// primary at the known address no time at all.
+// open dials all hosts, and returns a connection to the primary. After the first primary has replied, the other
+// hosts have the grace time to reply, and after the primary at the known address, which may be "", no time at all.
 func (d *Dialer) open(ctx context.Context, known string, grace time.Duration) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.ConnectTimeout)
 	defer cancel()
@@ -116,7 +125,7 @@ func (d *Dialer) open(ctx context.Context, known string, grace time.Duration) (*
 		return nil, Unavailable(err)
 	}
 	hosts := eachHost(&config.Config)
-	if d.Identify && len(hosts) > 1 {
+	if d.Identify && len(hosts) > 1 { // Options.Failover is set.
 		return nil, errclass.RefuseFailover("with several hosts, a process may reach only a former primary", "name one address that moves to the new primary")
 	}
 	primaries, err := d.dialPrimaries(ctx, *config, hosts, known, grace)
@@ -124,23 +133,32 @@ func (d *Dialer) open(ctx context.Context, known string, grace time.Duration) (*
 	if err == nil {
 		c, err = choose(ctx, primaries)
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.hosts = len(hosts)
-	switch {
-	case err == nil:
-		d.chosen = c.address
-	case errors.Is(err, ErrTwoPrimaries):
-		d.chosen = ""
-	}
+	d.recordChoice(len(hosts), c, err)
 	return c, err
 }
 
-// dialPrimaries returns a connection to each current primary that replies in time, or an error if
-// there is none.
-func (d *Dialer) dialPrimaries(ctx context.Context, config pgx.ConnConfig, hosts []*pgconn.Config, known string, grace time.Duration) (primaries []*Conn, err error) {
-	ctx, cancel := context.WithCancel(ctx) // The remaining dials then fail at once.
-	defer cancel()
+// recordChoice remembers the number of hosts and the chosen primary, so that the next dial need not wait for the
+// other hosts. After two primaries were found, it must wait for them again.
+func (d *Dialer) recordChoice(hosts int, chosen *Conn, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.hosts = hosts
+	switch {
+	case err == nil:
+		d.chosen = chosen.address
+	case errors.Is(err, ErrTwoPrimaries):
+		d.chosen = ""
+	}
+}
+
+// dialPrimaries dials all hosts at once, and returns a connection to each primary that replies in time. After the
+// first primary the other hosts have the grace time, and after the primary at the known address no time at all.
+// If there is no primary, it returns the error that explains most.
+func (d *Dialer) dialPrimaries(
+	ctx context.Context, config pgx.ConnConfig, hosts []*pgconn.Config, known string, grace time.Duration,
+) (primaries []*Conn, err error) {
+	ctx, cancelRest := context.WithCancel(ctx)
+	defer cancelRest()
 	type result struct {
 		conn *Conn
 		err  error
@@ -148,33 +166,42 @@ func (d *Dialer) dialPrimaries(ctx context.Context, config pgx.ConnConfig, hosts
 	results := make(chan result, len(hosts))
 	for _, host := range hosts {
 		go func() {
-			c, err := d.dial(ctx, config, host)
-			if err == nil {
-				if err = d.CheckTimeline(c.Facts); err != nil {
-					c.Close()
-				}
-			}
+			c, err := d.dialCurrentPrimary(ctx, config, host)
 			results <- result{c, err}
 		}()
 	}
 	var failed []error
 	for range hosts {
-		switch r := <-results; {
-		case r.err != nil:
+		r := <-results
+		if r.err != nil {
 			failed = append(failed, r.err)
-		case r.conn.address == known:
-			cancel()
-			fallthrough
-		default:
-			if primaries = append(primaries, r.conn); len(primaries) == 1 {
-				time.AfterFunc(grace, cancel)
-			}
+			continue
+		}
+		if r.conn.address == known {
+			cancelRest()
+		}
+		primaries = append(primaries, r.conn)
+		if len(primaries) == 1 {
+			time.AfterFunc(grace, cancelRest)
 		}
 	}
 	if len(primaries) == 0 {
 		return nil, slices.MinFunc(failed, func(a, b error) int { return errorRank(a) - errorRank(b) })
 	}
 	return primaries, nil
+}
+
+// dialCurrentPrimary opens a connection to one host, and refuses a standby or a known former primary.
+func (d *Dialer) dialCurrentPrimary(ctx context.Context, config pgx.ConnConfig, host *pgconn.Config) (*Conn, error) {
+	c, err := d.dial(ctx, config, host)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.CheckTimeline(c.Facts); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
 }
 
 // choose returns the connection with the greatest timeline, and closes the others. Each of them
@@ -219,7 +246,10 @@ func eachHost(config *pgconn.Config) (all []*pgconn.Config) {
 			continue
 		}
 		c := config.Copy()
-		c.Host, c.Port, c.TLSConfig, c.Fallbacks = f.Host, f.Port, f.TLSConfig, nil
+		c.Host = f.Host
+		c.Port = f.Port
+		c.TLSConfig = f.TLSConfig
+		c.Fallbacks = nil
 		all = append(all, c)
 	}
 	return all
@@ -229,7 +259,8 @@ func address(host *pgconn.Config) string {
 	return net.JoinHostPort(host.Host, strconv.Itoa(int(host.Port)))
 }
 
-// dial opens a connection to one host, and refuses a standby.
+// dial opens a connection to one host, runs the user's hook, and sets the connection up. It refuses a standby,
+// and any other server that does not suit the options.
 func (d *Dialer) dial(ctx context.Context, config pgx.ConnConfig, host *pgconn.Config) (*Conn, error) {
 	config.Config = *host
 	dialed := time.Now()
@@ -241,10 +272,17 @@ func (d *Dialer) dial(ctx context.Context, config pgx.ConnConfig, host *pgconn.C
 		_ = conn.Close(ctx)
 		return nil, err
 	}
+	if err := d.HashSample.check(ctx, conn.PgConn()); err != nil {
+		_ = conn.Close(ctx)
+		return nil, err
+	}
 	c := NewConn(conn.PgConn(), Facts{}, &d.Config)
-	c.address, c.pgx, c.tracer = address(host), conn, config.Tracer
+	c.address = address(host)
+	c.pgx = conn
+	c.tracer = config.Tracer
 	start := time.Now()
-	if err := c.setUp(ctx, d.AllowPooler || hasSessionProxy(host.Host)); err != nil {
+	proxied := d.AllowPooler || hasSessionProxy(host.Host)
+	if err := c.setUp(ctx, proxied); err != nil {
 		c.Close()
 		return nil, err
 	}
@@ -266,7 +304,8 @@ func (d *Dialer) afterConnect(ctx context.Context, conn *pgx.Conn) error {
 			return Unavailable(fmt.Errorf("AfterConnect: %w", err))
 		}
 	}
-	if conn.PgConn().TxStatus() != 'I' {
+	const idle = 'I'
+	if conn.PgConn().TxStatus() != idle {
 		return errclass.Invalid("AfterConnect has left a transaction open, so no fencing token would be committed: commit it in the hook")
 	}
 	if d.AfterConnect != nil {
@@ -275,7 +314,7 @@ func (d *Dialer) afterConnect(ctx context.Context, conn *pgx.Conn) error {
 			return Unavailable(err)
 		}
 	}
-	return d.HashSample.check(ctx, conn.PgConn())
+	return nil
 }
 
 // CheckTimeline refuses a server that is behind one to which this provider has connected.
@@ -319,7 +358,8 @@ func (d *Dialer) ProbeHosts(ctx context.Context) ([]Host, error) {
 		probes.Go(func() {
 			all[i].Address = address(c)
 			conn, err := d.dial(ctx, *config, c)
-			if all[i].Err = err; err == nil {
+			all[i].Err = err
+			if err == nil {
 				all[i].Facts = conn.Facts
 				conn.Close()
 			}

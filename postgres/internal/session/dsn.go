@@ -18,15 +18,21 @@ import (
 // ParseDSN reads a connection string. An error matches core.ErrInvalid, and contains no part
 // of a password. The BeforeConnect of the result reads the files of credentials again.
 func ParseDSN(dsn string) (*pgxpool.Config, error) {
-	if err := cmp.Or(checkURL(dsn), checkNUL(dsn)); err != nil {
+	if err := checkURL(dsn); err != nil {
 		return nil, err
 	}
-	dsn = hostsAsParams(escapeLogin(dsn))
-	config, err := parseConfig(dsn) // It takes a pool's parameters, too.
+	if err := checkNUL(dsn); err != nil {
+		return nil, err
+	}
+	dsn = hostsAsParams(escapeLogin(dsn)) // Older versions of pgx would misread some URLs.
+	config, err := parseConfig(dsn)       // It takes a pool's parameters, too.
 	if err != nil {
 		return nil, lockurl.Hide(dsnError(dsn, err))
 	}
-	if err := cmp.Or(CheckNames(&config.ConnConfig.Config), clientParams(&config.ConnConfig.Config)); err != nil {
+	if err := CheckNames(&config.ConnConfig.Config); err != nil {
+		return nil, err
+	}
+	if err := clientParams(&config.ConnConfig.Config); err != nil {
 		return nil, err
 	}
 	config.BeforeConnect = rereadCredentials(dsn, config.ConnConfig.Config.Copy())
@@ -43,11 +49,18 @@ func CheckNames(config *pgconn.Config) error {
 		return errclass.Invalid(`the name of the %s has a password in it; write '' for an empty value, and a space between pairs; `+
 			`in a URL, parameters begin with "?", and have "&" between them`, what)
 	}
-	err := cmp.Or(check("user", config.User), check("database", config.Database))
-	for _, r := range routes(config) {
-		err = cmp.Or(err, check("host", r.Host))
+	if err := check("user", config.User); err != nil {
+		return err
 	}
-	return err
+	if err := check("database", config.Database); err != nil {
+		return err
+	}
+	for _, r := range routes(config) {
+		if err := check("host", r.Host); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // strayPasswords returns the parts of a configuration that may be a password or the rest of one, and that errors quote.
@@ -110,17 +123,22 @@ func clientParams(config *pgconn.Config) error {
 	if err := limitTLSVersions(config); err != nil {
 		return err
 	}
-	if mode := params["gssencmode"]; mode == "disable" || mode == "prefer" {
+	if mode := params["gssencmode"]; mode == "disable" || mode == "prefer" { // pgx has no GSSAPI encryption, and these need none.
 		delete(params, "gssencmode")
 	}
-	address, ok := params["hostaddr"]
+	return applyHostAddr(config)
+}
+
+// applyHostAddr applies and removes libpq's parameter hostaddr, which replaces the DNS lookup of the host.
+func applyHostAddr(config *pgconn.Config) error {
+	address, ok := config.RuntimeParams["hostaddr"]
 	if !ok {
 		return nil
 	}
 	if len(eachHost(config)) > 1 || strings.Contains(address, ",") || strings.HasPrefix(config.Host, "/") {
 		return errclass.Invalid("hostaddr is for one host that has a name")
 	}
-	delete(params, "hostaddr")
+	delete(config.RuntimeParams, "hostaddr")
 	config.LookupFunc = func(context.Context, string) ([]string, error) { return []string{address}, nil }
 	return nil
 }
@@ -151,18 +169,22 @@ func dsnError(dsn string, err error) error {
 	if !ok {
 		return errclass.Invalid("the connection string cannot be read: %s", advice)
 	}
+	text := cause(parse)
 	if strings.Contains(dsn, "://") {
 		u, urlErr := url.Parse(dsn)
 		if urlErr != nil {
 			return errclass.Invalid("the connection string is not a URL: %s", advice)
 		}
 		password, _ := u.User.Password()
-		if text := cause(parse); text != "" && (password == "" || !strings.Contains(text, password)) {
+		showsPassword := password != "" && strings.Contains(text, password)
+		if text != "" && !showsPassword {
 			return errclass.Invalid("the connection string cannot be read: %s", text)
 		}
 		return errclass.Invalid("the connection string cannot be read: %s", advice)
 	}
-	if text := cause(parse); text != "" && !strings.Contains(strings.ToLower(dsn), "pass") {
+	// In malformed key=value pairs, the password cannot be told from the rest.
+	mayHavePassword := strings.Contains(strings.ToLower(dsn), "pass")
+	if text != "" && !mayHavePassword {
 		return errclass.Invalid("the connection string cannot be read: %s", text)
 	}
 	return errclass.Invalid("the connection string cannot be read; it is postgres://user:password@host/database, or key=value pairs with quotes around special values")

@@ -18,47 +18,78 @@ type encoder struct {
 	renamed    int                    // how often it has prepared a statement again
 	kind       core.Kind              // of all objects that the session has asked for; see statementLabel
 	out        []byte                 // the messages of the last batch
+	err        error                  // the first error in encoding them
 }
 
 // encode writes a batch to e.out. A statement that is not prepared yet is prepared in the same
 // round trip. The only possible error is a message that is too long, which none of these can be.
-func (e *encoder) encode(b *batch) (err error) {
+func (e *encoder) encode(b *batch) error {
 	for _, o := range b.ops {
-		switch kind := kindOf(o); {
-		case kind == "" || kind == e.kind || e.kind == mixedKinds:
-		case e.kind == "":
-			e.kind = kind
-		default: // The labels of the prepared statements are no longer true.
-			e.kind, e.prepared = mixedKinds, [statementCount]string{}
-		}
+		e.recordKind(kindOf(o))
 	}
 	e.out = e.out[:0]
-	add := func(m pgproto3.FrontendMessage) {
-		if err == nil {
-			e.out, err = m.Encode(e.out)
-		}
-	}
+	e.err = nil
 	for i := range b.steps {
 		s := &b.steps[i]
-		switch {
-		case s.stmt == unprepared:
-			s.sql = statementLabel(e.kind, s.stmt) + s.ops[0].prelude
-			add(&pgproto3.Parse{Query: s.sql})
-			add(&pgproto3.Bind{})
-		case e.prepared[s.stmt] == "" || statements[s.stmt].name == "":
-			e.prepared[s.stmt], s.preparing = statementLabel(e.kind, s.stmt)+s.stmt.sql(e.facts), true
-			add(&pgproto3.Parse{Name: e.newName(s.stmt), Query: e.prepared[s.stmt]})
-			fallthrough
-		default:
-			s.sql = e.prepared[s.stmt]
-			if err == nil {
-				e.out, err = e.bind(e.names[s.stmt], s)
-			}
+		if s.stmt == unprepared {
+			e.addPrelude(s)
+		} else {
+			e.addStatement(s)
 		}
-		add(&pgproto3.Execute{})
+		e.add(&pgproto3.Execute{})
 	}
-	add(&pgproto3.Sync{})
-	return err
+	e.add(&pgproto3.Sync{})
+	return e.err
+}
+
+// recordKind tracks which kinds of objects the session has asked for. Each statement names that in an SQL comment.
+func (e *encoder) recordKind(kind core.Kind) {
+	if kind == "" || kind == e.kind || e.kind == mixedKinds {
+		return
+	}
+	if e.kind == "" {
+		e.kind = kind
+		return
+	}
+	e.kind = mixedKinds
+	e.prepared = [statementCount]string{} // Their comments name the first kind, so they must be prepared again.
+}
+
+// add appends a message to e.out, unless an earlier one has failed.
+func (e *encoder) add(m pgproto3.FrontendMessage) {
+	if e.err == nil {
+		e.out, e.err = m.Encode(e.out)
+	}
+}
+
+// addPrelude appends the Parse and Bind messages of a statement that has no parameters, and is not reused.
+func (e *encoder) addPrelude(s *step) {
+	s.sql = statementLabel(e.kind, s.stmt) + s.ops[0].prelude
+	e.add(&pgproto3.Parse{Query: s.sql})
+	e.add(&pgproto3.Bind{})
+}
+
+// addStatement appends the Bind message of a step, after a Parse message if the server lacks the statement.
+func (e *encoder) addStatement(s *step) {
+	isUnnamed := statements[s.stmt].name == "" // The server does not keep such a statement.
+	if e.prepared[s.stmt] == "" || isUnnamed {
+		e.prepared[s.stmt] = statementLabel(e.kind, s.stmt) + s.stmt.sql(e.facts)
+		s.preparing = true
+		e.add(&pgproto3.Parse{Name: e.newName(s.stmt), Query: e.prepared[s.stmt]})
+	}
+	s.sql = e.prepared[s.stmt]
+	if e.err == nil {
+		e.out, e.err = e.bind(e.names[s.stmt], s)
+	}
+}
+
+// forgetUnprepared forgets the statements that a failed batch should have prepared, and that the server has not confirmed.
+func (e *encoder) forgetUnprepared(b *batch) {
+	for _, st := range b.steps {
+		if st.preparing {
+			e.prepared[st.stmt] = ""
+		}
+	}
 }
 
 // newName returns the name under which a statement is prepared now. A name is never closed and reused, because
@@ -80,7 +111,7 @@ func (e *encoder) bind(name string, s *step) ([]byte, error) {
 	m := pgproto3.Bind{PreparedStatement: name, ResultFormatCodes: []int16{pgproto3.BinaryFormat}}
 	first := s.ops[0]
 	if !first.isSimple() {
-		m.Parameters = first.args
+		m.Parameters = first.args // An op with its own statement has them ready, as text.
 		return m.Encode(e.out)
 	}
 	firstKey := encodeInt8(first.Key.Value)
@@ -88,7 +119,7 @@ func (e *encoder) bind(name string, s *step) ([]byte, error) {
 	commonFlag := encodeInt8(e.commonFlag)
 	code := func(o *Op) int64 { return int64(o.Code) }
 	key := func(o *Op) int64 { return o.Key.Value }
-	gate := func(o *Op) int64 { return o.Gate }
+	gate := func(o *Op) int64 { return o.Gate } // of an unlock: the notify flag
 	m.ParameterFormatCodes = m.ResultFormatCodes
 	switch s.stmt {
 	case stmtLock:
@@ -96,11 +127,15 @@ func (e *encoder) bind(name string, s *step) ([]byte, error) {
 	case stmtUnlock, stmtRelock:
 		m.Parameters = [][]byte{firstKey[:], firstGate[:], commonFlag[:]}
 	case stmtLocks:
-		m.Parameters = [][]byte{encodeArray(oidInt8, s.ops, OpLock, key), encodeArray(oidInt8, s.ops, OpUnlock, key),
-			encodeArray(oidInt8, s.ops, OpUnlock, gate), commonFlag[:]}
-	default:
-		m.Parameters = [][]byte{encodeArray(oidInt4, s.ops, 0, code), encodeArray(oidInt8, s.ops, 0, key),
-			encodeArray(oidInt8, s.ops, 0, gate), commonFlag[:]}
+		keysToLock := encodeArray(oidInt8, s.ops, OpLock, key)
+		keysToUnlock := encodeArray(oidInt8, s.ops, OpUnlock, key)
+		notifyFlags := encodeArray(oidInt8, s.ops, OpUnlock, gate)
+		m.Parameters = [][]byte{keysToLock, keysToUnlock, notifyFlags, commonFlag[:]}
+	default: // The general statements take parallel arrays.
+		codes := encodeArray(oidInt4, s.ops, anyOpcode, code)
+		keys := encodeArray(oidInt8, s.ops, anyOpcode, key)
+		gates := encodeArray(oidInt8, s.ops, anyOpcode, gate)
+		m.Parameters = [][]byte{codes, keys, gates, commonFlag[:]}
 	}
 	return m.Encode(e.out)
 }

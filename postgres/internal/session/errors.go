@@ -107,13 +107,17 @@ func SQLState(err error) string {
 	return ""
 }
 
-// Unavailable wraps an error of the server or the network in the sentinels that apply to it.
+// Unavailable wraps an error of the server or the network in the sentinels that apply to it, and adds its class
+// and a remedy. It returns nil, and an error that is already classified, unchanged.
 func Unavailable(err error) error {
 	switch state := SQLState(err); {
 	case err == nil, errors.Is(err, core.ErrUnavailable), errors.Is(err, core.ErrInvalid):
 		return err
+
+		// Errors about locks and transactions.
 	case state == codeOutOfMemory:
-		return errclass.New(core.Refused, fmt.Errorf("%w: the server's lock table is full: %w", ErrTooManyHolds, err), "raise max_locks_per_transaction")
+		return errclass.New(core.Refused, fmt.Errorf("%w: the server's lock table is full: %w", ErrTooManyHolds, err),
+			"raise max_locks_per_transaction")
 	case state == CodeLockTimeout:
 		return errclass.New(core.NotReady, fmt.Errorf("another transaction has locked the sequence of tokens, or the table of values: %w", err), "")
 	case state == codeDeadlock:
@@ -122,16 +126,22 @@ func Unavailable(err error) error {
 		return fmt.Errorf("%w: %w", ErrNoTx, err)
 	case state == CodeTxFailed:
 		return fmt.Errorf("%w: %w", ErrTxFailed, err)
+
+		// Errors about the login and the configuration.
 	case strings.HasPrefix(state, classAuthorization) && refusedUnencrypted(err):
-		return errclass.New(core.Misconfigured, fmt.Errorf("%w: %w", ErrAuth, err), "pg_hba.conf has no line for this client without TLS; set sslmode=require, or have a line added")
+		return errclass.New(core.Misconfigured, fmt.Errorf("%w: %w", ErrAuth, err),
+			"pg_hba.conf has no line for this client without TLS; set sslmode=require, or have a line added")
 	case strings.HasPrefix(state, classAuthorization), poolerSays(err, "authentication failed", "no such user", "login rejected"):
-		return errclass.New(core.Denied, fmt.Errorf("%w: %w", ErrAuth, err), "check the user and the password, and what pg_hba.conf demands, such as a client certificate (sslcert=FILE and sslkey=FILE)")
+		return errclass.New(core.Denied, fmt.Errorf("%w: %w", ErrAuth, err),
+			"check the user and the password, and what pg_hba.conf demands, such as a client certificate (sslcert=FILE and sslkey=FILE)")
 	case state == CodeNoPrivilege:
 		return errclass.New(core.Denied, fmt.Errorf("%w: %w", ErrNoPrivilege, err), "let an administrator grant it")
 	case poolerSays(err, "unsupported startup parameter", "unsupported options startup parameter", "SSL required"):
 		return errclass.New(core.Misconfigured, err, "correct the parameters of the connection")
 	case state == codeNoSuchDatabase, poolerSays(err, "no such database"):
 		return errclass.New(core.Misconfigured, err, "create the database, or name another one")
+
+		// Errors of the network, and of a server that cannot serve at present.
 	case state == "", strings.HasPrefix(state, classConnection):
 		return errclass.Network(err, core.Unreachable,
 			errclass.TLSHints{CA: "sslrootcert=FILE", ClientCert: "sslcert=FILE and sslkey=FILE", On: "sslmode=require", Off: "sslmode=disable"})
@@ -152,14 +162,20 @@ func poolerSays(err error, texts ...string) bool {
 // refusedUnencrypted reports whether pg_hba.conf has no line for the first attempt to connect, which had no TLS.
 func refusedUnencrypted(err error) bool {
 	e, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && (strings.HasSuffix(e.Message, ", no encryption") || strings.HasSuffix(e.Message, ", SSL off"))
+	if !ok {
+		return false
+	}
+	return strings.HasSuffix(e.Message, ", no encryption") || strings.HasSuffix(e.Message, ", SSL off")
 }
 
 // Transient reports whether a wait goes on after err: the server is unreachable or not ready, or this
 // process has refused the attempt for a reason that may pass, such as its limit of holds.
 func Transient(err error) bool {
 	err = Unavailable(err)
-	return errclass.IsTransient(err) || SQLState(err) == "" && core.Retryable(err)
+	if errclass.IsTransient(err) {
+		return true
+	}
+	return SQLState(err) == "" && core.Retryable(err)
 }
 
 // WorthRetrying reports whether a caller's own request should be repeated. A standby is reported to the caller instead.
@@ -171,7 +187,8 @@ func WorthRetrying(err error) bool {
 // the locks of other sessions.
 func permanent(err error) bool {
 	state := SQLState(err)
-	return state != "" && !Transient(err) && state != codeDeadlock && state != codeOutOfMemory
+	causedByOtherLocks := state == codeDeadlock || state == codeOutOfMemory
+	return state != "" && !Transient(err) && !causedByOtherLocks
 }
 
 // Forbidden reports whether the role lacks a privilege that a new session would need too. A new
@@ -199,19 +216,28 @@ func RetryLater(err error) bool {
 // passed on.
 func (d *Dialer) connectError(ctx context.Context, config *pgconn.Config, err error) error {
 	err = classifyConnectError(ctx, err)
-	unknownParam := SQLState(err) == codeNoSuchObject || poolerSays(err, "unsupported startup parameter")
-	for _, name := range d.OptionParams {
-		if _, sent := config.RuntimeParams[name]; sent && unknownParam {
-			cause := core.Explain(err).Err
-			err = errclass.New(core.Misconfigured, cause, "pgx sends %s to the server; remove it from the connection string, and set its field of postgres.Options", name)
-			break
-		}
-	}
+	err = d.explainMisplacedOption(config, err)
 	shown := lockurl.Hide(err, strayPasswords(config)...)
-	if state := SQLState(err); state != SQLState(shown) {
+	if state := SQLState(err); state != SQLState(shown) { // Hiding the text has dropped the SQLSTATE.
 		return hiddenError{shown, state}
 	}
 	return shown
+}
+
+// explainMisplacedOption adds the remedy if the server has refused an unknown parameter, and pgx has sent it an
+// option of distlock.
+func (d *Dialer) explainMisplacedOption(config *pgconn.Config, err error) error {
+	unknownParam := SQLState(err) == codeNoSuchObject || poolerSays(err, "unsupported startup parameter")
+	if !unknownParam {
+		return err
+	}
+	for _, name := range d.OptionParams {
+		if _, sent := config.RuntimeParams[name]; sent {
+			return errclass.New(core.Misconfigured, core.Explain(err).Err,
+				"pgx sends %s to the server; remove it from the connection string, and set its field of postgres.Options", name)
+		}
+	}
+	return err
 }
 
 // A hiddenError keeps the SQLSTATE of an error whose text is not shown, because retries depend on it.

@@ -24,37 +24,71 @@ type Grant struct {
 	SilentSince time.Time // as in core.Holder
 }
 
-func readGrant(row [][]byte) (g Grant, err error) {
-	if g.Key.Value, err = strconv.ParseInt(string(row[0]), 10, 64); err != nil {
-		return g, err
+// The columns of grantsSQL.
+const (
+	grantKey = iota
+	grantIsPair
+	grantIsShared
+	grantIsGranted
+	grantPID
+	grantApplication
+	grantClientAddress
+	grantWaitStart
+	grantGID
+	grantSessionID
+	grantLastQuery
+	grantLastQueryStart
+	grantLastQueryInFirstSecond
+	grantSilentSince
+	grantColumns
+)
+
+// readGrant parses a row of grantsSQL, which joins pg_locks and pg_stat_activity.
+func readGrant(row [][]byte) (Grant, error) {
+	key, err := strconv.ParseInt(string(row[grantKey]), 10, 64)
+	if err != nil {
+		return Grant{}, err
 	}
-	if g.PID, err = strconv.Atoi(string(row[4])); err != nil {
-		return g, err
+	pid, err := strconv.Atoi(string(row[grantPID]))
+	if err != nil {
+		return Grant{}, err
 	}
-	g.Key.Pair = string(row[1]) == "t"
-	g.Shared, g.Granted = string(row[2]) == "t", string(row[3]) == "t"
-	application := string(row[5])
-	g.Owner, g.Ours = ownerOf(application, string(row[6])), strings.HasPrefix(application, applicationPrefix)
-	g.Session = string(row[9])
-	if g.GID = string(row[8]); g.PID == 0 {
+	application := string(row[grantApplication])
+	g := Grant{
+		Key:     Key{Value: key, Pair: isTrue(row[grantIsPair])},
+		Shared:  isTrue(row[grantIsShared]),
+		Granted: isTrue(row[grantIsGranted]),
+		PID:     pid,
+		Session: string(row[grantSessionID]),
+		Owner:   ownerOf(application, string(row[grantClientAddress])),
+		Since:   readTime(row[grantWaitStart]),
+		Ours:    strings.HasPrefix(application, applicationPrefix),
+		GID:     string(row[grantGID]),
+	}
+	if pid == 0 { // A prepared transaction has no session.
 		g.Owner = core.Owner{Program: g.Prepared()}
 	}
-	since := row[7]
-	kind, waited := readLabel(string(row[10]))
-	if g.Ours && (!g.Shared || kind == core.KindRWLock) {
+	if g.Ours {
+		readOwnActivity(&g, row)
+	}
+	return g, nil
+}
+
+// readOwnActivity adds what pg_stat_activity reveals only about a session of this library: other programs do not
+// label their statements, and need not ping.
+func readOwnActivity(g *Grant, row [][]byte) {
+	kind, endedWait := readLabel(string(row[grantLastQuery]))
+	if !g.Shared || kind == core.KindRWLock { // The shared keys of other kinds are only markers, such as notify flags.
 		g.Kind = kind
 	}
 	// A lock was granted between the start of its session and the session's last statement. The
 	// time is known if those are within a second, or if that statement ended a wait: a session
 	// holds nothing when it begins to wait.
-	if g.Granted && g.Ours && (waited || string(row[12]) == "t") {
-		since = row[11]
+	timeIsKnown := endedWait || isTrue(row[grantLastQueryInFirstSecond])
+	if g.Granted && timeIsKnown {
+		g.Since = readTime(row[grantLastQueryStart])
 	}
-	g.Since = readTime(since)
-	if g.Ours { // Other programs need not ping.
-		g.SilentSince = readTime(row[13])
-	}
-	return g, nil
+	g.SilentSince = readTime(row[grantSilentSince])
 }
 
 // readTime parses seconds since 1970. It returns the zero time for a null.

@@ -27,13 +27,20 @@ func (s *HashSample) check(ctx context.Context, conn *pgconn.PgConn) error {
 		return nil
 	}
 	results, err := conn.Exec(ctx, fmt.Sprintf(hashTextSQL, s.Text)).ReadAll()
-	switch {
-	case SQLState(err) == codeUntranslatable:
-	case err != nil:
-		return Unavailable(err)
-	case len(results) == 1 && len(results[0].Rows) == 1 && string(results[0].Rows[0][0]) == strconv.Itoa(int(s.Hash)):
-		return nil
+	if SQLState(err) == codeUntranslatable {
+		return otherHashError()
 	}
+	if err != nil {
+		return Unavailable(err)
+	}
+	hasOneRow := len(results) == 1 && len(results[0].Rows) == 1
+	if !hasOneRow || string(results[0].Rows[0][0]) != strconv.Itoa(int(s.Hash)) {
+		return otherHashError()
+	}
+	return nil
+}
+
+func otherHashError() error {
 	return errclass.New(core.Unsupported, errors.New("hashtext has other results here, because the database is not in UTF-8 or the server is big-endian"),
 		"set Options.Keys to Raw (keys=raw in a URL), and use the result of select hashtext(name) as the name")
 }

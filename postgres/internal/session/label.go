@@ -35,7 +35,7 @@ func readLabel(query string) (kind core.Kind, waited bool) {
 // kindOf returns the kind of object that o asks for, or "".
 func kindOf(o *Op) core.Kind {
 	switch {
-	case o.Code%opPair == OpLock, o.uses(stmtWaitLock):
+	case o.action() == OpLock, o.uses(stmtWaitLock):
 		return core.KindLock
 	case o.PassesTurnstile(), o.uses(stmtWaitRead), o.uses(stmtWaitWrite):
 		return core.KindRWLock

@@ -31,19 +31,20 @@ func (c *Conn) identify(ctx context.Context, dialed time.Time) error {
 	if err != nil {
 		return Unavailable(err)
 	}
-	age, _ := strconv.ParseFloat(string(row[1]), 64) // After SET ROLE it may be null.
-	if c.PID != c.pg.PID() || age > time.Since(dialed).Seconds()+1 {
+	processAge, _ := strconv.ParseFloat(string(row[1]), 64) // In seconds. After SET ROLE it may be null.
+	const tolerance = 1                                     // second
+	if c.PID != c.pg.PID() || processAge > time.Since(dialed).Seconds()+tolerance {
 		return RefusePooler()
 	}
-	c.Identity = string(row[0])
+	c.Identity = string(row[0]) // the time at which the server has started
 	return nil
 }
 
-// ReadMarker returns the marker, which is empty if there is no table, and the time of the server.
+// ReadMarker returns the failover marker, which is empty if there is no table, and the time of the server.
 func (c *Conn) ReadMarker(ctx context.Context) (string, time.Time, error) {
 	row, err := c.row(ctx, fmt.Sprintf(readMarkerSQL, c.valueTable), 2)
 	if state := SQLState(err); state == CodeNoSuchTable || state == CodeNoSuchSchema {
-		row, err = c.row(ctx, noMarkerSQL, 2)
+		row, err = c.row(ctx, noMarkerSQL, 2) // This reads only the time.
 	}
 	if err != nil {
 		return "", time.Time{}, err

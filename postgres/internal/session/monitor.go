@@ -31,18 +31,23 @@ type monitor struct {
 // A process that was paused for longer does not know whether it still has its locks: it does if
 // the kernel kept the connection alive, and not if the whole machine was suspended or the session has a
 // silence limit. So it pings at once, and Session.Confirm waits for the reply.
-func (m *monitor) run() (err error) {
-	for next := m.interval; err == nil; next, err = m.check() {
+func (m *monitor) run() error {
+	pause := m.interval
+	for {
 		select {
 		case <-m.session.done:
 			return core.ErrClosed
-		case <-time.After(next):
+		case <-time.After(pause):
 		}
 		if m.session.events.ShouldClose() {
 			return core.ErrClosed
 		}
+		untilNextCheck, err := m.check()
+		if err != nil {
+			return err
+		}
+		pause = untilNextCheck
 	}
-	return err
 }
 
 // check sends the ping that is due, and returns when to check again, or an error if a reply is overdue.
@@ -58,43 +63,64 @@ func (m *monitor) check() (time.Duration, error) {
 		return nextPing, nil
 	}
 	due := m.replyDue()
-	if oldest := s.inFlight[0]; m.late != oldest {
-		brief := s.conn.config.BriefTimeout
-		if left := min(time.Until(due), brief+oldest.extraTime-time.Since(oldest.sent)); left > 0 {
-			return min(left, nextPing), nil
-		}
-		m.late = oldest
-		m.graceEnd = time.Now().Add(brief / 10) // After a pause the reply may be there, and the reader has not run yet.
-	}
-	if left := max(time.Until(due), time.Until(m.graceEnd)); left > 0 {
+	if left := m.timeLeft(s.inFlight[0], due); left > 0 {
 		return min(left, nextPing), nil
 	}
 	return 0, fmt.Errorf("no reply from the server for %v", due.Sub(s.inFlight[0].sent).Round(time.Millisecond))
 }
 
-// pingIfDue pings the server if no request was sent for the interval, and returns when the next ping may be due. A session that
-// waits at the server holds nothing, and needs none. The session's lock is held, except during the write.
+// timeLeft returns how long to wait before looking for the reply to the oldest batch again. If that is not
+// positive, the session must end. The session's lock is held.
+//
+// After a pause of the process, a reply that seems late may be there, and the reader has just not run yet. So a
+// batch gets a short grace period from when it is first found to be late: past its due time, or slower than
+// Config.BriefTimeout allows.
+func (m *monitor) timeLeft(oldest *batch, due time.Time) time.Duration {
+	if m.late != oldest {
+		brief := m.session.conn.config.BriefTimeout
+		untilDue := time.Until(due)
+		untilSlow := brief + oldest.extraTime - time.Since(oldest.sent)
+		if untilLate := min(untilDue, untilSlow); untilLate > 0 {
+			return untilLate
+		}
+		m.late = oldest
+		m.graceEnd = time.Now().Add(brief / 10)
+	}
+	return max(time.Until(due), time.Until(m.graceEnd))
+}
+
+// pingIfDue pings the server if no request was sent for the interval, and returns when the next ping may be due.
+// The session's lock is held, except during the write.
 func (m *monitor) pingIfDue() time.Duration {
 	s := m.session
-	quiet := s.unconfirmedFor()
+	sinceLastRequest := s.unconfirmedFor() // the last one that has a reply; those in flight are later
 	for _, b := range s.inFlight {
-		if b.extraTime > 0 {
-			return m.interval
+		if b.waitsAtServer() {
+			return m.interval // Such a session holds nothing, and needs no ping.
 		}
-		quiet = time.Since(b.sent)
+		sinceLastRequest = time.Since(b.sent)
 	}
-	if quiet < m.interval || s.writing {
-		return max(m.interval-quiet, m.interval/10)
+	if sinceLastRequest < m.interval || s.writing {
+		shortestPause := m.interval / 10
+		return max(m.interval-sinceLastRequest, shortestPause)
 	}
-	// Behind requests that a dead network has not taken, the write can block the monitor itself.
+	m.ping()
+	return m.interval
+}
+
+// ping writes a ping. Behind requests that a dead network has not taken, that write can block the monitor itself,
+// so a timer then ends the session in its place. The session's lock is held, except during the write.
+func (m *monitor) ping() {
+	s := m.session
 	config := s.conn.config
-	limit := max(config.BriefTimeout, config.ServerTimeout*2/3-s.unconfirmedFor())
-	blocked := time.AfterFunc(limit, func() { s.End(fmt.Errorf("no request could be sent for %v", limit.Round(time.Millisecond))) })
-	defer blocked.Stop()
+	limit := max(config.BriefTimeout, config.safeSilence()-s.unconfirmedFor())
+	watchdog := time.AfterFunc(limit, func() {
+		s.End(fmt.Errorf("no request could be sent for %v", limit.Round(time.Millisecond)))
+	})
+	defer watchdog.Stop()
 	s.pings++
 	s.send(&batch{sent: time.Now()}) // A Sync alone is the cheapest request that has a reply.
 	s.flush()                        // Ops may have been added during the write, and the reply may be there already.
-	return m.interval
 }
 
 // replyDue returns when the oldest batch in flight must have its reply. The session's lock is held.
@@ -102,16 +128,20 @@ func (m *monitor) replyDue() time.Time {
 	s := m.session
 	oldest := s.inFlight[0]
 	config := s.conn.config
-	if oldest.extraTime > 0 { // No hold is at stake, so a long ServerTimeout must not keep a waiter on a dead connection.
+	if oldest.waitsAtServer() {
+		// No hold is at stake, so a long ServerTimeout must not keep a waiter on a dead connection.
 		return m.silentSince().Add(oldest.extraTime + min(m.timeout, 3*config.BriefTimeout))
 	}
-	confirmed := latest(s.confirmed, s.waitEnded.Add(-m.interval)) // see Session.ConfirmGrant
-	byServer := latest(confirmed.Add(config.ServerTimeout*2/3), oldest.sent.Add(config.BriefTimeout))
-	bySilence := m.silentSince().Add(m.timeout)
-	if byServer.Before(bySilence) {
-		return byServer
+	// The server's timeout counts from the last request that it has confirmed. If that was a long wait for a lock,
+	// it counts as sent one interval before its reply; Session.ConfirmGrant makes that safe.
+	confirmed := latest(s.confirmed, s.waitEnded.Add(-m.interval))
+	// The holders must stop before the server frees their locks, but even a request that is sent late gets a moment.
+	byServerTimeout := latest(confirmed.Add(config.safeSilence()), oldest.sent.Add(config.BriefTimeout))
+	byPingTimeout := m.silentSince().Add(m.timeout)
+	if byServerTimeout.Before(byPingTimeout) {
+		return byServerTimeout
 	}
-	return bySilence
+	return byPingTimeout
 }
 
 func latest(a, b time.Time) time.Time {
@@ -129,7 +159,7 @@ func (m *monitor) expectReply() {
 	}
 }
 
-// checkStall reports a late reply, repeatedly, until nothing is in flight.
+// checkStall runs on the stall timer. It reports a late reply, and sets the timer again until nothing is in flight.
 func (m *monitor) checkStall() {
 	s := m.session
 	s.Lock()
@@ -138,14 +168,16 @@ func (m *monitor) checkStall() {
 		s.Unlock()
 		return
 	}
-	due := time.Until(m.silentSince().Add(m.stallAfter + s.inFlight[0].extraTime))
-	if due > 0 {
-		m.stallTimer.Reset(min(due, m.stallAfter))
-	} else {
-		m.stallTimer.Reset(m.stallAfter)
-		defer s.events.Stalled() // Without the lock.
+	allowedSilence := m.stallAfter + s.inFlight[0].extraTime
+	untilStall := time.Until(m.silentSince().Add(allowedSilence))
+	if untilStall > 0 {
+		m.stallTimer.Reset(min(untilStall, m.stallAfter))
+		s.Unlock()
+		return
 	}
+	m.stallTimer.Reset(m.stallAfter)
 	s.Unlock()
+	s.events.Stalled()
 }
 
 // silentSince returns since when the oldest batch in flight has waited without any message from

@@ -30,31 +30,45 @@ func hostsAsParams(dsn string) string {
 	if !isURL(dsn) || !strings.ContainsAny(dsn, ",%") {
 		return dsn
 	}
+	// The groups are scheme://login@, hosts with a "," or an escaped character, /path, and the query.
 	parts := regexp.MustCompile(`^(\w+://(?:[^@/]*@)?)([^@/?&=+]*[,%][^@/?&=+]*)(/[^?]*)?(?:\?(.*))?$`).FindStringSubmatch(dsn)
 	if parts == nil {
 		return dsn
 	}
-	login, list, path, query := parts[1], parts[2], parts[3], parts[4]
-	address := regexp.MustCompile(`^(?:\[(.+)\]|([^:\[]+))(?::(\d+))?$`)
-	var hosts, ports []string
-	hasPort := false
-	for item := range strings.SplitSeq(list, ",") {
-		match := address.FindStringSubmatch(item)
-		if match == nil {
-			return dsn
-		}
-		hosts = append(hosts, match[1]+match[2])
-		ports = append(ports, cmp.Or(match[3], "5432"))
-		hasPort = hasPort || match[3] != ""
+	login := parts[1]
+	hostList := parts[2]
+	path := parts[3]
+	query := parts[4]
+	hosts, ports, namesPort := splitHostList(hostList)
+	if hosts == nil {
+		return dsn
 	}
-	hasPort = hasPort || len(hosts) > 1 // As in libpq, PGPORT does not apply to a list.
-	if hasPort && !strings.Contains("&"+query, "&port=") {
+	needsPorts := namesPort || len(hosts) > 1 // As in libpq, PGPORT does not apply to a list.
+	if needsPorts && !strings.Contains("&"+query, "&port=") {
 		query = "port=" + strings.Join(ports, ",") + "&" + query
 	}
 	if !strings.Contains("&"+query, "&host=") {
 		query = "host=" + strings.Join(hosts, ",") + "&" + query
 	}
 	return login + cmp.Or(path, "/") + "?" + strings.TrimSuffix(query, "&")
+}
+
+// splitHostList parses a list such as "a:5433,[::1],b", and reports whether it names any port. A host without one
+// gets the default. The results are nil if the list is malformed.
+func splitHostList(list string) (hosts, ports []string, namesPort bool) {
+	address := regexp.MustCompile(`^(?:\[(.+)\]|([^:\[]+))(?::(\d+))?$`)
+	for item := range strings.SplitSeq(list, ",") {
+		match := address.FindStringSubmatch(item)
+		if match == nil {
+			return nil, nil, false
+		}
+		host := cmp.Or(match[1], match[2]) // with brackets or without
+		port := match[3]
+		hosts = append(hosts, host)
+		ports = append(ports, cmp.Or(port, "5432"))
+		namesPort = namesPort || port != ""
+	}
+	return hosts, ports, namesPort
 }
 
 // parseConfig is pgxpool.ParseConfig, which before 5.11 panics if a quoted value ends the string with a backslash.

@@ -43,8 +43,8 @@ type request struct {
 	permits   int           // how many stmtPermits asks for
 	extraTime time.Duration // how long the op may take beyond the ping timeout
 	Queued    chan struct{} // of an op that may wait: receives when the server begins to wait
-	Numbers   []int64
-	Value     core.Value
+	Numbers   []int64       // the result of a statement that returns an array
+	Value     core.Value    // the result of ReadValue
 }
 
 // A Handler keeps the state of the layer above in step with an op.
@@ -95,8 +95,17 @@ func Simple(code Opcode, key Key) *Op {
 // nobody needs its result any more.
 func (o *Op) Init(ctx context.Context, code Opcode, key Key, gate int64, h Handler) {
 	o.set(code, key, gate)
-	o.alone, o.Lazy, o.Relock, o.Sent, o.Retried, o.NoRetry = false, false, false, false, false, false
-	o.Handler, o.Ctx, o.Reply, o.Token, o.Err = h, ctx, 0, 0, nil
+	o.alone = false
+	o.Lazy = false
+	o.Relock = false
+	o.Sent = false
+	o.Retried = false
+	o.NoRetry = false
+	o.Handler = h
+	o.Ctx = ctx
+	o.Reply = 0
+	o.Token = 0
+	o.Err = nil
 	o.finished.Store(false)
 	o.Done = make(chan struct{})
 }
@@ -105,7 +114,9 @@ func (o *Op) set(code Opcode, key Key, gate int64) {
 	if key.Pair {
 		code += opPair
 	}
-	o.Code, o.Key, o.Gate = code, key, gate
+	o.Code = code
+	o.Key = key
+	o.Gate = gate
 }
 
 // OnUndo returns o with a function that returns its undo; see [Handler]. Like the next three
@@ -123,7 +134,7 @@ func (o *Op) Must() *Op { return o.OnUndo(func() ([]*Op, bool) { return nil, fal
 // DropOnUndo returns o, which takes its key shared, with an undo that unlocks only that key. The
 // session may hold anything else by the time of the undo.
 func (o *Op) DropOnUndo() *Op {
-	return o.OnUndo(func() ([]*Op, bool) { return []*Op{Drop(o.Key, true)}, true })
+	return o.OnUndo(func() ([]*Op, bool) { return []*Op{Drop(o.Key, Shared)}, true })
 }
 
 // Then returns o, and has next called when o has its result, before its callers are woken.
@@ -144,10 +155,15 @@ func (o *Op) isolated() *Op {
 // undo, but its notification was rolled back, so only that remains to be done.
 func (o *Op) prepareRetry() {
 	if o.Releases() {
-		o.Code = o.Code/opPair*opPair + opNotify
+		pairOffset := o.Code - o.action() // The opcode also says whether the key is a pair.
+		o.Code = opNotify + pairOffset
 	}
-	o.alone, o.Relock, o.Sent, o.Retried = true, false, false, true
-	o.Reply, o.Token = replyBusy, 0
+	o.alone = true
+	o.Relock = false
+	o.Sent = false
+	o.Retried = true
+	o.Reply = replyBusy
+	o.Token = 0
 	if !o.isSimple() {
 		o.Numbers = nil
 	}
@@ -155,21 +171,40 @@ func (o *Op) prepareRetry() {
 
 func (o *Op) isSimple() bool { return o.request == nil }
 
+// action returns the opcode without the offset for keys that are pairs.
+func (o *Op) action() Opcode { return o.Code % opPair }
+
 // uses reports whether o has that statement of its own.
 func (o *Op) uses(stmt statement) bool { return !o.isSimple() && o.stmt == stmt }
 
 // Releases reports whether o releases a lock that is held.
 func (o *Op) Releases() bool {
-	code := o.Code % opPair
+	code := o.action()
 	return code == OpUnlock || code == OpUnlockRead || code == opNotify
 }
 
 // PassesTurnstile reports whether o is an attempt at a reader-writer lock.
-func (o *Op) PassesTurnstile() bool { return o.Code%opPair == OpRead || o.Code%opPair == OpWrite }
+func (o *Op) PassesTurnstile() bool { return o.action() == OpRead || o.action() == OpWrite }
 
 // acquires reports whether o is an attempt at a lock or a permit.
 func (o *Op) acquires() bool {
-	return o.Code%opPair == OpLock || o.Code%opPair == OpShare || o.PassesTurnstile() || o.uses(stmtPermits)
+	switch o.action() {
+	case OpLock, OpShare, OpRead, OpWrite:
+		return true
+	default:
+		return o.uses(stmtPermits)
+	}
+}
+
+// signalQueued tells the caller of an op that the server has begun to wait for its lock.
+func (o *Op) signalQueued() {
+	if o.isSimple() {
+		return
+	}
+	select {
+	case o.Queued <- struct{}{}:
+	default:
+	}
 }
 
 // Finished reports whether o has its result.
@@ -193,7 +228,8 @@ func (o *Op) Wait(ctx context.Context, interrupt <-chan struct{}) error {
 // record is the first half of finishing ops: it stores their result. The session's lock is held.
 func record(err error, ops []*Op) {
 	for _, o := range ops {
-		o.Err, o.Ctx = err, nil
+		o.Err = err
+		o.Ctx = nil
 		if o.Handler != nil {
 			o.Handler.Record(o)
 		}

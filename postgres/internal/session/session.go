@@ -8,21 +8,16 @@
 package session
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
 	"net"
-	"runtime"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/distlock/distlock-go/core"
@@ -64,21 +59,21 @@ type Session struct {
 	events  Events
 	monitor monitor
 
-	stale    atomic.Bool
-	replaced chan struct{} // see Replace
+	stale    atomic.Bool   // the session takes no new holds
+	replaced chan struct{} // closed when attempts should move to another session
 	done     chan struct{} // closed when the session has ended
 	closed   chan struct{} // closed after done, when the connection is
 
-	cause        error // why the session has ended
-	lastReceived time.Time
-	lastUsed     time.Time // when an op was last sent
-	confirmed    time.Time // when the last batch that has a reply was sent
-	waitEnded    time.Time // when the last batch that may wait at the server had its reply
-	pending      []*Op
+	cause        error       // why the session has ended
+	lastReceived time.Time   // when the server last sent a message
+	lastUsed     time.Time   // when an op was last sent
+	confirmed    time.Time   // when the last batch that has a reply was sent
+	waitEnded    time.Time   // when the last batch that may wait at the server had its reply
+	pending      []*Op       // added and not sent yet
 	inFlight     []*batch    // sent and without a reply, at most maxInFlight besides the monitor's pings
 	pings        int         // of the monitor, in inFlight
 	lazyTimer    *time.Timer // sends the lazy ops, or nil
-	corked       bool        // pending ops are held back; see gather and undoBatch
+	holdBack     bool        // nothing is sent, while the reader gathers ops or undoes a failed batch
 	writing      bool        // a batch is being written, without the lock
 	encoder      encoder
 	decoder      decoder
@@ -104,10 +99,10 @@ func New(c *Conn, events Events) *Session {
 
 // Run serves the session until it has ended and its goroutines have returned.
 func (s *Session) Run() {
-	var reader sync.WaitGroup
-	reader.Go(func() { s.End(s.read()) })
+	var reading sync.WaitGroup
+	reading.Go(func() { s.End(reader{session: s}.run()) })
 	s.End(s.monitor.run())
-	reader.Wait()
+	reading.Wait()
 	<-s.closed
 	s.conn.Close() // For the user's hook.
 }
@@ -189,24 +184,33 @@ func (s *Session) AddAndUnlock(ops ...*Op) {
 	}
 }
 
-// Enqueue is Add for a caller that holds the lock. It may release the lock meanwhile; see flush.
-// If the session has ended it returns the cause, and the ops never finish.
+// Enqueue queues ops for a caller that holds the lock, which may be released during a write. The ops are sent as
+// soon as possible, unless all are lazy. If the session has ended it returns the cause, and the ops never finish.
 func (s *Session) Enqueue(ops ...*Op) (ended error) {
 	if s.cause != nil {
 		return s.cause
 	}
 	s.pending = append(s.pending, ops...)
-	if slices.ContainsFunc(ops, func(o *Op) bool { return !o.Lazy }) {
+	urgent := slices.ContainsFunc(ops, func(o *Op) bool { return !o.Lazy })
+	if urgent {
 		s.flush()
-	} else if len(ops) > 0 && s.lazyTimer == nil {
-		s.lazyTimer = time.AfterFunc(s.conn.config.LazyDelay, func() {
-			s.Lock()
-			defer s.Unlock()
-			s.lazyTimer = nil
-			s.flush()
-		})
+	} else if len(ops) > 0 {
+		s.flushLater()
 	}
 	return nil
+}
+
+// flushLater sends the pending ops within Config.LazyDelay, so that others can share their round trip. The lock is held.
+func (s *Session) flushLater() {
+	if s.lazyTimer != nil {
+		return
+	}
+	s.lazyTimer = time.AfterFunc(s.conn.config.LazyDelay, func() {
+		s.Lock()
+		defer s.Unlock()
+		s.lazyTimer = nil
+		s.flush()
+	})
 }
 
 // Attach queues ops that are sent with whatever is sent next, unless the session has ended. The
@@ -230,8 +234,14 @@ func (s *Session) Flush() {
 // then closes.
 func (s *Session) flush() { s.flushUpTo(maxInFlight) }
 
+// maySend reports whether another batch can be written without exceeding that many in flight. The lock is held.
+func (s *Session) maySend(batches int) bool {
+	return len(s.inFlight)-s.pings < batches && !s.holdBack && !s.writing
+}
+
+// flushUpTo is flush with another limit of batches in flight.
 func (s *Session) flushUpTo(batches int) {
-	for len(s.pending) > 0 && len(s.inFlight)-s.pings < batches && !s.corked && !s.writing {
+	for len(s.pending) > 0 && s.maySend(batches) {
 		var b *batch
 		b, s.pending = takeBatch(s.pending)
 		b.sent = time.Now()
@@ -252,7 +262,7 @@ func (s *Session) send(b *batch) {
 		b.traced = traceStart(s.conn, b)
 		s.writing = true
 		s.Unlock()
-		b.traced()
+		b.traced() // This calls the user's tracer, which must not run under the lock.
 		_, err = s.net.Write(s.encoder.out)
 		s.Lock()
 		s.writing = false
@@ -295,10 +305,7 @@ func (s *Session) Cancel(o *Op) {
 	ctx, stop := context.WithTimeout(context.Background(), timeout)
 	defer stop()
 	for !o.Finished() {
-		s.Lock()
-		noReply := slices.Contains(s.pending, o) || slices.ContainsFunc(s.inFlight, func(b *batch) bool { return slices.Contains(b.ops, o) })
-		s.Unlock()
-		if noReply {
+		if s.lacksReply(o) {
 			_ = s.conn.pg.CancelRequest(ctx)
 		}
 		select {
@@ -309,6 +316,14 @@ func (s *Session) Cancel(o *Op) {
 			<-o.Done
 		}
 	}
+}
+
+// lacksReply reports whether o is pending or in flight. An op that has failed is neither, but finishes only after its undo.
+func (s *Session) lacksReply(o *Op) bool {
+	s.Lock()
+	defer s.Unlock()
+	hasOp := func(b *batch) bool { return slices.Contains(b.ops, o) }
+	return slices.Contains(s.pending, o) || slices.ContainsFunc(s.inFlight, hasOp)
 }
 
 // Ping adds and returns an op that only asks for a reply.
@@ -329,8 +344,11 @@ func (s *Session) End(cause error) {
 	if !errors.Is(cause, core.ErrClosed) {
 		cause = fmt.Errorf("the session ended: %w", Unavailable(cause))
 	}
-	inFlight, pending := s.inFlight, s.pending
-	s.cause, s.inFlight, s.pending = cause, nil, nil
+	inFlight := s.inFlight
+	pending := s.pending
+	s.cause = cause
+	s.inFlight = nil
+	s.pending = nil
 	for _, t := range []*time.Timer{s.lazyTimer, s.monitor.stallTimer} {
 		if t != nil {
 			t.Stop()
@@ -340,10 +358,8 @@ func (s *Session) End(cause error) {
 
 	close(s.done)
 	s.events.Ended(cause)
-	if errors.Is(cause, core.ErrClosed) { // Otherwise the server would log a broken connection.
-		_ = s.net.SetWriteDeadline(time.Now().Add(time.Second))
-		terminate, _ := (&pgproto3.Terminate{}).Encode(nil) // It has no fields, and cannot fail.
-		_, _ = s.net.Write(terminate)
+	if errors.Is(cause, core.ErrClosed) {
+		s.sendTerminate()
 	}
 	_ = s.net.Close()
 	for _, b := range inFlight {
@@ -352,6 +368,13 @@ func (s *Session) End(cause error) {
 	}
 	s.finish(cause, pending...)
 	close(s.closed)
+}
+
+// sendTerminate announces an orderly close. Otherwise the server would log a broken connection.
+func (s *Session) sendTerminate() {
+	_ = s.net.SetWriteDeadline(time.Now().Add(time.Second))
+	terminate, _ := (&pgproto3.Terminate{}).Encode(nil) // It has no fields, and cannot fail.
+	_, _ = s.net.Write(terminate)
 }
 
 // finish gives ops their result, and wakes their callers. The lock is not held.
@@ -364,190 +387,4 @@ func (s *Session) finish(err error, ops ...*Op) {
 	}
 	s.Unlock()
 	deliver(ops)
-}
-
-// read receives until the connection or the session ends, and returns why.
-func (s *Session) read() error {
-	for {
-		m, err := s.conn.pg.Frontend().Receive()
-		if err != nil {
-			return err
-		}
-		switch m := m.(type) {
-		case *pgproto3.BindComplete: // It is part of every reply, and says nothing.
-		case *pgproto3.ReadyForQuery:
-			err = s.completeBatch()
-		case *pgproto3.NotificationResponse:
-			digits, ours := strings.CutPrefix(m.Channel, channelPrefix)
-			if flag, err := strconv.ParseUint(digits, 16, 64); ours && err == nil {
-				s.events.Notified(int64(flag))
-			}
-		default:
-			err = s.receive(m)
-		}
-		if err != nil {
-			return err
-		}
-	}
-}
-
-// receive handles one message within the reply to a batch. An error ends the session.
-func (s *Session) receive(m pgproto3.BackendMessage) error {
-	s.Lock()
-	defer s.Unlock()
-	if s.cause != nil {
-		return s.cause // The ops already have their result.
-	}
-	switch m.(type) {
-	case *pgproto3.DataRow, *pgproto3.CommandComplete: // The server buffers these until the batch ends.
-	default:
-		s.lastReceived = time.Now()
-	}
-	var b *batch
-	var st *step // that the server is replying to
-	if len(s.inFlight) > 0 {
-		if b = s.inFlight[0]; b.current < len(b.steps) {
-			st = &b.steps[b.current]
-		}
-	}
-	switch m := m.(type) {
-	case *pgproto3.ErrorResponse:
-		err := pgconn.ErrorResponseToPgError(m)
-		if b == nil || cmp.Or(err.SeverityUnlocalized, err.Severity) != "ERROR" {
-			return err // It is fatal.
-		}
-		b.err = err // The server skips the rest of the batch.
-	case *pgproto3.ParseComplete:
-		if st != nil {
-			st.preparing = false
-		}
-	case *pgproto3.NoticeResponse:
-		if st != nil && m.Message == queuedNotice && !st.ops[0].isSimple() {
-			select {
-			case st.ops[0].Queued <- struct{}{}:
-			default:
-			}
-		}
-	case *pgproto3.DataRow:
-		err := s.decoder.row(st, m.Values)
-		if !errors.Is(err, errTokenSource) {
-			return err
-		}
-		b.err = err
-	case *pgproto3.CommandComplete:
-		if st == nil {
-			return fmt.Errorf("%w: a reply without a request", errReply)
-		}
-		b.current++
-	}
-	return nil // The other messages confirm a step, or report a setting.
-}
-
-// completeBatch ends the oldest batch, delivers its results, and sends the pending ops.
-func (s *Session) completeBatch() error {
-	s.Lock()
-	if len(s.inFlight) == 0 {
-		s.Unlock()
-		return nil // The session has just ended.
-	}
-	b := s.inFlight[0]
-	if b.err == nil && b.current != len(b.steps) {
-		s.Unlock()
-		return fmt.Errorf("%w: replies to %d of %d statements", errReply, b.current, len(b.steps))
-	}
-	s.inFlight = slices.Delete(s.inFlight, 0, 1)
-	s.lastReceived = time.Now()
-	s.confirmed = b.sent
-	if len(b.ops) == 0 {
-		s.pings--
-	}
-	if b.extraTime > 0 {
-		s.waitEnded = s.lastReceived
-	}
-	const worthGathering = 8 // ops in a batch
-	gathers := len(b.ops) >= worthGathering
-	s.corked = gathers || b.err != nil
-	if b.err == nil {
-		record(nil, b.ops)
-		s.flush()
-	}
-	s.Unlock()
-	traceEnd(s.conn, b, b.err)
-	if b.err != nil {
-		s.undoBatch(b)
-		return nil //nolint:nilerr // The batch has failed, not the session.
-	}
-	deliver(b.ops)
-	if gathers {
-		s.gather(len(b.ops))
-	}
-	return nil
-}
-
-// gather lets the n callers that have just got their replies run, and then sends what they have
-// added. Many of them add their next op at once. Without gather the first of them would be sent
-// as a batch of one, and a statement costs the server as much as thirty rows. gather goes on
-// while more ops arrive, which takes microseconds. It is bounded, because many other goroutines
-// may want to run while the next reply is already there.
-func (s *Session) gather(n int) {
-	const maxRounds, maxTime = 32, time.Millisecond
-	start := time.Now()
-	s.Lock()
-	defer s.Unlock()
-	for seen, round := -1, 0; len(s.pending) < n && len(s.pending) != seen && round < maxRounds && time.Since(start) < maxTime; round++ {
-		if round > 0 {
-			seen = len(s.pending)
-		}
-		s.Unlock()
-		runtime.Gosched()
-		s.Lock()
-	}
-	s.corked = false
-	s.flush()
-}
-
-// undoBatch handles a batch that has failed. The error does not say which ops have run, and
-// advisory locks survive it. So each op is undone, or its handler records the uncertainty. If
-// the batch had one op, that op then fails. The ops of a larger batch are sent again, each alone,
-// so that only the op that caused the error fails. If an op cannot be undone, the session ends.
-//
-// The undo is sent before all ops that were added since the batch ended; those are held back
-// until then (corked). If the undo fails, the session ends. A second batch in flight may have run
-// between the failed batch and the undo. That batch names other keys, because the layer above
-// lets only one op at a time take a key, unless the key is shared, which is the uncertain case.
-// So an undo names only the keys of its op, unless nothing else of its handler can be in flight.
-//
-// Undos are batched only with undos, in a statement that takes no lock and generates no token.
-// So a full lock table or a dropped sequence, which may have caused the error, cannot fail it.
-func (s *Session) undoBatch(b *batch) {
-	undo, ok := b.undoOps()
-	if !ok {
-		s.End(fmt.Errorf("it is not known what the session holds after an error: %w", b.err))
-	}
-	if s.decoder.lostTokenSource(b) {
-		s.stale.Store(true)
-	}
-	s.Lock()
-	s.corked = false
-	if cause := s.cause; cause != nil {
-		s.Unlock()
-		s.finish(cause, b.ops...)
-		return
-	}
-	for _, st := range b.steps {
-		if st.preparing {
-			s.encoder.prepared[st.stmt] = ""
-		}
-	}
-	retry, failed := b.splitRetries()
-	fail := func() { s.finish(b.err, failed...) }
-	if len(undo) > 0 {
-		undo[len(undo)-1].Then(fail)
-	}
-	s.pending = slices.Concat(undo, retry, s.pending)
-	s.flush()
-	s.Unlock()
-	if len(undo) == 0 {
-		fail()
-	}
 }

@@ -11,6 +11,17 @@ const setUpSQL = `set local statement_timeout = 0; select pg_backend_pid(), pg_i
 	from (values %s) v(name, value) join pg_catalog.pg_settings s on s.name = v.name
 	where %s)`
 
+// The columns of setUpSQL, which are also the indexes of factSQL.
+const (
+	factPID = iota
+	factIsStandby
+	factVersionNumber
+	factTimeline
+	factSystemID
+	factVersionText
+	factMaySleep
+)
+
 // factSQL reads the facts of setUpSQL one by one, in its order, with alternatives in case a
 // statement is refused. settingSQL changes one setting.
 var factSQL = [][]string{

@@ -3,6 +3,7 @@ package session
 import (
 	"cmp"
 	"fmt"
+	"strconv"
 	"strings"
 )
 
@@ -106,22 +107,31 @@ var statements = [statementCount]struct {
 	stmtWriteValue: {text: writeValueSQL},
 }
 
-// sql returns the text of a statement, with the source of tokens that f names.
+// sql returns the text of a statement, with its placeholders filled in for the server that f describes.
 func (st statement) sql(f *Facts) string {
-	p := &statements[st]
-	text, token := p.text, "0::int8"
-	if text == "" {
+	template := &statements[st]
+	text := template.text
+	if text == "" { // The general statements are generated.
 		text = batchSQL()
 	}
+	token := "0::int8" // An undo must work even without the token sequence.
 	if st != stmtUndo {
-		token = f.fillTokenSQL(f.nextTokenSQL(), "{many}", cmp.Or(p.many, "1"))
+		token = f.fillTokenSQL(f.nextTokenSQL(), "{many}", cmp.Or(template.many, "1"))
 	}
-	enter, leave := "''", "''"
-	if f.Version >= 140000 {
-		enter = fmt.Sprintf(idleTimeoutSQL, f.gateTimeout.Milliseconds())
-		leave = fmt.Sprintf(idleTimeoutSQL, f.SilenceLimit.Milliseconds())
+	enterGate, leaveGate := f.gateTimeoutSQL()
+	common := []string{"{token}", token, "{values}", f.valueTable, "{enter gate}", enterGate, "{leave gate}", leaveGate}
+	return strings.NewReplacer(append(common, template.with...)...).Replace(text)
+}
+
+// gateTimeoutSQL returns the expressions that set and reset the idle timeout of a session that holds a gate. Before
+// PostgreSQL 14 they do nothing.
+func (f Facts) gateTimeoutSQL() (enter, leave string) {
+	if f.Version < 140000 {
+		return "''", "''"
 	}
-	return strings.NewReplacer(append([]string{"{token}", token, "{values}", f.valueTable, "{enter gate}", enter, "{leave gate}", leave}, p.with...)...).Replace(text)
+	enter = fmt.Sprintf(idleTimeoutSQL, f.gateTimeout.Milliseconds())
+	leave = fmt.Sprintf(idleTimeoutSQL, f.SilenceLimit.Milliseconds())
+	return enter, leave
 }
 
 // idleTimeoutSQL makes the server end a session that is silent while it holds a turnstile or a
@@ -144,38 +154,7 @@ const idleTimeoutSQL = "set_config('idle_session_timeout', '%d', false)"
 // listeners the whole batch costs one test. An undo tests no flag, because it must work even if the
 // lock table is full.
 func batchSQL() string {
-	var cases strings.Builder
-	for _, k := range []struct {
-		plus Opcode
-		key  string
-	}{{0, "k"}, {opPair, "(k >> 32)::int4, k::bit(32)::int4"}} {
-		turnstile := func(suffix string) string {
-			return fmt.Sprintf(`case when pg_try_advisory_lock_shared(g)
-		then case when pg_try_advisory_lock%s(%s)
-			then case when pg_advisory_unlock_shared(g) then 1 end
-			else case when pg_advisory_unlock_shared(g) then 0 end end
-		else -1 end`, suffix, k.key)
-		}
-		unlock := fmt.Sprintf("case when pg_advisory_unlock(%s) then -2 else -3 end", k.key)
-		unlockShared := fmt.Sprintf("case when pg_advisory_unlock_shared(%s) then -2 else -3 end", k.key)
-		for _, c := range []struct {
-			op   Opcode
-			text string
-		}{
-			{OpLock, fmt.Sprintf("case when pg_try_advisory_lock(%s) then 1 else 0 end", k.key)},
-			{OpUnlock, unlock},
-			{OpRead, turnstile("_shared")},
-			{OpWrite, turnstile("")},
-			{OpUnlockRead, unlockShared},
-			{OpShare, fmt.Sprintf("case when pg_try_advisory_lock_shared(%s) then 1 else 0 end", k.key)},
-			{opDrop, fmt.Sprintf("case when pg_advisory_unlock(%s) then -5 else -3 end", k.key)},
-			{opDropShared, fmt.Sprintf("case when pg_advisory_unlock_shared(%s) then -5 else -3 end", k.key)},
-			{OpSetFlag, fmt.Sprintf("case when pg_advisory_lock_shared(%s) is not null then -5 end", k.key)},
-			{opNotify, "-2"},
-		} {
-			fmt.Fprintf(&cases, "\n\twhen %d then %s", c.op+k.plus, c.text)
-		}
-	}
+	cases := opcodeCases(0, "k") + opcodeCases(opPair, "(k >> 32)::int4, k::bit(32)::int4")
 	return `select a.r, case when a.best = 1 then {token} else 0 end, pg_backend_pid(),
 	case when a.told then
 		case when pg_try_advisory_lock($4::int8) then case when pg_advisory_unlock($4::int8) then 0 end
@@ -183,9 +162,46 @@ func batchSQL() string {
 				else pg_notify('` + channelPrefix + `' || to_hex(g), '')::text end)
 			from unnest($1::int4[], $3::int8[]) as f(o, g) where o % 16 in (4, 5, 10)) end end
 from (select array_agg(r) as r, max(r) as best, bool_or(r = -2) as told
-	from (select case o` + cases.String() + `
+	from (select case o` + cases + `
 		else -4 end::int4 as r
 	from unnest($1::int4[], $2::int8[], $3::int8[]) as t(o, k, g) offset 0) x offset 0) a`
+}
+
+// opcodeCases returns the WHEN branches of an SQL CASE, one for each opcode plus offset. Each runs its operation on
+// key, the arguments of the lock functions, and returns the reply.
+func opcodeCases(offset Opcode, key string) string {
+	call := func(function string, ifTrue, ifFalse int) string {
+		return fmt.Sprintf("case when %s(%s) then %d else %d end", function, key, ifTrue, ifFalse)
+	}
+	var cases strings.Builder
+	for _, c := range []struct {
+		op  Opcode
+		sql string
+	}{
+		{OpLock, call("pg_try_advisory_lock", ReplyTaken, replyBusy)},
+		{OpUnlock, call("pg_advisory_unlock", ReplyReleased, replyNotHeld)},
+		{OpRead, throughTurnstileSQL("pg_try_advisory_lock_shared", key)},
+		{OpWrite, throughTurnstileSQL("pg_try_advisory_lock", key)},
+		{OpUnlockRead, call("pg_advisory_unlock_shared", ReplyReleased, replyNotHeld)},
+		{OpShare, call("pg_try_advisory_lock_shared", ReplyTaken, replyBusy)},
+		{opDrop, call("pg_advisory_unlock", ReplySilent, replyNotHeld)},
+		{opDropShared, call("pg_advisory_unlock_shared", ReplySilent, replyNotHeld)},
+		{OpSetFlag, fmt.Sprintf("case when pg_advisory_lock_shared(%s) is not null then %d end", key, ReplySilent)},
+		{opNotify, strconv.Itoa(ReplyReleased)},
+	} {
+		fmt.Fprintf(&cases, "\n\twhen %d then %s", c.op+offset, c.sql)
+	}
+	return cases.String()
+}
+
+// throughTurnstileSQL returns an expression that locks the turnstile g shared, calls the function tryLock on key,
+// and unlocks the turnstile.
+func throughTurnstileSQL(tryLock, key string) string {
+	return fmt.Sprintf(`case when pg_try_advisory_lock_shared(g)
+		then case when %s(%s)
+			then case when pg_advisory_unlock_shared(g) then %d end
+			else case when pg_advisory_unlock_shared(g) then %d end end
+		else %d end`, tryLock, key, ReplyTaken, replyBusy, replyTurnstile)
 }
 
 // locksSQL is batchSQL for plain locks whose keys are single numbers, as most batches have, at half

@@ -73,60 +73,95 @@ func quoteSequence(s string) string {
 // source.
 func prepareTokens(ctx context.Context, c *Conn) (err error) {
 	for range 3 {
-		if err = chooseSource(ctx, c); err == nil || !permanent(err) {
+		err = chooseSource(ctx, c)
+		if err == nil || !permanent(err) {
 			break
 		}
 	}
 	return err
 }
 
-// chooseSource is one attempt of prepareTokens.
+// chooseSource makes one attempt to find the source of the session's fencing tokens. That is the sequence, which it
+// creates if it is missing and that is allowed.
 func chooseSource(ctx context.Context, c *Conn) error {
-	o, f := c.config, &c.Facts
-	start, why := checkSequence(ctx, c)
-	if errors.Is(why, errNoSequence) && !o.NoCreate {
-		start, why = createSequence(ctx, c)
+	start, err := checkSequence(ctx, c)
+	if errors.Is(err, errNoSequence) && !c.config.NoCreate {
+		start, err = createSequence(ctx, c)
 	}
 	switch {
-	case why == nil:
+	case err == nil:
 		return advance(ctx, c, start)
-	case errors.Is(why, errBadSequence):
-		return errclass.Invalid("%v", why)
-	case !errors.Is(why, errNoSequence) && !errors.Is(why, errDenied), o.RequireToken && RetryLater(why):
-		return why
-	case o.RequireToken:
-		return errclass.New(core.Misconfigured, fmt.Errorf("%w from %s (%w)", ErrNoToken, o.TokenSequence, why), "%s", OwnerRemedy(o.TokenSequence, TokenSQL(o.TokenSequence)))
-	case errors.Is(why, errNoSequence):
-		f.Sequence, f.Clock = quoteSequence(o.TokenSequence), true
+	case errors.Is(err, errBadSequence):
+		return errclass.Invalid("%v", err)
+	case errors.Is(err, errNoSequence), errors.Is(err, errDenied):
+		return doWithoutSequence(c, err)
 	}
-	return nil // If there is a sequence that this role may not use, there are no tokens.
+	return err
 }
 
-// advance makes the sequence, which was created with that start value, the source of the session.
-func advance(ctx context.Context, c *Conn, start int64) error {
-	var reach int64
-	if start > 1<<50 { // The sequence starts at the time of its creation.
-		reach = start + maxCreationTime.Microseconds()
+// doWithoutSequence handles a token sequence that is missing, or that the role may not use; why says which. With
+// RequireToken that is an error. Otherwise the server's clock stands in for a missing sequence, and with a
+// forbidden one the session has no tokens.
+func doWithoutSequence(c *Conn, why error) error {
+	sequence := c.config.TokenSequence
+	if c.config.RequireToken {
+		if RetryLater(why) { // A later attempt to create the sequence may succeed.
+			return why
+		}
+		remedy := OwnerRemedy(sequence, TokenSQL(sequence))
+		return errclass.New(core.Misconfigured, fmt.Errorf("%w from %s (%w)", ErrNoToken, sequence, why), "%s", remedy)
 	}
-	row, err := c.row(ctx, c.fillTokenSQL(advanceSQL, "{sets}", strconv.FormatBool(c.Remedy == ""), "{reach}", strconv.FormatInt(reach, 10),
-		"{key}", Int64Key(Hash("distlock", "", c.sequenceName, "token")).arguments()), 2)
+	if errors.Is(why, errNoSequence) {
+		c.Sequence = quoteSequence(sequence)
+		c.Clock = true
+	}
+	return nil
+}
+
+// advance moves the sequence forward to the server's time in microseconds, as far as the role can, and makes it the
+// source of the session's tokens. start is the value with which the sequence was created.
+//
+// A crash of the server may have rolled back values that were already given out. A sequence that is level with the
+// clock is beyond them. One that is ahead of the clock, or stays behind it, must skip them.
+func advance(ctx context.Context, c *Conn, start int64) error {
+	maySet := c.Remedy == "" // There is a remedy only if setval would fail.
+	row, err := c.row(ctx, fillAdvanceSQL(c, start, maySet), 2)
 	if err != nil {
 		return err
 	}
-	if c.tokenBase, err = strconv.ParseInt(string(row[0]), 10, 64); err != nil {
+	c.tokenBase, err = strconv.ParseInt(string(row[0]), 10, 64)
+	if err != nil {
 		return err
 	}
-	lead, err := strconv.ParseInt(string(row[1]), 10, 64)
-	c.Sequence, c.Lead = quoteSequence(c.sequenceName), float64(lead)/1e6
-	switch {
-	case err != nil:
+	leadMicros, err := strconv.ParseInt(string(row[1]), 10, 64)
+	if err != nil {
 		return err
-	case lead > maxLead.Microseconds():
-		return skipLostValues(ctx, c, 8)
-	case c.Remedy != "" && lead < -skipRound: // Such a database has little load, and each connection pays for the rounds.
-		return skipLostValues(ctx, c, 1)
+	}
+	c.Sequence = quoteSequence(c.sequenceName)
+	c.Lead = float64(leadMicros) / 1e6
+
+	isAhead := leadMicros > maxLead.Microseconds()
+	staysBehind := !maySet && leadMicros < -skipRound
+	switch {
+	case isAhead:
+		return skipLostValues(ctx, c, roundsIfAhead)
+	case staysBehind:
+		return skipLostValues(ctx, c, roundsIfBehind)
 	}
 	return nil
+}
+
+// fillAdvanceSQL returns advanceSQL for a sequence that was created with that start value.
+func fillAdvanceSQL(c *Conn, start int64, maySet bool) string {
+	var reach int64 // how far a role goes that may not set the sequence
+	startsAtCreationTime := start > 1<<50
+	if startsAtCreationTime {
+		reach = start + maxCreationTime.Microseconds()
+	}
+	return c.fillTokenSQL(advanceSQL,
+		"{sets}", strconv.FormatBool(maySet),
+		"{reach}", strconv.FormatInt(reach, 10),
+		"{key}", Int64Key(Hash("distlock", "", c.sequenceName, "token")).arguments())
 }
 
 const (
@@ -136,6 +171,9 @@ const (
 	// A round of skipLostValues is one request, and makes up for 16 waiting connections.
 	skipSteps = 17 // 16 connections lose 16 times 33 values
 	skipRound = skipSteps * 32 * tokensPerStep
+
+	roundsIfAhead  = 8
+	roundsIfBehind = 1 // Such a database has little load, and each connection pays for the rounds.
 )
 
 // skipLostValues skips the values that a crash may have rolled back, if the sequence cannot be set to a
@@ -145,26 +183,34 @@ const (
 // and others get the rest at once. So a crash loses 33 values for each connection that was waiting. That
 // holds for the skipping connections too, because they commit after each 32 values; a greater step would
 // lose more than the next connection makes up for. Values that others take meanwhile count as skipped.
-//
-// A crash ends all sessions. So if one is established, it has done this since the last crash.
 func skipLostValues(ctx context.Context, c *Conn, rounds int64) error {
-	if row, err := c.row(ctx, establishedSQL, 1); err == nil && string(row[0]) == "t" { // A role may be denied that view.
-		return nil
+	if hasEstablishedSession(ctx, c) {
+		return nil // A crash ends all sessions, so that one has skipped the values since the last crash.
 	}
-	steps := c.fillTokenSQL(strings.Repeat(skipStepSQL, skipSteps) + "select currval({oid})")
-	for goal := c.tokenBase + rounds*skipRound; c.tokenBase < goal; {
-		row, err := c.row(ctx, steps, 1)
+	roundSQL := c.fillTokenSQL(strings.Repeat(skipStepSQL, skipSteps) + "select currval({oid})")
+	goal := c.tokenBase + rounds*skipRound
+	for c.tokenBase < goal {
+		row, err := c.row(ctx, roundSQL, 1)
 		if err != nil {
 			_, _ = c.exec(ctx, "rollback") // prepareTokens may go on with this connection.
 			return err
 		}
 		next, err := strconv.ParseInt(string(row[0]), 10, 64)
-		if err != nil || next <= c.tokenBase {
-			return cmp.Or(err, errTokenSource)
+		if err != nil {
+			return err
+		}
+		if next <= c.tokenBase { // Somebody has set the sequence back.
+			return errTokenSource
 		}
 		c.tokenBase = next
 	}
 	return nil
+}
+
+// hasEstablishedSession reports whether a session of this library is known to have been connected for a minute.
+func hasEstablishedSession(ctx context.Context, c *Conn) bool {
+	row, err := c.row(ctx, establishedSQL, 1)
+	return err == nil && isTrue(row[0]) // A role may be denied pg_stat_activity.
 }
 
 var (
@@ -183,51 +229,68 @@ func (c *Conn) readSequence(ctx context.Context) ([][][]byte, error) {
 	return c.rows(ctx, c.fillTokenSQL(sequenceSQL), sequenceColumns)
 }
 
-// checkSequence checks that the role can use the sequence, and returns its start value. It records
-// the OID of the sequence, and whether the role can set it.
+// checkSequence checks that the role can use the token sequence, and returns its start value. It records the OID of
+// the sequence, and whether the role can set it. If the role owns a sequence that all may use, it also lets all read it.
 func checkSequence(ctx context.Context, c *Conn) (start int64, err error) {
 	sequence := c.config.TokenSequence
-	all, err := c.readSequence(ctx)
-	if SQLState(err) == CodeNoPrivilege {
-		if denied, _ := c.row(ctx, c.fillTokenSQL("select "+deniedSQL), 1); len(denied) == 1 && string(denied[0]) == "t" {
-			return 0, errDenied
-		}
+	rows, err := c.readSequence(ctx)
+	if SQLState(err) == CodeNoPrivilege && isSequenceDenied(ctx, c) {
+		return 0, errDenied
 	}
 	if err != nil {
 		return 0, err
 	}
-	if len(all) == 0 {
+	if len(rows) == 0 {
 		return 0, errNoSequence
 	}
-	row := all[0]
-	is := func(column int) bool { return string(row[column]) == "t" }
-	increment, cached := string(row[0]), string(row[1])
-	switch {
-	case row[0] == nil:
-		return 0, fmt.Errorf("%w: %s is not a sequence", errBadSequence, sequence)
-	case increment != fmt.Sprint(tokensPerStep) || cached != "1" || is(2):
-		return 0, fmt.Errorf("%w: %s has increment %s, cache %s, cycle %s; it must have increment %d, cache 1 and no cycle",
-			errBadSequence, sequence, increment, cached, row[2], tokensPerStep)
-	case row[3] == nil: // It was dropped during the statement.
-		return 0, errNoSequence
-	case !is(3):
-		return 0, errDenied
-	}
-	if is(6) { // A backup must be able to read it.
-		_, _ = c.exec(ctx, "grant select on sequence "+quoteSequence(sequence)+" to public")
-	}
-	switch role, largeEnough := string(row[4]), is(5); {
-	case role != "":
-		c.Remedy = GrantUpdateSQL(sequence, role)
-	case !largeEnough:
-		c.Remedy = fmt.Sprintf("alter sequence %s no maxvalue;", quoteSequence(sequence))
-	default:
-		c.Remedy = ""
-	}
-	if c.sequenceOID, err = strconv.ParseUint(string(row[7]), 10, 32); err != nil {
+	row := rows[0]
+	if err := checkSequenceRow(sequence, row); err != nil {
 		return 0, err
 	}
-	return strconv.ParseInt(string(row[8]), 10, 64)
+	if isTrue(row[sequenceNeedsSelectGrant]) { // A backup must be able to read the sequence. Locks work without that.
+		_, _ = c.exec(ctx, "grant select on sequence "+quoteSequence(sequence)+" to public")
+	}
+	c.Remedy = setvalRemedy(sequence, row)
+	c.sequenceOID, err = strconv.ParseUint(string(row[sequenceObjectID]), 10, 32)
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseInt(string(row[sequenceStart]), 10, 64)
+}
+
+// isSequenceDenied reports whether the server confirms that the role may not use the sequence or its schema.
+func isSequenceDenied(ctx context.Context, c *Conn) bool {
+	row, err := c.row(ctx, c.fillTokenSQL("select "+deniedSQL), 1)
+	return err == nil && isTrue(row[0])
+}
+
+// checkSequenceRow returns an error unless a row of sequenceSQL describes a sequence that can give this role tokens.
+func checkSequenceRow(sequence string, row [][]byte) error {
+	increment := string(row[sequenceIncrement])
+	cache := string(row[sequenceCache])
+	switch {
+	case row[sequenceIncrement] == nil:
+		return fmt.Errorf("%w: %s is not a sequence", errBadSequence, sequence)
+	case increment != fmt.Sprint(tokensPerStep) || cache != "1" || isTrue(row[sequenceCycles]):
+		return fmt.Errorf("%w: %s has increment %s, cache %s, cycle %s; it must have increment %d, cache 1 and no cycle",
+			errBadSequence, sequence, increment, cache, row[sequenceCycles], tokensPerStep)
+	case row[sequenceMayUse] == nil: // The sequence was dropped during the statement.
+		return errNoSequence
+	case !isTrue(row[sequenceMayUse]):
+		return errDenied
+	}
+	return nil
+}
+
+// setvalRemedy returns the SQL that would let this role set the sequence to the time, or "" if it already can.
+func setvalRemedy(sequence string, row [][]byte) string {
+	if role := string(row[sequenceRoleWithoutUpdate]); role != "" {
+		return GrantUpdateSQL(sequence, role)
+	}
+	if !isTrue(row[sequenceIsLargeEnough]) {
+		return fmt.Sprintf("alter sequence %s no maxvalue;", quoteSequence(sequence))
+	}
+	return ""
 }
 
 // createSequence creates the sequence, and gives it to the owner of the schema or of the database,
@@ -235,24 +298,24 @@ func checkSequence(ctx context.Context, c *Conn) (start int64, err error) {
 // it only if tokens are required. Another session may create it at the same time, which the server
 // reports by various errors, so createSequence checks again whether it exists.
 func createSequence(ctx context.Context, c *Conn) (start int64, err error) {
-	o := c.config
+	sequence := c.config.TokenSequence
 	owner, err := ownerOfSchema(ctx, c)
 	if err != nil {
 		return 0, err
 	}
-	sql := TokenSQL(o.TokenSequence)
+	sql := TokenSQL(sequence)
 	switch {
 	case owner != "":
-		sql += fmt.Sprintf("\nalter sequence %s owner to %s;", quoteSequence(o.TokenSequence), owner)
-	case !o.RequireToken:
+		sql += fmt.Sprintf("\nalter sequence %s owner to %s;", quoteSequence(sequence), owner)
+	case !c.config.RequireToken:
 		return 0, fmt.Errorf("%w, and this role could not be dropped if it created it", errNoSequence)
 	}
-	_, err = c.exec(ctx, sql)
-	start, again := checkSequence(ctx, c)
-	if err != nil && errors.Is(again, errNoSequence) {
-		return 0, fmt.Errorf("%w: %w", errNoSequence, err)
+	_, createErr := c.exec(ctx, sql)
+	start, err = checkSequence(ctx, c)
+	if createErr != nil && errors.Is(err, errNoSequence) {
+		return 0, fmt.Errorf("%w: %w", errNoSequence, createErr)
 	}
-	return start, again
+	return start, err
 }
 
 // ownerOfSchema returns the quoted role to which this role can give what it creates in the schema

@@ -77,7 +77,19 @@ const sequenceSQL = sequenceByOIDSQL + `to_regclass({name})`
 const visibleSequenceSQL = sequenceByOIDSQL +
 	`(select case when has_schema_privilege(to_regnamespace({schema})::oid, 'USAGE') then to_regclass({name}) end)`
 
-const sequenceColumns = 9
+// The columns of sequenceSQL.
+const (
+	sequenceIncrement = iota
+	sequenceCache
+	sequenceCycles
+	sequenceMayUse
+	sequenceRoleWithoutUpdate
+	sequenceIsLargeEnough
+	sequenceNeedsSelectGrant
+	sequenceObjectID
+	sequenceStart
+	sequenceColumns
+)
 
 const sequenceByOIDSQL = `select s.seqincrement, s.seqcache, s.seqcycle, has_sequence_privilege(s.seqrelid, 'USAGE'),
 	case when not has_sequence_privilege(s.seqrelid, 'UPDATE') then quote_ident(current_user) end, s.seqmax > 1::int8 << 62,

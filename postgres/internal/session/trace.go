@@ -24,7 +24,8 @@ func traceStart(c *Conn, b *batch) func() []context.Context {
 	}
 	return sync.OnceValue(func() []context.Context {
 		for i := range contexts {
-			contexts[i] = c.tracer.TraceQueryStart(contexts[i], c.pgx, pgx.TraceQueryStartData{SQL: b.steps[i].sql}) //nolint:fatcontext // Each statement has its own.
+			data := pgx.TraceQueryStartData{SQL: b.steps[i].sql}
+			contexts[i] = c.tracer.TraceQueryStart(contexts[i], c.pgx, data) //nolint:fatcontext // Each statement has its own.
 		}
 		return contexts
 	})

@@ -9,7 +9,7 @@ import (
 // waitSQL waits for a lock for at most a slice. waitedSQL then returns the result and generates the
 // token, in the same transaction. PL/pgSQL catches the end of the slice and a cancel request, so
 // that neither is an error in the server's log. A request that arrives after the wait has ended,
-// such as a repeated one on a busy server, still fails the statement; see Session.undoBatch.
+// such as a repeated one on a busy server, still fails the statement; see reader.undoBatch.
 //
 // Whatever the server does after the grant delays the hand-over. So the block records beforehand
 // that the lock is taken, and the exception rolls that back.
