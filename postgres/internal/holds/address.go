@@ -37,8 +37,9 @@ func (a *Address) open(ctx context.Context) (*session.Conn, error) {
 	return c, err
 }
 
-// makeRoom ends the sessions without holds, and opens no other for 5 to 10 s. The checks of all holders need
-// a free connection, and waiters would otherwise keep the server full until every hold has ended.
+// makeRoom frees connections after the server has refused one as too many. It ends the sessions without holds,
+// with the error full, and opens no other for 5 to 10 s. With Options.Failover, all holders need a free connection
+// for their periodic checks, and waiters would otherwise keep the server full until every hold has ended.
 func (p *Pool) makeRoom(full error) {
 	const least = 5 * time.Second
 	p.mu.Lock()
@@ -48,7 +49,7 @@ func (p *Pool) makeRoom(full error) {
 	p.mu.Unlock()
 	for _, s := range p.sessions() {
 		s.Lock()
-		holds := len(s.onLoss)
+		holds := len(s.onLoss) // Each hold has one callback.
 		s.Unlock()
 		if holds == 0 {
 			s.End(full)
@@ -67,7 +68,8 @@ func (a *Address) Read(ctx context.Context) (driver.Sighting, error) {
 	return driver.Sighting{Server: c.Identity, Marker: marker, Now: now}, valueError(ctx, a.Pool.Dialer, err)
 }
 
-// Mark implements driver.Primary.
+// Mark implements driver.Primary. It replaces the failover marker, unless the server or the marker has changed
+// since they were seen. The marker is a row of the table of values, which Mark creates if it is missing.
 func (a *Address) Mark(ctx context.Context, seen driver.Sighting, marker string) error {
 	c, err := a.open(ctx)
 	if err != nil {
@@ -79,7 +81,8 @@ func (a *Address) Mark(ctx context.Context, seen driver.Sighting, marker string)
 	}
 	err = c.SwapMarker(ctx, seen.Marker, marker)
 	if isMissingTable(err) {
-		if err = c.CreateValueTable(ctx); err == nil {
+		err = c.CreateValueTable(ctx)
+		if err == nil {
 			err = c.SwapMarker(ctx, seen.Marker, marker)
 		}
 	}

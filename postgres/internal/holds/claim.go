@@ -60,22 +60,28 @@ func (c *Claim) Watch(lost func(error)) {
 // If no reply comes the session ends, and with it the lock. So a release that cannot be confirmed
 // costs the other holds of the session, but leaves no lock behind.
 func (c *Claim) Release(ctx context.Context) error {
-	c.sendUnlock(ctx, false)
+	c.sendUnlock(ctx, unlockOnly)
 	ctx, cancel := c.pool.LimitCall(ctx)
 	defer cancel()
-	o := &c.op
-	if err := c.awaitUnlock(ctx); err != nil && !o.Finished() {
+	if err := c.awaitUnlock(ctx); err != nil && !c.op.Finished() {
 		return CallError(ctx, err)
 	}
-	switch {
-	case o.Err == nil && unlocked(o):
+	return c.releaseError()
+}
+
+// releaseError returns the result of a release whose unlock has finished.
+func (c *Claim) releaseError() error {
+	unlock := &c.op
+	if unlock.Err == nil {
+		if !unlocked(unlock) {
+			return fmt.Errorf("%w: the session did not hold the lock", core.ErrLost)
+		}
 		return nil
-	case o.Err == nil:
-		return fmt.Errorf("%w: the session did not hold the lock", core.ErrLost)
-	case session.SQLState(o.Err) != "" && c.session.Alive():
-		return nil // The unlock has failed and was undone, which also frees the key.
 	}
-	return fmt.Errorf("%w: %w", core.ErrLost, o.Err)
+	if session.SQLState(unlock.Err) != "" && c.session.Alive() {
+		return nil // Only the statement has failed. The cleanup after that error has freed the key too.
+	}
+	return fmt.Errorf("%w: %w", core.ErrLost, unlock.Err)
 }
 
 // awaitUnlock waits for the reply to the unlock. Once a new connection has overtaken this one, it waits only a
@@ -115,35 +121,59 @@ func (c *Claim) ReleaseAndClaim(ctx context.Context, next driver.Claimer) (drive
 		return nil, c.Release(ctx)
 	}
 	o := claimer.Object()
-	// A release does not see the flag of a wait that polls on its own session.
-	if o.Take != session.OpLock || o.Keys.Data != c.op.Key || c.session.Stale() || len(c.pool.listeners.Get(c.flag)) > 0 {
+	if !c.canRelockFor(o) {
 		return nil, c.Release(ctx)
 	}
-	c.sendUnlock(ctx, true)
+	c.sendUnlock(ctx, unlockAndRelock)
+
+	// From here on, Release sends nothing, and only reports the result of that statement.
 	ctx, cancel := c.pool.LimitCall(ctx)
 	defer cancel()
-	successor := func() (*Claim, error) {
-		if !c.op.Granted() {
-			return nil, core.ErrNotAcquired
-		}
-		n := o.newClaim(c.session)
-		n.op.Key, n.token, n.entry = c.op.Key, c.op.Token, c.entry
-		return n, nil
-	}
 	if err := c.op.Wait(ctx, c.session.Replaced()); err != nil {
-		o.abandon(c.op.Done, successor)
+		o.abandon(c.op.Done, func() (*Claim, error) { return c.successor(o) })
 		return nil, c.Release(ctx)
 	}
-	if n, err := successor(); err == nil {
-		return n, nil
+	if successor, err := c.successor(o); err == nil {
+		return successor, nil
 	}
-	if c.op.Relock && c.op.Err == nil {
-		o.refused.Store(new(time.Now()))
+	relockWasRefused := c.op.Relock && c.op.Err == nil // The session clears Relock if it has only unlocked.
+	if relockWasRefused {
+		o.refused.Store(new(time.Now())) // The next acquire can skip its first attempt.
 	}
 	return nil, c.Release(ctx)
 }
 
-// sendUnlock adds the unlock, for a caller that will wait with ctx, unless it was already added.
+// canRelockFor reports whether the release of c may take the lock again, for a caller that wants next.
+func (c *Claim) canRelockFor(next *Object) bool {
+	samePlainLock := next.Take == session.OpLock && next.Keys.Data == c.op.Key
+	if !samePlainLock || c.session.Stale() {
+		return false
+	}
+	// A release does not see a notify flag that its own session has set, so it could overtake a polling wait of
+	// this process.
+	return len(c.pool.listeners.Get(c.flag)) == 0
+}
+
+// successor returns the new claim if the finished release of c has taken the lock again.
+func (c *Claim) successor(o *Object) (*Claim, error) {
+	if !c.op.Granted() {
+		return nil, core.ErrNotAcquired
+	}
+	next := o.newClaim(c.session)
+	next.op.Key = c.op.Key
+	next.token = c.op.Token
+	next.entry = c.entry
+	return next, nil
+}
+
+// The values for the parameter relock of sendUnlock.
+const (
+	unlockOnly      = false
+	unlockAndRelock = true
+)
+
+// sendUnlock queues the unlock on the session, and does not wait for the reply. Only the first call has an effect.
+// With relock, the same statement tries to take the lock again. ctx is only passed to the tracer.
 func (c *Claim) sendUnlock(ctx context.Context, relock bool) {
 	c.session.Lock()
 	if c.releasing {
@@ -163,57 +193,78 @@ func (c *Claim) sendUnlock(ctx context.Context, relock bool) {
 	c.session.AddAndUnlock(&c.op)
 }
 
-// Undo implements session.Handler.
+// Undo implements session.Handler. The statement that takes or releases the lock has failed at an unknown point.
+// Undo returns the ops that unlock whatever that statement may have left locked.
+func (c *Claim) Undo(o *session.Op) (undo []*session.Op, ok bool) {
+	switch {
+	case o.Releases(): // A release locks the notify flags for an instant, to find out whether anybody listens.
+		undo = append(undo,
+			session.Drop(session.Int64Key(c.flag), session.Exclusive),
+			session.Drop(session.Int64Key(c.pool.Dialer.CommonFlag), session.Exclusive))
+	case o.PassesTurnstile(): // Readers and writers lock the turnstile for an instant, on their way to the lock.
+		undo = append(undo, session.Drop(session.Int64Key(o.Gate), session.Shared))
+	}
+	c.session.Lock()
+	defer c.session.Unlock()
+	if c.shared {
+		return append(undo, c.undoShare(o)...), true
+	}
+	return append(undo, session.Drop(o.Key, session.Exclusive)), true
+}
+
+// undoShare returns the ops that unlock the key of a reader whose op has failed. The session's lock is held.
 //
 // The server counts how often a session holds a shared key. An error does not say whether the op
 // has changed that count, so the server may count one share more than there are readers here. That
 // stays so while there are other readers: lowering the count could take the key from them, and a
 // count that is too high excludes only those whom the other readers exclude anyway. For the same
 // reason a release is not sent again. When the last reader leaves, all shares are dropped.
-func (c *Claim) Undo(o *session.Op) (undo []*session.Op, ok bool) {
-	switch {
-	case o.Releases():
-		undo = append(undo, session.Drop(session.Int64Key(c.flag), false), session.Drop(session.Int64Key(c.pool.Dialer.CommonFlag), false))
-	case o.PassesTurnstile():
-		undo = append(undo, session.Drop(session.Int64Key(o.Gate), true))
+func (c *Claim) undoShare(o *session.Op) []*session.Op {
+	if c.entry.users > 1 {
+		c.entry.uncertain = true
+		o.NoRetry = o.Releases()
+		return nil
 	}
-	c.session.Lock()
-	defer c.session.Unlock()
-	switch {
-	case c.shared && c.entry.users > 1:
-		c.entry.uncertain, o.NoRetry = true, o.Releases()
-		return undo, true
-	case c.shared && c.entry.uncertain:
+	if c.entry.uncertain {
 		c.entry.uncertain = false
-		return append(undo, c.dropAllShares()), true
+		return []*session.Op{c.dropAllShares()}
 	}
-	return append(undo, session.Drop(o.Key, c.shared)), true
+	return []*session.Op{session.Drop(o.Key, session.Shared)}
 }
 
 func (c *Claim) dropAllShares() *session.Op {
 	return session.DropAllShares(c.op.Key).Then(func() { c.pool.notify(c.flag) })
 }
 
-// Record implements session.Handler. If the last user of an uncertain key leaves, all shares are
-// dropped. No op can take the key before that, because such an op is added later.
+// Record implements session.Handler. It updates what the session is known to hold, after the op that takes or
+// releases the lock has finished. The session's lock is held.
 func (c *Claim) Record(o *session.Op) {
-	s := c.session
 	if c.releasing {
-		delete(s.onLoss, o)
+		delete(c.session.onLoss, o) // The holder need not hear of the session's end any more.
 	} else {
 		c.token = o.Token
 	}
-	if o.Granted() {
+	if o.Granted() { // by an acquire, or by a release that has taken the lock again for the next caller
 		c.entry.opFinished()
 		return
 	}
+	c.forgetKey(o.Key)
+	c.session.Unreserve()
+}
+
+// forgetKey records that the claim does not hold its key. The session's lock is held.
+func (c *Claim) forgetKey(key session.Key) {
 	if c.slots != nil {
-		c.slots.held = slices.DeleteFunc(c.slots.held, func(i int64) bool { return c.slots.keys.Slot(i) == o.Key })
+		c.slots.held = slices.DeleteFunc(c.slots.held, func(i int64) bool { return c.slots.keys.Slot(i) == key })
 		c.slots.idle = false
-	} else if s.keys.remove(o.Key) {
-		s.Attach(c.dropAllShares())
+		return
 	}
-	s.Unreserve()
+	sharesMayRemain := c.session.keys.remove(key)
+	if sharesMayRemain {
+		// The last reader has left, but after an error the server may count further shares. No op can take the key
+		// before they are dropped, because such an op is added later.
+		c.session.Attach(c.dropAllShares())
+	}
 }
 
 // Finish implements session.Handler.
@@ -227,12 +278,13 @@ func (c *Claim) Finish(o *session.Op) {
 	}
 }
 
-// WriteWord implements driver.WordedClaim.
+// WriteWord implements driver.WordedClaim: it stores text as the value of the lock. If the table of values is
+// missing, it creates the table and writes again.
 func (c *Claim) WriteWord(ctx context.Context, text string) error {
-	seen := c.pool.valueTable.attempts.Load()
+	creationsBefore := c.pool.valueTable.attempts.Load() // Concurrent writers share one attempt to create the table.
 	err := c.writeValue(ctx, text)
 	if isMissingTable(err) {
-		if err := c.pool.valueTable.create(ctx, c.pool.Dialer, seen); err != nil {
+		if err := c.pool.valueTable.create(ctx, c.pool.Dialer, creationsBefore); err != nil {
 			return valueError(ctx, c.pool.Dialer, err)
 		}
 		err = c.writeValue(ctx, text)

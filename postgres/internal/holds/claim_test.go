@@ -31,7 +31,7 @@ func (fx *fixture) grantedReader() *Claim {
 // release begins to release a reader; the channel has its outcome.
 func (fx *fixture) release(c *Claim) <-chan error {
 	outcome := make(chan error, 1)
-	c.sendUnlock(context.Background(), false)
+	c.sendUnlock(context.Background(), unlockOnly)
 	go func() { outcome <- c.Release(context.Background()) }()
 	return outcome
 }

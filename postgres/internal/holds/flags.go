@@ -29,7 +29,10 @@ type notifyFlag struct {
 // either case clear must be called once.
 func (fs *notifyFlags) set(key int64) <-chan error {
 	result := make(chan error, 1)
-	fs.update(key, func(f *notifyFlag) { f.wanted, f.waiting = f.wanted+1, append(f.waiting, result) })
+	fs.update(key, func(f *notifyFlag) {
+		f.wanted++
+		f.waiting = append(f.waiting, result)
+	})
 	return result
 }
 
@@ -47,34 +50,50 @@ func (fs *notifyFlags) update(key int64, change func(*notifyFlag)) {
 		fs.byKey[key] = f
 	}
 	change(f)
-	switch ended := fs.session.Cause(); {
-	case ended != nil:
+	fs.reconcile(key, f)
+}
+
+// reconcile sets a flag that waits want, and clears one that none wants. It sends at most one op, and is called
+// again when that op has finished. The session's lock is held.
+func (fs *notifyFlags) reconcile(key int64, f *notifyFlag) {
+	if ended := fs.session.Cause(); ended != nil {
 		f.reply(ended)
-	case f.inFlight: // Its result comes first.
+		return
+	}
+	if f.inFlight {
+		return
+	}
+	switch {
 	case f.wanted > 0 && f.isSet:
 		f.reply(nil)
-	case f.isSet:
+	case f.isSet: // but unwanted
 		fs.send(f, session.ClearMarker(session.Int64Key(key)))
 	case f.wanted == 0:
 		delete(fs.byKey, key)
-	case len(f.waiting) > 0:
+	case len(f.waiting) > 0: // After a failure to set the flag nobody is waiting, so that op is not repeated.
 		fs.send(f, session.Simple(session.OpSetFlag, session.Int64Key(key)))
 	}
 }
 
-// send enqueues an op on the session, which has not ended. The lock is held.
+// send enqueues an op that sets or clears f on the session, which has not ended. The lock is held.
 func (fs *notifyFlags) send(f *notifyFlag, o *session.Op) {
 	f.inFlight = true
 	_ = fs.session.Enqueue(o.DropOnUndo().Then(func() {
-		fs.update(o.Key.Value, func(f *notifyFlag) {
-			f.inFlight, f.isSet = false, o.Code == session.OpSetFlag && o.Err == nil
-			if o.Code == session.OpSetFlag && o.Err != nil {
-				f.reply(o.Err)
-			}
-		})
+		fs.update(o.Key.Value, func(f *notifyFlag) { f.recordResult(o) })
 	}))
 }
 
+// recordResult applies the result of the op that sets or clears the flag.
+func (f *notifyFlag) recordResult(o *session.Op) {
+	sets := o.Code == session.OpSetFlag
+	f.inFlight = false
+	f.isSet = sets && o.Err == nil
+	if sets && o.Err != nil {
+		f.reply(o.Err)
+	}
+}
+
+// reply gives the result to all that wait for the flag to be set.
 func (f *notifyFlag) reply(err error) {
 	for _, result := range f.waiting {
 		result <- err

@@ -15,26 +15,22 @@ type heldKey struct {
 	changed   chan struct{} // closed when an op gets its result; nil if nobody waits for that
 }
 
-// add records a user with an op in flight, and returns the entry. If the key is in use, it
-// returns no entry; and if that may be about to change, a channel that is closed when it has.
+// add records that a caller is about to request key, and returns the entry of the key. Only readers can use a key
+// together. After any other conflict entry is nil, and if a request in flight may still free the key, changed is a
+// channel that is closed when that request has its result.
 func (h heldKeys) add(key session.Key, shared bool) (entry *heldKey, changed <-chan struct{}) {
-	k := h[key]
-	switch {
-	case k == nil:
-		k = &heldKey{shared: shared}
-		h[key] = k
-	case shared && k.shared:
-	case k.inFlight == 0:
-		return nil, nil
-	default:
-		if k.changed == nil {
-			k.changed = make(chan struct{})
-		}
-		return nil, k.changed
+	entry, inUse := h[key]
+	if !inUse {
+		entry = &heldKey{shared: shared}
+		h[key] = entry
 	}
-	k.users++
-	k.inFlight++
-	return k, nil
+	onlyReaders := shared && entry.shared
+	if inUse && !onlyReaders {
+		return nil, entry.nextChange()
+	}
+	entry.users++
+	entry.inFlight++
+	return entry, nil
 }
 
 // remove removes a user whose op has not taken the key, or has released it. It reports whether
@@ -42,7 +38,8 @@ func (h heldKeys) add(key session.Key, shared bool) (entry *heldKey, changed <-c
 func (h heldKeys) remove(key session.Key) (uncertain bool) {
 	k := h[key]
 	k.opFinished()
-	if k.users--; k.users == 0 {
+	k.users--
+	if k.users == 0 {
 		delete(h, key)
 	}
 	return k.users == 0 && k.uncertain
@@ -55,4 +52,15 @@ func (k *heldKey) opFinished() {
 		close(k.changed)
 		k.changed = nil
 	}
+}
+
+// nextChange returns a channel that is closed when an op on the key gets its result, or nil if none is in flight.
+func (k *heldKey) nextChange() <-chan struct{} {
+	if k.inFlight == 0 {
+		return nil
+	}
+	if k.changed == nil {
+		k.changed = make(chan struct{})
+	}
+	return k.changed
 }

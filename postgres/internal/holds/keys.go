@@ -25,6 +25,9 @@ type Keys struct {
 // holders than the largest limit.
 func (k Keys) Slot(i int64) session.Key { return session.Int64Key(k.Data.Value ^ i) }
 
+// slotNumber is the inverse of Slot.
+func (k Keys) slotNumber(key session.Key) int64 { return key.Value ^ k.Data.Value }
+
 // IsSlot reports whether key is a slot of the semaphore.
 func (k Keys) IsSlot(key session.Key) bool {
 	return !key.Pair && uint64(key.Value^k.Data.Value) <= math.MaxInt32

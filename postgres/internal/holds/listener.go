@@ -1,9 +1,11 @@
 package holds
 
 import (
+	"context"
 	"sync/atomic"
 
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/postgres/internal/session"
 )
 
 // A Listener is notified of the releases of one object, by other processes and by this one.
@@ -29,5 +31,65 @@ func (l *Listener) TakeNotified() bool { return l.notified.Swap(false) }
 func (l *Listener) flushIfNotified(s *LockSession) {
 	if l != nil && l.notified.Load() {
 		s.Flush()
+	}
+}
+
+// Listen returns a listener on s for the releases of the object with that notify flag. Other
+// sessions notify only while somebody has set that flag and the common flag.
+func (p *Pool) Listen(s *LockSession, flag int64) *Listener {
+	l := &Listener{Session: s, C: make(chan struct{}, 1)}
+	l.notified.Store(true)
+	remove := p.listeners.Add(flag, l)
+	s.listen(flag, 1)
+	l.Close = func() {
+		remove()
+		s.listen(flag, -1)
+	}
+	return l
+}
+
+// Subscribe returns a listener, on any session, for the releases of the object with that notify flag. A release
+// sends a NOTIFY only while somebody has set both the object's flag and the common flag, which are shared advisory
+// locks. So Subscribe sets both, waits until the server has confirmed them, and keeps them until the listener is closed.
+func (p *Pool) Subscribe(ctx context.Context, flag int64) (*Listener, error) {
+	s, err := p.Reserve(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer s.Unreserve()
+	l := p.Listen(s, flag)
+	unlisten := l.Close
+	l.Close = func() { // The flags are cleared first: a wait that finds one set relies on the LISTEN.
+		s.flags.clear(p.Dialer.CommonFlag)
+		s.flags.clear(flag)
+		unlisten()
+	}
+	commonFlagSet := s.flags.set(p.Dialer.CommonFlag)
+	ownFlagSet := s.flags.set(flag)
+	for _, result := range []<-chan error{commonFlagSet, ownFlagSet} {
+		select {
+		case err = <-result:
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+		if err != nil {
+			l.Close()
+			return nil, session.Classify(ctx, err)
+		}
+	}
+	return l, nil
+}
+
+// notify wakes the listeners of a flag, and sends their lazy attempts, which may be pending on any
+// session. No session's lock is held.
+func (p *Pool) notify(flag int64) {
+	listeners := p.listeners.Get(flag)
+	for _, l := range listeners {
+		l.notify()
+	}
+	if len(listeners) > 0 {
+		for _, s := range p.sessions() {
+			s.Flush()
+		}
 	}
 }

@@ -79,7 +79,7 @@ func (s *LockSession) ShouldClose() bool {
 		return true
 	}
 	s.Lock()
-	s.AddAndUnlock(s.dropIdleSlots(false)...)
+	s.AddAndUnlock(s.dropIdleSlots()...)
 	return false
 }
 
@@ -94,19 +94,30 @@ func (s *LockSession) slots(k Keys) *semaphoreSlots {
 	return slots
 }
 
-// dropIdleSlots forgets the semaphores that were unused since its last call, or all that are unused
-// now. It returns the ops that stop advertising their limits. The lock is held.
-func (s *LockSession) dropIdleSlots(all bool) (ops []*session.Op) {
+// dropIdleSlots forgets the semaphores that were unused since its last call. It returns the ops that stop
+// advertising their limits. The lock is held.
+func (s *LockSession) dropIdleSlots() (ops []*session.Op) {
 	for key, slots := range s.semaphores {
-		switch {
-		case slots.inUse():
-		case !slots.idle && !all:
-			slots.idle = true
-		default:
+		if slots.inUse() {
+			continue
+		}
+		if !slots.idle {
+			slots.idle = true // Any use before the next call resets this.
+			continue
+		}
+		delete(s.semaphores, key)
+		ops = append(ops, slots.clearLimitOps()...)
+	}
+	return ops
+}
+
+// dropUnusedSlots forgets all semaphores that are unused at present. It returns the ops that stop advertising
+// their limits. The lock is held.
+func (s *LockSession) dropUnusedSlots() (ops []*session.Op) {
+	for key, slots := range s.semaphores {
+		if !slots.inUse() {
 			delete(s.semaphores, key)
-			for _, limit := range slots.limits {
-				ops = append(ops, session.ClearMarker(slots.keys.LimitKey(limit)))
-			}
+			ops = append(ops, slots.clearLimitOps()...)
 		}
 	}
 	return ops
@@ -120,7 +131,7 @@ func (s *LockSession) clearIfUnused() bool {
 	if !s.unusedLocked() {
 		return false
 	}
-	s.Attach(s.dropIdleSlots(true)...)
+	s.Attach(s.dropUnusedSlots()...)
 	return true
 }
 
@@ -133,7 +144,8 @@ func (s *LockSession) unused() bool {
 
 // Each held slot and each request for one is part of load, so the semaphores need no test.
 func (s *LockSession) unusedLocked() bool {
-	return s.load.Load() == 0 && s.Cause() == nil && len(s.flags.byKey) == 0 && len(s.listeners) == 0
+	servesWaits := len(s.flags.byKey) > 0 || len(s.listeners) > 0
+	return s.load.Load() == 0 && s.Cause() == nil && !servesWaits
 }
 
 // listen adds 1 or -1 to the listeners of a flag. The first sends LISTEN, and the last UNLISTEN.
@@ -141,10 +153,12 @@ func (s *LockSession) listen(flag int64, delta int) {
 	s.Lock()
 	defer s.Unlock()
 	before := s.listeners[flag]
-	if s.listeners[flag] += delta; before+delta == 0 {
+	after := before + delta
+	s.listeners[flag] = after
+	if after == 0 {
 		delete(s.listeners, flag)
 	}
-	if before == 0 || before+delta == 0 {
+	if before == 0 || after == 0 {
 		_ = s.Enqueue(session.Listen(flag, delta > 0)) // A listener notices the end of the session by Done.
 	}
 }

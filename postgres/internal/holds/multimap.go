@@ -9,23 +9,24 @@ import (
 // A Multimap maps a key to several values. It is safe for concurrent use, and its zero value is
 // empty.
 type Multimap[K, V comparable] struct {
-	mu sync.Mutex
-	m  map[K][]V
+	mu     sync.Mutex
+	values map[K][]V
 }
 
 // Add adds a value, and returns a function that removes it.
 func (m *Multimap[K, V]) Add(key K, v V) (remove func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.m == nil {
-		m.m = make(map[K][]V)
+	if m.values == nil {
+		m.values = make(map[K][]V)
 	}
-	m.m[key] = append(m.m[key], v)
+	m.values[key] = append(m.values[key], v)
 	return func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.m[key] = slices.DeleteFunc(m.m[key], func(x V) bool { return x == v }); len(m.m[key]) == 0 {
-			delete(m.m, key)
+		m.values[key] = slices.DeleteFunc(m.values[key], func(x V) bool { return x == v })
+		if len(m.values[key]) == 0 {
+			delete(m.values, key)
 		}
 	}
 }
@@ -34,12 +35,12 @@ func (m *Multimap[K, V]) Add(key K, v V) (remove func()) {
 func (m *Multimap[K, V]) Get(key K) []V {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.Clone(m.m[key])
+	return slices.Clone(m.values[key])
 }
 
 // All returns a copy of all values.
 func (m *Multimap[K, V]) All() []V {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.Concat(slices.Collect(maps.Values(m.m))...)
+	return slices.Concat(slices.Collect(maps.Values(m.values))...)
 }

@@ -1,7 +1,6 @@
 package holds
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,8 +23,8 @@ type Object struct {
 	Take  session.Opcode // OpLock, OpRead or OpWrite; 0 for permits
 	Limit int            // of permits
 
-	limits  driver.Limits
-	refused atomic.Pointer[time.Time] // see JustRefused
+	limits  driver.Limits             // reports that other processes use another limit
+	refused atomic.Pointer[time.Time] // when a release last found the lock held for the next acquire; see JustRefused
 }
 
 // JustRefused reports, once, that a release has made the first attempt for the next acquire, and
@@ -43,13 +42,8 @@ func (o *Object) LastQueued() (deadline time.Time, ok bool) {
 	return o.Pool.Engine.LastQueued(o.Kind, o.Name, isGate)
 }
 
-// errNotSent is the result of an attempt that has not reached the server, and can be repeated.
-var errNotSent = errors.New("the attempt was not sent")
-
-// maxFailedSessions is how often one attempt moves on from a session that was opened during the
-// attempt, and has ended or lost its source of tokens. A migration may change the source twice or so;
-// if new sessions keep failing, the cause is another. Each older session fails once, and does not count.
-const maxFailedSessions = 3
+// TakesPermits reports whether the object is a semaphore.
+func (o *Object) TakesPermits() bool { return o.Take == 0 }
 
 // Try makes one attempt: a statement that takes the lock and, only if it is granted, generates
 // the token. With a listener the attempt is lazy: it may be delayed to share a round trip with
@@ -63,98 +57,71 @@ const maxFailedSessions = 3
 // key has been released; and after the loss of a session, whose locks the server may still keep,
 // the result is that loss.
 func (o *Object) Try(ctx context.Context, lazy *Listener) (driver.Claim, error) {
-	p := o.Pool
-	var left *LockSession // the session on which a request got no reply
-	began, failed := time.Now(), 0
-	mayLeave := func(s *LockSession) bool {
-		if !s.opened.Before(began) {
-			failed++
-		}
-		return failed <= maxFailedSessions
-	}
+	a := attempt{object: o, lazy: lazy, began: time.Now()}
 	for {
-		abandoned := p.abandoned.Get(o.Keys.Data)
-		s, err := p.Reserve(ctx)
+		c, err := a.tryOnce(ctx)
 		if err == nil {
-			var interrupt <-chan struct{}
-			if left == nil {
-				interrupt = s.Replaced()
-			}
-			try := o.tryLock
-			if o.Take == 0 {
-				try = o.tryPermit
-			}
-			var c *Claim
-			switch c, err = try(ctx, s, lazy, interrupt); {
-			case err == nil:
-				return c, nil
-			case errors.Is(err, core.ErrNotAcquired):
-			case ctx.Err() != nil, errors.Is(err, core.ErrClosed):
-				return nil, session.Classify(ctx, err)
-			case errors.Is(err, errNotSent):
-				if s.Alive() || mayLeave(s) {
-					continue
-				}
-				return nil, session.Unavailable(err)
-			case errors.Is(err, session.ErrInterrupted), left == nil && !s.Alive() && session.Transient(err):
-				left = s
-				continue
-			case s.Stale() && s.Alive() && mayLeave(s):
-				continue // The next session finds out whether there are tokens.
-			default:
-				return nil, session.Unavailable(err)
-			}
+			return c, nil
 		}
-		refused := errors.Is(err, core.ErrNotAcquired)
-		switch abandoned = append(abandoned, p.abandoned.Get(o.Keys.Data)...); {
-		case len(abandoned) > 0 && (refused || errors.Is(err, session.ErrTooManyHolds)):
-			if err := p.Await(ctx, abandoned[0], nil); err != nil {
-				return nil, err
-			}
-		case refused && left != nil && !left.Alive():
-			return nil, session.Unavailable(errors.New("the connection was lost during the attempt, and the server may still hold the lock for it"))
-		default:
+		if !errors.Is(err, errTryAgain) {
 			return nil, err
 		}
 	}
 }
 
-// tryLock is one attempt on s. Unless it returns a claim, it undoes the reservation.
+// tryLock sends one request for the lock on s, where the caller has reserved room for a hold. Unless the lock is
+// granted, that reservation is undone. Closing interrupt ends the wait for the reply.
 func (o *Object) tryLock(ctx context.Context, s *LockSession, lazy *Listener, interrupt <-chan struct{}) (*Claim, error) {
 	c := o.newClaim(s)
 	c.op.Init(ctx, o.Take, o.Keys.Data, o.Keys.Gate, c)
 	c.op.Lazy = lazy != nil
+
 	s.Lock()
-	var changed <-chan struct{}
-	if c.entry, changed = s.keys.add(o.Keys.Data, c.shared); c.entry == nil {
+	entry, changed := s.keys.add(o.Keys.Data, c.shared)
+	if entry == nil {
+		// Another caller uses the key on this session. The server must not be asked: it would grant the key again.
 		ended := s.Cause()
 		s.Unlock()
 		s.Unreserve()
-		switch {
-		case ended != nil:
+		if ended != nil {
 			return nil, fmt.Errorf("%w: %w", errNotSent, ended)
-		case changed != nil:
-			return nil, cmp.Or(o.Pool.Await(ctx, changed, interrupt), errNotSent)
 		}
-		return nil, core.ErrNotAcquired
+		return nil, o.awaitOtherCaller(ctx, changed, interrupt)
 	}
+	c.entry = entry
 	s.AddAndUnlock(&c.op)
 	lazy.flushIfNotified(s)
+
 	if err := s.Await(ctx, &c.op, interrupt); errors.Is(err, session.ErrInFlight) {
+		// The caller leaves, but the server may still grant the lock.
 		o.abandon(c.op.Done, func() (*Claim, error) { return c, attemptError(&c.op, c.op.Granted()) })
 		return nil, err
 	}
 	return c, attemptError(&c.op, c.op.Granted())
 }
 
-// tryPermit is tryLock for a semaphore. If there is an observer, the first attempt of a session
-// with each limit also looks for other limits.
+// awaitOtherCaller returns the error of an attempt whose key another caller uses on the same session. If changed
+// is nil, that caller holds the lock. Otherwise its request is in flight, and the attempt can be repeated as soon
+// as changed is closed.
+func (o *Object) awaitOtherCaller(ctx context.Context, changed, interrupt <-chan struct{}) error {
+	if changed == nil {
+		return core.ErrNotAcquired
+	}
+	if err := o.Pool.Await(ctx, changed, interrupt); err != nil {
+		return err
+	}
+	return errNotSent
+}
+
+// tryPermit sends one request for a permit on s, where the caller has reserved room for a hold. Unless a permit
+// is granted, that reservation is undone. If there is an observer, the first attempt of a session with each limit
+// also checks whether other processes use the semaphore with another limit.
 func (o *Object) tryPermit(ctx context.Context, s *LockSession, lazy *Listener, interrupt <-chan struct{}) (*Claim, error) {
 	r := &permitRequest{ctx: ctx, limit: o.Limit, done: make(chan struct{})}
 	if lazy != nil {
 		r.notified = &lazy.notified
 	}
-	slots, others := o.requestPermit(s, r)
+	slots, limitsQuery := o.requestPermit(s, r)
 	lazy.flushIfNotified(s)
 
 	result := func() (*Claim, error) {
@@ -165,6 +132,7 @@ func (o *Object) tryPermit(ctx context.Context, s *LockSession, lazy *Listener, 
 		return o.permitClaim(s, slots, r), nil
 	}
 	if err := o.Pool.Await(ctx, r.done, interrupt); err != nil {
+		// The caller leaves. A request that was already sent cannot be withdrawn, and may still be granted.
 		if slots.withdraw(r) {
 			s.Unreserve()
 		} else {
@@ -172,27 +140,37 @@ func (o *Object) tryPermit(ctx context.Context, s *LockSession, lazy *Listener, 
 		}
 		return nil, err
 	}
-	if others != nil && others.Finished() && others.Err == nil && len(others.Numbers) > 0 {
-		o.limits.Compare(ctx, o.Pool.Engine, o.Name, 0, o.Limit, int(slices.Max(others.Numbers)))
-	}
+	o.reportOtherLimit(ctx, limitsQuery)
 	return result()
 }
 
-// requestPermit sends r. others is the op that looks for other limits, or nil.
-func (o *Object) requestPermit(s *LockSession, r *permitRequest) (slots *semaphoreSlots, others *session.Op) {
+// reportOtherLimit tells the observer if the query, which may be nil, has found another limit in use.
+func (o *Object) reportOtherLimit(ctx context.Context, query *session.Op) {
+	succeeded := query != nil && query.Finished() && query.Err == nil
+	if succeeded && len(query.Numbers) > 0 {
+		o.limits.Compare(ctx, o.Pool.Engine, o.Name, 0, o.Limit, int(slices.Max(query.Numbers)))
+	}
+}
+
+// requestPermit queues the request r on s, without waiting for the reply. The first request of a session with a
+// limit also advertises that limit to other processes, by a shared lock. If there is an observer, it then asks
+// which limits they use; otherwise limitsQuery is nil.
+func (o *Object) requestPermit(s *LockSession, r *permitRequest) (slots *semaphoreSlots, limitsQuery *session.Op) {
 	var ops []*session.Op
 	s.Lock()
 	slots = s.slots(o.Keys)
-	if slots.advertise(o.Limit) {
+	isNewLimit := slots.advertise(o.Limit)
+	if isNewLimit {
 		ops = append(ops, session.Simple(session.OpShare, o.Keys.LimitKey(o.Limit)).DropOnUndo())
 		if o.Pool.Observed {
-			others = session.Limits(o.Keys.Limits, min(o.Limit, maxAdvertisedLimit))
-			ops = append(ops, others)
+			limitsQuery = session.Limits(o.Keys.Limits, min(o.Limit, maxAdvertisedLimit))
+			ops = append(ops, limitsQuery)
 		}
 	}
 	slots.requests = append(slots.requests, r)
-	s.AddAndUnlock(append(ops, slots.nextOp()...)...)
-	return slots, others
+	ops = append(ops, slots.nextOp()...)
+	s.AddAndUnlock(ops...)
+	return slots, limitsQuery
 }
 
 // permitClaim returns the claim of a request that was granted.
@@ -217,81 +195,94 @@ func attemptError(op *session.Op, granted bool) error {
 	return op.Err
 }
 
-// abandon releases, in the background, what an attempt is granted after its caller has left, and
-// records the attempt in the pool until then. result may be called once done is closed.
+// abandon handles a request whose caller has left before the reply. It waits for the reply in the background,
+// and releases the lock if that was granted. Until then the pool lists the request, so that later attempts at the
+// key can wait for the release. result returns the outcome of the request once done is closed.
+func (o *Object) abandon(done <-chan struct{}, result func() (*Claim, error)) {
+	released := make(chan struct{})
+	unlist := o.Pool.abandoned.Add(o.Keys.Data, released)
+	resultOnce := sync.OnceValues(result) // The engine may repeat the function below.
+	o.Pool.Engine.GiveBack(func(ctx context.Context) error {
+		if err := o.awaitLateReply(ctx, done); err != nil {
+			return err
+		}
+		var releaseErr error
+		if c, err := resultOnce(); err == nil {
+			c.sendUnlock(ctx, unlockOnly)
+			if err := o.awaitLateReply(ctx, c.op.Done); err != nil {
+				return err
+			}
+			releaseErr = c.Release(ctx) // This only reads the reply: nil or core.ErrLost.
+		}
+		unlist()
+		close(released)
+		return releaseErr
+	})
+}
+
+// awaitLateReply waits, during a background release, until done is closed.
 //
 // The reply may take longer than the engine allows for a background release, and nobody else
 // would release a late grant. So the end of the context counts only once the provider is closing,
 // which ends the session and the grant with it.
-func (o *Object) abandon(done <-chan struct{}, result func() (*Claim, error)) {
-	p, released := o.Pool, make(chan struct{})
-	remove, result := p.abandoned.Add(o.Keys.Data, released), sync.OnceValues(result)
-	p.Engine.GiveBack(func(ctx context.Context) (err error) {
-		await := func(done <-chan struct{}) error {
-			select {
-			case <-done:
-				return nil
-			case <-p.Engine.Context().Done():
-			}
-			select {
-			case <-done:
-				return nil
-			case <-ctx.Done():
-				return ctx.Err()
-			}
-		}
-		if err := await(done); err != nil {
-			return err
-		}
-		if c, refused := result(); refused == nil {
-			c.sendUnlock(ctx, false)
-			if err := await(c.op.Done); err != nil {
-				return err
-			}
-			err = c.Release(ctx) // It has its result: nil or core.ErrLost.
-		}
-		remove()
-		close(released)
-		return err
-	})
+func (o *Object) awaitLateReply(ctx context.Context, done <-chan struct{}) error {
+	select {
+	case <-done:
+		return nil
+	case <-o.Pool.Engine.Context().Done():
+	}
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 func (o *Object) newClaim(s *LockSession) *Claim {
 	return &Claim{pool: o.Pool, session: s, flag: o.Keys.Flag, shared: o.Take == session.OpRead}
 }
 
-// Granted returns a claim for a key that s was granted after a wait. The claim takes over a
-// reservation. For a slot, the wait has advertised the limit.
+// Granted records that s was granted key at the end of a wait, and returns the claim. It sends nothing. The claim
+// takes over the room that the caller has reserved on s.
 func (o *Object) Granted(s *LockSession, key session.Key, token uint64) *Claim {
 	c := o.newClaim(s)
-	c.op.Key, c.token = key, token
+	c.op.Key = key
+	c.token = token
 	s.Lock()
 	defer s.Unlock()
-	if o.Take == 0 {
+	if o.TakesPermits() {
 		c.slots = s.slots(o.Keys)
-		c.slots.held = append(c.slots.held, key.Value^o.Keys.Data.Value)
-		c.slots.advertise(o.Limit)
+		c.slots.held = append(c.slots.held, o.Keys.slotNumber(key))
+		c.slots.advertise(o.Limit) // The wait has already locked the key that advertises the limit.
 	} else {
 		c.entry, _ = s.keys.add(key, c.shared) // The session holds nothing that conflicts.
-		c.entry.opFinished()
+		c.entry.opFinished()                   // add counts a request in flight, but the reply is already there.
 	}
 	return c
 }
 
 // ReadValue returns the value of a lock, or the zero Value.
 func (o *Object) ReadValue(ctx context.Context) (core.Value, error) {
-	s, err := o.Pool.Reserve(ctx)
-	if err == nil {
-		op := session.ReadValue(o.Keys.Data).Then(s.Unreserve)
-		op.Ctx = ctx
-		s.Add(op)
-		// After an interrupt the engine reads again, on the new session.
-		if err = s.Await(ctx, op, s.Replaced()); err == nil {
-			return op.Value, nil
-		}
-	}
+	value, err := o.queryValue(ctx)
 	if isMissingTable(err) {
 		return core.Value{}, nil // Nobody has written a value yet.
 	}
-	return core.Value{}, valueError(ctx, o.Pool.Dialer, err)
+	return value, valueError(ctx, o.Pool.Dialer, err)
+}
+
+// queryValue reads the value on any session. If that session is replaced before it replies, queryValue fails, and
+// the engine reads again on the new one.
+func (o *Object) queryValue(ctx context.Context) (core.Value, error) {
+	s, err := o.Pool.Reserve(ctx)
+	if err != nil {
+		return core.Value{}, err
+	}
+	op := session.ReadValue(o.Keys.Data).Then(s.Unreserve)
+	op.Ctx = ctx
+	s.Add(op)
+	if err := s.Await(ctx, op, s.Replaced()); err != nil {
+		return core.Value{}, err
+	}
+	return op.Value, nil
 }

@@ -18,7 +18,7 @@ func (o *Object) ShouldMove() bool {
 	p := o.Pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if o.Take == 0 || len(p.ready) <= p.sessionsForHolds() { // For permits, see TryBehindGate.
+	if o.TakesPermits() || len(p.ready) <= p.sessionsForHolds() { // For permits, see TryBehindGate.
 		return false
 	}
 	busy := slices.ContainsFunc(p.ready, func(s *LockSession) bool { return s.keptFor != nil && *s.keptFor == o.Keys.Data })
@@ -35,7 +35,9 @@ func (o *Object) IsAwaited(ctx context.Context, c driver.Claim) bool {
 			return true
 		}
 	}
-	return atLock.Numbers[1] > 0 || atTurnstile.Numbers[0] != 0
+	waitersAtLock := atLock.Numbers[1]
+	turnstileHolder := atTurnstile.Numbers[0]
+	return waitersAtLock > 0 || turnstileHolder != 0
 }
 
 // Keep records that a claim stays on the session of its wait, because its lock is too busy to be moved. It logs if
@@ -61,31 +63,40 @@ func (p *Pool) Warn(ctx context.Context, message string, err error) {
 // the gate for one more round trip, which would halve the speed of a small semaphore with brief holds.
 const permitSessions = 4
 
-// TryBehindGate tries for a permit on a session that has other holds, for the waiter whose session has the semaphore's gate.
-// A claim takes over the reservation of that waiter. If tried is false, the waiter should try on its own session.
+// TryBehindGate tries for a permit for the first waiter of a semaphore, whose session holds the gate (the lock at
+// which waiters queue). It uses a session that has other holds, so that the permit does not occupy a connection
+// of its own. If there is no such session, or the request fails, tried is false, and the waiter should try on its
+// own session.
 //
 // The gate only orders waiters, so the attempt is an ordinary one that skips the gate. It is never abandoned: if
 // the statement fails it is undone, and if the reply is lost the session ends.
 func (o *Object) TryBehindGate(waiter *LockSession) (c *Claim, tried bool) {
-	p := o.Pool
-	p.mu.Lock()
-	holding := p.holding()
-	i := slices.IndexFunc(holding, p.hasRoom)
-	if len(holding) < min(permitSessions, p.sessionsForHolds()) || i < 0 {
-		p.mu.Unlock()
+	s := o.Pool.reserveBesideHolds()
+	if s == nil {
 		return nil, false
 	}
-	s := holding[i]
-	s.load.Add(1) // The load of the pool has this attempt already.
-	p.mu.Unlock()
-
-	r := &permitRequest{ctx: p.ctx, limit: o.Limit, behindGate: true, done: make(chan struct{})}
+	r := &permitRequest{ctx: o.Pool.ctx, limit: o.Limit, behindGate: true, done: make(chan struct{})}
 	slots, _ := o.requestPermit(s, r)
 	<-r.done
 	if r.err() != nil {
-		s.load.Add(-1)
-		return nil, r.op.Err == nil
+		s.load.Add(-1) // The reservation stays with the waiter.
+		refused := r.op.Err == nil
+		return nil, refused
 	}
-	waiter.load.Add(-1)
+	waiter.load.Add(-1) // The reservation has moved to s, where the claim owns it.
 	return o.permitClaim(s, slots, r), true
+}
+
+// reserveBesideHolds reserves room for a waiter's permit on a session that has holds. It returns nil if none has
+// room, or if so few sessions have holds that the permit may stay on the waiter's own.
+func (p *Pool) reserveBesideHolds() *LockSession {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	holding := p.holding()
+	i := slices.IndexFunc(holding, p.hasRoom)
+	if len(holding) < min(permitSessions, p.sessionsForHolds()) || i < 0 {
+		return nil
+	}
+	holding[i].load.Add(1) // The load of the pool already counts the waiter.
+	return holding[i]
 }

@@ -24,6 +24,9 @@ type permitRequest struct {
 // err returns the error of a request that is done, or nil if it was granted.
 func (r *permitRequest) err() error { return attemptError(r.op, r.index < len(r.op.Numbers)) }
 
+// isUrgent reports whether the request must be sent at once.
+func (r *permitRequest) isUrgent() bool { return r.notified == nil || r.notified.Load() }
+
 // semaphoreSlots are the slots of one semaphore on one session. The server would grant the
 // session a slot that it already holds, so each statement skips those. They must be known when the
 // statement is sent, so only one is in flight at a time, and the requests that arrive meanwhile
@@ -31,11 +34,11 @@ func (r *permitRequest) err() error { return attemptError(r.op, r.index < len(r.
 type semaphoreSlots struct {
 	session  *session.Session
 	keys     Keys
-	held     []int64
+	held     []int64          // the numbers of the slots that the session holds
 	requests []*permitRequest // not sent yet
-	inFlight bool
-	limits   []int // that the session advertises
-	idle     bool  // unused since the last call of LockSession.dropIdleSlots
+	inFlight bool             // a statement for permits has no result yet
+	limits   []int            // that the session advertises
+	idle     bool             // unused since the last call of LockSession.dropIdleSlots
 }
 
 func (s *semaphoreSlots) inUse() bool { return len(s.held) > 0 || len(s.requests) > 0 || s.inFlight }
@@ -49,6 +52,14 @@ func (s *semaphoreSlots) advertise(limit int) bool {
 	return true
 }
 
+// clearLimitOps returns the ops that stop advertising the limits.
+func (s *semaphoreSlots) clearLimitOps() (ops []*session.Op) {
+	for _, limit := range s.limits {
+		ops = append(ops, session.ClearMarker(s.keys.LimitKey(limit)))
+	}
+	return ops
+}
+
 // withdraw removes a request unless it was sent, and reports whether it did. The lock is not held.
 func (s *semaphoreSlots) withdraw(r *permitRequest) bool {
 	s.session.Lock()
@@ -58,35 +69,53 @@ func (s *semaphoreSlots) withdraw(r *permitRequest) bool {
 	return len(s.requests) < before
 }
 
-// nextOp returns the op for the waiting requests, or none if there is no request or an op is in
-// flight. The op assigns its slots in order of arrival, and then sends the next op.
+// nextOp returns one op that asks for the permits of the oldest waiting requests, which the caller must send. It
+// returns none if there is no request, or if the previous op is still in flight.
 func (s *semaphoreSlots) nextOp() []*session.Op {
 	if s.inFlight || len(s.requests) == 0 {
 		return nil
 	}
-	limit, n := s.requests[0].limit, 1
-	behindGate := s.requests[0].behindGate
-	for n < min(len(s.requests), session.MaxBatchOps) && s.requests[n].limit == limit && s.requests[n].behindGate == behindGate {
+	requests := s.takeRequests()
+	first := requests[0]
+	heldBefore := slices.Clone(s.held)
+	s.inFlight = true
+
+	startSlot := rand.N(first.limit)
+	o := session.TakePermits(s.keys.Data, first.limit, startSlot, heldBefore, s.keys.Gate, len(requests), first.behindGate)
+	o.Ctx = first.ctx
+	o.Lazy = !slices.ContainsFunc(requests, (*permitRequest).isUrgent)
+	o.OnUndo(func() ([]*session.Op, bool) { return undoPermits(s.keys, first.limit, heldBefore) })
+	o.Then(func() { s.finishOp(o, requests) })
+	return []*session.Op{o}
+}
+
+// takeRequests removes and returns the oldest request, and those right behind it that can share its statement.
+func (s *semaphoreSlots) takeRequests() []*permitRequest {
+	first := s.requests[0]
+	most := min(len(s.requests), session.MaxBatchOps)
+	n := 1
+	for n < most && s.requests[n].limit == first.limit && s.requests[n].behindGate == first.behindGate {
 		n++
 	}
-	served, held := slices.Clone(s.requests[:n]), slices.Clone(s.held)
-	s.requests, s.inFlight = slices.Delete(s.requests, 0, n), true
+	taken := slices.Clone(s.requests[:n])
+	s.requests = slices.Delete(s.requests, 0, n)
+	return taken
+}
 
-	o := session.TakePermits(s.keys.Data, limit, rand.N(limit), held, s.keys.Gate, n, behindGate)
-	o.Ctx = served[0].ctx
-	o.Lazy = !slices.ContainsFunc(served, func(r *permitRequest) bool { return r.notified == nil || r.notified.Load() })
-	o.OnUndo(func() ([]*session.Op, bool) { return undoPermits(s.keys, limit, held) }).Then(func() {
-		s.session.Lock()
-		if s.inFlight = false; o.Err == nil {
-			s.held = append(s.held, o.Numbers...)
-		}
-		s.session.AddAndUnlock(s.nextOp()...)
-		for i, r := range served {
-			r.op, r.index = o, i
-			close(r.done)
-		}
-	})
-	return []*session.Op{o}
+// finishOp records the slots that o has taken, sends the next op, and assigns the slots to the requests of o in
+// order of arrival. The lock is not held.
+func (s *semaphoreSlots) finishOp(o *session.Op, requests []*permitRequest) {
+	s.session.Lock()
+	s.inFlight = false
+	if o.Err == nil {
+		s.held = append(s.held, o.Numbers...)
+	}
+	s.session.AddAndUnlock(s.nextOp()...)
+	for i, r := range requests {
+		r.op = o
+		r.index = i
+		close(r.done)
+	}
 }
 
 // undoPermits returns the ops that free every slot that a failed statement may have taken, which
@@ -96,10 +125,10 @@ func undoPermits(k Keys, limit int, held []int64) ([]*session.Op, bool) {
 	if limit > maxSlots {
 		return nil, false
 	}
-	undo := []*session.Op{session.Drop(k.LimitGate(0), true), session.Drop(k.LimitGate(limit), true)}
+	undo := []*session.Op{session.Drop(k.LimitGate(0), session.Shared), session.Drop(k.LimitGate(limit), session.Shared)}
 	for i := range int64(limit) {
 		if !slices.Contains(held, i) {
-			undo = append(undo, session.Drop(k.Slot(i), false))
+			undo = append(undo, session.Drop(k.Slot(i), session.Exclusive))
 		}
 	}
 	return undo, true

@@ -25,16 +25,17 @@ type tableCreator struct {
 	err      error         // the last result; guarded by turn
 }
 
-// create creates the table, or returns the result of an attempt that has ended since the caller read seen from
-// attempts. An attempt whose context has ended has no result, so the next writer makes its own.
-func (t *tableCreator) create(ctx context.Context, d *session.Dialer, seen uint64) error {
+// create creates the table, one caller at a time. attemptsBefore is the value of t.attempts before the caller
+// found the table missing. If another writer has finished an attempt since then, create returns that result
+// instead. An attempt whose context has ended has no result, so the next writer makes its own.
+func (t *tableCreator) create(ctx context.Context, d *session.Dialer, attemptsBefore uint64) error {
 	select {
 	case t.turn <- struct{}{}:
 		defer func() { <-t.turn }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if t.attempts.Load() != seen {
+	if t.attempts.Load() != attemptsBefore {
 		return t.err
 	}
 	err := createValueTable(ctx, d)

@@ -29,37 +29,38 @@ type sender struct {
 var errWithdrawn = errors.New("the wait was withdrawn")
 
 // send adds ops to the session of the wait. If the wait was withdrawn they fail at once.
-func (x *sender) send(s *holds.LockSession, ops ...*session.Op) {
-	x.Lock()
-	defer x.Unlock()
-	if x.closed {
+func (sd *sender) send(s *holds.LockSession, ops ...*session.Op) {
+	sd.Lock()
+	defer sd.Unlock()
+	if sd.closed {
 		s.Fail(errWithdrawn, ops...)
 		return
 	}
-	x.session = s
+	sd.session = s
 	s.Add(ops...)
 }
 
 // withdraw makes the server drop all that the wait has got or will get. The lock is held.
-func (x *sender) withdraw() {
-	x.closed = true
-	if x.session != nil {
-		x.withdrawal = session.UnlockAll().OnUndo(undoEverything)
-		x.session.AddNow(x.withdrawal)
-		x.session = nil
+func (sd *sender) withdraw() {
+	sd.closed = true
+	if sd.session != nil {
+		sd.withdrawal = session.UnlockAll().OnUndo(undoEverything)
+		sd.session.AddNow(sd.withdrawal)
+		sd.session = nil
 	}
 }
 
 // detach ends the wait's use of its session, and reports whether the wait was withdrawn. If so, the session holds
 // nothing or has ended. If not, detach calls keep, during which no caller can leave.
-func (x *sender) detach(keep func()) (withdrawn bool) {
-	x.Lock()
-	x.session = nil
-	withdrawn, withdrawal := x.closed, x.withdrawal
+func (sd *sender) detach(keep func()) (withdrawn bool) {
+	sd.Lock()
+	sd.session = nil
+	withdrawn = sd.closed
+	withdrawal := sd.withdrawal
 	if !withdrawn {
 		keep()
 	}
-	x.Unlock()
+	sd.Unlock()
 	if withdrawal != nil {
 		<-withdrawal.Done
 	}

@@ -106,7 +106,7 @@ func TestPlaceIsLostToADeadlineOnlyOnce(t *testing.T) {
 		w := &sessionWait{Object: o, wait: newSharedWait(o)}
 		for i, shortened := range []bool{true, false, false} {
 			w.wait.join(caller{deadline: time.Now().Add(time.Second)})
-			d := w.slice()
+			d := w.beginSlice()
 			if (d < 2*time.Second) != shortened {
 				t.Errorf("statement %d waits for %v", i, d)
 			}

@@ -18,7 +18,7 @@ type serverWaiter struct {
 	wait     *sharedWait
 	maxQueue int
 	yield    func() bool // makes another wait give up its session, if one has had it long enough
-	holder   int64       // see sessionWait.holder
+	holder   int64       // the server process that held the lock at the last check of the queue, or 0
 }
 
 // run returns when the wait has ended. After a transient error it retries with a backoff; any
@@ -33,42 +33,62 @@ func (sw *serverWaiter) run() {
 	sw.wait.fail(err) // Without an error it has no callers.
 }
 
-// useNextSession gets a session and waits there.
+// useNextSession gets a session and waits there. The wait goes on if the result is nil or is marked by
+// driver.MayPass. ErrNoSession makes its callers poll instead.
 func (sw *serverWaiter) useNextSession(ctx context.Context) error {
 	s, err := sw.pool.BeginWait()
-	if errors.Is(err, holds.ErrNoFurtherSession) {
-		sw.pool.Warn(ctx, "other processes may pass a wait that has no connection", err)
-		err = nil
-	}
 	switch {
+	case errors.Is(err, holds.ErrNoFurtherSession):
+		sw.pool.Warn(ctx, "other processes may pass a wait that has no connection", err)
+		return sw.freeSessionOfOtherWait(ctx)
 	case err != nil && session.Transient(err):
 		sw.wait.setError(err)
 		return driver.MayPass(err)
 	case err != nil:
 		return err
-	case s == nil && sw.yield():
-		sw.pool.AwaitFreed(ctx, 50*time.Millisecond)
-		return nil
-	case s == nil:
+	case s == nil: // The pool has no session for another wait.
+		return sw.freeSessionOfOtherWait(ctx)
+	}
+	return sw.useSession(ctx, s)
+}
+
+// freeSessionOfOtherWait makes another wait give up its session, or returns ErrNoSession if none will.
+func (sw *serverWaiter) freeSessionOfOtherWait(ctx context.Context) error {
+	if !sw.yield() {
 		return ErrNoSession
 	}
-	state, spare := sw.waitOn(ctx, s)
-	for _, c := range spare {
+	sw.pool.AwaitFreed(ctx, 50*time.Millisecond)
+	return nil
+}
+
+// useSession waits on s, and releases what was granted for callers that have left meanwhile. It returns an error
+// if the session was lost before all callers were served.
+func (sw *serverWaiter) useSession(ctx context.Context, s *holds.LockSession) error {
+	state, unwanted := sw.waitOn(ctx, s)
+	for _, c := range unwanted {
 		_ = c.Release(context.Background()) // If it fails, the session has ended.
 	}
-	switch {
-	case state == queueFull:
-		// The wait stays away, without a connection, for three to six slices. The processes in the
-		// queue are still woken by the release. If they have all left or had their turn when the
-		// lock becomes free, nobody takes it until the next process comes back.
-		sw.pool.CloseIfUnused(s)
-		sw.wait.markQueued() // Callers that join are waiting too.
-		_ = driver.Sleep(ctx, sw.wait.limitPause(3*sw.pool.WaitSlice+rand.N(3*sw.pool.WaitSlice)))
-	case state == granted && sw.wait.endIfEmpty():
-	case state == sessionLost, !s.Alive():
+	if state == queueFull {
+		sw.stayAway(ctx, s)
+		return nil
+	}
+	if state == granted && sw.wait.endIfEmpty() {
+		return nil // All callers are served.
+	}
+	if state == sessionLost || !s.Alive() {
 		return sw.lossError(s)
 	}
 	return nil
+}
+
+// stayAway pauses a wait that has found the server's queue full, without a connection, for three to six slices.
+// The processes in the queue are still woken by the release. If they have all left or had their turn when the
+// lock becomes free, nobody takes it until the next process comes back.
+func (sw *serverWaiter) stayAway(ctx context.Context, s *holds.LockSession) {
+	sw.pool.CloseIfUnused(s)
+	sw.wait.markQueued() // Callers that join are waiting too.
+	pause := 3*sw.pool.WaitSlice + rand.N(3*sw.pool.WaitSlice)
+	_ = driver.Sleep(ctx, sw.wait.limitPause(pause))
 }
 
 // lossError returns the error of a wait whose session has ended or is stale. The wait goes on after
@@ -87,21 +107,24 @@ func (sw *serverWaiter) lossError(s *holds.LockSession) error {
 func (sw *serverWaiter) waitOn(ctx context.Context, s *holds.LockSession) (_ waitState, spare []*holds.Claim) {
 	w := &sessionWait{Object: sw.wait.object, wait: sw.wait, session: s, maxQueue: sw.maxQueue, holder: sw.holder}
 	state, tokens := sw.runOn(ctx, w)
-	if w.permit != nil { // A withdrawal does not reach the session of the permit.
+	if w.permit != nil {
+		// The permit was granted on another session, so it is still held even if the wait on s was withdrawn.
 		sw.wait.sender.detach(func() {})
 		sw.pool.EndWait(s)
 		return granted, sw.deliver(w.permit)
 	}
+	// The last caller that gives up withdraws the wait, which unlocks everything on s. detach runs the function only
+	// if that has not happened, and lets no caller leave meanwhile.
 	withdrawn := sw.wait.sender.detach(func() {
 		if state == granted {
 			spare = sw.serve(s, w.key, tokens)
 		}
 	})
 	if withdrawn {
-		s.Flush() // BeginWait may have attached ops.
+		s.Flush() // The pool may have queued cleanup ops, to be sent with the first statement of the wait.
 		state = stopped
 	}
-	if state != granted {
+	if state != granted { // After a grant, serve has given the session back.
 		s.Unreserve()
 		sw.pool.EndWait(s)
 	}
@@ -129,28 +152,31 @@ func (sw *serverWaiter) deliver(claims ...*holds.Claim) []*holds.Claim {
 	return claims
 }
 
-// runOn runs a sessionWait, and returns its final state. After a grant it returns a token for each hold.
+// runOn runs the wait on one session, and returns its final state. After a grant it also returns a fencing token
+// for each hold; there are several if readers have waited together.
 func (sw *serverWaiter) runOn(ctx context.Context, w *sessionWait) (waitState, []uint64) {
 	if sw.wait.endIfEmpty() { // The callers have left while the session was being opened.
 		return stopped, nil
 	}
 	ctx, yield := context.WithCancel(ctx)
 	defer yield()
-	sw.wait.setSession(yield)
-	defer sw.wait.setSession(nil)
+	sw.wait.gotSession(yield) // Another wait that needs the session cancels ctx.
+	defer sw.wait.leftSession()
 	w.ctx = ctx
 	state := w.firstState()
-	if w.holder != 0 { // The wait has checked the queue before.
+	if w.holder != 0 { // The wait has checked the length of the queue before, and may have left it because it was full.
 		state = checkingQueue
 	}
 	state = w.run(state)
-	if state == granted && w.permit == nil {
+	grantedOnThisSession := state == granted && w.permit == nil
+	if grantedOnThisSession { // The reply may have been read so late that the server has ended the session.
 		if err := w.session.ConfirmGrant(); err != nil {
 			state = w.afterError(err)
 		}
 	}
-	if sw.holder = w.holder; state != granted {
+	sw.holder = w.holder // for the check of the queue on the next session
+	if state != granted {
 		return state, nil
 	}
-	return granted, w.tokens()
+	return granted, w.admitCallers()
 }

@@ -34,6 +34,16 @@ const (
 	sessionLost // the session has ended or is stale, and the wait needs another
 )
 
+// isFinal reports whether the wait on the session is over.
+func (s waitState) isFinal() bool {
+	switch s {
+	case granted, queueFull, stopped, sessionLost:
+		return true
+	default:
+		return false
+	}
+}
+
 // ErrNoSession is the result of a wait that cannot get a session.
 var ErrNoSession = errors.New("all connections to wait on are in use")
 
@@ -51,7 +61,7 @@ type sessionWait struct {
 
 	expires   time.Time // when the slice of the last statement ends
 	shortened bool      // a deadline has shortened that slice
-	outlived  bool      // the statement has timed out at one caller's deadline while other callers were still waiting
+	lostPlace bool      // the statement has timed out at one caller's deadline while other callers were still waiting
 
 	gateLimit int         // whose gate the wait uses; 0 is the main gate
 	key       session.Key // that was granted
@@ -69,42 +79,64 @@ func (w *sessionWait) firstState() waitState {
 
 // run steps from a state to a final one.
 func (w *sessionWait) run(state waitState) waitState {
-	k, reads := w.Keys, w.Take == session.OpRead
-	for state < granted {
-		switch {
-		case w.ctx.Err() != nil:
-			state = w.stop(errYielded) // If the wait has ended, it has no callers.
-		case state == checkingQueue:
+	for !state.isFinal() {
+		if w.ctx.Err() != nil {
+			// Either another wait needs the session, or this wait has ended and has no callers to get the error.
+			return w.stop(errYielded)
+		}
+		switch state {
+		case checkingQueue:
 			state = w.checkQueue()
-		case state == atLock:
-			state = w.block(session.WaitLock(k.Data, w.slice(), !w.wait.reported).OnUndo(undoEverything), granted, checkingQueue)
-		case state == atGate && w.Take == 0:
-			state = w.block(session.WaitGate(k.LimitGate(w.gateLimit), false, w.slice()).OnUndo(undoEverything), behindGate, atGate)
-		case state == atGate:
-			state = w.block(session.WaitGate(session.Int64Key(k.Gate), reads, w.slice()).OnUndo(undoEverything), behindTurnstile, atGate)
-		case state == behindTurnstile:
-			state = w.waitBehindTurnstile(reads)
-		case state == behindGate:
+		case atLock:
+			state = w.waitAtLock()
+		case atGate:
+			state = w.waitAtGate()
+		case behindTurnstile:
+			state = w.waitBehindTurnstile()
+		case behindGate:
 			state = w.pollForSlot()
 		}
 	}
 	return state
 }
 
-// slice returns how long the next statement waits. It varies, so that waits do not all end together. It ends
-// with the callers' deadline, so the server grants nothing later even if this process is frozen by then.
+// waitAtLock waits for a plain lock, for one slice.
+func (w *sessionWait) waitAtLock() waitState {
+	needsNotice := !w.wait.reported
+	o := session.WaitLock(w.Keys.Data, w.beginSlice(), needsNotice)
+	return w.block(o.OnUndo(undoEverything), granted, checkingQueue)
+}
+
+// waitAtGate waits for the gate of a semaphore or the turnstile of a reader-writer lock, for one slice.
+func (w *sessionWait) waitAtGate() waitState {
+	if w.TakesPermits() {
+		o := session.WaitGate(w.Keys.LimitGate(w.gateLimit), session.Exclusive, w.beginSlice())
+		return w.block(o.OnUndo(undoEverything), behindGate, atGate)
+	}
+	shared := w.Take == session.OpRead
+	o := session.WaitGate(session.Int64Key(w.Keys.Gate), shared, w.beginSlice())
+	return w.block(o.OnUndo(undoEverything), behindTurnstile, atGate)
+}
+
+// beginSlice chooses and records how long the next statement waits at the server. That is Options.WaitSlice with
+// jitter, so that waits do not all end together. It is shortened to the callers' last deadline, so the server
+// grants nothing later even if this process is frozen by then.
 //
 // The end of a statement costs the place in the server's queue. A process whose callers keep arriving would never
 // reach the front if their timeouts are shorter than the queue. So it loses its place to a deadline only once, and
-// then relies on the withdrawal; see sender.
-func (w *sessionWait) slice() time.Duration {
-	d := w.Pool.WaitSlice
-	whole := max(time.Millisecond, d-d/8+rand.N(d/4+1))
+// then relies on its last caller to withdraw the wait; see sender.
+func (w *sessionWait) beginSlice() time.Duration {
+	nominal := w.Pool.WaitSlice
+	jitter := rand.N(nominal/4+1) - nominal/8
+	whole := max(time.Millisecond, nominal+jitter)
 	needed := w.wait.neededFor(whole)
-	if w.shortened && time.Now().After(w.expires) && needed > lingerTime {
-		w.outlived = true
+
+	endedAtDeadline := w.shortened && time.Now().After(w.expires)
+	callersRemain := needed > lingerTime
+	if endedAtDeadline && callersRemain {
+		w.lostPlace = true
 	}
-	w.shortened = needed < whole && !w.outlived
+	w.shortened = needed < whole && !w.lostPlace
 	if !w.shortened {
 		w.expires = time.Now().Add(whole)
 		return whole
@@ -132,7 +164,10 @@ func (w *sessionWait) cancel(o *session.Op) {
 // onTimeout at the end of the slice, or the state after an error.
 func (w *sessionWait) block(o *session.Op, onGrant, onTimeout waitState) waitState {
 	w.send(o)
-	if w.wait.reported || onTimeout == behindTurnstile { // The turnstile already keeps later waiters out.
+	// A wait counts as queued when the server's notice arrives. None is needed if the engine knows of the wait
+	// already, or if the session holds the turnstile, which keeps later waiters out.
+	holdsTurnstile := onTimeout == behindTurnstile
+	if w.wait.reported || holdsTurnstile {
 		w.wait.markQueued()
 	}
 	for !o.Finished() {
@@ -146,14 +181,21 @@ func (w *sessionWait) block(o *session.Op, onGrant, onTimeout waitState) waitSta
 	}
 	switch {
 	case o.Granted():
-		w.key, w.token = w.Keys.Data, o.Token
+		w.key = w.Keys.Data
+		w.token = o.Token
 		return onGrant
-	case o.Err != nil && (session.SQLState(o.Err) != session.CodeLockTimeout || !w.session.Alive()):
+	case o.Err != nil && !w.isTimeout(o.Err):
 		return w.afterError(o.Err)
-	case o.Reply == session.ReplySilent: // A grant was undone, so the turnstile may be unlocked too.
+	case o.Reply == session.ReplySilent:
+		// A grant came just as the statement ended, and was undone. The turnstile may be unlocked too, so start over.
 		return w.unlockAll(w.firstState())
 	}
 	return onTimeout
+}
+
+// isTimeout reports whether an op has only run into its lock_timeout, on a session that goes on.
+func (w *sessionWait) isTimeout(err error) bool {
+	return session.SQLState(err) == session.CodeLockTimeout && w.session.Alive()
 }
 
 // afterError returns the state after an op has failed.
@@ -212,11 +254,16 @@ func (w *sessionWait) checkQueue() waitState {
 	if w.maxQueue == 0 || w.shortened { // A shortened slice does not show that the queue stands still.
 		return atLock
 	}
-	if o := w.do(session.QueueLength(w.Keys.Data)); o.Err == nil && len(o.Numbers) == 2 {
-		unchanged := w.holder != 0 && w.holder == o.Numbers[0]
-		if w.holder = o.Numbers[0]; unchanged && o.Numbers[1] >= int64(w.maxQueue) {
-			return queueFull
-		}
+	o := w.do(session.QueueLength(w.Keys.Data))
+	if o.Err != nil || len(o.Numbers) != 2 {
+		return atLock
+	}
+	holder := o.Numbers[0]
+	waiters := o.Numbers[1]
+	sameHolder := w.holder != 0 && w.holder == holder
+	w.holder = holder
+	if sameHolder && waiters >= int64(w.maxQueue) {
+		return queueFull
 	}
 	return atLock
 }
@@ -224,95 +271,117 @@ func (w *sessionWait) checkQueue() waitState {
 // waitBehindTurnstile waits for a reader-writer lock. At the end of the slice the session keeps
 // the turnstile, so that later waiters do not overtake it. If the statement fails, the reply of
 // its undo says whether the lock had been granted, in place of the statement's own reply.
-func (w *sessionWait) waitBehindTurnstile(reads bool) waitState {
-	o := session.WaitBehindTurnstile(w.Keys.Gate, w.Keys.Data, reads, w.slice())
-	return w.block(o.OnUndo(func() ([]*session.Op, bool) {
-		undo := session.Drop(w.Keys.Data, reads)
-		return []*session.Op{undo.Then(func() { o.Reply = undo.Reply })}, true
-	}), granted, behindTurnstile)
+func (w *sessionWait) waitBehindTurnstile() waitState {
+	shared := w.Take == session.OpRead
+	o := session.WaitBehindTurnstile(w.Keys.Gate, w.Keys.Data, shared, w.beginSlice())
+	o.OnUndo(func() ([]*session.Op, bool) {
+		undo := session.Drop(w.Keys.Data, shared)
+		undo.Then(func() { o.Reply = undo.Reply })
+		return []*session.Op{undo}, true
+	})
+	return w.block(o, granted, behindTurnstile)
 }
 
-// pollForSlot waits for a slot of a semaphore, as the only waiter behind the gate. If it gets none
-// within some milliseconds, it listens for releases. It begins to listen before it polls once
-// more, and a holder tests the notify flag after it has released its slot, so no release is missed.
-// A slot that is freed by the end of its holder's session is found by polling.
-//
-// Gates only order the waiters: the slots are what is held, and each is taken by itself. So no
-// holder is harmed if two processes wait behind the gate, as they do while a limit is being raised.
-// A waiter moves to the gate of its own limit once it has found that no slot below that limit is
-// free, and that somebody uses a larger one. There it goes on polling after each release. Nobody
-// holds both gates, so they cannot deadlock.
+// pollForSlot waits for a free slot of a semaphore, as the first waiter: the session holds the gate, at which the
+// others queue. It polls quickly for some milliseconds, and then listens for releases. A slot that is freed by the
+// end of its holder's session causes no notification, so slow polling goes on.
 func (w *sessionWait) pollForSlot() waitState {
-	// Where permits are held only briefly, most waits end within maxQuickPoll. A notification costs
-	// more than a few polls, and not only here: the server commits all transactions that notify one
-	// after the other, including those of the application.
-	const maxQuickPoll, minPoll, maxPoll = 8 * time.Millisecond, 50 * time.Millisecond, time.Second
-	k := w.Keys
-	w.send(session.Simple(session.OpShare, k.LimitKey(w.Limit)).DropOnUndo())
-	var flags []int64 // that are set; the statement that gets a slot clears them with the gate
-	var released <-chan struct{}
-	quick, interval, countLimits := time.Millisecond, minPoll, false
+	advertiseLimit := session.Simple(session.OpShare, w.Keys.LimitKey(w.Limit))
+	w.send(advertiseLimit.DropOnUndo())
+	poll := slotPoll{quickPause: time.Millisecond, interval: minPollInterval}
+	defer poll.stopListening()
 	for {
-		state, largerLimit := w.trySlot(flags, countLimits && w.gateLimit == 0)
-		if state != behindGate {
+		atMainGate := w.gateLimit == 0
+		state, largerLimit := w.trySlot(poll.flags, poll.checkLimits && atMainGate)
+		if state != behindGate { // The attempt was granted, or has failed.
 			return state
 		}
 		if largerLimit {
-			state = w.unlockAll(atGate)
-			w.gateLimit = w.Limit
-			return state
+			return w.moveToGateOfOwnLimit()
 		}
 		w.wait.markQueued()
-		delay := w.wait.limitPause(interval/2 + rand.N(interval))
-		if flags == nil {
-			if delay, quick = quick, 2*quick; delay > maxQuickPoll {
-				l := w.Pool.Listen(w.session, k.Flag)
-				defer l.Close() //nolint:gocritic // This runs only once.
-				flags, released, countLimits = []int64{w.Pool.Dialer.CommonFlag, k.Flag}, l.C, true
-				setFlag := func(f int64) *session.Op { return session.Simple(session.OpSetFlag, session.Int64Key(f)).DropOnUndo() }
-				w.send(setFlag(flags[0]))
-				w.do(setFlag(flags[1])) // The next attempt may use another session, and must come after this.
-				continue
+
+		pause := w.wait.limitPause(poll.jitteredInterval())
+		if !poll.isListening() {
+			if poll.quickPause > maxQuickPause {
+				w.listenForReleases(&poll)
+				continue // A release may have come just before.
 			}
+			pause = poll.quickPause
 		}
 		select {
 		case <-w.ctx.Done():
 			return w.stop(errYielded)
 		case <-w.session.Done():
 			return sessionLost
-		case <-released:
-			interval, countLimits = minPoll, false
-		case <-time.After(delay):
-			if flags != nil {
-				interval, countLimits = min(2*interval, maxPoll), true
-			}
+		case <-poll.released():
+			poll.resetBackoff()
+		case <-time.After(pause):
+			poll.backOff()
 		}
 	}
 }
 
-// trySlot makes one attempt behind the gate. A grant also unlocks the gate and the notify flags. With countLimits, a
-// refused attempt reports whether somebody uses a larger limit.
-func (w *sessionWait) trySlot(flags []int64, countLimits bool) (_ waitState, largerLimit bool) {
-	var tried bool
-	if w.permit, tried = w.TryBehindGate(w.session); w.permit != nil {
-		w.unlockAll(granted) // If that fails the session has ended, which frees the gate too.
-		return granted, false
-	} else if tried {
-		return behindGate, countLimits && w.largerLimitInUse()
+// listenForReleases listens on the session, and sets the notify flags. The caller then polls once more, and a
+// holder tests the flags after it has released its slot, so no release is missed.
+func (w *sessionWait) listenForReleases(poll *slotPoll) {
+	setFlag := func(flag int64) *session.Op {
+		return session.Simple(session.OpSetFlag, session.Int64Key(flag)).DropOnUndo()
 	}
-	k := w.Keys
-	var limits *int32
-	if countLimits {
-		limits = &k.Limits
+	poll.listener = w.Pool.Listen(w.session, w.Keys.Flag)
+	poll.flags = []int64{w.Pool.Dialer.CommonFlag, w.Keys.Flag}
+	poll.checkLimits = true
+	w.send(setFlag(w.Pool.Dialer.CommonFlag))
+	w.do(setFlag(w.Keys.Flag)) // The next attempt may use another session, and must come after this.
+}
+
+// moveToGateOfOwnLimit is for a waiter that has found that no slot below its limit is free, and that somebody uses
+// a larger limit. The waiter leaves the main gate and queues at the gate of its own limit. There it goes on polling
+// after each release. Nobody holds both gates, so they cannot deadlock.
+//
+// Gates only order the waiters: the slots are what is held, and each is taken by itself. So no
+// holder is harmed if two processes wait behind the gates, as they do while a limit is being raised.
+func (w *sessionWait) moveToGateOfOwnLimit() waitState {
+	state := w.unlockAll(atGate)
+	w.gateLimit = w.Limit
+	return state
+}
+
+// trySlot makes one attempt at a permit, for a session that holds the semaphore's gate. It prefers a session that
+// has other holds, which saves a connection. A grant also unlocks the gate and the notify flags. After a refusal
+// the state stays behindGate, and with checkLimits the result says whether somebody uses a larger limit.
+func (w *sessionWait) trySlot(flags []int64, checkLimits bool) (_ waitState, largerLimit bool) {
+	permit, tried := w.TryBehindGate(w.session)
+	w.permit = permit
+	if !tried {
+		return w.trySlotOnOwnSession(flags, checkLimits)
 	}
-	o := w.do(session.TakeSlot(k.Data, w.Limit, rand.N(w.Limit), k.LimitGate(w.gateLimit), flags, limits).OnUndo(undoEverything))
+	if permit == nil {
+		return behindGate, checkLimits && w.largerLimitInUse()
+	}
+	w.unlockAll(granted) // If that fails the session has ended, which frees the gate too.
+	return granted, false
+}
+
+// trySlotOnOwnSession sends one statement that takes a free slot of the semaphore, and then unlocks the gate and
+// the notify flags. If no slot is free the state stays behindGate, and with checkLimits the result says whether
+// somebody uses a larger limit.
+func (w *sessionWait) trySlotOnOwnSession(flags []int64, checkLimits bool) (_ waitState, largerLimit bool) {
+	var limitKeys *int32
+	if checkLimits {
+		limitKeys = &w.Keys.Limits
+	}
+	startSlot := rand.N(w.Limit)
+	o := session.TakeSlot(w.Keys.Data, w.Limit, startSlot, w.Keys.LimitGate(w.gateLimit), flags, limitKeys)
+	w.do(o.OnUndo(undoEverything))
 	if o.Err != nil {
 		return w.afterError(o.Err), false
 	}
-	if len(o.Numbers) != 1 || o.Numbers[0] < 0 {
-		return behindGate, o.Reply > 0
+	gotSlot := len(o.Numbers) == 1 && o.Numbers[0] >= 0
+	if !gotSlot {
+		return behindGate, o.Reply > 0 // The reply counts the sessions with a larger limit.
 	}
-	w.key = k.Slot(o.Numbers[0])
+	w.key = w.Keys.Slot(o.Numbers[0])
 	w.token = o.Token
 	return granted, false
 }
@@ -323,10 +392,10 @@ func (w *sessionWait) largerLimitInUse() bool {
 	return o.Err == nil && slices.ContainsFunc(o.Numbers, func(limit int64) bool { return limit > int64(w.Limit) })
 }
 
-// tokens returns a token for each hold after a grant. Waiting readers are admitted together, in one
-// statement: the server grants further shares at once to a session that reads, even if a writer
-// waits elsewhere, and these readers came before that writer.
-func (w *sessionWait) tokens() []uint64 {
+// admitCallers follows a grant, and returns a fencing token for each hold. If several readers wait, it takes a share
+// of the lock for each further one, in one statement. The server grants further shares at once to a session that
+// reads, even if a writer waits elsewhere, and these readers came before that writer.
+func (w *sessionWait) admitCallers() []uint64 {
 	tokens := []uint64{w.token}
 	if w.Take != session.OpRead {
 		return tokens
@@ -337,7 +406,8 @@ func (w *sessionWait) tokens() []uint64 {
 	}
 	w.send(ops...)
 	for _, o := range ops {
-		if <-o.Done; o.Granted() {
+		<-o.Done
+		if o.Granted() {
 			tokens = append(tokens, o.Token)
 		}
 	}

@@ -96,7 +96,7 @@ func TestWaitThatIsTimingOutIsNotCancelled(t *testing.T) {
 				f := newFixtureOn(t, s, conn)
 				st := f.newWait(session.OpLock)
 				st.wait.callers[0].deadline = time.Now().Add(c.timeout)
-				d := st.slice()
+				d := st.beginSlice()
 				served := make(chan waitState)
 				go func() { served <- st.block(session.WaitLock(st.Keys.Data, d, false), granted, atLock) }()
 				s.Expect("", "distlock_wait_lock")

@@ -84,7 +84,9 @@ func (w *sharedWait) join(c caller) (queued <-chan struct{}) {
 func (w *sharedWait) leave(c caller) bool {
 	w.sender.Lock()
 	defer w.sender.Unlock()
-	_, followed := w.object.LastQueued() // Under the lock, so Queue.GaveUp of that acquire finds c gone.
+	// Another acquire may be next in this process's local queue. That is read under the lock, so that if the other
+	// acquire gives up too, it finds c gone and ends the wait; see Queue.GaveUp.
+	_, hasSuccessor := w.object.LastQueued()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	i := slices.Index(w.callers, c)
@@ -92,15 +94,21 @@ func (w *sharedWait) leave(c caller) bool {
 		return false
 	}
 	w.callers = slices.Delete(w.callers, i, i+1)
-	switch {
-	case !followed:
+	if hasSuccessor {
+		w.keepPlaceBriefly()
+	} else {
 		w.withdrawIfEmpty()
-	case w.linger == nil:
-		w.linger = time.AfterFunc(lingerTime, func() { w.endIfEmpty() })
-	default:
-		w.linger.Reset(lingerTime)
 	}
 	return true
+}
+
+// keepPlaceBriefly ends the wait after lingerTime, unless it has a caller by then. mu is held.
+func (w *sharedWait) keepPlaceBriefly() {
+	if w.linger == nil {
+		w.linger = time.AfterFunc(lingerTime, func() { w.endIfEmpty() })
+		return
+	}
+	w.linger.Reset(lingerTime)
 }
 
 // endIfEmpty ends the wait if it has no callers, and reports whether it has ended.
@@ -125,7 +133,7 @@ func (w *sharedWait) withdrawIfEmpty() {
 // too: in a busy process the first caller is always about to time out, and the wait would keep losing its place.
 func (w *sharedWait) neededFor(limit time.Duration) (needed time.Duration) {
 	include := func(deadline time.Time) {
-		if deadline.IsZero() {
+		if deadline.IsZero() { // This caller has no deadline.
 			needed = limit
 		} else {
 			needed = max(needed, min(limit, time.Until(deadline)))
@@ -176,7 +184,7 @@ func (w *sharedWait) deliver(claim driver.Claim) bool {
 	if len(w.callers) == 0 {
 		return false
 	}
-	w.setQueued(false)
+	w.resetQueued()
 	w.callers[0].result <- result{claim: claim}
 	w.callers = w.callers[1:]
 	return true
@@ -186,21 +194,30 @@ func (w *sharedWait) deliver(claim driver.Claim) bool {
 func (w *sharedWait) markQueued() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.setQueued(true)
+	w.signalQueued()
 }
 
-// setQueued closes or renews the channel queued. Callers that join after a grant, or after the
-// loss of the session, must wait for the next place. mu is held.
-func (w *sharedWait) setQueued(queued bool) {
+// signalQueued tells present and later callers that they count as waiting. mu is held.
+func (w *sharedWait) signalQueued() {
+	if !w.isQueued() {
+		close(w.queued)
+	}
+}
+
+// resetQueued records that the wait has lost its place in the server's queue, by a grant or with its session.
+// Callers that join later must wait for the next place. mu is held.
+func (w *sharedWait) resetQueued() {
+	if w.isQueued() {
+		w.queued = make(chan struct{})
+	}
+}
+
+func (w *sharedWait) isQueued() bool {
 	select {
 	case <-w.queued:
-		if !queued {
-			w.queued = make(chan struct{})
-		}
+		return true
 	default:
-		if queued {
-			close(w.queued)
-		}
+		return false
 	}
 }
 
@@ -209,7 +226,7 @@ func (w *sharedWait) setError(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.setLastErr(err)
-	w.setQueued(true)
+	w.signalQueued()
 }
 
 // setLastErr stores err, and wakes the callers if an outage has begun, ended or changed its cause. mu is held.
@@ -221,8 +238,8 @@ func (w *sharedWait) setLastErr(err error) {
 	w.lastErr = err
 }
 
-// errorChanged returns a channel that is closed when setLastErr next wakes the callers.
-func (w *sharedWait) errorChanged() <-chan struct{} {
+// outageChanged returns a channel that is closed when setLastErr next wakes the callers.
+func (w *sharedWait) outageChanged() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.changed == nil {
@@ -231,8 +248,8 @@ func (w *sharedWait) errorChanged() <-chan struct{} {
 	return w.changed
 }
 
-// errorOr returns why the wait is not at the server, or else err.
-func (w *sharedWait) errorOr(err error) error {
+// outageOr returns why the wait is not at the server, or else err.
+func (w *sharedWait) outageOr(err error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.lastErr != nil {
@@ -241,16 +258,23 @@ func (w *sharedWait) errorOr(err error) error {
 	return err
 }
 
-// setSession records that the wait has got a session, which yield makes it give up; or, if yield
-// is nil, that it no longer has one.
-func (w *sharedWait) setSession(yield func()) {
+// gotSession records that the wait has got a session, which ends any outage. yield makes it give that session up.
+func (w *sharedWait) gotSession(yield func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.since, w.yield = time.Time{}, yield
-	if w.setQueued(false); yield != nil {
-		w.since = time.Now()
-		w.setLastErr(nil)
-	}
+	w.yield = yield
+	w.resetQueued()
+	w.since = time.Now()
+	w.setLastErr(nil)
+}
+
+// leftSession records that the wait has no session.
+func (w *sharedWait) leftSession() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.since = time.Time{}
+	w.yield = nil
+	w.resetQueued()
 }
 
 // sessionAge returns how long the wait has had its session, or 0 if it has none to give up.
@@ -267,7 +291,8 @@ func (w *sharedWait) sessionAge() time.Duration {
 func (w *sharedWait) yieldSession() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.since = (time.Time{}); w.yield != nil {
+	w.since = time.Time{}
+	if w.yield != nil {
 		w.yield()
 	}
 }
