@@ -21,7 +21,7 @@ type healthCheck struct {
 	failover *driver.Failover // or nil
 }
 
-// run connects, asks the server about itself, and takes and releases a lock of newLock.
+// run connects and builds the report. It takes and releases one lock, which newLock creates.
 func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(name string) (core.Lock, driver.Claimer)) error {
 	c, err := d.Connect(ctx)
 	if err != nil {
@@ -40,36 +40,62 @@ func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(n
 	if err := h.describeSilence(ctx, c); err != nil {
 		return err
 	}
-	if d.SeveralHosts() {
-		soon, cancel := context.WithTimeout(ctx, d.BriefTimeout) // A host that hangs is reported as such.
-		defer cancel()
-		hosts, err := d.ProbeHosts(soon)
-		if err != nil {
-			return err
-		}
-		h.describeHosts(hosts)
+	if err := h.checkHosts(ctx, d); err != nil {
+		return err
 	}
-	h.Facts["failover"] = h.describeFailover(c, d)
-	if marker, _, _ := c.ReadMarker(ctx); marker != "" && h.failover == nil { // A missing privilege has its warning.
-		driver.WarnOfMarker(&h.Report, c.DeleteMarkerSQL())
-	}
-	paused, err := h.failover.Check(ctx, &h.Report)
+	grantsPaused, err := h.checkFailover(ctx, c, d)
 	if err != nil {
 		return err
 	}
 	lock, claimer := newLock(fmt.Sprint("distlock check ", c.PID))
 	return h.checkTables(ctx, c, func() (uint64, error) {
-		if paused {
-			noting := &tokenNoter{Claimer: claimer}
-			err := driver.CheckClaim(ctx, noting)
-			return noting.token, err
+		if grantsPaused { // An ordinary acquire would wait for the end of the pause.
+			return claimAndRelease(ctx, claimer)
 		}
-		held, err := lock.Acquire(ctx)
-		if err != nil {
-			return 0, err
-		}
-		return held.Token(), held.Release(ctx)
+		return acquireAndRelease(ctx, lock)
 	})
+}
+
+// checkHosts reports the state of each host, if there are several.
+func (h *healthCheck) checkHosts(ctx context.Context, d *session.Dialer) error {
+	if !d.SeveralHosts() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, d.BriefTimeout) // A host that hangs is reported as such.
+	defer cancel()
+	hosts, err := d.ProbeHosts(ctx)
+	if err != nil {
+		return err
+	}
+	h.describeHosts(hosts)
+	return nil
+}
+
+// checkFailover reports what a failover would do, and returns whether Options.Failover pauses grants. It warns if
+// this provider lacks that option, and the database has the marker of one that has set it.
+func (h *healthCheck) checkFailover(ctx context.Context, c *session.Conn, d *session.Dialer) (grantsPaused bool, err error) {
+	h.Facts["failover"] = h.describeFailover(c, d)
+	marker, _, _ := c.ReadMarker(ctx) // A missing privilege has its own warning.
+	if marker != "" && h.failover == nil {
+		driver.WarnOfMarker(&h.Report, c.DeleteMarkerSQL())
+	}
+	return h.failover.Check(ctx, &h.Report)
+}
+
+// acquireAndRelease holds a lock for an instant, and returns its fencing token.
+func acquireAndRelease(ctx context.Context, lock core.Lock) (token uint64, err error) {
+	held, err := lock.Acquire(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return held.Token(), held.Release(ctx)
+}
+
+// claimAndRelease is acquireAndRelease without the engine.
+func claimAndRelease(ctx context.Context, claimer driver.Claimer) (token uint64, err error) {
+	noting := &tokenNoter{Claimer: claimer}
+	err = driver.CheckClaim(ctx, noting)
+	return noting.token, err
 }
 
 // A tokenNoter keeps the token of its last claim.
@@ -87,31 +113,39 @@ func (n *tokenNoter) Claim(ctx context.Context) (driver.Claim, error) {
 	return claim, err
 }
 
-// checkTables looks for what a restore may have done to the tables of values and of fences. It calls lockOnce, which
-// returns a token, after it has read the fences, so that no running program can have stored a later one.
-func (h *healthCheck) checkTables(ctx context.Context, c *session.Conn, lockOnce func() (uint64, error)) error {
-	greatest, unread := c.FirstRow(ctx, driver.GreatestFenceSQL, 2)
-	token, err := lockOnce()
+// checkTables looks for what a restore from a backup may have done to the tables of values and of fences: a
+// missing unique key, or stored fencing tokens that are ahead of new ones. It calls newToken after it has read the
+// fences, so that no running program can have stored a later token.
+func (h *healthCheck) checkTables(ctx context.Context, c *session.Conn, newToken func() (uint64, error)) error {
+	greatest, readErr := c.FirstRow(ctx, driver.GreatestFenceSQL, 2)
+	token, err := newToken()
 	if err != nil {
 		return err
 	}
-	switch {
-	case session.SQLState(unread) == session.CodeNoSuchTable:
-	case unread != nil:
-		h.Facts["fence"] = "not checked: " + unread.Error()
-	case token == 0:
-		h.Facts["fence"] = "not checked: there is no token to compare"
-	default:
-		driver.CompareFence(&h.Report, driver.FenceRow{Resource: greatest[0], Token: greatest[1]}, token)
-		if err := h.checkKey(ctx, c, driver.FenceKey()); err != nil {
-			h.Facts["fence"] += "; its key was not checked: " + err.Error()
-		}
+	if readErr == nil {
+		h.checkFences(ctx, c, driver.FenceRow{Resource: greatest[0], Token: greatest[1]}, token)
+	} else if session.SQLState(readErr) != session.CodeNoSuchTable { // Only users of Fence have that table.
+		h.Facts["fence"] = "not checked: " + readErr.Error()
 	}
-	// The first write creates a missing table, and a missing privilege has its warning.
-	if err := h.checkKey(ctx, c, holds.ValueKey(h.opts.TokenSequence)); err != nil && session.SQLState(err) == "" {
+	// An error of the server is ignored: the first write creates a missing table of values, and a missing privilege
+	// has its own warning.
+	err = h.checkKey(ctx, c, holds.ValueKey(h.opts.TokenSequence))
+	if err != nil && session.SQLState(err) == "" {
 		return session.Classify(ctx, err)
 	}
 	return nil
+}
+
+// checkFences compares the greatest token in the table of fences with a new one, and checks the table's key.
+func (h *healthCheck) checkFences(ctx context.Context, c *session.Conn, greatest driver.FenceRow, token uint64) {
+	if token == 0 {
+		h.Facts["fence"] = "not checked: there is no token to compare"
+		return
+	}
+	driver.CompareFence(&h.Report, greatest, token)
+	if err := h.checkKey(ctx, c, driver.FenceKey()); err != nil {
+		h.Facts["fence"] += "; its key was not checked: " + err.Error()
+	}
 }
 
 // checkKey warns of a missing key. It returns an error if it cannot tell.
@@ -153,46 +187,54 @@ func (h *healthCheck) describeSilence(ctx context.Context, c *session.Conn) erro
 	return err
 }
 
-func (h *healthCheck) describeServer(u session.Usage) {
-	f, sequence := h.server, h.opts.TokenSequence
+// describeServer begins the facts of the report, and warns of versions, privileges and settings that affect locks.
+func (h *healthCheck) describeServer(usage session.Usage) {
+	server := h.server
+	sequence := h.opts.TokenSequence
 	h.Facts = map[string]string{
-		"version":    fmt.Sprintf("%d.%d", f.Version/10000, f.Version%10000),
-		"timeline":   strconv.FormatUint(f.Timeline, 10),
+		"version":    fmt.Sprintf("%d.%d", server.Version/10000, server.Version%10000),
+		"timeline":   strconv.FormatUint(server.Timeline, 10),
 		"tokens":     "yes",
-		"lock_table": fmt.Sprintf("%d of about %d entries are advisory locks", u.InUse, u.Capacity),
+		"lock_table": fmt.Sprintf("%d of about %d entries are advisory locks", usage.InUse, usage.Capacity),
 	}
-	if f.Lead > 1 { // One connection may add less than that.
-		h.Facts["sequence"] = fmt.Sprintf("%.0f s ahead of the server's clock: tokens go back if it is dropped", f.Lead)
+	if server.Lead > 1 { // Opening one connection may put the sequence ahead by less than a second.
+		h.Facts["sequence"] = fmt.Sprintf("%.0f s ahead of the server's clock: tokens go back if it is dropped", server.Lead)
 	}
-	if f.Version < 140000 {
+	if server.Version < 140000 {
 		h.Warnf("before PostgreSQL 14 the server does not notice that a client which waits has vanished until it is granted the lock, " +
 			"and a waiter that is stopped keeps others out of a semaphore or a reader-writer lock until that is broken")
 	}
-	create := session.OwnerRemedy(sequence, session.TokenSQL(sequence)+"\n"+session.GrantUpdateSQL(sequence, u.Role))
-	switch {
-	case f.Sequence == "":
-		h.Facts["tokens"] = "no"
-		h.Warnf("no fencing tokens: this role may not use %s; %s", sequence, create)
-	case f.Clock:
-		h.Facts["tokens"] = "clock"
-		h.Warnf("fencing tokens come from the server's clock, and go back if it is set back; for a sequence %s", create)
-	case f.Remedy != "":
-		h.Warnf("this role can generate fencing tokens but not set their sequence, so they may go back after the sequence was restarted or loaded from an older dump; "+
-			"let the owner of %s run:\n%s", sequence, f.Remedy)
-	}
-	if !u.Values {
+	h.describeTokens(usage.Role)
+	if !usage.Values {
 		h.Warnf("this role can neither use nor create the table of values, so jobs do not start and leaders cannot describe themselves; %s",
 			session.OwnerRemedy(sequence, session.ValueTableSQL(sequence)))
 	}
-	if h.opts.MaxHolds > u.Capacity/2 {
+	if h.opts.MaxHolds > usage.Capacity/2 {
 		h.Warnf("this provider may hold %d locks, of a lock table for about %d that all users of the server share: "+
-			"lower %v or raise max_locks_per_transaction", h.opts.MaxHolds, u.Capacity, core.Option("MaxHolds"))
+			"lower %v or raise max_locks_per_transaction", h.opts.MaxHolds, usage.Capacity, core.Option("MaxHolds"))
 	}
-	if u.InUse > u.Capacity/2 {
-		h.Warnf("%d advisory locks are held, of a lock table for about %d: raise max_locks_per_transaction", u.InUse, u.Capacity)
+	if usage.InUse > usage.Capacity/2 {
+		h.Warnf("%d advisory locks are held, of a lock table for about %d: raise max_locks_per_transaction", usage.InUse, usage.Capacity)
 	}
-	if !u.Fsync {
+	if !usage.Fsync {
 		h.Warnf("fsync is off: after a crash of the server fencing tokens may be generated a second time; turn it on")
+	}
+}
+
+// describeTokens warns unless the fencing tokens come from a sequence that the role can both use and set.
+func (h *healthCheck) describeTokens(role string) {
+	sequence := h.opts.TokenSequence
+	create := session.OwnerRemedy(sequence, session.TokenSQL(sequence)+"\n"+session.GrantUpdateSQL(sequence, role))
+	switch {
+	case h.server.Sequence == "":
+		h.Facts["tokens"] = "no"
+		h.Warnf("no fencing tokens: this role may not use %s; %s", sequence, create)
+	case h.server.Clock:
+		h.Facts["tokens"] = "clock"
+		h.Warnf("fencing tokens come from the server's clock, and go back if it is set back; for a sequence %s", create)
+	case h.server.Remedy != "":
+		h.Warnf("this role can generate fencing tokens but not set their sequence, so they may go back after the sequence was restarted or loaded from an older dump; "+
+			"let the owner of %s run:\n%s", sequence, h.server.Remedy)
 	}
 }
 

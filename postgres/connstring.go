@@ -20,44 +20,70 @@ import (
 
 // This file translates what libpq, lib/pq and gorm accept into the URLs of pgx.
 
-// keywordsToURL implements lockurl.Scheme.FromDSN for "host=db dbname=app".
+// keywordsToURL implements lockurl.Scheme.FromDSN: it turns "host=db dbname=app" into a URL. It returns false if
+// dsn is not such a string. Messages show only the hosts and the path of a URL, so whatever has its own place in a
+// URL is moved there, and the other pairs stay query parameters.
 func keywordsToURL(dsn string) (string, bool) {
 	params, ok := parseKeywords(dsn)
 	if !ok || !slices.ContainsFunc([]string{"host", "hostaddr", "port", "dbname", "user", "service", "sslmode"}, params.Has) {
 		return "", false
 	}
-	take := func(name string) string {
-		defer params.Del(name)
-		return params.Get(name)
+	u := lockurl.URL{Scheme: "postgres", Query: params}
+	u.User = takeLogin(params)
+	u.Hosts = takeHost(params)
+	u.Path = "/" + takeDatabase(params)
+	return u.Encode(), true
+}
+
+// takeLogin removes and returns the user and the password, if there are both. It also removes an empty user.
+func takeLogin(params url.Values) *url.Userinfo {
+	user := params.Get("user")
+	password := params.Get("password")
+	if user == "" {
+		params.Del("user")
+		return nil
 	}
-	// What can leave the parameters does, because messages show only the hosts and the path.
-	u := lockurl.URL{Scheme: "postgres", Path: "/", Query: params}
-	if user := take("user"); user != "" && params.Get("password") != "" {
-		u.User = url.UserPassword(user, take("password"))
-	} else if user != "" {
-		params.Set("user", user)
+	if password == "" {
+		return nil
 	}
-	address := params.Get("host")
-	if params.Has("port") { // An empty one stays a parameter, and overrides PGPORT.
+	params.Del("user")
+	params.Del("password")
+	return url.UserPassword(user, password)
+}
+
+// takeHost removes and returns the host with its port, if it is a single name or IPv4 address.
+func takeHost(params url.Values) []string {
+	host := params.Get("host")
+	address := host
+	if params.Has("port") { // An empty port fails the pattern. So it stays a parameter, and overrides PGPORT.
 		address += ":" + params.Get("port")
 	}
-	if regexp.MustCompile(`^[\w.-]+(:\d{1,5})?$`).MatchString(address) && !strings.Contains(params.Get("host"), ":") {
-		u.Hosts = []string{address}
-		params.Del("host")
-		params.Del("port")
+	if !regexp.MustCompile(`^[\w.-]+(:\d{1,5})?$`).MatchString(address) || strings.Contains(host, ":") {
+		return nil
 	}
-	if name := params.Get("dbname"); name != "" && name[0] != '/' && !strings.Contains(name, "=") { // That may be the next pair.
-		u.Path += take("dbname")
+	params.Del("host")
+	params.Del("port")
+	return []string{address}
+}
+
+// takeDatabase removes and returns the name of the database, if it can be the path of a URL.
+func takeDatabase(params url.Values) string {
+	name := params.Get("dbname")
+	mayBeNextPair := strings.Contains(name, "=") // as in "dbname= password=secret"
+	if name == "" || name[0] == '/' || mayBeNextPair {
+		return ""
 	}
-	return u.Encode(), true
+	params.Del("dbname")
+	return name
 }
 
 // parseKeywords reads libpq's pairs of a keyword and a value. A value may have single quotes around it, a
 // backslash escapes the next character, and the last value of a keyword counts.
 func parseKeywords(dsn string) (params url.Values, ok bool) {
 	if keyword, _, found := strings.Cut(dsn, "="); !found || strings.Contains(keyword, ":") {
-		return nil, false // A URL need not wait for the patterns.
+		return nil, false // This spares a URL the cost of compiling the patterns.
 	}
+	// One pair: the keyword, "=", and then a quoted value, a bare value, or the end of the string.
 	pair := regexp.MustCompile(`(?s)^([\w.]+)\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((?:[^\s'\\]|\\.)(?:[^\s\\]|\\.)*)|$)\s*`)
 	escape := regexp.MustCompile(`(?s)\\(.)`)
 	params = make(url.Values)
@@ -70,7 +96,9 @@ func parseKeywords(dsn string) (params url.Values, ok bool) {
 		if keyword == "database" {
 			keyword = "dbname"
 		}
-		if value := match[2] + match[3]; value != "" || keyword != "user" { // pgx skips an empty user.
+		value := cmp.Or(match[2], match[3]) // quoted or bare
+		isEmptyUser := keyword == "user" && value == ""
+		if !isEmptyUser { // pgx skips an empty user too.
 			params.Set(keyword, escape.ReplaceAllString(value, "$1"))
 		}
 		dsn = dsn[len(match[0]):]
@@ -84,16 +112,11 @@ func escapePassword(rest string) string {
 	return strings.ReplaceAll(userinfo, "#", "%23") + rest[len(userinfo):]
 }
 
-// driverConfig returns the configuration for a URL that has only parameters of the connection.
+// driverConfig returns the configuration for a URL that has only parameters of the connection. It also
+// accepts what only libpq and lib/pq understand, and changes u to do so.
 func driverConfig(u *lockurl.URL) (*pgxpool.Config, error) {
-	if options := u.Query.Get("options"); strings.HasPrefix(options, "-c+") { // For lib/pq a "+" is a space; one in a value was %2B.
-		u.Query.Set("options", strings.NewReplacer("+-c+", " -c ", "-c+", "-c ", "+-", " -", `\+`, `\ `).Replace(options))
-	}
-	mayHaveHost := len(u.Hosts) > 0 || u.Query.Has("host") || u.Query.Has("service") || os.Getenv("PGHOST") != "" || os.Getenv("PGSERVICE") != ""
-	if u.Query.Has("hostaddr") && !mayHaveHost {
-		u.Query.Set("host", u.Query.Get("hostaddr"))
-		u.Query.Del("hostaddr")
-	}
+	restoreSpacesInOptions(u.Query)
+	useHostAddrAsHost(u)
 	inline := false
 	choices := map[string]bool{"true": true, "yes": true, "1": true, "false": false, "no": false, "0": false}
 	if err := u.Take(lockurl.Choice("sslinline", &inline, choices)); err != nil {
@@ -105,7 +128,25 @@ func driverConfig(u *lockurl.URL) (*pgxpool.Config, error) {
 	return session.ParseDSN(u.Encode())
 }
 
-// inlineTLSConfig is driverConfig for lib/pq's sslinline, with which the parameters have certificates instead of paths.
+// restoreSpacesInOptions translates options=-c+name=value. For lib/pq a "+" is a space; one in a value was %2B.
+func restoreSpacesInOptions(query url.Values) {
+	if options := query.Get("options"); strings.HasPrefix(options, "-c+") {
+		query.Set("options", strings.NewReplacer("+-c+", " -c ", "-c+", "-c ", "+-", " -", `\+`, `\ `).Replace(options))
+	}
+}
+
+// useHostAddrAsHost makes the parameter hostaddr the host, if nothing else can name one.
+func useHostAddrAsHost(u *lockurl.URL) {
+	hostInURL := len(u.Hosts) > 0 || u.Query.Has("host") || u.Query.Has("service")
+	mayHaveHost := hostInURL || os.Getenv("PGHOST") != "" || os.Getenv("PGSERVICE") != ""
+	if u.Query.Has("hostaddr") && !mayHaveHost {
+		u.Query.Set("host", u.Query.Get("hostaddr"))
+		u.Query.Del("hostaddr")
+	}
+}
+
+// inlineTLSConfig returns the configuration for a URL with lib/pq's sslinline, whose parameters sslcert, sslkey and
+// sslrootcert have PEM text instead of paths.
 func inlineTLSConfig(u *lockurl.URL) (*pgxpool.Config, error) {
 	var certificates []tls.Certificate
 	if u.Query.Get("sslcert") != "" {
@@ -122,13 +163,13 @@ func inlineTLSConfig(u *lockurl.URL) (*pgxpool.Config, error) {
 		if !authorities.AppendCertsFromPEM([]byte(pem)) {
 			return nil, lockurl.Invalid("with sslinline, sslrootcert must be certificates in PEM format")
 		}
-		if mode == "require" { // as with a file
+		if mode == "require" { // libpq also verifies the server in that mode, if it has a root certificate.
 			mode = "verify-ca"
 		}
 	}
 	u.Query.Set("sslmode", mode)
 	for _, name := range []string{"sslcert", "sslkey", "sslrootcert"} {
-		u.Query.Set(name, "")
+		u.Query.Set(name, "") // pgx would take the value for a path.
 	}
 	config, err := session.ParseDSN(u.Encode())
 	if err != nil {
@@ -138,6 +179,7 @@ func inlineTLSConfig(u *lockurl.URL) (*pgxpool.Config, error) {
 		c.Certificates = certificates
 		c.RootCAs = authorities
 	}
-	config.BeforeConnect = func(context.Context, *pgx.ConnConfig) error { return nil } // Reading the files again would drop them.
+	// The usual hook reads the certificate files again, which would drop the inline certificates.
+	config.BeforeConnect = func(context.Context, *pgx.ConnConfig) error { return nil }
 	return config, nil
 }

@@ -111,7 +111,7 @@ func PruneFences(ctx context.Context, db Querier, olderThan time.Duration) (remo
 	exec := func(statement string) (int64, error) {
 		tag, err := db.Exec(ctx, statement)
 		if state := session.SQLState(err); state == "40001" || state == "40P01" { // serialization_failure, deadlock_detected
-			return 0, nil
+			return 0, nil // Another transaction is using the row, so it stays as it is.
 		}
 		return tag.RowsAffected(), explainFence(ctx, err)
 	}

@@ -26,20 +26,31 @@ func hashTextExtended(text string) int64 {
 		for i := range state {
 			state[i] += littleEndian(text[4*i:])
 		}
-		for i, by := range [...]int{4, 6, 8, 16, 19, 4} {
-			source := &state[(i+2)%3]
-			state[i%3] = (state[i%3] - *source) ^ bits.RotateLeft32(*source, by)
-			*source += state[(i+1)%3]
-		}
+		lookup3Mix(&state)
 	}
+	// The last block is incomplete. PostgreSQL leaves the lowest byte of its third word unused.
 	state[0] += littleEndian(text)
 	state[1] += littleEndian(text[min(4, len(text)):])
 	state[2] += littleEndian(text[min(8, len(text)):]) << 8
+	lookup3Final(&state)
+	return int64(state[1])<<32 | int64(state[2])
+}
+
+// lookup3Mix is the macro mix of PostgreSQL's hashfn.c.
+func lookup3Mix(state *[3]uint32) {
+	for i, by := range [...]int{4, 6, 8, 16, 19, 4} {
+		source := &state[(i+2)%3]
+		state[i%3] = (state[i%3] - *source) ^ bits.RotateLeft32(*source, by)
+		*source += state[(i+1)%3]
+	}
+}
+
+// lookup3Final is the macro final of PostgreSQL's hashfn.c.
+func lookup3Final(state *[3]uint32) {
 	for i, by := range [...]int{14, 11, 25, 16, 4, 14, 24} {
 		source := state[(i+1)%3]
 		state[(i+2)%3] = (state[(i+2)%3] ^ source) - bits.RotateLeft32(source, by)
 	}
-	return int64(state[1])<<32 | int64(state[2])
 }
 
 // littleEndian returns the first four bytes of text as a number. Missing bytes are zero.

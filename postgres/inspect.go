@@ -23,23 +23,30 @@ type lockSnapshot struct {
 	grants []session.Grant
 }
 
-// withSnapshot calls f with a new snapshot. It generates no token.
-// It returns invalid instead, unless that is nil. Each error names op and name.
-func withSnapshot[T any](ctx context.Context, p *Provider, op, name string, invalid error, f func(*lockSnapshot) (T, error)) (zero T, err error) {
-	defer runtime.KeepAlive(p)
+// withSnapshot reads the advisory locks over a new connection, and calls f with them. It generates no token.
+// argErr is the result of checking the caller's arguments, and is returned first. Each error names op and name.
+func withSnapshot[T any](
+	ctx context.Context, p *Provider, op, name string, argErr error, f func(*lockSnapshot) (T, error),
+) (_ T, err error) {
+	defer runtime.KeepAlive(p) // A provider that is garbage collected is closed.
 	defer func() { err = driver.OpError(op, name, err) }()
-	if err := cmp.Or(invalid, p.engine.Usable(ctx)); err != nil {
+	var zero T
+	if argErr != nil {
+		return zero, argErr
+	}
+	if err := p.engine.Usable(ctx); err != nil {
 		return zero, err
 	}
-	s := &lockSnapshot{opts: p.opts}
-	if s.conn, err = p.pool.Dialer.Open(ctx); err != nil {
+	conn, err := p.pool.Dialer.Open(ctx)
+	if err != nil {
 		return zero, err
 	}
-	defer s.conn.Close()
-	if s.grants, err = s.conn.Grants(ctx); err != nil {
+	defer conn.Close()
+	grants, err := conn.Grants(ctx)
+	if err != nil {
 		return zero, err
 	}
-	return f(s)
+	return f(&lockSnapshot{opts: p.opts, conn: conn, grants: grants})
 }
 
 // inspect returns the status of the objects of that name, or of the key that it names.
@@ -57,51 +64,79 @@ func (s *lockSnapshot) listedKey(name string) (session.Key, bool) {
 	return key, ok && len(named) == 0
 }
 
-// byName returns the status of each object of that name that is held or waited for. A session
-// waits if it is queued for the key or a gate, if it holds a gate but not the key, or if it has
-// set the notify flag.
+// byName returns the status of each object of that name that is held or waited for.
 func (s *lockSnapshot) byName(name string) (all []core.Status, err error) {
 	for _, kind := range []core.Kind{core.KindLock, core.KindRWLock, core.KindSemaphore} {
-		k, err := s.opts.keys(kind, name)
+		keys, err := s.opts.keys(kind, name)
 		if err != nil {
 			return nil, err
 		}
-		st := core.Status{Name: name, Kind: kind}
-		holding, waiting := make(map[int]bool), make(map[int]bool)
-		for _, g := range s.grants {
-			if g.Granted && isLockKey(k, kind, g.Key) {
-				holding[g.PID] = true
-				st.Holders = append(st.Holders, g.Holder())
-			}
-		}
-		for _, g := range s.grants {
-			isFlag := g.Key == session.Int64Key(k.Flag)
-			waits := !g.Granted && g.Key == k.Data || g.Granted && isFlag || isGateKey(k, kind, g.Key)
-			if waits && !waiting[g.PID] && !(g.Granted && holding[g.PID]) {
-				waiting[g.PID] = true
-				w := core.Waiter{Owner: g.Owner, Shared: kind == core.KindRWLock && g.Shared && !isFlag}
-				if !g.Granted {
-					w.Since = g.Since
-				}
-				st.Waiters = append(st.Waiters, w)
-			}
-		}
-		if len(st.Holders)+len(st.Waiters) > 0 {
-			all = append(all, st)
+		holders, holdingPIDs := s.holders(keys, kind)
+		waiters := s.waiters(keys, kind, holdingPIDs)
+		if len(holders)+len(waiters) > 0 {
+			all = append(all, core.Status{Name: name, Kind: kind, Holders: holders, Waiters: waiters})
 		}
 	}
 	return all, nil
 }
 
-func isLockKey(k holds.Keys, kind core.Kind, key session.Key) bool {
-	return key == k.Data || kind == core.KindSemaphore && k.IsSlot(key)
+// holders returns the holders of an object, and the process IDs of their sessions.
+func (s *lockSnapshot) holders(keys holds.Keys, kind core.Kind) (holders []core.Holder, pids map[int]bool) {
+	pids = make(map[int]bool)
+	for _, g := range s.grants {
+		if g.Granted && isLockKey(keys, kind, g.Key) {
+			pids[g.PID] = true
+			holders = append(holders, g.Holder())
+		}
+	}
+	return holders, pids
 }
 
+// waiters returns one waiter for each session that waits for an object.
+func (s *lockSnapshot) waiters(keys holds.Keys, kind core.Kind, holdingPIDs map[int]bool) (waiters []core.Waiter) {
+	listed := make(map[int]bool)
+	for _, g := range s.grants {
+		if listed[g.PID] || !showsWait(g, keys, kind, holdingPIDs[g.PID]) {
+			continue
+		}
+		listed[g.PID] = true
+		isNotifyFlag := g.Key == session.Int64Key(keys.Flag) // Writers lock that key shared too.
+		isReader := kind == core.KindRWLock && g.Shared && !isNotifyFlag
+		w := core.Waiter{Owner: g.Owner, Shared: isReader}
+		if !g.Granted { // The server knows the start of a wait only while the session is blocked.
+			w.Since = g.Since
+		}
+		waiters = append(waiters, w)
+	}
+	return waiters
+}
+
+// showsWait reports whether a row of pg_locks shows that its session waits for an object. The session is then
+// queued for the lock or a gate; or it is no holder, and holds a gate or has set the notify flag.
+func showsWait(g session.Grant, keys holds.Keys, kind core.Kind, isHolder bool) bool {
+	atGate := isGateKey(keys, kind, g.Key)
+	if !g.Granted {
+		return atGate || g.Key == keys.Data
+	}
+	if isHolder {
+		return false
+	}
+	return atGate || g.Key == session.Int64Key(keys.Flag)
+}
+
+// isLockKey reports whether key is the object itself, or one of its permits.
+func isLockKey(k holds.Keys, kind core.Kind, key session.Key) bool {
+	isPermit := kind == core.KindSemaphore && k.IsSlot(key)
+	return key == k.Data || isPermit
+}
+
+// isGateKey reports whether key is a turnstile or a gate at which the object's waiters queue.
 func isGateKey(k holds.Keys, kind core.Kind, key session.Key) bool {
 	if k.Gate == 0 {
 		return false
 	}
-	return key == session.Int64Key(k.Gate) || kind == core.KindSemaphore && k.IsLimitGate(key)
+	isLimitGate := kind == core.KindSemaphore && k.IsLimitGate(key)
+	return key == session.Int64Key(k.Gate) || isLimitGate
 }
 
 // list returns the keys of this library's sessions whose names begin with prefix.
@@ -115,9 +150,11 @@ func (s *lockSnapshot) list(prefix string) ([]core.Status, error) {
 // byKey returns a status for each key among the wanted grants, in order of name. It leaves out
 // the common notify flag, and the keys that advertise a limit.
 func (s *lockSnapshot) byKey(wanted func(session.Grant) bool) (all []core.Status) {
-	index, commonFlag := make(map[session.Key]int), session.Int64Key(s.opts.commonFlag())
+	index := make(map[session.Key]int)
+	commonFlag := session.Int64Key(s.opts.commonFlag())
 	for _, g := range s.grants {
-		if !wanted(g) || g.Key == commonFlag || g.Shared && holds.IsLimitKey(g.Key) {
+		advertisesLimit := g.Shared && holds.IsLimitKey(g.Key)
+		if !wanted(g) || g.Key == commonFlag || advertisesLimit {
 			continue
 		}
 		if _, ok := index[g.Key]; !ok {
@@ -125,7 +162,8 @@ func (s *lockSnapshot) byKey(wanted func(session.Grant) bool) (all []core.Status
 			all = append(all, core.Status{Name: keyPrefix + g.Key.String()})
 		}
 		st := &all[index[g.Key]]
-		if st.Kind = cmp.Or(st.Kind, g.Kind); g.Granted {
+		st.Kind = cmp.Or(st.Kind, g.Kind) // Not every session reveals the kind.
+		if g.Granted {
 			st.Holders = append(st.Holders, g.Holder())
 		} else {
 			st.Waiters = append(st.Waiters, core.Waiter{Owner: g.Owner, Shared: g.Shared, Since: g.Since})
@@ -144,32 +182,50 @@ func checkBreakable(kind core.Kind, name string) error {
 }
 
 // breakTargets returns the selected grants whose sessions Break ends: the holders of the object, and the
-// sessions that block it at a gate.
-func (s *lockSnapshot) breakTargets(kind core.Kind, name string, selected func(session.Grant) bool) (holders, gates []session.Grant, err error) {
-	key, isKey := s.listedKey(name)
-	k, err := s.opts.keys(kind, name)
-	if err != nil && !isKey {
+// sessions that block it at a gate. name may be a bare key as List shows it, which has no gates.
+func (s *lockSnapshot) breakTargets(
+	kind core.Kind, name string, selected func(session.Grant) bool,
+) (holders, gates []session.Grant, err error) {
+	candidates := slices.DeleteFunc(slices.Clone(s.grants), func(g session.Grant) bool { return !g.Granted || !selected(g) })
+	if key, ok := s.listedKey(name); ok {
+		holders = slices.DeleteFunc(candidates, func(g session.Grant) bool { return g.Key != key })
+	} else {
+		holders, gates, err = s.objectTargets(kind, name, candidates)
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	for _, g := range holders {
+		if g.PID == 0 { // A prepared transaction has no session to end.
+			return nil, nil, fmt.Errorf("%w: the holder is the %s: end it by ROLLBACK PREPARED", core.ErrUnavailable, g.Prepared())
+		}
+	}
+	return holders, gates, nil
+}
+
+// objectTargets returns those of the granted locks that hold the named object, and those that keep others from it
+// at a gate, an internal lock at which waiters queue.
+func (s *lockSnapshot) objectTargets(kind core.Kind, name string, granted []session.Grant) (holders, gates []session.Grant, err error) {
+	keys, err := s.opts.keys(kind, name)
+	if err != nil {
 		return nil, nil, err
 	}
+	multiPermitGate := hashedKeys(s.opts.Namespace, kindGate, name).Data // held while several permits are taken at once
 	var firstWaiters []session.Grant
-	multiGate := hashedKeys(s.opts.Namespace, kindGate, name).Data
-	for _, g := range s.grants {
+	for _, g := range granted {
+		hasSession := g.PID != 0
 		switch {
-		case !g.Granted || !selected(g):
-		case isKey && g.Key == key, !isKey && isLockKey(k, kind, g.Key):
-			if g.PID == 0 {
-				return nil, nil, fmt.Errorf("%w: the holder is the %s: end it by ROLLBACK PREPARED", core.ErrUnavailable, g.Prepared())
-			}
+		case isLockKey(keys, kind, g.Key):
 			holders = append(holders, g)
-		case isKey:
-		case kind == core.KindSemaphore && g.PID != 0 && g.Key == multiGate:
-			gates = append(gates, g) // It ends too, but is not counted as a permit.
-		case g.Ours && isGateKey(k, kind, g.Key):
+		case kind == core.KindSemaphore && hasSession && g.Key == multiPermitGate:
+			gates = append(gates, g) // Its session ends too, but is not counted as a permit.
+		case g.Ours && isGateKey(keys, kind, g.Key):
 			firstWaiters = append(firstWaiters, g)
 		}
 	}
 	if len(holders) == 0 {
-		gates = append(gates, firstWaiters...) // A waiter that holds the gate of a free object was stopped.
+		// A running waiter would have taken the free object, so the process that holds the gate was stopped.
+		gates = append(gates, firstWaiters...)
 	}
 	return holders, gates, nil
 }

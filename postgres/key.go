@@ -79,26 +79,39 @@ func hashedKeys(namespace string, kind core.Kind, name string) holds.Keys {
 	return k
 }
 
-// keys returns the keys of an object, or an error that matches core.ErrInvalid if the name is
-// not valid in the scheme.
-func (o *Options) keys(kind core.Kind, name string) (k holds.Keys, err error) {
-	switch {
-	case o.Keys == Hashed, kind == core.KindSemaphore, kind == kindGate:
+// keys returns the advisory keys of an object in the configured scheme, or an error that matches core.ErrInvalid
+// if the name is not valid there.
+func (o *Options) keys(kind core.Kind, name string) (holds.Keys, error) {
+	alwaysHashed := kind == core.KindSemaphore || kind == kindGate
+	if o.Keys == Hashed || alwaysHashed {
 		return hashedKeys(o.Namespace, kind, name), nil
-	case o.Keys == Medallion, driver.IsInternalName(name): // An internal name is not a number, and needs 64 bits.
-		k.Data = medallionKey(name)
-	case o.Keys == HashText:
-		k.Data = session.Int64Key(int64(HashTextOf(name)))
-	case o.Keys == HashTextExtended:
-		k.Data = session.Int64Key(hashTextExtended(name))
-	case o.Keys == Raw:
-		k.Data, err = rawKey(name)
-	default:
-		err = errclass.Invalid("there is no key scheme %d", o.Keys)
 	}
-	// Objects of different kinds share this key, so they share the others too.
-	k.Gate, k.Flag = hashKey(o.Namespace, "key", k.Data.String(), "gate"), hashKey(o.Namespace, "key", k.Data.String(), "flag")
-	return k, err
+	// A lock and a reader-writer lock of one name have the same key, so their other keys follow from that alone.
+	key, err := compatibleKey(o.Keys, name)
+	return holds.Keys{
+		Data: key,
+		Gate: hashKey(o.Namespace, "key", key.String(), "gate"),
+		Flag: hashKey(o.Namespace, "key", key.String(), "flag"),
+	}, err
+}
+
+// compatibleKey returns the key of a name in one of the schemes of other programs, which are all but Hashed.
+func compatibleKey(scheme KeyScheme, name string) (session.Key, error) {
+	if driver.IsInternalName(name) {
+		return medallionKey(name), nil // The name of an internal lock is not a number, and needs a 64-bit hash.
+	}
+	switch scheme {
+	case Medallion:
+		return medallionKey(name), nil
+	case HashText:
+		return session.Int64Key(int64(HashTextOf(name))), nil
+	case HashTextExtended:
+		return session.Int64Key(hashTextExtended(name)), nil
+	case Raw:
+		return rawKey(name)
+	default:
+		return session.Key{}, errclass.Invalid("there is no key scheme %d", scheme)
+	}
 }
 
 // hashKey returns the key of a part of an object. Only the name may contain a zero byte, so no two
@@ -121,7 +134,8 @@ func medallionKey(name string) session.Key {
 	return session.Int64Key(int64(binary.LittleEndian.Uint64(sum[:])))
 }
 
-// asciiKey packs 7 bits for each character, from the top, then a 0, then 1s.
+// asciiKey returns Medallion's key for a name of up to 9 ASCII characters, and false for any other name. From the
+// highest bit, the key has 7 bits for each character, then one 0 bit, and then 1 bits as padding.
 func asciiKey(name string) (session.Key, bool) {
 	const longest = 9
 	if len(name) > longest {
@@ -134,16 +148,20 @@ func asciiKey(name string) (session.Key, bool) {
 		}
 		packed = packed<<7 | uint64(c)
 	}
-	rest := 64 - 7*len(name) - 1
-	packed = packed<<1<<rest | (1<<rest - 1)
+	packed <<= 1 // the 0 bit
+	paddingBits := 64 - 7*len(name) - 1
+	padding := uint64(1)<<paddingBits - 1
+	packed = packed<<paddingBits | padding
 	return session.Key{Value: int64(packed), Pair: true}, true
 }
 
 // hexKey reads 16 hexadecimal digits, or 8 and 8 with a comma.
 func hexKey(name string) (session.Key, bool) {
-	digits, pair := name, false
+	digits := name
+	pair := false
 	if len(name) == 17 && name[8] == ',' {
-		digits, pair = name[:8]+name[9:], true
+		digits = name[:8] + name[9:]
+		pair = true
 	}
 	if len(digits) != 16 || strings.ContainsAny(digits, "+-_") {
 		return session.Key{}, false

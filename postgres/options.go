@@ -147,8 +147,8 @@ const (
 // which a slice may be longer.
 const longestWaitSlice = 20 * 24 * time.Hour
 
-// withDefaults returns a copy that is complete, or an error that matches
-// core.ErrInvalid.
+// withDefaults returns a copy of o, which may be nil, with the defaults filled in, or an error that matches
+// core.ErrInvalid. connectTimeout is that of the connection string, or 0.
 func (o *Options) withDefaults(connectTimeout time.Duration) (*Options, error) {
 	c := *cmp.Or(o, new(Options))
 	c.Namespace = cmp.Or(c.Namespace, defaultNamespace)
@@ -166,8 +166,9 @@ func (o *Options) withDefaults(connectTimeout time.Duration) (*Options, error) {
 	return &c, c.validate()
 }
 
+// validate returns an error for the first option that is out of range. The defaults have been filled in.
 func (o *Options) validate() error {
-	schema, name, qualified := strings.Cut(o.TokenSequence, ".")
+	schema, name, _ := strings.Cut(o.TokenSequence, ".")
 	switch {
 	case strings.Contains(o.Namespace, "\x00"):
 		return errclass.Invalid("the namespace contains a zero byte")
@@ -186,6 +187,7 @@ func (o *Options) validate() error {
 	case o.ServerTimeout < 2*time.Second || o.ServerTimeout > time.Hour:
 		return errclass.Invalid("a server timeout of %v; it must be from 2s to 1h", o.ServerTimeout)
 	case o.PingInterval > o.ServerTimeout || o.PingTimeout > o.ServerTimeout || o.PingInterval+o.PingTimeout > o.ServerTimeout*2/3:
+		// Each is also compared alone, because the sum may overflow.
 		return errclass.Invalid("a connection is given up after %v and the server keeps its locks for %v; "+
 			"the former must be at most two thirds of the latter, so that a holder stops before another can begin",
 			o.PingInterval+o.PingTimeout, o.ServerTimeout)
@@ -193,7 +195,7 @@ func (o *Options) validate() error {
 		return errclass.Invalid("a timeout is negative")
 	case o.Failover != 0 && o.AllowPooler:
 		return session.RefusePooler()
-	case !qualified || schema == "" || name == "" || strings.ContainsAny(o.TokenSequence, "\x00\""):
+	case schema == "" || name == "" || strings.ContainsAny(o.TokenSequence, "\x00\""):
 		return errclass.Invalid("the token sequence %q must be named as schema.name, without quotes", o.TokenSequence)
 	}
 	return nil
@@ -205,8 +207,9 @@ func (o *Options) validate() error {
 // sequence runs these statements itself, unless Options.NoCreate is set.
 func TokenSQL(sequence string) string { return session.TokenSQL(sequence) }
 
-// sessionConfig returns the configuration of a provider's connections. ownTimeout is the PingTimeout that the user has set, or 0.
-func (o *Options) sessionConfig(pool *pgxpool.Config, ownTimeout time.Duration) session.Config {
+// sessionConfig returns the configuration of a provider's connections, with the hooks of pool.
+// userPingTimeout is the PingTimeout that the user has set, or 0.
+func (o *Options) sessionConfig(pool *pgxpool.Config, userPingTimeout time.Duration) session.Config {
 	var params []string
 	for _, p := range urlParams(o) {
 		params = append(params, p.Name)
@@ -226,7 +229,7 @@ func (o *Options) sessionConfig(pool *pgxpool.Config, ownTimeout time.Duration) 
 		Owner:               o.Owner,
 		PingInterval:        o.PingInterval,
 		PingTimeout:         o.PingTimeout,
-		BriefTimeout:        cmp.Or(ownTimeout, briefTimeout),
+		BriefTimeout:        cmp.Or(userPingTimeout, briefTimeout),
 		ServerTimeout:       o.ServerTimeout,
 		ConnectTimeout:      o.ConnectTimeout,
 		TokenSequence:       o.TokenSequence,

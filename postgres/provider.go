@@ -97,7 +97,7 @@ func Open(ctx context.Context, dsn string, opts *Options) (*Provider, error) {
 	return openConfig(ctx, config, &o)
 }
 
-// openConfig is newProvider with a first connection.
+// openConfig returns a provider that has connected once, so that a wrong configuration is reported at the start.
 func openConfig(ctx context.Context, config *pgxpool.Config, opts *Options) (*Provider, error) {
 	p, err := newProvider(config, opts)
 	if err != nil {
@@ -107,50 +107,76 @@ func openConfig(ctx context.Context, config *pgxpool.Config, opts *Options) (*Pr
 		_ = p.Close()
 		return nil, openError(err)
 	}
-	switch s, err := p.pool.Reserve(ctx); {
-	case err == nil:
-		s.Unreserve()
-	case !session.RetryLater(err): // Otherwise the configuration is right, and the server will have room later.
+	s, err := p.pool.Reserve(ctx) // This opens the first session.
+	if session.RetryLater(err) {
+		return p, nil // The configuration is right, and the server will have room later.
+	}
+	if err != nil {
 		_ = p.Close()
 		return nil, openError(err)
 	}
+	s.Unreserve()
 	return p, nil
 }
 
-func newProvider(config *pgxpool.Config, o *Options) (*Provider, error) {
+// newProvider checks the user's options, which may be nil, and assembles a provider. It does no I/O.
+func newProvider(config *pgxpool.Config, userOpts *Options) (*Provider, error) {
 	if config.ConnConfig.RuntimeParams["mode"] == "table" {
 		return nil, openError(errclass.Invalid("package postgres has only advisory locks, and pgx does not know mode=table; to %s without that parameter", session.TableRemedy))
 	}
-	opts, err := o.withDefaults(config.ConnConfig.ConnectTimeout)
+	opts, err := userOpts.withDefaults(config.ConnConfig.ConnectTimeout)
 	if err != nil {
 		return nil, openError(err)
 	}
+	// The engine asks address which server is the primary. That needs the pool, which needs the engine, so
+	// address.Pool is set last.
 	address := new(holds.Address)
 	failover, err := driver.NewFailover(opts.Failover, address)
 	if err != nil {
 		return nil, openError(err)
 	}
+	engine, err := newEngine(opts, address, failover)
+	if err != nil {
+		return nil, openError(err)
+	}
+	userPingTimeout := cmp.Or(userOpts, new(Options)).PingTimeout
+	pool := holds.NewPool(holds.Config{
+		Engine:          engine,
+		Dialer:          &session.Dialer{Config: opts.sessionConfig(config, userPingTimeout)},
+		Observed:        opts.Observer != nil,
+		Failover:        failover,
+		NoFollow:        opts.NoFollow,
+		MaxHolds:        opts.MaxHolds,
+		HoldsPerSession: opts.HoldsPerSession,
+		MaxWaiters:      opts.MaxWaiters,
+		WaitSlice:       opts.WaitSlice,
+		IdleTimeout:     opts.IdleTimeout,
+	})
+	address.Pool = pool
+	p := &Provider{opts: opts, engine: engine, pool: pool, queue: waiting.NewQueue(pool, opts.MaxQueue)}
+	// A provider that is garbage collected is closed. That uses a copy without the Ref, which keeps neither alive.
+	backend := *p
+	p.ref = engine.NewRef(p, backend.Close)
+	return p, nil
+}
+
+// newEngine returns the engine of a provider. Unless NoFollow is set, it checks periodically whether address leads
+// to a new primary. failover may be nil.
+func newEngine(opts *Options, address *holds.Address, failover *driver.Failover) (*driver.Engine, error) {
 	var follower driver.Follower
 	if !opts.NoFollow {
 		follower = address
 	}
-	engine, err := driver.New(driver.Config{
-		Backend: "postgres", Observer: opts.Observer, Owner: opts.Owner, BoundsItself: true, Follower: follower, Failover: failover,
-		GiveBackTimeout: max(10*time.Second, 3*(opts.PingInterval+opts.PingTimeout)), // Any result is known sooner.
+	return driver.New(driver.Config{
+		Backend:      "postgres",
+		Observer:     opts.Observer,
+		Owner:        opts.Owner,
+		BoundsItself: true,
+		Follower:     follower,
+		Failover:     failover,
+		// Within this time a release in the background has its reply, or its session has ended.
+		GiveBackTimeout: max(10*time.Second, 3*(opts.PingInterval+opts.PingTimeout)),
 	})
-	if err != nil {
-		return nil, openError(err)
-	}
-	pool := holds.NewPool(holds.Config{
-		Engine: engine, Dialer: &session.Dialer{Config: opts.sessionConfig(config, cmp.Or(o, new(Options)).PingTimeout)}, Observed: opts.Observer != nil,
-		MaxHolds: opts.MaxHolds, HoldsPerSession: opts.HoldsPerSession, MaxWaiters: opts.MaxWaiters,
-		WaitSlice: opts.WaitSlice, IdleTimeout: opts.IdleTimeout, Failover: failover, NoFollow: opts.NoFollow,
-	})
-	address.Pool = pool
-	p := &Provider{opts: opts, engine: engine, pool: pool, queue: waiting.NewQueue(pool, opts.MaxQueue)}
-	backend := *p // without the Ref
-	p.ref = engine.NewRef(p, backend.Close)
-	return p, nil
 }
 
 func openError(err error) error { return driver.OpError("open", "", lockurl.Hide(err)) }
@@ -272,7 +298,9 @@ func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
 	h := &healthCheck{opts: p.opts, failover: p.pool.Failover}
 	err := h.run(ctx, p.pool.Dialer, func(name string) (core.Lock, driver.Claimer) {
 		c := p.newClaimer(core.KindLock, name, session.OpLock)
-		c.object.Keys, c.invalid = hashedKeys(p.opts.Namespace, core.KindLock, name), nil // No raw key is sure to be unused.
+		// The test lock has hashed keys in every scheme, because no raw key is sure to be unused.
+		c.object.Keys = hashedKeys(p.opts.Namespace, core.KindLock, name)
+		c.invalid = nil
 		return p.ref.NewLock(name, c), c
 	})
 	if err != nil {

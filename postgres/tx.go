@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -115,35 +114,49 @@ func TryAcquireWriteTx(ctx context.Context, tx Tx, name string) error {
 
 var defaultOptions = &Options{Namespace: defaultNamespace, WaitSlice: defaultWaitSlice}
 
-// acquireTx runs the statement lock, which waits for one slice, until it succeeds.
-func acquireTx(ctx context.Context, o *Options, tx Tx, kind core.Kind, name, lock string) (err error) {
+// acquireTx takes a lock for the rest of a transaction by the statement lockSQL, and waits until ctx ends.
+func acquireTx(ctx context.Context, o *Options, tx Tx, kind core.Kind, name, lockSQL string) (err error) {
 	defer func() { err = driver.OpError("acquire", name, err) }()
-	k, err := txKeys(o, kind, name)
-	if err := cmp.Or(err, ctx.Err()); err != nil {
+	keys, err := txKeys(o, kind, name)
+	if err != nil {
 		return err
 	}
-	finish := driver.WatchSelfWait(ctx, func(held driver.Claimer) bool {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	// Inside core.Do of the same lock, the caller waits for itself. That is logged, and named in the error.
+	isSameLock := func(held driver.Claimer) bool {
 		c, ok := held.(*claimer)
-		return ok && c.object.Keys.Data == k.Data
-	})
-	defer func() { err = finish(err) }()
+		return ok && c.object.Keys.Data == keys.Data
+	}
+	finishWatch := driver.WatchSelfWait(ctx, isSameLock)
+	defer func() { err = finishWatch(err) }()
+	return waitInSlices(ctx, tx, lockSQL, keys, o.WaitSlice)
+}
+
+// waitInSlices runs the statement lockSQL with a lock_timeout of one slice, until the lock is granted or the deadline
+// of ctx has passed. Between two slices it looks for a deadlock that the server cannot see.
+func waitInSlices(ctx context.Context, tx Tx, lockSQL string, keys holds.Keys, slice time.Duration) error {
 	queryCtx, cancel := txContext(ctx)
 	defer cancel()
-	// Each slice is twice as long as the last, because it begins at the end of the queue.
-	for slice := o.WaitSlice; ; slice *= 2 {
-		wait, last := slice, false
-		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= slice {
-			wait, last = max(time.Millisecond, time.Until(deadline)), true
+	for {
+		wait := slice
+		deadline, hasDeadline := ctx.Deadline()
+		isLastSlice := hasDeadline && time.Until(deadline) <= slice
+		if isLastSlice {
+			wait = max(time.Millisecond, time.Until(deadline))
 		}
-		if err := txAttempt(ctx, queryCtx, tx, session.TxSQL(lock, k.Data, k.Gate, wait)); !errors.Is(err, core.ErrNotAcquired) {
-			return err
+		err := txAttempt(ctx, queryCtx, tx, session.TxSQL(lockSQL, keys.Data, keys.Gate, wait))
+		if !errors.Is(err, core.ErrNotAcquired) {
+			return err // nil if the lock was granted
 		}
-		if last {
+		if isLastSlice {
 			return fmt.Errorf("%w; gave up waiting: %w", core.ErrNotAcquired, context.DeadlineExceeded)
 		}
 		if err := failIfBlocking(queryCtx, tx); err != nil {
 			return err
 		}
+		slice *= 2 // The next slice begins at the end of the server's queue, and may need longer to reach the front.
 	}
 }
 
@@ -163,32 +176,46 @@ func txKeys(o *Options, kind core.Kind, name string) (holds.Keys, error) {
 	return o.keys(kind, name)
 }
 
-// txAttempt sends a message that tries to take a lock, or waits for it for one slice. After
-// core.ErrNotAcquired the transaction can still be used.
+// txAttempt sends SQL that tries to take a lock, or waits for it for one slice, and returns a row if it has taken
+// the lock. After core.ErrNotAcquired the transaction can still be used. The statements run with queryCtx, which
+// may outlast the deadline of the caller's ctx.
 func txAttempt(ctx, queryCtx context.Context, tx Tx, message string) error {
 	tag, err := tx.Exec(queryCtx, message)
+	if err != nil {
+		return undoFailedAttempt(ctx, queryCtx, tx, err)
+	}
 	taken := tag.RowsAffected() == 1
-	if err == nil && !taken && !tag.Select() { // The driver does not count the rows.
+	if !taken && !tag.Select() { // This driver does not count the rows, so ask the server.
 		if err := tx.QueryRow(queryCtx, "select "+session.TxTaken).Scan(&taken); err != nil {
 			return session.Classify(ctx, err)
 		}
 	}
-	state := session.SQLState(err)
-	switch {
-	case err == nil && !taken:
+	if !taken {
 		return core.ErrNotAcquired
-	case state == "", state == session.CodeTxFailed, state == session.CodeNoTx:
+	}
+	return nil
+}
+
+// undoFailedAttempt rolls back to the savepoint of an attempt that has failed with err, and returns the error for the caller.
+func undoFailedAttempt(ctx, queryCtx context.Context, tx Tx, err error) error {
+	state := session.SQLState(err)
+	if state == "" || state == session.CodeTxFailed || state == session.CodeNoTx {
 		return session.Classify(ctx, err) // There is no savepoint to roll back to.
 	}
-	if _, undo := tx.Exec(queryCtx, session.TxUndo); undo != nil {
-		return errors.Join(session.Unavailable(undo), session.Unavailable(err))
+	if _, undoErr := tx.Exec(queryCtx, session.TxUndo); undoErr != nil {
+		return errors.Join(session.Unavailable(undoErr), session.Unavailable(err))
 	}
-	if state != session.CodeDivision {
-		return session.Unavailable(err)
+	if state == session.CodeDivision { // The SQL divides by zero to refuse a transaction that a lock would not protect.
+		return whyTxIsRefused(queryCtx, tx)
 	}
-	var standby bool // The message has refused the transaction, for one of two reasons.
-	if err := tx.QueryRow(queryCtx, "select pg_is_in_recovery()").Scan(&standby); err != nil {
-		return session.Classify(queryCtx, err)
+	return session.Unavailable(err)
+}
+
+// whyTxIsRefused finds out whether a transaction was refused for being on a standby, or for its isolation level.
+func whyTxIsRefused(ctx context.Context, tx Tx) error {
+	var standby bool
+	if err := tx.QueryRow(ctx, "select pg_is_in_recovery()").Scan(&standby); err != nil {
+		return session.Classify(ctx, err)
 	}
 	if standby {
 		return ErrStandby

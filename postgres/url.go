@@ -30,6 +30,7 @@ func Scheme() lockurl.Scheme {
 	}
 }
 
+// parseURL implements lockurl.Scheme.Parse.
 func parseURL(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
 	if u.Query.Has("mode") {
 		return nil, lockurl.Invalid("advisory locks have no parameter mode; for mode=table use distlock.Open or sqldb.PostgresScheme")
@@ -45,6 +46,7 @@ func parseURL(u *lockurl.URL, common lockurl.Options) (lockurl.Opener, error) {
 	return func(ctx context.Context) (core.Provider, error) { return openConfig(ctx, config, &o) }, nil
 }
 
+// urlParams returns the URL parameters that set the fields of o.
 func urlParams(o *Options) []lockurl.Param {
 	return []lockurl.Param{
 		lockurl.Text("namespace", &o.Namespace),
@@ -124,32 +126,53 @@ func hideSecrets(config *pgx.ConnConfig, u *lockurl.URL) {
 func parseDSN(dsn string, o *Options) (*pgxpool.Config, error) {
 	dsn = lockurl.Clean(dsn)
 	u, urlErr := Scheme().ParseURL(dsn)
-	params := urlParams(o)
-	misread := func() bool {
-		hasOption := slices.ContainsFunc(params, func(p lockurl.Param) bool { return u.Query.Has(p.Name) })
-		return hasOption || u.Query.Has("sslinline") || strings.Count(dsn, "@") > 1
-	}
-	if urlErr == nil && misread() {
-		if err := u.Take(params...); err != nil {
+	isURL := urlErr == nil
+	options := urlParams(o)
+	if isURL && driverWouldMisread(dsn, u, options) {
+		if err := u.Take(options...); err != nil {
 			return nil, u.Scrub(err)
 		}
 		config, err := PoolConfigFromURL(u)
 		return config, u.Scrub(err)
 	}
-	if scheme, rest, ok := strings.Cut(dsn, "://"); ok {
-		if name, _, _ := strings.Cut(strings.ToLower(scheme), "+"); name == "postgres" || name == "postgresql" {
-			dsn = name + "://" + rest
-		}
-	}
-	config, err := session.ParseDSN(dsn)
-	switch {
-	case err != nil:
+	config, err := session.ParseDSN(withPlainScheme(dsn))
+	if err != nil {
 		return nil, err
-	case urlErr == nil:
+	}
+	if isURL {
 		hideSecrets(config.ConnConfig, u)
-	case strings.Contains(config.ConnConfig.Host, "@") && !strings.HasPrefix(config.ConnConfig.Host, "/"),
-		slices.ContainsFunc(params, func(p lockurl.Param) bool { return config.ConnConfig.RuntimeParams[p.Name] != "" }):
+		return config, nil
+	}
+	// Only the driver can parse this string, so a misreading shows only in its result.
+	if driverHasMisread(config.ConnConfig, options) {
 		return nil, lockurl.Invalid("this connection string must be a URL in which the special characters of the password are percent-encoded")
 	}
 	return config, nil
+}
+
+// driverWouldMisread reports whether a URL has a parameter that pgx does not know, or an "@" in its password.
+func driverWouldMisread(dsn string, u *lockurl.URL, options []lockurl.Param) bool {
+	hasOption := slices.ContainsFunc(options, func(p lockurl.Param) bool { return u.Query.Has(p.Name) })
+	return hasOption || u.Query.Has("sslinline") || strings.Count(dsn, "@") > 1
+}
+
+// driverHasMisread reports whether pgx has taken the rest of a password for the host, or an option of distlock for
+// a parameter of the server.
+func driverHasMisread(config *pgx.ConnConfig, options []lockurl.Param) bool {
+	isSocket := strings.HasPrefix(config.Host, "/")
+	if strings.Contains(config.Host, "@") && !isSocket {
+		return true
+	}
+	return slices.ContainsFunc(options, func(p lockurl.Param) bool { return config.RuntimeParams[p.Name] != "" })
+}
+
+// withPlainScheme turns a scheme such as "PostgreSQL+psycopg" into one that pgx accepts.
+func withPlainScheme(dsn string) string {
+	scheme, rest, ok := strings.Cut(dsn, "://")
+	name, _, _ := strings.Cut(strings.ToLower(scheme), "+")
+	isPostgres := name == "postgres" || name == "postgresql"
+	if ok && isPostgres {
+		return name + "://" + rest
+	}
+	return dsn
 }
