@@ -21,25 +21,33 @@ func AlwaysGuarded(s *wire.Script) bool { return strings.HasSuffix(s.Name, "_bre
 // quietCount is the only number of evicted keys at which the server may grant, or "" for any.
 // retention replaces Constants.Retention for tokens, because it depends on the server's policy.
 func (k Keyspace) Guarded(c *wire.Call, quietCount string, retention time.Duration) wire.Variant {
-	var states []string
-	switch c.Script.Name {
-	case "lock_read_value":
-	case "lock_extend":
-		states = c.Keys
-	case "shared_extend", "redlock_slot_extend":
-		for i := 0; i < len(c.Keys); i += 2 {
-			states = append(states, c.Keys[i])
-		}
-	case "lock_merged":
-		for _, part := range c.Parts {
-			states = append(states, part.Keys[StateKey])
-		}
-	default:
-		states = c.Keys[:1]
-	}
+	states := stateKeys(c, make([]string, 0, 2))
 	keys := make([]string, 0, 2*len(states))
 	for _, state := range states {
 		keys = append(keys, state, k.GuardKey(state))
 	}
 	return wire.Variant{Script: c.Script.Guarded(), Keys: keys, Args: []any{retention.Milliseconds(), len(states), quietCount}}
+}
+
+// stateKeys returns the state key, which stores the holders, of each object that a call touches. Where these are
+// among the call's keys depends on its script. The result may use the empty slice buf, to save an allocation.
+func stateKeys(c *wire.Call, buf []string) []string {
+	switch c.Script.Name {
+	case "lock_read_value": // It touches no holders.
+		return nil
+	case "lock_extend": // one key for each hold
+		return c.Keys
+	case "shared_extend", "redlock_slot_extend": // two keys for each hold, of which the state is the first
+		for i := 0; i < len(c.Keys); i += 2 {
+			buf = append(buf, c.Keys[i])
+		}
+		return buf
+	case "lock_merged": // several calls in one
+		for _, part := range c.Parts {
+			buf = append(buf, part.Keys[StateKey])
+		}
+		return buf
+	default: // one object, whose state comes first
+		return c.Keys[:1]
+	}
 }

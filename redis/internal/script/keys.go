@@ -72,8 +72,8 @@ func (k Keyspace) Keys(kind core.Kind, name string) Keys {
 	}
 	tag := ""
 	if k.HashTag != nil {
-		if tag = k.HashTag(name); tag != "" {
-			tag = escape(tag) + "}{"
+		if custom := k.HashTag(name); custom != "" {
+			tag = escape(custom) + "}{"
 		}
 	}
 	return k.KeysOf(k.Namespace + ":{" + tag + escape(name) + "}" + suffix(kind))
@@ -101,7 +101,8 @@ func ScratchKey(other string) string { return other + ":clock" }
 // KeysOf returns the keys that belong to a state.
 func (k Keyspace) KeysOf(state string) Keys {
 	base := k.base(state)
-	all, n := base+":q"+base+":f"+base+":w", len(base)+2 // One allocation serves all.
+	all := base + ":q" + base + ":f" + base + ":w" // One allocation serves all three keys, which have the same length.
+	n := len(base) + len(":q")
 	return Keys{state, all[:n], all[n : 2*n], all[2*n:]}
 }
 
@@ -120,19 +121,22 @@ var globEscape = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`,
 // in a name would otherwise end the hash tag, and give two keys of one object two
 // slots. Only a hashed name contains "%#", which marks the hash.
 func escape(name string) string {
-	s := escaper.Replace(name)
-	if len(s) <= maxNameLength {
-		return s
+	escaped := escaper.Replace(name)
+	if len(escaped) <= maxNameLength {
+		return escaped
 	}
+
+	// Keep a readable beginning, which ends neither within a UTF-8 character nor within an escape such as %7B.
 	cut := 64
-	for cut > 0 && !utf8.RuneStart(s[cut]) {
+	for cut > 0 && !utf8.RuneStart(escaped[cut]) {
 		cut--
 	}
-	if i := strings.LastIndexByte(s[:cut], '%'); i >= 0 && i > cut-3 {
-		cut = i
+	lastEscape := strings.LastIndexByte(escaped[:cut], '%')
+	if lastEscape >= 0 && lastEscape+len("%7B") > cut {
+		cut = lastEscape
 	}
 	sum := sha256.Sum256([]byte(name))
-	return s[:cut] + "%#" + hex.EncodeToString(sum[:])
+	return escaped[:cut] + "%#" + hex.EncodeToString(sum[:])
 }
 
 var (
@@ -149,7 +153,13 @@ func (k Keyspace) Unprefixed(key string) string {
 // ParseState returns the object whose state key is key. If its name was hashed, name
 // is only the part of it that the key contains.
 func (k Keyspace) ParseState(key string) (kind core.Kind, name string, ok bool) {
-	if kind, name, ok = k.parseNamespaced(key); k.Raw && (!ok || kind == core.KindLock && !driver.IsInternalName(name)) {
+	kind, name, ok = k.parseNamespaced(key)
+	if !k.Raw {
+		return kind, name, ok
+	}
+	// With raw names, the key of a user's Lock is its name, even if it looks like a key of the namespace.
+	usersLock := kind == core.KindLock && !driver.IsInternalName(name)
+	if !ok || usersLock {
 		return core.KindLock, key, true
 	}
 	return kind, name, ok
@@ -158,28 +168,29 @@ func (k Keyspace) ParseState(key string) (kind core.Kind, name string, ok bool) 
 // StateOf returns the state key of the object to which a key in the namespace belongs, if the key
 // shows that the object may be in use. A raw name is known only by its other keys.
 func (k Keyspace) StateOf(key string) (state string, ok bool) {
-	if state, ok = k.rawState(key); ok {
-		return state, true
+	if rawName, isRaw := k.rawState(key); isRaw {
+		return rawName, true
 	}
 	state = strings.TrimSuffix(strings.TrimSuffix(key, ":q"), GuardSuffix)
 	_, _, ok = k.parseNamespaced(state)
 	return state, ok
 }
 
-// parseNamespaced is ParseState for keys in the namespace.
+// parseNamespaced parses a state key of the form namespace:{name}suffix or namespace:{tag}{name}suffix. The suffix
+// tells the kind of the object.
 func (k Keyspace) parseNamespaced(key string) (kind core.Kind, name string, ok bool) {
-	rest, found := strings.CutPrefix(key, k.Namespace+":{")
-	end := strings.LastIndexByte(rest, '}')
-	if !found || end < 0 {
+	rest, inNamespace := strings.CutPrefix(key, k.Namespace+":{")
+	lastBrace := strings.LastIndexByte(rest, '}')
+	if !inNamespace || lastBrace < 0 {
 		return "", "", false
 	}
-	inner := rest[:end]
-	if i := strings.Index(inner, "}{"); i >= 0 {
-		inner = inner[i+2:]
+	escapedName := rest[:lastBrace]
+	if _, afterTag, hasTag := strings.Cut(escapedName, "}{"); hasTag {
+		escapedName = afterTag
 	}
 	for _, kind := range []core.Kind{core.KindLock, core.KindRWLock, core.KindSemaphore, KindGate} {
-		if suffix(kind) == rest[end+1:] {
-			return kind, unescaper.Replace(inner), true
+		if suffix(kind) == rest[lastBrace+1:] {
+			return kind, unescaper.Replace(escapedName), true
 		}
 	}
 	return "", "", false
@@ -194,17 +205,20 @@ func NewProviderID() string {
 
 // ProviderOf returns the provider of a holder, and whether the holder is a token of this protocol
 // rather than the value of another program.
-func ProviderOf(holder string) (inst string, ours bool) {
-	inst, seq, _ := strings.Cut(holder, "|")
-	return inst, inst != "" && seq != "" && strings.Trim(inst, base36[:16]) == "" && strings.Trim(seq, base36) == ""
+func ProviderOf(holder string) (providerID string, isDistlock bool) {
+	providerID, seq, _ := strings.Cut(holder, "|")
+	return providerID, isNumber(providerID, 16) && isNumber(seq, 36)
 }
+
+// isNumber reports whether s consists of one or more lower-case digits of that base.
+func isNumber(s string, base int) bool { return s != "" && strings.Trim(s, base36[:base]) == "" }
 
 const base36 = "0123456789abcdefghijklmnopqrstuvwxyz"
 
 // ParseRecord returns the provider, the number and the mode of a waiter's record in a queue.
-func ParseRecord(record string) (inst, seq, mode string) {
-	inst, rest, _ := strings.Cut(record, "|")
+func ParseRecord(record string) (providerID, seq, mode string) {
+	providerID, rest, _ := strings.Cut(record, "|")
 	seq, rest, _ = strings.Cut(rest, "|")
 	mode, _, _ = strings.Cut(rest, "|")
-	return inst, seq, mode
+	return providerID, seq, mode
 }

@@ -36,9 +36,8 @@ func (k Keyspace) rawState(key string) (state string, ok bool) {
 	return "", false
 }
 
-// tagFor returns a hash tag that has the slot of key. A cluster hashes what stands between the
-// first { and the next }, or the whole key if that is nothing. A tag cannot contain a }, so for
-// such a key tagFor searches a number, which takes a millisecond or so.
+// tagFor returns a hash tag that has the same cluster slot as key. A cluster hashes what stands between the first {
+// and the next }, or the whole key if that is nothing.
 func tagFor(key string) string {
 	_, rest, _ := strings.Cut(key, "{")
 	if tag, _, closed := strings.Cut(rest, "}"); closed && tag != "" {
@@ -47,8 +46,12 @@ func tagFor(key string) string {
 	if !strings.Contains(key, "}") {
 		return key
 	}
+
+	// The whole key is hashed, but it cannot be a tag, because it contains a }. So search a number with the same
+	// slot. Every slot has one below 110,000, and the search takes a millisecond or so.
+	want := slot([]byte(key))
 	var digits [20]byte
-	for n, want := int64(0), slot([]byte(key)); ; n++ { // Every slot has a number below 110,000.
+	for n := int64(0); ; n++ {
 		if tag := strconv.AppendInt(digits[:0], n, 10); slot(tag) == want {
 			return string(tag)
 		}
