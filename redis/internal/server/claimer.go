@@ -17,48 +17,63 @@ import (
 
 // A Claimer takes one object in one mode.
 type Claimer struct {
-	p     *Provider
-	kind  core.Kind
-	name  string
-	Keys  script.Keys
-	mode  byte // 'w': alone; 'r': with others
-	limit int
+	provider *Provider
+	kind     core.Kind
+	name     string
+	Keys     script.Keys
+	mode     byte // 'w': exclusive; 'r': shared with other holders
+	limit    int  // the most holders at a time; 0: no limit
 	leaseScripts
 
-	limits driver.Limits
+	limits driver.Limits // reports other processes that use a semaphore with another limit
 }
 
 var _ driver.Queuer = (*Claimer)(nil)
 
 // Gate implements driver.Gated. The gate is in the same slot as the semaphore.
-func (c *Claimer) Gate() driver.Claimer { return c.p.Claimer(script.KindGate, c.name, 'w', 1) }
+func (c *Claimer) Gate() driver.Claimer { return c.provider.Claimer(script.KindGate, c.name, 'w', 1) }
 
 // An Attempt is one acquire. Its token identifies it at the server, so every request
 // for it, however often it is sent, concerns this attempt alone.
 type Attempt struct {
-	seq         uint64
-	script.Part      // its token, and its record in the queue
-	subscribed  bool // the process receives messages
-	single      bool // the attempt never queues
+	seq         uint64 // unique within the provider; pub/sub messages name the attempt by this number
+	script.Part        // its token, and its record in the queue
+	subscribed  bool   // the process receives pub/sub messages
+	neverQueues bool   // the attempt fails at once if the object is held
 }
 
-func (c *Claimer) newAttempt(push bool) Attempt { return c.attemptOf(c.p.seq.Add(1), push) }
+// The values of the parameter subscribed.
+const (
+	withSubscription    = true
+	withoutSubscription = false
+)
+
+func (c *Claimer) newAttempt(subscribed bool) Attempt {
+	return c.attemptOf(c.provider.seq.Add(1), subscribed)
+}
 
 // NumberedAttempt returns the attempt of that number, which the caller has chosen.
-func (c *Claimer) NumberedAttempt(seq uint64) Attempt { return c.attemptOf(seq, c.p.subscriber.live()) }
+func (c *Claimer) NumberedAttempt(seq uint64) Attempt {
+	return c.attemptOf(seq, c.provider.subscriber.live())
+}
 
-func (c *Claimer) attemptOf(seq uint64, push bool) Attempt {
-	b := append(make([]byte, 0, 64), c.p.id...)
-	b = strconv.AppendUint(append(b, '|'), seq, 36)
-	token := len(b)
-	b = strconv.AppendInt(append(b, '|', c.mode, '|'), int64(c.limit), 10)
-	if push {
+// attemptOf builds the attempt with the number seq. Its record in the server's queue is
+// "providerID|seq|mode|limit|subscribed", and its token is the first two of these fields.
+func (c *Claimer) attemptOf(seq uint64, subscribed bool) Attempt {
+	b := append(make([]byte, 0, 64), c.provider.id...)
+	b = append(b, '|')
+	b = strconv.AppendUint(b, seq, 36)
+	tokenLen := len(b)
+
+	b = append(b, '|', c.mode, '|')
+	b = strconv.AppendInt(b, int64(c.limit), 10)
+	if subscribed {
 		b = append(b, "|1"...)
 	} else {
 		b = append(b, "|0"...)
 	}
 	record := string(b)
-	return Attempt{seq: seq, Part: script.Part{Token: record[:token], Record: record}, subscribed: push}
+	return Attempt{seq: seq, Part: script.Part{Token: record[:tokenLen], Record: record}, subscribed: subscribed}
 }
 
 // An AcquireReply is the parsed reply of an acquire script.
@@ -74,9 +89,9 @@ type AcquireReply struct {
 	// If it is held elsewhere:
 	Left        time.Duration // until a holder's lease ends, or the server grants again; negative: never, or nobody holds
 	ticket      int64         // in the queue, if the attempt queues
-	rank        int64
-	Holder      string
-	HolderFence uint64 // the holder's fencing token
+	rank        int64         // the number of waiters ahead
+	Holder      string        // a holder's token, the value that another program has set, or "" if nobody holds
+	HolderFence uint64        // the holder's fencing token
 
 	Limit int64 // of a semaphore, as another process last used it; 0: none has
 }
@@ -89,168 +104,243 @@ const (
 	ReplyQuarantined = -3 // the server of a RedLock gives no vote yet
 )
 
-// ParseAcquireReply parses the reply of an acquire script.
+// ParseAcquireReply parses the reply of an acquire script. The reply is an array, whose layout depends on whether
+// the object was granted; the header of each *_acquire.lua describes it.
 func ParseAcquireReply(call *wire.Call) AcquireReply {
-	r := call.Reply()
-	reply := AcquireReply{call: call, repeated: call.Repeated, Status: r.Int(0), Now: r.Int(2)}
+	fields := call.Reply()
+	reply := AcquireReply{call: call, repeated: call.Repeated, Status: fields.Int(0), Now: fields.Int(2)}
 	if reply.Status == ReplyGranted {
-		reply.Fence, reply.Limit, reply.Server, reply.Slot = uint64(r.Int(1)), r.Int(3), r.Text(4), r.Int(5)
+		reply.Fence = uint64(fields.Int(1))
+		reply.Limit = fields.Int(3)
+		reply.Server = fields.Text(4)
+		reply.Slot = fields.Int(5)
 		return reply
 	}
-	reply.Left = time.Duration(r.Int(1)) * time.Millisecond
-	reply.ticket, reply.rank = r.Int(3), r.Int(4)
-	reply.Holder, reply.HolderFence = r.Text(5), uint64(r.Int(6))
-	reply.Limit, reply.Server, reply.Slot = r.Int(7), r.Text(8), r.Int(9)
+	reply.Left = time.Duration(fields.Int(1)) * time.Millisecond
+	reply.ticket = fields.Int(3)
+	reply.rank = fields.Int(4)
+	reply.Holder = fields.Text(5)
+	reply.HolderFence = uint64(fields.Int(6))
+	reply.Limit = fields.Int(7)
+	reply.Server = fields.Text(8)
+	reply.Slot = fields.Int(9)
 	return reply
 }
 
-// Claim implements driver.Claimer.
+// rejected reports whether the script has neither granted nor queued anything, because the request came too late
+// or the server grants nothing at present. Scripts reply a negative status for all such cases.
+func (a AcquireReply) rejected() bool { return a.Status < 0 }
+
+// noTicket is the ticket of an attempt that does not queue if the object is held.
+const noTicket = ""
+
+// Claim implements driver.Claimer. It tries once to take the object, and does not queue.
 func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
-	a := c.newAttempt(false)
-	a.single = true
-	ctx, stop := c.p.untilClosed(ctx)
+	attempt := c.newAttempt(withoutSubscription)
+	attempt.neverQueues = true
+	ctx, stop := c.provider.untilClosed(ctx)
 	defer stop()
-	reply, err := c.request(ctx, &a, "")
+	reply, err := c.request(ctx, &attempt, noTicket)
 	if err != nil {
 		return nil, err
 	}
 	if reply.Status == ReplyGranted {
-		return c.holdFromReply(&a, reply)
+		return c.holdFromReply(&attempt, reply)
 	}
-	c.p.lateRequests.attemptEnds(c, a.Token)
+	// A delayed duplicate of the request could still take the object, and would have to be undone.
+	c.provider.lateRequests.attemptEnds(c, attempt.Token)
 	return nil, c.HeldError(ctx, reply)
 }
 
-// request sends an attempt. With a ticket, the attempt queues if the object is held elsewhere. If
-// request fails, or ctx ends, everything that the attempt has taken or may still take is released
-// in the background.
+// maxAcquireTries is how often an acquire is sent while the server rejects it for a reason that a retry may cure.
+const maxAcquireTries = 3
+
+// request sends an attempt, and returns a reply that says either "granted" or "held". With a ticket, the attempt
+// queues if the object is held. If request fails, or ctx ends, everything that the attempt has taken or may still
+// take is released in the background.
 func (c *Claimer) request(ctx context.Context, a *Attempt, ticket string) (AcquireReply, error) {
-	queued := ticket != "" && ticket != script.NewTicket // by an earlier request
-	leave := func() {
-		back := *a
-		c.p.engine.GiveBack(func(ctx context.Context) error { return c.CancelAttempt(ctx, back) })
-	}
-	repeated := false
-	for tries := 0; ; tries++ {
-		call := c.send(ctx, a, ticket, tries == 0)
+	queuedBefore := ticket != noTicket && ticket != script.NewTicket
+	repeated := false // Some request was sent twice, so its first copy may have been executed unnoticed.
+	for try := 1; ; try++ {
+		call := c.sendAcquire(ctx, a, ticket, try)
 		err := call.Wait(ctx)
-		// If it has been sent before, that request may have been executed. This stays
-		// true for the calls that follow a reply of "too late".
-		repeated = repeated || !wire.IsContextError(ctx, err) && call.Repeated
-		queued = queued || repeated
+		callEnded := !wire.IsContextError(ctx, err)
+		if callEnded && call.Repeated {
+			repeated = true
+		}
+		knownToServer := queuedBefore || repeated
 		if err != nil {
-			switch {
-			case wire.IsContextError(ctx, err) || wire.MaybeExecuted(err):
-				c.cancelInBackground(*a, call, queued)
-			case queued: // This request has done nothing.
-				leave()
-			}
-			return AcquireReply{}, c.p.explain.DiagnoseContext(ctx, err)
+			c.cleanUpAfterError(ctx, a, call, err, knownToServer)
+			return AcquireReply{}, c.provider.explain.DiagnoseContext(ctx, err)
 		}
-		if fence, ok := call.Result.(int64); ok {
-			call.RecordTime(fence / 1000)
-			return AcquireReply{call: call, Status: ReplyGranted, Fence: uint64(fence), Now: fence / 1000}, nil
-		}
-		reply := ParseAcquireReply(call)
-		call.RecordTime(reply.Now)
-		if reply.Status >= ReplyHeld {
-			reply.repeated = repeated
-			c.limits.Compare(ctx, c.p.engine, c.name, reply.Fence, c.limit, int(reply.Limit))
+
+		reply := c.readReply(ctx, call, repeated)
+		if !reply.rejected() {
 			return reply, nil
 		}
-		// Unless the server holds back grants, its clock has moved since its last reply, or this
-		// request took too long. The reply has the server's time, so try again.
-		retry, err := true, c.p.explain(Unreachable, "", fmt.Errorf("a request reached the server more than %v late, three times", c.p.opts.Timeout))
-		if reply.Status == ReplyInGrace {
-			retry, err = c.p.GraceReason(call, reply.Left)
-		}
-		if retry && tries < 2 {
+		retry, err := c.explainRejection(reply)
+		if retry && try < maxAcquireTries {
 			continue
 		}
-		if queued {
-			leave()
+		if knownToServer {
+			c.cancelInBackground(*a)
 		}
 		return AcquireReply{}, err
 	}
 }
 
+// readReply parses the reply to an acquire, and learns from it the server's time and whether others use a
+// semaphore with another limit. repeated says that an earlier request of the attempt may have been executed.
+func (c *Claimer) readReply(ctx context.Context, call *wire.Call, repeated bool) AcquireReply {
+	// An uncontended grant is replied as a bare fencing token, which is also the server's time in microseconds.
+	if fence, ok := call.Result.(int64); ok {
+		serverMillis := fence / 1000
+		call.RecordTime(serverMillis)
+		return AcquireReply{call: call, Status: ReplyGranted, Fence: uint64(fence), Now: serverMillis}
+	}
+	reply := ParseAcquireReply(call)
+	call.RecordTime(reply.Now)
+	if reply.rejected() {
+		return reply
+	}
+	reply.repeated = repeated
+	c.limits.Compare(ctx, c.provider.engine, c.name, reply.Fence, c.limit, int(reply.Limit))
+	return reply
+}
+
+// explainRejection reports whether a rejected acquire is worth sending again, and returns the error with which to
+// give up.
+func (c *Claimer) explainRejection(reply AcquireReply) (retry bool, err error) {
+	if reply.Status == ReplyInGrace {
+		return c.provider.GraceReason(reply.call, reply.Left)
+	}
+	// The request has missed its time limit: it took too long, or the server's clock has moved since its last
+	// reply. This reply has the server's time, so a retry gets a correct limit.
+	err = fmt.Errorf("a request reached the server more than %v late, three times", c.provider.opts.Timeout)
+	return true, c.provider.explain(Unreachable, "", err)
+}
+
+// cleanUpAfterError cancels an attempt whose call has failed, unless the server cannot have anything of it.
+// knownToServer says that an earlier request may have queued the attempt, or granted it the object.
+func (c *Claimer) cleanUpAfterError(ctx context.Context, a *Attempt, call *wire.Call, err error, knownToServer bool) {
+	outcomeUnknown := wire.IsContextError(ctx, err) || wire.MaybeExecuted(err)
+	switch {
+	case outcomeUnknown:
+		c.cancelAfterCall(*a, call, knownToServer)
+	case knownToServer:
+		c.cancelInBackground(*a)
+	}
+}
+
 // newCall returns a call of a script that may grant the object.
 func (c *Claimer) newCall(s *wire.Script, keys []string, args ...any) *wire.Call {
-	call := c.p.Servers.Script(s, keys, args...)
+	call := c.provider.Servers.Script(s, keys, args...)
 	c.noteLease()
 	call.Lease = c.longestLease()
 	return call
 }
 
-// send sends one request of an attempt. A request that follows a reply of "too late" must not be
-// direct: a direct call has only milliseconds to reach the server, and may be late again.
-func (c *Claimer) send(ctx context.Context, a *Attempt, ticket string, direct bool) *wire.Call {
+// sendAcquire sends one request of an attempt, and returns its call. try counts from 1.
+func (c *Claimer) sendAcquire(ctx context.Context, a *Attempt, ticket string, try int) *wire.Call {
 	keys := c.Keys[:]
-	if c.importToken != "" {
-		keys = append(keys, c.p.space.ImportedKey(keys[script.StateKey]), c.p.space.GuardKey(keys[script.StateKey]))
+	if c.importToken != "" { // lock_import.lua takes two more keys.
+		state := keys[script.StateKey]
+		keys = append(keys, c.provider.space.ImportedKey(state), c.provider.space.GuardKey(state))
 	}
 	call := c.newCall(c.Acquire, keys)
-	call.UntilArg, call.Direct = 2, direct
-	call.WaitReplicas = c.p.opts.ReplicaAcks > 0
-	mergeable := !call.WaitReplicas && !c.custom && call.Lease <= c.p.opts.Lease
-	switch {
-	case c.ScriptSet == c.p.shared:
-		call.Args = c.args([]any{a.Token, nil, ticket, a.Record, string(c.mode), strconv.Itoa(c.limit)})
-	case ticket == "" && mergeable:
-		a.Form, call.Part = script.FormTry, &a.Part
-	case ticket == script.NewTicket && mergeable:
-		a.Form, call.Part = script.FormQueue, &a.Part
-		if a.subscribed {
-			a.Form = script.FormQueueSubscribed
-		}
-	default:
-		call.Args = c.args([]any{a.Token, nil, ticket, a.Record})
-	}
+	call.UntilArg = 2 // Package wire fills in the second argument with the request's time limit.
+	// A direct call, which the caller's own goroutine sends, has only milliseconds to reach the server. So a retry
+	// after a reply of "too late" must not be direct, or it may be late again.
+	call.Direct = try == 1
+	call.WaitReplicas = c.provider.opts.ReplicaAcks > 0
+	c.setAcquireArgs(call, a, ticket)
 	call.Deadline, _ = ctx.Deadline()
-	c.p.SendAcquire(call)
+	c.provider.SendAcquire(call)
 	return call
 }
 
-// cancelInBackground cancels an attempt whose outcome is unknown or no longer wanted.
-//
-// The cancellation may overtake the attempt: a server that was frozen executes the requests of
-// its connections in any order. So one cancellation is sent as soon as the call has ended. If the
-// call got no reply, another one is sent when the attempt is so old that the server refuses it.
-// If an earlier request has queued the attempt, it is cancelled whatever the outcome of this
-// call.
-func (c *Claimer) cancelInBackground(a Attempt, call *wire.Call, queued bool) {
-	c.p.engine.GiveBack(func(ctx context.Context) error {
+// setAcquireArgs gives the call of an acquire its arguments; nil stands for the request's time limit. An ordinary
+// acquire of a lock gets a script.Part instead, so that it can be merged with other calls into one script.
+func (c *Claimer) setAcquireArgs(call *wire.Call, a *Attempt, ticket string) {
+	if c.ScriptSet == c.provider.sharedScripts { // a reader-writer lock or a semaphore
+		call.Args = c.appendExtraArgs([]any{a.Token, nil, ticket, a.Record, string(c.mode), strconv.Itoa(c.limit)})
+		return
+	}
+
+	// The merged script knows only the provider's lease, takes no ticket, and does not wait for replicas.
+	defaultLease := !c.customLease && call.Lease <= c.provider.opts.Lease
+	queuedBefore := ticket != noTicket && ticket != script.NewTicket
+	if !defaultLease || queuedBefore || call.WaitReplicas {
+		call.Args = c.appendExtraArgs([]any{a.Token, nil, ticket, a.Record})
+		return
+	}
+
+	switch {
+	case ticket == noTicket:
+		a.Form = script.FormTry
+	case a.subscribed:
+		a.Form = script.FormQueueSubscribed
+	default:
+		a.Form = script.FormQueue
+	}
+	call.Part = &a.Part
+}
+
+// cancelInBackground cancels an attempt that has no request in flight.
+func (c *Claimer) cancelInBackground(a Attempt) {
+	c.provider.engine.GiveBack(func(ctx context.Context) error { return c.CancelAttempt(ctx, a) })
+}
+
+// cancelAfterCall cancels, in the background, an attempt whose outcome is unknown or no longer wanted. call is its
+// last request, and may still be in flight. knownToServer says that the attempt may have been queued or granted
+// already; it is then cancelled whatever the outcome of call.
+func (c *Claimer) cancelAfterCall(a Attempt, call *wire.Call, knownToServer bool) {
+	c.provider.engine.GiveBack(func(ctx context.Context) error {
 		if err := call.Wait(ctx); err != nil && wire.IsContextError(ctx, err) {
 			return err
 		}
-		refused := call.Err != nil && !wire.MaybeExecuted(call.Err) || call.Err == nil && ParseAcquireReply(call).Status < ReplyHeld
-		if refused && !queued && !call.Repeated {
+		nothingToUndo := hadNoEffect(call) && !knownToServer && !call.Repeated
+		if nothingToUndo {
 			return nil
 		}
-		if err := c.CancelAttempt(ctx, a); err != nil || refused || call.Err == nil {
+		if err := c.CancelAttempt(ctx, a); err != nil {
 			return err
 		}
-		left := time.Until(call.Expires.Add(limitMargin))
-		if err := driver.Sleep(ctx, left); err != nil {
+		outcomeUnknown := wire.MaybeExecuted(call.Err)
+		if !outcomeUnknown {
+			return nil
+		}
+
+		// The cancellation may have overtaken the acquire: a server that was frozen executes the requests of its
+		// connections in any order. So cancel again when the acquire is so old that the server refuses it.
+		if err := driver.Sleep(ctx, time.Until(call.Expires.Add(limitMargin))); err != nil {
 			return err
 		}
 		return c.CancelAttempt(ctx, a)
 	})
 }
 
+// hadNoEffect reports whether the last request of a finished acquire is known to have taken and queued nothing.
+func hadNoEffect(call *wire.Call) bool {
+	if call.Err != nil {
+		return !wire.MaybeExecuted(call.Err)
+	}
+	return ParseAcquireReply(call).rejected()
+}
+
 // CancelAttempt cancels an attempt at the server.
 func (c *Claimer) CancelAttempt(ctx context.Context, a Attempt) error {
-	c.p.lateRequests.attemptEnds(c, a.Token)
+	c.provider.lateRequests.attemptEnds(c, a.Token)
 	return c.sendCancel(ctx, a)
 }
 
 // sendCancel is CancelAttempt for an attempt whose owner has ended it already.
 func (c *Claimer) sendCancel(ctx context.Context, a Attempt) error {
 	args := []any{a.Token, a.Record}
-	if c.ScriptSet == c.p.shared {
+	if c.ScriptSet == c.provider.sharedScripts {
 		args = append(args, string(c.mode))
 	}
-	err := c.p.Servers.Call(ctx, c.newCall(c.Cancel, c.Keys[:], args...))
+	err := c.provider.Servers.Call(ctx, c.newCall(c.Cancel, c.Keys[:], args...))
 	if err != nil && goredis.HasErrorPrefix(err, "WRONGTYPE") {
 		return nil // Another program's data is in the key, and the script has already left the queue.
 	}
@@ -258,13 +348,15 @@ func (c *Claimer) sendCancel(ctx context.Context, a Attempt) error {
 }
 
 // holderID returns the provider that holds the object, if it is one of ours.
-func (a AcquireReply) holderID() (inst string, ours bool) { return script.ProviderOf(a.Holder) }
+func (a AcquireReply) holderID() (providerID string, isDistlock bool) {
+	return script.ProviderOf(a.Holder)
+}
 
 // HeldError returns the error that says who holds the object. It may have to ask the
 // server for the owner.
 func (c *Claimer) HeldError(ctx context.Context, reply AcquireReply) error {
-	if inst, ours := reply.holderID(); ours {
-		return c.heldError(reply, c.p.owners.lookup(ctx, inst))
+	if providerID, isDistlock := reply.holderID(); isDistlock {
+		return c.heldError(reply, c.provider.owners.lookup(ctx, providerID))
 	}
 	return c.heldError(reply, core.Owner{})
 }
@@ -274,7 +366,7 @@ func (c *Claimer) heldError(reply AcquireReply, owner core.Owner) error {
 	if reply.Holder == "" {
 		return core.ErrNotAcquired // Free, but others are first in the queue.
 	}
-	if _, ours := reply.holderID(); !ours {
+	if _, isDistlock := reply.holderID(); !isDistlock {
 		return &core.HeldError{Holder: core.Holder{}} // SET NX of another program.
 	}
 	h := core.Holder{Owner: owner, Shared: c.shared(), Token: reply.HolderFence, Since: grantTime(reply.HolderFence)}
@@ -297,148 +389,75 @@ func (c *Claimer) shared() bool { return c.kind == core.KindRWLock && c.mode == 
 // NewWaiter puts an attempt into the local queue of the object before its request is sent. ticket is
 // that of its last place, or 0.
 func (c *Claimer) NewWaiter(a Attempt, ticket int64) *Waiter {
-	l := &c.p.queues
-	w := l.register(c, a, ticket)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.enqueue(w)
+	queues := &c.provider.queues
+	w := queues.register(c, a, ticket)
+	queues.mu.Lock()
+	defer queues.mu.Unlock()
+	queues.enqueue(w)
 	return w
 }
 
 // NewVote returns the hold of an attempt that the server has given its vote, by a request that
 // was sent at from. From now on messages about the attempt find it.
 func (c *Claimer) NewVote(a Attempt, fence uint64, from time.Time) *Hold {
-	h := c.newHold(&a, Grant{Fence: fence, from: from, duration: c.p.opts.Lease})
-	c.p.holds.add(h)
+	h := c.newHold(&a, Grant{Fence: fence, from: from, duration: c.provider.opts.Lease})
+	c.provider.holds.add(h)
 	return h
 }
 
 func (c *Claimer) newHold(a *Attempt, g Grant) *Hold {
-	return &Hold{c: c, seq: a.seq, single: a.single, Part: script.Part{Form: script.FormRelease, Token: a.Token}, fence: g.Fence, from: g.from, duration: g.duration}
+	return &Hold{
+		claimer:     c,
+		seq:         a.seq,
+		neverQueued: a.neverQueues,
+		Part:        script.Part{Form: script.FormRelease, Token: a.Token},
+		fence:       g.Fence,
+		from:        g.from,
+		duration:    g.duration,
+	}
 }
 
 // WithLease implements driver.Termed.
 func (c *Claimer) WithLease(lease time.Duration) (driver.Claimer, error) {
-	return c.withLease(lease, false)
+	return c.withLease(lease, renewedLease)
 }
 
-func (c *Claimer) withLease(lease time.Duration, fixedTime bool) (driver.Claimer, error) {
-	if most := c.p.opts.MaxLease; lease > most {
-		return nil, errclass.Invalid("the lease is %v; it must be at most %v, unless %v is as long as the lease", lease, most, core.Option("TokenRetention"))
+// withLease returns a claimer for the same object and mode, whose holds have the given lease.
+func (c *Claimer) withLease(lease time.Duration, kind leaseKind) (driver.Claimer, error) {
+	if lease > c.provider.opts.MaxLease {
+		return nil, errclass.Invalid("the lease is %v; it must be at most %v, unless %v is as long as the lease",
+			lease, c.provider.opts.MaxLease, core.Option("TokenRetention"))
 	}
-	other := c.p.Claimer(c.kind, c.name, c.mode, c.limit)
-	if lease == c.p.opts.Lease {
+	other := c.provider.Claimer(c.kind, c.name, c.mode, c.limit)
+	if lease == c.provider.opts.Lease {
 		return other, nil
 	}
-	scripts := c.p.customLease()
-	other.leaseScripts = leaseScripts{ScriptSet: c.ScriptSet, lease: lease.Truncate(time.Millisecond), custom: true, Acquire: scripts.acquire[c.ScriptSet], Extend: scripts.extend[c.ScriptSet]}
-	other.fixedTime = fixedTime
-	if c.p.opts.Latency != nil && !fixedTime {
-		c.p.opts.Latency.AllowLease(lease)
+
+	// The usual scripts have the provider's lease compiled in. These take the lease as an argument.
+	scripts := c.provider.customLeaseScripts()
+	other.leaseScripts = leaseScripts{
+		ScriptSet:   c.ScriptSet,
+		lease:       lease.Truncate(time.Millisecond),
+		leaseKind:   kind,
+		customLease: true,
+		Acquire:     scripts.acquire[c.ScriptSet],
+		Extend:      scripts.extend[c.ScriptSet],
+	}
+	if c.provider.opts.Latency != nil && kind == renewedLease {
+		c.provider.opts.Latency.AllowLease(lease) // The longest lease bounds how far timeouts grow while replies are slow.
 	}
 	other.noteLease()
 	return other, nil
-}
-
-// Wait implements driver.Queuer. The waiter queues at the server, and the release
-// that grants it the object also notifies it.
-//
-// Messages need a subscription, which the first waiter of a provider starts after it
-// has got its place in the queue. So an acquire that nobody contends with needs no
-// subscription, and a waiter does not lose its turn by subscribing.
-func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
-	p := c.p
-	w := p.queues.register(c, c.newAttempt(p.subscriber.live()), 0)
-	ctx, stop := p.untilClosed(ctx)
-	defer stop()
-	defer func() { w.Leave() }()
-	pause := driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
-	var asked, named bool
-	last := beforeDeadline(ctx)
-requests:
-	for {
-		reply, err := w.sendRequest(ctx)
-		var g Grant
-		var gotGrant bool
-		switch {
-		case err == nil && reply.Status == ReplyGranted && !asked && c.arrivedLate(reply):
-			asked = true
-			w.ensureTicket(reply.Fence)
-			continue // The same attempt gets it again, for a whole lease.
-		case err == nil && reply.Status == ReplyGranted:
-			return c.holdFromReply(&w.Attempt, reply)
-		case err == nil:
-			p.subscriber.start()
-			if busy != nil && !named {
-				g, gotGrant = w.reportHolder(ctx, reply, busy)
-				named = true
-			}
-			pause.Reset()
-		case wire.IsContextError(ctx, err):
-			return nil, err
-		case !errclass.IsTransient(err) || p.Servers.ClientClosed(err):
-			return nil, err
-		default:
-			if busy != nil {
-				busy(err)
-			}
-			named = false
-			// The server is down for the moment. The outcome of this attempt may be
-			// unknown, and it is being cancelled. A new attempt takes its place in
-			// the queue, which the ticket keeps.
-			w.Leave()
-			w = p.queues.register(c, c.newAttempt(w.subscribed), w.Ticket())
-			w.lastErr = err // No poll knows this waiter yet.
-			if driver.Sleep(ctx, pause.Next()) != nil {
-				return nil, w.contextError(ctx)
-			}
-			continue
-		}
-		w.PollUntil(ctx)
-		for !gotGrant {
-			select {
-			case g, gotGrant = <-w.Grants:
-			case <-w.Outage:
-				if busy != nil {
-					busy(w.errorOr(core.ErrNotAcquired))
-				}
-				named = false // The next reply is reported.
-			case <-w.Recheck:
-				continue requests
-			case <-last:
-				named = false
-				continue requests // The same attempt learns who holds the object now.
-			case <-ctx.Done():
-				c.cancelInBackground(w.Attempt, reply.call, true)
-				return nil, w.contextError(ctx)
-			}
-		}
-		// Any other grant that is still ours goes to the same attempt again.
-		if !g.Stale() && c.trustsHandOver() && w.renewIfAtRisk(ctx, &g, reply) {
-			return w.confirm(ctx, reply.call, g)
-		}
-	}
 }
 
 // trustsHandOver reports whether a waiter may rely on a grant that another call has made. A server
 // that may have forgotten holds grants nothing for the lease of that call, which may be the
 // provider's. Only the waiter's own acquire is sure to know a longer lease.
 func (c *Claimer) trustsHandOver() bool {
-	if c.longestLease() <= c.p.opts.Lease {
+	if c.longestLease() <= c.provider.opts.Lease {
 		return true
 	}
-	return !c.p.opts.Quarantine && c.p.settings.evictionsOf(c.Keys[script.StateKey]).policy == ""
-}
-
-// beforeDeadline returns a channel that receives once, shortly before the deadline of a wait. The
-// waiter then asks again, so that its error does not name a holder that has long gone.
-func beforeDeadline(ctx context.Context) <-chan time.Time {
-	at, ends := ctx.Deadline()
-	if !ends {
-		return nil
-	}
-	left := time.Until(at)
-	return time.After(left - min(left/4, 200*time.Millisecond))
+	return !c.provider.opts.Quarantine && c.provider.settings.evictionsOf(c.Keys[script.StateKey]).policy == ""
 }
 
 // arrivedLate reports whether the server stalled for so long that little is left of the grant's
@@ -457,29 +476,32 @@ func (c *Claimer) holdFromReply(a *Attempt, reply AcquireReply) (driver.Claim, e
 func (c *Claimer) holdFromGrant(a *Attempt, call *wire.Call, g Grant) (driver.Claim, error) {
 	h := c.newHold(a, g)
 	if err := c.checkReplicas(call); err != nil {
-		c.p.engine.GiveBack(h.Release)
+		c.provider.engine.GiveBack(h.Release)
 		return nil, err
 	}
-	c.p.holds.add(h)
+	c.provider.holds.add(h)
 	return h, nil
 }
 
 // checkReplicas returns an error if fewer replicas than the options demand have
 // what the call wrote, or if the server did not say how many.
 func (c *Claimer) checkReplicas(call *wire.Call) error {
-	want := int64(c.p.opts.ReplicaAcks)
-	if want == 0 || call.ReplicasErr == nil && call.Replicas >= want {
+	want := int64(c.provider.opts.ReplicaAcks)
+	if want == 0 {
 		return nil
 	}
 	if call.ReplicasErr != nil {
-		return c.p.explain.Diagnose(call.ReplicasErr)
+		return c.provider.explain.Diagnose(call.ReplicasErr)
 	}
-	err := fmt.Errorf("%d of %d replicas acknowledged the lock within %v", call.Replicas, want, c.p.opts.ReplicaTimeout)
-	return c.p.explain(NoReplicas, "the lock was released", err)
+	if call.Replicas >= want {
+		return nil
+	}
+	err := fmt.Errorf("%d of %d replicas acknowledged the lock within %v", call.Replicas, want, c.provider.opts.ReplicaTimeout)
+	return c.provider.explain(NoReplicas, "the lock was released", err)
 }
 
 // InspectCall makes the call that asks for the holders and waiters of the object, up to most of
 // each.
 func (c *Claimer) InspectCall(most int) *wire.Call {
-	return c.p.Servers.Script(c.Inspect, c.Keys[:], most)
+	return c.provider.Servers.Script(c.Inspect, c.Keys[:], most)
 }

@@ -62,14 +62,28 @@ func (explain Explainer) Diagnose(err error) error {
 	if err == nil || errors.Is(err, core.ErrUnavailable) || errors.Is(err, core.ErrClosed) {
 		return err
 	}
-	network := core.Explain(ClassifyNetwork(err)).Fix
-	if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() && network != "" {
-		network += " A server without TLS also leaves a client with TLS waiting"
+	reason, remedy := classify(err)
+	return explain(reason, remedy, err)
+}
+
+// networkRemedy returns the remedy for an error of the connection, or "".
+func networkRemedy(err error) string {
+	remedy := core.Explain(ClassifyNetwork(err)).Fix
+	netErr, ok := errors.AsType[net.Error](err)
+	timedOut := ok && netErr.Timeout()
+	if timedOut && remedy != "" {
+		remedy += " A server without TLS also leaves a client with TLS waiting"
 	}
-	for _, t := range []struct {
-		is     bool
-		reason Reason
-		remedy string
+	return remedy
+}
+
+// classify returns the reason and the remedy for an error of go-redis. The first rule that matches decides. An
+// error that matches none is not a reply of the server, which is therefore unreachable.
+func classify(err error) (reason Reason, remedy string) {
+	rules := []struct {
+		matches bool
+		reason  Reason
+		remedy  string
 	}{
 		{goredis.IsAuthError(err), WrongLogin, loginRemedy(err)},
 		{wire.IsPermissionError(err), NoPermission, permissionRemedy(err)},
@@ -83,7 +97,7 @@ func (explain Explainer) Diagnose(err error) error {
 		{wire.IsMigrating(err), ClusterDown, "the slot is being moved; try again"},
 		{strings.Contains(err.Error(), "cluster support disabled"), WrongMode, "this is no cluster; use a client for one server, or a URL with one host and without mode=cluster"},
 		{goredis.HasErrorPrefix(err, "DB index is out of range"), WrongMode, "the server has no such database; name another one"},
-		{errors.Is(err, wire.ErrNoNode), ClusterDown, cmp.Or(network, "no node of the cluster could be asked for its slots")},
+		{errors.Is(err, wire.ErrNoNode), ClusterDown, cmp.Or(networkRemedy(err), "no node of the cluster could be asked for its slots")},
 		{goredis.IsMasterDownError(err), ReadOnly, "the replica has lost its master"},
 		{goredis.IsNoReplicasError(err), NoReplicas, "min-replicas-to-write is not met"},
 		{goredis.HasErrorPrefix(err, "WRONGTYPE"), WrongType, "another program writes to keys of this namespace, or to the key of a raw name; choose another one"},
@@ -93,12 +107,13 @@ func (explain Explainer) Diagnose(err error) error {
 		{goredis.HasErrorPrefix(err, "SELECT is not allowed in cluster mode"), Refused, "this is a cluster, which has only the database 0"},
 		{goredis.HasErrorPrefix(err, "No such master"), Refused, "name the master as SENTINEL MASTERS lists it"},
 		{wire.IsServerError(err), Refused, unknownCommandRemedy(err)},
-	} {
-		if t.is {
-			return explain(t.reason, t.remedy, err)
+	}
+	for _, rule := range rules {
+		if rule.matches {
+			return rule.reason, rule.remedy
 		}
 	}
-	return explain(Unreachable, network, err)
+	return Unreachable, networkRemedy(err)
 }
 
 // loginRemedy tells the login of the sentinels from that of the servers. Only a sentinel refuses a login during a dial.

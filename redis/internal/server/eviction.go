@@ -58,29 +58,44 @@ func evictsAnyKey(policy string) bool {
 	return policy != "" && policy != "noeviction" && !strings.HasPrefix(policy, "volatile-")
 }
 
-// watchEvictions returns what is known after a reply to INFO. If the count is new to the provider,
-// it asks the server since when other processes have seen that count.
+// watchEvictions works out from a reply to INFO since when the server has evicted no key. last is the previous
+// result. The result is zero if the server need not hold back grants after an eviction.
 func (p *Provider) watchEvictions(last evictions, info string) evictions {
-	e := evictions{policy: evictionPolicy(info), count: cmp.Or(InfoField(info, "evicted_keys"), script.NoCount), since: last.since}
-	if !mayEvict(info) || !evictsAnyKey(e.policy) || p.opts.AllowEviction {
+	policy := evictionPolicy(info)
+	if !mayEvict(info) || !evictsAnyKey(policy) || p.opts.AllowEviction {
 		return evictions{}
 	}
-	if e.count != last.count {
-		ctx, cancel := context.WithTimeout(p.engine.Context(), p.opts.Timeout)
-		defer cancel()
-		call := p.Servers.Script(p.Constants.Unguarded("evictions"), []string{p.opts.Namespace + ":evictions:" + InfoField(info, "run_id")}, e.count)
-		err := p.Servers.Call(ctx, call)
-		e.since = time.Now()
-		switch {
-		case err != nil:
-			e.count = script.NoCount // The next reading asks again.
-		case call.Int() >= 0:
-			e.since = e.since.Add(-time.Duration(call.Int()) * time.Millisecond)
-		case last.count == "" || last.count == script.NoCount:
-			e.since = time.Time{}
-		}
+	count := cmp.Or(InfoField(info, "evicted_keys"), script.NoCount)
+	if count == last.count {
+		return evictions{policy: policy, count: count, since: last.since}
 	}
-	return e
+
+	// The count is new to this provider, but other processes may have seen it for a while.
+	age, err := p.evictionCountAge(InfoField(info, "run_id"), count)
+	current := evictions{policy: policy, count: count, since: time.Now()}
+	firstCount := last.count == "" || last.count == script.NoCount
+	switch {
+	case err != nil:
+		current.count = script.NoCount // The next reading asks again.
+	case age >= 0:
+		current.since = current.since.Add(-age)
+	case firstCount: // The server says that it has never evicted, and no earlier count contradicts that.
+		current.since = time.Time{}
+	}
+	return current
+}
+
+// evictionCountAge records a server's count of evicted keys for all processes, and returns how long ago the first
+// of them recorded that count. The age is negative if the server has never evicted.
+func (p *Provider) evictionCountAge(runID, count string) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(p.engine.Context(), p.opts.Timeout)
+	defer cancel()
+	key := p.opts.Namespace + ":evictions:" + runID
+	call := p.Servers.Script(p.Constants.Unguarded("evictions"), []string{key}, count)
+	if err := p.Servers.Call(ctx, call); err != nil {
+		return 0, err
+	}
+	return time.Duration(call.Int()) * time.Millisecond, nil
 }
 
 // inGrace reports whether a hold with that lease may still last, although the server has evicted
@@ -91,15 +106,17 @@ func (e evictions) inGrace(lease time.Duration) bool {
 
 // gracePeriod returns for how long after an eviction a call grants nothing: the lease of its
 // object, and at least that of the provider.
-func (s *settingsCache) gracePeriod(c *wire.Call) time.Duration { return max(c.Lease, s.p.opts.Lease) }
+func (s *settingsCache) gracePeriod(c *wire.Call) time.Duration {
+	return max(c.Lease, s.provider.opts.Lease)
+}
 
 // evictionsOf returns what is known of the server of key. Of a server that has only just become
 // a master of the cluster, nothing is: it holds back grants if any other one might.
 func (s *settingsCache) evictionsOf(key string) evictions {
-	master := s.p.Servers.Master(key)
+	master := s.provider.Servers.Master(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e := s.servers[master]; e != nil && !e.read.IsZero() {
+	if e := s.servers[master]; e != nil && !e.readAt.IsZero() {
 		return e.evictions
 	}
 	for _, e := range s.servers {
@@ -119,7 +136,7 @@ func (s *settingsCache) Variant(c *wire.Call) wire.Variant {
 	if e.inGrace(s.gracePeriod(c)) {
 		e.count = script.NoCount
 	}
-	return s.p.space.Guarded(c, e.count, s.tokenRetention())
+	return s.provider.space.Guarded(c, e.count, s.tokenRetention())
 }
 
 // needsLongTokens reports whether the default retention of minutes is too short under a policy, which is "" if
@@ -138,26 +155,29 @@ func (p *Provider) needsLongTokens(policy string) bool {
 // and equals a retention that the user has set.
 func (s *settingsCache) tokenRetention() time.Duration {
 	if s.longTokens.Load() {
-		return s.p.opts.MaxLease
+		return s.provider.opts.MaxLease
 	}
-	return s.p.opts.TokenRetention
+	return s.provider.opts.TokenRetention
 }
 
-// graceEvent returns the event for the observer, if the first server has begun to hold back
-// grants or the last one has stopped. The caller holds s.mu.
-func (s *settingsCache) graceEvent() (ev core.Event, changed bool) {
-	ev.Type = core.EventRecovered
-	for _, e := range s.servers {
-		if !e.outdated() && e.evictions.inGrace(s.p.opts.Lease) {
-			ev = core.Event{Type: core.EventDegraded, Err: s.graceError(e.evictions, s.p.opts.Lease)}
+// updateDegraded records whether any server holds back grants after an eviction. If that has changed, the observer
+// must get the event. The caller holds s.mu.
+func (s *settingsCache) updateDegraded() (event core.Event, changed bool) {
+	event.Type = core.EventRecovered
+	for _, server := range s.servers {
+		if !server.outdated() && server.evictions.inGrace(s.provider.opts.Lease) {
+			event = core.Event{Type: core.EventDegraded, Err: s.graceError(server.evictions, s.provider.opts.Lease)}
 		}
 	}
-	changed, s.degraded = s.degraded != (ev.Err != nil), ev.Err != nil
-	return ev, changed
+	degraded := event.Err != nil
+	changed = degraded != s.degraded
+	s.degraded = degraded
+	return event, changed
 }
 
 func (s *settingsCache) graceError(e evictions, lease time.Duration) error {
-	return s.p.explain(Evicting, "set maxmemory-policy to volatile-lru or noeviction, or accept two holders by "+core.Option("AllowEviction").String(),
+	remedy := "set maxmemory-policy to volatile-lru or noeviction, or accept two holders by " + core.Option("AllowEviction").String()
+	return s.provider.explain(Evicting, remedy,
 		fmt.Errorf("maxmemory-policy is %s, so the server may have evicted a lock that is held; it grants nothing until it has evicted no key for %v",
 			e.policy, lease))
 }

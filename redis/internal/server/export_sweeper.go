@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -23,8 +24,8 @@ import (
 // end a hold, whatever is lost or repeated, and however the clocks of a cluster differ. If a process dies before
 // it has listed a guard, the scan of Provider.sweep finds that guard.
 type exportSweeper struct {
-	p    *Provider
-	wake chan struct{} // ends the sleep of run
+	provider *Provider
+	wake     chan struct{} // ends the sleep of run
 
 	mu       sync.Mutex
 	running  bool            // the goroutine of run exists
@@ -43,6 +44,7 @@ const (
 	claimTime   = time.Minute            // after which an entry that was claimed and not removed is due again
 	listPause   = 100 * time.Millisecond // collects the exports of a busy provider into one request
 	removePause = time.Second            // the shortest sleep without a new export
+	retryPause  = claimTime / 10         // after a round that has failed
 	maxUnlisted = 100_000                // while the index cannot be written; further guards are left to the scan
 )
 
@@ -69,105 +71,137 @@ func (s *exportSweeper) start() {
 		return
 	}
 	s.running = true
-	s.p.background.Go(s.run)
+	s.provider.background.Go(s.run)
 }
 
-// run makes rounds until the provider has nothing to list or to wait for, and no entry is due. Close waits
-// for it, so after Close it only lists what is left. It goes on removing only in its first half second, which
-// is the share of a short-lived process.
+// run is the sweeper's goroutine. It makes rounds until all of the provider's guards are in the index, their holds
+// have ended, and no entry of the index is due for removal.
 func (s *exportSweeper) run() {
-	open := s.p.engine.Context()
-	for began := time.Now(); ; {
-		sent := time.Now()
-		next, failed := s.round()
-		backlog := next == 0 && !failed
-		mayGoOn := open.Err() == nil || time.Since(began) < sweepTime/2
-		if backlog && mayGoOn {
+	untilClose := s.provider.engine.Context()
+	began := time.Now()
+	for {
+		roundBegan := time.Now()
+		untilDue, failed := s.round()
+
+		// Close waits for this goroutine. So after Close, a backlog is worked off only in the goroutine's first
+		// half second, which is the share of a short-lived process.
+		backlog := untilDue == 0 && !failed
+		hasTime := untilClose.Err() == nil || time.Since(began) < sweepTime/2
+		if backlog && hasTime {
 			continue
 		}
-		if s.stopIfDone(sent, failed) {
+		if s.stopIfDone(roundBegan, failed) {
 			return
 		}
 		if failed {
-			_ = driver.Sleep(open, claimTime/10)
-		} else if driver.Sleep(open, listPause) == nil {
-			select {
-			case <-s.wake:
-			case <-time.After(max(next, removePause)):
-			case <-open.Done():
-			}
+			_ = driver.Sleep(untilClose, retryPause)
+		} else {
+			s.waitForWork(untilClose, untilDue)
 		}
 	}
 }
 
-// stopIfDone reports whether run ends after a round that began at the time sent.
-func (s *exportSweeper) stopIfDone(sent time.Time, failed bool) bool {
-	closing := s.p.engine.Context().Err() != nil
+// waitForWork sleeps until there is a new export, the next entry of the index is due, or ctx ends.
+func (s *exportSweeper) waitForWork(ctx context.Context, untilDue time.Duration) {
+	if driver.Sleep(ctx, listPause) != nil {
+		return
+	}
+	select {
+	case <-s.wake:
+	case <-time.After(max(untilDue, removePause)):
+	case <-ctx.Done():
+	}
+}
+
+// stopIfDone decides after a round whether the sweeper's goroutine ends, and records that.
+func (s *exportSweeper) stopIfDone(roundBegan time.Time, failed bool) (done bool) {
+	closing := s.provider.engine.Context().Err() != nil
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.unlisted) > 0 {
-		s.running = !closing || !failed
+		done = closing && failed // Close waits for the listing of guards, but not for a retry.
 	} else {
-		s.running = !closing && sent.Before(s.lastEnd.Add(removePause))
+		allHoldsEnded := !roundBegan.Before(s.lastEnd.Add(removePause))
+		done = closing || allHoldsEnded
 	}
-	return !s.running
+	s.running = !done
+	return done
 }
 
-// round lists all new guards, and removes ended ones. It returns the time until the next entry is due, which
-// is at most claimTime if the index is empty.
-func (s *exportSweeper) round() (next time.Duration, failed bool) {
+// round adds the guards of newly exported holds to the index at the server, in parallel batches, and removes guards
+// whose holds have ended. It returns the time until the next entry is due, or claimTime if the index is empty.
+func (s *exportSweeper) round() (untilDue time.Duration, failed bool) {
 	s.mu.Lock()
 	batches := slices.Collect(slices.Chunk(s.unlisted, listBatch))
 	s.unlisted = nil
 	s.mu.Unlock()
 	if len(batches) == 0 {
-		batches = append(batches, nil)
+		batches = append(batches, nil) // An empty batch still removes guards.
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), s.p.opts.Timeout)
+
+	ctx, cancel := context.WithTimeout(context.Background(), s.provider.opts.Timeout)
 	defer cancel()
 	waits := make([]time.Duration, len(batches))
+	errs := make([]error, len(batches))
 	var all sync.WaitGroup
 	for i, batch := range batches {
 		all.Go(func() {
-			var err error
-			if waits[i], err = s.listAndRemove(ctx, batch); err != nil {
-				s.mu.Lock()
-				defer s.mu.Unlock()
-				s.unlisted = append(s.unlisted, batch[:min(len(batch), maxUnlisted-len(s.unlisted))]...)
-				failed = true
+			waits[i], errs[i] = s.listAndRemove(ctx, batch)
+			if errs[i] != nil {
+				s.putBack(batch)
 			}
 		})
 	}
 	all.Wait()
-	return slices.Min(waits), failed
+	return slices.Min(waits), errors.Join(errs...) != nil
 }
 
-// listAndRemove is the part of a round for one batch. An error means that the batch may not be listed.
-func (s *exportSweeper) listAndRemove(ctx context.Context, batch []exportedGuard) (next time.Duration, err error) {
-	p := s.p
+// putBack keeps a batch that may not be in the index for the next round, as far as there is room.
+func (s *exportSweeper) putBack(batch []exportedGuard) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	room := maxUnlisted - len(s.unlisted)
+	s.unlisted = append(s.unlisted, batch[:min(len(batch), room)]...)
+}
+
+// listAndRemove adds a batch of guards to the index, a sorted set by the end of their holds. The same script claims
+// entries that are due, which hides them from other processes for claimTime, and their guards are then removed.
+// It returns the time until the next entry is due. An error means that the batch may not be in the index.
+func (s *exportSweeper) listAndRemove(ctx context.Context, batch []exportedGuard) (untilDue time.Duration, err error) {
+	const (
+		maxClaimed     = 2 * listBatch // so that guards are removed faster than they are added
+		roundingMillis = 2             // Both our times and the server's are truncated.
+	)
+	p := s.provider
 	index := p.opts.Namespace + ":sweep:{exports}"
-	args := []any{2 * listBatch, claimTime.Milliseconds()}
+	args := []any{maxClaimed, claimTime.Milliseconds()}
 	for _, guard := range batch {
-		args = append(args, guard.key, time.Until(guard.end).Milliseconds()+2) // The server's times are rounded too.
+		args = append(args, guard.key, time.Until(guard.end).Milliseconds()+roundingMillis)
 	}
-	claim := p.Servers.Script(p.Constants.Unguarded("sweep_claim"), []string{index, script.ScratchKey(index)}, args...)
-	if err := p.Servers.Call(ctx, claim); err != nil {
+	call := p.Servers.Script(p.Constants.Unguarded("sweep_claim"), []string{index, script.ScratchKey(index)}, args...)
+	if err := p.Servers.Call(ctx, call); err != nil {
 		return 0, err
 	}
-	reply := claim.Reply()
-	s.remove(ctx, index, reply.Int(0), reply.List(2))
-	if len(reply) == 0 || reply.Int(1) < 0 {
+
+	reply := call.Reply()
+	claimEnd := reply.Int(0)
+	millisUntilDue := reply.Int(1)
+	claimed := reply.List(2)
+	s.remove(ctx, index, claimEnd, claimed)
+	if len(reply) == 0 || millisUntilDue < 0 { // The index is empty.
 		return claimTime, nil
 	}
-	return time.Duration(reply.Int(1)) * time.Millisecond, nil
+	return time.Duration(millisUntilDue) * time.Millisecond, nil
 }
 
-// remove removes the guards of a claim and their entries. What fails is due again at the end of the claim.
+// remove deletes the guards that this process has claimed from the index, unless their holds still last, and then
+// the index entries of the guards that are gone. Errors are ignored, because an entry that stays is due again at
+// claimEnd, a time of the server.
 func (s *exportSweeper) remove(ctx context.Context, index string, claimEnd int64, claimed wire.Reply) {
 	if len(claimed) == 0 {
 		return
 	}
-	p := s.p
+	p := s.provider
 	var guards []string
 	for i := range claimed {
 		guards = append(guards, claimed.Text(i))

@@ -40,3 +40,14 @@ func HasSentinels(ask func(args ...any) (any, error)) bool {
 	subscribers, _ := fields[1].(int64)
 	return subscribers > 0
 }
+
+// hasSentinels reports whether a sentinel is known to watch the provider's server.
+func (p *Provider) hasSentinels(ctx context.Context) bool {
+	return HasSentinels(func(args ...any) (any, error) {
+		call := p.Servers.Plain("", args...)
+		if err := p.Servers.Call(ctx, call); err != nil {
+			return nil, err
+		}
+		return call.Result, nil
+	})
+}

@@ -18,13 +18,13 @@ import (
 
 // A Hold is a claim that the server has granted.
 type Hold struct {
-	c        *Claimer
-	seq      uint64
-	single   bool        // its attempt has never queued, so no message announces its grant
-	Part     script.Part // its token
-	fence    uint64
-	from     time.Time // not after the lease began at the server
-	duration time.Duration
+	claimer     *Claimer
+	seq         uint64      // the number of its attempt
+	neverQueued bool        // so no pub/sub message announces its grant
+	Part        script.Part // its token
+	fence       uint64      // its fencing token
+	from        time.Time   // not after the lease began at the server
+	duration    time.Duration
 
 	writes    atomic.Uint64 // the sequence number of the last WriteWord
 	tokenKept atomic.Int64  // when the TTL of its fencing token last began, as a time.Duration since from
@@ -57,7 +57,7 @@ func (h *Hold) Watch(lose func(error)) {
 		lose(end)
 		return
 	}
-	h.c.p.subscriber.startIfHeld()
+	h.claimer.provider.subscriber.startIfHeld()
 }
 
 // OnLost sets the callback for the loss of the hold. If the hold is already lost, OnLost returns
@@ -70,7 +70,7 @@ func (h *Hold) OnLost(lose func(error)) (end error) {
 }
 
 // Unregister removes the hold from the registry, so that messages no longer find it.
-func (h *Hold) Unregister() { h.c.p.holds.remove(h) }
+func (h *Hold) Unregister() { h.claimer.provider.holds.remove(h) }
 
 // markLost ends a hold that the server has reported as lost.
 func (h *Hold) markLost(cause error) {
@@ -83,82 +83,129 @@ func (h *Hold) markLost(cause error) {
 	}
 }
 
-// Release implements driver.Claim. If a release got no reply, the server may have
-// executed it. So if the next release finds no hold, that is not a loss.
-//
-// Once a release has been sent, messages about the hold no longer matter, and the
-// provider forgets the hold whatever the outcome, because Release may never be called
-// again. If a grant for the hold is still on its way, it then belongs to an attempt
-// that is over, and is released.
-//
-// A release that finds the client closed fails, and the next one reports a loss: nothing can
-// be released any more, so nobody should go on trying.
+// Release implements driver.Claim. It may be called again after an error.
 func (h *Hold) Release(ctx context.Context) error {
-	p := h.c.p
-	cancelsAgain := p.lateRequests.attemptEnds(h.c, h.Part.Token)
+	p := h.claimer.provider
+	cancelsAgain := p.lateRequests.attemptEnds(h.claimer, h.Part.Token)
 	call := h.releaseCall()
 	err := p.Servers.Call(ctx, call)
+
+	// Forget the hold whatever the outcome: messages about it no longer matter, and Release may never be called
+	// again. If its grant is still on the way, that grant belongs to an attempt that is over, and is released.
 	p.holds.remove(h)
 
-	h.mu.Lock()
-	before := h.maybeReleased || cancelsAgain
-	h.maybeReleased = before || wire.IsContextError(ctx, err) || wire.MaybeExecuted(err) || err != nil && call.Repeated
-	again := h.clientClosed
-	h.clientClosed = p.Servers.ClientClosed(err) && !p.opts.Votes
-	giveUp := again && h.clientClosed
-	h.mu.Unlock()
-	switch {
-	case giveUp:
-		ev := core.Event{Type: core.EventGiveBackFailed, Kind: h.c.kind, Name: h.c.name, Token: h.fence, Err: p.explain.Diagnose(err)}
-		p.engine.Observe(ctx, ev)
-		return Lost("the client is closed; the lease ends by itself")
-	case err == nil && call.Result == int64(0) && !before && !call.Repeated:
-		err = Lost("the server no longer had it")
-	case err == nil && p.recent != nil:
-		p.recent.add(h)
-	case err == nil:
-	case goredis.HasErrorPrefix(err, "WRONGTYPE"):
-		err = Lost("the key was overwritten")
-	default:
-		err = p.explain.DiagnoseContext(ctx, err)
+	maybeReleasedBefore, clientStaysClosed := h.recordRelease(ctx, call, err, cancelsAgain)
+	if clientStaysClosed {
+		return h.abandon(ctx, err)
 	}
-	return err
+	if err != nil {
+		if goredis.HasErrorPrefix(err, "WRONGTYPE") {
+			return Lost("the key was overwritten")
+		}
+		return p.explain.DiagnoseContext(ctx, err)
+	}
+
+	// A missing hold is a loss only if no earlier request of ours can have released it.
+	missing := call.Result == int64(0)
+	if missing && !maybeReleasedBefore && !call.Repeated {
+		return Lost("the server no longer had it")
+	}
+	if p.recentReleases != nil {
+		p.recentReleases.add(h) // to be repeated after a Sentinel failover
+	}
+	return nil
+}
+
+// recordRelease remembers the outcome of a release for the next call of Release. cancelsAgain says that a
+// cancellation of the hold's attempt is scheduled, which may overtake the release.
+//
+// It reports whether a request other than call may have released the hold, and whether this is the second release
+// in a row to find the go-redis client closed, which does not count for the votes of a RedLock.
+func (h *Hold) recordRelease(
+	ctx context.Context, call *wire.Call, err error, cancelsAgain bool,
+) (maybeReleasedBefore, clientStaysClosed bool) {
+	p := h.claimer.provider
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	maybeReleasedBefore = h.maybeReleased || cancelsAgain
+	h.maybeReleased = maybeReleasedBefore || failedButMaybeExecuted(ctx, call, err)
+
+	closedBefore := h.clientClosed
+	h.clientClosed = p.Servers.ClientClosed(err) && !p.opts.Votes
+	return maybeReleasedBefore, closedBefore && h.clientClosed
+}
+
+// failedButMaybeExecuted reports whether the server may have executed a call although waiting for it gave an error.
+func failedButMaybeExecuted(ctx context.Context, call *wire.Call, err error) bool {
+	if wire.IsContextError(ctx, err) || wire.MaybeExecuted(err) {
+		return true
+	}
+	return err != nil && call.Repeated
+}
+
+// abandon gives up on releasing the hold, because the application has closed its client. It returns a loss, so
+// that nobody goes on trying.
+func (h *Hold) abandon(ctx context.Context, cause error) error {
+	p := h.claimer.provider
+	p.engine.Observe(ctx, core.Event{
+		Type:  core.EventGiveBackFailed,
+		Kind:  h.claimer.kind,
+		Name:  h.claimer.name,
+		Token: h.fence,
+		Err:   p.explain.Diagnose(cause),
+	})
+	return Lost("the client is closed; the lease ends by itself")
 }
 
 // releaseCall returns a call that releases the hold.
 func (h *Hold) releaseCall() *wire.Call {
-	p := h.c.p
-	call := h.c.newCall(h.c.Release, h.c.Keys[:])
-	call.Direct = !p.opts.Votes // The acquires of votes are never direct, and would need another connection.
-	tokenTTL := h.c.lease
-	if h.c.ScriptSet != p.lock {
-		tokenTTL *= 4 // see shared_extend.lua
-	}
-	longLease := tokenTTL > p.opts.TokenRetention // The release then shortens the TTL.
-	switch {
-	case h.c.ScriptSet == p.lock && call.Lease <= p.opts.Lease && !longLease: // A merged call has the provider's lease.
+	c := h.claimer
+	p := c.provider
+	call := c.newCall(c.Release, c.Keys[:])
+	// The caller's own goroutine may send the release, except in a RedLock. Its acquires are never sent that way,
+	// so the release would need another connection.
+	call.Direct = !p.opts.Votes
+
+	shortenTTL := c.fenceOutlastsRetention()
+	mergeable := c.ScriptSet == p.lockScripts && call.Lease <= p.opts.Lease && !shortenTTL
+	if mergeable { // with other calls into one script, which knows only locks with the provider's lease
 		call.Part = &h.Part
-	case h.c.ScriptSet == p.shared:
-		call.Args = []any{h.Part.Token, string(h.c.mode)}
-	default:
+		return call
+	}
+
+	if c.ScriptSet == p.sharedScripts {
+		call.Args = []any{h.Part.Token, string(c.mode)}
+	} else {
 		call.Args = []any{h.Part.Token}
 	}
-	if longLease {
-		call.Args = append(call.Args, "long")
+	if shortenTTL {
+		call.Args = append(call.Args, "long") // The script cuts the fencing token's TTL back to the retention.
 	}
 	return call
 }
 
+// fenceOutlastsRetention reports whether the lease is so long that it extends the TTL of the fencing token's key
+// beyond Config.TokenRetention.
+func (c *Claimer) fenceOutlastsRetention() bool {
+	ttl := c.lease
+	if c.ScriptSet != c.provider.lockScripts {
+		ttl *= 4 // see shared_extend.lua
+	}
+	return ttl > c.provider.opts.TokenRetention
+}
+
 // Server implements driver.Placed. It returns the server to which a renewal of the
 // hold goes. That changes once the slot has moved and the driver knows it.
-func (h *Hold) Server() any { return h.c.p.Servers.Master(h.c.Keys[script.StateKey]) }
+func (h *Hold) Server() any {
+	return h.claimer.provider.Servers.Master(h.claimer.Keys[script.StateKey])
+}
 
 // Export implements driver.PortableClaim. The server knows a holder by its token.
 func (h *Hold) Export() string {
-	p := h.c.p
+	p := h.claimer.provider
 	p.holds.export(h)
 	if p.settings.guarded.Load() {
-		p.exports.add(p.space.GuardKey(h.c.Keys[script.StateKey]), h.c.lease)
+		p.exports.add(p.space.GuardKey(h.claimer.Keys[script.StateKey]), h.claimer.lease)
 	}
 	return h.Part.Token
 }
@@ -167,9 +214,10 @@ func (h *Hold) Export() string {
 // earlier ones, and the server ignores a number below the last one of this hold. So a request
 // that timed out, or a duplicate, cannot undo a later write.
 func (h *Hold) WriteWord(ctx context.Context, text string) error {
-	p, state := h.c.p, h.c.Keys[script.StateKey]
+	p := h.claimer.provider
+	state := h.claimer.Keys[script.StateKey]
 	keys := []string{state, p.space.ValueKey(state), p.space.WriteSeqKey(state)}
-	call := p.Servers.Script(p.lock.WriteValue, keys, h.Part.Token, strconv.FormatUint(h.fence, 10), text, h.writes.Add(1))
+	call := p.Servers.Script(p.lockScripts.WriteValue, keys, h.Part.Token, strconv.FormatUint(h.fence, 10), text, h.writes.Add(1))
 	switch err := p.Servers.Call(ctx, call); {
 	case err != nil:
 		return p.explain.DiagnoseTransient(ctx, err)

@@ -160,7 +160,7 @@ func TestCloseWhileTheServerIsSilent(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.settings.known.Store(true) // The server has replied before, so the acquire is sent.
-		p.settings.servers[nil] = &serverSettings{read: time.Now()}
+		p.settings.servers[nil] = &serverSettings{readAt: time.Now()}
 		if _, err := p.NewLock("a").TryAcquire(t.Context()); !errors.Is(err, core.ErrUnavailable) {
 			t.Errorf("TryAcquire: %v", err)
 		}

@@ -18,7 +18,7 @@ import (
 
 // An Inspector shows an operator who holds the objects of a provider and who waits for them,
 // and ends holds.
-type Inspector struct{ p *Provider }
+type Inspector struct{ provider *Provider }
 
 // MaxReported bounds the holders, and the waiters, in one status.
 const MaxReported = 1000
@@ -36,7 +36,7 @@ func (i Inspector) Inspect(ctx context.Context, name string) ([]core.Status, err
 	}
 	var objects []*Claimer
 	for _, kind := range Kinds {
-		objects = append(objects, i.p.Object(kind, name))
+		objects = append(objects, i.provider.Object(kind, name))
 	}
 	return i.statuses(ctx, objects)
 }
@@ -51,9 +51,9 @@ func (i Inspector) List(ctx context.Context, prefix string) ([]core.Status, erro
 	for part := range slices.Chunk(states, inspectBatch) {
 		var objects []*Claimer
 		for _, state := range part {
-			kind, name, _ := i.p.space.ParseState(state)
-			c := i.p.Object(kind, name)
-			c.Keys = i.p.space.KeysOf(state)
+			kind, name, _ := i.provider.space.ParseState(state)
+			c := i.provider.Object(kind, name)
+			c.Keys = i.provider.space.KeysOf(state) // A long name is cut in its key, so name may give other keys.
 			objects = append(objects, c)
 		}
 		some, err := i.statuses(ctx, objects)
@@ -70,10 +70,15 @@ func (i Inspector) List(ctx context.Context, prefix string) ([]core.Status, erro
 // queue.
 func (i Inspector) scan(ctx context.Context, prefix string) ([]string, error) {
 	states := make(map[string]bool)
-	err := i.p.scanAll(ctx, prefix, func(keys []string) error {
+	err := i.provider.scanAll(ctx, prefix, func(keys []string) error {
 		for _, key := range keys {
-			state, ok := i.p.space.StateOf(key)
-			if kind, name, _ := i.p.space.ParseState(state); ok && kind != script.KindGate && !driver.IsInternalName(name) && strings.HasPrefix(name, prefix) {
+			state, ok := i.provider.space.StateOf(key)
+			if !ok {
+				continue
+			}
+			kind, name, _ := i.provider.space.ParseState(state)
+			internal := kind == script.KindGate || driver.IsInternalName(name)
+			if !internal && strings.HasPrefix(name, prefix) { // The pattern of SCAN may match other names too.
 				states[state] = true
 			}
 		}
@@ -87,7 +92,7 @@ func (i Inspector) Names(ctx context.Context, prefix string) ([]string, error) {
 	states, err := i.scan(ctx, prefix)
 	names := make([]string, len(states))
 	for at, state := range states {
-		_, names[at], _ = i.p.space.ParseState(state)
+		_, names[at], _ = i.provider.space.ParseState(state)
 	}
 	return names, err
 }
@@ -99,34 +104,44 @@ func (i Inspector) statuses(ctx context.Context, objects []*Claimer) ([]core.Sta
 	for at, c := range objects {
 		calls[at] = c.InspectCall(MaxReported)
 	}
-	i.p.Servers.Send(calls...)
+	i.provider.Servers.Send(calls...)
 	var all []core.Status
 	for at, c := range calls {
 		if err := c.Wait(ctx); err != nil {
-			return nil, i.p.explain.DiagnoseContext(ctx, err)
+			return nil, i.provider.explain.DiagnoseContext(ctx, err)
 		}
-		if st := i.status(ctx, objects[at], ParseSnapshot(objects[at].kind, c.Reply())); len(st.Holders)+len(st.Waiters) > 0 {
-			all = append(all, st)
+		object := objects[at]
+		status := i.status(ctx, object, ParseSnapshot(object.kind, c.Reply()))
+		if len(status.Holders) > 0 || len(status.Waiters) > 0 {
+			all = append(all, status)
 		}
 	}
 	return all, nil
 }
 
-// status makes the status of an object from its snapshot.
-func (i Inspector) status(ctx context.Context, c *Claimer, s Snapshot) core.Status {
-	st := core.Status{Name: c.name, Kind: c.kind, Limit: s.Limit, Holders: []core.Holder{}, Waiters: []core.Waiter{}}
-	for _, e := range s.Holders {
-		h := core.Holder{Shared: e.Shared, ID: HoldID(e.Token), Until: e.Until}
-		if inst, ours := script.ProviderOf(e.Token); ours {
-			h.Owner, h.Token, h.Since = i.p.owners.lookup(ctx, inst), uint64(e.Number), grantTime(uint64(e.Number))
+// status makes the status of an object from its snapshot, and looks up the owners of its holders and waiters.
+func (i Inspector) status(ctx context.Context, c *Claimer, snapshot Snapshot) core.Status {
+	status := core.Status{Name: c.name, Kind: c.kind, Limit: snapshot.Limit, Holders: []core.Holder{}, Waiters: []core.Waiter{}}
+	for _, entry := range snapshot.Holders {
+		holder := core.Holder{Shared: entry.Shared, ID: HoldID(entry.Token), Until: entry.Until}
+		// A lock that another program has set has neither an owner nor a fencing token.
+		if providerID, isDistlock := script.ProviderOf(entry.Token); isDistlock {
+			fence := uint64(entry.Number)
+			holder.Owner = i.provider.owners.lookup(ctx, providerID)
+			holder.Token = fence
+			holder.Since = grantTime(fence)
 		}
-		st.Holders = append(st.Holders, h)
+		status.Holders = append(status.Holders, holder)
 	}
-	for _, e := range s.Waiters {
-		inst, _, _ := strings.Cut(e.Token, "|")
-		st.Waiters = append(st.Waiters, core.Waiter{Owner: i.p.owners.lookup(ctx, inst), Shared: e.Shared, Since: time.UnixMicro(e.Number)})
+	for _, entry := range snapshot.Waiters {
+		providerID, _ := script.ProviderOf(entry.Token)
+		status.Waiters = append(status.Waiters, core.Waiter{
+			Owner:  i.provider.owners.lookup(ctx, providerID),
+			Shared: entry.Shared,
+			Since:  time.UnixMicro(entry.Number), // A waiter's ticket is the time at which it has queued.
+		})
 	}
-	return st
+	return status
 }
 
 // Break ends all holds on an object, and returns how many there were. The gate of a
@@ -145,17 +160,17 @@ func (i Inspector) Break(ctx context.Context, kind core.Kind, name string) (int,
 	return i.BreakMembers(ctx, kind, name)
 }
 
-// BreakHolds ends those holds that were shown, and returns how many there still were.
+// BreakHolds ends the holds that an earlier inspection has shown, and returns how many of them still existed.
 func (i Inspector) BreakHolds(ctx context.Context, kind core.Kind, name string, shown []core.Holder) (ended int, err error) {
 	if err := driver.CheckObject(kind, name); err != nil {
 		return 0, err
 	}
-	inspect := i.p.Object(kind, name).InspectCall(MaxReported)
-	if err := i.p.Servers.Call(ctx, inspect); err != nil {
-		return 0, i.p.explain.DiagnoseContext(ctx, err)
+	inspect := i.provider.Object(kind, name).InspectCall(MaxReported)
+	if err := i.provider.Servers.Call(ctx, inspect); err != nil {
+		return 0, i.provider.explain.DiagnoseContext(ctx, err)
 	}
-	// Each hold has a unique member in the state, which the break script compares. So it does
-	// not matter how old this reply is by then.
+	// The server knows each hold by a unique string, its member. The break script ends only the members that it is
+	// given, so a hold that begins after this inspection is safe.
 	var members []any
 	for _, e := range ParseSnapshot(kind, inspect.Reply()).Holders {
 		if driver.Shown(shown, HoldID(e.Token)) {
@@ -164,7 +179,8 @@ func (i Inspector) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 	}
 	for some := range slices.Chunk(members, BreakBatch) {
 		n, err := i.BreakMembers(ctx, kind, name, some...)
-		if ended += n; err != nil {
+		ended += n
+		if err != nil {
 			return ended, err
 		}
 	}
@@ -177,18 +193,22 @@ const BreakBatch = 200
 // BreakMembers ends all holds on an object, or those with these members (see Entry), and returns
 // how many there were.
 func (i Inspector) BreakMembers(ctx context.Context, kind core.Kind, name string, members ...any) (ended int, err error) {
-	c := i.p.Object(kind, name)
+	c := i.provider.Object(kind, name)
 	for {
-		call := i.p.Servers.Script(c.Break, c.Keys[:], members...)
+		call := i.provider.Servers.Script(c.Break, c.Keys[:], members...)
 		call.AtMostOnce = true // Another execution would end the next hold too.
-		if err := i.p.Servers.Call(ctx, call); err != nil {
-			return ended, i.p.explain.DiagnoseContext(ctx, err)
+		if err := i.provider.Servers.Call(ctx, call); err != nil {
+			return ended, i.provider.explain.DiagnoseContext(ctx, err)
 		}
-		n, more := call.Reply().Int(0), call.Reply().Int(1) != 0
-		if n < 0 {
-			return ended, errclass.Invalid("the key %q is not a string with a TTL, so it is no lock; delete it yourself if it should go", c.Keys[script.StateKey])
+		endedNow := call.Reply().Int(0)
+		remaining := call.Reply().Int(1) // One script ends only a limited number of holds.
+		if endedNow < 0 {
+			return ended, errclass.Invalid(
+				"the key %q is not a string with a TTL, so it is no lock; delete it yourself if it should go",
+				c.Keys[script.StateKey])
 		}
-		if ended += int(n); !more {
+		ended += int(endedNow)
+		if remaining == 0 {
 			return ended, nil
 		}
 	}
@@ -196,8 +216,9 @@ func (i Inspector) BreakMembers(ctx context.Context, kind core.Kind, name string
 
 // A Snapshot is the reply of an inspect script: the holders and waiters of one object on one server.
 type Snapshot struct {
-	Limit            int // of a semaphore
-	Holders, Waiters []Entry
+	Limit   int // of a semaphore
+	Holders []Entry
+	Waiters []Entry // in the order of the queue
 }
 
 // An Entry is one holder or waiter.
@@ -209,35 +230,48 @@ type Entry struct {
 	Until  time.Time // when a holder's lease ends; zero: never
 }
 
-// ParseSnapshot parses the reply of an inspect script.
-func ParseSnapshot(kind core.Kind, r wire.Reply) (s Snapshot) {
+// ParseSnapshot parses the reply of an inspect script: {server's time in ms, limit, holders, waiters}.
+func ParseSnapshot(kind core.Kind, reply wire.Reply) (s Snapshot) {
+	serverMillis := reply.Int(0)
 	if kind == core.KindSemaphore {
-		s.Limit = int(r.Int(1))
+		s.Limit = int(reply.Int(1))
 	}
-	holders, waiters := r.List(2), r.List(3)
+	holders := reply.List(2)
 	for i := range holders {
-		h := holders.List(i)
-		e := Entry{Member: h.Text(0), Token: h.Text(0), Number: h.Int(1)}
-		if kind != core.KindLock && kind != script.KindGate {
-			mode, token, _ := strings.Cut(e.Member, "|")
-			e.Token, e.Shared = token, kind == core.KindRWLock && mode == "r"
-		}
-		if left := h.Int(2); left >= 0 {
-			e.Until = time.UnixMilli(r.Int(0) + left)
-		}
-		s.Holders = append(s.Holders, e)
+		s.Holders = append(s.Holders, parseHolder(kind, holders.List(i), serverMillis))
 	}
+	waiters := reply.List(3) // record, ticket, record, ticket, ...
 	for i := 0; i+1 < len(waiters); i += 2 {
-		inst, seq, mode := script.ParseRecord(waiters.Text(i))
-		s.Waiters = append(s.Waiters, Entry{Token: inst + "|" + seq, Shared: kind == core.KindRWLock && mode == "r", Number: waiters.Int(i + 1)})
+		providerID, seq, mode := script.ParseRecord(waiters.Text(i))
+		s.Waiters = append(s.Waiters, Entry{
+			Token:  providerID + "|" + seq,
+			Shared: kind == core.KindRWLock && mode == "r",
+			Number: waiters.Int(i + 1),
+		})
 	}
 	return s
+}
+
+// parseHolder parses one holder in the reply of an inspect script: {member, fencing token, ms left of its lease}.
+func parseHolder(kind core.Kind, fields wire.Reply, serverMillis int64) Entry {
+	entry := Entry{Member: fields.Text(0), Number: fields.Int(1)}
+	if kind == core.KindLock || kind == script.KindGate {
+		entry.Token = entry.Member
+	} else { // An object with several holders stores each as "mode|token".
+		mode, token, _ := strings.Cut(entry.Member, "|")
+		entry.Token = token
+		entry.Shared = kind == core.KindRWLock && mode == "r"
+	}
+	if millisLeft := fields.Int(2); millisLeft >= 0 { // Otherwise the key has no TTL.
+		entry.Until = time.UnixMilli(serverMillis + millisLeft)
+	}
+	return entry
 }
 
 // HoldID returns the core.Holder.ID of the hold with that token. Another program can release its
 // lock by the value that it has set, so that value is not revealed.
 func HoldID(token string) string {
-	if _, ours := script.ProviderOf(token); ours {
+	if _, isDistlock := script.ProviderOf(token); isDistlock {
 		return token
 	}
 	sum := sha256.Sum256([]byte(token))

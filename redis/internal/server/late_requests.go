@@ -21,8 +21,8 @@ import (
 // fails, or the process dies or closes the provider first, the lease expires as after a crash. So it does if the
 // limit was by the local clock, before the server's first reply, and the server's clock is behind.
 type lateRequests struct {
-	p     *Provider
-	count atomic.Int64 // of requests, so that a release usually needs no mutex
+	provider *Provider
+	count    atomic.Int64 // of requests, so that a release usually needs no mutex
 
 	mu       sync.Mutex
 	attempts map[string]*lateAttempt // by token
@@ -36,31 +36,43 @@ type lateAttempt struct {
 // limitMargin is added to the time limit of a request, for the error of the server's estimated time.
 const limitMargin = 50 * time.Millisecond
 
-// add records a late request of an acquire. It is called before the retry is sent.
+// add records a request of an acquire whose connection has failed, but which the server may still execute until
+// limit. It is called before the retry is sent.
 func (s *lateRequests) add(call *wire.Call, limit time.Time) {
+	attempt := attemptOfCall(call)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	late := s.attempts[attempt.Token]
+	if late == nil {
+		late = new(lateAttempt)
+		s.attempts[attempt.Token] = late
+	}
+	late.requests++
+	s.count.Add(1)
+	s.provider.background.Go(func() { s.cancelIfEndedBy(attempt, limit) })
+}
+
+// attemptOfCall recovers the token and the queue record of an attempt from the arguments of its acquire script.
+func attemptOfCall(call *wire.Call) Attempt {
 	args := call.Args
 	if call.Part != nil {
 		args = call.Part.Args(nil)
 	}
-	a := Attempt{Part: script.Part{Token: args[0].(string), Record: args[3].(string)}}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	late := s.attempts[a.Token]
-	if late == nil {
-		late = new(lateAttempt)
-		s.attempts[a.Token] = late
+	return Attempt{Part: script.Part{Token: args[0].(string), Record: args[3].(string)}}
+}
+
+// cancelIfEndedBy waits for the time limit of a late request, and forgets the request. If the attempt has ended by
+// then, the request may have taken the object for nobody, so the attempt is cancelled again.
+func (s *lateRequests) cancelIfEndedBy(attempt Attempt, limit time.Time) {
+	untilClose := s.provider.engine.Context()
+	err := driver.Sleep(untilClose, time.Until(limit)+limitMargin)
+	endedClaimer := s.remove(attempt.Token)
+	if endedClaimer == nil || err != nil {
+		return
 	}
-	late.requests++
-	s.count.Add(1)
-	s.p.background.Go(func() {
-		open := s.p.engine.Context()
-		err := driver.Sleep(open, time.Until(limit)+limitMargin)
-		if c := s.remove(a.Token); c != nil && err == nil {
-			ctx, cancel := context.WithTimeout(open, s.p.Servers.CallTimeout())
-			defer cancel()
-			_ = c.sendCancel(ctx, a)
-		}
-	})
+	ctx, cancel := context.WithTimeout(untilClose, s.provider.Servers.CallTimeout())
+	defer cancel()
+	_ = endedClaimer.sendCancel(ctx, attempt)
 }
 
 // remove forgets one request of an attempt. It returns the attempt's claimer if the attempt has ended.
@@ -69,7 +81,8 @@ func (s *lateRequests) remove(token string) *Claimer {
 	defer s.mu.Unlock()
 	s.count.Add(-1)
 	late := s.attempts[token]
-	if late.requests--; late.requests == 0 {
+	late.requests--
+	if late.requests == 0 {
 		delete(s.attempts, token)
 	}
 	return late.ended

@@ -12,29 +12,39 @@ import (
 // scripts. They take the lease as an argument: a script for each lease would stay in the memory
 // of the server.
 type customLeaseScripts struct {
-	acquire, extend map[*script.ScriptSet]*wire.Script
-	importHold      *wire.Script // see lockClaimer.Import
-
-	extendState, extendGuard *wire.Script // see Provider.renewSplit
+	acquire     map[*script.ScriptSet]*wire.Script // by the set whose script it replaces
+	extend      map[*script.ScriptSet]*wire.Script // likewise
+	importHold  *wire.Script                       // takes over an exported hold
+	extendState *wire.Script                       // renews only the key of a lock, during a slot migration
+	extendGuard *wire.Script                       // renews only its eviction guard, likewise
 }
+
+// A leaseKind says whether holds are renewed.
+type leaseKind uint8
+
+const (
+	renewedLease leaseKind = iota
+	fixedTime              // the lease is the time of core.HoldFor
+)
 
 // leaseScripts are the lease of a claimer and its scripts. Those that depend on the lease replace
 // those of the script set.
 type leaseScripts struct {
 	*script.ScriptSet
-	lease           time.Duration
-	custom          bool   // the lease is not the provider's
-	fixedTime       bool   // the lease is the time of core.HoldFor
-	importToken     string // the token of the exported hold to replace, or ""
-	Acquire, Extend *wire.Script
+	lease       time.Duration
+	leaseKind   leaseKind
+	customLease bool   // the scripts take the lease as their last argument
+	importToken string // the token of the exported hold to replace, or ""
+	Acquire     *wire.Script
+	Extend      *wire.Script
 }
 
-// args appends the extra arguments of these scripts.
-func (l *leaseScripts) args(to []any) []any {
+// appendExtraArgs appends the arguments that only the scripts for imports and custom leases take.
+func (l *leaseScripts) appendExtraArgs(to []any) []any {
 	if l.importToken != "" {
 		to = append(to, l.importToken)
 	}
-	if l.custom {
+	if l.customLease {
 		to = append(to, strconv.FormatInt(l.lease.Milliseconds(), 10))
 	}
 	return to

@@ -16,8 +16,9 @@ const maxLongLeases = 4096
 //
 // An object is forgotten only if it is not used or renewed while maxLongLeases others are.
 type longLeases struct {
-	mu            sync.RWMutex
-	recent, older map[string]time.Duration // by the key of the state
+	mu     sync.RWMutex
+	recent map[string]time.Duration // by the key of the state
+	older  map[string]time.Duration // the previous generation, dropped when recent is full
 }
 
 // note records a use of an object with that lease.
@@ -42,19 +43,20 @@ func (l *longLeases) of(state string) time.Duration {
 	return max(l.recent[state], l.older[state])
 }
 
-// noteLease records a use of the claimer's object.
+// noteLease remembers that the object is used with the claimer's lease, if that is longer than the provider's.
 func (c *Claimer) noteLease() {
-	switch {
-	case c.lease <= c.p.opts.Lease:
-	case c.fixedTime:
-		c.p.fixedTimes.note(c.Keys[script.StateKey], c.lease)
-	default:
-		c.p.longLeases.note(c.Keys[script.StateKey], c.lease)
+	if c.lease <= c.provider.opts.Lease {
+		return
+	}
+	if c.leaseKind == fixedTime {
+		c.provider.fixedTimes.note(c.Keys[script.StateKey], c.lease)
+	} else {
+		c.provider.longLeases.note(c.Keys[script.StateKey], c.lease)
 	}
 }
 
 // longestLease returns the longest lease that a hold of the claimer's object is known to have.
 func (c *Claimer) longestLease() time.Duration {
 	state := c.Keys[script.StateKey]
-	return max(c.lease, c.p.longLeases.of(state), c.p.fixedTimes.of(state))
+	return max(c.lease, c.provider.longLeases.of(state), c.provider.fixedTimes.of(state))
 }

@@ -23,7 +23,7 @@ func holdFactory(t *testing.T, client goredis.UniversalClient) func(name string)
 		_ = p.Close()
 		_ = client.Close()
 	})
-	return func(name string) *Hold { return &Hold{c: p.Claimer(core.KindLock, name, 'w', 1)} }
+	return func(name string) *Hold { return &Hold{claimer: p.Claimer(core.KindLock, name, 'w', 1)} }
 }
 
 // Holds belong to the same server if their slots have the same master, according to the

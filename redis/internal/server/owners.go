@@ -15,9 +15,9 @@ import (
 
 // ownerDirectory publishes the owner of this provider, and looks up the owners of others. A
 // token names only a provider. The owner of a provider is stored once, in
-// namespace:i:inst, and not in every lock.
+// namespace:i:providerID, and not in every lock.
 type ownerDirectory struct {
-	p *Provider
+	provider *Provider
 
 	mu    sync.Mutex
 	due   time.Time  // when to publish again; zero: not published yet
@@ -31,37 +31,41 @@ type cachedOwner struct {
 	retryAt time.Time // zero if the owner was found
 }
 
-func (o *ownerDirectory) key(inst string) string { return o.p.opts.Namespace + ":i:" + inst }
+func (o *ownerDirectory) key(providerID string) string {
+	return o.provider.opts.Namespace + ":i:" + providerID
+}
 
 // ttl is how long the entry lasts after it was last refreshed. Every request for a
 // hold or a waiter refreshes it if that is due, so it lasts as long as they do.
 func (o *ownerDirectory) ttl() time.Duration {
-	return max(5*time.Minute, 4*o.p.opts.Lease, 4*o.p.opts.WaitLease)
+	return max(5*time.Minute, 4*o.provider.opts.Lease, 4*o.provider.opts.WaitLease)
 }
 
 // publishRetry is the pause after an entry that could not be written.
 const publishRetry = time.Second
 
-// publishCall returns a call that publishes our owner, or nil if that is not due.
+// publishCall returns a SET that stores this provider's owner for other processes to look up, or nil if that is
+// not due. The caller must send the call.
 func (o *ownerDirectory) publishCall() *wire.Call {
 	now := time.Now()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	failed := o.last != nil && o.last.IsDone() && o.last.Err != nil && now.Sub(o.last.Sent) > publishRetry
-	if now.Before(o.due) && !failed {
+	lastFailed := o.last != nil && o.last.IsDone() && o.last.Err != nil
+	retryDue := lastFailed && now.Sub(o.last.Sent) > publishRetry
+	if now.Before(o.due) && !retryDue {
 		return nil
 	}
 	o.due = now.Add(o.ttl() / 3)
-	value, _ := json.Marshal(o.p.opts.Owner) // Strings and a number always encode.
-	key := o.key(o.p.id)
-	o.last = o.p.Servers.Plain(key, "set", key, value, "px", o.ttl().Milliseconds())
+	value, _ := json.Marshal(o.provider.opts.Owner) // Strings and a number always encode.
+	key := o.key(o.provider.id)
+	o.last = o.provider.Servers.Plain(key, "set", key, value, "px", o.ttl().Milliseconds())
 	return o.last
 }
 
 // refresh publishes our owner if that is due.
 func (o *ownerDirectory) refresh() {
 	if entry := o.publishCall(); entry != nil {
-		o.p.Servers.Send(entry)
+		o.provider.Servers.Send(entry)
 	}
 }
 
@@ -80,8 +84,8 @@ func (o *ownerDirectory) withdraw() {
 	if reported {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		key := o.key(o.p.id)
-		_ = o.p.Servers.Call(ctx, o.p.Servers.Plain(key, "del", key))
+		key := o.key(o.provider.id)
+		_ = o.provider.Servers.Call(ctx, o.provider.Servers.Plain(key, "del", key))
 	}
 }
 
@@ -96,51 +100,64 @@ const (
 	lookupTimeout    = time.Second
 )
 
-// cached returns the cached owner of a provider, or an empty one. all reports whether a lookup
-// now would be useless.
-func (o *ownerDirectory) cached(inst string) (owner core.Owner, all bool) {
-	if inst == o.p.id {
-		return o.p.opts.Owner, true
+// cached returns the cached owner of a provider, or an empty one. ok is also true if a lookup has failed so
+// recently that another one would be useless.
+func (o *ownerDirectory) cached(providerID string) (owner core.Owner, ok bool) {
+	if providerID == o.provider.id {
+		return o.provider.opts.Owner, true
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	c, cached := o.cache[inst]
-	return c.Owner, cached && (c.retryAt.IsZero() || time.Now().Before(c.retryAt))
+	entry, exists := o.cache[providerID]
+	if !exists {
+		return core.Owner{}, false
+	}
+	wasFound := entry.retryAt.IsZero()
+	return entry.Owner, wasFound || time.Now().Before(entry.retryAt)
 }
 
-// lookup returns the owner of a provider from the cache or the server. It waits for lookupTimeout
-// at most, because nothing depends on the result.
-func (o *ownerDirectory) lookup(ctx context.Context, inst string) core.Owner {
-	owner, done := o.cached(inst)
-	if done {
+// lookup returns the owner of a provider from the cache or the server, or an empty one. It waits for lookupTimeout
+// at most, because the owner is only for display.
+func (o *ownerDirectory) lookup(ctx context.Context, providerID string) core.Owner {
+	if owner, ok := o.cached(providerID); ok {
 		return owner
 	}
-	began := time.Now()
-	limited, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
-	key := o.key(inst)
-	c := o.p.Servers.Plain(key, "get", key)
-	err := o.p.Servers.Call(limited, c)
-	again := notFoundRetry
-	switch {
-	case err == nil:
-		value, _ := c.Result.(string)
-		err = json.Unmarshal([]byte(value), &owner)
-	case errors.Is(err, goredis.Nil):
-	case ctx.Err() != nil && time.Since(began) < lookupTimeout/2:
-		return core.Owner{} // That says nothing of the server.
-	default:
-		again = lookupErrorRetry
-	}
-	result := cachedOwner{Owner: owner}
-	if err != nil {
-		result = cachedOwner{retryAt: time.Now().Add(again)}
+	entry, cacheable := o.fetch(ctx, providerID)
+	if !cacheable {
+		return core.Owner{}
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if len(o.cache) > maxCachedOwners {
 		clear(o.cache)
 	}
-	o.cache[inst] = result
-	return result.Owner
+	o.cache[providerID] = entry
+	return entry.Owner
+}
+
+// fetch reads the owner of a provider from the server. After a failure, the entry says when to try again.
+func (o *ownerDirectory) fetch(ctx context.Context, providerID string) (entry cachedOwner, cacheable bool) {
+	began := time.Now()
+	limited, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	key := o.key(providerID)
+	get := o.provider.Servers.Plain(key, "get", key)
+	err := o.provider.Servers.Call(limited, get)
+	if errors.Is(err, goredis.Nil) {
+		return cachedOwner{retryAt: time.Now().Add(notFoundRetry)}, true
+	}
+	if err != nil {
+		callerGaveUpEarly := ctx.Err() != nil && time.Since(began) < lookupTimeout/2
+		if callerGaveUpEarly { // That says nothing about the server.
+			return cachedOwner{}, false
+		}
+		return cachedOwner{retryAt: time.Now().Add(lookupErrorRetry)}, true
+	}
+
+	value, _ := get.Result.(string)
+	var owner core.Owner
+	if json.Unmarshal([]byte(value), &owner) != nil {
+		return cachedOwner{retryAt: time.Now().Add(notFoundRetry)}, true
+	}
+	return cachedOwner{Owner: owner}, true
 }

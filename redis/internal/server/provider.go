@@ -79,16 +79,17 @@ type Provider struct {
 	id      string // names this provider to all others; random
 	engine  Engine
 
-	own    io.Closer       // to be closed with the provider, or nil
-	recent *recentReleases // of a master that sentinels may replace, or nil
+	ownClient      io.Closer       // to be closed with the provider, or nil
+	recentReleases *recentReleases // of a master that sentinels may replace, or nil
 
-	lock, shared *script.ScriptSet
-	slots        *script.ScriptSet // of semaphores, if they have their own scripts
-	customLease  func() *customLeaseScripts
-	keepTokens   func() *wire.Script // see Provider.tokenCall
+	lockScripts        *script.ScriptSet // for locks, and the gates of semaphores
+	sharedScripts      *script.ScriptSet // for reader-writer locks and semaphores
+	slotScripts        *script.ScriptSet // for the semaphores of a RedLock; otherwise nil
+	customLeaseScripts func() *customLeaseScripts
+	keepTokensScript   func() *wire.Script // extends the TTL of the fencing tokens of long holds
 
-	seq          atomic.Uint64
-	renewSingly  atomic.Bool // each renewal needs a script of its own
+	seq          atomic.Uint64 // the number of the last attempt
+	renewSingly  atomic.Bool   // each renewal needs a script of its own
 	holds        holdRegistry
 	lateRequests lateRequests
 	queues       waitQueues
@@ -107,48 +108,87 @@ type Provider struct {
 // New returns a provider for the deployment that client connects to. It does no I/O. Errors match
 // core.ErrInvalid. Start must be called before anything else.
 func New(client goredis.UniversalClient, cfg Config) (*Provider, error) {
-	p := &Provider{opts: cfg, explain: cfg.Explain, space: script.Keyspace{Namespace: cfg.Namespace, HashTag: cfg.HashTag, Raw: cfg.RawNames}, id: cfg.ProviderID}
-	_, clustered := client.(*goredis.ClusterClient)
-	d := script.Constants{
-		Lease: cfg.Lease.Milliseconds(), Claim: cfg.Claim.Milliseconds(), Wait: cfg.WaitLease.Milliseconds(),
-		Retention: cfg.TokenRetention.Milliseconds(), Channel: p.channel(""), TrustNumSub: !clustered, RawNames: cfg.RawNames,
+	p := &Provider{
+		opts:    cfg,
+		explain: cfg.Explain,
+		space:   script.Keyspace{Namespace: cfg.Namespace, HashTag: cfg.HashTag, Raw: cfg.RawNames},
+		id:      cfg.ProviderID,
 	}
-	if cfg.Quarantine {
-		d.Quarantine = d.Lease
-	}
-	p.Constants, p.lock, p.shared = d, d.ScriptSet("lock"), d.ScriptSet("shared")
-	if cfg.Votes {
-		p.lock.Acquire, p.shared.Acquire = d.Script("redlock_lock_acquire"), d.Script("redlock_shared_acquire")
-		p.slots = d.ScriptSet("redlock_slot")
-	}
-	p.customLease = sync.OnceValue(func() *customLeaseScripts {
-		return &customLeaseScripts{
-			acquire:    map[*script.ScriptSet]*wire.Script{p.lock: d.AnyLease("lock_acquire"), p.shared: d.AnyLease("shared_acquire")},
-			extend:     map[*script.ScriptSet]*wire.Script{p.lock: d.AnyLease("lock_extend"), p.shared: d.AnyLease("shared_extend")},
-			importHold: d.AnyLease("lock_import"),
+	p.Constants = p.scriptConstants(client)
+	p.assembleScripts(p.Constants)
 
+	servers, err := wire.NewDeployment(client, wire.Config{
+		Timeout:        cfg.Timeout,
+		ReleaseTimeout: cfg.ReleaseTimeout,
+		Latency:        cfg.Latency,
+		Lease:          cfg.Lease,
+		Replicas:       cfg.ReplicaAcks,
+		ReplicaTimeout: cfg.ReplicaTimeout,
+		Merger:         script.Merger{Script: p.lockScripts.Merged},
+		Adapter:        &p.settings,
+		OnLateRequest:  p.lateRequests.add,
+	})
+	if err != nil {
+		return nil, err
+	}
+	p.Servers = servers
+
+	p.holds = holdRegistry{holds: make(map[uint64]*Hold), exported: make(map[uint64]bool)}
+	p.lateRequests = lateRequests{provider: p, attempts: make(map[string]*lateAttempt)}
+	p.settings = settingsCache{provider: p, servers: make(map[any]*serverSettings)}
+	p.queues = waitQueues{provider: p, waiters: make(map[uint64]*Waiter), byState: make(map[string]*waitQueue)}
+	p.owners = ownerDirectory{provider: p, cache: make(map[string]cachedOwner)}
+	p.exports = exportSweeper{provider: p, wake: make(chan struct{}, 1)}
+	ctx, quit := context.WithCancel(context.Background())
+	p.subscriber = subscriber{provider: p, ctx: ctx, quit: quit, done: make(chan struct{}), resume: make(chan struct{}, 1)}
+	return p, nil
+}
+
+// scriptConstants returns the options that are compiled into the provider's Lua scripts.
+func (p *Provider) scriptConstants(client goredis.UniversalClient) script.Constants {
+	_, clustered := client.(*goredis.ClusterClient)
+	constants := script.Constants{
+		Lease:       p.opts.Lease.Milliseconds(),
+		Claim:       p.opts.Claim.Milliseconds(),
+		Wait:        p.opts.WaitLease.Milliseconds(),
+		Retention:   p.opts.TokenRetention.Milliseconds(),
+		Channel:     p.channel(""), // A script appends the ID of the provider that it notifies.
+		TrustNumSub: !clustered,    // PUBSUB NUMSUB counts only the subscribers of one node.
+		RawNames:    p.opts.RawNames,
+	}
+	if p.opts.Quarantine {
+		constants.Quarantine = constants.Lease
+	}
+	return constants
+}
+
+// assembleScripts builds the provider's Lua scripts. Those that few programs need are built on first use.
+func (p *Provider) assembleScripts(constants script.Constants) {
+	p.lockScripts = constants.ScriptSet("lock")
+	p.sharedScripts = constants.ScriptSet("shared")
+	if p.opts.Votes { // The server is one of a RedLock.
+		p.lockScripts.Acquire = constants.Script("redlock_lock_acquire")
+		p.sharedScripts.Acquire = constants.Script("redlock_shared_acquire")
+		p.slotScripts = constants.ScriptSet("redlock_slot")
+	}
+	p.customLeaseScripts = sync.OnceValue(func() *customLeaseScripts {
+		return &customLeaseScripts{
+			acquire: map[*script.ScriptSet]*wire.Script{
+				p.lockScripts:   constants.AnyLease("lock_acquire"),
+				p.sharedScripts: constants.AnyLease("shared_acquire"),
+			},
+			extend: map[*script.ScriptSet]*wire.Script{
+				p.lockScripts:   constants.AnyLease("lock_extend"),
+				p.sharedScripts: constants.AnyLease("shared_extend"),
+			},
+			importHold: constants.AnyLease("lock_import"),
+
+			// With zero constants, these two also take the lease as an argument.
 			extendState: script.Constants{}.Unguarded("lock_extend"),
 			extendGuard: script.Constants{}.Unguarded("guard_extend"),
 		}
 	})
-	p.keepTokens = sync.OnceValue(func() *wire.Script { return d.Unguarded("lock_keep_tokens") })
-	var err error
-	if p.Servers, err = wire.NewDeployment(client, wire.Config{
-		Timeout: cfg.Timeout, ReleaseTimeout: cfg.ReleaseTimeout, Latency: cfg.Latency, Lease: cfg.Lease,
-		Replicas: cfg.ReplicaAcks, ReplicaTimeout: cfg.ReplicaTimeout,
-		Merger: script.Merger{Script: p.lock.Merged}, Adapter: &p.settings, OnLateRequest: p.lateRequests.add,
-	}); err != nil {
-		return nil, err
-	}
-	p.holds.holds, p.holds.exported = make(map[uint64]*Hold), make(map[uint64]bool)
-	p.lateRequests.p, p.lateRequests.attempts = p, make(map[string]*lateAttempt)
-	p.settings.p, p.settings.servers = p, make(map[any]*serverSettings)
-	p.queues = waitQueues{p: p, waiters: make(map[uint64]*Waiter), byState: make(map[string]*waitQueue)}
-	p.owners = ownerDirectory{p: p, cache: make(map[string]cachedOwner)}
-	p.exports = exportSweeper{p: p, wake: make(chan struct{}, 1)}
-	ctx, quit := context.WithCancel(context.Background())
-	p.subscriber = subscriber{p: p, ctx: ctx, quit: quit, done: make(chan struct{}), resume: make(chan struct{}, 1)}
-	return p, nil
+	p.keepTokensScript = sync.OnceValue(func() *wire.Script { return constants.Unguarded("lock_keep_tokens") })
 }
 
 // Start gives the provider its engine.
@@ -156,7 +196,10 @@ func (p *Provider) Start(e Engine) { p.engine = e }
 
 // OwnClient says that the client belongs to the provider, and not to the user. Close then closes
 // c after everything else. OwnClient must be called before the first request.
-func (p *Provider) OwnClient(c io.Closer) { p.own, p.Servers.OwnsClient = c, true }
+func (p *Provider) OwnClient(c io.Closer) {
+	p.ownClient = c
+	p.Servers.OwnsClient = true
+}
 
 // untilClosed returns a context that also ends when Close begins. The engine leaves that to a
 // provider whose calls are bounded.
@@ -168,7 +211,7 @@ func (p *Provider) untilClosed(ctx context.Context) (context.Context, context.Ca
 }
 
 // channel returns the channel of one provider.
-func (p *Provider) channel(inst string) string { return p.opts.Namespace + ":n:" + inst }
+func (p *Provider) channel(providerID string) string { return p.opts.Namespace + ":n:" + providerID }
 
 // Lock returns the claimer of a Lock, which has a value.
 func (p *Provider) Lock(name string) driver.Claimer {
@@ -177,16 +220,33 @@ func (p *Provider) Lock(name string) driver.Claimer {
 
 // Claimer returns the claimer of an object in one mode: 'w' exclusive, or 'r' shared.
 func (p *Provider) Claimer(kind core.Kind, name string, mode byte, limit int) *Claimer {
-	c := &Claimer{p: p, kind: kind, name: name, mode: mode, limit: limit, leaseScripts: leaseScripts{ScriptSet: p.shared, lease: p.opts.Lease}}
+	scripts := p.scriptsFor(kind)
+	return &Claimer{
+		provider: p,
+		kind:     kind,
+		name:     name,
+		Keys:     p.space.Keys(kind, name),
+		mode:     mode,
+		limit:    limit,
+		leaseScripts: leaseScripts{
+			ScriptSet: scripts,
+			lease:     p.opts.Lease,
+			Acquire:   scripts.Acquire,
+			Extend:    scripts.Extend,
+		},
+	}
+}
+
+// scriptsFor returns the scripts that operate on objects of a kind.
+func (p *Provider) scriptsFor(kind core.Kind) *script.ScriptSet {
 	switch {
 	case kind == core.KindLock, kind == script.KindGate:
-		c.ScriptSet = p.lock
-	case kind == core.KindSemaphore && p.slots != nil:
-		c.ScriptSet = p.slots
+		return p.lockScripts
+	case kind == core.KindSemaphore && p.slotScripts != nil:
+		return p.slotScripts
+	default:
+		return p.sharedScripts
 	}
-	c.Keys = p.space.Keys(kind, name)
-	c.Acquire, c.Extend = c.ScriptSet.Acquire, c.ScriptSet.Extend
-	return c
 }
 
 // claimers returns claimers for every mode in which an object can be held.
@@ -208,41 +268,49 @@ func (p *Provider) Object(kind core.Kind, name string) *Claimer { return p.claim
 // Inspector returns the provider's inspector.
 func (p *Provider) Inspector() Inspector { return Inspector{p} }
 
-// CheckConnection checks that the server replies, and that it is of the kind that the client
-// expects.
-//
-// A client for one server works with a node of a cluster only if that node serves all slots. A
-// node refuses the keys of other slots, so the check reads keys of many slots in one pipeline.
+// CheckConnection checks that the server replies, and that it is of the kind that the client expects.
 func (p *Provider) CheckConnection(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, p.opts.Timeout)
 	defer cancel()
-	keys := 1
-	if !p.Servers.Clustered() {
-		keys = 32
-	}
-	var calls []*wire.Call
-	for range keys {
-		key := p.opts.Namespace + ":i:" + script.NewProviderID()
-		calls = append(calls, p.Servers.Plain(key, "get", key))
-	}
-	var info *wire.Call
 	if p.Servers.Clustered() {
-		p.Servers.Send(calls...)
-	} else {
-		info = p.settings.refreshBehind(calls)
+		gets := p.randomGets(1)
+		p.Servers.Send(gets...)
+		return p.awaitGets(ctx, gets)
 	}
-	for _, c := range calls {
-		err := c.Wait(ctx)
-		switch {
-		case err == nil || errors.Is(err, goredis.Nil):
-		case wire.IsContextError(ctx, err):
-			return p.explain.Diagnose(fmt.Errorf("no reply: %w", err))
-		default:
-			return p.explain.Diagnose(err)
-		}
+
+	// A client for one server works with a node of a cluster only if that node serves all slots. A node refuses
+	// the keys of other slots, so read keys of many slots. The same pipeline asks for the server's settings.
+	gets := p.randomGets(32)
+	info := p.settings.refreshBehind(gets)
+	if err := p.awaitGets(ctx, gets); err != nil {
+		return err
 	}
 	if info != nil {
-		_ = info.Wait(ctx) // The first acquire need not wait for it, and asks again after an error.
+		_ = info.Wait(ctx) // This saves the first acquire the wait. After an error, that acquire asks again.
+	}
+	return nil
+}
+
+// randomGets returns n calls of GET for random keys in the namespace.
+func (p *Provider) randomGets(n int) (gets []*wire.Call) {
+	for range n {
+		key := p.opts.Namespace + ":i:" + script.NewProviderID()
+		gets = append(gets, p.Servers.Plain(key, "get", key))
+	}
+	return gets
+}
+
+// awaitGets waits for calls of GET, and explains the first error. A missing key is no error.
+func (p *Provider) awaitGets(ctx context.Context, gets []*wire.Call) error {
+	for _, get := range gets {
+		err := get.Wait(ctx)
+		if err == nil || errors.Is(err, goredis.Nil) {
+			continue
+		}
+		if wire.IsContextError(ctx, err) {
+			err = fmt.Errorf("no reply: %w", err)
+		}
+		return p.explain.Diagnose(err)
 	}
 	return nil
 }
@@ -262,8 +330,8 @@ func (p *Provider) Listen() { p.subscriber.start() }
 func (p *Provider) ListenForHolds() { p.subscriber.startIfHeld() }
 
 // Owner returns the owner of another provider, or an empty one if it is not known.
-func (p *Provider) Owner(ctx context.Context, inst string) core.Owner {
-	return p.owners.lookup(ctx, inst)
+func (p *Provider) Owner(ctx context.Context, providerID string) core.Owner {
+	return p.owners.lookup(ctx, providerID)
 }
 
 // SendAcquire sends an acquire, once the settings of its server are known. If that is due, the call
@@ -299,13 +367,13 @@ func (p *Provider) verifyHolds() {
 
 // TrackReleases makes the provider remember its releases, for MasterChanged. It must be called
 // before anything is acquired.
-func (p *Provider) TrackReleases() { p.recent = &recentReleases{p: p} }
+func (p *Provider) TrackReleases() { p.recentReleases = &recentReleases{provider: p} }
 
 // MasterChanged repairs what the former master may not have replicated, after sentinels have
 // promoted a replica.
 func (p *Provider) MasterChanged() {
 	p.background.Go(p.verifyHolds)
-	p.background.Go(p.recent.resend)
+	p.background.Go(p.recentReleases.resend)
 }
 
 // Close stops the provider's background work, and closes its own client. The engine must have
@@ -315,38 +383,48 @@ func (p *Provider) Close() {
 	if first := p.background.Close(); !first {
 		return
 	}
-	var listening sync.WaitGroup // With a silent server, ending the subscription may take as long as the rest.
-	listening.Go(func() { WaitFor(p.subscriber.close, p.Servers.DriverTimesOut(), p.opts.ReleaseTimeout) })
+
+	// With a silent server, ending the subscription may take as long as all the rest, so both run in parallel.
+	var unsubscribing sync.WaitGroup
+	unsubscribing.Go(func() { p.runBounded(p.subscriber.close) })
+
 	if !p.Servers.Unresponsive() {
 		p.owners.withdraw()
 	}
-	closeClient := sync.OnceFunc(func() {
-		if p.own != nil {
-			_ = p.own.Close()
+	closeOwnClient := sync.OnceFunc(func() {
+		if p.ownClient != nil {
+			_ = p.ownClient.Close()
 		}
 	})
-	WaitFor(func() { p.Servers.Close(closeClient) }, p.Servers.DriverTimesOut(), p.opts.ReleaseTimeout)
-	listening.Wait()
-	closeClient()
+	// Servers.Close closes the client halfway, which interrupts the requests that still hang.
+	p.runBounded(func() { p.Servers.Close(closeOwnClient) })
+	unsubscribing.Wait()
+	closeOwnClient() // in case Servers.Close has timed out before it got that far
+}
+
+// runBounded runs a step of Close that may block in go-redis. Unless the client's own timeouts end the step, it is
+// left behind after ReleaseTimeout.
+func (p *Provider) runBounded(step func()) {
+	WaitFor(step, p.Servers.DriverTimesOut(), p.opts.ReleaseTimeout)
 }
 
 // SkipCleanup makes Close send nothing, because the server is down.
 func (p *Provider) SkipCleanup() { p.owners.skipWithdraw() }
 
-// WaitFor calls wait, and returns when wait does. Unless wait is known to end,
-// WaitFor returns after limit at the latest.
-func WaitFor(wait func(), ends bool, limit time.Duration) {
-	if ends {
+// WaitFor calls wait, and returns when wait does. Unless wait is known to end by itself, WaitFor returns after
+// limit at the latest, and leaves wait running in a goroutine.
+func WaitFor(wait func(), endsByItself bool, limit time.Duration) {
+	if endsByItself {
 		wait()
 		return
 	}
-	over := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
 		wait()
-		close(over)
+		close(done)
 	}()
 	select {
-	case <-over:
+	case <-done:
 	case <-time.After(limit):
 	}
 }

@@ -33,7 +33,7 @@ func TestAShortWaitLeaseDoesNotAffectOthers(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer func() { _ = held.Release(context.Background()) }()
-			keys, hasty := claims[0].Keys, claims[2].p.id
+			keys, hasty := claims[0].Keys, claims[2].provider.id
 			waiting, stop := context.WithCancel(ctx)
 			defer stop()
 			for i, w := range claims[1:] {

@@ -17,7 +17,7 @@ import (
 
 // recentReleases is a ring buffer of the last releases of a provider.
 type recentReleases struct {
-	p *Provider
+	provider *Provider
 
 	mu   sync.Mutex
 	all  []pastRelease
@@ -54,7 +54,7 @@ func (rr *recentReleases) since(t time.Time) []pastRelease {
 // resend repeats the releases that the former master may not have replicated. A hold that was
 // released a lease ago has expired on the new master too.
 func (rr *recentReleases) resend() {
-	p := rr.p
+	p := rr.provider
 	ctx, cancel := context.WithTimeout(p.engine.Context(), p.opts.Lease)
 	defer cancel()
 	left := rr.since(time.Now().Add(-p.opts.Lease))
@@ -73,7 +73,7 @@ func (rr *recentReleases) send(ctx context.Context, all []pastRelease) (left []p
 	for i, r := range all {
 		calls[i] = r.hold.releaseCall()
 	}
-	rr.p.Servers.Send(calls...)
+	rr.provider.Servers.Send(calls...)
 	for i, c := range calls {
 		if c.Wait(ctx) != nil {
 			left = append(left, all[i])

@@ -23,21 +23,28 @@ type expiry struct {
 	at  time.Time
 }
 
-// export moves a hold to the exported ones, and forgets those whose lease has ended.
+// export unregisters a hold that stays at the server. The pub/sub message of its grant may still arrive, and would
+// be taken for an orphan and released. So the hold's number is remembered for a lease.
 func (r *holdRegistry) export(h *Hold) {
 	now := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.forgetExpiredExports(now)
+	delete(r.holds, h.seq)
+	if h.neverQueued {
+		// No message can come. Save the memory: core.HoldFor may export thousands in a second, each for a day.
+		return
+	}
+	r.exported[h.seq] = true
+	r.expiries = append(r.expiries, expiry{h.seq, now.Add(h.claimer.lease)})
+}
+
+// forgetExpiredExports forgets the oldest exported holds, up to the first whose lease lasts. The caller holds r.mu.
+func (r *holdRegistry) forgetExpiredExports(now time.Time) {
 	for len(r.expiries) > 0 && r.expiries[0].at.Before(now) {
 		delete(r.exported, r.expiries[0].seq)
 		r.expiries = r.expiries[1:]
 	}
-	delete(r.holds, h.seq)
-	if h.single { // core.HoldFor may export thousands in a second, each for a day.
-		return
-	}
-	r.exported[h.seq] = true
-	r.expiries = append(r.expiries, expiry{h.seq, now.Add(h.c.lease)})
 }
 
 // inUse reports whether the grant of an attempt is in use: as a hold, or as an exported one.

@@ -14,7 +14,7 @@ func TestAWaiterPollsIfTheSubscriptionBeganDuringItsRequest(t *testing.T) {
 	for _, during := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			p := &Provider{opts: Config{WaitLease: time.Minute}}
-			p.queues = waitQueues{p: p, byState: make(map[string]*waitQueue)}
+			p.queues = waitQueues{provider: p, byState: make(map[string]*waitQueue)}
 			call := &wire.Call{Sent: time.Now()}
 			time.Sleep(time.Millisecond)
 			p.subscriber.subscribed = true
@@ -24,7 +24,7 @@ func TestAWaiterPollsIfTheSubscriptionBeganDuringItsRequest(t *testing.T) {
 				call.Sent = time.Now()
 			}
 			p.Servers = new(wire.Deployment)
-			w := &Waiter{c: &Claimer{p: p}}
+			w := &Waiter{claimer: &Claimer{provider: p}}
 			w.Queued(AcquireReply{call: call, Left: time.Minute})
 			defer w.Leave()
 			if next := time.Until(w.queue.due); (next <= minPause) != during {

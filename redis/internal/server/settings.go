@@ -34,7 +34,7 @@ var errWritableReplica = errors.New("replica-read-only is no, so the replica wou
 // settingsCache has what the provider knows of the settings of its servers. It implements
 // wire.Adapter.
 type settingsCache struct {
-	p        *Provider
+	provider *Provider
 	known    atomic.Bool // some server has replied
 	guarded  atomic.Bool // some server may evict. It is never reset, so every guard is removed
 	acquires atomic.Bool // the provider has sent an acquire
@@ -51,163 +51,210 @@ type settingsCache struct {
 
 // serverSettings are the settings of one server.
 type serverSettings struct {
-	master    any
-	read      time.Time // when they were last asked for with success
-	expired   bool      // a script has found another count of evictions
-	replica   bool      // it is a replica that accepts writes
-	evictions evictions
+	master          any       // its key in settingsCache.servers
+	readAt          time.Time // when they were last asked for with success
+	expired         bool      // a script has found another count of evictions
+	writableReplica bool      // it is a replica that accepts writes
+	evictions       evictions
 
-	reading  *wire.Call   // INFO in flight, or nil
-	deferred []*wire.Call // wait for reading
+	infoInFlight *wire.Call   // the INFO that reads them, or nil
+	deferred     []*wire.Call // calls that are held back until that INFO has ended
 }
 
-func (e *serverSettings) outdated() bool { return time.Since(e.read) > settingsMaxAge }
+func (s *serverSettings) outdated() bool { return time.Since(s.readAt) > settingsMaxAge }
 
 // Defer implements wire.Adapter.
 func (s *settingsCache) Defer(c *wire.Call) bool { return !s.known.Load() && s.deferUnknown(c) }
 
-// deferUnknown defers a call unless the settings of its server are known and allow grants.
+// deferUnknown holds a call back unless the settings of its server are known and allow grants, and reports whether
+// it has. Such a call is sent or refused when the server has replied to INFO.
 func (s *settingsCache) deferUnknown(c *wire.Call) bool {
-	deferred, _ := s.read(c.Keys[script.StateKey], settingsInterval, c)
-	return deferred
+	read := s.planRead(c.Keys[script.StateKey], settingsInterval, c)
+	s.sendRead(read)
+	return read.deferred
 }
 
 // refresh asks for the settings of the server of key, unless they are younger than maxAge. It does
 // not wait, and returns the INFO in flight, or nil.
 func (s *settingsCache) refresh(key string, maxAge time.Duration) *wire.Call {
-	_, info := s.read(key, maxAge, nil)
-	return info
+	read := s.planRead(key, maxAge, nil)
+	s.sendRead(read)
+	return read.info
 }
 
-// refreshBehind sends calls, and then does the work of refresh in the same round trip. It is not for a cluster.
+// refreshBehind sends calls and, if the settings are due, an INFO in the same round trip. It returns the INFO in
+// flight, or nil. It is not for a cluster.
 func (s *settingsCache) refreshBehind(calls []*wire.Call) *wire.Call {
-	_, info := s.read("", settingsInterval, nil, calls...)
-	return info
+	read := s.planRead("", settingsInterval, nil)
+	s.sendRead(read, calls...)
+	return read.info
 }
 
-// expire makes the next acquire of key wait for new settings, and reports whether it has, if they are
-// older than maxAge.
+// expire marks the settings of the server of key as expired if they are older than maxAge. It reports whether the
+// next acquire will wait for new settings.
 func (s *settingsCache) expire(key string, maxAge time.Duration) bool {
-	master := s.p.Servers.Master(key)
+	master := s.provider.Servers.Master(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := s.servers[master]
-	if e == nil {
+	server := s.servers[master]
+	if server == nil {
 		return true
 	}
-	e.expired = e.expired || time.Since(e.read) > maxAge
-	return e.expired
+	server.expired = server.expired || time.Since(server.readAt) > maxAge
+	return server.expired
 }
 
-// read does the work of refresh and, for a call c, that of deferUnknown. It sends the calls ahead in any case.
-func (s *settingsCache) read(key string, maxAge time.Duration, c *wire.Call, ahead ...*wire.Call) (deferred bool, info *wire.Call) {
-	read := s.plan(key, maxAge, c)
-	if read.isNew {
-		s.p.Servers.Send(append(slices.Clip(ahead), read.info)...)
-		s.await(read)
+// sendRead sends the calls ahead, followed by the INFO of a planned read if that must be sent.
+func (s *settingsCache) sendRead(read settingsRead, ahead ...*wire.Call) {
+	if read.mustSend {
+		s.provider.Servers.Send(append(slices.Clip(ahead), read.info)...)
+		s.learnWhenDone(read)
 	} else if len(ahead) > 0 {
-		s.p.Servers.Send(ahead...)
+		s.provider.Servers.Send(ahead...)
 	}
-	return read.deferred, read.info
 }
 
 // A settingsRead says whether the settings of a server are being read.
 type settingsRead struct {
 	server   *serverSettings
 	info     *wire.Call // nil if the settings are recent enough
-	isNew    bool       // the caller must send info, and then call await
+	mustSend bool       // the caller must send info, and then call learnWhenDone
 	deferred bool       // the caller's call waits for the reply
 }
 
-// await makes the cache learn from a read that was sent.
-func (s *settingsCache) await(read settingsRead) {
-	s.p.Servers.After(read.info, func() { s.learn(read.server, read.info) })
+// learnWhenDone makes the cache learn from a read that was sent. It does not wait for the reply.
+func (s *settingsCache) learnWhenDone(read settingsRead) {
+	s.provider.Servers.After(read.info, func() { s.learn(read.server, read.info) })
 }
 
-// plan is the part of read that sends nothing.
-func (s *settingsCache) plan(key string, maxAge time.Duration, c *wire.Call) settingsRead {
-	master := s.p.Servers.Master(key)
+// planRead decides whether the server of key must be asked for its settings, and prepares the INFO for the caller
+// to send. That is due when the cached settings are maxAge old.
+//
+// dependent is a call that needs the settings, or nil. If the cached ones do not allow sending it, the cache keeps
+// that call until the reply to INFO.
+func (s *settingsCache) planRead(key string, maxAge time.Duration, dependent *wire.Call) settingsRead {
+	master := s.provider.Servers.Master(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := s.servers[master]
-	if e == nil {
-		// A cluster may change its masters for ever.
-		maps.DeleteFunc(s.servers, func(_ any, e *serverSettings) bool { return e.reading == nil && e.outdated() })
-		e = &serverSettings{master: master}
-		s.servers[master] = e
+	server := s.findOrAdd(master)
+	age := time.Since(server.readAt)
+
+	unusable := age > settingsMaxAge || server.expired || server.writableReplica
+	deferred := dependent != nil && unusable
+	if deferred {
+		server.deferred = append(server.deferred, dependent)
 	}
-	age := time.Since(e.read)
-	unusable := age > settingsMaxAge || e.expired || e.replica
-	read := settingsRead{server: e, info: e.reading, deferred: c != nil && unusable}
-	if read.deferred {
-		e.deferred = append(e.deferred, c)
+
+	due := deferred || age >= maxAge
+	mustSend := due && server.infoInFlight == nil
+	if mustSend {
+		server.infoInFlight = s.provider.Servers.Plain(key, "info")
+		if deferred {
+			server.infoInFlight.Deadline = dependent.Deadline
+		}
 	}
-	due := read.deferred || age >= maxAge
-	if !due || e.reading != nil {
-		return read
-	}
-	e.reading = s.p.Servers.Plain(key, "info")
-	if read.deferred {
-		e.reading.Deadline = c.Deadline
-	}
-	read.info = e.reading
-	read.isNew = true
-	return read
+	return settingsRead{server: server, info: server.infoInFlight, mustSend: mustSend, deferred: deferred}
 }
 
-// learn records a reply to INFO, and sends or refuses the calls that have waited for it.
-func (s *settingsCache) learn(e *serverSettings, call *wire.Call) {
-	p, err := s.p, call.Err
-	if why := ReasonOf(p.explain.Diagnose(err)); why == NoPermission || why == Refused {
-		err = nil
+// findOrAdd returns the cache's entry for a master. The caller holds s.mu.
+func (s *settingsCache) findOrAdd(master any) *serverSettings {
+	if server := s.servers[master]; server != nil {
+		return server
 	}
+	// A cluster may change its masters for ever, so outdated entries make room.
+	maps.DeleteFunc(s.servers, func(_ any, old *serverSettings) bool { return old.infoInFlight == nil && old.outdated() })
+	server := &serverSettings{master: master}
+	s.servers[master] = server
+	return server
+}
+
+// learn records the outcome of a call of INFO, and sends or refuses the calls that have waited for it.
+func (s *settingsCache) learn(server *serverSettings, call *wire.Call) {
+	err := s.ignoreRefusal(call.Err) // A server that refuses INFO is treated as if its reply were empty.
 	info, _ := call.Result.(string)
-	replica := InfoField(info, "slave_read_only") == "0"
+	writableReplica := InfoField(info, "slave_read_only") == "0"
 	if err == nil && mayEvict(info) {
-		if p.needsLongTokens(evictionPolicy(info)) {
-			s.longTokens.Store(true)
-		}
-		s.guarded.Store(true)
+		s.protectFromEviction(evictionPolicy(info))
 	}
-	evictions := e.evictions // Only the call in e.reading writes it.
-	if call.Err == nil {
-		evictions = p.watchEvictions(evictions, info)
+	// This read needs no mutex: only learn writes the field, and a server has one INFO at a time.
+	evictions := server.evictions
+	if call.Err == nil { // After a refusal, what was known of evictions stays.
+		evictions = s.provider.watchEvictions(evictions, info)
 	}
 
 	s.mu.Lock()
-	calls := e.deferred
-	e.reading, e.deferred = nil, nil
+	deferred := server.deferred
+	server.deferred = nil
+	server.infoInFlight = nil
 	if err == nil {
-		e.read, e.expired, e.replica, e.evictions = call.Sent, false, replica, evictions
+		server.readAt = call.Sent
+		server.expired = false
+		server.writableReplica = writableReplica
+		server.evictions = evictions
 		s.known.Store(true)
 		s.firstHistory = cmp.Or(s.firstHistory, strings.Clone(InfoField(info, "master_replid")))
 	}
-	change, changed := s.graceEvent()
+	event, changed := s.updateDegraded()
 	s.sweepIfDue()
 	s.mu.Unlock()
-	if changed {
-		p.engine.Observe(context.Background(), change)
-	}
 
+	if changed {
+		s.provider.engine.Observe(context.Background(), event)
+	}
+	s.resumeDeferred(deferred, server.master, writableReplica, err)
+}
+
+// ignoreRefusal returns nil if err says that the server does not permit or support a command, and otherwise err.
+func (s *settingsCache) ignoreRefusal(err error) error {
+	if why := ReasonOf(s.provider.explain.Diagnose(err)); why == NoPermission || why == Refused {
+		return nil
+	}
+	return err
+}
+
+// protectFromEviction switches the provider to guarded scripts for good, and to a long TTL of fencing tokens if
+// the eviction policy needs that.
+func (s *settingsCache) protectFromEviction(policy string) {
+	if s.provider.needsLongTokens(policy) {
+		s.longTokens.Store(true)
+	}
+	s.guarded.Store(true)
+}
+
+// resumeDeferred sends the calls that have waited for the settings of master. If the settings could not be read,
+// all calls fail with infoErr. If the server is a writable replica, the acquires fail.
+func (s *settingsCache) resumeDeferred(calls []*wire.Call, master any, writableReplica bool, infoErr error) {
+	p := s.provider
 	var send []*wire.Call
 	for _, c := range calls {
-		switch {
-		case err != nil:
-			c.Refuse(err)
-		case p.Servers.Master(c.Keys[script.StateKey]) != e.master && s.deferUnknown(c): // The client did not know the slots yet.
-		case replica && c.UntilArg > 0:
-			c.Refuse(p.explain(ReadOnly, "connect to the master, or through Sentinel or the cluster", errWritableReplica))
-		default:
-			send = append(send, c)
+		if infoErr != nil {
+			c.Refuse(infoErr)
+			continue
 		}
+		if p.Servers.Master(c.Keys[script.StateKey]) != master {
+			// The cluster client did not know the slots yet. The call needs the settings of its real master.
+			if deferredAgain := s.deferUnknown(c); deferredAgain {
+				continue
+			}
+		}
+		if writableReplica && mayAcquire(c) {
+			c.Refuse(p.explain(ReadOnly, "connect to the master, or through Sentinel or the cluster", errWritableReplica))
+			continue
+		}
+		send = append(send, c)
 	}
-	if slices.ContainsFunc(send, func(c *wire.Call) bool { return c.UntilArg > 0 }) {
-		if entry := p.owners.publishCall(); entry != nil { // As in SendAcquire.
-			send = slices.Insert(send, 0, entry)
+
+	// Our owner is published ahead of an acquire, so that a process that finds the lock held can look it up.
+	if slices.ContainsFunc(send, mayAcquire) {
+		if publish := p.owners.publishCall(); publish != nil {
+			send = slices.Insert(send, 0, publish)
 		}
 	}
 	p.Servers.Send(send...)
 }
+
+// mayAcquire recognizes an acquire by the time limit among its arguments.
+func mayAcquire(c *wire.Call) bool { return c.UntilArg > 0 }
 
 // noteAcquire allows sweeps. A sweep writes, so a provider that only reads makes none.
 func (s *settingsCache) noteAcquire() {
@@ -218,12 +265,13 @@ func (s *settingsCache) noteAcquire() {
 	}
 }
 
-// sweepIfDue needs s.mu.
+// sweepIfDue starts to remove the eviction guards of dead holders, at most once in settingsInterval. The caller
+// holds s.mu.
 func (s *settingsCache) sweepIfDue() {
 	if s.guarded.Load() && s.acquires.Load() && time.Since(s.swept) > settingsInterval {
 		s.swept = time.Now()
-		s.p.background.Go(s.p.sweep)
-		s.p.exports.start()
+		s.provider.background.Go(s.provider.sweep)
+		s.provider.exports.start()
 	}
 }
 

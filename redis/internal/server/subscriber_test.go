@@ -93,7 +93,7 @@ func TestAWaiterWithoutMessagesPollsSeveralTimesInAClaim(t *testing.T) {
 	p.opts.Claim = 150 * time.Millisecond
 	var q waitQueue
 	for range 10 {
-		if d := p.queues.nextPoll(&q, true, time.Hour, false); d > p.opts.Claim/3 {
+		if d := p.queues.nextPoll(&q, queueStatus{weAreFirst: true, leaseLeft: time.Hour}); d > p.opts.Claim/3 {
 			t.Errorf("the next poll comes after %v", d)
 		}
 	}

@@ -24,12 +24,12 @@ const (
 	sweepTime  = time.Second
 )
 
+// sweep scans a part of every master for eviction guards that dead holders have left, and removes them, unless
+// another provider has just done so. Nothing depends on a sweep, so errors are ignored.
 func (p *Provider) sweep() {
 	ctx, cancel := context.WithTimeout(context.Background(), sweepTime)
 	defer cancel()
-	turn := p.opts.Namespace + ":sweep:turn"
-	err := p.Servers.Call(ctx, p.Servers.Plain(turn, "set", turn, p.id, "nx", "px", min(p.opts.Lease, settingsInterval).Milliseconds()))
-	if err != nil && !goredis.IsOOMError(err) {
+	if !p.takeSweepTurn(ctx) {
 		return
 	}
 	masters, _ := p.Servers.Masters(ctx)
@@ -40,32 +40,57 @@ func (p *Provider) sweep() {
 	all.Wait()
 }
 
+// takeSweepTurn reports whether this provider may sweep now. The providers of a namespace take turns by SET NX. A
+// server that is out of memory refuses that command, and is swept all the same.
+func (p *Provider) takeSweepTurn(ctx context.Context) bool {
+	key := p.opts.Namespace + ":sweep:turn"
+	ttl := min(p.opts.Lease, settingsInterval)
+	err := p.Servers.Call(ctx, p.Servers.Plain(key, "set", key, p.id, "nx", "px", ttl.Milliseconds()))
+	return err == nil || goredis.IsOOMError(err)
+}
+
+// sweepServer continues the sweep of one master where the last one, of any process, has stopped. A hash has the
+// SCAN cursor of each master whose scan is unfinished. Errors are ignored.
 func (p *Provider) sweepServer(ctx context.Context, client *goredis.Client) {
-	begun := time.Now()
-	cursors, server := p.opts.Namespace+":sweep:cursors", ""
+	began := time.Now()
+	hash := p.opts.Namespace + ":sweep:cursors"
+	field := ""
 	if p.Servers.Clustered() {
-		server = client.Options().Addr
+		field = client.Options().Addr
 	}
-	cursor, last := "0", p.Servers.Plain(cursors, "hget", cursors, server)
-	if p.Servers.Call(ctx, last) == nil {
-		cursor, _ = last.Result.(string)
+	cursor := "0"
+	load := p.Servers.Plain(hash, "hget", hash, field)
+	if p.Servers.Call(ctx, load) == nil {
+		cursor, _ = load.Result.(string)
 	}
+
+	cursor = p.sweepFrom(ctx, client, cursor, began)
+
+	if cursor != "0" {
+		_ = p.Servers.Call(ctx, p.Servers.Plain(hash, "hset", hash, field, cursor))
+		return
+	}
+	hadStoredCursor := load.IsDone() && load.Err == nil
+	if hadStoredCursor {
+		_ = p.Servers.Call(ctx, p.Servers.Plain(hash, "hdel", hash, field))
+	}
+}
+
+// sweepFrom removes the guards of dead holders from up to sweepPages pages of SCAN, and returns the cursor for the
+// next sweep. It stops half of sweepTime after began, which leaves time to store that cursor.
+func (p *Provider) sweepFrom(ctx context.Context, client *goredis.Client, cursor string, began time.Time) string {
 	for range sweepPages {
 		keys, next, err := p.scan(ctx, client, cursor, "")
-		if cursor = next; err != nil {
-			break // The cursor may be wrong, so the next sweep starts again.
+		if err != nil {
+			return "0" // The cursor may be wrong, so the next sweep starts again.
 		}
+		cursor = next
 		_, _, _ = p.removeGuards(ctx, keys)
-		if cursor == "0" || time.Since(begun) > sweepTime/2 {
+		if cursor == "0" || time.Since(began) > sweepTime/2 {
 			break
 		}
 	}
-	switch {
-	case cursor != "0":
-		_ = p.Servers.Call(ctx, p.Servers.Plain(cursors, "hset", cursors, server, cursor))
-	case last.IsDone() && last.Err == nil:
-		_ = p.Servers.Call(ctx, p.Servers.Plain(cursors, "hdel", cursors, server))
-	}
+	return cursor
 }
 
 // Sweep looks at all keys of every master, and returns how many guards it has removed.
@@ -78,26 +103,29 @@ func (p *Provider) Sweep(ctx context.Context) (removed int, err error) {
 	return removed, err
 }
 
-// removeGuards removes those of the keys that are guards of dead holders, and returns their number.
-// gone has the guards that no longer exist, whoever has removed them.
-func (p *Provider) removeGuards(ctx context.Context, keys []string) (removed int, gone []string, err error) {
+// removeGuards removes those of the keys that are eviction guards of dead holders, and returns their number. gone
+// has the guards that no longer exist, whoever has removed them. An error does not stop the work on other keys.
+func (p *Provider) removeGuards(ctx context.Context, keys []string) (removed int, gone []string, lastErr error) {
 	var calls []*wire.Call
-	remove := p.Constants.Unguarded("sweep")
+	sweepScript := p.Constants.Unguarded("sweep")
 	for _, key := range keys {
 		if strings.HasSuffix(key, script.GuardSuffix) {
-			calls = append(calls, p.Servers.Script(remove, []string{key, script.ScratchKey(key)}))
+			calls = append(calls, p.Servers.Script(sweepScript, []string{key, script.ScratchKey(key)}))
 		}
 	}
 	p.Servers.Send(calls...)
-	for _, c := range calls {
-		if failed := c.Wait(ctx); failed != nil {
-			err = failed
-		} else if n, _ := c.Result.(int64); n >= 0 {
-			removed += int(n)
-			gone = append(gone, c.Keys[0])
+	for _, call := range calls {
+		if err := call.Wait(ctx); err != nil {
+			lastErr = err
+			continue
+		}
+		// The script replies 1 if it has removed the guard, 0 if there was none, and -1 if a hold still lasts.
+		if deleted := call.Int(); deleted >= 0 {
+			removed += int(deleted)
+			gone = append(gone, call.Keys[0])
 		}
 	}
-	return removed, gone, err
+	return removed, gone, lastErr
 }
 
 // scanPage is how many keys one SCAN looks at.
@@ -123,13 +151,31 @@ func (p *Provider) scan(ctx context.Context, client *goredis.Client, cursor, pre
 // scanAll calls each for every page of keys with the prefix, on all masters, until there is an error.
 func (p *Provider) scanAll(ctx context.Context, prefix string, each func(keys []string) error) error {
 	masters, err := p.Servers.Masters(ctx)
+	if err != nil {
+		return p.explain.DiagnoseContext(ctx, err)
+	}
 	for _, client := range masters {
-		for cursor, more := "0", true; more && err == nil; more = cursor != "0" {
-			var keys []string
-			if keys, cursor, err = p.scan(ctx, client, cursor, prefix); err == nil {
-				err = each(keys)
-			}
+		if err := p.scanServer(ctx, client, prefix, each); err != nil {
+			return p.explain.DiagnoseContext(ctx, err)
 		}
 	}
-	return p.explain.DiagnoseContext(ctx, err)
+	return nil
+}
+
+// scanServer calls each for every page of keys with the prefix on one server, until there is an error.
+func (p *Provider) scanServer(ctx context.Context, client *goredis.Client, prefix string, each func([]string) error) error {
+	cursor := "0" // SCAN begins and ends with this cursor.
+	for {
+		keys, next, err := p.scan(ctx, client, cursor, prefix)
+		if err != nil {
+			return err
+		}
+		if err := each(keys); err != nil {
+			return err
+		}
+		if next == "0" {
+			return nil
+		}
+		cursor = next
+	}
 }

@@ -2,12 +2,9 @@ package server
 
 import (
 	"context"
-	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
-	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
@@ -15,11 +12,11 @@ import (
 // waitQueues are the waiters of a provider, by object. A grant may arrive for any of them.
 // For each object the provider polls now and then, for all of its waiters at once.
 type waitQueues struct {
-	p *Provider
+	provider *Provider
 
 	mu      sync.Mutex
-	waiters map[uint64]*Waiter
-	byState map[string]*waitQueue
+	waiters map[uint64]*Waiter    // by the number of the attempt
+	byState map[string]*waitQueue // by the key of the object's state
 	closed  bool
 
 	resynced time.Time // when resync was last called
@@ -28,11 +25,11 @@ type waitQueues struct {
 // A waitQueue is the waiters for one object, and the one timer and the one poll for
 // them.
 type waitQueue struct {
-	c           *Claimer // of any waiter
+	claimer     *Claimer // of any waiter
 	waiters     map[uint64]*Waiter
 	clock       *wire.Clock // of the server that replied last
 	timer       *time.Timer
-	due         time.Time // when the timer fires
+	due         time.Time // when the timer fires; zero if no poll is scheduled
 	polling     bool      // a poll is in flight
 	pollAgain   bool      // and another one is wanted after it
 	fastPolls   int       // polls in a row without messages to rely on
@@ -42,26 +39,31 @@ type waitQueue struct {
 // register adds a waiter whose request is about to be sent, with its ticket if it has queued
 // before. Most requests are granted at once, so the waiter gets a waitQueue only when it queues.
 func (wq *waitQueues) register(c *Claimer, a Attempt, ticket int64) *Waiter {
-	w := &Waiter{Attempt: a, c: c, ticket: ticket, lastRefusal: lastRefusal{sent: time.Now()}}
+	w := &Waiter{Attempt: a, claimer: c, ticket: ticket, lastRefusal: lastRefusal{sent: time.Now()}}
 	wq.mu.Lock()
 	wq.waiters[w.seq] = w
 	wq.mu.Unlock()
 	return w
 }
 
-// enqueue puts a waiter into the queue of its object, if it is in none. The caller holds wq.mu.
+// enqueue makes the channels of a waiter, and puts it into the local queue of its object, unless it is there
+// already. The caller holds wq.mu.
 func (wq *waitQueues) enqueue(w *Waiter) {
 	if w.queue != nil {
 		return
 	}
-	w.Grants, w.Recheck, w.Outage = make(chan Grant, 1), make(chan struct{}, 1), make(chan struct{}, 1)
-	if w.earlyGrant != nil {
+	w.Grants = make(chan Grant, 1)
+	w.Recheck = make(chan struct{}, 1)
+	w.Outage = make(chan struct{}, 1)
+	if w.earlyGrant != nil { // The grant's message has overtaken the reply to the acquire.
 		w.Grants <- *w.earlyGrant
 	}
-	w.queue = wq.byState[w.c.Keys[script.StateKey]]
+
+	stateKey := w.claimer.Keys[script.StateKey]
+	w.queue = wq.byState[stateKey]
 	if w.queue == nil {
-		w.queue = &waitQueue{c: w.c, waiters: make(map[uint64]*Waiter)}
-		wq.byState[w.c.Keys[script.StateKey]] = w.queue
+		w.queue = &waitQueue{claimer: w.claimer, waiters: make(map[uint64]*Waiter)}
+		wq.byState[stateKey] = w.queue
 	}
 	w.queue.waiters[w.seq] = w
 }
@@ -94,294 +96,105 @@ func (wq *waitQueues) close() {
 	}
 }
 
-// handleGrantMessage handles a grant that came as a message: the number of its attempt, its
-// fencing token, the server's time at which it was made, its duration, and the key of the
-// object's state.
-//
-// The duration is the Claim option of the process that made the grant, which may be longer than
-// the lease of this waiter. It is cut to that lease: the renewal after a third of the lease sets
-// the server's deadline to one lease from then, so the server would not keep a later deadline.
-func (wq *waitQueues) handleGrantMessage(seq uint64, fence uint64, ms, duration int64, state string) {
+// handleGrantMessage passes a grant that came by pub/sub to the waiter of the attempt seq. The grant was made at
+// the server's time serverMillis, for durationMillis. If the attempt has ended, the grant is released.
+func (wq *waitQueues) handleGrantMessage(seq, fence uint64, serverMillis, durationMillis int64, stateKey string) {
 	now := time.Now()
 	w := wq.find(seq)
 	if w == nil {
-		if !wq.p.holds.inUse(seq) {
-			wq.cancelOrphanGrant(seq, state)
+		if !wq.provider.holds.inUse(seq) {
+			wq.cancelOrphanGrant(seq, stateKey)
 		}
 		return
 	}
-	g := Grant{Fence: fence, duration: min(time.Duration(duration)*time.Millisecond, w.c.lease), ms: ms}
+
 	wq.mu.Lock()
-	if w.masterChanged() {
-		w.recheck() // The message does not say which master has sent it.
+	w.trackMaster()
+	if w.masterChanged {
+		// A cluster also delivers the messages of a master that was frozen and does not know yet that it was
+		// replaced. That node may grant what the new master has given to somebody else. The message does not name
+		// its sender, so the waiter asks the server.
+		w.recheck()
 		wq.mu.Unlock()
 		return
 	}
-	before, line := w.lastRefusal, w.queue
+	refusal := w.lastRefusal
 	var clock *wire.Clock
-	if line != nil {
-		clock = line.clock
+	if w.queue != nil {
+		clock = w.queue.clock
 	}
 	wq.mu.Unlock()
-	g.from, g.Made = estimateGrantTime(now, before, g.duration, ms, clock)
+
+	// The duration is the Claim option of the granting process, and may exceed this waiter's lease. The server would
+	// not keep so late a deadline, because the first renewal sets the deadline to one lease from then.
+	duration := min(time.Duration(durationMillis)*time.Millisecond, w.claimer.lease)
+	g := Grant{Fence: fence, duration: duration, serverMillis: serverMillis}
+	g.from, g.Made = estimateGrantTime(now, refusal, duration, serverMillis, clock)
 	wq.deliverGrant(w, g)
 }
 
 // handlePolledGrant handles a grant that a poll has found. The poll was sent at sent, and the
-// server replied at its time ms, when the grant had left to run. If the grant is about to expire,
+// server replied at its time serverMillis, when the grant had left to run. If the grant is about to expire,
 // its first renewal might come too late, so the waiter asks for the object again, which turns the
 // grant into a lease. The deadline is counted from before the poll, so the waiter never trusts
 // the grant for longer than the server keeps it, however late the reply is. No grant lasts longer
 // than a lease: one that seems to was made before the server's clock was set back.
-func (wq *waitQueues) handlePolledGrant(w *Waiter, fence uint64, sent time.Time, ms int64, left time.Duration) {
-	if left < wq.p.opts.Claim/4 {
+func (wq *waitQueues) handlePolledGrant(w *Waiter, fence uint64, sent time.Time, serverMillis int64, left time.Duration) {
+	if left < wq.provider.opts.Claim/4 {
 		w.recheck()
 		return
 	}
-	wq.deliverGrant(w, Grant{Fence: fence, from: sent, duration: min(left, w.c.lease), Made: sent, ms: ms})
+	wq.deliverGrant(w, Grant{Fence: fence, from: sent, duration: min(left, w.claimer.lease), Made: sent, serverMillis: serverMillis})
 }
 
-// deliverGrant passes a grant to a waiter. If the same grant comes twice, one is enough.
+// deliverGrant passes a grant to a waiter, unless the grant may be outdated.
 //
-// An attempt may be granted more than once: if a grant expires, or is broken, before
-// the waiter learns of it, the attempt keeps its number and its place. So the message
-// of the earlier grant may arrive when another holder has the object and this attempt
-// queues again. Such a grant is older than the server's last reply that the attempt
-// has none. Then one of the two is out of date, and the waiter asks the server which.
-// If both have the same millisecond the grant is the later one, because no claim is
-// so short.
+// If a grant expires, or is broken, before the waiter learns of it, the same attempt queues again. The message of
+// that grant may then arrive while somebody else holds the object. So if a grant is older than the server's last
+// reply of "still waiting", the waiter asks the server which is right. If both have the same millisecond, the grant
+// is the later one, because no grant expires so quickly.
 func (wq *waitQueues) deliverGrant(w *Waiter, g Grant) {
 	wq.mu.Lock()
 	defer wq.mu.Unlock()
-	if g.ms < w.refusedAt {
+	if g.serverMillis < w.refusedAt {
 		w.recheck()
 		return
 	}
-	if w.queue == nil {
+	if w.queue == nil { // The grant has overtaken the reply to the acquire, so the waiter has no channel yet.
 		w.earlyGrant = &g
 		return
 	}
 	select {
 	case w.Grants <- g:
-	default:
+	default: // The waiter has an unread grant, and one is enough.
 	}
 }
 
 // recordStillWaiting records that a waiter had no grant yet when the server replied, at its time
-// ms, to a request that was sent at sent.
-func (wq *waitQueues) recordStillWaiting(w *Waiter, sent time.Time, ms int64) {
+// serverMillis, to a request that was sent at sent.
+func (wq *waitQueues) recordStillWaiting(w *Waiter, sent time.Time, serverMillis int64) {
 	wq.mu.Lock()
 	defer wq.mu.Unlock()
-	w.recordRefusal(sent, ms)
+	w.recordRefusal(sent, serverMillis)
 }
 
 // cancelOrphanGrant releases a grant for an attempt that has ended. The cancellation of the attempt
 // is in flight or has failed; without this, nobody could hold the object until the grant expires.
-func (wq *waitQueues) cancelOrphanGrant(seq uint64, state string) {
-	state = wq.p.space.Unprefixed(state)
-	kind, name, ok := wq.p.space.ParseState(state)
+func (wq *waitQueues) cancelOrphanGrant(seq uint64, stateKey string) {
+	p := wq.provider
+	stateKey = p.space.Unprefixed(stateKey)
+	kind, name, ok := p.space.ParseState(stateKey)
 	if !ok {
 		return
 	}
-	for _, c := range wq.p.claimers(kind, name) {
-		c.Keys = wq.p.space.KeysOf(state)
-		a := c.attemptOf(seq, true)
-		wq.p.background.Go(func() {
-			ctx, cancel := context.WithTimeout(wq.p.engine.Context(), wq.p.Servers.CallTimeout())
+	// The message does not say whether the attempt was a reader or a writer, so cancel it in every mode.
+	for _, c := range p.claimers(kind, name) {
+		c.Keys = p.space.KeysOf(stateKey) // A long name is cut in its key, so name may give other keys.
+		attempt := c.attemptOf(seq, withSubscription)
+		p.background.Go(func() {
+			ctx, cancel := context.WithTimeout(p.engine.Context(), p.Servers.CallTimeout())
 			defer cancel()
-			_ = c.sendCancel(ctx, a)
+			_ = c.sendCancel(ctx, attempt)
 		})
 	}
-}
-
-// A poll compensates for messages that do not arrive: it keeps the places of a queue's waiters,
-// and returns the state of each.
-
-// noHolder is the remaining lease that a script replies if there is no holder. If
-// there are waiters all the same, the script has removed as many dead waiters as it
-// may, and the next script must continue.
-const noHolder = -2 * time.Millisecond
-
-// nextPoll returns how long to wait before the next poll. The process of the first waiter
-// in the queue polls when the holder's lease ends, because a dead holder releases
-// nothing; the other processes only keep their places. Without messages, waiters
-// learn of grants only by polls.
-func (wq *waitQueues) nextPoll(q *waitQueue, head bool, left time.Duration, foreign bool) time.Duration {
-	third := wq.p.opts.WaitLease / 3
-	d := third - rand.N(third/10+1)
-	switch {
-	case left == noHolder:
-		d = min(d, minPause)
-	case head && left >= 0:
-		d = min(d, left+2*time.Millisecond)
-	case left >= 0:
-		// The process of the first waiter may have died with the holder.
-		d = min(d, left+200*time.Millisecond+rand.N(200*time.Millisecond))
-	}
-	if foreign && head || !wq.p.subscriber.live() {
-		q.fastPolls = min(q.fastPolls+1, 4)
-		// 40 to 320 ms, and often enough to confirm a grant before it passes to the next waiter
-		most := min(20*time.Millisecond<<q.fastPolls, max(wq.p.opts.Claim/3, 20*time.Millisecond))
-		d = min(d, most/2+rand.N(most/2))
-	} else {
-		q.fastPolls = 0
-	}
-	return d
-}
-
-// schedule makes sure that there is a poll within d. The caller holds wq.mu.
-func (wq *waitQueues) schedule(q *waitQueue, d time.Duration) {
-	due := time.Now().Add(d)
-	if wq.closed || len(q.waiters) == 0 || !q.due.IsZero() && !q.due.After(due) {
-		return
-	}
-	q.due = due
-	if q.timer == nil {
-		q.timer = time.AfterFunc(d, func() { wq.runPoll(q) })
-	} else {
-		q.timer.Reset(d)
-	}
-}
-
-// resync polls for every queue at once: messages may have been missed.
-func (wq *waitQueues) resync() {
-	wq.mu.Lock()
-	defer wq.mu.Unlock()
-	wq.resynced = time.Now()
-	for _, q := range wq.byState {
-		wq.schedule(q, 0)
-	}
-}
-
-// pollNow polls at once for the queue in which an attempt waits. A script has stopped before it
-// had granted all that it could, and the script of this poll continues its work.
-func (wq *waitQueues) pollNow(seq uint64) {
-	wq.mu.Lock()
-	defer wq.mu.Unlock()
-	if w := wq.waiters[seq]; w != nil && w.queue != nil {
-		wq.schedule(w.queue, 0)
-	}
-}
-
-// runPoll runs one poll, in the goroutine of the timer.
-func (wq *waitQueues) runPoll(q *waitQueue) {
-	wq.p.background.Go(func() {
-		wq.mu.Lock()
-		q.due = time.Time{}
-		if q.polling {
-			q.pollAgain = true
-			wq.mu.Unlock()
-			return
-		}
-		q.polling = true
-		asked := make([]*Waiter, 0, len(q.waiters))
-		for _, w := range q.waiters {
-			if w.queued {
-				asked = append(asked, w)
-			}
-		}
-		wq.mu.Unlock()
-		next, err := wq.poll(q, asked)
-		wq.mu.Lock()
-		defer wq.mu.Unlock()
-		q.polling = false
-		for _, w := range asked {
-			if !driver.SameReason(w.lastErr, err) {
-				driver.Signal(w.Outage)
-			}
-			w.lastErr = err
-		}
-		if q.pollAgain {
-			q.pollAgain, next = false, 0
-		}
-		wq.schedule(q, next)
-	})
-}
-
-// pollBatch is how many waiters one poll covers, which bounds the script.
-const pollBatch = 250
-
-// poll asks for the state of the waiters, and returns when to poll again.
-func (wq *waitQueues) poll(q *waitQueue, asked []*Waiter) (time.Duration, error) {
-	if len(asked) == 0 {
-		return wq.p.opts.WaitLease / 3, nil // Their requests are in flight.
-	}
-	ctx, cancel := context.WithTimeout(wq.p.engine.Context(), wq.p.Servers.CallTimeout())
-	defer cancel()
-	probe, listening := wq.p.subscriber.nextProbe(), "0"
-	if wq.p.subscriber.live() {
-		listening = "1"
-	}
-	var calls []*wire.Call
-	for part := range slices.Chunk(asked, pollBatch) {
-		args := make([]any, 3, 3+len(part))
-		args[0], args[1], args[2] = wq.p.id, probe, listening
-		for _, w := range part {
-			args = append(args, w.Record)
-		}
-		calls = append(calls, q.c.newCall(q.c.Poll, q.c.Keys[:], args...))
-		probe = ""
-	}
-	wq.p.owners.refresh()
-	wq.p.settings.refreshForWaiters(q.c.Keys[script.StateKey])
-	wq.p.Servers.Send(calls...)
-
-	head, left, foreignHolder := false, time.Duration(-1), false
-	for i, c := range calls {
-		if err := c.Wait(ctx); err != nil {
-			return wq.retryDelay(q), wq.p.explain.Diagnose(err)
-		}
-		r := c.Reply()
-		c.RecordTime(r.Int(1))
-		if i == 0 {
-			left = time.Duration(r.Int(0)) * time.Millisecond
-			foreignHolder = c.Script == wq.p.lock.Poll && r.Int(3+min(len(asked), pollBatch)) == 1
-			wq.p.subscriber.handleProbeResult(r.Int(2))
-		}
-		head = wq.handlePollReply(c, r, asked[i*pollBatch:min(len(asked), (i+1)*pollBatch)]) || head
-	}
-	wq.mu.Lock()
-	defer wq.mu.Unlock()
-	q.failedPolls, q.clock = 0, calls[0].Clock
-	next := wq.nextPoll(q, head, left, foreignHolder)
-	if q.fastPolls > 0 {
-		for _, w := range q.waiters {
-			next = driver.LimitPause(next, w.deadline, time.Since(calls[0].Sent))
-		}
-	}
-	return next, nil
-}
-
-// retryDelay returns when to ask again after no reply.
-func (wq *waitQueues) retryDelay(q *waitQueue) time.Duration {
-	wq.mu.Lock()
-	defer wq.mu.Unlock()
-	q.failedPolls = min(q.failedPolls+1, 4)
-	most := 50 * time.Millisecond << q.failedPolls // 100 to 800 ms
-	return most/2 + rand.N(most/2)
-}
-
-// handlePollReply passes on what a poll said, and reports whether one of the waiters is the
-// first in the queue.
-func (wq *waitQueues) handlePollReply(c *wire.Call, r wire.Reply, asked []*Waiter) (head bool) {
-	each := 1
-	if c.Script == wq.p.shared.Poll {
-		each = 2
-	}
-	for i, w := range asked {
-		switch state := r.Int(3 + i*each); {
-		case state > 0:
-			left := r.Int(0)
-			if each == 2 {
-				left = r.Int(4 + i*each)
-			}
-			wq.handlePolledGrant(w, uint64(state), c.Sent, r.Int(1), time.Duration(left)*time.Millisecond)
-		case state == 0:
-			w.recheck()
-		default:
-			wq.recordStillWaiting(w, c.Sent, r.Int(1))
-			head = head || state == -1
-		}
-	}
-	return head
 }
