@@ -20,33 +20,68 @@ import (
 // and soon gives up on a dead network.
 func (t *target) clientOptions() *goredis.Options {
 	timeout, _ := t.timeouts()
-	dial := t.poolDialTimeout()
+	dialTimeout := t.poolDialTimeout()
 	return wire.WithPipelinePool(&goredis.Options{
-		Network: t.network, Addr: t.addrs[0], Username: t.user, Password: t.password, OnConnect: t.onConnect(), DB: t.db, TLSConfig: t.tls, Protocol: t.protocol,
-		MaxRetries: -1, ContextTimeoutEnabled: true, PoolSize: t.pool,
-		DisableIdentity: true, // That round trip of each login can cost a slow process its lease.
-		Dialer:          t.driverDialer(dial), DialTimeout: dial, ReadTimeout: timeout, WriteTimeout: timeout, PoolTimeout: timeout,
-		ClientName: t.driver.clientName, ConnMaxIdleTime: t.driver.connMaxIdleTime, ConnMaxLifetime: t.driver.connMaxLifetime,
+		Network:   t.network,
+		Addr:      t.addrs[0],
+		DB:        t.db,
+		Protocol:  t.protocol,
+		TLSConfig: t.tls,
+		Dialer:    t.driverDialer(dialTimeout),
+
+		Username:        t.user,
+		Password:        t.password,
+		OnConnect:       t.onConnect(),
+		ClientName:      t.driver.clientName,
+		DisableIdentity: true, // The round trip of CLIENT SETINFO at each login can cost a slow process its lease.
+
+		MaxRetries:            -1, // none
+		ContextTimeoutEnabled: true,
+		DialTimeout:           dialTimeout,
+		ReadTimeout:           timeout,
+		WriteTimeout:          timeout,
+
+		PoolSize:        t.pool,
+		PoolTimeout:     timeout,
+		ConnMaxIdleTime: t.driver.connMaxIdleTime,
+		ConnMaxLifetime: t.driver.connMaxLifetime,
 	}, wire.NoPipelinePool)
 }
 
-// client returns the client for one server or a cluster.
+// client returns a client with the options o. For a cluster, they are copied to the options of a cluster client.
 func (t *target) client(o *goredis.Options) goredis.UniversalClient {
 	if t.mode != "cluster" {
 		return goredis.NewClient(o)
 	}
 	return goredis.NewClusterClient(wire.WithPipelinePool(&goredis.ClusterOptions{
-		Addrs: slices.Clone(t.addrs), Username: o.Username, Password: o.Password, OnConnect: o.OnConnect, TLSConfig: o.TLSConfig, Protocol: o.Protocol,
-		MaxRetries: o.MaxRetries, ContextTimeoutEnabled: o.ContextTimeoutEnabled, PoolSize: o.PoolSize, DisableIdentity: o.DisableIdentity,
-		Dialer: o.Dialer, DialTimeout: o.DialTimeout, ReadTimeout: o.ReadTimeout, WriteTimeout: o.WriteTimeout, PoolTimeout: o.PoolTimeout,
-		ClientName: o.ClientName, ConnMaxIdleTime: o.ConnMaxIdleTime, ConnMaxLifetime: o.ConnMaxLifetime,
+		Addrs:     slices.Clone(t.addrs),
+		Protocol:  o.Protocol,
+		TLSConfig: o.TLSConfig,
+		Dialer:    o.Dialer,
+
+		Username:        o.Username,
+		Password:        o.Password,
+		OnConnect:       o.OnConnect,
+		ClientName:      o.ClientName,
+		DisableIdentity: o.DisableIdentity,
+
+		MaxRetries:            o.MaxRetries,
+		ContextTimeoutEnabled: o.ContextTimeoutEnabled,
+		DialTimeout:           o.DialTimeout,
+		ReadTimeout:           o.ReadTimeout,
+		WriteTimeout:          o.WriteTimeout,
+
+		PoolSize:        o.PoolSize,
+		PoolTimeout:     o.PoolTimeout,
+		ConnMaxIdleTime: o.ConnMaxIdleTime,
+		ConnMaxLifetime: o.ConnMaxLifetime,
 	}, wire.NoPipelinePool))
 }
 
-// server returns the client for one server of a RedLock. The client uses the timeouts of the
+// redLockClient returns the client for one server of a RedLock. The client uses the timeouts of the
 // calls, and the pool has the driver's default size for at least two processors, unless the URL says otherwise. When a
 // server becomes slow, the retries of ballots would fill a smaller pool, and leave no connection for a renewal.
-func (t *target) server() *goredis.Client {
+func (t *target) redLockClient() *goredis.Client {
 	o := t.clientOptions()
 	o.DialTimeout = cmp.Or(t.driver.dialTimeout, slowDialTimeout)
 	o.Dialer = t.driverDialer(o.DialTimeout)

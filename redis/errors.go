@@ -82,33 +82,51 @@ func (e *TroubleError) Unwrap() []error {
 	return all
 }
 
+// class maps the reason to the error class that all backends share.
 func (e *TroubleError) class() core.ErrorClass {
-	trouble := e.Trouble
-	if trouble == ClusterDown && errors.Is(e.Err, wire.ErrNoNode) {
-		trouble = Unreachable
-	}
-	switch trouble {
+	switch e.Trouble {
 	case Unreachable:
-		return core.Explain(server.ClassifyNetwork(cmp.Or(e.Err, core.ErrUnavailable))).Class
-	case NoMajority: // That of the server that matters most.
-		if !driver.IsPermanent(e.Err) && errors.Is(e.Err, server.Reason(Unreachable)) {
-			return core.Unreachable
+		return networkClass(e.Err)
+	case ClusterDown:
+		if errors.Is(e.Err, wire.ErrNoNode) { // No node could be asked at all.
+			return networkClass(e.Err)
 		}
-		return cmp.Or(core.Explain(e.Err).Class, core.NotReady)
-	case Loading, ClusterDown, ReadOnly, ScriptRuns, Restarted, Evicting:
+		return core.NotReady
+	case NoMajority:
+		return noMajorityClass(e.Err)
+	case Loading, ReadOnly, ScriptRuns, Restarted, Evicting:
 		return core.NotReady
 	case NoReplicas:
-		if goredis.IsNoReplicasError(e.Err) { // In a failover, both masters lack their replicas for a while.
+		// The server replies NOREPLICAS for a while in a failover, when both masters lack their replicas.
+		if goredis.IsNoReplicasError(e.Err) {
 			return core.NotReady
 		}
+		return core.Refused // Options.ReplicaAcks was not met.
 	case WrongLogin, NoPermission:
 		return core.Denied
 	case WrongMode:
 		return core.Misconfigured
 	case Unsupported:
 		return core.Unsupported
+	default:
+		return core.Refused
 	}
-	return core.Refused
+}
+
+// networkClass returns the class of a failure to reach a server, which may be a wrong TLS setting. cause may be nil.
+func networkClass(cause error) core.ErrorClass {
+	if cause == nil {
+		cause = core.ErrUnavailable
+	}
+	return core.Explain(server.ClassifyNetwork(cause)).Class
+}
+
+// noMajorityClass returns the class of that error of a RedLock's servers which matters most.
+func noMajorityClass(serverErrs error) core.ErrorClass {
+	if !driver.IsPermanent(serverErrs) && errors.Is(serverErrs, server.Reason(Unreachable)) {
+		return core.Unreachable
+	}
+	return cmp.Or(core.Explain(serverErrs).Class, core.NotReady)
 }
 
 // explain builds a TroubleError for the internal packages.
@@ -143,20 +161,23 @@ func redLockRemedy(why server.Reason, err error) string {
 	return ""
 }
 
-// withoutPasswords hides what others repeat of a login. A server that does not know a command quotes its
-// arguments, and package net quotes a bad address, such as a URL in the Addr of the program's client.
+// withoutPasswords returns err with those parts of its text hidden that may quote a password.
 func withoutPasswords(err error) error {
 	if err == nil {
 		return nil
 	}
 	var secrets []string
+	// A server that does not know AUTH or HELLO quotes their arguments. Joined errors have one line each.
 	for line := range strings.SplitSeq(err.Error(), "\n") {
-		if command := server.UnknownCommand(errors.New(line)); command == "auth" || command == "hello" {
-			if at := strings.Index(line, "with args beginning with"); at >= 0 {
-				secrets = append(secrets, line[at:])
-			}
+		command := server.UnknownCommand(errors.New(line))
+		if command != "auth" && command != "hello" {
+			continue
+		}
+		if at := strings.Index(line, "with args beginning with"); at >= 0 {
+			secrets = append(secrets, line[at:])
 		}
 	}
+	// Package net quotes a bad address, such as a whole URL in the Addr of the program's client.
 	for _, addr := range badAddrs(err) {
 		if mayHavePassword(addr) {
 			secrets = append(secrets, addr)

@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -68,31 +67,54 @@ func Open(ctx context.Context, rawURL string, opts *Options) (*Provider, error) 
 
 // openTarget returns a provider if the deployment replies.
 func openTarget(ctx context.Context, t *target) (*Provider, error) {
-	open, secure := openDirect, t.tls
+	open := openDirect
 	if t.mode == "sentinel" {
-		open, secure = openWatched, t.tlsOfSentinels()
+		open = openWithSentinels
 	}
 	p, err := open(t)
 	if err != nil {
 		return nil, err
 	}
-	if err = p.failover.Verify(ctx); err == nil {
-		err = p.server.CheckConnection(ctx)
-	}
+	err = p.verify(ctx)
 	if err == nil {
 		return p, nil
 	}
 	_ = p.Close()
-	if t.mode == "" && t.db == 0 && t.network == "tcp" && goredis.HasErrorPrefix(err, "MOVED") {
+
+	// A single host that redirects to another one is a node of a cluster, so start again with a cluster client.
+	mayBeCluster := t.mode == "" && t.db == 0 && t.network == "tcp"
+	if mayBeCluster && goredis.HasErrorPrefix(err, "MOVED") {
 		cluster := *t
 		cluster.mode = "cluster"
 		cluster.expectFirstName()
 		return openTarget(ctx, &cluster)
 	}
-	if e, ok := errors.AsType[*TroubleError](err); ok && e.class() == core.Unreachable && t.network != "unix" {
-		err = cmp.Or(server.Explainer(explain).CheckTLS(ctx, t.addrs, secure, e.Err), err)
+	if tlsErr := t.findTLSMistake(ctx, err); tlsErr != nil {
+		return nil, tlsErr
 	}
 	return nil, err
+}
+
+// verify checks that the deployment suits Options.Failover, if that is set, and that the server replies.
+func (p *Provider) verify(ctx context.Context) error {
+	if err := p.failover.Verify(ctx); err != nil {
+		return err
+	}
+	return p.server.CheckConnection(ctx)
+}
+
+// findTLSMistake returns a better error than err if the hosts only seem unreachable, because they disagree with the
+// URL about TLS. Otherwise it returns nil.
+func (t *target) findTLSMistake(ctx context.Context, err error) error {
+	trouble, ok := errors.AsType[*TroubleError](err)
+	if !ok || trouble.class() != core.Unreachable || t.network == "unix" {
+		return nil
+	}
+	config := t.tls
+	if t.mode == "sentinel" {
+		config = t.tlsOfSentinels()
+	}
+	return server.Explainer(explain).CheckTLS(ctx, t.addrs, config, trouble.Err)
 }
 
 func (t *target) tlsOfSentinels() *tls.Config {
@@ -102,102 +124,134 @@ func (t *target) tlsOfSentinels() *tls.Config {
 	return t.tls
 }
 
+// openDirect returns a provider with its own client for one server or a cluster. It does no I/O.
 func openDirect(t *target) (*Provider, error) {
 	if t.mode == "cluster" && t.opts.Failover != 0 {
-		return nil, address.RefuseCluster()
+		return nil, address.RefuseCluster() // The option Failover does not work on a cluster.
 	}
-	o := t.clientOptions()
-	addr, err := t.attachAddress(o, t.dialer(o.DialTimeout))
+	options := t.clientOptions()
+	failoverCheck, err := t.attachFailoverCheck(options, t.dialer(options.DialTimeout))
 	if err != nil {
 		return nil, err
 	}
-	c := t.client(o)
-	p, err := newProvider(c, &t.opts, addr)
+	client := t.client(options)
+	p, err := newProvider(client, &t.opts, failoverCheck)
 	if err != nil {
-		_ = c.Close()
+		_ = client.Close()
 		return nil, err
 	}
-	p.server.OwnClient(c)
+	p.server.OwnClient(client)
 	return p, nil
 }
 
-// attachAddress returns what checks the address of the client with the options o, or nil if nothing does. dial
-// makes the connections of the checks.
-func (t *target) attachAddress(o *goredis.Options, dial sentinel.DialFunc) (*address.Address, error) {
-	follows := t.mode == "" && !t.opts.NoFollow
-	if !follows && t.opts.Failover == 0 {
+// attachFailoverCheck returns the periodic check of whether the address has come to lead to another master, or nil
+// if the options ask for none. It changes the client's options, so that the check can close the connections to a
+// former master. dial makes the connections of the check itself.
+func (t *target) attachFailoverCheck(options *goredis.Options, dial sentinel.DialFunc) (*address.Address, error) {
+	followsSingleServer := t.mode == "" && !t.opts.NoFollow
+	if !followsSingleServer && t.opts.Failover == 0 {
 		return nil, nil
 	}
-	addr := &address.Address{Options: *t.clientOptions(), Dial: dial, Explain: explain}
-	var err error
-	if addr.Failover, err = driver.NewFailover(t.opts.Failover, addr); err != nil {
+	check := &address.Address{Options: *t.clientOptions(), Dial: dial, Explain: explain}
+	failover, err := driver.NewFailover(t.opts.Failover, check) // nil without the option
+	if err != nil {
 		return nil, err
 	}
-	addr.Attach(o)
-	return addr, nil
+	check.Failover = failover
+	check.Attach(options)
+	return check, nil
 }
 
-// openWatched opens a provider for the master that the sentinels report. The provider
-// follows failovers.
-func openWatched(t *target) (*Provider, error) {
-	if t.opts.Failover != 0 && len(slices.Compact(slices.Sorted(slices.Values(t.addrs)))) < 3 {
+// openWithSentinels opens a provider for the master that the sentinels report. The provider follows failovers.
+func openWithSentinels(t *target) (*Provider, error) {
+	distinctSentinels := slices.Compact(slices.Sorted(slices.Values(t.addrs)))
+	if t.opts.Failover != 0 && len(distinctSentinels) < 3 {
 		return nil, errclass.RefuseFailover("the URL names fewer than three sentinels, and a majority must confirm the master",
 			"name each sentinel by an address of its own, and the same ones in all processes")
 	}
-	timeout, dial := t.timeouts()
-	dialSentinel := t.dialer(dial)
-	if t.tlsOfSentinels() == nil {
-		dialSentinel = sentinel.NewDialer(dial, nil)
-	}
-	quiet := address.NoHandoffs()
-	var backend Provider // The provider without its Ref; set before the first connection is made.
-	watch := sentinel.New(sentinel.Config{
-		Master: t.master, Addrs: t.addrs,
-		Sentinel: goredis.Options{
-			Username: t.sentinelUser, Password: t.sentinelPassword, Dialer: dialSentinel, MaxRetries: -1, ContextTimeoutEnabled: true,
-			DialTimeout: dial, DialerRetries: 1, ReadTimeout: timeout, WriteTimeout: timeout, PoolTimeout: timeout, MaintNotificationsConfig: quiet,
-		},
-		Dial:  t.dialer(t.poolDialTimeout()),
-		Moved: func() { backend.server.MasterChanged() },
-		Refused: func(err error) {
-			ev := core.Event{Type: core.EventDegraded, Err: err}
-			if err == nil {
-				ev.Type = core.EventRecovered
-			}
-			backend.engine.Observe(context.Background(), ev)
-		},
-	})
-	onConnect := watch.Verify
-	if login := t.onConnect(); login != nil {
-		onConnect = func(ctx context.Context, c *goredis.Conn) error {
-			if err := login(ctx, c); err != nil {
-				return err
-			}
-			return watch.Verify(ctx, c)
-		}
-	}
-	o := t.clientOptions()
-	o.Addr = wire.FailoverAddr
-	o.Dialer = watch.Dial
-	o.TLSConfig = nil // The dialer has it.
-	o.OnConnect = onConnect
-	o.MaintNotificationsConfig = quiet
-	addr, err := t.attachAddress(o, watch.DialConfirmed)
+
+	// The watch notifies the provider, which does not exist yet. listener is filled in below, before the first
+	// connection is made. It is a copy without the Ref, so that a forgotten provider can be garbage collected.
+	listener := new(Provider)
+	watch := t.newSentinelWatch(listener)
+	options := t.masterOptions(watch)
+	failoverCheck, err := t.attachFailoverCheck(options, watch.DialConfirmed)
 	if err != nil {
 		_ = watch.Close()
 		return nil, err
 	}
-	client := goredis.NewClient(o)
-	own := sentinelClient{client, watch}
-	p, err := newProvider(client, &t.opts, addr)
+	client := goredis.NewClient(options)
+	clientAndWatch := sentinelClient{client, watch}
+	p, err := newProvider(client, &t.opts, failoverCheck)
 	if err != nil {
-		_ = own.Close()
+		_ = clientAndWatch.Close()
 		return nil, err
 	}
-	backend = Provider{engine: p.engine, server: p.server}
-	p.server.OwnClient(own)
+	*listener = Provider{engine: p.engine, server: p.server}
+	p.server.OwnClient(clientAndWatch)
 	p.server.TrackReleases()
 	return p, nil
+}
+
+// newSentinelWatch returns the watch that asks the sentinels for the master. It tells listener of each new master,
+// and of sentinels that refuse SUBSCRIBE.
+func (t *target) newSentinelWatch(listener *Provider) *sentinel.Watch {
+	return sentinel.New(sentinel.Config{
+		Master:   t.master,
+		Addrs:    t.addrs,
+		Sentinel: t.sentinelOptions(),
+		Dial:     t.dialer(t.poolDialTimeout()),
+		Moved:    func() { listener.server.MasterChanged() },
+		Refused: func(err error) {
+			ev := core.Event{Type: core.EventDegraded, Err: err}
+			if err == nil { // No sentinel refuses any more.
+				ev.Type = core.EventRecovered
+			}
+			listener.engine.Observe(context.Background(), ev)
+		},
+	})
+}
+
+// sentinelOptions returns the options of the clients for the sentinels, which have their own login, and may lack TLS.
+func (t *target) sentinelOptions() goredis.Options {
+	timeout, dialTimeout := t.timeouts()
+	dial := t.dialer(dialTimeout)
+	if t.tlsOfSentinels() == nil {
+		dial = sentinel.NewDialer(dialTimeout, nil)
+	}
+	return goredis.Options{
+		Username:                 t.sentinelUser,
+		Password:                 t.sentinelPassword,
+		Dialer:                   dial,
+		DialerRetries:            1,
+		MaxRetries:               -1, // none
+		ContextTimeoutEnabled:    true,
+		DialTimeout:              dialTimeout,
+		ReadTimeout:              timeout,
+		WriteTimeout:             timeout,
+		PoolTimeout:              timeout,
+		MaintNotificationsConfig: address.NoHandoffs(),
+	}
+}
+
+// masterOptions returns the options of a client that connects to whichever master the sentinels name. The watch
+// verifies each new connection, after the login.
+func (t *target) masterOptions(watch *sentinel.Watch) *goredis.Options {
+	options := t.clientOptions()
+	options.Addr = wire.FailoverAddr // only a placeholder
+	options.Dialer = watch.Dial
+	options.TLSConfig = nil // The dialer sets up TLS.
+	options.MaintNotificationsConfig = address.NoHandoffs()
+	login := t.onConnect()
+	options.OnConnect = func(ctx context.Context, conn *goredis.Conn) error {
+		if login != nil {
+			if err := login(ctx, conn); err != nil {
+				return err
+			}
+		}
+		return watch.Verify(ctx, conn)
+	}
+	return options
 }
 
 // A sentinelClient is a client and the sentinel watch that finds its master. They are closed

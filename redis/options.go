@@ -137,6 +137,7 @@ func (o *Options) common() option.Set {
 	return option.Set{option.Lease(&o.Lease).WithLimits(driver.MinLease, server.MaxDuration), option.MaxHold(&o.MaxHold)}
 }
 
+// check returns an error for the first option that is out of range. The defaults must have been filled in.
 func (o *Options) check() error {
 	switch {
 	case strings.IndexFunc(o.Namespace, badInNamespace) >= 0:

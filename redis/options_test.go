@@ -111,7 +111,7 @@ func TestAServerOfARedLockHasOnePool(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	client := target.server()
+	client := target.redLockClient()
 	defer client.Close()
 	if wire.PipelinePoolOf(client) != (wire.PipelinePool{}) {
 		t.Error("the client has a pool for pipelines")

@@ -79,8 +79,8 @@ var (
 //     panics with it.
 //   - ReadTimeout, WriteTimeout and ContextTimeoutEnabled apply, and a call also ends after
 //     Options.Timeout. So no hold survives replies that take longer than ReadTimeout. An unresponsive connection
-//     stays in use until ReadTimeout, or without that and ContextTimeoutEnabled until the system closes it. Such connections can exhaust the
-//     pool.
+//     stays in use until ReadTimeout, or without that and ContextTimeoutEnabled until the system closes it.
+//     Such connections can exhaust the pool.
 //   - The options for a cluster's slots and redirects apply. The provider also reloads the slots
 //     while a master does not reply. With Options.ReplicaAcks, an acquire waits while its slot is
 //     being moved.
@@ -96,41 +96,62 @@ func New(client goredis.UniversalClient, opts *Options) (*Provider, error) {
 	return p, driver.OpError("open", "", err)
 }
 
-// newProvider returns a provider. addr is nil unless it is attached to the client.
-func newProvider(client goredis.UniversalClient, opts *Options, addr *address.Address) (*Provider, error) {
+// newProvider returns a provider on client. failoverCheck notices when the client's address leads to a new master.
+// It may be nil, and always is for a client of the program.
+func newProvider(client goredis.UniversalClient, opts *Options, failoverCheck *address.Address) (*Provider, error) {
 	o, err := opts.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	serverConfig := o.config()
-	serverConfig.Latency = opts.newLatency(o.Lease)
-	if addr != nil {
-		serverConfig.Failover = addr.Failover
-		serverConfig.Follows = true
-	} else if o.Failover != 0 {
-		return nil, errclass.RefuseFailover("each check needs a fresh connection, which the program's own client cannot guarantee", "use Open with the client's URL")
+	if o.Failover != 0 && failoverCheck == nil {
+		return nil, errclass.RefuseFailover("each check needs a fresh connection, which the program's own client cannot guarantee",
+			"use Open with the client's URL")
 	}
-	p := new(Provider)
-	if p.server, err = server.New(unwrapClient(client), serverConfig); err != nil {
+
+	config := o.config()
+	config.Latency = opts.newLatency(o.Lease) // opts, unlike o, shows whether the user has set a timeout.
+	if failoverCheck != nil {
+		config.Failover = failoverCheck.Failover
+		config.Follows = true
+	}
+	backend, err := server.New(unwrapClient(client), config)
+	if err != nil {
 		return nil, err
 	}
-	config := o.engineConfig("redis", p.server, serverConfig.Latency)
-	if addr != nil {
-		addr.Provider = p.server
-		config.Follower = addr
-		config.Failover = addr.Failover
-		p.failover = addr.Failover
-	}
-	config.BoundsItself = p.server.Servers.Bounded
-	// Long enough for a lease, and for the second cancellation after a call without a reply.
-	config.GiveBackTimeout = max(10*time.Second, o.Lease, 3*o.Timeout)
-	if p.engine, err = driver.New(config); err != nil {
+	engine, err := o.startEngine(backend, config.Latency, failoverCheck)
+	if err != nil {
 		return nil, err
 	}
-	p.server.Start(p.engine)
-	backend := *p // without the Ref
-	p.ref = p.engine.NewRef(p, backend.Close)
+
+	// The engine closes a provider whose Ref has been garbage collected, so the function for that must not reach
+	// the Ref.
+	p := &Provider{engine: engine, server: backend, failover: config.Failover}
+	withoutRef := *p
+	p.ref = engine.NewRef(p, withoutRef.Close)
 	return p, nil
+}
+
+// startEngine makes the engine for a backend, and connects the two with each other and with failoverCheck, which
+// may be nil.
+func (o *Options) startEngine(
+	backend *server.Provider, latency *driver.Latency, failoverCheck *address.Address,
+) (*driver.Engine, error) {
+	config := o.engineConfig("redis", backend, latency)
+	if failoverCheck != nil {
+		failoverCheck.Provider = backend
+		config.Follower = failoverCheck
+		config.Failover = failoverCheck.Failover
+	}
+	config.BoundsItself = backend.Servers.Bounded // Such calls end soon, whatever the server does.
+	// Undoing an abandoned acquire gets a lease, and enough time to cancel a call without a reply twice: at once,
+	// and again when that call has timed out.
+	config.GiveBackTimeout = max(10*time.Second, o.Lease, 3*o.Timeout)
+	engine, err := driver.New(config)
+	if err != nil {
+		return nil, err
+	}
+	backend.Start(engine)
+	return engine, nil
 }
 
 // NewLock implements core.LockProvider.
@@ -200,9 +221,10 @@ func (p *Provider) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 // other keys expire. Sweep scans the whole database; providers also do that by themselves, a part at a time.
 func (p *Provider) Sweep(ctx context.Context) (removed int, err error) {
 	defer runtime.KeepAlive(p)
-	if err = p.engine.Usable(ctx); err == nil {
-		removed, err = p.server.Sweep(ctx)
+	if err := p.engine.Usable(ctx); err != nil {
+		return 0, driver.OpError("sweep", "", err)
 	}
+	removed, err = p.server.Sweep(ctx)
 	return removed, driver.OpError("sweep", "", err)
 }
 

@@ -178,7 +178,7 @@ func OpenRedLock(servers []string, opts *Options) (*RedLock, error) {
 			closeClients()
 			return nil, &core.Error{Op: "open", Err: fmt.Errorf("server %d of %d: %w", i+1, len(servers), err)}
 		}
-		clients = append(clients, t.server())
+		clients = append(clients, t.redLockClient())
 	}
 	l, err := newRedLock(clients, opts)
 	if err != nil {
@@ -189,41 +189,67 @@ func OpenRedLock(servers []string, opts *Options) (*RedLock, error) {
 	return l, nil
 }
 
+// newRedLock checks the options, and returns a provider with one server for each client.
 func newRedLock(clients []goredis.UniversalClient, opts *Options) (*RedLock, error) {
 	o, err := opts.withDefaults()
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case len(clients) == 0:
-		return nil, errclass.Invalid("RedLock needs at least one server")
-	case o.ReplicaAcks > 0:
-		return nil, errclass.Invalid("%v does not go with RedLock: its servers have no replicas that count", core.Option("ReplicaAcks"))
-	case o.Failover != 0:
-		return nil, errclass.Invalid("%v does not go with RedLock, which keeps one holder without it: its servers have no replicas", core.Option("Failover"))
-	case o.Quarantine:
-		return nil, errclass.Invalid("Quarantine does not go with RedLock: a server that has restarted gives no vote for a lease anyway")
 	}
-	l := &RedLock{secretAddrs: new([]string)}
-	inner := make([]goredis.UniversalClient, len(clients))
-	for i, c := range clients {
-		inner[i] = unwrapClient(c)
-		if single, _ := inner[i].(*goredis.Client); single != nil && mayHavePassword(single.Options().Addr) {
-			*l.secretAddrs = append(*l.secretAddrs, single.Options().Addr)
+	if len(clients) == 0 {
+		return nil, errclass.Invalid("RedLock needs at least one server")
+	}
+	if err := o.checkForRedLock(); err != nil {
+		return nil, err
+	}
+
+	unwrapped := make([]goredis.UniversalClient, len(clients))
+	for i, client := range clients {
+		unwrapped[i] = unwrapClient(client)
+	}
+	secretAddrs := addrsWithPasswords(unwrapped)
+	config := o.config()
+	config.Latency = opts.newLatency(o.Lease) // opts, unlike o, shows whether the user has set a timeout.
+	config.Explain = explainForRedLock(secretAddrs)
+	votes, err := redlock.New(unwrapped, config)
+	if err != nil {
+		return nil, hide(err, secretAddrs...)
+	}
+	engine, err := driver.New(o.engineConfig("redlock", votes, config.Latency))
+	if err != nil {
+		return nil, err
+	}
+	votes.Start(engine)
+
+	// The engine closes a provider whose Ref has been garbage collected, so the function for that must not reach
+	// the Ref.
+	l := &RedLock{engine: engine, votes: votes, secretAddrs: &secretAddrs}
+	withoutRef := *l
+	l.ref = engine.NewRef(l, withoutRef.Close)
+	return l, nil
+}
+
+// checkForRedLock refuses the options that make no sense for independent servers.
+func (o *Options) checkForRedLock() error {
+	switch {
+	case o.ReplicaAcks > 0:
+		return errclass.Invalid("%v does not go with RedLock: its servers have no replicas that count", core.Option("ReplicaAcks"))
+	case o.Failover != 0:
+		return errclass.Invalid("%v does not go with RedLock, which keeps one holder without it: its servers have no replicas", core.Option("Failover"))
+	case o.Quarantine:
+		return errclass.Invalid("Quarantine does not go with RedLock: a server that has restarted gives no vote for a lease anyway")
+	}
+	return nil
+}
+
+// addrsWithPasswords returns those addresses of the clients that may contain a password.
+func addrsWithPasswords(clients []goredis.UniversalClient) (addrs []string) {
+	for _, client := range clients {
+		single, _ := client.(*goredis.Client)
+		if single != nil && mayHavePassword(single.Options().Addr) {
+			addrs = append(addrs, single.Options().Addr)
 		}
 	}
-	config := o.config()
-	config.Latency = opts.newLatency(o.Lease)
-	config.Explain = explainForRedLock(*l.secretAddrs)
-	if l.votes, err = redlock.New(inner, config); err != nil {
-		return nil, hide(err, *l.secretAddrs...)
-	}
-	if l.engine, err = driver.New(o.engineConfig("redlock", l.votes, config.Latency)); err != nil {
-		return nil, err
-	}
-	l.votes.Start(l.engine)
-	backend := *l // without the Ref
-	l.ref = l.engine.NewRef(l, backend.Close)
-	return l, nil
+	return addrs
 }
 
 // NewLock implements core.LockProvider.
@@ -281,7 +307,8 @@ func (l *RedLock) List(ctx context.Context, prefix string) ([]core.Status, error
 // Sweep is [Provider.Sweep] on every server. If one fails, Sweep returns its error after it has swept the others.
 func (l *RedLock) Sweep(ctx context.Context) (removed int, err error) {
 	defer runtime.KeepAlive(l)
-	if err = l.engine.Usable(ctx); err == nil {
+	err = l.engine.Usable(ctx)
+	if err == nil {
 		removed, err = l.votes.Inspector().Sweep(ctx)
 	}
 	return removed, driver.OpError("sweep", "", hide(err, *l.secretAddrs...))

@@ -25,7 +25,8 @@ import (
 // With mode=redlock each host is a server of a [RedLock]. The parameters namespace, lease,
 // max_hold, claim, wait_lease, token_retention, timeout, allow_eviction and raw_names set the
 // fields of [Options]; the user and the parameters db, protocol, pool, ca, cert, key, server_name, insecure
-// and those of go-redis, such as skip_verify, apply to each server. Opening such a URL fails if all servers disagree with it about TLS, and not if they are down.
+// and those of go-redis, such as skip_verify, apply to each server. Opening such a URL fails if all servers
+// disagree with it about TLS, and not if they are down.
 func Scheme() lockurl.Scheme {
 	return lockurl.Scheme{
 		Names: []string{"redis", "rediss", "valkey", "valkeys", "unix", "redis+sentinel", "rediss+sentinel", "valkey+sentinel", "valkeys+sentinel"},
@@ -42,16 +43,18 @@ func Scheme() lockurl.Scheme {
 
 // A target is a deployment and the options for it, as a URL gives them.
 type target struct {
-	mode             string // "", "cluster", "sentinel"
-	network          string
-	addrs            []string
-	user, password   string
+	mode             string   // "", "cluster", "sentinel"
+	network          string   // "tcp" or "unix"
+	addrs            []string // of the server, of some nodes of the cluster, or of the sentinels
+	user             string
+	password         string
 	sentinelUser     string
 	sentinelPassword string
 	sentinelTLS      string // true, false, or "" for the same as the servers
-	master           string
-	db, protocol     int
-	pool             int
+	master           string // the name by which the sentinels know the master
+	db               int
+	protocol         int // the version of RESP
+	pool             int // connections for each server
 	driver           driverSettings
 	tls              *tls.Config                   // as at the start; nil without TLS
 	tlsFiles         *credfile.Source[*tls.Config] // nil if the URL names no file
@@ -68,20 +71,28 @@ func parseURL(rawURL string, opts *Options) (*target, error) {
 	return t, u.Scrub(err)
 }
 
+// parseTarget parses the URL of a server, a cluster or a master behind Sentinel. Its parameters override opts,
+// which may be nil.
 func parseTarget(u *lockurl.URL, opts *Options) (*target, error) {
-	t := &target{pool: 8, opts: *cmp.Or(opts, new(Options))}
-	ofDriver := u.Query.Has("addr") || u.Query.Has("master_name")
-	err := t.parse(u, append(optionParams(&t.opts),
+	t := &target{pool: 8}
+	if opts != nil {
+		t.opts = *opts
+	}
+	params := append(optionParams(&t.opts),
 		lockurl.Int("replica_acks", &t.opts.ReplicaAcks, 0, math.MaxInt32),
 		option.Duration("replica_timeout", &t.opts.ReplicaTimeout),
 		lockurl.Bool("quarantine", &t.opts.Quarantine),
 		lockurl.Duration("failover", &t.opts.Failover),
 		lockurl.Bool("no_follow", &t.opts.NoFollow),
-	)...)
-	if err == nil && ofDriver {
-		t.expectFirstName()
+	)
+	goRedisSyntax := u.Query.Has("addr") || u.Query.Has("master_name") // parse removes these parameters.
+	if err := t.parse(u, params...); err != nil {
+		return t, err
 	}
-	return t, err
+	if goRedisSyntax {
+		t.expectFirstName() // go-redis expects the name of the first host in all TLS certificates.
+	}
+	return t, nil
 }
 
 // parseRedLockURL splits a URL with mode=redlock into the options and a URL for each server.
@@ -89,17 +100,15 @@ func parseRedLockURL(u *lockurl.URL, opts *Options) (lockurl.Opener, error) {
 	if u.Scheme == "unix" || len(u.Hosts) == 0 {
 		return nil, lockurl.Invalid("mode=redlock needs the servers as hosts, as in redis://a:6379,b:6379,c:6379/?mode=redlock")
 	}
-	server := lockurl.URL{Scheme: u.Scheme, User: u.User, Path: u.Path, Query: url.Values{}}
-	params := append([]lockurl.Param{textParam("mode", new(string))}, optionParams(opts)...)
-	for _, name := range append(tuningParams(u), "db", "protocol", "pool", "ca", "cert", "key", "server_name", "insecure", "skip_verify") {
-		params = append(params, lockurl.Param{Name: name, Set: func(value string) error {
-			server.Query.Set(name, value)
-			return nil
-		}})
-	}
 	if slices.Contains(u.Query["namespace"], "") {
 		return nil, lockurl.Invalid("parameter namespace is empty")
 	}
+
+	// The parameters of locks go into opts, and those of the connection into the URL of every server.
+	server := lockurl.URL{Scheme: u.Scheme, User: u.User, Path: u.Path, Query: url.Values{}}
+	params := []lockurl.Param{textParam("mode", new(string))} // The caller has read the mode already.
+	params = append(params, optionParams(opts)...)
+	params = append(params, forwardConnectionParams(u, server.Query)...)
 	if err := u.Apply(params...); err != nil {
 		return nil, err
 	}
@@ -116,13 +125,26 @@ func parseRedLockURL(u *lockurl.URL, opts *Options) (lockurl.Opener, error) {
 	}, nil
 }
 
+// forwardConnectionParams returns parameters that copy what u says about a connection to another query.
+func forwardConnectionParams(u *lockurl.URL, to url.Values) (params []lockurl.Param) {
+	names := append(tuningParams(u), "db", "protocol", "pool", "ca", "cert", "key", "server_name", "insecure", "skip_verify")
+	for _, name := range names {
+		params = append(params, lockurl.Param{Name: name, Set: func(value string) error {
+			to.Set(name, value)
+			return nil
+		}})
+	}
+	return params
+}
+
 // checkRedLockTLS finds a mistake that a RedLock, which connects only later, would take for an outage.
 func checkRedLockTLS(ctx context.Context, servers []string) error {
 	var addrs []string
 	var config *tls.Config
 	for _, s := range servers {
 		if t, err := parseServer(s); err == nil { // OpenRedLock reports an error.
-			addrs, config = append(addrs, t.addrs...), t.tls
+			addrs = append(addrs, t.addrs...)
+			config = t.tls // All servers have the same.
 		}
 	}
 	return server.Explainer(explain).CheckTLS(ctx, addrs, config, nil)
@@ -130,7 +152,8 @@ func checkRedLockTLS(ctx context.Context, servers []string) error {
 
 // parseServer parses one server of a RedLock: a URL, or host:port.
 func parseServer(server string) (*target, error) {
-	if server = lockurl.Clean(server); !strings.Contains(server, "://") {
+	server = lockurl.Clean(server)
+	if !strings.Contains(server, "://") {
 		if strings.Contains(server, "@") {
 			return nil, lockurl.Invalid("an address has an @; write redis://user:password@host:port")
 		}
@@ -147,7 +170,8 @@ func parseServer(server string) (*target, error) {
 		return nil, lockurl.Invalid("pass each server of a RedLock as a string of its own, and without a mode")
 	}
 	t := &target{}
-	if err = t.parse(u); err == nil && t.mode != "" {
+	err = t.parse(u)
+	if err == nil && t.mode != "" {
 		err = lockurl.Invalid("a server of a RedLock has no mode of its own")
 	}
 	return t, u.Scrub(err)
@@ -177,29 +201,57 @@ func textParam(name string, to *string) lockurl.Param {
 // Redis accepts no more connections than this.
 const maxPool = 10_000
 
-// parse reads what a URL says about the connection. options are the further parameters that it may have.
+// parse fills t with what a URL says about the connection, and changes u on the way. options are the further
+// parameters that the URL may have.
 func (t *target) parse(u *lockurl.URL, options ...lockurl.Param) error {
+	// First the parameters of go-redis, so that only those of this package remain.
 	if err := translateDriverURL(u); err != nil {
 		return err
 	}
 	if err := t.takeTuning(u); err != nil {
 		return err
 	}
-	t.protocol, t.user = 3, u.User.Username()
+
+	t.user = u.User.Username()
 	t.password, _ = u.User.Password()
-	scheme, bySentinel := strings.CutSuffix(u.Scheme, "+sentinel")
+	hasDBParam := u.Query.Has("db")
+	tlsFiles, err := t.parseParams(u, options)
+	if err != nil {
+		return err
+	}
+	dbInPath, err := t.parseSentinelScheme(u)
+	if err != nil {
+		return err
+	}
+	if err := t.parseHosts(u); err != nil {
+		return err
+	}
+	if err := t.parseDatabase(u, dbInPath, hasDBParam); err != nil {
+		return err
+	}
+	if err := t.check(); err != nil {
+		return err
+	}
+	return t.loadTLSFiles(tlsFiles)
+}
+
+// parseParams turns TLS on if the scheme asks for it, and applies the URL's parameters: those of the connection,
+// and options. It returns the certificate files that they name.
+func (t *target) parseParams(u *lockurl.URL, options []lockurl.Param) (credfile.TLS, error) {
 	var files credfile.TLS
-	secure := &tls.Config{MinVersion: tls.VersionTLS12}
+	tlsConfig := &tls.Config{MinVersion: tls.VersionTLS12}
+	scheme := strings.TrimSuffix(u.Scheme, "+sentinel")
 	if scheme == "rediss" || scheme == "valkeys" {
-		t.tls = secure
+		t.tls = tlsConfig
 	}
 	for _, name := range []string{"ca", "cert", "key", "server_name", "insecure"} {
 		if u.Query.Has(name) && t.tls == nil {
-			return lockurl.Invalid("the parameter %q needs a rediss URL", name)
+			return files, lockurl.Invalid("the parameter %q needs a rediss URL", name)
 		}
 	}
-	hasDB := u.Query.Has("db")
-	if err := u.Apply(append(slices.Concat(options, files.Params()),
+
+	t.protocol = 3 // the default
+	connection := []lockurl.Param{
 		textParam("mode", &t.mode),
 		textParam("master", &t.master),
 		textParam("sentinel_user", &t.sentinelUser),
@@ -208,41 +260,62 @@ func (t *target) parse(u *lockurl.URL, options ...lockurl.Param) error {
 		lockurl.Int("db", &t.db, 0, math.MaxInt32),
 		lockurl.Int("protocol", &t.protocol, 2, 3),
 		lockurl.Int("pool", &t.pool, 1, maxPool),
-		textParam("server_name", &secure.ServerName),
-		lockurl.Bool("insecure", &secure.InsecureSkipVerify),
-	)...); err != nil {
-		return err
+		textParam("server_name", &tlsConfig.ServerName),
+		lockurl.Bool("insecure", &tlsConfig.InsecureSkipVerify),
 	}
+	err := u.Apply(slices.Concat(options, files.Params(), connection)...)
+	return files, err
+}
+
+// parseSentinelScheme sets the mode and the master for a URL such as redis+sentinel://hosts/MASTER/db. For any URL,
+// it returns the part of the path that is left to name a database.
+func (t *target) parseSentinelScheme(u *lockurl.URL) (dbInPath string, err error) {
 	path := strings.Trim(u.Path, "/")
-	if bySentinel {
-		if t.mode = cmp.Or(t.mode, "sentinel"); t.mode != "sentinel" {
-			return lockurl.Invalid("a %s: URL has no other mode", u.Scheme)
-		}
-		if t.master == "" {
-			t.master, path, _ = strings.Cut(path, "/")
-		}
+	if !strings.HasSuffix(u.Scheme, "+sentinel") {
+		return path, nil
 	}
-	if err := t.parseHosts(u); err != nil {
+	if t.mode != "" && t.mode != "sentinel" {
+		return "", lockurl.Invalid("a %s: URL has no other mode", u.Scheme)
+	}
+	t.mode = "sentinel"
+	if t.master != "" { // A parameter has named the master.
+		return path, nil
+	}
+	t.master, dbInPath, _ = strings.Cut(path, "/")
+	return dbInPath, nil
+}
+
+// parseDatabase sets the database that the path of the URL names, if any.
+func (t *target) parseDatabase(u *lockurl.URL, dbInPath string, hasDBParam bool) error {
+	if dbInPath == "" || t.network == "unix" { // The path of a unix URL is the socket.
+		return nil
+	}
+	db, err := strconv.Atoi(dbInPath)
+	if err != nil || db < 0 {
+		return lockurl.Invalid("the path of the URL is %q; it must be the number of a database", u.Path)
+	}
+	if db == 0 { // That is the default, which the parameter db may override.
+		return nil
+	}
+	if hasDBParam {
+		return lockurl.Invalid("the URL has a database in its path and another one in the parameter db")
+	}
+	t.db = db
+	return nil
+}
+
+// loadTLSFiles adds the certificates in the files, if there are any, to the TLS configuration.
+func (t *target) loadTLSFiles(files credfile.TLS) error {
+	if files == (credfile.TLS{}) {
+		return nil
+	}
+	source, err := files.Load(t.tls)
+	if err != nil {
 		return err
 	}
-	if path != "" && t.network != "unix" {
-		switch db, err := strconv.Atoi(path); {
-		case err != nil || db < 0:
-			return lockurl.Invalid("the path of the URL is %q; it must be the number of a database", u.Path)
-		case db != 0 && hasDB:
-			return lockurl.Invalid("the URL has a database in its path and another one in the parameter db")
-		case db != 0:
-			t.db = db
-		}
-	}
-	err := t.check()
-	if err != nil || files == (credfile.TLS{}) {
-		return err
-	}
-	if t.tlsFiles, err = files.Load(secure); err == nil {
-		t.tls = t.tlsFiles.Current()
-	}
-	return err
+	t.tlsFiles = source
+	t.tls = source.Current()
+	return nil
 }
 
 // parseHosts sets the network and the addresses. The default port depends on the mode.
@@ -251,7 +324,8 @@ func (t *target) parseHosts(u *lockurl.URL) error {
 		if len(u.Hosts) > 0 || !strings.HasPrefix(u.Path, "/") {
 			return lockurl.Invalid("a unix URL must have a path and no host, as in unix:///run/redis.sock")
 		}
-		t.network, t.addrs = "unix", []string{u.Path}
+		t.network = "unix"
+		t.addrs = []string{u.Path}
 		return nil
 	}
 	if len(u.Hosts) == 0 {
@@ -274,20 +348,23 @@ func (t *target) parseHosts(u *lockurl.URL) error {
 
 // check finds parameters that contradict each other.
 func (t *target) check() error {
-	switch watched := t.mode == "sentinel"; {
+	sentinelMode := t.mode == "sentinel"
+	sentinelModeWithTLS := sentinelMode && t.tls != nil
+	hasSentinelParams := t.master != "" || t.sentinelUser != "" || t.sentinelPassword != ""
+	switch {
 	case t.mode == "redlock":
 		return lockurl.Invalid("mode=redlock is for distlock.Open and for Scheme; here, call OpenRedLock with a string for each server")
-	case t.mode != "" && t.mode != "cluster" && !watched:
+	case t.mode != "" && t.mode != "cluster" && !sentinelMode:
 		return lockurl.Invalid("the mode %q is not cluster, sentinel or redlock", t.mode)
 	case t.mode == "" && len(t.addrs) > 1:
 		return lockurl.Invalid("the URL has %d hosts; the parameter mode must say what they are: cluster, sentinel or redlock", len(t.addrs))
 	case t.mode == "cluster" && t.db != 0:
 		return lockurl.Invalid("a cluster has only the database 0")
-	case watched && t.master == "":
+	case sentinelMode && t.master == "":
 		return lockurl.Invalid("mode=sentinel needs the parameter master, the name by which the sentinels know it")
-	case !watched && t.master+t.sentinelUser+t.sentinelPassword != "":
+	case hasSentinelParams && !sentinelMode:
 		return lockurl.Invalid("the parameters master, sentinel_user and sentinel_password need mode=sentinel")
-	case t.sentinelTLS != "" && (!watched || t.tls == nil):
+	case t.sentinelTLS != "" && !sentinelModeWithTLS:
 		return lockurl.Invalid("the parameter sentinel_tls needs mode=sentinel and a rediss URL")
 	}
 	return nil

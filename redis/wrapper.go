@@ -14,7 +14,7 @@ const maxWrappers = 100
 func unwrapClient(client goredis.UniversalClient) goredis.UniversalClient {
 	v := reflect.ValueOf(client)
 	for i := 0; v.IsValid() && i < maxWrappers; i++ {
-		// Interface would refuse a value that was reached through an unexported type.
+		// UnsafePointer is needed because v.Interface panics for a value that was reached through an unexported field.
 		switch v.Type() {
 		case reflect.TypeFor[*goredis.Client]():
 			return (*goredis.Client)(v.UnsafePointer())
@@ -26,33 +26,43 @@ func unwrapClient(client goredis.UniversalClient) goredis.UniversalClient {
 	return client
 }
 
-// inside returns what a wrapper wraps, or the zero Value.
+// inside removes one layer of wrapping: an interface, a type with an Unwrap method, or a struct that embeds a
+// client. It returns the zero Value if v is none of these.
 func inside(v reflect.Value) reflect.Value {
 	if v.Kind() == reflect.Interface {
 		return v.Elem()
 	}
 	target := reflect.Indirect(v)
-	if target.IsValid() && v.CanInterface() {
-		if w, ok := reflect.TypeAssert[interface {
-			Unwrap() goredis.UniversalClient
-		}](v); ok {
-			return reflect.ValueOf(w.Unwrap())
-		}
-	}
-	if target.Kind() != reflect.Struct {
+	if !target.IsValid() { // a nil pointer
 		return reflect.Value{}
 	}
-	var embedded []reflect.Value
-	for field, value := range target.Fields() {
+	if v.CanInterface() { // Otherwise v is an unexported field, whose methods cannot be called.
+		type unwrapper = interface {
+			Unwrap() goredis.UniversalClient
+		}
+		if wrapper, ok := reflect.TypeAssert[unwrapper](v); ok {
+			return reflect.ValueOf(wrapper.Unwrap())
+		}
+	}
+	if target.Kind() == reflect.Struct {
+		return embeddedClient(target)
+	}
+	return reflect.Value{}
+}
+
+// embeddedClient returns the client that a struct embeds, or the zero Value unless there is exactly one.
+func embeddedClient(wrapper reflect.Value) reflect.Value {
+	var clients []reflect.Value
+	for field, value := range wrapper.Fields() {
 		if value.Kind() == reflect.Struct && value.CanAddr() {
-			value = value.Addr()
+			value = value.Addr() // The methods of a client that is embedded by value may have pointer receivers.
 		}
 		if field.Anonymous && value.Type().Implements(reflect.TypeFor[goredis.UniversalClient]()) {
-			embedded = append(embedded, value)
+			clients = append(clients, value)
 		}
 	}
-	if len(embedded) != 1 { // A guess could put the locks on another server.
+	if len(clients) != 1 { // A guess could put the locks on another server.
 		return reflect.Value{}
 	}
-	return embedded[0]
+	return clients[0]
 }
