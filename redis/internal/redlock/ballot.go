@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/redis/internal/script"
 	"github.com/distlock/distlock-go/redis/internal/server"
@@ -25,78 +24,81 @@ import (
 // later joins the hold, or is released.
 type ballot struct {
 	ballotReplies
-	acquire  *quorumAcquire
-	waiter   *server.Waiter   // the waiter whose attempt goes to the arbiter, or nil
-	requests *attemptRequests // for that attempt
-	fence    uint64
-	deadline time.Time     // of the caller, or zero
-	changes  chan struct{} // of capacity 1
-	deferred []int         // the servers that are asked once the arbiter has granted or failed
+	acquire      *quorumAcquire
+	waiter       *server.Waiter   // the waiter whose attempt goes to the arbiter, or nil
+	requests     *attemptRequests // for that attempt
+	fence        uint64           // the fencing token that is proposed to the servers
+	deadline     time.Time        // of the caller, or zero
+	changes      chan struct{}    // of capacity 1: a vote has changed
+	arbiterFirst bool             // the caller will probably have to queue; see above
+	deferred     []int            // the servers that are asked once the arbiter has granted or failed
 
 	// Guarded by mu.
-	closed   bool // replies that come now are late
-	hold     *majorityHold
-	retrying bool // servers that have refused are asked again for the hold
+	closed   bool          // the ballot has its outcome, so further replies are late
+	hold     *majorityHold // nil unless the ballot was won
+	retrying bool          // servers that have refused are asked again for the hold
 }
 
-// run asks all servers. If others still have votes although it is this acquire's
-// turn, run asks for these again for up to retryFor, because the releases of the last holder are in
-// flight. It does not delay that for a silent server, which may be down. If there is no majority
-// without a silent server, run also asks the servers that were skipped, because one of them may be
-// up again. With arbiterFirst, see ballot.
-func (b *ballot) run(ctx context.Context, retryFor time.Duration, arbiterFirst bool) outcome {
+// run asks the servers for their votes, and returns the outcome. For retryFor, see awaitOutcome.
+func (b *ballot) run(ctx context.Context, retryFor time.Duration) outcome {
 	b.begun = time.Now()
 	b.deadline, _ = ctx.Deadline()
-	b.askAll(arbiterFirst)
-	pause := time.Duration(0)
-	var until time.Time // when to stop asking again
-	timer := time.NewTimer(time.Hour)
-	defer timer.Stop()
-	recount := time.NewTimer(min(b.l.maxBallotTime(), heartbeatInterval)) // Timeouts and probes also change the outcome.
+	b.prepareAttempts()
+	b.askAll()
+	out := b.awaitOutcome(ctx, retryFor)
+	b.finish(out)
+	return out
+}
+
+// awaitOutcome counts the votes after each reply, until the ballot is decided or ctx ends.
+//
+// Servers may refuse although it is this acquire's turn, because the releases of the last holder are still in
+// flight. They are asked again for up to retryFor, without waiting for a silent server, which may be down.
+// If replies are lacking, the servers that were skipped as down are asked too: one of them may be up again.
+func (b *ballot) awaitOutcome(ctx context.Context, retryFor time.Duration) outcome {
+	var giveUpAt time.Time
+	retry := newRetryTimer()
+	defer retry.Stop()
+	recount := time.NewTimer(min(b.redlock.maxBallotTime(), heartbeatInterval))
 	defer recount.Stop()
-	again := awaiting
 	for {
 		out, state := b.tally()
-		switch {
-		case b.askDeferred():
+		if b.askDeferred() {
 			continue
-		case (state == awaiting || out == unavailable) && b.askSkipped():
-		case state == decided:
-			b.finish(out)
-			return out
-		case state == awaitingReleases && until.IsZero():
-			until = time.Now().Add(retryFor)
-			continue
-		case state == awaitingReleases && time.Now().After(until):
-			b.finish(split)
-			return split
-		case state == awaitingOrRefused && again < awaitingOrRefused:
-			again = awaitingOrRefused
-			timer.Reset(nextPause(pause))
-		case state == awaitingReleases && again < awaitingReleases:
-			again = awaitingReleases
-			timer.Reset(pause)
 		}
+		lacksReplies := state == awaiting || out == unavailable
+		if lacksReplies && b.askSkipped() {
+			state = awaiting
+		}
+		switch state {
+		case decided:
+			return out
+		case awaitingOrRefused:
+			retry.setLater()
+		case awaitingReleases:
+			if giveUpAt.IsZero() {
+				giveUpAt = time.Now().Add(retryFor)
+				continue
+			}
+			if time.Now().After(giveUpAt) {
+				return split
+			}
+			retry.setSoon()
+		}
+
 		select {
 		case <-b.changes:
-		case <-recount.C:
-			if left := b.l.maxBallotTime() - time.Since(b.begun); left > 0 {
+		case <-recount.C: // Timeouts and health checks also change the outcome, without a signal.
+			if left := b.redlock.maxBallotTime() - time.Since(b.begun); left > 0 {
 				recount.Reset(min(left, heartbeatInterval))
 			}
-		case <-timer.C:
-			again, pause = awaiting, nextPause(pause)
+		case <-retry.C:
+			retry.backOff()
 			b.askRefusers()
 		case <-ctx.Done():
-			b.finish(cancelled)
 			return cancelled
 		}
 	}
-}
-
-// nextPause returns the pause before servers that refused are asked again. last is the
-// pause before that.
-func nextPause(last time.Duration) time.Duration {
-	return min(2*last+time.Millisecond, 50*time.Millisecond)
 }
 
 // isWaiterAttempt reports whether the attempt at a server is the waiter's own.
@@ -106,16 +108,16 @@ func (b *ballot) isWaiterAttempt(i int) bool { return i == b.arbiter && b.waiter
 // them: a server that is late is reported as slow, and its reply is handled
 // whenever it comes.
 
-// askAll asks every server that is up, or all servers if those are no majority. askSkipped asks
-// the rest if the others turn out to be too few.
-func (b *ballot) askAll(arbiterFirst bool) {
-	l := b.l
-	up := count(l.peers, (*peer).up)
-	b.inOutage = up < l.quorum
-	for i, p := range l.peers {
+// prepareAttempts chooses the attempt for each server. If a majority is up, it marks the servers that are down
+// as skipped; those are asked only if the others turn out to be too few.
+func (b *ballot) prepareAttempts() {
+	b.inOutage = count(b.redlock.peers, (*peer).up) < b.redlock.quorum
+	for i, p := range b.redlock.peers {
 		v := &b.votes[i]
-		if up >= l.quorum && !p.up() {
-			v.state, v.err, v.skipped = failed, p.lastError(), true
+		if !b.inOutage && !p.up() {
+			v.state = failed
+			v.err = p.lastError()
+			v.skipped = true
 		}
 		if b.isWaiterAttempt(i) {
 			v.attempt = b.waiter.Attempt
@@ -123,12 +125,17 @@ func (b *ballot) askAll(arbiterFirst bool) {
 			v.attempt = b.acquire.series.attempt(b.acquire.claimer.perServer[i])
 		}
 	}
-	for i := range l.peers {
-		switch {
-		case b.state(i) != pending:
-		case arbiterFirst && !b.inOutage && i != b.arbiter:
+}
+
+// askAll asks every server that was not skipped, or defers the request until the arbiter has replied.
+func (b *ballot) askAll() {
+	for i := range b.redlock.peers {
+		if b.state(i) != pending {
+			continue
+		}
+		if b.arbiterFirst && !b.inOutage && i != b.arbiter {
 			b.deferred = append(b.deferred, i)
-		default:
+		} else {
 			b.ask(i)
 		}
 	}
@@ -151,31 +158,11 @@ func (b *ballot) askDeferred() bool {
 // a server that is only slow counts as failed. It reports whether the skipped servers
 // may still make up for those that have failed.
 func (b *ballot) askSkipped() bool {
-	b.mu.Lock()
-	var rest []int
-	down, open := 0, 0
-	for i := range b.votes {
-		switch v := &b.votes[i]; {
-		case v.skipped:
-			rest = append(rest, i)
-		case v.state == failed:
-			down++
-		case v.state == pending:
-			open++
-		}
-	}
-	can := len(rest) > 0 && down <= len(b.votes)-b.l.quorum
-	if !can || open > 0 {
-		rest = nil
-	}
-	for _, i := range rest {
-		b.votes[i].skipped, b.votes[i].state = false, pending
-	}
-	b.mu.Unlock()
-	for _, i := range rest {
+	servers, mayHelp := b.reopenSkipped()
+	for _, i := range servers {
 		b.ask(i)
 	}
-	return can
+	return mayHelp
 }
 
 // askRefusers repeats the request to the servers that have refused, or have granted another slot.
@@ -185,7 +172,9 @@ func (b *ballot) askRefusers() {
 	var again []int
 	for i := range b.votes {
 		v := &b.votes[i]
-		if i != b.arbiter && !v.cancel.started && (v.state == refused || v.state == granted && b.slotted && v.slot != b.slot) {
+		hasOtherSlot := v.state == granted && !b.isOurSlot(v.slot)
+		lacksVote := v.state == refused || hasOtherSlot
+		if lacksVote && i != b.arbiter && !v.cancel.started {
 			v.state = pending
 			again = append(again, i)
 			b.changed()
@@ -197,7 +186,7 @@ func (b *ballot) askRefusers() {
 	}
 }
 
-// ask sends the request to one server.
+// ask sends the request to server i, and handles the reply in the background.
 func (b *ballot) ask(i int) {
 	call := b.send(i)
 	b.mu.Lock()
@@ -206,84 +195,83 @@ func (b *ballot) ask(i int) {
 	if b.isWaiterAttempt(i) {
 		b.requests.sent(call)
 	}
-	p := b.l.peers[i]
-	b.l.background.Go(func() {
-		timeout := b.replyTimeout(i)
-		misses := 1
-		if timeout >= p.replyTimeout()+minReplyTimeout {
-			misses = 2 // The longer wait must not delay the breaker.
-		}
-		if !endsWithin(call.Done, timeout, time.After) {
-			err := fmt.Errorf("no reply within %v", time.Since(b.begun).Round(time.Millisecond))
-			p.recordMisses(misses, err, true)
-			b.update(i, func(v *ballotVote) { v.state, v.err, v.slow = failed, err, true })
-			<-call.Done
-		}
+	b.redlock.background.Go(func() {
+		b.awaitReply(i, call)
 		b.handleReply(i, call)
 	})
 }
 
-// endsWithin reports whether done is closed within d. It waits in two halves, because a pause of this
-// process, however long, uses up only one of them. The other half remains for reading the reply.
-func endsWithin(done <-chan struct{}, d time.Duration, after func(time.Duration) <-chan time.Time) bool {
-	for range 2 {
-		select {
-		case <-done:
-			return true
-		case <-after(d / 2):
-		}
+// awaitReply waits until the call to server i is done. If the reply is late, the server counts as failed
+// meanwhile, so that the ballot can be decided without it.
+func (b *ballot) awaitReply(i int, call *wire.Call) {
+	p := b.redlock.peers[i]
+	timeout := b.replyTimeout(i)
+	misses := 1
+	if timeout >= p.replyTimeout()+minReplyTimeout {
+		misses = 2 // An extended timeout counts twice, so that the circuit breaker opens no later than usual.
 	}
-	return false
+	if endsWithin(call.Done, timeout, time.After) {
+		return
+	}
+	err := fmt.Errorf("no reply within %v", time.Since(b.begun).Round(time.Millisecond))
+	p.recordMisses(misses, err, timedOut)
+	b.update(i, func(v *ballotVote) { v.markSlow(err) })
+	<-call.Done
 }
 
 // replyTimeout returns how long a server has to reply. Only the arbiter knows who waits. The other
 // servers would let a reader pass a writer, and any acquire pass the waiter whose turn it is. So readers
 // and waiting acquires give the arbiter longer, if they have the time. Exclusion depends on no such timeout.
 func (b *ballot) replyTimeout(i int) time.Duration {
-	p := b.l.peers[i]
-	c := b.acquire.claimer
-	reads := c.kind == core.KindRWLock && c.mode == 'r'
-	spare := p.arbiterTimeout()
+	p := b.redlock.peers[i]
+	extended := p.arbiterTimeout()
 	if !b.deadline.IsZero() {
-		spare = min(spare, time.Until(b.deadline)/2)
+		extended = min(extended, time.Until(b.deadline)/2)
 	}
-	// A waiter that is no reader gives all of that time or none: a part would not open the breaker, and its next round would wait again.
-	patient := b.waiter != nil && spare >= minArbiterTimeout
-	keepsOrder := reads || patient
+	// A waiter that is no reader gives the whole extension or none. A part would not open the circuit breaker,
+	// so the next round would wait again.
+	waiterHasTime := b.waiter != nil && extended >= minArbiterTimeout
+	keepsOrder := b.acquire.claimer.isReader() || waiterHasTime
 	if i == b.arbiter && keepsOrder {
-		return max(p.replyTimeout(), spare)
+		return max(p.replyTimeout(), extended)
 	}
 	return p.replyTimeout()
 }
 
-// send sends the request to one server. The request of the waiter's own attempt carries its
-// ticket.
-//
-// The slot of a ballot changes once at most, when the arbiter grants another one. Only requests
-// after that may move a vote, so a delayed earlier request cannot move it back.
+// send sends the request for a vote to server i. The request of the waiter's own attempt carries its ticket,
+// which is its position in the server's queue.
 func (b *ballot) send(i int) *wire.Call {
-	e := b.acquire.claimer
 	b.mu.Lock()
-	a, slot := b.votes[i].attempt, b.slot
-	ticket, which := "", trySlot
-	switch {
-	case b.hold != nil:
-		which = heldSlot
-	case i == b.arbiter:
-		which = anySlot
-	case b.votes[b.arbiter].state == granted:
-		which = thisSlot
-	}
+	attempt := b.votes[i].attempt
+	slot := b.slot
+	slotRule := b.slotRule(i)
+	callerWaits := b.hold == nil
+	ticket := ""
 	if b.isWaiterAttempt(i) {
 		ticket = strconv.FormatInt(b.waiter.Ticket(), 10)
 	}
 	b.mu.Unlock()
-	call := e.ballotCall(i, a, ticket, b.fence, slot, which)
-	if which != heldSlot { // Once there is a hold, the caller has returned.
+	call := b.acquire.claimer.ballotCall(i, attempt, ticket, b.fence, slot, slotRule)
+	if callerWaits {
 		call.Deadline = b.deadline
 	}
-	e.redlock.peers[i].provider.SendAcquire(call)
+	b.redlock.peers[i].provider.SendAcquire(call)
 	return call
+}
+
+// slotRule returns which slot of a semaphore server i may grant. The slot of a ballot changes once at most, when
+// the arbiter grants another one. Only requests after that may move a vote, so a delayed earlier request cannot
+// move it back. The caller holds b.mu.
+func (b *ballot) slotRule(i int) string {
+	switch {
+	case b.hold != nil:
+		return heldSlot
+	case i == b.arbiter:
+		return anySlot
+	case b.votes[b.arbiter].state == granted:
+		return thisSlot
+	}
+	return trySlot
 }
 
 // A reply that arrives while the ballot is open is counted. A vote that arrives later joins the
@@ -291,10 +279,10 @@ func (b *ballot) send(i int) *wire.Call {
 
 // handleReply handles the reply of a server, or the lack of one.
 func (b *ballot) handleReply(i int, call *wire.Call) {
-	p := b.l.peers[i]
+	p := b.redlock.peers[i]
 	p.recordResult(call)
 	if call.Repeated {
-		b.update(i, func(v *ballotVote) { v.maybeGranted, v.repeated = true, true })
+		b.update(i, (*ballotVote).markRepeated)
 	}
 	if call.Err != nil {
 		b.handleFailure(i, call, p.redlock.explain.Diagnose(call.Err))
@@ -311,7 +299,7 @@ func (b *ballot) handleReply(i int, call *wire.Call) {
 		b.handleGrant(i, call, reply)
 	case server.ReplyHeld:
 		b.handleRefusal(i, reply)
-	case server.ReplyInGrace:
+	case server.ReplyInGrace: // The server grants nothing for a while, because it may have lost keys.
 		retry, err := p.provider.GraceReason(call, 0)
 		if !retry || !b.askAgain(i) {
 			p.markNotVoting(script.EvictingFor)
@@ -354,41 +342,48 @@ func (b *ballot) update(i int, change func(*ballotVote)) {
 // have an effect. The waiter's own attempt is cancelled with the waiter.
 func (b *ballot) handleFailure(i int, call *wire.Call, err error) {
 	b.update(i, func(v *ballotVote) {
-		v.state, v.err, v.slow, v.wasDown = failed, err, false, !b.l.peers[i].up()
-		if wire.MaybeExecuted(call.Err) || call.Err == nil && server.ParseAcquireReply(call).Status == server.ReplyGranted || v.maybeGranted {
+		v.markFailed(err)
+		v.wasDown = !b.redlock.peers[i].up()
+		unusableGrant := call.Err == nil && server.ParseAcquireReply(call).Status == server.ReplyGranted
+		if wire.MaybeExecuted(call.Err) || unusableGrant || v.maybeGranted {
 			b.cancelUnlessWaiterAttempt(i)
 		}
 	})
 }
 
+// handleGrant records that server i has given its vote. If the ballot is already decided, the vote joins the
+// hold or is released.
 func (b *ballot) handleGrant(i int, call *wire.Call, reply server.AcquireReply) {
-	e := b.acquire.claimer
-	e.redlock.observeFence(reply.Fence)
-	e.limits.Compare(context.Background(), e.redlock.engine, e.name, 0, e.limit, int(reply.Limit))
+	c := b.acquire.claimer
+	b.redlock.observeFence(reply.Fence)
+	c.compareLimit(reply)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	defer b.changed()
 	v := &b.votes[i]
-	v.maybeGranted = true
+	v.markGranted(reply.Slot)
 	if !b.closed {
-		v.state, v.reply, v.slot, v.from = granted, reply, reply.Slot, call.Sent
+		v.reply = reply
+		v.from = call.Sent
 		if b.slotted && i == b.arbiter {
-			b.slot = reply.Slot
+			b.slot = reply.Slot // The arbiter chooses the slot of a semaphore for all servers.
 		}
 		return
 	}
-	v.state, v.slot, v.slow = granted, reply.Slot, false // With the slot, askRefusers leaves the vote alone.
-	if b.hold != nil && !b.isWaiterAttempt(i) && (!b.slotted || reply.Slot == b.slot) && b.hold.addVote(i, e.newVote(i, v.attempt, reply, call.Sent)) {
+	v.slow = false
+	mayJoin := b.hold != nil && !b.isWaiterAttempt(i) && b.isOurSlot(reply.Slot)
+	if mayJoin && b.hold.addVote(i, c.newVote(i, v.attempt, reply, call.Sent)) {
 		return
 	}
 	b.cancelUnlessWaiterAttempt(i)
 }
 
+// handleRefusal records that server i has refused its vote, because others hold the object or wait for it.
+// A server that refuses the waiter's own attempt has queued it.
 func (b *ballot) handleRefusal(i int, reply server.AcquireReply) {
-	e := b.acquire.claimer
-	e.redlock.observeFence(reply.HolderFence)
-	e.limits.Compare(context.Background(), e.redlock.engine, e.name, 0, e.limit, int(reply.Limit))
-	_ = e.redlock.peers[i].identify(reply.Server)
+	b.redlock.observeFence(reply.HolderFence)
+	b.acquire.claimer.compareLimit(reply)
+	_ = b.redlock.peers[i].identify(reply.Server) // A server that is named twice does harm only when it grants.
 	b.mu.Lock()
 	closed := b.closed
 	b.mu.Unlock()
@@ -396,55 +391,39 @@ func (b *ballot) handleRefusal(i int, reply server.AcquireReply) {
 		b.waiter.Queued(reply)
 	}
 	b.update(i, func(v *ballotVote) {
-		v.state, v.reply, v.slot, v.slow, v.maybeGranted = refused, reply, reply.Slot, false, false
+		v.markRefused(reply)
 		if b.hold != nil {
-			b.retryRefusers()
-		} else if b.closed && v.repeated { // as in finish
-			b.cancelUnlessWaiterAttempt(i)
+			b.retryRefusers() // The ballot was won, and the hold wants this vote too.
+		} else if b.closed && v.repeated {
+			b.cancelUnlessWaiterAttempt(i) // The ballot was lost, but an earlier request may still get the vote.
 		}
 	})
 }
 
 // heldError returns the error that says who holds the object.
 func (b *ballot) heldError(ctx context.Context) error {
-	b.mu.Lock()
-	var reply server.AcquireReply
-	refuser := b.arbiter
-	for i := range b.votes {
-		if v := &b.votes[i]; v.state == refused && !v.blockedByOwnVote() && (reply.Holder == "" || i == b.arbiter) {
-			reply, refuser = v.reply, i
-		}
-	}
-	b.mu.Unlock()
+	refuser, reply := b.bestRefusal()
 	return b.acquire.claimer.perServer[refuser].HeldError(ctx, reply)
 }
 
-// win makes the hold of a ballot that was won. The waiter's attempt is cancelled if it was not
-// granted in time: whatever the result of this round's request, an earlier round may have queued
-// it, and its turn may have brought it the vote. That costs the hold nothing, because such a vote
-// never joins it. The caller holds b.mu.
+// win makes the hold of a ballot that was won from the votes that were granted, and cancels the attempts that
+// are of no use to it. The caller holds b.mu.
 func (b *ballot) win() {
-	e := b.acquire.claimer
-	m := &majorityHold{claimer: e, series: b.acquire.series, slot: b.slot, unjoinedVotes: make([]cancelState, len(b.votes)), votes: make([]*vote, len(b.votes)), refills: make([]*cancelState, len(b.votes)), releaseProgress: make(chan struct{}, 1), releasing: make(chan struct{})}
+	c := b.acquire.claimer
+	m := newMajorityHold(c, b.acquire.series, b.slot)
 	for i := range b.votes {
 		v := &b.votes[i]
-		if v.state == granted && (!b.slotted || v.slot == b.slot) {
-			m.votes[i] = e.newVote(i, v.attempt, v.reply, v.from)
+		switch {
+		case v.state == granted && b.isOurSlot(v.slot):
+			m.votes[i] = c.newVote(i, v.attempt, v.reply, v.from)
 			m.watchVote(m.votes[i])
 			if b.isWaiterAttempt(i) {
-				m.requests = b.requests
+				m.requests = b.requests // The release cancels those of earlier rounds that may still arrive.
 				m.requests.dropSettled()
 			}
-			continue
-		}
-		switch {
-		case b.isWaiterAttempt(i) && v.call == nil: // The server was skipped.
-			b.requests.cancel()
 		case b.isWaiterAttempt(i):
-			b.requests.cancelOthers(v.call)
-			v.maybeGranted = v.maybeGranted || b.requests.dropSettled()
-			b.cancelAttempt(i)
-		case v.state == granted:
+			b.cancelWaiterAttempt()
+		case v.state == granted: // The vote is for another slot of the semaphore.
 			b.cancelAttempt(i)
 		}
 	}
@@ -453,18 +432,33 @@ func (b *ballot) win() {
 	b.retryRefusers()
 }
 
+// cancelWaiterAttempt cancels the waiter's attempt when the ballot was won without it. Whatever the result of
+// this round's request, an earlier round may have queued the attempt, and its turn may have brought it the vote.
+// The hold loses nothing, because such a vote never joins it. The caller holds b.mu.
+func (b *ballot) cancelWaiterAttempt() {
+	v := &b.votes[b.arbiter]
+	if v.call == nil { // The server was skipped.
+		b.requests.cancel()
+		return
+	}
+	b.requests.cancelOthers(v.call)
+	v.maybeGranted = v.maybeGranted || b.requests.dropSettled()
+	b.cancelAttempt(b.arbiter)
+}
+
 // claim returns the hold of a ballot that was won, once its token is safe and if
 // enough of its lease is left.
 func (b *ballot) claim(ctx context.Context) (driver.Claim, error) {
 	m := b.hold
 	if err := agreeOnToken(ctx, m); err != nil {
-		m.claimer.redlock.engine.GiveBack(m.Release)
+		b.redlock.engine.GiveBack(m.Release)
 		return nil, err
 	}
 	from, duration := m.Lease()
-	if left := time.Until(from.Add(duration)); left < m.claimer.redlock.opts.Lease/2 {
-		m.claimer.redlock.engine.GiveBack(m.Release)
-		return nil, m.claimer.redlock.explain(NoMajority, "", fmt.Errorf("%w: the votes took so long that only %v of a lease of %v is left", errRetryQuorum, left.Round(time.Millisecond), m.claimer.redlock.opts.Lease))
+	if left := time.Until(from.Add(duration)); left < b.redlock.opts.Lease/2 {
+		b.redlock.engine.GiveBack(m.Release)
+		return nil, b.redlock.explain(NoMajority, "", fmt.Errorf("%w: the votes took so long that only %v of a lease of %v is left",
+			errRetryQuorum, left.Round(time.Millisecond), b.redlock.opts.Lease))
 	}
 	return m, nil
 }
@@ -478,17 +472,18 @@ func (b *ballot) claim(ctx context.Context) (driver.Claim, error) {
 // handled like a late vote: it joins the hold, or is released if the hold is over. If the process
 // dies, the vote expires.
 func (b *ballot) retryRefusers() {
-	if _, no := b.missingVotes(); !no || b.retrying {
+	if _, anyRefused := b.missingVotes(); !anyRefused || b.retrying {
 		return
 	}
 	b.retrying = true
-	l := b.l
+	l := b.redlock
 	l.background.Go(func() {
 		pause := driver.Backoff{Min: 10 * time.Millisecond, Max: time.Second}
 		for time.Since(b.begun) < l.opts.Lease/3 && driver.Sleep(l.engine.Context(), pause.Next()) == nil {
 			b.mu.Lock()
-			open, no := b.missingVotes()
-			b.retrying = (open || no) && !b.hold.isOver()
+			anyPending, anyRefused := b.missingVotes()
+			lacksVotes := anyPending || anyRefused
+			b.retrying = lacksVotes && !b.hold.isOver()
 			more := b.retrying
 			b.mu.Unlock()
 			if !more {
@@ -512,7 +507,8 @@ func (b *ballot) finish(out outcome) {
 	}
 	for i := range b.votes {
 		v := &b.votes[i]
-		if mayGetVote := v.state == refused && v.repeated; v.state == granted || mayGetVote {
+		mayGetVote := v.state == refused && v.repeated
+		if v.state == granted || mayGetVote {
 			b.cancelUnlessWaiterAttempt(i)
 		}
 	}
@@ -530,7 +526,7 @@ func (b *ballot) cancelUnlessWaiterAttempt(i int) {
 func (b *ballot) cancelAttempt(i int) {
 	v := &b.votes[i]
 	v.cancel.started = true
-	b.l.peers[i].cancelAttempt(b.acquire.claimer.perServer[i], v.attempt, v.call, v.maybeGranted, func(err error) {
+	b.redlock.peers[i].cancelAttempt(b.acquire.claimer.perServer[i], v.attempt, v.call, v.maybeGranted, func(err error) {
 		b.update(i, func(v *ballotVote) { v.cancel.record(err) })
 	})
 }
@@ -563,11 +559,7 @@ func (b *ballot) changed() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i := range b.votes {
-		v := &b.votes[i]
-		m.unjoinedVotes[i] = v.cancel
-		if v.state == pending || v.state == failed && v.slow {
-			m.unjoinedVotes[i] = cancelState{started: true}
-		}
+		m.unjoinedVotes[i] = b.votes[i].cleanup()
 	}
 	driver.Signal(m.releaseProgress)
 }

@@ -21,7 +21,7 @@ type breakOp struct {
 	redlock *RedLock
 	kind    core.Kind
 	name    string
-	shown   func(acquire string) bool // nil: all
+	shown   func(acquire string) bool // selects the holds to end; nil: all
 
 	mu      sync.Mutex
 	before  *voteSnapshot   // what the servers reported before any vote was ended
@@ -37,9 +37,9 @@ func newBreakOp(l *RedLock, kind core.Kind, name string, shown func(string) bool
 const allHolds = 1 << 30
 
 // readHolders asks a server who holds.
-func (b *breakOp) readHolders(ctx context.Context, x *peer) error {
-	call := x.provider.Object(b.kind, b.name).InspectCall(allHolds)
-	err := x.provider.Servers.Call(ctx, call)
+func (b *breakOp) readHolders(ctx context.Context, p *peer) error {
+	call := p.provider.Object(b.kind, b.name).InspectCall(allHolds)
+	err := p.provider.Servers.Call(ctx, call)
 	if err != nil && !b.overwritten(err) {
 		return err
 	}
@@ -58,7 +58,8 @@ func (b *breakOp) overwritten(err error) bool {
 	return server.ReasonOf(b.redlock.explain.Diagnose(err)) == server.WrongType
 }
 
-// selected reports whether the votes of an acquire are to be ended.
+// selected reports whether the votes of an acquire are to be ended. Unless the operator has named the holds,
+// these are the acquires that may have had a majority when the operation began.
 func (b *breakOp) selected(acquire string) bool {
 	if b.shown != nil {
 		return b.shown(acquire)
@@ -69,18 +70,23 @@ func (b *breakOp) selected(acquire string) bool {
 	if h == nil {
 		return false
 	}
+	votes := len(h.fences)
+	silentServers := len(b.redlock.peers) - b.replied
+	mayHaveMajority := votes+silentServers >= b.redlock.quorum
 	// A key without a lease is not a vote, but would block the object for ever.
-	return len(h.fences)+len(b.redlock.peers)-b.replied >= b.redlock.quorum || len(h.until) < len(h.fences)
+	neverExpires := len(h.until) < votes
+	return mayHaveMajority || neverExpires
 }
 
-// endVotes ends the votes on a server. It reads them again, because a hold may have got another
+// endVotes ends the selected votes on a server. It reads them again, because a hold may have got another
 // vote there.
-func (b *breakOp) endVotes(ctx context.Context, x *peer) error {
-	c := x.provider.Object(b.kind, b.name)
+func (b *breakOp) endVotes(ctx context.Context, p *peer) error {
+	c := p.provider.Object(b.kind, b.name)
 	inspect := c.InspectCall(allHolds)
-	if err := x.provider.Servers.Call(ctx, inspect); err != nil {
+	if err := p.provider.Servers.Call(ctx, inspect); err != nil {
 		if b.shown == nil && b.overwritten(err) {
-			_, err = x.provider.Inspector().BreakMembers(ctx, b.kind, b.name, "") // Matches no token: it only deletes a key of the wrong type.
+			// The key has the wrong type. The empty token matches no hold, so this only deletes such a key.
+			_, err = p.provider.Inspector().BreakMembers(ctx, b.kind, b.name, "")
 		}
 		return err
 	}
@@ -88,24 +94,33 @@ func (b *breakOp) endVotes(ctx context.Context, x *peer) error {
 	var calls []*wire.Call
 	for _, e := range server.ParseSnapshot(b.kind, inspect.Reply()).Holders {
 		if acquire := acquireOf(e.Token); b.selected(acquire) {
-			call := x.provider.Servers.Script(c.Break, c.Keys[:], e.Member)
+			call := p.provider.Servers.Script(c.Break, c.Keys[:], e.Member)
 			call.AtMostOnce = true // A second reply would say that there was nothing to end.
-			acquires, calls = append(acquires, acquire), append(calls, call)
+			acquires = append(acquires, acquire)
+			calls = append(calls, call)
 		}
 	}
-	for some := range slices.Chunk(calls, server.BreakBatch) {
-		x.provider.Servers.Send(some...)
-		for _, call := range some {
-			if err := call.Wait(ctx); err != nil {
-				return err
-			}
-		}
+	if err := callInBatches(ctx, p, calls); err != nil {
+		return err
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i, call := range calls {
-		if call.Reply().Int(0) > 0 {
+		if endedVotes := call.Reply().Int(0); endedVotes > 0 {
 			b.ended[acquires[i]] = true
+		}
+	}
+	return nil
+}
+
+// callInBatches executes the calls on a server, one batch at a time, and stops at the first error.
+func callInBatches(ctx context.Context, p *peer, calls []*wire.Call) error {
+	for batch := range slices.Chunk(calls, server.BreakBatch) {
+		p.provider.Servers.Send(batch...)
+		for _, call := range batch {
+			if err := call.Wait(ctx); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -17,22 +17,51 @@ import (
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
-// Check implements redis.RedLock.Check.
+// Check implements redis.RedLock.Check. It checks each server, their number and their clocks, and then tries a
+// lock. Servers that are down or in quarantine cause only warnings, as long as a majority replies.
 func Check(ctx context.Context, l *RedLock) (*core.Report, error) {
 	if l.engine.Context().Err() != nil {
 		return nil, core.ErrClosed
 	}
 	found := make([]serverCheck, len(l.peers))
 	var all sync.WaitGroup
-	for i, x := range l.peers {
-		all.Go(func() { found[i] = checkServer(ctx, x) })
+	for i, p := range l.peers {
+		all.Go(func() { found[i].err = found[i].run(ctx, p) })
 	}
 	all.Wait()
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
 	var r server.HealthCheck
-	var errs []error
+	errs := mergeChecks(&r, l, found)
+	n := len(l.peers)
+	if r.Servers < l.quorum {
+		return nil, l.explain(NoMajority, "", errors.Join(errs...))
+	}
+	if r.Servers < n {
+		r.Warnf("%d of %d servers are up, and %d are needed: bring the others back before one more fails", r.Servers, n, l.quorum)
+	}
+	if n%2 == 0 {
+		r.Warnf("%d servers survive no more failures than %d would; name an odd number", n, n-1)
+	}
+	clocks := checkClocks(&r, found, l.opts.Lease)
+	if err := driver.CheckLocking(ctx, checkLocks{l}); errors.Is(err, errQuarantine) {
+		r.Warnf("%v", err)
+	} else if err != nil {
+		return nil, err
+	}
+	r.Facts = map[string]string{
+		"version": cmp.Or(r.Version, "unknown"),
+		"mode":    "redlock",
+		"servers": fmt.Sprintf("%d of %d are up", r.Servers, n),
+		"clocks":  clocks,
+		"jobs":    r.JobsFact(),
+	}
+	return &r.Report, nil
+}
+
+// mergeChecks adds the findings of each server to r, and returns the errors of those that could not be checked.
+func mergeChecks(r *server.HealthCheck, l *RedLock, found []serverCheck) (errs []error) {
 	for i, f := range found {
 		addr := l.peers[i].addr
 		if f.err != nil {
@@ -47,36 +76,19 @@ func Check(ctx context.Context, l *RedLock) (*core.Report, error) {
 			r.Warnf("%s: %s", addr, w)
 		}
 	}
-	n := len(l.peers)
-	if r.Servers < l.quorum {
-		return nil, l.explain(NoMajority, "", errors.Join(errs...))
+	return errs
+}
+
+// checkClocks describes how far the servers' clocks are apart, and adds a warning to r if that is too far.
+func checkClocks(r *server.HealthCheck, found []serverCheck, lease time.Duration) string {
+	apart := skew(found).Truncate(time.Millisecond)
+	if apart <= 0 {
+		return "agree, as far as that can be measured"
 	}
-	if r.Servers < n {
-		r.Warnf("%d of %d servers are up, and %d are needed: bring the others back before one more fails", r.Servers, n, l.quorum)
+	if apart > lease/4 {
+		r.Warnf("the clocks of two servers differ by %v, more than a quarter of the lease of %v: have them set by NTP, or tokens may not grow after a register was lost", apart, lease)
 	}
-	if n%2 == 0 {
-		r.Warnf("%d servers survive no more failures than %d would; name an odd number", n, n-1)
-	}
-	clocks := "agree, as far as that can be measured"
-	if apart := skew(found).Truncate(time.Millisecond); apart > 0 {
-		clocks = fmt.Sprintf("differ by at least %v", apart)
-		if apart > l.opts.Lease/4 {
-			r.Warnf("the clocks of two servers differ by %v, more than a quarter of the lease of %v: have them set by NTP, or tokens may not grow after a register was lost", apart, l.opts.Lease)
-		}
-	}
-	if err := driver.CheckLocking(ctx, checkLocks{l}); errors.Is(err, errQuarantine) {
-		r.Warnf("%v", err)
-	} else if err != nil {
-		return nil, err
-	}
-	r.Facts = map[string]string{
-		"version": cmp.Or(r.Version, "unknown"),
-		"mode":    "redlock",
-		"servers": fmt.Sprintf("%d of %d are up", r.Servers, n),
-		"clocks":  clocks,
-		"jobs":    r.JobsFact(),
-	}
-	return &r.Report, nil
+	return fmt.Sprintf("differ by at least %v", apart)
 }
 
 // checkLocks makes locks whose keys are in the namespace, also with raw names.
@@ -95,59 +107,64 @@ type serverCheck struct {
 	err    error
 }
 
-func checkServer(ctx context.Context, x *peer) (found serverCheck) {
-	ctx, cancel := context.WithTimeout(ctx, x.redlock.opts.Timeout)
+// run checks the settings, the clock and the quarantine of one server.
+func (sc *serverCheck) run(ctx context.Context, p *peer) error {
+	ctx, cancel := context.WithTimeout(ctx, p.redlock.opts.Timeout)
 	defer cancel()
-	client, _ := x.provider.Servers.Client.(*goredis.Client) // newPeer accepts no other client type.
+	client, _ := p.provider.Servers.Client.(*goredis.Client) // newPeer accepts no other client type.
 	// The first request may have to dial, so it is not used to measure the clock.
-	if found.err = found.HealthCheck.CheckServer(ctx, x.provider, client); found.err != nil {
-		return found
+	if err := sc.CheckServer(ctx, p.provider, client); err != nil {
+		return err
 	}
-	if found.err = found.measureClock(ctx, x, client); found.err != nil {
-		return found
+	if err := sc.measureClock(ctx, p, client); err != nil {
+		return err
 	}
-	if found.err = found.checkQuarantine(ctx, x); found.err == nil && found.Version == "" {
-		found.err = found.checkPersistence(ctx, x.provider.Servers, client)
+	if err := sc.checkQuarantine(ctx, p); err != nil {
+		return err
 	}
-	return found
+	if sc.Version == "" { // INFO is not available, so a restart would go unnoticed.
+		return sc.checkPersistence(ctx, p.provider.Servers, client)
+	}
+	return nil
 }
 
 // measureClock sets the offset of the server's clock. If the server refuses TIME, a script reports
 // the time, to the millisecond.
-func (sc *serverCheck) measureClock(ctx context.Context, x *peer, client *goredis.Client) error {
+func (sc *serverCheck) measureClock(ctx context.Context, p *peer, client *goredis.Client) error {
 	sent := time.Now()
-	call, err := x.provider.Servers.Command(ctx, client, "time")
-	at := time.Unix(call.Reply().Int(0), call.Reply().Int(1)*1000)
+	call, err := p.provider.Servers.Command(ctx, client, "time")
+	serverTime := time.Unix(call.Reply().Int(0), call.Reply().Int(1)*1000) // seconds and microseconds
 	if wire.IsServerError(err) {
-		sent = time.Now().Add(-time.Millisecond)
-		call = readyCall(x)
-		if err = x.provider.Servers.Call(ctx, call); err == nil {
-			at = time.UnixMilli(server.ParseAcquireReply(call).Now)
+		sent = time.Now().Add(-time.Millisecond) // Allow for the rounding of the script's time.
+		call = readyCall(p)
+		err = p.provider.Servers.Call(ctx, call)
+		if err == nil {
+			serverTime = time.UnixMilli(server.ParseAcquireReply(call).Now)
 		}
 	}
 	sc.rtt = time.Since(sent)
-	sc.offset = at.Sub(sent.Add(sc.rtt / 2))
+	sc.offset = serverTime.Sub(sent.Add(sc.rtt / 2))
 	return err
 }
 
 // readyCall returns the call that asks a server whether it votes.
-func readyCall(x *peer) *wire.Call {
-	guard := x.redlock.guardKey()
+func readyCall(p *peer) *wire.Call {
+	guard := p.redlock.guardKey()
 	scratch := script.ScratchKey(guard)
-	return x.provider.Servers.Script(x.ready, []string{scratch, scratch, scratch, scratch, guard}, x.proposedName)
+	return p.provider.Servers.Script(p.ready, []string{scratch, scratch, scratch, scratch, guard}, p.proposedName)
 }
 
 // checkQuarantine warns of a server that gives no vote yet. The other servers may be a majority,
 // but not if one more fails.
-func (sc *serverCheck) checkQuarantine(ctx context.Context, x *peer) error {
-	call := readyCall(x)
-	if err := x.provider.Servers.Call(ctx, call); err != nil {
+func (sc *serverCheck) checkQuarantine(ctx context.Context, p *peer) error {
+	call := readyCall(p)
+	if err := p.provider.Servers.Call(ctx, call); err != nil {
 		return err
 	}
 	if reply := server.ParseAcquireReply(call); reply.Status == server.ReplyQuarantined {
-		x.markNotVoting(reply.Left)
+		p.markNotVoting(reply.Left)
 		// After that, each hold gets its vote with the second renewal at the latest.
-		safe := reply.Left + 2*x.redlock.opts.Lease/3
+		safe := reply.Left + 2*p.redlock.opts.Lease/3
 		sc.Warnf("it gives no vote for %v, because it is new or was started again; stop no other server for %v", reply.Left, safe.Round(time.Millisecond))
 	}
 	return nil

@@ -2,7 +2,6 @@ package redlock
 
 import (
 	"context"
-	"errors"
 	"strconv"
 	"time"
 
@@ -46,63 +45,59 @@ func (c *Claimer) Gate() driver.Claimer { return c.redlock.Claimer(script.KindGa
 func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	c.redlock.callers.Add(1)
 	defer c.redlock.callers.Add(-1)
-	e := c.newQuorumAcquire()
-	hasTime := func() bool { return time.Since(e.begun) < c.redlock.callTimeout() }
+	qa := c.newQuorumAcquire()
 	var lost []*ballot
-	for silentArbiters := 0; ; {
-		b := e.newBallot()
-		out := b.run(ctx, 100*time.Millisecond, false)
-		if out != won {
-			lost = append(lost, b)
-		}
-		switch {
-		case out == won:
+	arbitersLeft := len(c.perServer) - 1
+	for {
+		b := qa.newBallot()
+		out := b.run(ctx, tryReleaseWait)
+		if out == won {
 			claim, err := b.claim(ctx)
-			if err == nil && c.redlock.queues.overtakes(c.queueKey(), e.begun) {
-				if claim.Release(ctx) != nil {
-					c.redlock.engine.GiveBack(claim.Release)
-				}
-				return nil, core.ErrNotAcquired
+			if err == nil {
+				return qa.keepUnlessOvertaking(ctx, claim)
 			}
-			if err == nil && e.handToEarlierWaiter(e.series.base, claim) {
-				return nil, core.ErrNotAcquired // A waiter of this process arrived earlier.
+			if mayRepeatBallot(ctx, err) && qa.hasTime() {
+				continue
 			}
-			if err == nil || wire.IsContextError(ctx, err) || !errors.Is(err, errRetryQuorum) || !hasTime() {
-				return claim, err
-			}
+			return nil, err
+		}
+
+		lost = append(lost, b)
+		switch {
 		case out == cancelled:
 			return nil, ctx.Err()
-		case out == unavailable && (!b.slow() || !hasTime()):
-			return nil, b.noMajority()
 		case out == unavailable:
-		case b.blockedByOwnVote() && hasTime(): // That vote is being released.
-			if err := driver.Sleep(ctx, minReplyTimeout/10); err != nil {
-				return nil, err
+			worthRetrying := b.slow() && qa.hasTime()
+			if !worthRetrying {
+				return nil, b.noMajority()
 			}
 		case b.blockedByOwnVote():
-			return nil, c.redlock.explain(NoMajority, "", errors.New("the servers reply so late that an earlier vote for this acquire is in its way"))
-		case out == split && b.state(b.arbiter) == failed && silentArbiters+1 < len(c.perServer):
-			silentArbiters++ // The arbiter did not reply: let the next server decide.
+			if err := qa.awaitOwnRelease(ctx); err != nil {
+				return nil, err
+			}
+		case out == split && b.state(b.arbiter) == failed && arbitersLeft > 0:
+			arbitersLeft-- // The arbiter did not reply: let the next server decide.
 		default:
 			err := b.heldError(ctx)
 			for _, b := range lost {
-				b.waitUntilFree(ctx, c.redlock.callTimeout()-time.Since(e.begun))
+				b.waitUntilFree(ctx, c.redlock.callTimeout()-time.Since(qa.begun))
 			}
 			return nil, err
 		}
 	}
 }
 
-// Wait implements driver.Queuer.
+// Wait implements driver.Queuer. The acquire waits both at a server and in this process's queue for the object.
+// It ends when it wins a ballot itself, or when a later local acquire wins and hands its hold over.
 func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
 	c.redlock.callers.Add(1)
 	defer c.redlock.callers.Add(-1)
-	e := c.newQuorumAcquire()
-	w := &waitingAcquire{acquire: e, pause: driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}}
+	qa := c.newQuorumAcquire()
+	w := &waitingAcquire{acquire: qa, pause: driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}}
 	w.willQueue = c.redlock.queues.contended(c.queueKey())
-	arrival := e.series.base
-	ctx, local := c.redlock.queues.enter(ctx, c.queueKey(), arrival, e.isTurn)
-	defer e.leave()
+	arrival := qa.series.base                                                   // grows with each acquire of this process
+	ctx, local := c.redlock.queues.enter(ctx, c.queueKey(), arrival, qa.isTurn) // A handover cancels ctx.
+	defer qa.leave()
 	w.busy = func(reason error) {
 		now := time.Now()
 		local.waiting.CompareAndSwap(nil, &now)
@@ -110,28 +105,16 @@ func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 			busy(reason)
 		}
 	}
-	for {
-		claim, err := w.round(ctx)
-		switch {
-		case err == nil && claim == nil:
-			continue
-		case err == nil && c.redlock.queues.overtakes(c.queueKey(), e.begun):
-			c.redlock.engine.GiveBack(claim.Release)
-			e.startOver()
-			_ = driver.Sleep(ctx, w.pause.Next()) // The next round notices the end of ctx.
-			continue
-		case err == nil && e.handToEarlierWaiter(arrival, claim):
-			continue
-		}
-		handoff := c.redlock.queues.leave(c.queueKey(), local)
-		if handoff == nil {
-			return claim, err
-		}
-		if claim != nil {
-			c.redlock.engine.GiveBack(claim.Release)
-		}
-		return handoff, nil
+
+	claim, err := w.run(ctx, arrival)
+	handedOver := c.redlock.queues.leave(c.queueKey(), local)
+	if handedOver == nil {
+		return claim, err
 	}
+	if claim != nil { // Both have happened, and one hold is enough.
+		c.redlock.engine.GiveBack(claim.Release)
+	}
+	return handedOver, nil
 }
 
 // ReadWord implements driver.Worded.
@@ -147,23 +130,25 @@ const (
 	trySlot  = "3" // the call's slot, unless the attempt has one: a later request may have moved it
 )
 
-// ballotCall makes the call that asks a server for its vote.
-func (c *Claimer) ballotCall(i int, a server.Attempt, ticket string, fence uint64, slot int64, which string) *wire.Call {
-	sc, p := c.perServer[i], c.redlock.peers[i]
+// ballotCall makes the call that asks a server for its vote. With a ticket, a server that refuses queues the
+// attempt. fence is the proposed fencing token. slot and slotRule concern only semaphores.
+func (c *Claimer) ballotCall(i int, a server.Attempt, ticket string, fence uint64, slot int64, slotRule string) *wire.Call {
+	sc := c.perServer[i]
+	p := c.redlock.peers[i]
 	args := []any{a.Token, "", ticket, a.Record, strconv.FormatUint(fence, 10), p.proposedName}
 	switch c.kind {
 	case core.KindSemaphore:
-		args = append(args, strconv.Itoa(c.limit), strconv.FormatInt(slot, 10), which)
+		args = append(args, strconv.Itoa(c.limit), strconv.FormatInt(slot, 10), slotRule)
 	case core.KindRWLock:
 		args = append(args, string(c.mode))
 	}
 	call := p.provider.Servers.Script(sc.Acquire, []string{sc.Keys[0], sc.Keys[1], sc.Keys[2], sc.Keys[3], c.redlock.guardKey()}, args...)
-	call.UntilArg = 2
+	call.UntilArg = 2 // The second argument, empty above, becomes the request's deadline when it is sent.
 	return call
 }
 
 func (c *Claimer) newQuorumAcquire() *quorumAcquire {
-	return &quorumAcquire{claimer: c, series: c.redlock.newSeries(), begun: time.Now(), queueServer: -1}
+	return &quorumAcquire{claimer: c, series: c.redlock.newSeries(), begun: time.Now(), queueServer: noServer}
 }
 
 // newVote makes a vote of a grant. From now on, messages about the attempt are delivered to the
@@ -172,5 +157,12 @@ func (c *Claimer) newVote(i int, a server.Attempt, reply server.AcquireReply, fr
 	h := c.perServer[i].NewVote(a, reply.Fence, from)
 	return &vote{hold: h, from: from, until: from.Add(c.redlock.opts.Lease)}
 }
+
+// compareLimit compares the limit that a server has replied with this claimer's; see driver.Limits.
+func (c *Claimer) compareLimit(reply server.AcquireReply) {
+	c.limits.Compare(context.Background(), c.redlock.engine, c.name, 0, c.limit, int(reply.Limit))
+}
+
+func (c *Claimer) isReader() bool { return c.kind == core.KindRWLock && c.mode == 'r' }
 
 func (c *Claimer) queueKey() queueKey { return queueKey{c.kind, c.name, c.mode, c.limit} }

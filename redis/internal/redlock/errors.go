@@ -1,6 +1,7 @@
 package redlock
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
 // The reasons that only a RedLock has.
@@ -21,6 +23,11 @@ var (
 	errQuarantine  = errors.New("quarantined")
 	errRetryQuorum = errors.New("the acquire must be repeated")
 )
+
+// mayRepeatBallot reports whether err says that a ballot which was won gave no usable hold, and another one may.
+func mayRepeatBallot(ctx context.Context, err error) bool {
+	return err != nil && !wire.IsContextError(ctx, err) && errors.Is(err, errRetryQuorum)
+}
 
 // joinErrors joins errors in one line.
 func joinErrors(errs []error) error {
@@ -40,6 +47,9 @@ func (e nonFatalError) Is(target error) bool {
 }
 
 func (e nonFatalError) As(target any) bool {
-	_, class := target.(**core.BackendError)
-	return (!class || !driver.IsPermanent(e.error)) && errors.As(e.error, target)
+	_, wantsClass := target.(**core.BackendError)
+	if wantsClass && driver.IsPermanent(e.error) {
+		return false
+	}
+	return errors.As(e.error, target)
 }

@@ -24,7 +24,7 @@ func TestNoMajorityIsPermanentOnlyIfTooFewServersCanRecover(t *testing.T) {
 		{[]error{login, login, login}, true},
 		{[]error{away, away, away}, false},
 	} {
-		b := &ballotReplies{l: l, votes: make([]ballotVote, 3)}
+		b := &ballotReplies{redlock: l, votes: make([]ballotVote, 3)}
 		for i, err := range test.errs {
 			if err != nil {
 				b.votes[i] = ballotVote{state: failed, err: err}

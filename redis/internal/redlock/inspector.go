@@ -32,8 +32,8 @@ func (i Inspector) Inspect(ctx context.Context, name string) ([]core.Status, err
 func (i Inspector) List(ctx context.Context, prefix string) ([]core.Status, error) {
 	var mu sync.Mutex
 	found := make(map[string]bool)
-	err := i.redlock.onMajority(ctx, func(ctx context.Context, x *peer) error {
-		names, err := x.provider.Inspector().Names(ctx, prefix)
+	err := i.redlock.onMajority(ctx, func(ctx context.Context, p *peer) error {
+		names, err := p.provider.Inspector().Names(ctx, prefix)
 		mu.Lock()
 		defer mu.Unlock()
 		for _, name := range names {
@@ -51,10 +51,11 @@ func (i Inspector) List(ctx context.Context, prefix string) ([]core.Status, erro
 
 // Sweep removes the guards of dead holders from every server, and returns their number.
 func (i Inspector) Sweep(ctx context.Context) (removed int, err error) {
-	for _, x := range i.redlock.peers {
-		n, failed := x.provider.Sweep(ctx)
-		if removed += n; failed != nil && err == nil {
-			err = fmt.Errorf("%s: %w", x.addr, failed)
+	for _, p := range i.redlock.peers {
+		n, failed := p.provider.Sweep(ctx)
+		removed += n
+		if failed != nil && err == nil {
+			err = fmt.Errorf("%s: %w", p.addr, failed)
 		}
 	}
 	return removed, err
@@ -69,12 +70,12 @@ func (i Inspector) statuses(ctx context.Context, names []string) ([]core.Status,
 			snapshots = append(snapshots, newVoteSnapshot(kind, name))
 		}
 	}
-	err := i.redlock.onMajority(ctx, func(ctx context.Context, x *peer) error {
+	err := i.redlock.onMajority(ctx, func(ctx context.Context, p *peer) error {
 		calls := make([]*wire.Call, len(snapshots))
 		for at, s := range snapshots {
-			calls[at] = x.provider.Object(s.kind, s.name).InspectCall(server.MaxReported)
+			calls[at] = p.provider.Object(s.kind, s.name).InspectCall(server.MaxReported)
 		}
-		x.provider.Servers.Send(calls...)
+		p.provider.Servers.Send(calls...)
 		for at, c := range calls {
 			if err := c.Wait(ctx); err != nil {
 				return err
@@ -97,36 +98,50 @@ func (i Inspector) statuses(ctx context.Context, names []string) ([]core.Status,
 	return all, nil
 }
 
-// describe builds a status from the servers' replies.
+// describe builds a status from the servers' replies. Only an acquire with a majority of the votes is a holder.
+// Holders are sorted by their fencing tokens, and waiters by their tickets, which are their times of arrival.
 func (i Inspector) describe(ctx context.Context, s *voteSnapshot) core.Status {
 	st := core.Status{Name: s.name, Kind: s.kind, Limit: s.limit, Holders: []core.Holder{}, Waiters: []core.Waiter{}}
-	for acquire, h := range s.holders {
-		if len(h.fences) < i.redlock.quorum {
-			continue
+	for acquire, votes := range s.holders {
+		if len(votes.fences) >= i.redlock.quorum {
+			st.Holders = append(st.Holders, i.describeHolder(ctx, acquire, votes))
 		}
-		token := h.token(i.redlock.quorum)
-		one := core.Holder{Owner: i.owner(ctx, h.providerID), Shared: h.shared, Token: token, Since: time.UnixMicro(int64(token)), ID: server.HoldID(acquire)}
-		if len(h.until) >= i.redlock.quorum {
-			slices.SortFunc(h.until, func(a, b time.Time) int { return b.Compare(a) })
-			one.Until = h.until[i.redlock.quorum-1]
-		}
-		st.Holders = append(st.Holders, one)
 	}
 	slices.SortFunc(st.Holders, func(a, b core.Holder) int { return cmp.Compare(a.Token, b.Token) })
-	for _, w := range slices.SortedFunc(maps.Values(s.waiters), func(a, b *acquireVotes) int { return cmp.Compare(a.ticket, b.ticket) }) {
+	byTicket := func(a, b *acquireVotes) int { return cmp.Compare(a.ticket, b.ticket) }
+	for _, w := range slices.SortedFunc(maps.Values(s.waiters), byTicket) {
 		st.Waiters = append(st.Waiters, core.Waiter{Owner: i.owner(ctx, w.providerID), Shared: w.shared, Since: time.UnixMicro(w.ticket)})
 	}
 	return st
 }
 
+// describeHolder describes an acquire that has a majority. Its hold lasts while a majority of the votes does.
+func (i Inspector) describeHolder(ctx context.Context, acquire string, votes *acquireVotes) core.Holder {
+	quorum := i.redlock.quorum
+	token := votes.token(quorum)
+	holder := core.Holder{
+		Owner:  i.owner(ctx, votes.providerID),
+		Shared: votes.shared,
+		Token:  token,
+		Since:  time.UnixMicro(int64(token)), // Fencing tokens follow the servers' time.
+		ID:     server.HoldID(acquire),
+	}
+	if len(votes.until) >= quorum {
+		latestFirst := func(a, b time.Time) int { return b.Compare(a) }
+		slices.SortFunc(votes.until, latestFirst)
+		holder.Until = votes.until[quorum-1]
+	}
+	return holder
+}
+
 // owner asks the servers that are up until one knows the owner.
-func (i Inspector) owner(ctx context.Context, inst string) core.Owner {
-	if inst == "" {
+func (i Inspector) owner(ctx context.Context, providerID string) core.Owner {
+	if providerID == "" {
 		return core.Owner{}
 	}
-	for _, x := range i.redlock.peers {
-		if x.up() {
-			if owner := x.provider.Owner(ctx, inst); owner != (core.Owner{}) {
+	for _, p := range i.redlock.peers {
+		if p.up() {
+			if owner := p.provider.Owner(ctx, providerID); owner != (core.Owner{}) {
 				return owner
 			}
 		}
@@ -144,21 +159,28 @@ func (i Inspector) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 	return i.breakHolds(ctx, kind, name, func(acquire string) bool { return driver.Shown(shown, server.HoldID(acquire)) })
 }
 
-// breakHolds ends the holds of the acquires that shown selects, or all if it is nil.
+// breakHolds ends the holds of the acquires that shown selects, or all if it is nil, and returns their number.
+// It reads all holders before it ends any vote, so that it cannot end the hold of a successor.
 func (i Inspector) breakHolds(ctx context.Context, kind core.Kind, name string, shown func(acquire string) bool) (int, error) {
-	err := driver.CheckObject(kind, name)
-	all := []*breakOp{newBreakOp(i.redlock, kind, name, shown)}
-	if kind == core.KindSemaphore && shown == nil {
-		// The gate is broken first, so that an acquire of several permits does not get those that become
-		// free.
-		all = slices.Insert(all, 0, newBreakOp(i.redlock, script.KindGate, name, nil))
+	if err := driver.CheckObject(kind, name); err != nil {
+		return 0, err
 	}
-	for _, step := range []func(*breakOp, context.Context, *peer) error{(*breakOp).readHolders, (*breakOp).endVotes} {
-		for _, s := range all {
-			if err == nil {
-				err = i.redlock.onMajority(ctx, func(ctx context.Context, x *peer) error { return step(s, ctx, x) })
-			}
+	object := newBreakOp(i.redlock, kind, name, shown)
+	ops := []*breakOp{object}
+	if kind == core.KindSemaphore && shown == nil {
+		// An acquire of several permits holds an internal lock, the gate, while it collects them. The gate is
+		// broken first, so that such an acquire does not get the permits that become free.
+		ops = []*breakOp{newBreakOp(i.redlock, script.KindGate, name, nil), object}
+	}
+	for _, op := range ops {
+		if err := i.redlock.onMajority(ctx, op.readHolders); err != nil {
+			return 0, err
 		}
 	}
-	return all[len(all)-1].count(), err
+	for _, op := range ops {
+		if err := i.redlock.onMajority(ctx, op.endVotes); err != nil {
+			return object.count(), err
+		}
+	}
+	return object.count(), nil
 }

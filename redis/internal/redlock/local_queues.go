@@ -54,7 +54,8 @@ func (q *localQueues) contended(key queueKey) bool {
 	recently := false
 	for i, d := range q.recent {
 		if d.key == key {
-			recently, q.recent[i] = recently || time.Since(d.at) < contendedFor, departure{}
+			recently = recently || time.Since(d.at) < contendedFor
+			q.recent[i] = departure{}
 		}
 	}
 	return recently
@@ -92,21 +93,25 @@ func (q *localQueues) enter(ctx context.Context, key queueKey, arrival uint64, t
 	return ctx, w
 }
 
-// handOver gives a hold to the first in the queue, if that one arrived earlier, and reports
-// whether it did.
+// handOver passes a hold that an acquire has won to the first local waiter, if that waiter arrived before the
+// winner's arrival. It reports whether it did.
 func (q *localQueues) handOver(key queueKey, arrival uint64, claim driver.Claim) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for _, first := range q.all[key] {
-		switch {
-		case first.arrival >= arrival || key.kind == core.KindRWLock && key.mode == 'r':
+	if key.kind == core.KindRWLock && key.mode == 'r' {
+		return false // Readers hold together, so they need no order.
+	}
+	severalPermits := key.kind == core.KindSemaphore && key.limit > 1
+	for _, w := range q.all[key] {
+		if w.arrival >= arrival {
 			return false
-		case key.kind == core.KindSemaphore && key.limit > 1 && first.hasTurn():
-			continue
 		}
-		first.received = claim
-		q.remove(key, first)
-		first.stop()
+		if severalPermits && w.hasTurn() {
+			continue // This waiter is about to get a permit of its own.
+		}
+		w.received = claim
+		q.remove(key, w)
+		w.stop()
 		return true
 	}
 	return false

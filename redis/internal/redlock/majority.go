@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -19,8 +18,8 @@ import (
 // that have granted one.
 type majorityHold struct {
 	claimer *Claimer
-	fence   uint64
-	slot    int64 // of a semaphore
+	fence   uint64 // the fencing token
+	slot    int64  // of a semaphore
 
 	releasing chan struct{} // closed when ending is set
 
@@ -34,24 +33,11 @@ type majorityHold struct {
 	lastWrite       ballotNumber   // the last ballot that it has used to write the value
 	ending          bool           // the releases are sent, so no vote may join
 	reportedFailure bool           // Release has returned that too few servers confirmed them
-	onLost          func(error)
-	cause           error         // why a vote ended last
-	lostErr         error         // why too few are left
-	timer           *time.Timer   // when the votes that are left expire; nil while none has ended
-	releaseProgress chan struct{} // of capacity 1: a vote was released
-}
-
-// A vote is the hold on one server.
-type vote struct {
-	hold          *server.Hold
-	until         time.Time // a lower bound of its lease's end
-	from          time.Time // when the lease began, at the latest
-	gone          bool      // the server says that it has ended
-	refilledAt    time.Time // when it was given, if it was asked for again and does not count yet; see refill
-	released      bool      // it was released, or had ended
-	timeouts      int       // release requests that timed out
-	releaseFailed bool      // its release has failed
-	err           error     // of the last try
+	onLost          func(error)    // the engine's callback, or nil before Watch
+	cause           error          // why a vote ended last
+	lostErr         error          // why too few are left
+	timer           *time.Timer    // when the votes that are left expire; nil while none has ended
+	releaseProgress chan struct{}  // of capacity 1: a vote was released
 }
 
 var (
@@ -61,14 +47,18 @@ var (
 	_ driver.WordedClaim = (*majorityHold)(nil)
 )
 
-// counts reports whether there is a vote that counts towards the majority; see refill.
-func (v *vote) counts() bool { return v != nil && !v.gone && v.refilledAt.IsZero() }
-
-// renewed records that the server has begun a lease after from. Replies may overtake
-// each other, so the lease only grows.
-func (v *vote) renewed(from time.Time, lease time.Duration) {
-	if from.After(v.from) {
-		v.from, v.until = from, from.Add(lease)
+// newMajorityHold returns a hold that has no votes yet.
+func newMajorityHold(c *Claimer, series *tokenSeries, slot int64) *majorityHold {
+	servers := len(c.redlock.peers)
+	return &majorityHold{
+		claimer:         c,
+		series:          series,
+		slot:            slot,
+		votes:           make([]*vote, servers),
+		unjoinedVotes:   make([]cancelState, servers),
+		refills:         make([]*cancelState, servers),
+		releaseProgress: make(chan struct{}, 1),
+		releasing:       make(chan struct{}),
 	}
 }
 
@@ -76,12 +66,13 @@ func (v *vote) renewed(from time.Time, lease time.Duration) {
 // possible.
 func (m *majorityHold) addVote(i int, v *vote) bool {
 	m.mu.Lock()
-	can := !m.ending && m.lostErr == nil && (m.votes[i] == nil || m.votes[i].gone)
-	if can {
+	missing := m.votes[i] == nil || m.votes[i].gone
+	joins := missing && !m.ending && m.lostErr == nil
+	if joins {
 		m.votes[i] = v
 	}
 	m.mu.Unlock()
-	if !can {
+	if !joins {
 		v.hold.Unregister()
 		return false
 	}
@@ -92,6 +83,19 @@ func (m *majorityHold) addVote(i int, v *vote) bool {
 // Token implements driver.Claim.
 func (m *majorityHold) Token() uint64 { return m.fence }
 
+// generatedTokens returns, by server, the fencing token that came with its vote, or 0 if there is no vote.
+func (m *majorityHold) generatedTokens() []uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	tokens := make([]uint64, len(m.votes))
+	for i, v := range m.votes {
+		if v != nil {
+			tokens[i] = v.hold.Token()
+		}
+	}
+	return tokens
+}
+
 // Lease implements driver.Leased. The lease of the hold is that of the vote that
 // completes a majority when the votes that last longest are counted first.
 func (m *majorityHold) Lease() (time.Time, time.Duration) {
@@ -100,7 +104,8 @@ func (m *majorityHold) Lease() (time.Time, time.Duration) {
 	return m.leaseLocked()
 }
 
-// leaseLocked is Lease, of the votes that count. The caller holds m.mu.
+// leaseLocked returns the start and the length of the hold's lease, which lasts while a majority of the votes
+// does. Both are zero if too few votes count. The caller holds m.mu.
 func (m *majorityHold) leaseLocked() (time.Time, time.Duration) {
 	var all []*vote
 	for _, v := range m.votes {
@@ -113,7 +118,8 @@ func (m *majorityHold) leaseLocked() (time.Time, time.Duration) {
 	if len(all) < q {
 		return time.Time{}, 0
 	}
-	return all[q-1].from, all[q-1].until.Sub(all[q-1].from)
+	firstToExpire := all[q-1] // of the majority that lasts longest
+	return firstToExpire.from, firstToExpire.until.Sub(firstToExpire.from)
 }
 
 // liveVotes returns the votes, by server, that have not ended.
@@ -163,7 +169,9 @@ func (m *majorityHold) voteEnded(v *vote, cause error) {
 		m.mu.Unlock()
 		return
 	}
-	v.gone, v.released, m.cause = true, true, cause
+	v.gone = true
+	v.released = true
+	m.cause = cause
 	m.updateExpiry()
 	m.mu.Unlock()
 	v.hold.Unregister()
@@ -176,9 +184,12 @@ func (m *majorityHold) voteEnded(v *vote, cause error) {
 // depends on votes that may have been renewed before that. The caller holds m.mu.
 func (m *majorityHold) updateExpiry() {
 	from, duration := m.leaseLocked()
-	left := untilByEitherClock(from.Add(duration - duration/100 - 2*time.Millisecond))
+	driftMargin := duration/100 + 2*time.Millisecond
+	left := untilByEitherClock(from.Add(duration - driftMargin))
+	if m.ending || m.lostErr != nil {
+		return
+	}
 	switch {
-	case m.ending || m.lostErr != nil:
 	case left <= 0:
 		m.lostErr = fmt.Errorf("%w, and too few votes are left", m.cause)
 	case m.timer == nil:
@@ -193,7 +204,8 @@ func (m *majorityHold) updateExpiry() {
 func (m *majorityHold) checkExpiry() {
 	m.mu.Lock()
 	m.updateExpiry()
-	lose, end := m.onLost, m.lostErr
+	lose := m.onLost
+	end := m.lostErr
 	m.mu.Unlock()
 	if lose != nil && end != nil {
 		lose(end)
@@ -218,20 +230,6 @@ func untilByEitherClock(t time.Time) time.Duration {
 	return min(t.Sub(now), t.Round(0).Sub(now.Round(0)))
 }
 
-// A hold may lack a vote, because the server was down, forgot it, or had given it to another
-// acquire. Each renewal asks for such votes again.
-//
-// A refilled vote does not count at once. The hold may have ended meanwhile without knowing it:
-// its votes on a majority were deleted, and the servers report that one after the other. If each
-// vote were replaced before the next server reports, the hold would outlive its end, and another
-// holder may have come in between. So the vote counts only after a majority of votes that already
-// count has been renewed, by requests that were sent after it was given: those votes existed all
-// the time, and so did the hold. The price is that a hold ends if it needs such a vote before the
-// next renewal.
-//
-// Late votes of the ballot itself count at once. They are fewer than a majority, so they cannot
-// sustain a hold whose other votes were all deleted.
-
 // isOver reports whether the hold has ended, or is being released.
 func (m *majorityHold) isOver() bool {
 	m.mu.Lock()
@@ -239,109 +237,40 @@ func (m *majorityHold) isOver() bool {
 	return m.ending || m.lostErr != nil
 }
 
-// holderTicket is the ticket with which a hold queues for a vote that it lacks: before all
-// waiters, whose tickets are times.
-const holderTicket = 1
-
-// refill asks a server for the vote that is missing, if the server votes. It does not wait
-// for the reply.
-//
-// A waiter may have that vote, as when the server was replaced. Then the hold goes to the front of
-// the server's queue, and gets the vote when the waiter yields it; see quorumAcquire.yield. The queue
-// entry is cancelled when the hold ends or a request fails; if the process dies, it expires like
-// that of any waiter.
+// refill asks server i for the vote that is missing, if the server votes. It does not wait for the reply.
 func (m *majorityHold) refill(i int) {
-	l, p, sc := m.claimer.redlock, m.claimer.redlock.peers[i], m.claimer.perServer[i]
+	p := m.claimer.redlock.peers[i]
 	if !p.votes() {
 		return
 	}
-	a, note := m.beginRefill(i)
-	if note == nil {
+	attempt, report := m.beginRefill(i)
+	if report == nil {
 		return
 	}
-	l.background.Go(func() {
-		w := sc.NewWaiter(a, holderTicket)
-		defer w.Leave()
-		pause := driver.Backoff{Min: time.Millisecond, Max: l.opts.Lease / 16}
-		for had := false; ; had = true {
-			call, joined := m.askForVote(i, a)
-			if joined {
-				note(nil)
-				return
-			}
-			if call.Err != nil || server.ParseAcquireReply(call).Status != server.ReplyHeld || !m.awaitVote(p, w, call, pause.Next()) {
-				p.cancelAttempt(sc, a, call, had, note)
-				return
-			}
-		}
-	})
+	p.redlock.background.Go(refill{hold: m, peer: p, index: i, attempt: attempt, report: report}.run)
 }
 
-// askForVote sends one request for a missing vote, and waits for its outcome. It reports
-// whether the vote has joined the hold.
-func (m *majorityHold) askForVote(i int, a server.Attempt) (call *wire.Call, joined bool) {
-	l, p := m.claimer.redlock, m.claimer.redlock.peers[i]
-	call = m.claimer.ballotCall(i, a, strconv.Itoa(holderTicket), max(l.maxFence.Load()+1, l.clock()), m.slot, heldSlot)
-	p.provider.SendAcquire(call)
-	<-call.Done
-	p.recordResult(call)
-	if call.Err != nil {
-		return call, false
-	}
-	reply := server.ParseAcquireReply(call)
-	call.RecordTime(reply.Now)
-	if reply.Status == server.ReplyInGrace {
-		_, _ = p.provider.GraceReason(call, 0) // The next renewal asks with a new count.
-	}
-	if reply.Status != server.ReplyGranted || p.identify(reply.Server) != nil {
-		return call, false
-	}
-	v := m.claimer.newVote(i, a, reply, call.Sent)
-	v.refilledAt = time.Now()
-	return call, m.addVote(i, v)
-}
-
-// awaitVote waits in the queue in which call has put w, until it is worth asking again, and
-// reports whether the hold still needs the vote. It waits for the pause at least: a semaphore
-// offers the hold any free slot, again and again, while a waiter has the one that it needs.
-func (m *majorityHold) awaitVote(p *peer, w *server.Waiter, call *wire.Call, pause time.Duration) bool {
-	w.Queued(server.ParseAcquireReply(call))
-	p.provider.Listen()
-	closed := m.claimer.redlock.engine.Context()
-	select {
-	case <-time.After(pause):
-	case <-m.releasing:
-	case <-closed.Done():
-	}
-	select {
-	case <-w.Grants:
-	case <-w.Recheck:
-	case <-time.After(m.claimer.redlock.opts.Lease / 3):
-	case <-m.releasing:
-	case <-closed.Done():
-	}
-	return !m.isOver() && closed.Err() == nil
-}
-
-// beginRefill begins a request for a vote. It returns the attempt, and a function that
-// notes the outcome of each try to cancel it; that is nil if the hold is over or
-// another request is open. There is one request at a time: the next one begins when
-// the outcome of the last is known. A try that is repeated after that still concerns
-// the last request, and says nothing of the next.
-func (m *majorityHold) beginRefill(i int) (a server.Attempt, note func(error)) {
+// beginRefill registers a request to server i for a missing vote, so that a release can wait for its outcome.
+// There is one request at a time: report is nil if the last one is still open, or the hold is being released.
+//
+// Otherwise report records the outcome of each try to cancel the attempt. It always concerns its own request,
+// so a cancellation that is repeated late says nothing of the next request.
+func (m *majorityHold) beginRefill(i int) (a server.Attempt, report func(error)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.ending || m.refills[i] != nil && !m.refills[i].done {
+	lastIsOpen := m.refills[i] != nil && !m.refills[i].done
+	if m.ending || lastIsOpen {
 		return server.Attempt{}, nil
 	}
-	asked := &cancelState{started: true}
-	m.refills[i] = asked
-	return m.series.attempt(m.claimer.perServer[i]), func(err error) {
+	state := &cancelState{started: true}
+	m.refills[i] = state
+	report = func(err error) {
 		m.mu.Lock()
-		asked.record(err)
+		state.record(err)
 		m.mu.Unlock()
 		driver.Signal(m.releaseProgress)
 	}
+	return m.series.attempt(m.claimer.perServer[i]), report
 }
 
 // confirm makes the votes count that were given before renewed, which is when the requests were
@@ -404,16 +333,18 @@ func (m *majorityHold) Release(ctx context.Context) error {
 	}
 }
 
-// awaitLateVote waits until a vote of the arbiter that came too late to join the hold is released too, because
-// that vote alone refuses the next TryAcquire.
+// awaitLateVote is the last step of a release. The arbiter, which is the server that decides whose turn it is,
+// may have voted too late to join the hold. That vote alone would refuse the next TryAcquire, so awaitLateVote
+// waits until its cancellation has succeeded or failed, for one timeout at most.
 func (m *majorityHold) awaitLateVote(ctx context.Context) {
 	l := m.claimer.redlock
-	var limit <-chan time.Time
-	for arbiter := l.arbiter(); ; {
+	arbiter := l.arbiter()
+	var limit <-chan time.Time // made only if there is something to wait for
+	for {
 		m.mu.Lock()
-		late := m.unjoinedVotes[arbiter]
+		cancellation := m.unjoinedVotes[arbiter]
 		m.mu.Unlock()
-		if !late.started || late.done || late.err != nil {
+		if !cancellation.unfinished() || cancellation.err != nil {
 			return
 		}
 		if limit == nil {
@@ -450,32 +381,11 @@ func (m *majorityHold) startRelease() {
 	}
 }
 
-// maxReleaseTries is the number of requests without a reply after which a release no longer waits
-// for a server. Each request takes a few times that server's replyTimeout.
-const maxReleaseTries = 3
-
 // releaseVote releases one vote, and retries in the background if its server does not reply.
 func (m *majorityHold) releaseVote(i int, v *vote) {
-	l, p := m.claimer.redlock, m.claimer.redlock.peers[i]
-	try := func(ctx context.Context) error {
-		begun := time.Now()
-		err := v.hold.Release(ctx)
-		ended := errors.Is(err, core.ErrLost)
-		m.mu.Lock()
-		v.gone = v.gone || ended
-		v.released = v.released || err == nil || ended
-		if v.err = err; errors.Is(err, context.DeadlineExceeded) {
-			v.err = fmt.Errorf("no reply within %v", time.Since(begun).Round(time.Millisecond))
-			v.timeouts++
-		}
-		v.releaseFailed = v.releaseFailed || v.timeouts == 0 || v.timeouts >= maxReleaseTries
-		m.mu.Unlock()
-		driver.Signal(m.releaseProgress)
-		if ended {
-			return nil
-		}
-		return err
-	}
+	l := m.claimer.redlock
+	p := l.peers[i]
+	try := func(ctx context.Context) error { return m.tryRelease(ctx, v) }
 	ctx, cancel := context.WithTimeout(context.Background(), min(4*p.replyTimeout(), l.opts.ReleaseTimeout))
 	err := try(ctx)
 	cancel()
@@ -485,72 +395,101 @@ func (m *majorityHold) releaseVote(i int, v *vote) {
 		}
 		p.retryCancel(try)
 	}
-	// The cancellation of an earlier request ends the same vote. Before the last try of the release, that would look like a loss.
+	// If the acquire has waited at this server, requests of its earlier rounds may still arrive there. They are
+	// cancelled last, because that ends the same vote, which a try of the release would take for a loss.
 	if m.requests != nil && m.requests.peer == p {
 		m.requests.cancelOthers(nil)
 	}
 	v.hold.Unregister() // This includes a server that has died permanently.
 }
 
-// releaseResult reports whether the outcome of the release is known, and returns it. A
-// server is free of the hold when it has confirmed that, or is known to have given no
-// vote; a server that was asked for a vote and did not reply may have given one. A
-// server that is down is of no use to the next holder, so it counts only when the
-// others have been asked often enough.
+// tryRelease sends one request to release a vote, and wakes Release. A vote that had ended is no error.
+func (m *majorityHold) tryRelease(ctx context.Context, v *vote) error {
+	begun := time.Now()
+	err := v.hold.Release(ctx)
+	m.mu.Lock()
+	v.recordRelease(begun, err)
+	m.mu.Unlock()
+	driver.Signal(m.releaseProgress)
+	if errors.Is(err, core.ErrLost) {
+		return nil
+	}
+	return err
+}
+
+// releaseResult reports whether the outcome of the release is known, and returns it. The release succeeds when
+// a majority of the servers is free of the hold. A server that is down is of no use to the next holder, so it
+// counts only when the others have been asked often enough.
 func (m *majorityHold) releaseResult() (done bool, err error) {
-	arb := m.claimer.redlock.arbiter()
+	l := m.claimer.redlock
+	arbiter := l.arbiter()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if v := m.votes[arb]; v != nil && !v.released && v.err == nil {
+	if v := m.votes[arbiter]; v != nil && !v.released && v.releaseErr == nil {
+		return false, nil // The server that decides whose turn is next has yet to reply.
+	}
+	servers := m.countReleases()
+	if servers.freeAndUsable < l.quorum && servers.awaited > 0 {
 		return false, nil
 	}
-	held, gone, kept, free, tried := 0, 0, 0, 0, true
-	var errs []error
-	for i, v := range m.votes {
-		before := kept
-		last := cancelState{started: true, done: true}
-		if v != nil {
-			held++
-			if v.gone {
-				gone++
-			}
-			if last = (cancelState{started: true, done: v.released}); v.releaseFailed {
-				last.err = v.err
-			}
+	if servers.free >= l.quorum {
+		stillHeld := count(m.votes, func(v *vote) bool { return v != nil && !v.gone })
+		if stillHeld < l.quorum {
+			return true, server.Lost("too few servers still had it")
 		}
-		var asked cancelState
-		if m.refills[i] != nil {
-			asked = *m.refills[i]
-		}
-		for _, one := range []cancelState{last, m.unjoinedVotes[i], asked} {
-			if one.started && !one.done {
-				kept++
-				if tried = tried && one.err != nil; one.err != nil {
-					// Not wrapped: what timed out was one request, and not the release.
-					errs = append(errs, fmt.Errorf("%s: %v", m.claimer.redlock.peers[i].addr, one.err)) //nolint:errorlint // See above.
-				}
-				break
+		return true, nil
+	}
+	// Too many servers have failed. The retries continue in the background, so the error is returned only once.
+	if m.reportedFailure {
+		return true, nil
+	}
+	m.reportedFailure = true
+	return true, l.explain(NoMajority, "", joinErrors(servers.errs))
+}
+
+// releaseCounts are the numbers of servers in each state of a release.
+type releaseCounts struct {
+	free          int     // have nothing of the hold
+	freeAndUsable int     // those among the free that had a vote, or are up
+	awaited       int     // may still have a vote, and have not failed
+	errs          []error // of those that may still have a vote, and have failed
+}
+
+// countReleases counts the servers by how far the release has got there. The caller holds m.mu.
+func (m *majorityHold) countReleases() (n releaseCounts) {
+	for i, p := range m.claimer.redlock.peers {
+		free, err := m.isFreeAt(i)
+		switch {
+		case free:
+			n.free++
+			if m.votes[i] != nil || p.up() {
+				n.freeAndUsable++
 			}
-		}
-		if kept == before && (v != nil || m.claimer.redlock.peers[i].up()) {
-			free++
+		case err == nil:
+			n.awaited++
+		default:
+			// Not wrapped: what timed out was one request, and not the release.
+			n.errs = append(n.errs, fmt.Errorf("%s: %v", p.addr, err)) //nolint:errorlint // See above.
 		}
 	}
-	q := m.claimer.redlock.quorum
-	switch {
-	case free < q && !tried:
+	return n
+}
+
+// isFreeAt reports whether server i is free of the hold: it has confirmed that, or is known to have given no
+// vote. A server that was asked for a vote and did not reply may have given one. An error means that the release
+// should not wait for the server any longer. The caller holds m.mu.
+func (m *majorityHold) isFreeAt(i int) (bool, error) {
+	if v := m.votes[i]; v != nil && !v.released {
+		if v.triedEnough {
+			return false, v.releaseErr
+		}
 		return false, nil
-	case len(m.votes)-kept >= q && held-gone < q:
-		return true, server.Lost("too few servers still had it")
-	case len(m.votes)-kept >= q:
-		return true, nil
-	case tried && m.reportedFailure:
-		return true, nil
-	case tried:
-		// All servers have been asked. The retries continue in the background, so this is
-		// returned once.
-		m.reportedFailure = true
-		return true, m.claimer.redlock.explain(NoMajority, "", joinErrors(errs))
 	}
-	return false, nil
+	if lateVote := &m.unjoinedVotes[i]; lateVote.unfinished() {
+		return false, lateVote.err
+	}
+	if newVote := m.refills[i]; newVote != nil && newVote.unfinished() {
+		return false, newVote.err
+	}
+	return true, nil
 }

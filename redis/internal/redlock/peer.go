@@ -25,10 +25,15 @@ type peer struct {
 	proposedName string                  // the name that the server gets if it has none
 	stop         context.CancelCauseFunc // ends the context of its peerEngine
 
-	raiseLock, raiseShared, raiseSlot, bootstrap, ready, valueScript *wire.Script
+	raiseLock   *wire.Script // writes a fencing token back, for a lock or a gate
+	raiseShared *wire.Script // the same for a reader-writer lock
+	raiseSlot   *wire.Script // the same for a semaphore
+	bootstrap   *wire.Script // ends the quarantine
+	ready       *wire.Script // asks whether the server votes
+	valueScript *wire.Script // one step of reading or writing a value
 
 	mu           sync.Mutex
-	name         string        // in its guard
+	name         string        // that the server reports from its guard key
 	rtt          time.Duration // smoothed round trip; 0: none was measured
 	rttDeviation time.Duration // its smoothed deviation
 	misses       int           // how often the server was late since its last reply
@@ -48,7 +53,7 @@ type peer struct {
 func newPeer(l *RedLock, client goredis.UniversalClient) (*peer, error) {
 	cfg := l.opts
 	cfg.Votes = true
-	p, err := server.New(client, cfg)
+	provider, err := server.New(client, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -59,20 +64,22 @@ func newPeer(l *RedLock, client goredis.UniversalClient) (*peer, error) {
 	case single.Options().Addr == wire.FailoverAddr:
 		return nil, errclass.Invalid("a failover client cannot be used: a replica that is promoted may lack votes that its master gave; pass a client of one server")
 	}
-	d := p.Constants
-	x := &peer{
-		redlock: l, provider: p, addr: single.Options().Addr,
-		raiseLock:    d.Script("redlock_lock_raise"),
-		raiseShared:  d.Script("redlock_shared_raise"),
-		raiseSlot:    d.Script("redlock_slot_raise"),
-		bootstrap:    d.Unguarded("redlock_bootstrap"),
-		ready:        d.Unguarded("redlock_ready"),
-		valueScript:  d.Script("redlock_value"),
+	scripts := provider.Constants
+	p := &peer{
+		redlock:      l,
+		provider:     provider,
+		addr:         single.Options().Addr,
+		raiseLock:    scripts.Script("redlock_lock_raise"),
+		raiseShared:  scripts.Script("redlock_shared_raise"),
+		raiseSlot:    scripts.Script("redlock_slot_raise"),
+		bootstrap:    scripts.Unguarded("redlock_bootstrap"),
+		ready:        scripts.Unguarded("redlock_ready"),
+		valueScript:  scripts.Script("redlock_value"),
 		proposedName: script.NewProviderID(),
 		downSignal:   make(chan struct{}),
 	}
-	p.Servers.PipelineDelay = x.pipelineDelay
-	return x, nil
+	provider.Servers.PipelineDelay = p.pipelineDelay
+	return p, nil
 }
 
 // pipelineDelay allows one pipeline to the server for each caller. A caller returns with the
@@ -114,10 +121,19 @@ type peerEngine struct {
 // Context implements server.Engine.
 func (e peerEngine) Context() context.Context { return e.ctx }
 
-// Observe implements server.Engine.
+// Observe implements server.Engine. The RedLock is degraded from the first degraded server until the last one
+// has recovered, so the events in between are dropped.
 func (e peerEngine) Observe(ctx context.Context, ev core.Event) {
-	// The RedLock is degraded from the first such server until the last one has recovered.
-	if ev.Type == core.EventProbeFailed || ev.Type == core.EventDegraded && e.degraded.Add(1) == 1 || ev.Type == core.EventRecovered && e.degraded.Add(-1) == 0 {
+	forward := false
+	switch ev.Type {
+	case core.EventProbeFailed:
+		forward = true
+	case core.EventDegraded:
+		forward = e.degraded.Add(1) == 1
+	case core.EventRecovered:
+		forward = e.degraded.Add(-1) == 0
+	}
+	if forward {
 		e.Engine.Observe(ctx, ev)
 	}
 }
@@ -126,10 +142,10 @@ func (e peerEngine) Observe(ctx context.Context, ev core.Event) {
 // same name: then both are one server, and its vote would count twice.
 func (p *peer) identify(name string) error {
 	p.mu.Lock()
-	same := p.name == name
+	alreadyChecked := p.name == name
 	p.name = name
 	p.mu.Unlock()
-	if same || name == "" {
+	if alreadyChecked || name == "" {
 		return nil
 	}
 	for _, other := range p.redlock.peers {
@@ -141,9 +157,10 @@ func (p *peer) identify(name string) error {
 		other.mu.Unlock()
 		if duplicate {
 			p.mu.Lock()
-			p.name = "" // Ask again.
+			p.name = "" // The next reply must be checked too.
 			p.mu.Unlock()
-			return p.redlock.explain(SameServer, "name each server once; if one was made from a copy of the other's data, delete the key "+p.redlock.guardKey()+" on it", errors.New(p.addr+" and "+other.addr))
+			remedy := "name each server once; if one was made from a copy of the other's data, delete the key " + p.redlock.guardKey() + " on it"
+			return p.redlock.explain(SameServer, remedy, errors.New(p.addr+" and "+other.addr))
 		}
 	}
 	return nil
@@ -172,10 +189,13 @@ func (p *peer) canQueueWaiters() bool {
 	if !silent {
 		return votes
 	}
-	return count(p.redlock.peers, func(other *peer) bool {
-		votes, silent, last := other.health()
-		return other != p && (votes || silent && last.After(lastReply))
-	}) < p.redlock.quorum
+	betterServers := count(p.redlock.peers, func(other *peer) bool {
+		otherVotes, otherSilent, otherLastReply := other.health()
+		backSooner := otherSilent && otherLastReply.After(lastReply)
+		better := otherVotes || backSooner
+		return other != p && better
+	})
+	return betterServers < p.redlock.quorum
 }
 
 // markNotVoting records that the server gives no vote for a while.
@@ -225,50 +245,77 @@ func (p *peer) roundTrip() time.Duration {
 	return p.rtt + 2*p.rttDeviation
 }
 
-// recordReply records that the server has replied.
+// recordReply records that the server has replied after that time. It updates the smoothed round-trip time as
+// TCP does (RFC 6298), and closes the circuit breaker.
 func (p *peer) recordReply(took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.rtt == 0 {
-		p.rtt, p.rttDeviation = took, took/2
+		p.rtt = took
+		p.rttDeviation = took / 2
 	} else {
 		p.rttDeviation += (max(took-p.rtt, p.rtt-took) - p.rttDeviation) / 4
 		p.rtt += (took - p.rtt) / 8
 	}
-	p.lastReply, p.misses, p.lastMiss, p.lastErr = time.Now(), 0, time.Time{}, nil
+	p.lastReply = time.Now()
+	p.misses = 0
+	p.lastMiss = time.Time{}
+	p.lastErr = nil
 	if p.down {
 		p.down = false
 		p.downSignal = make(chan struct{})
 	}
 }
 
+// A missKind says why a request has no reply.
+type missKind int
+
+const (
+	timedOut    missKind = iota
+	unreachable          // the connection was refused, or has failed
+)
+
 // recordMisses records that the server has not replied, within n timeouts or at all. A server that is
 // late once may be busy; one that is late twice, or refuses, is down. Requests that are late
 // together count once, and not at all while the server replies to others. Otherwise one pause or
 // one backlog of this process would move all waiters.
-func (p *peer) recordMisses(n int, err error, late bool) {
+func (p *peer) recordMisses(n int, err error, kind missKind) {
 	silence := time.Since(p.provider.Servers.LastReply())
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if min(silence, time.Since(p.lastMiss)) >= minReplyTimeout {
-		p.misses++
-		p.lastMiss = time.Now()
-	}
+	isSeparateMiss := time.Since(p.lastMiss) >= minReplyTimeout
 	if silence >= minReplyTimeout {
-		p.misses = max(p.misses, n) // The heartbeat may have just counted one of them.
+		if isSeparateMiss {
+			p.misses++
+			p.lastMiss = time.Now()
+		}
+		p.misses = max(p.misses, n) // Not a sum: the heartbeat may have just counted one of the n timeouts.
 	}
-	p.lastErr, p.late = err, late
-	if !p.down && (!late || p.misses > 1) {
-		p.down = true
-		outage := p.downSignal
-		close(outage)
-		p.redlock.background.Go(func() { p.probe(outage) })
+	p.lastErr = err
+	p.late = kind == timedOut
+	if kind == unreachable || p.misses > 1 {
+		p.openBreaker()
 	}
+}
+
+// openBreaker marks the server as down, wakes its waiters, and starts to probe it. The caller holds p.mu.
+func (p *peer) openBreaker() {
+	if p.down {
+		return
+	}
+	p.down = true
+	outage := p.downSignal
+	close(outage)
+	p.redlock.background.Go(func() { p.probe(outage) })
 }
 
 // recordError is recordMisses for the error of a request.
 func (p *peer) recordError(err error) {
-	p.recordMisses(1, err, errors.Is(err, context.DeadlineExceeded))
+	kind := unreachable
+	if errors.Is(err, context.DeadlineExceeded) {
+		kind = timedOut
+	}
+	p.recordMisses(1, err, kind)
 }
 
 // recordResult records what a finished call shows about the server.
@@ -303,8 +350,8 @@ func (p *peer) lastError() error {
 	return p.lastErr
 }
 
-// probe pings a server that is down until it replies to anything, which replaces the signal of
-// this outage. Nothing else waits for the server.
+// probe pings a server that is down until it replies to anything. outage is the channel that wentDown returns
+// for as long as this outage lasts. Nothing else waits for the server.
 //
 // Each ping without a reply costs a connection. So probe does not send the next one
 // for a while, and meanwhile goes on waiting for the reply to the last.
@@ -314,7 +361,8 @@ func (p *peer) probe(outage <-chan struct{}) {
 	var asked time.Time
 	for driver.Sleep(p.redlock.engine.Context(), pause.Next()) == nil && p.wentDown() == outage {
 		if ping == nil || time.Since(asked) > maxProbePause {
-			ping, asked = p.provider.Servers.Plain("", "ping"), time.Now()
+			ping = p.provider.Servers.Plain("", "ping")
+			asked = time.Now()
 			p.provider.Servers.SendSeparately(ping) // All pipelines may hang.
 		}
 		if !errors.Is(p.awaitPing(ping), context.DeadlineExceeded) {
@@ -334,9 +382,7 @@ func (p *peer) awaitPing(ping *wire.Call) error {
 	return err
 }
 
-// addWaiter counts a waiter in the server's queue. A frozen server sends nothing. So while this
-// process has waiters there, it pings the server periodically, once for all of them, unless the
-// server has replied to something else meanwhile, or is so slow that such a reply may be on its way.
+// addWaiter counts a waiter in the server's queue, and starts the heartbeat.
 func (p *peer) addWaiter() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -353,18 +399,22 @@ func (p *peer) removeWaiter() {
 	p.waiting--
 }
 
+// heartbeat detects a frozen server, which would never notify its waiters. While this process has waiters there,
+// heartbeat pings the server periodically, once for all of them. It leaves a ping out if the server has replied
+// to something else meanwhile, or is so slow that such a reply may be on its way.
 func (p *peer) heartbeat() {
 	for {
-		over := driver.Sleep(p.redlock.engine.Context(), heartbeatInterval) != nil
+		closing := driver.Sleep(p.redlock.engine.Context(), heartbeatInterval) != nil
 		p.mu.Lock()
-		if over || p.waiting == 0 {
+		if closing || p.waiting == 0 {
 			p.watching = false
 			p.mu.Unlock()
 			return
 		}
-		quiet := !p.down && time.Since(p.lastReply) >= max(heartbeatInterval, 2*(p.rtt+2*p.rttDeviation))
+		roundTrip := p.rtt + 2*p.rttDeviation
+		needsPing := !p.down && time.Since(p.lastReply) >= max(heartbeatInterval, 2*roundTrip)
 		p.mu.Unlock()
-		if !quiet {
+		if !needsPing {
 			continue
 		}
 		ping := p.provider.Servers.Plain("", "ping")
@@ -375,9 +425,8 @@ func (p *peer) heartbeat() {
 	}
 }
 
-// cancelAttempt cancels an attempt at one server whose outcome is unknown or no longer wanted.
-// The cancellation may overtake the attempt. So after a call without a reply it is sent a second
-// time, when the attempt is so old that the server refuses it.
+// cancelAttempt cancels, in the background, an attempt whose outcome is unknown or no longer wanted. It first
+// waits for the end of call, which is the attempt's request.
 //
 // A server that has refused the attempt has nothing to release, unless an earlier call may have
 // got a vote or a queue entry, as earlierVote indicates. onResult is called with the result of each
@@ -392,28 +441,45 @@ func (p *peer) cancelAttempt(sc *server.Claimer, a server.Attempt, call *wire.Ca
 		return err
 	}
 	p.redlock.background.Go(func() {
-		switch replied := p.wait(call.Done); {
-		case !replied:
+		if !p.wait(call.Done) {
+			return
+		}
+		var expired bool
+		switch {
 		case wire.MaybeExecuted(call.Err):
 			onResult(call.Err)
-			expired := p.retryCancel(undo)
-			if driver.Sleep(p.redlock.engine.Context(), time.Until(call.Expires.Add(50*time.Millisecond))) == nil || p.up() {
-				expired = p.retryCancel(undo)
-			}
-			if expired {
-				onResult(nil) // Whatever the attempt left at the server has expired.
-			}
-		case !earlierVote && !mayHaveVote(call) || p.retryCancel(undo):
-			onResult(nil)
+			expired = p.cancelTwice(call, undo)
+		case earlierVote || mayHaveVote(call):
+			expired = p.retryCancel(undo)
+		default:
+			onResult(nil) // There is nothing to cancel.
+		}
+		if expired {
+			onResult(nil) // No try has succeeded, but whatever the attempt left at the server is gone.
 		}
 	})
+}
+
+// cancelTwice is retryCancel for a call without a reply. The cancellation may overtake such a request, so it is
+// sent a second time when the request is so old that the server refuses it.
+func (p *peer) cancelTwice(call *wire.Call, undo func(context.Context) error) (expired bool) {
+	expired = p.retryCancel(undo)
+	closing := driver.Sleep(p.redlock.engine.Context(), time.Until(call.Expires.Add(50*time.Millisecond))) != nil
+	if closing && !p.up() {
+		return expired
+	}
+	return p.retryCancel(undo)
 }
 
 // mayHaveVote reports whether a call that is settled may have left a vote or a queue entry at its
 // server. The outcome of a call that was repeated is that of its last request: the one
 // before, whose reply was lost, may have been granted.
 func mayHaveVote(call *wire.Call) bool {
-	return call.Repeated || call.Err == nil && server.ParseAcquireReply(call).Status >= server.ReplyHeld
+	if call.Repeated {
+		return true
+	}
+	// The statuses below ReplyHeld say that the server has neither granted nor queued anything.
+	return call.Err == nil && server.ParseAcquireReply(call).Status >= server.ReplyHeld
 }
 
 // retryCancel calls undo until it succeeds or the attempt must have expired at the server, and
@@ -421,7 +487,8 @@ func mayHaveVote(call *wire.Call) bool {
 // the cause may be a single key.
 func (p *peer) retryCancel(undo func(context.Context) error) (expired bool) {
 	until := time.Now().Add(p.redlock.callTimeout() + 2*p.redlock.opts.Lease)
-	pause, timeout := 20*time.Millisecond, 4*p.replyTimeout()
+	pause := 20 * time.Millisecond
+	timeout := 4 * p.replyTimeout()
 	for {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		err := undo(ctx)
@@ -432,16 +499,19 @@ func (p *peer) retryCancel(undo func(context.Context) error) (expired bool) {
 		if !wire.IsServerError(err) {
 			p.recordError(err)
 		}
-		switch {
-		case p.redlock.engine.Context().Err() != nil && (wire.IsServerError(err) || !p.up()):
-			return false // Close does not wait for an attempt that expires with its lease.
-		case time.Now().After(until):
+		if closing := p.redlock.engine.Context().Err() != nil; closing {
+			if wire.IsServerError(err) || !p.up() {
+				return false // Close does not wait for an attempt that expires with its lease.
+			}
+		}
+		if time.Now().After(until) {
 			p.redlock.engine.Observe(context.Background(), core.Event{Type: core.EventGiveBackFailed, Err: err})
 			return true
 		}
-		time.Sleep(min(pause, 50*time.Millisecond))
+		time.Sleep(min(pause, 50*time.Millisecond)) // During Close, the next line does not pause.
 		_ = driver.Sleep(p.redlock.engine.Context(), pause)
-		pause, timeout = min(2*pause, time.Second), 2*timeout // The request is probably still in flight.
+		pause = min(2*pause, time.Second)
+		timeout *= 2 // The request is probably still in flight.
 	}
 }
 

@@ -72,23 +72,23 @@ func eventually(t *testing.T, d time.Duration, what string, ok func() bool) {
 func TestBreakerOpensAndCloses(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		late  []bool // of each failure in a row
+		kinds []missKind // of each failure in a row
 		apart time.Duration
 		down  bool
 	}{
-		{"late once", []bool{true}, 0, false},
-		{"late twice", []bool{true, true}, minReplyTimeout, true},
-		{"late for two requests at once", []bool{true, true}, -time.Hour, false},
-		{"refused", []bool{false}, 0, true},
+		{"late once", []missKind{timedOut}, 0, false},
+		{"late twice", []missKind{timedOut, timedOut}, minReplyTimeout, true},
+		{"late for two requests at once", []missKind{timedOut, timedOut}, -time.Hour, false},
+		{"refused", []missKind{unreachable}, 0, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			m := testserver.New(t)
 			m.Mute.Store(true)
 			x := peers(t, m)[0]
 			falls := x.wentDown()
-			for _, late := range c.late {
+			for _, kind := range c.kinds {
 				x.lastMiss = time.Now().Add(-c.apart)
-				x.recordMisses(1, errors.New("trouble"), late)
+				x.recordMisses(1, errors.New("trouble"), kind)
 			}
 			if x.up() == c.down {
 				t.Fatalf("up is %v", x.up())
@@ -121,8 +121,8 @@ func TestALongWaitOpensTheBreakerRightAfterAnotherMiss(t *testing.T) {
 	m := testserver.New(t)
 	m.Mute.Store(true)
 	x := peers(t, m)[0]
-	x.recordMisses(1, errors.New("late"), true)
-	x.recordMisses(2, errors.New("late"), true)
+	x.recordMisses(1, errors.New("late"), timedOut)
+	x.recordMisses(2, errors.New("late"), timedOut)
 	if x.up() {
 		t.Error("the server is up after two timeouts without a reply")
 	}
@@ -132,7 +132,7 @@ func TestOccasionalLateRepliesKeepTheBreakerClosed(t *testing.T) {
 	m := testserver.New(t)
 	x := peers(t, m)[0]
 	for range 10 {
-		x.recordMisses(1, errors.New("late"), true)
+		x.recordMisses(1, errors.New("late"), timedOut)
 		x.recordReply(time.Millisecond)
 	}
 	if !x.up() {
@@ -146,7 +146,7 @@ func TestOnlyProbesReachAServerThatIsDown(t *testing.T) {
 	servers := []*testserver.Server{testserver.New(t), testserver.New(t), testserver.New(t)}
 	x := peers(t, servers...)[0]
 	servers[0].Mute.Store(true)
-	x.recordMisses(1, errors.New("refused"), false)
+	x.recordMisses(1, errors.New("refused"), unreachable)
 	lock := x.redlock.NewLock("a")
 	before := servers[0].Others.Load()
 	for range 5 {
@@ -199,7 +199,7 @@ func TestAllServersAreAskedIfTooFewAreUp(t *testing.T) {
 	servers := []*testserver.Server{testserver.New(t), testserver.New(t), testserver.New(t)}
 	ps := peers(t, servers...)
 	for _, x := range ps[:2] {
-		x.recordMisses(1, errors.New("refused"), false)
+		x.recordMisses(1, errors.New("refused"), unreachable)
 	}
 	_, _ = ps[0].redlock.NewLock("a").TryAcquire(context.Background())
 	for i, s := range servers {
@@ -218,7 +218,7 @@ func TestReplyTimeout(t *testing.T) {
 	if got := x.replyTimeout(); got != minReplyTimeout {
 		t.Errorf("with a server that is near: %v, want %v", got, minReplyTimeout)
 	}
-	x.recordMisses(1, errors.New("late"), true)
+	x.recordMisses(1, errors.New("late"), timedOut)
 	if got := x.replyTimeout(); got != 2*minReplyTimeout {
 		t.Errorf("after it was late: %v, want %v", got, 2*minReplyTimeout)
 	}

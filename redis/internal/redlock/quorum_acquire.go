@@ -2,6 +2,7 @@ package redlock
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
@@ -19,8 +20,8 @@ type quorumAcquire struct {
 	series  *tokenSeries // numbers its attempts; passes to the hold when the acquire succeeds
 	begun   time.Time
 
-	waiter      *server.Waiter // in the queue of queueServer, or nil
-	queueServer int
+	waiter      *server.Waiter   // in the queue of queueServer, or nil
+	queueServer int              // the server at which it waits or will wait, or noServer
 	grantValue  uint64           // what came with its grant: the fence, or the slot plus one; 0: no grant
 	requests    *attemptRequests // of the waiter
 	ticket      int64            // of its last queue entry; 0: none
@@ -36,19 +37,80 @@ type quorumAcquire struct {
 	tries      int       // rounds of this turn
 }
 
+// noServer takes the place of the index of a server if there is none.
+const noServer = -1
+
 // releaseWait is how long a round keeps asking for votes that others have, whose releases are
 // probably in flight. After that the round releases its own votes, in case they are in the way.
 const releaseWait = 20 * time.Millisecond
 
-// keepsTurn reports whether this acquire asks for another round while it is its turn.
+// tryReleaseWait is releaseWait for an acquire that tries only once.
+const tryReleaseWait = 100 * time.Millisecond
+
+// hasTime reports whether an acquire that tries only once may begin another round.
+func (qa *quorumAcquire) hasTime() bool {
+	return time.Since(qa.begun) < qa.claimer.redlock.callTimeout()
+}
+
+// awaitOwnRelease pauses while a late vote from an earlier round of this acquire is being released. It fails if
+// the acquire has no time left.
+func (qa *quorumAcquire) awaitOwnRelease(ctx context.Context) error {
+	if !qa.hasTime() {
+		return qa.claimer.redlock.explain(NoMajority, "", errors.New("the servers reply so late that an earlier vote for this acquire is in its way"))
+	}
+	return driver.Sleep(ctx, minReplyTimeout/10)
+}
+
+// keepUnlessOvertaking returns the hold that an acquire has won without waiting. If a waiter of this process
+// arrived earlier, it releases the hold or hands it over instead, and returns core.ErrNotAcquired.
+func (qa *quorumAcquire) keepUnlessOvertaking(ctx context.Context, claim driver.Claim) (driver.Claim, error) {
+	if qa.overtakesOtherMode() {
+		if claim.Release(ctx) != nil {
+			qa.claimer.redlock.engine.GiveBack(claim.Release)
+		}
+		return nil, core.ErrNotAcquired
+	}
+	if qa.handToEarlierWaiter(qa.series.base, claim) {
+		return nil, core.ErrNotAcquired
+	}
+	return claim, nil
+}
+
+// overtakesOtherMode reports whether this acquire is a reader that would pass an earlier writer of this process,
+// or the reverse.
+func (qa *quorumAcquire) overtakesOtherMode() bool {
+	return qa.claimer.redlock.queues.overtakes(qa.claimer.queueKey(), qa.begun)
+}
+
+// extendTurn counts a round with split votes, and reports whether this acquire keeps its turn for another one.
+// A turn has a time limit, unless the acquire waits for a known holder.
 //
 // If processes disagree about the server at which to wait, several acquires have
 // their turn at once. Each may have some of the votes and wait for those of the
 // others. So each keeps its turn, but gives its other votes back after a round, and
 // pauses for a random time before the next one. The first to ask again then finds all
 // votes that the others have released.
+func (qa *quorumAcquire) extendTurn(b *ballot) bool {
+	if qa.waiter == nil || b.state(qa.queueServer) != granted {
+		return false // It is not this acquire's turn.
+	}
+	qa.tries++
+	if rival := b.rival(); qa.waitsFor(rival) {
+		if qa.rival == "" {
+			qa.rival = rival
+			qa.rivalSince = time.Now()
+		}
+		return true
+	}
+	if qa.turnEnd.IsZero() {
+		qa.turnEnd = time.Now().Add(qa.turnLength())
+	}
+	return qa.tries < minRounds || time.Now().Before(qa.turnEnd)
+}
+
+// waitsFor reports whether this acquire keeps its turn for as long as rival holds the object.
 //
-// The rule is different if the object has a holder, whose request has reached this server
+// The object may have a holder whose request has reached the server at which this acquire waits
 // after the waiter's, or not at all. This acquire then waits for that holder, and
 // keeps the vote of this server, which makes later acquires wait here too. If yet
 // another acquire gets the object after that holder, the holders know of another
@@ -59,26 +121,28 @@ const releaseWait = 20 * time.Millisecond
 // by waiting at a server that has refused it. One with a limit of 1 goes there too if the
 // holder has another slot, by a raised limit: its vote would keep a free slot from the acquires
 // that have that limit.
-func (qa *quorumAcquire) keepsTurn(b *ballot) bool {
-	if qa.waiter == nil || b.state(qa.queueServer) != granted {
+func (qa *quorumAcquire) waitsFor(rival string) bool {
+	severalPermits := qa.claimer.kind == core.KindSemaphore && qa.claimer.limit > 1
+	if severalPermits || rival == "" {
 		return false
 	}
-	several := b.slotted && qa.claimer.limit > 1
-	if rival := b.rival(); !several && rival != "" && (qa.rival == "" || qa.rival == rival) {
-		if qa.rival == "" {
-			qa.rival, qa.rivalSince = rival, time.Now()
-		}
-		qa.tries++
-		return true
+	return qa.rival == "" || qa.rival == rival
+}
+
+// turnLength returns for how long split votes are retried. A turn for which the acquire has waited is longer.
+func (qa *quorumAcquire) turnLength() time.Duration {
+	if qa.grantValue > 0 {
+		return 300*time.Millisecond + rand.N(300*time.Millisecond)
 	}
-	switch {
-	case qa.turnEnd.IsZero() && qa.grantValue > 0:
-		qa.turnEnd = time.Now().Add(300*time.Millisecond + rand.N(300*time.Millisecond))
-	case qa.turnEnd.IsZero():
-		qa.turnEnd = time.Now().Add(100 * time.Millisecond)
-	}
-	qa.tries++
-	return qa.tries < minRounds || time.Now().Before(qa.turnEnd)
+	return 100 * time.Millisecond
+}
+
+// endTurn forgets what is known of the current turn.
+func (qa *quorumAcquire) endTurn() {
+	qa.rival = ""
+	qa.turnEnd = time.Time{}
+	qa.tries = 0
+	qa.hasTurn.Store(false)
 }
 
 // yield offers the vote that this acquire keeps to its rival, after each eighth of a lease, and
@@ -127,13 +191,13 @@ func (qa *quorumAcquire) joinQueue() {
 		return
 	}
 	l := qa.claimer.redlock
-	if qa.queueServer < 0 || !l.peers[qa.queueServer].up() {
+	if qa.queueServer == noServer || !l.peers[qa.queueServer].up() {
 		qa.queueServer = l.arbiter()
 	}
 	sc := qa.claimer.perServer[qa.queueServer]
 	qa.grantValue = 0
 	if qa.ticket == 0 && qa.moves > 0 {
-		qa.ticket = l.ticket(qa.begun) // No server has generated one yet.
+		qa.ticket = l.ticket(qa.begun) // The acquire has left its last queue before it got a ticket.
 	}
 	p := l.peers[qa.queueServer]
 	qa.waiter = sc.NewWaiter(qa.series.attempt(sc), qa.ticket)
@@ -143,13 +207,16 @@ func (qa *quorumAcquire) joinQueue() {
 
 // leave forgets this acquire's entry in the server's queue, without cancelling its attempt.
 func (qa *quorumAcquire) leave() {
-	if qa.waiter != nil {
-		qa.ticket, qa.moves = qa.waiter.Ticket(), qa.moves+1
-		qa.waiter.Leave()
-		qa.claimer.redlock.peers[qa.queueServer].removeWaiter()
-		qa.waiter, qa.requests, qa.rival, qa.turnEnd, qa.tries = nil, nil, "", time.Time{}, 0
-		qa.hasTurn.Store(false)
+	if qa.waiter == nil {
+		return
 	}
+	qa.ticket = qa.waiter.Ticket()
+	qa.moves++
+	qa.waiter.Leave()
+	qa.claimer.redlock.peers[qa.queueServer].removeWaiter()
+	qa.waiter = nil
+	qa.requests = nil
+	qa.endTurn()
 }
 
 // abandon leaves the server's queue, and cancels its attempt whatever the outcome.
@@ -167,83 +234,107 @@ func (qa *quorumAcquire) abandon() {
 // yet.
 func (qa *quorumAcquire) isTurn() bool {
 	w := qa.awaited.Load()
-	return qa.hasTurn.Load() || w != nil && len(w.Grants) > 0
+	if qa.hasTurn.Load() {
+		return true
+	}
+	return w != nil && len(w.Grants) > 0
 }
 
-// awaitTurn waits until it is this acquire's turn, until the server at which it waits no
-// longer knows it or refuses its polls, or until that server is down. An acquire that waits at a later server returns to an
-// earlier one once that votes again, because new acquires ask only the first whose turn it is.
+// awaitTurn waits in a server's queue until another round is due: because it is this acquire's turn, or because
+// the server has forgotten the waiter, refuses its polls, or is down.
+//
+// New acquires ask only the first server that votes whose turn it is. So an acquire that waits at a later server
+// returns to an earlier one once that votes again.
 func (qa *quorumAcquire) awaitTurn(ctx context.Context) error {
 	p := qa.claimer.redlock.peers[qa.queueServer]
 	p.provider.Listen()
 	qa.waiter.PollUntil(ctx)
-	qa.rival, qa.turnEnd, qa.tries = "", time.Time{}, 0
-	qa.hasTurn.Store(false)
+	qa.endTurn()
 	qa.awaited.Store(qa.waiter)
 	defer qa.awaited.Store(nil)
-	var look <-chan time.Time
+	var checkEarlierServers <-chan time.Time
 	if qa.queueServer > 0 {
-		look = time.Tick(time.Second)
+		checkEarlierServers = time.Tick(time.Second)
 	}
+	qa.grantValue = 0
 	for {
 		select {
-		case <-look:
-			if !qa.shouldMove() {
-				continue
-			}
-			qa.grantValue = 0
-			qa.moveTo(qa.claimer.redlock.arbiter())
-		case g := <-qa.waiter.Grants:
-			qa.hasTurn.Store(true)
-			if qa.grantValue = max(g.Fence, 1); !g.Stale() && qa.claimer.kind != script.KindGate {
-				qa.claimer.redlock.engine.Observe(ctx, core.Event{
-					Type: core.EventHandedOver, Kind: qa.claimer.kind, Name: qa.claimer.name, Shared: qa.claimer.kind == core.KindRWLock && qa.claimer.mode == 'r',
-					Duration: max(0, time.Since(g.Made)),
-				})
-			}
-		case <-qa.waiter.Recheck:
-			qa.grantValue = 0 // The same attempt takes its old queue position again.
+		case grant := <-qa.waiter.Grants:
+			qa.beginTurn(ctx, grant)
+			return nil
+		case <-checkEarlierServers:
 			if qa.shouldMove() {
-				qa.abandon()
-				qa.queueServer = -1
+				qa.moveTo(qa.claimer.redlock.arbiter())
+				return nil
 			}
-		case <-qa.waiter.Outage:
-			if !core.IsMistake(qa.waiter.PollError()) {
-				continue // A server that does not reply goes down.
+		case <-qa.waiter.Recheck: // Unless the acquire moves, the next round restores its queue position.
+			if qa.shouldMove() {
+				qa.abandonServer()
 			}
-			qa.grantValue = 0 // The next round shows whether the other servers refuse too.
+			return nil
+		case <-qa.waiter.Outage: // If the server only fails to reply, the next case follows.
+			if core.IsMistake(qa.waiter.PollError()) {
+				return nil // The next round shows whether the other servers refuse too.
+			}
 		case <-p.wentDown():
-			qa.grantValue = 0
 			if !p.canQueueWaiters() {
-				qa.abandon()
-				qa.queueServer = -1
+				qa.abandonServer()
 			}
+			return nil
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		return nil
 	}
 }
 
-// newBallot begins a round.
+// abandonServer is abandon, and lets the next round choose the server at which to wait.
+func (qa *quorumAcquire) abandonServer() {
+	qa.abandon()
+	qa.queueServer = noServer
+}
+
+// beginTurn records the grant of the server at which this acquire has waited, and reports the handover to the
+// observer, unless the grant is stale or the lock is internal.
+func (qa *quorumAcquire) beginTurn(ctx context.Context, grant server.Grant) {
+	qa.hasTurn.Store(true)
+	qa.grantValue = max(grant.Fence, 1) // 0 would mean that there is no grant.
+	c := qa.claimer
+	if grant.Stale() || c.kind == script.KindGate {
+		return
+	}
+	c.redlock.engine.Observe(ctx, core.Event{
+		Type: core.EventHandedOver, Kind: c.kind, Name: c.name, Shared: c.isReader(),
+		Duration: max(0, time.Since(grant.Made)),
+	})
+}
+
+// newBallot prepares a round. If the server at which this acquire waited has granted it a semaphore's slot or a
+// fencing token, the other servers are asked for the same one.
 func (qa *quorumAcquire) newBallot() *ballot {
 	l := qa.claimer.redlock
 	b := &ballot{
-		ballotReplies: ballotReplies{l: l, arbiter: qa.queueServer, votes: make([]ballotVote, len(l.peers)), slotted: qa.claimer.kind == core.KindSemaphore},
-		acquire:       qa, changes: make(chan struct{}, 1),
+		ballotReplies: ballotReplies{
+			redlock: l,
+			arbiter: qa.queueServer,
+			votes:   make([]ballotVote, len(l.peers)),
+			slotted: qa.claimer.kind == core.KindSemaphore,
+		},
+		acquire:  qa,
+		waiter:   qa.waiter,
+		requests: qa.requests,
+		changes:  make(chan struct{}, 1),
 	}
-	if b.arbiter < 0 {
+	if b.arbiter == noServer {
 		b.arbiter = l.arbiter()
 	}
-	b.waiter, b.requests = qa.waiter, qa.requests
-	b.fence = max(l.maxFence.Load()+1, l.clock())
+	b.fence = l.proposeFence()
 	if b.slotted {
 		b.slot = rand.Int64N(int64(max(qa.claimer.limit, 1)))
 		if qa.grantValue > 0 {
-			b.slot = int64(qa.grantValue) - 1
+			b.slot = int64(qa.grantValue) - 1 // A grant counts slots from 1.
 		}
-	} else if qa.grantValue > 1 {
-		b.fence = qa.grantValue // The server at which this acquire waited has stored it.
+	} else if qa.grantValue > 1 { // 1 is a grant without a token.
+		b.fence = qa.grantValue
 	}
 	return b
 }
@@ -274,12 +365,15 @@ func (qa *quorumAcquire) startOver() {
 // those of a process at a time, and move to the server at which new waiters queue.
 
 // preferredServer returns the server at which this acquire should wait, rather than at the one
-// that gave it its turn, or -1. That is a server that comes first, votes, and has
+// that gave it its turn, or noServer. That is a server that comes first, votes, and has
 // refused, because there it is another waiter's turn.
 func (qa *quorumAcquire) preferredServer(b *ballot) int {
 	first := qa.claimer.redlock.arbiter()
-	if qa.waiter == nil || first >= qa.queueServer || !qa.claimer.redlock.peers[first].votes() || b.state(first) != refused {
-		return -1
+	if qa.waiter == nil || first >= qa.queueServer {
+		return noServer
+	}
+	if !qa.claimer.redlock.peers[first].votes() || b.state(first) != refused {
+		return noServer
 	}
 	return first
 }

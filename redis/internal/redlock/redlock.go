@@ -33,7 +33,7 @@ type RedLock struct {
 	opts    server.Config
 	explain server.Explainer
 	peers   []*peer
-	quorum  int
+	quorum  int // how many servers are a majority
 	engine  *driver.Engine
 
 	seq      atomic.Uint64 // of acquires
@@ -147,8 +147,8 @@ func (l *RedLock) callTimeout() time.Duration { return l.peers[0].provider.Serve
 func (l *RedLock) Close() {
 	l.closing.Do(func() {
 		var all sync.WaitGroup
-		ends := count(l.peers, func(p *peer) bool { return p.provider.Servers.DriverTimesOut() }) == len(l.peers)
-		server.WaitFor(l.background.Wait, ends, l.opts.ReleaseTimeout)
+		waitIsBounded := count(l.peers, func(p *peer) bool { return p.provider.Servers.DriverTimesOut() }) == len(l.peers)
+		server.WaitFor(l.background.Wait, waitIsBounded, l.opts.ReleaseTimeout)
 		for _, p := range l.peers {
 			all.Go(p.close)
 		}
@@ -156,7 +156,8 @@ func (l *RedLock) Close() {
 	})
 }
 
-// Bootstrap lets all servers vote at once; see redis.RedLock.Bootstrap.
+// Bootstrap ends the quarantine of new servers, so that all vote at once, and checks that no two clients reach
+// the same server; see redis.RedLock.Bootstrap.
 func (l *RedLock) Bootstrap(ctx context.Context) error {
 	errs := make([]error, len(l.peers))
 	calls := make([]*wire.Call, len(l.peers))
@@ -169,7 +170,7 @@ func (l *RedLock) Bootstrap(ctx context.Context) error {
 			errs[i] = fmt.Errorf("%s: %w", p.addr, l.explain.Diagnose(err))
 			continue
 		}
-		p.markNotVoting(0)
+		p.markNotVoting(0) // The quarantine is over.
 		name, _ := calls[i].Result.(string)
 		errs[i] = p.identify(name)
 	}
@@ -230,6 +231,9 @@ func (l *RedLock) observeFence(fence uint64) {
 	}
 }
 
+// proposeFence returns the fencing token to propose: the servers' time, unless a greater token was seen.
+func (l *RedLock) proposeFence() uint64 { return max(l.maxFence.Load()+1, l.clock()) }
+
 // The servers' clocks serve tokens and tickets only. Neither exclusion nor the growth
 // of tokens depends on them, except as RedLock's documentation says.
 
@@ -262,7 +266,7 @@ func (l *RedLock) maxBallotTime() time.Duration { return l.opts.Lease * 3 / 8 }
 
 // newSeries begins the tokens of another acquire.
 func (l *RedLock) newSeries() *tokenSeries {
-	return &tokenSeries{l: l, base: l.seq.Add(1) << seriesBits}
+	return &tokenSeries{redlock: l, base: l.seq.Add(1) << seriesBits}
 }
 
 // count returns how many elements meet a condition.

@@ -18,15 +18,22 @@ type renewal struct {
 	counted chan struct{} // of capacity 1: the reply of a server has been counted
 
 	mu      sync.Mutex
-	tallies []tally
+	tallies []tally // by claim
 }
 
 // A tally counts the servers' replies to the renewal of one claim.
 type tally struct {
-	yes     int // of those whose votes count
-	replies int
-	err     error
-	taken   bool // the result has been reported
+	yes     int   // servers that have renewed a vote which counts
+	replies int   // servers that have replied or failed, or have no vote to renew
+	err     error // the latest error of a server
+	taken   bool  // the result has been reported
+}
+
+// A voteToRenew is one vote in the request to a server.
+type voteToRenew struct {
+	claim  int // the index of its hold in renewal.claims
+	vote   *vote
+	counts bool // it counted towards the majority before the request was sent
 }
 
 // send asks one server to renew the votes that it has given. It waits for the reply
@@ -34,84 +41,106 @@ type tally struct {
 // wait by the context of RenewEach, which ends when that returns, before the slower
 // servers have replied.
 func (r *renewal) send(i int) {
-	x := r.redlock.peers[i]
-	var places []int
-	var votes []*vote
-	var counts []bool
-	var held []driver.Claim
-	for at, claim := range r.claims {
-		m := claim.(*majorityHold)
-		m.mu.Lock()
-		v, ended := m.votes[i], m.ending || m.lostErr != nil
-		missing := v == nil || v.gone
-		counting := !missing && v.refilledAt.IsZero()
-		m.mu.Unlock()
-		if missing {
-			r.count(at, false, nil)
-			if !ended {
-				m.refill(i)
-			}
-			continue
-		}
-		places, votes, held = append(places, at), append(votes, v), append(held, v.hold)
-		counts = append(counts, counting)
-	}
-	if len(held) == 0 {
+	votes := r.collectOrRefill(i)
+	if len(votes) == 0 {
 		driver.Signal(r.counted)
 		return
 	}
+	holds := make([]driver.Claim, len(votes))
+	for k, v := range votes {
+		holds[k] = v.vote.hold
+	}
 	r.redlock.background.Go(func() {
-		errs := x.provider.Renew(r.redlock.engine.Context(), held)
+		errs := r.redlock.peers[i].provider.Renew(r.redlock.engine.Context(), holds)
 		for k, err := range errs {
-			m := r.claims[places[k]].(*majorityHold)
-			if err == nil {
-				m.mu.Lock()
-				votes[k].renewed(r.begun, r.redlock.opts.Lease)
-				m.mu.Unlock()
-			} else if errors.Is(err, core.ErrLost) {
-				m.voteEnded(votes[k], err)
-			}
-			r.count(places[k], err == nil && counts[k], err)
+			r.handleReply(votes[k], err)
 		}
 		driver.Signal(r.counted)
 	})
 }
 
-// count adds a server's reply about a claim.
-func (r *renewal) count(at int, yes bool, err error) {
+// collectOrRefill returns the votes that server i has given to the holds. Where a hold lacks that vote, the
+// server is counted as not renewing it, and is asked for a new vote in the background.
+func (r *renewal) collectOrRefill(i int) (votes []voteToRenew) {
+	for at, claim := range r.claims {
+		m := claim.(*majorityHold)
+		m.mu.Lock()
+		v := m.votes[i]
+		hasVote := v != nil && !v.gone
+		counts := v.counts()
+		holdIsOver := m.ending || m.lostErr != nil
+		m.mu.Unlock()
+		if hasVote {
+			votes = append(votes, voteToRenew{claim: at, vote: v, counts: counts})
+			continue
+		}
+		r.countNo(at, nil)
+		if !holdIsOver {
+			m.refill(i)
+		}
+	}
+	return votes
+}
+
+// handleReply applies the result of the renewal of one vote to its hold, and counts it.
+func (r *renewal) handleReply(v voteToRenew, err error) {
+	m := r.claims[v.claim].(*majorityHold)
+	if err == nil {
+		m.mu.Lock()
+		v.vote.renewed(r.begun, r.redlock.opts.Lease)
+		m.mu.Unlock()
+	} else if errors.Is(err, core.ErrLost) {
+		m.voteEnded(v.vote, err)
+	}
+	if err == nil && v.counts {
+		r.countYes(v.claim)
+	} else {
+		r.countNo(v.claim, err)
+	}
+}
+
+// countYes counts a server that has renewed its vote for a claim. A majority confirms the hold's refilled votes.
+func (r *renewal) countYes(at int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := &r.tallies[at]
 	t.replies++
-	if yes {
-		t.yes++
-	}
-	if err != nil {
-		t.err = err
-	}
-	if yes && t.yes == r.redlock.quorum {
+	t.yes++
+	if t.yes == r.redlock.quorum {
 		r.claims[at].(*majorityHold).confirm(r.begun)
 	}
 }
 
-// takeResults returns the results that have become known since its last call. If the caller gives up
-// for the reason ended, these are all that are left.
-func (r *renewal) takeResults(ended error) (results []driver.RenewResult) {
+// countNo counts a server that adds nothing to the majority of a claim. err may be nil.
+func (r *renewal) countNo(at int, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	t := &r.tallies[at]
+	t.replies++
+	if err != nil {
+		t.err = err
+	}
+}
+
+// takeResults returns the results that have become known since its last call. If the caller's context has
+// failed with ctxErr, these are all that are left.
+func (r *renewal) takeResults(ctxErr error) (results []driver.RenewResult) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for at := range r.tallies {
 		t := &r.tallies[at]
-		known := t.yes >= r.redlock.quorum || t.replies == len(r.redlock.peers) || ended != nil
+		known := t.yes >= r.redlock.quorum || t.replies == len(r.redlock.peers) || ctxErr != nil
 		if known && !t.taken {
 			t.taken = true
-			results = append(results, driver.RenewResult{Index: at, Err: r.errorOf(at, ended)})
+			results = append(results, driver.RenewResult{Index: at, Err: r.errorOf(at, ctxErr)})
 		}
 	}
 	return results
 }
 
-// errorOf returns why a claim was not renewed, or nil. The caller holds r.mu.
-func (r *renewal) errorOf(at int, ended error) error {
+// errorOf returns why the claim with that index was not renewed, or nil. The loss of a single vote is not passed
+// on, because the hold may survive it. The caller holds r.mu.
+func (r *renewal) errorOf(at int, ctxErr error) error {
 	t := &r.tallies[at]
 	if t.yes >= r.redlock.quorum {
 		return nil
@@ -125,8 +154,8 @@ func (r *renewal) errorOf(at int, ended error) error {
 		return lost
 	case t.err != nil && !errors.Is(t.err, core.ErrLost):
 		return fmt.Errorf("renewal: %d of the %d votes that are needed: %w", t.yes, r.redlock.quorum, t.err)
-	case ended != nil:
-		return ended
+	case ctxErr != nil:
+		return ctxErr
 	}
 	return r.redlock.explain(NoMajority, "", fmt.Errorf("renewal: %d of the %d votes that are needed", t.yes, r.redlock.quorum))
 }

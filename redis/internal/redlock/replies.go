@@ -3,19 +3,19 @@ package redlock
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/redis/internal/server"
-	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
 // ballotReplies are what the servers have replied in a ballot.
 type ballotReplies struct {
-	l       *RedLock
-	arbiter int // the server that decides between acquires at the same time
-	slotted bool
+	redlock *RedLock
+	arbiter int  // the server that decides between acquires at the same time
+	slotted bool // the object is a semaphore, whose votes must all be for the same slot
 	begun   time.Time
 
 	// inOutage is set if fewer than a majority of the servers were up at the beginning. A refusal then
@@ -23,51 +23,9 @@ type ballotReplies struct {
 	inOutage bool
 
 	mu    sync.Mutex
-	votes []ballotVote
-	slot  int64
+	votes []ballotVote // by server
+	slot  int64        // of a semaphore: the one that is asked for
 }
-
-// A ballotVote is what is known of the vote of one server.
-type ballotVote struct {
-	state           voteState
-	attempt         server.Attempt
-	call            *wire.Call
-	reply           server.AcquireReply
-	slot            int64 // that was granted, or that the holder named in a refusal has
-	from            time.Time
-	err             error
-	refusedRequests int         // that were late, or had an outdated count of evictions
-	skipped         bool        // it was not asked, because it was down
-	wasDown         bool        // it has failed because it was down
-	maybeGranted    bool        // it was granted, or may have been by a request whose reply was lost
-	repeated        bool        // a request whose connection has failed may still arrive
-	slow            bool        // it counts as failed because there is no reply yet
-	cancel          cancelState // of the attempt
-}
-
-// blockedByOwnVote reports whether the server has refused because of an earlier vote for the same
-// acquire.
-func (v ballotVote) blockedByOwnVote() bool {
-	return v.state == refused && v.reply.Holder != "" && acquireOf(v.reply.Holder) == acquireOf(v.attempt.Token)
-}
-
-// A cancelState is the progress of the cancellation of an attempt.
-type cancelState struct {
-	started, done bool
-	err           error // of the last try
-}
-
-// record stores the result of one try.
-func (c *cancelState) record(err error) { c.started, c.done, c.err = true, err == nil, err }
-
-type voteState int
-
-const (
-	pending voteState = iota
-	granted
-	refused
-	failed
-)
 
 type outcome int
 
@@ -89,64 +47,154 @@ const (
 	decided                              // for nothing: it has an outcome
 )
 
-// tally returns the outcome, or what the ballot waits for.
-func (r *ballotReplies) tally() (outcome, ballotState) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	var have, asking, no, down, slow int
+// isOurSlot reports whether a vote for that slot counts in this ballot. Only semaphores have slots. The caller
+// holds r.mu.
+func (r *ballotReplies) isOurSlot(slot int64) bool { return !r.slotted || slot == r.slot }
+
+// voteCounts are the numbers of servers in each state.
+type voteCounts struct {
+	granted int
+	refused int // includes those that have granted another slot
+	pending int
+	failed  int
+	slow    int // those among the failed whose reply may still come
+}
+
+// countVotes counts the servers by their state. The caller holds r.mu.
+func (r *ballotReplies) countVotes() (n voteCounts) {
 	for i := range r.votes {
 		switch v := &r.votes[i]; {
 		case v.state == pending:
-			asking++
+			n.pending++
 		case v.state == failed:
-			down++
+			n.failed++
 			if v.slow {
-				slow++
+				n.slow++
 			}
-		case v.state == granted && (!r.slotted || v.slot == r.slot):
-			have++
+		case v.state == granted && r.isOurSlot(v.slot):
+			n.granted++
 		default:
-			no++
+			n.refused++
 		}
 	}
-	// If the arbiter does not reply, the next server decides between acquires that try only once. A
-	// waiter must move to that server's queue.
-	decider := r.arbiter
-	for i := 0; r.votes[decider].state == failed && i < len(r.votes); i++ {
-		decider = i
-	}
-	q, arb := r.l.quorum, r.votes[decider].state
-	switch {
-	case down > len(r.votes)-q && down-slow <= len(r.votes)-q && time.Since(r.begun) < r.l.maxBallotTime() && !r.serverIsBack():
-		return 0, awaiting // There is no majority without the slow servers.
-	case down > len(r.votes)-q:
+	return n
+}
+
+// maxFailures returns how many servers may fail while the others are still a majority.
+func (r *ballotReplies) maxFailures() int { return len(r.votes) - r.redlock.quorum }
+
+// tally returns what the ballot waits for and, if that is decided, its outcome. To win takes a majority of the
+// votes, including that of the server which decides whose turn it is.
+func (r *ballotReplies) tally() (outcome, ballotState) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n := r.countVotes()
+	if n.failed > r.maxFailures() {
+		if r.waitsForSlowServers(n) {
+			return 0, awaiting
+		}
 		return unavailable, decided
-	case arb == refused && r.inOutage && have+no < q:
-		return 0, awaiting
-	case arb == refused && decider != r.arbiter:
-		return split, decided
-	case arb == refused:
-		return queued, decided
-	case arb == pending:
-		return 0, awaiting
-	case have >= q:
-		return won, decided
-	case have+asking >= q && arb == granted && have+no >= q:
-		return 0, awaitingOrRefused
-	case have+asking >= q:
-		return 0, awaiting
-	case arb == failed:
-		// No server has said whose turn it is, so it is not this acquire's.
-		return split, decided
 	}
-	return 0, awaitingReleases
+
+	quorum := r.redlock.quorum
+	majorityReplied := n.granted+n.refused >= quorum
+	decider := r.decider()
+	switch r.votes[decider].state {
+	case pending:
+		return 0, awaiting
+	case refused:
+		if r.inOutage && !majorityReplied {
+			return 0, awaiting // The refusal may be due to the vote of another waiter that cannot win either.
+		}
+		if decider != r.arbiter {
+			return split, decided // Only the arbiter was asked to queue this acquire.
+		}
+		return queued, decided
+	}
+
+	// The decider has granted, so it is this acquire's turn.
+	switch {
+	case n.granted >= quorum:
+		return won, decided
+	case n.granted+n.pending < quorum:
+		return 0, awaitingReleases
+	case majorityReplied:
+		return 0, awaitingOrRefused
+	}
+	return 0, awaiting
+}
+
+// waitsForSlowServers reports whether a ballot in which too many servers have failed should wait for those that
+// are only slow. The caller holds r.mu.
+func (r *ballotReplies) waitsForSlowServers(n voteCounts) bool {
+	wouldBeMajority := n.failed-n.slow <= r.maxFailures()
+	return wouldBeMajority && time.Since(r.begun) < r.redlock.maxBallotTime() && !r.serverIsBack()
+}
+
+// decider returns the server that says whose turn it is. If the arbiter has failed, the first server that has
+// not decides between acquires that try only once; a waiter must move to that server's queue. The caller holds
+// r.mu, and knows that some server has not failed.
+func (r *ballotReplies) decider() int {
+	if r.votes[r.arbiter].state != failed {
+		return r.arbiter
+	}
+	return slices.IndexFunc(r.votes, func(v ballotVote) bool { return v.state != failed })
+}
+
+// reopenSkipped concerns the servers that were not asked because they were down. mayHelp says whether they could
+// still complete a majority. If so, and no other reply is pending, they are marked as pending and returned.
+func (r *ballotReplies) reopenSkipped() (toAsk []int, mayHelp bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var skipped []int
+	var failures, outstanding int
+	for i := range r.votes {
+		switch v := &r.votes[i]; {
+		case v.skipped:
+			skipped = append(skipped, i)
+		case v.state == failed:
+			failures++
+		case v.state == pending:
+			outstanding++
+		}
+	}
+	if len(skipped) == 0 || failures > r.maxFailures() {
+		return nil, false
+	}
+	if outstanding > 0 {
+		return nil, true
+	}
+	for _, i := range skipped {
+		r.votes[i].skipped = false
+		r.votes[i].state = pending
+	}
+	return skipped, true
+}
+
+// bestRefusal returns the refusal that best says who holds the object, and its server. It prefers the arbiter's,
+// and one that names a holder. Refusals that are due to this acquire's own earlier votes are ignored.
+func (r *ballotReplies) bestRefusal() (refuser int, reply server.AcquireReply) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	refuser = r.arbiter
+	for i := range r.votes {
+		v := &r.votes[i]
+		if v.state != refused || v.blockedByOwnVote() {
+			continue
+		}
+		if reply.Holder == "" || i == r.arbiter {
+			refuser = i
+			reply = v.reply
+		}
+	}
+	return refuser, reply
 }
 
 // serverIsBack reports whether a server that was down is back, so that another round may succeed
 // without the slow servers. The caller holds r.mu.
 func (r *ballotReplies) serverIsBack() bool {
 	for i := range r.votes {
-		if r.votes[i].wasDown && r.l.peers[i].votes() {
+		if r.votes[i].wasDown && r.redlock.peers[i].votes() {
 			return true
 		}
 	}
@@ -175,12 +223,14 @@ func (r *ballotReplies) contended() bool {
 // slow reports whether the servers that are up may be a majority, although too few of them have
 // replied in time.
 func (r *ballotReplies) slow() bool {
-	return r.countIf(func(v ballotVote) bool { return v.state == failed && !v.slow }) <= len(r.votes)-r.l.quorum
+	return r.countIf(func(v ballotVote) bool { return v.state == failed && !v.slow }) <= r.maxFailures()
 }
 
 // blockedByOwnVote reports whether a server has refused because of a vote that it gave to the same acquire
 // in an earlier ballot, by a reply that came late.
-func (r *ballotReplies) blockedByOwnVote() bool { return r.countIf(ballotVote.blockedByOwnVote) > 0 }
+func (r *ballotReplies) blockedByOwnVote() bool {
+	return r.countIf(func(v ballotVote) bool { return v.blockedByOwnVote() }) > 0
+}
 
 // rival returns the acquire that a majority of the servers has named as the holder of
 // its vote, or "" if there is no such acquire: then there may be no holder. In a
@@ -190,27 +240,30 @@ func (r *ballotReplies) rival() string {
 	defer r.mu.Unlock()
 	votes := make(map[string]int)
 	for i := range r.votes {
-		if v := &r.votes[i]; v.state == refused && v.reply.Holder != "" && (!r.slotted || v.slot == r.slot) {
-			one := acquireOf(v.reply.Holder)
-			if votes[one]++; votes[one] >= r.l.quorum {
-				return one
-			}
+		v := &r.votes[i]
+		if v.state != refused || v.reply.Holder == "" || !r.isOurSlot(v.slot) {
+			continue
+		}
+		holder := acquireOf(v.reply.Holder)
+		votes[holder]++
+		if votes[holder] >= r.redlock.quorum {
+			return holder
 		}
 	}
 	return ""
 }
 
 // otherRefuser returns a server other than the given one at which others hold the object,
-// or -1.
+// or noServer.
 func (r *ballotReplies) otherRefuser(other int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i := range r.votes {
-		if i != other && r.votes[i].state == refused && r.l.peers[i].up() {
+		if i != other && r.votes[i].state == refused && r.redlock.peers[i].up() {
 			return i
 		}
 	}
-	return -1
+	return noServer
 }
 
 // mayBlockOthers reports whether a lost ballot may still keep the next acquire from a majority,
@@ -218,49 +271,54 @@ func (r *ballotReplies) otherRefuser(other int) int {
 func (r *ballotReplies) mayBlockOthers() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	free, open := 0, 0
+	var free, outstanding int // servers that have no vote for this ballot, and those that have yet to say
 	for i := range r.votes {
-		switch v := &r.votes[i]; {
-		case v.state == refused, v.cancel.done:
+		v := &r.votes[i]
+		cancelling := v.cancel.started && v.cancel.err == nil
+		if v.state == refused || v.cancel.done {
 			free++
-		case v.state == pending, v.slow, v.cancel.started && v.cancel.err == nil:
-			open++
+		} else if v.state == pending || v.slow || cancelling {
+			outstanding++
 		}
 	}
-	return free < r.l.quorum && open > 0
+	return free < r.redlock.quorum && outstanding > 0
 }
 
 // missingVotes reports whether servers have yet to reply, and whether others have refused. The
 // server at which this acquire waited is not counted: that attempt was the waiter's. The caller
 // holds r.mu.
-func (r *ballotReplies) missingVotes() (open, no bool) {
+func (r *ballotReplies) missingVotes() (anyPending, anyRefused bool) {
 	for i := range r.votes {
 		if i != r.arbiter {
-			open = open || r.votes[i].state == pending
-			no = no || r.votes[i].state == refused
+			anyPending = anyPending || r.votes[i].state == pending
+			anyRefused = anyRefused || r.votes[i].state == refused
 		}
 	}
-	return open, no
+	return anyPending, anyRefused
 }
 
-// noMajority returns the error that says why too few servers have replied.
+// noMajority returns the error that says why too few servers have replied. The error is permanent only if so
+// many servers have a permanent error that the others are no majority.
 func (r *ballotReplies) noMajority() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	errs := []error{fmt.Errorf("%d of %d servers are needed", r.l.quorum, len(r.votes))}
-	remedy, permanent := "", count(r.votes, func(v ballotVote) bool { return v.state == failed && driver.IsPermanent(v.err) })
-	enough := len(r.votes)-permanent >= r.l.quorum // once the others are back
+	errs := []error{fmt.Errorf("%d of %d servers are needed", r.redlock.quorum, len(r.votes))}
+	permanent := count(r.votes, func(v ballotVote) bool { return v.state == failed && driver.IsPermanent(v.err) })
+	mayRecover := permanent <= r.maxFailures()
+	remedy := ""
 	for i := range r.votes {
-		if v := &r.votes[i]; v.state == failed {
-			err := v.err
-			if enough {
-				err = nonFatalError{err}
-			}
-			errs = append(errs, fmt.Errorf("%s: %w", r.l.peers[i].addr, err))
-			if errors.Is(v.err, errQuarantine) {
-				remedy = "a server that is new, or was started again, votes after the length of a lease, or after RedLock.Bootstrap"
-			}
+		v := &r.votes[i]
+		if v.state != failed {
+			continue
+		}
+		err := v.err
+		if mayRecover {
+			err = nonFatalError{err}
+		}
+		errs = append(errs, fmt.Errorf("%s: %w", r.redlock.peers[i].addr, err))
+		if errors.Is(v.err, errQuarantine) {
+			remedy = "a server that is new, or was started again, votes after the length of a lease, or after RedLock.Bootstrap"
 		}
 	}
-	return r.l.explain(NoMajority, remedy, joinErrors(errs))
+	return r.redlock.explain(NoMajority, remedy, joinErrors(errs))
 }

@@ -35,7 +35,7 @@ func seq(acquire, attempt uint64) string {
 
 func TestRefusalInAnOutageNeedsAMajority(t *testing.T) {
 	for last, want := range map[voteState]outcome{failed: unavailable, refused: queued, granted: queued} {
-		r := &ballotReplies{l: &RedLock{quorum: 2}, inOutage: true, votes: []ballotVote{{state: refused}, {state: failed}, {state: pending}}}
+		r := &ballotReplies{redlock: &RedLock{quorum: 2}, inOutage: true, votes: []ballotVote{{state: refused}, {state: failed}, {state: pending}}}
 		if _, state := r.tally(); state != awaiting {
 			t.Fatalf("one reply of three gives the state %v", state)
 		}

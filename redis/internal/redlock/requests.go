@@ -42,7 +42,9 @@ func (r *attemptRequests) dropSettled() bool {
 	defer r.mu.Unlock()
 	r.open = slices.DeleteFunc(r.open, func(old *wire.Call) bool {
 		settled := old.Settled()
-		r.maybeGranted = r.maybeGranted || settled && mayHaveVote(old)
+		if settled && !r.maybeGranted {
+			r.maybeGranted = mayHaveVote(old)
+		}
 		return settled
 	})
 	return r.maybeGranted

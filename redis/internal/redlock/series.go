@@ -7,9 +7,9 @@ import "github.com/distlock/distlock-go/redis/internal/server"
 // belong together. A series has one user at a time: the acquire until it has won, and then
 // the hold, which asks for votes that it lacks.
 type tokenSeries struct {
-	l     *RedLock
-	base  uint64
-	count uint64
+	redlock *RedLock
+	base    uint64 // the upper bits of its tokens
+	count   uint64 // the lower bits of the last token
 }
 
 const seriesBits = 12
@@ -18,7 +18,8 @@ const seriesBits = 12
 func (s *tokenSeries) attempt(sc *server.Claimer) server.Attempt {
 	s.count++
 	if s.count == 1<<seriesBits {
-		s.base, s.count = s.l.seq.Add(1)<<seriesBits, 1
+		s.base = s.redlock.seq.Add(1) << seriesBits
+		s.count = 1
 	}
 	return sc.NumberedAttempt(s.base | s.count)
 }

@@ -29,12 +29,13 @@ func newVoteSnapshot(kind core.Kind, name string) *voteSnapshot {
 type acquireVotes struct {
 	providerID string
 	shared     bool
-	fences     []uint64 // that the servers have stored for it
-	until      []time.Time
-	ticket     int64
+	fences     []uint64    // the fencing token of each vote
+	until      []time.Time // the end of each vote that has a lease
+	ticket     int64       // the earliest of its queue entries
 }
 
-// add adds the reply of one server.
+// add merges the reply of one server into the snapshot, by acquire. The number of an entry is a holder's fencing
+// token, or a waiter's ticket. A waiter in several queues keeps its earliest ticket.
 func (s *voteSnapshot) add(r wire.Reply) {
 	one := server.ParseSnapshot(s.kind, r)
 	s.limit = max(s.limit, one.Limit)
@@ -47,7 +48,7 @@ func (s *voteSnapshot) add(r wire.Reply) {
 	}
 	for _, e := range one.Waiters {
 		if e.Number == holderTicket {
-			continue // A holder that lacks this vote.
+			continue // This is no waiter, but a holder that queues for a vote which it lacks.
 		}
 		if w := acquireEntry(s.waiters, e); w.ticket == 0 || e.Number < w.ticket {
 			w.ticket = e.Number
@@ -57,9 +58,9 @@ func (s *voteSnapshot) add(r wire.Reply) {
 
 // acquireOf returns what the tokens of one acquire have in common.
 func acquireOf(token string) string {
-	inst, seq, ours := strings.Cut(token, "|")
+	providerID, seq, ours := strings.Cut(token, "|")
 	if n, err := strconv.ParseUint(seq, 36, 64); ours && err == nil {
-		return inst + "|" + strconv.FormatUint(n>>seriesBits, 36)
+		return providerID + "|" + strconv.FormatUint(n>>seriesBits, 36)
 	}
 	return token
 }
@@ -70,7 +71,8 @@ func acquireOf(token string) string {
 func (a *acquireVotes) token(quorum int) uint64 {
 	votes := make(map[uint64]int)
 	for _, f := range a.fences {
-		if votes[f]++; votes[f] >= quorum {
+		votes[f]++
+		if votes[f] >= quorum {
 			return f
 		}
 	}
@@ -82,8 +84,8 @@ func acquireEntry(all map[string]*acquireVotes, e server.Entry) *acquireVotes {
 	key := acquireOf(e.Token)
 	if all[key] == nil {
 		all[key] = &acquireVotes{shared: e.Shared}
-		if inst, ours := script.ProviderOf(e.Token); ours {
-			all[key].providerID = inst
+		if providerID, ours := script.ProviderOf(e.Token); ours {
+			all[key].providerID = providerID
 		}
 	}
 	return all[key]

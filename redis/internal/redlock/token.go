@@ -3,11 +3,13 @@ package redlock
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/redis/internal/script"
+	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
 // Fencing tokens are kept in a register on each server, which only grows. The
@@ -33,29 +35,29 @@ type tokenAgreement struct {
 // together never get the same token: a server does not store the token of one holder for a second
 // one, and a server that both majorities have in common would have done so.
 func agreeOnToken(ctx context.Context, m *majorityHold) error {
-	q := m.claimer.redlock.quorum
-	m.mu.Lock()
-	s := &tokenAgreement{hold: m, stored: make([]uint64, len(m.votes))}
-	for i, v := range m.votes {
-		if v != nil {
-			s.stored[i] = v.hold.Token()
+	const maxRounds = 10
+	ta := &tokenAgreement{hold: m, stored: m.generatedTokens()}
+	for round := range maxRounds {
+		if token, ok := ta.majorityToken(); ok {
+			m.fence = token
+			return nil
 		}
-	}
-	m.mu.Unlock()
-	for round := range 10 {
-		var top uint64
-		for _, f := range s.stored {
-			if f != 0 && count(s.stored, func(g uint64) bool { return g == f }) >= q {
-				m.fence = f
-				return nil
-			}
-			top = max(top, f)
-		}
-		if err := s.raise(ctx, s.nextProposal(top, round)); err != nil {
+		if err := ta.raise(ctx, ta.nextProposal(slices.Max(ta.stored), round)); err != nil {
 			return err
 		}
 	}
 	return m.claimer.redlock.explain(NoMajority, "", fmt.Errorf("%w: no majority agreed on a fencing token", errRetryQuorum))
+}
+
+// majorityToken returns the token that a majority has stored, if there is one.
+func (ta *tokenAgreement) majorityToken() (token uint64, ok bool) {
+	for _, token := range ta.stored {
+		servers := count(ta.stored, func(other uint64) bool { return other == token })
+		if token != 0 && servers >= ta.hold.claimer.redlock.quorum {
+			return token, true
+		}
+	}
+	return 0, false
 }
 
 // nextProposal returns the token to write back in a round, if top is the greatest one so
@@ -74,69 +76,55 @@ func (ta *tokenAgreement) nextProposal(top uint64, round int) uint64 {
 		return top
 	}
 	l := ta.hold.claimer.redlock
-	trip := time.Millisecond
+	slowestTrip := time.Millisecond
 	for i, v := range ta.hold.liveVotes() {
 		if v != nil {
-			trip = max(trip, l.peers[i].roundTrip())
+			slowestTrip = max(slowestTrip, l.peers[i].roundTrip())
 		}
 	}
-	most := l.opts.Lease / 4
-	now, step := l.clock(), min(trip<<round, most)
-	return max(top, min(max(top, now)+uint64(step.Microseconds()), now+uint64(most.Microseconds())))
+	maxLead := l.opts.Lease / 4
+	lead := min(slowestTrip<<round, maxLead)
+	now := l.clock()
+	wanted := max(top, now) + uint64(lead.Microseconds())
+	allowed := now + uint64(maxLead.Microseconds())
+	return max(top, min(wanted, allowed))
+}
+
+// A raiseReply is a server's reply to a token that was written back.
+type raiseReply struct {
+	server int
+	fence  uint64 // what the server has stored for the hold
+	err    error
 }
 
 // raise writes a token back to all servers that have given the hold their votes, and
 // waits for a majority. This process learns the token only by the replies; otherwise
 // it might propose a greater one that overtakes it.
+//
+// Servers that reply with different tokens are no error: the caller then tries another round.
 func (ta *tokenAgreement) raise(ctx context.Context, fence uint64) error {
-	e, l := ta.hold.claimer, ta.hold.claimer.redlock
-	type reply struct {
-		at    int
-		fence uint64
-		err   error
-	}
-	replies := make(chan reply, len(l.peers))
+	l := ta.hold.claimer.redlock
+	replies := make(chan raiseReply, len(l.peers))
 	sent := 0
 	for i, v := range ta.hold.liveVotes() {
-		if v == nil {
-			continue
+		if v != nil {
+			ta.send(i, ta.raiseCall(i, v, fence), replies)
+			sent++
 		}
-		p, sc := l.peers[i], e.perServer[i]
-		write := p.raiseShared
-		switch e.kind {
-		case core.KindLock, script.KindGate:
-			write = p.raiseLock
-		case core.KindSemaphore:
-			write = p.raiseSlot
-		}
-		call := p.provider.Servers.Script(write, []string{sc.Keys[script.StateKey], sc.Keys[script.FenceKey]}, v.hold.Part.Token, string(e.mode), strconv.FormatUint(fence, 10))
-		p.provider.Servers.Send(call)
-		sent++
-		timeout := p.replyTimeout()
-		l.background.Go(func() {
-			within, cancel := context.WithTimeout(l.engine.Context(), timeout)
-			defer cancel()
-			err := call.Wait(within)
-			a := reply{at: i, err: err}
-			if err == nil {
-				a.fence = uint64(call.Int())
-			}
-			replies <- a
-		})
 	}
-	same := 0
+	accepted := 0
 	for range sent {
 		select {
-		case a := <-replies:
-			if a.err != nil {
+		case reply := <-replies:
+			if reply.err != nil {
 				continue
 			}
-			ta.stored[a.at] = a.fence
-			l.observeFence(a.fence)
-			if a.fence == fence {
-				same++
+			ta.stored[reply.server] = reply.fence
+			l.observeFence(reply.fence)
+			if reply.fence == fence {
+				accepted++
 			}
-			if same >= l.quorum {
+			if accepted >= l.quorum {
 				return nil
 			}
 		case <-ctx.Done():
@@ -147,4 +135,36 @@ func (ta *tokenAgreement) raise(ctx context.Context, fence uint64) error {
 		return l.explain(NoMajority, "", fmt.Errorf("%w: too few servers stored the fencing token", errRetryQuorum))
 	}
 	return nil
+}
+
+// raiseCall returns the call that writes a fencing token back to server i, which has given the vote v.
+func (ta *tokenAgreement) raiseCall(i int, v *vote, fence uint64) *wire.Call {
+	c := ta.hold.claimer
+	p := c.redlock.peers[i]
+	raise := p.raiseShared
+	switch c.kind {
+	case core.KindLock, script.KindGate:
+		raise = p.raiseLock
+	case core.KindSemaphore:
+		raise = p.raiseSlot
+	}
+	keys := []string{c.perServer[i].Keys[script.StateKey], c.perServer[i].Keys[script.FenceKey]}
+	return p.provider.Servers.Script(raise, keys, v.hold.Part.Token, string(c.mode), strconv.FormatUint(fence, 10))
+}
+
+// send sends a call to server i and returns at once. The stored token, or an error, arrives on replies within
+// the server's reply timeout.
+func (ta *tokenAgreement) send(i int, call *wire.Call, replies chan<- raiseReply) {
+	l := ta.hold.claimer.redlock
+	l.peers[i].provider.Servers.Send(call)
+	timeout := l.peers[i].replyTimeout()
+	l.background.Go(func() {
+		ctx, cancel := context.WithTimeout(l.engine.Context(), timeout)
+		defer cancel()
+		reply := raiseReply{server: i, err: call.Wait(ctx)}
+		if reply.err == nil {
+			reply.fence = uint64(call.Int())
+		}
+		replies <- reply
+	})
 }

@@ -53,8 +53,13 @@ import (
 type ballotNumber struct{ epoch, number uint64 }
 
 func (n ballotNumber) after(other ballotNumber) bool {
-	return n.epoch > other.epoch || n.epoch == other.epoch && n.number > other.number
+	if n.epoch != other.epoch {
+		return n.epoch > other.epoch
+	}
+	return n.number > other.number
 }
+
+func (n ballotNumber) isZero() bool { return n == ballotNumber{} }
 
 func (n ballotNumber) next() ballotNumber { return ballotNumber{n.epoch, n.number + 1} }
 
@@ -81,7 +86,8 @@ type proposer struct {
 	votes   []string // of the hold that writes, by server, or nil for a reader; "": none
 }
 
-// read returns the value. It starts a ballot only if reading again does not help, because a
+// read returns the value on which the servers agree. If they differ, a ballot (a round of Paxos) makes them
+// agree. read starts one only if reading again does not help, because a
 // ballot aborts those of the writer and of all other readers. A ballot in flight gets
 // minReplyTimeout to finish; after that its process may have died.
 func (p proposer) read(ctx context.Context) (core.Value, error) {
@@ -96,12 +102,15 @@ func (p proposer) read(ctx context.Context) (core.Value, error) {
 		if value, ok := seen.agreed(p.claimer.redlock.quorum, len(p.claimer.redlock.peers)); ok {
 			return value, nil
 		}
-		switch open := seen.inFlight(); {
-		case first || open != awaited:
-			awaited, since = open, time.Now()
-		case open == ballotNumber{} || time.Since(since) >= minReplyTimeout:
+		inFlight := seen.inFlight()
+		if first || inFlight != awaited {
+			// Another process may be making progress, so read again.
+			awaited = inFlight
+			since = time.Now()
+		} else if inFlight.isZero() || time.Since(since) >= minReplyTimeout {
+			// Nobody else will make the servers agree.
 			value, outbid, err := p.propose(ctx, seen.top().next(), nil)
-			if err != nil || outbid == (ballotNumber{}) {
+			if err != nil || outbid.isZero() {
 				return value, err
 			}
 		}
@@ -117,7 +126,7 @@ func (p proposer) write(ctx context.Context, value core.Value, ballot func(after
 	pause := driver.Backoff{Min: time.Millisecond, Max: 100 * time.Millisecond}
 	for top := (ballotNumber{epoch: value.Token}); ; {
 		_, outbid, err := p.propose(ctx, ballot(top), &value)
-		if err != nil || outbid == (ballotNumber{}) {
+		if err != nil || outbid.isZero() {
 			return err
 		}
 		top = outbid
@@ -127,13 +136,14 @@ func (p proposer) write(ctx context.Context, value core.Value, ballot func(after
 	}
 }
 
-// propose runs one ballot, for the given value or, if that is nil, for the one that was
+// propose runs both phases of one Paxos ballot, for the given value or, if that is nil, for the one that was
 // accepted last. If the ballot fails, outbid is the latest ballot that was promised instead.
 func (p proposer) propose(ctx context.Context, ballot ballotNumber, write *core.Value) (value core.Value, outbid ballotNumber, err error) {
 	step := valueStep{what: "promise", ballot: ballot}
 	replies, err := p.broadcast(ctx, step)
 	if replies.succeeded() >= p.claimer.redlock.quorum {
-		step.what, step.value = "accept", replies.last()
+		step.what = "accept"
+		step.value = replies.last()
 		if write != nil {
 			step.value = *write
 		}
@@ -145,90 +155,138 @@ func (p proposer) propose(ctx context.Context, ballot ballotNumber, write *core.
 	return step.value, ballotNumber{}, nil
 }
 
-// broadcast sends a step to all servers, or to those that have voted for the writer. It returns
-// when a majority has replied. A plain read also waits a little for the others, so that a server
-// that has forgotten the value gets it back. So does a reader's promise step, as long as one of
-// the majority may have forgotten the value. The error says that there is no majority, or that
-// the writer has lost its hold.
+// broadcast sends a step to the servers, and returns the replies of at least a majority. The error says that
+// there is no majority, or that the writer has lost its hold.
 func (p proposer) broadcast(ctx context.Context, step valueStep) (valueReplies, error) {
-	l, votes := p.claimer.redlock, p.votes
+	l := p.claimer.redlock
 	l.callers.Add(1)
 	defer l.callers.Add(-1)
-	up := count(l.peers, (*peer).up)
-	type reply struct {
-		at   int
-		call *wire.Call
-	}
-	replies := make(chan reply, len(l.peers))
-	sent, timeout := 0, time.Duration(0)
-	for i, x := range l.peers {
-		if writes := votes != nil; writes && votes[i] == "" || up >= l.quorum && !x.up() {
-			continue
-		}
-		call := p.call(i, step)
-		x.provider.Servers.Send(call)
-		sent, timeout = sent+1, max(timeout, x.replyTimeout())
-		l.background.Go(func() {
-			<-call.Done
-			x.recordResult(call)
-			replies <- reply{i, call}
-		})
-	}
-	var all valueReplies
-	var errs []error
-	gone, permanent := 0, 0
+	finished := make(chan peerCall, len(l.peers))
+	outstanding, timeout := p.sendToAll(step, finished)
 	late := time.After(timeout)
-	for awaitsAll := true; sent > 0 && (awaitsAll || len(all) < l.quorum); sent-- {
-		if len(all) >= l.quorum && (votes != nil || step.what == "accept" || step.what == "promise" && all.known() >= l.quorum) {
+	isLate := false
+	var results stepResults
+	for outstanding > 0 {
+		wantsMore := !isLate && p.wantsAllReplies(step, results.replies)
+		if len(results.replies) >= l.quorum && !wantsMore {
 			break
 		}
 		select {
-		case r := <-replies:
-			if err := r.call.Err; err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", l.peers[r.at].addr, l.explain.Diagnose(err)))
-				if driver.IsPermanent(l.explain.Diagnose(err)) {
-					permanent++
-				}
-				continue
-			}
-			if a := parseValueReply(r.call.Reply()); a.status < 0 {
-				gone++
-			} else {
-				all = append(all, a)
-			}
+		case done := <-finished:
+			outstanding--
+			results.add(done.peer, done.call)
 		case <-late:
-			awaitsAll = false
-			sent++
+			isLate = true
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
 	}
-	have := len(l.peers)
-	if votes != nil {
-		have = count(votes, func(token string) bool { return token != "" })
+	if len(results.replies) < l.quorum {
+		return nil, p.noMajority(results)
 	}
-	switch {
-	case len(all) >= l.quorum:
-		return all, nil
-	case have-gone < l.quorum:
-		return nil, server.Lost("too few servers still had it")
+	return results.replies, nil
+}
+
+func (p proposer) isWriter() bool { return p.votes != nil }
+
+// A peerCall is a call with the server to which it was sent.
+type peerCall struct {
+	peer *peer
+	call *wire.Call
+}
+
+// sendToAll sends a step to all servers, or to those that have voted for the writer. While a majority is up, it
+// skips the servers that are down. Each call arrives on finished when it is done. The results are the number of
+// calls, and the longest reply timeout of their servers.
+func (p proposer) sendToAll(step valueStep, finished chan<- peerCall) (sent int, timeout time.Duration) {
+	l := p.claimer.redlock
+	majorityUp := count(l.peers, (*peer).up) >= l.quorum
+	for i, to := range l.peers {
+		if p.isWriter() && p.votes[i] == "" {
+			continue
+		}
+		if majorityUp && !to.up() {
+			continue
+		}
+		call := p.call(i, step)
+		to.provider.Servers.Send(call)
+		sent++
+		timeout = max(timeout, to.replyTimeout())
+		l.background.Go(func() {
+			<-call.Done
+			to.recordResult(call)
+			finished <- peerCall{to, call}
+		})
 	}
-	err := l.explain(NoMajority, "", joinErrors(append([]error{fmt.Errorf("%d of %d servers are needed for the value", l.quorum, len(l.peers))}, errs...)))
-	if len(l.peers)-permanent >= l.quorum {
-		err = driver.MayPass(err)
+	return sent, timeout
+}
+
+// wantsAllReplies reports whether a step waits a little for more replies than a majority. A plain read does, so
+// that a server that has forgotten the value gets it back. So does a reader's promise step, as long as one of
+// the majority may have forgotten the value.
+func (p proposer) wantsAllReplies(step valueStep, replies valueReplies) bool {
+	if p.isWriter() || step.what == "accept" {
+		return false
 	}
-	return nil, err
+	return step.what == "read" || replies.known() < p.claimer.redlock.quorum
+}
+
+// noMajority returns the error of a step that has too few replies. It is a loss if the writer's remaining votes
+// are no majority, and it is temporary if the servers without a permanent error are one.
+func (p proposer) noMajority(results stepResults) error {
+	l := p.claimer.redlock
+	voters := len(l.peers)
+	if p.isWriter() {
+		voters = count(p.votes, func(token string) bool { return token != "" })
+	}
+	if voters-results.lostVotes < l.quorum {
+		return server.Lost("too few servers still had it")
+	}
+	summary := fmt.Errorf("%d of %d servers are needed for the value", l.quorum, len(l.peers))
+	err := l.explain(NoMajority, "", joinErrors(append([]error{summary}, results.errs...)))
+	if len(l.peers)-results.permanent >= l.quorum {
+		return driver.MayPass(err)
+	}
+	return err
 }
 
 // call makes the call for a step.
 func (p proposer) call(i int, step valueStep) *wire.Call {
-	x, keys, token := p.claimer.redlock.peers[i], p.claimer.perServer[i].Keys, ""
-	if p.votes != nil {
+	to := p.claimer.redlock.peers[i]
+	keys := p.claimer.perServer[i].Keys
+	token := ""
+	if p.isWriter() {
 		token = p.votes[i]
 	}
 	state := keys[script.StateKey]
-	return x.provider.Servers.Script(x.valueScript, []string{state, keys[script.FenceKey], p.claimer.perServer[i].ValueKey()},
+	return to.provider.Servers.Script(to.valueScript, []string{state, keys[script.FenceKey], p.claimer.perServer[i].ValueKey()},
 		token, step.what, step.ballot.epoch, step.ballot.number, step.value.Token, step.value.Text)
+}
+
+// stepResults are the results of the calls of one step.
+type stepResults struct {
+	replies   valueReplies
+	lostVotes int     // servers at which the writer's vote has ended
+	errs      []error // of the calls that have failed
+	permanent int     // how many of errs are permanent
+}
+
+// add records the result of a finished call to a server.
+func (r *stepResults) add(p *peer, call *wire.Call) {
+	if call.Err != nil {
+		err := p.redlock.explain.Diagnose(call.Err)
+		r.errs = append(r.errs, fmt.Errorf("%s: %w", p.addr, err))
+		if driver.IsPermanent(err) {
+			r.permanent++
+		}
+		return
+	}
+	reply := parseValueReply(call.Reply())
+	if reply.status < 0 { // The writer does not have this server's vote.
+		r.lostVotes++
+		return
+	}
+	r.replies = append(r.replies, reply)
 }
 
 func parseValueReply(r wire.Reply) valueReply {
@@ -286,23 +344,27 @@ func (rs valueReplies) inFlight() (s ballotNumber) {
 	return s
 }
 
-// agreed returns the value if one read is enough, by the rule at the top of this file, or if no
-// server knows the lock. A server that may have forgotten the value needs a ballot to get it
-// back, unless all servers say that they have none.
+// agreed returns the value if one read is enough, without a Paxos ballot. That is so if no server knows the
+// lock, or if a majority has accepted the same ballot, has promised no later one, and refuses ballots up to the
+// same point. The top of this file has the proof.
 func (rs valueReplies) agreed(quorum, servers int) (core.Value, bool) {
-	if rs.top() == (ballotNumber{}) {
+	if rs.top().isZero() {
 		return core.Value{}, true
 	}
-	written := slices.ContainsFunc(rs, func(a valueReply) bool { return a.accepted != ballotNumber{} })
-	if rs.known() < len(rs) && (written || len(rs) < servers) {
+	// A server that may have forgotten the value needs a ballot to get it back, unless no server has a value.
+	mayHaveForgotten := rs.known() < len(rs)
+	written := slices.ContainsFunc(rs, func(r valueReply) bool { return !r.accepted.isZero() })
+	mayExist := written || len(rs) < servers
+	if mayHaveForgotten && mayExist {
 		return core.Value{}, false
 	}
-	for _, a := range rs {
-		same := func(b valueReply) bool {
-			return b.accepted == a.accepted && b.asked == b.accepted && b.promised == a.promised
+	for _, candidate := range rs {
+		agrees := func(r valueReply) bool {
+			noLaterBallot := r.asked == r.accepted
+			return r.accepted == candidate.accepted && noLaterBallot && r.promised == candidate.promised
 		}
-		if count(rs, same) >= quorum {
-			return a.value, true
+		if count(rs, agrees) >= quorum {
+			return candidate.value, true
 		}
 	}
 	return core.Value{}, false

@@ -8,7 +8,6 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
-	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
 // A waitingAcquire is an acquire that repeats ballots until it wins one.
@@ -34,32 +33,48 @@ const maxRepeats = 5
 // reply, and each late ballot would be repeated, until even renewals are late.
 const maxBallots = 128
 
+// run repeats rounds until the acquire fails, or wins a hold to which no earlier waiter of this process is
+// entitled. arrival is its position among those waiters.
+func (w *waitingAcquire) run(ctx context.Context, arrival uint64) (driver.Claim, error) {
+	qa := w.acquire
+	for {
+		claim, err := w.round(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if claim == nil {
+			continue
+		}
+		if qa.overtakesOtherMode() { // A hold cannot be handed from a reader to a writer, or the reverse.
+			qa.claimer.redlock.engine.GiveBack(claim.Release)
+			qa.startOver()
+			_ = driver.Sleep(ctx, w.pause.Next()) // The next round notices the end of ctx.
+			continue
+		}
+		if !qa.handToEarlierWaiter(arrival, claim) {
+			return claim, nil
+		}
+	}
+}
+
 // round asks the servers, and waits until it is worth asking again. It returns the
 // hold if it was won, an error if the acquire has failed, and neither of them if
 // there is to be another round.
 func (w *waitingAcquire) round(ctx context.Context) (driver.Claim, error) {
-	e := w.acquire
-	select {
-	case e.claimer.redlock.ballots <- struct{}{}:
-	case <-ctx.Done():
-		e.cancelYielded()
-		return nil, w.fail(ctx.Err())
+	b, outcome, err := w.runBallot(ctx)
+	w.acquire.cancelYielded()
+	if err != nil {
+		return nil, w.fail(err)
 	}
-	e.joinQueue()
-	b := e.newBallot()
-	outcome := b.run(ctx, releaseWait, w.willQueue)
-	w.willQueue = false
-	<-e.claimer.redlock.ballots
-	e.cancelYielded()
 	if b.contended() {
 		w.recordContention(ctx, b, outcome)
 	}
 	switch outcome {
 	case won:
 		claim, err := b.claim(ctx)
-		if err != nil && !wire.IsContextError(ctx, err) && errors.Is(err, errRetryQuorum) && w.repeats < maxRepeats {
+		if mayRepeatBallot(ctx, err) && w.repeats < maxRepeats {
 			w.repeats++
-			e.abandon()
+			w.acquire.abandon()
 			return nil, nil
 		}
 		return claim, err
@@ -69,12 +84,29 @@ func (w *waitingAcquire) round(ctx context.Context) (driver.Claim, error) {
 		return nil, w.waitForServers(ctx, b)
 	case split:
 		return nil, w.handleSplit(ctx, b)
-	default:
-		if err := e.awaitTurn(ctx); err != nil {
+	default: // queued
+		if err := w.acquire.awaitTurn(ctx); err != nil {
 			return nil, w.fail(err)
 		}
 		return nil, nil
 	}
+}
+
+// runBallot runs one ballot, as soon as fewer than maxBallots are open. It fails if ctx ends before that.
+func (w *waitingAcquire) runBallot(ctx context.Context) (*ballot, outcome, error) {
+	openBallots := w.acquire.claimer.redlock.ballots
+	select {
+	case openBallots <- struct{}{}:
+	case <-ctx.Done():
+		return nil, cancelled, ctx.Err()
+	}
+	w.acquire.joinQueue()
+	b := w.acquire.newBallot()
+	b.arbiterFirst = w.willQueue
+	w.willQueue = false // The prediction concerns only the first round.
+	out := b.run(ctx, releaseWait)
+	<-openBallots
+	return b, out, nil
 }
 
 // recordContention records that others hold the object. It reports that to the engine when this
@@ -83,14 +115,15 @@ func (w *waitingAcquire) recordContention(ctx context.Context, b *ballot, outcom
 	if outcome != queued && outcome != split {
 		return
 	}
-	w.lastErr = nil
+	w.lastErr = nil // Enough servers reply, so any outage is over.
 	w.pause.Reset()
 	if w.reportedHeld {
 		return
 	}
 	w.acquire.claimer.redlock.engine.Replied()
 	w.held = b.heldError(ctx)
-	if w.unqueuedRounds++; outcome == queued || w.unqueuedRounds > 2 {
+	w.unqueuedRounds++
+	if outcome == queued || w.unqueuedRounds > 2 {
 		w.busy(w.held)
 		w.reportedHeld = true
 		w.reportedErr = nil
@@ -110,13 +143,13 @@ func (w *waitingAcquire) fail(err error) error {
 	return err
 }
 
-// waitForServers waits for servers, unless so many have a permanent error that there can be no
-// majority.
+// waitForServers handles a ballot to which too few servers have replied: it reports the reason to the engine if
+// that is new, and backs off. It fails if so many servers have a permanent error that there can be no majority.
 func (w *waitingAcquire) waitForServers(ctx context.Context, b *ballot) error {
-	e := w.acquire
+	qa := w.acquire
 	w.lastErr = b.noMajority()
 	if driver.IsPermanent(w.lastErr) {
-		e.abandon()
+		qa.abandon()
 		return w.lastErr
 	}
 	if !driver.SameReason(w.reportedErr, w.lastErr) {
@@ -124,37 +157,52 @@ func (w *waitingAcquire) waitForServers(ctx context.Context, b *ballot) error {
 		w.reportedErr = w.lastErr
 		w.busy(w.lastErr)
 	}
-	if !b.slow() || !e.claimer.redlock.peers[e.queueServer].canQueueWaiters() {
-		e.abandon() // A waiter keeps its queue position if the servers are only slow.
+	// A waiter keeps its queue position if the servers are only slow.
+	keepsPosition := b.slow() && qa.claimer.redlock.peers[qa.queueServer].canQueueWaiters()
+	if !keepsPosition {
+		qa.abandon()
 	}
-	if driver.Sleep(ctx, w.pause.Next()) != nil {
-		return w.fail(ctx.Err())
-	}
-	return nil
+	return w.sleep(ctx, w.pause.Next())
 }
 
-// handleSplit goes on with the next round of a turn, or gives the turn up. If others keep
-// the votes for so long, they do not know of this acquire's queue entry, or did not when
-// they arrived, and it is better to wait at the server at which they wait.
+// handleSplit prepares the next round after a split vote, in which this acquire was neither queued nor got a
+// majority. The acquire moves to a better queue, tries again in the same turn, or gives the turn up.
 func (w *waitingAcquire) handleSplit(ctx context.Context, b *ballot) error {
-	e := w.acquire
-	if first := e.preferredServer(b); first >= 0 {
-		e.moveTo(first)
+	qa := w.acquire
+	if preferred := qa.preferredServer(b); preferred != noServer {
+		qa.moveTo(preferred)
 		return nil
 	}
-	if e.keepsTurn(b) {
-		if !e.yield() && driver.Sleep(ctx, e.pause()) != nil {
-			return w.fail(ctx.Err())
-		}
+	if !qa.extendTurn(b) {
+		return w.giveUpTurn(ctx, b)
+	}
+	if qa.yield() {
+		return nil // The next round completes the offer of our vote to the holder.
+	}
+	return w.sleep(ctx, qa.pause())
+}
+
+// giveUpTurn leaves the server's queue after split votes. If others keep the votes for so long, they do not know
+// of this acquire's queue entry, or did not when they arrived. So an acquire that got its vote without waiting
+// queues next at a server that has refused it, where the others wait. Otherwise it pauses for a random time.
+func (w *waitingAcquire) giveUpTurn(ctx context.Context, b *ballot) error {
+	qa := w.acquire
+	next := noServer
+	grantedWithoutWaiting := qa.grantValue == 0 && b.state(qa.queueServer) == granted
+	if grantedWithoutWaiting {
+		next = b.otherRefuser(qa.queueServer)
+	}
+	qa.abandon()
+	qa.queueServer = next
+	if next != noServer {
 		return nil
 	}
-	elsewhere := -1
-	if e.grantValue == 0 && b.state(e.queueServer) == granted {
-		elsewhere = b.otherRefuser(e.queueServer)
-	}
-	e.abandon()
-	e.queueServer = elsewhere
-	if e.queueServer < 0 && driver.Sleep(ctx, rand.N(20*time.Millisecond)) != nil {
+	return w.sleep(ctx, rand.N(20*time.Millisecond))
+}
+
+// sleep pauses for d. If ctx ends first, the acquire fails.
+func (w *waitingAcquire) sleep(ctx context.Context, d time.Duration) error {
+	if driver.Sleep(ctx, d) != nil {
 		return w.fail(ctx.Err())
 	}
 	return nil
