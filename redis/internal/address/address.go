@@ -76,11 +76,12 @@ func NoHandoffs() *maintnotifications.Config {
 	return &maintnotifications.Config{Mode: maintnotifications.ModeDisabled, EndpointType: maintnotifications.EndpointTypeNone}
 }
 
-// identify tells the Failover of a new connection of the client.
+// identify reads the run ID of the server that a new connection has reached, and reports it to the Failover. It
+// also records whether the client's connections may lead to different servers.
 func (a *Address) identify(ctx context.Context, c *goredis.Conn) error {
 	info, err := c.Info(ctx, "server").Result()
 	if err != nil {
-		return fmt.Errorf("%w", err) // The driver removes one layer.
+		return fmt.Errorf("%w", err) // The driver unwraps the error once.
 	}
 	runID := server.InfoField(info, "run_id")
 	a.mu.Lock()
@@ -124,7 +125,9 @@ func (a *Address) ask(ctx context.Context, args ...any) (any, error) {
 		return nil, err
 	}
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // The driver does not return when ctx is cancelled.
+	defer stop()
+	// A minimal client on this one connection does the login.
 	o.Dialer = func(context.Context, string, string) (net.Conn, error) { return conn, nil }
 	o.PoolSize = 1
 	o.DisableIdentity = true
@@ -140,14 +143,15 @@ func (a *Address) ask(ctx context.Context, args ...any) (any, error) {
 // Alternative is what to use where the option Failover is refused.
 const Alternative = "use RedLock (mode=redlock) on independent servers, or fence the writes"
 
-// Read implements driver.Primary.
+// Read implements driver.Primary. It reads the server's run ID, failover marker and time over a new connection,
+// and fails unless the server is a single master with a run ID.
 func (a *Address) Read(ctx context.Context) (driver.Sighting, error) {
 	reply, err := a.eval(ctx, "marker_read")
 	if err != nil {
 		return driver.Sighting{}, err
 	}
 	fields, _ := reply.([]any)
-	fields = append(fields, nil, nil, nil)
+	fields = append(fields, nil, nil, nil) // Missing fields read as zero.
 	ms, _ := fields[0].(int64)
 	marker, _ := fields[1].(string)
 	info, _ := fields[2].(string)
@@ -174,7 +178,8 @@ func (a *Address) Mark(ctx context.Context, seen driver.Sighting, marker string)
 	return err
 }
 
-// eval runs a script on the marker.
+// eval runs a script on the failover marker, over a new connection. If the error shows that the server cannot
+// support the option Failover, eval says so.
 func (a *Address) eval(ctx context.Context, name string, args ...any) (any, error) {
 	s := script.Constants{}.Unguarded(name)
 	key := a.Provider.MarkerKey()

@@ -21,7 +21,9 @@ type followState struct {
 	leftToSentinel string // of the last master for whose demotion Follow has waited
 }
 
-// Follow implements driver.Follower. A promoted replica keeps the ID of its master's history as master_replid2.
+// Follow implements driver.Follower. It checks whether the address leads to a successor of the provider's master,
+// and then closes the connections to the former one. A master is known by its replication ID, which a promoted
+// replica keeps as master_replid2.
 //
 // After a failover by Sentinel both servers are masters for up to 18 s. Sentinel then demotes the former one and
 // closes its connections, which moves all providers together. A provider that moved earlier would take locks that
@@ -30,22 +32,27 @@ func (a *Address) Follow(ctx context.Context) (moved bool, err error) {
 	reply, err := a.ask(ctx, "info", "replication")
 	info, _ := reply.(string)
 	if err != nil || server.InfoField(info, "role") != "master" {
-		return false, a.Explain.Diagnose(err)
+		return false, a.Explain.Diagnose(err) // A replica is no error, and no reason to move.
 	}
 	history := server.InfoField(info, "master_replid")
 	if history == a.follow.replaced {
-		return false, nil // The address leads to both masters.
+		return false, nil // The address leads to both masters, and this check has reached the former one.
 	}
-	if inherited := server.InfoField(info, "master_replid2"); strings.Trim(inherited, "0") != "" {
-		a.follow.replaced = inherited
-		moved = inherited == cmp.Or(a.follow.current, a.Provider.FirstHistory())
-		switch behind, err := a.usesMaster(ctx, inherited, moved); {
-		case err != nil:
+	predecessor := server.InfoField(info, "master_replid2")
+	if wasPromoted := strings.Trim(predecessor, "0") != ""; wasPromoted {
+		a.follow.replaced = predecessor
+		ourMaster := cmp.Or(a.follow.current, a.Provider.FirstHistory())
+		moved = predecessor == ourMaster
+		stillConnected, err := a.usesMaster(ctx, predecessor, moved)
+		if err != nil {
 			return false, err
-		case behind && a.follow.leftToSentinel != inherited && a.hasSentinels(ctx):
-			a.follow.leftToSentinel = inherited
-			return false, nil
-		case behind:
+		}
+		if stillConnected {
+			firstCheck := a.follow.leftToSentinel != predecessor
+			if firstCheck && a.hasSentinels(ctx) {
+				a.follow.leftToSentinel = predecessor
+				return false, nil
+			}
 			a.closeConns()
 			moved = true
 		}
@@ -85,7 +92,8 @@ type connAges struct {
 	isOld map[*agedConn]bool // nil before the first connection
 }
 
-// add returns c as a connection that is forgotten when it is closed.
+// add returns c as a connection that is forgotten when it is closed. Only the client's first connection
+// counts as old from the start.
 func (ages *connAges) add(c net.Conn) net.Conn {
 	ages.mu.Lock()
 	defer ages.mu.Unlock()

@@ -38,19 +38,19 @@ func (w *Watch) Warnings(ctx context.Context) []string {
 
 // check returns the first thing that is wrong with the sentinel.
 func (s *source) check(ctx context.Context, master string) error {
-	a, err := s.query(ctx)
+	reply, err := s.query(ctx)
 	if err != nil {
 		return fmt.Errorf("the sentinel %s does not name the master: %w", s.addr, err)
 	}
-	if a.addr != master {
-		return fmt.Errorf("the sentinel %s names %s as the master, and this process uses %s; if no failover is in progress, correct the configuration of the sentinels", s.addr, a.addr, master)
+	if reply.addr != master {
+		return fmt.Errorf("the sentinel %s names %s as the master, and this process uses %s; if no failover is in progress, correct the configuration of the sentinels", s.addr, reply.addr, master)
 	}
 	sub, err := s.subscribe(ctx)
 	if err != nil {
 		return s.subscribeError(err)
 	}
 	_ = sub.Close()
-	if err := s.list(ctx, a); err != nil {
+	if err := s.list(ctx, reply); err != nil {
 		return fmt.Errorf("the sentinel %s does not list the replicas or the other sentinels, so a failover may be noticed late; grant its user +sentinel|replicas +sentinel|sentinels: %w", s.addr, err)
 	}
 	return nil

@@ -41,27 +41,35 @@ func (r *report) monitors(addr string) bool {
 // is left only for a greater epoch. A minority may be cut off together with a former master.
 // A majority that names a smaller epoch has been configured anew, and its epochs start again.
 func choose(current choice, given, discovered []*report) choice {
-	votes, replied := make(map[choice]int), 0
-	for _, a := range given {
-		if a != nil {
-			votes[a.choice]++
-			replied++
-		}
-	}
-	var best choice
-	for c := range votes {
-		if cmp.Or(cmp.Compare(c.epoch, best.epoch), cmp.Compare(votes[c], votes[best]), cmp.Compare(c.addr, best.addr)) > 0 {
-			best = c
-		}
-	}
-	if current.addr != "" && best.epoch <= current.epoch && replied <= len(given)/2 {
+	best, replied := bestReported(given)
+	majorityReplied := replied > len(given)/2
+	if current.addr != "" && best.epoch <= current.epoch && !majorityReplied {
 		best = current
 	}
 	named := best.addr
-	for _, a := range discovered {
-		if a.epoch > best.epoch && a.monitors(named) {
-			best = a.choice
+	for _, r := range discovered {
+		if r.epoch > best.epoch && r.monitors(named) {
+			best = r.choice
 		}
 	}
 	return best
+}
+
+// bestReported returns the master with the greatest epoch, then the most votes, then the greatest address, and
+// the number of reports that are not nil.
+func bestReported(reports []*report) (best choice, replied int) {
+	votes := make(map[choice]int)
+	for _, r := range reports {
+		if r != nil {
+			votes[r.choice]++
+			replied++
+		}
+	}
+	for c := range votes {
+		order := cmp.Or(cmp.Compare(c.epoch, best.epoch), cmp.Compare(votes[c], votes[best]), cmp.Compare(c.addr, best.addr))
+		if order > 0 {
+			best = c
+		}
+	}
+	return best, replied
 }

@@ -51,7 +51,7 @@ type Watch struct {
 	round atomic.Uint64 // grows when Dial wants new replies
 
 	reporting sync.Mutex // orders the calls of cfg.Refused; taken before mu
-	refused   bool
+	refused   bool       // the last call of cfg.Refused had an error
 
 	mu      sync.Mutex
 	sources map[string]*source
@@ -93,11 +93,12 @@ func (w *Watch) Close() error {
 // ignores.
 func (w *Watch) Dial(ctx context.Context, network, _ string) (net.Conn, error) {
 	for {
-		if _, err := w.refresh(ctx, false); err != nil {
+		if err := w.refresh(ctx); err != nil {
 			return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 		}
 		w.mu.Lock()
-		addr, conns := w.master.addr, w.conns
+		addr := w.master.addr
+		conns := w.conns
 		w.mu.Unlock()
 		c, err := w.cfg.Dial(ctx, network, addr)
 		if err != nil {
@@ -113,7 +114,7 @@ func (w *Watch) Dial(ctx context.Context, network, _ string) (net.Conn, error) {
 // after the call. Two majorities share a sentinel, and a sentinel that keeps its configuration file never goes back
 // to a former master. So once a call has reached a new master, no later call reaches the old one, as driver.Failover requires.
 func (w *Watch) DialConfirmed(ctx context.Context, network, _ string) (net.Conn, error) {
-	addr, err := w.refresh(ctx, true)
+	addr, err := w.confirmMaster(ctx)
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 	}
@@ -127,10 +128,8 @@ func (w *Watch) DialConfirmed(ctx context.Context, network, _ string) (net.Conn,
 // the sentinels named last. Then the new connection is as safe as one that had stayed open.
 func (w *Watch) Verify(ctx context.Context, c *goredis.Conn) error {
 	w.mu.Lock()
-	runID, named := w.runID, false
-	for _, s := range w.sources {
-		named = named || s.err == nil && s.report != nil && s.report.addr == w.master.addr && time.Since(s.reportedAt) < 2*pollInterval
-	}
+	runID := w.runID
+	named := w.masterIsNamed()
 	w.mu.Unlock()
 	if named {
 		return nil
@@ -143,89 +142,144 @@ func (w *Watch) Verify(ctx context.Context, c *goredis.Conn) error {
 	case runID != "" && strings.Contains(info, "run_id:"+runID):
 		return nil
 	}
-	// No call was sent, as after a failed dial. The driver removes one layer of the error.
+	// The error of a dial tells the caller that no request was sent. It is wrapped because the driver unwraps it once.
 	return fmt.Errorf("%w", &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("no sentinel names the master %q, and %s", w.cfg.Master, why)})
 }
 
-// refresh asks the given sentinels now. It returns when most of them have named the master, when
-// all queries have ended, or when a master has been known for dialWait. It fails if none is known.
-// With needMajority, only the first of these is a success.
-func (w *Watch) refresh(ctx context.Context, needMajority bool) (master string, err error) {
-	round := w.round.Add(1)
-	w.mu.Lock()
-	for _, addr := range w.cfg.Addrs {
-		if s := w.sources[addr]; s != nil {
-			s.askNow()
-		} else if w.ctx.Err() == nil {
-			w.sources[addr] = startSource(w, addr, true)
+// masterIsNamed reports whether some sentinel has named the current master lately. The caller holds w.mu.
+func (w *Watch) masterIsNamed() bool {
+	for _, s := range w.sources {
+		namesMaster := s.err == nil && s.report != nil && s.report.addr == w.master.addr
+		if namesMaster && time.Since(s.reportedAt) < 2*pollInterval {
+			return true
 		}
 	}
-	w.mu.Unlock()
-	var enough <-chan time.Time
+	return false
+}
+
+// refresh asks the configured sentinels now. It returns when most of them have named the master, when all
+// queries have ended, or when a master has been known for dialWait. It fails if none is known.
+func (w *Watch) refresh(ctx context.Context) error {
+	round := w.startRound()
+	var waitedEnough <-chan time.Time
 	for {
-		w.mu.Lock()
-		given, ended, agreed := 0, 0, 0
-		var errs []error
-		for _, s := range w.sources {
-			if !s.configured {
-				continue
-			}
-			given++
-			errs = append(errs, s.err)
-			if s.round >= round {
-				ended++
-				if s.err == nil && s.report.choice == w.master {
-					agreed++
-				}
-			}
-		}
-		master = w.master.addr
-		known := master != ""
-		changed := w.changed
-		w.mu.Unlock()
-		over := ended == given || ctx.Err() != nil
+		p := w.progress(round)
+		over := p.allEnded() || ctx.Err() != nil
+		known := p.master != ""
 		switch {
 		case w.ctx.Err() != nil:
-			return "", goredis.ErrClosed
-		case known && agreed > given/2, known && ended == given && !needMajority:
-			return master, nil
-		case over && known && needMajority:
-			return "", fmt.Errorf("only %d of %d sentinels confirm the master %q", agreed, given, w.cfg.Master)
+			return goredis.ErrClosed
+		case p.confirmed(), known && p.allEnded():
+			return nil
 		case over:
-			return "", fmt.Errorf("no sentinel names the master %q: %w", w.cfg.Master, errors.Join(append(errs, ctx.Err())...))
-		case known && enough == nil && !needMajority:
-			enough = time.After(dialWait)
+			return w.noMasterError(ctx, p)
+		}
+		if known && waitedEnough == nil {
+			waitedEnough = time.After(dialWait)
 		}
 		select {
-		case <-enough:
-			return master, nil
-		case <-changed:
+		case <-waitedEnough:
+			return nil
+		case <-p.changed:
 		case <-ctx.Done():
 		case <-w.ctx.Done():
 		}
 	}
 }
 
-// record notes how a query has ended, and acts on the replies that there are now.
-func (w *Watch) record(s *source, round uint64, a *report, err error) {
+// confirmMaster asks the configured sentinels now, and returns the master once most of them have named it.
+func (w *Watch) confirmMaster(ctx context.Context) (master string, err error) {
+	round := w.startRound()
+	for {
+		p := w.progress(round)
+		over := p.allEnded() || ctx.Err() != nil
+		switch {
+		case w.ctx.Err() != nil:
+			return "", goredis.ErrClosed
+		case p.confirmed():
+			return p.master, nil
+		case over && p.master != "":
+			return "", fmt.Errorf("only %d of %d sentinels confirm the master %q", p.agreed, p.asked, w.cfg.Master)
+		case over:
+			return "", w.noMasterError(ctx, p)
+		}
+		select {
+		case <-p.changed:
+		case <-ctx.Done():
+		case <-w.ctx.Done():
+		}
+	}
+}
+
+func (w *Watch) noMasterError(ctx context.Context, p roundProgress) error {
+	return fmt.Errorf("no sentinel names the master %q: %w", w.cfg.Master, errors.Join(append(p.errs, ctx.Err())...))
+}
+
+// startRound starts a query to each configured sentinel, and returns the number of this round of queries.
+func (w *Watch) startRound() uint64 {
+	round := w.round.Add(1)
 	w.mu.Lock()
-	if s.ctx.Err() != nil {
+	defer w.mu.Unlock()
+	for _, addr := range w.cfg.Addrs {
+		if s := w.sources[addr]; s != nil {
+			s.askNow()
+		} else if w.ctx.Err() == nil {
+			w.sources[addr] = startSource(w, addr, fromConfig)
+		}
+	}
+	return round
+}
+
+// A roundProgress says how far a round of queries to the configured sentinels has got.
+type roundProgress struct {
+	master  string          // the address of the current master, or ""
+	asked   int             // sentinels
+	ended   int             // those whose query has ended
+	agreed  int             // those among them that have named the current master
+	errs    []error         // of the latest query to each sentinel
+	changed <-chan struct{} // closed when another query has ended
+}
+
+func (p roundProgress) allEnded() bool { return p.ended == p.asked }
+
+// confirmed reports whether most of the sentinels have named the master.
+func (p roundProgress) confirmed() bool { return p.master != "" && p.agreed > p.asked/2 }
+
+// progress counts the configured sentinels by the results of their queries in that round or a later one.
+func (w *Watch) progress(round uint64) roundProgress {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	p := roundProgress{master: w.master.addr, changed: w.changed}
+	for _, s := range w.sources {
+		if !s.configured {
+			continue
+		}
+		p.asked++
+		p.errs = append(p.errs, s.err)
+		if s.round < round {
+			continue
+		}
+		p.ended++
+		if s.err == nil && s.report.choice == w.master {
+			p.agreed++
+		}
+	}
+	return p
+}
+
+// record stores the result of a query to a sentinel, chooses the master again, and wakes the dials that wait.
+// After a failover it closes the connections to the former master.
+func (w *Watch) record(s *source, round uint64, reply *report, err error) {
+	w.mu.Lock()
+	if s.ctx.Err() != nil { // The sentinel is forgotten, or the Watch is closed.
 		w.mu.Unlock()
 		return
 	}
-	s.round, s.err = round, err
-	if err == nil || wire.IsServerError(err) || time.Since(s.reportedAt) > reportLifetime {
-		s.report, s.reportedAt = a, time.Now()
-	}
-	former, conns := w.master.addr, w.conns
+	s.storeResult(round, reply, err)
+	former := w.master.addr
+	formerConns := w.conns
 	if err == nil { // Silence alone changes nothing, in whatever order the sentinels fall silent.
-		given, discovered := w.reports()
-		if w.master = choose(w.master, given, discovered); w.master.addr != former {
-			w.runID, w.conns = "", new(wire.ConnGroup)
-		}
-		if a.addr == w.master.addr {
-			w.runID = cmp.Or(a.runID, w.runID)
-		}
+		w.updateMaster(reply)
 		w.discover()
 	}
 	moved := former != "" && w.master.addr != former
@@ -233,8 +287,22 @@ func (w *Watch) record(s *source, round uint64, a *report, err error) {
 	w.changed = make(chan struct{})
 	w.mu.Unlock()
 	if moved {
-		conns.Close() // This may take time.
+		formerConns.Close() // This may take time.
 		w.cfg.Moved()
+	}
+}
+
+// updateMaster chooses the master from all reports, of which latest has just arrived. The caller holds w.mu.
+func (w *Watch) updateMaster(latest *report) {
+	former := w.master.addr
+	given, discovered := w.reports()
+	w.master = choose(w.master, given, discovered)
+	if w.master.addr != former {
+		w.runID = ""
+		w.conns = new(wire.ConnGroup)
+	}
+	if latest.addr == w.master.addr {
+		w.runID = cmp.Or(latest.runID, w.runID)
 	}
 }
 
@@ -265,7 +333,7 @@ func (w *Watch) discover() {
 	}
 	for addr := range members {
 		if w.sources[addr] == nil {
-			w.sources[addr] = startSource(w, addr, false)
+			w.sources[addr] = startSource(w, addr, fromDiscovery)
 		}
 	}
 	for addr, s := range w.sources {
@@ -276,7 +344,8 @@ func (w *Watch) discover() {
 	}
 }
 
-// recordRefusal notes a sentinel's reply to SUBSCRIBE, which is nil if it has accepted.
+// recordRefusal notes a sentinel's reply to SUBSCRIBE, which is nil if it has accepted. It calls
+// cfg.Refused when the first sentinel refuses, and when the last one has stopped refusing.
 func (w *Watch) recordRefusal(s *source, reply error) {
 	w.reporting.Lock()
 	defer w.reporting.Unlock()

@@ -1,7 +1,6 @@
 package sentinel
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,7 +26,7 @@ const (
 // A source is one sentinel. One goroutine polls it, so its replies are in order. Another one
 // subscribes to it, and only makes the first one ask sooner.
 type source struct {
-	w          *Watch
+	watch      *Watch
 	addr       string
 	configured bool // by the Config, and not discovered
 	client     *goredis.SentinelClient
@@ -38,7 +37,11 @@ type source struct {
 	wake       chan struct{} // of capacity 1: ask now
 	subscribed atomic.Bool
 
-	// These are guarded by w.mu.
+	// Only poll uses these.
+	lastGood *report   // of the last query that has succeeded, or nil
+	listedAt time.Time // when the replicas and the other sentinels were read last
+
+	// These are guarded by watch.mu.
 	report     *report   // the latest one, or nil if there is none that counts
 	reportedAt time.Time // when it came
 	err        error     // of the latest query
@@ -46,12 +49,21 @@ type source struct {
 	refusal    error     // the sentinel's reply to SUBSCRIBE, if that was an error
 }
 
+// An origin says how the Watch knows of a sentinel.
+type origin int
+
+const (
+	fromConfig    origin = iota
+	fromDiscovery        // another sentinel lists it
+)
+
 // startSource begins to follow a sentinel. The caller holds w.mu.
-func startSource(w *Watch, addr string, given bool) *source {
-	s := &source{w: w, addr: addr, configured: given, wake: make(chan struct{}, 1)}
+func startSource(w *Watch, addr string, from origin) *source {
+	s := &source{watch: w, addr: addr, configured: from == fromConfig, wake: make(chan struct{}, 1)}
 	s.ctx, s.stop = context.WithCancel(w.ctx)
 	o := w.cfg.Sentinel
-	o.Addr, o.Dialer = addr, s.dial
+	o.Addr = addr
+	o.Dialer = s.dial
 	s.client = goredis.NewSentinelClient(&o)
 	w.work.Go(s.poll)
 	w.work.Go(s.listen)
@@ -68,7 +80,7 @@ func (s *source) dial(ctx context.Context, network, addr string) (net.Conn, erro
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
-	c, err := s.w.cfg.Sentinel.Dialer(ctx, network, addr)
+	c, err := s.watch.cfg.Sentinel.Dialer(ctx, network, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -81,36 +93,23 @@ func (s *source) askNow() { driver.Signal(s.wake) }
 // poll asks the sentinel for the master until the source ends.
 func (s *source) poll() {
 	retry := driver.Backoff{Min: fastPollInterval, Max: 5 * time.Second}
-	var last *report
-	var listed time.Time
 	for s.ctx.Err() == nil {
-		round := s.w.round.Load()
+		round := s.watch.round.Load()
 		ctx, cancel := context.WithTimeout(s.ctx, silenceLimit)
-		a, err := s.query(ctx)
+		reply, err := s.query(ctx)
 		if err == nil {
-			same := last != nil && last.choice == a.choice
-			if same {
-				a.servers, a.peers = last.servers, last.peers
-			}
-			if !same || time.Since(listed) >= listInterval {
-				listErr := s.list(ctx, a) // The master is known without the lists. Warnings reports the error.
-				listed = time.Now()
-				if goredis.IsPermissionError(listErr) && len(a.peers) > 0 {
-					a.servers = formerMasters(last, a)
-				}
-			}
-			last = a
+			s.addLists(ctx, reply)
+			s.lastGood = reply
 			retry.Reset()
 		}
 		cancel()
-		s.w.record(s, round, a, err)
+		s.watch.record(s, round, reply, err)
 
-		pause := fastPollInterval
-		switch {
-		case err != nil && !wire.IsServerError(err):
-			pause = retry.Next()
-		case err != nil || s.subscribed.Load():
-			pause = pollInterval
+		pause := pollInterval
+		if err != nil && !wire.IsServerError(err) {
+			pause = retry.Next() // The sentinel cannot be reached.
+		} else if err == nil && !s.subscribed.Load() {
+			pause = fastPollInterval // Only polling can notice a failover.
 		}
 		select {
 		case <-time.After(pause):
@@ -120,15 +119,45 @@ func (s *source) poll() {
 	}
 }
 
+// addLists adds the servers and the other sentinels to a new report. While the master stays the same, the lists
+// are copied from the last report, and read again only after listInterval.
+func (s *source) addLists(ctx context.Context, reply *report) {
+	last := s.lastGood
+	if last != nil && last.choice == reply.choice {
+		reply.servers = last.servers
+		reply.peers = last.peers
+		if time.Since(s.listedAt) < listInterval {
+			return
+		}
+	}
+	err := s.list(ctx, reply) // The master is known without the lists. Warnings reports the error.
+	s.listedAt = time.Now()
+	if goredis.IsPermissionError(err) && len(reply.peers) > 0 {
+		reply.servers = formerMasters(last, reply) // The user may list the sentinels, but not the replicas.
+	}
+}
+
+// storeResult stores how a query has ended. A sentinel that cannot be reached keeps its last report for
+// reportLifetime. The caller holds s.watch.mu.
+func (s *source) storeResult(round uint64, reply *report, err error) {
+	s.round = round
+	s.err = err
+	replied := err == nil || wire.IsServerError(err)
+	if replied || time.Since(s.reportedAt) > reportLifetime {
+		s.report = reply
+		s.reportedAt = time.Now()
+	}
+}
+
 // query asks for the master. During a failover SENTINEL MASTER has the new epoch with the old
 // address, so the address needs a second command. The epoch is read first: if the master
 // changes in between, the new one has the old epoch until the next query, and never the reverse.
 func (s *source) query(ctx context.Context) (*report, error) {
-	state, err := s.client.Master(ctx, s.w.cfg.Master).Result()
+	state, err := s.client.Master(ctx, s.watch.cfg.Master).Result()
 	if err != nil {
 		return nil, err
 	}
-	addr, err := s.client.GetMasterAddrByName(ctx, s.w.cfg.Master).Result()
+	addr, err := s.client.GetMasterAddrByName(ctx, s.watch.cfg.Master).Result()
 	if err != nil {
 		return nil, err
 	}
@@ -136,11 +165,11 @@ func (s *source) query(ctx context.Context) (*report, error) {
 		return nil, fmt.Errorf("the address of a master has two parts, not %d", len(addr))
 	}
 	epoch, _ := strconv.ParseInt(state["config-epoch"], 10, 64)
-	a := &report{choice: choice{net.JoinHostPort(addr[0], addr[1]), epoch}}
-	if address(state) == a.addr {
-		a.runID = state["runid"]
+	reply := &report{choice: choice{net.JoinHostPort(addr[0], addr[1]), epoch}}
+	if address(state) == reply.addr { // Otherwise the run ID is that of the former master.
+		reply.runID = state["runid"]
 	}
-	return a, nil
+	return reply, nil
 }
 
 // list adds the servers and the other sentinels to a reply. A list that cannot be read stays
@@ -149,25 +178,31 @@ func (s *source) query(ctx context.Context) (*report, error) {
 // The sentinel that leads a failover lists the old master as the master until the failover ends,
 // and as a replica from then on. SENTINEL MASTER is read before SENTINEL REPLICAS, so one of the
 // two has it.
-func (s *source) list(ctx context.Context, a *report) error {
-	name := s.w.cfg.Master
+func (s *source) list(ctx context.Context, reply *report) error {
+	name := s.watch.cfg.Master
 	master, masterErr := s.client.Master(ctx, name).Result()
 	replicas, replicasErr := s.client.Replicas(ctx, name).Result()
 	if masterErr == nil && replicasErr == nil {
-		a.servers = addresses(append(replicas, master))
+		reply.servers = addresses(append(replicas, master))
 	}
 	peers, peersErr := s.client.Sentinels(ctx, name).Result()
 	if peersErr == nil {
-		a.peers = addresses(peers)
+		reply.peers = addresses(peers)
 	}
-	return cmp.Or(masterErr, replicasErr, peersErr)
+	if masterErr != nil {
+		return masterErr
+	}
+	if replicasErr != nil {
+		return replicasErr
+	}
+	return peersErr
 }
 
-// formerMasters returns the masters that a sentinel has named before its reply a. They take the
+// formerMasters returns the masters that a sentinel has named before that reply. They take the
 // place of the servers if its user may not list the replicas. It must still list one of its
 // peers: otherwise its address may have gone to another deployment.
-func formerMasters(last, a *report) []string {
-	if last == nil || !slices.ContainsFunc(a.peers, func(peer string) bool { return slices.Contains(last.peers, peer) }) {
+func formerMasters(last, reply *report) []string {
+	if last == nil || !slices.ContainsFunc(reply.peers, func(peer string) bool { return slices.Contains(last.peers, peer) }) {
 		return nil
 	}
 	if slices.Contains(last.servers, last.addr) {
@@ -190,13 +225,14 @@ func addresses(instances []map[string]string) (all []string) {
 	return all
 }
 
-// listen subscribes again and again until the source ends.
+// listen keeps a subscription to the sentinel's failover messages until the source ends, and resubscribes with
+// backoff. It tells the Watch whether the sentinel accepts or refuses SUBSCRIBE.
 func (s *source) listen() {
 	retry := driver.Backoff{Min: 100 * time.Millisecond, Max: 30 * time.Second}
 	for s.ctx.Err() == nil {
 		sub, err := s.subscribe(s.ctx)
 		if err == nil || wire.IsServerError(err) {
-			s.w.recordRefusal(s, err)
+			s.watch.recordRefusal(s, err)
 		}
 		if err == nil {
 			since := time.Now()
@@ -207,8 +243,8 @@ func (s *source) listen() {
 		}
 		_ = driver.Sleep(s.ctx, retry.Next())
 	}
-	if s.w.ctx.Err() == nil {
-		s.w.recordRefusal(s, nil) // The sentinel is forgotten, and its refusal with it.
+	if s.watch.ctx.Err() == nil {
+		s.watch.recordRefusal(s, nil) // The sentinel is forgotten, and its refusal with it.
 	}
 }
 
@@ -236,17 +272,23 @@ func (s *source) receive(sub *goredis.PubSub) {
 		_ = sub.Close()
 	}()
 	s.askNow()
-	for pinged := false; ; {
+	pinged := false
+	for {
 		_, err := sub.ReceiveTimeout(s.ctx, silenceLimit)
-		var late interface{ Timeout() bool }
-		switch {
-		case err == nil:
+		if err == nil {
 			pinged = false
 			s.askNow()
-		case !pinged && errors.As(err, &late) && late.Timeout() && sub.Ping(s.ctx) == nil:
-			pinged = true
-		default:
+			continue
+		}
+		// A quiet connection gets one PING. If it stays quiet after that, it is dead.
+		if pinged || !isTimeout(err) || sub.Ping(s.ctx) != nil {
 			return
 		}
+		pinged = true
 	}
+}
+
+func isTimeout(err error) bool {
+	var timeout interface{ Timeout() bool }
+	return errors.As(err, &timeout) && timeout.Timeout()
 }

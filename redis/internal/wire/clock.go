@@ -8,21 +8,24 @@ import (
 
 // A Clock estimates a server's time from its replies.
 type Clock struct {
-	mu             sync.Mutex
-	sent, received time.Time // around the reply; zero: nothing is known
-	ms             int64     // the server's time in between
+	mu       sync.Mutex
+	sent     time.Time // before the request; zero: nothing is known
+	received time.Time // after its reply
+	ms       int64     // the server's time in between
 }
 
 // Record stores the server's time from a reply, with the local times before and after the round
 // trip.
-func (c *Clock) Record(sent, back time.Time, ms int64) {
+func (c *Clock) Record(sent, received time.Time, ms int64) {
 	if ms <= 0 {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if sent.After(c.sent) {
-		c.sent, c.received, c.ms = sent, back, ms
+		c.sent = sent
+		c.received = received
+		c.ms = ms
 	}
 }
 

@@ -29,7 +29,7 @@ func (g *ConnGroup) Add(c net.Conn) (net.Conn, error) {
 	}
 	g.conns[member] = struct{}{}
 	g.mu.Unlock()
-	if raw, ok := c.(syscall.Conn); ok {
+	if raw, ok := c.(syscall.Conn); ok { // The driver checks the socket to see whether it is closed.
 		return syscallConn{member, raw}, nil
 	}
 	return member, nil
@@ -39,7 +39,8 @@ func (g *ConnGroup) Add(c net.Conn) (net.Conn, error) {
 func (g *ConnGroup) Close() {
 	g.mu.Lock()
 	conns := g.conns
-	g.closed, g.conns = true, nil
+	g.closed = true
+	g.conns = nil
 	g.mu.Unlock()
 	for c := range conns {
 		_ = c.Conn.Close()

@@ -45,8 +45,8 @@ type directConns struct {
 const directConnIdleTime = time.Second
 
 // recordReply notes whether the server has replied, and how soon.
-func (d *directConns) recordReply(took time.Duration, did bool) {
-	if did && took <= maxDirectLatency {
+func (d *directConns) recordReply(took time.Duration, replied bool) {
+	if replied && took <= maxDirectLatency {
 		d.fastReplies++
 	} else {
 		d.fastReplies = 0
@@ -69,65 +69,89 @@ func (d *directConns) close() {
 // keep some.
 func hasSpareConns(client *goredis.Client) bool {
 	o := client.Options()
-	return o.PoolSize >= 2*targetPipelines && (o.MaxActiveConns == 0 || o.MaxActiveConns >= 2*targetPipelines)
+	const needed = 2 * targetPipelines
+	limitAllows := o.MaxActiveConns == 0 || o.MaxActiveConns >= needed
+	return o.PoolSize >= needed && limitAllows
 }
 
-// sendDirect executes a call in the goroutine of its caller. It returns false if the call must
-// still be sent. Only an acquire or a release is direct: a break that was executed twice would
-// end the next hold too.
+// mayBeDirect reports whether a call is of a kind that its caller may execute. Only an acquire or a release is:
+// a break that was executed twice would end the next hold too.
+func (n *node) mayBeDirect(c *Call) bool {
+	if !c.Deadline.IsZero() && time.Until(c.Deadline) < 2*directTimeout {
+		return false
+	}
+	return c.Direct && !c.WaitReplicas && n.OwnsClient
+}
+
+// sendDirect is the fast path for a near server: it executes a call in the goroutine of its caller, with a very
+// short timeout. It returns false if the call must still be sent in the ordinary way.
 func (n *node) sendDirect(c *Call) bool {
-	if !c.Deadline.IsZero() && time.Until(c.Deadline) < 2*directTimeout || c.WaitReplicas || !c.Direct || !n.OwnsClient {
+	if !n.mayBeDirect(c) {
 		return false
 	}
 	conn := n.getDirectConn()
 	if conn == nil {
 		return false
 	}
-	defer n.wg.Done()
+	defer n.wg.Done() // for the Add in getDirectConn
 	limited, stop := driver.WithTimeout(context.Background(), directTimeout)
 	defer stop()
 	sent := time.Now()
 	n.markSent(sent, sent.Add(n.Timeout), c)
-	n.setGuards(c.Sent.Add(directTimeout/2), c)
-	r := newRequest(limited, conn, n.Config, false, c)
+	n.setServerDeadline(c.Sent.Add(directTimeout/2), c)
+	r := newRequest(limited, conn, n.Config, withoutAsking, c)
 	r.exec(limited)
 	r.store(c)
-	back := time.Now()
-	n.putDirectConn(conn, back.Sub(c.Sent), c.Err)
-	switch {
-	case c.Err == nil || IsServerError(c.Err) && !c.needsSource() && !isConnectionFault(c.Err):
-		n.deliver(c, back)
+	received := time.Now()
+	n.putDirectConn(conn, received.Sub(c.Sent), c.Err)
+	final := c.Err == nil
+	if !final && IsServerError(c.Err) {
+		final = !c.fallBackToEval() && !isConnectionFault(c.Err) // After these errors, a retry may succeed.
+	}
+	if final {
+		n.deliver(c, received)
 		return true
-	case MaybeExecuted(c.Err):
+	}
+	if MaybeExecuted(c.Err) {
+		// The request may still be in flight. It must have expired at the server before the retry is sent.
 		time.Sleep(time.Until(c.Sent.Add(directTimeout)))
 		c.Repeated = true
 	}
 	return false
 }
 
-// getDirectConn returns a connection for a direct call, or nil if the call must be sent: with
-// many others, it is cheaper in a pipeline.
+// prefersDirect reports whether the server is near and the load is low. With many others, a call is cheaper in
+// a pipeline. The caller holds n.mu.
+func (n *node) prefersDirect() bool {
+	near := n.direct.fastReplies >= minFastReplies || n.AlwaysDirect
+	lowLoad := true
+	if n.inFlight != 0 {
+		lowLoad = n.lastBatch <= smallBatch && n.canSendNow()
+	}
+	return near && lowLoad && len(n.pending) == 0
+}
+
+// getDirectConn returns a connection for a direct call, and counts the call as a pipeline in flight. It returns
+// nil if the call must be left to a worker. Otherwise the caller must call putDirectConn and n.wg.Done.
 func (n *node) getDirectConn() *goredis.Conn {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	h := &n.direct
-	near := h.fastReplies >= minFastReplies || n.AlwaysDirect
-	alone := n.inFlight == 0 || n.lastBatch <= smallBatch && n.canSendNow()
-	if !n.spareConns || !near || !alone || len(n.pending) > 0 || n.retired {
+	if !n.prefersDirect() || !n.spareConns || n.retired {
 		return nil
 	}
 	n.inFlight++
 	n.lastBatch = 1
 	n.wg.Add(1)
-	if last := len(h.idle) - 1; last >= 0 {
-		conn := h.idle[last]
-		h.idle = h.idle[:last]
+	if last := len(n.direct.idle) - 1; last >= 0 {
+		conn := n.direct.idle[last]
+		n.direct.idle = n.direct.idle[:last]
 		return conn
 	}
 	return n.client.WithTimeout(directTimeout).Conn()
 }
 
-// putDirectConn takes the connection back, and records how long its call took.
+// putDirectConn ends a direct call. It starts a worker for calls that have queued meanwhile, records how long the
+// call took, and keeps the connection for the next one unless the call has failed.
 func (n *node) putDirectConn(conn *goredis.Conn, took time.Duration, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -136,16 +160,15 @@ func (n *node) putDirectConn(conn *goredis.Conn, took time.Duration, err error) 
 	if len(n.pending) > 0 && !n.collecting && !n.windowFull() {
 		n.startWorker()
 	}
-	h := &n.direct
-	h.recordReply(took, err == nil)
+	n.direct.recordReply(took, err == nil)
 	if err != nil || n.retired {
 		_ = conn.Close() // The pool drops it if it is broken.
 		return
 	}
-	h.idle = append(h.idle, conn)
-	h.used = true
-	if h.idleTimer == nil {
-		h.idleTimer = time.AfterFunc(directConnIdleTime, n.expireDirectConns)
+	n.direct.idle = append(n.direct.idle, conn)
+	n.direct.used = true
+	if n.direct.idleTimer == nil {
+		n.direct.idleTimer = time.AfterFunc(directConnIdleTime, n.expireDirectConns)
 	}
 }
 
@@ -153,10 +176,10 @@ func (n *node) putDirectConn(conn *goredis.Conn, took time.Duration, err error) 
 func (n *node) expireDirectConns() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if h := &n.direct; h.used && h.idleTimer != nil {
-		h.used = false
-		h.idleTimer.Reset(directConnIdleTime)
+	if n.direct.used && n.direct.idleTimer != nil {
+		n.direct.used = false
+		n.direct.idleTimer.Reset(directConnIdleTime)
 	} else {
-		h.close()
+		n.direct.close()
 	}
 }

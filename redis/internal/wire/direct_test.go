@@ -31,7 +31,7 @@ func TestWhichCallsAreDirect(t *testing.T) {
 		"three pipelines in flight": {10, func(n *node) { near(n); n.inFlight, n.lastBatch = 3, 1 }, false},
 		"after a large batch":       {10, func(n *node) { near(n); n.inFlight, n.lastBatch = 1, 9 }, false},
 		"pending calls":             {10, func(n *node) { near(n); n.pending = make([]*Call, 1) }, false},
-		"a closed provider":         {10, func(n *node) { near(n); n.stop(true) }, false},
+		"a closed provider":         {10, func(n *node) { near(n); n.close() }, false},
 		"a former master":           {10, func(n *node) { near(n); n.retired = true }, false},
 		"no spare connections":      {10, func(n *node) { near(n); n.spareConns = false }, false},
 	} {

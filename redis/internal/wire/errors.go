@@ -75,14 +75,20 @@ func IsCrossSlot(err error) bool {
 // IsMigrating reports whether a call failed because the keys of its slot are being
 // moved one by one to another node.
 func IsMigrating(err error) bool {
-	return err != nil && (goredis.IsTryAgainError(err) || abortedByMigration(err))
+	if err == nil {
+		return false
+	}
+	return goredis.IsTryAgainError(err) || abortedByMigration(err)
 }
 
 // abortedByMigration reports whether a script was aborted halfway. When a script deletes a key of
 // a slot that is being migrated, the server concludes that the key has already moved, and aborts
 // the script. A retry does the rest, but may find that the first part is done.
 func abortedByMigration(err error) bool {
-	return err != nil && (errors.Is(err, errNotAcked) || strings.Contains(err.Error(), "non local key"))
+	if err == nil {
+		return false
+	}
+	return errors.Is(err, errNotAcked) || strings.Contains(err.Error(), "non local key")
 }
 
 // A commandError is the server's refusal of a command that a script calls. The server names only
@@ -151,21 +157,33 @@ func normalizeScriptError(err error) error {
 
 // explainRefusal adds the name of the command to the error of a script whose command was refused.
 func explainRefusal(s *Script, err error) error {
-	unsupported := unsupportedInScript().MatchString(err.Error())
-	if s == nil || !unsupported && !deniedInScript().MatchString(err.Error()) {
+	if s == nil {
 		return err
 	}
-	command := "a command"
-	if at := scriptLine().FindStringSubmatch(err.Error()); at != nil {
-		n, _ := strconv.Atoi(at[1])
-		lines := strings.Split(s.Source, "\n")
-		if n >= 1 && n <= len(lines) {
-			if found := scriptCommand().FindStringSubmatch(lines[n-1]); found != nil {
-				command = found[1]
-			}
-		}
+	unsupported := unsupportedInScript().MatchString(err.Error())
+	if !unsupported && !deniedInScript().MatchString(err.Error()) {
+		return err
 	}
-	return &commandError{command, unsupported, err}
+	return &commandError{failedCommand(s, err), unsupported, err}
+}
+
+// failedCommand returns the Redis command on the line of the script that err names, or "a command".
+func failedCommand(s *Script, err error) string {
+	const unknown = "a command"
+	position := scriptLine().FindStringSubmatch(err.Error())
+	if position == nil {
+		return unknown
+	}
+	line, _ := strconv.Atoi(position[1])
+	lines := strings.Split(s.Source, "\n")
+	if line < 1 || line > len(lines) {
+		return unknown
+	}
+	call := scriptCommand().FindStringSubmatch(lines[line-1])
+	if call == nil {
+		return unknown
+	}
+	return call[1]
 }
 
 // ScriptError returns the error of a script that was not sent as a Call, in the form that a Call would have.
@@ -188,7 +206,8 @@ func RefusedCommand(err error) string {
 // user lacks a permission.
 func IsPermissionError(err error) bool {
 	e, inScript := errors.AsType[*commandError](err)
-	return goredis.IsPermissionError(err) || inScript && !e.unsupported
+	commandDenied := inScript && !e.unsupported
+	return goredis.IsPermissionError(err) || commandDenied
 }
 
 // IsUnsupported reports whether a script calls a command that the server lets no script call.
@@ -202,22 +221,31 @@ func IsUnsupported(err error) bool {
 // permission or a slot migration. Nor was it executed if there was no connection to send it on.
 func MaybeExecuted(err error) bool {
 	switch {
-	case err == nil || errors.Is(err, ErrNoNode) || errors.Is(err, errNotSent) || errors.Is(err, core.ErrClosed):
+	case err == nil:
+		return false // The outcome is known.
+	case errors.Is(err, ErrNoNode), errors.Is(err, errNotSent), errors.Is(err, core.ErrClosed):
 		return false
 	case errors.Is(err, errEarlierSent):
 		return true
 	}
 	if e, inScript := errors.AsType[*commandError](err); inScript {
-		return !e.unsupported || e.command != "TIME" // No acquire writes before it has read the time.
+		// The script was aborted halfway. But no acquire writes before it has read the time.
+		wroteNothing := e.unsupported && e.command == "TIME"
+		return !wroteNothing
 	}
-	return !unsent(err) && (!IsServerError(err) || abortedByMigration(err))
+	if unsent(err) {
+		return false
+	}
+	return !IsServerError(err) || abortedByMigration(err)
 }
 
 // unsent reports whether a request has failed before there was a connection for it.
 func unsent(err error) bool {
 	var op *net.OpError
-	return errors.As(err, &op) && op.Op == "dial" || errors.Is(err, goredis.ErrClosed) ||
-		errors.Is(err, goredis.ErrPoolTimeout) || errors.Is(err, goredis.ErrPoolExhausted)
+	if errors.As(err, &op) && op.Op == "dial" {
+		return true
+	}
+	return errors.Is(err, goredis.ErrClosed) || errors.Is(err, goredis.ErrPoolTimeout) || errors.Is(err, goredis.ErrPoolExhausted)
 }
 
 // errEarlierSent marks the error of a call whose last request was never sent, although an

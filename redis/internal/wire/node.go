@@ -34,7 +34,7 @@ type node struct {
 	lingering       atomic.Int64              // requests in flight that may outlast their timeout
 	unresponsive    atomic.Bool               // the server has not replied lately, not on new connections either
 	sentSources     sync.Map                  // its keys are of type *Script; see addSources
-	lastSlowReply   atomic.Int64              // its number among the replies
+	lastSlowReply   atomic.Int64              // the value of replies at the last slow reply
 	slowRoundTrip   atomic.Int64              // how long that reply took, in ns
 	spareConns      bool                      // the client's pool is large enough for direct calls
 
@@ -47,11 +47,11 @@ type node struct {
 	direct      directConns
 	collecting  bool // a worker has started and has not taken the pending calls yet
 	lastReply   time.Time
-	lastBatch   int         // how many calls the last pipeline had
-	pending     []*Call     // in order of arrival
-	flushTimer  *time.Timer // set while calls are pending that no worker is about to take
-	closed      bool
-	retired     bool
+	lastBatch   int           // how many calls the last pipeline had
+	pending     []*Call       // in order of arrival
+	flushTimer  *time.Timer   // set while calls are pending that no worker is about to take
+	closed      bool          // new calls fail; implies retired
+	retired     bool          // workers end when nothing is pending
 	wakeWorker  chan struct{} // wakes an idle worker; closed when the node stops
 	idleWorkers int
 }
@@ -84,7 +84,9 @@ func (n *node) sender(c *Call) sender {
 func (n *node) exec(ctx context.Context, r *request, end time.Time) (replied bool) {
 	if n.cluster != nil {
 		replies := n.replies.Load()
-		defer time.AfterFunc(n.silenceLimit(), func() { n.reloadWhileSilent(ctx, end, replies) }).Stop()
+		// A silent master may have been replaced, which only a reload of the slots can show.
+		timer := time.AfterFunc(n.silenceLimit(), func() { n.reloadWhileSilent(ctx, end, replies) })
+		defer timer.Stop()
 	}
 	sent := time.Now()
 	r.exec(ctx)
@@ -106,7 +108,8 @@ func (n *node) reloadWhileSilent(ctx context.Context, end time.Time, replies int
 // quickAgain is how many quick replies in a row end a slow time. A busy process reads some replies promptly by chance.
 const quickAgain = 4
 
-// recordRoundTrip lets the timeouts follow a reply.
+// recordRoundTrip adapts the timeouts to how long a reply took. After one slow reply the server counts as slow,
+// until two call timeouts have passed or quickAgain replies in a row were quick.
 func (n *node) recordRoundTrip(took time.Duration) {
 	number := n.replies.Add(1)
 	n.roundTrip.Store(int64(took))
@@ -145,8 +148,8 @@ func (n *node) markSent(sent, expires time.Time, calls ...*Call) {
 	}
 }
 
-// setGuards makes the server refuse the calls after end, which is a local time.
-func (n *node) setGuards(end time.Time, calls ...*Call) {
+// setServerDeadline makes the server refuse the calls after end, which is a local time.
+func (n *node) setServerDeadline(end time.Time, calls ...*Call) {
 	until := ""
 	for _, c := range calls {
 		if c.UntilArg > 0 {
@@ -162,6 +165,23 @@ func (n *node) setGuards(end time.Time, calls ...*Call) {
 func (n *node) silenceLimit() time.Duration { return min(silenceLimit, n.maxFirstTimeout) }
 
 // deliver finishes a call that has its result, unless another node of the cluster must execute it.
+func (n *node) deliver(c *Call, received time.Time) {
+	if n.cluster != nil && c.Err == nil && c.routingKey() != "" {
+		n.rejectIfFormerMaster(c, received)
+	}
+	if c.Err != nil {
+		c.Err = explainRefusal(c.sentScript(), c.Err)
+		if n.cluster != nil {
+			n.setServerDeadline(c.Expires, c) // A redirection gets the rest of the time.
+			if n.cluster.redirect(c) {
+				return
+			}
+		}
+	}
+	c.finish(received)
+}
+
+// rejectIfFormerMaster turns a doubtful success into an error if the key has moved to another node.
 //
 // A master that was frozen replies to what it has received before it learns that it was replaced,
 // and its grants and renewals are worthless. So a late reply counts only if the node is still the
@@ -169,27 +189,18 @@ func (n *node) silenceLimit() time.Duration { return min(silenceLimit, n.maxFirs
 //
 // The user's cluster client selects the node by itself. If it has selected another one for a call
 // than for the WAIT of the batch, the number of replicas is not that of the call.
-func (n *node) deliver(c *Call, back time.Time) {
-	if n.cluster != nil && c.Err == nil && c.routingKey() != "" {
-		late, unacked := back.Sub(c.Sent) > n.silenceLimit(), c.WaitReplicas && !n.OwnsClient
-		switch {
-		case !late && !unacked || n.cluster.Master(c.routingKey()) == n.client:
-		case late:
-			c.Result, c.Err = nil, errReplaced
-		default:
-			c.Result, c.Err = nil, errNotAcked
-		}
+func (n *node) rejectIfFormerMaster(c *Call, received time.Time) {
+	late := received.Sub(c.Sent) > n.silenceLimit()
+	waitMayBeElsewhere := c.WaitReplicas && !n.OwnsClient
+	doubtful := late || waitMayBeElsewhere
+	if !doubtful || n.cluster.Master(c.routingKey()) == n.client {
+		return
 	}
-	if c.Err != nil {
-		c.Err = explainRefusal(c.sentScript(), c.Err)
-		if n.cluster != nil {
-			n.setGuards(c.Expires, c) // A redirection gets the rest of the time.
-			if n.cluster.redirect(c) {
-				return
-			}
-		}
+	if late {
+		c.discardResult(errReplaced)
+	} else {
+		c.discardResult(errNotAcked)
 	}
-	c.finish(back)
 }
 
 // With three pipelines at a time, one can fill while the others are in flight. More pipelines
@@ -244,12 +255,14 @@ func (n *node) send(calls ...*Call) {
 	for _, c := range calls {
 		c.queuedAt = now
 	}
+	wasEmpty := len(n.pending) == 0
 	n.pending = append(n.pending, calls...)
-	switch {
-	case n.collecting:
-	case n.canSendNow():
+	if n.collecting {
+		return // A worker is about to take the pending calls.
+	}
+	if n.canSendNow() {
 		n.startWorker()
-	case len(n.pending) == len(calls):
+	} else if wasEmpty { // Otherwise the flush is scheduled already.
 		n.scheduleFlush(max(maxBatchDelay, n.pipelineDelay()))
 	}
 }
@@ -268,29 +281,38 @@ func (n *node) scheduleFlush(in time.Duration) {
 func (n *node) flush() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	switch {
-	case len(n.pending) == 0:
-	case n.collecting:
-		n.scheduleFlush(maxBatchDelay) // The worker may leave some.
-	case !n.windowFull():
-		if left := n.pipelineDelay() - time.Since(n.pending[0].queuedAt); left > 0 {
+	if len(n.pending) == 0 {
+		return
+	}
+	if n.collecting {
+		n.scheduleFlush(maxBatchDelay) // A worker is about to take the calls, but may leave some.
+		return
+	}
+	if n.windowFull() {
+		n.failOverdue()
+		return
+	}
+	if left := n.pipelineDelay() - time.Since(n.pending[0].queuedAt); left > 0 {
+		n.scheduleFlush(left)
+		return
+	}
+	n.startWorker()
+}
+
+// failOverdue fails the pending calls that have waited for a whole timeout, and schedules a flush for when the
+// next one has. The caller holds n.mu.
+func (n *node) failOverdue() {
+	now := time.Now()
+	for len(n.pending) > 0 {
+		c := n.pending[0]
+		if left := n.CallTimeout() - now.Sub(c.queuedAt); left > 0 {
 			n.scheduleFlush(left)
 			return
 		}
-		n.startWorker()
-	default:
-		now := time.Now()
-		for len(n.pending) > 0 {
-			c := n.pending[0]
-			if left := n.CallTimeout() - now.Sub(c.queuedAt); left > 0 {
-				n.scheduleFlush(left)
-				return
-			}
-			n.pending = n.pending[1:]
-			fail(errNotSent, c)
-		}
-		n.pending = nil
+		n.pending = n.pending[1:]
+		fail(errNotSent, c)
 	}
+	n.pending = nil
 }
 
 // errNotSent is the error of a call that was never sent.
@@ -327,40 +349,58 @@ func (n *node) nextBatch() []*Call {
 // work executes the pending calls, and then those that have arrived meanwhile. Then it waits for
 // more: a new goroutine would have to grow its stack in the driver again.
 func (n *node) work() {
-	for more := true; more; {
+	for {
 		n.mu.Lock()
-		n.collecting = true
-		if n.lastBatch > 1 && !n.isSlow() { // In a busy process, to yield takes as long as a round trip.
-			n.mu.Unlock()
-			runtime.Gosched() // Callers whose calls have returned are likely to make the next ones.
-			n.mu.Lock()
-		}
-		n.collecting = false
+		n.awaitMoreCalls()
 		// If too many pipelines are in flight, this worker leaves the pending calls to another.
 		if len(n.pending) > 0 && n.inFlight <= n.maxInFlight() && !n.blocked() {
 			batch := n.nextBatch()
 			n.executing++
 			n.mu.Unlock()
-			if !n.execute(batch, n.resumeWork) || n.sendParked() {
+			if finished := n.execute(batch, n.resumeWork); !finished {
+				return // After a timeout, another goroutine has become this worker.
+			}
+			if replaced := n.sendParked(); replaced {
 				return
 			}
 			continue
 		}
-		if len(n.pending) > 0 {
-			n.scheduleFlush(maxBatchDelay)
-		}
-		n.inFlight--
-		n.drained.Broadcast()
-		over := n.retired || n.idleWorkers == targetPipelines
-		if !over {
-			n.idleWorkers++
-		}
+		staysIdle := n.releaseWorker()
 		n.mu.Unlock()
-		if over {
+		if !staysIdle {
 			return
 		}
-		_, more = <-n.wakeWorker
+		if _, open := <-n.wakeWorker; !open {
+			return
+		}
 	}
+}
+
+// awaitMoreCalls yields the processor once so that the next batch can fill: callers whose calls have just
+// returned are likely to make the next ones. The caller holds n.mu, which is released meanwhile.
+func (n *node) awaitMoreCalls() {
+	n.collecting = true
+	if n.lastBatch > 1 && !n.isSlow() { // In a busy process, to yield takes as long as a round trip.
+		n.mu.Unlock()
+		runtime.Gosched()
+		n.mu.Lock()
+	}
+	n.collecting = false
+}
+
+// releaseWorker records that a worker has stopped sending, and reports whether its goroutine is kept for later
+// calls. The caller holds n.mu.
+func (n *node) releaseWorker() (staysIdle bool) {
+	if len(n.pending) > 0 {
+		n.scheduleFlush(maxBatchDelay)
+	}
+	n.inFlight--
+	n.drained.Broadcast()
+	if n.retired || n.idleWorkers == targetPipelines {
+		return false
+	}
+	n.idleWorkers++
+	return true
 }
 
 // resumeWork is work for a goroutine that has finished the pipeline of another.
@@ -381,15 +421,26 @@ func (n *node) sendSeparately(batch ...*Call) {
 	}
 }
 
-// stop makes the goroutines of the node end as soon as nothing is pending. With refuse, the node
-// also fails new calls.
-func (n *node) stop(refuse bool) {
+// close retires the node, and makes it fail new calls.
+func (n *node) close() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.closed = true
+	n.retireLocked()
+}
+
+// retire makes the goroutines of the node end as soon as nothing is pending. New calls are still sent.
+func (n *node) retire() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.retireLocked()
+}
+
+func (n *node) retireLocked() {
 	if !n.retired {
 		close(n.wakeWorker)
 	}
-	n.retired, n.closed = true, n.closed || refuse
+	n.retired = true
 	n.direct.close()
 	if n.flushTimer != nil && len(n.pending) == 0 {
 		n.flushTimer.Stop()

@@ -10,6 +10,9 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 )
 
+// redirectPause is the time between the requests of a call whose slot is being moved.
+const redirectPause = 20 * time.Millisecond
+
 // redirect handles a call that a node of a cluster did not execute. If the slot has moved, or is
 // being migrated, redirect returns true and finishes the call later, at another node. If the node
 // did not reply, or is a replica, redirect makes the driver reload the slots.
@@ -44,13 +47,13 @@ func (d *Deployment) followRedirects(c *Call) {
 	}
 	for {
 		c.Repeated = c.Repeated || abortedByMigration(c.Err)
-		roundTrip(ctx, d.cluster, &d.Config, false, c)
+		roundTrip(ctx, d.cluster, &d.Config, withoutAsking, c)
 		if isRedirect(c.Err) { // The client's MaxRedirects was too small.
 			d.cluster.ReloadState(ctx)
 		} else if !IsMigrating(c.Err) || time.Now().After(giveUp) {
 			return
 		}
-		if pause(ctx) {
+		if driver.Sleep(ctx, redirectPause) != nil {
 			return
 		}
 	}
@@ -71,23 +74,27 @@ func (d *Deployment) moveTimeout(c *Call) time.Duration {
 // redirections. It sends WAIT behind the call, on the same connection. from is the
 // client that returned the error.
 func (d *Deployment) followWithWait(ctx context.Context, c *Call, from *goredis.Client, giveUp time.Time) {
-	addr, moving := from.Options().Addr, false
+	addr := from.Options().Addr
+	asking := false // After ASK, the other node accepts the call only behind ASKING.
 	for hops := 0; ; hops++ {
 		c.Repeated = c.Repeated || abortedByMigration(c.Err)
 		if to, moved := goredis.IsMovedError(c.Err); moved {
-			addr, moving = to, false
+			addr = to
+			asking = false
 		} else if to, ask := goredis.IsAskError(c.Err); ask {
-			addr, moving = to, true
+			addr = to
+			asking = true
 		} else if !IsMigrating(c.Err) || time.Now().After(giveUp) {
 			return
 		}
 		// Some keys of the slot have moved and the others soon will; or the nodes do
 		// not agree yet.
-		if (IsMigrating(c.Err) || hops > 3) && pause(ctx) {
+		needsTime := IsMigrating(c.Err) || hops > 3
+		if needsTime && driver.Sleep(ctx, redirectPause) != nil {
 			return
 		}
 		client, done := d.clientFor(ctx, addr, from)
-		roundTrip(ctx, client, &d.Config, moving, c)
+		roundTrip(ctx, client, &d.Config, asking, c)
 		done()
 	}
 }
@@ -103,15 +110,15 @@ func (d *Deployment) clientFor(ctx context.Context, addr string, like *goredis.C
 		}
 	}
 	o := *like.Options()
-	o.Addr, o.MaxRetries, o.MinIdleConns, o.PoolSize = addr, -1, 0, 1
+	o.Addr = addr
+	o.MaxRetries = -1 // none
+	o.MinIdleConns = 0
+	o.PoolSize = 1
 	for _, limit := range []*time.Duration{&o.ReadTimeout, &o.WriteTimeout} {
 		if *limit == 0 {
-			*limit = -1 // The driver's value for no timeout.
+			*limit = -1 // Options reports no timeout as 0, which NewClient would take for its default.
 		}
 	}
 	c := goredis.NewClient(&o)
 	return c, func() { _ = c.Close() }
 }
-
-// pause lets a little time pass, and reports whether ctx has ended.
-func pause(ctx context.Context) (over bool) { return driver.Sleep(ctx, 20*time.Millisecond) != nil }

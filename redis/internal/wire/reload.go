@@ -29,8 +29,8 @@ type reloader struct {
 	duration time.Duration   // for which the reloads go on after start
 	ctx      context.Context // ends with close
 	stop     context.CancelFunc
-	inFlight chan struct{}
-	took     atomic.Int64 // the duration of the last reload that no other has overtaken, in nanoseconds
+	inFlight chan struct{} // has an element for each reload in flight
+	took     atomic.Int64  // the duration of the last reload that no other has overtaken, in nanoseconds
 	wg       sync.WaitGroup
 
 	mu    sync.Mutex
@@ -54,12 +54,13 @@ func (r *reloader) start() {
 	r.until = time.Now().Add(r.duration)
 }
 
+// run starts a reload of the slots at intervals, until r.until has passed or the reloader is closed.
 func (r *reloader) run() {
 	for {
 		select {
 		case r.inFlight <- struct{}{}:
 			r.wg.Go(r.reload)
-		default:
+		default: // maxReloads are in flight.
 		}
 		// If all nodes are slow, overlapping reloads would take the connections that the renewals need.
 		pause := max(reloadInterval, min(time.Duration(r.took.Load()), r.duration))

@@ -7,18 +7,22 @@ import "time"
 // that has its reply. That pipeline may be on a dead connection, so a renewal does log in if
 // others have been parked for a round trip.
 
-// park keeps a batch of renewals for unpark, and reports whether it did. The caller holds n.mu.
+// park holds a batch of renewals back until a pipeline in flight frees its connection, if that is likely to be
+// faster than a login on a new one. It reports whether it did. The caller holds n.mu.
 func (n *node) park(batch []*Call) bool {
-	if batch[0].AwaitUntil.IsZero() || n.executing == 0 || n.idlePipelineConns() > 0 {
+	if !batch[0].isRenewal() {
 		return false
 	}
+	if n.executing == 0 || n.idlePipelineConns() > 0 {
+		return false // There is no pipeline to wait for, or no need to.
+	}
 	if !n.isSlow() && time.Since(n.lastReply) < minFirstTimeout {
-		return false
+		return false // The server replies promptly, so a login is quick.
 	}
 	if len(n.parked) == 0 {
 		batch[0].queuedAt = time.Now()
 	} else if time.Since(n.parked[0].queuedAt) > time.Duration(n.roundTrip.Load()) {
-		return false
+		return false // Others have waited for a round trip, so the pipelines may be on dead connections.
 	}
 	n.parked = append(n.parked, batch...)
 	return true

@@ -90,6 +90,9 @@ type request struct {
 	err  error             // of the round trip
 }
 
+// withoutAsking is the argument asking for a request that follows no ASK redirection.
+const withoutAsking = false
+
 // newRequest builds the commands of the calls. asking sends ASKING ahead of them.
 //
 // On a client of the user's, every request is a pipeline. The same hooks then see every command,
@@ -98,35 +101,52 @@ type request struct {
 func newRequest(ctx context.Context, via sender, cfg *Config, asking bool, calls ...*Call) request {
 	_, clustered := via.(*goredis.ClusterClient)
 	r := request{via: via, cmds: make([]*command, len(calls))}
-	var load []*Script
+	var load []*Script // that the server may not have yet
 	for i, c := range calls {
-		if c.Script != nil && c.Script.Guarded != nil && cfg.Adapter != nil {
+		if c.hasGuardedVariant() && cfg.Adapter != nil {
 			c.Variant = cfg.Adapter.Variant(c)
 		}
-		cmd := newCommand(ctx, c.CommandArgs(cfg.OwnsClient && !clustered)...)
-		switch {
-		case c.Script != nil:
-			cmd.SetFirstKeyPos(ScriptArgs)
-		case clustered && len(c.Args) == 1:
-			cmd = newPinned(ctx, c.key, c.Args...)
-		}
+		cmd := commandOf(ctx, c, cfg, clustered)
 		r.cmds[i] = cmd
-		cmd.first = r.cmds[0]
+		cmd.first = r.cmds[0] // The first command has the state of the whole request.
 		if c.withSource && !clustered && !slices.Contains(load, c.sentScript()) {
 			load = append(load, c.sentScript())
 		}
-		switch {
-		case !c.WaitReplicas || r.wait != nil:
-		case clustered:
-			r.wait = newPinned(ctx, firstKey{cmd}, "wait", cfg.Replicas, cfg.ReplicaTimeout.Milliseconds())
-		default:
-			r.wait = newCommand(ctx, "wait", cfg.Replicas, cfg.ReplicaTimeout.Milliseconds())
+		if c.WaitReplicas && r.wait == nil {
+			r.wait = waitCommand(ctx, cmd, cfg, clustered)
 		}
 	}
-	if cfg.OwnsClient && len(calls) == 1 && load == nil && r.wait == nil && !asking {
-		return r
+	hasExtraCommands := asking || r.wait != nil || load != nil
+	if !cfg.OwnsClient || len(calls) != 1 || hasExtraCommands {
+		r.buildPipeline(ctx, asking, load)
 	}
-	r.pipe = via.Pipeline()
+	return r
+}
+
+// commandOf returns the driver's command for a call. clustered says that a cluster client will route it.
+func commandOf(ctx context.Context, c *Call, cfg *Config, clustered bool) *command {
+	keysByPointer := cfg.OwnsClient && !clustered
+	cmd := newCommand(ctx, c.CommandArgs(keysByPointer)...)
+	if c.Script != nil {
+		cmd.SetFirstKeyPos(ScriptArgs)
+	} else if clustered && len(c.Args) == 1 { // The command has no key by which to route it.
+		return newPinned(ctx, c.key, c.Args...)
+	}
+	return cmd
+}
+
+// waitCommand returns the WAIT for the replicas of the node that executes script.
+func waitCommand(ctx context.Context, script *command, cfg *Config, clustered bool) *command {
+	if clustered {
+		return newPinned(ctx, firstKey{script}, "wait", cfg.Replicas, cfg.ReplicaTimeout.Milliseconds())
+	}
+	return newCommand(ctx, "wait", cfg.Replicas, cfg.ReplicaTimeout.Milliseconds())
+}
+
+// buildPipeline queues the commands of the request in a new pipeline: ASKING if needed, the calls, WAIT if
+// needed, and SCRIPT LOAD for each script in load.
+func (r *request) buildPipeline(ctx context.Context, asking bool, load []*Script) {
+	r.pipe = r.via.Pipeline()
 	if asking {
 		_ = r.pipe.Process(ctx, newCommand(ctx, "asking"))
 	}
@@ -143,7 +163,6 @@ func newRequest(ctx context.Context, via sender, cfg *Config, asking bool, calls
 	for _, s := range load {
 		_ = r.pipe.Process(ctx, newCommand(ctx, "script", "load", s.Source))
 	}
-	return r
 }
 
 // exec sends the request and waits for the replies.
@@ -160,19 +179,21 @@ func (r *request) store(calls ...*Call) {
 	_, clustered := r.via.(*goredis.ClusterClient)
 	for i, c := range calls {
 		cmd := r.cmds[i]
-		c.Result, c.Err = cmd.Val(), normalizeScriptError(cmd.Err())
+		c.Result = cmd.Val()
+		c.Err = normalizeScriptError(cmd.Err())
 		if c.Err == nil && c.Result == nil {
 			c.Err = r.err // No connection was available, or the login or a hook failed.
 		}
-		followed := clustered && cmd.redirected
-		if followed {
+		redirected := clustered && cmd.redirected
+		if redirected {
 			c.Clock = new(Clock) // Another node has replied, by its own clock.
 		}
-		switch {
-		case !c.WaitReplicas || c.Err != nil:
-		case followed:
-			c.Result, c.Err = nil, errNotAcked
-		default:
+		if !c.WaitReplicas || c.Err != nil {
+			continue
+		}
+		if redirected {
+			c.discardResult(errNotAcked) // WAIT has not followed the call, so it has counted the wrong replicas.
+		} else {
 			c.Replicas, c.ReplicasErr = r.wait.Int64()
 		}
 	}
@@ -181,7 +202,7 @@ func (r *request) store(calls ...*Call) {
 // roundTrip sends one call, without a retry after an error of the connection. A server that
 // does not know the script has not executed it, and gets the call again with the source.
 func roundTrip(ctx context.Context, via sender, cfg *Config, asking bool, c *Call) {
-	for again := true; again; again = c.needsSource() {
+	for again := true; again; again = c.fallBackToEval() {
 		r := newRequest(ctx, via, cfg, asking, c)
 		r.exec(ctx)
 		r.store(c)
