@@ -455,7 +455,7 @@ func (p *peer) cancelAttempt(sc *server.Claimer, a server.Attempt, call *wire.Ca
 			onResult(nil) // There is nothing to cancel.
 		}
 		if expired {
-			onResult(nil) // No try has succeeded, but whatever the attempt left at the server is gone.
+			onResult(nil) // The last try has failed, but whatever the attempt left at the server has expired.
 		}
 	})
 }
