@@ -41,24 +41,7 @@ type backend struct {
 // newBackend returns the state of a provider with complete options.
 func newBackend(store Store, o Options) (p *backend, err error) {
 	p = &backend{store: store, opts: o, metering: meteringOf(store, o)}
-	follower, failover := addressOf(store)
-	_, inexact := store.(InexactClock)
-	p.engine, err = driver.New(driver.Config{
-		Backend:     o.Backend,
-		Observer:    o.Observer,
-		Owner:       o.Owner,
-		Lease:       o.Lease,
-		MaxHold:     o.MaxHold,
-		Renewer:     renewer{p},
-		ServerQueue: o.FIFO,
-		Latency:     &p.requests.latency,
-		Follower:    follower,
-		Failover:    failover,
-
-		WatchedLeases:  inexact,
-		WriteInterval:  meteringOf(store, o).interval,
-		ReleaseTimeout: meteringOf(store, o).releaseTimeout(o.Lease),
-	})
+	p.engine, err = driver.New(p.engineConfig())
 	if err != nil {
 		return nil, err
 	}
@@ -69,24 +52,68 @@ func newBackend(store Store, o Options) (p *backend, err error) {
 	p.queues = changeQueues{p: p, stuckAfter: min(time.Second, o.Lease/5), byKey: make(map[string]*changeQueue)}
 	p.polls = pollSet{p: p, planned: make(map[*plannedPoll]bool)}
 	p.watches = watchSet{p: p, limit: maxWatches, byKey: make(map[string]*watch)}
-	if c, ok := store.(InexactClock); ok {
-		p.clock.inexact = true
-		p.clock.metered = p.metering.enabled
-		p.clock.resolution, p.clock.skew = c.ClockError()
-		p.clock.tokenLead = p.clock.skew
-		p.clock.skew = cmp.Or(o.ClockSkew, p.clock.skew)
-	}
-	if c, ok := store.(AdjustableSkew); ok {
-		p.clock.tokenLead = c.DefaultSkew()
-	}
-	p.limiter.pool, _ = store.(Pool)
-	p.requests.pool = p.limiter.pool
-	if pool, ok := store.(ElasticPool); ok && pool.UsualConns() > 0 {
-		p.limiter.elastic.least = func() int { return p.leastInFlight(pool.UsualConns()) }
-	}
-	p.inspector.p, p.sweeper.p, p.restartGrace.p = p, p, p
+	p.configureClock()
+	p.configurePool()
+	p.inspector.p = p
+	p.sweeper.p = p
+	p.restartGrace.p = p
 	p.restartGrace.store, _ = store.(Forgetful)
 	return p, nil
+}
+
+// engineConfig returns the configuration of the engine, from the options and the abilities of the store.
+func (p *backend) engineConfig() driver.Config {
+	follower, failover := addressOf(p.store)
+	_, inexact := p.store.(InexactClock)
+	return driver.Config{
+		Backend:     p.opts.Backend,
+		Observer:    p.opts.Observer,
+		Owner:       p.opts.Owner,
+		Lease:       p.opts.Lease,
+		MaxHold:     p.opts.MaxHold,
+		Renewer:     renewer{p},
+		ServerQueue: p.opts.FIFO,
+		Latency:     &p.requests.latency,
+		Follower:    follower,
+		Failover:    failover,
+
+		WatchedLeases:  inexact,
+		WriteInterval:  p.metering.interval,
+		ReleaseTimeout: p.metering.releaseTimeout(p.opts.Lease),
+	}
+}
+
+// configureClock notes by how much the store's clock may be wrong, if it is an [InexactClock].
+func (p *backend) configureClock() {
+	store, ok := p.store.(InexactClock)
+	if !ok {
+		return
+	}
+	resolution, skew := store.ClockError()
+	p.clock.inexact = true
+	p.clock.metered = p.metering.enabled
+	p.clock.resolution = resolution
+	p.clock.skew = cmp.Or(p.opts.ClockSkew, skew)
+	// All processes must put a first token equally far ahead of the time, whatever skew their users have chosen.
+	p.clock.tokenLead = skew
+	if adjustable, ok := store.(AdjustableSkew); ok {
+		p.clock.tokenLead = adjustable.DefaultSkew()
+	}
+}
+
+// configurePool lets the number of requests in flight follow the store's connections, if it is a [Pool].
+func (p *backend) configurePool() {
+	p.limiter.pool, _ = p.store.(Pool)
+	p.requests.pool = p.limiter.pool
+	if pool, ok := p.store.(ElasticPool); ok && pool.UsualConns() > 0 {
+		p.limiter.elastic.least = func() int { return p.leastInFlight(pool.UsualConns()) }
+	}
+}
+
+// canLockRecords reports whether the store can lock a record against other swaps.
+func (p *backend) canLockRecords() bool {
+	_, ok := p.store.(Locker)
+	return ok
 }
 
 // allowLease adapts the limits that follow from the leases in use.
@@ -158,7 +185,7 @@ func (p *backend) loadState(key string, r Record) (*state, error) {
 	if p.clock.inexact {
 		s.importTimers(r.Timers)
 		p.cache.observe(key, s)
-	} else if s.heldByOther() { // Only an external holder needs a timer.
+	} else if s.hasExternalHolder() { // Only an external holder needs a timer.
 		p.cache.observe(key, &state{entries: s.entries[:1]})
 	}
 	return s, nil

@@ -7,7 +7,7 @@ import (
 
 // A recordCache has the latest records that this process has seen. A change that starts from a
 // cached record needs no read: the swap fails if the record is outdated. The cache also exposes a
-// read that returns an older version, which must not be trusted; see batchWriter.attempt.
+// read that returns an older version, which must not be trusted; see batchWriter.attemptOn.
 //
 // Evicting a record is safe: it costs a read, and restarts the timers of its leases.
 type recordCache struct {
@@ -48,7 +48,9 @@ func (c *recordCache) get(key string) cachedRecord {
 func (c *recordCache) put(key string, r Record, sent time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if old := c.records[key]; old.Version < r.Version || old.Version == r.Version && old.at.Before(sent) {
+	old := c.records[key]
+	seenAgainLater := old.Version == r.Version && old.at.Before(sent)
+	if old.Version < r.Version || seenAgainLater {
 		old.replace(r, sent)
 		c.set(key, old)
 	}
@@ -88,17 +90,24 @@ func (c *recordCache) updateTraffic(key string, f func(*traffic)) traffic {
 	return cached.traffic
 }
 
-// set stores a record. If the cache is full it evicts a random one, if possible of an unused object, so
-// that a stream of short-lived names does not keep restarting the timers of waiters. The caller holds c.mu.
+// set stores a record, and makes room for it if the cache is full. The caller holds c.mu.
 func (c *recordCache) set(key string, r cachedRecord) {
 	if _, ok := c.records[key]; !ok && len(c.records) >= c.limit {
-		tries := 32
-		for other, old := range c.records {
-			if tries--; tries == 0 || old.Version != 0 && old.Holder.Identity == "" || len(old.timers) == 0 {
-				delete(c.records, other)
-				break
-			}
-		}
+		c.evictOne()
 	}
 	c.records[key] = r
+}
+
+// evictOne removes a random record, if possible of an unused object, so that a stream of short-lived names does not
+// keep restarting the lease timers of waiters. The caller holds c.mu.
+func (c *recordCache) evictOne() {
+	triesLeft := 32
+	for key, cached := range c.records {
+		triesLeft--
+		knownFree := cached.Version != 0 && cached.Holder.Identity == ""
+		if knownFree || len(cached.timers) == 0 || triesLeft == 0 {
+			delete(c.records, key)
+			return
+		}
+	}
 }

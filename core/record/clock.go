@@ -10,17 +10,20 @@ import (
 // showed that time at some moment between sent and received. Between two samples, the store's
 // clock and the local one are assumed to run at the same speed, to within 0.1%.
 type storeClock struct {
-	inexact          bool
-	metered          bool          // see longDead; constant
-	resolution, skew time.Duration // see InexactClock; constant
-	tokenLead        time.Duration // see AdjustableSkew; constant
+	// These fields are constant.
+	inexact    bool          // the store has an InexactClock
+	metered    bool          // the store is also Metered, so nobody watches the lease of a holder that is long dead
+	resolution time.Duration // by how much the store may round its time down
+	skew       time.Duration // by how much the clocks of the store's servers may differ
+	tokenLead  time.Duration // how far a record's first token is ahead of the time, besides the resolution
 
-	mu             sync.Mutex
-	tolerance      time.Duration // a greater deviation of the store's clock counts as a jump
-	quickest       time.Duration // see roundTrip
-	now            int64
-	sent, received time.Time
-	jumped         time.Time // when the last jump was detected; zero: never
+	mu        sync.Mutex
+	tolerance time.Duration // a greater deviation of the store's clock counts as a jump
+	quickest  time.Duration // about how long the quickest of the recent requests took
+	now       int64         // the store's time in the last sample, in microseconds since 1970
+	sent      time.Time     // when the request of that sample was sent
+	received  time.Time     // when its reply came
+	jumped    time.Time     // when the last jump was detected; zero: never
 }
 
 // maxSampleAge is the age of the oldest sample from which a lease may be counted, if swaps do not
@@ -37,49 +40,66 @@ func (c *storeClock) allowLease(lease time.Duration) {
 	}
 }
 
-// addSample records a sample. A jump back counts too, because a smaller jump forward may have followed it.
+// addSample records that the store's clock showed now at some moment between the local times sent and received.
 func (c *storeClock) addSample(now time.Time, sent, received time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if received.Before(c.received) {
 		return // Replies may overtake each other.
 	}
-	if !c.received.IsZero() {
-		least, most := sent.Sub(c.received), received.Sub(c.sent)
-		passed := time.Duration(now.UnixMicro()-c.now) * time.Microsecond
-		allowed := c.tolerance + c.resolution + c.skew // Two replies may come from different servers.
-		if passed > most+most/1000+allowed || passed < least-least.Abs()/1000-allowed {
-			c.jumped = received
-		}
+	if !c.received.IsZero() && c.showsJump(now, sent, received) {
+		c.jumped = received
 	}
-	c.quickest = min(received.Sub(sent), cmp.Or(c.quickest+c.quickest/16, time.Hour))
-	c.now, c.sent, c.received = now.UnixMicro(), sent, received
+	// The estimate of the round trip falls at once, but rises by only a sixteenth with each sample.
+	ceiling := cmp.Or(c.quickest+c.quickest/16, time.Hour)
+	c.quickest = min(received.Sub(sent), ceiling)
+	c.now = now.UnixMicro()
+	c.sent = sent
+	c.received = received
 }
 
-// bounds returns the store's time, unless the last sample is older than maxAge. The machine may
-// have been suspended since, which stops the monotonic clock but not the wall clock. So a sample
-// counts only if both clocks agree on its age.
+// showsJump reports whether the store's clock has moved more or less since the last sample than the local clock
+// allows. A jump back counts too, because a smaller jump forward may have followed it. The caller holds c.mu.
+func (c *storeClock) showsJump(now time.Time, sent, received time.Time) bool {
+	least := sent.Sub(c.received)
+	most := received.Sub(c.sent)
+	passed := time.Duration(now.UnixMicro()-c.now) * time.Microsecond
+	allowed := c.tolerance + c.resolution + c.skew // Two replies may come from different servers.
+	return passed > most+maxDrift(most)+allowed || passed < least-maxDrift(least.Abs())-allowed
+}
+
+// maxDrift returns by how much the store's clock and the local one may drift apart during d.
+func maxDrift(d time.Duration) time.Duration { return d / 1000 }
+
+// bounds returns between which times the store's clock is now, judging by the last sample. It reports false if there
+// is no usable sample of at most maxAge.
 func (c *storeClock) bounds(maxAge time.Duration) (clockBounds, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	early, late := now.Sub(c.received), now.Sub(c.sent)
-	wall := now.Round(0).Sub(c.sent.Round(0))
-	if c.received.IsZero() || late > maxAge || (wall-late).Abs() > c.tolerance {
+	sinceReply := now.Sub(c.received)
+	sinceRequest := now.Sub(c.sent)
+	if c.received.IsZero() || sinceRequest > maxAge {
+		return clockBounds{}, false
+	}
+	// The machine may have been suspended, which stops the monotonic clock but not the wall clock. So a sample
+	// counts only if both clocks agree on its age.
+	byWallClock := now.Round(0).Sub(c.sent.Round(0))
+	if (byWallClock - sinceRequest).Abs() > c.tolerance {
 		return clockBounds{}, false
 	}
 	t := clockBounds{
-		earliest:  c.now + (early - early/1000 - c.skew).Microseconds(),
-		latest:    c.now + (late + late/1000 + c.resolution).Microseconds(),
-		stableFor: 1 << 62,
+		earliest:  c.now + (sinceReply - maxDrift(sinceReply) - c.skew).Microseconds(),
+		latest:    c.now + (sinceRequest + maxDrift(sinceRequest) + c.resolution).Microseconds(),
+		stableFor: 1 << 62, // forever
 		local:     now,
 		sampled:   c.sent,
 		inexact:   c.inexact,
 	}
-	if c.metered {
+	if c.metered { // A holder counts as long dead only if both the store's clock and the local one say so.
 		t.longAgo = min(t.earliest, now.Add(-c.skew).UnixMicro()) - longDead.Microseconds()
 	}
-	if !c.jumped.IsZero() {
+	if !c.jumped.IsZero() { // Other processes may have gone on with a sample from before the jump.
 		t.stableFor = (now.Sub(c.jumped) - maxSampleAge).Microseconds()
 	}
 	return t, true
@@ -90,7 +110,7 @@ func (c *storeClock) bounds(maxAge time.Duration) (clockBounds, bool) {
 func (c *storeClock) jumpSince(t clockBounds, now time.Time, elapsed time.Duration) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if jump := time.Duration(now.UnixMicro()-t.latest)*time.Microsecond - elapsed - elapsed/1000; jump > c.tolerance+c.skew {
+	if jump := time.Duration(now.UnixMicro()-t.latest)*time.Microsecond - elapsed - maxDrift(elapsed); jump > c.tolerance+c.skew {
 		return jump
 	}
 	return 0

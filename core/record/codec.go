@@ -58,63 +58,81 @@ func (s *state) encode(version uint64) Record {
 	return r
 }
 
-// decode returns the state of a record, or errFormat.
+// decode returns the state of a record, or errFormat. For the format, see state.encode.
 func decode(r Record) (*state, error) {
 	s := &state{version: r.Version, maxIssued: r.Version}
 	if len(r.Value) == 0 {
 		return s, nil
 	}
-	d := decoder{b: r.Value[1:], bad: r.Value[0] != format}
+	d := decoder{rest: r.Value[1:], bad: r.Value[0] != format}
 	s.name = d.text()
 	s.value = core.Value{Text: d.text(), Token: d.token(r.Version)}
+	count := d.uvarint()
+	mostThatFit := uint64(len(d.rest) / minEntrySize) // A damaged count must not cause a huge allocation.
+	s.entries = slices.Grow(s.entries, int(min(count, mostThatFit)))
 	var owners []core.Owner
-	n := d.uvarint()
-	s.entries = slices.Grow(s.entries, int(min(n, uint64(len(d.b)/minEntrySize))))
-	for ; n > 0 && !d.bad; n-- {
-		e := entry{id: d.id(), token: d.token(r.Version), limit: d.uvarint() - 1}
-		e.since, e.expires = d.varint()+int64(r.Version), d.varint()+int64(r.Version)
-		ms := d.uvarint()
-		d.bad = d.bad || ms > uint64(option.Lease(nil).Max.Milliseconds())
-		e.lease = int64(ms) * 1000
-		o := d.uvarint()
-		if o == uint64(len(owners)) {
+	for range count {
+		e := d.entry(r.Version)
+		ownerIndex := d.uvarint()
+		if ownerIndex == uint64(len(owners)) { // An owner is spelled out where it first occurs.
 			owners = append(owners, core.Owner{Program: d.text(), Host: d.text(), PID: int(d.varint())})
 		}
-		if d.bad || o >= uint64(len(owners)) {
+		if d.bad || ownerIndex >= uint64(len(owners)) {
 			return nil, errFormat
 		}
-		e.owner = owners[o]
+		e.owner = owners[ownerIndex]
 		s.entries = append(s.entries, e)
 	}
-	if d.bad || len(d.b) > 0 {
+	if d.bad || len(d.rest) > 0 {
 		return nil, errFormat
 	}
 	return s, nil
 }
 
-// A decoder consumes fields from the front of b. It sets bad if a field is missing.
+// A decoder consumes the fields of an encoded record, one after the other.
 type decoder struct {
-	b   []byte
-	bad bool
+	rest []byte // what has not been consumed yet
+	bad  bool   // a field was missing or invalid
+}
+
+// fail marks the input as damaged, and discards the rest.
+func (d *decoder) fail() {
+	d.rest = nil
+	d.bad = true
+}
+
+// entry consumes an entry up to its owner. Tokens and times are stored relative to the record's version.
+func (d *decoder) entry(version uint64) (e entry) {
+	e.id = d.id()
+	e.token = d.token(version)
+	e.limit = d.uvarint() - 1 // 0 becomes unlimited
+	e.since = d.varint() + int64(version)
+	e.expires = d.varint() + int64(version)
+	leaseMillis := d.uvarint()
+	if leaseMillis > uint64(option.Lease(nil).Max.Milliseconds()) {
+		d.fail()
+	}
+	e.lease = int64(leaseMillis) * 1000
+	return e
 }
 
 func (d *decoder) take(n uint64) []byte {
-	if n > uint64(len(d.b)) {
-		d.b, d.bad = nil, true
+	if n > uint64(len(d.rest)) {
+		d.fail()
 		return nil
 	}
-	b := d.b[:n]
-	d.b = d.b[n:]
+	b := d.rest[:n]
+	d.rest = d.rest[n:]
 	return b
 }
 
 func (d *decoder) uvarint() uint64 {
-	x, n := binary.Uvarint(d.b)
+	x, n := binary.Uvarint(d.rest)
 	if n <= 0 {
-		d.b, d.bad = nil, true
+		d.fail()
 		return 0
 	}
-	d.b = d.b[n:]
+	d.rest = d.rest[n:]
 	return x
 }
 

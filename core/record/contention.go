@@ -60,25 +60,34 @@ func (c *contention) noteRead(r Record, refusedVersion uint64) {
 	}
 }
 
-// noteLook counts the swaps between two states by their new leases, which needs no clock of the store.
-func (c *contention) noteLook(before, after *state, at time.Time) {
+// measureSwapSpacing estimates the time between the swaps of other processes, from the states of two successive
+// looks at a contended record. at is the time of the second look.
+func (c *contention) measureSwapSpacing(before, after *state, at time.Time) {
 	elapsed := at.Sub(c.lookedAt)
 	c.lookedAt = at
 	if c.conflicts == 0 || elapsed <= 0 {
 		return
 	}
-	known := make(map[int64]bool, len(after.entries)) // The leases of one swap begin at the same time.
-	for _, e := range before.entries {
-		known[e.expires-e.lease] = true
-	}
-	old := len(known)
-	for _, e := range after.entries {
-		known[e.expires-e.lease] = true
-	}
-	if swaps := len(known) - old; swaps > 1 {
+	if swaps := swapsBetween(before, after); swaps > 1 {
 		spacing := elapsed / time.Duration(swaps-1)
-		c.spacing = min(spacing, cmp.Or(c.spacing, spacing))
+		if c.spacing == 0 || spacing < c.spacing {
+			c.spacing = spacing
+		}
 	}
+}
+
+// swapsBetween returns how many swaps, at least, have led from one state to another. The leases of one swap begin
+// at the same time, so it counts the new start times, which needs no clock of the store.
+func swapsBetween(before, after *state) int {
+	starts := make(map[int64]bool, len(after.entries))
+	for _, e := range before.entries {
+		starts[e.expires-e.lease] = true
+	}
+	old := len(starts)
+	for _, e := range after.entries {
+		starts[e.expires-e.lease] = true
+	}
+	return len(starts) - old
 }
 
 // pace estimates the round trip of the record's nearest writers.
@@ -91,39 +100,54 @@ func (c *contention) outpaced(roundTrip time.Duration) bool {
 	return c.conflicts >= conflictsWithoutChance && c.pace(roundTrip) < roundTrip/2
 }
 
-// shouldLock reports whether the writer should lock the record, if the store can.
-//
-// If a swap hung and the record has not changed since, another session probably keeps it locked. Further swaps would
-// pile up in the server, whereas a lock gives up soon. Renewals are few, and have no time for more round trips.
+// shouldLock reports whether the writer should lock the record in the store, in place of another compare-and-swap.
+// A lock cannot be defeated by other writers, but it takes longer and keeps them all out.
 func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
-	if w.state.version == 0 { // Only a swap creates the record, but a lock can reveal that the server is read-only.
+	if w.state.version == 0 {
+		// There is no record, and only a swap creates one. But if that keeps failing, a lock can reveal that the
+		// server is read-only.
 		return w.conflicts >= maxConflicts
 	}
-	renews := w.batch[0].priority == priorityRenewal
-	hung := w.p.cache.get(w.queue.key).traffic.hungVersion
-	if hung == w.state.version && !renews {
+	// If a swap hung and the record has not changed since, another session probably keeps it locked. Further swaps
+	// would pile up in the server, whereas a lock gives up soon. Renewals are few, and have no time for more round trips.
+	swapHung := w.p.cache.get(w.queue.key).traffic.hungVersion == w.state.version
+	if swapHung && w.priority() != priorityRenewal {
 		return true
 	}
-	if w.p.isSlow() && !w.blocked && w.conflicts < conflictsWithoutChance {
+	if w.blocked { // The store has refused a swap although the record had not changed.
+		return true
+	}
+	if w.p.isSlow() && w.conflicts < conflictsWithoutChance {
 		return false // A transaction takes five round trips or more.
 	}
-	spent := w.backedOff + time.Duration(2*w.conflicts)*roundTrip
-	most := maxConflictsInCrowd
-	switch {
-	case renews && w.savesLease():
-		most = 1 // This is the last chance, whatever it costs the others.
-	case renews && !w.state.affordsLockedRenewals(roundTrip):
-		most = math.MaxInt
-	case renews && w.batch[0].hurries():
-		most = 1 // Swaps wait behind the locks of others, and would leave no time for a lock.
-	case w.batch[0].priority == priorityRelease && w.batch[0].hurries():
-		most = 2 // The first conflict may only show an outdated cache.
-	case slices.ContainsFunc(w.batch, (*change).hurries):
-		most = conflictsWithoutChance
-	case !w.state.hasCrowd() && spent >= noticeable:
-		most = maxConflicts
+	return w.conflicts >= w.conflictsBeforeLock(roundTrip) || w.outpaced(roundTrip)
+}
+
+// conflictsBeforeLock returns after how many lost swaps the batch locks the record. The less time its callers
+// have left, the sooner it does.
+func (w *batchWriter) conflictsBeforeLock(roundTrip time.Duration) int {
+	mostUrgent := w.batch[0]
+	if mostUrgent.priority == priorityRenewal {
+		switch {
+		case w.savesLease(): // The lease is about to end. This is the last chance, whatever it costs the others.
+			return 1
+		case !w.state.affordsLockedRenewals(roundTrip): // So many holders would lock each other out.
+			return math.MaxInt
+		case mostUrgent.hurries(): // Swaps wait behind the locks of others, and would leave no time for a lock.
+			return 1
+		}
 	}
-	return w.outpaced(roundTrip) || w.blocked || w.conflicts >= most
+	if mostUrgent.priority == priorityRelease && mostUrgent.hurries() {
+		return 2 // The first conflict may only show an outdated cache.
+	}
+	if slices.ContainsFunc(w.batch, (*change).hurries) {
+		return conflictsWithoutChance
+	}
+	spent := w.backedOff + time.Duration(2*w.conflicts)*roundTrip // Each conflict has cost a read and a swap.
+	if !w.state.hasCrowd() && spent >= noticeable {
+		return maxConflicts
+	}
+	return maxConflictsInCrowd
 }
 
 // affordsLockedRenewals reports whether the record would be free for half of the time if all long holders locked it
@@ -147,47 +171,65 @@ func (w *batchWriter) setHungVersion(version uint64) {
 	w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) { tr.hungVersion = version })
 }
 
-// afterConflict returns how long the writer waits before its next attempt.
+// afterConflict returns how long the writer backs off after it has lost a swap. Renewals retry soonest, and
+// acquires last. The backoffs of acquires are added up in w.backedOff.
 func (w *batchWriter) afterConflict() time.Duration {
-	if w.conflicts == 1 && w.lockFailed {
+	if w.conflicts == 1 && w.lockFailed { // The store may refuse locks at once, which must not become a busy loop.
 		return lockRetryPause
 	}
-	if w.conflicts <= 1 {
+	if w.conflicts <= 1 { // The first conflict may only show an outdated cache.
 		return 0
 	}
 	roundTrip := w.p.clock.roundTrip()
-	_, canLock := w.p.store.(Locker)
-	aboutToLock := canLock && w.outpaced(roundTrip)
-	if w.batch[0].priority == priorityRenewal || w.endsLateLease() || aboutToLock {
+	aboutToLock := w.p.canLockRecords() && w.outpaced(roundTrip)
+	if w.priority() == priorityRenewal || w.endsLateLease() || aboutToLock {
 		return rand.N(quickRetry)
 	}
-	crowded := w.state.hasCrowd() && !w.blocked
-	if w.batch[0].priority == priorityRelease {
-		if !crowded {
-			return rand.N(quickRetry)
-		}
-		queued := w.swapTook - roundTrip // Distance alone is no reason to wait: a distant release has time for few attempts.
-		return w.untilQuietWindow(rand.N(min(max(releaseBackoffFactor*queued, quickRetry), maxReleaseBackoff)))
+	if w.priority() == priorityRelease {
+		return w.releaseBackoff(roundTrip)
 	}
-	limit := time.Millisecond << min(w.conflicts, 6)
-	if crowded {
-		limit = max(limit, w.steepBackoff())
-	} else if !w.blocked && slices.ContainsFunc(w.batch, (*change).hurries) {
-		limit = min(limit, hurriedBackoff)
-	}
-	pause := w.untilQuietWindow(rand.N(limit))
+	pause := w.untilQuietWindow(rand.N(w.maxAcquireBackoff()))
 	w.backedOff += pause
 	return pause
 }
 
-// steepBackoff returns the longest backoff of an acquire in a crowd.
-func (w *batchWriter) steepBackoff() time.Duration {
-	unit := w.swapTook
-	if _, canLock := w.p.store.(Locker); canLock { // There a slow swap has waited for a locked record, and shows no load.
-		unit = w.pace(w.p.clock.roundTrip())
+// losesToCrowd reports whether the writer's swaps fail because many other processes change the record.
+func (w *batchWriter) losesToCrowd() bool { return w.state.hasCrowd() && !w.blocked }
+
+// releaseBackoff returns the backoff of a release. In a crowd it grows with the load of the server. Distance alone
+// is no reason to wait: a distant release has time for few attempts.
+func (w *batchWriter) releaseBackoff(roundTrip time.Duration) time.Duration {
+	if !w.losesToCrowd() {
+		return rand.N(quickRetry)
 	}
-	limit := unit * time.Duration(min(1<<min(2*(w.conflicts-1), maxDoublings), len(w.state.entries)))
-	if w.p.clock.roundTrip() > slowRoundTrip { // A release has time for only a few attempts, and needs more room.
+	queuedInServer := w.swapTook - roundTrip
+	limit := min(max(releaseBackoffFactor*queuedInServer, quickRetry), maxReleaseBackoff)
+	return w.untilQuietWindow(rand.N(limit))
+}
+
+// maxAcquireBackoff returns the upper bound of an acquire's random backoff.
+func (w *batchWriter) maxAcquireBackoff() time.Duration {
+	exponential := time.Millisecond << min(w.conflicts, 6)
+	if w.losesToCrowd() {
+		return max(exponential, w.steepBackoff())
+	}
+	if !w.blocked && slices.ContainsFunc(w.batch, (*change).hurries) {
+		return min(exponential, hurriedBackoff)
+	}
+	return exponential
+}
+
+// steepBackoff returns the longest backoff of an acquire in a crowd. It is counted in swaps, which take longer
+// under load. It quadruples with each conflict, up to one swap for each holder and waiter.
+func (w *batchWriter) steepBackoff() time.Duration {
+	perSwap := w.swapTook
+	if w.p.canLockRecords() { // On such a store, a slow swap has waited for a locked record, and shows no load.
+		perSwap = w.pace(w.p.clock.roundTrip())
+	}
+	doublings := min(2*(w.conflicts-1), maxDoublings)
+	swaps := min(1<<doublings, len(w.state.entries))
+	limit := perSwap * time.Duration(swaps)
+	if w.p.clock.roundTrip() > slowRoundTrip { // Releases have time for only a few attempts, and need more room.
 		limit *= 2
 	}
 	for _, c := range w.batch {

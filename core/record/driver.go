@@ -69,7 +69,10 @@ func (d Driver[P]) Open(ctx context.Context, url string, opts *Options) (p P, er
 		return p, driver.OpError("open", "", err)
 	}
 	open, err := d.parse(u, *cmp.Or(opts, new(Options)))
-	if err = cmp.Or(err, ctx.Err()); err != nil {
+	if err == nil {
+		err = ctx.Err()
+	}
+	if err != nil {
 		return p, driver.OpError("open", u.String(), u.Scrub(err))
 	}
 	p, err = open(ctx)
@@ -98,7 +101,8 @@ func (d Driver[P]) parse(u *lockurl.URL, o Options) (func(context.Context) (P, e
 	if err != nil {
 		return nil, err
 	}
-	if o, err = d.complete(o); err != nil {
+	o, err = d.complete(o)
+	if err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context) (p P, err error) {

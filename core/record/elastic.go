@@ -46,24 +46,28 @@ type elasticLimit struct {
 	changed time.Time     // when current last grew or shrank, or would have grown but for its maximum
 }
 
-// update returns the limit, which is at most most. queued says whether requests have waited since the last update.
+// update returns how many requests may be in flight now, up to most. The limit grows while requests keep waiting
+// for a slot, and slowly shrinks otherwise. queued says whether requests have waited since the last update.
 func (e *elasticLimit) update(now time.Time, queued bool, most int) int {
-	if e.least == nil {
+	if e.least == nil { // The pool is not elastic.
 		return most
 	}
 	least := min(e.least(), most)
 	elapsed := now.Sub(e.updated)
 	e.updated = now
+	// The time of waiting fills a leaky bucket, so that occasional bursts never add up.
 	if queued {
 		e.waited += elapsed
 	}
 	e.waited = max(e.waited-elapsed/toleratedShare, 0)
+
+	shrinkBy := int64(now.Sub(e.changed) / shrinkAfter)
 	if e.waited >= growAfter {
 		e.current = max(e.current, least) + 1
 		e.waited = 0
 		e.changed = now
-	} else if steps := now.Sub(e.changed) / shrinkAfter; steps > 0 {
-		e.current -= int(min(steps, time.Duration(most)))
+	} else if shrinkBy > 0 {
+		e.current -= int(min(shrinkBy, int64(most)))
 		e.changed = now
 	}
 	e.current = min(max(e.current, 0), most)

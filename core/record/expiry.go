@@ -32,14 +32,16 @@ type leaseTimer struct {
 // leaseTimers has the timer of each lease in a record.
 type leaseTimers map[leaseID]leaseTimer
 
-// observe sets the timer of each entry of s, which was read before now, and returns these timers. A lease that
-// has no timer yet starts now, at its stored age. lastLook is when an earlier version of the record was current.
+// observe gives each entry of s, which was read before now, the local timer of its lease, and returns these timers.
+// lastLook is when an earlier version of the record was current, so a lease that is new began after that.
 func (timers leaseTimers) observe(s *state, lastLook, now time.Time) leaseTimers {
 	next := make(leaseTimers, len(s.entries))
 	for i := range s.entries {
 		e := &s.entries[i]
+		// The time for which other processes have watched the lease counts too.
+		deadline := now.Add(e.timerDuration() - e.storedAge)
 		timer, running := timers[e.leaseID()]
-		if deadline := now.Add(e.timerDuration() - e.storedAge); !running {
+		if !running {
 			timer = leaseTimer{deadline: deadline, notBefore: lastLook}
 		} else if deadline.Before(timer.deadline) {
 			timer.deadline = deadline
@@ -69,30 +71,36 @@ func (l *ownLease) refreshAt(s *state, id uint64) time.Time {
 	return l.confirmed.Add(time.Duration(l.whileWaiting-s.refreshMargin(id, l.whileWaiting)) * time.Microsecond)
 }
 
-// acquire calls s.acquire, and also reports whether that has extended the lease of e. If so, and once the
-// state is stored, the caller must set l.confirmed.
+// acquire adds e to s or keeps it alive, and returns its index, or -1 if it is refused. It also reports whether s
+// must be stored, and whether that extends the lease of e. If so, the caller must set l.confirmed once s is stored.
 //
-// If e.lease is longer than l.whileWaiting, the entry waits with the shorter lease, and gets the longer one when its
-// own attempt finds it granted. For a free object that is the same swap. The attempt holds only once it has seen the
-// longer lease stored, so exclusion never rests on the shorter one. For all other processes the change is a renewal.
-// If its reply is lost, l.confirmed stays earlier than the start of the stored lease, which is safe.
-func (l *ownLease) acquire(s *state, e entry, mayWait bool, t clockBounds) (at int, write, extended bool) {
-	whole := e.lease
-	if e.lease = l.whileWaiting; e.lease == whole { // A shorter lease must not inherit the expiry of a longer one.
+// An entry with a long lease waits with a shorter one, so that a dead waiter soon leaves the queue. It gets the whole
+// lease when its own attempt finds it granted; for a free object that is the same swap. The attempt holds only once it
+// has seen the whole lease stored, so exclusion never rests on the shorter one. For all other processes the change is
+// a renewal. If its reply is lost, l.confirmed stays earlier than the start of the stored lease, which is safe.
+func (l *ownLease) acquire(s *state, e entry, mayWait bool, t clockBounds) (index int, write, extended bool) {
+	wholeLease := e.lease
+	e.lease = l.whileWaiting
+	// Other processes recognize a lease by its expiry time, so a new lease continues from the greatest one so far.
+	// But a shorter lease must not inherit the expiry of a longer one.
+	if e.lease == wholeLease {
 		e.expires = l.maxExpires
 	}
-	if at, write = s.acquire(e, mayWait, !t.local.Before(l.refreshAt(s, e.id)), t); at < 0 {
-		return at, write, false
+	refreshDue := !t.local.Before(l.refreshAt(s, e.id))
+	index, write = s.acquire(e, mayWait, refreshDue, t)
+	if index < 0 {
+		return index, write, false
 	}
-	own := &s.entries[at]
-	if own.token != 0 && own.lease != whole {
-		own.lease = whole
+	own := &s.entries[index]
+	if own.isHolder() && own.lease != wholeLease {
+		own.lease = wholeLease
 		own.expires = max(own.expires, l.maxExpires)
 		own.extend(t)
 		write = true
 	}
 	l.maxExpires = max(l.maxExpires, own.expires)
-	return at, write, write && own.expires >= t.latest+own.lease
+	extended = write && own.expires >= t.latest+own.lease
+	return index, write, extended
 }
 
 // start returns the local time from which the holder of e may count its lease, which may have begun

@@ -26,23 +26,35 @@ const externalToken = 1
 func (s *state) importHolder(h PublicHolder, defaultLease time.Duration) {
 	s.published = h
 	if h.Foreign && h.Identity != "" {
-		if h.Lease <= 0 {
-			h.Lease = defaultLease
-		}
-		id := fnv.New64a()
-		id.Write([]byte(h.Identity))
-		s.entries = slices.Insert(s.entries, 0, entry{
-			id: id.Sum64(), token: externalToken, limit: exclusive, external: true, owner: core.Owner{Program: h.Identity},
-			since: h.Acquired.UnixMicro(), expires: h.Renewed.Add(h.Lease).UnixMicro(), lease: h.Lease.Microseconds(),
-		})
+		s.entries = slices.Insert(s.entries, 0, externalEntry(h, defaultLease))
 	}
 	if s.holders() > 0 {
 		s.publishedLease = s.entries[0].leaseID()
 	}
 }
 
-// heldByOther reports whether another program holds the object.
-func (s *state) heldByOther() bool { return len(s.entries) > 0 && s.entries[0].external }
+// externalEntry returns the exclusive entry that represents another program's hold. It has defaultLease if that
+// program states no lease.
+func externalEntry(h PublicHolder, defaultLease time.Duration) entry {
+	if h.Lease <= 0 {
+		h.Lease = defaultLease
+	}
+	id := fnv.New64a()
+	id.Write([]byte(h.Identity))
+	return entry{
+		id:       id.Sum64(),
+		token:    externalToken,
+		limit:    exclusive,
+		external: true,
+		owner:    core.Owner{Program: h.Identity},
+		since:    h.Acquired.UnixMicro(),
+		expires:  h.Renewed.Add(h.Lease).UnixMicro(),
+		lease:    h.Lease.Microseconds(),
+	}
+}
+
+// hasExternalHolder reports whether another program holds the object.
+func (s *state) hasExternalHolder() bool { return len(s.entries) > 0 && s.entries[0].external }
 
 // holdID returns the core.Holder.ID of a holder. An external one has no token.
 func (e *entry) holdID() string {
@@ -53,26 +65,37 @@ func (e *entry) holdID() string {
 }
 
 // toRecord returns the record of the state, with its first holder. The entry of an external holder is not stored.
-//
-// Other programs notice a renewal only by a change of Renewed, which they may compare at the resolution
-// of the store's clock. So each renewal advances it by at least that much.
 func (s *state) toRecord(version uint64, resolution time.Duration) Record {
 	if s.holders() == 0 {
 		return s.encode(version)
 	}
-	own, e, h := *s, s.entries[0], s.published
-	if e.external {
-		own.entries = s.entries[1:]
-	} else if e.leaseID() != s.publishedLease || h.Identity == "" {
-		h = PublicHolder{
-			Identity: cmp.Or(e.owner.Host, "distlock") + "_" + strconv.FormatUint(e.id, 36),
-			Acquired: time.UnixMicro(e.since), Renewed: time.UnixMicro(e.expires - e.lease), Lease: time.Duration(e.lease) * time.Microsecond,
-		}
-		if least := s.published.Renewed.Add(resolution); h.Identity == s.published.Identity && h.Renewed.Before(least) {
-			h.Renewed = least
-		}
+	stored := *s
+	if s.hasExternalHolder() {
+		stored.entries = s.entries[1:]
 	}
-	r := own.encode(version)
-	r.Holder = h
+	r := stored.encode(version)
+	r.Holder = s.publicHolder(resolution)
 	return r
+}
+
+// publicHolder describes the first holder of s for other programs. resolution is that of the store's clock.
+func (s *state) publicHolder(resolution time.Duration) PublicHolder {
+	first := &s.entries[0]
+	alreadyPublished := first.leaseID() == s.publishedLease && s.published.Identity != ""
+	if first.external || alreadyPublished {
+		return s.published
+	}
+	h := PublicHolder{
+		Identity: cmp.Or(first.owner.Host, "distlock") + "_" + strconv.FormatUint(first.id, 36),
+		Acquired: time.UnixMicro(first.since),
+		Renewed:  time.UnixMicro(first.expires - first.lease),
+		Lease:    first.duration(),
+	}
+	// Other programs notice a renewal only by a change of Renewed, which they may compare at the resolution
+	// of the store's clock. So each renewal advances it by at least that much.
+	isRenewal := h.Identity == s.published.Identity
+	if least := s.published.Renewed.Add(resolution); isRenewal && h.Renewed.Before(least) {
+		h.Renewed = least
+	}
+	return h
 }

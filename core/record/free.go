@@ -2,7 +2,6 @@ package record
 
 import (
 	"context"
-	"slices"
 	"time"
 )
 
@@ -36,8 +35,11 @@ type FreeSwapper interface {
 // freeSwapper returns the store if the batch may use SwapFree on a snapshot, and otherwise nil. A writer uses it once.
 func (w *batchWriter) freeSwapper(snap snapshot) FreeSwapper {
 	store, ok := w.p.store.(FreeSwapper)
+	if !ok || w.triedFree {
+		return nil
+	}
 	seemsFree := !snap.fresh && len(snap.Value) == 0
-	if !ok || !seemsFree || w.triedFree || slices.ContainsFunc(w.batch, func(c *change) bool { return !c.begins }) {
+	if !seemsFree || !w.hasOnlyNewAcquires() {
 		return nil
 	}
 	return store
@@ -60,10 +62,11 @@ func (w *batchWriter) guessesFree(snap snapshot) bool {
 // state.issue returns only greater numbers.
 func freeUpTo(known uint64, t clockBounds) uint64 { return max(known, uint64(max(t.latest-1, 0))) }
 
-// swapFree is the end of an attempt that uses SwapFree. If the store returns the record instead, the attempt goes on from there.
-func (w *batchWriter) swapFree(ctx context.Context, store FreeSwapper, snap snapshot, next Record) (at time.Time, finished bool, err error) {
+// swapFree stores next if the record is free, although its exact version is not known. If the store refuses and
+// returns the record, the attempt goes on with that record, as if it had been read.
+func (w *batchWriter) swapFree(ctx context.Context, store FreeSwapper, snap snapshot, next Record) attemptResult {
 	upTo := freeUpTo(snap.Version, snap.clock)
-	if !w.beginSwap(upTo) {
+	if !w.beginSwap(upTo) { // A change has left the batch, so next must be computed again.
 		return w.attempt(ctx)
 	}
 	w.usedVersion = snap.Version
@@ -72,13 +75,16 @@ func (w *batchWriter) swapFree(ctx context.Context, store FreeSwapper, snap snap
 		r.Record, r.done, err = store.SwapFree(ctx, w.queue.key, snap.Record, next, upTo)
 		return r, err
 	})
-	if err != nil || reply.done || reply.Now.IsZero() {
+	refusedWithRecord := err == nil && !reply.done && !reply.Now.IsZero()
+	if !refusedWithRecord {
 		return w.finishSwap(snap, next, reply, err)
 	}
-	w.endSwap(false, nil)
-	w.p.clock.addSample(reply.Now, snap.clock.local, time.Now())
-	if snap, err = freshSnapshot(&w.p.clock, reply.Record, snap.clock.local, snap.maxSeen); err != nil {
-		return at, false, err
+	w.endSwap(reply.done, nil)
+	sent := snap.clock.local
+	w.p.clock.addSample(reply.Now, sent, time.Now())
+	current, err := freshSnapshot(&w.p.clock, reply.Record, sent, snap.maxSeen)
+	if err != nil {
+		return unfinished(err)
 	}
-	return w.attemptOn(ctx, snap)
+	return w.attemptOn(ctx, current)
 }

@@ -1,7 +1,6 @@
 package record
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,7 +22,7 @@ type claimer struct {
 	name     string
 	key      string
 	longName string // the name, if the key has only its beginning
-	limit    uint64 // see entry.limit
+	limit    uint64 // the limit of a semaphore, or exclusive, or unlimited
 	lease    time.Duration
 	limits   driver.Limits
 }
@@ -66,9 +65,9 @@ func (c *claimer) Gate() driver.Claimer { return newClaimer(c.p, kindGate, c.nam
 // Claim implements driver.Claimer.
 func (c *claimer) Claim(ctx context.Context) (driver.Claim, error) {
 	h := c.newHold(ctx)
-	h.waitDeadline = waitDeadlineOf(ctx, false)
+	h.waitDeadline = deadlineOfTry(ctx)
 	h.noteShortWait()
-	if _, _, err := h.acquire(ctx, false, 0, nil); err != nil {
+	if _, _, err := h.acquire(ctx, acquireOptions{}); err != nil {
 		h.abandon()
 		return nil, driver.MarkTransient(err)
 	}
@@ -88,21 +87,22 @@ func (c *claimer) otherLimit(s *state) int {
 // A hold is one attempt, and the claim that the attempt becomes.
 type hold struct {
 	c          *claimer
-	id         uint64
-	token      uint64
-	leaseStart time.Time // from when the lease may be counted
-	lease      ownLease
-	hasEntry   bool // the attempt was in the record when that was last seen
-	sawHolder  bool // the attempt was refused before, because the object was held
-	pending    pendingSwap
-	quickReads int           // see maxQuickReads
-	progress   queueProgress // see waiterBackoff
+	id         uint64      // of the attempt's entry in the record
+	token      uint64      // the fencing token, once the attempt holds the object
+	leaseStart time.Time   // from when the lease may be counted
+	lease      ownLease    // what the attempt knows of its entry's lease
+	hasEntry   bool        // the attempt was in the record when that was last seen
+	sawHolder  bool        // the attempt was refused before, because the object was held
+	pending    pendingSwap // the attempt's swaps whose outcome is unknown
+
+	quickReads int           // how often the waiter has polled without a pause
+	progress   queueProgress // how fast a long queue has moved
 
 	overflows bool  // the attempt waits without an entry; see overflow.go
 	place     place // from when the attempt last overflowed, or paused for a late holder
 
-	waitDeadline waitDeadline
-	saveTimersAt time.Time // see saveTimersAfter
+	waitDeadline waitDeadline // for how long the caller can watch the leases of others
+	saveTimersAt time.Time    // when the waiter may next write only to store its lease timers; see timers.go
 
 	reserved    atomic.Bool               // the store keeps a connection for the renewals
 	renewedFrom atomic.Pointer[time.Time] // from when the last stored renewal counts, or nil
@@ -128,164 +128,13 @@ func (h *hold) unreserve() {
 	}
 }
 
-// acquire takes the object if it is free. Otherwise, if the attempt may wait, it joins the queue or
-// keeps its place there. It returns an error unless the attempt holds the object. With
-// core.ErrNotAcquired it also returns the state and the time that a waiter has seen. The waiters of a
-// process share a read that is at most maxAge old. For slow, see change.
-func (h *hold) acquire(ctx context.Context, mayWait bool, maxAge time.Duration, slow func()) (*state, clockBounds, error) {
-	if err := h.c.p.restartGrace.pending(ctx, h.c.lease); err != nil {
-		return nil, clockBounds{}, err
-	}
-	a := acquireStep{h: h, mayWait: mayWait, savesTimers: mayWait && !time.Now().Before(h.saveTimersAt), arrived: h.place.arrived}
-	c := change{key: h.c.key, priority: priorityAcquire, startsLease: true, maxAge: maxAge, apply: a.apply, slow: slow}
-	c.maxBackoff = h.c.lease / 2
-	c.begins = !h.hasEntry
-	switch {
-	case h.hasEntry: // The entry may be granted at any time, and needs its renewal.
-		c.maxBackoff = h.c.waitLease() / 30
-		c.mayPauseUntil = h.lease.confirmed.Add(h.c.waitLease() * 2 / 3)
-	case mayWait:
-		c.mayPauseUntil = time.Now().Add(h.c.lease)
-		c.stillWaits = func(s *state) bool { return s.pausedForRenewal && s.holder(h.id) == nil }
-	default: // Among many holders, one or another may always be late.
-		c.mayPauseUntil = time.Now().Add(h.c.lease / 3)
-	}
-	err := h.c.p.queues.execute(ctx, &c, &h.pending)
-	switch {
-	case err == nil:
-		if err = a.finish(ctx, &c); errors.Is(err, errWaitLease) {
-			return h.acquire(ctx, mayWait, 0, slow)
-		}
-		return c.state, a.t, err
-	case errors.Is(err, ctx.Err()):
-		err = cmp.Or(h.obstacle(ctx, &c), err)
-	}
-	return nil, clockBounds{}, err
-}
-
-// errWaitLease means that an entry was granted after its own step, by the same swap, and so still has a waiter's lease.
-var errWaitLease = errors.New("the grant does not have its whole lease yet")
-
-var errPausedForRenewal = notReady(errors.New("another holder is late with its renewal, and acquires pause briefly to let that through"))
-
-// obstacle returns why the change of an acquire had no result when ctx ended, or nil if that is not known.
-func (h *hold) obstacle(ctx context.Context, c *change) error {
-	paused := c.postponed != nil && time.Since(c.postponedAt) < renewalPause
-	switch {
-	case paused && c.postponed.holder(h.id) == nil && c.postponed.holders() > 0:
-		return &core.HeldError{Holder: holderOf(h.c.kind, c.postponed.entries[0])}
-	case h.hasEntry || h.overflows: // The attempt has waited for a holder.
-		return nil
-	case !errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return nil
-	case paused:
-		return errPausedForRenewal
-	case c.rateLimited && !h.sawHolder:
-		return errNoSpareWrite
-	}
-	return h.c.p.exhausted()
-}
-
-// An acquireStep is the part of a change that acquires the object for an attempt.
-type acquireStep struct {
-	h           *hold
-	mayWait     bool
-	savesTimers bool  // the step writes if the record lacks what the timers of this process show
-	arrived     int64 // see place.arrived
-
-	// The result of the last call of apply.
-	t         clockBounds
-	extended  bool
-	refusal   error // why the attempt has no entry
-	overflows bool
-	place     place // of an overflow waiter
-}
-
-func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
-	var at int
-	t.waitDeadline = a.h.waitDeadline
-	a.t, a.refusal, s.name = t, nil, a.h.c.longName
-	a.overflows = false
-	before := s.find(a.h.id)
-	added := before < 0 || s.entries[before].expired(t)
-	if a.arrived == 0 && before < 0 && s.pausedForRenewal && s.fresh { // The waiter keeps this place through the pause.
-		a.arrived = s.nextArrival(t)
-	}
-	at, write, a.extended = a.h.lease.acquire(s, a.h.newEntry(), a.mayJoin(s), t)
-	if a.leaveBeforeDeadline(s, at) {
-		at = -1
-		write = true
-	}
-	if at >= 0 && write && s.entries[at].token == 0 {
-		a.settle(s, at, added)
-	}
-	if a.overflows {
-		write = before >= 0
-	}
-	if at < 0 || a.overflows {
-		a.refusal = &core.HeldError{Holder: holderOf(a.h.c.kind, s.entries[0])}
-		// With a short queue, there may be no waiter in the record that would store its timers.
-		if !a.h.c.p.metering.shortQueue || a.overflows {
-			return write
-		}
-	}
-	unsaved := a.savesTimers && s.hasUnsavedTimers(t)
-	return write || unsaved
-}
-
-// mayJoin reports whether the attempt may join the queue now. A short wait stays outside during a pause for a
-// late holder, and so learns who holds the object before its deadline.
-func (a *acquireStep) mayJoin(s *state) bool {
-	if a.h.mustLeaveWithin(time.Second + a.h.c.p.metering.interval) {
-		return false
-	}
-	until := a.h.waitDeadline.until
-	short := !until.IsZero() && time.Until(until) < a.h.c.lease
-	staysOutside := s.pausedForRenewal && short
-	return a.mayWait && !staysOutside
-}
-
-// finish updates the attempt after the change has succeeded. It returns an error unless the attempt holds the object.
-func (a *acquireStep) finish(ctx context.Context, c *change) error {
-	h := a.h
-	h.place.arrived = a.arrived
-	if h.overflows = a.overflows; h.overflows {
-		h.place = a.place
-	}
-	h.hasEntry = a.refusal == nil
-	if mayHaveSaved := h.hasEntry || h.c.p.metering.shortQueue; a.savesTimers && mayHaveSaved {
-		h.saveTimersAt = time.Now().Add(max(time.Since(h.waitDeadline.since), saveTimersAfter))
-	}
-	if !h.hasEntry {
-		h.sawHolder = true
-		return a.refusal
-	}
-	if a.extended {
-		h.lease.confirmed = c.appliedAt
-	}
-	own := c.state.holder(h.id)
-	if own == nil {
-		return &core.HeldError{Holder: holderOf(h.c.kind, c.state.entries[0])}
-	}
-	if own.lease != h.newEntry().lease {
-		return errWaitLease
-	}
-	if err := h.c.p.restartGrace.confirm(ctx, h.c.lease, c.appliedAt); err != nil {
-		return err
-	}
-	h.token, h.leaseStart = own.token, h.lease.start(own, a.t, c.appliedAt)
-	h.c.limits.Compare(ctx, h.c.p.engine, h.c.name, h.token, int(min(h.c.limit, math.MaxInt)), h.c.otherLimit(c.state))
-	return nil
-}
-
 // newEntry returns the entry of the attempt, as it is before it is added to a record.
 func (h *hold) newEntry() entry {
 	return entry{id: h.id, limit: h.c.limit, lease: h.c.lease.Milliseconds() * 1000, owner: h.c.p.opts.Owner}
 }
 
-// abandon releases in the background what the attempt has, or may still get. If the attempt has
-// seen all its swaps end in a permanent error, another such error ends that: there is most likely no entry, and
-// Close should not wait for retries. If there is one, it expires. A swap that was in flight may have been stored.
+// abandon releases in the background what a failed attempt has in the record, or may still get by a swap whose
+// outcome is unknown.
 func (h *hold) abandon() {
 	if !h.hasEntry && !h.pending.exists {
 		h.unreserve()
@@ -293,10 +142,13 @@ func (h *hold) abandon() {
 	}
 	likelyStored := h.hasEntry || h.pending.likely
 	h.c.p.engine.GiveBack(func(ctx context.Context) error {
-		if err := h.Release(ctx); likelyStored || !isPermanent(err) {
-			return err
+		err := h.Release(ctx)
+		if !likelyStored && isPermanent(err) {
+			// The store has denied all swaps of the attempt, and the release too. There is most likely no
+			// entry, so Close should not wait for retries. If there is one, it expires.
+			return nil
 		}
-		return nil
+		return err
 	})
 }
 
@@ -312,37 +164,42 @@ func (h *hold) Release(ctx context.Context) error {
 	return h.release(ctx, &change{key: h.c.key, priority: priorityRelease}, nil)
 }
 
-// ReleaseAndClaim implements driver.Chained, by one swap. That swap is what a batch of the two changes
-// would store, so it overtakes no waiter and is as idempotent. A swap that got no reply may still add the
-// new attempt, which therefore shares the pending swaps, and is abandoned like any other.
+// ReleaseAndClaim implements driver.Chained: one swap releases h, and tries to acquire for the next caller of this
+// process. The claim is nil if that try fails, and the error is that of the release.
+//
+// The swap is what a batch of the two changes would store, so it overtakes no waiter and is as idempotent.
 func (h *hold) ReleaseAndClaim(ctx context.Context, next driver.Claimer) (driver.Claim, error) {
-	a := acquireStep{h: next.(interface{ newHold(context.Context) *hold }).newHold(ctx)}
-	if h.c.p.restartGrace.pending(ctx, a.h.c.lease) != nil {
-		a.h.abandon()
+	successor := next.(interface{ newHold(context.Context) *hold }).newHold(ctx)
+	if h.c.p.restartGrace.pending(ctx, successor.c.lease) != nil { // The store has just restarted, and grants nothing.
+		successor.abandon()
 		return nil, h.Release(ctx)
 	}
+	step := acquireStep{h: successor}
 	c := change{key: h.c.key, priority: priorityRelease, startsLease: true}
-	err := h.release(ctx, &c, a.apply)
-	a.h.pending = h.pending
-	if stored := err == nil || errors.Is(err, core.ErrLost); stored && a.finish(ctx, &c) == nil {
-		return a.h, err
+	err := h.release(ctx, &c, step.apply)
+	successor.pending = h.pending // A swap that got no reply may still add the successor.
+	stored := err == nil || errors.Is(err, core.ErrLost)
+	if stored && step.finish(ctx, &c) == nil {
+		return successor, err
 	}
-	a.h.abandon()
+	successor.abandon()
 	return nil, err
 }
 
-// release executes c as the release of the attempt, followed by then, unless that is nil.
+// release removes the attempt from the record, by the change c, whose operation it fills in. If then is not nil,
+// that operation follows in the same swap. The error matches core.ErrLost if the attempt had already been removed.
 func (h *hold) release(ctx context.Context, c *change, then func(*state, clockBounds) bool) error {
 	defer h.unreserve()
-	c.persists = h.c.p.metering.enabled
-	wasPending := h.pending.exists
+	c.persists = h.c.p.metering.enabled // There the process may be frozen before a retry in the background.
+	hadPendingSwap := h.pending.exists
 	var found bool
 	c.apply = func(s *state, t clockBounds) (write bool) {
-		if s.holder(h.id) != nil && h.c.mayHaveOverflow(s, t) {
-			h.c.p.cache.updateTraffic(h.c.key, func(tr *traffic) { tr.releasedToOverflow = time.Now() })
-		}
+		h.noteReleaseToOverflow(s, t)
 		found, write = s.release(h.id, c.pending, t)
-		return then != nil && then(s, t) || write
+		if then != nil && then(s, t) {
+			write = true
+		}
+		return write
 	}
 	if err := h.c.p.queues.execute(ctx, c, &h.pending); err != nil {
 		if c.lastFailure != nil && errors.Is(err, ctx.Err()) {
@@ -351,7 +208,9 @@ func (h *hold) release(ctx context.Context, c *change, then func(*state, clockBo
 		return err
 	}
 	h.c.p.maybeSweep()
-	if !found && !wasPending && !c.lostReply {
+	// If a reply was lost, an earlier swap of this attempt may have removed the entry, or never have added it.
+	outcomeUnknown := hadPendingSwap || c.lostReply
+	if !found && !outcomeUnknown {
 		return lostError(c.state)
 	}
 	return nil
@@ -384,7 +243,7 @@ func lostError(s *state) error {
 	if s.version == 0 {
 		return fmt.Errorf("%w: the record of the lock is gone: it was deleted, or its table was dropped", core.ErrLost)
 	}
-	if s.heldByOther() {
+	if s.hasExternalHolder() {
 		return fmt.Errorf("%w: another program has taken the lock, as %q", core.ErrLost, s.published.Identity)
 	}
 	return fmt.Errorf("%w: the lease has run out, or an operator broke the lock", core.ErrLost)

@@ -30,6 +30,12 @@ type limiter struct {
 	replied  time.Time    // when a request last got a reply
 }
 
+// The indexes of limiter.queues.
+const (
+	acquireQueue = iota
+	otherQueue
+)
+
 // A slotRequest is a place in a queue of the limiter.
 type slotRequest struct {
 	granted chan struct{} // closed when the request has a slot
@@ -52,16 +58,19 @@ func (l *limiter) acquire(p priority) *slotRequest {
 	limit := l.limit()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.elastic.least == nil || !l.queued() { // New requests must not make the limit grow while none gets a reply.
+	// Bring the limit up to date, unless requests are queued for an elastic pool: its limit must not grow just because
+	// new requests arrive while none gets a reply.
+	isElastic := l.elastic.least != nil
+	if !isElastic || !l.queued() {
 		limit = l.grant(limit)
 	}
 	if l.inFlight < limit && !l.queued() {
 		l.inFlight++
 		return nil
 	}
-	req := &slotRequest{granted: make(chan struct{}), queue: &l.queues[0]}
+	req := &slotRequest{granted: make(chan struct{}), queue: &l.queues[acquireQueue]}
 	if p != priorityAcquire {
-		req.queue = &l.queues[1]
+		req.queue = &l.queues[otherQueue]
 	}
 	req.element = req.queue.PushBack(req)
 	return req
@@ -76,7 +85,8 @@ func (l *limiter) cancel(req *slotRequest) {
 	}
 	l.mu.Unlock()
 	if !queued {
-		l.release(false)
+		const replied = false // Nothing was sent.
+		l.release(replied)
 	}
 }
 
@@ -92,8 +102,8 @@ func (l *limiter) release(replied bool) {
 	l.grant(limit)
 }
 
-// passStuck lets an elastic limit grow if no request has ended for that long, as when all of them wait for locked records.
-func (l *limiter) passStuck(after time.Duration) {
+// growIfStuck lets an elastic limit grow if no request has ended for that long, as when all of them wait for locked records.
+func (l *limiter) growIfStuck(after time.Duration) {
 	limit := l.limit()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -103,7 +113,7 @@ func (l *limiter) passStuck(after time.Duration) {
 }
 
 // queued reports whether a request waits for a slot. The caller holds l.mu.
-func (l *limiter) queued() bool { return l.queues[0].Len()+l.queues[1].Len() > 0 }
+func (l *limiter) queued() bool { return l.queues[acquireQueue].Len()+l.queues[otherQueue].Len() > 0 }
 
 // grant gives the free slots to the queued requests, and returns the number of slots. The caller holds l.mu.
 func (l *limiter) grant(most int) (limit int) {

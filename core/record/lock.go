@@ -45,9 +45,9 @@ func (l lockClaimer) SwapValue(ctx context.Context, oldText string, oldToken uin
 // locks, because no handle relies on this lease.
 func (l lockClaimer) ForFixedTime(d time.Duration) (driver.Claimer, error) { return l.withLease(d) }
 
-// Import implements driver.Portable.
+// Import implements driver.Portable. It replaces the exported hold that text names by a new hold of this process.
 func (l lockClaimer) Import(ctx context.Context, text string) (driver.Claim, error) {
-	exported, err := strconv.ParseUint(text, 36, 64)
+	exportedID, err := strconv.ParseUint(text, 36, 64)
 	if err != nil {
 		return nil, fmt.Errorf("%w: the text was exported by another backend", core.ErrInvalid)
 	}
@@ -55,22 +55,33 @@ func (l lockClaimer) Import(ctx context.Context, text string) (driver.Claim, err
 		return nil, err
 	}
 	h := l.newHold(ctx)
-	e, token := h.newEntry(), uint64(0)
-	c := change{key: l.key, priority: priorityAcquire, startsLease: true, apply: func(s *state, t clockBounds) (write bool) {
-		s.name = l.longName
-		token, write = s.takeOver(exported, e, t)
-		return write
-	}}
-	if err = l.p.queues.execute(ctx, &c, &h.pending); err == nil && token == 0 {
-		err = core.ErrLost
-	}
-	if h.hasEntry = err == nil; h.hasEntry {
-		err = l.p.restartGrace.confirm(ctx, l.lease, c.appliedAt)
-	}
-	if err != nil {
+	if err := h.takeOver(ctx, exportedID); err != nil {
 		h.abandon() // A swap that got no reply may still arrive.
 		return nil, err
 	}
-	h.token, h.leaseStart = token, c.appliedAt
 	return h, nil
+}
+
+// takeOver makes h the holder in place of an exported hold. It returns core.ErrLost if that hold has ended.
+func (h *hold) takeOver(ctx context.Context, exportedID uint64) error {
+	var token uint64
+	c := change{key: h.c.key, priority: priorityAcquire, startsLease: true}
+	c.apply = func(s *state, t clockBounds) (write bool) {
+		s.name = h.c.longName
+		token, write = s.takeOver(exportedID, h.newEntry(), t)
+		return write
+	}
+	if err := h.c.p.queues.execute(ctx, &c, &h.pending); err != nil {
+		return err
+	}
+	if token == 0 {
+		return core.ErrLost
+	}
+	h.hasEntry = true
+	if err := h.c.p.restartGrace.confirm(ctx, h.c.lease, c.appliedAt); err != nil {
+		return err
+	}
+	h.token = token
+	h.leaseStart = c.appliedAt
+	return nil
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/distlock/distlock-go/core/option"
@@ -103,24 +102,14 @@ func (h *hold) mustLeaveWithin(d time.Duration) bool {
 	return ok && time.Until(at) <= d
 }
 
-// leaveBeforeDeadline removes the entry of a waiter whose deadline is near, and reports whether it has done so. If the
-// object is free for that waiter, the entry is granted instead.
-func (a *acquireStep) leaveBeforeDeadline(s *state, at int) bool {
-	if at < 0 || s.entries[at].token != 0 || !a.h.mustLeaveWithin(0) {
-		return false
-	}
-	s.release(a.h.id, pendingSwap{}, a.t)
-	return true
-}
-
-// shortQueuePause is nextLook for the short queue.
+// shortQueuePause returns how long a waiter may sleep on a metered store, where only the first waiter has an entry.
 func (h *hold) shortQueuePause(s *state, t clockBounds) time.Duration {
 	poll := h.c.p.opts.Poll
 	var pause time.Duration
 	if h.hasEntry {
-		pause = max(h.pollInterval(s, t, s.find(h.id)-s.holders()), poll/10)
+		pause = max(h.pollInterval(s, t, s.waitersAhead(h.id)), poll/10)
 	} else {
-		pause = max(h.pollInterval(s, t, len(s.entries)-s.holders()), poll)
+		pause = max(h.pollInterval(s, t, s.waiters()), poll)
 	}
 	if at, limited := h.leavesQueueAt(); limited && h.hasEntry {
 		pause = min(pause, time.Until(at))
@@ -135,18 +124,22 @@ type refusals struct {
 	since   time.Time // of the first one that has expected this version
 }
 
-// noteRefusal returns the error of a swap, or nil if the swap counts as lost; see ErrThrottled.
+// noteRefusal records whether the store has throttled a swap from that version, and returns the swap's error.
+// Throttling usually means that another swap has just won, so it counts as a lost swap, and the result is nil. It is
+// an error only once it has lasted for three write intervals in which the record did not change.
 func (w *batchWriter) noteRefusal(version uint64, err error) error {
-	r := &w.refusals
-	if r.last = errors.Is(err, ErrThrottled); !r.last {
+	throttled := errors.Is(err, ErrThrottled)
+	w.refusals.last = throttled
+	if !throttled {
 		return err
 	}
 	w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) { tr.throttled = true })
-	if r.since.IsZero() || r.version != version {
-		r.version = version
-		r.since = time.Now()
+	if w.refusals.since.IsZero() || w.refusals.version != version {
+		w.refusals.version = version
+		w.refusals.since = time.Now()
 	}
-	if time.Since(r.since) > 3*cmp.Or(w.p.metering.interval, time.Second) {
+	interval := cmp.Or(w.p.metering.interval, time.Second)
+	if time.Since(w.refusals.since) > 3*interval {
 		return err
 	}
 	return nil
@@ -156,7 +149,7 @@ func (w *batchWriter) noteRefusal(version uint64, err error) error {
 // often. A process that has made the last write itself knows when the next one is possible.
 func (w *batchWriter) afterRefusal() time.Duration {
 	interval := cmp.Or(w.p.metering.interval, min(time.Second, w.p.opts.Lease/30))
-	if w.batch[0].priority == priorityAcquire {
+	if w.priority() == priorityAcquire {
 		return interval/4 + rand.N(interval/2+1)
 	}
 	lastWrite := w.p.cache.get(w.queue.key).traffic.lastWrite
@@ -164,19 +157,17 @@ func (w *batchWriter) afterRefusal() time.Duration {
 	return max(known, rand.N(interval/16+1))
 }
 
-// pauseForEntries returns how long a batch of new acquires should wait before its next look, or 0 if it may write
-// s, which is the batch's result. The record had entriesBefore entries.
+// pauseForEntries returns how long new acquires should leave a rate-limited record to its holders and waiters before
+// they look again, or 0 if the batch may write its result s. The record had entriesBefore holders and waiters.
 //
-// Under a write limit, a release or a renewal has time for about twenty writes at most, and a crowd could win them all. So
-// once the store has enforced its limit, a new acquire writes only if the record has stayed unchanged for an interval
-// and a head start. The head start is longer than a holder's cycle of read, swap and pause. Thus the owners of
-// entries compete only with each other, and with the first swap of a new process. The first waiter behind a
-// single holder does not pause: it costs that holder one write, and would otherwise never queue behind brief holds.
+// Under a write limit, a release or a renewal has time for about twenty writes at most, and a crowd could win them all.
+// So a new acquire takes only a write that nobody else has wanted. Thus holders and waiters compete only with each
+// other, and with the first swap of a new process.
 //
 // The pause only delays a swap that was not sent yet, so neither a failure nor a wrong clock can affect exclusion.
 func (w *batchWriter) pauseForEntries(entriesBefore int, s *state, t clockBounds) time.Duration {
 	interval := w.p.metering.interval
-	if interval == 0 || entriesBefore == 0 || slices.ContainsFunc(w.batch, func(c *change) bool { return !c.begins }) {
+	if interval == 0 || entriesBefore == 0 || !w.hasOnlyNewAcquires() {
 		return 0
 	}
 	tr := w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
@@ -185,16 +176,28 @@ func (w *batchWriter) pauseForEntries(entriesBefore int, s *state, t clockBounds
 			tr.seenAt = time.Now()
 		}
 	})
-	firstWaiter := entriesBefore == 1 && len(s.entries) == 2 && s.holders() == 1
-	if !tr.throttled || firstWaiter {
+	if !tr.throttled { // The store has not enforced its limit so far.
 		return 0
 	}
+	// The first waiter behind a single holder costs that holder one write. If it paused, it would never queue behind
+	// brief holds.
+	if firstWaiter := entriesBefore == 1 && s.holders() == 1 && s.waiters() == 1; firstWaiter {
+		return 0
+	}
+	nextLook := interval/4 + rand.N(interval/4+1)
+	return min(w.untilSpareWrite(s.version, tr.seenAt, t), nextLook)
+}
+
+// untilSpareWrite returns the time until a version, which was first seen at seenAt, has stayed unchanged for a write
+// interval and a head start. The head start is longer than a holder's cycle of read, swap and pause.
+func (w *batchWriter) untilSpareWrite(version uint64, seenAt time.Time, t clockBounds) time.Duration {
+	interval := w.p.metering.interval
 	roundTrip := w.p.clock.roundTrip()
 	// A version is about the time at which its swap was sent.
-	ageByClock := time.Duration(t.latest-int64(s.version))*time.Microsecond - w.p.clock.resolution - 2*roundTrip
+	ageByClock := time.Duration(t.latest-int64(version))*time.Microsecond - w.p.clock.resolution - 2*roundTrip
+	unchangedFor := max(time.Since(seenAt), ageByClock)
 	headStart := max(interval/4, 4*roundTrip)
-	left := interval + headStart - max(time.Since(tr.seenAt), ageByClock)
-	return min(max(left, 0), interval/4+rand.N(interval/4+1))
+	return max(interval+headStart-unchangedFor, 0)
 }
 
 // errNoSpareWrite ends an acquire that the write limit has delayed until its deadline, or for as long as a try may pause.

@@ -61,39 +61,46 @@ func (s *state) takePlace(arrived int64, t clockBounds) {
 	s.advance(t)
 }
 
-// places returns how many waiters of s should have an entry.
+// places returns how many waiters of s should have an entry in the record. The others wait outside, because each
+// entry costs renewals, which a store with watches also sends to all waiters.
 func (c *claimer) places(s *state, t clockBounds) int {
-	_, watched := c.p.store.(Watcher)
-	writer := c.kind == core.KindRWLock && c.limit == exclusive
-	switch {
-	case c.p.metering.shortQueue:
+	if c.p.metering.shortQueue { // Writes are billed or limited.
 		return 1
-	case c.p.opts.FIFO || writer:
-		return len(s.entries)
-	case !watched:
+	}
+	isWriter := c.kind == core.KindRWLock && c.limit == exclusive // Its entry must keep later readers out.
+	if c.p.opts.FIFO || isWriter {
+		return len(s.entries) // no limit
+	}
+	if _, watched := c.p.store.(Watcher); !watched {
 		return placesIfPolled
-	case c.kind == core.KindRWLock: // Readers are granted together, and one without an entry may miss that turn.
-		return placesIfWatched
-	case t.latest-s.entries[s.holders()].since < c.waitLease().Microseconds()/2:
+	}
+	if c.kind == core.KindRWLock { // Readers are granted together, and one without an entry may miss that turn.
 		return placesIfWatched
 	}
-	return placesIfIdle
+	firstWaiter := &s.entries[s.holders()]
+	if standsStill := t.latest-firstWaiter.since >= c.waitLease().Microseconds()/2; standsStill {
+		return placesIfIdle
+	}
+	return placesIfWatched
 }
 
-// settle decides about a waiter's entry, which the step has just added or renewed at that index. It puts the entry
-// in its place, or else removes it and sets a.overflows.
-func (a *acquireStep) settle(s *state, at int, added bool) {
-	own := s.entries[at]
+// placeOrOverflow decides about a waiter's entry, which the step has just added or renewed at that index. If the
+// queue is full of earlier waiters, it removes the entry and sets a.overflows. Otherwise the new entry of a waiter
+// that has waited outside the record moves up, ahead of those who arrived later.
+func (a *acquireStep) placeOrOverflow(s *state, index int, isNewEntry bool) {
+	own := s.entries[index]
 	pl := place{id: own.id, limit: own.limit, arrived: own.since}
-	if a.arrived != 0 {
+	if waitedOutside := a.arrived != 0; waitedOutside {
 		pl.arrived = min(a.arrived, own.since) // The clock may have been set back.
 	}
-	if pl.ahead(s, a.t) >= a.h.c.places(s, a.t) {
-		s.entries = slices.Delete(s.entries, at, at+1)
+	if pl.ahead(s, a.clock) >= a.h.c.places(s, a.clock) {
+		s.entries = slices.Delete(s.entries, index, index+1)
 		a.overflows = true
 		a.place = pl
-	} else if added && pl.arrived < own.since {
-		s.takePlace(pl.arrived, a.t)
+		return
+	}
+	if isNewEntry && pl.arrived < own.since {
+		s.takePlace(pl.arrived, a.clock)
 	}
 }
 
@@ -118,22 +125,34 @@ func (p *backend) overflowSpread() time.Duration { return 10 * p.opts.Poll }
 
 // mayHaveOverflow reports whether the few places of an idle queue are all taken.
 func (c *claimer) mayHaveOverflow(s *state, t clockBounds) bool {
-	return !c.p.opts.FIFO && c.kind != core.KindRWLock && len(s.entries)-s.holders() >= placesIfIdle && c.places(s, t) == placesIfIdle
+	if c.p.opts.FIFO || c.kind == core.KindRWLock {
+		return false
+	}
+	return s.waiters() >= placesIfIdle && c.places(s, t) == placesIfIdle
 }
 
-// pauseForOverflow delays a wait that follows a release to such a queue, while that queue is still being served. If the
-// waiters in the record hold briefly, this process would otherwise have its next turn before the overflow waiters have woken.
+// noteReleaseToOverflow records the time if h is about to release an object that may have overflow waiters.
+func (h *hold) noteReleaseToOverflow(s *state, t clockBounds) {
+	if s.holder(h.id) != nil && h.c.mayHaveOverflow(s, t) {
+		h.c.p.cache.updateTraffic(h.c.key, func(tr *traffic) { tr.releasedToOverflow = time.Now() })
+	}
+}
+
+// pauseForOverflow delays a new wait if this process has just released the object to a full queue, and that queue
+// is still being served. More processes may wait outside the record, and need a moment to wake. If the waiters in
+// the record hold briefly, this process would otherwise overtake those outside.
 func (c *claimer) pauseForOverflow(ctx context.Context) {
 	released := c.p.cache.get(c.key).traffic.releasedToOverflow
 	pause := 2*c.p.overflowSpread() - time.Since(released)
 	if pause <= 0 {
 		return
 	}
-	look := change{key: c.key, priority: priorityAcquire, apply: readOnly, maxAge: 2*c.p.clock.roundTrip() + time.Millisecond}
-	if c.p.queues.execute(ctx, &look, nil) != nil { // The wait meets the error again, and reports it.
-		return
+	justNow := 2*c.p.clock.roundTrip() + time.Millisecond // The record that the release has cached may do.
+	look := change{key: c.key, priority: priorityAcquire, apply: readOnly, maxAge: justNow}
+	if err := c.p.queues.execute(ctx, &look, nil); err != nil {
+		return // The wait meets the error again, and reports it.
 	}
-	if noWaiters := look.state.holders() == len(look.state.entries); noWaiters {
+	if look.state.waiters() == 0 {
 		return
 	}
 	if deadline, ok := ctx.Deadline(); ok {

@@ -30,12 +30,12 @@ type plannedPoll struct {
 	maxAge chan time.Duration // gets the waiter's change.maxAge, after the read that has taken this poll
 }
 
-// result returns x.maxAge, or nil if x is nil.
-func (x *plannedPoll) result() <-chan time.Duration {
-	if x == nil {
+// result returns poll.maxAge, or nil if poll is nil.
+func (poll *plannedPoll) result() <-chan time.Duration {
+	if poll == nil {
 		return nil
 	}
-	return x.maxAge
+	return poll.maxAge
 }
 
 // add plans a poll, which the caller must pass to remove. It returns nil if the waiter should read by itself.
@@ -43,32 +43,33 @@ func (ps *pollSet) add(key string, pause time.Duration) *plannedPoll {
 	if _, ok := ps.p.store.(Batcher); !ok || pause < ps.p.opts.Poll/2 {
 		return nil
 	}
-	x := &plannedPoll{key: key, pause: pause, from: time.Now().Add(pause / 2), maxAge: make(chan time.Duration, 1)}
+	poll := &plannedPoll{key: key, pause: pause, from: time.Now().Add(pause / 2), maxAge: make(chan time.Duration, 1)}
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	ps.planned[x] = true
-	return x
+	ps.planned[poll] = true
+	return poll
 }
 
-// remove undoes add. x may be nil.
-func (ps *pollSet) remove(x *plannedPoll) {
+// remove undoes add. poll may be nil.
+func (ps *pollSet) remove(poll *plannedPoll) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	delete(ps.planned, x)
+	delete(ps.planned, poll)
 }
 
-// take removes x and the polls that may go with it, and returns them by key. It returns nil if x was taken before.
-func (ps *pollSet) take(x *plannedPoll) map[string][]*plannedPoll {
+// take removes a poll that is due, and the polls of other records that have had half of their pause, so that one
+// request can serve them all. It returns them by key, or nil if another waiter has taken the due poll before.
+func (ps *pollSet) take(due *plannedPoll) map[string][]*plannedPoll {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if !ps.planned[x] {
+	if !ps.planned[due] {
 		return nil
 	}
-	delete(ps.planned, x)
-	taken := map[string][]*plannedPoll{x.key: {x}}
+	delete(ps.planned, due)
+	taken := map[string][]*plannedPoll{due.key: {due}}
 	now := time.Now()
 	for other := range ps.planned {
-		if other.key != x.key && len(taken) < maxPolls && !now.Before(other.from) {
+		if other.key != due.key && len(taken) < maxPolls && !now.Before(other.from) {
 			delete(ps.planned, other)
 			taken[other.key] = append(taken[other.key], other)
 		}
@@ -78,28 +79,30 @@ func (ps *pollSet) take(x *plannedPoll) map[string][]*plannedPoll {
 
 // read carries out a poll that is due, or waits for the read that has taken it. It returns the age up to which
 // the waiter should accept a cached record.
-func (ps *pollSet) read(ctx context.Context, x *plannedPoll) time.Duration {
-	if time.Since(ps.p.cache.get(x.key).at) < x.pause/2 { // Another waiter for this record has just read it.
-		return x.pause / 2
+func (ps *pollSet) read(ctx context.Context, due *plannedPoll) time.Duration {
+	if time.Since(ps.p.cache.get(due.key).at) < due.pause/2 { // Another waiter for this record has just read it.
+		return due.pause / 2
 	}
-	taken := ps.take(x)
+	taken := ps.take(due)
 	sent := time.Now()
-	if len(taken) > 1 {
+	if len(taken) > 1 { // A single record is left to its waiter.
 		ps.fillCache(ctx, slices.Collect(maps.Keys(taken)))
 	}
+	// Wake the waiters of all these polls, including this one, with an age that covers the read.
 	for _, polls := range taken {
 		for _, other := range polls {
 			other.maxAge <- time.Since(sent) + other.pause/3
 		}
 	}
 	select {
-	case maxAge := <-x.maxAge:
+	case maxAge := <-due.maxAge:
 		return maxAge
 	case <-ctx.Done():
 		return 0
 	}
 }
 
+// fillCache reads records into the cache, by one request. If that fails, each waiter reads by itself.
 func (ps *pollSet) fillCache(ctx context.Context, keys []string) {
 	ctx, cancel := context.WithTimeout(ctx, ps.p.queues.stuckLimit())
 	defer cancel()

@@ -57,7 +57,8 @@ type Options struct {
 
 func (o *Options) withDefaults() (Options, error) {
 	d := *cmp.Or(o, new(Options))
-	d.Backend, d.Owner = cmp.Or(d.Backend, "record"), cmp.Or(d.Owner, core.ThisProcess())
+	d.Backend = cmp.Or(d.Backend, "record")
+	d.Owner = cmp.Or(d.Owner, core.ThisProcess())
 	err := d.fields().Complete()
 	return d, err
 }
@@ -137,7 +138,9 @@ func (p *Provider) NewLock(name string) core.Lock {
 
 // NewRWLock returns the reader-writer lock of that name.
 func (p *Provider) NewRWLock(name string) core.RWLock {
-	return p.ref.NewRWLock(name, newClaimer(p.backend, core.KindRWLock, name, unlimited), newClaimer(p.backend, core.KindRWLock, name, exclusive))
+	reader := newClaimer(p.backend, core.KindRWLock, name, unlimited)
+	writer := newClaimer(p.backend, core.KindRWLock, name, exclusive)
+	return p.ref.NewRWLock(name, reader, writer)
 }
 
 // NewSemaphore returns the semaphore of that name.
@@ -152,21 +155,27 @@ func (p *Provider) Close() error {
 	if p.closeOwnStore == nil {
 		return err
 	}
-	return cmp.Or(err, (*p.closeOwnStore)())
+	storeErr := (*p.closeOwnStore)()
+	if err != nil {
+		return err
+	}
+	return storeErr
 }
 
 // Inspect implements [core.Inspector]. It leaves out the kinds that the store denies ([ErrDenied]), unless it
 // denies all of them.
 func (p *Provider) Inspect(ctx context.Context, name string) (all []core.Status, err error) {
 	defer runtime.KeepAlive(p)
-	return p.inspectName(ctx, name)
+	all, err = p.inspectName(ctx, name)
+	return all, driver.OpError("inspect", name, err)
 }
 
 // List implements [core.Inspector]. If the store is no [Lister], the error matches
 // errors.ErrUnsupported.
 func (p *Provider) List(ctx context.Context, prefix string) (all []core.Status, err error) {
 	defer runtime.KeepAlive(p)
-	return p.listPrefix(ctx, prefix)
+	all, err = p.listPrefix(ctx, prefix)
+	return all, driver.OpError("inspect", "", err)
 }
 
 // Break implements [core.Breaker]. A live holder notices at its next renewal, after a third of

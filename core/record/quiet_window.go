@@ -2,7 +2,6 @@ package record
 
 import (
 	"math/rand/v2"
-	"slices"
 	"time"
 )
 
@@ -48,30 +47,51 @@ func nextQuietWindow(period time.Duration) time.Time {
 	return time.Now().Truncate(period).Add(period - quietWindowLength)
 }
 
-// pauseForStarvedWriters returns what is left of a quiet window that the writer should respect, if that is positive.
+// pauseForStarvedWriters returns how long the writer should leave a busy record alone, so that distant processes,
+// which lose every race for a swap, get a turn. All processes do that in the same periodic quiet windows. A result of
+// 0 or less means no pause.
 func (w *batchWriter) pauseForStarvedWriters() time.Duration {
 	tr := w.p.cache.get(w.queue.key).traffic
-	// Under a write limit, a window is shorter than the time between two writes, and would cost a release its head start.
-	if w.batch[0].priority == priorityRenewal || w.p.metering.interval > 0 {
+	if w.priority() == priorityRenewal {
 		return 0
 	}
-	if roundTrip := w.p.clock.roundTrip(); roundTrip > slowRoundTrip {
-		newAcquire := w.batch[0].priority == priorityAcquire && w.conflicts == 0
-		if newAcquire && w.state.holders() > 1 && time.Since(tr.lastConflictStreak) < w.p.opts.Lease {
-			return time.Until(tr.lastSwap.Add(winPauseRoundTrips * roundTrip))
-		}
+	if w.p.metering.interval > 0 {
+		// Under a write limit, a window is shorter than the time between two writes, and would only delay releases.
 		return 0
 	}
-	if _, canLock := w.p.store.(Locker); canLock || w.starved() {
+	if roundTrip := w.p.clock.roundTrip(); roundTrip > slowRoundTrip { // A window would be too short to help.
+		return w.pauseAfterWin(&tr, roundTrip)
+	}
+	if w.p.canLockRecords() { // Starved writers lock the record instead.
 		return 0
 	}
-	switch {
-	case time.Since(tr.crowdedAt) <= quietWindowPeriod:
+	if w.starved() { // The windows are for writers like this one.
+		return 0
+	}
+	if time.Since(tr.crowdedAt) <= quietWindowPeriod { // Many processes keep defeating each other's swaps.
 		return leftOfQuietWindow(quietWindowPeriod, 0)
-	case !w.leavesRareWindows(&tr):
+	}
+	return w.pauseForRareWindow(&tr)
+}
+
+// pauseAfterWin returns how long a new acquire on a slow store should wait after this process's last swap, if the
+// object is contended and has several holders.
+func (w *batchWriter) pauseAfterWin(tr *traffic, roundTrip time.Duration) time.Duration {
+	newAcquire := w.priority() == priorityAcquire && w.conflicts == 0
+	if newAcquire && w.state.holders() > 1 && time.Since(tr.lastConflictStreak) < w.p.opts.Lease {
+		return time.Until(tr.lastSwap.Add(winPauseRoundTrips * roundTrip))
+	}
+	return 0
+}
+
+// pauseForRareWindow returns what is left of a quiet window on a record that is busy, but has few conflicts.
+func (w *batchWriter) pauseForRareWindow(tr *traffic) time.Duration {
+	if !w.leavesRareWindows(tr) {
 		return 0
-	case !w.state.hasCrowd() && w.state.holders() < len(w.state.entries):
-		return leftOfQuietWindow(rareWindowPeriod, quietWindowLength) // The releases go on, so the queue must run empty first.
+	}
+	if !w.state.hasCrowd() && w.state.waiters() > 0 {
+		// The releases go on, so the pause begins early, for the queue to run empty first.
+		return leftOfQuietWindow(rareWindowPeriod, quietWindowLength)
 	}
 	return leftOfQuietWindow(rareWindowPeriod, 0)
 }
@@ -83,7 +103,7 @@ func (w *batchWriter) leavesRareWindows(tr *traffic) bool {
 	if !busy || time.Since(tr.lastShortWait) < shortWaitMemory {
 		return false
 	}
-	return w.state.hasCrowd() || !slices.ContainsFunc(w.batch, func(c *change) bool { return !c.begins })
+	return w.state.hasCrowd() || w.hasOnlyNewAcquires()
 }
 
 // leftOfQuietWindow returns the time until the end of the current quiet window, or of one that begins within soon.
@@ -97,7 +117,7 @@ func leftOfQuietWindow(period, soon time.Duration) time.Duration {
 
 // untilQuietWindow shortens a pause, so that a starved writer does not sleep through a quiet window.
 func (w *batchWriter) untilQuietWindow(pause time.Duration) time.Duration {
-	if _, canLock := w.p.store.(Locker); canLock || !w.starved() {
+	if w.p.canLockRecords() || !w.starved() {
 		return pause
 	}
 	return min(pause, max(time.Until(nextQuietWindow(quietWindowPeriod)), rand.N(2*time.Millisecond)))

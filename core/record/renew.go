@@ -23,7 +23,8 @@ const maxRenewals = 8
 // Renew implements driver.Renewer.
 func (r renewer) Renew(ctx context.Context, claims []driver.Claim) []error {
 	errs := make([]error, len(claims))
-	newRenewCall(r.p, claims, false, func(results ...driver.RenewResult) {
+	const sharesEarlier = false // The results cannot say that a lease counts from an earlier request.
+	newRenewCall(r.p, claims, sharesEarlier, func(results ...driver.RenewResult) {
 		for _, result := range results {
 			errs[result.Index] = result.Err
 		}
@@ -33,8 +34,10 @@ func (r renewer) Renew(ctx context.Context, claims []driver.Claim) []error {
 
 // RenewEach implements driver.StreamingRenewer.
 func (r renewer) RenewEach(ctx context.Context, claims []driver.Claim, report func(...driver.RenewResult)) {
-	call := newRenewCall(r.p, claims, true, report)
-	defer call.diagnoseIfSlow(ctx, len(claims))()
+	const sharesEarlier = true
+	call := newRenewCall(r.p, claims, sharesEarlier, report)
+	stopDiagnosis := call.diagnoseIfSlow(ctx, len(claims))
+	defer stopDiagnosis()
 	call.run(ctx)
 }
 
@@ -50,19 +53,26 @@ type renewCall struct {
 	slots chan struct{}  // has a value for each of their renewals in progress
 }
 
-// newRenewCall prepares a call. For sharesEarlier, see renewal.
+// newRenewCall groups the claims by their record. sharesEarlier says that a hold also counts as renewed if an earlier
+// call, which is still running, renews it first.
 func newRenewCall(p *backend, claims []driver.Claim, sharesEarlier bool, report func(...driver.RenewResult)) *renewCall {
-	r := &renewCall{p: p, began: time.Now(), todo: make(map[string]*renewal), report: report, slots: make(chan struct{}, maxRenewals)}
-	for i, c := range claims {
-		h := c.(*hold)
-		r.lease = h.c.lease
-		x := r.todo[h.c.key]
-		if x == nil {
-			x = newRenewal(h.c.key, r.began, r.lease)
-			x.sharesEarlier = sharesEarlier
-			r.todo[h.c.key] = x
+	r := &renewCall{
+		p:      p,
+		began:  time.Now(),
+		todo:   make(map[string]*renewal),
+		report: report,
+		slots:  make(chan struct{}, maxRenewals),
+	}
+	for i, claim := range claims {
+		h := claim.(*hold)
+		r.lease = h.c.lease // All claims of a call have the same lease.
+		ren := r.todo[h.c.key]
+		if ren == nil {
+			ren = newRenewal(h.c.key, r.began, r.lease)
+			ren.sharesEarlier = sharesEarlier
+			r.todo[h.c.key] = ren
 		}
-		x.holds = append(x.holds, renewedHold{hold: h, index: i, before: h.renewedFrom.Load()})
+		ren.holds = append(ren.holds, renewedHold{hold: h, index: i, before: h.renewedFrom.Load()})
 	}
 	return r
 }
@@ -70,36 +80,45 @@ func newRenewCall(p *backend, claims []driver.Claim, sharesEarlier bool, report 
 // run reports a result for each hold. If the store is a Batcher, the changes are first tried together.
 func (r *renewCall) run(ctx context.Context) {
 	r.renewAlone(ctx, r.contended())
-	if b, ok := r.p.store.(Batcher); ok && len(r.todo) > 1 {
-		// Objects that another call is renewing wait for that call. One by one, they would keep a slow
-		// store so busy that it replied to none of them in time.
-		for busy := r.renewTogether(ctx, b); busy != nil && ctx.Err() == nil; busy = r.renewTogether(ctx, b) {
-			select {
-			case <-busy:
-			case <-time.After(r.lease / 16):
-			case <-ctx.Done():
-			}
-		}
+	if store, ok := r.p.store.(Batcher); ok && len(r.todo) > 1 {
+		r.renewInBatches(ctx, store)
 	}
 	r.renewAlone(ctx, slices.Collect(maps.Values(r.todo)))
 	r.alone.Wait()
 }
 
-// renewAlone removes renewals from r.todo, and gives each a change of its own, in the background.
+// renewInBatches renews the records together. Records that another call is renewing wait for that call, and go into
+// a further batch. One by one, they would keep a slow store so busy that it replied to none of them in time.
+func (r *renewCall) renewInBatches(ctx context.Context, store Batcher) {
+	for {
+		otherCallDone := r.renewTogether(ctx, store)
+		if otherCallDone == nil || ctx.Err() != nil {
+			return
+		}
+		select {
+		case <-otherCallDone:
+		case <-time.After(r.lease / 16): // The other call may be stuck.
+		case <-ctx.Done():
+		}
+	}
+}
+
+// renewAlone removes renewals from r.todo, and executes each by requests of its own, in the background. r.slots
+// limits how many run at a time.
 func (r *renewCall) renewAlone(ctx context.Context, renewals []*renewal) {
-	for _, x := range renewals {
-		delete(r.todo, x.key)
+	for _, ren := range renewals {
+		delete(r.todo, ren.key)
 	}
 	if len(renewals) == 0 {
 		return
 	}
 	r.alone.Go(func() {
-		for _, x := range renewals {
+		for _, ren := range renewals {
 			r.slots <- struct{}{}
 			r.alone.Go(func() {
-				err := r.p.queues.execute(ctx, &x.change, nil)
+				err := r.p.queues.execute(ctx, &ren.change, nil)
 				<-r.slots
-				r.report(x.results(err)...)
+				r.report(ren.results(err)...)
 			})
 		}
 	})
@@ -111,9 +130,9 @@ func (r *renewCall) contended() (contended []*renewal) {
 	if !r.p.isSlow() {
 		return nil
 	}
-	for key, x := range r.todo {
-		if s, err := decode(r.p.cache.get(key).Record); err == nil && len(s.entries) > len(x.holds) {
-			contended = append(contended, x)
+	for key, ren := range r.todo {
+		if s, err := decode(r.p.cache.get(key).Record); err == nil && len(s.entries) > len(ren.holds) {
+			contended = append(contended, ren)
 		}
 	}
 	if len(contended) > maxRenewals {
@@ -133,10 +152,12 @@ func (r *renewCall) diagnoseIfSlow(ctx context.Context, claims int) (stop func()
 	done := make(chan struct{})
 	timer := time.AfterFunc(r.lease*2/5, func() {
 		defer close(done)
-		if r.p.isSlow() { // That is the cause.
+		if r.p.isSlow() { // The store does reply, only slowly, so there is nothing to find out.
 			return
 		}
-		cause, _ := longRequest(ctx, &r.p.requests, func(ctx context.Context) (cause, _ error) { return store.Diagnose(ctx), nil })
+		cause, _ := longRequest(ctx, &r.p.requests, func(ctx context.Context) (cause, _ error) {
+			return store.Diagnose(ctx), nil
+		})
 		if cause != nil && ctx.Err() == nil {
 			r.report(driver.RenewResults(slices.Repeat([]error{unavailable(cause)}, claims))...)
 		}
@@ -170,15 +191,15 @@ type renewedHold struct {
 }
 
 func newRenewal(key string, began time.Time, lease time.Duration) *renewal {
-	x := &renewal{began: began, usefulUntil: began.Add(lease)}
-	x.change = change{key: key, priority: priorityRenewal, startsLease: true, renewal: x, apply: x.renewIn, hurryAt: began.Add(lease / 12)}
-	return x
+	ren := &renewal{began: began, usefulUntil: began.Add(lease)}
+	ren.change = change{key: key, priority: priorityRenewal, startsLease: true, renewal: ren, apply: ren.renewIn, hurryAt: began.Add(lease / 12)}
+	return ren
 }
 
 // renewIn is the apply of the change.
-func (x *renewal) renewIn(s *state, t clockBounds) (write bool) {
-	for i := range x.holds {
-		h := &x.holds[i]
+func (ren *renewal) renewIn(s *state, t clockBounds) (write bool) {
+	for i := range ren.holds {
+		h := &ren.holds[i]
 		h.lost = nil
 		if s.renew(h.id, t) {
 			write = true
@@ -190,95 +211,105 @@ func (x *renewal) renewIn(s *state, t clockBounds) (write bool) {
 }
 
 // markStored tells other attempts for the same holds that the change has succeeded.
-func (x *renewal) markStored() {
-	from := x.appliedAt
-	if from.Before(x.began) { // see errClockJumped
+func (ren *renewal) markStored() {
+	from := ren.appliedAt
+	if from.Before(ren.began) { // The store's clock was set forward, so the new lease is too short.
 		return
 	}
-	for i := range x.holds {
-		if h := &x.holds[i]; h.lost == nil {
+	for i := range ren.holds {
+		if h := &ren.holds[i]; h.lost == nil {
 			h.renewedFrom.Store(&from)
 		}
 	}
 }
 
 // isSuperseded reports whether the renewal need not be sent, because all its holds were renewed since the call began.
-func (x *renewal) isSuperseded() bool {
-	for i := range x.holds {
-		if h := &x.holds[i]; h.renewedFrom.Load() == h.before {
+func (ren *renewal) isSuperseded() bool {
+	for i := range ren.holds {
+		if h := &ren.holds[i]; h.renewedFrom.Load() == h.before {
 			return false
 		}
 	}
-	return x.sharesEarlier
+	return ren.sharesEarlier
 }
 
-// results returns the results of a change that was stored, was superseded, or has ended with err.
-func (x *renewal) results(err error) []driver.RenewResult {
-	results := make([]driver.RenewResult, len(x.holds))
-	for i := range x.holds {
-		h := &x.holds[i]
+// results returns the result for each hold, after the renewal has ended with err, which may be nil.
+func (ren *renewal) results(err error) []driver.RenewResult {
+	results := make([]driver.RenewResult, len(ren.holds))
+	for i := range ren.holds {
+		h := &ren.holds[i]
 		result := &results[i]
 		result.Index = h.index
 		switch {
 		case err != nil:
 			result.Err = err
-		case x.appliedAt.IsZero():
+		case ren.appliedAt.IsZero(): // Nothing was stored, because an earlier call has renewed the hold meanwhile.
 			result.From = *h.renewedFrom.Load()
-		case x.appliedAt.Before(x.began):
+		case ren.appliedAt.Before(ren.began): // Only a jump of the store's clock dates a lease back so far.
 			result.Err = errClockJumped
 		default:
-			result.From = x.appliedAt
+			result.From = ren.appliedAt
 			result.Err = h.lost
 		}
 	}
 	return results
 }
 
-// renewTogether tries the renewals in one request, or in two if the records or the time must be read
-// first, and finishes those that succeed. Records that have changed are read and tried once
-// more, because waiters change a record from time to time. Renewals whose queue has a writer join
-// that writer at once. If another call has borrowed such a queue, renewTogether returns a channel that is closed
-// when that call is done.
-func (r *renewCall) renewTogether(ctx context.Context, b Batcher) (busy <-chan struct{}) {
-	r.reportFinished()
-	writers := make(map[string]*batchWriter)
-	stuckAfter := max(r.lease/4, r.p.queues.stuckLimit())
-	var queued []*renewal
-	for key, x := range r.todo {
-		if w, returned := r.p.queues.borrow(&x.change, stuckAfter); w != nil {
-			writers[key] = w
-		} else if returned != nil {
-			busy = returned
-		} else {
-			queued = append(queued, x)
-		}
-	}
-	r.renewAlone(ctx, queued)
-	renewing := asRenewal(ctx, r.began.Add(r.lease))
-	conflicts := r.renewBatch(renewing, b, writers)
+// renewTogether tries the remaining renewals in one batch, and reports those that succeed. Those that fail go on one
+// by one. Records that another call is renewing stay in r.todo; the result is then a channel that is closed when
+// that call is done, and otherwise nil.
+func (r *renewCall) renewTogether(ctx context.Context, store Batcher) (otherCallDone <-chan struct{}) {
+	r.reportFinished() // An earlier call may have renewed some holds meanwhile.
+	writers, beingWritten, otherCallDone := r.borrowWriters()
+	r.renewAlone(ctx, beingWritten) // These join the next swap of their record's writer.
+
+	renewalCtx := asRenewal(ctx, r.began.Add(r.lease))
+	conflicts := r.renewBatch(renewalCtx, store, writers)
+	// Waiters change a record from time to time, so conflicts are normal, and get a second batch.
 	quickerAlone := r.p.isSlow() && len(conflicts) <= maxRenewals
 	if len(conflicts) > 0 && !quickerAlone {
 		r.reportFinished()
-		r.renewBatch(renewing, b, conflicts)
+		r.renewBatch(renewalCtx, store, conflicts)
 	}
 	r.p.queues.returnAll(ctx, writers)
 	r.reportFinished()
+
 	var failed []*renewal
 	for key := range writers {
-		if x := r.todo[key]; x != nil {
-			failed = append(failed, x)
+		if ren := r.todo[key]; ren != nil {
+			failed = append(failed, ren)
 		}
 	}
 	r.renewAlone(ctx, failed)
-	return busy
+	return otherCallDone
+}
+
+// borrowWriters makes this call the writer of each record in r.todo that has none, and returns these writers by key.
+// beingWritten has the renewals whose record has an ordinary writer. If another call has borrowed the writer of a
+// record, otherCallDone is closed when that call is done.
+func (r *renewCall) borrowWriters() (writers map[string]*batchWriter, beingWritten []*renewal, otherCallDone <-chan struct{}) {
+	writers = make(map[string]*batchWriter)
+	stuckAfter := max(r.lease/4, r.p.queues.stuckLimit())
+	for key, ren := range r.todo {
+		w, returned := r.p.queues.borrow(&ren.change, stuckAfter)
+		switch {
+		case w != nil:
+			writers[key] = w
+		case returned != nil:
+			otherCallDone = returned
+		default:
+			beingWritten = append(beingWritten, ren)
+		}
+	}
+	return writers, beingWritten, otherCallDone
 }
 
 // reportFinished reports the renewals that were stored or superseded, and removes them from r.todo.
 func (r *renewCall) reportFinished() {
 	var results []driver.RenewResult
-	for key, x := range r.todo {
-		if !x.appliedAt.IsZero() || x.isSuperseded() {
-			results = append(results, x.results(nil)...)
+	for key, ren := range r.todo {
+		if !ren.appliedAt.IsZero() || ren.isSuperseded() {
+			results = append(results, ren.results(nil)...)
 			delete(r.todo, key)
 		}
 	}
@@ -287,26 +318,19 @@ func (r *renewCall) reportFinished() {
 	}
 }
 
-// renewBatch makes one attempt for each writer, and returns the writers whose record had changed.
-func (r *renewCall) renewBatch(ctx context.Context, b Batcher, writers map[string]*batchWriter) (conflicts map[string]*batchWriter) {
-	snaps := r.loadAll(ctx, b, writers)
-	var swaps []Exchange
-	for _, key := range slices.Sorted(maps.Keys(snaps)) { // A fixed order avoids deadlocks.
-		w := writers[key]
-		if w.batch[0].renewal.isSuperseded() {
-			continue
-		}
-		if next, write, err := w.applyBatch(snaps[key]); write && err == nil && w.pauseForOthers() == 0 {
-			swaps = append(swaps, Exchange{key, snaps[key].Record, next})
-		}
-	}
+// renewBatch tries the renewal of each writer once: in one request, or in two if records or the time must be read
+// first. It marks the renewals that were stored, and returns the writers whose record had changed. After an error
+// the renewals just stay unfinished.
+func (r *renewCall) renewBatch(ctx context.Context, store Batcher, writers map[string]*batchWriter) (conflicts map[string]*batchWriter) {
+	snaps := r.loadAll(ctx, store, writers)
+	swaps := renewalSwaps(writers, snaps)
 	if len(swaps) == 0 {
 		return nil
 	}
 	r.p.queues.noteRequest(writers)
 	var now time.Time // After an error, the request may still write to it.
 	done, err := request(ctx, &r.p.requests, func(ctx context.Context) (done []bool, err error) {
-		done, now, err = b.SwapAll(ctx, swaps)
+		done, now, err = store.SwapAll(ctx, swaps)
 		return done, err
 	})
 	if err != nil {
@@ -315,36 +339,53 @@ func (r *renewCall) renewBatch(ctx context.Context, b Batcher, writers map[strin
 	conflicts = make(map[string]*batchWriter)
 	for i, swap := range swaps {
 		w := writers[swap.Key]
-		x := w.batch[0].renewal
-		if done[i] {
-			x.appliedAt, _, _ = w.finishSwap(snaps[swap.Key], swap.Next, swapReply{Record{Now: now}, true}, nil)
-			x.markStored()
-		} else if !x.isSuperseded() {
-			w.noteSwap(snaps[swap.Key], false)
-			w.usedVersion = swap.Old.Version
+		ren := w.batch[0].renewal // A borrowed writer has no other change.
+		reply := swapReply{Record: Record{Now: now}, done: done[i]}
+		if reply.done {
+			ren.appliedAt = w.finishSwap(snaps[swap.Key], swap.Next, reply, nil).appliedAt
+			ren.markStored()
+		} else if !ren.isSuperseded() {
+			w.noteSwap(snaps[swap.Key], reply.done)
+			w.usedVersion = swap.Old.Version // The next attempt must not start from this version again.
 			conflicts[swap.Key] = w
 		}
 	}
 	return conflicts
 }
 
+// renewalSwaps applies each writer's renewal to its record, and returns the swaps that should be sent now.
+func renewalSwaps(writers map[string]*batchWriter, snaps map[string]snapshot) (swaps []Exchange) {
+	for _, key := range slices.Sorted(maps.Keys(snaps)) { // A fixed order avoids deadlocks.
+		w := writers[key]
+		if w.batch[0].renewal.isSuperseded() {
+			continue
+		}
+		next, write, err := w.applyBatch(snaps[key])
+		if err == nil && write && w.pauseForOthers() == 0 {
+			swaps = append(swaps, Exchange{Key: key, Old: snaps[key].Record, Next: next})
+		}
+	}
+	return swaps
+}
+
 // loadAll returns the writers' records, from the cache or else by one read. It returns nil if the read fails.
-func (r *renewCall) loadAll(ctx context.Context, b Batcher, writers map[string]*batchWriter) map[string]snapshot {
+func (r *renewCall) loadAll(ctx context.Context, store Batcher, writers map[string]*batchWriter) map[string]snapshot {
 	snaps := make(map[string]snapshot)
 	var missing []string
-	var maxSeen []uint64
+	var maxSeen []uint64 // for each missing key, the greatest version that was seen before the read
 	for key, w := range writers {
 		if snap, ok := w.loadCached(); ok {
 			snaps[key] = snap
 		} else {
-			missing, maxSeen = append(missing, key), append(maxSeen, snap.maxSeen)
+			missing = append(missing, key)
+			maxSeen = append(maxSeen, snap.maxSeen)
 		}
 	}
 	if len(missing) == 0 {
 		return snaps
 	}
 	sent := time.Now()
-	found, err := request(ctx, &r.p.requests, func(ctx context.Context) ([]Record, error) { return b.ReadAll(ctx, missing) })
+	found, err := request(ctx, &r.p.requests, func(ctx context.Context) ([]Record, error) { return store.ReadAll(ctx, missing) })
 	if err != nil {
 		return nil
 	}

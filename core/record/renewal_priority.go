@@ -32,7 +32,7 @@ const (
 	recentSwap             = 500 * time.Millisecond // the age below which a record may change too often for a distant holder
 	crowdSize              = 8                      // entries, whose renewals alone may keep a record busy
 	renewalPause           = time.Second            // the longest pause, unless the store is slow
-	distantRoundTrip       = 100 * time.Millisecond // see lateHoldersCanLock
+	distantRoundTrip       = 100 * time.Millisecond // what is assumed of holders that seem to be distant
 	renewalPauseRoundTrips = 32                     // the length of a pause on a slow store; a quarter of that without a crowd
 	renewalPauseWrites     = 4                      // the length of a pause, in the write intervals of a Metered store
 )
@@ -51,9 +51,9 @@ type traffic struct {
 	lastShortWait      time.Time // when an acquire last began that cannot afford a quiet window
 
 	hungVersion        uint64    // that a swap expected which got no reply in time, or 0; see shouldLock
-	releasedToOverflow time.Time // see pauseForOverflow
+	releasedToOverflow time.Time // when this process last released to a queue that may have overflow waiters
 
-	// See pauseForEntries.
+	// For a store that limits the rate of writes.
 	throttled   bool      // a swap has ended in ErrThrottled
 	seenVersion uint64    // the last version that a new acquire has found
 	seenAt      time.Time // when that version was first found
@@ -71,25 +71,22 @@ func (tr *traffic) noteBusy() {
 	tr.busyAt = now
 }
 
-// noteSwap records the outcome of a swap of the batch.
+// noteSwap updates what the process knows of how busy the record is, after a swap from snap was done or lost. Writers
+// pause for other processes only on a busy record.
 func (w *batchWriter) noteSwap(snap snapshot, done bool) {
+	sent := snap.clock.local
 	if !done {
 		w.refusedVersion = snap.Version
-		w.swapTook = time.Since(snap.clock.local)
+		w.swapTook = time.Since(sent)
 	}
+	// A swap from a record that was cached long ago can fail on a quiet record too.
 	changesOften := time.Since(snap.currentAt) < renewalPause || w.state.hasCrowd()
 	contended := !done && changesOften
+	handsOver := w.priority() == priorityRelease && w.state.hasNewGrant()
 	w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
-		takesTurns := w.batch[0].priority == priorityRelease && w.state.hasNewGrant() && time.Since(tr.lastSwap) < renewalPause
-		if snap.clock.local.Sub(tr.lastSwap) >= minBreak {
-			tr.swaps = 0
-		}
-		tr.swaps++
-		tr.lastSwap = time.Now()
-		if done {
-			tr.lastWrite = tr.lastSwap
-		}
-		if contended || takesTurns || tr.swaps >= swapsUntilBusy {
+		takesQuickTurns := handsOver && time.Since(tr.lastSwap) < renewalPause
+		tr.countSwap(sent, done)
+		if contended || takesQuickTurns || tr.swaps >= swapsUntilBusy {
 			tr.noteBusy()
 		}
 		if contended {
@@ -102,6 +99,18 @@ func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 			}
 		}
 	})
+}
+
+// countSwap counts a swap whose reply has just come. After a break, the count begins again.
+func (tr *traffic) countSwap(sent time.Time, done bool) {
+	if sent.Sub(tr.lastSwap) >= minBreak {
+		tr.swaps = 0
+	}
+	tr.swaps++
+	tr.lastSwap = time.Now()
+	if done {
+		tr.lastWrite = tr.lastSwap
+	}
 }
 
 // hasNewGrant reports whether the operations on s have granted the object to anybody.
@@ -200,59 +209,80 @@ func (w *batchWriter) pauseForOthers() time.Duration {
 	return max(w.entriesPause, w.affordable(max(w.latePause, w.pauseForStarvedWriters())))
 }
 
-// pauseForLateHolders returns how long the late leases of s ask the writer to wait before its next look. strict
-// says that acquires wait even if they are in a hurry.
+// pauseForLateHolders returns how long the writer should leave the record alone before its next look, so that
+// holders which are late with their renewals can win a swap. strict says that acquires wait even if they have no
+// time to spare.
+func (w *batchWriter) pauseForLateHolders(s *state, snap snapshot) (pause time.Duration, strict bool) {
+	if len(w.late) == 0 || len(w.batch) == 0 || w.lateHoldersCanLock(s) {
+		return 0, false
+	}
+	if w.p.metering.enabled && !w.batch[0].startsLease { // A release needs its time for retries after throttling.
+		return 0, false
+	}
+	tr := w.noteLateHolders(s, snap)
+	quietFor := w.quietFor(s, &tr)
+	for _, lease := range w.late {
+		length, left := lease.pause(w.timeForRenewal(lease, s, &tr))
+		if quietFor >= lease.duration { // On a quiet record, other writers are not what delays the holder.
+			continue
+		}
+		if !w.takesPartInPause(lease, length) {
+			continue
+		}
+		left = max(left, length-time.Since(tr.helpedAt)) // A pause starts again whenever a late holder succeeds.
+		pause = max(pause, min(left, length/5))          // Five looks in a pause show soon when it can end.
+		if inFirstHalf := left > length/2; inFirstHalf && w.endangers(lease, &tr) {
+			strict = true
+		}
+	}
+	return pause, strict
+}
+
+// quietFor returns for how long the writer has seen no sign that the record is busy.
 //
 // A process that wins every swap, or has just started, has not found the record busy. So an acquire also goes by the
 // version, which is about the time of the last swap. A release does so only in a crowd. Elsewhere few releases are
 // left once the acquires pause, and the process of an abandoned wait may exit before a pause ends.
-func (w *batchWriter) pauseForLateHolders(s *state, snap snapshot) (d time.Duration, strict bool) {
-	if len(w.late) == 0 || len(w.batch) == 0 || w.lateHoldersCanLock(s) {
-		return 0, false
+func (w *batchWriter) quietFor(s *state, tr *traffic) time.Duration {
+	quiet := time.Since(tr.busyAt)
+	if w.priority() == priorityAcquire || s.hasCrowd() {
+		return min(quiet, time.Since(tr.lastRecentWrite))
 	}
-	if w.p.metering.enabled && !w.batch[0].startsLease { // A release needs its time for the store's refusals.
-		return 0, false
-	}
-	tr := w.noteLateHolders(s, snap)
-	acquires := w.batch[0].priority == priorityAcquire
-	quietFor := time.Since(tr.busyAt)
-	if acquires || s.hasCrowd() {
-		quietFor = min(quietFor, time.Since(tr.lastRecentWrite))
-	}
-	for _, l := range w.late {
-		needed := renewalPauseRoundTrips * w.p.clock.roundTrip()
-		if !s.hasCrowd() && time.Since(tr.lastConflictStreak) > l.duration {
-			needed /= 4
-		}
-		if w.batch[0].begins || time.Since(tr.busyAt) < l.duration { // A lone waiter must get to store its timers.
-			needed = max(needed, renewalPauseWrites*w.p.metering.interval)
-		}
-		length, left := l.pause(needed)
-		// Releases and renewals cannot afford the pauses of a slow store. They pause there only if it was not
-		// enough that the acquires did.
-		concerned := acquires || length < l.duration/12 || l.inDanger()
-		if !concerned || quietFor >= l.duration {
-			continue
-		}
-		left = max(left, length-time.Since(tr.helpedAt))
-		d = max(d, min(left, length/5))
-		if left > length/2 && w.endangers(l, &tr) {
-			strict = true
-		}
-	}
-	return d, strict
+	return quiet
 }
 
-// noteLateHolders records a look that has found late holders, and returns the traffic of the record.
+// timeForRenewal returns how long a pause must be, at the store's speed, for a late renewal to get through.
+func (w *batchWriter) timeForRenewal(lease lateLease, s *state, tr *traffic) time.Duration {
+	needed := renewalPauseRoundTrips * w.p.clock.roundTrip()
+	if fewWriters := !s.hasCrowd() && time.Since(tr.lastConflictStreak) > lease.duration; fewWriters {
+		needed /= 4
+	}
+	// A write limit needs longer pauses, but not from a lone waiter, which must get to store its timers.
+	if w.batch[0].isNewAcquire || time.Since(tr.busyAt) < lease.duration {
+		needed = max(needed, renewalPauseWrites*w.p.metering.interval)
+	}
+	return needed
+}
+
+// takesPartInPause reports whether the batch observes a pause of that length. Releases and renewals cannot afford
+// the long pauses of a slow store. They pause there only if it was not enough that the acquires did.
+func (w *batchWriter) takesPartInPause(lease lateLease, length time.Duration) bool {
+	return w.priority() == priorityAcquire || length < lease.duration/12 || lease.inDanger()
+}
+
+// noteLateHolders records a look at the record that has found holders late with their renewals. It returns what
+// the process then knows of the record's traffic.
 func (w *batchWriter) noteLateHolders(s *state, snap snapshot) traffic {
+	// A version is about the time of its swap.
+	justWritten := snap.clock.latest-int64(s.version) < recentSwap.Microseconds()
 	return w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
-		if w.batch[0].priority == priorityAcquire && snap.clock.latest-int64(s.version) < recentSwap.Microseconds() {
+		if justWritten && w.priority() == priorityAcquire {
 			tr.lastRecentWrite = time.Now()
 		}
-		if !s.fresh { // Its leases may only look late.
+		if !s.fresh { // The leases of a cached record may only look late.
 			return
 		}
-		if s.hasEndedOne(tr.late) {
+		if s.hasEndedOne(tr.late) { // A holder that was late at the previous look has got through since.
 			tr.helpedAt = tr.lateAt
 		}
 		tr.late = w.late
@@ -262,48 +292,52 @@ func (w *batchWriter) noteLateHolders(s *state, snap snapshot) traffic {
 
 // endangers reports whether acquires that hurry through a pause could cost the holder of l its lease.
 func (w *batchWriter) endangers(l lateLease, tr *traffic) bool {
-	_, canLock := w.p.store.(Locker)
-	alone := len(w.batch) == 1 && time.Since(tr.lastConflict) > l.duration // Such a caller's release then pauses.
-	return l.inDanger() && !canLock && !alone && time.Since(tr.busyAt) < l.duration
-}
-
-// lateHoldersCanLock reports whether the late holders need no help, because the store is a Locker and would be free
-// for most of the time if all holders locked the record for their renewals.
-//
-// The holders are assumed to be as near as this process. But if several processes are late, they may be distant
-// ones that keep each other waiting for the lock. A pause for them goes on for the last one too.
-func (w *batchWriter) lateHoldersCanLock(s *state) bool {
-	if _, canLock := w.p.store.(Locker); !canLock {
+	if !l.inDanger() || w.p.canLockRecords() {
 		return false
 	}
-	roundTrip := w.p.clock.roundTrip()
-	several := slices.ContainsFunc(w.late, func(l lateLease) bool { return l.owner != w.late[0].owner })
-	if helped := time.Since(w.p.cache.get(w.queue.key).traffic.helpedAt) < renewalPause; several || helped {
-		roundTrip = max(roundTrip, distantRoundTrip)
-	}
-	var locked float64
-	for i := range s.holders() {
-		locked += s.entries[i].lockedShare(roundTrip)
-	}
-	return locked < 0.25
+	alone := len(w.batch) == 1 && time.Since(tr.lastConflict) > l.duration // Such a caller's release then pauses.
+	return !alone && time.Since(tr.busyAt) < l.duration
 }
 
-// affordable shortens a pause to what the callers of the batch can spare.
+// lateHoldersCanLock reports whether the holders that are late with their renewals need no pause of other writers.
+// That is so if they can lock the record in the store, and it would be free for most of the time if all holders did.
+func (w *batchWriter) lateHoldersCanLock(s *state) bool {
+	if !w.p.canLockRecords() {
+		return false
+	}
+	// The holders are assumed to be as near as this process. But if several processes are late, they may be distant
+	// ones that keep each other waiting for the lock. A pause that has helped some of them goes on for the last one too.
+	roundTrip := w.p.clock.roundTrip()
+	severalAreLate := slices.ContainsFunc(w.late, func(l lateLease) bool { return l.owner != w.late[0].owner })
+	pauseHasHelped := time.Since(w.p.cache.get(w.queue.key).traffic.helpedAt) < renewalPause
+	if severalAreLate || pauseHasHelped {
+		roundTrip = max(roundTrip, distantRoundTrip)
+	}
+	var lockedShare float64 // of the time
+	for i := range s.holders() {
+		lockedShare += s.entries[i].lockedShare(roundTrip)
+	}
+	return lockedShare < 0.25
+}
+
+// affordable shortens a pause for other processes to what all callers of the batch can spare.
 func (w *batchWriter) affordable(pause time.Duration) time.Duration {
 	for _, c := range w.batch {
-		if c.stillWaits != nil && c.stillWaits(w.state) {
+		if c.stillWaits != nil && c.stillWaits(w.state) { // The caller would only join the queue, and loses nothing.
 			continue
 		}
 		if !c.mayPauseUntil.IsZero() {
 			pause = min(pause, time.Until(c.mayPauseUntil))
 		}
-		switch {
-		case c.hurryAt.IsZero():
-		case w.strictPause && c.priority == priorityAcquire: // It only looks more often.
-			pause = min(pause, max(time.Until(c.hurryAt), briefPause))
-		default:
-			pause = min(pause, time.Until(c.hurryAt))
+		if c.hurryAt.IsZero() { // The caller has no deadline.
+			continue
 		}
+		spare := time.Until(c.hurryAt)
+		if w.strictPause && c.priority == priorityAcquire {
+			// A hold is in danger. An acquire without time to spare still pauses, and only looks more often.
+			spare = max(spare, briefPause)
+		}
+		pause = min(pause, spare)
 	}
 	return max(pause, 0)
 }

@@ -108,8 +108,8 @@ func (g *requestGroup) timeoutFor(ctx context.Context) (timeout time.Duration, d
 	return max(g.timeout(), time.Until(usefulUntil)), func() { g.longRenewals.Add(-1) }
 }
 
-// request sends one request to the store, with a context that has the values of ctx and ends after
-// g.timeoutFor or when the provider is closed.
+// request sends one request to the store. If ctx ends first, request returns at once and the request continues,
+// until its own timeout or until the provider is closed. The context of send has the values of ctx.
 func request[T any](ctx context.Context, g *requestGroup, send func(context.Context) (T, error)) (zero T, err error) {
 	if ctx.Err() != nil {
 		return zero, ctx.Err()
@@ -123,22 +123,9 @@ func request[T any](ctx context.Context, g *requestGroup, send func(context.Cont
 	run := func() {
 		defer g.end()
 		defer close(done)
-		sent := time.Now()
-		timeout, ended := g.timeoutFor(ctx)
-		defer ended()
-		limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-		defer cancel()
-		defer context.AfterFunc(g.ctx, cancel)()
-		reply, sendErr = send(limited)
-		took := time.Since(sent)
-		if sendErr == nil {
-			g.replyTime.Store(int64(took))
-			g.latency.Record(took, false)
-		} else if took > timeout-timeout/10 && timeout <= g.timeout() { // A store may pass the deadline to its server, which then gives up a little earlier.
-			g.latency.Record(took, true)
-		}
+		reply, sendErr = sendWithTimeout(ctx, g, send)
 	}
-	if ctx.Done() == nil {
+	if ctx.Done() == nil { // The caller cannot give up, so no other goroutine is needed.
 		run()
 	} else {
 		g.background(run)
@@ -151,44 +138,80 @@ func request[T any](ctx context.Context, g *requestGroup, send func(context.Cont
 	}
 }
 
+// sendWithTimeout calls send with a context that has the values of ctx, but ends only after the timeout of a request
+// or when the provider is closed.
+func sendWithTimeout[T any](ctx context.Context, g *requestGroup, send func(context.Context) (T, error)) (T, error) {
+	sent := time.Now()
+	timeout, ended := g.timeoutFor(ctx)
+	defer ended()
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	defer cancel()
+	stop := context.AfterFunc(g.ctx, cancel)
+	defer stop()
+	reply, err := send(limited)
+	g.recordLatency(time.Since(sent), timeout, err)
+	return reply, err
+}
+
+// recordLatency lets later timeouts adapt to a request that has succeeded, or that has run into the usual timeout.
+func (g *requestGroup) recordLatency(took, timeout time.Duration, err error) {
+	// A store may pass the deadline to its server, which then gives up a little earlier.
+	timedOut := err != nil && took > timeout-timeout/10
+	if err == nil {
+		g.replyTime.Store(int64(took))
+		g.latency.Record(took, timedOut)
+	} else if timedOut && timeout <= g.timeout() {
+		g.latency.Record(took, timedOut)
+	}
+}
+
 // longRequest runs work that takes many requests. Its context ends with ctx, or when the provider is closed.
 func longRequest[T any](ctx context.Context, g *requestGroup, work func(context.Context) (T, error)) (result T, err error) {
 	if err := g.begin(); err != nil {
 		return result, err
 	}
 	defer g.end()
-	open, cancel := context.WithCancel(ctx)
+	workCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(g.ctx, cancel)()
-	result, err = work(open)
-	if err != nil && open.Err() != nil {
-		return result, cmp.Or(ctx.Err(), core.ErrClosed)
+	stop := context.AfterFunc(g.ctx, cancel)
+	defer stop()
+	result, err = work(workCtx)
+	if interrupted := err != nil && workCtx.Err() != nil; interrupted {
+		if ctx.Err() != nil {
+			return result, ctx.Err()
+		}
+		return result, core.ErrClosed
 	}
 	return result, unavailable(err)
 }
 
-// unavailable returns an error of the store with a class. One that has none is transient; see Store.
+// unavailable gives an error of the store a class, if it has none. Such an error counts as transient; see Store.
 func unavailable(err error) error {
 	if err == nil || errors.Is(err, core.ErrClosed) {
 		return err
 	}
-	e := core.Explain(err)
 	if errors.Is(err, context.DeadlineExceeded) {
-		// The request's timeout must not look like the end of the caller's context.
-		e.Err = errors.New("no reply in time: " + e.Err.Error())
-		if errors.Is(err, ErrLoggingIn) {
-			e.Err = errclass.WithKind(e.Err, ErrLoggingIn)
-		}
-		if e.Class == "" {
-			e.Class = core.Unreachable
-			e.Fix = "check the host, the port and any firewall, and whether the server is overloaded"
-		}
-		return &e
+		return noReplyError(err)
 	}
 	if _, classified := errors.AsType[*core.BackendError](err); classified {
 		return err
 	}
 	return notReady(err)
+}
+
+// noReplyError returns the error for a request that has timed out with err. It does not match
+// context.DeadlineExceeded, because it must not look like the end of the caller's context.
+func noReplyError(err error) error {
+	e := core.Explain(err)
+	e.Err = errors.New("no reply in time: " + e.Err.Error())
+	if errors.Is(err, ErrLoggingIn) {
+		e.Err = errclass.WithKind(e.Err, ErrLoggingIn)
+	}
+	if e.Class == "" {
+		e.Class = core.Unreachable
+		e.Fix = "check the host, the port and any firewall, and whether the server is overloaded"
+	}
+	return &e
 }
 
 // notReady returns a transient error, unless err matches a sentinel that says otherwise.

@@ -23,62 +23,65 @@ type restartGrace struct {
 }
 
 // pending returns an error if a grant with that lease is already known to be too early. It does no I/O.
-func (b *restartGrace) pending(ctx context.Context, lease time.Duration) error {
-	if b.store == nil || !b.store.Forgets() {
+func (g *restartGrace) pending(ctx context.Context, lease time.Duration) error {
+	if g.store == nil || !g.store.Forgets() {
 		return nil
 	}
-	b.mu.Lock()
-	started := b.started
-	b.mu.Unlock()
-	if end := b.end(started, lease); time.Now().Before(end) {
-		return b.refuse(ctx, started, end)
+	g.mu.Lock()
+	started := g.started
+	g.mu.Unlock()
+	if end := g.end(started, lease); time.Now().Before(end) {
+		return g.refuse(ctx, started, end)
 	}
 	return nil
 }
 
-// confirm returns nil if a stored grant may be used. at is the appliedAt of its change.
-func (b *restartGrace) confirm(ctx context.Context, lease time.Duration, at time.Time) error {
-	if b.store == nil || !b.store.Forgets() {
+// confirm returns nil if a stored grant may be used. A store that has restarted may have forgotten other holders, so
+// it must have been uptime for a lease when the grant was requested. The first grant after such a grace period tells the
+// observer that the store has recovered.
+func (g *restartGrace) confirm(ctx context.Context, lease time.Duration, requested time.Time) error {
+	if g.store == nil || !g.store.Forgets() {
 		return nil
 	}
-	up, err := request(ctx, &b.p.requests, b.store.Uptime)
+	uptime, err := request(ctx, &g.p.requests, g.store.Uptime)
 	if err != nil {
 		return err
 	}
-	started := time.Now().Add(-up)
-	if end := b.end(started, lease); at.Before(end) {
-		return b.refuse(ctx, started, end)
+	started := time.Now().Add(-uptime)
+	if end := g.end(started, lease); requested.Before(end) {
+		return g.refuse(ctx, started, end)
 	}
-	b.mu.Lock()
-	recovered := !b.until.IsZero() && !at.Before(b.until)
+	g.mu.Lock()
+	recovered := !g.until.IsZero() && !requested.Before(g.until)
 	if recovered {
-		b.until = time.Time{}
+		g.until = time.Time{}
 	}
-	b.mu.Unlock()
+	g.mu.Unlock()
 	if recovered {
-		b.p.engine.Observe(ctx, core.Event{Type: core.EventRecovered})
+		g.p.engine.Observe(ctx, core.Event{Type: core.EventRecovered})
 	}
 	return nil
 }
 
-func (b *restartGrace) end(started time.Time, lease time.Duration) time.Time {
-	return started.Add(max(lease, b.p.opts.Lease))
+func (g *restartGrace) end(started time.Time, lease time.Duration) time.Time {
+	return started.Add(max(lease, g.p.opts.Lease))
 }
 
-// refuse remembers a grace period, reports its beginning, and returns its error.
-func (b *restartGrace) refuse(ctx context.Context, started, end time.Time) error {
-	b.mu.Lock()
-	first := b.until.IsZero()
-	if started.After(b.started) {
-		b.started = started
+// refuse returns the error for a grant between a restart of the store and the end of the grace period that follows.
+// It remembers that period, and tells the observer about the first refusal.
+func (g *restartGrace) refuse(ctx context.Context, started, end time.Time) error {
+	g.mu.Lock()
+	first := g.until.IsZero()
+	if started.After(g.started) {
+		g.started = started
 	}
-	if end.After(b.until) {
-		b.until = end
+	if end.After(g.until) {
+		g.until = end
 	}
-	b.mu.Unlock()
+	g.mu.Unlock()
 	err := fmt.Errorf("%w: nothing is granted until it has been up for a lease (%v)", errRestarted, end.Sub(started))
 	if first {
-		b.p.engine.Observe(ctx, core.Event{Type: core.EventDegraded, Err: err})
+		g.p.engine.Observe(ctx, core.Event{Type: core.EventDegraded, Err: err})
 	}
 	return err
 }

@@ -13,14 +13,14 @@ import (
 // off in its client. It makes up to five attempts in two seconds while the store is not ready, and two if the store is
 // unreachable. An attempt that ends in [ErrLoggingIn] does not count. Retry returns the last result, also if ctx ends.
 func Retry(ctx context.Context, call func() error) error {
-	attempts := map[core.ErrorClass]int{core.NotReady: 5, core.Unreachable: 2}
+	attemptsLeft := map[core.ErrorClass]int{core.NotReady: 5, core.Unreachable: 2}
 	pause := 125 * time.Millisecond
 	for {
 		err := call()
 		if !errors.Is(err, ErrLoggingIn) {
 			class := core.Explain(err).Class
-			attempts[class]--
-			if attempts[class] <= 0 {
+			attemptsLeft[class]--
+			if attemptsLeft[class] <= 0 { // A success, or an error of another class, ends here at once.
 				return err
 			}
 		}

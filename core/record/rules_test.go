@@ -59,7 +59,7 @@ func withClaimer(t *testing.T, test func(*testing.T, *claimer, *singleRecord)) {
 
 // addEntry takes the lock, or joins its queue.
 func addEntry(t *testing.T, c *claimer) {
-	if _, _, err := c.newHold(t.Context()).acquire(t.Context(), true, 0, nil); err != nil && !errors.Is(err, core.ErrNotAcquired) {
+	if _, _, err := c.newHold(t.Context()).acquire(t.Context(), acquireOptions{mayWait: true}); err != nil && !errors.Is(err, core.ErrNotAcquired) {
 		t.Error(err)
 	}
 }
@@ -74,7 +74,7 @@ func TestAWriterIsStuckOnlyIfItsCurrentAttemptIsOld(t *testing.T) {
 	withClaimer(t, func(t *testing.T, c *claimer, _ *singleRecord) {
 		w := idleWriter(c, new(change))
 		c.p.queues.byKey[c.key] = w.queue
-		w.hasWork()
+		w.prepareBatch()
 		c.p.queues.replaceStuckWriter(t.Context(), &change{key: c.key})
 		if w.queue.writer != w {
 			t.Error("a writer that has just begun an attempt was replaced")
@@ -117,7 +117,7 @@ func TestAWaitPausesForALateHolderLongerThanATry(t *testing.T) {
 		for mayWait, want := range map[bool]time.Duration{false: c.lease / 3, true: time.Hour} {
 			store.stored.Store(new(Record))
 			c := newClaimer(c.p, core.KindLock, fmt.Sprint(mayWait), exclusive)
-			go c.newHold(t.Context()).acquire(t.Context(), mayWait, 0, nil)
+			go c.newHold(t.Context()).acquire(t.Context(), acquireOptions{mayWait: mayWait})
 			synctest.Wait() // The change now waits for its read.
 			c.p.queues.mu.Lock()
 			w := idleWriter(c, c.p.queues.byKey[c.key].writer.batch...)

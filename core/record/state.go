@@ -82,6 +82,9 @@ type clockBounds struct {
 	waitDeadline waitDeadline // of the operation; it matters only with an inexact clock
 }
 
+// isHolder reports whether the entry has been granted the object. Otherwise it waits.
+func (e *entry) isHolder() bool { return e.token != 0 }
+
 // duration returns the duration of the entry's lease.
 func (e *entry) duration() time.Duration { return time.Duration(e.lease) * time.Microsecond }
 
@@ -95,12 +98,16 @@ func (e *entry) expired(t clockBounds) bool {
 
 // expiredInStore reports whether the lease has expired by the store's clock.
 func (e *entry) expiredInStore(t clockBounds) bool {
-	return !t.unsettled && !e.external && e.expires <= t.earliest && e.lease <= t.stableFor
+	if t.unsettled || e.external { // The entry's times may come from another clock.
+		return false
+	}
+	return e.expires <= t.earliest && e.lease <= t.stableFor
 }
 
 // tooLong reports whether the entry would outlast its lease, because an exact clock was set back.
 func (e *entry) tooLong(t clockBounds) bool {
-	return !t.unsettled && !t.inexact && !e.external && e.expires > t.latest+e.lease*3/2
+	sameClock := !t.unsettled && !t.inexact && !e.external
+	return sameClock && e.expires > t.latest+e.lease*3/2
 }
 
 // extend starts a new lease. An inexact clock may show the same time as before, or an earlier one, but the
@@ -124,42 +131,59 @@ func (s *state) removeExpired(t clockBounds) {
 	s.entries = slices.DeleteFunc(s.entries, func(e entry) bool { return e.expired(t) })
 }
 
-// advance removes the expired entries, and grants the object to the next waiters. Every operation
-// calls it. It reports whether the record needs a correction. Either an entry would have outlasted its
-// lease: then the store's clock was set back, and the entry gets a whole lease from now. (With an inexact
-// clock the local timers cover that case.) Or another program has erased the published holder.
+// advance brings the state up to the time t: it removes the expired entries, and grants the object to the next
+// waiters. Every operation calls it. It reports whether the record needs a correction, which is worth a write.
 func (s *state) advance(t clockBounds) (corrected bool) {
 	s.removeExpired(t)
-	corrected = s.published.Foreign && s.published.Identity == "" && s.holders() > 0
+	// If another program has erased the published holder, the next write must publish it again.
+	holderErased := s.published.Foreign && s.published.Identity == "" && s.holders() > 0
+	shortened := s.shortenOverlongLeases(t)
+	s.grantToWaiters(t)
+	return holderErased || shortened
+}
+
+// shortenOverlongLeases gives a whole lease from now to each entry that would outlast its lease, because the store's
+// clock was set back, and reports whether there was one. With an inexact clock the local timers cover that case.
+func (s *state) shortenOverlongLeases(t clockBounds) (shortened bool) {
 	for i := range s.entries {
 		if e := &s.entries[i]; e.tooLong(t) {
 			e.extend(t)
-			corrected = true
+			shortened = true
 		}
 	}
-	n := s.holders()
-	for i := n; i < len(s.entries); i++ {
+	return shortened
+}
+
+// grantToWaiters turns waiters into holders, in the order of the queue, for as long as they fit beside the holders.
+func (s *state) grantToWaiters(t clockBounds) {
+	holders := s.holders()
+	for i := holders; i < len(s.entries); i++ {
 		e := s.entries[i]
-		if !s.fits(n, e.limit) {
-			if !e.canOvertake() {
-				break
+		if !s.fits(holders, e.limit) {
+			if e.canOvertake() { // In a semaphore, a later waiter may have a greater limit.
+				continue
 			}
-			continue
+			return
 		}
 		// The entry keeps its expiry, so a waiter that has died delays others no longer as a
 		// holder than it would have as a waiter.
-		e.token, e.since, e.uncommitted = s.issue(t), t.latest, true
-		copy(s.entries[n+1:i+1], s.entries[n:i])
-		s.entries[n] = e
-		n++
+		e.token = s.issue(t)
+		e.since = t.latest
+		e.uncommitted = true
+		// Holders come first, so the entry moves ahead of the waiters that were skipped.
+		copy(s.entries[holders+1:i+1], s.entries[holders:i])
+		s.entries[holders] = e
+		holders++
 	}
-	return corrected
 }
 
 // fits reports whether an entry with that limit fits beside the n current holders. All holders
 // of an object have the same mode: nobody joins an exclusive holder.
 func (s *state) fits(n int, limit uint64) bool {
-	return n == 0 || s.entries[0].limit != exclusive && uint64(n) < limit
+	if n == 0 {
+		return true
+	}
+	return s.entries[0].limit != exclusive && uint64(n) < limit
 }
 
 // issue returns the next version or token. It is the time, unless versions are ahead of the
@@ -175,7 +199,7 @@ func (s *state) find(id uint64) int {
 
 // holder returns the entry with that id if it holds the object, or nil. No entry does beside an external holder.
 func (s *state) holder(id uint64) *entry {
-	if at := s.find(id); at >= 0 && s.entries[at].token != 0 && !s.heldByOther() {
+	if at := s.find(id); at >= 0 && s.entries[at].isHolder() && !s.hasExternalHolder() {
 		return &s.entries[at]
 	}
 	return nil
@@ -189,37 +213,74 @@ func (s *state) holders() int {
 	return len(s.entries)
 }
 
+// waiters returns the number of waiters.
+func (s *state) waiters() int { return len(s.entries) - s.holders() }
+
+// waitersAhead returns the number of waiters before the one with that id. It is negative if there is no such waiter.
+func (s *state) waitersAhead(id uint64) int { return s.find(id) - s.holders() }
+
+// sinceLastGrant returns for how long the newest holder has held the object. There must be a holder.
+func (s *state) sinceLastGrant(t clockBounds) time.Duration {
+	return time.Duration(t.latest-s.entries[s.holders()-1].since) * time.Microsecond
+}
+
 // acquire adds e, or keeps its existing entry alive, and returns its index. If the object is not
 // free, e becomes a waiter; if e may not wait, it is refused and the index is -1. e.id makes the
 // operation idempotent.
 //
 // acquire also reports whether the state must be stored. A waiter for which nothing has changed
-// writes only when its refreshMargin is reached by the store's clock, or if refresh is set. Each write
+// writes only when its lease runs low by the store's clock, or if refresh is set. Each write
 // extends the lease of e, because the caller counts that lease from its last write.
-func (s *state) acquire(e entry, mayWait, refresh bool, t clockBounds) (at int, write bool) {
+func (s *state) acquire(e entry, mayWait, refresh bool, t clockBounds) (index int, write bool) {
 	held := s.holder(e.id)
-	committed := held != nil && !held.uncommitted
+	storedAsHolder := held != nil && !held.uncommitted
 	corrected := s.advance(t)
-	if at = s.find(e.id); at >= 0 && s.entries[at].token != 0 && s.heldByOther() {
-		// Another program has taken the object before the attempt learned of its grant.
-		s.entries, corrected = slices.Delete(s.entries, at, at+1), true
+	if s.dropOvertakenGrant(e.id) {
+		corrected = true
 	}
-	if at = s.find(e.id); at < 0 {
-		if n := s.holders(); !mayWait && (n < len(s.entries) && !e.canOvertake() || !s.fits(n, e.limit)) {
+	index = s.find(e.id)
+	if index < 0 {
+		if !mayWait && !s.isFreeFor(&e) {
 			return -1, corrected
 		}
-		e.since = s.nextArrival(t)
-		e.extend(t)
-		s.entries = append(s.entries, e)
-		s.advance(t)
-		return s.find(e.id), true
+		return s.add(e, t), true
 	}
-	own := &s.entries[at]
-	if !refresh && !corrected && committed == (own.token != 0) && own.expires-t.latest > s.refreshMargin(e.id, e.lease) {
-		return at, false
+	own := &s.entries[index]
+	changed := corrected || own.isHolder() != storedAsHolder
+	leaseRunsLow := own.expires-t.latest <= s.refreshMargin(e.id, e.lease)
+	if changed || leaseRunsLow || refresh {
+		own.extend(t)
+		return index, true
 	}
-	own.extend(t)
-	return at, true
+	return index, false
+}
+
+// dropOvertakenGrant removes the entry with that id if it was granted, but another program has taken the object
+// before the attempt learned of its grant. It reports whether it has done so.
+func (s *state) dropOvertakenGrant(id uint64) bool {
+	index := s.find(id)
+	overtaken := index >= 0 && s.entries[index].isHolder() && s.hasExternalHolder()
+	if overtaken {
+		s.entries = slices.Delete(s.entries, index, index+1)
+	}
+	return overtaken
+}
+
+// isFreeFor reports whether a new entry would be granted at once.
+func (s *state) isFreeFor(e *entry) bool {
+	if s.waiters() > 0 && !e.canOvertake() {
+		return false
+	}
+	return s.fits(s.holders(), e.limit)
+}
+
+// add puts a new entry at the end of the queue, grants it the object if that is free, and returns its index.
+func (s *state) add(e entry, t clockBounds) int {
+	e.since = s.nextArrival(t)
+	e.extend(t)
+	s.entries = append(s.entries, e)
+	s.advance(t)
+	return s.find(e.id)
 }
 
 // nextArrival returns the arrival time of an attempt that comes now. The time is not known exactly, but the order is.
@@ -277,16 +338,19 @@ func (s *state) renew(id uint64, t clockBounds) bool {
 // lease from its last attempt, so the store must do the same.
 func (s *state) takeOver(id uint64, e entry, t clockBounds) (token uint64, write bool) {
 	corrected := s.advance(t)
-	own := s.holder(e.id)
-	if own == nil {
-		if own = s.holder(id); own == nil || own.limit != exclusive || own.expiredInStore(t) {
-			return 0, corrected
-		}
-		e.token, e.since = s.issue(t), t.latest
-		*own = e
+	if own := s.holder(e.id); own != nil { // This is a retry.
+		own.extend(t)
+		return own.token, true
 	}
-	own.extend(t)
-	return own.token, true
+	old := s.holder(id)
+	if old == nil || old.limit != exclusive || old.expiredInStore(t) {
+		return 0, corrected
+	}
+	e.token = s.issue(t)
+	e.since = t.latest
+	e.extend(t)
+	*old = e
+	return e.token, true
 }
 
 // setValue replaces the lock's value if the hold with that id still exists, and reports whether it does.
@@ -313,7 +377,7 @@ func (s *state) swapValue(old core.Value, text string, t clockBounds) bool {
 func (s *state) evict(matches func(entry) bool, t clockBounds) int {
 	s.removeExpired(t)
 	before := len(s.entries)
-	s.entries = slices.DeleteFunc(s.entries, func(e entry) bool { return e.token != 0 && matches(e) })
+	s.entries = slices.DeleteFunc(s.entries, func(e entry) bool { return e.isHolder() && matches(e) })
 	n := before - len(s.entries)
 	s.advance(t)
 	return n

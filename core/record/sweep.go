@@ -1,7 +1,6 @@
 package record
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -36,16 +35,25 @@ type sweeper struct {
 // forever. All processes share one sweep for each quarter of the retention. Of many short-lived
 // processes, one in 16 checks. The caller must be a running Release.
 func (sw *sweeper) maybeSweep() {
-	last := sw.next.Load()
-	if _, ok := sw.p.store.(Sweeper); !ok || last != nil && !time.Now().After(*last) {
+	if _, ok := sw.p.store.(Sweeper); !ok {
+		return
+	}
+	due := sw.next.Load()
+	isFirstCall := due == nil
+	if !isFirstCall && !time.Now().After(*due) {
 		return
 	}
 	next := time.Now().Add(sw.p.opts.Retention / 4)
-	if !sw.next.CompareAndSwap(last, &next) || last == nil && rand.N(16) != 0 {
+	if !sw.next.CompareAndSwap(due, &next) { // Another goroutine was quicker.
 		return
 	}
+	if isFirstCall && rand.N(16) != 0 {
+		return
+	}
+	// GiveBack runs work in the background, and Close waits for it. Its context is not used, because a large table
+	// may take longer than a release may.
 	sw.p.engine.GiveBack(func(context.Context) error {
-		sw.sweepIfDue() // A large table may take longer than a release may.
+		sw.sweepIfDue()
 		return nil
 	})
 }
@@ -56,16 +64,27 @@ func (sw *sweeper) maybeSweep() {
 func (sw *sweeper) sweepIfDue() {
 	ctx, cancel := sw.afterClose(sweepGrace)
 	defer cancel()
-	last, err := sw.p.read(ctx, sweepKey)
-	if err != nil || last.Now.Sub(time.UnixMicro(int64(last.Version))) <= sw.p.opts.Retention/4 {
+	marker, err := sw.p.read(ctx, sweepKey)
+	if err != nil {
 		return
 	}
-	if n, err := sw.sweep(ctx, last.Now, sw.p.opts.Retention); n > 0 && err != nil && ctx.Err() != nil {
+	lastSweep := time.UnixMicro(int64(marker.Version))
+	if marker.Now.Sub(lastSweep) <= sw.p.opts.Retention/4 {
 		return
 	}
-	ctx, cancel = sw.afterClose(sweepGrace / 2)
+	deleted, err := sw.sweep(ctx, marker.Now, sw.p.opts.Retention)
+	if endedByClose := err != nil && ctx.Err() != nil; endedByClose && deleted > 0 {
+		return
+	}
+	sw.markSwept()
+}
+
+// markSwept writes the record of sweepKey, whose version thereby becomes the current time.
+func (sw *sweeper) markSwept() {
+	ctx, cancel := sw.afterClose(sweepGrace / 2)
 	defer cancel()
-	_ = sw.p.queues.execute(ctx, &change{key: sweepKey, priority: priorityRelease, apply: func(*state, clockBounds) bool { return true }}, nil)
+	touch := change{key: sweepKey, priority: priorityRelease, apply: func(*state, clockBounds) bool { return true }}
+	_ = sw.p.queues.execute(ctx, &touch, nil) // After a failure, another process merely sweeps again.
 }
 
 // afterClose returns a context that ends d after Close has begun, or d from now if that is later.
@@ -88,14 +107,17 @@ func (sw *sweeper) collect(ctx context.Context, olderThan time.Duration) (remove
 	return removed, driver.OpError("gc", "", err)
 }
 
+// sweepNow deletes the records that nobody has used for the retention, and returns their number.
 func (sw *sweeper) sweepNow(ctx context.Context, retention time.Duration) (int, error) {
-	_, ok := sw.p.store.(Sweeper)
-	if err := sw.p.engine.Usable(ctx); err != nil || !ok {
-		return 0, cmp.Or(err, unavailable(errors.ErrUnsupported))
+	if err := sw.p.engine.Usable(ctx); err != nil {
+		return 0, err
+	}
+	if _, ok := sw.p.store.(Sweeper); !ok {
+		return 0, unavailable(errors.ErrUnsupported)
 	}
 	total := 0
 	err := sw.p.metering.retry(ctx, func() error {
-		r, err := sw.p.read(ctx, sweepKey)
+		r, err := sw.p.read(ctx, sweepKey) // for the store's time
 		if err != nil {
 			return err
 		}
@@ -110,6 +132,7 @@ func (sw *sweeper) sweepNow(ctx context.Context, retention time.Duration) (int, 
 // It begins with the empty ones, so that a sweep makes progress even if it has no time for a scan.
 func (sw *sweeper) sweep(ctx context.Context, now time.Time, retention time.Duration) (int, error) {
 	store := sw.p.store.(Sweeper)
+	// The version of a record is about the time of its last use, in microseconds.
 	below := uint64(max(now.Add(-retention).Add(-sw.p.clock.skew).UnixMicro(), 0))
 	return longRequest(ctx, &sw.p.requests, func(ctx context.Context) (int, error) {
 		deleted, err := deleteEmpty(ctx, store, below)
@@ -132,36 +155,46 @@ func deleteEmpty(ctx context.Context, store Sweeper, below uint64) (total int, e
 		n, err := store.Sweep(limited, below)
 		timedOut := limited.Err() != nil && ctx.Err() == nil
 		cancel()
-		if total += n; err == nil || !timedOut || n == 0 {
+		total += n
+		if err == nil || !timedOut || n == 0 {
 			return total, err
 		}
 	}
 }
 
-// emptyAbandoned removes the value of each abandoned record, so that the store's Sweep deletes it.
-//
-// It does so by a swap, which fails if anybody has used the record since it was read. The next version
-// is only one more, so the record still counts as old. If the process dies before the record is
-// deleted, the next sweep deletes it.
-func (sw *sweeper) emptyAbandoned(ctx context.Context, store Scanner, below uint64) (emptied bool, _ error) {
-	for after := ""; ; {
-		limited, cancel := context.WithTimeout(ctx, sweepTimeout)
-		page, err := store.Scan(limited, after, below)
-		var swaps []Exchange
-		for _, key := range slices.Sorted(maps.Keys(page)) {
-			after = key
-			if s, err := sw.p.loadState(key, page[key]); err == nil && s.abandoned(int64(below)) {
-				swaps = append(swaps, Exchange{key, page[key], Record{Version: page[key].Version + 1}})
-			}
-		}
+// emptyAbandoned removes the value of each record whose holders and waiters all expired before the time below, so
+// that the store's Sweep deletes it. It reports whether it has found any.
+func (sw *sweeper) emptyAbandoned(ctx context.Context, store Scanner, below uint64) (found bool, _ error) {
+	after := ""
+	for {
+		pageCtx, cancel := context.WithTimeout(ctx, sweepTimeout)
+		page, err := store.Scan(pageCtx, after, below)
+		swaps, lastKey := sw.emptyingSwaps(page, below)
 		if err == nil && len(swaps) > 0 {
-			emptied, err = true, swapEach(limited, store, swaps)
+			found = true
+			err = swapEach(pageCtx, store, swaps)
 		}
 		cancel()
 		if err != nil || len(page) == 0 {
-			return emptied, err
+			return found, err
+		}
+		after = lastKey
+	}
+}
+
+// emptyingSwaps returns the swaps that empty the abandoned records of a page, and the page's last key.
+//
+// Such a swap fails if anybody has used the record since it was read. The next version is only one more, so the
+// record still counts as old. If the process dies before the record is deleted, the next sweep deletes it.
+func (sw *sweeper) emptyingSwaps(page map[string]Record, below uint64) (swaps []Exchange, lastKey string) {
+	for _, key := range slices.Sorted(maps.Keys(page)) {
+		lastKey = key
+		old := page[key]
+		if s, err := sw.p.loadState(key, old); err == nil && s.abandoned(int64(below)) {
+			swaps = append(swaps, Exchange{Key: key, Old: old, Next: Record{Version: old.Version + 1}})
 		}
 	}
+	return swaps, lastKey
 }
 
 // swapEach tries the swaps, in as few requests as the store allows.

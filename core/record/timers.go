@@ -47,35 +47,44 @@ func (s *state) hasUnsavedTimers(t clockBounds) bool {
 // encodeTimers returns Record.Timers: the format, and for each overdue lease the id of its entry, its expiry
 // time, and its age in milliseconds.
 func (s *state) encodeTimers(t clockBounds) (b []byte) {
-	for i, n := 0, 0; i < len(s.entries) && n < maxTimers; i++ {
+	count := 0
+	for i := range s.entries {
 		e := &s.entries[i]
 		if !e.overdue(t) {
 			continue
 		}
-		if n++; n == 1 {
+		if count == 0 {
 			b = append(b, timersFormat)
 		}
 		b = binary.BigEndian.AppendUint64(b, e.id)
 		b = binary.AppendVarint(b, e.expires)
 		b = binary.AppendUvarint(b, uint64(max(e.age(t), e.storedAge).Milliseconds()))
+		count++
+		if count == maxTimers {
+			break
+		}
 	}
 	return b
 }
 
-// importTimers sets the stored age of each entry from Record.Timers, unless that is damaged.
+// importTimers decodes Record.Timers, and notes in each entry for how long other processes have watched its lease.
+// It ignores timers that are damaged, or in an unknown format.
 func (s *state) importTimers(b []byte) {
 	if len(b) == 0 || b[0] != timersFormat {
 		return
 	}
-	ages := make(map[leaseID]uint64)
-	for d := (decoder{b: b[1:]}); len(d.b) > 0; {
+	ages := make(map[leaseID]uint64) // in milliseconds
+	d := decoder{rest: b[1:]}
+	for len(d.rest) > 0 {
 		lease := leaseID{entry: d.id(), expires: d.varint()}
-		if ages[lease] = d.uvarint(); d.bad {
+		ages[lease] = d.uvarint()
+		if d.bad {
 			return
 		}
 	}
 	for i := range s.entries {
 		e := &s.entries[i]
-		e.storedAge = time.Duration(min(ages[e.leaseID()], uint64(e.timerDuration().Milliseconds()+1))) * time.Millisecond
+		expiredAge := uint64(e.timerDuration().Milliseconds() + 1) // A greater age says no more, and could overflow.
+		e.storedAge = time.Duration(min(ages[e.leaseID()], expiredAge)) * time.Millisecond
 	}
 }

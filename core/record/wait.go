@@ -16,115 +16,199 @@ import (
 // Wait implements driver.Queuer. The wait continues through transient errors.
 func (c *claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
 	h := c.newHold(ctx)
-	h.waitDeadline = waitDeadlineOf(ctx, true)
+	h.waitDeadline = deadlineOfWait(ctx)
 	h.noteShortWait()
 	c.pauseForOverflow(ctx)
-	wakeup := c.p.waiters.add(h.id)
-	defer c.p.waiters.remove(h.id)
-	var w *watch
-	defer func() { c.p.watches.leave(w) }()
-	var lastErr error
-	var pause, maxAge time.Duration
-	retry := driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
-	slow := func() {
-		if err := c.p.exhausted(); err != nil {
-			lastErr = err
-			busy(err)
-		}
+
+	w := waiter{
+		hold:    h,
+		wakeup:  c.p.waiters.add(h.id),
+		reasons: &waitReasons{p: c.p, busy: busy},
+		retry:   driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second},
 	}
+	defer c.p.waiters.remove(h.id)
+	defer w.leaveWatch()
+	if err := w.run(ctx); err != nil {
+		h.abandon()
+		return nil, err
+	}
+	return h, nil
+}
+
+// A waiter is the state of one call of Wait.
+type waiter struct {
+	*hold
+	reasons *waitReasons
+	retry   driver.Backoff  // the pauses after errors
+	wakeup  <-chan struct{} // has a value when the cache has a record that concerns this waiter
+	watch   *watch          // of the record, or nil
+	reread  <-chan struct{} // closed when the watch may have missed a change; nil without a working watch
+}
+
+// waitReasons tells the engine why a wait goes on.
+type waitReasons struct {
+	p    *backend
+	busy func(error) // the engine's callback
+	last error       // the latest reason
+}
+
+// report passes on a reason, unless it is the same as before.
+func (r *waitReasons) report(reason error) {
+	if !driver.SameReason(r.last, reason) {
+		r.busy(reason)
+	}
+	r.last = reason
+}
+
+// reportExhaustedPool explains a slow request, if other code of the program has all connections to the store.
+func (r *waitReasons) reportExhaustedPool() {
+	if err := r.p.exhausted(); err != nil {
+		r.last = err
+		r.busy(err)
+	}
+}
+
+// run looks at the record and sleeps, in turn, until the attempt holds the object or the wait must end.
+func (w *waiter) run(ctx context.Context) error {
+	opts := acquireOptions{mayWait: true, onSlow: w.reasons.reportExhaustedPool}
 	for {
-		reread := c.p.watches.rereadSignal(w)
-		s, t, err := h.acquire(ctx, true, maxAge, slow)
-		held := errors.Is(err, core.ErrNotAcquired)
+		w.reread = w.c.p.watches.rereadSignal(w.watch) // before the look, so that no signal is missed
+		s, t, err := w.acquire(ctx, opts)
 		switch {
 		case err == nil:
-			if errors.Is(lastErr, core.ErrNotAcquired) && reread == nil {
-				// The last holder often queues again, just after the read that has found this grant.
-				c.p.queues.refresh(ctx, c.key)
-			}
-			return h, nil
+			w.prefetchForRelease(ctx)
+			return nil
 		case ctx.Err() != nil || isPermanent(err):
-			h.abandon()
-			return nil, err
+			return err
 		case errors.Is(err, errRestarted): // The engine begins another attempt later.
-			h.abandon()
-			return nil, driver.MarkTransient(err)
-		case held:
-			retry.Reset()
-			if pause = h.waiterBackoff(s, t); pause > 0 {
-				c.p.watches.leave(w)
-				w = nil
-				reread = nil
-				break
+			return driver.MarkTransient(err)
+		case errors.Is(err, core.ErrNotAcquired):
+			w.retry.Reset()
+			pause := w.planNextLook(s, t)
+			w.reasons.report(err)
+			opts.maxAge = w.sleepWhileHeld(ctx, pause)
+			if ctx.Err() != nil {
+				return ctx.Err()
 			}
-			if w == nil {
-				w = c.p.watches.join(c.key)
-				reread = c.p.watches.rereadSignal(w)
+		default: // The error is transient.
+			pause := w.retry.Next()
+			w.reasons.report(err)
+			opts.maxAge = w.sleepAfterError(ctx, pause)
+			if ctx.Err() != nil {
+				return err // The store's error says more than the context's.
 			}
-			pause = min(h.nextLook(s, t, reread != nil), h.untilRefresh(s))
-		default:
-			pause = retry.Next()
-		}
-		if !driver.SameReason(lastErr, err) {
-			busy(err)
-		}
-		lastErr = err
-		limited := pause
-		if awaitsEvent := held && h.hasEntry && reread != nil; !awaitsEvent {
-			limited = driver.LimitPause(pause, h.waitDeadline.until, c.p.clock.roundTrip())
-		}
-		maxAge = h.sleep(ctx, limited, held, wakeup, reread)
-		if ctx.Err() != nil {
-			h.abandon()
-			if held {
-				err = ctx.Err()
-			}
-			return nil, err
 		}
 	}
 }
 
-// sleep waits for the end of a pause, or for news. held says that the last look has succeeded, and reread is nil
-// without a watch. sleep returns the age up to which the next look may use a cached record.
-func (h *hold) sleep(ctx context.Context, pause time.Duration, held bool, wakeup, reread <-chan struct{}) (maxAge time.Duration) {
-	p := h.c.p
-	ifWoken := h.c.waitLease() / 10 // Whoever woke this waiter has just cached the record.
-	if pause <= 0 {                 // No timer, as in driver.Sleep.
-		select {
-		case <-wakeup:
-			return ifWoken
-		default:
-			return 0
-		}
+// prefetchForRelease reads the record once more, in the background, if the waiter has found its grant by polling.
+// The last holder often queues again just after that poll, and the release would start from an outdated record.
+func (w *waiter) prefetchForRelease(ctx context.Context) {
+	if errors.Is(w.reasons.last, core.ErrNotAcquired) && !w.isWatching() {
+		w.c.p.queues.refresh(ctx, w.c.key)
+	}
+}
+
+// isWatching reports whether events tell the waiter about changes of the record. Otherwise it must poll.
+func (w *waiter) isWatching() bool { return w.reread != nil }
+
+// leaveWatch stops watching the record, if the waiter does.
+func (w *waiter) leaveWatch() {
+	w.c.p.watches.leave(w.watch)
+	w.watch = nil
+	w.reread = nil
+}
+
+// planNextLook decides whether a waiter that has found the object held should watch the record, and returns how
+// long it may sleep.
+func (w *waiter) planNextLook(s *state, t clockBounds) time.Duration {
+	if pause := w.waiterBackoff(s, t); pause > 0 { // The waiter is far from the front of a long queue.
+		w.leaveWatch()
+		return pause
+	}
+	if w.watch == nil {
+		w.watch = w.c.p.watches.join(w.c.key)
+		w.reread = w.c.p.watches.rereadSignal(w.watch)
+	}
+	return min(w.nextLook(s, t, w.isWatching()), w.untilRefresh(s))
+}
+
+// sleepWhileHeld waits for the end of a pause, or for news of the record. It returns the age up to which the next
+// look may use a cached record.
+func (w *waiter) sleepWhileHeld(ctx context.Context, pause time.Duration) (maxAge time.Duration) {
+	p := w.c.p
+	if eventBringsGrant := w.hasEntry && w.isWatching(); !eventBringsGrant {
+		pause = w.limitByDeadline(pause)
+	}
+	if pause <= 0 {
+		return w.skipSleep()
 	}
 	timer := time.NewTimer(pause)
 	defer timer.Stop()
-	var poll *plannedPoll
-	if held && reread == nil {
-		poll = p.polls.add(h.c.key, pause)
+	if !w.isWatching() { // The waiters of a process share their polls.
+		poll := p.polls.add(w.c.key, pause)
 		defer p.polls.remove(poll)
-	} else if held && h.overflows {
-		ow := &overflowWaiter{place: h.place, wake: timer, wakeAt: time.Now().Add(pause), spread: p.overflowSpread()}
-		p.waiters.addOverflow(h.c.key, ow)
-		defer p.waiters.removeOverflow(h.c.key, ow)
-		if s, err := decode(p.cache.get(h.c.key).Record); err == nil { // An event may have come since the last look.
-			p.waiters.wakeOverflow(h.c.key, s)
+		return w.awaitNews(ctx, timer, pause, poll)
+	}
+	if w.overflows { // The waiter is outside the record. An event shortens its timer when the queue has room.
+		sleeper := &overflowWaiter{place: w.place, wake: timer, wakeAt: time.Now().Add(pause), spread: p.overflowSpread()}
+		p.waiters.addOverflow(w.c.key, sleeper)
+		defer p.waiters.removeOverflow(w.c.key, sleeper)
+		if s, err := decode(p.cache.get(w.c.key).Record); err == nil { // An event may have come since the last look.
+			p.waiters.wakeOverflow(w.c.key, s)
 		}
 	}
+	return w.awaitNews(ctx, timer, pause, nil)
+}
+
+// sleepAfterError waits before a failed look is repeated, unless news of the record comes first. It returns the age
+// up to which the next look may use a cached record.
+func (w *waiter) sleepAfterError(ctx context.Context, pause time.Duration) (maxAge time.Duration) {
+	pause = w.limitByDeadline(pause)
+	if pause <= 0 {
+		return w.skipSleep()
+	}
+	timer := time.NewTimer(pause)
+	defer timer.Stop()
+	return w.awaitNews(ctx, timer, pause, nil)
+}
+
+// limitByDeadline shortens a pause, so that the waiter looks again before its caller gives up.
+func (w *waiter) limitByDeadline(pause time.Duration) time.Duration {
+	return driver.LimitPause(pause, w.waitDeadline.until, w.c.p.clock.roundTrip())
+}
+
+// skipSleep is a sleep of no length. Like driver.Sleep it needs no timer for that.
+func (w *waiter) skipSleep() (maxAge time.Duration) {
 	select {
-	case <-wakeup:
-		return ifWoken
-	case maxAge = <-poll.result():
+	case <-w.wakeup:
+		return w.maxAgeAfterWakeup()
+	default:
+		return 0
+	}
+}
+
+// maxAgeAfterWakeup lets the next look use the cache: whoever wakes a waiter has just cached the record.
+func (w *waiter) maxAgeAfterWakeup() time.Duration { return w.c.waitLease() / 10 }
+
+// awaitNews blocks until the timer of a pause fires, or until there is a reason to look at the record earlier. It
+// returns the age up to which that look may use a cached record. poll is nil unless the waiter shares its polls.
+func (w *waiter) awaitNews(ctx context.Context, timer *time.Timer, pause time.Duration, poll *plannedPoll) time.Duration {
+	select {
+	case <-w.wakeup:
+		return w.maxAgeAfterWakeup()
+	case maxAge := <-poll.result(): // Another waiter has polled for this one.
 		return maxAge
 	case <-timer.C:
 		if poll != nil {
-			return p.polls.read(ctx, poll)
+			return w.c.p.polls.read(ctx, poll)
 		}
 		return pause / 2
-	case <-reread:
+	case <-w.reread: // The watch may have missed a change.
+		return 0
 	case <-ctx.Done():
+		return 0
 	}
-	return 0
 }
 
 // untilRefresh returns how long a waiter may sleep before it must refresh its entry. A punctual refresh leaves time
@@ -136,23 +220,23 @@ func (h *hold) untilRefresh(s *state) time.Duration {
 	return max(time.Until(h.lease.refreshAt(s, h.id)), time.Millisecond)
 }
 
-// nextLook returns how long a waiter that has seen s may sleep.
+// nextLook returns how long a waiter that has seen s may sleep. watched says that events report changes of the record.
 func (h *hold) nextLook(s *state, t clockBounds, watched bool) time.Duration {
 	switch {
 	case h.c.p.metering.shortQueue:
 		return h.shortQueuePause(s, t)
-	case h.overflows:
+	case h.overflows: // The queue in the record is full.
 		return h.overflowPause(s, t, watched)
-	case !h.hasEntry: // see acquireStep.mayJoin
+	case !h.hasEntry: // A short wait stays outside the queue while a holder is late with its renewal.
 		return h.c.p.opts.Poll
 	case watched:
 		return h.watchTimeout(s, t)
 	}
-	pause := h.pollInterval(s, t, s.find(h.id)-s.holders())
-	if h.c.p.metering.enabled {
+	pause := h.pollInterval(s, t, s.waitersAhead(h.id))
+	if h.c.p.metering.enabled { // Each read is billed.
 		pause = max(pause, h.c.p.opts.Poll/10)
 	}
-	if t.inexact {
+	if t.inexact { // Leases end by this process's timers, so the waiter must be awake for them.
 		return min(pause, h.untilExpiry(s, t))
 	}
 	return pause
@@ -162,30 +246,40 @@ func (h *hold) nextLook(s *state, t clockBounds, watched bool) time.Duration {
 // is young. The shortest sleep of an idle process takes a millisecond, which is several reads.
 const maxQuickReads = 4
 
-// pollInterval returns how long a waiter without a watch should sleep; see Options.Poll.
-//
-// A granted object stays unused until its new holder reads the record. So while holds are short, the
-// pause is short too. Each read that finds the same hold lengthens it by half, which costs six reads
-// more than a pause of poll/10 from the start.
+// pollInterval returns how long a waiter without a watch should sleep, if so many waiters are ahead of it; see
+// Options.Poll. A granted object stays unused until its new holder reads the record. So while holds are short, the
+// pause is short too.
 func (h *hold) pollInterval(s *state, t clockBounds, ahead int) time.Duration {
-	n, poll := s.holders(), h.c.p.opts.Poll
-	held := time.Duration(t.latest-s.entries[n-1].since) * time.Microsecond
-	if held < -poll { // The clock was set back, so the age is unknown. This one gives a pause of poll at first.
-		held = max(8*poll, time.Since(h.waitDeadline.since))
+	poll := h.c.p.opts.Poll
+	longest := h.c.waitLease() / 3 // The waiter must renew its entry in time.
+	heldFor := s.sinceLastGrant(t)
+	if heldFor < -poll { // The clock was set back, so the age is unknown. This one gives a pause of poll at first.
+		heldFor = max(8*poll, time.Since(h.waitDeadline.since))
 	}
 	roundTrip := h.c.p.clock.roundTrip()
-	if !t.inexact && held >= 0 && held < min(8*roundTrip, poll) {
-		return min(time.Duration(2*ahead)*roundTrip, h.c.waitLease()/3) // A hand-over takes a read and a swap, so this pause hardly overshoots.
+	if justGranted := !t.inexact && heldFor >= 0 && heldFor < min(8*roundTrip, poll); justGranted {
+		// Each waiter ahead needs a read and a swap for its turn, so this pause hardly overshoots.
+		return min(time.Duration(2*ahead)*roundTrip, longest)
 	}
-	if held < poll/5 && ahead == 0 && h.quickReads < maxQuickReads {
+	if nextAfterYoungHold := ahead == 0 && heldFor < poll/5; nextAfterYoungHold && h.quickReads < maxQuickReads {
 		h.quickReads++
 		return 0
 	}
-	shortest := min(max(held/2, poll/100), poll/10)
-	d := min(max(held/8, shortest), 10*poll)
-	// held includes the time for which the holder has slept through its grant. A pause above that would grow with each hand-over.
-	d = min(d*time.Duration(ahead+1), max(d, held/4, time.Duration(ahead)*roundTrip), h.c.waitLease()/3)
-	return d - rand.N(d/8+1)
+	// Waiters further back sleep longer, but only up to a part of the hold's age. That age includes the time for
+	// which the holder has slept through its grant, so a pause above it would grow with each hand-over.
+	first := firstWaiterPause(heldFor, poll)
+	limit := max(first, heldFor/4, time.Duration(ahead)*roundTrip)
+	pause := min(first*time.Duration(ahead+1), limit, longest)
+	jitter := rand.N(pause/8 + 1)
+	return pause - jitter
+}
+
+// firstWaiterPause returns the poll interval of the first waiter: an eighth of the hold's age, between a tenth of
+// poll and ten times poll. Behind a very young hold it starts lower, and each read lengthens it by half. That
+// costs six reads more than a pause of poll/10 from the start.
+func firstWaiterPause(heldFor, poll time.Duration) time.Duration {
+	shortest := min(max(heldFor/2, poll/100), poll/10)
+	return min(max(heldFor/8, shortest), 10*poll)
 }
 
 // watchTimeout returns how long a waiter with a watch may sleep. No event announces that its own entry
@@ -196,22 +290,26 @@ func (h *hold) watchTimeout(s *state, t clockBounds) time.Duration {
 	return max(min(d, h.untilExpiry(s, t)), time.Millisecond)
 }
 
-// untilExpiry returns how long a waiter may sleep before it can remove a holder, or should store a holder's timer.
+// untilExpiry returns how long a waiter may sleep before it has something to do about a holder that stops renewing.
 func (h *hold) untilExpiry(s *state, t clockBounds) time.Duration {
-	d := h.c.waitLease()
-	for _, e := range s.entries[:s.holders()] {
-		if !e.deadline.IsZero() {
-			d = min(d, time.Until(e.deadline))
+	pause := h.c.waitLease()
+	for _, holder := range s.entries[:s.holders()] {
+		// The lease ends by this process's timer.
+		if !holder.deadline.IsZero() {
+			pause = min(pause, time.Until(holder.deadline))
 		}
-		if e.overdue(t) {
-			d = min(d, time.Until(h.saveTimersAt))
+		// The waiter should store for how long it has watched the lease, so that others can continue.
+		if holder.overdue(t) {
+			pause = min(pause, time.Until(h.saveTimersAt))
 		}
-		if from, ever := h.waitDeadline.trustsClockFrom(&e); t.inexact && ever && from.After(t.local) {
-			d = min(d, time.Until(from))
+		// The wait runs out of time for watching, and begins to rely on the store's inexact clock.
+		if from, ever := h.waitDeadline.trustsClockFrom(&holder); t.inexact && ever && from.After(t.local) {
+			pause = min(pause, time.Until(from))
 		}
-		if left := e.expires - t.earliest; !e.external && left > 0 {
-			d = min(d, time.Duration(left+left/500)*time.Microsecond)
+		// The lease ends by the store's clock, which may run a little slower than the local one.
+		if left := holder.expires - t.earliest; !holder.external && left > 0 {
+			pause = min(pause, time.Duration(left+left/500)*time.Microsecond)
 		}
 	}
-	return max(d, time.Millisecond)
+	return max(pause, time.Millisecond)
 }

@@ -17,38 +17,46 @@ type waitDeadline struct {
 	until time.Time // when the caller gives up
 }
 
-// waitDeadlineOf returns the deadline of an acquire that begins now.
-func waitDeadlineOf(ctx context.Context, mayWait bool) waitDeadline {
-	if !mayWait && !driver.IsWait(ctx) {
-		return waitDeadline{until: time.Now()}
-	}
+// deadlineOfWait returns the deadline of a wait that begins now.
+func deadlineOfWait(ctx context.Context) waitDeadline {
 	deadline, _ := ctx.Deadline()
 	return waitDeadline{since: time.Now(), until: deadline}
 }
 
-// trustsClockFrom returns the local time from which the caller lets an inexact clock end the lease of e, and
-// false if it never does.
-//
-// A wait that cannot see the lease's timer end still watches for as long as it can afford, because a renewal
-// would show that the holder lives. It keeps a third of the lease, or a second, for its requests.
-//
-// A wait of a whole lease keeps only the last 1% of the timer. A holder has given up by then (core/internal/lease),
-// so a wrong clock does no harm. If the store is too slow for that, the next wait continues the timer.
-func (p waitDeadline) trustsClockFrom(e *entry) (time.Time, bool) {
-	if p.since.IsZero() || p.until.IsZero() {
-		return p.until, !p.until.IsZero()
+// deadlineOfTry returns the deadline of a try that begins now, and that may be a part of a longer wait.
+func deadlineOfTry(ctx context.Context) waitDeadline {
+	if driver.IsWait(ctx) {
+		return deadlineOfWait(ctx)
 	}
-	lease := e.duration()
-	seesTimerEnd := p.until.Sub(e.deadline) >= lease/20 // with time for the swap
-	sawLeaseBegin := !e.notBefore.Before(p.since)
-	long := p.until.Sub(p.since) >= 2*lease // even if an outage has kept it from watching
-	if seesTimerEnd || sawLeaseBegin || long {
+	return waitDeadline{until: time.Now()}
+}
+
+// trustsClockFrom returns the local time from which the caller lets an inexact clock end the lease of e, and false
+// if it never does. The safe way to end a lease is to watch it stay unrenewed until a local timer ends. Only a
+// caller that gives up before then relies on the clock, and as late as possible.
+func (d waitDeadline) trustsClockFrom(e *entry) (from time.Time, ever bool) {
+	if d.until.IsZero() { // The caller has all the time it needs.
 		return time.Time{}, false
 	}
-	if margin := lease / 100; p.until.Sub(p.since) >= lease-margin {
+	if d.since.IsZero() { // A single try cannot watch at all.
+		return d.until, true
+	}
+	lease := e.duration()
+	wait := d.until.Sub(d.since)
+	seesTimerEnd := d.until.Sub(e.deadline) >= lease/20 // with time for the swap
+	sawLeaseBegin := !e.notBefore.Before(d.since)       // so the holder was alive during this wait
+	isLongWait := wait >= 2*lease                       // even if an outage has kept it from watching
+	if seesTimerEnd || sawLeaseBegin || isLongWait {
+		return time.Time{}, false
+	}
+	// A wait of a whole lease skips only the last 1% of the timer. A holder has given up by then (core/internal/lease),
+	// so a wrong clock does no harm. If the store is too slow for that, the next wait continues the timer.
+	if margin := lease / 100; wait >= lease-margin {
 		return e.deadline.Add(-margin), true
 	}
-	return p.until.Add(-max(lease/3, time.Second)), true
+	// A shorter wait still watches for as long as it can afford, because a renewal would show that the holder lives.
+	timeForRequests := max(lease/3, time.Second)
+	return d.until.Add(-timeForRequests), true
 }
 
 // longDead is how long after the end of a lease, beyond the skew, nobody watches that lease on a [Metered] store. A function
@@ -74,7 +82,9 @@ func (t clockBounds) trustsClock(e *entry) bool {
 		return true
 	case t.expiryOf(e).Before(e.notBefore.Add(e.duration())):
 		return false // This process knows that the lease began later than the clock says.
-	case e.token == 0, e.expires < t.longAgo:
+	case !e.isHolder():
+		return true
+	case e.expires < t.longAgo: // The holder is long dead.
 		return true
 	}
 	from, ever := t.waitDeadline.trustsClockFrom(e)

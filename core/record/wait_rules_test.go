@@ -289,7 +289,7 @@ func TestAnOverflowWaiterSleepsOnlyBehindAQueue(t *testing.T) {
 		for i, waiters := range []int{placesIfIdle, 0} {
 			c.p.cache.putEvent(c.key, queueOf(1, waiters).encode(uint64(i+2)))
 			began := time.Now()
-			(&hold{c: c, overflows: true}).sleep(t.Context(), time.Minute, true, nil, make(chan struct{}))
+			(&waiter{hold: &hold{c: c, overflows: true}, reread: make(chan struct{})}).sleepWhileHeld(t.Context(), time.Minute)
 			if slept := time.Since(began); (slept == time.Minute) != (waiters > 0) || len(c.p.waiters.overflow) > 0 {
 				t.Errorf("behind %d waiters it has slept for %v, and left %v", waiters, slept, c.p.waiters.overflow)
 			}
@@ -302,7 +302,7 @@ func TestAWakeUpGoesBeforeAPauseOfZero(t *testing.T) {
 		woken := make(chan struct{})
 		close(woken)
 		for range 50 {
-			if (&hold{c: c}).sleep(t.Context(), 0, true, woken, woken) == 0 {
+			if (&waiter{hold: &hold{c: c}, wakeup: woken, reread: woken}).sleepWhileHeld(t.Context(), 0) == 0 {
 				t.Fatal("the waiter would read a record that is cached")
 			}
 		}
@@ -318,7 +318,7 @@ func TestARefusedStepKeepsItsArrivalAndItsTimeToSaveTimers(t *testing.T) {
 		}
 		expired, cancel := context.WithTimeout(t.Context(), 0)
 		defer cancel()
-		if err := h.obstacle(expired, &change{rateLimited: true}); err != nil {
+		if err := h.explainTimeout(expired, &change{rateLimited: true}, nil); err != nil {
 			t.Errorf("after a holder was seen, the timeout is blamed on: %v", err)
 		}
 	})
@@ -331,7 +331,7 @@ func TestAWaiterYieldsToOthersOnlyWithinItsLease(t *testing.T) {
 			h := c.newHold(t.Context())
 			h.hasEntry = hasEntry
 			h.lease.confirmed = time.Now()
-			go h.acquire(t.Context(), true, 0, nil)
+			go h.acquire(t.Context(), acquireOptions{mayWait: true})
 			synctest.Wait() // The change now waits for its read.
 			c.p.queues.mu.Lock()
 			w := idleWriter(c, c.p.queues.byKey[c.key].writer.batch...)
@@ -383,7 +383,7 @@ func TestAnOverflowWaiterKeepsItsTimeOfArrival(t *testing.T) {
 			s := queueOf(1, 1)
 			s.entries[1].since = 50
 			step := acquireStep{h: c.newHold(t.Context()), arrived: arrived}
-			if step.settle(s, 1, true); s.entries[1].since != want {
+			if step.placeOrOverflow(s, 1, true); s.entries[1].since != want {
 				t.Errorf("after an arrival at %d, the entry is %+v", arrived, s.entries[1])
 			}
 		}

@@ -46,37 +46,50 @@ func (q *queueProgress) note(s *state) {
 	q.waiters = s.entries[holders:]
 }
 
-// waiterBackoff returns how long a waiter that has seen s should sleep without a watch. It returns 0 if the waiter's
-// turn is near, if the queue is short or stands still, or if it may have readers, which are granted together.
+// waiterBackoff returns how long a waiter far from the front of a long, moving queue should sleep without a watch,
+// to spare the server. It returns 0 for any other waiter.
 func (h *hold) waiterBackoff(s *state, t clockBounds) time.Duration {
-	q := &h.progress
-	holders := s.holders()
-	long := len(s.entries) > waiterBackoffEntries && len(s.entries)-holders > crowdSize
-	if q.stalled || !long || h.c.kind == core.KindRWLock {
+	if h.c.kind == core.KindRWLock { // Readers are granted together, so any waiter may be next.
 		return 0
 	}
-	ahead := s.find(h.id) - holders
+	isLong := len(s.entries) > waiterBackoffEntries && s.waiters() > crowdSize
+	if !isLong || h.progress.stalled {
+		return 0
+	}
+	turns := h.turnsAhead(s, t)
+	if turns < 2 {
+		return 0
+	}
+	h.progress.note(s)
+	waited := time.Since(h.progress.since)
+	perTurn := waited / time.Duration(h.progress.served+1)
+	currentTurn := s.sinceLastGrant(t) - h.c.p.clock.resolution
+	if max(perTurn, currentTurn) > 10*h.c.p.opts.Poll { // The queue stands still, so its speed predicts nothing.
+		h.progress.stalled = true
+		return 0
+	}
+	pause := h.halfOfExpectedWait(turns, perTurn, waited)
+	if h.hasEntry { // The waiter must wake to renew its entry, or to remove a dead holder.
+		pause = min(pause, h.watchTimeout(s, t))
+	}
+	return pause
+}
+
+// turnsAhead returns through how many grants to others the waiter can sleep.
+func (h *hold) turnsAhead(s *state, t clockBounds) int {
+	spare := s.holders() / 8 // One of many permits may stay unused for a small part of a hold.
 	if h.overflows {
-		ahead = h.place.ahead(s, t)
+		return h.place.ahead(s, t) + spare
 	}
-	ahead += holders / 8 // One of many permits may stay unused for a small part of a hold.
-	if ahead < 2 {
-		return 0
-	}
-	q.note(s)
-	waited := time.Since(q.since)
-	perTurn := waited / time.Duration(q.served+1)
-	sinceGrant := time.Duration(t.latest-s.entries[holders-1].since)*time.Microsecond - h.c.p.clock.resolution
-	if q.stalled = max(perTurn, sinceGrant) > 10*h.c.p.opts.Poll; q.stalled {
-		return 0
-	}
+	return s.waitersAhead(h.id) + spare
+}
+
+// halfOfExpectedWait cautiously estimates half of the time that so many turns will take. perTurn is the mean of
+// the turns that the waiter has seen during the time observed.
+func (h *hold) halfOfExpectedWait(turns int, perTurn, observed time.Duration) time.Duration {
 	roundTrip := h.c.p.clock.roundTrip()
 	perTurn = min(perTurn, max(longestTurn, longestTurnRoundTrips*roundTrip))
-	shortest := min(time.Duration(ahead)*roundTrip, h.c.p.opts.Poll) // No turn takes less than a round trip.
-	estimate := min(perTurn*time.Duration(ahead)/2, 2*waited)
-	d := min(max(shortest, estimate), h.c.waitLease()/10)
-	if h.hasEntry {
-		d = min(d, h.watchTimeout(s, t))
-	}
-	return d
+	shortest := min(time.Duration(turns)*roundTrip, h.c.p.opts.Poll) // No turn takes less than a round trip.
+	estimate := min(perTurn*time.Duration(turns)/2, 2*observed)
+	return min(max(shortest, estimate), h.c.waitLease()/10)
 }

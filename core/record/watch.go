@@ -52,29 +52,43 @@ func (ws *watchSet) join(key string) *watch {
 	defer ws.mu.Unlock()
 	w := ws.byKey[key]
 	if w == nil {
-		if len(ws.byKey) >= ws.limit && !ws.closeOneIdle() || ws.p.requests.begin() != nil {
-			return nil
-		}
-		ctx, cancel := context.WithCancel(ws.p.requests.ctx)
-		w = &watch{key: key, cancel: cancel, reread: make(chan struct{})}
-		ws.byKey[key] = w
-		go ws.run(ctx, store, w)
+		w = ws.open(store, key)
 	}
-	if w.waiters++; w.linger != nil {
+	if w == nil {
+		return nil
+	}
+	w.waiters++
+	if w.linger != nil { // The watch was idle, and about to be closed.
 		w.linger.Stop()
 		w.linger = nil
 	}
 	return w
 }
 
-// leave undoes join. w may be nil.
+// open starts a watch. It returns nil if too many are in use, or if the provider is closed. The caller holds ws.mu.
+func (ws *watchSet) open(store Watcher, key string) *watch {
+	if len(ws.byKey) >= ws.limit && !ws.closeOneIdle() {
+		return nil
+	}
+	if err := ws.p.requests.begin(); err != nil {
+		return nil
+	}
+	ctx, cancel := context.WithCancel(ws.p.requests.ctx)
+	w := &watch{key: key, cancel: cancel, reread: make(chan struct{})}
+	ws.byKey[key] = w
+	go ws.run(ctx, store, w)
+	return w
+}
+
+// leave undoes join. After its last waiter, a watch stays open briefly for the next one. w may be nil.
 func (ws *watchSet) leave(w *watch) {
 	if w == nil {
 		return
 	}
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if w.waiters--; w.waiters == 0 {
+	w.waiters--
+	if w.waiters == 0 {
 		w.linger = time.AfterFunc(watchLinger, func() {
 			ws.mu.Lock()
 			defer ws.mu.Unlock()
@@ -123,35 +137,38 @@ func (ws *watchSet) rereadSignal(w *watch) <-chan struct{} {
 	return w.reread
 }
 
-// setUp marks the watch as up or down. If it was up, its waiters read the record.
-func (ws *watchSet) setUp(w *watch, up bool) {
+// markUp notes that the watch delivers events from now on. Waiters that have relied on it so far read the record.
+func (ws *watchSet) markUp(w *watch) { ws.replaceRereadSignal(w, make(chan struct{})) }
+
+// markDown notes that the watch has ended. Its waiters read the record, and then poll.
+func (ws *watchSet) markDown(w *watch) { ws.replaceRereadSignal(w, nil) }
+
+func (ws *watchSet) replaceRereadSignal(w *watch, next chan struct{}) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if w.reread != nil {
 		close(w.reread)
 	}
-	if w.reread = nil; up {
-		w.reread = make(chan struct{})
-	}
+	w.reread = next
 }
 
-// run keeps a watch open until ctx ends.
+// run keeps a watch open until ctx ends. Whenever the store ends the watch, run opens it again after a backoff.
 func (ws *watchSet) run(ctx context.Context, store Watcher, w *watch) {
 	defer ws.p.requests.end()
 	retry := driver.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}
 	for {
 		began := time.Now()
 		err := store.Watch(ctx, w.key, ws.p.cache.get(w.key).Record, func(r Record) {
-			ws.report(ctx, nil)
-			if !ws.deliver(w.key, r) {
-				ws.setUp(w, true)
+			ws.report(ctx, nil) // Watches work.
+			if usable := ws.deliver(w.key, r); !usable {
+				ws.markUp(w) // That makes the waiters read the record.
 			}
 		})
 		if ctx.Err() != nil {
 			return
 		}
-		ws.setUp(w, false)
-		if time.Since(began) > retry.Max {
+		ws.markDown(w)
+		if time.Since(began) > retry.Max { // The watch has worked for a while.
 			retry.Reset()
 		}
 		pause := retry.Next()
@@ -164,13 +181,13 @@ func (ws *watchSet) run(ctx context.Context, store Watcher, w *watch) {
 		if driver.Sleep(ctx, pause) != nil {
 			return
 		}
-		ws.setUp(w, true)
+		ws.markUp(w)
 	}
 }
 
 // deliver caches the record of an event and wakes waiters. It reports false if the event has no usable record.
 //
-// Besides the new holders it wakes the first local waiter, which needs no request to check whether a
+// Besides the new holders it wakes the first local waiter, which needs no request to check whether an
 // external holder has left, and when the leases of the current holders expire.
 func (ws *watchSet) deliver(key string, r Record) bool {
 	if r.Version != 0 && r.Version < ws.p.cache.get(key).Version {

@@ -15,7 +15,7 @@ import (
 
 // newAcquire returns a change that always writes.
 func newAcquire() *change {
-	return &change{priority: priorityAcquire, begins: true, startsLease: true, apply: func(*state, clockBounds) bool { return true }}
+	return &change{priority: priorityAcquire, isNewAcquire: true, startsLease: true, apply: func(*state, clockBounds) bool { return true }}
 }
 
 // snapshotOf samples the clock, and returns a snapshot with an empty record of that version.
@@ -108,11 +108,11 @@ func TestTheNextBatchBeginsWithTheCachedRecordAndARecentTime(t *testing.T) {
 	withClaimer(t, func(t *testing.T, c *claimer, _ *singleRecord) {
 		w := idleWriter(c, &change{apply: readOnly, startsLease: true})
 		w.usedVersion = 5
-		_, _, _ = w.attemptOn(t.Context(), snapshotOf(c, 5, true))
+		w.attemptOn(t.Context(), snapshotOf(c, 5, true))
 		if _, ok := w.loadCached(); !ok {
 			t.Error("a record that was just read is read again")
 		}
-		_, _, _ = w.finishSwap(snapshotOf(c, 5, true), Record{Version: 6}, swapReply{Record{Tag: "new"}, true}, nil)
+		w.finishSwap(snapshotOf(c, 5, true), Record{Version: 6}, swapReply{Record{Tag: "new"}, true}, nil)
 		if snap, _ := w.loadCached(); snap.Tag != "new" {
 			t.Errorf("after a swap the tag is %q", snap.Tag)
 		}
@@ -130,7 +130,7 @@ func TestStaleReadsEndAChange(t *testing.T) {
 		snap := snapshotOf(c, 5, true)
 		snap.maxSeen++
 		for _, want := range []error{nil, errStale} {
-			if _, _, err := w.attemptOn(t.Context(), snap); !errors.Is(err, want) {
+			if err := w.attemptOn(t.Context(), snap).err; !errors.Is(err, want) {
 				t.Errorf("%v, want %v", err, want)
 			}
 		}
@@ -169,7 +169,7 @@ func TestAWriterReadsBeforeItPausesForALateHolder(t *testing.T) {
 				*tr = traffic{busyAt: time.Now(), lastSwap: time.Now(), lastConflictStreak: time.Now()}
 			})
 			w := idleWriter(c, newAcquire())
-			if _, _, err := w.attemptOn(t.Context(), snap); (err != nil) != late || (w.postponedBy == 0) != late {
+			if err := w.attemptOn(t.Context(), snap).err; (err != nil) != late || (w.postponedBy == 0) != late {
 				t.Errorf("late: %v; the read: %v; the pause: %v", late, err, w.postponedBy)
 			}
 		})
@@ -218,7 +218,7 @@ func TestOnlyAnUnreadRecordIsTakenForFreeAndOnlyOnce(t *testing.T) {
 			t.Error("only an unknown record at a well-known time should be guessed")
 		}
 		c.p.cache.put(c.key, cached.Record, time.Now())
-		_, _, _ = w.swapFree(t.Context(), store, cached, Record{})
+		w.swapFree(t.Context(), store, cached, Record{})
 		if _, usable := w.loadCached(); usable || w.guessesFree(unknown) {
 			t.Error("no read follows a refusal")
 		}
@@ -226,7 +226,7 @@ func TestOnlyAnUnreadRecordIsTakenForFreeAndOnlyOnce(t *testing.T) {
 		store.found = Record{Version: 6, Now: time.Now().Add(time.Minute)}
 		var seen int64
 		w.batch[0].apply = func(_ *state, t clockBounds) bool { seen = t.latest; return false }
-		_, finished, _ := w.swapFree(t.Context(), store, cached, Record{})
+		finished := w.swapFree(t.Context(), store, cached, Record{}).finished
 		if !finished || w.batch[0].inFlight || seen != store.found.Now.UnixMicro() {
 			t.Errorf("a refusal with the record does not count as a read: %+v at %d", w.batch[0], seen)
 		}
@@ -274,7 +274,7 @@ func TestAnUnfinishedAttemptIsAConflictOrAPauseOrAFailure(t *testing.T) {
 			w := idleWriter(c, acquire)
 			w.latePause = time.Second
 			w.postponedBy = x.pause
-			w.deliver(time.Now(), false, x.err)
+			w.deliver(unfinished(x.err))
 			if postponed := acquire.postponed != nil; w.conflicts != x.conflicts || postponed != (x.pause > 0) {
 				t.Errorf("%+v: %d conflicts; postponed: %v", x, w.conflicts, postponed)
 			}
@@ -301,8 +301,8 @@ func TestAWriterThatPausesCachesItsRead(t *testing.T) {
 		snap := busyRecordWithLateHolder(c)
 		c.p.cache.put(c.key, Record{Version: snap.Version - 1}, time.Now())
 		w := idleWriter(c, newAcquire())
-		if _, finished, err := w.attemptOn(t.Context(), snap); finished || err != nil || w.postponedBy == 0 {
-			t.Fatalf("finished: %v, with the error %v and a pause of %v", finished, err, w.postponedBy)
+		if r := w.attemptOn(t.Context(), snap); r.finished || r.err != nil || w.postponedBy == 0 {
+			t.Fatalf("finished: %v, with the error %v and a pause of %v", r.finished, r.err, w.postponedBy)
 		}
 		if cached := c.p.cache.get(c.key); cached.Version != snap.Version {
 			t.Errorf("the cache has version %d", cached.Version)
