@@ -96,7 +96,9 @@ func (in *inspector) listPrefix(ctx context.Context, prefix string) (all []core.
 }
 
 // appendKind appends the status of each object of one kind that is in use, and whose name begins with prefix.
-func (in *inspector) appendKind(ctx context.Context, all []core.Status, store Lister, kind core.Kind, prefix string) ([]core.Status, error) {
+func (in *inspector) appendKind(
+	ctx context.Context, all []core.Status, store Lister, kind core.Kind, prefix string,
+) ([]core.Status, error) {
 	// A key begins with the first letter of its kind, which is a capital if the name is long.
 	initial := string(kind[:1])
 	for _, letter := range []string{initial, strings.ToUpper(initial)} {

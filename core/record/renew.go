@@ -192,7 +192,14 @@ type renewedHold struct {
 
 func newRenewal(key string, began time.Time, lease time.Duration) *renewal {
 	ren := &renewal{began: began, usefulUntil: began.Add(lease)}
-	ren.change = change{key: key, priority: priorityRenewal, startsLease: true, renewal: ren, apply: ren.renewIn, hurryAt: began.Add(lease / 12)}
+	ren.change = change{
+		key:         key,
+		priority:    priorityRenewal,
+		startsLease: true,
+		renewal:     ren,
+		apply:       ren.renewIn,
+		hurryAt:     began.Add(lease / 12),
+	}
 	return ren
 }
 

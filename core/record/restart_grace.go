@@ -37,7 +37,7 @@ func (g *restartGrace) pending(ctx context.Context, lease time.Duration) error {
 }
 
 // confirm returns nil if a stored grant may be used. A store that has restarted may have forgotten other holders, so
-// it must have been uptime for a lease when the grant was requested. The first grant after such a grace period tells the
+// it must have been up for a lease when the grant was requested. The first grant after such a grace period tells the
 // observer that the store has recovered.
 func (g *restartGrace) confirm(ctx context.Context, lease time.Duration, requested time.Time) error {
 	if g.store == nil || !g.store.Forgets() {
