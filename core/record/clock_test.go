@@ -206,3 +206,34 @@ func TestStoreWithoutAClockIsRefused(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+// If swaps do not return the time, only a read reveals that the clock was set forward.
+func TestALeaseDoesNotStartFromAReadingThatIsOlderThanASecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &recordtest.Memory{Terse: true}
+		lock := open(t, &traced{Store: store}, record.Options{}).NewLock("a")
+		release(t, acquire(t, lock))
+		store.SetClock(time.Hour)
+		time.Sleep(1001 * ms)
+		h := acquire(t, lock)
+		defer h.Release(t.Context())
+		if tryOnce(t, store) {
+			t.Error("the lock has two holders")
+		}
+	})
+}
+
+// The holder of a lease of 10 s gives up 102 ms early. A step of the clock may use less than half of that.
+func TestOnlyAStepOfTheClockThatMattersForTheLeaseDelaysExpiry(t *testing.T) {
+	for step, delays := range map[time.Duration]bool{30 * ms: false, 50 * ms: true} {
+		synctest.Test(t, func(t *testing.T) {
+			store := new(recordtest.Memory)
+			deadHolder(t, store, 1, 10*time.Second)
+			time.AfterFunc(8*time.Second, func() { store.SetClock(step) })
+			err := holdWithin(t.Context(), open(t, store, record.Options{Lease: 10 * time.Second}).NewSemaphore("a", 1), 12*time.Second, 0)
+			if (err != nil) != delays {
+				t.Errorf("after a step of %v, the wait returned %v", step, err)
+			}
+		})
+	}
+}

@@ -252,3 +252,40 @@ func TestPollsAreMadeTogether(t *testing.T) {
 		}
 	})
 }
+
+func TestRenewalsDoNotReadCachedRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := batcher{&counter{Store: new(recordtest.Memory)}}
+		p := open(t, store, record.Options{})
+		defer release(t, acquire(t, p.NewLock("a")))
+		defer release(t, acquire(t, p.NewLock("b")))
+		store.requests.Store(0)
+		time.Sleep(6 * time.Second)
+		if n := store.requests.Load(); n != 1 {
+			t.Errorf("a renewal took %d requests", n)
+		}
+	})
+}
+
+func TestAnAcquireUsesTheReadThatItHasWaitedFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &traced{Store: new(recordtest.Memory), delay: 10 * ms}
+		lock := open(t, store, record.Options{}).NewLock("a")
+		release(t, acquire(t, lock))
+		store.take()
+		go core.ReadValue(t.Context(), lock)
+		synctest.Wait()
+		acquire(t, lock)
+		store.expect(t, "a read of the value and an acquire", "read swap")
+	})
+}
+
+func TestAReleaseTakesOneRequestOnAStoreWithTags(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &traced{Store: withExactClock(&leaseClient{leaseServer: newLeaseServer()})}
+		h := acquire(t, open(t, store, record.Options{}).NewLock("a"))
+		store.take()
+		release(t, h)
+		store.expect(t, "the release", "swap")
+	})
+}

@@ -3,6 +3,7 @@ package record_test
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -118,6 +119,68 @@ func TestElasticPoolPassesStuckRequestsButDoesNotFloodTheStore(t *testing.T) {
 		}
 		if peak := store.takePeak(); peak > 5 {
 			t.Errorf("a stall of a second has put %d requests in flight", peak)
+		}
+	})
+}
+
+// A sizedPool has up to 16 connections, and usually the given number.
+type sizedPool struct {
+	smallPool
+	usual int
+}
+
+func (sizedPool) MaxConns() int     { return 16 }
+func (p sizedPool) UsualConns() int { return p.usual }
+
+func TestSomeBurstsDoNotWaitForThePoolToGrow(t *testing.T) {
+	for name, c := range map[string]struct {
+		usual     int
+		roundTrip time.Duration
+		want      int
+	}{
+		"a pool that is not elastic": {usual: 0, roundTrip: ms, want: 15},
+		"a distant store":            {usual: 4, roundTrip: 50 * ms, want: 10},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			store := &traced{Store: new(recordtest.Memory), delay: c.roundTrip}
+			p := open(t, sizedPool{smallPool{store}, c.usual}, record.Options{})
+			release(t, acquire(t, p.NewLock("first")))
+			store.take()
+			flood(t.Context(), p)
+			if n := len(store.take()); n != c.want {
+				t.Errorf("%s: %d requests are in flight, want %d", name, n, c.want)
+			}
+		})
+	}
+}
+
+func TestCloseDoesNotWaitForThePoolToGrow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &elastic{Store: new(recordtest.Memory)}
+		p := open(t, store, record.Options{})
+		for i := range 20 {
+			defer acquire(t, p.NewLock(strconv.Itoa(i))).Release(t.Context())
+		}
+		if err := p.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if peak := store.takePeak(); peak != 15 {
+			t.Errorf("%d releases were in flight", peak)
+		}
+	})
+}
+
+func TestElasticPoolShrinksByOneEveryTwoSeconds(t *testing.T) {
+	onElasticPool(t, func(t *testing.T, store *elastic, work func(string, int, time.Duration)) {
+		work("a", 64, 2*time.Second)
+		for range 5 {
+			time.Sleep(time.Second)
+			work("a", 1, 0)
+		}
+		store.takePeak()
+		work("a", 16, 0)
+		if peak := store.takePeak(); peak != 13 {
+			t.Errorf("five seconds after a load of 15 requests, %d were in flight", peak)
 		}
 	})
 }

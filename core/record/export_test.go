@@ -9,3 +9,16 @@ func Cached(p *Provider) int {
 	defer p.cache.mu.Unlock()
 	return len(p.cache.records)
 }
+
+// Waiting returns how many things the provider keeps in memory for waiters. It is for finding leaks.
+func Waiting(p *Provider) (n int) {
+	for range p.waiters.wakeups.Range {
+		n++
+	}
+	p.waiters.mu.Lock()
+	n += len(p.waiters.overflow)
+	p.waiters.mu.Unlock()
+	p.watches.mu.Lock()
+	defer p.watches.mu.Unlock()
+	return n + len(p.watches.byKey)
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -290,5 +291,57 @@ func TestReplica(t *testing.T) {
 			t.Errorf("a second holder behind the replica gets %v", err)
 		}
 		release(t, h)
+	})
+}
+
+func TestLateSwapFailsAlthoughItsRetriesWereThrottled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &network{Memory: new(recordtest.Memory), late: true}
+		store := &traced{Store: n}
+		began := time.Now()
+		store.onRequest(func(op, _ string) error {
+			if elapsed := time.Since(began); op == "swap" && elapsed > 0 && elapsed < 100*ms {
+				n.set(func() { n.late = false })
+				return record.ErrThrottled
+			}
+			return nil
+		})
+		if err := holdWithin(t.Context(), open(t, store, record.Options{}).NewLock("a"), 100*ms, 0); err == nil {
+			t.Fatal("granted without a swap")
+		}
+		n.delayed.Wait()
+		if !tryOnce(t, n.Memory) {
+			t.Error("the late swap has left an orphan")
+		}
+	})
+}
+
+func TestLastingStaleReadsAreReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &network{Memory: new(recordtest.Memory), roundTrip: ms}
+		lock := open(t, n, record.Options{}).NewLock("a")
+		release(t, acquire(t, lock))
+		tryOnce(t, n.Memory) // The cached record becomes outdated.
+		n.set(func() { n.replica = func(string) (record.Record, bool) { return record.Record{}, true } })
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if _, err := lock.TryAcquire(ctx); err == nil || !strings.Contains(err.Error(), "lagging replica") {
+			t.Errorf("the try returned %v", err)
+		}
+	})
+}
+
+func TestTokensOfAProcessGrowAfterAFailoverToAClockThatIsBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := new(recordtest.Memory)
+		lock := open(t, store, record.Options{}).NewLock("a")
+		loseWrites := store.Snapshot()
+		first := acquire(t, lock)
+		release(t, first)
+		loseWrites()
+		store.SetClock(-time.Hour)
+		if next := acquire(t, lock); next.Token() <= first.Token() {
+			t.Errorf("the token %d follows %d", next.Token(), first.Token())
+		}
 	})
 }

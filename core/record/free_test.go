@@ -122,3 +122,70 @@ func TestLateSwapOfAFreeRecordFailsAfterTheClockWasSetBack(t *testing.T) {
 		}
 	})
 }
+
+// A tracedUpserter is a traced record.FreeSwapper. Its calls of SwapFree are traced as "free".
+type tracedUpserter struct {
+	*traced
+	terse bool // a refusal does not return the record
+}
+
+func (tracedUpserter) GuessFree() bool { return true }
+
+func (u tracedUpserter) SwapFree(ctx context.Context, key string, old, next record.Record, upTo uint64) (record.Record, bool, error) {
+	if err := u.send("free", key); err != nil {
+		return record.Record{}, false, err
+	}
+	found, done, err := (&upserting{counter: counter{Store: u.Store}}).SwapFree(ctx, key, old, next, upTo)
+	if !done && u.terse {
+		found = record.Record{}
+	}
+	return found, done, err
+}
+
+func TestOnlyAnUnreadRecordIsTakenForFreeAndOnlyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := tracedUpserter{traced: &traced{Store: new(recordtest.Memory)}, terse: true}
+		p := open(t, store, record.Options{})
+		other := open(t, store.Store, record.Options{})
+		release(t, acquire(t, p.NewLock("cached")))
+		store.expect(t, "the first acquire and its release", "read swap swap")
+		for _, name := range []string{"cached", "unknown"} {
+			defer release(t, acquire(t, other.NewLock(name)))
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if _, err := p.NewLock(name).TryAcquire(ctx); !errors.Is(err, core.ErrNotAcquired) {
+				t.Errorf("%s: the try returned %v", name, err)
+			}
+			store.expect(t, name, "free read")
+		}
+		time.Sleep(10 * time.Second)
+		acquire(t, p.NewLock("new"))
+		store.expect(t, "when the store's time is no longer well known", "read swap")
+	})
+}
+
+func TestARefusedGuessTellsTheTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		records := new(recordtest.Memory)
+		p, store := openUpserting(t, records)
+		records.SetClock(time.Minute)
+		tryOnce(t, records) // The record is free, but too new for a guess.
+		store.requests.Store(0)
+		defer release(t, acquire(t, p.NewLock("a")))
+		if n := store.requests.Load(); n != 2 {
+			t.Errorf("after the clock was set forward, the acquire took %d requests", n)
+		}
+	})
+}
+
+func TestARefusedGuessNeedsNoRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := tracedUpserter{traced: &traced{Store: new(recordtest.Memory)}}
+		beginRenewalPause(t, store.Store, 10)
+		p := open(t, store, record.Options{})
+		release(t, acquire(t, p.NewLock("first")))
+		store.take()
+		cancelledAfter(t, p.NewSemaphore("a", 10), 100*ms)
+		store.expect(t, "an acquire that is cancelled in a pause", "free")
+	})
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/record"
+	"github.com/distlock/distlock-go/core/record/recordtest"
 )
 
 // No kind of wait, and no operation of another holder, ends a live hold because the store's clock is ahead.
@@ -219,6 +220,51 @@ func TestHoldForEndsOnTimeForItsOwnProvider(t *testing.T) {
 		release(t, acquire(t, p.NewLock("a")))
 		if took := time.Since(began); took > 0 {
 			t.Errorf("a wait after the end took %v", took)
+		}
+	})
+}
+
+// An acquire loses the reply to its grant. A rival starts a timer for that lease, and an operator breaks the lock.
+// Five seconds later the acquire is granted again, while the store's coarse clock still shows the same time.
+func TestARepeatedGrantDoesNotExpireByTheTimerOfTheFirst(t *testing.T) {
+	for _, lease := range []time.Duration{15 * time.Second, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			dropper := &replyDropper{Memory: new(recordtest.Memory)}
+			dropper.drop.Store(true)
+			way := &traced{Store: dropper}
+			direct := roundedClock{dropper.Memory, time.Hour}
+			began := time.Now()
+			hold := waitFor(t, open(t, roundedClock{way, time.Hour}, record.Options{Lease: lease}))
+			rival := open(t, direct, record.Options{}).NewLock("a")
+			if _, err := rival.TryAcquire(t.Context()); !errors.Is(err, core.ErrNotAcquired) {
+				t.Fatalf("the first try returned %v", err)
+			}
+			breakLock(t, direct)
+			h, _ := hold()
+			way.onRequest(failAll)
+			time.Sleep(time.Until(began.Add(lease + time.Second)))
+			if _, err := rival.TryAcquire(t.Context()); !errors.Is(err, core.ErrNotAcquired) || h.Err() != nil {
+				t.Errorf("lease %v: the rival gets %v, and the holder reports %v", lease, err, h.Err())
+			}
+			way.onRequest(nil)
+		})
+	}
+}
+
+func TestTokensGrowIfAnotherProgramCreatesADeletedRecordAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newLeaseServer()
+		first := acquire(t, open(t, &leaseClient{leaseServer: server}, record.Options{}).NewLock("a"))
+		release(t, first)
+		server.update("la", func(r *record.Record) bool {
+			*r = record.Record{}
+			return true
+		})
+		server.writeExternal("")
+		time.Sleep(2 * time.Second)
+		next := acquire(t, open(t, &leaseClient{leaseServer: server}, record.Options{}).NewLock("a"))
+		if next.Token() <= first.Token() {
+			t.Errorf("the token %d follows %d", next.Token(), first.Token())
 		}
 	})
 }

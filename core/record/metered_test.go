@@ -313,3 +313,73 @@ func TestMeteredCheckWaitsForASlowExamination(t *testing.T) {
 		}
 	})
 }
+
+// Such a wait never has an entry, and no other waiter would store the timers.
+func TestMeteredShortWaitStoresItsTimersAndReadsLittle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBucket(0)
+		dead := b.start(t)
+		h := acquire(t, dead.NewLock("a"))
+		defer h.Release(t.Context())
+		dead.frozen.Store(true)
+		time.Sleep(27 * time.Second)
+		b.expectRequests(t, "the holder", 1, 1)
+		if err := holdWithin(t.Context(), b.start(t).NewLock("a"), 1900*ms, 0); err == nil {
+			t.Fatal("the lock has two holders")
+		}
+		b.expectRequests(t, "the wait", 12, 4)
+		if r, _ := b.records.Read(t.Context(), "la"); len(r.Timers) == 0 {
+			t.Error("the next process cannot continue to watch the lease")
+		}
+	})
+}
+
+func TestMeteredWaiterWakesToLeaveTheQueue(t *testing.T) {
+	for wait := 2500 * ms; wait < 5*time.Second; wait += 300 * ms {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBucket(0)
+			defer release(t, acquire(t, b.start(t).NewLock("a")))
+			time.Sleep(time.Minute) // Waiters poll rarely behind an old hold.
+			go holdWithin(t.Context(), b.start(t).NewLock("a"), wait, 0)
+			time.Sleep(wait - 850*ms)
+			if waiters := waitersOf(t, &b.records); len(waiters) > 0 {
+				t.Errorf("a wait of %v is still queued 850 ms before its deadline", wait)
+			}
+		})
+	}
+}
+
+func TestMeteredTimeoutBehindAHolderIsNotBlamedOnTheWriteLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBucket(time.Second)
+		h := acquire(t, b.start(t).NewLock("a"))
+		time.AfterFunc(1500*ms, func() {
+			release(t, h)
+			b.overloaded.Store(true)
+		})
+		err := holdWithin(t.Context(), b.start(t).NewLock("a"), 3*time.Second, 0)
+		if err == nil || errors.Is(err, record.ErrThrottled) {
+			t.Errorf("the wait returned %v", err)
+		}
+		b.overloaded.Store(false)
+	})
+}
+
+func TestMeteredOverflowWaiterLeavesTheTimersToTheFirstWaiter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBucket(0)
+		dead := b.start(t)
+		h := acquire(t, dead.NewLock("a"))
+		defer h.Release(t.Context())
+		dead.frozen.Store(true)
+		time.Sleep(15 * time.Second)
+		go b.start(t).NewLock("a").Acquire(t.Context())
+		time.Sleep(6 * time.Second) // The lease is overdue.
+		second := b.start(t)
+		second.afterSwap = func(string) error {
+			t.Error("the second waiter has written")
+			return nil
+		}
+		cancelledAfter(t, second.NewLock("a"), 8*time.Second)
+	})
+}

@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/core/record"
+	"github.com/distlock/distlock-go/core/record/recordtest"
 )
 
 // A cluster has processes that watch one leaseServer, and counts what they receive.
@@ -226,6 +228,111 @@ func TestAFreeLockComesAtOnceAfterALongQueue(t *testing.T) {
 		release(t, acquire(t, first))
 		if took := time.Since(began); took > 50*ms {
 			t.Errorf("the free lock took %v", took)
+		}
+	})
+}
+
+func TestThePauseForOverflowWaitersLeavesTimeForTheWait(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		lock := c.process().NewLock("a")
+		h := acquire(t, lock)
+		for range 4 {
+			go holdWithin(t.Context(), c.process().NewLock("a"), time.Hour, 50*ms)
+		}
+		time.Sleep(21 * time.Second)
+		release(t, h)
+		if err := holdWithin(t.Context(), lock, 750*ms, 0); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestEvenALongQueueOfWritersDoesNotOverflow(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		defer release(t, acquire(t, core.Reader(c.process().NewRWLock("a"))))
+		for range 66 {
+			go core.Writer(c.process().NewRWLock("a")).Acquire(t.Context())
+			synctest.Wait()
+		}
+		if n := c.waiters(); n != 66 {
+			t.Errorf("%d of 66 writers have an entry", n)
+		}
+	})
+}
+
+func TestAnOverflowWaiterWithoutAWatchPolls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := new(recordtest.Memory)
+		leave := occupy(t, store, 1, 130)
+		time.Sleep(ms)
+		began := time.Now()
+		time.AfterFunc(ms, leave)
+		acquire(t, open(t, store, record.Options{}).NewSemaphore("a", 1))
+		if took := time.Since(began); took > time.Second {
+			t.Errorf("the waiter followed after %v", took)
+		}
+	})
+}
+
+// A lateReader is a store whose replies to reads take 100 ms. Events overtake them.
+type lateReader struct {
+	record.Watcher
+	read chan struct{} // gets a value at a read, if anybody is receiving
+}
+
+func (l lateReader) Read(ctx context.Context, key string) (record.Record, error) {
+	r, err := l.Watcher.Read(ctx, key)
+	driver.Signal(l.read)
+	time.Sleep(100 * ms)
+	return r, err
+}
+
+func TestAnOverflowWaiterNoticesAnEventDuringItsRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newLeaseServer()
+		leave := occupy(t, withExactClock(&leaseClient{leaseServer: server}), 1, 5)
+		time.Sleep(20 * time.Second)
+		store := lateReader{exactWatcher{&leaseClient{leaseServer: server}, server}, make(chan struct{})}
+		result := make(chan error)
+		go func() {
+			result <- holdWithin(t.Context(), open(t, store, record.Options{}).NewSemaphore("a", 1), time.Hour, 0)
+		}()
+		time.Sleep(time.Second)
+		<-store.read
+		leave()
+		began := time.Now()
+		if err := <-result; err != nil || time.Since(began) > time.Second {
+			t.Errorf("the wait returned %v after %v", err, time.Since(began))
+		}
+	})
+}
+
+func TestAnEndedWaitLeavesNothingInAClosedProvider(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *cluster) {
+		occupy(t, &leaseClient{leaseServer: c.server}, 1, 5)
+		time.Sleep(20 * time.Second) // The next waiter overflows.
+		p := c.process()
+		cancelledAfter(t, p.NewSemaphore("a", 1), time.Second)
+		if err := p.Close(); err != nil || record.Waiting(p) > 0 {
+			t.Errorf("Close returned %v, and %d things are left", err, record.Waiting(p))
+		}
+	})
+}
+
+// By this waiter's clock the dead entries never look overdue, so only its timers show that they have ended.
+func TestAnOverflowWaiterWithASlowClockFollowsWhenTheLastLeaseEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dead := &leaseClient{leaseServer: newLeaseServer()}
+		lock := open(t, dead, record.Options{FIFO: true}).NewLock("a")
+		h := acquire(t, lock)
+		for range 64 {
+			go lock.Acquire(t.Context())
+		}
+		synctest.Wait()
+		dead.cut.Store(true)
+		hold := waitFor(t, open(t, &leaseClient{leaseServer: dead.leaseServer, ahead: -7 * time.Second}, record.Options{}))
+		if _, after := hold(); after > 15100*ms || h.Err() == nil {
+			t.Errorf("the overflow waiter followed after %v, and the holder reports %v", after, h.Err())
 		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/record"
+	"github.com/distlock/distlock-go/core/record/recordtest"
 )
 
 // serveRequests runs 8 servers for that long. Each request takes a permit for 10 ms, and gives up after the timeout.
@@ -237,6 +238,131 @@ func TestManyDistantHoldersKeepTheirHolds(t *testing.T) {
 			if err := h.Err(); err != nil {
 				t.Error(err)
 			}
+		}
+	})
+}
+
+// beginRenewalPause leaves a dead holder and a recent acquire in the semaphore "a", and returns 50 ms into a pause
+// of a second for that holder. It must be called at the start of virtual time.
+func beginRenewalPause(t *testing.T, store record.Store, permits int) {
+	dead := &traced{Store: store}
+	h := acquire(t, open(t, dead, record.Options{}).NewSemaphore("a", permits))
+	dead.onRequest(failAll)
+	t.Cleanup(func() { _ = h.Release(context.Background()) })
+	time.Sleep(7400 * ms)
+	occupy(t, store, permits, 1)
+	time.Sleep(150 * ms)
+}
+
+func TestATryPausesForAThirdOfItsLeaseAndAWaitForAWholeOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := new(recordtest.Memory)
+		beginRenewalPause(t, store, 10)
+		permit := open(t, store, record.Options{Lease: 300 * ms}).NewSemaphore("a", 10)
+		began := time.Now()
+		if _, err := permit.TryAcquire(t.Context()); err != nil || time.Since(began) != 100*ms {
+			t.Errorf("the try returned %v after %v", err, time.Since(began))
+		}
+		permit = open(t, store, record.Options{Lease: 300 * ms}).NewSemaphore("a", 10)
+		began = time.Now()
+		if _, err := permit.Acquire(t.Context()); err != nil || time.Since(began) != 300*ms {
+			t.Errorf("the wait returned %v after %v", err, time.Since(began))
+		}
+	})
+}
+
+func TestAWaiterThatWouldOnlyQueueSitsOutAWholePause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &traced{Store: new(recordtest.Memory)}
+		beginRenewalPause(t, store.Store, 1)
+		go open(t, store, record.Options{Lease: 300 * ms}).NewSemaphore("a", 1).Acquire(t.Context())
+		time.Sleep(900 * ms)
+		if swaps := len(store.take().only("swap")); swaps > 0 {
+			t.Errorf("%d swaps during the pause", swaps)
+		}
+	})
+}
+
+func TestAQueuedWaiterKeepsItsEntryThroughAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := new(recordtest.Memory)
+		go open(t, &traced{Store: store, delay: ms}, record.Options{Lease: 600 * ms}).NewSemaphore("a", 1).Acquire(t.Context())
+		beginRenewalPause(t, store, 1)
+		time.Sleep(900 * ms)
+		if waiters := waitersOf(t, store); len(waiters) != 2 {
+			t.Errorf("near the end of the pause, the waiters are %+v", waiters)
+		}
+	})
+}
+
+// A short wait stays outside the queue during a pause. Here it polls so rarely that a later waiter joins first.
+func TestAShortWaitKeepsItsPlaceThroughAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := new(recordtest.Memory)
+		beginRenewalPause(t, store, 1)
+		short := open(t, store, record.Options{Poll: 2 * time.Second, Owner: core.Owner{Host: "short"}})
+		go holdWithin(t.Context(), short.NewSemaphore("a", 1), 14*time.Second, 0)
+		time.Sleep(100 * ms)
+		occupy(t, store, 1, 1)
+		time.Sleep(2200 * ms)
+		if waiters := waitersOf(t, store); len(waiters) != 3 || waiters[1].Owner.Host != "short" {
+			t.Errorf("the waiters are %+v", waiters)
+		}
+	})
+}
+
+func TestAReadDuringAPauseServesTheNextAcquire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &traced{Store: new(recordtest.Memory)}
+		beginRenewalPause(t, store.Store, 10)
+		p := open(t, store, record.Options{})
+		release(t, acquire(t, p.NewLock("first"))) // The provider learns that swaps return the time.
+		permit := p.NewSemaphore("a", 10)
+		cancelledAfter(t, permit, 100*ms)
+		time.Sleep(time.Second)
+		store.take()
+		acquire(t, permit)
+		store.expect(t, "after the pause", "swap")
+	})
+}
+
+// cancelledAfter waits for a lock without a deadline, and cancels that wait after d.
+func cancelledAfter(t *testing.T, lock core.Lock, d time.Duration) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	time.AfterFunc(d, cancel)
+	if _, err := lock.Acquire(ctx); !errors.Is(err, context.Canceled) {
+		t.Fatalf("the wait returned %v", err)
+	}
+	synctest.Wait()
+}
+
+// The first read takes all the time that this wait can spare for others.
+func TestLostSwapsAreNotBlamedOnAPauseThatWasSkipped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &traced{Store: new(recordtest.Memory), delay: 40 * ms}
+		beginRenewalPause(t, store.Store, 10)
+		store.onRequest(store.defeatSwap)
+		err := holdWithin(t.Context(), open(t, store, record.Options{}).NewSemaphore("a", 10), 100*ms, 0)
+		if err == nil || strings.Contains(err.Error(), "late with its renewal") {
+			t.Errorf("the wait returned %v", err)
+		}
+	})
+}
+
+func TestAHolderThatIsLateOnlyInTheCacheCausesNoPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := new(recordtest.Memory)
+		defer release(t, acquire(t, permit(open(t, store, record.Options{}))))
+		busy := permit(open(t, store, record.Options{}))
+		for range 5 {
+			release(t, acquire(t, busy))
+		}
+		time.Sleep(7550 * ms) // Had the holder not renewed, a pause would just have begun.
+		began := time.Now()
+		release(t, acquire(t, busy))
+		if took := time.Since(began); took > 0 {
+			t.Errorf("an acquire and its release took %v", took)
 		}
 	})
 }

@@ -2,8 +2,10 @@ package record_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -65,5 +67,70 @@ func TestABrokenLockIsNotBlamedOnAnotherProgram(t *testing.T) {
 	}
 	if err := h.Release(t.Context()); !strings.Contains(fmt.Sprint(err), "an operator broke the lock") {
 		t.Errorf("Release returned %v", err)
+	}
+}
+
+func TestATimeoutOfTheStoreSaysWhatToCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		way := newSite("plain").newRoute(ms)
+		way.dead.Store(true)
+		_, err := open(t, way, record.Options{}).Inspect(t.Context(), "a")
+		if e := core.Explain(err); e.Class != core.Unreachable || !strings.Contains(e.Fix, "firewall") {
+			t.Errorf("the class is %q, and the fix %q", e.Class, e.Fix)
+		}
+	})
+}
+
+var errNoConnection = errors.New("the program uses all connections")
+
+// A busyPool is a record.SharedPool that never has a connection to spare.
+type busyPool struct{ record.Store }
+
+func (busyPool) MaxConns() int    { return 0 }
+func (busyPool) Reserve() error   { return errNoConnection }
+func (busyPool) Unreserve()       {}
+func (busyPool) Exhausted() error { return errNoConnection }
+
+func TestAPoolWithoutASpareConnectionIsReportedOnce(t *testing.T) {
+	for store, want := range map[record.Store]int64{
+		busyPool{new(recordtest.Memory)}:        1,
+		&elastic{Store: new(recordtest.Memory)}: 0,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var reports atomic.Int64
+			observer := core.ObserverFunc(func(_ context.Context, ev core.Event) {
+				if ev.Type == core.EventDegraded {
+					reports.Add(1)
+				}
+			})
+			lock := open(t, store, record.Options{Observer: observer}).NewLock("a")
+			for range 3 {
+				release(t, acquire(t, lock))
+			}
+			if n := reports.Load(); n != want {
+				t.Errorf("%T: %d reports, want %d", store, n, want)
+			}
+		})
+	}
+}
+
+// One poll, after about a second, waits three seconds for a connection.
+func TestAWaiterReportsAnExhaustedPoolAndThenTheHolderAgain(t *testing.T) {
+	for wait, blamesPool := range map[time.Duration]bool{3900 * ms: true, 7 * time.Second: false} {
+		synctest.Test(t, func(t *testing.T) {
+			store := &traced{Store: new(recordtest.Memory)}
+			occupy(t, store.Store, 1, 1)
+			var once sync.Once
+			time.AfterFunc(time.Second, func() {
+				store.onRequest(func(_, _ string) error {
+					once.Do(func() { time.Sleep(3 * time.Second) })
+					return nil
+				})
+			})
+			err := holdWithin(t.Context(), open(t, busyPool{store}, record.Options{}).NewSemaphore("a", 1), wait, 0)
+			if errors.Is(err, errNoConnection) != blamesPool {
+				t.Errorf("a wait of %v returned %v", wait, err)
+			}
+		})
 	}
 }

@@ -132,3 +132,16 @@ func TestRestartGraceDelaysAnImport(t *testing.T) {
 		wantRestartGrace(t, err)
 	})
 }
+
+func TestAWaitGivesBackAGrantOfAStoreThatHasJustStarted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := new(forgetful)
+		store.restart()
+		p := open(t, store, record.Options{})
+		go p.NewLock("a").Acquire(t.Context())
+		time.Sleep(time.Second)
+		if left, err := p.Inspect(t.Context(), "a"); len(left) > 0 || err != nil {
+			t.Errorf("not given back: %+v, %v", left, err)
+		}
+	})
+}

@@ -91,3 +91,23 @@ func TestCloseAfterAPermanentError(t *testing.T) {
 		}
 	})
 }
+
+func TestAReleaseReportsALossAlthoughTheAcquireLostAReply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &replyDropper{Memory: new(recordtest.Memory)}
+		store.drop.Store(true)
+		h := acquire(t, open(t, store, record.Options{Lease: time.Hour}).NewLock("a"))
+		breakLock(t, store.Memory)
+		if err := h.Release(t.Context()); !errors.Is(err, core.ErrLost) {
+			t.Errorf("the release returned %v", err)
+		}
+	})
+}
+
+// breakLock ends the hold of the lock "a", as an operator would.
+func breakLock(t *testing.T, store record.Store) {
+	t.Helper()
+	if n, err := open(t, store, record.Options{}).Break(t.Context(), core.KindLock, "a"); n != 1 || err != nil {
+		t.Fatalf("Break returned %d, %v", n, err)
+	}
+}

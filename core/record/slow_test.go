@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -208,4 +209,25 @@ func TestBusyHolderKeepsItsLockBesideStandbys(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestASlowStoreGetsOneRequestForARecordAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &traced{Store: new(recordtest.Memory), delay: 1200 * ms}
+		lock := open(t, store, record.Options{}).NewLock("a")
+		release(t, acquire(t, lock)) // The provider learns how slow the store is.
+		store.take()
+		var all sync.WaitGroup
+		for range 100 {
+			all.Go(func() { _, _ = core.ReadValue(t.Context(), lock) })
+			time.Sleep(70 * ms)
+		}
+		all.Wait()
+		requests := store.take()
+		for i := 1; i < len(requests); i++ {
+			if gap := requests[i].sent.Sub(requests[i-1].sent); gap < store.delay {
+				t.Fatalf("request %d was sent %v after the one before it", i, gap)
+			}
+		}
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -147,4 +148,34 @@ func TestSweepWithoutAbandonedRecordsDeletesOnce(t *testing.T) {
 	if _, err := open(t, store, record.Options{}).Sweep(t.Context()); err != nil || store.sweeps != 1 {
 		t.Errorf("the store was swept %d times: %v", store.sweeps, err)
 	}
+}
+
+// A parentContext never ends, and counts the contexts that were derived from it and have not ended.
+type parentContext struct {
+	done     chan struct{}
+	children atomic.Int64
+}
+
+func (*parentContext) Deadline() (time.Time, bool) { return time.Time{}, false }
+func (c *parentContext) Done() <-chan struct{}     { return c.done }
+func (*parentContext) Err() error                  { return nil }
+func (*parentContext) Value(any) any               { return nil }
+
+// AfterFunc is how package context registers a child.
+func (c *parentContext) AfterFunc(func()) (stop func() bool) {
+	c.children.Add(1)
+	return func() bool {
+		c.children.Add(-1)
+		return true
+	}
+}
+
+func TestSweepLeavesNoContextBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := &parentContext{done: make(chan struct{})}
+		_, err := open(t, new(recordtest.Memory), record.Options{}).Sweep(ctx)
+		if n := ctx.children.Load(); err != nil || n > 0 {
+			t.Errorf("Sweep returned %v, and has left %d contexts", err, n)
+		}
+	})
 }

@@ -2,6 +2,7 @@ package record_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/record"
 	"github.com/distlock/distlock-go/core/record/recordtest"
 )
@@ -191,4 +193,22 @@ func TestAQueueDrainsAfterALongHold(t *testing.T) {
 			t.Errorf("100 empty holds took %v", time.Since(began))
 		}
 	}, "plain", "locking")
+}
+
+func TestEveryTryBehindAWaiterFailsAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lock := open(t, new(recordtest.Memory), record.Options{}).NewLock("a")
+		defer release(t, acquire(t, lock))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		go lock.Acquire(ctx)
+		synctest.Wait()
+		for try := 1; try <= 5; try++ {
+			began := time.Now()
+			_, err := lock.TryAcquire(ctx)
+			if took := time.Since(began); took > 0 || !errors.Is(err, core.ErrNotAcquired) {
+				t.Fatalf("try %d returned %v after %v", try, err, took)
+			}
+		}
+	})
 }
