@@ -235,8 +235,7 @@ func (a *acquireStep) updateWaiter() {
 	} else {
 		h.place.arrived = a.arrived
 	}
-	mayHaveSaved := h.hasEntry || h.c.p.metering.shortQueue
-	if a.savesTimers && mayHaveSaved { // The next time is when the wait has doubled.
+	if a.savesTimers { // The next time is when the wait has doubled.
 		h.saveTimersAt = time.Now().Add(max(time.Since(h.waitDeadline.since), saveTimersAfter))
 	}
 }
