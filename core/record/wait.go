@@ -140,8 +140,8 @@ func (w *waiter) sleepWhileHeld(ctx context.Context, pause time.Duration) (maxAg
 	if eventBringsGrant := w.hasEntry && w.isWatching(); !eventBringsGrant {
 		pause = w.limitByDeadline(pause)
 	}
-	if pause <= 0 {
-		return w.skipSleep()
+	if pause <= 0 { // A timer of no length can crash the race detector in tests; see driver.Sleep.
+		return 0
 	}
 	timer := time.NewTimer(pause)
 	defer timer.Stop()
@@ -165,8 +165,8 @@ func (w *waiter) sleepWhileHeld(ctx context.Context, pause time.Duration) (maxAg
 // up to which the next look may use a cached record.
 func (w *waiter) sleepAfterError(ctx context.Context, pause time.Duration) (maxAge time.Duration) {
 	pause = w.limitByDeadline(pause)
-	if pause <= 0 {
-		return w.skipSleep()
+	if pause <= 0 { // A timer of no length can crash the race detector in tests; see driver.Sleep.
+		return 0
 	}
 	timer := time.NewTimer(pause)
 	defer timer.Stop()
@@ -178,25 +178,12 @@ func (w *waiter) limitByDeadline(pause time.Duration) time.Duration {
 	return driver.LimitPause(pause, w.waitDeadline.until, w.c.p.clock.roundTrip())
 }
 
-// skipSleep is a sleep of no length. Like driver.Sleep it needs no timer for that.
-func (w *waiter) skipSleep() (maxAge time.Duration) {
-	select {
-	case <-w.wakeup:
-		return w.maxAgeAfterWakeup()
-	default:
-		return 0
-	}
-}
-
-// maxAgeAfterWakeup lets the next look use the cache: whoever wakes a waiter has just cached the record.
-func (w *waiter) maxAgeAfterWakeup() time.Duration { return w.c.waitLease() / 10 }
-
 // awaitNews blocks until the timer of a pause fires, or until there is a reason to look at the record earlier. It
 // returns the age up to which that look may use a cached record. poll is nil unless the waiter shares its polls.
 func (w *waiter) awaitNews(ctx context.Context, timer *time.Timer, pause time.Duration, poll *plannedPoll) time.Duration {
 	select {
-	case <-w.wakeup:
-		return w.maxAgeAfterWakeup()
+	case <-w.wakeup: // Whoever wakes a waiter has just cached the record.
+		return w.c.waitLease() / 10
 	case maxAge := <-poll.result(): // Another waiter has polled for this one.
 		return maxAge
 	case <-timer.C:
