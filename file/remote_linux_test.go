@@ -81,7 +81,7 @@ func TestFirstGrantAfterALateMountIsProtected(t *testing.T) {
 		}
 		p.store.Dir.FSType = func(string) string { return "NFS" }
 
-		var claimer driver.Claimer = queue.Lock(p.waiters, lockdir.NewObject(core.KindLock, "after"), false)
+		claimer := queue.Lock(p.waiters, lockdir.NewObject(core.KindLock, "after"), false)
 		var claim driver.Claim
 		var err error
 		if waits {

@@ -3,7 +3,6 @@ package postgres_test
 import (
 	"context"
 	"errors"
-	"os"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -15,10 +14,7 @@ import (
 // detected.
 func TestHostedServiceProxyIsNotAPooler(t *testing.T) {
 	t.Parallel()
-	url := os.Getenv("DISTLOCK_TEST_PGBOUNCER_SESSION") // It changes the process id, as the proxy does.
-	if url == "" {
-		t.Skip("DISTLOCK_TEST_PGBOUNCER_SESSION is not set: it is the URL of a pooler of sessions")
-	}
+	url := urlIn(t, "DISTLOCK_TEST_PGBOUNCER_SESSION") // It changes the process id, as the proxy does.
 	for host, want := range map[string]error{
 		"ep-cool-name-123456.eu-central-1.aws.neon.tech":        nil,
 		"ep-cool-name-123456-pooler.eu-central-1.aws.neon.tech": postgres.ErrPooler,

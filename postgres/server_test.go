@@ -16,12 +16,18 @@ import (
 // serverURL returns the URL of the server for tests, or skips the test.
 func serverURL(t testing.TB) string {
 	t.Helper()
-	url := os.Getenv("DISTLOCK_TEST_POSTGRES")
+	return urlIn(t, "DISTLOCK_TEST_POSTGRES")
+}
+
+// urlIn returns the URL in a variable. Without one it skips the test, or fails it if servers are required.
+func urlIn(t testing.TB, variable string) string {
+	t.Helper()
+	url := os.Getenv(variable)
 	if url == "" {
 		if os.Getenv("DISTLOCK_REQUIRE_SERVERS") == "1" {
-			t.Fatal("DISTLOCK_TEST_POSTGRES is not set, and DISTLOCK_REQUIRE_SERVERS is")
+			t.Fatalf("%s is not set, and DISTLOCK_REQUIRE_SERVERS is", variable)
 		}
-		t.Skip("DISTLOCK_TEST_POSTGRES is not set: it is the URL of a PostgreSQL server")
+		t.Skipf("%s is not set: it is the URL of a server for tests", variable)
 	}
 	return url
 }

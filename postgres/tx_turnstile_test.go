@@ -19,6 +19,9 @@ func TestTxReaderWaitsBehindAWriter(t *testing.T) {
 	t.Parallel()
 	url := os.Getenv("DISTLOCK_TEST_POSTGRES")
 	if url == "" {
+		if os.Getenv("DISTLOCK_REQUIRE_SERVERS") == "1" {
+			t.Fatal("DISTLOCK_TEST_POSTGRES is not set, and DISTLOCK_REQUIRE_SERVERS is")
+		}
 		t.Skip("DISTLOCK_TEST_POSTGRES is not set: it is the URL of a PostgreSQL server")
 	}
 	ctx, name := t.Context(), t.Name()+time.Now().String()

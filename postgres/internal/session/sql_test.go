@@ -17,6 +17,9 @@ func realSession(t *testing.T, common int64) (*Session, *pgx.ConnConfig) {
 	t.Helper()
 	url := os.Getenv("DISTLOCK_TEST_POSTGRES")
 	if url == "" {
+		if os.Getenv("DISTLOCK_REQUIRE_SERVERS") == "1" {
+			t.Fatal("DISTLOCK_TEST_POSTGRES is not set, and DISTLOCK_REQUIRE_SERVERS is")
+		}
 		t.Skip("DISTLOCK_TEST_POSTGRES is not set: it is the URL of a PostgreSQL server")
 	}
 	config, err := pgx.ParseConfig(url)
