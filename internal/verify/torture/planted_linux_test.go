@@ -60,7 +60,7 @@ func TestNightlyDefectsAreFound(t *testing.T) {
 					{File: "core/record/state.go", Old: "uint64(n) < limit\n", New: "uint64(n) <= limit\n"},
 				}, overlap(core.KindSemaphore)},
 				{"a reader beside a writer, in a record", []mutants.Edit{
-					{File: "core/record/state.go", Old: "return n == 0 || s.entries[0].limit != exclusive && ", New: "return n == 0 || "},
+					{File: "core/record/state.go", Old: "return s.entries[0].limit != exclusive && ", New: "return "},
 				}, overlap(core.KindRWLock)},
 				{"a swap of a lock that does not compare", []mutants.Edit{
 					{File: "sqldb/sql.go", Old: "value = ? WHERE name = ? AND version = ?", New: "value = ? WHERE name = ? AND (version = ? OR name LIKE 'l%')"},

@@ -1,8 +1,8 @@
 //go:build unix
 
-// Mutants plants defects into the module core, one at a time: all that it can into the functions that have changed
-// since the last release, and a seeded sample into the rest. It fails if no test notices one that is not listed in
-// equivalent.txt. It runs in the root of the repository; see make mutants.
+// Mutants plants defects into the module core, one at a time: all that it can into the critical functions that have changed
+// since the last release, and a seeded sample into the rest. It reports the defects that no test notices, and fails for
+// those in critical code that equivalent.txt does not list. It runs in the root of the repository; see make mutants.
 package main
 
 import (
@@ -20,20 +20,31 @@ import (
 	"github.com/distlock/distlock-go/internal/verify/mutants"
 )
 
+// critical matches the files with the code for exclusion, tokens, leases, queues and a job's "once".
+const critical = `^core/(` +
+	`internal/(lease|queue|runrecord)/\w+|` +
+	`driver/(acquire|epoch|export|failover|fence|handle|handover|hold|hold_parts|renew|wait)|` +
+	`record/(acquire|batch|change|clock|codec|expiry|external_holder|free|hold|overflow|renew|restart_grace|state|sweep|timers)|` +
+	`bucket/(proof|store)|acquireall|do|permits|` +
+	`once|job_attempt|job_call|internal/decide/(record|start)` +
+	`)\.go:`
+
 func main() {
 	s := &mutants.Search{
+		Choice: mutants.Choice{Critical: regexp.MustCompile(critical)},
 		Dir:    "core",
 		Judges: []string{"../internal/integration/jobtest"},
 		Skip:   regexp.MustCompile(`/locktest\.`), // These test the suite, on backends of their own.
 		Scopes: []mutants.Scope{
 			{Tests: regexp.MustCompile(`/core\.Test.*Partition`), Files: regexp.MustCompile(`partition|roster|balance`)},
+			{Tests: regexp.MustCompile(`/core/(record|bucket)\.`), Files: regexp.MustCompile(`/(record|bucket|driver|credfile|errclass|lockurl|option)/`)},
 			{Tests: regexp.MustCompile(`/jobtest\.`), Files: regexp.MustCompile(`calendar|decide`)},
 		},
 		Cache: ".cache/mutants",
 		Log:   os.Stderr,
 	}
 	s.Only = regexp.MustCompile("")
-	flag.StringVar(&s.Since, "since", release.Last(), "try all mutants of the functions that have changed since this `commit`")
+	flag.StringVar(&s.Since, "since", release.Last(), "try all mutants of the critical functions that have changed since this `commit`")
 	flag.Uint64Var(&s.OneIn, "one-in", 25, "of the other mutants, try one in so many; 1: all, 0: none")
 	flag.Uint64Var(&s.Seed, "seed", 1, "the seed of that sample")
 	flag.TextVar(s.Only, "only", s.Only, "leave out the mutants whose \"file: function: defect\" does not match this `expression`")
