@@ -78,6 +78,8 @@ func (j *Job) Pending(ctx context.Context) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
+	// A job is known if it has been started, or listed by a loop, since its last reset. Join is the decision
+	// that a loop makes when it begins.
 	start := j.ref.start(cal.Current(), cal.Now)
 	if stored.Known() && !stored.Record.Retired && start.Join(cal, stored) == decide.StartNow {
 		return start.Slot, nil

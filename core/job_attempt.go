@@ -76,7 +76,8 @@ type startUpdate struct {
 // nothing is to be written. One update may call decideStart twice.
 func (a *jobAttempt) decideStart(ctx context.Context, u *startUpdate, old *runrecord.Record) (runrecord.Record, error) {
 	decision := a.start.Begin(a.job.calendar(), decide.Stored{Record: *old, Done: u.done, Pause: u.pause})
-	decision.Record.Entry = cmp.Or(u.entry, old.Entry) // Otherwise each refused start would list the job again.
+	// Keep the job's number in the list of jobs. Without it, each refused start would list the job again.
+	decision.Record.Entry = cmp.Or(u.entry, old.Entry)
 	if decision.GivesUp {
 		u.givenUp = &old.Run
 	}
@@ -86,7 +87,7 @@ func (a *jobAttempt) decideStart(ctx context.Context, u *startUpdate, old *runre
 		return a.prepareRun(ctx, u, old)
 	}
 	a.previous = decision.Record
-	if decision.Record == *old {
+	if decision.Record == *old { // Nothing has changed, and the error prevents the write.
 		return *old, u.refusal
 	}
 	return decision.Record, nil // Even a refused start may have news for the record, such as the next due time.
@@ -125,7 +126,7 @@ func (a *jobAttempt) concludeStart(held context.Context, u *startUpdate, updateE
 		a.reportEarlierRun(held, EventJobGivenUp, u.givenUp)
 	}
 	decided := updateErr == nil || u.refusal != nil
-	a.unlisted = decided && u.entry == 0
+	a.unlisted = decided && u.entry == 0 // The caller then adds the job to the list of jobs.
 	if u.historyErr != nil {
 		a.notRecorded(held, "the history", u.historyErr)
 	}
@@ -217,7 +218,7 @@ func (a *jobAttempt) run(held context.Context, fn func(ctx context.Context) erro
 	ctx, stop := limitTime(held, a.job.opts.MaxTime, func(cause error) { a.report(held, EventJobTimedOut, cause) })
 	defer func() {
 		_ = stop()
-		if v := recover(); v != nil { // After runtime.Goexit the run shows as interrupted.
+		if v := recover(); v != nil { // runtime.Goexit records no end, so such a run shows as interrupted.
 			err := fmt.Errorf("panic: %v", v)
 			a.finish(held, runrecord.Panicked, err)
 			a.report(held, EventJobFailed, err)
@@ -250,7 +251,8 @@ func (a *jobAttempt) hangWarningDelay() (delay time.Duration, ok bool) {
 		if inLoop { // A loop logs the timeout as soon as it happens.
 			return 0, false
 		}
-		return j.opts.MaxTime + time.Minute, true
+		const timeToReturn = time.Minute // for a function whose context has ended at MaxTime
+		return j.opts.MaxTime + timeToReturn, true
 	}
 	// Without a time limit only a loop warns, when the run has blocked the whole next slot.
 	if !inLoop || a.start.Next.IsZero() {
@@ -331,7 +333,7 @@ func (a *jobAttempt) recordFailure(caller, held context.Context, f runFailure) {
 	a.finish(held, outcome, cause)
 	a.report(held, EventJobFailed, cause)
 
-	// Job.Loop does not return the error of a run, unless that is the error of its own context.
+	// Job.Loop returns only the error of its own context, so any other failure must be logged to be seen.
 	loopReturnsIt := caller.Err() != nil && errors.Is(cause, caller.Err())
 	if a.job.log.loop && !loopReturnsIt {
 		a.logFailure(held)
@@ -426,7 +428,7 @@ func (a *jobAttempt) storeOutput(ctx context.Context, cause error) {
 	if !ok || printed.JobOutput() == "" {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, writeTimeout/3) // The record needs the rest.
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout/3) // The caller needs the rest to write the run record.
 	defer cancel()
 	err := setValue(ctx, a.job.store.outputLock(), runrecord.EncodeOutput(a.record.Run, printed.JobOutput()))
 	a.record.HasOutput = err == nil

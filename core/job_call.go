@@ -111,10 +111,12 @@ func (c *jobCall) lookAgainAndRecord(caller, held context.Context, a *jobAttempt
 	if err != nil {
 		return err
 	}
-	if err := caller.Err(); err != nil { // With JobOptions.Drain, held does not end with it.
+	if err := caller.Err(); err != nil { // With JobOptions.Drain, the caller's cancellation does not end held.
 		return j.failed(err)
 	}
-	const roundTrips = 20 // that the writes may need; the read has shown how slow one is
+	// On a slow backend writeTimeout may be too short. The read above has measured one round trip, so allow the
+	// writes the time of this many.
+	const roundTrips = 20
 	return a.recordStart(held, done, max(writeTimeout, roundTrips*time.Since(began)))
 }
 
@@ -171,12 +173,13 @@ func (c *jobCall) reportSkip(ctx context.Context, err error) error {
 func (c *jobCall) awaitDueTime(ctx context.Context) error {
 	early := c.Early(c.job.calendar(), c.maxWait)
 	deadline, limited := ctx.Deadline()
+	// After the sleep, the caller must have time left for a reply of the backend.
 	endsFirst := limited && time.Until(deadline) <= early+decide.FirstReply
 	if early == 0 || endsFirst {
 		return nil
 	}
 	if c.maxWait > 0 {
-		c.maxWait -= early
+		c.maxWait -= early // The sleep counts against JobOptions.Wait.
 	}
 	if err := sleep(ctx, early); err != nil {
 		return c.job.failed(err)
@@ -329,7 +332,9 @@ func (c *jobCall) awaitDelay(waiting context.Context, delay *RetryDelayError) er
 	if deadline, ok := waiting.Deadline(); ok && time.Until(deadline) <= left {
 		return delay
 	}
-	c.standby.Granted() // The call has had the lock, so its configuration works, and later errors may pass.
+	c.standby.Granted() // The call has had the lock, so its configuration works, and later errors may be temporary.
+	// Permits limit the number of waiting calls. Calls that retry their own run have a separate set: they cannot
+	// leave the retry to a standby, whose wait may end first.
 	permits := standbySeries
 	if c.hasRun() {
 		permits = retrySeries

@@ -173,7 +173,7 @@ func (l *jobLoop) runSlot(ctx context.Context, p calendar.Plan) error {
 		case result.Ran:
 			l.lastRun = new(c.lastRun.record.Run)
 			if l.lastRun.Outcome == runrecord.Lost {
-				result.HoldErr = ErrLost // If the provider is closed, the restart ends the loop.
+				result.HoldErr = ErrLost // If Close has caused the loss, the next start fails with ErrClosed.
 			}
 		case errors.Is(err, ErrClosed):
 			return err

@@ -122,7 +122,7 @@ func (r *Restarter) restartsAfter(s StartResult) bool {
 	switch {
 	case s.RetryPending:
 		return r.AfterBusy
-	case s.Ran: // Err may be about other locks, which the function uses.
+	case s.Ran: // Only HoldErr counts, because Err may be about other locks that the function uses.
 		return r.AfterLoss && errors.Is(s.HoldErr, ErrLost) && !errors.Is(s.HoldErr, ErrClosed)
 	case errors.Is(s.Err, ErrClosed):
 		return false
@@ -130,7 +130,7 @@ func (r *Restarter) restartsAfter(s StartResult) bool {
 		return r.AfterStandbyLimit
 	case errors.Is(s.Err, ErrNotAcquired):
 		return r.AfterBusy
-	case IsMistake(s.Err) && r.restarts == 0:
+	case IsMistake(s.Err) && r.restarts == 0: // A first start is repeated only if the configuration has worked before.
 		return r.AfterMistake && r.WaitsOut(s.Err)
 	case IsMistake(s.Err):
 		r.mistakes++

@@ -69,9 +69,9 @@ func (w *scheduleWatch) check(ctx context.Context, cal calendar.Calendar) error 
 		return err
 	}
 	plan := cal.Current()
-	start := j.start(plan, plan.Slot) // The loop is punctual, however late this check is.
+	start := j.start(plan, plan.Slot) // Decide as for a start at the due time, however late this check is.
 	if cal.Differs(r.Span(), plan) {
-		w.conflict = cal.Now
+		w.conflict = cal.Now // The record has another schedule. NextCheck goes on checking for a while after that.
 	}
 	w.due = start.NextCheck(cal, r, w.conflict)
 	if start.Restores(cal, r) {

@@ -153,8 +153,8 @@ func (f *Failover) reportPauseEnded(ctx context.Context) {
 // awaitEpoch waits until a background check has confirmed the server as the primary, and the pause of grants
 // that follows a failover is over. It returns the epoch in which the attempt may then begin.
 func (f *Failover) awaitEpoch(ctx context.Context, reasons *waitReasons, try bool) (*epoch, error) {
-	tryLimit := time.Now().Add(2 * f.pause)
-	var reason error // why the attempt waits, once that is known
+	tryLimit := time.Now().Add(2 * f.pause) // Even a try waits for grants to resume, but not beyond this time.
+	var reason error                        // why the attempt waits, once that is known
 	for firstLook := true; ; firstLook = false {
 		changed, checkErr := f.lastCheckOrRefusal()
 		ep, pausedUntil := f.openEpoch(reasons.hold.mode)
@@ -170,7 +170,7 @@ func (f *Failover) awaitEpoch(ctx context.Context, reasons *waitReasons, try boo
 				return nil, reason
 			}
 			f.reportPause(ctx, reason)
-			reasons.request.MarkReached()
+			reasons.request.MarkReached() // The server has replied, so the configuration works.
 			pauseOver = time.After(time.Until(pausedUntil))
 		case checkErr == nil || firstLook: // A new check is needed. An error from before this call may be long over.
 			f.engine.checks.hurry()

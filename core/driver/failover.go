@@ -199,7 +199,8 @@ func (f *Failover) checkRegularly(ctx context.Context) time.Duration {
 	if ep := f.current.Load(); ep.isFresh() {
 		// Verify and Check make the same check. If one of them has just done so, wait out the rest of the interval.
 		sinceLastCheck := time.Since(ep.trust.Load().began)
-		if sinceLastCheck < checkInterval-2*jitter {
+		const recent = checkInterval - 2*jitter // less than any regular interval, which jitter shortens
+		if sinceLastCheck < recent {
 			return checkInterval - sinceLastCheck
 		}
 	}

@@ -60,13 +60,18 @@ func (a *acquireStep) newChange(opts acquireOptions) *change {
 		maxBackoff:   h.c.lease / 2,
 	}
 	switch {
-	case h.hasEntry: // A queued waiter may be granted the object at any time, and must renew its entry.
+	case h.hasEntry:
+		// A queued waiter may be granted the object at any time, so its backoffs are brief. It stops pausing while
+		// a third of its lease is left, to renew its entry in time.
 		c.maxBackoff = h.c.waitLease() / 30
 		c.mayPauseUntil = h.lease.confirmed.Add(h.c.waitLease() * 2 / 3)
-	case a.mayWait: // A new waiter has time, all the more if it would only join the queue.
+	case a.mayWait:
+		// A new waiter has no entry that could expire, so it may pause for a whole lease. It goes on pausing for a
+		// late holder even after that, if its write would only put it in the queue.
 		c.mayPauseUntil = time.Now().Add(h.c.lease)
 		c.stillWaits = func(s *state) bool { return s.pausedForRenewal && s.holder(h.id) == nil }
-	default: // A try must end, although among many holders one or another may always be late with its renewal.
+	default:
+		// A try must return soon. Without a limit it could pause forever, if one of many holders is always late.
 		c.mayPauseUntil = time.Now().Add(h.c.lease / 3)
 	}
 	return c
@@ -80,6 +85,7 @@ var errPausedForRenewal = notReady(errors.New("another holder is late with its r
 // explainTimeout returns the error for an acquire whose context has ended before its change had a result. That is
 // the cause of the delay, if one is known, and otherwise ctxErr.
 func (h *hold) explainTimeout(ctx context.Context, c *change, ctxErr error) error {
+	// A write may be postponed so that a late holder can renew. c.postponed is the state that was seen then.
 	pausedForRenewal := c.postponed != nil && time.Since(c.postponedAt) < renewalPause
 	if pausedForRenewal {
 		// If others hold the object, the acquire would not have got it without the pause either.
@@ -94,7 +100,7 @@ func (h *hold) explainTimeout(ctx context.Context, c *change, ctxErr error) erro
 	if pausedForRenewal {
 		return errPausedForRenewal
 	}
-	if c.rateLimited && !h.sawHolder {
+	if c.rateLimited && !h.sawHolder { // The store's write limit is the only known obstacle.
 		return errNoSpareWrite
 	}
 	if err := h.c.p.exhausted(); err != nil { // The program has left the provider no connection.
@@ -136,8 +142,9 @@ func (a *acquireStep) apply(s *state, t clockBounds) (write bool) {
 	if !hasEntry {
 		a.refusal = a.h.c.heldError(s)
 	}
-	// The waiters in the record store for how long they have watched an overdue lease. A metered store's short
-	// queue may have no such waiter, and then one from outside stands in.
+	// If a holder has missed its renewal, queued waiters write down for how long they have seen that, so that other
+	// processes can continue the timing. The short queue of a metered store may have no such waiter, so there an
+	// attempt without an entry does it, unless it has found the queue full.
 	standsIn := a.h.c.p.metering.shortQueue && !a.overflows
 	keepsTimers := hasEntry || standsIn
 	if keepsTimers && a.savesTimers && s.hasUnsavedTimers(t) {
@@ -164,7 +171,9 @@ func (a *acquireStep) enter(s *state) (hasEntry, write bool) {
 	if s.entries[index].isHolder() {
 		return true, write
 	}
-	if a.h.mustLeaveWithin(0) { // The deadline is near, and the process may be frozen right after it.
+	if a.h.mustLeaveWithin(0) {
+		// The caller's deadline is near, and a serverless process may be frozen right after it. Leave the queue
+		// now, while that is still possible.
 		s.release(a.h.id, pendingSwap{}, a.clock)
 		return false, true
 	}
@@ -213,7 +222,9 @@ func (a *acquireStep) finish(ctx context.Context, c *change) error {
 	if own == nil { // The attempt waits in the queue.
 		return h.c.heldError(c.state)
 	}
-	if own.lease != h.newEntry().lease { // A later change of the batch has granted the entry, with a waiter's lease.
+	if own.lease != h.newEntry().lease {
+		// A later change in the same swap has granted the object to this entry, which still has the shorter lease
+		// of a waiter. The caller must write again, to store the full lease.
 		return errWaitLease
 	}
 	if err := h.c.p.restartGrace.confirm(ctx, h.c.lease, c.appliedAt); err != nil {

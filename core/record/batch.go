@@ -165,6 +165,7 @@ func (w *batchWriter) awaitSlot(req *slotRequest) error {
 		case <-w.p.requests.ctx.Done():
 			return core.ErrClosed
 		case <-checkStuck:
+			// If all requests in flight hang, as on locked records, an elastic pool gets another slot.
 			w.p.limiter.growIfStuck(stuckAfter)
 		case <-checkTimeout:
 			if w.p.limiter.stalled(w.p.requests.timeout()) {

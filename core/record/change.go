@@ -226,6 +226,8 @@ func (w *batchWriter) swap(ctx context.Context, snap snapshot, next Record) atte
 	})
 	err = w.noteRefusal(snap.Version, err) // Brief throttling is no error.
 	if reply.done {
+		// Replies with the store's time reveal a jump of its clock, so later swaps may use an older clock
+		// sample.
 		w.p.swapsReturnTime.Store(!reply.Now.IsZero())
 	}
 	return w.finishSwap(snap, next, reply, err)

@@ -50,7 +50,8 @@ func (c *storeClock) addSample(now time.Time, sent, received time.Time) {
 	if !c.received.IsZero() && c.showsJump(now, sent, received) {
 		c.jumped = received
 	}
-	// The estimate of the round trip falls at once, but rises by only a sixteenth with each sample.
+	// The estimate of the round trip falls at once, but rises by only a sixteenth with each sample, so one slow
+	// reply hardly moves it. For the first sample, an hour stands for no ceiling.
 	ceiling := cmp.Or(c.quickest+c.quickest/16, time.Hour)
 	c.quickest = min(received.Sub(sent), ceiling)
 	c.now = now.UnixMicro()
@@ -88,6 +89,8 @@ func (c *storeClock) bounds(maxAge time.Duration) (clockBounds, bool) {
 	if (byWallClock - sinceRequest).Abs() > c.tolerance {
 		return clockBounds{}, false
 	}
+	// The store read its clock between the request and the reply, so at least sinceReply and at most
+	// sinceRequest have passed since. The possible errors of the clocks widen that range.
 	t := clockBounds{
 		earliest:  c.now + (sinceReply - maxDrift(sinceReply) - c.skew).Microseconds(),
 		latest:    c.now + (sinceRequest + maxDrift(sinceRequest) + c.resolution).Microseconds(),
@@ -96,10 +99,14 @@ func (c *storeClock) bounds(maxAge time.Duration) (clockBounds, bool) {
 		sampled:   c.sent,
 		inexact:   c.inexact,
 	}
-	if c.metered { // A holder counts as long dead only if both the store's clock and the local one say so.
+	if c.metered {
+		// On a metered store, anybody may remove a holder whose lease ended longDead ago. Both the store's clock
+		// and the local one must say so.
 		t.longAgo = min(t.earliest, now.Add(-c.skew).UnixMicro()) - longDead.Microseconds()
 	}
-	if !c.jumped.IsZero() { // Other processes may have gone on with a sample from before the jump.
+	if !c.jumped.IsZero() {
+		// The store's clock has jumped. Other processes may use a sample from before that for maxSampleAge, so
+		// the clock counts as stable only from then on.
 		t.stableFor = (now.Sub(c.jumped) - maxSampleAge).Microseconds()
 	}
 	return t, true

@@ -143,6 +143,8 @@ func (w *batchWriter) conflictsBeforeLock(roundTrip time.Duration) int {
 	if slices.ContainsFunc(w.batch, (*change).hurries) {
 		return conflictsWithoutChance
 	}
+	// No caller is in a hurry. If many processes lock, the record's throughput halves. So the lower threshold
+	// applies only among a few, and once the delay is noticeable.
 	spent := w.backedOff + time.Duration(2*w.conflicts)*roundTrip // Each conflict has cost a read and a swap.
 	if !w.state.hasCrowd() && spent >= noticeable {
 		return maxConflicts
@@ -219,17 +221,23 @@ func (w *batchWriter) maxAcquireBackoff() time.Duration {
 	return exponential
 }
 
-// steepBackoff returns the longest backoff of an acquire in a crowd. It is counted in swaps, which take longer
-// under load. It quadruples with each conflict, up to one swap for each holder and waiter.
+// steepBackoff returns the upper bound of an acquire's backoff on a record with many holders and waiters. Acquires
+// stay away from such a record so that the swaps of releases and renewals can succeed.
+//
+// The bound is the time of 1, 4, 16, ... swaps after 1, 2, 3, ... conflicts, with at most one swap for each holder and
+// waiter. It is then doubled on a slow store, and cut to what the callers can afford.
 func (w *batchWriter) steepBackoff() time.Duration {
-	perSwap := w.swapTook
-	if w.p.canLockRecords() { // On such a store, a slow swap has waited for a locked record, and shows no load.
+	perSwap := w.swapTook // It grows with the load of the server.
+	if w.p.canLockRecords() {
+		// Here a slow swap has waited for a locked record, which says nothing about load. Use the estimated round
+		// trip of the record's fastest writers instead.
 		perSwap = w.pace(w.p.clock.roundTrip())
 	}
 	doublings := min(2*(w.conflicts-1), maxDoublings)
 	swaps := min(1<<doublings, len(w.state.entries))
 	limit := perSwap * time.Duration(swaps)
-	if w.p.clock.roundTrip() > slowRoundTrip { // Releases have time for only a few attempts, and need more room.
+	if w.p.clock.roundTrip() > slowRoundTrip {
+		// A competing release has time for only a few slow attempts, so acquires must defeat it less often.
 		limit *= 2
 	}
 	for _, c := range w.batch {

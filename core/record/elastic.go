@@ -55,13 +55,14 @@ func (e *elasticLimit) update(now time.Time, queued bool, most int) int {
 	least := min(e.least(), most)
 	elapsed := now.Sub(e.updated)
 	e.updated = now
-	// The time of waiting fills a leaky bucket, so that occasional bursts never add up.
+	// e.waited is a leaky bucket: it fills while requests wait, and always drains at 1/toleratedShare of that rate.
+	// So occasional bursts never add up to growAfter.
 	if queued {
 		e.waited += elapsed
 	}
 	e.waited = max(e.waited-elapsed/toleratedShare, 0)
 
-	shrinkBy := int64(now.Sub(e.changed) / shrinkAfter)
+	shrinkBy := int64(now.Sub(e.changed) / shrinkAfter) // one slot for each shrinkAfter without a change
 	if e.waited >= growAfter {
 		e.current = max(e.current, least) + 1
 		e.waited = 0

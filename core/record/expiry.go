@@ -92,7 +92,7 @@ func (l *ownLease) acquire(s *state, e entry, mayWait bool, t clockBounds) (inde
 		return index, write, false
 	}
 	own := &s.entries[index]
-	if own.isHolder() && own.lease != wholeLease {
+	if own.isHolder() && own.lease != wholeLease { // The entry is granted, but still has a waiter's lease.
 		own.lease = wholeLease
 		own.expires = max(own.expires, l.maxExpires)
 		own.extend(t)

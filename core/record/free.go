@@ -65,12 +65,12 @@ func freeUpTo(known uint64, t clockBounds) uint64 { return max(known, uint64(max
 // swapFree stores next if the record is free, although its exact version is not known. If the store refuses and
 // returns the record, the attempt goes on with that record, as if it had been read.
 func (w *batchWriter) swapFree(ctx context.Context, store FreeSwapper, snap snapshot, next Record) attemptResult {
-	upTo := freeUpTo(snap.Version, snap.clock)
-	if !w.beginSwap(upTo) { // A change has left the batch, so next must be computed again.
+	upTo := freeUpTo(snap.Version, snap.clock) // the greatest version that the swap may replace
+	if !w.beginSwap(upTo) {                    // A change has left the batch, so next must be computed again.
 		return w.attempt(ctx)
 	}
 	w.usedVersion = snap.Version
-	w.triedFree = true
+	w.triedFree = true // Further attempts of this writer use an ordinary swap.
 	reply, err := request(ctx, &w.p.requests, func(ctx context.Context) (r swapReply, err error) {
 		r.Record, r.done, err = store.SwapFree(ctx, w.queue.key, snap.Record, next, upTo)
 		return r, err

@@ -190,7 +190,9 @@ func (h *hold) ReleaseAndClaim(ctx context.Context, next driver.Claimer) (driver
 // that operation follows in the same swap. The error matches core.ErrLost if the attempt had already been removed.
 func (h *hold) release(ctx context.Context, c *change, then func(*state, clockBounds) bool) error {
 	defer h.unreserve()
-	c.persists = h.c.p.metering.enabled // There the process may be frozen before a retry in the background.
+	// The client of a metered store may be a serverless process, which is frozen before it can retry in the
+	// background. So its release retries transient errors here, until ctx ends.
+	c.persists = h.c.p.metering.enabled
 	hadPendingSwap := h.pending.exists
 	var found bool
 	c.apply = func(s *state, t clockBounds) (write bool) {

@@ -338,7 +338,9 @@ func (in *inspector) examine(ctx context.Context, report *core.Report) error {
 		return nil
 	}
 	more, err := request(ctx, &in.p.requests, store.Examine)
-	for in.p.metering.enabled && errors.Is(err, ErrLoggingIn) { // Under a write limit, a test of the store takes long.
+	// ErrLoggingIn also means that the store is still testing its server, which under a write limit can outlast
+	// a request. Ask again until the test is over or ctx ends.
+	for in.p.metering.enabled && errors.Is(err, ErrLoggingIn) {
 		more, err = request(ctx, &in.p.requests, store.Examine)
 	}
 	if err == nil && more != nil {

@@ -58,8 +58,8 @@ func (l *limiter) acquire(p priority) *slotRequest {
 	limit := l.limit()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// Bring the limit up to date, unless requests are queued for an elastic pool: its limit must not grow just because
-	// new requests arrive while none gets a reply.
+	// grant recomputes the limit, and gives free slots to queued requests. Skip it while requests are queued for an
+	// elastic pool: each call could raise that pool's limit, although the server may be replying to nothing.
 	isElastic := l.elastic.least != nil
 	if !isElastic || !l.queued() {
 		limit = l.grant(limit)

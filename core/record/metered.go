@@ -184,7 +184,7 @@ func (w *batchWriter) pauseForEntries(entriesBefore int, s *state, t clockBounds
 	if firstWaiter := entriesBefore == 1 && s.holders() == 1 && s.waiters() == 1; firstWaiter {
 		return 0
 	}
-	nextLook := interval/4 + rand.N(interval/4+1)
+	nextLook := interval/4 + rand.N(interval/4+1) // at random, a quarter to half of the time between two writes
 	return min(w.untilSpareWrite(s.version, tr.seenAt, t), nextLook)
 }
 

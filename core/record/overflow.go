@@ -143,18 +143,20 @@ func (h *hold) noteReleaseToOverflow(s *state, t clockBounds) {
 // the record hold briefly, this process would otherwise overtake those outside.
 func (c *claimer) pauseForOverflow(ctx context.Context) {
 	released := c.p.cache.get(c.key).traffic.releasedToOverflow
+	// The waiters outside wake within overflowSpread. Give them twice that, counted from the release.
 	pause := 2*c.p.overflowSpread() - time.Since(released)
 	if pause <= 0 {
 		return
 	}
-	justNow := 2*c.p.clock.roundTrip() + time.Millisecond // The record that the release has cached may do.
+	justNow := 2*c.p.clock.roundTrip() + time.Millisecond // A record that was cached this recently saves a read.
 	look := change{key: c.key, priority: priorityAcquire, apply: readOnly, maxAge: justNow}
 	if err := c.p.queues.execute(ctx, &look, nil); err != nil {
 		return // The wait meets the error again, and reports it.
 	}
-	if look.state.waiters() == 0 {
+	if look.state.waiters() == 0 { // The queue has been served.
 		return
 	}
+	// Giving way may cost at most a third of the caller's time, and a third of a lease.
 	if deadline, ok := ctx.Deadline(); ok {
 		pause = min(pause, time.Until(deadline)/3)
 	}

@@ -85,10 +85,11 @@ func (ps *pollSet) read(ctx context.Context, due *plannedPoll) time.Duration {
 	}
 	taken := ps.take(due)
 	sent := time.Now()
-	if len(taken) > 1 { // A single record is left to its waiter.
+	if len(taken) > 1 { // For a single record a batch saves nothing, and its waiter reads it.
 		ps.fillCache(ctx, slices.Collect(maps.Keys(taken)))
 	}
-	// Wake the waiters of all these polls, including this one, with an age that covers the read.
+	// Wake the waiters of all these polls, including this one. Each accepts a record that was cached since the read
+	// was sent, with a third of its own pause as a margin.
 	for _, polls := range taken {
 		for _, other := range polls {
 			other.maxAge <- time.Since(sent) + other.pause/3

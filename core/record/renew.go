@@ -142,7 +142,8 @@ func (r *renewCall) contended() (contended []*renewal) {
 }
 
 // diagnoseIfSlow asks the store for a diagnosis once the call has taken so long that its holds are probably lost, and
-// reports that as their error. An earlier one would compete with the renewals for a slow store. stop ends the diagnosis.
+// reports that as their error. An earlier diagnosis would compete with the renewals for a slow store.
+// stop ends the diagnosis.
 func (r *renewCall) diagnoseIfSlow(ctx context.Context, claims int) (stop func()) {
 	store, ok := r.p.store.(Diagnoser)
 	if !ok {
@@ -150,6 +151,7 @@ func (r *renewCall) diagnoseIfSlow(ctx context.Context, claims int) (stop func()
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
+	// A renewal is due after a third of the lease, so after another two fifths only about a quarter is left.
 	timer := time.AfterFunc(r.lease*2/5, func() {
 		defer close(done)
 		if r.p.isSlow() { // The store does reply, only slowly, so there is nothing to find out.
@@ -273,6 +275,7 @@ func (r *renewCall) renewTogether(ctx context.Context, store Batcher) (otherCall
 	renewalCtx := asRenewal(ctx, r.began.Add(r.lease))
 	conflicts := r.renewBatch(renewalCtx, store, writers)
 	// Waiters change a record from time to time, so conflicts are normal, and get a second batch.
+	// The exception is a slow store with so few conflicts that all can be retried on their own at the same time.
 	quickerAlone := r.p.isSlow() && len(conflicts) <= maxRenewals
 	if len(conflicts) > 0 && !quickerAlone {
 		r.reportFinished()
@@ -296,6 +299,7 @@ func (r *renewCall) renewTogether(ctx context.Context, store Batcher) (otherCall
 // record, otherCallDone is closed when that call is done.
 func (r *renewCall) borrowWriters() (writers map[string]*batchWriter, beingWritten []*renewal, otherCallDone <-chan struct{}) {
 	writers = make(map[string]*batchWriter)
+	// If another call's request has hung for this long, this call takes over its records.
 	stuckAfter := max(r.lease/4, r.p.queues.stuckLimit())
 	for key, ren := range r.todo {
 		w, returned := r.p.queues.borrow(&ren.change, stuckAfter)

@@ -73,6 +73,10 @@ func (tr *traffic) noteBusy() {
 
 // noteSwap updates what the process knows of how busy the record is, after a swap from snap was done or lost. Writers
 // pause for other processes only on a busy record.
+//
+// There are three signs of a busy record: a swap is lost although its snapshot was recent or the record has many
+// entries; a release grants the object to a waiter soon after this process's previous swap; or this process has
+// made many swaps without a break.
 func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 	sent := snap.clock.local
 	if !done {
@@ -92,6 +96,7 @@ func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 		if contended {
 			tr.lastConflict = tr.lastSwap
 		}
+		// Several losses in a row mean many writers, which then need longer pauses and more frequent ones.
 		if w.conflicts >= crowdConflicts {
 			tr.lastConflictStreak = tr.lastSwap
 			if w.state.hasCrowd() {
@@ -212,11 +217,15 @@ func (w *batchWriter) pauseForOthers() time.Duration {
 // pauseForLateHolders returns how long the writer should leave the record alone before its next look, so that
 // holders which are late with their renewals can win a swap. strict says that acquires wait even if they have no
 // time to spare.
+//
+// Each late lease defines periodic pauses, which are the same for all processes. If the lease is in danger of
+// expiring, the first half of such a pause can be strict.
 func (w *batchWriter) pauseForLateHolders(s *state, snap snapshot) (pause time.Duration, strict bool) {
 	if len(w.late) == 0 || len(w.batch) == 0 || w.lateHoldersCanLock(s) {
 		return 0, false
 	}
-	if w.p.metering.enabled && !w.batch[0].startsLease { // A release needs its time for retries after throttling.
+	if w.p.metering.enabled && !w.batch[0].startsLease {
+		// A metered store may throttle a release, which then needs all its time for retries.
 		return 0, false
 	}
 	tr := w.noteLateHolders(s, snap)
@@ -230,7 +239,7 @@ func (w *batchWriter) pauseForLateHolders(s *state, snap snapshot) (pause time.D
 			continue
 		}
 		left = max(left, length-time.Since(tr.helpedAt)) // A pause starts again whenever a late holder succeeds.
-		pause = max(pause, min(left, length/5))          // Five looks in a pause show soon when it can end.
+		pause = max(pause, min(left, length/5))          // Read five times per pause, to notice the renewal early.
 		if inFirstHalf := left > length/2; inFirstHalf && w.endangers(lease, &tr) {
 			strict = true
 		}
@@ -273,7 +282,8 @@ func (w *batchWriter) takesPartInPause(lease lateLease, length time.Duration) bo
 // noteLateHolders records a look at the record that has found holders late with their renewals. It returns what
 // the process then knows of the record's traffic.
 func (w *batchWriter) noteLateHolders(s *state, snap snapshot) traffic {
-	// A version is about the time of its swap.
+	// A record's version is roughly the time of its last write, in microseconds. A recent write tells an acquire
+	// that the record is busy, even if this process has lost no swap; see quietFor.
 	justWritten := snap.clock.latest-int64(s.version) < recentSwap.Microseconds()
 	return w.p.cache.updateTraffic(w.queue.key, func(tr *traffic) {
 		if justWritten && w.priority() == priorityAcquire {
@@ -317,7 +327,8 @@ func (w *batchWriter) lateHoldersCanLock(s *state) bool {
 	for i := range s.holders() {
 		lockedShare += s.entries[i].lockedShare(roundTrip)
 	}
-	return lockedShare < 0.25
+	const maxLockedShare = 0.25
+	return lockedShare < maxLockedShare
 }
 
 // affordable shortens a pause for other processes to what all callers of the batch can spare.

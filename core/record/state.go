@@ -246,6 +246,7 @@ func (s *state) acquire(e entry, mayWait, refresh bool, t clockBounds) (index in
 		return s.add(e, t), true
 	}
 	own := &s.entries[index]
+	// The attempt has an entry already. A grant to it that exists only in memory so far must be stored.
 	changed := corrected || own.isHolder() != storedAsHolder
 	leaseRunsLow := own.expires-t.latest <= s.refreshMargin(e.id, e.lease)
 	if changed || leaseRunsLow || refresh {

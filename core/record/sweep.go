@@ -32,8 +32,7 @@ type sweeper struct {
 }
 
 // maybeSweep sweeps in the background if a sweep may be due, so that unused records do not stay
-// forever. All processes share one sweep for each quarter of the retention. Of many short-lived
-// processes, one in 16 checks. The caller must be a running Release.
+// forever. All processes share one sweep for each quarter of the retention. The caller must be a running Release.
 func (sw *sweeper) maybeSweep() {
 	if _, ok := sw.p.store.(Sweeper); !ok {
 		return
@@ -47,6 +46,8 @@ func (sw *sweeper) maybeSweep() {
 	if !sw.next.CompareAndSwap(due, &next) { // Another goroutine was quicker.
 		return
 	}
+	// Finding out whether a sweep is due costs a read. So that not every short-lived process pays for one, only
+	// one in 16 checks at its first release.
 	if isFirstCall && rand.N(16) != 0 {
 		return
 	}
@@ -68,6 +69,7 @@ func (sw *sweeper) sweepIfDue() {
 	if err != nil {
 		return
 	}
+	// The marker record is written after each sweep, and a version is roughly the time of its write.
 	lastSweep := time.UnixMicro(int64(marker.Version))
 	if marker.Now.Sub(lastSweep) <= sw.p.opts.Retention/4 {
 		return

@@ -44,8 +44,9 @@ func (s *state) hasUnsavedTimers(t clockBounds) bool {
 	return slices.ContainsFunc(s.entries, func(e entry) bool { return e.overdue(t) && e.age(t)-e.storedAge >= saveTimersAfter/2 })
 }
 
-// encodeTimers returns Record.Timers: the format, and for each overdue lease the id of its entry, its expiry
-// time, and its age in milliseconds.
+// encodeTimers returns Record.Timers, by which other processes continue timing the leases that seem to have missed
+// a renewal. After a format byte come, for up to maxTimers such leases, the id of the entry, its expiry time, and the
+// greatest age that this or another process has measured, in milliseconds. Without such leases the result is nil.
 func (s *state) encodeTimers(t clockBounds) (b []byte) {
 	count := 0
 	for i := range s.entries {

@@ -137,6 +137,7 @@ func (w *waiter) planNextLook(s *state, t clockBounds) time.Duration {
 // look may use a cached record.
 func (w *waiter) sleepWhileHeld(ctx context.Context, pause time.Duration) (maxAge time.Duration) {
 	p := w.c.p
+	// A queued waiter with a watch is woken by its grant. Any other must read again before its caller gives up.
 	if eventBringsGrant := w.hasEntry && w.isWatching(); !eventBringsGrant {
 		pause = w.limitByDeadline(pause)
 	}
@@ -182,7 +183,7 @@ func (w *waiter) limitByDeadline(pause time.Duration) time.Duration {
 // returns the age up to which that look may use a cached record. poll is nil unless the waiter shares its polls.
 func (w *waiter) awaitNews(ctx context.Context, timer *time.Timer, pause time.Duration, poll *plannedPoll) time.Duration {
 	select {
-	case <-w.wakeup: // Whoever wakes a waiter has just cached the record.
+	case <-w.wakeup: // Whoever wakes a waiter has just cached the record, so a small age is enough.
 		return w.c.waitLease() / 10
 	case maxAge := <-poll.result(): // Another waiter has polled for this one.
 		return maxAge
@@ -190,7 +191,7 @@ func (w *waiter) awaitNews(ctx context.Context, timer *time.Timer, pause time.Du
 		if poll != nil {
 			return w.c.p.polls.read(ctx, poll)
 		}
-		return pause / 2
+		return pause / 2 // This excludes the waiter's own last read, but accepts a recent one by another waiter.
 	case <-w.reread: // The watch may have missed a change.
 		return 0
 	case <-ctx.Done():
@@ -233,30 +234,42 @@ func (h *hold) nextLook(s *state, t clockBounds, watched bool) time.Duration {
 // is young. The shortest sleep of an idle process takes a millisecond, which is several reads.
 const maxQuickReads = 4
 
-// pollInterval returns how long a waiter without a watch should sleep, if so many waiters are ahead of it; see
-// Options.Poll. A granted object stays unused until its new holder reads the record. So while holds are short, the
-// pause is short too.
+// pollInterval returns how long a waiter without a watch should sleep before it reads the record again; see
+// Options.Poll. ahead is the number of waiters before it.
+//
+// A granted object stays unused until its new holder reads the record. So the pause is short while the current hold
+// is young, and grows with its age: the first waiter sleeps for about an eighth of that age.
 func (h *hold) pollInterval(s *state, t clockBounds, ahead int) time.Duration {
 	poll := h.c.p.opts.Poll
 	longest := h.c.waitLease() / 3 // The waiter must renew its entry in time.
 	heldFor := s.sinceLastGrant(t)
-	if heldFor < -poll { // The clock was set back, so the age is unknown. This one gives a pause of poll at first.
+	if clockSetBack := heldFor < -poll; clockSetBack {
+		// The hold's age is unknown. Use the age of this wait, but at least the age whose eighth is poll.
 		heldFor = max(8*poll, time.Since(h.waitDeadline.since))
 	}
+
+	// If the last grant is only a few round trips old, the queue may move as fast as the store allows. Sleep for
+	// the least time that the waiters ahead need: two round trips each, for a read and a swap.
 	roundTrip := h.c.p.clock.roundTrip()
-	if justGranted := !t.inexact && heldFor >= 0 && heldFor < min(8*roundTrip, poll); justGranted {
-		// Each waiter ahead needs a read and a swap for its turn, so this pause hardly overshoots.
+	fewRoundTrips := min(8*roundTrip, poll)
+	if justGranted := !t.inexact && heldFor >= 0 && heldFor < fewRoundTrips; justGranted {
 		return min(time.Duration(2*ahead)*roundTrip, longest)
 	}
-	if nextAfterYoungHold := ahead == 0 && heldFor < poll/5; nextAfterYoungHold && h.quickReads < maxQuickReads {
+
+	// A young hold may end sooner than even the shortest sleep, so the next in line reads a few times without one.
+	holdIsYoung := heldFor < poll/5
+	if ahead == 0 && holdIsYoung && h.quickReads < maxQuickReads {
 		h.quickReads++
 		return 0
 	}
-	// Waiters further back sleep longer, but only up to a part of the hold's age. That age includes the time for
-	// which the holder has slept through its grant, so a pause above it would grow with each hand-over.
+
 	first := firstWaiterPause(heldFor, poll)
-	limit := max(first, heldFor/4, time.Duration(ahead)*roundTrip)
-	pause := min(first*time.Duration(ahead+1), limit, longest)
+	byPosition := first * time.Duration(ahead+1) // The third waiter sleeps three times as long as the first.
+	// The hold's age includes the time for which the holder has slept through its grant. Pauses above that age
+	// would grow with each hand-over, so they are capped at a quarter of it.
+	lowestCap := max(first, time.Duration(ahead)*roundTrip) // No turn takes less than a round trip.
+	ageCap := max(heldFor/4, lowestCap)
+	pause := min(byPosition, ageCap, longest)
 	jitter := rand.N(pause/8 + 1)
 	return pause - jitter
 }
@@ -295,7 +308,8 @@ func (h *hold) untilExpiry(s *state, t clockBounds) time.Duration {
 		}
 		// The lease ends by the store's clock, which may run a little slower than the local one.
 		if left := holder.expires - t.earliest; !holder.external && left > 0 {
-			pause = min(pause, time.Duration(left+left/500)*time.Microsecond)
+			driftMargin := left / 500 // 0.2%, twice what maxDrift allows
+			pause = min(pause, time.Duration(left+driftMargin)*time.Microsecond)
 		}
 	}
 	return max(pause, time.Millisecond)

@@ -43,9 +43,13 @@ func (d waitDeadline) trustsClockFrom(e *entry) (from time.Time, ever bool) {
 	}
 	lease := e.duration()
 	wait := d.until.Sub(d.since)
-	seesTimerEnd := d.until.Sub(e.deadline) >= lease/20 // with time for the swap
-	sawLeaseBegin := !e.notBefore.Before(d.since)       // so the holder was alive during this wait
-	isLongWait := wait >= 2*lease                       // even if an outage has kept it from watching
+	timeForSwap := lease / 20
+	// The timer ends early enough for the caller to take the object afterwards.
+	seesTimerEnd := d.until.Sub(e.deadline) >= timeForSwap
+	// The lease began during this wait, so its holder was alive then.
+	sawLeaseBegin := !e.notBefore.Before(d.since)
+	// A wait with ample time for a timer never trusts the clock, even if an outage has kept it from watching.
+	isLongWait := wait >= 2*lease
 	if seesTimerEnd || sawLeaseBegin || isLongWait {
 		return time.Time{}, false
 	}

@@ -57,14 +57,15 @@ func (h *hold) waiterBackoff(s *state, t clockBounds) time.Duration {
 		return 0
 	}
 	turns := h.turnsAhead(s, t)
-	if turns < 2 {
+	if turns < 2 { // The waiter is near the front, and must not sleep through its grant.
 		return 0
 	}
 	h.progress.note(s)
 	waited := time.Since(h.progress.since)
-	perTurn := waited / time.Duration(h.progress.served+1)
+	perTurn := waited / time.Duration(h.progress.served+1) // The 1 is the turn in progress.
 	currentTurn := s.sinceLastGrant(t) - h.c.p.clock.resolution
-	if max(perTurn, currentTurn) > 10*h.c.p.opts.Poll { // The queue stands still, so its speed predicts nothing.
+	longestPoll := 10 * h.c.p.opts.Poll          // see firstWaiterPause
+	if max(perTurn, currentTurn) > longestPoll { // The queue stands still, so its speed predicts nothing.
 		h.progress.stalled = true
 		return 0
 	}

@@ -159,7 +159,7 @@ func (ws *watchSet) run(ctx context.Context, store Watcher, w *watch) {
 	for {
 		began := time.Now()
 		err := store.Watch(ctx, w.key, ws.p.cache.get(w.key).Record, func(r Record) {
-			ws.report(ctx, nil) // Watches work.
+			ws.report(ctx, nil) // An event has arrived, so any failure that was reported is over.
 			if usable := ws.deliver(w.key, r); !usable {
 				ws.markUp(w) // That makes the waiters read the record.
 			}
@@ -172,7 +172,7 @@ func (ws *watchSet) run(ctx context.Context, store Watcher, w *watch) {
 			retry.Reset()
 		}
 		pause := retry.Next()
-		if isPermanent(err) {
+		if isPermanent(err) { // Somebody must fix the cause first, so a quick retry is useless.
 			pause = time.Minute
 		}
 		if err != nil {
