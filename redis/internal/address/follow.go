@@ -39,7 +39,7 @@ func (a *Address) Follow(ctx context.Context) (moved bool, err error) {
 		return false, nil // The address leads to both masters, and this check has reached the former one.
 	}
 	predecessor := server.InfoField(info, "master_replid2")
-	if wasPromoted := strings.Trim(predecessor, "0") != ""; wasPromoted {
+	if wasPromoted := strings.Trim(predecessor, "0") != ""; wasPromoted { // Otherwise the ID is all zeros.
 		a.follow.replaced = predecessor
 		ourMaster := cmp.Or(a.follow.current, a.Provider.FirstHistory())
 		moved = predecessor == ourMaster
@@ -58,7 +58,7 @@ func (a *Address) Follow(ctx context.Context) (moved bool, err error) {
 		}
 	}
 	a.follow.current = history
-	a.ages.markAllOld()
+	a.ages.markAllOld() // The next check assumes that the connections open now lead to this master.
 	return moved, nil
 }
 
@@ -92,8 +92,9 @@ type connAges struct {
 	isOld map[*agedConn]bool // nil before the first connection
 }
 
-// add returns c as a connection that is forgotten when it is closed. Only the client's first connection
-// counts as old from the start.
+// add tracks a new connection until it is closed, and returns the wrapper to use in its place. An old
+// connection is one that existed when the master was last identified. The client's first connection is old from
+// the start, because it is the one that identifies the first master.
 func (ages *connAges) add(c net.Conn) net.Conn {
 	ages.mu.Lock()
 	defer ages.mu.Unlock()

@@ -63,7 +63,7 @@ func (b *ballot) awaitOutcome(ctx context.Context, retryFor time.Duration) outco
 	defer recount.Stop()
 	for {
 		out, state := b.tally()
-		if b.askDeferred() {
+		if b.askDeferred() { // Requests that were held back until the arbiter's result have gone out.
 			continue
 		}
 		lacksReplies := state == awaiting || out == unavailable
@@ -73,9 +73,9 @@ func (b *ballot) awaitOutcome(ctx context.Context, retryFor time.Duration) outco
 		switch state {
 		case decided:
 			return out
-		case awaitingOrRefused:
+		case awaitingOrRefused: // The outstanding replies may make a retry unnecessary.
 			retry.setLater()
-		case awaitingReleases:
+		case awaitingReleases: // Only the servers that have refused can complete a majority.
 			if giveUpAt.IsZero() {
 				giveUpAt = time.Now().Add(retryFor)
 				continue
@@ -165,8 +165,9 @@ func (b *ballot) askSkipped() bool {
 	return mayHelp
 }
 
-// askRefusers repeats the request to the servers that have refused, or have granted another slot.
-// None of these attempts was cancelled, so they may be repeated.
+// askRefusers repeats the request to the servers that have refused, or have granted another slot of a
+// semaphore. It leaves out the arbiter, whose reply decides the turn and the slot, and attempts whose
+// cancellation has begun, because that could end the new vote.
 func (b *ballot) askRefusers() {
 	b.mu.Lock()
 	var again []int
@@ -208,7 +209,9 @@ func (b *ballot) awaitReply(i int, call *wire.Call) {
 	timeout := b.replyTimeout(i)
 	misses := 1
 	if timeout >= p.replyTimeout()+minReplyTimeout {
-		misses = 2 // An extended timeout counts twice, so that the circuit breaker opens no later than usual.
+		// A server is marked as down after two timeouts. This one is longer than usual, so it counts as both;
+		// otherwise a dead server would be noticed later.
+		misses = 2
 	}
 	if endsWithin(call.Done, timeout, time.After) {
 		return
@@ -219,17 +222,20 @@ func (b *ballot) awaitReply(i int, call *wire.Call) {
 	<-call.Done
 }
 
-// replyTimeout returns how long a server has to reply. Only the arbiter knows who waits. The other
-// servers would let a reader pass a writer, and any acquire pass the waiter whose turn it is. So readers
-// and waiting acquires give the arbiter longer, if they have the time. Exclusion depends on no such timeout.
+// replyTimeout returns how long server i has to reply before the ballot goes on without it.
+//
+// Only one server, the arbiter, has the queue of waiters. Without its reply a reader could pass a waiting
+// writer, and any acquire the waiter whose turn it is. So readers and waiting acquires give the arbiter an
+// extended timeout, of at most half the time until their deadline. This serves fairness; exclusion does not
+// depend on it.
 func (b *ballot) replyTimeout(i int) time.Duration {
 	p := b.redlock.peers[i]
 	extended := p.arbiterTimeout()
 	if !b.deadline.IsZero() {
 		extended = min(extended, time.Until(b.deadline)/2)
 	}
-	// A waiter that is no reader gives the whole extension or none. A part would not open the circuit breaker,
-	// so the next round would wait again.
+	// Unless it is a reader, a waiter extends the timeout only if it has time for all of minArbiterTimeout. A
+	// shorter wait would not mark a silent arbiter as down, so the next round would wait for it again.
 	waiterHasTime := b.waiter != nil && extended >= minArbiterTimeout
 	keepsOrder := b.acquire.claimer.isReader() || waiterHasTime
 	if i == b.arbiter && keepsOrder {
@@ -245,7 +251,7 @@ func (b *ballot) send(i int) *wire.Call {
 	attempt := b.votes[i].attempt
 	slot := b.slot
 	slotRule := b.slotRule(i)
-	callerWaits := b.hold == nil
+	callerWaits := b.hold == nil // Once the ballot is won, the caller's deadline no longer applies.
 	ticket := ""
 	if b.isWaiterAttempt(i) {
 		ticket = strconv.FormatInt(b.waiter.Ticket(), 10)
@@ -301,6 +307,7 @@ func (b *ballot) handleReply(i int, call *wire.Call) {
 		b.handleRefusal(i, reply)
 	case server.ReplyInGrace: // The server grants nothing for a while, because it may have lost keys.
 		retry, err := p.provider.GraceReason(call, 0)
+		// retry means that the cause may only be our outdated count of the server's evictions.
 		if !retry || !b.askAgain(i) {
 			p.markNotVoting(script.EvictingFor)
 			b.handleFailure(i, call, err)
@@ -309,8 +316,8 @@ func (b *ballot) handleReply(i int, call *wire.Call) {
 		p.markNotVoting(reply.Left)
 		b.handleFailure(i, call, fmt.Errorf("%w for %v: it is new, or was started again", errQuarantine, reply.Left))
 	default:
-		// The request was late, or the server's clock has moved. The reply has the server's
-		// time, so retry.
+		// The server has found the request's time limit expired: the request was late, or the server's clock
+		// has moved. RecordTime has updated our estimate of that clock, so a retry may succeed.
 		if !b.askAgain(i) {
 			b.handleFailure(i, call, errors.New("requests reach it too late"))
 		}
@@ -370,7 +377,8 @@ func (b *ballot) handleGrant(i int, call *wire.Call, reply server.AcquireReply) 
 		}
 		return
 	}
-	v.slow = false
+	v.slow = false // The reply is no longer outstanding.
+	// The attempt with which the acquire has queued cannot join late: a ballot that wins without it cancels it.
 	mayJoin := b.hold != nil && !b.isWaiterAttempt(i) && b.isOurSlot(reply.Slot)
 	if mayJoin && b.hold.addVote(i, c.newVote(i, v.attempt, reply, call.Sent)) {
 		return
@@ -421,7 +429,7 @@ func (b *ballot) win() {
 				m.requests = b.requests // The release cancels those of earlier rounds that may still arrive.
 				m.requests.dropSettled()
 			}
-		case b.isWaiterAttempt(i):
+		case b.isWaiterAttempt(i): // The ballot was won without the server in whose queue the acquire waits.
 			b.cancelWaiterAttempt()
 		case v.state == granted: // The vote is for another slot of the semaphore.
 			b.cancelAttempt(i)
@@ -463,14 +471,13 @@ func (b *ballot) claim(ctx context.Context) (driver.Claim, error) {
 	return m, nil
 }
 
-// retryRefusers asks again the servers that have refused a ballot which was won: the releases of
-// the last holder are in flight to them. Otherwise a hold that was handed over would rest on a
-// bare majority until its second renewal. A hold that ends soon sends nothing. The caller holds
-// b.mu.
+// retryRefusers collects, in the background, the missing votes of a ballot that was won. Servers refuse while
+// the last holder's release is still on its way to them, so they are asked again, with backoff, until the hold
+// has their votes or ends. Otherwise the hold would rest on a bare majority until its second renewal. The
+// caller holds b.mu.
 //
-// These are the attempts of the ballot, which were never cancelled, so the result of a request is
-// handled like a late vote: it joins the hold, or is released if the hold is over. If the process
-// dies, the vote expires.
+// The requests reuse the ballot's attempts, which were never cancelled. So a grant is handled like a late vote:
+// it joins the hold, or is released if the hold is over. If the process dies, the vote expires.
 func (b *ballot) retryRefusers() {
 	if _, anyRefused := b.missingVotes(); !anyRefused || b.retrying {
 		return
@@ -479,7 +486,8 @@ func (b *ballot) retryRefusers() {
 	l := b.redlock
 	l.background.Go(func() {
 		pause := driver.Backoff{Min: 10 * time.Millisecond, Max: time.Second}
-		for time.Since(b.begun) < l.opts.Lease/3 && driver.Sleep(l.engine.Context(), pause.Next()) == nil {
+		firstRenewal := l.opts.Lease / 3 // From then on, the renewals ask for missing votes.
+		for time.Since(b.begun) < firstRenewal && driver.Sleep(l.engine.Context(), pause.Next()) == nil {
 			b.mu.Lock()
 			anyPending, anyRefused := b.missingVotes()
 			lacksVotes := anyPending || anyRefused
@@ -494,9 +502,9 @@ func (b *ballot) retryRefusers() {
 	})
 }
 
-// finish ends the ballot. Unless the ballot was won, finish releases what was granted, but not the
-// queue entry, which belongs to the caller. It also cancels a refused attempt whose earlier request may
-// still arrive. A ballot that was won goes on asking with such an attempt, at a minority of the servers.
+// finish closes the ballot. If the ballot was won, its votes become a hold. Otherwise finish cancels each
+// attempt that has a vote or may still get one, except the attempt that waits in a server's queue, which
+// belongs to the caller.
 func (b *ballot) finish(out outcome) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -507,7 +515,7 @@ func (b *ballot) finish(out outcome) {
 	}
 	for i := range b.votes {
 		v := &b.votes[i]
-		mayGetVote := v.state == refused && v.repeated
+		mayGetVote := v.state == refused && v.repeated // An earlier copy of the request may still arrive.
 		if v.state == granted || mayGetVote {
 			b.cancelUnlessWaiterAttempt(i)
 		}

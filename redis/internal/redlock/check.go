@@ -143,7 +143,7 @@ func (sc *serverCheck) measureClock(ctx context.Context, p *peer, client *goredi
 		}
 	}
 	sc.rtt = time.Since(sent)
-	sc.offset = serverTime.Sub(sent.Add(sc.rtt / 2))
+	sc.offset = serverTime.Sub(sent.Add(sc.rtt / 2)) // Assume that the server read its clock halfway.
 	return err
 }
 
@@ -170,9 +170,9 @@ func (sc *serverCheck) checkQuarantine(ctx context.Context, p *peer) error {
 	return nil
 }
 
-// checkPersistence warns of a server that keeps its data, and its guard with it, but may lose its
-// last votes in a crash. It is for users without the permission for INFO: others notice the
-// restart.
+// checkPersistence warns if a crash could make the server forget votes unnoticed. It is called only if INFO,
+// which reveals every restart, is not available. The only sign of a restart is then that the guard key is
+// missing. But a server that loads its data from disk has that key, even if its latest votes were not saved.
 func (sc *serverCheck) checkPersistence(ctx context.Context, all *wire.Deployment, c *goredis.Client) error {
 	set := make(map[string]string)
 	for _, name := range []string{"appendonly", "appendfsync", "no-appendfsync-on-rewrite", "save"} {

@@ -33,17 +33,17 @@ var (
 // Gate implements driver.Gated.
 func (c *Claimer) Gate() driver.Claimer { return c.redlock.Claimer(script.KindGate, c.name, 'w', 1) }
 
-// Claim implements driver.Claimer. The server at which others wait decides between
-// acquires that try at the same time: the acquire that has this server's vote asks again, and the
-// others give up. Servers that are slow, but not down, have as much time as a call to
-// a single server.
+// Claim implements driver.Claimer. It tries to win a majority of the votes without queueing. If several
+// acquires try at once, one server, the arbiter, decides: the acquire that has its vote asks the other servers
+// again, and the rest give up. A ballot that decides nothing is repeated; slow servers get as much time as a
+// call to a single server.
 //
-// Like a release, a refusal returns when a majority of the servers is free of the attempt.
-// Otherwise its requests could arrive after the holder has left, and their votes would make a free
-// object appear held to the next acquire. If ctx or that time ends first, or the process dies, such
-// votes are released in the background, or end with their lease.
+// Before Claim reports that the object is held, it waits until a majority of the servers is free of its own
+// votes. Otherwise its requests could arrive after the holder has left, and make a free object appear held to
+// the next acquire. If ctx or the call's time ends first, or the process dies, such votes are released in the
+// background, or end with their lease.
 func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
-	c.redlock.callers.Add(1)
+	c.redlock.callers.Add(1) // Each caller may have a pipeline of its own to each server.
 	defer c.redlock.callers.Add(-1)
 	qa := c.newQuorumAcquire()
 	var lost []*ballot
@@ -56,6 +56,7 @@ func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 			if err == nil {
 				return qa.keepUnlessOvertaking(ctx, claim)
 			}
+			// A majority is of no use if it came too late, or did not agree on a fencing token.
 			if mayRepeatBallot(ctx, err) && qa.hasTime() {
 				continue
 			}
@@ -71,7 +72,7 @@ func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 			if !worthRetrying {
 				return nil, b.noMajority()
 			}
-		case b.blockedByOwnVote():
+		case b.blockedByOwnVote(): // A late vote for an earlier ballot of this acquire is in the way.
 			if err := qa.awaitOwnRelease(ctx); err != nil {
 				return nil, err
 			}
@@ -90,17 +91,18 @@ func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 // Wait implements driver.Queuer. The acquire waits both at a server and in this process's queue for the object.
 // It ends when it wins a ballot itself, or when a later local acquire wins and hands its hold over.
 func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, error) {
-	c.redlock.callers.Add(1)
+	c.redlock.callers.Add(1) // Each caller may have a pipeline of its own to each server.
 	defer c.redlock.callers.Add(-1)
 	qa := c.newQuorumAcquire()
 	w := &waitingAcquire{acquire: qa, pause: driver.Backoff{Min: 50 * time.Millisecond, Max: time.Second}}
 	w.willQueue = c.redlock.queues.contended(c.queueKey())
-	arrival := qa.series.base                                                   // grows with each acquire of this process
+	// The base of the attempt numbers grows with each acquire of this process, so it orders the local queue.
+	arrival := qa.series.base
 	ctx, local := c.redlock.queues.enter(ctx, c.queueKey(), arrival, qa.isTurn) // A handover cancels ctx.
 	defer qa.leave()
 	w.busy = func(reason error) {
 		now := time.Now()
-		local.waiting.CompareAndSwap(nil, &now)
+		local.waiting.CompareAndSwap(nil, &now) // Other local acquires can see since when this one waits.
 		if busy != nil {
 			busy(reason)
 		}
@@ -111,7 +113,7 @@ func (c *Claimer) Wait(ctx context.Context, busy func(error)) (driver.Claim, err
 	if handedOver == nil {
 		return claim, err
 	}
-	if claim != nil { // Both have happened, and one hold is enough.
+	if claim != nil { // The acquire has won one hold and was handed another.
 		c.redlock.engine.GiveBack(claim.Release)
 	}
 	return handedOver, nil

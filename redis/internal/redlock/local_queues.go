@@ -43,8 +43,9 @@ type departure struct {
 // contendedFor is how long an object counts as contended after a wait for it has ended.
 const contendedFor = time.Second
 
-// contended reports whether an acquire of this process waits in the queue, or has just done so. A wait
-// that has ended counts only once, so that it slows down one acquire at most.
+// contended predicts whether a new acquire will find the object held: another acquire of this process waits for
+// it, or has stopped waiting within contendedFor. contended erases the records of such ended waits, so that a
+// wrong prediction slows down one acquire at most.
 func (q *localQueues) contended(key queueKey) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -178,13 +178,14 @@ func (m *majorityHold) voteEnded(v *vote, cause error) {
 	m.checkExpiry()
 }
 
-// updateExpiry makes sure that the hold is lost when too few votes are left whose leases
-// last. The engine counts from the last renewal by a majority, which is right as long
-// as all votes of that majority are there. When one of them has ended, the hold
-// depends on votes that may have been renewed before that. The caller holds m.mu.
+// updateExpiry sets the timer for the moment at which fewer than a majority of the votes have a lease left, or
+// marks the hold as lost if that moment has passed. The caller holds m.mu.
+//
+// The engine's own timer counts from the last renewal by a majority. That is too late once a vote of that
+// majority has ended, because the hold then depends on votes that may have been renewed earlier.
 func (m *majorityHold) updateExpiry() {
 	from, duration := m.leaseLocked()
-	driftMargin := duration/100 + 2*time.Millisecond
+	driftMargin := duration/100 + 2*time.Millisecond // for servers whose clocks run fast: 102 ms of 10 s
 	left := untilByEitherClock(from.Add(duration - driftMargin))
 	if m.ending || m.lostErr != nil {
 		return
@@ -250,11 +251,12 @@ func (m *majorityHold) refill(i int) {
 	p.redlock.background.Go(refill{hold: m, peer: p, index: i, attempt: attempt, report: report}.run)
 }
 
-// beginRefill registers a request to server i for a missing vote, so that a release can wait for its outcome.
-// There is one request at a time: report is nil if the last one is still open, or the hold is being released.
+// beginRefill returns a new attempt with which to ask server i for a missing vote, and registers it, so that a
+// release can wait for its outcome. report is nil, and the caller must not ask, if the previous attempt is
+// still open or the hold is being released.
 //
-// Otherwise report records the outcome of each try to cancel the attempt. It always concerns its own request,
-// so a cancellation that is repeated late says nothing of the next request.
+// The caller passes nil to report when the vote has joined the hold, or else the result of each try to cancel
+// the attempt. Each attempt has its own state, so a late report cannot affect the next attempt.
 func (m *majorityHold) beginRefill(i int) (a server.Attempt, report func(error)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -314,7 +316,7 @@ func (m *majorityHold) nextWrite(after ballotNumber) ballotNumber {
 // of the hold. The server that decides whose turn is next must be among them, if it
 // replies. Release goes on with the other servers in the background.
 func (m *majorityHold) Release(ctx context.Context) error {
-	m.claimer.redlock.callers.Add(1)
+	m.claimer.redlock.callers.Add(1) // Each caller may have a pipeline of its own to each server.
 	defer m.claimer.redlock.callers.Add(-1)
 	m.startRelease()
 	for {
@@ -395,12 +397,13 @@ func (m *majorityHold) releaseVote(i int, v *vote) {
 		}
 		p.retryCancel(try)
 	}
-	// If the acquire has waited at this server, requests of its earlier rounds may still arrive there. They are
-	// cancelled last, because that ends the same vote, which a try of the release would take for a loss.
+	// If the acquire has waited at this server, requests of its earlier rounds may still arrive there, and must
+	// be cancelled. That also ends the vote, so it comes last: a release that found no vote would report a
+	// loss.
 	if m.requests != nil && m.requests.peer == p {
 		m.requests.cancelOthers(nil)
 	}
-	v.hold.Unregister() // This includes a server that has died permanently.
+	v.hold.Unregister() // Forget the vote even if the server has never confirmed the release.
 }
 
 // tryRelease sends one request to release a vote, and wakes Release. A vote that had ended is no error.
@@ -418,8 +421,8 @@ func (m *majorityHold) tryRelease(ctx context.Context, v *vote) error {
 }
 
 // releaseResult reports whether the outcome of the release is known, and returns it. The release succeeds when
-// a majority of the servers is free of the hold. A server that is down is of no use to the next holder, so it
-// counts only when the others have been asked often enough.
+// a majority of the servers is free of the hold. The next holder needs a majority that is also up, so the
+// release waits for that as long as any reply is still expected.
 func (m *majorityHold) releaseResult() (done bool, err error) {
 	l := m.claimer.redlock
 	arbiter := l.arbiter()
@@ -434,7 +437,7 @@ func (m *majorityHold) releaseResult() (done bool, err error) {
 	}
 	if servers.free >= l.quorum {
 		stillHeld := count(m.votes, func(v *vote) bool { return v != nil && !v.gone })
-		if stillHeld < l.quorum {
+		if stillHeld < l.quorum { // The hold had lost its majority before the release.
 			return true, server.Lost("too few servers still had it")
 		}
 		return true, nil
@@ -462,6 +465,7 @@ func (m *majorityHold) countReleases() (n releaseCounts) {
 		switch {
 		case free:
 			n.free++
+			// A server that gave no vote and is down is free of the hold, but cannot vote for the next holder.
 			if m.votes[i] != nil || p.up() {
 				n.freeAndUsable++
 			}

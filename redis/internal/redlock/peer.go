@@ -275,10 +275,12 @@ const (
 	unreachable          // the connection was refused, or has failed
 )
 
-// recordMisses records that the server has not replied, within n timeouts or at all. A server that is
-// late once may be busy; one that is late twice, or refuses, is down. Requests that are late
-// together count once, and not at all while the server replies to others. Otherwise one pause or
-// one backlog of this process would move all waiters.
+// recordMisses records that a request got no reply within n timeouts, or could not reach the server. The server
+// is marked as down if it is unreachable, or at the second miss; after one it may only be busy.
+//
+// A pause or a backlog of this process makes many requests late at once, and must not move all waiters to
+// another server. So misses within minReplyTimeout of each other count as one, and none counts while the server
+// replies to other requests.
 func (p *peer) recordMisses(n int, err error, kind missKind) {
 	silence := time.Since(p.provider.Servers.LastReply())
 	p.mu.Lock()
@@ -411,7 +413,7 @@ func (p *peer) heartbeat() {
 			p.mu.Unlock()
 			return
 		}
-		roundTrip := p.rtt + 2*p.rttDeviation
+		roundTrip := p.rtt + 2*p.rttDeviation // a high estimate
 		needsPing := !p.down && time.Since(p.lastReply) >= max(heartbeatInterval, 2*roundTrip)
 		p.mu.Unlock()
 		if !needsPing {
@@ -482,11 +484,11 @@ func mayHaveVote(call *wire.Call) bool {
 	return call.Err == nil && server.ParseAcquireReply(call).Status >= server.ReplyHeld
 }
 
-// retryCancel calls undo until it succeeds or the attempt must have expired at the server, and
-// reports whether it has expired. An error that the server replies does not mean that it is down:
-// the cause may be a single key.
+// retryCancel calls undo, which cancels an attempt at this server, with backoff until it succeeds. It gives up
+// and reports expired once whatever the attempt has left at the server must have expired. During Close it also
+// gives up if the server refuses or is down.
 func (p *peer) retryCancel(undo func(context.Context) error) (expired bool) {
-	until := time.Now().Add(p.redlock.callTimeout() + 2*p.redlock.opts.Lease)
+	surelyExpired := time.Now().Add(p.redlock.callTimeout() + 2*p.redlock.opts.Lease)
 	pause := 20 * time.Millisecond
 	timeout := 4 * p.replyTimeout()
 	for {
@@ -496,7 +498,7 @@ func (p *peer) retryCancel(undo func(context.Context) error) (expired bool) {
 		if err == nil {
 			return false
 		}
-		if !wire.IsServerError(err) {
+		if !wire.IsServerError(err) { // An error reply may concern one key, and does not mean that the server is down.
 			p.recordError(err)
 		}
 		if closing := p.redlock.engine.Context().Err() != nil; closing {
@@ -504,14 +506,15 @@ func (p *peer) retryCancel(undo func(context.Context) error) (expired bool) {
 				return false // Close does not wait for an attempt that expires with its lease.
 			}
 		}
-		if time.Now().After(until) {
+		if time.Now().After(surelyExpired) {
 			p.redlock.engine.Observe(context.Background(), core.Event{Type: core.EventGiveBackFailed, Err: err})
 			return true
 		}
-		time.Sleep(min(pause, 50*time.Millisecond)) // During Close, the next line does not pause.
+		// During Close, driver.Sleep returns at once. The plain sleep then prevents a busy loop.
+		time.Sleep(min(pause, 50*time.Millisecond))
 		_ = driver.Sleep(p.redlock.engine.Context(), pause)
 		pause = min(2*pause, time.Second)
-		timeout *= 2 // The request is probably still in flight.
+		timeout *= 2 // The server may only be slow.
 	}
 }
 

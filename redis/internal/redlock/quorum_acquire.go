@@ -181,11 +181,13 @@ func (qa *quorumAcquire) pause() time.Duration {
 	return rand.N(min(4*time.Millisecond<<min(qa.tries, 5), 50*time.Millisecond))
 }
 
-// joinQueue queues this acquire: at the server that the last round has selected, or else at
-// the first that votes. A ticket is the time at which it was generated, so it is valid in the
-// queue of any server, and a waiter that had to leave one queue is not the last in the next. If a
-// server's clock is wrong, waiters are served out of order until those with tickets of another
-// server are served.
+// joinQueue gives the acquire a waiter, unless it has one, which the next ballot puts into a server's queue.
+// That server is the one that the last round has selected or, if there is none or it is down, the first that
+// votes.
+//
+// A queue is ordered by tickets, which are times of arrival. So a ticket is valid at any server, and an acquire
+// that moves to another queue keeps its position. If a server's clock is wrong, waiters are served out of order
+// until those with tickets of another server are served.
 func (qa *quorumAcquire) joinQueue() {
 	if qa.waiter != nil {
 		return
@@ -267,12 +269,12 @@ func (qa *quorumAcquire) awaitTurn(ctx context.Context) error {
 				qa.moveTo(qa.claimer.redlock.arbiter())
 				return nil
 			}
-		case <-qa.waiter.Recheck: // Unless the acquire moves, the next round restores its queue position.
+		case <-qa.waiter.Recheck: // The server may have forgotten the waiter. The next round queues it again.
 			if qa.shouldMove() {
 				qa.abandonServer()
 			}
 			return nil
-		case <-qa.waiter.Outage: // If the server only fails to reply, the next case follows.
+		case <-qa.waiter.Outage: // Polls fail, or work again. A silent server is left to the case of wentDown.
 			if core.IsMistake(qa.waiter.PollError()) {
 				return nil // The next round shows whether the other servers refuse too.
 			}

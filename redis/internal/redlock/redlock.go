@@ -183,7 +183,7 @@ func (l *RedLock) Inspector() Inspector { return Inspector{l} }
 // onMajority calls f for every server at the same time, and returns an error unless f
 // succeeds for a majority. It waits for no server that is down.
 func (l *RedLock) onMajority(ctx context.Context, f func(context.Context, *peer) error) error {
-	l.callers.Add(1)
+	l.callers.Add(1) // Each caller may have a pipeline of its own to each server.
 	defer l.callers.Add(-1)
 	within, cancel := context.WithTimeout(ctx, l.callTimeout())
 	defer cancel()

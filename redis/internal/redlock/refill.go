@@ -79,14 +79,16 @@ func (r refill) ask() (call *wire.Call, joined bool) {
 	reply := server.ParseAcquireReply(call)
 	call.RecordTime(reply.Now)
 	if reply.Status == server.ReplyInGrace {
-		// The cause may be our outdated count of the server's evictions. This makes the next renewal read it anew.
+		// The server grants nothing for now, maybe only because we have sent an outdated count of its
+		// evictions. GraceReason is called for its side effect: such a count is read again.
 		_, _ = p.provider.GraceReason(call, 0)
 	}
+	// identify fails if the server is configured twice, so that its vote would count twice.
 	if reply.Status != server.ReplyGranted || p.identify(reply.Server) != nil {
 		return call, false
 	}
 	v := claimer.newVote(r.index, r.attempt, reply, call.Sent)
-	v.refilledAt = time.Now()
+	v.refilledAt = time.Now() // The vote counts only once a later renewal shows that the hold has lasted.
 	return call, r.hold.addVote(r.index, v)
 }
 
@@ -96,8 +98,8 @@ func (r refill) awaitTurn(w *server.Waiter, call *wire.Call, minWait time.Durati
 	w.Queued(server.ParseAcquireReply(call))
 	r.peer.provider.Listen()
 	engineCtx := r.peer.redlock.engine.Context()
-	// A semaphore offers the hold any free slot, again and again, while a waiter has the one that it needs.
-	// The minimum wait prevents a busy loop.
+	// While a waiter has the slot of a semaphore that the hold needs, the server keeps granting the hold other
+	// free slots, which are of no use to it. Without minWait, that would be a busy loop.
 	select {
 	case <-time.After(minWait):
 	case <-r.hold.releasing:
@@ -106,7 +108,7 @@ func (r refill) awaitTurn(w *server.Waiter, call *wire.Call, minWait time.Durati
 	select {
 	case <-w.Grants:
 	case <-w.Recheck:
-	case <-time.After(r.peer.redlock.opts.Lease / 3):
+	case <-time.After(r.peer.redlock.opts.Lease / 3): // Without a message, ask once per renewal interval.
 	case <-r.hold.releasing:
 	case <-engineCtx.Done():
 	}

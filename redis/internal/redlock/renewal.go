@@ -36,10 +36,12 @@ type voteToRenew struct {
 	counts bool // it counted towards the majority before the request was sent
 }
 
-// send asks one server to renew the votes that it has given. It waits for the reply
-// until the request is over, which the lease bounds, or until Close begins. It does not
-// wait by the context of RenewEach, which ends when that returns, before the slower
-// servers have replied.
+// send asks server i, in the background, to renew the votes that it has given, and signals r.counted when the
+// results are counted.
+//
+// RenewEach returns as soon as a majority has replied, and its context ends then. The replies of slower servers
+// are needed too, so the request uses the engine's context: it lasts for a lease at most, or until Close
+// begins.
 func (r *renewal) send(i int) {
 	votes := r.collectOrRefill(i)
 	if len(votes) == 0 {
@@ -92,6 +94,8 @@ func (r *renewal) handleReply(v voteToRenew, err error) {
 	} else if errors.Is(err, core.ErrLost) {
 		m.voteEnded(v.vote, err)
 	}
+	// A vote that has replaced a missing one does not count until a majority of the older votes has been
+	// renewed.
 	if err == nil && v.counts {
 		r.countYes(v.claim)
 	} else {
@@ -138,8 +142,9 @@ func (r *renewal) takeResults(ctxErr error) (results []driver.RenewResult) {
 	return results
 }
 
-// errorOf returns why the claim with that index was not renewed, or nil. The loss of a single vote is not passed
-// on, because the hold may survive it. The caller holds r.mu.
+// errorOf returns nil if a majority has renewed the claim with that index, and otherwise the reason. It returns
+// core.ErrLost only if the whole hold is lost, and not if one server has reported that for its vote, because
+// the hold may survive on the others. The caller holds r.mu.
 func (r *renewal) errorOf(at int, ctxErr error) error {
 	t := &r.tallies[at]
 	if t.yes >= r.redlock.quorum {

@@ -73,7 +73,7 @@ func (r *ballotReplies) countVotes() (n voteCounts) {
 			}
 		case v.state == granted && r.isOurSlot(v.slot):
 			n.granted++
-		default:
+		default: // A vote for another slot of a semaphore is as useless as a refusal.
 			n.refused++
 		}
 	}
@@ -116,9 +116,9 @@ func (r *ballotReplies) tally() (outcome, ballotState) {
 	switch {
 	case n.granted >= quorum:
 		return won, decided
-	case n.granted+n.pending < quorum:
+	case n.granted+n.pending < quorum: // A majority needs votes that others have yet to release.
 		return 0, awaitingReleases
-	case majorityReplied:
+	case majorityReplied: // Either the pending servers or those that have refused can complete the majority.
 		return 0, awaitingOrRefused
 	}
 	return 0, awaiting

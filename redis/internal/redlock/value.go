@@ -155,11 +155,12 @@ func (p proposer) propose(ctx context.Context, ballot ballotNumber, write *core.
 	return step.value, ballotNumber{}, nil
 }
 
-// broadcast sends a step to the servers, and returns the replies of at least a majority. The error says that
-// there is no majority, or that the writer has lost its hold.
+// broadcast sends one step of reading or writing a value to the servers, and returns the replies of at least a
+// majority. A step that wants all replies waits for the remaining ones until the servers' reply timeout. The
+// error says that there is no majority, or that the writer has lost its hold.
 func (p proposer) broadcast(ctx context.Context, step valueStep) (valueReplies, error) {
 	l := p.claimer.redlock
-	l.callers.Add(1)
+	l.callers.Add(1) // Each caller may have a pipeline of its own to each server.
 	defer l.callers.Add(-1)
 	finished := make(chan peerCall, len(l.peers))
 	outstanding, timeout := p.sendToAll(step, finished)
@@ -354,12 +355,14 @@ func (rs valueReplies) agreed(quorum, servers int) (core.Value, bool) {
 	// A server that may have forgotten the value needs a ballot to get it back, unless no server has a value.
 	mayHaveForgotten := rs.known() < len(rs)
 	written := slices.ContainsFunc(rs, func(r valueReply) bool { return !r.accepted.isZero() })
-	mayExist := written || len(rs) < servers
+	mayExist := written || len(rs) < servers // A server that has not replied may have a value.
 	if mayHaveForgotten && mayExist {
 		return core.Value{}, false
 	}
 	for _, candidate := range rs {
 		agrees := func(r valueReply) bool {
+			// asked is the last ballot that the server has given a promise. promised is the point up to which
+			// it refuses ballots, which a stored fencing token raises too.
 			noLaterBallot := r.asked == r.accepted
 			return r.accepted == candidate.accepted && noLaterBallot && r.promised == candidate.promised
 		}

@@ -54,6 +54,8 @@ func (v *vote) recordRelease(begun time.Time, err error) {
 		v.releaseErr = fmt.Errorf("no reply within %v", time.Since(begun).Round(time.Millisecond))
 		v.timeouts++
 	}
+	// A server that has timed out may only be slow, so Release waits for it for up to maxReleaseTries timeouts.
+	// Otherwise Release waits for no further try.
 	mayBeSlow := v.timeouts > 0 && v.timeouts < maxReleaseTries
 	if !mayBeSlow {
 		v.triedEnough = true

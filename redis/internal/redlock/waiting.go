@@ -62,6 +62,8 @@ func (w *waitingAcquire) run(ctx context.Context, arrival uint64) (driver.Claim,
 // there is to be another round.
 func (w *waitingAcquire) round(ctx context.Context) (driver.Claim, error) {
 	b, outcome, err := w.runBallot(ctx)
+	// If the last round has offered its vote to the holder, the old attempt is cancelled only now that the
+	// ballot has queued a new one. So no later waiter can pass.
 	w.acquire.cancelYielded()
 	if err != nil {
 		return nil, w.fail(err)
@@ -72,6 +74,7 @@ func (w *waitingAcquire) round(ctx context.Context) (driver.Claim, error) {
 	switch outcome {
 	case won:
 		claim, err := b.claim(ctx)
+		// If the majority came too late, or did not agree on a fencing token, try again with a new attempt.
 		if mayRepeatBallot(ctx, err) && w.repeats < maxRepeats {
 			w.repeats++
 			w.acquire.abandon()
@@ -102,8 +105,8 @@ func (w *waitingAcquire) runBallot(ctx context.Context) (*ballot, outcome, error
 	}
 	w.acquire.joinQueue()
 	b := w.acquire.newBallot()
-	b.arbiterFirst = w.willQueue
-	w.willQueue = false // The prediction concerns only the first round.
+	b.arbiterFirst = w.willQueue // If the object is probably held, first ask only the server that has the queue.
+	w.willQueue = false          // The prediction concerns only the first round.
 	out := b.run(ctx, releaseWait)
 	<-openBallots
 	return b, out, nil
@@ -120,10 +123,10 @@ func (w *waitingAcquire) recordContention(ctx context.Context, b *ballot, outcom
 	if w.reportedHeld {
 		return
 	}
-	w.acquire.claimer.redlock.engine.Replied()
+	w.acquire.claimer.redlock.engine.Replied() // A timeout while heldError looks up the holder is not an outage.
 	w.held = b.heldError(ctx)
 	w.unqueuedRounds++
-	if outcome == queued || w.unqueuedRounds > 2 {
+	if outcome == queued || w.unqueuedRounds >= 3 {
 		w.busy(w.held)
 		w.reportedHeld = true
 		w.reportedErr = nil

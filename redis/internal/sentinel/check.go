@@ -9,9 +9,9 @@ import (
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
-// Warnings asks the sentinels, and returns what keeps the Watch from following a failover at
-// once. A discovered sentinel that has not replied lately is left out: its address may lead
-// nowhere from here.
+// Warnings checks the sentinels in parallel, and returns the problems that would delay following a failover. A
+// sentinel that was discovered rather than configured is skipped if it has not replied lately, because its
+// address may not be reachable from this host.
 func (w *Watch) Warnings(ctx context.Context) []string {
 	w.mu.Lock()
 	master := w.master.addr

@@ -318,9 +318,10 @@ func (w *Watch) reports() (given, discovered []*report) {
 	return given, discovered
 }
 
-// discover follows the sentinels that monitor the master and those that they list, and forgets
-// all others but the given ones. If none monitors it, nothing is known of who has left. The
-// caller holds w.mu.
+// discover updates the set of sentinels that the Watch follows. The members are those that monitor the master,
+// and the peers that they list. New members are added, and other sentinels are dropped unless they are
+// configured. If no member is known, nobody can tell which sentinels have left, so none is dropped. The caller
+// holds w.mu.
 func (w *Watch) discover() {
 	members := make(map[string]bool)
 	for _, s := range w.sources {

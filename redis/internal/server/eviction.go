@@ -77,7 +77,7 @@ func (p *Provider) watchEvictions(last evictions, info string) evictions {
 	switch {
 	case err != nil:
 		current.count = script.NoCount // The next reading asks again.
-	case age >= 0:
+	case age >= 0: // Some process first saw this count that long ago.
 		current.since = current.since.Add(-age)
 	case firstCount: // The server says that it has never evicted, and no earlier count contradicts that.
 		current.since = time.Time{}

@@ -74,23 +74,26 @@ func (s *exportSweeper) start() {
 	s.provider.background.Go(s.run)
 }
 
-// run is the sweeper's goroutine. It makes rounds until all of the provider's guards are in the index, their holds
-// have ended, and no entry of the index is due for removal.
+// run is the sweeper's goroutine. Each round lists the guard keys of newly exported holds in an index at the
+// server, and removes those whose holds have ended. run returns when all of this provider's guards are listed
+// and their holds have ended. After Close it waits neither for holds to end, nor to retry a failed round.
 func (s *exportSweeper) run() {
+	const minWorkTime = sweepTime / 2
 	untilClose := s.provider.engine.Context()
 	began := time.Now()
 	for {
 		roundBegan := time.Now()
 		untilDue, failed := s.round()
 
-		// Close waits for this goroutine. So after Close, a backlog is worked off only in the goroutine's first
-		// half second, which is the share of a short-lived process.
+		// If more guards are due already, the next round follows at once. Close waits for this goroutine, so it
+		// cuts that work short, but not before minWorkTime: a process that closes right away must remove some
+		// guards too.
 		backlog := untilDue == 0 && !failed
-		hasTime := untilClose.Err() == nil || time.Since(began) < sweepTime/2
+		hasTime := untilClose.Err() == nil || time.Since(began) < minWorkTime
 		if backlog && hasTime {
 			continue
 		}
-		if s.stopIfDone(roundBegan, failed) {
+		if s.stopIfDone(roundBegan, failed) { // This is also the exit after Close.
 			return
 		}
 		if failed {

@@ -55,7 +55,7 @@ func (o *ownerDirectory) publishCall() *wire.Call {
 	if now.Before(o.due) && !retryDue {
 		return nil
 	}
-	o.due = now.Add(o.ttl() / 3)
+	o.due = now.Add(o.ttl() / 3)                    // Refresh the key well before it expires.
 	value, _ := json.Marshal(o.provider.opts.Owner) // Strings and a number always encode.
 	key := o.key(o.provider.id)
 	o.last = o.provider.Servers.Plain(key, "set", key, value, "px", o.ttl().Milliseconds())

@@ -166,13 +166,16 @@ const (
 func (wq *waitQueues) poll(q *waitQueue, waiters []*Waiter) (time.Duration, error) {
 	p := wq.provider
 	if len(waiters) == 0 {
-		return p.opts.WaitLease / 3, nil // The acquires of all waiters are still in flight.
+		// The acquires of all waiters are still in flight, so there is nothing to ask. Keep the regular
+		// interval.
+		return p.opts.WaitLease / 3, nil
 	}
 	ctx, cancel := context.WithTimeout(p.engine.Context(), p.Servers.CallTimeout())
 	defer cancel()
 
 	calls := wq.pollCalls(q, waiters)
-	// A process that only waits sends no acquire or renewal, which would keep these two up to date.
+	// Acquires and renewals keep our owner's record and the server's settings up to date. A process that only
+	// waits sends neither, so its polls do that.
 	p.owners.refresh()
 	p.settings.refreshForWaiters(q.claimer.Keys[script.StateKey])
 	p.Servers.Send(calls...)

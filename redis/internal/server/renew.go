@@ -146,7 +146,7 @@ func (p *Provider) renewCalls(claims []driver.Claim) []*renewCall {
 	filling := make(map[leaseScripts]*renewCall, 2)
 	for i, claim := range claims {
 		h := claim.(*Hold)
-		h.claimer.noteLease()
+		h.claimer.noteLease() // Keep a long lease on record: after an eviction, grants must pause for that long.
 		batch := filling[h.claimer.leaseScripts]
 		if batch == nil || p.batchIsFull(batch) {
 			batch = h.claimer.newRenewCall()

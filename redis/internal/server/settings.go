@@ -168,17 +168,21 @@ func (s *settingsCache) findOrAdd(master any) *serverSettings {
 	return server
 }
 
-// learn records the outcome of a call of INFO, and sends or refuses the calls that have waited for it.
+// learn stores the settings from a finished call of INFO, and resumes the calls that have waited for them. If
+// INFO has failed, the settings stay as they were and those calls fail. A server that does not permit or
+// support INFO is not a failure: it is treated as if its reply were empty.
 func (s *settingsCache) learn(server *serverSettings, call *wire.Call) {
-	err := s.ignoreRefusal(call.Err) // A server that refuses INFO is treated as if its reply were empty.
+	err := s.ignoreRefusal(call.Err)
+	failed := err != nil
+	refused := !failed && call.Err != nil
 	info, _ := call.Result.(string)
 	writableReplica := InfoField(info, "slave_read_only") == "0"
-	if err == nil && mayEvict(info) {
+	if !failed && mayEvict(info) {
 		s.protectFromEviction(evictionPolicy(info))
 	}
 	// This read needs no mutex: only learn writes the field, and a server has one INFO at a time.
 	evictions := server.evictions
-	if call.Err == nil { // After a refusal, what was known of evictions stays.
+	if !failed && !refused { // An empty reply would erase what is known of evictions.
 		evictions = s.provider.watchEvictions(evictions, info)
 	}
 
@@ -186,16 +190,17 @@ func (s *settingsCache) learn(server *serverSettings, call *wire.Call) {
 	deferred := server.deferred
 	server.deferred = nil
 	server.infoInFlight = nil
-	if err == nil {
+	if !failed {
 		server.readAt = call.Sent
 		server.expired = false
 		server.writableReplica = writableReplica
 		server.evictions = evictions
 		s.known.Store(true)
+		// Keep the replication ID of the first master, by which its successor is recognized after a failover.
 		s.firstHistory = cmp.Or(s.firstHistory, strings.Clone(InfoField(info, "master_replid")))
 	}
 	event, changed := s.updateDegraded()
-	s.sweepIfDue()
+	s.sweepIfDue() // On a server that evicts, dead holders leave keys without a TTL, which must be removed.
 	s.mu.Unlock()
 
 	if changed {

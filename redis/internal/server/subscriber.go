@@ -204,7 +204,7 @@ func (s *subscriber) run() {
 
 		if endedByUs := s.discard(sub); !endedByUs {
 			denied := goredis.IsPermissionError(err)
-			failsRepeatedly := pause > 100*time.Millisecond
+			failsRepeatedly := pause > 100*time.Millisecond // The pause has doubled three times since minPause.
 			if denied || failsRepeatedly {
 				s.reportDegraded(s.provider.explain.Diagnose(err))
 			}

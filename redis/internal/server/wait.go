@@ -57,7 +57,7 @@ func (wc *waitCall) run(ctx context.Context) (driver.Claim, error) {
 			}
 			// The reply took most of the lease. Ask once more, for a whole lease.
 			retriedLateGrant = true
-			w.ensureTicket(reply.Fence)
+			w.ensureTicket(reply.Fence) // With a ticket, the grant is released even if the next request fails.
 			continue
 		}
 
@@ -65,6 +65,8 @@ func (wc *waitCall) run(ctx context.Context) (driver.Claim, error) {
 		if err != nil {
 			return nil, err
 		}
+		// Ask again also if the grant has nearly expired, or if the call that made it may not have known of our
+		// longer lease.
 		if !granted || grant.Stale() || !c.trustsHandOver() {
 			continue
 		}
@@ -111,7 +113,7 @@ func (wc *waitCall) waitInQueue(ctx context.Context, reply AcquireReply) (grant 
 		wc.holderReported = true
 	}
 	wc.backoff.Reset()
-	w.PollUntil(ctx)
+	w.PollUntil(ctx) // If the waiter depends on polls, they take its deadline into account.
 	if granted {
 		return grant, true, nil
 	}

@@ -98,6 +98,7 @@ func (n *node) sendDirect(c *Call) bool {
 	defer stop()
 	sent := time.Now()
 	n.markSent(sent, sent.Add(n.Timeout), c)
+	// The server refuses an acquire after half of the timeout, so that it cannot be executed after its retry.
 	n.setServerDeadline(c.Sent.Add(directTimeout/2), c)
 	r := newRequest(limited, conn, n.Config, withoutAsking, c)
 	r.exec(limited)
@@ -140,7 +141,7 @@ func (n *node) getDirectConn() *goredis.Conn {
 		return nil
 	}
 	n.inFlight++
-	n.lastBatch = 1
+	n.lastBatch = 1 // The size of the last pipeline is the measure of the load.
 	n.wg.Add(1)
 	if last := len(n.direct.idle) - 1; last >= 0 {
 		conn := n.direct.idle[last]

@@ -276,8 +276,9 @@ func (n *node) scheduleFlush(in time.Duration) {
 	}
 }
 
-// flush sends the pending calls if no worker has taken them. If the window is full, it fails the
-// calls that have waited for the timeout, so that every call ends within twice the timeout.
+// flush starts a worker for pending calls that no worker has taken, once they have waited for the pipeline
+// delay. If no more pipelines may be in flight, it instead fails the calls that have been queued for a whole
+// timeout, so that every call ends within twice the timeout.
 func (n *node) flush() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -346,8 +347,9 @@ func (n *node) nextBatch() []*Call {
 	return batch
 }
 
-// work executes the pending calls, and then those that have arrived meanwhile. Then it waits for
-// more: a new goroutine would have to grow its stack in the driver again.
+// work is the loop of a worker goroutine, which sends the pending calls in batches. When none are left, the
+// worker may stay idle instead of ending, because a new goroutine would have to grow its stack in the driver
+// again.
 func (n *node) work() {
 	for {
 		n.mu.Lock()
@@ -361,7 +363,7 @@ func (n *node) work() {
 				return // After a timeout, another goroutine has become this worker.
 			}
 			if replaced := n.sendParked(); replaced {
-				return
+				return // This goroutine has sent renewals that waited for its connection, and started a new worker.
 			}
 			continue
 		}
