@@ -117,7 +117,8 @@ func (n *tokenNoter) Claim(ctx context.Context) (driver.Claim, error) {
 // missing unique key, or stored fencing tokens that are ahead of new ones. It calls newToken after it has read the
 // fences, so that no running program can have stored a later token.
 func (h *healthCheck) checkTables(ctx context.Context, c *session.Conn, newToken func() (uint64, error)) error {
-	greatest, readErr := c.FirstRow(ctx, driver.GreatestFenceSQL, 2)
+	const columns = 2
+	greatest, readErr := c.FirstRow(ctx, driver.GreatestFenceSQL, columns)
 	token, err := newToken()
 	if err != nil {
 		return err
@@ -191,6 +192,7 @@ func (h *healthCheck) describeSilence(ctx context.Context, c *session.Conn) erro
 func (h *healthCheck) describeServer(usage session.Usage) {
 	server := h.server
 	sequence := h.opts.TokenSequence
+	const postgres14 = 140000 // Version is major*10000 + minor.
 	h.Facts = map[string]string{
 		"version":    fmt.Sprintf("%d.%d", server.Version/10000, server.Version%10000),
 		"timeline":   strconv.FormatUint(server.Timeline, 10),
@@ -200,7 +202,7 @@ func (h *healthCheck) describeServer(usage session.Usage) {
 	if server.Lead > 1 { // Opening one connection may put the sequence ahead by less than a second.
 		h.Facts["sequence"] = fmt.Sprintf("%.0f s ahead of the server's clock: tokens go back if it is dropped", server.Lead)
 	}
-	if server.Version < 140000 {
+	if server.Version < postgres14 {
 		h.Warnf("before PostgreSQL 14 the server does not notice that a client which waits has vanished until it is granted the lock, " +
 			"and a waiter that is stopped keeps others out of a semaphore or a reader-writer lock until that is broken")
 	}

@@ -19,8 +19,9 @@ func HashTextOf(text string) int32 { return int32(hashTextExtended(text)) }
 // Bob Jenkins's lookup3, with PostgreSQL's start value and last block. Hash indexes and partitions store its results,
 // so it does not change between versions.
 func hashTextExtended(text string) int64 {
-	const blockSize = 12
-	start := 0x9e3779b9 + 3923095 + uint32(len(text))
+	const blockSize = 12              // three words of 4 bytes
+	const seed = 0x9e3779b9 + 3923095 // as in PostgreSQL's hash_bytes_extended
+	start := seed + uint32(len(text))
 	state := [3]uint32{start, start, start}
 	for ; len(text) >= blockSize; text = text[blockSize:] {
 		for i := range state {

@@ -159,6 +159,8 @@ func (o *Options) withDefaults(connectTimeout time.Duration) (*Options, error) {
 	c.WaitSlice = cmp.Or(c.WaitSlice, defaultWaitSlice)
 	c.PingInterval = cmp.Or(c.PingInterval, 2*time.Second)
 	c.ServerTimeout = cmp.Or(c.ServerTimeout, defaultServerTimeout)
+	// A ping interval and its timeout may together take two thirds of ServerTimeout; see validate. The default
+	// uses all of that: 15 s * 2/3 - 2 s = 8 s.
 	c.PingTimeout = cmp.Or(c.PingTimeout, max(briefTimeout, c.ServerTimeout*2/3-c.PingInterval))
 	c.ConnectTimeout = cmp.Or(c.ConnectTimeout, connectTimeout, 10*time.Second)
 	c.IdleTimeout = cmp.Or(c.IdleTimeout, time.Minute)

@@ -154,7 +154,8 @@ func newProvider(config *pgxpool.Config, userOpts *Options) (*Provider, error) {
 	})
 	address.Pool = pool
 	p := &Provider{opts: opts, engine: engine, pool: pool, queue: waiting.NewQueue(pool, opts.MaxQueue)}
-	// A provider that is garbage collected is closed. That uses a copy without the Ref, which keeps neither alive.
+	// A provider that is garbage collected gets closed. p.Close as the cleanup would keep p reachable forever,
+	// so the cleanup is the Close of a copy, made before p.ref is set.
 	backend := *p
 	p.ref = engine.NewRef(p, backend.Close)
 	return p, nil
@@ -174,7 +175,8 @@ func newEngine(opts *Options, address *holds.Address, failover *driver.Failover)
 		BoundsItself: true,
 		Follower:     follower,
 		Failover:     failover,
-		// Within this time a release in the background has its reply, or its session has ended.
+		// A release in the background gets its reply, or its session ends, within about
+		// PingInterval+PingTimeout. The factor and the minimum are a margin.
 		GiveBackTimeout: max(10*time.Second, 3*(opts.PingInterval+opts.PingTimeout)),
 	})
 }

@@ -36,7 +36,8 @@ const maxFailedSessions = 3
 // tryOnce gets a session and sends one request there. It returns errTryAgain if the result is not final.
 func (a *attempt) tryOnce(ctx context.Context) (*Claim, error) {
 	pool := a.object.Pool
-	// A request that another caller has abandoned may cause a refusal, and be gone when that refusal arrives.
+	// A request whose caller has left may hold the lock briefly, and so get this one refused. List such
+	// requests now, for afterRefusal: they may be gone by the time the refusal arrives.
 	abandonedBefore := pool.abandoned.Get(a.object.Keys.Data)
 	s, err := pool.Reserve(ctx)
 	if err != nil {

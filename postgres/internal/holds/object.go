@@ -69,8 +69,10 @@ func (o *Object) Try(ctx context.Context, lazy *Listener) (driver.Claim, error) 
 	}
 }
 
-// tryLock sends one request for the lock on s, where the caller has reserved room for a hold. Unless the lock is
-// granted, that reservation is undone. Closing interrupt ends the wait for the reply.
+// tryLock sends one request for the lock on s, where the caller has reserved room for a hold. Unless the lock
+// is granted, that reservation is undone. If lazy is not nil, the request may be delayed to share a round trip
+// with others, but not once that listener has heard of a release. Closing interrupt ends the wait for the
+// reply.
 func (o *Object) tryLock(ctx context.Context, s *LockSession, lazy *Listener, interrupt <-chan struct{}) (*Claim, error) {
 	c := o.newClaim(s)
 	c.op.Init(ctx, o.Take, o.Keys.Data, o.Keys.Gate, c)

@@ -63,13 +63,15 @@ func (p *Pool) Warn(ctx context.Context, message string, err error) {
 // the gate for one more round trip, which would halve the speed of a small semaphore with brief holds.
 const permitSessions = 4
 
-// TryBehindGate tries for a permit for the first waiter of a semaphore, whose session holds the gate (the lock at
-// which waiters queue). It uses a session that has other holds, so that the permit does not occupy a connection
-// of its own. If there is no such session, or the request fails, tried is false, and the waiter should try on its
-// own session.
+// TryBehindGate makes one attempt at a permit for the first waiter of a semaphore. The session waiter holds the
+// gate, the lock at which the other waiters queue. The attempt runs on another session, which already has
+// holds, so that the permit does not occupy a connection of its own.
 //
-// The gate only orders waiters, so the attempt is an ordinary one that skips the gate. It is never abandoned: if
-// the statement fails it is undone, and if the reply is lost the session ends.
+// If no permit is free, c is nil and tried is true. If there is no such session, or the request fails, tried is
+// false, and the waiter should try on its own session.
+//
+// The gate only orders waiters, so it is safe for the request to skip it. The result is always awaited: a
+// statement that fails is undone, and a lost reply ends the session.
 func (o *Object) TryBehindGate(waiter *LockSession) (c *Claim, tried bool) {
 	s := o.Pool.reserveBesideHolds()
 	if s == nil {
@@ -78,6 +80,7 @@ func (o *Object) TryBehindGate(waiter *LockSession) (c *Claim, tried bool) {
 	r := &permitRequest{ctx: o.Pool.ctx, limit: o.Limit, behindGate: true, done: make(chan struct{})}
 	slots, _ := o.requestPermit(s, r)
 	<-r.done
+	// Both sessions now count the one hold in their load. Take it off the session that does not need it.
 	if r.err() != nil {
 		s.load.Add(-1) // The reservation stays with the waiter.
 		refused := r.op.Err == nil

@@ -22,12 +22,12 @@ func (s *Session) Confirm() error {
 	return ping.Err
 }
 
-// ConfirmGrant must be called after a wait has got its lock, and before there is a handle. It returns why the
-// session has ended, or nil.
+// ConfirmGrant checks that a lock which a wait was granted is still safe to use. It must be called before the
+// user gets a handle. It returns why the session has ended, or nil.
 //
-// The grant may have come at any time of the wait, and may have been read late. The server's timeout may have run
-// since then. So ConfirmGrant sends the ping that is due, and waits for the reply if the monitor could otherwise end
-// the session too late. With the defaults, that is if the statement was sent more than 3 s ago.
+// No pings are sent during a wait, and the grant may have been read long after the server sent it. So much of
+// ServerTimeout, after which the server frees the lock, may have passed. ConfirmGrant sends the ping that is
+// due, and waits for the reply only if the monitor could otherwise notice a dead connection too late.
 func (s *Session) ConfirmGrant() error {
 	s.Lock()
 	age := s.unconfirmedFor()
@@ -37,7 +37,8 @@ func (s *Session) ConfirmGrant() error {
 		return nil // No ping is due.
 	}
 	ping := s.Ping()
-	// If the ping gets no reply, the session must end before the server frees its locks, with half a timeout to spare.
+	// An unanswered ping ends the session after PingTimeout. That must be before the server frees the locks,
+	// with half a PingTimeout to spare. With the defaults: age + 8 s + 4 s < 15 s, so an age below 3 s.
 	wouldEndInTime := age+config.PingTimeout*3/2 < config.ServerTimeout
 	if wouldEndInTime {
 		return nil

@@ -112,14 +112,11 @@ func (c *Conn) row(ctx context.Context, sql string, columns int) ([][]byte, erro
 	return all[0], nil
 }
 
-// setUp reads the facts, changes the settings, and refuses a server whose locks would not exclude others. proxied
-// says that a proxy which gives each client its own session may be in between.
-//
-// If the server refuses one fact or setting, the whole statement fails; each is then tried by itself, and skipped
-// if it is refused. A transient error is no refusal: the session would have a wrong timeline, or lack a setting,
-// for its life.
+// setUp reads the server's Facts, applies the session's settings, and refuses a server whose locks would not
+// exclude others. proxied says that a proxy which gives each client its own session may be in between.
 func (c *Conn) setUp(ctx context.Context, proxied bool) error {
-	// Behind an unexpected pooler the settings would end up in another client's session, so they have an SQL condition.
+	// Behind an unexpected pooler the settings would end up in another client's session. So they are applied
+	// only if the server process is the one that answered the login.
 	condition := "true"
 	if !proxied {
 		condition = "pg_backend_pid() = " + strconv.FormatUint(uint64(c.pg.PID()), 10)
@@ -127,6 +124,9 @@ func (c *Conn) setUp(ctx context.Context, proxied bool) error {
 	c.SilenceLimit = c.config.SilenceLimit
 	facts, err := c.setUpAtOnce(ctx, condition)
 	if permanent(err) && !c.pg.IsClosed() {
+		// One refused fact or setting fails the whole statement, so try each by itself and skip those that are
+		// refused. After a transient error, skipping could leave the session with a wrong timeline or without a
+		// setting for its whole life.
 		facts, err = c.setUpStepwise(ctx, condition)
 	}
 	if err != nil {
@@ -139,6 +139,7 @@ func (c *Conn) setUp(ctx context.Context, proxied bool) error {
 		return err
 	}
 	if version := string(facts[factVersionText]); !strings.HasPrefix(version, "PostgreSQL ") {
+		// Another product that speaks the protocol may accept the lock functions without really locking.
 		return c.checkExclusion(ctx, version)
 	}
 	return nil
@@ -160,7 +161,8 @@ func (c *Conn) acceptFacts(row [][]byte, proxied bool) error {
 	case isTrue(row[factIsStandby]):
 		return ErrStandby
 	}
-	// A fact that the server has refused to tell is empty.
+	// A fact that the server has refused to tell is empty. The version is then 0, and the timeline is taken to
+	// be 1, that of a cluster which has never failed over.
 	c.Version, _ = strconv.Atoi(string(row[factVersionNumber]))
 	c.Timeline, err = strconv.ParseUint(cmp.Or(string(row[factTimeline]), "1"), 10, 32)
 	if err != nil {
@@ -191,10 +193,11 @@ func (c *Conn) setUpAtOnce(ctx context.Context, condition string) ([][]byte, err
 	if err != nil {
 		return nil, err
 	}
+	// The last two results are the facts and the description of the sequence.
 	if len(results) < 2 {
 		return nil, errReply
 	}
-	facts := onlyRow(results[len(results)-2], len(factSQL)+1) // The further column counts the settings.
+	facts := onlyRow(results[len(results)-2], len(factSQL)+1) // One extra column counts the settings.
 	if facts == nil {
 		return nil, errReply
 	}
@@ -267,11 +270,14 @@ func (c *Conn) checkExclusion(ctx context.Context, version string) error {
 	return nil
 }
 
-// checkDedicated refuses a server process that another client of a pooler has used, and that the
-// pooler has not reset since. Such a pooler pools transactions, whatever AllowPooler says, and
-// would grant each client the locks of the other. So no two sessions have the same PID, and a
-// session accepts no reply from another process. A second round trip detects a pooler that resets
-// the process after each transaction, which would free every lock as soon as it is granted.
+// checkDedicated returns ErrPooler if a pooler does not give this connection a server process of its own.
+// AllowPooler permits only session pooling: with transaction pooling, clients would be granted each other's
+// locks.
+//
+// The first statement marks the server process, and fails if another client has left its mark there. So no two
+// sessions have the same PID, and a session accepts no reply from another PID. The second statement looks for
+// the mark. It is gone if the pooler resets the process after each transaction, which would free every lock as
+// soon as it is granted.
 func (c *Conn) checkDedicated(ctx context.Context) error {
 	if !c.config.AllowPooler {
 		return nil
@@ -316,22 +322,23 @@ type setting struct{ name, value string }
 
 // sessionSettings returns the server parameters that each session sets.
 func sessionSettings(c *Config) []setting {
-	// The server notices a vanished client by keepalive while nothing is in flight, and otherwise
-	// by tcp_user_timeout. Probes begin at a third of the time, so that one late reply does not
-	// end the session.
+	// The server must drop a vanished client after ServerTimeout. It uses keepalive probes while nothing is in
+	// flight, and otherwise tcp_user_timeout. Probes begin after a third of the time, and four of them fill the
+	// rest, so that one late reply does not end the session. For 30 s, that is 10 s + 4 * 5 s.
 	timeout := c.ServerTimeout
-	idle := max(1, int(timeout/time.Second)/3)
+	idleSeconds := max(1, int(timeout/time.Second)/3)
+	const minLockTimeoutMillis = 10
 	return []setting{
-		// Timeouts that would end a wait, or a session that only holds locks. A wait sets its own
-		// lock_timeout. Otherwise only a token can block, if a transaction has altered the
-		// sequence, and that must fail before the session times out.
+		// Turn off the timeouts that would end a wait, or a session that only holds locks. lock_timeout is the
+		// exception. A wait sets its own; other statements block only if a transaction has altered the token
+		// sequence, and must then fail well before the client gives up on the session.
 		{"statement_timeout", "0"},
-		{"lock_timeout", strconv.FormatInt(max(10, (c.BriefTimeout/3).Milliseconds()), 10)},
+		{"lock_timeout", strconv.FormatInt(max(minLockTimeoutMillis, (c.BriefTimeout/3).Milliseconds()), 10)},
 		{"idle_in_transaction_session_timeout", "0"},
 		{"transaction_timeout", "0"},
 		// When the server gives up on a client.
-		{"tcp_keepalives_idle", strconv.Itoa(idle)},
-		{"tcp_keepalives_interval", strconv.Itoa(max(1, idle/2))},
+		{"tcp_keepalives_idle", strconv.Itoa(idleSeconds)},
+		{"tcp_keepalives_interval", strconv.Itoa(max(1, idleSeconds/2))},
 		{"tcp_keepalives_count", "4"},
 		{"tcp_user_timeout", strconv.FormatInt(timeout.Milliseconds(), 10)},
 		{idleSetting, strconv.FormatInt(c.SilenceLimit.Milliseconds(), 10)},
@@ -352,7 +359,8 @@ func sessionSettings(c *Config) []setting {
 // Grants reads the advisory locks of the database.
 func (c *Conn) Grants(ctx context.Context) (all []Grant, err error) {
 	waitstart := "null"
-	if c.Version >= 140000 { // Earlier versions of pg_locks lack that column.
+	const postgres14 = 140000
+	if c.Version >= postgres14 { // Earlier versions of pg_locks lack that column.
 		waitstart = "extract(epoch from l.waitstart)"
 	}
 	table, err := c.rows(ctx, fmt.Sprintf(grantsSQL, waitstart, c.config.ServerTimeout.Milliseconds()), grantColumns)
@@ -379,7 +387,8 @@ func (c *Conn) Terminate(ctx context.Context, holders []Grant) (freed int, err e
 	for _, g := range holders {
 		locks = append(locks, fmt.Sprintf("(%d, '%d'::int8, %t)", g.PID, g.Key.Value, g.Key.Pair))
 	}
-	ended, err := c.rows(ctx, fmt.Sprintf(breakSQL, strings.Join(locks, ",")), 2)
+	const columns = 2 // for each session: the result of ending it, and how many of the locks it held
+	ended, err := c.rows(ctx, fmt.Sprintf(breakSQL, strings.Join(locks, ",")), columns)
 	if err != nil {
 		return 0, terminateError(ctx, err)
 	}
@@ -401,7 +410,8 @@ func (c *Conn) checkMayTerminate(ctx context.Context, holders []Grant) error {
 	for _, g := range holders {
 		pids = append(pids, strconv.Itoa(g.PID))
 	}
-	protected, err := c.rows(ctx, fmt.Sprintf(protectedSQL, strings.Join(pids, ",")), 2)
+	const columns = 2
+	protected, err := c.rows(ctx, fmt.Sprintf(protectedSQL, strings.Join(pids, ",")), columns)
 	if err != nil {
 		return terminateError(ctx, err)
 	}
@@ -452,8 +462,10 @@ func (c *Conn) CreateValueTable(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Only the session that creates the table goes on to grant, because concurrent grants fail.
-	sql := fmt.Sprintf(valueTableSQL, valueTable(c.config.TokenSequence), "")
+	// The SQL creates the table and then grants rights to it. Concurrent grants fail, so IF NOT EXISTS is left
+	// out: only the session that creates the table reaches the grant.
+	const failIfExists = ""
+	sql := fmt.Sprintf(valueTableSQL, valueTable(c.config.TokenSequence), failIfExists)
 	if owner != "" {
 		sql += fmt.Sprintf("\nalter table %s owner to %s;", c.valueTable, owner)
 	}

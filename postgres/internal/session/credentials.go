@@ -18,17 +18,19 @@ import (
 
 var errOtherLogin = errors.New("the connection string now means another login")
 
-// rereadCredentials returns a hook that gives a new connection the password and the certificates that a connection
-// string yields now. first is what the string has yielded at the start. The driver reads files only while it parses.
+// rereadCredentials returns a BeforeConnect hook that gives each new connection the current password and
+// certificates. pgx reads their files only while it parses a connection string, so the hook parses dsn again.
+// first is the result of the original parse.
 //
-// The result also depends on the environment, the service file and the files in ~/.postgresql. If those now
-// name another server, database or user, or less protection, the last credentials stay in use. So they do if the
-// program has changed the variables that name them, as it may do to open another database.
+// Parsing also depends on the environment, the service file and the files in ~/.postgresql. If those now name
+// another server, database or user, or less protection, the last credentials stay in use.
 func rereadCredentials(dsn string, first *pgconn.Config) func(context.Context, *pgx.ConnConfig) error {
 	firstEnvPassword := os.Getenv("PGPASSWORD")
 	firstEnvPaths := pathsInEnvironment()
-	fromPipe := slices.ContainsFunc(slices.Concat(firstEnvPaths, pathsIn(dsn)), credfile.IsPipe) // It can be read only once.
+	fromPipe := slices.ContainsFunc(slices.Concat(firstEnvPaths, pathsIn(dsn)), credfile.IsPipe)
 	files := credfile.New(first, func(last *pgconn.Config) (*pgconn.Config, error) {
+		// A pipe can be read only once. And if the program has changed the paths in its environment, they may
+		// be meant for another database.
 		if fromPipe || !slices.Equal(firstEnvPaths, pathsInEnvironment()) {
 			return last, nil
 		}

@@ -139,30 +139,32 @@ func lockReply(o *Op, failed bool) int32 {
 // errTokenSource is the error of a batch whose tokens must not be used.
 var errTokenSource = errors.New("the source of fencing tokens has changed")
 
-// checkBase checks and records base, the number that a statement has taken from the sequence or the clock. It
-// returns the number from which the n fencing tokens of that statement count.
+// checkBase validates and records base, the number that a statement has drawn from the sequence or the clock
+// for its n fencing tokens. It returns the number from which those tokens count.
 //
-// It refuses tokens that come from what is no longer the database's source of tokens, and
-// a base that is not greater than the last token, which means that somebody has set the sequence
-// back. A lock that was granted with such a token must not be used, so the batch is undone like
-// one that failed. The session becomes stale; see Session.Stale. The next session finds the
-// source and advances it.
-//
-// A clock may be set back a little at any time. That ends nothing, and the tokens of this
-// session keep growing.
+// It returns errTokenSource if the statement reports that the database has another source of tokens now, or if
+// somebody has set the sequence back. A lock with such a token must not be used, so the batch is then undone
+// like one that failed, and the session becomes stale; see Session.Stale. The next session finds the source and
+// advances it.
 func (d *decoder) checkBase(base int64, n int) (int64, error) {
 	if base == sourceChanged {
 		return 0, errTokenSource
 	}
-	if base < tokensPerStep || d.facts.Sequence == "" {
-		return base, nil // The statement has generated no tokens: no source has such small values.
+	drewNoTokens := base < tokensPerStep // Neither the sequence nor the clock has such small values.
+	sessionLacksTokens := d.facts.Sequence == ""
+	if drewNoTokens || sessionLacksTokens {
+		return base, nil
 	}
+	// The previous statement has used d.used tokens from d.lastBase on: after 3 from 1000, base must reach
+	// 1003.
 	aboveLastToken := base > d.lastBase && base >= d.lastBase+int64(d.used)
 	if !aboveLastToken {
 		if !d.facts.Clock {
 			return 0, fmt.Errorf("%w: %s has gone back from %d to %d", errTokenSource, d.facts.Sequence, d.lastBase, base)
 		}
-		base = d.lastBase + tokensPerStep // No statement uses more tokens than that.
+		// A clock may be set back a little at any time, so that is no error. Continue above the previous
+		// statement, which has used at most tokensPerStep tokens.
+		base = d.lastBase + tokensPerStep
 	}
 	d.lastBase = base
 	d.used = n

@@ -115,8 +115,9 @@ func (d *Dialer) Primary(ctx context.Context) (Facts, error) {
 	return c.Facts, nil
 }
 
-// open dials all hosts, and returns a connection to the primary. After the first primary has replied, the other
-// hosts have the grace time to reply, and after the primary at the known address, which may be "", no time at all.
+// open dials all hosts, and returns a connection to the primary. Once one primary has replied, open waits up to
+// grace for the other hosts, in case one of them is a newer primary. known is the address that was chosen
+// before, or ""; if a primary replies there, open stops waiting at once.
 func (d *Dialer) open(ctx context.Context, known string, grace time.Duration) (*Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, d.ConnectTimeout)
 	defer cancel()
@@ -151,9 +152,10 @@ func (d *Dialer) recordChoice(hosts int, chosen *Conn, err error) {
 	}
 }
 
-// dialPrimaries dials all hosts at once, and returns a connection to each primary that replies in time. After the
-// first primary the other hosts have the grace time, and after the primary at the known address no time at all.
-// If there is no primary, it returns the error that explains most.
+// dialPrimaries dials all hosts at once, and returns a connection to each primary that replies in time. The
+// remaining dials are cancelled when grace has passed since the first primary replied, or as soon as a primary
+// replies at known, the address that was chosen before. If there is no primary, it returns the most informative
+// error.
 func (d *Dialer) dialPrimaries(
 	ctx context.Context, config pgx.ConnConfig, hosts []*pgconn.Config, known string, grace time.Duration,
 ) (primaries []*Conn, err error) {
@@ -204,9 +206,10 @@ func (d *Dialer) dialCurrentPrimary(ctx context.Context, config pgx.ConnConfig, 
 	return c, nil
 }
 
-// choose returns the connection with the greatest timeline, and closes the others. Each of them
-// must lead to a former primary, or to the same locks by another address. Otherwise processes
-// could choose differently, and both hold one lock, so all are refused.
+// choose returns the connection to the newest primary, which has the greatest timeline, and closes the others.
+// Each other connection must lead to a former primary, or to the chosen server under another address. Otherwise
+// two processes could choose different servers and both hold one lock, so choose closes all and returns an
+// error.
 func choose(ctx context.Context, primaries []*Conn) (best *Conn, err error) {
 	best = slices.MaxFunc(primaries, func(a, b *Conn) int { return cmp.Compare(a.Timeline, b.Timeline) })
 	for _, c := range primaries {
@@ -294,10 +297,9 @@ func (d *Dialer) dial(ctx context.Context, config pgx.ConnConfig, host *pgconn.C
 	return c, nil
 }
 
-// afterConnect runs the user's hook. The hook runs before any statement of ours, so its role
-// applies to all of them, and our settings replace any of its own that would break a lock. But
-// if only the login role may use the token sequence or the table of values, the session goes back
-// to that role: programs of releases that did not call the hook rely on its rights.
+// afterConnect runs the user's AfterConnect hook, if there is one. The hook runs before any statement of this
+// library. So a role that it sets applies to all of them, and the library's settings override any of the hook's
+// that would break a lock.
 func (d *Dialer) afterConnect(ctx context.Context, conn *pgx.Conn) error {
 	if d.AfterConnect != nil {
 		if err := d.AfterConnect(ctx, conn); err != nil {
@@ -309,6 +311,8 @@ func (d *Dialer) afterConnect(ctx context.Context, conn *pgx.Conn) error {
 		return errclass.Invalid("AfterConnect has left a transaction open, so no fencing token would be committed: commit it in the hook")
 	}
 	if d.AfterConnect != nil {
+		// Undo a SET ROLE of the hook if only the login role may use the token sequence or the table of values.
+		// Programs written for releases that did not call the hook rely on the login role's rights.
 		sql := fmt.Sprintf(loginRoleSQL, quoteLiteral(quoteSequence(d.TokenSequence)), quoteLiteral(valueTable(d.TokenSequence)))
 		if err := conn.PgConn().Exec(ctx, sql).Close(); err != nil {
 			return Unavailable(err)

@@ -21,13 +21,15 @@ type HashSample struct {
 // codeUntranslatable is the error for a character that the database's encoding lacks.
 const codeUntranslatable = "22P05"
 
-// check refuses a server whose hashtext has another result. s may be nil.
+// check has the server hash the sample text, and returns an error unless the result is the expected one.
+// Otherwise keys that this process computes would differ from those of hashtext in SQL. A nil sample checks
+// nothing.
 func (s *HashSample) check(ctx context.Context, conn *pgconn.PgConn) error {
 	if s == nil {
 		return nil
 	}
 	results, err := conn.Exec(ctx, fmt.Sprintf(hashTextSQL, s.Text)).ReadAll()
-	if SQLState(err) == codeUntranslatable {
+	if SQLState(err) == codeUntranslatable { // The database's encoding lacks a character of the sample.
 		return otherHashError()
 	}
 	if err != nil {

@@ -18,13 +18,14 @@ func RefusePooler() error {
 		"connect to the server directly; or leave the option out, let commits wait for every standby that can be promoted, and "+TableRemedy)
 }
 
-// identify reads the identity of the server, if Config.Identify asks for that. dialed is a time before the connection
-// began. A server process that is older belongs to a pooler, even if that passes on its process ID.
+// identify sets c.Identity, by which a failover is recognized, if Config.Identify asks for that. It refuses a
+// connection through a pooler. dialed is a time just before the connection was opened.
 func (c *Conn) identify(ctx context.Context, dialed time.Time) error {
 	if !c.config.Identify {
 		return nil
 	}
-	row, err := c.row(ctx, identitySQL, 2)
+	const columns = 2 // the server's start time, and the age of the server process
+	row, err := c.row(ctx, identitySQL, columns)
 	if permanent(err) {
 		return errclass.RefuseFailover("the server hides its identity: "+err.Error(), "allow pg_postmaster_start_time and pg_stat_get_activity, or fence the writes")
 	}
@@ -32,19 +33,21 @@ func (c *Conn) identify(ctx context.Context, dialed time.Time) error {
 		return Unavailable(err)
 	}
 	processAge, _ := strconv.ParseFloat(string(row[1]), 64) // In seconds. After SET ROLE it may be null.
-	const tolerance = 1                                     // second
-	if c.PID != c.pg.PID() || processAge > time.Since(dialed).Seconds()+tolerance {
+	const toleranceSeconds = 1
+	// A pooler shows by a process ID of its own, or by a server process that is older than this connection.
+	if c.PID != c.pg.PID() || processAge > time.Since(dialed).Seconds()+toleranceSeconds {
 		return RefusePooler()
 	}
-	c.Identity = string(row[0]) // the time at which the server has started
+	c.Identity = string(row[0])
 	return nil
 }
 
 // ReadMarker returns the failover marker, which is empty if there is no table, and the time of the server.
 func (c *Conn) ReadMarker(ctx context.Context) (string, time.Time, error) {
-	row, err := c.row(ctx, fmt.Sprintf(readMarkerSQL, c.valueTable), 2)
+	const columns = 2 // the time in microseconds, and the marker in hex
+	row, err := c.row(ctx, fmt.Sprintf(readMarkerSQL, c.valueTable), columns)
 	if state := SQLState(err); state == CodeNoSuchTable || state == CodeNoSuchSchema {
-		row, err = c.row(ctx, noMarkerSQL, 2) // This reads only the time.
+		row, err = c.row(ctx, noMarkerSQL, columns) // This reads only the time.
 	}
 	if err != nil {
 		return "", time.Time{}, err

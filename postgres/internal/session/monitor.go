@@ -19,18 +19,19 @@ type monitor struct {
 	stallTimer *time.Timer   // runs checkStall, or nil
 }
 
-// run returns why the session must end. A server process that dies closes the connection, which
-// the reader sees at once; a network partition produces no error.
+// run pings the server and watches for overdue replies until the session must end, and returns the reason. It
+// exists for network partitions, which produce no error. (A server process that dies closes the connection, and
+// the reader sees that at once.)
 //
-// A holder must stop before the server frees its locks. The server does so at the earliest
-// Options.ServerTimeout after it last received anything from the client. The client sends a request in
-// each interval, whether or not the earlier ones have their replies, and gives up if one is overdue. So however late
-// the replies are, it gives up two thirds of that time after the last confirmed request was sent. The last third is
-// for a busy process, whose timers are late. A ping that is sent late gets only Config.BriefTimeout, so these delays do not add up.
+// A holder must stop before the server frees its locks, which happens no sooner than Options.ServerTimeout
+// after the server last heard from the client. So the client sends a request in each interval, even if earlier
+// ones are unanswered, and gives up two thirds of ServerTimeout after it sent the last request that was
+// answered: after 10 s of 15 s. The last third is a margin for a busy process, whose timers fire late. A ping
+// that is sent late gets only Config.BriefTimeout for its reply, so a late ping and a slow reply do not add up.
 //
-// A process that was paused for longer does not know whether it still has its locks: it does if
-// the kernel kept the connection alive, and not if the whole machine was suspended or the session has a
-// silence limit. So it pings at once, and Session.Confirm waits for the reply.
+// A process that was paused beyond that limit does not know whether it still has its locks: it does if the
+// kernel kept the connection alive, and not if the whole machine was suspended or the server ends silent
+// sessions. So it pings at once, and Session.Confirm waits for the reply.
 func (m *monitor) run() error {
 	pause := m.interval
 	for {
@@ -93,14 +94,16 @@ func (m *monitor) timeLeft(oldest *batch, due time.Time) time.Duration {
 // The session's lock is held, except during the write.
 func (m *monitor) pingIfDue() time.Duration {
 	s := m.session
-	sinceLastRequest := s.unconfirmedFor() // the last one that has a reply; those in flight are later
+	// Find the age of the newest request: the last one in flight, or else the last one that was answered.
+	sinceLastRequest := s.unconfirmedFor()
 	for _, b := range s.inFlight {
 		if b.waitsAtServer() {
-			return m.interval // Such a session holds nothing, and needs no ping.
+			return m.interval // A session that is blocked in a wait has no holds, and needs no ping.
 		}
 		sinceLastRequest = time.Since(b.sent)
 	}
 	if sinceLastRequest < m.interval || s.writing {
+		// While another write blocks a ping that is due, the minimum pause keeps the monitor from spinning.
 		shortestPause := m.interval / 10
 		return max(m.interval-sinceLastRequest, shortestPause)
 	}
@@ -123,19 +126,25 @@ func (m *monitor) ping() {
 	s.flush()                        // Ops may have been added during the write, and the reply may be there already.
 }
 
-// replyDue returns when the oldest batch in flight must have its reply. The session's lock is held.
+// replyDue returns when the oldest batch in flight must have its reply. That is normally the earlier of two
+// deadlines: the ping timeout, and the time at which holders must stop because the server may soon free their
+// locks. The session's lock is held.
 func (m *monitor) replyDue() time.Time {
 	s := m.session
 	oldest := s.inFlight[0]
 	config := s.conn.config
 	if oldest.waitsAtServer() {
-		// No hold is at stake, so a long ServerTimeout must not keep a waiter on a dead connection.
-		return m.silentSince().Add(oldest.extraTime + min(m.timeout, 3*config.BriefTimeout))
+		// The batch waits for a lock for up to extraTime, and the session has no holds to lose. The ping
+		// timeout is capped here: its default grows with ServerTimeout, and would keep a waiter on a dead
+		// connection.
+		cappedTimeout := min(m.timeout, 3*config.BriefTimeout)
+		return m.silentSince().Add(oldest.extraTime + cappedTimeout)
 	}
-	// The server's timeout counts from the last request that it has confirmed. If that was a long wait for a lock,
-	// it counts as sent one interval before its reply; Session.ConfirmGrant makes that safe.
+	// The holders' deadline counts from when the last answered request was sent. After a long wait for a lock
+	// it would already be past, so such a request counts as sent one ping interval before its reply. That is
+	// safe because Session.ConfirmGrant pings the server before the lock is used.
 	confirmed := latest(s.confirmed, s.waitEnded.Add(-m.interval))
-	// The holders must stop before the server frees their locks, but even a request that is sent late gets a moment.
+	// A request that is sent close to that deadline, or after it, still gets BriefTimeout for its reply.
 	byServerTimeout := latest(confirmed.Add(config.safeSilence()), oldest.sent.Add(config.BriefTimeout))
 	byPingTimeout := m.silentSince().Add(m.timeout)
 	if byServerTimeout.Before(byPingTimeout) {
@@ -159,7 +168,8 @@ func (m *monitor) expectReply() {
 	}
 }
 
-// checkStall runs on the stall timer. It reports a late reply, and sets the timer again until nothing is in flight.
+// checkStall runs on the stall timer, and calls Events.Stalled if the server has been silent for too long while
+// a reply is due. It sets the timer again as long as a batch is in flight.
 func (m *monitor) checkStall() {
 	s := m.session
 	s.Lock()
@@ -168,9 +178,11 @@ func (m *monitor) checkStall() {
 		s.Unlock()
 		return
 	}
+	// extraTime is how long the batch may block at the server, as when it waits for a lock.
 	allowedSilence := m.stallAfter + s.inFlight[0].extraTime
 	untilStall := time.Until(m.silentSince().Add(allowedSilence))
 	if untilStall > 0 {
+		// Look again within stallAfter: by then another batch, with an earlier limit, may be the oldest.
 		m.stallTimer.Reset(min(untilStall, m.stallAfter))
 		s.Unlock()
 		return

@@ -91,10 +91,11 @@ func checkNUL(dsn string) error {
 	return nil
 }
 
-// newerParams handles the parameters that the driver has left for the server because only a newer driver
-// knows them. A demand for protection is refused here, before a password is sent without that protection.
+// newerParams removes from params the connection parameters that only newer versions of pgx know. An older pgx
+// leaves them there, and would send them to the server. If one demands a protection that this pgx cannot
+// enforce, newerParams returns an error, before a password is sent without that protection.
 func newerParams(params map[string]string) error {
-	delete(params, "pool_ping_timeout")
+	delete(params, "pool_ping_timeout") // It only tunes a pool, so any value is harmless.
 	for _, p := range []struct {
 		name     string
 		since    string   // the first version of pgx that enforces the parameter

@@ -150,12 +150,13 @@ func (o *Op) isolated() *Op {
 	return o
 }
 
-// prepareRetry makes o, which was undone, ready to be sent again, alone. It clears the first
-// reply, because the second may not overwrite all of it. The key of a release is free since the
-// undo, but its notification was rolled back, so only that remains to be done.
+// prepareRetry makes o, whose batch has failed and was undone, ready to be sent again in a batch of its own. It
+// clears the first reply, because the second may not overwrite all of it.
 func (o *Op) prepareRetry() {
 	if o.Releases() {
-		pairOffset := o.Code - o.action() // The opcode also says whether the key is a pair.
+		// The undo has already unlocked the key, but the NOTIFY for waiters was rolled back, so send only that.
+		// The new opcode keeps the offset that marks a key as a pair of int4.
+		pairOffset := o.Code - o.action()
 		o.Code = opNotify + pairOffset
 	}
 	o.alone = true

@@ -170,11 +170,12 @@ func (r reader) recordReply(b *batch) {
 	}
 }
 
-// gather lets the callers that have just got their replies run, and then sends what they have
-// added. Many of them add their next op at once. Without gather the first of them would be sent
-// as a batch of one, and a statement costs the server as much as thirty rows. gather goes on
-// while more ops arrive, which takes microseconds. It is bounded, because many other goroutines
-// may want to run while the next reply is already there.
+// gather delays the next batch for some microseconds, so that the callers who have just got their replies can
+// add their next ops to it. Otherwise the first of those ops would be sent alone, and a statement costs the
+// server as much as thirty more ops in a batch.
+//
+// gather yields the processor until there is an op for each caller, or no more arrive. The rounds and the time
+// are limited, because in a busy process a yield can take long, while the next reply is waiting to be read.
 func (r reader) gather(callers int) {
 	const maxRounds = 32
 	const maxTime = time.Millisecond
@@ -199,19 +200,19 @@ func (r reader) gather(callers int) {
 	s.flush()
 }
 
-// undoBatch handles a batch that has failed. The error does not say which ops have run, and
-// advisory locks survive it. So each op is undone, or its handler records the uncertainty. If
-// the batch had one op, that op then fails. The ops of a larger batch are sent again, each alone,
-// so that only the op that caused the error fails. If an op cannot be undone, the session ends.
+// undoBatch cleans up after a batch that has failed. Advisory locks survive an error, and the error does not
+// say which ops have run. So each op is undone, or its handler records that the outcome is unknown. If an op
+// cannot be undone, or its undo fails, the session ends. The ops of a batch of several are then sent again,
+// each alone, so that only the op that caused the error fails; see splitRetries.
 //
-// The undo is sent before all ops that were added since the batch ended; those are held back
-// until then. If the undo fails, the session ends. A second batch in flight may have run
-// between the failed batch and the undo. That batch names other keys, because the layer above
-// lets only one op at a time take a key, unless the key is shared, which is the uncertain case.
-// So an undo names only the keys of its op, unless nothing else of its handler can be in flight.
+// An undo cannot unlock what a later op has locked. Pending ops are held back and sent after it. A second batch
+// that was already in flight may run before it, but has other keys, because package holds lets only one op at a
+// time take a key. (Shared keys are the exception, and are the case in which the handler records an unknown
+// outcome.) For this to hold, an undo may name keys beyond those of its op only if its handler can have nothing
+// else in flight.
 //
-// Undos are batched only with undos, in a statement that takes no lock and generates no token.
-// So a full lock table or a dropped sequence, which may have caused the error, cannot fail it.
+// Undos are batched only with undos, in a statement that takes no lock and generates no token. So a full lock
+// table or a dropped sequence, which may have caused the error, cannot fail them too.
 func (r reader) undoBatch(b *batch) {
 	s := r.session
 	undo, ok := b.undoOps()

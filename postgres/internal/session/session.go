@@ -295,13 +295,15 @@ func (s *Session) Await(ctx context.Context, o *Op, interrupt <-chan struct{}) e
 	return fmt.Errorf("%w: %w", ErrInFlight, err)
 }
 
-// Cancel makes the server end an op that waits there, and returns when the op has finished. The
-// cancel request uses a connection of its own. It has no effect if it arrives before the
-// statement, so it is repeated. The server signals its process before it replies to the request,
-// so a request hardly ever hits the next statement; one that is hit is undone or sent again. If
-// the request does not work, Cancel ends the session.
+// Cancel makes the server abort an op that is blocked there, and returns when the op has finished. If that does
+// not happen in time, Cancel ends the session.
+//
+// A cancel request travels on a connection of its own, and has no effect if it overtakes the statement, so it
+// is repeated. It hardly ever aborts the next statement by mistake, because the server signals its process
+// before it answers the request. A statement that is aborted in that way is undone or sent again.
 func (s *Session) Cancel(o *Op) {
 	const timeout = 3 * time.Second
+	const repeatAfter = 20 * time.Millisecond
 	ctx, stop := context.WithTimeout(context.Background(), timeout)
 	defer stop()
 	for !o.Finished() {
@@ -310,7 +312,7 @@ func (s *Session) Cancel(o *Op) {
 		}
 		select {
 		case <-o.Done:
-		case <-time.After(20 * time.Millisecond):
+		case <-time.After(repeatAfter):
 		case <-ctx.Done():
 			s.End(fmt.Errorf("a wait could not be cancelled within %v", timeout))
 			<-o.Done

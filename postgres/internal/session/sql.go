@@ -167,8 +167,9 @@ from (select array_agg(r) as r, max(r) as best, bool_or(r = -2) as told
 	from unnest($1::int4[], $2::int8[], $3::int8[]) as t(o, k, g) offset 0) x offset 0) a`
 }
 
-// opcodeCases returns the WHEN branches of an SQL CASE, one for each opcode plus offset. Each runs its operation on
-// key, the arguments of the lock functions, and returns the reply.
+// opcodeCases returns the WHEN branches of an SQL CASE that runs the operation of an opcode and yields its
+// reply code. key is the SQL for the arguments of the lock functions. offset is added to each opcode: 0 for a
+// key that is one int8, and opPair for a pair of int4.
 func opcodeCases(offset Opcode, key string) string {
 	call := func(function string, ifTrue, ifFalse int) string {
 		return fmt.Sprintf("case when %s(%s) then %d else %d end", function, key, ifTrue, ifFalse)

@@ -112,7 +112,7 @@ func doWithoutSequence(c *Conn, why error) error {
 		return errclass.New(core.Misconfigured, fmt.Errorf("%w from %s (%w)", ErrNoToken, sequence, why), "%s", remedy)
 	}
 	if errors.Is(why, errNoSequence) {
-		c.Sequence = quoteSequence(sequence)
+		c.Sequence = quoteSequence(sequence) // An empty name would mean that the session has no tokens.
 		c.Clock = true
 	}
 	return nil
@@ -124,8 +124,9 @@ func doWithoutSequence(c *Conn, why error) error {
 // A crash of the server may have rolled back values that were already given out. A sequence that is level with the
 // clock is beyond them. One that is ahead of the clock, or stays behind it, must skip them.
 func advance(ctx context.Context, c *Conn, start int64) error {
-	maySet := c.Remedy == "" // There is a remedy only if setval would fail.
-	row, err := c.row(ctx, fillAdvanceSQL(c, start, maySet), 2)
+	maySet := c.Remedy == "" // checkSequence leaves Remedy empty if the role can call setval.
+	const columns = 2        // the value of the sequence, and its lead over the clock
+	row, err := c.row(ctx, fillAdvanceSQL(c, start, maySet), columns)
 	if err != nil {
 		return err
 	}
@@ -138,9 +139,11 @@ func advance(ctx context.Context, c *Conn, start int64) error {
 		return err
 	}
 	c.Sequence = quoteSequence(c.sequenceName)
-	c.Lead = float64(leadMicros) / 1e6
+	c.Lead = float64(leadMicros) / 1e6 // in seconds
 
 	isAhead := leadMicros > maxLead.Microseconds()
+	// Without setval the sequence may not have reached the clock. Its values count microseconds, so the gap can
+	// be compared with skipRound, the distance that one round of skipLostValues covers.
 	staysBehind := !maySet && leadMicros < -skipRound
 	switch {
 	case isAhead:
@@ -176,16 +179,20 @@ const (
 	roundsIfBehind = 1 // Such a database has little load, and each connection pays for the rounds.
 )
 
-// skipLostValues skips the values that a crash may have rolled back, if the sequence cannot be set to a
-// time beyond them.
+// skipLostValues draws and discards values of the token sequence, so that no token from before a server crash
+// is issued again. It is for a sequence that cannot simply be set to the current time. Each of the rounds is
+// one request, and moves the sequence forward by skipRound. Values that other sessions draw meanwhile count
+// too.
 //
-// PostgreSQL logs a sequence once for 33 values. Only the transaction that does so waits for the disk,
-// and others get the rest at once. So a crash loses 33 values for each connection that was waiting. That
-// holds for the skipping connections too, because they commit after each 32 values; a greater step would
-// lose more than the next connection makes up for. Values that others take meanwhile count as skipped.
+// A crash can set a sequence back because PostgreSQL writes one WAL record for every 33 values. Only the
+// transaction that writes the record waits for the disk; others get the remaining values at once. So a crash
+// loses up to 33 values for each connection that was waiting for the disk. To stay within that bound itself,
+// skipLostValues commits after every 32 values. With larger steps, a crash during the skipping could lose more
+// than the next connection skips.
 func skipLostValues(ctx context.Context, c *Conn, rounds int64) error {
 	if hasEstablishedSession(ctx, c) {
-		return nil // A crash ends all sessions, so that one has skipped the values since the last crash.
+		// A crash ends all sessions. So the established one began after the last crash, and did the skipping.
+		return nil
 	}
 	roundSQL := c.fillTokenSQL(strings.Repeat(skipStepSQL, skipSteps) + "select currval({oid})")
 	goal := c.tokenBase + rounds*skipRound
@@ -229,8 +236,8 @@ func (c *Conn) readSequence(ctx context.Context) ([][][]byte, error) {
 	return c.rows(ctx, c.fillTokenSQL(sequenceSQL), sequenceColumns)
 }
 
-// checkSequence checks that the role can use the token sequence, and returns its start value. It records the OID of
-// the sequence, and whether the role can set it. If the role owns a sequence that all may use, it also lets all read it.
+// checkSequence checks that the role can use the token sequence, and returns its start value. It sets
+// c.sequenceOID, and c.Remedy if the role cannot call setval on the sequence.
 func checkSequence(ctx context.Context, c *Conn) (start int64, err error) {
 	sequence := c.config.TokenSequence
 	rows, err := c.readSequence(ctx)
@@ -247,7 +254,9 @@ func checkSequence(ctx context.Context, c *Conn) (start int64, err error) {
 	if err := checkSequenceRow(sequence, row); err != nil {
 		return 0, err
 	}
-	if isTrue(row[sequenceNeedsSelectGrant]) { // A backup must be able to read the sequence. Locks work without that.
+	// This role may own a sequence on which PUBLIC has USAGE but not SELECT. Backups need SELECT, so grant it.
+	// Locks work without it, so an error is ignored.
+	if isTrue(row[sequenceNeedsSelectGrant]) {
 		_, _ = c.exec(ctx, "grant select on sequence "+quoteSequence(sequence)+" to public")
 	}
 	c.Remedy = setvalRemedy(sequence, row)
@@ -293,10 +302,11 @@ func setvalRemedy(sequence string, row [][]byte) string {
 	return ""
 }
 
-// createSequence creates the sequence, and gives it to the owner of the schema or of the database,
-// because a role that owned it could not be dropped. So a role that is a member of neither creates
-// it only if tokens are required. Another session may create it at the same time, which the server
-// reports by various errors, so createSequence checks again whether it exists.
+// createSequence creates the token sequence, and returns its start value.
+//
+// PostgreSQL refuses to drop a role that owns an object. So the sequence is handed to the owner of the schema
+// or of the database. If the current role is a member of neither, it would remain the owner, and so creates the
+// sequence only with RequireToken.
 func createSequence(ctx context.Context, c *Conn) (start int64, err error) {
 	sequence := c.config.TokenSequence
 	owner, err := ownerOfSchema(ctx, c)
@@ -310,6 +320,8 @@ func createSequence(ctx context.Context, c *Conn) (start int64, err error) {
 	case !c.config.RequireToken:
 		return 0, fmt.Errorf("%w, and this role could not be dropped if it created it", errNoSequence)
 	}
+	// Another session may create the sequence at the same time, which the server reports by various errors. So
+	// createErr matters only if the sequence is still missing afterwards.
 	_, createErr := c.exec(ctx, sql)
 	start, err = checkSequence(ctx, c)
 	if createErr != nil && errors.Is(err, errNoSequence) {

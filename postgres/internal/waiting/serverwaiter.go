@@ -33,12 +33,13 @@ func (sw *serverWaiter) run() {
 	sw.wait.fail(err) // Without an error it has no callers.
 }
 
-// useNextSession gets a session and waits there. The wait goes on if the result is nil or is marked by
-// driver.MayPass. ErrNoSession makes its callers poll instead.
+// useNextSession gets a session from the pool and waits for the lock there. If the pool has none, it asks
+// another wait to give up its session. After nil, or an error that driver.MayPass marks as transient, a wait
+// that still has callers tries again. After ErrNoSession they poll instead.
 func (sw *serverWaiter) useNextSession(ctx context.Context) error {
 	s, err := sw.pool.BeginWait()
 	switch {
-	case errors.Is(err, holds.ErrNoFurtherSession):
+	case errors.Is(err, holds.ErrNoFurtherSession): // The server, or a proxy, is full.
 		sw.pool.Warn(ctx, "other processes may pass a wait that has no connection", err)
 		return sw.freeSessionOfOtherWait(ctx)
 	case err != nil && session.Transient(err):
@@ -46,7 +47,7 @@ func (sw *serverWaiter) useNextSession(ctx context.Context) error {
 		return driver.MayPass(err)
 	case err != nil:
 		return err
-	case s == nil: // The pool has no session for another wait.
+	case s == nil: // MaxWaiters is reached, or the server has recently been full.
 		return sw.freeSessionOfOtherWait(ctx)
 	}
 	return sw.useSession(ctx, s)
@@ -68,7 +69,7 @@ func (sw *serverWaiter) useSession(ctx context.Context, s *holds.LockSession) er
 	for _, c := range unwanted {
 		_ = c.Release(context.Background()) // If it fails, the session has ended.
 	}
-	if state == queueFull {
+	if state == queueFull { // Options.MaxQueue others wait already, so pause without a connection.
 		sw.stayAway(ctx, s)
 		return nil
 	}
@@ -109,19 +110,22 @@ func (sw *serverWaiter) waitOn(ctx context.Context, s *holds.LockSession) (_ wai
 	state, tokens := sw.runOn(ctx, w)
 	if w.permit != nil {
 		// The permit was granted on another session, so it is still held even if the wait on s was withdrawn.
-		sw.wait.sender.detach(func() {})
+		sw.wait.sender.detach(func() {}) // There is nothing to keep on s.
 		sw.pool.EndWait(s)
 		return granted, sw.deliver(w.permit)
 	}
-	// The last caller that gives up withdraws the wait, which unlocks everything on s. detach runs the function only
-	// if that has not happened, and lets no caller leave meanwhile.
+	// If all callers have given up, the last one has withdrawn the wait, which unlocks everything on s, even a
+	// grant. So the grant is handed out inside detach, which skips the function after a withdrawal, and lets no
+	// caller leave while it runs.
 	withdrawn := sw.wait.sender.detach(func() {
 		if state == granted {
 			spare = sw.serve(s, w.key, tokens)
 		}
 	})
 	if withdrawn {
-		s.Flush() // The pool may have queued cleanup ops, to be sent with the first statement of the wait.
+		// The pool may have queued cleanup ops to go with the first statement of the wait, which a withdrawn
+		// wait may never have sent.
+		s.Flush()
 		state = stopped
 	}
 	if state != granted { // After a grant, serve has given the session back.
@@ -164,12 +168,15 @@ func (sw *serverWaiter) runOn(ctx context.Context, w *sessionWait) (waitState, [
 	defer sw.wait.leftSession()
 	w.ctx = ctx
 	state := w.firstState()
-	if w.holder != 0 { // The wait has checked the length of the queue before, and may have left it because it was full.
+	// A known holder means that checkQueue ran on an earlier session, and may have found the server's queue
+	// full. Check again before rejoining it.
+	if w.holder != 0 {
 		state = checkingQueue
 	}
 	state = w.run(state)
-	grantedOnThisSession := state == granted && w.permit == nil
-	if grantedOnThisSession { // The reply may have been read so late that the server has ended the session.
+	grantedOnThisSession := state == granted && w.permit == nil // w.permit is a grant on another session.
+	if grantedOnThisSession {
+		// The reply may have been read so late that the server has ended the session.
 		if err := w.session.ConfirmGrant(); err != nil {
 			state = w.afterError(err)
 		}

@@ -118,21 +118,21 @@ func (w *sessionWait) waitAtGate() waitState {
 	return w.block(o.OnUndo(undoEverything), behindTurnstile, atGate)
 }
 
-// beginSlice chooses and records how long the next statement waits at the server. That is Options.WaitSlice with
-// jitter, so that waits do not all end together. It is shortened to the callers' last deadline, so the server
-// grants nothing later even if this process is frozen by then.
-//
-// The end of a statement costs the place in the server's queue. A process whose callers keep arriving would never
-// reach the front if their timeouts are shorter than the queue. So it loses its place to a deadline only once, and
-// then relies on its last caller to withdraw the wait; see sender.
+// beginSlice returns the timeout of the next statement that waits at the server (a slice of the wait), and
+// records when it expires. That is normally Options.WaitSlice, with jitter so that waits do not all end
+// together. If all callers have earlier deadlines, the slice is shortened to the last of them, so that the
+// server grants nothing later even if this process is frozen by then.
 func (w *sessionWait) beginSlice() time.Duration {
 	nominal := w.Pool.WaitSlice
-	jitter := rand.N(nominal/4+1) - nominal/8
+	jitter := rand.N(nominal/4+1) - nominal/8 // up to an eighth more or less
 	whole := max(time.Millisecond, nominal+jitter)
 	needed := w.wait.neededFor(whole)
 
+	// A statement that times out loses its place in the server's queue. If callers with short deadlines keep
+	// arriving, shortened slices would never reach the front. So after one such loss all slices are whole, and
+	// the last caller to leave withdraws the wait instead; see sender.
 	endedAtDeadline := w.shortened && time.Now().After(w.expires)
-	callersRemain := needed > lingerTime
+	callersRemain := needed > lingerTime // Some caller has more than an instant left.
 	if endedAtDeadline && callersRemain {
 		w.lostPlace = true
 	}
@@ -142,7 +142,7 @@ func (w *sessionWait) beginSlice() time.Duration {
 		return whole
 	}
 	w.expires = time.Now().Add(needed)
-	return needed + time.Millisecond // The server takes whole milliseconds, and 0 would be no limit.
+	return needed + time.Millisecond // Round up: the server takes whole milliseconds, and 0 means no limit.
 }
 
 func (w *sessionWait) send(ops ...*session.Op) { w.wait.sender.send(w.session, ops...) }
@@ -160,12 +160,13 @@ func (w *sessionWait) cancel(o *session.Op) {
 	w.session.Cancel(o)
 }
 
-// block runs an op that waits at the server, and cancels it when w.ctx ends. It returns onGrant,
-// onTimeout at the end of the slice, or the state after an error.
+// block sends an op that waits for a lock at the server, and cancels it when w.ctx ends. It returns the next
+// state: onGrant if the op is granted, onTimeout if it times out, and otherwise one that depends on the error.
 func (w *sessionWait) block(o *session.Op, onGrant, onTimeout waitState) waitState {
 	w.send(o)
-	// A wait counts as queued when the server's notice arrives. None is needed if the engine knows of the wait
-	// already, or if the session holds the turnstile, which keeps later waiters out.
+	// Callers are normally reported as waiting once the server's notice (o.Queued) shows that they have a place
+	// in its queue. There is no need to wait for it if they were reported before, or if the session holds the
+	// turnstile of a reader-writer lock, which later waiters cannot pass.
 	holdsTurnstile := onTimeout == behindTurnstile
 	if w.wait.reported || holdsTurnstile {
 		w.wait.markQueued()
@@ -187,7 +188,8 @@ func (w *sessionWait) block(o *session.Op, onGrant, onTimeout waitState) waitSta
 	case o.Err != nil && !w.isTimeout(o.Err):
 		return w.afterError(o.Err)
 	case o.Reply == session.ReplySilent:
-		// A grant came just as the statement ended, and was undone. The turnstile may be unlocked too, so start over.
+		// This reply comes from the op's undo: the lock was granted just as the statement failed, and has been
+		// unlocked again. The turnstile may be unlocked too, so start over.
 		return w.unlockAll(w.firstState())
 	}
 	return onTimeout
@@ -244,21 +246,23 @@ func undoEverything() ([]*session.Op, bool) {
 	return []*session.Op{session.UnlockAll().OnUndo(again)}, true
 }
 
-// checkQueue finds out whether the queue of a lock is full and does not move, which means that
-// the lock has the same holder as at the last check. The session is not in the queue.
+// checkQueue decides, between two wait statements, whether to rejoin the server's queue for a lock. It returns
+// queueFull if Options.MaxQueue others wait there and the lock has the same holder as at the last check, and
+// otherwise atLock.
 //
-// A process that waits to become the leader needs its connection for nothing else, and of fifty
-// such processes one leads. So if Options.MaxQueue limits the queue of a lock, the others leave it
-// once one holder has kept the lock for a slice.
+// This saves connections when a lock is held for long. Of fifty candidates in an election one leads, and each
+// of the others would occupy a connection only to wait.
 func (w *sessionWait) checkQueue() waitState {
-	if w.maxQueue == 0 || w.shortened { // A shortened slice does not show that the queue stands still.
+	// Zero means no limit. And a statement that a caller's deadline has shortened was too brief to show that
+	// the queue stands still.
+	if w.maxQueue == 0 || w.shortened {
 		return atLock
 	}
 	o := w.do(session.QueueLength(w.Keys.Data))
-	if o.Err != nil || len(o.Numbers) != 2 {
+	if o.Err != nil || len(o.Numbers) != 2 { // The state of the queue is unknown, so go on waiting.
 		return atLock
 	}
-	holder := o.Numbers[0]
+	holder := o.Numbers[0] // the ID of its server process
 	waiters := o.Numbers[1]
 	sameHolder := w.holder != 0 && w.holder == holder
 	w.holder = holder
@@ -286,6 +290,7 @@ func (w *sessionWait) waitBehindTurnstile() waitState {
 // others queue. It polls quickly for some milliseconds, and then listens for releases. A slot that is freed by the
 // end of its holder's session causes no notification, so slow polling goes on.
 func (w *sessionWait) pollForSlot() waitState {
+	// Processes may use the semaphore with different limits. A shared lock shows this one to the others.
 	advertiseLimit := session.Simple(session.OpShare, w.Keys.LimitKey(w.Limit))
 	w.send(advertiseLimit.DropOnUndo())
 	poll := slotPoll{quickPause: time.Millisecond, interval: minPollInterval}
@@ -297,6 +302,7 @@ func (w *sessionWait) pollForSlot() waitState {
 			return state
 		}
 		if largerLimit {
+			// A waiter with a larger limit can use slots that this one cannot, and must not be stuck behind it.
 			return w.moveToGateOfOwnLimit()
 		}
 		w.wait.markQueued()
@@ -305,7 +311,7 @@ func (w *sessionWait) pollForSlot() waitState {
 		if !poll.isListening() {
 			if poll.quickPause > maxQuickPause {
 				w.listenForReleases(&poll)
-				continue // A release may have come just before.
+				continue // Try again at once: a release before the LISTEN was not announced.
 			}
 			pause = poll.quickPause
 		}
@@ -392,9 +398,12 @@ func (w *sessionWait) largerLimitInUse() bool {
 	return o.Err == nil && slices.ContainsFunc(o.Numbers, func(limit int64) bool { return limit > int64(w.Limit) })
 }
 
-// admitCallers follows a grant, and returns a fencing token for each hold. If several readers wait, it takes a share
-// of the lock for each further one, in one statement. The server grants further shares at once to a session that
-// reads, even if a writer waits elsewhere, and these readers came before that writer.
+// admitCallers is called after a grant, and returns one fencing token for each caller that can now hold the
+// lock. That is one caller, unless several readers have waited together: then it takes the shared lock once
+// more for each further reader, in one statement.
+//
+// The server grants those at once to a session that already holds the lock shared, even if a writer waits. That
+// is fair, because these readers came before that writer.
 func (w *sessionWait) admitCallers() []uint64 {
 	tokens := []uint64{w.token}
 	if w.Take != session.OpRead {
