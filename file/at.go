@@ -63,7 +63,7 @@ func AtWithMode(path string, mode fs.FileMode) core.RWLock {
 	if mode != mode.Perm() || mode&0o400 == 0 {
 		invalid = errclass.Invalid("the mode is %v; it must be permissions that let the owner read, such as 0o666", mode)
 	}
-	local := new(atomic.Bool)
+	local := new(atomic.Bool) // whether the last acquire has found the file on a local disk
 	write := pathClaimer{
 		mount:   &remote.Mount{IsLocal: local.Load, Engine: engine},
 		local:   local,
@@ -153,7 +153,7 @@ func (c pathClaimer) claim(mayWait func() bool) (driver.Claim, error) {
 		}
 		err = f.VerifyPath()
 		if err == nil {
-			c.local.Store(f.Remote() == "")
+			c.local.Store(f.Remote() == "") // On a local disk, later calls need no guard against a hanging server.
 			return &pathClaim{file: f}, nil
 		}
 		unlockAndClose(f)

@@ -32,7 +32,7 @@ func (c healthCheck) run(ctx context.Context) error {
 	if err := c.Engine.Usable(ctx); err != nil {
 		return err
 	}
-	c.Dir.Invalidate()
+	c.Dir.Invalidate() // Open must check the directory again, even if it has passed before.
 	f, err := c.Dir.Open("check-" + rand.Text()[:8])
 	if err != nil {
 		return err
@@ -105,25 +105,27 @@ func (c healthCheck) checkLock(f *flock.File) (mapped bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	writeErr := p.Do(func() { p.Store(lockfile.AtCounter, 1) })
+	writeErr := p.Do(func() { p.Store(lockfile.AtCounter, 1) }) // Any write shows that the page is usable.
 	return p.Mapped(), errors.Join(writeErr, p.Close(), f.Unlock())
 }
 
-// checkFiles searches for files of other users that this process cannot use. The first thousand
-// are enough, because processes that share a directory use it in the same way.
+// checkFiles returns an error if the directory has a file of this library that this process cannot use, such as
+// one that another user has created. A sample of the directory is enough, because processes that share it use it
+// in the same way.
 func (c healthCheck) checkFiles(ctx context.Context) error {
 	dir, err := os.Open(c.Dir.Path)
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
-	files, err := dir.Readdirnames(1000)
+	const sampleSize = 1000
+	files, err := dir.Readdirnames(sampleSize)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	own := lockdir.OwnFiles()
+	libraryNames := lockdir.OwnFiles()
 	for _, file := range files {
-		if !own.MatchString(file) && file != lockdir.HighWaterFile {
+		if !libraryNames.MatchString(file) && file != lockdir.HighWaterFile {
 			continue
 		}
 		if err := c.checkFile(ctx, file); ignoreMissing(err) != nil {
@@ -189,8 +191,9 @@ func (c healthCheck) checkCleaner() {
 	}
 }
 
-// checkEvents tries to watch f. It returns why waiters poll if that is worth a warning, and
-// otherwise reports how they are woken.
+// checkEvents finds out whether the system can wake waiters, by trying to watch f. If it can, or if polling is
+// normal here, checkEvents puts that in the report and returns "". Otherwise it returns why waiters must poll,
+// for a warning.
 func (c healthCheck) checkEvents(f *flock.File, mapped bool) (why string) {
 	if remote := c.Dir.Remote(); remote != "" {
 		c.report.Facts["file system"] = remote

@@ -55,14 +55,15 @@ func (i inspector) list(ctx context.Context, prefix string) (all []core.Status, 
 		}
 		main, err := i.read(file)
 		if err != nil {
-			continue // It belongs to another user.
+			continue // An unreadable file, such as another user's, must not fail the whole list.
 		}
 		o, listed := listedObject(file, main, prefix)
 		if !listed {
 			continue
 		}
 		if _, found := slices.BinarySearch(files, o.Gate); !found {
-			o.Gate = o.Main // Without a gate file nobody waits. This saves the attempt to read it.
+			// Without a gate file nobody waits. Equal names tell appendStatus not to look for that file.
+			o.Gate = o.Main
 		}
 		all, err = i.appendStatus(all, o, main, permits[file])
 		if err != nil {
@@ -90,7 +91,7 @@ func (i inspector) readDir(ctx context.Context) (files []string, permits map[str
 	i.Dir.Refresh()
 	dir, err := os.Open(i.Dir.Path)
 	if err == nil {
-		files, err = dir.Readdirnames(0) // os.ReadDir takes twice the memory, and each job has over 40 files.
+		files, err = dir.Readdirnames(0) // The directory may be large, and os.ReadDir takes twice the memory.
 		dir.Close()
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -146,24 +147,24 @@ func (i inspector) waiters(o lockdir.Object, main fileState) (waiters []core.Wai
 	var gate fileState
 	if o.Kind == core.KindSemaphore { // Its main file is also its gate.
 		gate = main
-	} else if o.Gate != o.Main { // Otherwise no gate file is known.
+	} else if o.Gate != o.Main { // Equal names mean that there is no gate file to read.
 		gate, err = i.read(o.Gate)
 		if err != nil {
 			return nil, err
 		}
 	}
 	for _, w := range gate.holders {
-		if w.Token == 0 {
+		if w.Token == 0 { // An entry with a token belongs to a holder, not a waiter.
 			waiters = append(waiters, core.Waiter{Owner: w.Owner, Shared: w.Shared, Since: w.Since})
 		}
 	}
 	return waiters, nil
 }
 
-// permitFiles returns the files of a semaphore's permits. They are numbered from 0 and created
-// in that order, on first use; GC may have removed some since. Their number is unknown if the
-// main file was replaced, or for processes of the first release. So the search continues until
-// maxGap files in a row are missing.
+// permitFiles returns the existing files of a semaphore's permits, without listing the directory. They are
+// numbered from 0 and created in that order, on first use, but GC may have left gaps. Their count in the main
+// file is too low if that file was replaced, or if the first release of this library uses it. So the search
+// continues past that count, until maxGap files in a row are missing.
 func (i inspector) permitFiles(o lockdir.Object, main fileState) (files []string) {
 	if o.Kind != core.KindSemaphore {
 		return nil
@@ -234,7 +235,8 @@ func (i inspector) readContents(f *flock.File) (s fileState, err error) {
 	}
 	word := page.Words(b)
 	nameLen := word(lockfile.AtNameLen)
-	if n == len(b) && nameLen > shortName && nameLen <= driver.MaxName {
+	nameContinues := n == len(b) && nameLen > shortName
+	if nameContinues && nameLen <= driver.MaxName { // A greater length is damage.
 		b, n, err = f.ReadStart(page.Size + int(nameLen))
 		if err != nil {
 			return s, err

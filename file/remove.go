@@ -64,7 +64,8 @@ func (r remover) breakEach(ctx context.Context, o lockdir.Object, remove func(fi
 	return r.removeEach(ctx, r.permitFiles(o, main), remove)
 }
 
-// breakShown removes a locked file if all its holders are among those shown, and returns their number.
+// breakShown removes a locked file if all its holders are in shown, the holders that the caller has seen and
+// wants to end. It returns their number.
 //
 // The break flag is set from before the holders are read until the file is removed or spared. A
 // new holder writes its entry first, and then reads the flag. So either it is seen here, and
@@ -140,7 +141,7 @@ func (r remover) breakFile(file string) (int, error) {
 // permits. So it is removed in a second pass, and only if no permits are left.
 func (r remover) collect(ctx context.Context, since time.Time) (removed int, err error) {
 	r.Files.CloseIdle() // On Windows, open files cannot be removed.
-	own := lockdir.OwnFiles()
+	libraryNames := lockdir.OwnFiles()
 	for _, semaphorePass := range []bool{false, true} {
 		files, permits, err := r.readDir(ctx)
 		if err != nil {
@@ -149,7 +150,7 @@ func (r remover) collect(ctx context.Context, since time.Time) (removed int, err
 		files = slices.DeleteFunc(files, func(file string) bool {
 			inThisPass := strings.HasSuffix(file, lockdir.SemSuffix) == semaphorePass
 			hasPermits := permits[file] != nil
-			return !inThisPass || hasPermits || !own.MatchString(file)
+			return !inThisPass || hasPermits || !libraryNames.MatchString(file)
 		})
 		n, err := r.removeEach(ctx, files, func(file string) (int, error) { return r.collectFile(file, since), nil })
 		removed += n
@@ -160,15 +161,17 @@ func (r remover) collect(ctx context.Context, since time.Time) (removed int, err
 	return removed, nil
 }
 
-// collectFile removes a file if it is free and was not used since. It returns 1 if it did.
+// collectFile removes a file that is unlocked and was last used before since. It returns 1 if it did, and
+// otherwise 0, also after an error.
 func (r remover) collectFile(file string, since time.Time) int {
 	f, err := flock.OpenExisting(r.Dir.Join(file))
 	if err != nil {
 		return 0
 	}
 	defer f.Close()
+	// Check the age before locking: even a brief lock on a file in use could make an acquire fail.
 	if !lastUse(f).Before(since) {
-		return 0 // An attempt on a file in use must not find it locked by GC.
+		return 0
 	}
 	const shared = false
 	if free, _ := r.Dir.TryLock(f, shared); !free {
@@ -210,7 +213,8 @@ func lastUse(f *flock.File) time.Time {
 	}
 	last := info.ModTime()
 	if strings.HasSuffix(f.Path(), lockdir.ValueSuffix) {
-		if info.Size() > 0 && now.Sub(last) < valueRetention { // A reader may create an empty file.
+		// An empty file has no value to retain: a mere reader may have created it.
+		if info.Size() > 0 && now.Sub(last) < valueRetention {
 			return now
 		}
 		return last

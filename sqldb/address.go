@@ -158,13 +158,15 @@ func withClass(err error) error {
 	return errclass.New(core.NotReady, err, "")
 }
 
-// Follow implements driver.Follower. If the address leads to another server than at the last call, each connection
-// from before is compared with that server at its next use.
+// Follow implements driver.Follower. It opens a new connection, and reports whether the address now leads to a
+// primary that may have replaced the previous one. If so, each existing connection is checked against that
+// server at its next use.
 //
 // Follow does nothing once it has found that refused logins lock the account. After a change of the password,
 // one check by each process could otherwise lock out every client of that account.
 func (a *address) Follow(ctx context.Context) (moved bool, err error) {
-	if a.requests.dialect == MySQL && !a.askedPool { // Find that out before the first login of a check.
+	// Ask over a pooled connection whether refused logins lock the account, before risking the first login.
+	if a.requests.dialect == MySQL && !a.askedPool {
 		a.askedPool = true
 		a.askPoolAboutAccount(ctx)
 	}
@@ -278,7 +280,7 @@ func (a *address) needsRoom() bool {
 // identifyPrimary returns the identity of the server behind c, a connection that was opened after dialed. It fails
 // if the server is read-only, or if a pooler is in between. last is the result of a check before dialed, or zero.
 func (a *address) identifyPrimary(ctx context.Context, c session, last identity, dialed time.Time) (identity, error) {
-	if c.dialect == MySQL && last.server == "" {
+	if c.dialect == MySQL && last.server == "" { // The first check looks for ProxySQL, which tells its name.
 		var product string
 		if err := c.row(ctx, mysqlProduct, &product); err != nil {
 			return last, err
@@ -295,7 +297,8 @@ func (a *address) identifyPrimary(ctx context.Context, c session, last identity,
 	// A pooler makes up the process ID that it announces at the login, and reuses old sessions of the server.
 	announced := uint64(announcedPID(c.conn.(*sql.Conn)))
 	madeUpPID := announced != 0 && announced != id.session
-	olderThanConn := id.sessionAge > time.Since(dialed).Seconds()+1
+	const toleranceSeconds = 1
+	olderThanConn := id.sessionAge > time.Since(dialed).Seconds()+toleranceSeconds
 	oldSessionID := c.dialect == MySQL && id.server == last.server && id.session <= last.session // MySQL's IDs grow.
 	switch {
 	case madeUpPID, olderThanConn, oldSessionID:
@@ -327,6 +330,7 @@ func swapMarker(ctx context.Context, e *executor, seen driver.Sighting, marker s
 		if err != nil || string(old.Value) != seen.Marker {
 			return err
 		}
+		// Sweeps read only rows with low versions. markerVersion is so high that they never reach the marker.
 		_, _, err = c.swap(ctx, markerKey, old, record.Record{Version: max(old.Version+1, markerVersion), Value: []byte(marker)})
 		return err
 	})
@@ -359,7 +363,8 @@ func connKey(conn *sql.Conn) any {
 }
 
 // admit reports whether a request may use a connection of the store, which must not lead to a former primary. It
-// asks the server once for each connection with a Failover, and otherwise once after Follow has found another server.
+// queries the connection in only two cases: once after Follow has found another server, and, with the option
+// Failover, at its first use.
 func (a *address) admit(ctx context.Context, conn *sql.Conn) (bool, error) {
 	key := connKey(conn)
 	c := session{database: a.requests.database, conn: conn}
@@ -369,7 +374,7 @@ func (a *address) admit(ctx context.Context, conn *sql.Conn) (bool, error) {
 	case known.successor != nil: // A new primary has appeared, which may have replaced this connection's server.
 		h, err := c.history(ctx)
 		if err != nil || known.successor.succeeds(c.dialect, h) {
-			return false, ctx.Err() // Another connection serves the request.
+			return false, ctx.Err() // Unless ctx has ended, the caller tries another connection.
 		}
 		a.conns.update(key, func(s *connState) { s.successor = nil })
 	case known.server == "" && a.failover != nil: // The Failover must learn the server of each new connection.

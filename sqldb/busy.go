@@ -33,7 +33,7 @@ func whileBusy(ctx context.Context, db *database, try func() error) error {
 		return try()
 	}
 	timeout := busyTimeout
-	if db.url != nil {
+	if db.url != nil { // A store opened by URL outwaits a usual request, so a stuck file shows as an outage.
 		timeout = busyTimeoutOfURL
 	}
 	start := time.Now()

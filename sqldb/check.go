@@ -58,7 +58,9 @@ func (h *healthCheck) fence(ctx context.Context) error {
 	if err := h.row(ctx, "SELECT "+h.sql.clock, &clock); err != nil {
 		return err
 	}
-	driver.CompareFence(h.Report, greatest, uint64(h.time(clock).Add(tokenLead).UnixMicro()))
+	// A token is a time in microseconds, at most tokenLead ahead of the server's clock.
+	maxGranted := uint64(h.time(clock).Add(tokenLead).UnixMicro())
+	driver.CompareFence(h.Report, greatest, maxGranted)
 	h.fenceKey(ctx)
 	return nil
 }
@@ -98,7 +100,8 @@ func (h *healthCheck) failover(ctx context.Context) error {
 	return err
 }
 
-// obstacleToFollowing returns why a check of the address would not find a new primary, or "" if no reason is known.
+// obstacleToFollowing returns why the periodic check of the server's address would miss a new primary after a
+// failover, or "" if no reason is known. follows says whether the store makes that check at all.
 func (h *healthCheck) obstacleToFollowing(ctx context.Context, follows bool) string {
 	const remedy = "; stop a primary before it is replaced, or let commits wait for every replica that can be promoted"
 	switch {
@@ -144,8 +147,8 @@ func (h *healthCheck) hasPooler(ctx context.Context) bool {
 func (h *healthCheck) postgres(ctx context.Context) error {
 	var standby, prepares bool
 	var fsync string
-	// A statement finds itself among the prepared ones, if the driver has prepared it. CockroachDB has
-	// no fsync to turn off.
+	// The last column shows whether the driver prepares statements: if so, this query finds its own text in
+	// pg_prepared_statements. CockroachDB has no setting fsync, which counts as on.
 	err := h.row(ctx, `SELECT current_setting('server_version'), pg_is_in_recovery(), coalesce(current_setting('fsync', true), 'on'),
 		EXISTS (SELECT 1 FROM pg_prepared_statements WHERE statement LIKE '%pg_is_in_recovery%')`, &h.version, &standby, &fsync, &prepares)
 	if err != nil {
@@ -201,7 +204,7 @@ func (h *healthCheck) pooler(ctx context.Context, prepares bool) error {
 	}
 	h.poolsTransactions = true
 	h.Facts["pooler"] = "yes, of transactions"
-	if !prepares { // The driver may still use unnamed ones.
+	if !prepares { // Unnamed prepared statements fail too, if they are parsed in a separate round trip.
 		prepares, err = h.parsesSeparately(ctx)
 		if err != nil {
 			return err
@@ -222,7 +225,8 @@ func (h *healthCheck) nameColumn(ctx context.Context) error {
 	if err != nil || kind == "bytea" {
 		return err
 	}
-	// Of the two rows of a name the newer stays, unless it is empty: the other may have a value, or the state of a job.
+	// A name may have a row in each encoding. The suggested DELETE keeps the newer one, unless only the older
+	// one has contents, such as a value or the state of a job.
 	h.Warnf("the column name of the table %[1]s has the type %[2]s instead of bytea, so processes with different versions or drivers can both hold a lock: "+
 		"stop all of them, and run:\n"+
 		"DELETE FROM %[1]s a USING %[1]s b WHERE %[3]s = %[4]s AND (length(a.value) > 0, a.version, a.name) < (length(b.value) > 0, b.version, b.name);\n"+

@@ -37,7 +37,7 @@ const (
 func classify(d Dialect, err error) errorClass {
 	switch {
 	case err == nil:
-		return transient
+		return transient // The zero class, so that callers can test for any other without checking for nil.
 	case strings.Contains(err.Error(), "sql: database is closed"): // database/sql does not export this error.
 		return dbClosed
 	case errors.Is(err, errNoTable):
@@ -63,13 +63,15 @@ func classify(d Dialect, err error) errorClass {
 // classifyPostgres returns the class of an error by its SQLSTATE.
 func classifyPostgres(err error) errorClass {
 	switch codeOf(err) {
-	case "40001", "40P01", "55P03": // Not CockroachDB's 40003, which says that the outcome is not known.
+	case "40001", "40P01", "55P03":
+		// A serialization failure, a deadlock or a lock timeout. CockroachDB's 40003 does not belong here: it
+		// says that the outcome is not known.
 		return conflict
-	case "42P01", "3F000":
+	case "42P01", "3F000": // unknown table or schema
 		return noTable
 	case driver.PostgresNoKey:
 		return noKey
-	case "42501", "28000", "28P01":
+	case "42501", "28000", "28P01": // missing privilege, refused login, wrong password
 		refusedWithoutTLS := containsAny(err.Error(), ", no encryption", ", SSL off")
 		triedTLS := containsAny(err.Error(), ", SSL encryption", ", SSL on")
 		if refusedWithoutTLS && !triedTLS {
@@ -80,7 +82,7 @@ func classifyPostgres(err error) errorClass {
 		return noDatabase
 	case "25006":
 		return readOnly
-	case "42704", "22023", "42601", "42602", "55P02":
+	case "42704", "22023", "42601", "42602", "55P02": // a setting is unknown, invalid or cannot be changed
 		return badSetting
 	case "08P01": // PgBouncer has this one code for its own errors, also for the transient ones.
 		switch text := err.Error(); {
@@ -93,7 +95,7 @@ func classifyPostgres(err error) errorClass {
 		case containsAny(text, "SSL required"):
 			return noTLS
 		}
-	case "26000", "42P05":
+	case "26000", "42P05": // a prepared statement is missing, or exists already
 		return lostStatement
 	}
 	return transient
@@ -102,12 +104,15 @@ func classifyPostgres(err error) errorClass {
 // classifyMySQL returns the class of an error by its number in MySQL or MariaDB.
 func classifyMySQL(err error) errorClass {
 	switch codeOf(err) {
-	case "1213", "1205", "1020", "3101": // The last one is that of MySQL's group replication.
+	case "1213", "1205", "1020", "3101":
+		// A deadlock, a lock timeout, a row that has changed since it was read, or a rollback by group
+		// replication.
 		return conflict
 	case "1146":
 		return noTable
-	// MySQL 8.4 sometimes replies 1524 to an unknown user.
 	case "1044", "1045", "1130", "1142", "1143", "1227", "1251", "1524", "1698":
+		// The login is refused, or lacks a privilege. 1524 (plugin not loaded) is what MySQL 8.4 sometimes
+		// replies to an unknown user.
 		return noPermission
 	case "1820", "1862", "3118", "3955", "4150", "4151": // The password has expired, or the account is locked.
 		return noPermission
@@ -119,7 +124,8 @@ func classifyMySQL(err error) errorClass {
 		return noDatabase
 	case "1290", "1792", "1836":
 		return readOnly
-	case "1064", "1115", "1193", "1229", "1231", "1232", "1238", "1253", "1273", "1298", "1621": // The driver sends a parameter as a SET statement.
+	case "1064", "1115", "1193", "1229", "1231", "1232", "1238", "1253", "1273", "1298", "1621":
+		// The server has refused a SET statement, by which the driver sends the parameters of the connection.
 		return badSetting
 	case "3159":
 		return noTLS

@@ -69,7 +69,8 @@ func withOneHost(u *lockurl.URL, name, port string) *lockurl.URL {
 // identifyHosts asks all hosts concurrently who they are. It returns an identity and an error for each.
 func identifyHosts(ctx context.Context, db *database, hosts []host) ([]identity, []error) {
 	limit := backgroundConnectTimeout
-	if deadline, ok := ctx.Deadline(); ok { // A host that hangs must not fail the whole report.
+	// Keep a quarter of the caller's time, so that a host that hangs does not fail the whole health report.
+	if deadline, ok := ctx.Deadline(); ok {
 		limit = time.Until(deadline) * 3 / 4
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)

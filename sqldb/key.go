@@ -115,6 +115,7 @@ func (s session) keysWith(ctx context.Context, key driver.UniqueKey) ([][]string
 		if row["Non_unique"] == "0" {
 			byIndex[row["Key_name"]] = append(byIndex[row["Key_name"]], row["Column_name"])
 		}
+		// The same rows show which index hint MySQL needs. Caching that now saves a later query.
 		s.learnIndexHint(key, row)
 		return err
 	}, query, args...)
@@ -135,8 +136,9 @@ func (s session) learnIndexHint(key driver.UniqueKey, row map[string]string) {
 	}
 }
 
-// checkKeysLackTime returns errNoKey if each key on the names also has a date or a time, as in a table that is partitioned
-// by time. tryDuplicate cannot find that out, because its two rows get the same time.
+// checkKeysLackTime returns errNoKey if every unique key that includes the name column also includes a date or
+// time column, as in a table that is partitioned by time. Such a key admits one name twice. tryDuplicate cannot
+// find that out, because its two rows get the same time.
 func (s session) checkKeysLackTime(ctx context.Context) error {
 	keys, err := s.keysWith(ctx, s.sql.key())
 	if err != nil || len(keys) == 0 {
@@ -199,7 +201,7 @@ func (s session) tryDuplicate(ctx context.Context) error {
 	if err := s.begin(ctx); err != nil {
 		return err
 	}
-	name := []byte(".trial " + rand.Text()) // The key of a record begins with a letter.
+	name := []byte(".trial " + rand.Text()) // No lock has this name: their keys begin with a letter.
 	inserted := 0
 	for version := range int64(2) {
 		n, err := s.exec(ctx, s.sql.insert, version+1, []byte{}, name)

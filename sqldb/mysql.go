@@ -137,8 +137,9 @@ func (s session) qualifiedMySQLTable(ctx context.Context) (string, error) {
 // adaptMySQL overrides the session variables that are unsafe for a request, and gives a transaction its timeouts.
 // It returns the statement that restores the variables, or "". The caller must run that also after an error.
 //
-// Every transaction calls adaptMySQL. So a later change of autocommit or read_only is soon noticed: it blocks a
-// write, which looks like a conflict, and package record uses a transaction when it finds the row unchanged.
+// Single statements may skip adaptMySQL, but a later change of autocommit or read_only is still soon noticed.
+// Their writes have a condition that then fails. Package record finds the row unchanged and falls back to a
+// transaction, and every transaction calls adaptMySQL.
 func (s session) adaptMySQL(ctx context.Context, kind requestKind) (restore string, err error) {
 	sent := time.Now()
 	settings, err := s.rereadMySQL(ctx)
@@ -150,11 +151,12 @@ func (s session) adaptMySQL(ctx context.Context, kind requestKind) (restore stri
 	}
 	set, undo := settings.overrides()
 	wasUnsafe := len(set) > 0
-	if wasUnsafe {
+	if wasUnsafe { // Other connections may have these settings too, so every request must check from now on.
 		s.adaptAlways.Store(true)
 	}
 	if kind == transaction {
-		set, undo = settings.appendTimeouts(set, undo, transactionLimit(time.Since(sent)))
+		roundTrip := time.Since(sent)
+		set, undo = settings.appendTimeouts(set, undo, transactionLimit(roundTrip))
 	}
 	if len(set) == 0 {
 		return "", nil

@@ -63,7 +63,7 @@ func (c limitedConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	select {
 	case err := <-result:
 		return conn, err
-	case <-time.After(driverGrace):
+	case <-time.After(driverGrace): // A driver that heeds ctx would have returned by now.
 		close(abandoned)
 		return nil, ctx.Err()
 	}
@@ -116,6 +116,7 @@ func open(ctx context.Context, newDB func() (*sql.DB, error), d Dialect, o Optio
 		db.Close()
 		return nil, err
 	}
+	// Nobody else has db, so it too must be closed if the provider is garbage collected.
 	record.CloseWhenCollected(p.Provider, func() {
 		_ = store.Close()
 		_ = db.Close()

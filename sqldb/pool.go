@@ -100,6 +100,7 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	if conn := p.reserved; conn != nil {
 		p.reserved = nil
 		p.mu.Unlock()
+		// Closing the *sql.DB leaves the reserved connection open, but the request must fail all the same.
 		if err := p.closed(ctx); err != nil {
 			p.drop(conn)
 			return nil, err
@@ -107,11 +108,12 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 		return conn, nil
 	}
 
-	// Join the queue. A request that hands its connection over cancels waiting.
+	// Join the queue. If another request hands its connection to this one, it cancels the context waiting.
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	req := &connRequest{renewal: record.IsRenewal(ctx), blocked: full(stats), began: time.Now(), cancel: cancel}
 	mayBeatLogin := p.remote && p.borrowed > 0 // A borrowed connection may come back before a new one is open.
+	// A renewal is urgent, so it takes whichever comes first: a new connection or a returned one.
 	req.impatient = req.renewal && !req.blocked && mayBeatLogin
 	p.requests = append(p.requests, req)
 	idleMayBeDead := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle
@@ -123,6 +125,7 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 		}
 	}
 	growsPool := mayBeatLogin && p.shouldGrow(stats)
+	// In both cases the login must go on even if this request stops waiting for it.
 	if req.impatient || growsPool {
 		conn, err := p.prober.connectInBackground(ctx, waiting)
 		return p.finish(ctx, req, conn, err)
@@ -144,13 +147,14 @@ const settlingTime = 5 * time.Millisecond
 // awaitSettledRoom returns the statistics of the *sql.DB, once they reliably say whether it is full. The caller
 // holds p.mu, which is released meanwhile.
 //
-// A request that has just begun may not be counted yet. If it takes the last connection, the caller would wait
-// inside the *sql.DB without being marked as blocked, and would not even be handed an idle reserved connection.
-// Handing connections to unmarked requests too is no remedy, because that would abort their logins.
+// A request that has just begun may not be counted in the statistics yet. If it takes the last connection, the
+// caller would see room and yet have to wait. Only requests that saw a full *sql.DB are marked as blocked, and
+// are handed connections; doing that for all would abort their logins. So the caller could wait even while the
+// reserved connection is idle.
 func (p *pool) awaitSettledRoom() sql.DBStats {
 	for {
 		stats := p.db.Stats()
-		expected := stats
+		expected := stats // as they would be if each recent request took one more connection
 		for _, req := range p.requests {
 			if !req.blocked && time.Since(req.began) < settlingTime {
 				expected.InUse++
@@ -160,7 +164,8 @@ func (p *pool) awaitSettledRoom() sql.DBStats {
 			return stats
 		}
 		p.mu.Unlock()
-		time.Sleep(settlingTime / 50)
+		const pollInterval = settlingTime / 50
+		time.Sleep(pollInterval)
 		p.mu.Lock()
 	}
 }
@@ -206,7 +211,8 @@ func (p *pool) put(conn *sql.Conn, reusable bool) {
 		p.lastUsed = time.Now()
 	}
 	if p.holds > 0 {
-		// If the program has overwritten the raised limit, one of its queries may already wait for a connection.
+		// While locks are held, the connection limit is raised by one. If the program has set its own limit
+		// since, raise it again. A higher limit wakes no query that already waits, so add a connection for it.
 		if raisedAgain := p.adjustLimit(0); raisedAgain {
 			p.prober.addConn()
 		}
@@ -224,9 +230,10 @@ func (p *pool) put(conn *sql.Conn, reusable bool) {
 // drop is put for a connection that is not reusable.
 func (p *pool) drop(conn *sql.Conn) { p.put(conn, false) }
 
-// keep hands a connection to a waiting request, or reserves it, and reports whether it did. Only renewals
-// go before the program's own queries; other requests get a connection in this way only if it is the last
-// one that the pool has. The caller holds p.mu.
+// keep hands a free connection to a waiting request, or reserves it for renewals. It reports false if the
+// connection should go back to the *sql.DB instead, where the program's own queries may wait. A renewal always
+// goes before those; another request does so only if the pool would otherwise lose its last connection. limit is
+// the connection limit of the *sql.DB. The caller holds p.mu.
 func (p *pool) keep(conn *sql.Conn, limit int) bool {
 	renewal := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.blocked && req.renewal })
 	if renewal >= 0 {

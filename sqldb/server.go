@@ -32,7 +32,9 @@ func (s session) identity(ctx context.Context) (id identity, err error) {
 	if noRow || isRefusal(s.dialect, err) {
 		reason := "the server hides its identity"
 		if err != nil {
-			reason += ": " + err.Error() // The code is left out: the table of locks is not what is missing or forbidden.
+			// Keep only the text. If err were wrapped, its code would be taken to mean that the table of locks
+			// is missing or forbidden.
+			reason += ": " + err.Error()
 		}
 		return id, errclass.RefuseFailover(reason, synchronousRemedy)
 	}

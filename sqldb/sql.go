@@ -141,7 +141,9 @@ func (d Dialect) statements(table, guard string) *statements {
 		list   = `SELECT name, CLOCK, version, value FROM TABLE_NAME WHERE name >= ? AND name < ? AND length(value) > 0`
 		scan   = `SELECT name, CLOCK, version, value FROM TABLE_NAME WHERE name >= ? AND version < ? AND length(value) > 0 ORDER BY name LIMIT 256`
 
-		// ON CONFLICT decides. It locks even a row that it leaves alone, which costs a commit, so a held row is not offered to it.
+		// upsertFree writes a row that is missing or free. The condition of ON CONFLICT alone makes that safe.
+		// But ON CONFLICT locks even a row that it leaves alone, which costs a commit, so NOT EXISTS skips a
+		// held row first.
 		upsertFree = `WITH found AS (SELECT version, value FROM TABLE_NAME WHERE name = ?), ` +
 			`written AS (INSERT INTO TABLE_NAME AS r (version, value, name) SELECT ?, ?, ? ` +
 			`WHERE NOT EXISTS (SELECT 1 FROM found WHERE length(value) > 0) ` +
@@ -149,7 +151,7 @@ func (d Dialect) statements(table, guard string) *statements {
 			`WHERE r.version <= ? AND length(r.value) = 0 RETURNING RETURNED) ` +
 			`SELECT EXISTS (SELECT 1 FROM written), CLOCK, (SELECT version FROM found), (SELECT value FROM found)`
 
-		// The condition appears twice, because the rows may change between the two.
+		// The DELETE repeats the condition of its subquery, because a row may change after it was selected.
 		sweep = `DELETE FROM TABLE_NAME WHERE length(value) = 0 AND version < ? AND name IN (` +
 			`SELECT name FROM TABLE_NAME WHERE length(value) = 0 AND version < ? LIMIT 1000)`
 	)
@@ -185,8 +187,9 @@ func (d Dialect) baseStatements(table string) *statements {
 	create := `CREATE TABLE IF NOT EXISTS ` + table
 	switch d {
 	case PostgreSQL:
-		// Behind a pooler each statement is parsed and planned anew. That takes far longer for an operator
-		// whose operands differ in type. CockroachDB has no date_part before 22.1.
+		// Both factors are cast to float8, because an operator with mixed types takes far longer to parse and
+		// plan, which behind a pooler happens for each statement. The clock uses extract because CockroachDB has
+		// no date_part before 22.1.
 		s.clock = `(extract(epoch FROM clock_timestamp())::float8 * '1e6'::float8)::bigint`
 		// With synchronous_commit off, a crash of the server forgets grants that it has confirmed. So
 		// each write turns that on for its own commit.
@@ -251,7 +254,7 @@ func (d Dialect) repairSQL(k driver.UniqueKey) string {
 	schema := k.Table[:nameAt]
 	name := k.Table[nameAt:]
 	switch d {
-	case MySQL: // A DELETE cannot tell equal rows apart.
+	case MySQL: // A DELETE cannot tell equal rows apart, so the rows to keep are copied to a new table.
 		return fmt.Sprintf(`CREATE TABLE %[4]sdistlock_repaired LIKE %[1]s;
 ALTER TABLE %[4]sdistlock_repaired ADD UNIQUE (%[2]s);
 INSERT IGNORE INTO %[4]sdistlock_repaired SELECT * FROM %[1]s ORDER BY %[3]s DESC;
@@ -394,7 +397,7 @@ func randomComment() string { return `/* ` + strconv.FormatUint(rand.Uint64(), 1
 // that has arguments. They are numbers and hexadecimal digits, so there is nothing to escape.
 func (d Dialect) prepare(text string, args []any) (string, []any) {
 	if d == MySQL {
-		text = unshared(text)
+		text = unshared(text) // No proxy may answer a read with a cached or shared result.
 	}
 	if d == SQLite || len(args) == 0 {
 		return text, args

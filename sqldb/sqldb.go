@@ -249,7 +249,8 @@ func newProvider(store *Store, opts *Options) (*Provider, error) {
 	if err != nil {
 		return nil, err
 	}
-	record.CloseWhenCollected(p, func() { _ = store.Close() }) // The program may still use db, even with CloseDB.
+	// This leaves the *sql.DB open, even with CloseDB, because the program may still use it.
+	record.CloseWhenCollected(p, func() { _ = store.Close() })
 	return &Provider{p, store}, nil
 }
 

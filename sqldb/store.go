@@ -105,9 +105,9 @@ type swapFunc func(session) (r record.Record, done bool, err error)
 
 // writeOne runs swap, which replaces the record old. Its result counts only if the statement has completed.
 //
-// A driver returns ErrBadConn to say that nothing was sent, and the swap is then sent again. But lib/pq also
-// returns that error if the reply was lost. So if the second swap fails, the first one may be the reason, and
-// the outcome is not known. That also holds if the second one ends in a refused login.
+// A driver returns ErrBadConn to say that nothing was sent, and s.do then sends the swap again. But lib/pq also
+// returns that error if only the reply was lost. So unless the second swap succeeds, the first may have been
+// applied, and writeOne returns errNoReply. That also holds if the second one ends in a refused login.
 func (s *Store) writeOne(ctx context.Context, old record.Record, swap swapFunc) (r record.Record, done bool, err error) {
 	inserts := old.Version == 0
 	if err := s.requireKey(ctx, inserts); err != nil {
@@ -139,7 +139,8 @@ func (s session) swap(ctx context.Context, key string, old, next record.Record) 
 	return s.write(ctx, s.sql.update, int64(next.Version), value(next), []byte(key), int64(old.Version))
 }
 
-// write runs an INSERT or UPDATE of one row. r has only the time of the write, which MySQL does not tell.
+// write runs an INSERT or UPDATE of one row. Of r it sets only Now, the time of the write, and on MySQL not even
+// that.
 //
 // done is true only if the statement has changed a row, and has completed. PostgreSQL sends the returned row
 // before it commits, and under SERIALIZABLE the commit may fail.
@@ -153,7 +154,7 @@ func (s session) write(ctx context.Context, text string, args ...any) (r record.
 	}
 	err = s.query(ctx, func(rows *sql.Rows) error {
 		var now int64
-		err := rows.Scan(&now, new(any))
+		err := rows.Scan(&now, new(any)) // The second column is there only to turn synchronous_commit on.
 		r.Now = s.time(now)
 		done = true
 		return err
@@ -225,7 +226,7 @@ func (s *Store) swapReturning(ctx context.Context, swaps []record.Exchange, swap
 		err := c.query(ctx, func(rows *sql.Rows) error {
 			var key []byte
 			var clock int64
-			err := rows.Scan(&key, &clock, new(any))
+			err := rows.Scan(&key, &clock, new(any)) // The last column only turns on PostgreSQL's synchronous_commit.
 			keys[string(key)] = true
 			now = s.time(clock)
 			return err
@@ -233,6 +234,7 @@ func (s *Store) swapReturning(ctx context.Context, swaps []record.Exchange, swap
 		if err == nil { // The commit can fail after the rows were sent.
 			maps.Copy(swapped, keys)
 		}
+		// A server that lacks SKIP LOCKED is no error: the swaps only count as not done.
 		return c.unlessCannotSkip(err)
 	})
 	return now, err
@@ -419,7 +421,7 @@ func (s session) changeRow(
 	var old record.Record
 	err = s.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &old) }, s.sql.lock, []byte(key))
 	if classify(s.dialect, err) == conflict {
-		return r, false, s.execAll(ctx, rollback) // Returning the error would cost the connection.
+		return r, false, s.execAll(ctx, rollback) // An error would make the caller close a healthy connection.
 	}
 	if err != nil {
 		return r, false, err

@@ -72,8 +72,9 @@ func (s session) resolve(ctx context.Context) (*statements, error) {
 // resolvePostgres returns the statements for the table that search_path leads to. errNoTable means that there is
 // none, and that creating one is safe.
 //
-// It is called again if the table that was chosen before is gone. The other tables that existed at that choice do
-// not count then. One that has appeared since does: it is the same table, moved or recreated by another process.
+// It is called again if the table that was chosen before is gone. Tables of that name that already existed in
+// other schemas at that choice are unrelated, and are ignored. One that has appeared since is taken for the same
+// table, moved or recreated by another process.
 func (s session) resolvePostgres(ctx context.Context) (*statements, error) {
 	schemas, visible, err := s.findTables(ctx)
 	if err != nil {

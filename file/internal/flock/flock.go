@@ -78,7 +78,8 @@ func OpenExisting(path string) (*File, error) {
 func open(path string, create func() (*File, error)) (*File, error) {
 	var f *File
 	var err error
-	for range 100 {
+	const maxAttempts = 100
+	for range maxAttempts {
 		f, err = openAsIs(path)
 		if create != nil && errors.Is(err, fs.ErrNotExist) {
 			f, err = create()

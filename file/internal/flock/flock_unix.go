@@ -114,9 +114,9 @@ func create(path string, mode fs.FileMode) (*File, error) {
 // createOnNFS creates a file on NFS, and leaves it closed.
 //
 // A private file is created without O_EXCL: before NFS 4.1, that flag gives the file the mode 0 for a moment, in
-// which others would be refused. A shared file gets its mode under a temporary name, and is then linked. It is
-// closed first, because NFS only renames a name that is removed while open, and others would refuse the file for
-// its second link.
+// which others would be refused. A shared file gets its mode under a temporary name, and is then linked to path.
+// It is closed before the temporary name is removed. Otherwise NFS would only rename that name, and others would
+// refuse the file for having two hard links.
 func createOnNFS(path string, mode fs.FileMode, private bool) error {
 	if private {
 		return closeNew(openRegular(path, unix.O_RDWR|unix.O_CREAT))

@@ -63,6 +63,7 @@ func (w *Watcher) Add(fd int, path string, notify func(Event)) (*Watch, error) {
 		return nil, os.ErrClosed
 	}
 	watch := &Watch{watcher: w, fd: fd, path: path, notify: notify}
+	// IN_MASK_ADD keeps the events that other watches of the same inode have asked for.
 	id, err := w.setMask(watch, changed|unix.IN_MASK_ADD)
 	if err != nil {
 		return nil, err
@@ -193,8 +194,9 @@ func (w *Watcher) dispatch(buf []byte) {
 	}
 }
 
-// route translates the kernel's event for a watch descriptor, and returns the watches that want it. A close is
-// reported just before it releases the lock, so route also schedules repeats of that event.
+// route translates the kernel's event for a watch descriptor, and returns the watches that want it. The kernel
+// reports the close of a file just before it releases the file's lock, so a woken waiter may try too early.
+// Therefore route also schedules repeats of a close event.
 func (w *Watcher) route(id int, mask uint32) ([]*Watch, Event) {
 	if mask&(unix.IN_UNMOUNT|unix.IN_IGNORED) != 0 { // The watch has ended, so the file may be gone.
 		mask |= changed

@@ -37,7 +37,7 @@ func remoteType(st *unix.Statfs_t) string {
 	switch uint32(st.Type) { //nolint:gosec // The type is int32 or int64 by platform; the numbers are 32 bits.
 	case unix.NFS_SUPER_MAGIC:
 		return "NFS"
-	case unix.SMB_SUPER_MAGIC, 0xff534d42, 0xfe534d42:
+	case unix.SMB_SUPER_MAGIC, 0xff534d42, 0xfe534d42: // The numbers are those of CIFS and SMB2.
 		return "SMB"
 	case unix.FUSE_SUPER_MAGIC:
 		return "FUSE"

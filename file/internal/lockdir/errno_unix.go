@@ -8,6 +8,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
+// systemErrors returns the error numbers of this system that have a known class or remedy.
 func systemErrors() []knownError {
 	return []knownError{
 		{err: syscall.EROFS, class: core.Misconfigured, remedy: readOnlyRemedy},

@@ -152,9 +152,9 @@ func (m *HighWaterMark) Close() {
 // Allocate allocates the tokens base+1 to base+n, which are above floor and above all that
 // were allocated before. It must be called inside Do.
 //
-// The tokens are not allocated again after a power failure. The clock ensures that for tokens
-// that are at most a second ahead of it, because a reboot takes longer; otherwise the high-water file
-// is flushed.
+// The tokens must not be allocated again after a power failure, which may lose this write. An allocation never
+// starts below the clock, and a reboot takes more than a second. So the file needs a flush only if the tokens
+// are more than a second ahead of the clock.
 func (m *HighWaterMark) Allocate(floor, n uint64) (base uint64, err error) {
 	// The file has two 64-bit words: the last allocated token and, as a checksum, its complement.
 	b, _, err := m.file.ReadStart(16)

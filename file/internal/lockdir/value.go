@@ -140,7 +140,8 @@ func lockValue(ctx context.Context, d *Dir, main string, reader bool) (*flock.Fi
 	return nil, ErrChurn
 }
 
-// waitForLock polls until ctx ends. Others keep the lock only to read or write the value.
+// waitForLock polls until it has locked the value file f, or ctx ends. Others keep that lock only to read or
+// write the value. So if a failed wait has lasted longer than lockTimeout, the error suggests a stopped process.
 func waitForLock(ctx context.Context, d *Dir, f *flock.File, shared bool) error {
 	start := time.Now()
 	pause := driver.Backoff{Min: 50 * time.Microsecond, Max: 5 * time.Millisecond}

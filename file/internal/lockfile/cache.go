@@ -67,7 +67,7 @@ func (c *Cache) lookup(name string, opened *File) *File {
 // open opens or creates a lock file, checks its format and maps its page. The result has one reference, and is
 // not yet in the cache.
 func (c *Cache) open(name, objectName string) (*File, error) {
-	c.opening <- struct{}{}
+	c.opening <- struct{}{} // At most maxOpening files are being opened at a time.
 	defer func() { <-c.opening }()
 	lf := &File{Name: name, objectName: objectName, dir: c.dir, pathMaxAge: c.pathMaxAge, pathVerified: time.Now(), refs: 1}
 	var err error

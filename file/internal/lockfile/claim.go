@@ -140,7 +140,7 @@ func (c *Claim) issued(token uint64) {
 // confirm completes a grant that has its token: it checks that the file was not replaced and is not about to be
 // removed by a break, and registers the holder. The file's mutex must be held.
 func (c *Claim) confirm() error {
-	if c.main != c.file {
+	if c.main != c.file { // The claim is a permit of a semaphore.
 		if err := c.confirmPermit(); err != nil {
 			return err
 		}
@@ -189,10 +189,10 @@ func (c *Claim) Release(context.Context) error {
 	c.end()
 	c.cause = c.checkBeforeRelease()
 	c.clearEntry()
-	lf.unlock()
-	lf.unlockAndReport()
+	lf.unlock()          // the lock on the file
+	lf.unlockAndReport() // lf.mu
 	c.store.Files.Put(lf)
-	if c.main != lf {
+	if c.main != lf { // A permit also has a reference to its semaphore's main file.
 		c.store.Files.Put(c.main)
 	}
 	if c.cause != nil {
@@ -245,8 +245,9 @@ func (c *Claim) Check() error {
 	return c.file.gone
 }
 
-// Succeed implements driver.Successive. The file stays locked, and the successor gets the
-// next token, provided that the counter has one without the high-water file.
+// Succeed implements driver.Successive: it ends this claim, and returns one with the next token for a successor
+// in this process, without unlocking the file. It reports false if this claim has ended or the new one cannot be
+// confirmed, or if the file's mapped counter cannot issue the token by itself.
 func (c *Claim) Succeed() (driver.Claim, bool) {
 	c.file.mu.Lock()
 	defer c.file.mu.Unlock()

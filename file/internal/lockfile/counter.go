@@ -173,11 +173,11 @@ func (c counter) publishBatch(end uint64) (token uint64, err error) {
 
 // allocateOne issues a single token straight from the high-water file.
 //
-// It is used where a page could be mapped and is not, which usually means a network file system. There a machine
-// is sure to see what others wrote to a file only right after locking that file. So the lock file's own counter
-// may be stale: readers have locked the file long before, and holders of permits never lock it. The high-water
-// file, which the caller has just locked, is current. An exclusive holder uses it too, so that its token is
-// above those of earlier readers.
+// It is used if the system supports memory mapping but this file is not mapped, which usually means a network
+// file system. There a machine is sure to see what others wrote to a file only right after locking that file. So
+// the lock file's own counter may be stale: readers have locked the file long before, and holders of permits
+// never lock it. The high-water file, which the caller has just locked, is current. An exclusive holder uses it
+// too, so that its token is above those of earlier readers.
 //
 // The token is also written to the lock file's counter. As far as others see it there, it is the floor for the
 // next token if the high-water file is lost; and a process that has mapped the page issues nothing lower.
@@ -206,6 +206,7 @@ func (c counter) allocateOne(shared bool) (token uint64, err error) {
 		}
 	}
 	return token, c.update(func() {
+		// Record a batch that ends at this token, and so is used up.
 		p.Store(AtCounter, EncodeWord(token))
 		p.Store(AtMark, EncodeWord(token))
 		p.Store(AtReserved, EncodeWord(token))

@@ -39,19 +39,19 @@ type Store struct {
 
 // NewStore returns the store of a directory. It can be used until the engine is closed.
 //
-// Half of CheckInterval is both the Monitor's period and the age up to which a grant trusts a
-// check of the path. So CheckInterval bounds how long the old file counts as the lock after a
-// directory is renamed. A grant before the rename is found lost by the next scan. A grant
-// after it relies on a check before it, and so comes less than half the interval later; the
-// next scan follows within the other half.
+// If the directory is renamed, a hold on a file in it must be found lost within CheckInterval. Two delays add
+// up, so each gets half of that interval: a grant may rely on an earlier check of the path, and the Monitor
+// finds the loss only at its next scan. With 2 s, the old file is granted for less than 1 s after the rename,
+// and each such grant, or any earlier one, is found lost within 1 s more.
 func NewStore(engine *driver.Engine, dir *lockdir.Dir, cfg Config) *Store {
 	origin := host.Origin()
+	pathMaxAge := max(cfg.CheckInterval/2, time.Nanosecond) // also the period of the Monitor, which must not be 0
 	s := &Store{
 		Engine:        engine,
 		Dir:           dir,
 		Mount:         &remote.Mount{IsLocal: dir.IsLocal, Engine: engine, SingleHost: dir.SingleHost},
 		HighWaterMark: lockdir.NewHighWaterMark(engine.Context(), dir),
-		Files:         newCache(dir, cfg.IdleFiles, max(cfg.CheckInterval/2, 1)),
+		Files:         newCache(dir, cfg.IdleFiles, pathMaxAge),
 		Owner:         newOwner(cfg.Owner, origin),
 		Machine:       Machine{core.ThisProcess().Host, origin},
 		Boot:          host.Boot(),

@@ -134,7 +134,9 @@ func (c *permitClaimer) scan(ctx context.Context, main *lockfile.File, from int,
 	}
 	var firstBusy error
 	for i := from; i < c.limit; i++ {
-		if firstBusy != nil && ctx.Err() != nil { // Many permits take a while.
+		// Trying many permits takes a while, so stop once ctx has ended, but not before one attempt of this
+		// loop.
+		if firstBusy != nil && ctx.Err() != nil {
 			break
 		}
 		if i == last {
@@ -171,7 +173,8 @@ func (c *permitClaimer) tryPermit(ctx context.Context, main *lockfile.File, i in
 	}
 	main.LastPermit.Store(int64(i))
 	previousLimit := c.recordUse(main, i)
-	c.limits.Compare(ctx, c.env.Engine, c.Name, claim.Token(), c.limit, previousLimit) // Reports a mismatch, once.
+	// If the previous user of the semaphore had another limit, report that, once.
+	c.limits.Compare(ctx, c.env.Engine, c.Name, claim.Token(), c.limit, previousLimit)
 	return claim, nil
 }
 

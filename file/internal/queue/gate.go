@@ -25,16 +25,17 @@ type gate struct {
 	timer *time.Timer // of the next heartbeat; nil unless the holder is announced
 }
 
-// announce writes the waiter's entry, for Inspect and for other waiters, and starts its
-// heartbeat. limit is that of the semaphore, or 0.
+// announce records in the gate file which waiter has locked it, and so is next in line, and starts that waiter's
+// heartbeat. Inspect and other waiters read the record. shared says that the waiter wants a read lock; limit is
+// that of the semaphore, or 0.
 func (g *gate) announce(shared bool, limit int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	p := g.file.Page
 	now := time.Now()
 	g.file.Access(func() {
-		// Older releases write neither limit nor heartbeat, and may reuse the entry. So each of these fields has
-		// a stamp, and is valid only while that equals the entry's time.
+		// An older release of this library may reuse the entry, and leave this limit and heartbeat in place. So
+		// each of the two has a stamp, and is valid only while that equals the time of the entry.
 		stamp := uint64(now.UnixNano())
 		if limit > 0 {
 			p.Store(lockfile.AtEntries+lockfile.EntryLimit, uint64(limit))
@@ -42,7 +43,9 @@ func (g *gate) announce(shared bool, limit int) {
 		}
 		p.Store(lockfile.AtEntries+lockfile.EntryHeartbeat, stamp)
 		p.Store(lockfile.AtEntries+lockfile.EntryHeartbeatStamp, stamp)
-		const entry = 0 // that of the exclusive holder
+		// Even a reader locks the gate file exclusively, so every waiter uses the entry for that file's
+		// exclusive holder.
+		const entry = 0
 		const token = 0 // a waiter has none
 		g.env.Owner.WriteEntry(p, entry, token, now, shared)
 	})

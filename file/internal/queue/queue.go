@@ -117,7 +117,7 @@ func (q *queue) checkGate(main *lockfile.File, pos position) error {
 	if pos == atGate || !isGated(main) {
 		return nil
 	}
-	if pos == beforeGate {
+	if pos == beforeGate { // The caller is about to try the gate anyway, and need not probe it.
 		return lockfile.ErrQueued
 	}
 	// A new arrival probes the gate, because the waiter that has set the flag may be dead or stopped.
@@ -224,19 +224,25 @@ func (q *queue) advance(ctx context.Context, a attempter, t *ticket) (driver.Cla
 // tryGate tries to lock the gate, which makes the caller the next waiter. It returns the *gate or, if the waiter
 // can do without the gate, a claim of the object itself.
 func (q *queue) tryGate(ctx context.Context, a attempter, t *ticket) (driver.Claim, error) {
-	if q.shared { // Readers that have waited for one writer are admitted together.
+	// A reader tries the object first, so that all readers behind one writer enter together, and not one by one
+	// through the gate.
+	if q.shared {
 		if claim, err := a.try(ctx, beforeGate, nil); !errors.Is(err, core.ErrNotAcquired) {
 			return claim, err
 		}
 	}
 	g, err := q.takeGate(t.sleeper)
-	if errors.Is(err, core.ErrNotAcquired) { // Not for the caller: it names the gate's holder, not the object's.
+	// Another waiter has the gate. That error is not returned, because it would name that waiter as the holder
+	// of the object.
+	if errors.Is(err, core.ErrNotAcquired) {
 		return q.tryWithoutGate(ctx, a, t)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if t.mustYieldAgain() { // The gate has only just become free, so earlier waiters have had no chance.
+	// This waiter was about to overtake earlier ones that seemed dead. But if the gate has only just become
+	// free, they have had no chance to take it, so it goes back to waiting.
+	if t.mustYieldAgain() {
 		g.unlock() // That wakes those who have found the gate locked meanwhile.
 		return q.advance(ctx, a, t)
 	}

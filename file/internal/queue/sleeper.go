@@ -156,7 +156,7 @@ func (s *sleeper) startPolling() {
 	}
 	least := time.Millisecond
 	most := 25 * time.Millisecond
-	if s.env.Dir.Remote() != "" {
+	if s.env.Dir.Remote() != "" { // Each attempt is a request to the file server.
 		least = 5 * time.Millisecond
 		most = 250 * time.Millisecond
 	}
@@ -244,6 +244,7 @@ func (s *sleeper) sleepOnFutex(ctx context.Context, lf *lockfile.File, d time.Du
 		if left <= 0 {
 			return false
 		}
+		// A truncation of the file can break the futex, so no single wait lasts longer than futexTimeout.
 		worked := lf.Page.FutexWait(lockfile.AtFutex, s.futexSeen, min(left, s.env.futexTimeout))
 		if !worked {
 			lf.FutexBroken.Store(true) // The next attempt requests an event instead.

@@ -109,8 +109,9 @@ func (c *claim) beginLease() error {
 	if lease == 0 {
 		return nil
 	}
-	// If an outage delays that renewal, too little of the lease is left, and it is repeated.
-	var began time.Time // The zero time is long ago.
+	// A claim counts as lost two thirds of a lease after its last renewal began. If an outage makes this renewal
+	// use up more than half of that time, it is repeated.
+	var began time.Time // The zero time makes the loop run at least once.
 	for time.Since(began) > lease/3 {
 		began = time.Now()
 		if err := c.file.Renew(); err != nil {
@@ -292,8 +293,9 @@ func (c *claim) Release(ctx context.Context) error {
 	return err
 }
 
-// awaitRelease reports whether the release ends in time. Like any call it gets cancelTimeout after the end of ctx, so
-// that a healthy server is not blamed.
+// awaitRelease waits for the background release for up to releaseTimeout, and reports whether it has finished.
+// If ctx ends first, the release still gets up to cancelTimeout, so that a healthy server is not reported as
+// unresponsive.
 func (c *claim) awaitRelease(ctx context.Context) bool {
 	limit := time.After(releaseTimeout)
 	select {

@@ -139,8 +139,9 @@ func (m *Mount) endAbandoned() {
 	}
 }
 
-// Close calls closeFiles once no abandoned call and no release uses the files. While the server is away, Close
-// leaves that to the background.
+// Close calls closeFiles once no abandoned call and no release uses the files. If the file server does not
+// reply, Close returns nil and lets that happen in the background: at once if a call is known to hang, and
+// otherwise after releaseTimeout.
 func (m *Mount) Close(closeFiles func() error) error {
 	if m.IsLocal() {
 		return closeFiles()
