@@ -4,17 +4,19 @@ import (
 	"fmt"
 	"os"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // Mount returns the type and the options of the mount that a path is on, or "" if they are
 // unknown.
 func Mount(path string) (kind, options string) {
-	f, err := os.Open(path)
+	fd, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC, 0) // An ordinary open would ask a file server.
 	if err != nil {
 		return "", ""
 	}
-	defer f.Close()
-	m := mountOf(int(f.Fd()))
+	defer func() { _ = unix.Close(fd) }()
+	m := mountOf(fd)
 	return m.kind, m.options
 }
 

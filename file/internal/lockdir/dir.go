@@ -130,6 +130,13 @@ func (d *Dir) Open(name string) (f *flock.File, err error) {
 		}
 		break
 	}
+	if err == nil && f.Remote() != "" && d.IsLocal() { // A volume was mounted over the directory since.
+		d.Invalidate()
+		if _, err := d.Prepare(); err != nil {
+			_ = f.Close()
+			return nil, err
+		}
+	}
 	return d.checkOwner(f, err)
 }
 

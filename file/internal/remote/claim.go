@@ -92,6 +92,9 @@ func (m *Mount) initSlots() {
 
 // leaseOf returns the lease of the mount's server, which can change when that restarts.
 func (m *Mount) leaseOf(f File) time.Duration {
+	if !f.OnNFS() { // A file that was opened before the volume was mounted must not set the lease of the others.
+		return 0
+	}
 	const maxAge = 5 * time.Second
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -104,6 +104,27 @@ func (s *server) acquire(t *testing.T) core.Handle {
 	return h
 }
 
+// A localFile is a claim on a file that was opened before the volume was mounted.
+type localFile struct{ *server }
+
+func (f localFile) File() File         { return f }
+func (localFile) OnNFS() bool          { return false }
+func (localFile) Lease() time.Duration { return 0 }
+
+func TestALocalFileLeavesOtherHoldsTheirLease(t *testing.T) {
+	withServer(t, lease, func(t *testing.T, s *server) {
+		if _, err := s.mount.Adopt(localFile{s}, nil); err != nil {
+			t.Fatal(err)
+		}
+		h := s.acquire(t)
+		s.awayFor(time.Hour)
+		time.Sleep(lease)
+		if h.Err() == nil {
+			t.Error("the hold has outlasted the lease")
+		}
+	})
+}
+
 func TestHoldEndsBeforeTheLease(t *testing.T) {
 	for _, delay := range []time.Duration{0, 2 * time.Second, 20 * time.Second} {
 		for cutAfter := time.Duration(0); cutAfter < 200*time.Second; cutAfter += 7 * time.Second {

@@ -209,6 +209,12 @@ func (h site) cutOffAClient(t *testing.T) {
 	h.b.start(t, p.app("distlock run y"+hold)).prints(t, "holding")
 	signalled := h.a.start(t, p.app("distlock run y -- true")).prints(t, "waiting")
 
+	// This process begins on a local disk, and the volume is mounted over its directory later.
+	late := h.a.obey(t, "/var/tmp/late")
+	require.Equal(t, ok+ok, late("try before")+late("release before"))
+	h.a.run(t, "mount --bind "+string(p)+" /var/tmp/late")
+	require.Equal(t, ok, late("try after"))
+
 	h.add(t, "daily", "@every 24h true\n")
 	runner := h.a.start(t, p.app("distlock cron /share/daily")).prints(t, "succeeded")
 
@@ -226,6 +232,7 @@ func (h site) cutOffAClient(t *testing.T) {
 		require.NotContains(t, h.read(fmt.Sprint("work", i)), "b\na", "the first command has worked beside its successor")
 	}
 	require.Contains(t, a("err lost"), "has not confirmed")
+	require.Contains(t, late("err after"), "has not confirmed")
 	h.b.start(t, old.app("distlock run --try x -- true")).exitsWith(t, 1)
 	require.True(t, kept.running(), "NFSv3 keeps the lock")
 
