@@ -309,7 +309,7 @@ type runFailure struct {
 	err        error // of the function, or of the write that marks the slot as done
 	cancelled  bool  // the context of the call was cancelled when the function returned
 	toldToStop bool  // so was that of the function, because JobOptions.Drain is off
-	stopped    bool  // the function has ended with ErrStopped, and only the write has failed
+	stopped    bool  // the run counts as stopped, and only the write has failed
 }
 
 // recordFailure records and reports a run that has failed or has lost its lock.

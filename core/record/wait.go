@@ -263,15 +263,19 @@ func (h *hold) pollInterval(s *state, t clockBounds, ahead int) time.Duration {
 		return 0
 	}
 
-	first := firstWaiterPause(heldFor, poll)
-	byPosition := first * time.Duration(ahead+1) // The third waiter sleeps three times as long as the first.
-	// The hold's age includes the time for which the holder has slept through its grant. Pauses above that age
-	// would grow with each hand-over, so they are capped at a quarter of it.
-	lowestCap := max(first, time.Duration(ahead)*roundTrip) // No turn takes less than a round trip.
-	ageCap := max(heldFor/4, lowestCap)
-	pause := min(byPosition, ageCap, longest)
+	pause := min(pauseInLine(ahead, heldFor, poll, roundTrip), longest)
 	jitter := rand.N(pause/8 + 1)
 	return pause - jitter
+}
+
+// pauseInLine returns the poll interval of a waiter that has so many waiters ahead. The third waiter sleeps three
+// times as long as the first, but for at most a quarter of the hold's age. Without that limit the queue would
+// get slower with each turn: a waiter that sleeps through its grant makes its hold older, and so all pauses longer.
+func pauseInLine(ahead int, heldFor, poll, roundTrip time.Duration) time.Duration {
+	first := firstWaiterPause(heldFor, poll)
+	earliestTurn := time.Duration(ahead) * roundTrip
+	limit := max(heldFor/4, first, earliestTurn) // It is no use to read more often than the first waiter, or before one's turn.
+	return min(first*time.Duration(ahead+1), limit)
 }
 
 // firstWaiterPause returns the poll interval of the first waiter: an eighth of the hold's age, between a tenth of
@@ -291,6 +295,10 @@ func (h *hold) watchTimeout(s *state, t clockBounds) time.Duration {
 }
 
 // untilExpiry returns how long a waiter may sleep before it has something to do about a holder that stops renewing.
+//
+// A lease can end in two ways: by the store's clock, or because a waiter has watched it for its whole length without
+// seeing a renewal (see expiry.go). Where the store's clock is inexact, waiters prefer to watch, and can add up their
+// times (see timers.go). The lease of another program ends only by watching.
 func (h *hold) untilExpiry(s *state, t clockBounds) time.Duration {
 	pause := h.c.waitLease()
 	for _, holder := range s.entries[:s.holders()] {

@@ -65,7 +65,7 @@ func (s *Start) catchUp(cal calendar.Calendar, stored Stored, due time.Time) Act
 		return Announce
 	}
 	lastStart := stored.Record.Span()
-	if lastStart.IsZero() { // Only Once has run the job, which stores no schedule.
+	if lastStart.IsZero() { // Only Once or a skip has marked a slot as done, and neither stores a schedule.
 		doneFitsSchedule := calendar.SlotAt(cal.Schedule, stored.Done).Equal(stored.Done)
 		if doneFitsSchedule && inTime {
 			return StartNow

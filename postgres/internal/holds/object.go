@@ -118,13 +118,16 @@ func (o *Object) awaitOtherCaller(ctx context.Context, changed, interrupt <-chan
 // tryPermit sends one request for a permit on s, where the caller has reserved room for a hold. Unless a permit
 // is granted, that reservation is undone. If there is an observer, the first attempt of a session with each limit
 // also checks whether other processes use the semaphore with another limit.
+//
+// If lazy is nil, the request is sent at once. Otherwise it may be delayed to share a round trip with others, until
+// that listener is notified of a release.
 func (o *Object) tryPermit(ctx context.Context, s *LockSession, lazy *Listener, interrupt <-chan struct{}) (*Claim, error) {
 	r := &permitRequest{ctx: ctx, limit: o.Limit, done: make(chan struct{})}
 	if lazy != nil {
 		r.notified = &lazy.notified
 	}
 	slots, limitsQuery := o.requestPermit(s, r)
-	lazy.flushIfNotified(s)
+	lazy.flushIfNotified(s) // The notification may have come before the request was queued. This does nothing for nil.
 
 	result := func() (*Claim, error) {
 		if err := r.err(); err != nil {

@@ -84,7 +84,7 @@ func (r *ballotReplies) countVotes() (n voteCounts) {
 func (r *ballotReplies) maxFailures() int { return len(r.votes) - r.redlock.quorum }
 
 // tally returns what the ballot waits for and, if that is decided, its outcome. To win takes a majority of the
-// votes, including that of the server which decides whose turn it is.
+// votes, and a grant from the server that decides whose turn it is.
 func (r *ballotReplies) tally() (outcome, ballotState) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
