@@ -148,7 +148,7 @@ func TestOnlyAnUnreadRecordIsTakenForFreeAndOnlyOnce(t *testing.T) {
 		p := open(t, store, record.Options{})
 		other := open(t, store.Store, record.Options{})
 		release(t, acquire(t, p.NewLock("cached")))
-		store.expect(t, "the first acquire and its release", "read swap swap")
+		store.expect(t, "the first acquire and its release", "read swap swap") //nolint:dupword // There are two swaps.
 		for _, name := range []string{"cached", "unknown"} {
 			defer release(t, acquire(t, other.NewLock(name)))
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -230,7 +230,7 @@ func (o *Op) Wait(ctx context.Context, interrupt <-chan struct{}) error {
 func record(err error, ops []*Op) {
 	for _, o := range ops {
 		o.Err = err
-		o.Ctx = nil
+		o.Ctx = nil //nolint:fatcontext // This drops a context, and derives none.
 		if o.Handler != nil {
 			o.Handler.Record(o)
 		}
