@@ -20,13 +20,14 @@ var prometheusProduct = product{
 	installHint:    "apt-get install prometheus, or brew install prometheus",
 }
 
-// Prometheus is a private server that scrapes its targets every two seconds, and evaluates its rules each second.
+// Prometheus is a private server that scrapes its targets every ten seconds, and evaluates its rules each second.
+// A shorter interval would also shorten the timeout of a scrape, which waits for a second during an outage.
 type Prometheus struct{ Server }
 
 // NewPrometheus starts a server for one test. rules is the text of a rules file, and each target a host:port.
 func NewPrometheus(tb testing.TB, rules string, targets ...string) *Prometheus {
 	tb.Helper()
-	config := "global: {scrape_interval: 2s, evaluation_interval: 1s}\nrule_files: [rules.yml]\n" +
+	config := "global: {scrape_interval: 10s, evaluation_interval: 1s}\nrule_files: [rules.yml]\n" +
 		"scrape_configs: [{job_name: test, static_configs: [{targets: ['" + strings.Join(targets, "', '") + "']}]}]\n"
 	return startForTest(tb, func(ctx context.Context) (*Prometheus, error) {
 		loc, err := locate(ctx, prometheusProduct)
