@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270102195729-7f3dde75c1a7
+require github.com/distlock/distlock-go/core v0.0.0-20270102223114-a45098ec52ec

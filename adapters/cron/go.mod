@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270102195729-7f3dde75c1a7
+	github.com/distlock/distlock-go/core v0.0.0-20270102223114-a45098ec52ec
 	github.com/robfig/cron/v3 v3.0.1
 )
