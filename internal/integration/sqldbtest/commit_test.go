@@ -19,6 +19,9 @@ import (
 // sourceOf returns one of the [Sources], or skips the test.
 func sourceOf(t *testing.T, name string) string {
 	t.Helper()
+	if name == "sqlite" { // Sources may start subtests, which a test in virtual time cannot.
+		return sqliteSource(t)
+	}
 	source := Sources(t)[name]
 	if source == "" {
 		t.Skipf("there is no server for %s", name)

@@ -70,11 +70,13 @@ func servers(t *testing.T) map[string]string {
 	return found
 }
 
+func sqliteSource(t *testing.T) string { return "sqlite " + t.TempDir() + "/locks.db" }
+
 // Sources returns the databases to test, by name: SQLite in a new directory, and the servers that
 // the environment names.
 func Sources(t *testing.T) map[string]string {
 	t.Helper()
-	all := map[string]string{"sqlite": "sqlite " + t.TempDir() + "/locks.db"}
+	all := map[string]string{"sqlite": sqliteSource(t)}
 	for name, address := range servers(t) {
 		switch name {
 		case "mariadb":
