@@ -151,34 +151,29 @@ func (m *lockMode) runAttempts(ctx context.Context, try bool) (_ *handle, err er
 			return hd, nil
 		}
 
-		announced := a.reasons.announced
-		switch {
-		case a.epoch.err() != nil: // There was a failover, or the primary could not be confirmed in time.
+		if a.epoch.err() != nil { // There was a failover, or the primary could not be confirmed in time.
 			err = a.epoch.errorAfterEnd(ctx, m, err)
 			outOfTries := try && attempts == maxTries
 			if ctx.Err() != nil || outOfTries {
 				return nil, err
 			}
-		case !try && errors.Is(err, errTooLate):
-			announced = true // The next attempt sends no EventWaiting.
-		default:
+		} else if try || !errors.Is(err, errTooLate) {
 			return nil, err
 		}
 
 		if m.engine.sleep(ctx, backoff.Next()) != nil {
 			return nil, m.engine.callError(ctx, err)
 		}
-		a = m.nextAttempt(ctx, a, announced)
+		a = m.nextAttempt(ctx, a)
 	}
 }
 
 // nextAttempt returns an attempt that continues the acquire of a failed one, which has reached the backend.
-// announced keeps the new attempt from sending EventWaiting.
-func (m *lockMode) nextAttempt(ctx context.Context, failed *attempt, announced bool) *attempt {
+func (m *lockMode) nextAttempt(ctx context.Context, failed *attempt) *attempt {
 	request := failed.reasons.request
 	request.MarkReached()
 	next := m.newAttempt(ctx)
-	next.reasons.announced = announced
+	next.reasons.announced = failed.reasons.announced // An acquire sends EventWaiting only once.
 	next.reasons.request = request
 	return next
 }

@@ -124,6 +124,34 @@ func TestTimeoutAfterALateGrantReportsIt(t *testing.T) {
 	})
 }
 
+func TestWaitIsAnnouncedOnceAroundALateGrant(t *testing.T) {
+	for _, lateClaim := range []int{1, 3} { // before the wait has begun, and during it
+		synctest.Test(t, func(t *testing.T) {
+			var claims, announced int
+			f := &fakeBackend{onClaim: func(context.Context) error {
+				claims++
+				if claims == lateClaim {
+					time.Sleep(leaseDuration)
+				} else if claims < 6 {
+					return core.ErrNotAcquired
+				}
+				return nil
+			}}
+			e := f.engine(t, func(c *Config) {
+				c.Observer = core.ObserverFunc(func(_ context.Context, ev core.Event) {
+					if ev.Type == core.EventWaiting {
+						announced++
+					}
+				})
+			})
+			defer acquire(t, f.lock(e, "a")).Release(t.Context())
+			if announced != 1 {
+				t.Errorf("claim %d was granted too late, and EventWaiting was sent %d times", lateClaim, announced)
+			}
+		})
+	}
+}
+
 // If the context ends during an attempt, Retry returns the last holder, unless the server was
 // silent for longer than a holder was seen, or had failed before.
 func TestRetryReturnsTheReasonOfMostOfTheWait(t *testing.T) {

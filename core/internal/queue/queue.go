@@ -73,7 +73,7 @@ type Turn struct {
 	table          *Table
 	queue          *waitQueue
 	req            Request
-	ctx            context.Context // of the caller of Enter; see Table.LastWaiter
+	ctx            context.Context // of the caller of Enter, while it is queued; see Table.LastWaiter
 	state          state
 	ready          chan struct{} // closed on admission or refusal; nil if admitted at once
 	handoff        any           // what the previous holder handed off

@@ -441,3 +441,22 @@ func TestAnEndedTurnKeepsNoLaterOneInMemory(t *testing.T) {
 		runtime.KeepAlive(kept)
 	})
 }
+
+// The context of an acquire can refer to other handles. A dropped handle is only released once it is garbage.
+func TestAnAdmittedTurnDoesNotKeepItsContextInMemory(t *testing.T) {
+	type heldKey struct{}
+	var table queue.Table
+	value := new([64]byte)
+	ref := weak.Make(value)
+	turn, err := table.Enter(context.WithValue(t.Context(), heldKey{}, value), queue.Key{}, lock, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer turn.Leave()
+	for try := 0; ref.Value() != nil; try++ {
+		if try == 10 {
+			t.Fatal("the context's value is still in memory")
+		}
+		runtime.GC()
+	}
+}

@@ -139,6 +139,7 @@ func (q *waitQueue) remove(turn *Turn) {
 	}
 	turn.next = nil // Otherwise a turn that somebody keeps would keep all later ones in memory.
 	turn.prev = nil
+	turn.ctx = nil // It may refer to other handles, which a long hold must not keep from the garbage collector.
 	if turn.req.Try {
 		q.tries--
 	}
