@@ -377,7 +377,6 @@ func (b *ballot) handleGrant(i int, call *wire.Call, reply server.AcquireReply) 
 		}
 		return
 	}
-	v.slow = false // The reply is no longer outstanding.
 	// The attempt with which the acquire has queued cannot join late: a ballot that wins without it cancels it.
 	mayJoin := b.hold != nil && !b.isWaiterAttempt(i) && b.isOurSlot(reply.Slot)
 	if mayJoin && b.hold.addVote(i, c.newVote(i, v.attempt, reply, call.Sent)) {

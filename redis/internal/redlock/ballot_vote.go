@@ -29,6 +29,7 @@ type ballotVote struct {
 func (v *ballotVote) markGranted(slot int64) {
 	v.state = granted
 	v.slot = slot
+	v.slow = false
 	v.maybeGranted = true
 }
 

@@ -1,6 +1,7 @@
 package redlock
 
 import (
+	"io"
 	"strconv"
 	"testing"
 
@@ -43,5 +44,21 @@ func TestRefusalInAnOutageNeedsAMajority(t *testing.T) {
 		if got, state := r.tally(); state != decided || got != want {
 			t.Errorf("with the vote %v, the outcome is %v, want %v", last, got, want)
 		}
+	}
+}
+
+// A refused TryAcquire returns once no reply is outstanding. Otherwise it would wait for its whole timeout.
+func TestSlowServerThatHasGrantedIsNotAwaitedAgain(t *testing.T) {
+	r := &ballotReplies{redlock: &RedLock{quorum: 2}, votes: make([]ballotVote, 3)}
+	r.votes[0].markRefused(server.AcquireReply{})
+	r.votes[1].markFailed(io.EOF)
+	r.votes[2].markSlow(io.ErrNoProgress)
+	if !r.mayBlockOthers() {
+		t.Error("the slow server is not awaited")
+	}
+	r.votes[2].markGranted(0)
+	r.votes[2].cancel = cancelState{started: true, err: io.EOF}
+	if r.mayBlockOthers() {
+		t.Error("the server is still awaited after its grant, and after the cancellation has failed")
 	}
 }
