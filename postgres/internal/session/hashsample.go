@@ -35,8 +35,8 @@ func (s *HashSample) check(ctx context.Context, conn *pgconn.PgConn) error {
 	if err != nil {
 		return Unavailable(err)
 	}
-	hasOneRow := len(results) == 1 && len(results[0].Rows) == 1
-	if !hasOneRow || string(results[0].Rows[0][0]) != strconv.Itoa(int(s.Hash)) {
+	hasOneValue := len(results) == 1 && len(results[0].Rows) == 1 && len(results[0].Rows[0]) == 1
+	if !hasOneValue || string(results[0].Rows[0][0]) != strconv.Itoa(int(s.Hash)) {
 		return otherHashError()
 	}
 	return nil
