@@ -53,6 +53,18 @@ func TestSkippedJobWaitsForItsNextDueTime(t *testing.T) {
 	}
 }
 
+func TestSkippedJobThatIsNeverDueAgainIsHealthy(t *testing.T) {
+	for _, lastRun := range []func(context.Context) error{fail, succeed} {
+		inFleet(t, func(t *testing.T, f *fleet) {
+			job := core.NewJob(f.host("a"), "last", twoTicks{time.Now()}, nil)
+			_ = job.Run(t.Context(), lastRun)
+			time.Sleep(time.Hour)
+			expectError(t, job.Skip(t.Context()), nil)
+			expectProblem(t, job, "")
+		})
+	}
+}
+
 func TestSkipWaitsForARunAndKeepsItsSuccess(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		job := f.daily("a", core.JobOptions{})

@@ -75,7 +75,9 @@ func (s *Status) addDoneWithoutRun(r runrecord.Record, done time.Time) {
 	s.State = runrecord.Succeeded
 	if r.WasSkipped(done) {
 		s.State = Skipped
-		if done.Before(r.Span().Next()) { // The recorded next due time still holds.
+		next := r.Span().Next()
+		neverDueAgain := next.IsZero() && r.Overdue.IsZero()
+		if neverDueAgain || done.Before(next) { // The recorded next due time still holds.
 			return
 		}
 	}
