@@ -67,7 +67,7 @@ func (s *Search) Run(ctx context.Context) (*Report, error) {
 		return nil, err
 	}
 	fmt.Fprintf(s.Log, "of %d mutants, %d are in changed functions and %d in the sample of seed %d\n", len(all), len(changed), len(sample), s.Seed)
-	if err := os.MkdirAll(s.Cache, 0o700); err != nil {
+	if err := os.MkdirAll(s.Cache, 0o755); err != nil { // Test servers run as another user, from folders beside this one.
 		return nil, err
 	}
 	tmp, err := os.MkdirTemp("", "mutants")
