@@ -25,8 +25,9 @@ func TestCompatibleServers(t *testing.T) {
 			"create function other.pg_control_checkpoint(out timeline_id int) " + refuses + "create function other.pg_control_system(out system_identifier int8) " + refuses,
 		"no such setting": `create function other.set_config(name text, value text, local bool) returns text language plpgsql as $$begin
 			if name = 'client_connection_check_interval' then raise 'not on this platform'; end if; return pg_catalog.set_config(name, value, local); end$$`,
-		"locks that do nothing": `create function other.version() returns text return 'CockroachDB CCL v22.1';
-			create function other.pg_try_advisory_lock(k int8) returns bool return true; create function other.pg_advisory_unlock(k int8) returns bool return true`,
+		"locks that do nothing": `create function other.version() returns text language sql as $$select 'CockroachDB CCL v22.1'$$;
+			create function other.pg_try_advisory_lock(k int8) returns bool language sql as 'select true';
+			create function other.pg_advisory_unlock(k int8) returns bool language sql as 'select true'`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
