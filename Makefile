@@ -100,8 +100,9 @@ conformance: ## The conformance suite on your own backend, in DISTLOCK_URL (CASE
 NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly-alerts nightly-integration \
 	nightly-tool nightly-released nightly-upgrades nightly-upgrades-backends nightly-failovers nightly-servers nightly-hosts
 PROCESSORS := test-arm64 test-386 test-s390x
-LONG    ?= mutants apidiff cross model schedules year year-alerts fuzz defects defects-torture $(NIGHTLY) oldest versions-postgres versions-redis \
+ALL_LONG := mutants apidiff cross model schedules year year-alerts fuzz defects defects-torture $(NIGHTLY) oldest versions-postgres versions-redis \
 	torture-small torture-tables torture-clusters torture-clouds test-windows $(PROCESSORS) packaging packaging-binaries
+LONG ?= $(ALL_LONG)
 
 # These variables and GOFLAGS would make a part test less than its kept result claims.
 NARROWED = $(foreach v,PKG NEED TESTFLAGS PARTFLAGS BACKEND OLDEST PLATFORMS RELEASES SCHEDULES FOR FUZZ BUT ONLY AGAIN SAMPLE MUTANTFLAGS PARTS RUN ALLOW_MISSING DISTLOCK_TEST_SKIP \
@@ -109,6 +110,7 @@ NARROWED = $(foreach v,PKG NEED TESTFLAGS PARTFLAGS BACKEND OLDEST PLATFORMS REL
 
 test-long: ## All that .ci/run leaves out, or the parts in LONG=; goes on where it was interrupted
 	$(if $(strip $(NARROWED)),$(error test-long runs whole parts: leave out $(strip $(NARROWED)), or run make PART))
+	$(if $(filter-out $(ALL_LONG),$(or $(LONG),none)),$(error LONG= needs some of these parts: $(ALL_LONG)))
 	@go build -o $(CACHE)/test-long ./internal/tools/long
 	@$(CACHE)/test-long $(LONG)
 

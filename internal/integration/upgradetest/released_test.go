@@ -96,6 +96,7 @@ func (p releasedPackage) check(t *testing.T, old string, expected []difference) 
 		t.Fatalf("today's code differs from %s; restore the behavior, or list the difference: %v\n%s", release.Last(), err, progress.ReplaceAllString(out, ""))
 	}
 	require.Contains(t, out, "--- PASS: "+p.suite)
+	t.Log("\n" + out) // make test-long counts the skips in the log.
 	t.Logf("%d tests passed, %d were skipped, and %d differ as expected", strings.Count(out, "--- PASS"), strings.Count(out, "--- SKIP"), len(expected))
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/distlock/distlock-go/core/locktest"
 	"github.com/distlock/distlock-go/internal/backends"
+	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/internal/tools/release"
 )
 
@@ -139,6 +140,7 @@ func checkOut(t testing.TB, commit string) string {
 	t.Helper()
 	top := repository(t)
 	if err := exec.Command("git", "-C", top, "cat-file", "-e", commit+"^{commit}").Run(); err != nil {
+		require.NotEqual(t, "1", os.Getenv(testenv.RequireServers), "this clone lacks the commit %s: run git fetch --unshallow", commit)
 		t.Skipf("this clone is shallow: it does not have the commit %s", commit)
 	}
 	dir := t.TempDir()

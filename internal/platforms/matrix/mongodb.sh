@@ -5,6 +5,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 
+# These would take the place of the version under test.
+unset DISTLOCK_TEST_MONGODB DISTLOCK_MONGODB_IMAGE
+
 for version in ${VERSIONS:-6.0}; do
 	if [[ ! $version =~ ^[0-9]+(\.[0-9]+){0,2}$ ]]; then
 		echo "$version is no version of MongoDB: say 6.0, or 6.0.16" >&2

@@ -3,8 +3,8 @@
 // Long runs the targets of make that are its arguments, each with a time limit and a log; see make test-long.
 //
 // It keeps the results in .cache/long, in a folder for each [release.State] of the code. A part runs once for a
-// state, whether it passes or fails, unless it is interrupted. All parts of a state get the same SEED, by default the first day's,
-// and the same KILLS and PAGE. A result counts the tests that the part has skipped, by their reasons.
+// state, whether it passes or fails, unless it is interrupted before a test has failed. All parts of a state get the same SEED, by default the first day's,
+// and its fault tests the same KILLS and PAGE. A result counts the tests that the part has skipped, by their reasons.
 package main
 
 import (
@@ -18,6 +18,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -59,7 +60,7 @@ func (g *gate) run(ctx context.Context, parts []string) (err error) {
 	if err := g.keepSeed(); err != nil {
 		return err
 	}
-	if err := g.keepFaultSettings(); err != nil {
+	if err := g.keepFaultSettings(parts); err != nil {
 		return err
 	}
 	fmt.Fprintf(g.out, "the seed is %s, and the logs are in %s\n", g.seed, g.path(""))
@@ -95,7 +96,10 @@ func (g *gate) keepSeed() error {
 }
 
 // keepFaultSettings refuses other settings of the fault tests than those of the kept results.
-func (g *gate) keepFaultSettings() error {
+func (g *gate) keepFaultSettings(parts []string) error {
+	if !slices.ContainsFunc(parts, func(part string) bool { return strings.HasPrefix(part, "torture") }) {
+		return nil
+	}
 	settings := "KILLS=" + os.Getenv("KILLS") + " PAGE=" + os.Getenv("PAGE")
 	if kept, err := os.ReadFile(g.path("faults")); err == nil && settings != string(kept) {
 		return fmt.Errorf("this code is being tested with %s; repeat those settings, or run make evidence", kept)
@@ -118,11 +122,19 @@ func (g *gate) resultOf(ctx context.Context, part string) (string, error) {
 	if err != nil {
 		return outcome, err
 	}
+	if outcome == passed && matchedNoTest(string(log)) {
+		outcome = "RAN NO TEST"
+	}
 	result := fmt.Sprintf("%s after %v, %v", outcome, time.Since(start).Round(time.Second), findSkips(string(log)))
 	if state, err := release.State("."); state != g.state {
 		return result, errors.Join(err, errors.New("the code has changed meanwhile, so this result is not kept; see git status"))
 	}
 	return result, os.WriteFile(file, []byte(result), 0o644)
+}
+
+// matchedNoTest reports whether go test has run, and has found none of the tests that it was asked for.
+func matchedNoTest(log string) bool {
+	return strings.Contains(log, "no tests to run") && !strings.Contains(log, "--- PASS")
 }
 
 func (g *gate) runPart(ctx context.Context, part string) (outcome string, err error) {
@@ -138,7 +150,11 @@ func (g *gate) runPart(ctx context.Context, part string) (outcome string, err er
 	cmd.Stdout = log
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+	var logAtStop []byte // Later failures do not count, because the signal also stops the tests' servers.
+	cmd.Cancel = func() error {
+		logAtStop, _ = os.ReadFile(log.Name())
+		return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM)
+	}
 	cmd.WaitDelay = g.grace
 	if err := cmd.Start(); err != nil {
 		return "", err
@@ -148,6 +164,9 @@ func (g *gate) runPart(ctx context.Context, part string) (outcome string, err er
 		return passed, nil
 	case limited.Err() != nil:
 		g.killRest(cmd.Process.Pid)
+		if strings.Contains(string(logAtStop), "\n--- FAIL") {
+			return "FAILED, and was stopped", nil
+		}
 		return "TIMED OUT", ctx.Err()
 	}
 	return "FAILED", nil

@@ -15,11 +15,13 @@ import (
 )
 
 const makefile = `
-good other: ; @echo $@ $(SEED) >>.cache/ran
+good other torture-small: ; @echo $@ $(SEED) >>.cache/ran
 bad: ; @echo $@ $(SEED) >>.cache/ran; echo the cause; false
 slow: ; @sleep 1000
 stubborn: ; @(trap '' TERM; exec sleep 1000 >.cache/pipe) & wait
 skipping: ; @go test $(TESTFLAGS) skipping_test.go
+renamed: ; @go test $(TESTFLAGS) -run TestRenamed skipping_test.go
+failing: ; @echo; echo '--- FAIL: TestFirst'; echo >.cache/pipe; sleep 1000
 edit: ; @echo edit >>code
 `
 
@@ -95,10 +97,34 @@ func TestATimeoutIsAFailureAndAnInterruptIsNone(t *testing.T) {
 
 func TestKeptResultsDoNotStandForMoreKills(t *testing.T) {
 	enterRepository(t)
-	t.Setenv("KILLS", "")
-	require.NoError(t, onDay(t, 1).run(t.Context(), []string{"good"}))
 	t.Setenv("KILLS", "1000")
-	require.ErrorContains(t, onDay(t, 1).run(t.Context(), []string{"good"}), "make evidence")
+	require.NoError(t, onDay(t, 1).run(t.Context(), []string{"good"})) // The setting does not concern this part.
+	t.Setenv("KILLS", "")
+	require.NoError(t, onDay(t, 1).run(t.Context(), []string{"torture-small"}))
+	t.Setenv("KILLS", "1000")
+	require.ErrorContains(t, onDay(t, 1).run(t.Context(), []string{"torture-small"}), "make evidence")
+}
+
+func TestAPartThatMatchesNoTestFails(t *testing.T) {
+	enterRepository(t)
+	require.NoError(t, os.WriteFile("skipping_test.go", []byte(skippingTests), 0o600))
+	g := onDay(t, 1)
+	require.Error(t, g.run(t.Context(), []string{"renamed"}))
+	require.Contains(t, read(t, g.path("renamed.result")), "RAN NO TEST")
+}
+
+func TestAnInterruptErasesNoFailure(t *testing.T) {
+	enterRepository(t)
+	require.NoError(t, os.Mkdir(".cache", 0o700))
+	require.NoError(t, syscall.Mkfifo(".cache/pipe", 0o600))
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() {
+		_, _ = os.ReadFile(".cache/pipe") // The part writes to the pipe after its failure.
+		cancel()
+	}()
+	g := onDay(t, 1)
+	require.Error(t, g.run(ctx, []string{"failing"}))
+	require.Contains(t, read(t, g.path("failing.result")), "FAILED")
 }
 
 func TestNoProcessOutlivesAStoppedPart(t *testing.T) {

@@ -26,6 +26,9 @@ var passedRow = regexp.MustCompile(`\| 0 \| ([0-9a-f]{8,}), [^|]*\|\s*$`)
 // briefRow matches a row with fewer than 1,000 kills, unless it is a test of pauses only.
 var briefRow = regexp.MustCompile("^\\| `[^`]+` " + `\|[^|]*\|[^|]*\| \d{1,3} \(`)
 
+// briefPauseRow matches a test of pauses only that has fewer than 100 of them.
+var briefPauseRow = regexp.MustCompile(`, pauses only (\|[^|]*){3}\| \d{1,2} \|`)
+
 // goVersion matches the version of Go in the description of a machine. dist.sh reads the same lines.
 var goVersion = regexp.MustCompile(`(?m)^Machine .*, go([0-9.]+)\.$`)
 
@@ -58,6 +61,9 @@ func CheckEvidence(root string) error {
 	for row := range strings.Lines(table) {
 		if briefRow.MatchString(row) {
 			return fmt.Errorf("this row of %s has fewer than 1,000 kills: %s", evidencePage, strings.TrimSpace(row))
+		}
+		if briefPauseRow.MatchString(row) {
+			return fmt.Errorf("this row of %s has fewer than 100 pauses: %s", evidencePage, strings.TrimSpace(row))
 		}
 		if match := passedRow.FindStringSubmatch(row); match != nil {
 			commits[match[1]] = true

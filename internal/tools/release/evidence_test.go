@@ -49,7 +49,7 @@ func TestWhichChangesOutdateResults(t *testing.T) {
 			require.NoError(t, err)
 			commit, err := MeasuredCommit(root)
 			require.NoError(t, err)
-			putEvidence(t, root, "9 (9) | 999 | 1,000 (500) | 0 | "+commit+", ")
+			putEvidence(t, root, "9 (9) | 999 | 1,000 (500) | 100 | 0 | "+commit+", ")
 
 			put(t, root, c.file, c.text)
 			if c.text == "" {
@@ -118,4 +118,12 @@ func TestBoundsOfWaitersCountAsCode(t *testing.T) {
 	code := codeOf(evidencePage, string(page))
 	require.Contains(t, code, "| PostgreSQL |")
 	require.NotContains(t, code, "generated")
+}
+
+func TestEvidenceNeedsAHundredPauses(t *testing.T) {
+	root := t.TempDir()
+	put(t, root, evidencePage, "<!-- generated: faults -->\n| `redis`, pauses only | 2 (2) | 700 | 0 (0) | 99 | 0 |\n")
+	require.ErrorContains(t, CheckEvidence(root), "fewer than 100 pauses")
+	put(t, root, evidencePage, "<!-- generated: faults -->\n| `redis`, pauses only | 2 (2) | 700 | 0 (0) | 100 | 0 |\n")
+	require.ErrorContains(t, CheckEvidence(root), "no commit")
 }
