@@ -62,6 +62,10 @@ func TestAWaitOutlastsMissingReplicas(t *testing.T) {
 	t.Parallel()
 	master := start(t, testenv.RedisConfig{Settings: map[string]string{"min-replicas-to-write": "1"}})
 	c := admin(t, master)
+	if c.Eval(t.Context(), "return redis.call('del', KEYS[1])", []string{"probe"}).Err() == nil {
+		require.Contains(t, c.Info(t.Context(), "server").Val(), "redis_version:6.")
+		t.Skip("Redis 6 ignores min-replicas-to-write in scripts")
+	}
 	lock := open(t, master.URL(), longTimeout()).NewLock("a")
 	_, err := lock.TryAcquire(testContext(t))
 	requireReason(t, err, redis.NoReplicas)
