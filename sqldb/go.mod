@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270102223114-a45098ec52ec
+require github.com/distlock/distlock-go/core v0.0.0-20270103024408-9a41f53ca2f6
