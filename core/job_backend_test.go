@@ -121,7 +121,7 @@ func TestJobDoesNotSwapItsRecordAfterAnUnconfirmedWrite(t *testing.T) {
 			return err
 		}
 		expectError(t, core.NewJob(b, "report", core.Daily(nil), nil).Run(t.Context(), func(context.Context) error {
-			if got := strings.Join(steps, " "); got != "swap write write" {
+			if got := strings.Join(steps, ","); got != "swap,write,write" {
 				t.Errorf("the steps before the run are %q", got)
 			}
 			return nil
