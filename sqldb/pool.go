@@ -124,15 +124,26 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 			return p.finish(ctx, req, conn, nil)
 		}
 	}
-	growsPool := mayBeatLogin && p.shouldGrow(stats)
-	// In both cases the login must go on even if this request stops waiting for it.
-	if req.impatient || growsPool {
-		conn, err := p.prober.connectInBackground(ctx, waiting)
-		return p.finish(ctx, req, conn, err)
+	// The pool's only login first gets just the time of its request, because the driver then says where it was stuck.
+	mayOutlastRequest := mayBeatLogin || p.prober.loginTimedOut.Load()
+	deadline, _ := ctx.Deadline()
+	var conn *sql.Conn
+	var err error
+	switch {
+	case req.blocked || !p.remote:
+		conn, err = p.db.Conn(waiting)
+	case req.impatient:
+		conn, err = p.prober.connectInBackground(ctx, waiting, time.Until(deadline))
+	case mayOutlastRequest && p.shouldGrow(stats):
+		conn, err = p.prober.connectInBackground(ctx, waiting, requestsPerLogin*max(time.Until(deadline), 0))
+	default:
+		conn, err = p.prober.connect(waiting)
 	}
-	conn, err := p.db.Conn(waiting)
 	return p.finish(ctx, req, conn, err)
 }
+
+// requestsPerLogin is how many timeouts of a request a login may take. With TLS and SCRAM it has seven round trips.
+const requestsPerLogin = 5
 
 // shouldGrow reports whether the next login should go on even if its request gives up. A login to a slow server
 // may take longer than any request. One at a time goes on, or the pool would never grow.

@@ -1,11 +1,16 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/record"
 )
 
 const (
@@ -25,6 +30,9 @@ type prober struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 	logins  atomic.Int64 // in progress in the background
+
+	loginTimedOut atomic.Bool               // the last login has run out of time
+	slowLoginAt   atomic.Pointer[time.Time] // the last success of a login that took slowReply or more, or nil
 }
 
 // close cancels the pings that are still in flight, and waits for them.
@@ -95,10 +103,38 @@ func (p *prober) ping(timeout time.Duration, results chan<- *sql.Conn, done <-ch
 	return cancel
 }
 
+// connect gets a connection of a *sql.DB that is not full, and records how the login went.
+func (p *prober) connect(ctx context.Context) (*sql.Conn, error) {
+	began := time.Now()
+	conn, err := p.db.Conn(ctx)
+	p.loginTimedOut.Store(timedOut(ctx, err))
+	if err == nil && time.Since(began) >= slowReply {
+		p.slowLoginAt.Store(new(time.Now()))
+	}
+	return conn, err
+}
+
+// markIfSlow makes the error of a request that has timed out match record.ErrSlow, if a slow login has succeeded during
+// the request or just before. Each timeout closes a connection. So a server that is too slow for a request soon shows
+// such a login, and a dead one does not.
+func (p *prober) markIfSlow(ctx context.Context, began time.Time, err error) error {
+	const justBefore = 3 * time.Second // covers the pause between two attempts
+	login := p.slowLoginAt.Load()
+	if timedOut(ctx, err) && login != nil && began.Sub(*login) < justBefore {
+		return errclass.WithKind(err, record.ErrSlow)
+	}
+	return err
+}
+
+// timedOut reports whether a call has failed at the deadline of ctx. Not every driver's error says so.
+func timedOut(ctx context.Context, err error) bool {
+	return err != nil && errors.Is(cmp.Or(ctx.Err(), err), context.DeadlineExceeded)
+}
+
 // connectInBackground gets a connection of the *sql.DB, and waits for it until waiting ends. The login goes on
 // after that, because MySQL blocks a host after too many aborted logins, and its connection stays in the *sql.DB.
-// The login has the context values of request, and may take until its deadline, but at least loginTimeout.
-func (p *prober) connectInBackground(request, waiting context.Context) (*sql.Conn, error) {
+// The login has the context values of request, and may take timeout, but at least loginTimeout.
+func (p *prober) connectInBackground(request, waiting context.Context, timeout time.Duration) (*sql.Conn, error) {
 	type result struct {
 		conn *sql.Conn
 		err  error
@@ -106,16 +142,15 @@ func (p *prober) connectInBackground(request, waiting context.Context) (*sql.Con
 	if waiting.Err() != nil {
 		return nil, waiting.Err()
 	}
-	deadline, _ := request.Deadline()
 	p.logins.Add(1)
 	results := make(chan result)
 	p.running.Go(func() {
 		defer p.logins.Add(-1)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(request), max(time.Until(deadline), loginTimeout))
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(request), max(timeout, loginTimeout))
 		defer cancel()
 		stop := context.AfterFunc(p.ctx, cancel) // Closing the store does abort the login.
 		defer stop()
-		conn, err := p.db.Conn(ctx)
+		conn, err := p.connect(ctx)
 		select {
 		case results <- result{conn, err}:
 		case <-waiting.Done():

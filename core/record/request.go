@@ -16,6 +16,13 @@ import (
 // usualTimeout bounds one request to the store, unless the store has been slow; see driver.Latency.
 const usualTimeout = 5 * time.Second
 
+// After ErrSlow, timeouts are slowFactor times as long: twenty round trips of the slowest server on which holds last.
+// That ends with a reply within quickReply, or after two such timeouts, because a dead connection costs as much more.
+const (
+	slowFactor = 8
+	quickReply = 250 * time.Millisecond
+)
+
 // A requestGroup tracks the requests that a provider has in flight. If the context of a caller
 // ends, the caller returns at once and its request continues: most database clients would have to
 // close the connection to interrupt it.
@@ -27,8 +34,9 @@ type requestGroup struct {
 	latency  driver.Latency
 	pool     Pool // nil if the store is not a Pool
 
-	replyTime    atomic.Int64 // how long the last successful request took, in nanoseconds
-	longRenewals atomic.Int64 // requests in flight that may take a whole lease; see timeoutFor
+	replyTime     atomic.Int64              // how long the last successful request took, in nanoseconds
+	extendedUntil atomic.Pointer[time.Time] // until when requests get more time after ErrSlow, or nil
+	longRenewals  atomic.Int64              // requests in flight that may take a whole lease; see timeoutFor
 
 	work    chan func() // to idle workers
 	idle    atomic.Int32
@@ -95,7 +103,11 @@ func (g *requestGroup) timeout() time.Duration { return g.latency.RequestTimeout
 func (g *requestGroup) timeoutFor(ctx context.Context) (timeout time.Duration, done func()) {
 	usefulUntil, renews := ctx.Value(renewalKey{}).(time.Time)
 	if !renews {
-		return g.timeout(), func() {}
+		timeout = g.timeout()
+		if until := g.extendedUntil.Load(); until != nil && time.Now().Before(*until) {
+			timeout *= slowFactor
+		}
+		return timeout, func() {}
 	}
 	conns := defaultInFlight
 	if g.pool != nil {
@@ -162,6 +174,11 @@ func (g *requestGroup) recordLatency(took, timeout time.Duration, err error) {
 		g.latency.Record(took, timedOut)
 	} else if timedOut && timeout <= g.timeout() {
 		g.latency.Record(took, timedOut)
+	}
+	if errors.Is(err, ErrSlow) {
+		g.extendedUntil.Store(new(time.Now().Add(2 * slowFactor * g.timeout())))
+	} else if err == nil && took < quickReply {
+		g.extendedUntil.Store(nil)
 	}
 }
 

@@ -133,6 +133,19 @@ func TestNightlyHoldsAndAcquiresGoOnWhileRepliesAreLate(t *testing.T) {
 	})
 }
 
+// A login takes several round trips, and so longer than a request may.
+func TestNightlyAcquireLogsInWhileRepliesAreLate(t *testing.T) {
+	locktest.Nightly(t)
+	onEach(t, []string{"redis", "redlock", "postgres", "etcd", "table", "mysql", "kubernetes", "mongodb"}, func(t *testing.T, _ string, d *backends.Deployment) {
+		c := connect(t, d)
+		c.delay(2 * time.Second)
+		for _, p := range c.proxies {
+			p.Cut()
+		}
+		requireKept(t, lease, c.hold(t, "a"))
+	})
+}
+
 func TestNightlyLongerLeaseBearsMore(t *testing.T) {
 	locktest.Nightly(t)
 	onEach(t, []string{"redis", "redlock", "etcd", "table", "mysql", "kubernetes", "mongodb"}, func(t *testing.T, _ string, d *backends.Deployment) {
