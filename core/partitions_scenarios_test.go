@@ -27,9 +27,10 @@ func TestWorkDoneWhilePartitionsFail(t *testing.T) {
 		{"one member hangs for 30 s", 91, 110 * s, []phase{{broken: 1, hang: 30 * s}}},
 		{"one member hangs for 60 s", 85, 200 * s, []phase{{broken: 1, hang: 60 * s}}},
 		{"one member hangs for 127 s", 77, 410 * s, []phase{{broken: 1, hang: 127 * s}}},
+		{"one member hangs in every other call", 85, 140 * s, []phase{{broken: 1, hang: 60 * s, alternates: true}}},
 		{"two members fail at once", 97, 45 * s, []phase{{broken: 2}}},
 		{"two members hang for 60 s", 65, 550 * s, []phase{{broken: 2, hang: 60 * s}}},
-		{"one still fails after an outage", 88, 200 * s, []phase{outage, {broken: 1}}},
+		{"one still fails after an outage", 88, 200 * s, []phase{{length: 150 * s}, outage, {broken: 1}}},
 		{"two still hang after an outage", 70, 900 * s, []phase{slowOutage, {length: 1800 * s, broken: 2, hang: 60 * s}}},
 		{"all recover from a slow outage", 90, 70 * s, []phase{slowOutage, {length: 300 * s}}},
 		{"a blip soon after an outage", 99, 5 * s, []phase{outage, {length: 150 * s}, {length: 2 * s, broken: all}, {length: 180 * s}}},
@@ -56,11 +57,12 @@ const (
 
 // A phase says which calls fail during a part of a scenario.
 type phase struct {
-	length   time.Duration        // 0 is a quarter of an hour
-	broken   int                  // so many members cannot work
-	bad      []string             // the partitions that work on no member; the others are sound
-	hang     time.Duration        // after which a call that cannot work fails
-	worksFor func() time.Duration // after which any other call fails; nil for never
+	length     time.Duration        // 0 is a quarter of an hour
+	broken     int                  // so many members cannot work
+	bad        []string             // the partitions that work on no member; the others are sound
+	hang       time.Duration        // after which a call that cannot work fails
+	alternates bool                 // every other such call of a partition fails at once
+	worksFor   func() time.Duration // after which any other call fails; nil for never
 }
 
 func aboutAMinute() time.Duration { return time.Minute + rand.N(time.Second) }
@@ -76,13 +78,14 @@ type scenario struct {
 	began     time.Time            // the phase
 	ended     chan struct{}        // closed when the next phase begins
 	idleSince map[string]time.Time // of each partition that does no work
+	hungLast  map[string]bool      // the partitions whose last failed call has hung
 	total     time.Duration        // of the stalls
 	longest   time.Duration
 }
 
 // playScenario takes a healthy group through the phases, and returns the figures of the last.
 func playScenario(s *service, phases []phase) (work float64, stall time.Duration) {
-	sc := &scenario{ended: make(chan struct{}), idleSince: make(map[string]time.Time)}
+	sc := &scenario{ended: make(chan struct{}), idleSince: make(map[string]time.Time), hungLast: make(map[string]bool)}
 	names := partitionNames(scenarioPartitions)
 	for member := range scenarioMembers {
 		s.join(names, func(ctx context.Context, partition string) error { return sc.call(ctx, member, partition) })
@@ -121,7 +124,8 @@ func (sc *scenario) call(ctx context.Context, member int, partition string) (err
 		ended := sc.ended
 		sc.mu.Unlock()
 		if member < p.broken || slices.Contains(p.bad, partition) {
-			return failOrGoOn(ctx, time.After(p.hang+1+rand.N(20*time.Millisecond+p.hang/60)), nil)
+			hang := sc.nextHang(p, partition)
+			return failOrGoOn(ctx, time.After(hang+1+rand.N(20*time.Millisecond+hang/60)), nil)
 		}
 		var fails <-chan time.Time
 		if p.worksFor != nil {
@@ -132,6 +136,18 @@ func (sc *scenario) call(ctx context.Context, member int, partition string) (err
 		sc.beginStall(partition)
 	}
 	return err
+}
+
+// nextHang returns after how long the next call of a partition fails, which cannot work.
+func (sc *scenario) nextHang(p phase, partition string) time.Duration {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	failsAtOnce := p.alternates && sc.hungLast[partition]
+	sc.hungLast[partition] = !failsAtOnce
+	if failsAtOnce {
+		return 0
+	}
+	return p.hang
 }
 
 // failOrGoOn waits for the first of three events, and returns nil only for goOn.

@@ -149,9 +149,9 @@ type Failures struct {
 	Count uint32 // in a row
 	Last  int64  // Unix time in seconds, by the clock of the member
 
-	// CallSeconds is the length of the last failed call, up to maxHang. It is left out if it is 0, and members up to
-	// 205c77fe ignore and drop it.
-	CallSeconds uint32
+	// The last two fields are left out if both are 0, and members up to 205c77fe ignore and drop them.
+	EarlierSeconds uint16 // if the last calls have failed quickly, the length of the failed call before those
+	CallSeconds    uint16 // the length of the last failed call, up to maxHang
 }
 
 const (
@@ -163,6 +163,9 @@ const (
 	// maxHang covers the 127 s after which Linux gives up connecting. Without a limit, a call that has failed after
 	// a day of work would put the next day in doubt.
 	maxHang = 150 * time.Second
+
+	// A call that fails within quickFailure, as behind a circuit breaker, does not show that calls have stopped hanging.
+	quickFailure = 5 * time.Second
 )
 
 // FailingCount is the number of failures in a row from which a partition keeps failing.
@@ -172,9 +175,11 @@ const FailingCount = 3
 // failed at once, and now waits for the usual timeout of 30 s, does not reach it.
 const GoodWork = 45 * time.Second
 
-// Hang returns for how long the last failed call may have hung. Nothing tells a call that hangs from one that works,
+// Hang returns for how long a recent failed call may have hung. Nothing tells a call that hangs from one that works,
 // so that much of the next call proves nothing.
-func (f *Failures) Hang() time.Duration { return time.Duration(f.CallSeconds) * time.Second }
+func (f *Failures) Hang() time.Duration { return seconds(max(f.CallSeconds, f.EarlierSeconds)) }
+
+func seconds(n uint16) time.Duration { return time.Duration(n) * time.Second }
 
 // inARow returns the count, or 0 after good work. A time far ahead comes from a wrong clock.
 func (f *Failures) inARow(now time.Time) uint32 {
@@ -188,7 +193,13 @@ func (f *Failures) inARow(now time.Time) uint32 {
 func (f *Failures) Add(now time.Time, length time.Duration) {
 	f.Count = f.inARow(now) + 1
 	f.Last = now.Unix()
-	f.CallSeconds = uint32(min(length, maxHang) / time.Second)
+	earlier := f.Hang()
+	f.EarlierSeconds = 0
+	// A call of maxHang was probably work, which an ordinary outage has ended.
+	if f.Count > 1 && length < quickFailure && earlier < maxHang {
+		f.EarlierSeconds = uint16(earlier / time.Second)
+	}
+	f.CallSeconds = uint16(min(length, maxHang) / time.Second)
 }
 
 // AddPanic counts a failure that ends a process, and so gets the longest pause.
@@ -212,7 +223,7 @@ func (f *Failures) RestOfPause(now time.Time) time.Duration {
 // time of the failed call counts toward it.
 func (f *Failures) Pause() time.Duration {
 	doublings := min(max(f.Count, 1)-1, 10)
-	return max(min(firstPause<<doublings, maxPause)-f.Hang(), firstPause)
+	return max(min(firstPause<<doublings, maxPause)-seconds(f.CallSeconds), firstPause)
 }
 
 // Stored is one of the values of a group.
@@ -229,7 +240,7 @@ func omitsLastField(v any) bool {
 	case Roster:
 		return v.FailingAt == 0
 	case Failures:
-		return v.CallSeconds == 0
+		return v.Hang() == 0
 	}
 	return false
 }

@@ -143,9 +143,9 @@ func TestFailingAtIsAnOptionalLastField(t *testing.T) {
 	}
 }
 
-func TestCallSecondsIsAnOptionalLastField(t *testing.T) {
+func TestTheLengthsOfCallsAreOptionalFields(t *testing.T) {
 	const released = "g1 AAAABwAAAAAAAAAI"
-	for text, f := range map[string]Failures{released: {7, 8, 0}, released + "AAAAPA": {7, 8, 60}} {
+	for text, f := range map[string]Failures{released: {7, 8, 0, 0}, released + "AAAAPA": {7, 8, 0, 60}, released + "ADwAAA": {7, 8, 60, 0}} {
 		if got, err := Decode[Failures](text); got != f || err != nil || Encode(f) != text {
 			t.Errorf("%+v is stored as %q, and %q is read as %+v: %v", f, Encode(f), text, got, err)
 		}
@@ -209,6 +209,31 @@ func TestGoodWorkOutlastsTheFailedCall(t *testing.T) {
 		end := now.Add(c.pause + c.goodWork)
 		if f.Pause() != c.pause || !f.KeepsFailing(end) || f.KeepsFailing(end.Add(1)) {
 			t.Errorf("%v: the failures are %+v, with a pause of %v", c.call, f, f.Pause())
+		}
+	}
+}
+
+func TestQuickFailuresKeepAnEarlierHang(t *testing.T) {
+	const s = time.Second
+	for _, c := range []struct {
+		calls       []time.Duration
+		gap         time.Duration // between the failures
+		hang, pause time.Duration
+	}{
+		{[]time.Duration{60 * s, 0}, 0, 60 * s, 2 * s},
+		{[]time.Duration{60 * s, 0, quickFailure - 1, 0}, 0, 60 * s, 8 * s},
+		{[]time.Duration{60 * s, 0, quickFailure}, 0, quickFailure, s},
+		{[]time.Duration{time.Hour, 0}, 0, 0, 2 * s},
+		{[]time.Duration{60 * s, 0}, time.Hour, 0, s},
+	} {
+		var f Failures
+		now := time.Unix(1e9, 0)
+		for _, call := range c.calls {
+			now = now.Add(c.gap)
+			f.Add(now, call)
+		}
+		if f.Hang() != c.hang || f.Pause() != c.pause {
+			t.Errorf("%+v: the hang is %v, and the pause %v", c, f.Hang(), f.Pause())
 		}
 	}
 }
