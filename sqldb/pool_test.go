@@ -144,7 +144,7 @@ func TestPoolWithoutALimitReservesOnlyWhileTheServerIsSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := sql.OpenDB(slowConnector{})
 		defer db.Close()
-		p := &pool{db: db, remote: true}
+		p := &pool{db: db, remote: true, prober: prober{db: db}}
 		p.reserve()
 		for _, took := range []time.Duration{time.Millisecond, time.Second, time.Millisecond} {
 			conn, err := p.get(t.Context())
