@@ -40,7 +40,6 @@ func (h *hold) acquire(ctx context.Context, opts acquireOptions) (*state, clockB
 	}
 	err := step.finish(ctx, c)
 	if errors.Is(err, errWaitLease) { // The grant has a waiter's short lease. Another write stores the whole one.
-		opts.maxAge = 0
 		return h.acquire(ctx, opts)
 	}
 	return c.state, step.clock, err

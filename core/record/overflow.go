@@ -123,11 +123,8 @@ func (h *hold) overflowPause(s *state, t clockBounds, watched bool) time.Duratio
 // overflowSpread returns the time over which the overflow waiters of all processes wake, so that they do not write at once.
 func (p *backend) overflowSpread() time.Duration { return 10 * p.opts.Poll }
 
-// mayHaveOverflow reports whether the few places of an idle queue are all taken.
+// mayHaveOverflow reports whether the few places of an idle queue are all taken. s must have a holder.
 func (c *claimer) mayHaveOverflow(s *state, t clockBounds) bool {
-	if c.p.opts.FIFO || c.kind == core.KindRWLock {
-		return false
-	}
 	return s.waiters() >= placesIfIdle && c.places(s, t) == placesIfIdle
 }
 
