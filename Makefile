@@ -95,12 +95,14 @@ conformance: ## The conformance suite on your own backend, in DISTLOCK_URL (CASE
 	@go build -tags="$$([[ $${DISTLOCK_URL:-} != sqlite* ]] || echo sqlite)" -o $(CACHE)/ ./internal/verify/conformance
 	@$(CACHE)/conformance -run '$(CASES)'
 
-# --- Long tests. Each part must take well under 45 minutes on two cores. mutants is first, because its findings change tests.
+# --- Long tests. Each part must take well under 45 minutes on two cores.
 
-NIGHTLY := nightly-simulations nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly-alerts nightly-integration \
+NIGHTLY := nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly-alerts nightly-integration \
 	nightly-tool nightly-released nightly-upgrades nightly-upgrades-backends nightly-failovers nightly-servers nightly-hosts
 PROCESSORS := test-arm64 test-386 test-s390x
-ALL_LONG := mutants apidiff cross model schedules year year-alerts fuzz defects defects-torture $(NIGHTLY) oldest versions-postgres versions-redis \
+# No real time matters to these parts. So they run in the background, beside the parts before them, which mostly wait.
+COMPUTING := apidiff cross model schedules year year-alerts nightly-simulations
+ALL_LONG := versions-postgres versions-redis oldest $(COMPUTING) mutants fuzz defects defects-torture $(NIGHTLY) \
 	torture-small torture-tables torture-clusters torture-clouds test-windows $(PROCESSORS) packaging packaging-binaries
 LONG ?= $(ALL_LONG)
 
@@ -112,7 +114,7 @@ test-long: ## All that .ci/run leaves out, or the parts in LONG=; goes on where 
 	$(if $(strip $(NARROWED)),$(error test-long runs whole parts: leave out $(strip $(NARROWED)), or run make PART))
 	$(if $(filter-out $(ALL_LONG),$(or $(LONG),none)),$(error LONG= needs some of these parts: $(ALL_LONG)))
 	@go build -o $(CACHE)/test-long ./internal/tools/long
-	@$(CACHE)/test-long $(LONG)
+	@$(CACHE)/test-long -background '$(COMPUTING)' $(LONG)
 
 long-parts: ## List the parts of test-long
 	@echo $(LONG)
@@ -121,7 +123,7 @@ test-nightly defects defects-torture model packaging packaging-binaries test-win
 
 test-nightly: NEED = auto,long
 test-nightly: testenv ## The TestNightly… of PKG= (NEED=, SEED=, TESTFLAGS=)
-	$(if $(PKG),,$(error name packages in PKG=, or run make -k $(NIGHTLY)))
+	$(if $(PKG),,$(error name packages in PKG=, or run make -k nightly-simulations $(NIGHTLY)))
 	$(GOTEST) -race -timeout 40m -run ^TestNightly -skip ^TestNightlyDefects $(PARTFLAGS) $(TESTFLAGS) $(PKG)
 
 WITH_NIGHTLY = $(filter-out %/redlockmodel/ %/packaging/,$(call having,TestNightly,TestNightlyDefects))

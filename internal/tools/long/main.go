@@ -20,6 +20,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -29,7 +30,9 @@ import (
 func main() {
 	g := gate{out: os.Stdout, grace: time.Minute, seed: os.Getenv("SEED"), today: time.Now()}
 	flag.DurationVar(&g.limit, "limit", 45*time.Minute, "the time after which a part has failed")
+	background := flag.String("background", "", "the parts that begin at once, one after another, on the CPU that the others leave")
 	flag.Parse()
+	g.background = strings.Fields(*background)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	err := g.run(ctx, flag.Args())
 	stop()
@@ -47,6 +50,8 @@ type gate struct {
 	today time.Time
 	seed  string // may be empty before run
 	state string
+
+	background []string // the parts that run at the lowest priority, beside those that come before them
 }
 
 const passed = "passed"
@@ -64,9 +69,16 @@ func (g *gate) run(ctx context.Context, parts []string) (err error) {
 		return err
 	}
 	fmt.Fprintf(g.out, "the seed is %s, and the logs are in %s\n", g.seed, g.path(""))
+	awaitBackground, stopBackground := g.startBackground(ctx, parts)
+	defer stopBackground()
 	var failed []string
 	for _, part := range parts {
 		fmt.Fprintf(g.out, "%-27s", part)
+		if slices.Contains(g.background, part) {
+			if err := awaitBackground(); err != nil {
+				return err
+			}
+		}
 		result, err := g.resultOf(ctx, part)
 		fmt.Fprintln(g.out, result)
 		if err != nil {
@@ -80,6 +92,29 @@ func (g *gate) run(ctx context.Context, parts []string) (err error) {
 		return fmt.Errorf("%d of %d parts have failed; see %s", len(failed), len(parts), strings.Join(failed, " "))
 	}
 	return nil
+}
+
+// startBackground begins to run the background parts among parts. await returns when all have a kept result, or one
+// cannot get any. stop interrupts them, and waits for that.
+func (g *gate) startBackground(ctx context.Context, parts []string) (await func() error, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	var err error
+	running.Go(func() {
+		for _, part := range parts {
+			if err == nil && slices.Contains(g.background, part) {
+				_, err = g.resultOf(ctx, part)
+			}
+		}
+	})
+	await = func() error {
+		running.Wait()
+		return err
+	}
+	return await, func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 func (g *gate) keepSeed() error {
@@ -145,8 +180,12 @@ func (g *gate) runPart(ctx context.Context, part string) (outcome string, err er
 	defer log.Close()
 	limited, cancel := context.WithTimeout(ctx, g.limit)
 	defer cancel()
-	cmd := exec.CommandContext(limited, "make", part, "SEED="+g.seed, "TESTFLAGS=-v") // Only a verbose log shows skipped tests.
-	cmd.Env = append(os.Environ(), "MAKEFLAGS=")                                      // With the caller's -i, every part would pass.
+	niceness := "0"
+	if slices.Contains(g.background, part) {
+		niceness = "19"
+	}
+	cmd := exec.CommandContext(limited, "nice", "-n", niceness, "make", part, "SEED="+g.seed, "TESTFLAGS=-v") // Only a verbose log shows skipped tests.
+	cmd.Env = append(os.Environ(), "MAKEFLAGS=")                                                              // With the caller's -i, every part would pass.
 	cmd.Stdout = log
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

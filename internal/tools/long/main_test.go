@@ -22,6 +22,8 @@ stubborn: ; @(trap '' TERM; exec sleep 1000 >.cache/pipe) & wait
 skipping: ; @go test $(TESTFLAGS) skipping_test.go
 renamed: ; @go test $(TESTFLAGS) -run TestRenamed skipping_test.go
 failing: ; @echo; echo '--- FAIL: TestFirst'; echo >.cache/pipe; sleep 1000
+reader: ; @cat .cache/pipe >>.cache/ran
+writer: ; @echo $@ >.cache/pipe
 edit: ; @echo edit >>code
 `
 
@@ -60,6 +62,16 @@ func TestResultsAndTheSeedLastUntilTheCodeChanges(t *testing.T) {
 	require.Equal(t, "bad 27001000\ngood 27001000\nother 27001000\ngood 27003000\n", read(t, ".cache/ran"))
 }
 
+func TestBackgroundPartsRunBesideEarlierOnes(t *testing.T) {
+	enterRepository(t)
+	require.NoError(t, os.Mkdir(".cache", 0o700))
+	require.NoError(t, syscall.Mkfifo(".cache/pipe", 0o600))
+	g := onDay(t, 1)
+	g.background = []string{"bad", "writer", "other"}
+	require.ErrorContains(t, g.run(t.Context(), []string{"reader", "bad", "writer", "good"}), "1 of 4 parts")
+	require.Equal(t, "bad 27001000\nwriter\ngood 27001000\n", read(t, ".cache/ran"))
+}
+
 const skippingTests = `package skipping
 import "testing"
 func TestParallel(t *testing.T) {
@@ -67,6 +79,7 @@ func TestParallel(t *testing.T) {
 		t.Run(name, func(t *testing.T) { t.Log("started"); t.Parallel(); t.Skipf("no server for %q", name) })
 	}
 }
+func TestReport(t *testing.T) { t.Log("a report:\ncases    9 passed, 0 failed, 3 skipped as repetitions") }
 func TestSilent(t *testing.T) { t.SkipNow() }
 func TestChild(t *testing.T) { t.Log("a child says:\n=== RUN   TestInner\n    a.go:1: needs root\n--- SKIP: TestInner (0.00s)") }
 `
@@ -76,10 +89,11 @@ func TestAResultCountsSkipsByTheirReasons(t *testing.T) {
 	require.NoError(t, os.WriteFile("skipping_test.go", []byte(skippingTests), 0o600))
 	g := onDay(t, 1)
 	require.NoError(t, g.run(t.Context(), []string{"skipping"}))
-	require.Contains(t, read(t, g.path("skipping.result")), `, 4 skipped
+	require.Contains(t, read(t, g.path("skipping.result")), `, 7 skipped
        1  TestSilent gives no reason
        1  needs root
-       2  no server for "…"`)
+       2  no server for "…"
+       3  repetitions`)
 }
 
 func TestATimeoutIsAFailureAndAnInterruptIsNone(t *testing.T) {

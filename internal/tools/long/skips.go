@@ -8,6 +8,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -17,6 +18,9 @@ var (
 	messageLine = regexp.MustCompile(`^\s+\w+\.go:\d+: (.*)`)
 	skipLine    = regexp.MustCompile(`^\s*--- SKIP: (\S+)`)
 )
+
+// reportLine is the summary of make conformance, which keeps the output of its tests to itself.
+var reportLine = regexp.MustCompile(`^\s*cases +\d+ passed, \d+ failed, ([1-9]\d*) skipped as (.*)`)
 
 // quoted matches the names of locks and the like, which would make each reason unique.
 var quoted = regexp.MustCompile(`"[^"]*"`)
@@ -40,6 +44,9 @@ func findSkips(log string) skips {
 		} else if match := skipLine.FindStringSubmatch(line); match != nil {
 			reason := cmp.Or(lastMessage[match[1]], match[1]+" gives no reason")
 			found[quoted.ReplaceAllString(reason, `"…"`)]++
+		} else if match := reportLine.FindStringSubmatch(line); match != nil {
+			n, _ := strconv.Atoi(match[1])
+			found[match[2]] += n
 		}
 	}
 	return found

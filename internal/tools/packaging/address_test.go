@@ -18,9 +18,8 @@ import (
 func TestNightlyByAddress(t *testing.T) {
 	locktest.Nightly(t)
 	root := clone(t)
-	if run(t, root, nil, "git", "rev-parse", "--is-shallow-repository") == "true\n" {
-		t.Skip("this clone is shallow, and the modules require each other at earlier commits")
-	}
+	require.Equal(t, "false\n", run(t, root, nil, "git", "rev-parse", "--is-shallow-repository"),
+		"the modules require each other at earlier commits: run git fetch --unshallow")
 	if release.Check(root) != nil {
 		require.NoError(t, release.Pin(root, t.Output()))
 	}
