@@ -27,7 +27,8 @@ func TestWorkDoneWhilePartitionsFail(t *testing.T) {
 		{"one member hangs for 30 s", 91, 110 * s, []phase{{broken: 1, hang: 30 * s}}},
 		{"one member hangs for 60 s", 85, 200 * s, []phase{{broken: 1, hang: 60 * s}}},
 		{"one member hangs for 127 s", 77, 410 * s, []phase{{broken: 1, hang: 127 * s}}},
-		{"one member hangs in every other call", 85, 140 * s, []phase{{broken: 1, hang: 60 * s, alternates: true}}},
+		{"one member hangs in every other call", 80, 260 * s, []phase{{broken: 1, hang: 60 * s, otherHang: time.Millisecond}}},
+		{"one member hangs for 60 and 10 s in turn", 79, 260 * s, []phase{{broken: 1, hang: 60 * s, otherHang: 10 * s}}},
 		{"two members fail at once", 97, 45 * s, []phase{{broken: 2}}},
 		{"two members hang for 60 s", 65, 550 * s, []phase{{broken: 2, hang: 60 * s}}},
 		{"one still fails after an outage", 88, 200 * s, []phase{{length: 150 * s}, outage, {broken: 1}}},
@@ -57,12 +58,12 @@ const (
 
 // A phase says which calls fail during a part of a scenario.
 type phase struct {
-	length     time.Duration        // 0 is a quarter of an hour
-	broken     int                  // so many members cannot work
-	bad        []string             // the partitions that work on no member; the others are sound
-	hang       time.Duration        // after which a call that cannot work fails
-	alternates bool                 // every other such call of a partition fails at once
-	worksFor   func() time.Duration // after which any other call fails; nil for never
+	length    time.Duration        // 0 is a quarter of an hour
+	broken    int                  // so many members cannot work
+	bad       []string             // the partitions that work on no member; the others are sound
+	hang      time.Duration        // after which a call that cannot work fails
+	otherHang time.Duration        // if not 0, it replaces hang in every other such call of a partition
+	worksFor  func() time.Duration // after which any other call fails; nil for never
 }
 
 func aboutAMinute() time.Duration { return time.Minute + rand.N(time.Second) }
@@ -78,7 +79,7 @@ type scenario struct {
 	began     time.Time            // the phase
 	ended     chan struct{}        // closed when the next phase begins
 	idleSince map[string]time.Time // of each partition that does no work
-	hungLast  map[string]bool      // the partitions whose last failed call has hung
+	hungLast  map[string]bool      // the partitions whose last failed call took phase.hang
 	total     time.Duration        // of the stalls
 	longest   time.Duration
 }
@@ -142,10 +143,10 @@ func (sc *scenario) call(ctx context.Context, member int, partition string) (err
 func (sc *scenario) nextHang(p phase, partition string) time.Duration {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	failsAtOnce := p.alternates && sc.hungLast[partition]
-	sc.hungLast[partition] = !failsAtOnce
-	if failsAtOnce {
-		return 0
+	isOther := p.otherHang > 0 && sc.hungLast[partition]
+	sc.hungLast[partition] = !isOther
+	if isOther {
+		return p.otherHang
 	}
 	return p.hang
 }

@@ -165,7 +165,8 @@ const (
 	maxHang = 150 * time.Second
 
 	// A call that fails within quickFailure, as behind a circuit breaker, does not show that calls have stopped hanging.
-	quickFailure = 5 * time.Second
+	// With GoodWork, this covers any mix of failures under a timeout of a minute. More would count rare errors as a row.
+	quickFailure = 20 * time.Second
 )
 
 // FailingCount is the number of failures in a row from which a partition keeps failing.
