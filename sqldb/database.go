@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"io/fs"
@@ -28,6 +29,17 @@ func (db *database) time(clock int64) time.Time {
 		clock = time.Now().UnixMicro()
 	}
 	return time.UnixMicro(clock)
+}
+
+// noteProgress restarts the timeout of a request after a slow step that has succeeded: a statement, or getting a
+// connection. A new process needs a dozen round trips for its first request, and a timeout would close its connection.
+func (db *database) noteProgress(ctx context.Context, began time.Time, err error) {
+	if db.dialect == SQLite || time.Since(began) < slowReply {
+		return
+	}
+	if err == nil || classify(db.dialect, err) == noTable { // The request goes on to create the table.
+		record.RestartTimeout(ctx)
+	}
 }
 
 // scan reads a clock, a version and a value, after the given first columns.

@@ -111,7 +111,6 @@ func (e *executor) read(ctx context.Context, f func(session) error) error {
 // do runs a request. If the table is missing, do creates it and runs the request again. It adds the remedy to an
 // error. conflicted means that another transaction was in the way, and that nothing was done.
 func (e *executor) do(ctx context.Context, kind requestKind, f func(session) error) (conflicted bool, err error) {
-	began := time.Now()
 	err = e.retry(ctx, kind, f)
 	if codeOf(err) == "1176" { // MySQL: the primary key that an index hint names has been dropped.
 		e.resolved.Load().indexHint.Store(nil)
@@ -137,7 +136,7 @@ func (e *executor) do(ctx context.Context, kind requestKind, f func(session) err
 		e.key.forget()
 		return false, e.dialect.missingKey(e.resolved.Load().key())
 	}
-	return false, e.pool.prober.markIfSlow(ctx, began, e.explain(err))
+	return false, e.explain(err)
 }
 
 // notCreatedError returns the error of a request whose table is missing and could not be created. A missing table
@@ -283,7 +282,9 @@ func (e *executor) usesCache(ctx context.Context, kind requestKind) bool {
 // primary.
 func (e *executor) primaryConn(ctx context.Context) (*sql.Conn, error) {
 	for {
+		began := time.Now()
 		conn, err := e.pool.get(ctx)
+		e.noteProgress(ctx, began, err)
 		if err != nil || e.address == nil {
 			return conn, err
 		}

@@ -116,7 +116,8 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	// A renewal is urgent, so it takes whichever comes first: a new connection or a returned one.
 	req.impatient = req.renewal && !req.blocked && mayBeatLogin
 	p.requests = append(p.requests, req)
-	idleMayBeDead := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle
+	idleMayBeDead := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle && !p.prober.hasFreshConn()
+	growsPool := p.shouldGrow(stats)
 	p.mu.Unlock()
 
 	if idleMayBeDead {
@@ -124,8 +125,6 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 			return p.finish(ctx, req, conn, nil)
 		}
 	}
-	// The pool's only login first gets just the time of its request, because the driver then says where it was stuck.
-	mayOutlastRequest := mayBeatLogin || p.prober.loginTimedOut.Load()
 	deadline, _ := ctx.Deadline()
 	var conn *sql.Conn
 	var err error
@@ -134,7 +133,7 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 		conn, err = p.db.Conn(waiting)
 	case req.impatient:
 		conn, err = p.prober.connectInBackground(ctx, waiting, time.Until(deadline))
-	case mayOutlastRequest && p.shouldGrow(stats):
+	case growsPool:
 		conn, err = p.prober.connectInBackground(ctx, waiting, requestsPerLogin*max(time.Until(deadline), 0))
 	default:
 		conn, err = p.prober.connect(waiting)
@@ -146,10 +145,21 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 const requestsPerLogin = 5
 
 // shouldGrow reports whether the next login should go on even if its request gives up. A login to a slow server
-// may take longer than any request. One at a time goes on, or the pool would never grow.
+// may take longer than any request. One at a time goes on, or the pool would never grow. But a login to a dead server
+// takes up its place in the pool for as long, so that place must not be needed for renewals. The caller holds p.mu.
 func (p *pool) shouldGrow(stats sql.DBStats) bool {
-	roomToSpare := stats.MaxOpenConnections == 0 || stats.InUse < stats.MaxOpenConnections/2
-	return stats.Idle == 0 && roomToSpare && p.prober.logins.Load() == 0
+	if stats.Idle > 0 || p.prober.logins.Load() > 0 {
+		return false
+	}
+	inUse := stats.InUse
+	if p.prober.loginTimedOut.Load() {
+		if !slices.ContainsFunc(p.requests, func(req *connRequest) bool { return req.renewal }) {
+			inUse = p.borrowed // The other logins will time out too, and leave their places.
+		}
+	} else if p.borrowed == 0 {
+		return false // The first login ends with its request, so that the driver says where it was stuck.
+	}
+	return stats.MaxOpenConnections == 0 || inUse < stats.MaxOpenConnections/2
 }
 
 // settlingTime is how long the statistics of the *sql.DB may lack a request that has found room in it.

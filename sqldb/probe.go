@@ -8,9 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/distlock/distlock-go/core/errclass"
-	"github.com/distlock/distlock-go/core/record"
 )
 
 const (
@@ -32,7 +29,7 @@ type prober struct {
 	logins  atomic.Int64 // in progress in the background
 
 	loginTimedOut atomic.Bool               // the last login has run out of time
-	slowLoginAt   atomic.Pointer[time.Time] // the last success of a login that took slowReply or more, or nil
+	lateLoginAt   atomic.Pointer[time.Time] // when a login last succeeded after its request had given up, or nil
 }
 
 // close cancels the pings that are still in flight, and waits for them.
@@ -103,32 +100,17 @@ func (p *prober) ping(timeout time.Duration, results chan<- *sql.Conn, done <-ch
 	return cancel
 }
 
-// connect gets a connection of a *sql.DB that is not full, and records how the login went.
+// connect gets a connection of a *sql.DB that is not full, and records whether the login has timed out.
 func (p *prober) connect(ctx context.Context) (*sql.Conn, error) {
-	began := time.Now()
 	conn, err := p.db.Conn(ctx)
-	p.loginTimedOut.Store(timedOut(ctx, err))
-	if err == nil && time.Since(began) >= slowReply {
-		p.slowLoginAt.Store(new(time.Now()))
-	}
+	p.loginTimedOut.Store(err != nil && errors.Is(cmp.Or(ctx.Err(), err), context.DeadlineExceeded))
 	return conn, err
 }
 
-// markIfSlow makes the error of a request that has timed out match record.ErrSlow, if a slow login has succeeded during
-// the request or just before. Each timeout closes a connection. So a server that is too slow for a request soon shows
-// such a login, and a dead one does not.
-func (p *prober) markIfSlow(ctx context.Context, began time.Time, err error) error {
-	const justBefore = 3 * time.Second // covers the pause between two attempts
-	login := p.slowLoginAt.Load()
-	if timedOut(ctx, err) && login != nil && began.Sub(*login) < justBefore {
-		return errclass.WithKind(err, record.ErrSlow)
-	}
-	return err
-}
-
-// timedOut reports whether a call has failed at the deadline of ctx. Not every driver's error says so.
-func timedOut(ctx context.Context, err error) bool {
-	return err != nil && errors.Is(cmp.Or(ctx.Err(), err), context.DeadlineExceeded)
+// hasFreshConn reports whether a login has just left its connection in the *sql.DB, which hands the newest out first.
+func (p *prober) hasFreshConn() bool {
+	at := p.lateLoginAt.Load()
+	return at != nil && time.Since(*at) < probeAfterIdle
 }
 
 // connectInBackground gets a connection of the *sql.DB, and waits for it until waiting ends. The login goes on
@@ -155,6 +137,7 @@ func (p *prober) connectInBackground(request, waiting context.Context, timeout t
 		case results <- result{conn, err}:
 		case <-waiting.Done():
 			if conn != nil {
+				p.lateLoginAt.Store(new(time.Now()))
 				conn.Close()
 			}
 		}

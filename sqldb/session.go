@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // A session runs the statements of one request, on one connection.
@@ -24,7 +25,9 @@ type querier interface {
 // query calls scan for each row of the result. The rows count only if query returns nil.
 func (s session) query(ctx context.Context, scan func(*sql.Rows) error, text string, args ...any) error {
 	text, args = s.dialect.prepare(text, args)
+	sent := time.Now()
 	rows, err := s.conn.QueryContext(ctx, text, slices.Concat(s.args, args)...)
+	s.noteProgress(ctx, sent, err)
 	// MySQL's "lock wait timeout" usually means a conflict. But a read on Galera locks no row: it has waited for its
 	// node to catch up with the cluster.
 	if codeOf(err) == "1205" && strings.HasPrefix(text, galeraSelect) {
@@ -50,7 +53,9 @@ func (s session) row(ctx context.Context, text string, into ...any) error {
 // exec returns how many rows a statement has changed.
 func (s session) exec(ctx context.Context, text string, args ...any) (int, error) {
 	text, args = s.dialect.prepare(text, args)
+	sent := time.Now()
 	result, err := s.conn.ExecContext(ctx, text, slices.Concat(s.args, args)...)
+	s.noteProgress(ctx, sent, err)
 	if err != nil {
 		return 0, err
 	}
@@ -62,7 +67,9 @@ func (s session) exec(ctx context.Context, text string, args ...any) (int, error
 func (s session) execAll(ctx context.Context, texts ...string) error {
 	for _, text := range texts {
 		err := whileBusy(ctx, s.database, func() error {
+			sent := time.Now()
 			_, err := s.conn.ExecContext(ctx, text, s.args...)
+			s.noteProgress(ctx, sent, err)
 			return err
 		})
 		if err != nil {

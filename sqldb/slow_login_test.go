@@ -4,14 +4,13 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
-	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	lockdriver "github.com/distlock/distlock-go/core/driver"
-	"github.com/distlock/distlock-go/core/record"
 )
 
 // A distantServer is a driver.Connector whose logins and replies take time.
@@ -93,86 +92,60 @@ func execWithin(ctx context.Context, s *Store, timeout time.Duration) error {
 	return err
 }
 
-// wantTimeouts sends n requests of 5 s. Each must fail, and match record.ErrSlow or not.
-func wantTimeouts(t *testing.T, s *Store, n int, slow bool) {
+// wantTimeouts sends n requests of 5 s, each of which must fail.
+func wantTimeouts(t *testing.T, s *Store, n int) {
 	t.Helper()
 	for i := range n {
-		if err := execWithin(t.Context(), s, 5*time.Second); err == nil || errors.Is(err, record.ErrSlow) != slow {
-			t.Fatalf("request %d returned %v; want a timeout that matches ErrSlow: %v", i+1, err, slow)
+		if execWithin(t.Context(), s, 5*time.Second) == nil {
+			t.Fatalf("request %d has succeeded", i+1)
 		}
 	}
 }
 
 // The first login ends with its request. The second goes on, and a later request finds its connection.
 func TestASlowLoginOutlastsItsRequest(t *testing.T) {
-	for login, timeoutsBefore := range map[time.Duration]int{14 * time.Second: 3, 24 * time.Second: 5} {
-		onEachPool(t, login, time.Millisecond, func(t *testing.T, _ *distantServer, s *Store) {
-			wantTimeouts(t, s, timeoutsBefore, false)
+	for login, timeouts := range map[time.Duration]int{14 * time.Second: 4, 24 * time.Second: 6} {
+		onEachPool(t, login, 3*time.Second, func(t *testing.T, _ *distantServer, s *Store) {
+			wantTimeouts(t, s, timeouts)
 			if s.MaxConns() == 1 { // The program's only connection is not spent on a login that may hang.
-				wantTimeouts(t, s, 20, false)
-				return
-			}
-			wantTimeouts(t, s, 1, true)
-			if err := execWithin(t.Context(), s, 5*time.Second); err != nil {
+				wantTimeouts(t, s, 20)
+			} else if err := execWithin(t.Context(), s, 5*time.Second); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 }
 
-func TestASlowServerRepliesWithinTheTimeoutAfterErrSlow(t *testing.T) {
-	onEachPool(t, 14*time.Second, 2*time.Second, func(t *testing.T, _ *distantServer, s *Store) {
-		wantTimeouts(t, s, 3, false)
-		loginWentOn := s.MaxConns() != 1
-		wantTimeouts(t, s, 1, loginWentOn)
-		if err := execWithin(t.Context(), s, 40*time.Second); err != nil {
-			t.Error(err)
+func TestACrowdOfRequestsGetsASlowLoginThrough(t *testing.T) {
+	onEachPool(t, 14*time.Second, time.Second, func(t *testing.T, _ *distantServer, s *Store) {
+		var crowd sync.WaitGroup
+		var served atomic.Bool
+		for range s.MaxConns() - 1 {
+			time.Sleep(10 * time.Millisecond)
+			crowd.Go(func() {
+				for range 6 {
+					if execWithin(t.Context(), s, 5*time.Second) == nil {
+						served.Store(true)
+					}
+				}
+			})
+		}
+		crowd.Wait()
+		if s.MaxConns() > 1 && !served.Load() {
+			t.Error("no request has got a connection")
 		}
 	})
 }
 
-func TestADeadServerNeverGivesErrSlow(t *testing.T) {
+func TestALoginToADeadServerDoesNotDelayRecovery(t *testing.T) {
 	onEachPool(t, time.Millisecond, time.Millisecond, func(t *testing.T, server *distantServer, s *Store) {
 		for range 2 { // It is dead from the start, and then dies after a reply.
 			server.dead.Store(true)
-			wantTimeouts(t, s, 20, false)
+			wantTimeouts(t, s, 20)
 			server.dead.Store(false)
 			if err := execWithin(t.Context(), s, 5*time.Second); err != nil {
 				t.Fatalf("after the outage: %v", err)
 			}
-		}
-	})
-}
-
-func TestErrSlowNeedsARecentSlowLogin(t *testing.T) {
-	for name, c := range map[string]struct {
-		login, pause time.Duration
-		slow         bool
-	}{
-		"slow and recent": {slowReply, 3*time.Second - 1, true},
-		"quick":           {slowReply - 1, 0, false},
-		"too long ago":    {slowReply, 3 * time.Second, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			onEachPool(t, c.login, 0, func(t *testing.T, server *distantServer, s *Store) {
-				if err := execWithin(t.Context(), s, 5*time.Second); err != nil {
-					t.Fatal(err)
-				}
-				time.Sleep(c.pause)
-				server.dead.Store(true)
-				wantTimeouts(t, s, 1, c.slow)
-				wantTimeouts(t, s, 3, false)
-			})
-		})
-	}
-}
-
-func TestACancelledRequestDoesNotGiveErrSlow(t *testing.T) {
-	onEachPool(t, time.Second, time.Minute, func(t *testing.T, _ *distantServer, s *Store) {
-		ctx, cancel := context.WithCancel(t.Context())
-		time.AfterFunc(2*time.Second, cancel)
-		if err := execWithin(ctx, s, 5*time.Second); err == nil || errors.Is(err, record.ErrSlow) {
-			t.Errorf("the request returned %v", err)
 		}
 	})
 }

@@ -16,13 +16,6 @@ import (
 // usualTimeout bounds one request to the store, unless the store has been slow; see driver.Latency.
 const usualTimeout = 5 * time.Second
 
-// After ErrSlow, timeouts are slowFactor times as long: twenty round trips of the slowest server on which holds last.
-// That ends with a reply within quickReply, or after two such timeouts, because a dead connection costs as much more.
-const (
-	slowFactor = 8
-	quickReply = 250 * time.Millisecond
-)
-
 // A requestGroup tracks the requests that a provider has in flight. If the context of a caller
 // ends, the caller returns at once and its request continues: most database clients would have to
 // close the connection to interrupt it.
@@ -34,9 +27,8 @@ type requestGroup struct {
 	latency  driver.Latency
 	pool     Pool // nil if the store is not a Pool
 
-	replyTime     atomic.Int64              // how long the last successful request took, in nanoseconds
-	extendedUntil atomic.Pointer[time.Time] // until when requests get more time after ErrSlow, or nil
-	longRenewals  atomic.Int64              // requests in flight that may take a whole lease; see timeoutFor
+	replyTime    atomic.Int64 // how long the last successful request took, in nanoseconds
+	longRenewals atomic.Int64 // requests in flight that may take a whole lease; see timeoutFor
 
 	work    chan func() // to idle workers
 	idle    atomic.Int32
@@ -103,11 +95,7 @@ func (g *requestGroup) timeout() time.Duration { return g.latency.RequestTimeout
 func (g *requestGroup) timeoutFor(ctx context.Context) (timeout time.Duration, done func()) {
 	usefulUntil, renews := ctx.Value(renewalKey{}).(time.Time)
 	if !renews {
-		timeout = g.timeout()
-		if until := g.extendedUntil.Load(); until != nil && time.Now().Before(*until) {
-			timeout *= slowFactor
-		}
-		return timeout, func() {}
+		return g.timeout(), func() {}
 	}
 	conns := defaultInFlight
 	if g.pool != nil {
@@ -156,9 +144,9 @@ func sendWithTimeout[T any](ctx context.Context, g *requestGroup, send func(cont
 	sent := time.Now()
 	timeout, ended := g.timeoutFor(ctx)
 	defer ended()
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-	defer cancel()
-	stop := context.AfterFunc(g.ctx, cancel)
+	limited := newRequestContext(ctx, timeout, g.timeout())
+	defer limited.cancel()
+	stop := context.AfterFunc(g.ctx, limited.cancel)
 	defer stop()
 	reply, err := send(limited)
 	g.recordLatency(time.Since(sent), timeout, err)
@@ -174,11 +162,6 @@ func (g *requestGroup) recordLatency(took, timeout time.Duration, err error) {
 		g.latency.Record(took, timedOut)
 	} else if timedOut && timeout <= g.timeout() {
 		g.latency.Record(took, timedOut)
-	}
-	if errors.Is(err, ErrSlow) {
-		g.extendedUntil.Store(new(time.Now().Add(2 * slowFactor * g.timeout())))
-	} else if err == nil && took < quickReply {
-		g.extendedUntil.Store(nil)
 	}
 }
 

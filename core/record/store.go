@@ -44,10 +44,6 @@ type Store interface {
 // A call that does not wait for a lock repeats such a request until its context ends.
 var ErrLoggingIn = errors.New("the store is logging in")
 
-// ErrSlow matches the error of a request that has timed out although the server has just replied, slowly. A request may
-// need many round trips, as to log in and to create a table. So the next requests get several times as long.
-var ErrSlow = errors.New("the server replies slowly")
-
 // ErrDenied matches the error of a request that a store does not allow for this key, although it may allow
 // other keys. [Provider.Inspect] leaves such a key out. The error is permanent only if it also matches
 // [io/fs.ErrPermission].
