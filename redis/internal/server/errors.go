@@ -96,7 +96,7 @@ func classify(err error) (reason Reason, remedy string) {
 		{goredis.IsClusterDownError(err), ClusterDown, "some slots of the cluster are not served"},
 		{wire.IsMigrating(err), ClusterDown, "the slot is being moved; try again"},
 		{strings.Contains(err.Error(), "cluster support disabled"), WrongMode, "this is no cluster; use a client for one server, or a URL with one host and without mode=cluster"},
-		{goredis.HasErrorPrefix(err, "DB index is out of range"), WrongMode, "the server has no such database; name another one"},
+		{goredis.HasErrorPrefix(err, "DB index is out of range"), WrongMode, "the server has no such database, and a cluster usually has only database 0; name another one"},
 		{errors.Is(err, wire.ErrNoNode), ClusterDown, cmp.Or(networkRemedy(err), "no node of the cluster could be asked for its slots")},
 		{goredis.IsMasterDownError(err), ReadOnly, "the replica has lost its master"},
 		{goredis.IsNoReplicasError(err), NoReplicas, "min-replicas-to-write is not met"},
