@@ -54,6 +54,17 @@ var errStillConnecting = errors.New("no free connection: all of them are still b
 
 func (p *pool) maxConns() int { return p.db.Stats().MaxOpenConnections }
 
+// usableConns returns how many connections the requests may count on. While a login hangs in the background, a quarter
+// is left for such logins and for the attempts of renewals. Otherwise the *sql.DB fills up in an outage. It then opens
+// its connections one at a time, and a renewal waits behind a login to the dead server.
+func (p *pool) usableConns() int {
+	limit := p.maxConns()
+	if p.prober.logins.Load() > 0 {
+		return limit - limit/4
+	}
+	return limit
+}
+
 // reserve makes the pool keep a connection, beginning with the next one that is put back. It raises the
 // limit before the first request, because a new limit wakes nobody who already waits for a connection.
 func (p *pool) reserve() {

@@ -131,7 +131,7 @@ func TestACrowdOfRequestsGetsASlowLoginThrough(t *testing.T) {
 			})
 		}
 		crowd.Wait()
-		if s.MaxConns() > 1 && !served.Load() {
+		if s.pool.maxConns() > 1 && !served.Load() {
 			t.Error("no request has got a connection")
 		}
 	})
@@ -146,6 +146,21 @@ func TestALoginToADeadServerDoesNotDelayRecovery(t *testing.T) {
 			if err := execWithin(t.Context(), s, 5*time.Second); err != nil {
 				t.Fatalf("after the outage: %v", err)
 			}
+		}
+	})
+}
+
+func TestAHangingLoginLeavesRoomForRenewals(t *testing.T) {
+	onEachPool(t, 0, 0, func(t *testing.T, server *distantServer, s *Store) {
+		usual := s.MaxConns()
+		server.dead.Store(true)
+		wantTimeouts(t, s, 2)
+		if spare := usual - s.MaxConns(); usual == ownConns && spare < 3 {
+			t.Errorf("%d connections are left for the login and for further attempts of a renewal", spare)
+		}
+		time.Sleep(time.Minute)
+		if n := s.MaxConns(); n != usual {
+			t.Errorf("after the login, requests may use %d of %d connections", n, usual)
 		}
 	})
 }

@@ -44,8 +44,8 @@ func NewStore(db *sql.DB, d Dialect, opts *Options) (*Store, error) {
 // Close frees the store's prepared statements, and ends its pings. The database stays open.
 func (s *Store) Close() error { return s.close() }
 
-// MaxConns implements [record.Pool].
-func (s *Store) MaxConns() int { return s.pool.maxConns() }
+// MaxConns implements [record.Pool]. The number is lower while a login goes on in the background.
+func (s *Store) MaxConns() int { return s.pool.usableConns() }
 
 // Reserve implements [record.Pool]. It returns an error if the *sql.DB has only one connection.
 func (s *Store) Reserve() error {
