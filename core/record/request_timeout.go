@@ -40,7 +40,7 @@ type requestContext struct {
 func newRequestContext(ctx context.Context, timeout, usual time.Duration) *requestContext {
 	now := time.Now()
 	c := &requestContext{values: context.WithoutCancel(ctx), began: now, usual: usual, deadline: now.Add(timeout)}
-	c.ended, c.end = context.WithCancelCause(c.values) //nolint:fatcontext // It runs once.
+	c.ended, c.end = context.WithCancelCause(c.values)
 	c.timer = time.AfterFunc(timeout, func() { c.end(context.DeadlineExceeded) })
 	return c
 }
