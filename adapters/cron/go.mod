@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270103034526-3db9cf086c57
+	github.com/distlock/distlock-go/core v0.0.0-20270103044144-dbb49dadac3b
 	github.com/robfig/cron/v3 v3.0.1
 )
