@@ -24,7 +24,9 @@ import (
 func TestInspectUnderARoleForOneLease(t *testing.T) {
 	program := filepath.Join(t.TempDir(), "distlock")
 	const onlyKubernetes = "-tags=noazblob,nodynamodb,noetcd,nogcs,nomongodb,nos3,nosqlite"
-	out, err := exec.CommandContext(t.Context(), "go", "build", onlyKubernetes, "-ldflags=-w", "-o", program, "../../../distlock/cmd/distlock").CombinedOutput()
+	build := exec.CommandContext(t.Context(), "go", "build", onlyKubernetes, "-ldflags=-w", "-o", program, "../../../distlock/cmd/distlock")
+	build.Env = append(build.Environ(), "GOWORK=") // The workspace of make oldest lacks the tool, which always has the newest drivers.
+	out, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	namespace := newNamespace(t)
 	config := setRole(t, namespace, rule("create"), rule("get, patch, watch", "leader"))
