@@ -22,7 +22,7 @@ export GOFLAGS := $(FLAGS)
 export GORACE := atexit_sleep_ms=50 $(GORACE)
 
 # Tests and checks share one quick build: no debug information, and no inlining in modules of others.
-TESTING := test test-suites test-programs test-otherunix test-race test-simulated test-nightly test-compile check lint cross apidiff pin-check \
+TESTING := test test-suites test-programs test-otherunix test-race test-nightly test-compile check lint cross apidiff pin-check \
 	fuzz schedules defects defects-torture mutants model year year-alerts oldest matrix-postgres matrix-redis packaging packaging-binaries torture-small torture-tables torture-clusters torture-clouds
 COMPILE := -trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/distlock/distlock-go/...=-dwarf=false
 $(TESTING): export GOGC ?= 300
@@ -81,14 +81,8 @@ test-otherunix: TAGS = -tags=otherunix
 test-otherunix: ## The tool, finding processes as on macOS and the BSDs
 	@$(NICETEST) -skip '^($(NAMED))' $(TESTFLAGS) ./distlock/cmd/distlock ./distlock/cmd/distlock/internal/child
 
-# Nearly all tests of these packages run in virtual time, and need only CPU.
-SIMULATED := ./core/ ./core/record/ ./internal/verify/schedules/
-
-test-simulated: ## The packages that mostly test in virtual time
-	@go test -race -count=1 -vet=off -p 2 -timeout 1h -skip '^($(NAMED))' $(TESTFLAGS) $(SIMULATED)
-
-test-race: testenv ## The other unit and integration tests
-	@$(GOTEST) -race -skip '^($(NAMED))' $(TESTFLAGS) $(foreach p,postgres redlock redis mongodb sqldb kubernetes,$(INTEG)/$ptest) $(filter-out $(PROGRAMS) $(SIMULATED),$(PACKAGES))
+test-race: testenv ## Unit and integration tests
+	@$(GOTEST) -race -skip '^($(NAMED))' $(TESTFLAGS) $(foreach p,postgres redlock redis mongodb sqldb kubernetes,$(INTEG)/$ptest) $(filter-out $(PROGRAMS),$(PACKAGES))
 
 test-compile:
 	@go list -race -deps -test -export work >/dev/null
