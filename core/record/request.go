@@ -28,6 +28,7 @@ type requestGroup struct {
 	pool     Pool // nil if the store is not a Pool
 
 	replyTime    atomic.Int64 // how long the last successful request took, in nanoseconds
+	quick        atomic.Bool  // the last request has succeeded within quickReply
 	longRenewals atomic.Int64 // requests in flight that may take a whole lease; see timeoutFor
 
 	work    chan func() // to idle workers
@@ -144,9 +145,9 @@ func sendWithTimeout[T any](ctx context.Context, g *requestGroup, send func(cont
 	sent := time.Now()
 	timeout, ended := g.timeoutFor(ctx)
 	defer ended()
-	limited := newRequestContext(ctx, timeout, g.timeout())
-	defer limited.cancel()
-	stop := context.AfterFunc(g.ctx, limited.cancel)
+	limited, cancel := g.withTimeout(ctx, timeout)
+	defer cancel()
+	stop := context.AfterFunc(g.ctx, cancel)
 	defer stop()
 	reply, err := send(limited)
 	g.recordLatency(time.Since(sent), timeout, err)
@@ -155,6 +156,7 @@ func sendWithTimeout[T any](ctx context.Context, g *requestGroup, send func(cont
 
 // recordLatency lets later timeouts adapt to a request that has succeeded, or that has run into the usual timeout.
 func (g *requestGroup) recordLatency(took, timeout time.Duration, err error) {
+	g.quick.Store(err == nil && took < quickReply)
 	// A store may pass the deadline to its server, which then gives up a little earlier.
 	timedOut := err != nil && took > timeout-timeout/10
 	if err == nil {

@@ -11,7 +11,7 @@ import (
 // server can still finish. The deadline that ctx reports moves too.
 //
 // RestartTimeout never shortens a timeout, and extends no request beyond ten usual timeouts in all. It does nothing
-// if ctx has ended, or does not come from a provider.
+// if ctx has ended, if ctx does not come from a provider, or if the provider's previous request had a quick reply.
 func RestartTimeout(ctx context.Context) {
 	if c, ok := ctx.Value(requestContextKey{}).(*requestContext); ok {
 		c.restart()
@@ -20,6 +20,19 @@ func RestartTimeout(ctx context.Context) {
 
 // maxRestartedTimeouts ends a request that keeps getting replies, and never finishes.
 const maxRestartedTimeouts = 10
+
+// quickReply is the time of a request below which the store is not slow.
+const quickReply = 250 * time.Millisecond
+
+// withTimeout returns the context of a request, with the values of ctx. A quick store gets a fixed deadline, because
+// drivers derive several contexts for each request, which costs more with a requestContext.
+func (g *requestGroup) withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if g.quick.Load() {
+		return context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	}
+	c := newRequestContext(ctx, timeout, g.timeout())
+	return c, c.cancel
+}
 
 type requestContextKey struct{}
 

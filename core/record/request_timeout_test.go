@@ -61,3 +61,25 @@ func TestAFinishedRequestLeavesNoTimer(t *testing.T) {
 		t.Errorf("the context has the error %v, and lacks a deadline or still has its timer", ctx.Err())
 	}
 }
+
+func TestOnlyAQuickReplyFixesTheNextDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &requestGroup{ctx: t.Context()}
+		for _, previous := range []struct {
+			took  time.Duration
+			err   error
+			fixed bool
+		}{{quickReply - 1, nil, true}, {quickReply, nil, false}, {0, errStalled, false}} {
+			g.recordLatency(previous.took, usualTimeout, previous.err)
+			left, _ := sendWithTimeout(t.Context(), g, func(ctx context.Context) (time.Duration, error) {
+				time.Sleep(time.Millisecond)
+				RestartTimeout(ctx)
+				deadline, _ := ctx.Deadline()
+				return time.Until(deadline), nil
+			})
+			if fixed := left < usualTimeout; fixed != previous.fixed {
+				t.Errorf("after %+v, a restart has left %v", previous, left)
+			}
+		}
+	})
+}
