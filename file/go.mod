@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270103044144-dbb49dadac3b
+	github.com/distlock/distlock-go/core v0.0.0-20270103060914-2e7639b80ae7
 	golang.org/x/sys v0.30.0
 )

@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270103044144-dbb49dadac3b
+	github.com/distlock/distlock-go/core v0.0.0-20270103060914-2e7639b80ae7
 	github.com/robfig/cron/v3 v3.0.1
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/goose
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270103044144-dbb49dadac3b
+	github.com/distlock/distlock-go/core v0.0.0-20270103060914-2e7639b80ae7
 	github.com/pressly/goose/v3 v3.24.2
 )
 
