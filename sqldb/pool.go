@@ -40,6 +40,7 @@ type connRequest struct {
 	renewal   bool
 	blocked   bool               // the *sql.DB was full, so the request waits; otherwise it connects or pings
 	impatient bool               // a renewal that logs in, but takes any connection that becomes free first
+	growsPool bool               // its login goes on even if the request gives up
 	began     time.Time          // when the request has checked whether the *sql.DB is full
 	conn      *sql.Conn          // the connection that another request has handed over, or nil
 	cancel    context.CancelFunc // ends the wait for the *sql.DB
@@ -128,7 +129,7 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	req.impatient = req.renewal && !req.blocked && mayBeatLogin
 	p.requests = append(p.requests, req)
 	idleMayBeDead := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle && !p.prober.hasFreshConn()
-	growsPool := p.shouldGrow(stats)
+	req.growsPool = !req.blocked && p.shouldGrow(stats)
 	p.mu.Unlock()
 
 	if idleMayBeDead {
@@ -144,7 +145,7 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 		conn, err = p.db.Conn(waiting)
 	case req.impatient:
 		conn, err = p.prober.connectInBackground(ctx, waiting, time.Until(deadline))
-	case growsPool:
+	case req.growsPool:
 		conn, err = p.prober.connectInBackground(ctx, waiting, requestsPerLogin*max(time.Until(deadline), 0))
 	default:
 		conn, err = p.prober.connect(waiting)
@@ -159,7 +160,9 @@ const requestsPerLogin = 5
 // may take longer than any request. One at a time goes on, or the pool would never grow. But a login to a dead server
 // takes up its place in the pool for as long, so that place must not be needed for renewals. The caller holds p.mu.
 func (p *pool) shouldGrow(stats sql.DBStats) bool {
-	if stats.Idle > 0 || p.prober.logins.Load() > 0 {
+	// A request that was chosen may not have begun its login yet.
+	chosen := slices.ContainsFunc(p.requests, func(req *connRequest) bool { return req.growsPool })
+	if chosen || stats.Idle > 0 || p.prober.logins.Load() > 0 {
 		return false
 	}
 	inUse := stats.InUse
