@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/otel
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270103060914-2e7639b80ae7
+	github.com/distlock/distlock-go/core v0.0.0-20270103061241-3c1da6e66968
 	go.opentelemetry.io/otel v1.38.0
 	go.opentelemetry.io/otel/metric v1.38.0
 	go.opentelemetry.io/otel/sdk v1.38.0
