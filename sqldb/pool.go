@@ -25,7 +25,8 @@ type pool struct {
 	remote  bool // the connections go over a network
 	private bool // the program has no access to db, so its limit stays
 	prober  prober
-	slow    atomic.Bool // the last reply of a remote server took slowReply or more
+
+	replyTime atomic.Int64 // how long the last request has taken on its connection, in nanoseconds
 
 	mu       sync.Mutex
 	holds    int            // calls of reserve that were not undone
@@ -235,7 +236,12 @@ func (p *pool) finish(ctx context.Context, req *connRequest, conn *sql.Conn, err
 const slowReply = 500 * time.Millisecond
 
 // noteReply records how long a request has taken on its connection.
-func (p *pool) noteReply(took time.Duration) { p.slow.Store(p.remote && took >= slowReply) }
+func (p *pool) noteReply(took time.Duration) { p.replyTime.Store(int64(took)) }
+
+// repliesTake reports whether the last request to a remote server has taken at least that long.
+func (p *pool) repliesTake(d time.Duration) bool {
+	return p.remote && time.Duration(p.replyTime.Load()) >= d
+}
 
 // put takes back a connection that get returned. A connection that may be broken is not reusable,
 // and goes back to the *sql.DB, which checks it.
@@ -297,7 +303,7 @@ func (p *pool) needsReserved(limit int) bool {
 		return false
 	}
 	if limit == 0 { // A renewal can always connect, but a slow server leaves it no time for a ping or a login.
-		return p.slow.Load()
+		return p.repliesTake(slowReply)
 	}
 	return limit > 1 // A single connection cannot be spared.
 }

@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -51,6 +52,11 @@ func (c *distantConn) Ping(ctx context.Context) error {
 
 func (c *distantConn) ExecContext(ctx context.Context, _ string, _ []driver.NamedValue) (driver.Result, error) {
 	return driver.RowsAffected(0), c.Ping(ctx)
+}
+
+// QueryContext takes as long as a reply, and has no result.
+func (c *distantConn) QueryContext(ctx context.Context, _ string, _ []driver.NamedValue) (driver.Rows, error) {
+	return nil, cmp.Or(c.Ping(ctx), sql.ErrNoRows)
 }
 
 // onEachPool runs a test on each kind of pool, with a connection reserved as during an acquire.
@@ -161,6 +167,28 @@ func TestAHangingLoginLeavesRoomForRenewals(t *testing.T) {
 		time.Sleep(time.Minute)
 		if n := s.MaxConns(); n != usual {
 			t.Errorf("after the login, requests may use %d of %d connections", n, usual)
+		}
+	})
+}
+
+func TestACheckOfTheAddressLeavesASlowConnectionOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const reply = 2 * time.Second
+		p, err := Open(t.Context(), &distantServer{login: 2 * reply, reply: reply}, MySQL, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Close()
+		if err := p.store.Reserve(); err != nil {
+			t.Fatal(err)
+		}
+		defer p.store.Unreserve()
+		if err := execWithin(t.Context(), p.store, time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		_, _ = p.store.address.Follow(t.Context()) // This server answers no query.
+		if err := execWithin(t.Context(), p.store, 2*reply); err != nil {
+			t.Errorf("a request with no time for a login: %v", err)
 		}
 	})
 }

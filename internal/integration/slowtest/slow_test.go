@@ -133,6 +133,20 @@ func TestNightlyHoldsAndAcquiresGoOnWhileRepliesAreLate(t *testing.T) {
 	})
 }
 
+// Several holds are renewed together, which takes more round trips. The provider checks its address meanwhile.
+func TestNightlyEightHoldsLastWhileRepliesAreLate(t *testing.T) {
+	locktest.Nightly(t)
+	onEach(t, []string{"table", "mysql", "kubernetes", "mongodb"}, func(t *testing.T, _ string, d *backends.Deployment) {
+		c := connect(t, d)
+		var handles []core.Handle
+		for i := range 8 {
+			handles = append(handles, c.hold(t, fmt.Sprint(i)))
+		}
+		c.delay(2 * time.Second)
+		requireKept(t, 4*lease, handles...)
+	})
+}
+
 // A login takes several round trips, and so longer than a request may.
 func TestNightlyAcquireLogsInWhileRepliesAreLate(t *testing.T) {
 	locktest.Nightly(t)
