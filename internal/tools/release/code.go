@@ -19,6 +19,9 @@ var (
 	// notCode matches the manual, its pictures and measurements, checksums, and the settings for GitHub.
 	notCode = regexp.MustCompile(`\.(md|svg|png|sum)$|^internal/bench/.*\.json$|^\.github/`)
 
+	// buildFile matches the files that choose the dependencies and flags of the binaries, which are built in the workspace.
+	buildFile = regexp.MustCompile(`^(go\.work|\.goreleaser\.yaml|(examples|internal)/go\.mod)$`)
+
 	testFile  = regexp.MustCompile(`_test\.go$|/testdata/`)
 	pinLine   = regexp.MustCompile(`(?m)^.*` + regexp.QuoteMeta(address) + `/\S+ v.*$`)
 	codeBlock = regexp.MustCompile("(?s)```.*?```")
@@ -95,7 +98,8 @@ func State(root string) (string, error) {
 	return fmt.Sprintf("%.6x", hash.Sum(nil)), nil
 }
 
-// checkUnchanged returns an error if the work tree has other published code than a commit. Tests do not count.
+// checkUnchanged returns an error if the work tree has other published code than a commit, or would build other
+// binaries. Tests do not count.
 func checkUnchanged(root, commit string) error {
 	modules, err := Modules(root)
 	if err != nil {
@@ -106,8 +110,9 @@ func checkUnchanged(root, commit string) error {
 		return err
 	}
 	for _, name := range names {
-		published := slices.ContainsFunc(modules, func(m Module) bool { return strings.HasPrefix(name, m.Dir+"/") })
-		if !published || testFile.MatchString(name) {
+		inModule := slices.ContainsFunc(modules, func(m Module) bool { return strings.HasPrefix(name, m.Dir+"/") })
+		published := inModule && !testFile.MatchString(name)
+		if !published && !buildFile.MatchString(name) {
 			continue
 		}
 		code, err := readCode(root, name)
