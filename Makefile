@@ -284,6 +284,9 @@ torture-long torture-small torture-tables torture-clusters torture-clouds:
 evidence: ## Write the table in docs/guarantees.md (BACKEND=)
 	@$(MAKE) torture-long KILLS=1000 PAGE=docs/guarantees.md
 
+# The caller's flags for the compiler could slow some libraries down.
+chart scale busy: export GOFLAGS = $(filter -buildvcs% -mod%,$(FLAGS))
+
 chart scale: ## Write docs/benchmarks.md or docs/scale.md (BACKEND=)
 	go build -tags=alldrivers -o $(CACHE)/$@ ./internal/bench/cmd/$(@:chart=compare)
 	$(CACHE)/$@ -backend '$(BACKEND)' -write .
