@@ -197,17 +197,12 @@ func (a *address) Follow(ctx context.Context) (moved bool, err error) {
 }
 
 // askPoolAboutAccount sets locksAccount without a new login, whose password may be outdated already. The pool
-// may lead to a dead server, so the question is brief, and each check repeats it on its own connection.
-//
-// A server that is too slow to answer is not asked, because the timeout would close the connection of the renewals.
+// may lead to a dead server, so the wait for the answer is brief, and each check repeats the question on its own
+// connection. The question itself goes on until ctx ends, because a timeout would close the connection of the renewals.
 func (a *address) askPoolAboutAccount(ctx context.Context) {
-	const timeout = time.Second
-	if a.requests.pool.repliesTake(timeout) {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	waiting, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_ = a.run(ctx, func(*executor) error {
+	_ = a.run(waiting, func(*executor) error {
 		return a.requests.runOnce(ctx, locating, func(c session) error {
 			if c.locksAccount(ctx) {
 				a.locksAccount.Store(true)

@@ -25,8 +25,7 @@ type pool struct {
 	remote  bool // the connections go over a network
 	private bool // the program has no access to db, so its limit stays
 	prober  prober
-
-	replyTime atomic.Int64 // how long the last request has taken on its connection, in nanoseconds
+	slow    atomic.Bool // the last reply of a remote server took slowReply or more
 
 	mu       sync.Mutex
 	holds    int            // calls of reserve that were not undone
@@ -61,7 +60,7 @@ func (p *pool) maxConns() int { return p.db.Stats().MaxOpenConnections }
 // its connections one at a time, and a renewal waits behind a login to the dead server.
 func (p *pool) usableConns() int {
 	limit := p.maxConns()
-	if p.prober.logins.Load() > 0 {
+	if !p.prober.logins.isEmpty() {
 		return limit - limit/4
 	}
 	return limit
@@ -107,6 +106,9 @@ func (p *pool) adjustLimit(n int) (changed bool) { return !p.private && raisedLi
 func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
+	}
+	if record.IsRenewal(ctx) {
+		p.makeRoomForRenewal()
 	}
 	p.mu.Lock()
 	stats := p.awaitSettledRoom()
@@ -154,6 +156,20 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	return p.finish(ctx, req, conn, err)
 }
 
+// makeRoomForRenewal aborts the hung logins if the *sql.DB is full. In an outage, those of earlier attempts would
+// otherwise keep out the attempt that finds the server back.
+func (p *pool) makeRoomForRenewal() {
+	if p.slow.Load() || !full(p.db.Stats()) {
+		return
+	}
+	if ended := p.prober.logins.abortHung(); ended != nil {
+		select {
+		case <-ended:
+		case <-time.After(passingTime): // lib/pq ignores the context while it logs in.
+		}
+	}
+}
+
 // requestsPerLogin is how many timeouts of a request a login may take. With TLS and SCRAM it has seven round trips.
 const requestsPerLogin = 5
 
@@ -163,7 +179,7 @@ const requestsPerLogin = 5
 func (p *pool) shouldGrow(stats sql.DBStats) bool {
 	// A request that was chosen may not have begun its login yet.
 	chosen := slices.ContainsFunc(p.requests, func(req *connRequest) bool { return req.growsPool })
-	if chosen || stats.Idle > 0 || p.prober.logins.Load() > 0 {
+	if chosen || stats.Idle > 0 || !p.prober.logins.isEmpty() {
 		return false
 	}
 	inUse := stats.InUse
@@ -235,12 +251,14 @@ func (p *pool) finish(ctx context.Context, req *connRequest, conn *sql.Conn, err
 // slowReply is the round trip from which the pool reserves a connection even of a *sql.DB without a limit.
 const slowReply = 500 * time.Millisecond
 
-// noteReply records how long a request has taken on its connection.
-func (p *pool) noteReply(took time.Duration) { p.replyTime.Store(int64(took)) }
-
-// repliesTake reports whether the last request to a remote server has taken at least that long.
-func (p *pool) repliesTake(d time.Duration) bool {
-	return p.remote && time.Duration(p.replyTime.Load()) >= d
+// noteReply records how long a request has taken on its connection. A quick reply also ends the logins that have hung
+// since an outage, so that the next outage finds their places free.
+func (p *pool) noteReply(took time.Duration) {
+	slow := p.remote && took >= slowReply
+	p.slow.Store(slow)
+	if !slow {
+		p.prober.logins.abortHung()
+	}
 }
 
 // put takes back a connection that get returned. A connection that may be broken is not reusable,
@@ -303,7 +321,7 @@ func (p *pool) needsReserved(limit int) bool {
 		return false
 	}
 	if limit == 0 { // A renewal can always connect, but a slow server leaves it no time for a ping or a login.
-		return p.repliesTake(slowReply)
+		return p.slow.Load()
 	}
 	return limit > 1 // A single connection cannot be spared.
 }

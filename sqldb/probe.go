@@ -26,7 +26,7 @@ type prober struct {
 	ctx     context.Context // ends when the store is closed
 	cancel  context.CancelFunc
 	running sync.WaitGroup
-	logins  atomic.Int64 // in progress in the background
+	logins  loginSet // in progress in the background
 
 	loginTimedOut atomic.Bool               // the last login has run out of time
 	lateLoginAt   atomic.Pointer[time.Time] // when a login last succeeded after its request had given up, or nil
@@ -115,7 +115,8 @@ func (p *prober) hasFreshConn() bool {
 
 // connectInBackground gets a connection of the *sql.DB, and waits for it until waiting ends. The login goes on
 // after that, because MySQL blocks a host after too many aborted logins, and its connection stays in the *sql.DB.
-// The login has the context values of request, and may take timeout, but at least loginTimeout.
+// The login has the context values of request, and may take timeout, but at least loginTimeout, unless the pool
+// aborts it as hung.
 func (p *prober) connectInBackground(request, waiting context.Context, timeout time.Duration) (*sql.Conn, error) {
 	type result struct {
 		conn *sql.Conn
@@ -124,15 +125,18 @@ func (p *prober) connectInBackground(request, waiting context.Context, timeout t
 	if waiting.Err() != nil {
 		return nil, waiting.Err()
 	}
-	p.logins.Add(1)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(request), max(timeout, loginTimeout))
+	login := p.logins.add(cancel)
 	results := make(chan result)
 	p.running.Go(func() {
-		defer p.logins.Add(-1)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(request), max(timeout, loginTimeout))
+		defer p.logins.remove(login)
 		defer cancel()
 		stop := context.AfterFunc(p.ctx, cancel) // Closing the store does abort the login.
 		defer stop()
 		conn, err := p.connect(ctx)
+		if aborted := errors.Is(err, context.Canceled) && p.ctx.Err() == nil; aborted {
+			err = context.DeadlineExceeded // The caller has cancelled nothing.
+		}
 		select {
 		case results <- result{conn, err}:
 		case <-waiting.Done():

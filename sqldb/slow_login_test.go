@@ -18,11 +18,14 @@ import (
 type distantServer struct {
 	driver.Connector
 	login, reply time.Duration
-	dead         atomic.Bool // it replies to nothing
+	dead         atomic.Bool  // it replies to nothing
+	hanging      atomic.Int64 // calls that began while it was dead, and have not ended
 }
 
 func (s *distantServer) await(ctx context.Context, d time.Duration) error {
 	if s.dead.Load() {
+		s.hanging.Add(1)
+		defer s.hanging.Add(-1)
 		<-ctx.Done()
 		return ctx.Err()
 	}
@@ -171,10 +174,26 @@ func TestAHangingLoginLeavesRoomForRenewals(t *testing.T) {
 	})
 }
 
+func TestAQuickReplyEndsHungLogins(t *testing.T) {
+	onEachPool(t, 0, 0, func(t *testing.T, server *distantServer, s *Store) {
+		server.dead.Store(true)
+		wantTimeouts(t, s, 2) // The second login goes on in the background.
+		server.dead.Store(false)
+		if err := execWithin(t.Context(), s, time.Second); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		if n := server.hanging.Load(); n > 0 {
+			t.Errorf("%d logins still take up their places", n)
+		}
+	})
+}
+
+// The server turns slow just before the check.
 func TestACheckOfTheAddressLeavesASlowConnectionOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const reply = 2 * time.Second
-		p, err := Open(t.Context(), &distantServer{login: 2 * reply, reply: reply}, MySQL, nil)
+		server := new(distantServer)
+		p, err := Open(t.Context(), server, MySQL, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -183,11 +202,13 @@ func TestACheckOfTheAddressLeavesASlowConnectionOpen(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer p.store.Unreserve()
-		if err := execWithin(t.Context(), p.store, time.Minute); err != nil {
+		if err := execWithin(t.Context(), p.store, time.Second); err != nil {
 			t.Fatal(err)
 		}
+		server.reply = 2 * time.Second
+		server.login = 4 * time.Second
 		_, _ = p.store.address.Follow(t.Context()) // This server answers no query.
-		if err := execWithin(t.Context(), p.store, 2*reply); err != nil {
+		if err := execWithin(t.Context(), p.store, server.login); err != nil {
 			t.Errorf("a request with no time for a login: %v", err)
 		}
 	})

@@ -76,6 +76,34 @@ func TestIdleConnectionsWereDropped(t *testing.T) {
 	}
 }
 
+// The outage begins just before a renewal, and ends shortly before the lease. The earlier attempts still hang then.
+func TestHoldOnASmallPoolOutlastsAnOutage(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"postgres", "mariadb"} {
+		for _, limit := range []int{0, 3, 4} {
+			t.Run(fmt.Sprintf("%s/limit=%d", name, limit), func(t *testing.T) {
+				source := sourceOf(t, name)
+				synctest.Test(t, func(t *testing.T) {
+					var b balancer
+					defer b.close()
+					db, dialect := b.open(t, source)
+					db.SetMaxOpenConns(limit)
+					p, err := sqldb.New(db, dialect, &sqldb.Options{CloseDB: true})
+					require.NoError(t, err)
+					defer p.Close()
+					h, err := p.NewLock(rand.Text()).Acquire(t.Context())
+					require.NoError(t, err)
+
+					time.Sleep(4600 * time.Millisecond)
+					b.outage(8 * time.Second)
+					time.Sleep(15 * time.Second)
+					require.NoError(t, h.Err())
+				})
+			})
+		}
+	}
+}
+
 // driverConns makes n connections idle, and returns their identities.
 func driverConns(t *testing.T, db *sql.DB, n int) (ids []string) {
 	t.Helper()
@@ -93,6 +121,15 @@ func driverConns(t *testing.T, db *sql.DB, n int) (ids []string) {
 type balancer struct {
 	mu    sync.Mutex
 	flows []*flow
+	down  atomic.Bool // new connections are dropped too
+}
+
+// outage drops all connections, and those that are opened in the next d. None of them recovers, as in a failover.
+func (b *balancer) outage(d time.Duration) {
+	b.down.Store(true)
+	b.each((*flow).drop)
+	time.Sleep(d)
+	b.down.Store(false)
 }
 
 // open is [Open] through the balancer.
@@ -121,6 +158,9 @@ func (b *balancer) dial(_ context.Context, network, addr string) (net.Conn, erro
 	}
 	f := &flow{Conn: conn}
 	f.route.Store(&conn)
+	if b.down.Load() {
+		f.drop()
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.flows = append(b.flows, f)
