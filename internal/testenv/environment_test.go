@@ -75,7 +75,11 @@ func TestMain(m *testing.M) {
 }
 
 func TestServersDieWithUs(t *testing.T) {
-	if where, err := locate(t.Context(), redisProduct); err != nil || where.dir == "" {
+	where, err := locate(t.Context(), redisProduct)
+	if err != nil && !Unavailable(err) {
+		t.Fatal(err)
+	}
+	if where.dir == "" {
 		t.Skipf("no Redis on this machine: %v", err)
 	}
 	if !parentDeathSignals {

@@ -39,7 +39,7 @@ func TestMariaDBStopAndRestart(t *testing.T) {
 
 func TestMariaDBSaysWhyItDoesNotStart(t *testing.T) {
 	t.Parallel()
-	if _, err := locate(t.Context(), mariadbProduct); err != nil {
+	if _, err := locate(t.Context(), mariadbProduct); Unavailable(err) {
 		t.Skip(err)
 	}
 	server, err := StartMariaDB(t.Context(), MariaDBConfig{Settings: map[string]string{"nonsense": "1"}})

@@ -242,7 +242,7 @@ func TestPostgresStandby(t *testing.T) {
 }
 
 func TestPostgresSaysWhyItDoesNotStart(t *testing.T) {
-	if _, err := locate(t.Context(), postgresProduct); err != nil {
+	if _, err := locate(t.Context(), postgresProduct); Unavailable(err) {
 		t.Skip(err)
 	}
 	pg, err := StartPostgres(t.Context(), PostgresConfig{Settings: map[string]string{"shared_buffers": "nonsense"}})

@@ -117,7 +117,7 @@ func TestRedisPassword(t *testing.T) {
 }
 
 func TestRedisSaysWhyItDoesNotStart(t *testing.T) {
-	if _, err := locate(t.Context(), redisProduct); err != nil {
+	if _, err := locate(t.Context(), redisProduct); Unavailable(err) {
 		t.Skip(err)
 	}
 	r, err := StartRedis(t.Context(), RedisConfig{Settings: map[string]string{"no-such-setting": "1"}})

@@ -80,6 +80,7 @@ func TestParallel(t *testing.T) {
 	}
 }
 func TestReport(t *testing.T) { t.Log("a report:\ncases    9 passed, 0 failed, 3 skipped as repetitions") }
+func TestUnmatched(t *testing.T) { t.Log("\nok  example.com/a 0.1s [no tests to run]") }
 func TestSilent(t *testing.T) { t.SkipNow() }
 func TestChild(t *testing.T) { t.Log("a child says:\n=== RUN   TestInner\n    a.go:1: needs root\n--- SKIP: TestInner (0.00s)") }
 `
@@ -89,8 +90,9 @@ func TestAResultCountsSkipsByTheirReasons(t *testing.T) {
 	require.NoError(t, os.WriteFile("skipping_test.go", []byte(skippingTests), 0o600))
 	g := onDay(t, 1)
 	require.NoError(t, g.run(t.Context(), []string{"skipping"}))
-	require.Contains(t, read(t, g.path("skipping.result")), `, 7 skipped
+	require.Contains(t, read(t, g.path("skipping.result")), `, 8 skipped
        1  TestSilent gives no reason
+       1  a command has run no test of example.com/a
        1  needs root
        2  no server for "…"
        3  repetitions`)

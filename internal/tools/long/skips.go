@@ -22,6 +22,9 @@ var (
 // reportLine is the summary of make conformance, which keeps the output of its tests to itself.
 var reportLine = regexp.MustCompile(`^\s*cases +\d+ passed, \d+ failed, ([1-9]\d*) skipped as (.*)`)
 
+// noTestLine is the result of a package in which go test's patterns have matched nothing.
+var noTestLine = regexp.MustCompile(`^\s*ok\s+(\S+)\s.*\[no tests to run\]`)
+
 // quoted matches the names of locks and the like, which would make each reason unique.
 var quoted = regexp.MustCompile(`"[^"]*"`)
 
@@ -47,6 +50,8 @@ func findSkips(log string) skips {
 		} else if match := reportLine.FindStringSubmatch(line); match != nil {
 			n, _ := strconv.Atoi(match[1])
 			found[match[2]] += n
+		} else if match := noTestLine.FindStringSubmatch(line); match != nil {
+			found["a command has run no test of "+match[1]]++
 		}
 	}
 	return found
