@@ -22,7 +22,7 @@ export GOFLAGS := $(FLAGS)
 export GORACE := atexit_sleep_ms=50 $(GORACE)
 
 # Tests and checks share one quick build: no debug information, and no inlining in modules of others.
-TESTING := test test-suites test-programs test-otherunix test-race test-nightly test-compile check lint cross apidiff pin-check \
+TESTING := test test-suites test-simulated test-programs test-otherunix test-race test-nightly test-compile check lint cross apidiff pin-check \
 	fuzz schedules defects defects-torture mutants model year year-alerts oldest matrix-postgres matrix-redis packaging packaging-binaries torture-small torture-tables torture-clusters torture-clouds
 COMPILE := -trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/distlock/distlock-go/...=-dwarf=false
 $(TESTING): export GOGC ?= 300
@@ -38,7 +38,7 @@ generate: ## Write the files that follow from the catalog of backends
 
 QUICK    := Test(Promise|Readme|[A-Za-z]*Conformance\b)
 SUITES   := TestConformance[A-Z]
-NAMED    := $(QUICK)|$(SUITES)|TestNightly
+NAMED    := $(QUICK)|$(SUITES)|TestSimulated|TestNightly
 INTEG    := ./internal/integration
 # These test other processes, which the race detector would not see.
 PROGRAMS := ./internal/bench/% ./internal/tools/% ./internal/verify/conformance/% ./internal/verify/mutants/% ./internal/verify/torture/% $(foreach p,example flock switch tool upgrade,$(INTEG)/$ptest/%)
@@ -74,6 +74,10 @@ endif
 test-suites: testenv ## The conformance suite on the other backends
 	@$(GOTEST) -run '^$(SUITES)' $(TESTFLAGS) ./mongodb $(call having,$(SUITES),TestConformanceKubernetes) $(INTEG)/kubernetestest
 
+# The race detector makes these three to six times slower. nightly-simulations runs them with it.
+test-simulated: ## Large simulations in virtual time
+	@go test -count=1 -vet=off -timeout 40m -run ^TestSimulated $(PARTFLAGS) $(TESTFLAGS) $(call having,TestSimulated)
+
 test-programs: testenv ## The tool, upgrades, examples, kills and docs
 	@$(GOTEST) -skip '^($(NAMED))' $(TESTFLAGS) $(INTEG)/upgradetest $(filter $(PROGRAMS),$(PACKAGES))
 
@@ -102,8 +106,9 @@ NIGHTLY := nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly
 PROCESSORS := test-arm64 test-386 test-s390x
 # No real time matters to these parts. So they run in the background, beside the parts before them, which mostly wait.
 COMPUTING := apidiff cross model schedules year year-alerts nightly-simulations
-ALL_LONG := versions-postgres versions-redis oldest $(COMPUTING) mutants fuzz defects defects-torture $(NIGHTLY) \
-	torture-small torture-tables torture-clusters torture-clouds test-windows $(PROCESSORS) packaging packaging-binaries
+# A finding of fuzz is a new file, which ends the run. So that part is last.
+ALL_LONG := versions-postgres versions-redis oldest $(COMPUTING) mutants defects defects-torture $(NIGHTLY) \
+	torture-small torture-tables torture-clusters torture-clouds test-windows $(PROCESSORS) packaging packaging-binaries fuzz
 LONG ?= $(ALL_LONG)
 
 # These variables and GOFLAGS would make a part test less than its kept result claims.
@@ -140,6 +145,8 @@ EVERYWHERE  := TestNightlyRollingUpgradeOnEveryBackend
 # Tests in virtual time use all the CPU that they get, so no server runs beside them.
 nightly-simulations:
 	@$(MAKE) test-nightly PKG='$(filter $(SIMULATIONS),$(WITH_NIGHTLY))' NEED=none
+	@$(MAKE) test-simulated PARTFLAGS=-race
+	@$(MAKE) schedules PARTFLAGS=-race SCHEDULES=80
 
 # Each suite has dozens of processes. Beside other suites, a process gets too little CPU to finish a request in time.
 nightly-libraries:
@@ -216,7 +223,7 @@ model: ## Search all states of a small RedLock
 	go test -count=1 -timeout 40m $(TESTFLAGS) ./internal/verify/redlockmodel
 
 schedules: ## Seeded faults in virtual time (SCHEDULES=, SEED=)
-	go test -count=1 -timeout 1h -run '^TestSchedules$$' $(TESTFLAGS) ./internal/verify/schedules -args -schedules $(or $(SCHEDULES),5000) $(SEED:%=-seed %)
+	go test -count=1 -timeout 1h -run '^TestSchedules$$' $(PARTFLAGS) $(TESTFLAGS) ./internal/verify/schedules -args -schedules $(or $(SCHEDULES),5000) $(SEED:%=-seed %)
 
 CRON_YEAR = $(TESTFLAGS) ./distlock/cmd/distlock/internal/runner -args -days 365 $(SEED:%=-seed %)
 
@@ -225,7 +232,7 @@ year: ## Frequent jobs, and the reports of crashes, through a simulated year
 	go test -count=1 -timeout 40m -run TestReportsAreTrue $(CRON_YEAR)
 
 year-alerts: ## The alerts of a crontab, through a year of deployments
-	go test -count=1 -timeout 40m -run TestAlertsAreTrue $(CRON_YEAR)
+	go test -count=1 -timeout 40m -run TestSimulatedAlertsAreTrue $(CRON_YEAR)
 
 # A search first repeats the inputs that earlier searches have kept, which can use up a short time. So the
 # default is a number of executions. Two targets of Redis are much slower than the others.

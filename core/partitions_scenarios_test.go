@@ -12,7 +12,7 @@ import (
 
 // A policy on failures easily gains in one of these rows and loses in another, so judge a change on all of them.
 // Members choose at random, and the limits leave room for that. With -v the test prints its figures.
-func TestWorkDoneWhilePartitionsFail(t *testing.T) {
+func TestSimulatedWorkDoneWhilePartitionsFail(t *testing.T) {
 	const s = time.Second
 	const all = scenarioMembers
 	outage := phase{length: 5 * time.Minute, broken: all}

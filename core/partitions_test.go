@@ -19,7 +19,7 @@ import (
 
 const settleTime = 5 * time.Second
 
-func TestPartitionsMoveQuicklyAndNoMoreThanNeeded(t *testing.T) {
+func TestSimulatedPartitionsMoveQuicklyAndNoMoreThanNeeded(t *testing.T) {
 	for _, size := range []struct{ members, partitions int }{{1, 1}, {3, 64}, {10, 64}, {5, 2}, {16, 100}} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			forEachService(t, func(_ *testing.T, s *service) {
@@ -76,7 +76,7 @@ func TestARolloutStopsNoPartitionForLong(t *testing.T) {
 	})
 }
 
-func TestPartitionsComeToRestOnAnOverloadedServer(t *testing.T) {
+func TestSimulatedPartitionsComeToRestOnAnOverloadedServer(t *testing.T) {
 	inService(t, withLeases, func(_ *testing.T, s *service) {
 		s.requestCost = 2 * time.Millisecond
 		s.start(24, partitionNames(400), workUntilStopped)
@@ -102,7 +102,7 @@ func TestPartitionsUnderALimitOnWrites(t *testing.T) {
 	})
 }
 
-func TestPartitionsOfSeveralCrashedMembersRunAgain(t *testing.T) {
+func TestSimulatedPartitionsOfSeveralCrashedMembersRunAgain(t *testing.T) {
 	forEachService(t, func(_ *testing.T, s *service) {
 		s.start(6, partitionNames(64), workUntilStopped)
 		for range 4 {
@@ -141,7 +141,7 @@ func TestPartitionsWaitForSlowFunctions(t *testing.T) {
 	})
 }
 
-func TestPartitionsFollowTheirList(t *testing.T) {
+func TestSimulatedPartitionsFollowTheirList(t *testing.T) {
 	forEachService(t, func(t *testing.T, s *service) {
 		set := func(names []string, replicas ...*replica) {
 			for _, r := range replicas {
@@ -172,7 +172,7 @@ func TestPartitionsFollowTheirList(t *testing.T) {
 	})
 }
 
-func TestPartitionsRunWithoutTheRoster(t *testing.T) {
+func TestSimulatedPartitionsRunWithoutTheRoster(t *testing.T) {
 	isInternal := func(name string) bool { return !strings.Contains(name, "outbox/") }
 	forEachService(t, func(_ *testing.T, s *service) {
 		s.start(3, partitionNames(64), workUntilStopped)
@@ -206,7 +206,7 @@ func TestPartitionsOutlastAnOutage(t *testing.T) {
 	})
 }
 
-func TestPartitionsCostNoRequestsAtRest(t *testing.T) {
+func TestSimulatedPartitionsCostNoRequestsAtRest(t *testing.T) {
 	for _, size := range []struct{ members, partitions int }{{3, 6}, {3, 10_000}, {50, 1000}} {
 		inService(t, withSessions, func(t *testing.T, s *service) {
 			s.start(size.members, partitionNames(size.partitions), workUntilStopped)

@@ -349,7 +349,7 @@ func TestShortLivedWaitersStarveNoHolder(t *testing.T) {
 }
 
 // The pauses for a dead holder do not change the order of the waiters, even if their leases are shorter than a pause.
-func TestRenewalPausesKeepTheOrderOfWaiters(t *testing.T) {
+func TestSimulatedRenewalPausesKeepTheOrderOfWaiters(t *testing.T) {
 	for _, lease := range []time.Duration{time.Second, 15 * time.Second} {
 		onEachSite(t, lease.String(), func(t *testing.T, s *site) {
 			gap := 300 * ms

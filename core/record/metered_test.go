@@ -56,7 +56,7 @@ func TestMeteredHolderOutlastsWaiters(t *testing.T) {
 	}
 }
 
-func TestMeteredRenewalsComeBeforeBusyPermits(t *testing.T) {
+func TestSimulatedMeteredRenewalsComeBeforeBusyPermits(t *testing.T) {
 	onEachBucket(t, func(t *testing.T, b *bucket) {
 		h := acquire(t, b.start(t).NewSemaphore("a", 4))
 		end := time.Now().Add(2 * time.Minute)

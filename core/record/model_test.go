@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// TestModel searches every state that a few processes can reach while they compete for one object:
+// TestSimulatedModel searches every state that a few processes can reach while they compete for one object:
 // every order of reads, swaps and replies, with lost and delayed swaps, lost replies, processes that
 // die, and time that advances at any moment. Some scenarios add clocks that disagree, delayed watch
 // events, a sweep, or another program that takes the lock. In no state may more processes believe that
 // they hold the object than it allows, and tokens must grow. When all have left, no entry may remain.
 //
 // The rules of the protocol are all needed: without one of them the search must find a violation.
-func TestModel(t *testing.T) {
+func TestSimulatedModel(t *testing.T) {
 	two := []uint64{exclusive, exclusive}
 	renewing := scenario{limits: two, ticks: 3, lease: 2}
 	faulty := scenario{limits: two, faults: 1, ticks: 2, lease: 1}

@@ -25,7 +25,7 @@ func ordinary(processes int, style string, dead bool) workload {
 
 // The rules for crowds and for distant processes cost a few near processes little. A dead holder costs its three
 // pauses, except on a table; see TestHoldersThatBecomeDistantKeepTheirHolds.
-func TestOrdinaryWorkloads(t *testing.T) {
+func TestSimulatedOrdinaryWorkloads(t *testing.T) {
 	for _, processes := range []int{1, 3, 20} {
 		for _, style := range []string{"try", "deadline"} {
 			for state, dead := range map[string]bool{"healthy": false, "dead": true} {

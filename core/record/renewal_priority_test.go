@@ -54,7 +54,7 @@ func serveRequests(t *testing.T, s *site, timeout, lasts time.Duration) (request
 }
 
 // Acquires whose timeout is shorter than a pause leave room for the renewals of a distant holder.
-func TestShortTimeoutsStarveNoHolder(t *testing.T) {
+func TestSimulatedShortTimeoutsStarveNoHolder(t *testing.T) {
 	onEachSite(t, "semaphore", func(t *testing.T, s *site) {
 		h := acquire(t, crowd{permits: 100}.semaphore(t, s.at(140*ms)))
 		requests, failures := serveRequests(t, s, 200*ms, 30*time.Second)
@@ -222,7 +222,7 @@ func TestAnOutageIsNotBlamedOnAPause(t *testing.T) {
 
 // Many distant holders outlast a few busy processes. On a table, their locks alone would keep each other out, and
 // elsewhere they do not fit into a pause of the usual length.
-func TestManyDistantHoldersKeepTheirHolds(t *testing.T) {
+func TestSimulatedManyDistantHoldersKeepTheirHolds(t *testing.T) {
 	onEachBackend(t, "semaphore", func(t *testing.T, s *site) {
 		var held []core.Handle
 		for i := range 20 {

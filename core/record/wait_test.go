@@ -100,7 +100,7 @@ func (c *counter) Swap(ctx context.Context, key string, old, next record.Record)
 }
 
 // Many long-time waiters poll rarely, and a lock that changes hands quickly is handed over quickly.
-func TestPauses(t *testing.T) {
+func TestSimulatedPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &counter{Store: &network{Memory: new(recordtest.Memory), roundTrip: time.Millisecond}}
 		holder := open(t, store, record.Options{})
@@ -148,7 +148,7 @@ func TestPauses(t *testing.T) {
 // A lock that is held only briefly passes between processes about as fast as the store replies, and the
 // waiters do not flood the store for that. The random pauses make one round take from 1 to about
 // 8 requests for a pair, so the test judges the mean of many.
-func TestShortHoldsOfSeveralProcesses(t *testing.T) {
+func TestSimulatedShortHoldsOfSeveralProcesses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const roundTrip, rounds = 300 * time.Microsecond, 16
 		const pairs = rounds * 4 * 4 * 25

@@ -62,7 +62,7 @@ func exclusiveKinds() map[string]func(core.Provider) core.Lock {
 
 // However late a message or a poll finds a hand-over, the new hold survives an outage that begins at
 // once and lasts for half of the claim time.
-func TestHoldAfterALateHandOver(t *testing.T) {
+func TestSimulatedHoldAfterALateHandOver(t *testing.T) {
 	t.Parallel()
 	for kind, object := range exclusiveKinds() {
 		for late := time.Duration(0); late <= 2200*time.Millisecond; late += 300 * time.Millisecond {

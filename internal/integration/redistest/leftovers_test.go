@@ -89,7 +89,7 @@ func requireTokenShown(t *testing.T, p core.Provider, holds ...core.Handle) {
 	require.ElementsMatch(t, held, shown)
 }
 
-func TestTokenLastsForItsHoldAndFifteenMinutes(t *testing.T) {
+func TestSimulatedTokenLastsForItsHoldAndFifteenMinutes(t *testing.T) {
 	for _, lease := range []time.Duration{time.Minute, 14 * time.Minute, 24 * time.Hour} {
 		for _, way := range []string{"noeviction", "volatile-lru", "terms", "redlock"} {
 			t.Run(fmt.Sprint(way, " ", lease), func(t *testing.T) {
@@ -226,7 +226,7 @@ func (s *simServer) leftOfCooldowns(n int) int {
 }
 
 // The simulated server has no SCAN, like a user with the rules of redis.ACL.
-func TestEndedCooldownsAreRemoved(t *testing.T) {
+func TestSimulatedEndedCooldownsAreRemoved(t *testing.T) {
 	const names = 900
 	coolDown := func(t *testing.T, p core.Provider, d time.Duration) {
 		for i := range names {

@@ -20,7 +20,7 @@ import (
 // The server on which waiters queue is replaced, and standby processes arrive just when it
 // begins to vote. They must leave its vote to the holder, which needs that vote when the
 // next server is replaced.
-func TestStandbysLeaveTheVoteOfAReplacedServer(t *testing.T) {
+func TestSimulatedStandbysLeaveTheVoteOfAReplacedServer(t *testing.T) {
 	t.Parallel()
 	const lease = 15 * time.Second
 	lock := func(p *redis.RedLock) core.Lock { return p.NewLock("a") }

@@ -165,7 +165,7 @@ var exclusive = map[string]func(*redis.RedLock) core.Lock{
 
 // With one of three servers down, nobody can win without the stalled server. So there is
 // nothing to gain by leaving its queue, and the order is kept.
-func TestOrderSurvivesTheStallOfANeededServer(t *testing.T) {
+func TestSimulatedOrderSurvivesTheStallOfANeededServer(t *testing.T) {
 	t.Parallel()
 	for kind, object := range exclusive {
 		for seed := range uint64(12) {
@@ -216,7 +216,7 @@ func TestWaitersLeaveASilentServerOnceOthersAreAMajority(t *testing.T) {
 
 // The server on which waiters queue has missed the holder, and gives its vote to the first
 // waiter. That waiter keeps the vote, so the others stay behind it.
-func TestOrderBehindAHolderThatTheQueueHasMissed(t *testing.T) {
+func TestSimulatedOrderBehindAHolderThatTheQueueHasMissed(t *testing.T) {
 	t.Parallel()
 	for kind, object := range exclusive {
 		t.Run(kind, func(t *testing.T) {

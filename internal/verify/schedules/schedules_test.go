@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	count = flag.Int("schedules", 80, "schedules for each primitive; make schedules runs many more")
+	count = flag.Int("schedules", 10, "schedules for each primitive; make schedules runs many more")
 	seed  = flag.Uint64("seed", 1, "the first seed")
 )
 

@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	simulatedDays = flag.Int("days", 4, "the length of TestAlertsAreTrue… and TestReportsAreTrue…")
+	simulatedDays = flag.Int("days", 4, "the length of TestSimulatedAlertsAreTrue… and TestReportsAreTrue…")
 	yearSeed      = flag.Uint64("seed", 1, "their seed")
 )
 
@@ -52,7 +52,7 @@ type year struct {
 
 // Lines are changed, broken, corrected, turned off, removed and restored, while old and new runners overlap. At each
 // step, the status of each job has a problem if and only if something is wrong with that job.
-func TestAlertsAreTrueThroughDeployments(t *testing.T) {
+func TestSimulatedAlertsAreTrueThroughDeployments(t *testing.T) {
 	for _, prune := range []bool{false, true} {
 		t.Run(fmt.Sprint("prune=", prune), func(t *testing.T) {
 			t.Parallel()
