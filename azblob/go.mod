@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.3
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.15.0
-	github.com/distlock/distlock-go/core v0.0.0-20270103061241-3c1da6e66968
+	github.com/distlock/distlock-go/core v0.0.0-20270103094719-b4200dce75f4
 )
 
 require (

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270103061241-3c1da6e66968
+require github.com/distlock/distlock-go/core v0.0.0-20270103094719-b4200dce75f4

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/goose
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270103061241-3c1da6e66968
+	github.com/distlock/distlock-go/core v0.0.0-20270103094719-b4200dce75f4
 	github.com/pressly/goose/v3 v3.24.2
 )
 
