@@ -118,6 +118,9 @@ linters:
         - pattern: ^slog\.(Debug|Info|Warn|Error|Log|Default|SetDefault)(Context|Attrs)?$
           pkg: ^log/slog$
           msg: a library logs nothing; return an error or tell the Observer
+        - pattern: \.Neverf?$
+          pkg: ^github.com/stretchr/testify/
+          msg: Never passes while its condition still runs, and the condition can outlive the test; sleep, then assert
 
     gocritic:
       # The default set, less what argues about taste, plus these.
@@ -179,11 +182,13 @@ linters:
     presets:
       - std-error-handling # Close, Flush, os.Remove*, Setenv: as go vet has it
     rules:
-      # Tests close and remove in passing, print in examples, and dial the
-      # loopback without a context. The conformance suite is test code, and its
-      # child processes talk over standard output.
+      # Tests close and remove in passing, and dial the loopback without a context. The conformance suite is test code.
       - path: (_test\.go$|^core/locktest/)
-        linters: [noctx, forbidigo]
+        linters: [noctx]
+      # Tests and programs may print and log. The suite's child processes talk over standard output.
+      - path: (_test\.go$|^core/locktest/|^(distlock/cmd|examples|internal)/)
+        linters: [forbidigo]
+        text: a library
       - path: _test\.go$
         linters: [errcheck, unparam]
       # LogObserver logs because the user asked for that.
@@ -197,10 +202,9 @@ linters:
       - path: ^distlock/[a-z_]+\.go$
         linters: [revive]
         text: comment on exported type
-      # Programs print, and start commands that end by themselves: the tool, the
-      # examples, the development commands.
+      # Programs start commands that end by themselves: the tool, the examples, the development commands.
       - path: ^(distlock/cmd|examples|internal)/
-        linters: [forbidigo, noctx]
+        linters: [noctx]
       # What a test defers in a loop over a table is meant to run when it ends; and
       # an example that fails has nothing left to clean up.
       - path: _test\.go$

@@ -163,6 +163,7 @@ func TestListHidesTheLocksOfJobs(t *testing.T) {
 func TestARawNameMayBeTheNamespace(t *testing.T) {
 	c := newClient(t, newServer(t).Addrs()...)
 	h := acquire(t, c.provider(t, etcd.Options{RawNames: true, Namespace: "billing"}).NewLock("billing"))
-	require.Never(t, func() bool { return len(c.keys(t, "billing/")) > 1 }, 300*time.Millisecond, 50*time.Millisecond)
+	time.Sleep(300 * time.Millisecond) // The provider's own key would appear after 100 ms, and stay.
+	require.Len(t, c.keys(t, "billing/"), 1)
 	require.NoError(t, h.Release(testContext(t)))
 }

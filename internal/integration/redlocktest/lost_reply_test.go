@@ -163,7 +163,8 @@ func TestARefusedTryLeavesAMajorityFree(t *testing.T) {
 		got <- err
 	}()
 	returned := func() bool { return len(got) > 0 }
-	require.Never(t, returned, time.Second, tick, "TryAcquire returned while it could still get two votes")
+	time.Sleep(time.Second)
+	require.False(t, returned(), "TryAcquire returned while it could still get two votes")
 	w.proxies[slow].Heal()
 	require.Eventually(t, returned, hangLimit, tick, "TryAcquire waits only for a majority")
 	require.ErrorIs(t, <-got, core.ErrNotAcquired)
