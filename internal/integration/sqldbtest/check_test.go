@@ -69,6 +69,8 @@ func TestCheckNamesAColumnOfNamesThatIsNotBytea(t *testing.T) {
 			require.NoError(t, p.Close())
 		}
 		write(open(t, url), name, "older")
+		// A version is a time, in µs, that can be ahead by a round trip. So the first row gets an hour older.
+		execute(t, db, "UPDATE "+table.name+" SET version = version - 3600000000")
 		write(table.open(), name, "newer")
 		require.Equal(t, 2, table.count("position('older' IN value) + position('newer' IN value) > 0"), "each driver has its own row")
 		write(open(t, url), "checkpoint", "kept")
