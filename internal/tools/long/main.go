@@ -24,15 +24,21 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/distlock/distlock-go/internal/tools/release"
 )
 
 func main() {
 	g := gate{out: os.Stdout, grace: time.Minute, seed: os.Getenv("SEED"), today: time.Now()}
 	flag.DurationVar(&g.limit, "limit", 45*time.Minute, "the time after which a part has failed")
-	background := flag.String("background", "", "the parts that begin at once, one after another, on the CPU that the others leave")
+	flag.Func("lane", "`parts` that run first, one after another, beside the other lanes; may be repeated", func(parts string) error {
+		g.lanes = append(g.lanes, strings.Fields(parts))
+		return nil
+	})
+	computing := flag.String("computing", "", "the `parts` that get only the CPU that the others leave")
 	flag.Parse()
-	g.background = strings.Fields(*background)
+	g.computing = strings.Fields(*computing)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	err := g.run(ctx, flag.Args())
 	stop()
@@ -51,7 +57,11 @@ type gate struct {
 	seed  string // may be empty before run
 	state string
 
-	background []string // the parts that run at the lowest priority, beside those that come before them
+	lanes     [][]string // lists of parts that run side by side; all other parts then run alone
+	computing []string   // the parts that run at the lowest priority
+
+	mu     sync.Mutex // guards out and failed
+	failed []string   // the logs of the parts that have not passed
 }
 
 const passed = "passed"
@@ -69,51 +79,48 @@ func (g *gate) run(ctx context.Context, parts []string) (err error) {
 		return err
 	}
 	fmt.Fprintf(g.out, "the seed is %s, and the logs are in %s\n", g.seed, g.path(""))
-	awaitBackground, stopBackground := g.startBackground(ctx, parts)
-	defer stopBackground()
-	var failed []string
-	for _, part := range parts {
-		fmt.Fprintf(g.out, "%-27s", part)
-		if slices.Contains(g.background, part) {
-			if err := awaitBackground(); err != nil {
-				return err
-			}
-		}
-		result, err := g.resultOf(ctx, part)
-		fmt.Fprintln(g.out, result)
-		if err != nil {
-			return err
-		}
-		if !strings.HasPrefix(result, passed) {
-			failed = append(failed, g.path(part+".log"))
-		}
+	if err := g.runLanes(ctx, parts); err != nil {
+		return err
 	}
-	if len(failed) > 0 {
-		return fmt.Errorf("%d of %d parts have failed; see %s", len(failed), len(parts), strings.Join(failed, " "))
+	inLanes := slices.Concat(g.lanes...)
+	alone := slices.DeleteFunc(slices.Clone(parts), func(part string) bool { return slices.Contains(inLanes, part) })
+	if err := g.runInOrder(ctx, alone); err != nil {
+		return err
+	}
+	if len(g.failed) > 0 {
+		return fmt.Errorf("%d of %d parts have failed; see %s", len(g.failed), len(parts), strings.Join(g.failed, " "))
 	}
 	return nil
 }
 
-// startBackground begins to run the background parts among parts. await returns when all have a kept result, or one
-// cannot get any. stop interrupts them, and waits for that.
-func (g *gate) startBackground(ctx context.Context, parts []string) (await func() error, stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup
-	var err error
-	running.Go(func() {
-		for _, part := range parts {
-			if err == nil && slices.Contains(g.background, part) {
-				_, err = g.resultOf(ctx, part)
-			}
-		}
-	})
-	await = func() error {
-		running.Wait()
-		return err
+// runLanes runs the lanes side by side, with only those of their parts that are wanted. An error interrupts all lanes.
+func (g *gate) runLanes(ctx context.Context, wanted []string) error {
+	running, ctx := errgroup.WithContext(ctx)
+	for _, lane := range g.lanes {
+		parts := slices.DeleteFunc(slices.Clone(lane), func(part string) bool { return !slices.Contains(wanted, part) })
+		running.Go(func() error { return g.runInOrder(ctx, parts) })
 	}
-	return await, func() {
-		cancel()
-		running.Wait()
+	return running.Wait()
+}
+
+// runInOrder runs the parts one after another, and reports their results. A failed part is no error.
+func (g *gate) runInOrder(ctx context.Context, parts []string) error {
+	for _, part := range parts {
+		result, err := g.resultOf(ctx, part)
+		g.report(part, result)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (g *gate) report(part, result string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	fmt.Fprintf(g.out, "%-27s%s\n", part, result)
+	if !strings.HasPrefix(result, passed) {
+		g.failed = append(g.failed, g.path(part+".log"))
 	}
 }
 
@@ -181,7 +188,7 @@ func (g *gate) runPart(ctx context.Context, part string) (outcome string, err er
 	limited, cancel := context.WithTimeout(ctx, g.limit)
 	defer cancel()
 	niceness := "0"
-	if slices.Contains(g.background, part) {
+	if slices.Contains(g.computing, part) {
 		niceness = "19"
 	}
 	cmd := exec.CommandContext(limited, "nice", "-n", niceness, "make", part, "SEED="+g.seed, "TESTFLAGS=-v") // Only a verbose log shows skipped tests.

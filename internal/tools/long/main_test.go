@@ -62,14 +62,23 @@ func TestResultsAndTheSeedLastUntilTheCodeChanges(t *testing.T) {
 	require.Equal(t, "bad 27001000\ngood 27001000\nother 27001000\ngood 27003000\n", read(t, ".cache/ran"))
 }
 
-func TestBackgroundPartsRunBesideEarlierOnes(t *testing.T) {
+func TestLanesRunSideBySideAndBeforeTheOtherParts(t *testing.T) {
 	enterRepository(t)
 	require.NoError(t, os.Mkdir(".cache", 0o700))
 	require.NoError(t, syscall.Mkfifo(".cache/pipe", 0o600))
 	g := onDay(t, 1)
-	g.background = []string{"bad", "writer", "other"}
-	require.ErrorContains(t, g.run(t.Context(), []string{"reader", "bad", "writer", "good"}), "1 of 4 parts")
+	g.lanes = [][]string{{"reader"}, {"bad", "writer", "other"}}
+	require.ErrorContains(t, g.run(t.Context(), []string{"good", "reader", "bad", "writer"}), "1 of 4 parts")
 	require.Equal(t, "bad 27001000\nwriter\ngood 27001000\n", read(t, ".cache/ran"))
+}
+
+func TestAChangeOfTheCodeStopsAllLanes(t *testing.T) {
+	enterRepository(t)
+	g := onDay(t, 1)
+	g.lanes = [][]string{{"slow"}, {"edit"}}
+	require.ErrorContains(t, g.run(t.Context(), []string{"slow", "edit", "good"}), "has changed")
+	require.NoFileExists(t, g.path("slow.result"))
+	require.NoFileExists(t, ".cache/ran")
 }
 
 const skippingTests = `package skipping

@@ -2,10 +2,12 @@ package torture
 
 import (
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/distlock/distlock-go/internal/bench/report"
@@ -16,9 +18,17 @@ const pageSection = "faults"
 
 // WriteRow replaces the row of this run in the table of a page, and the list of its failed checks below
 // the table. The rows of other runs stay, with their commits and machines, so the page is the only record.
-// runErr is the error of [Torture].
+// runErr is the error of [Torture]. Several processes may write their rows at once.
 func (r Report) WriteRow(path string, run report.Run, runErr error) error {
-	text, err := os.ReadFile(path)
+	page, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer page.Close() // That ends the lock.
+	if err := syscall.Flock(int(page.Fd()), syscall.LOCK_EX); err != nil {
+		return err
+	}
+	text, err := io.ReadAll(page)
 	if err != nil {
 		return err
 	}

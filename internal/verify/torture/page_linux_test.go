@@ -2,17 +2,35 @@ package torture
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/internal/bench/report"
 	"github.com/distlock/distlock-go/internal/tools/release"
 )
+
+func TestSimultaneousRunsAllGetTheirRows(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "page.md")
+	require.NoError(t, os.WriteFile(path, []byte("<!-- generated: faults -->\n<!-- end -->\n"), 0o600))
+	const runs = 50
+	var writing errgroup.Group
+	for i := range runs {
+		writing.Go(func() error { return Report{Backend: fmt.Sprint("backend", i)}.WriteRow(path, report.Run{}, nil) })
+	}
+	require.NoError(t, writing.Wait())
+	page, err := os.ReadFile(path)
+	require.NoError(t, err)
+	require.Equal(t, runs, strings.Count(string(page), "| `backend"))
+}
 
 func TestThePageKeepsOtherRunsAndShowsFailures(t *testing.T) {
 	t.Parallel()
