@@ -101,14 +101,18 @@ conformance: ## The conformance suite on your own backend, in DISTLOCK_URL (CASE
 
 # --- Long tests. Each part must take well under 45 minutes on two cores.
 
-NIGHTLY := nightly-libraries nightly-clouds nightly-sql nightly-clusters nightly-alerts nightly-integration \
-	nightly-tool nightly-released nightly-upgrades nightly-upgrades-backends nightly-failovers nightly-servers nightly-hosts
 PROCESSORS := test-arm64 test-386 test-s390x
-# No real time matters to these parts. So they run in the background, beside the parts before them, which mostly wait.
-COMPUTING := apidiff cross model schedules year year-alerts nightly-simulations
-# A finding of fuzz is a new file, which ends the run. So that part is last.
-ALL_LONG := versions-postgres versions-redis oldest $(COMPUTING) mutants defects defects-torture $(NIGHTLY) \
-	torture-small torture-tables torture-clusters torture-clouds test-windows $(PROCESSORS) packaging packaging-binaries fuzz
+
+# Three lanes run side by side. The parts of two lanes mostly wait. The first has all their conformance suites,
+# which need too much CPU to run beside each other. Both begin with a fault test, which should meet no compiler.
+LANE_1 := torture-clouds versions-redis versions-postgres oldest nightly-sql
+LANE_2 := torture-clusters nightly-upgrades nightly-upgrades-backends nightly-failovers nightly-integration nightly-released
+# No real time matters to the third lane, so it gets the CPU that the others leave.
+COMPUTING := nightly-simulations schedules year-alerts year model cross apidiff
+# The other parts then run alone. A finding of fuzz is a new file, which ends the run. So that part is last.
+ALONE := torture-small torture-tables nightly-libraries nightly-clouds nightly-clusters nightly-alerts nightly-tool nightly-servers \
+	nightly-hosts mutants defects defects-torture test-otherunix test-windows $(PROCESSORS) packaging packaging-binaries fuzz
+ALL_LONG := $(LANE_1) $(LANE_2) $(COMPUTING) $(ALONE)
 LONG ?= $(ALL_LONG)
 
 # These variables and GOFLAGS would make a part test less than its kept result claims.
@@ -119,7 +123,7 @@ test-long: ## All that .ci/run leaves out, or the parts in LONG=; goes on where 
 	$(if $(strip $(NARROWED)),$(error test-long runs whole parts: leave out $(strip $(NARROWED)), or run make PART))
 	$(if $(filter-out $(ALL_LONG),$(or $(LONG),none)),$(error LONG= needs some of these parts: $(ALL_LONG)))
 	@go build -o $(CACHE)/test-long ./internal/tools/long
-	@$(CACHE)/test-long -background '$(COMPUTING)' $(LONG)
+	@$(CACHE)/test-long -lane '$(LANE_1)' -lane '$(LANE_2)' -lane '$(COMPUTING)' -computing '$(COMPUTING)' $(LONG)
 
 long-parts: ## List the parts of test-long
 	@echo $(LONG)
@@ -128,7 +132,7 @@ test-nightly defects defects-torture model packaging packaging-binaries test-win
 
 test-nightly: NEED = auto,long
 test-nightly: testenv ## The TestNightly… of PKG= (NEED=, SEED=, TESTFLAGS=)
-	$(if $(PKG),,$(error name packages in PKG=, or run make -k nightly-simulations $(NIGHTLY)))
+	$(if $(PKG),,$(error name packages in PKG=, or run make -k $(filter nightly-%,$(ALL_LONG))))
 	$(GOTEST) -race -timeout 40m -run ^TestNightly -skip ^TestNightlyDefects $(PARTFLAGS) $(TESTFLAGS) $(PKG)
 
 WITH_NIGHTLY = $(filter-out %/redlockmodel/ %/packaging/,$(call having,TestNightly,TestNightlyDefects))

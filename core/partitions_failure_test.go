@@ -9,7 +9,7 @@ import (
 	"github.com/distlock/distlock-go/core/internal/roster"
 )
 
-func TestAFailedPartitionRunsElsewhereAfterAGrowingPause(t *testing.T) {
+func TestSimulatedAFailedPartitionRunsElsewhereAfterAGrowingPause(t *testing.T) {
 	forEachService(t, func(t *testing.T, s *service) {
 		var times []time.Time
 		var places []*replica

@@ -65,7 +65,7 @@ func (s *service) rollOut(partitions []string) {
 	}
 }
 
-func TestARolloutStopsNoPartitionForLong(t *testing.T) {
+func TestSimulatedARolloutStopsNoPartitionForLong(t *testing.T) {
 	forEachService(t, func(t *testing.T, s *service) {
 		s.start(8, partitionNames(64), workUntilStopped)
 		s.rollOut(partitionNames(64))
@@ -118,7 +118,7 @@ func TestSimulatedPartitionsOfSeveralCrashedMembersRunAgain(t *testing.T) {
 	})
 }
 
-func TestPartitionsWaitForSlowFunctions(t *testing.T) {
+func TestSimulatedPartitionsWaitForSlowFunctions(t *testing.T) {
 	const cleanUp = 40 * time.Second
 	forEachService(t, func(t *testing.T, s *service) {
 		slow := func(ctx context.Context, partition string) error {
@@ -191,7 +191,7 @@ func TestSimulatedPartitionsRunWithoutTheRoster(t *testing.T) {
 	})
 }
 
-func TestPartitionsOutlastAnOutage(t *testing.T) {
+func TestSimulatedPartitionsOutlastAnOutage(t *testing.T) {
 	forEachService(t, func(_ *testing.T, s *service) {
 		s.start(3, partitionNames(64), workUntilStopped)
 		for _, r := range s.replicas {
@@ -237,7 +237,7 @@ func TestPartitionsReturnToAMemberWhileListsDiffer(t *testing.T) {
 	})
 }
 
-func TestPartitionsOfAStoppingMemberAreNotPolledUntilItIsKilled(t *testing.T) {
+func TestSimulatedPartitionsOfAStoppingMemberAreNotPolledUntilItIsKilled(t *testing.T) {
 	forEachService(t, func(t *testing.T, s *service) {
 		killed := make(chan struct{})
 		s.start(3, partitionNames(64), workUntilStopped)
@@ -269,7 +269,7 @@ func TestAPartitionThatAStrangerHeldIsFound(t *testing.T) {
 	})
 }
 
-func TestAPartitionWhoseDeadHolderNobodyHasWatchedRunsAgain(t *testing.T) {
+func TestSimulatedAPartitionWhoseDeadHolderNobodyHasWatchedRunsAgain(t *testing.T) {
 	inService(t, withWatchedLeases, func(t *testing.T, s *service) {
 		s.start(1, partitionNames(64), workUntilStopped)
 		s.replicas[0].crash()

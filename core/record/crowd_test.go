@@ -91,7 +91,7 @@ func (c crowd) check(t *testing.T, name string, leastHolds, mostFailedReleases i
 }
 
 // On the slow store a rare release outlasts its timeout, and is finished in the background.
-func TestACrowdLosesNoHold(t *testing.T) {
+func TestSimulatedACrowdLosesNoHold(t *testing.T) {
 	crowd{processes: 12, permits: 20, near: 25 * ms, far: 180 * ms, work: 100 * ms, lasts: 16 * time.Second}.check(t, "far", 80, 0)
 	crowd{processes: 30, permits: 20, near: 100 * ms, far: 120 * ms, work: 200 * ms, lasts: 20 * time.Second}.check(t, "slow", 30, 4)
 }
@@ -111,7 +111,7 @@ func TestNightlyLargeCrowdsLoseNoHold(t *testing.T) {
 }
 
 // A distant process, of which the record shows nothing, gets a permit in a crowd.
-func TestAStarvedWriterGetsIntoACrowd(t *testing.T) {
+func TestSimulatedAStarvedWriterGetsIntoACrowd(t *testing.T) {
 	onEachSite(t, "semaphore", func(t *testing.T, s *site) {
 		c := crowd{processes: 12, permits: 20, near: 15 * ms, far: 15 * ms, work: 50 * ms, lasts: 2 * time.Minute}
 		c.run(t, s, func(ctx context.Context) {
@@ -398,7 +398,7 @@ func TestAnOutdatedRecordCausesNoRenewalPause(t *testing.T) {
 }
 
 // A few processes that take turns at a lock let a distant process join their queue.
-func TestAStarvedWriterGetsIntoAShortQueue(t *testing.T) {
+func TestSimulatedAStarvedWriterGetsIntoAShortQueue(t *testing.T) {
 	onSites(t, "lock", func(t *testing.T, s *site) {
 		o := workload{permits: 1, processes: 5, work: 30 * ms, guest: 60 * ms, lasts: 30 * time.Second}.run(t, s)
 		if percentile(o.guestWaits, 100) > 18*time.Second {

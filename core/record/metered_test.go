@@ -26,7 +26,7 @@ func holdWithin(ctx context.Context, l core.Lock, wait, d time.Duration) error {
 	return h.Release(ctx)
 }
 
-func TestMeteredHolderOutlastsWaiters(t *testing.T) {
+func TestSimulatedMeteredHolderOutlastsWaiters(t *testing.T) {
 	for name, lockOf := range map[string]func(bucketProcess) core.Lock{
 		"lock":      func(p bucketProcess) core.Lock { return p.NewLock("a") },
 		"writers":   func(p bucketProcess) core.Lock { return core.Writer(p.NewRWLock("a")) },
@@ -266,7 +266,7 @@ func TestMeteredLastingRefusalsAreReported(t *testing.T) {
 }
 
 // The costs in docs/serverless.md follow from these numbers.
-func TestMeteredCostOfAnHour(t *testing.T) {
+func TestSimulatedMeteredCostOfAnHour(t *testing.T) {
 	onEachBucket(t, func(t *testing.T, b *bucket) {
 		h := acquire(t, b.start(t).NewLock("a"))
 		b.expectRequests(t, "the first lock", 1, 1)

@@ -247,7 +247,7 @@ func TestThePauseForOverflowWaitersLeavesTimeForTheWait(t *testing.T) {
 	})
 }
 
-func TestEvenALongQueueOfWritersDoesNotOverflow(t *testing.T) {
+func TestSimulatedEvenALongQueueOfWritersDoesNotOverflow(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *cluster) {
 		defer release(t, acquire(t, core.Reader(c.process().NewRWLock("a"))))
 		for range 66 {

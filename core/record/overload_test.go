@@ -100,7 +100,7 @@ func (p *pooled) Swap(ctx context.Context, key string, old, next record.Record) 
 }
 
 // Far more acquires than the store can serve within a lease cost no hold, and none of them fails.
-func TestAcquiresDoNotStarveRenewals(t *testing.T) {
+func TestSimulatedAcquiresDoNotStarveRenewals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &pooled{Memory: new(recordtest.Memory), conns: make(chan struct{}, 5)}
 		p := open(t, store, record.Options{})
@@ -211,7 +211,7 @@ func deadHolder(t *testing.T, store *recordtest.Memory, permits int, lease time.
 
 // A process that takes permits without a break lets a more distant holder renew, also beside a dead
 // holder with a longer lease.
-func TestABusyProcessPausesForADistantHolder(t *testing.T) {
+func TestSimulatedABusyProcessPausesForADistantHolder(t *testing.T) {
 	for _, far := range []time.Duration{15 * time.Millisecond, 150 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			store := new(recordtest.Memory)

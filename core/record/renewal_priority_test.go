@@ -67,7 +67,7 @@ func TestSimulatedShortTimeoutsStarveNoHolder(t *testing.T) {
 }
 
 // A dead holder makes short acquires fail only in its last pauses, and not at all where renewals can lock the record.
-func TestShortTimeoutsBesideADeadHolder(t *testing.T) {
+func TestSimulatedShortTimeoutsBesideADeadHolder(t *testing.T) {
 	onEachSite(t, "semaphore", func(t *testing.T, s *site) {
 		deadHolder(t, &s.records, 100, 15*time.Second)
 		requests, failures := serveRequests(t, s, 200*ms, 15*time.Second)

@@ -185,7 +185,7 @@ func TestRenewalGetsPastADeadConnection(t *testing.T) {
 }
 
 // A leader that computes reads each reply late. Its standbys do not, and refresh their places in its record.
-func TestBusyHolderKeepsItsLockBesideStandbys(t *testing.T) {
+func TestSimulatedBusyHolderKeepsItsLockBesideStandbys(t *testing.T) {
 	for _, standbys := range []int{1, 3, 7} {
 		for _, terse := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {

@@ -49,7 +49,7 @@ func (r rowLocking) Change(ctx context.Context, key string, f func(record.Record
 
 // A client that is 80 ms away gets its turn among ten that are near. Three lost swaps, their reads and one
 // transaction take 1.4 s on average. The random delays of the network can add half a second.
-func TestFarClient(t *testing.T) {
+func TestSimulatedFarClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, lock := new(recordtest.Memory), make(chan struct{}, 1)
 		at := func(trip time.Duration) *record.Provider {
@@ -177,7 +177,7 @@ func TestSimulatedShortHoldsOfSeveralProcesses(t *testing.T) {
 }
 
 // A long queue drains quickly after a long hold: a waiter that is late does not make those behind it later still.
-func TestAQueueDrainsAfterALongHold(t *testing.T) {
+func TestSimulatedAQueueDrainsAfterALongHold(t *testing.T) {
 	onSites(t, "lock", func(t *testing.T, s *site) {
 		h := acquire(t, open(t, s.at(ms), record.Options{}).NewLock("a"))
 		var all sync.WaitGroup

@@ -14,7 +14,7 @@ import (
 )
 
 // Most waiters of a long queue do not watch it, and yet each is awake for its turn.
-func TestALongQueueCostsFewEvents(t *testing.T) {
+func TestSimulatedALongQueueCostsFewEvents(t *testing.T) {
 	onSites(t, "lock", func(t *testing.T, s *site) {
 		w := workload{permits: 1, processes: 40, work: 50 * ms, lasts: 10 * time.Second}
 		o := w.run(t, s)

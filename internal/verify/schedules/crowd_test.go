@@ -7,7 +7,7 @@ import (
 )
 
 // Without a fault, no hold is lost. A crowd costs as much as dozens of other schedules, so there are few.
-func TestCrowds(t *testing.T) {
+func TestSimulatedCrowds(t *testing.T) {
 	runCrowds(t, Schedule{Seed: *seed, Crowd: true}, []Backend{Inexact, SQL}, []string{"semaphore"}, 1)
 }
 
@@ -17,7 +17,7 @@ func TestNightlyCrowds(t *testing.T) {
 }
 
 // The rules of core/record for crowds meet faults.
-func TestLongQueues(t *testing.T) {
+func TestSimulatedLongQueues(t *testing.T) {
 	runCrowds(t, Schedule{Seed: *seed, LongQueue: true}, []Backend{Record, Inexact}, []string{"lock", "semaphore"}, 1)
 }
 
