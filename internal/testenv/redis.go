@@ -4,9 +4,11 @@ package testenv
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -134,6 +136,27 @@ func (r *Redis) Client() *redis.Client {
 		DialTimeout:           5 * time.Second,
 	})
 }
+
+// EvictAll sets maxmemory to one byte, and waits until the server has evicted every key that its policy allows.
+// An OOM error would not prove that: Redis 8.8 returns one whenever its random sample of the keys is empty.
+func EvictAll(ctx context.Context, c *redis.Client) error {
+	if err := c.ConfigSet(ctx, "maxmemory", "1").Err(); err != nil {
+		return err
+	}
+	return retry(ctx, time.Minute, func(ctx context.Context) error {
+		info, err := c.Info(ctx).Result()
+		if err != nil {
+			return err
+		}
+		if evictable.MatchString(info) {
+			return errors.New("the server still has keys to evict")
+		}
+		return nil
+	})
+}
+
+// evictable matches the reply to INFO of a server with keys that its policy lets it evict.
+var evictable = regexp.MustCompile(`(?s)maxmemory_policy:(allkeys.*:keys=|volatile.*,expires=)[1-9]`)
 
 // URL returns the server's redis:// URL.
 func (r *Redis) URL() string {

@@ -28,8 +28,7 @@ func evictAll(t testing.TB, c *goredis.Client, full func()) {
 	t.Helper()
 	ctx := testContext(t)
 	require.NoError(t, c.Set(ctx, "cached", "x", time.Hour).Err())
-	require.NoError(t, c.ConfigSet(ctx, "maxmemory", "1").Err())
-	require.Eventually(t, func() bool { return goredis.IsOOMError(c.Set(ctx, "cached", "x", time.Hour).Err()) }, hangLimit, tick, "nothing is left to evict")
+	require.NoError(t, testenv.EvictAll(ctx, c))
 	full()
 	require.NoError(t, c.ConfigSet(ctx, "maxmemory", "100mb").Err())
 }

@@ -185,12 +185,8 @@ func (d *restrictedDeployment) guardsWithoutInfo(t *testing.T) {
 		keep(t, l)
 	}
 	d.do(t, "config", "set", "maxmemory-policy", "volatile-lru")
-	d.do(t, "config", "set", "maxmemory", "1")
 	for _, c := range d.masters {
-		require.Eventually(t, func() bool {
-			keyspace := c.Info(testContext(t), "keyspace").Val()
-			return !strings.Contains(keyspace, "db0") || strings.Contains(keyspace, "expires=0")
-		}, hangLimit, tick, "every key with a TTL is evicted")
+		require.NoError(t, testenv.EvictAll(testContext(t), c))
 	}
 	d.do(t, "config", "set", "maxmemory", "0")
 	requireHeld(t, exclusiveObjects(d.open(t, longLease()), "evicted")...)

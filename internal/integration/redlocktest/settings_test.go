@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/internal/testenv"
 )
 
 // setPolicy gives all servers a memory limit and a policy.
@@ -27,8 +28,7 @@ func (ss *serverSet) setPolicy(t *testing.T, policy string) {
 func (ss *serverSet) evictAll(t *testing.T) {
 	for _, n := range ss.RedisNodes {
 		c := n.Client()
-		require.NoError(t, c.ConfigSet(t.Context(), "maxmemory", "1").Err())
-		require.Eventually(t, func() bool { return c.Set(t.Context(), "data", "x", 0).Err() != nil }, hangLimit, tick, "nothing is left to evict")
+		require.NoError(t, testenv.EvictAll(t.Context(), c))
 		require.NoError(t, errors.Join(c.ConfigSet(t.Context(), "maxmemory", "100mb").Err(), c.Close()))
 	}
 }
