@@ -105,8 +105,8 @@ PROCESSORS := test-arm64 test-386 test-s390x
 
 # Three lanes run side by side. The parts of two lanes mostly wait. The first has all their conformance suites,
 # which need too much CPU to run beside each other. Both begin with a fault test, which should meet no compiler.
-LANE_1 := torture-clouds versions-redis versions-postgres oldest nightly-sql
-LANE_2 := torture-clusters nightly-upgrades nightly-upgrades-backends nightly-failovers nightly-integration nightly-released
+LANE_1 := torture-clouds versions-redis versions-postgres oldest nightly-sql nightly-integration
+LANE_2 := torture-clusters nightly-upgrades nightly-upgrades-backends nightly-failovers nightly-released
 # No real time matters to the third lane, so it gets the CPU that the others leave.
 COMPUTING := nightly-simulations schedules year-alerts year model cross apidiff
 # The other parts then run alone. A finding of fuzz is a new file, which ends the run. So that part is last.
