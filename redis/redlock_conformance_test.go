@@ -101,11 +101,11 @@ func runOnRedLock(t *testing.T, up, down int, brief bool) {
 }
 
 // checkNoLeftoverRedLockKeys is checkNoLeftoverKeys for a server that keeps a guard. A
-// process that has ended without Close may not have sent its last release to a minority of
-// the servers; what it leaves there ends with its lease.
+// process that has ended without Close may leave votes on a minority of the servers, which missed its
+// last release or granted later than the others. Those votes end with their leases.
 func checkNoLeftoverRedLockKeys(t testing.TB, c goredis.UniversalClient, prefix string) {
 	leases := time.Now()
-	dead := strings.Contains(t.Name(), "/Processes/")
+	dead := strings.Contains(t.Name(), "/Processes/") || strings.HasSuffix(t.Name(), "/value-of-a-killed-process")
 	if dead {
 		leases = leases.Add(defaultLease + 2*time.Second)
 	}
