@@ -47,18 +47,33 @@ func (r rowLocking) Change(ctx context.Context, key string, f func(record.Record
 	return r.Memory.Swap(ctx, key, old, next)
 }
 
+// A swapCounter counts the swaps outside transactions.
+type swapCounter struct {
+	rowLocking
+	swaps atomic.Int64
+}
+
+func (c *swapCounter) Swap(ctx context.Context, key string, old, next record.Record) (record.Record, bool, error) {
+	c.swaps.Add(1)
+	return c.rowLocking.Swap(ctx, key, old, next)
+}
+
 // A client that is 80 ms away gets its turn among ten that are near. Three lost swaps, their reads and one
-// transaction take 1.4 s on average. The random delays of the network can add half a second.
+// transaction take 1.4 s on average. About one wait in a hundred takes a second more, for a random backoff or a second
+// poll, and these delays can add up. So the bound of a single wait is the number of swaps before the transaction.
 func TestSimulatedFarClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store, lock := new(recordtest.Memory), make(chan struct{}, 1)
-		at := func(trip time.Duration) *record.Provider {
-			return open(t, rowLocking{&network{Memory: store, roundTrip: trip}, lock}, record.Options{})
+		const waits = 20
+		const maxSwaps = 10
+		store := new(recordtest.Memory)
+		lock := make(chan struct{}, 1)
+		at := func(trip time.Duration) rowLocking {
+			return rowLocking{&network{Memory: store, roundTrip: trip}, lock}
 		}
 		var all sync.WaitGroup
 		var stop atomic.Bool
 		for range 10 {
-			p := at(time.Millisecond)
+			p := open(t, at(time.Millisecond), record.Options{})
 			all.Go(func() {
 				for !stop.Load() {
 					h := acquire(t, p.NewLock("a"))
@@ -67,16 +82,21 @@ func TestSimulatedFarClient(t *testing.T) {
 				}
 			})
 		}
-		far := at(80 * time.Millisecond)
-		var total, longest time.Duration
-		for range 10 {
+		farStore := &swapCounter{rowLocking: at(80 * time.Millisecond)}
+		far := open(t, farStore, record.Options{})
+		var total time.Duration
+		for range waits {
+			farStore.swaps.Store(0)
 			start := time.Now()
 			h := acquire(t, far.NewLock("a"))
-			total, longest = total+time.Since(start), max(longest, time.Since(start))
+			total += time.Since(start)
+			if swaps := farStore.swaps.Load(); swaps > maxSwaps {
+				t.Errorf("the distant client has sent %d swaps for one acquire", swaps)
+			}
 			release(t, h)
 		}
-		if total/10 > 2*time.Second || longest > 2500*time.Millisecond {
-			t.Errorf("the distant client waited for %v on average, and for %v at most", total/10, longest)
+		if mean := total / waits; mean > 1800*time.Millisecond {
+			t.Errorf("the distant client waited for %v on average", mean)
 		}
 		stop.Store(true)
 		all.Wait()
