@@ -139,7 +139,7 @@ func (p *backend) closeDropped() error {
 
 // isSlow reports whether replies take so long that a renewal has time for only a few of them.
 func (p *backend) isSlow() bool {
-	return time.Duration(p.requests.replyTime.Load()) > p.opts.Lease/15
+	return p.requests.replyTime.get() > p.opts.Lease/15
 }
 
 // exhausted returns an error if other code of the program has all connections to the store.

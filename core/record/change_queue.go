@@ -50,7 +50,7 @@ func (q *changeQueue) takeAll() []*change {
 // stuckLimit returns how long a request may take before another one is sent beside it. A store that replies slowly gets
 // longer, because two writers of one record would only defeat each other's swaps.
 func (qs *changeQueues) stuckLimit() time.Duration {
-	expected := min(2*time.Duration(qs.p.requests.replyTime.Load()), qs.p.requests.latency.RequestTimeout(qs.p.opts.Lease/2))
+	expected := min(2*qs.p.requests.replyTime.get(), qs.p.requests.latency.RequestTimeout(qs.p.opts.Lease/2))
 	return max(qs.stuckAfter, expected)
 }
 

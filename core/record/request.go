@@ -27,7 +27,7 @@ type requestGroup struct {
 	latency  driver.Latency
 	pool     Pool // nil if the store is not a Pool
 
-	replyTime    atomic.Int64 // how long the last successful request took, in nanoseconds
+	replyTime    replyTime
 	quick        atomic.Bool  // the last request has succeeded within quickReply
 	longRenewals atomic.Int64 // requests in flight that may take a whole lease; see timeoutFor
 
@@ -150,21 +150,46 @@ func sendWithTimeout[T any](ctx context.Context, g *requestGroup, send func(cont
 	stop := context.AfterFunc(g.ctx, cancel)
 	defer stop()
 	reply, err := send(limited)
-	g.recordLatency(time.Since(sent), timeout, err)
+	g.recordLatency(sent, timeout, err)
 	return reply, err
 }
 
 // recordLatency lets later timeouts adapt to a request that has succeeded, or that has run into the usual timeout.
-func (g *requestGroup) recordLatency(took, timeout time.Duration, err error) {
+func (g *requestGroup) recordLatency(sent time.Time, timeout time.Duration, err error) {
+	took := time.Since(sent)
 	g.quick.Store(err == nil && took < quickReply)
 	// A store may pass the deadline to its server, which then gives up a little earlier.
 	timedOut := err != nil && took > timeout-timeout/10
 	if err == nil {
-		g.replyTime.Store(int64(took))
+		g.replyTime.record(sent, took)
 		g.latency.Record(took, timedOut)
 	} else if timedOut && timeout <= g.timeout() {
 		g.latency.Record(took, timedOut)
 	}
+}
+
+// A replyTime is the duration of the newest request that has succeeded. A request that a newer one has overtaken has
+// waited for something else, such as the end of an outage. If its time counted, a quick store would seem slow, and a
+// renewal on a dead connection would get its second attempt too late.
+type replyTime struct {
+	mu   sync.Mutex
+	sent time.Time // when the newest successful request began
+	took time.Duration
+}
+
+func (r *replyTime) record(sent time.Time, took time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !sent.Before(r.sent) {
+		r.sent = sent
+		r.took = took
+	}
+}
+
+func (r *replyTime) get() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.took
 }
 
 // longRequest runs work that takes many requests. Its context ends with ctx, or when the provider is closed.

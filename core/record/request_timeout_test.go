@@ -70,7 +70,7 @@ func TestOnlyAQuickReplyFixesTheNextDeadline(t *testing.T) {
 			err   error
 			fixed bool
 		}{{quickReply - 1, nil, true}, {quickReply, nil, false}, {0, errStalled, false}} {
-			g.recordLatency(previous.took, usualTimeout, previous.err)
+			g.recordLatency(time.Now().Add(-previous.took), usualTimeout, previous.err)
 			left, _ := sendWithTimeout(t.Context(), g, func(ctx context.Context) (time.Duration, error) {
 				time.Sleep(time.Millisecond)
 				RestartTimeout(ctx)

@@ -184,6 +184,26 @@ func TestRenewalGetsPastADeadConnection(t *testing.T) {
 	}
 }
 
+// The reply to a renewal arrives after that of its second attempt. The next renewal then meets two dead connections.
+func TestAnOvertakenReplyDoesNotDelayLaterAttempts(t *testing.T) {
+	for _, holds := range []int{1, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			store := newLateStore(16)
+			losses := holdLocks(t, store, holds)
+			time.Sleep(4 * time.Second)
+			store.delay.Store(int64(6 * time.Second))
+			time.Sleep(2 * time.Second)
+			store.delay.Store(0)
+			time.Sleep(5500 * ms)
+			store.dead.Store(2)
+			time.Sleep(time.Minute)
+			if err := losses(); err != nil {
+				t.Errorf("%d holds: %v", holds, err)
+			}
+		})
+	}
+}
+
 // A leader that computes reads each reply late. Its standbys do not, and refresh their places in its record.
 func TestSimulatedBusyHolderKeepsItsLockBesideStandbys(t *testing.T) {
 	for _, standbys := range []int{1, 3, 7} {
