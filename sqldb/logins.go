@@ -16,9 +16,10 @@ type loginSet struct {
 
 // A backgroundLogin is one member of a loginSet.
 type backgroundLogin struct {
-	began  time.Time
-	cancel context.CancelFunc
-	ended  chan struct{} // closed by remove
+	began   time.Time
+	aborted time.Time // when abortHung has called cancel, or zero
+	cancel  context.CancelFunc
+	ended   chan struct{} // closed by remove
 }
 
 // add records a login that cancel aborts. The caller must call remove when the login has ended.
@@ -44,14 +45,17 @@ func (s *loginSet) isEmpty() bool {
 }
 
 // abortHung aborts the logins that have taken probeTimeout or more. It is meant for a server that is not slow, whose
-// logins take that long only on a dead connection. The channel is closed when one of them has ended; it is nil if there
-// was none.
+// logins take that long only on a dead connection. The channel is closed when one of them has ended. It is nil if none
+// was aborted within passingTime, so that a login which ignores its context does not delay every request.
 func (s *loginSet) abortHung() (ended <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, login := range s.logins {
-		if time.Since(login.began) >= probeTimeout {
+		if login.aborted.IsZero() && time.Since(login.began) >= probeTimeout {
+			login.aborted = time.Now()
 			login.cancel()
+		}
+		if time.Since(login.aborted) < passingTime {
 			ended = login.ended
 		}
 	}

@@ -25,6 +25,7 @@ type pool struct {
 	remote  bool // the connections go over a network
 	private bool // the program has no access to db, so its limit stays
 	prober  prober
+	replied atomic.Bool // the server has replied to a request
 	slow    atomic.Bool // the last reply of a remote server took slowReply or more
 
 	mu       sync.Mutex
@@ -107,9 +108,7 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	if record.IsRenewal(ctx) {
-		p.makeRoomForRenewal()
-	}
+	p.makeRoom()
 	p.mu.Lock()
 	stats := p.awaitSettledRoom()
 	if conn := p.reserved; conn != nil {
@@ -156,10 +155,12 @@ func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
 	return p.finish(ctx, req, conn, err)
 }
 
-// makeRoomForRenewal aborts the hung logins if the *sql.DB is full. In an outage, those of earlier attempts would
-// otherwise keep out the attempt that finds the server back.
-func (p *pool) makeRoomForRenewal() {
-	if p.slow.Load() || !full(p.db.Stats()) {
+// makeRoom aborts the hung logins if the *sql.DB is full. In an outage, those of earlier attempts would otherwise keep
+// out the renewal that finds the server back. Other requests should not queue in the *sql.DB either, because it logs in
+// for them one at a time, and without a deadline. Until the server has replied, its logins may just be slow.
+func (p *pool) makeRoom() {
+	knownToBeQuick := p.replied.Load() && !p.slow.Load()
+	if !knownToBeQuick || !full(p.db.Stats()) {
 		return
 	}
 	if ended := p.prober.logins.abortHung(); ended != nil {
@@ -251,14 +252,10 @@ func (p *pool) finish(ctx context.Context, req *connRequest, conn *sql.Conn, err
 // slowReply is the round trip from which the pool reserves a connection even of a *sql.DB without a limit.
 const slowReply = 500 * time.Millisecond
 
-// noteReply records how long a request has taken on its connection. A quick reply also ends the logins that have hung
-// since an outage, so that the next outage finds their places free.
+// noteReply records how long a request has taken on its connection.
 func (p *pool) noteReply(took time.Duration) {
-	slow := p.remote && took >= slowReply
-	p.slow.Store(slow)
-	if !slow {
-		p.prober.logins.abortHung()
-	}
+	p.slow.Store(p.remote && took >= slowReply)
+	p.replied.Store(true)
 }
 
 // put takes back a connection that get returned. A connection that may be broken is not reusable,

@@ -18,14 +18,11 @@ import (
 type distantServer struct {
 	driver.Connector
 	login, reply time.Duration
-	dead         atomic.Bool  // it replies to nothing
-	hanging      atomic.Int64 // calls that began while it was dead, and have not ended
+	dead         atomic.Bool // it replies to nothing
 }
 
 func (s *distantServer) await(ctx context.Context, d time.Duration) error {
 	if s.dead.Load() {
-		s.hanging.Add(1)
-		defer s.hanging.Add(-1)
 		<-ctx.Done()
 		return ctx.Err()
 	}
@@ -174,18 +171,88 @@ func TestAHangingLoginLeavesRoomForRenewals(t *testing.T) {
 	})
 }
 
-func TestAQuickReplyEndsHungLogins(t *testing.T) {
-	onEachPool(t, 0, 0, func(t *testing.T, server *distantServer, s *Store) {
-		server.dead.Store(true)
-		wantTimeouts(t, s, 2) // The second login goes on in the background.
-		server.dead.Store(false)
+// sharedStore returns a store on a *sql.DB of four connections.
+func sharedStore(t *testing.T, server driver.Connector) (*sql.DB, *Store) {
+	t.Helper()
+	db := sql.OpenDB(server)
+	db.SetMaxOpenConns(4)
+	p, err := New(db, PostgreSQL, &Options{CloseDB: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { p.Close() })
+	return db, p.store
+}
+
+// borrowConn takes a connection as a request does. The caller must put it back.
+func borrowConn(t *testing.T, s *Store) *sql.Conn {
+	t.Helper()
+	conn, err := s.pool.get(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return conn
+}
+
+// A server can reply quickly and log in slowly, as when it looks up its clients' names.
+func TestQuickRepliesDoNotAbortASlowLogin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, s := sharedStore(t, &distantServer{login: 6 * time.Second})
+		conn := borrowConn(t, s)
+		wantTimeouts(t, s, 1)
+		s.pool.put(conn, true)
 		if err := execWithin(t.Context(), s, time.Second); err != nil {
 			t.Fatal(err)
 		}
-		synctest.Wait()
-		if n := server.hanging.Load(); n > 0 {
-			t.Errorf("%d logins still take up their places", n)
+		time.Sleep(2 * time.Second)
+		if n := db.Stats().Idle; n != 2 {
+			t.Errorf("the pool has %d idle connections, want 2", n)
 		}
+	})
+}
+
+func TestAFullPoolDoesNotAbortItsFirstSlowLogin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, s := sharedStore(t, &distantServer{login: 8 * time.Second})
+		wantTimeouts(t, s, 2) // The second login goes on in the background.
+		db.SetMaxOpenConns(1)
+		if err := execWithin(t.Context(), s, 5*time.Second); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// An uninterruptible server ignores the context of a login, as lib/pq does.
+type uninterruptible struct{ *distantServer }
+
+func (s uninterruptible) Connect(ctx context.Context) (driver.Conn, error) {
+	return s.distantServer.Connect(context.WithoutCancel(ctx))
+}
+
+func TestALoginThatCannotBeAbortedDelaysOnlyOneRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, s := sharedStore(t, uninterruptible{&distantServer{login: time.Minute}})
+		if err := s.Reserve(); err != nil {
+			t.Fatal(err)
+		}
+		defer s.Unreserve()
+		conn := borrowConn(t, s)
+		wantTimeouts(t, s, 1)
+		s.pool.put(conn, true)
+		for !full(db.Stats()) {
+			go db.PingContext(t.Context())
+			synctest.Wait()
+		}
+		began := time.Now()
+		for range 10 {
+			if err := execWithin(t.Context(), s, time.Second); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if took := time.Since(began); took > passingTime {
+			t.Errorf("ten requests on the reserved connection took %v", took)
+		}
+		time.Sleep(2 * time.Minute) // The logins end.
 	})
 }
 

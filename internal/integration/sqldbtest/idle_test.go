@@ -76,30 +76,50 @@ func TestIdleConnectionsWereDropped(t *testing.T) {
 	}
 }
 
-// The outage begins just before a renewal, and ends shortly before the lease. The earlier attempts still hang then.
+// The hold is renewed every 5 s. When an outage ends, the attempts that began in it still hang.
 func TestHoldOnASmallPoolOutlastsAnOutage(t *testing.T) {
 	t.Parallel()
+	scenarios := map[string]func(context.Context, *sqldb.Provider, *balancer){
+		"just before a renewal": func(_ context.Context, _ *sqldb.Provider, b *balancer) {
+			time.Sleep(4600 * time.Millisecond)
+			b.outage(8 * time.Second)
+		},
+		"several in a row": func(_ context.Context, _ *sqldb.Provider, b *balancer) {
+			for range 4 {
+				time.Sleep(4100 * time.Millisecond)
+				b.outage(5 * time.Second)
+			}
+		},
+		"beside three acquires": func(ctx context.Context, p *sqldb.Provider, b *balancer) {
+			time.Sleep(5500 * time.Millisecond)
+			for i := range 3 {
+				time.AfterFunc(time.Duration(i+1)*300*time.Millisecond, func() { _, _ = p.NewLock(rand.Text()).Acquire(ctx) })
+			}
+			b.outage(7 * time.Second)
+		},
+	}
 	for _, name := range []string{"postgres", "mariadb"} {
 		for _, limit := range []int{0, 3, 4} {
-			t.Run(fmt.Sprintf("%s/limit=%d", name, limit), func(t *testing.T) {
-				source := sourceOf(t, name)
-				synctest.Test(t, func(t *testing.T) {
-					var b balancer
-					defer b.close()
-					db, dialect := b.open(t, source)
-					db.SetMaxOpenConns(limit)
-					p, err := sqldb.New(db, dialect, &sqldb.Options{CloseDB: true})
-					require.NoError(t, err)
-					defer p.Close()
-					h, err := p.NewLock(rand.Text()).Acquire(t.Context())
-					require.NoError(t, err)
+			for scenario, disturb := range scenarios {
+				t.Run(fmt.Sprintf("%s/limit=%d/%s", name, limit, scenario), func(t *testing.T) {
+					source := sourceOf(t, name)
+					synctest.Test(t, func(t *testing.T) {
+						var b balancer
+						defer b.close()
+						db, dialect := b.open(t, source)
+						db.SetMaxOpenConns(limit)
+						p, err := sqldb.New(db, dialect, &sqldb.Options{CloseDB: true})
+						require.NoError(t, err)
+						defer p.Close()
+						h, err := p.NewLock(rand.Text()).Acquire(t.Context())
+						require.NoError(t, err)
 
-					time.Sleep(4600 * time.Millisecond)
-					b.outage(8 * time.Second)
-					time.Sleep(15 * time.Second)
-					require.NoError(t, h.Err())
+						disturb(t.Context(), p, &b)
+						time.Sleep(15 * time.Second)
+						require.NoError(t, h.Err())
+					})
 				})
-			})
+			}
 		}
 	}
 }
