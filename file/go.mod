@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270103094719-b4200dce75f4
+	github.com/distlock/distlock-go/core v0.0.0-20270103154945-668f41cebba2
 	golang.org/x/sys v0.30.0
 )

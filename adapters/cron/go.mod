@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270103094719-b4200dce75f4
+	github.com/distlock/distlock-go/core v0.0.0-20270103154945-668f41cebba2
 	github.com/robfig/cron/v3 v3.0.1
 )
