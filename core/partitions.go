@@ -57,7 +57,8 @@ func NewPartitionGroup(locks LockProvider, name string, partitions []string) *Pa
 //
 // When ctx ends, Run waits for all calls of fn, leaves the group and returns ctx.Err(). Run also returns for a name
 // that is not valid, a closed provider, locks that have no values, a second Run at the same time, and a mistake such
-// as a wrong password before the member has joined; see [IsMistake]. An outage of the backend never ends Run.
+// as a wrong password before the member has joined or run a partition; see [IsMistake]. An outage of the backend
+// never ends Run.
 func (g *PartitionGroup) Run(ctx context.Context, fn func(ctx context.Context, partition string) error) error {
 	switch {
 	case g.list.Load().invalid != nil:

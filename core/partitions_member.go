@@ -31,6 +31,7 @@ type groupMember struct {
 	membership *balance.Membership
 	watch      *balance.Watch
 	balancer   *balance.Balancer
+	hasRun     bool // a partition has started, which is possible without joining if the roster is unavailable
 }
 
 // writeDelay comes before each round, so that releases which come together share a write.
@@ -97,7 +98,7 @@ func (m *groupMember) requestFailed(ctx context.Context, err error) {
 	}
 	var retrier wait.Retrier
 	m.decide(func(time.Time) {
-		if m.membership.Joined() {
+		if m.membership.Joined() || m.hasRun {
 			retrier.MarkReached()
 		}
 		if _, atMaxHolds := errors.AsType[holdLimitError](err); atMaxHolds || errors.Is(err, syscall.EMFILE) {

@@ -180,6 +180,7 @@ func (r *partitionRunner) start(ctx context.Context, run *balance.Run, h Handle)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	r.decide(func(now time.Time) {
+		r.hasRun = true
 		r.cancels[run] = cancel
 		go r.serve(ctx, run, h, run.Begin(now, failures))
 	})

@@ -337,6 +337,30 @@ func TestAMistakeEndsAPartitionGroupOnlyAtFirst(t *testing.T) {
 	})
 }
 
+func TestAMistakeDoesNotEndAMemberThatRunsWithoutTheRoster(t *testing.T) {
+	testUnobserved(t, func(t *testing.T, u *unobserved) {
+		u.fail(core.ErrUnavailable, memory.OpReadWord)
+		started := make(chan struct{})
+		start := sync.OnceFunc(func() { close(started) })
+		result := inBackground(func() error {
+			return core.NewPartitionGroup(u, "g", partitionNames(1)).Run(t.Context(), func(ctx context.Context, partition string) error {
+				start()
+				return workUntilStopped(ctx, partition)
+			})
+		})
+		select {
+		case <-started:
+		case <-time.After(time.Minute):
+			t.Fatal("no partition runs")
+		}
+		u.fail(fs.ErrPermission)
+		time.Sleep(time.Minute)
+		u.fail(nil)
+		expectError(t, u.Close(), nil)
+		expectError(t, <-result, core.ErrClosed)
+	})
+}
+
 func TestFailedAndLostPartitionsAreLoggedAndRunAgain(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		ctx, cancel := context.WithCancel(t.Context())
