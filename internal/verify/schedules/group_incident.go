@@ -26,6 +26,9 @@ const badPartition = "p0"
 // goodWork is the time after which a group forgets the failures of a partition and of a member.
 const goodWork = 45 * time.Second
 
+// longestHang is the length from which a failed call no longer counts as one that may have hung.
+const longestHang = 150 * time.Second
+
 // runIncident lets the work of a group at rest fail in one way, without other faults, and judges how much of the
 // healthy work keeps running. With one seed, the backends have different incidents.
 func (g *groupRun) runIncident() {
@@ -114,6 +117,11 @@ func (g *groupRun) failOnePartition() {
 func (g *groupRun) failEverywhere() {
 	always := func(*node, string) error { return errPlanned }
 	outage := between(g.r, 10*time.Second, 30*time.Second)
+	if callsAreYoung := g.r.IntN(2) == 0; callsAreYoung { // They may have hung, so later calls must outlast them.
+		g.cause(outage, always)
+		g.expectRestAfter(outage + groupRecovery + longestHang)
+	}
+	time.Sleep(longestHang + goodWork)
 	g.cause(outage, always)
 	g.expectRestAfter(outage + groupRecovery)
 	time.Sleep(goodWork - groupRest) // A member may have got its share only just before the rest.
