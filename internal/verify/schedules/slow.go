@@ -23,7 +23,11 @@ func (s Schedule) lease() time.Duration {
 
 // slowPlan returns the plan of a slow schedule, which has no faults.
 func (s Schedule) slowPlan(usual plan) plan {
-	nodes := 1 + s.rng(31, 0).IntN(3)
+	maxNodes := 6
+	if s.Backend.usesRecords() { // More nodes would only shorten the delay; see maxReplyDelay.
+		maxNodes = 3
+	}
+	nodes := 1 + s.rng(31, 0).IntN(maxNodes)
 	return plan{nodes: nodes, limit: usual.limit, former: usual.limit, rate: usual.rate, tombstones: usual.tombstones, steadyClock: true, usualClocks: true}
 }
 
@@ -64,7 +68,8 @@ func (sim *simulation) runSlow() {
 // takeLongTurns acquires a few times, and holds for up to three leases.
 func (a *actor) takeLongTurns() {
 	for range 3 {
-		ctx, cancel := context.WithTimeout(a.n.ctx, 40*a.lease())
+		// A slow node may be served last, after three turns of every other node.
+		ctx, cancel := context.WithTimeout(a.n.ctx, time.Duration(10+10*a.plan.nodes)*a.lease())
 		op := history.Op{Actor: a.id, Shared: a.Kind == history.RWLock && a.r.IntN(2) == 0}
 		n := a.acquiring(op)
 		h, err := a.n.lock(op.Shared).Acquire(ctx)

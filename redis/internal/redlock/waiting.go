@@ -20,7 +20,7 @@ type waitingAcquire struct {
 	reportedErr    error          // the servers' error, if that was last reported to the engine
 	reportedHeld   bool           // held was last reported to the engine
 	pause          driver.Backoff // between rounds that find too few servers
-	willQueue      bool           // the first round will probably find the object held
+	willQueue      bool           // the next round will probably find the object held
 	repeats        int            // of quorums that were reached too late
 }
 
@@ -91,6 +91,9 @@ func (w *waitingAcquire) round(ctx context.Context) (driver.Claim, error) {
 		if err := w.acquire.awaitTurn(ctx); err != nil {
 			return nil, w.fail(err)
 		}
+		// Without a grant, the next round probably only restores the waiter's place. The votes of the other servers
+		// would block the waiter whose turn it is. A slow process that misses each grant would keep them for ever.
+		w.willQueue = w.acquire.waiter != nil && w.acquire.grantValue == 0
 		return nil, nil
 	}
 }
@@ -106,7 +109,7 @@ func (w *waitingAcquire) runBallot(ctx context.Context) (*ballot, outcome, error
 	w.acquire.joinQueue()
 	b := w.acquire.newBallot()
 	b.arbiterFirst = w.willQueue // If the object is probably held, first ask only the server that has the queue.
-	w.willQueue = false          // The prediction concerns only the first round.
+	w.willQueue = false          // The prediction concerns only one round.
 	out := b.run(ctx, releaseWait)
 	<-openBallots
 	return b, out, nil
