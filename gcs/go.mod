@@ -4,6 +4,6 @@ go 1.26.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20270103154945-668f41cebba2
+	github.com/distlock/distlock-go/core v0.0.0-20270103165031-21b077f3af2b
 	golang.org/x/oauth2 v0.27.0
 )

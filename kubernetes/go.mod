@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/kubernetes
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270103154945-668f41cebba2
+	github.com/distlock/distlock-go/core v0.0.0-20270103165031-21b077f3af2b
 	golang.org/x/term v0.43.0
 	k8s.io/client-go v0.34.1
 	sigs.k8s.io/yaml v1.6.0

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/redis
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270103154945-668f41cebba2
+	github.com/distlock/distlock-go/core v0.0.0-20270103165031-21b077f3af2b
 	github.com/redis/go-redis/v9 v9.20.1
 )
 
