@@ -33,8 +33,7 @@ type Options struct {
 	// Claim is how long the server reserves a lock that it has granted to a waiter. The waiter's
 	// first renewal must arrive within this time. If less than two thirds of it are left, or the
 	// holds ahead have lasted for more than half a second each, Acquire
-	// tries that renewal before it returns. Default: a fifth of Lease, between 3 and 12 s, but
-	// at most Lease.
+	// tries that renewal before it returns. Default: 3 s, or Lease if that is shorter.
 	Claim time.Duration
 
 	// WaitLease is how long the server keeps a process's waiters in their queues after the last
@@ -125,19 +124,13 @@ func (o *Options) withDefaults() (Options, error) {
 	if err := r.common().Complete(); err != nil {
 		return r, err
 	}
-	r.Claim = cmp.Or(r.Claim, defaultClaim(r.Lease))
+	r.Claim = cmp.Or(r.Claim, min(3*time.Second, r.Lease))
 	r.WaitLease = cmp.Or(r.WaitLease, 15*time.Second)
 	r.Timeout = cmp.Or(r.Timeout, 5*time.Second)
 	r.ReplicaTimeout = cmp.Or(r.ReplicaTimeout, max(min(500*time.Millisecond, r.Timeout/2), time.Millisecond))
 	r.ReleaseTimeout = cmp.Or(r.ReleaseTimeout, 5*time.Second)
 	r.Owner = cmp.Or(r.Owner, core.ThisProcess())
 	return r, r.check()
-}
-
-// defaultClaim grows with the lease, as the delay of replies that a provider must bear does. Waiters that miss every
-// grant would pass the lock around for ever. The upper limit bounds what a frozen waiter costs the others.
-func defaultClaim(lease time.Duration) time.Duration {
-	return min(max(lease/5, 3*time.Second), 12*time.Second, lease)
 }
 
 func (o *Options) common() option.Set {

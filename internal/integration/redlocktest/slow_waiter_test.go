@@ -73,13 +73,13 @@ func (l lateReplies) Carry(ctx context.Context, do func()) error {
 }
 
 // The test uses one server, as the queue of a RedLock does.
-func TestALongLeaseGivesASlowWaiterTimeToConfirm(t *testing.T) {
+func TestALongClaimGivesASlowWaiterTimeToConfirm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := simulateServers(t, 1).servers[0]
 		newLock := func(delay time.Duration) core.Lock {
 			client := server.Client("simulated:1", lateReplies{server, delay})
 			t.Cleanup(func() { _ = client.Close() })
-			p, err := redis.New(client, &redis.Options{Lease: time.Minute})
+			p, err := redis.New(client, &redis.Options{Lease: time.Minute, Claim: 24 * time.Second})
 			require.NoError(t, err)
 			t.Cleanup(func() { _ = p.Close() })
 			return p.NewLock("a")

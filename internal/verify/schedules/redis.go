@@ -273,6 +273,9 @@ func (n *node) openRedis(f *redisServers) error {
 	}
 	if n.Slow {
 		opts = &redis.Options{Namespace: opts.Namespace, Lease: n.lease(), Owner: opts.Owner, Observer: opts.Observer}
+		if opts.Lease > usualLease { // docs/locks.md asks for this.
+			opts.Claim = opts.Lease * 2 / 5
+		}
 	}
 	var clients []goredis.UniversalClient
 	var ways []simredis.Network
