@@ -18,6 +18,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -179,6 +180,10 @@ func matchedNoTest(log string) bool {
 	return strings.Contains(log, "no tests to run") && !strings.Contains(log, "--- PASS")
 }
 
+// failureLine matches the failures after which a part goes on: those of a test, a package, a fault test,
+// and a server's version in a matrix.
+var failureLine = regexp.MustCompile(`(?m)^(--- FAIL|FAIL\s|torture: FAILED )|\bFAILS\b`)
+
 func (g *gate) runPart(ctx context.Context, part string) (outcome string, err error) {
 	log, err := os.Create(g.path(part + ".log"))
 	if err != nil {
@@ -210,7 +215,7 @@ func (g *gate) runPart(ctx context.Context, part string) (outcome string, err er
 		return passed, nil
 	case limited.Err() != nil:
 		g.killRest(cmd.Process.Pid)
-		if strings.Contains(string(logAtStop), "\n--- FAIL") {
+		if failureLine.Match(logAtStop) {
 			return "FAILED, and was stopped", nil
 		}
 		return "TIMED OUT", ctx.Err()

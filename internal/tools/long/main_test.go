@@ -21,7 +21,7 @@ slow: ; @sleep 1000
 stubborn: ; @(trap '' TERM; exec sleep 1000 >.cache/pipe) & wait
 skipping: ; @go test $(TESTFLAGS) skipping_test.go
 renamed: ; @go test $(TESTFLAGS) -run TestRenamed skipping_test.go
-failing: ; @echo; echo '--- FAIL: TestFirst'; echo >.cache/pipe; sleep 1000
+failing: ; @echo "$$FAILURE"; echo >.cache/pipe; sleep 1000
 reader: ; @cat .cache/pipe >>.cache/ran
 writer: ; @echo $@ >.cache/pipe
 edit: ; @echo edit >>code
@@ -139,17 +139,27 @@ func TestAPartThatMatchesNoTestFails(t *testing.T) {
 }
 
 func TestAnInterruptErasesNoFailure(t *testing.T) {
-	enterRepository(t)
-	require.NoError(t, os.Mkdir(".cache", 0o700))
-	require.NoError(t, syscall.Mkfifo(".cache/pipe", 0o600))
-	ctx, cancel := context.WithCancel(t.Context())
-	go func() {
-		_, _ = os.ReadFile(".cache/pipe") // The part writes to the pipe after its failure.
-		cancel()
-	}()
-	g := onDay(t, 1)
-	require.Error(t, g.run(ctx, []string{"failing"}))
-	require.Contains(t, read(t, g.path("failing.result")), "FAILED")
+	for name, failure := range map[string]string{
+		"test":       "--- FAIL: TestFirst",
+		"package":    "FAIL\texample.com/a [build failed]",
+		"fault test": "torture: FAILED redis: two holders",
+		"matrix":     "13.23  FAILS    60s",
+	} {
+		t.Run(name, func(t *testing.T) {
+			enterRepository(t)
+			t.Setenv("FAILURE", failure)
+			require.NoError(t, os.Mkdir(".cache", 0o700))
+			require.NoError(t, syscall.Mkfifo(".cache/pipe", 0o600))
+			ctx, cancel := context.WithCancel(t.Context())
+			go func() {
+				_, _ = os.ReadFile(".cache/pipe") // The part writes to the pipe after its failure.
+				cancel()
+			}()
+			g := onDay(t, 1)
+			require.Error(t, g.run(ctx, []string{"failing"}))
+			require.Contains(t, read(t, g.path("failing.result")), "FAILED")
+		})
+	}
 }
 
 func TestNoProcessOutlivesAStoppedPart(t *testing.T) {
