@@ -28,7 +28,7 @@
 // # The variables of the servers
 //
 // cmd/testenv sets these for the tests. If you set one yourself, it is used as it is, and no server
-// is started for it.
+// is started for it. With your own PostgreSQL no pooler is started either, so set those two variables as well.
 //
 //	DISTLOCK_TEST_POSTGRES               URL of a PostgreSQL server, as a superuser
 //	DISTLOCK_TEST_PGBOUNCER_SESSION      URL of a pooler in front of it, with session pooling
@@ -43,19 +43,20 @@
 //	DISTLOCK_TEST_KUBERNETES             path of an administrator's kubeconfig, for a cluster that only tests use
 //	DISTLOCK_TEST_MONGODB                a replica set without passwords: mongodb://host:port/test?replicaSet=name
 //	DISTLOCK_TEST_COCKROACH              URL of a CockroachDB server; one is started only if
-//	                                     DISTLOCK_COCKROACH_IMAGE or DISTLOCK_COCKROACH_BIN is set
+//	                                     DISTLOCK_COCKROACH_IMAGE or DISTLOCK_COCKROACH_BIN is set. Otherwise its tests skip
 //	DISTLOCK_TEST_NAME                   URL for any further backend of the catalog, by its name
-//	DISTLOCK_REQUIRE_SERVERS             1: a test fails instead of skipping if its variable is unset
+//	DISTLOCK_REQUIRE_SERVERS             always 1: a test fails instead of skipping if its variable is unset
 //
 // DISTLOCK_TEST_SKIP lists servers that are neither installed nor started, and whose tests are
-// skipped, such as "kubernetes mongodb" on a machine without micromamba.
+// skipped, such as "kubernetes mongodb" on a machine without micromamba. It is for the backends of the catalog, and for servers
+// that tests start for themselves. The shared servers of postgres, redis and sqldb cannot be left out one by one.
 //
 // No test reaches a cloud: cmd/testenv and package backends call [IsolateFromClouds].
 //
 // # Where the programs come from
 //
-// The package takes the first of the following. NAME is PG, PGBOUNCER, REDIS, VALKEY, MARIADB, MYSQL, ETCD,
-// KUBERNETES, MONGODB or the name of a [Program]; or HAPROXY or PATRONI, which never run in a container.
+// The package takes the first of the following. NAME is PG, PGBOUNCER, REDIS, VALKEY, MARIADB, ETCD,
+// KUBERNETES, MONGODB or the name of a [Program]; or MYSQL, HAPROXY or PATRONI, which have no image of their own.
 //
 //  1. The container image in DISTLOCK_NAME_IMAGE, as in DISTLOCK_REDIS_IMAGE=redis:6.0. With
 //     DISTLOCK_MARIADB_IMAGE=mysql:8.4, MySQL takes the place of MariaDB.
