@@ -36,6 +36,12 @@ const (
 	noticeable           = 300 * time.Millisecond // the delay of a change from which fairness comes before throughput
 )
 
+// The round trips of a request that locks the record.
+const (
+	minLockRoundTrips = 5 // of a transaction in SQL
+	maxLockRoundTrips = 7 // if it must prepare its statements
+)
+
 // hasCrowd reports whether the object has more than a few holders and waiters.
 func (s *state) hasCrowd() bool { return len(s.entries) > crowdSize }
 
@@ -117,10 +123,26 @@ func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
 	if w.blocked { // The store has refused a swap although the record had not changed.
 		return true
 	}
-	if w.p.isSlow() && w.conflicts < conflictsWithoutChance {
-		return false // A transaction takes five round trips or more.
+	// A lock that takes a quarter of the lease leaves another slow holder little time. It also defeats that holder's swap,
+	// so the two could go on locking in turn. One lost swap is no reason for that: it may only show an outdated cache.
+	lockIsSlow := minLockRoundTrips*w.p.requests.replyTime.get() > w.p.opts.Lease/4
+	if lockIsSlow && w.conflicts < conflictsWithoutChance {
+		return w.conflicts > 1 && w.renewalHasTimeToLock()
 	}
 	return w.conflicts >= w.conflictsBeforeLock(roundTrip) || w.outpaced(roundTrip)
+}
+
+// renewalHasTimeToLock reports whether the batch has a renewal that could still lock the record before its lease ends.
+// On a slow store a further swap would use up that time, and could lose to a quick process again.
+func (w *batchWriter) renewalHasTimeToLock() bool {
+	oldest := w.batch[0].renewal
+	if oldest == nil {
+		return false
+	}
+	done := time.Since(oldest.began) + minLockRoundTrips*w.p.requests.replyTime.get()
+	// A renewal begins after a third of the lease, and the holder gives up a hundredth early, for the drift of clocks.
+	lease := oldest.holds[0].c.lease
+	return done < lease*2/3-lease/100
 }
 
 // conflictsBeforeLock returns after how many lost swaps the batch locks the record. The less time its callers

@@ -27,6 +27,7 @@ type lateStore struct {
 	delay            atomic.Int64 // of each reply
 	dead             atomic.Int64 // so many of the next requests get lost
 	requests, logins atomic.Int64
+	locks            atomic.Int64 // calls of Change
 }
 
 func newLateStore(conns int) *lateStore {
@@ -95,6 +96,7 @@ func (s *lateStore) SwapAll(ctx context.Context, swaps []record.Exchange) (done 
 
 // Change takes the five round trips of a transaction in SQL.
 func (s *lateStore) Change(ctx context.Context, key string, f func(record.Record) (record.Record, bool)) (r record.Record, done bool, err error) {
+	s.locks.Add(1)
 	for range 4 {
 		if err := s.roundTrip(ctx, func() {}); err != nil {
 			return r, false, err
@@ -228,6 +230,74 @@ func TestSimulatedBusyHolderKeepsItsLockBesideStandbys(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// A quick reader comes and goes so often that it would defeat every swap of a slow one. The delays are those that
+// docs/locks.md states: the slow reader locks the record if the store can, and otherwise needs the other's pauses.
+func TestSlowReaderKeepsItsLockBesideABusyReader(t *testing.T) {
+	for name, c := range map[string]struct {
+		canLock bool
+		delay   time.Duration
+	}{
+		"a store that locks": {canLock: true, delay: 15 * time.Second / 14},
+		"another store":      {delay: 450 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				late := newLateStore(16)
+				var store record.Store = late
+				if !c.canLock {
+					store = struct{ record.Store }{late}
+				}
+				h := acquire(t, core.Reader(open(t, store, record.Options{}).NewRWLock("a")))
+				quick := core.Reader(open(t, late.memory, record.Options{}).NewRWLock("a"))
+				late.delay.Store(int64(c.delay))
+				for range 200 {
+					release(t, acquire(t, quick))
+					time.Sleep(300 * ms)
+				}
+				late.delay.Store(0)
+				if err := h.Err(); err != nil {
+					t.Error(err)
+				}
+			})
+		})
+	}
+}
+
+// The renewal begins after 5 s, and each read and swap takes one delay. The other reader's first visit outdates the
+// slow reader's cached record, and each further one defeats a swap.
+func TestWhenASlowRenewalLocksItsRecord(t *testing.T) {
+	for name, c := range map[string]struct {
+		delay  time.Duration
+		visits []time.Duration
+		locks  int64
+	}{
+		"not for an outdated cache":     {delay: 800 * ms, visits: []time.Duration{1000 * ms}},
+		"once, after two lost swaps":    {delay: 1070 * ms, visits: []time.Duration{1000 * ms, 6500 * ms}, locks: 1},
+		"not if only a swap is in time": {delay: 1200 * ms, visits: []time.Duration{1000 * ms, 6500 * ms}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				store := newLateStore(16)
+				h := acquire(t, core.Reader(open(t, store, record.Options{}).NewRWLock("a")))
+				began := time.Now()
+				quick := core.Reader(open(t, store.memory, record.Options{}).NewRWLock("a"))
+				time.Sleep(500 * ms) // for the provider's first sweep
+				store.delay.Store(int64(c.delay))
+				logins := store.logins.Load()
+				for _, at := range c.visits {
+					time.Sleep(time.Until(began.Add(at)))
+					release(t, acquire(t, quick))
+				}
+				time.Sleep(time.Minute)
+				store.delay.Store(0)
+				if h.Err() != nil || store.locks.Load() != c.locks || store.logins.Load() > logins {
+					t.Errorf("%d locks instead of %d, and %d further connections: %v", store.locks.Load(), c.locks, store.logins.Load()-logins, h.Err())
+				}
+			})
+		})
 	}
 }
 
