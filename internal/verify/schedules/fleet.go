@@ -92,10 +92,14 @@ func (sim *simulation) runFleet() {
 		time.Sleep(between(r, 0, 2*limit)) // These need nobody to have watched the dead.
 	}
 	for late := false; !late; {
-		late = time.Since(crashed) > limit
+		began := time.Now()
 		if sim.runShortProcess() {
 			return
 		}
+		if sim.store != nil && sim.store.lastOvertakenGrant().After(crashed) {
+			crashed = sim.store.lastOvertakenGrant() // That hold is another dead holder.
+		}
+		late = began.Sub(crashed) > limit
 	}
 	sim.failf("short-lived processes that %s have not got the object %v after a crash", sim.fleet, time.Since(crashed))
 }

@@ -27,6 +27,7 @@ type store struct {
 	released      map[claimID]bool // released; with tombstones also before the claim arrived
 	abandoned     map[claimID]bool // given up, or refused; for the leak check, so it survives restarts
 	quarantineEnd time.Time        // no grants before, by the server's clock
+	overtakenAt   time.Time        // when a claim was last granted that had arrived after its own release
 	wake          map[chan struct{}]bool
 	pushed        map[claimID]chan struct{}
 }
@@ -239,7 +240,22 @@ func (s *store) grant(t claimID, d time.Duration) *entry {
 	}
 	e := &entry{claimID: t, until: s.now().Add(d), token: s.last, late: s.abandoned[t]}
 	s.holders = append(s.holders, e)
+	if s.released[t] {
+		s.overtakenAt = time.Now()
+	}
 	return e
+}
+
+// lastOvertakenGrant returns when the object or its gate was last granted to a claim that its own release had overtaken,
+// or the zero time. Without tombstones, no client can prevent or end such a hold.
+func (s *store) lastOvertakenGrant() time.Time {
+	s.mu.Lock()
+	last := s.overtakenAt
+	s.mu.Unlock()
+	if s.gate != nil && s.gate.lastOvertakenGrant().After(last) {
+		return s.gate.lastOvertakenGrant()
+	}
+	return last
 }
 
 // expire removes the holders and waiters that have expired.
