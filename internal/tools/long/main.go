@@ -20,6 +20,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -132,6 +133,9 @@ func (g *gate) keepSeed() error {
 	kept, err := os.ReadFile(g.path("seed"))
 	// Tests count up from the seed, so each day has a thousand of its own.
 	g.seed = cmp.Or(g.seed, string(kept), g.today.UTC().Format("06002")+"000")
+	if number, err := strconv.ParseUint(g.seed, 10, 64); err != nil || number == 0 {
+		return fmt.Errorf("SEED=%s: give a positive number, or leave it out", g.seed)
+	}
 	if err == nil && g.seed != string(kept) {
 		return fmt.Errorf("this code is being tested with SEED=%s; for another seed, run make PART SEED=%s", kept, g.seed)
 	}

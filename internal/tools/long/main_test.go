@@ -62,6 +62,17 @@ func TestResultsAndTheSeedLastUntilTheCodeChanges(t *testing.T) {
 	require.Equal(t, "bad 27001000\ngood 27001000\nother 27001000\ngood 27003000\n", read(t, ".cache/ran"))
 }
 
+func TestABadSeedIsRefusedAndNotKept(t *testing.T) {
+	enterRepository(t)
+	for _, seed := range []string{"0", "-1", "today"} {
+		g := onDay(t, 1)
+		g.seed = seed
+		require.ErrorContains(t, g.run(t.Context(), []string{"good"}), "positive number")
+	}
+	require.NoError(t, onDay(t, 1).run(t.Context(), []string{"good"}))
+	require.Equal(t, "good 27001000\n", read(t, ".cache/ran"))
+}
+
 func TestLanesRunSideBySideAndBeforeTheOtherParts(t *testing.T) {
 	enterRepository(t)
 	require.NoError(t, os.Mkdir(".cache", 0o700))
