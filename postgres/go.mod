@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/postgres
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270103172939-9d74971491e7
+	github.com/distlock/distlock-go/core v0.0.0-20270104025934-a3f551e7696d
 	github.com/jackc/pgx/v5 v5.7.4
 )
 

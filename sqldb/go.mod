@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270103172939-9d74971491e7
+require github.com/distlock/distlock-go/core v0.0.0-20270104025934-a3f551e7696d
