@@ -34,7 +34,6 @@ type batchWriter struct {
 
 	// Guarded by changeQueues.mu.
 	began     time.Time     // when the current request began; during a pause, when the next one will
-	lockDue   time.Time     // until when the last request that locks the record may take, without seeming stuck
 	replied   bool          // the store has replied to an attempt of this writer
 	returned  chan struct{} // closed when the renewal of many records that has borrowed this writer ends; or nil
 	throttled bool          // the writer waits for a slot of the limiter, and not for a reply

@@ -274,7 +274,6 @@ func (w *batchWriter) attemptLocked(ctx context.Context, store Locker) attemptRe
 		write    bool
 		applyErr error
 	)
-	w.beginLock()
 	began := time.Now()
 	reply, err := request(ctx, &w.p.requests, func(ctx context.Context) (r swapReply, err error) {
 		r.Record, r.done, err = store.Change(ctx, w.queue.key, func(old Record) (Record, bool) {

@@ -219,22 +219,12 @@ func (qs *changeQueues) replaceStuckWriter(ctx context.Context, c *change) {
 	if q.writer.throttled && c.priority != priorityRenewal {
 		return // The writer only waits for a slot of the limiter, as a new one would. Renewals need no slot.
 	}
-	if time.Since(q.writer.began) < qs.stuckLimit() || time.Now().Before(q.writer.lockDue) {
+	if time.Since(q.writer.began) < qs.stuckLimit() {
 		return
 	}
 	if w, err := qs.newWriter(q); err == nil {
 		w.start(ctx)
 	}
-}
-
-// beginLock gives a request that locks the record the time for all its round trips, before the writer seems stuck.
-// A second writer could only lose its swap to that lock, and would then lock too. On a slow store, such a chain of locks
-// keeps the other holders from renewing.
-func (w *batchWriter) beginLock() {
-	expected := min(maxLockRoundTrips*w.p.requests.replyTime.get(), w.p.opts.Lease/2)
-	w.p.queues.mu.Lock()
-	defer w.p.queues.mu.Unlock()
-	w.lockDue = time.Now().Add(expected)
 }
 
 // cancel withdraws a change whose caller gives up, and updates the caller's pending swaps. It

@@ -36,11 +36,8 @@ const (
 	noticeable           = 300 * time.Millisecond // the delay of a change from which fairness comes before throughput
 )
 
-// The round trips of a request that locks the record.
-const (
-	minLockRoundTrips = 5 // of a transaction in SQL
-	maxLockRoundTrips = 7 // if it must prepare its statements
-)
+// minLockRoundTrips is what a transaction takes on PostgreSQL. MySQL needs two more.
+const minLockRoundTrips = 5
 
 // hasCrowd reports whether the object has more than a few holders and waiters.
 func (s *state) hasCrowd() bool { return len(s.entries) > crowdSize }
@@ -56,6 +53,8 @@ type contention struct {
 	blocked    bool             // a swap was refused although the record had not changed
 	lockFailed bool             // the conflicts count from an attempt to lock that got no record
 	refusals   refusals         // see ErrThrottled
+
+	lostAfterRead bool // the last lost swap began with a record that was just read, and not with a cached one
 }
 
 // noteRead records a read. A version is about the time of its swap. If a clock is wrong, the gap looks long.
@@ -123,26 +122,33 @@ func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
 	if w.blocked { // The store has refused a swap although the record had not changed.
 		return true
 	}
-	// A lock that takes a quarter of the lease leaves another slow holder little time. It also defeats that holder's swap,
-	// so the two could go on locking in turn. One lost swap is no reason for that: it may only show an outdated cache.
-	lockIsSlow := minLockRoundTrips*w.p.requests.replyTime.get() > w.p.opts.Lease/4
-	if lockIsSlow && w.conflicts < conflictsWithoutChance {
-		return w.conflicts > 1 && w.renewalHasTimeToLock()
+	if w.conflicts < conflictsWithoutChance {
+		lockIsSlow := minLockRoundTrips*w.p.requests.replyTime.get() > w.p.opts.Lease/6
+		if lockIsSlow && w.priority() == priorityRenewal {
+			return w.slowRenewalShouldLock()
+		}
+		if w.p.isSlow() {
+			return false // A transaction takes five round trips or more.
+		}
 	}
 	return w.conflicts >= w.conflictsBeforeLock(roundTrip) || w.outpaced(roundTrip)
 }
 
-// renewalHasTimeToLock reports whether the batch has a renewal that could still lock the record before its lease ends.
-// On a slow store a further swap would use up that time, and could lose to a quick process again.
-func (w *batchWriter) renewalHasTimeToLock() bool {
-	oldest := w.batch[0].renewal
-	if oldest == nil {
+// slowRenewalShouldLock is shouldLock for a renewal whose lock would take over a sixth of the lease.
+//
+// Such a lock leaves other slow holders little time. It also defeats their swaps, so all of them could go on
+// locking in turn. A swap from an outdated cache is no reason for that, and on a still slower store no single lost swap
+// is. But against a quick process every swap can lose, so the renewal must lock while it has the time.
+func (w *batchWriter) slowRenewalShouldLock() bool {
+	lostRace := w.lostAfterRead && !w.p.isSlow()
+	if !lostRace && w.conflicts < 2 {
 		return false
 	}
-	done := time.Since(oldest.began) + minLockRoundTrips*w.p.requests.replyTime.get()
-	// A renewal begins after a third of the lease, and the holder gives up a hundredth early, for the drift of clocks.
+	oldest := w.batch[0].renewal
 	lease := oldest.holds[0].c.lease
-	return done < lease*2/3-lease/100
+	// A renewal begins after a third of the lease, and the holder gives up a hundredth early, for the drift of clocks.
+	timeLeft := lease*2/3 - lease/100 - time.Since(oldest.began)
+	return minLockRoundTrips*w.p.requests.replyTime.get() < timeLeft
 }
 
 // conflictsBeforeLock returns after how many lost swaps the batch locks the record. The less time its callers

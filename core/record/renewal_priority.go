@@ -82,6 +82,7 @@ func (w *batchWriter) noteSwap(snap snapshot, done bool) {
 	if !done {
 		w.refusedVersion = snap.Version
 		w.swapTook = time.Since(sent)
+		w.lostAfterRead = snap.fresh
 	}
 	// A swap from a record that was cached long ago can fail on a quiet record too.
 	changesOften := time.Since(snap.currentAt) < renewalPause || w.state.hasCrowd()

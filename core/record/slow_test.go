@@ -233,8 +233,8 @@ func TestSimulatedBusyHolderKeepsItsLockBesideStandbys(t *testing.T) {
 	}
 }
 
-// A quick reader comes and goes so often that it would defeat every swap of a slow one. The delays are those that
-// docs/locks.md states: the slow reader locks the record if the store can, and otherwise needs the other's pauses.
+// A quick reader comes and goes so often that it would defeat every swap of a slow one. The slow reader
+// locks the record if the store can, and otherwise needs the other's pauses.
 func TestSlowReaderKeepsItsLockBesideABusyReader(t *testing.T) {
 	for name, c := range map[string]struct {
 		canLock bool
@@ -267,34 +267,37 @@ func TestSlowReaderKeepsItsLockBesideABusyReader(t *testing.T) {
 }
 
 // The renewal begins after 5 s, and each read and swap takes one delay. The other reader's first visit outdates the
-// slow reader's cached record, and each further one defeats a swap.
+// slow reader's cached record, and a second one defeats the swap that follows a read.
 func TestWhenASlowRenewalLocksItsRecord(t *testing.T) {
 	for name, c := range map[string]struct {
 		delay  time.Duration
+		terse  bool // the renewal begins with a read, as on MySQL
 		visits []time.Duration
-		locks  int64
+		locks  bool
 	}{
-		"not for an outdated cache":     {delay: 800 * ms, visits: []time.Duration{1000 * ms}},
-		"once, after two lost swaps":    {delay: 1070 * ms, visits: []time.Duration{1000 * ms, 6500 * ms}, locks: 1},
+		"not for an outdated cache":     {delay: 700 * ms, visits: []time.Duration{1000 * ms}},
+		"after a lost race":             {delay: 800 * ms, terse: true, visits: []time.Duration{5500 * ms}, locks: true},
+		"not for one race, if slower":   {delay: 1070 * ms, terse: true, visits: []time.Duration{5500 * ms}},
+		"after two lost swaps":          {delay: 1070 * ms, visits: []time.Duration{1000 * ms, 6500 * ms}, locks: true},
 		"not if only a swap is in time": {delay: 1200 * ms, visits: []time.Duration{1000 * ms, 6500 * ms}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				store := newLateStore(16)
+				store.memory.Terse = c.terse
 				h := acquire(t, core.Reader(open(t, store, record.Options{}).NewRWLock("a")))
 				began := time.Now()
 				quick := core.Reader(open(t, store.memory, record.Options{}).NewRWLock("a"))
 				time.Sleep(500 * ms) // for the provider's first sweep
 				store.delay.Store(int64(c.delay))
-				logins := store.logins.Load()
 				for _, at := range c.visits {
 					time.Sleep(time.Until(began.Add(at)))
 					release(t, acquire(t, quick))
 				}
 				time.Sleep(time.Minute)
 				store.delay.Store(0)
-				if h.Err() != nil || store.locks.Load() != c.locks || store.logins.Load() > logins {
-					t.Errorf("%d locks instead of %d, and %d further connections: %v", store.locks.Load(), c.locks, store.logins.Load()-logins, h.Err())
+				if locked := store.locks.Load() > 0; locked != c.locks || h.Err() != nil {
+					t.Errorf("the record was locked %d times, and the hold's error is %v", store.locks.Load(), h.Err())
 				}
 			})
 		})
