@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270104025934-a3f551e7696d
+	github.com/distlock/distlock-go/core v0.0.0-20270104032906-2b22f84fdd10
 	golang.org/x/sys v0.30.0
 )

@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/redis
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270104025934-a3f551e7696d
+	github.com/distlock/distlock-go/core v0.0.0-20270104032906-2b22f84fdd10
 	github.com/redis/go-redis/v9 v9.20.1
 )
 

@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/adapters/cron
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270104025934-a3f551e7696d
+	github.com/distlock/distlock-go/core v0.0.0-20270104032906-2b22f84fdd10
 	github.com/robfig/cron/v3 v3.0.1
 )
