@@ -122,33 +122,31 @@ func (w *batchWriter) shouldLock(roundTrip time.Duration) bool {
 	if w.blocked { // The store has refused a swap although the record had not changed.
 		return true
 	}
-	if w.conflicts < conflictsWithoutChance {
-		lockIsSlow := minLockRoundTrips*w.p.requests.replyTime.get() > w.p.opts.Lease/6
-		if lockIsSlow && w.priority() == priorityRenewal {
-			return w.slowRenewalShouldLock()
-		}
-		if w.p.isSlow() {
-			return false // A transaction takes five round trips or more.
-		}
+	if w.conflicts < conflictsWithoutChance && w.tooSlowToLock() {
+		return false
 	}
 	return w.conflicts >= w.conflictsBeforeLock(roundTrip) || w.outpaced(roundTrip)
 }
 
-// slowRenewalShouldLock is shouldLock for a renewal whose lock would take over a sixth of the lease.
+// tooSlowToLock reports whether slow replies make another swap better than a lock, for a batch that has lost few swaps.
 //
-// Such a lock leaves other slow holders little time. It also defeats their swaps, so all of them could go on
-// locking in turn. A swap from an outdated cache is no reason for that, and on a still slower store no single lost swap
-// is. But against a quick process every swap can lose, so the renewal must lock while it has the time.
-func (w *batchWriter) slowRenewalShouldLock() bool {
+// A lock that takes over a sixth of the lease leaves other slow holders little time. It also defeats their swaps, so all
+// of them could go on locking in turn. A swap from an outdated cache is no reason for that, and on a still slower store no
+// single lost swap is. But against a quick process every swap can lose, so a renewal may lock while it has the time.
+func (w *batchWriter) tooSlowToLock() bool {
+	lockTakes := minLockRoundTrips * w.p.requests.replyTime.get()
+	oldest := w.batch[0].renewal
+	if oldest == nil || lockTakes <= w.p.opts.Lease/6 {
+		return w.p.isSlow()
+	}
 	lostRace := w.lostAfterRead && !w.p.isSlow()
 	if !lostRace && w.conflicts < 2 {
-		return false
+		return true
 	}
-	oldest := w.batch[0].renewal
-	lease := oldest.holds[0].c.lease
 	// A renewal begins after a third of the lease, and the holder gives up a hundredth early, for the drift of clocks.
+	lease := oldest.holds[0].c.lease
 	timeLeft := lease*2/3 - lease/100 - time.Since(oldest.began)
-	return minLockRoundTrips*w.p.requests.replyTime.get() < timeLeft
+	return lockTakes >= timeLeft
 }
 
 // conflictsBeforeLock returns after how many lost swaps the batch locks the record. The less time its callers
