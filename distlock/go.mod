@@ -3,11 +3,11 @@ module github.com/distlock/distlock-go/distlock
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270104032906-2b22f84fdd10
-	github.com/distlock/distlock-go/file v0.0.0-20270104032906-2b22f84fdd10
-	github.com/distlock/distlock-go/postgres v0.0.0-20270104032906-2b22f84fdd10
-	github.com/distlock/distlock-go/redis v0.0.0-20270104032906-2b22f84fdd10
-	github.com/distlock/distlock-go/sqldb v0.0.0-20270104032906-2b22f84fdd10
+	github.com/distlock/distlock-go/core v0.0.0-20270104033242-1a3b1aa9cfbd
+	github.com/distlock/distlock-go/file v0.0.0-20270104033242-1a3b1aa9cfbd
+	github.com/distlock/distlock-go/postgres v0.0.0-20270104033242-1a3b1aa9cfbd
+	github.com/distlock/distlock-go/redis v0.0.0-20270104033242-1a3b1aa9cfbd
+	github.com/distlock/distlock-go/sqldb v0.0.0-20270104033242-1a3b1aa9cfbd
 	github.com/jackc/pgx/v5 v5.7.4
 )
 

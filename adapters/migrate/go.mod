@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/adapters/migrate
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270104032906-2b22f84fdd10
+	github.com/distlock/distlock-go/core v0.0.0-20270104033242-1a3b1aa9cfbd
 	github.com/golang-migrate/migrate/v4 v4.18.1
 )
 
