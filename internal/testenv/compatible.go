@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"testing"
 )
 
@@ -40,12 +41,25 @@ func NewSeaweedFS(tb testing.TB, bucket string) *Server {
 		Name: "seaweedfs", Command: "weed", Conda: "seaweedfs=4.18",
 		Files: map[string]string{"logins.json": logins},
 		Args:  func(dir string, port int) []string { return append(args, "-dir="+dir, "-s3.port="+strconv.Itoa(port)) },
-		Ready: func(ctx context.Context, addr string) error { return createBucket(ctx, "http://"+addr+"/"+bucket) },
+		Ready: func(ctx context.Context, addr string) error { return prepareSeaweedFS(ctx, "http://"+addr+"/"+bucket) },
 	})
 }
 
-func createBucket(ctx context.Context, url string) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodPut, url, nil)
+// prepareSeaweedFS creates the bucket, and returns when the server accepts writes. The first write creates a volume.
+// From then on, the master delays every write until 15 s after its election, so only a second write shows that it is ready.
+func prepareSeaweedFS(ctx context.Context, bucketURL string) error {
+	if err := putS3(ctx, bucketURL, ""); err != nil {
+		return err
+	}
+	if err := putS3(ctx, bucketURL+"/first", "data"); err != nil {
+		return err
+	}
+	return putS3(ctx, bucketURL+"/second", "data")
+}
+
+// putS3 creates a bucket or an object without a login. The bucket may exist already.
+func putS3(ctx context.Context, url, content string) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPut, url, strings.NewReader(content))
 	if err != nil {
 		return err
 	}
