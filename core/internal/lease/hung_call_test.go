@@ -102,6 +102,7 @@ func TestWaitingLeaseIsSentOnceACallIsOverdue(t *testing.T) {
 			s.RenewNow()
 			synctest.Wait()
 		}
+		s.Add(newHolder(), time.Now(), leaseDuration) // The waiting lease must not stay behind one that is due later.
 		before := s.calls.Load()
 		time.Sleep(leaseDuration / 4)
 		synctest.Wait()
