@@ -61,7 +61,7 @@ func (c healthCheck) run(ctx context.Context) error {
 // checkTokens allocates a token, because an exhausted high-water file would stop every new lock.
 func (c healthCheck) checkTokens(ctx context.Context) error {
 	return c.HighWaterMark.Do(ctx, func() error {
-		_, err := c.HighWaterMark.Allocate(0, 1)
+		_, _, err := c.HighWaterMark.Allocate(0, 1)
 		return err
 	})
 }

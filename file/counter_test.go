@@ -9,7 +9,10 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/file/internal/flock"
@@ -41,12 +44,135 @@ func TestTokensFollowEachOther(t *testing.T) {
 		if i%2 == 1 {
 			l = q.NewLock("a")
 		}
+		mark := markOf(t, dir, "a")
 		token := nextToken(t, l, last)
-		if i < lockfile.FirstBatch-1 && p.store.Boot != 0 && token != last+1 { // Else each process has its own.
+		if last < mark && p.store.Boot != 0 && token != last+1 { // Else each process has its own.
 			t.Fatalf("token %d follows token %d, in one batch", token, last)
 		}
 		last = token
 	}
+}
+
+// markOf returns the end of a lock's current batch of tokens.
+func markOf(t *testing.T, dir, name string) uint64 {
+	t.Helper()
+	b, err := os.ReadFile(mainPath(dir, core.KindLock, name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return page.Words(b)(lockfile.AtMark) & lockdir.MaxToken
+}
+
+// setHighWaterMark writes the high-water file of a directory.
+func setHighWaterMark(t *testing.T, dir string, mark uint64) {
+	t.Helper()
+	b := binary.NativeEndian.AppendUint64(nil, mark)
+	b = binary.NativeEndian.AppendUint64(b, ^mark)
+	if err := os.WriteFile(filepath.Join(dir, lockdir.HighWaterFile), b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Neither a busy lock nor many new names take tokens ahead of the clock, which is all that is left after
+// the removal of all files. Each acquire takes 10 µs of virtual time.
+func TestTokensGrowAfterTheRemovalOfAllFiles(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("a file that is open cannot be removed on Windows")
+	}
+	loads := map[string]func(i int) string{
+		"a busy lock": func(int) string { return "busy" },
+		"new names":   strconv.Itoa,
+	}
+	for load, nameOf := range loads {
+		for _, kind := range kinds {
+			t.Run(fmt.Sprintf("%s/%s", load, kind), func(t *testing.T) {
+				dir := t.TempDir()
+				synctest.Test(t, func(t *testing.T) {
+					p := provider(t, dir, &Options{Polling: true})
+					var last uint64
+					for range 3 {
+						for i := range lockfile.FirstBatch + 10 {
+							time.Sleep(10 * time.Microsecond)
+							release(t, try(t, p.NewLock(nameOf(i))))
+						}
+						time.Sleep(10 * time.Microsecond)
+						last = nextToken(t, of(p, kind), last)
+						if err := os.RemoveAll(dir); err != nil {
+							t.Fatal(err)
+						}
+						time.Sleep(10 * time.Microsecond)
+						last = nextToken(t, of(p, kind), last)
+						if err := os.RemoveAll(dir); err != nil {
+							t.Fatal(err)
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+// Each batch of a busy lock costs a flush, so new names in its directory must not make those batches short.
+func TestNewNamesLeaveABusyLockItsLargeBatch(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		p := provider(t, dir, &Options{Polling: true})
+		last := nextToken(t, p.NewLock("busy"), 0)
+		for last < markOf(t, dir, "busy") {
+			last = nextToken(t, p.NewLock("busy"), last)
+		}
+		time.Sleep(time.Second)
+		other := nextToken(t, p.NewLock("new"), 0)
+		if left := markOf(t, dir, "new") - other; left != lockfile.FirstBatch-1 {
+			t.Errorf("a new name has %d tokens left", left)
+		}
+		time.Sleep(10 * time.Microsecond)
+		last = nextToken(t, p.NewLock("busy"), last)
+		if left := markOf(t, dir, "busy") - last; left != lockfile.Batch-1 {
+			t.Errorf("the busy lock has %d tokens left", left)
+		}
+	})
+}
+
+// A counter that was wiped looks used up, but does not know the last token.
+func TestAWipedCounterIsNotContinued(t *testing.T) {
+	dir := t.TempDir()
+	ahead := lockdir.Clock() + 3600*lockdir.TokensPerSecond
+	setHighWaterMark(t, dir, ahead) // The clock was set back.
+	last := nextToken(t, provider(t, dir, nil).NewLock("a"), ahead)
+	if err := overwrite(mainPath(dir, core.KindLock, "a"), lockfile.AtCounter, make([]byte, lockfile.AtBoot-lockfile.AtCounter)); err != nil {
+		t.Fatal(err)
+	}
+	nextToken(t, provider(t, dir, nil).NewLock("a"), last)
+}
+
+// A reader is paused while it allocates tokens, and the high-water file is replaced. When the reader resumes, it
+// must not set the counter back below the token that another reader has got meanwhile.
+func TestAPausedRefillDoesNotSetTheCounterBack(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("a file that is open cannot be removed on Windows")
+	}
+	dir := t.TempDir()
+	ahead := lockdir.Clock() + 3600*lockdir.TokensPerSecond
+	setHighWaterMark(t, dir, ahead) // Each allocation is flushed now, which is where the reader pauses.
+	paused := provider(t, dir, nil)
+	var last uint64
+	paused.store.HighWaterMark.Sync = func(*flock.File) error {
+		if last != 0 {
+			return nil
+		}
+		if err := os.Remove(filepath.Join(dir, lockdir.HighWaterFile)); err != nil {
+			return err
+		}
+		setHighWaterMark(t, dir, ahead+lockfile.Batch)
+		last = nextToken(t, core.Reader(provider(t, dir, nil).NewRWLock("a")), 0)
+		return nil
+	}
+	release(t, try(t, core.Reader(paused.NewRWLock("a"))))
+	if last == 0 {
+		t.Fatal("the reader was not paused")
+	}
+	nextToken(t, of(provider(t, dir, nil), core.KindRWLock), last)
 }
 
 // Whatever happens to the file, to the high-water file, or to both one
@@ -200,7 +326,7 @@ func TestTokensAfterAPowerFailure(t *testing.T) {
 }
 
 // A new file is not flushed, so a power failure may lose it. Its tokens are covered by the clock
-// or, if many new names have taken the high-water mark ahead of the clock, by a flush of that mark.
+// or, if the high-water mark is ahead of the clock, by a flush of that mark.
 func TestTokensOfANewNameAfterAPowerFailure(t *testing.T) {
 	dir := t.TempDir()
 	highWater := filepath.Join(dir, lockdir.HighWaterFile)
@@ -215,9 +341,7 @@ func TestTokensOfANewNameAfterAPowerFailure(t *testing.T) {
 		t.Error("a new name has cost a flush although the clock covers its tokens")
 	}
 	ahead := last + 3600*lockdir.TokensPerSecond
-	if err := overwrite(highWater, 0, binary.NativeEndian.AppendUint64(binary.NativeEndian.AppendUint64(nil, ahead), ^ahead)); err != nil {
-		t.Fatal(err)
-	}
+	setHighWaterMark(t, dir, ahead)
 	last = nextToken(t, p.NewLock("a"), ahead)
 	if err := errors.Join(p.Close(), os.Remove(mainPath(dir, core.KindLock, "a")), os.WriteFile(highWater, durable, 0o600)); err != nil {
 		t.Fatal(err)
@@ -229,46 +353,53 @@ func TestTokensOfANewNameAfterAPowerFailure(t *testing.T) {
 // was booted.
 func TestTokensWithoutABootID(t *testing.T) {
 	dir := t.TempDir()
-	last := uint64(0)
+	mark := lockdir.Clock() + 3600*lockdir.TokensPerSecond
+	setHighWaterMark(t, dir, mark) // Ahead of the clock, all batches have their full size.
 	for range 3 {
 		p := provider(t, dir, nil)
 		p.store.Boot = 0
-		mark := last
-		last = nextToken(t, p.NewLock("a"), last)
-		if last <= mark+lockfile.FirstBatch/2 && mark != 0 {
-			t.Errorf("token %d follows token %d although the machine may have been booted", last, mark)
+		first := nextToken(t, p.NewLock("a"), mark) // The machine may have been booted, so the rest of the batch is skipped.
+		if token := nextToken(t, p.NewLock("a"), first); token != first+1 {
+			t.Errorf("token %d follows token %d of one process", token, first)
 		}
-		if token := nextToken(t, p.NewLock("a"), last); token != last+1 {
-			t.Errorf("token %d follows token %d of one process", token, last)
-		} else {
-			last = token
-		}
+		mark = markOf(t, dir, "a")
 	}
 }
 
-// The high-water file allocates no token twice, and none below the clock.
+// The high-water file allocates no token twice. A batch ends at the clock, unless the clock is behind.
 func TestHighWaterMark(t *testing.T) {
-	p := provider(t, t.TempDir(), nil)
-	var last uint64
-	for _, floor := range []uint64{0, 0, lockdir.Clock() + 1_000_000, 0} {
-		before := lockdir.Clock()
-		err := p.store.HighWaterMark.Do(t.Context(), func() error {
-			base, err := p.store.HighWaterMark.Allocate(floor, 10)
-			if base < last || base < floor || base < before {
-				t.Errorf("allocated from %d, after %d, for a floor of %d", base, last, floor)
-			}
-			last = base + 10
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		p := provider(t, dir, nil)
+		allocate := func(floor uint64) (base, end uint64, err error) {
+			err = p.store.HighWaterMark.Do(t.Context(), func() (err error) {
+				base, end, err = p.store.HighWaterMark.Allocate(floor, 10)
+				return err
+			})
+			return base, end, err
 		}
-	}
-	err := p.store.HighWaterMark.Do(t.Context(), func() error {
-		_, err := p.store.HighWaterMark.Allocate(lockdir.MaxToken-5, 10)
-		return err
+		start := lockdir.Clock()
+		for _, step := range []struct {
+			what             string
+			after            time.Duration
+			floor, base, end uint64 // counted from start
+		}{
+			{"a new file", 0, 0, 0, 1},
+			{"a short batch", 2 * time.Microsecond, 0, 1, 5},
+			{"a full batch", 48 * time.Microsecond, 0, 91, 101},
+			{"a floor near the clock", 50 * time.Microsecond, 198, 198, 201},
+			{"a clock that stands still", 0, 0, 201, 211},
+			{"a floor above the clock", 0, 1000, 1000, 1010},
+			{"a mark above the clock", time.Microsecond, 0, 1010, 1020},
+		} {
+			time.Sleep(step.after)
+			base, end, err := allocate(start + step.floor)
+			if err != nil || base != start+step.base || end != start+step.end {
+				t.Errorf("%s: allocated from %d to %d, want %d to %d; %v", step.what, base-start, end-start, step.base, step.end, err)
+			}
+		}
+		if _, _, err := allocate(lockdir.MaxToken - 5); !errors.Is(err, core.ErrUnavailable) {
+			t.Errorf("tokens beyond the last one: %v", err)
+		}
 	})
-	if !errors.Is(err, core.ErrUnavailable) {
-		t.Errorf("tokens beyond the last one: %v", err)
-	}
 }

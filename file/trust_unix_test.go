@@ -192,7 +192,7 @@ func TestCheckAllocatesAToken(t *testing.T) {
 	dir := t.TempDir()
 	p := provider(t, dir, nil)
 	if err := p.store.HighWaterMark.Do(t.Context(), func() error {
-		_, err := p.store.HighWaterMark.Allocate(lockdir.MaxToken-1, 1)
+		_, _, err := p.store.HighWaterMark.Allocate(lockdir.MaxToken-1, 1)
 		return err
 	}); err != nil {
 		t.Fatal(err)

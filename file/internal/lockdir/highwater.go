@@ -27,15 +27,16 @@ const MaxToken = 1<<53 - 1
 const lockTimeout = 5 * time.Second
 
 // A HighWaterMark is a file that records how far the tokens of a directory have been allocated.
-// It allocates tokens to the lock files: each token once, in order, and
-// never below the clock. Its file has one number, up to which all tokens are allocated, and
+// It allocates tokens to the lock files, in batches that end at the clock.
+// Its file has one number, above which no token is allocated, and
 // that number's complement, without which the number counts as lost. It is locked for some
 // microseconds at a time, or for a disk flush. Other processes may keep it longer, so callers
 // of Do must hold no mutex; they may take a file's mutex inside Do.
 //
 // If the high-water file is lost, or a power failure leaves an old copy of it, the clock replaces it.
-// Tokens then still grow unless the clock was set back, or another machine's clock is behind,
-// or the high-water file was removed after more than 2 million tokens a second had been allocated.
+// No batch reaches beyond the clock, so tokens then still grow, unless the clock was set back or another
+// machine's clock is behind. Batches of 205c77fe and earlier releases begin at the clock. So beside such a
+// process, tokens also go back if the file is lost while the mark is still ahead of the clock.
 type HighWaterMark struct {
 	Timeout time.Duration           // lockTimeout, except in tests
 	Sync    func(*flock.File) error // flock.File.Sync, except in tests
@@ -46,6 +47,7 @@ type HighWaterMark struct {
 
 	file      *flock.File // nil: not open
 	busySince time.Time   // since when other processes have been found to hold it, or zero
+	lockedAt  uint64      // the Clock between locking the file and checking its path, and so before any removal
 }
 
 // NewHighWaterMark returns the high-water mark of a directory. It can be used until life ends.
@@ -123,6 +125,7 @@ func (m *HighWaterMark) tryLock() (locked bool, err error) {
 	if !locked {
 		return false, nil
 	}
+	m.lockedAt = Clock()
 	// The lock counts only if the path still names the file. Verify would miss the rename of a parent directory.
 	err = m.file.VerifyPath()
 	if err == nil {
@@ -149,37 +152,74 @@ func (m *HighWaterMark) Close() {
 	<-m.sem
 }
 
-// Allocate allocates the tokens base+1 to base+n, which are above floor and above all that
-// were allocated before. It must be called inside Do.
+// Allocate allocates the tokens base+1 to end: at least one and at most n. They are above floor and above all
+// that were allocated before. It must be called inside Do.
+func (m *HighWaterMark) Allocate(floor, n uint64) (base, end uint64, err error) {
+	mark, err := m.read()
+	if err != nil {
+		return 0, 0, err
+	}
+	return m.allocate(mark, max(floor, mark), n)
+}
+
+// Continue is Allocate for a lock file that is sure to have issued no token above last. Its new tokens need not be
+// above those of other files, which would leave it few tokens in a directory with many new names.
+func (m *HighWaterMark) Continue(last, n uint64) (base, end uint64, err error) {
+	mark, err := m.read()
+	if err != nil {
+		return 0, 0, err
+	}
+	return m.allocate(mark, last, n)
+}
+
+// allocate allocates up to n tokens above floor, and raises the high-water mark, which is at mark, to cover them.
 //
-// The tokens must not be allocated again after a power failure, which may lose this write. An allocation never
-// starts below the clock, and a reboot takes more than a second. So the file needs a flush only if the tokens
+// The batch ends at the clock, and is short if the clock has only just passed floor. If the clock has not
+// passed floor, as after it was set back, the batch is the n tokens after floor. The clock was read while the path still named
+// this file. So a later high-water file begins above the batch, however long this process is paused.
+//
+// The tokens must not be allocated again after a power failure, which may lose this write. No batch
+// ends before the clock, and a reboot takes well over a second. So the file needs a flush only if the tokens
 // are more than a second ahead of the clock.
-func (m *HighWaterMark) Allocate(floor, n uint64) (base uint64, err error) {
-	// The file has two 64-bit words: the last allocated token and, as a checksum, its complement.
+func (m *HighWaterMark) allocate(mark, floor, n uint64) (base, end uint64, err error) {
+	end = m.lockedAt + 1 // the second token of that microsecond
+	if end <= floor {
+		end = floor + n
+	}
+	if end > MaxToken {
+		return 0, 0, fmt.Errorf("%w: the tokens are used up (somebody has written %s); "+
+			"if no fencing token of this directory is in use, end its processes and remove that file and the lock files; or use another directory", core.ErrUnavailable, m.file.Path())
+	}
+	base = end - min(n, end-floor)
+	if err := m.write(max(mark, end)); err != nil {
+		return 0, 0, err
+	}
+	if end > Clock()+TokensPerSecond {
+		return base, end, m.Sync(m.file)
+	}
+	return base, end, nil
+}
+
+// read returns the high-water mark, or the clock if the file is new or damaged. The file has two 64-bit words:
+// the mark and, as a checksum, its complement.
+func (m *HighWaterMark) read() (uint64, error) {
 	b, _, err := m.file.ReadStart(16)
 	if err != nil {
 		return 0, err
 	}
-	order := binary.NativeEndian
-	last := order.Uint64(b)
-	if last != ^order.Uint64(b[8:]) || last > MaxToken {
-		last = 0 // New, or damaged.
+	mark := binary.NativeEndian.Uint64(b)
+	if mark != ^binary.NativeEndian.Uint64(b[8:]) || mark > MaxToken {
+		return m.lockedAt, nil
 	}
-	base = max(floor, last, Clock())
-	if base > MaxToken-n {
-		return 0, fmt.Errorf("%w: the tokens are used up (somebody has written %s); "+
-			"if no fencing token of this directory is in use, end its processes and remove that file and the lock files; or use another directory", core.ErrUnavailable, m.file.Path())
-	}
-	order.PutUint64(b, base+n)
-	order.PutUint64(b[8:], ^(base + n))
-	if _, err := m.file.WriteAt(b, 0); err != nil {
-		return base, err
-	}
-	if base+n > Clock()+TokensPerSecond {
-		return base, m.Sync(m.file)
-	}
-	return base, nil
+	return mark, nil
+}
+
+func (m *HighWaterMark) write(mark uint64) error {
+	var b [16]byte
+	binary.NativeEndian.PutUint64(b[:], mark)
+	binary.NativeEndian.PutUint64(b[8:], ^mark)
+	_, err := m.file.WriteAt(b[:], 0)
+	return err
 }
 
 // TokensPerSecond is the rate of Clock.

@@ -15,8 +15,8 @@ import (
 //     it was made durable. So a token costs no I/O, and after a power failure, when the
 //     counter may be stale, it continues from the mark. A reboot is detected by the boot id
 //     or, where there is none, assumed whenever a process opens the file.
-//   - The tokens below a mark come from the directory's high-water mark, which allocates each once,
-//     and never below the clock. So a counter that is missing, damaged or behind what this
+//   - The directory's high-water mark covers every batch, and no batch reaches beyond the clock.
+//     So a counter that is missing, damaged or behind what this
 //     process has seen can be replaced, and a file that was removed and created again has
 //     greater tokens than its predecessor. See [lockdir.HighWaterMark] for the loss of that mark.
 //   - Where a page could be mapped and is not, each token comes from the high-water file; see
@@ -34,9 +34,9 @@ type counter struct {
 	issued func(token uint64)
 }
 
-// How many tokens are allocated at a time. Few at first, because unused tokens must not take
-// the high-water mark ahead of the clock, where it must be flushed: there is room for 7,800 new files a
-// second. Many once a file has used up a batch, because each further batch costs a disk flush.
+// How many tokens are allocated at a time, at most. Few at first, because a new file's batch lies behind the clock,
+// and so must not reach back to tokens that an old copy of the high-water file has missed. Many once a file has used up a batch, because
+// each further batch costs a disk flush.
 const (
 	FirstBatch = 256
 	Batch      = 16384
@@ -92,7 +92,7 @@ func (c counter) current() bool {
 func (c counter) initialized() bool { return c.Page.Load(atMagic) == magic }
 
 // nextFromHighWaterMark issues a token with the help of the high-water file. It returns 0 if somebody damages
-// the file meanwhile. No mutex may be held: it waits for the high-water file, and for the disk.
+// or refills the counter meanwhile. No mutex may be held: it waits for the high-water file, and for the disk.
 func (c counter) nextFromHighWaterMark(ctx context.Context, shared bool) (token uint64, err error) {
 	err = c.store.HighWaterMark.Do(ctx, func() (err error) {
 		if page.Maps && !c.Page.Mapped() {
@@ -114,49 +114,61 @@ func (c counter) refill() (token uint64, err error) {
 	if err := page.Fit(c.OS); err != nil {
 		return 0, err
 	}
-	size := uint64(FirstBatch)
 	var floor uint64
-	var initialized bool
+	var initialized, usedUp bool
 	err = c.update(func() {
 		token = c.increment() // Another process may have refilled the counter meanwhile.
 		floor = c.floor()
 		initialized = c.initialized()
-		if c.batchUsedUp() {
-			size = Batch // A busy file gets larger batches.
-		}
+		usedUp = c.batchUsedUp()
 	})
 	if err != nil || token != 0 {
 		return token, err
 	}
-	base, err := c.store.HighWaterMark.Allocate(floor, size)
+	var base, end uint64
+	if usedUp {
+		base, end, err = c.store.HighWaterMark.Continue(floor, Batch)
+	} else {
+		base, end, err = c.store.HighWaterMark.Allocate(floor, FirstBatch)
+	}
 	if err != nil {
 		return 0, err
 	}
-	if err := c.reserveBatch(base, base+size, initialized); err != nil {
+	if reserved, err := c.reserveBatch(base, end); !reserved {
 		return 0, err
 	}
-	return c.publishBatch(base + size)
+	if initialized {
+		err = c.OS.Sync()
+	} else {
+		err = c.writeName() // A new file is not flushed, because its first batch relies on the high-water file alone.
+	}
+	if err != nil {
+		return 0, err
+	}
+	return c.publishBatch(end)
 }
 
-// batchUsedUp reports whether a counter of this boot has reached its mark. It must be called inside Page.Do.
+// batchUsedUp reports whether an intact counter of this boot has reached its mark. Such a counter has the last token
+// of the file. It must be called inside Page.Do.
 func (c counter) batchUsedUp() bool {
-	return c.current() && c.Page.Load(AtCounter) == c.Page.Load(AtMark)
+	last := decodeWord(c.Page.Load(AtCounter))
+	intact := last != 0 && last >= c.lastToken
+	return c.current() && intact && last == decodeWord(c.Page.Load(AtMark))
 }
 
-// reserveBatch sets the counter to the start of a batch, where others see it as used up, and makes the end of
-// the batch durable. A new file is not flushed, because its first batch relies on the high-water file alone.
-func (c counter) reserveBatch(base, end uint64, initialized bool) error {
-	err := c.update(func() {
-		c.Page.Store(AtCounter, EncodeWord(base))
-		c.Page.Store(AtReserved, EncodeWord(end))
+// reserveBatch sets the counter to the start of a batch, where others see it as used up, and records the end of the batch.
+//
+// It reports false if the counter has passed the start. The high-water file was then removed while this process had
+// it locked, and another process has refilled the counter from the new one.
+func (c counter) reserveBatch(base, end uint64) (reserved bool, err error) {
+	err = c.update(func() {
+		word := c.Page.Load(AtCounter)
+		reserved = c.floor() <= base && c.Page.CompareAndSwap(AtCounter, word, EncodeWord(base))
+		if reserved {
+			c.Page.Store(AtReserved, EncodeWord(end))
+		}
 	})
-	if err != nil {
-		return err
-	}
-	if !initialized {
-		return c.writeName()
-	}
-	return c.OS.Sync()
+	return reserved && err == nil, err
 }
 
 // publishBatch raises the mark to the end of a reserved batch, so that all can use it, and issues a token.
@@ -192,11 +204,10 @@ func (c counter) allocateOne(shared bool) (token uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	base, err := c.store.HighWaterMark.Allocate(floor, 1)
+	_, token, err = c.store.HighWaterMark.Allocate(floor, 1)
 	if err != nil {
 		return 0, err
 	}
-	token = base + 1
 	if shared && c.dir.MandatoryLocks() { // On SMB, nobody can write to a file that has a shared lock.
 		return token, c.update(func() { c.lastToken = token })
 	}
