@@ -1,6 +1,7 @@
 package file
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -36,7 +37,7 @@ func TestTokensFollowEachOther(t *testing.T) {
 	dir := t.TempDir()
 	p, q := provider(t, dir, nil), provider(t, dir, nil)
 	last := nextToken(t, p.NewLock("a"), 0)
-	if clock := lockdir.Clock(); last > clock || last < clock-10_000_000*2 {
+	if clock := lockdir.Clock(); last > clock+1 || last < clock-10_000_000*2 {
 		t.Errorf("the first token is %d; the clock is at %d", last, clock)
 	}
 	for i := range 3 * lockfile.Batch {
@@ -73,6 +74,14 @@ func setHighWaterMark(t *testing.T, dir string, mark uint64) {
 	}
 }
 
+// providerInVirtualTime returns a provider whose tokens follow the time of package synctest, also on Windows.
+func providerInVirtualTime(t *testing.T, dir string) *Provider {
+	t.Helper()
+	p := provider(t, dir, &Options{Polling: true})
+	p.store.HighWaterMark.Clock = func() uint64 { return uint64(time.Now().UnixMicro()) * 2 }
+	return p
+}
+
 // Neither a busy lock nor many new names take tokens ahead of the clock, which is all that is left after
 // the removal of all files. Each acquire takes 10 µs of virtual time.
 func TestTokensGrowAfterTheRemovalOfAllFiles(t *testing.T) {
@@ -88,7 +97,7 @@ func TestTokensGrowAfterTheRemovalOfAllFiles(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/%s", load, kind), func(t *testing.T) {
 				dir := t.TempDir()
 				synctest.Test(t, func(t *testing.T) {
-					p := provider(t, dir, &Options{Polling: true})
+					p := providerInVirtualTime(t, dir)
 					var last uint64
 					for range 3 {
 						for i := range lockfile.FirstBatch + 10 {
@@ -116,11 +125,8 @@ func TestTokensGrowAfterTheRemovalOfAllFiles(t *testing.T) {
 func TestNewNamesLeaveABusyLockItsLargeBatch(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		p := provider(t, dir, &Options{Polling: true})
-		last := nextToken(t, p.NewLock("busy"), 0)
-		for last < markOf(t, dir, "busy") {
-			last = nextToken(t, p.NewLock("busy"), last)
-		}
+		p := providerInVirtualTime(t, dir)
+		last := nextToken(t, p.NewLock("busy"), 0) // The first batch of a new directory has only this token.
 		time.Sleep(time.Second)
 		other := nextToken(t, p.NewLock("new"), 0)
 		if left := markOf(t, dir, "new") - other; left != lockfile.FirstBatch-1 {
@@ -140,10 +146,25 @@ func TestAWipedCounterIsNotContinued(t *testing.T) {
 	ahead := lockdir.Clock() + 3600*lockdir.TokensPerSecond
 	setHighWaterMark(t, dir, ahead) // The clock was set back.
 	last := nextToken(t, provider(t, dir, nil).NewLock("a"), ahead)
-	if err := overwrite(mainPath(dir, core.KindLock, "a"), lockfile.AtCounter, make([]byte, lockfile.AtBoot-lockfile.AtCounter)); err != nil {
-		t.Fatal(err)
-	}
+	wipeCounter(t, mainPath(dir, core.KindLock, "a"))
 	nextToken(t, provider(t, dir, nil).NewLock("a"), last)
+}
+
+// A used-up counter that is behind what this process has seen does not know the last token.
+func TestAnOutdatedCounterIsNotContinued(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		p := providerInVirtualTime(t, dir)
+		first := nextToken(t, p.NewLock("a"), 0) // A new directory has only one token behind the clock.
+		time.Sleep(time.Millisecond)
+		last := nextToken(t, p.NewLock("a"), first)
+		last = nextToken(t, providerInVirtualTime(t, dir).NewLock("a"), last)
+		word := binary.NativeEndian.AppendUint64(nil, lockfile.EncodeWord(first))
+		if err := overwrite(mainPath(dir, core.KindLock, "a"), lockfile.AtCounter, bytes.Repeat(word, 3)); err != nil {
+			t.Fatal(err)
+		}
+		nextToken(t, p.NewLock("a"), last)
+	})
 }
 
 // A reader is paused while it allocates tokens, and the high-water file is replaced. When the reader resumes, it
@@ -152,27 +173,42 @@ func TestAPausedRefillDoesNotSetTheCounterBack(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("a file that is open cannot be removed on Windows")
 	}
-	dir := t.TempDir()
-	ahead := lockdir.Clock() + 3600*lockdir.TokensPerSecond
-	setHighWaterMark(t, dir, ahead) // Each allocation is flushed now, which is where the reader pauses.
-	paused := provider(t, dir, nil)
-	var last uint64
-	paused.store.HighWaterMark.Sync = func(*flock.File) error {
-		if last != 0 {
-			return nil
-		}
-		if err := os.Remove(filepath.Join(dir, lockdir.HighWaterFile)); err != nil {
-			return err
-		}
-		setHighWaterMark(t, dir, ahead+lockfile.Batch)
-		last = nextToken(t, core.Reader(provider(t, dir, nil).NewRWLock("a")), 0)
-		return nil
+	for _, wiped := range []bool{false, true} {
+		t.Run(fmt.Sprint("counter wiped ", wiped), func(t *testing.T) {
+			dir := t.TempDir()
+			ahead := lockdir.Clock() + 3600*lockdir.TokensPerSecond
+			setHighWaterMark(t, dir, ahead) // Each allocation is flushed now, which is where the reader pauses.
+			paused := provider(t, dir, nil)
+			var last uint64
+			paused.store.HighWaterMark.Sync = func(*flock.File) error {
+				if last != 0 {
+					return nil
+				}
+				if err := os.Remove(filepath.Join(dir, lockdir.HighWaterFile)); err != nil {
+					return err
+				}
+				setHighWaterMark(t, dir, ahead+2*lockfile.FirstBatch)
+				last = nextToken(t, core.Reader(provider(t, dir, nil).NewRWLock("a")), 0)
+				if wiped {
+					wipeCounter(t, mainPath(dir, core.KindRWLock, "a"))
+				}
+				return nil
+			}
+			release(t, try(t, core.Reader(paused.NewRWLock("a"))))
+			if last == 0 {
+				t.Fatal("the reader was not paused")
+			}
+			nextToken(t, of(provider(t, dir, nil), core.KindRWLock), last)
+		})
 	}
-	release(t, try(t, core.Reader(paused.NewRWLock("a"))))
-	if last == 0 {
-		t.Fatal("the reader was not paused")
+}
+
+// wipeCounter overwrites the words of a lock file's counter with zeros.
+func wipeCounter(t *testing.T, path string) {
+	t.Helper()
+	if err := overwrite(path, lockfile.AtCounter, make([]byte, lockfile.AtBoot-lockfile.AtCounter)); err != nil {
+		t.Fatal(err)
 	}
-	nextToken(t, of(provider(t, dir, nil), core.KindRWLock), last)
 }
 
 // Whatever happens to the file, to the high-water file, or to both one
@@ -305,8 +341,9 @@ func TestTokensAfterAPowerFailure(t *testing.T) {
 	dir := t.TempDir()
 	p := provider(t, dir, nil)
 	path := mainPath(dir, core.KindLock, "a")
-	last := nextToken(t, p.NewLock("a"), 0)
-	for range lockfile.FirstBatch { // So that the mark was set once more, and made durable.
+	last := lockdir.Clock() + 3600*lockdir.TokensPerSecond
+	setHighWaterMark(t, dir, last) // The clock was set back, so it covers none of these tokens.
+	for range lockfile.FirstBatch + 1 { // So that the mark was set once more, and made durable.
 		last = nextToken(t, p.NewLock("a"), last)
 	}
 	durable, err := os.ReadFile(path)
@@ -316,7 +353,8 @@ func TestTokensAfterAPowerFailure(t *testing.T) {
 	for range lockfile.Batch / 2 {
 		last = nextToken(t, p.NewLock("a"), last)
 	}
-	// The counter is an old one now. The high-water file is lost, and the clock was set back.
+	// The power failure leaves an old counter and an old high-water file.
+	setHighWaterMark(t, dir, 1)
 	if err := os.WriteFile(path, durable, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -370,7 +408,7 @@ func TestTokensWithoutABootID(t *testing.T) {
 func TestHighWaterMark(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		p := provider(t, dir, nil)
+		p := providerInVirtualTime(t, dir)
 		allocate := func(floor uint64) (base, end uint64, err error) {
 			err = p.store.HighWaterMark.Do(t.Context(), func() (err error) {
 				base, end, err = p.store.HighWaterMark.Allocate(floor, 10)
@@ -378,7 +416,7 @@ func TestHighWaterMark(t *testing.T) {
 			})
 			return base, end, err
 		}
-		start := lockdir.Clock()
+		start := p.store.HighWaterMark.Clock()
 		for _, step := range []struct {
 			what             string
 			after            time.Duration

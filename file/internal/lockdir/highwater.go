@@ -11,6 +11,7 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/file/internal/flock"
+	"github.com/distlock/distlock-go/file/internal/host"
 )
 
 // HighWaterFile is the file of the directory's high-water mark. It cannot be the name of a lock file,
@@ -34,12 +35,13 @@ const lockTimeout = 5 * time.Second
 // of Do must hold no mutex; they may take a file's mutex inside Do.
 //
 // If the high-water file is lost, or a power failure leaves an old copy of it, the clock replaces it.
-// No batch reaches beyond the clock, so tokens then still grow, unless the clock was set back or another
-// machine's clock is behind. Batches of 205c77fe and earlier releases begin at the clock. So beside such a
-// process, tokens also go back if the file is lost while the mark is still ahead of the clock.
+// Tokens then still grow, unless the mark was ahead of the clock. It gets ahead only if the clock is set back,
+// if another machine's clock is ahead, or by a process of a release up to 205c77fe, whose batches begin at the clock.
+// The clock then catches up, unless more than 2 million tokens a second are allocated.
 type HighWaterMark struct {
 	Timeout time.Duration           // lockTimeout, except in tests
 	Sync    func(*flock.File) error // flock.File.Sync, except in tests
+	Clock   func() uint64           // the function Clock, except in tests
 
 	dir  *Dir
 	life context.Context // ends when the provider is closed
@@ -47,12 +49,11 @@ type HighWaterMark struct {
 
 	file      *flock.File // nil: not open
 	busySince time.Time   // since when other processes have been found to hold it, or zero
-	lockedAt  uint64      // the Clock between locking the file and checking its path, and so before any removal
 }
 
 // NewHighWaterMark returns the high-water mark of a directory. It can be used until life ends.
 func NewHighWaterMark(life context.Context, dir *Dir) *HighWaterMark {
-	return &HighWaterMark{Timeout: lockTimeout, Sync: (*flock.File).Sync, dir: dir, life: life, sem: make(chan struct{}, 1)}
+	return &HighWaterMark{Timeout: lockTimeout, Sync: (*flock.File).Sync, Clock: Clock, dir: dir, life: life, sem: make(chan struct{}, 1)}
 }
 
 // InUse reports whether a call of Do holds the high-water file or is trying to lock it.
@@ -125,7 +126,6 @@ func (m *HighWaterMark) tryLock() (locked bool, err error) {
 	if !locked {
 		return false, nil
 	}
-	m.lockedAt = Clock()
 	// The lock counts only if the path still names the file. Verify would miss the rename of a parent directory.
 	err = m.file.VerifyPath()
 	if err == nil {
@@ -162,8 +162,8 @@ func (m *HighWaterMark) Allocate(floor, n uint64) (base, end uint64, err error) 
 	return m.allocate(mark, max(floor, mark), n)
 }
 
-// Continue is Allocate for a lock file that is sure to have issued no token above last. Its new tokens need not be
-// above those of other files, which would leave it few tokens in a directory with many new names.
+// Continue is Allocate for a lock file that has issued no token above last. The new tokens need not be above
+// those of other files. Otherwise a busy file would get only short batches in a directory with many new names.
 func (m *HighWaterMark) Continue(last, n uint64) (base, end uint64, err error) {
 	mark, err := m.read()
 	if err != nil {
@@ -175,14 +175,13 @@ func (m *HighWaterMark) Continue(last, n uint64) (base, end uint64, err error) {
 // allocate allocates up to n tokens above floor, and raises the high-water mark, which is at mark, to cover them.
 //
 // The batch ends at the clock, and is short if the clock has only just passed floor. If the clock has not
-// passed floor, as after it was set back, the batch is the n tokens after floor. The clock was read while the path still named
-// this file. So a later high-water file begins above the batch, however long this process is paused.
+// passed floor, as after it was set back, the batch is the n tokens after floor.
 //
-// The tokens must not be allocated again after a power failure, which may lose this write. No batch
-// ends before the clock, and a reboot takes well over a second. So the file needs a flush only if the tokens
-// are more than a second ahead of the clock.
+// The tokens must not be allocated again after a power failure, which may lose this write. A reboot takes well
+// over a second, and a later batch begins at most n tokens behind the clock. So the file needs a flush only if the
+// tokens are more than a second ahead of the clock.
 func (m *HighWaterMark) allocate(mark, floor, n uint64) (base, end uint64, err error) {
-	end = m.lockedAt + 1 // the second token of that microsecond
+	end = m.Clock() + 1 // the second token of this microsecond
 	if end <= floor {
 		end = floor + n
 	}
@@ -194,11 +193,15 @@ func (m *HighWaterMark) allocate(mark, floor, n uint64) (base, end uint64, err e
 	if err := m.write(max(mark, end)); err != nil {
 		return 0, 0, err
 	}
-	if end > Clock()+TokensPerSecond {
+	if end > m.Clock()+TokensPerSecond {
 		return base, end, m.Sync(m.file)
 	}
 	return base, end, nil
 }
+
+// Removed reports whether the file was removed or replaced since Do has locked it. Another process may then be
+// allocating tokens from a new file. It must be called inside Do.
+func (m *HighWaterMark) Removed() bool { return errors.Is(m.file.VerifyPath(), flock.ErrRemoved) }
 
 // read returns the high-water mark, or the clock if the file is new or damaged. The file has two 64-bit words:
 // the mark and, as a checksum, its complement.
@@ -209,7 +212,7 @@ func (m *HighWaterMark) read() (uint64, error) {
 	}
 	mark := binary.NativeEndian.Uint64(b)
 	if mark != ^binary.NativeEndian.Uint64(b[8:]) || mark > MaxToken {
-		return m.lockedAt, nil
+		return m.Clock(), nil
 	}
 	return mark, nil
 }
@@ -226,4 +229,4 @@ func (m *HighWaterMark) write(mark uint64) error {
 const TokensPerSecond = 2_000_000
 
 // Clock returns the time as a token: two for each microsecond.
-func Clock() uint64 { return uint64(max(time.Now().UnixMicro(), 0)) * 2 }
+func Clock() uint64 { return uint64(max(host.Now().UnixMicro(), 0)) * 2 }

@@ -13,9 +13,9 @@ import (
 //
 //   - The counter may only run up to a mark, which is raised by many tokens at a time after
 //     it was made durable. So a token costs no I/O, and after a power failure, when the
-//     counter may be stale, it continues from the mark. A reboot is detected by the boot id
+//     counter may be stale, it continues above the mark. A reboot is detected by the boot id
 //     or, where there is none, assumed whenever a process opens the file.
-//   - The directory's high-water mark covers every batch, and no batch reaches beyond the clock.
+//   - The directory's high-water mark covers every batch, and does not run ahead of the clock.
 //     So a counter that is missing, damaged or behind what this
 //     process has seen can be replaced, and a file that was removed and created again has
 //     greater tokens than its predecessor. See [lockdir.HighWaterMark] for the loss of that mark.
@@ -34,9 +34,9 @@ type counter struct {
 	issued func(token uint64)
 }
 
-// How many tokens are allocated at a time, at most. Few at first, because a new file's batch lies behind the clock,
-// and so must not reach back to tokens that an old copy of the high-water file has missed. Many once a file has used up a batch, because
-// each further batch costs a disk flush.
+// How many tokens are allocated at a time, at most. Few at first, so that a new file begins only 128 µs behind the
+// clock, even if the high-water file is outdated. Many once a file has used up a batch, because each further batch
+// costs a disk flush.
 const (
 	FirstBatch = 256
 	Batch      = 16384
@@ -92,7 +92,8 @@ func (c counter) current() bool {
 func (c counter) initialized() bool { return c.Page.Load(atMagic) == magic }
 
 // nextFromHighWaterMark issues a token with the help of the high-water file. It returns 0 if somebody damages
-// or refills the counter meanwhile. No mutex may be held: it waits for the high-water file, and for the disk.
+// the counter or removes the high-water file meanwhile. No mutex may be held: it waits for the high-water file, and
+// for the disk.
 func (c counter) nextFromHighWaterMark(ctx context.Context, shared bool) (token uint64, err error) {
 	err = c.store.HighWaterMark.Do(ctx, func() (err error) {
 		if page.Maps && !c.Page.Mapped() {
@@ -145,11 +146,14 @@ func (c counter) refill() (token uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
+	if c.store.HighWaterMark.Removed() {
+		return 0, nil // The new high-water file does not cover the batch, and may have given out greater tokens.
+	}
 	return c.publishBatch(end)
 }
 
 // batchUsedUp reports whether an intact counter of this boot has reached its mark. Such a counter has the last token
-// of the file. It must be called inside Page.Do.
+// of the file, unless somebody has put an older file back. It must be called inside Page.Do.
 func (c counter) batchUsedUp() bool {
 	last := decodeWord(c.Page.Load(AtCounter))
 	intact := last != 0 && last >= c.lastToken
@@ -158,8 +162,8 @@ func (c counter) batchUsedUp() bool {
 
 // reserveBatch sets the counter to the start of a batch, where others see it as used up, and records the end of the batch.
 //
-// It reports false if the counter has passed the start. The high-water file was then removed while this process had
-// it locked, and another process has refilled the counter from the new one.
+// It reports false if the counter changes meanwhile, or has passed the start. It can have passed the start if the
+// high-water file was removed while this process had it locked, and another process has used the new one.
 func (c counter) reserveBatch(base, end uint64) (reserved bool, err error) {
 	err = c.update(func() {
 		word := c.Page.Load(AtCounter)
@@ -192,7 +196,7 @@ func (c counter) publishBatch(end uint64) (token uint64, err error) {
 // too, so that its token is above those of earlier readers.
 //
 // The token is also written to the lock file's counter. As far as others see it there, it is the floor for the
-// next token if the high-water file is lost; and a process that has mapped the page issues nothing lower.
+// next token if the high-water file is lost; and a process that has mapped the page and sees it there issues nothing lower.
 func (c counter) allocateOne(shared bool) (token uint64, err error) {
 	p := c.Page
 	var floor uint64

@@ -100,7 +100,7 @@ func TestNightlyDefectsAreFound(t *testing.T) {
 		"3": {
 			"file": {
 				{"tokens of a new file begin anew", []mutants.Edit{
-					{File: "file/internal/lockdir/highwater.go", Old: "base = max(floor, last, Clock())\n", New: "base = floor + 0*last\n"},
+					{File: "file/internal/lockdir/highwater.go", Old: "return m.allocate(mark, max(floor, mark), n)\n", New: "return floor + 0*mark, floor + n, nil\n"},
 				}, func(r Report) bool { return r.TokenRegressions > 0 }},
 			},
 			"redis": {
