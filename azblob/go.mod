@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/Azure/azure-sdk-for-go/sdk/azcore v1.23.3
 	github.com/Azure/azure-sdk-for-go/sdk/azidentity v1.15.0
-	github.com/distlock/distlock-go/core v0.0.0-20270104033242-1a3b1aa9cfbd
+	github.com/distlock/distlock-go/core v0.0.0-20270104132506-576b217d22f4
 )
 
 require (

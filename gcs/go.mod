@@ -4,6 +4,6 @@ go 1.26.0
 
 require (
 	cloud.google.com/go/compute/metadata v0.3.0
-	github.com/distlock/distlock-go/core v0.0.0-20270104033242-1a3b1aa9cfbd
+	github.com/distlock/distlock-go/core v0.0.0-20270104132506-576b217d22f4
 	golang.org/x/oauth2 v0.27.0
 )

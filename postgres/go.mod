@@ -3,7 +3,7 @@ module github.com/distlock/distlock-go/postgres
 go 1.26
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270104033242-1a3b1aa9cfbd
+	github.com/distlock/distlock-go/core v0.0.0-20270104132506-576b217d22f4
 	github.com/jackc/pgx/v5 v5.7.4
 )
 
