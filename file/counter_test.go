@@ -342,7 +342,7 @@ func TestTokensAfterAPowerFailure(t *testing.T) {
 	p := provider(t, dir, nil)
 	path := mainPath(dir, core.KindLock, "a")
 	last := lockdir.Clock() + 3600*lockdir.TokensPerSecond
-	setHighWaterMark(t, dir, last) // The clock was set back, so it covers none of these tokens.
+	setHighWaterMark(t, dir, last)      // The clock was set back, so it covers none of these tokens.
 	for range lockfile.FirstBatch + 1 { // So that the mark was set once more, and made durable.
 		last = nextToken(t, p.NewLock("a"), last)
 	}
