@@ -72,7 +72,9 @@ func TestNightlySnapshot(t *testing.T) {
 		if err != nil {
 			t.Skip("make test-qemu installs qemu")
 		}
-		d.checkEmulated(t, qemu, "linux", "arm64", nil)
+		// The tool's guard cannot start here, because the kernel does not know the binary's format. After that failed
+		// exec, qemu's child can hang on a mutex that it has inherited. With this flag the tool starts no guard.
+		d.checkEmulated(t, qemu, "linux", "arm64", nil, "--on-lost=warn")
 	})
 	t.Run("Wine", func(t *testing.T) {
 		prefix := filepath.Join(d.top, ".cache", "wine", "prefix")
@@ -279,8 +281,8 @@ func (d *dist) checkTool(t *testing.T, self string, tool command) {
 	require.Contains(t, jobs[0].LastRun.Slot, "-07-01T03:00:00+05:45")
 }
 
-// checkEmulated lets the tool of another platform print its version and use SQLite.
-func (d *dist) checkEmulated(t *testing.T, emulator, goos, goarch string, env []string) {
+// checkEmulated lets the tool of another platform print its version, and run a command under a lock in SQLite.
+func (d *dist) checkEmulated(t *testing.T, emulator, goos, goarch string, env []string, runFlags ...string) {
 	tool := d.install(t, goos, goarch)
 	emulate := func(args ...string) string {
 		cmd := exec.Command(emulator, append([]string{tool}, args...)...)
@@ -295,7 +297,7 @@ func (d *dist) checkEmulated(t *testing.T, emulator, goos, goarch string, env []
 	if goos == "windows" {
 		url, echo = "sqlite:///Z:"+db, []string{"cmd", "/c", "echo", "held"}
 	}
-	require.Contains(t, emulate(append([]string{"--backend", url, "run", "lock", "--"}, echo...)...), "held")
+	require.Contains(t, emulate(slices.Concat([]string{"--backend", url, "run"}, runFlags, []string{"lock", "--"}, echo)...), "held")
 	require.FileExists(t, db)
 }
 
