@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"cmp"
+	"crypto/fips140"
 	"crypto/sha1"
 	"encoding/binary"
 	"fmt"
@@ -130,7 +131,8 @@ func medallionKey(name string) session.Key {
 	if k, ok := hexKey(name); ok {
 		return k
 	}
-	sum := sha1.Sum([]byte(name))
+	var sum [sha1.Size]byte // The hash names a lock, and protects nothing.
+	fips140.WithoutEnforcement(func() { sum = sha1.Sum([]byte(name)) })
 	return session.Int64Key(int64(binary.LittleEndian.Uint64(sum[:])))
 }
 

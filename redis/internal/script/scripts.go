@@ -4,6 +4,7 @@ package script
 
 import (
 	"cmp"
+	"crypto/fips140"
 	"crypto/sha1" // the name that Redis gives to a script, not a safeguard
 	"embed"
 	"encoding/hex"
@@ -107,7 +108,8 @@ func (c Constants) Script(name string) *wire.Script {
 func (c Constants) Unguarded(name string) *wire.Script {
 	var source strings.Builder
 	c.assemble(&source, name)
-	sum := sha1.Sum([]byte(source.String()))
+	var sum [sha1.Size]byte
+	fips140.WithoutEnforcement(func() { sum = sha1.Sum([]byte(source.String())) })
 	return &wire.Script{Name: name, Source: source.String(), Digest: hex.EncodeToString(sum[:])}
 }
 
