@@ -24,7 +24,7 @@ import (
 // dsn is not such a string. Messages show only the hosts and the path of a URL, so whatever has its own place in a
 // URL is moved there, and the other pairs stay query parameters.
 func keywordsToURL(dsn string) (string, bool) {
-	params, ok := parseKeywords(dsn)
+	params, ok := session.ParseKeywords(dsn)
 	if !ok || !slices.ContainsFunc([]string{"host", "hostaddr", "port", "dbname", "user", "service", "sslmode"}, params.Has) {
 		return "", false
 	}
@@ -75,35 +75,6 @@ func takeDatabase(params url.Values) string {
 	}
 	params.Del("dbname")
 	return name
-}
-
-// parseKeywords reads libpq's pairs of a keyword and a value. A value may have single quotes around it, a
-// backslash escapes the next character, and the last value of a keyword counts.
-func parseKeywords(dsn string) (params url.Values, ok bool) {
-	if keyword, _, found := strings.Cut(dsn, "="); !found || strings.Contains(keyword, ":") {
-		return nil, false // This spares a URL the cost of compiling the patterns.
-	}
-	// One pair: the keyword, "=", and then a quoted value, a bare value, or the end of the string.
-	pair := regexp.MustCompile(`(?s)^([\w.]+)\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((?:[^\s'\\]|\\.)(?:[^\s\\]|\\.)*)|$)\s*`)
-	escape := regexp.MustCompile(`(?s)\\(.)`)
-	params = make(url.Values)
-	for dsn != "" {
-		match := pair.FindStringSubmatch(dsn)
-		if match == nil {
-			return nil, false
-		}
-		keyword := match[1]
-		if keyword == "database" {
-			keyword = "dbname"
-		}
-		value := cmp.Or(match[2], match[3]) // quoted or bare
-		isEmptyUser := keyword == "user" && value == ""
-		if !isEmptyUser { // pgx skips an empty user too.
-			params.Set(keyword, escape.ReplaceAllString(value, "$1"))
-		}
-		dsn = dsn[len(match[0]):]
-	}
-	return params, true
 }
 
 // escapePassword implements lockurl.Scheme.Escape. libpq takes a "#" in a password literally.

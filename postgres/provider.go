@@ -62,6 +62,10 @@ func New(config *pgx.ConnConfig, opts *Options) (*Provider, error) {
 // already. The limits of the pool, and its hooks for acquiring and releasing a connection, are
 // not used.
 //
+// A pool from pgxpool.New2 works too. Its connection string is parsed here, which reads the files that it names. Its
+// options apply if [pgx.ConnConfig] has them, as it has DialFunc and Tracer. Any other, such as PasswordProvider or
+// TLSProvider, is an error: pass a second pool from [pgxpool.NewWithConfig], which opens no connection while it is unused.
+//
 // AfterConnect must not take advisory locks or leave a transaction open. A session belongs to its
 // login role: after SET ROLE to a role that is not a member of the login role, Break needs
 // pg_signal_backend, and Inspect needs pg_read_all_stats to show the age of a hold.
@@ -87,7 +91,8 @@ func NewFromPool(pool *pgxpool.Pool, opts *Options) (*Provider, error) {
 // one. In the database name and the parameters of a URL, "@" must be written %40.
 //
 // Certificates, keys and the password file are read again for each new connection. While one of
-// them is missing or unusable, as during a renewal, the last usable ones serve.
+// them is missing or unusable, as during a renewal, the last usable ones serve. With pgx 5.13 or later, that
+// needs a client certificate to be named by the string or the environment, and its key not to be encrypted.
 func Open(ctx context.Context, dsn string, opts *Options) (*Provider, error) {
 	o := *cmp.Or(opts, new(Options))
 	config, err := parseDSN(dsn, &o)
@@ -121,6 +126,10 @@ func openConfig(ctx context.Context, config *pgxpool.Config, opts *Options) (*Pr
 
 // newProvider checks the user's options, which may be nil, and assembles a provider. It does no I/O.
 func newProvider(config *pgxpool.Config, userOpts *Options) (*Provider, error) {
+	config, err := parsedConfig(config)
+	if err != nil {
+		return nil, openError(err)
+	}
 	if config.ConnConfig.RuntimeParams["mode"] == "table" {
 		return nil, openError(errclass.Invalid("package postgres has only advisory locks, and pgx does not know mode=table; to %s without that parameter", session.TableRemedy))
 	}

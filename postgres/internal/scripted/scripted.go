@@ -65,7 +65,7 @@ func Between(t testing.TB, client, server net.Conn) (*Server, *pgconn.PgConn) {
 		s.Cancels.Add(1)
 		return nil, errors.New("the scripted server accepts no cancel request")
 	}
-	conn, err := pgconn.Construct(&pgconn.HijackedConn{Conn: client, PID: PID, Config: config})
+	conn, err := pgconn.Construct(&pgconn.HijackedConn{Conn: client, PID: PID, SecretKey: anySecretKey(pgconn.HijackedConn{}.SecretKey), Config: config})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -198,4 +198,12 @@ func array[T int32 | int64](oid uint32, values []T) (b []byte) {
 		b, _ = binary.Append(b, binary.BigEndian, v) // It fails only for a type without a fixed size.
 	}
 	return b
+}
+
+// anySecretKey returns a key for cancel requests, without which pgx sends none. Its type depends on the version of pgx.
+func anySecretKey[K uint32 | []byte](zero K) K {
+	if key, ok := any([]byte("four")).(K); ok {
+		return key
+	}
+	return zero
 }

@@ -12,14 +12,19 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/distlock/distlock-go/core/credfile"
+	"github.com/distlock/distlock-go/core/errclass"
 )
 
-var errOtherLogin = errors.New("the connection string now means another login")
+var (
+	errOtherLogin   = errors.New("the connection string now means another login")
+	errUnusablePipe = errclass.Invalid("sslcert and sslkey must yield a certificate and its key in PEM format")
+)
 
 // rereadCredentials returns a BeforeConnect hook that gives each new connection the current password and
-// certificates. pgx reads their files only while it parses a connection string, so the hook parses dsn again.
+// certificates. Their files are read while a connection string is parsed, so the hook parses dsn again.
 // first is the result of the original parse.
 //
 // Parsing also depends on the environment, the service file and the files in ~/.postgresql. If those now name
@@ -45,10 +50,11 @@ func rereadCredentials(dsn string, first *pgconn.Config) func(context.Context, *
 // parseAgain parses a connection string, which reads its files again. It fails unless the result is the same login
 // as last. The last password stays if there is no new one, or if PGPASSWORD has changed since the start.
 func parseAgain(dsn string, last *pgconn.Config, firstEnvPassword string) (*pgconn.Config, error) {
-	next, err := pgconn.ParseConfig(dsn)
+	pool, err := parseWithCertificate(dsn)
 	if err != nil {
 		return nil, err
 	}
+	next := &pool.ConnConfig.Config
 	if next.User != last.User || next.Database != last.Database || !slices.EqualFunc(routes(next), routes(last), mayReplace) {
 		return nil, errOtherLogin
 	}
@@ -59,22 +65,72 @@ func parseAgain(dsn string, last *pgconn.Config, firstEnvPassword string) (*pgco
 	return next, limitTLSVersions(next)
 }
 
-// applyCredentials gives c the password and the TLS settings of the current configuration.
+// parseWithCertificate parses a connection string, and puts its client certificate into the TLS settings.
+//
+// Since 5.13, pgx would instead read the certificate at each handshake, which fails during a renewal, and blocks on
+// a pipe. It still does so for the files that clientCertificateFiles leaves to it.
+func parseWithCertificate(dsn string) (*pgxpool.Config, error) {
+	certFile, keyFile := clientCertificateFiles(dsn)
+	if certFile == "" || keyFile == "" {
+		return parseConfig(dsn)
+	}
+	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+	if err != nil {
+		if credfile.IsPipe(certFile) || credfile.IsPipe(keyFile) {
+			return nil, errUnusablePipe
+		}
+		return parseConfig(dsn) // pgx explains the fault, unless it needs no certificate.
+	}
+	config, err := parseConfig(withEmptyParams(dsn, "sslcert", "sslkey"))
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range TLSConfigs(&config.ConnConfig.Config) {
+		c.Certificates = []tls.Certificate{pair}
+	}
+	return config, nil
+}
+
+// clientCertificateFiles returns the paths of the client certificate and its key. A path is empty if only pgx can
+// find or read the file: one in ~/.postgresql, one that a service may name, or an encrypted key.
+func clientCertificateFiles(dsn string) (certFile, keyFile string) {
+	params := paramsOf(dsn)
+	hasService := params.Has("service") || os.Getenv("PGSERVICE") != ""
+	setting := func(name, variable string) string {
+		if params.Has(name) || hasService { // A service overrides the environment.
+			return params.Get(name)
+		}
+		return os.Getenv(variable)
+	}
+	if params == nil || setting("sslpassword", "PGSSLPASSWORD") != "" {
+		return "", ""
+	}
+	return setting("sslcert", "PGSSLCERT"), setting("sslkey", "PGSSLKEY")
+}
+
+// applyCredentials gives c the password and the certificates of the current configuration. It changes a copy of the
+// TLS settings of c and does not replace them, because pgx finds its own client certificate by their address.
 func applyCredentials(c *pgx.ConnConfig, current func() *pgconn.Config) {
-	fresh := current().Copy()
-	for i, route := range routes(fresh) {
-		if route.TLSConfig == nil || len(route.TLSConfig.Certificates) == 0 {
+	fresh := current()
+	c.Config = *c.Config.Copy() // Package stdlib of pgx passes a shallow copy.
+	c.Password = fresh.Password
+	ownTLS := TLSConfigs(&c.Config)
+	for i, freshTLS := range TLSConfigs(fresh) {
+		if i >= len(ownTLS) {
+			break // The user of PoolConfigFromURL has removed a host.
+		}
+		secure := ownTLS[i]
+		secure.RootCAs = freshTLS.RootCAs
+		secure.VerifyPeerCertificate = freshTLS.VerifyPeerCertificate // It has the roots of verify-ca.
+		if len(freshTLS.Certificates) == 0 {
 			continue
 		}
 		// A request to cancel a wait is a new connection with the TLS settings of its session, which may be months
 		// old. So the client certificate is looked up at each handshake.
-		route.TLSConfig.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			return credfile.ClientCertificate(routes(current())[i].TLSConfig, request)
+		secure.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return credfile.ClientCertificate(TLSConfigs(current())[i], request)
 		}
 	}
-	c.Password = fresh.Password
-	c.TLSConfig = fresh.TLSConfig
-	c.Fallbacks = fresh.Fallbacks
 }
 
 // pathsInEnvironment returns the values of the variables that name files of credentials.

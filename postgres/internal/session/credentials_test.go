@@ -6,12 +6,17 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"maps"
 	"math/big"
+	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/distlock/distlock-go/core/credfile"
 )
 
 // connections returns a function that yields the configuration of the next connection. Nothing connects.
@@ -91,7 +96,7 @@ func TestOldSessionPresentsTheRenewedCertificate(t *testing.T) {
 	t.Setenv("PGSSLKEY", path)
 	old := connections(t, "host=ours sslmode=require")()
 	writeCertificate(t, path, 2)
-	got, err := old.TLSConfig.GetClientCertificate(&tls.CertificateRequestInfo{Version: tls.VersionTLS13, SignatureSchemes: []tls.SignatureScheme{tls.Ed25519}})
+	got, err := old.TLSConfig.GetClientCertificate(ed25519Request())
 	if err != nil || got.Leaf.SerialNumber.Int64() != 2 {
 		t.Errorf("the old certificate is presented: %v", err)
 	}
@@ -112,4 +117,41 @@ func TestPasswordOfAnotherDatabaseIsNotUsed(t *testing.T) {
 			t.Errorf("after a change of %s the password is %q", name, got)
 		}
 	}
+}
+
+// A renewal may leave the files missing or empty for a moment.
+func TestLastUsableCertificateServes(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "client +1.pem")
+	inURL := url.PathEscape(path)
+	inPairs := "'" + filepath.ToSlash(path) + "'"
+	for _, dsn := range []string{"host=ours sslcert=" + inPairs + " sslkey=" + inPairs, "postgres://ours?sslcert=" + inURL + "&sslkey=" + inURL} {
+		writeCertificate(t, path, 1)
+		next := connections(t, dsn)
+		writeFile(t, path, nil)
+		got, err := credfile.ClientCertificate(next().TLSConfig, ed25519Request())
+		if err != nil || got.Leaf == nil {
+			t.Errorf("%s: no certificate is presented: %v", dsn, err)
+		}
+	}
+}
+
+func ed25519Request() *tls.CertificateRequestInfo {
+	return &tls.CertificateRequestInfo{Version: tls.VersionTLS13, SignatureSchemes: []tls.SignatureScheme{tls.Ed25519}}
+}
+
+// FuzzParams checks that emptying the paths of a client certificate changes no other parameter.
+func FuzzParams(f *testing.F) {
+	f.Add("host=ours sslcert='a b' sslkey=c password=sslkey=d")
+	f.Add("postgres://ours/db?sslcert=a+b&options=-c%20x&sslkey=c")
+	f.Fuzz(func(t *testing.T, dsn string) {
+		want := paramsOf(dsn)
+		if !want.Has("sslcert") || !want.Has("sslkey") {
+			return
+		}
+		want.Set("sslcert", "")
+		want.Set("sslkey", "")
+		if got := paramsOf(withEmptyParams(dsn, "sslcert", "sslkey")); !maps.EqualFunc(got, want, slices.Equal) {
+			t.Errorf("%q has %v, want %v", dsn, got, want)
+		}
+	})
 }

@@ -242,17 +242,17 @@ func errorRank(err error) int {
 
 // eachHost returns a configuration for each host, with its fallbacks: TLS and none.
 func eachHost(config *pgconn.Config) (all []*pgconn.Config) {
-	for _, f := range routes(config) {
-		i := slices.IndexFunc(all, func(c *pgconn.Config) bool { return c.Host == f.Host && c.Port == f.Port })
-		if i >= 0 {
-			all[i].Fallbacks = append(all[i].Fallbacks, f)
+	for _, route := range routes(config) {
+		if slices.ContainsFunc(all, func(c *pgconn.Config) bool { return c.Host == route.Host && c.Port == route.Port }) {
 			continue
 		}
+		// pgx keeps a client certificate only for the TLS settings that Copy has made for the same configuration.
 		c := config.Copy()
-		c.Host = f.Host
-		c.Port = f.Port
-		c.TLSConfig = f.TLSConfig
-		c.Fallbacks = nil
+		own := slices.DeleteFunc(routes(c), func(r *pgconn.FallbackConfig) bool { return r.Host != route.Host || r.Port != route.Port })
+		c.Host = route.Host
+		c.Port = route.Port
+		c.TLSConfig = own[0].TLSConfig
+		c.Fallbacks = own[1:]
 		all = append(all, c)
 	}
 	return all

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/lockurl"
 )
@@ -24,8 +25,11 @@ func ParseDSN(dsn string) (*pgxpool.Config, error) {
 	if err := checkNUL(dsn); err != nil {
 		return nil, err
 	}
-	dsn = hostsAsParams(escapeLogin(dsn)) // Older versions of pgx would misread some URLs.
-	config, err := parseConfig(dsn)       // It takes a pool's parameters, too.
+	dsn = hostsAsParams(escapeLogin(dsn))    // Older versions of pgx would misread some URLs.
+	config, err := parseWithCertificate(dsn) // It takes a pool's parameters, too.
+	if errors.Is(err, core.ErrInvalid) {
+		return nil, err
+	}
 	if err != nil {
 		return nil, lockurl.Hide(dsnError(dsn, err))
 	}
