@@ -62,7 +62,7 @@ type Options struct {
 	// The check opens a connection every 20 to 25 s while the provider holds or waits. It needs [Open], and INFO.
 	NoFollow bool
 
-	// ReplicaAcks makes an acquire wait, on the same connection, until that many replicas have
+	// ReplicaAcks makes an acquire wait until that many replicas have
 	// acknowledged the lock. If too few do, the acquire fails with an error that matches
 	// core.ErrUnavailable. A failover is then less likely to lose a lock, but still can; prefer Failover.
 	// Default: 0, off.

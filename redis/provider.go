@@ -64,7 +64,8 @@ var (
 //
 //   - Hooks: ProcessPipelineHook sees the commands. A pipeline may serve several callers, so its
 //     context has none of their values, such as a trace span. SUBSCRIBE goes through no hook. INFO,
-//     CONFIG, SCAN and PING to one node of a cluster go through only that node's hooks (OnNewNode).
+//     CONFIG, SCAN and PING to one node of a cluster go through only that node's hooks (OnNewNode). So does
+//     the confirmation of Options.ReplicaAcks, with the keys that the cluster's hooks have given to the acquire.
 //   - A hook that prefixes keys must change the arguments in place, and its prefix must be fixed:
 //     put a tenant into the lock's name. On a cluster the prefix should have no braces, or the
 //     provider watches the wrong master for a failover, and with Options.RawNames the names need a
@@ -82,8 +83,9 @@ var (
 //     stays in use until ReadTimeout, or without that and ContextTimeoutEnabled until the system closes it.
 //     Such connections can exhaust the pool.
 //   - The options for a cluster's slots and redirects apply. The provider also reloads the slots
-//     while a master does not reply. With Options.ReplicaAcks, an acquire waits while its slot is
-//     being moved.
+//     while a master does not reply. Since go-redis 9.24, such a reload can wait for that master until ReadTimeout,
+//     and the provider learns of a failover that much later than one from Open. With Options.ReplicaAcks a grant
+//     takes a second round trip, because a cluster client cannot send WAIT on the connection of the acquire.
 //   - ReadOnly, RouteByLatency and RouteRandomly are used only to look up who a holder is. Locks
 //     and values are always read and written on the master.
 //   - MaxRetries and its backoffs, ClientSideCache, AutoPipelineOptions, ShardPicker,

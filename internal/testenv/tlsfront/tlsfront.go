@@ -80,13 +80,14 @@ func New(t *testing.T, protocol Protocol, servers ...string) *Front {
 	return f
 }
 
-// portReplacements returns pairs of an address as CLUSTER SLOTS or a sentinel spells it, and the same for its front.
+// portReplacements returns pairs of an address as CLUSTER SLOTS, CLUSTER SHARDS or a sentinel spells it, and the same for its front.
 func portReplacements(server, front string) []string {
 	host, from, _ := net.SplitHostPort(server)
 	_, to, _ := net.SplitHostPort(front)
 	number := func(port string) string { return host + "\r\n:" + port + "\r\n" }
 	text := func(port string) string { return "$" + strconv.Itoa(len(port)) + "\r\n" + port + "\r\n" }
-	return []string{number(from), number(to), text(from), text(to)}
+	field := func(port string) string { return "port\r\n:" + port + "\r\n" }
+	return []string{number(from), number(to), field(from), field(to), text(from), text(to)}
 }
 
 // serve forwards one connection until either side closes it.

@@ -175,6 +175,9 @@ func (c *Claimer) request(ctx context.Context, a *Attempt, ticket string) (Acqui
 		}
 
 		reply := c.readReply(ctx, call, repeated)
+		if reply.Status == ReplyGranted {
+			return reply, c.countReplicas(ctx, a, call)
+		}
 		if !reply.rejected() {
 			return reply, nil
 		}
@@ -252,7 +255,7 @@ func (c *Claimer) sendAcquire(ctx context.Context, a *Attempt, ticket string, tr
 	// A direct call, which the caller's own goroutine sends, has only milliseconds to reach the server. So a retry
 	// after a reply of "too late" must not be direct, or it may be late again.
 	call.Direct = try == 1
-	call.WaitReplicas = c.provider.opts.ReplicaAcks > 0
+	call.WaitReplicas = c.provider.opts.ReplicaAcks > 0 && c.provider.Servers.ChoosesConnection()
 	c.setAcquireArgs(call, a, ticket)
 	call.Deadline, _ = ctx.Deadline()
 	c.provider.SendAcquire(call)
@@ -270,7 +273,7 @@ func (c *Claimer) setAcquireArgs(call *wire.Call, a *Attempt, ticket string) {
 	// The merged script knows only the provider's lease, takes no ticket, and does not wait for replicas.
 	defaultLease := !c.customLease && call.Lease <= c.provider.opts.Lease
 	queuedBefore := ticket != noTicket && ticket != script.NewTicket
-	if !defaultLease || queuedBefore || call.WaitReplicas {
+	if !defaultLease || queuedBefore || c.provider.opts.ReplicaAcks > 0 {
 		call.Args = c.appendExtraArgs([]any{a.Token, nil, ticket, a.Record})
 		return
 	}
@@ -481,23 +484,6 @@ func (c *Claimer) holdFromGrant(a *Attempt, call *wire.Call, g Grant) (driver.Cl
 	}
 	c.provider.holds.add(h)
 	return h, nil
-}
-
-// checkReplicas returns an error if fewer replicas than the options demand have
-// what the call wrote, or if the server did not say how many.
-func (c *Claimer) checkReplicas(call *wire.Call) error {
-	want := int64(c.provider.opts.ReplicaAcks)
-	if want == 0 {
-		return nil
-	}
-	if call.ReplicasErr != nil {
-		return c.provider.explain.Diagnose(call.ReplicasErr)
-	}
-	if call.Replicas >= want {
-		return nil
-	}
-	err := fmt.Errorf("%d of %d replicas acknowledged the lock within %v", call.Replicas, want, c.provider.opts.ReplicaTimeout)
-	return c.provider.explain(NoReplicas, "the lock was released", err)
 }
 
 // InspectCall makes the call that asks for the holders and waiters of the object, up to most of

@@ -198,7 +198,7 @@ func (p *Provider) Start(e Engine) { p.engine = e }
 // c after everything else. OwnClient must be called before the first request.
 func (p *Provider) OwnClient(c io.Closer) {
 	p.ownClient = c
-	p.Servers.OwnsClient = true
+	p.Servers.OwnClient()
 }
 
 // untilClosed returns a context that also ends when Close begins. The engine leaves that to a

@@ -139,7 +139,7 @@ func (s *settingsCache) planRead(key string, maxAge time.Duration, dependent *wi
 	server := s.findOrAdd(master)
 	age := time.Since(server.readAt)
 
-	unusable := age > settingsMaxAge || server.expired || server.writableReplica
+	unusable := age > settingsMaxAge || server.expired || server.writableReplica || s.isUnknown(master)
 	deferred := dependent != nil && unusable
 	if deferred {
 		server.deferred = append(server.deferred, dependent)
@@ -148,12 +148,17 @@ func (s *settingsCache) planRead(key string, maxAge time.Duration, dependent *wi
 	due := deferred || age >= maxAge
 	mustSend := due && server.infoInFlight == nil
 	if mustSend {
-		server.infoInFlight = s.provider.Servers.Plain(key, "info")
+		server.infoInFlight = s.provider.Servers.AtMaster(key, "info")
 		if deferred {
 			server.infoInFlight.Deadline = dependent.Deadline
 		}
 	}
 	return settingsRead{server: server, info: server.infoInFlight, mustSend: mustSend, deferred: deferred}
+}
+
+// isUnknown reports whether a result of Deployment.Master names no server.
+func (s *settingsCache) isUnknown(master any) bool {
+	return master == nil && s.provider.Servers.Clustered()
 }
 
 // findOrAdd returns the cache's entry for a master. The caller holds s.mu.
@@ -236,7 +241,12 @@ func (s *settingsCache) resumeDeferred(calls []*wire.Call, master any, writableR
 			c.Refuse(infoErr)
 			continue
 		}
-		if p.Servers.Master(c.Keys[script.StateKey]) != master {
+		current := p.Servers.Master(c.Keys[script.StateKey])
+		if s.isUnknown(current) {
+			c.Refuse(wire.ErrNoNode) // The settings that were read may be those of any other master.
+			continue
+		}
+		if current != master {
 			// The cluster client did not know the slots yet. The call needs the settings of its real master.
 			if deferredAgain := s.deferUnknown(c); deferredAgain {
 				continue

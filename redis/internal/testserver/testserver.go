@@ -94,6 +94,7 @@ type Server struct {
 	DropNext  atomic.Bool  // silently drop the connection of the next PING
 	CloseNext atomic.Bool  // close the connection of the next other command, before its reply
 	Reply     atomic.Value // a string: its reply to anything else; default: an error
+	Slots     atomic.Value // a string: its reply to CLUSTER SLOTS; default: as to anything else
 	Pings     atomic.Int64
 	Others    atomic.Int64
 	conns     sync.WaitGroup
@@ -144,15 +145,16 @@ func (srv *Server) serve(c net.Conn) {
 			return
 		}
 		n, _ := strconv.Atoi(strings.TrimPrefix(head, "*"))
-		name := ""
+		name, last := "", "" // the first and the last word
 		for i := range n {
 			size, _ := strconv.Atoi(strings.TrimPrefix(line(), "$"))
 			word := make([]byte, size+2)
 			if _, err := io.ReadFull(in, word); err != nil {
 				return
 			}
+			last = strings.ToLower(string(word[:size]))
 			if i == 0 {
-				name = strings.ToLower(string(word[:size]))
+				name = last
 			}
 		}
 		reply := "-ERR no such command\r\n"
@@ -169,6 +171,9 @@ func (srv *Server) serve(c net.Conn) {
 			}
 			if fixed, ok := srv.Reply.Load().(string); ok {
 				reply = fixed
+			}
+			if slots, ok := srv.Slots.Load().(string); ok && last == "slots" {
+				reply = slots
 			}
 		}
 		if !srv.Mute.Load() && !lost || name == "hello" || name == "client" {

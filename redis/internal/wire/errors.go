@@ -23,7 +23,6 @@ var (
 	ErrNoNode     = errors.New("no node of the cluster is known for the key")
 
 	errReplaced = errors.New("the reply came late, from a node that is no longer the master of the key")
-	errNotAcked = errors.New("the key has moved to another node, whose replicas could not be asked")
 )
 
 // isConnectionFault reports whether a call has failed because of its connection, so that it may
@@ -88,7 +87,7 @@ func abortedByMigration(err error) bool {
 	if err == nil {
 		return false
 	}
-	return errors.Is(err, errNotAcked) || strings.Contains(err.Error(), "non local key")
+	return strings.Contains(err.Error(), "non local key")
 }
 
 // A commandError is the server's refusal of a command that a script calls. The server names only

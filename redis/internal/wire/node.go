@@ -31,6 +31,7 @@ type node struct {
 	roundTrip       atomic.Int64              // how long the last request with a reply took, in ns; 0: there was none
 	slowUntil       atomic.Pointer[time.Time] // see isSlow
 	replies         atomic.Int64              // how many requests have had a reply
+	overdueReply    atomic.Int64              // in a cluster, the number of the last reply that was overdue
 	lingering       atomic.Int64              // requests in flight that may outlast their timeout
 	unresponsive    atomic.Bool               // the server has not replied lately, not on new connections either
 	sentSources     sync.Map                  // its keys are of type *Script; see addSources
@@ -74,10 +75,15 @@ func (n *node) sender(c *Call) sender {
 	if n.OwnsClient && n.replies.Load() > 0 {
 		return n.untimed() // The context of the request limits it.
 	}
-	if n.cluster != nil && !n.OwnsClient && c.routingKey() != "" {
+	if n.viaCluster(c) {
 		return n.cluster.cluster
 	}
 	return n.client
+}
+
+// viaCluster reports whether a call is sent through the user's cluster client.
+func (n *node) viaCluster(c *Call) bool {
+	return n.cluster != nil && !n.OwnsClient && c.routingKey() != "" && !c.toMaster
 }
 
 // exec sends a request, and reports whether the server has replied. The reply may count until end.
@@ -99,6 +105,7 @@ func (n *node) exec(ctx context.Context, r *request, end time.Time) (replied boo
 
 // reloadWhileSilent keeps the slots up to date until end, unless the request of ctx ends or the node has more replies than given.
 func (n *node) reloadWhileSilent(ctx context.Context, end time.Time, replies int64) {
+	n.overdueReply.Store(replies + 1)
 	for silent := true; silent && time.Now().Before(end); {
 		n.cluster.slots.start()
 		silent = driver.Sleep(ctx, n.Timeout/2) == nil && n.replies.Load() == replies
@@ -186,20 +193,10 @@ func (n *node) deliver(c *Call, received time.Time) {
 // A master that was frozen replies to what it has received before it learns that it was replaced,
 // and its grants and renewals are worthless. So a late reply counts only if the node is still the
 // master of the key. The slots are up to date, because they were reloaded while the node was silent.
-//
-// The user's cluster client selects the node by itself. If it has selected another one for a call
-// than for the WAIT of the batch, the number of replicas is not that of the call.
 func (n *node) rejectIfFormerMaster(c *Call, received time.Time) {
 	late := received.Sub(c.Sent) > n.silenceLimit()
-	waitMayBeElsewhere := c.WaitReplicas && !n.OwnsClient
-	doubtful := late || waitMayBeElsewhere
-	if !doubtful || n.cluster.Master(c.routingKey()) == n.client {
-		return
-	}
-	if late {
+	if late && n.cluster.Master(c.routingKey()) != n.client {
 		c.discardResult(errReplaced)
-	} else {
-		c.discardResult(errNotAcked)
 	}
 }
 
@@ -334,14 +331,26 @@ func (n *node) startWorker() {
 	n.wg.Go(n.work)
 }
 
-// nextBatch takes a batch of the pending calls. The caller holds n.mu.
+// nextBatch takes the first pending call, and up to a batch of those that have the same sender. The caller holds n.mu.
 func (n *node) nextBatch() []*Call {
-	batch := n.pending
-	n.pending = nil
-	if len(batch) > maxBatch {
-		n.pending = batch[maxBatch:]
-		batch = batch[:maxBatch:maxBatch]
+	viaCluster := n.viaCluster(n.pending[0])
+	size := 0
+	for i, c := range n.pending {
+		if size == maxBatch {
+			break
+		}
+		if n.viaCluster(c) == viaCluster { // The call moves ahead of the others, which keep their order.
+			copy(n.pending[size+1:i+1], n.pending[size:i])
+			n.pending[size] = c
+			size++
+		}
+	}
+	batch := n.pending[:size:size]
+	n.pending = n.pending[size:]
+	if len(n.pending) > 0 {
 		n.scheduleFlush(maxBatchDelay)
+	} else {
+		n.pending = nil
 	}
 	n.lastBatch = len(batch)
 	return batch

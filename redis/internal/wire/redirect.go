@@ -30,9 +30,8 @@ func (d *Deployment) redirect(c *Call) bool {
 }
 
 // followRedirects sends one call through the cluster client, which follows redirections from node
-// to node. WAIT does not follow a redirection with the call, so on our own client followWithWait
-// handles a call that waits for replicas. That would bypass the hooks of the user's client; there
-// such a call is retried until its slot has stopped moving.
+// to node. WAIT does not follow a redirection with the call, so followWithWait handles a call that
+// waits for replicas.
 func (d *Deployment) followRedirects(c *Call) {
 	ctx, cancel := context.WithTimeout(context.Background(), d.CallTimeout())
 	defer cancel()
@@ -41,7 +40,7 @@ func (d *Deployment) followRedirects(c *Call) {
 	}
 	c.Clock = new(Clock) // Another node replies, by its own clock.
 	giveUp := time.Now().Add(d.moveTimeout(c))
-	if c.WaitReplicas && d.OwnsClient {
+	if c.WaitReplicas {
 		d.followWithWait(ctx, c, c.client, giveUp)
 		return
 	}

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +25,9 @@ const (
 // if that is the silent one, nothing is learnt until the read timeout. These reloads overlap,
 // so the next one asks another node meanwhile. They go on when one has succeeded, because the
 // failover may come later, and because a slow reload may overwrite newer slots.
+//
+// Since 9.24 the driver merges reloads that overlap. Our own client therefore has a [skipWhileSilent]
+// hook. The user's client may learn of a failover up to its ReadTimeout later.
 type reloader struct {
 	cluster  *goredis.ClusterClient
 	duration time.Duration   // for which the reloads go on after start
@@ -97,4 +101,32 @@ func (r *reloader) close() {
 	r.stop()
 	r.mu.Unlock()
 	r.wg.Wait()
+}
+
+// errSilentNode is the reply that a skipWhileSilent gives in place of its node.
+var errSilentNode = errors.New("the node is not replying")
+
+// A skipWhileSilent is the hook of one node of our own cluster client. While the node is silent, the hook refuses
+// questions about the cluster, so that a reload goes on to the next node at once.
+type skipWhileSilent struct {
+	cluster *Deployment
+	client  *goredis.Client // of the node
+}
+
+// DialHook implements goredis.Hook.
+func (skipWhileSilent) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+
+// ProcessPipelineHook implements goredis.Hook.
+func (skipWhileSilent) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+	return next
+}
+
+// ProcessHook implements goredis.Hook.
+func (h skipWhileSilent) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+	return func(ctx context.Context, cmd goredis.Cmder) error {
+		if cmd.Name() == "cluster" && h.cluster.isSilent(h.client) {
+			return errSilentNode
+		}
+		return next(ctx, cmd)
+	}
 }

@@ -4,15 +4,17 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
+
+	"github.com/distlock/distlock-go/redis/internal/testserver"
 )
 
 // newCluster returns a cluster of one master, whose connections serve handles. Each reload of the
@@ -44,33 +46,53 @@ func newCluster(t *testing.T, serve func(net.Conn), replaced func() bool) *Deplo
 	return d
 }
 
-// A master stops replying, and is replaced a second later. The first reload asks the
-// unresponsive node. The new master is known soon after the failover, and the reloads stop
-// when no reply is overdue.
+// slotsReply returns the reply to CLUSTER SLOTS for a master and its replica, which have these ports.
+func slotsReply(master, replica int) string {
+	node := func(port int) string { return fmt.Sprintf("*2\r\n$9\r\n127.0.0.1\r\n:%d\r\n", port) }
+	return "*1\r\n*4\r\n:0\r\n:16383\r\n" + node(master) + node(replica)
+}
+
+// A master stops replying, and its replica takes its place a second later. A reload asks the two in a random order, and
+// would wait a minute for the silent one. The new master is known soon after the failover, and the reloads stop when
+// no reply is overdue.
 func TestSlotsAreReloadedWhileAMasterIsSilent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		failover := time.Now().Add(time.Second)
-		var loads atomic.Int64
-		d := newCluster(t, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) }, func() bool {
-			if loads.Add(1) == 3 { // The first call has made two.
-				time.Sleep(5 * time.Second)
+	const masterPort, replicaPort = 1, 2
+	for range 10 {
+		synctest.Test(t, func(t *testing.T) {
+			master := new(testserver.Server)
+			replica := new(testserver.Server)
+			servers := map[string]*testserver.Server{"127.0.0.1:1": master, "127.0.0.1:2": replica}
+			master.Slots.Store(slotsReply(masterPort, replicaPort))
+			replica.Slots.Store(slotsReply(masterPort, replicaPort))
+			client := goredis.NewClusterClient(&goredis.ClusterOptions{
+				Addrs: []string{"127.0.0.1:1"}, Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, MaxRetries: -1, ReadTimeout: time.Minute,
+				MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+				Dialer:                   func(_ context.Context, _, address string) (net.Conn, error) { return servers[address].Pipe(), nil },
+			})
+			d := newTestDeployment(t, client, 5*time.Second)
+			d.OwnClient()
+			defer d.Close(func() { _ = client.Close() })
+			_ = d.Call(t.Context(), d.Plain("key", "get", "key")) // The client learns the slots.
+			synctest.Wait()
+			old := d.Master("key")
+
+			master.Mute.Store(true)
+			d.Send(d.Plain("key", "get", "key"))
+			time.Sleep(time.Second)
+			replica.Slots.Store(slotsReply(replicaPort, masterPort))
+			time.Sleep(2 * reloadInterval)
+			if old == nil || d.Master("key") == old {
+				t.Error("the new master is not known")
 			}
-			return time.Now().After(failover)
+
+			time.Sleep(3 * d.Timeout)
+			before := replica.Others.Load()
+			time.Sleep(3 * d.Timeout)
+			if more := replica.Others.Load() - before; more > 0 {
+				t.Errorf("%d more requests without a call", more)
+			}
 		})
-		d.Send(d.Plain("key", "get", "key"))
-		synctest.Wait()
-		old := d.Master("key")
-		time.Sleep(time.Until(failover) + 2*reloadInterval)
-		if d.Master("key") == old {
-			t.Error("the new master is not known")
-		}
-		time.Sleep(3 * d.Timeout)
-		before := loads.Load()
-		time.Sleep(3 * d.Timeout)
-		if more := loads.Load() - before; more > 0 {
-			t.Errorf("%d more reloads without a call", more)
-		}
-	})
+	}
 }
 
 // A frozen master wakes up and replies to a call. The reply counts only if it is still the

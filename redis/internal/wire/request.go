@@ -2,7 +2,6 @@ package wire
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync/atomic"
 
@@ -14,7 +13,6 @@ import (
 // retry. The driver's client-side cache does not serve such commands either.
 type command struct {
 	*goredis.Cmd
-	pinned     bool // the last argument only selects the node of a cluster, and is not sent
 	redirected bool // a node of a cluster has replied MOVED or ASK
 
 	first *command     // of the request, whose state applies to the commands of all its calls; nil for other commands
@@ -32,14 +30,6 @@ func newCommand(ctx context.Context, args ...any) *command {
 	return &command{Cmd: goredis.NewCmd(ctx, args...)}
 }
 
-// newPinned returns a command without keys that a cluster client sends to the master of key.
-func newPinned(ctx context.Context, key any, args ...any) *command {
-	cmd := newCommand(ctx, append(slices.Clip(args), key)...)
-	cmd.SetFirstKeyPos(int8(len(args)))
-	cmd.pinned = true
-	return cmd
-}
-
 // A driver without NoRetry, as before 9.19, would repeat commands unnoticed, and so must not compile.
 var _ = goredis.Cmder.NoRetry
 
@@ -54,11 +44,7 @@ func (c *command) Args() []any {
 			return []any{"ping"}
 		}
 	}
-	args := c.Cmd.Args()
-	if c.pinned {
-		return args[:len(args)-1]
-	}
-	return args
+	return c.Cmd.Args()
 }
 
 // SetErr implements goredis.Cmder. A cluster client sets the error of each redirection before
@@ -67,12 +53,6 @@ func (c *command) SetErr(err error) {
 	c.redirected = c.redirected || isRedirect(err)
 	c.Cmd.SetErr(err)
 }
-
-// firstKey prints as the first key of a script. The driver prints it when it selects the node,
-// which is after the user's hooks have changed the script's keys.
-type firstKey struct{ script *command }
-
-func (k firstKey) String() string { return fmt.Sprint(k.script.Args()[ScriptArgs]) }
 
 // A sender is a client, a cluster client, or one connection.
 type sender interface {
@@ -113,7 +93,7 @@ func newRequest(ctx context.Context, via sender, cfg *Config, asking bool, calls
 			load = append(load, c.sentScript())
 		}
 		if c.WaitReplicas && r.wait == nil {
-			r.wait = waitCommand(ctx, cmd, cfg, clustered)
+			r.wait = newCommand(ctx, "wait", cfg.Replicas, cfg.ReplicaTimeout.Milliseconds())
 		}
 	}
 	hasExtraCommands := asking || r.wait != nil || load != nil
@@ -129,18 +109,8 @@ func commandOf(ctx context.Context, c *Call, cfg *Config, clustered bool) *comma
 	cmd := newCommand(ctx, c.CommandArgs(keysByPointer)...)
 	if c.Script != nil {
 		cmd.SetFirstKeyPos(ScriptArgs)
-	} else if clustered && len(c.Args) == 1 { // The command has no key by which to route it.
-		return newPinned(ctx, c.key, c.Args...)
 	}
 	return cmd
-}
-
-// waitCommand returns the WAIT for the replicas of the node that executes script.
-func waitCommand(ctx context.Context, script *command, cfg *Config, clustered bool) *command {
-	if clustered {
-		return newPinned(ctx, firstKey{script}, "wait", cfg.Replicas, cfg.ReplicaTimeout.Milliseconds())
-	}
-	return newCommand(ctx, "wait", cfg.Replicas, cfg.ReplicaTimeout.Milliseconds())
 }
 
 // buildPipeline queues the commands of the request in a new pipeline: ASKING if needed, the calls, WAIT if
@@ -184,16 +154,13 @@ func (r *request) store(calls ...*Call) {
 		if c.Err == nil && c.Result == nil {
 			c.Err = r.err // No connection was available, or the login or a hook failed.
 		}
-		redirected := clustered && cmd.redirected
-		if redirected {
+		if clustered {
+			c.sentArgs = cmd.Args()
+		}
+		if clustered && cmd.redirected {
 			c.Clock = new(Clock) // Another node has replied, by its own clock.
 		}
-		if !c.WaitReplicas || c.Err != nil {
-			continue
-		}
-		if redirected {
-			c.discardResult(errNotAcked) // WAIT has not followed the call, so it has counted the wrong replicas.
-		} else {
+		if c.WaitReplicas && c.Err == nil {
 			c.Replicas, c.ReplicasErr = r.wait.Int64()
 		}
 	}

@@ -19,7 +19,7 @@ func (c choppedConn) Read(b []byte) (int, error) {
 }
 
 // go-redis before 9.20.1 drops such a message.
-func TestAMessageThatArrivesInPiecesIsNotLost(t *testing.T) {
+func TestAssumesGoRedisKeepsAMessageThatArrivesInPieces(t *testing.T) {
 	publisher := testserver.Client(t)
 	server := publisher.Options()
 	target, err := parseURL("redis://"+server.Addr, nil)
