@@ -23,7 +23,7 @@ export GORACE := atexit_sleep_ms=50 $(GORACE)
 
 # Tests and checks share one quick build: no debug information, and no inlining in modules of others.
 TESTING := test test-suites test-simulated test-programs test-otherunix test-race test-nightly test-compile check lint cross apidiff pin-check \
-	fuzz schedules defects defects-torture mutants model year year-alerts oldest matrix-postgres matrix-redis packaging packaging-binaries torture-small torture-tables torture-clusters torture-clouds
+	fuzz schedules defects defects-torture mutants model year year-alerts oldest newest newest-tests matrix-postgres matrix-redis packaging packaging-binaries torture-small torture-tables torture-clusters torture-clouds
 COMPILE := -trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/distlock/distlock-go/...=-dwarf=false
 $(TESTING): export GOGC ?= 300
 $(TESTING): export GOFLAGS = $(FLAGS) $(COMPILE) $(TAGS)
@@ -105,7 +105,7 @@ PROCESSORS := test-arm64 test-386 test-s390x
 
 # Three lanes run side by side. The parts of two lanes mostly wait. The first has all their conformance suites,
 # which need too much CPU to run beside each other. Both begin with a fault test, which should meet no compiler.
-LANE_1 := torture-clouds versions-redis versions-postgres oldest nightly-sql nightly-integration
+LANE_1 := torture-clouds versions-redis versions-postgres oldest newest nightly-sql nightly-integration
 LANE_2 := torture-clusters nightly-upgrades nightly-upgrades-backends nightly-failovers nightly-released
 # No real time matters to the third lane, so it gets the CPU that the others leave.
 COMPUTING := nightly-simulations schedules year-alerts year model cross apidiff
@@ -209,6 +209,20 @@ OLDEST_LONG = $(filter azblob gcs,$(OLDEST))
 oldest: testenv ## Test the libraries on the versions in their own go.mod (OLDEST=)
 	@$(SERVERS) bash internal/platforms/oldest.sh '$(filter-out $(OLDEST_LONG),$(OLDEST))' $(NICETEST) $(TESTFLAGS)
 	@for m in $(OLDEST_LONG); do DISTLOCK_TEST_NIGHTLY=$(or $(SEED),1) $(CACHE)/testenv -need $$m -- bash internal/platforms/oldest.sh $$m $(NICETEST) $(TESTFLAGS); done
+
+# newest has the tests of oldest. It adds the drivers that only a user of sqldb chooses, and the tests of what is assumed of them.
+SQL_DRIVERS := github.com/go-sql-driver/mysql github.com/lib/pq modernc.org/sqlite github.com/jmoiron/sqlx gorm.io/gorm
+NEWEST       = bash internal/platforms/newest.sh '$(filter-out %test,$(OLDEST))' '$(SQL_DRIVERS)'
+# packages_of lists the packages of these entries of OLDEST, without those of nested modules.
+packages_of = $(foreach m,$1,$(if $(findstring :,$m),./$(lastword $(subst :, ,$m)),$(if $(filter distlock,$m),./$m ./$m/internal/...,./$m/...)))
+
+newest: testenv ## The same on the newest versions that the module proxy has (OLDEST=)
+	@$(NEWEST) $(MAKE) newest-tests
+
+newest-tests:
+	@$(GOTEST) $(TESTFLAGS) $(call packages_of,$(filter-out $(OLDEST_LONG),$(OLDEST)))
+	@for m in $(OLDEST_LONG); do DISTLOCK_TEST_NIGHTLY=$(or $(SEED),1) $(CACHE)/testenv -need $$m -- $(NICETEST) $(TESTFLAGS) ./$$m/...; done
+	@$(GOTEST) -run ^TestAssumes $(filter ./internal/%,$(call having,TestAssumes))
 
 defects defects-torture: NEED = postgres
 defects: testenv ## Plant defects that the suite, the schedules and the failovers must find
