@@ -62,9 +62,3 @@ const (
 	probeTrySQL    = "select pg_try_advisory_xact_lock(%s)"
 	probeUnlockSQL = "select pg_advisory_unlock(%s)"
 )
-
-// ownerSQL returns the owner of a schema or else of the database, if this role is a member.
-const ownerSQL = `select quote_ident(r.rolname) from pg_catalog.pg_roles r
-	cross join (select (select nspowner from pg_catalog.pg_namespace where nspname = %s) as schema,
-		(select datdba from pg_catalog.pg_database where datname = current_database()) as database) o
-where r.oid in (o.schema, o.database) and pg_has_role(r.oid, 'USAGE') order by r.oid = o.schema desc limit 1`

@@ -264,11 +264,6 @@ select x.slots, case when x.slots is not null then {token} else 0 end, pg_backen
 	case when x.n > 0 and not $7::bool then case when pg_advisory_unlock_shared($5::int8 # $2::int8) then pg_advisory_unlock_shared($5::int8) end end
 from (select array_agg(slot) filter (where slot >= 0) as slots, count(*) as n from r offset 0) x`
 
-// valueTableSQL creates the table of values. Every role may use it, as every role that can connect
-// may take any lock. The second argument is "if not exists " or empty.
-const valueTableSQL = `create table %[2]s%[1]s (lock text primary key, token int8 not null, word bytea not null);
-grant select, insert, update on table %[1]s to public;`
-
 // readValueSQL returns the value of the lock $1 and its token, or nulls. writeValueSQL replaces
 // them by the token $2 and the text $3.
 const (
@@ -337,15 +332,3 @@ const breakSQL = `select pg_terminate_backend(x.pid), x.held from (select l.pid,
 	where l.locktype = 'advisory' and l.granted and l.database = (select oid from pg_catalog.pg_database where datname = current_database())
 		and (l.pid, l.classid::int8 << 32 | l.objid::int8, l.objsubid = 2) in (values %s)
 	group by l.pid offset 0) x`
-
-// usageSQL takes the name of the schema of the table of values, in hex. Its last column says
-// whether the role can use that table, or else create it.
-const usageSQL = `select current_setting('max_locks_per_transaction')::int8 *
-	(current_setting('max_connections')::int8 + current_setting('max_prepared_transactions')::int8),
-	(select count(*) from pg_catalog.pg_locks where locktype = 'advisory'),
-	current_setting('fsync'), quote_ident(current_user),
-	exists (select from pg_catalog.pg_namespace n
-		left join pg_catalog.pg_class t on t.relnamespace = n.oid and t.relname = 'distlock_word'
-		where n.nspname = convert_from(decode('%x', 'hex'), 'UTF8') and has_schema_privilege(n.oid, 'usage') and coalesce(
-			has_table_privilege(t.oid, 'select') and has_table_privilege(t.oid, 'insert') and has_table_privilege(t.oid, 'update'),
-			has_schema_privilege(n.oid, 'create')))`

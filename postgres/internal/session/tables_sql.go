@@ -1,0 +1,24 @@
+package session
+
+// valueTableSQL creates the table of values. Every role may use it, as every role that can connect
+// may take any lock. The second argument is "if not exists " or empty.
+const valueTableSQL = `create table %[2]s%[1]s (lock text primary key, token int8 not null, word bytea not null);
+grant select, insert, update on table %[1]s to public;`
+
+// ownerSQL returns the owner of a schema or else of the database, if this role is a member.
+const ownerSQL = `select quote_ident(r.rolname) from pg_catalog.pg_roles r
+	cross join (select (select nspowner from pg_catalog.pg_namespace where nspname = %s) as schema,
+		(select datdba from pg_catalog.pg_database where datname = current_database()) as database) o
+where r.oid in (o.schema, o.database) and pg_has_role(r.oid, 'USAGE') order by r.oid = o.schema desc limit 1`
+
+// usageSQL takes the name of the schema of the table of values, in hex. Its last column says
+// whether the role can use that table, or else create it.
+const usageSQL = `select current_setting('max_locks_per_transaction')::int8 *
+	(current_setting('max_connections')::int8 + current_setting('max_prepared_transactions')::int8),
+	(select count(*) from pg_catalog.pg_locks where locktype = 'advisory'),
+	current_setting('fsync'), quote_ident(current_user),
+	exists (select from pg_catalog.pg_namespace n
+		left join pg_catalog.pg_class t on t.relnamespace = n.oid and t.relname = 'distlock_word'
+		where n.nspname = convert_from(decode('%x', 'hex'), 'UTF8') and has_schema_privilege(n.oid, 'usage') and coalesce(
+			has_table_privilege(t.oid, 'select') and has_table_privilege(t.oid, 'insert') and has_table_privilege(t.oid, 'update'),
+			has_schema_privilege(n.oid, 'create')))`
