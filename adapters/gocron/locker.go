@@ -53,7 +53,7 @@ func (l *Locker) Lock(ctx context.Context, job string) (gocron.Lock, error) {
 }
 
 func (l *Locker) acquire(ctx context.Context, lock core.Lock) (gocron.Lock, error) {
-	r := run{lock: lock, tick: time.Now()}
+	r := run{lock: lock, tick: time.Now(), jobErr: ctx.Err}
 	if l.apart <= 0 {
 		return nil, r.failed(fmt.Errorf("%w: two runs are %v apart; it must be above 0", core.ErrInvalid, l.apart))
 	}
@@ -109,12 +109,14 @@ type run struct {
 	lock core.Lock
 	tick time.Time // when gocron started the job, by the clock of this host
 	hold core.Handle
+
+	jobErr func() error // of the job's context, which gocron passes to Lock and cancels at shutdown
 }
 
-// Unlock implements [gocron.Lock]. ctx is that of the job, which gocron cancels at shutdown. Then
-// the job may have stopped half done, so the run is not recorded and a waiting scheduler repeats it.
+// Unlock implements [gocron.Lock]. After a shutdown the job may have stopped half done, so the run is not
+// recorded and a waiting scheduler repeats it. Only older versions of gocron show the shutdown in ctx.
 func (r *run) Unlock(ctx context.Context) error {
-	interrupted := ctx.Err() != nil
+	interrupted := r.jobErr() != nil || ctx.Err() != nil
 	return core.Hold(context.WithoutCancel(ctx), r.hold, func(ctx context.Context) error {
 		if interrupted {
 			return nil

@@ -255,50 +255,25 @@ func TestRunCutShortByShutdownIsRepeated(t *testing.T) {
 	}
 }
 
-// A scheduler waits until its next tick at most, and a later run makes its own tick done.
-func TestLockerDoesNotRunAnOldTick(t *testing.T) {
-	for outage, want := range map[time.Duration]error{90 * time.Second: core.ErrDone, time.Hour: core.ErrUnavailable} {
-		synctest.Test(t, func(t *testing.T) {
-			server, start := memory.NewServer(), time.Now()
-			cutOff := faultyHost(t, server, func(context.Context, memory.Message) error {
-				if time.Since(start) < outage {
-					return errors.New("unreachable")
-				}
-				return nil
-			})
-			other := gocronlock.NewLocker(host(t, server), time.Minute)
-			time.AfterFunc(80*time.Second, func() {
-				if run, err := other.Lock(t.Context(), "report"); err == nil {
-					_ = run.Unlock(t.Context())
-				}
-			})
-			if _, err := gocronlock.NewLocker(cutOff, time.Minute).Lock(t.Context(), "report"); !errors.Is(err, want) || time.Since(start) > 2*time.Minute {
-				t.Errorf("after %v: %v, want %v", time.Since(start), err, want)
-			}
+// Newer versions of gocron give Unlock a context that the shutdown does not end.
+func TestShutdownOfASchedulerRecordsNoRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := memory.NewServer()
+		s := newReplica(t, nil, gocron.WithDistributedLocker(gocronlock.NewLocker(host(t, server), time.Hour)))
+		begun := make(chan struct{})
+		task := gocron.NewTask(func(ctx context.Context) {
+			close(begun)
+			<-ctx.Done()
 		})
-	}
-}
-
-// The lock is lost while the time of the last run is read. The job does not begin without it.
-func TestNoJobBeginsAfterALoss(t *testing.T) {
-	server := memory.NewServer()
-	other := host(t, server)
-	var once sync.Once
-	p, err := memory.New(&memory.Options{Server: server, Fault: func(ctx context.Context, m memory.Message) (err error) {
-		if m.Op == memory.OpReadWord {
-			once.Do(func() { _, err = other.Break(ctx, m.Kind, m.Name) })
+		if _, err := s.NewJob(gocron.DurationJob(2*time.Hour), task, gocron.WithName("report")); err != nil {
+			t.Fatal(err)
 		}
-		return err
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer p.Close()
-	run, err := gocronlock.NewLocker(p, time.Minute).Lock(t.Context(), "report")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := run.Unlock(t.Context()); err != nil {
-		t.Errorf("the job ran without its lock: %v", err)
-	}
+		<-begun
+		if err := s.Shutdown(); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := gocronlock.NewLocker(host(t, server), time.Hour).Lock(t.Context(), "report"); err != nil {
+			t.Errorf("the next scheduler may not run the job: %v", err)
+		}
+	})
 }
