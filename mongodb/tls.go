@@ -2,10 +2,10 @@ package mongodb
 
 import (
 	"context"
+	"crypto/fips140"
 	"crypto/tls"
 	"net"
 	"net/url"
-	"reflect"
 	"strings"
 
 	"go.mongodb.org/mongo-driver/v2/mongo/options"
@@ -22,11 +22,15 @@ type tlsDialer struct {
 	revocation *ocsp.VerifyOptions // of the check that follows the driver's own handshake; nil if the URL turns it off
 }
 
-// rereadTLSFiles gives opts, which were made from u, a tlsDialer if u names files.
+// rereadTLSFiles gives opts, which were made from u, a tlsDialer if u names files. With
+// GODEBUG=fips140=only every TLS connection needs one, because the driver's own handshake panics there.
 func rereadTLSFiles(opts *options.ClientOptions, u *lockurl.URL) {
 	first := opts.TLSConfig
-	namesFiles := first != nil && (first.RootCAs != nil || len(first.Certificates) > 0)
-	if !namesFiles {
+	if first == nil {
+		return
+	}
+	namesFiles := first.RootCAs != nil || len(first.Certificates) > 0
+	if !namesFiles && !fips140.Enforced() {
 		return
 	}
 	onlyTLS := lockurl.URL{Scheme: "mongodb", Hosts: u.Hosts, Path: "/", Query: url.Values{"tls": {"true"}}} // It needs no DNS lookup.
@@ -40,19 +44,10 @@ func rereadTLSFiles(opts *options.ClientOptions, u *lockurl.URL) {
 		return next.TLSConfig, next.Validate()
 	})}
 	isSet := func(option *bool) bool { return option != nil && *option }
-	if !first.InsecureSkipVerify && !isSet(noRevocationCheck(opts)) {
+	if !first.InsecureSkipVerify && !isSet(opts.DisableCertificateRevocationCheck) {
 		d.revocation = &ocsp.VerifyOptions{Cache: ocsp.NewCache(), DisableEndpointChecking: isSet(opts.DisableOCSPEndpointCheck), HTTPClient: opts.HTTPClient}
 	}
 	opts.SetDialer(d).SetTLSConfig(nil)
-}
-
-// noRevocationCheck returns the option that turns the check off, or nil. Older drivers have no such option.
-func noRevocationCheck(opts *options.ClientOptions) *bool {
-	field := reflect.ValueOf(opts).Elem().FieldByName("DisableCertificateRevocationCheck")
-	if !field.IsValid() {
-		return nil
-	}
-	return field.Interface().(*bool)
 }
 
 // DialContext implements options.ContextDialer.
@@ -61,7 +56,9 @@ func (d *tlsDialer) DialContext(ctx context.Context, network, address string) (n
 	if err != nil || d.revocation == nil {
 		return conn, err
 	}
-	if err := ocsp.Verify(ctx, conn.(*tls.Conn).ConnectionState(), d.revocation); err != nil {
+	// An OCSP request names the certificate by SHA-1. The handshake has verified the chain with approved algorithms.
+	fips140.WithoutEnforcement(func() { err = ocsp.Verify(ctx, conn.(*tls.Conn).ConnectionState(), d.revocation) })
+	if err != nil {
 		conn.Close()
 		return nil, err
 	}
