@@ -68,7 +68,7 @@ func parseURL(u *lockurl.URL, common []lockurl.Param, o Options) (t target, err 
 	plain.Scheme, plain.Query = "mongodb", maps.Clone(u.Query)
 	for _, name := range slices.Sorted(maps.Keys(u.Query)) {
 		switch lower := strings.ToLower(name); {
-		case u.Scheme == srvScheme && (lower == "srvmaxhosts" || lower == "srvservicename"):
+		case u.Scheme == srvScheme && slices.Contains(strings.Fields(srvParams), lower):
 			plain.Query.Del(name)
 		case slices.Contains(strings.Fields(driverParams), lower):
 		case lower == "password", u.Sensitive(name) && meantForUs(name, params):

@@ -49,6 +49,9 @@ const driverParams = `appname authmechanism authmechanismproperties authsource c
 	tlsprivatekeyfile w zlibcompressionlevel zstdcompressionlevel
 	uuidrepresentation waitqueuetimeoutms wtimeoutms`
 
+// srvParams are the parameters that the driver accepts only in a mongodb+srv: URL, in lower case.
+const srvParams = "srvallowedhostssuffix srvmaxhosts srvservicename"
+
 // meantForUs reports whether a parameter that the driver would ignore is a misspelling of one of ours, or selects
 // the locks on other backends. To ignore it could put two processes on different locks.
 func meantForUs(name string, ours []lockurl.Param) bool {
