@@ -3,6 +3,7 @@ package mongodb
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -124,8 +125,21 @@ func (s *store) write(ctx context.Context, name string, args bson.D) (bson.Raw, 
 	if err := s.checkCollection(ctx); err != nil {
 		return nil, err
 	}
-	return s.db.RunCommand(ctx, slices.Concat(bson.D{{Key: name, Value: s.collection.Name()}}, args,
+	reply, err := s.db.RunCommand(ctx, slices.Concat(bson.D{{Key: name, Value: s.collection.Name()}}, args,
 		bson.D{{Key: "writeConcern", Value: bson.M{"w": "majority", "j": true}}})).Raw()
+	if err != nil {
+		return nil, err
+	}
+	return reply, unconfirmed(reply)
+}
+
+// unconfirmed returns an error if a reply says that no majority has confirmed the write. The status of such a reply
+// is "ok", and the driver does not promise that RunCommand fails for it.
+func unconfirmed(reply bson.Raw) error {
+	if failure, ok := reply.Lookup("writeConcernError").DocumentOK(); ok {
+		return fmt.Errorf("no majority has confirmed the write: %v", failure)
+	}
+	return nil
 }
 
 // modify updates the document that matches the filter, and returns it with the time. It returns nil if none matches.
