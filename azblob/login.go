@@ -3,6 +3,7 @@ package azblob
 import (
 	"bytes"
 	"context"
+	"crypto/fips140"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
@@ -119,6 +120,10 @@ func newSharedKey(account, encoded string) (sharedKey, error) {
 	key, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil {
 		return sharedKey{}, errclass.Invalid("the account's key must be in base64")
+	}
+	const minFIPSKey = 112 / 8 // hmac.New panics for a shorter key.
+	if fips140.Enforced() && len(key) < minFIPSKey {
+		return sharedKey{}, errclass.Invalid("the account's key is too short for GODEBUG=fips140=only; a whole key has 88 characters")
 	}
 	return sharedKey{account, key}, nil
 }
