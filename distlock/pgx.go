@@ -85,14 +85,17 @@ func (c *preparingConn) QueryContext(ctx context.Context, query string, args []d
 	}
 	if c.prepares && len(args) > 0 && len(args) <= maxPreparedArgs {
 		args = append([]driver.NamedValue{{Value: pgx.QueryExecModeCacheStatement}}, args...)
-		// Bytes are sent as before the query was prepared. In a text column a name would otherwise get a second row, and a second holder.
-		for i, arg := range args {
-			if b, ok := arg.Value.([]byte); ok {
-				args[i].Value = `\x` + hex.EncodeToString(b)
-			}
-		}
 	}
 	return c.Conn.QueryContext(ctx, query, args)
+}
+
+// CheckNamedValue implements driver.NamedValueChecker. It gives bytes the same text in all statements, whereas pgx
+// encodes them differently in a prepared one. In a text column a name would then get a second row, and a second holder.
+func (c *preparingConn) CheckNamedValue(arg *driver.NamedValue) error {
+	if b, ok := arg.Value.([]byte); ok && b != nil {
+		arg.Value = `\x` + hex.EncodeToString(b)
+	}
+	return c.Conn.CheckNamedValue(arg)
 }
 
 // PID returns the process ID that the server has announced. Package sqldb recognizes a pooler by it.
