@@ -42,7 +42,8 @@ func Network(err error, otherwise core.ErrorClass, hints TLSHints) error {
 		return New(core.Denied, err, "the server wants a client certificate that it trusts: %s", hints.ClientCert)
 	case everyAttemptHas(err, "remote error: tls: ") && !has("tls: internal error"):
 		return New(core.Misconfigured, WithKind(err, fs.ErrPermission), "the server rejects the TLS settings; check its name, and the client certificate: %s", hints.ClientCert)
-	case everyAttemptHas(err, "does not look like a TLS handshake", "HTTP response to HTTPS client", "server refused TLS", "SSL is not enabled", "server does not support TLS"):
+	case everyAttemptHas(err, "does not look like a TLS handshake", "HTTP response to HTTPS client", "server refused TLS",
+		"invalid TLS negotiation response", "SSL is not enabled", "server does not support TLS"):
 		return New(core.Misconfigured, err, "the server has no TLS on that port: %s", hints.Off)
 	case has("no such host"):
 		return New(core.Unreachable, err, "the host name is unknown; check its spelling")
