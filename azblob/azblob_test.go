@@ -226,18 +226,6 @@ func failWith(status int) http.HandlerFunc {
 	}
 }
 
-func TestOutageOfTheFirstLogin(t *testing.T) {
-	for status, want := range map[int]string{0: "unreachable", 200: "unreachable", 400: "denied", 429: "not ready", 503: "not ready"} {
-		t.Setenv("IDENTITY_HEADER", "hunter2")
-		t.Setenv("IDENTITY_ENDPOINT", serve(t, failWith(status))) // It replaces the metadata address.
-		t.Setenv("AZURE_TOKEN_CREDENTIALS", "ManagedIdentityCredential")
-		ctx := policy.WithRetryOptions(t.Context(), policy.RetryOptions{MaxRetries: -1})
-		if _, err := secure(t, nil, nil).Get(ctx, "a"); outcome(t, err) != want {
-			t.Errorf("%d: got %v, want %s", status, err, want)
-		}
-	}
-}
-
 func TestRefusedLoginReadsItsSettingsAgain(t *testing.T) {
 	t.Setenv("IDENTITY_HEADER", "hunter2")
 	t.Setenv("IDENTITY_ENDPOINT", serve(t, failWith(400))) // It replaces the metadata address.

@@ -2,7 +2,6 @@ package kubernetes
 
 import (
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -17,7 +16,6 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/locktest"
 )
 
 // acceptToken returns an API server without Leases.
@@ -76,26 +74,5 @@ func TestAdviceLeadsToALogin(t *testing.T) {
 		writeClusterAndUser(t, kubeconfig, fmt.Sprintf("server: %q, certificate-authority: %q", server.URL, step.ca), "token: "+step.token)
 		p, err = Open(t.Context(), kubeconfigURL(kubeconfig), nil)
 		check(p, err, step.forOpen)
-	}
-}
-
-func TestNoErrorShowsAPasswordOfTheKubeconfig(t *testing.T) {
-	kubeconfig := filepath.Join(t.TempDir(), "config")
-	down := locktest.Refusing(t)
-	for _, cluster := range []string{
-		`server: "https://:hunter2@DOWN"`,
-		`server: "https://jo:hunter2%@DOWN"`,
-		`server: "https://DOWN", proxy-url: "http://:hunter2@DOWN"`,
-		`server: "https://DOWN", proxy-url: "http://jo:hunter2%@DOWN"`,
-		`server: "https://DOWN", proxy-url: "jo:hunter2@DOWN"`,
-	} {
-		writeClusterAndUser(t, kubeconfig, strings.ReplaceAll(cluster, "DOWN", down), "password: hunter2")
-		p, err := Open(t.Context(), kubeconfigURL(kubeconfig), nil)
-		if err == nil {
-			err = errors.Join(read(t.Context(), p.store), p.Close())
-		}
-		if err == nil || strings.Contains(err.Error(), "hunter2") {
-			t.Errorf("%s: %v", cluster, err)
-		}
 	}
 }

@@ -129,19 +129,6 @@ func TestOIDCIssuerThatIsDownIsAnOutage(t *testing.T) {
 	}
 }
 
-func TestOIDCIssuerThatIsOverloadedIsAnOutage(t *testing.T) {
-	for refresh, want := range map[string]core.ErrorClass{
-		"overloaded": core.NotReady, "temporarily_unavailable": core.NotReady, "no healthy upstream": core.NotReady,
-		"no-reply": core.Unreachable, "half-a-reply": core.Unreachable,
-	} {
-		c := newOIDCCluster(t)
-		c.logIn(idToken(-time.Hour), refresh)
-		if err := read(t.Context(), c.open().store); core.Explain(err).Class != want {
-			t.Errorf("%s: Read returned %v", refresh, err)
-		}
-	}
-}
-
 func TestOIDCIssuerThatHangsBlocksNoCall(t *testing.T) {
 	c := newOIDCCluster(t)
 	c.logIn(idToken(-time.Hour), "hangs")

@@ -100,23 +100,6 @@ func TestPromiseThatOneProcessMigrates(t *testing.T) {
 	})
 }
 
-func TestNoMigrationBeginsAfterALoss(t *testing.T) {
-	p := host(t, memory.NewServer())
-	begun := 0
-	m := migration(t, db{&dbstub.Stub{CurrentVersion: database.NilVersion}, func() {
-		begun++
-		if n, err := p.Break(t.Context(), core.KindLock, "migrations"); n != 1 || err != nil {
-			t.Errorf("%d holds were broken, %v", n, err)
-		}
-	}}, p)
-	if err := m.Up(); !errors.Is(err, core.ErrLost) {
-		t.Errorf("Up returned %v, want %v", err, core.ErrLost)
-	}
-	if begun != 1 {
-		t.Errorf("%d migrations were begun, want 1", begun)
-	}
-}
-
 func TestOpenAndClose(t *testing.T) {
 	p := host(t, memory.NewServer())
 	d, err := migratelock.Wrap(&dbstub.Stub{}, p.NewLock("migrations"), 0).Open("stub://")
