@@ -21,7 +21,7 @@ drivers() {
 # require DRIVER: makes the scratch module require the newest release that does not need a newer Go, and prints it.
 require() {
 	local releases release refusal
-	releases=$(go list -m -versions -f '{{join .Versions "\n"}}' "$1" | grep -E '^v[0-9.]+$' | sort -rV)
+	releases=$(go list -mod=mod -m -versions -f '{{join .Versions "\n"}}' "$1" | grep -E '^v[0-9.]+$' | sort -rV)
 	for release in $releases; do
 		if refusal=$(go get "$1@$release" 2>&1); then
 			echo "newest $1 $release"
