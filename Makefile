@@ -23,7 +23,7 @@ export GORACE := atexit_sleep_ms=50 $(GORACE)
 
 # Tests and checks share one quick build: no debug information, and no inlining in modules of others.
 TESTING := test test-suites test-simulated test-programs test-otherunix test-race test-nightly test-compile check lint cross apidiff pin-check \
-	fuzz schedules defects defects-torture mutants model year year-alerts oldest newest newest-tests matrix-postgres matrix-redis packaging packaging-binaries torture-small torture-tables torture-clusters torture-clouds
+	fuzz schedules defects defects-torture mutants model year year-alerts oldest newest matrix-postgres matrix-redis packaging packaging-binaries torture-small torture-tables torture-clusters torture-clouds
 COMPILE := -trimpath '-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false -gcflags=github.com/distlock/distlock-go/...=-dwarf=false
 $(TESTING): export GOGC ?= 300
 $(TESTING): export GOFLAGS = $(FLAGS) $(COMPILE) $(TAGS)
@@ -204,25 +204,23 @@ nightly-hosts:
 OLDEST ?= $(filter-out core sqldb,$(LIBRARIES)) kubernetes:internal/integration/kubernetestest
 
 # The suites of these two modules are long tests.
-OLDEST_LONG = $(filter azblob gcs,$(OLDEST))
+OLDEST_LONG  = $(filter azblob gcs,$(OLDEST))
+OLDEST_QUICK = $(filter-out $(OLDEST_LONG),$(OLDEST))
 
 oldest: testenv ## Test the libraries on the versions in their own go.mod (OLDEST=)
-	@$(SERVERS) bash internal/platforms/oldest.sh '$(filter-out $(OLDEST_LONG),$(OLDEST))' $(NICETEST) $(TESTFLAGS)
+	@$(SERVERS) bash internal/platforms/oldest.sh '$(OLDEST_QUICK)' $(NICETEST) $(TESTFLAGS)
 	@for m in $(OLDEST_LONG); do DISTLOCK_TEST_NIGHTLY=$(or $(SEED),1) $(CACHE)/testenv -need $$m -- bash internal/platforms/oldest.sh $$m $(NICETEST) $(TESTFLAGS); done
 
 # newest has the tests of oldest. It adds the drivers that only a user of sqldb chooses, and the tests of what is assumed of them.
 SQL_DRIVERS := github.com/go-sql-driver/mysql github.com/lib/pq modernc.org/sqlite github.com/jmoiron/sqlx gorm.io/gorm
-NEWEST       = bash internal/platforms/newest.sh '$(filter-out %test,$(OLDEST))' '$(SQL_DRIVERS)'
+NEWEST      := bash internal/platforms/newest.sh
 # packages_of lists the packages of these entries of OLDEST, without those of nested modules.
 packages_of = $(foreach m,$1,$(if $(findstring :,$m),./$(lastword $(subst :, ,$m)),$(if $(filter distlock,$m),./$m ./$m/internal/...,./$m/...)))
 
 newest: testenv ## The same on the newest versions that the module proxy has (OLDEST=)
-	@$(NEWEST) $(MAKE) newest-tests
-
-newest-tests:
-	@$(GOTEST) $(TESTFLAGS) $(call packages_of,$(filter-out $(OLDEST_LONG),$(OLDEST)))
-	@for m in $(OLDEST_LONG); do DISTLOCK_TEST_NIGHTLY=$(or $(SEED),1) $(CACHE)/testenv -need $$m -- $(NICETEST) $(TESTFLAGS) ./$$m/...; done
-	@$(GOTEST) -run ^TestAssumes $(filter ./internal/%,$(call having,TestAssumes))
+	@$(if $(OLDEST_QUICK),$(SERVERS) $(NEWEST) '$(filter-out %test,$(OLDEST_QUICK))' '' $(NICETEST) $(TESTFLAGS) $(call packages_of,$(OLDEST_QUICK)))
+	@for m in $(OLDEST_LONG); do DISTLOCK_TEST_NIGHTLY=$(or $(SEED),1) $(CACHE)/testenv -need $$m -- $(NEWEST) $$m '' $(NICETEST) $(TESTFLAGS) ./$$m/...; done
+	@$(CACHE)/testenv -need sqldb -- $(NEWEST) postgres '$(SQL_DRIVERS)' $(NICETEST) -run ^TestAssumes $(filter ./internal/%,$(call having,TestAssumes))
 
 defects defects-torture: NEED = postgres
 defects: testenv ## Plant defects that the suite, the schedules and the failovers must find
