@@ -22,6 +22,7 @@ import (
 // A scriptPrefix is a hook that adds a prefix to the keys of scripts.
 type scriptPrefix struct {
 	prefix   string
+	onNodes  bool // the hook is that of each node, and not of the cluster
 	restores bool // the hook removes the prefix again when the command has its reply
 }
 
@@ -50,7 +51,11 @@ func (h scriptPrefix) ProcessPipelineHook(next goredis.ProcessPipelineHook) gore
 func onClusterClient(t *testing.T, cluster *testenv.RedisCluster, hook scriptPrefix, replicaTimeout time.Duration) *redis.Provider {
 	client := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: cluster.Addrs(), ReadTimeout: time.Minute})
 	t.Cleanup(func() { _ = client.Close() })
-	client.AddHook(hook)
+	if hook.onNodes {
+		client.OnNewNode(func(node *goredis.Client) { node.AddHook(hook) })
+	} else {
+		client.AddHook(hook)
+	}
 	o := longTimeout()
 	o.ReplicaAcks = 1
 	o.ReplicaTimeout = replicaTimeout
@@ -93,6 +98,22 @@ func TestReplicaAcksCountTheReplicasOfTheKeysMaster(t *testing.T) {
 			}
 		}
 		attempts.Wait()
+	}
+}
+
+// An import and a hold for a fixed time have their own scripts.
+func TestReplicaAcksConfirmEveryKindOfGrant(t *testing.T) {
+	t.Parallel()
+	cluster := testenv.NewRedisCluster(t, testenv.RedisClusterConfig{Masters: 1, Replicas: 1})
+	waitForReplication(t, admin(t, cluster.Nodes[1]))
+	for _, hook := range []scriptPrefix{{prefix: "cluster:"}, {prefix: "node:", onNodes: true}} {
+		p := onClusterClient(t, cluster, hook, 5*time.Second)
+		exported, err := core.Export(testContext(t), acquire(t, p.NewLock("passed on")))
+		require.NoError(t, err)
+		h, err := core.Import(testContext(t), p.NewLock("passed on"), exported)
+		require.NoError(t, err)
+		release(t, h)
+		require.NoError(t, core.HoldFor(testContext(t), p.NewLock("fixed"), time.Minute))
 	}
 }
 

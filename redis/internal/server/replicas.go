@@ -27,23 +27,27 @@ func (c *Claimer) countReplicas(ctx context.Context, a *Attempt, acquire *wire.C
 	if p.opts.ReplicaAcks == 0 || acquire.WaitReplicas {
 		return nil
 	}
-	renewal := p.renewCalls([]driver.Claim{c.newHold(a, Grant{})})[0].call
-	renewal.AwaitUntil = time.Time{} // The caller waits, so the usual timeout applies.
-	renewal.MoveTimeout = 0
-	renewal.WaitReplicas = true
-	renewal.FollowUp(acquire)
-	if err := p.Servers.Call(ctx, renewal); err != nil {
-		c.cancelInBackground(*a)
-		return p.explain.DiagnoseContext(ctx, err)
+	// A hook of the cluster client does not see the renewal, which so needs the keys of the acquire. A hook of the
+	// master's own client does, and would change those keys a second time.
+	for _, keysOf := range []*wire.Call{acquire, nil} {
+		renewal := p.renewCalls([]driver.Claim{c.newHold(a, Grant{})})[0].call
+		renewal.AwaitUntil = time.Time{} // The caller waits, so the usual timeout applies.
+		renewal.MoveTimeout = 0
+		renewal.WaitReplicas = true
+		renewal.SendToMaster(keysOf)
+		if err := p.Servers.Call(ctx, renewal); err != nil {
+			c.cancelInBackground(*a)
+			return p.explain.DiagnoseContext(ctx, err)
+		}
+		if renewal.Reply().Int(0) == 1 {
+			acquire.Replicas = renewal.Replicas
+			acquire.ReplicasErr = renewal.ReplicasErr
+			return nil
+		}
 	}
-	if renewal.Reply().Int(0) != 1 {
-		c.cancelInBackground(*a)
-		return p.explain(NoReplicas, fmt.Sprintf("if there was no failover, a hook of the client changes keys in a way that cannot be followed; "+
-			"use %v instead of the hook, or a provider from Open", core.Option("Namespace")), errHoldNotFound)
-	}
-	acquire.Replicas = renewal.Replicas
-	acquire.ReplicasErr = renewal.ReplicasErr
-	return nil
+	c.cancelInBackground(*a)
+	return p.explain(NoReplicas, fmt.Sprintf("if there was no failover, a hook of the client changes keys in a way that cannot be followed; "+
+		"use %v instead of the hook, or a provider from Open", core.Option("Namespace")), errHoldNotFound)
 }
 
 // checkReplicas returns an error if fewer replicas than the options demand have

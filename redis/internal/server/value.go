@@ -100,6 +100,7 @@ func (c lockClaimer) Import(ctx context.Context, exportedToken string) (driver.C
 		customLease: true,
 		importToken: exportedToken,
 		Acquire:     c.provider.customLeaseScripts().importHold,
+		Extend:      c.provider.customLeaseScripts().extend[c.ScriptSet], // for countReplicas
 	}
 	attempt := importer.newAttempt(withoutSubscription)
 	reply, err := importer.request(ctx, &attempt, noTicket)

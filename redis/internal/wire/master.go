@@ -16,11 +16,14 @@ func (d *Deployment) AtMaster(key string, args ...any) *Call {
 // client, whose hooks must see the call, and which then chooses a node for each command by itself.
 func (d *Deployment) ChoosesConnection() bool { return d.cluster == nil || d.OwnsClient }
 
-// FollowUp makes a script go straight to the master of its keys, so that it can wait for replicas there. earlier is a
-// script that has succeeded through the user's cluster client, and has all keys of c. The keys of c are changed as
-// the hooks have changed those of earlier.
-func (c *Call) FollowUp(earlier *Call) {
+// SendToMaster makes a script go straight to the master of its keys, so that it can wait for replicas there. earlier
+// is nil, or a script that has succeeded through the user's cluster client and has all keys of c. The keys of c are
+// then changed as the hooks have changed those of earlier.
+func (c *Call) SendToMaster(earlier *Call) {
 	c.toMaster = true
+	if earlier == nil {
+		return
+	}
 	for i, key := range c.Keys {
 		position := ScriptArgs + slices.Index(earlier.Keys, key)
 		switch sent := earlier.sentArgs[position].(type) {
