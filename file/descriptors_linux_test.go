@@ -3,6 +3,7 @@ package file
 import (
 	"errors"
 	"os"
+	"strconv"
 	"syscall"
 	"testing"
 
@@ -82,6 +83,28 @@ func TestIdleFilesAreBounded(t *testing.T) {
 	}
 	if n := descriptors(t) - before; n > 2 { // The poller, if it was the first to need it.
 		t.Errorf("%d descriptors are open after Close", n)
+	}
+}
+
+// By default, idle files leave most of a small limit to the program.
+func TestIdleFilesFitTheLimitOfOpenFiles(t *testing.T) {
+	var usual syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &usual); err != nil {
+		t.Fatal(err)
+	}
+	const limit = 320
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: limit, Max: usual.Max}); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = syscall.Setrlimit(syscall.RLIMIT_NOFILE, &usual) }()
+	before := descriptors(t)
+	p := provider(t, t.TempDir(), nil)
+	for i := range limit / 2 {
+		release(t, try(t, p.NewLock(strconv.Itoa(i))))
+	}
+	const others = 4 // the high-water file, inotify and the runtime's poller
+	if n := descriptors(t) - before; n > limit/16+others {
+		t.Errorf("%d descriptors are open", n)
 	}
 }
 

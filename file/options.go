@@ -8,6 +8,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/file/internal/host"
 )
 
 // Options change how a provider works. The zero value, and nil, mean the defaults. [New]
@@ -49,7 +50,8 @@ type Options struct {
 	CheckInterval time.Duration
 
 	// IdleFiles is how many lock files stay open while nobody holds them or waits for
-	// them. Locking an open file again takes a quarter of the time. Default: 256.
+	// them. Locking an open file again takes a quarter of the time. Default: 256, or a
+	// sixteenth of the process's limit of open files if that is less.
 	IdleFiles int
 
 	// HandoffCount lets a release pass a lock on to the next waiter of the same process,
@@ -67,7 +69,7 @@ func (o *Options) withDefaults() (Options, error) {
 	c.Mode = cmp.Or(c.Mode, 0o600)
 	c.Owner = cmp.Or(c.Owner, core.ThisProcess())
 	c.CheckInterval = cmp.Or(c.CheckInterval, 2*time.Second)
-	c.IdleFiles = cmp.Or(c.IdleFiles, 256)
+	c.IdleFiles = cmp.Or(c.IdleFiles, defaultIdleFiles())
 	switch {
 	case c.Mode&^fs.ModePerm != 0:
 		return c, errclass.Invalid("%v is %v; it may only have permission bits", core.Option("Mode"), c.Mode)
@@ -108,3 +110,6 @@ func checkDir(dir string) (string, error) {
 	}
 	return abs, nil
 }
+
+// defaultIdleFiles returns the default of Options.IdleFiles. The program's sockets and files count against the same limit.
+func defaultIdleFiles() int { return int(max(1, min(256, host.MaxOpenFiles()/16))) }
