@@ -137,6 +137,16 @@ type Watched interface {
 	Watch(lost func(cause error))
 }
 
+// A Lingering claim may stay at the server for a while after its loss, so that its holder has time to stop.
+type Lingering interface {
+	Watched
+
+	// HolderStopped says that the program no longer works under a claim that is lost, or was reported as lost. Release
+	// does not say that, because the engine calls it as soon as it knows of a loss. HolderStopped must not block.
+	// It may be called more than once, or never if the program does not release its handle.
+	HolderStopped()
+}
+
 // A Checked claim can be asked whether it is still held.
 type Checked interface {
 	Claim

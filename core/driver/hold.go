@@ -231,6 +231,9 @@ func (h *hold) lose(cause error) {
 	e := h.mode.engine
 	leaseEntry, first := h.markLost(cause)
 	if !first {
+		if h.state.released { // The state of a hold that has ended no longer changes.
+			h.reportStopped()
+		}
 		return
 	}
 	e.stopRenewal(leaseEntry)
@@ -242,6 +245,8 @@ func (h *hold) lose(cause error) {
 	e.work.Go(func() {
 		if acquired {
 			h.observeLoss(cause)
+		} else {
+			h.reportStopped()
 		}
 		if unwatched {
 			h.logLoss(cause)
@@ -251,6 +256,13 @@ func (h *hold) lose(cause error) {
 	})
 	h.leaveQueue()
 	e.unregister(h)
+}
+
+// reportStopped tells a [Lingering] claim that nobody works under it.
+func (h *hold) reportStopped() {
+	if lingering, ok := h.claim.(Lingering); ok {
+		lingering.HolderStopped()
+	}
 }
 
 func (h *hold) observeLoss(cause error) {
@@ -376,6 +388,7 @@ func (h *hold) finishRelease(err error) error {
 // awaitRelease is Release for a hold that has ended, whose state therefore no longer changes.
 func (h *hold) awaitRelease(ctx context.Context) error {
 	if !h.state.released {
+		h.reportStopped()
 		return OpError("release", h.mode.name, errors.Unwrap(h.state.err))
 	}
 	if ctx.Err() != nil {

@@ -29,6 +29,9 @@ func IsWait(ctx context.Context) bool { return wait.Of(ctx).WaitFollows }
 // [core.IsMistake]. Work under the lock must not get this context.
 func AsStandby(ctx context.Context) context.Context { return wait.AsStandby(ctx) }
 
+// IsStandby reports whether ctx comes from [AsStandby], or from the wait of an election, a job or [core.Once].
+func IsStandby(ctx context.Context) bool { return wait.Of(ctx).Standby }
+
 // AsReturningStandby is [AsStandby] for a standby that has reached its backend before, by another provider
 // or by a call that has ended. So even its first request waits out a mistake.
 func AsReturningStandby(ctx context.Context) context.Context { return wait.AsReturningStandby(ctx) }
