@@ -26,7 +26,8 @@
 //
 // When a session ends, all of its holds are lost together, and their handles report that immediately. If the
 // network silently drops packets, the client gives up (Options.PingInterval and PingTimeout) before the server
-// frees the locks (Options.ServerTimeout).
+// frees the locks (Options.ServerTimeout). The silent connection stays open until its holders have released their
+// handles, or until that time, because closing it could free the locks while their work is still stopping.
 //
 // A process that was paused for more than two thirds of Options.ServerTimeout checks its session
 // with the server when it resumes. Handle.Err blocks until the reply, at most for
@@ -42,6 +43,10 @@
 // no particular order. Each process has one entry in the server's queue for a name, so processes
 // take turns; callers within a process queue locally. A waiting writer blocks later readers.
 //
+// The standby of an election, a job or core.Once listens for the release instead, and polls about once a second in
+// case the holder has crashed. A new standby lets earlier ones go first, for up to a second. One that has lost the lock
+// to others three times joins the server's queue for a slice, and each further time for twice as long.
+//
 // A WaitSlice above your longest wait gives strict order. But a waiting statement delays VACUUM, and a holder that
 // runs CREATE INDEX CONCURRENTLY then hangs. A process also loses its place when its last caller gives up, and once
 // at the deadline of the callers that it had when it joined.
@@ -54,7 +59,7 @@
 //
 // A release takes the lock for the next waiter of its process in the same statement. After at least
 // 8 such hand-overs and 100 ms, the process leaves the lock free for 5 ms, so that TryAcquire
-// elsewhere can succeed. A release sends NOTIFY to processes that have waited 15 ms for a
+// elsewhere can succeed. A release sends NOTIFY to standbys, and to processes that have waited 15 ms for a
 // semaphore, or that wait for more than Options.MaxWaiters names; a lock whose waiters all queue at
 // the server sends none. The server commits notifying transactions one at a time, including your application's.
 //

@@ -148,13 +148,13 @@ func (s *lockSnapshot) list(prefix string) ([]core.Status, error) {
 }
 
 // byKey returns a status for each key among the wanted grants, in order of name. It leaves out
-// the common notify flag, and the keys that advertise a limit.
+// notify flags as far as they can be told from locks, and the keys that advertise a limit.
 func (s *lockSnapshot) byKey(wanted func(session.Grant) bool) (all []core.Status) {
 	index := make(map[session.Key]int)
 	commonFlag := session.Int64Key(s.opts.commonFlag())
 	for _, g := range s.grants {
 		advertisesLimit := g.Shared && holds.IsLimitKey(g.Key)
-		if !wanted(g) || g.Key == commonFlag || advertisesLimit {
+		if !wanted(g) || g.Key == commonFlag || advertisesLimit || g.Marker {
 			continue
 		}
 		if _, ok := index[g.Key]; !ok {

@@ -51,14 +51,18 @@ type Options struct {
 	//
 	// A lock that was granted after a wait may keep its connection. Plan for 2*MaxWaiters + 4
 	// connections besides those that HoldsPerSession calls for. The provider keeps more only
-	// while it holds many locks for which other processes have queued, and logs that. Default: 8.
+	// while it holds many locks for which other processes have queued, and logs that.
+	//
+	// Default: 8, but a provider that has one such wait opens no further connection while three quarters of the
+	// connections of the server, the database or the role are in use. A value that is set applies until the server is full.
 	MaxWaiters int
 
 	// MaxQueue limits how many processes wait in the server's queue for a lock while its holder does
 	// not change. Any further process closes the connection on which it waited, unless that is in
 	// use, and checks again after three to six slices. Use it for a lock that very many processes
 	// wait for, as in leader election. If the queue is empty when the lock becomes free, the lock
-	// stays free until the next check. Default: 0, which is no limit.
+	// stays free until the next check. With a limit, standbys wait in that queue too; see WaitSlice.
+	// Default: 0, which is no limit.
 	MaxQueue int
 
 	// WaitSlice is the longest time for which one statement waits at the server;
@@ -66,6 +70,9 @@ type Options struct {
 	// snapshot: it keeps VACUUM from removing dead rows and makes CREATE INDEX
 	// CONCURRENTLY wait. For strict order of arrival at that price, make it longer than
 	// any wait; each slice varies by up to an eighth. Default: 5 s, at most 20 days.
+	//
+	// By default, the standbys of elections and jobs listen and poll instead, so that they are not logged as slow
+	// statements. If WaitSlice is set, they wait at the server too, and take over at once also after a crash.
 	WaitSlice time.Duration
 
 	// PingInterval is how long a connection may be idle before it is pinged, and PingTimeout is how
@@ -97,8 +104,9 @@ type Options struct {
 	// connect_timeout of the connection string, or else 10 s.
 	ConnectTimeout time.Duration
 
-	// IdleTimeout is the time after which a connection that holds nothing is closed. Default: 1 min.
-	// If there are more than twice MaxWaiters besides those that the holds need, the rest close after a PingInterval.
+	// IdleTimeout is the time after which a connection that holds nothing is closed. If there are more than twice
+	// MaxWaiters besides those that the holds need, the rest close after a PingInterval. Default: 1 min for one such
+	// connection, and a PingInterval for all others, so that a burst of waits leaves none behind.
 	IdleTimeout time.Duration
 
 	// TokenSequence is the sequence that generates fencing tokens, as schema.name. All processes must

@@ -54,7 +54,7 @@ func New(config *pgx.ConnConfig, opts *Options) (*Provider, error) {
 
 // NewFromPool is like [New], with the configuration of a pool. It uses no connection of the pool:
 // a lock would make the connection unavailable to the pool's other users, and they, or the pool's
-// limits on connection age, could end the lock.
+// limits on connection age, could end the lock. So the provider's connections come on top of the pool's; see Options.MaxWaiters.
 //
 // BeforeConnect, AfterConnect and BeforeClose are called for each connection of the provider,
 // so a fresh password or a SET ROLE applies to it. SET ROLE is undone if only the login role may
@@ -148,10 +148,10 @@ func newProvider(config *pgxpool.Config, userOpts *Options) (*Provider, error) {
 	if err != nil {
 		return nil, openError(err)
 	}
-	userPingTimeout := cmp.Or(userOpts, new(Options)).PingTimeout
+	chosen := cmp.Or(userOpts, new(Options)) // Some defaults differ from the same value that is set.
 	pool := holds.NewPool(holds.Config{
 		Engine:          engine,
-		Dialer:          &session.Dialer{Config: opts.sessionConfig(config, userPingTimeout)},
+		Dialer:          &session.Dialer{Config: opts.sessionConfig(config, chosen.PingTimeout)},
 		Observed:        opts.Observer != nil,
 		Failover:        failover,
 		NoFollow:        opts.NoFollow,
@@ -160,9 +160,12 @@ func newProvider(config *pgxpool.Config, userOpts *Options) (*Provider, error) {
 		MaxWaiters:      opts.MaxWaiters,
 		WaitSlice:       opts.WaitSlice,
 		IdleTimeout:     opts.IdleTimeout,
+		LeaveHeadroom:   chosen.MaxWaiters == 0,
+		CloseSurplus:    chosen.IdleTimeout == 0,
 	})
 	address.Pool = pool
-	p := &Provider{opts: opts, engine: engine, pool: pool, queue: waiting.NewQueue(pool, opts.MaxQueue)}
+	standbysPoll := chosen.WaitSlice == 0 && chosen.MaxQueue == 0
+	p := &Provider{opts: opts, engine: engine, pool: pool, queue: waiting.NewQueue(pool, opts.MaxQueue, standbysPoll)}
 	// A provider that is garbage collected gets closed. p.Close as the cleanup would keep p reachable forever,
 	// so the cleanup is the Close of a copy, made before p.ref is set.
 	backend := *p

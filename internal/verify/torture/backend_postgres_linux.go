@@ -22,11 +22,19 @@ func (b *backend) postgres(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// Tokens grow if the clock is set or if the sequence is dropped, but not if both happens.
+	changed := b.roundSettings.pick("sequence", "stays", "changes") == "changes"
+	// Waits leave a quarter of the unreserved connections free. With eight of those the server always looks nearly
+	// full, and yet refuses nobody: all logins are superusers, unless the sequence changes.
+	reserved := "3"
+	if !changed && b.roundSettings.pick("connections", "plenty", "nearly-full") == "nearly-full" {
+		reserved = "292"
+	}
 	// A kill must not undo commits, because tokens come from a sequence. A server that shuts down
 	// waits for clients that have connected and are silent, until authentication_timeout. After a
 	// restart all clients log in at once, which may take two seconds on a busy machine.
 	srv, err := testenv.StartPostgres(ctx, testenv.PostgresConfig{Settings: map[string]string{
-		"max_connections": "300", "synchronous_commit": "on", "authentication_timeout": "4s",
+		"max_connections": "300", "superuser_reserved_connections": reserved, "synchronous_commit": "on", "authentication_timeout": "4s",
 	}, Env: clocks[0].Environ()})
 	if err != nil {
 		return err
@@ -42,8 +50,6 @@ func (b *backend) postgres(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// Tokens grow if the clock is set or if the sequence is dropped, but not if both happens.
-	changed := b.roundSettings.pick("sequence", "stays", "changes") == "changes"
 	keys := b.roundSettings.pick("keys", "hashed", "hashed", "hashed", "medallion", "hashtext", "hashtextextended")
 	endSilent, err := b.pickSilentSessions(a)
 	if err != nil {
@@ -136,7 +142,9 @@ func postgresClient(d *picker, l route, pooler, keys string, changed, endSilent 
 	if !changed {
 		c.URL += "&require_token=" + d.pick("require_token", "false", "true")
 	}
-	if limit := d.pick("limits", "default", "max_waiters=1", "holds_per_session=1", "max_queue=1&wait_slice=100ms"); limit != "default" {
+	// With wait_slice or max_queue, standbys wait in the server's queue, as those of earlier releases do.
+	limit := d.pick("limits", "default", "default", "max_waiters=1", "holds_per_session=1", "max_queue=1&wait_slice=100ms", "wait_slice=5s&idle_timeout=1m")
+	if limit != "default" {
 		c.URL += "&" + limit
 	}
 	return c

@@ -26,11 +26,14 @@ type Claim struct {
 	flag    int64 // the notify flag
 	shared  bool
 
-	releasing bool // the unlock was added; guarded by the session's lock
+	// The session's lock guards these.
+	releasing     bool // the unlock was added
+	holderStopped bool // the program no longer works under the claim
 }
 
 var (
 	_ driver.Watched     = (*Claim)(nil)
+	_ driver.Lingering   = (*Claim)(nil)
 	_ driver.Checked     = (*Claim)(nil)
 	_ driver.Chained     = (*Claim)(nil)
 	_ driver.WordedClaim = (*Claim)(nil)
@@ -48,11 +51,26 @@ func (c *Claim) Watch(lost func(error)) {
 	s.Lock()
 	ended := s.Cause()
 	if ended == nil {
-		s.onLoss[&c.op] = lost
+		s.onLoss[c] = lost
 	}
 	s.Unlock()
 	if ended != nil {
 		lost(ended)
+	}
+}
+
+// HolderStopped implements driver.Lingering. After the last holder, a silent connection can be closed.
+func (c *Claim) HolderStopped() {
+	s := c.session
+	s.Lock()
+	defer s.Unlock()
+	c.holderStopped = true
+	if !s.stopping[c] {
+		return
+	}
+	delete(s.stopping, c)
+	if len(s.stopping) == 0 {
+		close(s.stopped)
 	}
 }
 
@@ -240,7 +258,7 @@ func (c *Claim) dropAllShares() *session.Op {
 // releases the lock has finished. The session's lock is held.
 func (c *Claim) Record(o *session.Op) {
 	if c.releasing {
-		delete(c.session.onLoss, o) // The holder need not hear of the session's end any more.
+		delete(c.session.onLoss, c) // The holder need not hear of the session's end any more.
 	} else {
 		c.token = o.Token
 	}

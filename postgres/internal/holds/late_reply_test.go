@@ -78,8 +78,8 @@ func sentByNotification(t *testing.T, kind core.Kind, before bool) {
 	slots.advertise(o.Limit) // That would make the first attempt urgent.
 	l := s.pool.Listen(other, k.Flag)
 	l.TakeNotified()
-	listens.Expect("")
-	listens.Done()
+	listens.Expect("", "")
+	listens.PreludeDone()
 	listens.Ready()
 	notify := func() { listens.Notify(fmt.Sprintf("distlock_%x", uint64(k.Flag))) }
 	if before {

@@ -93,3 +93,24 @@ func (p *Pool) notify(flag int64) {
 		}
 	}
 }
+
+// OthersListen reports whether another session listens for the releases of the object. own is the caller's listener,
+// which does not count, or nil. The result is false if the server does not tell. It is an error only if there is no session.
+func (o *Object) OthersListen(ctx context.Context, own *Listener) (bool, error) {
+	var s *LockSession
+	if own != nil {
+		s = own.Session
+	} else {
+		reserved, err := o.Pool.Reserve(ctx)
+		if err != nil {
+			return false, err
+		}
+		defer reserved.Unreserve()
+		s = reserved
+	}
+	test := session.FlagIsFree(o.Keys.Flag)
+	test.Ctx = ctx
+	s.Add(test)
+	answered := s.Await(ctx, test, s.Replaced()) == nil
+	return answered && !test.Granted(), nil
+}

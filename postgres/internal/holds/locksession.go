@@ -22,7 +22,9 @@ type LockSession struct {
 	load     atomic.Int64
 	poolLoad *atomic.Int64
 
-	onLoss     map[*session.Op]func(error) // of each watched claim, by its op
+	onLoss     map[*Claim]func(error) // of each watched claim
+	stopping   map[*Claim]bool        // the claims that were lost with the session, and whose holders are still working
+	stopped    chan struct{}          // closed when the session has ended, and no holder is working
 	keys       heldKeys
 	semaphores map[session.Key]*semaphoreSlots // by slot 0
 	flags      notifyFlags
@@ -37,7 +39,8 @@ type sessionOwner interface {
 }
 
 func newLockSession(conn *session.Conn, owner sessionOwner, poolLoad *atomic.Int64) *LockSession {
-	s := &LockSession{owner: owner, opened: time.Now(), poolLoad: poolLoad, onLoss: map[*session.Op]func(error){}, keys: heldKeys{},
+	s := &LockSession{owner: owner, opened: time.Now(), poolLoad: poolLoad, onLoss: map[*Claim]func(error){}, keys: heldKeys{},
+		stopping: map[*Claim]bool{}, stopped: make(chan struct{}),
 		semaphores: map[session.Key]*semaphoreSlots{}, listeners: map[int64]int{}}
 	s.Session = session.New(conn, s)
 	s.flags = notifyFlags{session: s.Session, byKey: map[int64]*notifyFlag{}}
@@ -61,6 +64,14 @@ func (s *LockSession) Ended(cause error) {
 	s.Lock()
 	holders := s.onLoss
 	s.onLoss = nil
+	for c := range holders {
+		if !c.holderStopped {
+			s.stopping[c] = true
+		}
+	}
+	if len(s.stopping) == 0 {
+		close(s.stopped)
+	}
 	s.Unlock()
 	for _, lost := range holders {
 		lost(cause)

@@ -140,8 +140,11 @@ func (s *Server) Row(first, token []byte) {
 	s.Backend.Send(&pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")})
 }
 
-// Done replies to a statement that returns no row.
-func (s *Server) Done() { s.Backend.Send(&pgproto3.CommandComplete{CommandTag: []byte("DO")}) }
+// PreludeDone replies to the DO block of an op, and to the statement that passes its settings. Neither returns a row.
+func (s *Server) PreludeDone() {
+	s.Backend.Send(&pgproto3.CommandComplete{CommandTag: []byte("SELECT 0")})
+	s.Backend.Send(&pgproto3.CommandComplete{CommandTag: []byte("DO")})
+}
 
 // Fail replies with an error: the lock table is full.
 func (s *Server) Fail() { s.FailWith("53200") }

@@ -31,6 +31,7 @@ func (b *batch) isMonitorPing() bool { return len(b.ops) == 0 }
 type step struct {
 	stmt      statement
 	sql       string
+	args      [][]byte // as text; nil for simple ops
 	ops       []*Op
 	preparing bool // the step prepares its statement, and the server has not confirmed that yet
 }
@@ -69,17 +70,18 @@ func batchSize(pending []*Op) int {
 	return n
 }
 
-// addOwnStatements adds the steps of the ops that have their own SQL: a prelude, a prepared statement, or both.
+// addOwnStatements adds the steps of the ops that have their own SQL: a prelude with its setter, a prepared statement, or both.
 func (b *batch) addOwnStatements() {
 	for _, o := range b.ops {
 		if o.isSimple() {
 			continue
 		}
+		own := []*Op{o}
 		if o.prelude != "" {
-			b.steps = append(b.steps, step{stmt: unprepared, ops: []*Op{o}})
+			b.steps = append(b.steps, step{stmt: o.setter, args: o.settings, ops: own}, step{stmt: unprepared, ops: own})
 		}
 		if o.stmt != unprepared {
-			b.steps = append(b.steps, step{stmt: o.stmt, ops: []*Op{o}})
+			b.steps = append(b.steps, step{stmt: o.stmt, args: o.args, ops: own})
 		}
 		b.extraTime = max(b.extraTime, o.extraTime)
 	}

@@ -41,6 +41,10 @@ type Facts struct {
 	Remedy   string  // SQL that lets this role set the sequence, or "" if it may; see advanceSQL
 	Lead     float64 // seconds by which the sequence was ahead of the server's clock
 
+	// Headroom is how many more connections the server, the database and the role could take at the login before one
+	// of them was three quarters full. It is negative beyond that. See WithHeadroom.
+	Headroom int
+
 	SilenceLimit time.Duration // Config.SilenceLimit, or 0 if the server does not apply it
 
 	system       string        // identifies the cluster, or "" if it is unknown
@@ -122,6 +126,7 @@ func (c *Conn) setUp(ctx context.Context, proxied bool) error {
 		condition = "pg_backend_pid() = " + strconv.FormatUint(uint64(c.pg.PID()), 10)
 	}
 	c.SilenceLimit = c.config.SilenceLimit
+	c.Headroom = UnknownHeadroom
 	facts, err := c.setUpAtOnce(ctx, condition)
 	if permanent(err) && !c.pg.IsClosed() {
 		// One refused fact or setting fails the whole statement, so try each by itself and skip those that are
@@ -188,14 +193,23 @@ func (c *Conn) setUpAtOnce(ctx context.Context, condition string) ([][]byte, err
 	for _, s := range sessionSettings(c.config) {
 		settings = append(settings, "("+quoteLiteral(s.name)+", "+quoteLiteral(s.value)+")")
 	}
-	sql := fmt.Sprintf(setUpSQL, strings.Join(settings, ", "), condition)
-	results, err := c.exec(ctx, sql+";\n"+c.fillTokenSQL(visibleSequenceSQL))
+	statements := []string{noTimeoutSQL}
+	if wantsHeadroom(ctx) {
+		statements = append(statements, headroomSQL)
+	}
+	statements = append(statements, fmt.Sprintf(setUpSQL, strings.Join(settings, ", "), condition), c.fillTokenSQL(visibleSequenceSQL))
+	results, err := c.exec(ctx, strings.Join(statements, ";\n"))
 	if err != nil {
 		return nil, err
 	}
-	// The last two results are the facts and the description of the sequence.
+	// The last results are the headroom if it was asked for, the facts, and the description of the sequence.
 	if len(results) < 2 {
 		return nil, errReply
+	}
+	if wantsHeadroom(ctx) && len(results) > 2 {
+		if row := onlyRow(results[len(results)-3], 1); row != nil {
+			c.Headroom = parseHeadroom(row[0])
+		}
 	}
 	facts := onlyRow(results[len(results)-2], len(factSQL)+1) // One extra column counts the settings.
 	if facts == nil {
@@ -222,6 +236,13 @@ func (c *Conn) setUpStepwise(ctx context.Context, condition string) (facts [][]b
 		if err != nil {
 			return nil, err
 		}
+	}
+	if wantsHeadroom(ctx) {
+		headroom, err := c.optionalValue(ctx, headroomSQL)
+		if err != nil {
+			return nil, err
+		}
+		c.Headroom = parseHeadroom(headroom)
 	}
 	for _, s := range sessionSettings(c.config) {
 		applied, err := c.optionalValue(ctx, fmt.Sprintf(settingSQL, quoteLiteral(s.name), quoteLiteral(s.value), condition))

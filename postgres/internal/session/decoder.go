@@ -88,6 +88,10 @@ func readSingleResult(r *columnReader, stmt statement, o *Op) {
 	case stmtLock:
 		refused := r.row[tokenColumn] == nil
 		o.Reply = lockReply(o, refused)
+	case stmtFlagIsFree:
+		if r.row[tokenColumn] != nil {
+			o.Reply = ReplyTaken
+		}
 	case stmtUnlock:
 		notHeld := r.row[resultColumn] == nil
 		o.Reply = lockReply(o, notHeld)

@@ -111,7 +111,7 @@ func (e *encoder) bind(name string, s *step) ([]byte, error) {
 	m := pgproto3.Bind{PreparedStatement: name, ResultFormatCodes: []int16{pgproto3.BinaryFormat}}
 	first := s.ops[0]
 	if !first.isSimple() {
-		m.Parameters = first.args // An op with its own statement has them ready, as text.
+		m.Parameters = s.args // An op with its own statement has them ready, as text.
 		return m.Encode(e.out)
 	}
 	firstKey := encodeInt8(first.Key.Value)

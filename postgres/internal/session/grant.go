@@ -19,6 +19,7 @@ type Grant struct {
 	Since   time.Time // when it began to wait, or was granted; zero if that is not known
 	Kind    core.Kind // of the object, or "" if that is not known; see statementLabel
 	Ours    bool      // the session belongs to this library
+	Marker  bool      // the key is known to be no lock of the user, but a notify flag or the like
 	GID     string    // of a prepared transaction, if it could be found
 
 	SilentSince time.Time // as in core.Holder
@@ -78,7 +79,8 @@ func readGrant(row [][]byte) (Grant, error) {
 // label their statements, and need not ping.
 func readOwnActivity(g *Grant, row [][]byte) {
 	kind, endedWait := readLabel(string(row[grantLastQuery]))
-	if !g.Shared || kind == core.KindRWLock { // The shared keys of other kinds are only markers, such as notify flags.
+	g.Marker = g.Shared && kind != "" && kind != core.KindRWLock // Only a reader-writer lock is held shared.
+	if !g.Marker {
 		g.Kind = kind
 	}
 	// A lock was granted between the start of its session and the session's last statement. The

@@ -19,6 +19,16 @@ type monitor struct {
 	stallTimer *time.Timer   // runs checkStall, or nil
 }
 
+// A silenceError is the cause with which a monitor ends its session.
+type silenceError struct {
+	what string
+	took time.Duration
+}
+
+func (e silenceError) Error() string {
+	return fmt.Sprintf("%s for %v", e.what, e.took.Round(time.Millisecond))
+}
+
 // run pings the server and watches for overdue replies until the session must end, and returns the reason. It
 // exists for network partitions, which produce no error. (A server process that dies closes the connection, and
 // the reader sees that at once.)
@@ -67,7 +77,7 @@ func (m *monitor) check() (time.Duration, error) {
 	if left := m.timeLeft(s.inFlight[0], due); left > 0 {
 		return min(left, nextPing), nil
 	}
-	return 0, fmt.Errorf("no reply from the server for %v", due.Sub(s.inFlight[0].sent).Round(time.Millisecond))
+	return 0, silenceError{"no reply from the server", due.Sub(s.inFlight[0].sent)}
 }
 
 // timeLeft returns how long to wait before looking for the reply to the oldest batch again. If that is not
@@ -118,7 +128,7 @@ func (m *monitor) ping() {
 	config := s.conn.config
 	limit := max(config.BriefTimeout, config.safeSilence()-s.unconfirmedFor())
 	watchdog := time.AfterFunc(limit, func() {
-		s.End(fmt.Errorf("no request could be sent for %v", limit.Round(time.Millisecond)))
+		s.End(silenceError{"no request could be sent", limit})
 	})
 	defer watchdog.Stop()
 	s.pings++

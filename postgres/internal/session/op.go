@@ -39,7 +39,9 @@ type Op struct {
 type request struct {
 	stmt      statement
 	args      [][]byte      // as text
-	prelude   string        // a statement without parameters that runs before stmt, or instead of it
+	prelude   string        // a DO block that runs before stmt, or instead of it
+	setter    statement     // runs before the prelude, and passes it the settings
+	settings  [][]byte      // the arguments of the setter, as text
 	permits   int           // how many stmtPermits asks for
 	extraTime time.Duration // how long the op may take beyond the ping timeout
 	Queued    chan struct{} // of an op that may wait: receives when the server begins to wait

@@ -25,7 +25,7 @@ import (
 
 // Events receives what happens to a session. Its methods are called without the session's lock.
 type Events interface {
-	// Ended is called once, when the session has ended. The connection is closed when Ended
+	// Ended is called once, when the session has ended. The connection may be closed when Ended
 	// returns, and the server then frees the locks, so the holders must know by then.
 	Ended(cause error)
 
@@ -62,9 +62,10 @@ type Session struct {
 	stale    atomic.Bool   // the session takes no new holds
 	replaced chan struct{} // closed when attempts should move to another session
 	done     chan struct{} // closed when the session has ended
-	closed   chan struct{} // closed after done, when the connection is
+	closed   chan struct{} // closed after done, when End has finished
 
 	cause        error       // why the session has ended
+	keepUntil    time.Time   // the latest time at which Close closes the connection of a silent session; else zero
 	lastReceived time.Time   // when the server last sent a message
 	lastUsed     time.Time   // when an op was last sent
 	confirmed    time.Time   // when the last batch that has a reply was sent
@@ -97,13 +98,26 @@ func New(c *Conn, events Events) *Session {
 	return s
 }
 
-// Run serves the session until it has ended and its goroutines have returned.
+// Run serves the session until it has ended and its goroutines have returned. Close must follow.
 func (s *Session) Run() {
 	var reading sync.WaitGroup
 	reading.Go(func() { s.End(reader{session: s}.run()) })
 	s.End(s.monitor.run())
 	reading.Wait()
 	<-s.closed
+}
+
+// Close closes the connection after Run. That of a session which has ended because its server was silent is still
+// open: the server may be receiving, and would free the locks as soon as it saw the close, while their holders are
+// still stopping. So Close first waits until holdersStopped is closed, ctx ends, or the server would drop an
+// unreachable client by itself. Nothing is sent or read meanwhile, and no hold is valid.
+func (s *Session) Close(ctx context.Context, holdersStopped <-chan struct{}) {
+	select {
+	case <-holdersStopped:
+	case <-ctx.Done():
+	case <-time.After(time.Until(s.keepUntil)):
+	}
+	_ = s.net.Close()
 	s.conn.Close() // For the user's hook.
 }
 
@@ -267,7 +281,7 @@ func (s *Session) send(b *batch) {
 		s.Lock()
 		s.writing = false
 	}
-	if err != nil {
+	if err != nil && s.cause == nil {
 		_ = s.net.Close() // The reader notices, and ends the session.
 	}
 }
@@ -336,7 +350,7 @@ func (s *Session) Ping() *Op {
 }
 
 // End ends the session, and with it all its locks. Only the first call has an effect: it calls
-// Events.Ended, closes the connection and fails the ops, in this order.
+// Events.Ended, closes the connection and fails the ops, in this order. A silent connection is left to Close.
 func (s *Session) End(cause error) {
 	s.Lock()
 	if s.cause != nil {
@@ -345,6 +359,12 @@ func (s *Session) End(cause error) {
 	}
 	if !errors.Is(cause, core.ErrClosed) {
 		cause = fmt.Errorf("the session ended: %w", Unavailable(cause))
+	}
+	_, silent := errors.AsType[silenceError](cause)
+	if silent {
+		// A process that was paused has used up the time, and its holders have not been told yet.
+		serverTimeout := s.conn.config.ServerTimeout
+		s.keepUntil = time.Now().Add(max(serverTimeout-s.unconfirmedFor(), serverTimeout/3))
 	}
 	inFlight := s.inFlight
 	pending := s.pending
@@ -363,7 +383,10 @@ func (s *Session) End(cause error) {
 	if errors.Is(cause, core.ErrClosed) {
 		s.sendTerminate()
 	}
-	_ = s.net.Close()
+	// A deadline interrupts the reader and a blocked write, and the server sees nothing of it.
+	if !silent || s.net.SetDeadline(time.Now()) != nil {
+		_ = s.net.Close()
+	}
 	for _, b := range inFlight {
 		traceEnd(s.conn, b, cause)
 		s.finish(cause, b.ops...)

@@ -57,6 +57,7 @@ func startWith(t *testing.T, config *Config, s *scripted.Server, conn *pgconn.Pg
 	go func() {
 		defer close(over)
 		e.session.Run()
+		e.session.Close(t.Context(), e.session.Done())
 	}()
 	t.Cleanup(func() {
 		e.session.End(core.ErrClosed)

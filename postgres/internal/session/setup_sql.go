@@ -2,14 +2,31 @@ package session
 
 // setUpSQL reads the facts of the server. It changes the settings only if the connection has a
 // server process of its own: behind a pooler they would end up in the session of another client.
-// pg_settings has only the settings that this version knows. A statement_timeout that is already in
-// force must not cancel the setup, so it is turned off first.
-const setUpSQL = `set local statement_timeout = 0; select pg_backend_pid(), pg_is_in_recovery(), current_setting('server_version_num'),
+// pg_settings has only the settings that this version knows.
+const setUpSQL = `select pg_backend_pid(), pg_is_in_recovery(), current_setting('server_version_num'),
 	case when not pg_is_in_recovery() then ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int8 end,
 	(select system_identifier from pg_control_system()), version(), ` + maySleepSQL + `,
 	(select count(set_config(s.name, v.value, false))
 	from (values %s) v(name, value) join pg_catalog.pg_settings s on s.name = v.name
 	where %s)`
+
+// noTimeoutSQL comes first, because a statement_timeout that is already in force must not cancel the setup.
+const noTimeoutSQL = `set local statement_timeout = 0`
+
+// headroomSQL returns Facts.Headroom, by the tightest of the three limits on connections. A superuser has only that of
+// the server. The result is empty if the role may not read these tables; the block keeps that out of the server's log.
+const headroomSQL = `do $distlock$begin
+	perform set_config('distlock.headroom', least(
+		(current_setting('max_connections')::int8 - current_setting('superuser_reserved_connections')::int8) * 3 / 4 - count(*),
+		case when d.datconnlimit >= 0 and not r.rolsuper then d.datconnlimit::int8 * 3 / 4 - count(*) filter (where a.datid = d.oid) end,
+		case when r.rolconnlimit >= 0 and not r.rolsuper then r.rolconnlimit::int8 * 3 / 4 - count(*) filter (where a.usesysid = r.oid) end)::text, true)
+	from pg_catalog.pg_stat_activity a, pg_catalog.pg_database d, pg_catalog.pg_roles r
+	where a.datid is not null and a.usesysid is not null and d.datname = current_database() and r.rolname = session_user
+	group by d.datconnlimit, r.rolconnlimit, r.rolsuper;
+exception when others then
+	null;
+end$distlock$;
+select current_setting('distlock.headroom', true)`
 
 // The columns of setUpSQL, which are also the indexes of factSQL.
 const (

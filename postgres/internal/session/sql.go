@@ -63,6 +63,9 @@ const (
 	stmtPermits
 	stmtLimits
 	stmtQueueLength
+	stmtFlagIsFree
+	stmtSetChannel
+	stmtBeginWait
 	stmtWaitLock
 	stmtWaitGate
 	stmtWaitRead
@@ -92,6 +95,9 @@ var statements = [statementCount]struct {
 	stmtPermits:        {name: "distlock_permits", text: permitsSQL, many: "$6::int4"},
 	stmtLimits:         {name: "distlock_limits", text: limitsSQL},
 	stmtQueueLength:    {name: "distlock_crowd", text: queueLengthSQL},
+	stmtFlagIsFree:     {name: "distlock_flag_is_free", text: flagIsFreeSQL},
+	stmtSetChannel:     {text: setChannelSQL},
+	stmtBeginWait:      {name: "distlock_begin_wait", text: beginWaitSQL},
 	stmtWaitLock:       {name: "distlock_wait_lock", text: waitedSQL},
 	stmtWaitGate:       {name: "distlock_wait_gate", text: waitedGateSQL},
 	stmtWaitRead:       {name: "distlock_wait_read", text: waitedDataSQL, with: []string{"{shared}", "_shared"}},

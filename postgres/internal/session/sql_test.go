@@ -40,6 +40,7 @@ func realSession(t *testing.T, common int64) (*Session, *pgx.ConnConfig) {
 	go func() {
 		defer close(over)
 		s.Run()
+		s.Close(t.Context(), s.Done())
 	}()
 	t.Cleanup(func() {
 		s.End(core.ErrClosed)

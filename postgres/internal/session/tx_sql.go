@@ -48,15 +48,18 @@ func TxTrySQL(try string, k Key, gate int64) string {
 	return withTxKeys(txCheckSQL+"select set_config('distlock.taken', case when "+try+" then 'yes' else '' end, true);\n"+txResultSQL, k, gate)
 }
 
+// withTxKeys fills the keys in. Only txCheckSQL has their values, and passes them on as settings; see beginWaitSQL.
 func withTxKeys(text string, k Key, gate int64) string {
-	return strings.NewReplacer("{gate}", Int64Key(gate).arguments(), "{key}", k.arguments(),
-		"{value}", Int64Key(k.Value).arguments(), "{space}", k.space()).Replace(text)
+	return strings.NewReplacer(
+		"{key value}", strconv.FormatInt(k.Value, 10), "{key}", passedKey(k), "{space}", k.space(),
+		"{gate value}", strconv.FormatInt(gate, 10), "{gate}", "current_setting('distlock.gate')::int8",
+	).Replace(text)
 }
 
 // txRemainingSQL goes between two waits. lock_timeout limits each of them, so it is set to the time
 // that the first wait has left. Both waits are in one message, whose time is statement_timestamp.
 const txRemainingSQL = ` perform set_config('lock_timeout',
-	greatest(1, {wait} - extract(epoch from clock_timestamp() - statement_timestamp()) * 1000)::int::text, true);`
+	greatest(1, current_setting('distlock.slice')::int8 - extract(epoch from clock_timestamp() - statement_timestamp()) * 1000)::int::text, true);`
 
 // The rest of the message around those statements. The old settings are saved as the server shows
 // them, such as 30s, 1min or 1d, and restored without being parsed. After a failure, the rollback
@@ -68,12 +71,12 @@ const txRemainingSQL = ` perform set_config('lock_timeout',
 // asks for the same.
 const (
 	txCheckSQL = `savepoint distlock;
-select 1 / (` + txUsableSQL + `)::int;
+select 1 / (` + txUsableSQL + `)::int, set_config('distlock.key', '{key value}', true), set_config('distlock.gate', '{gate value}', true);
 `
 	txBeginSQL = txCheckSQL + `select set_config('distlock.lock_timeout', current_setting('lock_timeout'), true),
 	set_config('distlock.statement_timeout', current_setting('statement_timeout'), true),
 	set_config('distlock.taken', '', true);
-select set_config('lock_timeout', '{wait}', true), set_config('statement_timeout', '0', true);
+select set_config('lock_timeout', '{wait}', true), set_config('distlock.slice', '{wait}', true), set_config('statement_timeout', '0', true);
 do $distlock$begin
 	`
 	txEndSQL = `

@@ -1,10 +1,29 @@
 package session
 
-import (
-	"strconv"
-	"strings"
-	"time"
+import "strings"
+
+// No DO block has a key or a time in its text, because pg_stat_statements keeps an entry for each text of a block. A
+// statement before the block passes them as settings of the transaction, and returns no row.
+const (
+	// beginWaitSQL passes the key $1 to waitSQL, and limits the wait to $2 milliseconds.
+	beginWaitSQL = `select where set_config('distlock.key', $1::text, true) is null or set_config('lock_timeout', $2::text, true) is null`
+
+	// setChannelSQL passes the channel $1 to listenSQL or unlistenSQL.
+	setChannelSQL = `select where set_config('distlock.channel', $1::text, true) is null`
+	listenSQL     = `do $distlock$begin execute 'listen ' || quote_ident(current_setting('distlock.channel')); end$distlock$`
+	unlistenSQL   = `do $distlock$begin execute 'unlisten ' || quote_ident(current_setting('distlock.channel')); end$distlock$`
+
+	passedKeySQL  = `current_setting('distlock.key')::int8`
+	passedPairSQL = `(` + passedKeySQL + ` >> 32)::int4, ` + passedKeySQL + `::bit(32)::int4`
 )
+
+// passedKey returns the arguments of a lock function for k, whose value is passed as a setting.
+func passedKey(k Key) string {
+	if k.Pair {
+		return passedPairSQL
+	}
+	return passedKeySQL
+}
 
 // waitSQL waits for a lock for at most a slice. waitedSQL then returns the result and generates the
 // token, in the same transaction. PL/pgSQL catches the end of the slice and a cancel request, so
@@ -31,14 +50,14 @@ end$distlock$`
 // level that reaches every client:
 // https://www.postgresql.org/docs/current/runtime-config-client.html#GUC-CLIENT-MIN-MESSAGES
 const (
-	waitAtOnceSQL = beginWaitSQL + `, pg_advisory_lock({key});`
-	tryFirstSQL   = beginWaitSQL + `;
+	waitAtOnceSQL = markTakenSQL + `, pg_advisory_lock({key});`
+	tryFirstSQL   = markTakenSQL + `;
 	if not pg_try_advisory_lock{shared}({key}) then
 		` + noticeSQL + `
 		perform pg_advisory_lock{shared}({key});
 	end if;`
 
-	beginWaitSQL = `perform set_config('lock_timeout', '{slice}', true), set_config('distlock.waited', 'taken', true)`
+	markTakenSQL = `perform set_config('distlock.waited', 'taken', true)`
 	noticeSQL    = `raise info '` + queuedNotice + `';`
 )
 
@@ -47,7 +66,7 @@ const queuedNotice = "distlock waits"
 
 // heldSQL is true if this session, or its transaction, holds a key.
 const heldSQL = `exists (select from pg_catalog.pg_locks where pid = pg_backend_pid() and granted and locktype = 'advisory'
-		and classid::int8 << 32 | objid::int8 = {value} and objsubid = {space})`
+		and classid::int8 << 32 | objid::int8 = ` + passedKeySQL + ` and objsubid = {space})`
 
 // undoAllSQL is for a session that holds nothing that it should keep. undoDataSQL is for one that
 // holds a turnstile, which it keeps.
@@ -72,17 +91,16 @@ const (
 	waitReplySQL = `case current_setting('distlock.waited', true) when 'taken' then 1 when 'undone' then -5 else 0 end`
 )
 
-// fillWaitSQL returns waitSQL for a key. It runs for each hand-over, where building a
+// fillWaitSQL returns waitSQL for that kind of key. It runs for each hand-over, where building a
 // strings.Replacer would cost several times as much.
-func fillWaitSQL(wait, undo string, k Key, shared bool, slice time.Duration) string {
+func fillWaitSQL(wait, undo string, k Key, shared bool) string {
 	suffix := ""
 	if shared {
 		suffix = "_shared"
 	}
 	text := waitSQL
 	for _, p := range [][2]string{
-		{"{wait}", wait}, {"{undo}", undo}, {"{slice}", strconv.FormatInt(slice.Milliseconds(), 10)}, {"{shared}", suffix},
-		{"{key}", k.arguments()}, {"{value}", Int64Key(k.Value).arguments()}, {"{space}", k.space()},
+		{"{wait}", wait}, {"{undo}", undo}, {"{shared}", suffix}, {"{key}", passedKey(k)}, {"{space}", k.space()},
 	} {
 		text = strings.ReplaceAll(text, p[0], p[1])
 	}
@@ -120,3 +138,7 @@ select x.n, 0::int8, pg_backend_pid() from (select count(*) as n from r) x`
 // unlockAllSQL clears a session that holds nothing that it should keep. It follows any failed wait,
 // because a wait can be granted and fail at the same time.
 const unlockAllSQL = `select pg_advisory_unlock_all()::text is null, 0::int8, pg_backend_pid(), {leave gate}`
+
+// flagIsFreeSQL has a second column that is null if another session has set the notify flag $1. The test locks the flag
+// until the end of its transaction, so an error leaves nothing to undo.
+const flagIsFreeSQL = `select 1, case when pg_try_advisory_xact_lock($1::int8) then 0::int8 end, pg_backend_pid()`

@@ -32,7 +32,7 @@ func TestARefusedTryEndsAStall(t *testing.T) {
 	}
 	tried := make(chan error, 1)
 	go func() {
-		_, err := NewQueue(s.pool, 0).Try(t.Context(), s.object(session.OpLock))
+		_, err := NewQueue(s.pool, 0, true).Try(t.Context(), s.object(session.OpLock))
 		tried <- err
 	}()
 	s.Expect("distlock_lock")

@@ -28,8 +28,8 @@ func TestGrantCrossesTheWithdrawal(t *testing.T) {
 			t.Errorf("the state is %d, with %d claims", state, len(spare))
 		}
 	}()
-	s.Expect("", "distlock_wait_gate")
-	s.Done()
+	s.Expect("distlock_begin_wait", "", "distlock_wait_gate")
+	s.PreludeDone()
 	s.Row(scripted.Number(session.ReplyTaken), scripted.Number(0))
 	s.Ready()
 	s.Expect("distlock_batch")

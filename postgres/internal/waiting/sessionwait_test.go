@@ -24,7 +24,7 @@ func TestAWaitThatMayHaveLeftTheTurnstile(t *testing.T) {
 		st := s.newWait(session.OpWrite)
 		served := make(chan waitState)
 		go func() { served <- st.run(behindTurnstile) }()
-		s.Expect("", "distlock_wait_write")
+		s.Expect("distlock_begin_wait", "", "distlock_wait_write")
 		s.FailWith(session.CodeLockTimeout)
 		s.Ready()
 		if granted {
@@ -32,10 +32,10 @@ func TestAWaitThatMayHaveLeftTheTurnstile(t *testing.T) {
 			s.Expect("distlock_unlock_all")
 			s.Row(nil, scripted.Number(0))
 			s.Ready()
-			s.Expect("", "distlock_wait_gate")
+			s.Expect("distlock_begin_wait", "", "distlock_wait_gate")
 		} else {
 			s.Reply("distlock_undo", notHeld)
-			s.Expect("", "distlock_wait_write")
+			s.Expect("distlock_begin_wait", "", "distlock_wait_write")
 		}
 		s.session.End(core.ErrClosed)
 		<-served
@@ -54,16 +54,16 @@ func TestWaitIsReportedOnceQueued(t *testing.T) {
 		queued := w.join(newCaller(context.Background()))
 		served := make(chan waitState)
 		go func() { served <- st.run(atGate) }()
-		s.Expect("", "distlock_wait_gate")
+		s.Expect("distlock_begin_wait", "", "distlock_wait_gate")
 		time.Sleep(20 * time.Millisecond) // The server is busy.
 		if isClosed(queued) {
 			t.Error("the wait is reported before it is queued")
 		}
 		if free {
-			s.Done()
+			s.PreludeDone()
 			s.Row(scripted.Number(session.ReplyTaken), scripted.Number(0))
 			s.Ready()
-			s.Expect("", "distlock_wait_write")
+			s.Expect("distlock_begin_wait", "", "distlock_wait_write")
 		} else {
 			s.SendInfo("distlock waits")
 		}
@@ -99,11 +99,11 @@ func TestWaitThatIsTimingOutIsNotCancelled(t *testing.T) {
 				d := st.beginSlice()
 				served := make(chan waitState)
 				go func() { served <- st.block(session.WaitLock(st.Keys.Data, d, false), granted, atLock) }()
-				s.Expect("", "distlock_wait_lock")
+				s.Expect("distlock_begin_wait", "", "distlock_wait_lock")
 				time.Sleep(cmp.Or(c.giveUp, d+time.Millisecond))
 				st.wait.end()
 				time.Sleep(late)
-				s.Done()
+				s.PreludeDone()
 				s.Row(scripted.Number(0), nil)
 				s.Ready()
 				if state := <-served; state != atLock {
@@ -150,7 +150,7 @@ func TestAFailedFlagCostsNothingElse(t *testing.T) {
 		switch names[0] {
 		case "":
 			listening = true
-			s.Done()
+			s.PreludeDone()
 		case "distlock_batch", "distlock_undo":
 			if undone = names[0] == "distlock_undo"; listening && !failed {
 				failed = true
@@ -170,7 +170,7 @@ func TestAFailedFlagCostsNothingElse(t *testing.T) {
 // when the provider is closed.
 func TestTryBehindAnAbandonedWait(t *testing.T) {
 	s := newFixture(t)
-	q, w := NewQueue(s.pool, 0), newSharedWait(s.object(session.OpLock))
+	q, w := NewQueue(s.pool, 0, true), newSharedWait(s.object(session.OpLock))
 	w.setError(errors.New("the network is down"))
 	q.waits.Add(w.object.Keys.Data, w)
 	ctx, cancel := context.WithCancel(t.Context())
