@@ -38,13 +38,23 @@ type requestGroup struct {
 
 const maxIdleWorkers = 4
 
-// close cancels all requests, and returns when they have ended.
+// close cancels all requests, and returns when they have ended. It waits for at most usualTimeout, because a store's
+// client may ignore its context, as lib/pq does on a silent connection. A request that is left behind can still reach the
+// store. That is safe, like any swap whose reply was lost: it compares the version, and what it may grant expires.
 func (g *requestGroup) close() {
 	g.mu.Lock()
 	g.cancel()
 	g.mu.Unlock()
-	g.inFlight.Wait()
-	g.workers.Wait()
+	ended := make(chan struct{})
+	go func() {
+		g.inFlight.Wait()
+		g.workers.Wait()
+		close(ended)
+	}()
+	select {
+	case <-ended:
+	case <-time.After(usualTimeout):
+	}
 }
 
 // background calls f, which must be part of work that has begun, in a worker goroutine. Workers are
