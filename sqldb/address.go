@@ -46,6 +46,7 @@ func newAddress(e *executor, newDB func() (*sql.DB, error), o Options) (a *addre
 		return nil, nil
 	}
 	a = &address{requests: e, newDB: newDB}
+	e.pool.fetched = a.register
 	a.failover, err = driver.NewFailover(o.Failover, a)
 	return a, err
 }
@@ -105,6 +106,7 @@ func (a *address) checkExecutor() (*executor, error) {
 		return nil, err
 	}
 	checks.url = e.url
+	checks.pool.direct = true // A check must not get a connection that an earlier one has dialed.
 	a.checks = checks
 	return checks, nil
 }
@@ -243,7 +245,7 @@ func (a *address) Read(ctx context.Context) (driver.Sighting, error) {
 	tooManyConnections := slices.Contains([]string{"53300", "1040", "1203", "1226"}, codeOf(err))
 	if tooManyConnections { // Make room for the next check.
 		a.lastFull.Store(new(time.Now()))
-		a.closeIdle()
+		a.requests.pool.closeIdle()
 	}
 	if err != nil {
 		return driver.Sighting{}, err
@@ -341,14 +343,12 @@ func swapMarker(ctx context.Context, e *executor, seen driver.Sighting, marker s
 // LeaveOthers implements driver.Primary.
 func (a *address) LeaveOthers(server string) {
 	if a.conns.leaveOthers(server) {
-		a.closeIdle() // One that has never been used would later end the new holds.
+		a.requests.pool.closeIdle() // One that has never been used would later end the new holds.
 	}
 }
 
-func (a *address) closeIdle() {
-	a.requests.pool.db.SetMaxIdleConns(0)
-	a.requests.pool.db.SetMaxIdleConns(ownConns)
-}
+// register makes Follow aware of a connection, which may stay unused until the address has moved.
+func (a *address) register(conn *sql.Conn) { a.conns.state(connKey(conn)) }
 
 // connKey identifies the driver's connection behind conn across its uses. One that is no pointer may not be
 // valid as the key of a map, and counts as new each time.

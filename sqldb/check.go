@@ -270,6 +270,7 @@ func (h *healthCheck) pooled(ctx context.Context) (bool, error) {
 func (h *healthCheck) switchesConnection(ctx context.Context) (bool, error) {
 	const pid = `SELECT pg_backend_pid()`
 	var first, others, second int
+	h.store.pool.returnSpares(0) // The second client may need one.
 	if full(h.store.pool.db.Stats()) {
 		return false, nil // There is no second client to try it with.
 	}

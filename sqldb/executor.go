@@ -18,7 +18,7 @@ import (
 // An executor finds a connection for each request, and repeats the request if the connection was dead or the table was missing.
 type executor struct {
 	*database
-	pool    pool
+	pool    *pool
 	ownsDB  bool       // no other code uses the *sql.DB
 	stmts   *stmtCache // nil except for SQLite
 	address *address   // nil if the store does not check its address
@@ -56,13 +56,12 @@ func newExecutor(db *sql.DB, d Dialect, opts *Options) (*executor, error) {
 	case !ok:
 		return nil, fmt.Errorf("%w: Table is %q; it must be a name, or schema.name, of letters, digits, _, - and $", core.ErrInvalid, name)
 	}
-	e := &executor{pool: pool{db: db, remote: d != SQLite}, database: &database{
+	e := &executor{pool: newPool(db), database: &database{
 		table: table{dialect: d, name: name, named: d.statements(quoted, ""), create: !opts.NoCreate},
 		args:  slices.Clone(opts.Args),
 	}}
-	e.pool.prober.db = db
-	e.pool.prober.ctx, e.pool.prober.cancel = context.WithCancel(context.Background()) //nolint:fatcontext // It runs once.
 	if d == SQLite {
+		e.pool.direct = true
 		e.stmts = &stmtCache{db: db, byText: make(map[string]*sql.Stmt)}
 	}
 	if !e.needsLookup() {
@@ -71,9 +70,9 @@ func newExecutor(db *sql.DB, d Dialect, opts *Options) (*executor, error) {
 	return e, nil
 }
 
-// close frees the prepared statements, and ends the pings and the checks of the address.
+// close frees the prepared statements, and ends the logins and the checks of the address.
 func (e *executor) close() error {
-	e.pool.prober.close()
+	e.pool.close()
 	e.address.close()
 	if e.stmts != nil {
 		return e.stmts.Close()
@@ -167,8 +166,8 @@ func (e *executor) retry(ctx context.Context, kind requestKind, f func(session) 
 	if !e.needsNewConn(err) {
 		return err
 	}
-	// That is one try for each idle connection, one for the reserved one, and one for a new one.
-	for tries := e.pool.db.Stats().Idle + 2; tries > 0 && e.needsNewConn(err); tries-- {
+	// That is one try for each idle connection, one for a connection that another request returns, and one for a new one.
+	for tries := e.pool.idleConns() + 2; tries > 0 && e.needsNewConn(err); tries-- {
 		err = run()
 	}
 	return err
@@ -192,16 +191,16 @@ func (e *executor) runOnce(ctx context.Context, kind requestKind, f func(session
 	if err != nil {
 		return err
 	}
-	c := session{database: e.database, conn: conn, sql: e.resolved.Load()}
+	c := session{database: e.database, conn: conn.Conn, sql: e.resolved.Load()}
 	if e.usesCache(ctx, kind) {
 		// A prepared statement of SQLite finds a connection by itself, so this one is not needed.
 		conn.Close()
-		defer e.pool.drop(conn)
+		defer e.pool.giveBack(conn)
 		c.conn = e.stmts
 		return f(c)
 	}
 	use := connUse{conn: conn, kind: kind, began: time.Now()}
-	defer func() { e.giveBack(ctx, use, err) }()
+	defer func() { e.endUse(ctx, use, err) }()
 
 	if c.sql == nil && kind.needsTable() { // No request has located the table yet.
 		c.sql, err = c.resolve(ctx)
@@ -232,29 +231,27 @@ func (e *executor) adaptsSession(kind requestKind) bool {
 
 // A connUse describes how one request has used its connection.
 type connUse struct {
-	conn            *sql.Conn
+	conn            *borrowedConn
 	kind            requestKind
 	began           time.Time
 	settingsChanged bool // the session variables could not be restored
 }
 
-// giveBack closes the connection of a request that has ended with err, hands it to a renewal, or returns it to
-// the pool.
-func (e *executor) giveBack(ctx context.Context, use connUse, err error) {
+// endUse closes the connection of a request that has ended with err, or returns it to the pool.
+func (e *executor) endUse(ctx context.Context, use connUse, err error) {
 	discard := e.mustDiscard(use, err)
 	if discard {
-		discardConn(use.conn)
+		discardConn(use.conn.Conn)
 	}
 	replied := err == nil || isServerError(err)
 	if replied {
 		e.pool.noteReply(time.Since(use.began))
 	}
-	reusable := replied && !discard
-	spare := reusable && !record.IsRenewal(ctx) // A renewal may need its connection for a second request.
-	if spare && e.pool.offerToRenewal(use.conn) {
-		return
+	if replied && !discard {
+		e.pool.put(use.conn, record.IsRenewal(ctx))
+	} else {
+		e.pool.giveBack(use.conn)
 	}
-	e.pool.put(use.conn, reusable)
 }
 
 // mustDiscard reports whether the connection of a request that has ended with err must be closed.
@@ -280,7 +277,7 @@ func (e *executor) usesCache(ctx context.Context, kind requestKind) bool {
 
 // primaryConn borrows a connection from the pool. It closes and skips those that are known to lead to a former
 // primary.
-func (e *executor) primaryConn(ctx context.Context) (*sql.Conn, error) {
+func (e *executor) primaryConn(ctx context.Context) (*borrowedConn, error) {
 	for {
 		began := time.Now()
 		conn, err := e.pool.get(ctx)
@@ -288,12 +285,12 @@ func (e *executor) primaryConn(ctx context.Context) (*sql.Conn, error) {
 		if err != nil || e.address == nil {
 			return conn, err
 		}
-		usable, err := e.address.admit(ctx, conn)
+		usable, err := e.address.admit(ctx, conn.Conn)
 		if usable {
 			return conn, nil
 		}
-		discardConn(conn)
-		e.pool.drop(conn)
+		discardConn(conn.Conn)
+		e.pool.giveBack(conn)
 		if err != nil {
 			return nil, err
 		}

@@ -18,7 +18,7 @@ var (
 
 // UsualConns implements [record.ElasticPool]. A program's own *sql.DB has its own rules for idle connections.
 func (s *providerStore) UsualConns() int {
-	if s.pool.private && s.pool.remote {
+	if s.pool.private && !s.pool.direct {
 		return usualConns
 	}
 	return 0

@@ -5,13 +5,13 @@ import (
 	"sync"
 )
 
-// raisedLimits has each *sql.DB on which a pool reserves a connection. It is global because providers
+// raisedLimits has each *sql.DB whose limit a pool has raised. It is global because providers
 // that share a *sql.DB do not know of each other: each would take the limit that another has raised for the
 // program's own, and restore that.
 var raisedLimits = limitRegistry{byDB: make(map[*sql.DB]raisedLimit)} //nolint:gochecknoglobals // See above.
 
-// A limitRegistry keeps the limit of a *sql.DB above the program's own by one for each pool that reserves
-// a connection.
+// A limitRegistry keeps the limit of a *sql.DB above the program's own by what its pools have added: one for each
+// reserved connection, and more during slow logins.
 type limitRegistry struct {
 	mu   sync.Mutex
 	byDB map[*sql.DB]raisedLimit
@@ -19,7 +19,7 @@ type limitRegistry struct {
 
 // A raisedLimit has the two parts of the connection limit of one *sql.DB.
 type raisedLimit struct {
-	pools int // that reserve a connection
+	added int // by the pools
 	own   int // the program's limit
 }
 
@@ -29,11 +29,11 @@ func (l raisedLimit) total() int {
 	if l.own <= 1 {
 		return l.own
 	}
-	return l.own + l.pools
+	return l.own + l.added
 }
 
-// add changes the number of pools that reserve a connection of db by n, which may be 0. It sets the connection
-// limit of db accordingly, and reports whether that has changed.
+// add changes what the pools have added to the connection limit of db by n, which may be 0. It sets the limit
+// accordingly, and reports whether that has changed.
 func (r *limitRegistry) add(db *sql.DB, n int) (changed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -42,12 +42,12 @@ func (r *limitRegistry) add(db *sql.DB, n int) (changed bool) {
 	if current != limit.total() { // The registry has not set this limit, so the program has.
 		limit.own = current
 	}
-	limit.pools += n
+	limit.added += n
 	changed = limit.total() != current
 	if changed {
 		db.SetMaxOpenConns(limit.total())
 	}
-	if limit.pools == 0 {
+	if limit.added == 0 {
 		delete(r.byDB, db)
 	} else {
 		r.byDB[db] = limit

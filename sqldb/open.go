@@ -87,10 +87,11 @@ func openLimited(name, dsn string) (*sql.DB, error) {
 	return sql.OpenDB(limitedConnector{connector}), nil
 }
 
-// The connections of a *sql.DB that a provider has made: under a light load, and at most.
+// The connections of a *sql.DB that a provider has made.
 const (
-	usualConns = 4
-	ownConns   = 16
+	ownIdleConns = 2  // that stay open for a minute without use; any others close after spareTime
+	usualConns   = 4  // under a light load
+	ownConns     = 16 // at most
 )
 
 // open returns a provider that makes its own connections, and closes them with itself. It calls newDB for its
@@ -142,7 +143,7 @@ func openOwnDB(newDB func() (*sql.DB, error), d Dialect, maxConns int) (*sql.DB,
 		conns = 1 // Several connections would wait for each other by polling.
 	}
 	db.SetMaxOpenConns(conns)
-	db.SetMaxIdleConns(conns)
+	db.SetMaxIdleConns(ownIdleConns)
 	db.SetConnMaxIdleTime(time.Minute)
 	return db, nil
 }

@@ -11,40 +11,63 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/record"
 )
 
-// A pool borrows connections from a *sql.DB, which the program may use too. While anything is held
-// it reserves one connection, so that a renewal never waits for the program's own queries. That
-// connection does not come out of the program's share: the limit of the *sql.DB is one higher meanwhile.
+// A pool borrows connections from a *sql.DB, which the program may use too. It has three rules.
 //
-// Every request may use the reserved connection. Otherwise a program that holds all the others, as a
-// migration tool on a small pool does, could not even release its lock.
+//  1. While anything is held, the pool reserves one connection, and the limit of a shared *sql.DB is one higher. Every
+//     request may use that connection. Otherwise a program that holds all the others could not even release its lock.
+//  2. Requests wait in one queue, renewals first. Connections are fetched in the background, and a request takes
+//     whichever comes first. So a slow login outlasts its request, and a hung one holds up nobody.
+//  3. The pool keeps to the limit of the *sql.DB, except for one login a second while it gets no reply. Such a login, and any
+//     that is slow, raises the limit until it ends. So a hung login takes no place from the program or from a renewal.
+//
+// A limit of 1 is never raised. There a fetch queues in the *sql.DB, and ends with its request.
+//
+// No rule of the pool decides who holds a lock: a request that gets no connection has sent nothing.
 type pool struct {
 	db      *sql.DB
-	remote  bool // the connections go over a network
-	private bool // the program has no access to db, so its limit stays
-	prober  prober
-	replied atomic.Bool // the server has replied to a request
-	slow    atomic.Bool // the last reply of a remote server took slowReply or more
+	direct  bool            // logins are not worth saving, so there are no spares and no pings
+	private bool            // the program has no access to db, so the reserved connection is within the limit
+	fetched func(*sql.Conn) // learns of each connection that a fetch has taken from db; may be nil
+	ctx     context.Context // ends when the pool is closed
+	cancel  context.CancelFunc
+	running sync.WaitGroup // the fetches
+	slow    atomic.Bool    // the last reply took slowReply or more
 
-	mu       sync.Mutex
-	holds    int            // calls of reserve that were not undone
-	borrowed int            // connections that get has returned, and the reserved one
-	reserved *sql.Conn      // idle, or nil
-	requests []*connRequest // that have no connection yet, oldest first
-	lastUsed time.Time      // when a connection last served a request
+	mu          sync.Mutex
+	holds       int            // calls of reserve that were not undone
+	borrowed    int            // connections that the pool has: those of requests, the reserved one and the spares
+	reserved    *borrowedConn  // idle, or nil
+	spares      []spare        // idle, the newest last
+	requests    []*connRequest // that wait for a connection, in the order in which they get one
+	fetches     int            // in progress
+	queued      int            // those of the fetches that wait for the only connection of db
+	raised      int            // what the fetches have added to the limit of db
+	lastReply   time.Time      // when a connection last served a request
+	lastAttempt time.Time      // when a fetch last began, or a request took an idle connection
+	supplyTimer *time.Timer    // calls resupply while requests wait; nil before its first use
+	spareTimer  *time.Timer    // calls returnSpares while there are spares; nil before its first use
 }
 
-// A connRequest is a call of get that asks the *sql.DB for a connection.
+// A borrowedConn is a connection that the pool has taken from its *sql.DB.
+type borrowedConn struct {
+	*sql.Conn
+	since time.Time
+}
+
+// A connRequest is a call of get that waits for a connection.
 type connRequest struct {
-	renewal   bool
-	blocked   bool               // the *sql.DB was full, so the request waits; otherwise it connects or pings
-	impatient bool               // a renewal that logs in, but takes any connection that becomes free first
-	growsPool bool               // its login goes on even if the request gives up
-	began     time.Time          // when the request has checked whether the *sql.DB is full
-	conn      *sql.Conn          // the connection that another request has handed over, or nil
-	cancel    context.CancelFunc // ends the wait for the *sql.DB
+	ctx     context.Context
+	renewal bool
+	fetches int  // that were started for this request, and are in progress
+	probing bool // its only fetch pings a connection that has been idle for long
+
+	done chan struct{} // closed when conn or err is set
+	conn *borrowedConn
+	err  error
 }
 
 const ownDBRemedy = "give the locks a *sql.DB of their own and set Options.CloseDB, or raise SetMaxOpenConns above what the program uses at a time"
@@ -52,19 +75,58 @@ const ownDBRemedy = "give the locks a *sql.DB of their own and set Options.Close
 var errNoSpare = errors.New("the *sql.DB has only one connection, so none can be kept for renewals, and a hold is lost " +
 	"if other code keeps that connection busy for most of a lease: " + ownDBRemedy)
 
-var errStillConnecting = errors.New("no free connection: all of them are still being opened or tested; check that the server accepts logins")
+// newPool returns a pool that the caller must close.
+func newPool(db *sql.DB) *pool {
+	ctx, cancel := context.WithCancel(context.Background())
+	return &pool{db: db, ctx: ctx, cancel: cancel}
+}
 
-func (p *pool) maxConns() int { return p.db.Stats().MaxOpenConnections }
-
-// usableConns returns how many connections the requests may count on. While a login hangs in the background, a quarter
-// is left for such logins and for the attempts of renewals. Otherwise the *sql.DB fills up in an outage. It then opens
-// its connections one at a time, and a renewal waits behind a login to the dead server.
-func (p *pool) usableConns() int {
-	limit := p.maxConns()
-	if !p.prober.logins.isEmpty() {
-		return limit - limit/4
+// close ends the waiting requests, gives the spares back, and aborts the fetches. It waits only briefly for those,
+// because lib/pq ignores its context on a silent connection. Such a fetch restores the limit when the driver returns.
+func (p *pool) close() {
+	p.mu.Lock()
+	p.cancel()
+	for len(p.requests) > 0 {
+		p.serve(p.requests[0], nil, core.ErrClosed)
 	}
-	return limit
+	p.mu.Unlock()
+	p.returnSpares(0)
+	ended := make(chan struct{})
+	go func() {
+		p.running.Wait()
+		close(ended)
+	}()
+	select {
+	case <-ended:
+	case <-time.After(2 * driverGrace): // A limitedConnector returns after one driverGrace.
+	}
+}
+
+// maxConns returns the limit of the *sql.DB, without what the fetches have added.
+func (p *pool) maxConns() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.stats().MaxOpenConnections
+}
+
+// stats returns the statistics of the *sql.DB, with the limit of maxConns. The caller holds p.mu.
+func (p *pool) stats() sql.DBStats {
+	stats := p.db.Stats()
+	if stats.MaxOpenConnections > 1 { // The program may just have replaced the raised limit by a lower one.
+		stats.MaxOpenConnections = max(stats.MaxOpenConnections-p.raised, 2)
+	}
+	return stats
+}
+
+// idleConns returns how many connections are open and unused, in the pool or in the *sql.DB.
+func (p *pool) idleConns() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	idle := p.db.Stats().Idle + len(p.spares)
+	if p.reserved != nil {
+		idle++
+	}
+	return idle
 }
 
 // reserve makes the pool keep a connection, beginning with the next one that is put back. It raises the
@@ -78,23 +140,21 @@ func (p *pool) reserve() {
 	}
 }
 
-// unreserve undoes one call of reserve. The last call restores the limit of the *sql.DB, and gives the reserved
-// connection back.
+// unreserve undoes one call of reserve. The last call restores the limit of the *sql.DB, and frees the reserved
+// connection.
 func (p *pool) unreserve() {
 	p.mu.Lock()
-	var conn *sql.Conn
+	var conn *borrowedConn
 	p.holds--
 	if p.holds == 0 {
 		p.adjustLimit(-1)
 		conn = p.reserved
 		p.reserved = nil
-		if conn != nil {
-			p.borrowed--
-		}
 	}
+	surplus := conn != nil && !p.keep(conn)
 	p.mu.Unlock()
-	if conn != nil {
-		conn.Close()
+	if surplus {
+		p.giveBackSurplus(conn)
 	}
 }
 
@@ -102,213 +162,182 @@ func (p *pool) unreserve() {
 // the program has overwritten it. The caller holds p.mu.
 func (p *pool) adjustLimit(n int) (changed bool) { return !p.private && raisedLimits.add(p.db, n) }
 
-// get returns the reserved connection if that is idle, and otherwise one from the *sql.DB or from a request that
-// ends meanwhile. The caller must give the connection to put.
-func (p *pool) get(ctx context.Context) (*sql.Conn, error) {
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
-	p.makeRoom()
-	p.mu.Lock()
-	stats := p.awaitSettledRoom()
-	if conn := p.reserved; conn != nil {
-		p.reserved = nil
-		p.mu.Unlock()
-		// Closing the *sql.DB leaves the reserved connection open, but the request must fail all the same.
-		if err := p.closed(ctx); err != nil {
-			p.drop(conn)
+// get returns an idle connection of the pool, or else waits for one. The caller must give it to put or giveBack.
+func (p *pool) get(ctx context.Context) (*borrowedConn, error) {
+	for {
+		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		return conn, nil
-	}
-
-	// Join the queue. If another request hands its connection to this one, it cancels the context waiting.
-	waiting, cancel := context.WithCancel(ctx)
-	defer cancel()
-	req := &connRequest{renewal: record.IsRenewal(ctx), blocked: full(stats), began: time.Now(), cancel: cancel}
-	mayBeatLogin := p.remote && p.borrowed > 0 // A borrowed connection may come back before a new one is open.
-	// A renewal is urgent, so it takes whichever comes first: a new connection or a returned one.
-	req.impatient = req.renewal && !req.blocked && mayBeatLogin
-	p.requests = append(p.requests, req)
-	idleMayBeDead := p.remote && stats.Idle > 0 && time.Since(p.lastUsed) > probeAfterIdle && !p.prober.hasFreshConn()
-	req.growsPool = !req.blocked && p.shouldGrow(stats)
-	p.mu.Unlock()
-
-	if idleMayBeDead {
-		if conn := p.prober.liveConn(waiting); conn != nil {
-			return p.finish(ctx, req, conn, nil)
-		}
-	}
-	deadline, _ := ctx.Deadline()
-	var conn *sql.Conn
-	var err error
-	switch {
-	case req.blocked || !p.remote:
-		conn, err = p.db.Conn(waiting)
-	case req.impatient:
-		conn, err = p.prober.connectInBackground(ctx, waiting, time.Until(deadline))
-	case req.growsPool:
-		conn, err = p.prober.connectInBackground(ctx, waiting, requestsPerLogin*max(time.Until(deadline), 0))
-	default:
-		conn, err = p.prober.connect(waiting)
-	}
-	return p.finish(ctx, req, conn, err)
-}
-
-// makeRoom aborts the hung logins if the *sql.DB is full. In an outage, those of earlier attempts would otherwise keep
-// out the renewal that finds the server back. Other requests should not queue in the *sql.DB either, because it logs in
-// for them one at a time, and without a deadline. Until the server has replied, its logins may just be slow.
-func (p *pool) makeRoom() {
-	knownToBeQuick := p.replied.Load() && !p.slow.Load()
-	if !knownToBeQuick || !full(p.db.Stats()) {
-		return
-	}
-	if ended := p.prober.logins.abortHung(); ended != nil {
-		select {
-		case <-ended:
-		case <-time.After(passingTime): // lib/pq ignores the context while it logs in.
-		}
-	}
-}
-
-// requestsPerLogin is how many timeouts of a request a login may take. With TLS and SCRAM it has seven round trips.
-const requestsPerLogin = 5
-
-// shouldGrow reports whether the next login should go on even if its request gives up. A login to a slow server
-// may take longer than any request. One at a time goes on, or the pool would never grow. But a login to a dead server
-// takes up its place in the pool for as long, so that place must not be needed for renewals. The caller holds p.mu.
-func (p *pool) shouldGrow(stats sql.DBStats) bool {
-	// A request that was chosen may not have begun its login yet.
-	chosen := slices.ContainsFunc(p.requests, func(req *connRequest) bool { return req.growsPool })
-	if chosen || stats.Idle > 0 || !p.prober.logins.isEmpty() {
-		return false
-	}
-	inUse := stats.InUse
-	if p.prober.loginTimedOut.Load() {
-		if !slices.ContainsFunc(p.requests, func(req *connRequest) bool { return req.renewal }) {
-			inUse = p.borrowed // The other logins will time out too, and leave their places.
-		}
-	} else if p.borrowed == 0 {
-		return false // The first login ends with its request, so that the driver says where it was stuck.
-	}
-	return stats.MaxOpenConnections == 0 || inUse < stats.MaxOpenConnections/2
-}
-
-// settlingTime is how long the statistics of the *sql.DB may lack a request that has found room in it.
-const settlingTime = 5 * time.Millisecond
-
-// awaitSettledRoom returns the statistics of the *sql.DB, once they reliably say whether it is full. The caller
-// holds p.mu, which is released meanwhile.
-//
-// A request that has just begun may not be counted in the statistics yet. If it takes the last connection, the
-// caller would see room and yet have to wait. Only requests that saw a full *sql.DB are marked as blocked, and
-// are handed connections; doing that for all would abort their logins. So the caller could wait even while the
-// reserved connection is idle.
-func (p *pool) awaitSettledRoom() sql.DBStats {
-	for {
-		stats := p.db.Stats()
-		expected := stats // as they would be if each recent request took one more connection
-		for _, req := range p.requests {
-			if !req.blocked && time.Since(req.began) < settlingTime {
-				expected.InUse++
-			}
-		}
-		if p.reserved != nil || full(stats) == full(expected) {
-			return stats
+		p.mu.Lock()
+		conn, isSpare := p.takeIdle()
+		if conn == nil {
+			return p.wait(ctx)
 		}
 		p.mu.Unlock()
-		const pollInterval = settlingTime / 50
-		time.Sleep(pollInterval)
-		p.mu.Lock()
+		// Closing the *sql.DB leaves a borrowed connection open, but the request must fail all the same.
+		if err := p.closedError(ctx); err != nil {
+			p.giveBack(conn)
+			return nil, err
+		}
+		if !isSpare || resetSession(ctx, conn.Conn) {
+			return conn, nil
+		}
+		p.giveBack(conn)
 	}
 }
 
-// finish removes a request from the queue, and returns its connection. conn and err are what the *sql.DB has
-// returned; a connection that another request has handed over meanwhile takes precedence.
-func (p *pool) finish(ctx context.Context, req *connRequest, conn *sql.Conn, err error) (*sql.Conn, error) {
-	p.mu.Lock()
-	p.requests = slices.DeleteFunc(p.requests, func(other *connRequest) bool { return other == req })
-	if conn != nil {
-		p.borrowed++
+// takeIdle returns the reserved connection, or else the newest spare, or nil. The caller holds p.mu.
+func (p *pool) takeIdle() (conn *borrowedConn, isSpare bool) {
+	switch last := len(p.spares) - 1; {
+	case p.reserved != nil:
+		conn = p.reserved
+		p.reserved = nil
+	case last >= 0:
+		conn = p.spares[last].conn
+		isSpare = true
+		p.spares = slices.Delete(p.spares, last, last+1)
+	default:
+		return nil, false
 	}
+	p.lastAttempt = time.Now()
+	return conn, isSpare
+}
+
+// wait queues a request, and returns when it has a connection or ctx has ended. The caller holds p.mu, which wait releases.
+func (p *pool) wait(ctx context.Context) (*borrowedConn, error) {
+	needsNoQueue := p.direct && p.stats().MaxOpenConnections == 0
+	if needsNoQueue || p.ctx.Err() != nil {
+		p.mu.Unlock()
+		return p.borrowDirectly(ctx)
+	}
+	req := &connRequest{ctx: ctx, renewal: record.IsRenewal(ctx), done: make(chan struct{})}
+	if req.renewal { // The newest attempt gains the longest lease, and makes older ones unnecessary.
+		p.requests = slices.Insert(p.requests, 0, req)
+	} else {
+		p.requests = append(p.requests, req)
+	}
+	p.supply()
 	p.mu.Unlock()
-	if req.conn != nil {
-		if conn != nil { // The request has got two.
-			const reusable = true
-			p.put(conn, reusable)
+
+	select {
+	case <-req.done:
+	case <-ctx.Done():
+		err := p.exhausted() // That says more than the error of ctx.
+		if err == nil {
+			err = fmt.Errorf("waiting for a connection to the database: %w", ctx.Err())
 		}
-		return req.conn, nil
+		p.mu.Lock()
+		p.serve(req, nil, err)
+		p.mu.Unlock()
 	}
-	gaveUpOnFullDB := err != nil && ctx.Err() != nil && req.blocked
-	if !gaveUpOnFullDB {
-		return conn, err
+	return req.conn, req.err
+}
+
+// borrowDirectly takes a connection from the *sql.DB, in the caller's goroutine and for the caller alone.
+func (p *pool) borrowDirectly(ctx context.Context) (*borrowedConn, error) {
+	conn, err := p.db.Conn(ctx)
+	if err != nil {
+		return nil, err
 	}
-	if reason := p.exhausted(); reason != nil { // That says more than the error of ctx.
-		return nil, reason
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.borrowed++
+	return &borrowedConn{Conn: conn, since: time.Now()}, nil
+}
+
+// serve ends a request with a connection or an error. It does nothing if the request has ended. The caller holds p.mu.
+func (p *pool) serve(req *connRequest, conn *borrowedConn, err error) {
+	if i := slices.Index(p.requests, req); i >= 0 {
+		p.requests = slices.Delete(p.requests, i, i+1)
+		req.conn = conn
+		req.err = err
+		close(req.done)
 	}
-	return nil, err
 }
 
 // slowReply is the round trip from which the pool reserves a connection even of a *sql.DB without a limit.
 const slowReply = 500 * time.Millisecond
 
 // noteReply records how long a request has taken on its connection.
-func (p *pool) noteReply(took time.Duration) {
-	p.slow.Store(p.remote && took >= slowReply)
-	p.replied.Store(true)
-}
+func (p *pool) noteReply(took time.Duration) { p.slow.Store(!p.direct && took >= slowReply) }
 
-// put takes back a connection that get returned. A connection that may be broken is not reusable,
-// and goes back to the *sql.DB, which checks it.
-func (p *pool) put(conn *sql.Conn, reusable bool) {
-	limit := p.maxConns()
+// put takes back a connection on which a request has got its reply. renewal says that the request was one.
+func (p *pool) put(conn *borrowedConn, renewal bool) {
 	p.mu.Lock()
-	if reusable {
-		p.lastUsed = time.Now()
+	p.lastReply = time.Now()
+	// If the program has set its own limit while locks are held, raise it again. A higher limit wakes
+	// no query that already waits, so fetch a connection for that query.
+	if p.holds > 0 && p.adjustLimit(0) && p.ctx.Err() == nil {
+		p.startFetch(&connRequest{ctx: p.ctx}, fetchMode{})
 	}
-	if p.holds > 0 {
-		// While locks are held, the connection limit is raised by one. If the program has set its own limit
-		// since, raise it again. A higher limit wakes no query that already waits, so add a connection for it.
-		if raisedAgain := p.adjustLimit(0); raisedAgain {
-			p.prober.addConn()
-		}
-	}
-	kept := reusable && p.keep(conn, limit)
-	if !kept {
-		p.borrowed--
+	kept := true
+	if renewal && p.reservesForSecondRequest() {
+		p.reserved = conn
+	} else {
+		kept = p.keep(conn)
 	}
 	p.mu.Unlock()
 	if !kept {
-		conn.Close()
+		p.giveBackSurplus(conn)
 	}
 }
 
-// drop is put for a connection that is not reusable.
-func (p *pool) drop(conn *sql.Conn) { p.put(conn, false) }
+// reservesForSecondRequest reports whether the connection of a renewal should not go to the first request at once. A
+// renewal often reads and then writes. A further attempt that is logging in would take the connection in between, and
+// repeat the read. That attempt gets the connection at the next call of supply. The caller holds p.mu.
+func (p *pool) reservesForSecondRequest() bool {
+	if len(p.requests) == 0 || p.holds == 0 || p.reserved != nil {
+		return false
+	}
+	first := p.requests[0]
+	return first.renewal && first.fetches > 0
+}
 
-// keep hands a free connection to a waiting request, or reserves it for renewals. It reports false if the
-// connection should go back to the *sql.DB instead, where the program's own queries may wait. A renewal always
-// goes before those; another request does so only if the pool would otherwise lose its last connection. limit is
-// the connection limit of the *sql.DB. The caller holds p.mu.
-func (p *pool) keep(conn *sql.Conn, limit int) bool {
-	renewal := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.blocked && req.renewal })
-	if renewal >= 0 {
-		p.handOver(conn, renewal)
-		return true
-	}
-	if !p.needsReserved(limit) {
-		return false
-	}
-	oldestWaiter := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.blocked })
-	if oldestWaiter < 0 {
+// giveBack returns a connection to the *sql.DB, which checks whether it is broken. That may leave room for a fetch.
+func (p *pool) giveBack(conn *borrowedConn) {
+	conn.Close()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.borrowed--
+	p.supply()
+}
+
+// giveBackSurplus is giveBack for a connection that keep has refused.
+func (p *pool) giveBackSurplus(conn *borrowedConn) {
+	conn.Close()
+	p.resupply()
+}
+
+// keep hands a working connection to the first request, or keeps it idle. If keep reports false, the connection no longer counts
+// as the pool's, so that two callers cannot both give up its last one. The caller holds p.mu, and must then call giveBackSurplus.
+func (p *pool) keep(conn *borrowedConn) bool {
+	limit := p.stats().MaxOpenConnections
+	unwanted := len(p.requests) == 0
+	switch {
+	case !unwanted && p.goesBeforeProgram(p.requests[0], limit):
+		p.serve(p.requests[0], conn, nil)
+	case unwanted && p.needsReserved(limit):
 		p.reserved = conn
-		return true
-	}
-	if p.borrowed > 1 { // This is not the pool's last connection.
+	case unwanted && p.maySpare(conn, limit):
+		p.addSpare(conn)
+	default:
+		p.borrowed--
 		return false
 	}
-	p.handOver(conn, oldestWaiter)
 	return true
+}
+
+// goesBeforeProgram reports whether a request gets a returned connection, for which the program's queries may wait too.
+// limit is that of the *sql.DB. The caller holds p.mu.
+func (p *pool) goesBeforeProgram(req *connRequest, limit int) bool {
+	switch {
+	case req.renewal, p.private, limit == 0:
+		return true
+	case limit == 1: // The program and the pool take turns.
+		return false
+	}
+	// The request's own fetch will make up for the connection, or the pool would lose its last one.
+	return req.fetches > 0 || p.borrowed == 1
 }
 
 // needsReserved reports whether the pool should have a connection for renewals, and has none that is idle. limit
@@ -323,42 +352,20 @@ func (p *pool) needsReserved(limit int) bool {
 	return limit > 1 // A single connection cannot be spared.
 }
 
-// offerToRenewal hands a working connection to a renewal that is still logging in, which takes a slow server or a busy
-// process several round trips. It reports whether there was such a renewal; otherwise the caller must call put.
-func (p *pool) offerToRenewal(conn *sql.Conn) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	next := slices.IndexFunc(p.requests, func(req *connRequest) bool { return req.impatient })
-	if next >= 0 {
-		p.handOver(conn, next)
-	}
-	return next >= 0
-}
-
-// handOver ends the request with that index. The caller holds p.mu.
-func (p *pool) handOver(conn *sql.Conn, index int) {
-	req := p.requests[index]
-	p.requests = slices.Delete(p.requests, index, index+1)
-	req.conn = conn
-	req.cancel()
-}
-
 // passingTime is how long a connection may take from one request of the pool, through the *sql.DB, to the next one.
 const passingTime = 100 * time.Millisecond
 
-// exhausted returns an error if other code of the program has all connections. The *sql.DB also counts a connection
-// as in use while it is on its way to a request of the pool, or back from one.
+// exhausted returns an error if other code of the program has the only connection of the *sql.DB. With any other limit,
+// a fetch can make room for itself.
 func (p *pool) exhausted() error {
-	stats := p.db.Stats()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	connecting := slices.ContainsFunc(p.requests, func(req *connRequest) bool { return !req.blocked })
-	mayBeOurs := p.borrowed > 0 || connecting || time.Since(p.lastUsed) < passingTime
-	if mayBeOurs || !full(stats) {
+	stats := p.stats()
+	// The *sql.DB also counts a connection as in use during its login, and on its way from one request to the next.
+	loggingIn := p.fetches > p.queued
+	mayBeOurs := p.private || p.borrowed > 0 || loggingIn || time.Since(p.lastReply) < passingTime
+	if mayBeOurs || stats.MaxOpenConnections != 1 || !full(stats) {
 		return nil
-	}
-	if p.private { // There is no other code to blame.
-		return errStillConnecting
 	}
 	return &exhaustedError{p.db, stats.InUse}
 }
@@ -384,9 +391,9 @@ func (e *exhaustedError) WaitsFor(conn *sql.Conn) bool {
 	return owner.Kind() == reflect.Pointer && owner.Pointer() == reflect.ValueOf(e.db).Pointer()
 }
 
-// closed returns an error if the program has closed the *sql.DB, which leaves the reserved connection
+// closedError returns an error if the program has closed the *sql.DB, which leaves borrowed connections
 // open. A closed *sql.DB reports that before it checks the context.
-func (p *pool) closed(ctx context.Context) error {
+func (p *pool) closedError(ctx context.Context) error {
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
 	conn, err := p.db.Conn(ended)

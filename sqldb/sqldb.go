@@ -18,23 +18,22 @@
 // The program may use the *sql.DB too. If SetMaxOpenConns limits it to 2 or more, each provider keeps
 // one connection for renewals while it holds or waits for anything, and raises the limit by one for that
 // time. A limit that the program sets meanwhile counts as its new share from the provider's next request, unless it
-// equals the raised one. Without a limit, a provider keeps a connection only while the server is slow.
-// SetConnMaxLifetime applies to the reserved connection once the provider has returned it.
+// equals the raised one. SetConnMaxLifetime applies to the reserved connection once the provider has returned it.
+// Other connections go back at once, so set SetMaxIdleConns to the limit, or a busy provider keeps logging in.
 //
-// The provider asks the *sql.DB for that connection like a query of the program: at first, and again if it
-// breaks or a request on it times out. Another query may get the added one. So the locks need a *sql.DB of
-// their own if the program can keep every connection busy for as long as a lease, or if all its connections
-// can be in transactions that wait for a lock.
+// Without a limit, a provider keeps each connection for 2 s after its last request, and reserves one only while
+// the server is slow. SetConnMaxLifetime then applies up to 12 s late.
 //
-// Set a connect timeout in the driver: connect_timeout for PostgreSQL, and timeout and readTimeout for MySQL. A full
-// *sql.DB replaces connections without a deadline, so one login that hangs can keep it full.
+// A provider that has no connection, while the program uses all of them, opens one beyond the limit. And a provider
+// that has had no reply for a second tries one further login a second, for as long as requests wait. Each of these logins,
+// and any other that takes a second, raises the limit until it ends, so none takes a connection from the program.
+// A login ends after 30 s or in Close. lib/pq ignores both, so set its connect_timeout.
 //
 // A balancer may drop idle connections silently. So after 6 s without a request, the provider pings its
 // connection first, unless that is the reserved one. If that takes 200 ms, it pings the other idle ones and a
-// new one, and uses the first that replies. It closes only connections that stay silent for 5 s, or, if there
-// is no room for a new one, the first one that it tried. It cannot tell that a connection is dead while others
-// stay in use, and lib/pq cannot interrupt a ping, so also set SetConnMaxIdleTime below the balancer's
-// timeout.
+// new one, also beyond the limit, and uses the first that replies. It closes only connections that stay silent for
+// 30 s. It cannot tell that a connection is dead while others stay in use, so also set SetConnMaxIdleTime below the
+// balancer's timeout.
 //
 // A *sql.DB with a single connection has none to spare. It works, but a hold is lost if the program keeps the
 // connection busy for most of a lease. The provider reports that risk at its first acquire, as a
@@ -184,7 +183,8 @@ type Options struct {
 	NoFollow bool
 
 	// MaxConns limits the connections of a provider from [Open] or a URL, apart from the brief one that checks the address.
-	// The provider uses four, and more only while its requests keep waiting. Idle ones close after a minute.
+	// The provider uses four, and more only while its requests keep waiting. Idle ones close after 2 s, and the last
+	// two after a minute. While replies are missing or seconds late, it tries one login a second, also beyond the limit.
 	// It must be from 2 to 16. SQLite has one connection, and your own *sql.DB keeps its limit. Default: 16.
 	MaxConns int
 
@@ -203,7 +203,7 @@ type Provider struct {
 }
 
 // Close ends all holds and waits, as [core.Provider] says, and then closes the database if
-// [Options].CloseDB is set.
+// [Options].CloseDB is set. It waits at most 5 s for a request that the driver cannot interrupt.
 func (p *Provider) Close() error {
 	err := errors.Join(p.Provider.Close(), p.store.Close())
 	if p.store.ownsDB {

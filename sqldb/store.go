@@ -41,11 +41,11 @@ func NewStore(db *sql.DB, d Dialect, opts *Options) (*Store, error) {
 	return &Store{executor: e}, nil
 }
 
-// Close frees the store's prepared statements, and ends its pings. The database stays open.
+// Close frees the store's prepared statements, gives its connections back, and ends its logins. The database stays open.
 func (s *Store) Close() error { return s.close() }
 
-// MaxConns implements [record.Pool]. The number is lower while a login goes on in the background.
-func (s *Store) MaxConns() int { return s.pool.usableConns() }
+// MaxConns implements [record.Pool].
+func (s *Store) MaxConns() int { return s.pool.maxConns() }
 
 // Reserve implements [record.Pool]. It returns an error if the *sql.DB has only one connection.
 func (s *Store) Reserve() error {
@@ -482,7 +482,7 @@ func (s *Store) Diagnose(ctx context.Context) error {
 	switch {
 	case s.dialect == SQLite: // SQLite cannot be asked, and a file has no other reason to be slow.
 		return errors.New("the database file is locked or slow: keep other transactions and queries on it shorter than the lease, or keep the locks in another file")
-	case full(s.pool.db.Stats()):
+	case full(s.pool.db.Stats()) && s.pool.idleConns() == 0:
 		return errors.New("no reply, and no free connection to ask the server why; if the table is locked by another session, " + remedy)
 	}
 	state := s.tableLockWait(ctx)

@@ -12,8 +12,16 @@ import (
 	"github.com/distlock/distlock-go/core/record"
 )
 
+// A connectFunc is a driver.Connector.
+type connectFunc func() (driver.Conn, error)
+
+func (f connectFunc) Connect(context.Context) (driver.Conn, error) { return f() }
+func (connectFunc) Driver() driver.Driver                          { return nil }
+
 // A breakingConn loses each reply, and reports that as lib/pq does.
-type breakingConn struct{ closableConn }
+type breakingConn struct{ driver.Conn }
+
+func (breakingConn) Close() error { return nil }
 
 func (breakingConn) QueryContext(context.Context, string, []driver.NamedValue) (driver.Rows, error) {
 	return nil, driver.ErrBadConn

@@ -1,0 +1,187 @@
+package sqldb
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	lockdriver "github.com/distlock/distlock-go/core/driver"
+)
+
+// A fakeServer is a driver.Connector whose logins and replies take time. It counts its connections.
+type fakeServer struct {
+	driver.Connector
+	login, reply time.Duration
+	dead         atomic.Bool  // it replies to nothing
+	restarts     atomic.Int64 // each has closed all connections
+	logins       atomic.Int64 // that have begun
+	aborted      atomic.Int64 // logins that the client has given up
+
+	mu         sync.Mutex
+	open, peak int // connections, including those that are logging in
+}
+
+func (s *fakeServer) await(ctx context.Context, d time.Duration) error {
+	if s.dead.Load() {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	return lockdriver.Sleep(ctx, d)
+}
+
+// count changes the number of connections by n, and returns that number and its maximum.
+func (s *fakeServer) count(n int) (open, peak int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open += n
+	s.peak = max(s.peak, s.open)
+	return s.open, s.peak
+}
+
+func (s *fakeServer) wantOpen(t *testing.T, when string, want int) {
+	t.Helper()
+	synctest.Wait()
+	if open, _ := s.count(0); open != want {
+		t.Errorf("%s, %d connections are open, want %d", when, open, want)
+	}
+}
+
+func (s *fakeServer) Connect(ctx context.Context) (driver.Conn, error) {
+	s.logins.Add(1)
+	s.count(1)
+	if err := s.await(ctx, s.login); err != nil {
+		s.aborted.Add(1)
+		s.count(-1)
+		return nil, err
+	}
+	return &fakeConn{server: s, restarts: s.restarts.Load()}, nil
+}
+
+// A fakeConn breaks when a call is interrupted, as the connections of real drivers do.
+type fakeConn struct {
+	driver.Conn
+	server   *fakeServer
+	restarts int64 // of the server, at the login
+	err      error
+}
+
+func (c *fakeConn) Close() error {
+	c.server.count(-1)
+	return nil
+}
+
+func (c *fakeConn) IsValid() bool { return c.err == nil }
+
+// ResetSession finds that the server has closed the connection, as the driver of MySQL does.
+func (c *fakeConn) ResetSession(context.Context) error {
+	if c.restarts != c.server.restarts.Load() {
+		return driver.ErrBadConn
+	}
+	return nil
+}
+
+func (c *fakeConn) Ping(ctx context.Context) error {
+	if c.restarts != c.server.restarts.Load() {
+		c.err = sql.ErrConnDone // Any error after which nothing is repeated.
+	} else {
+		c.err = c.server.await(ctx, c.server.reply)
+	}
+	return c.err
+}
+
+func (c *fakeConn) ExecContext(ctx context.Context, _ string, _ []driver.NamedValue) (driver.Result, error) {
+	return driver.RowsAffected(0), c.Ping(ctx)
+}
+
+// QueryContext takes as long as a reply, and has no result.
+func (c *fakeConn) QueryContext(ctx context.Context, _ string, _ []driver.NamedValue) (driver.Rows, error) {
+	return nil, cmp.Or(c.Ping(ctx), sql.ErrNoRows)
+}
+
+// ownPool stands for the limit of a provider that makes its own connections.
+const ownPool = -1
+
+// openStore returns the store of a provider, and its *sql.DB with that limit. The end of the test closes both.
+func openStore(t *testing.T, server driver.Connector, limit int) (*Store, *sql.DB) {
+	t.Helper()
+	var p *Provider
+	var err error
+	if limit == ownPool {
+		p, err = Open(t.Context(), server, PostgreSQL, nil)
+	} else {
+		db := sql.OpenDB(server)
+		t.Cleanup(func() { db.Close() })
+		db.SetMaxOpenConns(limit)
+		p, err = New(db, PostgreSQL, nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { p.Close() })
+	return p.store, p.store.pool.db
+}
+
+// onPools runs a test in virtual time, once for each limit.
+func onPools(t *testing.T, limits map[string]int, test func(t *testing.T, limit int)) {
+	for name, limit := range limits {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, limit) }) })
+	}
+}
+
+// hold does to the store what a hold does, until the end of the test.
+func hold(t *testing.T, s *Store) {
+	_ = s.Reserve() // It only warns of a limit of 1.
+	t.Cleanup(s.Unreserve)
+}
+
+// execWithin sends a request of one statement.
+func execWithin(ctx context.Context, s *Store, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	_, err := s.do(ctx, locating, func(c session) error { return c.execAll(ctx, "SELECT 1") })
+	return err
+}
+
+// wantReplies sends n requests at once, each of which must succeed within 5 s.
+func wantReplies(t *testing.T, s *Store, n int) {
+	t.Helper()
+	var requests sync.WaitGroup
+	for range n {
+		requests.Go(func() {
+			if err := execWithin(t.Context(), s, 5*time.Second); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	requests.Wait()
+}
+
+// wantTimeouts sends n requests in a row, each of which must fail after 5 s.
+func wantTimeouts(t *testing.T, s *Store, n int) {
+	t.Helper()
+	for i := range n {
+		if execWithin(t.Context(), s, 5*time.Second) == nil {
+			t.Fatalf("request %d has succeeded", i+1)
+		}
+	}
+}
+
+// takeConns takes n connections until the end of the test, as other code of the program does.
+func takeConns(t *testing.T, db *sql.DB, n int) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	for range n {
+		conn, err := db.Conn(ctx)
+		if err != nil {
+			t.Fatalf("the program gets no connection: %v", err)
+		}
+		t.Cleanup(func() { conn.Close() })
+	}
+}
