@@ -21,7 +21,11 @@ type database struct {
 	args        []any        // before those of each statement
 	url         *lockurl.URL // whose secrets no error may show, or nil
 	adaptAlways atomic.Bool  // each request on MySQL checks the settings of its session
+	roundTrip   atomic.Int64 // a time.Duration: what the last read of a record, or the last BEGIN, has taken
 }
+
+// noteRoundTrip records the time of a statement that has just ended, and that cannot have waited for a row.
+func (db *database) noteRoundTrip(sent time.Time) { db.roundTrip.Store(int64(time.Since(sent))) }
 
 // time converts a clock value from the database. SQLite is part of the program, so it uses the local clock.
 func (db *database) time(clock int64) time.Time {

@@ -198,7 +198,7 @@ func scanByName(rows *sql.Rows) (map[string]string, error) {
 // unique, such as a key that includes a tenant, or the table behind a view. The transaction is never committed:
 // after an error, a lost reply or the death of the process, the connection ends, and the server rolls back.
 func (s session) tryDuplicate(ctx context.Context) error {
-	if err := s.begin(ctx); err != nil {
+	if _, err := s.begin(ctx); err != nil {
 		return err
 	}
 	name := []byte(".trial " + rand.Text()) // No lock has this name: their keys begin with a letter.

@@ -3,13 +3,16 @@ package sqldb
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
+	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/distlock/distlock-go/core/record"
 )
 
-// This file has the limits of a transaction that locks a row, and what keeps a locked row from delaying other rows.
+// This file has the transaction that locks a row, and what keeps a locked row from delaying other rows.
 
 // transactionLimit returns how long a transaction may wait for its row, and how long its client may be silent.
 // The result is in whole seconds, as MySQL needs it.
@@ -20,13 +23,86 @@ func transactionLimit(roundTrip time.Duration) time.Duration {
 	return min((4*roundTrip).Truncate(time.Second)+time.Second, 5*time.Second)
 }
 
-// begin begins a transaction within transactionLimit. On MySQL, adaptMySQL has set that limit.
-func (s session) begin(ctx context.Context) error {
-	sent := time.Now()
-	if err := s.execAll(ctx, s.sql.begin...); err != nil || s.dialect != PostgreSQL {
-		return err
+// changeRow runs the transaction of [Store.Change]: it locks and reads the row, writes what change returns, and
+// commits. After an error the caller must close the connection, which rolls the transaction back.
+func (s session) changeRow(
+	ctx context.Context, key string, change func(record.Record) (record.Record, bool),
+) (r record.Record, done bool, err error) {
+	combines, err := s.begin(ctx)
+	if err != nil {
+		return r, false, err
 	}
-	return s.execAll(ctx, postgresLimits(transactionLimit(time.Since(sent))))
+	var old record.Record
+	err = s.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &old) }, s.sql.lock, []byte(key))
+	if classify(s.dialect, err) == conflict {
+		return r, false, s.execAll(ctx, rollback) // An error would make the caller close a healthy connection.
+	}
+	if err != nil {
+		return r, false, err
+	}
+	var next record.Record
+	write := false
+	if exists := old.Version != 0; exists {
+		next, write = change(old)
+	}
+	switch {
+	case write && combines:
+		done, err = s.swapAndCommit(ctx, key, old, next)
+		return r, done, err
+	case write:
+		r, done, err = s.swap(ctx, key, old, next)
+		if err != nil {
+			return r, false, err
+		}
+	}
+	return r, done, s.commit(ctx, commit)
+}
+
+// begin begins a transaction within transactionLimit. On MySQL, adaptMySQL has set that limit. combines says that
+// the connection takes several statements in one request, which saves PostgreSQL two of five round trips.
+func (s session) begin(ctx context.Context) (combines bool, err error) {
+	if s.dialect != PostgreSQL {
+		return false, s.execAll(ctx, s.sql.begin...)
+	}
+	limits := postgresLimits(transactionLimit(time.Duration(s.roundTrip.Load())))
+	statements := append(slices.Clone(s.sql.begin), limits)
+	if !s.sql.cannotCombine.Load() {
+		defer s.noteRoundTrip(time.Now())
+		err := s.execAll(ctx, strings.Join(statements, "; "))
+		// A driver, or a wrapper of one, may prepare every request. The server then refuses this one before it runs any part.
+		cannotPrepare := []string{"42601", "42P14", "0A000"}
+		if !slices.Contains(cannotPrepare, codeOf(err)) {
+			return true, err
+		}
+		s.sql.cannotCombine.Store(true)
+	}
+	return false, s.execAll(ctx, statements...)
+}
+
+// swapAndCommit updates the row that the transaction has locked on PostgreSQL, and commits, in one round trip.
+//
+// It reports true only if the server has confirmed both. The update compares the version like any swap, so a late or
+// repeated request changes nothing. If the update or the commit fails, or if the server has ended the transaction,
+// nothing was stored. If the reply is lost, the outcome is unknown, and the result is an error.
+func (s session) swapAndCommit(ctx context.Context, key string, old, next record.Record) (done bool, err error) {
+	err = s.commit(ctx, s.sql.updateAndCommit(key, old, next))
+	switch codeOf(err) {
+	case "22012": // The update has changed no row, as when a trigger suppresses it.
+		return false, s.execAll(ctx, rollback)
+	case "42883": // A user's table has names of text, and only the driver knows how it writes those.
+		s.sql.cannotCombine.Store(true)
+		return false, s.execAll(ctx, rollback)
+	}
+	return err == nil, err
+}
+
+// commit sends a request that ends with COMMIT.
+func (s session) commit(ctx context.Context, text string) error {
+	err := s.execAll(ctx, text)
+	if errors.Is(err, driver.ErrBadConn) {
+		return errNoReply // The commit may have succeeded, so the transaction must not be repeated.
+	}
+	return err
 }
 
 // skipsLocked reports whether a statement about many rows can leave out the locked ones.

@@ -69,8 +69,9 @@ type statements struct {
 	galera       bool     // the server is a node of a Galera cluster
 	forgets      bool     // MySQL loses the last commits if its process crashes
 
-	cannotSkip atomic.Bool            // the server has refused SKIP LOCKED
-	indexHint  atomic.Pointer[string] // see session.indexHint; nil until it is known
+	cannotSkip    atomic.Bool            // the server has refused SKIP LOCKED
+	cannotCombine atomic.Bool            // PostgreSQL has refused a request of several statements
+	indexHint     atomic.Pointer[string] // see session.indexHint; nil until it is known
 }
 
 const (
@@ -317,6 +318,15 @@ func (s *statements) updateMany(d Dialect, swaps []record.Exchange, skipLocked b
 	}
 	return fmt.Sprintf(`UPDATE %s SET version = k.column3, value = k.column4 FROM (%s) k WHERE name = k.column1 AND version = k.column2 RETURNING name, %s`,
 		s.table, rows, s.returned), args
+}
+
+// updateAndCommit returns a request for PostgreSQL that is s.update followed by COMMIT. A request of several statements
+// takes no arguments, so they are written into its text, as numbers and hexadecimal digits; the server's statistics ignore such
+// constants. Drivers also return only the last result, so the request divides by zero if the update has changed no row.
+func (s *statements) updateAndCommit(key string, old, next record.Record) string {
+	update := fmt.Sprintf(`UPDATE %s SET version = %d, value = decode('%x', 'hex') WHERE name = decode('%x', 'hex') AND version = %d RETURNING %s`,
+		s.table, next.Version, next.Value, key, old.Version, s.returned)
+	return `WITH updated AS (` + update + `) SELECT 1 / count(*) FROM updated; ` + commit
 }
 
 // unlockedKeys returns the statement that finds out which of n rows no transaction has locked.

@@ -90,6 +90,7 @@ var (
 // Read implements [record.Store].
 func (s *Store) Read(ctx context.Context, key string) (r record.Record, err error) {
 	err = s.read(ctx, func(c session) error {
+		defer s.noteRoundTrip(time.Now())
 		return c.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &r) }, c.sql.read, []byte(key))
 	})
 	return r, err
@@ -408,37 +409,6 @@ func (s *Store) Change(
 		return record.Record{}, false, err
 	}
 	return r, done, nil
-}
-
-// changeRow runs the transaction of [Store.Change]: it locks and reads the row, writes what change returns, and
-// commits. After an error the caller must close the connection, which rolls the transaction back.
-func (s session) changeRow(
-	ctx context.Context, key string, change func(record.Record) (record.Record, bool),
-) (r record.Record, done bool, err error) {
-	if err := s.begin(ctx); err != nil {
-		return r, false, err
-	}
-	var old record.Record
-	err = s.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &old) }, s.sql.lock, []byte(key))
-	if classify(s.dialect, err) == conflict {
-		return r, false, s.execAll(ctx, rollback) // An error would make the caller close a healthy connection.
-	}
-	if err != nil {
-		return r, false, err
-	}
-	if exists := old.Version != 0; exists {
-		if next, write := change(old); write {
-			r, done, err = s.swap(ctx, key, old, next)
-			if err != nil {
-				return r, false, err
-			}
-		}
-	}
-	err = s.execAll(ctx, commit)
-	if errors.Is(err, sqldriver.ErrBadConn) {
-		return r, false, errNoReply // The commit may have succeeded, so the transaction must not be repeated.
-	}
-	return r, done, err
 }
 
 // Address implements [record.Addressed].

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/go-sql-driver/mysql"
+	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core/record"
@@ -78,6 +79,16 @@ func TestFailedCommit(t *testing.T) {
 			"CREATE CONSTRAINT TRIGGER fail AFTER INSERT OR UPDATE ON "+table+" INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION "+table+"()")
 		requireNoWriteCounts(t, s)
 	})
+	t.Run("postgres, suppressed by a trigger", func(t *testing.T) {
+		table := uniqueName()
+		db, s := newStore(t, sourceOf(t, "postgres"), table)
+		_, _, err := s.Swap(t.Context(), "a", record.Record{}, record.Record{Version: 1})
+		require.NoError(t, err)
+		execute(t, db,
+			"CREATE FUNCTION "+table+"() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'",
+			"CREATE TRIGGER skip BEFORE INSERT OR UPDATE ON "+table+" FOR EACH ROW EXECUTE FUNCTION "+table+"()")
+		requireNoWriteCounts(t, s)
+	})
 	t.Run("sqlite", func(t *testing.T) { // With its default journal, a reader keeps a writer from committing.
 		db, err := sql.Open("sqlite", "file:"+t.TempDir()+"/locks.db")
 		require.NoError(t, err)
@@ -114,6 +125,9 @@ func TestWritesAreSynchronous(t *testing.T) {
 	all, _, err := s.SwapAll(t.Context(), []record.Exchange{{Key: "a", Old: record.Record{Version: 2}, Next: record.Record{Version: 3}}})
 	require.NoError(t, err)
 	require.Equal(t, []bool{true}, all)
+	_, done, err := s.Change(t.Context(), "a", func(record.Record) (record.Record, bool) { return record.Record{Version: 4}, true })
+	require.NoError(t, err)
+	require.True(t, done)
 	var setting string
 	require.NoError(t, db.QueryRow("SHOW synchronous_commit").Scan(&setting))
 	require.Equal(t, "off", setting)
@@ -146,6 +160,31 @@ func (c lossyConn) ExecContext(ctx context.Context, text string, args []driver.N
 
 func (c lossyConn) QueryContext(ctx context.Context, text string, args []driver.NamedValue) (driver.Rows, error) {
 	return c.Conn.(driver.QueryerContext).QueryContext(ctx, text, args)
+}
+
+// A transaction whose reply is lost has an unknown outcome. It is not repeated, and does not count as refused.
+func TestALostReplyToACommit(t *testing.T) {
+	t.Parallel()
+	source := sourceOf(t, "postgres")
+	connector, err := pq.NewConnector(strings.TrimPrefix(source, "postgres "))
+	require.NoError(t, err)
+	loser := &replyLoser{Connector: connector}
+	db := sql.OpenDB(loser)
+	defer db.Close()
+	s, err := sqldb.NewStore(db, sqldb.PostgreSQL, &sqldb.Options{Table: newTable(t, source)})
+	require.NoError(t, err)
+	defer s.Close()
+	_, _, err = s.Swap(t.Context(), "a", record.Record{}, record.Record{Version: 1})
+	require.NoError(t, err)
+
+	_, _, err = s.Change(t.Context(), "a", func(old record.Record) (record.Record, bool) {
+		loser.lose.Store(true)
+		return record.Record{Version: old.Version + 1}, true
+	})
+	require.ErrorContains(t, err, "before the reply")
+	r, err := s.Read(t.Context(), "a")
+	require.NoError(t, err)
+	require.EqualValues(t, 2, r.Version)
 }
 
 // A release that is sent twice does not report that the lock had been lost.

@@ -64,7 +64,7 @@ func TestHoldsOutlastOutages(t *testing.T) {
 	}
 }
 
-// newTable creates a table of locks for rows in virtual time, which a sweep of another test would find very old.
+// newTable creates a table of locks for one test. In a shared table, a sweep would find rows of virtual time very old.
 func newTable(t *testing.T, source string) (name string) {
 	t.Helper()
 	name = uniqueName()

@@ -8,8 +8,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/lib/pq"
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core/record"
@@ -131,7 +134,88 @@ func TestASilentClientLosesItsRow(t *testing.T) {
 	})
 }
 
-// An oldServer makes connections on which SKIP LOCKED is a syntax error, as on MySQL 5.7.
+// The requests begin the transaction, lock the row, and write it with the commit.
+func TestATransactionOnPostgresTakesThreeRoundTrips(t *testing.T) {
+	t.Parallel()
+	source := sourceOf(t, "postgres")
+	table := newTable(t, source)
+	synctest.Test(t, func(t *testing.T) {
+		const roundTrip = 300 * time.Millisecond
+		n := newNetwork(t)
+		connector, dialect := n.connector(t, "pgx", source)
+		db := sql.OpenDB(connector)
+		defer db.Close()
+		s, err := sqldb.NewStore(db, dialect, &sqldb.Options{Table: table})
+		require.NoError(t, err)
+		defer s.Close()
+		_, _, err = s.Swap(t.Context(), "a", record.Record{}, record.Record{Version: 1})
+		require.NoError(t, err)
+
+		n.setDelay(roundTrip)
+		began := time.Now()
+		requireChange(t, s)
+		require.Equal(t, 3*roundTrip, time.Since(began))
+	})
+}
+
+// requireChange changes the record "a" in a transaction, to a value with bytes that SQL would have to escape.
+func requireChange(t *testing.T, s *sqldb.Store) (next record.Record) {
+	t.Helper()
+	_, done, err := s.Change(t.Context(), "a", func(old record.Record) (record.Record, bool) {
+		next = record.Record{Version: old.Version + 1<<40, Value: []byte("'\\\x00\xff?$1;")}
+		return next, true
+	})
+	require.NoError(t, err)
+	require.True(t, done)
+	return next
+}
+
+// Each driver stores a transaction's record. So does a wrapper that prepares every request, and so takes only one statement.
+func TestTransactionsOfEachDriver(t *testing.T) {
+	t.Parallel()
+	source := sourceOf(t, "postgres")
+	dsn := strings.TrimPrefix(source, "postgres ")
+	pgx, err := stdlib.GetDefaultDriver().(driver.DriverContext).OpenConnector(dsn)
+	require.NoError(t, err)
+	libpq, err := pq.NewConnector(dsn)
+	require.NoError(t, err)
+	connectors := map[string]driver.Connector{
+		"pgx": pgx, "lib/pq": libpq,
+		"pgx, prepared": &oldServer{Connector: pgx}, "lib/pq, prepared": &oldServer{Connector: libpq},
+	}
+	for name, connector := range connectors {
+		t.Run(name, func(t *testing.T) {
+			db := sql.OpenDB(connector)
+			defer db.Close()
+			s, err := sqldb.NewStore(db, sqldb.PostgreSQL, &sqldb.Options{Table: newTable(t, source)})
+			require.NoError(t, err)
+			defer s.Close()
+			_, _, err = s.Swap(t.Context(), "a", record.Record{}, record.Record{Version: 1})
+			require.NoError(t, err)
+			for range 2 {
+				want := requireChange(t, s)
+				got, err := s.Read(t.Context(), "a")
+				require.NoError(t, err)
+				require.Equal(t, want, record.Record{Version: got.Version, Value: got.Value})
+			}
+		})
+	}
+}
+
+// Only the first transaction finds that it must pass the name as an argument.
+func TestTransactionsOnAColumnOfText(t *testing.T) {
+	t.Parallel()
+	table := uniqueName()
+	db, s := newStore(t, sourceOf(t, "postgres"), table)
+	execute(t, db, "CREATE TABLE "+table+" (name text PRIMARY KEY, version bigint NOT NULL, value bytea NOT NULL)")
+	_, _, err := s.Swap(t.Context(), "a", record.Record{}, record.Record{Version: 1})
+	require.NoError(t, err)
+	_, _, err = s.Change(t.Context(), "a", func(record.Record) (record.Record, bool) { return record.Record{Version: 2}, true })
+	require.NoError(t, err)
+	requireChange(t, s)
+}
+
+// An oldServer makes connections on which SKIP LOCKED is a syntax error, as on MySQL 5.7. They prepare every request.
 type oldServer struct {
 	driver.Connector
 	refusals atomic.Int32

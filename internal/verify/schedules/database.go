@@ -4,9 +4,12 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -57,8 +60,9 @@ func (d *database) Open(string) (driver.Conn, error) { return &connection{databa
 type sqlStateError string
 
 const (
-	errSerialization sqlStateError = "40001"
-	errIdleTimeout   sqlStateError = "25P03"
+	errSerialization  sqlStateError = "40001"
+	errIdleTimeout    sqlStateError = "25P03"
+	errDivisionByZero sqlStateError = "22012"
 )
 
 func (s sqlStateError) Error() string { return "SQLSTATE " + string(s) }
@@ -138,7 +142,7 @@ func (c *connection) send(ctx context.Context, query string, named []driver.Name
 		c.tx = new(transaction)
 	}
 	tx, fault := c.tx, c.commitFault()
-	if query == "COMMIT" {
+	if strings.HasSuffix(query, "COMMIT") {
 		c.tx = nil
 	}
 	free := new(freeSwap)
@@ -191,12 +195,11 @@ func (d *database) execute(tx *transaction, fault commitFault, query string, arg
 	has := func(words string) bool { return strings.Contains(query, words) }
 	verb, _, _ := strings.Cut(query, " ")
 	switch {
-	case verb == "BEGIN", verb == "SET", verb == "EXPLAIN":
+	case verb == "BEGIN", verb == "ROLLBACK", verb == "SET", verb == "EXPLAIN":
 	case verb == "COMMIT" && tx != nil:
-		r.err = fault.err
-		if !tx.end(d.table, func(writes []record.Exchange) { d.commit(writes, fault) }) {
-			r.err = errIdleTimeout
-		}
+		r.err = d.commitTransaction(tx, fault)
+	case verb == "WITH" && strings.HasSuffix(query, "; COMMIT") && tx != nil:
+		r.err = d.updateAndCommit(tx, fault, query)
 	case verb == "INSERT":
 		return d.write(tx, fault, false, swap(2, -1, 0, 1))
 	case verb == "UPDATE" && has("VALUES"):
@@ -228,6 +231,38 @@ func (d *database) execute(tx *transaction, fault commitFault, query string, arg
 		panic(fmt.Sprintf("schedules: the simulated database does not know the statement %q", query))
 	}
 	return r
+}
+
+// commitTransaction commits a transaction, unless the server has ended it.
+func (d *database) commitTransaction(tx *transaction, fault commitFault) error {
+	if !tx.end(d.table, func(writes []record.Exchange) { d.commit(writes, fault) }) {
+		return errIdleTimeout
+	}
+	return fault.err
+}
+
+// inlineUpdate matches the new version, the value, the key and the old version of an update that has no arguments.
+var inlineUpdate = regexp.MustCompile(`version = (\d+), value = decode\('(\w*)', 'hex'\) WHERE name = decode\('(\w+)', 'hex'\) AND version = (\d+)`)
+
+// updateAndCommit executes the request that updates a locked row and commits. It fails if the update changes no row.
+func (d *database) updateAndCommit(tx *transaction, fault commitFault, query string) error {
+	fields := inlineUpdate.FindStringSubmatch(query)
+	next, nextErr := strconv.ParseUint(fields[1], 10, 64)
+	value, valueErr := hex.DecodeString(fields[2])
+	key, keyErr := hex.DecodeString(fields[3])
+	old, oldErr := strconv.ParseUint(fields[4], 10, 64)
+	if err := errors.Join(nextErr, valueErr, keyErr, oldErr); err != nil {
+		panic(fmt.Sprintf("schedules: the simulated database cannot read the statement %q: %v", query, err))
+	}
+	x := record.Exchange{Key: string(key), Old: record.Record{Version: old}, Next: record.Record{Version: next, Value: value}}
+	switch r := d.write(tx, fault, false, x); {
+	case r.err != nil:
+		return r.err
+	case len(r.rows) == 0:
+		tx.end(d.table, func([]record.Exchange) {})
+		return errDivisionByZero
+	}
+	return d.commitTransaction(tx, fault)
 }
 
 // swapFree executes the update or the upsert of a free row. args are the version, the value, the key and the greatest old version.
