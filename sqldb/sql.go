@@ -47,10 +47,12 @@ type statements struct {
 	update string   // (version, value, key, old version) updates if the row has the old version
 	list   string   // (first key, end key) returns key, clock, version and value of the rows that have a value
 	scan   string   // (first key, version) is like list, for one page of the rows below the version
-	sweep  string   // (version, version) deletes one page of the empty rows below the version; not for MySQL
+	sweep  string   // (version, key) deletes the empty rows below the version that follow the key; not for MySQL
 	begin  []string // begins a transaction
 	lock   string   // (key) locks the row, and returns clock, version and value
 
+	endOfRange  string // (key) returns the 2000th key after that one, if there are so many
+	sweepRange  string // (version, key, last key) is like sweep, and ends at the last key
 	insertByKey string // like insert, but fails if the names have no unique key of their own; on MySQL just insert
 	updateFree  string // like update, for a row without a value and with at most the old version
 
@@ -152,9 +154,8 @@ func (d Dialect) statements(table, guard string) *statements {
 			`WHERE r.version <= ? AND length(r.value) = 0 RETURNING RETURNED) ` +
 			`SELECT EXISTS (SELECT 1 FROM written), CLOCK, (SELECT version FROM found), (SELECT value FROM found)`
 
-		// The DELETE repeats the condition of its subquery, because a row may change after it was selected.
-		sweep = `DELETE FROM TABLE_NAME WHERE length(value) = 0 AND version < ? AND name IN (` +
-			`SELECT name FROM TABLE_NAME WHERE length(value) = 0 AND version < ? LIMIT 1000)`
+		sweep      = `DELETE FROM TABLE_NAME WHERE length(value) = 0 AND version < ? AND name > ?`
+		endOfRange = `SELECT name FROM TABLE_NAME WHERE name > ? ORDER BY name LIMIT 1 OFFSET 1999`
 	)
 	s.read = fill(read)
 	s.insert = fill(insert)
@@ -162,6 +163,8 @@ func (d Dialect) statements(table, guard string) *statements {
 	s.list = fill(list)
 	s.scan = fill(scan)
 	s.sweep = fill(sweep)
+	s.endOfRange = fill(endOfRange)
+	s.sweepRange = s.sweep + ` AND name <= ?`
 	s.lock = fill(lock)
 	switch d {
 	case PostgreSQL:

@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"database/sql"
@@ -347,18 +348,46 @@ func (s *Store) Sweep(ctx context.Context, below uint64) (total int, err error) 
 	if s.dialect == MySQL {
 		return s.sweepByKeys(ctx, below)
 	}
+	return s.sweepByRanges(ctx, below)
+}
+
+// sweepByRanges is Sweep for PostgreSQL and SQLite. It walks the key once. A DELETE that searches for a page of unused
+// rows would begin at the start of the table each time. Each DELETE tests its rows itself, so it deletes no new hold.
+func (s *Store) sweepByRanges(ctx context.Context, below uint64) (total int, _ error) {
+	after := []byte{} // the last key of the previous range
 	for {
-		n := 0
+		var last []byte // of this range, or nil if the range has the rest of the table
 		conflicted, err := s.do(ctx, writing, func(c session) (err error) {
-			placeholders := len(splitAtPlaceholders(c.sql.sweep)) - 1 // Each stands for below.
-			n, err = c.exec(ctx, c.sql.sweep, slices.Repeat([]any{int64(below)}, placeholders)...)
+			last, err = c.endOfRange(ctx, after)
+			if err != nil {
+				return err
+			}
+			n, err := c.deleteRange(ctx, after, last, below)
+			total += n
 			return err
 		})
-		total += n
-		if err != nil || conflicted || n == 0 {
+		if err != nil || conflicted || last == nil {
 			return total, err
 		}
+		after = last
 	}
+}
+
+// endOfRange returns the last key of the range that follows after, or nil if the table ends before that range is full.
+func (s session) endOfRange(ctx context.Context, after []byte) (last []byte, err error) {
+	err = s.query(ctx, func(rows *sql.Rows) error { return rows.Scan(&last) }, s.sql.endOfRange, after)
+	if bytes.Equal(last, after) { // A column of text returns its keys in another form, so the ranges would not advance.
+		return nil, err
+	}
+	return last, err
+}
+
+// deleteRange deletes the unused rows whose keys follow after, up to last or, if that is nil, to the end of the table.
+func (s session) deleteRange(ctx context.Context, after, last []byte, below uint64) (int, error) {
+	if last == nil {
+		return s.exec(ctx, s.sql.sweep, int64(below), after)
+	}
+	return s.exec(ctx, s.sql.sweepRange, int64(below), after, last)
 }
 
 // sweepByKeys is Sweep for MySQL. There, a DELETE that searches the table locks each row that it passes, and keeps
