@@ -27,11 +27,16 @@ func (l lockClaimer) ReadWord(ctx context.Context) (core.Value, error) {
 	return value, nil
 }
 
-// SwapsValues implements valueswap.Offer.
-func (l lockClaimer) SwapsValues() bool { return l.p.metering.enabled && l.p.restartGrace.store == nil }
+// SwapsValues implements valueswap.Offer. A store that may have forgotten a holder needs holds, because only a grant
+// waits for the end of that holder's lease.
+func (l lockClaimer) SwapsValues() bool { return !l.p.restartGrace.applies() }
 
-// SwapValue implements valueswap.Offer.
+// SwapValue implements valueswap.Offer. It is one compare-and-swap of the record. So a request that is late or arrives
+// twice fails once the record has changed, as it does at the next hold, and a death leaves no entry behind.
 func (l lockClaimer) SwapValue(ctx context.Context, oldText string, oldToken uint64, text string) bool {
+	if !l.SwapsValues() { // The read of the old value may have been the first request, before which a store cannot tell.
+		return false
+	}
 	swapped := false // After an error, apply may still write to it.
 	c := change{key: l.key, priority: priorityRelease, apply: func(s *state, t clockBounds) bool {
 		s.name = l.longName

@@ -22,9 +22,12 @@ type restartGrace struct {
 	until   time.Time // when the longest grace period ends; zero once the observer knows that it has
 }
 
+// applies reports whether the store may forget swaps. That is known once any request has succeeded.
+func (g *restartGrace) applies() bool { return g.store != nil && g.store.Forgets() }
+
 // pending returns an error if a grant with that lease is already known to be too early. It does no I/O.
 func (g *restartGrace) pending(ctx context.Context, lease time.Duration) error {
-	if g.store == nil || !g.store.Forgets() {
+	if !g.applies() {
 		return nil
 	}
 	g.mu.Lock()
@@ -40,7 +43,7 @@ func (g *restartGrace) pending(ctx context.Context, lease time.Duration) error {
 // it must have been up for a lease when the grant was requested. The first grant after such a grace period tells the
 // observer that the store has recovered.
 func (g *restartGrace) confirm(ctx context.Context, lease time.Duration, requested time.Time) error {
-	if g.store == nil || !g.store.Forgets() {
+	if !g.applies() {
 		return nil
 	}
 	uptime, err := request(ctx, &g.p.requests, g.store.Uptime)

@@ -28,6 +28,7 @@
 // its rows were returned. Most nodes of core/record also have watches, whose events are lost,
 // delayed and duplicated. With the backend Inexact, each request reads one of several rounded
 // clocks that disagree; in some schedules by minutes, and then no acquire may trust them.
+// On all these tables, jobs and groups swap their internal values without a hold, and take one after a conflict.
 //
 // What the actors saw must be a legal history of the object and of the resource
 // (internal/verify/history). Besides, a call must return when its context ends, Close must
@@ -48,8 +49,8 @@
 //
 // A long queue is a schedule of core/record with faults and a dozen nodes, which reaches its rules for crowds.
 //
-// A metered schedule is one of Inexact whose store refuses writes that come too quickly. Its queues are short, and its
-// jobs swap their records without a hold. In some, all nodes crash, and their successors come when the holders are long dead.
+// A metered schedule is one of Inexact whose store refuses writes that come too quickly. Its queues are short.
+// In some, all nodes crash, and their successors come when the holders are long dead.
 //
 // In a schedule of a group, each node is a member of one core.PartitionGroup. Beside the faults above, members
 // join, leave, change their lists and have functions that fail or return late. The faults come in phases, and after

@@ -147,7 +147,8 @@ func (s Schedule) plan() plan {
 	if s.Kind == history.Lock {
 		p.workload = []workload{holding, holding, holding, jobs, election}[features.IntN(5)]
 	}
-	if s.Metered && s.Kind == history.Lock && s.rng(8, 0).IntN(3) == 0 {
+	favorsJobs := s.Metered || s.Backend.usesRecords() && s.Defect == None
+	if favorsJobs && s.Kind == history.Lock && s.rng(8, 0).IntN(3) == 0 {
 		p.workload = jobs // They write their records in another way.
 	}
 	if s.Defect.biasesPlan() {
