@@ -3,6 +3,7 @@ package sqldb
 import (
 	"encoding/hex"
 	"fmt"
+	"math/bits"
 	"math/rand/v2"
 	"strconv"
 	"strings"
@@ -308,6 +309,7 @@ func (s *statements) readMany(n int) string {
 // statement returns the key of each updated record, and then s.returned. With skipLocked it leaves out the rows
 // that another transaction has locked.
 func (s *statements) updateMany(d Dialect, swaps []record.Exchange, skipLocked bool) (text string, args []any) {
+	swaps = padded(d, swaps)
 	for _, x := range swaps {
 		args = append(args, []byte(x.Key), int64(x.Old.Version), int64(x.Next.Version), value(x.Next))
 	}
@@ -379,6 +381,17 @@ func (s *statements) updateCases(hint string, swaps []record.Exchange) (text str
 	}
 	keys := commaList("?", len(swaps))
 	return fmt.Sprintf(`UPDATE %s SET value = %s, version = %s WHERE version = %s AND name IN (%s)%s`, s.table+hint, data, next, old, keys, s.guard), args
+}
+
+// padded returns the keys or swaps of a statement, on PostgreSQL with zero values up to the next power of two. No row has
+// the empty key. pg_stat_statements has an entry for each length of a list, and would otherwise get hundreds.
+func padded[T any](d Dialect, items []T) []T {
+	if d != PostgreSQL {
+		return items
+	}
+	all := make([]T, 1<<bits.Len(uint(len(items)-1)))
+	copy(all, items)
+	return all
 }
 
 // commaList returns n copies of item, separated by commas.

@@ -186,10 +186,10 @@ func batches(swaps []record.Exchange) (all [][]record.Exchange) {
 func (s *Store) ReadAll(ctx context.Context, keys []string) (all []record.Record, err error) {
 	for some := range slices.Chunk(keys, batchSize) {
 		var args []any
-		for _, key := range some {
+		for _, key := range padded(s.dialect, some) {
 			args = append(args, []byte(key))
 		}
-		found, now, err := s.records(ctx, func(q *statements) string { return q.readMany(len(some)) }, args...)
+		found, now, err := s.records(ctx, func(q *statements) string { return q.readMany(len(args)) }, args...)
 		if err != nil {
 			return nil, err
 		}

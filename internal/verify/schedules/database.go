@@ -205,7 +205,9 @@ func (d *database) execute(tx *transaction, fault commitFault, query string, arg
 	case verb == "UPDATE" && has("VALUES"):
 		var all []record.Exchange
 		for i := 0; i < len(args); i += 4 {
-			all = append(all, swap(i, i+1, i+2, i+3))
+			if key(i) != "" { // That one only fills the list.
+				all = append(all, swap(i, i+1, i+2, i+3))
+			}
 		}
 		return d.write(tx, fault, true, all...)
 	case verb == "UPDATE":
