@@ -239,3 +239,22 @@ func TestSentinelFailover(t *testing.T) {
 	release(t, next)
 	release(t, acquire(t, core.Writer(p.NewRWLock("c"))))
 }
+
+// The cluster goes on listing a master that it has replaced, until that master is back.
+func TestListAndCheckWorkWhileAFormerMasterIsDown(t *testing.T) {
+	t.Parallel()
+	cluster := testenv.NewRedisCluster(t, testenv.RedisClusterConfig{Masters: 1, Replicas: 1})
+	replica := admin(t, cluster.Nodes[1])
+	waitForReplication(t, replica)
+	require.NoError(t, cluster.Nodes[0].Kill())
+	require.NoError(t, replica.Do(t.Context(), "cluster", "failover", "takeover").Err())
+	waitForClusterState(t, replica, "ok")
+
+	p := open(t, "redis://"+cluster.Addrs()[1]+"/?mode=cluster", longTimeout())
+	defer release(t, acquire(t, p.NewLock("listed")))
+	held, err := p.List(testContext(t), "")
+	require.NoError(t, err)
+	require.Len(t, held, 1)
+	_, err = p.Check(testContext(t))
+	require.NoError(t, err)
+}

@@ -46,7 +46,7 @@ func (c *Claimer) countReplicas(ctx context.Context, a *Attempt, acquire *wire.C
 		}
 	}
 	c.cancelInBackground(*a)
-	return p.explain(NoReplicas, fmt.Sprintf("if there was no failover, a hook of the client changes keys in a way that cannot be followed; "+
+	return p.explain(NoReplicas, fmt.Sprintf("if there was no failover and no eviction, a hook of the client changes keys in a way that cannot be followed; "+
 		"use %v instead of the hook, or a provider from Open", core.Option("Namespace")), errHoldNotFound)
 }
 

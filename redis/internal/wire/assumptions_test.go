@@ -5,8 +5,10 @@ import (
 	"errors"
 	"net"
 	"os"
+	"runtime"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -179,5 +181,57 @@ func TestAssumesGoRedisSetsTheErrorOfARedirection(t *testing.T) {
 	_ = pipe.Process(t.Context(), cmd)
 	if _, err := pipe.Exec(t.Context()); err != nil || !cmd.redirected {
 		t.Errorf("the command has not learnt of its redirection: %v", err)
+	}
+}
+
+// A subscriber only calls Receive again after its connection has broken.
+func TestAssumesGoRedisSubscribesAgainAfterABrokenConnection(t *testing.T) {
+	client, server := pingClient(t, withDefaults)
+	server.Reply.Store("*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n")
+	server.CloseNext.Store(true)
+	sub := client.Subscribe(t.Context(), "c")
+	defer sub.Close()
+	if _, err := sub.Receive(t.Context()); err == nil {
+		t.Fatal("the connection has not broken")
+	}
+	if _, err := sub.ReceiveTimeout(t.Context(), time.Minute); err != nil || server.Others.Load() != 2 {
+		t.Errorf("the server got %d subscriptions: %v", server.Others.Load(), err)
+	}
+}
+
+func TestAssumesGoRedisDropsAConnectionByTheFirstReplyOfAPipeline(t *testing.T) {
+	client, server := pingClient(t, func(o *goredis.Options) { WithPipelinePool(o, NoPipelinePool) })
+	server.Reply.Store("-READONLY You can't write against a read only replica.\r\n")
+	pipe := client.Pipeline()
+	pipe.Incr(t.Context(), "key")
+	pipe.Ping(t.Context())
+	_, err := pipe.Exec(t.Context())
+	if open := client.PoolStats().TotalConns; err == nil || open != 0 {
+		t.Errorf("the client keeps %d connections to a replica: %v", open, err)
+	}
+}
+
+// A socketCounter is a connection that counts how often it is asked for its socket.
+type socketCounter struct {
+	net.Conn
+	asked *atomic.Int64
+}
+
+func (c socketCounter) SyscallConn() (syscall.RawConn, error) {
+	c.asked.Add(1)
+	return c.Conn.(syscall.Conn).SyscallConn()
+}
+
+func TestAssumesGoRedisChecksTheSocketOfAnIdleConnection(t *testing.T) {
+	var asked atomic.Int64
+	client, _ := pingClient(t, func(o *goredis.Options) {
+		o.Dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, address)
+			return socketCounter{conn, &asked}, err
+		}
+	})
+	err := errors.Join(client.Ping(t.Context()).Err(), client.Ping(t.Context()).Err())
+	if checks := runtime.GOOS != "windows"; err != nil || checks != (asked.Load() > 0) {
+		t.Errorf("the driver has asked for the socket %d times: %v", asked.Load(), err)
 	}
 }

@@ -32,5 +32,6 @@ func (c *Call) SendToMaster(earlier *Call) {
 		case []byte:
 			c.Keys[i] = string(sent)
 		}
+		c.keysChanged = c.keysChanged || c.Keys[i] != key
 	}
 }

@@ -31,7 +31,7 @@ type node struct {
 	roundTrip       atomic.Int64              // how long the last request with a reply took, in ns; 0: there was none
 	slowUntil       atomic.Pointer[time.Time] // see isSlow
 	replies         atomic.Int64              // how many requests have had a reply
-	overdueReply    atomic.Int64              // in a cluster, the number of the last reply that was overdue
+	silentUntil     atomic.Pointer[time.Time] // see Deployment.isSilent
 	lingering       atomic.Int64              // requests in flight that may outlast their timeout
 	unresponsive    atomic.Bool               // the server has not replied lately, not on new connections either
 	sentSources     sync.Map                  // its keys are of type *Script; see addSources
@@ -105,8 +105,8 @@ func (n *node) exec(ctx context.Context, r *request, end time.Time) (replied boo
 
 // reloadWhileSilent keeps the slots up to date until end, unless the request of ctx ends or the node has more replies than given.
 func (n *node) reloadWhileSilent(ctx context.Context, end time.Time, replies int64) {
-	n.overdueReply.Store(replies + 1)
 	for silent := true; silent && time.Now().Before(end); {
+		n.silentUntil.Store(new(time.Now().Add(2 * n.cluster.slots.duration))) // It outlasts the reloads.
 		n.cluster.slots.start()
 		silent = driver.Sleep(ctx, n.Timeout/2) == nil && n.replies.Load() == replies
 	}
@@ -120,6 +120,7 @@ const quickAgain = 4
 func (n *node) recordRoundTrip(took time.Duration) {
 	number := n.replies.Add(1)
 	n.roundTrip.Store(int64(took))
+	n.silentUntil.Store(nil)
 	if n.Latency != nil {
 		n.Latency.Record(took, false)
 	}

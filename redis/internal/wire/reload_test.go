@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -91,6 +92,19 @@ func TestSlotsAreReloadedWhileAMasterIsSilent(t *testing.T) {
 			if more := replica.Others.Load() - before; more > 0 {
 				t.Errorf("%d more requests without a call", more)
 			}
+
+			// The former master is back, and takes over again. No other node can tell.
+			master.Mute.Store(false)
+			master.Slots.Store(slotsReply(replicaPort, masterPort))
+			_ = d.Call(t.Context(), d.Plain("key", "get", "key"))
+			synctest.Wait()
+			master.Slots.Store(slotsReply(masterPort, replicaPort))
+			replica.Mute.Store(true)
+			d.Send(d.Plain("key", "get", "key"))
+			time.Sleep(time.Second)
+			if d.Master("key") != old {
+				t.Error("the second failover is not known")
+			}
 		})
 	}
 }
@@ -117,5 +131,19 @@ func TestTheLateReplyOfAReplacedMasterIsRefused(t *testing.T) {
 				t.Errorf("replaced: %v; the call has ended with %v", replaced, err)
 			}
 		})
+	}
+}
+
+// After a failover, CLUSTER SHARDS lists the former master in a shard of its own, for as long as it is down.
+func TestMastersLeavesOutAMasterWithoutSlots(t *testing.T) {
+	d := newCluster(t, func(net.Conn) {}, func() bool { return false })
+	owners, err := d.Masters(t.Context())
+	if err != nil || len(owners) != 1 {
+		t.Fatalf("the masters are %v: %v", owners, err)
+	}
+	former := goredis.NewClient(&goredis.Options{Addr: "127.0.0.1:2"})
+	defer former.Close()
+	if got := d.withSlots([]*goredis.Client{former, owners[0]}); !slices.Equal(got, owners) {
+		t.Errorf("the masters with slots are %v, want %v", got, owners)
 	}
 }
