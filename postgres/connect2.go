@@ -2,6 +2,8 @@ package postgres
 
 import (
 	"context"
+	"fmt"
+	"os"
 	"reflect"
 	"slices"
 
@@ -15,6 +17,9 @@ import (
 // pgxpool.New2 and pgx.Connect2 keep a connection string and options instead of a parsed configuration. This file
 // translates them. It reads the options by reflection, because the oldest pgx that is supported lacks their types.
 
+// secondPoolRemedy is the way out if a configuration cannot be translated.
+const secondPoolRemedy = "give NewFromPool a second pool from pgxpool.NewWithConfig, whose BeforeConnect can set the password and TLS"
+
 // parsedConfig returns config if pgx can connect with it, and otherwise one that is parsed from its connection string.
 // An error matches core.ErrInvalid.
 func parsedConfig(config *pgxpool.Config) (*pgxpool.Config, error) {
@@ -25,9 +30,15 @@ func parsedConfig(config *pgxpool.Config) (*pgxpool.Config, error) {
 	if options.Kind() != reflect.Pointer || options.IsNil() {
 		return nil, errclass.Invalid("the configuration must come from pgx.ParseConfig, or from a pool or a connection; or pass the connection string to Open")
 	}
+	// pgx obeys these variables only in New2 and Connect2. Without them the locks could be on another server than the pool's.
+	for _, variable := range []string{"PGHOSTADDR", "PGSSLMINPROTOCOLVERSION", "PGSSLMAXPROTOCOLVERSION"} {
+		if os.Getenv(variable) != "" {
+			return nil, errclass.Invalid("%s cannot be used with pgxpool.New2 or pgx.Connect2; put the setting into the connection string instead", variable)
+		}
+	}
 	parsed, err := session.ParseDSN(config.ConnConfig.ConnString())
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w; or %s", err, secondPoolRemedy)
 	}
 	parsed.AfterConnect = config.AfterConnect
 	parsed.BeforeClose = config.BeforeClose
@@ -37,7 +48,7 @@ func parsedConfig(config *pgxpool.Config) (*pgxpool.Config, error) {
 // copyConnectOptions gives config each option that is set, in the field of the same name and type. An option that
 // has no such field is an error, because it may choose the server, the password or whom to trust.
 func copyConnectOptions(config *pgxpool.Config, options reflect.Value) error {
-	unused := []string{"StatementCacheCapacity", "DescriptionCacheCapacity", "DefaultQueryExecMode"}
+	unused := []string{"StatementCacheCapacity", "DescriptionCacheCapacity", "DefaultQueryExecMode", "ConnStringAllowedKeys"}
 	for field, option := range options.Fields() {
 		if option.IsZero() || slices.Contains(unused, field.Name) {
 			continue
@@ -49,8 +60,7 @@ func copyConnectOptions(config *pgxpool.Config, options reflect.Value) error {
 			continue
 		}
 		if !field.IsExported() || !setConnectOption(config, field.Name, option) {
-			return errclass.Invalid("the option %s of pgxpool.New2 or pgx.Connect2 cannot be used; "+
-				"give NewFromPool a second pool from pgxpool.NewWithConfig, whose BeforeConnect can set the password and TLS", field.Name)
+			return errclass.Invalid("the option %s of pgxpool.New2 or pgx.Connect2 cannot be used; %s", field.Name, secondPoolRemedy)
 		}
 	}
 	return nil

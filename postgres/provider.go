@@ -62,9 +62,11 @@ func New(config *pgx.ConnConfig, opts *Options) (*Provider, error) {
 // already. The limits of the pool, and its hooks for acquiring and releasing a connection, are
 // not used.
 //
-// A pool from pgxpool.New2 works too. Its connection string is parsed here, which reads the files that it names. Its
-// options apply if [pgx.ConnConfig] has them, as it has DialFunc and Tracer. Any other, such as PasswordProvider or
-// TLSProvider, is an error: pass a second pool from [pgxpool.NewWithConfig], which opens no connection while it is unused.
+// For a pool from pgxpool.New2, the connection string is parsed here, which reads the files that it names. An option
+// applies if [pgx.ConnConfig] has a field of its name and type, such as DialFunc and Tracer. Any other option, such as
+// PasswordProvider, TLSProvider or ValidateConnect, is an error. So are settings that only New2 understands, such as
+// PGHOSTADDR, and the login fails if hosts need different passwords. Then pass a second pool from
+// [pgxpool.NewWithConfig], which opens no connection while it is unused.
 //
 // AfterConnect must not take advisory locks or leave a transaction open. A session belongs to its
 // login role: after SET ROLE to a role that is not a member of the login role, Break needs
@@ -91,8 +93,8 @@ func NewFromPool(pool *pgxpool.Pool, opts *Options) (*Provider, error) {
 // one. In the database name and the parameters of a URL, "@" must be written %40.
 //
 // Certificates, keys and the password file are read again for each new connection. While one of
-// them is missing or unusable, as during a renewal, the last usable ones serve. With pgx 5.13 or later, that
-// needs a client certificate to be named by the string or the environment, and its key not to be encrypted.
+// them is missing or unusable, as during a renewal, the last usable ones serve. With pgx 5.13 or later, a
+// client certificate in ~/.postgresql must exist at the start and stay usable, unless sslcert and sslkey name it.
 func Open(ctx context.Context, dsn string, opts *Options) (*Provider, error) {
 	o := *cmp.Or(opts, new(Options))
 	config, err := parseDSN(dsn, &o)

@@ -78,3 +78,13 @@ func TestOptionOfNew2ThatCannotApplyIsRefused(t *testing.T) {
 	require.ErrorContains(t, err, "PasswordProvider")
 	require.ErrorContains(t, err, "NewWithConfig")
 }
+
+func TestVariablesThatOnlyNew2ObeysAreRefused(t *testing.T) {
+	t.Setenv("PGHOSTADDR", "127.0.0.1")
+	pool, err := pgxpool.New2(t.Context(), "host=localhost user=app", pgxpool.Options{}) // It connects at its first use.
+	require.NoError(t, err)
+	defer pool.Close()
+	_, err = postgres.NewFromPool(pool, nil)
+	require.ErrorIs(t, err, core.ErrInvalid)
+	require.ErrorContains(t, err, "PGHOSTADDR")
+}

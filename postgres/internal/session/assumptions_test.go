@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -84,5 +85,24 @@ func TestAssumesPgxPutsTheConfigurationIntoAConnectError(t *testing.T) {
 	connectError, ok := errors.AsType[*pgconn.ConnectError](err)
 	if !ok || connectError.Config == nil || connectError.Config.User != "app" || !errors.Is(connectError.Unwrap(), refused) {
 		t.Errorf("the error is %#v", err)
+	}
+}
+
+// settingsOf applies the same order.
+func TestAssumesPgxPrefersTheStringToTheServiceAndTheServiceToTheEnvironment(t *testing.T) {
+	services := filepath.Join(t.TempDir(), "services")
+	if err := os.WriteFile(services, []byte("[app]\nuser=service\ndbname=service\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, variable := range []string{"PGHOST", "PGUSER", "PGDATABASE"} {
+		t.Setenv(variable, "environment")
+	}
+	t.Setenv("PGSERVICEFILE", services)
+	config, err := pgconn.ParseConfig("service=app user=string")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := [...]string{config.User, config.Database, config.Host}; got != [...]string{"string", "service", "environment"} {
+		t.Errorf("the user, the database and the host come from %v", got)
 	}
 }

@@ -12,16 +12,11 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/distlock/distlock-go/core/credfile"
-	"github.com/distlock/distlock-go/core/errclass"
 )
 
-var (
-	errOtherLogin   = errors.New("the connection string now means another login")
-	errUnusablePipe = errclass.Invalid("sslcert and sslkey must yield a certificate and its key in PEM format")
-)
+var errOtherLogin = errors.New("the connection string now means another login")
 
 // rereadCredentials returns a BeforeConnect hook that gives each new connection the current password and
 // certificates. Their files are read while a connection string is parsed, so the hook parses dsn again.
@@ -32,7 +27,9 @@ var (
 func rereadCredentials(dsn string, first *pgconn.Config) func(context.Context, *pgx.ConnConfig) error {
 	firstEnvPassword := os.Getenv("PGPASSWORD")
 	firstEnvPaths := pathsInEnvironment()
-	fromPipe := slices.ContainsFunc(slices.Concat(firstEnvPaths, pathsIn(dsn)), credfile.IsPipe)
+	settings := settingsOf(dsn)
+	paths := slices.Concat(firstEnvPaths, pathsIn(dsn), []string{settings.Get("sslcert"), settings.Get("sslkey")})
+	fromPipe := slices.ContainsFunc(paths, credfile.IsPipe)
 	files := credfile.New(first, func(last *pgconn.Config) (*pgconn.Config, error) {
 		// A pipe can be read only once. And if the program has changed the paths in its environment, they may
 		// be meant for another database.
@@ -63,49 +60,6 @@ func parseAgain(dsn string, last *pgconn.Config, firstEnvPassword string) (*pgco
 		next.Password = last.Password
 	}
 	return next, limitTLSVersions(next)
-}
-
-// parseWithCertificate parses a connection string, and puts its client certificate into the TLS settings.
-//
-// Since 5.13, pgx would instead read the certificate at each handshake, which fails during a renewal, and blocks on
-// a pipe. It still does so for the files that clientCertificateFiles leaves to it.
-func parseWithCertificate(dsn string) (*pgxpool.Config, error) {
-	certFile, keyFile := clientCertificateFiles(dsn)
-	if certFile == "" || keyFile == "" {
-		return parseConfig(dsn)
-	}
-	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
-	if err != nil {
-		if credfile.IsPipe(certFile) || credfile.IsPipe(keyFile) {
-			return nil, errUnusablePipe
-		}
-		return parseConfig(dsn) // pgx explains the fault, unless it needs no certificate.
-	}
-	config, err := parseConfig(withEmptyParams(dsn, "sslcert", "sslkey"))
-	if err != nil {
-		return nil, err
-	}
-	for _, c := range TLSConfigs(&config.ConnConfig.Config) {
-		c.Certificates = []tls.Certificate{pair}
-	}
-	return config, nil
-}
-
-// clientCertificateFiles returns the paths of the client certificate and its key. A path is empty if only pgx can
-// find or read the file: one in ~/.postgresql, one that a service may name, or an encrypted key.
-func clientCertificateFiles(dsn string) (certFile, keyFile string) {
-	params := paramsOf(dsn)
-	hasService := params.Has("service") || os.Getenv("PGSERVICE") != ""
-	setting := func(name, variable string) string {
-		if params.Has(name) || hasService { // A service overrides the environment.
-			return params.Get(name)
-		}
-		return os.Getenv(variable)
-	}
-	if params == nil || setting("sslpassword", "PGSSLPASSWORD") != "" {
-		return "", ""
-	}
-	return setting("sslcert", "PGSSLCERT"), setting("sslkey", "PGSSLKEY")
 }
 
 // applyCredentials gives c the password and the certificates of the current configuration. It changes a copy of the

@@ -39,21 +39,34 @@ func ParseKeywords(dsn string) (params url.Values, ok bool) {
 	return params, true
 }
 
-// paramsOf returns the parameters of a connection string of either form. It leaves out what is malformed.
+// paramsOf returns the parameters of a connection string of either form, each with its last value. The result is nil
+// for malformed pairs.
 func paramsOf(dsn string) url.Values {
-	if !isURL(dsn) {
-		params, _ := ParseKeywords(strings.TrimSpace(dsn))
+	dsn = strings.TrimSpace(dsn)
+	if dsn != "" && !isURL(dsn) {
+		params, _ := ParseKeywords(dsn)
 		return params
 	}
 	_, query, _ := strings.Cut(dsn, "?")
-	params, _ := url.ParseQuery(strings.ReplaceAll(query, "+", "%2B")) // For libpq a "+" is no space.
+	params, _ := url.ParseQuery(strings.NewReplacer("+", "%2B", ";", "%3B").Replace(query)) // For libpq these are plain characters.
+	for name, values := range params {
+		params[name] = values[len(values)-1:]
+	}
 	return params
 }
 
 // withEmptyParams returns a connection string in which the named parameters are empty. That also overrides the environment.
 func withEmptyParams(dsn string, names ...string) string {
-	if !isURL(dsn) {
-		return dsn + " " + strings.Join(names, "='' ") + "=''" // The last value counts.
+	if !isURL(dsn) { // The pairs are written anew, because a last one without a value would take appended text for its value.
+		params := paramsOf(dsn)
+		for _, name := range names {
+			params.Set(name, "")
+		}
+		var pairs []string
+		for name := range params {
+			pairs = append(pairs, name+"='"+strings.NewReplacer(`\`, `\\`, "'", `\'`).Replace(params.Get(name))+"'")
+		}
+		return strings.Join(pairs, " ")
 	}
 	// Versions of pgx differ in which value of a URL counts, so the others are removed.
 	address, query, _ := strings.Cut(dsn, "?")
