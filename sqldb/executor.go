@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"time"
 
@@ -313,5 +314,16 @@ func (e *executor) restoreTable(ctx context.Context) error {
 	return err
 }
 
-// discardConn makes database/sql close a connection instead of reusing it.
-func discardConn(conn *sql.Conn) { _ = conn.Raw(func(any) error { return driver.ErrBadConn }) }
+// discardConn makes database/sql close a connection instead of reusing it. It closes that of pgx itself, because
+// a *sql.DB of stdlib.OpenDBFromPool only returns the connection to its pgxpool.Pool.
+func discardConn(conn *sql.Conn) {
+	_ = conn.Raw(func(driverConn any) error {
+		pgxConn := callPointerGetter(reflect.ValueOf(driverConn).MethodByName("Conn"))
+		if c, ok := reflect.TypeAssert[interface{ Close(context.Context) error }](pgxConn); ok {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			defer cancel()
+			_ = c.Close(ctx)
+		}
+		return driver.ErrBadConn
+	})
+}

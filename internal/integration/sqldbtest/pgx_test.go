@@ -1,10 +1,14 @@
 package sqldbtest
 
 import (
+	"context"
+	"crypto/rand"
 	"database/sql"
 	"fmt"
 	"net/url"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -68,5 +72,30 @@ func TestErrorsOfNewerConstructorsOfPgx(t *testing.T) {
 			assert.ErrorContains(t, err, c.text)
 			assert.NotContains(t, fmt.Sprint(err), "hunter2")
 		}
+	})
+}
+
+// Sessions that stay read-only stand for those of a former primary.
+func TestNewerConstructorsOfPgxLeaveAFormerPrimary(t *testing.T) {
+	eachPgxConstructor(t, func(t *testing.T, server url.URL, newDB func(url.URL) *sql.DB) {
+		admin := openDB(t, "pgx", server.String())
+		exec := func(statement string) {
+			_, err := admin.ExecContext(context.WithoutCancel(t.Context()), statement)
+			require.NoError(t, err)
+		}
+		role := "role_" + strings.ToLower(rand.Text())
+		exec("CREATE ROLE " + role + " LOGIN SUPERUSER PASSWORD 'hunter2'")
+		exec("ALTER ROLE " + role + " SET default_transaction_read_only = on")
+		require.NoError(t, tryLock(t, admin, sqldb.PostgreSQL, nil)) // It creates the table.
+		server.User = url.UserPassword(role, "hunter2")
+		p, err := sqldb.New(newDB(server), sqldb.PostgreSQL, &sqldb.Options{CloseDB: true})
+		require.NoError(t, err)
+		defer p.Close()
+		_, err = p.NewLock(role).TryAcquire(t.Context())
+		require.ErrorIs(t, err, core.ErrUnavailable)
+
+		exec("ALTER ROLE " + role + " RESET default_transaction_read_only")
+		_, err = core.Within(p.NewLock(role), 15*time.Second).Acquire(t.Context())
+		require.NoError(t, err)
 	})
 }
