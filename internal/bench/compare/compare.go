@@ -42,6 +42,16 @@ type Library struct {
 	open func(ctx context.Context, at backends.Endpoint, retry time.Duration) (client, error)
 }
 
+// Open returns the functions of a new client, for measurements of other packages. A library that waits by polling
+// pauses for retry between two attempts.
+func (l Library) Open(ctx context.Context, at backends.Endpoint, retry time.Duration) (acquire Acquire, closeClient func() error, err error) {
+	c, err := l.open(ctx, at, retry)
+	return c.acquire, c.close, err
+}
+
+// Acquire waits for the lock with that name.
+type Acquire = func(ctx context.Context, name string) (release func() error, err error)
+
 // A Backend is a kind of server, with the libraries that are compared on it.
 type Backend struct {
 	backends.Backend
