@@ -308,7 +308,7 @@ evidence: ## Write the table in docs/guarantees.md (BACKEND=)
 	@$(MAKE) torture-long KILLS=1000 PAGE=docs/guarantees.md
 
 # The caller's flags for the compiler could slow some libraries down.
-chart scale busy: export GOFLAGS = $(filter -buildvcs% -mod%,$(FLAGS))
+chart scale busy footprint: export GOFLAGS = $(filter -buildvcs% -mod%,$(FLAGS))
 
 chart scale: ## Write docs/benchmarks.md or docs/scale.md (BACKEND=)
 	go build -tags=alldrivers -o $(CACHE)/$@ ./internal/bench/cmd/$(@:chart=compare)
@@ -316,6 +316,9 @@ chart scale: ## Write docs/benchmarks.md or docs/scale.md (BACKEND=)
 
 busy: ## Write the table of busy processes in docs/benchmarks.md
 	go run -tags=alldrivers ./internal/bench/cmd/busy -write .
+
+footprint: ## Write the table of the server's cost in docs/scale.md
+	go run ./internal/bench/cmd/footprint -write .
 
 picture screenshot: testenv ## Record the README's pictures
 	go build -o $(CACHE)/ ./distlock/cmd/distlock
