@@ -83,11 +83,11 @@ Server versions: PostgreSQL 15.1, Redis 7.0.1.
 `)
 }
 
-func TestFirstReadingIsBetweenTheRunsAndAfterTheStart(t *testing.T) {
+func TestServiceStartsEarlyInAPeriod(t *testing.T) {
 	t.Parallel()
 	noon := time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
-	for started, want := range map[int]int{0: 45, 15: 45, 16: 105, 45: 105, 59: 105} {
-		got := firstReading(noon.Add(time.Duration(started)*time.Second), time.Minute)
+	for started, want := range map[int]int{0: 0, 15: 0, 16: 60, 59: 60} {
+		got := firstPeriod(noon.Add(time.Duration(started)*time.Second), time.Minute)
 		assert.Equal(t, time.Duration(want)*time.Second, got.Sub(noon), "started %d s into the minute", started)
 	}
 }

@@ -74,8 +74,13 @@ func measureService(ctx context.Context, subject Subject, s server, at backends.
 		}
 		app.replicas = append(app.replicas, r)
 	}
+	first := firstPeriod(time.Now(), size.Period)
+	if err := sleep(ctx, time.Until(first)); err != nil {
+		return Service{}, err
+	}
 	app.start(ctx, stop)
-	result, err := app.watch(ctx, s)
+	// The counters are read three quarters into each period, far from the runs on either side.
+	result, err := app.watch(ctx, s, first.Add(size.Period*3/4))
 	if ctx.Err() != nil {
 		return Service{}, context.Cause(ctx)
 	}
@@ -104,10 +109,9 @@ func (app *service) start(ctx context.Context, fail context.CancelCauseFunc) {
 	}
 }
 
-// watch counts whole periods, from one reading of the counters to the next.
-func (app *service) watch(ctx context.Context, s server) (Service, error) {
+// watch reads the counters at start, and again after each period.
+func (app *service) watch(ctx context.Context, s server, start time.Time) (Service, error) {
 	size := app.size
-	start := firstReading(time.Now(), size.Period)
 	if err := sleep(ctx, time.Until(start)); err != nil {
 		return Service{}, err
 	}
@@ -151,14 +155,14 @@ func (app *service) watch(ctx context.Context, s server) (Service, error) {
 	return result, nil
 }
 
-// firstReading returns when the counters are first read. That is three quarters into a period, far from the runs on
-// either side. It is at least half a period after the start of the service, whose new tables and connections do not count.
-func firstReading(started time.Time, period time.Duration) time.Time {
-	at := started.Truncate(period).Add(period * 3 / 4)
-	if at.Sub(started) < period/2 {
-		return at.Add(period)
+// firstPeriod returns the start of the period in which the service starts. That is the current period only during its
+// first quarter, so that the service has half a period for its new tables and connections, which do not count.
+func firstPeriod(now time.Time, period time.Duration) time.Time {
+	current := now.Truncate(period)
+	if now.Sub(current) > period/4 {
+		return current.Add(period)
 	}
-	return at
+	return current
 }
 
 // checkWork makes sure that a low count is not that of a service that has failed.
