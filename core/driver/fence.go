@@ -16,7 +16,7 @@ import (
 
 // The statements of [Fence] on PostgreSQL, where the packages postgres and sqldb share one table.
 const (
-	// PostgresFenceTable creates the table.
+	// PostgresFenceTable creates the table and nothing else. [PostgresFenceObject] also makes it safe.
 	PostgresFenceTable = `CREATE TABLE IF NOT EXISTS distlock_fence (id text PRIMARY KEY, ` +
 		`resource text NOT NULL, lock_name text NOT NULL, token text NOT NULL, commits bigint NOT NULL)`
 

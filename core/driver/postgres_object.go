@@ -1,0 +1,172 @@
+package driver
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// A PostgresObject is a table or a sequence that distlock keeps in a database of PostgreSQL. Its methods create it so
+// that it is safe beside the application, and examine one that exists. They never alter an existing object.
+//
+//   - PostgREST, and so Supabase, serves tables to anonymous callers. On a server that has its login, authenticator, a new
+//     table gets a policy that hides the rows from its requests, and from nobody else. Other servers get no
+//     row-level security, because pg_dump then fails for a role that may only read.
+//   - Logins may rotate, and DROP OWNED drops what an expired one owns. So a new object goes to the owner of its
+//     schema or of the database, if the creator inherits that role's rights.
+//   - A subscriber of logical replication stops at the first row of a table that it lacks. So a publication that
+//     would include a new table is reported first.
+type PostgresObject struct {
+	Schema   string // without quotes; "" stands for the schema that search_path selects
+	Name     string // without quotes
+	Sequence bool   // the object is a sequence, and not a table
+
+	// Create is the statement that creates the object, and fails if it exists. That of a sequence may be PL/pgSQL.
+	Create string
+
+	// Grant is the statement that lets every role use the object, or "" if privileges decide who may.
+	Grant string
+}
+
+// PostgresFenceObject returns the table of [Fence].
+func PostgresFenceObject() PostgresObject {
+	return PostgresObject{Name: "distlock_fence", Create: strings.Replace(PostgresFenceTable, "IF NOT EXISTS ", "", 1)}
+}
+
+// A PostgresQuery runs a query outside a transaction, and returns its rows as text. NULL is "". An error of the
+// server must have the method SQLState.
+type PostgresQuery func(sql string) ([][]string, error)
+
+// first returns the first row of a result, which has that many columns. Without a row, found is false and the texts are empty.
+func (q PostgresQuery) first(sql string, columns int) (row []string, found bool, err error) {
+	rows, err := q(sql)
+	if err != nil || len(rows) == 0 || len(rows[0]) != columns {
+		return make([]string, columns), false, err
+	}
+	return rows[0], true, nil
+}
+
+// optional returns the only value of a result, or "" if there is none or the server refuses the query.
+func (q PostgresQuery) optional(sql string) (string, error) {
+	row, _, err := q.first(sql, 1)
+	if isRefusedQuery(err) {
+		return "", nil
+	}
+	return row[0], err
+}
+
+// isRefusedQuery reports whether the server lacks something that a query names, or hides it from the role. Asking
+// again would not help.
+func isRefusedQuery(err error) bool {
+	state := postgresState(err)
+	return slices.ContainsFunc([]string{"42", "0A", "XX"}, func(class string) bool { return strings.HasPrefix(state, class) })
+}
+
+// A postgresError is an error of the server, from pgx or lib/pq.
+type postgresError interface {
+	error
+	SQLState() string
+}
+
+func postgresState(err error) string {
+	if e, ok := errors.AsType[postgresError](err); ok {
+		return e.SQLState()
+	}
+	return ""
+}
+
+// A postgresServer has the facts that decide how objects are created and examined.
+type postgresServer struct {
+	genuine            bool // it is PostgreSQL, and not another product with the same protocol
+	hasHTTPLayer       bool // it has the login of PostgREST
+	publishesBySchemas bool // it knows publications FOR TABLES IN SCHEMA
+}
+
+func (q PostgresQuery) server() (postgresServer, error) {
+	row, _, err := q.first(postgresServerSQL, 3)
+	if isRefusedQuery(err) {
+		err = nil
+	}
+	return postgresServer{genuine: row[0] == "true", hasHTTPLayer: row[1] == "true", publishesBySchemas: row[2] == "true"}, err
+}
+
+// ErrPublished matches the warning that a new table will be sent to the subscribers of a publication.
+var ErrPublished = errors.New("a subscriber that lacks the table stops at its first row, and then gets no rows of the application either")
+
+// A PostgresCreation says how a process creates a table.
+type PostgresCreation struct {
+	// Steps follow [PostgresObject].Create in the same transaction. So nobody sees the table without them, also if the
+	// process dies, and only the session that has created the table alters it.
+	Steps []string
+
+	// Warning matches [ErrPublished], or is nil. Report it before the table is created.
+	Warning error
+}
+
+// Plan asks the server how to create the table. Unlike [PostgresObject.SQL], the result needs no PL/pgSQL, and works on
+// compatible servers. A catalog that the role may not read counts as empty; the test for PostgREST needs none.
+func (o PostgresObject) Plan(query PostgresQuery) (plan PostgresCreation, err error) {
+	if o.Grant != "" {
+		plan.Steps = append(plan.Steps, o.Grant)
+	}
+	server, err := query.server()
+	if err != nil || !server.genuine {
+		return plan, err
+	}
+	if server.hasHTTPLayer {
+		roles, err := query.optional(httpRolesSQL("current_user", ""))
+		if err != nil {
+			return plan, err
+		}
+		plan.Steps = append(plan.Steps, o.enableRowSecuritySQL(), o.createPolicySQL())
+		if roles != "" {
+			plan.Steps = append(plan.Steps, o.revokeSQL(roles))
+		}
+	}
+	heir, err := o.Heir(query)
+	if err != nil {
+		return plan, err
+	}
+	if heir != "" {
+		plan.Steps = append(plan.Steps, o.handOverSQL(heir))
+	}
+	publications, err := query.optional(o.publicationsSQL(server))
+	if publications != "" {
+		plan.Warning = fmt.Errorf("the table %s is being created, and the publication %s includes it: %w; "+
+			"create the table on each subscriber, by the SQL that distlock doctor or Check prints", o.identifier(), publications, ErrPublished)
+	}
+	return plan, err
+}
+
+// Heir returns the quoted role that would own the object if this role created it: the owner of the schema, or else of the
+// database. It returns "" if the object would stay with a creator that is neither.
+func (o PostgresObject) Heir(query PostgresQuery) (string, error) {
+	return query.optional(o.heirSQL(o.schemaSQL(), "current_user"))
+}
+
+// IsRowSecurityError reports whether row-level security has refused a statement. The server has one code for that and for
+// a missing privilege, and translates its messages. So this reads the field Routine, in which pgx and lib/pq name the
+// function of the server that has failed.
+func IsRowSecurityError(err error) bool {
+	const insufficientPrivilege = "42501"
+	e, ok := errors.AsType[postgresError](err)
+	if !ok || e.SQLState() != insufficientPrivilege {
+		return false
+	}
+	fields := reflect.Indirect(reflect.ValueOf(e))
+	if fields.Kind() != reflect.Struct {
+		return false
+	}
+	routine := fields.FieldByName("Routine").String()
+	return routine == "ExecWithCheckOptions" || routine == "check_enable_rls"
+}
+
+// RowSecurityFix returns the fix for a table whose rows the role cannot use because of row-level security.
+func (o PostgresObject) RowSecurityFix() string {
+	return "row-level security keeps this role from the rows of " + o.identifier() + ", and no GRANT changes that. " +
+		"The session needs row_security=on, and the login authenticator needs application_name=distlock for SET ROLE. " +
+		"To admit the roles that have privileges, but no request of PostgREST, let the table's owner run:\n" +
+		postgresScript(o.dropPolicySQL(), o.createPolicySQL())
+}

@@ -1,0 +1,156 @@
+package driver
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/distlock/distlock-go/core"
+)
+
+// A PostgresCheck adds to a report what is wrong with the objects of distlock in one database. It only reads catalogs.
+// On a server that is not PostgreSQL it finds nothing.
+type PostgresCheck struct {
+	query  PostgresQuery
+	report *core.Report
+	server postgresServer
+}
+
+// NewPostgresCheck asks the server what it is. The report must have a map of facts.
+func NewPostgresCheck(query PostgresQuery, report *core.Report) (*PostgresCheck, error) {
+	server, err := query.server()
+	return &PostgresCheck{query: query, report: report, server: server}, err
+}
+
+// PostgresFindings are what a caller of [PostgresCheck.Examine] acts on.
+type PostgresFindings struct {
+	Schema  string // in which the object is, or would be created; "" if that is unknown
+	Missing bool   // the object is known not to exist
+
+	// OwnerFix names a login that owns the object, and has the SQL that lets other logins use it. Otherwise it is "".
+	OwnerFix string
+}
+
+// Examine warns if the object is open to the callers of PostgREST, or if row-level security hides it from this role. It
+// gives advice if a login owns the object, or a publication includes it, because either may be as intended.
+func (c *PostgresCheck) Examine(o PostgresObject) (found PostgresFindings, err error) {
+	if !c.server.genuine {
+		return found, nil
+	}
+	location, _, err := c.query.first(o.locateSQL(), 2)
+	if err != nil {
+		return found, c.notChecked(o, err)
+	}
+	found.Schema = location[0]
+	found.Missing = location[1] != "true"
+	if found.Missing {
+		return found, nil
+	}
+	o = o.in(found.Schema)
+	row, exists, err := c.query.first(o.examineSQL(), foundColumns)
+	if !exists {
+		return found, c.notChecked(o, err)
+	}
+	c.warnIfOpen(o, row)
+	c.warnIfHidden(o, row[foundRowsForRole])
+	if heir := row[foundHeirOfALogin]; heir != "" {
+		found.OwnerFix = fmt.Sprintf("the %s %s belongs to the login %s, so other logins may be denied, and DROP OWNED of that login drops it. "+
+			"If logins rotate, let that login or a superuser run:\n%s", o.kind(), o.identifier(), row[foundOwner], postgresScript(o.handOverSQL(heir)))
+		c.report.Advice = append(c.report.Advice, found.OwnerFix)
+	}
+	if o.Sequence { // No publication of tables includes it.
+		return found, nil
+	}
+	publications, err := c.publications(o)
+	if publications != "" {
+		c.report.Advice = append(c.report.Advice, fmt.Sprintf("the publication %s includes the table %s, and %v. "+
+			"Unless that has been done, run this on each subscriber:\n%s", publications, o.identifier(), ErrPublished, o.replicationScript()))
+	}
+	return found, err
+}
+
+// WarnBeforeCreation warns if a publication would include a table that is missing, and adds the fact "publication". It
+// returns the warning, or "". After a warning the caller must not create the table. schema is that of the table's findings.
+func (c *PostgresCheck) WarnBeforeCreation(o PostgresObject, schema string) (warning string, err error) {
+	o = o.in(schema)
+	publications, err := c.publications(o)
+	if publications == "" {
+		return "", err
+	}
+	warning = fmt.Sprintf("the table %s does not exist yet, and the publication %s would include it: %v. "+
+		"Run this on each subscriber first, and then in this database:\n%s", o.identifier(), publications, ErrPublished, o.replicationScript())
+	c.report.Facts["publication"] = publications
+	c.report.Warnf("%s", warning)
+	return warning, nil
+}
+
+// publications returns the list of the publications that include each table of the object's schema, or "".
+func (c *PostgresCheck) publications(o PostgresObject) (string, error) {
+	row, _, err := c.query.first(o.publicationsSQL(c.server), 1)
+	return row[0], c.notChecked(o, err)
+}
+
+// notChecked reports a query that the server has refused, and returns any other error. Where strangers may reach the
+// object, a check that cannot tell is a warning.
+func (c *PostgresCheck) notChecked(o PostgresObject, err error) error {
+	if !isRefusedQuery(err) {
+		return err
+	}
+	c.report.Facts["catalogs"] = "owners, policies and publications were not all checked: " + err.Error()
+	if c.server.hasHTTPLayer {
+		c.report.Warnf("this role cannot tell whether the %s %s is open to the callers of PostgREST: %v; check with another role", o.kind(), o.identifier(), err)
+	}
+	return nil
+}
+
+// warnIfOpen warns of an object that PostgREST serves. row is that of examineSQL.
+func (c *PostgresCheck) warnIfOpen(o PostgresObject, row []string) {
+	if row[foundHTTPRoles] == "" {
+		return
+	}
+	var fix []string
+	harm := "read or change its rows"
+	switch {
+	case o.Sequence:
+		harm = "set it, so that fencing tokens go back"
+	case row[foundRowSecurity] == "true": // Another policy admits those roles.
+		fix = append(fix, o.restrictPoliciesSQL())
+	default: // The policy comes first, so that running programs are never shut out.
+		fix = append(fix, o.dropPolicySQL(), o.createPolicySQL(), o.enableRowSecuritySQL())
+	}
+	if roles := row[foundExcessRoles]; roles != "" {
+		fix = append(fix, o.revokeSQL(roles))
+	}
+	c.report.Warnf("the %s %s is open to the callers of PostgREST or Supabase, who may be anonymous: the roles %s may %s. Let its owner run:\n%s",
+		o.kind(), o.identifier(), row[foundHTTPRoles], harm, postgresScript(fix...))
+}
+
+// warnIfHidden reports what policies leave of a table. rows is the column foundRowsForRole.
+func (c *PostgresCheck) warnIfHidden(o PostgresObject, rows string) {
+	switch rows {
+	case "none":
+		c.report.Warnf("%s", o.RowSecurityFix())
+	case "some":
+		c.report.Advice = append(c.report.Advice, "row-level security of "+o.identifier()+" has a policy that was not checked; "+
+			"all processes that share locks must be able to read and write the same rows")
+	}
+}
+
+// in returns the object with the schema that the server has found for it. A script then means the same for any search_path.
+func (o PostgresObject) in(schema string) PostgresObject {
+	if o.Schema != "" {
+		return o
+	}
+	unqualified := o.identifier()
+	o.Schema = schema
+	if !strings.Contains(o.Create, unqualified) {
+		unqualified = o.Name
+	}
+	o.Create = strings.Replace(o.Create, unqualified, o.identifier(), 1)
+	return o
+}
+
+// replicationScript creates the table on either side of a publication.
+func (o PostgresObject) replicationScript() string {
+	return postgresScript(strings.TrimSuffix(o.SQL(), ";")) +
+		"\n-- A subscriber needs the table's schema too. It copies the rows only after ALTER SUBSCRIPTION ... REFRESH PUBLICATION."
+}
