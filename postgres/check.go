@@ -40,6 +40,9 @@ func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(n
 	if err := h.describeSilence(ctx, c); err != nil {
 		return err
 	}
+	if err := h.checkObjects(ctx, c); err != nil {
+		return session.Classify(ctx, err)
+	}
 	if err := h.checkHosts(ctx, d); err != nil {
 		return err
 	}
@@ -54,6 +57,25 @@ func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(n
 		}
 		return acquireAndRelease(ctx, lock)
 	})
+}
+
+// checkObjects reports who can reach the sequence and the tables, who owns them, and which publications include them.
+func (h *healthCheck) checkObjects(ctx context.Context, c *session.Conn) error {
+	check, err := driver.NewPostgresCheck(c.Query(ctx), &h.Report)
+	if err != nil {
+		return err
+	}
+	for _, object := range []driver.PostgresObject{session.SequenceObject(h.opts.TokenSequence), driver.PostgresFenceObject()} {
+		if _, err := check.Examine(object); err != nil {
+			return err
+		}
+	}
+	values := session.ValueObject(h.opts.TokenSequence)
+	found, err := check.Examine(values)
+	if err == nil && found.Missing { // The first job or election will create it.
+		_, err = check.WarnBeforeCreation(values, found.Schema)
+	}
+	return err
 }
 
 // checkHosts reports the state of each host, if there are several.

@@ -22,9 +22,13 @@ const fenceRollbackTimeout = 2 * time.Second
 // FenceSQL returns the statement that creates distlock_fence, the table of [Fence]. Run it in a
 // migration. Fence finds the table by search_path, and needs SELECT, INSERT and UPDATE on it.
 //
+// The statement is a DO block, which leaves an existing table as it is. It closes a new one to the callers of
+// PostgREST, and gives it to the owner of the schema or of the database; see [driver.PostgresObject].
+// On a server without DO, such as CockroachDB, run [driver.PostgresFenceTable].
+//
 // The table keeps a row for each lock and resource, until [PruneFences] deletes it.
 // The columns resource and lock_name are escaped as by [strconv.QuoteToASCII], and cut to 255 bytes.
-func FenceSQL() string { return driver.PostgresFenceTable }
+func FenceSQL() string { return driver.PostgresFenceObject().SQL() }
 
 // Fence keeps a former holder of a lock from writing. Call it first in a transaction. It fails with
 // [core.ErrLost] if h is lost, or if a later holder of the lock has committed a transaction that
@@ -127,6 +131,9 @@ func explainFence(ctx context.Context, err error) error {
 	case driver.PostgresNoKey:
 		return driver.FenceKey().MissingOnPostgres()
 	case session.CodeNoPrivilege:
+		if driver.IsRowSecurityError(err) {
+			return errclass.New(core.Denied, err, "%s", driver.PostgresFenceObject().RowSecurityFix())
+		}
 		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence, and DELETE for PruneFences")
 	}
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {

@@ -31,7 +31,9 @@ The main checks are:
   tables      missing permissions, a replica, a server that may lose commits in a
               crash, a wrong clock, a driver that prepares statements behind a
               pooler
-  both        a table without its key, fences that are ahead of the tokens
+  both        a table without its key, fences that are ahead of the tokens;
+              on PostgreSQL a table that is open to PostgREST or Supabase, is
+              hidden by row-level security, or would stop a subscriber
   Redis       an unsuitable eviction policy, a replica, a cluster that is not
               used as one, a failover that is too slow for the lease, missing
               permissions, messages that do not arrive; the line "jobs" says
@@ -40,12 +42,14 @@ The main checks are:
               that forget votes in a crash, or whose clocks differ
 ` + catalogHelp(doctorHelp) + `
 doctor may create the lock directory, the table, or the token sequence
-on PostgreSQL. It never begins the pause of failover=. The line
+on PostgreSQL; there it creates nothing while a publication would include a
+missing table. It never begins the pause of failover=. The line
 "failover" says whether a failover can give two holders, and under which
 conditions that doctor cannot check. doctor never shows a password.
 
 A warning does not change the exit code if the setup may be sound: a proxy before
-PostgreSQL, Sentinel behind a plain address, or a versioned bucket whose rules
+PostgreSQL, a table that a login owns or a publication includes, a volume with
+fsGroup, Sentinel behind a plain address, or a versioned bucket whose rules
 doctor cannot read. --json has such warnings as advice.
 
 Exit codes:

@@ -81,7 +81,7 @@ func (a *Address) Mark(ctx context.Context, seen driver.Sighting, marker string)
 	}
 	err = c.SwapMarker(ctx, seen.Marker, marker)
 	if isMissingTable(err) {
-		err = c.CreateValueTable(ctx)
+		err = c.CreateValueTable(ctx, a.Pool.Engine.Warn)
 		if err == nil {
 			err = c.SwapMarker(ctx, seen.Marker, marker)
 		}

@@ -302,7 +302,7 @@ func (c *Claim) WriteWord(ctx context.Context, text string) error {
 	creationsBefore := c.pool.valueTable.attempts.Load() // Concurrent writers share one attempt to create the table.
 	err := c.writeValue(ctx, text)
 	if isMissingTable(err) {
-		if err := c.pool.valueTable.create(ctx, c.pool.Dialer, creationsBefore); err != nil {
+		if err := c.pool.valueTable.create(ctx, c.pool, creationsBefore); err != nil {
 			return valueError(ctx, c.pool.Dialer, err)
 		}
 		err = c.writeValue(ctx, text)

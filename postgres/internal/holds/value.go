@@ -28,7 +28,7 @@ type tableCreator struct {
 // create creates the table, one caller at a time. attemptsBefore is the value of t.attempts before the caller
 // found the table missing. If another writer has finished an attempt since then, create returns that result
 // instead. An attempt whose context has ended has no result, so the next writer makes its own.
-func (t *tableCreator) create(ctx context.Context, d *session.Dialer, attemptsBefore uint64) error {
+func (t *tableCreator) create(ctx context.Context, p *Pool, attemptsBefore uint64) error {
 	select {
 	case t.turn <- struct{}{}:
 		defer func() { <-t.turn }()
@@ -38,7 +38,7 @@ func (t *tableCreator) create(ctx context.Context, d *session.Dialer, attemptsBe
 	if t.attempts.Load() != attemptsBefore {
 		return t.err
 	}
-	err := createValueTable(ctx, d)
+	err := createValueTable(ctx, p)
 	if ctx.Err() == nil {
 		t.err = err
 		t.attempts.Add(1)
@@ -47,13 +47,13 @@ func (t *tableCreator) create(ctx context.Context, d *session.Dialer, attemptsBe
 }
 
 // createValueTable creates the table, on a connection of its own.
-func createValueTable(ctx context.Context, d *session.Dialer) error {
-	c, err := d.Open(ctx)
+func createValueTable(ctx context.Context, p *Pool) error {
+	c, err := p.Dialer.Open(ctx)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	return c.CreateValueTable(ctx)
+	return c.CreateValueTable(ctx, p.Engine.Warn)
 }
 
 // ValueKey returns the key of the table of values, which is in the schema of that sequence.
@@ -67,13 +67,15 @@ func isMissingTable(err error) bool {
 }
 
 // valueError classifies the error of reading or writing a value. It marks a transient error as
-// such, and adds the remedy for a missing privilege or key.
+// such, and adds the remedy for a missing privilege, policy or key.
 func valueError(ctx context.Context, d *session.Dialer, err error) error {
 	switch state := session.SQLState(err); {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil && errors.Is(err, ctx.Err()):
 		return ctx.Err()
+	case driver.IsRowSecurityError(err):
+		return session.HiddenValueTable(d.TokenSequence, err)
 	case state == session.CodeNoPrivilege || state == session.CodeNoSuchSchema:
 		return session.NoValueTable(d.TokenSequence, err)
 	case state == driver.PostgresNoKey:

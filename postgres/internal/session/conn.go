@@ -372,6 +372,8 @@ func sessionSettings(c *Config) []setting {
 		{"default_transaction_isolation", "read committed"},
 		{"plan_cache_mode", "force_generic_plan"},
 		{"jit", "off"},
+		{"row_security", "on"},
+		{"extra_float_digits", "1"},
 		{"client_min_messages", "error"},
 		{"application_name", applicationName(c.Owner)},
 	}

@@ -57,6 +57,11 @@ func NoValueTable(sequence string, cause error) error {
 		"%s", OwnerRemedy(sequence, ValueTableSQL(sequence)))
 }
 
+// HiddenValueTable returns the error for a role that row-level security keeps from the table of values.
+func HiddenValueTable(sequence string, cause error) error {
+	return errclass.New(core.Denied, fmt.Errorf("%w: %w", ErrNoPrivilege, cause), "%s", ValueObject(sequence).RowSecurityFix())
+}
+
 // The errors of Session.Await and Op.Wait.
 var (
 	ErrInFlight    = errors.New("the request is still in flight")
@@ -225,11 +230,16 @@ func (d *Dialer) connectError(ctx context.Context, config *pgconn.Config, err er
 }
 
 // explainMisplacedOption adds the remedy if the server has refused an unknown parameter, and pgx has sent it an
-// option of distlock.
+// option of distlock, or Prisma's parameter for a pooler.
 func (d *Dialer) explainMisplacedOption(config *pgconn.Config, err error) error {
 	unknownParam := SQLState(err) == codeNoSuchObject || poolerSays(err, "unsupported startup parameter")
 	if !unknownParam {
 		return err
+	}
+	if config.RuntimeParams["pgbouncer"] == "true" {
+		return errclass.New(core.Misconfigured, core.Explain(err).Err,
+			"pgbouncer=true stands for a pooler of transactions, behind which advisory locks do not work; in all processes that share the locks, "+
+				TableRemedy+"; or connect to the server directly, and remove that parameter")
 	}
 	for _, name := range d.OptionParams {
 		if _, sent := config.RuntimeParams[name]; sent {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"strings"
+
+	"github.com/distlock/distlock-go/core/driver"
 )
 
 // ValueTable returns the quoted name of the table of values, which is in the schema of that sequence.
@@ -44,35 +46,61 @@ func (c *Conn) Usage(ctx context.Context) (usage Usage, err error) {
 	return usage, Unavailable(err)
 }
 
-// CreateValueTable creates the table of values, and gives it to the owner of the schema or of the
-// database if it can, because a role that owns the table cannot be dropped.
-func (c *Conn) CreateValueTable(ctx context.Context) error {
-	owner, err := ownerOfSchema(ctx, c)
+// Query returns a function that runs queries on c.
+func (c *Conn) Query(ctx context.Context) driver.PostgresQuery {
+	return func(sql string) (rows [][]string, err error) {
+		results, err := c.exec(ctx, sql)
+		if err != nil || len(results) == 0 {
+			return nil, err
+		}
+		for _, values := range results[0].Rows {
+			row := make([]string, len(values))
+			for i, value := range values {
+				row[i] = string(value)
+			}
+			rows = append(rows, row)
+		}
+		return rows, nil
+	}
+}
+
+// CreateValueTable creates the table of values, as [driver.PostgresObject] describes. It calls warn first if the
+// table may stop a subscriber.
+func (c *Conn) CreateValueTable(ctx context.Context, warn func(context.Context, error)) error {
+	table := ValueObject(c.config.TokenSequence)
+	plan, err := table.Plan(c.Query(ctx))
 	if err != nil {
 		return err
 	}
-	// The SQL creates the table and then grants rights to it. Concurrent grants fail, so IF NOT EXISTS is left
-	// out: only the session that creates the table reaches the grant.
-	const failIfExists = ""
-	sql := fmt.Sprintf(valueTableSQL, valueTable(c.config.TokenSequence), failIfExists)
-	if owner != "" {
-		sql += fmt.Sprintf("\nalter table %s owner to %s;", c.valueTable, owner)
+	if plan.Warning != nil {
+		warn(ctx, plan.Warning)
 	}
-	_, err = c.exec(ctx, sql)
+	// The statements of one request are one transaction.
+	_, err = c.exec(ctx, table.Create+";\n"+strings.Join(plan.Steps, ";\n"))
 	if state := SQLState(err); state == codeUniqueViolation || state == codeDuplicateTable || state == codeDuplicateObject {
 		return nil // Another process has created it at the same time.
 	}
 	return err
 }
 
-// ValueTableSQL returns the statements that create the table of values, in the schema of the token
-// sequence.
-func ValueTableSQL(sequence string) string {
-	return fmt.Sprintf(valueTableSQL, valueTable(sequence), "if not exists ")
+// ValueObject returns the table of values, which is in the schema of that sequence.
+func ValueObject(sequence string) driver.PostgresObject {
+	schema, _, _ := strings.Cut(sequence, ".")
+	return driver.PostgresObject{
+		Schema: schema,
+		Name:   valueTableName,
+		Create: fmt.Sprintf(createValueTableSQL, valueTable(sequence)),
+		Grant:  fmt.Sprintf(grantValueTableSQL, valueTable(sequence)),
+	}
 }
+
+// ValueTableSQL returns the statements by which an administrator creates the table of values.
+func ValueTableSQL(sequence string) string { return ValueObject(sequence).SQL() }
+
+const valueTableName = "distlock_word"
 
 // valueTable returns the quoted name of the table of values.
 func valueTable(sequence string) string {
 	schema, _, _ := strings.Cut(sequence, ".")
-	return quoteSequence(schema + ".distlock_word")
+	return quoteSequence(schema + "." + valueTableName)
 }

@@ -1,15 +1,10 @@
 package session
 
-// valueTableSQL creates the table of values. Every role may use it, as every role that can connect
-// may take any lock. The second argument is "if not exists " or empty.
-const valueTableSQL = `create table %[2]s%[1]s (lock text primary key, token int8 not null, word bytea not null);
-grant select, insert, update on table %[1]s to public;`
-
-// ownerSQL returns the owner of a schema or else of the database, if this role is a member.
-const ownerSQL = `select quote_ident(r.rolname) from pg_catalog.pg_roles r
-	cross join (select (select nspowner from pg_catalog.pg_namespace where nspname = %s) as schema,
-		(select datdba from pg_catalog.pg_database where datname = current_database()) as database) o
-where r.oid in (o.schema, o.database) and pg_has_role(r.oid, 'USAGE') order by r.oid = o.schema desc limit 1`
+// These create the table of values. Every role may use it, as every role that can connect may take any lock.
+const (
+	createValueTableSQL = `create table %s (lock text primary key, token int8 not null, word bytea not null)`
+	grantValueTableSQL  = `grant select, insert, update on table %s to public`
+)
 
 // usageSQL takes the name of the schema of the table of values, in hex. Its last column says
 // whether the role can use that table, or else create it.

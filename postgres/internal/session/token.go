@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
+	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
 )
 
@@ -43,11 +44,20 @@ const maxCreationTime = 10 * time.Minute
 
 // TokenSQL returns the statements that create the token sequence of that name (empty: the default),
 // and let every role use it.
-func TokenSQL(sequence string) string {
-	q := quoteSequence(cmp.Or(sequence, DefaultTokenSequence))
-	create := fmt.Sprintf("create sequence if not exists %s as bigint minvalue %d increment by %d cache 1 no cycle start with ", q, tokensPerStep, tokensPerStep)
-	return fmt.Sprintf("do %s;\ngrant usage, select on sequence %s to public;",
-		quoteLiteral("begin execute "+quoteLiteral(create)+" || "+timeSQL+"; end"), q)
+func TokenSQL(sequence string) string { return SequenceObject(cmp.Or(sequence, DefaultTokenSequence)).SQL() }
+
+// SequenceObject returns the token sequence of that name. It starts at the server's time.
+func SequenceObject(sequence string) driver.PostgresObject {
+	schema, name, _ := strings.Cut(sequence, ".")
+	quoted := quoteSequence(sequence)
+	create := fmt.Sprintf("create sequence %s as bigint minvalue %d increment by %d cache 1 no cycle start with ", quoted, tokensPerStep, tokensPerStep)
+	return driver.PostgresObject{
+		Schema:   schema,
+		Name:     name,
+		Sequence: true,
+		Create:   "execute " + quoteLiteral(create) + " || " + timeSQL,
+		Grant:    "grant usage, select on sequence " + quoted + " to public",
+	}
 }
 
 // OwnerRemedy returns the advice to run statements about objects in the schema of the sequence. A right to an
@@ -308,36 +318,20 @@ func setvalRemedy(sequence string, row [][]byte) string {
 // or of the database. If the current role is a member of neither, it would remain the owner, and so creates the
 // sequence only with RequireToken.
 func createSequence(ctx context.Context, c *Conn) (start int64, err error) {
-	sequence := c.config.TokenSequence
-	owner, err := ownerOfSchema(ctx, c)
+	sequence := SequenceObject(c.config.TokenSequence)
+	heir, err := sequence.Heir(c.Query(ctx))
 	if err != nil {
 		return 0, err
 	}
-	sql := TokenSQL(sequence)
-	switch {
-	case owner != "":
-		sql += fmt.Sprintf("\nalter sequence %s owner to %s;", quoteSequence(sequence), owner)
-	case !c.config.RequireToken:
+	if heir == "" && !c.config.RequireToken {
 		return 0, fmt.Errorf("%w, and this role could not be dropped if it created it", errNoSequence)
 	}
 	// Another session may create the sequence at the same time, which the server reports by various errors. So
 	// createErr matters only if the sequence is still missing afterwards.
-	_, createErr := c.exec(ctx, sql)
+	_, createErr := c.exec(ctx, sequence.SQL())
 	start, err = checkSequence(ctx, c)
 	if createErr != nil && errors.Is(err, errNoSequence) {
 		return 0, fmt.Errorf("%w: %w", errNoSequence, createErr)
 	}
 	return start, err
-}
-
-// ownerOfSchema returns the quoted role to which this role can give what it creates in the schema
-// of the sequence: the owner of the schema, or else of the database. It returns "" if this role is
-// a member of neither.
-func ownerOfSchema(ctx context.Context, c *Conn) (string, error) {
-	schema, _, _ := strings.Cut(c.config.TokenSequence, ".")
-	all, err := c.rows(ctx, fmt.Sprintf(ownerSQL, quoteLiteral(schema)), 1)
-	if err != nil || len(all) == 0 {
-		return "", err
-	}
-	return string(all[0][0]), nil
 }

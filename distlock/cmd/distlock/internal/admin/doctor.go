@@ -71,18 +71,14 @@ func checkBackend(ctx context.Context, flag string) (*healthCheck, error) {
 	if d.Backend, _, _ = strings.Cut(d.URL, ":"); slices.Contains(redis.Scheme().Names, d.Backend) {
 		d.Backend = "redis" // also for unix: and valkey:
 	}
-	err = backend.With(ctx, flag, func(p distlock.Provider) error {
-		if a, ok := distlock.ActivityOf(p); ok {
-			d.Backend = a.Backend // The scheme does not distinguish RedLock from Redis.
-		}
-		report, err := distlock.Check(ctx, p)
-		if err == nil {
-			d.Facts = report.Facts
-			d.Warnings = append(d.Warnings, report.Warnings...)
-			d.Advice = report.Advice
-		}
-		return err
-	})
+	// Opening advisory locks creates the token sequence. A database whose subscribers must be prepared first stays as
+	// it is, so the first check creates nothing.
+	unchanging := backend.WithoutCreate(target)
+	err = d.run(ctx, unchanging)
+	lacksSequence := err == nil && unchanging != target && d.Facts["tokens"] == "clock"
+	if lacksSequence && d.Facts["publication"] == "" {
+		err = d.run(ctx, target)
+	}
 	switch e, _ := errors.AsType[*distlock.Error](err); {
 	case e != nil && e.Op == "open" && errors.Is(err, distlock.ErrInvalid):
 		return nil, err
@@ -93,6 +89,22 @@ func checkBackend(ctx context.Context, flag string) (*healthCheck, error) {
 		d.Verdict = hasWarnings
 	}
 	return d, nil
+}
+
+// run opens the backend at a URL, and replaces the findings by those of its check.
+func (h *healthCheck) run(ctx context.Context, target string) error {
+	return backend.With(ctx, target, func(p distlock.Provider) error {
+		if a, ok := distlock.ActivityOf(p); ok {
+			h.Backend = a.Backend // The scheme does not distinguish RedLock from Redis.
+		}
+		report, err := distlock.Check(ctx, p)
+		if err == nil {
+			h.Facts = report.Facts
+			h.Warnings = append([]string{}, report.Warnings...)
+			h.Advice = report.Advice
+		}
+		return err
+	})
 }
 
 // print writes the result as text.

@@ -221,7 +221,7 @@ func (r *Run) observe(ctx context.Context, e distlock.Event) {
 	if e.Type == distlock.EventDegraded && distlock.Explain(e.Err).Option == "Failover" { // Even a try waits for the pause.
 		fmt.Fprintln(os.Stderr, output.OutageMessage(backend.Name(r.Backend), e.Err))
 	}
-	if errors.Is(e.Err, file.ErrLocalLocks) {
+	if errors.Is(e.Err, file.ErrLocalLocks) || errors.Is(e.Err, driver.ErrPublished) {
 		output.Warn(e.Err)
 	}
 	if e.Type == distlock.EventDegraded && errors.Is(e.Err, bucket.ErrEndpointNamesBucket) {
