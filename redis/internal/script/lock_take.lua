@@ -1,6 +1,7 @@
 -- Does the work of lock_acquire, with its KEYS and ARGV, for a request that is in
 -- time. Needs clock and now.
 if redis.call('EXISTS', KEYS[1], KEYS[2]) == 0 then
+--@lock_admit_internal
   local last = redis.call('GET', KEYS[3])
   if not last or tonumber(last) < clock then
     redis.call('SET', KEYS[1], ARGV[1], 'PX', '@LEASE@')

@@ -11,6 +11,9 @@ local last = string.match(redis.call('GET', KEYS[2]) or '', '^%d+')
 if last and tonumber(last) > tonumber(ARGV[2]) then return 0 end
 local writer, number = string.match(redis.call('GET', KEYS[3]) or '', '^(%S+) (%d+)$')
 if writer == ARGV[1] and tonumber(number) > tonumber(ARGV[4]) then return 1 end
+-- A server that is out of memory refuses only the first write of a script, and never PEXPIRE. A holder
+-- must be able to record that its job is done, and adds little more than 1 KiB.
+redis.call('PEXPIRE', KEYS[3], @VALUE_RETENTION@)
 redis.call('SET', KEYS[2], ARGV[2] .. ' ' .. ARGV[3], 'PX', @VALUE_RETENTION@)
 redis.call('SET', KEYS[3], ARGV[1] .. ' ' .. ARGV[4], 'PX', @VALUE_RETENTION@)
 if @GUARDED@ then

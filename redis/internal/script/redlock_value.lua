@@ -29,19 +29,22 @@ local function reply(done)
   if @GUARDED@ then persist(KEYS[3]) end
   return {done, pe, pn, ae, an, token, text, known, be, bn}
 end
+-- A server that is out of memory refuses only the first write of a script, and never PEXPIRE. A holder
+-- must be able to record that its job is done, and a reader to complete that write.
 local function write(ms)
+  redis.call('PEXPIRE', KEYS[3], ms)
   redis.call('SET', KEYS[3], table.concat({'v' .. pe, pn, ae, an, run, token, text}, ' '), 'PX', ms)
 end
 if ARGV[2] == 'read' then return reply(1) end
 if ARGV[1] ~= '' and redis.call('GET', KEYS[1]) ~= ARGV[1] then return reply(-1) end
 if ARGV[2] == 'promise' then
   if ahead <= 0 then return reply(0) end
-  if ARGV[1] ~= '' and tonumber(fence) < tonumber(epoch) then
-    redis.call('SET', KEYS[2], epoch, 'PX', '@RETENTION@')
-  end
   pe, pn = epoch, number
   if known == 0 then run = written or 'f' end -- It may still lack a value.
   write(ae == '0' and '@RETENTION@' or '@VALUE_RETENTION@')
+  if ARGV[1] ~= '' and tonumber(fence) < tonumber(epoch) then
+    redis.call('SET', KEYS[2], epoch, 'PX', '@RETENTION@')
+  end
   return reply(1)
 end
 if ahead < 0 then return reply(0) end
