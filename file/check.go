@@ -150,7 +150,11 @@ func (c healthCheck) checkFile(ctx context.Context, file string) error {
 // checkLocation reports the risks of the place where the directory is.
 func (c healthCheck) checkLocation() {
 	dir := c.Dir.Path
-	if risk := c.Dir.ParentRisk(); risk != "" {
+	switch risk, onVolume := c.Dir.ParentRisk(); {
+	case onVolume:
+		c.report.Advice = append(c.report.Advice, fmt.Sprintf("on a volume with fsGroup all is well, and mode=0660 says so; "+
+			"if the group has other users, they could end the holds in %s: %s", dir, risk))
+	case risk != "":
 		c.report.Warnf("others could end the holds in %s: %s", dir, risk)
 	}
 	if c.Dir.MandatoryLocks() {

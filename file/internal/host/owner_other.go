@@ -13,6 +13,9 @@ func Foreign(fs.FileInfo) (name string, foreign bool) { return "", false }
 // ForeignGroup returns false, as Foreign does.
 func ForeignGroup(fs.FileInfo) (name string, foreign bool) { return "", false }
 
+// InGroup returns false.
+func InGroup(fs.FileInfo) bool { return false }
+
 // Owners returns placeholders.
 func Owners(fs.FileInfo) (usr, group string) { return "?", "?" }
 

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"os/user"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -49,6 +50,13 @@ func ForeignGroup(info fs.FileInfo) (name string, foreign bool) {
 	}
 	isPrivateGroup := name == userName && strconv.FormatUint(uint64(st.Gid), 10) == primaryGID
 	return name, !isPrivateGroup
+}
+
+// InGroup reports whether this process is in the group to which a file belongs.
+func InGroup(info fs.FileInfo) bool {
+	st, ok := info.Sys().(*syscall.Stat_t)
+	groups, _ := os.Getgroups() // After an error only the effective group counts.
+	return ok && slices.Contains(append(groups, os.Getegid()), int(st.Gid))
 }
 
 // Owners returns the names of the user and the group to whom a file belongs.

@@ -41,16 +41,23 @@ func (d *Dir) checkParents() error {
 
 // ParentRisk says who else could replace a private directory, or returns "". That is no reason to
 // refuse it: an administrator has chosen these users, and they would have to do it on purpose.
-func (d *Dir) ParentRisk() string {
+//
+// onVolume is true if the only risk is a group that may be no more than the fsGroup of this container.
+func (d *Dir) ParentRisk() (risk string, onVolume bool) {
 	if !d.private() || runtime.GOOS == "windows" {
-		return ""
+		return "", false
 	}
 	for _, s := range steps(d.Path, maxLinks) {
-		if risk := s.risk(); risk != "" {
-			return risk
+		found := s.risk()
+		if found == "" {
+			continue
 		}
+		if !s.looksLikeVolume() {
+			return found, false
+		}
+		risk = found
 	}
-	return ""
+	return risk, risk != ""
 }
 
 // A step is a directory or a symbolic link on the path of the lock directory.
@@ -102,6 +109,14 @@ func (s step) risk() string {
 		}
 	}
 	return ""
+}
+
+// looksLikeVolume reports whether s is as Kubernetes leaves each directory of a volume with fsGroup: it has the setgid
+// bit, and besides its owner only a group of this process may write to it.
+func (s step) looksLikeVolume() bool {
+	m := s.info.Mode()
+	_, foreign := host.Foreign(s.info)
+	return m&fs.ModeSetgid != 0 && m&worldWritable == 0 && !foreign && host.InGroup(s.info)
 }
 
 // ownerCanChange reports whether the owner of s can change where the path leads. The owner of a symbolic link
