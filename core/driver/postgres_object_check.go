@@ -25,6 +25,7 @@ func NewPostgresCheck(query PostgresQuery, report *core.Report) (*PostgresCheck,
 type PostgresFindings struct {
 	Schema  string // in which the object is, or would be created; "" if that is unknown
 	Missing bool   // the object is known not to exist
+	Hidden  bool   // row-level security keeps this role from the rows
 
 	// OwnerFix names a login that owns the object, and has the SQL that lets other logins use it. Otherwise it is "".
 	OwnerFix string
@@ -50,6 +51,7 @@ func (c *PostgresCheck) Examine(o PostgresObject) (found PostgresFindings, err e
 	if !exists {
 		return found, c.notChecked(o, err)
 	}
+	found.Hidden = row[foundRowsForRole] == "none"
 	c.warnIfOpen(o, row)
 	c.warnIfHidden(o, row[foundRowsForRole])
 	if heir := row[foundHeirOfALogin]; heir != "" {

@@ -28,14 +28,16 @@ const (
 )
 
 // httpRolesSQL returns the list of the roles that PostgREST can use and that meet a condition about r, if there is one. It leaves out
-// those that no policy binds, which are for trusted callers: members of the owner, whose name is an expression, and roles such as Supabase's service_role.
+// those that no policy binds, which are for trusted callers: members of the owner, whose name is an expression,
+// and roles such as Supabase's service_role. Without any such role there is no row.
 func httpRolesSQL(owner, condition string) string {
 	sql := `SELECT string_agg(quote_ident(r.rolname), ', ' ORDER BY r.rolname) FROM pg_catalog.pg_roles r
-      WHERE pg_has_role(to_regrole('authenticator')::oid, r.oid, 'MEMBER') AND NOT r.rolbypassrls AND NOT pg_has_role(r.rolname, ` + owner + `, 'USAGE')`
+      WHERE pg_has_role(to_regrole('authenticator')::oid, r.oid, 'MEMBER')
+        AND NOT r.rolbypassrls AND NOT pg_has_role(r.rolname, ` + owner + `, 'USAGE')`
 	if condition != "" {
 		sql += " AND " + condition
 	}
-	return sql
+	return sql + " HAVING count(*) > 0"
 }
 
 // heirSQL returns the role to which the role creator can give an object in a schema, or no row. Both are expressions for
@@ -67,29 +69,25 @@ func (o PostgresObject) publicationsSQL(server postgresServer) string {
 // SQL returns what an administrator or a migration runs to create the object, with the same result as
 // [PostgresObject.Plan]. That is one DO block, which leaves an existing object as it is, and then Grant if there is one.
 func (o PostgresObject) SQL() string {
-	// An existing object ends the block at its first statement.
-	lines := []string{"DECLARE found_name text;", "BEGIN", "  " + o.Create + ";", "  IF " + hasHTTPLayerSQL + " THEN"}
+	lines := []string{"DECLARE found_name text;", "BEGIN", "  " + o.Create + ";"} // An existing object ends the block here.
 	if !o.Sequence {
-		lines = append(lines, "    "+o.enableRowSecuritySQL()+";", "    "+o.createPolicySQL()+";")
+		lines = append(lines, "  IF "+hasHTTPLayerSQL+" THEN", "    "+o.enableRowSecuritySQL()+";", "    "+o.createPolicySQL()+";", "  END IF;")
 	}
-	lines = append(lines,
-		"    found_name := ("+httpRolesSQL("current_user", "")+");",
-		"    IF found_name IS NOT NULL THEN EXECUTE "+postgresLiteral(o.revokeSQL(""))+" || found_name; END IF;",
-		"  END IF;",
-		"  BEGIN",
-		"    found_name := ("+o.heirSQL(o.schemaSQL(), "current_user")+");",
-		"    IF found_name IS NOT NULL THEN EXECUTE "+postgresLiteral(o.handOverSQL(""))+" || found_name; END IF;")
-	if !o.Sequence {
+	// forEach runs a statement for each value of a query, unless the role may not read the query's catalogs.
+	forEach := func(query, statement string) {
 		lines = append(lines,
-			"    FOR found_name IN SELECT pubname FROM pg_catalog.pg_publication_tables WHERE schemaname = "+o.schemaSQL()+" AND tablename = "+postgresLiteral(o.Name)+" LOOP",
-			"      RAISE WARNING 'the publication % includes this table: create it on each subscriber before it gets a row', found_name;",
-			"    END LOOP;")
+			"  BEGIN",
+			"    FOR found_name IN "+query,
+			"    LOOP "+statement+"; END LOOP;",
+			"  EXCEPTION WHEN insufficient_privilege THEN NULL; END;")
 	}
-	lines = append(lines,
-		"  EXCEPTION WHEN insufficient_privilege THEN NULL;", // The role may not read the catalogs.
-		"  END;",
-		"EXCEPTION WHEN duplicate_table THEN NULL;",
-		"END")
+	forEach(httpRolesSQL("current_user", ""), "EXECUTE "+postgresLiteral(o.revokeSQL(""))+" || found_name")
+	forEach(o.heirSQL(o.schemaSQL(), "current_user"), "EXECUTE "+postgresLiteral(o.handOverSQL(""))+" || found_name")
+	if !o.Sequence {
+		forEach("SELECT pubname FROM pg_catalog.pg_publication_tables WHERE schemaname = "+o.schemaSQL()+" AND tablename = "+postgresLiteral(o.Name),
+			"RAISE WARNING 'the publication % includes this table: create it on each subscriber before it gets a row', found_name")
+	}
+	lines = append(lines, "EXCEPTION WHEN duplicate_table THEN NULL;", "END")
 	body := strings.Join(lines, "\n")
 	tag := "$distlock$"
 	for strings.Contains(body, tag) { // A name must not end the block.
