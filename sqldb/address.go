@@ -106,6 +106,7 @@ func (a *address) checkExecutor() (*executor, error) {
 		return nil, err
 	}
 	checks.url = e.url
+	checks.warn.Store(e.warn.Load()) // The first marker may create the table.
 	checks.pool.direct = true // A check must not get a connection that an earlier one has dialed.
 	a.checks = checks
 	return checks, nil

@@ -222,6 +222,7 @@ func (h *healthCheck) nameColumn(ctx context.Context) error {
 	var kind string
 	// coalesce turns a domain into its base type.
 	err := h.row(ctx, `SELECT pg_typeof(coalesce((SELECT name FROM `+h.sql.table+` LIMIT 0), NULL))::text`, &kind)
+	kind = strings.Trim(kind, `"`) // The server may quote all identifiers.
 	if err != nil || kind == "bytea" {
 		return err
 	}

@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -116,9 +117,12 @@ func (db *database) permissionRemedy(cause error) string {
 	if remedy := loginRemedy(db.dialect, codeOf(cause)); remedy != "" {
 		return remedy
 	}
+	if driver.IsRowSecurityError(cause) {
+		return db.object(cmp.Or(db.resolved.Load(), db.named)).RowSecurityFix()
+	}
 	remedy := "check the login, and see that it may SELECT, INSERT, UPDATE and DELETE in " + db.named.table
 	if db.dialect == PostgreSQL {
-		remedy += ", and has USAGE of its schema"
+		remedy += ", and has USAGE of its schema; if the table belongs to an earlier login, distlock doctor prints the SQL that hands it over"
 	}
 	return remedy
 }

@@ -305,6 +305,9 @@ func (e *executor) restoreTable(ctx context.Context) error {
 		if !e.create {
 			return nil
 		}
+		if e.dialect == PostgreSQL {
+			return e.retry(ctx, creating, func(c session) error { return c.createInSchema(ctx) })
+		}
 		return e.retry(ctx, creating, func(c session) error { return c.execAll(ctx, c.sql.create) })
 	}
 	err := e.retry(ctx, creating, func(c session) error { return c.restorePostgres(ctx, postgresCreationLock) })

@@ -16,7 +16,7 @@ import (
 
 // fenceStatements has the SQL of [Fence] in one dialect.
 type fenceStatements struct {
-	create string
+	create string // except on PostgreSQL
 	raise  string // takes the fields of a driver.FenceRow; returns the stored token, unless read is set
 	read   string // returns the stored token of an ID
 	page   string // implements driver.FenceTable.Page
@@ -27,7 +27,7 @@ func (d Dialect) fenceStatements() fenceStatements {
 	const insert = `INSERT INTO distlock_fence (id, resource, lock_name, token, commits) VALUES (?, ?, ?, ?, 1) `
 	switch d {
 	case PostgreSQL:
-		return fenceStatements{create: driver.PostgresFenceTable, raise: driver.PostgresFenceRaise, page: driver.PostgresFencePage}
+		return fenceStatements{raise: driver.PostgresFenceRaise, page: driver.PostgresFencePage}
 	case MySQL:
 		return fenceStatements{
 			create: `CREATE TABLE IF NOT EXISTS distlock_fence (id varchar(64) PRIMARY KEY, resource varchar(255) NOT NULL, ` +
@@ -55,7 +55,15 @@ func (d Dialect) fenceStatements() fenceStatements {
 //
 // The table keeps a row for each lock and resource, until [PruneFences] deletes it.
 // The columns resource and lock_name are escaped as by [strconv.QuoteToASCII], and cut to 255 bytes.
-func FenceSQL(d Dialect) string { return d.fenceStatements().create }
+//
+// For PostgreSQL the statement is a DO block, like that of [TableSQL]. On a server without DO, such as CockroachDB,
+// run [driver.PostgresFenceTable].
+func FenceSQL(d Dialect) string {
+	if d == PostgreSQL {
+		return driver.PostgresFenceObject().SQL()
+	}
+	return d.fenceStatements().create
+}
 
 // Fence keeps a former holder of a lock from writing. Call it first in a transaction. It fails with
 // [core.ErrLost] if h is lost, or if a later holder of the lock has committed a transaction that
@@ -172,6 +180,8 @@ func explainFence(ctx context.Context, d Dialect, err error) error {
 		return errclass.New(core.Misconfigured, err, "run this in a migration:\n%s", FenceSQL(d))
 	case class == noKey:
 		return d.missingKey(driver.FenceKey())
+	case driver.IsRowSecurityError(err):
+		return errclass.New(core.Denied, err, "%s", driver.PostgresFenceObject().RowSecurityFix())
 	case class == noPermission && d != SQLite:
 		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence, and DELETE for PruneFences")
 	}

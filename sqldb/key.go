@@ -147,7 +147,7 @@ func (s session) checkKeysLackTime(ctx context.Context) error {
 	query, args := s.dialect.columnsSQL(s.sql.table)
 	err = s.query(ctx, func(rows *sql.Rows) error {
 		row, err := scanByName(rows)
-		columnType := strings.ToLower(row["Type"])
+		columnType := strings.ToLower(strings.Trim(row["Type"], `"`)) // PostgreSQL may quote all identifiers.
 		if strings.HasPrefix(columnType, "date") || strings.HasPrefix(columnType, "time") {
 			// A key with this column does not keep names unique.
 			keys = slices.DeleteFunc(keys, func(columns []string) bool { return slices.Contains(columns, row["Field"]) })
@@ -182,16 +182,30 @@ func scanByName(rows *sql.Rows) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	texts, err := scanTexts(rows)
+	row := make(map[string]string, len(names))
+	for i, text := range texts {
+		row[names[i]] = text
+	}
+	return row, err
+}
+
+// scanTexts returns the current row as text. NULL is "".
+func scanTexts(rows *sql.Rows) ([]string, error) {
+	names, err := rows.Columns()
+	if err != nil {
+		return nil, err
+	}
 	values := make([]any, len(names))
 	for i := range values {
 		values[i] = new(sql.NullString)
 	}
 	err = rows.Scan(values...)
-	row := make(map[string]string, len(names))
-	for i, name := range names {
-		row[name] = values[i].(*sql.NullString).String
+	texts := make([]string, len(values))
+	for i, value := range values {
+		texts[i] = value.(*sql.NullString).String
 	}
-	return row, err
+	return texts, err
 }
 
 // tryDuplicate returns errNoKey if one name can be inserted twice. So it accepts whatever else keeps names

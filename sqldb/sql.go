@@ -40,7 +40,7 @@ func (d Dialect) String() string {
 // statements has the SQL for one table. A placeholder is "?" in every dialect; see
 // prepare. Each argument is a number or binary.
 type statements struct {
-	create string
+	create string // on PostgreSQL it fails if the table exists
 
 	// Each comment has the arguments in parentheses. On PostgreSQL, insert and update return a row if they write.
 	read   string   // (key) returns clock, version and value; one row even if the key has none
@@ -67,6 +67,7 @@ type statements struct {
 	returned string // the two columns that a write returns: the clock, and one to ignore
 	guard    string // a further condition of each write, or ""
 
+	schema       string   // of PostgreSQL, without quotes, if the server has chosen it
 	otherSchemas []string // of PostgreSQL, which had a table of the same name when this one was chosen
 	settings     []string // of MySQL, which the server has and which can change
 	galera       bool     // the server is a node of a Galera cluster
@@ -88,6 +89,12 @@ func postgresLimits(limit time.Duration) string {
 	return fmt.Sprintf(`SELECT set_config('idle_in_transaction_session_timeout', '%d', true), set_config('lock_timeout', '%d', true)`,
 		limit.Milliseconds(), limit.Milliseconds()*2/5)
 }
+
+// postgresHexOutput adds 0 to a number, and makes the statement return bytes in hexadecimal. A statement that is not
+// prepared returns text, which pgx cannot read with bytea_output=escape. Each statement that returns a name or a
+// value also reads the clock, and the server writes a row only after it has computed all columns. The setting ends
+// with the transaction, so neither the program nor the next client of a pooler sees it.
+const postgresHexOutput = ` + CASE WHEN current_setting('bytea_output') = 'hex' THEN 0 ELSE 0 * length(set_config('bytea_output', 'hex', true)) END`
 
 // mysqlGuard is a condition of each write on MySQL. It blocks a write that would never be
 // committed, and one on a read-only replica, where root could still write. Being part
@@ -116,6 +123,13 @@ const (
 
 	// The two numbers spell "dist" and "tabl".
 	postgresCreationLock = `SELECT 1 FROM pg_advisory_xact_lock(1684632436, 1952539244)`
+
+	// (schema, name) returns a row if something has that name.
+	postgresNameTaken = `SELECT 1 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace ` +
+		`WHERE n.nspname = convert_from(?, 'UTF8') AND c.relname = convert_from(?, 'UTF8')`
+
+	// This fails unless the role may read a table.
+	postgresNoRows = `SELECT 1 FROM %s LIMIT 0`
 
 	// The schemas that have a table of locks with some name, and whether search_path leads there.
 	postgresTables = `SELECT n.nspname, pg_table_is_visible(c.oid) FROM pg_catalog.pg_class c ` +
@@ -195,11 +209,11 @@ func (d Dialect) baseStatements(table string) *statements {
 		// Both factors are cast to float8, because an operator with mixed types takes far longer to parse and
 		// plan, which behind a pooler happens for each statement. The clock uses extract because CockroachDB has
 		// no date_part before 22.1.
-		s.clock = `(extract(epoch FROM clock_timestamp())::float8 * '1e6'::float8)::bigint`
+		s.clock = `(extract(epoch FROM clock_timestamp())::float8 * '1e6'::float8)::bigint` + postgresHexOutput
 		// With synchronous_commit off, a crash of the server forgets grants that it has confirmed. So
 		// each write turns that on for its own commit.
 		s.returned = s.clock + `, CASE WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'on', true) END`
-		s.create = create + ` (name bytea PRIMARY KEY, version bigint NOT NULL, value bytea NOT NULL)`
+		s.create = `CREATE TABLE ` + table + ` (name bytea PRIMARY KEY, version bigint NOT NULL, value bytea NOT NULL)`
 		s.begin = []string{`BEGIN ISOLATION LEVEL READ COMMITTED`}
 	case MySQL:
 		// UNIX_TIMESTAMP would convert from the time zone of the session, which repeats one

@@ -256,10 +256,14 @@ func newProvider(store *Store, opts *Options) (*Provider, error) {
 
 // TableSQL returns the statement that creates the table, for whoever may do that. table is the
 // value of Options.Table. If that is not valid, it returns "".
+//
+// For PostgreSQL the statement is a DO block, which leaves an existing table as it is. It closes a new one to the callers
+// of PostgREST, and gives it to the owner of the schema or of the database, as a provider does. On a server without DO,
+// such as CockroachDB, run only the CREATE TABLE in it.
 func TableSQL(d Dialect, table string) string {
 	s, err := NewStore(new(sql.DB), d, &Options{Table: table})
 	if err != nil {
 		return ""
 	}
-	return s.named.create
+	return s.createSQL()
 }

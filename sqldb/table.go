@@ -23,6 +23,8 @@ type table struct {
 	create   bool                       // a missing table may be created
 	resolved atomic.Pointer[statements] // with the table's schema; nil until the table has been located
 	key      keyGuard
+
+	warn atomic.Pointer[func(context.Context, error)] // reports a danger before the table is created; may be nil
 }
 
 // hasSchema reports whether the options name the schema of the table.
@@ -38,12 +40,14 @@ func (t *table) needsLookup() bool {
 }
 
 func (t *table) inSchema(schema string) *statements {
-	return t.dialect.statements(PostgreSQL.identifier(schema)+"."+t.named.table, "")
+	found := t.dialect.statements(PostgreSQL.identifier(schema)+"."+t.named.table, "")
+	found.schema = schema
+	return found
 }
 
 // noTableRemedy returns the fix for a table that is missing, and that the store has not created.
 func (t *table) noTableRemedy() string {
-	remedy := "let somebody who may create tables run:\n" + t.named.create
+	remedy := "let somebody who may create tables run:\n" + t.createSQL()
 	if t.hasSchema() {
 		remedy = "see that the table's schema exists, and " + remedy
 	}
@@ -153,7 +157,13 @@ func (s session) findTables(ctx context.Context) (schemas []string, visible stri
 // restorePostgres looks for the table again in a transaction, and creates it if it is missing and the options allow
 // that. Two logins may do so at the same time, each in its own schema. lock is an optional statement that takes an
 // advisory lock, so that the second login sees the table of the first.
-func (s session) restorePostgres(ctx context.Context, lock ...string) error {
+func (s session) restorePostgres(ctx context.Context, lock ...string) (err error) {
+	var plan creation
+	if s.create {
+		if plan, err = s.planCreation(ctx); err != nil {
+			return err
+		}
+	}
 	if err := s.execAll(ctx, slices.Concat(s.named.begin, lock)...); err != nil {
 		return err
 	}
@@ -162,7 +172,8 @@ func (s session) restorePostgres(ctx context.Context, lock ...string) error {
 		if !s.create {
 			return s.execAll(ctx, commit)
 		}
-		found, err = s.createPostgres(ctx)
+		found = plan.table
+		err = s.createPostgres(ctx, plan)
 	}
 	if err != nil {
 		return err
@@ -172,21 +183,4 @@ func (s session) restorePostgres(ctx context.Context, lock ...string) error {
 	}
 	s.resolved.Store(found)
 	return nil
-}
-
-// createPostgres creates the table, and returns its statements. A table that was dropped is recreated in the same
-// schema; a new one goes into the current schema.
-func (s session) createPostgres(ctx context.Context) (*statements, error) {
-	table := s.sql
-	if table == nil {
-		var schema sql.NullString
-		if err := s.row(ctx, postgresSchema, &schema); err != nil {
-			return nil, err
-		}
-		table = s.named
-		if schema.Valid { // Without a schema, the server's error says so.
-			table = s.inSchema(schema.String)
-		}
-	}
-	return table, s.execAll(ctx, table.create)
 }

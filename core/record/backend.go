@@ -35,7 +35,7 @@ type backend struct {
 
 	swapsReturnTime atomic.Bool // the reply to the last swap had the store's time
 	reserveReported atomic.Bool // the observer knows that the store cannot reserve a connection
-	warned          atomic.Bool // the warning of a Warner has been reported
+	warned          atomic.Bool // a warning of the store has been reported
 }
 
 // newBackend returns the state of a provider with complete options.
@@ -169,9 +169,16 @@ func (p *backend) read(ctx context.Context, key string) (Record, error) {
 // reportWarning reports the warning of a [Warner], once.
 func (p *backend) reportWarning(ctx context.Context) {
 	if store, ok := p.store.(Warner); ok {
-		if err := store.Warning(); err != nil && !p.warned.Swap(true) {
-			p.engine.Warn(ctx, err)
+		if err := store.Warning(); err != nil {
+			p.warnOnce(ctx, err)
 		}
+	}
+}
+
+// warnOnce reports the first warning of the store.
+func (p *backend) warnOnce(ctx context.Context, err error) {
+	if !p.warned.Swap(true) {
+		p.engine.Warn(ctx, err)
 	}
 }
 

@@ -269,13 +269,20 @@ func (in *inspector) check(ctx context.Context, locks core.LockProvider) (*core.
 		return nil, err
 	}
 	report := &core.Report{Facts: make(map[string]string)}
+	ready, err := in.examineBeforeUse(ctx, report)
+	if err != nil {
+		return nil, err
+	}
+	if !ready {
+		return report, nil
+	}
 	examineFirst := in.p.metering.enabled // Such a store may refuse locks until it has passed an examination.
 	if examineFirst {
 		if err := in.examine(ctx, report); err != nil {
 			return nil, err
 		}
 	}
-	err := in.checkLocking(ctx, locks, report)
+	err = in.checkLocking(ctx, locks, report)
 	if errors.Is(err, errRestarted) { // That passes by itself.
 		report.Warnf("%v", err)
 	} else if err != nil {
@@ -343,10 +350,35 @@ func (in *inspector) examine(ctx context.Context, report *core.Report) error {
 	for in.p.metering.enabled && errors.Is(err, ErrLoggingIn) {
 		more, err = request(ctx, &in.p.requests, store.Examine)
 	}
-	if err == nil && more != nil {
+	if err == nil {
+		addFindings(report, more)
+	}
+	return err
+}
+
+// examineBeforeUse adds the findings of a store that is a [Creator] to the report, and returns whether the check may use it.
+func (in *inspector) examineBeforeUse(ctx context.Context, report *core.Report) (ready bool, err error) {
+	store, ok := in.p.store.(Creator)
+	if !ok {
+		return true, nil
+	}
+	type findings struct {
+		report *core.Report
+		ready  bool
+	}
+	found, err := request(ctx, &in.p.requests, func(ctx context.Context) (found findings, err error) {
+		found.report, found.ready, err = store.ExamineBeforeUse(ctx)
+		return found, err
+	})
+	addFindings(report, found.report)
+	return found.ready, err
+}
+
+// addFindings adds more, which may be nil, to a report.
+func addFindings(report, more *core.Report) {
+	if more != nil {
 		maps.Copy(report.Facts, more.Facts)
 		report.Warnings = append(report.Warnings, more.Warnings...)
 		report.Advice = append(report.Advice, more.Advice...)
 	}
-	return err
 }

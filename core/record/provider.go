@@ -99,6 +99,9 @@ func newProvider(store Store, o Options) (*Provider, error) {
 	if err != nil {
 		return nil, err
 	}
+	if creator, ok := store.(Creator); ok {
+		creator.WarnBy(b.warnOnce)
+	}
 	p := &Provider{backend: b}
 	p.ref = b.engine.NewRef(p, b.closeDropped)
 	return p, nil

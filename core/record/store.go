@@ -306,3 +306,16 @@ type Warner interface {
 	// Warning returns the problem and its fix, or nil. It does no I/O.
 	Warning() error
 }
+
+// A Creator is a Store that creates its table at the first request, which may affect other users of the server.
+type Creator interface {
+	Store
+
+	// WarnBy gives the store a function to call before it does what may cause harm. The provider reports
+	// the first warning as it does that of a [Warner]. [New] calls WarnBy before any request.
+	WarnBy(warn func(context.Context, error))
+
+	// ExamineBeforeUse is the first step of [Provider.Check], and changes nothing. If the store is not ready,
+	// Check makes no further request, and returns the report, which must then have a warning. Otherwise the report may be nil.
+	ExamineBeforeUse(ctx context.Context) (report *core.Report, ready bool, err error)
+}
