@@ -138,6 +138,39 @@ func TestPathThatOthersControl(t *testing.T) {
 	release(t, try(t, provider(t, at("tmp/theirs/mine/locks"), &Options{Mode: 0o660}).NewLock("a")))
 }
 
+// Kubernetes gives each directory of a volume with fsGroup to that group, which it adds to the groups of the process.
+func TestVolumeWithFSGroup(t *testing.T) {
+	volume := filepath.Join(reachable(t), "volume")
+	createForeign(t, volume, "", 0o775)
+	if err := errors.Join(os.Chown(volume, 0, otherUser), os.Chmod(volume, 0o775|fs.ModeSetgid)); err != nil {
+		t.Fatal(err)
+	}
+	const risk = "could end the holds"
+	p := provider(t, filepath.Join(volume, "locks"), nil)
+	if warning(t, p, risk) == "" {
+		t.Error("there is no warning of a group of others")
+	}
+
+	groups, err := os.Getgroups()
+	if err := errors.Join(err, syscall.Setgroups(append(groups, otherUser))); err != nil {
+		t.Fatal(err)
+	}
+	defer syscall.Setgroups(groups) //nolint:errcheck // The same call has just succeeded.
+	report, err := p.Check(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := warning(t, p, risk); got != "" || !strings.Contains(strings.Join(report.Advice, "\n"), "fsGroup") {
+		t.Errorf("the warning is %q, and the advice %q", got, report.Advice)
+	}
+	if err := os.Chmod(volume, 0o775); err != nil {
+		t.Fatal(err)
+	}
+	if warning(t, p, risk) == "" {
+		t.Error("there is no warning of a directory without the setgid bit")
+	}
+}
+
 // reachable returns a temporary directory that other users can reach.
 func reachable(t *testing.T) string {
 	t.Helper()
