@@ -101,7 +101,8 @@
 // Locks and tokens work without pg_sleep. If the role may not call another function that an acquire
 // needs, the error matches fs.ErrPermission and names the function, except for pg_backend_pid. The
 // table of values belongs to the owner of the schema or the database if the connecting role is a
-// member of that owner, and otherwise to the role that created it.
+// member of that owner, and otherwise to the role that created it. On a server with PostgREST it is
+// closed to that layer's callers; see [github.com/distlock/distlock-go/core/driver.PostgresObject].
 //
 // # The fields of pgx's configuration
 //

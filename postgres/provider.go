@@ -74,7 +74,7 @@ func New(config *pgx.ConnConfig, opts *Options) (*Provider, error) {
 //
 // The provider overrides the settings that locks depend on, even if RuntimeParams or AfterConnect
 // has set them: timeouts, keepalive, application_name, synchronous_commit, client_min_messages, the
-// defaults of transactions, plan_cache_mode and jit. For the Tracer, a statement that serves
+// defaults of transactions, row_security, extra_float_digits, plan_cache_mode and jit. For the Tracer, a statement that serves
 // several callers has the first caller's context, and a waiting statement has no caller's context.
 func NewFromPool(pool *pgxpool.Pool, opts *Options) (*Provider, error) {
 	if pool == nil {

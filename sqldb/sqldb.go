@@ -49,7 +49,8 @@
 // # The table
 //
 // The table is created when a request finds it missing, if the login may do that. Otherwise the error has the SQL
-// of [TableSQL].
+// of [TableSQL]. On PostgreSQL a new table is closed to the callers of PostgREST, and goes to the owner of the schema or of
+// the database. If a publication includes it, the provider first reports a [core.EventDegraded], or logs a warning.
 //
 // One statement before a provider's first write checks that the table keeps names unique. On MySQL, and with a key
 // of further columns, the first lock of a new name repeats a check that is older than a minute.
@@ -66,7 +67,7 @@
 // not prepare statements: with pgx add default_query_exec_mode=exec to the connection string, or set
 // [Options].Args; with lib/pq add binary_parameters=yes.
 //
-// Every isolation level and time zone works. Writes are committed synchronously even if synchronous_commit is off.
+// Every isolation level, time zone and bytea_output works. Writes are committed synchronously even if synchronous_commit is off.
 // With fsync=off a power failure may lose grants, and Check warns of that.
 //
 // A provider that distlock.Open makes from a URL works behind a pooler without further settings. It
