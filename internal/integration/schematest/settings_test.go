@@ -3,6 +3,7 @@
 package schematest
 
 import (
+	"context"
 	"database/sql"
 	"fmt"
 	"strings"
@@ -54,6 +55,44 @@ func TestRowSecurityGetsAFixThatWorks(t *testing.T) {
 		d.exec("app", "create policy tenants on distlock_fence as restrictive using (resource <> current_user)")
 		about(t, d.check("worker", where.params).Advice, "distlock_fence", "was not checked")
 	})
+}
+
+// A policy hides a row without an error. Once writes nothing before it runs, so only its read can notice that.
+func TestRowSecurityRepeatsNoJob(t *testing.T) {
+	inEachPlace(t, func(t *testing.T, where place) {
+		d := newDatabase(t, nil)
+		slot := time.Now().Truncate(time.Hour)
+		runs := 0
+		once := func(p core.Provider) error {
+			return core.Once(t.Context(), p.NewLock("job"), slot, func(context.Context) error {
+				runs++
+				return nil
+			})
+		}
+		require.NoError(t, once(d.open("app", where.params)))
+		d.exec("app", "grant all on "+where.table+" to worker; alter table "+where.table+" enable row level security")
+		worker := d.open("worker", where.params)
+		fix := core.Explain(once(worker)).Fix
+		require.Equal(t, 1, runs)
+
+		d.exec("app", sqlOf(t, fix))
+		require.ErrorIs(t, once(worker), core.ErrDone)
+		require.Eventually(t, func() bool {
+			value, err := core.ReadValue(t.Context(), worker.NewLock("without a value"))
+			return err == nil && value == core.Value{}
+		}, time.Minute, 50*time.Millisecond)
+	})
+}
+
+func TestRowSecurityRefusesAWrite(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, nil)
+	require.NoError(t, runJob(t.Context(), d.open("app", ""), "job"))
+	d.exec("app", "alter table distlock_word enable row level security")
+	h, err := d.open("worker", "").NewLock("a").Acquire(t.Context())
+	require.NoError(t, err)
+	require.Contains(t, core.Explain(core.WriteValue(t.Context(), h, "text")).Fix, "row-level security")
+	require.NoError(t, h.Release(t.Context()))
 }
 
 func TestRowSecurityWithLibPQ(t *testing.T) {

@@ -273,6 +273,9 @@ func (o *Object) ReadValue(ctx context.Context) (core.Value, error) {
 	if isMissingTable(err) {
 		return core.Value{}, nil // Nobody has written a value yet.
 	}
+	if value.Token == session.TokenIfPolicyApplies {
+		return core.Value{}, o.Pool.valueTable.confirmVisible(ctx, o.Pool.Dialer)
+	}
 	return value, valueError(ctx, o.Pool.Dialer, err)
 }
 

@@ -273,7 +273,7 @@ from (select array_agg(slot) filter (where slot >= 0) as slots, count(*) as n fr
 // readValueSQL returns the value of the lock $1 and its token, or nulls. writeValueSQL replaces
 // them by the token $2 and the text $3.
 const (
-	readValueSQL = `select w.word, 0::int8, pg_backend_pid(), w.token
+	readValueSQL = `select w.word, 0::int8, pg_backend_pid(), ` + tokenOfValueSQL + `
 from (select 1) one left join {values} w on w.lock = $1::text`
 	writeValueSQL = `with written as (insert into {values} (lock, token, word) values ($1::text, $2::int8, $3::bytea)
 	on conflict (lock) do update set token = excluded.token, word = excluded.word returning 1)

@@ -3,8 +3,10 @@ package session
 import (
 	"context"
 	"fmt"
+	"math"
 	"strings"
 
+	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 )
 
@@ -81,6 +83,19 @@ func (c *Conn) CreateValueTable(ctx context.Context, warn func(context.Context, 
 		return nil // Another process has created it at the same time.
 	}
 	return err
+}
+
+// TokenIfPolicyApplies is the token that a read returns if it finds no value, and row-level security may have hidden one.
+const TokenIfPolicyApplies = math.MaxUint64
+
+// ValuesAreHidden reports whether row-level security is known to keep this role from the table of values.
+func (c *Conn) ValuesAreHidden(ctx context.Context) (bool, error) {
+	check, err := driver.NewPostgresCheck(c.Query(ctx), &core.Report{Facts: make(map[string]string)})
+	if err != nil {
+		return false, err
+	}
+	found, err := check.Examine(ValueObject(c.config.TokenSequence))
+	return found.Hidden, err
 }
 
 // ValueObject returns the table of values, which is in the schema of that sequence.

@@ -17,3 +17,7 @@ const usageSQL = `select current_setting('max_locks_per_transaction')::int8 *
 		where n.nspname = convert_from(decode('%x', 'hex'), 'UTF8') and has_schema_privilege(n.oid, 'usage') and coalesce(
 			has_table_privilege(t.oid, 'select') and has_table_privilege(t.oid, 'insert') and has_table_privilege(t.oid, 'update'),
 			has_schema_privilege(n.oid, 'create')))`
+
+// tokenOfValueSQL is the token in the row w of the table of values. Without a row it is null, or TokenIfPolicyApplies.
+// The type of w has the name of its table.
+const tokenOfValueSQL = `coalesce(w.token, case when row_security_active(pg_typeof(w)::text) then -1 end)`
