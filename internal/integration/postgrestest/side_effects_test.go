@@ -101,7 +101,7 @@ func TestValueWithoutCreatePrivilege(t *testing.T) {
 	require.Zero(t, value)
 	err = h.(core.WordWriter).WriteWord(t.Context(), "done")
 	require.ErrorIs(t, err, fs.ErrPermission)
-	require.ErrorContains(t, err, "create table if not exists")
+	require.ErrorContains(t, err, `create table "public"."distlock_word"`)
 	checkStillHeld(t, h)
 	createValueTable(t, open(t, db, nil).NewLock("b"))
 	require.NoError(t, h.(core.WordWriter).WriteWord(t.Context(), "done"))

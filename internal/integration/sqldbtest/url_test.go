@@ -117,6 +117,6 @@ func TestErrorsOfURLs(t *testing.T) {
 	if url := all["postgres"]; url != "" {
 		fails(strings.Replace(url, "postgres@", "nobody:hunter2@", 1), fs.ErrPermission, "check the login")
 		fails(url+"&serach_path=a", errors.ErrUnsupported, "correct the parameters")
-		fails(url+"&table=missing&no_create=true", errors.ErrUnsupported, `CREATE TABLE IF NOT EXISTS "missing"`)
+		fails(url+"&table=missing&no_create=true", errors.ErrUnsupported, `CREATE TABLE "missing"`)
 	}
 }

@@ -55,7 +55,7 @@ func TestPostgres(t *testing.T) {
 		}
 		u.User = url.User("locks")
 		d := doctor(t, u.String(), 1)
-		d.warns(t, "come from the server's clock", "create sequence if not exists")
+		d.warns(t, "come from the server's clock", `create sequence "public"."distlock_token"`)
 		if d.Facts["tokens"] != "clock" {
 			t.Errorf("the facts are %v", d.Facts)
 		}
