@@ -67,3 +67,15 @@ func TestCheckNamesALoginThatOwnsATable(t *testing.T) {
 		require.Empty(t, d.check("next", where.params).Advice)
 	})
 }
+
+// Since PostgreSQL 15 the schema public belongs to whoever owns the database. A table that only its owner may use must not.
+func TestATableKeepsItsUsersWhenTheDatabaseChangesHands(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, nil)
+	if d.text("select to_regrole('pg_database_owner')") != "" {
+		d.exec("postgres", "alter schema public owner to pg_database_owner")
+	}
+	require.NoError(t, runJob(t.Context(), d.open("app", "mode=table"), "job"))
+	d.exec("postgres", "alter database postgres owner to postgres")
+	require.ErrorIs(t, runJob(t.Context(), d.open("next", "mode=table"), "job"), core.ErrDone)
+}

@@ -3,6 +3,8 @@
 package schematest
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -114,4 +116,24 @@ func TestAMigrationIsWarnedOfAPublication(t *testing.T) {
 	_, err = conn.Exec(t.Context(), "migration")
 	require.NoError(t, err)
 	about(t, notices, "publication everything")
+}
+
+// With the option failover, the first row is the marker, which a connection of its own writes.
+func TestTheFailoverMarkerWarnsToo(t *testing.T) {
+	inEachPlace(t, func(t *testing.T, where place) {
+		d := newPublisher(t)
+		params := where.params + "&failover=20s"
+		d.check("app", params)
+		require.False(t, d.exists(where.table), "Check has created the table")
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		p := d.openObserved("app", params, &watcher{warned: func(err error) {
+			if errors.Is(err, driver.ErrPublished) {
+				cancel()
+			}
+		}})
+		_, err := p.NewLock("a").Acquire(ctx)
+		require.ErrorIs(t, err, context.Canceled)
+	})
 }
