@@ -155,7 +155,7 @@ func TestVolumeWithFSGroup(t *testing.T) {
 	if err := errors.Join(err, syscall.Setgroups(append(groups, otherUser))); err != nil {
 		t.Fatal(err)
 	}
-	defer syscall.Setgroups(groups) //nolint:errcheck // The same call has just succeeded.
+	defer syscall.Setgroups(groups)
 	report, err := p.Check(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/pgschema"
 	"github.com/distlock/distlock-go/postgres/internal/holds"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
@@ -61,11 +62,11 @@ func (h *healthCheck) run(ctx context.Context, d *session.Dialer, newLock func(n
 
 // checkObjects reports who can reach the sequence and the tables, who owns them, and which publications include them.
 func (h *healthCheck) checkObjects(ctx context.Context, c *session.Conn) error {
-	check, err := driver.NewPostgresCheck(c.Query(ctx), &h.Report)
+	check, err := pgschema.NewCheck(c.Query(ctx), &h.Report)
 	if err != nil {
 		return err
 	}
-	for _, object := range []driver.PostgresObject{session.SequenceObject(h.opts.TokenSequence), driver.PostgresFenceObject()} {
+	for _, object := range []pgschema.Object{session.SequenceObject(h.opts.TokenSequence), driver.PostgresFenceObject()} {
 		if _, err := check.Examine(object); err != nil {
 			return err
 		}

@@ -102,7 +102,7 @@
 // needs, the error matches fs.ErrPermission and names the function, except for pg_backend_pid. The
 // table of values belongs to the owner of the schema or the database if the connecting role is a
 // member of that owner, and otherwise to the role that created it. On a server with PostgREST it is
-// closed to that layer's callers; see [github.com/distlock/distlock-go/core/driver.PostgresObject].
+// closed to that layer's callers; see [github.com/distlock/distlock-go/core/pgschema.Object].
 //
 // # The fields of pgx's configuration
 //

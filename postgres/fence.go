@@ -12,6 +12,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/pgschema"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
 
@@ -23,7 +24,7 @@ const fenceRollbackTimeout = 2 * time.Second
 // migration. Fence finds the table by search_path, and needs SELECT, INSERT and UPDATE on it.
 //
 // The statement is a DO block, which leaves an existing table as it is. It closes a new one to the callers of
-// PostgREST, and gives it to the owner of the schema or of the database; see [driver.PostgresObject].
+// PostgREST, and gives it to the owner of the schema or of the database; see [pgschema.Object].
 // On a server without DO, such as CockroachDB, run [driver.PostgresFenceTable].
 //
 // The table keeps a row for each lock and resource, until [PruneFences] deletes it.
@@ -131,7 +132,7 @@ func explainFence(ctx context.Context, err error) error {
 	case driver.PostgresNoKey:
 		return driver.FenceKey().MissingOnPostgres()
 	case session.CodeNoPrivilege:
-		if driver.IsRowSecurityError(err) {
+		if pgschema.IsRowSecurityError(err) {
 			return errclass.New(core.Denied, err, "%s", driver.PostgresFenceObject().RowSecurityFix())
 		}
 		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence, and DELETE for PruneFences")

@@ -308,7 +308,7 @@ func (p *Provider) terminate(ctx context.Context, kind core.Kind, name string, s
 // The fact "silent_holders" says when the server ends a silent session. If it never does, the report has advice
 // behind a proxy. With Options.Failover, "grants" says that the first acquire will begin a pause.
 // If the database has the table of [Fence], "fence" says whether its tokens are ahead of new ones. That is a warning, as is
-// a table of fences or values without its key, and what [driver.PostgresCheck] finds; "publication" names one that would include the missing table of values.
+// a table of fences or values without its key, and what [github.com/distlock/distlock-go/core/pgschema.Check] finds; "publication" names one that would include the missing table of values.
 func (p *Provider) Check(ctx context.Context) (*core.Report, error) {
 	defer runtime.KeepAlive(p)
 	h := &healthCheck{opts: p.opts, failover: p.pool.Failover}

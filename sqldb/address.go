@@ -107,7 +107,7 @@ func (a *address) checkExecutor() (*executor, error) {
 	}
 	checks.url = e.url
 	checks.warn.Store(e.warn.Load()) // The first marker may create the table.
-	checks.pool.direct = true // A check must not get a connection that an earlier one has dialed.
+	checks.pool.direct = true        // A check must not get a connection that an earlier one has dialed.
 	a.checks = checks
 	return checks, nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/core/lockurl"
+	"github.com/distlock/distlock-go/core/pgschema"
 	"github.com/distlock/distlock-go/core/record"
 )
 
@@ -117,7 +118,7 @@ func (db *database) permissionRemedy(cause error) string {
 	if remedy := loginRemedy(db.dialect, codeOf(cause)); remedy != "" {
 		return remedy
 	}
-	if driver.IsRowSecurityError(cause) {
+	if pgschema.IsRowSecurityError(cause) {
 		return db.object(cmp.Or(db.resolved.Load(), db.named)).RowSecurityFix()
 	}
 	remedy := "check the login, and see that it may SELECT, INSERT, UPDATE and DELETE in " + db.named.table

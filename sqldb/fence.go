@@ -12,6 +12,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/pgschema"
 )
 
 // fenceStatements has the SQL of [Fence] in one dialect.
@@ -180,7 +181,7 @@ func explainFence(ctx context.Context, d Dialect, err error) error {
 		return errclass.New(core.Misconfigured, err, "run this in a migration:\n%s", FenceSQL(d))
 	case class == noKey:
 		return d.missingKey(driver.FenceKey())
-	case driver.IsRowSecurityError(err):
+	case pgschema.IsRowSecurityError(err):
 		return errclass.New(core.Denied, err, "%s", driver.PostgresFenceObject().RowSecurityFix())
 	case class == noPermission && d != SQLite:
 		return errclass.New(core.Denied, err, "grant SELECT, INSERT and UPDATE on distlock_fence, and DELETE for PruneFences")

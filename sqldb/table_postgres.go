@@ -12,11 +12,12 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/pgschema"
 	"github.com/distlock/distlock-go/core/record"
 )
 
 // On PostgreSQL the table shares its database with an HTTP layer, other logins and replication.
-// driver.PostgresObject says what follows from that.
+// pgschema.Object says what follows from that.
 
 var _ record.Creator = (*Store)(nil)
 
@@ -24,13 +25,13 @@ var _ record.Creator = (*Store)(nil)
 func (s *Store) WarnBy(warn func(context.Context, error)) { s.warn.Store(&warn) }
 
 // object describes the table of PostgreSQL that the statements name.
-func (t *table) object(named *statements) driver.PostgresObject {
+func (t *table) object(named *statements) pgschema.Object {
 	schema, name, hasSchema := strings.Cut(t.name, ".")
 	if !hasSchema {
 		schema = named.schema
 		name = t.name
 	}
-	return driver.PostgresObject{Schema: schema, Name: name, Create: named.create}
+	return pgschema.Object{Schema: schema, Name: name, Create: named.create}
 }
 
 // createSQL returns the statement by which an administrator creates the table.
@@ -42,7 +43,7 @@ func (t *table) createSQL() string {
 }
 
 // textQuery returns a function that runs queries on the session's connection.
-func (s session) textQuery(ctx context.Context) driver.PostgresQuery {
+func (s session) textQuery(ctx context.Context) pgschema.Query {
 	return func(text string) (all [][]string, err error) {
 		err = s.query(ctx, func(rows *sql.Rows) error {
 			row, err := scanTexts(rows)
@@ -120,7 +121,7 @@ func (s session) createInSchema(ctx context.Context) error {
 	return s.execAll(ctx, commit)
 }
 
-// ExamineBeforeUse implements [record.Creator]. On PostgreSQL it reports what [driver.PostgresCheck] finds for the table
+// ExamineBeforeUse implements [record.Creator]. On PostgreSQL it reports what [pgschema.Check] finds for the table
 // of locks and that of [Fence]. The store is not ready while a "publication" would include the missing table of locks. It
 // is an error if row-level security, or the login that owns the table, keeps this role out.
 func (s *Store) ExamineBeforeUse(ctx context.Context) (report *core.Report, ready bool, err error) {
@@ -144,7 +145,7 @@ func (s session) examineTables(ctx context.Context, report *core.Report) (ready 
 	if err != nil {
 		return false, err
 	}
-	check, err := driver.NewPostgresCheck(s.textQuery(ctx), report)
+	check, err := pgschema.NewCheck(s.textQuery(ctx), report)
 	if err != nil {
 		return false, err
 	}
@@ -182,7 +183,7 @@ func (s session) locatePostgres(ctx context.Context) (*statements, error) {
 }
 
 // examineCreation reports whether the missing table may be created for a check.
-func (s session) examineCreation(check *driver.PostgresCheck, object driver.PostgresObject, report *core.Report) (ready bool, err error) {
+func (s session) examineCreation(check *pgschema.Check, object pgschema.Object, report *core.Report) (ready bool, err error) {
 	warning, err := check.WarnBeforeCreation(object, object.Schema)
 	switch {
 	case warning == "":

@@ -12,6 +12,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/pgschema"
 )
 
 // The statements of [Fence] on PostgreSQL, where the packages postgres and sqldb share one table.
@@ -24,6 +25,11 @@ const (
 	PostgresFenceRaise = `INSERT INTO distlock_fence AS f (id, resource, lock_name, token, commits) VALUES ($1, $2, $3, $4, 1) ` +
 		`ON CONFLICT (id) DO UPDATE SET token = greatest(f.token, excluded.token), commits = f.commits + 1 RETURNING token`
 )
+
+// PostgresFenceObject returns the table of [Fence] on PostgreSQL.
+func PostgresFenceObject() pgschema.Object {
+	return pgschema.Object{Name: "distlock_fence", Create: strings.Replace(PostgresFenceTable, "IF NOT EXISTS ", "", 1)}
+}
 
 // A FenceRow is what a database stores for one lock and one resource. This is a stored format. All
 // fields are printable ASCII, so no encoding or collation changes their meaning.

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/pgschema"
 	"github.com/distlock/distlock-go/postgres"
 )
 
@@ -59,7 +59,7 @@ func TestAProgramWarnsBeforeItCreatesAPublishedTable(t *testing.T) {
 		warnings := 0
 		observer := &watcher{warned: func(err error) {
 			warnings++
-			assert.ErrorIs(t, err, driver.ErrPublished)
+			assert.ErrorIs(t, err, pgschema.ErrPublished)
 			assert.ErrorContains(t, err, "everything")
 			assert.False(t, d.exists(where.table), "the warning comes too late")
 		}}
@@ -129,7 +129,7 @@ func TestTheFailoverMarkerWarnsToo(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		p := d.openObserved("app", params, &watcher{warned: func(err error) {
-			if errors.Is(err, driver.ErrPublished) {
+			if errors.Is(err, pgschema.ErrPublished) {
 				cancel()
 			}
 		}})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/pgschema"
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
 
@@ -126,7 +127,7 @@ func valueError(ctx context.Context, d *session.Dialer, err error) error {
 		return nil
 	case ctx.Err() != nil && errors.Is(err, ctx.Err()):
 		return ctx.Err()
-	case driver.IsRowSecurityError(err):
+	case pgschema.IsRowSecurityError(err):
 		return session.HiddenValueTable(d.TokenSequence, err)
 	case state == session.CodeNoPrivilege || state == session.CodeNoSuchSchema:
 		return session.NoValueTable(d.TokenSequence, err)

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/pgschema"
 )
 
 // ValueTable returns the quoted name of the table of values, which is in the schema of that sequence.
@@ -49,7 +49,7 @@ func (c *Conn) Usage(ctx context.Context) (usage Usage, err error) {
 }
 
 // Query returns a function that runs queries on c.
-func (c *Conn) Query(ctx context.Context) driver.PostgresQuery {
+func (c *Conn) Query(ctx context.Context) pgschema.Query {
 	return func(sql string) (rows [][]string, err error) {
 		results, err := c.exec(ctx, sql)
 		if err != nil || len(results) == 0 {
@@ -66,7 +66,7 @@ func (c *Conn) Query(ctx context.Context) driver.PostgresQuery {
 	}
 }
 
-// CreateValueTable creates the table of values, as [driver.PostgresObject] describes. It calls warn first if the
+// CreateValueTable creates the table of values, as [pgschema.Object] describes. It calls warn first if the
 // table may stop a subscriber.
 func (c *Conn) CreateValueTable(ctx context.Context, warn func(context.Context, error)) error {
 	table := ValueObject(c.config.TokenSequence)
@@ -90,7 +90,7 @@ const TokenIfPolicyApplies = math.MaxUint64
 
 // ValuesAreHidden reports whether row-level security is known to keep this role from the table of values.
 func (c *Conn) ValuesAreHidden(ctx context.Context) (bool, error) {
-	check, err := driver.NewPostgresCheck(c.Query(ctx), &core.Report{Facts: make(map[string]string)})
+	check, err := pgschema.NewCheck(c.Query(ctx), &core.Report{Facts: make(map[string]string)})
 	if err != nil {
 		return false, err
 	}
@@ -99,9 +99,9 @@ func (c *Conn) ValuesAreHidden(ctx context.Context) (bool, error) {
 }
 
 // ValueObject returns the table of values, which is in the schema of that sequence.
-func ValueObject(sequence string) driver.PostgresObject {
+func ValueObject(sequence string) pgschema.Object {
 	schema, _, _ := strings.Cut(sequence, ".")
-	return driver.PostgresObject{
+	return pgschema.Object{
 		Schema: schema,
 		Name:   valueTableName,
 		Create: fmt.Sprintf(createValueTableSQL, valueTable(sequence)),

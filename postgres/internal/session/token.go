@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/distlock/distlock-go/core"
-	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/errclass"
+	"github.com/distlock/distlock-go/core/pgschema"
 )
 
 // DefaultTokenSequence is the default of Options.TokenSequence. It includes the schema, because two
@@ -44,14 +44,16 @@ const maxCreationTime = 10 * time.Minute
 
 // TokenSQL returns the statements that create the token sequence of that name (empty: the default),
 // and let every role use it.
-func TokenSQL(sequence string) string { return SequenceObject(cmp.Or(sequence, DefaultTokenSequence)).SQL() }
+func TokenSQL(sequence string) string {
+	return SequenceObject(cmp.Or(sequence, DefaultTokenSequence)).SQL()
+}
 
 // SequenceObject returns the token sequence of that name. It starts at the server's time.
-func SequenceObject(sequence string) driver.PostgresObject {
+func SequenceObject(sequence string) pgschema.Object {
 	schema, name, _ := strings.Cut(sequence, ".")
 	quoted := quoteSequence(sequence)
 	create := fmt.Sprintf("create sequence %s as bigint minvalue %d increment by %d cache 1 no cycle start with ", quoted, tokensPerStep, tokensPerStep)
-	return driver.PostgresObject{
+	return pgschema.Object{
 		Schema:   schema,
 		Name:     name,
 		Sequence: true,

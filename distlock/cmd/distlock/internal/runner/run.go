@@ -14,6 +14,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/bucket"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/pgschema"
 	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/backend"
 	"github.com/distlock/distlock-go/distlock/cmd/distlock/internal/child"
@@ -221,7 +222,7 @@ func (r *Run) observe(ctx context.Context, e distlock.Event) {
 	if e.Type == distlock.EventDegraded && distlock.Explain(e.Err).Option == "Failover" { // Even a try waits for the pause.
 		fmt.Fprintln(os.Stderr, output.OutageMessage(backend.Name(r.Backend), e.Err))
 	}
-	if errors.Is(e.Err, file.ErrLocalLocks) || errors.Is(e.Err, driver.ErrPublished) {
+	if errors.Is(e.Err, file.ErrLocalLocks) || errors.Is(e.Err, pgschema.ErrPublished) {
 		output.Warn(e.Err)
 	}
 	if e.Type == distlock.EventDegraded && errors.Is(e.Err, bucket.ErrEndpointNamesBucket) {

@@ -1,4 +1,4 @@
-package driver
+package pgschema
 
 import (
 	"fmt"
@@ -7,22 +7,22 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// A PostgresCheck adds to a report what is wrong with the objects of distlock in one database. It only reads catalogs.
+// A Check adds to a report what is wrong with the objects of distlock in one database. It only reads catalogs.
 // On a server that is not PostgreSQL it finds nothing.
-type PostgresCheck struct {
-	query  PostgresQuery
+type Check struct {
+	query  Query
 	report *core.Report
-	server postgresServer
+	server serverFacts
 }
 
-// NewPostgresCheck asks the server what it is. The report must have a map of facts.
-func NewPostgresCheck(query PostgresQuery, report *core.Report) (*PostgresCheck, error) {
+// NewCheck asks the server what it is. The report must have a map of facts.
+func NewCheck(query Query, report *core.Report) (*Check, error) {
 	server, err := query.server()
-	return &PostgresCheck{query: query, report: report, server: server}, err
+	return &Check{query: query, report: report, server: server}, err
 }
 
-// PostgresFindings are what a caller of [PostgresCheck.Examine] acts on.
-type PostgresFindings struct {
+// Findings are what a caller of [Check.Examine] acts on.
+type Findings struct {
 	Schema  string // in which the object is, or would be created; "" if that is unknown
 	Missing bool   // the object is known not to exist
 	Hidden  bool   // row-level security keeps this role from the rows
@@ -33,7 +33,7 @@ type PostgresFindings struct {
 
 // Examine warns if the object is open to the callers of PostgREST, or if row-level security hides it from this role. It
 // gives advice if a login owns the object, or a publication includes it, because either may be as intended.
-func (c *PostgresCheck) Examine(o PostgresObject) (found PostgresFindings, err error) {
+func (c *Check) Examine(o Object) (found Findings, err error) {
 	if !c.server.genuine {
 		return found, nil
 	}
@@ -56,7 +56,7 @@ func (c *PostgresCheck) Examine(o PostgresObject) (found PostgresFindings, err e
 	c.warnIfHidden(o, row[foundRowsForRole])
 	if heir := row[foundHeirOfALogin]; heir != "" {
 		found.OwnerFix = fmt.Sprintf("the %s %s belongs to the login %s, so other logins may be denied, and DROP OWNED of that login drops it. "+
-			"If logins rotate, let that login or a superuser run:\n%s", o.kind(), o.identifier(), row[foundOwner], postgresScript(o.handOverSQL(heir)))
+			"If logins rotate, let that login or a superuser run:\n%s", o.kind(), o.identifier(), row[foundOwner], script(o.handOverSQL(heir)))
 		c.report.Advice = append(c.report.Advice, found.OwnerFix)
 	}
 	if o.Sequence { // No publication of tables includes it.
@@ -72,7 +72,7 @@ func (c *PostgresCheck) Examine(o PostgresObject) (found PostgresFindings, err e
 
 // WarnBeforeCreation warns if a publication would include a table that is missing, and adds the fact "publication". It
 // returns the warning, or "". After a warning the caller must not create the table. schema is that of the table's findings.
-func (c *PostgresCheck) WarnBeforeCreation(o PostgresObject, schema string) (warning string, err error) {
+func (c *Check) WarnBeforeCreation(o Object, schema string) (warning string, err error) {
 	o = o.in(schema)
 	publications, err := c.publications(o)
 	if publications == "" {
@@ -86,14 +86,14 @@ func (c *PostgresCheck) WarnBeforeCreation(o PostgresObject, schema string) (war
 }
 
 // publications returns the list of the publications that include each table of the object's schema, or "".
-func (c *PostgresCheck) publications(o PostgresObject) (string, error) {
+func (c *Check) publications(o Object) (string, error) {
 	row, _, err := c.query.first(o.publicationsSQL(c.server), 1)
 	return row[0], c.notChecked(o, err)
 }
 
 // notChecked reports a query that the server has refused, and returns any other error. Where strangers may reach the
 // object, a check that cannot tell is a warning.
-func (c *PostgresCheck) notChecked(o PostgresObject, err error) error {
+func (c *Check) notChecked(o Object, err error) error {
 	if !isRefusedQuery(err) {
 		return err
 	}
@@ -105,7 +105,7 @@ func (c *PostgresCheck) notChecked(o PostgresObject, err error) error {
 }
 
 // warnIfOpen warns of an object that PostgREST serves. row is that of examineSQL.
-func (c *PostgresCheck) warnIfOpen(o PostgresObject, row []string) {
+func (c *Check) warnIfOpen(o Object, row []string) {
 	if row[foundHTTPRoles] == "" {
 		return
 	}
@@ -123,11 +123,11 @@ func (c *PostgresCheck) warnIfOpen(o PostgresObject, row []string) {
 		fix = append(fix, o.revokeSQL(roles))
 	}
 	c.report.Warnf("the %s %s is open to the callers of PostgREST or Supabase, who may be anonymous: the roles %s may %s. Let its owner run:\n%s",
-		o.kind(), o.identifier(), row[foundHTTPRoles], harm, postgresScript(fix...))
+		o.kind(), o.identifier(), row[foundHTTPRoles], harm, script(fix...))
 }
 
 // warnIfHidden reports what policies leave of a table. rows is the column foundRowsForRole.
-func (c *PostgresCheck) warnIfHidden(o PostgresObject, rows string) {
+func (c *Check) warnIfHidden(o Object, rows string) {
 	switch rows {
 	case "none":
 		c.report.Warnf("%s", o.RowSecurityFix())
@@ -138,7 +138,7 @@ func (c *PostgresCheck) warnIfHidden(o PostgresObject, rows string) {
 }
 
 // in returns the object with the schema that the server has found for it. A script then means the same for any search_path.
-func (o PostgresObject) in(schema string) PostgresObject {
+func (o Object) in(schema string) Object {
 	if o.Schema != "" {
 		return o
 	}
@@ -152,7 +152,7 @@ func (o PostgresObject) in(schema string) PostgresObject {
 }
 
 // replicationScript creates the table on either side of a publication.
-func (o PostgresObject) replicationScript() string {
-	return postgresScript(strings.TrimSuffix(o.SQL(), ";")) +
+func (o Object) replicationScript() string {
+	return script(strings.TrimSuffix(o.SQL(), ";")) +
 		"\n-- A subscriber needs the table's schema too. It copies the rows only after ALTER SUBSCRIPTION ... REFRESH PUBLICATION."
 }

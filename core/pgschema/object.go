@@ -1,4 +1,15 @@
-package driver
+// Package pgschema creates the tables and the sequence of distlock so that they are safe beside an application in
+// PostgreSQL, and examines those that exist. It never alters an existing object. It is for the backends postgres and
+// sqldb, and imports no driver.
+//
+//   - PostgREST, and so Supabase, serves tables to anonymous callers. On a server that has its login, authenticator, a new
+//     table gets a policy that hides the rows from its requests, and from nobody else. Other servers get no
+//     row-level security, because pg_dump then fails for a role that may only read.
+//   - Logins may rotate, and DROP OWNED drops what an expired one owns. So a new object goes to the owner of its
+//     schema or of the database, if the creator inherits that role's rights.
+//   - A subscriber of logical replication stops at the first row of a table that it lacks. So a publication that
+//     would include a new table is reported first.
+package pgschema
 
 import (
 	"errors"
@@ -8,17 +19,8 @@ import (
 	"strings"
 )
 
-// A PostgresObject is a table or a sequence that distlock keeps in a database of PostgreSQL. Its methods create it so
-// that it is safe beside the application, and examine one that exists. They never alter an existing object.
-//
-//   - PostgREST, and so Supabase, serves tables to anonymous callers. On a server that has its login, authenticator, a new
-//     table gets a policy that hides the rows from its requests, and from nobody else. Other servers get no
-//     row-level security, because pg_dump then fails for a role that may only read.
-//   - Logins may rotate, and DROP OWNED drops what an expired one owns. So a new object goes to the owner of its
-//     schema or of the database, if the creator inherits that role's rights.
-//   - A subscriber of logical replication stops at the first row of a table that it lacks. So a publication that
-//     would include a new table is reported first.
-type PostgresObject struct {
+// An Object is a table or a sequence that distlock keeps in a database.
+type Object struct {
 	Schema   string // without quotes; "" stands for the schema that search_path selects
 	Name     string // without quotes
 	Sequence bool   // the object is a sequence, and not a table
@@ -30,17 +32,12 @@ type PostgresObject struct {
 	Grant string
 }
 
-// PostgresFenceObject returns the table of [Fence].
-func PostgresFenceObject() PostgresObject {
-	return PostgresObject{Name: "distlock_fence", Create: strings.Replace(PostgresFenceTable, "IF NOT EXISTS ", "", 1)}
-}
-
-// A PostgresQuery runs a query outside a transaction, and returns its rows as text. NULL is "". An error of the
+// A Query runs a query outside a transaction, and returns its rows as text. NULL is "". An error of the
 // server must have the method SQLState.
-type PostgresQuery func(sql string) ([][]string, error)
+type Query func(sql string) ([][]string, error)
 
 // first returns the first row of a result, which has that many columns. Without a row, found is false and the texts are empty.
-func (q PostgresQuery) first(sql string, columns int) (row []string, found bool, err error) {
+func (q Query) first(sql string, columns int) (row []string, found bool, err error) {
 	rows, err := q(sql)
 	if err != nil || len(rows) == 0 || len(rows[0]) != columns {
 		return make([]string, columns), false, err
@@ -49,7 +46,7 @@ func (q PostgresQuery) first(sql string, columns int) (row []string, found bool,
 }
 
 // optional returns the only value of a result, or "" if there is none or the server refuses the query.
-func (q PostgresQuery) optional(sql string) (string, error) {
+func (q Query) optional(sql string) (string, error) {
 	row, _, err := q.first(sql, 1)
 	if isRefusedQuery(err) {
 		return "", nil
@@ -60,44 +57,44 @@ func (q PostgresQuery) optional(sql string) (string, error) {
 // isRefusedQuery reports whether the server lacks something that a query names, or hides it from the role. Asking
 // again would not help.
 func isRefusedQuery(err error) bool {
-	state := postgresState(err)
+	state := sqlState(err)
 	return slices.ContainsFunc([]string{"42", "0A", "XX"}, func(class string) bool { return strings.HasPrefix(state, class) })
 }
 
-// A postgresError is an error of the server, from pgx or lib/pq.
-type postgresError interface {
+// A serverError is an error of the server, from pgx or lib/pq.
+type serverError interface {
 	error
 	SQLState() string
 }
 
-func postgresState(err error) string {
-	if e, ok := errors.AsType[postgresError](err); ok {
+func sqlState(err error) string {
+	if e, ok := errors.AsType[serverError](err); ok {
 		return e.SQLState()
 	}
 	return ""
 }
 
-// A postgresServer has the facts that decide how objects are created and examined.
-type postgresServer struct {
+// A serverFacts has the facts that decide how objects are created and examined.
+type serverFacts struct {
 	genuine            bool // it is PostgreSQL, and not another product with the same protocol
 	hasHTTPLayer       bool // it has the login of PostgREST
 	publishesBySchemas bool // it knows publications FOR TABLES IN SCHEMA
 }
 
-func (q PostgresQuery) server() (postgresServer, error) {
-	row, _, err := q.first(postgresServerSQL, 3)
+func (q Query) server() (serverFacts, error) {
+	row, _, err := q.first(serverSQL, 3)
 	if isRefusedQuery(err) {
 		err = nil
 	}
-	return postgresServer{genuine: row[0] == "true", hasHTTPLayer: row[1] == "true", publishesBySchemas: row[2] == "true"}, err
+	return serverFacts{genuine: row[0] == "true", hasHTTPLayer: row[1] == "true", publishesBySchemas: row[2] == "true"}, err
 }
 
 // ErrPublished matches the warning that a new table will be sent to the subscribers of a publication.
 var ErrPublished = errors.New("a subscriber that lacks the table stops at its first row, and then gets no rows of the application either")
 
-// A PostgresCreation says how a process creates a table.
-type PostgresCreation struct {
-	// Steps follow [PostgresObject].Create in the same transaction. So nobody sees the table without them, also if the
+// A Creation says how a process creates a table.
+type Creation struct {
+	// Steps follow [Object].Create in the same transaction. So nobody sees the table without them, also if the
 	// process dies, and only the session that has created the table alters it.
 	Steps []string
 
@@ -105,9 +102,9 @@ type PostgresCreation struct {
 	Warning error
 }
 
-// Plan asks the server how to create the table. Unlike [PostgresObject.SQL], the result needs no PL/pgSQL, and works on
+// Plan asks the server how to create the table. Unlike [Object.SQL], the result needs no PL/pgSQL, and works on
 // compatible servers. A catalog that the role may not read counts as empty; the test for PostgREST needs none.
-func (o PostgresObject) Plan(query PostgresQuery) (plan PostgresCreation, err error) {
+func (o Object) Plan(query Query) (plan Creation, err error) {
 	if o.Grant != "" {
 		plan.Steps = append(plan.Steps, o.Grant)
 	}
@@ -142,7 +139,7 @@ func (o PostgresObject) Plan(query PostgresQuery) (plan PostgresCreation, err er
 
 // Heir returns the quoted role that would own the object if this role created it: the owner of the schema, or else of the
 // database. It returns "" if the object would stay with a creator that is neither.
-func (o PostgresObject) Heir(query PostgresQuery) (string, error) {
+func (o Object) Heir(query Query) (string, error) {
 	return query.optional(o.heirSQL(o.schemaSQL(), "current_user"))
 }
 
@@ -151,7 +148,7 @@ func (o PostgresObject) Heir(query PostgresQuery) (string, error) {
 // function of the server that has failed.
 func IsRowSecurityError(err error) bool {
 	const insufficientPrivilege = "42501"
-	e, ok := errors.AsType[postgresError](err)
+	e, ok := errors.AsType[serverError](err)
 	if !ok || e.SQLState() != insufficientPrivilege {
 		return false
 	}
@@ -164,9 +161,9 @@ func IsRowSecurityError(err error) bool {
 }
 
 // RowSecurityFix returns the fix for a table whose rows the role cannot use because of row-level security.
-func (o PostgresObject) RowSecurityFix() string {
+func (o Object) RowSecurityFix() string {
 	return "row-level security keeps this role from the rows of " + o.identifier() + ", and no GRANT changes that. " +
 		"The session needs row_security=on, and the login authenticator needs application_name=distlock for SET ROLE. " +
 		"To admit the roles that have privileges, but no request of PostgREST, let the table's owner run:\n" +
-		postgresScript(o.dropPolicySQL(), o.createPolicySQL())
+		script(o.dropPolicySQL(), o.createPolicySQL())
 }

@@ -1,17 +1,17 @@
-package driver
+package pgschema
 
 import (
 	"fmt"
 	"strings"
 )
 
-// The SQL of a PostgresObject, for PostgreSQL 13 and later. Each column of a query is text, so that no driver and no
+// The SQL of an Object, for PostgreSQL 13 and later. Each column of a query is text, so that no driver and no
 // setting changes how it is written.
 
 const hasHTTPLayerSQL = `to_regrole('authenticator') IS NOT NULL`
 
-// postgresServerSQL returns the fields of a postgresServer.
-const postgresServerSQL = `SELECT (version() LIKE 'PostgreSQL %')::text, (` + hasHTTPLayerSQL + `)::text,
+// serverSQL returns the fields of a serverFacts.
+const serverSQL = `SELECT (version() LIKE 'PostgreSQL %')::text, (` + hasHTTPLayerSQL + `)::text,
 	(current_setting('server_version_num')::int >= 150000)::text`
 
 // notOverHTTPSQL is false in a request of PostgREST, which sets request.method, and changes from its login to the
@@ -45,7 +45,7 @@ func httpRolesSQL(owner, condition string) string {
 //
 // An object without a grant to PUBLIC does not go to pg_database_owner. Its users would lose it when the database
 // gets another owner, as in a restore.
-func (o PostgresObject) heirSQL(schema, creator string) string {
+func (o Object) heirSQL(schema, creator string) string {
 	exception := ""
 	if o.Grant == "" {
 		exception = ` AND pg_get_userbyid(heir) <> 'pg_database_owner'`
@@ -57,7 +57,7 @@ func (o PostgresObject) heirSQL(schema, creator string) string {
 }
 
 // publicationsSQL returns the list of the publications that include every new table of the object's schema, or NULL.
-func (o PostgresObject) publicationsSQL(server postgresServer) string {
+func (o Object) publicationsSQL(server serverFacts) string {
 	sql := `SELECT string_agg(quote_ident(p.pubname), ', ' ORDER BY p.pubname) FROM pg_catalog.pg_publication p WHERE p.puballtables`
 	if server.publishesBySchemas {
 		sql += ` OR p.oid IN (SELECT pnpubid FROM pg_catalog.pg_publication_namespace JOIN pg_catalog.pg_namespace s ON s.oid = pnnspid
@@ -67,8 +67,8 @@ func (o PostgresObject) publicationsSQL(server postgresServer) string {
 }
 
 // SQL returns what an administrator or a migration runs to create the object, with the same result as
-// [PostgresObject.Plan]. That is one DO block, which leaves an existing object as it is, and then Grant if there is one.
-func (o PostgresObject) SQL() string {
+// [Object.Plan]. That is one DO block, which leaves an existing object as it is, and then Grant if there is one.
+func (o Object) SQL() string {
 	lines := []string{"DECLARE found_name text;", "BEGIN", "  " + o.Create + ";"} // An existing object ends the block here.
 	if !o.Sequence {
 		lines = append(lines, "  IF "+hasHTTPLayerSQL+" THEN", "    "+o.enableRowSecuritySQL()+";", "    "+o.createPolicySQL()+";", "  END IF;")
@@ -81,10 +81,10 @@ func (o PostgresObject) SQL() string {
 			"    LOOP "+statement+"; END LOOP;",
 			"  EXCEPTION WHEN insufficient_privilege THEN NULL; END;")
 	}
-	forEach(httpRolesSQL("current_user", ""), "EXECUTE "+postgresLiteral(o.revokeSQL(""))+" || found_name")
-	forEach(o.heirSQL(o.schemaSQL(), "current_user"), "EXECUTE "+postgresLiteral(o.handOverSQL(""))+" || found_name")
+	forEach(httpRolesSQL("current_user", ""), "EXECUTE "+literal(o.revokeSQL(""))+" || found_name")
+	forEach(o.heirSQL(o.schemaSQL(), "current_user"), "EXECUTE "+literal(o.handOverSQL(""))+" || found_name")
 	if !o.Sequence {
-		forEach("SELECT pubname FROM pg_catalog.pg_publication_tables WHERE schemaname = "+o.schemaSQL()+" AND tablename = "+postgresLiteral(o.Name),
+		forEach("SELECT pubname FROM pg_catalog.pg_publication_tables WHERE schemaname = "+o.schemaSQL()+" AND tablename = "+literal(o.Name),
 			"RAISE WARNING 'the publication % includes this table: create it on each subscriber before it gets a row', found_name")
 	}
 	lines = append(lines, "EXCEPTION WHEN duplicate_table THEN NULL;", "END")
@@ -97,28 +97,28 @@ func (o PostgresObject) SQL() string {
 	if o.Grant == "" {
 		return block
 	}
-	return postgresScript(block, o.Grant)
+	return script(block, o.Grant)
 }
 
-func (o PostgresObject) enableRowSecuritySQL() string {
+func (o Object) enableRowSecuritySQL() string {
 	return "ALTER TABLE " + o.identifier() + " ENABLE ROW LEVEL SECURITY"
 }
 
-func (o PostgresObject) createPolicySQL() string {
+func (o Object) createPolicySQL() string {
 	return "CREATE POLICY " + httpPolicy + " ON " + o.identifier() + " USING (" + notOverHTTPSQL + ")"
 }
 
-func (o PostgresObject) dropPolicySQL() string {
+func (o Object) dropPolicySQL() string {
 	return "DROP POLICY IF EXISTS " + httpPolicy + " ON " + o.identifier()
 }
 
-func (o PostgresObject) restrictPoliciesSQL() string {
+func (o Object) restrictPoliciesSQL() string {
 	return "CREATE POLICY " + restrictiveHTTPPolicy + " ON " + o.identifier() + " AS RESTRICTIVE USING (" + notOverHTTPSQL + ")"
 }
 
 // privilegesBeyondPolicies returns the privileges that can do harm in spite of a policy, and that locks work without.
 // Default privileges may grant them. A role that may only draw from the sequence cannot make tokens go back.
-func (o PostgresObject) privilegesBeyondPolicies() string {
+func (o Object) privilegesBeyondPolicies() string {
 	if o.Sequence {
 		return "UPDATE"
 	}
@@ -126,28 +126,28 @@ func (o PostgresObject) privilegesBeyondPolicies() string {
 }
 
 // revokeSQL takes those privileges from a list of roles, with which the statement ends.
-func (o PostgresObject) revokeSQL(roles string) string {
+func (o Object) revokeSQL(roles string) string {
 	return "REVOKE " + o.privilegesBeyondPolicies() + " ON " + strings.ToUpper(o.kind()) + " " + o.identifier() + " FROM " + roles
 }
 
 // handOverSQL gives the object to a role, with which the statement ends.
-func (o PostgresObject) handOverSQL(role string) string {
+func (o Object) handOverSQL(role string) string {
 	return "ALTER " + strings.ToUpper(o.kind()) + " " + o.identifier() + " OWNER TO " + role
 }
 
 // locateSQL returns the schema of the object and whether the object exists. If it is missing, that is the schema in which it
 // would be created, or NULL. Unlike to_regclass, the query needs no right to the schema.
-func (o PostgresObject) locateSQL() string {
+func (o Object) locateSQL() string {
 	return `SELECT coalesce(max(n.nspname::text), ` + o.schemaSQL() + `::text), (count(*) > 0)::text FROM ` + o.catalogSQL()
 }
 
 // catalogSQL is the FROM and WHERE of a query about the object c in the schema n.
-func (o PostgresObject) catalogSQL() string {
+func (o Object) catalogSQL() string {
 	inSchema := "pg_table_is_visible(c.oid)"
 	if o.Schema != "" {
 		inSchema = "n.nspname = " + o.schemaSQL()
 	}
-	return `pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.relname = ` + postgresLiteral(o.Name) + ` AND ` + inSchema
+	return `pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.relname = ` + literal(o.Name) + ` AND ` + inSchema
 }
 
 // The columns of examineSQL.
@@ -162,10 +162,10 @@ const (
 )
 
 // examineSQL describes an existing table or sequence. It returns no row for a view.
-func (o PostgresObject) examineSQL() string {
+func (o Object) examineSQL() string {
 	const owner = "pg_get_userbyid(c.relowner)"
 	const reaches = `r.rolname !~ '^pg_' AND has_schema_privilege(r.oid, n.oid, 'USAGE') AND `
-	privileges := postgresLiteral(o.privilegesBeyondPolicies())
+	privileges := literal(o.privilegesBeyondPolicies())
 	excess := reaches + `has_table_privilege(r.oid, c.oid, ` + privileges + `)`
 	open := reaches + `(has_any_column_privilege(r.oid, c.oid, 'SELECT, INSERT, UPDATE') OR has_table_privilege(r.oid, c.oid, 'DELETE'))
 		AND (NOT c.relrowsecurity OR ` + policyExistsSQL("r.oid", `p.polpermissive AND p.polname <> '`+httpPolicy+`' AND `+policyConditionSQL+` <> 'false'`) + `
@@ -209,7 +209,7 @@ func rowsForRoleSQL() string {
 		WHEN ` + someCommandLacks(` = 'true'`) + ` OR ` + restricted(` <> 'true'`) + ` THEN 'some' ELSE 'all' END`
 }
 
-func (o PostgresObject) kind() string {
+func (o Object) kind() string {
 	if o.Sequence {
 		return "sequence"
 	}
@@ -217,7 +217,7 @@ func (o PostgresObject) kind() string {
 }
 
 // identifier returns the quoted name, with the schema if that is known.
-func (o PostgresObject) identifier() string {
+func (o Object) identifier() string {
 	quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
 	if o.Schema == "" {
 		return quote(o.Name)
@@ -226,15 +226,15 @@ func (o PostgresObject) identifier() string {
 }
 
 // schemaSQL returns an expression for the name of the schema in which the object is created.
-func (o PostgresObject) schemaSQL() string {
+func (o Object) schemaSQL() string {
 	if o.Schema == "" {
 		return "current_schema()"
 	}
-	return postgresLiteral(o.Schema)
+	return literal(o.Schema)
 }
 
-// postgresLiteral quotes a text, whatever standard_conforming_strings is.
-func postgresLiteral(text string) string {
+// literal quotes a text, whatever standard_conforming_strings is.
+func literal(text string) string {
 	quoted := "'" + strings.ReplaceAll(text, "'", "''") + "'"
 	if strings.Contains(text, `\`) {
 		return "E" + strings.ReplaceAll(quoted, `\`, `\\`)
@@ -242,5 +242,5 @@ func postgresLiteral(text string) string {
 	return quoted
 }
 
-// postgresScript returns statements for an administrator, each on a new line.
-func postgresScript(statements ...string) string { return strings.Join(statements, ";\n") + ";" }
+// script returns statements for an administrator, each on a new line.
+func script(statements ...string) string { return strings.Join(statements, ";\n") + ";" }
