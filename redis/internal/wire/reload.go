@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -109,8 +110,8 @@ var errSilentNode = errors.New("the node is not replying")
 // A skipWhileSilent is the hook of one node of our own cluster client. While the node is silent, the hook refuses
 // questions about the cluster, so that a reload goes on to the next node at once.
 type skipWhileSilent struct {
-	cluster *Deployment
-	client  *goredis.Client // of the node
+	cluster weak.Pointer[Deployment] // A timer of the driver keeps the hook for a minute after Close, which must not keep the provider.
+	client  *goredis.Client          // of the node
 }
 
 // DialHook implements goredis.Hook.
@@ -124,7 +125,7 @@ func (skipWhileSilent) ProcessPipelineHook(next goredis.ProcessPipelineHook) gor
 // ProcessHook implements goredis.Hook.
 func (h skipWhileSilent) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
-		if cmd.Name() == "cluster" && h.cluster.isSilent(h.client) {
+		if d := h.cluster.Value(); d != nil && cmd.Name() == "cluster" && d.isSilent(h.client) {
 			return errSilentNode
 		}
 		return next(ctx, cmd)
