@@ -36,7 +36,7 @@
 //
 // Locks are not reentrant: acquiring a lock that the same goroutine already holds waits like
 // any other acquire. If the acquire's context has that hold, as inside [Do], the wait is reported after a second
-// and in the error of its timeout. [HandleOf] lets a helper use its caller's hold instead.
+// and in the error of its timeout. [Reentrant] lets a helper use its caller's hold instead.
 //
 // # What a hold guarantees
 //

@@ -7,7 +7,7 @@ import "github.com/distlock/distlock-go/core"
 type (
 	// A Lock is a mutual-exclusion lock with a name, shared by every process that uses the
 	// same backend. Acquire waits until its context ends; TryAcquire fails with [ErrNotAcquired]
-	// if the lock is held. The context limits only the wait. Locks are not reentrant. See [core.Lock].
+	// if the lock is held. The context limits only the wait. Locks are not reentrant; see [Reentrant] and [core.Lock].
 	//
 	//	Name() string
 	//	Acquire(ctx context.Context) (Handle, error)

@@ -32,6 +32,10 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 // [ErrNotAcquired] if the lock is held elsewhere. See [core.Within].
 func Within(lock Lock, limit time.Duration) Lock { return core.Within(lock, limit) }
 
+// Reentrant returns lock for code whose caller may already hold it. Goroutines that share a context with the hold
+// do not exclude each other. See [core.Reentrant].
+func Reentrant(lock Lock) Lock { return core.Reentrant(lock) }
+
 // WithTerms returns lock with a lease, or a longest hold, of its own; see
 // [core.WithTerms].
 func WithTerms(lock Lock, t Terms) Lock { return core.WithTerms(lock, t) }
@@ -66,8 +70,8 @@ func WithHandle(parent context.Context, h Handle) (ctx context.Context, cancel c
 	return core.WithHandle(parent, h)
 }
 
-// HandleOf returns the hold of lock under which ctx runs, or nil. Use it for fencing, and in a helper whose
-// caller may hold the lock; see [core.HandleOf].
+// HandleOf returns the hold of lock under which ctx runs, or nil. Use it for fencing;
+// see [core.HandleOf].
 func HandleOf(ctx context.Context, lock Lock) Handle { return core.HandleOf(ctx, lock) }
 
 // HandleFromContext returns the innermost handle from a context that [Do] passed to its function, or

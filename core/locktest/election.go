@@ -2,6 +2,7 @@ package locktest
 
 import (
 	"context"
+	"iter"
 
 	"github.com/distlock/distlock-go/core"
 )
@@ -39,6 +40,35 @@ var electionRules = []rule{
 			if err := election.Run(ctx, assertLeader("host:80")); err != nil {
 				t.Errorf("Run failed: %v", err)
 			}
+		},
+	},
+	{
+		name:     "watch-yields-each-leader",
+		text:     "Watch yields the present leader, and then each change.",
+		requires: []requirement{hasValues, hasTokens},
+		test: func(t *testCase) {
+			name := t.name()
+			ctx, cancel := t.timeoutContext()
+			defer cancel()
+			next, stop := iter.Pull2(core.NewElection(t.open().NewLock(name), "").Watch(ctx, t.h.Pause))
+			defer stop()
+			assertNext := func(want string) {
+				if leader, err, ok := next(); !ok || err != nil || leader.Text != want {
+					t.Errorf("Watch yielded %+v, %v (its loop goes on: %t); it must be %q", leader, err, ok, want)
+				}
+			}
+			assertNext("")
+			lock := t.open().NewLock(name)
+			for _, address := range []string{"first:80", "second:80"} {
+				lead := func(context.Context) error {
+					assertNext(address)
+					return nil
+				}
+				if err := core.NewElection(lock, address).Run(ctx, lead); err != nil {
+					t.Fatalf("Run failed: %v", err)
+				}
+			}
+			assertNext("")
 		},
 	},
 }

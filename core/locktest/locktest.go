@@ -176,7 +176,7 @@ func groups() []group {
 	return append(all,
 		group{"Readers", lockView, readerRules},
 		group{"Permits", lockView, slices.Concat(semaphoreRules, permitsRules)},
-		group{"Several", lockView, slices.Concat(compositeRules, burstRules)},
+		group{"Several", lockView, slices.Concat(compositeRules, reentrantRules, burstRules)},
 		group{"Leases", lockView, leaseRules},
 		group{"Exports", lockView, exportRules},
 		group{"Values", lockView, slices.Concat(valueRules, electionRules)},

@@ -1,0 +1,55 @@
+package core
+
+import (
+	"context"
+	"iter"
+	"log/slog"
+	"time"
+)
+
+// Watch yields what [Election.Leader] returns: first the present leader, and then each change. That is the zero Value
+// while nobody leads. A leader that is elected again has a new token, and so counts as a change.
+//
+//	for leader, err := range election.Watch(ctx, time.Second) {
+//		if err != nil {
+//			return err
+//		}
+//		route(leader.Text)
+//	}
+//
+// Watch asks the backend once in each interval, or once a second if interval is not positive. So it learns of a
+// change up to an interval late, and misses a leader whose term is shorter. It asks only while the loop waits for it.
+//
+// The loop ends without an error when ctx ends. It outlasts an outage, and also an error such as a refused login once
+// it has had an answer; see [IsMistake]. Without an [Observer], such errors are logged. Any other error is yielded last.
+func (e *Election) Watch(ctx context.Context, interval time.Duration) iter.Seq2[Value, error] {
+	if interval <= 0 {
+		interval = time.Second
+	}
+	return func(yield func(Value, error) bool) {
+		var last Value
+		answered := false
+		for {
+			leader, err := e.Leader(ctx)
+			outlastsMistake := answered && IsMistake(err)
+			switch {
+			case ctx.Err() != nil:
+				return
+			case Retryable(err) || outlastsMistake:
+				defaultLogOf(e.lock).Problem(ctx, slog.LevelWarn, "the leader cannot be read", e.lock.Name(), "err", withoutName(err))
+			case err != nil:
+				yield(Value{}, err)
+				return
+			case !answered || leader != last:
+				answered = true
+				last = leader
+				if !yield(leader, nil) {
+					return
+				}
+			}
+			if sleep(ctx, interval) != nil {
+				return
+			}
+		}
+	}
+}
