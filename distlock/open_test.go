@@ -145,6 +145,8 @@ func TestOpenRefusesBadURLs(t *testing.T) {
 		{"host=db password='hunter2", `no scheme`},
 		{"ftp://example.com/", `unknown scheme "ftp"; known are`},
 		{"FTP://example.com/", `unknown scheme "ftp"`},
+		{"mem:?ttl=3s", `unknown parameter "ttl"; did you mean lease?`},
+		{"file:///a?ttl=3s", `unknown parameter "ttl"; file: URLs take`},
 		{"mem:?leas=3s", `unknown parameter "leas"; mem: URLs take lease`},
 		{"mem:?lease=3", `parameter lease is "3"; it must be a duration such as 30s or 1m30s`},
 		{"mem:?lease=", `parameter lease is "";`},

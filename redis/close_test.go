@@ -59,3 +59,42 @@ func TestCloseWithAClientWithoutTimeouts(t *testing.T) {
 		}
 	}
 }
+
+func TestAClosedClientIsNotRetryable(t *testing.T) {
+	address := testserver.New(t).Addr().String()
+	slots := func(context.Context) ([]goredis.ClusterSlot, error) {
+		return []goredis.ClusterSlot{{End: 16383, Nodes: []goredis.ClusterNode{{Addr: address}}}}, nil
+	}
+	usedCluster := goredis.NewClusterClient(&goredis.ClusterOptions{ClusterSlots: slots})
+	_, _ = usedCluster.MasterForKey(t.Context(), "a")
+	single := goredis.NewClient(&goredis.Options{Addr: address})
+	for name, c := range map[string]struct {
+		client  goredis.UniversalClient
+		redLock bool
+	}{
+		"one server":        {client: single},
+		"redlock":           {client: single, redLock: true},
+		"a new cluster":     {client: goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: []string{address}})},
+		"a cluster, in use": {client: usedCluster},
+	} {
+		var p core.Provider
+		var err error
+		if c.redLock {
+			p, err = NewRedLock([]goredis.UniversalClient{c.client}, nil)
+		} else {
+			p, err = New(c.client, nil)
+		}
+		if err != nil {
+			t.Fatal(name, err)
+		}
+		_ = c.client.Close()
+		_, acquireErr := core.Within(p.NewLock("a"), time.Minute).Acquire(t.Context())
+		_, readErr := core.ReadValue(t.Context(), p.NewLock("a"))
+		for _, err := range []error{acquireErr, readErr} {
+			if !errors.Is(err, goredis.ErrClosed) || core.Retryable(err) || errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("%s: the error is %v; Retryable: %t", name, err, core.Retryable(err))
+			}
+		}
+		_ = p.Close()
+	}
+}

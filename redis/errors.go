@@ -86,6 +86,9 @@ func (e *TroubleError) Unwrap() []error {
 func (e *TroubleError) class() core.ErrorClass {
 	switch e.Trouble {
 	case Unreachable:
+		if errors.Is(e.Err, wire.ErrClientClosed) { // No retry helps.
+			return core.Misconfigured
+		}
 		return networkClass(e.Err)
 	case ClusterDown:
 		if errors.Is(e.Err, wire.ErrNoNode) { // No node could be asked at all.

@@ -24,6 +24,9 @@ type Config struct {
 	Lease   time.Duration
 	Renewer Renewer
 
+	// OptionalLease means that the user can turn leases on by an option named Lease. Errors about a missing lease then name it.
+	OptionalLease bool
+
 	// WatchedLeases means that the server ends no lease by itself. The claim of a dead process ends when
 	// another process has seen it without a renewal for a whole lease.
 	WatchedLeases bool

@@ -3,6 +3,7 @@ package driver
 import (
 	"context"
 	"errors"
+	"fmt"
 	"runtime"
 	"unicode/utf8"
 
@@ -113,7 +114,7 @@ func (hd *handle) export(ctx context.Context) (string, error) {
 	claim, ok := h.claim.(PortableClaim)
 	switch {
 	case !ok || h.mode.portable() == nil:
-		return "", errNotExportable
+		return "", fmt.Errorf("%w%s", errNotExportable, e.leaseRemedy())
 	case hd.Err() != nil:
 		return "", hd.endCause()
 	case ctx.Err() != nil:

@@ -126,6 +126,9 @@ func (m *lockMode) acquire(ctx context.Context, try bool) (core.Handle, error) {
 	if errors.Is(err, core.ErrUnavailable) {
 		err = blameStarvation(err) // The real cause may be that this process is short of CPU.
 	}
+	if errors.Is(err, core.ErrNotAcquired) {
+		err = m.blameOwnProvider(err)
+	}
 	if m.engine.cfg.Observer != nil {
 		m.observeAcquire(ctx, hd, err, m.engine.clock.Now().Sub(start))
 	}

@@ -256,7 +256,7 @@ func (m *lockMode) forFixedTime(d time.Duration) (*lockMode, error) {
 	case m.kind != core.KindLock:
 		return nil, fmt.Errorf("%w: only a lock from NewLock can be held for a fixed time", errors.ErrUnsupported)
 	case m.portable() == nil:
-		return nil, fmt.Errorf("%w: on this backend a hold cannot outlast its process; %s", errors.ErrUnsupported, useOnce)
+		return nil, fmt.Errorf("%w: on this backend a hold cannot outlast its process; %s%s", errors.ErrUnsupported, useOnce, m.engine.leaseRemedy())
 	}
 	fixed := *m
 	fixed.fixedTime = true

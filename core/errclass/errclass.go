@@ -13,7 +13,7 @@ import (
 // New returns err as a [*core.BackendError]. Its fix, which may be empty, is formatted as by
 // [fmt.Sprintf], and an argument that is a [core.Option] becomes its option.
 func New(class core.ErrorClass, err error, fix string, args ...any) error {
-	return &core.BackendError{Class: class, Err: err, Fix: fmt.Sprintf(fix, args...), Option: optionIn(args)}
+	return &core.BackendError{Class: class, Err: withoutTLSAttempts(err), Fix: fmt.Sprintf(fix, args...), Option: optionIn(args)}
 }
 
 // Invalid returns an error that matches core.ErrInvalid. It is formatted as by [fmt.Errorf], and

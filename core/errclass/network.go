@@ -86,3 +86,27 @@ func everyAttemptHas(err error, parts ...string) bool {
 func containsAny(text string, parts []string) bool {
 	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(text, part) })
 }
+
+// withoutTLSAttempts returns err without its lines about TLS, if PostgreSQL has replied to a later attempt. With
+// sslmode=prefer pgx reports the expected refusal of TLS first, which distracts from the cause, such as a wrong password.
+func withoutTLSAttempts(err error) error {
+	var reply interface{ SQLState() string }
+	if !errors.As(err, &reply) {
+		return err
+	}
+	lines := strings.Split(err.Error(), "\n")
+	others := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return strings.HasSuffix(line, "tls error: server refused TLS connection") })
+	if len(others) == len(lines) {
+		return err
+	}
+	return rewordedError{strings.Join(others, "\n"), err}
+}
+
+// A rewordedError matches what its cause matches, but has another text.
+type rewordedError struct {
+	text  string
+	cause error
+}
+
+func (e rewordedError) Error() string { return e.text }
+func (e rewordedError) Unwrap() error { return e.cause }

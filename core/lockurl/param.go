@@ -54,9 +54,16 @@ func (u *URL) Apply(params ...Param) error {
 		return nil
 	case u.Sensitive(unknown[0]):
 		return Invalid(`a parameter is unknown; write %%26 for a "&" in a password; %s: URLs take %s`, u.Scheme, Names(params))
+	case meansLease(unknown[0]) && slices.ContainsFunc(params, func(p Param) bool { return p.Name == "lease" }):
+		return Invalid("unknown parameter %q; did you mean lease? It is the time after which a dead holder loses its lock", unknown[0])
 	default:
 		return Invalid("unknown parameter %q; %s: URLs take %s", unknown[0], u.Scheme, Names(params))
 	}
+}
+
+// meansLease reports whether other lock libraries have that name for a lease.
+func meansLease(name string) bool {
+	return slices.Contains([]string{"ttl", "lock_ttl", "expiry", "expire", "expiration", "lease_duration"}, strings.ToLower(name))
 }
 
 // Names lists parameters for a message.

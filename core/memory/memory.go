@@ -77,12 +77,13 @@ func New(opts *Options) (*Provider, error) {
 		return nil, &core.Error{Op: "open", Err: errclass.Invalid("Lease is %v; 0 means no lease", p.lease)}
 	}
 	engine, err := driver.New(driver.Config{
-		Backend:     "memory",
-		Observer:    opts.Observer,
-		Owner:       p.owner,
-		Lease:       p.lease,
-		Renewer:     renewer{p},
-		ServerQueue: true,
+		Backend:       "memory",
+		Observer:      opts.Observer,
+		Owner:         p.owner,
+		Lease:         p.lease,
+		OptionalLease: true,
+		Renewer:       renewer{p},
+		ServerQueue:   true,
 	})
 	if err != nil {
 		return nil, &core.Error{Op: "open", Err: err}

@@ -85,6 +85,7 @@ func classify(err error) (reason Reason, remedy string) {
 		reason  Reason
 		remedy  string
 	}{
+		{errors.Is(err, wire.ErrClientClosed), Unreachable, "close the provider before its go-redis client"},
 		{goredis.IsAuthError(err), WrongLogin, loginRemedy(err)},
 		{wire.IsPermissionError(err), NoPermission, permissionRemedy(err)},
 		{wire.IsUnsupported(err), Unsupported, "locks cannot work on this server; use a Redis or Valkey without that restriction, or another backend"},

@@ -179,6 +179,11 @@ func (n *node) deliver(c *Call, received time.Time) {
 	}
 	if c.Err != nil {
 		c.Err = explainRefusal(c.sentScript(), c.Err)
+		// A cluster client also closes its clients of former masters.
+		isCurrent := n.cluster == nil || n.cluster.Master(c.routingKey()) == n.client
+		if isCurrent {
+			c.Err = n.markClosedClient(c.Err)
+		}
 		if n.cluster != nil {
 			n.setServerDeadline(c.Expires, c) // A redirection gets the rest of the time.
 			if n.cluster.redirect(c) {
