@@ -138,7 +138,8 @@ type SemaphoreProvider interface {
 //
 // Close ends the provider. Waiting acquires and later ones fail with
 // [ErrClosed]. Handles that are still held are lost, with ErrClosed as the
-// cause, and are released on the backend. Close gives these releases about 5 s in all, and returns no
+// cause, and are released on the backend. Close waits for these releases as long as one release may take,
+// which is usually 5 s (see the package documentation), and returns no
 // error for those that fail: such a hold ends with its lease or its session. Close waits for the
 // provider's background work, and closes what the provider itself opened. Closing again does nothing.
 //

@@ -37,7 +37,7 @@ type Options struct {
 	// Default: [ThisProcess].
 	Owner Owner
 
-	// Observer receives the events of the provider. Default: none.
+	// Observer receives the events of the provider. Without one, failures that no caller sees are logged by log/slog.
 	Observer Observer
 
 	// Schemes are further backends, such as NewSchemes(etcd.Scheme()). They take

@@ -64,3 +64,22 @@ func ExampleProvider_GC() {
 	// Output:
 	// removed: 1 <nil>
 }
+
+// A script that runs flock(1) on the same path waits for this program.
+func ExampleAt() {
+	dir, err := os.MkdirTemp("", "locks")
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer os.RemoveAll(dir)
+
+	err = core.Do(context.Background(), core.Writer(file.At(dir+"/backup.lock")), func(context.Context) error {
+		fmt.Println("backing up")
+		return nil
+	})
+	fmt.Println(err)
+	// Output:
+	// backing up
+	// <nil>
+}

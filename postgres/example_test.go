@@ -7,6 +7,7 @@ import (
 	"log"
 	"os"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/distlock/distlock-go/core"
@@ -87,4 +88,33 @@ func ExampleAcquireTx() {
 func ExampleLockKey() {
 	fmt.Printf("select pg_advisory_lock(%v)\n", postgres.LockKey("", "nightly-report"))
 	// Output: select pg_advisory_lock(309248398396618839)
+}
+
+// The transaction fails if a later holder of the lock has already written. Create the table of FenceSQL first.
+func ExampleFence() {
+	ctx := context.Background()
+	pool, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer pool.Close()
+	p, err := postgres.NewFromPool(pool, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer p.Close()
+
+	lock := p.NewLock("interest")
+	err = core.Do(ctx, lock, func(ctx context.Context) error {
+		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+			if err := postgres.Fence(ctx, tx, core.HandleOf(ctx, lock), "accounts"); err != nil {
+				return err
+			}
+			_, err := tx.Exec(ctx, "update accounts set balance = balance * 1.01")
+			return err
+		})
+	})
+	if err != nil {
+		log.Print(err)
+	}
 }

@@ -37,3 +37,18 @@ func Example() {
 	// held elsewhere: true
 	// then ours: true
 }
+
+// A Fault lets a test see what its code does while the server is down.
+func ExampleNew_fault() {
+	outage := func(context.Context, memory.Message) error { return errors.New("the network is down") }
+	p, err := memory.New(&memory.Options{Fault: outage})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer p.Close()
+
+	_, err = p.NewLock("report").TryAcquire(context.Background())
+	fmt.Println(errors.Is(err, core.ErrUnavailable), core.Retryable(err))
+	// Output: true true
+}

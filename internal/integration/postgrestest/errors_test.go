@@ -8,16 +8,20 @@ import (
 	"fmt"
 	"io/fs"
 	"net/url"
+	"os"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/locktest"
+	"github.com/distlock/distlock-go/distlock"
 	"github.com/distlock/distlock-go/internal/testenv"
 	"github.com/distlock/distlock-go/postgres"
 )
@@ -56,10 +60,36 @@ func urlWith(t *testing.T, serverURL, user, password, database string) string {
 	return u.String()
 }
 
+func TestTheManualsQueryFindsAHolder(t *testing.T) {
+	t.Parallel()
+	db, _ := database(t)
+	pool, err := pgxpool.New(t.Context(), db)
+	require.NoError(t, err)
+	defer pool.Close()
+	defer release(t, acquire(t, open(t, db, nil).NewLock("invoice:42")))
+	page, err := os.ReadFile("../../../docs/backends/postgres.md")
+	require.NoError(t, err)
+	query := regexp.MustCompile("const query = `([^`]+)`").FindSubmatch(page)
+	require.NotNil(t, query)
+	require.NoError(t, pool.QueryRow(t.Context(), string(query[1]), postgres.LockKey("", "invoice:42")).Scan(new(int)))
+}
+
 func TestCannotConnect(t *testing.T) {
 	pg := server(t, testenv.PostgresConfig{Password: "right"})
 	t.Run("wrong password", func(t *testing.T) {
 		checkOpenFails(t, urlWith(t, pg.URL(), "postgres", "s3cret", ""), nil, core.ErrUnavailable, postgres.ErrAuth, fs.ErrPermission)
+	})
+	t.Run("wrong password without TLS", func(t *testing.T) {
+		dsn := strings.Replace(urlWith(t, pg.URL(), "postgres", "s3cret", ""), "sslmode=disable", "sslmode=prefer", 1)
+		for _, mode := range []string{"", "&mode=table"} {
+			p, err := distlock.Open(t.Context(), dsn+mode)
+			if err == nil { // A table connects at its first use.
+				_, err = p.NewLock("a").TryAcquire(t.Context())
+				_ = p.Close()
+			}
+			require.ErrorContains(t, err, "password authentication failed")
+			require.NotContains(t, err.Error(), "tls error")
+		}
 	})
 	t.Run("missing right", func(t *testing.T) {
 		c := connect(t, urlWith(t, pg.URL(), "postgres", "right", ""))

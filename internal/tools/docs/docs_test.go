@@ -63,17 +63,47 @@ var codeSpan = regexp.MustCompile("`([^`]+)`")
 
 var goBlock = regexp.MustCompile("(?s)```go\n(.*?)```")
 
-// A Go snippet is a whole file, so that a reader can copy it. A snippet with tests must pass
+// A Go snippet is an excerpt, or a whole file that a reader can copy. A file with tests must pass
 // them, and one that ends with an "Output:" comment must print that. A service must start, and end at SIGTERM.
-// Any other snippet must compile.
+// Any other file must compile.
 func TestGoSnippetsWork(t *testing.T) {
 	testenv.IsolateFromClouds()
 	env := append(os.Environ(), "DISTLOCK_URL=mem:", "REDIS_URL="+testenv.NewRedis(t, testenv.RedisConfig{}).URL())
 	n := 0
 	for page, text := range pages(t) {
 		for _, m := range goBlock.FindAllStringSubmatch(text, -1) {
+			if isExcerpt(m[1]) {
+				continue
+			}
 			n++
 			t.Run(filepath.Base(page), func(t *testing.T) { checkSnippet(t, m[1], env) })
+		}
+	}
+	require.NotZero(t, n)
+}
+
+func isExcerpt(snippet string) bool { return !strings.HasPrefix(snippet, "package ") }
+
+// An excerpt has the first lines of a function in examples/guide, which the compiler and the linters check.
+func TestExcerptsEqualTheirExamples(t *testing.T) {
+	files, err := filepath.Glob(filepath.Join(root, "examples/guide/*.go"))
+	require.NoError(t, err)
+	var unindented strings.Builder
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		require.NoError(t, err)
+		unindented.WriteString(strings.ReplaceAll(string(source), "\n\t", "\n"))
+	}
+	n := 0
+	for page, text := range pages(t) {
+		for _, m := range goBlock.FindAllStringSubmatch(text, -1) {
+			if !isExcerpt(m[1]) {
+				continue
+			}
+			n++
+			if !strings.Contains(unindented.String(), " {\n"+m[1]) {
+				t.Errorf("%s: no function of examples/guide begins with:\n%s", page, m[1])
+			}
 		}
 	}
 	require.NotZero(t, n)
