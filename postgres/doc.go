@@ -113,6 +113,9 @@
 //
 // The provider partly overrides: RuntimeParams.
 //
+// The provider translates what a pool from pgxpool.New2 keeps in Connect2String, Connect2Options, New2Options, as
+// [NewFromPool] describes.
+//
 // The provider uses, except for acquires and releases: OnNotice, OnNotification, OnPgError,
 // BuildContextWatcherHandler, BuildFrontend.
 //
