@@ -77,11 +77,11 @@ func (p *pool) hasRoom(stats sql.DBStats, ahead int) bool {
 	switch {
 	case stats.Idle > ahead:
 		return true
-	case stats.MaxOpenConnections == 0: // In an outage, each request would leave a hung login behind.
-		return p.fetches < ownConns
+	case p.fetches >= ownConns: // In an outage, each request would leave a hung login behind.
+		return false
 	}
 	// A fetch that has reached the *sql.DB counts twice, which only delays the growth of the pool.
-	return stats.InUse+p.fetches < stats.MaxOpenConnections
+	return stats.MaxOpenConnections == 0 || stats.InUse+p.fetches < stats.MaxOpenConnections
 }
 
 // isOverdue reports whether a request should try a further connection, because nothing has happened for too long.

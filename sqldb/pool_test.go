@@ -65,12 +65,13 @@ func TestTheLimitHoldsWhileTheServerReplies(t *testing.T) {
 			program.Wait()
 			time.Sleep(spareTime * 3 / 4)
 		}
-		want := limit + 1
+		most := limit + 1
 		if limit == ownPool {
-			want = ownConns
+			most = ownConns
 		}
-		if _, peak := server.count(0); peak != want || server.aborted.Load() > 0 {
-			t.Errorf("%d connections were open at once, want %d; %d logins were aborted", peak, want, server.aborted.Load())
+		// Whether the last connection is needed depends on the order of goroutines at one instant.
+		if _, peak := server.count(0); peak > most || peak < most-1 || server.aborted.Load() > 0 {
+			t.Errorf("%d connections were open at once, and the limit is %d; %d logins were aborted", peak, most, server.aborted.Load())
 		}
 	})
 }
@@ -109,7 +110,7 @@ func crowdInAnOutage(t *testing.T, s *Store, length time.Duration) {
 }
 
 func TestADeadServerGetsALoginASecond(t *testing.T) {
-	onPools(t, map[string]int{"Open": ownPool, "no limit": 0, "limit 4": 4}, func(t *testing.T, limit int) {
+	onPools(t, map[string]int{"Open": ownPool, "no limit": 0, "limit 4": 4, "limit 200": 200}, func(t *testing.T, limit int) {
 		const seconds = 25 // No login times out.
 		server := new(fakeServer)
 		server.dead.Store(true)

@@ -34,7 +34,9 @@ func (p *pool) maySpare(conn *borrowedConn, limit int) bool {
 	case p.private:
 		return true
 	}
-	return limit == 0 && time.Since(conn.since) < maxBorrowTime
+	// While the *sql.DB has an idle connection, no query waits for one. That is so even if it has a hidden limit, as
+	// that of pgx's OpenDBFromPool has.
+	return limit == 0 && p.db.Stats().Idle > 0 && time.Since(conn.since) < maxBorrowTime
 }
 
 // addSpare keeps a connection for spareTime. The caller holds p.mu.

@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -80,15 +81,36 @@ func TestARestartFailsNoRequestOnASpare(t *testing.T) {
 // The program's SetConnMaxLifetime is what makes it leave a former primary.
 func TestASpareInSteadyUseStillExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := new(fakeServer)
-		s, db := openStore(t, server, 0)
-		db.SetConnMaxLifetime(maxBorrowTime / 2)
-		for range maxBorrowTime/time.Second + 2 {
-			wantReplies(t, s, 1)
-			time.Sleep(time.Second)
+		_, s := afterBurst(t, 0)
+		used := s.pool.spares[len(s.pool.spares)-1].conn
+		isSpare := func() bool {
+			s.pool.mu.Lock()
+			defer s.pool.mu.Unlock()
+			return slices.ContainsFunc(s.pool.spares, func(x spare) bool { return x.conn == used })
 		}
-		if n := server.logins.Load(); n != 2 {
-			t.Errorf("%d logins, want 2", n)
+		for time.Since(used.since) < maxBorrowTime {
+			if !isSpare() {
+				t.Fatalf("the spare has gone after %v", time.Since(used.since))
+			}
+			time.Sleep(time.Second)
+			wantReplies(t, s, 1)
+		}
+		if isSpare() {
+			t.Error("the connection has not gone back to the *sql.DB")
+		}
+	})
+}
+
+// The *sql.DB of pgx's OpenDBFromPool has no limit and keeps no idle connection, but borrows from a pool with a limit.
+func TestNoSpareOnADatabaseThatKeepsNoIdleConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, db := openStore(t, new(fakeServer), 0)
+		db.SetMaxIdleConns(0)
+		wantReplies(t, s, 4)
+		wantReplies(t, s, 4)
+		synctest.Wait()
+		if n := db.Stats().InUse; n != 0 {
+			t.Errorf("the pool keeps %d connections", n)
 		}
 	})
 }

@@ -27,7 +27,8 @@
 // A provider that has no connection, while the program uses all of them, opens one beyond the limit. And a provider
 // that has had no reply for a second tries one further login a second, for as long as requests wait. Each of these logins,
 // and any other that takes a second, raises the limit until it ends, so none takes a connection from the program.
-// A login ends after 30 s or in Close. lib/pq ignores both, so set its connect_timeout.
+// A login ends after 30 s or in Close. lib/pq ignores both, so set its connect_timeout. Its hung logins and pings
+// keep the limit of the *sql.DB raised until they end, also after Close.
 //
 // A balancer may drop idle connections silently. So after 6 s without a request, the provider pings its
 // connection first, unless that is the reserved one. If that takes 200 ms, it pings the other idle ones and a
@@ -204,7 +205,7 @@ type Provider struct {
 }
 
 // Close ends all holds and waits, as [core.Provider] says, and then closes the database if
-// [Options].CloseDB is set. It waits at most 5 s for a request that the driver cannot interrupt.
+// [Options].CloseDB is set. If the driver cannot interrupt its requests, as lib/pq cannot, Close gives up on them after 15 s at most.
 func (p *Provider) Close() error {
 	err := errors.Join(p.Provider.Close(), p.store.Close())
 	if p.store.ownsDB {
