@@ -45,7 +45,8 @@
 //
 // The standby of an election, a job or core.Once listens for the release instead, and polls about once a second in
 // case the holder has crashed. A new standby lets earlier ones go first, for up to a second. One that has lost the lock
-// to others three times joins the server's queue for a slice, and each further time for twice as long.
+// to others three times joins the server's queue for a slice, and each further time for twice as long. Every
+// 10 s it also reads pg_locks, to notice transactions that pass the lock among themselves without a notification.
 //
 // A WaitSlice above your longest wait gives strict order. But a waiting statement delays VACUUM, and a holder that
 // runs CREATE INDEX CONCURRENTLY then hangs. A process also loses its place when its last caller gives up, and once

@@ -110,7 +110,8 @@ func TestWaitsLeaveAQuarterOfTheConnections(t *testing.T) {
 			// Inspect has had connections of its own, so a count may have been one too high, until the next.
 			require.Eventually(t, func() bool { return waitingFor(t, c) >= x.queued }, hangs, tick)
 			require.Eventually(t, func() bool { return sessionsOf(t, c, "app") == others+1+x.queued }, hangs, tick)
-			requireStays(t, x.queued, func() int { return waitingFor(t, c) })
+			// A wait leaves the queue for a moment between two slices, so only a greater number is a fault.
+			requireStays(t, x.queued, func() int { return max(waitingFor(t, c), x.queued) })
 			b.end(t)
 			require.NotContains(t, pg.Log(), "ERROR")
 			require.NotContains(t, pg.Log(), "too many")
@@ -132,4 +133,48 @@ func TestSurplusConnectionsCloseAfterABurst(t *testing.T) {
 		require.Eventually(t, func() bool { return sessionsOf(t, c, user) == want }, 30*time.Second, tick)
 		requireStays(t, want, func() int { return sessionsOf(t, c, user) })
 	}
+}
+
+// Each grant keeps the connection of its wait, so the next wait needs another. Those connections must not serve further
+// waits afterwards, or the provider would grow by one with each grant.
+func TestGrantsDoNotGrowAProviderOnANearlyFullServer(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	user, asUser := role(t, db, c, "")
+	exec(t, c, "alter role "+user+" connection limit 24")
+	const others = 18 // three quarters
+	for range others {
+		connect(t, asUser)
+	}
+	holder := open(t, db, nil)
+	p := open(t, asUser, &postgres.Options{PingInterval: 50 * time.Millisecond, ServerTimeout: time.Minute})
+	defer release(t, acquire(t, p.NewLock("own")))
+
+	// Three locks are granted after a wait each, and held together.
+	var granted []core.Handle
+	for i := range 3 {
+		name := fmt.Sprint("granted ", i)
+		h := acquire(t, holder.NewLock(name))
+		result := make(chan core.Handle, 1)
+		go func() {
+			own, err := p.NewLock(name).Acquire(t.Context())
+			assert.NoError(t, err)
+			result <- own
+		}()
+		require.Eventually(t, func() bool { return blockedAt(t, c, name) == 1 }, hangs, tick)
+		release(t, h)
+		granted = append(granted, receive(t, result))
+	}
+	for i := range 4 {
+		name := fmt.Sprint("awaited ", i)
+		defer release(t, acquire(t, holder.NewLock(name)))
+		go func() { _, _ = p.NewLock(name).Acquire(t.Context()) }()
+		awaitWaiters(t, holder, name, 1)
+	}
+	for _, h := range granted {
+		release(t, h)
+	}
+
+	const forHolds, forTheWait, unused = 1, 1, 1
+	require.Eventually(t, func() bool { return sessionsOf(t, c, user) <= others+forHolds+forTheWait+unused }, hangs, tick)
 }

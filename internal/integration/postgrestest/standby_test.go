@@ -161,32 +161,78 @@ func TestPausedStandbyKeepsNobodyOut(t *testing.T) {
 	release(t, receive(t, standBy(t, leader.NewLock("leader"))))
 }
 
-// Two ordinary waiters pass a lock between them in the server's queue, so that it is never free.
+// Two ordinary waiters pass a lock between them in the server's queue, so that it is never free. The standby's
+// provider has used up its connections for waits.
 func TestStandbyGetsItsTurnAtABusyLock(t *testing.T) {
 	t.Parallel()
 	db, c := database(t)
 	p := open(t, db, nil)
 	q := open(t, db, nil)
+	own := open(t, db, &postgres.Options{MaxWaiters: 1})
+	defer release(t, acquire(t, p.NewLock("long")))
+	go func() { _, _ = own.NewLock("long").Acquire(t.Context()) }()
+	awaitWaiters(t, p, "long", 1)
 	h := acquire(t, p.NewLock("busy"))
-	granted := standBy(t, open(t, db, nil).NewLock("busy"))
+	granted := standBy(t, own.NewLock("busy"))
 	awaitWaiters(t, p, "busy", 1)
+	blocked := func() int { return blockedAt(t, c, "busy") }
 
 	for giveUp := time.Now().Add(hangs); len(granted) == 0; p, q = q, p {
 		require.True(t, time.Now().Before(giveUp), "the standby gets no turn")
-		before := blockedSessions(t, c) // the standby, once it has joined the queue
+		before := blocked() // the standby, once it has joined the queue
 		next := make(chan core.Handle, 1)
 		go func(l core.Lock) {
 			h, err := l.Acquire(t.Context())
 			assert.NoError(t, err)
 			next <- h
 		}(q.NewLock("busy"))
-		require.Eventually(t, func() bool { return blockedSessions(t, c) > before }, hangs, tick)
+		require.Eventually(t, func() bool { return blocked() > before }, hangs, tick)
 		release(t, h)
 		select {
 		case h = <-next:
 		case own := <-granted:
 			release(t, own)
 			release(t, receive(t, next))
+			return
+		}
+	}
+}
+
+// blockedAt returns how many sessions wait in the server's queue for a lock.
+func blockedAt(t *testing.T, c *pgx.Conn, name string) int {
+	return query[int](t, c, `select count(*) from pg_locks where locktype = 'advisory' and not granted
+		and database = (select oid from pg_database where datname = current_database())
+		and (classid::bigint << 32 | objid::bigint) = $1`, postgres.LockKey("", name))
+}
+
+// The end of a transaction sends no notification. Each transaction has a new connection, and ends when the next one waits.
+func TestStandbyGetsItsTurnAmongTransactions(t *testing.T) {
+	t.Parallel()
+	db, c := database(t)
+	locked := make(chan *pgx.Conn, 1)
+	lockInTransaction := func() {
+		conn := connect(t, db)
+		exec(t, conn, "begin")
+		go func() {
+			if _, err := conn.Exec(t.Context(), "select pg_advisory_xact_lock($1)", postgres.LockKey("", "busy")); assert.NoError(t, err) {
+				locked <- conn
+			}
+		}()
+	}
+	lockInTransaction()
+	holder := receive(t, locked)
+	granted := standBy(t, open(t, db, nil).NewLock("busy"))
+	for giveUp := time.Now().Add(2 * hangs); ; {
+		require.True(t, time.Now().Before(giveUp), "the standby gets no turn")
+		lockInTransaction()
+		require.Eventually(t, func() bool { return blockedAt(t, c, "busy") > 0 }, hangs, tick)
+		time.Sleep(500 * time.Millisecond)
+		require.NoError(t, holder.Close(t.Context()))
+		select {
+		case holder = <-locked:
+		case own := <-granted:
+			release(t, own)
+			receive(t, locked)
 			return
 		}
 	}

@@ -12,7 +12,7 @@ type headroom struct {
 }
 
 const (
-	// recountAfter is for how long a server counts as nearly full. Then one login counts again.
+	// recountAfter is the time between two logins for waits while the server is nearly full. Each counts again.
 	recountAfter = 5 * time.Second
 
 	// dialShare is the part of the spare connections that one pool opens at once: a quarter. Other processes may
@@ -20,8 +20,13 @@ const (
 	dialShare = 4
 )
 
-// exhausted reports whether a recent login has found the server more than three quarters full.
-func (h *headroom) exhausted() bool { return h.spare < 0 && time.Since(h.countedAt) < recountAfter }
+// exhausted reports whether the last login has found the server more than three quarters full.
+func (h *headroom) exhausted() bool { return h.spare < 0 }
+
+// recountIsDue reports whether a pool may dial although the headroom is exhausted.
+func (h *headroom) recountIsDue() bool {
+	return h.dials == 0 && time.Since(h.countedAt) >= recountAfter
+}
 
 // allowsDial reports whether another dial may begin before those in progress have counted. One always may.
 func (h *headroom) allowsDial() bool { return h.dials < max(1, h.spare/dialShare) }

@@ -114,3 +114,14 @@ func (o *Object) OthersListen(ctx context.Context, own *Listener) (bool, error) 
 	answered := s.Await(ctx, test, s.Replaced()) == nil
 	return answered && !test.Granted(), nil
 }
+
+// Contention returns the server process that holds the listener's object, or 0, and whether others wait for the object
+// in the server's queue. ok is false if the server does not tell.
+func (o *Object) Contention(ctx context.Context, l *Listener) (holder int64, awaited, ok bool) {
+	op := session.QueueLength(o.Keys.Data)
+	l.Session.Add(op)
+	if o.Pool.Await(ctx, op.Done, nil) != nil || len(op.Numbers) != 2 {
+		return 0, false, false
+	}
+	return op.Numbers[0], op.Numbers[1] > 0, true
+}

@@ -33,8 +33,9 @@ func (p *Pool) BeginWait() (*LockSession, error) {
 	if !p.canWait() {
 		return nil, nil
 	}
+	s := p.unusedForWait()
 	p.waiters++
-	if s := p.unused(); s != nil && s.clearIfUnused() {
+	if s != nil && s.clearIfUnused() {
 		p.withdraw(s) // No other caller may use the session during the wait.
 		s.Reserve()
 		return s, nil
@@ -51,7 +52,9 @@ func (p *Pool) BeginWait() (*LockSession, error) {
 // awaitTurnToDial delays a wait that needs a new session while as many are being opened as the headroom allows. A dial
 // may hang, so the delay is at most a second. mu is held, except during the delay.
 func (p *Pool) awaitTurnToDial() {
-	mustQueue := func() bool { return p.LeaveHeadroom && !p.headroom.allowsDial() && p.canWait() && p.unused() == nil }
+	mustQueue := func() bool {
+		return p.LeaveHeadroom && !p.headroom.allowsDial() && p.canWait() && p.unusedForWait() == nil
+	}
 	if !mustQueue() {
 		return
 	}
@@ -128,11 +131,21 @@ func (p *Pool) canWait() bool {
 	if p.waiters >= p.MaxWaiters {
 		return false
 	}
-	if p.unused() != nil {
+	if p.unusedForWait() != nil {
 		return true
 	}
-	hasRoom := p.waiters == 0 || !p.headroom.exhausted()
+	hasRoom := !p.headroom.exhausted() || p.headroom.recountIsDue()
 	return hasRoom && time.Since(p.lastFull) > p.WaitSlice
+}
+
+// unusedForWait returns the unused session that a further wait may take, or nil. On a nearly full server only one wait has
+// a session, so that the others close. A granted lock stays on the session of its wait, and the next wait needs a new
+// one. A pool that kept using all of these would grow until the server is full. mu is held.
+func (p *Pool) unusedForWait() *LockSession {
+	if p.headroom.exhausted() && p.waiters > 0 {
+		return nil
+	}
+	return p.unused()
 }
 
 // sessionsForHolds returns how many sessions should have holds: those that the holds would fill, and MaxWaiters

@@ -59,9 +59,11 @@ func (q *Queue) standBy(ctx context.Context, o *holds.Object, reason *reporter, 
 			w.yieldUntil = time.Now().Add(yieldTime)
 			yields = false
 		}
-		// After a job's run, all of its standbys take the lock in quick succession. That needs no queue.
+		silentTurns := turnWatch{interval: 2 * q.pool.WaitSlice, lookedAt: time.Now()}
 		w.canWait = func() bool {
-			return w.releases >= maxLostTurns && time.Since(w.firstRelease) >= q.pool.WaitSlice && q.pool.CanWait()
+			// After a job's run, all of its standbys take the lock in quick succession. That needs no queue.
+			keepsLosing := w.releases >= maxLostTurns && time.Since(w.firstRelease) >= q.pool.WaitSlice
+			return keepsLosing || silentTurns.seen(ctx, w)
 		}
 		c, err := q.pool.Engine.Retry(ctx, w, reason.report, w.Claim)
 		if !errors.Is(err, errSessionAvailable) {
@@ -77,4 +79,28 @@ func (q *Queue) standBy(ctx context.Context, o *holds.Object, reason *reporter, 
 			return c, err
 		}
 	}
+}
+
+// A turnWatch notices that others pass a lock among themselves without a notification, as transactions and hand-written
+// locks do. It needs both a new holder and a waiter. Waiters alone may be other standbys, which would then keep each
+// other in the server's queue for ever.
+type turnWatch struct {
+	interval time.Duration // between two looks at pg_locks
+	lookedAt time.Time
+	holder   int64 // the server process at the last look, or 0
+	passed   bool  // a look has found a new holder and a waiter
+	blind    bool  // a look has failed. Further ones would fill the log, if the role may not read pg_locks.
+}
+
+// seen looks at the lock if that is due, and reports whether others have been found to pass it on.
+func (t *turnWatch) seen(ctx context.Context, w *pollingWait) bool {
+	if t.passed || t.blind || w.listener == nil || time.Since(t.lookedAt) < t.interval {
+		return t.passed
+	}
+	holder, awaited, ok := w.Contention(ctx, w.listener)
+	t.lookedAt = time.Now()
+	t.blind = !ok && w.listener.Session.Alive()
+	t.passed = awaited && t.holder != 0 && holder != t.holder
+	t.holder = holder
+	return t.passed
 }
