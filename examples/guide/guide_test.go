@@ -38,6 +38,7 @@ func TestPayHandlerSaysWhetherThePaymentHasBegun(t *testing.T) {
 		}
 		distlock.Keep(busy)
 		assertStatus(http.StatusOK, "free", nil)
+		assertStatus(http.StatusBadRequest, "%ff", nil)
 		assertStatus(http.StatusConflict, "busy", nil)
 		assertStatus(http.StatusInternalServerError, "free", distlock.ErrNotAcquired)
 		_ = locks.Close()

@@ -35,12 +35,18 @@ func PayHandler(locks distlock.Provider, pay func(ctx context.Context, invoice s
 			http.Error(w, "the invoice is being paid", http.StatusConflict)
 			return
 		}
+		if errors.Is(err, distlock.ErrInvalid) {
+			http.Error(w, "the invoice's ID is not valid", http.StatusBadRequest)
+			return
+		}
 		if err != nil {
+			log.Print(err)
 			http.Error(w, "try again later", http.StatusServiceUnavailable)
 			return
 		}
 		err = distlock.Hold(r.Context(), h, func(ctx context.Context) error { return pay(ctx, id) })
 		if err != nil { // The payment has failed, or the lock was lost while it ran.
+			log.Print(err)
 			http.Error(w, "the payment may not be complete", http.StatusInternalServerError)
 		}
 	})
