@@ -21,15 +21,15 @@ drivers() {
 # require DRIVER: makes the scratch module require the newest release that does not need a newer Go, and prints it.
 require() {
 	local releases release refusal
-	releases=$(go list -mod=mod -m -versions -f '{{join .Versions "\n"}}' "$1" | grep -E '^v[0-9.]+$' | sort -rV)
-	for release in $releases; do
+	releases=$(go list -mod=mod -m -versions -f '{{join .Versions "\n"}}' "$1" | awk '/^v[0-9.]+$/' | sort -rV)
+	for release in ${releases:-latest}; do # A module without releases has only its latest commit.
 		if refusal=$(go get "$1@$release" 2>&1); then
 			echo "newest $1 $release"
 			return
 		fi
 		[[ $refusal == *'requires go >='* ]] || break
 	done
-	echo "no version of $1 can be used: ${refusal:-none is listed}" >&2
+	echo "no version of $1 can be used: $refusal" >&2
 	return 1
 }
 
