@@ -20,8 +20,9 @@ import (
 // Watch asks the backend once in each interval, or once a second if interval is not positive. So it learns of a
 // change up to an interval late, and misses a leader whose term is shorter. It asks only while the loop waits for it.
 //
-// The loop ends without an error when ctx ends. It outlasts an outage, and also an error such as a refused login once
-// it has had an answer; see [IsMistake]. Without an [Observer], such errors are logged. Any other error is yielded last.
+// The loop ends without an error when ctx ends. It outlasts an outage, during which it yields nothing, so the last
+// leader may then be out of date. Once it has had an answer, it also outlasts an error such as a refused login; see
+// [IsMistake]. Without an [Observer], that error is logged. Any other error is yielded last.
 func (e *Election) Watch(ctx context.Context, interval time.Duration) iter.Seq2[Value, error] {
 	if interval <= 0 {
 		interval = time.Second

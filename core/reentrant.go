@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
+
+	"github.com/distlock/distlock-go/core/internal/onend"
 )
 
 // Reentrant returns lock for code whose caller may already hold it. Reentrancy follows the context, and not the
@@ -23,7 +26,11 @@ import (
 // the caller has read may be out of date. If that hold has been released, or there is none, the acquire is an ordinary one.
 //
 // A reader may nest in a writer. A writer that nests in a reader would wait for itself, and fails with [ErrDeadlock].
-// A nested acquire of a semaphore shares the caller's permit. The outer lock need not be reentrant itself.
+// A nested acquire of a semaphore shares the caller's permits, and is an ordinary one if it needs more than the caller has.
+//
+// The outer lock need not be reentrant itself, but must be of the same provider. After a plain Acquire, put the hold
+// into a context by [WithHandle]. A nested [AcquireAll] cannot order the lock that the caller already has, so two such
+// callers can deadlock; let the outer call take all locks.
 func Reentrant(lock Lock) Lock { return reentrantLock{lock} }
 
 type reentrantLock struct{ Lock }
@@ -53,14 +60,11 @@ func (r reentrantLock) acquire(ctx context.Context, take func(context.Context) (
 	if err != nil {
 		return fail(err)
 	}
-	outer := HandleOf(ctx, r.Lock)
+	outer := outermost(HandleOf(ctx, r.Lock))
 	onlyReads := false
-	if outer == nil {
-		outer = sharedHoldOf(ctx, identified.Identity())
+	if outer == nil || errors.Is(outer.Err(), ErrReleased) {
+		outer = outermost(sharedHoldOf(ctx, identified.Identity()))
 		onlyReads = outer != nil
-	}
-	if nested, ok := unwrapTo[*nestedHandle](outer); ok {
-		outer = nested.outer // Work may go on after the nested call that began it, as long as the lock is held.
 	}
 	if outer == nil {
 		return take(ctx)
@@ -78,6 +82,15 @@ func (r reentrantLock) acquire(ctx context.Context, take func(context.Context) (
 	return newNestedHandle(outer), nil
 }
 
+// outermost returns the hold in which h nests, or else h, which may be nil. Work may go on after the nested call that
+// began it, as long as the lock is held.
+func outermost(h Handle) Handle {
+	if nested, ok := unwrapTo[*nestedHandle](h); ok {
+		return nested.outer
+	}
+	return h
+}
+
 // sharedHoldOf returns the innermost hold that ctx has as a reader of an object, or nil.
 func sharedHoldOf(ctx context.Context, id Identity) Handle {
 	const mayShare = true
@@ -92,44 +105,71 @@ func sharedHoldOf(ctx context.Context, id Identity) Handle {
 // A nestedHandle is a use of an outer hold.
 type nestedHandle struct {
 	outer   Handle
-	held    context.Context         // ends with the outer hold or by Release; its cause says why
-	end     context.CancelCauseFunc // of held
-	unwatch context.CancelFunc      // stops watching the outer hold
-}
+	name    string
+	done    chan struct{}
+	unwatch func() // stops watching the outer hold
 
-// errNestedRelease is the cause with which a nested handle ends itself. The release of the outer hold has ErrReleased.
-var errNestedRelease = errors.New("the nested hold is released")
+	mu       sync.Mutex
+	ended    error // why, or nil
+	afterEnd onend.List
+}
 
 func newNestedHandle(outer Handle) *nestedHandle {
-	watched, unwatch := withHandle(context.Background(), outer)
-	held, end := context.WithCancelCause(watched)
-	return &nestedHandle{outer: outer, held: held, end: end, unwatch: unwatch}
+	n := &nestedHandle{outer: outer, name: outer.Name(), done: make(chan struct{})}
+	// Nested work must be cancelled before the server hears of the outer release, and so can grant the lock to another.
+	if notifier, ok := outer.(endNotifier); ok {
+		n.unwatch = notifier.AfterEnd(n.endWithOuter)
+		return n
+	}
+	watched, cancel := withHandle(context.Background(), outer)
+	context.AfterFunc(watched, func() { _ = n.Err() })
+	n.unwatch = cancel
+	return n
 }
 
-func (n *nestedHandle) Name() string          { return n.outer.Name() }
+// endWithOuter ends the handle because the outer hold has ended with cause. For nested work even a release is a loss.
+func (n *nestedHandle) endWithOuter(cause error) {
+	if errors.Is(cause, ErrReleased) {
+		cause = &Error{Op: "hold", Name: n.name, Err: fmt.Errorf("%w: the outer hold was released during the nested one", ErrLost)}
+	}
+	n.end(cause)
+}
+
+// end ends the handle, unless it has ended already.
+func (n *nestedHandle) end(cause error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.ended == nil {
+		n.ended = cause
+		close(n.done)
+		n.afterEnd.Run(cause)
+	}
+}
+
+func (n *nestedHandle) Name() string          { return n.name }
 func (n *nestedHandle) Token() uint64         { return n.outer.Token() }
-func (n *nestedHandle) Done() <-chan struct{} { return n.held.Done() }
+func (n *nestedHandle) Done() <-chan struct{} { return n.done }
 
 // Unwrap returns the outer handle, by which fences and [HandleOf] find the hold.
 func (n *nestedHandle) Unwrap() Handle { return n.outer }
 
+// AfterEnd implements endNotifier.
+func (n *nestedHandle) AfterEnd(f func(error)) (stop func()) {
+	return n.afterEnd.Add(&n.mu, &n.ended, f)
+}
+
 func (n *nestedHandle) Err() error {
 	if err := n.outer.Err(); err != nil {
-		n.end(err)
+		n.endWithOuter(err)
 	}
-	cause := context.Cause(n.held)
-	switch {
-	case errors.Is(cause, errNestedRelease):
-		return ErrReleased
-	case errors.Is(cause, ErrReleased):
-		return &Error{Op: "hold", Name: n.Name(), Err: fmt.Errorf("%w: the outer hold was released during the nested one", ErrLost)}
-	}
-	return cause
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.ended
 }
 
 func (n *nestedHandle) Release(context.Context) error {
 	_ = n.Err() // A loss that has not been noticed yet comes first.
-	n.end(errNestedRelease)
+	n.end(ErrReleased)
 	n.unwatch()
 	if err := n.Err(); errors.Is(err, ErrLost) {
 		return err

@@ -167,3 +167,36 @@ func TestReentrantRefusesAWrapperWithoutUnwrap(t *testing.T) {
 		t.Errorf("the error is %v", err)
 	}
 }
+
+func TestNestedWorkIsCancelledBeforeTheLockIsFree(t *testing.T) {
+	var nested atomic.Pointer[context.Context]
+	p := newMemory(t, func(_ context.Context, m memory.Message) error {
+		if m.Op == memory.OpRelease && (*nested.Load()).Err() == nil {
+			t.Error("the server gets the release while the nested work goes on")
+		}
+		return nil
+	})
+	lock := core.Reentrant(p.NewLock("a"))
+	mustDo(t.Context(), t, lock, func(ctx context.Context) {
+		h, err := lock.Acquire(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		detached, cancel := core.WithHandle(context.Background(), h)
+		t.Cleanup(cancel)
+		nested.Store(&detached)
+	})
+}
+
+func TestAReleasedWriterDoesNotHideAReader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rw := newMemory(t, nil).NewRWLock("a")
+		var afterWriting context.Context
+		mustDo(t.Context(), t, core.Writer(rw), func(ctx context.Context) { afterWriting = context.WithoutCancel(ctx) }) //nolint:fatcontext // The test keeps it for later.
+		mustDo(afterWriting, t, core.Reader(rw), func(ctx context.Context) {
+			if _, err := core.Reentrant(core.Writer(rw)).TryAcquire(ctx); !errors.Is(err, core.ErrDeadlock) {
+				t.Errorf("the error is %v", err)
+			}
+		})
+	})
+}

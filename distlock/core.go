@@ -178,6 +178,7 @@ type (
 	//	Leading() Handle
 	//	Leader(ctx context.Context) (Value, error)
 	//	Run(ctx context.Context, fn func(ctx context.Context) error) error
+	//	Watch(ctx context.Context, interval time.Duration) iter.Seq2[Value, error]
 	//
 	// In a terminal: go doc -all distlock-go/core Election
 	Election = core.Election

@@ -91,6 +91,9 @@ func TestAClosedClientIsNotRetryable(t *testing.T) {
 		_, acquireErr := core.Within(p.NewLock("a"), time.Minute).Acquire(t.Context())
 		_, readErr := core.ReadValue(t.Context(), p.NewLock("a"))
 		for _, err := range []error{acquireErr, readErr} {
+			if errors.Is(err, core.ErrClosed) == c.redLock {
+				t.Errorf("%s: the error matches core.ErrClosed: %t", name, c.redLock)
+			}
 			if !errors.Is(err, goredis.ErrClosed) || core.Retryable(err) || errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s: the error is %v; Retryable: %t", name, err, core.Retryable(err))
 			}

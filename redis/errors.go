@@ -11,6 +11,7 @@ import (
 
 	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/driver"
+	"github.com/distlock/distlock-go/core/errclass"
 	"github.com/distlock/distlock-go/redis/internal/redlock"
 	"github.com/distlock/distlock-go/redis/internal/server"
 	"github.com/distlock/distlock-go/redis/internal/wire"
@@ -134,6 +135,9 @@ func noMajorityClass(serverErrs error) core.ErrorClass {
 
 // explain builds a TroubleError for the internal packages.
 func explain(why server.Reason, remedy string, err error) error {
+	if errors.Is(err, wire.ErrClientClosed) { // That ends waits and elections, as a closed provider does.
+		err = errclass.WithKind(err, core.ErrClosed)
+	}
 	return &TroubleError{Trouble(why), remedy, withoutPasswords(err)}
 }
 
@@ -144,7 +148,8 @@ func explainForRedLock(secretAddrs []string) server.Explainer {
 		if why != redlock.NoMajority {
 			remedy = cmp.Or(redLockRemedy(why, err), remedy)
 		}
-		return explain(why, remedy, hide(err, secretAddrs...))
+		// A closed client is no core.ErrClosed here, because the other servers may be a majority.
+		return &TroubleError{Trouble(why), remedy, withoutPasswords(hide(err, secretAddrs...))}
 	}
 }
 

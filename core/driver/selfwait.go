@@ -110,7 +110,7 @@ func selfWaitText(held *lockMode) string {
 	if held.kind == core.KindSemaphore {
 		return "no permit is free, and one is held by the caller itself (take several at once with Permits)"
 	}
-	return "held by the caller itself (locks are not reentrant; Reentrant shares the caller's hold)"
+	return "held by the caller itself (locks are not reentrant; Reentrant and HandleOf use the caller's hold)"
 }
 
 // A selfWaitError replaces the text of an error that would blame another holder.

@@ -25,7 +25,7 @@ func Every(d time.Duration, zone *time.Location) Period {
 	p := Period{length: d, zone: zone}
 	divides := func(unit, whole time.Duration) bool { return d > 0 && d%unit == 0 && whole%d == 0 }
 	if !divides(time.Second, time.Minute) && !divides(time.Minute, time.Hour) && !divides(time.Hour, Day) {
-		p.invalid = fmt.Errorf("the period is %v; it must divide a minute, an hour or a day, such as 15m or 6h", d)
+		p.invalid = fmt.Errorf("the period is %v; it must divide a minute, an hour or a day, in whole seconds, minutes or hours respectively, such as 15m or 6h", d)
 	}
 	return p
 }

@@ -91,6 +91,12 @@ func TestCannotConnect(t *testing.T) {
 			require.NotContains(t, err.Error(), "tls error")
 		}
 	})
+	t.Run("ttl", func(t *testing.T) {
+		_, err := distlock.Open(t.Context(), strings.Replace(pg.URL(), "sslmode=disable", "sslmode=prefer&ttl=30s", 1))
+		require.ErrorIs(t, err, core.ErrInvalid)
+		require.ErrorContains(t, err, "an advisory lock has no lease")
+		require.NotContains(t, err.Error(), "tls error")
+	})
 	t.Run("missing right", func(t *testing.T) {
 		c := connect(t, urlWith(t, pg.URL(), "postgres", "right", ""))
 		for _, sql := range []string{"create role guest login password 'right'", "create database closed", "revoke connect on database closed from public"} {

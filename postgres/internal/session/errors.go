@@ -241,6 +241,12 @@ func (d *Dialer) explainMisplacedOption(config *pgconn.Config, err error) error 
 			"pgbouncer=true stands for a pooler of transactions, behind which advisory locks do not work; in all processes that share the locks, "+
 				TableRemedy+"; or connect to the server directly, and remove that parameter")
 	}
+	for _, name := range []string{"ttl", "lease"} {
+		if _, sent := config.RuntimeParams[name]; sent {
+			return errclass.New(core.Misconfigured, core.Explain(err).Err,
+				"remove %s: an advisory lock has no lease, and lasts as long as its connection; or, to set lease, "+TableRemedy, name)
+		}
+	}
 	for _, name := range d.OptionParams {
 		if _, sent := config.RuntimeParams[name]; sent {
 			return errclass.New(core.Misconfigured, core.Explain(err).Err,

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -129,8 +130,12 @@ func (wc *waitCall) awaitGrant(ctx context.Context, lastRequest *wire.Call) (gra
 		case grant = <-w.Grants:
 			return grant, true, nil
 		case <-w.Outage: // An outage has begun or ended, so the wait has another reason.
+			reason := w.errorOr(core.ErrNotAcquired)
+			if errors.Is(reason, wire.ErrClientClosed) {
+				return Grant{}, false, reason
+			}
 			if wc.busy != nil {
-				wc.busy(w.errorOr(core.ErrNotAcquired))
+				wc.busy(reason)
 			}
 			wc.holderReported = false
 		case <-w.Recheck:
