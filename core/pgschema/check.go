@@ -111,19 +111,31 @@ func (c *Check) warnIfOpen(o Object, row []string) {
 	}
 	var fix []string
 	harm := "read or change its rows"
-	switch {
-	case o.Sequence:
+	if o.Sequence {
 		harm = "set it, so that fencing tokens go back"
-	case row[foundRowSecurity] == "true": // Another policy admits those roles.
-		fix = append(fix, o.restrictPoliciesSQL())
-	default: // The policy comes first, so that running programs are never shut out.
-		fix = append(fix, o.dropPolicySQL(), o.createPolicySQL(), o.enableRowSecuritySQL())
+	} else {
+		fix = o.closingSQL(row)
 	}
 	if roles := row[foundExcessRoles]; roles != "" {
 		fix = append(fix, o.revokeSQL(roles))
 	}
 	c.report.Warnf("the %s %s is open to the callers of PostgREST or Supabase, who may be anonymous: the roles %s may %s. Let its owner run:\n%s",
 		o.kind(), o.identifier(), row[foundHTTPRoles], harm, script(fix...))
+}
+
+// closingSQL returns the statements that hide the rows of an open table from requests. row is that of examineSQL.
+func (o Object) closingSQL(row []string) (statements []string) {
+	ownerOverHTTP := row[foundOwnerOverHTTP] == "true"
+	if row[foundRowSecurity] != "true" || ownerOverHTTP { // The policy comes first, so that running programs are never shut out.
+		statements = append(statements, o.dropPolicySQL(), o.createPolicySQL(), o.enableRowSecuritySQL())
+	}
+	if ownerOverHTTP { // Another owner would shut out the logins that have their rights from this one.
+		statements = append(statements, o.forceRowSecuritySQL())
+	}
+	if row[foundOtherPolicy] == "true" {
+		statements = append(statements, o.restrictPoliciesSQL())
+	}
+	return statements
 }
 
 // warnIfHidden reports what policies leave of a table. rows is the column foundRowsForRole.

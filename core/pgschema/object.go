@@ -6,7 +6,7 @@
 //     table gets a policy that hides the rows from its requests, and from nobody else. Other servers get no
 //     row-level security, because pg_dump then fails for a role that may only read.
 //   - Logins may rotate, and DROP OWNED drops what an expired one owns. So a new object goes to the owner of its
-//     schema or of the database, if the creator inherits that role's rights.
+//     schema or of the database, if the creator inherits that role's rights. A table never goes to a role of PostgREST.
 //   - A subscriber of logical replication stops at the first row of a table that it lacks. So a publication that
 //     would include a new table is reported first.
 package pgschema
@@ -113,7 +113,7 @@ func (o Object) Plan(query Query) (plan Creation, err error) {
 		return plan, err
 	}
 	if server.hasHTTPLayer {
-		roles, err := query.optional(httpRolesSQL("current_user", ""))
+		roles, err := query.optional(httpRolesSQL(notCreatorSQL))
 		if err != nil {
 			return plan, err
 		}

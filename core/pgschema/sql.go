@@ -27,28 +27,35 @@ const (
 	restrictiveHTTPPolicy = "distlock_never_over_http"
 )
 
-// httpRolesSQL returns the list of the roles that PostgREST can use and that meet a condition about r, if there is one. It leaves out
-// those that no policy binds, which are for trusted callers: members of the owner, whose name is an expression,
-// and roles such as Supabase's service_role. Without any such role there is no row.
-func httpRolesSQL(owner, condition string) string {
-	sql := `SELECT string_agg(quote_ident(r.rolname), ', ' ORDER BY r.rolname) FROM pg_catalog.pg_roles r
-      WHERE pg_has_role(to_regrole('authenticator')::oid, r.oid, 'MEMBER')
-        AND NOT r.rolbypassrls AND NOT pg_has_role(r.rolname, ` + owner + `, 'USAGE')`
-	if condition != "" {
-		sql += " AND " + condition
-	}
-	return sql + " HAVING count(*) > 0"
+// httpRolesSQL returns the list of the roles that PostgREST can use and that meet a condition about r. It leaves out
+// those that no policy can bind, which are for trusted callers, such as Supabase's service_role. Without any
+// such role there is no row.
+func httpRolesSQL(condition string) string {
+	return `SELECT string_agg(quote_ident(r.rolname), ', ' ORDER BY r.rolname) FROM pg_catalog.pg_roles r
+      WHERE ` + usedOverHTTPSQL("r.oid") + ` AND NOT r.rolbypassrls AND NOT r.rolsuper
+        AND ` + condition + ` HAVING count(*) > 0`
 }
+
+// usedOverHTTPSQL is true if PostgREST can become the role with that OID. It is NULL on a server without PostgREST.
+func usedOverHTTPSQL(role string) string {
+	return `pg_has_role(to_regrole('authenticator')::oid, ` + role + `, 'MEMBER')`
+}
+
+// notCreatorSQL is true if the role r lacks the rights of the current role.
+const notCreatorSQL = `NOT pg_has_role(r.rolname, current_user, 'USAGE')`
 
 // heirSQL returns the role to which the role creator can give an object in a schema, or no row. Both are expressions for
 // names. ALTER OWNER demands the conditions about SET and CREATE, and with USAGE the creator keeps its rights.
 //
 // An object without a grant to PUBLIC does not go to pg_database_owner. Its users would lose it when the database
-// gets another owner, as in a restore.
+// gets another owner, as in a restore. A table does not go to a role of PostgREST, because no policy binds an owner.
 func (o Object) heirSQL(schema, creator string) string {
 	exception := ""
 	if o.Grant == "" {
 		exception = ` AND pg_get_userbyid(heir) <> 'pg_database_owner'`
+	}
+	if !o.Sequence {
+		exception += "\n        AND " + usedOverHTTPSQL("heir") + " IS NOT TRUE"
 	}
 	return fmt.Sprintf(`SELECT quote_ident(pg_get_userbyid(heir)) FROM pg_catalog.pg_namespace s, pg_catalog.pg_database d, unnest(ARRAY[s.nspowner, d.datdba]) heir
       WHERE s.nspname = %[1]s AND d.datname = current_database() AND has_schema_privilege(heir, s.oid, 'CREATE')%[3]s
@@ -81,7 +88,7 @@ func (o Object) SQL() string {
 			"    LOOP "+statement+"; END LOOP;",
 			"  EXCEPTION WHEN insufficient_privilege THEN NULL; END;")
 	}
-	forEach(httpRolesSQL("current_user", ""), "EXECUTE "+literal(o.revokeSQL(""))+" || found_name")
+	forEach(httpRolesSQL(notCreatorSQL), "EXECUTE "+literal(o.revokeSQL(""))+" || found_name")
 	forEach(o.heirSQL(o.schemaSQL(), "current_user"), "EXECUTE "+literal(o.handOverSQL(""))+" || found_name")
 	if !o.Sequence {
 		forEach("SELECT pubname FROM pg_catalog.pg_publication_tables WHERE schemaname = "+o.schemaSQL()+" AND tablename = "+literal(o.Name),
@@ -102,6 +109,10 @@ func (o Object) SQL() string {
 
 func (o Object) enableRowSecuritySQL() string {
 	return "ALTER TABLE " + o.identifier() + " ENABLE ROW LEVEL SECURITY"
+}
+
+func (o Object) forceRowSecuritySQL() string {
+	return "ALTER TABLE " + o.identifier() + " FORCE ROW LEVEL SECURITY"
 }
 
 func (o Object) createPolicySQL() string {
@@ -152,32 +163,40 @@ func (o Object) catalogSQL() string {
 
 // The columns of examineSQL.
 const (
-	foundHTTPRoles    = iota // the roles by which PostgREST can read or change the rows, or set the sequence
-	foundExcessRoles         // those of its roles that have privilegesBeyondPolicies
-	foundRowSecurity         // "true" if that is enabled
-	foundRowsForRole         // which rows the policies give this role: "all", "none" or "some"
-	foundOwner               // quoted
-	foundHeirOfALogin        // the role that should own the object instead of a login, or NULL
+	foundHTTPRoles     = iota // the roles by which PostgREST can read or change the rows, or set the sequence
+	foundExcessRoles          // those of its roles that have privilegesBeyondPolicies
+	foundRowSecurity          // "true" if that is enabled
+	foundOwnerOverHTTP        // "true" if PostgREST can become the owner, and no policy binds the owner
+	foundOtherPolicy          // "true" if a policy of somebody else admits a role, and ours does not restrict it
+	foundRowsForRole          // which rows the policies give this role: "all", "none" or "some"
+	foundOwner                // quoted
+	foundHeirOfALogin         // the role that should own the object instead of a login, or NULL
 	foundColumns
 )
 
 // examineSQL describes an existing table or sequence. It returns no row for a view.
 func (o Object) examineSQL() string {
 	const owner = "pg_get_userbyid(c.relowner)"
-	const reaches = `r.rolname !~ '^pg_' AND has_schema_privilege(r.oid, n.oid, 'USAGE') AND `
+	const reaches = `(r.rolname !~ '^pg_' OR r.oid = c.relowner) AND has_schema_privilege(r.oid, n.oid, 'USAGE') AND `
+	const hasOwnersRights = `pg_has_role(r.oid, c.relowner, 'USAGE')`
+	const admits = `p.polpermissive AND p.polname <> '` + httpPolicy + `' AND ` + policyConditionSQL + ` <> 'false'`
+	const restricts = `p.polname = '` + restrictiveHTTPPolicy + `'`
 	privileges := literal(o.privilegesBeyondPolicies())
 	excess := reaches + `has_table_privilege(r.oid, c.oid, ` + privileges + `)`
 	open := reaches + `(has_any_column_privilege(r.oid, c.oid, 'SELECT, INSERT, UPDATE') OR has_table_privilege(r.oid, c.oid, 'DELETE'))
-		AND (NOT c.relrowsecurity OR ` + policyExistsSQL("r.oid", `p.polpermissive AND p.polname <> '`+httpPolicy+`' AND `+policyConditionSQL+` <> 'false'`) + `
-			AND NOT ` + policyExistsSQL("r.oid", `p.polname = '`+restrictiveHTTPPolicy+`'`) + `)`
+		AND (NOT c.relrowsecurity OR (` + hasOwnersRights + ` AND NOT c.relforcerowsecurity)
+			OR (` + policyExistsSQL("r.oid", admits) + ` AND NOT ` + policyExistsSQL("r.oid", restricts) + `))`
 	if o.Sequence { // Check advises the role that takes locks to get this privilege.
-		excess = reaches + `r.rolname <> current_user AND has_sequence_privilege(r.oid, c.oid, ` + privileges + `)`
+		excess = reaches + `r.rolname <> current_user AND NOT ` + hasOwnersRights + ` AND has_sequence_privilege(r.oid, c.oid, ` + privileges + `)`
 		open = excess
 	}
 	// A superuser has made the object for others, and is no login that expires.
 	ownerMayExpire := `EXISTS (SELECT 1 FROM pg_catalog.pg_roles l WHERE l.oid = c.relowner AND l.rolcanlogin AND NOT l.rolsuper AND l.oid <> n.nspowner
 		AND l.oid <> (SELECT datdba FROM pg_catalog.pg_database WHERE datname = current_database()))`
-	return `SELECT (` + httpRolesSQL(owner, open) + `), (` + httpRolesSQL(owner, excess) + `), c.relrowsecurity::text, ` + rowsForRoleSQL() + `,
+	return `SELECT (` + httpRolesSQL(open) + `), (` + httpRolesSQL(excess) + `), c.relrowsecurity::text,
+		(` + usedOverHTTPSQL("c.relowner") + ` AND NOT c.relforcerowsecurity)::text,
+		(SELECT bool_or(` + admits + `) AND NOT bool_or(` + restricts + `) FROM pg_catalog.pg_policy p WHERE p.polrelid = c.oid)::text,
+		` + rowsForRoleSQL() + `,
 		quote_ident(` + owner + `), CASE WHEN ` + ownerMayExpire + ` THEN (` + o.heirSQL("n.nspname", owner) + `) END
 		FROM ` + o.catalogSQL() + ` AND c.relkind IN ('r', 'p', 'S')`
 }

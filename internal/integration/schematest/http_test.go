@@ -224,3 +224,40 @@ func TestNamesStayText(t *testing.T) {
 	d.exec("app", `set search_path = "`+schema+`"; `+postgres.FenceSQL())
 	require.Equal(t, "3", d.text(`select count(*) from pg_class where relkind in ('r', 'S') and pg_get_userbyid(relowner) like 'Own%'`))
 }
+
+// No policy binds an owner, so a role of PostgREST must not become one.
+func TestARoleOfRequestsOwnsTheSchema(t *testing.T) {
+	inEachPlace(t, func(t *testing.T, where place) {
+		d := newDatabase(t, nil).addHTTPLayer()
+		d.exec("postgres", "grant owners to anon")
+		if d.text("select to_regrole('pg_database_owner')") != "" {
+			d.exec("postgres", "alter schema public owner to pg_database_owner")
+		}
+		require.NoError(t, runJob(t.Context(), d.open("app", where.params), "job"))
+		d.exec("app", postgres.FenceSQL())
+		require.Equal(t, "app", d.ownerOf(where.table))
+		require.Equal(t, "app", d.ownerOf("distlock_fence"))
+		d.requireClosed(where.table)
+		report := d.check("app", where.params)
+		require.Empty(t, report.Warnings)
+		require.NotRegexp(t, "TABLE .* OWNER TO (owners|pg_database_owner)", report.Advice)
+
+		d.exec("postgres", "alter table "+where.table+" owner to owners")
+		require.True(t, d.served(asAnonymous, "delete from "+where.table))
+		d.exec("app", sqlOf(t, about(t, d.check("app", where.params).Warnings, "is open")))
+		d.requireClosed(where.table)
+		require.Empty(t, d.check("app", where.params).Warnings)
+		require.ErrorIs(t, runJob(t.Context(), d.open("next", where.params), "job"), core.ErrDone)
+		require.NoError(t, runJob(t.Context(), d.open("next", where.params), "another job"))
+	})
+}
+
+// Such a policy begins to admit requests when the fix enables row-level security.
+func TestTheFixRestrictsADormantPolicy(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, nil)
+	require.NoError(t, runJob(t.Context(), d.open("app", ""), "job"))
+	d.addHTTPLayer().exec("app", "create policy everybody on distlock_word using (true)")
+	d.exec("app", sqlOf(t, about(t, d.check("app", "").Warnings, "is open")))
+	d.requireClosed("distlock_word")
+}
