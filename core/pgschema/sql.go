@@ -210,6 +210,10 @@ func policyExistsSQL(role, condition string) string {
 		AND CASE WHEN grantee = 0 THEN true ELSE pg_has_role(` + role + `, grantee, 'USAGE') END AND ` + condition + `)`
 }
 
+// HidesRowsSQL returns a condition about a row c of pg_class: row-level security is known to keep the current role
+// from the rows of that table. The server refuses it if the role may not read pg_policy.
+func HidesRowsSQL() string { return "(" + rowsForRoleSQL() + ") = 'none'" }
+
 // rowsForRoleSQL is the column foundRowsForRole. It can judge our own policies and constant ones; any other gives "some".
 // A role without privileges counts as having all rows, because policies are not what stops it.
 func rowsForRoleSQL() string {

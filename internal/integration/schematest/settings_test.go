@@ -77,10 +77,9 @@ func TestRowSecurityRepeatsNoJob(t *testing.T) {
 
 		d.exec("app", sqlOf(t, fix))
 		require.ErrorIs(t, once(worker), core.ErrDone)
-		require.Eventually(t, func() bool {
-			value, err := core.ReadValue(t.Context(), worker.NewLock("without a value"))
-			return err == nil && value == core.Value{}
-		}, time.Minute, 50*time.Millisecond)
+		value, err := core.ReadValue(t.Context(), worker.NewLock("without a value"))
+		require.NoError(t, err)
+		require.Zero(t, value)
 	})
 }
 
@@ -218,4 +217,25 @@ func TestPrismasURLIsLedToATable(t *testing.T) {
 		require.NoError(t, runJob(t.Context(), p, url))
 		require.NoError(t, p.Close())
 	}
+}
+
+// A session pooler queues a login for which it has no connection.
+func TestAMissingValueNeedsNoSecondConnection(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, nil).addHTTPLayer()
+	require.NoError(t, runJob(t.Context(), d.open("app", ""), "job"))
+	p := d.open("worker", "")
+	require.NoError(t, runJob(t.Context(), p, "connects"))
+	d.exec("postgres", "alter role worker connection limit 0")
+	value, err := core.ReadValue(t.Context(), p.NewLock("without a value"))
+	require.NoError(t, err)
+	require.Zero(t, value)
+
+	d.exec("app", "drop policy distlock_not_over_http on distlock_word")
+	_, err = core.ReadValue(t.Context(), p.NewLock("without a value"))
+	require.Contains(t, core.Explain(err).Fix, "row-level security", "the provider has seen the policies without a login")
+
+	d.exec("postgres", "revoke select on pg_policy from public")
+	_, err = core.ReadValue(t.Context(), p.NewLock("without a value"))
+	require.NoError(t, err)
 }

@@ -269,24 +269,24 @@ func (o *Object) Granted(s *LockSession, key session.Key, token uint64) *Claim {
 
 // ReadValue returns the value of a lock, or the zero Value.
 func (o *Object) ReadValue(ctx context.Context) (core.Value, error) {
-	value, err := o.queryValue(ctx)
+	value, err := o.queryValue(ctx, session.ReadValue(o.Keys.Data))
 	if isMissingTable(err) {
 		return core.Value{}, nil // Nobody has written a value yet.
 	}
 	if value.Token == session.TokenIfPolicyApplies {
-		return core.Value{}, o.Pool.valueTable.confirmVisible(ctx, o.Pool.Dialer)
+		return core.Value{}, o.confirmVisible(ctx)
 	}
 	return value, valueError(ctx, o.Pool.Dialer, err)
 }
 
-// queryValue reads the value on any session. If that session is replaced before it replies, queryValue fails, and
+// queryValue runs a read of the table of values on any session. If that session is replaced before it replies, queryValue fails, and
 // the engine reads again on the new one.
-func (o *Object) queryValue(ctx context.Context) (core.Value, error) {
+func (o *Object) queryValue(ctx context.Context, read *session.Op) (core.Value, error) {
 	s, err := o.Pool.Reserve(ctx)
 	if err != nil {
 		return core.Value{}, err
 	}
-	op := session.ReadValue(o.Keys.Data).Then(s.Unreserve)
+	op := read.Then(s.Unreserve)
 	op.Ctx = ctx
 	s.Add(op)
 	if err := s.Await(ctx, op, s.Replaced()); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
-	"time"
 
 	"github.com/distlock/distlock-go/core/driver"
 	"github.com/distlock/distlock-go/core/pgschema"
@@ -20,62 +19,26 @@ import (
 // happens to the client or its requests.
 
 // A tableCreator lets writers that miss the table together share one attempt to create it. Otherwise hundreds of
-// new jobs would open a connection each. Readers share a look at the table's policies in the same way.
+// new jobs would open a connection each.
 type tableCreator struct {
-	turn     chan struct{} // has an element while a caller is in create or confirmVisible
+	turn     chan struct{} // has an element while a caller is in create
 	attempts atomic.Uint64 // counts the attempts that have a result
 	err      error         // the last result; guarded by turn
-
-	hidden      bool      // the last look has found that policies hide the rows; guarded by turn
-	lookExpires time.Time // until when that result counts; guarded by turn
 }
-
-// How long a look at the policies counts. A fix applies soon, and sound policies cost a connection only rarely.
-const (
-	visibleFor = 10 * time.Minute
-	doubtFor   = time.Second
-)
 
 // confirmVisible returns an error if row-level security hides the values from this role. The server then reports no
 // error, but no row, and core.Once would take a finished job for a new one. It is for a read that has found no row while
-// a policy applies, so other servers pay nothing.
-//
-// If the server has no connection for the look, the read counts: a policy that admits the role is the usual case.
-func (t *tableCreator) confirmVisible(ctx context.Context, d *session.Dialer) error {
-	select {
-	case t.turn <- struct{}{}:
-		defer func() { <-t.turn }()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	if time.Now().After(t.lookExpires) {
-		hidden, err := valuesAreHidden(ctx, d)
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		life := doubtFor
-		if err == nil {
-			t.hidden = hidden
-		}
-		if err == nil && !hidden {
-			life = visibleFor
-		}
-		t.lookExpires = time.Now().Add(life)
-	}
-	if t.hidden {
+// a policy applies, so other servers pay nothing. It asks on a session of the pool, because a pooler may have no other.
+func (o *Object) confirmVisible(ctx context.Context) error {
+	d := o.Pool.Dialer
+	hidden, err := o.queryValue(ctx, session.ValuesHidden(d.TokenSequence))
+	switch {
+	case session.SQLState(err) == session.CodeNoPrivilege, isMissingTable(err):
+		return nil // The role cannot tell, and a policy that admits it is the usual case.
+	case hidden.Token != 0:
 		return session.HiddenValueTable(d.TokenSequence, errors.New("the values cannot be read"))
 	}
-	return nil
-}
-
-// valuesAreHidden looks at the policies, on a connection of its own.
-func valuesAreHidden(ctx context.Context, d *session.Dialer) (bool, error) {
-	c, err := d.Open(ctx)
-	if err != nil {
-		return false, err
-	}
-	defer c.Close()
-	return c.ValuesAreHidden(ctx)
+	return valueError(ctx, d, err)
 }
 
 // create creates the table, one caller at a time. attemptsBefore is the value of t.attempts before the caller

@@ -109,7 +109,7 @@ func readSingleResult(r *columnReader, stmt statement, o *Op) {
 		o.Numbers = r.array(resultColumn)
 	case stmtPermits, stmtLimits, stmtQueueLength:
 		o.Numbers = r.array(resultColumn)
-	case stmtReadValue:
+	case stmtReadValue, stmtValuesHidden:
 		o.Value = core.Value{Text: string(r.row[resultColumn]), Token: uint64(r.int(extraColumn))}
 	}
 }
@@ -184,7 +184,7 @@ func (d *decoder) lostTokenSource(b *batch) bool {
 	switch SQLState(b.err) {
 	case CodeNoSuchTable, CodeNoSuchSchema, codeNoSuchObject, CodeNoPrivilege, codeWrongObject, codeInternal:
 		// In a statement on the table of values, these errors concern that table.
-		isAboutLocks := len(b.steps) > 0 && b.steps[0].stmt != stmtReadValue && b.steps[0].stmt != stmtWriteValue
+		isAboutLocks := len(b.steps) > 0 && !b.steps[0].stmt.isAboutValues()
 		return d.facts.Sequence != "" && isAboutLocks
 	}
 	return errors.Is(b.err, errTokenSource)

@@ -75,6 +75,7 @@ const (
 	stmtDropSharesPair
 	stmtUnlockAll
 	stmtReadValue
+	stmtValuesHidden
 	stmtWriteValue
 	statementCount
 )
@@ -109,8 +110,14 @@ var statements = [statementCount]struct {
 
 	// These cannot be prepared while their table is missing. If they had names, the request
 	// after a failed one could be in flight already, and use a statement that does not exist.
-	stmtReadValue:  {text: readValueSQL},
-	stmtWriteValue: {text: writeValueSQL},
+	stmtReadValue:    {text: readValueSQL},
+	stmtValuesHidden: {text: valuesHiddenSQL()},
+	stmtWriteValue:   {text: writeValueSQL},
+}
+
+// isAboutValues reports whether the statement concerns the table of values, and no lock.
+func (st statement) isAboutValues() bool {
+	return st == stmtReadValue || st == stmtValuesHidden || st == stmtWriteValue
 }
 
 // sql returns the text of a statement, with its placeholders filled in for the server that f describes.

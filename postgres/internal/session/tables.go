@@ -6,7 +6,6 @@ import (
 	"math"
 	"strings"
 
-	"github.com/distlock/distlock-go/core"
 	"github.com/distlock/distlock-go/core/pgschema"
 )
 
@@ -87,16 +86,6 @@ func (c *Conn) CreateValueTable(ctx context.Context, warn func(context.Context, 
 
 // TokenIfPolicyApplies is the token that a read returns if it finds no value, and row-level security may have hidden one.
 const TokenIfPolicyApplies = math.MaxUint64
-
-// ValuesAreHidden reports whether row-level security is known to keep this role from the table of values.
-func (c *Conn) ValuesAreHidden(ctx context.Context) (bool, error) {
-	check, err := pgschema.NewCheck(c.Query(ctx), &core.Report{Facts: make(map[string]string)})
-	if err != nil {
-		return false, err
-	}
-	found, err := check.Examine(ValueObject(c.config.TokenSequence))
-	return found.Hidden, err
-}
 
 // ValueObject returns the table of values, which is in the schema of that sequence.
 func ValueObject(sequence string) pgschema.Object {

@@ -1,5 +1,7 @@
 package session
 
+import "github.com/distlock/distlock-go/core/pgschema"
+
 // These create the table of values. Every role may use it, as every role that can connect may take any lock.
 const (
 	createValueTableSQL = `create table %s (lock text primary key, token int8 not null, word bytea not null)`
@@ -21,3 +23,9 @@ const usageSQL = `select current_setting('max_locks_per_transaction')::int8 *
 // tokenOfValueSQL is the token in the row w of the table of values. Without a row it is null, or TokenIfPolicyApplies.
 // The type of w has the name of its table.
 const tokenOfValueSQL = `coalesce(w.token, case when row_security_active(pg_typeof(w)::text) then -1 end)`
+
+// valuesHiddenSQL returns the request of ValuesHidden. Its columns are those of readValueSQL.
+func valuesHiddenSQL() string {
+	return `select null::bytea, 0::int8, pg_backend_pid(), count(*) from pg_catalog.pg_class c
+where c.oid = $1::text::regclass and ` + pgschema.HidesRowsSQL()
+}
