@@ -124,9 +124,8 @@ const (
 	// The two numbers spell "dist" and "tabl".
 	postgresCreationLock = `SELECT 1 FROM pg_advisory_xact_lock(1684632436, 1952539244)`
 
-	// (schema, name) returns a row if something has that name.
-	postgresNameTaken = `SELECT 1 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace ` +
-		`WHERE n.nspname = convert_from(?, 'UTF8') AND c.relname = convert_from(?, 'UTF8')`
+	// (schema, name) returns a row if something has that name. It reads no catalog, which the role may be denied.
+	postgresNameTaken = `SELECT 1 WHERE to_regclass(quote_ident(convert_from(?, 'UTF8')) || '.' || quote_ident(convert_from(?, 'UTF8'))) IS NOT NULL`
 
 	// This fails unless the role may read a table.
 	postgresNoRows = `SELECT 1 FROM %s LIMIT 0`
