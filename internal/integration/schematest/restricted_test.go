@@ -24,3 +24,11 @@ func TestATableInASchemaNeedsNoCatalog(t *testing.T) {
 	d.exec("postgres", "revoke select on pg_class, pg_namespace from public")
 	d.requireJobsWork("app", "mode=table&table=locks.records")
 }
+
+func TestJobsNeedNoFunctionOfRowSecurity(t *testing.T) {
+	inEachPlace(t, func(t *testing.T, where place) {
+		d := newDatabase(t, nil)
+		d.exec("postgres", "revoke execute on function row_security_active(text), row_security_active(oid) from public")
+		d.requireJobsWork("app", where.params)
+	})
+}

@@ -54,6 +54,8 @@ type Facts struct {
 	sequenceName string        // as in the options, whether or not the sequence exists
 	sequenceOID  uint64
 	maySleep     bool // the role may call pg_sleep; see nextTokenSQL
+
+	maySeeRowSecurity bool // the role may call row_security_active; see tokenOfValueSQL
 }
 
 // Older reports whether f describes the same cluster as than, before a failover.
@@ -175,6 +177,7 @@ func (c *Conn) acceptFacts(row [][]byte, proxied bool) error {
 	}
 	c.system = string(row[factSystemID])
 	c.maySleep = isTrue(row[factMaySleep])
+	c.maySeeRowSecurity = isTrue(row[factMaySeeRowSecurity])
 	return nil
 }
 

@@ -5,7 +5,7 @@ package session
 // pg_settings has only the settings that this version knows.
 const setUpSQL = `select pg_backend_pid(), pg_is_in_recovery(), current_setting('server_version_num'),
 	case when not pg_is_in_recovery() then ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int8 end,
-	(select system_identifier from pg_control_system()), version(), ` + maySleepSQL + `,
+	(select system_identifier from pg_control_system()), version(), ` + maySleepSQL + `, ` + maySeeRowSecuritySQL + `,
 	(select count(set_config(s.name, v.value, false))
 	from (values %s) v(name, value) join pg_catalog.pg_settings s on s.name = v.name
 	where %s)`
@@ -37,6 +37,7 @@ const (
 	factSystemID
 	factVersionText
 	factMaySleep
+	factMaySeeRowSecurity
 )
 
 // factSQL reads the facts of setUpSQL one by one, in its order, with alternatives in case a
@@ -52,9 +53,12 @@ var factSQL = [][]string{
 	{"select system_identifier from pg_control_system()"},
 	{"select version()"},
 	{"select " + maySleepSQL},
+	{"select " + maySeeRowSecuritySQL},
 }
 
 const maySleepSQL = `has_function_privilege('pg_sleep(float8)', 'execute')`
+
+const maySeeRowSecuritySQL = `has_function_privilege('row_security_active(text)', 'execute')`
 
 const settingSQL = `select set_config(name, %[2]s, false) from pg_catalog.pg_settings where name = %[1]s and %[3]s`
 

@@ -132,7 +132,8 @@ func (st statement) sql(f *Facts) string {
 		token = f.fillTokenSQL(f.nextTokenSQL(), "{many}", cmp.Or(template.many, "1"))
 	}
 	enterGate, leaveGate := f.gateTimeoutSQL()
-	common := []string{"{token}", token, "{values}", f.valueTable, "{enter gate}", enterGate, "{leave gate}", leaveGate}
+	common := []string{"{token}", token, "{enter gate}", enterGate, "{leave gate}", leaveGate}
+	common = append(common, "{values}", f.valueTable, "{token of value}", f.tokenOfValueSQL())
 	return strings.NewReplacer(append(common, template.with...)...).Replace(text)
 }
 
@@ -280,7 +281,7 @@ from (select array_agg(slot) filter (where slot >= 0) as slots, count(*) as n fr
 // readValueSQL returns the value of the lock $1 and its token, or nulls. writeValueSQL replaces
 // them by the token $2 and the text $3.
 const (
-	readValueSQL = `select w.word, 0::int8, pg_backend_pid(), ` + tokenOfValueSQL + `
+	readValueSQL = `select w.word, 0::int8, pg_backend_pid(), {token of value}
 from (select 1) one left join {values} w on w.lock = $1::text`
 	writeValueSQL = `with written as (insert into {values} (lock, token, word) values ($1::text, $2::int8, $3::bytea)
 	on conflict (lock) do update set token = excluded.token, word = excluded.word returning 1)

@@ -20,9 +20,14 @@ const usageSQL = `select current_setting('max_locks_per_transaction')::int8 *
 			has_table_privilege(t.oid, 'select') and has_table_privilege(t.oid, 'insert') and has_table_privilege(t.oid, 'update'),
 			has_schema_privilege(n.oid, 'create')))`
 
-// tokenOfValueSQL is the token in the row w of the table of values. Without a row it is null, or TokenIfPolicyApplies.
+// tokenOfValueSQL returns the token in the row w of the table of values. Without a row it is null, or TokenIfPolicyApplies.
 // The type of w has the name of its table.
-const tokenOfValueSQL = `coalesce(w.token, case when row_security_active(pg_typeof(w)::text) then -1 end)`
+func (f *Facts) tokenOfValueSQL() string {
+	if !f.maySeeRowSecurity { // The server would refuse the whole read.
+		return "w.token"
+	}
+	return `coalesce(w.token, case when row_security_active(pg_typeof(w)::text) then -1 end)`
+}
 
 // valuesHiddenSQL returns the request of ValuesHidden. Its columns are those of readValueSQL.
 func valuesHiddenSQL() string {
