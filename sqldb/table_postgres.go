@@ -57,7 +57,7 @@ func (s session) textQuery(ctx context.Context) pgschema.Query {
 // A creation says where and how a missing table of PostgreSQL is created.
 type creation struct {
 	table *statements
-	steps []string // follow the CREATE
+	plan  pgschema.Creation
 }
 
 // placeOfTable returns the statements for a table that is to be created. A table that was dropped is recreated in the same
@@ -85,7 +85,7 @@ func (s session) planCreation(ctx context.Context) (creation, error) {
 	if warn := s.warn.Load(); warn != nil && plan.Warning != nil {
 		(*warn)(ctx, plan.Warning)
 	}
-	return creation{table: table, steps: plan.Steps}, err
+	return creation{table: table, plan: plan}, err
 }
 
 // createPostgres creates the table within a transaction, unless its name is taken. If another session creates it at the
@@ -100,7 +100,10 @@ func (s session) createPostgres(ctx context.Context, c creation) error {
 	if err != nil || taken {
 		return err
 	}
-	return s.execAll(ctx, append([]string{c.table.create}, c.steps...)...)
+	if err := s.execAll(ctx, c.table.create); err != nil {
+		return err
+	}
+	return c.plan.Finish(func(text string) error { return s.execAll(ctx, text) })
 }
 
 // creationLimit is how long a process that stops while it creates the table can keep others from creating it.

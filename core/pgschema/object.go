@@ -57,8 +57,11 @@ func (q Query) optional(sql string) (string, error) {
 // isRefusedQuery reports whether the server lacks something that a query names, or hides it from the role. Asking
 // again would not help.
 func isRefusedQuery(err error) bool {
-	state := sqlState(err)
-	return slices.ContainsFunc([]string{"42", "0A", "XX"}, func(class string) bool { return strings.HasPrefix(state, class) })
+	return hasClass(sqlState(err), "42", "0A", "XX")
+}
+
+func hasClass(state string, classes ...string) bool {
+	return slices.ContainsFunc(classes, func(class string) bool { return strings.HasPrefix(state, class) })
 }
 
 // A serverError is an error of the server, from pgx or lib/pq.
@@ -94,20 +97,60 @@ var ErrPublished = errors.New("a subscriber that lacks the table stops at its fi
 
 // A Creation says how a process creates a table.
 type Creation struct {
-	// Steps follow [Object].Create in the same transaction. So nobody sees the table without them, also if the
-	// process dies, and only the session that has created the table alters it.
-	Steps []string
+	grant string
+	steps [][]string // the statements of each step apply together or not at all
 
 	// Warning matches [ErrPublished], or is nil. Report it before the table is created.
 	Warning error
 }
 
+// Finish must follow [Object].Create in the same transaction. So nobody sees the table before it is closed, also if the
+// process dies, and only the session that has created the table alters it. exec runs one statement.
+//
+// A step that the server refuses is left out, because an event trigger may forbid it, or may have given the table away.
+// Locks work without it, and a [Check] reports what is missing.
+func (c Creation) Finish(exec func(sql string) error) error {
+	if c.grant != "" {
+		if err := exec(c.grant); err != nil {
+			return err
+		}
+	}
+	for _, step := range c.steps {
+		if err := attempt(exec, step); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// attempt runs statements within a transaction, and undoes them if the server refuses one.
+func attempt(exec func(sql string) error, statements []string) error {
+	if err := exec("SAVEPOINT distlock_step"); err != nil {
+		return err
+	}
+	for _, sql := range statements {
+		err := exec(sql)
+		if isRefusedStep(err) {
+			return exec("ROLLBACK TO SAVEPOINT distlock_step")
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isRefusedStep reports whether an error of the server would come again. An event trigger may raise any code, so
+// this lists the classes that pass: a lost connection, a deadlock, a lack of resources, a timeout and a shutdown.
+func isRefusedStep(err error) bool {
+	state := sqlState(err)
+	return state != "" && !hasClass(state, "08", "40", "53", "55P03", "57", "58")
+}
+
 // Plan asks the server how to create the table. Unlike [Object.SQL], the result needs no PL/pgSQL, and works on
 // compatible servers. A catalog that the role may not read counts as empty; the test for PostgREST needs none.
 func (o Object) Plan(query Query) (plan Creation, err error) {
-	if o.Grant != "" {
-		plan.Steps = append(plan.Steps, o.Grant)
-	}
+	plan.grant = o.Grant
 	server, err := query.server()
 	if err != nil || !server.genuine {
 		return plan, err
@@ -117,9 +160,9 @@ func (o Object) Plan(query Query) (plan Creation, err error) {
 		if err != nil {
 			return plan, err
 		}
-		plan.Steps = append(plan.Steps, o.enableRowSecuritySQL(), o.createPolicySQL())
+		plan.steps = append(plan.steps, []string{o.enableRowSecuritySQL(), o.createPolicySQL()})
 		if roles != "" {
-			plan.Steps = append(plan.Steps, o.revokeSQL(roles))
+			plan.steps = append(plan.steps, []string{o.revokeSQL(roles)})
 		}
 	}
 	heir, err := o.Heir(query)
@@ -127,7 +170,7 @@ func (o Object) Plan(query Query) (plan Creation, err error) {
 		return plan, err
 	}
 	if heir != "" {
-		plan.Steps = append(plan.Steps, o.handOverSQL(heir))
+		plan.steps = append(plan.steps, []string{o.handOverSQL(heir)})
 	}
 	publications, err := query.optional(o.publicationsSQL(server))
 	if publications != "" {

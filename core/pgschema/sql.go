@@ -78,15 +78,16 @@ func (o Object) publicationsSQL(server serverFacts) string {
 func (o Object) SQL() string {
 	lines := []string{"DECLARE found_name text;", "BEGIN", "  " + o.Create + ";"} // An existing object ends the block here.
 	if !o.Sequence {
-		lines = append(lines, "  IF "+hasHTTPLayerSQL+" THEN", "    "+o.enableRowSecuritySQL()+";", "    "+o.createPolicySQL()+";", "  END IF;")
+		lines = append(lines, "  IF "+hasHTTPLayerSQL+" THEN BEGIN", "    "+o.enableRowSecuritySQL()+";", "    "+o.createPolicySQL()+";",
+			"  EXCEPTION WHEN OTHERS THEN RAISE WARNING 'the table is not closed to PostgREST: %', SQLERRM; END; END IF;")
 	}
-	// forEach runs a statement for each value of a query, unless the role may not read the query's catalogs.
+	// forEach runs a statement for each value of a query, unless the server refuses either; see [Creation.Finish].
 	forEach := func(query, statement string) {
 		lines = append(lines,
 			"  BEGIN",
 			"    FOR found_name IN "+query,
 			"    LOOP "+statement+"; END LOOP;",
-			"  EXCEPTION WHEN insufficient_privilege THEN NULL; END;")
+			"  EXCEPTION WHEN OTHERS THEN NULL; END;")
 	}
 	forEach(httpRolesSQL(notCreatorSQL), "EXECUTE "+literal(o.revokeSQL(""))+" || found_name")
 	forEach(o.heirSQL(o.schemaSQL(), "current_user"), "EXECUTE "+literal(o.handOverSQL(""))+" || found_name")

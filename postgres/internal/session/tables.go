@@ -76,8 +76,18 @@ func (c *Conn) CreateValueTable(ctx context.Context, warn func(context.Context, 
 	if plan.Warning != nil {
 		warn(ctx, plan.Warning)
 	}
-	// The statements of one request are one transaction.
-	_, err = c.exec(ctx, table.Create+";\n"+strings.Join(plan.Steps, ";\n"))
+	exec := func(sql string) error {
+		_, err := c.exec(ctx, sql)
+		return err
+	}
+	err = exec(beginCreationSQL + table.Create)
+	if err == nil {
+		err = plan.Finish(exec)
+	}
+	if err == nil {
+		return exec("commit")
+	}
+	_ = exec("rollback") // If that fails, so does the connection.
 	if state := SQLState(err); state == codeUniqueViolation || state == codeDuplicateTable || state == codeDuplicateObject {
 		return nil // Another process has created it at the same time.
 	}

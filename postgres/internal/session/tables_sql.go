@@ -8,6 +8,9 @@ const (
 	grantValueTableSQL  = `grant select, insert, update on table %s to public`
 )
 
+// beginCreationSQL limits how long a process that stops while it creates the table can keep others from creating it.
+const beginCreationSQL = `begin; set local idle_in_transaction_session_timeout = '30s'; `
+
 // usageSQL takes the name of the schema of the table of values, in hex. Its last column says
 // whether the role can use that table, or else create it.
 const usageSQL = `select current_setting('max_locks_per_transaction')::int8 *
