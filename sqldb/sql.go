@@ -127,6 +127,8 @@ const (
 	// (schema, name) returns a row if something has that name. It reads no catalog, which the role may be denied.
 	postgresNameTaken = `SELECT 1 WHERE to_regclass(quote_ident(convert_from(?, 'UTF8')) || '.' || quote_ident(convert_from(?, 'UTF8'))) IS NOT NULL`
 
+	postgresAnyRow = `SELECT 1 FROM %s LIMIT 1`
+
 	// This fails unless the role may read a table.
 	postgresNoRows = `SELECT 1 FROM %s LIMIT 0`
 

@@ -125,8 +125,8 @@ func (s session) createInSchema(ctx context.Context) error {
 }
 
 // ExamineBeforeUse implements [record.Creator]. On PostgreSQL it reports what [pgschema.Check] finds for the table
-// of locks and that of [Fence]. The store is not ready while a "publication" would include the missing table of locks. It
-// is an error if row-level security, or the login that owns the table, keeps this role out.
+// of locks and that of [Fence]. The store is not ready while a "publication" would include the missing table of locks,
+// or includes the empty one. It is an error if row-level security, or the login that owns the table, keeps this role out.
 func (s *Store) ExamineBeforeUse(ctx context.Context) (report *core.Report, ready bool, err error) {
 	if s.dialect != PostgreSQL {
 		return nil, true, nil
@@ -170,7 +170,23 @@ func (s session) examineTables(ctx context.Context, report *core.Report) (ready 
 			return false, errclass.New(core.Denied, s.scrub(err), "%s", found.OwnerFix)
 		}
 	}
+	if found.Publications != "" {
+		return s.examinePublished(ctx, table, report)
+	}
 	return true, nil
+}
+
+// examinePublished reports whether a check may write to a table that a publication includes. It must not write the
+// first row, which would stop a subscriber that lacks the table.
+func (s session) examinePublished(ctx context.Context, table *statements, report *core.Report) (ready bool, err error) {
+	err = s.query(ctx, func(*sql.Rows) error {
+		ready = true
+		return nil
+	}, fmt.Sprintf(postgresAnyRow, table.table))
+	if !ready {
+		report.Facts["locks"] = "not tested, because that would write the first row of a published table"
+	}
+	return ready, err
 }
 
 // locatePostgres returns the statements for the table, or for the place where it would be created. It changes nothing.

@@ -27,6 +27,9 @@ type Findings struct {
 	Missing bool   // the object is known not to exist
 	Hidden  bool   // row-level security keeps this role from the rows
 
+	// Publications lists those that include the existing table, or is "".
+	Publications string
+
 	// OwnerFix names a login that owns the object, and has the SQL that lets other logins use it. Otherwise it is "".
 	OwnerFix string
 }
@@ -62,10 +65,10 @@ func (c *Check) Examine(o Object) (found Findings, err error) {
 	if o.Sequence { // No publication of tables includes it.
 		return found, nil
 	}
-	publications, err := c.publications(o)
-	if publications != "" {
+	found.Publications, err = c.publications(o)
+	if found.Publications != "" {
 		c.report.Advice = append(c.report.Advice, fmt.Sprintf("the publication %s includes the table %s, and %v. "+
-			"Unless that has been done, run this on each subscriber:\n%s", publications, o.identifier(), ErrPublished, o.replicationScript()))
+			"Unless that has been done, run this on each subscriber:\n%s", found.Publications, o.identifier(), ErrPublished, o.replicationScript()))
 	}
 	return found, err
 }

@@ -316,6 +316,6 @@ type Creator interface {
 	WarnBy(warn func(context.Context, error))
 
 	// ExamineBeforeUse is the first step of [Provider.Check], and changes nothing. If the store is not ready,
-	// Check makes no further request, and returns the report, which must then have a warning. Otherwise the report may be nil.
+	// Check makes no further request, and returns the report, which must then say why. Otherwise the report may be nil.
 	ExamineBeforeUse(ctx context.Context) (report *core.Report, ready bool, err error)
 }

@@ -137,3 +137,17 @@ func TestTheFailoverMarkerWarnsToo(t *testing.T) {
 		require.ErrorIs(t, err, context.Canceled)
 	})
 }
+
+// A command that only reads may have created the table, which stops no subscriber yet.
+func TestCheckWritesNoFirstRow(t *testing.T) {
+	inEachPlace(t, func(t *testing.T, where place) {
+		d := newPublisher(t)
+		d.exec("app", sqlOf(t, about(t, d.check("app", where.params).Warnings, "publication everything")))
+		for _, params := range []string{where.params, where.params + "&failover=20s"} {
+			about(t, d.check("app", params).Advice, "publication everything")
+			require.Equal(t, "0", d.text("select pg_relation_size('"+where.table+"')"), params)
+		}
+		require.NoError(t, runJob(t.Context(), d.open("app", where.params), "job"))
+		require.NotContains(t, d.check("app", where.params).Facts["locks"], "not tested")
+	})
+}
