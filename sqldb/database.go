@@ -123,7 +123,7 @@ func (db *database) permissionRemedy(cause error) string {
 	}
 	remedy := "check the login, and see that it may SELECT, INSERT, UPDATE and DELETE in " + db.named.table
 	if db.dialect == PostgreSQL {
-		remedy += ", and has USAGE of its schema; if the table belongs to an earlier login, distlock doctor prints the SQL that hands it over"
+		remedy += ", and has USAGE of its schema; if the table belongs to an earlier login, give it to a permanent role by ALTER TABLE ... OWNER TO"
 	}
 	return remedy
 }

@@ -57,9 +57,8 @@ func (c *Check) Examine(o Object) (found Findings, err error) {
 	found.Hidden = row[foundRowsForRole] == "none"
 	c.warnIfOpen(o, row)
 	c.warnIfHidden(o, row[foundRowsForRole])
-	if heir := row[foundHeirOfALogin]; heir != "" {
-		found.OwnerFix = fmt.Sprintf("the %s %s belongs to the login %s, so other logins may be denied, and DROP OWNED of that login drops it. "+
-			"If logins rotate, let that login or a superuser run:\n%s", o.kind(), o.identifier(), row[foundOwner], script(o.handOverSQL(heir)))
+	if login := row[foundLogin]; login != "" {
+		found.OwnerFix = o.ownerFix(login, row[foundHeir])
 		c.report.Advice = append(c.report.Advice, found.OwnerFix)
 	}
 	if o.Sequence { // No publication of tables includes it.
@@ -71,6 +70,17 @@ func (c *Check) Examine(o Object) (found Findings, err error) {
 			"Unless that has been done, run this on each subscriber:\n%s", found.Publications, o.identifier(), ErrPublished, o.replicationScript()))
 	}
 	return found, err
+}
+
+// ownerFix returns the advice for an object that a login owns. heir is "" if the login can give it to no role.
+func (o Object) ownerFix(login, heir string) string {
+	who := "let that login or a superuser run"
+	if heir == "" {
+		heir = "permanent_role"
+		who = "choose a permanent role whose rights they all inherit, and let a superuser run this with its name"
+	}
+	return fmt.Sprintf("the %s %s belongs to the login %s, so other logins may be denied, and DROP OWNED of that login drops it. "+
+		"If logins rotate, %s:\n%s", o.kind(), o.identifier(), login, who, script(o.handOverSQL(heir)))
 }
 
 // WarnBeforeCreation warns if a publication would include a table that is missing, and adds the fact "publication". It

@@ -44,6 +44,9 @@ func usedOverHTTPSQL(role string) string {
 // notCreatorSQL is true if the role r lacks the rights of the current role.
 const notCreatorSQL = `NOT pg_has_role(r.rolname, current_user, 'USAGE')`
 
+// maySetRoleSQL is the privilege of pg_has_role that SET ROLE needs.
+const maySetRoleSQL = `CASE WHEN current_setting('server_version_num')::int < 160000 THEN 'MEMBER' ELSE 'SET' END`
+
 // heirSQL returns the role to which the role creator can give an object in a schema, or no row. Both are expressions for
 // names. ALTER OWNER demands the conditions about SET and CREATE, and with USAGE the creator keeps its rights.
 //
@@ -59,7 +62,7 @@ func (o Object) heirSQL(schema, creator string) string {
 	}
 	return fmt.Sprintf(`SELECT quote_ident(pg_get_userbyid(heir)) FROM pg_catalog.pg_namespace s, pg_catalog.pg_database d, unnest(ARRAY[s.nspowner, d.datdba]) heir
       WHERE s.nspname = %[1]s AND d.datname = current_database() AND has_schema_privilege(heir, s.oid, 'CREATE')%[3]s
-        AND pg_has_role(%[2]s, heir, 'USAGE') AND pg_has_role(%[2]s, heir, CASE WHEN current_setting('server_version_num')::int < 160000 THEN 'MEMBER' ELSE 'SET' END)
+        AND pg_has_role(%[2]s, heir, 'USAGE') AND pg_has_role(%[2]s, heir, `+maySetRoleSQL+`)
       ORDER BY heir = s.nspowner DESC LIMIT 1`, schema, creator, exception)
 }
 
@@ -170,8 +173,8 @@ const (
 	foundOwnerOverHTTP        // "true" if PostgREST can become the owner, and no policy binds the owner
 	foundOtherPolicy          // "true" if a policy of somebody else admits a role, and ours does not restrict it
 	foundRowsForRole          // which rows the policies give this role: "all", "none" or "some"
-	foundOwner                // quoted
-	foundHeirOfALogin         // the role that should own the object instead of a login, or NULL
+	foundLogin                // the quoted owner if that is or was a login, or NULL
+	foundHeir                 // the role to which the owner can give the object, or NULL
 	foundColumns
 )
 
@@ -191,16 +194,22 @@ func (o Object) examineSQL() string {
 		excess = reaches + `r.rolname <> current_user AND NOT ` + hasOwnersRights + ` AND has_sequence_privilege(r.oid, c.oid, ` + privileges + `)`
 		open = excess
 	}
-	// A superuser has made the object for others, and is no login that expires.
-	ownerMayExpire := `EXISTS (SELECT 1 FROM pg_catalog.pg_roles l WHERE l.oid = c.relowner AND l.rolcanlogin AND NOT l.rolsuper AND l.oid <> n.nspowner
-		AND l.oid <> (SELECT datdba FROM pg_catalog.pg_database WHERE datname = current_database()))`
 	return `SELECT (` + httpRolesSQL(open) + `), (` + httpRolesSQL(excess) + `), c.relrowsecurity::text,
 		(` + usedOverHTTPSQL("c.relowner") + ` AND NOT c.relforcerowsecurity)::text,
 		(SELECT bool_or(` + admits + `) AND NOT bool_or(` + restricts + `) FROM pg_catalog.pg_policy p WHERE p.polrelid = c.oid)::text,
 		` + rowsForRoleSQL() + `,
-		quote_ident(` + owner + `), CASE WHEN ` + ownerMayExpire + ` THEN (` + o.heirSQL("n.nspname", owner) + `) END
+		(` + owningLoginSQL + `), (` + o.heirSQL("n.nspname", owner) + `)
 		FROM ` + o.catalogSQL() + ` AND c.relkind IN ('r', 'p', 'S')`
 }
+
+// owningLoginSQL returns the owner of the object c in the schema n, if that is a login that may be dropped. A
+// superuser has made the object for others, and the owners of the schema and the database stay. A role that cannot log in
+// counts as an expired login if it has an expiry date, or if no other role can use it.
+const owningLoginSQL = `SELECT quote_ident(l.rolname) FROM pg_catalog.pg_roles l
+	WHERE l.oid = c.relowner AND NOT l.rolsuper AND l.rolname !~ '^pg_' AND l.oid <> n.nspowner
+		AND l.oid <> (SELECT datdba FROM pg_catalog.pg_database WHERE datname = current_database())
+		AND (l.rolcanlogin OR l.rolvaliduntil IS NOT NULL OR NOT EXISTS (SELECT 1 FROM pg_catalog.pg_roles m
+			WHERE m.oid <> l.oid AND NOT m.rolsuper AND (pg_has_role(m.oid, l.oid, 'USAGE') OR pg_has_role(m.oid, l.oid, ` + maySetRoleSQL + `))))`
 
 // policyConditionSQL is the text of the condition of the policy p.
 const policyConditionSQL = `coalesce(pg_get_expr(coalesce(p.polqual, p.polwithcheck), p.polrelid), 'false')`

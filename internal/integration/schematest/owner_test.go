@@ -43,7 +43,7 @@ func TestATableStaysWithALoginThatHasNoHeir(t *testing.T) {
 	for login, table := range logins {
 		require.NoError(t, runJob(t.Context(), d.open(login, "mode=table&table="+table), "job"), login)
 		require.Equal(t, login, d.ownerOf(table))
-		require.Empty(t, d.check(login, "mode=table&table="+table).Advice)
+		about(t, d.check(login, "mode=table&table="+table).Advice, "belongs to the login "+login, "permanent_role")
 	}
 }
 
@@ -78,4 +78,22 @@ func TestATableKeepsItsUsersWhenTheDatabaseChangesHands(t *testing.T) {
 	require.NoError(t, runJob(t.Context(), d.open("app", "mode=table"), "job"))
 	d.exec("postgres", "alter database postgres owner to postgres")
 	require.ErrorIs(t, runJob(t.Context(), d.open("next", "mode=table"), "job"), core.ErrDone)
+}
+
+// The group of the logins may create tables, but owns nothing.
+func TestCheckNamesAnExpiredLoginWithoutAnHeir(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, nil)
+	d.exec("postgres", "create role writers; create role early login in role writers; create role late login in role writers; grant all on schema locks to writers")
+	const params = "mode=table&table=locks.records"
+	require.NoError(t, runJob(t.Context(), d.open("early", params), "job"))
+	d.exec("postgres", "alter role early nologin")
+
+	advice := about(t, d.check("postgres", params).Advice, "belongs to the login early")
+	_, err := core.Check(t.Context(), d.open("late", params))
+	require.Equal(t, advice, core.Explain(err).Fix)
+
+	d.exec("postgres", strings.ReplaceAll(sqlOf(t, advice), "permanent_role", "writers")+" drop owned by early")
+	require.Empty(t, d.check("late", params).Advice)
+	require.ErrorIs(t, runJob(t.Context(), d.open("late", params), "job"), core.ErrDone)
 }
