@@ -64,6 +64,8 @@ func hasClass(state string, classes ...string) bool {
 	return slices.ContainsFunc(classes, func(class string) bool { return strings.HasPrefix(state, class) })
 }
 
+const insufficientPrivilege = "42501"
+
 // A serverError is an error of the server, from pgx or lib/pq.
 type serverError interface {
 	error
@@ -85,7 +87,10 @@ type serverFacts struct {
 }
 
 func (q Query) server() (serverFacts, error) {
-	row, _, err := q.first(serverSQL, 3)
+	row, _, err := q.first(serverSQL(`version() LIKE 'PostgreSQL %'`), 3)
+	if sqlState(err) == insufficientPrivilege { // A hardened PostgreSQL hides its version, and its tables must be closed too.
+		row, _, err = q.first(serverSQL("true"), 3)
+	}
 	if isRefusedQuery(err) {
 		err = nil
 	}
@@ -190,7 +195,6 @@ func (o Object) Heir(query Query) (string, error) {
 // a missing privilege, and translates its messages. So this reads the field Routine, in which pgx and lib/pq name the
 // function of the server that has failed.
 func IsRowSecurityError(err error) bool {
-	const insufficientPrivilege = "42501"
 	e, ok := errors.AsType[serverError](err)
 	if !ok || e.SQLState() != insufficientPrivilege {
 		return false

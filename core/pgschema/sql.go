@@ -10,9 +10,10 @@ import (
 
 const hasHTTPLayerSQL = `to_regrole('authenticator') IS NOT NULL`
 
-// serverSQL returns the fields of a serverFacts.
-const serverSQL = `SELECT (version() LIKE 'PostgreSQL %')::text, (` + hasHTTPLayerSQL + `)::text,
-	(current_setting('server_version_num')::int >= 150000)::text`
+// serverSQL returns the fields of a serverFacts. genuine is the condition for the first.
+func serverSQL(genuine string) string {
+	return `SELECT (` + genuine + `)::text, (` + hasHTTPLayerSQL + `)::text, (current_setting('server_version_num')::int >= 150000)::text`
+}
 
 // notOverHTTPSQL is false in a request of PostgREST, which sets request.method, and changes from its login to the
 // caller's role. Either sign is enough. Grants cannot make that distinction: a program may use the same roles by SET ROLE,

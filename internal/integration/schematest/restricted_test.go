@@ -68,3 +68,12 @@ func TestAnEventTriggerGivesNewTablesAway(t *testing.T) {
 		require.Len(t, warnings, 2)
 	})
 }
+
+func TestTablesAreClosedWithoutTheVersion(t *testing.T) {
+	inEachPlace(t, func(t *testing.T, where place) {
+		d := newDatabase(t, nil).addHTTPLayer()
+		d.exec("postgres", "revoke execute on function version() from public")
+		d.requireJobsWork("app", where.params)
+		d.requireClosed(where.table)
+	})
+}
