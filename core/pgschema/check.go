@@ -123,17 +123,19 @@ func (c *Check) warnIfOpen(o Object, row []string) {
 		return
 	}
 	var fix []string
+	caveat := ""
 	harm := "read or change its rows"
 	if o.Sequence {
 		harm = "set it, so that fencing tokens go back"
 	} else {
 		fix = o.closingSQL(row)
+		caveat = "First see that your programs have row_security=on, and application_name=distlock if they log in as authenticator and change their role. "
 	}
 	if roles := row[foundExcessRoles]; roles != "" {
 		fix = append(fix, o.revokeSQL(roles))
 	}
-	c.report.Warnf("the %s %s is open to the callers of PostgREST or Supabase, who may be anonymous: the roles %s may %s. Let its owner run:\n%s",
-		o.kind(), o.identifier(), row[foundHTTPRoles], harm, script(fix...))
+	c.report.Warnf("the %s %s is open to the callers of PostgREST or Supabase, who may be anonymous: the roles %s may %s. %sLet its owner run:\n%s",
+		o.kind(), o.identifier(), row[foundHTTPRoles], harm, caveat, script(fix...))
 }
 
 // closingSQL returns the statements that hide the rows of an open table from requests. row is that of examineSQL.

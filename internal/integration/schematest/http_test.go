@@ -173,7 +173,7 @@ func TestCheckClosesNothingButPrintsTheSQL(t *testing.T) {
 		for _, table := range []string{where.table, "distlock_fence"} {
 			require.True(t, d.served(asAnonymous, "select from "+table), "nothing has altered %s", table)
 		}
-		about(t, warnings, "distlock_fence", "is open", "anon")
+		about(t, warnings, "distlock_fence", "is open", "anon", "row_security=on", "application_name=distlock")
 		for _, warning := range warnings {
 			require.Contains(t, warning, "is open")
 			d.exec("app", sqlOf(t, warning))
