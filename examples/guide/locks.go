@@ -59,7 +59,7 @@ func Rebuild(ctx context.Context, locks distlock.Provider, work Work) error {
 	if err != nil {
 		return err
 	}
-	defer h.Release(ctx) // This works even if ctx has ended.
+	defer h.Release(ctx) //nolint:errcheck // It works even if ctx has ended, and h.Err reports a loss.
 
 	ctx, cancel := distlock.WithHandle(ctx, h) // This context ends if the lock is lost.
 	defer cancel()

@@ -333,8 +333,7 @@ func leftoverKeys(ctx context.Context, server *testenv.Redis) ([]string, error) 
 		var left []string
 		onlyInternalGuards := true
 		keys := c.Scan(ctx, 0, "*", 1000).Iterator()
-		for keys.Next(ctx) {
-			key := keys.Val()
+		for key := range keys.Vals(ctx) {
 			if !kept.MatchString(key) {
 				left = append(left, fmt.Sprintf("key %s of %s, %v to live", key, server.Addr(), c.PTTL(ctx, key).Val()))
 				onlyInternalGuards = onlyInternalGuards && internalGuard.MatchString(key)
