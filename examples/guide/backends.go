@@ -2,6 +2,7 @@ package guide
 
 import (
 	"context"
+	"log"
 	"database/sql"
 	"time"
 
@@ -52,4 +53,24 @@ func TableWithOptions(db *sql.DB) (*sqldb.Provider, error) {
 // LockExactPath excludes a script that calls flock on the same path.
 func LockExactPath(ctx context.Context, backUp Work) error {
 	return distlock.Do(ctx, distlock.Writer(file.At("/var/lib/billing/backup.lock")), backUp)
+}
+
+// CreateRedisUser creates a user that can only use locks.
+func CreateRedisUser(ctx context.Context, admin *goredis.Client, password string) error {
+	const namespace, cluster = "billing", false
+	rules := append([]string{"on", ">" + password}, redis.ACL(namespace, cluster)...)
+	return admin.ACLSetUser(ctx, "locker", rules...).Err()
+}
+
+// RemoveUnusedFiles deletes the lock files that have been unused for a week.
+func RemoveUnusedFiles(ctx context.Context, locks *file.Provider) error {
+	removed, err := locks.GC(ctx, 7*24*time.Hour) // the files that nobody has locked for a week
+	log.Print("removed lock files: ", removed)
+	return err
+}
+
+// CreateSequence creates the sequence of tokens.
+func CreateSequence(ctx context.Context, admin *pgxpool.Pool) error {
+	_, err := admin.Exec(ctx, postgres.TokenSQL("")) // An empty name means public.distlock_token.
+	return err
 }

@@ -50,3 +50,21 @@ func OnTick(ctx context.Context, job *distlock.Job, writeReport Work) error {
 	}
 	return err
 }
+
+// PauseIfFailing pauses a job that keeps failing.
+func PauseIfFailing(ctx context.Context, job *distlock.Job) error {
+	status, err := job.Status(ctx)
+	if err != nil {
+		return err
+	}
+	if status.FailedRuns >= 3 {
+		return job.Pause(ctx, time.Now().Add(24*time.Hour)) // No replica starts the job for a day.
+	}
+	return nil
+}
+
+// DailyWithGrace returns a daily job that is overdue after an hour.
+func DailyWithGrace(locks distlock.Provider) *distlock.Job {
+	// This job is overdue at 01:00 if it has not begun by then.
+	return distlock.NewJob(locks, "cleanup", distlock.Daily(time.UTC), &distlock.JobOptions{Grace: time.Hour})
+}

@@ -48,3 +48,9 @@ func OnlyInstance(ctx context.Context, locks distlock.Provider, serve Work) erro
 	defer cancel()
 	return serve(ctx)
 }
+
+// LeaderAddress asks the backend who leads.
+func LeaderAddress(ctx context.Context, election *distlock.Election) (string, error) {
+	leader, err := election.Leader(ctx)
+	return leader.Text, err // The text is empty while no leader is known.
+}

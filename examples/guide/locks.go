@@ -106,3 +106,46 @@ func ImportWithTerms(ctx context.Context, locks distlock.Provider, importPrices 
 	lock := distlock.WithTerms(locks.NewLock("import"), distlock.Terms{Lease: time.Minute, MaxHold: time.Hour})
 	return distlock.Do(ctx, lock, importPrices) // After an hour the lock is lost.
 }
+
+// TakeTwoPermits takes two permits in one step.
+func TakeTwoPermits(ctx context.Context, locks distlock.Provider, train Work) error {
+	gpus := locks.NewSemaphore("gpus", 8)
+	return distlock.Do(ctx, distlock.Permits(gpus, 2), train) // This work needs two of the eight GPUs.
+}
+
+// ResumeExport continues where the previous holder has stopped.
+func ResumeExport(ctx context.Context, locks distlock.Provider, exportAfter func(ctx context.Context, id string) (string, error)) error {
+	lock := locks.NewLock("export")
+	return distlock.Do(ctx, lock, func(ctx context.Context) error {
+		checkpoint, err := distlock.ReadValue(ctx, lock) // Its Text is empty at the first run.
+		if err != nil {
+			return err
+		}
+		lastID, err := exportAfter(ctx, checkpoint.Text)
+		if err != nil {
+			return err
+		}
+		return distlock.WriteValue(ctx, distlock.HandleOf(ctx, lock), lastID)
+	})
+}
+
+// ShowHolders logs who holds the locks of invoices.
+func ShowHolders(ctx context.Context, locks distlock.Provider) error {
+	inUse, err := distlock.List(ctx, locks, "invoice:")
+	if err != nil {
+		return err
+	}
+	for _, lock := range inUse {
+		for _, holder := range lock.Holders {
+			log.Print(lock.Name, " is held by ", holder.Owner)
+		}
+	}
+	return nil
+}
+
+// OpenWithOwner opens a provider that has a label of its own.
+func OpenWithOwner(ctx context.Context) (distlock.Provider, error) {
+	owner := distlock.ThisProcess()
+	owner.Program = "billing-worker"
+	return distlock.OpenWith(ctx, "redis://cache/", &distlock.Options{Owner: owner})
+}

@@ -2,6 +2,7 @@ package guide
 
 import (
 	"context"
+	"log"
 	"time"
 
 	"github.com/distlock/distlock-go/distlock"
@@ -32,4 +33,13 @@ func SpreadJobs(ctx context.Context, locks distlock.Provider, tenants []string, 
 		job := distlock.NewJob(locks, "report:"+tenant, distlock.Daily(time.UTC), &distlock.JobOptions{Drain: true})
 		return job.Loop(ctx, func(ctx context.Context) error { return report(ctx, tenant) })
 	})
+}
+
+// LogShardHost logs where a partition runs.
+func LogShardHost(ctx context.Context, group *distlock.PartitionGroup) error {
+	holder, held, err := group.Holder(ctx, "7")
+	if err == nil && held {
+		log.Print("shard 7 runs on ", holder.Owner.Host)
+	}
+	return err
 }

@@ -98,3 +98,10 @@ func Drain(ctx context.Context, locks distlock.Provider, encodeNextVideo Work) e
 		}
 	}
 }
+
+// PassHoldToHelper lets a helper share a hold that came from Acquire.
+func PassHoldToHelper(ctx context.Context, customer distlock.Lock, h distlock.Handle, payBack Work) error {
+	held, cancel := distlock.WithHandle(ctx, h)
+	defer cancel()
+	return distlock.Do(held, distlock.Reentrant(customer), payBack)
+}
