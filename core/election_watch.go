@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// watchTimeout limits one question of Watch. Leader would otherwise wait out an outage, and nothing would be logged.
+const watchTimeout = 30 * time.Second
+
 // Watch yields what [Election.Leader] returns: first the present leader, and then each change. That is the zero Value
 // while nobody leads. A leader that is elected again has a new token, and so counts as a change.
 //
@@ -22,7 +25,7 @@ import (
 //
 // The loop ends without an error when ctx ends. It outlasts an outage, during which it yields nothing, so the last
 // leader may then be out of date. Once it has had an answer, it also outlasts an error such as a refused login; see
-// [IsMistake]. Without an [Observer], that error is logged. Any other error is yielded last.
+// [IsMistake]. Without an [Observer], such errors and long outages are logged. Any other error is yielded last.
 func (e *Election) Watch(ctx context.Context, interval time.Duration) iter.Seq2[Value, error] {
 	if interval <= 0 {
 		interval = time.Second
@@ -31,12 +34,15 @@ func (e *Election) Watch(ctx context.Context, interval time.Duration) iter.Seq2[
 		var last Value
 		answered := false
 		for {
-			leader, err := e.Leader(ctx)
+			limited, cancel := context.WithTimeout(ctx, watchTimeout)
+			leader, err := e.Leader(limited)
+			timedOut := err != nil && limited.Err() != nil
+			cancel()
 			outlastsMistake := answered && IsMistake(err)
 			switch {
 			case ctx.Err() != nil:
 				return
-			case Retryable(err) || outlastsMistake:
+			case timedOut || Retryable(err) || outlastsMistake:
 				defaultLogOf(e.lock).Problem(ctx, slog.LevelWarn, "the leader cannot be read", e.lock.Name(), "err", withoutName(err))
 			case err != nil:
 				yield(Value{}, err)

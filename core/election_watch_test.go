@@ -76,3 +76,15 @@ func TestWatchEndsWithAnErrorThatNeverPasses(t *testing.T) {
 		}
 	})
 }
+
+func TestWatchLogsALongOutage(t *testing.T) {
+	testUnobserved(t, func(t *testing.T, u *unobserved) {
+		down := newMemory(t, func(context.Context, memory.Message) error { return errors.New("the network is down") })
+		ctx, cancel := context.WithTimeout(t.Context(), 45*time.Second)
+		defer cancel()
+		for leader, err := range core.NewElection(down.NewLock("a"), "").Watch(ctx, 0) {
+			t.Errorf("Watch has yielded %v, %v", leader, err)
+		}
+		u.expectAfter(0, "the leader cannot be read")
+	})
+}

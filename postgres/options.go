@@ -88,7 +88,7 @@ type Options struct {
 	// ServerTimeout is the time after which the server drops a client that has disappeared without
 	// closing its connection, and frees its locks. Each session sets TCP keepalive and
 	// tcp_user_timeout from it. Default: 15 s. It has no effect on Unix sockets, which do not need
-	// it, and little effect on servers that do not run Linux.
+	// it. A server that does not run Linux lacks tcp_user_timeout, and relies on the keepalives alone.
 	ServerTimeout time.Duration
 
 	// EndSilentSessions makes the server end a session that has sent nothing for ServerTimeout. Set it behind

@@ -2,8 +2,8 @@ package guide
 
 import (
 	"context"
-	"log"
 	"database/sql"
+	"log"
 	"time"
 
 	"github.com/jackc/pgx/v5"

@@ -51,13 +51,13 @@ func OnTick(ctx context.Context, job *distlock.Job, writeReport Work) error {
 	return err
 }
 
-// PauseIfFailing pauses a job that keeps failing.
+// PauseIfFailing pauses a job whose last run has failed.
 func PauseIfFailing(ctx context.Context, job *distlock.Job) error {
 	status, err := job.Status(ctx)
 	if err != nil {
 		return err
 	}
-	if status.FailedRuns >= 3 {
+	if status.State == distlock.JobFailed {
 		return job.Pause(ctx, time.Now().Add(24*time.Hour)) // No replica starts the job for a day.
 	}
 	return nil
