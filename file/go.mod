@@ -3,6 +3,6 @@ module github.com/distlock/distlock-go/file
 go 1.26.0
 
 require (
-	github.com/distlock/distlock-go/core v0.0.0-20270104132506-576b217d22f4
+	github.com/distlock/distlock-go/core v0.0.0-20270104220131-2ba462d540d7
 	golang.org/x/sys v0.30.0
 )

@@ -2,4 +2,4 @@ module github.com/distlock/distlock-go/sqldb
 
 go 1.26.0
 
-require github.com/distlock/distlock-go/core v0.0.0-20270104132506-576b217d22f4
+require github.com/distlock/distlock-go/core v0.0.0-20270104220131-2ba462d540d7
