@@ -25,7 +25,7 @@ const usageSQL = `select current_setting('max_locks_per_transaction')::int8 *
 
 // tokenOfValueSQL returns the token in the row w of the table of values. Without a row it is null, or TokenIfPolicyApplies.
 // The type of w has the name of its table.
-func (f *Facts) tokenOfValueSQL() string {
+func (f Facts) tokenOfValueSQL() string {
 	if !f.maySeeRowSecurity { // The server would refuse the whole read.
 		return "w.token"
 	}
