@@ -147,7 +147,7 @@ func TestGrantsDoNotGrowAProviderOnANearlyFullServer(t *testing.T) {
 		connect(t, asUser)
 	}
 	holder := open(t, db, nil)
-	p := open(t, asUser, &postgres.Options{PingInterval: 50 * time.Millisecond, ServerTimeout: time.Minute})
+	p := open(t, asUser, nil) // An unused connection stays for 2 s, in which a wait that polls would take it.
 	defer release(t, acquire(t, p.NewLock("own")))
 
 	// Three locks are granted after a wait each, and held together.
