@@ -2,6 +2,7 @@ package sqldb
 
 import (
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,8 +16,19 @@ func afterBurst(t *testing.T, limit int) (*fakeServer, *Store) {
 	t.Helper()
 	server := &fakeServer{login: time.Millisecond, reply: 10 * time.Millisecond}
 	s, _ := openStore(t, server, limit)
-	wantReplies(t, s, burst)
+	sendBurst(t, s, burst)
 	return server, s
+}
+
+// sendBurst is wantReplies for requests that overlap, but end one after another. Requests that end at the same instant
+// may all find the *sql.DB without an idle connection, so chance would decide how many spares they leave.
+func sendBurst(t *testing.T, s *Store, n int) {
+	var requests sync.WaitGroup
+	for range n {
+		requests.Go(func() { wantReplies(t, s, 1) })
+		time.Sleep(time.Microsecond)
+	}
+	requests.Wait()
 }
 
 func poolsWithSpares() map[string]int { return map[string]int{"Open": ownPool, "no limit": 0} }
@@ -26,13 +38,13 @@ func TestConnectionsAreReusedAndThenClosed(t *testing.T) {
 		server, s := afterBurst(t, limit)
 		for range 5 {
 			time.Sleep(time.Second)
-			wantReplies(t, s, burst)
+			sendBurst(t, s, burst)
 		}
 		if n := server.logins.Load(); n != burst {
 			t.Errorf("%d logins, want %d", n, burst)
 		}
 		time.Sleep(time.Second)
-		wantReplies(t, s, 3)
+		sendBurst(t, s, 3)
 		time.Sleep(time.Second)
 		server.wantOpen(t, "2 s after the last burst", 3+2) // the three that were used since, and two in the *sql.DB
 		time.Sleep(time.Second)
