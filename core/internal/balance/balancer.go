@@ -87,7 +87,7 @@ func (b *Balancer) Step(now time.Time, list *List) (plan Plan) {
 	b.addSample(now)
 	b.chooseTries(now)
 	plan.Report = b.report()
-	if now.Before(b.member.asideUntil) && b.view.standsBy() {
+	if now.Before(b.member.asideUntil) && b.view.aliveWithoutShare() {
 		plan.StandsAside = errNothingWorks
 	}
 	plan.TriesFail = b.tries.failures.lasting
@@ -123,7 +123,7 @@ func (b *Balancer) followRoster(now time.Time) (wanted int) {
 		return 0
 	}
 	b.share, b.first = b.view.Share(b.view.id, len(b.list.sorted), b.member.group)
-	if b.view.standsBy() {
+	if b.view.aliveWithoutShare() {
 		b.share = 0
 	}
 	if !old.joined {
@@ -146,7 +146,7 @@ func (b *Balancer) begin(now time.Time) {
 	b.gatherLimit = b.gatherUntil.Add(b.times.Tick)
 	recent, _ := b.view.OffersSince(b.view.Dropped)
 	b.search(b.list.matching(recent))
-	if b.view.first {
+	if b.view.mustCheckAll {
 		b.planChecks(b.gatherUntil, b.list.sorted, len(b.list.sorted))
 	}
 }
@@ -206,7 +206,7 @@ func (b *Balancer) endShortage(now time.Time) {
 	if s.since.IsZero() {
 		s.since = now
 	}
-	if b.view.showsFailures(now) && b.view.HasOneList() { // The others keep failing partitions only until those work.
+	if b.view.showsFailures(now) && b.view.AllHaveSameList() { // The others keep failing partitions only until those work.
 		s.steps = min(s.steps, askingStep)
 	}
 	if pause := min(b.times.Recheck<<min(s.steps/2, 10), maxShortagePause); !due(now, s.since.Add(pause)) {
@@ -222,7 +222,7 @@ func (b *Balancer) endShortage(now time.Time) {
 		return
 	}
 	// With different lists, the others may stop partitions that this member cannot take. So it asks only once.
-	if b.view.HasOneList() || lacks > s.unmet {
+	if b.view.AllHaveSameList() || lacks > s.unmet {
 		s.unmet = lacks
 		b.member.pending.wanted = lacks
 	}

@@ -134,7 +134,7 @@ func TestAShortageThatHasEndedIsForgotten(t *testing.T) {
 
 func TestTheSearchWaitsForAMemberThatIsStopping(t *testing.T) {
 	w := lacking(t)
-	w.roster.StandBy(2)
+	w.roster.Deactivate(2)
 	w.expect(125*s, "2.1 ask 1, 8.1 ask 1, 20.1 ask 1, 44.1 ask 1, 92.1 ask 1, 124 try b/c")
 }
 
@@ -178,7 +178,7 @@ func TestALeavingMemberGivesUpItsShareAndTriesNothing(t *testing.T) {
 	w.Leave(w.now)
 	w.Ended(w.now, w.run("a"), true)
 	w.expect(50*s, "0 offer a")
-	equal(t, w.view.standsBy(), true)
+	equal(t, w.view.aliveWithoutShare(), true)
 	equal(t, w.plan.StandsAside, nil)
 	equal(t, w.plan.Counts, Counts{Listed: 4, Running: 1})
 	w.Lost(w.now, w.run("b"))
@@ -213,7 +213,7 @@ func TestTheReportNamesAPartitionBeforeItIsTaken(t *testing.T) {
 	expect(s, "ab")
 	expect(10*s, "ab")
 
-	w.roster.StandBy(2)
+	w.roster.Deactivate(2)
 	w.roster.Offer(roster.Filter{}, true)
 	w.offer("c")
 	expect(busyInterval, "abc")

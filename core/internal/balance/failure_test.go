@@ -139,7 +139,7 @@ func TestAMemberWithoutAShareKeepsAFailingPartitionUntilItWorks(t *testing.T) {
 
 func TestAtLeastHalfOfTheMembersStayActive(t *testing.T) {
 	w := atRest(t, "ab", 1)
-	w.roster.StandBy(2)
+	w.roster.Deactivate(2)
 	w.fail("a", 3)
 	w.expect(15*s, "0 offer a, 5.6 try a") // It asks for no healthy partitions.
 	equal(t, w.plan.StandsAside, nil)

@@ -28,12 +28,12 @@ type Membership struct {
 	reports   map[int]roster.Filter // of the departed members, by ID
 	rotatedAt time.Time             // when the current offers of the roster were first seen
 
-	pending    change      // not written yet
-	noticed    change      // what pending was when it was last no news
-	listHash   roster.Hash // of the list with which the member was last written as active
-	leaving    bool        // all functions were told to return
-	asideUntil time.Time   // until then the member wants no share, because nothing works on it
-	trialUntil time.Time   // until then the member wants no share, because it may be in a crash loop
+	pending        change      // not written yet
+	noticed        change      // what pending was when it was last no news
+	activeList     roster.Hash // of the list of partitions with which the member was last written as active
+	leaving        bool        // all functions were told to return
+	asideUntil     time.Time   // until then the member wants no share, because nothing works on it
+	crashLoopUntil time.Time   // until then the member wants no share, because it may be in a crash loop
 }
 
 // A view is what a member knows of its group at one moment.
@@ -43,12 +43,15 @@ type view struct {
 	version  int           // grows with each read and write
 	id       int           // of this member, or -1 before it has one
 	joined   bool          // the member has been in the roster
-	first    bool          // when the member joined, no other was known to run its list
 	departed roster.Filter // what departed members may still hold
+
+	// mustCheckAll means that the member begins with a check of every partition, because when it joined, no
+	// other member was sure to offer it the free ones.
+	mustCheckAll bool
 }
 
-// standsBy reports whether the member is listed as one that lives and has no share.
-func (v *view) standsBy() bool { return v.Alive.Has(v.id) && !v.Active.Has(v.id) }
+// aliveWithoutShare reports whether the member is listed as one that lives and has no share.
+func (v *view) aliveWithoutShare() bool { return v.Alive.Has(v.id) && !v.Active.Has(v.id) }
 
 // showsFailures reports whether some partition may keep failing. A few minutes cover the longest pause, the good
 // work after it, and clocks that differ.
@@ -88,7 +91,7 @@ func (m *Membership) SetRoster(now time.Time, current roster.Roster) {
 	departed := current.Departed()
 	for id := range m.view.Active.All() {
 		if !current.Active.Has(id) && !departed.Has(id) { // In a rollout, the new members must replace those that leave.
-			m.trialUntil = time.Time{}
+			m.crashLoopUntil = time.Time{}
 		}
 	}
 	m.view.Roster = current
@@ -143,7 +146,7 @@ func (m *Membership) NextWrite(now time.Time, list *List, hasID bool) *Write {
 	// A process that dies keeps its share for a lease. One that is restarted again and again would have many shares
 	// at once. So a member that starts just after a crash must first live for a lease.
 	if !m.view.joined && m.view.Listed != m.view.Alive {
-		m.trialUntil = now.Add(m.times.Lease)
+		m.crashLoopUntil = now.Add(m.times.Lease)
 	}
 	changed := m.view.Roster
 	m.Apply(now, w, &changed)
@@ -190,13 +193,13 @@ func (m *Membership) Apply(now time.Time, w *Write, r *roster.Roster) {
 
 // setOwnEntry makes the roster right about this member. A new member also asks for its share.
 func (m *Membership) setOwnEntry(now time.Time, list *List, r *roster.Roster) {
-	r.StandBy(m.view.id)
+	r.Deactivate(m.view.id)
 	switch others := r.Active.Len(); {
 	case m.leaving:
-	case now.Before(m.trialUntil) && others > 1: // No member is left alone with all partitions.
+	case now.Before(m.crashLoopUntil) && others > 1: // No member is left alone with all partitions.
 	case now.Before(m.asideUntil) && 2*others >= r.Alive.Len(): // If most members fail, the cause is not in them.
 	default:
-		r.Activate(m.view.id, list.hash, list.hash != m.listHash)
+		r.Activate(m.view.id, list.hash, list.hash != m.activeList)
 		if !m.view.joined {
 			share, _ := r.Share(m.view.id, len(list.sorted), m.group)
 			r.Wanted += uint32(share)
@@ -207,18 +210,21 @@ func (m *Membership) setOwnEntry(now time.Time, list *List, r *roster.Roster) {
 // Wrote takes the roster that the write has stored, and reports whether the member has joined by that write.
 func (m *Membership) Wrote(now time.Time, w *Write, stored roster.Roster) (joins bool) {
 	m.SetRoster(now, stored)
-	if w.list == nil {
+	if w.list == nil { // The write has left the member's own entry alone.
 		return false
 	}
-	if !m.view.standsBy() {
-		m.listHash = w.list.hash
-		m.trialUntil = time.Time{}
+	hasShare := !m.view.aliveWithoutShare()
+	if hasShare {
+		m.activeList = w.list.hash
+		m.crashLoopUntil = time.Time{} // The wait after a crash only delays the first share.
 	}
 	if m.view.joined {
 		return false
 	}
 	m.view.joined = true
-	m.view.first = stored.Active.Len() == 1 || !stored.HasOneList() || m.view.standsBy()
+	// Other members offer only the partitions of their own lists, and a member without a share asks for none.
+	alone := stored.Active.Len() == 1
+	m.view.mustCheckAll = alone || !stored.AllHaveSameList() || !hasShare
 	return true
 }
 

@@ -45,7 +45,7 @@ func TestMembersWithDifferentListsStopWriting(t *testing.T) {
 	w.names = listOf("abc")
 	w.round()
 	equal(t, w.roster.WithList, idsOf(0))
-	equal(t, w.member.view.first, true)
+	equal(t, w.member.view.mustCheckAll, true)
 	w.roster.Activate(1, 7, true)
 	equal(t, w.round(), false)
 }
@@ -82,7 +82,7 @@ func TestAMemberThatStartsAfterACrashReplacesOneThatLeaves(t *testing.T) {
 		w.pass(2 * s)
 		equal(t, w.share, 0)
 	}
-	w.roster.StandBy(3)
+	w.roster.Deactivate(3)
 	w.pass(s)
 	equal(t, w.share, 1)
 }

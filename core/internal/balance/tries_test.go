@@ -70,7 +70,7 @@ func TestNewOffersComeBeforeRepeatedOnesAndTheSearch(t *testing.T) {
 	w := atRest(t, "abcde", 4)
 	w.offer("c")
 	w.pass(10 * s)
-	w.roster.StandBy(4)
+	w.roster.Deactivate(4)
 	w.search(listOf("b").sorted)
 	w.roster.Offer(filterOf("d"), false)
 	w.expect(s, "0 try d/c/b")
@@ -79,7 +79,7 @@ func TestNewOffersComeBeforeRepeatedOnesAndTheSearch(t *testing.T) {
 // On a busy server the search takes many seconds, and a free partition must not wait for its end.
 func TestChecksComeBeforeTheSearch(t *testing.T) {
 	w := atRest(t, "abcde", 4)
-	w.roster.StandBy(4)
+	w.roster.Deactivate(4)
 	all := w.search(listOf("bcde").sorted)
 	all[0].triedAt = w.now.Add(-s)
 	all[2].checkAt = w.now
@@ -95,7 +95,7 @@ func TestOffersAreTriedInARandomOrderAndCheckedAtRandomTimes(t *testing.T) {
 	log := w.pass(5 * s)
 	equal(t, strings.Count(log, "try") > 5, true)
 
-	w.roster.StandBy(1)
+	w.roster.Deactivate(1)
 	w.offer(names)
 	equal(t, strings.Contains(w.pass(s), string([]rune(names)[100:105])), false)
 }

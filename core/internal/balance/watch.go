@@ -112,7 +112,7 @@ func (w *Watch) SawHeartbeat(sent time.Time, id int, heartbeat uint32) {
 	}
 }
 
-// foundLive leaves the rest of the ring to that member, unless it stands by: the dead processes of a crash loop
+// foundLive leaves the rest of the ring to that member, unless it has no share: the dead processes of a crash loop
 // look like such members.
 func (w *Watch) foundLive(id int) {
 	if w.member.view.Active.Has(id) {

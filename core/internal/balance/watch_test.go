@@ -34,7 +34,7 @@ func TestAWatchEndsAtTheFirstActiveMemberThatLives(t *testing.T) {
 	w := atRest(t, "a", 5)
 	watch := NewWatch(w.member)
 	equal(t, w.watch(watch), "[1]")
-	w.roster.StandBy(2)
+	w.roster.Deactivate(2)
 	equal(t, w.watch(watch, 1), "[1 2 3]")
 	equal(t, w.roster.Departed(), idsOf(1))
 	w.member.times.Lease = 0

@@ -18,7 +18,7 @@ import (
 // A Roster is the one value that all members of a group read and change. Its counters may wrap around.
 type Roster struct {
 	Active IDs // the members among which the partitions are shared
-	Alive  IDs // those, and the members that stand by because they are stopping, seem broken or may be in a crash loop
+	Alive  IDs // those, and the members that have no share because they are stopping, seem broken or may be in a crash loop
 	Listed IDs // those, and the departed members that may still hold partitions
 
 	Wanted uint32 // the sum of the partitions that members have asked for
@@ -59,8 +59,8 @@ func (r *Roster) Activate(id int, list Hash, isNew bool) {
 	}
 }
 
-// StandBy lists a live member without a share.
-func (r *Roster) StandBy(id int) {
+// Deactivate lists a live member without a share.
+func (r *Roster) Deactivate(id int) {
 	r.Depart(id)
 	r.Alive.Add(id)
 	r.Listed.Add(id)
@@ -73,8 +73,8 @@ func (r *Roster) Depart(id int) {
 	r.WithList.Remove(id)
 }
 
-// HasOneList reports whether all active members are known to have the same list.
-func (r *Roster) HasOneList() bool { return r.WithList == r.Active }
+// AllHaveSameList reports whether all active members are known to have the same list.
+func (r *Roster) AllHaveSameList() bool { return r.WithList == r.Active }
 
 // Checks returns which offered partitions the member has to check, and about how many members check each. Members
 // with the same list divide that work, so that each partition has at least three of them, if there are so many.
