@@ -34,9 +34,8 @@ const noName = ""
 // child and adopts all orphans, so each task gets a process of its own, the supervisor.
 //
 // The supervisor reads the task from its standard input, and after the task the signals that it must
-// forward to the command. The end of
-// that input means that the lock is lost, so the command is also killed if the program that holds the
-// lock dies. The command shares the supervisor's other two streams, on which reports follow a random mark.
+// forward to the command. The end of that input means that the lock is lost, so the command is also killed if
+// the program that holds the lock dies. The command shares the supervisor's other two streams; see Remote.readStream.
 type Task struct {
 	Argv      []string
 	Env       []string
@@ -83,11 +82,16 @@ type order struct {
 type Remote struct {
 	cmd      *exec.Cmd
 	control  io.WriteCloser
-	messages *gob.Encoder    // writes to control
-	ready    chan struct{}   // is closed when the supervisor has started up, or has died
-	results  [2]chan *Result // for each stream, when it has been read up to the report; nil: it has none
-	stderr   tail
-	output   tail // of both streams
+	messages *gob.Encoder // writes to control
+	mark     string       // random text that begins each of the supervisor's own lines
+	setReady func()       // tells Start that the supervisor has started up, or has died; may be called again
+
+	// Each stream delivers the result after the command's output. Its channel is closed when the stream ends.
+	stdoutResult <-chan *Result
+	stderrResult <-chan *Result
+
+	stderr tail
+	output tail // of both streams
 }
 
 // Start starts a supervisor, and waits until that has started up. printed gets each line of output that is
@@ -100,25 +104,24 @@ func (t Task) Start(printed func(stream, line string)) (_ *Remote, err error) {
 	// A supervisor mostly sleeps, so it needs no thread for each processor.
 	cmd := &exec.Cmd{Path: exe, Args: []string{supervisorName, noName}, Env: append(os.Environ(), "GOMAXPROCS=1"), SysProcAttr: detached()}
 	cmd.ExtraFiles = t.passedStreams()
-	r := &Remote{cmd: cmd, ready: make(chan struct{})}
-	mark := rand.Text()
-	if err := r.spawn(mark, printed); err != nil {
+	ready := make(chan struct{})
+	r := &Remote{cmd: cmd, mark: rand.Text(), setReady: sync.OnceFunc(func() { close(ready) })}
+	if err := r.spawn(printed); err != nil {
 		return nil, err
 	}
 	r.messages = gob.NewEncoder(r.control)
-	_ = r.messages.Encode(order{t, mark}) // Wait reports a supervisor that has died.
-	<-r.ready
+	_ = r.messages.Encode(order{t, r.mark}) // Wait reports a supervisor that has died.
+	<-ready
 	return r, nil
 }
 
-func (r *Remote) spawn(mark string, printed func(stream, line string)) error {
-	isReady := sync.OnceFunc(func() { close(r.ready) })
-	stdout, err := r.stream(0, mark, isReady, func(line string) { printed("stdout", line) })
+func (r *Remote) spawn(printed func(stream, line string)) error {
+	stdout, stdoutResult, err := r.openStream(func(line string) { printed("stdout", line) })
 	if err != nil {
 		return err
 	}
 	defer stdout.Close()
-	stderr, err := r.stream(1, mark, isReady, func(line string) {
+	stderr, stderrResult, err := r.openStream(func(line string) {
 		fmt.Fprintln(&r.stderr, line)
 		printed("stderr", line)
 	})
@@ -126,6 +129,8 @@ func (r *Remote) spawn(mark string, printed func(stream, line string)) error {
 		return err
 	}
 	defer stderr.Close()
+	r.stdoutResult = stdoutResult
+	r.stderrResult = stderrResult
 	r.cmd.Stdout = stdout
 	r.cmd.Stderr = stderr
 	if r.control, err = r.cmd.StdinPipe(); err != nil {
@@ -134,35 +139,46 @@ func (r *Remote) spawn(mark string, printed func(stream, line string)) error {
 	return r.cmd.Start()
 }
 
-// stream returns a pipe, which a goroutine reads until all writers have closed it.
-func (r *Remote) stream(i int, mark string, isReady func(), printed func(line string)) (*os.File, error) {
-	pipe, w, err := os.Pipe()
+// openStream returns the writing end of a pipe for the supervisor's standard output or error, and the channel for the
+// result that arrives on it. A goroutine reads the pipe until all writers have closed it.
+func (r *Remote) openStream(printed func(line string)) (*os.File, <-chan *Result, error) {
+	reader, writer, err := os.Pipe()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	result := make(chan *Result, 1)
-	r.results[i] = result
 	go func() {
-		defer pipe.Close()
+		defer reader.Close()
 		defer close(result)
-		defer isReady()
-		for lines := scanOutput(pipe); lines.Scan(); {
-			line := lines.Bytes()
-			switch report, marked := bytes.CutPrefix(line, []byte(mark)); {
-			case len(line) == 0:
-			case !marked:
-				fmt.Fprintf(&r.output, "%s\n", line)
-				printed(string(line))
-			case len(report) == 0:
-				isReady()
-			default:
-				ended := &Result{Code: exit.Software}
-				_ = json.Unmarshal(report, ended) // Without a report the code stays a failure.
-				result <- ended
-			}
-		}
+		defer r.setReady() // Start must not wait for a supervisor that has died.
+		r.readStream(reader, result, printed)
 	}()
-	return w, nil
+	return writer, result, nil
+}
+
+// readStream reads a stream that the supervisor shares with the command, until its end. There are three kinds of lines:
+//
+//   - A line without the mark is output of the command. It goes to printed, unless it is empty.
+//   - The mark alone says that the supervisor has started up. It comes only on standard output.
+//   - The mark and a [Result] in JSON say that the command has ended. They come once on each stream.
+//
+// [RunAsSupervisor] writes the last two.
+func (r *Remote) readStream(stream io.Reader, result chan<- *Result, printed func(line string)) {
+	for lines := scanOutput(stream); lines.Scan(); {
+		line := lines.Bytes()
+		switch message, fromSupervisor := bytes.CutPrefix(line, []byte(r.mark)); {
+		case len(line) == 0:
+		case !fromSupervisor:
+			fmt.Fprintf(&r.output, "%s\n", line)
+			printed(string(line))
+		case len(message) == 0:
+			r.setReady()
+		default:
+			ended := &Result{Code: exit.Software}
+			_ = json.Unmarshal(message, ended) // If the message is damaged, the code stays a failure.
+			result <- ended
+		}
+	}
 }
 
 // scanOutput returns a scanner of lines. It cuts a line of more than 64 KiB into parts, between two characters.
@@ -190,7 +206,7 @@ func (r *Remote) Kill() { _ = r.control.Close() }
 // Wait waits until the command has ended, and its output has been passed on. If the supervisor is
 // killed, the streams end when its guard has killed the command.
 func (r *Remote) Wait() Result {
-	result := cmp.Or(<-r.results[0], <-r.results[1])
+	result := cmp.Or(<-r.stdoutResult, <-r.stderrResult)
 	if err := r.cmd.Wait(); result == nil {
 		result = &Result{Code: exit.Software, Crashed: true, Problem: fmt.Sprint("the supervisor of the command has died: ", err)}
 	}

@@ -27,7 +27,7 @@ type lineAttempt struct {
 func (s *scheduler) runUnrecorded(ctx context.Context, locks distlock.LockProvider, line *crontab.Job) error {
 	a := &lineAttempt{lineCall: s.newCall(line)}
 	return distlock.Do(ctx, locks.NewLock(line.Name), func(ctx context.Context) error {
-		began := time.Now()
+		a.began = time.Now()
 		s.log.logJob(distlock.Event{Type: distlock.EventJobStarted, Name: line.Name})
 		var end commandEnd
 		command, err := a.start(ctx)
@@ -36,15 +36,24 @@ func (s *scheduler) runUnrecorded(ctx context.Context, locks distlock.LockProvid
 			end = s.commands.await(command, distlock.HandleFromContext(ctx).Done())
 			err = end.result(ctx)
 		}
-		if s.running.Err() != nil && errors.Is(err, distlock.ErrInterrupted) {
+		// A command that the runner's own shutdown has interrupted has not failed.
+		if stopping := s.running.Err() != nil; stopping && errors.Is(err, distlock.ErrInterrupted) {
 			err = fmt.Errorf("%w with the runner: %w", distlock.ErrStopped, err)
 		}
-		s.log.ended(line.Name, time.Time{}, began, err)
-		if s.running.Err() == nil || !errors.Is(err, distlock.ErrStopped) {
-			a.report(err, end)
-		}
+		a.reportUnrecorded(err, end)
 		return err
 	})
+}
+
+// reportUnrecorded logs the result of runUnrecorded. A command that has stopped together with the runner gets
+// no ping and no --on-failure.
+func (a *lineAttempt) reportUnrecorded(err error, end commandEnd) {
+	s := a.scheduler
+	s.log.ended(a.line.Name, a.slot, a.began, err)
+	stoppedWithRunner := s.running.Err() != nil && errors.Is(err, distlock.ErrStopped)
+	if !stoppedWithRunner {
+		a.report(err, end)
+	}
 }
 
 // run is the function of a line's job. With --overlap it returns once the command has started, which marks the

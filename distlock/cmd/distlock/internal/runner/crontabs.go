@@ -15,10 +15,12 @@ import (
 
 // A crontabSet has what is in force of each file of a runner. A fault of one file changes no other.
 type crontabSet struct {
-	parse  func(path, text string) (*crontab.File, error)
-	files  map[string]*crontabFile // by path
-	owners map[string]string       // the path of each job that is in force, by name
-	lines  []crontab.Job           // the last result of merge
+	parse func(path, text string) (*crontab.File, error)
+	files map[string]*crontabFile // by path
+
+	// The result of the previous merge.
+	previousLines  []crontab.Job
+	previousOwners map[string]string // see chooseOwners
 }
 
 // A crontabFile is the last good version of one file.
@@ -131,37 +133,60 @@ func (c *crontabSet) backend() (url string) {
 }
 
 // merge returns the lines of all files, and an error for each line that is left out because another file has
-// its name. A name stays with the file that has it in force, and otherwise goes to the first file.
-// A line that seems to have moved into a faulty file is suspended, and not removed.
+// its name. A line that seems to have moved into a faulty file is suspended, and not removed.
 func (c *crontabSet) merge() (lines []crontab.Job, conflicts []error) {
 	all := c.allLines()
-	owners := make(map[string]string, len(all))
+	owners := c.chooseOwners(all)
 	for _, line := range all {
-		mayClaim := owners[line.Name] == "" || c.owners[line.Name] == line.File
-		if mayClaim && !line.Suspended {
-			owners[line.Name] = line.File
-		}
-	}
-	for _, line := range all {
-		owner := cmp.Or(owners[line.Name], line.File)
-		owners[line.Name] = owner
-		if owner == line.File {
+		if owners[line.Name] == line.File {
 			lines = append(lines, line)
-		} else if !line.Suspended {
-			conflicts = append(conflicts, fmt.Errorf("%s: line %d: %s has a job %s too, so this line does not run; give it another name",
-				line.File, line.Line, owner, output.QuoteName(line.Name)))
 		}
 	}
-	for _, line := range c.lines {
-		mark, _, _ := strings.Cut(line.Command, "%") // The file has a backslash there.
-		if owners[line.Name] == "" && c.faultyFileHas(mark) {
+	for _, line := range c.previousLines {
+		if vanished := owners[line.Name] == ""; vanished && c.faultyFileHasCommand(line.Command) {
 			line.Suspended = true
 			lines = append(lines, line)
 		}
 	}
-	c.owners = owners
-	c.lines = lines
-	return lines, conflicts
+	c.previousLines = lines
+	c.previousOwners = owners
+	return lines, nameConflicts(all, owners)
+}
+
+// chooseOwners returns, for each job's name, the path of the one file whose line counts. A name stays with its
+// previous file, and otherwise goes to the first. A suspended line gets only a name that no other line wants.
+func (c *crontabSet) chooseOwners(all []crontab.Job) map[string]string {
+	owners := make(map[string]string, len(all))
+	for _, line := range all {
+		hasPriority := owners[line.Name] == "" || c.previousOwners[line.Name] == line.File
+		if hasPriority && !line.Suspended {
+			owners[line.Name] = line.File
+		}
+	}
+	for _, line := range all {
+		if owners[line.Name] == "" { // All lines with this name are suspended.
+			owners[line.Name] = line.File
+		}
+	}
+	return owners
+}
+
+// faultyFileHasCommand reports whether a version that was refused seems to contain the command. A crontab may spell
+// a command's % as \%, so only the text before the first one can be searched for.
+func (c *crontabSet) faultyFileHasCommand(command string) bool {
+	beforePercent, _, _ := strings.Cut(command, "%")
+	return c.faultyFileHas(beforePercent)
+}
+
+// nameConflicts returns an error for each line that would run if another file did not own its name.
+func nameConflicts(all []crontab.Job, owners map[string]string) (conflicts []error) {
+	for _, line := range all {
+		if owner := owners[line.Name]; owner != line.File && !line.Suspended {
+			conflicts = append(conflicts, fmt.Errorf("%s: line %d: %s has a job %s too, so this line does not run; give it another name",
+				line.File, line.Line, owner, output.QuoteName(line.Name)))
+		}
+	}
+	return conflicts
 }
 
 // allLines returns the lines of all files in order. Equal lines without a name may have different variables,

@@ -239,7 +239,7 @@ func (r *Run) explainJob(err error) error {
 	return err
 }
 
-// A noticeProvider wraps the job's lock so that a wait for it prints a waitNotice.
+// A noticeProvider wraps the job's lock so that a wait for it prints a notice.
 type noticeProvider struct {
 	provider distlock.Provider
 	job      *Run
