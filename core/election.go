@@ -138,16 +138,16 @@ func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) 
 	if err := e.validate(ctx); err != nil {
 		return err
 	}
-	standby, ctx := newStandby(ctx, e.lock)
+	retrier, ctx := newCallRetrier(ctx, e.lock)
 	log := defaultLogOf(e.lock)
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		var again bool
-		h, err := e.lock.Acquire(standby.Context(ctx))
+		h, err := e.lock.Acquire(retrier.Context(ctx))
 		if err == nil {
 			delay = minRetryDelay
-			again, err = e.serve(ctx, h, standby, log, fn)
+			again, err = e.serve(ctx, h, retrier, log, fn)
 		} else {
-			again = retriesAfter(ctx, standby, err)
+			again = retriesAfter(ctx, retrier, err)
 		}
 		if !again {
 			return err
@@ -165,7 +165,7 @@ func (e *Election) Run(ctx context.Context, fn func(ctx context.Context) error) 
 }
 
 // serve leads under h, releases h, and reports whether Run campaigns again.
-func (e *Election) serve(ctx context.Context, h Handle, standby *wait.Standby, log *defaultlog.Log, fn func(ctx context.Context) error) (again bool, err error) {
+func (e *Election) serve(ctx context.Context, h Handle, retrier *wait.CallRetrier, log *defaultlog.Log, fn func(ctx context.Context) error) (again bool, err error) {
 	var unannounced error
 	var logged sync.Once
 	logLoss := func(cause error) {
@@ -179,32 +179,32 @@ func (e *Election) serve(ctx context.Context, h Handle, standby *wait.Standby, l
 		if unannounced = e.announce(ctx, h); unannounced != nil {
 			return unannounced
 		}
-		standby.Running(ctx)
+		retrier.Running(ctx)
 		defer context.AfterFunc(ctx, func() { logLoss(h.Err()) })() // fn may hang, so the line cannot wait for it.
 		return e.lead(ctx, h, fn)
 	})
 	logLoss(release)
 	if Retryable(unannounced) || lostOrTimedOut(unannounced) {
-		standby.LogFailure(failure(unannounced))
+		retrier.LogFailure(failure(unannounced))
 	}
 	lost := errors.Is(h.Err(), ErrLost) || errors.Is(release, ErrLost) // The release may be the first to notice.
 	if lost {
-		standby.Granted()
+		retrier.MarkAllReached()
 	}
 	if unannounced == nil {
 		release = afterWork(ctx, release)
 	}
-	again = standby.Retry(ctx, wait.Election, wait.Result{Interrupted: lost}) || retriesAfter(ctx, standby, unannounced)
+	again = retrier.Retry(ctx, wait.Election, wait.Result{Interrupted: lost}) || retriesAfter(ctx, retrier, unannounced)
 	return again, errors.Join(work, release)
 }
 
 // retriesAfter reports whether Run goes on after a request that has returned err. It also does so once
 // ctx has ended, to report that.
-func retriesAfter(ctx context.Context, standby *wait.Standby, err error) bool {
+func retriesAfter(ctx context.Context, retrier *wait.CallRetrier, err error) bool {
 	if err == nil {
 		return false
 	}
-	return waitOut(ctx, standby, wait.Election, failure(err)) || ctx.Err() != nil
+	return waitOut(ctx, retrier, wait.Election, failure(err)) || ctx.Err() != nil
 }
 
 // validate returns the error that would make announce fail, so that a standby fails at

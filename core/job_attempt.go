@@ -18,16 +18,20 @@ type jobAttempt struct {
 	start  *decide.Start
 	handle Handle
 
+	// caller is the context of the call, and only says whether the caller has given up. Requests use the context of the
+	// hold, which the methods call held. With JobOptions.Drain, that outlasts caller.
+	caller context.Context
+
 	previous runrecord.Record // the record of the previous run, if this attempt was refused
 	record   runrecord.Record // the record of this attempt
 	began    time.Time        // when the function was called, by the monotonic clock
 
 	failure Event // the event that has ended a failed attempt, until it is logged
 
-	unlisted    bool // the job is still to be added to the list
-	interrupted bool // the function was not called, because the hold was lost or a step timed out
-	retryable   bool // the function was called and has not done its work, but another attempt may
-	cutShort    bool // the function has failed because the lock was lost, or because it was told to stop
+	missingFromList bool // the job is still to be added to the list of jobs
+	interrupted     bool // the function was not called, because the hold was lost or a step timed out
+	retryable       bool // the function was called and has not done its work, but another attempt may
+	cutShort        bool // the function has failed because the lock was lost, or because it was told to stop
 }
 
 // recordStart decides, under the job's lock, whether the function runs. If so, it writes the record "running" and
@@ -126,7 +130,7 @@ func (a *jobAttempt) concludeStart(held context.Context, u *startUpdate, updateE
 		a.reportEarlierRun(held, EventJobGivenUp, u.givenUp)
 	}
 	decided := updateErr == nil || u.refusal != nil
-	a.unlisted = decided && u.entry == 0 // The caller then adds the job to the list of jobs.
+	a.missingFromList = decided && u.entry == 0
 	if u.historyErr != nil {
 		a.notRecorded(held, "the history", u.historyErr)
 	}
@@ -263,14 +267,14 @@ func (a *jobAttempt) hangWarningDelay() (delay time.Duration, ok bool) {
 }
 
 // recordEnd stores how the job's function has ended, and returns the result of the attempt. err is the function's
-// error. caller is the context of the call, and held that of the hold.
-func (a *jobAttempt) recordEnd(caller, held context.Context, timedOut bool, err error) error {
+// error.
+func (a *jobAttempt) recordEnd(held context.Context, timedOut bool, err error) error {
 	if timedOut {
 		a.retryable = true
 		a.finish(held, runrecord.TimedOut, err)
 		return a.job.failed(err)
 	}
-	cancelled := errors.Is(caller.Err(), context.Canceled)
+	cancelled := errors.Is(a.caller.Err(), context.Canceled)
 	toldToStop := cancelled && !a.job.opts.Drain
 	if err == nil && toldToStop { // The function may have left out some of its work.
 		err = fmt.Errorf("%w: its context was cancelled", ErrStopped)
@@ -285,7 +289,7 @@ func (a *jobAttempt) recordEnd(caller, held context.Context, timedOut bool, err 
 	}
 	// Either the function has failed, or its result could not be stored.
 	a.retryable = !slotIsDone
-	a.recordFailure(caller, held, runFailure{err: err, cancelled: cancelled, toldToStop: toldToStop, stopped: stopped})
+	a.recordFailure(held, runFailure{err: err, cancelled: cancelled, toldToStop: toldToStop, stopped: stopped})
 	return err
 }
 
@@ -313,7 +317,7 @@ type runFailure struct {
 }
 
 // recordFailure records and reports a run that has failed or has lost its lock.
-func (a *jobAttempt) recordFailure(caller, held context.Context, f runFailure) {
+func (a *jobAttempt) recordFailure(held context.Context, f runFailure) {
 	outcome := runrecord.Failed
 	cause := f.err
 	if lost := a.handle.Err(); lost != nil { // The function's error is only a consequence.
@@ -334,7 +338,7 @@ func (a *jobAttempt) recordFailure(caller, held context.Context, f runFailure) {
 	a.report(held, EventJobFailed, cause)
 
 	// Job.Loop returns only the error of its own context, so any other failure must be logged to be seen.
-	loopReturnsIt := caller.Err() != nil && errors.Is(cause, caller.Err())
+	loopReturnsIt := a.caller.Err() != nil && errors.Is(cause, a.caller.Err())
 	if a.job.log.loop && !loopReturnsIt {
 		a.logFailure(held)
 	}

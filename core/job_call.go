@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,20 +17,23 @@ import (
 // time it has the lock.
 type jobCall struct {
 	decide.Start
-	job        *jobRef
-	maxWait    time.Duration // what is left of JobOptions.Wait
-	standbys   int           // JobOptions.Standbys
-	mayBeEarly bool          // a call at the very end of a period that is done may count for the next period
-	mayBeLate  bool          // a loop makes the call, so it is no sign of a wrong schedule if the call is late
+	job         *jobRef
+	maxWait     time.Duration // what is left of JobOptions.Wait
+	maxStandbys int           // JobOptions.Standbys
+	mayBeEarly  bool          // a call at the very end of a period that is done may count for the next period
+	mayBeLate   bool          // a loop makes the call, so it is no sign of a wrong schedule if the call is late
 
-	standby    *wait.Standby // decides whether an error ends the call
-	lastRun    *jobAttempt   // the last attempt that has called the function, or nil
-	waitPermit Handle        // held while the call waits; see JobOptions.Standbys
-	listing    *listing      // nil unless the call adds the job to the list of jobs in the background
+	retrier *wait.CallRetrier // decides whether an error ends the call
+	lastRun *jobAttempt       // the last attempt that has called the function, or nil
+	listing *listing          // nil unless the call adds the job to the list of jobs in the background
+
+	// waitPermit is an internal lock that the call holds while it waits, or nil. Each reason to wait has
+	// maxStandbys such locks, which limits the number of waiting calls on all hosts together.
+	waitPermit Handle
 }
 
 func newJobCall(j *jobRef, p calendar.Plan, called time.Time) *jobCall {
-	return &jobCall{Start: j.start(p, called), job: j, maxWait: j.opts.Wait, standbys: j.opts.Standbys}
+	return &jobCall{Start: j.start(p, called), job: j, maxWait: j.opts.Wait, maxStandbys: j.opts.Standbys}
 }
 
 // hasRun reports whether this call has called the job's function.
@@ -52,14 +56,14 @@ func (c *jobCall) attempt(ctx, waiting context.Context, a *jobAttempt, fn func(c
 	}
 	workErr, releaseErr := runAndRelease(running, a.handle, func(held context.Context) error {
 		// 3. Look again, and write the record "running". From here on a crash counts as an attempt.
-		if err := c.begin(ctx, held, a); err != nil {
+		if err := c.begin(held, a); err != nil {
 			return err
 		}
 		// 4. Run. After a crash the run shows as interrupted, and the next host repeats it.
 		timedOut, err := a.run(held, fn)
 		// 5. On success write the value, then the record, and release. After a crash between the
 		// writes the slot is done, and the status sees that the record is behind.
-		return a.recordEnd(ctx, held, timedOut, err)
+		return a.recordEnd(held, timedOut, err)
 	})
 	if c.lastRun != a { // The function was not called, so the result of the release does not matter.
 		return workErr
@@ -68,37 +72,48 @@ func (c *jobCall) attempt(ctx, waiting context.Context, a *jobAttempt, fn func(c
 }
 
 // begin prepares an attempt that has got the lock. It returns nil if the job's function is to be called now, and
-// otherwise the reason not to. caller is the context of the call, and held that of the hold.
-func (c *jobCall) begin(caller, held context.Context, a *jobAttempt) error {
-	err := c.lookAgainAndRecord(caller, held, a)
-	if a.unlisted {
-		c.startListing(held)
-	}
-	if err == nil {
-		c.releaseWaitPermit(held)
-	}
-	// The lock may have been lost during any of those requests. That is then also the cause of a cancellation.
-	if err == nil || errors.Is(err, context.Canceled) {
-		if lost := a.handle.Err(); lost != nil {
-			err = lost
-		}
-	}
-	if err != nil {
+// otherwise the reason not to.
+func (c *jobCall) begin(held context.Context, a *jobAttempt) error {
+	if err := c.decideRun(held, a); err != nil {
 		a.interrupted = lostOrTimedOut(err)
 		return err
 	}
-	if c.hasRun() { // This is a retry, so the caller will never see the error of the previous run.
-		c.lastRun.logFailure(held)
-	}
+	previous := c.lastRun
 	c.lastRun = a
 	c.Pending = nil // The stored record counts as an attempt from here on.
-	c.standby.Running(held)
+	c.reportRun(held, previous)
 	return nil
 }
 
+// decideRun makes the requests that come between the grant and the job's function. It returns nil if the run is
+// recorded and the lock is still held, and otherwise the reason not to run.
+func (c *jobCall) decideRun(held context.Context, a *jobAttempt) error {
+	err := c.lookAgainAndRecord(held, a)
+	if a.missingFromList { // The list of jobs must also show a job that may not run now.
+		c.addToListInBackground(held)
+	}
+	if errors.Is(err, context.Canceled) { // A loss of the lock cancels held, and is then the real cause.
+		return cmp.Or(a.handle.Err(), err)
+	}
+	if err != nil {
+		return err
+	}
+	c.releaseWaitPermit(held) // The call has stopped waiting, so it no longer counts against JobOptions.Standbys.
+	return a.handle.Err()     // The lock may have been lost during any of those requests.
+}
+
+// reportRun tells the default log and the observer what has become of the call's earlier errors, now that it runs
+// the function. previous is the call's run before this one, or nil.
+func (c *jobCall) reportRun(held context.Context, previous *jobAttempt) {
+	if previous != nil { // This is a retry, so the caller will never see the error of that run.
+		previous.logFailure(held)
+	}
+	c.retrier.Running(held)
+}
+
 // lookAgainAndRecord checks under the lock that no other host has done the slot meanwhile, and then records the
-// attempt as running. caller is the context of the call, and held that of the hold.
-func (c *jobCall) lookAgainAndRecord(caller, held context.Context, a *jobAttempt) error {
+// attempt as running.
+func (c *jobCall) lookAgainAndRecord(held context.Context, a *jobAttempt) error {
 	j := c.job
 	if err := j.throttles.starts.enter(held); err != nil {
 		return j.failed(err)
@@ -111,7 +126,7 @@ func (c *jobCall) lookAgainAndRecord(caller, held context.Context, a *jobAttempt
 	if err != nil {
 		return err
 	}
-	if err := caller.Err(); err != nil { // With JobOptions.Drain, the caller's cancellation does not end held.
+	if err := a.caller.Err(); err != nil { // With JobOptions.Drain, the caller's cancellation does not end held.
 		return j.failed(err)
 	}
 	// On a slow backend writeTimeout may be too short. The read above has measured one round trip, so allow the
@@ -123,7 +138,7 @@ func (c *jobCall) lookAgainAndRecord(caller, held context.Context, a *jobAttempt
 // run is the whole call: it waits for the due time, and makes its attempts. If fn is never called, run tells
 // the observer why.
 func (c *jobCall) run(ctx context.Context, fn func(ctx context.Context) error) error {
-	c.standby, ctx = newStandby(ctx, c.job.lock)
+	c.retrier, ctx = newCallRetrier(ctx, c.job.lock)
 	defer c.awaitListing(ctx)
 	err := c.awaitDueTime(ctx)
 	if err == nil {
@@ -157,7 +172,7 @@ func (c *jobCall) reportSkip(ctx context.Context, err error) error {
 	}
 	switch done, isDone := errors.AsType[*DoneError](err); {
 	case isDone:
-		c.standby.LogRecovery()
+		c.retrier.LogRecovery()
 		err = c.noteDone(ctx, done)
 	case errors.Is(err, ErrFutureSlot), errors.Is(err, errOtherUse): // The status must show the job as blocked.
 		c.amendRecord(ctx, func(r runrecord.Record) runrecord.Record {
@@ -278,7 +293,7 @@ func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error
 		return j.failed(ErrOvertaken)
 	}
 	defer c.releaseWaitPermit(ctx)
-	waiting, cancel := limitWait(c.standby.Context(ctx), c.waitLimit())
+	waiting, cancel := limitWait(c.retrier.Context(ctx), c.waitLimit())
 	defer cancel()
 	if !c.GiveUp.IsZero() {
 		limited, cancel := context.WithTimeoutCause(waiting, c.GiveUp.Sub(j.now()), ErrOvertaken)
@@ -292,7 +307,7 @@ func (c *jobCall) runOne(ctx context.Context, fn func(ctx context.Context) error
 // attempt fails for a reason that is not transient.
 func (c *jobCall) attemptUntilRun(ctx, waiting context.Context, fn func(ctx context.Context) error) error {
 	for {
-		a := &jobAttempt{job: c.job, start: &c.Start}
+		a := &jobAttempt{job: c.job, start: &c.Start, caller: ctx}
 		err := c.attempt(ctx, waiting, a, fn)
 		if ran := c.lastRun == a; ran {
 			return err
@@ -306,7 +321,7 @@ func (c *jobCall) attemptUntilRun(ctx, waiting context.Context, fn func(ctx cont
 		}
 		result := failure(err)
 		result.Interrupted = a.interrupted
-		tryAgain := c.mayWait() && waitOut(waiting, c.standby, wait.JobStart, result)
+		tryAgain := c.mayWait() && waitOut(waiting, c.retrier, wait.JobStart, result)
 		if !tryAgain {
 			return c.markOvertaken(waiting, a, err)
 		}
@@ -332,7 +347,7 @@ func (c *jobCall) awaitDelay(waiting context.Context, delay *RetryDelayError) er
 	if deadline, ok := waiting.Deadline(); ok && time.Until(deadline) <= left {
 		return delay
 	}
-	c.standby.Granted() // The call has had the lock, so its configuration works, and later errors may be temporary.
+	c.retrier.MarkAllReached() // The call has had the lock, so its configuration works, and later errors may be temporary.
 	// Permits limit the number of waiting calls. Calls that retry their own run have a separate set: they cannot
 	// leave the retry to a standby, whose wait may end first.
 	permits := standbySeries
@@ -377,7 +392,7 @@ const (
 )
 
 func (c *jobCall) needsWaitPermit() bool {
-	return c.standbys > 0 && c.waitPermit == nil && !c.Force
+	return c.maxStandbys > 0 && c.waitPermit == nil && !c.Force
 }
 
 // takeWaitPermit returns a StandbyError if all permits of the series are taken. Each is an internal lock, so it
@@ -386,7 +401,7 @@ func (c *jobCall) takeWaitPermit(ctx context.Context, series string) (err error)
 	if !c.needsWaitPermit() {
 		return nil
 	}
-	for i := range c.standbys {
+	for i := range c.maxStandbys {
 		c.waitPermit, err = c.job.store.numbered(series, i).TryAcquire(singleTry(ctx))
 		takenByOther := errors.Is(err, ErrNotAcquired)
 		if !takenByOther || ctx.Err() != nil {
@@ -466,7 +481,7 @@ func (c *jobCall) amendRecord(ctx context.Context, change func(runrecord.Record)
 	if listed, err := c.job.amend(ctx, change); err != nil {
 		c.observe(ctx, EventJobNotRecorded, notWritten("the run record", err))
 	} else if !listed {
-		c.startListing(ctx)
+		c.addToListInBackground(ctx)
 	}
 }
 
@@ -479,8 +494,8 @@ type listing struct {
 // listTimeout is how long a call that has nothing else to do waits for its listing.
 const listTimeout = 2 * time.Minute
 
-// startListing adds the job to the list of jobs in the background, at most once for each call.
-func (c *jobCall) startListing(ctx context.Context) {
+// addToListInBackground adds the job to the list of jobs in the background, at most once for each call.
+func (c *jobCall) addToListInBackground(ctx context.Context) {
 	j := c.job
 	if c.listing != nil || !listable(j.lock.Name()) {
 		return

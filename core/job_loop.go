@@ -22,7 +22,7 @@ const clockCheck = time.Minute
 type jobLoop struct {
 	job       *jobRef
 	fn        func(ctx context.Context) error
-	standby   *wait.Standby // spans the starts, each of which may end at the next due time
+	retrier   *wait.CallRetrier // spans the starts, each of which may end at the next due time
 	restarter Restarter
 	watch     scheduleWatch
 	lastRun   *runrecord.Run // the last attempt of this loop, or nil
@@ -44,12 +44,12 @@ func (l *jobLoop) run(ctx context.Context) error {
 		return err
 	}
 	l.job.loopBegan = cal.Now
-	l.standby, ctx = newStandby(ctx, l.job.lock)
+	l.retrier, ctx = newCallRetrier(ctx, l.job.lock)
 
 	// Joining may wait out an outage. cal keeps the time from before, so a slot that becomes due meanwhile is
 	// started below.
 	start := l.job.start(cal.Current(), cal.Now)
-	due, err := l.join(l.standby.LogOnly(ctx), cal, &start)
+	due, err := l.join(l.retrier.LogOnly(ctx), cal, &start)
 	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -82,9 +82,9 @@ func (l *jobLoop) run(ctx context.Context) error {
 // markReached records that the backend has answered. It returns the context for the starts, which from now on
 // wait out even an error such as a refused login.
 func (l *jobLoop) markReached(ctx context.Context) context.Context {
-	l.standby.LogRecovery()
+	l.retrier.LogRecovery()
 	l.restarter.MarkReached()
-	return l.restarter.Context(l.standby.Context(ctx))
+	return l.restarter.Context(l.retrier.Context(ctx))
 }
 
 // tooLate reports whether the loop has woken up too late for a slot; see JobOptions.CatchUp.
@@ -106,14 +106,14 @@ func (l *jobLoop) reportTooLate(ctx context.Context, slot, now time.Time) {
 func (l *jobLoop) join(ctx context.Context, cal calendar.Calendar, start *decide.Start) (due bool, err error) {
 	for tries := 0; ; tries++ {
 		due, err := l.tryJoin(ctx, cal, start)
-		if !l.standby.Retry(ctx, wait.LoopStart, failure(err)) {
+		if !l.retrier.Retry(ctx, wait.LoopStart, failure(err)) {
 			return due, err
 		}
 		if tries == 0 && ctx.Err() == nil {
 			l.job.observe(ctx, Event{Type: EventWaiting, Err: withoutName(err)})
 		}
 		if ctx.Err() == nil {
-			l.standby.LogFailure(failure(err))
+			l.retrier.LogFailure(failure(err))
 		}
 		if err := sleep(ctx, growingPause(tries, maxLoopPause)); err != nil {
 			return false, err
@@ -197,9 +197,9 @@ func (l *jobLoop) runSlot(ctx context.Context, p calendar.Plan) error {
 func (l *jobLoop) logOutage(err error) {
 	switch {
 	case errors.Is(err, ErrUnavailable):
-		l.standby.LogFailure(failure(err))
+		l.retrier.LogFailure(failure(err))
 	case !errors.Is(err, ErrOvertaken): // An overtaken start may have sent no request.
-		l.standby.LogRecovery()
+		l.retrier.LogRecovery()
 	}
 }
 

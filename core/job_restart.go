@@ -142,7 +142,7 @@ func (r *Restarter) restartsAfter(s StartResult) bool {
 }
 
 // MarkReached records that the backend has answered a request for the job outside a start, such as [Job.Pending].
-func (r *Restarter) MarkReached() { r.history.ReachAll() }
+func (r *Restarter) MarkReached() { r.history.MarkAllReached() }
 
 // WaitsOut reports whether err is a mistake, and the job has reached its backend before.
 func (r *Restarter) WaitsOut(err error) bool { return IsMistake(err) && r.history.Reached(nil) }

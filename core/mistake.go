@@ -23,25 +23,25 @@ func failure(err error) wait.Result {
 	return wait.Result{Class: wait.Classify(Explain(err).Class, errors.Is(err, ErrUnavailable)), Err: withoutName(err)}
 }
 
-// newStandby begins one call of an election or a job on lock. It reads from ctx whether the backend has been
+// newCallRetrier begins one call of an election or a job on lock. It reads from ctx whether the backend has been
 // reached, and returns a context that hides that from the program's function.
-func newStandby(ctx context.Context, lock Lock) (*wait.Standby, context.Context) {
-	return wait.NewStandby(ctx, retrySubject{lock})
+func newCallRetrier(ctx context.Context, lock Lock) (*wait.CallRetrier, context.Context) {
+	return wait.NewCallRetrier(ctx, retrySubject{lock})
 }
 
 // waitOut reports whether the call waits for its lock again after the result. If so, waitOut reports an interruption or
 // a mistake, and pauses. Any other error was reported by its request, and the pause is left to the caller.
-func waitOut(ctx context.Context, s *wait.Standby, call wait.Call, result wait.Result) bool {
+func waitOut(ctx context.Context, retrier *wait.CallRetrier, call wait.Call, result wait.Result) bool {
 	switch {
-	case !s.Retry(ctx, call, result):
+	case !retrier.Retry(ctx, call, result):
 		return false
 	case result.Interrupted:
 		if sleep(ctx, retryPause) != nil {
 			return false
 		}
-		s.LogFailure(result)
+		retrier.LogFailure(result)
 	case result.Class == wait.Mistake:
-		s.ReportMistake(ctx, result)
+		retrier.ReportMistake(ctx, result)
 		return sleepJittered(ctx, time.Second) == nil
 	}
 	return true
@@ -54,12 +54,14 @@ func (s retrySubject) Log() (log *defaultlog.Log, name string) {
 	return defaultLogOf(s.lock), s.lock.Name()
 }
 
-func (s retrySubject) Observe(ctx context.Context, mistake error) {
-	ev := Event{Type: EventRecovered, Kind: KindLock, Name: s.lock.Name(), Err: mistake}
-	if mistake != nil {
-		ev.Type = EventDegraded
-	}
+func (s retrySubject) ObserveDegraded(ctx context.Context, mistake error) {
+	s.observe(ctx, EventDegraded, mistake)
+}
+
+func (s retrySubject) ObserveRecovered(ctx context.Context) { s.observe(ctx, EventRecovered, nil) }
+
+func (s retrySubject) observe(ctx context.Context, t EventType, err error) {
 	if e, ok := engineOf(s.lock); ok {
-		e.Observe(ctx, ev)
+		e.Observe(ctx, Event{Type: t, Kind: KindLock, Name: s.lock.Name(), Err: err})
 	}
 }

@@ -66,7 +66,7 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 	if err := checkSlot(slot); err != nil {
 		return &Error{Op: "once", Name: lock.Name(), Err: err}
 	}
-	standby, ctx := newStandby(ctx, lock)
+	retrier, ctx := newCallRetrier(ctx, lock)
 	waiting := ctx // The first read and all waits share the limit of Within.
 	if w, ok := unwrapTo[waitLimitLock](lock); ok && w.limit > 0 {
 		limited, cancel := context.WithTimeout(ctx, w.limit)
@@ -78,23 +78,23 @@ func Once(ctx context.Context, lock Lock, slot time.Time, fn func(ctx context.Co
 	if err != nil {
 		return err
 	}
-	call := onceCall{standby: standby, began: time.Now(), lastDone: before}
+	call := onceCall{retrier: retrier, began: time.Now(), lastDone: before}
 	return call.run(ctx, waiting, lock, slot, fn)
 }
 
 // A onceCall is the state of one call of Once, which may hold the lock several times before it calls the function.
 type onceCall struct {
-	standby  *wait.Standby // decides whether an error ends the call
-	began    time.Time     // when the call began to wait for the lock
-	lastDone time.Time     // the latest slot that the call has seen done
-	yieldFor time.Duration // how long to leave the lock to others after this hold, or 0
-	ran      bool          // the function has been called
+	retrier  *wait.CallRetrier // decides whether an error ends the call
+	began    time.Time         // when the call began to wait for the lock
+	lastDone time.Time         // the latest slot that the call has seen done
+	yieldFor time.Duration     // how long to leave the lock to others after this hold, or 0
+	ran      bool              // the function has been called
 }
 
 // run acquires the lock until the function has been called, the slot is done, or an error lasts. waiting limits the waits.
 func (c *onceCall) run(ctx, waiting context.Context, lock Lock, slot time.Time, fn func(context.Context) error) error {
 	for {
-		h, err := lock.Acquire(c.standby.Context(waiting))
+		h, err := lock.Acquire(c.retrier.Context(waiting))
 		if err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func (c *onceCall) run(ctx, waiting context.Context, lock Lock, slot time.Time, 
 		if errors.Is(workErr, ErrDone) {
 			return workErr // The result of the release does not matter.
 		}
-		if tryAgain := waitOut(waiting, c.standby, wait.OnceStart, failure(workErr)); !tryAgain {
+		if tryAgain := waitOut(waiting, c.retrier, wait.OnceStart, failure(workErr)); !tryAgain {
 			return errors.Join(workErr, releaseErr)
 		}
 	}
@@ -138,7 +138,7 @@ func (c *onceCall) runLocked(ctx, waiting context.Context, lock Lock, h Handle, 
 		return err
 	}
 	c.ran = true
-	c.standby.Running(ctx)
+	c.retrier.Running(ctx)
 	if SlotFromContext(ctx).IsZero() { // The slot of an enclosing job stays.
 		ctx = context.WithValue(ctx, slotKey{}, slot)
 	}

@@ -29,7 +29,7 @@ type queueWait struct {
 	until  time.Time // when reason was last known to be true
 }
 
-// forEpoch records why the attempt waits for the option Failover.
+// forEpoch reports why the attempt waits for the option Failover.
 func (w *waitReasons) forEpoch(ctx context.Context, reason error) {
 	w.request.Waiting(ctx, resultOf(reason))
 	w.announce(ctx, reason)

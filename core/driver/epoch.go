@@ -123,7 +123,7 @@ func (f *Failover) openEpoch(m *lockMode) (ep *epoch, opens time.Time) {
 // enterEpoch waits until an attempt may begin, and returns its epoch.
 //
 // A try waits too: otherwise the first process after a failover, which only begins the pause, would skip its
-// work. But a try fails with a check, and if it would have to wait for more than two pauses.
+// work. But a try fails if a check does, or if it would have to wait for more than two pauses.
 func (f *Failover) enterEpoch(ctx context.Context, reasons *waitReasons, try bool) (ep *epoch, err error) {
 	ep, _ = f.openEpoch(reasons.hold.mode)
 	if ep == nil {
@@ -136,58 +136,72 @@ func (f *Failover) enterEpoch(ctx context.Context, reasons *waitReasons, try boo
 	return ep, nil
 }
 
-// reportPause tells the observer that grants are paused, unless another acquire has done so.
-func (f *Failover) reportPause(ctx context.Context, reason error) {
-	if !f.degraded.Swap(true) {
-		f.engine.Observe(ctx, core.Event{Type: core.EventDegraded, Err: reason})
-	}
-}
+// An obstacle is what keeps an attempt from entering an epoch.
+type obstacle int
 
-// reportPauseEnded tells the observer, once, that a pause which it knows of is over.
-func (f *Failover) reportPauseEnded(ctx context.Context) {
-	if f.degraded.Load() && f.degraded.Swap(false) { // The Load saves most acquires a write.
-		f.engine.Observe(ctx, core.Event{Type: core.EventRecovered})
-	}
-}
+const (
+	grantsPaused obstacle = iota // the server is confirmed as the primary, but the pause is not over
+	checkPending                 // the server is not confirmed, and a check is still to come
+	checkFailed                  // the server is not confirmed, because the last check has failed
+)
 
 // awaitEpoch waits until a background check has confirmed the server as the primary, and the pause of grants
 // that follows a failover is over. It returns the epoch in which the attempt may then begin.
 func (f *Failover) awaitEpoch(ctx context.Context, reasons *waitReasons, try bool) (*epoch, error) {
 	tryLimit := time.Now().Add(2 * f.pause) // Even a try waits for grants to resume, but not beyond this time.
-	var reason error                        // why the attempt waits, once that is known
+	var reason error                        // the latest pause or failed check, or nil
 	for firstLook := true; ; firstLook = false {
 		changed, checkErr := f.lastCheckOrRefusal()
 		ep, pausedUntil := f.openEpoch(reasons.hold.mode)
-		if ep != nil {
-			return ep, nil
-		}
+		paused := !pausedUntil.IsZero()
 
+		var found obstacle
 		var pauseOver <-chan time.Time
 		switch {
-		case !pausedUntil.IsZero(): // The server is confirmed, but grants are paused.
+		case ep != nil:
+			return ep, nil
+		case paused && try && pausedUntil.After(tryLimit):
+			return nil, pauseError(pausedUntil)
+		case paused:
+			found = grantsPaused
 			reason = pauseError(pausedUntil)
-			if try && pausedUntil.After(tryLimit) {
-				return nil, reason
-			}
-			f.reportPause(ctx, reason)
-			reasons.request.MarkReached() // The server has replied, so the configuration works.
 			pauseOver = time.After(time.Until(pausedUntil))
-		case checkErr == nil || firstLook: // A new check is needed. An error from before this call may be long over.
+			reasons.request.MarkReached() // The server has replied, so a later error is no sign of a wrong configuration.
+		case checkErr == nil || firstLook: // An error from before this call may be long over.
+			found = checkPending
 			f.engine.checks.hurry()
-		default: // The check has failed, and is repeated in the background.
-			if !reasons.request.Retry(ctx, tryOr(wait.FailoverCheck, try), resultOf(checkErr)) {
-				return nil, checkErr
-			}
+		case try || !reasons.request.Retry(ctx, wait.FailoverCheck, resultOf(checkErr)):
+			return nil, checkErr
+		default: // The check is repeated in the background.
+			found = checkFailed
 			reason = checkErr
-			reasons.updateStall(ctx, reason)
 		}
 
-		if reason != nil && !try {
-			reasons.forEpoch(ctx, reason)
-		}
+		f.reportObstacle(ctx, reasons, found, reason, try)
 		if err := f.awaitChange(ctx, changed, pauseOver, reason); err != nil {
 			return nil, err
 		}
+	}
+}
+
+// reportObstacle tells the observer, the gauges and the default log why an attempt goes on waiting in awaitEpoch.
+// While a check is pending, reason is that of an earlier obstacle, or nil.
+func (f *Failover) reportObstacle(ctx context.Context, reasons *waitReasons, found obstacle, reason error, try bool) {
+	if found == grantsPaused && !f.sentDegraded.Swap(true) { // One event stands for all acquires of the provider.
+		f.engine.Observe(ctx, core.Event{Type: core.EventDegraded, Err: reason})
+	}
+	if found == checkFailed {
+		reasons.updateStall(ctx, reason)
+	}
+	if reason != nil && !try {
+		reasons.forEpoch(ctx, reason)
+	}
+}
+
+// reportPauseEnded tells the observer, once, that a pause which it knows of is over.
+func (f *Failover) reportPauseEnded(ctx context.Context) {
+	if f.sentDegraded.Load() && f.sentDegraded.Swap(false) { // The Load saves most acquires a write.
+		f.engine.Observe(ctx, core.Event{Type: core.EventRecovered})
 	}
 }
 

@@ -73,7 +73,8 @@ type Failover struct {
 	current  atomic.Pointer[epoch]   // or nil; written under mu
 	latest   atomic.Pointer[epoch]   // the same, but it stays when the epoch ends
 	refused  atomic.Pointer[refusal] // the last one, or nil
-	degraded atomic.Bool             // the observer knows of a pause, and not of its end
+
+	sentDegraded atomic.Bool // the observer has got EventDegraded for a pause, and no EventRecovered since
 
 	mu      sync.Mutex
 	lastErr error         // of the last check

@@ -88,13 +88,14 @@ func (s retrySubject) Log() (log *defaultlog.Log, name string) {
 	return s.mode.engine.log, name
 }
 
-func (s retrySubject) Observe(ctx context.Context, mistake error) {
-	ev := s.mode.event(core.EventRecovered)
-	if mistake != nil {
-		ev.Type = core.EventDegraded
-		ev.Err = mistake
-	}
+func (s retrySubject) ObserveDegraded(ctx context.Context, mistake error) {
+	ev := s.mode.event(core.EventDegraded)
+	ev.Err = mistake
 	s.mode.observe(ctx, ev)
+}
+
+func (s retrySubject) ObserveRecovered(ctx context.Context) {
+	s.mode.observe(ctx, s.mode.event(core.EventRecovered))
 }
 
 // LogError writes an error that no caller will see to [slog.Default], unless the provider of lock has an

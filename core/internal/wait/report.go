@@ -8,14 +8,17 @@ import (
 
 // A Subject is the lock that a call waits for.
 type Subject interface {
-	// Observe sends EventDegraded for the mistake, or EventRecovered if that is nil.
-	Observe(ctx context.Context, mistake error)
+	// ObserveDegraded sends EventDegraded for the mistake.
+	ObserveDegraded(ctx context.Context, mistake error)
+
+	// ObserveRecovered sends EventRecovered.
+	ObserveRecovered(ctx context.Context)
 
 	// Log returns the provider's default log, and the lock's name in that log.
 	Log() (log *defaultlog.Log, name string)
 }
 
-// A reporter has what a [Request] and a [Standby] need to tell the observer and the default log of an error.
+// A reporter has what a [Request] and a [CallRetrier] need to tell the observer and the default log of an error.
 type reporter struct {
 	subject  Subject
 	settings Settings // of the wait that the call belongs to
@@ -27,9 +30,6 @@ func (r *reporter) LogFailure(result Result) {
 		r.settings.Outage.Fail(r.failure(result))
 	}
 }
-
-// LogRecovery ends that outage.
-func (r *reporter) LogRecovery() { r.settings.Outage.End() }
 
 func (r *reporter) failure(result Result) defaultlog.Failure {
 	log, name := r.subject.Log()

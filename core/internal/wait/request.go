@@ -15,13 +15,16 @@ const shortWait = 5 * time.Minute
 type Request struct {
 	Retrier
 	reporter
-	outage *defaultlog.Outage // nil until the request has had to wait for the backend
+
+	// outage is nil until the request has had to wait for the backend. It is then the shared outage of the
+	// request's election or job, Settings.Outage, or else one of its own.
+	outage *defaultlog.Outage
 
 	// OnlyReads keeps a success from ending the outage of the request's election or job, because a
 	// backend may serve reads and refuse writes.
 	OnlyReads bool
 
-	degraded bool // the request has sent EventDegraded, and no EventRecovered since
+	sentDegraded bool // the request has sent EventDegraded, and no EventRecovered since
 }
 
 // NewRequest returns the Request of a call with that context. provider identifies the provider of the subject.
@@ -30,21 +33,36 @@ func NewRequest(ctx context.Context, provider any, subject Subject) Request {
 	return Request{Retrier: Retrier{history: settings.History, provider: provider}, reporter: reporter{subject, settings}}
 }
 
-// Record takes note of a reply. A success, or a lock that is held elsewhere, shows that the backend works. That ends
-// the outage in the log, and the observer gets EventRecovered if it has got EventDegraded.
+// Record takes note of a reply. A success, or a lock that is held elsewhere, shows that the backend works.
 func (r *Request) Record(ctx context.Context, result Result) {
-	if result.Class != Success && result.Class != Held {
-		return
-	}
 	if result.Class == Held { // The configuration is right, so the wait may outlast later errors.
-		r.settings.History.reach(r.provider)
 		r.MarkReached()
-		r.LogRecovery()
+		r.settings.History.markReached(r.provider) // for the other requests of the same wait
 	}
-	r.endOutage()
-	if r.degraded {
-		r.degraded = false
-		r.subject.Observe(ctx, nil)
+	if result.Class == Held || result.Class == Success {
+		r.reportRecovery(ctx, result)
+	}
+}
+
+// reportRecovery tells the default log and the observer that the backend works, if they were told otherwise.
+func (r *Request) reportRecovery(ctx context.Context, result Result) {
+	r.logRecovery(result)
+	if r.sentDegraded {
+		r.sentDegraded = false
+		r.subject.ObserveRecovered(ctx)
+	}
+}
+
+// logRecovery ends an outage in the default log. The class of result is Held or Success.
+func (r *Request) logRecovery(result Result) {
+	shared := r.settings.Outage
+	switch {
+	case shared == nil: // The request belongs to no election or job.
+		r.outage.End()
+	case result.Class == Held: // The election or job now waits for a holder, and not for the backend.
+		shared.End()
+	case r.outage == shared && !r.OnlyReads: // This request has failed in that outage, and now works.
+		shared.End()
 	}
 }
 
@@ -62,10 +80,10 @@ func (r *Request) Waiting(ctx context.Context, reason Result) {
 // observeMistake sends EventDegraded for a mistake, unless the request, or its election or job, has sent one already.
 func (r *Request) observeMistake(ctx context.Context, reason Result) {
 	history := r.settings.History
-	reportedByCaller := history != nil && history.degraded.Load()
-	if reason.Class == Mistake && !r.degraded && !reportedByCaller {
-		r.degraded = true
-		r.subject.Observe(ctx, reason.Err)
+	sentByCaller := history != nil && history.sentDegraded.Load()
+	if reason.Class == Mistake && !r.sentDegraded && !sentByCaller {
+		r.sentDegraded = true
+		r.subject.ObserveDegraded(ctx, reason.Err)
 	}
 }
 
@@ -90,15 +108,8 @@ func (r *Request) Finish(result Result) {
 	r.outage.Unwatch()
 	switch result.Class {
 	case Success:
-		r.endOutage()
+		r.logRecovery(result)
 	case Outage, Refusal:
 		r.LogFailure(result)
-	}
-}
-
-// endOutage ends the outage for which this request has waited, if there is one.
-func (r *Request) endOutage() {
-	if !r.OnlyReads || r.outage != r.settings.Outage {
-		r.outage.End()
 	}
 }

@@ -10,14 +10,15 @@ import (
 // A Retrier applies the table of rule.go to one call. The zero value is that of a call that has not reached its
 // backend. A Retrier is not safe for concurrent use.
 //
-// A [Request] and a [Standby] each contain a Retrier, and report the errors that it retries. For a mistake, the observer
-// gets one EventDegraded, and EventRecovered when the mistake has passed. Without an observer a mistake is logged at
-// once, and any other retried error after a minute, except by an ordinary request whose deadline is less than five
-// minutes away. Of an outage, an observer gets only EventWaiting.
+// A [Request] and a [CallRetrier] each contain a Retrier, and report the errors that it retries. For a mistake, the
+// observer gets one EventDegraded, and EventRecovered when the mistake has passed. Without an observer a mistake is
+// logged at once, and any other retried error after a minute, except by an ordinary request whose deadline is less than
+// five minutes away. Of an outage, an observer gets only EventWaiting.
 type Retrier struct {
-	history  *History // or nil
+	history  *History // shared with the other requests of the same wait, or nil
 	provider any      // of the call's lock; nil if the lock may consist of several
 	retries  int      // under a policy that limits them
+	reached  bool     // this call has reached its backend, whatever history says
 	hasRun   bool     // the function of the election or job has been called
 }
 
@@ -30,9 +31,9 @@ func (r *Retrier) Retry(ctx context.Context, call Call, result Result) bool {
 	case always:
 		return true
 	case ifReached: // A call that has never reached its backend is probably misconfigured.
-		return ctx.Err() == nil && r.reached()
+		return ctx.Err() == nil && r.hasReached()
 	case ifReachedFewTimes:
-		if ctx.Err() != nil || !r.reached() {
+		if ctx.Err() != nil || !r.hasReached() {
 			return false
 		}
 		r.retries++
@@ -47,13 +48,9 @@ func (r *Retrier) Retry(ctx context.Context, call Call, result Result) bool {
 }
 
 // MarkReached records that this call has reached its backend. Other requests of the same wait do not learn of that.
-func (r *Retrier) MarkReached() {
-	if !r.reached() {
-		r.history = &History{all: true}
-	}
-}
+func (r *Retrier) MarkReached() { r.reached = true }
 
-func (r *Retrier) reached() bool { return r.history.Reached(r.provider) }
+func (r *Retrier) hasReached() bool { return r.reached || r.history.Reached(r.provider) }
 
 // A History records which backends a call has reached. What the provider has done for other calls does not count.
 //
@@ -67,14 +64,15 @@ func (r *Retrier) reached() bool { return r.history.Reached(r.provider) }
 // A wait for several locks may have reached one backend, and have a wrong password for the next, so each provider
 // counts separately. A History is safe for concurrent use, and a nil one has reached nothing.
 type History struct {
-	degraded atomic.Bool // the election or job has reported a mistake, so its requests do not
+	sentDegraded atomic.Bool // the election or job has sent EventDegraded, so its requests do not
 
 	mu        sync.Mutex
 	providers []any // that have told the wait of a holder
 	all       bool  // the wait has reached all of its providers
 }
 
-func (h *History) reach(provider any) {
+// markReached records that the wait has reached the provider.
+func (h *History) markReached(provider any) {
 	if h == nil {
 		return
 	}
@@ -85,8 +83,8 @@ func (h *History) reach(provider any) {
 	}
 }
 
-// ReachAll records that the wait has reached all of its providers.
-func (h *History) ReachAll() {
+// MarkAllReached records that the wait has reached all of its providers.
+func (h *History) MarkAllReached() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.all = true

@@ -41,10 +41,10 @@ func TestMarkReachedCountsForOneRequest(t *testing.T) {
 	ctx := AsWait(t.Context())
 	first := NewRequest(ctx, "provider", nil)
 	second := NewRequest(ctx, "provider", nil)
-	if first.MarkReached(); !first.reached() || second.reached() {
-		t.Errorf("after MarkReached: first %v, second %v", first.reached(), second.reached())
+	if first.MarkReached(); !first.hasReached() || second.hasReached() {
+		t.Errorf("after MarkReached: first %v, second %v", first.hasReached(), second.hasReached())
 	}
-	if first.Record(ctx, Result{Class: Held}); !second.reached() {
+	if first.Record(ctx, Result{Class: Held}); !second.hasReached() {
 		t.Error("a holder does not count for the other requests of the wait")
 	}
 }

@@ -61,7 +61,7 @@ func AsStandby(ctx context.Context) context.Context {
 // AsReturningStandby is AsStandby for a wait that has reached its backend before.
 func AsReturningStandby(ctx context.Context) context.Context {
 	ctx = AsStandby(ctx)
-	Of(ctx).History.ReachAll()
+	Of(ctx).History.MarkAllReached()
 	return ctx
 }
 
