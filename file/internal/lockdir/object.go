@@ -26,9 +26,9 @@ const (
 	ValueSuffix = ".word"
 )
 
-// KindGate is the kind of the lock that driver.Gated returns for a semaphore. It has the
-// files of a lock, under a hash that no lock's name produces. So List omits it, and GC
-// removes its files like any others.
+// KindGate is the kind of a semaphore's second gate, which driver.Gated returns: a waiter for
+// several permits holds it while it collects them. That gate has the files of a lock, under a hash
+// that no lock's name produces. So List omits it, and GC removes its files like any others.
 const KindGate core.Kind = "gate"
 
 // An Object is a lock, reader-writer lock or semaphore, with the names of its files.

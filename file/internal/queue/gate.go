@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"context"
 	"sync"
 	"time"
 
@@ -15,8 +14,8 @@ const (
 	stallTimeout      = 5 * time.Second
 )
 
-// A gate is a locked gate file. It implements driver.Claim only so that the wait loop can
-// return it.
+// A gate is the lock that the next waiter for an object holds, so that nobody overtakes that waiter; see [queue].
+// A value of this type stands for a gate that is locked.
 type gate struct {
 	env  *Env
 	file *lockfile.File
@@ -72,15 +71,6 @@ func (g *gate) unlock() {
 	}
 	g.file.Unlock()
 	g.env.Files.Put(g.file)
-}
-
-// Token implements driver.Claim.
-func (g *gate) Token() uint64 { return 0 }
-
-// Release implements driver.Claim.
-func (g *gate) Release(context.Context) error {
-	g.unlock()
-	return nil
 }
 
 // gateField returns a stamped field of the entry of a gate's holder, or 0 if it has written none.

@@ -158,47 +158,58 @@ func (q *queue) tryBeforeQueueing(ctx context.Context, a attempter) (driver.Clai
 	return claim, err
 }
 
-// wait acquires the object in two stages: it waits for the gate, a second lock whose holder is the next waiter
-// of all processes, and then for the object itself.
+// wait acquires the object in two stages. First it waits for the gate, a second lock whose holder is the next waiter
+// of all processes. Then it holds the gate while it waits for the object itself.
 //
-// It calls busy once the waiter is queued: it has a ticket for the gate, or it has the gate and has set the
-// gated flag. In the second case nobody who arrives after that call overtakes it; for the first, see [queue].
+// It calls busy once, as soon as the waiter has its place in the queue.
 func (q *queue) wait(ctx context.Context, a attempter, busy func(error)) (driver.Claim, error) {
 	claim, err := q.tryBeforeQueueing(ctx, a)
 	if !errors.Is(err, core.ErrNotAcquired) {
 		return claim, err
 	}
-	reported := false
-	busyOnce := func(err error) {
-		if !reported {
-			reported = true
-			busy(err)
-		}
-	}
+	busy = onlyOnce(busy)
 	t := newTicket(newSleeper(q.env, a), time.Now(), q.shared)
-	claim, err = q.waitForGate(ctx, a, t, busyOnce)
-	g, hasGate := claim.(*gate)
-	if !hasGate { // The wait has failed, or has got the object without the gate.
+	g, claim, err := q.waitForGate(ctx, a, t, busy)
+	if g == nil { // The wait has failed, or has got the object without the gate.
 		t.leaveAndWake()
 		return claim, err
 	}
 	defer q.leaveGate(g)
-	return q.waitForObject(ctx, a, t, busyOnce)
+	return q.waitForObject(ctx, a, t, busy)
 }
 
-// waitForGate returns the locked *gate or, if the waiter could do without the gate, a claim of the object.
-func (q *queue) waitForGate(ctx context.Context, a attempter, t *ticket, busy func(error)) (driver.Claim, error) {
-	claim, err := q.env.Engine.Retry(ctx, t, busy, func(ctx context.Context) (driver.Claim, error) {
-		return q.advance(ctx, a, t)
-	})
-	if err == nil {
-		t.clearOvertaken()
+// onlyOnce returns a function that passes its first call on to busy, and ignores later calls.
+func onlyOnce(busy func(error)) func(error) {
+	called := false
+	return func(reason error) {
+		if !called {
+			called = true
+			busy(reason)
+		}
 	}
-	return claim, err
+}
+
+// waitForGate returns exactly one of three results: the locked gate; a claim of the object, if the waiter could do
+// without the gate, as a reader that joins other readers can; or an error.
+//
+// The waiter has its ticket when busy is called, so later waiters yield to it. A new arrival may still overtake it
+// between two holders of the gate.
+func (q *queue) waitForGate(ctx context.Context, a attempter, t *ticket, busy func(error)) (*gate, driver.Claim, error) {
+	var g *gate
+	claim, err := q.env.Engine.Retry(ctx, t, busy, func(ctx context.Context) (claim driver.Claim, err error) {
+		g, claim, err = q.advance(ctx, a, t)
+		return claim, err // Retry ends at a nil error, even without a claim.
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	t.clearOvertaken()
+	return g, claim, nil
 }
 
 // waitForObject is the wait of the gate's holder. The ticket is removed only after the first attempt: until that
-// has set the gated flag, the ticket is what later waiters yield to.
+// has set the gated flag, the ticket is what later waiters yield to. The flag is set when busy is called, so nobody
+// who arrives after that call overtakes the waiter.
 func (q *queue) waitForObject(ctx context.Context, a attempter, t *ticket, busy func(error)) (driver.Claim, error) {
 	s := newSleeper(q.env, a)
 	return q.env.Engine.Retry(ctx, s, busy, func(ctx context.Context) (driver.Claim, error) {
@@ -207,38 +218,39 @@ func (q *queue) waitForObject(ctx context.Context, a attempter, t *ticket, busy 
 	})
 }
 
-// advance is one attempt of a waiter without the gate. It returns the gate, or the object.
-func (q *queue) advance(ctx context.Context, a attempter, t *ticket) (driver.Claim, error) {
+// advance is one attempt of waitForGate, and has the same results.
+func (q *queue) advance(ctx context.Context, a attempter, t *ticket) (*gate, driver.Claim, error) {
 	lf, err := q.gateFile()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	mayTry := t.mayTry(lf)
 	q.env.Files.Put(lf)
 	if !mayTry {
-		return nil, lockfile.ErrQueued
+		return nil, nil, lockfile.ErrQueued
 	}
 	return q.tryGate(ctx, a, t)
 }
 
-// tryGate tries to lock the gate, which makes the caller the next waiter. It returns the *gate or, if the waiter
-// can do without the gate, a claim of the object itself.
-func (q *queue) tryGate(ctx context.Context, a attempter, t *ticket) (driver.Claim, error) {
+// tryGate tries to lock the gate, which makes the caller the next waiter. It returns exactly one of three results:
+// the locked gate; a claim of the object, if the waiter can do without the gate; or an error.
+func (q *queue) tryGate(ctx context.Context, a attempter, t *ticket) (*gate, driver.Claim, error) {
 	// A reader tries the object first, so that all readers behind one writer enter together, and not one by one
 	// through the gate.
 	if q.shared {
 		if claim, err := a.try(ctx, beforeGate, nil); !errors.Is(err, core.ErrNotAcquired) {
-			return claim, err
+			return nil, claim, err
 		}
 	}
 	g, err := q.takeGate(t.sleeper)
 	// Another waiter has the gate. That error is not returned, because it would name that waiter as the holder
 	// of the object.
 	if errors.Is(err, core.ErrNotAcquired) {
-		return q.tryWithoutGate(ctx, a, t)
+		claim, err := q.tryWithoutGate(ctx, a, t)
+		return nil, claim, err
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	// This waiter was about to overtake earlier ones that seemed dead. But if the gate has only just become
 	// free, they have had no chance to take it, so it goes back to waiting.
@@ -247,7 +259,7 @@ func (q *queue) tryGate(ctx context.Context, a attempter, t *ticket) (driver.Cla
 		return q.advance(ctx, a, t)
 	}
 	g.announce(q.shared, q.limit)
-	return g, nil
+	return g, nil, nil
 }
 
 // tryWithoutGate is the attempt of a waiter that has found the gate locked. It overtakes a holder of the gate

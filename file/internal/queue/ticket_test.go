@@ -95,13 +95,13 @@ func TestYieldingToAHeldGateDoesNotCount(t *testing.T) {
 		return q, Lock(q.env, q.Object, false).(attempter), w
 	}
 	first, firstLock, firstTicket := arrive(3 * time.Hour)
-	held, err := first.advance(t.Context(), firstLock, firstTicket)
+	held, _, err := first.advance(t.Context(), firstLock, firstTicket)
 	if err != nil {
 		t.Fatal(err)
 	}
 	firstTicket.leave()
 	second, secondLock, secondTicket := arrive(2 * time.Hour)
-	if _, err := second.advance(t.Context(), secondLock, secondTicket); !errors.Is(err, core.ErrNotAcquired) {
+	if _, _, err := second.advance(t.Context(), secondLock, secondTicket); !errors.Is(err, core.ErrNotAcquired) {
 		t.Fatalf("the second waiter, at a held gate: %v", err)
 	}
 	third, thirdLock, thirdTicket := arrive(time.Hour)
@@ -112,15 +112,15 @@ func TestYieldingToAHeldGateDoesNotCount(t *testing.T) {
 	defer third.env.Files.Put(file)
 	eventually(t, "the third waiter has yielded for long enough", func() bool { return thirdTicket.mayTry(file) })
 
-	first.leaveGate(held.(*gate))
-	if _, err := third.tryGate(t.Context(), thirdLock, thirdTicket); !errors.Is(err, lockfile.ErrQueued) {
+	first.leaveGate(held)
+	if _, _, err := third.tryGate(t.Context(), thirdLock, thirdTicket); !errors.Is(err, lockfile.ErrQueued) {
 		t.Fatalf("the third waiter has overtaken the second: %v", err)
 	}
 	if thirdTicket.yieldUntil.IsZero() {
 		t.Error("the third waiter would not try again if the second had died")
 	}
-	if held, err = second.advance(t.Context(), secondLock, secondTicket); err != nil {
+	if held, _, err = second.advance(t.Context(), secondLock, secondTicket); err != nil {
 		t.Fatalf("the second waiter, at a free gate: %v", err)
 	}
-	second.leaveGate(held.(*gate))
+	second.leaveGate(held)
 }

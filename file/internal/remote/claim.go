@@ -71,7 +71,7 @@ func (m *Mount) Adopt(granted driver.Claim, err error) (driver.Claim, error) {
 	}
 	locked := granted.(Locked)
 	c := &claim{mount: m, locked: locked, file: locked.File(), released: make(chan struct{})}
-	m.initSlots()
+	m.initLimiters()
 	locked.Watch(c.lose)
 	if err := c.beginLease(); err != nil {
 		_ = locked.Release(context.Background())
@@ -80,13 +80,13 @@ func (m *Mount) Adopt(granted driver.Claim, err error) (driver.Claim, error) {
 	return c, nil
 }
 
-// initSlots makes the semaphores on first use, because a local disk never needs them.
-func (m *Mount) initSlots() {
+// initLimiters makes the semaphores on first use, because a local disk never needs them.
+func (m *Mount) initLimiters() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.releaseSlots == nil {
-		m.releaseSlots = make(chan struct{}, maxReleases)
-		m.renewalSlot = make(chan struct{}, 1)
+	if m.releaseLimiter == nil {
+		m.releaseLimiter = make(chan struct{}, maxReleases)
+		m.renewalLimiter = make(chan struct{}, 1)
 	}
 }
 
@@ -160,11 +160,11 @@ func (c *claim) tick() {
 // tries again. The claims of a mount take turns, so that an outage blocks only one thread.
 func (c *claim) renew() {
 	select {
-	case c.mount.renewalSlot <- struct{}{}:
+	case c.mount.renewalLimiter <- struct{}{}:
 	case <-c.released:
 		return
 	}
-	defer func() { <-c.mount.renewalSlot }()
+	defer func() { <-c.mount.renewalLimiter }()
 	if !c.beginRead() {
 		return // The release has begun, and may close the file.
 	}
@@ -331,9 +331,9 @@ func (c *claim) beginRelease() {
 	}
 	c.mount.releases.Go(func() {
 		c.reading.Wait() // The file must stay open while a renewal reads it.
-		c.mount.releaseSlots <- struct{}{}
+		c.mount.releaseLimiter <- struct{}{}
 		c.releaseErr = c.locked.Release(context.Background())
-		<-c.mount.releaseSlots
+		<-c.mount.releaseLimiter
 		close(c.released)
 	})
 }

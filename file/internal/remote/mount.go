@@ -40,13 +40,13 @@ type Mount struct {
 
 	releases sync.WaitGroup // in progress
 
-	mu           sync.Mutex
-	abandoned    int           // calls that have outlasted their callers
-	recovered    chan struct{} // closed when the last of those returns; nil while there is none
-	releaseSlots chan struct{} // a semaphore of maxReleases, made with the first claim
-	renewalSlot  chan struct{} // a semaphore of 1, likewise
-	lease        time.Duration // of the server, or 0
-	leaseRead    time.Time     // when that was looked up
+	mu             sync.Mutex
+	abandoned      int           // calls that have outlasted their callers
+	recovered      chan struct{} // closed when the last of those returns; nil while there is none
+	releaseLimiter chan struct{} // a semaphore of maxReleases, made with the first claim
+	renewalLimiter chan struct{} // a semaphore of 1, likewise
+	lease          time.Duration // of the server, or 0
+	leaseRead      time.Time     // when that was looked up
 }
 
 // Do returns the result of call, or an error that matches core.ErrUnavailable if call is still blocked soon after
