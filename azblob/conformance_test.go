@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"runtime"
 	"sync/atomic"
 	"testing"
 
@@ -53,8 +54,9 @@ func TestNightlyFirstLockTakesThreeRequests(t *testing.T) {
 	})
 	for _, name := range []string{"stores the proof", "reads it"} {
 		requests.Store(0)
-		_, err := open(t, address+"&lease=1h").NewLock(name).Acquire(t.Context())
+		h, err := open(t, address+"&lease=1h").NewLock(name).Acquire(t.Context())
 		must(t, err)
+		t.Cleanup(func() { runtime.KeepAlive(h) }) // The release of a dropped handle would be counted.
 	}
 	if n := requests.Load(); n != 3 {
 		t.Errorf("it took %d requests", n)

@@ -288,9 +288,11 @@ func holdForever(dir string, kind core.Kind) {
 	if err != nil {
 		panic(err)
 	}
-	if _, err := of(p, kind).Acquire(context.Background()); err != nil {
+	h, err := of(p, kind).Acquire(context.Background())
+	if err != nil {
 		panic(err)
 	}
+	core.Keep(h)
 	_, _ = os.Stdout.WriteString("!")
 	select {}
 }

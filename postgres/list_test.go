@@ -3,6 +3,7 @@ package postgres_test
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"testing"
 
 	"github.com/distlock/distlock-go/core"
@@ -15,6 +16,7 @@ func mustAcquire(t *testing.T, l core.Lock) core.Handle {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { runtime.KeepAlive(h) }) // The garbage collector would release the hold of a dropped handle.
 	return h
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -181,9 +182,11 @@ func TestEveryCommandPassesTheHooksOnce(t *testing.T) {
 				}
 				all.Wait()
 			}
-			if _, err := p.NewLock("held").Acquire(t.Context()); err != nil {
+			held, err := p.NewLock("held").Acquire(t.Context())
+			if err != nil {
 				t.Fatal(err)
 			}
+			defer runtime.KeepAlive(held)
 			if list, err := p.List(t.Context(), "held"); err != nil || len(list) != 1 {
 				t.Errorf("List returned %v, %v; want the lock that is held", list, err)
 			}

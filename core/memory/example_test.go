@@ -24,11 +24,13 @@ func Example() {
 	ours, theirs := open(), open()
 	defer ours.Close()
 
-	if _, err := theirs.NewLock("leader").Acquire(ctx); err != nil {
+	h, err := theirs.NewLock("leader").Acquire(ctx)
+	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	_, err := ours.NewLock("leader").TryAcquire(ctx)
+	core.Keep(h) // They never release it.
+	_, err = ours.NewLock("leader").TryAcquire(ctx)
 	fmt.Println("held elsewhere:", errors.Is(err, core.ErrNotAcquired))
 	theirs.Close() // As if the process had ended.
 	_, err = ours.NewLock("leader").Acquire(ctx)

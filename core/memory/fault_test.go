@@ -3,6 +3,7 @@ package memory_test
 import (
 	"context"
 	"errors"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -106,9 +107,11 @@ func TestMessages(t *testing.T) {
 	}})
 	h := acquire(t, core.Reader(p.NewRWLock("a")))
 	_ = h.Release(t.Context())
-	if _, err := p.NewSemaphore("b", 2).TryAcquire(t.Context()); err != nil {
+	permit, err := p.NewSemaphore("b", 2).TryAcquire(t.Context())
+	if err != nil {
 		t.Fatal(err)
 	}
+	defer runtime.KeepAlive(permit) // The release of a dropped handle would send more messages.
 	want := []memory.Message{
 		{Op: memory.OpWait, Kind: core.KindRWLock, Name: "a", Shared: true},
 		{Op: memory.OpWait, Kind: core.KindRWLock, Name: "a", Shared: true, Reply: true},

@@ -109,7 +109,7 @@ func TestDriverClosesTheStoreOnceAfterTheReleases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	acquire(t, p.NewLock("a"))
+	defer runtime.KeepAlive(acquire(t, p.NewLock("a"))) // Close must release it, and not the garbage collector.
 	err = p.Close()
 	p.Close()
 	if !errors.Is(err, errStoreClosed) || store.closed.Load() != 1 {

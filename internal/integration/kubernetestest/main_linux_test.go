@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -183,6 +184,7 @@ func acquire(t testing.TB, l core.Lock) core.Handle {
 	defer cancel()
 	h, err := l.Acquire(ctx)
 	require.NoError(t, err)
+	t.Cleanup(func() { runtime.KeepAlive(h) }) // The garbage collector would release the hold of a dropped handle.
 	return h
 }
 

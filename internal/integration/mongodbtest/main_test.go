@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/rand"
 	"os"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -128,6 +129,7 @@ func startWaiter(t *testing.T, p core.Provider, name string) func() core.Handle 
 	return func() core.Handle {
 		t.Helper()
 		require.NoError(t, <-failed)
+		t.Cleanup(func() { runtime.KeepAlive(h) }) // The garbage collector would release the hold of a dropped handle.
 		return h
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net/url"
+	"runtime"
 	"testing"
 	"time"
 
@@ -92,6 +93,7 @@ func acquire(t testing.TB, l core.Lock) core.Handle {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { runtime.KeepAlive(h) }) // The garbage collector would release the hold of a dropped handle.
 	return h
 }
 

@@ -5,7 +5,6 @@ package redistest
 import (
 	"errors"
 	"fmt"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -36,14 +35,6 @@ func evictAll(t testing.TB, c *goredis.Client, full func()) {
 // exclusiveObjects returns one object of each kind that admits only one holder.
 func exclusiveObjects(p core.Provider, name string) []core.Lock {
 	return []core.Lock{p.NewLock(name), core.Writer(p.NewRWLock(name)), p.NewSemaphore(name, 1)}
-}
-
-// keep acquires a lock until the test ends. A handle that is garbage-collected is released.
-func keep(t testing.TB, l core.Lock) core.Handle {
-	t.Helper()
-	h := acquire(t, l)
-	t.Cleanup(func() { runtime.KeepAlive(h) })
-	return h
 }
 
 func requireHeld(t testing.TB, objects ...core.Lock) {
@@ -151,7 +142,7 @@ func TestGuardedAndUnguardedProcessesShareKeys(t *testing.T) {
 	after := open(t, server.URL(), longLease())
 	_, err := core.ReadValue(ctx, after.NewLock("a"))
 	require.NoError(t, err)
-	keep(t, core.Reader(after.NewRWLock("a")))
+	acquire(t, core.Reader(after.NewRWLock("a")))
 	release(t, acquire(t, core.Reader(before.NewRWLock("a"))))
 	require.Greater(t, c.PTTL(ctx, "distlock:{a}:rw").Val(), longLease().Lease/2)
 
@@ -169,7 +160,7 @@ func TestKeysOfDeadHoldersAreSwept(t *testing.T) {
 	c, ctx := admin(t, server), testContext(t)
 	live := open(t, server.URL(), longLease())
 	for _, l := range exclusiveObjects(live, "live") {
-		keep(t, l)
+		acquire(t, l)
 	}
 	require.NoError(t, c.Eval(ctx, `
 		for i = 1, 25000 do redis.call('SET', 'data:' .. i, '') end
@@ -201,7 +192,7 @@ func TestGrantsWaitAfterAnyKeyWasEvicted(t *testing.T) {
 	o.Observer = &events
 	c, p, ctx := admin(t, server), open(t, server.URL(), o), testContext(t)
 	for _, l := range exclusiveObjects(p, "a") {
-		keep(t, l)
+		acquire(t, l)
 	}
 	report, err := p.Check(ctx)
 	require.NoError(t, err)
@@ -258,7 +249,7 @@ func TestALongLeaseHoldsBackOnlyItsOwnLock(t *testing.T) {
 	c, ctx := admin(t, server), testContext(t)
 	p := open(t, server.URL(), shortLease())
 	long := func(name string) core.Lock { return core.WithTerms(p.NewLock(name), core.Terms{Lease: time.Hour}) }
-	keep(t, long("export"))
+	acquire(t, long("export"))
 	require.NoError(t, core.HoldFor(ctx, p.NewLock("cooldown"), time.Hour))
 	evictAll(t, c, func() {})
 	releaseMaybeExpired(t, acquire(t, p.NewLock("order")))
@@ -296,7 +287,7 @@ func TestAnAllkeysPolicyOutlastsARefusedInfo(t *testing.T) {
 	server := startEvicting(t, "allkeys-lru")
 	c := admin(t, server)
 	p := open(t, server.URL(), longLease())
-	keep(t, p.NewLock("a"))
+	acquire(t, p.NewLock("a"))
 	evictAll(t, c, func() {})
 	setUser(t, c, []string{"default", "-info"})
 	for asked := false; !asked; time.Sleep(10 * tick) {
@@ -314,7 +305,7 @@ func TestANameWithTwoLeasesWaitsForTheLonger(t *testing.T) {
 	server := startEvicting(t, "allkeys-lru")
 	p := open(t, server.URL(), shortLease())
 	for _, l := range exclusiveObjects(p, "export") {
-		keep(t, core.WithTerms(l, core.Terms{Lease: time.Hour}))
+		acquire(t, core.WithTerms(l, core.Terms{Lease: time.Hour}))
 	}
 	evictAll(t, admin(t, server), func() {})
 	releaseMaybeExpired(t, acquire(t, p.NewLock("order")))

@@ -186,7 +186,7 @@ func TestLongHoldKeepsTheRetentionOfItsPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSimServer(t, "volatile-ttl")
 		for _, l := range exclusiveObjects(s.provider(&redis.Options{Lease: 5 * time.Minute}), "a") {
-			keep(t, l)
+			acquire(t, l)
 		}
 		time.Sleep(3 * time.Hour)
 		for _, key := range []string{"distlock:{a}:f", "distlock:{a}:rw:f", "distlock:{a}:sem:f"} {

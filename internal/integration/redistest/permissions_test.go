@@ -62,7 +62,7 @@ func TestReadingAValueNeedsOnlyGet(t *testing.T) {
 	t.Parallel()
 	server := start(t, testenv.RedisConfig{})
 	setUser(t, admin(t, server), []string{"reader", "on", ">pw", "~*", "+get"})
-	require.NoError(t, core.WriteValue(testContext(t), keep(t, open(t, server.URL(), longLease()).NewLock("a")), "done"))
+	require.NoError(t, core.WriteValue(testContext(t), acquire(t, open(t, server.URL(), longLease()).NewLock("a")), "done"))
 	reader := open(t, withUser(t, server.URL(), "reader", "pw"), longLease())
 	for name, want := range map[string]string{"a": "done", "b": ""} {
 		value, err := core.ReadValue(testContext(t), reader.NewLock(name))

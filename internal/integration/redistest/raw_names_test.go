@@ -138,8 +138,8 @@ func TestRawNamesLeaveOtherDataAlone(t *testing.T) {
 		_, err := p.Break(ctx, core.KindLock, name)
 		require.ErrorIs(t, err, core.ErrInvalid)
 	}
-	require.NoError(t, core.WriteValue(ctx, keep(t, p.NewLock("a")), "done"))
-	keep(t, p.NewSemaphore("b", 1))
+	require.NoError(t, core.WriteValue(ctx, acquire(t, p.NewLock("a")), "done"))
+	acquire(t, p.NewSemaphore("b", 1))
 	require.ElementsMatch(t, []string{"user", "counter", "a"}, c.Keys(ctx, "[^d]*").Val())
 	ended, err := p.Break(ctx, core.KindLock, "a")
 	require.NoError(t, err)

@@ -182,7 +182,7 @@ func (d *restrictedDeployment) guardsWithoutInfo(t *testing.T) {
 	d.permit(t, "-info")
 	p := d.open(t, longLease())
 	for _, l := range exclusiveObjects(p, "evicted") {
-		keep(t, l)
+		acquire(t, l)
 	}
 	d.do(t, "config", "set", "maxmemory-policy", "volatile-lru")
 	for _, c := range d.masters {
@@ -278,7 +278,7 @@ func TestAServerThatOmitsItsPolicyKeepsTokensBriefly(t *testing.T) {
 		first := acquire(t, l)
 		evictAll(t, admin(t, server), func() {})
 		release(t, first)
-		require.Greater(t, keep(t, l).Token(), first.Token())
+		require.Greater(t, acquire(t, l).Token(), first.Token())
 	}
 }
 
@@ -291,7 +291,7 @@ func TestAServerThatOmitsItsPolicyIsGuarded(t *testing.T) {
 	require.NoError(t, err)
 	defer p.Close()
 	for _, l := range exclusiveObjects(p, "a") {
-		keep(t, l)
+		acquire(t, l)
 	}
 	evictAll(t, admin(t, server), func() {})
 	requireHeld(t, exclusiveObjects(p, "a")...)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net/url"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -110,6 +111,7 @@ func acquire(t testing.TB, l core.Lock) core.Handle {
 	if err != nil {
 		t.Fatalf("Acquire: %v", err)
 	}
+	t.Cleanup(func() { runtime.KeepAlive(h) }) // The garbage collector would release the hold of a dropped handle.
 	return h
 }
 

@@ -113,8 +113,7 @@ func TestLimitOfASharedPool(t *testing.T) {
 		require.Equal(t, c.own, limit())
 	}
 
-	_, err = p.NewLock("a").Acquire(t.Context())
-	require.NoError(t, err)
+	keepHold(t, p.NewLock("a").Acquire)
 	require.NoError(t, p.Close())
 	require.Equal(t, 2, limit())
 }

@@ -1,7 +1,9 @@
 package sqldbtest
 
 import (
+	"context"
 	"database/sql"
+	"runtime"
 	"testing"
 	"time"
 
@@ -40,10 +42,8 @@ func TestEveryDatabase(t *testing.T) {
 			require.NoError(t, later.Release(ctx))
 
 			for _, p := range []core.Provider{a, b} {
-				_, err := p.NewRWLock(promise).TryAcquireRead(ctx)
-				require.NoError(t, err)
-				_, err = p.NewSemaphore(promise, 2).TryAcquire(ctx)
-				require.NoError(t, err)
+				keepHold(t, p.NewRWLock(promise).TryAcquireRead)
+				keepHold(t, p.NewSemaphore(promise, 2).TryAcquire)
 			}
 			_, err = a.NewRWLock(promise).TryAcquireWrite(ctx)
 			require.ErrorIs(t, err, core.ErrNotAcquired)
@@ -88,4 +88,13 @@ func newProcess(t *testing.T, source string, lease time.Duration) (*sql.DB, *sql
 	require.NoError(t, err)
 	t.Cleanup(func() { p.Close() })
 	return db, p
+}
+
+// keepHold calls an acquire method, which must succeed, and keeps the handle until the test ends. The garbage
+// collector would release the hold of a dropped handle.
+func keepHold(t *testing.T, acquire func(context.Context) (core.Handle, error)) {
+	t.Helper()
+	h, err := acquire(t.Context())
+	require.NoError(t, err)
+	t.Cleanup(func() { runtime.KeepAlive(h) })
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -22,6 +23,8 @@ func TestOneTableForAllSchemas(t *testing.T) {
 	source, table := sourceOf(t, "postgres"), uniqueName()
 	admin, _ := providerWithTable(t, source, "")
 	errs, schemas := make([]error, 4), make([]string, 4)
+	holds := make([]core.Handle, len(schemas))
+	defer runtime.KeepAlive(holds) // The refused logins must find the lock held.
 	var all sync.WaitGroup
 	for i := range schemas {
 		schemas[i] = uniqueName()
@@ -29,7 +32,7 @@ func TestOneTableForAllSchemas(t *testing.T) {
 	}
 	for i, schema := range schemas {
 		_, p := providerWithTable(t, source+"&search_path=%22$user%22,"+schema, table)
-		all.Go(func() { _, errs[i] = p.NewLock("a").TryAcquire(t.Context()) })
+		all.Go(func() { holds[i], errs[i] = p.NewLock("a").TryAcquire(t.Context()) })
 	}
 	all.Wait()
 	var schema string
@@ -59,8 +62,7 @@ func TestTableForEachTenant(t *testing.T) {
 		schema = uniqueName()
 		execute(t, admin, "CREATE SCHEMA "+schema)
 		_, p := providerWithTable(t, source+"&search_path="+schema+",public", table)
-		_, err := p.NewLock("a").TryAcquire(t.Context())
-		require.NoError(t, err)
+		keepHold(t, p.NewLock("a").TryAcquire)
 		report, err := p.Check(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, i > 0, strings.Contains(fmt.Sprint(report.Warnings), "each have a table"))
@@ -92,8 +94,7 @@ func TestExistingTableIsKept(t *testing.T) {
 	db, p := providerWithTable(t, sourceOf(t, "postgres")+"&search_path="+strings.ReplaceAll(url.QueryEscape(schema), "+", "%20"), table)
 	db.SetMaxOpenConns(1)
 	execute(t, db, "CREATE SCHEMA "+schema, sqldb.TableSQL(sqldb.PostgreSQL, table), sqldb.TableSQL(sqldb.PostgreSQL, "public."+table))
-	_, err := p.NewLock("a").TryAcquire(t.Context())
-	require.NoError(t, err)
+	keepHold(t, p.NewLock("a").TryAcquire)
 	require.NoError(t, db.QueryRow("SELECT 1 FROM "+schema+"."+table+" WHERE name = 'la'").Scan(new(int)))
 	report, err := p.Check(t.Context())
 	require.NoError(t, err)
@@ -101,8 +102,7 @@ func TestExistingTableIsKept(t *testing.T) {
 
 	// If it is dropped, the provider does not switch to the other one.
 	execute(t, db, "SET search_path TO public", "DROP TABLE "+schema+"."+table)
-	_, err = p.NewLock("b").TryAcquire(t.Context())
-	require.NoError(t, err)
+	keepHold(t, p.NewLock("b").TryAcquire)
 	require.NoError(t, db.QueryRow("SELECT 1 FROM "+schema+"."+table+" WHERE name = 'lb'").Scan(new(int)))
 }
 
@@ -125,8 +125,7 @@ func TestTableOutlastsAChangeOfSchema(t *testing.T) {
 			require.NoError(t, err)
 			execute(t, db, "CREATE SCHEMA "+schema, use+schema)
 			for _, lock := range []string{"a", "b"} {
-				_, err = p.NewLock(lock).TryAcquire(t.Context())
-				require.NoError(t, err)
+				keepHold(t, p.NewLock(lock).TryAcquire)
 				_, err = other.NewLock(lock).TryAcquire(t.Context())
 				require.ErrorIs(t, err, core.ErrNotAcquired)
 				execute(t, admin, "DROP TABLE "+table)
