@@ -8,7 +8,6 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -18,10 +17,12 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// AcquireAll takes its locks in order of name and then of kind, whatever the order of its arguments, so that two
+// callers cannot deadlock. It returns one handle, which lists the members and releases each of them once.
 func TestAcquireAllAcquiresInOrder(t *testing.T) {
 	p := open(t, nil)
-	d := &callLog{}
-	logged := func(as string, l core.Lock) core.Lock { return loggedLock{Lock: l, callLog: d, as: as} }
+	calls := &callLog{} // gets "+a" for an acquire of a, and "-a" for a release
+	logged := func(as string, l core.Lock) core.Lock { return loggedLock{Lock: l, callLog: calls, as: as} }
 	locks := []core.Lock{
 		logged("c", p.NewLock("c")),
 		logged("b/semaphore", p.NewSemaphore("b", 2)),
@@ -37,8 +38,10 @@ func TestAcquireAllAcquiresInOrder(t *testing.T) {
 	if !slices.Equal(locks, given) {
 		t.Error("AcquireAll has changed its argument")
 	}
+
+	// Only the members have tokens. The name of the whole joins their names.
 	if h.Token() != 0 || h.Name() != "a+b+b+b+c" {
-		t.Errorf("the composite has the token %d and the name %q", h.Token(), h.Name())
+		t.Errorf("the composite has the token %d and the name %q, want 0 and a+b+b+b+c", h.Token(), h.Name())
 	}
 	members := h.(core.Composite).Handles()
 	var names []string
@@ -49,78 +52,81 @@ func TestAcquireAllAcquiresInOrder(t *testing.T) {
 		}
 	}
 	if strings.Join(names, "+") != h.Name() {
-		t.Errorf("the members are %q", names)
+		t.Errorf("the members are %q, want those of %q", names, h.Name())
 	}
+
+	// The second Release does nothing.
 	if err := h.Release(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if err := h.Release(t.Context()); err != nil {
 		t.Errorf("the second Release returned %v", err)
 	}
-	slices.Sort(d.lines[5:]) // They are released concurrently.
+	slices.Sort(calls.lines[len(locks):]) // They are released concurrently.
 	want := "+a +b/lock +b/rwlock +b/semaphore +c -a -b/lock -b/rwlock -b/semaphore -c"
-	if got := strings.Join(d.lines, " "); got != want {
+	if got := strings.Join(calls.lines, " "); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 	if !errors.Is(h.Err(), core.ErrReleased) {
-		t.Errorf("Err is %v", h.Err())
+		t.Errorf("Err is %v, want ErrReleased", h.Err())
 	}
 }
 
+// If one lock is held elsewhere, AcquireAll and TryAcquireAll release the locks that they have got, and do not try the
+// later ones.
 func TestAcquireAllReleasesOnFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
-		if _, err := p.NewLock("c").Acquire(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		holdUntilTestEnds(t, p.NewLock("c"))
 		for name, acquire := range map[string]func(context.Context, ...core.Lock) (core.Handle, error){
 			"AcquireAll": core.AcquireAll, "TryAcquireAll": core.TryAcquireAll,
 		} {
-			d := &callLog{}
+			calls := &callLog{} // gets "+a" for an acquire of a, "no a" for a failed one, and "-a" for a release
 			var locks []core.Lock
 			for _, n := range []string{"d", "c", "b", "a"} {
-				locks = append(locks, loggedLock{Lock: p.NewLock(n), callLog: d, as: n})
+				locks = append(locks, loggedLock{Lock: p.NewLock(n), callLog: calls, as: n})
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			h, err := acquire(ctx, locks...)
 			if h != nil || !errors.Is(err, core.ErrNotAcquired) {
-				t.Errorf("%s returned %v, %v", name, h, err)
+				t.Errorf("%s returned %v, %v; want ErrNotAcquired", name, h, err)
 			}
-			slices.Sort(d.lines[min(3, len(d.lines)):]) // They are released concurrently.
-			if got := strings.Join(d.lines, " "); got != "+a +b no c -a -b" {
-				t.Errorf("%s: %s", name, got)
+			const acquires = 3                                         // of a, b and c
+			slices.Sort(calls.lines[min(acquires, len(calls.lines)):]) // The releases are concurrent.
+			if got, want := strings.Join(calls.lines, " "), "+a +b no c -a -b"; got != want {
+				t.Errorf("%s made the calls %q, want %q", name, got, want)
 			}
 		}
 	})
 }
 
-// AcquireAll fails if a member is lost while it acquires another member.
+// AcquireAll fails if one of its locks is lost while it acquires another, and then releases the other lock.
 func TestAcquireAllFailsIfAMemberIsLost(t *testing.T) {
 	p := open(t, nil)
-	h, err := core.AcquireAll(t.Context(), p.NewLock("a"), hookLock{p.NewLock("b"), func() { lose(t, p, "a") }})
+	b := hookLock{Lock: p.NewLock("b"), before: func() { lose(t, p, "a") }} // a is lost just before b is acquired.
+	h, err := core.AcquireAll(t.Context(), p.NewLock("a"), b)
 	if h != nil || !errors.Is(err, core.ErrLost) {
-		t.Errorf("AcquireAll returned %v, %v", h, err)
+		t.Errorf("AcquireAll returned %v, %v; want ErrLost", h, err)
 	}
 	if !isFree(t, p.NewLock("b")) {
 		t.Error("the other lock is still held")
 	}
 }
 
-// The loss of a member ends the wait for the other members at once.
+// AcquireAll has got a and b, and waits for z, which somebody else holds. The loss of a ends that wait at once.
 func TestAcquireAllStopsWaitingWhenAMemberIsLost(t *testing.T) {
+	const lostAfter = time.Second
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
-		if _, err := p.NewLock("z").Acquire(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		time.AfterFunc(time.Second, func() { lose(t, p, "a") })
+		holdUntilTestEnds(t, p.NewLock("z"))
+		time.AfterFunc(lostAfter, func() { lose(t, p, "a") })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		start := time.Now()
 		h, err := core.AcquireAll(ctx, p.NewLock("a"), p.NewLock("b"), p.NewLock("z"))
-		if took := time.Since(start); h != nil || took != time.Second || !errors.Is(err, core.ErrLost) {
-			t.Errorf("AcquireAll returned %v, %v after %v; want the loss, when it came", h, err, took)
+		if took := time.Since(start); h != nil || took != lostAfter || !errors.Is(err, core.ErrLost) {
+			t.Errorf("AcquireAll returned %v, %v after %v; want ErrLost after %v", h, err, took, lostAfter)
 		}
 		if !isFree(t, p.NewLock("b")) {
 			t.Error("the other lock is still held")
@@ -128,34 +134,39 @@ func TestAcquireAllStopsWaitingWhenAMemberIsLost(t *testing.T) {
 	})
 }
 
-// The loss of a collected permit, which another waiter then gets, ends the wait for the others.
+// A caller that wants two permits has got one, and waits for the other. An operator breaks the permit that it has, and
+// a rival gets that permit. The wait ends with the loss, and does not last until the deadline.
 func TestPermitsStopWaitingWhenAPermitIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
 		s := p.NewSemaphore("a", 2)
-		if _, err := s.Acquire(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		holdUntilTestEnds(t, s) // Somebody else has one of the two permits.
 		rival := func() {
-			go func() { _, _ = s.Acquire(t.Context()) }()
+			go func() {
+				if h, err := s.Acquire(t.Context()); err == nil {
+					core.Keep(h)
+				}
+			}()
 			synctest.Wait()
 		}
 		time.AfterFunc(time.Second, func() {
 			all, err := p.Inspect(t.Context(), "a")
 			if err != nil || len(all) != 1 || len(all[0].Holders) != 2 {
-				t.Errorf("Inspect: %+v, %v", all, err)
+				t.Errorf("Inspect returned %+v, %v; want one semaphore with two holders", all, err)
 				return
 			}
+			// The caller's permit is the later one, so it has the greater token.
 			last := slices.MaxFunc(all[0].Holders, func(a, b core.Holder) int { return cmp.Compare(a.Token, b.Token) })
 			if n, err := p.BreakHolds(t.Context(), core.KindSemaphore, "a", last); n != 1 || err != nil {
-				t.Errorf("BreakHolds: %d, %v", n, err)
+				t.Errorf("BreakHolds returned %d, %v; want 1, nil", n, err)
 			}
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		h, err := core.Permits(&contestedSemaphore{Semaphore: s, rival: rival}, 2).Acquire(ctx)
+		contested := &contestedSemaphore{Semaphore: s, rival: rival} // The rival queues between the two requests.
+		h, err := core.Permits(contested, 2).Acquire(ctx)
 		if h != nil || ctx.Err() != nil || !errors.Is(err, core.ErrLost) {
-			t.Errorf("Acquire returned %v, %v; want the loss, when it came", h, err)
+			t.Errorf("Acquire returned %v, %v; want ErrLost before the deadline", h, err)
 		}
 	})
 }
@@ -177,20 +188,19 @@ func (s *contestedSemaphore) Acquire(ctx context.Context) (core.Handle, error) {
 	return s.Semaphore.Acquire(ctx)
 }
 
-// After its context has ended, AcquireAll releases its members within one release timeout, not
-// one for each member.
+// AcquireAll has got three locks when its wait for a fourth times out. The backend does not reply to releases, so each
+// takes a whole release timeout. They run concurrently, so the caller waits for one timeout and not for three.
 func TestAcquireAllReleasesConcurrently(t *testing.T) {
+	const deadline = time.Second
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
-		if _, err := p.NewLock("z").Acquire(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		holdUntilTestEnds(t, p.NewLock("z"))
+		ctx, cancel := context.WithTimeout(t.Context(), deadline)
 		defer cancel()
 		start := time.Now()
 		_, err := core.AcquireAll(ctx, slowReleaseLock{p.NewLock("a")}, slowReleaseLock{p.NewLock("b")}, slowReleaseLock{p.NewLock("c")}, p.NewLock("z"))
-		if took := time.Since(start); took != time.Second+releaseTimeout || !errors.Is(err, core.ErrNotAcquired) {
-			t.Errorf("AcquireAll returned %v after %v; want one release timeout after its deadline", err, took)
+		if took := time.Since(start); took != deadline+releaseTimeout || !errors.Is(err, core.ErrNotAcquired) {
+			t.Errorf("AcquireAll returned %v after %v; want ErrNotAcquired after %v", err, took, deadline+releaseTimeout)
 		}
 	})
 }
@@ -206,6 +216,7 @@ func (l hookLock) Acquire(ctx context.Context) (core.Handle, error) {
 	return l.Lock.Acquire(ctx)
 }
 
+// If the Acquire of one lock panics, as a user's wrapper may, AcquireAll releases the locks that it has got.
 func TestAcquireAllReleasesTheOthersOnAPanic(t *testing.T) {
 	p := open(t, nil)
 	func() {
@@ -217,19 +228,21 @@ func TestAcquireAllReleasesTheOthersOnAPanic(t *testing.T) {
 	}
 }
 
+// A panickingLock panics in Acquire.
 type panickingLock struct{ core.Lock }
 
 func (panickingLock) Acquire(context.Context) (core.Handle, error) { panic("boom") }
 
+// AcquireAll rejects an empty or invalid set, and a set that has one lock twice and would wait for itself.
 func TestAcquireAllRejectsInvalidArguments(t *testing.T) {
 	p, q := open(t, nil), open(t, nil)
-	same := loggedLock{Lock: p.NewLock("a"), callLog: &callLog{}}
-	anonymous := struct{ core.Lock }{p.NewLock("a")}
+	wrapped := loggedLock{Lock: p.NewLock("a"), callLog: &callLog{}} // a wrapper that tells which lock it wraps
+	anonymous := struct{ core.Lock }{p.NewLock("a")}                 // a wrapper that does not, so only its name is known
 	for name, locks := range map[string][]core.Lock{
 		"none":                             {},
 		"nil":                              {p.NewLock("a"), nil},
 		"twice":                            {p.NewLock("a"), p.NewLock("b"), p.NewLock("a")},
-		"decorated":                        {p.NewLock("a"), same},
+		"decorated":                        {p.NewLock("a"), wrapped},
 		"reader and writer":                {core.Reader(p.NewRWLock("a")), core.Writer(p.NewRWLock("a"))},
 		"semaphores with different limits": {p.NewSemaphore("a", 2), p.NewSemaphore("a", 3)},
 		"unidentified locks with one name": {anonymous, anonymous},
@@ -237,12 +250,14 @@ func TestAcquireAllRejectsInvalidArguments(t *testing.T) {
 	} {
 		h, err := core.AcquireAll(t.Context(), locks...)
 		if !errors.Is(err, core.ErrInvalid) {
-			t.Errorf("%s: AcquireAll returned %v", name, err)
+			t.Errorf("%s: AcquireAll returned %v, want ErrInvalid", name, err)
 		}
 		if h != nil {
 			_ = h.Release(t.Context())
 		}
 	}
+
+	// Locks of different kinds or providers are different locks, even with one name.
 	h, err := core.AcquireAll(t.Context(), p.NewLock("a"), q.NewLock("a"), p.NewSemaphore("a", 1), core.Reader(p.NewRWLock("a")))
 	if err != nil {
 		t.Fatalf("locks of one name and different kinds or providers: %v", err)
@@ -250,177 +265,24 @@ func TestAcquireAllRejectsInvalidArguments(t *testing.T) {
 	_ = h.Release(t.Context())
 }
 
-func TestCompositeIsLostWithAMember(t *testing.T) {
-	p := open(t, nil)
-	h, err := core.AcquireAll(t.Context(), p.NewLock("a"), p.NewLock("b"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	lose(t, p, "b")
-	<-h.Done()
-	if !errors.Is(h.Err(), core.ErrLost) || !strings.Contains(h.Err().Error(), `"b"`) {
-		t.Errorf("Err is %v; it must name the lock that was lost", h.Err())
-	}
-	if isFree(t, p.NewLock("a")) {
-		t.Error("the other lock was released before the composite")
-	}
-	if err := h.Release(t.Context()); !errors.Is(err, core.ErrLost) {
-		t.Errorf("Release returned %v", err)
-	}
-	if !isFree(t, p.NewLock("a")) {
-		t.Error("the other lock is held after the release of the composite")
-	}
-}
-
-// The clock of a member may know of a loss before any timer has run.
-func TestCompositeErrAsksTheMembers(t *testing.T) {
-	p := open(t, nil)
-	stale := &staleHandle{}
-	h, err := core.AcquireAll(t.Context(), p.NewLock("a"), staleLock{p.NewLock("b"), stale})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if h.Err() != nil {
-		t.Fatalf("Err is %v", h.Err())
-	}
-	stale.late = true
-	if !errors.Is(h.Err(), core.ErrLost) {
-		t.Errorf("Err is %v although a member is past its deadline", h.Err())
-	}
-	select {
-	case <-h.Done():
-	default:
-		t.Error("Err reports the loss, but Done is open")
-	}
-	_ = h.Release(t.Context())
-}
-
-type staleLock struct {
-	core.Lock
-	h *staleHandle
-}
-
-func (l staleLock) Acquire(ctx context.Context) (h core.Handle, err error) {
-	l.h.Handle, err = l.Lock.Acquire(ctx)
-	return l.h, err
-}
-
-type staleHandle struct {
-	core.Handle
-	late bool
-}
-
-func (h *staleHandle) Err() error {
-	if h.late {
-		return core.ErrLost
-	}
-	return h.Handle.Err()
-}
-
-func TestCompositeReleaseContinuesAfterAFailure(t *testing.T) {
-	p := open(t, nil)
-	failure := errors.New("connection reset")
-	h, err := core.AcquireAll(t.Context(), p.NewLock("a"), loggedLock{Lock: p.NewLock("b"), callLog: &callLog{}, release: failure}, p.NewLock("c"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for range 2 {
-		if err := h.Release(t.Context()); !errors.Is(err, failure) {
-			t.Errorf("Release returned %v", err)
-		}
-	}
-	for _, name := range []string{"a", "c"} {
-		if !isFree(t, p.NewLock(name)) {
-			t.Errorf("%s is still held: its release was skipped", name)
-		}
-	}
-}
-
-// Each Release of a composite waits until its own context ends, and at most one release timeout,
-// however many members there are. The context of the first call is not used after that call has
-// returned.
-func TestCompositeReleaseReturnsWithItsContext(t *testing.T) {
-	for _, test := range []struct{ first, after time.Duration }{{time.Second, time.Second}, {0, releaseTimeout}, {time.Hour, releaseTimeout}} {
-		synctest.Test(t, func(t *testing.T) {
-			p := open(t, nil)
-			h, err := core.AcquireAll(t.Context(), slowReleaseLock{p.NewLock("a")}, slowReleaseLock{p.NewLock("b")}, slowReleaseLock{p.NewLock("c")})
-			if err != nil {
-				t.Fatal(err)
-			}
-			lose(t, p, "a")
-			<-h.Done()
-			start := time.Now()
-			var callers sync.WaitGroup
-			release := func(ctx context.Context, after time.Duration) {
-				callers.Go(func() {
-					err := h.Release(ctx)
-					if took := time.Since(start); took != after || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, core.ErrLost) {
-						t.Errorf("Release returned %v after %v; want the deadline, and ErrLost, after %v", err, took, after)
-					}
-				})
-				synctest.Wait()
-			}
-			first, cancel := context.WithTimeout(t.Context(), test.first)
-			defer cancel()
-			brief, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-			defer cancel()
-			over, cancel := context.WithCancel(t.Context())
-			cancel()
-			release(first, test.after)
-			release(brief, 10*time.Millisecond)
-			release(over, test.after)
-			release(context.Background(), test.after)
-			callers.Wait()
-			for _, name := range []string{"a", "b", "c"} {
-				if !isFree(t, p.NewLock(name)) {
-					t.Errorf("%s is held after the release", name)
-				}
-			}
-		})
-	}
-}
-
-// A slowReleaseLock simulates a backend that does not reply to a release, which then times out
-// as it does with a real provider.
-type slowReleaseLock struct{ core.Lock }
-
-const releaseTimeout = 5 * time.Second
-
-func (l slowReleaseLock) Acquire(ctx context.Context) (core.Handle, error) {
-	h, err := l.Lock.Acquire(ctx)
-	return slowReleaseHandle{h}, err
-}
-
-type slowReleaseHandle struct{ core.Handle }
-
-func (h slowReleaseHandle) Release(ctx context.Context) error {
-	if ctx.Err() != nil {
-		ctx = context.WithoutCancel(ctx)
-	}
-	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
-	defer cancel()
-	<-ctx.Done()
-	return errors.Join(ctx.Err(), h.Handle.Release(ctx))
-}
-
-// ctx limits the whole wait: the time spent on the first lock counts for the next.
+// The context limits the whole wait of AcquireAll: the time spent on the first lock counts for the next. Others hold
+// both locks, and only the first becomes free.
 func TestAcquireAllHasOneDeadline(t *testing.T) {
+	const firstIsFreeAfter, deadline = 3 * time.Second, 5 * time.Second
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
 		a, err := p.NewLock("a").Acquire(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := p.NewLock("b").Acquire(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		time.AfterFunc(3*time.Second, func() { _ = a.Release(context.Background()) })
+		holdUntilTestEnds(t, p.NewLock("b"))
+		time.AfterFunc(firstIsFreeAfter, func() { _ = a.Release(context.Background()) })
 		start := time.Now()
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), deadline)
 		defer cancel()
 		_, err = core.AcquireAll(ctx, p.NewLock("a"), p.NewLock("b"))
-		if took := time.Since(start); took != 5*time.Second || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("AcquireAll returned %v after %v", err, took)
+		if took := time.Since(start); took != deadline || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("AcquireAll returned %v after %v, want DeadlineExceeded after %v", err, took, deadline)
 		}
 		if !isFree(t, p.NewLock("a")) {
 			t.Error("the first lock is held after AcquireAll has failed")
@@ -428,12 +290,14 @@ func TestAcquireAllHasOneDeadline(t *testing.T) {
 	})
 }
 
+// Reader and Writer turn one reader-writer lock into two ordinary locks, with its name and identity. Readers share the
+// lock, and a writer excludes everybody.
 func TestReaderAndWriterAreSidesOfOneLock(t *testing.T) {
 	p := open(t, nil)
 	rw := p.NewRWLock("a")
 	r, w := core.Reader(rw), core.Writer(rw)
 	if r.Name() != "a" || w.Name() != "a" {
-		t.Errorf("the sides are named %q and %q", r.Name(), w.Name())
+		t.Errorf("the sides are named %q and %q, want a for both", r.Name(), w.Name())
 	}
 	if r.(core.Identified).Identity() != w.(core.Identified).Identity() {
 		t.Error("the sides of one lock have different identities")
@@ -474,7 +338,7 @@ func TestIdentity(t *testing.T) {
 		}
 	}
 	if id(p.NewLock("a")) != same || same.Backend != "memory" || same.Kind != core.KindLock || same.Name != "a" {
-		t.Errorf("the identity is %+v", same)
+		t.Errorf("the identity is %+v, want the same for each lock a of this memory provider", same)
 	}
 }
 
@@ -482,18 +346,20 @@ func TestIdentity(t *testing.T) {
 func TestAcquireAllOfManyLocks(t *testing.T) {
 	p := open(t, nil)
 	const n = 2000
+	const slack = 50 // for goroutines of the runtime and of other tests
 	locks := make([]core.Lock, n)
 	for i := range locks {
-		locks[i] = p.NewLock(fmt.Sprint(i))
+		locks[i] = p.NewLock(fmt.Sprintf("%04d", i)) // The order of the names is that of the slice.
 	}
-	before, most := runtime.NumGoroutine(), 0
-	locks[n/2] = hookLock{locks[n/2], func() { most = runtime.NumGoroutine() }}
+	before := runtime.NumGoroutine()
+	var atLastLock int
+	locks[n-1] = hookLock{Lock: locks[n-1], before: func() { atLastLock = runtime.NumGoroutine() }}
 	h, err := core.AcquireAll(t.Context(), locks...)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if most > before+n+50 {
-		t.Errorf("%d goroutines watch %d locks while AcquireAll waits for the next", most-before, n)
+	if added := atLastLock - before; added > n+slack {
+		t.Errorf("AcquireAll has started %d goroutines for %d locks, want at most %d", added, n, n+slack)
 	}
 	if err := h.Release(t.Context()); err != nil {
 		t.Fatal(err)

@@ -8,7 +8,8 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
-// A user's test can assert on the loss without sleeping.
+// With the memory provider, the context of Do and its children have ended by the time Break returns. So a user's test
+// can assert on a loss without sleeping.
 func TestContextHasEndedWhenBreakReturns(t *testing.T) {
 	p := open(t, nil)
 	for kind, lock := range map[core.Kind]core.Lock{
@@ -23,12 +24,12 @@ func TestContextHasEndedWhenBreakReturns(t *testing.T) {
 				t.Error(err)
 			}
 			if cause := context.Cause(child); !errors.Is(cause, core.ErrLost) {
-				t.Errorf("%s: after Break the cause is %v", kind, cause)
+				t.Errorf("%s: after Break the cause is %v, want ErrLost", kind, cause)
 			}
 			return nil
 		})
 		if !errors.Is(err, core.ErrLost) {
-			t.Errorf("%s: Do returned %v", kind, err)
+			t.Errorf("%s: Do returned %v, want ErrLost", kind, err)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 type memoryOptions = memory.Options
 
+// Do holds the lock while its function runs, releases it afterwards, and returns the function's result.
 func TestDoHoldsWhileFnRuns(t *testing.T) {
 	p := open(t, nil)
 	l := p.NewLock("a")
@@ -37,13 +38,12 @@ func TestDoHoldsWhileFnRuns(t *testing.T) {
 	}
 }
 
+// If the lock stays held elsewhere until the deadline, Do does not call its function. The error tells both facts.
 func TestDoWithoutTheLockDoesNotRunFn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
 		l := p.NewLock("a")
-		if _, err := l.Acquire(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		holdUntilTestEnds(t, l)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		err := core.Do(ctx, l, func(context.Context) error {
@@ -51,11 +51,12 @@ func TestDoWithoutTheLockDoesNotRunFn(t *testing.T) {
 			return nil
 		})
 		if !errors.Is(err, core.ErrNotAcquired) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Do returned %v", err)
+			t.Errorf("Do returned %v, want ErrNotAcquired and DeadlineExceeded", err)
 		}
 	})
 }
 
+// If its function panics, Do releases the lock and lets the panic go on.
 func TestDoReleasesOnPanic(t *testing.T) {
 	l := open(t, nil).NewLock("a")
 	func() {
@@ -71,6 +72,7 @@ func TestDoReleasesOnPanic(t *testing.T) {
 	}
 }
 
+// Do releases the lock if its function ends the goroutine, as t.Fatal does.
 func TestDoReleasesOnGoexit(t *testing.T) {
 	l := open(t, nil).NewLock("a")
 	done := make(chan struct{})
@@ -87,6 +89,8 @@ func TestDoReleasesOnGoexit(t *testing.T) {
 	}
 }
 
+// The loss of the lock cancels the function's context with the cause ErrLost. Do then returns ErrLost, together with
+// the function's own error if there is one.
 func TestDoReportsALoss(t *testing.T) {
 	p := open(t, nil)
 	failure := errors.New("something went wrong")
@@ -95,16 +99,19 @@ func TestDoReportsALoss(t *testing.T) {
 			lose(t, p, "a")
 			<-ctx.Done()
 			if !errors.Is(context.Cause(ctx), core.ErrLost) || ctx.Err() != context.Canceled {
-				t.Errorf("fn's context ended with %v, %v", ctx.Err(), context.Cause(ctx))
+				t.Errorf("fn's context ended with %v and the cause %v, want Canceled and ErrLost", ctx.Err(), context.Cause(ctx))
 			}
 			return fnErr
 		})
-		if !errors.Is(err, core.ErrLost) || fnErr != nil && !errors.Is(err, fnErr) {
+		dropsFnErr := fnErr != nil && !errors.Is(err, fnErr)
+		if !errors.Is(err, core.ErrLost) || dropsFnErr {
 			t.Errorf("fn returned %v and Do %v, which must match ErrLost too", fnErr, err)
 		}
 	}
 }
 
+// The function's context has the values of the caller's context, and ends with it. That is no loss, and Do still
+// releases the lock.
 func TestDoWithTheCallersContext(t *testing.T) {
 	type key struct{}
 	l := open(t, nil).NewLock("a")
@@ -118,22 +125,24 @@ func TestDoWithTheCallersContext(t *testing.T) {
 		return ctx.Err()
 	})
 	if !errors.Is(err, context.Canceled) || errors.Is(err, core.ErrLost) {
-		t.Errorf("Do returned %v", err)
+		t.Errorf("Do returned %v, want Canceled without ErrLost", err)
 	}
 	if !isFree(t, l) {
 		t.Error("the lock is held: Do must release it although its context was cancelled")
 	}
 }
 
+// Do returns the error of a failed release if the hold has no lease, even though its function has succeeded.
 func TestDoReportsAFailedRelease(t *testing.T) {
 	failure := errors.New("connection reset")
-	l := loggedLock{Lock: open(t, nil).NewLock("a"), callLog: &callLog{}, release: failure}
+	l := loggedLock{Lock: open(t, nil).NewLock("a"), callLog: &callLog{}, release: failure} // Its Release returns failure.
 	err := core.Do(t.Context(), l, func(context.Context) error { return nil })
 	if !errors.Is(err, failure) {
 		t.Errorf("Do returned %v; it must report that the release failed", err)
 	}
 }
 
+// Hold runs a function under a handle that the caller has acquired, and releases the handle afterwards.
 func TestHoldEndsTheHandle(t *testing.T) {
 	l := open(t, nil).NewLock("a")
 	h, err := l.TryAcquire(t.Context())
@@ -142,21 +151,28 @@ func TestHoldEndsTheHandle(t *testing.T) {
 	}
 	err = core.Hold(t.Context(), h, func(ctx context.Context) error { return ctx.Err() })
 	if err != nil || !errors.Is(h.Err(), core.ErrReleased) || !isFree(t, l) {
-		t.Errorf("Hold returned %v and left a handle whose Err is %v", err, h.Err())
+		t.Errorf("Hold returned %v and left a handle whose Err is %v; want nil, ErrReleased and a free lock", err, h.Err())
 	}
 }
 
-// TestWithHandle runs in a synctest bubble, which detects a leaked goroutine.
+// The context of WithHandle ends with the hold, with its parent or by its cancel function, and its cause says which.
+// The end of the context does not release the hold. The synctest bubble also detects a leaked goroutine.
 func TestWithHandle(t *testing.T) {
+	type fixture struct {
+		provider             *memory.Provider
+		handle               core.Handle
+		cancelParent, cancel context.CancelFunc
+	}
 	for name, test := range map[string]struct {
-		end   func(p *memory.Provider, h core.Handle, parent, cancel context.CancelFunc)
-		cause error
+		end       func(fixture)
+		cause     error
+		stillHeld bool
 	}{
-		"release":                      {func(_ *memory.Provider, h core.Handle, _, _ context.CancelFunc) { _ = h.Release(context.Background()) }, core.ErrReleased},
-		"loss":                         {func(p *memory.Provider, _ core.Handle, _, _ context.CancelFunc) { lose(t, p, "a") }, core.ErrLost},
-		"close":                        {func(p *memory.Provider, _ core.Handle, _, _ context.CancelFunc) { _ = p.Close() }, core.ErrClosed},
-		"the parent context ends":      {func(_ *memory.Provider, _ core.Handle, parent, _ context.CancelFunc) { parent() }, context.Canceled},
-		"the returned cancel function": {func(_ *memory.Provider, _ core.Handle, _, cancel context.CancelFunc) { cancel() }, context.Canceled},
+		"release":                      {end: func(f fixture) { _ = f.handle.Release(context.Background()) }, cause: core.ErrReleased},
+		"loss":                         {end: func(f fixture) { lose(t, f.provider, "a") }, cause: core.ErrLost},
+		"close":                        {end: func(f fixture) { _ = f.provider.Close() }, cause: core.ErrClosed},
+		"the parent context ends":      {end: func(f fixture) { f.cancelParent() }, cause: context.Canceled, stillHeld: true},
+		"the returned cancel function": {end: func(f fixture) { f.cancel() }, cause: context.Canceled, stillHeld: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -171,13 +187,14 @@ func TestWithHandle(t *testing.T) {
 				if ctx.Err() != nil {
 					t.Fatalf("the context has ended before the hold: %v", context.Cause(ctx))
 				}
-				test.end(p, h, cancelParent, cancel)
+
+				test.end(fixture{provider: p, handle: h, cancelParent: cancelParent, cancel: cancel})
 				synctest.Wait()
 				if ctx.Err() != context.Canceled || !errors.Is(context.Cause(ctx), test.cause) {
 					t.Errorf("the context ended with %v, %v; want the cause %v", ctx.Err(), context.Cause(ctx), test.cause)
 				}
-				if held := h.Err() == nil; held != errors.Is(test.cause, context.Canceled) {
-					t.Errorf("Err of the handle is %v", h.Err())
+				if held := h.Err() == nil; held != test.stillHeld {
+					t.Errorf("Err of the handle is %v; want it still held: %t", h.Err(), test.stillHeld)
 				}
 				cancel()
 				cancelParent()
@@ -186,6 +203,7 @@ func TestWithHandle(t *testing.T) {
 	}
 }
 
+// For a handle that is already released, WithHandle returns a context that has already ended.
 func TestWithHandleThatHasEnded(t *testing.T) {
 	h, err := open(t, nil).NewLock("a").Acquire(t.Context())
 	if err != nil {
@@ -195,20 +213,23 @@ func TestWithHandleThatHasEnded(t *testing.T) {
 	ctx, cancel := core.WithHandle(t.Context(), h)
 	defer cancel()
 	if !errors.Is(context.Cause(ctx), core.ErrReleased) {
-		t.Errorf("the context of a hold that has ended has the cause %v", context.Cause(ctx))
+		t.Errorf("the context of a hold that has ended has the cause %v, want ErrReleased", context.Cause(ctx))
 	}
 }
 
-// Once fn has succeeded, Do succeeds, whenever its context ends.
+// Once its function has succeeded, Do succeeds, whether its context ends before, during or after the release. The
+// backend is slow to release, and would fail if the cancellation reached it.
 func TestDoIgnoresCancellationAfterFn(t *testing.T) {
-	for _, left := range []time.Duration{-1, 0, time.Second, 3 * time.Second, time.Hour} {
+	const delay = time.Second // of the request and of the reply, so a release takes twice as long
+	const beforeFnReturns = -1
+	for _, cancelAfter := range []time.Duration{beforeFnReturns, 0, delay, 3 * delay, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			l := open(t, &memory.Options{Fault: func(ctx context.Context, m memory.Message) error {
 				if m.Op != memory.OpRelease {
 					return nil
 				}
 				select {
-				case <-time.After(time.Second):
+				case <-time.After(delay):
 					return nil
 				case <-ctx.Done():
 					return ctx.Err()
@@ -217,47 +238,55 @@ func TestDoIgnoresCancellationAfterFn(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			err := core.Do(ctx, l, func(context.Context) error {
-				if left < 0 {
+				if cancelAfter == beforeFnReturns {
 					cancel()
 				} else {
-					time.AfterFunc(left, cancel)
+					time.AfterFunc(cancelAfter, cancel)
 				}
 				return nil
 			})
 			if err != nil {
-				t.Errorf("the work succeeded %v before the end of its context, and Do returned %v", left, err)
+				t.Errorf("the work succeeded %v before the end of its context, and Do returned %v, want nil", cancelAfter, err)
 			}
 		})
 	}
 }
 
+// TryDo reports whether it has run its function. A lock that is held is no error, but any other failure is.
 func TestTryDo(t *testing.T) {
 	p := open(t, nil)
 	l := p.NewLock("a")
 	failure := errors.New("something went wrong")
+
+	// The outer call gets the lock, so the inner call is skipped.
 	ran, err := core.TryDo(t.Context(), l, func(ctx context.Context) error {
 		ran, err := core.TryDo(ctx, l, func(context.Context) error {
 			t.Error("fn runs although the lock is held")
 			return nil
 		})
 		if ran || err != nil {
-			t.Errorf("TryDo of a lock that is held returned %v, %v", ran, err)
+			t.Errorf("TryDo of a lock that is held returned %v, %v; want false, nil", ran, err)
 		}
 		return failure
 	})
 	if !ran || !errors.Is(err, failure) || !isFree(t, l) {
-		t.Errorf("TryDo returned %v, %v", ran, err)
+		t.Errorf("TryDo returned %v, %v; want true, the error of fn, and a free lock", ran, err)
 	}
+
 	// If fn returns the ErrNotAcquired of another lock, TryDo still reports that fn ran.
 	if ran, err := core.TryDo(t.Context(), l, func(context.Context) error { return core.ErrNotAcquired }); !ran || err == nil {
-		t.Errorf("TryDo returned %v, %v", ran, err)
+		t.Errorf("TryDo returned %v, %v; want true and the error of fn", ran, err)
 	}
+
 	if ran, err := core.TryDo(t.Context(), p.NewLock(""), nil); ran || !errors.Is(err, core.ErrInvalid) {
-		t.Errorf("TryDo with a bad name returned %v, %v", ran, err)
+		t.Errorf("TryDo with a bad name returned %v, %v; want false, ErrInvalid", ran, err)
 	}
 }
 
+// Within limits the wait for a lock, and not the work under it. A limit of 0 or less makes one try, and an earlier
+// deadline of the context still applies.
 func TestWithin(t *testing.T) {
+	const limit, deadline = 2 * time.Second, time.Minute
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
 		l := p.NewLock("a")
@@ -265,29 +294,40 @@ func TestWithin(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+
+		// The lock stays held. These waits follow each other, and share one deadline.
+		ctx, cancel := context.WithTimeout(t.Context(), deadline)
 		defer cancel()
-		for _, limit := range []time.Duration{-1, 0, 2 * time.Second, time.Hour} {
+		for _, test := range []struct{ limit, wantWait time.Duration }{
+			{limit: -1, wantWait: 0},
+			{limit: 0, wantWait: 0},
+			{limit: limit, wantWait: limit},
+			{limit: time.Hour, wantWait: deadline - limit}, // what the row above has left
+		} {
 			start := time.Now()
-			_, err := core.Within(l, limit).Acquire(ctx)
-			if took := time.Since(start); took != min(max(limit, 0), time.Minute-2*time.Second) || !errors.Is(err, core.ErrNotAcquired) {
-				t.Errorf("within %v: %v after %v", limit, err, took)
+			_, err := core.Within(l, test.limit).Acquire(ctx)
+			if took := time.Since(start); took != test.wantWait || !errors.Is(err, core.ErrNotAcquired) {
+				t.Errorf("within %v: got %v after %v, want ErrNotAcquired after %v", test.limit, err, took, test.wantWait)
 			}
 		}
-		time.AfterFunc(time.Second, func() { _ = h.Release(context.Background()) })
-		err = core.Do(t.Context(), core.Within(l, 2*time.Second), func(ctx context.Context) error {
+
+		// The lock becomes free in time, and the work lasts much longer than the limit.
+		time.AfterFunc(limit/2, func() { _ = h.Release(context.Background()) })
+		err = core.Do(t.Context(), core.Within(l, limit), func(ctx context.Context) error {
 			time.Sleep(time.Hour)
 			return ctx.Err()
 		})
 		if err != nil {
 			t.Errorf("the limit of the wait ended the work: %v", err)
 		}
-		if core.Within(l, 1).(core.Identified).Identity() != l.(core.Identified).Identity() {
+
+		if core.Within(l, limit).(core.Identified).Identity() != l.(core.Identified).Identity() {
 			t.Error("a lock has another identity with a limit")
 		}
 	})
 }
 
+// HandleFromContext returns the handle of the innermost Do, and nil outside of any.
 func TestHandleFromContext(t *testing.T) {
 	p := open(t, nil)
 	if core.HandleFromContext(t.Context()) != nil {
@@ -295,11 +335,11 @@ func TestHandleFromContext(t *testing.T) {
 	}
 	err := core.Do(t.Context(), p.NewLock("a"), func(ctx context.Context) error {
 		if h := core.HandleFromContext(ctx); h == nil || h.Name() != "a" || h.Token() == 0 {
-			t.Errorf("HandleFromContext returned %v", h)
+			t.Errorf("HandleFromContext returned %v, want the handle of a, with a token", h)
 		}
 		return core.Do(ctx, p.NewLock("b"), func(ctx context.Context) error {
 			if h := core.HandleFromContext(ctx); h == nil || h.Name() != "b" {
-				t.Errorf("in an inner Do, HandleFromContext returned %v", h)
+				t.Errorf("in an inner Do, HandleFromContext returned %v, want the handle of b", h)
 			}
 			return nil
 		})
@@ -309,8 +349,8 @@ func TestHandleFromContext(t *testing.T) {
 	}
 }
 
-// A handle that is dropped together with its context, without a call of cancel, is released even
-// if the parent context is still in use.
+// The garbage collector releases a handle that the program has dropped together with its context from WithHandle. That
+// works even if cancel was never called and the parent context is still in use.
 func TestWithHandleKeepsNoDroppedHandle(t *testing.T) {
 	l := open(t, nil).NewLock("a")
 	parent, cancel := context.WithCancel(t.Context())
@@ -322,12 +362,7 @@ func TestWithHandleKeepsNoDroppedHandle(t *testing.T) {
 		}
 		_, _ = core.WithHandle(parent, h)
 	}()
-	for deadline := time.Now().Add(30 * time.Second); !isFree(t, l); time.Sleep(time.Millisecond) {
-		runtime.GC()
-		if time.Now().After(deadline) {
-			t.Fatal("the lock is still held")
-		}
-	}
+	collectUntil(t, "the lock is free", func() bool { return isFree(t, l) })
 }
 
 func BenchmarkDo(b *testing.B) {

@@ -14,18 +14,20 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// When the leader's function returns, Elect releases the lock and returns that result. Leading gives the function its
+// handle.
 func TestElectReturnsWithFn(t *testing.T) {
 	l := open(t, nil).NewLock("leader")
 	failure := errors.New("something went wrong")
 	for _, want := range []error{nil, failure} {
 		err := core.Elect(t.Context(), l, func(ctx context.Context) error {
 			if h := core.Leading(ctx); h == nil || h.Token() == 0 || h.Err() != nil {
-				t.Errorf("Leading returned %v", h)
+				t.Errorf("Leading returned %v, want a live handle with a token", h)
 			}
 			return want
 		})
 		if !errors.Is(err, want) || !isFree(t, l) {
-			t.Errorf("Elect returned %v, want %v", err, want)
+			t.Errorf("Elect returned %v, want %v and a free lock", err, want)
 		}
 	}
 	if core.Leading(t.Context()) != nil {
@@ -33,29 +35,33 @@ func TestElectReturnsWithFn(t *testing.T) {
 	}
 }
 
+// After a loss, Elect waits until its function has returned, drops that result, and leads again with a greater token.
+// Here an operator breaks the lock in each term (one period of leadership) but the last.
 func TestElectCampaignsAgainAfterALoss(t *testing.T) {
+	const wantTerms = 3
 	synctest.Test(t, func(t *testing.T) {
 		server := memory.NewServer()
 		p, rival := open(t, &memory.Options{Server: server}), open(t, &memory.Options{Server: server})
-		var terms, inside atomic.Int64
-		var last uint64
+		var terms, runningCalls atomic.Int64
+		var lastToken uint64
 		err := core.Elect(t.Context(), p.NewLock("leader"), func(ctx context.Context) error {
-			if inside.Add(1) != 1 {
+			if runningCalls.Add(1) != 1 {
 				t.Error("two calls of fn overlap")
 			}
-			defer inside.Add(-1)
-			if token := core.Leading(ctx).Token(); token <= last {
-				t.Errorf("a term with the token %d comes after %d", token, last)
-			} else {
-				last = token
+			defer runningCalls.Add(-1)
+			token := core.Leading(ctx).Token()
+			if token <= lastToken {
+				t.Errorf("a term has the token %d, want more than the last one, %d", token, lastToken)
 			}
-			if terms.Add(1) == 3 {
+			lastToken = token
+			if terms.Add(1) == wantTerms {
 				return nil
 			}
+
 			lose(t, p, "leader")
 			<-ctx.Done()
 			if !errors.Is(context.Cause(ctx), core.ErrLost) {
-				t.Errorf("fn's context ended with %v", context.Cause(ctx))
+				t.Errorf("fn's context ended with %v, want ErrLost", context.Cause(ctx))
 			}
 			// While fn cleans up, another process may lead, but this process may not.
 			h, err := rival.NewLock("leader").TryAcquire(t.Context())
@@ -66,8 +72,8 @@ func TestElectCampaignsAgainAfterALoss(t *testing.T) {
 			time.Sleep(time.Minute)
 			return errors.Join(h.Release(t.Context()), errors.New("dropped: the term is over"))
 		})
-		if err != nil || terms.Load() != 3 {
-			t.Errorf("Elect returned %v after %d terms", err, terms.Load())
+		if err != nil || terms.Load() != wantTerms {
+			t.Errorf("Elect returned %v after %d terms, want nil after %d", err, terms.Load(), wantTerms)
 		}
 	})
 }
@@ -76,36 +82,44 @@ func TestElectCampaignsAgainAfterALoss(t *testing.T) {
 // for that reason, Elect campaigns again.
 func TestElectCampaignsAgainWhenTheReleaseFindsTheLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := open(t, &memory.Options{Lease: time.Minute})
+		p := open(t, &memory.Options{Lease: time.Minute}) // With a lease, only the next request finds a broken lock.
 		refused := errors.New("the store has seen a later token")
 		terms := 0
 		err := core.Elect(t.Context(), p.NewLock("leader"), func(ctx context.Context) error {
-			if terms++; terms == 2 {
+			terms++
+			if terms == 2 {
 				return nil
 			}
 			lose(t, p, "leader")
 			if ctx.Err() != nil {
-				t.Error("the loss was noticed")
+				t.Error("the context has ended, but this test needs a loss that only the release finds")
 			}
 			return refused
 		})
 		if err != nil || terms != 2 {
-			t.Errorf("Elect returned %v after %d terms", err, terms)
+			t.Errorf("Elect returned %v after %d terms, want nil after 2: the lost one and the next", err, terms)
 		}
 	})
 }
 
-// The context ends in the middle of a term. Only whole terms count, because a grant can cross the
-// end of the context, and begin a term that ends at once.
+// Three processes compete for an hour. Each leader works for one term, resigns and campaigns again. There are never two
+// leaders, and never a gap between two terms.
 func TestElectHasOneLeader(t *testing.T) {
+	const (
+		candidates = 3
+		lease      = 10 * time.Second
+		term       = time.Minute // longer than the lease, so each leader must renew
+		wantTerms  = 60
+	)
 	synctest.Test(t, func(t *testing.T) {
 		server := memory.NewServer()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Hour+30*time.Second)
+		// The deadline is in the middle of a term, so that it does not race with the end of one. Only whole terms count.
+		ctx, cancel := context.WithTimeout(t.Context(), wantTerms*term+term/2)
 		defer cancel()
 		var leaders, terms atomic.Int64
 		results := make(chan error)
-		for range 3 {
-			l := open(t, &memory.Options{Server: server, Lease: 10 * time.Second}).NewLock("leader")
+		for range candidates {
+			l := open(t, &memory.Options{Server: server, Lease: lease}).NewLock("leader")
 			go func() {
 				for {
 					err := core.Elect(ctx, l, func(ctx context.Context) error {
@@ -114,7 +128,7 @@ func TestElectHasOneLeader(t *testing.T) {
 						}
 						defer leaders.Add(-1)
 						select {
-						case <-time.After(time.Minute): // Longer than the lease.
+						case <-time.After(term):
 							terms.Add(1)
 						case <-ctx.Done():
 						}
@@ -127,20 +141,23 @@ func TestElectHasOneLeader(t *testing.T) {
 				}
 			}()
 		}
-		for range 3 {
+		for range candidates {
 			if err := <-results; err != nil && !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("Elect returned %v", err)
+				t.Errorf("Elect returned %v, want nil or DeadlineExceeded", err)
 			}
 		}
-		if n := terms.Load(); n != 60 {
-			t.Errorf("there were %d terms of a minute in an hour", n)
+		if n := terms.Load(); n != wantTerms {
+			t.Errorf("there were %d whole terms, want %d", n, wantTerms)
 		}
 	})
 }
 
+// Elect returns when its context ends, both while it waits for the lock and while it leads.
 func TestElectEndsWithItsContext(t *testing.T) {
 	p := open(t, nil)
 	l := p.NewLock("leader")
+
+	// Somebody else leads until the deadline.
 	h, err := l.Acquire(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -152,10 +169,11 @@ func TestElectEndsWithItsContext(t *testing.T) {
 		return nil
 	})
 	if !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Elect returned %v", err)
+		t.Errorf("Elect returned %v, want DeadlineExceeded", err)
 	}
 	_ = h.Release(t.Context())
 
+	// This process leads, and is cancelled.
 	ctx, cancel = context.WithCancel(t.Context())
 	err = core.Elect(ctx, l, func(ctx context.Context) error {
 		cancel()
@@ -163,7 +181,7 @@ func TestElectEndsWithItsContext(t *testing.T) {
 		return ctx.Err()
 	})
 	if !errors.Is(err, context.Canceled) || !isFree(t, l) {
-		t.Errorf("Elect returned %v", err)
+		t.Errorf("Elect returned %v, want Canceled and a free lock", err)
 	}
 }
 
@@ -178,10 +196,11 @@ func TestElectEndsWithItsContextAlsoAfterALoss(t *testing.T) {
 		return nil
 	})
 	if !errors.Is(err, context.Canceled) || !errors.Is(err, core.ErrLost) {
-		t.Errorf("Elect returned %v", err)
+		t.Errorf("Elect returned %v, want both Canceled and ErrLost", err)
 	}
 }
 
+// Elect does not retry what can never succeed: an invalid name, or a closed provider.
 func TestElectReturnsOnInvalidNameOrClose(t *testing.T) {
 	p := open(t, nil)
 	never := func(context.Context) error {
@@ -189,18 +208,20 @@ func TestElectReturnsOnInvalidNameOrClose(t *testing.T) {
 		return nil
 	}
 	if err := core.Elect(t.Context(), p.NewLock(""), never); !errors.Is(err, core.ErrInvalid) {
-		t.Errorf("with a bad name Elect returned %v", err)
+		t.Errorf("with a bad name Elect returned %v, want ErrInvalid", err)
 	}
 	if err := p.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if err := core.Elect(t.Context(), p.NewLock("leader"), never); !errors.Is(err, core.ErrClosed) {
-		t.Errorf("after Close Elect returned %v", err)
+		t.Errorf("after Close Elect returned %v, want ErrClosed", err)
 	}
 }
 
-// Elect does not retry after a permanent error, although the error matches ErrUnavailable.
+// If the backend refuses every request from the start, as for a missing permission, Elect returns that error. It does
+// not retry until its deadline, although the error matches ErrUnavailable.
 func TestElectReturnsOnPermanentError(t *testing.T) {
+	const soon = time.Second // far below the deadline
 	for _, cause := range []error{fs.ErrPermission, errors.ErrUnsupported} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
@@ -208,33 +229,41 @@ func TestElectReturnsOnPermanentError(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			err := core.Elect(ctx, p.NewLock("leader"), func(context.Context) error { return nil })
-			if !errors.Is(err, cause) || !errors.Is(err, core.ErrUnavailable) || time.Since(start) > time.Second {
-				t.Errorf("Elect returned %v after %v", err, time.Since(start))
+			if !errors.Is(err, cause) || !errors.Is(err, core.ErrUnavailable) || time.Since(start) > soon {
+				t.Errorf("Elect returned %v after %v, want %v and ErrUnavailable within %v", err, time.Since(start), cause, soon)
 			}
 		})
 	}
 }
 
+// Elect outlasts an outage even if its lock fails at once instead of waiting, as a user's wrapper may. The pauses
+// between its attempts double up to a limit, and jitter shortens each by up to a quarter.
 func TestElectWaitsForTheBackend(t *testing.T) {
+	const outage = 30 * time.Second
+	const firstPause, maxPause = 100 * time.Millisecond, 5 * time.Second // as documented at Elect
 	synctest.Test(t, func(t *testing.T) {
-		var attempts []time.Duration
+		var attempts []time.Duration // the time of each since the start
 		start := time.Now()
-		l := failFastLock{open(t, nil).NewLock("leader"), func() error {
-			if attempts = append(attempts, time.Since(start)); time.Since(start) < 30*time.Second {
+		l := failFastLock{Lock: open(t, nil).NewLock("leader"), why: func() error {
+			attempts = append(attempts, time.Since(start))
+			if time.Since(start) < outage {
 				return fmt.Errorf("%w: connection refused", core.ErrUnavailable)
 			}
 			return nil
 		}}
 		err := core.Elect(t.Context(), l, func(context.Context) error { return nil })
 		if err != nil {
-			t.Fatalf("Elect returned %v", err)
+			t.Fatalf("Elect returned %v, want nil", err)
 		}
-		// 0.1, 0.2, 0.4 ... 3.2, 5, 5 ... s, less up to a quarter.
-		if n := len(attempts); n < 10 || n > 16 {
-			t.Errorf("%d attempts in 30 s: %v", n, attempts)
+
+		// Six pauses grow from 0.1 to 3.2 s, and add up to 6.3 s. The rest of the outage takes five pauses of
+		// maxPause, or seven with the most jitter. One attempt comes before the first pause.
+		const minAttempts, maxAttempts = 1 + 6 + 5, 1 + 6 + 7
+		if n := len(attempts); n < minAttempts || n > maxAttempts {
+			t.Errorf("there were %d attempts, want %d to %d: %v", n, minAttempts, maxAttempts, attempts)
 		}
 		for i := 1; i < len(attempts); i++ {
-			most := min(100*time.Millisecond<<(i-1), 5*time.Second)
+			most := min(firstPause<<(i-1), maxPause)
 			if pause := attempts[i] - attempts[i-1]; pause > most || pause < most*3/4 {
 				t.Errorf("the pause %d is %v, want %v less up to a quarter", i, pause, most)
 			}
@@ -257,14 +286,15 @@ func (l failFastLock) Acquire(ctx context.Context) (core.Handle, error) {
 
 // During an outage, Elect returns when ctx ends.
 func TestElectDuringAnOutageEndsWithItsContext(t *testing.T) {
+	const deadline = time.Minute
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, &memory.Options{Fault: func(context.Context, memory.Message) error { return errors.New("connection refused") }})
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), deadline)
 		defer cancel()
 		start := time.Now()
 		err := core.Elect(ctx, p.NewLock("leader"), func(context.Context) error { return nil })
-		if took := time.Since(start); took != time.Minute || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Elect returned %v after %v", err, took)
+		if took := time.Since(start); took != deadline || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Elect returned %v after %v, want DeadlineExceeded after %v", err, took, deadline)
 		}
 	})
 }

@@ -24,21 +24,27 @@ func (l *firstReadFails) ReadWord(ctx context.Context) (core.Value, error) {
 	return core.ReadValue(ctx, l.Lock)
 }
 
+// Before it campaigns, Run reads the lock's value to check that the lock suits an election. If a short outage makes
+// that read fail, Run still campaigns and leads.
 func TestElectionCampaignsAlthoughItsFirstReadFails(t *testing.T) {
 	election := core.NewElection(&firstReadFails{Lock: open(t, nil).NewLock("a")}, "me")
 	expectError(t, election.Run(t.Context(), succeed), nil)
 }
 
-// A candidate that has had the lock has reached its backend, even if it lost the lock before it could lead.
+// A refused permission ends Run only at start-up, where it points to a wrong setting. A candidate that has once got the
+// lock has working settings, so it retries until the permission is back. That holds even if it lost the lock before it
+// could lead.
 func TestElectionWaitsOutAMistakeAfterAnEarlyLoss(t *testing.T) {
 	inFleet(t, func(t *testing.T, f *fleet) {
 		operator := f.host("operator")
 		repaired := time.Now().Add(10 * time.Second)
 		var broken atomic.Bool
 		f.fault = func(_ context.Context, m memory.Message) error {
+			// The candidate has the lock, and is about to write its description, when an operator breaks the lock.
 			if m.Op == memory.OpWriteWord && !broken.Swap(true) {
 				lose(t, operator, "a")
 			}
+			// From then until the repair, the backend refuses each acquire.
 			acquires := m.Op == memory.OpWait || m.Op == memory.OpClaim
 			if acquires && broken.Load() && time.Now().Before(repaired) {
 				return fs.ErrPermission

@@ -12,28 +12,33 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// Leader tells every process the description of the present leader, and Leading tells a process whether it leads
+// itself. The test follows two candidates through a loss and two resignations.
 func TestElectionReportsTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := memory.NewServer()
 		p, q := open(t, &memory.Options{Server: server}), open(t, &memory.Options{Server: server})
 		a, b := core.NewElection(p.NewLock("leader"), "a:80"), core.NewElection(q.NewLock("leader"), "b:80")
+		const nobody = ""
+		// assertLeader requires that both candidates name that leader, and that only the leader has a handle.
 		assertLeader := func(want string) {
 			t.Helper()
-			for _, e := range []*core.Election{a, b} {
+			for address, e := range map[string]*core.Election{"a:80": a, "b:80": b} {
 				value, err := e.Leader(t.Context())
-				if err != nil || value.Text != want || (value.Token == 0) != (want == "") {
-					t.Errorf("Leader returned %+v, %v; want %q", value, err, want)
+				if err != nil || value.Text != want {
+					t.Errorf("%s: Leader returned %+v, %v; want %q", address, value, err, want)
+				}
+				if hasToken := value.Token != 0; hasToken != (want != nobody) {
+					t.Errorf("%s: the leader %q has the token %d, want 0 only for nobody", address, want, value.Token)
+				}
+				if leads := e.Leading() != nil; leads != (address == want) {
+					t.Errorf("%s: Leading returned a handle: %t, while the leader is %q", address, leads, want)
 				}
 			}
 		}
-		assertLeading := func(e *core.Election, want bool) {
-			t.Helper()
-			if h := e.Leading(); (h != nil) != want {
-				t.Errorf("Leading is %v; want one: %v", h, want)
-			}
-		}
-		assertLeader("")
-		assertLeading(a, false)
+		assertLeader(nobody)
+
+		// a campaigns first, and leads.
 		results, resign := make(chan error, 2), make(chan struct{})
 		for _, e := range []*core.Election{a, b} {
 			go func() {
@@ -49,78 +54,85 @@ func TestElectionReportsTheLeader(t *testing.T) {
 			synctest.Wait()
 		}
 		assertLeader("a:80")
-		assertLeading(a, true)
-		assertLeading(b, false)
+
+		// a loses the lock, and b takes over.
 		lose(t, p, "leader")
 		synctest.Wait()
 		assertLeader("b:80")
-		assertLeading(a, false)
-		assertLeading(b, true)
-		time.Sleep(time.Second)
+
+		// b resigns, and a takes over.
+		time.Sleep(time.Second) // a campaigns again after a short pause.
 		resign <- struct{}{}
 		synctest.Wait()
 		assertLeader("a:80")
+
+		// a resigns too, so both calls of Run have returned.
 		resign <- struct{}{}
 		for range 2 {
 			if err := <-results; err != nil {
-				t.Errorf("Run returned %v", err)
+				t.Errorf("Run returned %v, want nil", err)
 			}
 		}
-		assertLeader("")
-		assertLeading(a, false)
-		assertLeading(b, false)
+		assertLeader(nobody)
 	})
 }
 
-// Run rejects a lock that has no value, or whose value is used for something else, before fn
-// runs. A leader without a description needs no value.
+// An election stores the leader's description as the value of its lock. Run does not call its function if the lock has
+// no value, if the value is used for something else, or if the description does not fit. A leader without a description
+// needs no value.
 func TestElectionRejectsUnsuitableLocks(t *testing.T) {
 	p := open(t, nil)
+	// Once keeps its own record in the value of the lock "report".
 	err := core.Once(t.Context(), p.NewLock("report"), midnight, func(context.Context) error { return nil })
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, test := range map[string]struct {
-		lock core.Lock
-		as   string
-		want error
+		lock        core.Lock
+		description string
+		want        error
 	}{
-		"the lock of a job": {p.NewLock("report"), "a:80", core.ErrInvalid},
-		"no value":          {p.NewSemaphore("a", 1), "a:80", errors.ErrUnsupported},
-		"too long":          {p.NewLock("a"), strings.Repeat("x", core.MaxValue), core.ErrInvalid},
-		"no description":    {p.NewSemaphore("a", 1), "", nil},
+		"the lock of a job": {lock: p.NewLock("report"), description: "a:80", want: core.ErrInvalid},
+		"no value":          {lock: p.NewSemaphore("a", 1), description: "a:80", want: errors.ErrUnsupported},
+		"too long":          {lock: p.NewLock("a"), description: strings.Repeat("x", core.MaxValue), want: core.ErrInvalid},
+		"no description":    {lock: p.NewSemaphore("a", 1), description: "", want: nil},
 	} {
 		ran := false
-		err := core.NewElection(test.lock, test.as).Run(t.Context(), func(context.Context) error { ran = true; return nil })
-		if !errors.Is(err, test.want) || test.want == nil && err != nil || ran != (test.want == nil) {
-			t.Errorf("%s: fn ran %v, and Run returned %v", name, ran, err)
+		err := core.NewElection(test.lock, test.description).Run(t.Context(), func(context.Context) error {
+			ran = true
+			return nil
+		})
+		if wantRun := test.want == nil; !errors.Is(err, test.want) || ran != wantRun {
+			t.Errorf("%s: Run returned %v, and fn ran: %t; want %v and %t", name, err, ran, test.want, wantRun)
 		}
 	}
 }
 
-// A standby fails at start-up, while another process leads.
+// Run rejects an unsuitable lock or description before it waits for the lock. So a standby fails at start-up, and not
+// when it has to take over.
 func TestElectionRefusesBeforeItCampaigns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
+		// An election needs the value of its lock. Once keeps its own record in that of "report".
 		if err := core.Once(t.Context(), p.NewLock("report"), midnight, func(context.Context) error { return nil }); err != nil {
 			t.Fatal(err)
 		}
 		for name, test := range map[string]struct {
-			lock core.Lock
-			as   string
-			want error
+			lock        core.Lock
+			description string
+			want        error
 		}{
-			"the lock of a job": {p.NewLock("report"), "a:80", core.ErrInvalid},
-			"no value":          {p.NewSemaphore("a", 1), "a:80", errors.ErrUnsupported},
-			"too long":          {p.NewLock("a"), strings.Repeat("x", core.MaxValue), core.ErrInvalid},
-			"not UTF-8":         {p.NewLock("b"), "\xff", core.ErrInvalid},
+			"the lock of a job": {lock: p.NewLock("report"), description: "a:80", want: core.ErrInvalid},
+			"no value":          {lock: p.NewSemaphore("a", 1), description: "a:80", want: errors.ErrUnsupported},
+			"too long":          {lock: p.NewLock("a"), description: strings.Repeat("x", core.MaxValue), want: core.ErrInvalid},
+			"not UTF-8":         {lock: p.NewLock("b"), description: "\xff", want: core.ErrInvalid},
 		} {
-			h, err := test.lock.Acquire(t.Context())
+			h, err := test.lock.Acquire(t.Context()) // Another process leads.
 			if err != nil {
 				t.Fatal(err)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
-			if err := core.NewElection(test.lock, test.as).Run(ctx, nil); !errors.Is(err, test.want) {
+			if err := core.NewElection(test.lock, test.description).Run(ctx, succeed); !errors.Is(err, test.want) {
 				t.Errorf("%s: Run returned %v, want %v", name, err, test.want)
 			}
 			cancel()
@@ -129,21 +141,24 @@ func TestElectionRefusesBeforeItCampaigns(t *testing.T) {
 	})
 }
 
-// A leader without a description clears that of a dead leader, and no other value. Elect clears
-// nothing: a value of its caller may look like a description.
+// A leader that dies leaves its description in the value of the lock. The next leader clears that description, even if
+// it has none of its own, and clears no other value. Elect clears nothing, because a value of its caller may look like
+// a description.
 func TestElectionClearsADeadLeader(t *testing.T) {
-	election := func(ctx context.Context, l core.Lock, fn func(context.Context) error) error {
+	const descriptionPrefix = "2 " // marks a stored value as the description of a leader
+	runElection := func(ctx context.Context, l core.Lock, fn func(context.Context) error) error {
 		return core.NewElection(l, "").Run(ctx, fn)
 	}
 	for _, test := range []struct {
 		run          func(context.Context, core.Lock, func(context.Context) error) error
 		before, want string
 	}{
-		{election, "2 old-host:80", ""},
-		{election, "checkpoint 17", "checkpoint 17"},
-		{core.Elect, "2 files done", "2 files done"},
+		{run: runElection, before: descriptionPrefix + "old-host:80", want: ""},
+		{run: runElection, before: "checkpoint 17", want: "checkpoint 17"},
+		{run: core.Elect, before: descriptionPrefix + "files done", want: descriptionPrefix + "files done"},
 	} {
 		l := open(t, nil).NewLock("leader")
+		// An earlier holder leaves the value behind.
 		err := core.Do(t.Context(), l, func(ctx context.Context) error { return core.WriteValue(ctx, core.HandleFromContext(ctx), test.before) })
 		if err != nil {
 			t.Fatal(err)
@@ -153,8 +168,9 @@ func TestElectionClearsADeadLeader(t *testing.T) {
 			if value.Text != test.want {
 				t.Errorf("the value %q has become %q, want %q", test.before, value.Text, test.want)
 			}
+			// The present leader has no description, so Leader must not report the old value.
 			if leader, _ := core.NewElection(l, "").Leader(ctx); leader != (core.Value{}) {
-				t.Errorf("after %q the leader is %+v", test.before, leader)
+				t.Errorf("after %q the leader is %+v, want none", test.before, leader)
 			}
 			return err
 		})
@@ -164,22 +180,29 @@ func TestElectionClearsADeadLeader(t *testing.T) {
 	}
 }
 
-// A tenantLock hides the prefix of its name.
+// A tenantLock is a wrapper that hides the prefix of its lock's name.
 type tenantLock struct{ core.Lock }
 
 func (tenantLock) Name() string        { return "leader" }
 func (l tenantLock) Unwrap() core.Lock { return l.Lock }
 
+// Once Elect has taken over from a dead leader, Leader no longer reports the dead one. Elect records the takeover under
+// the name of the lock, and must use the real name even if its wrapper shows another.
 func TestElectOnAWrapperReplacesADeadLeader(t *testing.T) {
 	lock := open(t, nil).NewLock("tenant/leader")
+
+	// The first leader gives up the lock in the middle of its term. So it cannot clear its description, as if it had died.
 	election := core.NewElection(lock, "dead:80")
-	if err := election.Run(t.Context(), func(ctx context.Context) error { return core.Leading(ctx).Release(t.Context()) }); err != nil {
+	err := election.Run(t.Context(), func(ctx context.Context) error { return core.Leading(ctx).Release(t.Context()) })
+	if err != nil {
 		t.Fatal(err)
 	}
-	err := core.Elect(t.Context(), tenantLock{lock}, func(ctx context.Context) error {
+
+	renamed := tenantLock{lock} // the same lock, whose Name is just "leader"
+	err = core.Elect(t.Context(), renamed, func(ctx context.Context) error {
 		leader, err := election.Leader(ctx)
 		if leader.Text != "" {
-			t.Errorf("the leader is %+v", leader)
+			t.Errorf("Leader returned %+v after the takeover, want no description", leader)
 		}
 		return err
 	})

@@ -14,10 +14,14 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// Watch yields each new leader, and an empty value when nobody leads. It yields no error for an outage, nor for a
+// permission that is refused after its first answer, and it ends with its context.
 func TestWatchOutlastsFailuresAndEndsWithItsContext(t *testing.T) {
+	const term = time.Minute
+	const interval = 7 * time.Second // Watch asks several times in each half of a term, and never between two terms.
 	synctest.Test(t, func(t *testing.T) {
 		server := memory.NewServer()
-		var failure atomic.Pointer[error]
+		var failure atomic.Pointer[error] // what the watcher's requests return
 		watcher, _ := memory.New(&memory.Options{
 			Server: server, Observer: core.MultiObserver(),
 			Fault: func(context.Context, memory.Message) error { return *failure.Load() },
@@ -25,12 +29,13 @@ func TestWatchOutlastsFailuresAndEndsWithItsContext(t *testing.T) {
 		defer watcher.Close()
 		candidates, _ := memory.New(&memory.Options{Server: server})
 		defer candidates.Close()
-		leadForAMinute := func(address string, meanwhile error) {
-			failure.Store(&meanwhile)
+		// lead leads for one term. In its first half, the watcher's requests return watcherError.
+		lead := func(address string, watcherError error) {
+			failure.Store(&watcherError)
 			_ = core.NewElection(candidates.NewLock("a"), address).Run(t.Context(), func(context.Context) error {
-				time.Sleep(30 * time.Second)
-				failure.Store(new(error))
-				time.Sleep(30 * time.Second)
+				time.Sleep(term / 2)
+				failure.Store(new(error)) // a nil error: the requests succeed again
+				time.Sleep(term / 2)
 				return nil
 			})
 		}
@@ -41,17 +46,17 @@ func TestWatchOutlastsFailuresAndEndsWithItsContext(t *testing.T) {
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
-			for leader, err := range core.NewElection(watcher.NewLock("a"), "").Watch(ctx, 7*time.Second) {
+			for leader, err := range core.NewElection(watcher.NewLock("a"), "").Watch(ctx, interval) {
 				if err != nil {
 					t.Errorf("Watch has yielded the error %v", err)
 				}
 				seen = append(seen, leader.Text)
 			}
 		}()
-		leadForAMinute("first", errors.New("the network is down"))
-		leadForAMinute("second", fs.ErrPermission)
-		leadForAMinute("second", nil)
-		time.Sleep(time.Minute)
+		lead("first", errors.New("the network is down"))
+		lead("second", fs.ErrPermission)
+		lead("second", nil) // The same leader with a new token counts as a change.
+		time.Sleep(term)    // Nobody leads.
 		cancel()
 		<-ended
 		if want := []string{"first", "second", "second", ""}; !slices.Equal(seen, want) {
@@ -60,14 +65,17 @@ func TestWatchOutlastsFailuresAndEndsWithItsContext(t *testing.T) {
 	})
 }
 
+// If waiting cannot help, Watch yields one error and ends: for a permission that is refused from the first request on,
+// and for a closed provider.
 func TestWatchEndsWithAnErrorThatNeverPasses(t *testing.T) {
+	const defaultInterval = 0
 	synctest.Test(t, func(t *testing.T) {
 		denied := newMemory(t, func(context.Context, memory.Message) error { return fs.ErrPermission })
 		closed := newMemory(t, nil)
 		_ = closed.Close()
 		for p, want := range map[*memory.Provider]error{denied: fs.ErrPermission, closed: core.ErrClosed} {
 			var got []error
-			for _, err := range core.NewElection(p.NewLock("a"), "").Watch(t.Context(), 0) {
+			for _, err := range core.NewElection(p.NewLock("a"), "").Watch(t.Context(), defaultInterval) {
 				got = append(got, err)
 			}
 			if len(got) != 1 || !errors.Is(got[0], want) {
@@ -77,13 +85,16 @@ func TestWatchEndsWithAnErrorThatNeverPasses(t *testing.T) {
 	})
 }
 
+// During an outage Watch yields nothing. Without an observer, it logs one line for a read that has timed out.
 func TestWatchLogsALongOutage(t *testing.T) {
+	const readTimeout = 30 * time.Second // after which Watch gives up one read
+	const defaultInterval = 0
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		down := newMemory(t, func(context.Context, memory.Message) error { return errors.New("the network is down") })
-		ctx, cancel := context.WithTimeout(t.Context(), 45*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), readTimeout*3/2) // Exactly one read times out.
 		defer cancel()
-		for leader, err := range core.NewElection(down.NewLock("a"), "").Watch(ctx, 0) {
-			t.Errorf("Watch has yielded %v, %v", leader, err)
+		for leader, err := range core.NewElection(down.NewLock("a"), "").Watch(ctx, defaultInterval) {
+			t.Errorf("Watch has yielded %v, %v; want nothing", leader, err)
 		}
 		u.expectAfter(0, "the leader cannot be read")
 	})

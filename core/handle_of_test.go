@@ -3,6 +3,7 @@ package core_test
 import (
 	"context"
 	"errors"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -13,7 +14,8 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// under returns a context that has a hold of lock until the test ends.
+// under acquires lock until the test ends. It returns a context that carries the hold, as that of Do does, and the
+// handle.
 func under(ctx context.Context, t *testing.T, lock core.Lock) (context.Context, core.Handle) {
 	t.Helper()
 	h, err := lock.Acquire(ctx)
@@ -21,7 +23,10 @@ func under(ctx context.Context, t *testing.T, lock core.Lock) (context.Context, 
 		t.Fatal(err)
 	}
 	held, cancel := core.WithHandle(ctx, h)
-	t.Cleanup(cancel)
+	t.Cleanup(func() {
+		cancel()
+		runtime.KeepAlive(h)
+	})
 	return held, h
 }
 
@@ -31,8 +36,12 @@ type offsetHandle struct{ core.Handle }
 func (h offsetHandle) Token() uint64       { return h.Handle.Token() + 1000 }
 func (h offsetHandle) Unwrap() core.Handle { return h.Handle }
 
+// HandleOf finds the hold of a given lock among all the holds that a context carries. It returns nil unless the hold
+// gives all that the lock asks for.
 func TestHandleOf(t *testing.T) {
 	p := open(t, &memory.Options{Lease: time.Hour})
+
+	// Each step acquires a lock and adds its hold to ctx, as nested calls of Do would. An offsetHandle is a user's wrapper.
 	ctx, outer := under(t.Context(), t, p.NewLock("a"))
 	ctx, read := under(ctx, t, core.Reader(p.NewRWLock("a")))
 	ctx, write := under(ctx, t, core.Writer(p.NewRWLock("b")))
@@ -53,31 +62,32 @@ func TestHandleOf(t *testing.T) {
 		lock core.Lock
 		want core.Handle
 	}{
-		"the outermost lock":       {p.NewLock("a"), outer},
-		"with a limit and terms":   {core.Within(core.WithTerms(p.NewLock("a"), core.Terms{MaxHold: time.Hour}), 0), outer},
-		"a wrapped handle":         {p.NewLock("wrapped"), offsetHandle{inner}},
-		"a member":                 {p.NewLock("y"), all.(core.Composite).Handles()[1]},
-		"a reader":                 {core.Within(core.Reader(p.NewRWLock("a")), 0), read},
-		"a writer":                 {core.Writer(p.NewRWLock("b")), write},
-		"a reader under a writer":  {core.Reader(p.NewRWLock("b")), write},
-		"a writer under a reader":  {core.Writer(p.NewRWLock("a")), nil},
-		"one permit":               {semaphore, permits.(core.Composite).Handles()[0]},
-		"all permits":              {core.Permits(semaphore, 2), permits},
-		"more permits":             {core.Permits(semaphore, 3), nil},
-		"another kind":             {p.NewLock("b"), nil},
-		"another provider":         {open(t, nil).NewLock("a"), nil},
-		"a wrapper without Unwrap": {struct{ core.Lock }{p.NewLock("a")}, nil},
-		"no lock":                  {nil, nil},
+		"the outermost lock":       {lock: p.NewLock("a"), want: outer},
+		"with a limit and terms":   {lock: core.Within(core.WithTerms(p.NewLock("a"), core.Terms{MaxHold: time.Hour}), 0), want: outer},
+		"a wrapped handle":         {lock: p.NewLock("wrapped"), want: offsetHandle{inner}},
+		"a member":                 {lock: p.NewLock("y"), want: all.(core.Composite).Handles()[1]},
+		"a reader":                 {lock: core.Within(core.Reader(p.NewRWLock("a")), 0), want: read},
+		"a writer":                 {lock: core.Writer(p.NewRWLock("b")), want: write},
+		"a reader under a writer":  {lock: core.Reader(p.NewRWLock("b")), want: write},
+		"a writer under a reader":  {lock: core.Writer(p.NewRWLock("a")), want: nil},
+		"one permit":               {lock: semaphore, want: permits.(core.Composite).Handles()[0]},
+		"all permits":              {lock: core.Permits(semaphore, 2), want: permits},
+		"more permits":             {lock: core.Permits(semaphore, 3), want: nil},
+		"another kind":             {lock: p.NewLock("b"), want: nil},
+		"another provider":         {lock: open(t, nil).NewLock("a"), want: nil},
+		"a wrapper without Unwrap": {lock: struct{ core.Lock }{p.NewLock("a")}, want: nil},
+		"no lock":                  {lock: nil, want: nil},
 	} {
 		if got := core.HandleOf(ctx, c.lock); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 		if got := core.HandleOf(t.Context(), c.lock); got != nil {
-			t.Errorf("%s: got %v from a context without holds", name, got)
+			t.Errorf("%s: got %v from a context without holds, want nil", name, got)
 		}
 	}
 }
 
+// Inside an election, a job and a further lock, HandleOf still finds the holds of the election and of the job.
 func TestHandleOfJobsAndElections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, nil)
@@ -92,17 +102,21 @@ func TestHandleOfJobsAndElections(t *testing.T) {
 			})
 		})
 		if err != nil || !slices.Equal(found, []string{"leader", "report"}) {
-			t.Errorf("found %q, %v", found, err)
+			t.Errorf("found the holds %q, %v; want leader and report", found, err)
 		}
 	})
 }
 
+// What the default log and the error say of a caller that waits for its own hold.
 const (
 	selfWaitLine = "an acquire waits for a lock that its caller holds backend=memory name=a"
 	selfWaitText = "held by the caller itself"
 )
 
+// Locks are not reentrant, so a caller that waits for a lock which its own context holds is stuck. The default log says
+// so after a second, and so does the error of the timeout.
 func TestWaitForOneselfSaysSo(t *testing.T) {
+	const reportAfter = time.Second // the engine's selfWaitDelay
 	for name, locks := range map[string]func(p core.Provider) (outer, inner core.Lock){
 		"lock": func(p core.Provider) (_, _ core.Lock) { return p.NewLock("a"), p.NewLock("a") },
 		"writer in reader": func(p core.Provider) (_, _ core.Lock) {
@@ -119,51 +133,60 @@ func TestWaitForOneselfSaysSo(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			testUnobserved(t, func(t *testing.T, u *unobserved) {
 				outer, inner := locks(u)
-				ctx, _ := under(t.Context(), t, outer)
-				ctx, _ = under(ctx, t, u.NewLock("helper"))
+				ctx, _ := under(t.Context(), t, outer)      // ctx carries the hold, as inside Do.
+				ctx, _ = under(ctx, t, u.NewLock("helper")) // The hold need not be the innermost.
 				result := make(chan error)
 				go func() { result <- core.Do(ctx, core.Within(inner, time.Minute), succeedAtOnce) }()
-				u.expectAfter(999 * time.Millisecond)
+				u.expectAfter(reportAfter - time.Millisecond) // no line yet
 				u.expectAfter(time.Millisecond, selfWaitLine)
 				err := <-result
 				if !errors.Is(err, core.ErrNotAcquired) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), selfWaitText) {
-					t.Errorf("the timeout is %v", err)
+					t.Errorf("the error is %v, want ErrNotAcquired and DeadlineExceeded with %q", err, selfWaitText)
 				}
 
 				// The same wait of another caller is an ordinary one, also under another lock.
 				ctx, _ = under(t.Context(), t, u.NewLock("other"))
 				if err := core.Do(ctx, core.Within(inner, time.Minute), succeedAtOnce); strings.Contains(err.Error(), selfWaitText) {
-					t.Errorf("the timeout of another caller is %v", err)
+					t.Errorf("the timeout of another caller is %v, want no %q", err, selfWaitText)
 				}
-				u.expectAfter(time.Hour)
+				u.expectAfter(time.Hour) // no further line
 			})
 		})
 	}
 }
 
+// A caller waits for a lock that it holds itself, through a user's wrapper of the handle, and is then cancelled. The
+// error gives the hint about the caller's own hold and then the cancellation, and the default log has the hint too.
 func TestCancelledWaitForAWrappedHoldNamesItsCauses(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		_, h := under(t.Context(), t, u.NewLock("a"))
 		ctx, cancel := core.WithHandle(t.Context(), offsetHandle{h})
 		time.AfterFunc(time.Minute, cancel)
-		if _, err := u.NewLock("a").Acquire(ctx); !strings.HasSuffix(err.Error(), "hold); gave up waiting: context canceled") {
-			t.Errorf("the error is %v", err)
+		const endOfHint = "hold)" // The hint ends with "Reentrant and HandleOf use the caller's hold)".
+		const wantSuffix = endOfHint + "; gave up waiting: context canceled"
+		if _, err := u.NewLock("a").Acquire(ctx); !strings.HasSuffix(err.Error(), wantSuffix) {
+			t.Errorf("the error is %q, want the suffix %q", err, wantSuffix)
 		}
 		u.expectAfter(0, "locks are not reentrant")
 	})
 }
 
+// A caller holds one of two permits, and asks for the other during an outage. The outage is why it waits, so the log
+// must not claim that the caller waits for its own hold.
 func TestOutageIsNoWaitForOneself(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		semaphore := u.NewSemaphore("a", 2)
-		ctx, _ := under(t.Context(), t, semaphore)
+		ctx, _ := under(t.Context(), t, semaphore) // ctx carries the hold, as inside Do.
 		u.fail(errors.New("connection refused"))
-		_, err := core.Within(semaphore, 5*time.Second).Acquire(ctx)
+		_, err := core.Within(semaphore, 5*time.Second).Acquire(ctx) // A wait for oneself is logged after a second.
 		expectError(t, err, core.ErrUnavailable)
-		u.expectAfter(0)
+		u.expectAfter(0) // no line
 	})
 }
 
+// A goroutine may inherit a context that carries its parent's hold, and wait until the parent releases the lock. That
+// looks like a wait for oneself, so the observer is warned. But the wait succeeds, and the observer is told of the
+// recovery.
 func TestGoroutineMayWaitForItsParent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var events []core.EventType
@@ -174,19 +197,19 @@ func TestGoroutineMayWaitForItsParent(t *testing.T) {
 		})})
 		lock := p.NewLock("a")
 		ctx, parent := under(t.Context(), t, lock)
-		ctx = context.WithoutCancel(ctx)
+		ctx = context.WithoutCancel(ctx) // It still carries the hold, but outlasts it.
 		time.AfterFunc(time.Minute, func() { _ = parent.Release(ctx) })
 		if err := core.Do(ctx, lock, succeedAtOnce); err != nil {
 			t.Fatal(err)
 		}
 
-		// The hold that has ended blocks nobody.
-		under(t.Context(), t, lock)
+		// Now somebody else holds the lock. The parent's hold in ctx has ended, so this wait is an ordinary one.
+		holdUntilTestEnds(t, lock)
 		if err := core.Do(ctx, core.Within(lock, time.Minute), succeedAtOnce); strings.Contains(err.Error(), selfWaitText) {
-			t.Errorf("the timeout is %v", err)
+			t.Errorf("the timeout is %v, want no %q", err, selfWaitText)
 		}
 		if !slices.Equal(events, []core.EventType{core.EventDegraded, core.EventRecovered}) {
-			t.Errorf("the events are %q", events)
+			t.Errorf("the events are %q, want degraded and recovered, both from the first wait", events)
 		}
 	})
 }

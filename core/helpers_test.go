@@ -2,6 +2,7 @@ package core_test
 
 import (
 	"context"
+	"runtime"
 	"sync"
 	"testing"
 
@@ -37,12 +38,22 @@ func isFree(t testing.TB, l core.Lock) bool {
 	return true
 }
 
-// lose breaks the hold on a lock of p.
+// lose breaks the hold on a lock of p, as an operator does. The holder sees that as a loss.
 func lose(t testing.TB, p *memory.Provider, name string) {
 	t.Helper()
 	if n, err := p.Break(context.Background(), core.KindLock, name); n != 1 || err != nil {
-		t.Fatalf("Break returned %d, %v", n, err)
+		t.Fatalf("Break returned %d, %v; want 1, nil", n, err)
 	}
+}
+
+// holdUntilTestEnds acquires l, and keeps the handle from the garbage collector, which would release the hold.
+func holdUntilTestEnds(t testing.TB, l core.Lock) {
+	t.Helper()
+	h, err := l.Acquire(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { runtime.KeepAlive(h) })
 }
 
 // A callLog records the acquires and releases of the locks that share it.
@@ -57,12 +68,12 @@ func (l *callLog) write(line string) {
 	l.lines = append(l.lines, line)
 }
 
-// A loggedLock writes its acquires and releases to a callLog.
+// A loggedLock writes to a callLog: "+a" for an acquire, "no a" for a failed acquire, and "-a" for a release.
 type loggedLock struct {
 	core.Lock
 	*callLog
-	as      string
-	release error // what Release returns
+	as      string // the name of the lock in the log
+	release error  // what Release returns
 }
 
 func (l loggedLock) Acquire(ctx context.Context) (core.Handle, error) {

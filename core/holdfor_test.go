@@ -11,6 +11,8 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// HoldFor keeps a lock taken for exactly the given time, and leaves no hold in the provider. Neither the provider's
+// lease nor the lock's MaxHold or wait limit changes that time.
 func TestHoldForLastsForItsTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, &memory.Options{Lease: 15 * time.Second})
@@ -21,9 +23,9 @@ func TestHoldForLastsForItsTime(t *testing.T) {
 			}
 			time.Sleep(d - time.Millisecond)
 			if err := core.HoldFor(t.Context(), lock, d); !errors.Is(err, core.ErrNotAcquired) {
-				t.Fatalf("just before the end of %v: %v", d, err)
+				t.Fatalf("just before the end of %v, HoldFor returned %v, want ErrNotAcquired", d, err)
 			}
-			time.Sleep(2 * time.Millisecond)
+			time.Sleep(2 * time.Millisecond) // just after the end, so the next round gets the lock
 		}
 		if a, _ := core.ActivityOf(p); len(a.Holds) > 0 || !isFree(t, lock) {
 			t.Errorf("the lock is not free; the provider has %+v", a)
@@ -31,12 +33,18 @@ func TestHoldForLastsForItsTime(t *testing.T) {
 	})
 }
 
+// HoldFor needs a plain lock on a backend with leases. Otherwise it takes nothing, and its error says what to use
+// instead.
 func TestHoldForNamesTheAlternative(t *testing.T) {
-	p := open(t, nil)
-	for lock, want := range map[core.Lock]string{p.NewLock("a"): "use Once", p.NewSemaphore("a", 1): "NewLock", core.Writer(p.NewRWLock("a")): "use Once"} {
+	p := open(t, nil) // without leases
+	for lock, want := range map[core.Lock]string{
+		p.NewLock("a"):                "use Once",
+		p.NewSemaphore("a", 1):        "NewLock",
+		core.Writer(p.NewRWLock("a")): "use Once",
+	} {
 		err := core.HoldFor(t.Context(), lock, time.Minute)
 		if !errors.Is(err, errors.ErrUnsupported) || !strings.Contains(err.Error(), want) || !isFree(t, lock) {
-			t.Errorf("%T: %v", lock, err)
+			t.Errorf("%T: HoldFor returned %v, want ErrUnsupported with %q, and a free lock", lock, err, want)
 		}
 	}
 }

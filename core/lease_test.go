@@ -9,32 +9,38 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// WithTerms works through every wrapper of package core, and keeps the lock's identity.
+// WithTerms gives a lock a lease of its own through every wrapper of package core, and keeps the lock's identity and
+// type. A second WithTerms keeps the terms that it does not set.
 func TestTermsOfWrappedLocks(t *testing.T) {
-	p, err := memory.New(&memory.Options{Lease: time.Minute})
+	const providerLease, ownLease = time.Minute, time.Hour
+	p, err := memory.New(&memory.Options{Lease: providerLease})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Close()
 	for name, l := range map[string]core.Lock{
-		"lock": p.NewLock("lock"), "reader": core.Reader(p.NewRWLock("reader")), "writer": core.Writer(p.NewRWLock("writer")),
-		"semaphore": p.NewSemaphore("semaphore", 2), "permits": core.Permits(p.NewSemaphore("permits", 2), 2),
-		"limited": core.Within(p.NewLock("limited"), time.Second),
+		"lock":      p.NewLock("lock"),
+		"reader":    core.Reader(p.NewRWLock("reader")),
+		"writer":    core.Writer(p.NewRWLock("writer")),
+		"semaphore": p.NewSemaphore("semaphore", 2),
+		"permits":   core.Permits(p.NewSemaphore("permits", 2), 2),
+		"limited":   core.Within(p.NewLock("limited"), time.Second),
 	} {
-		with := core.WithTerms(core.WithTerms(l, core.Terms{Lease: time.Hour}), core.Terms{MaxHold: 2 * time.Hour})
+		with := core.WithTerms(core.WithTerms(l, core.Terms{Lease: ownLease}), core.Terms{MaxHold: 2 * ownLease})
 		if with.(core.Identified).Identity() != l.(core.Identified).Identity() {
 			t.Errorf("%s: with terms it is another object", name)
 		}
-		if _, ok := l.(core.Semaphore); ok != isSemaphore(with) {
-			t.Errorf("%s: with terms it is a %T", name, with)
+		if isSemaphore(with) != isSemaphore(l) {
+			t.Errorf("%s: with terms it is a %T, want a semaphore only if %T is one", name, with, l)
 		}
 		h, err := with.Acquire(t.Context())
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		st, err := p.Inspect(t.Context(), name)
-		if err != nil || len(st) != 1 || time.Until(st[0].Holders[0].Until) < 30*time.Minute {
-			t.Errorf("%s: the lease is not that of the lock: %+v, %v", name, st, err)
+		// The clock is real, so a part of the lease has passed. Half of it is still far more than the provider's.
+		if err != nil || len(st) != 1 || time.Until(st[0].Holders[0].Until) < ownLease/2 {
+			t.Errorf("%s: Inspect returned %+v, %v; want a holder with a lease of about %v", name, st, err, ownLease)
 		}
 		if err := h.Release(t.Context()); err != nil {
 			t.Error(err)
@@ -53,7 +59,8 @@ type (
 	plainSemaphore struct{ core.Semaphore }
 )
 
-// A lock that does not support terms reports that when it is acquired.
+// WithTerms returns no error, so a lock that cannot have a lease of its own reports that when it is acquired. Here the
+// provider has no leases, and the decorators (plainLock, plainSemaphore) lack the method WithTerms.
 func TestUnsupportedTerms(t *testing.T) {
 	p, err := memory.New(nil)
 	if err != nil {
@@ -61,19 +68,22 @@ func TestUnsupportedTerms(t *testing.T) {
 	}
 	defer p.Close()
 	for name, l := range map[string]core.Lock{
-		"no leases": p.NewLock("a"), "a decorator": plainLock{p.NewLock("a")}, "permits": core.Permits(p.NewSemaphore("a", 2), 2),
-		"a limited decorator": core.Within(plainLock{p.NewLock("a")}, time.Second), "a decorated semaphore": plainSemaphore{p.NewSemaphore("a", 2)},
+		"no leases":                        p.NewLock("a"),
+		"a decorator":                      plainLock{p.NewLock("a")},
+		"permits":                          core.Permits(p.NewSemaphore("a", 2), 2),
+		"a limited decorator":              core.Within(plainLock{p.NewLock("a")}, time.Second),
+		"a decorated semaphore":            plainSemaphore{p.NewSemaphore("a", 2)},
 		"permits of a decorated semaphore": core.Permits(plainSemaphore{p.NewSemaphore("a", 2)}, 2),
 	} {
 		with := core.WithTerms(l, core.Terms{Lease: time.Minute})
 		if isSemaphore(with) != isSemaphore(l) {
-			t.Errorf("%s: with terms it is a %T", name, with)
+			t.Errorf("%s: with terms it is a %T, want a semaphore only if %T is one", name, with, l)
 		}
 		_, err1 := with.Acquire(t.Context())
 		_, err2 := with.TryAcquire(t.Context())
 		for _, err := range []error{err1, err2} {
 			if !errors.Is(err, core.ErrInvalid) || !errors.Is(err, errors.ErrUnsupported) {
-				t.Errorf("%s: the error is %v", name, err)
+				t.Errorf("%s: the error is %v, want ErrInvalid and ErrUnsupported", name, err)
 			}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
+// LogObserver writes each field of an event as an attribute of the log line.
 func TestLogObserverWritesEveryAttribute(t *testing.T) {
 	var line strings.Builder
 	core.LogObserver(slog.New(slog.NewTextHandler(&line, nil))).Observe(t.Context(), core.Event{
@@ -18,6 +19,6 @@ func TestLogObserverWritesEveryAttribute(t *testing.T) {
 	})
 	const want = "backend=mem kind=lock name=a shared=true token=7 slot=1970-01-01T00:00:00.000Z attempt=2 duration=1s err=full"
 	if !strings.Contains(line.String(), want) {
-		t.Errorf("the line is %s", &line)
+		t.Errorf("the line is %q, want %q in it", &line, want)
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// If only holds of the caller's own provider block an acquire, the error says "held by this process". That points the
+// user to a missing release. The error does not say so if another process has a part in it.
 func TestErrorSaysIfTheProviderIsTheHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := memory.NewServer()
@@ -20,16 +22,18 @@ func TestErrorSaysIfTheProviderIsTheHolder(t *testing.T) {
 		other, _ := memory.New(&memory.Options{Server: server})
 		defer other.Close()
 		for name, c := range map[string]struct {
-			held   []core.Lock
-			wanted core.Lock
-			isOwn  bool
+			held      []core.Lock
+			wanted    core.Lock
+			blamesOwn bool
 		}{
-			"a lock":            {[]core.Lock{own.NewLock("a")}, own.NewLock("a"), true},
-			"another's lock":    {[]core.Lock{other.NewLock("a"), own.NewLock("b"), own.NewSemaphore("a", 1)}, own.NewLock("a"), false},
-			"a reader":          {[]core.Lock{core.Reader(own.NewRWLock("a"))}, core.Writer(own.NewRWLock("a")), true},
-			"a writer":          {[]core.Lock{core.Writer(own.NewRWLock("a"))}, core.Reader(own.NewRWLock("a")), true},
-			"all permits":       {[]core.Lock{own.NewSemaphore("s", 2), own.NewSemaphore("s", 2)}, own.NewSemaphore("s", 2), true},
-			"one permit of two": {[]core.Lock{own.NewSemaphore("s", 2), other.NewSemaphore("s", 2)}, own.NewSemaphore("s", 2), false},
+			"a lock": {held: []core.Lock{own.NewLock("a")}, wanted: own.NewLock("a"), blamesOwn: true},
+			"another's lock": { // The provider's own holds have another name or kind.
+				held: []core.Lock{other.NewLock("a"), own.NewLock("b"), own.NewSemaphore("a", 1)}, wanted: own.NewLock("a"),
+			},
+			"a reader":          {held: []core.Lock{core.Reader(own.NewRWLock("a"))}, wanted: core.Writer(own.NewRWLock("a")), blamesOwn: true},
+			"a writer":          {held: []core.Lock{core.Writer(own.NewRWLock("a"))}, wanted: core.Reader(own.NewRWLock("a")), blamesOwn: true},
+			"all permits":       {held: []core.Lock{own.NewSemaphore("s", 2), own.NewSemaphore("s", 2)}, wanted: own.NewSemaphore("s", 2), blamesOwn: true},
+			"one permit of two": {held: []core.Lock{own.NewSemaphore("s", 2), other.NewSemaphore("s", 2)}, wanted: own.NewSemaphore("s", 2)},
 		} {
 			var held []core.Handle
 			for _, lock := range c.held {
@@ -39,12 +43,12 @@ func TestErrorSaysIfTheProviderIsTheHolder(t *testing.T) {
 			_, tryErr := c.wanted.TryAcquire(t.Context())
 			_, waitErr := core.Within(c.wanted, time.Second).Acquire(t.Context())
 			for _, err := range []error{tryErr, waitErr} {
-				if !errors.Is(err, core.ErrNotAcquired) || strings.Contains(err.Error(), "held by this process") != c.isOwn {
-					t.Errorf("%s: the error is %v", name, err)
+				if !errors.Is(err, core.ErrNotAcquired) || strings.Contains(err.Error(), "held by this process") != c.blamesOwn {
+					t.Errorf("%s: the error is %v, want ErrNotAcquired that blames this process: %t", name, err, c.blamesOwn)
 				}
 			}
 			if !errors.Is(waitErr, context.DeadlineExceeded) {
-				t.Errorf("%s: the wait has ended with %v", name, waitErr)
+				t.Errorf("%s: the wait has ended with %v, want DeadlineExceeded", name, waitErr)
 			}
 			for _, h := range held {
 				_ = h.Release(t.Context())
@@ -53,17 +57,23 @@ func TestErrorSaysIfTheProviderIsTheHolder(t *testing.T) {
 	})
 }
 
+// HoldFor, Export and MaxHold need leases, which the memory provider has only with Options.Lease. Without that option
+// their errors name it, and with it they succeed.
 func TestMemoryNamesTheOptionForLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for lease, wantsOption := range map[time.Duration]bool{0: true, time.Minute: false} {
+		for _, lease := range []time.Duration{0, time.Minute} {
 			p, _ := memory.New(&memory.Options{Lease: lease})
 			_, h := under(t.Context(), t, p.NewLock("exported"))
 			_, exportErr := core.Export(t.Context(), h)
 			_, termsErr := core.AcquireAll(t.Context(), core.WithTerms(p.NewLock("short"), core.Terms{MaxHold: time.Hour}))
-			for _, err := range []error{core.HoldFor(t.Context(), p.NewLock("fixed"), time.Hour), exportErr, termsErr} {
+			holdForErr := core.HoldFor(t.Context(), p.NewLock("fixed"), time.Hour)
+			for call, err := range map[string]error{"HoldFor": holdForErr, "Export": exportErr, "MaxHold": termsErr} {
+				if lease > 0 && err != nil {
+					t.Errorf("%s with a lease: got %v, want nil", call, err)
+				}
 				namesOption := err != nil && strings.Contains(err.Error(), "Options.Lease")
-				if namesOption != wantsOption || (err != nil) != wantsOption {
-					t.Errorf("with a lease of %v the error is %v", lease, err)
+				if lease == 0 && !namesOption {
+					t.Errorf("%s without a lease: got %v, want an error that names Options.Lease", call, err)
 				}
 			}
 			_ = p.Close()

@@ -9,13 +9,18 @@ import (
 	"github.com/distlock/distlock-go/core/internal/roster"
 )
 
+// One partition fails eight times in a row, as on a bad row of a table. It runs again after a pause that doubles, and
+// from its third failure on, each time on another replica. The healthy partitions are not restarted meanwhile.
 func TestSimulatedAFailedPartitionRunsElsewhereAfterAGrowingPause(t *testing.T) {
-	forEachService(t, func(t *testing.T, s *service) {
-		var times []time.Time
-		var places []*replica
-		s.start(3, partitionNames(12), func(ctx context.Context, partition string) error {
+	const replicas, partitions, failures = 3, 12, 8
+	const firstPause, maxPause = time.Second, time.Minute // as documented at PartitionGroup.Run
+	const slack = 6 * time.Second                         // for another replica to notice the free partition and take it
+	simulateServiceOnEachBackend(t, func(t *testing.T, s *service) {
+		var times []time.Time // of each failed call
+		var places []*replica // of each failed call
+		s.startReplicas(replicas, partitionNames(partitions), func(ctx context.Context, partition string) error {
 			s.mu.Lock()
-			fails := partition == "p0" && len(times) < 8
+			fails := partition == "p0" && len(times) < failures
 			if fails {
 				times = append(times, time.Now())
 				places = append(places, s.running[partition])
@@ -26,75 +31,99 @@ func TestSimulatedAFailedPartitionRunsElsewhereAfterAGrowingPause(t *testing.T) 
 			}
 			return workUntilStopped(ctx, partition)
 		})
+
+		// p0 has not recovered yet, because its pauses add up to three minutes. So each other partition has started once.
 		time.Sleep(2 * time.Minute)
 		s.mu.Lock()
-		if healthy := s.starts - len(times); healthy != 11 {
-			t.Errorf("the 11 healthy partitions have started %d times", healthy)
+		if healthy := s.starts - len(times); healthy != partitions-1 {
+			t.Errorf("the healthy partitions have started %d times, want %d", healthy, partitions-1)
 		}
 		s.mu.Unlock()
-		s.expectBalanced(10*time.Minute, 12)
+
+		s.expectEvenSharesAfter(10*time.Minute, partitions) // long after p0 has recovered
 		for i := 1; i < len(times); i++ {
-			pause := min(time.Second<<(i-1), time.Minute)
+			pause := min(firstPause<<(i-1), maxPause)
+			if took := times[i].Sub(times[i-1]); took < pause || took > pause+slack {
+				t.Errorf("the pause after failure %d is %v, want %v to %v", i, took, pause, pause+slack)
+			}
 			moved := places[i] != places[i-1]
-			if took := times[i].Sub(times[i-1]); took < pause || took > pause+6*time.Second || moved != (i >= 3) {
-				t.Errorf("run %d follows after %v, want %v; on the same member: %v", i, took, pause, !moved)
+			if wantMove := i >= roster.FailingCount; moved != wantMove {
+				t.Errorf("after failure %d the partition has moved: %t, want %t", i, moved, wantMove)
 			}
 		}
 	})
 }
 
+// All partitions fail for minutes, because a service that their work needs is down. After the repair they all run again
+// within their longest pause, and soon afterwards the replicas have even shares.
 func TestPartitionsAreEvenSoonAfterAnOutageOfTheirWork(t *testing.T) {
-	inService(t, withLeases, func(_ *testing.T, s *service) {
+	const replicas, partitions = 4, 12
+	const maxPause = time.Minute // of a failing partition, as documented at PartitionGroup.Run
+	const slack = 3 * settleTime // for the moves between replicas
+	simulateService(t, withLeases, func(_ *testing.T, s *service) {
 		repaired := time.Now().Add(4 * time.Minute)
-		s.start(4, partitionNames(12), func(ctx context.Context, partition string) error {
+		s.startReplicas(replicas, partitionNames(partitions), func(ctx context.Context, partition string) error {
 			if time.Now().Before(repaired) {
 				return errMail
 			}
 			return workUntilStopped(ctx, partition)
 		})
-		s.expectCovered(time.Until(repaired)+time.Minute+3*settleTime, 12)
+		s.expectRunningAfter(time.Until(repaired)+maxPause+slack, partitions)
 		// A partition that recovers later than the others may stay where it is until it has done good work.
-		s.expectBalanced(roster.GoodWork, 12)
+		s.expectEvenSharesAfter(roster.GoodWork, partitions)
 	})
 }
 
+// The work fails on all three replicas, and then recovers on only two. The broken replica must not keep a third of the
+// partitions from running. It may try one now and then, so on average all but one must run.
 func TestPartitionsLeaveAReplicaThatStaysBrokenAfterAnOutage(t *testing.T) {
-	inService(t, withLeases, func(t *testing.T, s *service) {
+	const healthyReplicas, partitions = 2, 12
+	const recovery = 3 * time.Minute // A failing partition pauses for up to a minute, and may have to move more than once.
+	const samples = 200
+	simulateService(t, withLeases, func(t *testing.T, s *service) {
 		repaired := time.Now().Add(70 * time.Second)
-		s.join(partitionNames(12), func(context.Context, string) error { return errMail })
-		s.start(2, partitionNames(12), func(ctx context.Context, partition string) error {
+		s.join(partitionNames(partitions), func(context.Context, string) error { return errMail }) // the broken replica
+		s.startReplicas(healthyReplicas, partitionNames(partitions), func(ctx context.Context, partition string) error {
 			if time.Now().Before(repaired) {
 				return errMail
 			}
 			return workUntilStopped(ctx, partition)
 		})
-		time.Sleep(time.Until(repaired) + 3*time.Minute)
+		time.Sleep(time.Until(repaired) + recovery)
+
 		total := 0
-		for range 200 {
+		for range samples {
 			time.Sleep(time.Second)
 			_, running := s.shares()
 			total += running
 		}
-		if total < 11*200 {
-			t.Errorf("%d of 12 partitions have run on average", total/200)
+		if total < (partitions-1)*samples {
+			t.Errorf("%.1f partitions have run on average, want at least %d", float64(total)/samples, partitions-1)
 		}
 	})
 }
 
+// One replica crashes a few seconds after each start, beside three healthy ones. A replica that joins just after a
+// crash gets no share until it has lived for a lease. So once the loop has gone on for a while, it hardly moves
+// partitions any more.
 func TestACrashLoopStopsNoPartitionsOnceItIsKnown(t *testing.T) {
-	inService(t, withLeases, func(t *testing.T, s *service) {
-		s.start(3, partitionNames(12), workUntilStopped)
-		loop := func(crashes int) int {
+	const healthyReplicas, partitions = 3, 12
+	const lifetime = 3 * time.Second // far below the lease
+	const warmUpCrashes, measuredCrashes = 40, 10
+	const maxStarts = partitions / (healthyReplicas + 1) // In all, one share may move; not one for each crash.
+	simulateService(t, withLeases, func(t *testing.T, s *service) {
+		s.startReplicas(healthyReplicas, partitionNames(partitions), workUntilStopped)
+		crashLoop := func(crashes int) (starts int) {
 			for range crashes {
-				r := s.join(partitionNames(12), workUntilStopped)
-				time.Sleep(3 * time.Second)
+				r := s.join(partitionNames(partitions), workUntilStopped)
+				time.Sleep(lifetime)
 				r.crash()
 			}
 			return s.takeStarts()
 		}
-		loop(40)
-		if starts := loop(10); starts > 3 {
-			t.Errorf("%d functions have started", starts)
+		crashLoop(warmUpCrashes)
+		if starts := crashLoop(measuredCrashes); starts > maxStarts {
+			t.Errorf("%d partitions were restarted, want at most %d", starts, maxStarts)
 		}
 	})
 }

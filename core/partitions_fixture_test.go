@@ -20,23 +20,24 @@ import (
 
 // The ways in which the holds of a dead process end.
 const (
-	withSessions      = "sessions"
-	withLeases        = "leases"
-	withWatchedLeases = "watched leases"
+	withSessions      = "sessions"       // at once, with its connection
+	withLeases        = "leases"         // after a lease, by the server's clock
+	withWatchedLeases = "watched leases" // after another process has seen no renewal for a lease
 )
 
-// A service is the replicas of one PartitionGroup, in virtual time.
+// A service is the replicas of one PartitionGroup, "outbox", in virtual time. It fails the test if a partition runs
+// twice at once.
 type service struct {
 	t       *testing.T
 	backend string
-	lease   time.Duration
+	lease   time.Duration // 0 with sessions
 	server  *memory.Server
 	records recordtest.Memory
 
 	mu         sync.Mutex
 	replicas   []*replica // that have neither left nor crashed
 	running    map[string]*replica
-	starts     int
+	starts     int                  // calls of the function since takeStarts
 	stoppedAt  map[string]time.Time // when the function of each partition last returned
 	longestGap time.Duration        // between two calls for one partition
 
@@ -59,14 +60,15 @@ type replica struct {
 
 type partitionWork = func(ctx context.Context, partition string) error
 
-// forEachService runs test for each way in which holds end.
-func forEachService(t *testing.T, test func(*testing.T, *service)) {
+// simulateServiceOnEachBackend runs test for each way in which holds end.
+func simulateServiceOnEachBackend(t *testing.T, test func(*testing.T, *service)) {
 	for _, backend := range []string{withSessions, withLeases, withWatchedLeases} {
-		t.Run(backend, func(t *testing.T) { inService(t, backend, test) })
+		t.Run(backend, func(t *testing.T) { simulateService(t, backend, test) })
 	}
 }
 
-func inService(t *testing.T, backend string, test func(*testing.T, *service)) {
+// simulateService runs test on a service that has no replicas yet. backend is withSessions, withLeases or withWatchedLeases.
+func simulateService(t *testing.T, backend string, test func(*testing.T, *service)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &service{t: t, backend: backend, server: memory.NewServer(), running: make(map[string]*replica)}
 		s.stoppedAt = make(map[string]time.Time)
@@ -77,6 +79,7 @@ func inService(t *testing.T, backend string, test func(*testing.T, *service)) {
 	})
 }
 
+// partitionNames returns "p0", "p1" and so on.
 func partitionNames(n int) (names []string) {
 	for i := range n {
 		names = append(names, fmt.Sprint("p", i))
@@ -84,13 +87,14 @@ func partitionNames(n int) (names []string) {
 	return names
 }
 
+// workUntilStopped is the function of a healthy partition.
 func workUntilStopped(ctx context.Context, _ string) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
 
-// start starts replicas within a second, and waits until they are at rest.
-func (s *service) start(replicas int, partitions []string, work partitionWork) {
+// startReplicas starts replicas within a second, and waits until they are at rest.
+func (s *service) startReplicas(replicas int, partitions []string, work partitionWork) {
 	for range replicas {
 		s.join(partitions, work)
 		time.Sleep(rand.N(time.Second / time.Duration(replicas)))
@@ -98,6 +102,7 @@ func (s *service) start(replicas int, partitions []string, work partitionWork) {
 	time.Sleep(15*time.Second + rand.N(5*time.Second))
 }
 
+// join starts one replica, and does not wait. Its PID is its position in s.replicas, counted from 1.
 func (s *service) join(partitions []string, work partitionWork) *replica {
 	r := &replica{s: s, result: make(chan error, 1)}
 	owner := core.Owner{PID: len(s.replicas) + 1}
@@ -129,6 +134,7 @@ func (s *service) join(partitions []string, work partitionWork) *replica {
 	return r
 }
 
+// run calls work, and records where and when the partition runs.
 func (r *replica) run(ctx context.Context, partition string, work partitionWork) error {
 	s := r.s
 	s.mu.Lock()
@@ -150,6 +156,7 @@ func (r *replica) run(ctx context.Context, partition string, work partitionWork)
 	return work(ctx, partition)
 }
 
+// fault counts, delays and possibly fails a request of the replica.
 func (r *replica) fault(_ context.Context, m memory.Message) error {
 	if m.Reply {
 		return nil
@@ -173,19 +180,24 @@ func (s *service) queueRequest() time.Duration {
 	return wait
 }
 
+// failFor makes the replica's requests fail for the selected locks, until reconnect.
 func (r *replica) failFor(selected func(name string) bool) { r.fails.Store(&selected) }
 
+// cutOff makes all of the replica's requests fail, until reconnect.
 func (r *replica) cutOff() { r.failFor(func(string) bool { return true }) }
 
-// leave begins an orderly exit.
+func (r *replica) reconnect() { r.fails.Store(nil) }
+
+// leave begins an orderly exit, and removes the replica from s.replicas.
 func (r *replica) leave() {
 	r.s.replicas = slices.DeleteFunc(r.s.replicas, func(other *replica) bool { return other == r })
 	r.cancel()
 }
 
+// crash ends the replica as a killed process ends, and removes it from s.replicas.
 func (r *replica) crash() {
 	if r.s.backend == withSessions { // The server ends the session.
-		r.fails.Store(nil)
+		r.reconnect()
 		_ = r.provider.Close()
 	}
 	r.cutOff()
@@ -207,8 +219,8 @@ func (s *service) shares() (shares []int, sum int) {
 	return shares, sum
 }
 
-// expectCovered waits, and then requires that n partitions run.
-func (s *service) expectCovered(after time.Duration, n int) (shares []int) {
+// expectRunningAfter waits, and then requires that n partitions run.
+func (s *service) expectRunningAfter(after time.Duration, n int) (shares []int) {
 	s.t.Helper()
 	time.Sleep(after)
 	shares, sum := s.shares()
@@ -218,11 +230,11 @@ func (s *service) expectCovered(after time.Duration, n int) (shares []int) {
 	return shares
 }
 
-// expectBalanced is expectCovered, with shares that differ by at most one.
-func (s *service) expectBalanced(after time.Duration, n int) {
+// expectEvenSharesAfter is expectRunningAfter, with shares that differ by at most one.
+func (s *service) expectEvenSharesAfter(after time.Duration, n int) {
 	s.t.Helper()
-	if shares := s.expectCovered(after, n); slices.Max(shares)-slices.Min(shares) > 1 {
-		s.t.Fatalf("after %v, the shares are %v", after, shares)
+	if shares := s.expectRunningAfter(after, n); slices.Max(shares)-slices.Min(shares) > 1 {
+		s.t.Fatalf("after %v, the shares are %v, want them to differ by at most one", after, shares)
 	}
 }
 
@@ -235,8 +247,8 @@ func (s *service) takeStarts() int {
 	return n
 }
 
-// expectStarts waits for late moves, and then checks takeStarts.
-func (s *service) expectStarts(want int) {
+// expectNewStarts waits for late moves, and then checks how many functions have started since the last check.
+func (s *service) expectNewStarts(want int) {
 	s.t.Helper()
 	time.Sleep(30*time.Second + rand.N(5*time.Second))
 	if got := s.takeStarts(); got != want {

@@ -10,41 +10,44 @@ import (
 	"time"
 )
 
-// A policy on failures easily gains in one of these rows and loses in another, so judge a change on all of them.
-// Members choose at random, and the limits leave room for that. With -v the test prints its figures.
+// Four members share 16 partitions, while their work fails or hangs in various ways. The partitions that could work
+// somewhere must keep working for most of the time. The limits are not derived: they are measured figures (-v prints
+// them) with room for the members' random choices. A change of the policy on failures easily gains in one row and loses
+// in another, so judge it on all of them.
 func TestSimulatedWorkDoneWhilePartitionsFail(t *testing.T) {
 	const s = time.Second
 	const all = scenarioMembers
+	// In a phase, so many members are broken. Their calls fail after the time hang. The default length is 15 minutes.
 	outage := phase{length: 5 * time.Minute, broken: all}
 	slowOutage := phase{length: 5 * time.Minute, broken: all, hang: 60 * s}
 	for _, c := range []struct {
-		name   string
-		work   float64       // the least percentage of the time in which the sound partitions work
-		stall  time.Duration // the longest time for which one of them may do no work
-		phases []phase       // the last is measured
+		name     string
+		minWork  float64       // the least percentage of the time in which the partitions work, apart from bad ones
+		maxStall time.Duration // the longest time for which one of them may do no work
+		phases   []phase       // the last is measured
 	}{
-		{"one member fails at once", 99, 20 * s, []phase{{broken: 1}}},
-		{"one member hangs for 30 s", 91, 110 * s, []phase{{broken: 1, hang: 30 * s}}},
-		{"one member hangs for 60 s", 85, 200 * s, []phase{{broken: 1, hang: 60 * s}}},
-		{"one member hangs for 127 s", 77, 410 * s, []phase{{broken: 1, hang: 127 * s}}},
-		{"one member hangs in every other call", 80, 260 * s, []phase{{broken: 1, hang: 60 * s, otherHang: time.Millisecond}}},
-		{"one member hangs for 60 and 10 s in turn", 79, 260 * s, []phase{{broken: 1, hang: 60 * s, otherHang: 10 * s}}},
-		{"two members fail at once", 97, 45 * s, []phase{{broken: 2}}},
-		{"two members hang for 60 s", 65, 550 * s, []phase{{broken: 2, hang: 60 * s}}},
-		{"one still fails after an outage", 88, 200 * s, []phase{{length: 150 * s}, outage, {broken: 1}}},
-		{"two still hang after an outage", 70, 900 * s, []phase{slowOutage, {length: 1800 * s, broken: 2, hang: 60 * s}}},
-		{"all recover from a slow outage", 90, 70 * s, []phase{slowOutage, {length: 300 * s}}},
-		{"a blip soon after an outage", 99, 5 * s, []phase{outage, {length: 150 * s}, {length: 2 * s, broken: all}, {length: 180 * s}}},
-		{"four partitions fail everywhere", 99.9, 5 * s, []phase{{bad: partitionNames(4)}}},
-		{"each call works for a minute", 95, 20 * s, []phase{{worksFor: aboutAMinute}}},
-		{"random errors, one a minute", 80, 75 * s, []phase{{worksFor: aMinuteOnAverage}}},
+		{name: "one member fails at once", minWork: 99, maxStall: 20 * s, phases: []phase{{broken: 1}}},
+		{name: "one member hangs for 30 s", minWork: 91, maxStall: 110 * s, phases: []phase{{broken: 1, hang: 30 * s}}},
+		{name: "one member hangs for 60 s", minWork: 85, maxStall: 200 * s, phases: []phase{{broken: 1, hang: 60 * s}}},
+		{name: "one member hangs for 127 s", minWork: 77, maxStall: 410 * s, phases: []phase{{broken: 1, hang: 127 * s}}},
+		{name: "one member hangs in every other call", minWork: 80, maxStall: 260 * s, phases: []phase{{broken: 1, hang: 60 * s, otherHang: time.Millisecond}}},
+		{name: "one member hangs for 60 and 10 s in turn", minWork: 79, maxStall: 260 * s, phases: []phase{{broken: 1, hang: 60 * s, otherHang: 10 * s}}},
+		{name: "two members fail at once", minWork: 97, maxStall: 45 * s, phases: []phase{{broken: 2}}},
+		{name: "two members hang for 60 s", minWork: 65, maxStall: 550 * s, phases: []phase{{broken: 2, hang: 60 * s}}},
+		{name: "one still fails after an outage", minWork: 88, maxStall: 200 * s, phases: []phase{{length: 150 * s}, outage, {broken: 1}}},
+		{name: "two still hang after an outage", minWork: 70, maxStall: 900 * s, phases: []phase{slowOutage, {length: 1800 * s, broken: 2, hang: 60 * s}}},
+		{name: "all recover from a slow outage", minWork: 90, maxStall: 70 * s, phases: []phase{slowOutage, {length: 300 * s}}},
+		{name: "a blip soon after an outage", minWork: 99, maxStall: 5 * s, phases: []phase{outage, {length: 150 * s}, {length: 2 * s, broken: all}, {length: 180 * s}}},
+		{name: "four partitions fail everywhere", minWork: 99.9, maxStall: 5 * s, phases: []phase{{bad: partitionNames(4)}}},
+		{name: "each call works for a minute", minWork: 95, maxStall: 20 * s, phases: []phase{{worksFor: aboutAMinute}}},
+		{name: "random errors, one a minute", minWork: 80, maxStall: 75 * s, phases: []phase{{worksFor: aMinuteOnAverage}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			inService(t, withLeases, func(t *testing.T, s *service) {
+			simulateService(t, withLeases, func(t *testing.T, s *service) {
 				work, stall := playScenario(s, c.phases)
 				t.Logf("work %.1f %%, stall %.0f s", work, stall.Seconds())
-				if work < c.work || stall > c.stall {
-					t.Errorf("want at least %v %% of the work, and no stall above %.0f s", c.work, c.stall.Seconds())
+				if work < c.minWork || stall > c.maxStall {
+					t.Errorf("got %.1f %% of the work and a stall of %v, want at least %v %% and at most %v", work, stall, c.minWork, c.maxStall)
 				}
 			})
 		})
@@ -92,7 +95,7 @@ func playScenario(s *service, phases []phase) (work float64, stall time.Duration
 		s.join(names, func(ctx context.Context, partition string) error { return sc.call(ctx, member, partition) })
 		time.Sleep(1 + rand.N(time.Second/scenarioMembers))
 	}
-	s.expectBalanced(time.Minute, len(names))
+	s.expectEvenSharesAfter(time.Minute, len(names))
 	for _, p := range phases {
 		sc.begin(p)
 		time.Sleep(cmp.Or(p.length, 15*time.Minute))

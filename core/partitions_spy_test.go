@@ -17,7 +17,9 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
-// A spiedGroup is the group "g" on one provider, in virtual time.
+// A spiedGroup is the group "g" on one provider, in virtual time. It records a line for each request, such as "try
+// g/p0", "release member:7" or "read group", and for each event, such as "degraded lock g: …". "group" is the roster,
+// which lists the members.
 type spiedGroup struct {
 	t        *testing.T
 	provider *memory.Provider // of the members
@@ -28,6 +30,7 @@ type spiedGroup struct {
 	intercept func(ctx context.Context, line string) error
 }
 
+// spyOnGroup runs test on a group that has no members yet.
 func spyOnGroup(t *testing.T, test func(t *testing.T, g *spiedGroup)) {
 	synctest.Test(t, func(t *testing.T) {
 		server := memory.NewServer()
@@ -45,16 +48,18 @@ func spyOnGroup(t *testing.T, test func(t *testing.T, g *spiedGroup)) {
 
 const internalPrefix = "\x00distlock\x00"
 
+// groupKey returns the part of an internal lock's name that stands for the group "g".
 func groupKey() string { return fmt.Sprintf(":%.16x", sha256.Sum256([]byte("g"))) }
 
 func (g *spiedGroup) Observe(ctx context.Context, e core.Event) {
 	var detail any = e.Err
 	if e.Type == core.EventGroupChanged {
-		detail = e.Partitions
+		detail = fmt.Sprintf("listed=%d running=%d failing=%d", e.Partitions.Listed, e.Partitions.Running, e.Partitions.Failing)
 	}
 	_ = g.note(ctx, fmt.Sprintf("%s %s %s: %v", e.Type, e.Kind, e.Name, detail))
 }
 
+// note records a line, and passes it to the function of on.
 func (g *spiedGroup) note(ctx context.Context, line string) error {
 	g.mu.Lock()
 	g.lines = append(g.lines, line)
@@ -78,19 +83,24 @@ func (g *spiedGroup) on(prefix string, f func(ctx context.Context) error) {
 	}
 }
 
-func (g *spiedGroup) fail(prefix string, err error) {
+// failRequests makes the requests with that prefix fail, until repair.
+func (g *spiedGroup) failRequests(prefix string, err error) {
 	g.on(prefix, func(context.Context) error { return err })
 }
 
-func (g *spiedGroup) slowDown(prefix string, d time.Duration) {
+// repair ends all failures and delays.
+func (g *spiedGroup) repair() { g.failRequests("", nil) }
+
+// delayRequests delays each request with that prefix by d.
+func (g *spiedGroup) delayRequests(prefix string, d time.Duration) {
 	g.on(prefix, func(context.Context) error {
 		time.Sleep(d)
 		return nil
 	})
 }
 
-// pass forgets the lines so far, and waits.
-func (g *spiedGroup) pass(d time.Duration) {
+// recordFor forgets the lines so far, and waits.
+func (g *spiedGroup) recordFor(d time.Duration) {
 	g.mu.Lock()
 	g.lines = nil
 	g.mu.Unlock()
@@ -98,16 +108,16 @@ func (g *spiedGroup) pass(d time.Duration) {
 	synctest.Wait()
 }
 
-// after forgets the lines so far, calls f, and waits.
-func (g *spiedGroup) after(f func(), d time.Duration) {
-	g.pass(0)
+// recordAfter forgets the lines so far, calls f, and waits.
+func (g *spiedGroup) recordAfter(f func(), d time.Duration) {
+	g.recordFor(0)
 	f()
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// expect requires so many lines with that text.
-func (g *spiedGroup) expect(want int, text string) {
+// expectRecorded requires so many lines with that text.
+func (g *spiedGroup) expectRecorded(want int, text string) {
 	g.t.Helper()
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -123,17 +133,21 @@ type spiedMember struct {
 	result chan error
 }
 
-// join starts a member, and waits for 2.5 s. A member that is alone has called its functions by then.
-func (g *spiedGroup) join(partitions int, work partitionWork) spiedMember {
+// joinTime is for how long joinWithPartitions waits.
+const joinTime = 2500 * time.Millisecond
+
+// joinWithPartitions starts a member with a list of so many partitions, and records for joinTime. A member that is alone calls its
+// functions after 1.5 s, in which it waits for others that start with it.
+func (g *spiedGroup) joinWithPartitions(partitions int, work partitionWork) spiedMember {
 	ctx, leave := context.WithCancel(g.t.Context())
 	m := spiedMember{core.NewPartitionGroup(g.provider, "g", partitionNames(partitions)), leave, make(chan error, 1)}
 	g.t.Cleanup(func() { <-m.result })
-	g.after(func() {
+	g.recordAfter(func() {
 		go func() {
 			defer close(m.result)
 			m.result <- m.Run(ctx, work)
 		}()
-	}, 2500*time.Millisecond)
+	}, joinTime)
 	return m
 }
 
@@ -142,12 +156,13 @@ func (g *spiedGroup) mustStartWithin(d time.Duration) partitionWork {
 	began := time.Now()
 	return func(ctx context.Context, partition string) error {
 		if took := time.Since(began); took > d {
-			g.t.Errorf("%s starts after %v", partition, took)
+			g.t.Errorf("%s starts after %v, want at most %v", partition, took, d)
 		}
 		return workUntilStopped(ctx, partition)
 	}
 }
 
+// hold acquires a lock as another process, until the test ends.
 func (g *spiedGroup) hold(name string) core.Handle {
 	h, err := g.other.NewLock(name).Acquire(g.t.Context())
 	expectError(g.t, err, nil)
@@ -159,11 +174,13 @@ func (g *spiedGroup) holdRoster() core.Handle { return g.hold(internalPrefix + "
 
 func memberLockName(id int) string { return fmt.Sprint(internalPrefix, "member", groupKey(), ":", id) }
 
+// setRoster overwrites the stored roster.
 func (g *spiedGroup) setRoster(text string) {
 	h := g.holdRoster()
 	expectError(g.t, errors.Join(core.WriteValue(g.t.Context(), h, text), h.Release(g.t.Context())), nil)
 }
 
+// roster reads the stored roster.
 func (g *spiedGroup) roster() roster.Roster {
 	value, err := core.ReadValue(g.t.Context(), g.other.NewLock(internalPrefix+"group"+groupKey()))
 	expectError(g.t, err, nil)
@@ -172,13 +189,14 @@ func (g *spiedGroup) roster() roster.Roster {
 	return r
 }
 
-// expectMembers requires these states and numbers of partitions, in sorted order.
+// expectMembers requires these members in sorted order, each as its state and its number of partitions: "active, holds
+// 2".
 func (g *spiedGroup) expectMembers(want ...string) {
 	g.t.Helper()
 	members, err := core.NewPartitionGroup(g.other, "g", nil).Members(g.t.Context())
 	var got []string
 	for _, m := range members {
-		got = append(got, fmt.Sprint(m.State, " ", m.Partitions))
+		got = append(got, fmt.Sprint(m.State, ", holds ", m.Partitions))
 		if m.State != "gone" && m.Owner != core.ThisProcess() {
 			g.t.Errorf("the owner is %v", m.Owner)
 		}
@@ -188,7 +206,7 @@ func (g *spiedGroup) expectMembers(want ...string) {
 	}
 }
 
-// addPeers lists live members that hold nothing, and do nothing.
+// addPeers lists live members that hold nothing, and do nothing. They have asked the others for wanted partitions.
 func (g *spiedGroup) addPeers(wanted uint32, ids ...int) {
 	r := g.roster()
 	for _, id := range ids {
@@ -197,4 +215,14 @@ func (g *spiedGroup) addPeers(wanted uint32, ids ...int) {
 	}
 	r.Wanted += wanted
 	g.setRoster(roster.Encode(r))
+}
+
+// addIdlePeers lists n live members that hold nothing, and ask for nothing.
+func (g *spiedGroup) addIdlePeers(n int) {
+	const firstID = 100 // beyond the IDs that a new member tries first
+	var ids []int
+	for i := range n {
+		ids = append(ids, firstID+i)
+	}
+	g.addPeers(0, ids...)
 }

@@ -17,35 +17,50 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// settleTime is how long a healthy group may take to react to one change: its members read the roster once a second,
+// and a move takes a few such rounds. Tests allow a multiple where changes follow each other, or requests fail.
 const settleTime = 5 * time.Second
 
+// When a replica joins, leaves or crashes, the shares are even again within settleTime, or a lease later after a crash.
+// Only the partitions of that replica move, so the number of function starts equals its share.
 func TestSimulatedPartitionsMoveQuicklyAndNoMoreThanNeeded(t *testing.T) {
-	for _, size := range []struct{ members, partitions int }{{1, 1}, {3, 64}, {10, 64}, {5, 2}, {16, 100}} {
+	for _, size := range []struct{ members, partitions int }{
+		{members: 1, partitions: 1},
+		{members: 3, partitions: 64},
+		{members: 10, partitions: 64},
+		{members: 5, partitions: 2},
+		{members: 16, partitions: 100},
+	} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			forEachService(t, func(_ *testing.T, s *service) {
+			simulateServiceOnEachBackend(t, func(_ *testing.T, s *service) {
 				n := size.partitions
+
+				// The replicas start together, and each partition starts once.
 				for range size.members {
 					s.join(partitionNames(n), workUntilStopped)
 				}
-				s.expectBalanced(settleTime, n)
-				s.expectStarts(n)
+				s.expectEvenSharesAfter(settleTime, n)
+				s.expectNewStarts(n)
 
+				// Two more join, one after the other. The newest replica has the last share.
 				for range 2 {
 					s.join(partitionNames(n), workUntilStopped)
-					s.expectBalanced(settleTime, n)
+					s.expectEvenSharesAfter(settleTime, n)
 					shares, _ := s.shares()
-					s.expectStarts(shares[len(shares)-1])
+					s.expectNewStarts(shares[len(shares)-1])
 				}
 
+				// The oldest replica leaves.
 				shares, _ := s.shares()
 				s.replicas[0].leave()
-				s.expectBalanced(settleTime, n)
-				s.expectStarts(shares[0])
+				s.expectEvenSharesAfter(settleTime, n)
+				s.expectNewStarts(shares[0])
 
+				// The next oldest crashes.
 				shares, _ = s.shares()
 				s.replicas[0].crash()
-				s.expectBalanced(s.lease+settleTime, n)
-				s.expectStarts(shares[0])
+				s.expectEvenSharesAfter(s.lease+settleTime, n)
+				s.expectNewStarts(shares[0])
 			})
 		})
 	}
@@ -65,62 +80,87 @@ func (s *service) rollOut(partitions []string) {
 	}
 }
 
+// During a rollout that replaces all replicas within seconds, no partition is without a replica for longer than
+// settleTime. Afterwards the shares are even.
 func TestSimulatedARolloutStopsNoPartitionForLong(t *testing.T) {
-	forEachService(t, func(t *testing.T, s *service) {
-		s.start(8, partitionNames(64), workUntilStopped)
-		s.rollOut(partitionNames(64))
-		s.expectBalanced(3*settleTime, 64)
+	const replicas, partitions = 8, 64
+	simulateServiceOnEachBackend(t, func(t *testing.T, s *service) {
+		s.startReplicas(replicas, partitionNames(partitions), workUntilStopped)
+		s.rollOut(partitionNames(partitions))
+		s.expectEvenSharesAfter(3*settleTime, partitions) // The steps of the rollout overlap, so the last moves need several rounds.
 		if s.longestGap > settleTime {
-			t.Errorf("a partition has not run for %v", s.longestGap)
+			t.Errorf("a partition has not run for %v, want at most %v", s.longestGap, settleTime)
 		}
 	})
 }
 
+// A large group is rolled out on a server that serves only 500 requests a second. The replicas' own tries must not keep
+// the server so busy that the group never comes to rest.
 func TestSimulatedPartitionsComeToRestOnAnOverloadedServer(t *testing.T) {
-	inService(t, withLeases, func(_ *testing.T, s *service) {
-		s.requestCost = 2 * time.Millisecond
-		s.start(24, partitionNames(400), workUntilStopped)
-		s.rollOut(partitionNames(400))
-		s.expectBalanced(90*time.Second, 400)
+	const replicas, partitions = 24, 400
+	const patience = 90 * time.Second // generous: the test is about coming to rest at all
+	simulateService(t, withLeases, func(_ *testing.T, s *service) {
+		s.requestCost = time.Second / 500
+		s.startReplicas(replicas, partitionNames(partitions), workUntilStopped)
+		s.rollOut(partitionNames(partitions))
+		s.expectEvenSharesAfter(patience, partitions)
 	})
 }
 
+// Some stores, such as Google Cloud Storage, take only one write a second to each record. A group on such a store still
+// evens out its shares after a start, a join, an exit and a crash, only more slowly.
 func TestPartitionsUnderALimitOnWrites(t *testing.T) {
-	inService(t, withWatchedLeases, func(_ *testing.T, s *service) {
-		s.writtenAt = make(map[string]time.Time)
-		s.lease = 30 * time.Second
-		for range 3 {
-			s.join(partitionNames(24), workUntilStopped)
+	const replicas, partitions = 3, 24
+	const slowSettleTime = 6 * settleTime // On such a store, members look for changes every 6 s instead of every second.
+	simulateService(t, withWatchedLeases, func(_ *testing.T, s *service) {
+		s.writtenAt = make(map[string]time.Time) // This turns on the limit on writes.
+		s.lease = 30 * time.Second               // longer than usual, because renewals are limited too
+		for range replicas {
+			s.join(partitionNames(partitions), workUntilStopped)
 		}
-		s.expectBalanced(6*settleTime, 24)
-		s.join(partitionNames(24), workUntilStopped)
-		s.expectBalanced(6*settleTime, 24)
+		s.expectEvenSharesAfter(slowSettleTime, partitions)
+
+		s.join(partitionNames(partitions), workUntilStopped)
+		s.expectEvenSharesAfter(slowSettleTime, partitions)
+
 		s.replicas[0].leave()
-		s.expectBalanced(6*settleTime, 24)
+		s.expectEvenSharesAfter(slowSettleTime, partitions)
+
 		s.replicas[0].crash()
-		s.expectBalanced(s.lease+6*settleTime, 24)
+		s.expectEvenSharesAfter(s.lease+slowSettleTime, partitions)
+
 	})
 }
 
+// If several replicas crash at once, as on one host, their partitions run again as soon as after a single crash: after
+// a lease and the time to settle.
 func TestSimulatedPartitionsOfSeveralCrashedMembersRunAgain(t *testing.T) {
-	forEachService(t, func(_ *testing.T, s *service) {
-		s.start(6, partitionNames(64), workUntilStopped)
-		for range 4 {
+	const replicas, partitions = 6, 64
+	simulateServiceOnEachBackend(t, func(_ *testing.T, s *service) {
+		s.startReplicas(replicas, partitionNames(partitions), workUntilStopped)
+
+		// All but two crash. A crash removes the replica from s.replicas.
+		for range replicas - 2 {
 			s.replicas[0].crash()
 		}
-		s.expectCovered(s.lease+settleTime, 64)
-		s.expectBalanced(time.Minute, 64)
+		s.expectRunningAfter(s.lease+settleTime, partitions)
+		s.expectEvenSharesAfter(time.Minute, partitions) // Even shares are less urgent.
 
+		// The last two crash, so a new replica has to find that out alone.
 		s.replicas[0].crash()
 		s.replicas[0].crash()
-		s.join(partitionNames(64), workUntilStopped)
-		s.expectCovered(s.lease+settleTime, 64)
+		s.join(partitionNames(partitions), workUntilStopped)
+		s.expectRunningAfter(s.lease+settleTime, partitions)
 	})
 }
 
+// A function may need longer than a lease to clean up after it is told to stop. It keeps its lock meanwhile, so it can
+// write a last checkpoint. The slow hand-over moves no more partitions than a fast one.
 func TestSimulatedPartitionsWaitForSlowFunctions(t *testing.T) {
+	const replicas, partitions = 3, 64
+	const shareOfNewcomer = partitions / (replicas + 1)
 	const cleanUp = 40 * time.Second
-	forEachService(t, func(t *testing.T, s *service) {
+	simulateServiceOnEachBackend(t, func(t *testing.T, s *service) {
 		slow := func(ctx context.Context, partition string) error {
 			<-ctx.Done()
 			time.Sleep(cleanUp)
@@ -129,185 +169,261 @@ func TestSimulatedPartitionsWaitForSlowFunctions(t *testing.T) {
 			}
 			return nil
 		}
-		s.start(3, partitionNames(64), slow)
-		s.expectStarts(64)
-		last := s.join(partitionNames(64), slow)
-		s.expectBalanced(cleanUp+settleTime, 64)
-		s.expectStarts(16)
-		last.leave()
-		s.expectBalanced(cleanUp+settleTime, 64)
-		s.expectStarts(16)
-		expectError(t, <-last.result, context.Canceled)
+		s.startReplicas(replicas, partitionNames(partitions), slow)
+		s.expectNewStarts(partitions)
+
+		newcomer := s.join(partitionNames(partitions), slow)
+		s.expectEvenSharesAfter(cleanUp+settleTime, partitions)
+		s.expectNewStarts(shareOfNewcomer)
+
+		newcomer.leave()
+		s.expectEvenSharesAfter(cleanUp+settleTime, partitions)
+		s.expectNewStarts(shareOfNewcomer)
+		expectError(t, <-newcomer.result, context.Canceled)
 	})
 }
 
+// SetPartitions changes the list of a running replica. A partition runs while any replica has it in its list, and
+// adding partitions restarts none of the others. The shares are even whenever the lists agree.
 func TestSimulatedPartitionsFollowTheirList(t *testing.T) {
-	forEachService(t, func(t *testing.T, s *service) {
+	const replicas = 3
+	const short, medium, long = 10, 64, 200 // lengths of lists; each list begins with the shorter ones
+	const slowSettleTime = 3 * settleTime   // While lists differ, a move takes more rounds.
+	simulateServiceOnEachBackend(t, func(t *testing.T, s *service) {
 		set := func(names []string, replicas ...*replica) {
 			for _, r := range replicas {
 				expectError(t, r.SetPartitions(names), nil)
 			}
 		}
-		s.start(3, nil, workUntilStopped)
-		set(partitionNames(64), s.replicas...)
-		s.expectBalanced(settleTime, 64)
-		s.expectStarts(64)
-		set(partitionNames(65), s.replicas...)
-		s.expectBalanced(settleTime, 65)
-		s.expectStarts(1)
 
-		// Each partition runs while any member has it in its list, and the group comes to rest.
-		set(partitionNames(200), s.replicas[0])
-		s.expectCovered(2*settleTime, 200)
-		s.expectStarts(135)
+		// All replicas start with an empty list, get the same list, and then one more partition.
+		s.startReplicas(replicas, nil, workUntilStopped)
+		set(partitionNames(medium), s.replicas...)
+		s.expectEvenSharesAfter(settleTime, medium)
+		s.expectNewStarts(medium)
+		set(partitionNames(medium+1), s.replicas...)
+		s.expectEvenSharesAfter(settleTime, medium+1)
+		s.expectNewStarts(1)
+
+		// Only one replica gets the long list, and runs all the new partitions.
+		set(partitionNames(long), s.replicas[0])
+		s.expectRunningAfter(2*settleTime, long)
+		s.expectNewStarts(long - (medium + 1))
+
+		// That replica crashes, and its successor runs them. Then the others get the long list too.
 		s.replicas[0].crash()
-		s.join(partitionNames(200), workUntilStopped)
-		s.expectCovered(s.lease+3*settleTime, 200)
-		set(partitionNames(200), s.replicas...)
-		s.expectBalanced(3*settleTime, 200)
-		set(partitionNames(10), s.replicas[:2]...)
-		s.expectCovered(3*settleTime, 200)
-		set(partitionNames(10), s.replicas...)
-		s.expectBalanced(3*settleTime, 10)
+		s.join(partitionNames(long), workUntilStopped)
+		s.expectRunningAfter(s.lease+slowSettleTime, long)
+		set(partitionNames(long), s.replicas...)
+		s.expectEvenSharesAfter(slowSettleTime, long)
+
+		// The list shrinks. Nothing stops until the last replica has the short list.
+		set(partitionNames(short), s.replicas[:2]...)
+		s.expectRunningAfter(slowSettleTime, long)
+		set(partitionNames(short), s.replicas...)
+		s.expectEvenSharesAfter(slowSettleTime, short)
 	})
 }
 
+// The roster, the stored list of a group's members, is only needed for even shares. While no replica can use it,
+// nothing is restarted, and the partitions of a crashed replica are still taken over.
 func TestSimulatedPartitionsRunWithoutTheRoster(t *testing.T) {
+	const replicas, partitions = 3, 64
+	// isInternal selects all locks but those of the partitions.
 	isInternal := func(name string) bool { return !strings.Contains(name, "outbox/") }
-	forEachService(t, func(_ *testing.T, s *service) {
-		s.start(3, partitionNames(64), workUntilStopped)
-		s.expectStarts(64)
+	simulateServiceOnEachBackend(t, func(_ *testing.T, s *service) {
+		s.startReplicas(replicas, partitionNames(partitions), workUntilStopped)
+		s.expectNewStarts(partitions)
+
 		for _, r := range s.replicas {
 			r.failFor(isInternal)
 		}
-		s.expectStarts(0)
+		s.expectNewStarts(0)
+
+		// A replica crashes, and its successor cannot use the roster either.
 		s.replicas[0].crash()
-		s.join(partitionNames(64), workUntilStopped).failFor(isInternal)
-		s.expectCovered(s.lease+5*settleTime, 64)
+		s.join(partitionNames(partitions), workUntilStopped).failFor(isInternal)
+		s.expectRunningAfter(s.lease+5*settleTime, partitions) // Nobody hears of the crash; only repeated tries of all partitions find it.
+
+		// With the roster, the shares become even again.
 		for _, r := range s.replicas {
-			r.fails.Store(nil)
+			r.reconnect()
 		}
-		s.expectBalanced(time.Minute, 64)
+		s.expectEvenSharesAfter(time.Minute, partitions)
 	})
 }
 
+// After an outage of the backend that is far longer than a lease, all partitions run again without a restart of the
+// replicas.
 func TestSimulatedPartitionsOutlastAnOutage(t *testing.T) {
-	forEachService(t, func(_ *testing.T, s *service) {
-		s.start(3, partitionNames(64), workUntilStopped)
+	const replicas, partitions = 3, 64
+	const outage = 3 * time.Minute
+	simulateServiceOnEachBackend(t, func(_ *testing.T, s *service) {
+		s.startReplicas(replicas, partitionNames(partitions), workUntilStopped)
 		for _, r := range s.replicas {
 			r.cutOff()
 		}
-		time.Sleep(3 * time.Minute)
+		time.Sleep(outage)
 		for _, r := range s.replicas {
-			r.fails.Store(nil)
+			r.reconnect()
 		}
-		s.expectCovered(s.lease+settleTime, 64)
-		s.expectBalanced(time.Minute, 64)
+		s.expectRunningAfter(s.lease+settleTime, partitions)
+		s.expectEvenSharesAfter(time.Minute, partitions) // Even shares are less urgent.
 	})
 }
 
+// At rest, a replica sends only a few requests a second, however many partitions and replicas the group has.
 func TestSimulatedPartitionsCostNoRequestsAtRest(t *testing.T) {
-	for _, size := range []struct{ members, partitions int }{{3, 6}, {3, 10_000}, {50, 1000}} {
-		inService(t, withSessions, func(t *testing.T, s *service) {
-			s.start(size.members, partitionNames(size.partitions), workUntilStopped)
-			s.expectBalanced(15*time.Second, size.partitions)
+	const (
+		seconds     = 30              // for which requests are counted
+		rosterReads = seconds         // The list of members is read once a second.
+		peerChecks  = 2 * seconds / 2 // Two other members are checked every two seconds.
+		randomTries = seconds / 5     // A random partition is tried every five seconds.
+		slack       = 4               // for jitter, and rounds at the edges of the period
+		maxRequests = rosterReads + peerChecks + randomTries + slack
+	)
+	for _, size := range []struct{ members, partitions int }{
+		{members: 3, partitions: 6},
+		{members: 3, partitions: 10_000},
+		{members: 50, partitions: 1000},
+	} {
+		simulateService(t, withSessions, func(t *testing.T, s *service) {
+			s.startReplicas(size.members, partitionNames(size.partitions), workUntilStopped)
+			s.expectEvenSharesAfter(3*settleTime, size.partitions)
 			for _, r := range s.replicas {
 				r.requests.Store(0)
 			}
-			time.Sleep(30 * time.Second)
+			time.Sleep(seconds * time.Second)
 			for _, r := range s.replicas {
-				if n := r.requests.Load(); n > 70 {
-					t.Errorf("%+v: a member has sent %d requests in 30 s", size, n)
+				if n := r.requests.Load(); n > maxRequests {
+					t.Errorf("%+v: a member has sent %d requests in %d s, want at most %d", size, n, seconds, maxRequests)
 				}
 			}
 		})
 	}
 }
 
+// A replica that was cut off for longer than its lease gets its share back. That also works while another replica has a
+// different list of partitions, as during a rollout.
 func TestPartitionsReturnToAMemberWhileListsDiffer(t *testing.T) {
-	inService(t, withLeases, func(t *testing.T, s *service) {
-		s.start(3, partitionNames(64), workUntilStopped)
-		s.start(1, partitionNames(63), workUntilStopped)
+	const replicas, partitions = 4, 64
+	const minShare = partitions/replicas - 1 // With different lists, the shares need not be exactly even.
+	const outage = 40 * time.Second          // long enough for the others to take over
+	const patience = 30 * time.Second
+	simulateService(t, withLeases, func(t *testing.T, s *service) {
+		s.startReplicas(replicas-1, partitionNames(partitions), workUntilStopped)
+		s.startReplicas(1, partitionNames(partitions-1), workUntilStopped)
 		s.replicas[0].cutOff()
-		time.Sleep(40 * time.Second)
-		s.replicas[0].fails.Store(nil)
-		if shares := s.expectCovered(30*time.Second, 64); shares[0] < 15 {
-			t.Errorf("the shares are %v", shares)
+		time.Sleep(outage)
+		s.replicas[0].reconnect()
+		if shares := s.expectRunningAfter(patience, partitions); shares[0] < minShare {
+			t.Errorf("the shares are %v, want at least %d for the first", shares, minShare)
 		}
 	})
 }
 
+// A replica is told to stop, but its functions hang and keep their locks. The others do not poll those partitions all
+// the time, and still take them over once that replica is killed.
 func TestSimulatedPartitionsOfAStoppingMemberAreNotPolledUntilItIsKilled(t *testing.T) {
-	forEachService(t, func(t *testing.T, s *service) {
+	const healthyReplicas, partitions = 3, 64
+	const seconds = 30               // for which requests are counted
+	const maxRequests = 10 * seconds // Polling the 16 stuck partitions once a second would exceed this.
+	simulateServiceOnEachBackend(t, func(t *testing.T, s *service) {
 		killed := make(chan struct{})
-		s.start(3, partitionNames(64), workUntilStopped)
-		s.start(1, partitionNames(64), func(context.Context, string) error {
+		s.startReplicas(healthyReplicas, partitionNames(partitions), workUntilStopped)
+		s.startReplicas(1, partitionNames(partitions), func(context.Context, string) error {
 			<-killed
 			return nil
 		})
-		stopping := s.replicas[3]
+
+		stopping := s.replicas[healthyReplicas] // the last one
 		stopping.leave()
 		s.replicas[0].requests.Store(0)
-		time.Sleep(30 * time.Second)
-		if n := s.replicas[0].requests.Load(); n > 300 {
-			t.Errorf("a member has sent %d requests in 30 s", n)
+		time.Sleep(seconds * time.Second)
+		if n := s.replicas[0].requests.Load(); n > maxRequests {
+			t.Errorf("a member has sent %d requests in %d s, want at most %d", n, seconds, maxRequests)
 		}
+
 		stopping.crash()
 		close(killed)
-		s.expectBalanced(s.lease+settleTime, 64)
+		s.expectEvenSharesAfter(s.lease+settleTime, partitions)
 	})
 }
 
+// A process outside the group, such as an operator's script, holds the lock of one partition. Nothing tells the group
+// when that lock is released, but the group finds the free partition in the end.
 func TestAPartitionThatAStrangerHeldIsFound(t *testing.T) {
-	inService(t, withSessions, func(t *testing.T, s *service) {
+	const replicas, partitions = 3, 12
+	const patience = 10 * time.Minute // The replicas search ever more rarely, with pauses of up to five minutes.
+	simulateService(t, withSessions, func(t *testing.T, s *service) {
 		h, err := open(t, &memory.Options{Server: s.server}).NewLock("outbox/p3").Acquire(t.Context())
 		expectError(t, err, nil)
-		s.start(3, partitionNames(12), workUntilStopped)
-		s.expectCovered(time.Minute, 11)
+		s.startReplicas(replicas, partitionNames(partitions), workUntilStopped)
+		s.expectRunningAfter(time.Minute, partitions-1)
 		expectError(t, h.Release(t.Context()), nil)
-		s.expectBalanced(10*time.Minute, 12)
+		s.expectEvenSharesAfter(patience, partitions)
 	})
 }
 
+// On a backend with watched leases, a dead holder's lease ends only after somebody has watched it for its whole length.
+// Here the only replica crashes, and its successors have empty lists, so nobody watches. When one of them gets the
+// list, it must keep trying until the leases have ended.
 func TestSimulatedAPartitionWhoseDeadHolderNobodyHasWatchedRunsAgain(t *testing.T) {
-	inService(t, withWatchedLeases, func(t *testing.T, s *service) {
-		s.start(1, partitionNames(64), workUntilStopped)
+	const successors, partitions = 3, 64
+	simulateService(t, withWatchedLeases, func(t *testing.T, s *service) {
+		s.startReplicas(1, partitionNames(partitions), workUntilStopped)
 		s.replicas[0].crash()
-		s.start(3, nil, workUntilStopped)
-		time.Sleep(time.Minute)
-		expectError(t, s.replicas[0].SetPartitions(partitionNames(64)), nil)
-		s.expectCovered(s.lease+2*settleTime, 64)
+		s.startReplicas(successors, nil, workUntilStopped)
+		time.Sleep(time.Minute) // far longer than the lease
+		expectError(t, s.replicas[0].SetPartitions(partitionNames(partitions)), nil)
+		s.expectRunningAfter(s.lease+2*settleTime, partitions) // The group settles after the new list, and after the leases.
 	})
 }
 
+// Holder tells a process that is no member which replica runs a partition, and that nobody holds an unknown one.
 func TestAnybodyCanAskWhoHoldsAPartition(t *testing.T) {
-	inService(t, withLeases, func(t *testing.T, s *service) {
-		s.start(3, partitionNames(6), workUntilStopped)
-		s.expectCovered(0, 6)
+	const replicas, partitions = 3, 6
+	simulateService(t, withLeases, func(t *testing.T, s *service) {
+		s.startReplicas(replicas, partitionNames(partitions), workUntilStopped)
+		s.expectRunningAfter(0, partitions)
 		outsider := core.NewPartitionGroup(open(t, &memory.Options{Server: s.server}), "outbox", nil)
-		for _, partition := range partitionNames(7) {
+		for _, partition := range partitionNames(partitions + 1) { // The last one is in no list.
 			holder, held, err := outsider.Holder(t.Context(), partition)
-			if want := slices.Index(s.replicas, s.running[partition]) + 1; err != nil || held != (want > 0) || holder.Owner.PID != want {
-				t.Errorf("%s: Holder returns %v, %v, %v; want replica %d", partition, holder.Owner, held, err, want)
+			wantPID := slices.Index(s.replicas, s.running[partition]) + 1 // Replicas have the PIDs 1, 2, 3; 0 is nobody.
+			if err != nil || held != (wantPID > 0) || holder.Owner.PID != wantPID {
+				t.Errorf("%s: Holder returns %v, %v, %v; want the PID %d", partition, holder.Owner, held, err, wantPID)
 			}
 		}
 	})
 }
 
+// A PartitionGroup refuses invalid names, too many partitions and a nil function before it sends any request. It
+// accepts what is just within the limits.
 func TestPartitionGroupRefusesBadInput(t *testing.T) {
+	const (
+		maxPartitions = 20_000                  // as documented at PartitionGroup
+		maxLockName   = 64 << 10                // in bytes
+		maxName       = maxLockName - len("g/") // The lock of a partition is named after the group and the partition.
+	)
 	p := open(t, &memory.Options{Fault: func(context.Context, memory.Message) error {
 		t.Error("a request was sent")
 		return nil
 	}})
-	for _, names := range [][]string{{"a", ""}, {"a", "b", "a"}, {"\xff"}, {strings.Repeat("a", 64<<10-1)}, partitionNames(20_001)} {
+
+	// Invalid lists.
+	for _, names := range [][]string{{"a", ""}, {"a", "b", "a"}, {"\xff"}, {strings.Repeat("a", maxName+1)}, partitionNames(maxPartitions + 1)} {
 		expectError(t, core.NewPartitionGroup(p, "g", names).Run(t.Context(), workUntilStopped), core.ErrInvalid)
 		expectError(t, core.NewPartitionGroup(p, "g", nil).SetPartitions(names), core.ErrInvalid)
 	}
-	expectError(t, core.NewPartitionGroup(p, "", nil).Run(t.Context(), workUntilStopped), core.ErrInvalid)
+
+	// Lists at the limits.
 	group := core.NewPartitionGroup(p, "g", nil)
-	expectError(t, group.SetPartitions(partitionNames(20_000)), nil)
-	expectError(t, group.SetPartitions([]string{strings.Repeat("a", 64<<10-2)}), nil)
-	expectError(t, core.NewPartitionGroup(p, strings.Repeat("a", 64<<10), nil).SetPartitions(nil), core.ErrInvalid)
+	expectError(t, group.SetPartitions(partitionNames(maxPartitions)), nil)
+	expectError(t, group.SetPartitions([]string{strings.Repeat("a", maxName)}), nil)
+
+	// Invalid names of groups, a nil function, and an empty name of a partition.
+	expectError(t, core.NewPartitionGroup(p, "", nil).Run(t.Context(), workUntilStopped), core.ErrInvalid)
+	expectError(t, core.NewPartitionGroup(p, strings.Repeat("a", maxLockName), nil).SetPartitions(nil), core.ErrInvalid)
 	expectError(t, group.Run(t.Context(), nil), core.ErrInvalid)
 	_, err := core.NewPartitionGroup(p, "", nil).Members(t.Context())
 	expectError(t, err, core.ErrInvalid)
@@ -315,19 +431,27 @@ func TestPartitionGroupRefusesBadInput(t *testing.T) {
 	expectError(t, err, core.ErrInvalid)
 }
 
+// A mistake, such as a missing permission, ends Run at start-up, where it points to a wrong setting. Once the member
+// has joined, the same error is only logged, and so is the recovery.
 func TestAMistakeEndsAPartitionGroupOnlyAtFirst(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		group := core.NewPartitionGroup(u, "g", partitionNames(2))
+
+		// At start-up, each kind of request is refused in turn.
 		for _, op := range []memory.Op{memory.OpClaim, memory.OpReadWord, memory.OpWriteWord} {
 			u.fail(fs.ErrPermission, op)
 			if err := group.Run(t.Context(), workUntilStopped); !core.IsMistake(err) {
-				t.Errorf("without the right to %s, Run returns %v", op, err)
+				t.Errorf("without the right to %s, Run returns %v, want a mistake", op, err)
 			}
 		}
+
+		// With all permissions, the member joins and logs nothing. A second Run at the same time is refused.
 		u.fail(nil)
 		result := inBackground(func() error { return group.Run(t.Context(), workUntilStopped) })
 		u.expectAfter(time.Minute)
 		expectError(t, group.Run(t.Context(), workUntilStopped), core.ErrInvalid)
+
+		// The permissions are withdrawn, and given back. Run goes on until the provider is closed.
 		u.fail(fs.ErrPermission)
 		u.expectAfter(time.Minute, "cannot update its members")
 		u.fail(nil)
@@ -337,9 +461,11 @@ func TestAMistakeEndsAPartitionGroupOnlyAtFirst(t *testing.T) {
 	})
 }
 
+// A member that cannot read the group's list of members never joins, but still runs partitions. That proves that its
+// settings work, so a permission that is refused later does not end Run.
 func TestAMistakeDoesNotEndAMemberThatRunsWithoutTheRoster(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
-		u.fail(core.ErrUnavailable, memory.OpReadWord)
+		u.fail(core.ErrUnavailable, memory.OpReadWord) // The list of members is a stored value.
 		started := make(chan struct{})
 		start := sync.OnceFunc(func() { close(started) })
 		result := inBackground(func() error {
@@ -353,6 +479,8 @@ func TestAMistakeDoesNotEndAMemberThatRunsWithoutTheRoster(t *testing.T) {
 		case <-time.After(time.Minute):
 			t.Fatal("no partition runs")
 		}
+
+		// All requests are refused for a minute. Only closing the provider ends Run.
 		u.fail(fs.ErrPermission)
 		time.Sleep(time.Minute)
 		u.fail(nil)
@@ -361,6 +489,8 @@ func TestAMistakeDoesNotEndAMemberThatRunsWithoutTheRoster(t *testing.T) {
 	})
 }
 
+// Without an observer, the group logs a function that returns too early, a lost lock, and an error of a function that
+// is stopping. After the first two, the partition runs again.
 func TestFailedAndLostPartitionsAreLoggedAndRunAgain(t *testing.T) {
 	testUnobserved(t, func(t *testing.T, u *unobserved) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -370,13 +500,14 @@ func TestFailedAndLostPartitionsAreLoggedAndRunAgain(t *testing.T) {
 				if core.HandleOf(ctx, u.NewLock("g/a")) != core.Leading(ctx) {
 					t.Error("HandleOf and Leading differ")
 				}
-				call := calls.Add(1)
-				if call == 1 {
+				switch calls.Add(1) {
+				case 1: // It returns too early.
 					return nil
-				}
-				<-ctx.Done()
-				if call == 2 {
+				case 2: // Its lock is lost, which explains its error, so only the loss is logged.
+					<-ctx.Done()
 					expectError(t, context.Cause(ctx), core.ErrLost)
+				default: // It fails while the member stops.
+					<-ctx.Done()
 				}
 				return errors.New("no checkpoint")
 			})
@@ -390,6 +521,8 @@ func TestFailedAndLostPartitionsAreLoggedAndRunAgain(t *testing.T) {
 	})
 }
 
+// Members of a healthy group often try a lock that another member holds. The observer must get no event with an error
+// for that, or users would see false alarms. Three members start together, and leave a minute apart.
 func TestAHealthyPartitionGroupSendsNoEventOfAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := open(t, &memory.Options{Observer: core.ObserverFunc(func(_ context.Context, e core.Event) {

@@ -14,6 +14,9 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// semaphoreLimit is the number of permits in withScriptedSemaphore.
+const semaphoreLimit = 40
+
 // A scriptedSemaphore passes each Acquire to a function, with its number from 1.
 type scriptedSemaphore struct {
 	core.Semaphore
@@ -27,7 +30,8 @@ func (s *scriptedSemaphore) Acquire(ctx context.Context) (core.Handle, error) {
 	return s.acquire(ctx, s.calls.Add(1))
 }
 
-// withScriptedSemaphore runs a test on 40 permits, which must all be free afterwards.
+// withScriptedSemaphore runs a test in virtual time on a semaphore with semaphoreLimit permits, which must all be free
+// afterwards.
 func withScriptedSemaphore(t *testing.T, test func(*testing.T, *scriptedSemaphore)) {
 	synctest.Test(t, func(t *testing.T) {
 		p, err := memory.New(nil)
@@ -35,26 +39,30 @@ func withScriptedSemaphore(t *testing.T, test func(*testing.T, *scriptedSemaphor
 			t.Fatal(err)
 		}
 		defer p.Close()
-		s := &scriptedSemaphore{Semaphore: p.NewSemaphore("a", 40)}
+		s := &scriptedSemaphore{Semaphore: p.NewSemaphore("a", semaphoreLimit)}
 		test(t, s)
-		if _, err := core.Permits(s.Semaphore, 40).TryAcquire(t.Context()); err != nil {
-			t.Error(err)
+		if _, err := core.Permits(s.Semaphore, semaphoreLimit).TryAcquire(t.Context()); err != nil {
+			t.Errorf("not all permits are free after the test: %v", err)
 		}
 	})
 }
 
+// Permits asks for its permits concurrently, up to a limit. The handle lists them in the order of their tokens, even if
+// the replies arrive in another order.
 func TestPermitsAreAwaitedTogetherAndListedInOrder(t *testing.T) {
+	const maxConcurrent = 32 // as documented at Permits; below semaphoreLimit
 	withScriptedSemaphore(t, func(t *testing.T, s *scriptedSemaphore) {
-		s.acquire = func(ctx context.Context, n int64) (core.Handle, error) {
-			defer time.Sleep(time.Minute - time.Duration(n)*time.Second)
+		s.acquire = func(ctx context.Context, call int64) (core.Handle, error) {
+			// Each reply takes up to a minute, and that of a later request is faster.
+			defer time.Sleep(time.Minute - time.Duration(call)*time.Second)
 			return s.Semaphore.Acquire(ctx)
 		}
-		time.AfterFunc(time.Second, func() {
-			if n := s.calls.Load(); n != 32 {
-				t.Errorf("%d waits have begun", n)
+		time.AfterFunc(time.Second, func() { // No reply has arrived yet.
+			if n := s.calls.Load(); n != maxConcurrent {
+				t.Errorf("%d waits have begun, want %d", n, maxConcurrent)
 			}
 		})
-		h, err := core.Permits(s, 40).Acquire(t.Context())
+		h, err := core.Permits(s, semaphoreLimit).Acquire(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -63,83 +71,95 @@ func TestPermitsAreAwaitedTogetherAndListedInOrder(t *testing.T) {
 		for _, permit := range h.(core.Composite).Handles() {
 			tokens = append(tokens, permit.Token())
 		}
-		if len(tokens) != 40 || !slices.IsSorted(tokens) {
-			t.Errorf("the tokens are %v", tokens)
+		if len(tokens) != semaphoreLimit || !slices.IsSorted(tokens) {
+			t.Errorf("the tokens are %v, want %d in ascending order", tokens, semaphoreLimit)
 		}
 	})
 }
 
+// Of the concurrent requests of Permits, the first fails as unavailable and the second has found a holder. Before the
+// deadline, that failure is an outage and ends the wait. At the deadline it only means that a reply came too late, so
+// the error blames the holder.
 func TestPermitsBlameAHolderOnlyAtTheDeadline(t *testing.T) {
-	for failsAfter, want := range map[time.Duration]error{time.Millisecond: core.ErrUnavailable, time.Second: core.ErrNotAcquired} {
+	const deadline = time.Second
+	const maxConcurrent = 32 // as documented at Permits; no further request begins after a failure
+	for failsAfter, want := range map[time.Duration]error{time.Millisecond: core.ErrUnavailable, deadline: core.ErrNotAcquired} {
 		withScriptedSemaphore(t, func(t *testing.T, s *scriptedSemaphore) {
-			s.acquire = func(ctx context.Context, n int64) (core.Handle, error) {
-				if n == 1 {
+			s.acquire = func(ctx context.Context, call int64) (core.Handle, error) {
+				if call == 1 {
 					time.Sleep(failsAfter)
 					return nil, core.ErrUnavailable
 				}
 				<-ctx.Done()
-				time.Sleep(time.Duration(n) * time.Millisecond)
-				if n == 2 {
+				time.Sleep(time.Duration(call) * time.Millisecond) // The requests return in the order of their numbers.
+				if call == 2 {
 					return nil, core.ErrNotAcquired
 				}
 				return nil, ctx.Err()
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), deadline)
 			defer cancel()
-			if _, err := core.Permits(s, 40).Acquire(ctx); !errors.Is(err, want) || s.calls.Load() != 32 {
-				t.Errorf("%v after %d calls; want %v", err, s.calls.Load(), want)
+			if _, err := core.Permits(s, semaphoreLimit).Acquire(ctx); !errors.Is(err, want) || s.calls.Load() != maxConcurrent {
+				t.Errorf("got %v after %d requests, want %v after %d", err, s.calls.Load(), want, maxConcurrent)
 			}
 		})
 	}
 }
 
+// Permits makes its requests in other goroutines. If a user's wrapper panics in one of them, the panic reaches the
+// caller, and all permits are released, which withScriptedSemaphore checks.
 func TestPanicUnderPermitsReachesTheCaller(t *testing.T) {
 	withScriptedSemaphore(t, func(t *testing.T, s *scriptedSemaphore) {
-		s.acquire = func(ctx context.Context, n int64) (core.Handle, error) {
-			switch n {
-			case 1:
+		s.acquire = func(ctx context.Context, call int64) (core.Handle, error) {
+			switch call {
+			case 1: // It panics after the other requests have begun.
 				time.Sleep(time.Second)
 				panic("in the wrapper")
-			case 2:
+			case 2: // It still waits at that time. The rest are granted at once.
 				<-ctx.Done()
 			}
 			return s.Semaphore.Acquire(ctx)
 		}
 		defer func() {
 			if got := recover(); got != "in the wrapper" {
-				t.Errorf("recovered %v", got)
+				t.Errorf("recovered %v, want the panic of the wrapper", got)
 			}
 		}()
 		_, _ = core.Permits(s, 5).Acquire(t.Context())
 	})
 }
 
-// The requests for permits run side by side, so one can fail before it learns that another has found a holder.
+// A mistake, such as a denied permission, ends a wait only if the wait has never reached its backend. The requests of
+// Permits run concurrently, and here the first one fails. If another has found a holder, the backend was reached, so
+// Permits asks again and succeeds.
 func TestPermitsOutlastAMistakeIfAnyRequestHasFoundAHolder(t *testing.T) {
+	const wanted = 3
+	const failsAfter = time.Second
 	mistake := errors.Join(core.ErrUnavailable, &core.BackendError{Class: core.Denied})
 	for name, x := range map[string]struct {
-		held          int
+		heldByOther   int // with all permits but one, a request has to wait for that holder
 		failure, want error
 	}{
-		"a holder":      {39, mistake, nil},
-		"no holder":     {1, mistake, mistake},
-		"another error": {39, core.ErrInvalid, core.ErrInvalid},
+		"a holder":      {heldByOther: semaphoreLimit - 1, failure: mistake, want: nil},
+		"no holder":     {heldByOther: 1, failure: mistake, want: mistake},
+		"another error": {heldByOther: semaphoreLimit - 1, failure: core.ErrInvalid, want: core.ErrInvalid},
 	} {
 		withScriptedSemaphore(t, func(t *testing.T, s *scriptedSemaphore) {
-			other, err := core.Permits(s.Semaphore, x.held).Acquire(t.Context())
+			other, err := core.Permits(s.Semaphore, x.heldByOther).Acquire(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer other.Release(t.Context())
-			time.AfterFunc(2*time.Second, func() { _ = other.Release(t.Context()) })
-			s.acquire = func(ctx context.Context, n int64) (core.Handle, error) {
-				if n == 1 {
-					time.Sleep(time.Second)
+			time.AfterFunc(2*failsAfter, func() { _ = other.Release(t.Context()) })
+			s.acquire = func(ctx context.Context, call int64) (core.Handle, error) {
+				if call == 1 {
+					time.Sleep(failsAfter)
 					return nil, x.failure
 				}
 				return s.Semaphore.Acquire(ctx)
 			}
-			h, err := core.Permits(s, 3).Acquire(t.Context())
+
+			h, err := core.Permits(s, wanted).Acquire(t.Context())
 			if !errors.Is(err, x.want) {
 				t.Fatalf("%s: %v; want %v", name, err, x.want)
 			}
@@ -147,26 +167,29 @@ func TestPermitsOutlastAMistakeIfAnyRequestHasFoundAHolder(t *testing.T) {
 				return
 			}
 			defer h.Release(t.Context())
-			if n := len(h.(core.Composite).Handles()); n != 3 {
-				t.Errorf("%s: %d permits", name, n)
+			if n := len(h.(core.Composite).Handles()); n != wanted {
+				t.Errorf("%s: got %d permits, want %d", name, n, wanted)
 			}
 		})
 	}
 }
 
+// A caller that has reached its backend before waits out a denied permission. If that lasts until the deadline, Permits
+// returns the denial. It must not ask again, which would replace the denial by a bare timeout.
 func TestPermitsReturnAMistakeThatLastsUntilTheDeadline(t *testing.T) {
 	withScriptedSemaphore(t, func(t *testing.T, s *scriptedSemaphore) {
 		s.acquire = func(ctx context.Context, _ int64) (core.Handle, error) {
-			if ctx.Err() != nil {
+			if ctx.Err() != nil { // a request after the deadline
 				return nil, ctx.Err()
 			}
 			<-ctx.Done()
 			return nil, errors.Join(core.ErrUnavailable, &core.BackendError{Class: core.Denied})
 		}
-		ctx, cancel := context.WithTimeout(driver.AsReturningStandby(t.Context()), time.Second)
+		reachedBefore := driver.AsReturningStandby(t.Context())
+		ctx, cancel := context.WithTimeout(reachedBefore, time.Second)
 		defer cancel()
 		if _, err := core.Permits(s, 2).Acquire(ctx); !core.IsMistake(err) {
-			t.Error(err)
+			t.Errorf("Acquire returned %v, want the denial", err)
 		}
 	})
 }

@@ -19,9 +19,11 @@ func (l *contextSpy) Acquire(ctx context.Context) (core.Handle, error) {
 	return l.Lock.Acquire(ctx)
 }
 
+// AcquireAll derives a context for its wait. It cancels that context when it returns, so that nothing leaks while the
+// locks are held.
 func TestAcquireAllFreesTheContextOfItsWait(t *testing.T) {
 	p := open(t, nil)
-	spy := &contextSpy{Lock: p.NewLock("a")}
+	spy := &contextSpy{Lock: p.NewLock("a")} // It keeps the context that its Acquire gets.
 	h, err := core.AcquireAll(t.Context(), spy, p.NewLock("b"))
 	expectError(t, err, nil)
 	expectError(t, spy.ctx.Err(), context.Canceled)
@@ -39,12 +41,14 @@ func (h *lazyHandle) Err() error {
 	return h.Handle.Err()
 }
 
+// Some handles detect a loss only when Err is called, as that of a lock file which somebody has removed. Hold calls Err
+// after the work, and so reports such a loss.
 func TestHoldReportsALossThatOnlyErrDetects(t *testing.T) {
 	p := open(t, nil)
 	h, err := p.NewLock("a").Acquire(t.Context())
 	expectError(t, err, nil)
 	var removed atomic.Bool
-	lazy := &lazyHandle{h, func() {
+	lazy := &lazyHandle{Handle: h, check: func() { // Err calls check.
 		if removed.Swap(false) {
 			lose(t, p, "a")
 		}

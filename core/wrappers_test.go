@@ -10,6 +10,7 @@ import (
 	"github.com/distlock/distlock-go/core/memory"
 )
 
+// wrappedProvider and the types below are a user's wrappers, as for tracing. They have Unwrap, and no optional method.
 type wrappedProvider struct{ core.Provider }
 
 func (p wrappedProvider) Unwrap() core.Provider         { return p.Provider }
@@ -35,6 +36,8 @@ type wrappedHandle struct{ core.Handle }
 
 func (h wrappedHandle) Unwrap() core.Handle { return h.Handle }
 
+// A user's wrapper of a provider, lock or handle needs only an Unwrap method. The functions that rely on optional
+// methods find those through it, also through two wrappers.
 func TestOptionalMethodsAreFoundThroughUnwrap(t *testing.T) {
 	ctx := t.Context()
 	p := wrappedProvider{wrappedProvider{open(t, &memory.Options{Lease: time.Hour})}}
@@ -44,26 +47,35 @@ func TestOptionalMethodsAreFoundThroughUnwrap(t *testing.T) {
 			t.Fatalf("%s: %v", what, err)
 		}
 	}
-	runs, slot := 0, time.Now()
-	count := func(context.Context) error { runs++; return nil }
+
+	// Once and elections read and write the value of a lock.
+	runs := 0
+	slot := time.Now()
+	count := func(context.Context) error {
+		runs++
+		return nil
+	}
 	check("Once", core.Once(ctx, p.NewLock("job"), slot, count))
 	if err := core.Once(ctx, core.Within(p.NewLock("job"), time.Hour), slot, count); !errors.Is(err, core.ErrDone) || runs != 1 {
-		t.Errorf("the second Once: %v, after %d runs", err, runs)
+		t.Errorf("the second Once returned %v after %d runs, want ErrDone after 1", err, runs)
 	}
 
 	election := core.NewElection(p.NewLock("leader"), "host-1")
 	check("Run", election.Run(ctx, func(ctx context.Context) error {
 		leader, err := election.Leader(ctx)
 		if leader.Text != "host-1" {
-			t.Errorf("the leader is %q", leader.Text)
+			t.Errorf("the leader is %q, want host-1", leader.Text)
 		}
 		return err
 	}))
+
+	// Permits needs the semaphore's internal lock, and AcquireAll the identity of each lock.
 	check("Permits", core.Do(ctx, core.Permits(wrappedSemaphore{p.NewSemaphore("s", 3)}, 2), count))
 	if _, err := core.AcquireAll(ctx, p.NewLock("a"), p.Provider.NewLock("a")); !errors.Is(err, core.ErrInvalid) {
-		t.Errorf("one lock in two wrappers: %v", err)
+		t.Errorf("one lock in two wrappers: got %v, want ErrInvalid", err)
 	}
 
+	// A hold can be transferred.
 	h, err := p.NewLock("a").Acquire(ctx)
 	check("Acquire", err)
 	text, err := core.Export(ctx, h)
@@ -71,19 +83,23 @@ func TestOptionalMethodsAreFoundThroughUnwrap(t *testing.T) {
 	h, err = core.Import(ctx, p.NewLock("a"), text)
 	check("Import", err)
 	defer h.Release(ctx)
+
+	// The provider shows that hold, which is now the only one, and can break it.
 	if a, ok := core.ActivityOf(p); !ok || !a.Holding("a") {
-		t.Errorf("ActivityOf: %v, %v", a, ok)
+		t.Errorf("ActivityOf returned %v, %v; want the hold of a", a, ok)
 	}
 	if all, err := core.List(ctx, p, ""); err != nil || len(all) != 1 {
-		t.Errorf("List: %v, %v", all, err)
+		t.Errorf("List returned %v, %v; want one lock", all, err)
 	}
 	_, err = core.Check(ctx, p)
 	check("Check", err)
 	if n, err := core.Break(ctx, p, core.KindLock, "a"); err != nil || n != 1 {
-		t.Errorf("Break: %v, %v", n, err)
+		t.Errorf("Break returned %v, %v; want 1, nil", n, err)
 	}
 }
 
+// A user's wrapper without Unwrap hides the optional methods of what it wraps. The functions that need them return
+// ErrUnsupported.
 func TestWithoutUnwrapOptionalMethodsAreUnsupported(t *testing.T) {
 	ctx := t.Context()
 	p := struct{ core.Provider }{open(t, nil)}
@@ -102,11 +118,11 @@ func TestWithoutUnwrapOptionalMethodsAreUnsupported(t *testing.T) {
 		"Check":      errorOf(core.Check(ctx, p)),
 		"ReadValue":  errorOf(core.ReadValue(ctx, lock)),
 		"WriteValue": core.WriteValue(ctx, struct{ core.Handle }{h}, "x"),
-		// The result of WithTerms would bypass the wrapper.
+		// WithTerms does not even follow Unwrap, because its result would bypass the wrapper.
 		"WithTerms": errorOf(core.WithTerms(wrappedLock{p.NewLock("b")}, core.Terms{}).Acquire(ctx)),
 	} {
 		if !errors.Is(err, errors.ErrUnsupported) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s returned %v, want ErrUnsupported", name, err)
 		}
 	}
 }

@@ -1,0 +1,184 @@
+package core_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/distlock/distlock-go/core"
+)
+
+// The handle of AcquireAll is lost as soon as one of its locks is. The other locks stay held until it is released,
+// because the caller's work may still run.
+func TestCompositeIsLostWithAMember(t *testing.T) {
+	p := open(t, nil)
+	h, err := core.AcquireAll(t.Context(), p.NewLock("a"), p.NewLock("b"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	lose(t, p, "b")
+	<-h.Done()
+	if !errors.Is(h.Err(), core.ErrLost) || !strings.Contains(h.Err().Error(), `"b"`) {
+		t.Errorf("Err is %v; it must name the lock that was lost", h.Err())
+	}
+	if isFree(t, p.NewLock("a")) {
+		t.Error("the other lock was released before the composite")
+	}
+
+	if err := h.Release(t.Context()); !errors.Is(err, core.ErrLost) {
+		t.Errorf("Release returned %v, want ErrLost", err)
+	}
+	if !isFree(t, p.NewLock("a")) {
+		t.Error("the other lock is held after the release of the composite")
+	}
+}
+
+// After a pause of the process, a lease may be over before any timer has closed Done. So Err of the handle of
+// AcquireAll asks each member, and closes its own Done if one is lost.
+func TestCompositeErrAsksTheMembers(t *testing.T) {
+	p := open(t, nil)
+	stale := &staleHandle{}
+	h, err := core.AcquireAll(t.Context(), p.NewLock("a"), staleLock{p.NewLock("b"), stale})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if h.Err() != nil {
+		t.Fatalf("Err is %v before the loss, want nil", h.Err())
+	}
+
+	stale.late = true // From now on Err of b reports a loss, but its Done stays open.
+	if !errors.Is(h.Err(), core.ErrLost) {
+		t.Errorf("Err is %v although a member is past its deadline", h.Err())
+	}
+	select {
+	case <-h.Done():
+	default:
+		t.Error("Err reports the loss, but Done is open")
+	}
+	_ = h.Release(t.Context())
+}
+
+// A staleLock returns h as the handle of its hold.
+type staleLock struct {
+	core.Lock
+	h *staleHandle
+}
+
+func (l staleLock) Acquire(ctx context.Context) (h core.Handle, err error) {
+	l.h.Handle, err = l.Lock.Acquire(ctx)
+	return l.h, err
+}
+
+// A staleHandle reports a loss in Err once late is set, and does not close Done.
+type staleHandle struct {
+	core.Handle
+	late bool
+}
+
+func (h *staleHandle) Err() error {
+	if h.late {
+		return core.ErrLost
+	}
+	return h.Handle.Err()
+}
+
+// If the release of one lock fails, the handle of AcquireAll still releases the others. A second Release returns the
+// same error.
+func TestCompositeReleaseContinuesAfterAFailure(t *testing.T) {
+	p := open(t, nil)
+	failure := errors.New("connection reset")
+	failsToRelease := loggedLock{Lock: p.NewLock("b"), callLog: &callLog{}, release: failure}
+	h, err := core.AcquireAll(t.Context(), p.NewLock("a"), failsToRelease, p.NewLock("c"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if err := h.Release(t.Context()); !errors.Is(err, failure) {
+			t.Errorf("Release returned %v, want %v", err, failure)
+		}
+	}
+	for _, name := range []string{"a", "c"} {
+		if !isFree(t, p.NewLock(name)) {
+			t.Errorf("%s is still held: its release was skipped", name)
+		}
+	}
+}
+
+// Several goroutines release one lost handle of AcquireAll, and the backend does not reply. The first call makes the
+// requests, and waits until its context ends, but at most for one release timeout. Each later call waits for the first,
+// unless its own context ends during that wait.
+func TestCompositeReleaseReturnsWithItsContext(t *testing.T) {
+	const briefTimeout = 10 * time.Millisecond
+	for _, test := range []struct{ firstTimeout, firstTakes time.Duration }{
+		{firstTimeout: time.Second, firstTakes: time.Second},
+		{firstTimeout: time.Hour, firstTakes: releaseTimeout},
+		{firstTimeout: 0, firstTakes: releaseTimeout}, // Release ignores a context that has already ended.
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := open(t, nil)
+			h, err := core.AcquireAll(t.Context(), slowReleaseLock{p.NewLock("a")}, slowReleaseLock{p.NewLock("b")}, slowReleaseLock{p.NewLock("c")})
+			if err != nil {
+				t.Fatal(err)
+			}
+			lose(t, p, "a")
+			<-h.Done()
+
+			start := time.Now()
+			var callers sync.WaitGroup
+			startRelease := func(ctx context.Context, wantTook time.Duration) {
+				callers.Go(func() {
+					err := h.Release(ctx)
+					if took := time.Since(start); took != wantTook || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, core.ErrLost) {
+						t.Errorf("Release returned %v after %v; want the deadline, and ErrLost, after %v", err, took, wantTook)
+					}
+				})
+				synctest.Wait()
+			}
+			first, cancel := context.WithTimeout(t.Context(), test.firstTimeout)
+			defer cancel()
+			brief, cancel := context.WithTimeout(t.Context(), briefTimeout)
+			defer cancel()
+			alreadyEnded, cancel := context.WithCancel(t.Context())
+			cancel()
+			startRelease(first, test.firstTakes)
+			startRelease(brief, briefTimeout)
+			startRelease(alreadyEnded, test.firstTakes)
+			startRelease(context.Background(), test.firstTakes)
+			callers.Wait()
+
+			for _, name := range []string{"a", "b", "c"} {
+				if !isFree(t, p.NewLock(name)) {
+					t.Errorf("%s is held after the release", name)
+				}
+			}
+		})
+	}
+}
+
+// A slowReleaseLock simulates a backend that does not reply to a release, which then times out
+// as it does with a real provider.
+type slowReleaseLock struct{ core.Lock }
+
+// releaseTimeout is the default limit of a provider for one release.
+const releaseTimeout = 5 * time.Second
+
+func (l slowReleaseLock) Acquire(ctx context.Context) (core.Handle, error) {
+	h, err := l.Lock.Acquire(ctx)
+	return slowReleaseHandle{h}, err
+}
+
+type slowReleaseHandle struct{ core.Handle }
+
+func (h slowReleaseHandle) Release(ctx context.Context) error {
+	if ctx.Err() != nil {
+		ctx = context.WithoutCancel(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
+	defer cancel()
+	<-ctx.Done()
+	return errors.Join(ctx.Err(), h.Handle.Release(ctx))
+}
