@@ -38,7 +38,7 @@ func TestActivity(t *testing.T) {
 			return a
 		}
 		if a := activity(); len(a.Holds) != 0 || len(a.Waits) != 0 || a.LongestWait() != 0 || a.Stalled() != 0 || a.Holding("leader") {
-			t.Errorf("an idle provider has the activity %+v", a)
+			t.Errorf("an idle provider has the activity %+v, want no holds and no waits", a)
 		}
 
 		// q waits for a lock that p holds. The backend replies, so the wait is not stalled.

@@ -32,10 +32,10 @@ func TestAPartitionGroupReportsItsCountsAndLeavesNothing(t *testing.T) {
 		g.expectRecorded(0, "read failures")
 		g.expectMembers("active, holds 2")
 
-		// At rest, the roster ("group") is read once a second.
+		// At rest, the roster is read once a second.
 		const seconds = 10
 		g.recordFor(seconds * time.Second)
-		g.expectRecorded(seconds, "read group")
+		g.expectRecorded(seconds, "read roster")
 		g.expectRecorded(0, "group_changed")
 		g.expectRecorded(0, "write")
 
@@ -71,11 +71,11 @@ func TestARemovedPartitionIsStoppedAndOfferedAtOnce(t *testing.T) {
 			return map[string]error{"p0": nil, "p1": ctx.Err(), "p2": context.Cause(ctx)}[partition]
 		})
 		g.recordAfter(func() { expectError(t, m.SetPartitions(nil), nil) }, atOnce)
-		g.expectRecorded(partitions, "release g/")
-		if r := g.roster(); r.Current.Last == 0 { // Offers are numbered from 1.
+		g.expectRecorded(partitions, "release g/") // The locks of the partitions are g/p0, g/p1 and g/p2.
+		if r := g.roster(); r.Current.Last == 0 {  // Offers are numbered from 1.
 			t.Error("nothing was offered")
 		}
-		g.expectRecorded(0, "degraded")
+		g.expectRecorded(0, "degraded") // the event of a failure
 	})
 }
 
@@ -96,8 +96,8 @@ func TestAPartitionThatDoesNotStopIsReported(t *testing.T) {
 	})
 }
 
-// If the lock of a partition is lost, the member tells the others at once, by one write of the group's stored state. It
-// does not wait for its function, which may hang.
+// If the lock of a partition is lost, the member tells the others at once, by one write of the roster, the group's
+// stored state. It does not wait for its function, which may hang.
 func TestALostPartitionIsOfferedWhileItsFunctionHangs(t *testing.T) {
 	const atOnce = 100 * time.Millisecond
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
@@ -106,7 +106,7 @@ func TestALostPartitionIsOfferedWhileItsFunctionHangs(t *testing.T) {
 			return nil
 		})
 		g.recordAfter(func() { lose(t, g.provider, "g/p0") }, atOnce)
-		g.expectRecorded(1, "write group")
+		g.expectRecorded(1, "write roster")
 	})
 }
 
@@ -140,8 +140,8 @@ func TestAPanicInAPartitionIsRecordedBeforeTheProcessEnds(t *testing.T) {
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
 		// The panic releases the lock on its way up. The process "dies" there: no later request gets through.
 		g.on("released lock g/p0", func(context.Context) error {
-			g.failRequests("", errNetwork)
-			runtime.Goexit() // This ends the panic, in place of the process.
+			g.failRequests("", errNetwork) // all of them
+			runtime.Goexit()               // This ends the panic, in place of the process.
 			return nil
 		})
 		m := g.joinWithPartitions(1, func(context.Context, string) error { panic("bad row") })
@@ -167,7 +167,7 @@ func TestAPanicInAPartitionIsRecordedBeforeTheProcessEnds(t *testing.T) {
 // A defective replica panics in all of its three partitions. Only the first panic is stored as a failure, so that the
 // replica does not pause them all. If the functions panic because they are told to stop, none is stored.
 func TestOnlyTheFirstPanicOfAWorkingPartitionIsRecorded(t *testing.T) {
-	const worksFor = 2 * time.Second // The functions have used a part of this when the member has joined.
+	const worksFor = 2 * time.Second // The functions have worked for one second when joinWithPartitions returns.
 	for _, test := range []struct {
 		leaveAfter time.Duration
 		wantStored int
@@ -197,7 +197,7 @@ func TestOnlyTheFirstPanicOfAWorkingPartitionIsRecorded(t *testing.T) {
 // A member is told to leave while a slow observer is still being told of a panic. The member must nevertheless note the
 // failure in the roster, the group's stored state, so that the others pause the partition.
 func TestAPartitionGroupRecordsAPanicEvenIfItLeavesMeanwhile(t *testing.T) {
-	const observerTakes = 2 * time.Second // The observer is still busy when the member has joined.
+	const observerTakes = 2 * time.Second // joinWithPartitions returns one second after the panic.
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
 		g.on("degraded", func(context.Context) error {
 			time.Sleep(observerTakes)
@@ -219,7 +219,7 @@ func TestAPartitionGroupRecordsAPanicEvenIfItLeavesMeanwhile(t *testing.T) {
 // lock during the first pause, so that the partition does not move, and then acquires it anew.
 func TestAFailedPartitionEndsItsContextAndPausesUnderItsLock(t *testing.T) {
 	const firstPause = time.Second            // as documented at PartitionGroup.Run
-	const failsAfter = 500 * time.Millisecond // so that the wait for the member's start ends in the middle of the pause
+	const failsAfter = 500 * time.Millisecond // joinWithPartitions returns a second after the call, so during the pause.
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
 		contexts := make(chan context.Context, 10)
 		g.joinWithPartitions(1, func(ctx context.Context, _ string) error {
@@ -238,16 +238,18 @@ func TestAFailedPartitionEndsItsContextAndPausesUnderItsLock(t *testing.T) {
 // It reports when that begins, and when it takes its share again.
 func TestAMemberReportsThatItLeavesItsPartitionsToOthers(t *testing.T) {
 	const partitions = 2
-	const standsAsideFor = 15 * time.Second // the first time, by the policy in package balance
-	const slack = 10 * time.Second          // in which the member gets a partition, and fails three times
+	const untilGivingUp = 10 * time.Second // at most: the member gets a partition, and fails three times
+	const givesUpFor = 15 * time.Second    // the first time; see firstAside in package balance
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
 		g.joinWithPartitions(partitions, workUntilStopped)
 		g.joinWithPartitions(partitions, func(context.Context, string) error { return errMail })
-		g.recordFor(standsAsideFor)
+
+		// After givesUpFor the member has given up its share, and cannot have taken it again yet.
+		g.recordFor(givesUpFor)
 		g.expectRecorded(1, "degraded lock g: this member leaves its share")
 		g.expectMembers("active, holds 2", "standby, holds 0")
 
-		g.recordFor(slack)
+		g.recordFor(untilGivingUp)
 		g.expectRecorded(1, "recovered lock g")
 	})
 }
@@ -274,7 +276,7 @@ func TestTriesOfPartitionsThatHangAreReported(t *testing.T) {
 // A member is told to leave while a slow try for a partition's lock is under way. It waits for the reply, and does not
 // start the partition. It then knows that it holds nothing, so it leaves no entry in the list of members.
 func TestAMemberThatLeavesDuringATryOfAPartitionIsUnlisted(t *testing.T) {
-	const tryTakes = 2 * time.Second // The try is still under way when the member has joined.
+	const tryTakes = 2 * time.Second // joinWithPartitions returns one second after the try has begun.
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
 		g.on("try g/", func(ctx context.Context) error {
 			time.Sleep(tryTakes)
@@ -345,7 +347,7 @@ func TestOnlyAClosedProviderEndsAPartitionGroupThatHasJoined(t *testing.T) {
 	spyOnGroup(t, func(t *testing.T, g *spiedGroup) {
 		m := g.joinWithPartitions(1, workUntilStopped)
 		for _, cause := range []error{core.ErrInvalid, errors.ErrUnsupported, errMail} {
-			g.failRequests("read group", &core.BackendError{Class: core.Misconfigured, Err: cause})
+			g.failRequests("read roster", &core.BackendError{Class: core.Misconfigured, Err: cause})
 			g.recordFor(10 * time.Second) // The member reads once a second.
 		}
 		g.recordAfter(func() { g.provider.Close() }, 2*time.Second)
@@ -359,7 +361,7 @@ func TestOnlyAClosedProviderEndsAPartitionGroupThatHasJoined(t *testing.T) {
 func TestAPartitionGroupWaitsForABackendThatIsDownAtFirst(t *testing.T) {
 	const outage, patience = 10 * time.Second, 10 * time.Second
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
-		g.failRequests("read group", errNetwork)
+		g.failRequests("read roster", errNetwork)
 		g.joinWithPartitions(1, workUntilStopped)
 		g.recordFor(outage)
 		g.recordAfter(g.repair, patience)
@@ -408,14 +410,14 @@ func TestANewMemberOfAPartitionGroupFindsTheDeadAtOnce(t *testing.T) {
 		g.setRoster(roster.Encode(r))
 		g.expectMembers("gone, holds 0", "gone, holds 0")
 
-		g.delayRequests("read group", readTakes)
+		g.delayRequests("read roster", readTakes)
 		g.joinWithPartitions(partitions, g.mustStartWithin(startLimit))
 		g.expectRecorded(partitions, "acquired lock g/")
 		// It checks a dead member once: it gets and releases that member's lock, and reads what that member held.
 		g.expectRecorded(1, "release member:100")
 		g.expectRecorded(1, "read member:100")
 
-		g.recordFor(10 * time.Second)
+		g.recordFor(10 * time.Second) // The dead stay listed for a few seconds, until their holds must have ended.
 		g.expectMembers("active, holds 3")
 	})
 }
@@ -467,11 +469,11 @@ func TestAMemberOfAPartitionGroupWatchesTwoSessions(t *testing.T) {
 func TestSlowWritesOfTheRosterHardlyDelayPartitions(t *testing.T) {
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
 		// A new member waits 1.5 s for others to join. Slow writes must not add more than half a second.
-		g.delayRequests("write group", 100*time.Millisecond)
+		g.delayRequests("write roster", 100*time.Millisecond)
 		m := g.joinWithPartitions(2, g.mustStartWithin(2*time.Second))
 
 		// A peer asks for partitions. The member reads that within a second, and releases one of its two, during its own write.
-		g.delayRequests("write group", 2*time.Second)
+		g.delayRequests("write roster", 2*time.Second)
 		g.setRoster("") // The member must add itself again.
 		const peerWants, peerID = 3, 100
 		g.addPeers(peerWants, peerID)
@@ -486,7 +488,7 @@ func TestSlowWritesOfTheRosterHardlyDelayPartitions(t *testing.T) {
 func TestAPartitionGroupLeavesNoRequestBehind(t *testing.T) {
 	spyOnGroup(t, func(_ *testing.T, g *spiedGroup) {
 		const observed = time.Second
-		g.delayRequests("read group", joinTime+observed*3/2) // The first read outlasts the join and the observed time.
+		g.delayRequests("read roster", joinTime+observed*3/2) // The first read outlasts the join and the observed time.
 		m := g.joinWithPartitions(0, workUntilStopped)
 		g.recordAfter(m.leave, observed)
 		g.expectRecorded(0, "group_left")

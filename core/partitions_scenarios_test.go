@@ -17,7 +17,8 @@ import (
 func TestSimulatedWorkDoneWhilePartitionsFail(t *testing.T) {
 	const s = time.Second
 	const all = scenarioMembers
-	// In a phase, so many members are broken. Their calls fail after the time hang. The default length is 15 minutes.
+	// A phase lasts for length, by default 15 minutes. broken is the number of members whose calls fail, after hang.
+	// The partitions in bad fail on every member. With worksFor, healthy calls fail too, after that time.
 	outage := phase{length: 5 * time.Minute, broken: all}
 	slowOutage := phase{length: 5 * time.Minute, broken: all, hang: 60 * s}
 	for _, c := range []struct {

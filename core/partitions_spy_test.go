@@ -18,8 +18,8 @@ import (
 )
 
 // A spiedGroup is the group "g" on one provider, in virtual time. It records a line for each request, such as "try
-// g/p0", "release member:7" or "read group", and for each event, such as "degraded lock g: …". "group" is the roster,
-// which lists the members.
+// g/p0", "release member:7" or "read roster", and for each event, such as "degraded lock g: …". The roster is the
+// stored list of members.
 type spiedGroup struct {
 	t        *testing.T
 	provider *memory.Provider // of the members
@@ -40,7 +40,7 @@ func spyOnGroup(t *testing.T, test func(t *testing.T, g *spiedGroup)) {
 				return nil
 			}
 			verb := map[memory.Op]string{memory.OpClaim: "try", memory.OpRelease: "release", memory.OpReadWord: "read", memory.OpWriteWord: "write"}[m.Op]
-			return g.note(ctx, verb+" "+strings.NewReplacer(internalPrefix, "", groupKey(), "").Replace(m.Name))
+			return g.note(ctx, verb+" "+strings.NewReplacer(internalPrefix+"group", "roster", internalPrefix, "", groupKey(), "").Replace(m.Name))
 		}})
 		test(t, g)
 	})

@@ -128,7 +128,6 @@ func TestPartitionsUnderALimitOnWrites(t *testing.T) {
 
 		s.replicas[0].crash()
 		s.expectEvenSharesAfter(s.lease+slowSettleTime, partitions)
-
 	})
 }
 
@@ -327,7 +326,7 @@ func TestPartitionsReturnToAMemberWhileListsDiffer(t *testing.T) {
 func TestSimulatedPartitionsOfAStoppingMemberAreNotPolledUntilItIsKilled(t *testing.T) {
 	const healthyReplicas, partitions = 3, 64
 	const seconds = 30               // for which requests are counted
-	const maxRequests = 10 * seconds // Polling the 16 stuck partitions once a second would exceed this.
+	const maxRequests = 10 * seconds // Polling its share of 64/4 partitions once a second would exceed this.
 	simulateServiceOnEachBackend(t, func(t *testing.T, s *service) {
 		killed := make(chan struct{})
 		s.startReplicas(healthyReplicas, partitionNames(partitions), workUntilStopped)
