@@ -117,15 +117,11 @@ func (a *address) ask(ctx context.Context, f func(session) error) error {
 	return a.run(ctx, func(checks *executor) error { return checks.explain(checks.runOnce(ctx, locating, f)) })
 }
 
-const (
-	maxChecksInFlight = 64
-	driverGrace       = 250 * time.Millisecond // for a driver to return once the context has ended
-)
+const maxChecksInFlight = 64
 
 var errChecksHang = errclass.New(core.Unreachable, errors.New("the driver does not return from new connections"), "set its connect_timeout")
 
-// run calls check, and returns soon after ctx has ended. lib/pq ignores the context while it logs in, so its
-// goroutine is left behind until that connection ends.
+// run calls check, and returns soon after ctx has ended.
 func (a *address) run(ctx context.Context, check func(*executor) error) error {
 	checks, err := a.checkExecutor()
 	if err != nil {
@@ -135,22 +131,14 @@ func (a *address) run(ctx context.Context, check func(*executor) error) error {
 		return errChecksHang
 	}
 	a.inFlight.Add(1)
-	result := make(chan error, 1)
-	go func() {
+	returned := callDriver(ctx, func() {
 		defer a.inFlight.Add(-1)
-		result <- withClass(check(checks))
-	}()
-	select {
-	case err := <-result:
-		return err
-	case <-ctx.Done():
-	}
-	select {
-	case err := <-result:
-		return err
-	case <-time.After(driverGrace):
+		err = withClass(check(checks))
+	})
+	if !returned {
 		return errChecksHang
 	}
+	return err
 }
 
 // withClass makes an error of the server transient unless it has a class, as package record does.
@@ -178,9 +166,7 @@ func (a *address) Follow(ctx context.Context) (moved bool, err error) {
 	}
 	var h history
 	err = a.ask(ctx, func(c session) (err error) {
-		if c.locksAccount(ctx) {
-			a.locksAccount.Store(true)
-		}
+		a.locksAccount.CompareAndSwap(false, c.locksAccount(ctx))
 		h, err = c.history(ctx)
 		return err
 	})
@@ -207,9 +193,7 @@ func (a *address) askPoolAboutAccount(ctx context.Context) {
 	defer cancel()
 	_ = a.run(waiting, func(*executor) error {
 		return a.requests.runOnce(ctx, locating, func(c session) error {
-			if c.locksAccount(ctx) {
-				a.locksAccount.Store(true)
-			}
+			a.locksAccount.CompareAndSwap(false, c.locksAccount(ctx))
 			return ctx.Err()
 		})
 	})
@@ -222,11 +206,6 @@ const (
 	// markerVersion is the least version of that row. No sweep, of any release, reads a row that is so young.
 	markerVersion = 1 << 62
 )
-
-func (s session) readMarker(ctx context.Context) (r record.Record, err error) {
-	err = s.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &r) }, s.sql.read, []byte(markerKey))
-	return r, err
-}
 
 // Read implements driver.Primary. Over a new connection, it asks which server the address leads to, and reads
 // the failover marker there.
@@ -261,7 +240,7 @@ func (s session) readMarkerOrClock(ctx context.Context) (marker record.Record, e
 		s.sql, err = s.resolve(ctx)
 	}
 	if err == nil {
-		marker, err = s.readMarker(ctx)
+		marker, err = s.readRow(ctx, markerKey)
 	}
 	if classify(s.dialect, err) == noTable {
 		var now int64
@@ -299,13 +278,11 @@ func (a *address) identifyPrimary(ctx context.Context, c session, last identity,
 	}
 	a.lastIdentity.Store(&id)
 	// A pooler makes up the process ID that it announces at the login, and reuses old sessions of the server.
-	announced := uint64(announcedPID(c.conn.(*sql.Conn)))
-	madeUpPID := announced != 0 && announced != id.session
 	const toleranceSeconds = 1
 	olderThanConn := id.sessionAge > time.Since(dialed).Seconds()+toleranceSeconds
 	oldSessionID := c.dialect == MySQL && id.server == last.server && id.session <= last.session // MySQL's IDs grow.
 	switch {
-	case madeUpPID, olderThanConn, oldSessionID:
+	case id.madeUpPID, olderThanConn, oldSessionID:
 		return id, refusePooler()
 	case id.readOnly:
 		return id, errReadOnly
@@ -330,7 +307,7 @@ func swapMarker(ctx context.Context, e *executor, seen driver.Sighting, marker s
 		if err != nil || id.server != seen.Server {
 			return err
 		}
-		old, err := c.readMarker(ctx)
+		old, err := c.readRow(ctx, markerKey)
 		if err != nil || string(old.Value) != seen.Marker {
 			return err
 		}

@@ -20,8 +20,8 @@ import (
 type busyFile struct {
 	driver.Conn // The store needs none of the other methods.
 
-	free atomic.Int64                        // for how many milliseconds of each second the file is not locked
-	row  atomic.Pointer[[]driver.NamedValue] // version and value
+	freeMillis atomic.Int64                        // for how many milliseconds of each second the file is not locked
+	row        atomic.Pointer[[]driver.NamedValue] // version and value
 }
 
 type busyError struct{}
@@ -31,7 +31,7 @@ func (busyError) Code() int     { return 5 }
 
 func (f *busyFile) Driver() driver.Driver { return nil }
 func (f *busyFile) Close() error          { return nil }
-func (f *busyFile) locked() bool          { return time.Now().UnixMilli()%1000 >= f.free.Load() }
+func (f *busyFile) locked() bool          { return time.Now().UnixMilli()%1000 >= f.freeMillis.Load() }
 
 func (f *busyFile) Connect(context.Context) (driver.Conn, error) { return f, nil }
 
@@ -68,45 +68,62 @@ func (r *oneRow) Next(into []driver.Value) error {
 	return nil
 }
 
-// onBusyFile runs a test in virtual time, with a file that is locked all the time.
-func onBusyFile(t *testing.T, url *lockurl.URL, test func(*testing.T, *busyFile, core.Lock)) {
+// busyFileLease is the lease of the locks in a busyFile.
+const busyFileLease = 2 * time.Second
+
+// onBusyFile runs a test in virtual time, with a file that is locked all the time. With fromURL the provider behaves like
+// one that a URL has opened, which waits longer for the file.
+func onBusyFile(t *testing.T, fromURL bool, test func(*testing.T, *busyFile, core.Lock)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		file := new(busyFile)
 		db := sql.OpenDB(file)
 		db.SetMaxOpenConns(2)
-		p, err := New(db, SQLite, &Options{Lease: 2 * time.Second, CloseDB: true})
+		p, err := New(db, SQLite, &Options{Lease: busyFileLease, CloseDB: true})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer p.Close()
-		p.store.url = url
+		if fromURL {
+			p.store.url = new(lockurl.URL)
+		}
 		test(t, file, p.NewLock("a"))
 	})
 }
 
+// Other processes keep the file of SQLite locked for 99 % of the time. A renewal tries so often that it finds the gaps, and so
+// the hold lasts for many leases. Release would report a loss.
 func TestRenewalsFindTheGapsInABusyFile(t *testing.T) {
-	for _, url := range []*lockurl.URL{nil, {}} {
-		onBusyFile(t, url, func(t *testing.T, file *busyFile, l core.Lock) {
-			file.free.Store(1000)
+	const (
+		always     = 1000 // milliseconds of each second
+		onePercent = always / 100
+	)
+	for _, fromURL := range []bool{false, true} {
+		onBusyFile(t, fromURL, func(t *testing.T, file *busyFile, l core.Lock) {
+			file.freeMillis.Store(always)
 			h, err := l.Acquire(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
-			file.free.Store(10)
-			time.Sleep(30 * time.Second)
-			file.free.Store(1000)
+
+			file.freeMillis.Store(onePercent)
+			time.Sleep(15 * busyFileLease)
+
+			file.freeMillis.Store(always)
 			if err := h.Release(t.Context()); err != nil {
-				t.Error(err)
+				t.Errorf("Release: %v", err)
 			}
 		})
 	}
 }
 
+// Another process keeps the file of SQLite locked for good. TryAcquire must report an unavailable backend, and not a deadline that
+// the caller never set.
 func TestAFileThatStaysLockedIsAnOutage(t *testing.T) {
-	onBusyFile(t, new(lockurl.URL), func(t *testing.T, _ *busyFile, l core.Lock) {
+	const fromURL = true
+	onBusyFile(t, fromURL, func(t *testing.T, _ *busyFile, l core.Lock) {
 		if _, err := l.TryAcquire(t.Context()); !errors.Is(err, core.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("TryAcquire: %v", err)
+			t.Errorf("TryAcquire returns %v, want ErrUnavailable without DeadlineExceeded", err)
 		}
 	})
 }

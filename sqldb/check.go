@@ -93,7 +93,7 @@ func (h *healthCheck) failover(ctx context.Context) error {
 			h.Facts["failover"] += "; there is no limit if the address returns to a former primary that lacks this server's GTIDs"
 		}
 	}
-	marker, err := h.readMarker(ctx)
+	marker, err := h.readRow(ctx, markerKey)
 	if len(marker.Value) > 0 && failover == nil {
 		driver.WarnOfMarker(h.Report, fmt.Sprintf(deleteMarker, h.sql.table))
 	}
@@ -134,13 +134,8 @@ func (h *healthCheck) hasPooler(ctx context.Context) bool {
 		var product string
 		return h.row(ctx, mysqlProduct, &product) == nil && strings.Contains(product, "ProxySQL")
 	}
-	conn, ok := h.conn.(*sql.Conn)
-	if !ok {
-		return false
-	}
 	id, err := h.identity(ctx)
-	announced := uint64(announcedPID(conn))
-	return err == nil && announced != 0 && announced != id.session
+	return err == nil && id.madeUpPID
 }
 
 // postgres checks the role and the durability of a PostgreSQL server, the table, any pooler, and failovers.
@@ -190,19 +185,20 @@ func (h *healthCheck) duplicateTables(ctx context.Context) error {
 
 // pooler reports whether a pooler is in front of PostgreSQL, and warns of prepared statements behind one in
 // transaction mode. prepares says that the driver is known to use named prepared statements.
-func (h *healthCheck) pooler(ctx context.Context, prepares bool) error {
-	poolsTransactions, err := h.pooled(ctx)
-	if err != nil {
-		return err
+func (h *healthCheck) pooler(ctx context.Context, prepares bool) (err error) {
+	// One trial misses a busy pooler if a third client happens to borrow the first connection, and to return it in time.
+	for trials := 6; trials > 0 && !h.poolsTransactions; trials-- {
+		if h.poolsTransactions, err = h.switchesConnection(ctx); err != nil {
+			return err
+		}
 	}
-	if !poolsTransactions {
+	if !h.poolsTransactions {
 		h.Facts["pooler"] = "no"
 		if h.hasPooler(ctx) {
 			h.Facts["pooler"] = "yes"
 		}
 		return nil
 	}
-	h.poolsTransactions = true
 	h.Facts["pooler"] = "yes, of transactions"
 	if !prepares { // Unnamed prepared statements fail too, if they are parsed in a separate round trip.
 		prepares, err = h.parsesSeparately(ctx)
@@ -251,18 +247,6 @@ func (h *healthCheck) parsesSeparately(ctx context.Context) (separate bool, err 
 		return true, nil
 	}
 	return separate, err
-}
-
-// pooled reports whether a pooler gives the statements of one client different connections. One trial
-// misses a busy pooler if a third client happens to borrow the first connection, and to return it in time.
-func (h *healthCheck) pooled(ctx context.Context) (bool, error) {
-	const trials = 6
-	for range trials {
-		if found, err := h.switchesConnection(ctx); found || err != nil {
-			return found, err
-		}
-	}
-	return false, nil
 }
 
 // switchesConnection tests once for a pooler in transaction mode, by comparing the IDs of server processes. This

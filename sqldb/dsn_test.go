@@ -27,16 +27,21 @@ func FuzzConnectionStringOfMySQL(f *testing.F) {
 	})
 }
 
+// A connection string of the MySQL driver may leave out the network or the address. It leads to the same server as with the driver's defaults.
 func TestAddressesOfMySQL(t *testing.T) {
 	for address, want := range map[string]string{
-		"": "tcp(127.0.0.1:3306)", "tcp": "tcp(127.0.0.1:3306)", "tcp()": "tcp(127.0.0.1:3306)", "unix": "unix(/tmp/mysql.sock)",
-		"(db:1)": "tcp(db:1)", "tcp4(db:1)": "tcp(db:1)", "tcp6([::1]:1)": "tcp([::1]:1)", "tcp(:1)": "tcp(:1)",
+		"":              "tcp(127.0.0.1:3306)",
+		"tcp":           "tcp(127.0.0.1:3306)",
+		"tcp()":         "tcp(127.0.0.1:3306)",
+		"unix":          "unix(/tmp/mysql.sock)",
+		"(db:1)":        "tcp(db:1)",
+		"tcp4(db:1)":    "tcp(db:1)",
+		"tcp6([::1]:1)": "tcp([::1]:1)",
+		"tcp(:1)":       "tcp(:1)",
 	} {
-		u, err := MySQLScheme().ParseURL("me:secret@" + address + "/app")
-		if err != nil {
-			t.Errorf("%s: %v", address, err)
-		} else if got, err := mysqlDSN(u); got != "me:secret@"+want+"/app?" {
-			t.Errorf("%s becomes %q, %v", address, got, err)
+		got, err := dsnOf(t, "me:secret@"+address+"/app")
+		if got != "me:secret@"+want+"/app?" {
+			t.Errorf("%s becomes %q, %v; want the address %s", address, got, err, want)
 		}
 	}
 }

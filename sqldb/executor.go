@@ -63,7 +63,7 @@ func newExecutor(db *sql.DB, d Dialect, opts *Options) (*executor, error) {
 	}}
 	if d == SQLite {
 		e.pool.direct = true
-		e.stmts = &stmtCache{db: db, byText: make(map[string]*sql.Stmt)}
+		e.stmts = &stmtCache{db: db}
 	}
 	if !e.needsLookup() {
 		e.resolved.Store(e.named)
@@ -83,14 +83,9 @@ func (e *executor) close() error {
 
 func (e *executor) checkPoolSize() error {
 	if !e.ownsDB && e.pool.maxConns() == 1 {
-		return errNoSpare
+		return errOneConnection
 	}
 	return nil
-}
-
-// requireKey returns an error unless the table has its key.
-func (e *executor) requireKey(ctx context.Context, inserts bool) error {
-	return e.key.require(ctx, e, inserts)
 }
 
 // read runs a query, whose rows f reads. After a conflict it retries until ctx ends: SQLite without a
@@ -200,8 +195,12 @@ func (e *executor) runOnce(ctx context.Context, kind requestKind, f func(session
 		c.conn = e.stmts
 		return f(c)
 	}
-	use := connUse{conn: conn, kind: kind, began: time.Now()}
-	defer func() { e.endUse(ctx, use, err) }()
+	began := time.Now()
+	settingsChanged := false // The program must not get its connection back with other settings.
+	defer func() {
+		needsRollback := err != nil && kind.mayBeginTransaction()
+		e.endUse(conn, began, err, settingsChanged || needsRollback)
+	}()
 
 	if c.sql == nil && kind.needsTable() { // No request has located the table yet.
 		c.sql, err = c.resolve(ctx)
@@ -217,7 +216,7 @@ func (e *executor) runOnce(ctx context.Context, kind requestKind, f func(session
 		err = f(c)
 	}
 	if restore != "" {
-		use.settingsChanged = c.execAll(ctx, restore) != nil
+		settingsChanged = c.execAll(ctx, restore) != nil
 	}
 	return err
 }
@@ -230,38 +229,19 @@ func (e *executor) adaptsSession(kind requestKind) bool {
 	return kind.mayBeginTransaction() || e.adaptAlways.Load()
 }
 
-// A connUse describes how one request has used its connection.
-type connUse struct {
-	conn            *borrowedConn
-	kind            requestKind
-	began           time.Time
-	settingsChanged bool // the session variables could not be restored
-}
-
-// endUse closes the connection of a request that has ended with err, or returns it to the pool.
-func (e *executor) endUse(ctx context.Context, use connUse, err error) {
-	discard := e.mustDiscard(use, err)
+// endUse returns a connection to the pool, or closes it. Its request has run since began, and has ended with err. dirty
+// says that the request has left a transaction open, or settings changed.
+func (e *executor) endUse(conn *borrowedConn, began time.Time, err error, dirty bool) {
+	discard := dirty || e.address.needsRoom() || e.needsNewConn(err)
 	if discard {
-		discardConn(use.conn.Conn)
+		discardConn(conn.Conn)
 	}
 	replied := err == nil || isServerError(err)
-	if replied {
-		e.pool.noteReply(time.Since(use.began))
-	}
 	if replied && !discard {
-		e.pool.put(use.conn, record.IsRenewal(ctx))
+		e.pool.put(conn, time.Since(began))
 	} else {
-		e.pool.giveBack(use.conn)
+		e.pool.giveBack(conn)
 	}
-}
-
-// mustDiscard reports whether the connection of a request that has ended with err must be closed.
-func (e *executor) mustDiscard(use connUse, err error) bool {
-	if use.settingsChanged { // The program must not get its connection back with other settings.
-		return true
-	}
-	needsRollback := err != nil && use.kind.mayBeginTransaction()
-	return e.address.needsRoom() || e.needsNewConn(err) || needsRollback
 }
 
 // usesCache reports whether a request should give its connection back, and use prepared statements. Those queue for

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,14 +18,23 @@ import (
 // A fakeServer is a driver.Connector whose logins and replies take time. It counts its connections.
 type fakeServer struct {
 	driver.Connector
-	login, reply time.Duration
-	dead         atomic.Bool  // it replies to nothing
-	restarts     atomic.Int64 // each has closed all connections
-	logins       atomic.Int64 // that have begun
-	aborted      atomic.Int64 // logins that the client has given up
+	login    time.Duration // how long a login takes
+	reply    time.Duration // how long a statement or a ping takes
+	dead     atomic.Bool   // what begins meanwhile never gets a reply, as behind a firewall that drops packets
+	restarts atomic.Int64  // each has closed all connections
+	logins   atomic.Int64  // that have begun
+	aborted  atomic.Int64  // logins that the client has given up
 
-	mu         sync.Mutex
-	open, peak int // connections, including those that are logging in
+	mu   sync.Mutex
+	open int // connections, including those that are logging in
+	peak int // the most that were open at once
+}
+
+// deadServer returns a server that accepts connections, and replies to nothing until the test clears its field dead.
+func deadServer() *fakeServer {
+	server := new(fakeServer)
+	server.dead.Store(true)
+	return server
 }
 
 func (s *fakeServer) await(ctx context.Context, d time.Duration) error {
@@ -44,6 +54,7 @@ func (s *fakeServer) count(n int) (open, peak int) {
 	return s.open, s.peak
 }
 
+// wantOpen checks the number of open connections, once all goroutines are blocked.
 func (s *fakeServer) wantOpen(t *testing.T, when string, want int) {
 	t.Helper()
 	synctest.Wait()
@@ -104,8 +115,14 @@ func (c *fakeConn) QueryContext(ctx context.Context, _ string, _ []driver.NamedV
 	return nil, cmp.Or(c.Ping(ctx), sql.ErrNoRows)
 }
 
-// ownPool stands for the limit of a provider that makes its own connections.
-const ownPool = -1
+// The limit of a test is that of the program's *sql.DB, or one of these.
+const (
+	noLimit = 0  // the program has not called SetMaxOpenConns
+	ownPool = -1 // the provider makes its own connections, as one of Open or a URL does
+)
+
+// requestTimeout is how long each request of these tests waits for its reply.
+const requestTimeout = 5 * time.Second
 
 // openStore returns the store of a provider, and its *sql.DB with that limit. The end of the test closes both.
 func openStore(t *testing.T, server driver.Connector, limit int) (*Store, *sql.DB) {
@@ -127,15 +144,17 @@ func openStore(t *testing.T, server driver.Connector, limit int) (*Store, *sql.D
 	return p.store, p.store.pool.db
 }
 
-// onPools runs a test in virtual time, once for each limit.
-func onPools(t *testing.T, limits map[string]int, test func(t *testing.T, limit int)) {
-	for name, limit := range limits {
+// forEachLimit runs a test in virtual time, once for each limit of connections.
+func forEachLimit(t *testing.T, limits []int, test func(t *testing.T, limit int)) {
+	for _, limit := range limits {
+		special := map[int]string{noLimit: "no limit", ownPool: "Open"}
+		name := cmp.Or(special[limit], fmt.Sprint("limit ", limit))
 		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, limit) }) })
 	}
 }
 
-// hold does to the store what a hold does, until the end of the test.
-func hold(t *testing.T, s *Store) {
+// holdALock makes the store reserve a connection for renewals, as it does while a lock is held, until the end of the test.
+func holdALock(t *testing.T, s *Store) {
 	_ = s.Reserve() // It only warns of a limit of 1.
 	t.Cleanup(s.Unreserve)
 }
@@ -148,13 +167,13 @@ func execWithin(ctx context.Context, s *Store, timeout time.Duration) error {
 	return err
 }
 
-// wantReplies sends n requests at once, each of which must succeed within 5 s.
+// wantReplies sends n requests at once, each of which must succeed within requestTimeout.
 func wantReplies(t *testing.T, s *Store, n int) {
 	t.Helper()
 	var requests sync.WaitGroup
 	for range n {
 		requests.Go(func() {
-			if err := execWithin(t.Context(), s, 5*time.Second); err != nil {
+			if err := execWithin(t.Context(), s, requestTimeout); err != nil {
 				t.Error(err)
 			}
 		})
@@ -162,11 +181,11 @@ func wantReplies(t *testing.T, s *Store, n int) {
 	requests.Wait()
 }
 
-// wantTimeouts sends n requests in a row, each of which must fail after 5 s.
+// wantTimeouts sends n requests in a row, each of which must fail, as it does after requestTimeout.
 func wantTimeouts(t *testing.T, s *Store, n int) {
 	t.Helper()
 	for i := range n {
-		if execWithin(t.Context(), s, 5*time.Second) == nil {
+		if execWithin(t.Context(), s, requestTimeout) == nil {
 			t.Fatalf("request %d has succeeded", i+1)
 		}
 	}
@@ -175,7 +194,7 @@ func wantTimeouts(t *testing.T, s *Store, n int) {
 // takeConns takes n connections until the end of the test, as other code of the program does.
 func takeConns(t *testing.T, db *sql.DB, n int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
 	defer cancel()
 	for range n {
 		conn, err := db.Conn(ctx)

@@ -22,19 +22,19 @@ const (
 	maxFetches = 64
 )
 
-// A fetchMode says what a fetch does besides asking the *sql.DB for a connection.
-type fetchMode struct {
-	ping    bool // it tests the connection
-	first   bool // the pool has no other connection, so the fetch exceeds the limit if the program has used that up
-	overdue bool // it exceeds the limit in any case
+// A fetch takes one connection from the *sql.DB. The pool's mutex guards raised and timer.
+type fetch struct {
+	req     *connRequest // that gets the error; see endFetch for the connection
+	ping    bool         // the fetch tests the connection
+	first   bool         // the pool has no other connection, so the fetch exceeds the limit if the program has used that up
+	overdue bool         // the fetch exceeds the limit in any case
+
+	raised int         // what the fetch has added to the limit
+	timer  *time.Timer // raises the limit if the fetch is slow; nil if that is not needed, or the fetch has ended
 }
 
 // supply starts the fetches that the waiting requests need, and runs again while any of them waits. The caller holds p.mu.
 func (p *pool) supply() {
-	if len(p.requests) > 0 && p.reserved != nil { // See reservesForSecondRequest.
-		p.serve(p.requests[0], p.reserved, nil)
-		p.reserved = nil
-	}
 	if len(p.requests) == 0 {
 		return
 	}
@@ -45,11 +45,11 @@ func (p *pool) supply() {
 		switch {
 		case first, req.fetches == 0 && p.hasRoom(stats, ahead):
 			req.probing = mayPing && time.Since(p.lastReply) > probeAfterIdle
-			p.startFetch(req, fetchMode{ping: req.probing, first: first})
+			p.startFetch(&fetch{req: req, ping: req.probing, first: first})
 		case stats.MaxOpenConnections != 1 && p.isOverdue(req):
 			req.probing = false
 			for range stats.Idle + 1 { // database/sql logs in only when no connection is idle.
-				p.startFetch(req, fetchMode{ping: mayPing, overdue: true})
+				p.startFetch(&fetch{req: req, ping: mayPing, overdue: true})
 			}
 		}
 	}
@@ -99,56 +99,39 @@ func (p *pool) isOverdue(req *connRequest) bool {
 	return false
 }
 
-// startFetch takes a connection from the *sql.DB in the background. An error goes to req; see endFetch for the
-// connection. The caller holds p.mu.
-func (p *pool) startFetch(req *connRequest, mode fetchMode) {
-	req.fetches++
+// startFetch runs a fetch in the background. The caller holds p.mu.
+func (p *pool) startFetch(f *fetch) {
+	f.req.fetches++
 	p.fetches++
 	p.lastAttempt = time.Now()
 	p.running.Go(func() {
 		var conn *borrowedConn
 		var err error
-		f, hasRoom := p.beginFetch(mode)
-		if hasRoom {
-			conn, err = p.connect(req.ctx, f.single, mode.ping)
+		if p.makeRoom(f) {
+			conn, err = p.connect(f)
 		}
 		if conn != nil && p.fetched != nil {
 			p.fetched(conn.Conn)
 		}
-		if kept := p.endFetch(f, req, conn, err); conn != nil && !kept {
-			p.giveBackSurplus(conn)
-		}
+		p.endFetch(f, conn, err)
 	})
 }
 
-// A fetch is what one call of startFetch has changed in its pool. The pool's mutex guards it.
-type fetch struct {
-	single bool        // the *sql.DB has a limit of 1
-	queued bool        // that connection was in use
-	raised int         // what the fetch has added to the limit
-	timer  *time.Timer // raises the limit if the fetch is slow; nil if that is not needed, or the fetch has ended
-}
-
-// beginFetch raises the limit if the fetch may exceed it, and otherwise once the fetch is slow. It reports false if
+// makeRoom raises the limit if the fetch may exceed it, and otherwise once the fetch is slow. It reports false if
 // others have taken the room meanwhile. A fetch must not queue in a full *sql.DB, which would log in for it without a
 // deadline, and for nobody else until that login ends.
-func (p *pool) beginFetch(mode fetchMode) (f *fetch, hasRoom bool) {
+func (p *pool) makeRoom(f *fetch) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	stats := p.db.Stats()
-	f = &fetch{single: stats.MaxOpenConnections == 1}
+	p.foundFull = full(stats)
 	switch {
-	case stats.MaxOpenConnections == 0:
-	case f.single:
-		f.queued = full(stats)
-		if f.queued {
-			p.queued++
-		}
-	case mode.overdue, mode.first && full(stats):
+	case stats.MaxOpenConnections <= 1: // There is no limit, or one that is never raised.
+	case f.overdue, f.first && full(stats):
 		// After an earlier fetch, the *sql.DB may have more connections than its limit.
 		p.setRaised(f, 1+max(stats.InUse-stats.MaxOpenConnections, 0))
 	case full(stats) && stats.Idle == 0:
-		return f, false
+		return false
 	default:
 		f.timer = time.AfterFunc(overdueAfter, func() {
 			p.mu.Lock()
@@ -158,7 +141,7 @@ func (p *pool) beginFetch(mode fetchMode) (f *fetch, hasRoom bool) {
 			}
 		})
 	}
-	return f, true
+	return true
 }
 
 // setRaised sets what a fetch adds to the limit of the *sql.DB. The caller holds p.mu.
@@ -172,9 +155,10 @@ func (p *pool) setRaised(f *fetch, n int) {
 
 // connect returns a connection of the *sql.DB. It returns neither a connection nor an error if the ping has failed, or
 // if it has ended with its request. The login has the values of the request's context.
-func (p *pool) connect(request context.Context, endsWithRequest, ping bool) (*borrowedConn, error) {
+func (p *pool) connect(f *fetch) (*borrowedConn, error) {
+	request := f.req.ctx
 	deadline, _ := request.Deadline()
-	if !endsWithRequest { // A later request needs the login, and MySQL blocks a host after too many aborted ones.
+	if p.db.Stats().MaxOpenConnections != 1 { // A later request needs the login, and MySQL blocks a host after too many aborted ones.
 		request = context.WithoutCancel(request)
 	}
 	ctx, cancel := context.WithTimeout(request, max(loginTimeout, time.Until(deadline)))
@@ -187,43 +171,40 @@ func (p *pool) connect(request context.Context, endsWithRequest, ping bool) (*bo
 		return nil, nil
 	case err != nil:
 		return nil, err
-	case ping && conn.PingContext(ctx) != nil:
+	case f.ping && conn.PingContext(ctx) != nil:
 		discardConn(conn)
 		return nil, nil
 	}
 	return &borrowedConn{Conn: conn, since: time.Now()}, nil
 }
 
-// endFetch restores the limit, and passes the result of connect on. If it reports false, the caller must call giveBackSurplus.
-func (p *pool) endFetch(f *fetch, req *connRequest, conn *borrowedConn, err error) (kept bool) {
+// endFetch restores the limit, and passes the result of connect on.
+func (p *pool) endFetch(f *fetch, conn *borrowedConn, err error) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
+	defer p.unlock()
 	defer p.supply()
 	if f.timer != nil {
 		f.timer.Stop()
 		f.timer = nil
 	}
-	if f.queued {
-		p.queued--
-	}
 	p.setRaised(f, 0)
-	req.fetches--
+	f.req.fetches--
 	p.fetches--
 	if err != nil {
-		p.serve(req, nil, err)
+		p.serve(f.req, nil, err)
 	}
 	if conn == nil {
-		return false
+		return
 	}
 	p.borrowed++
 	if len(p.requests) == 0 {
-		return p.keep(conn)
+		p.keep(conn)
+		return
 	}
-	// If req still waits, only a renewal goes before it. Otherwise req would log in again, beside the login of that other request.
+	// Only a renewal goes before the fetch's own request, which would log in again, beside the login of the other request.
 	next := p.requests[0]
-	if !next.renewal && slices.Contains(p.requests, req) {
-		next = req
+	if !next.renewal && slices.Contains(p.requests, f.req) {
+		next = f.req
 	}
 	p.serve(next, conn, nil)
-	return true
 }

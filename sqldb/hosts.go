@@ -68,7 +68,7 @@ func withOneHost(u *lockurl.URL, name, port string) *lockurl.URL {
 
 // identifyHosts asks all hosts concurrently who they are. It returns an identity and an error for each.
 func identifyHosts(ctx context.Context, db *database, hosts []host) ([]identity, []error) {
-	limit := backgroundConnectTimeout
+	limit := 10 * time.Second
 	// Keep a quarter of the caller's time, so that a host that hangs does not fail the whole health report.
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = time.Until(deadline) * 3 / 4

@@ -30,7 +30,7 @@ type keyCheck struct {
 // keyCheckLife is how long inserts that cannot name the key rely on a check.
 const keyCheckLife = time.Minute
 
-// A keyGuard checks the key of one table, and remembers the result.
+// A keyGuard remembers the last check of the key of one table.
 type keyGuard struct {
 	last atomic.Pointer[keyCheck] // nil until the table is known to have its key
 }
@@ -38,12 +38,12 @@ type keyGuard struct {
 // forget makes the next swap check the key again.
 func (g *keyGuard) forget() { g.last.Store(nil) }
 
-// require returns an error unless the table has its key. A renewal grants nothing, and must not wait for a check.
-func (g *keyGuard) require(ctx context.Context, e *executor, inserts bool) error {
-	if !g.checkIsDue(inserts) || record.IsRenewal(ctx) {
+// requireKey returns an error unless the table has its key. A renewal grants nothing, and must not wait for a check.
+func (e *executor) requireKey(ctx context.Context, inserts bool) error {
+	if !e.key.checkIsDue(inserts) || record.IsRenewal(ctx) {
 		return nil
 	}
-	return g.check(ctx, e)
+	return e.checkKey(ctx)
 }
 
 // checkIsDue reports whether the key must be checked before a write.
@@ -56,9 +56,9 @@ func (g *keyGuard) checkIsDue(inserts bool) bool {
 	return reliesOnCheck && time.Since(last.at) > keyCheckLife
 }
 
-// check returns an error unless the table keeps names unique, and remembers a success. If the schema does not show
-// a unique key of just the names, check tries to insert one name twice.
-func (g *keyGuard) check(ctx context.Context, e *executor) error {
+// checkKey returns an error unless the table keeps names unique, and remembers a success. If the schema does not show
+// a unique key of just the names, checkKey tries to insert one name twice.
+func (e *executor) checkKey(ctx context.Context) error {
 	declared, err := e.findDeclaredKey(ctx)
 	if err != nil {
 		return err
@@ -73,7 +73,7 @@ func (g *keyGuard) check(ctx context.Context, e *executor) error {
 		}
 	}
 	insertCanNameKey := declared && e.dialect != MySQL // MySQL has no ON CONFLICT (name).
-	g.last.Store(&keyCheck{at: time.Now(), inInsert: insertCanNameKey})
+	e.key.last.Store(&keyCheck{at: time.Now(), inInsert: insertCanNameKey})
 	return nil
 }
 
@@ -106,34 +106,29 @@ func (s session) declares(ctx context.Context, key driver.UniqueKey) (bool, erro
 	return slices.ContainsFunc(keys, func(columns []string) bool { return len(columns) == 1 }), err
 }
 
-// keysWith returns the columns of each unique key of the table that includes the column.
+// keysWith returns the columns of each unique key of the table that includes the column. It also learns the
+// index hint for the table of locks.
 func (s session) keysWith(ctx context.Context, key driver.UniqueKey) ([][]string, error) {
-	byIndex := make(map[string][]string)
 	query, args := s.dialect.indexesSQL(key.Table)
-	err := s.query(ctx, func(rows *sql.Rows) error {
-		row, err := scanByName(rows)
-		if row["Non_unique"] == "0" {
-			byIndex[row["Key_name"]] = append(byIndex[row["Key_name"]], row["Column_name"])
-		}
-		// The same rows show which index hint MySQL needs. Caching that now saves a later query.
-		s.learnIndexHint(key, row)
-		return err
-	}, query, args...)
+	rows, err := s.textsByName(ctx, query, args...)
 	if err != nil {
 		return nil, err
 	}
+	hint := ""
+	byIndex := make(map[string][]string)
+	for _, row := range rows {
+		if row["Non_unique"] == "0" {
+			byIndex[row["Key_name"]] = append(byIndex[row["Key_name"]], row["Column_name"])
+		}
+		if row["Key_name"] == "PRIMARY" && row["Seq_in_index"] == "1" && row["Column_name"] == key.Column {
+			hint = forcePrimary
+		}
+	}
+	if s.dialect == MySQL && key.Table == s.sql.table { // That saves the first renewal of several holds a round trip.
+		s.sql.indexHint.Store(&hint)
+	}
 	maps.DeleteFunc(byIndex, func(_ string, columns []string) bool { return !slices.Contains(columns, key.Column) })
 	return slices.Collect(maps.Values(byIndex)), nil
-}
-
-// learnIndexHint caches the FORCE INDEX clause if a row of MySQL's SHOW INDEX says that the primary key of the
-// table of locks begins with the name. That saves the first renewal of several holds a round trip.
-func (s session) learnIndexHint(key driver.UniqueKey, row map[string]string) {
-	isTableOfLocks := s.sql != nil && key.Table == s.sql.table
-	leadsPrimary := row["Key_name"] == "PRIMARY" && row["Seq_in_index"] == "1" && row["Column_name"] == key.Column
-	if s.dialect == MySQL && isTableOfLocks && leadsPrimary {
-		s.sql.indexHint.Store(new(forcePrimary))
-	}
 }
 
 // checkKeysLackTime returns errNoKey if every unique key that includes the name column also includes a date or
@@ -145,15 +140,14 @@ func (s session) checkKeysLackTime(ctx context.Context) error {
 		return err
 	}
 	query, args := s.dialect.columnsSQL(s.sql.table)
-	err = s.query(ctx, func(rows *sql.Rows) error {
-		row, err := scanByName(rows)
+	rows, err := s.textsByName(ctx, query, args...)
+	for _, row := range rows {
 		columnType := strings.ToLower(strings.Trim(row["Type"], `"`)) // PostgreSQL may quote all identifiers.
 		if strings.HasPrefix(columnType, "date") || strings.HasPrefix(columnType, "time") {
 			// A key with this column does not keep names unique.
 			keys = slices.DeleteFunc(keys, func(columns []string) bool { return slices.Contains(columns, row["Field"]) })
 		}
-		return err
-	}, query, args...)
+	}
 	if err == nil && len(keys) == 0 {
 		return errNoKey
 	}
@@ -175,37 +169,17 @@ func (s session) mayHaveOtherFenceKey(ctx context.Context) bool {
 	return err != nil || views > 0
 }
 
-// scanByName returns the current row as text by column name, for a result whose columns differ among the versions
-// of a server.
-func scanByName(rows *sql.Rows) (map[string]string, error) {
-	names, err := rows.Columns()
-	if err != nil {
-		return nil, err
+// textsByName is [session.texts] for a result whose columns differ among the versions of a server.
+func (s session) textsByName(ctx context.Context, text string, args ...any) ([]map[string]string, error) {
+	rows, columns, err := s.texts(ctx, text, args...)
+	named := make([]map[string]string, len(rows))
+	for i, row := range rows {
+		named[i] = make(map[string]string)
+		for j, column := range columns {
+			named[i][column] = row[j]
+		}
 	}
-	texts, err := scanTexts(rows)
-	row := make(map[string]string, len(names))
-	for i, text := range texts {
-		row[names[i]] = text
-	}
-	return row, err
-}
-
-// scanTexts returns the current row as text. NULL is "".
-func scanTexts(rows *sql.Rows) ([]string, error) {
-	names, err := rows.Columns()
-	if err != nil {
-		return nil, err
-	}
-	values := make([]any, len(names))
-	for i := range values {
-		values[i] = new(sql.NullString)
-	}
-	err = rows.Scan(values...)
-	texts := make([]string, len(values))
-	for i, value := range values {
-		texts[i] = value.(*sql.NullString).String
-	}
-	return texts, err
+	return named, err
 }
 
 // tryDuplicate returns errNoKey if one name can be inserted twice. So it accepts whatever else keeps names

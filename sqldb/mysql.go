@@ -23,13 +23,11 @@ var (
 
 // mysqlSession reads the settings.
 func (s session) mysqlSession(ctx context.Context) (mysqlSession, error) {
+	rows, _, err := s.texts(ctx, mysqlSettings)
 	m := make(mysqlSession)
-	err := s.query(ctx, func(rows *sql.Rows) error {
-		var name, value string
-		err := rows.Scan(&name, &value)
-		m[strings.ToLower(name)] = strings.ToUpper(value)
-		return err
-	}, mysqlSettings)
+	for _, row := range rows {
+		m[strings.ToLower(row[0])] = strings.ToUpper(row[1])
+	}
 	return m, err
 }
 
@@ -43,16 +41,11 @@ func (m mysqlSession) changeable() []string {
 // rereadMySQL reads the session variables that can change. It selects them by name, which costs the server far less
 // than the SHOW VARIABLES of the first request.
 func (s session) rereadMySQL(ctx context.Context) (mysqlSession, error) {
-	names := s.sql.settings
-	values := make([]string, len(names))
-	into := make([]any, len(names))
-	for i := range into {
-		into[i] = &values[i]
-	}
-	err := s.row(ctx, mysqlVariables(names), into...)
+	rows, _, err := s.texts(ctx, mysqlVariables(s.sql.settings))
 	m := make(mysqlSession)
-	for i, name := range names {
-		m[name] = asShown(name, values[i])
+	for i, value := range slices.Concat(rows...) {
+		name := s.sql.settings[i]
+		m[name] = asShown(name, value)
 	}
 	return m, err
 }

@@ -25,66 +25,48 @@ func Open(ctx context.Context, connector driver.Connector, d Dialect, opts *Opti
 	return open(ctx, func() (*sql.DB, error) { return sql.OpenDB(limitedConnector{connector}), nil }, d, *cmp.Or(opts, new(Options)), nil)
 }
 
-// A limitedConnector limits the time of each call that has no deadline, and hides the connector's Close.
-//
-// A *sql.DB that is full replaces broken connections in one goroutine, without a deadline, and counts those that
-// it has yet to open. So one server that accepts a connection and never replies would keep it full for good.
-type limitedConnector struct{ driver.Connector }
+// driverGrace is how long a driver may take to return once its context has ended.
+const driverGrace = 250 * time.Millisecond
 
-const backgroundConnectTimeout = 10 * time.Second
-
-// Connect implements driver.Connector. It returns soon after ctx has ended. lib/pq ignores the context while it
-// logs in, so its goroutine is left behind until that connection ends.
-func (c limitedConnector) Connect(ctx context.Context) (driver.Conn, error) {
-	if _, limited := ctx.Deadline(); !limited {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, backgroundConnectTimeout)
-		defer cancel()
-	}
-	var conn driver.Conn
-	result := make(chan error)
-	abandoned := make(chan struct{})
+// callDriver calls f, and reports whether f has returned within driverGrace of the end of ctx. lib/pq ignores the context
+// while it logs in. The goroutine of f is then left behind until that connection ends, and the caller must not read what f writes.
+func callDriver(ctx context.Context, f func()) bool {
+	returned := make(chan struct{})
 	go func() {
-		var err error
-		conn, err = c.Connector.Connect(ctx)
-		select {
-		case result <- err:
-		case <-abandoned:
-			if err == nil {
-				_ = conn.Close()
-			}
-		}
+		defer close(returned)
+		f()
 	}()
 	select {
-	case err := <-result:
-		return conn, err
+	case <-returned:
+		return true
 	case <-ctx.Done():
 	}
 	select {
-	case err := <-result:
-		return conn, err
-	case <-time.After(driverGrace): // A driver that heeds ctx would have returned by now.
-		close(abandoned)
-		return nil, ctx.Err()
+	case <-returned:
+		return true
+	case <-time.After(driverGrace):
+		return false
 	}
 }
 
-// openLimited is sql.Open with a [limitedConnector], if the driver's connections can be cancelled.
-func openLimited(name, dsn string) (*sql.DB, error) {
-	db, err := sql.Open(name, dsn)
-	if err != nil {
-		return nil, err
+// A limitedConnector ends each login with its context, even that of lib/pq, and hides the connector's Close.
+type limitedConnector struct{ driver.Connector }
+
+// Connect implements driver.Connector. A connection that arrives too late is closed.
+func (c limitedConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	var conn driver.Conn
+	var err error
+	returned := callDriver(ctx, func() {
+		conn, err = c.Connector.Connect(ctx)
+		if err == nil && ctx.Err() != nil {
+			_ = conn.Close()
+			err = ctx.Err()
+		}
+	})
+	if !returned {
+		return nil, ctx.Err()
 	}
-	d, ok := db.Driver().(driver.DriverContext)
-	if !ok {
-		return db, nil
-	}
-	_ = db.Close() // It has no connection yet.
-	connector, err := d.OpenConnector(dsn)
-	if err != nil {
-		return nil, err
-	}
-	return sql.OpenDB(limitedConnector{connector}), nil
+	return conn, err
 }
 
 // The connections of a *sql.DB that a provider has made.

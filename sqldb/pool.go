@@ -8,7 +8,6 @@ import (
 	"reflect"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/distlock/distlock-go/core"
@@ -35,27 +34,29 @@ type pool struct {
 	ctx     context.Context // ends when the pool is closed
 	cancel  context.CancelFunc
 	running sync.WaitGroup // the fetches
-	slow    atomic.Bool    // the last reply took slowReply or more
 
 	mu          sync.Mutex
-	holds       int            // calls of reserve that were not undone
-	borrowed    int            // connections that the pool has: those of requests, the reserved one and the spares
-	reserved    *borrowedConn  // idle, or nil
-	spares      []spare        // idle, the newest last
-	requests    []*connRequest // that wait for a connection, in the order in which they get one
-	fetches     int            // in progress
-	queued      int            // those of the fetches that wait for the only connection of db
-	raised      int            // what the fetches have added to the limit of db
-	lastReply   time.Time      // when a connection last served a request
-	lastAttempt time.Time      // when a fetch last began, or a request took an idle connection
-	supplyTimer *time.Timer    // calls resupply while requests wait; nil before its first use
-	spareTimer  *time.Timer    // calls returnSpares while there are spares; nil before its first use
+	holds       int             // calls of reserve that were not undone
+	borrowed    int             // connections that the pool has: those of requests, the reserved one and the spares
+	reserved    *borrowedConn   // idle, or nil
+	spares      []*borrowedConn // idle, the newest last
+	dropped     []*borrowedConn // that unlock gives back; they no longer count as borrowed
+	requests    []*connRequest  // that wait for a connection, in the order in which they get one
+	fetches     int             // in progress
+	foundFull   bool            // all connections of db were in use when the last fetch began
+	raised      int             // what the fetches have added to the limit of db
+	slow        bool            // the last reply took slowReply or more
+	lastReply   time.Time       // when a connection last served a request
+	lastAttempt time.Time       // when a fetch last began, or a request took an idle connection
+	supplyTimer *time.Timer     // calls resupply while requests wait; nil before its first use
+	spareTimer  *time.Timer     // calls returnSpares while there are spares; nil before its first use
 }
 
 // A borrowedConn is a connection that the pool has taken from its *sql.DB.
 type borrowedConn struct {
 	*sql.Conn
-	since time.Time
+	since     time.Time // when the pool took it
+	idleSince time.Time // when it last became a spare
 }
 
 // A connRequest is a call of get that waits for a connection.
@@ -72,7 +73,7 @@ type connRequest struct {
 
 const ownDBRemedy = "give the locks a *sql.DB of their own and set Options.CloseDB, or raise SetMaxOpenConns above what the program uses at a time"
 
-var errNoSpare = errors.New("the *sql.DB has only one connection, so none can be kept for renewals, and a hold is lost " +
+var errOneConnection = errors.New("the *sql.DB has only one connection, so none can be kept for renewals, and a hold is lost " +
 	"if other code keeps that connection busy for most of a lease: " + ownDBRemedy)
 
 // newPool returns a pool that the caller must close.
@@ -91,15 +92,9 @@ func (p *pool) close() {
 	}
 	p.mu.Unlock()
 	p.returnSpares(0)
-	ended := make(chan struct{})
-	go func() {
-		p.running.Wait()
-		close(ended)
-	}()
-	select {
-	case <-ended:
-	case <-time.After(2 * driverGrace): // A limitedConnector returns after one driverGrace.
-	}
+	ctx, cancel := context.WithTimeout(context.Background(), driverGrace) // A limitedConnector returns after that time.
+	defer cancel()
+	callDriver(ctx, p.running.Wait)
 }
 
 // maxConns returns the limit of the *sql.DB, without what the fetches have added.
@@ -144,17 +139,15 @@ func (p *pool) reserve() {
 // connection.
 func (p *pool) unreserve() {
 	p.mu.Lock()
-	var conn *borrowedConn
+	defer p.unlock()
 	p.holds--
-	if p.holds == 0 {
-		p.adjustLimit(-1)
-		conn = p.reserved
-		p.reserved = nil
+	if p.holds > 0 {
+		return
 	}
-	surplus := conn != nil && !p.keep(conn)
-	p.mu.Unlock()
-	if surplus {
-		p.giveBackSurplus(conn)
+	p.adjustLimit(-1)
+	if conn := p.reserved; conn != nil {
+		p.reserved = nil
+		p.keep(conn)
 	}
 }
 
@@ -162,17 +155,25 @@ func (p *pool) unreserve() {
 // the program has overwritten it. The caller holds p.mu.
 func (p *pool) adjustLimit(n int) (changed bool) { return !p.private && raisedLimits.add(p.db, n) }
 
-// get returns an idle connection of the pool, or else waits for one. The caller must give it to put or giveBack.
+// get returns the reserved connection or the newest spare, or else waits for one. The caller must give it to put or giveBack.
 func (p *pool) get(ctx context.Context) (*borrowedConn, error) {
 	for {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
 		p.mu.Lock()
-		conn, isSpare := p.takeIdle()
+		conn := p.reserved
+		p.reserved = nil
+		isSpare := conn == nil && len(p.spares) > 0
+		if isSpare {
+			newest := len(p.spares) - 1
+			conn = p.spares[newest]
+			p.spares = slices.Delete(p.spares, newest, newest+1)
+		}
 		if conn == nil {
 			return p.wait(ctx)
 		}
+		p.lastAttempt = time.Now()
 		p.mu.Unlock()
 		// Closing the *sql.DB leaves a borrowed connection open, but the request must fail all the same.
 		if err := p.closedError(ctx); err != nil {
@@ -184,23 +185,6 @@ func (p *pool) get(ctx context.Context) (*borrowedConn, error) {
 		}
 		p.giveBack(conn)
 	}
-}
-
-// takeIdle returns the reserved connection, or else the newest spare, or nil. The caller holds p.mu.
-func (p *pool) takeIdle() (conn *borrowedConn, isSpare bool) {
-	switch last := len(p.spares) - 1; {
-	case p.reserved != nil:
-		conn = p.reserved
-		p.reserved = nil
-	case last >= 0:
-		conn = p.spares[last].conn
-		isSpare = true
-		p.spares = slices.Delete(p.spares, last, last+1)
-	default:
-		return nil, false
-	}
-	p.lastAttempt = time.Now()
-	return conn, isSpare
 }
 
 // wait queues a request, and returns when it has a connection or ctx has ended. The caller holds p.mu, which wait releases.
@@ -258,39 +242,18 @@ func (p *pool) serve(req *connRequest, conn *borrowedConn, err error) {
 // slowReply is the round trip from which the pool reserves a connection even of a *sql.DB without a limit.
 const slowReply = 500 * time.Millisecond
 
-// noteReply records how long a request has taken on its connection.
-func (p *pool) noteReply(took time.Duration) { p.slow.Store(!p.direct && took >= slowReply) }
-
-// put takes back a connection on which a request has got its reply. renewal says that the request was one.
-func (p *pool) put(conn *borrowedConn, renewal bool) {
+// put takes back a connection on which a request has got its reply, after that time.
+func (p *pool) put(conn *borrowedConn, took time.Duration) {
 	p.mu.Lock()
+	defer p.unlock()
 	p.lastReply = time.Now()
+	p.slow = !p.direct && took >= slowReply
 	// If the program has set its own limit while locks are held, raise it again. A higher limit wakes
 	// no query that already waits, so fetch a connection for that query.
 	if p.holds > 0 && p.adjustLimit(0) && p.ctx.Err() == nil {
-		p.startFetch(&connRequest{ctx: p.ctx}, fetchMode{})
+		p.startFetch(&fetch{req: &connRequest{ctx: p.ctx}})
 	}
-	kept := true
-	if renewal && p.reservesForSecondRequest() {
-		p.reserved = conn
-	} else {
-		kept = p.keep(conn)
-	}
-	p.mu.Unlock()
-	if !kept {
-		p.giveBackSurplus(conn)
-	}
-}
-
-// reservesForSecondRequest reports whether the connection of a renewal should not go to the first request at once. A
-// renewal often reads and then writes. A further attempt that is logging in would take the connection in between, and
-// repeat the read. That attempt gets the connection at the next call of supply. The caller holds p.mu.
-func (p *pool) reservesForSecondRequest() bool {
-	if len(p.requests) == 0 || p.holds == 0 || p.reserved != nil {
-		return false
-	}
-	first := p.requests[0]
-	return first.renewal && first.fetches > 0
+	p.keep(conn)
 }
 
 // giveBack returns a connection to the *sql.DB, which checks whether it is broken. That may leave room for a fetch.
@@ -302,15 +265,26 @@ func (p *pool) giveBack(conn *borrowedConn) {
 	p.supply()
 }
 
-// giveBackSurplus is giveBack for a connection that keep has refused.
-func (p *pool) giveBackSurplus(conn *borrowedConn) {
-	conn.Close()
-	p.resupply()
+// drop gives up a connection. The connection stops counting at once, so that two callers cannot both give up the pool's
+// last one. The caller holds p.mu, and must release it by unlock.
+func (p *pool) drop(conn *borrowedConn) {
+	p.borrowed--
+	p.dropped = append(p.dropped, conn)
 }
 
-// keep hands a working connection to the first request, or keeps it idle. If keep reports false, the connection no longer counts
-// as the pool's, so that two callers cannot both give up its last one. The caller holds p.mu, and must then call giveBackSurplus.
-func (p *pool) keep(conn *borrowedConn) bool {
+// unlock releases p.mu, and then gives back the dropped connections, because a driver may block while it closes one.
+func (p *pool) unlock() {
+	dropped := p.dropped
+	p.dropped = nil
+	p.mu.Unlock()
+	for _, conn := range dropped {
+		conn.Close()
+		p.resupply()
+	}
+}
+
+// keep hands a working connection to the first request, keeps it idle, or drops it. The caller holds p.mu, and must release it by unlock.
+func (p *pool) keep(conn *borrowedConn) {
 	limit := p.stats().MaxOpenConnections
 	unwanted := len(p.requests) == 0
 	switch {
@@ -321,10 +295,8 @@ func (p *pool) keep(conn *borrowedConn) bool {
 	case unwanted && p.maySpare(conn, limit):
 		p.addSpare(conn)
 	default:
-		p.borrowed--
-		return false
+		p.drop(conn)
 	}
-	return true
 }
 
 // goesBeforeProgram reports whether a request gets a returned connection, for which the program's queries may wait too.
@@ -347,7 +319,7 @@ func (p *pool) needsReserved(limit int) bool {
 		return false
 	}
 	if limit == 0 { // A renewal can always connect, but a slow server leaves it no time for a ping or a login.
-		return p.slow.Load()
+		return p.slow
 	}
 	return limit > 1 // A single connection cannot be spared.
 }
@@ -362,23 +334,19 @@ func (p *pool) exhausted() error {
 	defer p.mu.Unlock()
 	stats := p.stats()
 	// The *sql.DB also counts a connection as in use during its login, and on its way from one request to the next.
-	loggingIn := p.fetches > p.queued
+	loggingIn := p.fetches > 0 && !p.foundFull
 	mayBeOurs := p.private || p.borrowed > 0 || loggingIn || time.Since(p.lastReply) < passingTime
 	if mayBeOurs || stats.MaxOpenConnections != 1 || !full(stats) {
 		return nil
 	}
-	return &exhaustedError{p.db, stats.InUse}
+	return &exhaustedError{p.db}
 }
 
-// An exhaustedError says that other code of the program has all connections of a *sql.DB. The statistics of a *sql.DB
-// do not distinguish those from the connections that it opens in the background.
-type exhaustedError struct {
-	db    *sql.DB
-	inUse int
-}
+// An exhaustedError says that other code of the program has the only connection of a *sql.DB.
+type exhaustedError struct{ db *sql.DB }
 
-func (e *exhaustedError) Error() string {
-	return fmt.Sprintf("no free connection: other code of this program is using all of the *sql.DB (%d), or they are still being opened: %s", e.inUse, ownDBRemedy)
+func (*exhaustedError) Error() string {
+	return "no free connection: other code of this program is using the only one of the *sql.DB, or it is still being opened: " + ownDBRemedy
 }
 
 // WaitsFor reports whether conn is the only connection of the *sql.DB, so that whoever keeps conn waits

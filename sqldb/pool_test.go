@@ -9,36 +9,48 @@ import (
 	"time"
 )
 
-// A try behind a slow waiter fails with that waiter's reason, so the pool must not blame the program for its own use.
+// With a *sql.DB of one connection, Exhausted tells the user that other code of the program keeps that connection.
+// It must not blame the program while the store itself has the connection.
 func TestOnlyOtherCodeExhaustsThePool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, db := openStore(t, &fakeServer{login: time.Second}, 1)
-		time.AfterFunc(time.Second/2, func() {
+		const limit = 1
+		server := &fakeServer{login: time.Second}
+		s, db := openStore(t, server, limit)
+		time.AfterFunc(server.login/2, func() {
 			if err := s.Exhausted(); err != nil {
-				t.Errorf("while the pool connects: %v", err)
+				t.Errorf("while the store logs in: %v", err)
 			}
 		})
 		wantReplies(t, s, 1)
-		takeConns(t, db, 1)
+
+		// For passingTime after a reply, the connection could still be on its way to the store's next request.
+		takeConns(t, db, limit)
 		if err := s.Exhausted(); err != nil {
-			t.Errorf("while the connection may be passing to the next request: %v", err)
+			t.Errorf("directly after a reply: %v", err)
 		}
+
 		time.Sleep(passingTime)
 		if s.Exhausted() == nil {
-			t.Error("other code keeps the only connection, and the pool does not say so")
+			t.Error("other code keeps the only connection, and the store does not say so")
 		}
 	})
 }
 
-// Requests that begin together share the one connection that the program has left.
+// The program keeps all connections of its *sql.DB, so the store has only the one that it adds while a lock is held. Requests
+// that begin together must share that connection. The server replies at once, so virtual time passes only if a request is stuck.
 func TestNoRequestWaitsBesideTheReservedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, db := openStore(t, new(fakeServer), 2)
-		takeConns(t, db, 2)
+		const (
+			limit      = 2
+			concurrent = 4    // requests
+			rounds     = 2000 // to meet many orders of the goroutines
+		)
+		s, db := openStore(t, new(fakeServer), limit)
+		takeConns(t, db, limit)
 		began := time.Now()
-		for range 2000 {
-			_ = s.Reserve()
-			wantReplies(t, s, 4)
+		for range rounds {
+			_ = s.Reserve() // A hold begins.
+			wantReplies(t, s, concurrent)
 			s.Unreserve()
 		}
 		if waited := time.Since(began); waited > 0 {
@@ -47,98 +59,115 @@ func TestNoRequestWaitsBesideTheReservedConnection(t *testing.T) {
 	})
 }
 
-// Bursts of requests and of the program's queries meet, after pauses that leave the pool's connections idle.
+// A healthy server never gets more connections than the limit allows, although the store and the program both send
+// bursts that could use many more.
 func TestTheLimitHoldsWhileTheServerReplies(t *testing.T) {
-	onPools(t, map[string]int{"Open": ownPool, "limit 2": 2, "limit 8": 8}, func(t *testing.T, limit int) {
+	forEachLimit(t, []int{ownPool, 2, 8}, func(t *testing.T, limit int) {
+		allowed := limit + 1 // The store adds one for the renewals of its lock.
+		queries := 2 * limit // of the program, in each burst
+		if limit == ownPool {
+			allowed = ownConns
+			queries = 0 // The program has no access to these connections.
+		}
 		server := &fakeServer{login: 100 * time.Millisecond, reply: 10 * time.Millisecond}
 		s, db := openStore(t, server, limit)
-		hold(t, s)
+		holdALock(t, s)
+
 		for range 3 {
 			var program sync.WaitGroup
-			for range 2 * limit {
+			for range queries {
 				program.Go(func() {
-					time.Sleep(server.login / 2)
+					time.Sleep(server.login / 2) // The queries begin during the store's logins.
 					_, _ = db.ExecContext(t.Context(), "SELECT 1")
 				})
 			}
 			wantReplies(t, s, 2*ownConns)
 			program.Wait()
-			time.Sleep(spareTime * 3 / 4)
+			time.Sleep(spareTime * 3 / 4) // The next burst finds the connections idle, but still open.
 		}
-		most := limit + 1
-		if limit == ownPool {
-			most = ownConns
-		}
+
 		// Whether the last connection is needed depends on the order of goroutines at one instant.
-		if _, peak := server.count(0); peak > most || peak < most-1 || server.aborted.Load() > 0 {
-			t.Errorf("%d connections were open at once, and the limit is %d; %d logins were aborted", peak, most, server.aborted.Load())
+		if _, peak := server.count(0); peak > allowed || peak < allowed-1 {
+			t.Errorf("%d connections were open at once, want %d or one less", peak, allowed)
+		}
+		if n := server.aborted.Load(); n > 0 {
+			t.Errorf("%d logins were aborted, want none", n)
 		}
 	})
 }
 
-// The login of the first request ends after 11 s, which is during the third request.
+// On an overloaded server, a login takes longer than a request waits. The login goes on when its request has timed out,
+// so a later request gets the connection.
 func TestASlowLoginOutlastsItsRequest(t *testing.T) {
-	onPools(t, map[string]int{"Open": ownPool, "no limit": 0, "limit 2": 2}, func(t *testing.T, limit int) {
-		s, _ := openStore(t, &fakeServer{login: 11 * time.Second, reply: 3 * time.Second}, limit)
-		hold(t, s)
+	forEachLimit(t, []int{ownPool, noLimit, 2}, func(t *testing.T, limit int) {
+		// The first login ends a second after the third request has begun, which leaves time for the reply.
+		server := &fakeServer{login: 2*requestTimeout + time.Second, reply: requestTimeout - 2*time.Second}
+		s, _ := openStore(t, server, limit)
+		holdALock(t, s)
 		wantTimeouts(t, s, 2)
 		wantReplies(t, s, 1)
 	})
 }
 
+// Logins that began during an outage hang. The first request after the outage must not wait for them.
 func TestALoginToADeadServerDoesNotDelayRecovery(t *testing.T) {
-	onPools(t, map[string]int{"Open": ownPool, "no limit": 0, "limit 1": 1, "limit 2": 2}, func(t *testing.T, limit int) {
+	forEachLimit(t, []int{ownPool, noLimit, 1, 2}, func(t *testing.T, limit int) {
+		const requestsInOutage = ownConns + 4 // more than any of these pools has connections
 		server := &fakeServer{login: time.Millisecond, reply: time.Millisecond}
 		s, _ := openStore(t, server, limit)
-		hold(t, s)
-		for range 2 { // The server is dead from the start, and then dies after a reply.
+		holdALock(t, s)
+		for range 2 { // The first outage meets a store without a connection, and the second a store that has one.
 			server.dead.Store(true)
-			wantTimeouts(t, s, 20)
+			wantTimeouts(t, s, requestsInOutage)
 			server.dead.Store(false)
 			wantReplies(t, s, 1)
 		}
 	})
 }
 
-// crowdInAnOutage sends twice as many requests at a time as any pool logs in for, for that long.
-func crowdInAnOutage(t *testing.T, s *Store, length time.Duration) {
+// keepRequesting keeps a crowd of requests waiting for that long, each of which must time out. The crowd is twice as large as
+// the number of logins that any pool begins at once.
+func keepRequesting(t *testing.T, s *Store, length time.Duration) {
 	var crowd sync.WaitGroup
 	for range 2 * ownConns {
-		crowd.Go(func() { wantTimeouts(t, s, int(length/(5*time.Second))) })
+		crowd.Go(func() { wantTimeouts(t, s, int(length/requestTimeout)) })
 	}
 	crowd.Wait()
 }
 
+// However many requests wait, and however high the limit is, a server that does not reply gets at most ownConns logins
+// at first, and then one a second.
 func TestADeadServerGetsALoginASecond(t *testing.T) {
-	onPools(t, map[string]int{"Open": ownPool, "no limit": 0, "limit 4": 4, "limit 200": 200}, func(t *testing.T, limit int) {
-		const seconds = 25 // No login times out.
-		server := new(fakeServer)
-		server.dead.Store(true)
+	forEachLimit(t, []int{ownPool, noLimit, 4, 200}, func(t *testing.T, limit int) {
+		const outage = loginTimeout - requestTimeout // No login times out, which would make room for another.
+		server := deadServer()
 		s, _ := openStore(t, server, limit)
-		crowdInAnOutage(t, s, seconds*time.Second)
-		if n := server.logins.Load(); n > ownConns+seconds {
-			t.Errorf("%d logins, want at most %d at first and one a second", n, ownConns)
+		keepRequesting(t, s, outage)
+		if got, most := server.logins.Load(), ownConns+int64(outage/time.Second); got > most {
+			t.Errorf("%d logins, want at most %d", got, most)
 		}
 	})
 }
 
-// The program has its whole share at once after an outage. Its limit is restored by the end of the logins, or by Close.
+// After an outage the program can use its whole limit at once, because the store has raised the limit for each of its hung
+// logins. The limit is restored when these logins time out, or when the store is closed.
 func TestHungLoginsTakeNothingFromTheProgram(t *testing.T) {
-	for name, end := range map[string]func(*Store){
+	for name, endLogins := range map[string]func(*Store){
 		"timeout": func(*Store) { time.Sleep(loginTimeout) },
 		"Close":   func(s *Store) { s.Close() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const limit = 4
-				server := new(fakeServer)
-				server.dead.Store(true)
+				server := deadServer()
 				s, db := openStore(t, server, limit)
-				crowdInAnOutage(t, s, 10*time.Second)
+				keepRequesting(t, s, 2*requestTimeout)
+
 				server.dead.Store(false)
 				takeConns(t, db, limit)
-				end(s)
-				server.wantOpen(t, "afterwards", limit)
+
+				endLogins(s)
+				server.wantOpen(t, "when only the program's connections are left", limit)
 				if n := db.Stats().MaxOpenConnections; n != limit {
 					t.Errorf("the limit is %d, want %d", n, limit)
 				}
@@ -147,45 +176,68 @@ func TestHungLoginsTakeNothingFromTheProgram(t *testing.T) {
 	}
 }
 
-// A deafServer's logins ignore their context, as those of lib/pq do, and end with the test.
-type deafServer struct {
+// A deafDriver's logins ignore their context, as those of lib/pq do, and end with the test.
+type deafDriver struct {
 	*fakeServer
 	test context.Context
 }
 
-func (s deafServer) Connect(context.Context) (driver.Conn, error) {
-	return s.fakeServer.Connect(s.test)
+func (d deafDriver) Connect(context.Context) (driver.Conn, error) {
+	return d.fakeServer.Connect(d.test)
 }
 
+// With a driver that cannot abort a login, the store stops at maxFetches hung logins, and Close returns without them.
 func TestLoginsThatNeverEndAreBoundedAndDoNotBlockClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := new(fakeServer)
-		server.dead.Store(true)
-		s, _ := openStore(t, deafServer{server, t.Context()}, 0)
-		crowdInAnOutage(t, s, 5*time.Minute)
+		server := deadServer()
+		s, _ := openStore(t, deafDriver{fakeServer: server, test: t.Context()}, noLimit)
+		keepRequesting(t, s, 5*maxFetches*time.Second) // At one login a second, that is time for five times as many.
 		s.Close()
 		server.wantOpen(t, "after the outage", maxFetches)
 	})
 }
 
+// A provider of Open gives up a login after loginTimeout, even if the driver cannot abort it. If that login succeeds later,
+// nobody can use its connection, so the provider closes it.
+func TestAnAbandonedLoginLeavesNoConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := &fakeServer{login: 2 * loginTimeout}
+		s, _ := openStore(t, deafDriver{fakeServer: server, test: t.Context()}, ownPool)
+		wantTimeouts(t, s, 1)
+		server.wantOpen(t, "during the login", 1)
+		time.Sleep(server.login)
+		server.wantOpen(t, "after the login", 0)
+	})
+}
+
+// On a *sql.DB without a limit a renewal can always log in, so a holder normally keeps no connection. A slow server leaves
+// no time for a login, so there the holder keeps one.
 func TestPoolWithoutALimitReservesOnlyWhileTheServerIsSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := new(fakeServer)
-		s, db := openStore(t, server, 0)
-		hold(t, s)
-		for _, reply := range []time.Duration{time.Millisecond, time.Second, time.Millisecond} {
-			server.reply = reply
+		s, db := openStore(t, server, noLimit)
+		holdALock(t, s)
+		for _, step := range []struct {
+			reply    time.Duration
+			wantKept int // connections
+		}{
+			{reply: time.Millisecond, wantKept: 0},
+			{reply: 2 * slowReply, wantKept: 1},
+			{reply: time.Millisecond, wantKept: 0},
+		} {
+			server.reply = step.reply
 			wantReplies(t, s, 1)
-			time.Sleep(spareTime)
+			time.Sleep(spareTime) // A connection that is merely idle has gone back by then.
 			synctest.Wait()
-			if reserved := db.Stats().InUse == 1; reserved != (reply == time.Second) {
-				t.Errorf("after a reply in %v, a connection is reserved: %v", reply, reserved)
+			if kept := db.Stats().InUse; kept != step.wantKept {
+				t.Errorf("after a reply in %v the store keeps %d connections, want %d", step.reply, kept, step.wantKept)
 			}
 		}
 	})
 }
 
-// The server turns slow just before the check.
+// Follow looks for a new primary. On MySQL it first asks a question on the connection of the renewals, and waits a second for
+// the reply. If the server is slower, that connection must stay open, because the next request may have no time for a login.
 func TestACheckOfTheAddressLeavesASlowConnectionOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := new(fakeServer)
@@ -194,32 +246,37 @@ func TestACheckOfTheAddressLeavesASlowConnectionOpen(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer p.Close()
-		hold(t, p.store)
+		holdALock(t, p.store)
 		wantReplies(t, p.store, 1)
+
 		server.reply = 2 * time.Second
-		server.login = 4 * time.Second
-		_, _ = p.store.address.Follow(t.Context()) // This server answers no query.
-		if err := execWithin(t.Context(), p.store, server.login); err != nil {
-			t.Errorf("a request with no time for a login: %v", err)
+		server.login = 2 * server.reply
+		_, _ = p.store.address.Follow(t.Context()) // It fails, because the fake server returns no rows.
+
+		timeout := server.login // enough for a reply, but not for a login and a reply
+		if err := execWithin(t.Context(), p.store, timeout); err != nil {
+			t.Errorf("the request after the check: %v", err)
 		}
 	})
 }
 
-// The second login ends when no request waits any longer. This server answers no query, so a connection
-// that has to compare its server with the new primary is closed.
+// After a failover, no request may use a connection to the former primary, not even one that the store has opened and never used.
 func TestAnUnusedConnectionLeavesAFormerPrimary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		// Two requests each begin a login. The first connection serves both, before the second login ends.
+		const oldConns = 2
 		server := &fakeServer{login: 100 * time.Millisecond, reply: 10 * time.Millisecond}
 		s, _ := openStore(t, server, ownPool)
 		time.AfterFunc(server.login/2, func() { wantReplies(t, s, 1) })
 		wantReplies(t, s, 1)
 		time.Sleep(server.login)
-		server.wantOpen(t, "before the failover", 2)
+		server.wantOpen(t, "before the failover", oldConns)
 
+		// The store learns of a new primary. No old connection can show that it leads there, so the next request must log in.
 		s.address.conns.suspectAll(history{timeline: 2})
 		wantReplies(t, s, 1)
-		if n := server.logins.Load(); n != 3 {
-			t.Errorf("%d logins, want one more after the failover", n)
+		if n := server.logins.Load(); n != oldConns+1 {
+			t.Errorf("%d logins, want %d", n, oldConns+1)
 		}
 	})
 }

@@ -2,6 +2,7 @@ package sqldb
 
 import (
 	"context"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -34,9 +35,11 @@ func renewalContext(t *testing.T) context.Context {
 		t.Fatal(err)
 	}
 	defer p.Close()
-	if _, err := p.NewLock("a").Acquire(t.Context()); err != nil {
+	h, err := p.NewLock("a").Acquire(t.Context())
+	if err != nil {
 		t.Fatal(err)
 	}
+	defer runtime.KeepAlive(h) // The garbage collector would release the lock before its first renewal.
 	return <-spy.found
 }
 
@@ -48,17 +51,15 @@ type replyOrder struct {
 	names   []string
 }
 
-// send sends the named requests one after another. It returns when the first has begun.
-func (o *replyOrder) send(ctx context.Context, names ...string) {
+// send begins a request with that name, and returns when the request waits for its connection or its reply.
+func (o *replyOrder) send(ctx context.Context, name string) {
 	o.senders.Go(func() {
-		for _, name := range names {
-			if err := execWithin(ctx, o.store, time.Minute); err != nil {
-				name = err.Error()
-			}
-			o.mu.Lock()
-			o.names = append(o.names, name)
-			o.mu.Unlock()
+		if err := execWithin(ctx, o.store, time.Minute); err != nil {
+			name = err.Error()
 		}
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.names = append(o.names, name)
 	})
 	synctest.Wait()
 }
@@ -71,38 +72,22 @@ func (o *replyOrder) want(t *testing.T, names ...string) {
 	}
 }
 
-// The pool has one connection, and further logins take longer than all requests.
+// A renewal overtakes the requests that wait for a connection, because a late renewal loses the lock. Here all requests
+// must take turns on one connection.
 func TestRenewalsGoFirst(t *testing.T) {
-	onPools(t, map[string]int{"Open": ownPool, "no limit": 0, "limit 1": 1, "limit 2": 2}, func(t *testing.T, limit int) {
+	forEachLimit(t, []int{ownPool, noLimit, 1, 2}, func(t *testing.T, limit int) {
 		renewal := renewalContext(t)
 		server := &fakeServer{reply: 100 * time.Millisecond}
 		s, _ := openStore(t, server, limit)
-		hold(t, s)
-		wantReplies(t, s, 1)
-		server.login = 20 * time.Second
+		holdALock(t, s)
+		wantReplies(t, s, 1)            // That opens the connection.
+		server.login = 20 * time.Second // No further connection arrives in time.
 
 		order := replyOrder{store: s}
-		order.send(t.Context(), "first")
+		order.send(t.Context(), "first") // It has the connection, and the others wait.
 		order.send(t.Context(), "second")
 		order.send(t.Context(), "third")
 		order.send(renewal, "renewal")
 		order.want(t, "first", "renewal", "second", "third")
-	})
-}
-
-// On a slow server, a renewal's second attempt begins to log in while the first one reads.
-func TestARenewalKeepsItsConnectionForItsWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		renewal := renewalContext(t)
-		server := &fakeServer{reply: 2100 * time.Millisecond}
-		s, _ := openStore(t, server, ownPool)
-		hold(t, s)
-		wantReplies(t, s, 1)
-		server.login = 20 * time.Second
-
-		order := replyOrder{store: s}
-		order.send(renewal, "read", "write")
-		order.send(renewal, "second attempt")
-		order.want(t, "read", "write", "second attempt")
 	})
 }

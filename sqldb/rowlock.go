@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -124,21 +125,12 @@ func (s session) unlessCannotSkip(err error) error {
 //
 // The hint is "" if a user has created the table with another primary key, or if the server refuses SHOW INDEX.
 func (s session) indexHint(ctx context.Context) (string, error) {
-	if known := s.sql.indexHint.Load(); known != nil {
-		return *known, nil
+	if s.sql.indexHint.Load() == nil {
+		if _, err := s.keysWith(ctx, s.sql.key()); err != nil && !isServerError(err) {
+			return "", err
+		}
 	}
-	hint := ""
-	err := s.query(ctx, func(*sql.Rows) error {
-		hint = forcePrimary
-		return nil
-	}, s.sql.keyedByName())
-	if err != nil && !isServerError(err) {
-		return "", err
-	}
-	if err == nil {
-		s.sql.indexHint.Store(&hint)
-	}
-	return hint, nil
+	return *cmp.Or(s.sql.indexHint.Load(), new("")), nil
 }
 
 // withoutLocked returns the swaps whose rows are not locked now, or all of them if it cannot tell. An update of MySQL
@@ -151,17 +143,12 @@ func (s session) withoutLocked(ctx context.Context, hint string, swaps []record.
 	for i, x := range swaps {
 		keys[i] = []byte(x.Key)
 	}
-	unlocked := make(map[string]bool, len(swaps))
-	err := s.query(ctx, func(rows *sql.Rows) error {
-		var key string
-		err := rows.Scan(&key)
-		unlocked[key] = true
-		return err
-	}, s.sql.unlockedKeys(hint, len(keys)), keys...)
+	rows, _, err := s.texts(ctx, s.sql.unlockedKeys(hint, len(keys)), keys...)
 	if err != nil {
 		return swaps, s.unlessCannotSkip(err)
 	}
-	return slices.DeleteFunc(slices.Clone(swaps), func(x record.Exchange) bool { return !unlocked[x.Key] }), nil
+	unlocked := slices.Concat(rows...)
+	return slices.DeleteFunc(slices.Clone(swaps), func(x record.Exchange) bool { return !slices.Contains(unlocked, x.Key) }), nil
 }
 
 // deleteUnlocked deletes those of the rows that are still unused and not locked, and returns their number.

@@ -18,6 +18,7 @@ type identity struct {
 	readOnly   bool
 	session    uint64  // the server's process ID or connection ID
 	sessionAge float64 // in seconds, or 0 if it is unknown
+	madeUpPID  bool    // PostgreSQL's login has announced another process ID, as a pooler's does
 }
 
 // identity asks the server who it is. If the server does not tell, the error says that the option Failover cannot
@@ -25,6 +26,8 @@ type identity struct {
 func (s session) identity(ctx context.Context) (id identity, err error) {
 	if s.dialect == PostgreSQL {
 		err = s.row(ctx, postgresIdentity, &id.server, &id.readOnly, &id.session, &id.sessionAge)
+		announced := uint64(s.announcedPID())
+		id.madeUpPID = announced != 0 && announced != id.session
 	} else {
 		id, err = s.mysqlIdentity(ctx)
 	}
@@ -70,7 +73,11 @@ func refusePooler() error {
 
 // announcedPID returns the process ID that PostgreSQL has announced at the login, which a pooler makes up. It
 // returns 0 if the driver is not pgx, which this package must not import.
-func announcedPID(conn *sql.Conn) (pid uint32) {
+func (s session) announcedPID() (pid uint32) {
+	conn, ok := s.conn.(*sql.Conn)
+	if !ok {
+		return 0
+	}
 	type hasPID interface{ PID() uint32 }
 	_ = conn.Raw(func(driverConn any) error {
 		c, ok := driverConn.(hasPID)

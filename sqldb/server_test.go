@@ -2,27 +2,32 @@ package sqldb
 
 import "testing"
 
+// The provider's address now leads to another primary of MySQL or MariaDB. The provider must move there if that server may have
+// replaced its current one, and otherwise stay. It judges by GTIDs: the IDs of the transactions that a server has applied, each
+// of which names the server that wrote it. The GTID 0-1-9 of MariaDB names the server "-1-", and MySQL's a:1-9 names "a".
 func TestWhichPrimaryOfMySQLIsFollowed(t *testing.T) {
-	server := func(name, applied string) history { return history{name: name, applied: applied, hasGTIDs: true} }
-	node := func(name string) history { return history{name: name, hasGTIDs: true, galera: true} }
+	server := func(name, appliedGTIDs string) history {
+		return history{name: name, applied: appliedGTIDs, hasGTIDs: true}
+	}
+	galeraNode := func(name string) history { return history{name: name, hasGTIDs: true, galera: true} }
 	for name, c := range map[string]struct {
-		old, primary history
-		follows      bool
+		current, found history
+		moves          bool
 	}{
-		"MariaDB, the same server":       {server("-1-", ""), server("-1-", ""), false},
-		"MariaDB, promoted":              {server("-1-", ""), server("-2-", "0-1-9"), true},
-		"MariaDB, promoted and emptied":  {server("-1-", ""), server("-2-", ""), true},
-		"MariaDB, a former primary":      {server("-2-", "0-1-9"), server("-1-", ""), false},
-		"MariaDB, successor of another":  {server("-1-", ""), server("-2-", "0-3-9"), false},
-		"Galera, another node":           {node("-1-"), node("-2-"), false},
-		"MySQL, promoted":                {server("a", "a:1-9"), server("b", "a:1-8,\nb:1"), true},
-		"MySQL, promoted and reset":      {server("a", "a:1-9"), server("b", "b:1"), true},
-		"MySQL, a former primary":        {server("b", "a:1-8,\nb:1"), server("a", "a:1-9"), false},
-		"MySQL, another member of group": {server("a", "g:1-9"), server("b", "g:1-9"), false},
-		"MySQL without GTIDs":            {history{name: "a"}, history{name: "b"}, true},
+		"MariaDB, the same server":                {current: server("-1-", ""), found: server("-1-", ""), moves: false},
+		"MariaDB, a promoted replica":             {current: server("-1-", ""), found: server("-2-", "0-1-9"), moves: true},
+		"MariaDB, promoted, and its GTIDs erased": {current: server("-1-", ""), found: server("-2-", ""), moves: true},
+		"MariaDB, a former primary":               {current: server("-2-", "0-1-9"), found: server("-1-", ""), moves: false},
+		"MariaDB, the replica of a third server":  {current: server("-1-", ""), found: server("-2-", "0-3-9"), moves: false},
+		"Galera, another node of the cluster":     {current: galeraNode("-1-"), found: galeraNode("-2-"), moves: false},
+		"MySQL, a promoted replica":               {current: server("a", "a:1-9"), found: server("b", "a:1-8,\nb:1"), moves: true},
+		"MySQL, promoted, and its GTIDs erased":   {current: server("a", "a:1-9"), found: server("b", "b:1"), moves: true},
+		"MySQL, a former primary":                 {current: server("b", "a:1-8,\nb:1"), found: server("a", "a:1-9"), moves: false},
+		"MySQL, another member of the group g":    {current: server("a", "g:1-9"), found: server("b", "g:1-9"), moves: false},
+		"MySQL without GTIDs, any other server":   {current: history{name: "a"}, found: history{name: "b"}, moves: true},
 	} {
-		if got := c.primary.mayHavePredecessor(MySQL) && c.primary.succeeds(MySQL, c.old); got != c.follows {
-			t.Errorf("%s: follows is %v", name, got)
+		if moves := c.found.mayHavePredecessor(MySQL) && c.found.succeeds(MySQL, c.current); moves != c.moves {
+			t.Errorf("%s: the provider moves: %v, want %v", name, moves, c.moves)
 		}
 	}
 }

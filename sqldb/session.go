@@ -12,14 +12,8 @@ import (
 // A session runs the statements of one request, on one connection.
 type session struct {
 	*database
-	conn querier
+	conn Querier     // a connection, a transaction, or a stmtCache
 	sql  *statements // nil while the table is being located
-}
-
-// A querier is a connection, a transaction, or a stmtCache.
-type querier interface {
-	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
-	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
 // query calls scan for each row of the result. The rows count only if query returns nil.
@@ -48,6 +42,27 @@ func (s session) query(ctx context.Context, scan func(*sql.Rows) error, text str
 // row scans the only row of a result, if there is one.
 func (s session) row(ctx context.Context, text string, into ...any) error {
 	return s.query(ctx, func(rows *sql.Rows) error { return rows.Scan(into...) }, text)
+}
+
+// texts returns all rows of a result as text, and the names of its columns. NULL is "".
+func (s session) texts(ctx context.Context, text string, args ...any) (all [][]string, columns []string, err error) {
+	err = s.query(ctx, func(rows *sql.Rows) (err error) {
+		if columns, err = rows.Columns(); err != nil {
+			return err
+		}
+		values := make([]any, len(columns))
+		for i := range values {
+			values[i] = new(sql.NullString)
+		}
+		err = rows.Scan(values...)
+		row := make([]string, len(values))
+		for i, value := range values {
+			row[i] = value.(*sql.NullString).String
+		}
+		all = append(all, row)
+		return err
+	}, text, args...)
+	return all, columns, err
 }
 
 // exec returns how many rows a statement has changed.

@@ -11,10 +11,6 @@ import (
 
 // A spare is an idle connection that a pool keeps for its next request. A *sql.DB keeps only two by default, so a busy
 // provider would otherwise log in for almost each hold.
-type spare struct {
-	conn      *borrowedConn
-	idleSince time.Time
-}
 
 const (
 	// spareTime is how long a spare stays unused before it goes back to the *sql.DB.
@@ -41,7 +37,8 @@ func (p *pool) maySpare(conn *borrowedConn, limit int) bool {
 
 // addSpare keeps a connection for spareTime. The caller holds p.mu.
 func (p *pool) addSpare(conn *borrowedConn) {
-	p.spares = append(p.spares, spare{conn: conn, idleSince: time.Now()})
+	conn.idleSince = time.Now()
+	p.spares = append(p.spares, conn)
 	if len(p.spares) == 1 { // Otherwise the timer runs for an older one.
 		resetTimer(&p.spareTimer, spareTime, func() { p.returnSpares(spareTime) })
 	}
@@ -49,19 +46,16 @@ func (p *pool) addSpare(conn *borrowedConn) {
 
 // returnSpares gives back the spares that have been idle for at least that long, and sets the timer for the others.
 func (p *pool) returnSpares(idleFor time.Duration) {
-	var old []*borrowedConn
 	p.mu.Lock()
-	for _, s := range p.spares {
-		if idle := time.Since(s.idleSince); idle < idleFor {
+	defer p.unlock()
+	for len(p.spares) > 0 {
+		oldest := p.spares[0]
+		if idle := time.Since(oldest.idleSince); idle < idleFor {
 			p.spareTimer.Reset(idleFor - idle)
-			break
+			return
 		}
-		old = append(old, s.conn)
-	}
-	p.spares = slices.Delete(p.spares, 0, len(old))
-	p.mu.Unlock()
-	for _, conn := range old {
-		p.giveBack(conn)
+		p.spares = slices.Delete(p.spares, 0, 1)
+		p.drop(oldest)
 	}
 }
 

@@ -8,8 +8,10 @@ import (
 	"time"
 )
 
-// burst is how many requests these tests send at once. A *sql.DB keeps only two idle connections.
-const burst = 6
+const (
+	idleInDB = 2 // the idle connections that a *sql.DB keeps by default
+	burst    = 6 // the requests that these tests send at once, which is more than that
+)
 
 // afterBurst returns a server that has replied to a burst of requests, each on its own connection, and the store.
 func afterBurst(t *testing.T, limit int) (*fakeServer, *Store) {
@@ -31,98 +33,110 @@ func sendBurst(t *testing.T, s *Store, n int) {
 	requests.Wait()
 }
 
-func poolsWithSpares() map[string]int { return map[string]int{"Open": ownPool, "no limit": 0} }
-
+// A spare is an idle connection that the store keeps for spareTime. So repeated bursts need no further logins, and
+// connections go back to the *sql.DB once the load falls.
 func TestConnectionsAreReusedAndThenClosed(t *testing.T) {
-	onPools(t, poolsWithSpares(), func(t *testing.T, limit int) {
+	forEachLimit(t, []int{ownPool, noLimit}, func(t *testing.T, limit int) {
+		const pause = spareTime / 2
 		server, s := afterBurst(t, limit)
 		for range 5 {
-			time.Sleep(time.Second)
+			time.Sleep(pause)
 			sendBurst(t, s, burst)
 		}
 		if n := server.logins.Load(); n != burst {
-			t.Errorf("%d logins, want %d", n, burst)
+			t.Errorf("%d logins, want only the %d of the first burst", n, burst)
 		}
-		time.Sleep(time.Second)
-		sendBurst(t, s, 3)
-		time.Sleep(time.Second)
-		server.wantOpen(t, "2 s after the last burst", 3+2) // the three that were used since, and two in the *sql.DB
-		time.Sleep(time.Second)
-		server.wantOpen(t, "2 s after the last request", 2)
+
+		const smallBurst = burst / 2
+		time.Sleep(pause)
+		sendBurst(t, s, smallBurst)
+		time.Sleep(pause)
+		server.wantOpen(t, "spareTime after the last full burst", smallBurst+idleInDB)
+		time.Sleep(pause)
+		server.wantOpen(t, "spareTime after the small burst", idleInDB)
 	})
 }
 
+// If the program's *sql.DB has a limit, its queries could be waiting for a connection. So the store keeps none after its requests.
 func TestALimitedPoolGetsItsConnectionsBackAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := afterBurst(t, 2*burst)
+		const limit = 2 * burst // The rule applies even far below the limit.
+		_, s := afterBurst(t, limit)
 		if n := s.pool.db.Stats().InUse; n != 0 {
-			t.Errorf("the pool keeps %d connections", n)
+			t.Errorf("the store keeps %d connections, want none", n)
 		}
 	})
 }
 
+// A closed store keeps no connection of the program's *sql.DB: neither the idle ones that a burst has left, nor that of a request
+// which was still running.
 func TestCloseGivesTheSparesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := afterBurst(t, 0)
-		time.AfterFunc(time.Millisecond, func() { s.Close() })
-		wantReplies(t, s, 1) // Its connection comes back after Close.
+		server, s := afterBurst(t, noLimit)
+		time.AfterFunc(server.reply/2, func() { s.Close() }) // during the next request
+		wantReplies(t, s, 1)
 		if n := s.pool.db.Stats().InUse; n != 0 {
-			t.Errorf("the pool keeps %d connections", n)
+			t.Errorf("the store keeps %d connections, want none", n)
 		}
 	})
 }
 
+// If one idle connection is known to lead to a former primary, a failover closes all idle ones, because the others may lead there too.
 func TestAFailoverClosesTheSpares(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, s := afterBurst(t, ownPool)
-		conn := s.pool.spares[0].conn
-		s.address.conns.update(connKey(conn.Conn), func(known *connState) { known.server = "former" })
-		s.address.LeaveOthers("new")
+		idle := connKey(s.pool.spares[0].Conn)
+		s.address.conns.update(idle, func(known *connState) { known.server = "former primary" })
+		s.address.LeaveOthers("new primary")
 		server.wantOpen(t, "after the failover", 0)
 	})
 }
 
+// A restart of the server closes the idle connections that the store has kept from a burst. The next request notices that before
+// it sends anything, and succeeds on a new connection.
 func TestARestartFailsNoRequestOnASpare(t *testing.T) {
-	onPools(t, poolsWithSpares(), func(t *testing.T, limit int) {
+	forEachLimit(t, []int{ownPool, noLimit}, func(t *testing.T, limit int) {
 		server, s := afterBurst(t, limit)
 		server.restarts.Add(1)
 		wantReplies(t, s, 1)
 	})
 }
 
-// The program's SetConnMaxLifetime is what makes it leave a former primary.
+// The program's SetConnMaxLifetime applies to a connection only while the *sql.DB has it. So the store gives a connection
+// back after maxBorrowTime, even if requests never leave it idle for long.
 func TestASpareInSteadyUseStillExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, s := afterBurst(t, 0)
-		used := s.pool.spares[len(s.pool.spares)-1].conn
-		isSpare := func() bool {
+		_, s := afterBurst(t, noLimit)
+		used := s.pool.spares[len(s.pool.spares)-1] // Each request takes the newest idle connection.
+		isKept := func() bool {
 			s.pool.mu.Lock()
 			defer s.pool.mu.Unlock()
-			return slices.ContainsFunc(s.pool.spares, func(x spare) bool { return x.conn == used })
+			return slices.Contains(s.pool.spares, used)
 		}
 		for time.Since(used.since) < maxBorrowTime {
-			if !isSpare() {
-				t.Fatalf("the spare has gone after %v", time.Since(used.since))
+			if !isKept() {
+				t.Fatalf("the connection has gone back after only %v", time.Since(used.since))
 			}
-			time.Sleep(time.Second)
+			time.Sleep(spareTime / 2)
 			wantReplies(t, s, 1)
 		}
-		if isSpare() {
+		if isKept() {
 			t.Error("the connection has not gone back to the *sql.DB")
 		}
 	})
 }
 
-// The *sql.DB of pgx's OpenDBFromPool has no limit and keeps no idle connection, but borrows from a pool with a limit.
+// The *sql.DB of pgx's OpenDBFromPool shows no limit and keeps no idle connection, but borrows from a pool that has a limit.
+// The program's queries could be waiting there, so the store keeps no connection of such a *sql.DB.
 func TestNoSpareOnADatabaseThatKeepsNoIdleConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, db := openStore(t, new(fakeServer), 0)
-		db.SetMaxIdleConns(0)
-		wantReplies(t, s, 4)
-		wantReplies(t, s, 4)
+		s, db := openStore(t, new(fakeServer), noLimit)
+		db.SetMaxIdleConns(0) // as OpenDBFromPool does
+		wantReplies(t, s, burst)
+		wantReplies(t, s, burst)
 		synctest.Wait()
 		if n := db.Stats().InUse; n != 0 {
-			t.Errorf("the pool keeps %d connections", n)
+			t.Errorf("the store keeps %d connections, want none", n)
 		}
 	})
 }

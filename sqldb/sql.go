@@ -52,7 +52,8 @@ type statements struct {
 	begin  []string // begins a transaction
 	lock   string   // (key) locks the row, and returns clock, version and value
 
-	endOfRange  string // (key) returns the 2000th key after that one, if there are so many
+	unused      string // (key, version) returns the next page of keys that a sweep may delete, and locks none; for MySQL
+	endOfRange  string // (key) returns the 2000th key after that one and the clock, if there are so many
 	sweepRange  string // (version, key, last key) is like sweep, and ends at the last key
 	insertByKey string // like insert, but fails if the names have no unique key of their own; on MySQL just insert
 	updateFree  string // like update, for a row without a value and with at most the old version
@@ -152,41 +153,29 @@ func (d Dialect) statements(table, guard string) *statements {
 	s := d.baseStatements(table)
 	s.guard = guard
 	fill := strings.NewReplacer("TABLE_NAME", table, "CLOCK", s.clock, "RETURNED", s.returned).Replace
-	const (
-		read   = `SELECT CLOCK, r.version, r.value FROM (SELECT 1 AS x) one LEFT JOIN TABLE_NAME r ON r.name = ?`
-		insert = `INSERT INTO TABLE_NAME (version, value, name) VALUES (?, ?, ?) ON CONFLICT DO NOTHING`
-		update = `UPDATE TABLE_NAME SET version = ?, value = ? WHERE name = ? AND version = ?`
-		lock   = `SELECT CLOCK, version, value FROM TABLE_NAME WHERE name = ?`
-		list   = `SELECT name, CLOCK, version, value FROM TABLE_NAME WHERE name >= ? AND name < ? AND length(value) > 0`
-		scan   = `SELECT name, CLOCK, version, value FROM TABLE_NAME WHERE name >= ? AND version < ? AND length(value) > 0 ORDER BY name LIMIT 256`
-
-		// upsertFree writes a row that is missing or free. The condition of ON CONFLICT alone makes that safe.
-		// But ON CONFLICT locks even a row that it leaves alone, which costs a commit, so NOT EXISTS skips a
-		// held row first.
-		upsertFree = `WITH found AS (SELECT version, value FROM TABLE_NAME WHERE name = ?), ` +
-			`written AS (INSERT INTO TABLE_NAME AS r (version, value, name) SELECT ?, ?, ? ` +
-			`WHERE NOT EXISTS (SELECT 1 FROM found WHERE length(value) > 0) ` +
-			`ON CONFLICT (name) DO UPDATE SET version = excluded.version, value = excluded.value ` +
-			`WHERE r.version <= ? AND length(r.value) = 0 RETURNING RETURNED) ` +
-			`SELECT EXISTS (SELECT 1 FROM written), CLOCK, (SELECT version FROM found), (SELECT value FROM found)`
-
-		sweep      = `DELETE FROM TABLE_NAME WHERE length(value) = 0 AND version < ? AND name > ?`
-		endOfRange = `SELECT name FROM TABLE_NAME WHERE name > ? ORDER BY name LIMIT 1 OFFSET 1999`
-	)
-	s.read = fill(read)
-	s.insert = fill(insert)
-	s.update = fill(update) + guard
-	s.list = fill(list)
-	s.scan = fill(scan)
-	s.sweep = fill(sweep)
-	s.endOfRange = fill(endOfRange)
+	s.read = fill(`SELECT CLOCK, r.version, r.value FROM (SELECT 1 AS x) one LEFT JOIN TABLE_NAME r ON r.name = ?`)
+	s.insert = fill(`INSERT INTO TABLE_NAME (version, value, name) VALUES (?, ?, ?) ON CONFLICT DO NOTHING`)
+	s.update = fill(`UPDATE TABLE_NAME SET version = ?, value = ? WHERE name = ? AND version = ?`) + guard
+	s.lock = fill(`SELECT CLOCK, version, value FROM TABLE_NAME WHERE name = ?`)
+	s.list = fill(`SELECT name, CLOCK, version, value FROM TABLE_NAME WHERE name >= ? AND name < ? AND length(value) > 0`)
+	s.scan = fill(`SELECT name, CLOCK, version, value FROM TABLE_NAME WHERE name >= ? AND version < ? AND length(value) > 0 ORDER BY name LIMIT 256`)
+	s.unused = fill(`SELECT name FROM TABLE_NAME WHERE name > ? AND length(value) = 0 AND version < ? ORDER BY name LIMIT 500`)
+	s.endOfRange = fill(`SELECT name, CLOCK FROM (SELECT name FROM TABLE_NAME WHERE name > ? ORDER BY name LIMIT 1 OFFSET 1999) k`)
+	s.sweep = fill(`DELETE FROM TABLE_NAME WHERE length(value) = 0 AND version < ? AND name > ?`)
 	s.sweepRange = s.sweep + ` AND name <= ?`
-	s.lock = fill(lock)
 	switch d {
 	case PostgreSQL:
 		s.insert += ` RETURNING ` + s.returned
 		s.update += ` RETURNING ` + s.returned
-		s.upsertFree = fill(upsertFree)
+		// upsertFree writes a row that is missing or free. The condition of ON CONFLICT alone makes that safe.
+		// But ON CONFLICT locks even a row that it leaves alone, which costs a commit, so NOT EXISTS skips a
+		// held row first.
+		s.upsertFree = fill(`WITH found AS (SELECT version, value FROM TABLE_NAME WHERE name = ?), ` +
+			`written AS (INSERT INTO TABLE_NAME AS r (version, value, name) SELECT ?, ?, ? ` +
+			`WHERE NOT EXISTS (SELECT 1 FROM found WHERE length(value) > 0) ` +
+			`ON CONFLICT (name) DO UPDATE SET version = excluded.version, value = excluded.value ` +
+			`WHERE r.version <= ? AND length(r.value) = 0 RETURNING RETURNED) ` +
+			`SELECT EXISTS (SELECT 1 FROM written), CLOCK, (SELECT version FROM found), (SELECT value FROM found)`)
 	case MySQL:
 		// ON DUPLICATE KEY UPDATE would report a row that was there as one that was inserted, if
 		// the client asks for found rows.
@@ -354,13 +343,7 @@ func (s *statements) unlockedKeys(hint string, n int) string {
 	return fmt.Sprintf(`SELECT name FROM %s WHERE name IN (%s) FOR UPDATE SKIP LOCKED`, s.table+hint, commaList("?", n))
 }
 
-// unusedKeys returns a statement for MySQL that reads, without locks, what a sweep may delete. Its arguments
-// are the key after which it begins, and the sweep's version.
-func (s *statements) unusedKeys() string {
-	return `SELECT name FROM ` + s.table + ` WHERE name > ? AND length(value) = 0 AND version < ? ORDER BY name LIMIT 500`
-}
-
-// deleteUnused returns the statement that follows unusedKeys. Its arguments are n keys and the sweep's version.
+// deleteUnused returns the statement that follows s.unused. Its arguments are n keys and the sweep's version.
 func (s *statements) deleteUnused(hint string, n int) string {
 	where := fmt.Sprintf(`WHERE name IN (%s) AND length(value) = 0 AND version < ?%s`, commaList("?", n), s.guard)
 	if hint != "" { // Only this form takes a hint.
@@ -369,12 +352,7 @@ func (s *statements) deleteUnused(hint string, n int) string {
 	return fmt.Sprintf(`DELETE FROM %s %s LIMIT %d`, s.table, where, n)
 }
 
-// keyedByName returns a statement for MySQL that has a row if the table's primary key begins with the name.
-func (s *statements) keyedByName() string {
-	return `SHOW INDEX FROM ` + s.table + ` WHERE Key_name = 'PRIMARY' AND Seq_in_index = 1 AND Column_name = 'name'`
-}
-
-// forcePrimary follows the name of such a table.
+// forcePrimary follows the name of a table of MySQL whose primary key begins with the column name.
 const forcePrimary = ` FORCE INDEX (PRIMARY)`
 
 // updateCases returns the statement that swaps several records on MySQL, and its arguments. The statement returns

@@ -10,13 +10,11 @@ import (
 // A stmtCache prepares each statement once. SQLite needs longer to parse a statement than to find
 // the row. Other databases do not use the cache, because a pooler might lose a prepared statement.
 type stmtCache struct {
-	db *sql.DB
-
-	mu     sync.Mutex
-	byText map[string]*sql.Stmt
+	db     *sql.DB
+	byText sync.Map // of *sql.Stmt
 }
 
-// QueryContext implements querier.
+// QueryContext implements Querier.
 func (c *stmtCache) QueryContext(ctx context.Context, text string, args ...any) (*sql.Rows, error) {
 	stmt, err := c.prepare(ctx, text)
 	if err != nil {
@@ -25,7 +23,7 @@ func (c *stmtCache) QueryContext(ctx context.Context, text string, args ...any) 
 	return stmt.QueryContext(ctx, args...)
 }
 
-// ExecContext implements querier.
+// ExecContext implements Querier.
 func (c *stmtCache) ExecContext(ctx context.Context, text string, args ...any) (sql.Result, error) {
 	stmt, err := c.prepare(ctx, text)
 	if err != nil {
@@ -36,34 +34,25 @@ func (c *stmtCache) ExecContext(ctx context.Context, text string, args ...any) (
 
 // prepare returns the cached statement for text, and prepares it at its first use.
 func (c *stmtCache) prepare(ctx context.Context, text string) (*sql.Stmt, error) {
-	c.mu.Lock()
-	stmt := c.byText[text]
-	c.mu.Unlock()
-	if stmt != nil {
-		return stmt, nil
+	if stmt, ok := c.byText.Load(text); ok {
+		return stmt.(*sql.Stmt), nil
 	}
 	stmt, err := c.db.PrepareContext(ctx, text)
 	if err != nil {
 		return nil, err
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if other := c.byText[text]; other != nil { // Another request was faster.
+	first, otherWasFaster := c.byText.LoadOrStore(text, stmt)
+	if otherWasFaster {
 		stmt.Close()
-		return other, nil
 	}
-	c.byText[text] = stmt
-	return stmt, nil
+	return first.(*sql.Stmt), nil
 }
 
 // Close frees the statements.
-func (c *stmtCache) Close() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var errs []error
-	for _, stmt := range c.byText {
-		errs = append(errs, stmt.Close())
+func (c *stmtCache) Close() (err error) {
+	for text, stmt := range c.byText.Range {
+		c.byText.Delete(text)
+		err = errors.Join(err, stmt.(*sql.Stmt).Close())
 	}
-	clear(c.byText)
-	return errors.Join(errs...)
+	return err
 }

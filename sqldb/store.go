@@ -92,8 +92,14 @@ var (
 func (s *Store) Read(ctx context.Context, key string) (r record.Record, err error) {
 	err = s.read(ctx, func(c session) error {
 		defer s.noteRoundTrip(time.Now())
-		return c.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &r) }, c.sql.read, []byte(key))
+		r, err = c.readRow(ctx, key)
+		return err
 	})
+	return r, err
+}
+
+func (s session) readRow(ctx context.Context, key string) (r record.Record, err error) {
+	err = s.query(ctx, func(rows *sql.Rows) error { return s.scan(rows, &r) }, s.sql.read, []byte(key))
 	return r, err
 }
 
@@ -102,15 +108,12 @@ func (s *Store) Swap(ctx context.Context, key string, old, next record.Record) (
 	return s.writeOne(ctx, old, func(c session) (record.Record, bool, error) { return c.swap(ctx, key, old, next) })
 }
 
-// A swapFunc sends the compare-and-swap of one row, and reports whether it has written the row.
-type swapFunc func(session) (r record.Record, done bool, err error)
-
-// writeOne runs swap, which replaces the record old. Its result counts only if the statement has completed.
+// writeOne runs swap, which replaces the record old, and reports whether it has written the row. Its result counts only if the statement has completed.
 //
 // A driver returns ErrBadConn to say that nothing was sent, and s.do then sends the swap again. But lib/pq also
 // returns that error if only the reply was lost. So unless the second swap succeeds, the first may have been
 // applied, and writeOne returns errNoReply. That also holds if the second one ends in a refused login.
-func (s *Store) writeOne(ctx context.Context, old record.Record, swap swapFunc) (r record.Record, done bool, err error) {
+func (s *Store) writeOne(ctx context.Context, old record.Record, swap func(session) (record.Record, bool, error)) (r record.Record, done bool, err error) {
 	inserts := old.Version == 0
 	if err := s.requireKey(ctx, inserts); err != nil {
 		return r, false, err
@@ -344,26 +347,18 @@ func prefixEnd(prefix string) []byte {
 
 // Sweep implements [record.Sweeper]. It deletes the empty rows whose version is less than below, a page at a
 // time, until none is left or another transaction is in the way.
-func (s *Store) Sweep(ctx context.Context, below uint64) (total int, err error) {
+func (s *Store) Sweep(ctx context.Context, below uint64) (total int, _ error) {
+	sweepPage := session.sweepRange
 	if s.dialect == MySQL {
-		return s.sweepByKeys(ctx, below)
+		sweepPage = session.sweepKeys
 	}
-	return s.sweepByRanges(ctx, below)
-}
-
-// sweepByRanges is Sweep for PostgreSQL and SQLite. It walks the key once. A DELETE that searches for a page of unused
-// rows would begin at the start of the table each time. Each DELETE tests its rows itself, so it deletes no new hold.
-func (s *Store) sweepByRanges(ctx context.Context, below uint64) (total int, _ error) {
-	after := []byte{} // the last key of the previous range
+	after := []byte{} // the last key of the previous page
 	for {
-		var last []byte // of this range, or nil if the range has the rest of the table
+		var last []byte // of this page, or nil if no page follows
 		conflicted, err := s.do(ctx, writing, func(c session) (err error) {
-			last, err = c.endOfRange(ctx, after)
-			if err != nil {
-				return err
-			}
-			n, err := c.deleteRange(ctx, after, last, below)
-			total += n
+			var deleted int
+			deleted, last, err = sweepPage(c, ctx, after, below)
+			total += deleted
 			return err
 		})
 		if err != nil || conflicted || last == nil {
@@ -373,52 +368,36 @@ func (s *Store) sweepByRanges(ctx context.Context, below uint64) (total int, _ e
 	}
 }
 
-// endOfRange returns the last key of the range that follows after, or nil if the table ends before that range is full.
-func (s session) endOfRange(ctx context.Context, after []byte) (last []byte, err error) {
-	err = s.query(ctx, func(rows *sql.Rows) error { return rows.Scan(&last) }, s.sql.endOfRange, after)
-	if bytes.Equal(last, after) { // A column of text returns its keys in another form, so the ranges would not advance.
-		return nil, err
+// sweepRange sweeps the next range of keys on PostgreSQL and SQLite. A DELETE that searches for a page of unused
+// rows would begin at the start of the table each time. The DELETE tests its rows itself, so it deletes no new hold.
+func (s session) sweepRange(ctx context.Context, after []byte, below uint64) (deleted int, last []byte, err error) {
+	err = s.query(ctx, func(rows *sql.Rows) error { return rows.Scan(&last, new(any)) }, s.sql.endOfRange, after)
+	if err != nil {
+		return 0, nil, err
 	}
-	return last, err
+	// A column of text returns its keys in another form, so the ranges would not advance.
+	if last == nil || bytes.Equal(last, after) {
+		deleted, err = s.exec(ctx, s.sql.sweep, int64(below), after)
+		return deleted, nil, err
+	}
+	deleted, err = s.exec(ctx, s.sql.sweepRange, int64(below), after, last)
+	return deleted, last, err
 }
 
-// deleteRange deletes the unused rows whose keys follow after, up to last or, if that is nil, to the end of the table.
-func (s session) deleteRange(ctx context.Context, after, last []byte, below uint64) (int, error) {
-	if last == nil {
-		return s.exec(ctx, s.sql.sweep, int64(below), after)
-	}
-	return s.exec(ctx, s.sql.sweepRange, int64(below), after, last)
-}
-
-// sweepByKeys is Sweep for MySQL. There, a DELETE that searches the table locks each row that it passes, and keeps
-// them all while it waits for a locked one. The DELETE of the keys tests each row again, so it deletes no new hold.
-func (s *Store) sweepByKeys(ctx context.Context, below uint64) (total int, _ error) {
-	after := "" // the last key of the previous page
-	for {
-		var unused []record.Exchange
-		conflicted, err := s.do(ctx, writing, func(c session) (err error) {
-			unused, err = c.findUnused(ctx, after, below)
-			if err != nil || len(unused) == 0 {
-				return err
-			}
-			n, err := c.deleteUnlocked(ctx, unused, below)
-			total += n
-			return err
-		})
-		if err != nil || conflicted || len(unused) == 0 {
-			return total, err
-		}
-		after = unused[len(unused)-1].Key
-	}
-}
-
-// findUnused returns the next page of rows that a sweep may delete. Only their keys are set.
-func (s session) findUnused(ctx context.Context, after string, below uint64) (unused []record.Exchange, err error) {
+// sweepKeys sweeps the next page of unused rows on MySQL. There, a DELETE that searches the table locks each row that it passes,
+// and keeps them all while it waits for a locked one. The DELETE of the keys tests each row again, so it deletes no new hold.
+func (s session) sweepKeys(ctx context.Context, after []byte, below uint64) (deleted int, last []byte, err error) {
+	var unused []record.Exchange // Only the keys are set.
 	err = s.query(ctx, func(rows *sql.Rows) error {
-		unused = append(unused, record.Exchange{})
-		return rows.Scan(&unused[len(unused)-1].Key)
-	}, s.sql.unusedKeys(), []byte(after), int64(below))
-	return unused, err
+		err := rows.Scan(&last)
+		unused = append(unused, record.Exchange{Key: string(last)})
+		return err
+	}, s.sql.unused, after, int64(below))
+	if err != nil || last == nil {
+		return 0, nil, err
+	}
+	deleted, err = s.deleteUnlocked(ctx, unused, below)
+	return deleted, last, err
 }
 
 // Change implements [record.Locker], by a transaction that locks the row. It reports false if others keep
@@ -454,7 +433,7 @@ func (s *Store) Address() (driver.Follower, *driver.Failover) {
 // statements behind a pooler. If the database has the table of [Fence], the fact "fence" says whether its tokens are ahead.
 // A table of locks without its unique key is an error.
 func (s *Store) Examine(ctx context.Context) (*core.Report, error) {
-	if err := s.key.check(ctx, s.executor); err != nil {
+	if err := s.checkKey(ctx); err != nil {
 		return nil, err
 	}
 	var check healthCheck

@@ -32,14 +32,16 @@ type wrongPasswordError struct{}
 func (wrongPasswordError) Error() string    { return "password authentication failed" }
 func (wrongPasswordError) SQLState() string { return "28P01" }
 
-// A permanent error would tell the provider that nothing was stored, and so that nothing needs a release.
+// A write loses its reply, and the login for its second try is refused because the password has just changed. The write may have
+// been stored, so it must report the lost reply. A refused login would tell the provider that nothing needs a release.
 func TestARefusedLoginDoesNotHideALostReply(t *testing.T) {
 	logins := 0
 	db := sql.OpenDB(connectFunc(func() (driver.Conn, error) {
-		if logins++; logins > 1 {
-			return nil, wrongPasswordError{}
+		logins++
+		if logins == 1 {
+			return breakingConn{}, nil
 		}
-		return breakingConn{}, nil
+		return nil, wrongPasswordError{}
 	}))
 	defer db.Close()
 	s, err := NewStore(db, PostgreSQL, &Options{Table: "public.locks"})
@@ -47,24 +49,33 @@ func TestARefusedLoginDoesNotHideALostReply(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	s.key.last.Store(&keyCheck{inInsert: true}) // The swap is not the first request.
-	for _, want := range []error{errNoReply, fs.ErrPermission} {
+	s.key.last.Store(&keyCheck{inInsert: true}) // The table counts as checked, so the write is the first request.
+	write := func() error {
 		_, _, err := s.Swap(t.Context(), "a", record.Record{}, record.Record{Version: 1})
-		if !errors.Is(err, want) {
-			t.Errorf("the swap returns %v, want %v", err, want)
-		}
+		return err
+	}
+
+	if err := write(); !errors.Is(err, errNoReply) {
+		t.Errorf("the first write returns %v, want the lost reply", err)
+	}
+	// The next write sends nothing, so it does report the refused login.
+	if err := write(); !errors.Is(err, fs.ErrPermission) {
+		t.Errorf("the second write returns %v, want the refused login", err)
 	}
 }
 
-// MySQL refuses a statement that exceeds max_allowed_packet, which would fail every renewal in it.
+// Many records are renewed by one statement. MySQL refuses a statement that exceeds max_allowed_packet, so a statement
+// ends after batchSize records, or once it has maxBytes.
 func TestLargeRecordsGetShorterStatements(t *testing.T) {
+	const maxBytes = 512 << 10 // as in batches
 	for name, c := range map[string]struct {
-		records, bytesEach int
-		want               []int // the records of each statement
+		records   int
+		bytesEach int
+		want      []int // the records of each statement
 	}{
-		"small":             {300, 100, []int{256, 44}},
-		"large":             {20, 64 << 10, []int{8, 8, 4}},
-		"each over a limit": {2, 1 << 20, []int{1, 1}},
+		"small":               {records: batchSize + 44, bytesEach: 100, want: []int{batchSize, 44}},
+		"large":               {records: 8 + 8 + 4, bytesEach: maxBytes / 8, want: []int{8, 8, 4}},
+		"each over the limit": {records: 2, bytesEach: 2 * maxBytes, want: []int{1, 1}},
 	} {
 		swap := record.Exchange{Next: record.Record{Value: make([]byte, c.bytesEach)}}
 		var got []int

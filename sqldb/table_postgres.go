@@ -44,13 +44,9 @@ func (t *table) createSQL() string {
 
 // textQuery returns a function that runs queries on the session's connection.
 func (s session) textQuery(ctx context.Context) pgschema.Query {
-	return func(text string) (all [][]string, err error) {
-		err = s.query(ctx, func(rows *sql.Rows) error {
-			row, err := scanTexts(rows)
-			all = append(all, row)
-			return err
-		}, text)
-		return all, err
+	return func(text string) ([][]string, error) {
+		rows, _, err := s.texts(ctx, text)
+		return rows, err
 	}
 }
 

@@ -5,15 +5,21 @@ import (
 	"testing"
 )
 
+// A proxy of MySQL may answer a query from its cache if it has seen the same text, and an old row gives wrong results. So each read
+// gets a random comment. Proxies send a read that ends in FOR UPDATE to the primary, so the comment must not change that ending.
 func TestNoTwoReadsOnMySQLHaveOneText(t *testing.T) {
-	s := MySQL.statements("t", "")
-	galera := MySQL.statements("t", "")
+	plain := MySQL.statements("locks", "")
+	galera := MySQL.statements("locks", "")
 	galera.adaptToGalera()
-	for _, text := range []string{s.read, s.lock, s.list, s.scan, s.readMany(2), galera.read, mysqlIdentity, mysqlVariables([]string{"read_only"})} {
-		first, _ := MySQL.prepare(text, nil)
-		second, _ := MySQL.prepare(text, nil)
-		if first == second || strings.HasSuffix(first, "FOR UPDATE") != strings.HasSuffix(text, "FOR UPDATE") {
-			t.Errorf("%s is sent as %s", text, first)
+	reads := []string{plain.read, plain.lock, plain.list, plain.scan, plain.readMany(2), galera.read, mysqlIdentity, mysqlVariables([]string{"read_only"})}
+	for _, read := range reads {
+		first, _ := MySQL.prepare(read, nil)
+		second, _ := MySQL.prepare(read, nil)
+		if first == second {
+			t.Errorf("sent twice with the same text: %s", first)
+		}
+		if strings.HasSuffix(first, "FOR UPDATE") != strings.HasSuffix(read, "FOR UPDATE") {
+			t.Errorf("%s is sent with another ending: %s", read, first)
 		}
 	}
 }

@@ -306,7 +306,7 @@ func translateMySQLTLS(u *lockurl.URL, name, key string) error {
 func openDriver(dsn, module string, names ...string) (*sql.DB, error) {
 	for _, name := range names {
 		if slices.Contains(sql.Drivers(), name) {
-			db, err := openLimited(name, dsn)
+			db, err := sql.Open(name, dsn)
 			if err != nil {
 				return nil, lockurl.Invalid("%v", err)
 			}

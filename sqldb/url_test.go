@@ -8,6 +8,7 @@ import (
 	"github.com/distlock/distlock-go/core"
 )
 
+// dsnOf returns the connection string that the MySQL driver gets for a URL.
 func dsnOf(t *testing.T, raw string) (string, error) {
 	t.Helper()
 	u, err := MySQLScheme().ParseURL(raw)
@@ -17,6 +18,8 @@ func dsnOf(t *testing.T, raw string) (string, error) {
 	return mysqlDSN(u)
 }
 
+// A mysql: URL becomes a connection string of the driver, user:password@network(address)/database?parameters. The driver
+// takes the password without escapes, and the port is 3306 by default.
 func TestMySQLURLForTheDriver(t *testing.T) {
 	for raw, want := range map[string]string{
 		"mysql://host/app":                                "tcp(host:3306)/app?",
@@ -36,8 +39,10 @@ func TestMySQLURLForTheDriver(t *testing.T) {
 	}
 }
 
-// A TLS parameter is translated or refused, and never dropped.
+// The TLS parameters of other MySQL clients become the driver's parameter tls. Parameters that contradict each other, or that the
+// driver cannot take, are refused. None is dropped, because that could turn TLS off.
 func TestMySQLTLSParameters(t *testing.T) {
+	const refused = ""
 	for query, want := range map[string]string{
 		"ssl-mode=DISABLED":                  "false",
 		"ssl-mode=PREFERRED":                 "preferred",
@@ -52,16 +57,20 @@ func TestMySQLTLSParameters(t *testing.T) {
 		"ssl-mode=REQUIRED&sslaccept=strict": "true",
 		"ssl-mode=REQUIRED&tls=true":         "true",
 		"tls=custom":                         "custom",
-		"ssl-mode=REQUIRED&tls=false":        "",
-		"ssl-mode=DISABLED&tls=true":         "",
-		"ssl-mode=REQUIRED&tls=preferred":    "",
-		"ssl-mode=maybe":                     "",
-		"ssl-ca=/ca.pem":                     "",
-		"sslcert=/ca.pem&sslaccept=strict":   "",
+		"ssl-mode=REQUIRED&tls=false":        refused,
+		"ssl-mode=DISABLED&tls=true":         refused,
+		"ssl-mode=REQUIRED&tls=preferred":    refused,
+		"ssl-mode=maybe":                     refused,
+		"ssl-ca=/ca.pem":                     refused,
+		"sslcert=/ca.pem&sslaccept=strict":   refused,
 	} {
 		got, err := dsnOf(t, "mysql://h/app?"+query)
-		if _, params, _ := strings.Cut(got, "?"); want != "" && params != "tls="+want || want == "" && !errors.Is(err, core.ErrInvalid) {
-			t.Errorf("%s becomes %q, %v; want tls=%q", query, got, err, want)
+		_, params, _ := strings.Cut(got, "?")
+		switch {
+		case want == refused && !errors.Is(err, core.ErrInvalid):
+			t.Errorf("%s becomes %q, %v; want ErrInvalid", query, got, err)
+		case want != refused && params != "tls="+want:
+			t.Errorf("%s becomes %q, %v; want tls=%s", query, got, err, want)
 		}
 	}
 }

@@ -52,6 +52,12 @@ func TestASweepReachesEveryRow(t *testing.T) {
 			sweep(t, db, s, table, key)
 		})
 	}
+	t.Run("bytea_output=escape", func(t *testing.T) {
+		source := sourceOf(t, "postgres")
+		table := newTable(t, source)
+		db, s := newStore(t, source+"&default_query_exec_mode=exec&bytea_output=escape", table)
+		sweep(t, db, s, table, postgresKey)
+	})
 	t.Run("names of text", func(t *testing.T) {
 		table := uniqueName()
 		db, s := newStore(t, sourceOf(t, "postgres")+"&default_query_exec_mode=exec", table)
