@@ -66,8 +66,8 @@ func TestTokenAgreementDespiteNewerTokens(t *testing.T) {
 				l, register = p.NewSemaphore("a", 2), w.opts.Namespace+":{a}:sem:f"
 			}
 			draw := `local at = redis.call('TIME')
-				local fence = math.max(at[1] * 1000000 + at[2], (redis.call('HGET', KEYS[1], 'f') or 0) + 1)
-				return redis.call('HSET', KEYS[1], 'f', string.format('%.0f', fence))`
+				local token = math.max(at[1] * 1000000 + at[2], (redis.call('HGET', KEYS[1], 'f') or 0) + 1)
+				return redis.call('HSET', KEYS[1], 'f', string.format('%.0f', token))`
 			var drawn atomic.Int64
 			for i, wire := range w.proxies {
 				wire.SetHook(func(e faultproxy.Event) faultproxy.Action {

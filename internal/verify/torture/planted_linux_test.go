@@ -135,7 +135,7 @@ func TestNightlyDefectsAreFound(t *testing.T) {
 					{File: "internal/verify/judge/register_linux.go", Old: "if token == seen || ", New: "if "},
 				}, func(r Report) bool { return r.StaleWrites > 0 && guarded(r) }},
 				{"permits with the same token", []mutants.Edit{
-					{File: "redis/internal/script/shared_queue.lua", Old: "if last and tonumber(last) >= fence then fence = last + 1 end", New: "if last then fence = tonumber(last) end"},
+					{File: "redis/internal/script/shared_queue.lua", Old: "if last and tonumber(last) >= token then token = last + 1 end", New: "if last then token = tonumber(last) end"},
 				}, func(r Report) bool { return violatesRule(r, `"semaphore`) }},
 				{"a hold that counts the provider's lease instead of its own", []mutants.Edit{
 					{File: "core/driver/lock.go", Old: "Duration: cmp.Or(m.terms.Lease, m.engine.cfg.Lease)", New: "Duration: max(m.terms.Lease, m.engine.cfg.Lease)"},
@@ -168,7 +168,7 @@ func TestNightlyDefectsAreFoundInRecovery(t *testing.T) {
 				{File: "redis/internal/script/queue.lua", Old: "  redis.call('PEXPIRE', KEYS[4], ms)\n", New: ""},
 			}, func(r Report) bool { return len(r.Leftovers) > 0 }},
 			{"a grant without a notification", []mutants.Edit{
-				{File: "redis/internal/script/queue.lua", Old: "local function notifyGrant(inst, seq, fence)\n", New: "local function notifyGrant(inst, seq, fence)\n  if true then return end\n"},
+				{File: "redis/internal/script/queue.lua", Old: "local function notifyGrant(inst, seq, token)\n", New: "local function notifyGrant(inst, seq, token)\n  if true then return end\n"},
 				{File: "redis/internal/script/lock_poll.lua", Old: "elseif holder and holder == string.match", New: "elseif false and holder == string.match"},
 			}, func(r Report) bool { return r.Failures > 0 }},
 			{"a value that is confirmed and not replaced", []mutants.Edit{

@@ -27,7 +27,7 @@ type ballot struct {
 	acquire      *quorumAcquire
 	waiter       *server.Waiter   // the waiter whose attempt goes to the arbiter, or nil
 	requests     *attemptRequests // for that attempt
-	fence        uint64           // the fencing token that is proposed to the servers
+	token        uint64           // the fencing token that is proposed to the servers
 	deadline     time.Time        // of the caller, or zero
 	changes      chan struct{}    // of capacity 1: a vote has changed
 	arbiterFirst bool             // the caller will probably have to queue; see above
@@ -257,7 +257,7 @@ func (b *ballot) send(i int) *wire.Call {
 		ticket = strconv.FormatInt(b.waiter.Ticket(), 10)
 	}
 	b.mu.Unlock()
-	call := b.acquire.claimer.ballotCall(i, attempt, ticket, b.fence, slot, slotRule)
+	call := b.acquire.claimer.ballotCall(i, attempt, ticket, b.token, slot, slotRule)
 	if callerWaits {
 		call.Deadline = b.deadline
 	}
@@ -362,7 +362,7 @@ func (b *ballot) handleFailure(i int, call *wire.Call, err error) {
 // hold or is released.
 func (b *ballot) handleGrant(i int, call *wire.Call, reply server.AcquireReply) {
 	c := b.acquire.claimer
-	b.redlock.observeFence(reply.Fence)
+	b.redlock.observeToken(reply.Token)
 	c.compareLimit(reply)
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -388,7 +388,7 @@ func (b *ballot) handleGrant(i int, call *wire.Call, reply server.AcquireReply) 
 // handleRefusal records that server i has refused its vote, because others hold the object or wait for it.
 // A server that refuses the waiter's own attempt has queued it.
 func (b *ballot) handleRefusal(i int, reply server.AcquireReply) {
-	b.redlock.observeFence(reply.HolderFence)
+	b.redlock.observeToken(reply.HolderToken)
 	b.acquire.claimer.compareLimit(reply)
 	_ = b.redlock.peers[i].identify(reply.Server) // A server that is named twice does harm only when it grants.
 	b.mu.Lock()

@@ -74,7 +74,7 @@ func (v *ballotVote) cleanup() cancelState {
 // blockedByOwnVote reports whether the server has refused because of an earlier vote for the same
 // acquire.
 func (v *ballotVote) blockedByOwnVote() bool {
-	return v.state == refused && v.reply.Holder != "" && acquireOf(v.reply.Holder) == acquireOf(v.attempt.Token)
+	return v.state == refused && v.reply.Holder != "" && acquireOf(v.reply.Holder) == acquireOf(v.attempt.AttemptID)
 }
 
 // A cancelState is the progress of the cancellation of an attempt.

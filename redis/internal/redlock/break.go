@@ -15,7 +15,7 @@ import (
 // The servers execute it one after the other. As soon as a hold has lost its majority, its
 // process releases the other votes, and the next acquire may have a majority before the last
 // server is reached. So the operation first reads the holders from all servers, and changes
-// nothing until it knows them. Then it ends votes by their tokens, which no later acquire has:
+// nothing until it knows them. Then it ends votes by their attempt IDs, which no later acquire has:
 // however late such a request arrives, it ends no other hold.
 type breakOp struct {
 	redlock *RedLock
@@ -70,7 +70,7 @@ func (b *breakOp) selected(acquire string) bool {
 	if h == nil {
 		return false
 	}
-	votes := len(h.fences)
+	votes := len(h.tokens)
 	silentServers := len(b.redlock.peers) - b.replied
 	mayHaveMajority := votes+silentServers >= b.redlock.quorum
 	// A key without a lease is not a vote, but would block the object for ever.
@@ -85,7 +85,7 @@ func (b *breakOp) endVotes(ctx context.Context, p *peer) error {
 	inspect := c.InspectCall(allHolds)
 	if err := p.provider.Servers.Call(ctx, inspect); err != nil {
 		if b.shown == nil && b.overwritten(err) {
-			// The key has the wrong type. The empty token matches no hold, so this only deletes such a key.
+			// The key has the wrong type. The empty attempt ID matches no hold, so this only deletes such a key.
 			_, err = p.provider.Inspector().BreakMembers(ctx, b.kind, b.name, "")
 		}
 		return err
@@ -93,7 +93,7 @@ func (b *breakOp) endVotes(ctx context.Context, p *peer) error {
 	var acquires []string
 	var calls []*wire.Call
 	for _, e := range server.ParseSnapshot(b.kind, inspect.Reply()).Holders {
-		if acquire := acquireOf(e.Token); b.selected(acquire) {
+		if acquire := acquireOf(e.AttemptID); b.selected(acquire) {
 			call := p.provider.Servers.Script(c.Break, c.Keys[:], e.Member)
 			call.AtMostOnce = true // A second reply would say that there was nothing to end.
 			acquires = append(acquires, acquire)
@@ -132,7 +132,7 @@ func (b *breakOp) count() int {
 	defer b.mu.Unlock()
 	n := 0
 	for acquire := range b.ended {
-		if h := b.before.holders[acquire]; h != nil && len(h.fences) >= b.redlock.quorum {
+		if h := b.before.holders[acquire]; h != nil && len(h.tokens) >= b.redlock.quorum {
 			n++
 		}
 	}

@@ -133,11 +133,11 @@ const (
 )
 
 // ballotCall makes the call that asks a server for its vote. With a ticket, a server that refuses queues the
-// attempt. fence is the proposed fencing token. slot and slotRule concern only semaphores.
-func (c *Claimer) ballotCall(i int, a server.Attempt, ticket string, fence uint64, slot int64, slotRule string) *wire.Call {
+// attempt. token is the proposed fencing token. slot and slotRule concern only semaphores.
+func (c *Claimer) ballotCall(i int, a server.Attempt, ticket string, token uint64, slot int64, slotRule string) *wire.Call {
 	sc := c.perServer[i]
 	p := c.redlock.peers[i]
-	args := []any{a.Token, "", ticket, a.Record, strconv.FormatUint(fence, 10), p.proposedName}
+	args := []any{a.AttemptID, "", ticket, a.Record, strconv.FormatUint(token, 10), p.proposedName}
 	switch c.kind {
 	case core.KindSemaphore:
 		args = append(args, strconv.Itoa(c.limit), strconv.FormatInt(slot, 10), slotRule)
@@ -156,7 +156,7 @@ func (c *Claimer) newQuorumAcquire() *quorumAcquire {
 // newVote makes a vote of a grant. From now on, messages about the attempt are delivered to the
 // vote.
 func (c *Claimer) newVote(i int, a server.Attempt, reply server.AcquireReply, from time.Time) *vote {
-	h := c.perServer[i].NewVote(a, reply.Fence, from)
+	h := c.perServer[i].NewVote(a, reply.Token, from)
 	return &vote{hold: h, from: from, until: from.Add(c.redlock.opts.Lease)}
 }
 

@@ -6,7 +6,7 @@ import "testing"
 // majority had agreed.
 func TestInspectReportsTheTokenOfTheMajority(t *testing.T) {
 	for _, c := range []struct {
-		fences []uint64
+		tokens []uint64
 		want   uint64
 	}{
 		{[]uint64{7, 7, 7, 7, 7}, 7},
@@ -14,8 +14,8 @@ func TestInspectReportsTheTokenOfTheMajority(t *testing.T) {
 		{[]uint64{7, 9, 7, 8, 7}, 7},
 		{[]uint64{7, 9, 8}, 9},
 	} {
-		if got := (&acquireVotes{fences: c.fences}).token(3); got != c.want {
-			t.Errorf("for the stored tokens %d the token is %d; it must be %d", c.fences, got, c.want)
+		if got := (&acquireVotes{tokens: c.tokens}).token(3); got != c.want {
+			t.Errorf("for the stored tokens %d the token is %d; it must be %d", c.tokens, got, c.want)
 		}
 	}
 }

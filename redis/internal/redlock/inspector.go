@@ -103,7 +103,7 @@ func (i Inspector) statuses(ctx context.Context, names []string) ([]core.Status,
 func (i Inspector) describe(ctx context.Context, s *voteSnapshot) core.Status {
 	st := core.Status{Name: s.name, Kind: s.kind, Limit: s.limit, Holders: []core.Holder{}, Waiters: []core.Waiter{}}
 	for acquire, votes := range s.holders {
-		if len(votes.fences) >= i.redlock.quorum {
+		if len(votes.tokens) >= i.redlock.quorum {
 			st.Holders = append(st.Holders, i.describeHolder(ctx, acquire, votes))
 		}
 	}

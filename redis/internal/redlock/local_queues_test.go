@@ -70,9 +70,9 @@ func TestLocalQueues(t *testing.T) {
 	}
 }
 
-// An acquire that has handed its hold over continues with different tokens than that hold,
+// An acquire that has handed its hold over continues with different attempt IDs than that hold,
 // which may be requesting votes at the same time.
-func TestAHoldIsHandedOverWithItsTokens(t *testing.T) {
+func TestAHoldIsHandedOverWithItsAttemptIDs(t *testing.T) {
 	e := &Claimer{redlock: new(RedLock), kind: core.KindLock, name: "a", mode: 'w'}
 	first, second := e.newQuorumAcquire(), e.newQuorumAcquire()
 	_, waiter := e.redlock.queues.enter(t.Context(), e.queueKey(), first.series.base, first.isTurn)
@@ -82,7 +82,7 @@ func TestAHoldIsHandedOverWithItsTokens(t *testing.T) {
 		t.Fatal("the first waiter was not handed the hold")
 	}
 	if second.series == won.series || second.series.base == won.series.base {
-		t.Error("the acquire continues with the tokens of the hold")
+		t.Error("the acquire continues with the attempt IDs of the hold")
 	}
 	if second.handToEarlierWaiter(arrival, won) {
 		t.Error("a hold was handed over without a waiter")

@@ -18,7 +18,7 @@ import (
 // that have granted one.
 type majorityHold struct {
 	claimer *Claimer
-	fence   uint64 // the fencing token
+	token   uint64 // the fencing token
 	slot    int64  // of a semaphore
 
 	releasing chan struct{} // closed when ending is set
@@ -26,7 +26,7 @@ type majorityHold struct {
 	requests *attemptRequests // for the vote of the server at which it waited, or nil
 
 	mu              sync.Mutex
-	series          *tokenSeries   // of the acquire; from now on the hold's
+	series          *attemptSeries // of the acquire; from now on the hold's
 	votes           []*vote        // by server; nil: none
 	unjoinedVotes   []cancelState  // by server: a vote of the ballot that has not joined; see ballot.changed
 	refills         []*cancelState // by server: the last request for a vote that was missing; nil: none
@@ -48,7 +48,7 @@ var (
 )
 
 // newMajorityHold returns a hold that has no votes yet.
-func newMajorityHold(c *Claimer, series *tokenSeries, slot int64) *majorityHold {
+func newMajorityHold(c *Claimer, series *attemptSeries, slot int64) *majorityHold {
 	servers := len(c.redlock.peers)
 	return &majorityHold{
 		claimer:         c,
@@ -81,7 +81,7 @@ func (m *majorityHold) addVote(i int, v *vote) bool {
 }
 
 // Token implements driver.Claim.
-func (m *majorityHold) Token() uint64 { return m.fence }
+func (m *majorityHold) Token() uint64 { return m.token }
 
 // generatedTokens returns, by server, the fencing token that came with its vote, or 0 if there is no vote.
 func (m *majorityHold) generatedTokens() []uint64 {
@@ -293,11 +293,11 @@ func (m *majorityHold) WriteWord(ctx context.Context, text string) error {
 	m.mu.Lock()
 	for i, v := range m.votes {
 		if v.counts() {
-			votes[i] = v.hold.Part.Token
+			votes[i] = v.hold.Part.AttemptID
 		}
 	}
 	m.mu.Unlock()
-	return proposer{m.claimer, votes}.write(ctx, core.Value{Text: text, Token: m.fence}, m.nextWrite)
+	return proposer{m.claimer, votes}.write(ctx, core.Value{Text: text, Token: m.token}, m.nextWrite)
 }
 
 // nextWrite returns a ballot for a write that is later than after, and than all earlier

@@ -49,7 +49,7 @@ type peer struct {
 }
 
 // newPeer returns the peer for the server of a client. The peer has the name of the RedLock, which is
-// part of its tokens, so that an inspection finds the votes of one hold.
+// part of its attempt IDs, so that an inspection finds the votes of one hold.
 func newPeer(l *RedLock, client goredis.UniversalClient) (*peer, error) {
 	cfg := l.opts
 	cfg.Votes = true

@@ -13,16 +13,16 @@ import (
 	"github.com/distlock/distlock-go/redis/internal/server"
 )
 
-// A quorumAcquire is one acquire, which needs the votes of a majority. Each of its rounds has its own tokens, because
-// the cancellation of one round may arrive late, and must not affect what the next round gets.
+// A quorumAcquire is one acquire, which needs the votes of a majority. Each of its rounds has its own attempt IDs,
+// because the cancellation of one round may arrive late, and must not affect what the next round gets.
 type quorumAcquire struct {
 	claimer *Claimer
-	series  *tokenSeries // numbers its attempts; passes to the hold when the acquire succeeds
+	series  *attemptSeries // numbers its attempts; passes to the hold when the acquire succeeds
 	begun   time.Time
 
 	waiter      *server.Waiter   // in the queue of queueServer, or nil
 	queueServer int              // the server at which it waits or will wait, or noServer
-	grantValue  uint64           // what came with its grant: the fence, or the slot plus one; 0: no grant
+	grantValue  uint64           // what came with its grant: the token, or the slot plus one; 0: no grant
 	requests    *attemptRequests // of the waiter
 	ticket      int64            // of its last queue entry; 0: none
 	moves       int              // how often it has left a queue
@@ -299,7 +299,7 @@ func (qa *quorumAcquire) abandonServer() {
 // observer, unless the grant is stale or the lock is internal.
 func (qa *quorumAcquire) beginTurn(ctx context.Context, grant server.Grant) {
 	qa.hasTurn.Store(true)
-	qa.grantValue = max(grant.Fence, 1) // 0 would mean that there is no grant.
+	qa.grantValue = max(grant.Token, 1) // 0 would mean that there is no grant.
 	c := qa.claimer
 	if grant.Stale() || c.kind == script.KindGate {
 		return
@@ -329,14 +329,14 @@ func (qa *quorumAcquire) newBallot() *ballot {
 	if b.arbiter == noServer {
 		b.arbiter = l.arbiter()
 	}
-	b.fence = l.proposeFence()
+	b.token = l.proposeToken()
 	if b.slotted {
 		b.slot = rand.Int64N(int64(max(qa.claimer.limit, 1)))
 		if qa.grantValue > 0 {
 			b.slot = int64(qa.grantValue) - 1 // A grant counts slots from 1.
 		}
 	} else if qa.grantValue > 1 { // 1 is a grant without a token.
-		b.fence = qa.grantValue
+		b.token = qa.grantValue
 	}
 	return b
 }
@@ -352,7 +352,7 @@ func (qa *quorumAcquire) handToEarlierWaiter(arrival uint64, won driver.Claim) b
 }
 
 // startOver continues an acquire that has given its hold away, with its old ticket and a new queue
-// entry. It also needs a new series of tokens: the old one belongs to the hold, which may ask for more
+// entry. It also needs a new series of attempt IDs: the old one belongs to the hold, which may ask for more
 // votes while the acquire asks for its own.
 func (qa *quorumAcquire) startOver() {
 	qa.leave()

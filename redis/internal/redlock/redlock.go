@@ -37,7 +37,7 @@ type RedLock struct {
 	engine  *driver.Engine
 
 	seq      atomic.Uint64 // of acquires
-	maxFence atomic.Uint64 // the greatest fencing token that was seen
+	maxToken atomic.Uint64 // the greatest fencing token that was seen
 	queues   localQueues
 
 	callers  atomic.Int64  // acquires, releases and other operations in progress
@@ -220,19 +220,19 @@ func (l *RedLock) arbiter() int {
 	return max(0, slices.IndexFunc(l.peers, (*peer).up))
 }
 
-// observeFence remembers the greatest token that was seen, so that the next proposal is
+// observeToken remembers the greatest token that was seen, so that the next proposal is
 // greater.
-func (l *RedLock) observeFence(fence uint64) {
+func (l *RedLock) observeToken(token uint64) {
 	for {
-		known := l.maxFence.Load()
-		if fence <= known || l.maxFence.CompareAndSwap(known, fence) {
+		known := l.maxToken.Load()
+		if token <= known || l.maxToken.CompareAndSwap(known, token) {
 			return
 		}
 	}
 }
 
-// proposeFence returns the fencing token to propose: the servers' time, unless a greater token was seen.
-func (l *RedLock) proposeFence() uint64 { return max(l.maxFence.Load()+1, l.clock()) }
+// proposeToken returns the fencing token to propose: the servers' time, unless a greater token was seen.
+func (l *RedLock) proposeToken() uint64 { return max(l.maxToken.Load()+1, l.clock()) }
 
 // The servers' clocks serve tokens and tickets only. Neither exclusion nor the growth
 // of tokens depends on them, except as RedLock's documentation says.
@@ -264,9 +264,9 @@ func (l *RedLock) ticket(arrived time.Time) int64 {
 // after that for a hold to be useful; see [ballot.claim].
 func (l *RedLock) maxBallotTime() time.Duration { return l.opts.Lease * 3 / 8 }
 
-// newSeries begins the tokens of another acquire.
-func (l *RedLock) newSeries() *tokenSeries {
-	return &tokenSeries{redlock: l, base: l.seq.Add(1) << seriesBits}
+// newSeries begins the attempt IDs of another acquire.
+func (l *RedLock) newSeries() *attemptSeries {
+	return &attemptSeries{redlock: l, base: l.seq.Add(1) << seriesBits}
 }
 
 // count returns how many elements meet a condition.

@@ -69,7 +69,7 @@ func (r refill) run() {
 func (r refill) ask() (call *wire.Call, joined bool) {
 	p := r.peer
 	claimer := r.hold.claimer
-	call = claimer.ballotCall(r.index, r.attempt, strconv.Itoa(holderTicket), p.redlock.proposeFence(), r.hold.slot, heldSlot)
+	call = claimer.ballotCall(r.index, r.attempt, strconv.Itoa(holderTicket), p.redlock.proposeToken(), r.hold.slot, heldSlot)
 	p.provider.SendAcquire(call)
 	<-call.Done
 	p.recordResult(call)

@@ -22,7 +22,7 @@ func TestOwnVoteIsNotMistakenForAHolder(t *testing.T) {
 	} {
 		r := ballotReplies{votes: []ballotVote{
 			{state: granted},
-			{state: refused, attempt: server.Attempt{Part: script.Part{Token: "5e|" + seq(7, 2)}}, reply: server.AcquireReply{Holder: holder}},
+			{state: refused, attempt: server.Attempt{Part: script.Part{AttemptID: "5e|" + seq(7, 2)}}, reply: server.AcquireReply{Holder: holder}},
 		}}
 		if r.blockedByOwnVote() != own {
 			t.Errorf("held by %q: blockedByOwnVote returned %t", holder, !own)

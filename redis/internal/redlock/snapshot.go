@@ -29,7 +29,7 @@ func newVoteSnapshot(kind core.Kind, name string) *voteSnapshot {
 type acquireVotes struct {
 	providerID string
 	shared     bool
-	fences     []uint64    // the fencing token of each vote
+	tokens     []uint64    // the fencing token of each vote
 	until      []time.Time // the end of each vote that has a lease
 	ticket     int64       // the earliest of its queue entries
 }
@@ -41,7 +41,7 @@ func (s *voteSnapshot) add(r wire.Reply) {
 	s.limit = max(s.limit, one.Limit)
 	for _, e := range one.Holders {
 		h := acquireEntry(s.holders, e)
-		h.fences = append(h.fences, uint64(e.Number))
+		h.tokens = append(h.tokens, uint64(e.Number))
 		if !e.Until.IsZero() {
 			h.until = append(h.until, e.Until)
 		}
@@ -56,13 +56,13 @@ func (s *voteSnapshot) add(r wire.Reply) {
 	}
 }
 
-// acquireOf returns what the tokens of one acquire have in common.
-func acquireOf(token string) string {
-	providerID, seq, ours := strings.Cut(token, "|")
+// acquireOf returns what the attempt IDs of one acquire have in common.
+func acquireOf(attemptID string) string {
+	providerID, seq, ours := strings.Cut(attemptID, "|")
 	if n, err := strconv.ParseUint(seq, 36, 64); ours && err == nil {
 		return providerID + "|" + strconv.FormatUint(n>>seriesBits, 36)
 	}
-	return token
+	return attemptID
 }
 
 // token returns the fencing token: the one that a majority has stored for the hold. A
@@ -70,21 +70,21 @@ func acquireOf(token string) string {
 // majority, the hold is about to get a token, which is no smaller than any of these.
 func (a *acquireVotes) token(quorum int) uint64 {
 	votes := make(map[uint64]int)
-	for _, f := range a.fences {
+	for _, f := range a.tokens {
 		votes[f]++
 		if votes[f] >= quorum {
 			return f
 		}
 	}
-	return slices.Max(a.fences)
+	return slices.Max(a.tokens)
 }
 
-// acquireEntry finds the acquire that a token belongs to.
+// acquireEntry finds the acquire that an attempt ID belongs to.
 func acquireEntry(all map[string]*acquireVotes, e server.Entry) *acquireVotes {
-	key := acquireOf(e.Token)
+	key := acquireOf(e.AttemptID)
 	if all[key] == nil {
 		all[key] = &acquireVotes{shared: e.Shared}
-		if providerID, ours := script.ProviderOf(e.Token); ours {
+		if providerID, ours := script.ProviderOf(e.AttemptID); ours {
 			all[key].providerID = providerID
 		}
 	}

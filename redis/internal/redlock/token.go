@@ -39,7 +39,7 @@ func agreeOnToken(ctx context.Context, m *majorityHold) error {
 	ta := &tokenAgreement{hold: m, stored: m.generatedTokens()}
 	for round := range maxRounds {
 		if token, ok := ta.majorityToken(); ok {
-			m.fence = token
+			m.token = token
 			return nil
 		}
 		if err := ta.raise(ctx, ta.nextProposal(slices.Max(ta.stored), round)); err != nil {
@@ -93,20 +93,20 @@ func (ta *tokenAgreement) nextProposal(top uint64, round int) uint64 {
 // A raiseReply is a server's reply to a token that was written back.
 type raiseReply struct {
 	server int
-	fence  uint64 // what the server has stored for the hold
+	token  uint64 // what the server has stored for the hold
 	err    error
 }
 
-// raise asks the servers that have voted for the hold to store fence as its fencing token, and records in
-// ta.stored what each has stored. It returns when a majority has accepted fence, or all have replied. A server
+// raise asks the servers that have voted for the hold to store a fencing token for it, and records in
+// ta.stored what each has stored. It returns when a majority has accepted the token, or all have replied. A server
 // may store a greater token instead. That is no error: the caller then tries another round.
-func (ta *tokenAgreement) raise(ctx context.Context, fence uint64) error {
+func (ta *tokenAgreement) raise(ctx context.Context, token uint64) error {
 	l := ta.hold.claimer.redlock
 	replies := make(chan raiseReply, len(l.peers))
 	sent := 0
 	for i, v := range ta.hold.liveVotes() {
 		if v != nil {
-			ta.send(i, ta.raiseCall(i, v, fence), replies)
+			ta.send(i, ta.raiseCall(i, v, token), replies)
 			sent++
 		}
 	}
@@ -117,11 +117,11 @@ func (ta *tokenAgreement) raise(ctx context.Context, fence uint64) error {
 			if reply.err != nil {
 				continue
 			}
-			ta.stored[reply.server] = reply.fence
+			ta.stored[reply.server] = reply.token
 			// Other acquires of this process learn of the token only now. If they knew it before it was stored,
 			// they might propose a greater one that reaches the servers first.
-			l.observeFence(reply.fence)
-			if reply.fence == fence {
+			l.observeToken(reply.token)
+			if reply.token == token {
 				accepted++
 			}
 			if accepted >= l.quorum {
@@ -138,7 +138,7 @@ func (ta *tokenAgreement) raise(ctx context.Context, fence uint64) error {
 }
 
 // raiseCall returns the call that writes a fencing token back to server i, which has given the vote v.
-func (ta *tokenAgreement) raiseCall(i int, v *vote, fence uint64) *wire.Call {
+func (ta *tokenAgreement) raiseCall(i int, v *vote, token uint64) *wire.Call {
 	c := ta.hold.claimer
 	p := c.redlock.peers[i]
 	raise := p.raiseShared
@@ -148,8 +148,8 @@ func (ta *tokenAgreement) raiseCall(i int, v *vote, fence uint64) *wire.Call {
 	case core.KindSemaphore:
 		raise = p.raiseSlot
 	}
-	keys := []string{c.perServer[i].Keys[script.StateKey], c.perServer[i].Keys[script.FenceKey]}
-	return p.provider.Servers.Script(raise, keys, v.hold.Part.Token, string(c.mode), strconv.FormatUint(fence, 10))
+	keys := []string{c.perServer[i].Keys[script.StateKey], c.perServer[i].Keys[script.TokenKey]}
+	return p.provider.Servers.Script(raise, keys, v.hold.Part.AttemptID, string(c.mode), strconv.FormatUint(token, 10))
 }
 
 // send sends a call to server i and returns at once. The stored token, or an error, arrives on replies within
@@ -163,7 +163,7 @@ func (ta *tokenAgreement) send(i int, call *wire.Call, replies chan<- raiseReply
 		defer cancel()
 		reply := raiseReply{server: i, err: call.Wait(ctx)}
 		if reply.err == nil {
-			reply.fence = uint64(call.Int())
+			reply.token = uint64(call.Int())
 		}
 		replies <- reply
 	})

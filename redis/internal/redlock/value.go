@@ -238,7 +238,7 @@ func (p proposer) noMajority(results stepResults) error {
 	l := p.claimer.redlock
 	voters := len(l.peers)
 	if p.isWriter() {
-		voters = count(p.votes, func(token string) bool { return token != "" })
+		voters = count(p.votes, func(attemptID string) bool { return attemptID != "" })
 	}
 	if voters-results.lostVotes < l.quorum {
 		return server.Lost("too few servers still had it")
@@ -255,13 +255,13 @@ func (p proposer) noMajority(results stepResults) error {
 func (p proposer) call(i int, step valueStep) *wire.Call {
 	to := p.claimer.redlock.peers[i]
 	keys := p.claimer.perServer[i].Keys
-	token := ""
+	attemptID := ""
 	if p.isWriter() {
-		token = p.votes[i]
+		attemptID = p.votes[i]
 	}
 	state := keys[script.StateKey]
-	return to.provider.Servers.Script(to.valueScript, []string{state, keys[script.FenceKey], p.claimer.perServer[i].ValueKey()},
-		token, step.what, step.ballot.epoch, step.ballot.number, step.value.Token, step.value.Text)
+	return to.provider.Servers.Script(to.valueScript, []string{state, keys[script.TokenKey], p.claimer.perServer[i].ValueKey()},
+		attemptID, step.what, step.ballot.epoch, step.ballot.number, step.value.Token, step.value.Text)
 }
 
 // stepResults are the results of the calls of one step.

@@ -2,7 +2,7 @@
 -- that is gone is not created again, so a late request cannot bring back a hold that has ended.
 -- PEXPIRE lets a server without memory accept the SET, and gives expiry_clock a key to read.
 -- KEYS   1 the guard
--- ARGV   1 token  2 lease, in ms
+-- ARGV   1 attempt ID  2 lease, in ms
 -- reply  {1}, or {0} if the guard was not renewed
 local text = redis.call('GET', KEYS[1]) or ''
 if string.match(text, '^%S+') ~= ARGV[1] then return {0} end

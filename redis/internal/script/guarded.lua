@@ -2,7 +2,7 @@
 -- volatile policies evict only keys with a TTL, and never during a script.
 --
 -- A state must keep its TTL, for earlier releases and other programs. So it has a guard, a copy
--- without a TTL: "token deadline" for a lock, and a sorted set for a set of holders. A state that
+-- without a TTL: "attemptID deadline" for a lock, and a sorted set for a set of holders. A state that
 -- is gone before a deadline in its guard was evicted, and is restored before the script sees it.
 -- Afterwards the guard of a lock is made to match it; the scripts of sets call mirror.
 --
@@ -19,10 +19,10 @@ local objects = {unpack(KEYS, #KEYS - 2 * ARGV[#ARGV - 1] + 1)}
 local retention = tonumber(ARGV[#ARGV - 2])
 local quietCount = ARGV[#ARGV]
 local KEYS, ARGV = {unpack(KEYS, 1, #KEYS - #objects)}, {unpack(ARGV, 1, #ARGV - 3)}
-local guardOf, guardedTokens = {}, {}
+local guardOf, guardedAttempts = {}, {}
 local existed = {} -- by state: how many of the state and its guard existed before the script
 for _, arg in ipairs(ARGV) do
-  if string.find(arg, '|', 1, true) then guardedTokens[arg] = true end
+  if string.find(arg, '|', 1, true) then guardedAttempts[arg] = true end
 end
 local function millis()
 --@clock
@@ -39,7 +39,7 @@ local function evicting()
 end
 -- Lets a waiter that is about to be granted the object enter its guard, if its process is marked.
 local function guardWaiter(waiters, inst, seq)
-  if string.sub(redis.call('HGET', waiters, inst), 1, 1) == 'g' then guardedTokens[inst .. '|' .. seq] = true end
+  if string.sub(redis.call('HGET', waiters, inst), 1, 1) == 'g' then guardedAttempts[inst .. '|' .. seq] = true end
 end
 -- Copies the new deadline of a member of a set to its guard, or its removal if there is none.
 local function mirror(state, member, deadline)
@@ -51,11 +51,11 @@ local function persist(key)
 end
 -- In both, DEL comes first: a server without memory refuses only the first write of a script.
 local function restoreLock(state, guard)
-  local token, deadline = string.match(redis.call('GET', guard) or '', '^(%S+) (%d+)$')
-  local left = token and deadline - millis() or 0
+  local attemptID, deadline = string.match(redis.call('GET', guard) or '', '^(%S+) (%d+)$')
+  local left = attemptID and deadline - millis() or 0
   if left <= 0 then return end
   redis.call('DEL', state)
-  redis.call('SET', state, token, 'PX', left)
+  redis.call('SET', state, attemptID, 'PX', left)
 end
 local function restoreSet(state, guard)
   local now = millis()
@@ -67,14 +67,14 @@ local function restoreSet(state, guard)
 end
 local function updateLockGuard(state, guard)
   local holder = redis.pcall('GET', state)
-  if guardedTokens[holder] then
+  if guardedAttempts[holder] then
     local left = redis.call('PTTL', state)
     redis.call('SET', guard, string.format('%s %.0f', holder, left + millis()))
   elseif not holder and existed[state] == 2 then
     redis.pcall('DEL', guard)
   else
-    local token = string.match(redis.call('GET', guard) or '', '^%S+')
-    if token and token ~= holder then redis.pcall('DEL', guard) end
+    local attemptID = string.match(redis.call('GET', guard) or '', '^%S+')
+    if attemptID and attemptID ~= holder then redis.pcall('DEL', guard) end
   end
 end
 local function updateSetGuard(_, guard)

@@ -18,7 +18,7 @@ const maxNameLength = 256
 // Keys are the keys of one object. They have one hash tag, and so one slot of a
 // cluster:
 //
-//	namespace:{name}      the state of a Lock: its token, as SET NX PX makes it
+//	namespace:{name}      the state of a Lock: its holder's attempt ID, as SET NX PX makes it
 //	namespace:{name}:rw   the state of an RWLock: a set of holders with deadlines
 //	namespace:{name}:sem  the state of a Semaphore, likewise
 //	namespace:{name}:gate the state of the gate of a Semaphore, like that of a Lock
@@ -26,7 +26,7 @@ const maxNameLength = 256
 //	state:f               the register of fencing tokens
 //	state:w               the processes that wait
 //	state:g               the guard of the state, on a server that evicts
-//	state:import:f        the tokens of the last exported holds that were imported
+//	state:import:f        the attempt IDs of the last exported holds that were imported
 //	state:word            the value of a Lock
 //	state:seq:word        the hold that wrote it last, and the number of that write
 //
@@ -37,7 +37,7 @@ type Keys [4]string
 const (
 	StateKey = iota
 	QueueKey
-	FenceKey
+	TokenKey
 	WaitersKey
 )
 
@@ -85,7 +85,7 @@ func (k Keyspace) ValueKey(state string) string { return k.base(state) + ":word"
 // WriteSeqKey returns the key of the sequence number of the last write to ValueKey.
 func (k Keyspace) WriteSeqKey(state string) string { return k.base(state) + ":seq:word" }
 
-// ImportedKey returns the key of the tokens that imports have replaced. It expires like the fence.
+// ImportedKey returns the key of the attempt IDs that imports have replaced. It expires like the fencing token.
 func (k Keyspace) ImportedKey(state string) string { return k.base(state) + ":import:f" }
 
 // GuardKey returns the key of the guard that belongs to a state.
@@ -203,7 +203,7 @@ func NewProviderID() string {
 	return hex.EncodeToString(b[:])
 }
 
-// ProviderOf returns the provider of a holder, and whether the holder is a token of this protocol
+// ProviderOf returns the provider of a holder, and whether the holder is an attempt ID of this protocol
 // rather than the value of another program.
 func ProviderOf(holder string) (providerID string, isDistlock bool) {
 	providerID, seq, _ := strings.Cut(holder, "|")

@@ -1,11 +1,11 @@
 -- Takes a lock, or gives its caller a place in the queue. One attempt, whatever
--- its number of deliveries: a token that holds the lock already is granted again.
--- KEYS   1 state (string)  2 queue  3 fence (string)  4 waiters
--- ARGV   1 token inst|seq  2 last server time, in ms, at which to execute this
+-- its number of deliveries: an attempt that holds the lock already is granted again.
+-- KEYS   1 state (string)  2 queue  3 token (string)  4 waiters
+-- ARGV   1 attempt ID inst|seq  2 last server time, in ms, at which to execute this
 --        3 '' to try, else the ticket to queue with, '0' for a new one  4 record
--- reply  the fence alone, which is also the time in µs: granted
---        {1, fence, now}  granted
---        {0, ms to the end of the lease, now, ticket, rank, holder, its fence}  held;
+-- reply  the token alone, which is also the time in µs: granted
+--        {1, token, now}  granted
+--        {0, ms to the end of the lease, now, ticket, rank, holder, its token}  held;
 --         -2 and '' if nobody holds it, but others are first in the queue
 --        {-1, 0, now}  too late: nothing was done
 --        {-2, ms, now}  the server grants nothing yet, for so long: nothing was done

@@ -1,7 +1,7 @@
 -- Cancels an attempt in any state: removes it from the queue, or ends a grant that crossed
 -- the cancellation, and hands the lock to the next waiter.
--- KEYS   1 state  2 queue  3 fence  4 waiters
--- ARGV   1 token  2 record
+-- KEYS   1 state  2 queue  3 token  4 waiters
+-- ARGV   1 attempt ID  2 record
 -- reply  2 if it held the lock, 1 if it was queued, 0 if neither
 local ended = redis.call('ZREM', KEYS[2], ARGV[2])
 local holder = redis.call('GET', KEYS[1])

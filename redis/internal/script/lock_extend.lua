@@ -2,8 +2,8 @@
 -- still accepts PEXPIRE. If a key has another type, the lock is lost. Any other error says
 -- nothing about the lock, so the script fails with that error.
 -- KEYS   the states
--- ARGV   their tokens
--- reply  per lock 1, or 0 if the token does not hold it
+-- ARGV   their attempt IDs
+-- reply  per lock 1, or 0 if the attempt does not hold it
 local reply = {}
 for i = 1, #KEYS do
   reply[i] = 0

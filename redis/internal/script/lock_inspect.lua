@@ -1,7 +1,7 @@
 -- Returns the holder and the waiters of a lock. It changes nothing.
--- KEYS   1 state  2 queue  3 fence  4 waiters
+-- KEYS   1 state  2 queue  3 token  4 waiters
 -- ARGV   1 most waiters to return
--- reply  {now, limit, holders, waiters}: holders as {token, fence, ms to the end
+-- reply  {now, limit, holders, waiters}: holders as {attempt ID, token, ms to the end
 --        of the lease}..., waiters as record, ticket, ...
 --@clock
 local holder, holders = redis.call('GET', KEYS[1]), {}

@@ -1,6 +1,6 @@
 -- Extends the TTL of the fencing tokens of locks that are held for long. It never shortens a TTL and
 -- creates no key, so a request that comes late or twice, or from a former holder, does no harm.
--- KEYS   the fences
+-- KEYS   the tokens
 -- ARGV   1 TTL, in ms
 -- reply  1
 for _, key in ipairs(KEYS) do

@@ -4,13 +4,13 @@
 -- own script does, and succeeds or fails independently; if a lock has waiters or another
 -- holder, that script does the work. A part that fails is sent again separately, to get its
 -- error.
--- KEYS   states and queues of the releases; states, queues, fences and waiters of
---        the acquires; fences and waiters of the releases
+-- KEYS   states and queues of the releases; states, queues, tokens and waiters of
+--        the acquires; tokens and waiters of the releases
 -- ARGV   1 last server time, in ms, at which to execute the acquires
 --        2 number of releases  3 of acquires that only try  4 of those that queue
 --        and do not listen; the others queue and listen
---        then the token of each
--- reply  the time in µs: it is the fence of all acquires, and all releases held
+--        then the attempt ID of each
+-- reply  the time in µs: it is the token of all acquires, and all releases held
 --        {time, part, reply...}: the same, except for these parts, whose replies
 --        are those of their own scripts; null: the part failed
 --@clock
@@ -55,15 +55,15 @@ local function acquireAll()
   local s, q, f = 2 * releases, 2 * releases + acquires, 2 * releases + 2 * acquires
   local queues = redis.call('EXISTS', unpack(keys, q + 1, q + acquires))
   local last = redis.call('MGET', unpack(keys, f + 1, f + acquires))
-  local fence = string.format('%.0f', clock)
+  local token = string.format('%.0f', clock)
   for i = 1, acquires do
-    local token = args[4 + releases + i]
+    local attemptID = args[4 + releases + i]
     if (not last[i] or last[i] - clock < 0) and (queues == 0 or redis.call('EXISTS', keys[q + i]) == 0)
-        and redis.call('SET', keys[s + i], token, 'NX', 'PX', '@LEASE@') then
-      redis.call('SET', keys[f + i], fence, 'PX', '@RETENTION@')
+        and redis.call('SET', keys[s + i], attemptID, 'NX', 'PX', '@LEASE@') then
+      redis.call('SET', keys[f + i], token, 'PX', '@RETENTION@')
     else
-      local ticket, record = i > tries and '0' or '', token .. '|w|1|' .. (i > tries + unsubscribed and '1' or '0')
-      except(releases + i, pcall(acquire, {keys[s + i], keys[q + i], keys[f + i], keys[f + acquires + i]}, {token, '', ticket, record}))
+      local ticket, record = i > tries and '0' or '', attemptID .. '|w|1|' .. (i > tries + unsubscribed and '1' or '0')
+      except(releases + i, pcall(acquire, {keys[s + i], keys[q + i], keys[f + i], keys[f + acquires + i]}, {attemptID, '', ticket, record}))
     end
   end
 end

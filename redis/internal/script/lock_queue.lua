@@ -1,12 +1,12 @@
 --@queue
 -- Generates the next fencing token: the clock, or one more than the last token if the
 -- clock is behind it. Tokens so go on growing when the register is lost.
-local function nextFence()
-  local fence = clock
+local function nextToken()
+  local token = clock
   local last = redis.call('GET', KEYS[3])
-  if last and tonumber(last) >= fence then fence = last + 1 end
-  redis.call('SET', KEYS[3], fence, 'PX', '@RETENTION@')
-  return fence
+  if last and tonumber(last) >= token then token = last + 1 end
+  redis.call('SET', KEYS[3], token, 'PX', '@RETENTION@')
+  return token
 end
 -- Grants the free lock to the first live waiter, for the time within which it must confirm.
 local function promote()
@@ -18,7 +18,7 @@ local function promote()
     if not isGone(inst) then
       redis.call('SET', KEYS[1], inst .. '|' .. seq, 'PX', '@CLAIM@')
       if @GUARDED@ then guardWaiter(KEYS[4], inst, seq) end
-      notifyGrant(inst, seq, nextFence())
+      notifyGrant(inst, seq, nextToken())
       break
     end
   end

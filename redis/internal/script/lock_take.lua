@@ -21,11 +21,11 @@ end
 if holder == ARGV[1] then
   redis.call('PEXPIRE', KEYS[1], @LEASE@)
   redis.call('PEXPIRE', KEYS[3], @RETENTION@)
-  return {1, tonumber(redis.call('GET', KEYS[3]) or nextFence()), now}
+  return {1, tonumber(redis.call('GET', KEYS[3]) or nextToken()), now}
 end
 if not holder and redis.call('EXISTS', KEYS[2]) == 0 then
   redis.call('SET', KEYS[1], ARGV[1], 'PX', @LEASE@)
-  return {1, nextFence(), now}
+  return {1, nextToken(), now}
 end
 local ticket, rank = enqueue(ARGV[4], ARGV[3])
 return {0, redis.call('PTTL', KEYS[1]), now, ticket, rank, holder or '', tonumber(redis.call('GET', KEYS[3]) or 0)}

@@ -33,20 +33,20 @@ const NewTicket = "0"
 
 // A Part is an acquire or a release of a lock that may be merged with others.
 type Part struct {
-	Form   form
-	Token  string // inst|seq
-	Record string // of an acquire, in the queue: inst|seq|mode|limit|push
+	Form      form
+	AttemptID string // inst|seq
+	Record    string // of an acquire, in the queue: inst|seq|mode|limit|push
 }
 
 // Args implements Part.
 func (p *Part) Args(to []any) []any {
 	switch p.Form {
 	case FormRelease:
-		return append(to, p.Token)
+		return append(to, p.AttemptID)
 	case FormTry:
-		return append(to, p.Token, nil, "", p.Record)
+		return append(to, p.AttemptID, nil, "", p.Record)
 	default:
-		return append(to, p.Token, nil, NewTicket, p.Record)
+		return append(to, p.AttemptID, nil, NewTicket, p.Record)
 	}
 }
 
@@ -124,14 +124,14 @@ func (m Merger) merge(parts []*wire.Call) *wire.Call {
 	// The script expects the keys grouped in this order, so that it can read many with one command.
 	keys := make([]string, 0, 4*len(parts))
 	keys = appendKeys(keys, releases, StateKey, QueueKey)
-	keys = appendKeys(keys, acquires, StateKey, QueueKey, FenceKey, WaitersKey)
-	keys = appendKeys(keys, releases, FenceKey, WaitersKey)
+	keys = appendKeys(keys, acquires, StateKey, QueueKey, TokenKey, WaitersKey)
+	keys = appendKeys(keys, releases, TokenKey, WaitersKey)
 
 	// Package wire replaces the nil by the request's time limit. The script infers the count of the last form.
 	args := make([]any, 0, 4+len(parts))
 	args = append(args, nil, counts[FormRelease], counts[FormTry], counts[FormQueue])
 	for _, c := range parts {
-		args = append(args, c.Part.(*Part).Token)
+		args = append(args, c.Part.(*Part).AttemptID)
 	}
 	return &wire.Call{Script: m.Script, Keys: keys, Args: args, UntilArg: 1, Parts: parts}
 }
@@ -146,7 +146,7 @@ func appendKeys(keys []string, calls []*wire.Call, indexes ...int) []string {
 	return keys
 }
 
-// released is the reply to a release whose token held the lock.
+// released is the reply to a release whose attempt held the lock.
 var released any = int64(1)
 
 // Split implements wire.Merger. It gives each part of a finished merged call its own result, and returns the parts
@@ -179,11 +179,11 @@ func (Merger) Split(c *wire.Call) (again []*wire.Call) {
 // The reply is, or begins with, the server's time in microseconds, which is also the fencing token of the acquires.
 // Without that time nothing is known, and all parts are returned to be sent again.
 func setUsualResults(c *wire.Call) (again []*wire.Call) {
-	fence := c.Result
+	token := c.Result
 	if reply := c.Reply(); len(reply) > 0 {
-		fence = reply[0]
+		token = reply[0]
 	}
-	serverMicros, ok := fence.(int64)
+	serverMicros, ok := token.(int64)
 	if !ok {
 		for _, part := range c.Parts {
 			part.Repeated = true
@@ -196,7 +196,7 @@ func setUsualResults(c *wire.Call) (again []*wire.Call) {
 		if formOf(part) == FormRelease {
 			part.Result = released
 		} else {
-			part.Result = fence
+			part.Result = token
 		}
 	}
 	return nil

@@ -13,9 +13,9 @@ import (
 func (t *trial) runMerged(s *wire.Script, judge func(reply any), args []any) {
 	t.Helper()
 	other, beside := keysSlice(t.keys[0]+"beside"), "a1|beside"
-	first := &wire.Call{Script: t.f.Release, Keys: other, Part: &Part{Token: beside, Form: FormRelease}}
+	first := &wire.Call{Script: t.f.Release, Keys: other, Part: &Part{AttemptID: beside, Form: FormRelease}}
 	one := t.part(s, args)
-	last := &wire.Call{Script: t.f.Acquire, Keys: other, Part: &Part{Token: beside, Form: FormQueueSubscribed}}
+	last := &wire.Call{Script: t.f.Acquire, Keys: other, Part: &Part{AttemptID: beside, Form: FormQueueSubscribed}}
 	t.send(first, one, last)
 	t.pipe.Del(context.Background(), append(other, Keyspace{}.GuardKey(other[StateKey]))...)
 	t.deferCheck(func() {
@@ -29,7 +29,7 @@ func (t *trial) runMerged(s *wire.Script, judge func(reply any), args []any) {
 
 // part makes a call that can be part of a merged call.
 func (t *trial) part(s *wire.Script, args []any) *wire.Call {
-	p := &Part{Token: args[0].(string), Form: FormRelease}
+	p := &Part{AttemptID: args[0].(string), Form: FormRelease}
 	switch {
 	case len(args) == 1:
 	case args[2] == "":
@@ -67,39 +67,39 @@ func partOf(c *wire.Call) *Part { return c.Part.(*Part) }
 func (t *trial) mergedStep() {
 	var parts []*wire.Call
 	for range t.rand.IntN(4) {
-		token := t.anyToken()
+		attemptID := t.anyAttemptID()
 		for holder := range t.m.holders { // There is one at most.
 			if t.rand.IntN(2) == 0 {
-				token = holder
+				attemptID = holder
 			}
 		}
-		parts = append(parts, t.part(t.f.Release, []any{token}))
+		parts = append(parts, t.part(t.f.Release, []any{attemptID}))
 		if t.rand.IntN(3) == 0 {
-			parts = append(parts, t.part(t.f.Release, []any{partOf(parts[len(parts)-1]).Token}))
+			parts = append(parts, t.part(t.f.Release, []any{partOf(parts[len(parts)-1]).AttemptID}))
 		}
 	}
 	releases := len(parts)
 	for range 1 + t.rand.IntN(3) {
-		token := t.anyToken()
-		record := t.lockRecord(token)
-		one := t.part(t.f.Acquire, []any{token, "", []string{"", NewTicket}[t.rand.IntN(2)], record})
+		attemptID := t.anyAttemptID()
+		record := t.lockRecord(attemptID)
+		one := t.part(t.f.Acquire, []any{attemptID, "", []string{"", NewTicket}[t.rand.IntN(2)], record})
 		partOf(one).Record = record
 		parts = append(parts, one)
 	}
 	slices.SortStableFunc(parts, func(a, b *wire.Call) int { return int(formOf(a)) - int(formOf(b)) })
 	for _, c := range parts {
-		t.note("jointly: form %d of %s", formOf(c), partOf(c).Token)
+		t.note("jointly: form %d of %s", formOf(c), partOf(c).AttemptID)
 	}
 	t.send(parts...)
 	released := make(map[string]bool)
 	for _, c := range parts[:releases] {
-		want := t.m.release(partOf(c).Token)
-		excused := t.expired(partOf(c).Token) || released[partOf(c).Token]
-		released[partOf(c).Token] = true
+		want := t.m.release(partOf(c).AttemptID)
+		excused := t.expired(partOf(c).AttemptID) || released[partOf(c).AttemptID]
+		released[partOf(c).AttemptID] = true
 		t.deferCheck(func() {
 			t.Helper()
 			if got := c.Int(); got != want && !excused {
-				t.failf("a part, the release of %s, answered %v; the model says %d", partOf(c).Token, got, want)
+				t.failf("a part, the release of %s, answered %v; the model says %d", partOf(c).AttemptID, got, want)
 			}
 		})
 	}
@@ -108,10 +108,10 @@ func (t *trial) mergedStep() {
 		if formOf(c) == FormTry {
 			ticket = ""
 		}
-		fence, place, rank := t.m.acquire(partOf(c).Token, partOf(c).Record, ticket, "w", 1)
+		token, place, rank := t.m.acquire(partOf(c).AttemptID, partOf(c).Record, ticket, "w", 1)
 		t.deferCheck(func() {
 			t.Helper()
-			t.acquired(acquireReply(c.Result), fence, place, rank)
+			t.acquired(acquireReply(c.Result), token, place, rank)
 		})
 	}
 }
@@ -119,8 +119,8 @@ func (t *trial) mergedStep() {
 // acquireReply returns the reply of an acquire script. The fencing token of most grants is the
 // server's time; the script then replies with that number alone.
 func acquireReply(reply any) wire.Reply {
-	if fence, short := reply.(int64); short {
-		return wire.Reply{int64(1), fence, fence / 1000, int64(0)}
+	if token, short := reply.(int64); short {
+		return wire.Reply{int64(1), token, token / 1000, int64(0)}
 	}
 	r, _ := reply.([]any)
 	return r

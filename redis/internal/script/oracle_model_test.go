@@ -19,7 +19,7 @@ const (
 type modelHolder struct {
 	mode  string
 	until int64 // ms
-	fence int64
+	token int64
 }
 
 type modelWaiter struct {
@@ -47,15 +47,15 @@ type model struct {
 
 func (m *model) ms() int64 { return m.now / 1000 }
 
-func (m *model) nextFence() int64 {
+func (m *model) nextToken() int64 {
 	m.last = max(m.last+1, m.now)
 	return m.last
 }
 
 func (m *model) purge() {
-	maps.DeleteFunc(m.holders, func(token string, h *modelHolder) bool {
+	maps.DeleteFunc(m.holders, func(attemptID string, h *modelHolder) bool {
 		if h.until <= m.ms() {
-			m.expired[token] = !m.lock
+			m.expired[attemptID] = !m.lock
 			return true
 		}
 		return false
@@ -77,9 +77,9 @@ func (m *model) promote() (settled bool) {
 	spare, grants, stuck := m.dead, 0, false
 	admit := func(f []string) {
 		grants++
-		fence := m.nextFence()
-		m.holders[f[0]+"|"+f[1]] = &modelHolder{f[2], m.ms() + modelClaim, fence}
-		m.sent = append(m.sent, fmt.Sprintf("%s G|%s|%d|%d|%d|%s", f[0], f[1], fence, m.ms(), modelClaim, m.state))
+		token := m.nextToken()
+		m.holders[f[0]+"|"+f[1]] = &modelHolder{f[2], m.ms() + modelClaim, token}
+		m.sent = append(m.sent, fmt.Sprintf("%s G|%s|%d|%d|%d|%s", f[0], f[1], token, m.ms(), modelClaim, m.state))
 	}
 	for len(m.queue) > 0 && spare > 0 && grants < m.grants && !(m.lock && len(m.holders) > 0) {
 		f := strings.Split(m.queue[0].record, "|")
@@ -144,8 +144,8 @@ func (m *model) unqueue(record string) bool {
 	return i >= 0
 }
 
-// acquire returns the fence, or the ticket and the rank.
-func (m *model) acquire(token, record, ticket, mode string, limit int) (fence, place int64, rank int) {
+// acquire returns the token, or the ticket and the rank.
+func (m *model) acquire(attemptID, record, ticket, mode string, limit int) (token, place int64, rank int) {
 	m.purge()
 	settled := false
 	if !m.lock || len(m.holders) == 0 {
@@ -153,15 +153,15 @@ func (m *model) acquire(token, record, ticket, mode string, limit int) (fence, p
 			settled = m.promote()
 		}
 	}
-	if h := m.holders[token]; h != nil {
+	if h := m.holders[attemptID]; h != nil {
 		h.until = m.ms() + modelLease
 		m.unqueue(record)
-		return h.fence, 0, 0
+		return h.token, 0, 0
 	}
 	if (len(m.queue) == 0 || settled && !m.lock) && m.fits(mode, limit) {
 		m.unqueue(record)
-		f := m.nextFence()
-		m.holders[token] = &modelHolder{mode, m.ms() + modelLease, f}
+		f := m.nextToken()
+		m.holders[attemptID] = &modelHolder{mode, m.ms() + modelLease, f}
 		return f, 0, 0
 	}
 	if ticket == "" {
@@ -189,10 +189,10 @@ func (m *model) acquire(token, record, ticket, mode string, limit int) (fence, p
 	return 0, place, m.rank(record)
 }
 
-func (m *model) release(token string) int64 {
+func (m *model) release(attemptID string) int64 {
 	m.purge()
-	h := m.holders[token]
-	delete(m.holders, token)
+	h := m.holders[attemptID]
+	delete(m.holders, attemptID)
 	if len(m.queue) > 0 {
 		m.purge()
 		if !m.lock || len(m.holders) == 0 {
@@ -205,16 +205,16 @@ func (m *model) release(token string) int64 {
 	return 1
 }
 
-func (m *model) cancel(token, record string) int64 {
+func (m *model) cancel(attemptID, record string) int64 {
 	var r int64
 	if m.unqueue(record) {
 		r = 1
 	}
 	m.purge()
-	if m.holders[token] != nil {
+	if m.holders[attemptID] != nil {
 		r = 2
 	}
-	delete(m.holders, token)
+	delete(m.holders, attemptID)
 	m.tidy()
 	if len(m.queue) > 0 && !(m.lock && len(m.holders) > 0) {
 		m.promote()
@@ -237,15 +237,15 @@ func (m *model) poll(inst string, listens bool, records []string) []int64 {
 		if i := m.rank(record); i >= 0 {
 			state = -1 - int64(i)
 		} else if h := m.holders[f[0]+"|"+f[1]]; h != nil {
-			state = h.fence
+			state = h.token
 		}
 		out = append(out, state)
 	}
 	return out
 }
 
-func (m *model) extend(token string) int64 {
-	h := m.holders[token]
+func (m *model) extend(attemptID string) int64 {
+	h := m.holders[attemptID]
 	if h == nil || h.until <= m.ms() {
 		return 0
 	}
@@ -253,16 +253,16 @@ func (m *model) extend(token string) int64 {
 	return 1
 }
 
-// breakHolds ends the holds with these tokens, or all if none are given.
-func (m *model) breakHolds(tokens ...string) (ended int64) {
+// breakHolds ends the holds with these attempt IDs, or all if none are given.
+func (m *model) breakHolds(attemptIDs ...string) (ended int64) {
 	m.purge()
-	for token := range m.holders {
-		if len(tokens) > 0 && !slices.Contains(tokens, token) {
+	for attemptID := range m.holders {
+		if len(attemptIDs) > 0 && !slices.Contains(attemptIDs, attemptID) {
 			continue
 		}
-		inst, seq, _ := strings.Cut(token, "|")
+		inst, seq, _ := strings.Cut(attemptID, "|")
 		m.sent = append(m.sent, inst+" L|"+seq)
-		delete(m.holders, token)
+		delete(m.holders, attemptID)
 		ended++
 	}
 	if !m.lock || len(m.holders) == 0 {

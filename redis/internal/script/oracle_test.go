@@ -101,7 +101,7 @@ func (o *oracle) attempt(t testing.TB, kind string, seed uint64, steps int) bool
 	r := rand.New(rand.NewPCG(seed, 1))
 	scripts := o.scriptsFor(seed)
 	tr := &trial{
-		TB: t, oracle: o, f: scripts.byKind[kind], rand: r, tokens: make(map[string]string), pipe: o.client.Pipeline(),
+		TB: t, oracle: o, f: scripts.byKind[kind], rand: r, attempts: make(map[string]string), pipe: o.client.Pipeline(),
 	}
 	tr.guarded = seed%3 == 1
 	tr.keys = keysSlice(o.times + "{" + kind + strconv.FormatUint(seed, 10) + "}")
@@ -118,7 +118,7 @@ func (o *oracle) attempt(t testing.TB, kind string, seed uint64, steps int) bool
 			} else if form == "rs" {
 				form = "r-"
 			}
-			tr.tokens[inst+"|"+strconv.Itoa(i)] = form + []string{"1", "1", "1", "0"}[r.IntN(4)]
+			tr.attempts[inst+"|"+strconv.Itoa(i)] = form + []string{"1", "1", "1", "0"}[r.IntN(4)]
 		}
 	}
 	defer o.client.Del(context.Background(), append(tr.keys, tr.guardKey())...)

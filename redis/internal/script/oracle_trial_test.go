@@ -20,12 +20,12 @@ import (
 type trial struct {
 	testing.TB
 	*oracle
-	m      *model
-	f      *ScriptSet
-	keys   []string
-	rand   *rand.Rand
-	done   []string // what was done, for the report
-	tokens map[string]string
+	m        *model
+	f        *ScriptSet
+	keys     []string
+	rand     *rand.Rand
+	done     []string          // what was done, for the report
+	attempts map[string]string // by ID: the mode, the limit and whether it is subscribed, a character each
 
 	guarded bool // the server evicts
 
@@ -113,27 +113,29 @@ func (t *trial) runChecks() bool {
 	return true
 }
 
-func (t *trial) anyToken() string {
+func (t *trial) anyAttemptID() string {
 	return oracleInsts[t.rand.IntN(3)] + "|" + strconv.Itoa(t.rand.IntN(5))
 }
 
-// modeOf returns the mode and the limit of a token.
-func (t *trial) modeOf(token string) (mode string, limit int) {
+// modeOf returns the mode and the limit of an attempt ID.
+func (t *trial) modeOf(attemptID string) (mode string, limit int) {
 	if t.m.lock {
 		return "w", 1
 	}
-	return t.tokens[token][:1], map[byte]int{'-': 0, 's': 2, 'l': 4}[t.tokens[token][1]]
+	return t.attempts[attemptID][:1], map[byte]int{'-': 0, 's': 2, 'l': 4}[t.attempts[attemptID][1]]
 }
 
-func (t *trial) lockRecord(token string) string { return token + "|w|1|" + t.tokens[token][2:] }
+func (t *trial) lockRecord(attemptID string) string {
+	return attemptID + "|w|1|" + t.attempts[attemptID][2:]
+}
 
 // acquired compares the reply to an acquire with the model's result.
-func (t *trial) acquired(r wire.Reply, fence, place int64, rank int) {
+func (t *trial) acquired(r wire.Reply, token, place int64, rank int) {
 	t.Helper()
-	if fence != 0 && (r.Int(0) != 1 || r.Int(1) != fence) {
-		t.failf("acquire answered %v; the model grants with fence %d", r, fence)
+	if token != 0 && (r.Int(0) != 1 || r.Int(1) != token) {
+		t.failf("acquire answered %v; the model grants with token %d", r, token)
 	}
-	if fence == 0 && (r.Int(0) != 0 || r.Int(3) != place || r.Int(4) != int64(rank)) {
+	if token == 0 && (r.Int(0) != 0 || r.Int(3) != place || r.Int(4) != int64(rank)) {
 		t.failf("acquire answered %v; the model says ticket %d, rank %d", r, place, rank)
 	}
 }
@@ -175,18 +177,18 @@ func (t *trial) step() {
 		t.compare()
 		return
 	}
-	token := t.anyToken()
-	inst, _, _ := strings.Cut(token, "|")
-	mode, limit := t.modeOf(token)
-	record := token + "|" + mode + "|" + strconv.Itoa(limit) + "|" + t.tokens[token][2:]
+	attemptID := t.anyAttemptID()
+	inst, _, _ := strings.Cut(attemptID, "|")
+	mode, limit := t.modeOf(attemptID)
+	record := attemptID + "|" + mode + "|" + strconv.Itoa(limit) + "|" + t.attempts[attemptID][2:]
 	for again := true; again; again = t.rand.IntN(4) == 0 { // A message may be delivered twice.
-		t.do(inst, token, mode, limit, record)
+		t.do(inst, attemptID, mode, limit, record)
 		t.compare()
 		t.advance(t.rand.Int64N(500))
 	}
 }
 
-func (t *trial) do(inst, token, mode string, limit int, record string) {
+func (t *trial) do(inst, attemptID, mode string, limit int, record string) {
 	var extra []any
 	if !t.m.lock {
 		extra = []any{mode}
@@ -195,35 +197,35 @@ func (t *trial) do(inst, token, mode string, limit int, record string) {
 	case n < 4:
 		ticket := []string{"", "0", "0"}[t.rand.IntN(3)]
 		t.note("acquire %s ticket %q", record, ticket)
-		args := []any{token, "9007199254740992", ticket, record}
+		args := []any{attemptID, "9007199254740992", ticket, record}
 		if !t.m.lock {
 			args = append(args, mode, limit)
 		}
-		fence, place, rank := t.m.acquire(token, record, ticket, mode, limit)
-		t.run(t.f.Acquire, func(reply any) { t.acquired(acquireReply(reply), fence, place, rank) }, args...)
+		token, place, rank := t.m.acquire(attemptID, record, ticket, mode, limit)
+		t.run(t.f.Acquire, func(reply any) { t.acquired(acquireReply(reply), token, place, rank) }, args...)
 	case n < 6:
-		t.note("release %s", token)
-		want := t.m.release(token)
-		lapsed := t.expired(token)
+		t.note("release %s", attemptID)
+		want := t.m.release(attemptID)
+		lapsed := t.expired(attemptID)
 		t.run(t.f.Release, func(got any) {
 			if got != want && !lapsed {
 				t.failf("release answered %v; the model says %d", got, want)
 			}
-		}, append([]any{token}, extra...)...)
+		}, append([]any{attemptID}, extra...)...)
 	case n < 7:
 		t.note("cancel %s", record)
-		want := t.m.cancel(token, record)
-		lapsed := t.expired(token)
+		want := t.m.cancel(attemptID, record)
+		lapsed := t.expired(attemptID)
 		t.run(t.f.Cancel, func(got any) {
 			if got != want && !lapsed {
 				t.failf("cancel answered %v; the model says %d", got, want)
 			}
-		}, append([]any{token, record}, extra...)...)
+		}, append([]any{attemptID, record}, extra...)...)
 	case n < 8:
 		listens := t.rand.IntN(2) == 0
 		args, records := []any{inst, "", map[bool]string{true: "1"}[listens]}, []string{}
-		for _, other := range slices.Sorted(maps.Keys(t.tokens)) {
-			if kind := t.tokens[other]; strings.HasPrefix(other, inst) {
+		for _, other := range slices.Sorted(maps.Keys(t.attempts)) {
+			if kind := t.attempts[other]; strings.HasPrefix(other, inst) {
 				m, l := t.modeOf(other)
 				records = append(records, fmt.Sprint(other, "|", m, "|", l, "|", kind[2:]))
 				args = append(args, records[len(records)-1])
@@ -246,14 +248,14 @@ func (t *trial) do(inst, token, mode string, limit int, record string) {
 			}
 		}, args...)
 	case n < 9:
-		t.note("extend %s", token)
+		t.note("extend %s", attemptID)
 		keys := t.keys
 		t.keys = keys[:1]
-		member := token
+		member := attemptID
 		if !t.m.lock {
-			t.keys, member = []string{keys[0], keys[2]}, mode+"|"+token
+			t.keys, member = []string{keys[0], keys[2]}, mode+"|"+attemptID
 		}
-		want := t.m.extend(token)
+		want := t.m.extend(attemptID)
 		t.run(t.f.Extend, func(reply any) {
 			if got := wire.Reply(reply.([]any)).Int(0); got != want {
 				t.failf("extend answered %v; the model says %d", got, want)
@@ -264,18 +266,18 @@ func (t *trial) do(inst, token, mode string, limit int, record string) {
 		if t.rand.IntN(4) > 0 {
 			return
 		}
-		var tokens []string
+		var attemptIDs []string
 		var members []any
 		for range t.rand.IntN(4) {
-			other := t.anyToken()
-			tokens = append(tokens, other)
+			other := t.anyAttemptID()
+			attemptIDs = append(attemptIDs, other)
 			if !t.m.lock {
-				other = t.tokens[other][:1] + "|" + other
+				other = t.attempts[other][:1] + "|" + other
 			}
 			members = append(members, other)
 		}
 		t.note("break %v", members)
-		want := t.m.breakHolds(tokens...)
+		want := t.m.breakHolds(attemptIDs...)
 		t.run(t.f.Break, func(reply any) {
 			if got := wire.Reply(reply.([]any)).Int(0); got != want {
 				t.failf("break answered %v; the model says %d", got, want)
@@ -284,11 +286,11 @@ func (t *trial) do(inst, token, mode string, limit int, record string) {
 	}
 }
 
-// expired reports whether a token's hold has expired. The server may not have removed the
+// expired reports whether an attempt's hold has expired. The server may not have removed the
 // hold yet, and then reports it once.
-func (t *trial) expired(token string) bool {
-	defer delete(t.m.expired, token)
-	return t.m.expired[token]
+func (t *trial) expired(attemptID string) bool {
+	defer delete(t.m.expired, attemptID)
+	return t.m.expired[attemptID]
 }
 
 // compare registers a check that server and model are in the same state, and that the state
@@ -304,12 +306,12 @@ func (t *trial) compare() {
 	}
 	waiters, hash := t.pipe.ZRange(ctx, t.keys[1], 0, -1), t.pipe.Exists(ctx, t.keys[3])
 	now, want := t.m.ms(), []string(nil)
-	for token, h := range t.m.holders {
+	for attemptID, h := range t.m.holders {
 		switch {
 		case t.m.lock:
-			want = append(want, token)
+			want = append(want, attemptID)
 		case h.until > now:
-			want = append(want, fmt.Sprint(h.mode, "|", token, " ", h.until))
+			want = append(want, fmt.Sprint(h.mode, "|", attemptID, " ", h.until))
 		}
 	}
 	slices.Sort(want)

@@ -91,8 +91,8 @@ end
 -- Notifies a waiter of its grant, which is valid. A waiter that misses the message finds
 -- the grant by polling. An error of PUBLISH (no permission) must not abort a script that
 -- has written.
-local function notifyGrant(inst, seq, fence)
-  redis.pcall('PUBLISH', '@CHANNEL@' .. inst, string.format('G|%s|%.0f|%.0f|@CLAIM@|%s', seq, fence, now, KEYS[1]))
+local function notifyGrant(inst, seq, token)
+  redis.pcall('PUBLISH', '@CHANNEL@' .. inst, string.format('G|%s|%.0f|%.0f|@CLAIM@|%s', seq, token, now, KEYS[1]))
 end
 -- Returns the holder whose deadline is next, and that deadline, if the state is a sorted set.
 local function firstHolder()

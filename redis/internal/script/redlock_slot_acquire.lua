@@ -2,11 +2,11 @@
 -- slot, and for a place in its queue if the caller wants to wait there. A holder that
 -- asks for another slot first gives up the one that it has.
 -- KEYS   1 state (sorted set)  2 queue  3 register (hash)  4 waiters  5 guard
--- ARGV   1 token inst|seq  2 last server time, in ms, at which to execute this
+-- ARGV   1 attempt ID inst|seq  2 last server time, in ms, at which to execute this
 --        3 '' to try, else the ticket to queue with, '0' for a new one  4 record
---        5 proposed fence  6 name for the server  7 limit  8 slot
+--        5 proposed token  6 name for the server  7 limit  8 slot
 --        9 '1' if another slot will do, '2' if the caller has that slot already, by the
---        votes of other servers, '3' to keep another slot that the token has here
+--        votes of other servers, '3' to keep another slot that the attempt has here
 -- reply  as of redlock_lock_acquire, but with the limit that somebody else uses,
 --        or 0, before the server, and after it the slot: the one that was granted, or that
 --        of the holder, -1 if there is none
@@ -15,7 +15,7 @@ if now > tonumber(ARGV[2]) then return {-1, 0, now} end
 local proposedName = ARGV[6]
 --@redlock_guard
 --@redlock_slot_queue
-local token, limit, slot, any = ARGV[1], tonumber(ARGV[7]), ARGV[8], ARGV[9] == '1'
+local attemptID, limit, slot, any = ARGV[1], tonumber(ARGV[7]), ARGV[8], ARGV[9] == '1'
 local allAdmitted = false
 local hasQueue = redis.call('EXISTS', KEYS[2]) == 1
 -- A hold takes its own slot before the queue is served. Otherwise two holds that lack this
@@ -24,9 +24,9 @@ local goesFirst = ARGV[9] == '2' and not taken(slot)
 if hasQueue and not goesFirst then allAdmitted = promote(limit) else removeExpired() end
 local other = tonumber(redis.call('HGET', KEYS[3], 'l') or limit)
 if other == limit or redis.call('EXISTS', KEYS[1], KEYS[2]) == 0 then other = 0 end
-local mine = slotOf(token)
+local mine = slotOf(attemptID)
 if not mine or not any and ARGV[9] ~= '3' and mine ~= slot then
-  drop(token)
+  drop(attemptID)
   mine = nil
   -- The limit only decides who is admitted. It does not apply to a hold that exists: with a
   -- smaller limit than others have, that hold would lack this vote for as long as it lasts.
@@ -35,16 +35,16 @@ if not mine or not any and ARGV[9] ~= '3' and mine ~= slot then
   end
 end
 if mine then
-  take(mine, token, @LEASE@)
+  take(mine, attemptID, @LEASE@)
   redis.call('ZREM', KEYS[2], ARGV[4])
-  local fence = tonumber(redis.call('HGET', KEYS[3], '#' .. token) or 0)
-  if fence == 0 then
-    fence = proposeFence(redis.call('HGET', KEYS[3], 'f'), ARGV[5])
-    redis.call('HSET', KEYS[3], 'f', fence, '#' .. token, fence)
+  local token = tonumber(redis.call('HGET', KEYS[3], '#' .. attemptID) or 0)
+  if token == 0 then
+    token = proposeToken(redis.call('HGET', KEYS[3], 'f'), ARGV[5])
+    redis.call('HSET', KEYS[3], 'f', token, '#' .. attemptID, token)
   end
   redis.call('HSET', KEYS[3], 'l', limit)
   if hasQueue and goesFirst then promote(limit) end
-  return {1, fence, now, other, server, tonumber(mine)}
+  return {1, token, now, other, server, tonumber(mine)}
 end
 local ticket, rank = enqueue(ARGV[4], ARGV[3])
 if rank >= 0 and limit > maxLimit() then setMaxLimit(limit) end

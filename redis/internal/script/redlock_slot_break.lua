@@ -13,9 +13,9 @@ removeExpired()
 if #ARGV > 0 then
   local ended = 0
   for _, holder in ipairs(ARGV) do
-    local token = string.sub(holder, 3)
-    if drop(token) == 1 then
-      notifyBroken(token)
+    local attemptID = string.sub(holder, 3)
+    if drop(attemptID) == 1 then
+      notifyBroken(attemptID)
       ended = ended + 1
     end
   end
@@ -24,12 +24,12 @@ if #ARGV > 0 then
 end
 local slots = redis.call('ZRANGE', KEYS[1], 0, @BOUND@ - 1)
 for _, slot in ipairs(slots) do
-  local token = redis.call('HGET', KEYS[3], 's' .. slot)
+  local attemptID = redis.call('HGET', KEYS[3], 's' .. slot)
   redis.call('ZREM', KEYS[1], slot)
   if @GUARDED@ then mirror(KEYS[1], slot) end
-  if token then
-    drop(token)
-    notifyBroken(token)
+  if attemptID then
+    drop(attemptID)
+    notifyBroken(attemptID)
   end
 end
 local left = redis.call('ZCARD', KEYS[1])

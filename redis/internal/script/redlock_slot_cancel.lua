@@ -1,7 +1,7 @@
 -- Cancels an attempt in any state: removes it from the queue, or ends a grant that crossed
 -- the cancellation.
 -- KEYS   1 state  2 queue  3 register  4 waiters
--- ARGV   1 token  2 record
+-- ARGV   1 attempt ID  2 record
 -- reply  2 if it held, 1 if it was queued, 0 if neither
 --@clock
 --@redlock_slot_queue

@@ -13,10 +13,10 @@ local function read(...)
 end
 for i = 1, #ARGV do
   reply[i] = 0
-  local state, register, token = KEYS[2 * i - 1], KEYS[2 * i], string.sub(ARGV[i], 3)
-  local slot = read('HGET', register, token)
+  local state, register, attemptID = KEYS[2 * i - 1], KEYS[2 * i], string.sub(ARGV[i], 3)
+  local slot = read('HGET', register, attemptID)
   local deadline = type(slot) == 'string' and read('ZSCORE', state, slot)
-  if (tonumber(deadline) or 0) > now and redis.call('HGET', register, 's' .. slot) == token then
+  if (tonumber(deadline) or 0) > now and redis.call('HGET', register, 's' .. slot) == attemptID then
     redis.call('PEXPIRE', state, math.max(redis.call('PTTL', state), @LEASE@ + 1000))
     redis.call('ZADD', state, 'XX', now + @LEASE@, slot)
     if @GUARDED@ then mirror(state, slot, now + @LEASE@) end

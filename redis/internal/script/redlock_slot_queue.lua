@@ -3,19 +3,19 @@
 -- The permits of a semaphore are slots with numbers, and each is a mutex. The
 -- state is a set of the slots that are held, each with its deadline. The register
 -- is a hash: f, the last fencing token; l, the limit last used; m, see promote; s<slot>,
--- the holder of each slot; inst|seq, the slot of each holder; #inst|seq, its fence.
-local function drop(token)
-  local slot = redis.call('HGET', KEYS[3], token)
-  redis.call('HDEL', KEYS[3], token, '#' .. token)
-  if not slot or redis.call('HGET', KEYS[3], 's' .. slot) ~= token then return 0 end
+-- the holder of each slot; inst|seq, the slot of each holder; #inst|seq, its token.
+local function drop(attemptID)
+  local slot = redis.call('HGET', KEYS[3], attemptID)
+  redis.call('HDEL', KEYS[3], attemptID, '#' .. attemptID)
+  if not slot or redis.call('HGET', KEYS[3], 's' .. slot) ~= attemptID then return 0 end
   redis.call('HDEL', KEYS[3], 's' .. slot)
   if @GUARDED@ then mirror(KEYS[1], slot) end
   return redis.call('ZREM', KEYS[1], slot)
 end
 local function removeExpired()
   for _, slot in ipairs(redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', now, 'LIMIT', 0, @BOUND@)) do
-    local token = redis.call('HGET', KEYS[3], 's' .. slot)
-    if token then drop(token) end
+    local attemptID = redis.call('HGET', KEYS[3], 's' .. slot)
+    if attemptID then drop(attemptID) end
     redis.call('ZREM', KEYS[1], slot)
   end
 end
@@ -24,15 +24,15 @@ local function taken(slot)
   return deadline and tonumber(deadline) > now
 end
 -- Returns the slot of a holder whose deadline has not passed.
-local function slotOf(token)
-  local slot = redis.call('HGET', KEYS[3], token)
-  if slot and taken(slot) and redis.call('HGET', KEYS[3], 's' .. slot) == token then return slot end
+local function slotOf(attemptID)
+  local slot = redis.call('HGET', KEYS[3], attemptID)
+  if slot and taken(slot) and redis.call('HGET', KEYS[3], 's' .. slot) == attemptID then return slot end
 end
-local function take(slot, token, ms)
+local function take(slot, attemptID, ms)
   redis.call('ZADD', KEYS[1], now + ms, slot)
-  if @GUARDED@ and guardedTokens[token] then mirror(KEYS[1], slot, now + ms) end
+  if @GUARDED@ and guardedAttempts[attemptID] then mirror(KEYS[1], slot, now + ms) end
   if redis.call('PTTL', KEYS[1]) < ms + 1000 then redis.call('PEXPIRE', KEYS[1], ms + 1000) end
-  redis.call('HSET', KEYS[3], 's' .. slot, token, token, slot)
+  redis.call('HSET', KEYS[3], 's' .. slot, attemptID, attemptID, slot)
   keepRegister()
 end
 local function holderCount() return redis.call('ZCARD', KEYS[1]) end

@@ -1,7 +1,7 @@
 -- Releases a slot and admits the waiters that now fit.
 -- KEYS   1 state  2 queue  3 register  4 waiters
--- ARGV   1 token  2 present if a long lease has extended the TTL of KEYS[3]
--- reply  1 if the token held a slot, else 0
+-- ARGV   1 attempt ID  2 present if a long lease has extended the TTL of KEYS[3]
+-- reply  1 if the attempt held a slot, else 0
 --@clock
 --@redlock_slot_queue
 local held = slotOf(ARGV[1])

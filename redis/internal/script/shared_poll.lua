@@ -2,7 +2,7 @@
 -- KEYS   1 state  2 queue  3 register  4 waiters
 -- ARGV   1 inst  2 number of the probe or ''  3 '1' if it listens  4... records
 -- reply  {ms to the next deadline, now, receivers of the probe (-1 not asked, -2
---         not permitted), then per record its fence if it holds, else -1 - rank,
+--         not permitted), then per record its token if it holds, else -1 - rank,
 --         or 0 if it is not known here, and the ms that a holder has left}
 --@clock
 --@shared_queue
@@ -16,12 +16,12 @@ for i = 4, #ARGV do
   if rank then
     state = -1 - rank
   else
-    local token, mode = string.match(ARGV[i], '^([^|]+|[^|]+)|(%a)')
-    local deadline = redis.call('ZSCORE', KEYS[1], mode .. '|' .. token)
+    local attemptID, mode = string.match(ARGV[i], '^([^|]+|[^|]+)|(%a)')
+    local deadline = redis.call('ZSCORE', KEYS[1], mode .. '|' .. attemptID)
     if deadline and tonumber(deadline) > now then
       left = deadline - now
-      state = tonumber(redis.call('HGET', KEYS[3], token) or 0)
-      if state == 0 then state = nextFence(token) end
+      state = tonumber(redis.call('HGET', KEYS[3], attemptID) or 0)
+      if state == 0 then state = nextToken(attemptID) end
     end
   end
   reply[#reply + 1] = state

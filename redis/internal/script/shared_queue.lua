@@ -4,20 +4,20 @@
 -- register is a hash: f, the last fencing token; l, the limit last used; m, see promote;
 -- and the token of each holder. A holder whose deadline has passed counts for nothing,
 -- removed or not.
-local function nextFence(token)
-  local fence = clock
+local function nextToken(attemptID)
+  local token = clock
   local last = redis.call('HGET', KEYS[3], 'f')
-  if last and tonumber(last) >= fence then fence = last + 1 end
-  redis.call('HSET', KEYS[3], 'f', fence, token, fence)
+  if last and tonumber(last) >= token then token = last + 1 end
+  redis.call('HSET', KEYS[3], 'f', token, attemptID, token)
   keepRegister()
-  return fence
+  return token
 end
 -- Sets a deadline and lets the key outlive it: the key ends by itself when all
 -- holders have died, and never before one of them. The first write is ZADD, which
 -- a server without memory refuses.
-local function hold(mode, token, ms)
-  redis.call('ZADD', KEYS[1], now + ms, mode .. '|' .. token)
-  if @GUARDED@ and guardedTokens[token] then mirror(KEYS[1], mode .. '|' .. token, now + ms) end
+local function hold(mode, attemptID, ms)
+  redis.call('ZADD', KEYS[1], now + ms, mode .. '|' .. attemptID)
+  if @GUARDED@ and guardedAttempts[attemptID] then mirror(KEYS[1], mode .. '|' .. attemptID, now + ms) end
   if redis.call('PTTL', KEYS[1]) < ms + 1000 then redis.call('PEXPIRE', KEYS[1], ms + 1000) end
 end
 local function removeExpired()
@@ -36,8 +36,8 @@ local function fits(mode, limit)
   return limit == 0 or holderCount() < limit
 end
 local function grantTo(inst, seq, mode)
-  local token = inst .. '|' .. seq
-  hold(mode, token, @CLAIM@)
-  notifyGrant(inst, seq, nextFence(token))
+  local attemptID = inst .. '|' .. seq
+  hold(mode, attemptID, @CLAIM@)
+  notifyGrant(inst, seq, nextToken(attemptID))
 end
 --@promote

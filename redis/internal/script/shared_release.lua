@@ -1,7 +1,7 @@
 -- Releases a hold and admits the waiters that now fit.
 -- KEYS   1 state  2 queue  3 register  4 waiters
--- ARGV   1 token  2 mode  3 present if a long lease has extended the TTL of KEYS[3]
--- reply  1 if the token held, else 0
+-- ARGV   1 attempt ID  2 mode  3 present if a long lease has extended the TTL of KEYS[3]
+-- reply  1 if the attempt held, else 0
 local ended = redis.call('ZREM', KEYS[1], ARGV[2] .. '|' .. ARGV[1])
 if @GUARDED@ then mirror(KEYS[1], ARGV[2] .. '|' .. ARGV[1]) end
 redis.call('HDEL', KEYS[3], ARGV[1])

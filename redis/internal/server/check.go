@@ -197,7 +197,7 @@ func checkLocking(ctx context.Context, p *Provider) error {
 	if err := claim.Release(ctx); err != nil {
 		return err
 	}
-	return p.Servers.Call(ctx, p.Servers.Plain(c.Keys[script.FenceKey], "del", c.Keys[script.FenceKey]))
+	return p.Servers.Call(ctx, p.Servers.Plain(c.Keys[script.TokenKey], "del", c.Keys[script.TokenKey]))
 }
 
 // CheckServer sends INFO to one server, records its version, persistence and eviction policy, and warns of what

@@ -33,11 +33,11 @@ var _ driver.Queuer = (*Claimer)(nil)
 // Gate implements driver.Gated. The gate is in the same slot as the semaphore.
 func (c *Claimer) Gate() driver.Claimer { return c.provider.Claimer(script.KindGate, c.name, 'w', 1) }
 
-// An Attempt is one acquire. Its token identifies it at the server, so every request
+// An Attempt is one acquire. Its ID identifies it at the server, so every request
 // for it, however often it is sent, concerns this attempt alone.
 type Attempt struct {
 	seq         uint64 // unique within the provider; pub/sub messages name the attempt by this number
-	script.Part        // its token, and its record in the queue
+	script.Part        // its ID, and its record in the queue
 	subscribed  bool   // the process receives pub/sub messages
 	neverQueues bool   // the attempt fails at once if the object is held
 }
@@ -58,12 +58,12 @@ func (c *Claimer) NumberedAttempt(seq uint64) Attempt {
 }
 
 // attemptOf builds the attempt with the number seq. Its record in the server's queue is
-// "providerID|seq|mode|limit|subscribed", and its token is the first two of these fields.
+// "providerID|seq|mode|limit|subscribed", and its ID is the first two of these fields.
 func (c *Claimer) attemptOf(seq uint64, subscribed bool) Attempt {
 	b := append(make([]byte, 0, 64), c.provider.id...)
 	b = append(b, '|')
 	b = strconv.AppendUint(b, seq, 36)
-	tokenLen := len(b)
+	idLen := len(b)
 
 	b = append(b, '|', c.mode, '|')
 	b = strconv.AppendInt(b, int64(c.limit), 10)
@@ -73,7 +73,7 @@ func (c *Claimer) attemptOf(seq uint64, subscribed bool) Attempt {
 		b = append(b, "|0"...)
 	}
 	record := string(b)
-	return Attempt{seq: seq, Part: script.Part{Token: record[:tokenLen], Record: record}, subscribed: subscribed}
+	return Attempt{seq: seq, Part: script.Part{AttemptID: record[:idLen], Record: record}, subscribed: subscribed}
 }
 
 // An AcquireReply is the parsed reply of an acquire script.
@@ -81,7 +81,7 @@ type AcquireReply struct {
 	call     *wire.Call
 	repeated bool  // an earlier request, whose reply was lost, may have been executed
 	Status   int64 // one of the constants below; any other: the request was too late
-	Fence    uint64
+	Token    uint64
 	Now      int64  // the server's time, ms
 	Server   string // of a RedLock: the name in its guard
 	Slot     int64  // of a RedLock's semaphore: that was granted, or that the holder has
@@ -90,8 +90,8 @@ type AcquireReply struct {
 	Left        time.Duration // until a holder's lease ends, or the server grants again; negative: never, or nobody holds
 	ticket      int64         // in the queue, if the attempt queues
 	rank        int64         // the number of waiters ahead
-	Holder      string        // a holder's token, the value that another program has set, or "" if nobody holds
-	HolderFence uint64        // the holder's fencing token
+	Holder      string        // a holder's attempt ID, the value that another program has set, or "" if nobody holds
+	HolderToken uint64        // the holder's fencing token
 
 	Limit int64 // of a semaphore, as another process last used it; 0: none has
 }
@@ -110,7 +110,7 @@ func ParseAcquireReply(call *wire.Call) AcquireReply {
 	fields := call.Reply()
 	reply := AcquireReply{call: call, repeated: call.Repeated, Status: fields.Int(0), Now: fields.Int(2)}
 	if reply.Status == ReplyGranted {
-		reply.Fence = uint64(fields.Int(1))
+		reply.Token = uint64(fields.Int(1))
 		reply.Limit = fields.Int(3)
 		reply.Server = fields.Text(4)
 		reply.Slot = fields.Int(5)
@@ -120,7 +120,7 @@ func ParseAcquireReply(call *wire.Call) AcquireReply {
 	reply.ticket = fields.Int(3)
 	reply.rank = fields.Int(4)
 	reply.Holder = fields.Text(5)
-	reply.HolderFence = uint64(fields.Int(6))
+	reply.HolderToken = uint64(fields.Int(6))
 	reply.Limit = fields.Int(7)
 	reply.Server = fields.Text(8)
 	reply.Slot = fields.Int(9)
@@ -148,7 +148,7 @@ func (c *Claimer) Claim(ctx context.Context) (driver.Claim, error) {
 		return c.holdFromReply(&attempt, reply)
 	}
 	// A delayed duplicate of the request could still take the object, and would have to be undone.
-	c.provider.lateRequests.attemptEnds(c, attempt.Token)
+	c.provider.lateRequests.attemptEnds(c, attempt.AttemptID)
 	return nil, c.HeldError(ctx, reply)
 }
 
@@ -196,10 +196,10 @@ func (c *Claimer) request(ctx context.Context, a *Attempt, ticket string) (Acqui
 // semaphore with another limit. repeated says that an earlier request of the attempt may have been executed.
 func (c *Claimer) readReply(ctx context.Context, call *wire.Call, repeated bool) AcquireReply {
 	// An uncontended grant is replied as a bare fencing token, which is also the server's time in microseconds.
-	if fence, ok := call.Result.(int64); ok {
-		serverMillis := fence / 1000
+	if token, ok := call.Result.(int64); ok {
+		serverMillis := token / 1000
 		call.RecordTime(serverMillis)
-		return AcquireReply{call: call, Status: ReplyGranted, Fence: uint64(fence), Now: serverMillis}
+		return AcquireReply{call: call, Status: ReplyGranted, Token: uint64(token), Now: serverMillis}
 	}
 	reply := ParseAcquireReply(call)
 	call.RecordTime(reply.Now)
@@ -207,7 +207,7 @@ func (c *Claimer) readReply(ctx context.Context, call *wire.Call, repeated bool)
 		return reply
 	}
 	reply.repeated = repeated
-	c.limits.Compare(ctx, c.provider.engine, c.name, reply.Fence, c.limit, int(reply.Limit))
+	c.limits.Compare(ctx, c.provider.engine, c.name, reply.Token, c.limit, int(reply.Limit))
 	return reply
 }
 
@@ -246,7 +246,7 @@ func (c *Claimer) newCall(s *wire.Script, keys []string, args ...any) *wire.Call
 // sendAcquire sends one request of an attempt, and returns its call. try counts from 1.
 func (c *Claimer) sendAcquire(ctx context.Context, a *Attempt, ticket string, try int) *wire.Call {
 	keys := c.Keys[:]
-	if c.importToken != "" { // lock_import.lua takes two more keys.
+	if c.importedID != "" { // lock_import.lua takes two more keys.
 		state := keys[script.StateKey]
 		keys = append(keys, c.provider.space.ImportedKey(state), c.provider.space.GuardKey(state))
 	}
@@ -266,7 +266,7 @@ func (c *Claimer) sendAcquire(ctx context.Context, a *Attempt, ticket string, tr
 // acquire of a lock gets a script.Part instead, so that it can be merged with other calls into one script.
 func (c *Claimer) setAcquireArgs(call *wire.Call, a *Attempt, ticket string) {
 	if c.ScriptSet == c.provider.sharedScripts { // a reader-writer lock or a semaphore
-		call.Args = c.appendExtraArgs([]any{a.Token, nil, ticket, a.Record, string(c.mode), strconv.Itoa(c.limit)})
+		call.Args = c.appendExtraArgs([]any{a.AttemptID, nil, ticket, a.Record, string(c.mode), strconv.Itoa(c.limit)})
 		return
 	}
 
@@ -274,7 +274,7 @@ func (c *Claimer) setAcquireArgs(call *wire.Call, a *Attempt, ticket string) {
 	defaultLease := !c.customLease && call.Lease <= c.provider.opts.Lease
 	queuedBefore := ticket != noTicket && ticket != script.NewTicket
 	if !defaultLease || queuedBefore || c.provider.opts.ReplicaAcks > 0 {
-		call.Args = c.appendExtraArgs([]any{a.Token, nil, ticket, a.Record})
+		call.Args = c.appendExtraArgs([]any{a.AttemptID, nil, ticket, a.Record})
 		return
 	}
 
@@ -333,13 +333,13 @@ func hadNoEffect(call *wire.Call) bool {
 
 // CancelAttempt cancels an attempt at the server.
 func (c *Claimer) CancelAttempt(ctx context.Context, a Attempt) error {
-	c.provider.lateRequests.attemptEnds(c, a.Token)
+	c.provider.lateRequests.attemptEnds(c, a.AttemptID)
 	return c.sendCancel(ctx, a)
 }
 
 // sendCancel is CancelAttempt for an attempt whose owner has ended it already.
 func (c *Claimer) sendCancel(ctx context.Context, a Attempt) error {
-	args := []any{a.Token, a.Record}
+	args := []any{a.AttemptID, a.Record}
 	if c.ScriptSet == c.provider.sharedScripts {
 		args = append(args, string(c.mode))
 	}
@@ -372,7 +372,7 @@ func (c *Claimer) heldError(reply AcquireReply, owner core.Owner) error {
 	if _, isDistlock := reply.holderID(); !isDistlock {
 		return &core.HeldError{Holder: core.Holder{}} // SET NX of another program.
 	}
-	h := core.Holder{Owner: owner, Shared: c.shared(), Token: reply.HolderFence, Since: grantTime(reply.HolderFence)}
+	h := core.Holder{Owner: owner, Shared: c.shared(), Token: reply.HolderToken, Since: grantTime(reply.HolderToken)}
 	if reply.Left > 0 {
 		h.Until = time.UnixMilli(reply.Now).Add(reply.Left)
 	}
@@ -402,8 +402,8 @@ func (c *Claimer) NewWaiter(a Attempt, ticket int64) *Waiter {
 
 // NewVote returns the hold of an attempt that the server has given its vote, by a request that
 // was sent at from. From now on messages about the attempt find it.
-func (c *Claimer) NewVote(a Attempt, fence uint64, from time.Time) *Hold {
-	h := c.newHold(&a, Grant{Fence: fence, from: from, duration: c.provider.opts.Lease})
+func (c *Claimer) NewVote(a Attempt, token uint64, from time.Time) *Hold {
+	h := c.newHold(&a, Grant{Token: token, from: from, duration: c.provider.opts.Lease})
 	c.provider.holds.add(h)
 	return h
 }
@@ -413,8 +413,8 @@ func (c *Claimer) newHold(a *Attempt, g Grant) *Hold {
 		claimer:     c,
 		seq:         a.seq,
 		neverQueued: a.neverQueues,
-		Part:        script.Part{Form: script.FormRelease, Token: a.Token},
-		fence:       g.Fence,
+		Part:        script.Part{Form: script.FormRelease, AttemptID: a.AttemptID},
+		token:       g.Token,
 		from:        g.from,
 		duration:    g.duration,
 	}
@@ -471,7 +471,7 @@ func (c *Claimer) arrivedLate(reply AcquireReply) bool {
 
 // holdFromReply returns the hold of an attempt that was granted by a reply.
 func (c *Claimer) holdFromReply(a *Attempt, reply AcquireReply) (driver.Claim, error) {
-	return c.holdFromGrant(a, reply.call, Grant{Fence: reply.Fence, from: reply.call.Sent, duration: c.lease})
+	return c.holdFromGrant(a, reply.call, Grant{Token: reply.Token, from: reply.call.Sent, duration: c.lease})
 }
 
 // holdFromGrant returns the hold of a grant. call is the last request of the attempt; with

@@ -8,7 +8,7 @@ import (
 
 // A Grant is the notification that an attempt holds the object.
 type Grant struct {
-	Fence        uint64
+	Token        uint64
 	from         time.Time // not after the duration began at the server
 	duration     time.Duration
 	Made         time.Time // when the grant was made, as far as is known; for the observer

@@ -21,8 +21,8 @@ type Hold struct {
 	claimer     *Claimer
 	seq         uint64      // the number of its attempt
 	neverQueued bool        // so no pub/sub message announces its grant
-	Part        script.Part // its token
-	fence       uint64      // its fencing token
+	Part        script.Part // its attempt ID
+	token       uint64      // its fencing token
 	from        time.Time   // not after the lease began at the server
 	duration    time.Duration
 
@@ -45,7 +45,7 @@ var (
 )
 
 // Token implements driver.Claim.
-func (h *Hold) Token() uint64 { return h.fence }
+func (h *Hold) Token() uint64 { return h.token }
 
 // Lease implements driver.Leased.
 func (h *Hold) Lease() (time.Time, time.Duration) { return h.from, h.duration }
@@ -86,7 +86,7 @@ func (h *Hold) markLost(cause error) {
 // Release implements driver.Claim. It may be called again after an error.
 func (h *Hold) Release(ctx context.Context) error {
 	p := h.claimer.provider
-	cancelsAgain := p.lateRequests.attemptEnds(h.claimer, h.Part.Token)
+	cancelsAgain := p.lateRequests.attemptEnds(h.claimer, h.Part.AttemptID)
 	call := h.releaseCall()
 	err := p.Servers.Call(ctx, call)
 
@@ -151,7 +151,7 @@ func (h *Hold) abandon(ctx context.Context, cause error) error {
 		Type:  core.EventGiveBackFailed,
 		Kind:  h.claimer.kind,
 		Name:  h.claimer.name,
-		Token: h.fence,
+		Token: h.token,
 		Err:   p.explain.Diagnose(cause),
 	})
 	return Lost("the client is closed; the lease ends by itself")
@@ -166,7 +166,7 @@ func (h *Hold) releaseCall() *wire.Call {
 	// so the release would need another connection.
 	call.Direct = !p.opts.Votes
 
-	shortenTTL := c.fenceOutlastsRetention()
+	shortenTTL := c.tokenOutlastsRetention()
 	mergeable := c.ScriptSet == p.lockScripts && call.Lease <= p.opts.Lease && !shortenTTL
 	if mergeable { // with other calls into one script, which knows only locks with the provider's lease
 		call.Part = &h.Part
@@ -174,9 +174,9 @@ func (h *Hold) releaseCall() *wire.Call {
 	}
 
 	if c.ScriptSet == p.sharedScripts {
-		call.Args = []any{h.Part.Token, string(c.mode)}
+		call.Args = []any{h.Part.AttemptID, string(c.mode)}
 	} else {
-		call.Args = []any{h.Part.Token}
+		call.Args = []any{h.Part.AttemptID}
 	}
 	if shortenTTL {
 		call.Args = append(call.Args, "long") // The script cuts the fencing token's TTL back to the retention.
@@ -184,9 +184,9 @@ func (h *Hold) releaseCall() *wire.Call {
 	return call
 }
 
-// fenceOutlastsRetention reports whether the lease is so long that it extends the TTL of the fencing token's key
+// tokenOutlastsRetention reports whether the lease is so long that it extends the TTL of the fencing token's key
 // beyond Config.TokenRetention.
-func (c *Claimer) fenceOutlastsRetention() bool {
+func (c *Claimer) tokenOutlastsRetention() bool {
 	ttl := c.lease
 	if c.ScriptSet != c.provider.lockScripts {
 		ttl *= 4 // see shared_extend.lua
@@ -200,14 +200,14 @@ func (h *Hold) Server() any {
 	return h.claimer.provider.Servers.Master(h.claimer.Keys[script.StateKey])
 }
 
-// Export implements driver.PortableClaim. The server knows a holder by its token.
+// Export implements driver.PortableClaim. The server knows a holder by its attempt ID.
 func (h *Hold) Export() string {
 	p := h.claimer.provider
 	p.holds.export(h)
 	if p.settings.guarded.Load() {
 		p.exports.add(p.space.GuardKey(h.claimer.Keys[script.StateKey]), h.claimer.lease)
 	}
-	return h.Part.Token
+	return h.Part.AttemptID
 }
 
 // WriteWord implements driver.WordedClaim. Each call has a greater sequence number than all
@@ -217,7 +217,7 @@ func (h *Hold) WriteWord(ctx context.Context, text string) error {
 	p := h.claimer.provider
 	state := h.claimer.Keys[script.StateKey]
 	keys := []string{state, p.space.ValueKey(state), p.space.WriteSeqKey(state)}
-	call := p.Servers.Script(p.lockScripts.WriteValue, keys, h.Part.Token, strconv.FormatUint(h.fence, 10), text, h.writes.Add(1))
+	call := p.Servers.Script(p.lockScripts.WriteValue, keys, h.Part.AttemptID, strconv.FormatUint(h.token, 10), text, h.writes.Add(1))
 	switch err := p.Servers.Call(ctx, call); {
 	case err != nil:
 		return p.explain.DiagnoseTransient(ctx, err)

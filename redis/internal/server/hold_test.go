@@ -25,7 +25,7 @@ func TestAHoldWhoseReleaseFailsIsUnregistered(t *testing.T) {
 	cancel()
 	for name, ctx := range map[string]context.Context{"refused": t.Context(), "cancelled": over} {
 		a := c.newAttempt(true)
-		claim, err := c.holdFromGrant(&a, new(wire.Call), Grant{Fence: 1, from: time.Now(), duration: time.Minute})
+		claim, err := c.holdFromGrant(&a, new(wire.Call), Grant{Token: 1, from: time.Now(), duration: time.Minute})
 		if err != nil || p.holds.find(a.seq) == nil {
 			t.Fatalf("%s: the hold is not known: %v", name, err)
 		}
@@ -53,7 +53,7 @@ func TestAnOverwrittenLockIsLost(t *testing.T) {
 		defer p.Close()
 		c := p.Claimer(core.KindLock, "a", 'w', 1)
 		a := c.newAttempt(true)
-		claim, err := c.holdFromGrant(&a, new(wire.Call), Grant{Fence: 1, from: time.Now(), duration: time.Minute})
+		claim, err := c.holdFromGrant(&a, new(wire.Call), Grant{Token: 1, from: time.Now(), duration: time.Minute})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -115,7 +115,7 @@ func TestAClosedClientIsNotWaitedFor(t *testing.T) {
 		}
 		c := p.Claimer(core.KindLock, "a", 'w', 1)
 		a := c.newAttempt(false)
-		claim, err := c.holdFromGrant(&a, new(wire.Call), Grant{Fence: 7, from: time.Now(), duration: time.Minute})
+		claim, err := c.holdFromGrant(&a, new(wire.Call), Grant{Token: 7, from: time.Now(), duration: time.Minute})
 		if err != nil {
 			t.Fatal(err)
 		}

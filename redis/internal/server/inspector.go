@@ -123,18 +123,18 @@ func (i Inspector) statuses(ctx context.Context, objects []*Claimer) ([]core.Sta
 func (i Inspector) status(ctx context.Context, c *Claimer, snapshot Snapshot) core.Status {
 	status := core.Status{Name: c.name, Kind: c.kind, Limit: snapshot.Limit, Holders: []core.Holder{}, Waiters: []core.Waiter{}}
 	for _, entry := range snapshot.Holders {
-		holder := core.Holder{Shared: entry.Shared, ID: HoldID(entry.Token), Until: entry.Until}
+		holder := core.Holder{Shared: entry.Shared, ID: HoldID(entry.AttemptID), Until: entry.Until}
 		// A lock that another program has set has neither an owner nor a fencing token.
-		if providerID, isDistlock := script.ProviderOf(entry.Token); isDistlock {
-			fence := uint64(entry.Number)
+		if providerID, isDistlock := script.ProviderOf(entry.AttemptID); isDistlock {
+			token := uint64(entry.Number)
 			holder.Owner = i.provider.owners.lookup(ctx, providerID)
-			holder.Token = fence
-			holder.Since = grantTime(fence)
+			holder.Token = token
+			holder.Since = grantTime(token)
 		}
 		status.Holders = append(status.Holders, holder)
 	}
 	for _, entry := range snapshot.Waiters {
-		providerID, _ := script.ProviderOf(entry.Token)
+		providerID, _ := script.ProviderOf(entry.AttemptID)
 		status.Waiters = append(status.Waiters, core.Waiter{
 			Owner:  i.provider.owners.lookup(ctx, providerID),
 			Shared: entry.Shared,
@@ -173,7 +173,7 @@ func (i Inspector) BreakHolds(ctx context.Context, kind core.Kind, name string, 
 	// given, so a hold that begins after this inspection is safe.
 	var members []any
 	for _, e := range ParseSnapshot(kind, inspect.Reply()).Holders {
-		if driver.Shown(shown, HoldID(e.Token)) {
+		if driver.Shown(shown, HoldID(e.AttemptID)) {
 			members = append(members, e.Member)
 		}
 	}
@@ -223,11 +223,11 @@ type Snapshot struct {
 
 // An Entry is one holder or waiter.
 type Entry struct {
-	Member string    // how the state names a holder: its token, after its mode unless the object is a lock
-	Token  string    // of the attempt
-	Shared bool      // it is a reader
-	Number int64     // the fencing token of a holder, or the ticket of a waiter
-	Until  time.Time // when a holder's lease ends; zero: never
+	Member    string    // how the state names a holder: its attempt ID, after its mode unless the object is a lock
+	AttemptID string    // "providerID|seq", or the value that another program has set
+	Shared    bool      // it is a reader
+	Number    int64     // the fencing token of a holder, or the ticket of a waiter
+	Until     time.Time // when a holder's lease ends; zero: never
 }
 
 // ParseSnapshot parses the reply of an inspect script: {server's time in ms, limit, holders, waiters}.
@@ -244,9 +244,9 @@ func ParseSnapshot(kind core.Kind, reply wire.Reply) (s Snapshot) {
 	for i := 0; i+1 < len(waiters); i += 2 {
 		providerID, seq, mode := script.ParseRecord(waiters.Text(i))
 		s.Waiters = append(s.Waiters, Entry{
-			Token:  providerID + "|" + seq,
-			Shared: kind == core.KindRWLock && mode == "r",
-			Number: waiters.Int(i + 1),
+			AttemptID: providerID + "|" + seq,
+			Shared:    kind == core.KindRWLock && mode == "r",
+			Number:    waiters.Int(i + 1),
 		})
 	}
 	return s
@@ -256,10 +256,10 @@ func ParseSnapshot(kind core.Kind, reply wire.Reply) (s Snapshot) {
 func parseHolder(kind core.Kind, fields wire.Reply, serverMillis int64) Entry {
 	entry := Entry{Member: fields.Text(0), Number: fields.Int(1)}
 	if kind == core.KindLock || kind == script.KindGate {
-		entry.Token = entry.Member
-	} else { // An object with several holders stores each as "mode|token".
-		mode, token, _ := strings.Cut(entry.Member, "|")
-		entry.Token = token
+		entry.AttemptID = entry.Member
+	} else { // An object with several holders stores each as "mode|attemptID".
+		mode, attemptID, _ := strings.Cut(entry.Member, "|")
+		entry.AttemptID = attemptID
 		entry.Shared = kind == core.KindRWLock && mode == "r"
 	}
 	if millisLeft := fields.Int(2); millisLeft >= 0 { // Otherwise the key has no TTL.
@@ -268,12 +268,12 @@ func parseHolder(kind core.Kind, fields wire.Reply, serverMillis int64) Entry {
 	return entry
 }
 
-// HoldID returns the core.Holder.ID of the hold with that token. Another program can release its
+// HoldID returns the core.Holder.ID of the hold with that attempt ID. Another program can release its
 // lock by the value that it has set, so that value is not revealed.
-func HoldID(token string) string {
-	if _, isDistlock := script.ProviderOf(token); isDistlock {
-		return token
+func HoldID(attemptID string) string {
+	if _, isDistlock := script.ProviderOf(attemptID); isDistlock {
+		return attemptID
 	}
-	sum := sha256.Sum256([]byte(token))
+	sum := sha256.Sum256([]byte(attemptID))
 	return hex.EncodeToString(sum[:8])
 }

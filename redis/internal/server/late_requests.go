@@ -25,7 +25,7 @@ type lateRequests struct {
 	count    atomic.Int64 // of requests, so that a release usually needs no mutex
 
 	mu       sync.Mutex
-	attempts map[string]*lateAttempt // by token
+	attempts map[string]*lateAttempt // by attempt ID
 }
 
 type lateAttempt struct {
@@ -42,23 +42,23 @@ func (s *lateRequests) add(call *wire.Call, limit time.Time) {
 	attempt := attemptOfCall(call)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	late := s.attempts[attempt.Token]
+	late := s.attempts[attempt.AttemptID]
 	if late == nil {
 		late = new(lateAttempt)
-		s.attempts[attempt.Token] = late
+		s.attempts[attempt.AttemptID] = late
 	}
 	late.requests++
 	s.count.Add(1)
 	s.provider.background.Go(func() { s.cancelIfEndedBy(attempt, limit) })
 }
 
-// attemptOfCall recovers the token and the queue record of an attempt from the arguments of its acquire script.
+// attemptOfCall recovers the ID and the queue record of an attempt from the arguments of its acquire script.
 func attemptOfCall(call *wire.Call) Attempt {
 	args := call.Args
 	if call.Part != nil {
 		args = call.Part.Args(nil)
 	}
-	return Attempt{Part: script.Part{Token: args[0].(string), Record: args[3].(string)}}
+	return Attempt{Part: script.Part{AttemptID: args[0].(string), Record: args[3].(string)}}
 }
 
 // cancelIfEndedBy waits for the time limit of a late request, and forgets the request. If the attempt has ended by
@@ -66,7 +66,7 @@ func attemptOfCall(call *wire.Call) Attempt {
 func (s *lateRequests) cancelIfEndedBy(attempt Attempt, limit time.Time) {
 	untilClose := s.provider.engine.Context()
 	err := driver.Sleep(untilClose, time.Until(limit)+limitMargin)
-	endedClaimer := s.remove(attempt.Token)
+	endedClaimer := s.remove(attempt.AttemptID)
 	if endedClaimer == nil || err != nil {
 		return
 	}
@@ -76,27 +76,27 @@ func (s *lateRequests) cancelIfEndedBy(attempt Attempt, limit time.Time) {
 }
 
 // remove forgets one request of an attempt. It returns the attempt's claimer if the attempt has ended.
-func (s *lateRequests) remove(token string) *Claimer {
+func (s *lateRequests) remove(attemptID string) *Claimer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.count.Add(-1)
-	late := s.attempts[token]
+	late := s.attempts[attemptID]
 	late.requests--
 	if late.requests == 0 {
-		delete(s.attempts, token)
+		delete(s.attempts, attemptID)
 	}
 	return late.ended
 }
 
 // attemptEnds must be called before the release or cancellation of an attempt is sent, or after its final refusal.
 // It reports whether a second cancellation follows, which may overtake a slow release.
-func (s *lateRequests) attemptEnds(c *Claimer, token string) (cancelsAgain bool) {
+func (s *lateRequests) attemptEnds(c *Claimer, attemptID string) (cancelsAgain bool) {
 	if s.count.Load() == 0 {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	late := s.attempts[token]
+	late := s.attempts[attemptID]
 	if late != nil {
 		late.ended = c
 	}

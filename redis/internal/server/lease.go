@@ -34,15 +34,15 @@ type leaseScripts struct {
 	lease       time.Duration
 	leaseKind   leaseKind
 	customLease bool   // the scripts take the lease as their last argument
-	importToken string // the token of the exported hold to replace, or ""
+	importedID  string // the attempt ID of the exported hold to replace, or ""
 	Acquire     *wire.Script
 	Extend      *wire.Script
 }
 
 // appendExtraArgs appends the arguments that only the scripts for imports and custom leases take.
 func (l *leaseScripts) appendExtraArgs(to []any) []any {
-	if l.importToken != "" {
-		to = append(to, l.importToken)
+	if l.importedID != "" {
+		to = append(to, l.importedID)
 	}
 	if l.customLease {
 		to = append(to, strconv.FormatInt(l.lease.Milliseconds(), 10))

@@ -13,8 +13,8 @@ import (
 	"github.com/distlock/distlock-go/redis/internal/wire"
 )
 
-// ownerDirectory publishes the owner of this provider, and looks up the owners of others. A
-// token names only a provider. The owner of a provider is stored once, in
+// ownerDirectory publishes the owner of this provider, and looks up the owners of others. An
+// attempt ID names only a provider. The owner of a provider is stored once, in
 // namespace:i:providerID, and not in every lock.
 type ownerDirectory struct {
 	provider *Provider

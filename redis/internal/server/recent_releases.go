@@ -66,7 +66,7 @@ func (rr *recentReleases) resend() {
 	}
 }
 
-// send sends releases once more, and returns those that were not executed. A token
+// send sends releases once more, and returns those that were not executed. An attempt ID
 // names one attempt, so that does not affect the current holder.
 func (rr *recentReleases) send(ctx context.Context, all []pastRelease) (left []pastRelease) {
 	calls := make([]*wire.Call, len(all))

@@ -101,8 +101,8 @@ const renewMoveTimeout = 250 * time.Millisecond
 // clears errs for those that it renews. It handles only plain locks.
 //
 // The key of a lock and its eviction guard may then be on two nodes. A cluster still serves a script with one key,
-// so each key gets its own. Neither script creates a key, and the renewal counts only if both have found the token.
-// Anything else proves no loss, because the lock's key may have been evicted; the first error then stays.
+// so each key gets its own. Neither script creates a key, and the renewal counts only if both have found the attempt
+// ID. Anything else proves no loss, because the lock's key may have been evicted; the first error then stays.
 func (p *Provider) renewMigrating(ctx context.Context, claims []driver.Claim, indexes []int, errs []error) {
 	type callPair struct{ state, guard *wire.Call }
 	pairs := make(map[int]callPair)
@@ -115,8 +115,8 @@ func (p *Provider) renewMigrating(ctx context.Context, claims []driver.Claim, in
 		stateKey := h.claimer.Keys[script.StateKey]
 		leaseMillis := h.claimer.lease.Milliseconds()
 		pair := callPair{
-			state: p.Servers.Script(scripts.extendState, []string{stateKey}, h.Part.Token, leaseMillis),
-			guard: p.Servers.Script(scripts.extendGuard, []string{p.space.GuardKey(stateKey)}, h.Part.Token, leaseMillis),
+			state: p.Servers.Script(scripts.extendState, []string{stateKey}, h.Part.AttemptID, leaseMillis),
+			guard: p.Servers.Script(scripts.extendGuard, []string{p.space.GuardKey(stateKey)}, h.Part.AttemptID, leaseMillis),
 		}
 		p.Servers.SendSeparately(pair.state, pair.guard)
 		pairs[i] = pair
@@ -182,10 +182,10 @@ func (b *renewCall) add(claimIndex int, h *Hold) {
 	b.indexes = append(b.indexes, claimIndex)
 	if c.ScriptSet == c.provider.lockScripts {
 		b.call.Keys = append(b.call.Keys, c.Keys[script.StateKey])
-		b.call.Args = append(b.call.Args, h.Part.Token)
+		b.call.Args = append(b.call.Args, h.Part.AttemptID)
 	} else {
-		b.call.Keys = append(b.call.Keys, c.Keys[script.StateKey], c.Keys[script.FenceKey])
-		b.call.Args = append(b.call.Args, string(c.mode)+"|"+h.Part.Token)
+		b.call.Keys = append(b.call.Keys, c.Keys[script.StateKey], c.Keys[script.TokenKey])
+		b.call.Args = append(b.call.Args, string(c.mode)+"|"+h.Part.AttemptID)
 	}
 }
 
@@ -213,7 +213,7 @@ func (p *Provider) tokenCall(claims []driver.Claim, batch *renewCall) (_ tokenCa
 		expiresSoon := h.sinceTokenKept()+h.claimer.lease > p.opts.TokenRetention/2
 		if h.claimer.ScriptSet == p.lockScripts && expiresSoon {
 			holds = append(holds, h)
-			keys = append(keys, h.claimer.Keys[script.FenceKey])
+			keys = append(keys, h.claimer.Keys[script.TokenKey])
 		}
 	}
 	if len(holds) == 0 {

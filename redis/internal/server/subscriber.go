@@ -408,16 +408,16 @@ func (s *subscriber) handleGrant(seq uint64, fields []string) {
 	if len(fields) != grantFields {
 		return
 	}
-	fence, fenceErr := strconv.ParseUint(fields[2], 10, 64)
+	token, tokenErr := strconv.ParseUint(fields[2], 10, 64)
 	serverMillis, timeErr := strconv.ParseInt(fields[3], 10, 64)
 	durationMillis, durationErr := strconv.ParseInt(fields[4], 10, 64)
-	if errors.Join(fenceErr, timeErr, durationErr) != nil {
+	if errors.Join(tokenErr, timeErr, durationErr) != nil {
 		return
 	}
 	if durationMillis <= 0 || durationMillis > MaxDuration.Milliseconds() {
 		return
 	}
-	s.provider.queues.handleGrantMessage(seq, fence, serverMillis, durationMillis, fields[5])
+	s.provider.queues.handleGrantMessage(seq, token, serverMillis, durationMillis, fields[5])
 }
 
 // nextProbe returns the number that a poll must send to our own channel, or "" if no

@@ -89,8 +89,8 @@ func asLockClaimer(other driver.Claimer, err error) (driver.Claimer, error) {
 }
 
 // Import implements driver.Portable. It takes over an exported hold. That is an acquire with another script, which
-// grants the lock only if exportedToken still holds it.
-func (c lockClaimer) Import(ctx context.Context, exportedToken string) (driver.Claim, error) {
+// grants the lock only if exportedID still holds it.
+func (c lockClaimer) Import(ctx context.Context, exportedID string) (driver.Claim, error) {
 	ctx, stop := c.provider.untilClosed(ctx)
 	defer stop()
 	importer := c.provider.Claimer(c.kind, c.name, c.mode, c.limit)
@@ -98,7 +98,7 @@ func (c lockClaimer) Import(ctx context.Context, exportedToken string) (driver.C
 		ScriptSet:   c.ScriptSet,
 		lease:       c.lease,
 		customLease: true,
-		importToken: exportedToken,
+		importedID:  exportedID,
 		Acquire:     c.provider.customLeaseScripts().importHold,
 		Extend:      c.provider.customLeaseScripts().extend[c.ScriptSet], // for countReplicas
 	}

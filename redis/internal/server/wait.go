@@ -58,7 +58,7 @@ func (wc *waitCall) run(ctx context.Context) (driver.Claim, error) {
 			}
 			// The reply took most of the lease. Ask once more, for a whole lease.
 			retriedLateGrant = true
-			w.ensureTicket(reply.Fence) // With a ticket, the grant is released even if the next request fails.
+			w.ensureTicket(reply.Token) // With a ticket, the grant is released even if the next request fails.
 			continue
 		}
 

@@ -98,7 +98,7 @@ func (wq *waitQueues) close() {
 
 // handleGrantMessage passes a grant that came by pub/sub to the waiter of the attempt seq. The grant was made at
 // the server's time serverMillis, for durationMillis. If the attempt has ended, the grant is released.
-func (wq *waitQueues) handleGrantMessage(seq, fence uint64, serverMillis, durationMillis int64, stateKey string) {
+func (wq *waitQueues) handleGrantMessage(seq, token uint64, serverMillis, durationMillis int64, stateKey string) {
 	now := time.Now()
 	w := wq.find(seq)
 	if w == nil {
@@ -128,7 +128,7 @@ func (wq *waitQueues) handleGrantMessage(seq, fence uint64, serverMillis, durati
 	// The duration is the Claim option of the granting process, and may exceed this waiter's lease. The server would
 	// not keep so late a deadline, because the first renewal sets the deadline to one lease from then.
 	duration := min(time.Duration(durationMillis)*time.Millisecond, w.claimer.lease)
-	g := Grant{Fence: fence, duration: duration, serverMillis: serverMillis}
+	g := Grant{Token: token, duration: duration, serverMillis: serverMillis}
 	g.from, g.Made = estimateGrantTime(now, refusal, duration, serverMillis, clock)
 	wq.deliverGrant(w, g)
 }
@@ -139,12 +139,12 @@ func (wq *waitQueues) handleGrantMessage(seq, fence uint64, serverMillis, durati
 // grant into a lease. The deadline is counted from before the poll, so the waiter never trusts
 // the grant for longer than the server keeps it, however late the reply is. No grant lasts longer
 // than a lease: one that seems to was made before the server's clock was set back.
-func (wq *waitQueues) handlePolledGrant(w *Waiter, fence uint64, sent time.Time, serverMillis int64, left time.Duration) {
+func (wq *waitQueues) handlePolledGrant(w *Waiter, token uint64, sent time.Time, serverMillis int64, left time.Duration) {
 	if left < wq.provider.opts.Claim/4 {
 		w.recheck()
 		return
 	}
-	wq.deliverGrant(w, Grant{Fence: fence, from: sent, duration: min(left, w.claimer.lease), Made: sent, serverMillis: serverMillis})
+	wq.deliverGrant(w, Grant{Token: token, from: sent, duration: min(left, w.claimer.lease), Made: sent, serverMillis: serverMillis})
 }
 
 // deliverGrant passes a grant to a waiter, unless the grant may be outdated.

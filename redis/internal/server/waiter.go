@@ -156,7 +156,7 @@ func (c *Claimer) reportHandOver(ctx context.Context, g Grant) {
 		Kind:     c.kind,
 		Name:     c.name,
 		Shared:   c.shared(),
-		Token:    g.Fence,
+		Token:    g.Token,
 		Duration: max(0, time.Since(g.Made)),
 	})
 }
@@ -211,12 +211,12 @@ func (w *Waiter) Leave() {
 // ensureTicket gives a ticket, unless it has one, to a waiter that was granted the object but
 // asks for it again. The ticket is the time of that grant. An attempt with a ticket
 // is cancelled whatever the outcome of its last request.
-func (w *Waiter) ensureTicket(fence uint64) {
+func (w *Waiter) ensureTicket(token uint64) {
 	queues := &w.claimer.provider.queues
 	queues.mu.Lock()
 	defer queues.mu.Unlock()
 	if w.ticket == 0 {
-		w.ticket = int64(fence)
+		w.ticket = int64(token)
 	}
 }
 
