@@ -29,11 +29,14 @@ type Hold struct {
 	writes    atomic.Uint64 // the sequence number of the last WriteWord
 	tokenKept atomic.Int64  // when the TTL of its fencing token last began, as a time.Duration since from
 
-	mu            sync.Mutex
-	onLost        func(error) // the engine's callback, once it watches
-	lostErr       error       // a loss that came before the engine watched
-	maybeReleased bool        // a release got no reply, or lateRequests cancels the attempt
-	clientClosed  bool        // a release has found the client closed
+	// maybeReleased says that a request of this process may have ended the hold although no Release has reported
+	// that: a release that failed, or the second cancellation that lateRequests sends.
+	maybeReleased atomic.Bool
+	clientClosed  atomic.Bool // the last release has found the client closed
+
+	mu      sync.Mutex
+	onLost  func(error) // the engine's callback, once it watches
+	lostErr error       // a loss that came before the engine watched
 }
 
 var (
@@ -86,28 +89,21 @@ func (h *Hold) markLost(cause error) {
 // Release implements driver.Claim. It may be called again after an error.
 func (h *Hold) Release(ctx context.Context) error {
 	p := h.claimer.provider
-	cancelsAgain := p.lateRequests.attemptEnds(h.claimer, h.Part.AttemptID)
-	call := h.releaseCall()
-	err := p.Servers.Call(ctx, call)
+	call, err := h.sendRelease(ctx)
 
 	// Forget the hold whatever the outcome: messages about it no longer matter, and Release may never be called
 	// again. If its grant is still on the way, that grant belongs to an attempt that is over, and is released.
 	p.holds.remove(h)
 
-	maybeReleasedBefore, clientStaysClosed := h.recordRelease(ctx, call, err, cancelsAgain)
-	if clientStaysClosed {
+	clientStaysClosed := h.recordClientClosed(err)
+	switch {
+	case clientStaysClosed:
 		return h.abandon(ctx, err)
-	}
-	if err != nil {
-		if goredis.HasErrorPrefix(err, "WRONGTYPE") {
-			return Lost("the key was overwritten")
-		}
+	case err != nil && goredis.HasErrorPrefix(err, "WRONGTYPE"):
+		return Lost("the key was overwritten")
+	case err != nil:
 		return p.explain.DiagnoseContext(ctx, err)
-	}
-
-	// A missing hold is a loss only if no earlier request of ours can have released it.
-	missing := call.Result == int64(0)
-	if missing && !maybeReleasedBefore && !call.Repeated {
+	case h.wasLostBefore(call):
 		return Lost("the server no longer had it")
 	}
 	if p.recentReleases != nil {
@@ -116,23 +112,34 @@ func (h *Hold) Release(ctx context.Context) error {
 	return nil
 }
 
-// recordRelease remembers the outcome of a release for the next call of Release. cancelsAgain says that a
-// cancellation of the hold's attempt is scheduled, which may overtake the release.
-//
-// It reports whether a request other than call may have released the hold, and whether this is the second release
-// in a row to find the go-redis client closed, which does not count for the votes of a RedLock.
-func (h *Hold) recordRelease(
-	ctx context.Context, call *wire.Call, err error, cancelsAgain bool,
-) (maybeReleasedBefore, clientStaysClosed bool) {
+// sendRelease sends the release and waits for its reply. It keeps h.maybeReleased up to date.
+func (h *Hold) sendRelease(ctx context.Context) (*wire.Call, error) {
 	p := h.claimer.provider
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	maybeReleasedBefore = h.maybeReleased || cancelsAgain
-	h.maybeReleased = maybeReleasedBefore || failedButMaybeExecuted(ctx, call, err)
+	if cancelsAgain := p.lateRequests.attemptEnds(h.claimer, h.Part.AttemptID); cancelsAgain {
+		h.maybeReleased.Store(true) // The cancellation may overtake the release.
+	}
+	call := h.releaseCall()
+	err := p.Servers.Call(ctx, call)
+	if failedButMaybeExecuted(ctx, call, err) {
+		h.maybeReleased.Store(true)
+	}
+	return call, err
+}
 
-	closedBefore := h.clientClosed
-	h.clientClosed = p.Servers.ClientClosed(err) && !p.opts.Votes
-	return maybeReleasedBefore, closedBefore && h.clientClosed
+// wasLostBefore reports whether the reply to a release shows a loss: the server did not have the hold, and
+// neither an earlier delivery of this call nor another request of this process can have ended the hold.
+func (h *Hold) wasLostBefore(release *wire.Call) bool {
+	missing := release.Result == int64(0)
+	return missing && !release.Repeated && !h.maybeReleased.Load()
+}
+
+// recordClientClosed remembers whether a release has found the go-redis client closed, and reports whether this
+// is the second such release in a row. A closed client does not count for the votes of a RedLock.
+func (h *Hold) recordClientClosed(err error) (twice bool) {
+	p := h.claimer.provider
+	closed := p.Servers.ClientClosed(err) && !p.opts.Votes
+	closedBefore := h.clientClosed.Swap(closed)
+	return closed && closedBefore
 }
 
 // failedButMaybeExecuted reports whether the server may have executed a call although waiting for it gave an error.
