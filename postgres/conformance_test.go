@@ -61,7 +61,7 @@ func harness(url string, open func(*postgres.Options) (*postgres.Provider, error
 		Tokens: true,
 		Words:  true,
 		Raised: true,
-		// Fair is not claimed: each process has one place in the server's queue, in
+		// Fair is not declared: each process has one place in the server's queue, in
 		// order of arrival, so processes take turns; see TestProcessesTakeTurns.
 		Lose:     func(t testing.TB, _ core.Provider, kind core.Kind, name string) { terminate(t, url, kind, name) },
 		Check:    func(t testing.TB) { withConn(t, url, func(c *pgx.Conn) { checkNoLeaks(t, c) }) },

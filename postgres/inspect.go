@@ -126,7 +126,7 @@ func showsWait(g session.Grant, keys holds.Keys, kind core.Kind, isHolder bool) 
 
 // isLockKey reports whether key is the object itself, or one of its permits.
 func isLockKey(k holds.Keys, kind core.Kind, key session.Key) bool {
-	isPermit := kind == core.KindSemaphore && k.IsSlot(key)
+	isPermit := kind == core.KindSemaphore && k.IsPermit(key)
 	return key == k.Data || isPermit
 }
 

@@ -77,7 +77,7 @@ func TestRawKeys(t *testing.T) {
 	}
 }
 
-// int64Key(0) and pairKey(0, 0) are different locks.
+// session.Int64Key(0) and session.PairKey(0, 0) are different locks.
 func TestKeySpacesAreDifferent(t *testing.T) {
 	if session.Int64Key(0) == session.PairKey(0, 0) {
 		t.Error("0 and 0,0 are one key")

@@ -66,13 +66,13 @@ func ExampleOpenRedLock() {
 }
 
 // writeFenced writes data only if no later holder has written: the greatest
-// token is kept beside the data, in the same slot.
+// token is kept beside the data, in the same hash slot.
 var writeFenced = goredis.NewScript(`
 if tonumber(ARGV[1]) < tonumber(redis.call('HGET', KEYS[1], 'token') or 0) then return 0 end
 redis.call('HSET', KEYS[1], 'token', ARGV[1], 'data', ARGV[2])
 return 1`)
 
-// If a lock has the hash tag of the data that it guards, both are in the same cluster slot,
+// If a lock has the hash tag of the data that it guards, both are in the same hash slot,
 // and one script can check the token and write the data.
 func ExampleOptions_hashTag() {
 	ctx := context.Background()

@@ -47,7 +47,7 @@ type Sighting struct {
 //     or marker, and at the latest 10 s after the last successful check began.
 //   - No acquire begins until the marker is as old as the pause.
 //
-// Handles of two epochs then never claim a lock at the same time, under these conditions:
+// Handles of two epochs then never report holding a lock at the same time, under these conditions:
 //
 //  1. All processes have a Failover and the same address.
 //  2. Once a connection has reached the new primary, none that begins more than S later reaches the old one.

@@ -36,7 +36,7 @@ type batchWriter struct {
 	began     time.Time     // when the current request began; during a pause, when the next one will
 	replied   bool          // the store has replied to an attempt of this writer
 	returned  chan struct{} // closed when the renewal of many records that has borrowed this writer ends; or nil
-	throttled bool          // the writer waits for a slot of the limiter, and not for a reply
+	throttled bool          // the writer waits for admission by the limiter, and not for a reply
 }
 
 // isBorrowed reports whether a renewal of many records drives the writer. The caller holds changeQueues.mu.
@@ -66,7 +66,7 @@ func (w *batchWriter) run(ctx context.Context) {
 	for w.collect() {
 		w.postponedBy = 0
 		result := w.attemptWhenAdmitted(ctx)
-		if errors.Is(result.err, errNoWork) { // All callers gave up before the limiter had a slot.
+		if errors.Is(result.err, errNoWork) { // All callers gave up before the limiter admitted the writer.
 			return
 		}
 		if errors.Is(result.err, errRequeue) { // A more urgent change has joined the batch.
@@ -112,7 +112,7 @@ func (w *batchWriter) attemptWhenAdmitted(ctx context.Context) attemptResult {
 		return w.attempt(asRenewal(ctx, w.usefulUntil()))
 	}
 	if queued := w.p.limiter.acquire(w.priority()); queued != nil {
-		if err := w.awaitSlot(queued); err != nil {
+		if err := w.awaitAdmission(queued); err != nil {
 			w.p.limiter.cancel(queued)
 			return unfinished(err)
 		}
@@ -142,15 +142,15 @@ func (w *batchWriter) usefulUntil() (latest time.Time) {
 var (
 	errStalled = errclass.New(core.Unreachable, errors.New("no reply in time to the earlier requests of this process"), "")
 
-	// These two errors end the wait for a limiter slot, and never reach a caller.
+	// These two errors end the wait for admission by the limiter, and never reach a caller.
 	errNoWork  = errors.New("the writer has nothing left to do")
 	errRequeue = errors.New("the priority of the batch has changed")
 )
 
-// awaitSlot waits for a slot of the limiter, and keeps the batch up to date meanwhile. It waits for as long as
+// awaitAdmission waits for admission by the limiter, and keeps the batch up to date meanwhile. It waits for as long as
 // the store replies to other requests; otherwise the wait counts as a request that timed out. It returns
 // errNoWork if all callers give up, and errRequeue if the batch becomes too urgent for its place in the limiter.
-func (w *batchWriter) awaitSlot(req *slotRequest) error {
+func (w *batchWriter) awaitAdmission(req *admissionRequest) error {
 	queuedWith := w.priority()
 	urgentChange := w.beginThrottle()
 	defer w.endThrottle()
@@ -165,7 +165,7 @@ func (w *batchWriter) awaitSlot(req *slotRequest) error {
 		case <-w.p.requests.ctx.Done():
 			return core.ErrClosed
 		case <-checkStuck:
-			// If all requests in flight hang, as on locked records, an elastic pool gets another slot.
+			// If all requests in flight hang, as on locked records, an elastic pool admits one more.
 			w.p.limiter.growIfStuck(stuckAfter)
 		case <-checkTimeout:
 			if w.p.limiter.stalled(w.p.requests.timeout()) {
@@ -175,7 +175,7 @@ func (w *batchWriter) awaitSlot(req *slotRequest) error {
 		if !w.collect() {
 			return errNoWork
 		}
-		if w.priority() == priorityRenewal { // Renewals need no slot.
+		if w.priority() == priorityRenewal { // Renewals need no admission.
 			return errRequeue
 		}
 		if !granted && w.priority().moreUrgentThan(queuedWith) { // Releases have a queue of their own.
@@ -193,7 +193,7 @@ func (w *batchWriter) stallError() error {
 	return errStalled
 }
 
-// beginThrottle notes that the writer waits for a slot. It returns the channel that announces urgent changes, or
+// beginThrottle notes that the writer waits for admission. It returns the channel that announces urgent changes, or
 // nil if the writer has been replaced.
 func (w *batchWriter) beginThrottle() <-chan struct{} {
 	w.p.queues.mu.Lock()
@@ -205,7 +205,7 @@ func (w *batchWriter) beginThrottle() <-chan struct{} {
 	return w.queue.urgent
 }
 
-// endThrottle notes that the wait for a slot is over.
+// endThrottle notes that the wait for admission is over.
 func (w *batchWriter) endThrottle() {
 	w.p.queues.mu.Lock()
 	defer w.p.queues.mu.Unlock()

@@ -217,7 +217,7 @@ func (qs *changeQueues) replaceStuckWriter(ctx context.Context, c *change) {
 		return
 	}
 	if q.writer.throttled && c.priority != priorityRenewal {
-		return // The writer only waits for a slot of the limiter, as a new one would. Renewals need no slot.
+		return // The writer only waits for admission by the limiter, as a new one would. Renewals need none.
 	}
 	if time.Since(q.writer.began) < qs.stuckLimit() {
 		return

@@ -47,7 +47,7 @@ type elasticLimit struct {
 }
 
 // update returns how many requests may be in flight now, up to most. The limit grows while requests keep waiting
-// for a slot, and slowly shrinks otherwise. queued says whether requests have waited since the last update.
+// for admission, and slowly shrinks otherwise. queued says whether requests have waited since the last update.
 func (e *elasticLimit) update(now time.Time, queued bool, most int) int {
 	if e.least == nil { // The pool is not elastic.
 		return most
@@ -62,7 +62,7 @@ func (e *elasticLimit) update(now time.Time, queued bool, most int) int {
 	}
 	e.waited = max(e.waited-elapsed/toleratedShare, 0)
 
-	shrinkBy := int64(now.Sub(e.changed) / shrinkAfter) // one slot for each shrinkAfter without a change
+	shrinkBy := int64(now.Sub(e.changed) / shrinkAfter) // one request for each shrinkAfter without a change
 	if e.waited >= growAfter {
 		e.current = max(e.current, least) + 1
 		e.waited = 0

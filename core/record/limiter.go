@@ -25,7 +25,7 @@ type limiter struct {
 	mu       sync.Mutex
 	inFlight int
 	elastic  elasticLimit
-	queues   [2]list.List // of *slotRequest: acquires, and the others
+	queues   [2]list.List // of *admissionRequest: acquires, and the others
 	turn     int          // the queue that is served next
 	replied  time.Time    // when a request last got a reply
 }
@@ -36,11 +36,11 @@ const (
 	otherQueue
 )
 
-// A slotRequest is a place in a queue of the limiter.
-type slotRequest struct {
-	granted chan struct{} // closed when the request has a slot
+// An admissionRequest is a place in a queue of the limiter.
+type admissionRequest struct {
+	granted chan struct{} // closed when the request is admitted
 	queue   *list.List
-	element *list.Element // nil once it has a slot
+	element *list.Element // nil once the request is admitted
 }
 
 func (l *limiter) limit() int {
@@ -52,13 +52,13 @@ func (l *limiter) limit() int {
 	return defaultInFlight
 }
 
-// acquire takes a slot and returns nil, or else returns a place in the queue. The caller frees a slot
-// by release, and a place by cancel.
-func (l *limiter) acquire(p priority) *slotRequest {
+// acquire admits a request and returns nil, or else returns a place in the queue. The caller ends an admitted
+// request by release, and gives up a place by cancel.
+func (l *limiter) acquire(p priority) *admissionRequest {
 	limit := l.limit()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// grant recomputes the limit, and gives free slots to queued requests. Skip it while requests are queued for an
+	// grant recomputes the limit, and admits queued requests. Skip it while requests are queued for an
 	// elastic pool: each call could raise that pool's limit, although the server may be replying to nothing.
 	isElastic := l.elastic.least != nil
 	if !isElastic || !l.queued() {
@@ -68,7 +68,7 @@ func (l *limiter) acquire(p priority) *slotRequest {
 		l.inFlight++
 		return nil
 	}
-	req := &slotRequest{granted: make(chan struct{}), queue: &l.queues[acquireQueue]}
+	req := &admissionRequest{granted: make(chan struct{}), queue: &l.queues[acquireQueue]}
 	if p != priorityAcquire {
 		req.queue = &l.queues[otherQueue]
 	}
@@ -76,8 +76,8 @@ func (l *limiter) acquire(p priority) *slotRequest {
 	return req
 }
 
-// cancel leaves the queue, or frees the slot if it was granted meanwhile.
-func (l *limiter) cancel(req *slotRequest) {
+// cancel leaves the queue, or ends the request if it was admitted meanwhile.
+func (l *limiter) cancel(req *admissionRequest) {
 	l.mu.Lock()
 	queued := req.element != nil
 	if queued {
@@ -90,7 +90,7 @@ func (l *limiter) cancel(req *slotRequest) {
 	}
 }
 
-// release frees a slot. replied says that the store has replied to the request.
+// release ends an admitted request. replied says that the store has replied to the request.
 func (l *limiter) release(replied bool) {
 	limit := l.limit()
 	l.mu.Lock()
@@ -112,17 +112,17 @@ func (l *limiter) growIfStuck(after time.Duration) {
 	}
 }
 
-// queued reports whether a request waits for a slot. The caller holds l.mu.
+// queued reports whether a request waits for admission. The caller holds l.mu.
 func (l *limiter) queued() bool { return l.queues[acquireQueue].Len()+l.queues[otherQueue].Len() > 0 }
 
-// grant gives the free slots to the queued requests, and returns the number of slots. The caller holds l.mu.
+// grant admits queued requests up to the limit, and returns that limit. The caller holds l.mu.
 func (l *limiter) grant(most int) (limit int) {
 	limit = l.elastic.update(time.Now(), l.queued(), most)
 	for l.inFlight < limit && l.queued() {
 		queue := &l.queues[l.turn]
 		l.turn = 1 - l.turn
 		if queue.Len() > 0 {
-			req := queue.Remove(queue.Front()).(*slotRequest)
+			req := queue.Remove(queue.Front()).(*admissionRequest)
 			req.element = nil
 			l.inFlight++
 			close(req.granted)

@@ -152,7 +152,8 @@ func TestOnlyALongLeaseCostsAWriteAfterTheGrant(t *testing.T) {
 	}, "plain")
 }
 
-// A lateCanceller ends a call when the writer frees its slot, which is between a stored swap and the delivery of its result.
+// A lateCanceller ends a call when the writer leaves the limiter, which is between a stored swap and the delivery of
+// its result.
 type lateCanceller struct {
 	recordtest.Memory
 	cancel context.CancelFunc

@@ -49,19 +49,19 @@ type renewCall struct {
 	todo   map[string]*renewal // by key; those that are neither finished nor passed to renewAlone
 	report func(...driver.RenewResult)
 
-	alone sync.WaitGroup // the goroutines of renewAlone
-	slots chan struct{}  // has a value for each of their renewals in progress
+	alone   sync.WaitGroup // the goroutines of renewAlone
+	running chan struct{}  // has a value for each of their renewals in progress
 }
 
 // newRenewCall groups the claims by their record. sharesEarlier says that a hold also counts as renewed if an earlier
 // call, which is still running, renews it first.
 func newRenewCall(p *backend, claims []driver.Claim, sharesEarlier bool, report func(...driver.RenewResult)) *renewCall {
 	r := &renewCall{
-		p:      p,
-		began:  time.Now(),
-		todo:   make(map[string]*renewal),
-		report: report,
-		slots:  make(chan struct{}, maxRenewals),
+		p:       p,
+		began:   time.Now(),
+		todo:    make(map[string]*renewal),
+		report:  report,
+		running: make(chan struct{}, maxRenewals),
 	}
 	for i, claim := range claims {
 		h := claim.(*hold)
@@ -103,7 +103,7 @@ func (r *renewCall) renewInBatches(ctx context.Context, store Batcher) {
 	}
 }
 
-// renewAlone removes renewals from r.todo, and executes each by requests of its own, in the background. r.slots
+// renewAlone removes renewals from r.todo, and executes each by requests of its own, in the background. r.running
 // limits how many run at a time.
 func (r *renewCall) renewAlone(ctx context.Context, renewals []*renewal) {
 	for _, ren := range renewals {
@@ -114,10 +114,10 @@ func (r *renewCall) renewAlone(ctx context.Context, renewals []*renewal) {
 	}
 	r.alone.Go(func() {
 		for _, ren := range renewals {
-			r.slots <- struct{}{}
+			r.running <- struct{}{}
 			r.alone.Go(func() {
 				err := r.p.queues.execute(ctx, &ren.change, nil)
-				<-r.slots
+				<-r.running
 				r.report(ren.results(err)...)
 			})
 		}

@@ -66,7 +66,7 @@ func run(ctx context.Context, url string, several []string) error {
 	return nil
 }
 
-// account returns the hash tag, which puts an account's lock and data into one cluster slot.
+// account returns the hash tag, which puts an account's lock and data into one hash slot.
 func account(name string) string {
 	tag, _, _ := strings.Cut(name, "/")
 	return tag

@@ -24,7 +24,7 @@ type RedisClusterConfig struct {
 
 // RedisCluster is a private Redis Cluster.
 type RedisCluster struct {
-	// Nodes are the masters, in the order of their slots, and then the replicas,
+	// Nodes are the masters, in the order of their hash slots, and then the replicas,
 	// of the first master first. Failovers do not reorder them.
 	Nodes   []*Redis
 	masters int
@@ -69,7 +69,7 @@ func StartRedisCluster(ctx context.Context, cfg RedisClusterConfig) (*RedisClust
 // Each node gets its own epoch before it meets another. Nodes with equal epochs keep changing them for seconds. If a master
 // dies meanwhile, its replica may know an older epoch than the voters do, and then never wins an election.
 func (c *RedisCluster) form(ctx context.Context, replicas int) error {
-	const slots = 16384
+	const hashSlots = 16384
 	for i, node := range c.Nodes {
 		err := node.withClient(func(client *redis.Client) error {
 			if err := client.Do(ctx, "cluster", "set-config-epoch", i+1).Err(); err != nil {
@@ -81,7 +81,7 @@ func (c *RedisCluster) form(ctx context.Context, replicas int) error {
 			if i >= c.masters {
 				return nil
 			}
-			return client.ClusterAddSlotsRange(ctx, i*slots/c.masters, (i+1)*slots/c.masters-1).Err()
+			return client.ClusterAddSlotsRange(ctx, i*hashSlots/c.masters, (i+1)*hashSlots/c.masters-1).Err()
 		})
 		if err != nil {
 			return err

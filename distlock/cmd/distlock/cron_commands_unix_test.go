@@ -85,16 +85,16 @@ func TestCronRunsADirectory(t *testing.T) {
 func TestFinalFailureLeavesBackgroundProcesses(t *testing.T) {
 	t.Parallel()
 	for _, flag := range []string{"cron", "--no-retry", "--attempts=1"} {
-		gate := filepath.Join(t.TempDir(), "gate")
-		script := "(until test -e " + gate + "; do sleep 0.05; done; rm " + gate + ") </dev/null >/dev/null 2>&1 & exit 3"
+		proceedFile := filepath.Join(t.TempDir(), "proceed")
+		script := "(until test -e " + proceedFile + "; do sleep 0.05; done; rm " + proceedFile + ") </dev/null >/dev/null 2>&1 & exit 3"
 		args := []string{"run", "--schedule", yearly(), flag, "a", "--", "sh", "-c", script}
 		if flag == "cron" {
 			args = []string{"cron", "--run=a", writeCrontab(t, "", dueNow("a", script))}
 		}
 		url := newLockDir(t)
 		runTool(t, url, 3, args...)
-		writeCrontab(t, gate, "")
-		runTool(t, url, 0, "run", "--max-time=1m", "b", "--", "sh", "-c", "while test -e "+gate+"; do sleep 0.05; done")
+		writeCrontab(t, proceedFile, "")
+		runTool(t, url, 0, "run", "--max-time=1m", "b", "--", "sh", "-c", "while test -e "+proceedFile+"; do sleep 0.05; done")
 	}
 }
 

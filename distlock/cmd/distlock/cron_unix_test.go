@@ -78,8 +78,8 @@ func TestCronChecksAndRunsOneLine(t *testing.T) {
 
 func TestCronReloadsAndLetsRunsFinish(t *testing.T) {
 	t.Parallel()
-	url, gate := newLockDir(t), filepath.Join(t.TempDir(), "gate")
-	file := writeCrontab(t, "", dueNow("a", "echo waiting; until test -e "+gate+"; do sleep 0.05; done"))
+	url, proceedFile := newLockDir(t), filepath.Join(t.TempDir(), "proceed")
+	file := writeCrontab(t, "", dueNow("a", "echo waiting; until test -e "+proceedFile+"; do sleep 0.05; done"))
 	x := start(t, url, "cron", "--listen=127.0.0.1:0", file)
 	page := x.logged("url=")
 	x.logged("job=a stdout=waiting")
@@ -99,7 +99,7 @@ func TestCronReloadsAndLetsRunsFinish(t *testing.T) {
 	x.logged("msg=succeeded job=b")
 	x.cmd.Process.Signal(syscall.SIGTERM)
 	x.logged("stopping")
-	writeCrontab(t, gate, "")
+	writeCrontab(t, proceedFile, "")
 	x.logged("msg=succeeded job=a")
 	x.wait(0)
 	runTool(t, url, 0, "jobs", "--check")
@@ -183,13 +183,13 @@ func stopRunner(x *tool) string {
 func TestCronRepeatsAFailureOnlyOnRequest(t *testing.T) {
 	t.Parallel()
 	url := newLockDir(t)
-	gate := filepath.Join(t.TempDir(), "gate")
-	file := writeCrontab(t, "", dueNow("a", "until test -e "+gate+"; do sleep 0.05; done; false"))
+	proceedFile := filepath.Join(t.TempDir(), "proceed")
+	file := writeCrontab(t, "", dueNow("a", "until test -e "+proceedFile+"; do sleep 0.05; done; false"))
 	first := start(t, url, "cron", file)
 	first.logged("line=" + file + ":3")
 	second := start(t, url, "cron", "--verbose", file)
 	second.logged("standing by")
-	writeCrontab(t, gate, "")
+	writeCrontab(t, proceedFile, "")
 	second.logged("no attempts left")
 	third := start(t, url, "cron", "--attempts=0", file)
 	third.logged("attempt=2")
@@ -258,14 +258,14 @@ func TestCronRunsLocalLinesDuringAnOutage(t *testing.T) {
 
 func TestCronOverlapsRuns(t *testing.T) {
 	t.Parallel()
-	gate := filepath.Join(t.TempDir(), "gate")
-	file := writeCrontab(t, "", "# distlock: a --overlap\n@every 2s echo $DISTLOCK_SLOT; until test -e "+gate+"; do sleep 0.05; done; false\n")
+	proceedFile := filepath.Join(t.TempDir(), "proceed")
+	file := writeCrontab(t, "", "# distlock: a --overlap\n@every 2s echo $DISTLOCK_SLOT; until test -e "+proceedFile+"; do sleep 0.05; done; false\n")
 	x := start(t, newLockDir(t), "cron", "--listen=127.0.0.1:0", "--dialect=cron", file)
 	page := x.logged("url=")
 	if first := x.logged("stdout="); x.logged("stdout=") == first {
 		t.Errorf("%s has run twice", first)
 	}
-	writeCrontab(t, gate, "")
+	writeCrontab(t, proceedFile, "")
 	x.logged("msg=failed")
 	for path, want := range map[string]string{"": "crontab:2", "metrics": `(?s)distlock_cron_runs_total.distlock_name="a",distlock_state="failed". [1-9].*` +
 		`distlock_cron_last_run_timestamp_seconds.distlock_every_host="false",distlock_name="a",distlock_state="failed". [1-9]`} {

@@ -43,7 +43,7 @@ type lease struct {
 	granted  chan struct{} // closed when current is set
 	untidy   chan struct{} // has a value if tidy has work
 
-	catchingUp, replacing, moving gate
+	catchingUp, replacing, moving contextMutex
 	renewing                      atomic.Int64 // calls of renew in progress
 
 	// Guarded by Manager.mu.
@@ -53,14 +53,14 @@ type lease struct {
 	orphans  []conn.Write // deletions that the last renewal has left to tidy
 }
 
-// A gate admits one goroutine at a time.
-type gate chan struct{}
+// A contextMutex admits one goroutine at a time. Unlike with a sync.Mutex, a context can end the wait.
+type contextMutex chan struct{}
 
 // do calls work once no other call is running, unless ctx ends first.
-func (g gate) do(ctx context.Context, work func() error) error {
+func (m contextMutex) do(ctx context.Context, work func() error) error {
 	select {
-	case g <- struct{}{}:
-		defer func() { <-g }()
+	case m <- struct{}{}:
+		defer func() { <-m }()
 		return work()
 	case <-ctx.Done():
 		return ctx.Err()
@@ -75,7 +75,7 @@ func (m *Manager) attach(ctx context.Context, c *claim, duration time.Duration) 
 	if l == nil || l.ctx.Err() != nil || c.ownLease {
 		l = &lease{
 			m: m, duration: duration, history: m.conn.History(), granted: make(chan struct{}), untidy: make(chan struct{}, 1),
-			catchingUp: make(gate, 1), replacing: make(gate, 1), moving: make(gate, 1), claims: make(map[*claim]struct{}),
+			catchingUp: make(contextMutex, 1), replacing: make(contextMutex, 1), moving: make(contextMutex, 1), claims: make(map[*claim]struct{}),
 		}
 		l.ctx, l.end = m.within(l.history)
 		if !c.ownLease {

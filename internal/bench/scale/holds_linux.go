@@ -143,10 +143,10 @@ func (h *holder) acquire(ctx context.Context, n int) error {
 	g.SetLimit(inFlight)
 	start := time.Now()
 	for i := len(h.handles); i < n && h.took+time.Since(start) < acquireFor; i++ {
-		h.handles = append(h.handles, nil) // The capacity is enough for all, so slot stays valid.
-		slot := &h.handles[i]
+		h.handles = append(h.handles, nil) // The capacity is enough for all, so element stays valid.
+		element := &h.handles[i]
 		g.Go(func() (err error) {
-			*slot, err = h.provider.NewLock(holdName(i)).Acquire(ctx)
+			*element, err = h.provider.NewLock(holdName(i)).Acquire(ctx)
 			return err
 		})
 	}

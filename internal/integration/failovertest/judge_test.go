@@ -30,12 +30,12 @@ type judge struct {
 	t *testing.T
 
 	mu         sync.Mutex
-	claims     map[string][]claim // by the object's name
+	holds      map[string][]grantedHold // by the object's name
 	grants     int
 	fixedHolds []span // the calls of HoldFor that have succeeded
 }
 
-type claim struct {
+type grantedHold struct {
 	handle core.Handle
 	share  share
 	at     time.Time // of the grant
@@ -54,14 +54,14 @@ func hasEnded(h core.Handle) bool {
 }
 
 // granted judges a new hold. Each handle was granted before the call, so those that have not ended when they are
-// asked have all claimed the object when the first was asked.
+// asked all reported holding the object when the first was asked.
 func (j *judge) granted(h core.Handle, s share) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.grants++
 	name := h.Name()
-	live := slices.DeleteFunc(append(j.claims[name], claim{h, s, time.Now()}), func(c claim) bool { return hasEnded(c.handle) })
-	j.claims[name] = live
+	live := slices.DeleteFunc(append(j.holds[name], grantedHold{h, s, time.Now()}), func(c grantedHold) bool { return hasEnded(c.handle) })
+	j.holds[name] = live
 	var taken share
 	for _, c := range live {
 		taken += c.share

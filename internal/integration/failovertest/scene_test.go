@@ -35,7 +35,7 @@ const (
 )
 
 func newScene(t *testing.T, random *rand.Rand, pause time.Duration, hasLeases bool) *scene {
-	return &scene{t: t, random: random, pause: pause, hasLeases: hasLeases, judge: &judge{t: t, claims: make(map[string][]claim)}}
+	return &scene{t: t, random: random, pause: pause, hasLeases: hasLeases, judge: &judge{t: t, holds: make(map[string][]grantedHold)}}
 }
 
 func (s *scene) open(url string) core.Provider { return open(s.t, url+"&failover="+s.pause.String()) }

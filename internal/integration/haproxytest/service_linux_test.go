@@ -49,7 +49,7 @@ type hold struct {
 	token   uint64
 	called  int64
 	granted int64
-	valid   int64 // when the handle last claimed the lock, or called; the hold may have ended at any later time
+	valid   int64 // when the handle last reported holding the lock, or called; the hold may have ended at any later time
 	ended   int64 // when the client had released it or knew of its loss; 0 before
 	died    int64 // when the client's machine died during the hold, or 0
 	lost    bool  // no release has succeeded
@@ -107,7 +107,8 @@ func (s *service) compete(ctx context.Context, client int, acquire func(context.
 	}
 }
 
-// watch returns the last time at which the handle claimed its lock, or 0. A busy machine can only make that earlier.
+// watch returns the last time at which the handle reported holding its lock, or 0. A busy machine can only make that
+// earlier.
 func watch(ctx context.Context, handle core.Handle, length time.Duration) (valid int64) {
 	for end := time.Now().Add(length); ; time.Sleep(10 * time.Millisecond) {
 		now := history.Now()
@@ -185,8 +186,8 @@ func (s *service) check(excused func(*hold) bool) {
 	}
 }
 
-// measure returns how often a lock was granted in that time while another handle claimed it, and the longest time in
-// which none on a living machine did.
+// measure returns how often a lock was granted in that time while another handle reported holding it, and the longest
+// time in which none on a living machine did.
 func (s *service) measure(lock string, during span) (overlaps int, vacant time.Duration) {
 	var heldUntil, usedUntil int64
 	for _, h := range s.holdsOf(lock) {

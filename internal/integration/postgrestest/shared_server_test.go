@@ -212,7 +212,7 @@ func TestAHostThatHangs(t *testing.T) {
 	release(t, acquire(t, open(t, u.String(), &postgres.Options{ConnectTimeout: 20 * time.Second}).NewLock("a")))
 }
 
-// If two servers both claim to be the primary, the one that missed the failover gets no new
+// If two servers both say that they are the primary, the one that missed the failover gets no new
 // client, even if the URL names it first. A process that has seen the new primary drops its
 // sessions and holds on the old one, and checks for a new primary periodically. Check reports
 // both servers.

@@ -21,7 +21,7 @@ import (
 // the grant has expired. The waiter's immediate renewal detects the loss.
 func TestALateGrantAfterTheClockWasSetAhead(t *testing.T) {
 	t.Parallel()
-	const claim = 200 * time.Millisecond
+	const claimTime = 200 * time.Millisecond
 	clocks, err := clockshift.New(1)
 	if err != nil {
 		t.Fatal(err)
@@ -30,14 +30,14 @@ func TestALateGrantAfterTheClockWasSetAhead(t *testing.T) {
 	server := start(t, testenv.RedisConfig{Env: clocks.All[0].Environ()})
 	proxy := faultproxy.New(t, server.Addr())
 	// The next waiter polls often, to see when the grant has expired.
-	near := open(t, server.URL(), &redis.Options{Claim: claim, WaitLease: claim}).NewLock("a")
-	far := open(t, proxiedURL(t, server.URL(), proxy), &redis.Options{Claim: claim}).NewLock("a")
+	near := open(t, server.URL(), &redis.Options{Claim: claimTime, WaitLease: claimTime}).NewLock("a")
+	far := open(t, proxiedURL(t, server.URL(), proxy), &redis.Options{Claim: claimTime}).NewLock("a")
 	c, ctx := admin(t, server), testContext(t)
 
 	// A poll that happens to be due may report the grant or the new time to the waiter early
 	// enough; and on a busy machine the grant may seem expired before its renewal gets a reply.
 	// In both cases the test retries.
-	for ahead := claim * 3 / 4; ; ahead += claim * 3 / 4 {
+	for ahead := claimTime * 3 / 4; ; ahead += claimTime * 3 / 4 {
 		arrive := make(chan struct{})
 		proxy.SetHook(func(e faultproxy.Event) faultproxy.Action {
 			if e.Direction == faultproxy.Down && bytes.Contains(e.Data, []byte("G|")) {
@@ -76,7 +76,7 @@ func TestALateGrantAfterTheClockWasSetAhead(t *testing.T) {
 			if strings.Contains(h.Err().Error(), "the key is gone") { // The server reported the loss.
 				return
 			}
-		case <-time.After(claim):
+		case <-time.After(claimTime):
 			release(t, held)
 			release(t, granted(t, late))
 		}

@@ -74,7 +74,7 @@ func TestReplicaAcksCountTheReplicasOfTheKeysMaster(t *testing.T) {
 	c := admin(t, cluster.Nodes[0])
 	const firstSlotOfSecondMaster = 16384 / 2
 
-	// The slots of the tags {b} and {a} are 3300 and 15495, so these prefixes move all keys to one master.
+	// The hash slots of the tags {b} and {a} are 3300 and 15495, so these prefixes move all keys to one master.
 	for _, prefix := range []string{"", "app:", "{b}", "{a}"} {
 		patient := onClusterClient(t, cluster, scriptPrefix{prefix: prefix}, 5*time.Second)
 		hasty := onClusterClient(t, cluster, scriptPrefix{prefix: prefix}, 100*time.Millisecond)

@@ -50,16 +50,16 @@ func TestClusterDown(t *testing.T) {
 	}
 }
 
-// nameOnFirstMaster returns a name whose slot is on the first of three masters.
+// nameOnFirstMaster returns a name whose hash slot is on the first of three masters.
 func nameOnFirstMaster(t testing.TB, c *goredis.Client) string {
 	t.Helper()
 	for i := 0; ; i++ {
 		name := fmt.Sprint("down", i)
-		slot, err := c.ClusterKeySlot(context.Background(), "distlock:{"+name+"}").Result()
+		hashSlot, err := c.ClusterKeySlot(context.Background(), "distlock:{"+name+"}").Result()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if slot < 16384/3 {
+		if hashSlot < 16384/3 {
 			return name
 		}
 	}

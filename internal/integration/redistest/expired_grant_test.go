@@ -222,10 +222,10 @@ func TestExpiredGrantAfterTheClockWasSetBack(t *testing.T) {
 
 func expiredGrant(t *testing.T, object func(core.Provider) core.Lock, late, back time.Duration) {
 	t.Helper()
-	const claim = 3 * time.Second
+	const claimTime = 3 * time.Second
 	var behind atomic.Int64
 	server := simredis.New(func() time.Time { return time.Now().Add(-time.Duration(behind.Load())) })
-	process := func(way *faultyNetwork) core.Provider { return way.open(t, server, &redis.Options{Claim: claim}) }
+	process := func(way *faultyNetwork) core.Provider { return way.open(t, server, &redis.Options{Claim: claimTime}) }
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	way := new(faultyNetwork)
@@ -245,7 +245,7 @@ func expiredGrant(t *testing.T, object func(core.Provider) core.Lock, late, back
 	way.closed.Store(true)
 	way.delay.Store(int64(late))
 	require.NoError(t, h.Release(ctx))
-	time.Sleep(claim + 100*time.Millisecond)
+	time.Sleep(claimTime + 100*time.Millisecond)
 	h, err = object(holder).TryAcquire(ctx)
 	require.NoError(t, err)
 

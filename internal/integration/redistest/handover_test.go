@@ -65,7 +65,7 @@ func (b *busyLock) start(ctx context.Context, p *redis.Provider) <-chan core.Han
 }
 
 // servedSoon checks that the waiters get the lock in order, with growing tokens, and without
-// waiting for a lease, a claim or a periodic poll.
+// waiting for a lease, the claim time or a periodic poll.
 func (b *busyLock) servedSoon(waiters ...<-chan core.Handle) {
 	b.t.Helper()
 	last := b.held.Token()

@@ -123,7 +123,7 @@ func TestAShortDeadlineAfterDroppedConnections(t *testing.T) {
 }
 
 // On the user's cluster client, WAIT goes to the master that has granted the lock, also if the
-// lock's slot has just moved there.
+// lock's hash slot has just moved there.
 func TestReplicaAcksOnTheUsersClusterClient(t *testing.T) {
 	t.Parallel()
 	cluster := testenv.NewRedisCluster(t, testenv.RedisClusterConfig{})

@@ -48,7 +48,7 @@ func TestWithoutPermissionForNumsub(t *testing.T) {
 					if got := holder(t, c, name); got != fmt.Sprintf("%024x|1", 1) {
 						t.Errorf("the lock is held by %q; a waiter whose subscription cannot be checked must count as alive", got)
 					}
-					c.Del(context.Background(), "distlock:{"+name+"}")  // Its claim has expired.
+					c.Del(context.Background(), "distlock:{"+name+"}")  // Its claim time has ended.
 					w2 := acquireAsync(testContext(t), p.NewLock(name)) // The next arrival advances the queue.
 					release(t, granted(t, w))
 					release(t, granted(t, w2))

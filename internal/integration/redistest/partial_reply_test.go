@@ -46,8 +46,8 @@ func TestConnectionBreaksDuringAReply(t *testing.T) {
 			continue
 		}
 		whole++
-		if fence := c.Get(context.Background(), "distlock:{"+name+"}:f").Val(); fence != fmt.Sprint(h.Token()) {
-			t.Errorf("with %d bytes of the reply the token is %d, and %s for the server", n, h.Token(), fence)
+		if stored := c.Get(context.Background(), "distlock:{"+name+"}:f").Val(); stored != fmt.Sprint(h.Token()) {
+			t.Errorf("with %d bytes of the reply the token is %d, and %s for the server", n, h.Token(), stored)
 		}
 		release(t, h)
 	}

@@ -53,7 +53,7 @@ func TestFailoverBehindOneAddress(t *testing.T) {
 	release(t, held)
 }
 
-// The same holds in a cluster, although a cluster reports the new owner of the slots itself.
+// The same holds in a cluster, although a cluster reports the new owner of the hash slots itself.
 func TestFailoverInACluster(t *testing.T) {
 	t.Parallel()
 	cluster := testenv.NewRedisCluster(t, testenv.RedisClusterConfig{Masters: 1, Replicas: 1})

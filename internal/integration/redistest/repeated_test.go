@@ -88,10 +88,10 @@ func (s *simulatedServer) tooLate(do func()) error {
 func TestExpiredGrantAfterARetryThatWasTooLate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const claim = time.Second
+		const claimTime = time.Second
 		s := simulate()
-		holder, _ := s.process(t, &redis.Options{Claim: claim})
-		waiter, way := s.process(t, &redis.Options{Claim: claim})
+		holder, _ := s.process(t, &redis.Options{Claim: claimTime})
+		waiter, way := s.process(t, &redis.Options{Claim: claimTime})
 		h := acquire(t, holder.NewLock("before")) // The waiter subscribes, and the server loads the scripts.
 		time.AfterFunc(time.Second, func() { _ = h.Release(t.Context()) })
 		release(t, acquire(t, waiter.NewLock("before")))
@@ -106,9 +106,9 @@ func TestExpiredGrantAfterARetryThatWasTooLate(t *testing.T) {
 		synctest.Wait()
 
 		s.ahead.Store(int64(2 * time.Second))
-		way.delay.Store(int64(claim + 300*time.Millisecond))
+		way.delay.Store(int64(claimTime + 300*time.Millisecond))
 		release(t, first)
-		time.Sleep(claim + 100*time.Millisecond)
+		time.Sleep(claimTime + 100*time.Millisecond)
 		second, err := holder.NewLock("a").TryAcquire(t.Context())
 		require.NoError(t, err)
 		s.ahead.Store(0)
@@ -199,7 +199,7 @@ func TestDelayedWriteDoesNotReplaceALaterValue(t *testing.T) {
 	})
 }
 
-// A late copy of an acquire makes its token the holder again, after the hold was exported, imported and
+// A late copy of an acquire makes its attempt the holder again, after the hold was exported, imported and
 // released. That does not let anybody import the hold a second time.
 func TestALateAcquireAllowsNoSecondImport(t *testing.T) {
 	t.Parallel()

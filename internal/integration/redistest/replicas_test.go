@@ -78,7 +78,7 @@ func TestAWaitOutlastsMissingReplicas(t *testing.T) {
 	release(t, granted(t, waiter))
 }
 
-// A request that is redirected, because the slot has moved or is migrating, is acknowledged
+// A request that is redirected, because the hash slot has moved or is migrating, is acknowledged
 // by the replicas of the node that executes it.
 func TestReplicaAcksFollowTheSlot(t *testing.T) {
 	t.Parallel()
@@ -91,19 +91,19 @@ func TestReplicaAcksFollowTheSlot(t *testing.T) {
 	p := open(t, "redis://"+strings.Join(cluster.Addrs(), ",")+"/?mode=cluster", o)
 	c := admin(t, cluster.Nodes[0])
 	for _, name := range []string{"asked", "moved"} {
-		slot := int(c.ClusterKeySlot(context.Background(), "distlock:{"+name+"}").Val())
+		hashSlot := int(c.ClusterKeySlot(context.Background(), "distlock:{"+name+"}").Val())
 		objects := []core.Lock{p.NewLock(name), core.Writer(p.NewRWLock(name)), p.NewSemaphore(name, 2)}
-		if name == "moved" { // The client has cached the slot's old master.
+		if name == "moved" { // The client has cached the hash slot's old master.
 			for _, l := range objects {
 				release(t, acquire(t, l))
 			}
-			move(t, cluster.Nodes[:3], slot)
+			move(t, cluster.Nodes[:3], hashSlot)
 			for _, l := range objects {
 				release(t, acquire(t, l))
 			}
 			continue
 		}
-		m := migrate(t, cluster.Nodes[:3], slot)
+		m := migrate(t, cluster.Nodes[:3], hashSlot)
 		seen := infoNumber(m.target.Info(context.Background(), "commandstats").Val(), "cmdstat_asking:calls=")
 		var ws []<-chan acquireResult
 		for _, l := range objects {

@@ -18,7 +18,7 @@ import (
 	"github.com/distlock/distlock-go/redis"
 )
 
-// Slots move from master to master while locks in them are contended and held:
+// Hash slots move from master to master while locks in them are contended and held:
 // nobody sees an error, no hold is lost, and no two hold at once.
 func TestReshardUnderLoad(t *testing.T) {
 	t.Parallel()
@@ -65,9 +65,9 @@ func TestReshardUnderLoad(t *testing.T) {
 	c := admin(t, cluster.Nodes[0])
 	for range 3 {
 		for _, name := range append(names, "reshard kept") {
-			slot := c.ClusterKeySlot(context.Background(), "distlock:{"+name+"}").Val()
+			hashSlot := c.ClusterKeySlot(context.Background(), "distlock:{"+name+"}").Val()
 			before := rounds.Load()
-			move(t, cluster.Nodes, int(slot))
+			move(t, cluster.Nodes, int(hashSlot))
 			require.Eventually(t, func() bool { return rounds.Load() > before+10 }, hangLimit, tick, "locks are still taken")
 		}
 	}
@@ -80,7 +80,7 @@ func TestReshardUnderLoad(t *testing.T) {
 	t.Logf("%d acquisitions", rounds.Load())
 }
 
-// A slot migrates to another master while an object in it has a holder and a waiter. The
+// A hash slot migrates to another master while an object in it has a holder and a waiter. The
 // hold is renewed wherever it is, the wait continues there, and a release during the
 // migration admits the waiter.
 func TestReshardWithAHolderAndAWaiter(t *testing.T) {
@@ -103,7 +103,7 @@ func TestReshardWithAHolderAndAWaiter(t *testing.T) {
 			o := longTimeout()
 			o.Observer, o.Lease = &events, 3*time.Second
 			p, q := open(t, url, o), open(t, url, longTimeout())
-			slot := int(c.ClusterKeySlot(context.Background(), "distlock:{"+name+"}").Val())
+			hashSlot := int(c.ClusterKeySlot(context.Background(), "distlock:{"+name+"}").Val())
 			h := acquire(t, modes.holds(p, name))
 			w := acquireAsync(testContext(t), modes.waits(q, name))
 			require.Eventually(t, func() bool {
@@ -111,7 +111,7 @@ func TestReshardWithAHolderAndAWaiter(t *testing.T) {
 				return err == nil && len(all) == 1 && len(all[0].Waiters) == 1
 			}, hangLimit, tick, "somebody waits")
 			for range 3 {
-				move(t, cluster.Nodes, slot)
+				move(t, cluster.Nodes, hashSlot)
 				before := len(events.of(core.EventRenewed))
 				require.Eventually(t, func() bool {
 					return h.Err() != nil || len(events.of(core.EventRenewed)) > before
@@ -120,8 +120,8 @@ func TestReshardWithAHolderAndAWaiter(t *testing.T) {
 					t.Fatalf("the hold: %v; waiters that have returned: %d", err, len(w))
 				}
 			}
-			m := migrate(t, cluster.Nodes, slot)
-			// No master creates several new keys in a migrating slot: the reply is TRYAGAIN.
+			m := migrate(t, cluster.Nodes, hashSlot)
+			// No master creates several new keys in a migrating hash slot: the reply is TRYAGAIN.
 			fresh := acquireAsync(testContext(t), q.NewLock(name))
 			released := make(chan error, 1)
 			go func() { released <- h.Release(testContext(t)) }()
@@ -140,7 +140,7 @@ func TestReshardWithAHolderAndAWaiter(t *testing.T) {
 	}
 }
 
-// The move of a slot stalls when a lock's key is on the new master and its guard is on the old one.
+// The move of a hash slot stalls when a lock's key is on the new master and its guard is on the old one.
 // Both are renewed where they are. What cannot go on says why.
 func TestReshardStallsBetweenKeys(t *testing.T) {
 	t.Parallel()
@@ -175,20 +175,20 @@ func TestReshardStallsBetweenKeys(t *testing.T) {
 	release(t, lock)
 }
 
-// A migration is the move of a slot from one master to another.
+// A migration is the move of a hash slot from one master to another.
 type migration struct {
 	t             testing.TB
-	slot          int
+	hashSlot      int
 	masters       []*goredis.Client
 	owner, target *goredis.Client
 	ids           map[*goredis.Client]string
 }
 
-// migrate begins to move a slot to the next master. From now on the slot's owner redirects
+// migrate begins to move a hash slot to the next master. From now on the slot's owner redirects
 // requests for keys that it does not have to that master.
-func migrate(t testing.TB, masters []*testenv.Redis, slot int) *migration {
+func migrate(t testing.TB, masters []*testenv.Redis, hashSlot int) *migration {
 	t.Helper()
-	m := &migration{t: t, slot: slot, ids: make(map[*goredis.Client]string)}
+	m := &migration{t: t, hashSlot: hashSlot, ids: make(map[*goredis.Client]string)}
 	for _, n := range masters {
 		c := admin(t, n)
 		m.masters = append(m.masters, c)
@@ -196,16 +196,16 @@ func migrate(t testing.TB, masters []*testenv.Redis, slot int) *migration {
 	}
 	for _, s := range m.masters[0].ClusterSlots(context.Background()).Val() {
 		for i, c := range m.masters {
-			if s.Start <= slot && slot <= s.End && s.Nodes[0].Addr == c.Options().Addr {
+			if s.Start <= hashSlot && hashSlot <= s.End && s.Nodes[0].Addr == c.Options().Addr {
 				m.owner, m.target = c, m.masters[(i+1)%len(masters)]
 			}
 		}
 	}
 	if m.owner == nil {
-		t.Fatalf("no master has the slot %d", slot)
+		t.Fatalf("no master has the slot %d", hashSlot)
 	}
-	m.do(m.target, "cluster", "setslot", slot, "importing", m.ids[m.owner])
-	m.do(m.owner, "cluster", "setslot", slot, "migrating", m.ids[m.target])
+	m.do(m.target, "cluster", "setslot", hashSlot, "importing", m.ids[m.owner])
+	m.do(m.owner, "cluster", "setslot", hashSlot, "migrating", m.ids[m.target])
 	return m
 }
 
@@ -216,12 +216,12 @@ func (m *migration) do(c *goredis.Client, args ...any) {
 	}
 }
 
-// end moves the keys, one by one, as redis-cli does, and then the slot.
+// end moves the keys, one by one, as redis-cli does, and then the hash slot.
 func (m *migration) end() {
 	m.t.Helper()
 	host, port, _ := strings.Cut(m.target.Options().Addr, ":")
 	for {
-		keys := m.owner.ClusterGetKeysInSlot(context.Background(), m.slot, 1).Val()
+		keys := m.owner.ClusterGetKeysInSlot(context.Background(), m.hashSlot, 1).Val()
 		if len(keys) == 0 {
 			break
 		}
@@ -229,17 +229,17 @@ func (m *migration) end() {
 		m.do(m.owner, "migrate", host, port, keys[0], 0, 5000)
 	}
 	for _, c := range []*goredis.Client{m.target, m.owner} {
-		m.do(c, "cluster", "setslot", m.slot, "node", m.ids[m.target])
+		m.do(c, "cluster", "setslot", m.hashSlot, "node", m.ids[m.target])
 	}
 	for _, c := range m.masters {
 		if c != m.target && c != m.owner {
-			m.do(c, "cluster", "setslot", m.slot, "node", m.ids[m.target])
+			m.do(c, "cluster", "setslot", m.hashSlot, "node", m.ids[m.target])
 		}
 	}
 }
 
-// move moves a slot to the next master.
-func move(t testing.TB, masters []*testenv.Redis, slot int) {
+// move moves a hash slot to the next master.
+func move(t testing.TB, masters []*testenv.Redis, hashSlot int) {
 	t.Helper()
-	migrate(t, masters, slot).end()
+	migrate(t, masters, hashSlot).end()
 }

@@ -208,7 +208,7 @@ func TestACLIsEnoughInACluster(t *testing.T) {
 	o := longTimeout()
 	o.Observer = &events
 	p, q := open(t, u.String(), o), open(t, u.String(), longTimeout())
-	for _, name := range []string{"a", "b", "c", "d"} { // In slots of several masters.
+	for _, name := range []string{"a", "b", "c", "d"} { // In hash slots of several masters.
 		for _, objects := range [][2]core.Lock{
 			{p.NewLock(name), q.NewLock(name)},
 			{core.Writer(p.NewRWLock(name)), core.Reader(q.NewRWLock(name))},

@@ -69,7 +69,7 @@ func longLease() *redis.Options {
 }
 
 // noPolling is longLease with long times for waiters too: nobody acquires through a poll or
-// an expired claim.
+// the end of the claim time.
 func noPolling() *redis.Options {
 	o := longLease()
 	o.Claim, o.WaitLease = o.Lease, 10*time.Minute

@@ -82,12 +82,12 @@ func TestASilentMasterEndsNoHoldOnOtherMasters(t *testing.T) {
 	}
 }
 
-// nameOnLastMaster reports whether the slot of a lock is on the last of three masters.
+// nameOnLastMaster reports whether the hash slot of a lock is on the last of three masters.
 func nameOnLastMaster(t testing.TB, c *goredis.Client, name string) bool {
 	t.Helper()
-	slot, err := c.ClusterKeySlot(context.Background(), "distlock:{"+name+"}").Result()
+	hashSlot, err := c.ClusterKeySlot(context.Background(), "distlock:{"+name+"}").Result()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return slot >= 2*16384/3
+	return hashSlot >= 2*16384/3
 }

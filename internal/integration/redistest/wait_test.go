@@ -27,7 +27,7 @@ func TestLostGrantIsFound(t *testing.T) {
 	proxy := faultproxy.New(t, server.Addr())
 	c := admin(t, server)
 	o := longTimeout()
-	o.WaitLease = 1200 * time.Millisecond // A poll comes well before the grant's claim expires.
+	o.WaitLease = 1200 * time.Millisecond // A poll comes well before the grant's claim time ends.
 	p, q := open(t, server.URL(), longLease()), open(t, proxiedURL(t, server.URL(), proxy), o)
 	ensureSubscribed(t, c, q)
 	proxy.SetHook(func(e faultproxy.Event) faultproxy.Action {
@@ -153,7 +153,7 @@ func TestDeadWaitersAreSkipped(t *testing.T) {
 }
 
 // The release also skips waiters that queued before their process had subscribed, and whose
-// process died after subscribing: none of them costs a claim.
+// process died after subscribing: none of them costs the claim time.
 func TestDeadWaitersThatQueuedBeforeSubscribingAreSkipped(t *testing.T) {
 	t.Parallel()
 	server := start(t, testenv.RedisConfig{})

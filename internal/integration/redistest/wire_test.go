@@ -220,7 +220,7 @@ func TestALateRequestAcquiresNothing(t *testing.T) {
 	o.Lease = 20 * time.Second // A late grant would stay for a long time.
 	p := open(t, proxiedURL(t, server.URL(), proxy), o)
 	release(t, acquire(t, p.NewLock("late")))
-	fence := c.Get(context.Background(), "distlock:{late}:f").Val()
+	token := c.Get(context.Background(), "distlock:{late}:f").Val()
 	if err := server.Pause(); err != nil {
 		t.Fatal(err)
 	}
@@ -237,8 +237,8 @@ func TestALateRequestAcquiresNothing(t *testing.T) {
 		if v := holder(t, c, "late"); v != "" {
 			t.Fatalf("the lock is held by %s, for whom nobody waits", v)
 		}
-		if now := c.Get(context.Background(), "distlock:{late}:f").Val(); now != fence || fence == "" {
-			t.Fatalf("the token was %s and is %s: the lock was held for a moment", fence, now)
+		if now := c.Get(context.Background(), "distlock:{late}:f").Val(); now != token || token == "" {
+			t.Fatalf("the token was %s and is %s: the lock was held for a moment", token, now)
 		}
 		time.Sleep(2 * time.Millisecond)
 	}

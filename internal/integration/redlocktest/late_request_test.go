@@ -75,7 +75,7 @@ func TestALateVoteForAPermitIsKept(t *testing.T) {
 			require.NoError(t, err)
 			time.Sleep(20 * time.Millisecond)
 		}
-		for range 5 { // The slot is random, and the fault showed in every slot but the first.
+		for range 5 { // The permit is random, and the fault showed in every permit but the first.
 			s.servers[late].stall(25 * time.Millisecond)
 			h, err := own.TryAcquire(t.Context())
 			require.NoError(t, err)

@@ -134,27 +134,27 @@ func TestManyReadersOfAValue(t *testing.T) {
 	})
 }
 
-// An acquire asks a server for one slot, and then for the slot that it finally gets. A
+// An acquire asks a server for one permit, and then for the permit that it finally gets. A
 // delayed copy of the first request must not move the vote back.
-func TestDelayedRequestDoesNotMoveAVoteToAnotherSlot(t *testing.T) {
+func TestDelayedRequestDoesNotMoveAVoteToAnotherPermit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := simulate(t)
-		slots := func(server int) []string {
+		permits := func(server int) []string {
 			_, held := s.servers[server].Members("distlock:{a}:sem")
 			return slices.Sorted(maps.Keys(held))
 		}
 		first := must[core.Handle](t)(s.providers[0].NewSemaphore("a", 2).Acquire(t.Context()))
 		time.Sleep(time.Second)
 		s.servers[2].down.Store(true)
-		_, err := s.servers[1].Do("DEL", "distlock:{a}:sem", "distlock:{a}:sem:f") // Both slots are free there.
+		_, err := s.servers[1].Do("DEL", "distlock:{a}:sem", "distlock:{a}:sem:f") // Both permits are free there.
 		require.NoError(t, err)
-		for range 10 { // The first request names a random slot.
+		for range 10 { // The first request names a random permit.
 			arrive := s.servers[1].delay()
 			h := must[core.Handle](t)(s.providers[0].NewSemaphore("a", 2).TryAcquire(t.Context()))
-			before := slots(1)
+			before := permits(1)
 			arrive()
-			require.Equal(t, before, slots(1))
+			require.Equal(t, before, permits(1))
 			require.NoError(t, h.Release(t.Context()))
 		}
 		s.servers[2].down.Store(false)

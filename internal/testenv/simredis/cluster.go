@@ -14,17 +14,17 @@ import (
 type Cluster struct {
 	mu      *sync.Mutex // shared with the servers
 	servers []*Server
-	owners  [slots]int
+	owners  [hashSlots]int
 	down    bool
 }
 
-const slots = 16384
+const hashSlots = 16384
 
 // NewCluster joins empty servers into one cluster.
 func NewCluster(servers ...*Server) *Cluster {
 	c := &Cluster{mu: new(sync.Mutex), servers: servers}
 	for i := range c.owners {
-		c.owners[i] = i * len(servers) / slots
+		c.owners[i] = i * len(servers) / hashSlots
 	}
 	for _, s := range servers {
 		s.cluster, s.mu = c, c.mu
@@ -32,16 +32,16 @@ func NewCluster(servers ...*Server) *Cluster {
 	return c
 }
 
-// Move moves the slot of a key, with all its keys, to the next master.
+// Move moves the hash slot of a key, with all its keys, to the next master.
 func (c *Cluster) Move(key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	slot := slotOf(key)
-	from := c.servers[c.owners[slot]]
-	c.owners[slot] = (c.owners[slot] + 1) % len(c.servers)
-	to := c.servers[c.owners[slot]]
+	hashSlot := hashSlotOf(key)
+	from := c.servers[c.owners[hashSlot]]
+	c.owners[hashSlot] = (c.owners[hashSlot] + 1) % len(c.servers)
+	to := c.servers[c.owners[hashSlot]]
 	for key, it := range from.keys {
-		if slotOf(key) == slot {
+		if hashSlotOf(key) == hashSlot {
 			delete(from.keys, key)
 			to.keys[key] = it
 		}
@@ -74,8 +74,8 @@ func (c *Cluster) redirect(s *Server, words []string) error {
 	if c.down {
 		return replyError("CLUSTERDOWN The cluster is down")
 	}
-	if slot := slotOf(key); c.servers[c.owners[slot]] != s {
-		return replyError(fmt.Sprintf("MOVED %d %s", slot, address(c.owners[slot])))
+	if hashSlot := hashSlotOf(key); c.servers[c.owners[hashSlot]] != s {
+		return replyError(fmt.Sprintf("MOVED %d %s", hashSlot, address(c.owners[hashSlot])))
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func (c *Cluster) others(than *Server) (others []*Server) {
 func address(server int) string { return fmt.Sprintf("s%d:6379", server+1) }
 
 // Client returns a client of the cluster, with one Network for each server. The client reads
-// the slot map directly, without a request.
+// the hash slot map directly, without a request.
 func (c *Cluster) Client(ways []Network) *goredis.ClusterClient {
 	return goredis.NewClusterClient(&goredis.ClusterOptions{
 		Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, MaxRetries: -1, DisableRoutingPolicies: true,
@@ -115,18 +115,18 @@ func (c *Cluster) Client(ways []Network) *goredis.ClusterClient {
 func (c *Cluster) topology() (all []goredis.ClusterSlot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for slot, owner := range c.owners {
-		if slot == 0 || owner != c.owners[slot-1] {
-			all = append(all, goredis.ClusterSlot{Start: slot, Nodes: []goredis.ClusterNode{{Addr: address(owner)}}})
+	for hashSlot, owner := range c.owners {
+		if hashSlot == 0 || owner != c.owners[hashSlot-1] {
+			all = append(all, goredis.ClusterSlot{Start: hashSlot, Nodes: []goredis.ClusterNode{{Addr: address(owner)}}})
 		}
-		all[len(all)-1].End = slot
+		all[len(all)-1].End = hashSlot
 	}
 	return all
 }
 
-// slotOf returns the slot of a key as the cluster specification defines it: a CRC of the
+// hashSlotOf returns the hash slot of a key as the cluster specification defines it: a CRC of the
 // part of the key in braces.
-func slotOf(key string) int {
+func hashSlotOf(key string) int {
 	if _, tagged, ok := strings.Cut(key, "{"); ok {
 		if tag, _, ok := strings.Cut(tagged, "}"); ok && tag != "" {
 			key = tag
@@ -143,5 +143,5 @@ func slotOf(key string) int {
 			}
 		}
 	}
-	return int(crc) % slots
+	return int(crc) % hashSlots
 }

@@ -32,17 +32,17 @@ import (
 )
 
 func main() {
-	g := gate{out: os.Stdout, grace: time.Minute, seed: os.Getenv("SEED"), today: time.Now()}
-	flag.DurationVar(&g.limit, "limit", 45*time.Minute, "the time after which a part has failed")
+	r := runner{out: os.Stdout, grace: time.Minute, seed: os.Getenv("SEED"), today: time.Now()}
+	flag.DurationVar(&r.limit, "limit", 45*time.Minute, "the time after which a part has failed")
 	flag.Func("lane", "`parts` that run first, one after another, beside the other lanes; may be repeated", func(parts string) error {
-		g.lanes = append(g.lanes, strings.Fields(parts))
+		r.lanes = append(r.lanes, strings.Fields(parts))
 		return nil
 	})
 	computing := flag.String("computing", "", "the `parts` that get only the CPU that the others leave")
 	flag.Parse()
-	g.computing = strings.Fields(*computing)
+	r.computing = strings.Fields(*computing)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	err := g.run(ctx, flag.Args())
+	err := r.run(ctx, flag.Args())
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "test-long:", err)
@@ -50,8 +50,8 @@ func main() {
 	}
 }
 
-// A gate runs parts for one state of the code.
-type gate struct {
+// A runner runs parts for one state of the code.
+type runner struct {
 	out   io.Writer
 	limit time.Duration
 	grace time.Duration // how long the servers of a part get to stop
@@ -68,48 +68,48 @@ type gate struct {
 
 const passed = "passed"
 
-func (g *gate) path(name string) string { return filepath.Join(".cache", "long", g.state, name) }
+func (r *runner) path(name string) string { return filepath.Join(".cache", "long", r.state, name) }
 
-func (g *gate) run(ctx context.Context, parts []string) (err error) {
-	if g.state, err = release.State("."); err != nil {
+func (r *runner) run(ctx context.Context, parts []string) (err error) {
+	if r.state, err = release.State("."); err != nil {
 		return err
 	}
-	if err := g.keepSeed(); err != nil {
+	if err := r.keepSeed(); err != nil {
 		return err
 	}
-	if err := g.keepFaultSettings(parts); err != nil {
+	if err := r.keepFaultSettings(parts); err != nil {
 		return err
 	}
-	fmt.Fprintf(g.out, "the seed is %s, and the logs are in %s\n", g.seed, g.path(""))
-	if err := g.runLanes(ctx, parts); err != nil {
+	fmt.Fprintf(r.out, "the seed is %s, and the logs are in %s\n", r.seed, r.path(""))
+	if err := r.runLanes(ctx, parts); err != nil {
 		return err
 	}
-	inLanes := slices.Concat(g.lanes...)
+	inLanes := slices.Concat(r.lanes...)
 	alone := slices.DeleteFunc(slices.Clone(parts), func(part string) bool { return slices.Contains(inLanes, part) })
-	if err := g.runInOrder(ctx, alone); err != nil {
+	if err := r.runInOrder(ctx, alone); err != nil {
 		return err
 	}
-	if len(g.failed) > 0 {
-		return fmt.Errorf("%d of %d parts have failed; see %s", len(g.failed), len(parts), strings.Join(g.failed, " "))
+	if len(r.failed) > 0 {
+		return fmt.Errorf("%d of %d parts have failed; see %s", len(r.failed), len(parts), strings.Join(r.failed, " "))
 	}
 	return nil
 }
 
 // runLanes runs the lanes side by side, with only those of their parts that are wanted. An error interrupts all lanes.
-func (g *gate) runLanes(ctx context.Context, wanted []string) error {
+func (r *runner) runLanes(ctx context.Context, wanted []string) error {
 	running, ctx := errgroup.WithContext(ctx)
-	for _, lane := range g.lanes {
+	for _, lane := range r.lanes {
 		parts := slices.DeleteFunc(slices.Clone(lane), func(part string) bool { return !slices.Contains(wanted, part) })
-		running.Go(func() error { return g.runInOrder(ctx, parts) })
+		running.Go(func() error { return r.runInOrder(ctx, parts) })
 	}
 	return running.Wait()
 }
 
 // runInOrder runs the parts one after another, and reports their results. A failed part is no error.
-func (g *gate) runInOrder(ctx context.Context, parts []string) error {
+func (r *runner) runInOrder(ctx context.Context, parts []string) error {
 	for _, part := range parts {
-		result, err := g.resultOf(ctx, part)
-		g.report(part, result)
+		result, err := r.resultOf(ctx, part)
+		r.report(part, result)
 		if err != nil {
 			return err
 		}
@@ -117,55 +117,55 @@ func (g *gate) runInOrder(ctx context.Context, parts []string) error {
 	return nil
 }
 
-func (g *gate) report(part, result string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	fmt.Fprintf(g.out, "%-27s%s\n", part, result)
+func (r *runner) report(part, result string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	fmt.Fprintf(r.out, "%-27s%s\n", part, result)
 	if !strings.HasPrefix(result, passed) {
-		g.failed = append(g.failed, g.path(part+".log"))
+		r.failed = append(r.failed, r.path(part+".log"))
 	}
 }
 
-func (g *gate) keepSeed() error {
-	if err := os.MkdirAll(g.path(""), 0o755); err != nil {
+func (r *runner) keepSeed() error {
+	if err := os.MkdirAll(r.path(""), 0o755); err != nil {
 		return err
 	}
-	kept, err := os.ReadFile(g.path("seed"))
+	kept, err := os.ReadFile(r.path("seed"))
 	// Tests count up from the seed, so each day has a thousand of its own.
-	g.seed = cmp.Or(g.seed, string(kept), g.today.UTC().Format("06002")+"000")
-	if number, err := strconv.ParseUint(g.seed, 10, 64); err != nil || number == 0 {
-		return fmt.Errorf("SEED=%s: give a positive number, or leave it out", g.seed)
+	r.seed = cmp.Or(r.seed, string(kept), r.today.UTC().Format("06002")+"000")
+	if number, err := strconv.ParseUint(r.seed, 10, 64); err != nil || number == 0 {
+		return fmt.Errorf("SEED=%s: give a positive number, or leave it out", r.seed)
 	}
-	if err == nil && g.seed != string(kept) {
-		return fmt.Errorf("this code is being tested with SEED=%s; for another seed, run make PART SEED=%s", kept, g.seed)
+	if err == nil && r.seed != string(kept) {
+		return fmt.Errorf("this code is being tested with SEED=%s; for another seed, run make PART SEED=%s", kept, r.seed)
 	}
-	return os.WriteFile(g.path("seed"), []byte(g.seed), 0o644)
+	return os.WriteFile(r.path("seed"), []byte(r.seed), 0o644)
 }
 
 // keepFaultSettings refuses other settings of the fault tests than those of the kept results.
-func (g *gate) keepFaultSettings(parts []string) error {
+func (r *runner) keepFaultSettings(parts []string) error {
 	if !slices.ContainsFunc(parts, func(part string) bool { return strings.HasPrefix(part, "torture") }) {
 		return nil
 	}
 	settings := "KILLS=" + os.Getenv("KILLS") + " PAGE=" + os.Getenv("PAGE")
-	if kept, err := os.ReadFile(g.path("faults")); err == nil && settings != string(kept) {
+	if kept, err := os.ReadFile(r.path("faults")); err == nil && settings != string(kept) {
 		return fmt.Errorf("this code is being tested with %s; repeat those settings, or run make evidence", kept)
 	}
-	return os.WriteFile(g.path("faults"), []byte(settings), 0o644)
+	return os.WriteFile(r.path("faults"), []byte(settings), 0o644)
 }
 
 // resultOf returns the kept result of a part. If there is none, it runs the part first.
-func (g *gate) resultOf(ctx context.Context, part string) (string, error) {
-	file := g.path(part + ".result")
+func (r *runner) resultOf(ctx context.Context, part string) (string, error) {
+	file := r.path(part + ".result")
 	if kept, err := os.ReadFile(file); err == nil {
 		return string(kept), nil
 	}
 	start := time.Now()
-	outcome, err := g.runPart(ctx, part)
+	outcome, err := r.runPart(ctx, part)
 	if err != nil {
 		return "interrupted", err
 	}
-	log, err := os.ReadFile(g.path(part + ".log"))
+	log, err := os.ReadFile(r.path(part + ".log"))
 	if err != nil {
 		return outcome, err
 	}
@@ -173,7 +173,7 @@ func (g *gate) resultOf(ctx context.Context, part string) (string, error) {
 		outcome = "RAN NO TEST"
 	}
 	result := fmt.Sprintf("%s after %v, %v", outcome, time.Since(start).Round(time.Second), findSkips(string(log)))
-	if state, err := release.State("."); state != g.state {
+	if state, err := release.State("."); state != r.state {
 		return result, errors.Join(err, errors.New("the code has changed meanwhile, so this result is not kept; see git status"))
 	}
 	return result, os.WriteFile(file, []byte(result), 0o644)
@@ -188,19 +188,19 @@ func matchedNoTest(log string) bool {
 // and a server's version in a matrix.
 var failureLine = regexp.MustCompile(`(?m)^(--- FAIL|FAIL\s|torture: FAILED )|\bFAILS\b`)
 
-func (g *gate) runPart(ctx context.Context, part string) (outcome string, err error) {
-	log, err := os.Create(g.path(part + ".log"))
+func (r *runner) runPart(ctx context.Context, part string) (outcome string, err error) {
+	log, err := os.Create(r.path(part + ".log"))
 	if err != nil {
 		return "", err
 	}
 	defer log.Close()
-	limited, cancel := context.WithTimeout(ctx, g.limit)
+	limited, cancel := context.WithTimeout(ctx, r.limit)
 	defer cancel()
 	niceness := "0"
-	if slices.Contains(g.computing, part) {
+	if slices.Contains(r.computing, part) {
 		niceness = "19"
 	}
-	cmd := exec.CommandContext(limited, "nice", "-n", niceness, "make", part, "SEED="+g.seed, "TESTFLAGS=-v") // Only a verbose log shows skipped tests.
+	cmd := exec.CommandContext(limited, "nice", "-n", niceness, "make", part, "SEED="+r.seed, "TESTFLAGS=-v") // Only a verbose log shows skipped tests.
 	cmd.Env = append(os.Environ(), "MAKEFLAGS=")                                                              // With the caller's -i, every part would pass.
 	cmd.Stdout = log
 	cmd.Stderr = log
@@ -210,7 +210,7 @@ func (g *gate) runPart(ctx context.Context, part string) (outcome string, err er
 		logAtStop, _ = os.ReadFile(log.Name())
 		return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM)
 	}
-	cmd.WaitDelay = g.grace
+	cmd.WaitDelay = r.grace
 	if err := cmd.Start(); err != nil {
 		return "", err
 	}
@@ -218,7 +218,7 @@ func (g *gate) runPart(ctx context.Context, part string) (outcome string, err er
 	case err == nil:
 		return passed, nil
 	case limited.Err() != nil:
-		g.killRest(cmd.Process.Pid)
+		r.killRest(cmd.Process.Pid)
 		if failureLine.Match(logAtStop) {
 			return "FAILED, and was stopped", nil
 		}
@@ -228,9 +228,9 @@ func (g *gate) runPart(ctx context.Context, part string) (outcome string, err er
 }
 
 // killRest kills what is left of a process group after the grace period, because it would slow the next part down.
-func (g *gate) killRest(group int) {
+func (r *runner) killRest(group int) {
 	for start := time.Now(); syscall.Kill(-group, 0) == nil; time.Sleep(100 * time.Millisecond) {
-		if time.Since(start) >= g.grace {
+		if time.Since(start) >= r.grace {
 			_ = syscall.Kill(-group, syscall.SIGKILL)
 			return
 		}

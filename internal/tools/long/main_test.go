@@ -35,8 +35,8 @@ func enterRepository(t *testing.T) {
 	require.NoError(t, os.WriteFile(".gitignore", []byte(".cache"), 0o600))
 }
 
-func onDay(t *testing.T, day int) *gate {
-	return &gate{out: t.Output(), limit: time.Hour, today: time.Date(2027, 1, day, 0, 0, 0, 0, time.UTC)}
+func onDay(t *testing.T, day int) *runner {
+	return &runner{out: t.Output(), limit: time.Hour, today: time.Date(2027, 1, day, 0, 0, 0, 0, time.UTC)}
 }
 
 func read(t *testing.T, path string) string {
@@ -65,9 +65,9 @@ func TestResultsAndTheSeedLastUntilTheCodeChanges(t *testing.T) {
 func TestABadSeedIsRefusedAndNotKept(t *testing.T) {
 	enterRepository(t)
 	for _, seed := range []string{"0", "-1", "today"} {
-		g := onDay(t, 1)
-		g.seed = seed
-		require.ErrorContains(t, g.run(t.Context(), []string{"good"}), "positive number")
+		r := onDay(t, 1)
+		r.seed = seed
+		require.ErrorContains(t, r.run(t.Context(), []string{"good"}), "positive number")
 	}
 	require.NoError(t, onDay(t, 1).run(t.Context(), []string{"good"}))
 	require.Equal(t, "good 27001000\n", read(t, ".cache/ran"))
@@ -77,18 +77,18 @@ func TestLanesRunSideBySideAndBeforeTheOtherParts(t *testing.T) {
 	enterRepository(t)
 	require.NoError(t, os.Mkdir(".cache", 0o700))
 	require.NoError(t, syscall.Mkfifo(".cache/pipe", 0o600))
-	g := onDay(t, 1)
-	g.lanes = [][]string{{"reader"}, {"bad", "writer", "other"}}
-	require.ErrorContains(t, g.run(t.Context(), []string{"good", "reader", "bad", "writer"}), "1 of 4 parts")
+	r := onDay(t, 1)
+	r.lanes = [][]string{{"reader"}, {"bad", "writer", "other"}}
+	require.ErrorContains(t, r.run(t.Context(), []string{"good", "reader", "bad", "writer"}), "1 of 4 parts")
 	require.Equal(t, "bad 27001000\nwriter\ngood 27001000\n", read(t, ".cache/ran"))
 }
 
 func TestAChangeOfTheCodeStopsAllLanes(t *testing.T) {
 	enterRepository(t)
-	g := onDay(t, 1)
-	g.lanes = [][]string{{"slow"}, {"edit"}}
-	require.ErrorContains(t, g.run(t.Context(), []string{"slow", "edit", "good"}), "has changed")
-	require.NoFileExists(t, g.path("slow.result"))
+	r := onDay(t, 1)
+	r.lanes = [][]string{{"slow"}, {"edit"}}
+	require.ErrorContains(t, r.run(t.Context(), []string{"slow", "edit", "good"}), "has changed")
+	require.NoFileExists(t, r.path("slow.result"))
 	require.NoFileExists(t, ".cache/ran")
 }
 
@@ -108,9 +108,9 @@ func TestChild(t *testing.T) { t.Log("a child says:\n=== RUN   TestInner\n    a.
 func TestAResultCountsSkipsByTheirReasons(t *testing.T) {
 	enterRepository(t)
 	require.NoError(t, os.WriteFile("skipping_test.go", []byte(skippingTests), 0o600))
-	g := onDay(t, 1)
-	require.NoError(t, g.run(t.Context(), []string{"skipping"}))
-	require.Contains(t, read(t, g.path("skipping.result")), `, 8 skipped
+	r := onDay(t, 1)
+	require.NoError(t, r.run(t.Context(), []string{"skipping"}))
+	require.Contains(t, read(t, r.path("skipping.result")), `, 8 skipped
        1  TestSilent gives no reason
        1  a command has run no test of example.com/a
        1  needs root
@@ -120,15 +120,15 @@ func TestAResultCountsSkipsByTheirReasons(t *testing.T) {
 
 func TestATimeoutIsAFailureAndAnInterruptIsNone(t *testing.T) {
 	enterRepository(t)
-	g := onDay(t, 1)
+	r := onDay(t, 1)
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	require.ErrorIs(t, g.run(ctx, []string{"slow"}), context.DeadlineExceeded)
-	require.NoFileExists(t, g.path("slow.result"))
+	require.ErrorIs(t, r.run(ctx, []string{"slow"}), context.DeadlineExceeded)
+	require.NoFileExists(t, r.path("slow.result"))
 
-	g.limit = time.Second
-	require.Error(t, g.run(t.Context(), []string{"slow"}))
-	require.Contains(t, read(t, g.path("slow.result")), "TIMED OUT")
+	r.limit = time.Second
+	require.Error(t, r.run(t.Context(), []string{"slow"}))
+	require.Contains(t, read(t, r.path("slow.result")), "TIMED OUT")
 }
 
 func TestKeptResultsDoNotStandForMoreKills(t *testing.T) {
@@ -144,9 +144,9 @@ func TestKeptResultsDoNotStandForMoreKills(t *testing.T) {
 func TestAPartThatMatchesNoTestFails(t *testing.T) {
 	enterRepository(t)
 	require.NoError(t, os.WriteFile("skipping_test.go", []byte(skippingTests), 0o600))
-	g := onDay(t, 1)
-	require.Error(t, g.run(t.Context(), []string{"renamed"}))
-	require.Contains(t, read(t, g.path("renamed.result")), "RAN NO TEST")
+	r := onDay(t, 1)
+	require.Error(t, r.run(t.Context(), []string{"renamed"}))
+	require.Contains(t, read(t, r.path("renamed.result")), "RAN NO TEST")
 }
 
 func TestAnInterruptErasesNoFailure(t *testing.T) {
@@ -166,9 +166,9 @@ func TestAnInterruptErasesNoFailure(t *testing.T) {
 				_, _ = os.ReadFile(".cache/pipe") // The part writes to the pipe after its failure.
 				cancel()
 			}()
-			g := onDay(t, 1)
-			require.Error(t, g.run(ctx, []string{"failing"}))
-			require.Contains(t, read(t, g.path("failing.result")), "FAILED")
+			r := onDay(t, 1)
+			require.Error(t, r.run(ctx, []string{"failing"}))
+			require.Contains(t, read(t, r.path("failing.result")), "FAILED")
 		})
 	}
 }

@@ -53,7 +53,7 @@ func (r *report) count(output string) {
 
 func (r *report) passed() bool { return r.succeeded && len(r.cases["PASS"]) > 0 }
 
-// verdict returns the result in a few words, which claim no more than was tested.
+// verdict returns the result in a few words, which say no more than was tested.
 func (r *report) verdict() string {
 	switch {
 	case r.stopped:

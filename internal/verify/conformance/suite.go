@@ -48,7 +48,8 @@ func (s suite) open(t testing.TB, o core.Observer) core.Provider {
 	return p
 }
 
-// harness claims the features that the backend's own tests claim. It runs fewer processes, because the server has other users.
+// harness declares the features that the backend's own tests declare. It runs fewer processes, because the server has
+// other users.
 func (s suite) harness(t *testing.T) locktest.Harness {
 	h := locktest.Harness{
 		Open: s.open, Lose: breakHolds, Process: "see " + suiteVariable,

@@ -23,7 +23,7 @@ type Term struct {
 	// process that was killed, End is the time of the kill.
 	Begin, End int64
 
-	// HeldAt is the last time after which the handle was found to claim the lock, or 0 if it never was.
+	// HeldAt is the last time after which the handle was found to report holding the lock, or 0 if it never was.
 	HeldAt int64
 
 	// Released says that the handle was found released before the function had returned.
@@ -69,7 +69,7 @@ type Rest struct {
 // CheckGroup returns an error unless the terms obey the rules of a group:
 //
 //   - Exclusion: the terms of a partition have different tokens, and each begins after the last time at which
-//     one with a smaller token claimed the lock. Those of one member do not overlap at all.
+//     one with a smaller token reported holding the lock. Those of one member do not overlap at all.
 //   - No lock is released before its function has returned.
 //   - Each rest obeys [Rest.Check].
 func CheckGroup(terms []Term, rests []Rest) error {
@@ -134,7 +134,7 @@ func (r Rest) Check(terms []Term) error {
 }
 
 // Uptime returns for which part of the time between from and to the partitions have run, on average. A function
-// that has returned counts only until its handle last claimed the lock.
+// that has returned counts only until its handle last reported holding the lock.
 func Uptime(terms []Term, partitions []string, from, to int64) float64 {
 	var sum int64
 	for _, term := range terms {

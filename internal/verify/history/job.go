@@ -243,7 +243,7 @@ func Skip(ctx context.Context, locks core.LockProvider, name string, slot uint64
 var ErrJob = errors.New("the job has failed")
 
 // EndJob draws how the function of a job ends, and passes the outcome of its [Job] to record. A
-// function that has outlived its time limit claims a success all the same. once is set for a
+// function that has outlived its time limit reports a success all the same. once is set for a
 // function of core.Once, which cannot be stopped.
 func EndJob(ctx context.Context, once bool, intN func(int) int, record func(Outcome)) error {
 	switch n := intN(16); {

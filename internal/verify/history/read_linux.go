@@ -53,16 +53,16 @@ func readFile(path string, process uint64) ([]Op, error) {
 	if r.page.magic == 0 {
 		return nil, nil // It was killed before it could begin.
 	}
-	if r.page.magic != magic || r.page.capacity != uint64(len(r.slots)) {
+	if r.page.magic != magic || r.page.capacity != uint64(len(r.entries)) {
 		return nil, errors.New("history: not a record")
 	}
 	used := r.page.used.Load()
-	if used > uint64(len(r.slots)) {
-		return nil, fmt.Errorf("%w: %d operations in room for %d", ErrFull, used, len(r.slots))
+	if used > uint64(len(r.entries)) {
+		return nil, fmt.Errorf("%w: %d operations in room for %d", ErrFull, used, len(r.entries))
 	}
 	var ops []Op
-	for i := range r.slots[:used] {
-		if op, ok := r.slots[i].op(process); ok {
+	for i := range r.entries[:used] {
+		if op, ok := r.entries[i].op(process); ok {
 			ops = append(ops, op)
 		}
 	}
@@ -90,18 +90,18 @@ func withoutLastReleases(ops []Op) []Op {
 	return slices.DeleteFunc(ops, unfinished)
 }
 
-// op returns the operation in a slot, or false if the process ended while it was recording
+// op returns the operation in an entry, or false if the process ended while it was recording
 // the call. In that case the operation was never called.
-func (s *slot) op(process uint64) (Op, bool) {
+func (s *entry) op(process uint64) (Op, bool) {
 	op := Op{
 		Object: int(s.object), Actor: process<<32 | uint64(s.actor), Action: s.action, Shared: s.shared,
 		Call: s.call, Return: Never, Token: s.token,
 		Permits: int(s.permits), Value: s.value, From: s.from, Until: s.until,
 	}
 	switch s.state.Load() {
-	case slotEnded:
+	case entryEnded:
 		op.Return, op.Outcome = s.ret, s.outcome
-	case slotBegun:
+	case entryBegun:
 		if op.Action.Acquires() {
 			op.Token = 0
 		}

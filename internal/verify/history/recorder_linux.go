@@ -23,16 +23,16 @@ func Now() int64 {
 // process, however that ends. Its methods may be called by several goroutines at once and
 // cost no system call except to read the clock.
 type Recorder struct {
-	mem   []byte
-	page  *header
-	slots []slot
+	mem     []byte
+	page    *header
+	entries []entry
 }
 
 // A header begins the file.
 type header struct {
 	magic    uint64
 	capacity uint64
-	used     atomic.Uint64 // slots taken; more than capacity if some were dropped
+	used     atomic.Uint64 // entries taken; more than capacity if some were dropped
 	killed   atomic.Int64  // the time passed to MarkKilled
 	closed   atomic.Uint32 // 1: the process has ended by itself
 	assured  atomic.Uint32 // 1: actors have assured their holds
@@ -46,9 +46,9 @@ const maxActors = 64
 
 const magic = 0x6469737468697374
 
-// A slot is one operation. Its state is stored after the fields that it marks as valid.
-type slot struct {
-	state   atomic.Uint32 // see slotBegun
+// An entry is one operation. Its state is stored after the fields that it marks as valid.
+type entry struct {
+	state   atomic.Uint32 // see entryBegun
 	action  Action
 	shared  bool
 	outcome Outcome
@@ -64,13 +64,13 @@ type slot struct {
 }
 
 const (
-	slotBegun uint32 = 1 + iota // the fields passed to Begin are valid
-	slotEnded                   // all fields are valid
+	entryBegun uint32 = 1 + iota // the fields passed to Begin are valid
+	entryEnded                   // all fields are valid
 )
 
 const (
 	headerSize = int(unsafe.Sizeof(header{}))
-	slotSize   = int(unsafe.Sizeof(slot{}))
+	entrySize  = int(unsafe.Sizeof(entry{}))
 )
 
 // Create makes the file, which must not exist, with room for capacity operations. The file
@@ -81,7 +81,7 @@ func Create(path string, capacity int) (*Recorder, error) {
 		return nil, err
 	}
 	defer f.Close()
-	if err := f.Truncate(int64(headerSize + capacity*slotSize)); err != nil {
+	if err := f.Truncate(int64(headerSize + capacity*entrySize)); err != nil {
 		return nil, err
 	}
 	r, err := mapFile(f, unix.PROT_READ|unix.PROT_WRITE)
@@ -99,7 +99,7 @@ func mapFile(f *os.File, prot int) (*Recorder, error) {
 		return nil, err
 	}
 	size := int(info.Size())
-	if size < headerSize || (size-headerSize)%slotSize != 0 {
+	if size < headerSize || (size-headerSize)%entrySize != 0 {
 		return nil, fmt.Errorf("history: %s is no record", f.Name())
 	}
 	mem, err := unix.Mmap(int(f.Fd()), 0, size, prot, unix.MAP_SHARED)
@@ -107,24 +107,24 @@ func mapFile(f *os.File, prot int) (*Recorder, error) {
 		return nil, fmt.Errorf("map %s: %w", f.Name(), err)
 	}
 	r := &Recorder{mem: mem, page: (*header)(unsafe.Pointer(&mem[0]))}
-	if n := (size - headerSize) / slotSize; n > 0 {
-		r.slots = unsafe.Slice((*slot)(unsafe.Pointer(&mem[headerSize])), n)
+	if n := (size - headerSize) / entrySize; n > 0 {
+		r.entries = unsafe.Slice((*entry)(unsafe.Pointer(&mem[headerSize])), n)
 	}
 	return r, nil
 }
 
 // A Ticket is an operation that has begun.
-type Ticket struct{ s *slot }
+type Ticket struct{ s *entry }
 
 // Begin records that an operation is about to be called. It ignores the Call, Return and
 // Outcome of op. The object and the actor must be less than 1<<32.
 func (r *Recorder) Begin(op Op) Ticket {
-	s := r.slot(op)
+	s := r.entry(op)
 	if s == nil {
 		return Ticket{}
 	}
 	s.call = Now()
-	s.state.Store(slotBegun)
+	s.state.Store(entryBegun)
 	return Ticket{s}
 }
 
@@ -138,7 +138,7 @@ func (r *Recorder) End(t Ticket, outcome Outcome, token uint64) {
 	if token != 0 {
 		t.s.token = token
 	}
-	t.s.state.Store(slotEnded)
+	t.s.state.Store(entryEnded)
 }
 
 // EndRead records that a [ReadValue] or a [ReadLeader] has returned.
@@ -152,7 +152,7 @@ func (r *Recorder) EndRead(t Ticket, outcome Outcome, token, value uint64) {
 // Note records a complete operation, such as [Lost]. Call defaults to now, and Return to
 // Call.
 func (r *Recorder) Note(op Op) {
-	s := r.slot(op)
+	s := r.entry(op)
 	if s == nil {
 		return
 	}
@@ -163,7 +163,7 @@ func (r *Recorder) Note(op Op) {
 		op.Return = op.Call
 	}
 	s.call, s.ret, s.outcome = op.Call, op.Return, op.Outcome
-	s.state.Store(slotEnded)
+	s.state.Store(entryEnded)
 }
 
 // Assure records that the current hold of an actor, whose number is less than 64, was valid
@@ -175,13 +175,13 @@ func (r *Recorder) Assure(actor uint64, at int64) {
 	r.page.assured.Store(1)
 }
 
-// slot returns the next free slot, or nil if the file is full, which [Read] reports.
-func (r *Recorder) slot(op Op) *slot {
+// entry returns the next free entry, or nil if the file is full, which [Read] reports.
+func (r *Recorder) entry(op Op) *entry {
 	n := r.page.used.Add(1)
-	if n > uint64(len(r.slots)) {
+	if n > uint64(len(r.entries)) {
 		return nil
 	}
-	s := &r.slots[n-1]
+	s := &r.entries[n-1]
 	s.action, s.shared, s.token = op.Action, op.Shared, op.Token
 	s.permits, s.value, s.from, s.until = uint8(op.Permits), op.Value, op.From, op.Until
 	s.object, s.actor = uint32(op.Object), uint32(op.Actor)

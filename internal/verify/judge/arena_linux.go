@@ -51,11 +51,11 @@ type Arena struct {
 	Refused             atomic.Uint64 // acquires that a backend refused
 	Written             Register      // the guarded resource
 	Pauses              atomic.Uint64 // holders that were paused for longer than their lease
-	PausesUnnoticed     atomic.Uint64 // of these, those whose handle still claimed the lock afterwards
+	PausesUnnoticed     atomic.Uint64 // of these, those whose handle still reported holding the lock afterwards
 	MaxResumeDelay      atomic.Int64  // the longest time, in nanoseconds, from a resume until the loss was reported
 	MaxResumeRunTime    atomic.Int64  // the same, counting only the time in which the process was scheduled
 	Partitions          atomic.Uint64 // holders that were cut off from their servers for longer than a hold survives
-	PartitionsUnnoticed atomic.Uint64 // of these, those whose handle still claimed the lock afterwards
+	PartitionsUnnoticed atomic.Uint64 // of these, those whose handle still reported holding the lock afterwards
 	PartitionOverlaps   atomic.Uint64 // of these, those that were still inside when a later holder had entered
 	MaxPartitionOverdue atomic.Int64  // the most nanoseconds by which such a holder's loss was reported after its deadline
 	MaxOverlapDelay     atomic.Int64  // the longest time until a loss was reported to a holder that was not alone inside
@@ -288,7 +288,7 @@ func (c *ErrorCounter) Count() uint64 { return c.n.Load() }
 // First returns the text of the first error.
 func (c *ErrorCounter) First() string { return unix.ByteSliceToString(c.first[:]) }
 
-// Verdict counts the cases: those in which every actor claimed to hold, those in which a
+// Verdict counts the cases: those in which every actor reported holding, those in which a
 // actor reported a loss, and those that lack an answer.
 func (a *Arena) Verdict() (violations, explained, open int) {
 	for i := range min(a.Cases.Load(), maxCases) {

@@ -158,7 +158,7 @@ func (m *Model) end(s *state, c int, how string, visit visitor) {
 		x.voted[c], x.value[c], x.extended[c], x.raised[c] = false, 0, false, false
 	}
 	// The token stays while it is in flight, and messages of an extension carry
-	// the token of the attempt.
+	// the ID of the attempt.
 	attempt, token := k.attempt, uint8(0)
 	for i := range n.nodes {
 		if n.nodes[i].raise[c] {

@@ -19,8 +19,8 @@
 //	OfAll               renewal.decided
 //	Cancel              ballot.finish, ballot.handleGrant, peer.cancelAttempt
 //	EveryRequest        attemptRequests
-//	TokenCheck          the release, cancel and extend scripts
-//	FreshToken          tokenSeries.attempt
+//	AttemptCheck        the release, cancel and extend scripts
+//	FreshAttemptID      attemptSeries.attempt
 //	Guard, GuardRestored, GuardRefill
 //	                    redlock_guard.lua, in every script that asks for a vote
 //	RefillCheck         majorityHold.refill, which asks like anybody else
@@ -31,7 +31,7 @@
 //
 // A waiter that is promoted in a server's queue is modelled as an acquire that arrives late.
 // Acquires of one process that pass a hold on to each other are one client here. A permit of
-// a semaphore is a slot, and each slot is such a lock.
+// a semaphore has a number, and each number is such a lock.
 //
 // The model leaves out the arbiter's queue and its messages, and the limits of a semaphore,
 // which only decide who requests votes and when. Time is counted in ticks, and a lease lasts

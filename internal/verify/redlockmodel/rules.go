@@ -20,12 +20,12 @@ type Rules struct {
 	// have been sent two.
 	EveryRequest bool
 
-	// TokenCheck: a release deletes only the vote of its own attempt.
-	TokenCheck bool
+	// AttemptCheck: a release deletes only the vote of its own attempt.
+	AttemptCheck bool
 
-	// FreshToken: after a release was sent, the next attempt has another token,
+	// FreshAttemptID: after a release was sent, the next attempt has another ID,
 	// so a late release cannot take the new vote.
-	FreshToken bool
+	FreshAttemptID bool
 
 	// Guard: a server that restarts empty does not vote until every lease that it
 	// may have forgotten has ended.
@@ -60,7 +60,7 @@ type Rules struct {
 // All returns the rules of the real protocol.
 func All() Rules {
 	return Rules{
-		Majority: true, OfAll: true, Cancel: true, EveryRequest: true, TokenCheck: true, FreshToken: true, Guard: true,
+		Majority: true, OfAll: true, Cancel: true, EveryRequest: true, AttemptCheck: true, FreshAttemptID: true, Guard: true,
 		GuardRestored: true, GuardRefill: true, RefillCheck: true,
 		FromBefore: true, ExtendedFromBefore: true, Margin: true,
 		WriteBack: true,

@@ -62,7 +62,7 @@ const (
 
 // owner returns the identifier under which a server stores an attempt.
 func (m *Model) owner(c int, attempt uint8) uint8 {
-	if !m.Rules.FreshToken {
+	if !m.Rules.FreshAttemptID {
 		attempt = 1
 	}
 	return uint8(c)*maxAcquires + attempt

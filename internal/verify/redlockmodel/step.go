@@ -136,7 +136,7 @@ func (m *Model) release(s *state, i, c int, attempt uint8, visit visitor) {
 	if late {
 		x.releases[c] &^= bit
 	}
-	if x.owner == m.owner(c, attempt) || !m.Rules.TokenCheck {
+	if x.owner == m.owner(c, attempt) || !m.Rules.AttemptCheck {
 		x.owner, x.left = 0, 0
 	} else if !late {
 		return

@@ -25,7 +25,7 @@ func (r valueRules) all() valueRules { return valueRules{true, true, true, true,
 // A valueServer is a server that stores a value. There are two holders: holder 1 writes the
 // value 1 and loses the lock meanwhile; then holder 2 acquires and writes the value 2.
 type valueServer struct {
-	holder, fence      int
+	holder, lastToken  int
 	promised, accepted [2]int // ballots: epoch and number
 	value              int
 }
@@ -68,7 +68,7 @@ func (m *valueModel) send(f func()) {
 
 // latestPromise returns the latest ballot that a server has promised.
 func (m *valueModel) latestPromise(x *valueServer) [2]int {
-	if token := [2]int{x.fence, 0}; m.tokens && after(token, x.promised) {
+	if token := [2]int{x.lastToken, 0}; m.tokens && after(token, x.promised) {
 		return token
 	}
 	return x.promised
@@ -129,7 +129,7 @@ func (m *valueModel) agree(write int, top [2]int, tries int, done func(value int
 			ok := may(x) && after(b, m.latestPromise(x))
 			if ok {
 				if write != 0 && m.raise {
-					x.fence = max(x.fence, b[0])
+					x.lastToken = max(x.lastToken, b[0])
 				}
 				x.promised = b
 			}
@@ -163,16 +163,16 @@ func (m *valueModel) take(i int) {
 			m.take(i)
 			return
 		}
-		x.fence++
+		x.lastToken++
 		x.holder = 2
-		fence := x.fence
-		m.send(func() { m.vote(i, fence) })
+		generated := x.lastToken
+		m.send(func() { m.vote(i, generated) })
 	})
 }
 
 // vote counts a vote for holder 2, which begins when a majority has stored its token.
-func (m *valueModel) vote(i, fence int) {
-	m.votes2[i] = fence
+func (m *valueModel) vote(i, generated int) {
+	m.votes2[i] = generated
 	count, token := 0, 0
 	for _, f := range m.votes2 {
 		if f > 0 {
@@ -188,7 +188,7 @@ func (m *valueModel) vote(i, fence int) {
 			continue
 		}
 		m.send(func() {
-			m.servers[i].fence = max(m.servers[i].fence, token)
+			m.servers[i].lastToken = max(m.servers[i].lastToken, token)
 			m.send(func() {
 				if stored++; stored != quorum {
 					return
@@ -240,7 +240,7 @@ func (m *valueModel) agreed(looks []valueServer) bool {
 func (m *valueModel) run() string {
 	for i := range m.servers {
 		// Other clients may have generated tokens that were never used.
-		m.servers[i] = valueServer{holder: 1, fence: 1 + m.IntN(3)}
+		m.servers[i] = valueServer{holder: 1, lastToken: 1 + m.IntN(3)}
 		m.send(func() { m.send(func() { m.send(func() { m.servers[i].holder = 0 }) }) })
 		m.take(i)
 	}

@@ -13,7 +13,7 @@ var errWork = errors.New("the work has failed")
 
 // do is core.Do for a hold that the actor has already. Its release is likely to meet a fault.
 //
-// The history has a release, or a loss, from the end of the work. So the checker judges the claim of a result
+// The history has a release, or a loss, from the end of the work. So the checker judges the promise of a result
 // without core.ErrLost, that nobody else was granted the object before.
 func (a *actor) do(h core.Handle) {
 	work := drawOne(a.r, nil, nil, errWork)

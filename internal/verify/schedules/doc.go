@@ -20,7 +20,7 @@
 // Redis and RedLock are the library's own clients, whose scripts the servers of package
 // simredis run. Each server has a clock of its own, and several may be cut off, down,
 // restarted or set back at once. The servers of a cluster are its masters: the object's
-// slot moves from one to the other, and at times they all refuse to serve.
+// hash slot moves from one to the other, and at times they all refuse to serve.
 //
 // The client of core/record shares a table in memory: its swaps are lost, delayed and
 // duplicated, and its clock is set back and ahead. The provider of sqldb reaches the same

@@ -10,7 +10,7 @@ import (
 // A deposed primary may go on serving. The address is as slow as the proof of driver.Failover allows, and
 // the network has faults, also for checks and for writes of the marker.
 //
-// No two handles may claim one object for even a nanosecond. A process that knows of a pause must not report a
+// No two handles may report holding one object for even a nanosecond. A process that knows of a pause must not report a
 // holder in it. In the end grants must resume, nothing may be left, and a job that is due in a pause must run.
 type FailoverSchedule struct {
 	Seed   uint64

@@ -45,7 +45,7 @@ func (a *actor) waitThroughFaults() {
 }
 
 // maxIdleWait returns how long a waiter may have to wait without a live holder: for the
-// lease of a dead holder, and for the unclaimed grants of some dead waiters. A server
+// lease of a dead holder, and for the unused grants of some dead waiters. A server
 // whose clock was set back keeps these longer, and so does core/record, by one lease,
 // whenever the clock was set.
 func (a *actor) maxIdleWait() time.Duration {

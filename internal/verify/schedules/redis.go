@@ -109,7 +109,7 @@ func (sim *simulation) newRedisServers() *redisServers {
 		f.servers = append(f.servers, s)
 	}
 	if sim.Backend == Cluster {
-		// A slot that moves keeps its deadlines, which are absolute times, so the clocks
+		// A hash slot that moves keeps its deadlines, which are absolute times, so the clocks
 		// agree.
 		for _, s := range f.servers {
 			s.began, s.rate = f.servers[0].began, f.servers[0].rate

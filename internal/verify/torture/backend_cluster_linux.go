@@ -41,13 +41,13 @@ func (b *backend) cluster(ctx context.Context) error {
 			return c
 		}
 	}
-	const shards, slots = 3, 16384
+	const shards, hashSlots = 3, 16384
 	known := make(map[string]int)
 	b.shard = func(name string) int {
 		if _, ok := known[name]; !ok {
-			slot, _ := redisQuery(&c.Nodes[0].Server, "CLUSTER", "KEYSLOT", name) // The first call comes before any fault.
-			n, _ := strconv.Atoi(slot)
-			known[name] = ((n+1)*shards - 1) / slots // as testenv divides the slots
+			hashSlot, _ := redisQuery(&c.Nodes[0].Server, "CLUSTER", "KEYSLOT", name) // The first call comes before any fault.
+			n, _ := strconv.Atoi(hashSlot)
+			known[name] = ((n+1)*shards - 1) / hashSlots // as testenv divides the hash slots
 		}
 		return known[name]
 	}

@@ -62,7 +62,7 @@ type backend struct {
 	usesDisk bool
 
 	// maxIdle is for how long no acquire may succeed without a server fault. With leases, that is
-	// until the lease of a dead holder and the claim of a dead waiter have expired.
+	// until the lease of a dead holder and the claim time of a dead waiter have expired.
 	maxIdle time.Duration
 
 	faults      faults

@@ -20,7 +20,7 @@ type controller struct {
 	backend *backend
 	before  Report // of the rounds before
 	arenas  []*judge.Arena
-	slots   []*workerSlot
+	ranges  []*actorRange
 	spares  chan *process
 
 	faultMu     sync.Mutex // held during a server fault

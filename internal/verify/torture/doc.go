@@ -38,7 +38,7 @@
 // Half of the killed and paused processes are in a critical section. A process that has yet to
 // answer the judge about an overlap is not killed, so every overlap gets a verdict. The checks are:
 //
-//   - No two critical sections overlap while both handles claim to hold. If the server ends a
+//   - No two critical sections overlap while both handles report holding. If the server ends a
 //     session, the notification takes time, and the handle has [WorkerConfig].Bound for it. If a
 //     lease expires, the handle has no time, unless the server forgot its leases or its clock
 //     was stepped: then the next renewal must report the loss.

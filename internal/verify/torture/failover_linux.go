@@ -45,9 +45,9 @@ func (c *controller) shards() [][]*judge.Arena {
 	return shards
 }
 
-// served reports whether an actor of the slot has acquired an object of the arenas since the given
+// served reports whether an actor of the range has acquired an object of the arenas since the given
 // time.
-func (s *workerSlot) served(arenas []*judge.Arena, since int64) bool {
+func (s *actorRange) served(arenas []*judge.Arena, since int64) bool {
 	for _, arena := range arenas {
 		for actor := s.first; actor < s.first+s.actors; actor++ {
 			if arena.EnteredBy[actor].Load() > since {

@@ -37,12 +37,12 @@ type fencer struct {
 	w       *worker
 	db      *sql.DB       // or nil
 	pool    *pgxpool.Pool // if db is nil
-	slots   chan struct{} // has an element for each goroutine
+	busy    chan struct{} // has an element for each goroutine
 	running sync.WaitGroup
 }
 
 func (c FenceClient) open(w *worker) (f *fencer, err error) {
-	f = &fencer{FenceClient: c, w: w, slots: make(chan struct{}, 2)}
+	f = &fencer{FenceClient: c, w: w, busy: make(chan struct{}, 2)}
 	if c.Driver == nativePgx {
 		f.pool, err = pgxpool.New(context.Background(), c.Source)
 	} else {
@@ -71,7 +71,7 @@ func (f *fencer) offer(s *section) {
 	}
 	h := s.h
 	select {
-	case f.slots <- struct{}{}:
+	case f.busy <- struct{}{}:
 		f.running.Go(func() {
 			for range 1 + rand.IntN(3) {
 				f.transact(f.wrap(h), s.number, s.actor)
@@ -79,7 +79,7 @@ func (f *fencer) offer(s *section) {
 			if rand.IntN(5) == 0 {
 				f.prune()
 			}
-			<-f.slots
+			<-f.busy
 		})
 	default:
 	}

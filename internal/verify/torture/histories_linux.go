@@ -17,7 +17,7 @@ type processRecord struct {
 }
 
 // noteKill records in the history of a process that it was killed.
-func (c *controller) noteKill(a *workerSlot, at int64) error {
+func (c *controller) noteKill(a *actorRange, at int64) error {
 	if unwritten(a.record) {
 		return nil
 	}

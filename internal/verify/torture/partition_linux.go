@@ -11,7 +11,7 @@ import (
 // partition cuts a process that is in a critical section off from its servers, until its holds must
 // have ended and others have had time to acquire. Then it reconnects the process.
 func (c *controller) partition() error {
-	if err := c.withVictim(true, c.partitionSlot); err != nil {
+	if err := c.withVictim(true, c.partitionVictim); err != nil {
 		return fmt.Errorf("cut off a worker: %w", err)
 	}
 	c.mu.Lock()
@@ -20,10 +20,10 @@ func (c *controller) partition() error {
 	return nil
 }
 
-// partitionSlot partitions one process. If only is set and the process has left all critical
+// partitionVictim partitions one process. If only is set and the process has left all critical
 // sections, it returns errLeftSection. Holders stay in their critical sections until the partition
 // ends: see worker.checkPartition.
-func (c *controller) partitionSlot(a *workerSlot, only bool) error {
+func (c *controller) partitionVictim(a *actorRange, only bool) error {
 	master := c.arenas[0]
 	join := a.route.partition(c.backend.partitionsAll)
 	since := history.Now() // Requests from now on get no reply.
@@ -55,7 +55,7 @@ func (c *controller) partitionSlot(a *workerSlot, only bool) error {
 }
 
 // awaitSessionsEnded waits until the server has freed the locks of a silent process. Otherwise it records a failure.
-func (c *controller) awaitSessionsEnded(a *workerSlot) {
+func (c *controller) awaitSessionsEnded(a *actorRange) {
 	pid := a.cmd.Process.Pid
 	// A server that is shutting down must get no new connections.
 	if !c.await(c.serversHealthy, func() bool { return c.serversHealthy() && !c.backend.holdsLocks(pid) }) {
@@ -65,7 +65,7 @@ func (c *controller) awaitSessionsEnded(a *workerSlot) {
 
 // awaitHandles waits until all holders of a process have checked their handles, which may take a
 // while on a busy machine.
-func (c *controller) awaitHandles(a *workerSlot, since int64) {
+func (c *controller) awaitHandles(a *actorRange, since int64) {
 	for deadline := time.Now().Add(c.backend.maxSilence); time.Now().Before(deadline); time.Sleep(tick) {
 		wanted := c.inside() & a.mask()
 		for i := range a.actors {

@@ -51,8 +51,8 @@ func (c *controller) pauseWaiter(ctx context.Context) error {
 	return nil
 }
 
-// awaited returns the objects that the actors of a slot wait for.
-func (c *controller) awaited(a *workerSlot) (objects []int) {
+// awaited returns the objects that the actors of an actorRange wait for.
+func (c *controller) awaited(a *actorRange) (objects []int) {
 	for i, arena := range c.arenas {
 		if arena.Waiting.Load()&a.mask() != 0 {
 			objects = append(objects, i)
@@ -63,7 +63,7 @@ func (c *controller) awaited(a *workerSlot) (objects []int) {
 
 // awaitOvertaken waits until another process has acquired each object that a paused process waits
 // for, or the paused process is shown as its holder. Otherwise it records a failure.
-func (c *controller) awaitOvertaken(a *workerSlot) error {
+func (c *controller) awaitOvertaken(a *actorRange) error {
 	if c.backend.frozen != nil && c.backend.frozen() {
 		return nil
 	}

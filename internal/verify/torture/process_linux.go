@@ -18,17 +18,17 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A workerSlot is a range of actors and the process that currently has them. A killed process is
-// replaced in its slot. Whoever injects a fault into the process holds mu.
-type workerSlot struct {
+// An actorRange is a range of actors and the process that currently has them. A killed process is
+// replaced, and its actors stay. Whoever injects a fault into the process holds mu.
+type actorRange struct {
 	first, actors int
 
 	mu sync.Mutex
 	*process
 }
 
-// mask returns the slot's actors as a bit set.
-func (s *workerSlot) mask() uint64 { return (1<<s.actors - 1) << s.first }
+// mask returns the range's actors as a bit set.
+func (s *actorRange) mask() uint64 { return (1<<s.actors - 1) << s.first }
 
 // A process is a started worker. It stands by until it reads its first actor from standard input, so
 // that the start of a replacement costs the other processes nothing.
@@ -156,11 +156,11 @@ func (p *process) wait(name string) error {
 // succeed, and all would retry.
 func (c *controller) startWorkers(ctx context.Context) error {
 	for i := range c.Processes {
-		a, before := &workerSlot{first: i * c.Actors, actors: c.Actors}, c.holds()
+		a, before := &actorRange{first: i * c.Actors, actors: c.Actors}, c.holds()
 		if err := c.replace(a); err != nil {
 			return err
 		}
-		c.slots = append(c.slots, a)
+		c.ranges = append(c.ranges, a)
 		patience := time.Second
 		if before == 0 {
 			patience = 2 * time.Minute
@@ -179,8 +179,8 @@ func (c *controller) startWorkers(ctx context.Context) error {
 	return nil
 }
 
-// replace gives the actors of a slot to a spare process.
-func (c *controller) replace(a *workerSlot) error {
+// replace gives the actors of an actorRange to a spare process.
+func (c *controller) replace(a *actorRange) error {
 	p, ok := <-c.spares
 	if !ok {
 		return errors.New("no more processes could be started")
@@ -194,7 +194,7 @@ func (c *controller) replace(a *workerSlot) error {
 func (c *controller) stopWorkers() error {
 	c.arenas[0].Stop.Store(1)
 	var errs []error
-	for i, a := range c.slots {
+	for i, a := range c.ranges {
 		errs = append(errs, a.wait(fmt.Sprint("process ", i)))
 	}
 	return errors.Join(errs...)

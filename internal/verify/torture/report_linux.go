@@ -51,11 +51,11 @@ type Report struct {
 
 	LateWrites, RefusedWrites uint64 // writes after a loss; writes that the resource refused
 
-	Violations           map[core.Kind]int // overlaps in which both handles claimed to hold
+	Violations           map[core.Kind]int // overlaps in which both handles reported holding
 	Explained, Undecided int               // overlaps with a hold that reported its loss; overlaps that lack the answer of a holder
 	TokenRegressions     uint64
-	PausesUnnoticed      uint64 // paused holders whose handle still claimed to hold
-	PartitionsUnnoticed  uint64 // partitioned holders whose handle still claimed to hold
+	PausesUnnoticed      uint64 // paused holders whose handle still reported holding
+	PartitionsUnnoticed  uint64 // partitioned holders whose handle still reported holding
 	StaleWrites          uint64 // late writes that were accepted although a later holder had written
 	Failures             uint64
 	FirstFailure         string

@@ -210,7 +210,7 @@ func (w *worker) maxStaleness(at int64) time.Duration {
 	return w.Bound
 }
 
-// stillHeld reports whether the handle claims to hold. A handle that is about to be notified of a
+// stillHeld reports whether the handle reports holding. A handle that is about to be notified of a
 // loss by its server gets w.Bound for that, counted while the process runs.
 func (w *worker) stillHeld(s *section) bool {
 	const slice = 5 * time.Millisecond

@@ -13,13 +13,13 @@ import (
 	"github.com/distlock/distlock-go/internal/verify/history"
 )
 
-// pick locks and returns a slot that no other fault is using. If holder is set it prefers a
+// pick locks and returns an actorRange that no other fault is using. If holder is set it prefers a
 // process that is in a critical section, for 100 ms, and for longer if the actors rest.
-func (c *controller) pick(holder bool) *workerSlot {
+func (c *controller) pick(holder bool) *actorRange {
 	for patience := time.Now().Add(100*time.Millisecond + c.Rest/2); ; time.Sleep(100*time.Microsecond + c.Rest/100) {
 		holder = holder && time.Now().Before(patience)
-		for _, i := range rand.Perm(len(c.slots)) {
-			a := c.slots[i]
+		for _, i := range rand.Perm(len(c.ranges)) {
+			a := c.ranges[i]
 			if holder && c.inside()&a.mask() == 0 || !a.mu.TryLock() {
 				continue
 			}
@@ -49,9 +49,9 @@ func (c *controller) kill(ctx context.Context) error {
 
 var errAnswerNeeded = errors.New("the process has yet to answer the judge")
 
-// killSlot kills a process, and reports whether it was in a critical section, which is known once it is
+// killVictim kills a process, and reports whether it was in a critical section, which is known once it is
 // dead. The judge opens no case while it is unknown whether the victim is still alive.
-func (c *controller) killSlot(a *workerSlot) (inside bool, err error) {
+func (c *controller) killVictim(a *actorRange) (inside bool, err error) {
 	for _, arena := range c.arenas {
 		done := arena.BeginKill()
 		defer done() //nolint:gocritic // Every arena waits until the kill is over.
@@ -70,8 +70,8 @@ func (c *controller) killSlot(a *workerSlot) (inside bool, err error) {
 	return inside, err
 }
 
-func (c *controller) killAndReplace(a *workerSlot) error {
-	inside, err := c.killSlot(a)
+func (c *controller) killAndReplace(a *actorRange) error {
+	inside, err := c.killVictim(a)
 	if err != nil {
 		return fmt.Errorf("kill a worker: %w", err)
 	}
@@ -102,8 +102,8 @@ func (c *controller) pauseWorker() error {
 	aimed := 2*c.report.StopsInside <= c.report.Stops
 	c.mu.Unlock()
 	var inside bool
-	err := c.withVictim(aimed, func(a *workerSlot, only bool) (err error) {
-		inside, err = c.pauseSlot(a, only)
+	err := c.withVictim(aimed, func(a *actorRange, only bool) (err error) {
+		inside, err = c.pauseVictim(a, only)
 		return err
 	})
 	if err != nil {
@@ -118,9 +118,9 @@ func (c *controller) pauseWorker() error {
 	return nil
 }
 
-// withVictim calls do with a slot. If inside is set and the process leaves its critical section too
-// early, it retries with another slot, up to 50 times.
-func (c *controller) withVictim(inside bool, do func(a *workerSlot, only bool) error) error {
+// withVictim calls do with an actorRange. If inside is set and the process leaves its critical section too
+// early, it retries with another actorRange, up to 50 times.
+func (c *controller) withVictim(inside bool, do func(a *actorRange, only bool) error) error {
 	for tries := 0; ; tries++ {
 		a := c.pick(inside)
 		err := do(a, inside && tries < 50)
@@ -133,10 +133,10 @@ func (c *controller) withVictim(inside bool, do func(a *workerSlot, only bool) e
 
 var errLeftSection = errors.New("the process left its critical section before the fault")
 
-// pauseSlot pauses a process for longer than the lease, unless only is set and the process is in no
+// pauseVictim pauses a process for longer than the lease, unless only is set and the process is in no
 // critical section. It reports whether the process was in one. Afterwards the process can read when
 // it was resumed, and has a moment to do so before the next fault.
-func (c *controller) pauseSlot(a *workerSlot, only bool) (inside bool, err error) {
+func (c *controller) pauseVictim(a *actorRange, only bool) (inside bool, err error) {
 	if err := a.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		return false, err
 	}
@@ -162,7 +162,7 @@ func (c *controller) pauseSlot(a *workerSlot, only bool) (inside bool, err error
 }
 
 // noteResume publishes for how long a process that is about to be resumed was paused.
-func (c *controller) noteResume(a *workerSlot, slept time.Duration) {
+func (c *controller) noteResume(a *actorRange, slept time.Duration) {
 	for i := range a.actors {
 		c.arenas[0].PausedFor[a.first+i].Store(int64(slept))
 		c.arenas[0].ResumedAt[a.first+i].Store(history.Now())
@@ -182,7 +182,7 @@ func waitStopped(pid int) error {
 
 // killAll kills the processes that have not exited.
 func (c *controller) killAll() {
-	for _, a := range c.slots {
+	for _, a := range c.ranges {
 		if a.cmd.ProcessState == nil {
 			_ = a.cmd.Process.Kill()
 			_ = a.reap()

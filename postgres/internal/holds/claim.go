@@ -12,16 +12,16 @@ import (
 	"github.com/distlock/distlock-go/postgres/internal/session"
 )
 
-// A Claim is one lock, shared lock or slot that a session holds for this process. It owns one
+// A Claim is one lock, shared lock or permit that a session holds for this process. It owns one
 // reservation on that session. It contains the op that takes the lock, and reuses the op for the
 // release, so that a short hold allocates little. That is safe because nobody reads an op after
 // its caller has the result.
 type Claim struct {
 	pool    *Pool
 	session *LockSession
-	entry   *heldKey        // of a lock; nil for a slot
-	slots   *semaphoreSlots // of a slot; nil for a lock
-	op      session.Op      // has only the key at first, if another op has taken the lock
+	entry   *heldKey          // of a lock; nil for a permit
+	permits *semaphorePermits // of a permit; nil for a lock
+	op      session.Op        // has only the key at first, if another op has taken the lock
 	token   uint64
 	flag    int64 // the notify flag
 	shared  bool
@@ -220,7 +220,7 @@ func (c *Claim) Undo(o *session.Op) (undo []*session.Op, ok bool) {
 			session.Drop(session.Int64Key(c.flag), session.Exclusive),
 			session.Drop(session.Int64Key(c.pool.Dialer.CommonFlag), session.Exclusive))
 	case o.PassesTurnstile(): // Readers and writers lock the turnstile for an instant, on their way to the lock.
-		undo = append(undo, session.Drop(session.Int64Key(o.Gate), session.Shared))
+		undo = append(undo, session.Drop(session.Int64Key(o.SecondKey), session.Shared))
 	}
 	c.session.Lock()
 	defer c.session.Unlock()
@@ -272,9 +272,9 @@ func (c *Claim) Record(o *session.Op) {
 
 // forgetKey records that the claim does not hold its key. The session's lock is held.
 func (c *Claim) forgetKey(key session.Key) {
-	if c.slots != nil {
-		c.slots.held = slices.DeleteFunc(c.slots.held, func(i int64) bool { return c.slots.keys.Slot(i) == key })
-		c.slots.idle = false
+	if c.permits != nil {
+		c.permits.held = slices.DeleteFunc(c.permits.held, func(i int64) bool { return c.permits.keys.Permit(i) == key })
+		c.permits.idle = false
 		return
 	}
 	sharesMayRemain := c.session.keys.remove(key)

@@ -14,22 +14,22 @@ import (
 // Keys are the advisory keys of one object. Only Data depends on the key scheme; the others are
 // used only by this library.
 type Keys struct {
-	Data   session.Key // the lock itself; of a semaphore, slot 0
+	Data   session.Key // the lock itself; of a semaphore, permit 0
 	Gate   int64       // the turnstile of a reader-writer lock, or the gate of a semaphore; 0 if there is none
 	Flag   int64       // the notify flag: a session holds it shared to be notified of releases
 	Limits int32       // of a semaphore; see LimitKey
 }
 
-// Slot returns the key of slot i. A permit is a slot below the limit. The keys do not depend on
-// the limit, so processes with different limits share their slots, and there are never more
+// Permit returns the key of permit i. Permits are numbered from 0 to below the limit. The keys do not depend on
+// the limit, so processes with different limits share their permits, and there are never more
 // holders than the largest limit.
-func (k Keys) Slot(i int64) session.Key { return session.Int64Key(k.Data.Value ^ i) }
+func (k Keys) Permit(i int64) session.Key { return session.Int64Key(k.Data.Value ^ i) }
 
-// slotNumber is the inverse of Slot.
-func (k Keys) slotNumber(key session.Key) int64 { return key.Value ^ k.Data.Value }
+// permitNumber is the inverse of Permit.
+func (k Keys) permitNumber(key session.Key) int64 { return key.Value ^ k.Data.Value }
 
-// IsSlot reports whether key is a slot of the semaphore.
-func (k Keys) IsSlot(key session.Key) bool {
+// IsPermit reports whether key is a permit of the semaphore.
+func (k Keys) IsPermit(key session.Key) bool {
 	return !key.Pair && uint64(key.Value^k.Data.Value) <= math.MaxInt32
 }
 
@@ -45,7 +45,7 @@ func (k Keys) IsLimitGate(key session.Key) bool {
 
 // LimitKey returns the key by which a session advertises that it uses the limit.
 //
-// Processes may use different limits for one semaphore during a rollout. A slot does not reveal
+// Processes may use different limits for one semaphore during a rollout. A permit does not reveal
 // under which limit it was taken, so each session that uses a semaphore holds this key, shared.
 // All limit keys of a semaphore have the same first number, and the second contains the limit, so
 // pg_locks shows which limits are in use. The key is a pair, which no Hashed lock is. For the

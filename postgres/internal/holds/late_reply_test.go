@@ -37,7 +37,7 @@ func TestLateGrantIsReleased(t *testing.T) {
 				case "distlock_lock":
 					s.Row(scripted.Number(1), scripted.Number(100))
 				case "distlock_permits":
-					s.Row(scripted.Slots(1), scripted.Number(100))
+					s.Row(scripted.Permits(1), scripted.Number(100))
 				default: // The op advertises the limit.
 					s.Row(scripted.Replies(session.ReplyTaken), scripted.Number(0))
 				}
@@ -74,8 +74,8 @@ func sentByNotification(t *testing.T, kind core.Kind, before bool) {
 	}
 	o := s.object(opcodeFor(kind))
 	k := o.Keys
-	slots := s.session.slots(k)
-	slots.advertise(o.Limit) // That would make the first attempt urgent.
+	permits := s.session.permits(k)
+	permits.advertise(o.Limit) // That would make the first attempt urgent.
 	l := s.pool.Listen(other, k.Flag)
 	l.TakeNotified()
 	listens.Expect("", "")
@@ -94,7 +94,7 @@ func sentByNotification(t *testing.T, kind core.Kind, before bool) {
 	if !before {
 		for added := false; !added; time.Sleep(time.Millisecond) {
 			s.session.Lock()
-			added = len(s.session.keys) > 0 || slots.inFlight
+			added = len(s.session.keys) > 0 || permits.inFlight
 			s.session.Unlock()
 		}
 		notify()
@@ -147,7 +147,7 @@ func TestAnAttemptWaitsForAnAbandonedOne(t *testing.T) {
 					s.Row(nil, nil)
 				default:
 					held, grants = true, grants+1
-					s.Row(scripted.Slots(0), scripted.Number(100*grants))
+					s.Row(scripted.Permits(0), scripted.Number(100*grants))
 				}
 			}
 			if s.Ready(); grants == 2 {

@@ -26,7 +26,7 @@ type LockSession struct {
 	stopping   map[*Claim]bool        // the claims that were lost with the session, and whose holders are still working
 	stopped    chan struct{}          // closed when the session has ended, and no holder is working
 	keys       heldKeys
-	semaphores map[session.Key]*semaphoreSlots // by slot 0
+	semaphores map[session.Key]*semaphorePermits // by permit 0
 	flags      notifyFlags
 	listeners  map[int64]int // how many use the LISTEN for each notify flag
 }
@@ -41,7 +41,7 @@ type sessionOwner interface {
 func newLockSession(conn *session.Conn, owner sessionOwner, poolLoad *atomic.Int64) *LockSession {
 	s := &LockSession{owner: owner, opened: time.Now(), poolLoad: poolLoad, onLoss: map[*Claim]func(error){}, keys: heldKeys{},
 		stopping: map[*Claim]bool{}, stopped: make(chan struct{}),
-		semaphores: map[session.Key]*semaphoreSlots{}, listeners: map[int64]int{}}
+		semaphores: map[session.Key]*semaphorePermits{}, listeners: map[int64]int{}}
 	s.Session = session.New(conn, s)
 	s.flags = notifyFlags{session: s.Session, byKey: map[int64]*notifyFlag{}}
 	return s
@@ -90,45 +90,45 @@ func (s *LockSession) ShouldClose() bool {
 		return true
 	}
 	s.Lock()
-	s.AddAndUnlock(s.dropIdleSlots()...)
+	s.AddAndUnlock(s.dropIdlePermits()...)
 	return false
 }
 
-// slots returns the slots of a semaphore on this session. The lock is held.
-func (s *LockSession) slots(k Keys) *semaphoreSlots {
-	slots := s.semaphores[k.Data]
-	if slots == nil {
-		slots = &semaphoreSlots{session: s.Session, keys: k}
-		s.semaphores[k.Data] = slots
+// permits returns the permits of a semaphore on this session. The lock is held.
+func (s *LockSession) permits(k Keys) *semaphorePermits {
+	permits := s.semaphores[k.Data]
+	if permits == nil {
+		permits = &semaphorePermits{session: s.Session, keys: k}
+		s.semaphores[k.Data] = permits
 	}
-	slots.idle = false
-	return slots
+	permits.idle = false
+	return permits
 }
 
-// dropIdleSlots forgets the semaphores that were unused since its last call. It returns the ops that stop
+// dropIdlePermits forgets the semaphores that were unused since its last call. It returns the ops that stop
 // advertising their limits. The lock is held.
-func (s *LockSession) dropIdleSlots() (ops []*session.Op) {
-	for key, slots := range s.semaphores {
-		if slots.inUse() {
+func (s *LockSession) dropIdlePermits() (ops []*session.Op) {
+	for key, permits := range s.semaphores {
+		if permits.inUse() {
 			continue
 		}
-		if !slots.idle {
-			slots.idle = true // Any use before the next call resets this.
+		if !permits.idle {
+			permits.idle = true // Any use before the next call resets this.
 			continue
 		}
 		delete(s.semaphores, key)
-		ops = append(ops, slots.clearLimitOps()...)
+		ops = append(ops, permits.clearLimitOps()...)
 	}
 	return ops
 }
 
-// dropUnusedSlots forgets all semaphores that are unused at present. It returns the ops that stop advertising
+// dropUnusedPermits forgets all semaphores that are unused at present. It returns the ops that stop advertising
 // their limits. The lock is held.
-func (s *LockSession) dropUnusedSlots() (ops []*session.Op) {
-	for key, slots := range s.semaphores {
-		if !slots.inUse() {
+func (s *LockSession) dropUnusedPermits() (ops []*session.Op) {
+	for key, permits := range s.semaphores {
+		if !permits.inUse() {
 			delete(s.semaphores, key)
-			ops = append(ops, slots.clearLimitOps()...)
+			ops = append(ops, permits.clearLimitOps()...)
 		}
 	}
 	return ops
@@ -142,7 +142,7 @@ func (s *LockSession) clearIfUnused() bool {
 	if !s.unusedLocked() {
 		return false
 	}
-	s.Attach(s.dropUnusedSlots()...)
+	s.Attach(s.dropUnusedPermits()...)
 	return true
 }
 
@@ -153,7 +153,7 @@ func (s *LockSession) unused() bool {
 	return s.unusedLocked()
 }
 
-// Each held slot and each request for one is part of load, so the semaphores need no test.
+// Each held permit and each request for one is part of load, so the semaphores need no test.
 func (s *LockSession) unusedLocked() bool {
 	servesWaits := len(s.flags.byKey) > 0 || len(s.listeners) > 0
 	return s.load.Load() == 0 && s.Cause() == nil && !servesWaits

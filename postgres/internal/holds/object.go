@@ -126,7 +126,7 @@ func (o *Object) tryPermit(ctx context.Context, s *LockSession, lazy *Listener, 
 	if lazy != nil {
 		r.notified = &lazy.notified
 	}
-	slots, limitsQuery := o.requestPermit(s, r)
+	permits, limitsQuery := o.requestPermit(s, r)
 	lazy.flushIfNotified(s) // The notification may have come before the request was queued. This does nothing for nil.
 
 	result := func() (*Claim, error) {
@@ -134,11 +134,11 @@ func (o *Object) tryPermit(ctx context.Context, s *LockSession, lazy *Listener, 
 			s.Unreserve()
 			return nil, err
 		}
-		return o.permitClaim(s, slots, r), nil
+		return o.permitClaim(s, permits, r), nil
 	}
 	if err := o.Pool.Await(ctx, r.done, interrupt); err != nil {
 		// The caller leaves. A request that was already sent cannot be withdrawn, and may still be granted.
-		if slots.withdraw(r) {
+		if permits.withdraw(r) {
 			s.Unreserve()
 		} else {
 			o.abandon(r.done, result)
@@ -160,11 +160,11 @@ func (o *Object) reportOtherLimit(ctx context.Context, query *session.Op) {
 // requestPermit queues the request r on s, without waiting for the reply. The first request of a session with a
 // limit also advertises that limit to other processes, by a shared lock. If there is an observer, it then asks
 // which limits they use; otherwise limitsQuery is nil.
-func (o *Object) requestPermit(s *LockSession, r *permitRequest) (slots *semaphoreSlots, limitsQuery *session.Op) {
+func (o *Object) requestPermit(s *LockSession, r *permitRequest) (permits *semaphorePermits, limitsQuery *session.Op) {
 	var ops []*session.Op
 	s.Lock()
-	slots = s.slots(o.Keys)
-	isNewLimit := slots.advertise(o.Limit)
+	permits = s.permits(o.Keys)
+	isNewLimit := permits.advertise(o.Limit)
 	if isNewLimit {
 		ops = append(ops, session.Simple(session.OpShare, o.Keys.LimitKey(o.Limit)).DropOnUndo())
 		if o.Pool.Observed {
@@ -172,17 +172,17 @@ func (o *Object) requestPermit(s *LockSession, r *permitRequest) (slots *semapho
 			ops = append(ops, limitsQuery)
 		}
 	}
-	slots.requests = append(slots.requests, r)
-	ops = append(ops, slots.nextOp()...)
+	permits.requests = append(permits.requests, r)
+	ops = append(ops, permits.nextOp()...)
 	s.AddAndUnlock(ops...)
-	return slots, limitsQuery
+	return permits, limitsQuery
 }
 
 // permitClaim returns the claim of a request that was granted.
-func (o *Object) permitClaim(s *LockSession, slots *semaphoreSlots, r *permitRequest) *Claim {
+func (o *Object) permitClaim(s *LockSession, permits *semaphorePermits, r *permitRequest) *Claim {
 	c := o.newClaim(s)
-	c.slots = slots
-	c.op.Key = o.Keys.Slot(r.op.Numbers[r.index])
+	c.permits = permits
+	c.op.Key = o.Keys.Permit(r.op.Numbers[r.index])
 	if r.op.Token != 0 {
 		c.token = r.op.Token + uint64(r.index)
 	}
@@ -257,9 +257,9 @@ func (o *Object) Granted(s *LockSession, key session.Key, token uint64) *Claim {
 	s.Lock()
 	defer s.Unlock()
 	if o.TakesPermits() {
-		c.slots = s.slots(o.Keys)
-		c.slots.held = append(c.slots.held, o.Keys.slotNumber(key))
-		c.slots.advertise(o.Limit) // The wait has already locked the key that advertises the limit.
+		c.permits = s.permits(o.Keys)
+		c.permits.held = append(c.permits.held, o.Keys.permitNumber(key))
+		c.permits.advertise(o.Limit) // The wait has already locked the key that advertises the limit.
 	} else {
 		c.entry, _ = s.keys.add(key, c.shared) // The session holds nothing that conflicts.
 		c.entry.opFinished()                   // add counts a request in flight, but the reply is already there.

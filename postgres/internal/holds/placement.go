@@ -78,7 +78,7 @@ func (o *Object) TryBehindGate(waiter *LockSession) (c *Claim, tried bool) {
 		return nil, false
 	}
 	r := &permitRequest{ctx: o.Pool.ctx, limit: o.Limit, behindGate: true, done: make(chan struct{})}
-	slots, _ := o.requestPermit(s, r)
+	permits, _ := o.requestPermit(s, r)
 	<-r.done
 	// Both sessions now count the one hold in their load. Take it off the session that does not need it.
 	if r.err() != nil {
@@ -87,7 +87,7 @@ func (o *Object) TryBehindGate(waiter *LockSession) (c *Claim, tried bool) {
 		return nil, refused
 	}
 	waiter.load.Add(-1) // The reservation has moved to s, where the claim owns it.
-	return o.permitClaim(s, slots, r), true
+	return o.permitClaim(s, permits, r), true
 }
 
 // reserveBesideHolds reserves room for a waiter's permit on a session that has holds. It returns nil if none has

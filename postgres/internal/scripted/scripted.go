@@ -188,8 +188,8 @@ func Number(v int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(v
 // Replies is what the statements for simple ops return.
 func Replies(values ...int32) []byte { return array(pgtype.Int4OID, values) }
 
-// Slots is what the statement for permits returns.
-func Slots(values ...int64) []byte { return array(pgtype.Int8OID, values) }
+// Permits is what the statement for permits returns.
+func Permits(values ...int64) []byte { return array(pgtype.Int8OID, values) }
 
 // array returns the binary format of an array whose elements have that type.
 func array[T int32 | int64](oid uint32, values []T) (b []byte) {

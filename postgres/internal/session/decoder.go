@@ -102,7 +102,7 @@ func readSingleResult(r *columnReader, stmt statement, o *Op) {
 		}
 	case stmtWaitLock, stmtWaitGate, stmtWaitRead, stmtWaitWrite:
 		o.Reply = int32(r.int(resultColumn))
-	case stmtTakeSlot:
+	case stmtPermitBehindGate:
 		if len(r.row) > extraColumn {
 			o.Reply = int32(r.int(extraColumn)) // how many sessions use the semaphore with a larger limit
 		}

@@ -115,27 +115,27 @@ func (e *encoder) bind(name string, s *step) ([]byte, error) {
 		return m.Encode(e.out)
 	}
 	firstKey := encodeInt8(first.Key.Value)
-	firstGate := encodeInt8(first.Gate)
+	secondKeyOfFirst := encodeInt8(first.SecondKey)
 	commonFlag := encodeInt8(e.commonFlag)
 	code := func(o *Op) int64 { return int64(o.Code) }
 	key := func(o *Op) int64 { return o.Key.Value }
-	gate := func(o *Op) int64 { return o.Gate } // of an unlock: the notify flag
+	secondKey := func(o *Op) int64 { return o.SecondKey } // of an unlock: the notify flag
 	m.ParameterFormatCodes = m.ResultFormatCodes
 	switch s.stmt {
 	case stmtLock:
 		m.Parameters = [][]byte{firstKey[:]}
 	case stmtUnlock, stmtRelock:
-		m.Parameters = [][]byte{firstKey[:], firstGate[:], commonFlag[:]}
+		m.Parameters = [][]byte{firstKey[:], secondKeyOfFirst[:], commonFlag[:]}
 	case stmtLocks:
 		keysToLock := encodeArray(oidInt8, s.ops, OpLock, key)
 		keysToUnlock := encodeArray(oidInt8, s.ops, OpUnlock, key)
-		notifyFlags := encodeArray(oidInt8, s.ops, OpUnlock, gate)
+		notifyFlags := encodeArray(oidInt8, s.ops, OpUnlock, secondKey)
 		m.Parameters = [][]byte{keysToLock, keysToUnlock, notifyFlags, commonFlag[:]}
 	default: // The general statements take parallel arrays.
 		codes := encodeArray(oidInt4, s.ops, anyOpcode, code)
 		keys := encodeArray(oidInt8, s.ops, anyOpcode, key)
-		gates := encodeArray(oidInt8, s.ops, anyOpcode, gate)
-		m.Parameters = [][]byte{codes, keys, gates, commonFlag[:]}
+		secondKeys := encodeArray(oidInt8, s.ops, anyOpcode, secondKey)
+		m.Parameters = [][]byte{codes, keys, secondKeys, commonFlag[:]}
 	}
 	return m.Encode(e.out)
 }

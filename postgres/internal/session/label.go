@@ -39,7 +39,7 @@ func kindOf(o *Op) core.Kind {
 		return core.KindLock
 	case o.PassesTurnstile(), o.uses(stmtWaitRead), o.uses(stmtWaitWrite):
 		return core.KindRWLock
-	case o.uses(stmtPermits), o.uses(stmtTakeSlot):
+	case o.uses(stmtPermits), o.uses(stmtPermitBehindGate):
 		return core.KindSemaphore
 	}
 	return ""

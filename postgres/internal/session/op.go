@@ -11,13 +11,13 @@ import (
 // An Op is one operation of one caller on a session. Simple ops have an opcode, and all that are
 // pending are sent as one statement. The others have a statement of their own.
 type Op struct {
-	Code     Opcode
-	Reply    int32 // part of the result
-	Key      Key
-	Gate     int64           // the key of the turnstile, or of the notify flag
-	*request                 // nil for a simple op
-	Handler  Handler         // or nil
-	Ctx      context.Context // the caller's, for the tracer, until the op has finished; or nil
+	Code      Opcode
+	Reply     int32 // part of the result
+	Key       Key
+	SecondKey int64           // the key of the turnstile, or of the notify flag
+	*request                  // nil for a simple op
+	Handler   Handler         // or nil
+	Ctx       context.Context // the caller's, for the tracer, until the op has finished; or nil
 
 	alone   bool // it must not share a transaction, because it blocks or may fail
 	isUndo  bool // it undoes another op, and is batched only with other undos
@@ -95,8 +95,8 @@ func Simple(code Opcode, key Key) *Op {
 
 // Init makes o a simple op whose caller will wait with ctx. o is new, or it has finished and
 // nobody needs its result any more.
-func (o *Op) Init(ctx context.Context, code Opcode, key Key, gate int64, h Handler) {
-	o.set(code, key, gate)
+func (o *Op) Init(ctx context.Context, code Opcode, key Key, secondKey int64, h Handler) {
+	o.set(code, key, secondKey)
 	o.alone = false
 	o.Lazy = false
 	o.Relock = false
@@ -112,13 +112,13 @@ func (o *Op) Init(ctx context.Context, code Opcode, key Key, gate int64, h Handl
 	o.Done = make(chan struct{})
 }
 
-func (o *Op) set(code Opcode, key Key, gate int64) {
+func (o *Op) set(code Opcode, key Key, secondKey int64) {
 	if key.Pair {
 		code += opPair
 	}
 	o.Code = code
 	o.Key = key
-	o.Gate = gate
+	o.SecondKey = secondKey
 }
 
 // OnUndo returns o with a function that returns its undo; see [Handler]. Like the next three

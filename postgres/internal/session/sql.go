@@ -70,7 +70,7 @@ const (
 	stmtWaitGate
 	stmtWaitRead
 	stmtWaitWrite
-	stmtTakeSlot
+	stmtPermitBehindGate
 	stmtDropShares
 	stmtDropSharesPair
 	stmtUnlockAll
@@ -87,26 +87,26 @@ var statements = [statementCount]struct {
 	many string   // how many tokens it may need, if that can be more than one
 	with []string // pairs of a placeholder and its text
 }{
-	stmtBatch:          {name: "distlock_batch", many: "cardinality($1::int4[])"},
-	stmtUndo:           {name: "distlock_undo"},
-	stmtLocks:          {name: "distlock_locks", text: locksSQL, many: "(cardinality($1::int8[]) + cardinality($2::int8[]))"},
-	stmtLock:           {name: "distlock_lock", text: lockSQL},
-	stmtUnlock:         {name: "distlock_unlock", text: unlockSQL},
-	stmtRelock:         {name: "distlock_relock", text: relockSQL},
-	stmtPermits:        {name: "distlock_permits", text: permitsSQL, many: "$6::int4"},
-	stmtLimits:         {name: "distlock_limits", text: limitsSQL},
-	stmtQueueLength:    {name: "distlock_crowd", text: queueLengthSQL},
-	stmtFlagIsFree:     {name: "distlock_flag_is_free", text: flagIsFreeSQL},
-	stmtSetChannel:     {text: setChannelSQL},
-	stmtBeginWait:      {name: "distlock_begin_wait", text: beginWaitSQL},
-	stmtWaitLock:       {name: "distlock_wait_lock", text: waitedSQL},
-	stmtWaitGate:       {name: "distlock_wait_gate", text: waitedGateSQL},
-	stmtWaitRead:       {name: "distlock_wait_read", text: waitedDataSQL, with: []string{"{shared}", "_shared"}},
-	stmtWaitWrite:      {name: "distlock_wait_write", text: waitedDataSQL, with: []string{"{shared}", ""}},
-	stmtTakeSlot:       {name: "distlock_wait_queue", text: takeSlotSQL},
-	stmtDropShares:     {name: "distlock_sweep", text: dropSharesSQL, with: []string{"{key}", "$1::int8"}},
-	stmtDropSharesPair: {name: "distlock_sweep_pair", text: dropSharesSQL, with: []string{"{key}", "($1::int8 >> 32)::int4, $1::int8::bit(32)::int4"}},
-	stmtUnlockAll:      {name: "distlock_unlock_all", text: unlockAllSQL},
+	stmtBatch:            {name: "distlock_batch", many: "cardinality($1::int4[])"},
+	stmtUndo:             {name: "distlock_undo"},
+	stmtLocks:            {name: "distlock_locks", text: locksSQL, many: "(cardinality($1::int8[]) + cardinality($2::int8[]))"},
+	stmtLock:             {name: "distlock_lock", text: lockSQL},
+	stmtUnlock:           {name: "distlock_unlock", text: unlockSQL},
+	stmtRelock:           {name: "distlock_relock", text: relockSQL},
+	stmtPermits:          {name: "distlock_permits", text: permitsSQL, many: "$6::int4"},
+	stmtLimits:           {name: "distlock_limits", text: limitsSQL},
+	stmtQueueLength:      {name: "distlock_crowd", text: queueLengthSQL},
+	stmtFlagIsFree:       {name: "distlock_flag_is_free", text: flagIsFreeSQL},
+	stmtSetChannel:       {text: setChannelSQL},
+	stmtBeginWait:        {name: "distlock_begin_wait", text: beginWaitSQL},
+	stmtWaitLock:         {name: "distlock_wait_lock", text: waitedSQL},
+	stmtWaitGate:         {name: "distlock_wait_gate", text: waitedGateSQL},
+	stmtWaitRead:         {name: "distlock_wait_read", text: waitedDataSQL, with: []string{"{shared}", "_shared"}},
+	stmtWaitWrite:        {name: "distlock_wait_write", text: waitedDataSQL, with: []string{"{shared}", ""}},
+	stmtPermitBehindGate: {name: "distlock_wait_queue", text: permitBehindGateSQL},
+	stmtDropShares:       {name: "distlock_sweep", text: dropSharesSQL, with: []string{"{key}", "$1::int8"}},
+	stmtDropSharesPair:   {name: "distlock_sweep_pair", text: dropSharesSQL, with: []string{"{key}", "($1::int8 >> 32)::int4, $1::int8::bit(32)::int4"}},
+	stmtUnlockAll:        {name: "distlock_unlock_all", text: unlockAllSQL},
 
 	// These cannot be prepared while their table is missing. If they had names, the request
 	// after a failed one could be in flight already, and use a statement that does not exist.
@@ -257,14 +257,14 @@ const (
 	else pg_notify('` + channelPrefix + `' || to_hex($2::int8), '') is null end`
 )
 
-// permitsSQL takes up to $6 free slots of a semaphore, unless somebody waits at its gate or at the
-// gate of the limit; see TakePermits. Slot i has the key base # i. The statement tries one slot at
-// a time, beginning with $3, and stops when it has enough; a plain scan with LIMIT would take slots
-// that it does not return. It skips the slots that this session holds ($4), because the server
+// permitsSQL takes up to $6 free permits of a semaphore, unless somebody waits at its gate or at the
+// gate of the limit; see TakePermits. Permit i has the key base # i. The statement tries one permit at
+// a time, beginning with $3, and stops when it has enough; a plain scan with LIMIT would take permits
+// that it does not return. It skips the permits that this session holds ($4), because the server
 // would grant them again.
 //
-// $1 base, $2 limit, $3 first, $4 held slots, $5 gate, $6 number wanted, $7 skip the gates.
-const permitsSQL = `with recursive r(i, slot, got) as (
+// $1 base, $2 limit, $3 first, $4 held permits, $5 gate, $6 number wanted, $7 skip the gates.
+const permitsSQL = `with recursive r(i, permit, got) as (
 	select 0::int8, -1::int8, 0 where case when $7::bool then true when pg_try_advisory_lock_shared($5::int8)
 		then case when pg_try_advisory_lock_shared($5::int8 # $2::int8) then true else not pg_advisory_unlock_shared($5::int8) end end
 	union all
@@ -274,9 +274,9 @@ const permitsSQL = `with recursive r(i, slot, got) as (
 			when pg_try_advisory_lock($1::int8 # (($3::int8 + i) % $2::int8)) then ($3::int8 + i) % $2::int8
 			else -1 end as s
 		from r where got < $6::int4 and i < $2::int8 offset 0) y)
-select x.slots, case when x.slots is not null then {token} else 0 end, pg_backend_pid(),
+select x.permits, case when x.permits is not null then {token} else 0 end, pg_backend_pid(),
 	case when x.n > 0 and not $7::bool then case when pg_advisory_unlock_shared($5::int8 # $2::int8) then pg_advisory_unlock_shared($5::int8) end end
-from (select array_agg(slot) filter (where slot >= 0) as slots, count(*) as n from r offset 0) x`
+from (select array_agg(permit) filter (where permit >= 0) as permits, count(*) as n from r offset 0) x`
 
 // readValueSQL returns the value of the lock $1 and its token, or nulls. writeValueSQL replaces
 // them by the token $2 and the text $3.

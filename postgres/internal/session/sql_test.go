@@ -69,7 +69,7 @@ func TestARetriedReleaseNotifies(t *testing.T) {
 	for _, key := range []Key{Int64Key(flag + 1), PairKey(1, int32(flag))} {
 		for _, code := range []Opcode{OpUnlock, OpUnlockRead} {
 			o := Simple(code, key)
-			o.Gate = flag
+			o.SecondKey = flag
 			o.prepareRetry() // The session does so after the undo.
 			s.Add(o)
 			if <-o.Done; o.Err != nil || o.Reply != ReplyReleased {
@@ -103,7 +103,7 @@ func TestOnlyAGateHasAnIdleTimeout(t *testing.T) {
 	gate, key := Int64Key(Hash(t.Name(), time.Now().String())), Int64Key(Hash(time.Now().String()))
 	for name, leave := range map[string]*Op{
 		"writer":  WaitBehindTurnstile(gate.Value, key, false, time.Minute),
-		"permit":  TakeSlot(key, 1, 0, gate, nil, nil),
+		"permit":  TakePermitBehindGate(key, 1, 0, gate, nil, nil),
 		"give up": UnlockAll(),
 	} {
 		if err := run(WaitGate(gate, false, time.Minute)); err != nil || !hasTimeout() {
@@ -130,7 +130,7 @@ func TestRelockOvertakesNobody(t *testing.T) {
 	run := func(when string, code Opcode, want int32) {
 		t.Helper()
 		o := Simple(code, key)
-		o.Gate, o.Relock = flag, code == OpUnlock
+		o.SecondKey, o.Relock = flag, code == OpUnlock
 		s.Add(o)
 		if <-o.Done; o.Err != nil || o.Reply != want {
 			t.Fatalf("%s: the reply is %d, %v; want %d", when, o.Reply, o.Err, want)

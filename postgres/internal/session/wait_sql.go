@@ -107,26 +107,26 @@ func fillWaitSQL(wait, undo string, k Key, shared bool) string {
 	return text
 }
 
-// takeSlotSQL takes one slot of a semaphore for the session at the head of the queue. That session
-// holds the gate $4, and unlocks it when it has a slot, together with the notify flags $5 if it has
-// set them. If it gets no slot and $6 is not -1, it counts the sessions that use a larger limit.
+// permitBehindGateSQL takes one permit of a semaphore for the session at the head of the queue. That session
+// holds the gate $4, and unlocks it when it has a permit, together with the notify flags $5 if it has
+// set them. If it gets no permit and $6 is not -1, it counts the sessions that use a larger limit.
 //
 // $1 base, $2 limit, $3 first, $4 gate, $5 flags, $6 as $1 of limitsSQL.
-const takeSlotSQL = `with recursive r(i, slot) as (
+const permitBehindGateSQL = `with recursive r(i, permit) as (
 	select 0::int8, -1::int8
 	union all
 	select i + 1, case when pg_try_advisory_lock($1::int8 # (($3::int8 + i) % $2::int8))
 		then ($3::int8 + i) % $2::int8 else -1 end
-	from r where slot < 0 and i < $2::int8)
-select array[x.slot], case when x.slot >= 0
+	from r where permit < 0 and i < $2::int8)
+select array[x.permit], case when x.permit >= 0
 		then case when pg_advisory_unlock($4::int8) is not null
 			then case when (select count(pg_advisory_unlock_shared(f)) from unnest($5::int8[]) f) is not null then {token} end end else 0 end,
 	pg_backend_pid(),
-	case when x.slot < 0 and $6::int8 >= 0 then (select count(*) from pg_catalog.pg_locks
+	case when x.permit < 0 and $6::int8 >= 0 then (select count(*) from pg_catalog.pg_locks
 		where locktype = 'advisory' and objsubid = 2 and granted and classid::int8 = $6::int8 and objid::int8 & 65535 > least($2::int8, 65535)
 			and database = (select oid from pg_catalog.pg_database where datname = current_database())) end,
-	case when x.slot >= 0 then {leave gate} end
-from (select max(slot) as slot from r offset 0) x`
+	case when x.permit >= 0 then {leave gate} end
+from (select max(permit) as permit from r offset 0) x`
 
 // dropSharesSQL unlocks the shared key $1 until the session no longer holds it.
 const dropSharesSQL = `with recursive r(had) as (

@@ -38,7 +38,7 @@ func TestGrantCrossesTheWithdrawal(t *testing.T) {
 	s.Expect("distlock_unlock_all") // although two batches are in flight
 	s.Row(scripted.Replies(session.ReplyTaken), scripted.Number(0))
 	s.Ready()
-	s.Row(scripted.Slots(1), scripted.Number(0))
+	s.Row(scripted.Permits(1), scripted.Number(0))
 	s.Ready()
 	s.FailWith(session.CodeCancelled)
 	s.Ready()

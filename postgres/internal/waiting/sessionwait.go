@@ -26,7 +26,7 @@ const (
 	atLock                           // waits for a plain lock
 	atGate                           // waits for the turnstile or the gate
 	behindTurnstile                  // holds the turnstile, and waits for the reader-writer lock
-	behindGate                       // holds the gate, and polls for a slot
+	behindGate                       // holds the gate, and polls for a permit
 
 	granted     // the session holds the lock, or sessionWait.permit is set
 	queueFull   // enough other processes wait; the session holds nothing
@@ -94,7 +94,7 @@ func (w *sessionWait) run(state waitState) waitState {
 		case behindTurnstile:
 			state = w.waitBehindTurnstile()
 		case behindGate:
-			state = w.pollForSlot()
+			state = w.pollForPermit()
 		}
 	}
 	return state
@@ -286,23 +286,23 @@ func (w *sessionWait) waitBehindTurnstile() waitState {
 	return w.block(o, granted, behindTurnstile)
 }
 
-// pollForSlot waits for a free slot of a semaphore, as the first waiter: the session holds the gate, at which the
-// others queue. It polls quickly for some milliseconds, and then listens for releases. A slot that is freed by the
+// pollForPermit waits for a free permit of a semaphore, as the first waiter: the session holds the gate, at which the
+// others queue. It polls quickly for some milliseconds, and then listens for releases. A permit that is freed by the
 // end of its holder's session causes no notification, so slow polling goes on.
-func (w *sessionWait) pollForSlot() waitState {
+func (w *sessionWait) pollForPermit() waitState {
 	// Processes may use the semaphore with different limits. A shared lock shows this one to the others.
 	advertiseLimit := session.Simple(session.OpShare, w.Keys.LimitKey(w.Limit))
 	w.send(advertiseLimit.DropOnUndo())
-	poll := slotPoll{quickPause: time.Millisecond, interval: minPollInterval}
+	poll := permitPoll{quickPause: time.Millisecond, interval: minPollInterval}
 	defer poll.stopListening()
 	for {
 		atMainGate := w.gateLimit == 0
-		state, largerLimit := w.trySlot(poll.flags, poll.checkLimits && atMainGate)
+		state, largerLimit := w.tryPermit(poll.flags, poll.checkLimits && atMainGate)
 		if state != behindGate { // The attempt was granted, or has failed.
 			return state
 		}
 		if largerLimit {
-			// A waiter with a larger limit can use slots that this one cannot, and must not be stuck behind it.
+			// A waiter with a larger limit can use permits that this one cannot, and must not be stuck behind it.
 			return w.moveToGateOfOwnLimit()
 		}
 		w.wait.markQueued()
@@ -329,8 +329,8 @@ func (w *sessionWait) pollForSlot() waitState {
 }
 
 // listenForReleases listens on the session, and sets the notify flags. The caller then polls once more, and a
-// holder tests the flags after it has released its slot, so no release is missed.
-func (w *sessionWait) listenForReleases(poll *slotPoll) {
+// holder tests the flags after it has released its permit, so no release is missed.
+func (w *sessionWait) listenForReleases(poll *permitPoll) {
 	setFlag := func(flag int64) *session.Op {
 		return session.Simple(session.OpSetFlag, session.Int64Key(flag)).DropOnUndo()
 	}
@@ -341,11 +341,11 @@ func (w *sessionWait) listenForReleases(poll *slotPoll) {
 	w.do(setFlag(w.Keys.Flag)) // The next attempt may use another session, and must come after this.
 }
 
-// moveToGateOfOwnLimit is for a waiter that has found that no slot below its limit is free, and that somebody uses
+// moveToGateOfOwnLimit is for a waiter that has found that no permit below its limit is free, and that somebody uses
 // a larger limit. The waiter leaves the main gate and queues at the gate of its own limit. There it goes on polling
 // after each release. Nobody holds both gates, so they cannot deadlock.
 //
-// Gates only order the waiters: the slots are what is held, and each is taken by itself. So no
+// Gates only order the waiters: the permits are what is held, and each is taken by itself. So no
 // holder is harmed if two processes wait behind the gates, as they do while a limit is being raised.
 func (w *sessionWait) moveToGateOfOwnLimit() waitState {
 	state := w.unlockAll(atGate)
@@ -353,14 +353,14 @@ func (w *sessionWait) moveToGateOfOwnLimit() waitState {
 	return state
 }
 
-// trySlot makes one attempt at a permit, for a session that holds the semaphore's gate. It prefers a session that
+// tryPermit makes one attempt at a permit, for a session that holds the semaphore's gate. It prefers a session that
 // has other holds, which saves a connection. A grant also unlocks the gate and the notify flags. After a refusal
 // the state stays behindGate, and with checkLimits the result says whether somebody uses a larger limit.
-func (w *sessionWait) trySlot(flags []int64, checkLimits bool) (_ waitState, largerLimit bool) {
+func (w *sessionWait) tryPermit(flags []int64, checkLimits bool) (_ waitState, largerLimit bool) {
 	permit, tried := w.TryBehindGate(w.session)
 	w.permit = permit
 	if !tried {
-		return w.trySlotOnOwnSession(flags, checkLimits)
+		return w.tryPermitOnOwnSession(flags, checkLimits)
 	}
 	if permit == nil {
 		return behindGate, checkLimits && w.largerLimitInUse()
@@ -369,25 +369,25 @@ func (w *sessionWait) trySlot(flags []int64, checkLimits bool) (_ waitState, lar
 	return granted, false
 }
 
-// trySlotOnOwnSession sends one statement that takes a free slot of the semaphore, and then unlocks the gate and
-// the notify flags. If no slot is free the state stays behindGate, and with checkLimits the result says whether
+// tryPermitOnOwnSession sends one statement that takes a free permit of the semaphore, and then unlocks the gate and
+// the notify flags. If no permit is free the state stays behindGate, and with checkLimits the result says whether
 // somebody uses a larger limit.
-func (w *sessionWait) trySlotOnOwnSession(flags []int64, checkLimits bool) (_ waitState, largerLimit bool) {
+func (w *sessionWait) tryPermitOnOwnSession(flags []int64, checkLimits bool) (_ waitState, largerLimit bool) {
 	var limitKeys *int32
 	if checkLimits {
 		limitKeys = &w.Keys.Limits
 	}
-	startSlot := rand.N(w.Limit)
-	o := session.TakeSlot(w.Keys.Data, w.Limit, startSlot, w.Keys.LimitGate(w.gateLimit), flags, limitKeys)
+	startPermit := rand.N(w.Limit)
+	o := session.TakePermitBehindGate(w.Keys.Data, w.Limit, startPermit, w.Keys.LimitGate(w.gateLimit), flags, limitKeys)
 	w.do(o.OnUndo(undoEverything))
 	if o.Err != nil {
 		return w.afterError(o.Err), false
 	}
-	gotSlot := len(o.Numbers) == 1 && o.Numbers[0] >= 0
-	if !gotSlot {
+	gotPermit := len(o.Numbers) == 1 && o.Numbers[0] >= 0
+	if !gotPermit {
 		return behindGate, o.Reply > 0 // The reply counts the sessions with a larger limit.
 	}
-	w.key = w.Keys.Slot(o.Numbers[0])
+	w.key = w.Keys.Permit(o.Numbers[0])
 	w.token = o.Token
 	return granted, false
 }

@@ -165,16 +165,16 @@ func (b *ballot) askSkipped() bool {
 	return mayHelp
 }
 
-// askRefusers repeats the request to the servers that have refused, or have granted another slot of a
-// semaphore. It leaves out the arbiter, whose reply decides the turn and the slot, and attempts whose
+// askRefusers repeats the request to the servers that have refused, or have granted another permit of a
+// semaphore. It leaves out the arbiter, whose reply decides the turn and the permit, and attempts whose
 // cancellation has begun, because that could end the new vote.
 func (b *ballot) askRefusers() {
 	b.mu.Lock()
 	var again []int
 	for i := range b.votes {
 		v := &b.votes[i]
-		hasOtherSlot := v.state == granted && !b.isOurSlot(v.slot)
-		lacksVote := v.state == refused || hasOtherSlot
+		hasOtherPermit := v.state == granted && !b.isOurPermit(v.permit)
+		lacksVote := v.state == refused || hasOtherPermit
 		if lacksVote && i != b.arbiter && !v.cancel.started {
 			v.state = pending
 			again = append(again, i)
@@ -249,15 +249,15 @@ func (b *ballot) replyTimeout(i int) time.Duration {
 func (b *ballot) send(i int) *wire.Call {
 	b.mu.Lock()
 	attempt := b.votes[i].attempt
-	slot := b.slot
-	slotRule := b.slotRule(i)
+	permit := b.permit
+	permitRule := b.permitRule(i)
 	callerWaits := b.hold == nil // Once the ballot is won, the caller's deadline no longer applies.
 	ticket := ""
 	if b.isWaiterAttempt(i) {
 		ticket = strconv.FormatInt(b.waiter.Ticket(), 10)
 	}
 	b.mu.Unlock()
-	call := b.acquire.claimer.ballotCall(i, attempt, ticket, b.token, slot, slotRule)
+	call := b.acquire.claimer.ballotCall(i, attempt, ticket, b.token, permit, permitRule)
 	if callerWaits {
 		call.Deadline = b.deadline
 	}
@@ -265,19 +265,19 @@ func (b *ballot) send(i int) *wire.Call {
 	return call
 }
 
-// slotRule returns which slot of a semaphore server i may grant. The slot of a ballot changes once at most, when
+// permitRule returns which permit of a semaphore server i may grant. The permit of a ballot changes once at most, when
 // the arbiter grants another one. Only requests after that may move a vote, so a delayed earlier request cannot
 // move it back. The caller holds b.mu.
-func (b *ballot) slotRule(i int) string {
+func (b *ballot) permitRule(i int) string {
 	switch {
 	case b.hold != nil:
-		return heldSlot
+		return heldPermit
 	case i == b.arbiter:
-		return anySlot
+		return anyPermit
 	case b.votes[b.arbiter].state == granted:
-		return thisSlot
+		return thisPermit
 	}
-	return trySlot
+	return tryPermit
 }
 
 // A reply that arrives while the ballot is open is counted. A vote that arrives later joins the
@@ -368,17 +368,17 @@ func (b *ballot) handleGrant(i int, call *wire.Call, reply server.AcquireReply) 
 	defer b.mu.Unlock()
 	defer b.changed()
 	v := &b.votes[i]
-	v.markGranted(reply.Slot)
+	v.markGranted(reply.Permit)
 	if !b.closed {
 		v.reply = reply
 		v.from = call.Sent
-		if b.slotted && i == b.arbiter {
-			b.slot = reply.Slot // The arbiter chooses the slot of a semaphore for all servers.
+		if b.isSemaphore && i == b.arbiter {
+			b.permit = reply.Permit // The arbiter chooses the permit of a semaphore for all servers.
 		}
 		return
 	}
 	// The attempt with which the acquire has queued cannot join late: a ballot that wins without it cancels it.
-	mayJoin := b.hold != nil && !b.isWaiterAttempt(i) && b.isOurSlot(reply.Slot)
+	mayJoin := b.hold != nil && !b.isWaiterAttempt(i) && b.isOurPermit(reply.Permit)
 	if mayJoin && b.hold.addVote(i, c.newVote(i, v.attempt, reply, call.Sent)) {
 		return
 	}
@@ -417,11 +417,11 @@ func (b *ballot) heldError(ctx context.Context) error {
 // are of no use to it. The caller holds b.mu.
 func (b *ballot) win() {
 	c := b.acquire.claimer
-	m := newMajorityHold(c, b.acquire.series, b.slot)
+	m := newMajorityHold(c, b.acquire.series, b.permit)
 	for i := range b.votes {
 		v := &b.votes[i]
 		switch {
-		case v.state == granted && b.isOurSlot(v.slot):
+		case v.state == granted && b.isOurPermit(v.permit):
 			m.votes[i] = c.newVote(i, v.attempt, v.reply, v.from)
 			m.watchVote(m.votes[i])
 			if b.isWaiterAttempt(i) {
@@ -430,7 +430,7 @@ func (b *ballot) win() {
 			}
 		case b.isWaiterAttempt(i): // The ballot was won without the server in whose queue the acquire waits.
 			b.cancelWaiterAttempt()
-		case v.state == granted: // The vote is for another slot of the semaphore.
+		case v.state == granted: // The vote is for another permit of the semaphore.
 			b.cancelAttempt(i)
 		}
 	}

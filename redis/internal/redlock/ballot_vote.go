@@ -13,7 +13,7 @@ type ballotVote struct {
 	attempt         server.Attempt
 	call            *wire.Call // the latest request, or nil
 	reply           server.AcquireReply
-	slot            int64       // that was granted, or that the holder named in a refusal has
+	permit          int64       // the number of the permit that was granted, or that the holder named in a refusal has
 	from            time.Time   // when the request was sent that was granted
 	err             error       // why the server has failed
 	refusedRequests int         // that were late, or had an outdated count of evictions
@@ -25,10 +25,10 @@ type ballotVote struct {
 	cancel          cancelState // of the attempt
 }
 
-// markGranted records a grant. The slot is recorded for a late grant too, so that the server is not asked again.
-func (v *ballotVote) markGranted(slot int64) {
+// markGranted records a grant. The permit is recorded for a late grant too, so that the server is not asked again.
+func (v *ballotVote) markGranted(permit int64) {
 	v.state = granted
-	v.slot = slot
+	v.permit = permit
 	v.slow = false
 	v.maybeGranted = true
 }
@@ -37,7 +37,7 @@ func (v *ballotVote) markGranted(slot int64) {
 func (v *ballotVote) markRefused(reply server.AcquireReply) {
 	v.state = refused
 	v.reply = reply
-	v.slot = reply.Slot
+	v.permit = reply.Permit
 	v.slow = false
 	v.maybeGranted = false
 }

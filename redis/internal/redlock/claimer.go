@@ -124,23 +124,23 @@ func (c *Claimer) ReadWord(ctx context.Context) (core.Value, error) {
 	return proposer{claimer: c}.read(ctx)
 }
 
-// Which slot of a semaphore a server is asked for.
+// Which permit of a semaphore a server is asked for.
 const (
-	thisSlot = "0" // the call's slot, which is final: the attempt gives up any other slot for it
-	anySlot  = "1" // the call's slot, or another one if that is taken
-	heldSlot = "2" // the call's slot, which is held already by the votes of other servers
-	trySlot  = "3" // the call's slot, unless the attempt has one: a later request may have moved it
+	thisPermit = "0" // the call's permit, which is final: the attempt gives up any other permit for it
+	anyPermit  = "1" // the call's permit, or another one if that is taken
+	heldPermit = "2" // the call's permit, which is held already by the votes of other servers
+	tryPermit  = "3" // the call's permit, unless the attempt has one: a later request may have moved it
 )
 
 // ballotCall makes the call that asks a server for its vote. With a ticket, a server that refuses queues the
-// attempt. token is the proposed fencing token. slot and slotRule concern only semaphores.
-func (c *Claimer) ballotCall(i int, a server.Attempt, ticket string, token uint64, slot int64, slotRule string) *wire.Call {
+// attempt. token is the proposed fencing token. permit and permitRule concern only semaphores.
+func (c *Claimer) ballotCall(i int, a server.Attempt, ticket string, token uint64, permit int64, permitRule string) *wire.Call {
 	sc := c.perServer[i]
 	p := c.redlock.peers[i]
 	args := []any{a.AttemptID, "", ticket, a.Record, strconv.FormatUint(token, 10), p.proposedName}
 	switch c.kind {
 	case core.KindSemaphore:
-		args = append(args, strconv.Itoa(c.limit), strconv.FormatInt(slot, 10), slotRule)
+		args = append(args, strconv.Itoa(c.limit), strconv.FormatInt(permit, 10), permitRule)
 	case core.KindRWLock:
 		args = append(args, string(c.mode))
 	}

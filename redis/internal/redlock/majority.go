@@ -19,7 +19,7 @@ import (
 type majorityHold struct {
 	claimer *Claimer
 	token   uint64 // the fencing token
-	slot    int64  // of a semaphore
+	permit  int64  // of a semaphore: the number of the permit
 
 	releasing chan struct{} // closed when ending is set
 
@@ -48,12 +48,12 @@ var (
 )
 
 // newMajorityHold returns a hold that has no votes yet.
-func newMajorityHold(c *Claimer, series *attemptSeries, slot int64) *majorityHold {
+func newMajorityHold(c *Claimer, series *attemptSeries, permit int64) *majorityHold {
 	servers := len(c.redlock.peers)
 	return &majorityHold{
 		claimer:         c,
 		series:          series,
-		slot:            slot,
+		permit:          permit,
 		votes:           make([]*vote, servers),
 		unjoinedVotes:   make([]cancelState, servers),
 		refills:         make([]*cancelState, servers),

@@ -27,7 +27,7 @@ type peer struct {
 
 	raiseLock   *wire.Script // writes a fencing token back, for a lock or a gate
 	raiseShared *wire.Script // the same for a reader-writer lock
-	raiseSlot   *wire.Script // the same for a semaphore
+	raisePermit *wire.Script // the same for a semaphore
 	bootstrap   *wire.Script // ends the quarantine
 	ready       *wire.Script // asks whether the server votes
 	valueScript *wire.Script // one step of reading or writing a value
@@ -71,7 +71,7 @@ func newPeer(l *RedLock, client goredis.UniversalClient) (*peer, error) {
 		addr:         single.Options().Addr,
 		raiseLock:    scripts.Script("redlock_lock_raise"),
 		raiseShared:  scripts.Script("redlock_shared_raise"),
-		raiseSlot:    scripts.Script("redlock_slot_raise"),
+		raisePermit:  scripts.Script("redlock_permit_raise"),
 		bootstrap:    scripts.Unguarded("redlock_bootstrap"),
 		ready:        scripts.Unguarded("redlock_ready"),
 		valueScript:  scripts.Script("redlock_value"),

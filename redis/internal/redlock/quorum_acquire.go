@@ -22,7 +22,7 @@ type quorumAcquire struct {
 
 	waiter      *server.Waiter   // in the queue of queueServer, or nil
 	queueServer int              // the server at which it waits or will wait, or noServer
-	grantValue  uint64           // what came with its grant: the token, or the slot plus one; 0: no grant
+	grantValue  uint64           // what came with its grant: the token, or the permit's number plus one; 0: no grant
 	requests    *attemptRequests // of the waiter
 	ticket      int64            // of its last queue entry; 0: none
 	moves       int              // how often it has left a queue
@@ -116,10 +116,10 @@ func (qa *quorumAcquire) extendTurn(b *ballot) bool {
 // another acquire gets the object after that holder, the holders know of another
 // server at which to wait. A hold that lasts needs that vote, though: see yield.
 //
-// In a semaphore of several permits that holder has only one slot, though maybe the
-// one that this server has to give, and other slots may be free. An acquire gets them
+// In a semaphore of several permits that holder has only one permit, though maybe the
+// one that this server has to give, and other permits may be free. An acquire gets them
 // by waiting at a server that has refused it. One with a limit of 1 goes there too if the
-// holder has another slot, by a raised limit: its vote would keep a free slot from the acquires
+// holder has another permit, by a raised limit: its vote would keep a free permit from the acquires
 // that have that limit.
 func (qa *quorumAcquire) waitsFor(rival string) bool {
 	severalPermits := qa.claimer.kind == core.KindSemaphore && qa.claimer.limit > 1
@@ -310,16 +310,16 @@ func (qa *quorumAcquire) beginTurn(ctx context.Context, grant server.Grant) {
 	})
 }
 
-// newBallot prepares a round. If the server at which this acquire waited has granted it a semaphore's slot or a
+// newBallot prepares a round. If the server at which this acquire waited has granted it a semaphore's permit or a
 // fencing token, the other servers are asked for the same one.
 func (qa *quorumAcquire) newBallot() *ballot {
 	l := qa.claimer.redlock
 	b := &ballot{
 		ballotReplies: ballotReplies{
-			redlock: l,
-			arbiter: qa.queueServer,
-			votes:   make([]ballotVote, len(l.peers)),
-			slotted: qa.claimer.kind == core.KindSemaphore,
+			redlock:     l,
+			arbiter:     qa.queueServer,
+			votes:       make([]ballotVote, len(l.peers)),
+			isSemaphore: qa.claimer.kind == core.KindSemaphore,
 		},
 		acquire:  qa,
 		waiter:   qa.waiter,
@@ -330,10 +330,10 @@ func (qa *quorumAcquire) newBallot() *ballot {
 		b.arbiter = l.arbiter()
 	}
 	b.token = l.proposeToken()
-	if b.slotted {
-		b.slot = rand.Int64N(int64(max(qa.claimer.limit, 1)))
+	if b.isSemaphore {
+		b.permit = rand.Int64N(int64(max(qa.claimer.limit, 1)))
 		if qa.grantValue > 0 {
-			b.slot = int64(qa.grantValue) - 1 // A grant counts slots from 1.
+			b.permit = int64(qa.grantValue) - 1 // A grant counts permits from 1.
 		}
 	} else if qa.grantValue > 1 { // 1 is a grant without a token.
 		b.token = qa.grantValue

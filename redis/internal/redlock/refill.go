@@ -69,7 +69,7 @@ func (r refill) run() {
 func (r refill) ask() (call *wire.Call, joined bool) {
 	p := r.peer
 	claimer := r.hold.claimer
-	call = claimer.ballotCall(r.index, r.attempt, strconv.Itoa(holderTicket), p.redlock.proposeToken(), r.hold.slot, heldSlot)
+	call = claimer.ballotCall(r.index, r.attempt, strconv.Itoa(holderTicket), p.redlock.proposeToken(), r.hold.permit, heldPermit)
 	p.provider.SendAcquire(call)
 	<-call.Done
 	p.recordResult(call)
@@ -98,8 +98,8 @@ func (r refill) awaitTurn(w *server.Waiter, call *wire.Call, minWait time.Durati
 	w.Queued(server.ParseAcquireReply(call))
 	r.peer.provider.Listen()
 	engineCtx := r.peer.redlock.engine.Context()
-	// While a waiter has the slot of a semaphore that the hold needs, the server keeps granting the hold other
-	// free slots, which are of no use to it. Without minWait, that would be a busy loop.
+	// While a waiter has the permit of a semaphore that the hold needs, the server keeps granting the hold other
+	// free permits, which are of no use to it. Without minWait, that would be a busy loop.
 	select {
 	case <-time.After(minWait):
 	case <-r.hold.releasing:

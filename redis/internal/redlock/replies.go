@@ -13,18 +13,18 @@ import (
 
 // ballotReplies are what the servers have replied in a ballot.
 type ballotReplies struct {
-	redlock *RedLock
-	arbiter int  // the server that decides between acquires at the same time
-	slotted bool // the object is a semaphore, whose votes must all be for the same slot
-	begun   time.Time
+	redlock     *RedLock
+	arbiter     int  // the server that decides between acquires at the same time
+	isSemaphore bool // so the votes must all be for the same permit
+	begun       time.Time
 
 	// inOutage is set if fewer than a majority of the servers were up at the beginning. A refusal then
 	// counts only once a majority has replied, because it may be due to another waiter's vote.
 	inOutage bool
 
-	mu    sync.Mutex
-	votes []ballotVote // by server
-	slot  int64        // of a semaphore: the one that is asked for
+	mu     sync.Mutex
+	votes  []ballotVote // by server
+	permit int64        // of a semaphore: the number of the permit that is asked for
 }
 
 type outcome int
@@ -47,14 +47,14 @@ const (
 	decided                              // for nothing: it has an outcome
 )
 
-// isOurSlot reports whether a vote for that slot counts in this ballot. Only semaphores have slots. The caller
+// isOurPermit reports whether a vote for that permit counts in this ballot. Only semaphores have permits. The caller
 // holds r.mu.
-func (r *ballotReplies) isOurSlot(slot int64) bool { return !r.slotted || slot == r.slot }
+func (r *ballotReplies) isOurPermit(permit int64) bool { return !r.isSemaphore || permit == r.permit }
 
 // voteCounts are the numbers of servers in each state.
 type voteCounts struct {
 	granted int
-	refused int // includes those that have granted another slot
+	refused int // includes those that have granted another permit
 	pending int
 	failed  int
 	slow    int // those among the failed whose reply may still come
@@ -71,9 +71,9 @@ func (r *ballotReplies) countVotes() (n voteCounts) {
 			if v.slow {
 				n.slow++
 			}
-		case v.state == granted && r.isOurSlot(v.slot):
+		case v.state == granted && r.isOurPermit(v.permit):
 			n.granted++
-		default: // A vote for another slot of a semaphore is as useless as a refusal.
+		default: // A vote for another permit of a semaphore is as useless as a refusal.
 			n.refused++
 		}
 	}
@@ -234,14 +234,14 @@ func (r *ballotReplies) blockedByOwnVote() bool {
 
 // rival returns the acquire that a majority of the servers has named as the holder of
 // its vote, or "" if there is no such acquire: then there may be no holder. In a
-// semaphore, only the holder of this ballot's slot is a rival.
+// semaphore, only the holder of this ballot's permit is a rival.
 func (r *ballotReplies) rival() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	votes := make(map[string]int)
 	for i := range r.votes {
 		v := &r.votes[i]
-		if v.state != refused || v.reply.Holder == "" || !r.isOurSlot(v.slot) {
+		if v.state != refused || v.reply.Holder == "" || !r.isOurPermit(v.permit) {
 			continue
 		}
 		holder := acquireOf(v.reply.Holder)

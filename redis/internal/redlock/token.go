@@ -30,8 +30,8 @@ type tokenAgreement struct {
 // Whatever is written back, tokens grow. The token is no smaller than those that the servers of
 // this majority generated. One of these servers knew the token of any earlier hold, and generated
 // a greater one. And a token is used only when a majority has stored it. (For a permit, these
-// earlier holds are those of the same slot, and those that began before the permit's votes were
-// asked for: a server may have generated a token for another slot since.) Two holders that hold
+// earlier holds are those of the same permit, and those that began before the permit's votes were
+// asked for: a server may have generated a token for another permit since.) Two holders that hold
 // together never get the same token: a server does not store the token of one holder for a second
 // one, and a server that both majorities have in common would have done so.
 func agreeOnToken(ctx context.Context, m *majorityHold) error {
@@ -146,7 +146,7 @@ func (ta *tokenAgreement) raiseCall(i int, v *vote, token uint64) *wire.Call {
 	case core.KindLock, script.KindGate:
 		raise = p.raiseLock
 	case core.KindSemaphore:
-		raise = p.raiseSlot
+		raise = p.raisePermit
 	}
 	keys := []string{c.perServer[i].Keys[script.StateKey], c.perServer[i].Keys[script.TokenKey]}
 	return p.provider.Servers.Script(raise, keys, v.hold.Part.AttemptID, string(c.mode), strconv.FormatUint(token, 10))

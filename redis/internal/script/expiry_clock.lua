@@ -3,7 +3,7 @@
 --
 -- If none of the first keys has a TTL, a declared key that does not exist is the scratch key: it is
 -- set and deleted again, which no other client can see. A scratch key of its own would always be
--- missing, and a slot that is being moved refuses a script with a missing key, also a renewal.
+-- missing, and a hash slot that is being moved refuses a script with a missing key, also a renewal.
 --
 -- A server without memory refuses SET only as the first write of a script. So DEL comes first,
 -- unless the script would create a hold: such a server must go on refusing those.

@@ -1,4 +1,4 @@
--- Renews only the guard of a lock, while the move of a slot keeps it apart from the state. A guard
+-- Renews only the guard of a lock, while the move of a hash slot keeps it apart from the state. A guard
 -- that is gone is not created again, so a late request cannot bring back a hold that has ended.
 -- PEXPIRE lets a server without memory accept the SET, and gives expiry_clock a key to read.
 -- KEYS   1 the guard

@@ -37,7 +37,7 @@ func stateKeys(c *wire.Call, buf []string) []string {
 		return nil
 	case "lock_extend": // one key for each hold
 		return c.Keys
-	case "shared_extend", "redlock_slot_extend": // two keys for each hold, of which the state is the first
+	case "shared_extend", "redlock_permit_extend": // two keys for each hold, of which the state is the first
 		for i := 0; i < len(c.Keys); i += 2 {
 			buf = append(buf, c.Keys[i])
 		}

@@ -15,7 +15,7 @@ import (
 // A longer name is cut, and its hash added.
 const maxNameLength = 256
 
-// Keys are the keys of one object. They have one hash tag, and so one slot of a
+// Keys are the keys of one object. They have one hash tag, and so one hash slot of a
 // cluster:
 //
 //	namespace:{name}      the state of a Lock: its holder's attempt ID, as SET NX PX makes it
@@ -119,7 +119,7 @@ var globEscape = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`,
 
 // escape maps names one to one to strings without braces, of bounded length. A brace
 // in a name would otherwise end the hash tag, and give two keys of one object two
-// slots. Only a hashed name contains "%#", which marks the hash.
+// hash slots. Only a hashed name contains "%#", which marks the hash.
 func escape(name string) string {
 	escaped := escaper.Replace(name)
 	if len(escaped) <= maxNameLength {

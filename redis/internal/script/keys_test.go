@@ -29,7 +29,7 @@ func FuzzKeys(f *testing.F) {
 }
 
 // checkDistinctKeys checks that keysOf gives two names different keys, that the keys of each
-// name are in one slot, and that the name can be read back from them.
+// name are in one hash slot, and that the name can be read back from them.
 func checkDistinctKeys(keysOf func(Keyspace, core.Kind, string) Keys, a, b, tag string) error {
 	for _, p := range []Keyspace{{Namespace: "p"}, {Namespace: "p", HashTag: func(string) string { return tag }}} {
 		seen := make(map[string]bool)
@@ -120,19 +120,19 @@ func TestKeyFormatIsStable(t *testing.T) {
 	}
 }
 
-// All keys of a raw name are in the slot that the server computes for the name, and lead back to it.
+// All keys of a raw name are in the hash slot that the server computes for the name, and lead back to it.
 func TestRawKeys(t *testing.T) {
 	p := Keyspace{Namespace: "distlock", Raw: true}
 	if got, want := p.Keys(core.KindLock, "a%"), (Keys{"a%", "distlock:{a%}{a%25}:raw:q", "distlock:{a%}{a%25}:raw:f", "distlock:{a%}{a%25}:raw:w"}); got != want {
 		t.Errorf("keys of a raw name: %q, not %q", got, want)
 	}
-	if got := slot([]byte("123456789")); got != 0x31C3 { // The example of the cluster specification.
+	if got := hashSlot([]byte("123456789")); got != 0x31C3 { // The example of the cluster specification.
 		t.Errorf("slot: %#x", got)
 	}
 	for _, name := range []string{"a", "{u}:a", "a{b", "a}b", "a{}b", "}{x}", "{a{b}", "%7B", "a}:raw:q", strings.Repeat("n", 300), "distlock:{a}"} {
 		keys := p.Keys(core.KindLock, name)
 		for _, key := range append(keys[:], p.GuardKey(name), p.ValueKey(name)) {
-			if keys[StateKey] != name || slot([]byte(hashTag(key))) != slot([]byte(hashTag(name))) {
+			if keys[StateKey] != name || hashSlot([]byte(hashTag(key))) != hashSlot([]byte(hashTag(name))) {
 				t.Errorf("%q has the state %q, and the key %q", name, keys[StateKey], key)
 			}
 		}

@@ -164,7 +164,7 @@ func (Merger) Split(c *wire.Call) (again []*wire.Call) {
 		// A refusal of the whole call says nothing about the single parts: one key without permission is enough.
 		//
 		// Nothing was executed. The server refuses a call (for a missing permission, an unknown script, memory, a
-		// replica, a slot, or another running script) before the script or at its first write, and the script
+		// replica, a hash slot, or another running script) before the script or at its first write, and the script
 		// catches the errors of its commands. So if a resent release finds no hold, the hold was lost.
 		return slices.Clone(c.Parts)
 	default:

@@ -11,9 +11,9 @@ import (
 // The model's durations, in ms, are long because keys also expire by the server's real
 // clock, and a trial on a busy machine takes seconds.
 const (
-	modelLease = 1000_000
-	modelClaim = 300_000
-	modelWait  = 900_000
+	modelLease     = 1000_000
+	modelClaimTime = 300_000
+	modelWait      = 900_000
 )
 
 type modelHolder struct {
@@ -29,18 +29,18 @@ type modelWaiter struct {
 
 // A model is the expected state of one object.
 type model struct {
-	now              int64 // µs
-	lock             bool  // a Lock, stored as a string
-	holders          map[string]*modelHolder
-	queue            []modelWaiter // in order
-	alive            map[string]int64
-	claimsSubscribed map[string]bool // the processes that claim to be subscribed
-	last             int64
-	listening        map[string]bool // the processes that really are subscribed
-	expired          map[string]bool // ended by their deadlines, and perhaps not removed yet
-	state            string          // the key
-	grants           int             // the most grants per script call
-	dead             int             // the most dead waiters skipped per script call
+	now            int64 // µs
+	lock           bool  // a Lock, stored as a string
+	holders        map[string]*modelHolder
+	queue          []modelWaiter // in order
+	alive          map[string]int64
+	saysSubscribed map[string]bool // the processes that say they are subscribed
+	last           int64
+	listening      map[string]bool // the processes that really are subscribed
+	expired        map[string]bool // ended by their deadlines, and perhaps not removed yet
+	state          string          // the key
+	grants         int             // the most grants per script call
+	dead           int             // the most dead waiters skipped per script call
 
 	sent []string // to the processes: channel and message
 }
@@ -78,8 +78,8 @@ func (m *model) promote() (settled bool) {
 	admit := func(f []string) {
 		grants++
 		token := m.nextToken()
-		m.holders[f[0]+"|"+f[1]] = &modelHolder{f[2], m.ms() + modelClaim, token}
-		m.sent = append(m.sent, fmt.Sprintf("%s G|%s|%d|%d|%d|%s", f[0], f[1], token, m.ms(), modelClaim, m.state))
+		m.holders[f[0]+"|"+f[1]] = &modelHolder{f[2], m.ms() + modelClaimTime, token}
+		m.sent = append(m.sent, fmt.Sprintf("%s G|%s|%d|%d|%d|%s", f[0], f[1], token, m.ms(), modelClaimTime, m.state))
 	}
 	for len(m.queue) > 0 && spare > 0 && grants < m.grants && !(m.lock && len(m.holders) > 0) {
 		f := strings.Split(m.queue[0].record, "|")
@@ -90,7 +90,7 @@ func (m *model) promote() (settled bool) {
 				return false
 			}
 			stuck = true
-		case alive && (!m.claimsSubscribed[f[0]] || m.listening[f[0]]):
+		case alive && (!m.saysSubscribed[f[0]] || m.listening[f[0]]):
 			admit(f)
 		default:
 			delete(m.alive, f[0])
@@ -111,7 +111,7 @@ func (m *model) promote() (settled bool) {
 				continue
 			}
 			m.queue = slices.Delete(m.queue, i, i+1)
-			if m.claimsSubscribed[f[0]] && !m.listening[f[0]] {
+			if m.saysSubscribed[f[0]] && !m.listening[f[0]] {
 				delete(m.alive, f[0])
 			} else {
 				admit(f)
@@ -185,7 +185,7 @@ func (m *model) acquire(attemptID, record, ticket, mode string, limit int) (toke
 		})
 	}
 	inst, _, _ := strings.Cut(record, "|")
-	m.alive[inst], m.claimsSubscribed[inst] = m.ms()+modelWait, strings.HasSuffix(record, "|1")
+	m.alive[inst], m.saysSubscribed[inst] = m.ms()+modelWait, strings.HasSuffix(record, "|1")
 	return 0, place, m.rank(record)
 }
 
@@ -224,7 +224,7 @@ func (m *model) cancel(attemptID, record string) int64 {
 
 func (m *model) poll(inst string, listens bool, records []string) []int64 {
 	if len(m.queue) > 0 {
-		m.alive[inst], m.claimsSubscribed[inst] = m.ms()+modelWait, listens
+		m.alive[inst], m.saysSubscribed[inst] = m.ms()+modelWait, listens
 	}
 	m.purge()
 	if !m.lock || len(m.holders) == 0 {

@@ -55,7 +55,7 @@ func newOracle(tb testing.TB) *oracle {
 	times := "oracle:" + NewProviderID() + ":"
 	tb.Cleanup(func() { client.Del(context.Background(), times+"s", times+"us") })
 	d := Constants{
-		Lease: modelLease, Claim: modelClaim, Wait: modelWait, Retention: 86400_000,
+		Lease: modelLease, Claim: modelClaimTime, Wait: modelWait, Retention: 86400_000,
 		Channel: times + "n:", TrustNumSub: true,
 		clock: fmt.Sprintf("{redis.call('GET', '%ss'), redis.call('GET', '%[1]sus')}", times),
 	}
@@ -108,7 +108,7 @@ func (o *oracle) attempt(t testing.TB, kind string, seed uint64, steps int) bool
 	tr.m = &model{
 		state: tr.keys[StateKey], grants: scripts.grants, dead: scripts.dead,
 		now: time.Now().UnixMicro(), lock: kind == "lock", holders: make(map[string]*modelHolder),
-		alive: make(map[string]int64), claimsSubscribed: make(map[string]bool), listening: map[string]bool{"a1": true, "b2": true}, expired: make(map[string]bool),
+		alive: make(map[string]int64), saysSubscribed: make(map[string]bool), listening: map[string]bool{"a1": true, "b2": true}, expired: make(map[string]bool),
 	}
 	for _, inst := range oracleInsts {
 		for i := range 5 {

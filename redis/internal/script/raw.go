@@ -10,7 +10,7 @@ import (
 //
 //	namespace:{tag}{name}:raw
 //
-// where the name is escaped but never cut, and the tag puts them into the slot of the state key. A
+// where the name is escaped but never cut, and the tag puts them into the hash slot of the state key. A
 // raw name that is a state key of the namespace has the other keys of that state, so it is one lock
 // with processes that do not use raw names.
 const rawSuffix = "}:raw"
@@ -36,7 +36,7 @@ func (k Keyspace) rawState(key string) (state string, ok bool) {
 	return "", false
 }
 
-// tagFor returns a hash tag that has the same cluster slot as key. A cluster hashes what stands between the first {
+// tagFor returns a hash tag that has the same hash slot as key. A cluster hashes what stands between the first {
 // and the next }, or the whole key if that is nothing.
 func tagFor(key string) string {
 	_, rest, _ := strings.Cut(key, "{")
@@ -48,18 +48,18 @@ func tagFor(key string) string {
 	}
 
 	// The whole key is hashed, but it cannot be a tag, because it contains a }. So search a number with the same
-	// slot. Every slot has one below 110,000, and the search takes a millisecond or so.
-	want := slot([]byte(key))
+	// hash slot. Every slot has one below 110,000, and the search takes a millisecond or so.
+	want := hashSlot([]byte(key))
 	var digits [20]byte
 	for n := int64(0); ; n++ {
-		if tag := strconv.AppendInt(digits[:0], n, 10); slot(tag) == want {
+		if tag := strconv.AppendInt(digits[:0], n, 10); hashSlot(tag) == want {
 			return string(tag)
 		}
 	}
 }
 
-// slot returns the slot of a hash tag: its CRC-16/XMODEM, modulo 16384. go-redis does not export it.
-func slot(tag []byte) uint16 {
+// hashSlot returns the hash slot of a hash tag: its CRC-16/XMODEM, modulo 16384. go-redis does not export it.
+func hashSlot(tag []byte) uint16 {
 	var crc uint16
 	for _, b := range tag {
 		crc ^= uint16(b) << 8

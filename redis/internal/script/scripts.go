@@ -213,7 +213,7 @@ func (c Constants) constant(name string) string {
 	case "GUARDED":
 		return strconv.FormatBool(c.isGuarded())
 	case "FOR_LOCKS": // The script that guarded.lua wraps is for plain locks, and not for sets of holders.
-		return strconv.FormatBool(!strings.Contains(c.guarded, "shared_") && !strings.Contains(c.guarded, "slot_"))
+		return strconv.FormatBool(!strings.Contains(c.guarded, "shared_") && !strings.Contains(c.guarded, "permit_"))
 	case "EVICTING":
 		return strconv.FormatInt(EvictingFor.Milliseconds(), 10)
 	case "RAW_NAMES":

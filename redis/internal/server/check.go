@@ -330,7 +330,7 @@ func ConfigGet(ctx context.Context, servers *wire.Deployment, c *goredis.Client,
 }
 
 // versionOf returns the version in a reply to INFO. Any other program than Redis has its name in front; the version
-// of Redis that it claims says little.
+// of Redis that it reports says little.
 func versionOf(info string) string {
 	for _, program := range []string{"valkey", "kvrocks", "dragonfly"} {
 		if version := InfoField(info, program+"_version"); version != "" {

@@ -30,7 +30,7 @@ type Claimer struct {
 
 var _ driver.Queuer = (*Claimer)(nil)
 
-// Gate implements driver.Gated. The gate is in the same slot as the semaphore.
+// Gate implements driver.Gated. The gate is in the same hash slot as the semaphore.
 func (c *Claimer) Gate() driver.Claimer { return c.provider.Claimer(script.KindGate, c.name, 'w', 1) }
 
 // An Attempt is one acquire. Its ID identifies it at the server, so every request
@@ -84,7 +84,7 @@ type AcquireReply struct {
 	Token    uint64
 	Now      int64  // the server's time, ms
 	Server   string // of a RedLock: the name in its guard
-	Slot     int64  // of a RedLock's semaphore: that was granted, or that the holder has
+	Permit   int64  // of a RedLock's semaphore: the number of the permit that was granted, or that the holder has
 
 	// If it is held elsewhere:
 	Left        time.Duration // until a holder's lease ends, or the server grants again; negative: never, or nobody holds
@@ -113,7 +113,7 @@ func ParseAcquireReply(call *wire.Call) AcquireReply {
 		reply.Token = uint64(fields.Int(1))
 		reply.Limit = fields.Int(3)
 		reply.Server = fields.Text(4)
-		reply.Slot = fields.Int(5)
+		reply.Permit = fields.Int(5)
 		return reply
 	}
 	reply.Left = time.Duration(fields.Int(1)) * time.Millisecond
@@ -123,7 +123,7 @@ func ParseAcquireReply(call *wire.Call) AcquireReply {
 	reply.HolderToken = uint64(fields.Int(6))
 	reply.Limit = fields.Int(7)
 	reply.Server = fields.Text(8)
-	reply.Slot = fields.Int(9)
+	reply.Permit = fields.Int(9)
 	return reply
 }
 

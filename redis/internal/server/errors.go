@@ -32,7 +32,7 @@ const (
 	OutOfMemory  = "out of memory" // maxmemory is reached, and nothing can be evicted
 	NotSaving    = "not saving"    // MISCONF
 	ScriptRuns   = "script runs"   // BUSY: another script has been running for long
-	ClusterDown  = "cluster down"  // slots are not served, or are being moved
+	ClusterDown  = "cluster down"  // hash slots are not served, or are being moved
 	NoReplicas   = "no replicas"   // fewer replicas acknowledged than are required
 	Restarted    = "restarted"     // the server may have forgotten holds, and grants none yet
 	WrongType    = "wrong type"    // a key of this package has a value of another type

@@ -23,7 +23,7 @@ import (
 // The provider reads the count of evicted keys with the settings. Once a lock's lease has passed
 // since the server first had that count, it passes the count to the lock's scripts, which grant only if that is still the
 // server's. So a reading that is late or lost only delays grants. But the count is that of one
-// run of one server: a restart, a failover or a slot migration within a lease of an eviction is not
+// run of one server: a restart, a failover or a hash slot migration within a lease of an eviction is not
 // covered, nor is a reset of the count or a change of the policy.
 
 // evictionsMaxAge is how old the count may be when a script has found another one.

@@ -16,7 +16,7 @@ import (
 // Nobody releases such a hold, and its guard has no TTL; see guarded.lua.
 //
 // The guards are listed in one sorted set of the namespace, the index. Each request that adds to the index
-// claims twice as many ended entries as it may add, so guards are removed at least as fast as they are made.
+// reserves twice as many ended entries as it may add, so guards are removed at least as fast as they are made.
 // A provider works on the index until its own holds have ended, and at each sweep. So later processes remove
 // what an earlier one has left. All of this runs in the background.
 //
@@ -41,10 +41,10 @@ type exportedGuard struct {
 
 const (
 	listBatch   = 200                    // how many guards one script adds
-	claimTime   = time.Minute            // after which an entry that was claimed and not removed is due again
+	reserveFor  = time.Minute            // after which an entry that was reserved and not removed is due again
 	listPause   = 100 * time.Millisecond // collects the exports of a busy provider into one request
 	removePause = time.Second            // the shortest sleep without a new export
-	retryPause  = claimTime / 10         // after a round that has failed
+	retryPause  = reserveFor / 10        // after a round that has failed
 	maxUnlisted = 100_000                // while the index cannot be written; further guards are left to the scan
 )
 
@@ -132,7 +132,7 @@ func (s *exportSweeper) stopIfDone(roundBegan time.Time, failed bool) (done bool
 }
 
 // round adds the guards of newly exported holds to the index at the server, in parallel batches, and removes guards
-// whose holds have ended. It returns the time until the next entry is due, or claimTime if the index is empty.
+// whose holds have ended. It returns the time until the next entry is due, or reserveFor if the index is empty.
 func (s *exportSweeper) round() (untilDue time.Duration, failed bool) {
 	s.mu.Lock()
 	batches := slices.Collect(slices.Chunk(s.unlisted, listBatch))
@@ -167,50 +167,50 @@ func (s *exportSweeper) putBack(batch []exportedGuard) {
 	s.unlisted = append(s.unlisted, batch[:min(len(batch), room)]...)
 }
 
-// listAndRemove adds a batch of guards to the index, a sorted set by the end of their holds. The same script claims
-// entries that are due, which hides them from other processes for claimTime, and their guards are then removed.
+// listAndRemove adds a batch of guards to the index, a sorted set by the end of their holds. The same script reserves
+// entries that are due, which hides them from other processes for reserveFor, and their guards are then removed.
 // It returns the time until the next entry is due. An error means that the batch may not be in the index.
 func (s *exportSweeper) listAndRemove(ctx context.Context, batch []exportedGuard) (untilDue time.Duration, err error) {
 	const (
-		maxClaimed     = 2 * listBatch // so that guards are removed faster than they are added
+		maxReserved    = 2 * listBatch // so that guards are removed faster than they are added
 		roundingMillis = 2             // Both our times and the server's are truncated.
 	)
 	p := s.provider
 	index := p.opts.Namespace + ":sweep:{exports}"
-	args := []any{maxClaimed, claimTime.Milliseconds()}
+	args := []any{maxReserved, reserveFor.Milliseconds()}
 	for _, guard := range batch {
 		args = append(args, guard.key, time.Until(guard.end).Milliseconds()+roundingMillis)
 	}
-	call := p.Servers.Script(p.Constants.Unguarded("sweep_claim"), []string{index, script.ScratchKey(index)}, args...)
+	call := p.Servers.Script(p.Constants.Unguarded("sweep_reserve"), []string{index, script.ScratchKey(index)}, args...)
 	if err := p.Servers.Call(ctx, call); err != nil {
 		return 0, err
 	}
 
 	reply := call.Reply()
-	claimEnd := reply.Int(0)
+	reservedUntil := reply.Int(0)
 	millisUntilDue := reply.Int(1)
-	claimed := reply.List(2)
-	s.remove(ctx, index, claimEnd, claimed)
+	reserved := reply.List(2)
+	s.remove(ctx, index, reservedUntil, reserved)
 	if len(reply) == 0 || millisUntilDue < 0 { // The index is empty.
-		return claimTime, nil
+		return reserveFor, nil
 	}
 	return time.Duration(millisUntilDue) * time.Millisecond, nil
 }
 
-// remove deletes the guards that this process has claimed from the index, unless their holds still last, and then
+// remove deletes the guards that this process has reserved from the index, unless their holds still last, and then
 // the index entries of the guards that are gone. Errors are ignored, because an entry that stays is due again at
-// claimEnd, a time of the server.
-func (s *exportSweeper) remove(ctx context.Context, index string, claimEnd int64, claimed wire.Reply) {
-	if len(claimed) == 0 {
+// reservedUntil, a time of the server.
+func (s *exportSweeper) remove(ctx context.Context, index string, reservedUntil int64, reserved wire.Reply) {
+	if len(reserved) == 0 {
 		return
 	}
 	p := s.provider
 	var guards []string
-	for i := range claimed {
-		guards = append(guards, claimed.Text(i))
+	for i := range reserved {
+		guards = append(guards, reserved.Text(i))
 	}
 	_, gone, _ := p.removeGuards(ctx, guards)
-	args := []any{claimEnd}
+	args := []any{reservedUntil}
 	for _, guard := range gone {
 		args = append(args, guard)
 	}

@@ -202,7 +202,7 @@ func (c *Claimer) tokenOutlastsRetention() bool {
 }
 
 // Server implements driver.Placed. It returns the server to which a renewal of the
-// hold goes. That changes once the slot has moved and the driver knows it.
+// hold goes. That changes once the hash slot has moved and the driver knows it.
 func (h *Hold) Server() any {
 	return h.claimer.provider.Servers.Master(h.claimer.Keys[script.StateKey])
 }

@@ -15,7 +15,7 @@ type customLeaseScripts struct {
 	acquire     map[*script.ScriptSet]*wire.Script // by the set whose script it replaces
 	extend      map[*script.ScriptSet]*wire.Script // likewise
 	importHold  *wire.Script                       // takes over an exported hold
-	extendState *wire.Script                       // renews only the key of a lock, during a slot migration
+	extendState *wire.Script                       // renews only the key of a lock, during a hash slot migration
 	extendGuard *wire.Script                       // renews only its eviction guard, likewise
 }
 

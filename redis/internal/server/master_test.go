@@ -26,7 +26,7 @@ func holdFactory(t *testing.T, client goredis.UniversalClient) func(name string)
 	return func(name string) *Hold { return &Hold{claimer: p.Claimer(core.KindLock, name, 'w', 1)} }
 }
 
-// Holds belong to the same server if their slots have the same master, according to the
+// Holds belong to the same server if their hash slots have the same master, according to the
 // driver's current slot map.
 func TestServerIsTheMasterOfTheSlot(t *testing.T) {
 	var border atomic.Int64
@@ -41,7 +41,7 @@ func TestServerIsTheMasterOfTheSlot(t *testing.T) {
 		},
 	})
 	hold := holdFactory(t, client)
-	// The slots of {b}, {c} and {a} are 3300, 7365 and 15495.
+	// The hash slots of {b}, {c} and {a} are 3300, 7365 and 15495.
 	low, middle, high := hold("b"), hold("c"), hold("a")
 	if _, err := client.MasterForKey(t.Context(), "b"); err != nil {
 		t.Fatal(err)
@@ -61,7 +61,7 @@ func TestServerIsTheMasterOfTheSlot(t *testing.T) {
 	}
 }
 
-// Finding the server of a hold takes no round trip, whether or not the slots are known.
+// Finding the server of a hold takes no round trip, whether or not the hash slots are known.
 func TestServerOfAHoldNeedsNoRequest(t *testing.T) {
 	one, accepted := testserver.Silent(t, time.Minute, false)
 	if s := holdFactory(t, one)("a").Server(); s != nil {

@@ -263,7 +263,7 @@ func (wq *waitQueues) handlePollReply(call *wire.Call, waiters []*Waiter) (hasFi
 	for i, w := range waiters {
 		state, left := wq.pollEntry(call, i)
 		switch {
-		case state > 0: // Granted. state is the fencing token, or 1 + the slot of a RedLock's semaphore.
+		case state > 0: // Granted. state is the fencing token, or 1 + the number of a RedLock's permit.
 			wq.handlePolledGrant(w, uint64(state), call.Sent, serverMillis, left)
 		case state == 0: // The server does not know the waiter, which must queue again.
 			w.recheck()

@@ -84,7 +84,7 @@ type Provider struct {
 
 	lockScripts        *script.ScriptSet // for locks, and the gates of semaphores
 	sharedScripts      *script.ScriptSet // for reader-writer locks and semaphores
-	slotScripts        *script.ScriptSet // for the semaphores of a RedLock; otherwise nil
+	permitScripts      *script.ScriptSet // for the semaphores of a RedLock; otherwise nil
 	customLeaseScripts func() *customLeaseScripts
 	keepTokensScript   func() *wire.Script // extends the TTL of the fencing tokens of long holds
 
@@ -169,7 +169,7 @@ func (p *Provider) assembleScripts(constants script.Constants) {
 	if p.opts.Votes { // The server is one of a RedLock.
 		p.lockScripts.Acquire = constants.Script("redlock_lock_acquire")
 		p.sharedScripts.Acquire = constants.Script("redlock_shared_acquire")
-		p.slotScripts = constants.ScriptSet("redlock_slot")
+		p.permitScripts = constants.ScriptSet("redlock_permit")
 	}
 	p.customLeaseScripts = sync.OnceValue(func() *customLeaseScripts {
 		return &customLeaseScripts{
@@ -242,8 +242,8 @@ func (p *Provider) scriptsFor(kind core.Kind) *script.ScriptSet {
 	switch {
 	case kind == core.KindLock, kind == script.KindGate:
 		return p.lockScripts
-	case kind == core.KindSemaphore && p.slotScripts != nil:
-		return p.slotScripts
+	case kind == core.KindSemaphore && p.permitScripts != nil:
+		return p.permitScripts
 	default:
 		return p.sharedScripts
 	}
@@ -278,7 +278,7 @@ func (p *Provider) CheckConnection(ctx context.Context) error {
 		return p.awaitGets(ctx, gets)
 	}
 
-	// A client for one server works with a node of a cluster only if that node serves all slots. A node refuses
+	// A client for one server works with a node of a cluster only if that node serves all hash slots. A node refuses
 	// the keys of other slots, so read keys of many slots. The same pipeline asks for the server's settings.
 	gets := p.randomGets(32)
 	info := p.settings.refreshBehind(gets)

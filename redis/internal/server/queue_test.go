@@ -19,24 +19,24 @@ func TestAShortWaitLeaseDoesNotAffectOthers(t *testing.T) {
 	prefix := "short" + script.NewProviderID()
 	for _, kind := range []core.Kind{core.KindLock, core.KindRWLock} {
 		t.Run(string(kind), func(t *testing.T) {
-			var claims [3]*Claimer // the holder, a waiter with a long wait lease, and one with a short one
+			var claimers [3]*Claimer // the holder, a waiter with a long wait lease, and one with a short one
 			for i, wait := range []time.Duration{time.Minute, time.Minute, 300 * time.Millisecond} {
 				p, err := newTestProvider(c, &testOptions{Namespace: prefix, WaitLease: wait})
 				if err != nil {
 					t.Fatal(err)
 				}
 				defer p.Close()
-				claims[i] = p.Claimer(kind, "a", 'w', 1)
+				claimers[i] = p.Claimer(kind, "a", 'w', 1)
 			}
-			held, err := claims[0].Claim(ctx)
+			held, err := claimers[0].Claim(ctx)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer func() { _ = held.Release(context.Background()) }()
-			keys, hasty := claims[0].Keys, claims[2].provider.id
+			keys, hasty := claimers[0].Keys, claimers[2].provider.id
 			waiting, stop := context.WithCancel(ctx)
 			defer stop()
-			for i, w := range claims[1:] {
+			for i, w := range claimers[1:] {
 				go func() { _, _ = w.Wait(waiting, nil) }()
 				for c.ZCard(ctx, keys[script.QueueKey]).Val() != int64(i+1) {
 					if ctx.Err() != nil {

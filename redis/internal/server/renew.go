@@ -26,12 +26,12 @@ func (p *Provider) Renew(ctx context.Context, claims []driver.Claim) []error {
 	for _, batch := range batches {
 		err := batch.call.Wait(ctx)
 		if len(batch.indexes) > 1 && wire.IsCrossSlot(err) {
-			// The server is the only master of a cluster. It allows one slot for each script, although it has all
+			// The server is the only master of a cluster. It allows one hash slot for each script, although it has all
 			// slots. Start again with a script for each hold.
 			p.renewSingly.Store(true)
 			return p.Renew(ctx, claims)
 		}
-		// A script with eviction guards has two keys for a lock, which a slot migration may have separated.
+		// A script with eviction guards has two keys for a lock, which a hash slot migration may have separated.
 		if wire.IsMigrating(err) && batch.usedGuards() {
 			migrating = append(migrating, batch.indexes...)
 		}
@@ -93,11 +93,11 @@ func (p *Provider) renewalError(batch *renewCall, i int, callErr error) error {
 	return nil
 }
 
-// renewMoveTimeout is the longest time for which a renewal waits for the move of its slot. The other
+// renewMoveTimeout is the longest time for which a renewal waits for the move of its hash slot. The other
 // holds of its round wait with it.
 const renewMoveTimeout = 250 * time.Millisecond
 
-// renewMigrating retries the claims at the given indexes, whose renewal has failed during a slot migration, and
+// renewMigrating retries the claims at the given indexes, whose renewal has failed during a hash slot migration, and
 // clears errs for those that it renews. It handles only plain locks.
 //
 // The key of a lock and its eviction guard may then be on two nodes. A cluster still serves a script with one key,
@@ -163,7 +163,7 @@ func (p *Provider) renewCalls(claims []driver.Claim) []*renewCall {
 }
 
 // batchIsFull reports whether a batch with at least one hold can take no more. In a cluster each hold needs a
-// script of its own, because the keys of a script must be in one slot.
+// script of its own, because the keys of a script must be in one hash slot.
 func (p *Provider) batchIsFull(batch *renewCall) bool {
 	return len(batch.indexes) == renewBatch || p.Servers.Clustered() || p.renewSingly.Load()
 }
@@ -195,7 +195,8 @@ func (b *renewCall) usedGuards() bool { return b.call.Variant.Script != nil }
 // A tokenCall keeps the fencing tokens of locks that are held for long, so that Inspect and Break find them. It
 // follows the renewals in their pipeline, and no renewal waits for it. If it fails, the next renewal repeats it.
 //
-// It is not a part of lock_extend, because a cluster refuses a script with two keys while their slot is being moved.
+// It is not a part of lock_extend, because a cluster refuses a script with two keys while their hash slot is being
+// moved.
 type tokenCall struct {
 	call  *wire.Call
 	holds []*Hold

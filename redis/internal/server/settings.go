@@ -247,7 +247,7 @@ func (s *settingsCache) resumeDeferred(calls []*wire.Call, master any, writableR
 			continue
 		}
 		if current != master {
-			// The cluster client did not know the slots yet. The call needs the settings of its real master.
+			// The cluster client did not know the hash slots yet. The call needs the settings of its real master.
 			if deferredAgain := s.deferUnknown(c); deferredAgain {
 				continue
 			}

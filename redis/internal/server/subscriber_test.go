@@ -88,7 +88,7 @@ func TestWaitersPollWhilePublishIsDenied(t *testing.T) {
 }
 
 // Otherwise a grant could pass to the next waiter between two polls.
-func TestAWaiterWithoutMessagesPollsSeveralTimesInAClaim(t *testing.T) {
+func TestAWaiterWithoutMessagesPollsSeveralTimesInTheClaimTime(t *testing.T) {
 	p := unreachableProvider(t, nil)
 	p.opts.Claim = 150 * time.Millisecond
 	var q waitQueue

@@ -66,12 +66,12 @@ func isClosedByPeer(err error) bool {
 }
 
 // IsCrossSlot reports whether a server refused a script because its keys are in several
-// slots. A server that is the only master of a cluster does, though it has all of them.
+// hash slots. A server that is the only master of a cluster does, though it has all of them.
 func IsCrossSlot(err error) bool {
 	return err != nil && goredis.HasErrorPrefix(err, "CROSSSLOT")
 }
 
-// IsMigrating reports whether a call failed because the keys of its slot are being
+// IsMigrating reports whether a call failed because the keys of its hash slot are being
 // moved one by one to another node.
 func IsMigrating(err error) bool {
 	if err == nil {
@@ -81,7 +81,7 @@ func IsMigrating(err error) bool {
 }
 
 // abortedByMigration reports whether a script was aborted halfway. When a script deletes a key of
-// a slot that is being migrated, the server concludes that the key has already moved, and aborts
+// a hash slot that is being migrated, the server concludes that the key has already moved, and aborts
 // the script. A retry does the rest, but may find that the first part is done.
 func abortedByMigration(err error) bool {
 	if err == nil {
@@ -217,7 +217,7 @@ func IsUnsupported(err error) bool {
 
 // MaybeExecuted reports whether a call that ended with err may have been executed, or may still
 // be. An error reply means that it was not, unless the script was aborted halfway by a missing
-// permission or a slot migration. Nor was it executed if there was no connection to send it on.
+// permission or a hash slot migration. Nor was it executed if there was no connection to send it on.
 func MaybeExecuted(err error) bool {
 	switch {
 	case err == nil:

@@ -90,7 +90,7 @@ func (n *node) viaCluster(c *Call) bool {
 func (n *node) exec(ctx context.Context, r *request, end time.Time) (replied bool) {
 	if n.cluster != nil {
 		replies := n.replies.Load()
-		// A silent master may have been replaced, which only a reload of the slots can show.
+		// A silent master may have been replaced, which only a reload of the hash slots can show.
 		timer := time.AfterFunc(n.silenceLimit(), func() { n.reloadWhileSilent(ctx, end, replies) })
 		defer timer.Stop()
 	}
@@ -103,7 +103,8 @@ func (n *node) exec(ctx context.Context, r *request, end time.Time) (replied boo
 	return true
 }
 
-// reloadWhileSilent keeps the slots up to date until end, unless the request of ctx ends or the node has more replies than given.
+// reloadWhileSilent keeps the hash slots up to date until end, unless the request of ctx ends or the node has more
+// replies than given.
 func (n *node) reloadWhileSilent(ctx context.Context, end time.Time, replies int64) {
 	for silent := true; silent && time.Now().Before(end); {
 		n.silentUntil.Store(new(time.Now().Add(2 * n.cluster.slots.duration))) // It outlasts the reloads.
@@ -198,7 +199,7 @@ func (n *node) deliver(c *Call, received time.Time) {
 //
 // A master that was frozen replies to what it has received before it learns that it was replaced,
 // and its grants and renewals are worthless. So a late reply counts only if the node is still the
-// master of the key. The slots are up to date, because they were reloaded while the node was silent.
+// master of the key. The hash slots are up to date, because they were reloaded while the node was silent.
 func (n *node) rejectIfFormerMaster(c *Call, received time.Time) {
 	late := received.Sub(c.Sent) > n.silenceLimit()
 	if late && n.cluster.Master(c.routingKey()) != n.client {

@@ -10,10 +10,10 @@ import (
 	"github.com/distlock/distlock-go/core/driver"
 )
 
-// redirectPause is the time between the requests of a call whose slot is being moved.
+// redirectPause is the time between the requests of a call whose hash slot is being moved.
 const redirectPause = 20 * time.Millisecond
 
-// redirect handles a call that a node of a cluster did not execute. If the slot has moved, or is
+// redirect handles a call that a node of a cluster did not execute. If the hash slot has moved, or is
 // being migrated, redirect returns true and finishes the call later, at another node. If the node
 // did not reply, or is a replica, redirect makes the driver reload the slots.
 func (d *Deployment) redirect(c *Call) bool {
@@ -58,7 +58,7 @@ func (d *Deployment) followRedirects(c *Call) {
 	}
 }
 
-// moveTimeout returns for how long a call is retried while its slot is being moved. The retries end
+// moveTimeout returns for how long a call is retried while its hash slot is being moved. The retries end
 // before the call's time does, so that its error names the move, and not a request that was cut short.
 // Only an acquire is of no use after its caller's deadline.
 func (d *Deployment) moveTimeout(c *Call) time.Duration {
@@ -86,7 +86,7 @@ func (d *Deployment) followWithWait(ctx context.Context, c *Call, from *goredis.
 		} else if !IsMigrating(c.Err) || time.Now().After(giveUp) {
 			return
 		}
-		// Some keys of the slot have moved and the others soon will; or the nodes do
+		// Some keys of the hash slot have moved and the others soon will; or the nodes do
 		// not agree yet.
 		needsTime := IsMigrating(c.Err) || hops > 3
 		if needsTime && driver.Sleep(ctx, redirectPause) != nil {
@@ -99,7 +99,7 @@ func (d *Deployment) followWithWait(ctx context.Context, c *Call, from *goredis.
 }
 
 // clientFor returns a client of the node with that address, and a function to call in the
-// end. The driver does not know a node as a master while its first slot is being
+// end. The driver does not know a node as a master while its first hash slot is being
 // moved to it. Such a node gets a client with the options of like.
 func (d *Deployment) clientFor(ctx context.Context, addr string, like *goredis.Client) (*goredis.Client, func()) {
 	masters, _ := d.Masters(ctx)

@@ -19,7 +19,7 @@ const (
 	maxReloads     = 16 // in flight
 )
 
-// A reloader makes the driver reload the slots of a cluster while a master does not reply. A
+// A reloader makes the driver reload the hash slots of a cluster while a master does not reply. A
 // silent master redirects nobody, so only the other nodes can tell that it has been replaced.
 //
 // The driver's ReloadState is not enough. It runs one reload at a time, on a random node, and
@@ -59,7 +59,7 @@ func (r *reloader) start() {
 	r.until = time.Now().Add(r.duration)
 }
 
-// run starts a reload of the slots at intervals, until r.until has passed or the reloader is closed.
+// run starts a reload of the hash slots at intervals, until r.until has passed or the reloader is closed.
 func (r *reloader) run() {
 	for {
 		select {
@@ -75,7 +75,7 @@ func (r *reloader) run() {
 	}
 }
 
-// reload uses ForEachMaster, which reloads the slots before it calls anything. The context has no
+// reload uses ForEachMaster, which reloads the hash slots before it calls anything. The context has no
 // deadline: if one passed on the silent node, the driver would take all nodes for unreachable.
 func (r *reloader) reload() {
 	began := time.Now()

@@ -19,7 +19,7 @@ import (
 )
 
 // newCluster returns a cluster of one master, whose connections serve handles. Each reload of the
-// slots asks replaced whether another node is the master by now.
+// hash slots asks replaced whether another node is the master by now.
 func newCluster(t *testing.T, serve func(net.Conn), replaced func() bool) *Deployment {
 	client := goredis.NewClusterClient(&goredis.ClusterOptions{
 		Protocol: 2, DisableIdentity: true, ContextTimeoutEnabled: true, MaxRetries: -1,
@@ -73,7 +73,7 @@ func TestSlotsAreReloadedWhileAMasterIsSilent(t *testing.T) {
 			d := newTestDeployment(t, client, 5*time.Second)
 			d.OwnClient()
 			defer d.Close(func() { _ = client.Close() })
-			_ = d.Call(t.Context(), d.Plain("key", "get", "key")) // The client learns the slots.
+			_ = d.Call(t.Context(), d.Plain("key", "get", "key")) // The client learns the hash slots.
 			synctest.Wait()
 			old := d.Master("key")
 

@@ -17,11 +17,11 @@ import (
 	"github.com/distlock/distlock-go/core/locktest"
 )
 
-// The server on which waiters queue offers only one slot, which a holder has on the other
-// two servers: the server has lost that vote, and its other slot has a minority vote. That
-// other slot is free on the two servers, so a waiter gets it and does not wait for the
+// The server on which waiters queue offers only one permit, which a holder has on the other
+// two servers: the server has lost that vote, and its other permit has a minority vote. That
+// other permit is free on the two servers, so a waiter gets it and does not wait for the
 // holder.
-func TestFreePermitWhileTheSlotThatIsOfferedIsHeld(t *testing.T) {
+func TestFreePermitWhileTheOneThatIsOfferedIsHeld(t *testing.T) {
 	t.Parallel()
 	w := newProxiedServerSet(t, 3)
 	w.opts.Lease = 15 * lease // So that the holder does not ask for its vote again at once.
@@ -30,15 +30,15 @@ func TestFreePermitWhileTheSlotThatIsOfferedIsHeld(t *testing.T) {
 	key := w.opts.Namespace + ":{a}:sem"
 	var held string
 	require.Eventually(t, func() bool {
-		var slots []string
+		var permits []string
 		for _, node := range w.RedisNodes {
 			c := node.Client()
-			slots = append(slots, strings.Join(c.ZRange(t.Context(), key, 0, -1).Val(), " "))
+			permits = append(permits, strings.Join(c.ZRange(t.Context(), key, 0, -1).Val(), " "))
 			_ = c.Close()
 		}
-		held = slots[0]
-		return len(held) == 1 && held == slots[1] && held == slots[2]
-	}, hangLimit, 10*tick, "all servers have voted for one slot; a late vote for another one is withdrawn")
+		held = permits[0]
+		return len(held) == 1 && held == permits[1] && held == permits[2]
+	}, hangLimit, 10*tick, "all servers have voted for one permit; a late vote for another one is withdrawn")
 	first := w.RedisNodes[w.arbiter()].Client()
 	defer first.Close()
 	other := map[string]string{"0": "1", "1": "0"}[held]
@@ -70,12 +70,12 @@ func TestVoteForAPermitOfASmallerLimit(t *testing.T) {
 	}
 	held := []core.Handle{must[core.Handle](t)(p.NewSemaphore("a", 2).Acquire(t.Context()))}
 	require.Eventually(t, votes(1), hangLimit, tick, "the server has voted")
-	slot := must[[]string](t)(forgetful.ZRange(t.Context(), key, 0, -1).Result())[0]
+	permit := must[[]string](t)(forgetful.ZRange(t.Context(), key, 0, -1).Result())[0]
 	for range 2 {
 		held = append(held, must[core.Handle](t)(q.NewSemaphore("a", 5).Acquire(t.Context())))
 	}
 	require.Eventually(t, votes(3), hangLimit, tick, "the server has voted for all")
-	require.NoError(t, forgetful.ZRem(t.Context(), key, slot).Err())
+	require.NoError(t, forgetful.ZRem(t.Context(), key, permit).Err())
 	require.Eventually(t, votes(3), hangLimit, tick, "the server votes again")
 	for _, h := range held {
 		require.NoError(t, h.Release(t.Context()))
@@ -83,9 +83,9 @@ func TestVoteForAPermitOfASmallerLimit(t *testing.T) {
 }
 
 // A server that has missed the holders gives its vote to a waiter with the old limit, which
-// the other servers refuse. That vote must not keep a free slot from callers with the raised
+// the other servers refuse. That vote must not keep a free permit from callers with the raised
 // limit.
-func TestNightlyFormerLimitKeepsNoFreeSlot(t *testing.T) {
+func TestNightlyFormerLimitKeepsNoFreePermit(t *testing.T) {
 	locktest.Nightly(t)
 	t.Parallel()
 	for limit := 2; limit <= 4; limit++ {
@@ -95,7 +95,7 @@ func TestNightlyFormerLimitKeepsNoFreeSlot(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						s := simulate(t)
 						s.servers[missed].down.Store(true)
-						holds := holdSlots(t, s.providers[0].NewSemaphore("a", limit), limit, s.servers[(missed+1)%3])
+						holds := holdPermits(t, s.providers[0].NewSemaphore("a", limit), limit, s.servers[(missed+1)%3])
 						require.NoError(t, holds[free].Release(t.Context()))
 						s.servers[missed].down.Store(false)
 						former := acquireAsync(t, s.providers[1].NewSemaphore("a", limit-1))
@@ -118,17 +118,17 @@ func TestNightlyFormerLimitKeepsNoFreeSlot(t *testing.T) {
 	}
 }
 
-// holdSlots takes all permits of the semaphore "a", and returns the holds by their slots.
-func holdSlots(t *testing.T, sem core.Lock, limit int, voter *stallingServer) []core.Handle {
+// holdPermits takes all permits of the semaphore "a", and returns the holds by the numbers of their permits.
+func holdPermits(t *testing.T, sem core.Lock, limit int, voter *stallingServer) []core.Handle {
 	t.Helper()
 	holds := make([]core.Handle, limit)
 	for range limit {
 		h, err := sem.Acquire(t.Context())
 		require.NoError(t, err)
 		_, taken := voter.Members("distlock:{a}:sem")
-		for slot := range holds {
-			if _, ok := taken[fmt.Sprint(slot)]; ok && holds[slot] == nil {
-				holds[slot] = h
+		for permit := range holds {
+			if _, ok := taken[fmt.Sprint(permit)]; ok && holds[permit] == nil {
+				holds[permit] = h
 			}
 		}
 	}

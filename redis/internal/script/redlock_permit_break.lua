@@ -1,10 +1,10 @@
 -- Ends the holds, a bounded number at a time, notifies their processes, and admits the
 -- waiters once no hold is left.
 -- KEYS   1 state  2 queue  3 register  4 waiters
--- ARGV   the holders that are ended, as redlock_slot_inspect returns them; none: all
+-- ARGV   the holders that are ended, as redlock_permit_inspect returns them; none: all
 -- reply  {holds that were ended, holds that are left}
 --@clock
---@redlock_slot_queue
+--@redlock_permit_queue
 --@notify_broken
 -- A state that is not a sorted set was written by another program, and no script can read
 -- it.
@@ -22,11 +22,11 @@ if #ARGV > 0 then
   promote()
   return {ended, 0}
 end
-local slots = redis.call('ZRANGE', KEYS[1], 0, @BOUND@ - 1)
-for _, slot in ipairs(slots) do
-  local attemptID = redis.call('HGET', KEYS[3], 's' .. slot)
-  redis.call('ZREM', KEYS[1], slot)
-  if @GUARDED@ then mirror(KEYS[1], slot) end
+local permits = redis.call('ZRANGE', KEYS[1], 0, @BOUND@ - 1)
+for _, permit in ipairs(permits) do
+  local attemptID = redis.call('HGET', KEYS[3], 's' .. permit)
+  redis.call('ZREM', KEYS[1], permit)
+  if @GUARDED@ then mirror(KEYS[1], permit) end
   if attemptID then
     drop(attemptID)
     notifyBroken(attemptID)
@@ -34,4 +34,4 @@ for _, slot in ipairs(slots) do
 end
 local left = redis.call('ZCARD', KEYS[1])
 if left == 0 then promote() end
-return {#slots, left}
+return {#permits, left}

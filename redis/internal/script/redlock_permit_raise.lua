@@ -5,8 +5,8 @@
 -- ARGV   1 attempt ID  2 mode  3 token
 -- reply  the token that is stored for the attempt now, 0 if it does not hold
 --@clock
-local slot = redis.call('HGET', KEYS[2], ARGV[1])
-local deadline = slot and redis.call('ZSCORE', KEYS[1], slot)
+local permit = redis.call('HGET', KEYS[2], ARGV[1])
+local deadline = permit and redis.call('ZSCORE', KEYS[1], permit)
 if not deadline or tonumber(deadline) <= now then return 0 end
 local token, mine = tonumber(ARGV[3]), tonumber(redis.call('HGET', KEYS[2], '#' .. ARGV[1]) or 0)
 if mine == token then return token end

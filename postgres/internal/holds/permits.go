@@ -27,24 +27,24 @@ func (r *permitRequest) err() error { return attemptError(r.op, r.index < len(r.
 // isUrgent reports whether the request must be sent at once.
 func (r *permitRequest) isUrgent() bool { return r.notified == nil || r.notified.Load() }
 
-// semaphoreSlots are the slots of one semaphore on one session. The server would grant the
-// session a slot that it already holds, so each statement skips those. They must be known when the
+// semaphorePermits are the permits of one semaphore on one session. The server would grant the
+// session a permit that it already holds, so each statement skips those. They must be known when the
 // statement is sent, so only one is in flight at a time, and the requests that arrive meanwhile
 // share the next one. Guarded by the session's lock.
-type semaphoreSlots struct {
+type semaphorePermits struct {
 	session  *session.Session
 	keys     Keys
-	held     []int64          // the numbers of the slots that the session holds
+	held     []int64          // the numbers of the permits that the session holds
 	requests []*permitRequest // not sent yet
 	inFlight bool             // a statement for permits has no result yet
 	limits   []int            // that the session advertises
-	idle     bool             // unused since the last call of LockSession.dropIdleSlots
+	idle     bool             // unused since the last call of LockSession.dropIdlePermits
 }
 
-func (s *semaphoreSlots) inUse() bool { return len(s.held) > 0 || len(s.requests) > 0 || s.inFlight }
+func (s *semaphorePermits) inUse() bool { return len(s.held) > 0 || len(s.requests) > 0 || s.inFlight }
 
 // advertise records that the session advertises a limit, and reports whether that is new.
-func (s *semaphoreSlots) advertise(limit int) bool {
+func (s *semaphorePermits) advertise(limit int) bool {
 	if slices.Contains(s.limits, limit) {
 		return false
 	}
@@ -53,7 +53,7 @@ func (s *semaphoreSlots) advertise(limit int) bool {
 }
 
 // clearLimitOps returns the ops that stop advertising the limits.
-func (s *semaphoreSlots) clearLimitOps() (ops []*session.Op) {
+func (s *semaphorePermits) clearLimitOps() (ops []*session.Op) {
 	for _, limit := range s.limits {
 		ops = append(ops, session.ClearMarker(s.keys.LimitKey(limit)))
 	}
@@ -61,7 +61,7 @@ func (s *semaphoreSlots) clearLimitOps() (ops []*session.Op) {
 }
 
 // withdraw removes a request unless it was sent, and reports whether it did. The lock is not held.
-func (s *semaphoreSlots) withdraw(r *permitRequest) bool {
+func (s *semaphorePermits) withdraw(r *permitRequest) bool {
 	s.session.Lock()
 	defer s.session.Unlock()
 	before := len(s.requests)
@@ -71,7 +71,7 @@ func (s *semaphoreSlots) withdraw(r *permitRequest) bool {
 
 // nextOp returns one op that asks for the permits of the oldest waiting requests, which the caller must send. It
 // returns none if there is no request, or if the previous op is still in flight.
-func (s *semaphoreSlots) nextOp() []*session.Op {
+func (s *semaphorePermits) nextOp() []*session.Op {
 	if s.inFlight || len(s.requests) == 0 {
 		return nil
 	}
@@ -80,8 +80,8 @@ func (s *semaphoreSlots) nextOp() []*session.Op {
 	heldBefore := slices.Clone(s.held)
 	s.inFlight = true
 
-	startSlot := rand.N(first.limit)
-	o := session.TakePermits(s.keys.Data, first.limit, startSlot, heldBefore, s.keys.Gate, len(requests), first.behindGate)
+	startPermit := rand.N(first.limit)
+	o := session.TakePermits(s.keys.Data, first.limit, startPermit, heldBefore, s.keys.Gate, len(requests), first.behindGate)
 	o.Ctx = first.ctx
 	o.Lazy = !slices.ContainsFunc(requests, (*permitRequest).isUrgent)
 	o.OnUndo(func() ([]*session.Op, bool) { return undoPermits(s.keys, first.limit, heldBefore) })
@@ -90,7 +90,7 @@ func (s *semaphoreSlots) nextOp() []*session.Op {
 }
 
 // takeRequests removes and returns the oldest request, and those right behind it that can share its statement.
-func (s *semaphoreSlots) takeRequests() []*permitRequest {
+func (s *semaphorePermits) takeRequests() []*permitRequest {
 	first := s.requests[0]
 	most := min(len(s.requests), session.MaxBatchOps)
 	n := 1
@@ -102,9 +102,9 @@ func (s *semaphoreSlots) takeRequests() []*permitRequest {
 	return taken
 }
 
-// finishOp records the slots that o has taken, sends the next op, and assigns the slots to the requests of o in
+// finishOp records the permits that o has taken, sends the next op, and assigns the permits to the requests of o in
 // order of arrival. The lock is not held.
-func (s *semaphoreSlots) finishOp(o *session.Op, requests []*permitRequest) {
+func (s *semaphorePermits) finishOp(o *session.Op, requests []*permitRequest) {
 	s.session.Lock()
 	s.inFlight = false
 	if o.Err == nil {
@@ -118,17 +118,17 @@ func (s *semaphoreSlots) finishOp(o *session.Op, requests []*permitRequest) {
 	}
 }
 
-// undoPermits returns the ops that free every slot that a failed statement may have taken, which
+// undoPermits returns the ops that free every permit that a failed statement may have taken, which
 // is all that the session did not hold before. It returns false if those are too many.
 func undoPermits(k Keys, limit int, held []int64) ([]*session.Op, bool) {
-	const maxSlots = 4096
-	if limit > maxSlots {
+	const maxPermits = 4096
+	if limit > maxPermits {
 		return nil, false
 	}
 	undo := []*session.Op{session.Drop(k.LimitGate(0), session.Shared), session.Drop(k.LimitGate(limit), session.Shared)}
 	for i := range int64(limit) {
 		if !slices.Contains(held, i) {
-			undo = append(undo, session.Drop(k.Slot(i), session.Exclusive))
+			undo = append(undo, session.Drop(k.Permit(i), session.Exclusive))
 		}
 	}
 	return undo, true

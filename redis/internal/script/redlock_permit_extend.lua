@@ -1,4 +1,4 @@
--- Renews slots. One that is gone, or whose deadline has passed, is not made again. If
+-- Renews permits. One that is gone, or whose deadline has passed, is not made again. If
 -- a key has another type, the hold is lost. Any other error says nothing of the hold,
 -- so the script fails with it.
 -- KEYS   a state and its register, for each hold
@@ -14,12 +14,12 @@ end
 for i = 1, #ARGV do
   reply[i] = 0
   local state, register, attemptID = KEYS[2 * i - 1], KEYS[2 * i], string.sub(ARGV[i], 3)
-  local slot = read('HGET', register, attemptID)
-  local deadline = type(slot) == 'string' and read('ZSCORE', state, slot)
-  if (tonumber(deadline) or 0) > now and redis.call('HGET', register, 's' .. slot) == attemptID then
+  local permit = read('HGET', register, attemptID)
+  local deadline = type(permit) == 'string' and read('ZSCORE', state, permit)
+  if (tonumber(deadline) or 0) > now and redis.call('HGET', register, 's' .. permit) == attemptID then
     redis.call('PEXPIRE', state, math.max(redis.call('PTTL', state), @LEASE@ + 1000))
-    redis.call('ZADD', state, 'XX', now + @LEASE@, slot)
-    if @GUARDED@ then mirror(state, slot, now + @LEASE@) end
+    redis.call('ZADD', state, 'XX', now + @LEASE@, permit)
+    if @GUARDED@ then mirror(state, permit, now + @LEASE@) end
     redis.call('PEXPIRE', register, @RETENTION@)
     reply[i] = 1
   end

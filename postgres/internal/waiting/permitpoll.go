@@ -17,22 +17,22 @@ const (
 	maxPollInterval = time.Second
 )
 
-// A slotPoll is the backoff of a semaphore's first waiter. That waiter polls quickly at first, and slowly once it
+// A permitPoll is the backoff of a semaphore's first waiter. That waiter polls quickly at first, and slowly once it
 // listens for releases.
-type slotPoll struct {
+type permitPoll struct {
 	quickPause  time.Duration   // the next pause, until the waiter listens
 	interval    time.Duration   // the mean pause from then on
 	listener    *holds.Listener // nil until the waiter listens
-	flags       []int64         // the notify flags that are set; the statement that gets a slot clears them
+	flags       []int64         // the notify flags that are set; the statement that gets a permit clears them
 	checkLimits bool            // the next attempt also asks whether somebody uses a larger limit
 }
 
-func (p *slotPoll) isListening() bool { return p.listener != nil }
+func (p *permitPoll) isListening() bool { return p.listener != nil }
 
-func (p *slotPoll) jitteredInterval() time.Duration { return p.interval/2 + rand.N(p.interval) }
+func (p *permitPoll) jitteredInterval() time.Duration { return p.interval/2 + rand.N(p.interval) }
 
 // released returns a channel that receives after a release, or nil until the waiter listens.
-func (p *slotPoll) released() <-chan struct{} {
+func (p *permitPoll) released() <-chan struct{} {
 	if !p.isListening() {
 		return nil
 	}
@@ -40,7 +40,7 @@ func (p *slotPoll) released() <-chan struct{} {
 }
 
 // backOff doubles the pause, after one that no release has ended.
-func (p *slotPoll) backOff() {
+func (p *permitPoll) backOff() {
 	if !p.isListening() {
 		p.quickPause *= 2
 		return
@@ -50,12 +50,12 @@ func (p *slotPoll) backOff() {
 }
 
 // resetBackoff follows a release.
-func (p *slotPoll) resetBackoff() {
+func (p *permitPoll) resetBackoff() {
 	p.interval = minPollInterval
 	p.checkLimits = false
 }
 
-func (p *slotPoll) stopListening() {
+func (p *permitPoll) stopListening() {
 	if p.isListening() {
 		p.listener.Close()
 	}

@@ -2,10 +2,10 @@
 -- KEYS   1 state  2 queue  3 register  4 waiters
 -- ARGV   1 inst  2 number of the probe or ''  3 '1' if it listens  4... records
 -- reply  {ms to the next deadline, now, receivers of the probe (-1 not asked, -2
---         not permitted), then per record 1 + its slot if it holds one, else
+--         not permitted), then per record 1 + its permit if it holds one, else
 --         -1 - rank, or 0 if it is not known here}
 --@clock
---@redlock_slot_queue
+--@redlock_permit_queue
 --@probe
 if redis.call('EXISTS', KEYS[2]) == 1 then keepAlive(ARGV[1], ARGV[3] == '1') end
 promote()
@@ -16,8 +16,8 @@ for i = 4, #ARGV do
   if rank then
     state = -1 - rank
   else
-    local slot = slotOf(string.match(ARGV[i], '^[^|]+|[^|]+'))
-    if slot then state = 1 + slot end
+    local permit = permitOf(string.match(ARGV[i], '^[^|]+|[^|]+'))
+    if permit then state = 1 + permit end
   end
   reply[#reply + 1] = state
 end

@@ -1,4 +1,4 @@
--- Returns the holders of the slots and the waiters. It changes nothing.
+-- Returns the holders of the permits and the waiters. It changes nothing.
 -- KEYS   1 state  2 queue  3 register  4 waiters
 -- ARGV   1 most holders, and most waiters, to report
 -- reply  {now, limit, holders, waiters}: holders as {mode|attemptID, token, ms to its
